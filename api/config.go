@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shepherd-project/shepherd/api/audit"
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/internal/write"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -83,6 +84,8 @@ type Config struct {
 	Logger   hclog.Logger
 	// Paths are served beside the Kubernetes API.
 	Paths Paths
+	// Findings returns the report for findings.Path; a fresh one shows all that was committed. It may be nil.
+	Findings func(ctx context.Context, fresh bool) (*findings.Report, error)
 	// Audit records audit events. It may be nil.
 	Audit interface {
 		Record(e *audit.Event, sender string)

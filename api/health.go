@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/version"
 
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/internal/apistatus"
 	"github.com/shepherd-project/shepherd/api/internal/authn"
 	"github.com/shepherd-project/shepherd/api/internal/codec"
@@ -121,6 +122,10 @@ func (s *Server) writeJSON(w http.ResponseWriter, r *http.Request, contentType s
 // serveNonResource serves discovery, OpenAPI, metrics, profiles, the token issuer and Config.Paths,
 // and 404 for other paths.
 func (s *Server) serveNonResource(w http.ResponseWriter, r *http.Request, info request.Info) {
+	if info.Path == findings.Path && s.cfg.Findings != nil {
+		s.serveFindings(w, r, info)
+		return
+	}
 	handler := s.cfg.Paths.handler(info.Path)
 	if handler == nil && r.Method != http.MethodGet && r.Method != http.MethodHead {
 		s.writeError(w, r, apistatus.MethodNotAllowed(schema.GroupResource{}, strings.ToLower(r.Method)))

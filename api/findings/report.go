@@ -77,7 +77,7 @@ type Finding struct {
 	Remedy  string `json:"remedy,omitempty"`
 	// Planned marks the normal course of a rollout, drain, upgrade or drill. It ends if that harms a site.
 	Planned bool `json:"planned,omitempty"`
-	// CausedBy is the key of the finding that explains this one. Symptoms have no symptoms.
+	// CausedBy is the key of the finding that explains a symptom. That may be another symptom of the same cause.
 	CausedBy string    `json:"causedBy,omitempty"`
 	Symptoms []Finding `json:"symptoms,omitempty"`
 }
@@ -93,6 +93,8 @@ type Site struct {
 	Addresses []string `json:"addresses,omitempty"`
 	Services  []string `json:"services,omitempty"`
 	HTTPS     bool     `json:"https"`
+	// URL is what the leader requests from the proxy. It is empty if the site is not probed.
+	URL string `json:"url,omitempty"`
 	// Status is the worst of Findings, which are copies of those in the report.
 	Status Status `json:"status"`
 	// Summary is the worst message, or the evidence that the site works.

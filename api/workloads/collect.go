@@ -17,7 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/findings"
 )
 
 // Getter sends a GET for JSON to the API. The URI begins with a slash.
@@ -26,14 +26,11 @@ type Getter func(ctx context.Context, uri string) (*http.Response, error)
 // kind is a kind of object that Examine lists.
 type kind struct{ name, resource, group string }
 
-// id is the resource as kubectl takes it.
-func (k kind) id() string { return strings.TrimSuffix(k.resource+"."+k.group, ".") }
-
 var (
 	podKind   = kind{"Pod", "pods", ""}
 	nodeKind  = kind{"Node", "nodes", ""}
 	eventKind = kind{"Event", "events", ""}
-	// controllerKinds has owners before what they own.
+
 	controllerKinds = []kind{
 		{"Deployment", "deployments", "apps"}, {"StatefulSet", "statefulsets", "apps"}, {"DaemonSet", "daemonsets", "apps"},
 		{"ReplicaSet", "replicasets", "apps"}, {"ReplicationController", "replicationcontrollers", ""},
@@ -45,54 +42,40 @@ var (
 type metadata struct {
 	Name, Namespace   string
 	UID               types.UID
-	CreationTimestamp time.Time
-	DeletionTimestamp time.Time
+	CreationTimestamp metav1.Time
+	DeletionTimestamp *metav1.Time
 	OwnerReferences   []metav1.OwnerReference
 }
 
-// owner returns the UID of the object's controller, or "".
-func (m *metadata) owner() types.UID {
-	for _, r := range m.OwnerReferences {
-		if r.Controller != nil && *r.Controller {
-			return r.UID
-		}
-	}
-	return ""
-}
-
-// controller has the fields of all controllerKinds that say what they want, and why they fail.
-type controller struct {
-	Metadata metadata
-	Spec     struct {
-		Replicas int
-		Suspend  bool
-	}
-	Status struct {
-		DesiredNumberScheduled int
-		Conditions             []condition
-	}
-}
-
-type condition struct {
-	Type, Status, Reason, Message string
-	LastUpdateTime                time.Time
-}
-
+// pod leaves out most of the spec.
 type pod struct {
 	Metadata metadata
 	Spec     struct {
 		NodeName                   string
-		Containers, InitContainers []struct{ ReadinessProbe, StartupProbe corev1.Probe }
-		Volumes                    []struct{ PersistentVolumeClaim struct{ ClaimName string } }
+		Containers, InitContainers []struct{ ReadinessProbe, StartupProbe *corev1.Probe }
+		Volumes                    []struct {
+			PersistentVolumeClaim *corev1.PersistentVolumeClaimVolumeSource
+		}
 	}
 	Status corev1.PodStatus
 }
 
-type event struct {
-	InvolvedObject  corev1.ObjectReference
-	Reason, Message string
-	LastTimestamp   time.Time
-	EventTime       time.Time // in place of LastTimestamp, from the newer API
+func (p *pod) object() *corev1.Pod {
+	m := p.Metadata
+	out := &corev1.Pod{Spec: corev1.PodSpec{NodeName: p.Spec.NodeName}, Status: p.Status, ObjectMeta: metav1.ObjectMeta{
+		Name: m.Name, Namespace: m.Namespace, UID: m.UID, CreationTimestamp: m.CreationTimestamp, DeletionTimestamp: m.DeletionTimestamp, OwnerReferences: m.OwnerReferences,
+	}}
+	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
+		if c.ReadinessProbe != nil || c.StartupProbe != nil {
+			out.Spec.Containers = append(out.Spec.Containers, corev1.Container{ReadinessProbe: c.ReadinessProbe, StartupProbe: c.StartupProbe})
+		}
+	}
+	for _, v := range p.Spec.Volumes {
+		if v.PersistentVolumeClaim != nil {
+			out.Spec.Volumes = append(out.Spec.Volumes, corev1.Volume{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: v.PersistentVolumeClaim}})
+		}
+	}
+	return out
 }
 
 // Examine judges the workloads of a namespace, or of all if it is "". It reads one server's own
@@ -101,27 +84,35 @@ func Examine(ctx context.Context, get Getter, namespace string) (*Report, error)
 	if namespace != "" && len(validation.IsDNS1123Label(namespace)) > 0 {
 		return nil, &StatusError{http.StatusBadRequest, fmt.Sprintf("%q is not a valid namespace name", namespace)}
 	}
-	s := newSurvey()
-	l := &lister{get: get, namespace: namespace, now: &s.now}
+	s := &findings.State{}
+	l := &lister{get: get, namespace: namespace, now: &s.Now}
 	for _, k := range controllerKinds {
-		if err := l.tolerate(k, list(ctx, l, k, "", func(c *controller) { s.addController(k, c) })); err != nil {
+		err := list(ctx, l, k, "", func(c *findings.Controller) { c.Kind, s.Controllers = k.name, append(s.Controllers, c) })
+		if err = l.tolerate(k, err); err != nil {
 			return nil, err
 		}
 	}
 	// The role "view" has no Nodes. Their pods then turn unready when the Node does, which is later.
-	err := list(ctx, l, nodeKind, "", func(n *corev1.Node) { s.unreachable[n.Name] = wire.VerdictOf(n) != wire.Reachable })
+	err := list(ctx, l, nodeKind, "", func(n *corev1.Node) {
+		s.Nodes = append(s.Nodes, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.Name}, Status: corev1.NodeStatus{Conditions: n.Status.Conditions}})
+	})
 	if err != nil && codeOf(err) != http.StatusForbidden {
 		return nil, err
 	}
-	if err := list(ctx, l, podKind, "", s.addPod); err != nil {
+	if err := list(ctx, l, podKind, "", func(p *pod) { s.Pods = append(s.Pods, p.object()) }); err != nil {
 		return nil, err
 	}
-	if s.wantEvents() {
-		if err := l.tolerate(eventKind, list(ctx, l, eventKind, "type=Warning", s.addEvent)); err != nil {
-			return nil, err
-		}
+	err = list(ctx, l, eventKind, "type=Warning", func(e *corev1.Event) {
+		e.ObjectMeta, s.Warnings = metav1.ObjectMeta{}, append(s.Warnings, e)
+	})
+	if err = l.tolerate(eventKind, err); err != nil {
+		return nil, err
 	}
-	return &Report{Workloads: s.judge(), Forbidden: l.forbidden}, nil
+	report := &Report{Workloads: []Workload{}, Forbidden: l.forbidden}
+	for _, w := range findings.Judge(s).Workloads {
+		report.Workloads = append(report.Workloads, Workload{w.Kind, w.Resource, w.Namespace, w.Name, w.Ready, w.Desired, w.Missing, Health(w.Health), w.Summary, (*Cause)(w.Cause)})
+	}
+	return report, nil
 }
 
 type lister struct {

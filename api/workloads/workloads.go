@@ -1,8 +1,5 @@
-// Package workloads judges the health of workloads, and finds the cause where pods are missing or
-// not ready. It is the one home of that judgement: `sheepctl doctor`, `sheepctl ui` and the
-// dashboard on a server all call Examine. It is an ordinary API client, so RBAC applies.
-//
-// collect.go reads the objects, and keeps little of each. judge.go and causes.go do no I/O.
+// Package workloads reads the health of workloads through the API, so RBAC applies. Package findings
+// judges it. The route findings.Path has the same, and more, without the cost of listing.
 package workloads
 
 import "fmt"

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/join"
@@ -121,7 +122,7 @@ func (srv *instance) checkAdmin(r *http.Request, credential pki.AdminCredential)
 // Shepherd's own paths that must respond at once without a leader.
 func managesCluster(path string) bool {
 	switch path {
-	case wire.PathStatus, wire.PathDiagnosis, wire.PathServers, wire.PathMeet, backup.PathReport:
+	case wire.PathStatus, wire.PathDiagnosis, wire.PathServers, wire.PathMeet, findings.Path, backup.PathReport:
 		return false
 	}
 	return strings.HasPrefix(path, wire.PathPrefix) && !strings.HasPrefix(path, wire.PathFaults)

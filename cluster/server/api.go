@@ -75,6 +75,10 @@ func (srv *instance) startAPI() (err error) {
 	if err := srv.newBackups(cfg.Streams); err != nil {
 		return err
 	}
+	if err := srv.newMonitor(); err != nil {
+		return err
+	}
+	cfg.Findings = srv.findings
 	cfg.Paths, cfg.PauseReads = srv.rbacPaths(), port.PauseReads
 	if srv.frontProxy, err = srv.home.CA.FrontProxy(); err != nil {
 		return err

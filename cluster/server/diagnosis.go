@@ -41,8 +41,15 @@ func (srv *instance) serveDiagnosis(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (srv *instance) diagnose() (d wire.ServerDiagnosis) {
-	d.Received, d.Build = srv.cfg.Wall(), wire.Build(api.Version.GitVersion)
+func (srv *instance) diagnose() wire.ServerDiagnosis { return srv.describe(true) }
+
+// describe costs little unless it is thorough: then it times the disk, tries the inputs, and may read the program.
+func (srv *instance) describe(thorough bool) (d wire.ServerDiagnosis) {
+	d.Received = srv.cfg.Wall()
+	examine, measure := srv.inputs.latest, freeSpace
+	if thorough {
+		d.Build, examine, measure = wire.Build(api.Version.GitVersion), srv.inputs.examine, storage.Measure
+	}
 	if leaf := srv.home.Server.Leaf(); leaf != nil {
 		d.Certificate = wire.Validity{NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter}
 	}
@@ -51,8 +58,8 @@ func (srv *instance) diagnose() (d wire.ServerDiagnosis) {
 
 	d.Reports = &wire.ServerReports{Settings: srv.cfg.Settings, Storage: srv.diagnoseStorage()}
 	inputs := make(chan []wire.InputDiagnosis, 1)
-	go func() { inputs <- srv.inputs.examine(context.Background()) }()
-	disk, err := onDisk(srv.cfg.DataDir, storage.Measure)
+	go func() { inputs <- examine(context.Background()) }()
+	disk, err := onDisk(srv.cfg.DataDir, measure)
 	d.Disk = wire.DiskDiagnosis{MedianSync: disk.MedianSync, WorstSync: disk.WorstSync, FreeBytes: disk.FreeBytes}
 	if err == nil {
 		d.Reports.Repairs, err = onDisk(srv.cfg.DataDir, repairlog.Read)
@@ -75,6 +82,11 @@ func (srv *instance) diagnose() (d wire.ServerDiagnosis) {
 	}
 	d.Sent = srv.cfg.Wall()
 	return d
+}
+
+func freeSpace(dir string) (m storage.Measurement, err error) {
+	m.FreeBytes, err = storage.FreeBytes(dir)
+	return m, err
 }
 
 // onDisk gives up on look after diskTimeout. File system calls cannot be canceled, so it

@@ -48,6 +48,18 @@ func (i *inputs) examine(ctx context.Context) []wire.InputDiagnosis {
 	return results
 }
 
+// latest returns the results of the regular checks.
+func (i *inputs) latest(context.Context) (results []wire.InputDiagnosis) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	for _, in := range i.list {
+		if d := in.Latest(); d.Check != "" {
+			results = append(results, d)
+		}
+	}
+	return results
+}
+
 // registerInputs comes before any input is watched.
 func (srv *instance) registerInputs() error {
 	srv.inputs.usable = prometheus.NewGaugeVec(prometheus.GaugeOpts{

@@ -18,6 +18,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api"
 	"github.com/shepherd-project/shepherd/api/audit"
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -28,6 +29,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/fault"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/monitor"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/storagequota"
 	"github.com/shepherd-project/shepherd/controllers"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -58,6 +60,8 @@ type instance struct {
 	backupService *backup.Service
 	backupKeeper  *backup.Keeper // nil without --backup-interval
 	backupDir     *backupDir
+
+	monitor *monitor.Monitor
 
 	decoder *resource.Decoder // shared by the API and the controllers
 	address *apiAddress       // nil without --api-address
@@ -123,6 +127,7 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 		}
 	}
 	srv.loops.Go(func() { srv.index.Run(srv.stopCh) })
+	srv.loops.Go(func() { srv.monitor.Run(srv.stopCh) })
 	srv.loops.Go(srv.watchNode)
 	srv.loops.Go(srv.keepWatermark)
 	srv.loops.Go(srv.watchSupersession)
@@ -199,6 +204,8 @@ func (srv *instance) startNode() error {
 	links.Handle("POST "+wire.PathUnplug, srv.faultMachine())
 	links.Handle("POST "+wire.PathFreeze, srv.faultMachine())
 	links.HandleFunc("GET "+backup.PathReport, srv.serveBackupLink)
+	links.HandleFunc("GET "+findings.Path, srv.serveMonitorLink)
+	links.HandleFunc("GET "+wire.PathDiagnosis, srv.serveMonitorLink)
 	if memory := srv.cfg.API.MemoryLimit; memory != nil {
 		links.Handle("GET "+storagequota.Path, storagequota.Handler(cfg.ID, memory))
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api"
 	"github.com/shepherd-project/shepherd/api/access"
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/pki"
@@ -36,7 +37,7 @@ func (srv *instance) byRBAC(own http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		next := own
 		switch path := r.URL.Path; {
-		case strings.HasPrefix(path, wire.PathFaults), strings.HasPrefix(path, access.PathTokens):
+		case strings.HasPrefix(path, wire.PathFaults), strings.HasPrefix(path, access.PathTokens), path == findings.Path:
 			next = srv.api
 		case r.Method == http.MethodGet && (path == wire.PathStatus || path == wire.PathDiagnosis || path == backup.PathReport):
 			if id, known := srv.identify(r); known && id.Role == pki.RoleUser || !known && r.Header.Get("Authorization") != "" {

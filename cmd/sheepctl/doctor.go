@@ -14,10 +14,10 @@ func newDoctorCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Examine a running cluster, with a remedy for each problem",
-		Long: "Examine a running cluster: leader and server links, Node conditions, pod traffic between nodes at\n" +
+		Long: "Examine a running cluster: sites, leader and server links, Node conditions, pod traffic between nodes at\n" +
 			"full MTU, DNS, clocks, fsync latency, disk space, certificates, version skew, the age of the\n" +
 			"last backup, workloads that are down or degraded and why, and what the loss of one node would cost.\n" +
-			"It creates no objects and needs no image.\n" +
+			"Problems are grouped by their cause, with the worst for visitors first. It creates no objects and needs no image.\n" +
 			"The exit code is 1 if a check failed or could not be made; warnings leave it at 0.",
 		Example: "  sheepctl doctor\n  sheepctl doctor -o json",
 		Args:    cobra.NoArgs,
@@ -33,7 +33,7 @@ func newDoctorCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			if output == "json" {
 				progress = io.Discard
 			}
-			report := doctor.Examine(cmd.Context(), cluster, progress)
+			report := doctor.Rows(doctor.Examine(cmd.Context(), cluster, progress))
 			if err := report.Print(streams.Out, output == "json"); err != nil {
 				return err
 			}

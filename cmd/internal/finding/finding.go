@@ -30,10 +30,19 @@ type Finding struct {
 	Status  Status `json:"status"`
 	Message string `json:"message"`
 	Remedy  string `json:"remedy,omitempty"`
+	// The rest is as in package findings, and only in doctor's report.
+	Key      string `json:"key,omitempty"`
+	Detail   string `json:"detail,omitempty"`
+	Effect   string `json:"effect,omitempty"`
+	CausedBy string `json:"causedBy,omitempty"`
 }
 
 // Report collects findings. It is not safe for concurrent use.
-type Report struct{ Findings []Finding }
+type Report struct {
+	Findings []Finding
+	// Ranked says that the problems are in their order, each cause before its symptoms.
+	Ranked bool
+}
 
 // Check records findings about one subject.
 type Check struct {
@@ -49,7 +58,7 @@ func (c Check) OK(evidence string) { c.Add(OK, evidence, "") }
 
 // Add records a finding.
 func (c Check) Add(status Status, message, remedy string) {
-	c.report.Findings = append(c.report.Findings, Finding{c.name, c.subject, status, message, remedy})
+	c.report.Findings = append(c.report.Findings, Finding{Check: c.name, Subject: c.subject, Status: status, Message: message, Remedy: remedy})
 }
 
 // Result records the evidence if err is nil, and err with that status otherwise.
@@ -61,10 +70,13 @@ func (c Check) Result(err error, evidence string, status Status, remedy string) 
 	}
 }
 
+// count leaves out the symptoms.
 func (r *Report) count() map[Status]int {
 	count := map[Status]int{OK: 0, Warning: 0, Unknown: 0, Failed: 0}
 	for _, f := range r.Findings {
-		count[f.Status]++
+		if f.CausedBy == "" {
+			count[f.Status]++
+		}
 	}
 	return count
 }
@@ -77,10 +89,16 @@ func (r *Report) Err() error {
 	return nil
 }
 
-// Print writes the report with the worst findings last, where a terminal shows them.
+// maxSymptoms is how many of one cause the text shows.
+const maxSymptoms = 10
+
+// Print writes the report with the problems last, where a terminal shows them.
 func (r *Report) Print(w io.Writer, asJSON bool) error {
 	order, n := []Status{OK, Warning, Unknown, Failed}, r.count()
 	sorted := slices.SortedStableFunc(slices.Values(r.Findings), func(a, b Finding) int {
+		if r.Ranked && a.Status != OK && b.Status != OK {
+			return 0
+		}
 		return cmp.Or(slices.Index(order, a.Status)-slices.Index(order, b.Status), cmp.Compare(a.Check, b.Check))
 	})
 	if asJSON {
@@ -90,10 +108,26 @@ func (r *Report) Print(w io.Writer, asJSON bool) error {
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "STATUS\tCHECK\tSUBJECT\tFINDING")
+	symptoms := 0
 	for _, f := range sorted {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", f.Status, f.Check, oneLine(f.Subject), oneLine(f.Message))
-		if f.Remedy != "" {
-			fmt.Fprintf(t, "\t\t\tRemedy: %s\n", oneLine(f.Remedy))
+		indent, notes := "", [][2]string{{"Detail", f.Detail}, {"Effect", f.Effect}, {"Remedy", f.Remedy}}
+		symptoms++
+		if f.CausedBy == "" {
+			symptoms = 0
+		} else {
+			indent, notes = "  ", nil
+		}
+		if symptoms == maxSymptoms+1 {
+			fmt.Fprintln(t, "\t\t\t-o json lists the other symptoms")
+		}
+		if symptoms > maxSymptoms {
+			continue
+		}
+		fmt.Fprintf(t, "%s%s\t%s\t%s\t%s\n", indent, f.Status, f.Check, oneLine(f.Subject), oneLine(f.Message))
+		for _, note := range notes {
+			if note[1] != "" {
+				fmt.Fprintf(t, "\t\t\t%s: %s\n", note[0], oneLine(note[1]))
+			}
 		}
 	}
 	fmt.Fprintf(t, "\nok: %d, warning: %d, unknown: %d, failed: %d\n", n[OK], n[Warning], n[Unknown], n[Failed])

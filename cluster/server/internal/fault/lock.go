@@ -40,6 +40,16 @@ func (in *Injector) unlocked() (*fsm.Object, error) {
 	return stored, nil
 }
 
+// ActiveWithin reports whether a fault is active, or was less than that long ago.
+func (in *Injector) ActiveWithin(d time.Duration) bool {
+	view := in.Store.View()
+	var held lockRecord
+	if stored := view.Get(lockKey); stored == nil || json.Unmarshal(stored.Data, &held) != nil {
+		return false
+	}
+	return in.Node.Now().Before(held.Until.Add(view.Steps().Offset - held.Offset + d))
+}
+
 // lock replaces the previous lock by compare-and-swap, and sets the request's deadline.
 func (in *Injector) lock(ctx context.Context, previous *fsm.Object, req *request, user string) error {
 	life := wire.FaultDelay + req.Duration

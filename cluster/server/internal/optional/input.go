@@ -82,6 +82,13 @@ func (in *Input) Watch(ctx context.Context) {
 	}
 }
 
+// Latest returns the result of the last check. It is empty before the first.
+func (in *Input) Latest() wire.InputDiagnosis {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.last
+}
+
 // Examine checks the input now, or joins a check that is in flight.
 func (in *Input) Examine(ctx context.Context) wire.InputDiagnosis {
 	select {

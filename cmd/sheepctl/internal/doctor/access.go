@@ -2,63 +2,60 @@ package doctor
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/shepherd-project/shepherd/cmd/internal/finding"
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/grant"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
 
 const accessCheck = "access"
 
-// grants is what the holders of access grants can reach beyond their roles.
-type grants struct {
-	exposures map[string][]grant.Exposure
-	err       error
-}
-
-func (g *grants) ask(ctx context.Context, cluster survey.Cluster, status *survey.Result, progress io.Writer) {
-	g.err = errors.New("no healthy server is reachable")
-	for i, s := range status.Servers {
-		if g.err == nil || s.Error != "" || !status.Members[i].Healthy || status.Leader == "" {
+// askGrants finds what the holders of access grants can reach beyond their roles. The audit tries
+// requests as an administrator, so only a client can make it.
+func (e *evidence) askGrants(ctx context.Context, cluster survey.Cluster) {
+	if e.status.Leader == "" {
+		return // nothing can be changed with a grant either
+	}
+	var exposures map[string][]grant.Exposure
+	err := errNoHealthyServer
+	for i, s := range e.status.Servers {
+		if err == nil || s.Error != "" || !e.status.Members[i].Healthy {
 			continue
 		}
 		config := cluster.ConfigFor(s.URL)
 		config.Timeout = requestTimeout
-		m := grant.Manager{Warnings: progress}
-		if m.Client, g.err = kubernetes.NewForConfig(config); g.err == nil {
-			g.exposures, g.err = m.Audit(ctx, status.Level)
+		m := grant.Manager{Warnings: e.progress}
+		if m.Client, err = kubernetes.NewForConfig(config); err == nil {
+			exposures, err = m.Audit(ctx, e.status.Level)
 		}
 	}
-	if apierrors.IsForbidden(g.err) {
-		fmt.Fprintln(progress, "skipping the check of access grants, which needs an administrator")
-	}
+	e.observeGrants(exposures, err)
 }
 
-// allGrants adds nothing for a cluster without grants, or for a user who may not audit them: a
+// observeGrants adds nothing for a cluster without grants, or for a user who may not audit them: a
 // monitoring account could never clear that finding.
-func (v *verdict) allGrants() {
-	if err := v.grants.err; err != nil && !apierrors.IsForbidden(err) {
-		v.unknown("cluster", err, accessCheck)
+func (e *evidence) observeGrants(exposures map[string][]grant.Exposure, err error) {
+	if apierrors.IsForbidden(err) {
+		fmt.Fprintln(e.progress, "skipping the check of access grants, which needs an administrator")
+	} else if err != nil {
+		e.observe(accessCheck, "cluster", findings.Unknown, "not checked: "+err.Error(), "make it reachable, then run doctor again")
 	}
 	confined := 0
-	for _, name := range slices.Sorted(maps.Keys(v.grants.exposures)) {
-		exposures := v.grants.exposures[name]
-		if len(exposures) == 0 {
+	for _, name := range slices.Sorted(maps.Keys(exposures)) {
+		if len(exposures[name]) == 0 {
 			confined++
 		}
-		for _, e := range exposures {
-			v.Check(accessCheck, "grant/"+name).Add(finding.Warning, e.Reach, e.Remedy)
+		for _, x := range exposures[name] {
+			e.observe(accessCheck, "grant/"+name, findings.Warning, x.Reach, x.Remedy)
 		}
 	}
 	if confined > 0 {
-		v.Check(accessCheck, "cluster").OK(fmt.Sprintf("%d of %d grants reach no privileged pod, and no service account with more permissions", confined, len(v.grants.exposures)))
+		e.observe(accessCheck, "cluster", findings.OK, fmt.Sprintf("%d of %d grants reach no privileged pod, and no service account with more permissions", confined, len(exposures)), "")
 	}
 }

@@ -1,5 +1,6 @@
-// Package doctor examines a running cluster. collect.go gathers evidence from all servers and
-// nodes; the other files judge it without any I/O. Missing evidence is reported as unknown.
+// Package doctor examines a running cluster from a client. It judges nothing: it takes the leader's
+// findings, adds the evidence that only a client has, and calls findings.Judge. Where no leader sends
+// findings, it lists the objects too. Missing evidence is reported as unknown.
 package doctor
 
 import (
@@ -10,24 +11,23 @@ import (
 	"fmt"
 	"io"
 	"net/http/httptrace"
-	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/cert"
 
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/api/workloads"
-	"github.com/shepherd-project/shepherd/cmd/internal/finding"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nodeloss"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
@@ -37,74 +37,55 @@ const (
 	parallel       = 32
 )
 
-var errOlder = errors.New("it runs an older version, which has no diagnosis")
+var errNoHealthyServer = errors.New("no healthy server is reachable")
 
-// evidence is everything that was collected.
+// evidence is a state in the making.
 type evidence struct {
-	now        time.Time
-	client     *x509.Certificate // nil if the kubeconfig has none
-	kubeconfig []netip.Addr      // where its current context leads
-	status     *survey.Result
-	statusErr  error
-	servers    []*server
-	nodes      []*node
-	nodesErr   error
-	pods       *nodeloss.Cluster
-	podsErr    error
-	unmet      unmetNeeds
-
-	attachments    storagev1.VolumeAttachmentList
-	attachmentsErr error
-	sites          sites
-	balancers      balancers
-	pending        []pending.Task
-	pendingErr     error
-	schedule       schedule
-	workloads      *workloads.Report
-	workloadsErr   error
-	grants         grants
-}
-
-// machine is one request for a diagnosis, timed by the client's clock.
-type machine struct {
-	subject        string
-	sent, received time.Time
-	err            error
+	findings.State
+	status   *survey.Result
+	servers  []*server // that have responded, the best informed first
+	progress io.Writer
 }
 
 type server struct {
-	machine
-	wire.ServerDiagnosis
+	*findings.Response
+	wire.Member
 	api corev1client.CoreV1Interface
 }
 
-type node struct {
-	machine
-	wire.NodeDiagnosis
-	object *corev1.Node
+// Examine checks the cluster. It changes nothing in it.
+func Examine(ctx context.Context, cluster survey.Cluster, progress io.Writer) *findings.Report {
+	e := &evidence{progress: progress}
+	e.Missing, e.Responses, e.Kubeconfig = map[string]error{}, map[string]*findings.Response{}, clientCertificate(cluster.Config)
+	kubeconfig := resolveKubeconfig(ctx, cluster)
+	cluster.Pinned = false
+	fmt.Fprintln(progress, "examining the servers")
+	var err error
+	if e.status, err = cluster.Ask(ctx); err != nil {
+		if strings.Contains(err.Error(), join.ErrAdminRevoked.Error()) {
+			e.Kubeconfig = nil
+			e.observe("certificate", "kubeconfig", findings.Failed, "revoked", "copy admin.kubeconfig from a server again")
+		}
+		e.Missing["status"], e.Now = err, time.Now()
+		return findings.Judge(&e.State)
+	}
+	e.Status = &e.status.ClusterStatus
+	for _, warning := range e.status.Warnings {
+		e.observe("quorum", "cluster", findings.Warning, warning, "stop that server, or empty its data directory and join it again")
+	}
+	e.askServers(ctx, cluster)
+	e.askBackups(ctx)
+	e.askGrants(ctx, cluster)
+	sites := e.askObjects(ctx)
+	e.askNodes(ctx)
+	e.checkNames(ctx, sites)
+	e.checkKubeconfig(kubeconfig)
+	e.Now = time.Now()
+	return findings.Judge(&e.State)
 }
 
-// Examine checks the cluster. It changes nothing in it.
-func Examine(ctx context.Context, cluster survey.Cluster, progress io.Writer) *finding.Report {
-	e := &evidence{client: clientCertificate(cluster.Config), nodesErr: errors.New("no healthy server is reachable")}
-	e.kubeconfig, cluster.Pinned = resolveKubeconfig(ctx, cluster), false
-	fmt.Fprintln(progress, "examining the servers")
-	if e.status, e.statusErr = cluster.Ask(ctx); e.statusErr == nil {
-		e.askServers(ctx, cluster)
-		e.schedule.ask(ctx, e.servers)
-		e.askWorkloads(ctx, cluster, progress)
-		e.grants.ask(ctx, cluster, e.status, progress)
-	}
-	// Prefer a server with a diagnosis: older ones do not pass that request on to nodes.
-	for _, wanted := range []error{nil, errOlder} {
-		for i, s := range e.servers {
-			if e.nodesErr != nil && errors.Is(s.err, wanted) && e.status.Members[i].Healthy {
-				e.nodesErr = e.askNodes(ctx, s, progress)
-			}
-		}
-	}
-	e.now = time.Now()
-	return e.judge()
+func (e *evidence) observe(check, subject string, status findings.Status, message, remedy string) {
+	e.Observed = append(e.Observed, findings.Finding{Check: check, Subject: subject, Status: status, Message: message, Remedy: remedy})
 }
 
 // clientCertificate returns nil for a bad certificate, too: the first request reports that.
@@ -121,65 +102,126 @@ func clientCertificate(config *rest.Config) *x509.Certificate {
 
 func (e *evidence) askServers(ctx context.Context, cluster survey.Cluster) {
 	var requests sync.WaitGroup
-	for _, seen := range e.status.Servers {
-		s := &server{machine: machine{subject: "server/" + seen.Name}}
-		e.servers = append(e.servers, s)
+	for i, seen := range e.status.Servers {
+		s := &server{Response: &findings.Response{Reaches: seen.Reaches}, Member: e.status.Members[i]}
+		e.Responses["server/"+seen.Name] = s.Response
 		if seen.Error != "" {
-			s.err = errors.New(seen.Error)
-		} else if s.api, s.err = corev1client.NewForConfig(cluster.ConfigFor(seen.URL)); s.err == nil {
-			requests.Go(func() { s.fetch(ctx, s.api.RESTClient().Get().AbsPath(wire.PathDiagnosis), &s.ServerDiagnosis) })
+			s.Err = errors.New("it does not respond to this client: " + seen.Error)
+		} else if s.api, s.Err = corev1client.NewForConfig(cluster.ConfigFor(seen.URL)); s.Err == nil {
+			e.servers = append(e.servers, s)
+			requests.Go(func() { fetch(ctx, s.Response, s.api.RESTClient().Get().AbsPath(wire.PathDiagnosis), &s.Server) })
 		}
 	}
 	requests.Wait()
+	// Older servers do not pass the request for a diagnosis on to nodes.
+	rank := func(s *server) int {
+		return slices.Index([]bool{s.Healthy && s.Err == nil && s.Role == wire.RoleLeader, s.Healthy && s.Err == nil, s.Healthy, s.Name == e.status.Server, true}, true)
+	}
+	slices.SortStableFunc(e.servers, func(a, b *server) int { return rank(a) - rank(b) })
 }
 
-func (e *evidence) askNodes(ctx context.Context, via *server, progress io.Writer) error {
-	listing, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	list, err := via.api.Nodes().List(listing, metav1.ListOptions{})
-	if err != nil {
-		return err
-	}
-	e.pending, e.pendingErr = survey.PendingWith(listing, via.api, list)
-	e.askAttachments(listing, via)
-	e.sites.ask(listing, via)
-	e.balancers.ask(listing, via)
-	e.sites.resolveNames(ctx, list.Items)
-	var requests errgroup.Group
-	requests.SetLimit(parallel)
-	for i := range list.Items {
-		if i%parallel == 0 {
-			fmt.Fprintf(progress, "examining nodes %d to %d of %d\n", i+1, min(i+parallel, len(list.Items)), len(list.Items))
-		}
-		n := &node{machine: machine{subject: "node/" + list.Items[i].Name}, object: &list.Items[i]}
-		e.nodes = append(e.nodes, n)
-		if via.err != nil {
-			n.err = fmt.Errorf("%s: %w", via.subject, via.err)
+// askBackups takes the first report that a server gives: each one asks the others. Earlier releases have none.
+func (e *evidence) askBackups(ctx context.Context) {
+	for _, via := range e.servers {
+		if via.Err != nil || e.Backups != nil {
 			continue
 		}
-		requests.Go(func() error {
-			n.fetch(ctx, via.api.RESTClient().Get().Resource("nodes").Name(n.object.Name).SubResource("proxy", "diagnosis"), &n.NodeDiagnosis)
-			return nil
-		})
+		err := getJSON(ctx, via.api.RESTClient().Get().AbsPath(backup.PathReport).Param("summary", "true"), &e.Backups)
+		if !apierrors.IsNotFound(err) {
+			e.Missing["backups"] = err
+		}
 	}
-	if err := requests.Wait(); err != nil {
-		return err
-	}
-	e.podsErr = e.askPods(ctx, via, progress)
-	return nil
 }
 
-func (m *machine) fetch(ctx context.Context, req *rest.Request, into any) {
+// askObjects gets the leader's findings, or else the objects. It returns the sites.
+func (e *evidence) askObjects(ctx context.Context) []findings.Site {
+	fmt.Fprintln(e.progress, "examining the sites and workloads")
+	if len(e.servers) == 0 {
+		e.Missing["nodes"], e.Missing["pods"] = errNoHealthyServer, errNoHealthyServer
+		return nil
+	}
+	l := &lister{api: e.servers[0].api.RESTClient(), state: &e.State}
+	if e.status.Leader != "" {
+		base := &findings.Report{}
+		err := getJSON(ctx, l.api.Get().AbsPath(findings.Path).Param("fresh", "true"), base)
+		if err == nil && base.FromLeader && !base.Partial {
+			e.Base, e.Nodes = base, list[corev1.Node](ctx, l, "/api/v1", "nodes", "")
+			return base.Sites
+		}
+	}
+	return l.all(ctx).Sites
+}
+
+func (e *evidence) askNodes(ctx context.Context) {
+	if len(e.servers) == 0 || !e.servers[0].Healthy {
+		e.Missing["agents"] = errNoHealthyServer
+		return
+	}
+	if err := e.Missing["nodes"]; err != nil {
+		e.Missing["agents"] = err
+		return
+	}
+	via := e.servers[0]
+	e.askPending(ctx, via)
+	var requests errgroup.Group
+	requests.SetLimit(parallel)
+	for i, node := range e.Nodes {
+		if i%parallel == 0 {
+			fmt.Fprintf(e.progress, "examining nodes %d to %d of %d\n", i+1, min(i+parallel, len(e.Nodes)), len(e.Nodes))
+		}
+		r := &findings.Response{}
+		e.Responses["node/"+node.Name] = r
+		switch {
+		case wire.VerdictOf(node) != wire.Reachable:
+			r.Err = errors.New("it is unreachable")
+		case via.Err != nil:
+			r.Err = fmt.Errorf("server/%s: %w", via.Name, via.Err)
+		default:
+			requests.Go(func() error {
+				fetch(ctx, r, via.api.RESTClient().Get().Resource("nodes").Name(node.Name).SubResource("proxy", "diagnosis"), &r.Node)
+				return nil
+			})
+		}
+	}
+	_ = requests.Wait() // none fails
+}
+
+// askPending finds the commands that an administrator has left unfinished.
+func (e *evidence) askPending(ctx context.Context, via *server) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	result := req.Do(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { m.sent = time.Now() }}))
-	m.received = time.Now()
-	switch body, err := result.Raw(); {
-	case err == nil:
-		m.err = json.Unmarshal(body, into)
-	case apierrors.IsNotFound(err), strings.Contains(result.Error().Error(), "has an earlier version"): // a server's 503 for an agent's 404
-		m.err = errOlder
-	default:
-		m.err = result.Error()
+	var tasks []pending.Task
+	nodes, err := via.api.Nodes().List(ctx, metav1.ListOptions{})
+	if err == nil {
+		tasks, err = survey.PendingWith(ctx, via.api, nodes)
 	}
+	if err != nil {
+		e.observe("pending", "cluster", findings.Unknown, "not checked: "+err.Error(), "run doctor again")
+	}
+	for _, task := range tasks {
+		if task.Kind != pending.KindRollback {
+			e.observe("pending", task.Kind, findings.Warning, task.Message, task.Remedy)
+		}
+	}
+}
+
+// fetch gets a diagnosis, and times the request.
+func fetch(ctx context.Context, r *findings.Response, req *rest.Request, into any) {
+	err := getJSON(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { r.Sent = time.Now() }}), req, into)
+	r.Received, r.Err = time.Now(), err
+	if apierrors.IsNotFound(err) || err != nil && strings.Contains(err.Error(), "has an earlier version") { // a server's 503 for an agent's 404
+		r.Err = findings.ErrOlder
+	}
+}
+
+// getJSON is not throttled: the client would allow 5 requests a second.
+func getJSON(ctx context.Context, req *rest.Request, into any) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	result := req.Throttle(nil).SetHeader("Accept", "application/json").Do(ctx)
+	body, err := result.Raw()
+	if err != nil {
+		return result.Error()
+	}
+	return json.Unmarshal(body, into)
 }

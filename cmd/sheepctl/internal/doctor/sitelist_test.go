@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/util/cert"
 )
 
+// The server is of an earlier release, and the user may read little.
 func TestSitesOfGateways(t *testing.T) {
 	chain, key, err := cert.GenerateSelfSignedCertKey("shop.example.com", nil, nil)
 	if err != nil {
@@ -22,7 +23,7 @@ func TestSitesOfGateways(t *testing.T) {
 		return fmt.Sprintf(`{"protocol":"HTTPS","port":443,"hostname":%q,"tls":{"certificateRefs":[{"name":%q}]}}`, host, secret)
 	}
 	responses := map[string]string{
-		"ingresses": "{}", "endpointslices": "{}",
+		"v1": "{}", "ingresses": "{}", "endpointslices": "{}",
 		"gateways": `{"items":[{"metadata":{"namespace":"ns","name":"g"},"status":{"addresses":[{"value":"192.0.2.1"}]},"spec":{"listeners":[{"protocol":"TCP"},` +
 			listener("shop.example.com", "readable") + "," + listener("wiki.example.com", "forbidden") + `]}}]}`,
 		"readable": fmt.Sprintf(`{"apiVersion":"v1","kind":"Secret","data":{"tls.crt":%q,"tls.key":%q}}`, base64.StdEncoding.EncodeToString(chain), base64.StdEncoding.EncodeToString(key)),
@@ -36,10 +37,11 @@ func TestSitesOfGateways(t *testing.T) {
 		fmt.Fprint(w, body)
 	}))
 	defer server.Close()
-	sites, err := Sites(t.Context(), &rest.Config{Host: server.URL}, "ns")
-	if err != nil || len(sites) != 2 {
-		t.Fatalf("got %v, %v", sites, err)
+	report, err := Findings(t.Context(), &rest.Config{Host: server.URL}, "ns")
+	if err != nil || len(report.Sites) != 2 || !report.Partial {
+		t.Fatalf("got %+v, %v", report, err)
 	}
+	sites := report.Sites
 	if shop := sites[0]; shop.Certificate == nil || !strings.HasPrefix(shop.Certificate.Issuer, "shop.example.com") || shop.Findings != nil {
 		t.Errorf("got %+v", shop)
 	}

@@ -111,8 +111,11 @@ func runRound(ctx context.Context, cfg Config, round int) (*Report, error) {
 		}
 	}
 	r.phase.Store("cleaning up")
-	ctx = context.WithoutCancel(ctx)
-	return report, errors.Join(err, r.removeCanaries(ctx), r.cleanUp(ctx))
+	err = errors.Join(err, r.removeCanaries(context.WithoutCancel(ctx)), r.cleanUp(context.WithoutCancel(ctx)))
+	if report != nil && report.Outage == "" {
+		r.readFindings(ctx, report)
+	}
+	return report, err
 }
 
 // enter announces a phase.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -52,6 +53,11 @@ type Report struct {
 	maxTargetGap time.Duration
 	// Machines is set if each one was to be lost in turn. Rounds then has their evidence.
 	Machines []Machine `json:"machines,omitempty"`
+
+	// Findings are the cluster's problems after the drill. They do not fail it.
+	Findings []findings.Finding `json:"findings,omitempty"`
+	// FindingsError is why they are not known.
+	FindingsError string `json:"findingsError,omitempty"`
 
 	// Only for the faults unplug and freeze.
 	NodeVerdicts []NodeVerdict `json:"nodeVerdicts,omitempty"`

@@ -142,7 +142,7 @@ func (r *Report) rows() (lines []line) {
 	for _, p := range r.Pods.Unrelated {
 		row("not counted", "%s: %s", p.Name, p.Reason)
 	}
-	return lines
+	return append(lines, r.findingRows()...)
 }
 
 func (t *Target) row() line {

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/dashboard"
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/doctor"
@@ -80,16 +81,8 @@ func routes(cfg Config, s *session, api *upstream, drills *drills) http.Handler 
 		writeJSON(w, map[string]string{"namespace": cfg.Namespace, "cluster": cfg.Name, "user": cfg.User})
 	})
 	private.HandleFunc("GET /local/backups", func(w http.ResponseWriter, r *http.Request) { api.forward(w, r, backup.PathReport) })
-	private.HandleFunc("GET /local/sites", func(w http.ResponseWriter, r *http.Request) {
-		sites, err := doctor.Sites(r.Context(), cfg.API, r.URL.Query().Get("namespace"))
-		if status, ok := errors.AsType[*apierrors.StatusError](err); ok {
-			http.Error(w, err.Error(), int(status.Status().Code))
-		} else if err != nil {
-			http.Error(w, err.Error(), http.StatusBadGateway)
-		} else {
-			writeJSON(w, sites)
-		}
-	})
+	private.HandleFunc("GET "+findings.Path, serveFindings(cfg.API, func(r *findings.Report) any { return r }))
+	private.HandleFunc("GET /local/sites", serveFindings(cfg.API, func(r *findings.Report) any { return r.Sites }))
 	private.HandleFunc("GET /local/status", func(w http.ResponseWriter, r *http.Request) {
 		if result, err := cfg.Cluster.Ask(r.Context()); err == nil {
 			writeJSON(w, result)
@@ -98,7 +91,7 @@ func routes(cfg Config, s *session, api *upstream, drills *drills) http.Handler 
 		}
 	})
 	private.HandleFunc("GET /local/doctor", func(w http.ResponseWriter, r *http.Request) {
-		writeJSON(w, doctor.Examine(r.Context(), cfg.Cluster, io.Discard).Findings)
+		writeJSON(w, doctor.Rows(doctor.Examine(r.Context(), cfg.Cluster, io.Discard)).Findings)
 	})
 	drills.register(private)
 
@@ -109,6 +102,20 @@ func routes(cfg Config, s *session, api *upstream, drills *drills) http.Handler 
 	public.HandleFunc("GET /local/shell", func(w http.ResponseWriter, r *http.Request) { serveShell(w, r, s, cfg.API) })
 	public.Handle("/", s.require(private))
 	return loopbackOnly(dashboard.Handler(sameOriginOnly(http.MaxBytesHandler(public, maxBody))))
+}
+
+// serveFindings responds with a part of the report, also against servers that have none.
+func serveFindings(api *rest.Config, part func(*findings.Report) any) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		report, err := doctor.Findings(r.Context(), api, r.URL.Query().Get("namespace"))
+		if status, ok := errors.AsType[*apierrors.StatusError](err); ok {
+			http.Error(w, err.Error(), int(status.Status().Code))
+		} else if err != nil {
+			http.Error(w, err.Error(), http.StatusBadGateway)
+		} else {
+			writeJSON(w, part(report))
+		}
+	}
 }
 
 func writeJSON(w http.ResponseWriter, v any) {

@@ -16,7 +16,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/token"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 	"github.com/shepherd-project/shepherd/cmd/internal/finding"
@@ -106,9 +108,12 @@ func (h *Host) dataDir(r *finding.Report) {
 		r.Check("filesystem", flag).Add(finding.Unknown, "type, free space and fsync latency were not checked", "make the directory writable first")
 		return
 	}
-	r.DiskSpace(flag, m.FreeBytes)
+	disk := wire.DiskDiagnosis{FreeBytes: m.FreeBytes}
 	if h.Server {
-		r.Fsync(flag, m.MedianSync, m.WorstSync)
+		disk.MedianSync, disk.WorstSync = max(m.MedianSync, 1), m.WorstSync
+	}
+	for _, f := range findings.JudgeDisk(flag, disk) {
+		r.Check(f.Check, f.Subject).Add(finding.Status(f.Status), f.Message, f.Remedy)
 	}
 	const remedy = "put --data-dir on a local disk with ext4 or XFS"
 	var stat unix.Statfs_t

@@ -1,0 +1,122 @@
+package findings
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+const (
+	// manualBackupAge is how old the last backup may be without a schedule.
+	manualBackupAge = 7 * day
+	// Two kinds of backup targets: a server's data directory, and the directory of its own settings.
+	kindLocal, kindFlags = "local", "backup-dir"
+)
+
+// backupSchedule judges the cluster's schedule, and returns false if there is none. saved says that somebody has
+// downloaded a backup lately.
+func (v *verdict) backupSchedule(saved bool) bool {
+	r, c := v.Backups, v.check("backup", "cluster")
+	switch err := v.Missing["backups"]; {
+	case apierrors.IsForbidden(err): // roles from earlier releases do not name the path
+		c.add(Warning, "you may not read the backup schedule", "ask for the permission to get /shepherd/v1/backups")
+		return true
+	case err != nil:
+		c.add(Unknown, "the schedule was not checked: "+err.Error(), "run `sheepctl backup schedule`")
+		return true
+	case r == nil:
+		return false
+	}
+	failure := ""
+	for _, p := range r.Problems {
+		status := Warning
+		if p.Failed {
+			status = Failed
+		}
+		// backups judges --backup-dir, also for earlier releases.
+		if p.Kind != kindFlags {
+			f := v.check("backup", p.Subject).variant(p.Kind).add(status, p.Message, p.Remedy)
+			if p.Failed {
+				failure = f.Key
+			}
+		}
+	}
+	if r.Schedule.Interval == 0 {
+		return false
+	}
+	elsewhere := saved || r.Schedule.Target != "" || len(v.servers) > 1 || slices.ContainsFunc(r.Targets, func(t backupTarget) bool { return t.Kind == kindFlags })
+	good := func(t backupTarget) bool {
+		return !t.Newest.IsZero() && !t.Overdue && t.Kind != kindFlags && (t.Kind != kindLocal || r.Schedule.Target == "")
+	}
+	switch {
+	case !slices.ContainsFunc(r.Targets, good):
+		c.add(Warning, "scheduled "+r.Summary, "run `sheepctl backup now`, which says what fails").CausedBy = failure
+	case !elsewhere:
+		c.variant("place").add(Warning, "the backups are only on the disk of the only server", "add a target with `sheepctl backup schedule --to`, or run `sheepctl backup save FILE` on another machine")
+	default:
+		c.ok("scheduled " + r.Summary)
+	}
+	return true
+}
+
+func (v *verdict) backups() {
+	if len(v.Responses) == 0 {
+		return
+	}
+	var scheduled, downloaded time.Time
+	var interval time.Duration
+	var silent, unscheduled []string
+	for _, s := range v.servers {
+		b := s.Server.Backup
+		if b.Error != "" && !slices.ContainsFunc(s.Server.Inputs(), func(in wire.InputDiagnosis) bool { return in.Message == b.Error }) {
+			v.check("backup", s.subject).add(Failed, b.Error, "check that --backup-dir is mounted and readable")
+		}
+		if !s.responded() || b.Error != "" {
+			silent = append(silent, s.subject)
+		} else if b.Interval == 0 {
+			unscheduled = append(unscheduled, s.subject)
+		}
+		interval, scheduled, downloaded = max(interval, b.Interval), later(scheduled, b.Scheduled), later(downloaded, b.Downloaded)
+	}
+	if v.backupSchedule(v.clusterTime().Sub(downloaded) <= manualBackupAge) && interval == 0 {
+		return
+	}
+	last, limit, kind, status := downloaded, manualBackupAge, "downloaded", Warning
+	remedy := "turn scheduled backups on with `sheepctl backup schedule --interval 6h`, or run `sheepctl backup save FILE`"
+	if interval > 0 {
+		last, limit, kind, status = scheduled, 2*interval+time.Minute, "scheduled", Failed
+		remedy = "the leader's log says why scheduled backups fail; meanwhile run `sheepctl backup save FILE`"
+	}
+	c, age := v.check("backup", "cluster"), max(v.clusterTime().Sub(last), 0)
+	text := fmt.Sprintf("the last %s backup is %v old", kind, age.Round(time.Second))
+	if last.IsZero() {
+		text = "no " + kind + " backup is known"
+	}
+	switch {
+	case age <= limit:
+		c.ok(text)
+	case len(silent) > 0:
+		c.add(Unknown, text+", but "+some(silent)+" could not tell", remedy).CausedBy = v.firstDownServer()
+	default:
+		c.add(status, text, remedy)
+	}
+	if interval == 0 && age <= limit && v.Backups != nil {
+		c.variant("off").add(Warning, "the cluster makes no scheduled backups", "turn them on with `sheepctl backup schedule --interval 6h`")
+	}
+	if interval > 0 && len(unscheduled) > 0 {
+		c.variant("servers").add(Warning, "no backups go to --backup-dir while one of these leads: "+some(unscheduled),
+			"replace the servers' backup settings by `sheepctl backup schedule --to DIR`, which all servers follow")
+	}
+	v.backupMounts()
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}

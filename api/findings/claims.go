@@ -1,0 +1,52 @@
+package findings
+
+import (
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/component-helpers/storage/volume"
+	"k8s.io/utils/ptr"
+)
+
+const claimCheck, claimResource = "claim", "persistentvolumeclaims"
+
+func (v *verdict) isPending(claim name) bool {
+	c := byName(&v.claims, v.Claims)[claim]
+	return c != nil && c.Status.Phase == corev1.ClaimPending
+}
+
+// allClaims finds those that stay Pending, or have lost their volume.
+func (v *verdict) allClaims() {
+	if v.lacks([]string{claimResource}, claimCheck) {
+		return
+	}
+	for _, claim := range v.Claims {
+		c := v.checkObject(claimCheck, claimResource, claim.Namespace, claim.Name)
+		switch {
+		case claim.DeletionTimestamp != nil:
+		case claim.Status.Phase == corev1.ClaimLost:
+			c.add(Failed, "its volume "+claim.Spec.VolumeName+" no longer exists", "create the PersistentVolume again, or restore the claim from a backup").Effect = "no pod can mount it"
+		case claim.Status.Phase == corev1.ClaimPending && v.age(claim) >= pendingGrace:
+			v.pendingClaim(c, claim)
+		}
+	}
+}
+
+func (v *verdict) pendingClaim(c check, claim *corev1.PersistentVolumeClaim) {
+	className, reason := ptr.Deref(claim.Spec.StorageClassName, ""), v.latestWarning(claim.UID)
+	remedy := fmt.Sprintf("check its size, access modes and StorageClass with `sheepctl describe pvc %s -n %s`", claim.Name, claim.Namespace)
+	i := slices.IndexFunc(v.StorageClasses, func(class *storagev1.StorageClass) bool { return class.Name == className })
+	mayWait := v.Missing["storageclasses"] != nil || i >= 0 && ptr.Deref(v.StorageClasses[i].VolumeBindingMode, "") == storagev1.VolumeBindingWaitForFirstConsumer
+	node := claim.Annotations[volume.AnnSelectedNode]
+	switch {
+	case mayWait && node == "" && reason == "" && claim.Spec.VolumeName == "":
+		return // it waits for its first pod, as it should
+	case i < 0 && className != "" && !mayWait:
+		reason, remedy = "there is no StorageClass "+className, "create that class, or create the claim again with one that `sheepctl get storageclasses` lists"
+	case reason == "":
+		reason = "no volume matches it, and none was provisioned"
+	}
+	c.causedBy(v.downKey(node)).add(Warning, "it is still Pending: "+reason, remedy).Effect = "no pod that mounts it can start"
+}

@@ -1,0 +1,33 @@
+package findings
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// JudgeDisk is the part of Judge that also serves a machine that is not in a cluster yet. It leaves out
+// the check fsync if that was not measured.
+func JudgeDisk(subject string, d wire.DiskDiagnosis) (found []Finding) {
+	add := func(check string, failed, warning bool, message, remedy string) {
+		f := Finding{Check: check, Subject: subject, Status: OK, Message: message}
+		if failed {
+			f.Status, f.Remedy = Failed, remedy
+		} else if warning {
+			f.Status, f.Remedy = Warning, remedy
+		}
+		found = append(found, f)
+	}
+	if d.Error != "" {
+		add("fsync", true, false, d.Error, "check that the disk of --data-dir is writable and not full: df; dmesg")
+		return found
+	}
+	if d.MedianSync > 0 { // each write waits for it, and Raft's timeouts are 500 ms
+		add("fsync", d.MedianSync > 250*time.Millisecond, d.MedianSync > 10*time.Millisecond || d.WorstSync > 250*time.Millisecond,
+			fmt.Sprintf("fsync takes %v (median), %v at worst", d.MedianSync.Round(time.Microsecond), d.WorstSync.Round(time.Microsecond)),
+			"put --data-dir on an SSD that no busy workload shares")
+	}
+	add("disk-space", d.FreeBytes < 128<<20, d.FreeBytes < 2<<30, fmt.Sprintf("%d MiB free", d.FreeBytes>>20), "free some space, or move --data-dir to a larger disk")
+	return found
+}

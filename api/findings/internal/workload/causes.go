@@ -1,0 +1,315 @@
+package workload
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+const (
+	// placementGrace covers the moment in which every new claim is unbound.
+	placementGrace = 5 * time.Second
+	// A container that is ready still counts as crashing if it has restarted this often, and has run for less than stableAfter.
+	crashRestarts = 2
+	stableAfter   = time.Minute
+	// longRun is a run whose end, as by a reboot, does not make the next run suspect.
+	longRun = 10 * time.Minute
+	// maxDetail limits the text that is kept of a message, in bytes.
+	maxDetail = 1024
+)
+
+// The reasons of the events that explain a problem.
+const (
+	failedCreate  = "FailedCreate"
+	failedSandbox = "FailedCreatePodSandBox"
+	probeFailed   = "Unhealthy"
+)
+
+var (
+	setupReasons   = []string{"FailedMount", "FailedAttachVolume", failedCreate, failedSandbox}
+	claimReasons   = []string{"ProvisioningFailed", "FailedBinding"}
+	tellingReasons = slices.Concat(setupReasons, claimReasons, []string{probeFailed})
+)
+
+// stage is what a pod's own status shows. A higher one explains more.
+type stage int
+
+const (
+	terminating stage = iota
+	ended
+	probing // it runs, but is not ready
+	creating
+	onLostNode
+	unscheduled
+	crashing
+	misconfigured
+	pulling
+)
+
+// symptom is what is kept of a pod that is not well.
+type symptom struct {
+	stage     stage
+	pod, node string
+	uid       types.UID
+	created   time.Time
+	container string
+	detail    string
+	claims    []string // by claimKey
+	ready     bool     // for now, between crashes
+	ended     bool
+	oom       bool
+	previous  bool // the telling log is that of the previous run
+	overdue   bool // it has had the time to start
+}
+
+func (a *symptom) outranks(b *symptom) bool {
+	switch {
+	case a.overdue != b.overdue && max(a.stage, b.stage) <= unscheduled:
+		return a.overdue
+	case a.stage != b.stage:
+		return a.stage > b.stage
+	}
+	return a.created.After(b.created) == a.ended // the latest attempt of a Job; otherwise the longest wait
+}
+
+// symptomOf returns nil for a pod that is ready and stable, or has succeeded.
+func (s *survey) symptomOf(p *corev1.Pod) *symptom {
+	m, status := &p.ObjectMeta, &p.Status
+	y := &symptom{pod: m.Name, node: p.Spec.NodeName, uid: m.UID, created: m.CreationTimestamp.Time, overdue: s.now.Sub(m.CreationTimestamp.Time) > grace(p)}
+	ready, placed := conditionOf(p, corev1.PodReady), conditionOf(p, corev1.PodScheduled)
+	switch {
+	case status.Phase == corev1.PodSucceeded:
+		return nil
+	case m.DeletionTimestamp != nil:
+		y.stage, y.overdue = terminating, s.unreachable[y.node] || s.now.Sub(m.DeletionTimestamp.Time) > startGrace
+	case status.Phase == corev1.PodFailed:
+		y.readContainers(status, s.now)
+		if y.stage, y.ended, y.overdue = ended, true, true; status.Reason != "" || y.detail == "" {
+			y.detail = join(status.Reason, status.Message, "the pod has failed")
+		}
+	case s.unreachable[y.node] || ready.Reason == "NodeNotReady":
+		y.stage, y.overdue = onLostNode, true
+	case y.node == "":
+		y.stage, y.detail = unscheduled, placed.Message
+		y.overdue = y.overdue || placed.Reason == corev1.PodReasonUnschedulable && s.now.Sub(m.CreationTimestamp.Time) >= placementGrace
+	default:
+		y.stage, y.detail, y.ready = probing, ready.Message, ready.Status == corev1.ConditionTrue
+		if status.Phase != corev1.PodRunning {
+			y.stage = creating
+		}
+		y.readContainers(status, s.now)
+		if y.ready && y.stage == probing {
+			return nil
+		}
+	}
+	y.detail = clip(y.detail)
+	for _, v := range p.Spec.Volumes {
+		if source := v.PersistentVolumeClaim; source != nil {
+			y.claims = append(y.claims, claimKey(m.Namespace, source.ClaimName))
+		}
+	}
+	return y
+}
+
+func conditionOf(p *corev1.Pod, t corev1.PodConditionType) corev1.PodCondition {
+	for _, c := range p.Status.Conditions {
+		if c.Type == t {
+			return c
+		}
+	}
+	return corev1.PodCondition{}
+}
+
+// lastChange is when the pod was created, ended or is to be deleted, whichever is last.
+func lastChange(p *corev1.Pod) time.Time {
+	last := p.CreationTimestamp.Time
+	if p.DeletionTimestamp != nil {
+		last = later(last, p.DeletionTimestamp.Time)
+	}
+	if p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed {
+		return last
+	}
+	for _, c := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
+		if c.State.Terminated != nil {
+			last = later(last, c.State.Terminated.FinishedAt.Time)
+		}
+	}
+	return last
+}
+
+// grace is startGrace and the time that the pod's probes allow for its start.
+func grace(p *corev1.Pod) time.Duration {
+	var seconds int64
+	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
+		if c.ReadinessProbe != nil {
+			seconds = max(seconds, int64(c.ReadinessProbe.InitialDelaySeconds))
+		}
+		if start := c.StartupProbe; start != nil {
+			seconds = max(seconds, int64(start.InitialDelaySeconds)+int64(start.FailureThreshold)*int64(start.PeriodSeconds))
+		}
+	}
+	return startGrace + time.Duration(min(seconds, 24*3600))*time.Second
+}
+
+// readContainers raises the stage to that of the worst container.
+func (y *symptom) readContainers(status *corev1.PodStatus, now time.Time) {
+	for _, c := range slices.Concat(status.InitContainerStatuses, status.ContainerStatuses) {
+		var waiting corev1.ContainerStateWaiting
+		if c.State.Waiting != nil {
+			waiting = *c.State.Waiting
+		}
+		exit, previous := c.State.Terminated, false
+		if exit == nil {
+			exit, previous = c.LastTerminationState.Terminated, true
+		}
+		unstable := c.State.Running != nil && c.RestartCount >= crashRestarts && now.Sub(c.State.Running.StartedAt.Time) < stableAfter
+		recovering := previous && exit != nil && !exit.StartedAt.IsZero() && exit.FinishedAt.Sub(exit.StartedAt.Time) > longRun
+		found, detail := terminating, join(waiting.Message, "", waiting.Reason)
+		switch {
+		case strings.Contains(waiting.Reason, "Image"):
+			found = pulling
+		case strings.HasPrefix(waiting.Reason, "CreateContainer"):
+			found = misconfigured
+		case exit != nil && (waiting.Reason == "CrashLoopBackOff" || !recovering && (unstable || c.State.Running == nil && exit.ExitCode != 0)):
+			found, detail = crashing, describeExit(&c, exit)
+		}
+		if found > y.stage {
+			y.stage, y.container, y.detail, y.previous = found, c.Name, detail, previous
+			y.oom = found == crashing && exit.Reason == "OOMKilled"
+		}
+	}
+}
+
+func describeExit(c *corev1.ContainerStatus, exit *corev1.ContainerStateTerminated) string {
+	text := fmt.Sprintf("container %s exited with code %d", c.Name, exit.ExitCode)
+	if exit.Reason != "" && exit.Reason != "Error" && exit.Reason != "Completed" {
+		text += " (" + exit.Reason + ")"
+	}
+	if c.RestartCount > 1 {
+		text += fmt.Sprintf(" after %d restarts", c.RestartCount)
+	}
+	return join(text, strings.TrimSpace(exit.Message), "")
+}
+
+var missingConfig = regexp.MustCompile(`(?i)\b(configmap|secret)s?\b`)
+
+// explain combines a symptom with the warnings about its pod and claims. It returns nil for a normal start.
+func (s *survey) explain(namespace string, y *symptom) *Cause {
+	cause := func(reason, detail, remedy string) *Cause { return &Cause{reason, detail, remedy, y.pod} }
+	events := "read the pod's events with `" + command("describe pod", namespace, y.pod) + "`"
+	logs := command("logs", namespace, y.pod)
+	if y.container != "" {
+		logs += " -c " + y.container
+	}
+	if y.previous {
+		logs += " --previous"
+	}
+	const configRemedy = "create the ConfigMap, Secret or key that the message names, or correct the pod's settings"
+	volumeRemedy := "check the volume, its claim and the StorageClass with `" + command("describe pvc", namespace, "") + "`"
+	_, probe := s.latest(string(y.uid), probeFailed)
+	setup, failure := s.latest(string(y.uid), setupReasons...)
+	settled := s.now.Sub(y.created) >= placementGrace
+
+	switch {
+	case y.stage == pulling:
+		return cause("Image pull fails", y.detail, "check the image name and pull secret, or import the image with `sheepctl image import`")
+	case y.stage == misconfigured:
+		return cause("Configuration error", y.detail, configRemedy)
+	case y.oom:
+		return cause("Out of memory", y.detail, "raise the container's memory limit, or make the program use less")
+	case y.stage == crashing && s.now.Sub(probe.at) < eventLife && !strings.HasPrefix(strings.ToLower(probe.message), "readiness") && probe.message != "":
+		return cause("Container crashes", y.detail+"; "+probe.message, "check the probe, and read the log with `"+logs+"`")
+	case y.stage == crashing:
+		return cause("Container crashes", y.detail, "read the log with `"+logs+"`")
+	case y.stage == ended && y.container != "":
+		return cause("Pod failed", y.detail, "read the log with `"+logs+"`")
+	case y.stage == ended:
+		return cause("Pod failed", y.detail, events)
+	case y.stage == onLostNode, y.stage == terminating && s.unreachable[y.node]:
+		return cause("Node is down", "its node "+y.node+" is not ready", "bring the node back, or wait until its pods are replaced on other nodes")
+	case y.stage == creating && settled && setup == failedSandbox:
+		return cause("Pod setup fails", failure.message, "check the node "+y.node+" with `sheepctl doctor`")
+	case y.stage == creating && settled && setup != "" && missingConfig.MatchString(failure.message):
+		return cause("Configuration error", failure.message, configRemedy)
+	case y.stage == creating && settled && setup != "":
+		return cause("Volume not available", failure.message+s.claimProblem(y), volumeRemedy)
+	case !y.overdue:
+		return nil
+	case y.stage == unscheduled && strings.Contains(strings.ToLower(y.detail), "volume"):
+		return cause("Volume not available", strings.TrimSuffix(y.detail, ".")+s.claimProblem(y), volumeRemedy)
+	case y.stage == unscheduled && y.detail != "":
+		return cause("Cannot be scheduled", y.detail, "add or uncordon a node, lower the pod's requests, or correct its node selector, affinity, tolerations or scheduling gates")
+	case y.stage == unscheduled:
+		return cause("Cannot be scheduled", "no scheduler has looked at the pod", "check the pod's schedulerName; "+events)
+	case y.stage == terminating:
+		return cause("Pod does not terminate", "pod "+y.pod+" is still being deleted, and has no replacement", "check its node "+y.node+" and its finalizers; "+events)
+	case y.stage == creating:
+		return cause("Slow start", join("the pod has not started after "+s.now.Sub(y.created).Round(time.Second).String(), y.detail, ""), events)
+	case probe.message != "":
+		return cause("Not ready", probe.message, "check the probe, and read the log with `"+logs+"`")
+	}
+	return cause("Not ready", join(y.detail, "", "the pod runs, but is not ready"), events)
+}
+
+// claimProblem returns the first warning about the pod's claims, as a clause to append.
+func (s *survey) claimProblem(y *symptom) string {
+	for _, key := range y.claims {
+		if reason, w := s.latest(key, claimReasons...); reason != "" {
+			return "; claim " + key + ": " + w.message
+		}
+	}
+	return ""
+}
+
+// denialPrefix is what the API and the controllers put before the reason of a refusal.
+var denialPrefix = regexp.MustCompile(`^(Error creating( job)?: )?(\S+ "[^"]*" is forbidden: )?(Internal error occurred: )?`)
+
+// denialCause classifies the message with which admission refused a pod, claim or Job.
+func denialCause(t *tally, message string) *Cause {
+	detail := denialPrefix.ReplaceAllString(message, "")
+	cause := func(reason, remedy string) *Cause { return &Cause{Reason: reason, Detail: detail, Remedy: remedy} }
+	account, noAccount := strings.CutPrefix(detail, "error looking up service account "+t.Namespace+"/")
+	switch {
+	case noAccount:
+		account, _, _ = strings.Cut(account, ":")
+		return cause("ServiceAccount is missing", "create it with `"+command("create serviceaccount", t.Namespace, account)+"`, or correct serviceAccountName")
+	case strings.Contains(detail, "failed calling webhook"):
+		return cause("Webhook fails", "repair the webhook's Service and pods, or remove its configuration")
+	case strings.Contains(detail, "admission webhook"):
+		return cause("Denied by a webhook", "change the pod template as the webhook demands, or change the webhook's rules")
+	case strings.Contains(detail, "exceeded quota"):
+		return cause("Quota exceeded", "raise the quota, or lower the requests or replicas; see `"+command("describe quota", t.Namespace, "")+"`")
+	case strings.Contains(detail, "failed quota"):
+		return cause("Denied by a quota", "give every container the requests and limits that the quota counts")
+	case strings.Contains(detail, "PodSecurity"):
+		return cause("Denied by Pod Security", "change the pod's securityContext, or the namespace's pod-security.kubernetes.io/enforce label")
+	}
+	return cause("Creation is denied", "correct the template, or the policy that the message names; "+t.describe())
+}
+
+func command(verb, namespace, name string) string {
+	return strings.TrimSpace("sheepctl "+verb+" "+name) + " -n " + namespace
+}
+
+// join returns "first: second", the one that is not empty, or else the fallback.
+func join(first, second, fallback string) string {
+	switch {
+	case first != "" && second != "":
+		return first + ": " + second
+	case first+second != "":
+		return first + second
+	}
+	return fallback
+}
+
+func clip(text string) string {
+	if len(text) <= maxDetail {
+		return text
+	}
+	return strings.ToValidUTF8(text[:maxDetail], "") + "…"
+}

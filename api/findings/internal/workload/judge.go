@@ -1,0 +1,323 @@
+package workload
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+const (
+	// startGrace is how long a workload may lack pods, or a pod be unready, without an error to show for it.
+	startGrace = time.Minute
+	// eventLife is how long a controller's warning counts. Controllers renew it every five minutes.
+	eventLife = 6 * time.Minute
+)
+
+// Two of the reasons why a workload needs no pods.
+const (
+	completed = "it has completed"
+	scheduled = "it waits for its next run"
+)
+
+// survey accumulates the evidence. Controllers must be added before pods, and pods before events.
+type survey struct {
+	now         time.Time
+	all         []*tally
+	byUID       map[types.UID]*tally // a Deployment's ReplicaSets lead to the Deployment
+	single      map[types.UID]*tally // pods without a known controller that are not well
+	unreachable map[string]bool      // by node
+	warnings    map[string]warnings  // by the UID of a tally or pod, or by claimKey
+}
+
+// tally is what is known of one workload.
+type tally struct {
+	Workload
+	uid     types.UID
+	created time.Time
+	changed time.Time // when it last had a reason to create pods
+	pods    int       // that have not ended and are not being deleted
+	symptom *symptom  // of its most telling pod
+	denial  string    // why its pods cannot be created
+	failure string    // why a Job has failed, or a rollout has timed out
+	idle    string    // why it needs no pods
+
+	cron          *tally // the CronJob of a Job
+	newest, ended *tally // a CronJob's latest Job, and the latest that has ended
+}
+
+// warnings are the latest warning events about one object, by reason.
+type warnings map[string]warning
+
+type warning struct {
+	message string
+	at      time.Time
+}
+
+func newTally(kind string, m *metadata) *tally {
+	return &tally{
+		Workload: Workload{Kind: kind, Resource: ResourceOf(kind), Namespace: m.Namespace, Name: m.Name},
+		uid:      m.UID, created: m.CreationTimestamp, changed: m.CreationTimestamp,
+	}
+}
+
+func (s *survey) addController(c *Controller) {
+	owner := s.byUID[ownerOf(c.Metadata.OwnerReferences)]
+	if owner != nil && owner.Kind == "Deployment" {
+		s.byUID[c.Metadata.UID] = owner
+		return
+	}
+	t := newTally(c.Kind, &c.Metadata)
+	s.byUID[t.uid], s.all = t, append(s.all, t)
+	switch t.Desired = c.Spec.Replicas; c.Kind {
+	case "Job":
+		t.Desired = 1 // one running pod is progress; judgeRun adds the others
+	case "CronJob":
+		t.idle = scheduled
+	case "DaemonSet":
+		if t.Desired = c.Status.DesiredNumberScheduled; t.Desired == 0 {
+			t.idle = "it matches no node"
+		}
+	default:
+		if t.Desired == 0 {
+			t.idle = "it is scaled to zero"
+		}
+	}
+	if c.Spec.Suspend {
+		t.idle = "it is suspended"
+	}
+	t.readConditions(c.Status.Conditions)
+	if !c.Metadata.DeletionTimestamp.IsZero() {
+		t.idle = "it is being deleted"
+	}
+	if owner != nil && owner.Kind == "CronJob" {
+		t.cron = owner
+		if owner.newest == nil || t.created.After(owner.newest.created) {
+			owner.newest = t
+		}
+		if (t.failure != "" || t.idle == completed) && (owner.ended == nil || t.created.After(owner.ended.created)) {
+			owner.ended = t
+		}
+	}
+}
+
+func (t *tally) readConditions(conditions []condition) {
+	for _, c := range conditions {
+		switch c.Type + "=" + c.Status {
+		case "ReplicaFailure=True":
+			t.denial = clip(c.Message)
+		case "Progressing=False", "Failed=True":
+			t.failure = clip(cmp.Or(c.Message, c.Reason, "no reason was recorded"))
+		case "Complete=True":
+			t.idle = completed
+		}
+		t.changed = later(t.changed, c.LastUpdateTime)
+	}
+}
+
+func (s *survey) addPod(p *corev1.Pod) {
+	t, found := s.byUID[ownerOf(p.OwnerReferences)], s.symptomOf(p)
+	deleted, phase := p.DeletionTimestamp != nil, p.Status.Phase
+	if t == nil {
+		if found == nil || deleted {
+			return
+		}
+		t = newTally("Pod", &metadata{Name: p.Name, Namespace: p.Namespace, UID: p.UID, CreationTimestamp: p.CreationTimestamp.Time})
+		s.single[p.UID] = t
+		t.Desired, s.all = 1, append(s.all, t)
+		if phase == corev1.PodFailed {
+			t.failure = found.detail
+		}
+	}
+	t.changed = later(t.changed, lastChange(p))
+	if !deleted && phase != corev1.PodFailed && phase != corev1.PodSucceeded {
+		if t.pods++; found == nil || found.ready {
+			t.Ready++
+		}
+	}
+	switch {
+	case found == nil:
+	case found.ended && t.Kind != "Job" && t.Kind != "Pod" && s.now.Sub(lastChange(p)) > startGrace: // long since replaced
+	case t.symptom == nil || found.outranks(t.symptom):
+		t.symptom = found
+	}
+}
+
+// wantEvents chooses the objects whose warnings may explain a problem.
+func (s *survey) wantEvents() {
+	for _, t := range s.all {
+		if t.Kind == "CronJob" || t.idle == "" && t.pods < t.Desired {
+			s.warnings[string(t.uid)] = warnings{}
+		}
+		if t.symptom != nil {
+			for _, key := range append(t.symptom.claims, string(t.symptom.uid)) {
+				s.warnings[key] = warnings{}
+			}
+		}
+	}
+}
+
+func claimKey(namespace, name string) string { return namespace + "/" + name }
+
+func (s *survey) addEvent(e *corev1.Event) {
+	key := string(e.InvolvedObject.UID)
+	if e.InvolvedObject.Kind == "PersistentVolumeClaim" {
+		key = claimKey(e.InvolvedObject.Namespace, e.InvolvedObject.Name)
+	}
+	if known, at := s.warnings[key], later(e.LastTimestamp.Time, e.EventTime.Time); known != nil && slices.Contains(tellingReasons, e.Reason) && !at.Before(known[e.Reason].at) {
+		known[e.Reason] = warning{clip(e.Message), at}
+	}
+}
+
+// latest returns the newest warning about an object that has one of the reasons.
+func (s *survey) latest(key string, reasons ...string) (reason string, w warning) {
+	for _, r := range reasons {
+		if candidate, ok := s.warnings[key][r]; ok && (reason == "" || candidate.at.After(w.at)) {
+			reason, w = r, candidate
+		}
+	}
+	return reason, w
+}
+
+func (s *survey) judge() []Workload {
+	for _, t := range slices.Backward(s.all) { // Jobs before their CronJobs
+		switch {
+		case t.Kind == "CronJob":
+			s.judgeCronJob(t)
+		case t.idle != "":
+			t.Health, t.Summary, t.Ready, t.Desired = Idle, t.idle, 0, 0
+		case t.Kind == "Job" || t.Kind == "Pod":
+			s.judgeRun(t)
+		default:
+			s.judgeReplicas(t)
+		}
+	}
+	workloads := []Workload{}
+	for _, t := range s.all {
+		if t.cron == nil && (t.Kind != "Pod" || t.Cause != nil) {
+			workloads = append(workloads, t.Workload)
+		}
+	}
+	order := []Health{Down, Degraded, Failed, Starting, Healthy, Idle}
+	slices.SortFunc(workloads, func(a, b Workload) int {
+		return cmp.Or(slices.Index(order, a.Health)-slices.Index(order, b.Health),
+			cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind))
+	})
+	return workloads
+}
+
+// judgeReplicas judges a workload that keeps a number of pods ready.
+func (s *survey) judgeReplicas(t *tally) {
+	t.Cause, t.Missing = s.causeOf(t), max(t.Desired-t.pods, 0)
+	t.Summary = fmt.Sprintf("%d of %d pods are ready", t.Ready, t.Desired)
+	if t.Desired == 1 && t.Ready == 0 {
+		t.Summary = "its pod is not ready"
+	} else if t.Desired == 1 {
+		t.Summary = "its pod is ready"
+	}
+	switch {
+	case t.Cause == nil && t.Ready >= t.Desired:
+		t.Health = Healthy
+	case t.Cause == nil:
+		t.Health = Starting
+	case t.Ready == 0:
+		t.Health = Down
+	default:
+		t.Health = Degraded
+		if t.Ready >= t.Desired && t.Kind == "Deployment" && (t.symptom == nil || !t.symptom.ready) {
+			t.Summary += ", but its rollout is stuck"
+		}
+	}
+}
+
+// judgeRun judges a Job or a single pod.
+func (s *survey) judgeRun(t *tally) {
+	t.Desired = max(t.Desired, t.pods)
+	if t.failure != "" {
+		t.Health, t.Summary, t.Cause = Failed, "it has failed", s.causeOfFailure(t)
+		return
+	}
+	s.judgeReplicas(t)
+	if t.Cause != nil && t.symptom != nil && t.symptom.ended {
+		t.Health, t.Summary = Degraded, "it retries after a failed pod"
+	}
+}
+
+// judgeCronJob goes by its latest Job. A failure counts until a later Job has completed.
+func (s *survey) judgeCronJob(t *tally) {
+	_, denied := s.latest(string(t.uid), failedCreate)
+	adopt := func(job *tally) {
+		t.Health, t.Ready, t.Desired, t.Cause = job.Health, job.Ready, job.Desired, job.Cause
+		t.Summary = fmt.Sprintf("Job %s: %s", job.Name, job.Summary)
+	}
+	switch active := t.idle == scheduled; {
+	case active && s.now.Sub(denied.at) < eventLife && (t.newest == nil || denied.at.After(t.newest.created)):
+		t.Health, t.Summary, t.Cause = Down, "it cannot create its Job", denialCause(t, denied.message)
+	case t.newest != nil && t.newest.Cause != nil && (active || t.newest.Health != Failed):
+		adopt(t.newest)
+	case active && t.ended != nil && t.ended.Health == Failed:
+		adopt(t.ended)
+	case t.newest != nil && t.newest.Health != Idle && t.newest.Health != Failed:
+		adopt(t.newest)
+	default:
+		t.Health, t.Summary = Idle, t.idle
+	}
+}
+
+// causeOf returns nil if nothing is wrong yet.
+func (s *survey) causeOf(t *tally) *Cause {
+	var ofPod *Cause
+	if t.symptom != nil {
+		ofPod = s.explain(t.Namespace, t.symptom)
+	}
+	if ofPod != nil && t.symptom.stage == onLostNode && t.Ready >= t.Desired { // it has been replaced
+		ofPod = nil
+	}
+	if ofPod != nil && t.symptom.stage > ended {
+		return ofPod
+	}
+	if t.denial != "" {
+		return denialCause(t, t.denial)
+	}
+	// An event outlives its problem. A pod that started after it shows that the problem has passed.
+	if _, denied := s.latest(string(t.uid), failedCreate); s.now.Sub(denied.at) < eventLife && (t.Ready == t.pods || !denied.at.Before(t.changed)) {
+		return denialCause(t, denied.message)
+	}
+	switch {
+	case ofPod != nil && t.symptom.ended && t.Ready < t.Desired && (t.Ready == 0 || t.Kind != "Job"),
+		ofPod != nil && t.symptom.stage == terminating && t.pods < t.Desired:
+		return ofPod
+	case t.failure != "":
+		return &Cause{Reason: "Rollout timed out", Detail: t.failure, Remedy: t.describe() + "; to go back, run `" + command("rollout undo", t.Namespace, "deployment/"+t.Name) + "`"}
+	case t.Ready < t.Desired && t.Ready == t.pods && s.now.Sub(t.changed) > startGrace:
+		return &Cause{Reason: "Pods are missing", Detail: "its controller has not created them, and has reported no error", Remedy: t.describe()}
+	}
+	return nil
+}
+
+func (s *survey) causeOfFailure(t *tally) *Cause {
+	if t.symptom != nil {
+		if cause := s.explain(t.Namespace, t.symptom); cause != nil {
+			if t.Kind == "Job" {
+				cause.Detail = strings.TrimSuffix(t.failure, ".") + "; " + cause.Detail
+			}
+			return cause
+		}
+	}
+	return &Cause{Reason: "Job failed", Detail: t.failure, Remedy: t.describe()}
+}
+
+func (t *tally) describe() string {
+	return "read its events with `" + command("describe "+strings.ToLower(t.Kind), t.Namespace, t.Name) + "`"
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}

@@ -1,0 +1,232 @@
+package findings
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
+	"github.com/shepherd-project/shepherd/api/lbstatus"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// lossKinds has the worst first.
+var lossKinds = []string{"volume", "quorum", "image", "capacity", "pinned", "replica", "address"}
+
+// costs are the machines by name. A server and a node with one name are one machine.
+type costs map[string]*Machine
+
+func (c costs) add(machine, kind, subject string, lasting bool, format string, args ...any) {
+	if m := c[machine]; m != nil {
+		m.Losses = append(m.Losses, Loss{Kind: kind, Subject: subject, Lasting: lasting, Message: fmt.Sprintf(format, args...)})
+	}
+}
+
+// allMachines works out what the loss of each one costs. It adds no findings: most clusters accept some.
+func (v *verdict) allMachines() {
+	c := costs{}
+	for _, n := range v.nodes {
+		c[n.object.Name] = &Machine{Name: n.object.Name, Node: true, Down: n.down}
+	}
+	voters, healthy := v.voters()
+	for _, s := range v.servers {
+		if c[s.Name] == nil {
+			c[s.Name] = &Machine{Name: s.Name, Down: s.down}
+		}
+		c[s.Name].Server = true
+		if s.Healthy && s.Role != wire.RoleNonvoter && healthy-1 <= voters/2 {
+			c.add(s.Name, "quorum", "cluster", true, "the servers lose their quorum, so %s", noLeaderEffect)
+		}
+	}
+	v.costOfReplicas(c, v.costOfVolumes(c))
+	v.costOfAddresses(c)
+	for node, images := range v.soleImages {
+		c.add(node, "image", "image/"+images[0], true, "it has the only copy of the imported image(s) %s", some(images))
+	}
+	for _, s := range v.shortages {
+		c.add(s.Node, "capacity", "node/"+s.Node, true, "%d pod(s) of %s fit on no other node", s.Pods, some(s.Workloads))
+	}
+	for _, m := range c {
+		slices.SortFunc(m.Losses, compareLosses)
+		m.Losses = orEmpty(m.Losses)
+		v.machines = append(v.machines, *m)
+	}
+	slices.SortFunc(v.machines, func(a, b Machine) int {
+		return cmp.Or(weight(a.Losses)-weight(b.Losses), cmp.Compare(a.Name, b.Name))
+	})
+}
+
+func compareLosses(a, b Loss) int {
+	return cmp.Or(weight([]Loss{a})-weight([]Loss{b}), cmp.Compare(a.Subject, b.Subject), cmp.Compare(a.Message, b.Message))
+}
+
+// weight is lower for a worse first loss.
+func weight(losses []Loss) int {
+	switch {
+	case len(losses) == 0:
+		return 2 * len(lossKinds)
+	case losses[0].Lasting:
+		return slices.Index(lossKinds, losses[0].Kind)
+	}
+	return len(lossKinds) + slices.Index(lossKinds, losses[0].Kind)
+}
+
+func (v *verdict) lastingLosses(machine string) (messages []string) {
+	if i := slices.IndexFunc(v.machines, func(m Machine) bool { return m.Name == machine }); i >= 0 {
+		for _, loss := range v.machines[i].Losses {
+			if loss.Lasting {
+				messages = append(messages, loss.Message)
+			}
+		}
+	}
+	return messages
+}
+
+// ownerOf names the workload of a pod.
+func (v *verdict) ownerOf(p *corev1.Pod) string {
+	if w := v.workloads.Of(p); w != nil {
+		return subjectOfWorkload(w)
+	}
+	if owner := metav1.GetControllerOfNoCopy(p); owner != nil {
+		return strings.ToLower(owner.Kind) + "/" + p.Namespace + "/" + owner.Name
+	}
+	return "pod/" + p.Namespace + "/" + p.Name
+}
+
+// costOfVolumes returns the workloads that it has named.
+func (v *verdict) costOfVolumes(c costs) (named map[string]bool) {
+	local, users := v.nodesOfClaims(), map[name]map[string]bool{}
+	named = map[string]bool{}
+	for _, p := range v.Pods {
+		for _, claim := range claimsOf(p) {
+			if local[claim] == "" {
+				continue
+			}
+			if users[claim] == nil {
+				users[claim] = map[string]bool{}
+			}
+			users[claim][v.ownerOf(p)], named[v.ownerOf(p)] = true, true
+		}
+	}
+	for claim, node := range local {
+		subject := subjectOf(claimResource, claim.Namespace, claim.Name)
+		if len(users[claim]) == 0 {
+			c.add(node, "volume", subject, true, "the data of the claim %s is on a local volume of this machine", claim)
+			continue
+		}
+		c.add(node, "volume", subject, true, "%s keeps its data (claim %s) on a local volume of this machine, and cannot use it anywhere else",
+			some(slices.Sorted(maps.Keys(users[claim]))), claim.Name)
+	}
+	return named
+}
+
+// costOfReplicas finds the workloads that serve from one node only.
+func (v *verdict) costOfReplicas(c costs, named map[string]bool) {
+	type placed struct {
+		pod    *corev1.Pod
+		count  int
+		spread bool
+	}
+	byOwner := map[any]*placed{}
+	for _, p := range v.Pods {
+		if !isActive(p) || p.Spec.NodeName == "" {
+			continue
+		}
+		var key any = p
+		if w := v.workloads.Of(p); w != nil {
+			if w.Kind == "DaemonSet" || w.Kind == "Job" || w.Kind == "CronJob" || w.Health == workload.Idle {
+				continue
+			}
+			key = w
+		} else if owner := metav1.GetControllerOfNoCopy(p); owner != nil {
+			key = owner.UID
+		}
+		if byOwner[key] == nil {
+			byOwner[key] = &placed{pod: p}
+		}
+		at := byOwner[key]
+		at.count, at.spread = at.count+1, at.spread || p.Spec.NodeName != at.pod.Spec.NodeName
+	}
+	for _, at := range byOwner {
+		if at.spread {
+			continue
+		}
+		if subject := v.ownerOf(at.pod); !named[subject] {
+			v.costOfWorkload(c, subject, at.pod, at.count)
+		}
+	}
+}
+
+func (v *verdict) costOfWorkload(c costs, subject string, p *corev1.Pod, count int) {
+	node, owner, has := p.Spec.NodeName, metav1.GetControllerOfNoCopy(p), subject+" has its only pod here"
+	if count > 1 {
+		has = fmt.Sprintf("%s has all its %d pods here", subject, count)
+	}
+	switch path := resource.OwnTies(p).HostPath; {
+	case path != "":
+		c.add(node, "volume", subject, true, "%s keeps its data in the hostPath %s of this machine", subject, path)
+	case owner == nil:
+		c.add(node, "pinned", subject, true, "%s has no controller that would replace it", subject)
+	case len(v.nodes) == 1 || v.placement != nil && v.placement.Pinned(p):
+		c.add(node, "pinned", subject, true, "%s, and no other node may take it", has)
+	case owner.Kind == "StatefulSet" && resource.FenceAfter(p) == 0:
+		c.add(node, "replica", subject, true, "%s, and is down until the machine returns or is declared off", has)
+	default:
+		c.add(node, "replica", subject, false, "%s, and is down until another node has started one", has)
+	}
+}
+
+func (v *verdict) costOfAddresses(c costs) {
+	owners := map[string]string{}
+	for _, n := range v.Nodes {
+		for _, a := range wire.AddressesOf(n) {
+			owners[a.Address] = n.Name
+		}
+	}
+	// Only an address that is the sole one counts for each site, or this would be sites times nodes.
+	sole, shared := map[string][]string{}, map[string]bool{}
+	publish := func(what string, addresses []string) {
+		if len(addresses) == 0 {
+			return
+		}
+		if node := owners[addresses[0]]; !slices.ContainsFunc(addresses, func(a string) bool { return owners[a] != node }) {
+			sole[node] = append(sole[node], what)
+			return
+		}
+		for _, a := range addresses {
+			shared[owners[a]] = true
+		}
+	}
+	for _, s := range v.sites {
+		publish(s.label(), s.Addresses)
+	}
+	for _, s := range v.Services {
+		var addresses []string
+		for _, in := range s.Status.LoadBalancer.Ingress {
+			addresses = append(addresses, in.IP)
+		}
+		if len(addresses) == 0 {
+			continue
+		}
+		subject := subjectOf("services", s.Namespace, s.Name)
+		if lbstatus.UsesNodeAddresses(s) {
+			publish(subject, addresses)
+		} else if len(v.nodes)-len(v.downNodes) > 1 {
+			c.add(s.Annotations[wire.AnnotationVIPOwner], "address", subject, false, "the VIP %s of %s moves to another node, and its connections break", some(addresses), subject)
+		} else {
+			c.add(s.Annotations[wire.AnnotationVIPOwner], "address", subject, true, "no other node can take the VIP %s of %s", some(addresses), subject)
+		}
+	}
+	for node, names := range sole {
+		c.add(node, "address", "node/"+node, true, "it has the only address of %s", some(names))
+	}
+	for node := range shared {
+		c.add(node, "address", "node/"+node, true, "clients that know a site or a Service by this machine's address must try another one")
+	}
+}

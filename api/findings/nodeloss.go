@@ -1,0 +1,116 @@
+package findings
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/findings/internal/nodeloss"
+	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// maxShortages is how many nodes get a finding of their own. Each one costs a search of all the others.
+const maxShortages = 10
+
+// nodeLoss adds nothing for a single node: its owner knows what its loss costs.
+func (v *verdict) nodeLoss() {
+	if v.lacks([]string{"nodes", "pods"}, "spread", "capacity") || len(v.nodes) < 2 {
+		return
+	}
+	var up, down []*corev1.Node
+	for _, n := range v.nodes {
+		if n.down {
+			down = append(down, n.object)
+		} else {
+			up = append(up, n.object)
+		}
+	}
+	v.placement = nodeloss.New(up, down)
+	for _, pod := range v.Pods {
+		if err := v.placement.Add(pod); err != nil {
+			v.unknown("cluster", err, "spread", "capacity")
+			return
+		}
+	}
+	before := len(v.found)
+	v.spreadOfReplicas()
+	v.spareCapacity()
+	for _, f := range v.found[before:] {
+		if f.Status != OK {
+			f.CausedBy, f.Planned = v.firstDownNode(), v.settling
+		}
+	}
+	v.hostPaths()
+}
+
+func (v *verdict) checkOwner(name string, w nodeloss.Workload) check {
+	c := v.checkObject(name, "pods", w.Namespace, w.Name)
+	c.of.Subject = w.String()
+	if resource := workload.ResourceOf(w.Kind); resource != "" {
+		c.of.Resource = resource
+	}
+	return c
+}
+
+func (v *verdict) spreadOfReplicas() {
+	concentrated, spread, single := v.placement.Spread()
+	if len(concentrated) == 0 {
+		text := fmt.Sprintf("no workload has all of several replicas on one node; %d are on several nodes", spread)
+		if single > 0 {
+			text += fmt.Sprintf(", and %d with one replica would be down until it is replaced", single)
+		}
+		v.check("spread", "cluster").ok(text)
+	}
+	for _, c := range concentrated {
+		remedy := "no other node can take its pods: check its node selector, affinity and tolerations, and nodes that are down or cordoned"
+		switch {
+		case c.Movable && c.Keep != "":
+			remedy = fmt.Sprintf("add a replica, which another node can take. Pod %s is not moved, because %s", c.Pod, c.Keep)
+		case c.Movable:
+			remedy = fmt.Sprintf("move one: sheepctl delete pod -n %s %s. If it returns, check its volumes and affinity, or add topologySpreadConstraints for %s",
+				c.Workload.Namespace, c.Pod, corev1.LabelHostname)
+		}
+		v.checkOwner("spread", c.Workload).add(Warning, fmt.Sprintf("all %d replicas are on node %s, and would be lost with it", c.Replicas, c.Node), remedy)
+	}
+}
+
+func (v *verdict) spareCapacity() {
+	const remedy = "add a node, or lower the requests or replicas of workloads"
+	shortages, pinned := v.placement.Capacity(maxShortages + 1)
+	v.shortages = shortages
+	if len(shortages) == 0 {
+		text := "if any one node is lost, the others have the capacity for its pods"
+		if pinned > 0 {
+			text += fmt.Sprintf("; not counting %d pod(s) that no other node is allowed to take", pinned)
+		}
+		v.check("capacity", "cluster").ok(text)
+	}
+	for _, s := range shortages[:min(len(shortages), maxShortages)] {
+		var lacking []string
+		for _, name := range slices.Sorted(maps.Keys(s.Requests)) {
+			lacking = append(lacking, fmt.Sprintf("%s=%s", name, new(s.Requests[name])))
+		}
+		c, text := v.check("capacity", "node/"+s.Node), fmt.Sprintf("if it is lost, %d pod(s) of %s would stay Pending: ", s.Pods, some(s.Workloads))
+		if len(lacking) == 0 {
+			c.add(Warning, text+"no other node is available to them", "repair or uncordon the other nodes, or add one")
+		} else {
+			c.add(Warning, text+"they request "+strings.Join(lacking, ", ")+", which no other node has free", remedy)
+		}
+	}
+	if len(shortages) > maxShortages {
+		v.check("capacity", "cluster").add(Warning, "the pods of further nodes would not fit on the others either", remedy)
+	}
+}
+
+func (v *verdict) hostPaths() {
+	for _, p := range v.placement.HostPaths() {
+		v.checkOwner("hostpath", p.Workload).add(Warning,
+			fmt.Sprintf("its hostPath %s stays on node %s, but after an eviction or a rollout its pod may start on another node", p.Path, p.Node),
+			fmt.Sprintf(`use a claim, or a nodeSelector for %s. If the pod needs nothing that is in that path, give its template the annotation %s: "true"`,
+				corev1.LabelHostname, wire.AnnotationRebalance))
+	}
+}

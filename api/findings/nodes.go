@@ -1,0 +1,198 @@
+package findings
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+const (
+	agentLog = "on the node: systemctl status shepherd-agent; journalctl -u shepherd-agent"
+	// Agents publish problems as conditions with this reason, and a remedy in the message.
+	problemReason   = "AgentFoundProblem"
+	remedySeparator = ". Remedy: "
+)
+
+// badConditions are the standard conditions that must not be true, with their remedies.
+var badConditions = map[corev1.NodeConditionType]string{
+	corev1.NodeMemoryPressure:     "set memory limits on its pods, or move some to other nodes",
+	corev1.NodeDiskPressure:       "free space on the disk of its --data-dir",
+	corev1.NodePIDPressure:        "find the pod that leaks processes, or lower --container-pids",
+	corev1.NodeNetworkUnavailable: agentLog,
+}
+
+// maintenanceTime is how long a drained machine may be down, or its pods wait, as a part of the plan.
+const maintenanceTime = 15 * time.Minute
+
+type node struct {
+	machine
+	object *corev1.Node
+	// since is when it last became Ready or reachable, or ceased to be.
+	since time.Time
+	ready corev1.NodeCondition
+}
+
+func (v *verdict) readNodes() {
+	v.settling = v.Maintenance
+	for _, object := range v.Nodes {
+		n := &node{machine: v.machine("node/" + object.Name), object: object, ready: corev1.NodeCondition{Message: "it has not reported yet"}}
+		for _, c := range object.Status.Conditions {
+			if c.Type == corev1.NodeReady {
+				n.ready = c
+			}
+			if c.Type == corev1.NodeReady || c.Type == wire.ConditionUnreachable {
+				n.since = later(n.since, c.LastTransitionTime.Time)
+			}
+		}
+		n.down = wire.VerdictOf(object) != wire.Reachable || n.ready.Status != corev1.ConditionTrue || v.Silent[object.Name] > 0
+		v.nodes, v.nodeByName[object.Name] = append(v.nodes, n), n
+		v.settling = v.settling || object.Spec.Unschedulable || v.clusterTime().Sub(n.since) < maintenanceTime
+	}
+	if v.Base != nil {
+		for _, m := range v.Base.Machines { // the leader also knows the heartbeats
+			if n := v.nodeByName[m.Name]; n != nil && m.Down && m.Node {
+				n.down = true
+			}
+		}
+	}
+	for _, n := range v.nodes {
+		if n.down {
+			v.downNodes = append(v.downNodes, n)
+		}
+	}
+}
+
+func (v *verdict) isUp(name string) bool {
+	return v.nodeByName[name] != nil && !v.nodeByName[name].down
+}
+
+// downKey is the key of the finding that a node is down, or "".
+func (v *verdict) downKey(name string) string {
+	if n := v.nodeByName[name]; n != nil && n.down {
+		return "node:" + n.subject
+	}
+	return ""
+}
+
+// firstDownNode is the cause of what any lost node explains.
+func (v *verdict) firstDownNode() string {
+	if len(v.downNodes) == 0 {
+		return ""
+	}
+	return v.downKey(v.downNodes[0].object.Name)
+}
+
+func (v *verdict) allNodes() {
+	if v.lacks([]string{"nodes"}, "node") {
+		return
+	}
+	if len(v.nodes) == 0 && v.Status != nil {
+		v.check("node", "cluster").add(Warning, "there are no nodes: pods cannot run, and there is no pod network or DNS to check", "start an agent: shepherd --mode agent --join")
+	}
+	for _, n := range v.nodes {
+		v.conditions(n)
+	}
+}
+
+func (v *verdict) conditions(n *node) {
+	c, before := v.check("node", n.subject), len(v.found)
+	if n.down {
+		v.lostNode(c, n)
+	}
+	for _, condition := range n.object.Status.Conditions {
+		if condition.Type != corev1.NodeReady && condition.Status == corev1.ConditionTrue && (condition.Reason == problemReason || badConditions[condition.Type] != "") {
+			cause, remedy, _ := strings.Cut(condition.Message, remedySeparator)
+			c.variant(string(condition.Type)).causedBy(v.downKey(n.object.Name)).
+				add(Failed, fmt.Sprintf("%s: %s", condition.Type, cause), cmp.Or(remedy, badConditions[condition.Type], agentLog))
+		}
+	}
+	if len(v.found) == before {
+		c.ok("Ready, and no condition reports a problem")
+	}
+}
+
+// lostNode makes one finding of all the stages, so that its key stays.
+func (v *verdict) lostNode(c check, n *node) {
+	const power = "check the machine's power and network; the node returns by itself"
+	var f *Finding
+	switch {
+	case wire.VerdictOf(n.object) != wire.Reachable:
+		f = c.add(Failed, "unreachable: its machine responds neither to other nodes nor to the servers", power)
+	case n.ready.Status == corev1.ConditionTrue:
+		f = c.add(Failed, fmt.Sprintf("silent: its agent has sent no heartbeat for %v", v.Silent[n.object.Name].Round(time.Second)), power+". If it is up, "+agentLog)
+	case n.ready.Status == corev1.ConditionUnknown:
+		f = c.add(Failed, "not Ready: "+n.ready.Message, power+". If it is up, "+agentLog)
+	default:
+		f = c.add(Failed, "not Ready: "+n.ready.Message, agentLog)
+	}
+	drained := n.object.Spec.Unschedulable && (n.ready.Status == corev1.ConditionTrue && wire.VerdictOf(n.object) == wire.Reachable || v.clusterTime().Sub(n.since) < maintenanceTime)
+	f.Planned = v.Maintenance || drained || v.age(n.object) < pendingGrace && n.ready.Status != corev1.ConditionTrue
+	f.Effect = "no pod starts on it, and the cluster has less reserve for the next failure"
+	if lasting := v.lastingLosses(n.object.Name); len(lasting) > 0 {
+		f.Effect = few(lasting)
+	}
+}
+
+// agents judges what the nodes have tried for a client.
+func (v *verdict) agents() {
+	if err := v.Missing["agents"]; err != nil {
+		v.unknown("all nodes", err, "pod-network", "dns", "dns-upstream", "clock", "certificate", "version")
+	}
+	for _, n := range v.nodes {
+		v.common(&n.machine, n.Node.Diagnosis)
+		if !n.responded() {
+			v.unchecked(&n.machine, "pod-network", "dns", "dns-upstream")
+			continue
+		}
+		probe(v.check("dns", n.subject), n.Node.ClusterDNS, Failed, "check that shepherd-dns is installed beside shepherd and that no other program takes port 53; "+agentLog)
+		probe(v.check("dns-upstream", n.subject), n.Node.UpstreamDNS, Warning, "pods cannot resolve external names: correct the node's /etc/resolv.conf, or set --dns-servers")
+		v.podNetwork(n)
+	}
+}
+
+func probe(c check, p wire.Probe, failure Status, remedy string) {
+	switch {
+	case p.Passed:
+		c.ok(p.Detail)
+	case p.Failed:
+		c.add(failure, p.Detail, cmp.Or(p.Remedy, remedy))
+	default:
+		c.add(Unknown, cmp.Or(p.Detail, "not tried"), cmp.Or(p.Remedy, remedy))
+	}
+}
+
+// podNetwork wants a probe to every other Node, whatever the agent thinks its peers are.
+func (v *verdict) podNetwork(n *node) {
+	probes := map[string]wire.Probe{}
+	for _, p := range n.Node.Peers {
+		probes[p.Target] = p
+	}
+	c := v.check("pod-network", n.subject)
+	passed := map[string][]string{} // by path and MTU
+	var untried []string
+	for _, peer := range v.nodes {
+		switch p, tried := probes[peer.object.Name]; {
+		case peer == n, peer.down && !p.Passed:
+		case !tried:
+			untried = append(untried, peer.object.Name)
+		case p.Passed:
+			passed[p.Detail] = append(passed[p.Detail], p.Target)
+		default:
+			p.Detail = "to " + p.Target + ": " + cmp.Or(p.Detail, "no response to probes")
+			probe(c.variant(p.Target), p, Failed, "check that the other node is up, and the firewalls between the two")
+		}
+	}
+	for _, path := range slices.Sorted(maps.Keys(passed)) {
+		c.ok(fmt.Sprintf("full-size packets reach %s (%s)", some(passed[path]), path))
+	}
+	if len(untried) > 0 {
+		c.add(Unknown, "did not probe "+some(untried)+": "+cmp.Or(n.Node.PeersError, "it has no route to their pods"), agentLog)
+	}
+}

@@ -1,0 +1,97 @@
+package findings
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/routetable"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// buildRoutes translates the Ingresses as if each Secret were usable. Those are judged one by one.
+func (v *verdict) buildRoutes() *ingress.Result {
+	// The certificates of Gateways serve Ingresses too.
+	in := &ingress.Input{IngressClasses: v.IngressClasses, Ingresses: v.Ingresses, GatewayClasses: v.GatewayClasses, Gateways: v.Gateways,
+		Service: func(ingress.Name) *corev1.Service { return nil }, KeyPair: func(ingress.Name) ingress.KeyPair { return ingress.KeyPair{} }}
+	builtIn := metav1.ObjectMeta{Name: wire.IngressClass}
+	if v.Missing["ingressclasses"] != nil {
+		in.IngressClasses = []*networkingv1.IngressClass{{ObjectMeta: builtIn, Spec: networkingv1.IngressClassSpec{Controller: wire.IngressController}}}
+	}
+	if v.Missing["gatewayclasses"] != nil {
+		in.GatewayClasses = []*gatewayv1.GatewayClass{{ObjectMeta: builtIn, Spec: gatewayv1.GatewayClassSpec{ControllerName: wire.IngressController}}}
+	}
+	return ingress.Build(in)
+}
+
+// placeholderHosts returns those of Ingresses that ask for TLS and name no Secret. The unknown hosts
+// that a default backend gets in passing need no certificate.
+func placeholderHosts(routes *ingress.Result) (hosts []string) {
+	reported := map[string]bool{}
+	for _, r := range routes.Ingresses {
+		reported["Ingress/"+r.Object.Namespace+"/"+r.Object.Name] = slices.ContainsFunc(r.Problems, func(p ingress.Problem) bool { return p.Reason == ingress.ReasonCertificate })
+	}
+	isReported := func(r routetable.Rule) bool { return reported[r.Route] }
+	for _, l := range routes.Table.Listeners {
+		for _, h := range l.Hosts {
+			if h.Placeholder && len(h.Rules) > 0 && (h.Name != "" || slices.ContainsFunc(h.Rules, isReported)) {
+				hosts = append(hosts, h.Name)
+			}
+		}
+	}
+	return hosts
+}
+
+func (v *verdict) placeholders() {
+	hosts := map[string]bool{}
+	for _, host := range placeholderHosts(v.routes) {
+		hosts[host] = true
+	}
+	for _, s := range v.sites {
+		if s.Kind != "Ingress" || !s.ours || !hosts[s.Host] {
+			continue
+		}
+		c := v.checkObject(certificateCheck, s.Resource, s.Namespace, s.Name)
+		object := c.of.Subject
+		c.of.Subject = "host/" + cmp.Or(s.Host, "*")
+		f := c.variant(object).add(Warning, "it asks for TLS and names no Secret, so it has a placeholder certificate, which clients reject", "add the host and a secretName to spec.tls of its Ingress")
+		f.Effect = "browsers reject the certificate of " + s.label()
+		if len(v.routes.Table.TrustedProxies) == 0 { // otherwise one of them may end TLS
+			f.Status, f.Rank = Failed, rankSite
+		}
+		s.HTTPS, s.found = true, append(s.found, f)
+	}
+}
+
+// listeners reports those that are not served with the certificate that they name.
+func (v *verdict) listeners() {
+	for _, resource := range []string{"gateways", "gatewayclasses", "httproutes"} {
+		if !apierrors.IsForbidden(v.Missing[resource]) {
+			v.lacks([]string{resource}, certificateCheck)
+		} else if resource == "httproutes" {
+			v.check("ingress", "cluster").add(Warning, "HTTPRoutes are not checked, because you may not list them", "run doctor again as an administrator")
+		} else {
+			v.check(certificateCheck, "cluster").add(Warning, "Gateways are not checked, because you may not list "+resource+
+				". They may have placeholder certificates, or the certificate of a host that seems to lack one", "run doctor again as an administrator")
+		}
+	}
+	for _, g := range v.Gateways {
+		for _, l := range g.Status.Listeners {
+			c := meta.FindStatusCondition(l.Conditions, string(gatewayv1.ListenerConditionResolvedRefs))
+			if c != nil && c.Status == metav1.ConditionFalse && c.Reason != string(gatewayv1.ListenerReasonInvalidRouteKinds) && v.isOurGateway(g) {
+				f := v.checkObject(certificateCheck, gatewayResource, g.Namespace, g.Name).variant(string(l.Name)).
+					add(Failed, fmt.Sprintf("listener %s: %s", l.Name, c.Message), "name a Secret with a valid certificate in the listener's certificateRefs")
+				f.Rank, f.Effect = rankSite, fmt.Sprintf("browsers reject the certificate of the listener %s of %s", l.Name, f.Subject)
+				f.Planned = g.Annotations[wire.AnnotationIssuer] != "" && v.age(g) < orderTime
+			}
+		}
+	}
+}

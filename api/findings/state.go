@@ -1,0 +1,121 @@
+package findings
+
+import (
+	"crypto/x509"
+	"errors"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// State is the evidence. Judge only reads it. Every part may be left out, and its checks then say
+// nothing; a part that was wanted and could not be read belongs into Missing.
+type State struct {
+	// Now is by the clock that has timed the Responses, or else the cluster time.
+	Now time.Time
+	// Maintenance says that a drill or an operation on the machines may be restarting them.
+	Maintenance bool
+	// Missing has the errors by resource, such as "pods", or for "status", "backups" or "agents".
+	Missing map[string]error
+
+	Status *wire.ClusterStatus
+	// Responses are by subject: "server/NAME" or "node/NAME".
+	Responses map[string]*Response
+	Backups   *Backups
+	// Silent has the time since the last heartbeat of the nodes for which one is overdue.
+	Silent map[string]time.Duration
+	// Probes are by Site.URL.
+	Probes map[string]Probe
+
+	Nodes          []*corev1.Node
+	Pods           []*corev1.Pod
+	Controllers    []*Controller
+	Warnings       []*corev1.Event
+	Services       []*corev1.Service
+	EndpointSlices []*discoveryv1.EndpointSlice
+	Claims         []*corev1.PersistentVolumeClaim
+	Volumes        []*corev1.PersistentVolume
+	StorageClasses []*storagev1.StorageClass
+	Attachments    []*storagev1.VolumeAttachment
+	IngressClasses []*networkingv1.IngressClass
+	Ingresses      []*networkingv1.Ingress
+	GatewayClasses []*gatewayv1.GatewayClass
+	Gateways       []*gatewayv1.Gateway
+	HTTPRoutes     []*gatewayv1.HTTPRoute
+	// Issued are the records of the certificates that the cluster issues.
+	Issued []*wire.CertificateStatus
+	// Certificate returns the leaf of a TLS Secret, if it fits the key. An error of the API says that the
+	// Secret could not be read, and any other that it is unusable.
+	Certificate func(namespace, secret string) (*x509.Certificate, error)
+	// ImportedImages is the value of wire.ImportRecordKey.
+	ImportedImages     string
+	RestoreUnconfirmed bool
+
+	// Base is the leader's report. It replaces the checks of objects, so only Nodes is needed with it.
+	Base *Report
+	// Kubeconfig is the certificate of the client that judges.
+	Kubeconfig *x509.Certificate
+	// Observed is what only that client can find, such as where its DNS leads.
+	Observed []Finding
+}
+
+// Workload is a controller of pods, or a pod that has no known controller, with its health.
+type Workload = workload.Workload
+
+// Controller is what matters of a Deployment, a Job or another controller of pods. It is decoded from
+// the object's JSON, and needs its Kind set.
+type Controller = workload.Controller
+
+// ErrOlder is the Err of a machine whose release cannot give a Response.
+var ErrOlder = errors.New("it runs an older version, which has no diagnosis")
+
+// Response is what a server or a node has said about itself.
+type Response struct {
+	Server wire.ServerDiagnosis
+	Node   wire.NodeDiagnosis
+	// Reaches says whether a server reaches each of the others. It is nil if that is not known.
+	Reaches map[string]bool
+	// Sent and Received time the request. Without them the machine's clock is not compared.
+	Sent, Received time.Time
+	Err            error
+}
+
+// Probe is the result of a request to a site.
+type Probe struct {
+	Address string
+	// Code is the HTTP status, or 0 with Error.
+	Code  int
+	Error string
+	// Reached says that the site has responded to this prober before.
+	Reached bool
+}
+
+// Failed reports whether a visitor would have seen an error of the site.
+func (p Probe) Failed() bool { return p.Code == 0 || p.Code >= 500 && p.Code != 501 }
+
+// Backups is what matters of a backup.Report, and is decoded from its JSON.
+type Backups struct {
+	Summary  string
+	Schedule struct {
+		Interval time.Duration `json:"intervalNanos"`
+		Target   string
+	}
+	Targets  []backupTarget
+	Problems []struct {
+		Failed                         bool
+		Subject, Kind, Message, Remedy string
+	}
+}
+
+type backupTarget struct {
+	Kind    string
+	Newest  time.Time
+	Overdue bool
+}

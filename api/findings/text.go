@@ -1,0 +1,97 @@
+package findings
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+// rawError matches the start of an error of Go's network and TLS packages.
+var rawError = regexp.MustCompile(`(Get|Head|Post|Put) "https?://|\b(dial|read|write) (tcp|udp|unix)[46]?\b|context (deadline exceeded|canceled)|rpc error|net/http:|http2:|i/o timeout`)
+
+// maxText limits what a finding keeps of a message, in bytes.
+const maxText = 2048
+
+// headline cuts a message off before the clause with a raw error. detail is the rest, or "".
+func headline(message string) (head, detail string) {
+	if len(message) > maxText {
+		message = strings.ToValidUTF8(message[:maxText], "") + "…"
+	}
+	at := rawError.FindStringIndex(message)
+	if at == nil {
+		return message, ""
+	}
+	end := max(strings.LastIndex(message[:at[0]], ": "), strings.LastIndex(message[:at[0]], "; "))
+	if end < 0 {
+		return "a request got no response", message
+	}
+	return message[:end], message[end+2:]
+}
+
+// some lists the first few names.
+func some(names []string) string {
+	const most = 5
+	if len(names) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	}
+	return strings.Join(names, ", ")
+}
+
+// few joins the first few clauses.
+func few(clauses []string) string {
+	const most = 3
+	if len(clauses) > most {
+		return fmt.Sprintf("%s; and %d more", strings.Join(clauses[:most], "; "), len(clauses)-most)
+	}
+	return strings.Join(clauses, "; ")
+}
+
+// join returns "text: reason", or the text if there is no reason.
+func join(text, reason string) string {
+	if reason == "" {
+		return text
+	}
+	return text + ": " + reason
+}
+
+// effects are for the findings that have none of their own, by check.
+var effects = map[string]string{
+	"access":        "the holder can do more than the role suggests",
+	"api":           "clients without failover depend on one machine",
+	"attachment":    "the pod that needs the volume cannot start",
+	"backup":        "a restore would lose more than was planned, or have no backup",
+	"capacity":      "the loss of a node would leave workloads short of pods",
+	"certificate":   "its connections fail once the certificate is not valid",
+	"clock":         "the dates in logs and certificates disagree",
+	"disk-space":    "the server stops accepting writes when its disk is full",
+	"dns":           "the node's pods cannot resolve Services",
+	"dns-upstream":  "the node's pods cannot resolve external names",
+	"fsync":         "writes are slow or fail, and leaders may change",
+	"hostpath":      "the pod may start without its data",
+	"ingress":       "sites may not be served as intended",
+	"load-balancer": "clients may not reach the Service at every node",
+	"node":          "pods may fail or not start there",
+	"pending":       "this does not finish by itself",
+	"pod-network":   "connections between the pods of these nodes fail",
+	"repair":        "the disk may lose more data",
+	"server":        "the cluster has less reserve for the next failure",
+	"server-links":  "these servers cannot replicate to each other",
+	"settings":      "the cluster's behaviour depends on which server leads",
+	"spread":        "the loss of one node would take the workload down",
+	"storage-quota": "writes are rejected once the quota is reached",
+	"unsupported":   "the workload runs without doing its job",
+	"version":       "the features of the newer release are not in use yet",
+	"vip":           "clients may not reach the address",
+}
+
+func effectOf(f *Finding) string {
+	switch {
+	case f.Effect != "":
+		return f.Effect
+	case f.Status == Unknown:
+		return "a problem here would go unnoticed"
+	case effects[f.Check] != "":
+		return effects[f.Check]
+	}
+	return "the cluster runs without what this check covers"
+}

@@ -1,0 +1,68 @@
+package findings
+
+import "strings"
+
+// For returns the part of the report that a user may read. mayList is asked for a resource as kubectl
+// takes it, in a namespace or in all (""). mayDiagnose says whether the user may get wire.PathDiagnosis.
+// Unless namespace is "", the other namespaces are left out too.
+//
+// What is about an object needs its resource and the pods of its namespace. What is about nodes names the
+// workloads on them, so it needs the nodes and all pods. The rest needs mayDiagnose as well.
+func (r *Report) For(namespace string, mayList func(resource, namespace string) bool, mayDiagnose bool) *Report {
+	known := map[[2]string]bool{}
+	may := func(resource, namespace string) bool {
+		key := [2]string{resource, namespace}
+		if _, asked := known[key]; !asked {
+			known[key] = mayList(resource, namespace)
+		}
+		return known[key]
+	}
+	nodes := may("nodes", "") && may("pods", "")
+	out := &Report{Time: r.Time, Server: r.Server, FromLeader: r.FromLeader, Partial: !nodes || !mayDiagnose, Sites: []Site{}, Workloads: []Workload{}, Machines: []Machine{}}
+	shows := func(resource, in string) bool {
+		if namespace != "" && in != namespace {
+			return false
+		}
+		allowed := may(resource, in) && may("pods", in)
+		out.Partial = out.Partial || !allowed
+		return allowed
+	}
+	visible := func(f Finding) bool {
+		if f.Namespace != "" {
+			return shows(f.Resource, f.Namespace)
+		}
+		return nodes && (mayDiagnose || strings.HasPrefix(f.Subject, "node/"))
+	}
+	var found []*Finding
+	for f := range r.All() {
+		if !visible(f) {
+			continue
+		}
+		for _, s := range f.Symptoms {
+			if s.Namespace != "" && !may(s.Resource, s.Namespace) {
+				f.Effect = "" // it may quote that symptom
+			}
+		}
+		f.Symptoms, found = nil, append(found, &f)
+	}
+	for _, f := range r.Passed {
+		if visible(f) {
+			found = append(found, &f)
+		}
+	}
+	out.Findings, out.Passed = group(found)
+	for _, s := range r.Sites {
+		if shows(s.Resource, s.Namespace) {
+			out.Sites = append(out.Sites, s)
+		}
+	}
+	for _, w := range r.Workloads {
+		if shows(w.Resource, w.Namespace) {
+			out.Workloads = append(out.Workloads, w)
+		}
+	}
+	if nodes {
+		out.Machines = r.Machines
+	}
+	return out
+}

@@ -1,0 +1,97 @@
+package findings
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+const workloadCheck = "workload"
+
+var blamesLostNodes = regexp.MustCompile(`were (not ready|unreachable)|taint \{node.kubernetes.io/(not-ready|unreachable)`)
+
+// workloadResources are what the check needs besides pods.
+var workloadResources = []string{"deployments", "statefulsets", "daemonsets", "replicasets", "replicationcontrollers", "cronjobs", "jobs", "events"}
+
+func subjectOfWorkload(w *Workload) string { return subjectOf(w.Resource, w.Namespace, w.Name) }
+
+// allWorkloads adds nothing for a cluster without workloads.
+func (v *verdict) allWorkloads() {
+	lost := map[string]bool{}
+	for _, n := range v.downNodes { // the pods of a node that is only silent may well run
+		lost[n.object.Name] = wire.VerdictOf(n.object) != wire.Reachable || n.ready.Status == corev1.ConditionUnknown
+	}
+	if v.lacks([]string{"pods"}, workloadCheck) {
+		v.workloads = workload.Judge(v.clusterTime(), nil, nil, nil, nil)
+		return
+	}
+	v.workloads = workload.Judge(v.clusterTime(), v.Controllers, v.Pods, v.Warnings, lost)
+	count, troubled := map[workload.Health]int{}, 0
+	for i := range v.workloads.Workloads {
+		w := &v.workloads.Workloads[i]
+		count[w.Health]++
+		if w.Cause != nil {
+			troubled++
+			v.troubledWorkload(w)
+		}
+	}
+	forbidden := slices.DeleteFunc(slices.Clone(workloadResources), func(r string) bool { return !apierrors.IsForbidden(v.Missing[r]) })
+	switch c := v.check(workloadCheck, "cluster"); {
+	case len(forbidden) > 0:
+		c.add(Unknown, "not checked: you may not list "+some(forbidden), "run doctor again with the ClusterRole view, or as an administrator")
+	case v.lacks(workloadResources, workloadCheck):
+	case troubled == 0 && len(v.workloads.Workloads) > 0:
+		c.ok(fmt.Sprintf("%d healthy, %d still starting, %d idle", count[workload.Healthy], count[workload.Starting], count[workload.Idle]))
+	}
+}
+
+func (v *verdict) troubledWorkload(w *Workload) {
+	f := v.checkObject(workloadCheck, w.Resource, w.Namespace, w.Name).add(Warning, fmt.Sprintf("%s. %s: %s", w.Summary, w.Cause.Reason, w.Cause.Detail), w.Cause.Remedy)
+	switch w.Health {
+	case workload.Down:
+		f.Status, f.Rank, f.Effect = Failed, rankDown, f.Subject+" is down"
+	case workload.Failed:
+		f.Effect = f.Subject + " has not done its work"
+	default:
+		f.Effect = f.Subject + " does not have the pods that it asks for"
+	}
+	if w.Cause.Pod != "" {
+		v.traceWorkload(f, v.pod(w.Namespace, w.Cause.Pod))
+	}
+}
+
+// traceWorkload looks for the machine or the claim behind the pod's problem.
+func (v *verdict) traceWorkload(f *Finding, pod *corev1.Pod) {
+	if pod.Status.Phase == corev1.PodFailed {
+		return
+	}
+	f.CausedBy = v.downKey(pod.Spec.NodeName)
+	waits := pod.Spec.NodeName == ""
+	for _, claim := range claimsOf(pod) {
+		node := v.nodesOfClaims()[claim]
+		switch {
+		case v.downKey(node) != "":
+			f.CausedBy = v.downKey(node)
+			f.Effect += fmt.Sprintf(" until node %s returns, which has the local volume of its claim %s", node, claim.Name)
+			f.Remedy = fmt.Sprintf("bring node %s back: the data is only there. If it is gone for good, restore the claim from a backup", node)
+			return
+		case node == "" && waits && f.CausedBy == "" && v.isPending(claim):
+			f.CausedBy = claimCheck + ":" + subjectOf(claimResource, claim.Namespace, claim.Name)
+		}
+	}
+	if !waits || f.CausedBy != "" {
+		return
+	}
+	// The scheduler's message counts the nodes that it has passed over, by reason.
+	if blamesLostNodes.MatchString(f.Message) || len(v.downNodes) == len(v.nodes) {
+		f.CausedBy = v.firstDownNode()
+	}
+	f.Planned = strings.Contains(f.Message, "were unschedulable") && v.age(pod) < maintenanceTime
+}

@@ -1,0 +1,323 @@
+// Package monitor runs findings.Judge on the leader, and gives its report to every server.
+//
+// The loop only reads the store and the latest results of the probes, which run beside it (probes.go,
+// sites.go). So a dead peer or a slow site delays no report. Nothing here writes to the cluster.
+package monitor
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"runtime/debug"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/shepherd-project/shepherd/api/findings"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+const (
+	period = 5 * time.Second
+	// reuse is how long a report serves further requests.
+	reuse = 2 * time.Second
+	// firstProbesTimeout limits how long slow probes keep a new leader's reports from the subscribers.
+	firstProbesTimeout = 15 * time.Second
+	// askTimeout limits a request to another server.
+	askTimeout  = 10 * time.Second
+	maxResponse = 64 << 20
+)
+
+// Cluster is this server's part in the cluster. cluster.Node is one.
+type Cluster interface {
+	ID() string
+	Name() string
+	Now() time.Time
+	Leader() (id, address string)
+	Leadership() (term uint64, leading bool)
+	LeadershipChanged() <-chan struct{}
+	Servers() []wire.Server
+	Status(context.Context) wire.ClusterStatus
+	Ages(context.Context) (map[string]time.Duration, error)
+	TimeoutScale() int
+	LinkTransport() http.RoundTripper
+}
+
+// Config is what a Monitor needs of its server. The functions must be safe for concurrent use.
+type Config struct {
+	Cluster Cluster
+	Store   *fsm.Store
+	// NodeGrace is the time without a heartbeat after which a node is NotReady.
+	NodeGrace time.Duration
+	// Diagnose describes this server, without measurements that cost much.
+	Diagnose func() wire.ServerDiagnosis
+	// Backups returns a *backup.Report.
+	Backups func(context.Context) any
+	// Inputs complete the state. They must not block.
+	Inputs []func(*findings.State)
+	// Dial connects to sites. It may be nil.
+	Dial       func(ctx context.Context, network, address string) (net.Conn, error)
+	Logger     hclog.Logger
+	Registerer prometheus.Registerer
+}
+
+// Monitor is safe for concurrent use.
+type Monitor struct {
+	cfg     Config
+	metrics *metrics
+	kick    chan struct{}
+
+	mu          sync.Mutex // guards what follows
+	subscribers []chan *findings.Report
+	servers     serverEvidence
+	sites       map[string]*siteProbe // by URL
+
+	judging chan struct{} // a lock that can be given up; it guards what follows
+	objects objects
+	last    *findings.Report
+	begun   time.Time // of the last report
+}
+
+// New starts nothing.
+func New(cfg Config) (*Monitor, error) {
+	if cfg.Dial == nil {
+		cfg.Dial = new(net.Dialer).DialContext
+	}
+	metrics, err := newMetrics(cfg.Registerer)
+	return &Monitor{cfg: cfg, metrics: metrics, kick: make(chan struct{}, 1), judging: make(chan struct{}, 1)}, err
+}
+
+// Subscribe returns a channel with the leader's newest report. A report comes only after the first
+// probes of its term, so a finding that it lacks has ended.
+func (m *Monitor) Subscribe() <-chan *findings.Report {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	reports := make(chan *findings.Report, 1)
+	m.subscribers = append(m.subscribers, reports)
+	return reports
+}
+
+// publish replaces what a subscriber has not taken yet. A nil report only takes that back.
+func (m *Monitor) publish(r *findings.Report) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, reports := range m.subscribers {
+		select {
+		case <-reports:
+		default:
+		}
+		if r != nil {
+			reports <- r
+		}
+	}
+}
+
+// Run judges while this server leads, until stopCh is closed.
+func (m *Monitor) Run(stopCh <-chan struct{}) {
+	ticker := time.NewTicker(period)
+	defer ticker.Stop()
+	var current *term
+	defer func() { m.end(current) }()
+	for {
+		changed := m.cfg.Cluster.LeadershipChanged()
+		number, leading := m.cfg.Cluster.Leadership()
+		if current != nil && (!leading || current.number != number) {
+			m.end(current)
+			current = nil
+		}
+		if current == nil && leading {
+			current = m.begin(number)
+		}
+		select {
+		case <-stopCh:
+			return
+		case <-changed:
+			continue
+		case <-ticker.C:
+		case <-m.kick:
+		}
+		if current != nil {
+			m.tick(current)
+		} else {
+			m.forgetIfIdle()
+		}
+	}
+}
+
+func (m *Monitor) tick(t *term) {
+	if time.Since(t.begun) < startDelay {
+		return
+	}
+	probed := t.unprobed.Load() == 0 || time.Since(t.begun) > firstProbesTimeout
+	r, err := m.cached(t.ctx, time.Now(), m.judge)
+	if err != nil {
+		if t.ctx.Err() == nil {
+			m.cfg.Logger.Error("the cluster was not judged, so problems are not reported", "error", err)
+		}
+		return
+	}
+	m.metrics.show(r)
+	if probed && r.FromLeader {
+		m.publish(r)
+	}
+}
+
+func (m *Monitor) wake() {
+	select {
+	case m.kick <- struct{}{}:
+	default:
+	}
+}
+
+// forgetIfIdle frees what a follower has decoded for a request.
+func (m *Monitor) forgetIfIdle() {
+	select {
+	case m.judging <- struct{}{}:
+		if time.Since(m.begun) > time.Minute {
+			m.objects, m.last = objects{}, nil
+		}
+		<-m.judging
+	default:
+	}
+}
+
+// cached returns a report that was begun at since or later. Only one is made at a time.
+func (m *Monitor) cached(ctx context.Context, since time.Time, produce func() (*findings.Report, error)) (*findings.Report, error) {
+	select {
+	case m.judging <- struct{}{}:
+		defer func() { <-m.judging }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if m.last != nil && m.begun.After(since) {
+		return m.last, nil
+	}
+	begun := time.Now()
+	r, err := produce()
+	if err == nil {
+		m.last, m.begun = r, begun
+	}
+	return r, err
+}
+
+// judge needs the lock judging. All servers have the same objects, so a panic must not end this one.
+func (m *Monitor) judge() (r *findings.Report, err error) {
+	begun := time.Now()
+	defer func() {
+		m.metrics.seconds.Add(time.Since(begun).Seconds())
+		if p := recover(); p != nil {
+			m.cfg.Logger.Error("panic while judging the cluster", "panic", p, "stack", string(debug.Stack()))
+			r, err = nil, fmt.Errorf("judge the cluster: panic: %v", p)
+		}
+	}()
+	s := &findings.State{Now: m.cfg.Cluster.Now()}
+	m.objects.read(m.cfg.Store.View(), s)
+	m.readProbes(s)
+	for _, input := range m.cfg.Inputs {
+		input(s)
+	}
+	r = findings.Judge(s)
+	r.Server = m.cfg.Cluster.Name()
+	if _, r.FromLeader = m.cfg.Cluster.Leadership(); r.FromLeader {
+		m.aim(r.Sites, s)
+	}
+	return r, nil
+}
+
+// Report returns the leader's report. If there is none to be had, this server judges its own state.
+func (m *Monitor) Report(ctx context.Context) (*findings.Report, error) { return m.report(ctx, false) }
+
+// Fresh is Report, but shows all that was committed before the call, and asks the failing sites again.
+func (m *Monitor) Fresh(ctx context.Context) (*findings.Report, error) { return m.report(ctx, true) }
+
+func (m *Monitor) report(ctx context.Context, fresh bool) (*findings.Report, error) {
+	if _, leading := m.cfg.Cluster.Leadership(); leading {
+		return m.asLeader(ctx, fresh)
+	}
+	since := time.Now()
+	if !fresh {
+		since = since.Add(-reuse)
+	}
+	return m.cached(ctx, since, func() (*findings.Report, error) {
+		if id, address := m.cfg.Cluster.Leader(); id != "" && id != m.cfg.Cluster.ID() {
+			r := &findings.Report{}
+			err := m.askLeader(ctx, address, fmt.Sprintf("%s?fresh=%t", findings.Path, fresh), r)
+			if err == nil {
+				return r, nil
+			}
+			m.cfg.Logger.Debug("the leader has sent no findings", "error", err)
+		}
+		m.probeMembers(ctx)
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		return m.judge()
+	})
+}
+
+func (m *Monitor) asLeader(ctx context.Context, fresh bool) (*findings.Report, error) {
+	if !fresh {
+		return m.cached(ctx, time.Now().Add(-reuse), m.judge)
+	}
+	var probes sync.WaitGroup
+	probes.Go(func() { m.probeMembers(ctx) })
+	m.probeSites(ctx, true)
+	probes.Wait()
+	return m.cached(ctx, time.Now(), m.judge)
+}
+
+// ServeLink serves findings.Path and wire.PathDiagnosis to the other servers.
+func (m *Monitor) ServeLink(w http.ResponseWriter, r *http.Request) {
+	var response any
+	err := errors.New("this server does not lead")
+	if r.URL.Path == wire.PathDiagnosis {
+		response, err = m.cfg.Diagnose(), nil
+	} else if _, leading := m.cfg.Cluster.Leadership(); leading {
+		response, err = m.asLeader(r.Context(), r.FormValue("fresh") == "true")
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	} else if err := json.NewEncoder(w).Encode(response); err != nil {
+		m.cfg.Logger.Debug("send the response", "path", r.URL.Path, "error", err)
+	}
+}
+
+// askLeader does not wait for a leader that has been replaced.
+func (m *Monitor) askLeader(ctx context.Context, address, uri string, into any) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	changed := m.cfg.Cluster.LeadershipChanged()
+	go func() {
+		select {
+		case <-changed:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return m.ask(ctx, address, uri, into)
+}
+
+func (m *Monitor) ask(ctx context.Context, address, uri string, into any) error {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+uri, nil)
+	if err != nil {
+		return err
+	}
+	resp, err := m.cfg.Cluster.LinkTransport().RoundTrip(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return errors.New(resp.Status)
+	}
+	return json.NewDecoder(io.LimitReader(resp.Body, maxResponse)).Decode(into)
+}

@@ -1,0 +1,196 @@
+package monitor
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"github.com/shepherd-project/shepherd/api/findings"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+var controllerKinds = []struct{ kind, resource, group string }{
+	{"Deployment", "deployments", ".apps"}, {"StatefulSet", "statefulsets", ".apps"}, {"DaemonSet", "daemonsets", ".apps"},
+	{"ReplicaSet", "replicasets", ".apps"}, {"ReplicationController", "replicationcontrollers", ""}, {"CronJob", "cronjobs", ".batch"}, {"Job", "jobs", ".batch"},
+}
+
+// objects keeps what matters of each stored object, so that a pass decodes only those that have changed.
+// The shared resource.Decoder would not do: a scan of a large cluster would empty its cache for everybody.
+type objects struct {
+	pass  uint64
+	cache map[cacheKey]*entry
+}
+
+// cacheKey does not keep the stored bytes alive. A revision belongs to one version of one object.
+type cacheKey struct {
+	revision uint64
+	leaf     bool
+}
+
+type entry struct {
+	key   fsm.Key
+	value any
+	err   error
+	pass  uint64 // that has last used it
+}
+
+// reading is one pass over a view.
+type reading struct {
+	*objects
+	view  *fsm.View
+	state *findings.State
+}
+
+func (o *objects) read(view *fsm.View, s *findings.State) {
+	if o.cache == nil {
+		o.cache = map[cacheKey]*entry{}
+	}
+	for key, e := range o.cache {
+		if e.pass != o.pass {
+			delete(o.cache, key)
+		}
+	}
+	o.pass++
+	r := reading{o, view, s}
+	s.Missing, s.RestoreUnconfirmed, s.Certificate = map[string]error{}, view.RestoreUnconfirmed(), r.certificate
+	s.Nodes = list(r, "nodes", "", "", whole[*corev1.Node])
+	s.Pods = list(r, "pods", "", "", trimPod)
+	s.Warnings = list(r, "events", "", "", trimEvent)
+	s.Services = list(r, "services", "", "", whole[*corev1.Service])
+	s.EndpointSlices = list(r, "endpointslices", ".discovery.k8s.io", "", whole[*discoveryv1.EndpointSlice])
+	s.Claims = list(r, "persistentvolumeclaims", "", "", whole[*corev1.PersistentVolumeClaim])
+	s.Volumes = list(r, "persistentvolumes", "", "", whole[*corev1.PersistentVolume])
+	s.StorageClasses = list(r, "storageclasses", ".storage.k8s.io", "", whole[*storagev1.StorageClass])
+	s.Attachments = list(r, "volumeattachments", ".storage.k8s.io", "", whole[*storagev1.VolumeAttachment])
+	s.IngressClasses = list(r, "ingressclasses", ".networking.k8s.io", "", whole[*networkingv1.IngressClass])
+	s.Ingresses = list(r, "ingresses", ".networking.k8s.io", "", whole[*networkingv1.Ingress])
+	s.GatewayClasses = list(r, "gatewayclasses", "."+gatewayv1.GroupName, "", custom[gatewayv1.GatewayClass])
+	s.Gateways = list(r, "gateways", "."+gatewayv1.GroupName, "", custom[gatewayv1.Gateway])
+	s.HTTPRoutes = list(r, "httproutes", "."+gatewayv1.GroupName, "", custom[gatewayv1.HTTPRoute])
+	s.Issued = list(r, "secrets", "", metav1.NamespaceSystem, issued)
+	for _, k := range controllerKinds {
+		s.Controllers = append(s.Controllers, list(r, k.resource, k.group, "", func(obj any) (*findings.Controller, error) {
+			c := &findings.Controller{}
+			obj.(metav1.Object).SetManagedFields(nil)
+			err := convert(obj, c)
+			c.Kind = k.kind
+			return c, err
+		})...)
+	}
+	if stored := view.Get(fsm.Key{Resource: "configmaps", Namespace: wire.ImportRecordNamespace, Name: wire.ImportRecordName}); stored != nil {
+		if record, err := derive(r, stored, false, whole[*corev1.ConfigMap]); err == nil { // an import rewrites a bad one
+			s.ImportedImages = record.Data[wire.ImportRecordKey]
+		}
+	}
+}
+
+// derive returns the cached result of keep, which owns its argument.
+func derive[T any](r reading, stored *fsm.Object, leaf bool, keep func(obj any) (*T, error)) (*T, error) {
+	key := cacheKey{stored.Modified, leaf}
+	e := r.cache[key]
+	if e == nil || e.key != stored.Key {
+		e = &entry{key: stored.Key}
+		var obj any
+		if obj, e.err = resource.Decode(stored); e.err == nil {
+			e.value, e.err = keep(obj)
+		}
+		r.cache[key] = e
+	}
+	e.pass = r.pass
+	value, _ := e.value.(*T)
+	return value, e.err
+}
+
+// list leaves out the objects of which keep returns nil.
+func list[T any](r reading, plural, group, namespace string, keep func(obj any) (*T, error)) (all []*T) {
+	for stored := range r.view.List(plural+group, namespace) {
+		value, err := derive(r, stored, false, keep)
+		if err != nil {
+			r.state.Missing[plural] = fmt.Errorf("%s: %w", stored.Key, err)
+		} else if value != nil {
+			all = append(all, value)
+		}
+	}
+	return all
+}
+
+func whole[P metav1.Object](obj any) (P, error) {
+	typed, ok := obj.(P)
+	if !ok {
+		return typed, fmt.Errorf("it is a %T", obj)
+	}
+	typed.SetManagedFields(nil)
+	delete(typed.GetAnnotations(), corev1.LastAppliedConfigAnnotation)
+	return typed, nil
+}
+
+// custom leaves out an object that does not fit its type. The ingress controller reports it.
+func custom[T any](obj any) (*T, error) {
+	typed := new(T)
+	if convert(obj, typed) != nil {
+		return nil, nil
+	}
+	any(typed).(metav1.Object).SetManagedFields(nil)
+	return typed, nil
+}
+
+func trimPod(obj any) (*corev1.Pod, error) {
+	pod, err := whole[*corev1.Pod](obj)
+	if err != nil {
+		return nil, err
+	}
+	for _, containers := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
+		for i := range containers {
+			c := &containers[i]
+			c.Command, c.Args, c.Env, c.EnvFrom, c.LivenessProbe, c.Lifecycle, c.SecurityContext = nil, nil, nil, nil, nil, nil, nil
+		}
+	}
+	for i := range pod.Spec.Volumes {
+		pod.Spec.Volumes[i].Projected = nil
+	}
+	return pod, nil
+}
+
+func trimEvent(obj any) (*corev1.Event, error) {
+	e, err := whole[*corev1.Event](obj)
+	if err != nil || e.Type != corev1.EventTypeWarning {
+		return nil, err
+	}
+	return e, nil
+}
+
+// issued skips a bad record, which the issuer rewrites.
+func issued(obj any) (*wire.CertificateStatus, error) {
+	secret, err := whole[*corev1.Secret](obj)
+	status := &wire.CertificateStatus{}
+	if err != nil || secret.Type != wire.CertificateSecretType || json.Unmarshal(secret.Data[wire.CertificateStatusKey], status) != nil {
+		return nil, err
+	}
+	return status, nil
+}
+
+func (r reading) certificate(namespace, name string) (*x509.Certificate, error) {
+	stored := r.view.Get(fsm.Key{Resource: "secrets", Namespace: namespace, Name: name})
+	if stored == nil {
+		return nil, apierrors.NewNotFound(corev1.Resource("secrets"), name)
+	}
+	return derive(r, stored, true, func(obj any) (*x509.Certificate, error) {
+		secret, err := whole[*corev1.Secret](obj)
+		if err != nil {
+			return nil, err
+		}
+		pair, err := tls.X509KeyPair(secret.Data[corev1.TLSCertKey], secret.Data[corev1.TLSPrivateKeyKey])
+		return pair.Leaf, err
+	})
+}
