@@ -1,0 +1,270 @@
+// Package treecopy copies directory trees as they were at one instant, while programs write to them.
+//
+// It is the pre-copy algorithm of live migration. Passes over the running trees copy the files, and a
+// last pass, for which the writers are paused, copies what has changed. A pass clones a changed file
+// if the file system has reflinks. Otherwise it reads the whole file, and writes the blocks whose
+// hashes differ. No kernel interface lists the changed blocks, so that read bounds the pause.
+//
+// A pass skips a file only if its ctime proves it unchanged. That needs three precautions:
+//
+//   - A write sets the ctime when it begins. So each pass starts with a momentary pause, which ends
+//     the system calls in flight, and relies only on ctimes from before that barrier.
+//   - Writes within one clock tick get the same ctime. So the ctime must be older by settleTime.
+//   - A store to a mapped page sets the ctime only if the page is clean. So the file is flushed
+//     before it is read. File systems that are not known to work in this way get no skipping.
+//
+// The last pass also checks that no ctime lies within the pause, which finds writers that were not paused.
+//
+// The trees are untrusted: no symlink is followed, no mount is entered, and only directories and
+// regular files are opened. Contents are staged by inode, and get their names after the pause.
+// So a rename costs nothing, and hard links stay.
+package treecopy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"os"
+	"path/filepath"
+	"runtime"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/agent/tree"
+)
+
+var (
+	// ErrTooSlow is returned if the last pass does not fit into the pause.
+	ErrTooSlow = errors.New("the changed files cannot be read within the pause limit")
+	// ErrChanged is returned if a file changed during each of several pauses.
+	ErrChanged = errors.New("changed while the writers were paused")
+	// ErrNoSpace is returned if the copy needs more than Request.Spare.
+	ErrNoSpace = errors.New("not enough free disk space")
+	// ErrTooLarge is returned for a tree with too many files, too long paths or too large holes.
+	ErrTooLarge = errors.New("too large to copy")
+)
+
+const (
+	// settleTime covers timestamps of whole seconds, and asynchronous writes that outlast a barrier.
+	settleTime = 2 * time.Second
+	// maxPasses limits the passes before the pause. They end sooner if one takes less than shortPass.
+	maxPasses, shortPass = 4, 50 * time.Millisecond
+	// maxPauses limits the last passes. A container that starts during one spoils it.
+	maxPauses = 3
+	// hopeless is how many times the limit a pass may take before the pause is not even tried.
+	hopeless   = 3
+	maxReaders = 8
+)
+
+// Tree is a directory to copy. Target must not exist.
+type Tree struct{ Source, Target string }
+
+// Request describes one copy.
+type Request struct {
+	Trees []Tree
+	// Dir is an empty private directory on the targets' file system. The caller removes it, and
+	// after an error also the targets.
+	Dir string
+	// Pause returns when all writers have stopped. They run again when ctx ends, at the latest.
+	// resume returns how long they were paused, and fails if they may have run meanwhile.
+	Pause func(ctx context.Context) (resume func() (time.Duration, error), err error)
+	// PauseLimit limits each pause.
+	PauseLimit time.Duration
+	// Spare returns how much more the copy may take of its file system.
+	Spare func() (tree.Usage, error)
+	// Progress, if set, gets the bytes that the first pass has read, and an estimate of their total.
+	Progress func(done, total int64)
+}
+
+// Result describes a consistent copy.
+type Result struct {
+	// Time is the instant that the copy shows.
+	Time time.Time
+	// Pause is the longest pause.
+	Pause time.Duration
+	// Read is how many bytes were read during the last pause.
+	Read int64
+}
+
+// copier is the state of one Copy.
+type copier struct {
+	Request
+	sources    []*source
+	seed       maphash.Seed
+	blockSize  int64
+	total      int64 // bytes, an estimate
+	canClone   bool
+	settleTime time.Duration
+	lastObject int
+	garbage    []int // objects to remove after the pass
+	result     Result
+}
+
+// Copy copies the trees. Without an error, the targets equal the sources at Result.Time.
+func Copy(ctx context.Context, r Request) (Result, error) {
+	return (&copier{Request: r, settleTime: settleTime}).run(ctx)
+}
+
+func (c *copier) run(ctx context.Context) (Result, error) {
+	defer func() {
+		for _, s := range c.sources {
+			s.root.Close() // read-only
+		}
+	}()
+	err := c.prepare(ctx)
+	if err == nil {
+		err = c.copyAhead(ctx)
+	}
+	if err == nil {
+		err = c.copyPaused(ctx)
+	}
+	if err == nil {
+		err = c.build(ctx)
+	}
+	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+		err = fmt.Errorf("%w: %w", ErrNoSpace, err)
+	}
+	return c.result, err
+}
+
+// prepare opens the sources, and refuses a copy that cannot fit.
+func (c *copier) prepare(ctx context.Context) error {
+	var used tree.Usage
+	for _, t := range c.Trees {
+		s, err := openSource(t)
+		if err != nil {
+			return err
+		}
+		c.sources = append(c.sources, s)
+		usage, _ := tree.Measure(ctx, t.Source) // an estimate; the passes report what is wrong with the tree
+		used = used.Add(usage)
+	}
+	c.total, c.seed, c.blockSize = used.Bytes, maphash.MakeSeed(), minBlockSize
+	for used.Bytes/c.blockSize > maxBlocks && c.blockSize < maxBlockSize {
+		c.blockSize *= 2
+	}
+	var err error
+	c.canClone, err = hasReflinks(c.Dir)
+	if err != nil {
+		return err
+	}
+	if c.canClone {
+		used.Bytes = 0
+	}
+	return c.need(used)
+}
+
+// need fails unless the copy may take that much more.
+func (c *copier) need(more tree.Usage) error {
+	spare, err := c.Spare()
+	switch {
+	case err != nil:
+		return err
+	case more.Bytes > spare.Bytes:
+		return fmt.Errorf("%w: the copy needs %d MiB more than the disk can spare", ErrNoSpace, (more.Bytes-spare.Bytes)>>20+1)
+	case more.Files > spare.Files:
+		return fmt.Errorf("%w: the copy needs %d inodes more than the disk can spare", ErrNoSpace, more.Files-spare.Files)
+	}
+	return nil
+}
+
+// copyAhead repeats passes while they get shorter.
+func (c *copier) copyAhead(ctx context.Context) error {
+	var last time.Duration
+	for n := range maxPasses {
+		p := &pass{copier: c, settled: time.Now().Add(-c.settleTime), readers: readers()}
+		if n == 0 {
+			p.readers, p.progress = 1, c.Progress // this one is long, and nobody waits for it
+		}
+		err := c.paused(ctx, func(context.Context) error { return nil })
+		if err != nil {
+			return err
+		}
+		start := time.Now()
+		if err := p.run(ctx); err != nil {
+			return err
+		}
+		previous := last
+		last = time.Since(start)
+		if err := c.collect(); err != nil {
+			return err
+		}
+		if last < shortPass || n > 0 && last > previous*2/3 {
+			break
+		}
+	}
+	if last > hopeless*c.PauseLimit {
+		return fmt.Errorf("%w of %v: a trial took %v", ErrTooSlow, c.PauseLimit, last.Round(time.Millisecond))
+	}
+	return nil
+}
+
+func readers() int { return min(runtime.GOMAXPROCS(0), maxReaders) }
+
+// copyPaused makes the last pass.
+func (c *copier) copyPaused(ctx context.Context) (err error) {
+	for range maxPauses {
+		err = c.paused(ctx, func(ctx context.Context) error {
+			p := &pass{copier: c, instant: time.Now(), readers: readers()}
+			if err := awaitTick(p.instant); err != nil {
+				return err
+			}
+			err := p.run(ctx)
+			c.result.Time, c.result.Read = p.instant, p.read.Load()
+			return err
+		})
+		if !errors.Is(err, ErrChanged) {
+			break
+		}
+	}
+	return err
+}
+
+// paused runs work while the writers are paused.
+func (c *copier) paused(ctx context.Context, work func(context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, c.PauseLimit)
+	defer cancel()
+	resume, err := c.Pause(limited)
+	if err != nil {
+		return err
+	}
+	err = work(limited)
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		err = fmt.Errorf("%w of %v", ErrTooSlow, c.PauseLimit)
+	}
+	took, resumed := resume()
+	c.result.Pause = max(c.result.Pause, took)
+	if errors.Is(err, ErrTooSlow) && errors.Is(resumed, context.DeadlineExceeded) {
+		return err
+	}
+	return errors.Join(err, resumed)
+}
+
+// awaitTick returns when every new ctime is later than t. The kernel takes them from its coarse clock.
+func awaitTick(t time.Time) error {
+	for time.Since(t) < time.Second { // longer only if the clock was set back
+		var now unix.Timespec
+		err := unix.ClockGettime(unix.CLOCK_REALTIME_COARSE, &now)
+		if err != nil || now.Nano() > t.UnixNano() {
+			return err
+		}
+		time.Sleep(500 * time.Microsecond)
+	}
+	return fmt.Errorf("the clock %w", ErrChanged)
+}
+
+// hasReflinks tries to clone a file in dir.
+func hasReflinks(dir string) (bool, error) {
+	var files [2]*os.File
+	for i := range files {
+		file, err := os.Create(filepath.Join(dir, fmt.Sprint("probe-", i)))
+		if err != nil {
+			return false, err
+		}
+		defer file.Close() // empty
+		files[i] = file
+	}
+	return unix.IoctlFileClone(int(files[0].Fd()), int(files[1].Fd())) == nil, nil
+}
