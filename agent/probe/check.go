@@ -46,6 +46,9 @@ type Target struct {
 	Warn func(text string)
 	// Observe, if set, gets the result of each probe of a Runner.
 	Observe func(Kind, error)
+	// Paused, if set, reports whether the node has paused the container since that time. A Runner
+	// ignores the failure of a probe that such a pause may have caused.
+	Paused func(since time.Time) bool
 }
 
 // A probe that does not ask for HTTP/2 speaks HTTP/1.1.

@@ -113,6 +113,10 @@ func (r *Runner) loop(ctx context.Context, kind Kind, p *corev1.Probe, startedAt
 		if ctx.Err() != nil {
 			return
 		}
+		if err != nil && target.Paused != nil && target.Paused(began) {
+			timer.Reset(time.Second)
+			continue
+		}
 		if target.Observe != nil {
 			target.Observe(kind, err)
 		}

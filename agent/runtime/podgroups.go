@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
+	"github.com/shepherd-project/shepherd/agent/runtime/shim"
 )
 
 // A leased pod ends when the kernel kills its shim, and the shim and the pause process have exited.
@@ -54,4 +55,21 @@ func (p *pod) limitsByGroup(limits Resources) []groupLimits {
 	inner := Resources{CPULimit: limits.CPULimit}
 	limits.CPULimit = 0
 	return []groupLimits{{p.group(), limits}, {p.containersGroup(), inner}}
+}
+
+// ContainerGroups returns the cgroups of a pod's running containers. They do not hold the shim, so
+// freezing them stops neither its logs nor its lease.
+func (r *Runtime) ContainerGroups(podUID string) (groups []cgroup.Group, err error) {
+	p, err := r.get(podUID)
+	if err != nil {
+		return nil, err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for name, c := range p.containers {
+		if c.State == shim.Running {
+			groups = append(groups, p.attemptGroup(name, c.Attempt))
+		}
+	}
+	return groups, nil
 }

@@ -1,4 +1,5 @@
-// Package freezer freezes a node's pods, its ingress proxy and its DNS server for a drill.
+// Package freezer freezes a node's pods, its ingress proxy and its DNS server for a drill, and
+// pauses containers for a backup.
 //
 // The kernel's freezer has no timeout, so three parties end a freeze: the agent when it runs again, a
 // timer process if the agent has died, and the next agent if both have. The timer has a cgroup of its
@@ -71,7 +72,7 @@ func (f Freezer) control(h *cgroup.Hierarchy) (control, error) {
 	case legacy.dir(root) != "":
 		return legacy, nil
 	}
-	return control{}, errors.New("neither cgroup v2 nor the freezer of cgroup v1 is mounted: use --fault unplug")
+	return control{}, errors.New("neither cgroup v2 nor the freezer of cgroup v1 is mounted")
 }
 
 // Check returns why the node must not be frozen.
@@ -82,7 +83,7 @@ func (f Freezer) Check(hasFencedPods bool) error {
 	}
 	c, err := f.control(h)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: use --fault unplug", err)
 	}
 	if c == legacy && hasFencedPods {
 		return errors.New("a fenced pod that cgroup v1 has frozen would outlive its lease: use --fault unplug")
@@ -119,11 +120,14 @@ func (f Freezer) groups(h *cgroup.Hierarchy) ([]cgroup.Group, error) {
 	return slices.DeleteFunc(groups, func(g cgroup.Group) bool { return !g.Exists() }), nil
 }
 
-func (f Freezer) timerGroup(h *cgroup.Hierarchy) cgroup.Group {
+func (f Freezer) timerGroup(h *cgroup.Hierarchy) cgroup.Group { return f.Sibling(h, "thaw") }
+
+// Sibling names a cgroup beside the pods' root.
+func (f Freezer) Sibling(h *cgroup.Hierarchy, name string) cgroup.Group {
 	if f.Scope != nil {
-		return f.Scope.Group("thaw")
+		return f.Scope.Group(name)
 	}
-	return h.Group(f.CgroupRoot + "-thaw")
+	return h.Group(f.CgroupRoot + "-" + name)
 }
 
 // Freeze freezes for d at least, and for about a second more unless Thaw is called. Call that after an error, too.
@@ -200,8 +204,12 @@ func (c control) gather(g cgroup.Group) error {
 	return err
 }
 
-// Thaw ends a freeze, also that of an earlier agent. Without one it does nothing.
+// Thaw ends a freeze and a pause, also those of an earlier agent. Without them it does nothing.
 func (f Freezer) Thaw(ctx context.Context) error {
+	return errors.Join(f.endPause(ctx), f.endFreeze(ctx))
+}
+
+func (f Freezer) endFreeze(ctx context.Context) error {
 	h, err := cgroup.Detect()
 	if err != nil || !f.timerGroup(h).Exists() {
 		return err

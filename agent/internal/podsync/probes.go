@@ -100,7 +100,8 @@ func (w *worker) probeTarget(pod *corev1.Pod, spec *corev1.Container, reap bool)
 	warn := func(text string) {
 		w.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeWarning, "ProbeWarning", "%s", text)
 	}
-	return probe.Target{IP: podspec.Primary(w.ips(pod).Pod), Ports: spec.Ports, Exec: exec, Warn: warn, Observe: countProbes(w.cfg.Probes, pod, spec.Name)}
+	return probe.Target{IP: podspec.Primary(w.ips(pod).Pod), Ports: spec.Ports, Exec: exec, Warn: warn, Paused: w.paused.since,
+		Observe: countProbes(w.cfg.Probes, pod, spec.Name)}
 }
 
 // killUnhealthy stops a container whose startup or liveness probe has failed.

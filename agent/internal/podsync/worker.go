@@ -44,6 +44,7 @@ type worker struct {
 	reserved  reservation        // empty until this agent admits or resizes it
 
 	removed atomic.Bool // nothing of the pod is left on this node
+	paused  pauseState
 
 	// The rest belongs to the worker's goroutine.
 	containers     map[string]*containerState
