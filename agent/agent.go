@@ -173,7 +173,7 @@ func (a *Agent) openLocal() error {
 	}
 	a.scope = a.cfg.scope()
 	if err := a.cfg.freezer(a.scope).Thaw(context.Background()); err != nil {
-		a.logger.Error("end the freeze of an earlier drill", "error", err)
+		a.logger.Error("end the freeze of an earlier drill or backup", "error", err)
 	}
 	dc.Scope = a.scope
 	if a.dns, err = dns.New(dc); err != nil {

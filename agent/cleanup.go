@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loglinks"
 	"github.com/shepherd-project/shepherd/agent/internal/podresources"
 	"github.com/shepherd-project/shepherd/agent/internal/proxysync"
+	"github.com/shepherd-project/shepherd/agent/internal/volumetask"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/address"
 	"github.com/shepherd-project/shepherd/agent/runtime"
@@ -40,7 +41,10 @@ func Cleanup(ctx context.Context, cfg Config) (err error) {
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
 	if err := cfg.freezer(rc.Scope).Thaw(ctx); err != nil {
-		return fmt.Errorf("end the freeze of a drill: %w", err)
+		return fmt.Errorf("end the freeze of a drill or backup: %w", err)
+	}
+	if err := volumetask.Cleanup(ctx, cfg.localVolumeDir(), cfg.freezer(rc.Scope)); err != nil {
+		return fmt.Errorf("remove what a volume backup has left: %w", err)
 	}
 	if cfg.PodLogDir != "" {
 		if err := loglinks.New(cfg.logLinks(hclog.NewNullLogger())).Remove(); err != nil {

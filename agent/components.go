@@ -32,6 +32,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/proxysync"
 	"github.com/shepherd-project/shepherd/agent/internal/routesync"
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
+	"github.com/shepherd-project/shepherd/agent/internal/volumetask"
 	"github.com/shepherd-project/shepherd/agent/upstream"
 )
 
@@ -54,6 +55,7 @@ type components struct {
 	bulk         *upstream.Transport // for image copies
 	podStatus    *podstatus.Reporter
 	localVolumes *localvolume.Manager
+	volumeTasks  *volumetask.Runner
 	selfTest     *selftest.Checker
 	recovery     *podsync.Recovery
 	deletedPods  *deletedpods.Store
@@ -126,6 +128,10 @@ func (c *components) wirePods() {
 	c.localVolumes = localvolume.New(localvolume.Config{
 		NodeName: cfg.NodeName, Client: c.client, Volumes: c.volumes, RunReflector: c.nodes.RunReflector, Logger: c.logger,
 	})
+	c.volumeTasks = volumetask.New(volumetask.Config{
+		LocalDir: cfg.localVolumeDir(), Transport: c.transport, Relay: c.pool.NewRelayTransport(), Known: c.localVolumes, Volumes: c.volumes,
+		Runtime: c.runtime, Pods: c.pods, Freezer: cfg.freezer(c.scope), Logger: c.logger,
+	})
 	c.selfTest = selftest.New(selftest.Config{
 		DataDir: cfg.DataDir, RunDir: cfg.RunDir, ImageDir: cfg.imageStore().Dir, Runtime: c.runtime, Network: c.network, Problems: c.problems,
 		DataFile: cfg.formatFile(), Pods: c.podStore.Snapshot,
@@ -146,7 +152,10 @@ func (c *components) wirePods() {
 		Nodes: c.nodes.List, OnChange: c.pods.ObjectChanged, Logger: c.logger,
 	})
 	c.eviction = eviction.New(eviction.Config{
-		NodeName: cfg.NodeName, DataDir: cfg.DataDir, DiskSpace: func() (eviction.DiskSpace, error) { return eviction.SpaceAt(cfg.DataDir) },
+		NodeName: cfg.NodeName, DataDir: cfg.DataDir, DiskSpace: func() (eviction.DiskSpace, error) {
+			c.volumeTasks.YieldSpace()
+			return eviction.SpaceAt(cfg.DataDir)
+		},
 		ImageDir: cfg.imageStore().Dir, LocalVolumeDir: cfg.volumes(c.client).LocalDir,
 		HostMemory: func() (hostmemory.Space, error) { return hostmemory.Read(os.DirFS("/"), c.runtime.MemoryCgroups()) },
 		Pods:       c.podSync, Runtime: c.runtime, Volumes: c.volumes, LocalVolumes: c.localVolumes, Deleted: c.deletedPods,
@@ -243,6 +252,7 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 		return
 	}
 	c.heartbeat.Kick() // the leases of adopted pods have run on meanwhile
+	g.Go("volume tasks", c.volumeTasks.Run)
 	g.Go("eviction", c.eviction.Run)
 	g.Go("self-test", c.selfTest.Run)
 	g.Go("object watches", c.objectWatch.Run)

@@ -74,7 +74,7 @@ func (c *Config) vips() address.Config {
 
 func (c *Config) volumes(api *apiclient.Client) volume.Config {
 	vc := volume.Config{DataDir: filepath.Join(c.DataDir, "volumes"), RunDir: filepath.Join(c.RunDir, "volumes"), KubeletDir: c.KubeletDir,
-		LocalDir: filepath.Join(c.DataDir, "local-volumes"), Objects: api.Objects(), Claims: api.Objects(), Tokens: apiclient.NewTokenCache(api)}
+		LocalDir: c.localVolumeDir(), Objects: api.Objects(), Claims: api.Objects(), Tokens: apiclient.NewTokenCache(api)}
 	if c.Logger != nil {
 		vc.Logger = c.Logger.Named("volume")
 	}
@@ -95,6 +95,8 @@ func (c *Config) dns() (dns.Config, error) {
 	}
 	return dc, nil
 }
+
+func (c *Config) localVolumeDir() string { return filepath.Join(c.DataDir, "local-volumes") }
 
 func (c *Config) csiRecordDir() string { return filepath.Join(c.DataDir, "csi") }
 

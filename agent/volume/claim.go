@@ -141,6 +141,9 @@ func (m *Manager) RemoveLocal(ctx context.Context, volume *corev1.PersistentVolu
 	if err := m.checkLocalDir(); err != nil {
 		return err
 	}
+	if err := tree.SetAside(m.fillDir(volume), m.cfg.LocalDir); err != nil { // so that no fill can end later
+		return err
+	}
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil // no pod has used it
 	}

@@ -11,7 +11,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/api/datadir"
 )
@@ -45,7 +44,7 @@ func describeLocalDir(path string) (r localDirRecord, err error) {
 	names, err := dir.Readdirnames(0)
 	err = errors.Join(err, unix.Fstat(int(dir.Fd()), &stat), unix.Fstatfs(int(dir.Fd()), &disk))
 	r.Identity = fmt.Sprint(disk.Fsid.Val, stat.Ino)
-	r.Volumes = slices.DeleteFunc(names, func(name string) bool { return tree.IsAside(name) || name == "lost+found" })
+	r.Volumes = slices.DeleteFunc(names, func(name string) bool { return checkName(name) != nil || name == "lost+found" })
 	slices.Sort(r.Volumes)
 	return r, err
 }

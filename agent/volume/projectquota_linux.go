@@ -88,6 +88,9 @@ func freeProject(parent string) (uint32, error) {
 			continue
 		}
 		dir, err := os.Open(filepath.Join(parent, e.Name()))
+		if errors.Is(err, os.ErrNotExist) {
+			continue // it has just been removed
+		}
 		if err != nil {
 			return 0, err
 		}

@@ -79,6 +79,8 @@ type Report struct {
 	Error string `json:"error,omitempty"`
 	// NoRestic says that the cause of Error is a missing or outdated restic.
 	NoRestic bool `json:"noRestic,omitempty"`
+	// Restic is the version of the node's restic, if it has one.
+	Restic string `json:"restic,omitempty"`
 	// Snapshots has one entry for each volume of a backup that is complete and consistent.
 	Snapshots []Snapshot `json:"snapshots,omitempty"`
 	// Pause is how long the pods were frozen.
@@ -97,4 +99,6 @@ type Snapshot struct {
 	Volume string `json:"volume"`
 	ID     string `json:"id"`    // 64 hexadecimal digits
 	Bytes  int64  `json:"bytes"` // of its files
+	// Dump says that it holds the output of a pod's dump command instead of the volume's files.
+	Dump bool `json:"dump,omitempty"`
 }

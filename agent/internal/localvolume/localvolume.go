@@ -114,6 +114,20 @@ func (l *Manager) all() (volumes []*corev1.PersistentVolume) {
 	return volumes
 }
 
+// Any reports whether the node has a volume.
+func (l *Manager) Any() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.known) > 0
+}
+
+// Find returns a cached volume, or nil.
+func (l *Manager) Find(name string) *corev1.PersistentVolume {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.known[name]
+}
+
 // Reclaim removes the data of deleted volumes that no claim has any more.
 func (l *Manager) Reclaim(ctx context.Context) {
 	for _, v := range l.all() {

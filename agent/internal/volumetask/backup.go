@@ -1,0 +1,182 @@
+package volumetask
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/shepherd-project/shepherd/agent/internal/freezer"
+	"github.com/shepherd-project/shepherd/agent/internal/restic"
+	"github.com/shepherd-project/shepherd/agent/internal/staging"
+	"github.com/shepherd-project/shepherd/agent/internal/treecopy"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
+	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+)
+
+// staged is a volume on its way into a snapshot.
+type staged struct {
+	volumebackup.Volume
+	source string
+	dir    string // holds restic.DataDir
+	dump   *dump  // nil if its files are copied
+	time   time.Time
+}
+
+// backup stages all volumes of the task, and then uploads them.
+func (t *task) backup(ctx context.Context) (err error) {
+	dir := staging.Backup(t.cfg.LocalDir)
+	volumes, err := t.resolve(ctx, dir)
+	if err != nil {
+		return err
+	}
+	if err := tree.Remove(ctx, dir); err != nil {
+		return err
+	}
+	defer func() {
+		if err := tree.Remove(context.WithoutCancel(ctx), dir); err != nil {
+			t.logger.Warn("cannot remove the staging directory of a backup; the next one tries again", "error", err)
+		}
+	}()
+	var copied []*staged
+	for _, v := range volumes {
+		if err := os.MkdirAll(v.dir, 0o700); err != nil {
+			return err
+		}
+		if v.dump == nil {
+			copied = append(copied, v)
+		} else if err := t.runDump(ctx, v); err != nil {
+			return err
+		}
+	}
+	if len(copied) > 0 {
+		if err := t.copy(ctx, copied, filepath.Join(dir, "objects")); err != nil {
+			return err
+		}
+	}
+	for _, v := range volumes {
+		if err := t.upload(ctx, v); err != nil {
+			return fmt.Errorf("upload claim %s/%s: %w", v.Namespace, v.Claim, err)
+		}
+	}
+	return nil
+}
+
+// resolve finds the directory and the dump command of each volume.
+func (t *task) resolve(ctx context.Context, dir string) (volumes []*staged, err error) {
+	pods := t.pods(ctx)
+	for i, v := range t.Volumes {
+		pv, err := t.find(ctx, v.Name)
+		if err != nil {
+			return nil, err
+		}
+		s := &staged{Volume: v, dir: filepath.Join(dir, strconv.Itoa(i))}
+		s.source, err = t.cfg.Volumes.FindLocal(pv)
+		if errors.Is(err, fs.ErrNotExist) { // an empty backup would displace those with the data
+			return nil, fmt.Errorf("claim %s/%s has no directory on this node: start a pod that uses it, or restore it if its data was lost", v.Namespace, v.Claim)
+		}
+		if err != nil {
+			return nil, err
+		}
+		s.dump, err = dumpOf(pods, v)
+		if err != nil {
+			return nil, err
+		}
+		volumes = append(volumes, s)
+	}
+	return volumes, nil
+}
+
+// copy stages the volumes' files as of one instant.
+func (t *task) copy(ctx context.Context, volumes []*staged, dir string) error {
+	t.setProgress("copying", 0, 0)
+	r := treecopy.Request{Dir: dir, Spare: t.disk.spare}
+	var claims []volumebackup.Volume
+	for _, v := range volumes {
+		claims = append(claims, v.Volume)
+		r.Trees = append(r.Trees, treecopy.Tree{Source: v.source, Target: filepath.Join(v.dir, restic.DataDir)})
+	}
+	r.Pause = func(ctx context.Context) (func() (time.Duration, error), error) { return t.pause(ctx, claims) }
+	r.Progress = func(done, total int64) { t.setProgress("copying", done, total) }
+	var err error
+	r.PauseLimit, err = pauseLimit(writers(t.pods(ctx), claims))
+	if err != nil {
+		return err
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	result, err := treecopy.Copy(ctx, r)
+	t.result.Pause = result.Pause
+	if err != nil {
+		return fmt.Errorf("no consistent copy: %w", err)
+	}
+	for _, v := range volumes {
+		v.time = result.Time
+	}
+	return nil
+}
+
+// pause freezes the pods that can write to the claims now.
+func (t *task) pause(ctx context.Context, claims []volumebackup.Volume) (func() (time.Duration, error), error) {
+	pods := writers(t.pods(ctx), claims)
+	var groups []cgroup.Group
+	for _, pod := range pods {
+		more, err := t.cfg.Runtime.ContainerGroups(string(pod.UID))
+		if err != nil && !errors.Is(err, runtime.ErrNotFound) {
+			return nil, err
+		}
+		groups = append(groups, more...)
+	}
+	setPaused := func(paused bool) {
+		for _, pod := range pods {
+			t.cfg.Pods.SetPaused(string(pod.UID), paused)
+		}
+	}
+	setPaused(true)
+	resume, err := t.cfg.Freezer.Pause(ctx, groups)
+	if err != nil {
+		setPaused(false)
+		return nil, fmt.Errorf("pause the pods: %w", err)
+	}
+	return func() (time.Duration, error) {
+		defer setPaused(false)
+		return resume()
+	}, nil
+}
+
+func (t *task) upload(ctx context.Context, v *staged) error {
+	t.setProgress("uploading", 0, 0)
+	job, err := t.job(v.Volume, v.dir, func(done, total int64) { t.setProgress("uploading", done, total) })
+	if err != nil {
+		return err
+	}
+	snapshot, err := t.restic.Backup(ctx, job, v.time)
+	if err != nil {
+		return err
+	}
+	t.result.Snapshots = append(t.result.Snapshots, volumebackup.Snapshot{Volume: v.Name, ID: snapshot.ID, Bytes: snapshot.Bytes, Dump: v.dump != nil})
+	return nil
+}
+
+// explainBackup adds the remedy to an error.
+func explainBackup(err error, localDir string) error {
+	const useDump = "name a dump command in the pod's annotation " + annotationCommand
+	switch {
+	case errors.Is(err, treecopy.ErrNoSpace):
+		return fmt.Errorf("%w. Free space on the disk of %s, or use XFS or Btrfs there, where a copy takes almost none", err, localDir)
+	case errors.Is(err, treecopy.ErrTooSlow), errors.Is(err, context.DeadlineExceeded), errors.Is(err, freezer.ErrInterrupted):
+		return fmt.Errorf("%w. Raise the pod's annotation %s, or %s", err, annotationPauseLimit, useDump)
+	case errors.Is(err, treecopy.ErrChanged):
+		return fmt.Errorf("%w. Stop what writes to the volume without its claim, such as a program on the node or a pod with a hostPath", err)
+	case errors.Is(err, treecopy.ErrTooLarge):
+		return fmt.Errorf("%w. Remove such files, or %s", err, useDump)
+	}
+	return err
+}

@@ -1,0 +1,174 @@
+// Package volumetask runs the servers' tasks for this node's local volumes: it backs them up, and
+// fills new ones from backups. api/volumebackup has the protocol.
+//
+// A task keeps no state. After a crash its staging directory is removed, and it begins again.
+package volumetask
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/freezer"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/restic"
+	"github.com/shepherd-project/shepherd/agent/internal/staging"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
+	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+)
+
+// errOver is why a task stops that the servers no longer want.
+var errOver = errors.New("the servers have ended the task")
+
+// cgroupNames has the cgroup of restic for each kind of task.
+var cgroupNames = map[volumebackup.Kind]string{volumebackup.KindBackup: "backup", volumebackup.KindFill: "fill"}
+
+// KnownVolumes is localvolume.Manager.
+type KnownVolumes interface {
+	Any() bool
+	Find(name string) *corev1.PersistentVolume
+}
+
+// Runtime is runtime.Runtime.
+type Runtime interface {
+	Pods(context.Context) []runtime.PodStatus
+	ContainerGroups(podUID string) ([]cgroup.Group, error)
+	Exec(ctx context.Context, podUID, container string, e runtime.ExecConfig) (int, error)
+}
+
+// Pods is podsync.Registry.
+type Pods interface {
+	Find(uid string) *corev1.Pod
+	SetPaused(uid string, paused bool)
+}
+
+// Config configures a Runner.
+type Config struct {
+	// LocalDir is as in volume.Config.
+	LocalDir string
+	// Transport lists the tasks. Relay carries the reports, and the requests of restic.
+	Transport, Relay http.RoundTripper
+	Known            KnownVolumes
+	Volumes          *volume.Manager
+	Runtime          Runtime
+	Pods             Pods
+	Freezer          freezer.Freezer
+	Logger           hclog.Logger
+}
+
+// Runner runs one backup and one fill at a time. It is safe for concurrent use.
+type Runner struct {
+	cfg    Config
+	logger hclog.Logger
+	slots  map[volumebackup.Kind]chan struct{}
+	disk   *diskGuard
+	// cleaned ends the claim on the disk of what an earlier agent has left.
+	cleaned func()
+}
+
+// New returns a Runner.
+func New(cfg Config) *Runner {
+	r := &Runner{cfg: cfg, logger: cfg.Logger.Named("backup"), slots: map[volumebackup.Kind]chan struct{}{}, disk: newDiskGuard(cfg.LocalDir)}
+	for kind := range cgroupNames {
+		r.slots[kind] = make(chan struct{}, 1)
+	}
+	r.cleaned = r.disk.register(func(error) {})
+	return r
+}
+
+// Cleanup removes what the tasks of a killed agent have left.
+func Cleanup(ctx context.Context, localDir string, f freezer.Freezer) error {
+	h, err := cgroup.Detect()
+	if err != nil {
+		return err
+	}
+	for _, name := range cgroupNames {
+		if g := f.Sibling(h, name); g.Exists() {
+			err = errors.Join(err, g.Kill(ctx), g.Remove())
+		}
+	}
+	return errors.Join(err, staging.RemoveAll(ctx, localDir))
+}
+
+// YieldSpace returns when no staging directory keeps the disk nearly full. Call it before deciding on an eviction.
+func (r *Runner) YieldSpace() { r.disk.yield() }
+
+// Run runs tasks until ctx ends. The pods must have been adopted.
+func (r *Runner) Run(ctx context.Context) {
+	if err := Cleanup(ctx, r.cfg.LocalDir, r.cfg.Freezer); err != nil && ctx.Err() == nil {
+		r.logger.Warn("cannot remove what an interrupted backup has left", "error", err)
+	}
+	r.cleaned()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	started := map[string]context.CancelCauseFunc{} // while they are listed, so that none runs twice
+	loop.Every(ctx, r.logger, "volume tasks", volumebackup.PollInterval, nil, func(ctx context.Context) {
+		tasks, err := r.list(ctx)
+		if err != nil {
+			r.logger.Debug("cannot list the volume tasks", "error", err) // old servers have none
+			return
+		}
+		for id, cancel := range started {
+			if !slices.ContainsFunc(tasks, func(t volumebackup.Task) bool { return t.ID == id }) {
+				cancel(errOver)
+				delete(started, id)
+			}
+		}
+		for _, t := range tasks {
+			if started[t.ID] == nil {
+				ctx, cancel := context.WithCancelCause(ctx)
+				started[t.ID] = cancel
+				wg.Go(func() { (&task{Runner: r, Task: t}).run(ctx) })
+			}
+		}
+	})
+}
+
+func (r *Runner) list(ctx context.Context) (tasks []volumebackup.Task, err error) {
+	if !r.cfg.Known.Any() {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
+	defer cancel()
+	err = apiclient.Call(ctx, r.cfg.Transport, http.MethodGet, volumebackup.PathTasks, nil, &tasks)
+	return tasks, err
+}
+
+// find returns a volume. The watch may deliver it later than its task.
+func (r *Runner) find(ctx context.Context, name string) (*corev1.PersistentVolume, error) {
+	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
+	defer cancel()
+	for {
+		if v := r.cfg.Known.Find(name); v != nil {
+			return v, nil
+		}
+		if !loop.Sleep(ctx, 100*time.Millisecond) {
+			return nil, fmt.Errorf("volume %s is not on this node", name)
+		}
+	}
+}
+
+// job describes a run of restic in dir.
+func (t *task) job(v volumebackup.Volume, dir string, progress func(done, total int64)) (restic.Job, error) {
+	h, err := cgroup.Detect()
+	if err == nil && t.cfg.Freezer.Scope != nil {
+		err = t.cfg.Freezer.Scope.Ensure()
+	}
+	if err != nil {
+		return restic.Job{}, err
+	}
+	return restic.Job{
+		Relay: t.cfg.Relay, Repository: v.Repository, Password: v.Password, Dir: dir,
+		Group: t.cfg.Freezer.Sibling(h, cgroupNames[t.Kind]), Progress: progress,
+	}, nil
+}
