@@ -7,6 +7,7 @@ import (
 	"path"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/images"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 )
@@ -30,19 +31,41 @@ func (v VolumeReader) Catalog(ctx context.Context) (backups []volumebackup.Backu
 // Verify opens a backup with the passphrase, reads all that a restore would, and checks its hashes.
 // It returns the number of files, and needs no restic. progress gets the bytes that were read, and their total.
 func (v VolumeReader) Verify(ctx context.Context, b volumebackup.Backup, p Passphrase, progress func(done, total int64)) (int, error) {
-	var files restic.Files = serverFiles{v, volumebackup.PathRead + b.Repository}
-	if v.S3 != nil {
-		store, err := v.S3.vaultStore()
-		if err != nil {
-			return 0, err
-		}
-		files = &vault.Repository{Store: store, Path: b.Repository}
+	files, err := v.files(b.Repository)
+	if err != nil {
+		return 0, err
 	}
 	key, _, err := restic.FindKey(ctx, files, append([]string{string(p.Secret)}, p.earlier...))
 	if err != nil {
 		return 0, err
 	}
 	return restic.Verify(ctx, files, key, b.Snapshot, progress)
+}
+
+// VerifyImages is Verify for all imported images that a cluster has saved. It returns their number.
+func (v VolumeReader) VerifyImages(ctx context.Context, cluster string, p Passphrase, progress func(done, total int64)) (int, error) {
+	files, err := v.files(images.Path(cluster))
+	if err != nil {
+		return 0, err
+	}
+	snapshots, err := files.IDs(ctx, restic.Snapshots)
+	if err != nil {
+		return 0, err
+	}
+	for _, id := range snapshots {
+		if _, err := v.Verify(ctx, volumebackup.Backup{Repository: images.Path(cluster), Snapshot: id}, p, progress); err != nil {
+			return 0, err
+		}
+	}
+	return len(snapshots), nil
+}
+
+func (v VolumeReader) files(repository string) (restic.Files, error) {
+	if v.S3 == nil {
+		return serverFiles{v, volumebackup.PathRead + repository}, nil
+	}
+	store, err := v.S3.vaultStore()
+	return &vault.Repository{Store: store, Path: repository}, err
 }
 
 // serverFiles reads a repository through a server.

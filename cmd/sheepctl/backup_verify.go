@@ -28,7 +28,7 @@ func newBackupVerify(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 			"object. That server has no network and runs no controllers, so nothing else notices it. If the cluster\n" +
 			"responds, the command also shows what a restore would undo. The exit code is 1 if the backup cannot be\n" +
 			"restored, or lacks something that the cluster had at its time.\n" +
-			"If the schedule includes volumes, it also downloads and checks the newest backup of each claim.\n" +
+			"If the schedule includes volumes, it also downloads and checks the newest backup of each claim, and the imported images.\n" +
 			"Without BACKUP it takes the newest one in the schedule's target, or else on the servers." + backupRefHelp,
 		Example: "  sheepctl backup verify\n  sheepctl backup verify cluster.backup --passphrase-file pass",
 		Args:    cobra.MaximumNArgs(1),
@@ -83,6 +83,11 @@ func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOSt
 		return fmt.Errorf("the volumes were not verified: %w; name the backup by its s3:// URL, or give --volumes=false", unreachable)
 	default:
 		if err := v.verify(ctx); err != nil {
+			return err
+		}
+	}
+	if claims.Enabled && volumes && unreachable == nil {
+		if err := v.verifyImages(ctx); err != nil {
 			return err
 		}
 	}

@@ -84,15 +84,28 @@ func (v *volumeVerifier) verifyClaim(ctx context.Context, c volumebackup.Claim, 
 	case b.Snapshot == "":
 		return "", errors.New("it has no backup")
 	}
-	said := time.Now()
-	files, err := v.reader.Verify(ctx, b, v.passphrase, func(done, total int64) {
-		if time.Since(said) >= progressEvery {
-			said = time.Now()
-			fmt.Fprintf(v.streams.ErrOut, "reading claim %s/%s: %s of %s\n", c.Namespace, c.Name, humanize.IBytes(uint64(done)), humanize.IBytes(uint64(total)))
-		}
-	})
+	files, err := v.reader.Verify(ctx, b, v.passphrase, v.progress("claim "+c.Namespace+"/"+c.Name))
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", b.Repository, err)
 	}
 	return fmt.Sprintf("the backup of %s is intact (%d files, %s)", b.Time.Format(time.RFC3339), files, humanize.IBytes(uint64(b.Bytes))), nil
+}
+
+func (v *volumeVerifier) verifyImages(ctx context.Context) error {
+	count, err := v.reader.VerifyImages(ctx, v.cluster, v.passphrase, v.progress("an image"))
+	if err != nil {
+		return fmt.Errorf("the imported images were not verified: %w; if their repository is damaged, remove images/%s from the target, and run `sheepctl backup now`", err, v.cluster)
+	}
+	_, err = fmt.Fprintf(v.streams.Out, "Images:    %d imported, and intact\n", count)
+	return err
+}
+
+func (v *volumeVerifier) progress(what string) func(done, total int64) {
+	said := time.Now()
+	return func(done, total int64) {
+		if time.Since(said) >= progressEvery {
+			said = time.Now()
+			fmt.Fprintf(v.streams.ErrOut, "reading %s: %s of %s\n", what, humanize.IBytes(uint64(done)), humanize.IBytes(uint64(total)))
+		}
+	}
 }

@@ -61,7 +61,7 @@ type Round struct {
 // does not hold up the others. The warnings name what needs the operator, and no retry.
 func (k Keeper) Save(ctx context.Context, round Round) (warnings []string, err error) {
 	s := k.survey(ctx)
-	r := &repository{Repository: &vault.Repository{Store: k.Store, Path: k.repositoryPath()}, allow: round.Allow}
+	r := &repository{Repository: &vault.Repository{Store: k.Store, Path: Path(k.Cluster)}, allow: round.Allow}
 	if len(s.images) == 0 && errors.Is(r.Exists(ctx), fs.ErrNotExist) {
 		return s.problems, nil
 	}
@@ -116,7 +116,7 @@ func (k Keeper) open(ctx context.Context) (*repository, error) {
 	if k.Store == nil {
 		return nil, nil
 	}
-	opened, err := vault.Open(ctx, k.Store, k.repositoryPath(), append([]string{k.Passphrase}, k.Earlier...)...)
+	opened, err := vault.Open(ctx, k.Store, Path(k.Cluster), append([]string{k.Passphrase}, k.Earlier...)...)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

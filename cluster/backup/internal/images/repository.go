@@ -32,7 +32,8 @@ type repository struct {
 	numbers []uint64 // of the catalog's objects, in order
 }
 
-func (k Keeper) repositoryPath() string { return path.Join("images", k.Cluster, "restic") }
+// Path is that of a cluster's repository, below the target.
+func Path(cluster string) string { return path.Join("images", cluster, "restic") }
 
 func (r *repository) catalogDir() string { return path.Join(path.Dir(r.Path), "catalog") }
 

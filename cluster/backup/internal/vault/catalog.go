@@ -29,8 +29,8 @@ var (
 	// An entry's name holds a whole Backup, so that one listing reads the catalog:
 	// CLUSTER/NAMESPACE/CLAIM/TIME_REPOSITORY_SNAPSHOT_REVISION_BYTES_GROUP_GROUPSIZE.
 	entryPattern = regexp.MustCompile(`^` + namePart + `/` + namePart + `/` + namePart + `/(\d{8}T\d{6}Z)_([a-z2-7]+)_([0-9a-f]{64})_(\d{1,20})_(\d{1,19})_([0-9a-f]+)_(\d{1,6})$`)
-	// RepositoryPattern splits a path into that of a claim's repository, and the rest.
-	RepositoryPattern = regexp.MustCompile(`^(` + resticDir + `/[a-z0-9][a-z0-9.-]*/[a-z0-9][a-z0-9.-]*/[a-z2-7]+)(/.*)$`)
+	// RepositoryPattern splits a path into that of a repository of a claim or of images, and the rest.
+	RepositoryPattern = regexp.MustCompile(`^(images/[a-z0-9-]+/restic|` + resticDir + `/[a-z0-9][a-z0-9.-]*/[a-z0-9][a-z0-9.-]*/[a-z2-7]+)(/.*)$`)
 )
 
 // NewPath returns the path for a new repository of a claim.
