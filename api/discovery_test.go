@@ -197,6 +197,11 @@ func TestHealth(t *testing.T) {
 			t.Errorf("%s: %d %s", path, resp.StatusCode, body)
 		}
 	}
+	for path, want := range map[string]int{"/version": http.StatusUnauthorized, "/version/": http.StatusUnauthorized, "/livez": http.StatusOK} {
+		if resp, body := f.get("an-invalid-token", path, ""); resp.StatusCode != want {
+			t.Errorf("%s with an invalid token: %d %s, want %d", path, resp.StatusCode, body, want)
+		}
+	}
 	if resp, body := f.get("", "/readyz", ""); resp.StatusCode != http.StatusInternalServerError || !strings.Contains(string(body), ready.Error()) {
 		t.Errorf("/readyz: %d %s", resp.StatusCode, body)
 	}

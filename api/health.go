@@ -2,6 +2,7 @@ package api
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/internal/response"
+	"github.com/shepherd-project/shepherd/api/token"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -38,6 +40,13 @@ func (s *Server) publicHandler(path string) http.HandlerFunc {
 		return s.serveVersion
 	}
 	return nil
+}
+
+// failsVersion reports whether a request for /version has an invalid token. Clients test their
+// credentials there. Health checks ignore one, or it could take all servers out of a load balancer.
+func failsVersion(r *http.Request, refused error) bool {
+	return refused != nil && !errors.Is(refused, errNoCredentials) && !errors.Is(refused, token.ErrUnconfirmed) &&
+		strings.TrimSuffix(r.URL.Path, "/") == "/version"
 }
 
 // servePublic serves a public path. It returns false for any other.

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/gorilla/websocket"
+
+	"github.com/shepherd-project/shepherd/api/internal/connect"
 )
 
 // logUpgrader accepts Kubernetes' binary WebSocket subprotocol, or none.
@@ -56,7 +58,7 @@ func (s *Server) sendLogOverWebSocket(ctx context.Context, w http.ResponseWriter
 				code, text = websocket.CloseInternalServerErr, "the log stream was interrupted"
 			}
 			if ws.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, text), time.Time{}) == nil {
-				_ = ws.SetReadDeadline(time.Now().Add(time.Hour)) // closing first could reset what the client has yet to read
+				connect.EndOutput(ws.NetConn())
 				<-gone
 			}
 			return

@@ -38,8 +38,7 @@ type client struct {
 	stderr  io.Writer
 	sizes   chan runtime.Winsize // of the terminal, the newest one only
 
-	// finish sends the exit status, and waits for the client to disconnect, which shows that it has read
-	// all output.
+	// finish sends the exit status. After it, close discards no output.
 	finish func(*metav1.Status)
 	close  func()
 }

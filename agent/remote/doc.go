@@ -17,6 +17,6 @@
 // a client disconnects, the process that it started is killed.
 //
 // Invariant: every byte arrives, or the client gets an error. Otherwise kubectl cp could report success
-// for a truncated file. So no write to a client has a deadline, the client disconnects first, and a broken
-// connection never looks like EOF: see statusPrefix and copyChunks.
+// for a truncated file. So no write to a client has a deadline, no socket closes before its client, and a
+// broken connection never looks like EOF: see statusPrefix and copyChunks.
 package remote

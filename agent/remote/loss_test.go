@@ -66,3 +66,33 @@ func TestInputOutlivesAnOrderlyClose(t *testing.T) {
 		t.Errorf("the process read %q", text)
 	}
 }
+
+// TestVersion4GetsNoPongsAndAnEnd checks what clients in Python need.
+func TestVersion4GetsNoPongsAndAnEnd(t *testing.T) {
+	const size = 4 * chunkSize
+	f := newFixture(t, programs{"dump": func(_ context.Context, e runtime.ExecConfig) (int, error) {
+		_, err := io.CopyN(e.Stdout, endless{}, size)
+		return 0, err
+	}}, 10)
+	target := f.target(remotecommand.StreamOptions{Stdout: io.Discard}, "dump")
+	ws, _, err := (&websocket.Dialer{Subprotocols: []string{"v4.channel.k8s.io"}}).Dial("ws"+strings.TrimPrefix(target, "http"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ws.Close()
+	ws.SetPongHandler(func(string) error { t.Error("a pong came without a ping"); return nil })
+	ws.SetCloseHandler(func(int, string) error { return nil }) // it does not respond
+	got := 0
+	for err == nil {
+		var message []byte
+		if _, message, err = ws.ReadMessage(); err == nil && message[0] == 1 {
+			got += len(message) - 1
+		}
+	}
+	if got != size || !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
+		t.Errorf("%d bytes and %v, want %d and a normal close", got, err, size)
+	}
+	if _, err := ws.NetConn().Read(make([]byte, 1)); err != io.EOF {
+		t.Errorf("read after the close frame: %v, want EOF", err)
+	}
+}

@@ -108,21 +108,29 @@ func newWSSession(ws *websocket.Conn) *wsSession {
 	return session
 }
 
-// keepAlive replies to pings, and sends unsolicited pongs. Those keep the connection alive while the
-// client's pings are stuck behind unread input.
+// wantsPongs reports whether the client gets pongs that it has not asked for. client-go, which uses
+// version 5, needs them while its pings are stuck behind unread input. Other clients fail on them.
+func (session *wsSession) wantsPongs() bool {
+	return session.ws.Subprotocol() == remotecommand.StreamProtocolV5Name
+}
+
+// keepAlive replies to pings, and writes at each interval, which detects a lost client.
 func (session *wsSession) keepAlive(interval time.Duration) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
-		var data string
+		kind, data := websocket.PongMessage, ""
 		select {
 		case <-tick.C:
+			if !session.wantsPongs() {
+				kind = websocket.PingMessage
+			}
 		case data = <-session.pings:
 		case <-session.ctx.Done():
 			return
 		}
 		// It waits for a client that does not read.
-		if session.ws.WriteControl(websocket.PongMessage, []byte(data), time.Time{}) != nil && !session.closedNormally.Load() {
+		if session.ws.WriteControl(kind, []byte(data), time.Time{}) != nil && !session.closedNormally.Load() {
 			session.cancel()
 		}
 	}
@@ -198,9 +206,13 @@ func (session *wsSession) writeStatus(status *metav1.Status) error {
 	return err
 }
 
-// close sends a close frame, and waits until the client has read it.
+// close sends a close frame, and ends the output. Python's client notices the frames in its TLS buffer
+// only then. Closing a stream to a server does just that; a socket would discard unread output.
 func (session *wsSession) close() {
-	if session.ws.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""), time.Time{}) == nil {
+	if session.ws.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""), time.Time{}) != nil {
+		return
+	}
+	if socket, ok := session.ws.NetConn().(interface{ CloseWrite() error }); ok && socket.CloseWrite() == nil {
 		waitFor(session.hungUp, hangUpTimeout)
 	}
 }
@@ -226,7 +238,7 @@ func (c channel) Write(p []byte) (int, error) {
 		err = w.Close()
 	}
 	// client-go gives up after a minute without a pong, and slow readers have more in their buffers.
-	if c.session.sincePong += len(p); err == nil && c.session.sincePong >= chunkSize {
+	if c.session.sincePong += len(p); err == nil && c.session.sincePong >= chunkSize && c.session.wantsPongs() {
 		c.session.sincePong = 0
 		err = c.session.ws.WriteControl(websocket.PongMessage, nil, time.Time{})
 	}

@@ -275,3 +275,11 @@ func (tc *trackedConn) Close() error {
 	}
 	return err
 }
+
+// CloseWrite ends the output of a TCP connection.
+func (c *trackedConn) CloseWrite() error {
+	if socket, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return socket.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -57,16 +58,44 @@ func SwitchProtocols(client net.Conn, header http.Header) error {
 	return out.Flush()
 }
 
-// Splice copies bytes in both directions until one side ends. read is the client's buffered reader. A
-// side that does not read blocks only the other side.
+// hangUpTimeout is how long a client may take to disconnect after the end of its output.
+const hangUpTimeout = time.Hour
+
+// EndOutput tells a client that nothing follows, and limits the wait for it to disconnect. Closing the
+// connection before that could reset it, and discard what the client has yet to read.
+func EndOutput(client net.Conn) {
+	told := false
+	for conn := client; conn != nil; {
+		if c, ok := conn.(interface{ CloseWrite() error }); ok && c.CloseWrite() == nil {
+			told = true
+		}
+		wrapper, ok := conn.(interface{ NetConn() net.Conn })
+		if !ok {
+			break
+		}
+		conn = wrapper.NetConn()
+	}
+	if !told || client.SetReadDeadline(time.Now().Add(hangUpTimeout)) != nil {
+		client.Close()
+	}
+}
+
+// Splice copies bytes in both directions until the client disconnects. read is the client's buffered
+// reader. A side that does not read blocks only the other side.
 func Splice(client net.Conn, read io.Reader, agent io.ReadWriteCloser) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		_, _ = io.Copy(struct{ io.Writer }{agent}, read) // why it ended does not matter
 		agent.Close()
+		_, _ = io.Copy(io.Discard, read)
 	}()
-	_, _ = io.Copy(struct{ io.Writer }{client}, agent)
-	client.Close()
+	if _, err := io.Copy(struct{ io.Writer }{client}, agent); err != nil {
+		client.Close()
+	} else {
+		EndOutput(client)
+	}
+	agent.Close()
 	<-done
+	client.Close()
 }

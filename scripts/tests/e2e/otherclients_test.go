@@ -47,6 +47,26 @@ func TestJavaScript(t *testing.T) {
 	}
 }
 
+// TestPython runs commands with Kubernetes' own library for that language, and with kr8s.
+func TestPython(t *testing.T) {
+	python := testenv.Fetched(t, "forge/python/bin/python")
+	p := startTools(t, sharedCluster(t))
+	program, err := filepath.Abs("testdata/python/main.py")
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command(python, program, p.kubeconfig, "tools")
+	cmd.Env = []string{"PYTHONUNBUFFERED=1"}
+	var out strings.Builder
+	cmd.Stdout, cmd.Stderr = &out, &out
+	err = p.machine.Run(cmd)
+	for _, want := range []string{"official: out\n", "kr8s: bytes 1000000\n", "kr8s: after a keep-alive 0\n"} {
+		if err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("%v, without %q:\n%s", err, want, out.String())
+		}
+	}
+}
+
 // TestK9s looks at a pod as people do in a terminal: in the list, with a shell in it, its log.
 func TestK9s(t *testing.T) {
 	k9s, busybox := testenv.Fetched(t, "k9s"), testenv.Fetched(t, "machine/bin/busybox")

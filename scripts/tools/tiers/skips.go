@@ -103,7 +103,7 @@ var required = []string{
 var allowedSkips = []string{
 	"scripts/tests/e2e.TestWorkersReturnOneByOne", // scripts/soak runs it
 
-	"scripts/tests/e2e.TestK9s", "scripts/tests/e2e.TestJavaScript", // where these programs are not to be had; make test-all fetches them
+	"scripts/tests/e2e.TestK9s", "scripts/tests/e2e.TestJavaScript", "scripts/tests/e2e.TestPython", // where these programs are not to be had; make test-all fetches them
 	"agent/network.TestNftPrintsTheTable",  // where nft is not installed, which nothing else needs
 	"agent/network.TestNodesBehindRouters", // where the kernel has no WireGuard; scripts/tests/vm runs it in one that has
 	"agent/network.TestTunnelInOneSubnet",  // likewise

@@ -105,6 +105,12 @@ func main() {
 	case "hog":
 		fmt.Println(hog(os.Args[2], os.Args[3]))
 		os.Exit(1)
+	case "nap":
+		d, err := time.ParseDuration(os.Args[2])
+		if err != nil {
+			panic(err)
+		}
+		time.Sleep(d)
 	case "sleep":
 		fmt.Println("ready")
 		time.Sleep(time.Hour)
