@@ -27,6 +27,7 @@ func newClusterCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 		newRemoveCommand(c, streams), newPromoteCommand(c, streams), newConfirmRestoreCommand(c, streams),
 		newRotateKeyCommand(c, streams), newRotateTokenCommand(c, streams), newRotateAdminCommand(c, streams))
 	root.AddCommand(newUpCommand(c, streams), newUpgradeCommand(c, streams), newReplaceCommand(c, streams), newRestoreCommand(c, streams), newJoinCommand(streams))
+	root.AddCommand(newDescribeCommand(c, streams), newRebootCommand(c, streams))
 	return root
 }
 

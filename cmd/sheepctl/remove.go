@@ -225,6 +225,7 @@ func (c *clients) afterRemoval(ctx context.Context, streams genericiooptions.IOS
 		if _, err = client.ConfigMaps(record.Namespace).Create(ctx, record, metav1.CreateOptions{}); apierrors.IsAlreadyExists(err) {
 			_, err = client.ConfigMaps(record.Namespace).Update(ctx, record, metav1.UpdateOptions{})
 		}
+		errs = append(errs, describeMembers(ctx, client, members))
 	}
 	if _, err := client.Nodes().Get(ctx, gone.Name, metav1.GetOptions{}); err == nil {
 		say("node %s still runs pods; to remove it too, run: sheepctl cluster remove %[1]s --machine", gone.Name)

@@ -33,7 +33,9 @@ func newUpCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 			"to a running cluster, whose servers then restart one at a time.\n\n" +
 			"It can be repeated: machines that have joined are kept, and those of another cluster are refused.\n\n" +
 			"With a cluster file, machines that have joined get its settings. The difference is shown and checked,\n" +
-			"and then one service at a time restarts. One that does not come back gets its earlier settings again.",
+			"and then one service at a time restarts. One that does not come back gets its earlier settings again.\n" +
+			"The file gets the cluster's revision as a comment, and is refused if the cluster has changed since.\n" +
+			"`sheepctl cluster describe` prints the current file.",
 		Example: "  sheepctl cluster up a,b,c --vip 10.0.0.50             # three servers that also run pods\n" +
 			"  sheepctl cluster up --servers a,b,c --workers d,e     # servers without pods\n" +
 			"  sheepctl cluster up --servers a --workers admin@f     # add a worker\n" +

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -17,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/internal/configfile"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
 const envPrefix = "SHEPHERD_"
@@ -114,6 +116,10 @@ func (s *settings) loadEnvironment(environ []string) error {
 
 func (s *settings) loadFile(path string) error {
 	text, err := input.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) && s.configOptional && path == layout.Agent.Config() {
+		s.warn("config", "%s does not exist, as on a machine that was removed or had no agent; the default directories are used", path)
+		return nil
+	}
 	if err != nil {
 		return fmt.Errorf("configuration file: %w", err)
 	}

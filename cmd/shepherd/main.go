@@ -83,7 +83,7 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	}
 	if command != "run" {
 		// They work on directories, whatever mode the file says.
-		s.cleanup = true
+		s.cleanup, s.configOptional = true, command == "cleanup"
 		if err := s.flags.Set("mode", modeAgent); err != nil {
 			fmt.Fprintln(stderr, "shepherd:", err)
 			return 1

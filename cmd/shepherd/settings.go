@@ -70,6 +70,7 @@ type settings struct {
 	agent       agent.Config
 
 	cleanup          bool // only the agent's directories matter
+	configOptional   bool // of the command cleanup, for the agent's installed file
 	installing       bool // of the commands install and check
 	acceptDifference bool // of the command recover
 	flags            *pflag.FlagSet

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/vishvananda/netlink"
@@ -28,8 +29,10 @@ type site struct {
 // host is a booted machine. Its methods run shell commands as root, without SSH.
 type host struct {
 	*machines.Machine
-	t      *testing.T
-	holder int // the parent of its systemd
+	t        *testing.T
+	holder   int    // the parent of its systemd
+	disk     string // the directory that outlives a reboot
+	powerOff func()
 }
 
 func newSite(t *testing.T, names ...string) *site {
@@ -61,13 +64,28 @@ func (s *site) boot(name string, number byte) *host {
 	t := s.t
 	m, err := s.lab.Add(name, number)
 	must(t, err)
+	h := &host{Machine: m, t: t, disk: t.TempDir(), powerOff: func() {}}
+	t.Cleanup(func() { h.powerOff() })
+	s.start(h)
+	t.Cleanup(func() {
+		if t.Failed() {
+			log, err := h.try("journalctl --lines=15 --output=cat --unit='shepherd-*'")
+			t.Logf("journal of %s (%v):\n%s", name, err, log)
+		}
+	})
+	return h
+}
+
+// start runs systemd on a machine that is on.
+func (s *site) start(h *host) {
+	t, m := s.t, h.Machine
 	script, err := filepath.Abs("testdata/boot")
 	must(t, err)
-	cmd := exec.Command("unshare", append([]string{"--pid", "--fork", "--mount", "--uts", "--ipc", script, name, work + "/base", t.TempDir(), work}, hostCgroups(t, s.cgroups)...)...)
+	cmd := exec.Command("unshare", append([]string{"--pid", "--fork", "--mount", "--uts", "--ipc", script, h.Name, work + "/base", h.disk, work}, hostCgroups(t, s.cgroups)...)...)
 	cmd.Stderr = os.Stderr
 	must(t, m.Start(cmd))
-	h := &host{m, t, cmd.Process.Pid}
-	t.Cleanup(func() {
+	h.holder = cmd.Process.Pid
+	h.powerOff = sync.OnceFunc(func() {
 		must(t, m.PowerOff())
 		_ = cmd.Wait() // killed
 		<-m.Gone()
@@ -77,13 +95,6 @@ func (s *site) boot(name string, number byte) *host {
 		return err
 	})
 	h.await("systemctl is-active ssh")
-	t.Cleanup(func() {
-		if t.Failed() {
-			log, err := h.try("journalctl --lines=15 --output=cat --unit='shepherd-*'")
-			t.Logf("journal of %s (%v):\n%s", name, err, log)
-		}
-	})
-	return h
 }
 
 func (h *host) addAddress(ip string) {

@@ -54,13 +54,6 @@ func (r *run) selectReachable(serverIDs []string) error {
 	}
 	r.putFirst(servers[0].host)
 	keepJoinedRoles(r.hosts)
-	for _, h := range r.hosts { // nothing is installed
-		for role, s := range h.services {
-			if !s.member() {
-				delete(h.wanted, role)
-			}
-		}
-	}
 	return r.checkIdentities()
 }
 

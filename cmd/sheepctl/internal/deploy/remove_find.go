@@ -144,13 +144,13 @@ func (m *removal) match() {
 }
 
 // listedAs finds the listed machine that has the SSH address, or a service of that name.
-func (m *removal) listedAs(named target) *host {
-	for _, h := range m.hosts {
+func (r *run) listedAs(named target) *host {
+	for _, h := range r.hosts {
 		if h.same(named) {
 			return h
 		}
 	}
-	if found := m.services(func(s *service) bool { return s.member() && s.name() == named.key() }); len(found) > 0 {
+	if found := r.services(func(s *service) bool { return s.member() && s.name() == named.key() }); len(found) > 0 {
 		return found[0].host
 	}
 	return nil

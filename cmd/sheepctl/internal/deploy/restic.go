@@ -16,7 +16,7 @@ has() { command -v "$1" >/dev/null; }
 if has apt-get; then
 	export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 	apt="apt-get -qq -y --no-remove --no-install-recommends -o Acquire::Retries=0 -o Acquire::http::Timeout=10 -o DPkg::Lock::Timeout=30"
-	timeout 90 $apt install --download-only restic || { timeout 60 $apt update && timeout 90 $apt install --download-only restic; } && $apt install --no-download restic
+	timeout 90 $apt install --download-only restic || { timeout 60 $apt update && timeout 90 $apt install --download-only restic; } && $apt install restic
 elif has dnf; then timeout 150 dnf -q -y install --downloadonly restic && dnf -q -y install restic
 elif has zypper; then timeout 150 zypper -q -n install --download-only restic && zypper -q -n --no-refresh install restic
 elif has pacman; then timeout 150 pacman -Sw --noconfirm restic && pacman -S --noconfirm restic

@@ -47,28 +47,31 @@ func (u *up) checkRevision(ctx context.Context) error {
 	return u.refuseOlderFile()
 }
 
-// confirmRemovals asks before a setting is removed. Scripts need --yes only if a file of unknown age removes an address.
+// confirmRemovals asks before a setting is removed. Scripts need --yes only if a file of unknown age
+// removes an address, or if the description has never had the setting.
 func (u *up) confirmRemovals(ctx context.Context) error {
-	var removed, addresses []string
+	var removed, doubtful []string
 	for _, c := range u.changes {
+		m := u.described.Find(c.role, c.name())
+		unread := u.revision > 0 && m != nil && m.Services[c.role].Unread // a printed file cannot have its settings
 		for _, key := range c.keys {
 			_, inFile := c.next[key]
 			if c.old.Get(key) == "" || c.next.Get(key) != "" {
 				continue
 			}
 			text := key + ": " + shown(c.old, key)
-			if removed = append(removed, text); !inFile && !u.fileCurrent && slices.Contains(addressKeys, key) {
-				addresses = append(addresses, text)
+			if removed = append(removed, text); !inFile && (unread || !u.fileCurrent && slices.Contains(addressKeys, key)) {
+				doubtful = append(doubtful, text)
 			}
 		}
 	}
 	list := func(items []string) string {
 		return strings.Join(slices.Compact(slices.Sorted(slices.Values(items))), "; ")
 	}
-	if len(addresses) > 0 {
-		u.cost("%s would remove %s. It does not have the cluster's revision, so it may be outdated; `sheepctl cluster describe` prints the current file", u.file, list(addresses))
+	if len(doubtful) > 0 {
+		u.cost("%s would remove %s. The file may be older than that; `sheepctl cluster describe -f %[1]s` prints what the machines have", u.file, list(doubtful))
 	}
-	if len(removed) > len(addresses) && u.Interactive {
+	if len(removed) > len(doubtful) && u.Interactive {
 		u.cost("these settings will be removed: %s", list(removed))
 	}
 	return u.confirm(ctx)

@@ -155,9 +155,7 @@ func (r *run) close() error {
 		if h.stage != "" {
 			err = h.do(ctx, nil, `rm -rf "$1" || rm -rf "$1"`, h.stage) // an interrupted upload may add one more file
 		}
-		if r.sockets != "" {
-			_ = h.ssh(context.Background(), []string{"-O", "exit"}).Run() // fails if there is no connection
-		}
+		h.disconnect()
 		return err
 	})
 	if leftover != nil {

@@ -72,6 +72,13 @@ func (h *host) ssh(ctx context.Context, options []string, command ...string) *ex
 	return cmd
 }
 
+// disconnect ends the shared connection.
+func (h *host) disconnect() {
+	if h.run.sockets != "" {
+		_ = h.ssh(context.Background(), []string{"-O", "exit"}).Run() // fails if there is none
+	}
+}
+
 // stream runs a script as root, with args as $1 and so on. Secrets belong in stdin.
 func (h *host) stream(ctx context.Context, stdin io.Reader, read func(io.Reader) error, script string, args ...string) error {
 	if err := h.run.lease.check(); err != nil {

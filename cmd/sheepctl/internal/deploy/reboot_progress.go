@@ -1,0 +1,100 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+const (
+	// progressName is a Secret, because the checksum of a command could reveal a password in it.
+	progressName = "shepherd-reboot"
+	progressKey  = "progress"
+	// progressLifetime keeps a forgotten run from making next month's skip machines.
+	progressLifetime = 24 * time.Hour
+)
+
+// rebootProgress says how far the reboot of one machine has come. It is stored until the command ends.
+type rebootProgress struct {
+	// At is zero until the reboot has begun.
+	At      time.Time `json:"at"`
+	Command string    `json:"command"` // a checksum
+	// Unready is the result of unreadyByOwner before the drain.
+	Unready map[string]int `json:"unready,omitempty"`
+	// BootID is that before the reboot. It is set once the command has succeeded.
+	BootID string `json:"bootID,omitempty"`
+	Done   bool   `json:"done,omitempty"`
+}
+
+// resumed returns what counts of a stored progress, which may be nil, for a run with this command.
+func (p *rebootProgress) resumed(command string, now time.Time) *rebootProgress {
+	sum := fmt.Sprintf("%.8x", sha256.Sum256([]byte(command)))
+	switch {
+	case p == nil || now.Sub(p.At).Abs() > progressLifetime || p.Command != sum && p.Done:
+		return &rebootProgress{Command: sum}
+	case p.Command != sum: // it may be drained already
+		return &rebootProgress{Command: sum, At: p.At, Unready: p.Unready}
+	}
+	return p
+}
+
+// progressID is the same on every laptop.
+func (t *rebootTarget) progressID() string {
+	s := cmp.Or(t.server, t.agent)
+	return string(s.role) + "/" + s.name()
+}
+
+func (b *reboot) readProgress(ctx context.Context) error {
+	var secrets corev1.SecretList
+	if err := b.first().get(ctx, byName(secretsPath, progressName), &secrets); err != nil {
+		return err
+	}
+	b.progress = map[string]*rebootProgress{}
+	for _, secret := range secrets.Items {
+		if err := json.Unmarshal(secret.Data[progressKey], &b.progress); err != nil {
+			b.say("warning: the Secret kube-system/%s is damaged, so no interrupted run is continued: %v", progressName, err)
+		}
+	}
+	now := time.Now()
+	for _, t := range b.targets {
+		t.rebootProgress = b.progress[t.progressID()].resumed(b.Command, now)
+	}
+	maps.DeleteFunc(b.progress, func(_ string, p *rebootProgress) bool { return p == nil || now.Sub(p.At) > progressLifetime })
+	return nil
+}
+
+func (b *reboot) saveProgress(ctx context.Context, t *rebootTarget) error {
+	t.At, b.progress[t.progressID()] = time.Now(), t.rebootProgress
+	return b.writeProgress(ctx)
+}
+
+// forgetProgress ends the run. An interrupted one of other machines can still be continued.
+func (b *reboot) forgetProgress(ctx context.Context) error {
+	for _, t := range b.targets {
+		delete(b.progress, t.progressID())
+	}
+	return b.writeProgress(ctx)
+}
+
+func (b *reboot) writeProgress(ctx context.Context) error {
+	text, err := json.Marshal(b.progress)
+	if err != nil {
+		return err
+	}
+	secret := &corev1.Secret{
+		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"},
+		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: progressName},
+		Data:       map[string][]byte{progressKey: text},
+	}
+	if len(b.progress) == 0 {
+		return b.first().send(ctx, secret, "delete", "--ignore-not-found", "--filename=-")
+	}
+	return b.first().send(ctx, secret, "apply", "--server-side", "--force-conflicts", "--filename=-")
+}

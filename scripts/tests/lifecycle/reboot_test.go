@@ -1,0 +1,120 @@
+package lifecycle
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// rebootable lets a host shut down in order. Its last unit leaves a file in place of the reboot system
+// call, and the next boot starts the enabled units.
+const rebootable = `cd /etc/systemd/system; mkdir ssh.service.d
+printf '%s\n' '[Unit]' Wants=multi-user.target '[Service]' ExecStartPre= >ssh.service.d/reboot.conf
+printf '%s\n' '[Unit]' DefaultDependencies=no 'Requires=shutdown.target final.target' 'After=shutdown.target final.target' \
+	'[Service]' Type=oneshot 'ExecStart=touch /run/shut-down' >systemd-reboot.service
+systemctl daemon-reload`
+
+// withPower runs a script on the laptop, and boots each host that shuts down meanwhile. It returns their
+// names in order. The script writes its output to the file log.
+func (s *site) withPower(script string) (rebooted []string) {
+	s.t.Helper()
+	done := make(chan error, 1)
+	go func() {
+		_, err := s.laptop.try(script)
+		done <- err
+	}()
+	for poll := time.Tick(200 * time.Millisecond); ; {
+		select {
+		case err := <-done:
+			if err != nil {
+				s.t.Fatalf("%v\n%s", err, s.laptop.ok("cat log"))
+			}
+			return rebooted
+		case <-poll:
+		}
+		for _, h := range s.hosts {
+			if exists(fmt.Sprintf("/proc/%d/root/run/shut-down", h.holder)) {
+				s.powerCycle(h)
+				rebooted = append(rebooted, h.Name)
+			}
+		}
+	}
+}
+
+// powerCycle also requires that the host is the only one that is away.
+func (s *site) powerCycle(h *host) {
+	h.powerOff()
+	for _, other := range s.hosts {
+		if other != h {
+			other.ok("systemctl is-active shepherd-agent; ! systemctl is-enabled --quiet shepherd-server || systemctl is-active shepherd-server")
+		}
+	}
+	var err error
+	h.Machine, err = h.PowerOn()
+	must(s.t, err)
+	s.start(h)
+}
+
+// rebootAll needs the servers a, b and c, the worker d, and cluster.yaml.
+func (s *site) rebootAll() {
+	t, laptop, c, d := s.t, s.laptop, s.hosts["c"], s.hosts["d"]
+	for _, h := range s.hosts {
+		h.ok(rebootable)
+	}
+	const reboot = "sheepctl cluster reboot "
+	const cordoned = `sheepctl get nodes -o 'jsonpath={.items[?(@.spec.unschedulable)].metadata.name}'`
+	wantCordoned := func(want string) {
+		t.Helper()
+		if got := laptop.ok(cordoned); got != want {
+			t.Fatalf("cordoned nodes = %q, want %q", got, want)
+		}
+	}
+	volume := laptop.runWithVolume(d)
+	laptop.ok("sheepctl cordon b")
+	laptop.fails(reboot+"e", "e is none of the machines")
+	laptop.fails(reboot+"''", "empty")
+	laptop.runPod("bare", c)
+	laptop.fails(reboot+"c", "no controller will replace them: default/bare", "--yes", "No machine was changed")
+	laptop.ok("sheepctl delete pod bare --now")
+
+	c.ok("systemctl stop shepherd-server")
+	laptop.await("sheepctl cluster status | grep '^c .* false '")
+	laptop.fails(reboot+"a --timeout 1s", "only while all others are healthy", "No machine was changed")
+	c.ok("systemctl start shepherd-server")
+	wantCordoned("b")
+
+	// A second command is refused while the first runs. A failed command reboots nothing.
+	running := d.unchanged(daemons)
+	laptop.ok(reboot + `--run 'touch /run/began; until [ -e /run/end ]; do sleep 0.2; done; echo "it'\''s broken"; exit 7' >log 2>&1 &
+		until ssh d test -e /run/began; do kill -0 $! || { cat log; exit 1; }; sleep 1; done
+		sheepctl cluster up -f cluster.yaml >second 2>&1 || true; ssh d touch /run/end; ! wait $!`)
+	laptop.ok("cat second", "root@laptop", "for `sheepctl cluster reboot`", "Wait until that has ended", "No machine was changed")
+	laptop.ok("cat log", "d: draining", "d: | it's broken", "failed with code 7", "Node d is cordoned")
+	running()
+	wantCordoned("b d")
+
+	// Killed while the first machine is away. The next run waits for the lease, and does not reboot it again.
+	const patch = "echo patched >>/etc/patches"
+	order := s.withPower(reboot + "--run '" + patch + `' >log 2>&1 &
+		until grep -q 'd: is back' log; do kill -0 $!; sleep 0.1; done; kill -9 $!`)
+	began := time.Now()
+	s.follow("how-to/reboot-machines.md", replace("apt-get update && apt-get -y upgrade", patch), hook{"--run", func(command string) string {
+		order = append(order, s.withPower(command+" >log 2>&1")...)
+		return "cat log"
+	}})
+	t.Logf("rebooted %v; the second run took %v", order, time.Since(began).Round(time.Second))
+	if got := strings.Join(slices.Sorted(slices.Values(order)), ""); got != "abcd" || order[0] != "d" {
+		t.Errorf("rebooted %v, want d and then each server once", order)
+	}
+	laptop.ok("cat log", "waiting up to 40s", "d: was rebooted by the interrupted run", "uncordoning node d", "node b stays cordoned")
+	for _, h := range s.hosts {
+		if got := h.ok("cat /etc/patches"); got != "patched" {
+			t.Errorf("the command on %s wrote %q, want one line", h.Name, got)
+		}
+	}
+	wantCordoned("b")
+	laptop.ok("sheepctl wait pod/db-0 --for=condition=Ready --timeout=0; sheepctl uncordon b")
+	volume()
+	laptop.fails("sheepctl -n kube-system get secret/shepherd-reboot || sheepctl -n kube-system get lease/shepherd-cluster-operation")
+}
