@@ -1,0 +1,124 @@
+package deploy
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
+)
+
+func TestPrintedFileChangesNothing(t *testing.T) {
+	shared := layout.Settings{"log-json": {"true"}, "service-cidr": {"10.77.0.0/16"}}
+	server := func(own layout.Settings) layout.Settings {
+		return merged(shared, layout.Settings{"vip": {"fd00::50"}, "tls-san": {"*.example.com", "null"}}, own)
+	}
+	machine := func(ssh, name string, server, agent layout.Settings) description.Machine {
+		m := description.Machine{SSH: ssh, Services: map[layout.Role]description.Service{}}
+		for role, settings := range map[layout.Role]layout.Settings{layout.Server: server, layout.Agent: agent} {
+			if settings != nil {
+				m.Services[role] = description.Service{Name: name, Settings: settings}
+			}
+		}
+		return m
+	}
+	all := []description.Machine{
+		machine("admin@a", "a", server(layout.Settings{"advertise": {"fd00::1"}, "log-level": {"debug"}}), shared),
+		machine("[fd00::2]:2222", "b", server(layout.Settings{"audit-log": {`/var/log/it's "$HOME"; #1`}}), merged(shared, layout.Settings{"max-pods": {"010"}})),
+		machine("c", "c", server(nil), merged(shared, layout.Settings{"node-labels": {"disk=ssd", "rack=1"}, "local-addr": {""}})),
+		machine("d", "d", nil, merged(shared, layout.Settings{"node-taints": {"a=b:NoSchedule"}, "data-dir": {"/srv/ü\n"}})),
+		machine("e", "e", server(nil), nil),
+	}
+	for n := range all {
+		d := &description.Description{Revision: 7, SSHUser: "ops", Machines: all[:n+1]}
+		r := &run{described: d}
+		err := r.parse(d.File(), ".")
+		if err == nil {
+			r.hosts, err = r.Spec.hosts()
+		}
+		if err != nil || r.revision != 7 || r.SSHUser != "ops" || len(r.hosts) != n+1 {
+			t.Fatalf("%v, revision %d, user %q and %d hosts from:\n%s", err, r.revision, r.SSHUser, len(r.hosts), d.File())
+		}
+		for _, h := range r.hosts {
+			r.adopt(h)
+			m := all[slices.IndexFunc(all, func(m description.Machine) bool { return m.SSH == h.label })]
+			for role, s := range h.services {
+				has, ok := m.Services[role]
+				if listed(s) != ok {
+					t.Errorf("%s: listed as %s = %v in:\n%s", h.label, role, listed(s), d.File())
+				}
+				if !ok {
+					continue
+				}
+				s.joined.Name, s.settings, s.config = has.Name, has.Settings, has.Settings.YAML()+record(shared, role)
+				if c, err := planChange(s); err != nil || c.restarts() {
+					t.Errorf("%s: the %s changes (%v): %q with:\n%s", h.label, role, err, c.describe(), d.File())
+				}
+			}
+		}
+	}
+}
+
+func TestResumedProgress(t *testing.T) {
+	now := time.Now()
+	fresh := func(command string) rebootProgress { return *(*rebootProgress)(nil).resumed(command, now) }
+	begun := rebootProgress{At: now.Add(-time.Hour), Command: fresh("patch").Command, BootID: "1", Unready: map[string]int{"web": 0}}
+	done := begun
+	done.Done = true
+	for name, c := range map[string]struct {
+		stored  rebootProgress
+		command string
+		now     time.Time
+		want    rebootProgress
+	}{
+		"the same command":       {done, "patch", now, done},
+		"the next day":           {done, "patch", now.Add(progressLifetime), fresh("patch")},
+		"another command":        {done, "fix", now, fresh("fix")},
+		"another, after a drain": {begun, "fix", now, rebootProgress{At: begun.At, Command: fresh("fix").Command, Unready: begun.Unready}},
+	} {
+		if got := *c.stored.resumed(c.command, c.now); !reflect.DeepEqual(got, c.want) {
+			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
+		}
+	}
+}
+
+func TestLessReady(t *testing.T) {
+	pod := func(kind, owner, node string, ready corev1.ConditionStatus) corev1.Pod {
+		return corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "n", OwnerReferences: []metav1.OwnerReference{{Kind: kind, Name: owner, Controller: new(true)}}},
+			Spec:       corev1.PodSpec{NodeName: node}, Status: corev1.PodStatus{Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: ready}}},
+		}
+	}
+	before := unreadyByOwner([]corev1.Pod{
+		pod("StatefulSet", "db", "a", "True"), pod("ReplicaSet", "broken", "a", "False"), pod("ReplicaSet", "deleted", "a", "True"),
+		pod("Job", "once", "a", "True"), pod("ReplicaSet", "elsewhere", "b", "True"),
+	}, "a")
+	got := lessReady([]corev1.Pod{
+		pod("StatefulSet", "db", "", "False"), pod("ReplicaSet", "broken", "b", "False"), pod("Job", "once", "b", "False"), pod("ReplicaSet", "elsewhere", "b", "False"),
+	}, before)
+	if want := []string{"StatefulSet n/db"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestResticProblem(t *testing.T) {
+	for output, want := range map[string]string{
+		"restic 0.14.0 compiled with go1.19.8 on linux/amd64\n": "",
+		"restic 0.18.1-dev (compiled manually)\n":               "",
+		"restic 0.9.6 compiled with go1.12\n":                   "this machine has 0.9.6",
+		"hello\n":                                               "`restic version` prints \"hello\"",
+	} {
+		if got := resticProblem(output, nil); got != want {
+			t.Errorf("%q: got %q, want %q", output, got, want)
+		}
+	}
+	if got, want := resticProblem("", errors.New("wrong format")), "it does not run (wrong format)"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
