@@ -26,7 +26,7 @@ func TestDescribeAndReboot(t *testing.T) {
 	// The printed file changes nothing, and only administrators can print it.
 	same := s.unchangedOnAll(daemons)
 	s.follow("how-to/get-the-cluster-file.md")
-	laptop.ok(up+"current.yaml; cat current.yaml", "cluster revision: 1", "node-labels: disk=ssd")
+	laptop.ok(up+"current.yaml; cat current.yaml", "cluster revision: 1", "node-labels: disk=ssd", "sets advertise")
 	laptop.ok("sheepctl access grant colleague --role view")
 	laptop.fails("sheepctl cluster describe --kubeconfig colleague.kubeconfig", "administrator", "forbidden")
 

@@ -50,6 +50,14 @@ func record(wanted layout.Settings, role layout.Role) string {
 	return fmt.Sprintf("# Set by the cluster file (%.4x):%s\n", sum.Sum(nil), keys)
 }
 
+// recordedKeys are those that the record in the service's file names.
+func (s *service) recordedKeys() []string {
+	if was := recordLine.FindStringSubmatch(s.config); was != nil {
+		return slices.Sorted(strings.FieldsSeq(was[2]))
+	}
+	return nil
+}
+
 func differs(a, b layout.Settings, key string) bool {
 	return setting.Value(a, key) != setting.Value(b, key)
 }

@@ -156,7 +156,7 @@ func (r *run) observe(ctx context.Context) (stored, now *description.Description
 		for role, s := range h.services {
 			_, gone := s.in(status)
 			if s.joined.ClusterID == first.joined.ClusterID && !s.onTrial && (role == layout.Agent || gone == nil) {
-				m.Services[role] = description.Service{Name: s.name(), Settings: withoutJoining(s.settings)}
+				m.Services[role] = description.Service{Name: s.name(), Settings: withoutJoining(s.settings), Declared: s.recordedKeys()}
 			}
 		}
 		o.Machines = append(o.Machines, m)
@@ -168,7 +168,7 @@ func (r *run) observe(ctx context.Context) (stored, now *description.Description
 // saveDescription inspects the machines again and records what they have, whatever became of the command.
 func (r *run) saveDescription(ctx context.Context) error {
 	_ = each(r.reachable(), func(h *host) error { // one that does not respond keeps its entry
-		h.err = h.inspect(ctx)
+		h.err = h.reinspect(ctx)
 		return nil
 	})
 	if servers := r.runningServers(); len(servers) > 0 && !r.first().serves() {

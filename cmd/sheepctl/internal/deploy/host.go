@@ -91,11 +91,16 @@ for role in server agent; do
 	if [ -e /etc/shepherd/$role.yaml ]; then echo "$role.yaml=$(base64 </etc/shepherd/$role.yaml | tr -d '\n')"; fi
 	if [ -e /etc/shepherd/$role.yaml.rollback ]; then echo "$role.trial=true"; fi
 	exe=/proc/$(systemctl show --value -p MainPID shepherd-$role)/exe
-	if [ -e "$exe" ]; then echo "$role.sum=$(sha256sum <"$exe" | cut -c-64)"; fi
+	if [ -e "$exe" ]; then echo "$role.sum=${1:-$(sha256sum <"$exe" | cut -c-64)}"; fi
 done`
 
-func (h *host) inspect(ctx context.Context) error {
-	out, err := h.output(ctx, inspectScript)
+func (h *host) inspect(ctx context.Context) error { return h.inspectWith(ctx, "") }
+
+// reinspect omits the checksums of the running programs, which take most of the time.
+func (h *host) reinspect(ctx context.Context) error { return h.inspectWith(ctx, "unknown") }
+
+func (h *host) inspectWith(ctx context.Context, checksum string) error {
+	out, err := h.output(ctx, inspectScript, checksum)
 	if err != nil {
 		return err
 	}

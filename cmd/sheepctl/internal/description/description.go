@@ -23,7 +23,7 @@ const dataKey = "description"
 
 // Description is a value: its methods change nothing, and their results may share its maps.
 type Description struct {
-	// Revision rises when a machine, a role or a setting changes. By and At are of that change.
+	// Revision rises when a machine, a role, a setting or Declared changes. By and At are of that change.
 	Revision int64     `json:"revision"`
 	By       string    `json:"by,omitempty"`
 	At       time.Time `json:"at,omitzero"`
@@ -46,6 +46,8 @@ type Service struct {
 	Name string `json:"name"`
 	// Settings are those of its configuration file, without the ones for joining.
 	Settings layout.Settings `json:"settings,omitempty"`
+	// Declared are the sorted keys that a cluster file has set. A file without one of them removes it.
+	Declared []string `json:"declared,omitempty"`
 	// Unread says that the machine was never inspected over SSH, so its settings are unknown.
 	Unread bool `json:"unread,omitempty"`
 }

@@ -52,10 +52,12 @@ func TestUpdated(t *testing.T) {
 		"another spelling": {cluster("a", "ab", both("a", "a", layout.Settings{"eviction-grace": {"120s"}})), 1,
 			"machines: [admin@a]\nworkers: [b]\nserver-settings:\n  eviction-grace: 120s\n"},
 		"a removed setting": {cluster("a", "ab", both("a", "a", nil)), 2, "machines: [admin@a]\nworkers: [b]\n"},
-		"a removed node":    {cluster("a", "a"), 2, "machines: [admin@a]\n" + settings},
-		"a removed role":    {cluster("a", "b"), 2, "servers: [admin@a]\nworkers: [b]\n" + settings},
-		"a new role":        {cluster("ab", "ab", both("b", "b", grace)), 2, "servers: [admin@a, b]\nworkers: [admin@a, b]\n" + settings},
-		"a restore":         {cluster("e", "e", both("e", "e", grace)), 2, "machines: [e]\n" + settings},
+		"a file claims a setting": {cluster("a", "ab", Machine{Services: map[layout.Role]Service{layout.Server: {Name: "a", Settings: grace, Declared: grace.Keys()}}}), 2,
+			"machines: [admin@a]\nworkers: [b]\n" + settings},
+		"a removed node": {cluster("a", "a"), 2, "machines: [admin@a]\n" + settings},
+		"a removed role": {cluster("a", "b"), 2, "servers: [admin@a]\nworkers: [b]\n" + settings},
+		"a new role":     {cluster("ab", "ab", both("b", "b", grace)), 2, "servers: [admin@a, b]\nworkers: [admin@a, b]\n" + settings},
+		"a restore":      {cluster("e", "e", both("e", "e", grace)), 2, "machines: [e]\n" + settings},
 		"a join without SSH": {cluster("a", "abc"), 2, "machines: [admin@a]\nworkers: [b, 10.0.0.c]\n" + settings +
 			"# The settings of agent \"c\" are unknown. `sheepctl cluster describe -f FILE` reads them over SSH.\n"},
 	} {

@@ -115,7 +115,8 @@ func (d *Description) hostSettings(common map[layout.Role]layout.Settings) (own 
 				if _, shared := common[role][key]; shared {
 					continue
 				}
-				if key != "vip" && m.agreesOn(key, s.Settings) {
+				automatic := key == "advertise" && !slices.Contains(s.Declared, key) // the installer chooses it
+				if key != "vip" && !automatic && m.agreesOn(key, s.Settings) {
 					settings[key] = s.Settings[key]
 				} else {
 					notes = append(notes, fmt.Sprintf("Only %s of %s sets %s: %q", role.Config(), m.SSH, key, s.Settings.Get(key)))

@@ -138,12 +138,12 @@ func (d *Description) keepMembers(o Observation) {
 	}
 }
 
-// covers reports whether d has all services of the other, with the same values.
+// covers reports whether d has all services of the other, with the same values and declared keys.
 func (d *Description) covers(other *Description) bool {
 	for _, m := range other.Machines {
 		for role, s := range m.Services {
 			own := d.Find(role, s.Name)
-			if own == nil || !SameValues(own.Services[role].Settings, s.Settings) {
+			if own == nil || !SameValues(own.Services[role].Settings, s.Settings) || !slices.Equal(own.Services[role].Declared, s.Declared) {
 				return false
 			}
 		}
