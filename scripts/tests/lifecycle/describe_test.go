@@ -44,6 +44,7 @@ func TestDescribeAndReboot(t *testing.T) {
 
 	// As after an upgrade without SSH, the cluster has no description, and adopts what its machines have.
 	d.ok("echo 'max-pods: 50' >>/etc/shepherd/agent.yaml")
+	laptop.fails("grep -v vip cluster.yaml >edited.yaml && "+up+"edited.yaml", "would remove vip", "--yes") // its revision does not cover the edit by hand
 	laptop.ok("sheepctl -n kube-system delete secret shepherd-cluster; sheepctl cluster describe", "read over SSH", "vip: "+clusterVIP, "max-pods: 50")
 	d.ok("sed -i /max-pods/d /etc/shepherd/agent.yaml")
 	same()

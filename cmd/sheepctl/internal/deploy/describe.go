@@ -21,7 +21,7 @@ const secretsPath = "/api/v1/namespaces/kube-system/secrets"
 // Describe reads the machines that respond, and returns the cluster's description, updated with them.
 // serverIDs are as in UpgradeOptions.
 func Describe(ctx context.Context, o Options, serverIDs []string) (d *description.Description, err error) {
-	o.discovered = len(serverIDs) > 0
+	o.discovered, o.noChecksums = len(serverIDs) > 0, true
 	err = o.withSelected(ctx, func(r *run) error { return r.selectReachable(serverIDs) }, func(r *run) (err error) {
 		if r.DryRun {
 			_, d, err = r.observe(ctx)
@@ -123,10 +123,11 @@ func (r *run) readDescription(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	r.described = d
 	if !r.describedRead {
-		r.fileCurrent = d != nil && r.revision == d.Revision
+		r.fileCurrent = d != nil && r.revision == d.Revision && len(r.services((*service).hasDrifted)) == 0
 	}
-	r.described, r.describedRead = d, true
+	r.describedRead = true
 	return nil
 }
 

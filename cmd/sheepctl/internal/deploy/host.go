@@ -47,7 +47,7 @@ type service struct {
 	config   string // the text of its configuration file
 	onTrial  bool   // a change of that file is unconfirmed
 	record   string // for the file of a new service
-	running  string // SHA-256 of the running program, if it runs
+	running  string // SHA-256 of the running program, or "unknown"; empty unless it runs
 	// joined is the record in the data directory; zero before the join.
 	joined  membership
 	damaged error // why a server's record cannot be read
@@ -94,13 +94,13 @@ for role in server agent; do
 	if [ -e "$exe" ]; then echo "$role.sum=${1:-$(sha256sum <"$exe" | cut -c-64)}"; fi
 done`
 
-func (h *host) inspect(ctx context.Context) error { return h.inspectWith(ctx, "") }
+func (h *host) inspect(ctx context.Context) error { return h.inspectWith(ctx, h.run.noChecksums) }
 
 // reinspect omits the checksums of the running programs, which take most of the time.
-func (h *host) reinspect(ctx context.Context) error { return h.inspectWith(ctx, "unknown") }
+func (h *host) reinspect(ctx context.Context) error { return h.inspectWith(ctx, true) }
 
-func (h *host) inspectWith(ctx context.Context, checksum string) error {
-	out, err := h.output(ctx, inspectScript, checksum)
+func (h *host) inspectWith(ctx context.Context, noChecksums bool) error {
+	out, err := h.output(ctx, inspectScript, map[bool]string{true: "unknown"}[noChecksums])
 	if err != nil {
 		return err
 	}

@@ -54,7 +54,7 @@ type rebootTarget struct {
 
 // Reboot restarts machines one at a time, and continues an interrupted run.
 func Reboot(ctx context.Context, o Options, options RebootOptions) error {
-	o.discovered = len(options.ServerIDs) > 0
+	o.discovered, o.noChecksums = len(options.ServerIDs) > 0, true
 	b := &reboot{RebootOptions: options}
 	return o.withSelected(ctx, func(r *run) error {
 		b.up = &up{run: r}

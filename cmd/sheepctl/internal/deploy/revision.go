@@ -15,6 +15,8 @@ import (
 //	older      it is refused, unless it changes nothing
 //	none       it is applied and gets a revision, but removes no address without consent
 //	newer      as with none: the cluster was restored or created anew
+//
+// If a machine has changed without a new revision, a file with the same revision counts as one with none.
 
 // addressKeys are the settings on whose addresses clients and DNS records depend.
 var addressKeys = []string{vipKey, "api-address", "load-balancer-range", "tls-san"}
@@ -114,6 +116,16 @@ func (r *run) updateFileRevision() {
 		r.say("note: the cluster revision is not written: %v", err)
 	}
 	r.revision = revision
+}
+
+// hasDrifted reports whether the service's file has changed without a new revision: by hand, or by an
+// earlier release of sheepctl.
+func (s *service) hasDrifted() bool {
+	m := s.host.run.described.Find(s.role, s.name())
+	if !s.member() || m == nil || m.Services[s.role].Unread {
+		return false
+	}
+	return !s.isDescribed() || !slices.Equal(m.Services[s.role].Declared, s.recordedKeys())
 }
 
 // isDescribed reports whether an earlier command has seen the service with these settings.

@@ -39,7 +39,8 @@ type Options struct {
 	Yes               bool      // losses are accepted without that question
 	AddRemoved        bool      // removed machines that the cluster file lists join again
 
-	discovered bool // the machines were taken from a kubeconfig's cluster
+	discovered  bool // the machines were taken from a kubeconfig's cluster
+	noChecksums bool // the operation does not compare programs
 }
 
 // run is one operation.

@@ -23,6 +23,7 @@ func Up(ctx context.Context, o Options, kubeconfig string) error {
 	if _, err := loadKubeconfig(kubeconfig); err != nil {
 		return err
 	}
+	o.noChecksums = true
 	return o.with(ctx, func(r *run) error {
 		u := &up{run: r, tokens: map[layout.Role]string{}}
 		if err := u.endTrials(ctx); err != nil {
