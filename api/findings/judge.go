@@ -34,6 +34,7 @@ var checks = []func(*verdict){
 	(*verdict).allSites,
 	(*verdict).allCertificates,
 	(*verdict).restore,
+	(*verdict).notificationTargets,
 	(*verdict).allMachines,
 	(*verdict).allNodes,
 }
@@ -227,7 +228,7 @@ func (v *verdict) restore() {
 	if v.RestoreUnconfirmed {
 		v.check("pending", "restore").add(Warning, "the cluster was restored or recovered, and that is not confirmed",
 			"check the workloads, then run `sheepctl cluster confirm-restore`, unless this is a test copy").
-			Effect = "the cluster uploads no backups, orders no certificates, and gives new nodes no VIPs"
+			Effect = "the cluster uploads no backups, sends no notifications, orders no certificates, and gives new nodes no VIPs"
 	}
 }
 

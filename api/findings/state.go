@@ -57,6 +57,7 @@ type State struct {
 	// ImportedImages is the value of wire.ImportRecordKey.
 	ImportedImages     string
 	RestoreUnconfirmed bool
+	FailingTargets     []FailingTarget
 
 	// Base is the leader's report. It replaces the checks of objects, so only Nodes is needed with it.
 	Base *Report

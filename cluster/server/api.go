@@ -22,6 +22,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/port"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/notify"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/repair"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -38,6 +39,8 @@ func (srv *instance) handleForwarded(ctx context.Context, req *wire.Request) *wi
 		return f.gate.HandleForwarded(ctx, req)
 	case srv.backupService.Handles(req):
 		return srv.backupService.HandleForwarded(ctx, req)
+	case notify.Handles(req):
+		return srv.notify.HandleForwarded(ctx, req)
 	default:
 		if srv.quota != nil {
 			srv.quota.BeforeWrite()
@@ -79,6 +82,7 @@ func (srv *instance) startAPI() (err error) {
 		return err
 	}
 	cfg.Findings = srv.findings
+	srv.newNotify(own)
 	cfg.Paths, cfg.PauseReads = srv.rbacPaths(), port.PauseReads
 	if srv.frontProxy, err = srv.home.CA.FrontProxy(); err != nil {
 		return err

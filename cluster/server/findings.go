@@ -24,6 +24,7 @@ func (srv *instance) findingInputs() []func(*findings.State) {
 		func(s *findings.State) {
 			s.Maintenance = srv.faults.ActiveWithin(drillAftermath) || srv.operationRuns(s.Now)
 		},
+		func(s *findings.State) { s.FailingTargets = srv.notify.Failing() },
 	}
 }
 

@@ -30,6 +30,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/fault"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/monitor"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/notify"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/storagequota"
 	"github.com/shepherd-project/shepherd/controllers"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -62,6 +63,7 @@ type instance struct {
 	backupDir     *backupDir
 
 	monitor *monitor.Monitor
+	notify  *notify.Service
 
 	decoder *resource.Decoder // shared by the API and the controllers
 	address *apiAddress       // nil without --api-address
@@ -121,7 +123,7 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 	if err := srv.openPort(listener); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
-	for _, start := range []func() error{srv.registerInputs, srv.startNode, srv.startStorageQuota, srv.startAPI, srv.startInputs, srv.startControllers, srv.startBackups, srv.startAPIAddress} {
+	for _, start := range []func() error{srv.registerInputs, srv.startNode, srv.startStorageQuota, srv.startAPI, srv.startInputs, srv.startControllers, srv.startBackups, srv.startNotify, srv.startAPIAddress} {
 		if err := start(); err != nil {
 			return nil, err
 		}

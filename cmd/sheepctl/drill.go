@@ -75,7 +75,7 @@ func newDrillCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 			if err != nil {
 				return o.refuse(err, streams.Out)
 			}
-			return o.run(cmd.Context(), streams)
+			return o.run(cmd.Context(), c, streams)
 		},
 	}
 	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
@@ -152,7 +152,7 @@ func (o *drillOptions) complete(f *pflag.FlagSet, streams genericiooptions.IOStr
 	return saveDrillReport(o.report, nil)
 }
 
-func (o *drillOptions) run(ctx context.Context, streams genericiooptions.IOStreams) error {
+func (o *drillOptions) run(ctx context.Context, c *clients, streams genericiooptions.IOStreams) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 	// A second Ctrl-C ends the process. `timeout` and `sudo` can deliver the first one twice.
@@ -164,7 +164,13 @@ func (o *drillOptions) run(ctx context.Context, streams genericiooptions.IOStrea
 			return o.refuse(err, streams.Out)
 		}
 	}
+	endQuiet := c.quietForDrill(ctx, streams.ErrOut)
 	report, err := drill.Run(ctx, o.Config)
+	if report != nil && ctx.Err() == nil {
+		endQuiet(report.Err())
+	} else {
+		endQuiet(nil)
+	}
 	if report == nil {
 		report = drill.Unfinished(o.fault, err)
 	} else if err = errors.Join(report.Err(), err); o.output == "" {

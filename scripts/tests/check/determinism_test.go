@@ -23,6 +23,8 @@ func TestNoClockAndNoChance(t *testing.T) {
 		"api/admission/builtin":     {},
 		"cluster/internal/election": {},
 		"controllers/scheduler":     {},
+
+		"cluster/server/internal/notify/internal/plan": {},
 	} {
 		files, err := filepath.Glob(filepath.Join("..", "..", "..", dir, "*.go"))
 		if err != nil || len(files) == 0 {

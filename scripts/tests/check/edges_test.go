@@ -60,6 +60,8 @@ var allowed = map[string][]string{
 	"cluster/internal/mounts":            {"cluster/pki", "cluster/storage"},
 	"cluster/internal/repairlog":         {"api/wire", "cluster/pki", "cluster/storage"},
 	"cluster/server/internal/repair":     {"fsm", "api/wire", "cluster", "cluster/internal/repairlog", "cluster/join", "cluster/pki", "cluster/port", "cluster/seal", "cluster/internal/watermark", "cluster/storage"},
+	"cluster/server/internal/notify":     {"fsm", "api/findings", "api/notification", "api/wire", "cluster", "cluster/port", "cluster/seal", "cluster/server/internal/notify/..."},
+	"api/notification":                   {},
 	"cluster/simnet":                     {},
 	"cluster/pki":                        {},
 	"cluster/seal":                       {},
@@ -127,6 +129,9 @@ var allowed = map[string][]string{
 	"cmd/...":                            {"..."},
 	"scripts/systemd":                    {"cmd/systemd"}, // forwards a released name
 	"scripts/...":                        {"fsm/...", "cluster/...", "api/...", "controllers/...", "agent/...", "scripts/..."},
+
+	"cluster/server/internal/notify/internal/plan":   {},
+	"cluster/server/internal/notify/internal/target": {"cluster/server/internal/notify/internal/plan"},
 }
 
 // common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last one to tests.

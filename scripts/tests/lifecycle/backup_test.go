@@ -24,4 +24,12 @@ func TestBackupPages(t *testing.T) {
 	laptop.await(put + " || true; " + put + "/ready -d yes")
 	s.follow("how-to/back-up-to-s3.md", replace("$KEY", s3server.AccessKey), replace("$SECRET", s3server.SecretKey), replace("https://s3.example.com", endpoint))
 	laptop.await("sheepctl doctor | grep '^ok *backup .*in s3://backups/prod'")
+
+	// The same sandbox must let notifications out. A GET of a topic's /publish is a message too.
+	need(t, "ntfy")
+	ntfy := fmt.Sprintf("http://%s:8080", laptop.IP)
+	laptop.ok("systemd-run --unit=ntfy /builds/ntfy serve --listen-http " + laptop.IP + ":8080")
+	laptop.await("curl -sf " + ntfy + "/v1/health")
+	s.follow("how-to/get-notified.md", replace("https://ntfy.sh", ntfy), replace("https://hc-ping.com/YOUR-CHECK", ntfy+"/beat/publish"))
+	laptop.await("curl -sf '" + ntfy + "/a-name-that-nobody-guesses/json?poll=1' | grep 'notifications reach the target ntfy'")
 }

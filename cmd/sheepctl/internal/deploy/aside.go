@@ -29,7 +29,7 @@ func (s *service) stop(ctx context.Context) error {
 // identityFiles make a data directory that of a server or an agent. The one that says so is last,
 // so a machine counts as joined until all are moved. Volumes, images and backups are not among them.
 var identityFiles = map[layout.Role]string{
-	layout.Server: "raft.db snapshots data.keys pki token admin.kubeconfig repairs.json used-at.json last-backup backup-target.json new-cluster " + restoreMarker + " server.json",
+	layout.Server: "raft.db snapshots data.keys pki token admin.kubeconfig repairs.json used-at.json last-backup backup-target.json new-cluster notifications " + restoreMarker + " server.json",
 	layout.Agent:  "agent",
 }
 

@@ -1,0 +1,14 @@
+package findings
+
+import "fmt"
+
+// FailingTarget is a notification target whose last delivery has failed. Error holds no secret.
+type FailingTarget struct{ Name, Error string }
+
+func (v *verdict) notificationTargets() {
+	for _, t := range v.FailingTargets {
+		f := v.check("notify", "target/"+t.Name).add(Warning, "notifications are not delivered",
+			fmt.Sprintf("repair the target, and run `sheepctl notify test %s`; or add another, and run `sheepctl notify remove %[1]s`", t.Name))
+		f.Detail, f.Effect = t.Error, "this target hears of no problem until it works again"
+	}
+}

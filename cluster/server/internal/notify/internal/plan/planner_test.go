@@ -1,0 +1,158 @@
+package plan
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+func TestStories(t *testing.T) {
+	const s, m, h = time.Second, time.Minute, time.Hour
+	a, b := failure("a"), failure("b")
+	for name, story := range map[string]struct {
+		play func(w *world)
+		want string
+	}{
+		"one start and one end": {func(w *world) { w.run(h, a); w.run(h) }, "25s +a; 1h0m35s -a"},
+		"a short problem":       {func(w *world) { w.run(15*s, a); w.run(h) }, ""},
+		"a warning waits":       {func(w *world) { w.run(h, withSeverity("a", Warning)) }, "2m5s +a"},
+		"a node that has long been silent": {func(w *world) {
+			w.run(m, Sighting{Problem: a.Problem, Lasted: 40 * s})
+		}, "5s +a"},
+		"one incident": {func(w *world) { w.run(10*s, a); w.run(m-10*s, a, b); w.run(10*s, b); w.run(m) }, "25s +a +b; 1m35s -a -b"},
+		"rising severity": {func(w *world) {
+			w.run(3*m, withSeverity("a", Warning))
+			w.run(m, withSeverity("a", Failure))
+			w.run(m, withSeverity("a", Warning))
+			w.run(m, withSeverity("a", Failure))
+			w.run(m, withSeverity("a", Outage))
+		}, "2m5s +a; 3m20s +a; 6m20s +a"},
+		"a symptom neither starts nor ends": {func(w *world) {
+			w.run(m, a)
+			w.run(h, Sighting{Problem: a.Problem, Explained: true}, Sighting{Problem: b.Problem, Explained: true})
+		}, "25s +a"},
+		"an unchecked problem does not end": {func(w *world) {
+			w.run(m, a)
+			w.runObserving(h, &Observation{Unchecked: func(Problem) bool { return true }})
+		}, "25s +a"},
+		"a new leader that has not probed": {func(w *world) { w.run(m, a); w.killLeader(); w.runObserving(h, nil); w.run(m) }, "25s +a; 1h1m35s -a"},
+		"maintenance that succeeds": {func(w *world) {
+			w.in.Maintenance = true
+			w.run(10*m, a)
+			w.in.Maintenance = false
+			w.run(50*s, a)
+			w.run(h)
+		}, ""},
+		"maintenance that leaves a problem": {func(w *world) { w.in.Maintenance = true; w.run(m, a); w.in.Maintenance = false; w.run(h, a) }, "2m0s +a"},
+		"maintenance that hangs":            {func(w *world) { w.in.Maintenance = true; w.run(h, a) }, "15m5s +a"},
+		"a problem right after maintenance": {func(w *world) {
+			w.in.Maintenance = true
+			w.run(m, a)
+			w.in.Maintenance = false
+			w.run(5 * s)
+			w.run(m, a)
+		}, "1m30s +a"},
+		"silence": {func(w *world) {
+			w.run(m, a)
+			w.in.Silenced = true
+			w.run(m, failure("over"))
+			w.run(h, b)
+			w.in.Silenced = false
+			w.run(m, b)
+		}, "25s +a; 1h2m5s +b -a"},
+		"a target that was down gets one message": {func(w *world) {
+			w.down["chat"] = true
+			w.run(m, a)
+			w.run(3*h, b)
+			w.down["chat"] = false
+			w.run(h, b)
+		}, "3h3m0s +b -a"},
+		"an event": {func(w *world) {
+			w.run(m)
+			w.in.EventID, w.in.Event = "1", failure("drill").Problem
+			w.run(m)
+			w.killLeader()
+			w.run(2 * h)
+		}, "1m5s +drill"},
+		"an unconfirmed restore, and then a confirmed one": {func(w *world) {
+			w.down["chat"] = true
+			w.run(m, a, b)
+			w.run(m, a)
+			w.killLeader()
+			w.down["chat"], w.in.Paused, w.in.Epoch = false, true, 1
+			w.run(10*m, a)
+			w.in.Paused = false
+			w.run(m, a)
+		}, "12m5s +a"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			story.play(w)
+			w.want("chat", story.want)
+		})
+	}
+}
+
+func TestNewTargetGetsOnlyOpenProblems(t *testing.T) {
+	w := newWorld(t)
+	w.run(time.Minute, failure("a"), failure("b"))
+	w.run(time.Minute, failure("a"))
+	w.in.Targets = append(w.in.Targets, Target{ID: "mail"})
+	w.run(time.Minute, failure("a"))
+	w.want("mail", "2m5s +a")
+
+	w.in.Targets = nil
+	w.run(tick, failure("a"))
+	if len(w.ledger.Records)+len(w.ledger.Head.Cursors) != 0 {
+		t.Errorf("ledger without targets = %+v, want an empty one", w.ledger)
+	}
+}
+
+func TestStateAndHeartbeatGoOnInSilence(t *testing.T) {
+	w := newWorld(t, Target{"alerts", State}, Target{"beat", Heartbeat})
+	w.run(time.Minute, failure("a"))
+	writes := w.writes
+	w.in.Silenced = true
+	w.run(90*time.Second, failure("a"))
+	w.want("alerts", "25s +a; 1m25s +a; 2m25s +a")
+	w.want("beat", "5s; 35s; 1m5s; 1m35s; 2m5s")
+	if w.writes != writes {
+		t.Errorf("repetitions took %d writes, want none", w.writes-writes)
+	}
+	w.in.Paused = true
+	w.run(time.Hour, failure("a"))
+	w.want("alerts", "")
+	w.want("beat", "")
+}
+
+func TestDeadTargetDelaysNoOther(t *testing.T) {
+	w := newWorld(t, Target{ID: "dead"}, Target{ID: "chat"})
+	w.down["dead"] = true
+	w.run(time.Hour, failure("a"))
+	w.want("chat", "25s +a")
+	if w.attempts < 30 || w.attempts > 40 {
+		t.Errorf("%d attempts in an hour, want one every two minutes", w.attempts)
+	}
+}
+
+func TestFloodIsBounded(t *testing.T) {
+	w := newWorld(t, Target{ID: "dead"}, Target{ID: "chat"})
+	w.down["dead"] = true
+	for round := range 3 {
+		var flood []Sighting
+		for i := range 2 * maxOpen {
+			flood = append(flood, withSeverity(fmt.Sprint(round, "/", i), Outage))
+		}
+		w.run(time.Minute, flood...)
+		w.run(time.Minute, append(flood, failure("machine"))...)
+		if !w.ledger.Records["machine"].Open() || w.ledger.Records["machine"].StartSeq == 0 {
+			t.Errorf("round %d: the flood has displaced the lost machine", round)
+		}
+		if len(w.ledger.Records) > maxOpen+maxEnded+1 {
+			t.Errorf("round %d: %d records", round, len(w.ledger.Records))
+		}
+	}
+	if n := len(w.received["chat"]); n > 6 {
+		t.Errorf("3,000 problems made %d messages, want at most 6", n)
+	}
+}

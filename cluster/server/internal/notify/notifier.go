@@ -1,0 +1,93 @@
+package notify
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/shepherd-project/shepherd/cluster/server/internal/notify/internal/plan"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/notify/internal/target"
+)
+
+// errCannotWrite is why a heartbeat is left out. It is no fault of the target.
+var errCannotWrite = errors.New("the cluster cannot write")
+
+// notifier runs a planner, with one goroutine for each message in flight. It is not safe for concurrent use.
+type notifier struct {
+	*Service
+	planner *plan.Planner
+	start   time.Time
+	// commit makes a change durable, and applies it to the ledger.
+	commit func(context.Context, *plan.Change) error
+	// proveWrite must succeed before each heartbeat.
+	proveWrite func(context.Context) error
+
+	results chan result
+	sending sync.WaitGroup
+}
+
+type result struct {
+	message plan.Message
+	target  target.Target
+	err     error
+}
+
+func (s *Service) newNotifier() *notifier {
+	return &notifier{Service: s, planner: plan.New(), start: time.Now(), results: make(chan result)}
+}
+
+// step takes in an observation, which may be nil, writes what has changed, and starts the deliveries that are due.
+func (n *notifier) step(ctx context.Context, l *plan.Ledger, targets []target.Target, in plan.Input, o *plan.Observation) error {
+	in.Clock = time.Since(n.start)
+	if o != nil {
+		n.planner.Observe(l, in, *o)
+	}
+	for c := n.planner.Change(l, in); c != nil; c = n.planner.Change(l, in) {
+		if err := n.commit(ctx, c); err != nil {
+			return err
+		}
+	}
+	for _, m := range n.planner.Messages(l, in) {
+		t := targets[slices.IndexFunc(targets, func(t target.Target) bool { return t.ID == m.Target.ID })]
+		n.sending.Go(func() {
+			select {
+			case n.results <- result{m, t, n.deliver(ctx, t, m)}:
+			case <-ctx.Done():
+			}
+		})
+	}
+	return nil
+}
+
+func (n *notifier) deliver(ctx context.Context, t target.Target, m plan.Message) error {
+	if m.Target.Mode == plan.Heartbeat {
+		if err := n.proveWrite(ctx); err != nil {
+			return fmt.Errorf("%w: %w", errCannotWrite, err)
+		}
+	}
+	return n.send(ctx, t, m.Records)
+}
+
+// done takes a value of results.
+func (n *notifier) done(r result) {
+	n.planner.Done(r.message, r.err == nil, time.Since(n.start))
+	switch {
+	case r.err != nil:
+		n.cfg.Logger.Warn("a notification was not delivered; retrying", "target", r.target.Name, "error", r.err)
+	case r.message.Target.Mode == plan.Changes:
+		n.cfg.Logger.Info("a notification was delivered", "target", r.target.Name, "problems", len(r.message.Records))
+	}
+}
+
+func (s *Service) send(ctx context.Context, t target.Target, records []plan.Record) error {
+	id := []byte(t.ID)
+	for _, r := range records {
+		id = fmt.Appendf(id, "%q %d %d %d", r.Key, r.StartSeq, r.EndSeq, r.Started.UnixNano())
+	}
+	sum := sha256.Sum256(id)
+	return t.Send(ctx, target.Message{ID: fmt.Sprintf("%x", sum[:16]), Cluster: s.cfg.ClusterID, Server: s.cfg.Node.Name(), Time: s.cfg.Node.Now(), Records: records})
+}

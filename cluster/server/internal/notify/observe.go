@@ -1,0 +1,58 @@
+package notify
+
+import (
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/findings"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/notify/internal/plan"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/notify/internal/target"
+)
+
+const (
+	// maxText limits each text of a record, in bytes.
+	maxText = 500
+	// silentAfter is an age of the last heartbeat that no working node has.
+	silentAfter = 30 * time.Second
+)
+
+// observe translates a report for the planner. ages returns the time since each node's last heartbeat.
+func observe(report *findings.Report, ages func() map[string]time.Duration) *plan.Observation {
+	ages = sync.OnceValue(ages)
+	o := &plan.Observation{}
+	unknown, lostMachines := map[[2]string]bool{}, map[string]bool{}
+	for f := range report.All() {
+		s := plan.Sighting{Problem: problemOf(f), Explained: f.Planned || f.CausedBy != ""}
+		node, isNode := strings.CutPrefix(f.Subject, "node/")
+		switch {
+		case f.Status == findings.Unknown:
+			unknown[[2]string{s.Check, s.Subject}] = true
+		case f.Key == "node:"+f.Subject && isNode, f.Key == "server:"+f.Subject:
+			lostMachines[s.Subject] = true
+			if isNode && ages()[node] >= silentAfter { // the grace period has passed already, so no second wait is needed
+				s.Lasted = ages()[node]
+			}
+		}
+		o.Sightings = append(o.Sightings, s)
+	}
+	o.Unchecked = func(p plan.Problem) bool {
+		return unknown[[2]string{p.Check, p.Subject}] || unknown[[2]string{p.Check, "cluster"}] || lostMachines[p.Subject]
+	}
+	return o
+}
+
+func problemOf(f findings.Finding) plan.Problem {
+	line := func(text string) string { return target.Line(text, maxText) }
+	p := plan.Problem{
+		Key: strings.ToValidUTF8(f.Key, "?"), Check: f.Check, Subject: line(f.Subject),
+		Cause: line(f.Message), Detail: line(f.Detail), Effect: line(f.Effect), Remedy: line(f.Remedy),
+	}
+	switch {
+	case f.Status == findings.Failed && f.Rank == 1:
+		p.Severity = plan.Outage
+	case f.Status == findings.Failed:
+		p.Severity = plan.Failure
+	}
+	return p
+}

@@ -1,0 +1,88 @@
+package notify
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/shepherd-project/shepherd/api/notification"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/port"
+)
+
+// maxRequest limits the JSON of a request, which may hold CA certificates.
+const maxRequest = 256 << 10
+
+var postPaths = []string{notification.PathAdd, notification.PathTest, notification.PathRemove, notification.PathSilence, notification.PathDrill}
+
+// Register adds the routes to the API port's mux.
+func (s *Service) Register(mux *http.ServeMux) {
+	mux.HandleFunc("GET "+notification.Path, s.serve)
+	for _, path := range postPaths {
+		mux.HandleFunc("POST "+path, s.serve)
+	}
+}
+
+func (s *Service) serve(w http.ResponseWriter, r *http.Request) {
+	res := s.forward(w, r)
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(res.Status)
+	if _, err := w.Write(res.Body); err != nil {
+		s.cfg.Logger.Debug("send the response", "error", err)
+	}
+}
+
+func (s *Service) forward(w http.ResponseWriter, r *http.Request) *wire.Response {
+	if !s.cfg.Admin(r) {
+		return wire.Refusal(http.StatusUnauthorized, "an administrator certificate is required")
+	}
+	body, err := port.ReadBody(w, r, maxRequest)
+	if err != nil {
+		return wire.Refusal(http.StatusBadRequest, "read the request: "+err.Error())
+	}
+	res, err := s.cfg.Node.Forward(r.Context(), &wire.Request{Method: http.MethodPost, Path: r.URL.Path, Body: body})
+	switch {
+	case err != nil:
+		return wire.Refusal(http.StatusServiceUnavailable, "the cluster is unavailable: "+err.Error())
+	case !slices.Contains([]int{http.StatusOK, http.StatusUnprocessableEntity, http.StatusServiceUnavailable}, res.Status):
+		return wire.Refusal(http.StatusConflict, fmt.Sprintf("the leader responded with status %d; if it runs an earlier release, finish the upgrade", res.Status))
+	}
+	return res
+}
+
+// Handles reports whether a forwarded request is for HandleForwarded.
+func Handles(req *wire.Request) bool {
+	return req.Path == notification.Path || slices.Contains(postPaths, req.Path)
+}
+
+// HandleForwarded is the leader's half of a request.
+func (s *Service) HandleForwarded(ctx context.Context, forwarded *wire.Request) *wire.Response {
+	term, leading := s.cfg.Node.Leadership()
+	if !leading {
+		return &wire.Response{NotLeader: true}
+	}
+	req := request{Service: s, term: term, nonce: fmt.Sprintf("%x", forwarded.Nonce)}
+	if forwarded.Path != notification.Path {
+		decoder := json.NewDecoder(bytes.NewReader(forwarded.Body))
+		decoder.DisallowUnknownFields()
+		if err := decoder.Decode(&req.Request); err != nil {
+			return wire.Refusal(http.StatusUnprocessableEntity, "the request is malformed, or from a newer release")
+		}
+	}
+	status, err := req.carryOut(ctx, forwarded.Path)
+	switch {
+	case errors.Is(err, errNotStored):
+		return &wire.Response{NotLeader: true} // the sender asks again
+	case err != nil:
+		return wire.Refusal(http.StatusUnprocessableEntity, err.Error())
+	}
+	body, err := json.Marshal(status)
+	if err != nil {
+		return wire.Refusal(http.StatusServiceUnavailable, err.Error())
+	}
+	return &wire.Response{Status: http.StatusOK, Body: body}
+}

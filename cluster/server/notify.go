@@ -1,0 +1,34 @@
+package server
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/shepherd-project/shepherd/cluster/server/internal/notify"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// faultAftermath is how long after a drill's fault its problems may first be found. The planner adds a minute for them to end.
+const faultAftermath = 10 * time.Second
+
+// newNotify makes the service that tells the operator of findings, and adds its routes.
+func (srv *instance) newNotify(own *http.ServeMux) {
+	srv.notify = notify.New(notify.Config{
+		Node: srv.node, Store: srv.store, ClusterID: srv.home.CA.ClusterID(), DataDir: srv.cfg.DataDir, Keys: srv.home.Keys,
+		Maintenance: func() bool { return srv.faults.ActiveWithin(faultAftermath) || srv.operationRuns(srv.node.Now()) },
+		Reports:     srv.monitor.Subscribe(), Admin: srv.isAdmin, Logger: srv.logger.Named("notify"),
+	})
+	srv.notify.Register(own)
+}
+
+func (srv *instance) startNotify() error {
+	srv.loops.Go(func() { srv.notify.Run(srv.asking) })
+	srv.loops.Go(func() {
+		srv.followEvents(notify.Resource, srv.notify.Wake, func(key fsm.Key) {
+			if key.Resource == notify.Resource {
+				srv.notify.Wake()
+			}
+		})
+	})
+	return nil
+}
