@@ -6,6 +6,7 @@ import { usePoll } from "./data/poll";
 import { type Route, useRoute } from "./data/route";
 import type { Session } from "./data/session";
 import { Backups } from "./pages/backups";
+import { Deleted } from "./pages/deleted";
 import { Detail } from "./pages/detail";
 import { Drill } from "./pages/drill";
 import { Kinds } from "./pages/kinds";
@@ -63,7 +64,8 @@ function Page({ route, namespace, stale }: { route: Route; namespace: string; st
   if (crash) return <Notice error={asError(crash)} />;
   if (route.page === "drill") return <Drill namespace={namespace} />;
   if (route.page === "workloads") return <Workloads namespace={namespace} />;
-  if (route.page === "sites" && proxied) return <Sites namespace={namespace} />;
+  if (route.page === "deleted") return <Deleted namespace={namespace} />;
+  if (route.page === "sites") return <Sites namespace={namespace} route={route} />;
   if (route.page === "backups") return <Backups />;
   if (!route.kind && route.page !== "kinds") return <Overview namespace={namespace} stale={stale} />;
   if (!kinds) return <Notice error={error} loaded={false} />;

@@ -28,7 +28,7 @@ const noMarkup = async () => assert.equal(await page.locator("main img, main b")
 after(close);
 afterEach(() => assert.deepEqual(incidents.splice(0), []));
 
-test("the overview is live, with doctor's findings", async () => {
+test("the overview is live, with the cluster's findings", async () => {
   await see(page, "3 of 3 servers healthy · 3 of 3 workers ready");
   assert.doesNotMatch(page.url(), /token/);
   assert.deepEqual(await page.context().cookies(), []);
@@ -147,6 +147,8 @@ test("markup in logs, events and metadata stays text", async () => {
   await follow(page, "echo");
   await act(page, "Delete");
   await see(page, "was deleted");
+  await see(page, markup, ".excerpt");
+  await noMarkup();
 });
 
 test("a failing pod is a finding until it is gone", async () => {
@@ -207,7 +209,7 @@ test("a viewer can neither change anything nor cause a fault", async () => {
   const proxy = await startProxy("--kubeconfig", file);
   const viewer = await open(proxy);
   await see(viewer, "pods ready");
-  await see(viewer, "Your role does not include the checks of servers");
+  await see(viewer, "Your role shows only a part of the cluster");
   // The page offers no change, and the servers refuse one that is sent all the same.
   const key = { Authorization: `Bearer ${await viewer.evaluate(() => localStorage.getItem("credential"))}` };
   const deployment = new URL("/apis/apps/v1/namespaces/default/deployments/web", proxy).href;
@@ -218,7 +220,6 @@ test("a viewer can neither change anything nor cause a fault", async () => {
   sheepctl("create clusterrolebinding status --clusterrole status --serviceaccount default:viewer");
   await viewer.reload();
   await see(viewer, "3 of 3 servers healthy");
-  await see(viewer, "need more permissions");
   assert.doesNotMatch(await viewer.innerText("body"), /forbidden/i);
   await go(viewer, "page=drill");
   await see(viewer, "Your role does not let you cause this fault");

@@ -1,4 +1,5 @@
 // The page with scripted responses, for failures that a real cluster shows only for a moment.
+import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -10,8 +11,7 @@ const empty = { metadata: { resourceVersion: "1" }, items: [] };
 const responses = {
   "GET /local/session": { namespace: "", cluster: "farm", user: "admin" },
   "GET /local/status": { leader: "s1", term: 1, members: [] },
-  "GET /local/doctor": [],
-  "GET /ui/workloads?namespace=": { workloads: [] },
+  "GET /shepherd/v1/findings?namespace=": { time: "2026-01-01T00:00:00Z", findings: null },
   "POST /apis/authorization.k8s.io/v1/selfsubjectrulesreviews": {
     status: { resourceRules: [], nonResourceRules: [{ verbs: ["*"], nonResourceURLs: ["*"] }] },
   },
@@ -50,9 +50,28 @@ test("watches follow a failover for a user who may not read the default namespac
   await see(page, "late-node");
 });
 
+test("the overview shows the report as text, and sites first", async () => {
+  const markup = "<b>bold</b>";
+  const symptom = { key: "b", check: "site", subject: "ingress/shop/web", status: "failed", message: `503 ${markup}` };
+  const cause = { ...symptom, key: "a", subject: "node/w1", message: "is down", effect: markup, symptoms: [symptom] };
+  responses["GET /shepherd/v1/findings?namespace="] = {
+    time: "2026-01-01T00:00:00Z",
+    findings: [cause],
+    sites: [{ host: "shop.test", namespace: "shop", name: "web", status: "failed", summary: markup }],
+    machines: [{ name: "w1", node: true, down: true, losses: [{ kind: "volume", subject: "db", message: markup }] }],
+  };
+  await see(page, "shop.test is failing", "h1");
+  await see(page, markup, "main > section:first-of-type[aria-label=Sites]");
+  await see(page, markup, ".losses");
+  assert.equal(await page.locator(".finding").count(), 1);
+  await page.getByText("1 symptom").click();
+  await see(page, `503 ${markup}`);
+  assert.equal(await page.locator("main b").count(), 0);
+});
+
 test("a check that cannot run is no pass", async () => {
-  responses["GET /local/status"] = 502;
-  await see(page, "Some checks could not run", "h1");
+  responses["GET /shepherd/v1/findings?namespace="] = 502;
+  await see(page, "The checks could not run", "h1");
 });
 
 test("a change whose response was lost may have been made", async () => {

@@ -250,6 +250,66 @@ test("a workload heals through an edit", async () => {
   await see(page, "Healthy, 2/2");
 });
 
+test("a bad release leaves its output, and is rolled back from its revisions", async () => {
+  const release = (/** @type {string[]} */ ...args) => apply(workload("Deployment", "feed", 2, {}, tools(...args)));
+  release("sleep");
+  sheepctl("rollout status deployment/feed -n shop");
+  release("exit", "5");
+  sheepctl("annotate deployment feed -n shop kubernetes.io/change-cause=<b>v2</b>");
+  await go(page, route("deployments.apps", "feed", "Revisions"));
+  await see(page, "<b>v2</b>", "[aria-label='Revision 2']");
+  await see(page, '["exit","5"]', "[aria-label='Revision 2'] ins");
+  await look(page, "revisions");
+  await follow(page, "Logs");
+  await see(page, /^err$/, "[role=log]");
+  await follow(page, "Revisions");
+  await act(page, "Roll back");
+  await see(page, "Current", "[aria-label='Revision 3']");
+  assert.equal(
+    sheepctl("get deployment feed -n shop -o jsonpath={.spec.template.spec.containers[0].args}"),
+    '["sleep"]',
+  );
+  assert.equal(await page.locator("article").count(), 2); // the old ReplicaSet serves again
+
+  await follow(page, "Deleted pods");
+  await see(page, "Exit code 5", "summary");
+  await see(page, /^(out\s+err|err\s+out)$/, ".excerpt");
+  await look(page, "deleted");
+  await follow(page, "Workloads");
+  await follow(page, "Deleted pods");
+  await page.getByLabel("Namespace").selectOption(namespace);
+  await see(page, "Exit code 5", "[aria-label='deployment/feed']");
+  await look(page, "deleted-all");
+  await page.getByLabel("Namespace").selectOption("");
+});
+
+test("a StatefulSet is rolled back too", async () => {
+  const image = () => sheepctl("get statefulset db -n shop -o jsonpath={.spec.template.spec.containers[0].image}");
+  sheepctl("set image statefulset/db -n shop main=e2e/web:2");
+  await go(page, route("statefulsets.apps", "db", "Revisions"));
+  await see(page, "Current", "[aria-label='Revision 2']");
+  await act(page, "Roll back");
+  await see(page, "Current", "[aria-label='Revision 3']");
+  assert.equal(image(), "e2e/web:1");
+});
+
+test("one view has the logs of all pods of a workload", async () => {
+  const spec = { completions: 3, parallelism: 3, completionMode: "Indexed" };
+  apply(
+    object("batch/v1", "Job", "count", {
+      spec: { ...spec, template: template("count", { restartPolicy: "Never" }, tools("index")) },
+    }),
+  );
+  await go(page, route("jobs.batch", "count", "Logs"));
+  for (const i of [0, 1, 2]) await see(page, `index ${i} on`, `.line:has(a[title^="count-${i}-"])`);
+  const times = await page.locator(".line time").evaluateAll((all) => all.map((e) => e.getAttribute("datetime")));
+  assert.deepEqual(times, times.toSorted());
+  await look(page, "logs");
+  await page.getByLabel("Search").fill("index 1");
+  await page.getByText("index 0 on").waitFor({ state: "detached" });
+  assert.equal(await page.locator(".line").count(), 1);
+});
+
 test("sites have their certificates", async () => {
   await follow(page, "Sites");
   await see(page, "Shepherd private sites", 'article:has-text("https://web.shop.internal")');
@@ -275,14 +335,16 @@ test("a viewer sees the causes, but no refusal and no button that changes anythi
     for (const [place, text] of Object.entries({
       [route("deployments.apps", "web", "YAML")]: "kind: Deployment",
       [route("deployments.apps", "web", "Related")]: "ReplicaSets",
+      [route("deployments.apps", "feed", "Revisions")]: "Revision 2",
+      [route("deployments.apps", "feed", "Deleted pods")]: "Exit code 5",
       [route("pods", "tools")]: "^Log$",
       "kind=secrets": "Your role does not let you list secrets",
-      "page=sites": viewer === proxied ? "Not shown to your role" : "are down",
+      "page=sites": "Not shown to your role",
       "": "shop/db is down: Quota exceeded",
     })) {
       await go(viewer, place);
       await see(viewer, new RegExp(text), "main");
-      assert.doesNotMatch(await viewer.innerText("main"), /forbidden|\b(Delete|Scale|Restart|Edit|Shell)\b/);
+      assert.doesNotMatch(await viewer.innerText("main"), /forbidden|\b(Delete|Scale|Restart|Edit|Shell|Roll back)\b/);
     }
   }
   await look(proxied, "viewer");

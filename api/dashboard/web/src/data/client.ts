@@ -50,7 +50,8 @@ interface Options {
 export async function request(path: string, { method, accept, body, yaml, signal, timeout = 30_000 }: Options = {}) {
   const headers = new Headers({ Accept: accept ?? "application/json" });
   if (credential.get()) headers.set("Authorization", `Bearer ${credential.get()}`);
-  if (body) headers.set("Content-Type", method === "PATCH" ? "application/merge-patch+json" : "application/json");
+  const patch = Array.isArray(body) ? "application/json-patch+json" : "application/merge-patch+json";
+  if (body) headers.set("Content-Type", method === "PATCH" ? patch : "application/json");
   if (yaml) headers.set("Content-Type", "application/yaml");
   const signals = signal ? [signal] : [];
   if (timeout) signals.push(AbortSignal.timeout(timeout));

@@ -1,6 +1,6 @@
-// What the live data alone shows to be wrong. It needs no doctor run and no more permissions.
+// The colors of rows, from the status that servers print.
 import type { Row } from "./collection";
-import type { ClusterStatus, Finding, Tone } from "./types";
+import type { Tone } from "./types";
 import { healthTones } from "./workloads";
 
 export const severity: Record<Tone, number> = { failed: 0, warning: 1, unknown: 2, ok: 3 };
@@ -29,34 +29,4 @@ export function groupBy<T, K>(items: T[], key: (item: T) => K) {
     else groups.set(name, [item]);
   }
   return groups;
-}
-
-/** A user who may not read the status learns of a missing leader from the error of a failed read. */
-export function machineFindings(status: ClusterStatus | undefined, nodes: Row[], stale?: Error): Finding[] {
-  const findings: Finding[] = [];
-  const add = (check: string, subject: string, message: string, remedy?: string) =>
-    findings.push({ status: "failed", check, subject, message, remedy });
-  if (status && !status.leader) add("quorum", "cluster", "there is no leader", status.message);
-  if (!status && stale?.message.includes("no leader")) add("quorum", "cluster", "there is no leader", stale.message);
-  for (const m of status?.members ?? []) {
-    if (!m.healthy)
-      add(
-        "server",
-        `server/${m.name}`,
-        m.detail ?? "not healthy",
-        "check its links, and on its machine: journalctl -u shepherd-server",
-      );
-  }
-  for (const { object } of nodes) {
-    for (const c of object.status?.conditions ?? []) {
-      const [cause, remedy = "on the node: journalctl -u shepherd-agent"] = (c.message ?? "").split(". Remedy: ");
-      const problem = c.reason === "AgentFoundProblem" || /(Pressure|Unavailable)$/.test(c.type);
-      const subject = `node/${object.metadata.name}`;
-      if (c.type === "Ready" && c.status !== "True") add("node", subject, `not Ready: ${cause}`, remedy);
-      else if (c.type === "Unreachable" && c.status === "True")
-        add("node", subject, `unreachable: ${cause}`, "check the machine’s power and network");
-      else if (problem && c.status === "True") add("node", subject, `${c.type}: ${cause}`, remedy);
-    }
-  }
-  return findings;
 }

@@ -17,6 +17,7 @@ export interface Metadata {
   creationTimestamp?: string;
   deletionTimestamp?: string;
   labels?: Record<string, string>;
+  annotations?: Record<string, string>;
   ownerReferences?: Reference[];
 }
 
@@ -51,20 +52,31 @@ export interface Selector {
   matchExpressions?: { key: string; operator: string; values?: string[] }[];
 }
 
+export interface Template {
+  $patch?: string;
+  metadata?: { labels?: Record<string, string> };
+  spec?: { containers?: Container[] };
+}
+
 /** Which fields exist depends on the kind. In a custom kind, spec and status can have any shape. */
 export interface KubeObject {
   metadata: Metadata;
+  /** Of a ControllerRevision, as is data. */
+  revision?: number;
+  data?: { spec?: { template?: Template } };
   spec?: {
     replicas?: number;
     unschedulable?: boolean;
     paused?: boolean;
     selector?: Selector;
+    template?: Template;
     containers?: Container[];
     initContainers?: Container[];
     ephemeralContainers?: Container[];
   };
   status?: {
     conditions?: { type: string; status: string; reason?: string; message?: string }[];
+    readyReplicas?: number;
     allocatable?: Quantities;
     containerStatuses?: ContainerStatus[];
     initContainerStatuses?: ContainerStatus[];
@@ -104,14 +116,4 @@ export interface ClusterStatus {
   members: Member[];
   /** Each server's own view. Only `sheepctl ui` can collect these. */
   servers?: { name: string; term?: number; reaches?: Record<string, boolean> }[];
-}
-
-export interface Finding {
-  check: string;
-  subject: string;
-  status: Tone;
-  message: string;
-  detail?: string;
-  remedy?: string;
-  href?: string;
 }

@@ -1,7 +1,6 @@
-// The health of workloads. Package workloads judges it, for doctor too; the page only shows it.
-import { usePoll } from "./poll";
+import type { Kind } from "./kinds";
 import { objectHref } from "./route";
-import type { Finding, Tone } from "./types";
+import type { KubeObject, Tone } from "./types";
 
 export interface Workload {
   kind: string;
@@ -34,30 +33,28 @@ export const judgedKinds = [
   "replicationcontrollers",
 ];
 
-/** A report reads all pods, so a large cluster is asked less often. */
-const pause = (elapsed: number) => Math.min(Math.max(3000, 10 * elapsed), 30_000);
+/** The kinds that own pods. */
+export const workloadKinds = [...judgedKinds, "jobs.batch", "replicasets.apps"];
 
-export function useWorkloads(namespace = "", wanted = true) {
-  const path = `/ui/workloads?${new URLSearchParams({ namespace })}`;
-  return usePoll<{ workloads: Workload[]; forbidden?: string[] }>(wanted ? path : "", pause);
-}
+/** The kinds that replace their pods when their template changes. */
+export const rolloutKinds = ["deployments.apps", "statefulsets.apps", "daemonsets.apps"];
 
 export const workloadHref = (w: Workload) => objectHref(w.resource, w);
 
-const verbs: Partial<Record<Workload["health"], string>> = {
-  Down: "is down",
-  Degraded: "is degraded",
-  Failed: "has failed",
-};
-
-export function findingOf(w: Workload): Finding {
-  return {
-    check: "workload",
-    subject: w.desired && w.health !== "Failed" ? `${w.kind} · ${w.ready}/${w.desired} ready` : w.kind,
-    status: healthTones[w.health],
-    message: `${w.namespace}/${w.name} ${verbs[w.health]}: ${w.cause?.reason}`,
-    detail: w.cause?.detail,
-    remedy: w.cause?.remedy,
-    href: workloadHref(w),
-  };
+/** Selects the pods of a node, a Service or a built-in workload. */
+export function podQuery(kind: Kind, { metadata, spec }: KubeObject): Record<string, string> | undefined {
+  if (kind.id === "nodes") return { fieldSelector: `spec.nodeName=${metadata.name}` };
+  if (kind.id === "cronjobs.batch") return { labelSelector: "job-name" }; // see runsFor
+  const plain = kind.id === "services" || kind.id === "replicationcontrollers";
+  if (!spec?.selector || !(plain || ["apps", "batch", "policy"].includes(kind.group))) return undefined;
+  const terms = Object.entries(plain ? spec.selector : (spec.selector.matchLabels ?? {})).map((pair) => pair.join("="));
+  for (const { key, operator, values } of plain ? [] : (spec.selector.matchExpressions ?? [])) {
+    terms.push(values ? `${key} ${operator.toLowerCase()} (${values})` : `${operator === "Exists" ? "" : "!"}${key}`);
+  }
+  return { labelSelector: terms.join() };
 }
+
+/** Narrows podQuery: a CronJob's pods have no label of it, but its Jobs are named after it. */
+export const runsFor = (pod: KubeObject, kind: Kind, workload: KubeObject) =>
+  kind.id !== "cronjobs.batch" ||
+  pod.metadata.labels?.["job-name"]?.replace(/-\d{8}$/, "/") === `${workload.metadata.name}/`;

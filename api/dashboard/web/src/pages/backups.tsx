@@ -1,9 +1,11 @@
 import { codeOf, proxied } from "../data/client";
-import { ago, bytes, count, duration, sentence } from "../data/format";
+import { ago, bytes, count, duration, sentence, some } from "../data/format";
+import { groupBy } from "../data/health";
 import { usePoll } from "../data/poll";
+import type { Finding } from "../data/report";
 import type { Tone } from "../data/types";
 import { Badge, Facts, Folded, Notice, Section } from "../parts/basics";
-import { Findings, problemsOf } from "../parts/findings";
+import { Findings } from "../parts/findings";
 
 export const backupsPath = "/shepherd/v1/backups";
 
@@ -30,6 +32,21 @@ function stateOf({ error, overdue, newest }: Target): [Tone, string] {
   return newest ? ["ok", "Current"] : ["unknown", "Empty"];
 }
 
+/** Joins a problem that several servers have, and puts failures first. */
+const findingsOf = (problems: Report["problems"]): Finding[] =>
+  [
+    ...groupBy(
+      problems.toSorted((a, b) => Number(!a.failed) - Number(!b.failed)),
+      (p) => p.message + p.remedy,
+    ),
+  ].map(([key, group]) => ({
+    ...group[0],
+    key,
+    check: "backup",
+    subject: some([...new Set(group.map((p) => p.subject))]),
+    status: group[0].failed ? "failed" : "warning",
+  }));
+
 export function Backups() {
   const { value: report, error } = usePoll<Report>(proxied ? "/local/backups" : backupsPath, 30_000);
   return (
@@ -54,9 +71,7 @@ function Details({ schedule, targets, backups, problems }: Report) {
   const scheduled = schedule.intervalNanos > 0;
   return (
     <>
-      <Findings
-        problems={problemsOf(problems.map((p) => ({ ...p, check: "backup", status: p.failed ? "failed" : "warning" })))}
-      />
+      <Findings findings={findingsOf(problems)} />
       <div class="card padded">
         <Facts
           facts={[

@@ -1,14 +1,18 @@
 import { useAccess } from "../data/access";
 import { useCollection } from "../data/collection";
 import { drafts } from "../data/edit";
-import { apiPath, type Kind, plural } from "../data/kinds";
+import { apiPath, type Kind, plural, podKind } from "../data/kinds";
 import { href, type Route } from "../data/route";
+import { rolloutKinds, workloadKinds } from "../data/workloads";
 import { Actions } from "../parts/actions";
 import { Badge, Notice } from "../parts/basics";
+import { DeletedPods } from "../parts/deleted";
 import { Logs } from "../parts/logs";
 import { Related } from "../parts/related";
+import { Revisions } from "../parts/revisions";
 import { Summary } from "../parts/summary";
 import { PodShell } from "../parts/terminal";
+import { WorkloadLogs } from "../parts/workloadlogs";
 import { Yaml } from "../parts/yaml";
 
 export function Detail({ kind, kinds, route }: { kind: Kind; kinds: Kind[]; route: Route }) {
@@ -17,10 +21,17 @@ export function Detail({ kind, kinds, route }: { kind: Kind; kinds: Kind[]; rout
   const row = collection.rows.find((r) => r.object.metadata.name === route.name);
   const { can, known } = useAccess(route.namespace);
   const ofPod = (tab: string, allowed: boolean) => (kind.id === "pods" && allowed ? [tab] : []);
+  const ownsPods = workloadKinds.includes(kind.id);
+  const readsLogs = !known || can("get", podKind, "", "log");
+  const deleted = (ownsPods || kind.id === "pods") && readsLogs && route.namespace && (
+    <DeletedPods namespace={route.namespace} workload={`${kind.name.toLowerCase()}/${route.name}`} />
+  );
   const tabs = [
     "Summary",
     ...ofPod("Logs", !known || can("get", kind, route.name, "log")),
     ...ofPod("Shell", can("create", kind, route.name, "exec")),
+    ...(ownsPods && readsLogs ? ["Logs", "Deleted pods"] : []),
+    ...(rolloutKinds.includes(kind.id) ? ["Revisions"] : []),
     "Related",
     "YAML",
   ];
@@ -41,6 +52,7 @@ export function Detail({ kind, kinds, route }: { kind: Kind; kinds: Kind[]; rout
       </header>
       <Notice {...collection} />
       {collection.loaded && !row && <p class="card empty">This {kind.name} was deleted or never existed.</p>}
+      {collection.loaded && !row && deleted}
       {row && (
         <>
           <nav class="tabs" aria-label="Views">
@@ -51,7 +63,10 @@ export function Detail({ kind, kinds, route }: { kind: Kind; kinds: Kind[]; rout
             ))}
           </nav>
           {tab === "Summary" && <Summary kind={kind} row={row} />}
-          {tab === "Logs" && <Logs key={row.object.metadata.uid} pod={row.object} route={route} />}
+          {tab === "Logs" && ownsPods && <WorkloadLogs kind={kind} workload={row.object} />}
+          {tab === "Deleted pods" && deleted}
+          {tab === "Revisions" && <Revisions kind={kind} workload={row.object} />}
+          {tab === "Logs" && !ownsPods && <Logs key={row.object.metadata.uid} pod={row.object} route={route} />}
           {tab === "Shell" && <PodShell key={row.object.metadata.uid} pod={row.object} container={route.container} />}
           {tab === "Related" && <Related kinds={kinds} metadata={row.object.metadata} />}
         </>

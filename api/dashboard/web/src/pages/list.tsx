@@ -2,9 +2,10 @@ import { useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { type Collection, keyOf, type Row, useCollection } from "../data/collection";
 import { count } from "../data/format";
 import { type Kind, plural } from "../data/kinds";
+import { useReport } from "../data/report";
 import { href, type Route } from "../data/route";
 import { useUsage } from "../data/usage";
-import { judgedKinds, useWorkloads } from "../data/workloads";
+import { judgedKinds } from "../data/workloads";
 import { Search } from "../parts/basics";
 import { EventList } from "../parts/events";
 import { Table } from "../parts/table";
@@ -23,7 +24,7 @@ function searchText(row: Row) {
 
 /** Adds the columns Health and Cause to a list of workloads. */
 function useHealth(kind: Kind, namespace: string, collection: Collection): Collection {
-  const { value, error } = useWorkloads(namespace, judgedKinds.includes(kind.id));
+  const { value, error } = useReport(namespace, judgedKinds.includes(kind.id));
   return useMemo(() => {
     if (!value || error) return collection;
     const byKey = new Map(value.workloads.filter((w) => w.resource === kind.id).map((w) => [keyOf(w), w]));

@@ -1,28 +1,44 @@
-import { useMemo, useState } from "preact/hooks";
-import { refusalOf, useAccess } from "../data/access";
-import { denied, json, proxied, sleep } from "../data/client";
+import { useMemo } from "preact/hooks";
+import { denied, proxied } from "../data/client";
 import { useCollection } from "../data/collection";
 import { count } from "../data/format";
-import { machineFindings, toneOf } from "../data/health";
+import { toneOf } from "../data/health";
 import { nodeKind, podKind } from "../data/kinds";
 import { usePoll } from "../data/poll";
+import { type Report, useReport } from "../data/report";
 import { href } from "../data/route";
-import type { ClusterStatus, Finding } from "../data/types";
-import { findingOf, useWorkloads } from "../data/workloads";
+import type { ClusterStatus } from "../data/types";
 import { Notice, Section } from "../parts/basics";
-import { Findings, problemsOf } from "../parts/findings";
+import { Findings } from "../parts/findings";
+import { Losses } from "../parts/losses";
 import { Servers } from "../parts/servers";
+import { SiteTile, siteKey } from "../parts/sites";
 import { Workers } from "../parts/workers";
 import { WorkloadCard } from "../parts/workloads";
 
 const maxCards = 8;
+const maxSites = 9;
 
-/** Doctor probes disks and the network, so it runs only when the situation changes, and every five minutes. */
-function useDoctor(situation: string) {
-  return usePoll(situation, 300_000, async (signal) => {
-    await sleep(500); // changes come in bursts
-    return { findings: await json<Finding[]>("/local/doctor", { signal, timeout: 0 }), at: new Date() };
-  });
+const are = (n: number, noun: string) => `${count(n, noun)} ${n === 1 ? "is" : "are"}`;
+const lacksLeader = (report?: Report) =>
+  report?.findings.some((f) => f.key === "quorum:cluster" && f.status === "failed");
+
+/** Sums up the report: what visitors feel comes first. */
+function headline({ sites, workloads, findings, partial }: Report) {
+  const failing = sites.filter((s) => s.status === "failed");
+  const down = workloads.filter((w) => w.health === "Down").length;
+  const failures = findings.filter((f) => f.status === "failed" && !f.planned).length;
+  const others = findings.filter((f) => !f.planned).length;
+  const only = failing.length === 1 && failing[0]?.host;
+  const outages = [
+    failing.length && `${only ? `${only} is` : are(failing.length, "site")} failing`,
+    down && `${are(down, "workload")} down`,
+  ].filter(Boolean);
+  if (outages.length) return outages.join(", and ");
+  if (failures) return `${count(failures, "problem")} to fix`;
+  if (others) return `Running, with ${count(others, "thing")} to check`;
+  if (findings.length) return "Running, with planned changes";
+  return partial ? "No problems in what you can see" : "All checks passed";
 }
 
 export function Overview({ namespace, stale }: { namespace: string; stale?: Error }) {
@@ -30,48 +46,17 @@ export function Overview({ namespace, stale }: { namespace: string; stale?: Erro
   const nodes = useCollection(nodeKind, "", { includeObject: "Object" });
   const pods = useCollection(podKind, namespace);
   // The choice of a namespace must not hide an outage in another.
-  const health = useWorkloads(useAccess().can("list", podKind) ? "" : namespace);
-  const workloads = health.value?.workloads ?? [];
-  const chosen = workloads.filter((w) => !namespace || w.namespace === namespace);
-  const [run, setRun] = useState(0);
-  const machines = machineFindings(status, nodes.rows, stale);
-  const examines = proxied && !denied(error);
-  const situation = [
-    run,
-    !error,
-    status?.leader,
-    status?.servers?.map((s) => s.reaches),
-    nodes.rows.length,
-    machines.map((f) => f.subject),
-  ];
-  const doctor = useDoctor(examines && (status || error) ? JSON.stringify(situation) : "");
-  // The live report replaces doctor's findings about workloads.
-  const all = doctor.value?.findings.filter((f) => f.check !== "workload") ?? [];
-  const examined = all.filter((f) => !(f.status === "unknown" && refusalOf(f.message)));
-  const refused = all.length - examined.length;
-  const reported = new Set(examined.filter((f) => f.status === "failed").map((f) => f.check + f.subject));
+  const { value: report, error: reportError } = useReport();
+  const chosen = report?.workloads.filter((w) => !namespace || w.namespace === namespace) ?? [];
+  const sites = report?.sites.filter((s) => !namespace || s.namespace === namespace || s.status === "failed") ?? [];
   const notReady = useMemo(() => pods.rows.filter((pod) => toneOf(pod) !== "ok"), [pods.rows]);
-  const problems = problemsOf([
-    ...machines.filter((f) => !reported.has(f.check + f.subject)),
-    ...workloads.filter((w) => w.cause).map(findingOf),
-    ...examined,
-  ]);
-
-  const failures = problems.filter((f) => f.status === "failed").length;
-  const headline = () => {
-    if (status ? !error && !status.leader : machines[0]?.check === "quorum") return "The cluster has no leader";
+  const title = () => {
+    if (!reportError && lacksLeader(report)) return "The cluster has no leader";
     if (stale) return "The cluster’s state is unknown";
-    const down = workloads.filter((w) => w.health === "Down").length;
-    const others = failures > down ? `, and ${count(failures - down, "more problem")} to fix` : "";
-    if (down) return `${count(down, "workload")} ${down === 1 ? "is" : "are"} down${others}`;
-    if (failures) return `${count(failures, "problem")} to fix`;
-    if (problems.length) return `Running, with ${count(problems.length, "thing")} to check`;
-    const errors = [error, nodes.error, pods.error, health.error, doctor.error];
-    if (errors.some((e) => e && !denied(e))) return "Some checks could not run";
-    if ((examines && !doctor.value) || (!health.value && !health.error)) return "Checking the cluster…";
-    const complete = examines && pods.loaded && !errors.some(Boolean) && !refused && !health.value?.forbidden;
-    return complete ? "All checks passed" : "No problems in what you can see";
+    if (reportError) return "The checks could not run";
+    return report ? headline(report) : "Checking the cluster…";
   };
+  const failed = report?.findings.some((f) => f.status === "failed" && !f.planned);
   const completed = notReady.filter((pod) => pod.cells.Status === "Completed").length;
   const missing = chosen.reduce((sum, w) => sum + (w.missing ?? 0), 0);
   const active = chosen.filter((w) => w.health !== "Idle");
@@ -82,39 +67,46 @@ export function Overview({ namespace, stale }: { namespace: string; stale?: Erro
     pods.loaded &&
       `${(pods.rows.length - notReady.length).toLocaleString("en")} of ${count(pods.rows.length - completed + missing, "pod")} ready${namespace && ` in ${namespace}`}`,
   ];
-  const progress = doctor.value ? (
-    <>
-      {count(examined.filter((f) => f.status === "ok").length, "check")} passed at{" "}
-      {doctor.value.at.toLocaleTimeString()} · {refused > 0 && `${refused} need more permissions · `}
-      <button type="button" class="plain" onClick={() => setRun(run + 1)}>
-        Check again
-      </button>
-    </>
-  ) : (
-    "Checking disks, network, DNS and certificates…"
-  );
   return (
     <>
       <header>
         <div>
-          <h1 class={failures ? "toned failed" : undefined}>{headline()}</h1>
+          <h1 class={failed ? "toned failed" : undefined}>{title()}</h1>
           <p class="muted">{summary.filter(Boolean).join(" · ")}</p>
         </div>
       </header>
-      <Section
-        title="Findings"
-        aside={
-          examines
-            ? progress
-            : proxied
-              ? "Your role does not include the checks of servers and nodes"
-              : "Checks of disks, network and DNS need sheepctl ui"
-        }
-      >
-        <Notice error={doctor.error} loaded={doctor.value && true} />
-        {!denied(health.error) && <Notice error={health.error} loaded={health.value && true} />}
-        <Findings problems={problems} />
-      </Section>
+      <Notice error={reportError} loaded={report && true} />
+      {sites.length > 0 && (
+        <Section
+          title="Sites"
+          aside={
+            <>
+              {sites.filter((s) => s.status === "ok").length} of {sites.length} healthy ·{" "}
+              <a href={href({ page: "sites" })}>All sites</a>
+            </>
+          }
+        >
+          <div class="grid wide">
+            {sites.slice(0, maxSites).map((site) => (
+              <SiteTile key={siteKey(site)} {...site} />
+            ))}
+          </div>
+        </Section>
+      )}
+      {report && (
+        <Section
+          title="Findings"
+          aside={`${count(report.passed.length, "check")} passed at ${new Date(report.time).toLocaleTimeString()}${report.partial ? " · Your role shows only a part of the cluster" : ""}`}
+        >
+          <Findings findings={report.findings} />
+          {report.findings.length === 0 && <p class="card padded muted">Nothing needs your attention.</p>}
+        </Section>
+      )}
+      {!!report?.machines.length && (
+        <Section title="What would the loss of each machine cost?">
+          <Losses machines={report.machines} />
+        </Section>
+      )}
       {active.length > 0 && (
         <Section
           title="Workloads"

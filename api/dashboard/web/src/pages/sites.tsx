@@ -1,35 +1,17 @@
-import { count, date, until } from "../data/format";
-import { severity } from "../data/health";
-import { usePoll } from "../data/poll";
-import { objectHref } from "../data/route";
-import type { Finding, Tone } from "../data/types";
-import { Badge, Facts, Notice } from "../parts/basics";
-import { Remedy } from "../parts/findings";
+import { useLayoutEffect, useState } from "preact/hooks";
+import { count, date, sentence, until } from "../data/format";
+import { type Finding, type Site, useReport } from "../data/report";
+import { objectHref, type Route } from "../data/route";
+import { Facts, Notice, Search } from "../parts/basics";
+import { Remedy, Title } from "../parts/findings";
+import { SiteState, siteKey, siteName } from "../parts/sites";
 
-interface Site {
-  host: string;
-  port?: number;
-  kind: string;
-  resource: string;
-  namespace: string;
-  name: string;
-  addresses?: string[];
-  services?: string[];
-  https: boolean;
-  certificate?: { secret: string; issuer: string; hosts: string[] | null; notAfter: string; renewAt?: string };
-  findings?: Finding[];
-}
-
-const states: Record<Tone, string> = {
-  failed: "Failing",
-  warning: "Needs attention",
-  unknown: "Not checked",
-  ok: "Published",
-};
-const toneOf = (site: Site) => site.findings?.map((f) => f.status).sort((a, b) => severity[a] - severity[b])[0] ?? "ok";
-
-export function Sites({ namespace }: { namespace: string }) {
-  const { value: sites, error } = usePoll<Site[]>(`/local/sites?${new URLSearchParams({ namespace })}`, 10_000);
+export function Sites({ namespace, route }: { namespace: string; route: Route }) {
+  const { value: report, error } = useReport(namespace);
+  const [search, setSearch] = useState("");
+  useLayoutEffect(() => setSearch(route.search ?? ""), [route]);
+  const sites = report?.sites;
+  const found = sites?.filter((s) => `${s.host} ${s.namespace}/${s.name}`.includes(search.trim().toLowerCase()));
   return (
     <>
       <header>
@@ -41,6 +23,7 @@ export function Sites({ namespace }: { namespace: string }) {
             </p>
           )}
         </div>
+        <Search value={search} onInput={setSearch} />
       </header>
       <Notice error={error} loaded={!!sites} />
       {sites?.length === 0 && (
@@ -48,24 +31,22 @@ export function Sites({ namespace }: { namespace: string }) {
           No site is published. <code>sheepctl publish SERVICE HOST</code> publishes one with a certificate.
         </p>
       )}
+      {!!sites?.length && found?.length === 0 && <p class="card empty">No sites found.</p>}
       <div class="stack">
-        {sites
-          ?.toSorted((a, b) => severity[toneOf(a)] - severity[toneOf(b)])
-          .map((site) => (
-            <SiteCard key={[site.kind, site.namespace, site.name, site.host, site.port].join()} {...site} />
-          ))}
+        {found?.map((site) => (
+          <SiteCard key={siteKey(site)} site={site} causes={report?.findings ?? []} />
+        ))}
       </div>
     </>
   );
 }
 
-function SiteCard(site: Site) {
+function SiteCard({ site, causes }: { site: Site; causes: Finding[] }) {
   const { host, port, https, certificate, namespace } = site;
-  const tone = toneOf(site);
   const url = `${https ? "https" : "http"}://${host}${port && port !== (https ? 443 : 80) ? `:${port}` : ""}`;
   const noCertificate = site.findings?.some((f) => f.check === "site-certificate") ? "None" : "Not shown to your role";
   return (
-    <article class={`card padded marked ${tone}`}>
+    <article class={`card padded marked ${site.status}`}>
       <header>
         <h2>
           {/^[\w.-]+$/.test(host) ? (
@@ -73,17 +54,27 @@ function SiteCard(site: Site) {
               {url}
             </a>
           ) : (
-            host || "Any host"
+            siteName(site)
           )}
         </h2>
-        <Badge tone={tone}>{states[tone]}</Badge>
+        <SiteState {...site} />
       </header>
-      {site.findings?.map((f) => (
-        <div key={f.message} class={`finding ${f.status}`}>
-          <p class="title">{f.message}</p>
-          <Remedy text={f.remedy} />
-        </div>
-      ))}
+      {!site.findings?.length && <p>{sentence(site.summary)}</p>}
+      {site.findings?.map((f) => {
+        const cause = causes.find((c) => c.key === f.causedBy);
+        return (
+          <div key={f.key} class={`finding ${f.status}`}>
+            <p class="title">{sentence(f.message)}</p>
+            {f.detail && <p class="message muted">{f.detail}</p>}
+            {cause && (
+              <p>
+                Cause: <Title finding={cause} />
+              </p>
+            )}
+            <Remedy text={cause?.remedy ?? f.remedy} />
+          </div>
+        );
+      })}
       <Facts
         facts={[
           [

@@ -1,15 +1,15 @@
 import { useState } from "preact/hooks";
-import { count, some } from "../data/format";
+import { count } from "../data/format";
 import { groupBy } from "../data/health";
+import { useReport } from "../data/report";
 import { href } from "../data/route";
-import { useWorkloads } from "../data/workloads";
 import { Notice, Search, Section } from "../parts/basics";
 import { WorkloadCard, WorkloadHealth } from "../parts/workloads";
 
 const maxShown = 200;
 
 export function Workloads({ namespace }: { namespace: string }) {
-  const { value, error } = useWorkloads(namespace);
+  const { value, error } = useReport(namespace);
   const [search, setSearch] = useState("");
   const all = value?.workloads ?? [];
   const words = search.toLowerCase().split(/\s+/);
@@ -32,7 +32,12 @@ export function Workloads({ namespace }: { namespace: string }) {
             {all.length > 0 && ` in ${namespace || "all namespaces"}`}
           </p>
         </div>
-        <Search value={search} onInput={setSearch} />
+        <div class="controls">
+          <a class="spaced" href={href({ page: "deleted" })}>
+            Deleted pods
+          </a>
+          <Search value={search} onInput={setSearch} />
+        </div>
       </header>
       <Notice error={error} loaded={!!value} />
       {value && found.length === 0 && <p class="card empty">No workloads found.</p>}
@@ -55,7 +60,7 @@ export function Workloads({ namespace }: { namespace: string }) {
           </div>
         </Section>
       ))}
-      {value?.forbidden && <p class="muted">Your role does not show {some(value.forbidden)}.</p>}
+      {value?.partial && <p class="muted">These are the workloads that your role may read.</p>}
     </>
   );
 }

@@ -2,9 +2,9 @@ import { useAccess } from "../data/access";
 import { json } from "../data/client";
 import { apiPath, type Kind } from "../data/kinds";
 import type { KubeObject } from "../data/types";
+import { rolloutKinds } from "../data/workloads";
 import { Confirm } from "./confirm";
 
-const restartable = ["deployments.apps", "statefulsets.apps", "daemonsets.apps"];
 const deletedWith: Record<string, string> = {
   namespaces: "everything in it",
   "customresourcedefinitions.apiextensions.k8s.io": "all objects of its kind",
@@ -51,7 +51,7 @@ export function Actions({ kind, object: { metadata, spec } }: { kind: Kind; obje
           </label>
         </Confirm>
       )}
-      {restartable.includes(kind.id) && can("patch", kind, name) && (
+      {rolloutKinds.includes(kind.id) && can("patch", kind, name) && (
         <Confirm verb="Restart" subject={subject} run={restart}>
           <p>
             Its pods are replaced according to its update strategy

@@ -20,7 +20,7 @@ function stateOf(status?: ContainerStatus): [Tone, string] {
 
 const signals: Record<number, string> = { 134: "SIGABRT", 137: "SIGKILL", 139: "SIGSEGV", 143: "SIGTERM" };
 
-function describeExit({ exitCode, reason }: Exit) {
+export function describeExit({ exitCode, reason }: Exit) {
   const meaning = reason === "OOMKilled" ? "out of memory" : (signals[exitCode] ?? reason);
   return meaning ? `${exitCode} (${meaning})` : `${exitCode}`;
 }

@@ -1,37 +1,6 @@
-import { sentence, some } from "../data/format";
-import { groupBy, severity } from "../data/health";
-import type { Finding } from "../data/types";
+import { count, sentence } from "../data/format";
+import { type Finding, findingHref } from "../data/report";
 import { Badge, Folded } from "./basics";
-
-/** Among findings of one severity, causes come before their effects. Other checks follow these. */
-const precedence = [
-  "quorum",
-  "pending",
-  "server",
-  "node",
-  "server-links",
-  "disk-space",
-  "pod-network",
-  "dns",
-  "workload",
-];
-
-function rank({ check }: Finding) {
-  const i = precedence.indexOf(check);
-  return i < 0 ? precedence.length : i;
-}
-
-/** Joins findings with the same cause, and puts the worst first. */
-export function problemsOf(findings: Finding[]): Finding[] {
-  const sorted = findings
-    .filter((f) => f.status !== "ok")
-    .sort((a, b) => severity[a.status] - severity[b.status] || rank(a) - rank(b));
-  return [...groupBy(sorted, (f) => f.status + f.message + f.remedy + f.href).values()].map((group) => ({
-    ...group[0],
-    check: some([...new Set(group.map((f) => f.check))]),
-    subject: some([...new Set(group.map((f) => f.subject))]),
-  }));
-}
 
 /** Commands stand between backquotes. */
 export function Remedy({ text }: { text?: string }) {
@@ -46,21 +15,40 @@ export function Remedy({ text }: { text?: string }) {
   );
 }
 
-const titleOf = (f: Finding) => (f.subject === "cluster" ? sentence(f.message) : `${f.subject}: ${f.message}`);
+export function Title({ finding: f }: { finding: Finding }) {
+  const text = f.subject === "cluster" ? sentence(f.message) : `${f.subject}: ${f.message}`;
+  const href = findingHref(f);
+  return href ? <a href={href}>{text}</a> : text;
+}
 
-export function Findings({ problems }: { problems: Finding[] }) {
-  const failures = problems.filter((f) => f.status === "failed").length;
+/** Each cause is one row, with its symptoms folded below it. */
+export function Findings({ findings }: { findings: Finding[] }) {
+  const failures = findings.filter((f) => f.status === "failed").length;
   return (
-    <Folded items={problems} first={Math.min(Math.max(failures, 4), 10)}>
+    <Folded items={findings} first={Math.min(Math.max(failures, 4), 10)}>
       {(f) => (
-        <li key={f.subject + f.message} class={`finding ${f.status}`}>
-          <Badge tone={f.status}>{f.status}</Badge>
+        <li key={f.key} class={`finding ${f.planned ? "unknown" : f.status}`}>
+          <Badge tone={f.planned ? "unknown" : f.status}>{f.planned ? "planned" : f.status}</Badge>
           <div>
-            <p class="title">{f.href ? <a href={f.href}>{f.message}</a> : titleOf(f)}</p>
-            {f.detail && <p class="message">{f.detail}</p>}
+            <p class="title">
+              <Title finding={f} />
+            </p>
+            {f.effect && <p>{sentence(f.effect)}</p>}
+            {f.detail && <p class="message muted">{f.detail}</p>}
             <Remedy text={f.remedy} />
+            {!!f.symptoms?.length && (
+              <details class="symptoms">
+                <summary>{count(f.symptoms.length, "symptom")}</summary>
+                {f.symptoms.map((symptom) => (
+                  <div key={symptom.key} class={symptom.status}>
+                    <Title finding={symptom} />
+                    {symptom.detail && <p class="message muted">{symptom.detail}</p>}
+                  </div>
+                ))}
+              </details>
+            )}
           </div>
-          <small class="muted">{f.check === "workload" ? f.subject : f.check}</small>
+          <small class="muted">{f.check}</small>
         </li>
       )}
     </Folded>

@@ -1,4 +1,4 @@
-import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { asError, sleep, stream } from "../data/client";
 import { containersOf } from "../data/containers";
 import { withoutColors } from "../data/format";
@@ -8,6 +8,7 @@ import { retryDelay } from "../data/poll";
 import type { Route } from "../data/route";
 import type { KubeObject } from "../data/types";
 import { Notice, Search } from "./basics";
+import { LogView } from "./logview";
 
 const tailLines = 1000;
 const maxLength = 256 * 1024;
@@ -59,11 +60,6 @@ export function Logs({ pod, route }: { pod: KubeObject; route: Route }) {
   const lines = withoutColors(text)
     .split("\n")
     .filter((line) => line.toLowerCase().includes(search.toLowerCase()));
-  const view = useRef<HTMLPreElement>(null);
-  const atEnd = useRef(true);
-  useLayoutEffect(() => {
-    if (atEnd.current) view.current?.scrollTo({ top: view.current.scrollHeight });
-  });
   return (
     <>
       <div class="controls">
@@ -78,16 +74,7 @@ export function Logs({ pod, route }: { pod: KubeObject; route: Route }) {
         <Search value={search} onInput={setSearch} />
       </div>
       <Notice error={error} loaded={text ? true : undefined} />
-      <pre
-        ref={view}
-        role="log"
-        class="card log"
-        onScroll={({ currentTarget: t }) => {
-          atEnd.current = t.scrollHeight - t.scrollTop - t.clientHeight < 30;
-        }}
-      >
-        {lines.join("\n") || <span class="muted">No lines.</span>}
-      </pre>
+      <LogView>{lines.join("\n") || <span class="muted">No lines.</span>}</LogView>
     </>
   );
 }

@@ -16,14 +16,10 @@ function usePlaces(namespace: string) {
   const gets = (path: string) => !cluster.known || cluster.canPath("get", path);
   const places: [string, Route, boolean][] = [
     ["Overview", {}, true],
+    ["Sites", { page: "sites" }, lists("ingresses", "networking.k8s.io")],
     ["Workloads", { page: "workloads" }, lists(podKind.resource)],
     ["Pods", { kind: "pods" }, lists(podKind.resource)],
     ["Services", { kind: "services" }, lists("services")],
-    [
-      "Sites",
-      proxied ? { page: "sites" } : { kind: "ingresses.networking.k8s.io" },
-      lists("ingresses", "networking.k8s.io"),
-    ],
     ["Events", { kind: "events" }, lists(eventKind.resource)],
     ["Nodes", { kind: "nodes" }, !cluster.known || cluster.can("list", nodeKind)],
     ["Backups", { page: "backups" }, gets(backupsPath)],
@@ -46,7 +42,8 @@ interface Props extends Scope {
 
 export function Navigation({ session, route, children, ...scope }: Props) {
   const user = useUser(session);
-  const here: Route = judgedKinds.includes(route.kind ?? "") ? { page: "workloads" } : route;
+  const here: Route =
+    judgedKinds.includes(route.kind ?? "") || route.page === "deleted" ? { page: "workloads" } : route;
   return (
     <header class="sidebar">
       <div class="brand">

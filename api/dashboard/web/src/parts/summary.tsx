@@ -5,25 +5,29 @@ import { containersOf } from "../data/containers";
 import { age, text } from "../data/format";
 import { toneOf } from "../data/health";
 import { eventKind, type Kind, nodeKind, podKind } from "../data/kinds";
+import { findingsAbout, useReport } from "../data/report";
 import { href, objectHref } from "../data/route";
-import type { KubeObject, Metadata } from "../data/types";
+import type { Metadata } from "../data/types";
 import { measured, total, useUsage } from "../data/usage";
-import { judgedKinds, useWorkloads } from "../data/workloads";
+import { podQuery, workloadKinds } from "../data/workloads";
 import { Badge, Facts, Meters, Section } from "./basics";
 import { Containers } from "./containers";
 import { EventList } from "./events";
+import { Findings } from "./findings";
 import { Table } from "./table";
 import { WorkloadHealth } from "./workloads";
+
+const checkedKinds = [...workloadKinds, "nodes", "services", "persistentvolumeclaims", "ingresses.networking.k8s.io"];
 
 export function Summary({ kind, row }: { kind: Kind; row: Row }) {
   const { metadata, status } = row.object;
   const labels = Object.entries(metadata.labels ?? {}).map((pair) => pair.join("="));
   const conditions = Array.isArray(status?.conditions) ? status.conditions.filter((c) => c?.type) : [];
-  const pods = podQuery(kind, row.object);
-  const judged = [...judgedKinds, "jobs.batch", "replicasets.apps"].includes(kind.id);
-  const health = useWorkloads(metadata.namespace, judged).value?.workloads.find(
-    (w) => w.resource === kind.id && w.name === metadata.name,
-  );
+  const pods = kind.id === "cronjobs.batch" ? undefined : podQuery(kind, row.object);
+  const report = useReport(metadata.namespace, checkedKinds.includes(kind.id)).value;
+  const health = report?.workloads.find((w) => w.resource === kind.id && w.name === metadata.name);
+  const about = report ? findingsAbout(report, kind.id, metadata.namespace, metadata.name) : [];
+  const findings = about.filter((f) => !(health && f.check === "workload" && f.name === metadata.name)); // that is its health
   const readsNodes = useAccess().can("list", nodeKind);
   const fact = (name: string, value: string) => {
     if (name === "Name" || !value) return "";
@@ -34,6 +38,7 @@ export function Summary({ kind, row }: { kind: Kind; row: Row }) {
   return (
     <>
       {health && <WorkloadHealth workload={health} />}
+      <Findings findings={findings} />
       <div class="card padded">
         <Facts facts={Object.entries(row.cells).map(([name, value]) => [name, fact(name, value)])} />
         {labels.length > 0 && (
@@ -66,18 +71,6 @@ export function Summary({ kind, row }: { kind: Kind; row: Row }) {
       )}
     </>
   );
-}
-
-/** Selects the pods of a node, a Service or a built-in workload. */
-function podQuery(kind: Kind, { metadata, spec }: KubeObject): Record<string, string> | undefined {
-  if (kind.id === "nodes") return { fieldSelector: `spec.nodeName=${metadata.name}` };
-  const plain = kind.id === "services";
-  if (!spec?.selector || !(plain || ["apps", "batch", "policy"].includes(kind.group))) return undefined;
-  const terms = Object.entries(plain ? spec.selector : (spec.selector.matchLabels ?? {})).map((pair) => pair.join("="));
-  for (const { key, operator, values } of plain ? [] : (spec.selector.matchExpressions ?? [])) {
-    terms.push(values ? `${key} ${operator.toLowerCase()} (${values})` : `${operator === "Exists" ? "" : "!"}${key}`);
-  }
-  return { labelSelector: terms.join() };
 }
 
 function Pods({ namespace, query }: { namespace?: string; query: Record<string, string> }) {

@@ -1,0 +1,104 @@
+// The cluster's judgement of itself. Package findings makes it, for doctor and notifications too; the page only shows it.
+import { json } from "./client";
+import { usePoll } from "./poll";
+import { objectHref } from "./route";
+import type { Tone } from "./types";
+import type { Workload } from "./workloads";
+
+export interface Finding {
+  key: string;
+  check: string;
+  subject: string;
+  resource?: string;
+  namespace?: string;
+  name?: string;
+  status: Tone;
+  message: string;
+  detail?: string;
+  effect?: string;
+  remedy?: string;
+  planned?: boolean;
+  causedBy?: string;
+  symptoms?: Finding[];
+}
+
+export interface Site {
+  host: string;
+  port?: number;
+  kind: string;
+  resource: string;
+  namespace: string;
+  name: string;
+  addresses?: string[];
+  services?: string[];
+  https: boolean;
+  status: Tone;
+  summary: string;
+  certificate?: { secret: string; issuer: string; hosts: string[] | null; notAfter: string; renewAt?: string };
+  findings?: Finding[];
+}
+
+export interface Loss {
+  kind: string;
+  subject: string;
+  message: string;
+  lasting?: boolean;
+}
+
+export interface Machine {
+  name: string;
+  server?: boolean;
+  node?: boolean;
+  down?: boolean;
+  losses: Loss[] | null;
+}
+
+/** Each list has the worst first. */
+export interface Report {
+  time: string;
+  findings: Finding[];
+  passed: Finding[];
+  sites: Site[];
+  workloads: Workload[];
+  machines: Machine[];
+  /** The user may read only a part of the cluster. */
+  partial?: boolean;
+}
+
+/** A large cluster is asked less often. */
+const pause = (elapsed: number) => Math.min(Math.max(2000, 10 * elapsed), 30_000);
+
+export function useReport(namespace = "", wanted = true) {
+  const path = `/shepherd/v1/findings?${new URLSearchParams({ namespace })}`;
+  return usePoll(wanted ? path : "", pause, async (signal): Promise<Report> => {
+    const r = await json<Report>(path, { signal });
+    const { findings, passed, sites, workloads, machines } = r; // an empty list may be null or absent
+    return {
+      ...r,
+      findings: findings ?? [],
+      passed: passed ?? [],
+      sites: sites ?? [],
+      workloads: workloads ?? [],
+      machines: machines ?? [],
+    };
+  });
+}
+
+/** The object that a finding is about, if it has a page. */
+export function objectOf({ resource, namespace, name, subject }: Finding) {
+  if (resource && name) return { resource, namespace, name };
+  return subject.startsWith("node/") ? { resource: "nodes", name: subject.slice("node/".length) } : undefined;
+}
+
+export function findingHref(finding: Finding) {
+  const object = objectOf(finding);
+  return object && objectHref(object.resource, object);
+}
+
+/** The findings about one object, and the causes of those. */
+export const findingsAbout = (report: Report, resource: string, namespace: string | undefined, name: string) =>
+  report.findings.filter((cause) =>
+    [cause, ...(cause.symptoms ?? [])]
+      .map(objectOf)
+      .some((o) => o?.resource === resource && o.namespace === namespace && o.name === name),
+  );

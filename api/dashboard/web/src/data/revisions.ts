@@ -1,0 +1,94 @@
+// A workload's earlier pod templates: a Deployment's ReplicaSets, or the ControllerRevisions of other kinds.
+import { json } from "./client";
+import { useCollection } from "./collection";
+import { apiPath, type Kind } from "./kinds";
+import type { KubeObject, Template } from "./types";
+import { podQuery } from "./workloads";
+
+export interface Revision {
+  number: number;
+  object: KubeObject;
+  template: Template;
+}
+
+export const changeCause = "kubernetes.io/change-cause";
+
+const apps = (resource: string, name: string): Kind => ({
+  id: `${resource}.apps`,
+  group: "apps",
+  version: "v1",
+  resource,
+  name,
+  namespaced: true,
+  verbs: ["list", "watch"],
+});
+const replicaSets = apps("replicasets", "ReplicaSet");
+const controllerRevisions = apps("controllerrevisions", "ControllerRevision");
+
+function revisionOf(object: KubeObject): Revision {
+  const template: Template = structuredClone(object.spec?.template ?? object.data?.spec?.template ?? {});
+  delete template.$patch;
+  delete template.metadata?.labels?.["pod-template-hash"];
+  const number = object.revision ?? Number(object.metadata.annotations?.["deployment.kubernetes.io/revision"] ?? 0);
+  return { number, object, template };
+}
+
+/** The newest comes first. */
+export function useRevisions(kind: Kind, workload: KubeObject) {
+  const { namespace, uid } = workload.metadata;
+  const query = { ...podQuery(kind, workload), includeObject: "Object" };
+  const all = useCollection(kind.id === "deployments.apps" ? replicaSets : controllerRevisions, namespace, query);
+  const revisions = all.rows
+    .filter(({ object }) => object.metadata.ownerReferences?.some((r) => r.uid === uid))
+    .map(({ object }) => revisionOf(object))
+    .sort((a, b) => b.number - a.number);
+  return { revisions, loaded: all.loaded, error: all.error };
+}
+
+/** One entry for each field. An item of a list goes by its name, and a list of plain values is one field. */
+function fields(value: unknown, path = ""): [string, string][] {
+  if (value === null || value === undefined) return [];
+  const children = typeof value === "object" ? Object.entries(value) : [];
+  const list = Array.isArray(value);
+  if (children.length === 0 || (list && typeof value[0] !== "object")) return [[path, JSON.stringify(value)]];
+  const names = children.map(([, child]) => child?.name);
+  const named = list && names.every(Boolean) && new Set(names).size === names.length;
+  return children.flatMap(([key, child]) =>
+    fields(child, list ? `${path}[${named ? child.name : key}]` : path ? `${path}.${key}` : key),
+  );
+}
+
+export function changes(from?: Template, to?: Template) {
+  const [before, after] = [new Map(fields(from)), new Map(fields(to))];
+  return [...new Set([...before.keys(), ...after.keys()])]
+    .filter((field) => before.get(field) !== after.get(field))
+    .map((field) => ({ field, before: before.get(field), after: after.get(field) }));
+}
+
+/** Compares whole templates: the order of a list counts, and that of keys does not. */
+export const sameTemplate = (a?: Template, b?: Template) => canonical(a) === canonical(b);
+
+const canonical = (template?: Template) =>
+  JSON.stringify(template, (_, value) =>
+    value && typeof value === "object" && !Array.isArray(value)
+      ? Object.fromEntries(
+          Object.entries(value)
+            .filter(([, child]) => child !== null)
+            .sort(([a], [b]) => (a < b ? -1 : 1)),
+        )
+      : value,
+  );
+
+/** Puts a revision's template and its change cause into the workload, as `rollout undo` does. */
+export function rollBack(kind: Kind, { metadata }: KubeObject, { object, template }: Revision) {
+  const cause = object.metadata.annotations?.[changeCause];
+  const path = `/metadata/annotations/${changeCause.replace("/", "~1")}`;
+  const body: object[] = [
+    { op: "test", path: "/metadata/uid", value: metadata.uid },
+    { op: "replace", path: "/spec/template", value: template },
+  ];
+  if (cause && metadata.annotations) body.push({ op: "add", path, value: cause });
+  else if (metadata.annotations?.[changeCause]) body.push({ op: "remove", path });
+  const url = `${apiPath(kind, metadata.namespace, metadata.name)}?fieldManager=shepherd-dashboard`;
+  return json(url, { method: "PATCH", body });
+}

@@ -1,0 +1,50 @@
+import { count, sentence } from "../data/format";
+import type { Loss, Machine } from "../data/report";
+import { Badge, Folded } from "./basics";
+
+const maxShown = 3;
+
+const roleOf = (m: Machine) => [m.server && "server", m.node && "worker"].filter(Boolean).join(" and ");
+
+function verdict({ down, losses }: Machine) {
+  if (down) return <Badge tone="failed">Down now</Badge>;
+  if (losses?.some((l) => l.lasting)) return <Badge tone="warning">Lasting loss</Badge>;
+  return losses?.length ? <Badge tone="unknown">Recovers by itself</Badge> : <Badge tone="ok">No effect</Badge>;
+}
+
+const line = (l: Loss) => (
+  <p key={l.kind + l.subject} class={l.lasting ? undefined : "muted"}>
+    {sentence(l.message)}
+  </p>
+);
+
+/** What the loss of each machine would cost. */
+export function Losses({ machines }: { machines: Machine[] }) {
+  return (
+    <div class="losses">
+      <Folded items={machines} first={6}>
+        {(m) => {
+          const losses = m.losses ?? [];
+          return (
+            <li key={m.name}>
+              <p>
+                <strong>{m.name}</strong> <small class="muted">{roleOf(m)}</small>
+              </p>
+              <div>
+                {losses.length === 0 && <p class="muted">The other machines carry on.</p>}
+                {losses.slice(0, maxShown).map(line)}
+                {losses.length > maxShown && (
+                  <details class="symptoms">
+                    <summary>{count(losses.length - maxShown, "more effect")}</summary>
+                    {losses.slice(maxShown).map(line)}
+                  </details>
+                )}
+              </div>
+              {verdict(m)}
+            </li>
+          );
+        }}
+      </Folded>
+    </div>
+  );
+}

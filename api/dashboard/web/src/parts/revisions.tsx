@@ -1,0 +1,97 @@
+import { useAccess } from "../data/access";
+import { ago } from "../data/format";
+import type { Kind } from "../data/kinds";
+import { changeCause, changes, type Revision, rollBack, sameTemplate, useRevisions } from "../data/revisions";
+import { objectHref } from "../data/route";
+import type { KubeObject, Template } from "../data/types";
+import { Badge, Facts, Notice } from "./basics";
+import { Confirm } from "./confirm";
+
+const maxChanges = 12;
+
+export function Revisions({ kind, workload }: { kind: Kind; workload: KubeObject }) {
+  const { revisions, loaded, error } = useRevisions(kind, workload);
+  const { name, namespace } = workload.metadata;
+  const { can } = useAccess(namespace);
+  const paused = workload.spec?.paused;
+  // After an automatic rollback, the good ReplicaSet runs while the spec keeps the failed template.
+  const held = revisions.find((r) => r.object.metadata.annotations?.["shepherd.io/failed-template"]?.endsWith(",held"));
+  const state = (r: Revision, current: boolean) => {
+    if (r === held) return <Badge tone="ok">Runs after the automatic rollback</Badge>;
+    if (current && held) return <Badge tone="failed">In the spec, but rolled back</Badge>;
+    return current && <Badge tone="unknown">Current</Badge>;
+  };
+  return (
+    <div class="stack">
+      <Notice error={error} loaded={loaded} />
+      {loaded && revisions.length === 0 && <p class="card empty">No revisions yet.</p>}
+      {paused && <p class="notice warning">The rollout is paused. Resume it before you roll back.</p>}
+      {revisions.map((r, i) => {
+        const { metadata, spec, status } = r.object;
+        const current = sameTemplate(r.template, workload.spec?.template);
+        const earlier = revisions[i + 1];
+        const isReplicaSet = kind.id === "deployments.apps";
+        return (
+          <article key={metadata.uid} class="card padded" aria-label={`Revision ${r.number}`}>
+            <header>
+              <h3>Revision {r.number}</h3>
+              <span class="grow">{state(r, current)}</span>
+              {!current && can("patch", kind, name) && (
+                <Confirm
+                  verb="Roll back"
+                  subject={`${kind.name} ${namespace}/${name} to revision ${r.number}`}
+                  disabled={paused}
+                  run={() => rollBack(kind, workload, r)}
+                >
+                  <p>Its pod template changes as follows. ConfigMaps, Secrets and volumes stay as they are.</p>
+                  <Changes from={workload.spec?.template} to={r.template} />
+                </Confirm>
+              )}
+            </header>
+            <Facts
+              facts={[
+                ["Images", r.template.spec?.containers?.map((c) => c.image).join(", ")],
+                ["Created", ago(metadata.creationTimestamp)],
+                [
+                  "Pods",
+                  isReplicaSet && (spec?.replicas ? `${status?.readyReplicas ?? 0}/${spec.replicas} ready` : "None"),
+                ],
+                ["Cause", metadata.annotations?.[changeCause]],
+                [
+                  "ReplicaSet",
+                  isReplicaSet && (
+                    <span key="links" class="links">
+                      <a href={objectHref("replicasets.apps", metadata)}>{metadata.name}</a>
+                      <a href={objectHref("replicasets.apps", metadata, "Deleted pods")}>Its deleted pods</a>
+                    </span>
+                  ),
+                ],
+              ]}
+            />
+            {earlier && (
+              <figure>
+                <figcaption class="muted">Changes since revision {earlier.number}</figcaption>
+                <Changes from={earlier.template} to={r.template} />
+              </figure>
+            )}
+          </article>
+        );
+      })}
+    </div>
+  );
+}
+
+function Changes({ from, to }: { from?: Template; to: Template }) {
+  const all = changes(from, to);
+  return (
+    <pre class="excerpt changes">
+      {all.slice(0, maxChanges).map(({ field, before, after }) => (
+        <div key={field}>
+          {field}: {before && <del>{before}</del>} {after && <ins>{after}</ins>}
+        </div>
+      ))}
+      {all.length > maxChanges && <span class="muted">and {all.length - maxChanges} more</span>}
+      {all.length === 0 && <span class="muted">Only the order of a list differs.</span>}
+    </pre>
+  );
+}

@@ -1,0 +1,32 @@
+import { sentence, until } from "../data/format";
+import type { Site } from "../data/report";
+import { href } from "../data/route";
+import type { Tone } from "../data/types";
+import { Badge } from "./basics";
+
+const states: Record<Tone, string> = {
+  failed: "Failing",
+  warning: "Needs attention",
+  unknown: "Not checked",
+  ok: "Published",
+};
+
+export const siteKey = (site: Site) => [site.kind, site.namespace, site.name, site.host, site.port].join();
+export const siteName = (site: Site) => site.host || "Any host";
+export const SiteState = ({ status }: Site) => <Badge tone={status}>{states[status]}</Badge>;
+
+export function SiteTile(site: Site) {
+  return (
+    <a href={href({ page: "sites", search: site.host })} class={`card workload site marked ${site.status}`}>
+      <header>
+        <h3>{siteName(site)}</h3>
+        <SiteState {...site} />
+      </header>
+      <p>{sentence(site.summary)}</p>
+      <small class="muted">
+        {site.namespace}/{site.name}
+        {site.certificate && ` · certificate ends ${until(site.certificate.notAfter)}`}
+      </small>
+    </a>
+  );
+}
