@@ -58,7 +58,7 @@ func TestPostmortem(t *testing.T) {
 		job("migrate", "backoffLimit: 1", "OnFailure", `exit, "7"`)+job("once", "backoffLimit: 0", "Never", `exit, "8"`))
 	p.run(t, "rollout", "status", "deployment/reporter", "--timeout=300s")
 	p.apply(t, fmt.Sprintf(reporter, 600, toolsRef, `exit, "3"`))
-	c.awaitOutput(t, p, "get pods -l app=reporter -o jsonpath={..restartCount}", "1")
+	c.awaitOutput(t, p, "get pods -l app=reporter -o jsonpath={..state.waiting.reason}", "CrashLoopBackOff")
 	p.apply(t, fmt.Sprintf(reporter, 4, toolsRef, `exit, "3"`))
 	release := advice("deployment/reporter")
 	out := deleted(release)

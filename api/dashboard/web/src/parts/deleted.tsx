@@ -41,14 +41,17 @@ export function DeletedPods({ namespace, workload = "" }: { namespace: string; w
   );
 }
 
-const ending = ({ exitCode, reason }: Run) =>
-  exitCode === undefined ? "Last seen running" : `Exit code ${describeExit({ exitCode, reason })}`;
+function ending({ exitCode, reason }: Run) {
+  if (exitCode === undefined) return "Last seen running";
+  return reason === "Stopped" ? `Stopped, exit code ${exitCode}` : `Exit code ${describeExit({ exitCode, reason })}`;
+}
 
 /** The first container is one that failed, if any did. */
 function lastState({ reason, failed, containers: [container] }: DeletedPod) {
-  const run = container?.runs?.at(-1);
+  const stopped = container?.runs?.at(-1)?.reason === "Stopped";
+  const run = container?.runs?.at(stopped && failed ? 0 : -1);
   if (reason || !run) return reason || container?.reason || "Never started";
-  return !failed && run.exitCode ? "Stopped" : ending(run);
+  return ending(run);
 }
 
 function Pod({ pod, opened }: { pod: DeletedPod; opened: boolean }) {

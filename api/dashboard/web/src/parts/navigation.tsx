@@ -6,7 +6,7 @@ import { useCollection } from "../data/collection";
 import { eventKind, namespaceKind, nodeKind, podKind } from "../data/kinds";
 import { href, type Route } from "../data/route";
 import { type Session, signIn, useUser } from "../data/session";
-import { judgedKinds } from "../data/workloads";
+import { workloadKinds } from "../data/workloads";
 import { backupsPath } from "../pages/backups";
 
 /** The places that the user may read; all of them while that is unknown. */
@@ -43,7 +43,7 @@ interface Props extends Scope {
 export function Navigation({ session, route, children, ...scope }: Props) {
   const user = useUser(session);
   const here: Route =
-    judgedKinds.includes(route.kind ?? "") || route.page === "deleted" ? { page: "workloads" } : route;
+    workloadKinds.includes(route.kind ?? "") || route.page === "deleted" ? { page: "workloads" } : route;
   return (
     <header class="sidebar">
       <div class="brand">
