@@ -123,7 +123,11 @@ test("the page names each cause", async () => {
 
   await follow(page, "Overview");
   await see(page, /workloads are down/, "h1");
-  await see(page, "shop/api is down: ServiceAccount is missing");
+  await see(page, "search.shop.internal is failing", "h1");
+  await see(page, /deployment\/shop\/search: .*Image pull fails/, ".finding:first-child");
+  await see(page, "the site search.shop.internal is down", ".finding:first-child");
+  await see(page, /deployment\/shop\/api: .*ServiceAccount is missing/);
+  await see(page, "pod/shop/tools has no controller", ".losses");
   await see(page, /^shepherd-/, ".identity");
   await see(page, /admin$/, ".identity");
   await see(page, /checks passed/);
@@ -317,6 +321,18 @@ test("sites have their certificates", async () => {
   await look(page, "sites");
 });
 
+test("all pages agree about a typo in a Service's selector", async () => {
+  const select = (/** @type {string} */ app) => sheepctl(`set selector service web -n shop app=${app}`);
+  const typo = "selector app=wbe matches no pod";
+  select("wbe");
+  await see(page, typo, 'article.failed:has-text("https://web.shop.internal")');
+  await follow(page, "Overview");
+  await see(page, "2 sites are failing", "h1");
+  await see(page, typo, ".site.failed");
+  select("web");
+  await see(page, "web.shop.internal", ".site.ok");
+});
+
 test("backups are listed, with their schedule", async () => {
   await follow(page, "Backups");
   await see(page, /^Every \d+h$/, ".facts");
@@ -340,7 +356,7 @@ test("a viewer sees the causes, but no refusal and no button that changes anythi
       [route("pods", "tools")]: "^Log$",
       "kind=secrets": "Your role does not let you list secrets",
       "page=sites": "Not shown to your role",
-      "": "shop/db is down: Quota exceeded",
+      "": "statefulset/shop/db: .*Quota exceeded",
     })) {
       await go(viewer, place);
       await see(viewer, new RegExp(text), "main");
@@ -357,7 +373,8 @@ test("without a leader, that comes first", async () => {
   await go(page, "");
   await page.reload();
   await see(page, "Image pull fails");
-  for (const p of [page, direct]) await see(p, "there is no leader", ".finding:first-child");
+  for (const p of [page, direct]) await see(p, "The cluster has no leader", "h1");
+  await see(page, "there is no leader", ".finding");
   await see(page, /admin$/, ".identity");
   await look(page, "leaderless");
 });

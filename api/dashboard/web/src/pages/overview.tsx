@@ -51,12 +51,14 @@ export function Overview({ namespace, stale }: { namespace: string; stale?: Erro
   const sites = report?.sites.filter((s) => !namespace || s.namespace === namespace || s.status === "failed") ?? [];
   const notReady = useMemo(() => pods.rows.filter((pod) => toneOf(pod) !== "ok"), [pods.rows]);
   const title = () => {
-    if (!reportError && lacksLeader(report)) return "The cluster has no leader";
+    // A user who may not see the servers learns it from the error of a failed read.
+    if ((!reportError && lacksLeader(report)) || stale?.message.includes("no leader"))
+      return "The cluster has no leader";
     if (stale) return "The cluster’s state is unknown";
     if (reportError) return "The checks could not run";
     return report ? headline(report) : "Checking the cluster…";
   };
-  const failed = report?.findings.some((f) => f.status === "failed" && !f.planned);
+  const failed = sites[0]?.status === "failed" || report?.findings.some((f) => f.status === "failed" && !f.planned);
   const completed = notReady.filter((pod) => pod.cells.Status === "Completed").length;
   const missing = chosen.reduce((sum, w) => sum + (w.missing ?? 0), 0);
   const active = chosen.filter((w) => w.health !== "Idle");
@@ -99,7 +101,9 @@ export function Overview({ namespace, stale }: { namespace: string; stale?: Erro
           aside={`${count(report.passed.length, "check")} passed at ${new Date(report.time).toLocaleTimeString()}${report.partial ? " · Your role shows only a part of the cluster" : ""}`}
         >
           <Findings findings={report.findings} />
-          {report.findings.length === 0 && <p class="card padded muted">Nothing needs your attention.</p>}
+          {report.findings.length === 0 && !stale && !reportError && (
+            <p class="card padded muted">Nothing needs your attention.</p>
+          )}
         </Section>
       )}
       {!!report?.machines.length && (

@@ -15,8 +15,21 @@ export function Remedy({ text }: { text?: string }) {
   );
 }
 
+/** A long message ends with what a program has reported, which is no headline. */
+function split({ message, detail }: Finding) {
+  const end = message.length > 90 ? message.indexOf(": ") : -1;
+  if (end < 0) return { head: message, detail };
+  return { head: message.slice(0, end), detail: [message.slice(end + 2), detail].filter(Boolean).join(": ") };
+}
+
+function Detail({ finding }: { finding: Finding }) {
+  const { detail } = split(finding);
+  return detail ? <p class="message">{detail}</p> : null;
+}
+
 export function Title({ finding: f }: { finding: Finding }) {
-  const text = f.subject === "cluster" ? sentence(f.message) : `${f.subject}: ${f.message}`;
+  const { head } = split(f);
+  const text = f.subject === "cluster" ? sentence(head) : `${f.subject}: ${head}`;
   const href = findingHref(f);
   return href ? <a href={href}>{text}</a> : text;
 }
@@ -33,8 +46,8 @@ export function Findings({ findings }: { findings: Finding[] }) {
             <p class="title">
               <Title finding={f} />
             </p>
-            {f.effect && <p>{sentence(f.effect)}</p>}
-            {f.detail && <p class="message muted">{f.detail}</p>}
+            <Detail finding={f} />
+            {f.effect && <p class="muted">Effect: {f.effect}</p>}
             <Remedy text={f.remedy} />
             {!!f.symptoms?.length && (
               <details class="symptoms">
@@ -42,7 +55,7 @@ export function Findings({ findings }: { findings: Finding[] }) {
                 {f.symptoms.map((symptom) => (
                   <div key={symptom.key} class={symptom.status}>
                     <Title finding={symptom} />
-                    {symptom.detail && <p class="message muted">{symptom.detail}</p>}
+                    <Detail finding={symptom} />
                   </div>
                 ))}
               </details>

@@ -14,7 +14,7 @@ function verdict({ down, losses }: Machine) {
 
 const line = (l: Loss) => (
   <p key={l.kind + l.subject} class={l.lasting ? undefined : "muted"}>
-    {sentence(l.message)}
+    {/^\w+\//.test(l.message) ? l.message : sentence(l.message)}
   </p>
 );
 
