@@ -355,7 +355,7 @@ test("a viewer sees the causes, but no refusal and no button that changes anythi
       [route("deployments.apps", "feed", "Deleted pods")]: "Exit code 5",
       [route("pods", "tools")]: "^Log$",
       "kind=secrets": "Your role does not let you list secrets",
-      "page=sites": "Not shown to your role",
+      "page=sites": "Shepherd private sites",
       "": "statefulset/shop/db: .*Quota exceeded",
     })) {
       await go(viewer, place);
