@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/controllers/internal/issuer/internal/task"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -17,9 +18,11 @@ import (
 const (
 	accountPrefix = "acme-account-"
 	accountKeyKey = "key.pem"
+	// maxUnauthorized is how often in a row the CA must refuse a key that it has known, before that is replaced.
+	maxUnauthorized = 3
 )
 
-// account is the cluster's account at the configured CA. Each CA has a Secret of its own.
+// account is the cluster's account at a CA. Each CA has a Secret of its own.
 type account struct {
 	pass   *pass
 	name   string
@@ -40,6 +43,9 @@ type accountState struct {
 	Error    string `json:"error,omitempty"`
 	Failures int    `json:"failures,omitempty"`
 	Retry    delay  `json:"retry,omitzero"`
+	// Known says that the CA has once accepted the key. Replaced is the one before it.
+	Known    bool   `json:"known,omitempty"`
+	Replaced []byte `json:"replaced,omitempty"`
 	// Orders are those of the last orderWindow, oldest first.
 	Orders []placedOrder `json:"orders,omitempty"`
 }
@@ -51,17 +57,26 @@ type placedOrder struct {
 
 // planAccount stores a key, and then registers it. The CA knows an account by its key, so a
 // repeated registration makes no second one.
-func (p *pass) planAccount() *account {
-	s := p.settings()
+func (p *pass) planAccount(ca string) *account {
+	s := p.settings(ca)
 	a := &account{pass: p, name: accountPrefix + digest(s.directory), problem: s.problem}
+	if ca != "" { // its contact may differ from that of another entry for the same directory
+		a.name = accountPrefix + digest(s.directory, ca)
+	}
 	if a.problem != (problem{}) {
 		return a
 	}
 	a.Account = task.Account{Directory: s.directory, Trust: s.trust, Email: s.email}
 	c := &plan.Change{}
 	defer p.Add(c)
-	if a.stored = plan.Lookup[*corev1.Secret](p.w, res.Secrets, system, a.name); a.stored == nil {
-		if result, done := p.run(a.name, "key", system, func() task.Task { return task.Task{Kind: task.NewKey} }); done && result.Err != nil {
+	if a.stored = plan.Lookup[*corev1.Secret](p.w, res.Secrets, system, a.name); a.stored != nil {
+		if json.Unmarshal(a.stored.Data[progressKey], &a.accountState) != nil {
+			a.accountState = accountState{} // an administrator has put a key there
+		}
+		a.Key, a.URL = a.stored.Data[accountKeyKey], a.Location
+	}
+	if len(a.Key) == 0 {
+		if result, done := p.run(a.name, fmt.Sprint("key", a.Step), system, func() task.Task { return task.Task{Kind: task.NewKey} }); done && result.Err != nil {
 			a.problem = problem{reasonFailed, result.Err.Error()}
 		} else if done {
 			a.Key = result.Key
@@ -69,16 +84,12 @@ func (p *pass) planAccount() *account {
 		}
 		return a
 	}
-	if json.Unmarshal(a.stored.Data[progressKey], &a.accountState) != nil {
-		a.accountState = accountState{} // an administrator has put a key there
-	}
-	a.Key, a.URL = a.stored.Data[accountKeyKey], a.Location
 	tried := digest(s.email, string(s.trust), string(a.Key))
 	if a.ready = a.Tried == tried && a.Location != ""; !a.ready && (a.Tried != tried || !p.waits(a.Retry)) {
 		a.register(c, tried)
 	}
 	if a.Error != "" && a.Tried == tried {
-		a.problem = problem{"ACMEAccountFailed", fmt.Sprintf("%s; check the ConfigMap %s/acme, and that the servers reach %s", a.Error, system, a.Directory)}
+		a.problem = problem{"ACMEAccountFailed", fmt.Sprintf("%s; check the ConfigMap %s/%s, and that the servers reach %s", a.Error, system, ingress.ACMEConfigMap(ca), a.Directory)}
 	}
 	return a
 }
@@ -92,10 +103,13 @@ func (a *account) register(c *plan.Change, tried string) {
 		a.Failures = 0
 	}
 	failures := a.Failures
-	a.accountState = accountState{Step: a.Step + 1, Tried: tried, Orders: a.Orders}
-	if result.Err == nil {
+	a.accountState = accountState{Step: a.Step + 1, Tried: tried, Orders: a.Orders, Known: a.Known || a.Location != "", Replaced: a.Replaced}
+	switch {
+	case result.Err == nil:
 		a.Location = result.URL
-	} else {
+	case errors.Is(result.Err, task.ErrUnauthorized) && a.Known && failures+1 >= maxUnauthorized: // it is deactivated
+		a.Key, a.Replaced, a.Known = nil, a.Key, false
+	default:
 		wait := max(errorBackoff.Delay(failures), result.RetryAfter)
 		if errors.Is(result.Err, task.ErrRateLimited) && result.RetryAfter == 0 {
 			wait = rateLimitWait
@@ -108,7 +122,7 @@ func (a *account) register(c *plan.Change, tried string) {
 // forget makes the next pass register again.
 func (a *account) forget(c *plan.Change) {
 	if !a.changed {
-		a.Location = ""
+		a.Location, a.Known = "", true
 		a.put(c)
 	}
 }

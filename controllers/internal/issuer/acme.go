@@ -23,6 +23,10 @@ const (
 	rateLimitWait = time.Hour
 	// maxFailedChecks ends an order whose names have stopped leading here, so that it frees its slot.
 	maxFailedChecks = 30
+	// maxRefusals ends an order about which the CA refuses requests. One may come from a replica that lags.
+	maxRefusals = 6
+	// unfinishedTimeout ends an order that the CA does not finish.
+	unfinishedTimeout = time.Hour
 )
 
 var (
@@ -43,7 +47,7 @@ func (c *certificate) stepACME() {
 		}
 		return
 	}
-	a := c.account()
+	a := c.account(c.request.ca)
 	switch {
 	case a.problem != problem{}:
 		c.block(a.problem)
@@ -68,7 +72,7 @@ func (c *certificate) stepACME() {
 func (c *certificate) ask(kind task.Kind, a *account) (task.Result, bool) {
 	result, done := c.run(kind, func(t *task.Task) {
 		t.Account, t.Order, t.Key, t.Challenges = a.Account, c.Order, c.Key, c.Challenges
-		t.Addresses = task.Addresses{Own: c.own(), Public: c.settings().public}
+		t.Addresses = task.Addresses{Own: c.own(), Public: c.settings(c.request.ca).public}
 		if c.current() {
 			t.Current = c.secret.stored.Data[corev1.TLSCertKey]
 		}
@@ -91,12 +95,18 @@ func (c *certificate) failed(result task.Result, a *account) {
 		c.Limit, c.LimitOrigin = c.delay(wait), c.Origin
 		abandon = c.Phase == placing && c.Mark == c.mark
 	case errors.Is(err, task.ErrNoAccount):
-		abandon = true
+		abandon = c.Phase != advancing || c.Failures+1 >= maxRefusals
 		a.forget(c.change)
-	case errors.Is(err, task.ErrRejected):
+	case errors.Is(err, task.ErrRequestRefused) && c.Phase == advancing && c.Failures+1 < maxRefusals:
+	case errors.Is(err, task.ErrUnfinished) && c.Unfinished.For == 0:
+		c.Unfinished = c.delay(unfinishedTimeout)
+	case errors.Is(err, task.ErrRejected), errors.Is(err, task.ErrUnfinished) && !c.waits(c.Unfinished):
 		abandon, wait = true, rejectionBackoff.Delay(c.Rejections)
 		c.Rejections++
 		err = fmt.Errorf("%w; to try again at once, an administrator deletes the Secret %s/%s", err, system, c.stored.Name)
+	}
+	if hosts, ok := errors.AsType[task.HostsError](result.Err); ok && c.skip(hosts.Hosts) {
+		abandon, wait = true, checkBackoff.Base
 	}
 	c.Mark = "" // if newOrder was sent, the order may exist
 	if abandon {
@@ -113,7 +123,7 @@ func (c *certificate) resolve(a *account) {
 	if _, ok := c.ask(task.Check, a); !ok {
 		return
 	}
-	for _, host := range c.Hosts {
+	for _, host := range c.ordered() {
 		random := func() string { return fmt.Sprintf("%016x", c.w.Rand.Uint64()) }
 		c.Challenges = append(slices.Clip(c.Challenges), task.Challenge{Host: host, Token: "check-" + random(), Response: random()})
 	}

@@ -42,7 +42,7 @@ func (p *pass) planCertificate(r *request, old record) {
 // wantedOrigin identifies the CA. A certificate from another one is replaced.
 func (c *certificate) wantedOrigin() string {
 	if c.request.issuer == wire.IssuerACME {
-		return digest(c.settings().directory)
+		return digest(c.settings(c.request.ca).directory)
 	}
 	return c.privateCA().origin
 }
@@ -76,7 +76,7 @@ func (c *certificate) block(p problem) {
 // run returns the result of the record's current task, once. A new step begins with it.
 func (c *certificate) run(kind task.Kind, complete func(*task.Task)) (task.Result, bool) {
 	result, done := c.pass.run(c.stored.Name, fmt.Sprint(c.stored.UID, c.Step, kind), c.Namespace, func() task.Task {
-		t := task.Task{Kind: kind, Hosts: c.Hosts}
+		t := task.Task{Kind: kind, Hosts: c.ordered()}
 		complete(&t)
 		return t
 	})
@@ -108,7 +108,7 @@ func (c *certificate) announce(reason, message string) {
 	c.w.RecordEvent(c.change, c.request.about, plan.Event{Source: wire.CertificateEventSource, Reason: reason, Message: message})
 }
 
-func (c *certificate) names() string { return strings.Join(c.Hosts, ", ") }
+func (c *certificate) names() string { return strings.Join(c.ordered(), ", ") }
 
 // leaveAlone handles a Secret that somebody else has written.
 func (c *certificate) leaveAlone() {
@@ -117,8 +117,9 @@ func (c *certificate) leaveAlone() {
 		c.Step++
 	}
 	c.RenewAt, c.Digest, c.Failures = time.Time{}, "", 0
-	c.report(problem{"SecretNotManaged", fmt.Sprintf("the Secret %s was not written by the issuer, or is immutable, so it is neither replaced nor renewed: delete it, or remove the annotation %s",
-		c.Secret, wire.AnnotationIssuer)})
+	c.report(problem{"SecretNotManaged", fmt.Sprintf("the Secret %s was not written by the issuer, or is immutable, so it is neither replaced nor renewed: "+
+		"hand it over with sheepctl annotate secret %[1]s %s=%s --overwrite, delete it, or remove the annotation %s",
+		c.Secret, wire.AnnotationIssued, adopt, wire.AnnotationIssuer)})
 }
 
 // store writes the Secret in one command with the record. If admission denies it, the chain stays
@@ -131,6 +132,6 @@ func (c *certificate) store() {
 	c.writeSecret(ca)
 	c.announce("CertificateIssued", fmt.Sprintf("the Secret %s has a new certificate for %s", c.Secret, c.names()))
 	c.Issued = append(slices.Clone(c.Issued[max(len(c.Issued)-maxHistory+1, 0):]), issuance{c.w.Now.UTC(), c.goal()})
-	c.attempt, c.Rejections = attempt{}, 0
+	c.attempt, c.Rejections, c.Skipped = attempt{}, 0, nil
 	c.enter(idle)
 }

@@ -37,7 +37,7 @@ func (c *certificate) withinLimits(a *account) bool {
 		}
 	}
 	limit, window := maxFirstOrders, duplicateWindow
-	if c.current() { // short-lived certificates are renewed more often
+	if c.current() || c.expiring() { // short-lived certificates are renewed more often
 		limit, window = maxOrders, min(window, c.lifetime())
 	}
 	return c.below(all, limit, orderWindow, "orders of this cluster") &&

@@ -31,8 +31,8 @@ type pass struct {
 	subjects map[string]bool // those that have asked for a task
 
 	// These are evaluated on first use, so that a cluster gets only the objects that it needs.
-	settings   func() settings
-	account    func() *account
+	settings   func(ca string) settings
+	account    func(ca string) *account
 	privateCA  func() *privateCA
 	generateCA func()
 	own        func() []netip.Addr
@@ -56,8 +56,8 @@ func (t *term) plan(w *plan.World, states map[string]task.State) *pass {
 	t.secrets.nextPass()
 	p := &pass{term: t, Plan: &plan.Plan{}, w: w, states: states,
 		subjects: map[string]bool{}, ordering: map[string]bool{}, challenging: map[string]int{}, reported: map[report]bool{}}
-	p.settings, p.own = sync.OnceValue(func() settings { return readSettings(w) }), sync.OnceValue(p.ownAddresses)
-	p.account, p.privateCA = sync.OnceValue(p.planAccount), sync.OnceValue(p.readPrivateCA)
+	p.settings, p.own = oncePerCA(func(ca string) settings { return readSettings(w, ca) }), sync.OnceValue(p.ownAddresses)
+	p.account, p.privateCA = oncePerCA(p.planAccount), sync.OnceValue(p.readPrivateCA)
 	p.generateCA = sync.OnceFunc(p.planPrivateCA)
 
 	records, requests := p.readRecords(), p.readRequests()
@@ -83,6 +83,17 @@ func (t *term) plan(w *plan.World, states map[string]task.State) *pass {
 		p.planUnused(records[name])
 	}
 	return p
+}
+
+// oncePerCA is sync.OnceValue for each name of a CA.
+func oncePerCA[T any](get func(ca string) T) func(string) T {
+	known := map[string]T{}
+	return func(ca string) T {
+		if _, ok := known[ca]; !ok {
+			known[ca] = get(ca)
+		}
+		return known[ca]
+	}
 }
 
 // run returns the result of a subject's step. If there is none yet, it asks for the task.

@@ -3,6 +3,7 @@ package issuer
 import (
 	"bytes"
 	"context"
+	"crypto"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
@@ -27,8 +28,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mholt/acmez/v3/acme"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/util/cert"
+	"k8s.io/client-go/util/keyutil"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/issuer/internal/task"
@@ -246,6 +249,15 @@ func TestPebble(t *testing.T) {
 	run("failed validation", testFailedValidation)
 	run("renewal information", testRenewalInformation)
 	run("contact", testContact)
+	run("deactivated account", testDeactivatedAccount)
+	for _, path := range []string{"/nonce-plz", "/order-plz", "/my-order/", "/authZ/", "/chalZ/", "/finalize-order/", "/certZ/"} {
+		run("503 at "+path, func(_ *testing.T, c *pebbleCluster) {
+			failOnce(c, path, http.StatusServiceUnavailable, "serverInternal")
+		})
+		if strings.HasSuffix(path, "/") { // as from a replica that lags
+			run("404 at "+path, func(_ *testing.T, c *pebbleCluster) { failOnce(c, path, http.StatusNotFound, "malformed") })
+		}
+	}
 
 	// A step is the moment before or after a command or a request to the CA. The first run counts them.
 	var steps, newOrder int32
@@ -325,6 +337,45 @@ func testRetryAfter(t *testing.T, c *pebbleCluster) {
 	c.awaitCertificate()
 	c.wantEvent(reasonRateLimited, "too many new orders")
 	c.wantOrders(1)
+}
+
+func failOnce(c *pebbleCluster, path string, status int, problem string) {
+	var failed atomic.Bool
+	c.before = func(w http.ResponseWriter, r *http.Request) bool {
+		if !strings.HasPrefix(r.URL.Path, path) || failed.Swap(true) {
+			return false
+		}
+		w.Header().Set("Content-Type", "application/problem+json")
+		w.WriteHeader(status)
+		fmt.Fprintf(w, `{"type": "urn:ietf:params:acme:error:%s", "status": %d}`, problem, status)
+		return true
+	}
+	c.start()
+	c.awaitCertificate()
+	if c.wantOrders(1); !failed.Load() {
+		c.T.Error("no request went to " + path)
+	}
+}
+
+func testDeactivatedAccount(t *testing.T, c *pebbleCluster) {
+	c.start()
+	c.awaitCertificate()
+	config := get[*corev1.ConfigMap](c.cluster, res.ConfigMaps, system, wire.ACMEConfigMap).Data
+	stored := get[*corev1.Secret](c.cluster, res.Secrets, system, accountPrefix+digest(config[wire.ACMEDirectory]))
+	var state accountState
+	must(t, json.Unmarshal(stored.Data[progressKey], &state))
+	key, err := keyutil.ParsePrivateKeyPEM(stored.Data[accountKeyKey])
+	must(t, err)
+	roots, err := cert.NewPoolFromBytes([]byte(config[wire.ACMETrust]))
+	must(t, err)
+	client := acme.Client{Directory: config[wire.ACMEDirectory], HTTPClient: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}}
+	_, err = client.UpdateAccount(t.Context(), acme.Account{PrivateKey: key.(crypto.Signer), Location: state.Location, Status: acme.StatusDeactivated})
+	must(t, err)
+	c.deleteSecret()
+	c.awaitCertificate()
+	if accounts, orders := c.accounts.Load(), c.orders.Load(); accounts != 2 || orders != 2 {
+		t.Errorf("%d accounts and %d orders, want 2 and 2", accounts, orders)
+	}
 }
 
 func testFailedValidation(t *testing.T, c *pebbleCluster) {

@@ -44,13 +44,13 @@ func (p *pass) planPrivateCA() {
 
 // privateValidity returns the time until the last certificate that a private CA has issued for the requests expires.
 func (p *pass) privateValidity(requests []*request) (left time.Duration) {
-	acme := digest(p.settings().directory)
+	acme := digest(p.settings("").directory)
 	for _, r := range requests {
 		if r.issuer != wire.IssuerPrivate {
 			continue
 		}
 		s := p.readSecret(r)
-		if s.leaf != nil && !s.foreign && s.origin != acme && len(s.stored.Data[caKey]) > 0 {
+		if s.leaf != nil && !s.foreign && s.origin != acme && s.origin != adopt && len(s.stored.Data[caKey]) > 0 {
 			left = max(left, s.leaf.NotAfter.Sub(p.w.Now))
 		}
 	}

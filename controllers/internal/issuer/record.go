@@ -54,6 +54,8 @@ type progress struct {
 	Retry      delay `json:"retry,omitzero"`
 	Failures   int   `json:"failures,omitempty"`   // in a row
 	Rejections int   `json:"rejections,omitempty"` // orders that have failed since the last certificate
+	// Skipped are the hosts that the next certificate leaves out; see certificate.skip.
+	Skipped []string `json:"skipped,omitempty"`
 	history
 
 	// Digest is that of the certificate that RenewAt is for.
@@ -98,6 +100,8 @@ type attempt struct {
 	Mark  string `json:"mark,omitempty"`
 	Order string `json:"order,omitempty"`
 	Chain []byte `json:"chain,omitempty"`
+	// Unfinished begins when the CA first takes longer than a task.
+	Unfinished delay `json:"unfinished,omitzero"`
 }
 
 // delay is a wait that no step of the cluster time shortens or prolongs.

@@ -3,6 +3,7 @@ package issuer
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -27,9 +28,39 @@ func (c *certificate) current() bool {
 		!slices.ContainsFunc(c.secret.leaf.DNSNames, func(name string) bool { return !slices.Contains(c.Hosts, name) })
 }
 
-// lifetime is that of the Secret's certificate, which must be current.
+// lifetime is that of the Secret's certificate, which must exist.
 func (c *certificate) lifetime() time.Duration {
 	return c.secret.leaf.NotAfter.Sub(c.secret.leaf.NotBefore)
+}
+
+// expiring reports whether the Secret's certificate is in the last quarter of its lifetime, or beyond.
+func (c *certificate) expiring() bool {
+	return c.secret.leaf != nil && c.secret.leaf.NotAfter.Sub(c.w.Now) < c.lifetime()/4
+}
+
+// ordered returns the hosts of the next certificate.
+func (c *certificate) ordered() []string {
+	return slices.DeleteFunc(slices.Clone(c.Hosts), func(host string) bool { return slices.Contains(c.Skipped, host) })
+}
+
+// skip leaves hosts that keep failing out of the next certificate, if the others would expire with
+// them. It reports whether it has. That certificate is not current, so they are tried again after it.
+func (c *certificate) skip(failed []string) bool {
+	if !c.expiring() || c.Failures+c.Rejections < 2 {
+		return false
+	}
+	ordered := c.ordered()
+	rest := slices.DeleteFunc(slices.Clone(ordered), func(host string) bool { return slices.Contains(failed, host) })
+	switch {
+	case len(rest) == len(ordered):
+		return false
+	case !slices.ContainsFunc(rest, func(host string) bool { return c.secret.covers([]string{host}) }):
+		c.Skipped = nil // all fail, so the cause is another
+		return false
+	}
+	c.Skipped = slices.DeleteFunc(slices.Clone(c.Hosts), func(host string) bool { return slices.Contains(rest, host) })
+	c.announce("HostsLeftOut", "the certificate expires soon, so it is renewed without "+strings.Join(c.Skipped, ", ")+": correct those hosts, or remove them")
+	return true
 }
 
 // due reports whether a new certificate is needed now.

@@ -31,6 +31,7 @@ const (
 type request struct {
 	namespace, secret string
 	issuer            string
+	ca                string      // of IssuerACME; empty for the cluster's
 	hosts             []string    // sorted
 	about             plan.Object // the first Ingress or Gateway that asks; it gets the events
 }
@@ -76,6 +77,10 @@ func (s requestSet) asks(obj plan.Object) bool {
 	s.Begin(plan.KeyOf(obj))
 	if issuer != wire.IssuerACME && issuer != wire.IssuerPrivate {
 		s.refuse(obj, "%s is %.63q: use %s or %s", wire.AnnotationIssuer, issuer, wire.IssuerACME, wire.IssuerPrivate)
+		return false
+	}
+	if annotations[ingress.AnnotationACME] != "" && issuer != wire.IssuerACME {
+		s.refuse(obj, "%s works only with the issuer %s: remove it", ingress.AnnotationACME, wire.IssuerACME)
 		return false
 	}
 	for _, other := range []string{"cert-manager.io/issuer", "cert-manager.io/cluster-issuer"} {
@@ -154,6 +159,7 @@ func (s requestSet) addGateway(gateway *resource.Custom) {
 // proxy answers a challenge for any host, so the CA would certify another tenant's.
 func (s requestSet) add(obj plan.Object, secret string, hosts []string) {
 	namespace, issuer := obj.GetNamespace(), obj.GetAnnotations()[wire.AnnotationIssuer]
+	ca := obj.GetAnnotations()[ingress.AnnotationACME]
 	if len(hosts) == 0 || len(validation.IsDNS1123Subdomain(secret)) > 0 {
 		s.refuse(obj, "each certificate needs host names and the name of a Secret, but one has %q and %q", hosts, secret)
 		return
@@ -163,13 +169,15 @@ func (s requestSet) add(obj plan.Object, secret string, hosts []string) {
 	for _, host := range hosts {
 		r := s.all[key]
 		if r == nil {
-			r = &request{namespace: namespace, secret: secret, issuer: issuer, about: obj}
+			r = &request{namespace: namespace, secret: secret, issuer: issuer, ca: ca, about: obj}
 		}
 		at, has := slices.BinarySearch(r.hosts, host)
 		_, notIP := netip.ParseAddr(host)
 		switch {
 		case r.issuer != issuer:
 			s.refuse(obj, "the Secret %s gets its certificate from the issuer %s, for %s: use another Secret", secret, r.issuer, r.about.GetName())
+		case r.ca != ca:
+			s.refuse(obj, "the Secret %s gets its certificate from another CA, for %s: use another Secret, or the same %s", secret, r.about.GetName(), ingress.AnnotationACME)
 		case has:
 		case strings.HasPrefix(host, "*."): // HTTP-01 cannot validate one, and it may cover other namespaces' hosts
 			s.refuse(obj, "no certificate is issued for the wildcard %s: list the names, or provide the Secret yourself or with cert-manager", host)

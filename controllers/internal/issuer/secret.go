@@ -17,14 +17,20 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-const caKey = corev1.ServiceAccountRootCAKey
+const (
+	caKey = corev1.ServiceAccountRootCAKey
+	// adopt in wire.AnnotationIssued hands a Secret over. Its certificate is served until there is a new one.
+	adopt = "adopt"
+	// certManagerName marks the Secrets of cert-manager.
+	certManagerName = "cert-manager.io/certificate-name"
+)
 
 // tlsSecret is the Secret that a request names.
 type tlsSecret struct {
 	stored *corev1.Secret    // nil if there is none
 	leaf   *x509.Certificate // nil without a valid key pair
 	digest string
-	// foreign is set unless it has what this controller wrote. Then it is never changed.
+	// foreign is set unless it has what this controller wrote, or was handed over. Then it is never changed.
 	foreign bool
 	origin  string
 }
@@ -46,8 +52,8 @@ func (p *pass) readSecret(r *request) tlsSecret {
 		}
 		origin, written, _ := strings.Cut(s.Annotations[wire.AnnotationIssued], ".")
 		out := tlsSecret{stored: s, digest: contentDigest(s), origin: origin}
-		out.foreign = written != out.digest || s.Type != corev1.SecretTypeTLS || ptr.Deref(s.Immutable, false) ||
-			s.Annotations["cert-manager.io/certificate-name"] != ""
+		ours := written == out.digest && s.Annotations[certManagerName] == "" || s.Annotations[wire.AnnotationIssued] == adopt
+		out.foreign = !ours || s.Type != corev1.SecretTypeTLS || ptr.Deref(s.Immutable, false)
 		if pair, err := tls.X509KeyPair(s.Data[corev1.TLSCertKey], s.Data[corev1.TLSPrivateKeyKey]); err == nil {
 			out.leaf = pair.Leaf
 		}
@@ -74,6 +80,7 @@ func (c *certificate) writeSecret(ca []byte) {
 	} else if bytes.Equal(s.Data[caKey], c.privateCA().root) { // any other is the user's
 		delete(s.Data, caKey)
 	}
+	delete(s.Annotations, certManagerName)
 	metav1.SetMetaDataAnnotation(&s.ObjectMeta, wire.AnnotationIssued, c.Origin+"."+contentDigest(s))
 	if c.secret.stored != nil {
 		c.change.Update(c.secret.stored, s)

@@ -13,12 +13,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/util/cert"
 
+	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
 
-// settings are the content of the ConfigMap wire.ACMEConfigMap.
+// settings are the content of a ConfigMap that ingress.ACMEConfigMap names.
 type settings struct {
 	directory, email string
 	trust            []byte
@@ -30,12 +31,23 @@ type settings struct {
 // problem is why a certificate is not issued, as an event's reason and message.
 type problem struct{ reason, message string }
 
-func readSettings(w *plan.World) settings {
+// readSettings takes the name of a CA, or "" for the cluster's. A named one has the public addresses
+// of that too.
+func readSettings(w *plan.World, ca string) settings {
 	var data map[string]string
-	if c := plan.Lookup[*corev1.ConfigMap](w, res.ConfigMaps, system, wire.ACMEConfigMap); c != nil {
+	name := ingress.ACMEConfigMap(ca)
+	if c := plan.Lookup[*corev1.ConfigMap](w, res.ConfigMaps, system, name); c != nil {
 		data = c.Data
+	} else if ca != "" {
+		return settings{problem: problem{"ACMESettingsInvalid", fmt.Sprintf("%s names the ConfigMap %s/%.300s, which does not exist: an administrator creates it with sheepctl publish --acme-directory",
+			ingress.AnnotationACME, system, name)}}
 	}
-	return parseSettings(data)
+	s := parseSettings(data)
+	s.message = strings.Replace(s.message, system+"/"+wire.ACMEConfigMap, system+"/"+name, 1)
+	if ca != "" {
+		s.public = append(s.public, readSettings(w, "").public...)
+	}
+	return s
 }
 
 func parseSettings(data map[string]string) settings {

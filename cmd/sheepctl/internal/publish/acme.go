@@ -13,28 +13,34 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/cert"
 
+	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// ACME are the changes to the cluster's ACME settings. An empty field changes nothing.
+// ACME are the changes to the settings of the site's CA. An empty field changes nothing.
 type ACME struct {
 	AcceptTerms      bool
+	AllSites         bool // Directory is for the cluster, even if other sites use its CA
 	Directory, Email string
 	Trust            []byte
 	PublicAddresses  []string
 }
 
 func (a *ACME) given() bool {
-	return a.AcceptTerms || a.Directory != "" || a.Email != "" || a.Trust != nil || len(a.PublicAddresses) > 0
+	return a.AcceptTerms || a.AllSites || a.Directory != "" || a.Email != "" || a.Trust != nil || len(a.PublicAddresses) > 0
 }
 
 func (a *ACME) validate() error {
 	if u, err := url.Parse(a.Directory); a.Directory != "" && (err != nil || u.Scheme != "https" || u.Host == "") {
 		return fmt.Errorf("--acme-directory %q is not an https URL", a.Directory)
+	}
+	if a.AllSites && a.Directory == "" {
+		return errors.New("--all-sites works only with --acme-directory")
 	}
 	if parsed, err := mail.ParseAddress(a.Email); a.Email != "" && (err != nil || parsed.Address != a.Email) {
 		return fmt.Errorf("--email %q is not an email address", a.Email)
@@ -82,13 +88,19 @@ func (a *ACME) merge(old map[string]string) (data map[string]string, accepted bo
 }
 
 // configureACME makes sure that the CA's terms are accepted, and stores the changed settings.
-func (p *Publisher) configureACME(ctx context.Context) error {
+func (p *Publisher) configureACME(ctx context.Context, in *networkingv1.Ingress) error {
+	if err := p.chooseCA(ctx, in); err != nil {
+		return err
+	}
+	name := ingress.ACMEConfigMap(in.Annotations[ingress.AnnotationACME])
 	configMaps := p.Client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
-	old, err := configMaps.Get(ctx, wire.ACMEConfigMap, metav1.GetOptions{})
+	old, err := configMaps.Get(ctx, name, metav1.GetOptions{})
 	absent := apierrors.IsNotFound(err)
 	switch {
+	case absent && name != wire.ACMEConfigMap && p.ACME.Directory == "":
+		return errors.New(oneLine(fmt.Sprintf("the site's CA has no ConfigMap %s/%s: choose one with --acme-directory", metav1.NamespaceSystem, name)))
 	case absent:
-		old = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: wire.ACMEConfigMap}}
+		old = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}
 	case apierrors.IsForbidden(err) && !p.ACME.given():
 		return nil // an event tells if an administrator has yet to accept the terms
 	case err != nil:
@@ -120,7 +132,11 @@ func (p *Publisher) configureACME(ctx context.Context) error {
 		return fmt.Errorf("store the cluster's ACME settings: %w", err)
 	}
 	p.since = revision(updated)
-	p.say("configmap/%s in %s: the cluster's certificates come from %s, whose terms are accepted", wire.ACMEConfigMap, metav1.NamespaceSystem, directoryOf(data))
+	whose := "the cluster's"
+	if name != wire.ACMEConfigMap {
+		whose = "this site's"
+	}
+	p.say("configmap/%s in %s: %s certificates come from %s, whose terms are accepted", name, metav1.NamespaceSystem, whose, directoryOf(data))
 	if !absent && directoryOf(old.Data) != directoryOf(data) {
 		p.say("all certificates from %s will be replaced", directoryOf(old.Data))
 	}

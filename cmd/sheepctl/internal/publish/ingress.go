@@ -86,6 +86,9 @@ func (o *Options) setTLS(in *networkingv1.Ingress) {
 		}
 		metav1.SetMetaDataAnnotation(&in.ObjectMeta, wire.AnnotationIssuer, cmp.Or(o.Issuer, defaultIssuer(o.Host)))
 	}
+	if in.Annotations[wire.AnnotationIssuer] != wire.IssuerACME {
+		delete(in.Annotations, ingress.AnnotationACME)
+	}
 	if secret == secretOf(in, o.Host) {
 		return
 	}

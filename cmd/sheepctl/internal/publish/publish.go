@@ -172,7 +172,7 @@ func (p *Publisher) apply(ctx context.Context, port int32) (*networkingv1.Ingres
 	}
 	in := p.ingress(old, port)
 	if in.Annotations[wire.AnnotationIssuer] == wire.IssuerACME {
-		if err := p.configureACME(ctx); err != nil {
+		if err := p.configureACME(ctx, in); err != nil {
 			return nil, err
 		}
 	}

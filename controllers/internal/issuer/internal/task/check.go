@@ -58,10 +58,16 @@ func (r Runner) check(ctx context.Context, t Task) error {
 			return errs[i]
 		})
 	}
-	if checks.Wait() != nil {
-		return cmp.Or(errs...) // the first host's, so that the message stays the same
+	if checks.Wait() == nil {
+		return nil
 	}
-	return nil
+	failed := HostsError{Err: cmp.Or(errs...)} // the first host's, so that the message stays the same
+	for i, host := range t.Hosts {
+		if errs[i] != nil {
+			failed.Hosts = append(failed.Hosts, host)
+		}
+	}
+	return failed
 }
 
 // resolve returns the cluster's own addresses among those of a host. It fails if the host has one

@@ -114,6 +114,9 @@ func (s *session) advance(ctx context.Context) (Result, error) {
 	told := false
 	for polls := 0; ; polls++ {
 		order, err := s.client.GetOrder(ctx, s.account, acme.Order{Location: s.Order})
+		if err != nil && polls > 0 && ctx.Err() != nil {
+			return Result{}, ErrUnfinished
+		}
 		if err != nil {
 			return Result{}, err
 		}
@@ -145,7 +148,7 @@ func (s *session) advance(ctx context.Context) (Result, error) {
 			return Result{}, fmt.Errorf("%w: the order is %.20s: %s", ErrRejected, order.Status, describe(order.Error))
 		}
 		if err := sleep(ctx, max(s.transport.retryAfter, pollBackoff.Delay(polls))); err != nil {
-			return Result{}, fmt.Errorf("the order is still %s: %w", order.Status, err)
+			return Result{}, fmt.Errorf("%w: it is still %s", ErrUnfinished, order.Status)
 		}
 	}
 }
@@ -174,7 +177,8 @@ func (s *session) challenges(ctx context.Context, order acme.Order) (open []open
 		case i < 0 || !slices.Contains(s.Hosts, host) || !validToken.MatchString(a.Challenges[i].Token) || !validResponse(a.Challenges[i]):
 			return nil, nil, fmt.Errorf("%w: it offers no usable HTTP-01 challenge for %.253q", ErrRejected, host)
 		case a.Status != acme.StatusPending:
-			return nil, nil, fmt.Errorf("%w: it could not validate %s: %s; it must reach port 80 of that name", ErrRejected, host, describe(a.Challenges[i].Error))
+			err := fmt.Errorf("%w: it could not validate %s: %s; it must reach port 80 of that name", ErrRejected, host, describe(a.Challenges[i].Error))
+			return nil, nil, HostsError{[]string{host}, err}
 		}
 		c := a.Challenges[i]
 		all = append(all, Challenge{Host: host, Token: c.Token, Response: c.KeyAuthorization})

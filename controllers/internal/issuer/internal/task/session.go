@@ -48,6 +48,9 @@ func (r Runner) askCA(ctx context.Context, t Task) (out Result) {
 		err = errors.New("unknown task")
 	}
 	out.Err, out.RetryAfter = s.classify(err), s.transport.retryAfter
+	if errors.Is(out.Err, ErrUnauthorized) && t.Kind != Register && s.isDeactivated(ctx) {
+		out.Err = fmt.Errorf("%w: %s", ErrNoAccount, out.Err.Error())
+	}
 	return out
 }
 
@@ -77,10 +80,26 @@ func (s *session) classify(err error) error {
 		return s.transport.failure
 	case problem.Type == acme.ProblemTypeAccountDoesNotExist:
 		return ErrNoAccount
+	case problem.Type == acme.ProblemTypeUnauthorized:
+		return fmt.Errorf("%w: %s", ErrUnauthorized, describe(&problem))
 	case isProblem && s.refused(err):
-		return fmt.Errorf("%w: %s", ErrRejected, describe(&problem))
+		refusal := HostsError{Err: fmt.Errorf("%w: %s", ErrRequestRefused, describe(&problem))}
+		for _, sub := range problem.Subproblems {
+			refusal.Hosts = append(refusal.Hosts, sub.Identifier.Value)
+		}
+		return refusal
 	}
 	return err
+}
+
+// isDeactivated asks the CA about the account. CAs have no error type of its own for that.
+func (s *session) isDeactivated(ctx context.Context) bool {
+	account, err := s.client.GetAccount(ctx, s.account)
+	return errors.Is(s.classify(err), ErrUnauthorized) || err == nil && isClosed(account)
+}
+
+func isClosed(a acme.Account) bool {
+	return a.Status == acme.StatusDeactivated || a.Status == acme.StatusRevoked
 }
 
 // refused reports whether the CA has understood a request, and turned it down.
@@ -113,6 +132,8 @@ func (s *session) register(ctx context.Context) (string, error) {
 	switch {
 	case err != nil:
 		return "", err
+	case isClosed(got):
+		return "", fmt.Errorf("%w: the account is %s", ErrUnauthorized, got.Status)
 	case got.Location == "":
 		return "", errors.New("the CA's response has no Location")
 	case s.transport.status == http.StatusOK && s.Account.Email != "": // it existed, and the CA has ignored the contact

@@ -89,13 +89,28 @@ type Result struct {
 var (
 	// ErrRejected means that the CA has refused, and no order is left.
 	ErrRejected = errors.New("the CA refused")
+	// ErrRequestRefused is an ErrRejected of one request, which may have left the order intact.
+	ErrRequestRefused = fmt.Errorf("%w", ErrRejected)
+	// ErrUnauthorized is an ErrRequestRefused because of the account.
+	ErrUnauthorized = fmt.Errorf("%w", ErrRequestRefused)
+	// ErrUnfinished means that the CA responds, and has not finished the order within the task.
+	ErrUnfinished = errors.New("the CA has not finished the order")
 	// ErrRateLimited means that the CA has not processed the request.
 	ErrRateLimited = errors.New("the CA's rate limit is reached")
-	// ErrNoAccount means that the CA does not know the account.
+	// ErrNoAccount means that the CA does not know the account, or has deactivated it.
 	ErrNoAccount = errors.New("the CA does not know the account")
 	// ErrNotHere means that requests for a host name do not arrive at the proxy.
 	ErrNotHere = errors.New("does not lead to this cluster")
 )
+
+// HostsError is an error that only some of a task's hosts have caused.
+type HostsError struct {
+	Hosts []string
+	Err   error
+}
+
+func (e HostsError) Error() string { return e.Err.Error() }
+func (e HostsError) Unwrap() error { return e.Err }
 
 // Runner runs tasks. It is safe for concurrent use.
 type Runner struct {
