@@ -17,10 +17,12 @@ func newRestoreCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 		Short: "Restore a cluster from a backup over SSH, onto its old machines or blank ones",
 		Long: "Restore a cluster from a backup over SSH. It checks the backup, its passphrase and all machines first.\n" +
 			"Then it stops the old servers, sets their data aside, restores one server, and lets the other servers\n" +
-			"and the workers join. Pods on old machines keep running. After an interruption, run it again.\n" +
-			"Afterwards, check the workloads and run `sheepctl cluster confirm-restore`.\n\n" +
+			"and the workers join. Pods on old machines keep running. After an interruption, run it again.\n\n" +
+			"Each blank machine takes the place of a lost one, in the order of the list: its roles, settings, labels,\n" +
+			"taints, volumes and imported images. The command then waits for the workloads and sites of the backup,\n" +
+			"and fails with a list of what is missing. Afterwards, run `sheepctl cluster confirm-restore`.\n\n" +
 			"BACKUP is a file, s3://BUCKET/PREFIX[/NAME], or the name of a scheduled backup on one of the machines.\n" +
-			"MACHINES and their roles are as for `sheepctl cluster up`.",
+			"MACHINES are as for `sheepctl cluster up`. As many blank ones as the cluster had get the old roles.",
 		Example: "  sheepctl cluster restore cluster.backup a,b,c --passphrase-file pass\n" +
 			"  sheepctl cluster restore cluster.backup -f cluster.yaml --passphrase-file pass --dry-run",
 		Args: atLeastOne,
@@ -35,13 +37,14 @@ func newRestoreCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 	source.flags(cmd)
 	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for the servers and all blank machines; can be repeated")
 	cmd.Flags().BoolVar(&o.AddRemoved, "add-removed", false, addRemovedHelp)
+	cmd.Flags().BoolVar(&options.Confirm, "confirm", false, "Confirm the restore too, as confirm-restore does, so that CSI volumes and floating IPs move; never for a test copy")
 	addVIPFlag(cmd, o)
 	restore := afterArguments(cmd, 1, &names)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { // while Ctrl-C still ends a prompt
 		if err := refuseClusterFlags(cmd); err != nil {
 			return err
 		}
-		options.Kubeconfig = c.ownKubeconfig()
+		options.Kubeconfig, options.Origin = c.ownKubeconfig(), args[0]
 		if _, err := os.Lstat(args[0]); err != nil && backup.IsName(args[0]) {
 			if options.Name = args[0]; source.pass.file != "" {
 				if options.Passphrase, err = backup.LoadPassphrase(source.pass.file); err != nil {
@@ -55,7 +58,7 @@ func newRestoreCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 			return err
 		}
 		defer got.remove()
-		options.File, options.Passphrase = got.path, got.passphrase
+		options.File, options.Passphrase, options.Origin = got.path, got.passphrase, got.origin
 		return got.named(restore(cmd, args))
 	}
 	return cmd

@@ -76,7 +76,7 @@ func (s *service) dataDir() string {
 	if len(s.settings) > 0 && s.hasData() {
 		return s.settings.DataDir()
 	}
-	return merged(s.settings, s.host.wanted[s.role]).DataDir()
+	return merged(s.settings, s.kept, s.host.wanted[s.role]).DataDir()
 }
 
 func (s *service) hasData() bool { return s.member() || s.damaged != nil }

@@ -86,6 +86,9 @@ func (m *removal) planNode(ctx context.Context) error {
 	if err := m.first().get(ctx, "/api/v1/persistentvolumes", &volumes); err != nil {
 		return err
 	}
+	if m.replacing { // the successor gets those of the local class
+		volumes.Items = slices.DeleteFunc(volumes.Items, func(v corev1.PersistentVolume) bool { return resource.IsLocalData(&v) })
+	}
 	if local := claimsOn(m.Node, volumes.Items); len(local) > 0 && m.host == nil {
 		m.cost("the data of these volumes is lost with %s: %s. Their pods stay Pending until you delete the claims", m.Node, some(local))
 	} else if len(local) > 0 {

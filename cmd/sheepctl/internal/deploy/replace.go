@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/imported"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
@@ -15,6 +18,11 @@ type replacement struct {
 	next *host
 	// inPlace says that the successor needs the old machine's name or address, so it joins last.
 	inPlace bool
+
+	x           *transfer
+	before      []corev1.Pod // of the workloads that have a pod on the old node
+	images      []imported.Image
+	volumesStay bool // the servers' release cannot move them
 }
 
 // Replace adds a machine with the roles of another, and removes that one.
@@ -25,8 +33,8 @@ func Replace(ctx context.Context, o Options, options RemoveOptions, successor st
 	}
 	options.replacing = true
 	return o.withRemoval(ctx, options, func(m *removal) error {
-		p := &replacement{removal: m}
-		if err := steps(ctx, func(ctx context.Context) error { return p.findSuccessor(ctx, successor, named) }, p.prepare, p.confirm); err != nil {
+		p := &replacement{removal: m, x: newTransfer(m.up)}
+		if err := steps(ctx, func(ctx context.Context) error { return p.findSuccessor(ctx, successor, named) }, p.prepare, p.announce, p.confirm); err != nil {
 			return unchanged(err)
 		}
 		if p.DryRun {
@@ -40,7 +48,7 @@ func Replace(ctx context.Context, o Options, options RemoveOptions, successor st
 		if p.file != "" && !p.next.isAt(ctx, p.Addresses...) {
 			p.say("write %s in place of %s in %s; until then, `sheepctl cluster up` leaves both out", successor, m.Removal.Name, p.file)
 		}
-		return nil
+		return p.proveWorkloads(ctx)
 	})
 }
 
@@ -99,6 +107,9 @@ func (p *replacement) checkSuccessorName() error {
 
 // prepare checks the successor before the old machine is touched.
 func (p *replacement) prepare(ctx context.Context) error {
+	if err := p.refuseOlderFile(); err != nil && len(p.services(missing)) > 0 {
+		return err
+	}
 	added := 1
 	if p.inPlace || p.next.services[layout.Server].member() {
 		added = 0
@@ -115,14 +126,12 @@ func (p *replacement) prepare(ctx context.Context) error {
 		if p.inPlace { // the same machine keeps its settings
 			s.kept, s.renewed = withoutJoining(s.settings), s.hasData()
 		}
-		p.planMissing(s)
-	}
-	for _, old := range p.leaving() {
-		wanted := merged(p.first().settings.Inherited(old.role), p.next.wanted[old.role])
-		keys := slices.DeleteFunc(wanted.Ignored(old.settings), func(key string) bool { return key == "advertise" || wanted[key] != nil })
-		if old.host != p.next && len(keys) > 0 {
-			p.say("note: the %s of %s does not get these settings of %s: %s. Give them with --set or in a cluster file", old.role, p.next.label, old.host.label, some(keys))
+		if !s.hasData() {
+			if err := p.inheritSettings(ctx, s); err != nil {
+				return err
+			}
 		}
+		p.planMissing(s)
 	}
 	return p.checkNew(ctx, fresh)
 }
@@ -130,9 +139,9 @@ func (p *replacement) prepare(ctx context.Context) error {
 // apply keeps as many voters as it can: a healthy server leaves after its successor has joined. A
 // lost one leaves first, or the successor would raise the quorum without adding a spare vote.
 func (p *replacement) apply(ctx context.Context) error {
-	order := []func(context.Context) error{p.join, p.chooseFirst, p.readState, p.takeOut}
+	order := []func(context.Context) error{p.join, p.chooseFirst, p.readState, p.giveRole, p.copyVolumes, p.moveVolumes, p.takeOut, p.fillVolumes}
 	if p.inPlace {
-		order = []func(context.Context) error{p.takeOut, p.join}
+		order = []func(context.Context) error{p.copyVolumes, p.takeOut, p.moveVolumes, p.join, p.giveRole, p.fillVolumes}
 	} else if p.member != nil && !p.member.Healthy {
 		order = slices.Insert(order, 0, p.removeServer)
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -22,13 +23,24 @@ type RestoreOptions struct {
 	File, Name string
 	Passphrase backup.Passphrase
 	Kubeconfig string
+	// Origin is how the user can name this backup again.
+	Origin string
+	// Confirm confirms the restore, so the original cluster must be gone.
+	Confirm bool
 }
 
 // restore is an Up whose first server begins with a backup.
 type restore struct {
 	*up
 	RestoreOptions
-	backup *backup.Backup
+	backup   *backup.Backup
+	saved    saved
+	machines []*oldMachine
+	decided  decisions
+	x        *transfer
+
+	confirmed, vipWorks bool
+	kept                []string // the lost nodes that cannot be removed yet
 
 	old      []*service // the servers whose data is set aside
 	address  string     // at which the first server was a member
@@ -38,6 +50,7 @@ type restore struct {
 }
 
 // restoreMarker, in the first server's data directory, names the backup until the restore is complete.
+// Its second line has the decisions.
 const restoreMarker = "restore-in-progress"
 
 // Restore rebuilds a cluster from a backup, on its old machines or on blank ones.
@@ -57,23 +70,31 @@ func Restore(ctx context.Context, o Options, options RestoreOptions) (err error)
 	return o.withSelected(ctx, func(r *run) error {
 		r.restoring = true
 		t.up = &up{run: r, tokens: map[layout.Role]string{}}
+		t.x = newTransfer(t.up)
 		return steps(ctx, t.fetch, t.selectHosts)
 	}, func(*run) error { return t.work(ctx) })
 }
 
 func (t *restore) open() (err error) {
-	if t.backup, err = t.Passphrase.Open(t.File); err == nil && t.backup.Newer != nil {
+	if t.backup, err = t.Passphrase.Open(t.File); err != nil {
+		return err
+	}
+	if t.backup.Newer != nil {
 		return t.backup.Newer
 	}
+	t.saved, err = readSaved(t.backup)
 	return err
 }
 
 func (t *restore) work(ctx context.Context) error {
 	h := t.backup.Header
 	t.say("the backup is sound: cluster %s, %d objects, saved %s", h.ClusterID, t.backup.Store.View().Len(), h.Created.Format(time.RFC3339))
+	if err := t.readMachines(); err != nil {
+		return unchanged(err)
+	}
 	begun, err := t.begun(ctx)
 	if err == nil && !begun {
-		err = steps(ctx, t.plan, t.confirm)
+		err = steps(ctx, t.plan, t.announce, t.confirm)
 	}
 	if err != nil {
 		return unchanged(err)
@@ -86,10 +107,20 @@ func (t *restore) work(ctx context.Context) error {
 		err = steps(ctx, t.retire, t.awaitLeases, t.restoreFirst)
 	}
 	if err == nil {
-		err = steps(ctx, t.startFirst, t.addServers, t.reconnectAgents, t.apply)
+		err = steps(ctx, t.startFirst, t.holdVolumes, t.addServers, t.reconnectAgents, t.join)
 	}
 	if err == nil {
 		err = t.saveKubeconfig(ctx, t.Kubeconfig, t.former...)
+	}
+	if err == nil {
+		err = steps(ctx, t.takeOver, t.prove)
+	}
+	if len(t.saved.grants) > 0 && t.first().member() {
+		t.say("%s", t.grantWarning())
+	}
+	if err == nil {
+		t.interim = false
+		err = t.await(ctx, t.Timeout, 1, func() error { return t.verify(ctx) })
 	}
 	if err != nil {
 		return unfinished(err)
@@ -100,6 +131,12 @@ func (t *restore) work(ctx context.Context) error {
 		t.say("the cluster is restored to %s", h.Created.Format(time.RFC3339))
 	}
 	return t.finishUp(ctx)
+}
+
+// join installs what is missing. Lost nodes leave afterwards, so the numbers are not final.
+func (t *restore) join(ctx context.Context) error {
+	t.interim = true
+	return t.apply(ctx)
 }
 
 // identity tells this backup from others.
@@ -116,15 +153,27 @@ func (t *restore) begun(ctx context.Context) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		if marker == t.identity() {
-			s.host.say("continuing the restore that was interrupted. The backup is not restored again; to start over, delete %s/%s there", s.dataDir(), restoreMarker)
-			t.putFirst(s.host)
-			t.chooseRoles()
-			if err := s.host.upload(ctx); err != nil {
-				return false, err
-			}
-			return true, t.checkNew(ctx, t.services(missing))
+		identity, rest, _ := strings.Cut(marker, "\n")
+		path := s.dataDir() + "/" + restoreMarker
+		var decided decisions
+		if err := json.Unmarshal([]byte(cmp.Or(rest, "{}")), &decided); err != nil {
+			return false, fmt.Errorf("%s: %s is damaged: %w; delete it to start over", s.host.label, path, err)
 		}
+		if identity != t.identity() && decided.Origin != "" && t.backup.Header.Epoch > decided.Epoch {
+			return false, fmt.Errorf("the restore of %s is not complete, and this backup was made since it began. To continue, name that one. To restore this one, delete %s on %s",
+				decided.Origin, path, s.host.label)
+		}
+		if identity != t.identity() {
+			continue
+		}
+		s.host.say("continuing the restore that was interrupted. The backup is not restored again; to start over, delete %s there", path)
+		t.decided = decided
+		t.putFirst(s.host)
+		t.chooseRoles()
+		if err := steps(ctx, s.host.upload, t.follow); err != nil {
+			return false, err
+		}
+		return true, t.checkNew(ctx, t.services(missing))
 	}
 	return false, nil
 }
@@ -166,18 +215,22 @@ func (t *restore) restoreFirst(ctx context.Context) error {
 	first := t.first()
 	h := first.host
 	h.say("restoring the backup as server %s", first.name())
-	args := []string{h.stage, first.dataDir() + "/" + restoreMarker, t.identity(), "--data-dir", first.dataDir(), "--name", first.name(),
+	decided, err := json.Marshal(t.decided)
+	if err != nil {
+		return err
+	}
+	args := []string{h.stage, first.dataDir() + "/" + restoreMarker, t.identity() + "\n" + string(decided), "--data-dir", first.dataDir(), "--name", first.name(),
 		"--advertise", cmp.Or(first.settings.Get("advertise"), t.address, net.JoinHostPort(h.address, "9876"))}
 	if len(t.released) > 0 {
 		args = append(args, "--release-nodes", strings.Join(t.released, ","))
 	}
 	return h.do(ctx, bytes.NewReader(t.Passphrase.Text()), `trap '' HUP PIPE; cd "$1"; marker=$2 identity=$3; shift 3
 ./sheepctl backup restore backup --passphrase-file /dev/stdin "$@" >/dev/null
-printf %s "$identity" >"$marker"`, args...)
+printf %s "$identity" >"$marker.new"; sync "$marker.new"; mv "$marker.new" "$marker"`, args...)
 }
 
 // reconnectAgents gives the agents that have joined a valid token, and the new servers' addresses
-// if they know none of them. Their pods keep running.
+// if they know none of them. One whose program was replaced restarts. Their pods keep running.
 func (t *restore) reconnectAgents(ctx context.Context) error {
 	var addresses []string
 	for _, m := range t.cluster.Members {
@@ -204,7 +257,11 @@ func (t *restore) reconnectAgents(ctx context.Context) error {
 		if !listed(s) && s.running == "" {
 			return nil
 		}
-		return s.host.do(ctx, nil, `systemctl --quiet enable --now "$1"`, s.role.Unit())
+		return s.host.do(ctx, nil, `exe=/proc/$(systemctl show --value -p MainPID "$1")/exe
+if [ -e "$exe" ] && [ "$(sha256sum <"$exe")" != "$(sha256sum <"$2/shepherd")" ]; then
+	echo "restarting the agent with the servers' release"; systemctl daemon-reload; systemctl restart "$1"
+fi
+systemctl --quiet enable --now "$1"`, s.role.Unit(), s.host.bin)
 	})
 }
 

@@ -105,13 +105,6 @@ func (t *restore) removalsInBackup() ([]pending.Removal, error) {
 	return pending.Removals(maps)
 }
 
-func (t *restore) nodesInBackup() (nodes []corev1.Node, volumes []corev1.PersistentVolume, err error) {
-	if nodes, err = inBackup[corev1.Node](t.backup, "nodes", ""); err == nil {
-		volumes, err = inBackup[corev1.PersistentVolume](t.backup, "persistentvolumes", "")
-	}
-	return nodes, volumes, err
-}
-
 // publishedCIDRs returns what the backup's ServiceCIDR says. services is empty for a release that did
 // not record it, and pods for an IPv4 cluster.
 func (t *restore) publishedCIDRs() (services, pods string, err error) {

@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,9 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
@@ -59,11 +63,15 @@ func (s *service) existed() bool { return s.hasData() || len(s.settings) > 0 }
 // chooseRoles narrows a list of machines to three servers, of which the old ones stay. A service
 // without data keeps the settings that it finds.
 func (t *restore) chooseRoles() {
-	slices.SortStableFunc(t.hosts[1:], func(a, b *host) int { // chooseServers takes the first that it finds
-		rank := map[bool]int{true: 0, false: 1}
-		return rank[a.services[layout.Server].existed()] - rank[b.services[layout.Server].existed()]
-	})
-	chooseServers(t.hosts, 0)
+	if t.decided.SameRoles {
+		t.takeRoles()
+	} else {
+		slices.SortStableFunc(t.hosts[1:], func(a, b *host) int { // chooseServers takes the first that it finds
+			rank := map[bool]int{true: 0, false: 1}
+			return rank[a.services[layout.Server].existed()] - rank[b.services[layout.Server].existed()]
+		})
+		chooseServers(t.hosts, 0)
+	}
 	for _, s := range t.services(missing) {
 		s.kept = withoutJoining(s.settings)
 	}
@@ -71,7 +79,9 @@ func (t *restore) chooseRoles() {
 
 // plan checks every machine before any is changed.
 func (t *restore) plan(ctx context.Context) error {
-	t.chooseRoles()
+	if err := steps(ctx, t.pair, t.follow); err != nil {
+		return err
+	}
 	first := t.first()
 	t.address = first.joined.Address
 	t.old = t.services(func(s *service) bool { return s.role == layout.Server && (s.hasData() || listed(s)) })
@@ -100,7 +110,7 @@ func (t *restore) plan(ctx context.Context) error {
 	for _, s := range t.services(func(s *service) bool { return missing(s) && s != first }) {
 		t.planMissing(s)
 	}
-	for _, h := range hostsOf(t.services(missing)) {
+	for _, h := range hostsOf(t.services(func(s *service) bool { return listed(s) || s.member() })) {
 		if err := t.planPrograms(ctx, h); err != nil {
 			return err
 		}
@@ -121,22 +131,31 @@ func (t *restore) sendBackup(ctx context.Context) error {
 if grep -q '^Restore: *needs a newer' summary; then echo "the backup needs a newer release than $2: check --from" >&2; exit 1; fi`, h.stage, h.version)
 }
 
-// planPrograms gives a machine that has Shepherd already the release that is uploaded.
+// planPrograms gives a machine that has Shepherd already the release that is uploaded. A worker that
+// has joined keeps an older one, unless --from names a release that can be installed there.
 func (t *restore) planPrograms(ctx context.Context, h *host) error {
 	if h.bin == "" {
 		return nil
-	}
-	if err := h.upload(ctx); err != nil {
-		return err
 	}
 	var installed string
 	out, err := h.output(ctx, `"$1/shepherd" version || echo shepherd unknown`, h.bin)
 	if err == nil {
 		_, err = fmt.Sscanf(out, "shepherd %s", &installed)
 	}
-	switch {
-	case err != nil || installed == h.version:
+	agent, version := h.services[layout.Agent], t.first().host.version
+	joinedWorker := !missing(agent) && !missing(h.services[layout.Server])
+	if err != nil || joinedWorker && (installed == version || older(installed, version) && (t.From == "" || h.packager != "")) {
 		return err
+	}
+	if err := h.upload(ctx); err != nil || installed == h.version {
+		return err
+	}
+	if agent.member() { // code 1 is about the machine, which runs the agent already
+		if err := h.do(ctx, nil, `"$1/shepherd" check --mode agent --config "$2" >/dev/null || [ $? = 1 ]`, h.stage, agent.role.Config()); err != nil {
+			return fmt.Errorf("%w\n%s cannot read %s there: remove the settings that it lacks", err, h.version, agent.role.Config())
+		}
+	}
+	switch {
 	case h.packager != "":
 		return fmt.Errorf("%s has the package of %s, not of %s: give --from with that release, or install the other package there", h.label, installed, h.version)
 	case older(h.version, installed):
@@ -177,15 +196,46 @@ func (t *restore) checkUnlisted(ctx context.Context) error {
 			continue
 		}
 		asked[s.Address] = true
-		out, err := h.output(ctx, `cd "$1"; ./sheepctl get --raw /livez --kubeconfig /dev/null --server "https://$2" --certificate-authority ca.crt \
-	--tls-server-name localhost --token none --request-timeout 5s 2>/dev/null || true`, h.stage, s.Address)
-		switch {
+		switch runs, err := t.oldClusterResponds(ctx, s.Address); {
 		case err != nil:
 			return err
-		case strings.TrimSpace(out) == "ok":
+		case runs:
 			return fmt.Errorf("the old server %s at %s still runs, and is not listed. It would form a second cluster: list it, or stop it with `systemctl disable --now shepherd-server`", s.Name, s.Address)
 		}
 		t.cost("the old server %s at %s is not listed and does not respond. Make sure that it is off and stays off, or there will be two clusters", s.Name, s.Address)
+	}
+	return t.checkSharedAddresses(ctx)
+}
+
+// oldClusterResponds asks from the first server's machine, and trusts only the backup's CA.
+func (t *restore) oldClusterResponds(ctx context.Context, address string) (bool, error) {
+	h := t.first().host
+	out, err := h.output(ctx, `cd "$1"; ./sheepctl get --raw /livez --kubeconfig /dev/null --server "https://$2" --certificate-authority ca.crt \
+	--tls-server-name localhost --token none --request-timeout 5s 2>/dev/null || true`, h.stage, address)
+	return strings.TrimSpace(out) == "ok", err
+}
+
+// checkSharedAddresses finds an original whose servers are out of reach, but not its api-address or
+// VIP. The copy's kubeconfigs would lead there, and the original would accept them.
+func (t *restore) checkSharedAddresses(ctx context.Context) error {
+	if len(t.services((*service).serves)) > 0 {
+		return nil
+	}
+	first := t.first()
+	settings := merged(first.kept, first.host.wanted[layout.Server])
+	for _, key := range []string{"api-address", vipKey} {
+		name, port, err := input.HostPort(settings.Get(key))
+		if err != nil || name == "" { // the machine's check explains a bad one
+			continue
+		}
+		address := net.JoinHostPort(name, cmp.Or(port, "9876"))
+		runs, err := t.oldClusterResponds(ctx, address)
+		if err != nil {
+			return err
+		}
+		if runs || askReady(ctx, address, t.backup.CA.CertPEM()) == nil {
+			return fmt.Errorf("the old cluster still responds at its %s %s: stop its servers. For a test copy, give --set %[1]s=", key, address)
+		}
 	}
 	return nil
 }
@@ -220,13 +270,13 @@ func (t *restore) planSettings(context.Context) error {
 
 // planNodes compares the backup's nodes with the listed machines.
 func (t *restore) planNodes(ctx context.Context) error {
-	nodes, volumes, err := t.nodesInBackup()
+	nodes, err := inBackup[corev1.Node](t.backup, "nodes", "")
 	if err != nil {
 		return err
 	}
 	var absent []string
 	for _, node := range nodes {
-		if len(t.services(func(s *service) bool {
+		if t.x.heirs[node.Name] == nil && len(t.services(func(s *service) bool {
 			return s.role == layout.Agent && (listed(s) || s.member()) && s.name() == node.Name
 		})) == 0 {
 			absent = append(absent, node.Name)
@@ -242,9 +292,6 @@ func (t *restore) planNodes(ctx context.Context) error {
 		}
 		if refused {
 			t.released = append(t.released, s.name())
-		}
-		if local := claimsOn(s.name(), volumes); len(local) > 0 && !s.member() {
-			t.cost("%s takes the place of node %s. A backup holds no volume data, so these start empty unless %s/local-volumes has them: %s", s.host.label, s.name(), s.dataDir(), some(local))
 		}
 	}
 	return nil

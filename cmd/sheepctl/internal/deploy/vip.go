@@ -53,10 +53,14 @@ func planVIPChange(s *service) (c *change, err error) {
 	return c, err
 }
 
-// ownContext keeps a server's sheepctl from waiting for a VIP that has no owner yet.
+// ownContext keeps a server's sheepctl from waiting for a shared address that leads nowhere yet. In a
+// restore, that address may lead to the original cluster, so there is no failover either.
 func (s *service) ownContext() []string {
-	if !vipOf(s.settings).IsValid() {
+	if !vipOf(s.settings).IsValid() && s.settings.Get("api-address") == "" {
 		return nil
+	}
+	if s.host.run.restoring && s.joined.Address != "" {
+		return []string{"--context", s.name(), "--server=https://" + s.joined.Address}
 	}
 	return []string{"--context", s.name()}
 }

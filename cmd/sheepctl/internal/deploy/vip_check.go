@@ -101,7 +101,7 @@ func sitesVIP(ip netip.Addr, services []corev1.Service) (current netip.Addr, err
 // hasFloatingIP reports whether a program moves the VIP, which then needs neither a subnet nor ARP.
 func (r *run) hasFloatingIP() bool {
 	return slices.ContainsFunc(r.hosts, func(h *host) bool {
-		return merged(h.services[layout.Agent].settings, h.wanted[layout.Agent]).Get("floating-ip-program") != ""
+		return merged(h.services[layout.Agent].settings, h.services[layout.Agent].kept, h.wanted[layout.Agent]).Get("floating-ip-program") != ""
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
 const (
@@ -41,6 +42,8 @@ type Removal struct {
 	// Successor is the machine that replaces it, as the administrator wrote it.
 	Successor string `json:"successor,omitempty"`
 	Finished  bool   `json:"finished,omitempty"`
+	// Role is what the successor's node gets. It is nil in the records of earlier releases.
+	Role *succession.Role `json:"role,omitempty"`
 }
 
 // ServerRemoval is the record of a server that has been removed through the API.
@@ -59,7 +62,7 @@ func (r Removal) Command() string {
 
 // ConfigMap is the stored form. A server's name need not be valid in its name, so that is a hash.
 func (r Removal) ConfigMap() *corev1.ConfigMap {
-	text, _ := json.Marshal(r) // strings and booleans cannot fail
+	text, _ := json.Marshal(r) // plain data cannot fail
 	return &corev1.ConfigMap{
 		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "ConfigMap"},
 		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: fmt.Sprintf("removed-machine-%.6x", sha256.Sum256([]byte(r.Name))),

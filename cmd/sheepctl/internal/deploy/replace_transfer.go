@@ -1,0 +1,221 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/dustin/go-humanize"
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
+)
+
+// inheritSettings reads the old machine, or else the cluster's description.
+func (p *replacement) inheritSettings(ctx context.Context, s *service) error {
+	name := map[layout.Role]string{layout.Server: p.Removal.Name, layout.Agent: p.Node}[s.role]
+	var old layout.Settings
+	if m := p.described.Find(s.role, name); m != nil && !m.Services[s.role].Unread {
+		old = merged(m.Services[s.role].Settings)
+	}
+	if p.host != nil && p.host.services[s.role].hasData() {
+		old = merged(p.host.services[s.role].settings)
+	}
+	if old == nil && !p.hasFile() {
+		p.say("note: the settings of the old %s are unknown, so %s gets only the cluster-wide ones. Give others with --set or in a cluster file", s.role, p.next.label)
+	}
+	return p.inherit(ctx, s, p.Removal.Name, old, slices.Contains(p.Addresses, p.next.address))
+}
+
+// source is the old agent, if its volumes can be read and must be copied.
+func (p *replacement) source() *service {
+	if p.host == nil || p.host == p.next || !p.host.services[layout.Agent].member() {
+		return nil
+	}
+	return p.host.services[layout.Agent]
+}
+
+// announce says what the successor takes over, and what it cannot.
+func (p *replacement) announce(ctx context.Context) error {
+	addresses := map[string]string{}
+	if p.member != nil {
+		addresses[hostOf(p.member.Address)] = p.Removal.Name
+	}
+	if p.Node != "" {
+		p.x.heirs[p.Node] = p.next.services[layout.Agent]
+	}
+	if p.node != nil {
+		for _, address := range addressesOf(p.node) {
+			addresses[address] = p.Removal.Name
+		}
+		if err := steps(ctx, p.announceNode, p.announceVolumes, p.announceImages); err != nil {
+			return err
+		}
+	}
+	sites, errSites := p.x.sites(ctx)
+	services, errServices := p.serviceList(ctx)
+	if err := errors.Join(errSites, errServices); err != nil {
+		return err
+	}
+	return p.x.announceAddresses(ctx, addresses, sites, services, p.first().settings.Get("api-address"))
+}
+
+// announceNode puts the node's role into the record of the removal, which outlives the Node.
+func (p *replacement) announceNode(ctx context.Context) error {
+	drivers, errDrivers := listOf[storagev1.CSINode](ctx, p.first(), "/apis/storage.k8s.io/v1/csinodes")
+	pods, errPods := listOf[corev1.Pod](ctx, p.first(), "/api/v1/pods")
+	workloads, errWorkloads := p.x.workloads(ctx)
+	if err := errors.Join(errDrivers, errPods, errWorkloads); err != nil {
+		return err
+	}
+	p.Role = new(succession.RoleOf(p.node, drivers))
+	p.x.announceRole(p.Node, *p.Role)
+	p.x.announcePins(workloads)
+	moving := map[string]bool{}
+	controller := func(pod *corev1.Pod) string {
+		if owner := metav1.GetControllerOf(pod); owner != nil {
+			return string(owner.UID)
+		}
+		return ""
+	}
+	for i := range pods {
+		if uid := controller(&pods[i]); uid != "" && pods[i].Spec.NodeName == p.Node {
+			moving[uid] = true
+		}
+	}
+	p.before = slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return !moving[controller(&pod)] })
+	return nil
+}
+
+func (p *replacement) announceVolumes(ctx context.Context) error {
+	volumes, err := p.x.volumes(ctx)
+	volumes = slices.DeleteFunc(volumes, func(v localVolume) bool { return resource.NodeOfVolume(v.PersistentVolume) != p.Node })
+	if err != nil || len(volumes) == 0 {
+		return err
+	}
+	var names []string
+	if err := p.x.move(ctx, volumes[0], "dry-run."+p.Node, "--dry-run=server"); isImmutable(err) {
+		for _, v := range volumes {
+			names = append(names, v.String())
+		}
+		if p.volumesStay = true; p.host != p.next {
+			p.cost("the servers' release cannot move volumes, so these stay behind on %s: %s. Their pods stay Pending, or start empty if the new node has the same name. To move them, run `sheepctl cluster upgrade` first", p.Node, some(names))
+		}
+		return nil
+	} else if err != nil {
+		return err
+	}
+	from, total := p.source(), int64(0)
+	var unreadable []localVolume
+	for _, v := range volumes {
+		size := int64(-1)
+		if from != nil {
+			if size, err = from.measure(ctx, v); err != nil {
+				return err
+			}
+		}
+		if size < 0 {
+			unreadable = append(unreadable, v)
+		} else {
+			names, total = append(names, v.String()), total+size
+		}
+	}
+	if len(names) > 0 {
+		if err := checkCopy(ctx, from, p.x.heirs[p.Node], total); err != nil {
+			return err
+		}
+		p.cost("the pods of these volumes are down while %s is copied to %s through this machine: %s", humanize.IBytes(uint64(total)), p.next.label, some(names))
+	}
+	if len(unreadable) == 0 {
+		return nil
+	}
+	if from != nil {
+		p.cost("%s lacks %d of its volumes in %s. If a disk is not mounted there, mount it first", p.host.label, len(unreadable), from.volumeDir())
+	}
+	backups, unknown := p.x.catalog(ctx)
+	return p.x.announceFills(ctx, unreadable, backups, unknown)
+}
+
+// giveRole follows the successor's join.
+func (p *replacement) giveRole(ctx context.Context) error {
+	if p.Role == nil {
+		return nil
+	}
+	if err := p.x.giveRole(ctx, p.Node, *p.Role); err != nil {
+		return err
+	}
+	return steps(ctx, p.copyImages, p.x.repin)
+}
+
+// copyVolumes stops the agent and all its pods, so that nothing writes. Each volume moves as soon as
+// its copy is proved. The originals stay.
+func (p *replacement) copyVolumes(ctx context.Context) error {
+	from := p.source()
+	if from == nil || p.node == nil || p.volumesStay {
+		return nil
+	}
+	if err := p.drain(ctx); err != nil {
+		return err
+	}
+	p.drains = false
+	volumes, err := p.x.volumes(ctx) // no more are made on a cordoned node
+	volumes = slices.DeleteFunc(volumes, func(v localVolume) bool { return resource.NodeOfVolume(v.PersistentVolume) != p.Node })
+	if err != nil || len(volumes) == 0 {
+		return err
+	}
+	if err := from.stop(ctx); err != nil {
+		return err
+	}
+	for _, v := range volumes {
+		size, err := from.measure(ctx, v)
+		if err == nil && size < 0 {
+			continue
+		}
+		if err == nil {
+			err = copyVolume(ctx, from, v, size)
+		}
+		if err == nil {
+			err = p.x.move(ctx, v, v.heir.name())
+		}
+		if err != nil {
+			return fmt.Errorf("move %s: %w\nIts data is unchanged in %s:%s/%s, and its pods wait", v, err, p.host.label, from.volumeDir(), v.Name)
+		}
+		p.say("%s has moved to node %s. Delete its old data when you no longer want it: %s:%s/%s", v, v.heir.name(), p.host.label, from.volumeDir(), v.Name)
+	}
+	return nil
+}
+
+// moveVolumes moves those that were not copied.
+func (p *replacement) moveVolumes(ctx context.Context) error {
+	return p.x.moveVolumes(ctx, everyVolume)
+}
+
+// fillVolumes fails if a volume that has a backup does not get it.
+func (p *replacement) fillVolumes(ctx context.Context) error {
+	if err := p.x.fillVolumes(ctx); err != nil {
+		return err
+	}
+	if err := p.x.prove(ctx, "the volumes", p.Timeout, p.x.checkVolumes); err != nil {
+		return err
+	}
+	return listMissing(p.next.label+" has joined, but this is missing:", p.x.missing)
+}
+
+// proveWorkloads waits for the pods that have left the old node.
+func (p *replacement) proveWorkloads(ctx context.Context) error {
+	err := p.x.prove(ctx, "the workloads", p.Timeout, func(ctx context.Context) ([]result, error) {
+		return p.x.checkWorkloads(ctx, p.before, func(pod *corev1.Pod) bool {
+			stale := slices.ContainsFunc(p.before, func(old corev1.Pod) bool { return old.UID == pod.UID && sameContainers(&old, pod) })
+			return pod.Spec.NodeName != p.Node || !stale
+		})
+	})
+	for _, text := range p.x.lost {
+		p.say("warning: %s", text)
+	}
+	return errors.Join(err, listMissing("the machine is replaced, but these have not come back; see `sheepctl doctor`:", p.x.missing))
+}

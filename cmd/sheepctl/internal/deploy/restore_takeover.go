@@ -1,0 +1,228 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
+)
+
+// holdVolumes precedes the agents' start.
+func (t *restore) holdVolumes(ctx context.Context) error {
+	return t.x.moveVolumes(ctx, func(v localVolume) bool { return v.heir.name() == v.old })
+}
+
+// takeOver runs once all listed machines have joined. The pods of a lost node are bound to it until
+// the last step, so none starts before its node has its labels, images and volumes.
+func (t *restore) takeOver(ctx context.Context) error {
+	nodes, err := t.nodeList(ctx)
+	if err != nil {
+		return err
+	}
+	epoch, err := pending.Epoch(nodes)
+	if err != nil {
+		return err
+	}
+	if epoch <= t.backup.Header.Epoch {
+		return fmt.Errorf("the requests of %s reach a cluster that was not restored: check its setting advertise", t.first().host.label)
+	}
+	if t.Confirm {
+		if err := t.first().run(ctx, "cluster", "confirm-restore"); err != nil {
+			return err
+		}
+		t.say("the restore is confirmed")
+	}
+	t.confirmed = t.Confirm || slices.ContainsFunc(nodes.Items, func(n corev1.Node) bool {
+		return n.Annotations[wire.AnnotationRestoreEpoch] == strconv.FormatUint(epoch, 10)
+	})
+	var dead []*corev1.Node
+	for _, old := range slices.Sorted(maps.Keys(t.x.heirs)) {
+		i := slices.IndexFunc(nodes.Items, func(n corev1.Node) bool { return n.Name == old })
+		if i < 0 || t.x.heirs[old].name() == old {
+			continue
+		}
+		if t.responds(ctx, old) {
+			t.say("warning: node %s has returned, so it keeps its part", old)
+			delete(t.x.heirs, old)
+			continue
+		}
+		dead = append(dead, &nodes.Items[i])
+		if t.succeeds(old) {
+			if err := t.x.giveRole(ctx, old, succession.RoleOf(&nodes.Items[i], t.saved.drivers)); err != nil {
+				return err
+			}
+		}
+	}
+	if err := t.allowVIPs(ctx, epoch); err != nil || len(t.x.heirs) == 0 {
+		return err
+	}
+	if err := t.x.moveVolumes(ctx, everyVolume); err != nil {
+		return err
+	}
+	if err := steps(ctx, t.x.fillVolumes, t.x.restoreImages, t.x.repin); err != nil {
+		return err
+	}
+	for _, node := range dead {
+		if err := t.removeNode(ctx, node); err != nil {
+			return err
+		}
+	}
+	return t.replacePods(ctx)
+}
+
+func (t *restore) responds(ctx context.Context, node string) bool {
+	return t.first().get(ctx, "/api/v1/nodes/"+node+"/proxy/healthz", nil) == nil
+}
+
+func (t *restore) allowVIPs(ctx context.Context, epoch uint64) error {
+	if !t.decided.MayOwnVIPs {
+		return nil
+	}
+	args := []string{"annotate", "node", "--overwrite"}
+	for _, s := range t.services(func(s *service) bool { return s.role == layout.Agent && listed(s) }) {
+		args = append(args, s.name())
+	}
+	return t.first().run(ctx, append(args, fmt.Sprint(handover.MayOwnVIPs, "=", epoch))...)
+}
+
+// removeNode keeps a node whose CSI volumes cannot be detached yet: only its Node can release them.
+func (t *restore) removeNode(ctx context.Context, node *corev1.Node) error {
+	m := &removal{up: t.up, Removal: pending.Removal{Node: node.Name}, node: node}
+	held, err := m.heldVolumes(ctx)
+	switch {
+	case err != nil:
+		return err
+	case len(held) > 0 && !t.confirmed:
+		t.x.missing = append(t.x.missing, fmt.Sprintf("node %s stays, because its CSI volumes cannot move before the restore is confirmed: %s", node.Name, some(held)))
+		t.kept = append(t.kept, node.Name)
+		return t.first().run(ctx, "cordon", node.Name)
+	case len(held) > 0:
+		return steps(ctx, m.releaseVolumes, m.deleteNode)
+	}
+	return m.deleteNode(ctx)
+}
+
+// replacePods does not wait for the cluster to notice that the pods have no node.
+func (t *restore) replacePods(ctx context.Context) error {
+	first, gone := t.first(), t.x.successors()
+	maps.DeleteFunc(gone, func(old, next string) bool { return old == next || slices.Contains(t.kept, old) })
+	for _, old := range slices.Sorted(maps.Keys(gone)) {
+		if err := first.run(ctx, "delete", "pods", "--all-namespaces", "--field-selector=spec.nodeName="+old, "--force", "--grace-period=0", "--wait=false", "--ignore-not-found"); err != nil {
+			return err
+		}
+	}
+	pods, err := listOf[corev1.Pod](ctx, first, "/api/v1/pods")
+	if err != nil {
+		return err
+	}
+	for i := range t.saved.pods {
+		old := &t.saved.pods[i]
+		pod := succession.Recreated(old, gone)
+		if pod == nil || gone[old.Spec.NodeName] == "" || slices.ContainsFunc(pods, func(p corev1.Pod) bool { return p.Namespace == old.Namespace && p.Name == old.Name }) {
+			continue
+		}
+		if err := first.send(ctx, pod, putArgs("/api/v1/namespaces/"+pod.Namespace+"/pods", pod)...); err != nil {
+			t.x.missing = append(t.x.missing, fmt.Sprintf("pod %s/%s cannot be created again: %v", pod.Namespace, pod.Name, err))
+		}
+	}
+	return ctx.Err()
+}
+
+// prove waits for what the backup's cluster had, and returns what is missing.
+func (t *restore) prove(ctx context.Context) error {
+	x, long, short := t.x, t.Timeout, min(t.Timeout, vipTimeout)
+	if !slices.ContainsFunc(t.hosts, func(h *host) bool { return listed(h.services[layout.Agent]) }) {
+		long = short // only workers that return by themselves can run pods
+	}
+	err := errors.Join(
+		x.prove(ctx, "the volumes", t.Timeout, x.checkVolumes),
+		x.prove(ctx, "the workloads", long, func(ctx context.Context) ([]result, error) {
+			return x.checkWorkloads(ctx, t.saved.pods, t.believer(ctx))
+		}),
+		x.prove(ctx, "the VIPs", short, t.checkVIPs),
+		x.prove(ctx, "the sites", short, func(ctx context.Context) ([]result, error) { return x.checkSites(ctx, t.saved.sites) }),
+	)
+	if err != nil {
+		return err
+	}
+	return listMissing("the servers are restored, but this is missing:", slices.Concat(x.lost, x.missing))
+}
+
+// believer tells the pods whose status is current from those that only the backup calls ready.
+func (t *restore) believer(ctx context.Context) func(*corev1.Pod) bool {
+	responds := map[string]bool{}
+	for _, s := range t.services(func(s *service) bool { return s.role == layout.Agent && listed(s) }) {
+		responds[s.name()] = true
+	}
+	return func(pod *corev1.Pod) bool {
+		node := pod.Spec.NodeName
+		if t.x.heirs[node] != nil && slices.ContainsFunc(t.saved.pods, func(old corev1.Pod) bool { return old.UID == pod.UID && sameContainers(&old, pod) }) {
+			return false
+		}
+		if _, asked := responds[node]; !asked {
+			responds[node] = t.responds(ctx, node)
+		}
+		return responds[node]
+	}
+}
+
+// sameContainers reports whether no container has started between two copies of a pod.
+func sameContainers(a, b *corev1.Pod) bool {
+	starts := func(p *corev1.Pod) (times []int64) {
+		for _, s := range p.Status.ContainerStatuses {
+			if s.State.Running != nil {
+				times = append(times, s.State.Running.StartedAt.Unix())
+			}
+		}
+		return times
+	}
+	return reflect.DeepEqual(starts(a), starts(b))
+}
+
+// checkVIPs wants a living owner for each VIP that had one, and the API at the cluster's.
+func (t *restore) checkVIPs(ctx context.Context) (results []result, err error) {
+	if !slices.ContainsFunc(t.saved.services, func(s corev1.Service) bool { return s.Annotations[wire.AnnotationVIPOwner] != "" }) && !vipOf(t.first().settings).IsValid() {
+		return nil, nil
+	}
+	services, err := t.serviceList(ctx)
+	if err != nil {
+		return nil, err
+	}
+	hint := ""
+	if !t.confirmed && !t.decided.MayOwnVIPs {
+		hint = ". New nodes own no VIP until the restore is confirmed"
+	}
+	for i := range services {
+		s := &services[i]
+		had := slices.ContainsFunc(t.saved.services, func(old corev1.Service) bool {
+			return old.UID == s.UID && old.Annotations[wire.AnnotationVIPOwner] != ""
+		})
+		if !had || s == ingressService(services) { // the sites and the API show whether that one works
+			continue
+		}
+		subject, owner := "the VIP of the Service "+s.Namespace+"/"+s.Name, s.Annotations[wire.AnnotationVIPOwner]
+		if owner != "" && t.responds(ctx, owner) {
+			results = append(results, newResult(subject, proved, "is on node %s", owner))
+		} else {
+			results = append(results, newResult(subject, awaited, "has no owner%s", hint))
+		}
+	}
+	if ip := vipOf(t.first().settings); ip.IsValid() && !t.vipWorks {
+		err := t.verifyVIP(ctx, ip) // which prints the evidence
+		if t.vipWorks = err == nil; err != nil {
+			results = append(results, newResult("the API", awaited, "does not respond at the VIP %s: %v%s", ip, err, hint))
+		}
+	}
+	return results, nil
+}

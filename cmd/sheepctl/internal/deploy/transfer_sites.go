@@ -1,0 +1,196 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"github.com/shepherd-project/shepherd/api/input"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/site"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
+)
+
+func (x *transfer) sites(ctx context.Context) ([]site.Site, error) {
+	ingresses, err := listOf[networkingv1.Ingress](ctx, x.first(), "/apis/networking.k8s.io/v1/ingresses")
+	if err != nil {
+		return nil, err
+	}
+	prefix := "/apis/" + gatewayv1.GroupVersion.String()
+	routes, err := listOf[gatewayv1.HTTPRoute](ctx, x.first(), prefix+"/httproutes")
+	var gateways []gatewayv1.Gateway
+	if len(routes) > 0 {
+		gateways, err = listOf[gatewayv1.Gateway](ctx, x.first(), prefix+"/gateways")
+	}
+	if isAbsent(err) { // the Gateway API is not installed
+		err = nil
+	}
+	return site.Find(ingresses, routes, gateways), err
+}
+
+func hostOfURL(text string) string {
+	u, err := url.Parse(text)
+	if err != nil {
+		return ""
+	}
+	return u.Hostname()
+}
+
+// lookUp is empty for a name that this machine cannot resolve.
+func lookUp(ctx context.Context, name string) []string {
+	ctx, cancel := context.WithTimeout(ctx, site.Timeout)
+	defer cancel()
+	addresses, _ := net.DefaultResolver.LookupHost(ctx, name)
+	return addresses
+}
+
+func addressesOf(node *corev1.Node) (addresses []string) {
+	for _, a := range wire.AddressesOf(node) {
+		if a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeExternalIP {
+			addresses = append(addresses, a.Address)
+		}
+	}
+	return addresses
+}
+
+// announceAddresses names what leads to an address that the cluster gives up. Only a VIP can move.
+// old has the machine of each such address.
+func (x *transfer) announceAddresses(ctx context.Context, old map[string]string, sites []site.Site, services []corev1.Service, apiAddress string) error {
+	for _, s := range x.services(listed) {
+		external, _ := input.List(merged(s.kept, s.host.wanted[layout.Agent]).Get(succession.ExternalIP)) // the machine's check explains a bad one
+		for _, address := range append(external, s.host.address) {
+			delete(old, address)
+		}
+	}
+	if len(old) == 0 {
+		return nil
+	}
+	published := map[string][]string{}
+	for _, s := range sites {
+		published[hostOfURL(s.URL)] = s.Addresses
+	}
+	if name, _, err := input.HostPort(apiAddress); err == nil {
+		published[name] = published[name]
+	}
+	delete(published, "")
+	var mu sync.Mutex
+	isOld := func(address string) bool { return old[address] != "" }
+	for _, s := range services {
+		if i := slices.IndexFunc(s.Spec.ExternalIPs, isOld); i >= 0 {
+			x.cost("the Service %s/%s has the external IP %s, which stays with %s: give it another", s.Namespace, s.Name, s.Spec.ExternalIPs[i], old[s.Spec.ExternalIPs[i]])
+		}
+	}
+	return each(slices.Sorted(maps.Keys(published)), func(name string) error {
+		resolved := lookUp(ctx, name)
+		mu.Lock()
+		defer mu.Unlock()
+		const remedy = "Point it at a VIP (`sheepctl cluster up --vip`) or at another machine"
+		if i := slices.IndexFunc(resolved, isOld); i >= 0 {
+			x.cost("%s leads to %s, which is the address of %s and cannot be handed over. %s, or it stops working", name, resolved[i], old[resolved[i]], remedy)
+		} else if i := slices.IndexFunc(published[name], isOld); i >= 0 && len(resolved) == 0 {
+			x.say("warning: %s may lead to %s, which is the address of %s and cannot be handed over. %s", name, published[name][i], old[published[name][i]], remedy)
+		}
+		return ctx.Err()
+	})
+}
+
+// checkSites requests the sites that had an address before.
+func (x *transfer) checkSites(ctx context.Context, before []site.Site) ([]result, error) {
+	if len(before) == 0 {
+		return nil, nil
+	}
+	sites, err := x.sites(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var results []result
+	var mu sync.Mutex
+	err = each(sites, func(s site.Site) error {
+		if s.URL != "" && slices.ContainsFunc(before, func(old site.Site) bool { return old.Source == s.Source && len(old.Addresses) > 0 }) {
+			r := x.visit(ctx, s)
+			mu.Lock()
+			defer mu.Unlock()
+			results = append(results, r)
+		}
+		return ctx.Err()
+	})
+	slices.SortFunc(results, func(a, b result) int { return strings.Compare(a.subject, b.subject) })
+	return results, err
+}
+
+type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// visit asks the cluster's own address first, because the name may still lead to another cluster.
+func (x *transfer) visit(ctx context.Context, s site.Site) result {
+	subject, name := "site "+s.URL, hostOfURL(s.URL)
+	if len(s.Addresses) == 0 {
+		return newResult(subject, awaited, "has no address; the events of the %s say why", s.Source)
+	}
+	own := s.Addresses[0]
+	getVia := func(dial dialFunc) error {
+		return site.NewVisitorVia(s.URL, func(ctx context.Context, network, address string) (net.Conn, error) {
+			_, port, _ := net.SplitHostPort(address) // it comes from a URL
+			return dial(ctx, network, net.JoinHostPort(own, port))
+		}).Get(ctx)
+	}
+	at, err := own, getVia(new(net.Dialer).DialContext)
+	if err != nil && x.isOutside(ctx) {
+		at, err = own+" to "+x.first().host.label, getVia(x.first().host.dial)
+	}
+	if err != nil {
+		return newResult(subject, awaited, "does not work at %s: %v", own, err)
+	}
+	resolved := lookUp(ctx, name)
+	if len(resolved) == 0 {
+		return newResult(subject, proved, "responds at %s. This machine cannot resolve its name: check that it leads there", at)
+	}
+	if !slices.ContainsFunc(resolved, func(a string) bool { return !slices.Contains(s.Addresses, a) }) {
+		return newResult(subject, proved, "responds at %s", at)
+	}
+	if err := site.NewVisitor(s.URL).Get(ctx); err != nil {
+		return newResult(subject, failed, "responds at %s, but not under its name, which leads to %s (%v). Point it at %s in DNS", at, some(resolved), err, some(s.Addresses))
+	}
+	return newResult(subject, proved, "responds at %s. Its name leads to %s, which responds too: check that this forwards to the cluster", at, some(resolved))
+}
+
+// isOutside reports whether this machine is outside the cluster's network.
+func (x *transfer) isOutside(ctx context.Context) bool {
+	conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", x.first().joined.Address)
+	return err != nil || conn.Close() != nil
+}
+
+// dial connects from the machine, as a jump host does.
+func (h *host) dial(ctx context.Context, _, address string) (net.Conn, error) {
+	near, far := net.Pipe()
+	cmd := h.ssh(context.WithoutCancel(ctx), []string{"-W", address})
+	cmd.Stdout = far
+	stdin, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("connect through %s: %w", h.label, err), near.Close())
+	}
+	go func() { // ends when either side is closed; the request reports any failure
+		_, _ = io.Copy(stdin, far)
+		_ = cmd.Process.Kill()
+	}()
+	go func() {
+		_ = cmd.Wait()
+		_ = far.Close()
+	}()
+	return near, nil
+}

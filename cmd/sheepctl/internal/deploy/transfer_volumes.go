@@ -1,0 +1,261 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+)
+
+// A volume keeps its name and its claim. It is moved to the new node with handover.MovedFrom, so its pods
+// wait there until the directory appears. Whoever fills it creates that directory last, by a rename.
+
+// localVolume is a volume of the local class that belongs to an old node, or has moved from one.
+type localVolume struct {
+	*corev1.PersistentVolume
+	old   string // the node
+	heir  *service
+	claim string // "namespace/name", or "" if it has none
+}
+
+func (v localVolume) String() string {
+	if v.claim == "" {
+		return "volume " + v.Name
+	}
+	return "claim " + v.claim
+}
+
+func (s *service) volumeDir() string { return s.dataDir() + "/local-volumes" }
+
+// pickVolumes leaves out ephemeral volumes, which end with their pods.
+func (x *transfer) pickVolumes(volumes []corev1.PersistentVolume, claims []corev1.PersistentVolumeClaim) (picked []localVolume) {
+	for i := range volumes {
+		v := localVolume{PersistentVolume: &volumes[i], old: resource.NodeOfVolume(&volumes[i])}
+		if from := v.Annotations[handover.MovedFrom]; x.heirs[v.old] == nil && x.heirs[from] != nil && x.heirs[from].name() == v.old {
+			v.old = from
+		}
+		if v.heir = x.heirs[v.old]; v.heir == nil || !resource.IsLocalData(v.PersistentVolume) {
+			continue
+		}
+		at := slices.IndexFunc(claims, func(c corev1.PersistentVolumeClaim) bool {
+			return v.Spec.ClaimRef != nil && c.UID == v.Spec.ClaimRef.UID
+		})
+		if at >= 0 {
+			if owner := metav1.GetControllerOf(&claims[at]); owner != nil && owner.Kind == "Pod" {
+				continue
+			}
+			v.claim = claims[at].Namespace + "/" + claims[at].Name
+		} else if v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {
+			continue
+		}
+		picked = append(picked, v)
+	}
+	return picked
+}
+
+func (x *transfer) volumes(ctx context.Context) ([]localVolume, error) {
+	if len(x.heirs) == 0 {
+		return nil, nil
+	}
+	volumes, err := listOf[corev1.PersistentVolume](ctx, x.first(), "/api/v1/persistentvolumes")
+	if err != nil || len(volumes) == 0 {
+		return nil, err
+	}
+	claims, err := listOf[corev1.PersistentVolumeClaim](ctx, x.first(), "/api/v1/persistentvolumeclaims")
+	return x.pickVolumes(volumes, claims), err
+}
+
+// arrived returns the names of the volumes whose directories are on their new machines.
+func arrived(ctx context.Context, volumes []localVolume) (map[string]bool, error) {
+	present, listings := map[string]bool{}, map[*service][]string{}
+	for _, v := range volumes {
+		if _, asked := listings[v.heir]; !asked {
+			out, err := v.heir.host.output(ctx, `if [ -d "$1" ]; then ls -- "$1"; fi`, v.heir.volumeDir())
+			if err != nil {
+				return nil, err
+			}
+			listings[v.heir] = strings.Split(out, "\n")
+		}
+		present[v.Name] = slices.Contains(listings[v.heir], v.Name)
+	}
+	return present, nil
+}
+
+// announceFills says where the data of volumes comes from whose machines are lost. unknown is why the
+// backups could not be listed.
+func (x *transfer) announceFills(ctx context.Context, volumes []localVolume, backups []volumebackup.Backup, unknown error) error {
+	present, err := arrived(ctx, volumes)
+	if err != nil {
+		return err
+	}
+	newest := volumebackup.Newest(backups)
+	var lacking []string
+	for _, v := range volumes {
+		switch b, saved := newest[v.claim]; {
+		case present[v.Name]:
+			v.heir.host.say("has the data of %s already", v)
+		case saved:
+			x.cost("%s will get the data of its backup (%s) on %s; later changes are lost", v, describeBackup(b), v.heir.host.label)
+		default:
+			lacking = append(lacking, v.String())
+		}
+	}
+	const consequence = "Their pods will wait, and not start on empty volumes"
+	switch {
+	case len(lacking) > 0 && unknown != nil:
+		x.cost("the volume backups cannot be listed now (%v), so these may have none: %s. %s", unknown, strings.Join(lacking, ", "), consequence)
+	case len(lacking) > 0:
+		x.cost("these have no backup, so their data is lost with their machines: %s. %s", strings.Join(lacking, ", "), consequence)
+	}
+	return nil
+}
+
+func describeBackup(b volumebackup.Backup) string {
+	return fmt.Sprintf("%s of %s, %s old", humanize.IBytes(uint64(b.Bytes)), b.Time.UTC().Format(time.RFC3339), duration.HumanDuration(max(0, time.Since(b.Time))))
+}
+
+// catalog is empty for a release without volume backups.
+func (x *transfer) catalog(ctx context.Context) (backups []volumebackup.Backup, err error) {
+	err = x.first().get(ctx, volumebackup.PathCatalog, &backups)
+	if isAbsent(err) {
+		return nil, nil
+	}
+	return backups, err
+}
+
+// move pins a volume to a node. With extra flags it can be a dry run.
+func (x *transfer) move(ctx context.Context, v localVolume, node string, flags ...string) error {
+	return x.first().patch(ctx, map[string]any{
+		"metadata": map[string]any{"uid": v.UID, "annotations": map[string]string{handover.MovedFrom: v.old}},
+		"spec":     map[string]any{"nodeAffinity": resource.OnNode(node)},
+	}, append([]string{"persistentvolume", v.Name}, flags...)...)
+}
+
+// isImmutable reports whether a move failed because the servers are of an earlier release.
+func isImmutable(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "field is immutable")
+}
+
+// moveVolumes must precede the start of an agent that takes an old node's name. Otherwise that would
+// create the missing directories.
+func (x *transfer) moveVolumes(ctx context.Context, which func(localVolume) bool) error {
+	volumes, err := x.volumes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, v := range volumes {
+		if !which(v) || resource.NodeOfVolume(v.PersistentVolume) == v.heir.name() && v.Annotations[handover.MovedFrom] == v.old {
+			continue
+		}
+		if err := x.move(ctx, v, v.heir.name()); err != nil && !isImmutable(err) { // checkVolumes reports those
+			return fmt.Errorf("move %s to node %s: %w", v, v.heir.name(), err)
+		}
+	}
+	return nil
+}
+
+func everyVolume(localVolume) bool { return true }
+
+// fillVolumes lets the new nodes fill the volumes that they lack from the newest backups.
+func (x *transfer) fillVolumes(ctx context.Context) error {
+	volumes, err := x.volumes(ctx)
+	if err != nil {
+		return err
+	}
+	present, err := arrived(ctx, volumes)
+	volumes = slices.DeleteFunc(volumes, func(v localVolume) bool {
+		return present[v.Name] || resource.NodeOfVolume(v.PersistentVolume) != v.heir.name()
+	})
+	if err != nil || len(volumes) == 0 {
+		return err
+	}
+	var backups []volumebackup.Backup
+	unlisted := x.await(ctx, min(x.Timeout, 15*time.Second), 1, func() (err error) {
+		backups, err = x.catalog(ctx)
+		return err
+	})
+	x.backups = volumebackup.Newest(backups)
+	fills, err := x.fills(ctx)
+	if err != nil {
+		return err
+	}
+	for _, v := range volumes {
+		b, saved := x.backups[v.claim]
+		x.failures[v.Name] = fills[v.Name].Failures
+		if unlisted != nil {
+			x.refused[v.Name] = fmt.Errorf("its backups cannot be listed: %w", unlisted)
+		} else if saved {
+			v.heir.host.say("restoring %s", v)
+			x.refused[v.Name] = x.first().post(ctx, volumebackup.PathRestore, volumebackup.RestoreRequest{Namespace: b.Namespace, Claim: b.Claim, Snapshot: b.Snapshot, InPlace: true})
+		}
+	}
+	return ctx.Err()
+}
+
+// fills are by the name of the volume.
+func (x *transfer) fills(ctx context.Context) (map[string]volumebackup.Restore, error) {
+	var status volumebackup.Status
+	if err := x.first().get(ctx, volumebackup.PathStatus, &status); err != nil && !isAbsent(err) {
+		return nil, err
+	}
+	fills := map[string]volumebackup.Restore{}
+	for _, r := range status.Restores {
+		fills[r.Volume] = r
+	}
+	return fills, nil
+}
+
+// checkVolumes believes only the directory on the new machine.
+func (x *transfer) checkVolumes(ctx context.Context) (results []result, err error) {
+	volumes, err := x.volumes(ctx)
+	if err != nil || len(volumes) == 0 {
+		return nil, err
+	}
+	fills, errFills := x.fills(ctx)
+	present, errPresent := arrived(ctx, volumes)
+	if err := errors.Join(errFills, errPresent); err != nil {
+		return nil, err
+	}
+	for _, v := range volumes {
+		r := x.judgeVolume(v, present[v.Name], fills[v.Name])
+		x.unfilled[v.claim] = r.verdict != proved
+		results = append(results, r)
+	}
+	return results, nil
+}
+
+func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Restore) result {
+	node, subject := v.heir.name(), v.String()
+	_, saved := x.backups[v.claim]
+	switch {
+	case resource.NodeOfVolume(v.PersistentVolume) != node:
+		return newResult(subject, lost, "stays with node %s, because the servers' release cannot move a volume. Its pods stay Pending until you delete the claim", v.old)
+	case present && fill.Volume != "":
+		return newResult(subject, proved, "is restored on node %s: %s", node, describeBackup(fill.Backup))
+	case present:
+		return newResult(subject, proved, "has its directory on node %s", node)
+	case x.refused[v.Name] != nil:
+		return newResult(subject, failed, "is not restored: %v", x.refused[v.Name])
+	case fill.Error != "" && fill.Failures >= x.failures[v.Name]+2:
+		return newResult(subject, failed, "is not restored, and node %s keeps trying: %s", node, fill.Error)
+	case fill.Error != "":
+		return newResult(subject, awaited, "is not restored yet on node %s: %s", node, fill.Error)
+	case saved:
+		r := newResult(subject, awaited, "is being restored on node %s: %s of %s", node, humanize.IBytes(uint64(fill.Progress.Bytes)), humanize.IBytes(uint64(x.backups[v.claim].Bytes)))
+		r.progress = fill.Progress.Bytes
+		return r
+	}
+	return newResult(subject, lost, "has no backup. Put its data into %s:%s/%s, or accept an empty volume with `sheepctl annotate pv %[3]s %s-`",
+		v.heir.host.label, v.heir.volumeDir(), v.Name, handover.MovedFrom)
+}

@@ -1,0 +1,55 @@
+//go:build soak
+
+package lifecycle
+
+import "testing"
+
+// TestRestoreListsWhatIsMissing has a backup without volumes. One new machine has the old one's name.
+func TestRestoreListsWhatIsMissing(t *testing.T) {
+	s := newSite(t, "a", "b", "x")
+	laptop, a, b, x := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["x"]
+	laptop.ok("echo " + a.IP + " api.internal >>/etc/hosts; sheepctl cluster up --servers a --workers a,b --set api-address=api.internal")
+	laptop.runWithVolume(b)
+	laptop.ok("sheepctl backup save plain --no-encryption; rm -r .kube")
+	must(t, a.Unplug())
+	b.ok("systemctl disable --now shepherd-agent; shepherd cleanup; rm -r /var/lib/shepherd/agent /etc/shepherd; mv /var/lib/shepherd/local-volumes saved")
+
+	const restore = "sheepctl cluster restore plain x,b --timeout 3m"
+	laptop.fails(restore, "x: takes the place of a", "removed as lost: a", "leads to "+a.IP, "have no backup", "claim default/data", "--yes", "No machine was changed")
+	laptop.fails(restore+" --yes", "this is missing", "claim default/data has no backup", "statefulset default/db has 0 of 1", "run the same command again")
+	x.ok("grep api-address /etc/shepherd/server.yaml", "api.internal")
+	laptop.await("sheepctl get events | grep 'the data is not on this node'")
+	b.fails("ls /var/lib/shepherd/local-volumes/pvc-*")
+
+	b.ok("mkdir -p /var/lib/shepherd/local-volumes; mv saved/pvc-* /var/lib/shepherd/local-volumes")
+	laptop.ok(restore, "continuing the restore", "claim default/data has its directory on node b", "statefulset default/db has 1 of 1", "1 server(s) and 2 node(s)")
+}
+
+// TestReplaceALostNodeFromItsBackup also keeps the role of a machine that replaces itself.
+func TestReplaceALostNodeFromItsBackup(t *testing.T) {
+	s := newSite(t, "a", "b", "x", "store")
+	laptop, b, x, bucket := s.laptop, s.hosts["b"], s.hosts["x"], s.withBucket()
+	laptop.ok("sheepctl cluster up --servers a --workers b --set max-pods=50; sheepctl label node b rack=7")
+	laptop.runWithVolume(b)
+	laptop.ok("sheepctl backup passphrase backup.pass; sheepctl backup schedule --volumes --to s3://backups/prod" + bucket.flags())
+	s.awaitBackups(1, 1)
+	must(t, b.Unplug())
+	laptop.ok("sheepctl cluster replace b x --yes", "will get the data of its backup", "claim default/data is restored on node x")
+	const check = "sheepctl wait pod/db-0 --for=condition=Ready --timeout=3m; sheepctl get nodes -l rack=7 -o jsonpath='{.items[*].status.capacity.pods}'"
+	laptop.ok(check, "50")
+	laptop.ok("sheepctl cluster replace x x --yes; "+check, "statefulset default/db has 1 of 1", "50")
+	x.ok("cat /var/lib/shepherd/local-volumes/pvc-*/file", "precious")
+}
+
+func TestRestoreWithAnEarlierRelease(t *testing.T) {
+	s := newSite(t, "a", "b")
+	need(t, "candidate")
+	laptop := s.laptop
+	const machines = " --servers a --workers a,b --yes"
+	laptop.ok("sheepctl cluster up" + machines)
+	survivor := laptop.runPod("web", s.hosts["b"])
+	laptop.ok("sheepctl access grant gone; sheepctl backup save plain --no-encryption; sheepctl access revoke gone")
+	laptop.ok("sheepctl cluster restore plain --from /builds/candidate"+machines, "b goes back from", "revoked or replaced since the backup, and their kubeconfigs will work again: gone")
+	laptop.await("[ $(sheepctl get nodes -o wide | grep -c shepherd://9.0.0-rc.1) = 2 ]")
+	survivor()
+}
