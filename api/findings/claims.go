@@ -25,7 +25,7 @@ func (v *verdict) allClaims() {
 	for _, claim := range v.Claims {
 		c := v.checkObject(claimCheck, claimResource, claim.Namespace, claim.Name)
 		switch {
-		case claim.DeletionTimestamp != nil:
+		case claim.DeletionTimestamp != nil, v.isRestoring(claim.Spec.VolumeName):
 		case claim.Status.Phase == corev1.ClaimLost:
 			c.add(Failed, "its volume "+claim.Spec.VolumeName+" no longer exists", "create the PersistentVolume again, or restore the claim from a backup").Effect = "no pod can mount it"
 		case claim.Status.Phase == corev1.ClaimPending && v.age(claim) >= pendingGrace:

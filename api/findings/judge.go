@@ -30,6 +30,7 @@ var checks = []func(*verdict){
 	(*verdict).allAttachments,
 	(*verdict).nodeLoss,
 	(*verdict).importedImages,
+	(*verdict).volumeBackups,
 	(*verdict).allBalancers,
 	(*verdict).allSites,
 	(*verdict).allCertificates,

@@ -12,6 +12,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -29,6 +30,8 @@ type State struct {
 	// Responses are by subject: "server/NAME" or "node/NAME".
 	Responses map[string]*Response
 	Backups   *Backups
+	// VolumeBackups has its error under "volume backups".
+	VolumeBackups *volumebackup.Status
 	// Silent has the time since the last heartbeat of the nodes for which one is overdue.
 	Silent map[string]time.Duration
 	// Probes are by Site.URL.

@@ -32,6 +32,8 @@ type Backup struct {
 	Repository string `json:"repository"`
 	Snapshot   string `json:"snapshot"`
 	Bytes      int64  `json:"bytes"`
+	// Dump says that it holds one file, the output of a pod's dump command, instead of the volume's files.
+	Dump bool `json:"dump,omitempty"`
 	// Group is the same for the GroupSize backups that are of one instant.
 	Group     string `json:"group"`
 	GroupSize int    `json:"groupSize"`

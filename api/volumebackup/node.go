@@ -99,6 +99,8 @@ type Snapshot struct {
 	Volume string `json:"volume"`
 	ID     string `json:"id"`    // 64 hexadecimal digits
 	Bytes  int64  `json:"bytes"` // of its files
+	// Time is its instant, by the node's clock. Servers believe it only within the time of the task.
+	Time time.Time `json:"time,omitzero"`
 	// Dump says that it holds the output of a pod's dump command instead of the volume's files.
 	Dump bool `json:"dump,omitempty"`
 }

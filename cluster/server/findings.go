@@ -25,6 +25,10 @@ func (srv *instance) findingInputs() []func(*findings.State) {
 			s.Maintenance = srv.faults.ActiveWithin(drillAftermath) || srv.operationRuns(s.Now)
 		},
 		func(s *findings.State) { s.FailingTargets = srv.notify.Failing() },
+		func(s *findings.State) {
+			status, err := srv.backupService.VolumeStatus()
+			s.VolumeBackups, s.Missing["volume backups"] = &status, err
+		},
 	}
 }
 

@@ -120,6 +120,9 @@ func (c *clients) restoreVolume(ctx context.Context, streams genericiooptions.IO
 	if err := c.awaitRestore(ctx, streams, core, r); err != nil {
 		return err
 	}
+	if r.Backup.Dump {
+		fmt.Fprintln(streams.ErrOut, "Note: the volume holds only the file dump, the output of the pod's backup command: load it into the application.")
+	}
 	_, err = fmt.Fprintf(streams.Out, "Claim %s/%s has the data of %s/%s from %s.\n", req.Namespace, r.Into, req.Namespace, req.Claim, r.Backup.Time.Format(time.RFC3339))
 	return err
 }

@@ -161,7 +161,7 @@ func (t *task) upload(ctx context.Context, v *staged) error {
 	if err != nil {
 		return err
 	}
-	t.result.Snapshots = append(t.result.Snapshots, volumebackup.Snapshot{Volume: v.Name, ID: snapshot.ID, Bytes: snapshot.Bytes, Dump: v.dump != nil})
+	t.result.Snapshots = append(t.result.Snapshots, volumebackup.Snapshot{Volume: v.Name, ID: snapshot.ID, Bytes: snapshot.Bytes, Time: v.time, Dump: v.dump != nil})
 	return nil
 }
 

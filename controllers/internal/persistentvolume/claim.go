@@ -10,6 +10,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -78,6 +79,9 @@ func (s *pass) findVolume(p *plan.Plan, c *corev1.PersistentVolumeClaim) {
 		switch {
 		case v == nil:
 			why = fmt.Sprintf("volume %q not found", name)
+		case v.Spec.ClaimRef != nil && v.Spec.ClaimRef.Namespace == c.Namespace && v.Spec.ClaimRef.Name == c.Name+volumebackup.RestoringSuffix:
+			p.Add(s.ReportBlocked(c, plan.Event{Source: eventSource, Reason: "Restoring", Message: fmt.Sprintf("waiting for volume %s to be filled from a backup", name)}))
+			return
 		case v.Spec.ClaimRef != nil && !volumeutil.RefersTo(v, c) || s.Taken[name]:
 			why = fmt.Sprintf("volume %q already bound to a different claim.", name)
 		default:

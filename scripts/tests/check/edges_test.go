@@ -79,7 +79,7 @@ var allowed = map[string][]string{
 	"api/admission/builtin":              {"fsm", "api/resource", "api/index", "api/wire"},
 	"api/dashboard":                      {"api/workloads"},
 	"api/workloads":                      {"api/findings"},
-	"api/findings":                       {"api/wire", "api/ingress", "api/lbstatus", "api/nodefeature", "api/resource", "api/routetable", "api/findings/internal/...", "cluster/pki"},
+	"api/findings":                       {"api/wire", "api/ingress", "api/lbstatus", "api/nodefeature", "api/resource", "api/routetable", "api/volumebackup", "api/findings/internal/...", "cluster/pki"},
 	"api/findings/internal/...":          {"api/resource"},
 	"cluster/server/internal/monitor":    {"fsm", "api/findings", "api/resource", "api/wire"},
 	"api/internal/aggregator":            {"fsm", "api/resource", "api/internal/tunnel", "api/internal/discovery"},
@@ -111,7 +111,7 @@ var allowed = map[string][]string{
 	"api/rbac":                           {"fsm", "api/resource"},
 	"api/openapi/...":                    {"api/openapi/...", "api/resource"},
 	"controllers":                        {"fsm", "api/resource", "api/index", "api/admission/...", "api/wire", "api/nodefeature", "controllers/..."},
-	"controllers/internal/...":           {"fsm", "api/resource", "api/index", "api/admission/builtin", "api/wire", "api/nodefeature", "api/vipstate", "api/ingress", "api/lbstatus", "controllers/internal/...", "controllers/scheduler"}, // see TestControllersAreIndependent
+	"controllers/internal/...":           {"fsm", "api/resource", "api/index", "api/admission/builtin", "api/wire", "api/nodefeature", "api/vipstate", "api/ingress", "api/lbstatus", "api/volumebackup", "controllers/internal/...", "controllers/scheduler"}, // see TestControllersAreIndependent
 	"controllers/internal/workqueue":     {"fsm"},
 	"controllers/scheduler":              {"fsm", "api/nodefeature", "api/resource", "api/wire"},
 	"api":                                {"fsm", "api/findings", "api/postmortem", "api/resource", "api/index", "api/admission", "api/rbac", "api/access", "api/audit", "api/token", "api/wire", "api/nodefeature", "api/openapi", "api/internal/..."},

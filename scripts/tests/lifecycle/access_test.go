@@ -105,7 +105,7 @@ func (s *site) backUpVolumes() {
 	b.await("cd " + hostPods + "; ls -d " + laptop.ok("sheepctl get pods -A --field-selector spec.nodeName=b,status.phase=Running -o jsonpath={.items[*].metadata.uid}"))
 	b.await("grep precious " + orders())
 
-	s.follow("how-to/back-up-volumes.md", replace("image: busybox", "image: test/web:1"), before("on-volume.sh restore.sh", func() {
+	s.follow("how-to/back-up-volumes-by-hand.md", replace("image: busybox", "image: test/web:1"), before("on-volume.sh restore.sh", func() {
 		laptop.ok("sheepctl scale deployment db --replicas 0; sheepctl wait pod -l app=db --for delete --timeout 3m")
 		b.ok("cat /var/lib/shepherd/local-volumes/*/tables/orders", "precious") // its pod is gone
 		laptop.ok("sheepctl cordon a c; sheepctl delete pvc data; sheepctl apply -f - <<'EOF'\n" + claimData + "EOF")

@@ -24,7 +24,7 @@ func TestVolumeBackupOfSQLite(t *testing.T) {
 		}
 	}
 	b.ok(sqlite + "'pragma journal_mode=wal; create table t as select value from generate_series(1, 1000)'; touch .hidden")
-	s.follow("how-to/back-up-volumes.md", replace("image: busybox", "image: test/web:1"), before("on-volume.sh restore.sh", func() {
+	s.follow("how-to/back-up-volumes-by-hand.md", replace("image: busybox", "image: test/web:1"), before("on-volume.sh restore.sh", func() {
 		b.ok(crashing + "'delete from t'; test -s app.db-wal; mkdir .later; touch .later/file")
 	}))
 	want(inVolume+"ls -A", ".hidden\napp.db")

@@ -27,8 +27,8 @@ const (
 
 var (
 	// An entry's name holds a whole Backup, so that one listing reads the catalog:
-	// CLUSTER/NAMESPACE/CLAIM/TIME_REPOSITORY_SNAPSHOT_REVISION_BYTES_GROUP_GROUPSIZE.
-	entryPattern = regexp.MustCompile(`^` + namePart + `/` + namePart + `/` + namePart + `/(\d{8}T\d{6}Z)_([a-z2-7]+)_([0-9a-f]{64})_(\d{1,20})_(\d{1,19})_([0-9a-f]+)_(\d{1,6})$`)
+	// CLUSTER/NAMESPACE/CLAIM/TIME_REPOSITORY_SNAPSHOT_REVISION_BYTES_GROUP_GROUPSIZE, and _dump for a dump.
+	entryPattern = regexp.MustCompile(`^` + namePart + `/` + namePart + `/` + namePart + `/(\d{8}T\d{6}Z)_([a-z2-7]+)_([0-9a-f]{64})_(\d{1,20})_(\d{1,19})_([0-9a-f]+)_(\d{1,6})(_dump)?$`)
 	// RepositoryPattern splits a path into that of a repository of a claim or of images, and the rest.
 	RepositoryPattern = regexp.MustCompile(`^(images/[a-z0-9-]+/restic|` + resticDir + `/[a-z0-9][a-z0-9.-]*/[a-z0-9][a-z0-9.-]*/[a-z2-7]+)(/.*)$`)
 )
@@ -46,8 +46,11 @@ type Claim struct {
 }
 
 func entryName(b volumebackup.Backup) string {
-	return path.Join(catalogDir, b.Cluster, b.Namespace, b.Claim,
-		fmt.Sprintf("%s_%s_%s_%d_%d_%s_%d", b.Time.UTC().Format(stamp), path.Base(b.Repository), b.Snapshot, b.Revision, b.Bytes, b.Group, b.GroupSize))
+	name := fmt.Sprintf("%s_%s_%s_%d_%d_%s_%d", b.Time.UTC().Format(stamp), path.Base(b.Repository), b.Snapshot, b.Revision, b.Bytes, b.Group, b.GroupSize)
+	if b.Dump {
+		name += "_dump"
+	}
+	return path.Join(catalogDir, b.Cluster, b.Namespace, b.Claim, name)
 }
 
 func parseEntry(name string) (b volumebackup.Backup, ok bool) {
@@ -55,7 +58,7 @@ func parseEntry(name string) (b volumebackup.Backup, ok bool) {
 	if m == nil {
 		return b, false
 	}
-	b = volumebackup.Backup{Cluster: m[1], Namespace: m[2], Claim: m[3], Repository: path.Join(resticDir, m[2], m[3], m[5]), Snapshot: m[6], Group: m[9]}
+	b = volumebackup.Backup{Cluster: m[1], Namespace: m[2], Claim: m[3], Repository: path.Join(resticDir, m[2], m[3], m[5]), Snapshot: m[6], Group: m[9], Dump: m[11] != ""}
 	var errs [4]error
 	b.Time, errs[0] = time.Parse(stamp, m[4])
 	b.Revision, errs[1] = strconv.ParseUint(m[7], 10, 64)

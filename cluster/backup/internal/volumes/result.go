@@ -146,9 +146,10 @@ func (l *leader) record(ctx context.Context, w *world, t *task, report volumebac
 	return l.commit(ctx, l.term, c)
 }
 
-// readBack returns a backup for each volume of the task. Its time and revision are the servers' own.
+// readBack returns a backup for each volume of the task. Its revision is the servers' own, and its
+// time lies within the task.
 func (l *leader) readBack(ctx context.Context, w *world, t *task, snapshots []volumebackup.Snapshot) (backups []volumebackup.Backup, err error) {
-	group := t.ID
+	group, instant := t.ID, t.Time
 	for _, v := range t.Volumes {
 		i := slices.IndexFunc(snapshots, func(s volumebackup.Snapshot) bool { return s.Volume == v.Name && restic.IsID(s.ID) })
 		if i < 0 || snapshots[i].ID == v.Snapshot {
@@ -158,13 +159,16 @@ func (l *leader) readBack(ctx context.Context, w *world, t *task, snapshots []vo
 			return nil, err
 		}
 		group += snapshots[i].ID
+		if at := snapshots[i].Time; at.After(instant) && !at.After(w.now) {
+			instant = at.UTC()
+		}
 		backups = append(backups, volumebackup.Backup{
-			Cluster: l.cfg.ClusterID, Namespace: v.Namespace, Claim: v.Claim, Time: t.Time, Revision: t.Revision,
-			Repository: v.Repository.Path, Snapshot: snapshots[i].ID, Bytes: max(0, snapshots[i].Bytes), GroupSize: len(t.Volumes),
+			Cluster: l.cfg.ClusterID, Namespace: v.Namespace, Claim: v.Claim, Revision: t.Revision,
+			Repository: v.Repository.Path, Snapshot: snapshots[i].ID, Bytes: max(0, snapshots[i].Bytes), Dump: snapshots[i].Dump, GroupSize: len(t.Volumes),
 		})
 	}
 	for i := range backups {
-		backups[i].Group = restic.ID([]byte(group))[:12]
+		backups[i].Group, backups[i].Time = restic.ID([]byte(group))[:12], instant
 	}
 	return backups, nil
 }

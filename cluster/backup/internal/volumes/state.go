@@ -192,11 +192,13 @@ func (c *change) remove(o *fsm.Object) {
 	c.Ops = append(c.Ops, fsm.Op{Verb: fsm.Delete, Key: o.Key, UID: o.UID})
 }
 
-// saveObject creates or updates a claim or volume as of the view.
-func (c *change) saveObject(view *fsm.View, groupResource string, obj interface {
+type object interface {
 	runtime.Object
 	metav1.Object
-}) {
+}
+
+// saveObject creates or updates a claim or volume as of the view.
+func (c *change) saveObject(view *fsm.View, groupResource string, obj object) {
 	key := fsm.Key{Resource: groupResource, Namespace: obj.GetNamespace(), Name: obj.GetName()}
 	data, err := resource.Encode(obj)
 	c.write(key, view.Get(key), obj.GetUID(), data, err)

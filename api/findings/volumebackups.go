@@ -1,0 +1,107 @@
+package findings
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+)
+
+const volumeBackupCheck = "volume-backup"
+
+// volumeBackups names the data that is in no backup, and the backups and restores of volumes that fail.
+func (v *verdict) volumeBackups() {
+	if v.lacks([]string{"volume backups"}, volumeBackupCheck) || v.VolumeBackups == nil {
+		return
+	}
+	status := v.VolumeBackups
+	var unscheduled, unsupported []string
+	saved, optOut := 0, "; to leave a claim out, annotate it with "+volumebackup.AnnotationBackup+"=false"
+	for _, c := range status.Claims {
+		switch {
+		case c.OptedOut:
+		case c.Unsupported:
+			unsupported = append(unsupported, c.Namespace+"/"+c.Name)
+		case !status.Enabled:
+			unscheduled = append(unscheduled, c.Namespace+"/"+c.Name)
+		case v.volumeBackup(c):
+			saved++
+		}
+	}
+	c := v.check(volumeBackupCheck, "volumes")
+	if len(unscheduled) > 0 {
+		c.variant("off").add(Warning, "the data of these claims is in no backup: "+some(unscheduled),
+			"run `sheepctl backup schedule --volumes`, which needs a target (--to)"+optOut).Effect = "it is lost with its node"
+	}
+	if len(unsupported) > 0 {
+		c.variant("class").add(Warning, "the data of these claims is in no backup of the cluster, because their volumes are not of the class local: "+some(unsupported),
+			"back them up with their storage system or with Velero"+optOut)
+	}
+	if saved > 0 {
+		c.ok(fmt.Sprintf("claims with a current backup: %d", saved))
+	}
+	if !status.Enabled && v.Backups != nil && v.Backups.Schedule.Target != "" {
+		v.imagesWithoutBackup()
+	}
+	for _, r := range status.Restores {
+		if r.Error != "" {
+			v.checkObject(volumeBackupCheck, claimResource, r.Backup.Namespace, r.Into).variant("restore").causedBy(v.downKey(r.Node)).
+				add(Failed, "its restore does not succeed: "+r.Error, "correct the cause, and it is retried; to cancel it, delete volume "+r.Volume).Effect = "no pod can use the claim"
+		}
+	}
+}
+
+func (v *verdict) isRestoring(volume string) bool {
+	return v.VolumeBackups != nil && slices.ContainsFunc(v.VolumeBackups.Restores, func(r volumebackup.Restore) bool { return r.Volume == volume && !r.Done })
+}
+
+// volumeBackup reports whether a claim has a current backup.
+func (v *verdict) volumeBackup(claim volumebackup.Claim) bool {
+	c := v.checkObject(volumeBackupCheck, claimResource, claim.Namespace, claim.Name)
+	effect := "its data is in no backup"
+	if !claim.Newest.IsZero() {
+		effect = "its newest backup is " + duration.HumanDuration(max(0, v.clusterTime().Sub(claim.Newest))) + " old"
+	}
+	var f *Finding
+	switch {
+	case claim.NoRestic:
+		cause := v.check(volumeBackupCheck, "node/"+claim.Node).variant("restic")
+		key := volumeBackupCheck + ":node/" + claim.Node + ":restic"
+		if v.byKey[key] == nil {
+			cause.add(Failed, "restic is missing or unusable: "+claim.Error, "run `sheepctl cluster up`, or install restic 0.14 or later there; then run `sheepctl backup now`").
+				Effect = "its volumes are not backed up"
+		}
+		f = c.causedBy(key).add(Failed, "its backup fails, because its node has no restic", "install restic on node "+claim.Node)
+	case claim.Error != "":
+		status := Warning // one failure leaves a recent backup
+		if claim.Overdue || claim.Newest.IsZero() {
+			status = Failed
+		}
+		f = c.causedBy(v.downKey(claim.Node)).add(status, "its backup fails: "+claim.Error, "correct the cause; it is retried, and `sheepctl backup now` does so at once")
+		f.Planned = v.Maintenance && status == Warning
+	case claim.Overdue:
+		f = c.add(Failed, "its backup is overdue", "see its progress with `sheepctl backup volumes`; the data may be too large for the interval")
+	case claim.Warning != "":
+		c.variant("retention").add(Warning, claim.Warning, "correct the cause, and run `sheepctl backup now`").Effect = "the target grows"
+	}
+	if f != nil {
+		f.Effect = effect
+	}
+	return f == nil && !claim.Newest.IsZero()
+}
+
+// imagesWithoutBackup is for a cluster whose backups are meant to outlive its machines.
+func (v *verdict) imagesWithoutBackup() {
+	var names []string
+	for line := range strings.FieldsSeq(v.ImportedImages) {
+		name, _, _ := strings.Cut(line, "@")
+		names = append(names, name)
+	}
+	if len(names) > 0 {
+		v.check(volumeBackupCheck, "images").add(Warning, "these imported images are in no backup: "+some(names), "run `sheepctl backup schedule --volumes`").
+			Effect = "no registry has them, so they are lost with the nodes"
+	}
+}

@@ -1,0 +1,137 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
+)
+
+// TestVolumeBackupSchedule follows one claim through retention, a new leader, a new passphrase, a
+// damaged repository and the loss of its node. The target is a directory that all servers see.
+func TestVolumeBackupSchedule(t *testing.T) {
+	restic, bin := testenv.Program(t, "restic"), t.TempDir()
+	_, absent := exec.LookPath("restic")
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+	c := ownCluster(t, 2)
+	target, pass := filepath.Join(c.dir, "target"), filepath.Join(c.dir, "pass")
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	must(os.Mkdir(target, 0o700))
+	p := space(t, c, "shop", dataClaim+claimPod("db"))
+	expect := func(code int, command string, parts ...string) string {
+		t.Helper()
+		out, got := p.try(t, "", strings.Fields(command)...)
+		t.Logf("sheepctl %s\n%s", command, out)
+		for _, part := range parts {
+			if !strings.Contains(out, part) {
+				t.Fatalf("want %q", part)
+			}
+		}
+		if got != code {
+			t.Fatalf("exit code %d, want %d", got, code)
+		}
+		return out
+	}
+	doctor := func(part string, wanted bool) {
+		t.Helper()
+		c.await(t, time.Minute, fmt.Sprintf("doctor with %q: %v", part, wanted), func(context.Context) error {
+			if out, _ := p.try(t, "", "doctor"); strings.Contains(out, part) != wanted {
+				return fmt.Errorf("it says:\n%s", out)
+			}
+			return nil
+		})
+	}
+	save := func(text string) {
+		t.Helper()
+		p.run(t, "exec", "db", "--", "/tools", "write", "/data/file", text)
+		expect(0, "backup now", "saved claim shop/data")
+	}
+	list := func() (backups []volumebackup.Backup) {
+		t.Helper()
+		must(json.Unmarshal([]byte(p.run(t, "backup", "volumes", "data", "-o", "json")), &backups))
+		return backups
+	}
+	wantData := func(pod, claim, want string) {
+		t.Helper()
+		p.apply(t, strings.Replace(claimPod(pod), "claimName: data", "claimName: "+claim, 1))
+		p.run(t, "wait", "--for=condition=Ready", "pod/"+pod, "--timeout=300s")
+		if got := p.run(t, "exec", pod, "--", "/tools", "show", "/data/file"); got != want {
+			t.Fatalf("claim %s has %q, want %q", claim, got, want)
+		}
+	}
+	home, other := c.workers[0], c.workers[1]
+	if c.pod(t, "shop", "db").Spec.NodeName != home.Name {
+		home, other = other, home
+	}
+
+	expect(0, "backup passphrase "+pass)
+	expect(1, "backup schedule --volumes", "need a target")
+	doctor("in no backup", true)
+	schedule := "backup schedule --keep 2 --volumes --to " + target + " --passphrase-file " + pass
+	if absent != nil {
+		expect(1, schedule, "no backup was saved of claim shop/data", "install restic")
+		doctor("restic", true)
+	}
+	must(os.Symlink(restic, filepath.Join(bin, "restic")))
+	expect(0, schedule, "saved claim shop/data")
+	doctor("in no backup", false)
+
+	save("one")
+	leader := c.leader(t)
+	must(leader.Daemon.Kill())
+	c.await(t, time.Minute, "a new leader", func(context.Context) error {
+		if out, code := p.try(t, "", "label", "pvc", "data", "--overwrite", "leader=new"); code != 0 {
+			return fmt.Errorf("%s", out)
+		}
+		return nil
+	})
+	save("two")
+	must(leader.Daemon.Start())
+	backups := list()
+	snapshots, err := filepath.Glob(filepath.Join(target, backups[0].Repository, "snapshots", "*"))
+	if len(backups) != 2 || len(snapshots) != 2 || err != nil {
+		t.Fatalf("with --keep 2: %+v, %v, %v", backups, snapshots, err)
+	}
+
+	expect(1, "backup restore-volume data", "--into", "--replace")
+	expect(1, "backup restore-volume data --replace", "pod db on node")
+	expect(1, "backup restore-volume data --into old --at 2001-01-01T00:00:00Z", "no backup is as old")
+	expect(1, "backup restore-volume default/data --into stolen", "claim default/data has no backup")
+	expect(0, "backup restore-volume data --into old --node "+other.Name+" --at "+backups[1].Time.Format(time.RFC3339))
+	expect(0, "annotate pvc old shepherd.io/backup=false")
+	wantData("reader", "old", "one")
+
+	must(os.WriteFile(pass, []byte("a passphrase of my own\n"), 0o600))
+	expect(0, "backup schedule --passphrase-file "+pass)
+	expect(0, "backup verify --passphrase-file "+pass, "shop/data: the backup of", "shop/old: in no backup: it has opted out")
+	repository := filepath.Join(target, list()[0].Repository)
+	plain := exec.Command(restic, "--no-cache", "--no-lock", "-r", repository, "-p", pass, "dump", "latest", "/data/kept/file")
+	if out, err := plain.CombinedOutput(); string(out) != "two" || err != nil {
+		t.Fatalf("restic alone reads %q, %v", out, err)
+	}
+
+	must(os.RemoveAll(filepath.Join(repository, "data")))
+	expect(1, "backup verify", "shop/data: FAILED")
+	expect(1, "backup now", "the repository is damaged")
+	save("three")
+	expect(0, "backup verify")
+
+	must(home.PowerOff())
+	expect(0, "delete node "+home.Name)
+	expect(0, "delete pod db --force --ignore-not-found")
+	expect(0, "backup restore-volume data --replace", "on node "+other.Name)
+	wantData("db", "data", "three")
+}
