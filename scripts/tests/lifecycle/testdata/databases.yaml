@@ -21,12 +21,15 @@ spec:
         - -ec
         - |
           [ -e $PGDATA/PG_VERSION ] || initdb --data-checksums --no-locale --wal-segsize=1 --no-sync
-          postgres -k /tmp -c listen_addresses= -c shared_buffers=1MB -c max_wal_size=8MB -c min_wal_size=2MB &
-          until psql -qc 'create table if not exists orders (id int primary key, note text); create table if not exists total as select 0 n'; do sleep 1; done
-          while sleep 0.05; do
-            echo "with t as (update total set n = n + 1 returning n) insert into orders select n, repeat(md5(n::text), 50) from t;"
-          done | psql -q -v ON_ERROR_STOP=1
-        readinessProbe: {exec: {command: [psql, -c, select from total]}, periodSeconds: 3, timeoutSeconds: 10}
+          write() {
+            until psql -qc 'create table if not exists orders (id int primary key, note text); create table if not exists total as select 0 n'; do sleep 1; done
+            while sleep 0.05; do
+              echo "with t as (update total set n = n + 1 returning n) insert into orders select n, repeat(md5(n::text), 50) from t;"
+            done | psql -q -v ON_ERROR_STOP=1
+          }
+          write &
+          exec postgres -k /tmp -c listen_addresses= -c shared_buffers=1MB -c max_wal_size=8MB -c min_wal_size=2MB
+        readinessProbe: {exec: {command: [psql, -c, select from total]}, periodSeconds: 10, timeoutSeconds: 10}
         volumeMounts: [{name: data, mountPath: /data}]
   volumeClaimTemplates:
   - metadata: {name: data}
