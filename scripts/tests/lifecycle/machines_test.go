@@ -66,6 +66,7 @@ func TestRemoveReplaceRestore(t *testing.T) {
 	s.follow("how-to/restore-a-cluster.md", before("confirm-restore", func() {
 		pod()
 		laptop.ok("sheepctl doctor || true", "pending", "confirm-restore")
+		laptop.fails("sheepctl doctor | grep 'too old resource version'")
 	}))
 	a.await("! pgrep -f 'web late$'")
 	a.ok("test -s /var/lib/shepherd/set-aside/server-*/raft.db")

@@ -71,8 +71,12 @@ func list[T any](ctx context.Context, l *lister, prefix, resource, fields string
 		}
 		err := l.lost
 		if err == nil {
-			err = getJSON(ctx, l.api.Get().AbsPath(prefix).NamespaceIfScoped(namespace, namespace != "").Resource(resource).
-				Param("fieldSelector", fields).Param("limit", "1000").Param(position, value), &page)
+			request := l.api.Get().AbsPath(prefix).NamespaceIfScoped(namespace, namespace != "").Resource(resource).
+				Param("fieldSelector", fields).Param("limit", "1000").Param(position, value)
+			if position == "resourceVersion" { // with a limit, the default is exactly that revision
+				request.Param("resourceVersionMatch", string(metav1.ResourceVersionMatchNotOlderThan))
+			}
+			err = getJSON(ctx, request, &page)
 		}
 		if err != nil && !apierrors.IsNotFound(err) {
 			if _, responded := errors.AsType[*apierrors.StatusError](err); !responded {
