@@ -105,6 +105,8 @@ func (x *transfer) announceFills(ctx context.Context, volumes []localVolume, bac
 		switch b, saved := newest[v.claim]; {
 		case present[v.Name]:
 			v.heir.host.say("has the data of %s already", v)
+		case b.Dump:
+			x.cost("the backup of %s is a dump (%s), which you must load yourself. Its pods will wait until then", v, describeBackup(b))
 		case saved:
 			x.cost("%s will get the data of its backup (%s) on %s; later changes are lost", v, describeBackup(b), v.heir.host.label)
 		default:
@@ -195,7 +197,7 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 		x.failures[v.Name] = fills[v.Name].Failures
 		if unlisted != nil {
 			x.refused[v.Name] = fmt.Errorf("its backups cannot be listed: %w", unlisted)
-		} else if saved {
+		} else if saved && !b.Dump { // an application would take a directory with a dump for an empty one
 			v.heir.host.say("restoring %s", v)
 			x.refused[v.Name] = x.first().post(ctx, volumebackup.PathRestore, volumebackup.RestoreRequest{Namespace: b.Namespace, Claim: b.Claim, Snapshot: b.Snapshot, InPlace: true})
 		}
@@ -237,7 +239,7 @@ func (x *transfer) checkVolumes(ctx context.Context) (results []result, err erro
 
 func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Restore) result {
 	node, subject := v.heir.name(), v.String()
-	_, saved := x.backups[v.claim]
+	b, saved := x.backups[v.claim]
 	switch {
 	case resource.NodeOfVolume(v.PersistentVolume) != node:
 		return newResult(subject, lost, "stays with node %s, because the servers' release cannot move a volume. Its pods stay Pending until you delete the claim", v.old)
@@ -251,8 +253,11 @@ func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Re
 		return newResult(subject, failed, "is not restored, and node %s keeps trying: %s", node, fill.Error)
 	case fill.Error != "":
 		return newResult(subject, awaited, "is not restored yet on node %s: %s", node, fill.Error)
+	case b.Dump:
+		return newResult(subject, lost, "has only a dump (%s). Get it with `sheepctl backup restore-volume %s --into %s-dump`, accept an empty volume with `sheepctl annotate pv %s %s-`, and load the dump",
+			describeBackup(b), v.claim, b.Claim, v.Name, handover.MovedFrom)
 	case saved:
-		r := newResult(subject, awaited, "is being restored on node %s: %s of %s", node, humanize.IBytes(uint64(fill.Progress.Bytes)), humanize.IBytes(uint64(x.backups[v.claim].Bytes)))
+		r := newResult(subject, awaited, "is being restored on node %s: %s of %s", node, humanize.IBytes(uint64(fill.Progress.Bytes)), humanize.IBytes(uint64(b.Bytes)))
 		r.progress = fill.Progress.Bytes
 		return r
 	}

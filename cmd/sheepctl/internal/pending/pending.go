@@ -49,7 +49,7 @@ func Find(epoch uint64, nodes []corev1.Node, removals []Removal) (tasks []Task) 
 	if names := unconfirmed(epoch, nodes); names != "" {
 		tasks = append(tasks, Task{"restore", "the cluster was restored or recovered, and that is not confirmed for " + names +
 			". Pods that the cluster does not know keep running there, and CSI volumes stay attached. " +
-			"Until its first confirmation, the cluster uploads no backups, orders no certificates, and gives new nodes no VIPs",
+			"Until its first confirmation, the cluster uploads no backups, orders no certificates, and may give new nodes no VIPs",
 			"check the workloads, then run `sheepctl cluster confirm-restore`, unless this is a test copy"})
 	}
 	if names := matching(nodes, RolledBack); names != "" {
