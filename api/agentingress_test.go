@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -18,7 +19,7 @@ func TestOnlyIngressNodesReadRoutesAndCertificatesInUse(t *testing.T) {
 	edge := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "edge", Annotations: map[string]string{wire.AnnotationIngressNode: wire.IngressOnly}}}
 	f.put(edge)
 	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "other"}})
-	f.put(&corev1.ConfigMap{Data: map[string]string{wire.GrantedSecrets: "later\npassword\nused"}, ObjectMeta: metav1.ObjectMeta{
+	f.put(&corev1.ConfigMap{Data: map[string]string{wire.GrantedSecrets: "later\npassword\nused\nusers"}, ObjectMeta: metav1.ObjectMeta{
 		Namespace: wire.IngressNamespace, Name: wire.IngressGrantsName("default"), Labels: map[string]string{wire.LabelIngress: wire.IngressGrants}}})
 	secret := func(name, key string) {
 		f.put(&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}, Data: map[string][]byte{key: {1}}})
@@ -26,9 +27,10 @@ func TestOnlyIngressNodesReadRoutesAndCertificatesInUse(t *testing.T) {
 	secret("used", corev1.TLSCertKey)
 	secret("unused", corev1.TLSCertKey)
 	secret("password", "password")
+	f.put(&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "users"}, Data: map[string][]byte{"auth": []byte("a:{SHA}y7CtESbycYYqFv/wvULUYzzl84U=")}})
 	reads := func(node string, code int) {
 		t.Helper()
-		for _, path := range []string{secrets + "/used", secrets + "?fieldSelector=metadata.name=later", records + "?labelSelector=" + wire.LabelIngress,
+		for _, path := range []string{secrets + "/used", secrets + "/users", secrets + "?fieldSelector=metadata.name=later", records + "?labelSelector=" + wire.LabelIngress,
 			"/apis/networking.k8s.io/v1/ingresses", "/apis/networking.k8s.io/v1/ingressclasses"} {
 			f.storageCalls("node:"+node, []storageCall{{"GET", path, "", code, ""}})
 		}
@@ -64,6 +66,29 @@ func TestOnlyIngressNodesReadRoutesAndCertificatesInUse(t *testing.T) {
 	edge.Annotations = nil
 	f.change(edge)
 	reads("edge", 403)
+}
+
+func TestAnIngressGetsWarningsForItsAnnotations(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	const ingresses, prefix = "/apis/networking.k8s.io/v1/namespaces/default/ingresses", "nginx.ingress.kubernetes.io/"
+	f.put(&networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: wire.IngressClass}, Spec: networkingv1.IngressClassSpec{Controller: wire.IngressController}})
+	manifest := func(name, annotation string) string {
+		return `{"metadata":{"name":"` + name + `","annotations":{"` + prefix + annotation + `}},"spec":{"ingressClassName":"shepherd","defaultBackend":{"service":{"name":"web","port":{"number":80}}}}}`
+	}
+	for _, step := range []struct{ method, path, body, warning string }{
+		{"POST", "?dryRun=All", manifest("canary", `canary":"true"`), "This canary gets all requests"},
+		{"POST", "", manifest("web", `proxy-body-size":"0"`), ""},
+		{"POST", "", manifest("canary", `canary":"true"`), ""},
+		{"PATCH", "/web", manifest("web", `server-snippet":"deny all;"`), "Not served"},
+		{"PATCH", "/web", `{"metadata":{"labels":{"a":"b"}}}`, ""},
+	} {
+		kind := map[string]string{"POST": "application/json", "PATCH": "application/merge-patch+json"}[step.method]
+		r := f.do(step.method, ingresses+step.path, kind, step.body)
+		if got := r.header.Get("Warning"); r.code >= 300 || !strings.Contains(got, step.warning) || (got == "") != (step.warning == "") {
+			t.Errorf("%+v: status %d and warning %q", step, r.code, got)
+		}
+	}
 }
 
 func TestClientsCannotWriteEndpointsAsTheController(t *testing.T) {

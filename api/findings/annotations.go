@@ -3,6 +3,8 @@ package findings
 import (
 	"fmt"
 	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // refusedReason is the problem of an Ingress whose routes respond with an error instead.
@@ -12,8 +14,13 @@ const refusedReason = "UnsupportedAnnotation"
 var annotationReasons = []string{refusedReason, "IgnoredAnnotation", "InvalidAnnotation", "LiteralPath"}
 
 func (v *verdict) annotations() {
+	optional := map[metav1.Object]bool{}
 	for _, r := range v.routes.Ingresses {
 		in := r.Object
+		optional[in] = r.BackendsOptional
+		if v.Missing["services"] != nil && in.Annotations["nginx.ingress.kubernetes.io/auth-url"] != "" {
+			continue // it would seem refused for the lack of its Service
+		}
 		for _, p := range r.Problems {
 			if !slices.Contains(annotationReasons, p.Reason) {
 				continue
@@ -24,5 +31,8 @@ func (v *verdict) annotations() {
 				f.Status, f.Rank, f.Effect = Failed, rankSite, "the routes of "+f.Subject+" respond with an error"
 			}
 		}
+	}
+	for _, s := range v.sites {
+		s.backendsOptional = optional[s.object]
 	}
 }

@@ -158,6 +158,14 @@ func TestOutages(t *testing.T) {
 		}, "", ""},
 		"two copies of an image": {images(0, 1), "", ""},
 		"one copy":               {images(1), "warning image image/shop:1", "node w1 has its only copy"},
+		"external authentication": {func(s *State) {
+			s.Services[0].Spec.Ports = []corev1.ServicePort{{Port: 80}}
+			s.Ingresses[0].Annotations, s.Probes[siteURL] = map[string]string{"nginx.ingress.kubernetes.io/auth-url": "http://web/auth"}, Probe{Code: 401}
+		}, "", ""},
+		"a redirect without a backend": {func(s *State) {
+			s.Services = nil
+			s.Ingresses[0].Annotations, s.Probes[siteURL] = map[string]string{"nginx.ingress.kubernetes.io/permanent-redirect": "https://new.test"}, Probe{Code: 301}
+		}, "", ""},
 		"an unsupported annotation": {func(s *State) {
 			s.Ingresses[0].Annotations, s.Probes[siteURL] = map[string]string{"nginx.ingress.kubernetes.io/server-snippet": "deny all;"}, Probe{Code: 503}
 		}, "failed ingress ingress/shop/web [site host/shop.test]", "server-snippet"},

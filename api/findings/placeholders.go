@@ -21,7 +21,7 @@ import (
 func (v *verdict) buildRoutes() *ingress.Result {
 	// The certificates of Gateways serve Ingresses too.
 	in := &ingress.Input{IngressClasses: v.IngressClasses, Ingresses: v.Ingresses, GatewayClasses: v.GatewayClasses, Gateways: v.Gateways,
-		Service: func(ingress.Name) *corev1.Service { return nil }, KeyPair: func(ingress.Name) ingress.KeyPair { return ingress.KeyPair{} }}
+		Service: func(n ingress.Name) *corev1.Service { return v.service(n.Namespace, n.Name) }, KeyPair: func(ingress.Name) ingress.KeyPair { return ingress.KeyPair{} }}
 	builtIn := metav1.ObjectMeta{Name: wire.IngressClass}
 	if v.Missing["ingressclasses"] != nil {
 		in.IngressClasses = []*networkingv1.IngressClass{{ObjectMeta: builtIn, Spec: networkingv1.IngressClassSpec{Controller: wire.IngressController}}}

@@ -89,6 +89,9 @@ func (v *verdict) fail(s *site, status Status, message, remedy string) *Finding 
 
 // backends reports whether each Service of a site has a ready endpoint.
 func (v *verdict) backends(s *site) bool {
+	if s.backendsOptional {
+		return true
+	}
 	broken := slices.DeleteFunc(slices.Clone(s.Services), func(service string) bool {
 		object := v.service(s.Namespace, service)
 		return object != nil && (object.Spec.Type == corev1.ServiceTypeExternalName || len(v.readyEndpoints(s.Namespace, service)) > 0)

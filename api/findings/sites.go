@@ -36,6 +36,8 @@ type site struct {
 	secret   name   // with its certificate
 	evidence string
 	found    []*Finding
+	// backendsOptional: it redirects, or is a canary, which may have no pods.
+	backendsOptional bool
 }
 
 func (s *site) label() string {

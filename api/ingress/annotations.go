@@ -1,169 +1,308 @@
 package ingress
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
-	"time"
 
+	"github.com/shepherd-project/shepherd/api/routetable"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// ReasonUnsupportedAnnotation is the Problem of a route that asks another controller for protection.
+// ReasonUnsupportedAnnotation is the Problem of a route that asks for protection which the proxy cannot give.
 const ReasonUnsupportedAnnotation = "UnsupportedAnnotation"
 
-// Annotations are classified by the words in their keys. A list of exact keys would miss the next
-// release of any controller, and a miss publishes a protected site.
-var (
-	// controllerWords mark the prefix of an ingress controller's annotation.
-	controllerWords = wordSet("ingress nginx traefik haproxy konghq kong projectcontour contour apisix zalando skipper pomerium citrix netscaler " +
-		"higress ngrok caddy bunkerweb voyager appscode getambassador gloo kgateway envoyproxy f5 appprotect appprotectdos ako gke ncp tyk")
-	// protectiveWords mean protection under any prefix.
-	protectiveWords = wordSet("auth authn authz authentication authorization authenticate basicauth forwardauth oauth oauth2 oidc jwt mtls " +
-		"whitelist allowlist blacklist denylist blocklist ipallowlist ipwhitelist waf wafv2 modsecurity")
-	// protectiveControllerWords mean protection, or may, under a controller's prefix.
-	protectiveControllerWords = wordSet("allow allowed deny block cidr cidrs range ranges acl snippet snippets config middleware middlewares plugin plugins " +
-		"policy policies filter predicate routes satisfy verify security owasp protect csrf limit ratelimit passthrough ciphers options scheme " +
-		"entrypoints shield frontendconfig conditions access internal responder ca")
-	// harmlessPhrases are parts of names that have such a word and protect nothing.
-	harmlessPhrases = []string{"cors-allow", "cors-config", "ingress.allow-http", "affinity-canary", "serversscheme", "traffic-policy", "lb-policy", "access-log"}
-	// hostWidePhrases are parts of names whose effect is on the whole host.
-	hostWidePhrases = []string{"server-snippet", "auth-tls", "passthrough", "client-ca", "mtls", "mutual-auth", "tls.options", "verify-client"}
+// These are the Problems of a route that is served, but not as it asks.
+const reasonIgnored, reasonInvalid, reasonLiteralPath = "IgnoredAnnotation", "InvalidAnnotation", "LiteralPath"
+
+// support says what the proxy does with an annotation.
+type support int
+
+const (
+	translated support = iota // after a bad value, the default applies
+	enforced                  // translated too, but a bad value refuses the route
+	harmless                  // the site works without it
+	ignored                   // unsupported: the route is served without it
+	refused                   // unsupported, and it may protect the site
 )
 
-func wordSet(text string) map[string]bool {
-	set := map[string]bool{}
-	for word := range strings.FieldsSeq(text) {
-		set[word] = true
-	}
-	return set
+// A feature is one row of the table of annotations.
+type feature struct {
+	prefix string
+	// names are separated by spaces. A final * stands for the rest of a name.
+	names   string
+	support support
+	// note is for the manual. That of an unsupported feature is also in the warning.
+	note string
+	// read is called once if an Ingress has any of the names.
+	read func(*reader)
+	// off lists the values with which an unsupported feature asks for nothing.
+	off string
+	// onService says that it has its effect on a Service, and none on an Ingress.
+	onService bool
 }
 
-func hasWord(text string, set map[string]bool) bool {
-	for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == '.' || r == '-' || r == '_' }) {
-		if set[word] {
-			return true
+// featuresByKey has the keys of the table, those with a * too.
+var featuresByKey = func() map[string]*feature {
+	index := map[string]*feature{}
+	for i := range features {
+		for name := range strings.FieldsSeq(features[i].names) {
+			index[features[i].prefix+name] = &features[i]
 		}
 	}
-	return false
-}
+	return index
+}()
 
-func hasPhrase(text string, phrases []string) bool {
-	return slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(text, phrase) })
-}
-
-// splitKey returns the name in an annotation's key, and whether the prefix is an ingress controller's.
-func splitKey(key string) (name string, ofController bool) {
-	prefix, name, ok := strings.Cut(strings.ToLower(key), "/")
-	if !ok {
-		return prefix, false
-	}
-	return name, hasWord(prefix, controllerWords)
-}
-
-// protects reports whether an annotation restricts who reaches a site.
-func protects(key, value string, controllersOnly bool) bool {
-	name, ofController := splitKey(key)
-	switch {
-	case !ofController && controllersOnly, hasPhrase(name, harmlessPhrases), isHarmless(name, value):
-		return false
-	case strings.HasSuffix(strings.ToLower(key), "pomerium.io/"+name):
-		return true // it authenticates every request
-	}
-	return hasWord(name, protectiveWords) || ofController && hasWord(name, protectiveControllerWords)
-}
-
-// isHarmless reports whether a value turns the protection off. cert-manager's solver, for one, sets an
-// allow list with every address.
-func isHarmless(name, value string) bool {
-	switch {
-	case strings.HasPrefix(name, "enable-") || strings.HasSuffix(name, "passthrough"):
-		return value == "false"
-	case strings.HasPrefix(name, "whitelist") || strings.HasPrefix(name, "allow"):
-		return slices.Contains(splitList(value), "0.0.0.0/0")
-	case name == "scheme":
-		return value == "internet-facing"
-	case name == "router.entrypoints": // Traefik's public ones
-		return !slices.ContainsFunc(splitList(value), func(e string) bool { return e != "web" && e != "websecure" })
-	}
-	return false
-}
-
-func splitList(text string) []string {
-	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' || r == '\n' })
-}
-
-// findProtection returns a refusal that names the protective annotations of an object, or nil.
-func findProtection(object string, annotations map[string]string, controllersOnly bool) *refusal {
-	var keys []string
-	for key, value := range annotations {
-		if protects(key, value, controllersOnly) {
-			keys = append(keys, key)
-		}
-	}
-	if len(keys) == 0 {
+// featureOf returns the row for a key in lower case, or nil.
+func featureOf(key string) *feature {
+	if !strings.HasPrefix(key, nginxPrefix) && !strings.HasPrefix(key, traefikPrefix) {
 		return nil
 	}
-	slices.Sort(keys)
-	return &refusal{
-		Problem: *problemf(ReasonUnsupportedAnnotation, "Not served: %s has the annotation %s, which may protect the site, and which this proxy does not implement. "+
-			"Move the protection into the application and remove the annotation, or use the class of the controller that implements it", object, listed(keys)),
-		wholeHost:   slices.ContainsFunc(keys, func(key string) bool { return hasPhrase(key, hostWidePhrases) }),
-		bySegments:  !slices.ContainsFunc(keys, func(key string) bool { return !strings.HasPrefix(key, nginxPrefix) }),
-		acrossHosts: slices.ContainsFunc(keys, func(key string) bool { return strings.HasPrefix(key, traefikPrefix) }),
+	f := featuresByKey[key]
+	for end := len(key); f == nil && end > len(nginxPrefix); end-- {
+		f = featuresByKey[key[:end]+"*"]
 	}
-}
-
-// listed joins the first few items.
-func listed(items []string) string {
-	const most = 8
-	if len(items) > most {
-		return strings.Join(items[:most], ", ") + " and others"
-	}
-	return strings.Join(items, ", ")
+	return f
 }
 
 // options are what the annotations of an Ingress set.
 type options struct {
-	noRedirect      bool
-	tls             tlsRequest
-	bodyBytes       int64
-	responseTimeout time.Duration
+	// action is what each rule does beside its targets, and target what those have beside their backend.
+	action routetable.Rule
+	target routetable.Target
+	access routetable.Access
+	// hasSnippet is set if action has the headers of a snippet, which may protect the site.
+	hasSnippet bool
+	passwords  Name
+	authURL    *authURL
+
+	protocol   routetable.Protocol
+	forTraefik bool
+	canary     *routetable.Canary
+
+	useRegex               bool
+	rewriteTarget, appRoot routetable.Template
+	pathMatcher            string // Traefik's
+
+	aliases     []hostName
+	redirectWWW bool
+
+	noRedirect, passthrough bool
+	tls                     tlsRequest
+
+	bytes    int // what they add to each rule
+	refusal  *refusal
+	problems []Problem
 }
 
-// readOptions reports bad values, and annotations that have no effect.
-func readOptions(annotations map[string]string, warn func(*Problem)) (o options) {
-	var ignored []string
+// protects reports whether the Ingress restricts its clients.
+func (o *options) protects() bool {
+	a := &o.access
+	return len(a.Allow)+len(a.Deny)+len(a.Rates)+a.Concurrency > 0 || a.Basic != nil || o.authURL != nil
+}
+
+// reader reads the annotations of one feature after the other.
+type reader struct {
+	*options
+	namespace string
+	values    map[string]string // by key in lower case
+	feature   *feature
+	ignored   []string
+}
+
+func readOptions(namespace string, annotations map[string]string) *options {
+	r := &reader{options: &options{}, namespace: namespace}
+	var protective []string
 	for _, key := range slices.Sorted(maps.Keys(annotations)) {
 		value := annotations[key]
-		tls := requestedTLS(key, value)
-		o.tls = max(o.tls, tls)
+		r.tls = max(r.tls, requestedTLS(key, value))
+		if r.classify(key, value) == refused {
+			protective = append(protective, key)
+		}
+	}
+	r.refusal = refusalFor("this Ingress", protective)
+	r.readFeatures(false)
+	r.readOwn(annotations)
+	if len(r.ignored) > 0 {
+		r.problems = append(r.problems, *problemf(reasonIgnored, "These annotations have no effect on an Ingress of this class: %s", listed(r.ignored)))
+	}
+	if len(r.values) > 0 {
+		r.bytes += jsonBytes(&r.action) + jsonBytes(&r.target) + jsonBytes(&r.access) + textBytes(string(r.rewriteTarget+r.appRoot))
+	}
+	return r.options
+}
+
+// classify collects an annotation of an Ingress for its feature, or for the warning.
+func (r *reader) classify(key, value string) support {
+	f := featureOf(strings.ToLower(key))
+	name, ofController := splitKey(key)
+	r.forTraefik = r.forTraefik || strings.HasPrefix(key, traefikPrefix)
+	switch {
+	case f == nil && protects(key, value, false):
+		return refused
+	case f == nil:
+		own := key == wire.AnnotationMaxBodySize || key == wire.AnnotationResponseTimeout || key == wire.AnnotationHTTPSRedirect
+		if (ofController || settings[key] != nil) && !own && !isHarmless(name, value) && requestedTLS(key, value) == noTLS {
+			r.ignored = append(r.ignored, key)
+		}
+		return ignored
+	case f.support >= ignored && slices.Contains(strings.Fields(f.off), strings.ToLower(value)):
+		return harmless
+	case f.support == ignored:
+		r.ignored = append(r.ignored, key+" ("+f.note+")")
+	case f.onService && f.support == translated:
+		r.ignored = append(r.ignored, key+" (it belongs on the Service)")
+	default:
+		r.collect(key, value)
+	}
+	return f.support
+}
+
+func (r *reader) collect(key, value string) {
+	if r.values == nil {
+		r.values = map[string]string{}
+	}
+	r.values[strings.ToLower(key)] = strings.TrimSpace(value)
+}
+
+// readFeatures calls the read of each feature that has a value, in the order of the table.
+func (r *reader) readFeatures(onService bool) {
+	present := map[*feature]bool{}
+	for key := range r.values {
+		present[featureOf(key)] = true
+	}
+	for i := 0; i < len(features) && len(present) > 0; i++ {
+		if f := &features[i]; present[f] && f.read != nil && f.onService == onService {
+			r.feature = f
+			f.read(r)
+		}
+	}
+}
+
+// readOwn reads Shepherd's annotations, which win over those of other controllers.
+func (r *reader) readOwn(annotations map[string]string) {
+	for _, key := range []string{wire.AnnotationHTTPSRedirect, wire.AnnotationMaxBodySize, wire.AnnotationResponseTimeout} {
+		value, ok := annotations[key]
 		var err error
-		switch name, ofController := splitKey(key); {
+		switch {
+		case !ok:
 		case key == wire.AnnotationHTTPSRedirect:
-			var redirect bool
-			redirect, err = parseBool(value)
-			o.noRedirect = err == nil && !redirect
+			_, err = parseBool(value)
+			r.noRedirect = value == "false"
 		case key == wire.AnnotationMaxBodySize:
-			o.bodyBytes, err = parseBodySize(value)
-		case key == wire.AnnotationResponseTimeout:
-			o.responseTimeout, err = parseTimeout(value)
-		case tls != noTLS:
-		case ofController && !protects(key, value, false), settings[key] != nil:
-			if !isHarmless(name, value) {
-				ignored = append(ignored, key)
-			}
+			r.action.BodyBytes, err = parseBodySize(value)
+		default:
+			r.action.ResponseTimeout, err = parseTimeout(value)
 		}
 		if err != nil {
-			warn(invalidAnnotation(key, value, err))
+			r.problems = append(r.problems, *invalidAnnotation(key, value, err))
 		}
 	}
-	if len(ignored) > 0 {
-		warn(problemf("IgnoredAnnotation", "These annotations have no effect on an Ingress of this class: %s", listed(ignored)))
-	}
-	return o
 }
 
 func invalidAnnotation(key, value string, err error) *Problem {
-	return problemf("InvalidAnnotation", "Annotation %s has the value %.100q, so its default applies: %v", key, value, err)
+	return problemf(reasonInvalid, "Annotation %s has the value %.100q, so its default applies: %v", key, value, err)
+}
+
+// refusalOfValue refuses a route because of one annotation's value.
+func refusalOfValue(key, value string, err error) *refusal {
+	r := refusalFor("this Ingress", []string{key})
+	r.Message = fmt.Sprintf("Not served: the annotation %s may protect the site, and the proxy cannot follow its value %.100q: %v", key, value, err)
+	return r
+}
+
+func (r *reader) text(name string) string { return r.values[r.feature.prefix+name] }
+
+func (r *reader) has(name string) bool {
+	_, ok := r.values[r.feature.prefix+name]
+	return ok
+}
+
+// check reports whether err is nil. Otherwise it is the fault of the annotation's value.
+func (r *reader) check(name string, err error) bool {
+	switch key := r.feature.prefix + name; {
+	case err == nil:
+	case r.feature.support == enforced:
+		r.refusal = r.refusal.and(refusalOfValue(key, r.text(name), err))
+	default:
+		r.problems = append(r.problems, *invalidAnnotation(key, r.text(name), err))
+	}
+	return err == nil
+}
+
+// read returns the parsed value of an annotation, or fallback if it is absent or bad.
+func read[T any](r *reader, name string, fallback T, parse func(string) (T, error)) T {
+	if !r.has(name) {
+		return fallback
+	}
+	value, err := parse(r.text(name))
+	if !r.check(name, err) {
+		return fallback
+	}
+	return value
+}
+
+func (r *reader) flag(name string, fallback bool) bool {
+	return read(r, name, fallback, func(text string) (bool, error) {
+		if on, err := strconv.ParseBool(text); err == nil {
+			return on, nil
+		}
+		return parseBool(text)
+	})
+}
+
+func (r *reader) number(name string, fallback, least, most int) int {
+	return read(r, name, fallback, func(text string) (int, error) {
+		n, err := strconv.Atoi(text)
+		if err != nil || n < least || n > most {
+			return 0, fmt.Errorf("it must be a number from %d to %d", least, most)
+		}
+		return n, nil
+	})
+}
+
+// choice returns one of the values in lower case, or "".
+func (r *reader) choice(name string, values ...string) string {
+	return read(r, name, "", func(text string) (string, error) {
+		if !slices.Contains(values, strings.ToLower(text)) {
+			return "", errors.New("the proxy supports only " + strings.Join(values, ", "))
+		}
+		return strings.ToLower(text), nil
+	})
+}
+
+// serviceOptions are what Traefik's annotations of a Service set for the Ingresses that use it.
+type serviceOptions struct {
+	protocol routetable.Protocol
+	plain    bool // it asks for HTTP, whatever its port is
+	session  *routetable.Session
+	bytes    int
+	problems []Problem
+}
+
+func readServiceOptions(service Name, annotations map[string]string) serviceOptions {
+	r := &reader{options: &options{}}
+	for key, value := range annotations {
+		switch f := featureOf(strings.ToLower(key)); {
+		case f == nil || !f.onService:
+		case f.support == translated:
+			r.collect(key, value)
+		case f.support == ignored && !slices.Contains(strings.Fields(f.off), strings.ToLower(value)):
+			r.ignored = append(r.ignored, key+" ("+f.note+")")
+		}
+	}
+	r.readFeatures(true)
+	if s := r.target.Session; s != nil {
+		s.Name = cmp.Or(s.Name, sessionName(service.String()))
+	}
+	slices.Sort(r.ignored)
+	if len(r.ignored) > 0 {
+		r.problems = append(r.problems, *problemf(reasonIgnored, "These annotations of Service %s have no effect: %s", service.Name, listed(r.ignored)))
+	}
+	return serviceOptions{protocol: r.protocol, plain: r.values[traefikPrefix+"service.serversscheme"] == "http", session: r.target.Session,
+		bytes: jsonBytes(r.target.Session), problems: r.problems}
 }

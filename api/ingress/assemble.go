@@ -26,11 +26,11 @@ const (
 // rule is a rule of the table, with what decides its position.
 type rule struct {
 	routetable.Rule
-	object     metav1.Object
-	precedence precedence
-	pathLength int
-	refused    bool
-	bytes      int // what an HTTPRoute's rule costs; see usage
+	object             metav1.Object
+	precedence         precedence
+	pathLength         int
+	refused, protected bool
+	bytes              int // what an HTTPRoute's rule costs; see usage
 }
 
 func newRule(object metav1.Object, route string, match routetable.Match) rule {
@@ -50,7 +50,7 @@ func newRule(object metav1.Object, route string, match routetable.Match) rule {
 }
 
 // compareRules is the order of the Gateway API, which includes that of Ingresses. Of equal matches a
-// refused one wins.
+// refused one wins, then a protected one.
 func compareRules(a, b rule) int {
 	first := func(x, y bool) int {
 		if x == y {
@@ -61,7 +61,8 @@ func compareRules(a, b rule) int {
 		return 1
 	}
 	return cmp.Or(int(a.precedence-b.precedence), b.pathLength-a.pathLength, first(a.Match.Method != "", b.Match.Method != ""),
-		len(b.Match.Headers)-len(a.Match.Headers), len(b.Match.Query)-len(a.Match.Query), first(a.refused, b.refused), compareAge(a.object, b.object))
+		len(b.Match.Headers)-len(a.Match.Headers), len(b.Match.Query)-len(a.Match.Query), first(a.refused, b.refused), first(a.protected, b.protected),
+		compareAge(a.object, b.object))
 }
 
 // virtualHost is the sites of one host name on one port.
@@ -198,6 +199,7 @@ func (l listener) host(name hostName, owners ownership, wide, secure bool) route
 	for i := range rules {
 		out.Rules = append(out.Rules, rules[i].Rule)
 	}
+	out.Passthrough = l[name].passthrough()
 	out.Fallthrough = wide && !isolated && !l.reachesOthers(name, l[name].trusted(owners.byName[name.name]))
 	out.RedirectFallthrough = out.Fallthrough && redirect
 	return out

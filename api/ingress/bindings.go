@@ -19,7 +19,7 @@ type bindings map[string][]string
 // add reads one annotation. A bad entry does not unbind the others.
 func (b bindings) add(namespace, domains string) (problem *Problem) {
 	if len(validation.IsDNS1123Label(namespace)) > 0 {
-		return problemf("InvalidAnnotation", "Annotation %s%s binds nothing: its key must end with a namespace, and its value list the domains", bindingPrefix, namespace)
+		return problemf(reasonInvalid, "Annotation %s%s binds nothing: its key must end with a namespace, and its value list the domains", bindingPrefix, namespace)
 	}
 	for _, entry := range splitList(domains) {
 		domain := strings.ToLower(strings.TrimSuffix(entry, "."))
@@ -27,7 +27,7 @@ func (b bindings) add(namespace, domains string) (problem *Problem) {
 			b[domain] = append(b[domain], namespace)
 			continue
 		}
-		problem = cmp.Or(problem, problemf("InvalidAnnotation", "Annotation %s%s does not bind %.100q: write a host name, or a wildcard such as *.example.com", bindingPrefix, namespace, entry))
+		problem = cmp.Or(problem, problemf(reasonInvalid, "Annotation %s%s does not bind %.100q: write a host name, or a wildcard such as *.example.com", bindingPrefix, namespace, entry))
 	}
 	return problem
 }

@@ -9,6 +9,8 @@
 //  2. Each host name gets one owning namespace, and the sites of others are dropped (owners.go).
 //  3. The remaining sites are merged into listeners (assemble.go).
 //
+// The annotations of ingress-nginx and Traefik are translated by one table (annotationtable.go).
+//
 // Endpoints change far more often than routes, so they are added separately (endpoints.go).
 //
 // A refused route stays in the table as an error response. If it were left out, a shorter path of
@@ -105,23 +107,28 @@ type builder struct {
 	total  usage
 	// tls says for each port in use whether it has TLS.
 	tls map[uint16]bool
-	// services, keyPairs and permissions are filled on first use.
+	// services, keyPairs, passwords and permissions are filled on first use.
 	keyPairs    map[Name]KeyPair
+	passwords   map[Name]Passwords
 	services    map[Name]service
 	permissions map[permission]bool
 }
 
-// Build computes the table and the reports. Equal inputs give equal results.
-func Build(in *Input) *Result {
+func newBuilder(in *Input) *builder {
 	n := len(in.Ingresses) + len(in.HTTPRoutes)
-	b := &builder{Input: in, usage: map[string]usage{}, keyPairs: map[Name]KeyPair{}, tls: map[uint16]bool{}, services: make(map[Name]service, n), out: &Result{
+	b := &builder{Input: in, usage: map[string]usage{}, keyPairs: map[Name]KeyPair{}, passwords: map[Name]Passwords{}, tls: map[uint16]bool{}, services: make(map[Name]service, n), out: &Result{
 		Backends: make(map[string]ServicePort, n), Services: make(map[Name]bool, n), Secrets: map[Name]bool{},
 		Grants: map[string]Grants{}, Recorded: readGrants(in.Records), Settings: readSettings(in.IngressClasses),
 	}}
 	b.out.Table = b.out.Settings.table()
 	b.out.Table.Certificates = map[string]routetable.Certificate{}
 	b.out.Table.Challenges = readChallenges(in.Records)
+	return b
+}
 
+// Build computes the table and the reports. Equal inputs give equal results.
+func Build(in *Input) *Result {
+	b := newBuilder(in)
 	b.addIngresses()
 	b.addHTTPRoutes(b.addGateways())
 	owners := b.assignOwners()

@@ -23,6 +23,8 @@ type KeyPair struct {
 	routetable.Certificate
 	// Err says why it cannot be used.
 	Err error
+	// Passwords are the hashes that the Secret has for basic authentication, whatever Err is.
+	Passwords Passwords
 
 	names               []string
 	notBefore, notAfter time.Time
@@ -38,6 +40,12 @@ func ParseSecret(s *corev1.Secret) KeyPair {
 	if s == nil {
 		return KeyPair{Err: errors.New("it does not exist")}
 	}
+	pair := parseKeyPair(s)
+	pair.Passwords = ParsePasswords(s)
+	return pair
+}
+
+func parseKeyPair(s *corev1.Secret) KeyPair {
 	chain, key := s.Data[corev1.TLSCertKey], s.Data[corev1.TLSPrivateKeyKey]
 	if len(chain) == 0 || len(key) == 0 {
 		return KeyPair{Err: errors.New("it needs both tls.crt and tls.key")}
@@ -160,12 +168,13 @@ func (b *builder) loadKeyPair(source, secret Name, read func(Name) KeyPair) KeyP
 // maxLastGood limits the copies that nodes read at one time, whose grants share one record.
 const maxLastGood = 5000
 
-// grantSecrets puts the certificates of the sites and listeners that are served into the table. An
+// grantSecrets puts the certificates and passwords of the sites and listeners that are served into the table. An
 // absent Secret is granted too, so that nodes can wait for it.
 func (b *builder) grantSecrets() {
 	for _, s := range b.sites {
 		if s.conflict == nil && s.port != 0 {
 			b.grantCertificates(s.certificates)
+			b.grantPasswords(s.passwords)
 		}
 	}
 	for _, g := range b.out.Gateways {

@@ -90,8 +90,12 @@ func (a *attacher) addSites(r *RouteReport) {
 		size += rules[i].bytes
 	}
 	refusals := sync.OnceValue(func() []rule { return refuseAll(rules) })
+	upgradeOnly := len(rules) > 0 && !slices.ContainsFunc(rules, func(r rule) bool { return !r.onlyUpgrades() })
 	for key, s := range a.sites {
 		s.rules = rules
+		if upgradeOnly && !key.refused && !s.wantsTLS && a.route.Namespace == s.gateway && s.host.name != anyHost {
+			s.weak, s.upgradeOnly = true, true
+		}
 		if key.refused {
 			s.rules = refusals()
 		}

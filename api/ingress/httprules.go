@@ -28,7 +28,7 @@ func (b *builder) translateRules(r *RouteReport, attached bool) (rules []rule, r
 		specs = []gatewayv1.HTTPRouteRule{{}}
 	}
 	for i := range specs {
-		some, err := t.rules(&specs[i])
+		some, err := t.rules(&specs[i], i)
 		if rules = append(rules, some...); err == nil {
 			valid++
 		} else if r.Invalid == nil {
@@ -55,9 +55,14 @@ type ruleTranslator struct {
 }
 
 // rules returns one for each match. With an error they are refusals.
-func (t *ruleTranslator) rules(spec *gatewayv1.HTTPRouteRule) (rules []rule, err error) {
+func (t *ruleTranslator) rules(spec *gatewayv1.HTTPRouteRule, index int) (rules []rule, err error) {
 	route := t.report.Object
 	action, err := t.action(spec)
+	session, badSession := translateSession(spec.SessionPersistence, fmt.Sprint(routeName(route), "/", index))
+	for i := range action.Targets {
+		action.Targets[i].Session = session
+	}
+	err = cmp.Or(err, badSession)
 	matches, shared := spec.Matches, actionBytes(&action)
 	if len(matches) == 0 {
 		matches = []gatewayv1.HTTPRouteMatch{{}}
@@ -178,7 +183,7 @@ func (t *ruleTranslator) action(spec *gatewayv1.HTTPRouteRule) (out routetable.R
 		for j := range ref.Filters {
 			err = cmp.Or(err, t.applyFilter(&own, &ref.Filters[j]))
 		}
-		if own.Redirect != nil || own.Rewrite != nil {
+		if own.Redirect != nil || own.Rewrite != nil || own.CORS != nil {
 			err = errors.New("a backendRef supports only the filters RequestHeaderModifier and ResponseHeaderModifier")
 		}
 		key, problem := t.resolve(&ref.BackendObjectReference)
@@ -186,8 +191,8 @@ func (t *ruleTranslator) action(spec *gatewayv1.HTTPRouteRule) (out routetable.R
 		out.Targets = append(out.Targets, routetable.Target{
 			Backend: key, Weight: uint32(max(ptr.Deref(ref.Weight, 1), 0)), RequestHeaders: own.RequestHeaders, ResponseHeaders: own.ResponseHeaders})
 	}
-	if spec.Retry != nil || spec.SessionPersistence != nil {
-		err = errors.New("retry and sessionPersistence are not supported")
+	if spec.Retry != nil {
+		err = errors.New("retry is not supported")
 	}
 	timeouts := ptr.Deref(spec.Timeouts, gatewayv1.HTTPRouteTimeouts{})
 	var errRequest, errBackend error
@@ -216,7 +221,7 @@ func (t *ruleTranslator) resolve(ref *gatewayv1.BackendObjectReference) (key str
 	}
 	t.refusal = t.refusal.and(t.service(service).refusal)
 	known := len(t.out.Backends)
-	if key, problem = t.backend(service, networkingv1.ServiceBackendPort{Number: ptr.Deref(ref.Port, 0)}); !t.attached && len(t.out.Backends) > known {
+	if key, problem = t.backend(service, networkingv1.ServiceBackendPort{Number: ptr.Deref(ref.Port, 0)}, ""); !t.attached && len(t.out.Backends) > known {
 		delete(t.out.Backends, key)
 	}
 	return key, problem
@@ -236,6 +241,8 @@ func (t *ruleTranslator) applyFilter(out *routetable.Rule, f *gatewayv1.HTTPRout
 	case f.Type == gatewayv1.HTTPRouteFilterURLRewrite && f.URLRewrite != nil:
 		out.Rewrite = &routetable.Rewrite{Host: string(ptr.Deref(f.URLRewrite.Hostname, ""))}
 		out.Rewrite.Path, err = translatePath(f.URLRewrite.Path)
+	case f.Type == gatewayv1.HTTPRouteFilterCORS && f.CORS != nil:
+		out.CORS, err = translateCORS(f.CORS)
 	case f.ExtensionRef != nil:
 		t.report.BadReference = cmp.Or(t.report.BadReference, problemf(gatewayv1.RouteReasonInvalidKind, "Filter %s %s is not supported", f.ExtensionRef.Kind, f.ExtensionRef.Name))
 		fallthrough

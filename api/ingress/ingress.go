@@ -2,7 +2,6 @@ package ingress
 
 import (
 	"cmp"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -28,6 +27,8 @@ type IngressReport struct {
 	Ports []uint16
 	// Problems has at most one for each reason.
 	Problems []Problem
+	// BackendsOptional is set if its sites work without its Services: it redirects, or is the canary of others.
+	BackendsOptional bool
 
 	sites []*site // on the HTTPS port
 }
@@ -38,6 +39,19 @@ func (r *IngressReport) warn(p *Problem) {
 	}
 }
 
+// maxMessageBytes keeps a Problem within an event.
+const maxMessageBytes = 1000
+
+// warnAlso adds a problem's message to an earlier one with its reason, as far as that has space.
+func (r *IngressReport) warnAlso(p *Problem) {
+	at := slices.IndexFunc(r.Problems, func(o Problem) bool { return o.Reason == p.Reason })
+	if at < 0 {
+		r.warn(p)
+	} else if text := r.Problems[at].Message; !strings.Contains(text, p.Message) && len(text)+len(p.Message) < maxMessageBytes {
+		r.Problems[at].Message += ". " + p.Message
+	}
+}
+
 func (r *IngressReport) finish() {
 	conflict, served := firstConflict(r.sites)
 	r.warn(conflict)
@@ -45,6 +59,9 @@ func (r *IngressReport) finish() {
 		r.Ports = nil
 	}
 	for _, s := range r.sites {
+		if s.passthroughBlocked {
+			r.warn(problemf(ReasonUnsupportedAnnotation, "TLS is not passed through for %s, because that would bypass the protection of another route of this host. Give one of them another host", s.host.name))
+		}
 		if s.placeholder && s.wantsTLS && !s.weak {
 			r.warn(problemf(ReasonCertificate, "Host %s asks for TLS and names no Secret, so it gets a placeholder certificate, which clients reject. "+
 				"Add the host and a secretName to spec.tls", s.host.name))
@@ -53,6 +70,15 @@ func (r *IngressReport) finish() {
 }
 
 func (b *builder) addIngresses() {
+	all := b.readIngresses()
+	others := readSiblings(all)
+	for _, e := range all {
+		b.out.Ingresses = append(b.out.Ingresses, b.translateIngress(e, others))
+	}
+}
+
+// readIngresses returns those of the proxy's classes, the oldest first.
+func (b *builder) readIngresses() (all []*entry) {
 	classes := map[string]*networkingv1.IngressClass{}
 	for _, class := range b.IngressClasses {
 		if class.Spec.Controller == wire.IngressController {
@@ -60,13 +86,17 @@ func (b *builder) addIngresses() {
 		}
 	}
 	ours := slices.DeleteFunc(slices.Clone(b.Ingresses), func(i *networkingv1.Ingress) bool { return classes[ClassName(i)] == nil })
-	ours = oldestFirst(ours)
-	others := readSiblings(ours)
-	for _, i := range ours {
-		t := &ingressTranslator{builder: b, siblings: others, IngressReport: &IngressReport{Object: i}, route: "Ingress/" + i.Namespace + "/" + i.Name}
-		t.translate(classes[ClassName(i)])
-		b.out.Ingresses = append(b.out.Ingresses, t.IngressReport)
+	for _, i := range oldestFirst(ours) {
+		all = append(all, &entry{Ingress: i, class: classes[ClassName(i)], options: readOptions(i.Namespace, i.Annotations)})
 	}
+	return all
+}
+
+func (b *builder) translateIngress(e *entry, others siblings) *IngressReport {
+	t := &ingressTranslator{builder: b, siblings: others, IngressReport: &IngressReport{Object: e.Ingress},
+		route: "Ingress/" + e.Namespace + "/" + e.Name, options: e.options}
+	t.translate(e.class)
+	return t.IngressReport
 }
 
 // ingressTranslator turns one Ingress into sites.
@@ -74,7 +104,7 @@ type ingressTranslator struct {
 	*builder
 	*IngressReport
 	route    string
-	options  options
+	options  *options
 	refusal  *refusal
 	siblings siblings
 
@@ -84,13 +114,23 @@ type ingressTranslator struct {
 	secrets map[hostName][]string
 	// certificateOnly are the wildcards of spec.tls that have nothing to serve. They reserve no names.
 	certificateOnly map[hostName]bool
+	// origins are the hosts of spec.rules whose paths other hosts have, and canonical those that others redirect to.
+	origins, canonical map[hostName]hostName
+	// auth is the external authentication of each host.
+	auth map[hostName]*routetable.ExternalAuth
+	// backendBytes is the most that the annotations of a Service add to a rule.
+	backendBytes int
 }
 
 func (t *ingressTranslator) translate(class *networkingv1.IngressClass) {
 	i := t.Object
 	t.collectHosts()
 	t.collectSecrets()
-	t.options, t.refusal = readOptions(i.Annotations, t.warn), t.findRefusal(class)
+	for _, problem := range t.options.problems {
+		t.warnAlso(&problem)
+	}
+	t.refusal = t.findRefusal(class)
+	t.BackendsOptional = t.options.action.Location != nil || t.options.canary != nil
 	if problem := t.chargeAll(); problem != nil {
 		t.warn(problem)
 		t.guardOverLimit()
@@ -101,7 +141,7 @@ func (t *ingressTranslator) translate(class *networkingv1.IngressClass) {
 	if t.refusal != nil {
 		t.warn(&t.refusal.Problem)
 		t.guardSiblings()
-	} else if t.Ports = []uint16{PortHTTP}; len(i.Spec.TLS) > 0 {
+	} else if t.Ports = []uint16{PortHTTP}; len(i.Spec.TLS) > 0 || t.options.passthrough {
 		t.Ports = append(t.Ports, PortHTTPS)
 	}
 	if len(i.Spec.TLS) > 0 || t.options.tls != noTLS {
@@ -118,7 +158,7 @@ func (t *ingressTranslator) translate(class *networkingv1.IngressClass) {
 // collectHosts finds the names that the Ingress claims, and the paths of each.
 func (t *ingressTranslator) collectHosts() {
 	spec := &t.Object.Spec
-	t.paths, t.certificateOnly = map[hostName][]networkingv1.HTTPIngressPath{}, map[hostName]bool{}
+	t.paths, t.certificateOnly, t.origins = map[hostName][]networkingv1.HTTPIngressPath{}, map[hostName]bool{}, map[hostName]hostName{}
 	add := func(host hostName, paths []networkingv1.HTTPIngressPath) {
 		if _, known := t.paths[host]; !known {
 			t.hosts, t.paths[host] = append(t.hosts, host), slices.Clip(paths)
@@ -134,6 +174,7 @@ func (t *ingressTranslator) collectHosts() {
 	if len(spec.Rules) == 0 {
 		add(ingressHost(""), nil)
 	}
+	t.addAliases()
 	// A TLS host without a rule gets the paths that match it. A wildcard that only describes the
 	// certificate of some rules claims nothing.
 	for _, tls := range spec.TLS {
@@ -142,15 +183,46 @@ func (t *ingressTranslator) collectHosts() {
 			if _, known := t.paths[host]; known || covering[host] {
 				continue
 			}
-			paths, ok := t.paths[wildcardOf(name)]
-			if !ok {
-				paths = t.paths[ingressHost("")]
+			origin := wildcardOf(name)
+			if _, ok := t.paths[origin]; !ok {
+				origin = ingressHost("")
 			}
+			paths := t.paths[origin]
 			add(host, paths)
+			t.origins[host] = origin
 			t.certificateOnly[host] = isWildcard(name) && len(paths) == 0 && spec.DefaultBackend == nil
 		}
 	}
 }
+
+// addAliases adds the other names of the rules' hosts. A name that has rules of its own is no alias.
+func (t *ingressTranslator) addAliases() {
+	add := func(host hostName, paths []networkingv1.HTTPIngressPath) bool {
+		if _, known := t.paths[host]; known || t.siblings.of(t.Object.Namespace, host).served {
+			return false
+		}
+		t.hosts, t.paths[host] = append(t.hosts, host), paths
+		return true
+	}
+	t.canonical = map[hostName]hostName{}
+	for _, host := range slices.Clone(t.hosts) {
+		for _, alias := range t.siblings.of(t.Object.Namespace, host).aliases {
+			if add(alias, t.paths[host]) {
+				t.origins[alias] = host
+			}
+		}
+		other, hasWWW := strings.CutPrefix(host.name, "www.")
+		if !hasWWW {
+			other = "www." + other
+		}
+		if t.options.redirectWWW && host.name[0] != '*' && add(ingressHost(other), nil) {
+			t.canonical[ingressHost(other)] = host
+		}
+	}
+}
+
+// origin returns the host of spec.rules whose paths a host has.
+func (t *ingressTranslator) origin(host hostName) hostName { return cmp.Or(t.origins[host], host) }
 
 // wildcardOf returns the Ingress wildcard that matches a name.
 func wildcardOf(name string) hostName {
@@ -166,15 +238,25 @@ func (t *ingressTranslator) chargeAll() *Problem {
 		longestKey = max(longestKey, len(t.Object.Namespace)+1+len(tls.SecretName))
 	}
 	cost.ruleBytes = len(t.hosts) * min(len(spec.TLS), maxCertificates) * longestKey // each host names its certificates
-	perRule := ruleOverhead + partOverhead + len(t.route)
+	perRule := ruleOverhead + partOverhead + len(t.route) + t.options.bytes + t.backendBytes
+	if spec.DefaultBackend != nil {
+		perRule += t.siblings.canaries[keyOfDefault(t.Object.Namespace)].bytes
+	}
 	for _, host := range t.hosts {
 		paths, copies := t.paths[host], 1+len(t.guardedHosts(host))
 		rules := copies * (len(paths) + 1)
+		if t.options.appRoot != "" {
+			rules++
+		}
+		cost.ruleBytes += 2 * rules * t.siblings.of(t.Object.Namespace, t.origin(host)).canaryBytes
 		cost = cost.plus(usage{rules: rules, ruleBytes: 2 * perRule * rules, nameBytes: nameBytes(host.name)}) // on both ports
 		for i := 0; i < len(paths) && cost.ruleBytes <= namespaceLimit.ruleBytes; i++ {
 			cost.ruleBytes += 2 * copies * textBytes(paths[i].Path)
-			if t.refusal != nil { // which makes it a regular expression
+			if t.refusal != nil || t.options.protects() { // which makes it a regular expression
 				cost.ruleBytes += 2 * copies * instructionBytes * len(paths[i].Path)
+			}
+			if _, size, err := t.pathExpression(host, &paths[i]); err == nil {
+				cost.ruleBytes += size
 			}
 		}
 	}
@@ -187,10 +269,11 @@ func (t *ingressTranslator) findRefusal(class *networkingv1.IngressClass) *refus
 	if class.Spec.Parameters != nil {
 		found = &refusal{Problem: *problemf("InvalidParameters", "Not served: IngressClass %s has spec.parameters, which the proxy does not support. Remove that field", class.Name)}
 	}
-	found = found.and(findProtection("this Ingress", t.Object.Annotations, false))
+	found = found.and(t.options.refusal)
 	check := func(backend *networkingv1.IngressBackend) {
 		if backend != nil && backend.Service != nil {
-			found = found.and(t.service(Name{Namespace: t.Object.Namespace, Name: backend.Service.Name}).refusal)
+			s := t.service(Name{Namespace: t.Object.Namespace, Name: backend.Service.Name})
+			found, t.backendBytes = found.and(s.refusal), max(t.backendBytes, s.options.bytes)
 		}
 	}
 	check(t.Object.Spec.DefaultBackend)
@@ -199,7 +282,11 @@ func (t *ingressTranslator) findRefusal(class *networkingv1.IngressClass) *refus
 			check(&p.Backend)
 		}
 	}
-	return found
+	found = found.and(t.checkPassthrough())
+	if found != nil {
+		return found
+	}
+	return t.resolveAuth()
 }
 
 // maxCertificates limits those of one host in one Ingress.
@@ -250,7 +337,11 @@ const ReasonCertificate = "CertificateUnavailable"
 func (t *ingressTranslator) addSites(host hostName, weak bool) {
 	plain := &site{object: t.Object, host: host, port: PortHTTP, owner: t.Object.Namespace, weak: weak, rules: t.rules(host)}
 	secure := *plain
-	secure.port, secure.wantsTLS, secure.certificates = PortHTTPS, t.wantsTLS(host), t.certificates(host, weak)
+	secure.port, secure.wantsTLS = PortHTTPS, t.wantsTLS(host)
+	if !t.passThrough(&secure) {
+		secure.certificates = t.certificates(host, weak)
+	}
+	plain.passwords = t.loadPasswords()
 	plain.redirect = !t.options.noRedirect || t.options.tls == tlsOnly
 	t.IngressReport.sites = append(t.IngressReport.sites, &secure)
 	t.builder.sites = append(t.builder.sites, plain, &secure)
@@ -267,69 +358,4 @@ func (t *ingressTranslator) certificates(host hostName, quiet bool) (all []certi
 		all = append(all, c)
 	}
 	return all
-}
-
-func (t *ingressTranslator) rules(host hostName) []rule {
-	if t.refusal != nil && t.refusal.wholeHost {
-		return refuseHost(t.Object, t.route, http.StatusServiceUnavailable)
-	}
-	rules := t.pathRules(host)
-	if t.Object.Spec.DefaultBackend != nil {
-		rules = append(rules, t.defaultRule())
-	}
-	return rules
-}
-
-func (t *ingressTranslator) defaultRule() rule {
-	r := newRule(t.Object, t.route, routetable.Match{})
-	r.precedence = defaultBackend
-	t.setBackend(&r, t.Object.Spec.DefaultBackend)
-	return r
-}
-
-func (t *ingressTranslator) pathRules(host hostName) (rules []rule) {
-	for i := range t.paths[host] {
-		if p := &t.paths[host][i]; t.refusal != nil {
-			rules = append(rules, t.refusedPath(host, p))
-		} else {
-			rules = append(rules, t.pathRule(p))
-		}
-	}
-	return rules
-}
-
-// pathRule treats ImplementationSpecific as Prefix.
-func (t *ingressTranslator) pathRule(p *networkingv1.HTTPIngressPath) rule {
-	match := routetable.Match{Path: cmp.Or(p.Path, "/")}
-	pathType := ptr.Deref(p.PathType, networkingv1.PathTypeImplementationSpecific)
-	if pathType == networkingv1.PathTypeExact {
-		match.PathType = routetable.PathExact
-	}
-	if pathType == networkingv1.PathTypeImplementationSpecific && strings.ContainsAny(p.Path, patternCharacters) {
-		t.warn(problemf("LiteralPath", "Path %q is matched as a literal prefix. For a regular expression use an HTTPRoute", p.Path))
-	}
-	r := newRule(t.Object, t.route, match)
-	t.setBackend(&r, &p.Backend)
-	return r
-}
-
-func (t *ingressTranslator) setBackend(r *rule, backend *networkingv1.IngressBackend) {
-	if t.refusal != nil {
-		r.refuse(http.StatusServiceUnavailable)
-		return
-	}
-	var key string
-	var problem *Problem
-	if s := backend.Service; s != nil {
-		key, problem = t.backend(Name{Namespace: t.Object.Namespace, Name: s.Name}, s.Port)
-	} else {
-		problem = problemf("UnsupportedBackend", "A resource backend is not supported. Name a Service")
-	}
-	if problem != nil {
-		t.warn(problem)
-		r.Response = &routetable.Response{Status: http.StatusServiceUnavailable, Body: "This route has no usable Service. Its owner finds the reason with sheepctl describe.\n"}
-		return
-	}
-	r.Targets = []routetable.Target{{Backend: key, Weight: 1}}
-	r.BodyBytes, r.ResponseTimeout = t.options.bodyBytes, t.options.responseTimeout
 }

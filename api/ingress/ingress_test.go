@@ -86,8 +86,8 @@ func TestInvalidSecrets(t *testing.T) {
 func TestProtectiveAnnotations(t *testing.T) {
 	const nginx, traefik = "nginx.ingress.kubernetes.io/", "traefik.ingress.kubernetes.io/"
 	for _, text := range []string{
-		nginx + "auth-url=x", nginx + "auth-type=basic", nginx + "whitelist-source-range=10.0.0.0/8", nginx + "denylist-source-range=0.0.0.0/0",
-		nginx + "configuration-snippet=x", nginx + "enable-modsecurity=true", nginx + "limit-rps=1", nginx + "ssl-passthrough=true",
+		nginx + "auth-url=x", nginx + "auth-type=basic", nginx + "whitelist-source-range=10.0.0.0/33", nginx + "denylist-source-range=all",
+		nginx + "configuration-snippet=x", nginx + "enable-modsecurity=true", nginx + "limit-rps=x", nginx + "ssl-passthrough=true",
 		traefik + "router.middlewares=x", traefik + "router.entrypoints=vpn", traefik + "router.tls.options=x", "ingress.kubernetes.io/auth-secret=x",
 		"haproxy.org/allow-list=10.0.0.1", "haproxy-ingress.github.io/oauth=x", "konghq.com/plugins=x", "nginx.org/basic-auth-secret=x", "nginx.com/jwt-key=x",
 		"alb.ingress.kubernetes.io/inbound-cidrs=x", "alb.ingress.kubernetes.io/scheme=internal", "k8s.apisix.apache.org/allowlist-source-range=x",
@@ -103,7 +103,7 @@ func TestProtectiveAnnotations(t *testing.T) {
 		c.expectProblem(admin, key, false)
 	}
 	for _, text := range []string{
-		nginx + "whitelist-source-range=0.0.0.0/0,::/0", nginx + "enable-global-auth=false", nginx + "cors-allow-origin=x", nginx + "rewrite-target=/",
+		nginx + "whitelist-source-range=0.0.0.0/0,::/0", nginx + "enable-global-auth=false", nginx + "cors-allow-origin=x", nginx + "mirror-target=/",
 		traefik + "router.entrypoints=web,websecure", "example.com/author=x", "cert-manager.io/cluster-issuer=x", "meta.helm.sh/release-name=auth", wire.AnnotationIssuer + "=acme",
 	} {
 		key, value, _ := strings.Cut(text, "=")
@@ -115,7 +115,7 @@ func TestProtectiveAnnotations(t *testing.T) {
 		} else {
 			c.expect("80 shop.example.com/ -> a/web")
 		}
-		if strings.Contains(key, "rewrite") {
+		if strings.Contains(key, "mirror") {
 			c.expectProblem(i, "no effect on an Ingress of this class: "+key, true)
 		}
 	}

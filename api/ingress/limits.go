@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"encoding/json"
 	"fmt"
 	"regexp/syntax"
 	"slices"
@@ -73,6 +74,15 @@ func textBytes(text string) int {
 	return n
 }
 
+// jsonBytes is what a part of the table costs, which may be nil.
+func jsonBytes[T any](part *T) int {
+	if part == nil {
+		return 0
+	}
+	text, _ := json.Marshal(part) // the table is plain data
+	return len(text)
+}
+
 func headerBytes(all ...routetable.HeaderChanges) (n int) {
 	for _, c := range all {
 		for _, h := range slices.Concat(c.Set, c.Add) {
@@ -89,8 +99,9 @@ func headerBytes(all ...routetable.HeaderChanges) (n int) {
 func actionBytes(r *routetable.Rule) int {
 	n := ruleOverhead + headerBytes(r.RequestHeaders, r.ResponseHeaders)
 	for _, t := range r.Targets {
-		n += partOverhead + len(t.Backend) + headerBytes(t.RequestHeaders, t.ResponseHeaders)
+		n += partOverhead + len(t.Backend) + headerBytes(t.RequestHeaders, t.ResponseHeaders) + jsonBytes(t.Session)
 	}
+	n += jsonBytes(r.CORS)
 	destination := func(host string, path *routetable.PathRewrite) {
 		if n += partOverhead + textBytes(host); path != nil {
 			n += partOverhead + textBytes(path.Value)

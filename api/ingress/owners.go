@@ -54,6 +54,9 @@ func (b *builder) assignOwners() ownership {
 		}
 	}
 	for i, s := range slices.Concat(owners, heirs, others, weak) {
+		if s.upgradeOnly && slices.Contains(o.entitled[s.host], s.gateway) {
+			continue
+		}
 		s.conflict = o.check(s, i < len(owners)+len(heirs))
 		if s.conflict == nil {
 			b.assign(o, s)
@@ -91,7 +94,12 @@ func (o ownership) inherits(s *site) bool {
 
 func (b *builder) assign(o ownership, s *site) {
 	name := s.host.name
-	o.byName[name], o.entitled[s.host] = s.owner, []string{s.owner}
+	o.byName[name] = s.owner
+	for _, namespace := range []string{s.owner, s.gateway} { // the Gateway's may redirect it to HTTPS
+		if namespace != "" && !slices.Contains(o.entitled[s.host], namespace) {
+			o.entitled[s.host] = append(o.entitled[s.host], namespace)
+		}
+	}
 	if s.weak {
 		return
 	}

@@ -30,6 +30,7 @@ type service struct {
 	ports map[networkingv1.ServiceBackendPort]*corev1.ServicePort
 	// refusal is set if its annotations ask for protection, as some controllers allow.
 	refusal *refusal
+	options serviceOptions
 }
 
 // service returns the zero value for one that does not exist.
@@ -48,13 +49,14 @@ func (b *builder) service(name Name) service {
 			}
 		}
 		s.refusal = findProtection("Service "+name.Name, s.Annotations, true)
+		s.options = readServiceOptions(name, s.Annotations)
 	}
 	b.out.Services[name], b.services[name] = true, s
 	return s
 }
 
-// backend returns the table's key for a port of a Service.
-func (b *builder) backend(name Name, port networkingv1.ServiceBackendPort) (string, *Problem) {
+// backend returns the table's key for a port of a Service. A protocol other than HTTP1 replaces the port's own.
+func (b *builder) backend(name Name, port networkingv1.ServiceBackendPort, protocol routetable.Protocol) (string, *Problem) {
 	s := b.service(name)
 	p := s.ports[port]
 	switch {
@@ -68,6 +70,9 @@ func (b *builder) backend(name Name, port networkingv1.ServiceBackendPort) (stri
 	}
 	key := name.String() + ":" + strconv.Itoa(int(p.Port))
 	backend := ServicePort{Service: name, PortName: p.Name, Protocol: backendProtocol(ptr.Deref(p.AppProtocol, ""))}
+	if protocol != routetable.HTTP1 && protocol != backend.Protocol {
+		key, backend.Protocol = key+"/"+string(protocol), protocol
+	}
 	if len(s.Spec.IPFamilies) > 1 {
 		backend.Family = s.Spec.IPFamilies[0]
 	}

@@ -57,52 +57,10 @@ func refuseHost(object metav1.Object, route string, status int) []rule {
 	return []rule{r}
 }
 
-// namespacedHost is a host name in the Ingresses of one namespace.
-type namespacedHost struct {
-	namespace string
-	host      hostName
-}
-
-// siblings is what a refusal needs to know of the other Ingresses.
-type siblings struct {
-	// patterns are the hosts whose paths are all regular expressions. In ingress-nginx, one Ingress's
-	// annotation has that effect on the others.
-	patterns map[namespacedHost]bool
-	// below are the exact names that each wildcard matches.
-	below map[namespacedHost][]hostName
-}
-
-func readSiblings(all []*networkingv1.Ingress) siblings {
-	s := siblings{patterns: map[namespacedHost]bool{}, below: map[namespacedHost][]hostName{}}
-	for _, i := range all {
-		patterns := enablesPatterns(i.Annotations)
-		for _, r := range i.Spec.Rules {
-			key := namespacedHost{i.Namespace, ingressHost(r.Host)}
-			earlier, known := s.patterns[key]
-			s.patterns[key] = earlier || patterns
-			if !known && r.Host != "" && !isWildcard(r.Host) {
-				wildcard := namespacedHost{i.Namespace, wildcardOf(r.Host)}
-				s.below[wildcard] = append(s.below[wildcard], key.host)
-			}
-		}
-	}
-	return s
-}
-
-func enablesPatterns(annotations map[string]string) bool {
-	for key, value := range annotations {
-		name, ofController := splitKey(key)
-		if ofController && value != "false" && (strings.Contains(name, "regex") || name == "rewrite-target" || value == "regex") {
-			return true
-		}
-	}
-	return false
-}
-
-// refusedPath returns the rule for a path of a refused Ingress. It ignores case.
-func (t *ingressTranslator) refusedPath(host hostName, p *networkingv1.HTTPIngressPath) rule {
+// coveringRule returns the rule for a path of a refused or protected Ingress, without an action. It ignores case.
+func (t *ingressTranslator) coveringRule(host hostName, p *networkingv1.HTTPIngressPath) rule {
 	path, pathType := cmp.Or(p.Path, "/"), ptr.Deref(p.PathType, networkingv1.PathTypeImplementationSpecific)
-	patterns := t.siblings.patterns[namespacedHost{t.Object.Namespace, host}]
+	patterns := t.siblings.of(t.Object.Namespace, t.origin(host)).patterns
 	r := newRule(t.Object, t.route, routetable.Match{Path: path})
 	var expression string
 	switch {
@@ -115,7 +73,7 @@ func (t *ingressTranslator) refusedPath(host hostName, p *networkingv1.HTTPIngre
 		}
 	case pathType == networkingv1.PathTypeExact && !patterns:
 		expression, r.precedence, r.pathLength = quotePath(path), exactPath, len(path)
-	case strings.HasSuffix(path, "/"), pathType == networkingv1.PathTypePrefix && t.refusal.bySegments && !patterns:
+	case strings.HasSuffix(path, "/"), pathType == networkingv1.PathTypePrefix && (t.refusal == nil || t.refusal.bySegments) && !patterns:
 		expression = quotePath(strings.TrimRight(path, "/")) + "(?:[/;].*)?"
 	case patterns:
 		expression = patternPrefix(path) + ".*"
@@ -126,7 +84,6 @@ func (t *ingressTranslator) refusedPath(host hostName, p *networkingv1.HTTPIngre
 		r.precedence = wholeHost
 	}
 	r.Match = routetable.Match{PathType: routetable.PathRegexp, Path: "(?is)" + expression}
-	r.refuse(http.StatusServiceUnavailable)
 	return r
 }
 
@@ -207,7 +164,7 @@ func (t *ingressTranslator) guardSiblings() {
 		}
 	}
 	if t.Object.Spec.DefaultBackend != nil {
-		guard(ingressHost(""), []rule{t.defaultRule()})
+		guard(ingressHost(""), t.defaultRules(ingressHost("")))
 	}
 	for _, wildcard := range t.hosts {
 		hosts := t.guardedHosts(wildcard)
@@ -222,12 +179,12 @@ func (t *ingressTranslator) guardSiblings() {
 	}
 }
 
-// guardOverLimit keeps what an Ingress that exceeds a limit means for others: its refusal, and its
+// guardOverLimit keeps what an Ingress that exceeds a limit means for others: its protection, and its
 // request for TLS.
 func (t *ingressTranslator) guardOverLimit() {
 	rules := refuseHost(t.Object, t.route, http.StatusServiceUnavailable)
 	for _, host := range t.hosts {
-		if t.refusal != nil {
+		if t.refusal != nil || t.options.protects() {
 			for _, port := range []uint16{PortHTTP, PortHTTPS} {
 				t.guards = append(t.guards, &site{object: t.Object, host: host, port: port, rules: rules, overLimit: true})
 			}

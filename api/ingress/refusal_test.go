@@ -11,7 +11,8 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-const allowList, middleware = nginxPrefix + "whitelist-source-range=10.0.0.0/8", traefikPrefix + "router.middlewares=auth"
+// allowList is refused for its value.
+const allowList, middleware = nginxPrefix + "whitelist-source-range=office", traefikPrefix + "router.middlewares=auth"
 
 func TestRefusedPaths(t *testing.T) {
 	const specific, useRegex = "ImplementationSpecific", nginxPrefix + "use-regex=true"

@@ -74,7 +74,7 @@ func readSettings(classes []*networkingv1.IngressClass) (s Settings) {
 			} else if namespace, ok := strings.CutPrefix(key, bindingPrefix); ok {
 				s.Problem = cmp.Or(s.Problem, s.bindings.add(namespace, class.Annotations[key]))
 			} else if strings.Contains(key, "shepherd.io/") && s.Problem == nil {
-				s.Problem = problemf("InvalidAnnotation", "Annotation %s is no setting of the proxy. It has: %sNAMESPACE, %s", key, bindingPrefix, strings.Join(slices.Sorted(maps.Keys(settings)), ", "))
+				s.Problem = problemf(reasonInvalid, "Annotation %s is no setting of the proxy. It has: %sNAMESPACE, %s", key, bindingPrefix, strings.Join(slices.Sorted(maps.Keys(settings)), ", "))
 			}
 			if err != nil && s.Problem == nil {
 				s.Problem = invalidAnnotation(key, class.Annotations[key], err)

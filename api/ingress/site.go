@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
 )
 
 // anyHost is the host name of the catch-all.
@@ -30,13 +32,21 @@ type site struct {
 	// overLimit marks a guard that stands in for the refusals of an object that exceeds a limit.
 	overLimit bool
 
+	// upgradeOnly marks a weak site that only redirects to HTTPS, in a route of the Gateway's namespace. It
+	// also serves the name for a namespace that has it through this Gateway.
+	upgradeOnly bool
+
 	rules        []rule
 	certificates []certificate
+	passwords    Name // the Secret of its basic authentication, if it has one
+	passthrough  *routetable.Passthrough
 
 	// conflict is set by assignOwners if the site is dropped.
 	conflict *Problem
 	// placeholder is set by planHandshakes if the host gets the placeholder certificate.
 	placeholder bool
+	// passthroughBlocked is set by virtualHost.passthrough.
+	passthroughBlocked bool
 }
 
 // hostName is an exact name, a wildcard such as "*.example.com", or anyHost.
@@ -76,7 +86,7 @@ func (h hostName) covers(other hostName) bool {
 // firstConflict returns the first conflict among sites, and whether any of them is free of one.
 func firstConflict(sites []*site) (conflict *Problem, anyServed bool) {
 	for _, s := range sites {
-		if !s.weak {
+		if !s.weak || s.upgradeOnly {
 			conflict, anyServed = cmp.Or(conflict, s.conflict), anyServed || s.conflict == nil
 		}
 	}

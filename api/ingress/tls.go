@@ -91,6 +91,12 @@ func (r *rule) redirectToHTTPS() {
 	}
 }
 
+// onlyUpgrades reports whether the rule sends its requests to the same URL by HTTPS.
+func (r *rule) onlyUpgrades() bool {
+	to := r.Redirect
+	return to != nil && to.Scheme == "https" && to.Host == "" && to.Path == nil && len(r.Targets) == 0
+}
+
 func (s *site) hasCertificate() bool { return slices.ContainsFunc(s.certificates, certificate.usable) }
 
 func (h *virtualHost) hasCertificate() bool {
@@ -106,7 +112,7 @@ func (h *virtualHost) wantsTLS() bool {
 // emptied, so that they are not served under a foreign key.
 func (l listener) planHandshakes(owners ownership) {
 	for name, h := range l {
-		if h.hasCertificate() {
+		if h.hasCertificate() || h.passthrough() != nil {
 			continue
 		}
 		found, foreign := l.widerCertificate(name, h.trusted(owners.byName[name.name]))

@@ -47,7 +47,7 @@ func TestOtherSitesStayPlain(t *testing.T) {
 	annotate(c.ingress("a/mixed", "shop.example.com/=web", "unlisted.org/=web"), nginxPrefix+"ssl-redirect=true", "cert-manager.io/issuer=x").
 		Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{"shop.example.com"}, SecretName: "tls"}}
 	annotate(c.ingress("a/both", "both.org/=web"), traefikPrefix+"router.tls=true", wire.AnnotationHTTPSRedirect+"=false")
-	c.expect("80 off.org/ -> a/web", "80 unlisted.org/ -> a/web", "80 both.org/ -> a/web")
+	c.expect("80 off.org/ -> a/web:80/https", "80 unlisted.org/ -> a/web", "80 both.org/ -> a/web")
 	c.expectCertificate("off.org", "")
 }
 

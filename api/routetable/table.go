@@ -4,7 +4,8 @@
 //
 // A running proxy meets the tables of a newer agent until it is replaced. So
 // fields are only added, and a zero value keeps the earlier behaviour. A field
-// that an earlier proxy must not ignore needs a new Version.
+// of a rule that an earlier proxy must not ignore needs a new RuleLevel. A new
+// Version would leave that proxy with its last table, which may protect less.
 //
 // A table and all that it refers to is immutable once it is handed over.
 package routetable
@@ -21,15 +22,21 @@ const Version = 1
 // NoRoute is part of the proxy's own 404, by which a client tells it from a backend's.
 const NoRoute = "No route matches this host and path."
 
+// NeedsPassword is part of the proxy's own 401 in the same way.
+const NeedsPassword = "This route needs a user name and a password."
+
 // A Table is everything that the proxy of one node serves.
 type Table struct {
 	Version   int        `json:"version"`
 	Listeners []Listener `json:"listeners,omitempty"` // without any, no port is taken and no proxy runs
 
 	// Certificates and Backends are referred to by key, so each exists once.
-	// A key is "namespace/name" of a Secret, or "namespace/name:port" of a Service.
+	// A key is "namespace/name" of a Secret, or "namespace/name:port" of a Service,
+	// to which a route that chooses the protocol adds "/protocol".
 	Certificates map[string]Certificate `json:"certificates,omitempty"`
 	Backends     map[string]Backend     `json:"backends,omitempty"`
+	// Passwords are the hashes of each Secret's users, in the formats of htpasswd.
+	Passwords map[string]map[string]string `json:"passwords,omitempty"`
 
 	// Challenges are ACME HTTP-01 responses. Every listener serves them
 	// before any rule or redirect. Other tokens are routed as usual.
@@ -76,6 +83,15 @@ type Host struct {
 	// and of those the first that the client supports. Without one it fails.
 	Certificates []string `json:"certificates,omitempty"`
 	Rules        []Rule   `json:"rules,omitempty"` // in order of precedence
+	// Passthrough takes the TLS connections for whose server name this is the most specific Host.
+	Passthrough *Passthrough `json:"passthrough,omitempty"`
+}
+
+// A Passthrough sends connections to a backend that ends TLS itself.
+type Passthrough struct {
+	Route   string `json:"route"`
+	Backend string `json:"backend"`
+	Sources `json:"sources,omitzero"`
 }
 
 // A Certificate is the content of a TLS Secret, in PEM.

@@ -55,12 +55,12 @@ func newTransports() transports {
 	return t
 }
 
-func (x *exchange) transport(out *http.Request) (_ *http.Transport, scheme string) {
-	t := &x.server.transports
-	switch protocol := x.target.backend.set.Load().protocol; {
+// choose returns the pool for a request to a backend. grpc says whether the request is one of gRPC.
+func (t *transports) choose(b *backend, out *http.Request, grpc bool) (_ *http.Transport, scheme string) {
+	switch protocol := b.set.Load().protocol; {
 	case protocol == routetable.HTTPS:
 		return t.https, "https"
-	case out.Header["Upgrade"] == nil && (protocol == routetable.H2C || isGRPC(x.request)):
+	case out.Header["Upgrade"] == nil && (protocol == routetable.H2C || grpc):
 		return t.h2c, "http"
 	}
 	return t.http1, "http"
@@ -73,8 +73,10 @@ type attempt struct {
 	cancel   context.CancelCauseFunc
 	// connected: the request may have arrived.
 	connected atomic.Bool
-	// streamed: a body that is not in memory may have been read.
+	// streamed: a body that is not buffered may have been read.
 	streamed atomic.Bool
+	// sent: the endpoint has taken the whole request. It is set only for a rule with a SendTimeout.
+	sent atomic.Bool
 	// final: a request that is not idempotent was sent by HTTP/2.
 	final atomic.Bool
 }
@@ -86,7 +88,7 @@ func (retrier) RoundTrip(out *http.Request) (*http.Response, error) {
 	x := exchangeOf(out.Context())
 	err := errNoEndpoint
 	for sends := 0; sends < maxSends && len(x.tried) < maxAttempts; {
-		e := x.target.backend.pick(x.tried)
+		e := x.nextEndpoint()
 		if e == nil {
 			break
 		}
@@ -98,8 +100,7 @@ func (retrier) RoundTrip(out *http.Request) (*http.Response, error) {
 		if response, err = a.send(out); err == nil {
 			e.responded()
 			x.length = response.ContentLength
-			changeHeaders(response.Header, &x.rule.ResponseHeaders)
-			changeHeaders(response.Header, &x.target.ResponseHeaders)
+			x.changeResponse(response, e)
 			return response, nil
 		}
 		if out.Context().Err() != nil || errors.Is(err, errTimeout) {
@@ -126,13 +127,13 @@ func (a *attempt) send(template *http.Request) (*http.Response, error) {
 		timer := time.AfterFunc(timeout, func() { cancel(errTimeout) })
 		context.AfterFunc(ctx, func() { timer.Stop() })
 	}
-	transport, scheme := x.transport(template)
+	transport, scheme := x.server.transports.choose(x.target.backend, template, isGRPC(x.request))
 	out := template.WithContext(httptrace.WithClientTrace(ctx, a.trace(transport)))
 	u := *template.URL
 	u.Scheme, u.Host, out.URL = scheme, a.endpoint.address, &u
 	if x.body != nil {
 		out.Body, _ = x.body.open() // it never fails
-		if x.body.whole != nil {
+		if x.body.whole {
 			out.GetBody = x.body.open
 		}
 	}
@@ -165,6 +166,9 @@ func (a *attempt) trace(transport *http.Transport) *httptrace.ClientTrace {
 			}
 		},
 	}
+	if a.x.rule.SendTimeout != 0 {
+		trace.WroteRequest = func(httptrace.WroteRequestInfo) { a.sent.Store(true) }
+	}
 	if transport != a.x.server.transports.http1 && !idempotent(a.x.request.Method) {
 		trace.WroteHeaderField = func(name string, _ []string) {
 			if name == ":method" {
@@ -177,7 +181,7 @@ func (a *attempt) trace(transport *http.Transport) *httptrace.ClientTrace {
 
 // repeatable reports whether the request may go to another endpoint if this attempt fails.
 func (a *attempt) repeatable() bool {
-	if b := a.x.body; b != nil && b.whole == nil && a.streamed.Load() {
+	if b := a.x.body; b != nil && !b.whole && a.streamed.Load() {
 		return false
 	}
 	return !a.connected.Load() || idempotent(a.x.request.Method)
@@ -203,7 +207,11 @@ func (a *attempt) watch(idle time.Duration, awaitsClient bool) {
 		a.cancel(errLost)
 		return
 	}
-	if timeout := x.responseTimeout(); timeout > 0 && idle > timeout && !awaitsClient {
+	timeout := x.responseTimeout()
+	if x.rule.SendTimeout != 0 && !a.sent.Load() && !isGRPCStream(x.request) {
+		timeout = x.rule.SendTimeout
+	}
+	if timeout > 0 && idle > timeout && !awaitsClient {
 		a.cancel(errTimeout)
 	}
 }

@@ -25,6 +25,7 @@ const (
 // backend is one port of a Service. It outlives tables, so a retry sees the newest endpoints.
 // It is safe for concurrent use, with one caller of update.
 type backend struct {
+	key  string
 	set  atomic.Pointer[endpointSet]
 	turn atomic.Uint64
 }
@@ -39,6 +40,7 @@ type endpointSet struct {
 // works without the agent and the servers.
 type endpoint struct {
 	address string
+	id      string // names it in a session, equally on all nodes
 	// withdrawn: it has left the table, or is neither ready nor terminating.
 	withdrawn atomic.Bool
 	// failing: a connection failed, and no probe has succeeded since.
@@ -65,7 +67,7 @@ func (b *backend) update(from routetable.Backend) {
 		}
 		known := previous[e.Address]
 		if known == nil {
-			known = &endpoint{address: e.Address.String()}
+			known = &endpoint{address: e.Address.String(), id: endpointID(b.key, e.Address)}
 		}
 		set.all[e.Address] = known
 		if e.Ready {

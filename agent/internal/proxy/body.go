@@ -2,15 +2,14 @@ package proxy
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net/http"
 	"strings"
 	"sync/atomic"
+	"time"
 )
-
-// replayLimit is the largest request body that is kept in memory, so that it can be sent again.
-const replayLimit = 32 << 10
 
 var errBodyTooLarge = errors.New("the request body exceeds the limit")
 
@@ -18,8 +17,12 @@ var errBodyTooLarge = errors.New("the request body exceeds the limit")
 type requestBody struct {
 	x     *exchange
 	from  io.Reader
-	limit int64  // zero or less: none
-	whole []byte // not nil if the body is in memory
+	limit int64 // zero or less: none
+
+	// The backend gets buffer and then rest. A body that is whole in the buffer can be sent again.
+	buffer buffer
+	rest   io.Reader
+	whole  bool
 
 	count                              atomic.Int64
 	ended                              atomic.Bool
@@ -48,8 +51,8 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// prepare applies the size limit, and reads a small body into memory.
-func (b *requestBody) prepare() (err error) {
+// prepare applies the size limit, and buffers the body unless it is a stream.
+func (b *requestBody) prepare(ctx context.Context) error {
 	r := b.x.request
 	if b.limit = b.x.rule.BodyBytes; b.limit == 0 && !isGRPCStream(r) {
 		b.limit = b.x.routes.limits.BodyBytes
@@ -58,18 +61,74 @@ func (b *requestBody) prepare() (err error) {
 		b.tooLarge.Store(true)
 		return errBodyTooLarge
 	}
-	if r.ContentLength > 0 && r.ContentLength <= replayLimit && r.Header["Expect"] == nil {
-		b.whole, err = io.ReadAll(b)
+	b.rest = b
+	switch b.x.buffering() {
+	case bufferAll:
+		return b.fill(ctx, b)
+	case bufferBriefly:
+		brief := &briefReader{from: b, deadline: time.Now().Add(streamAge)}
+		b.rest = brief
+		defer func() { brief.deadline = time.Time{} }()
+		return b.fill(ctx, brief)
 	}
-	return err
+	return nil
+}
+
+// fill buffers the body until it ends, turns out to be a stream, or finds no more space.
+func (b *requestBody) fill(ctx context.Context, from io.Reader) error {
+	size := int64(bufferSize)
+	if length := b.x.request.ContentLength; length > 0 {
+		size = min(size, length)
+	}
+	for chunk := make([]byte, size); ctx.Err() == nil; {
+		n, err := from.Read(chunk)
+		if err != nil && err != io.EOF && err != errStream {
+			return err
+		}
+		if stored := b.buffer.write(chunk[:n]); stored < n {
+			b.rest = io.MultiReader(bytes.NewReader(chunk[stored:n]), b.rest)
+			return nil
+		}
+		if err != nil {
+			b.whole = err == io.EOF
+			return nil
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// describe gives the backend's request the length of a buffered body. Many servers need it.
+func (b *requestBody) describe(out *http.Request) {
+	if b.whole && len(out.Trailer) == 0 {
+		out.ContentLength, out.TransferEncoding = b.buffer.size(), nil
+	}
+	if b.whole || b.buffer.size() > 0 {
+		delete(out.Header, "Expect") // the proxy has met it
+	}
 }
 
 // open returns the body for one attempt. Closing it leaves the client's open, for the next attempt.
 func (b *requestBody) open() (io.ReadCloser, error) {
-	if b.whole != nil {
-		return io.NopCloser(bytes.NewReader(b.whole)), nil
+	switch {
+	case !b.whole:
+		return io.NopCloser(progressReader{b.x, io.MultiReader(b.buffer.reader(), b.rest)}), nil
+	case b.buffer.size() == 0:
+		return http.NoBody, nil
+	case b.buffer.file == nil: // net/http sends this type in one packet with the header
+		return io.NopCloser(bytes.NewReader(b.buffer.head)), nil
 	}
-	return io.NopCloser(b), nil
+	return io.NopCloser(progressReader{b.x, b.buffer.reader()}), nil
+}
+
+// progressReader notes that the backend takes the body.
+type progressReader struct {
+	x    *exchange
+	from io.Reader
+}
+
+func (r progressReader) Read(p []byte) (int, error) {
+	r.x.progress.Store(r.x.now())
+	return r.from.Read(p)
 }
 
 // isGRPCStream reports whether the body may be endless and quiet. One with a length is neither.

@@ -4,8 +4,11 @@
 //
 // The path of a request:
 //
-//	listener.go  accept, PROXY protocol, connection limits, TLS
+//	listener.go  accept, PROXY protocol, connection limits, TLS or its passthrough
 //	handler.go   client IP, request limits, path normalization, the matching rule
+//	access.go    rate limits, allow lists and authentication
+//	target.go    the backend, by session, canary and weight
+//	buffer.go    receive the body, unless it is a stream
 //	forward.go   headers and rewrites, by net/http/httputil
 //	attempt.go   choose an endpoint, send, and retry if that is safe
 //	exchange.go  timeouts, by one timer for each request; then the access log and the counters

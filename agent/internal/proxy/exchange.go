@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
 )
 
 const (
@@ -42,8 +44,24 @@ type exchange struct {
 
 	rule      *rule
 	target    *target
+	preferred *endpoint // is tried first
 	tried     []*endpoint
 	holdsSlot bool
+	// holdsRouteSlot: it counts against the route's concurrency limit.
+	holdsRouteSlot bool
+	// resumed: the request belongs to a session, which began at sessionStart in Unix seconds.
+	resumed      bool
+	sessionStart int64
+	// authHeader is that of the external authentication's response, which has admitted the request if authorized.
+	authHeader http.Header
+	authorized bool
+
+	// These come from templates; see template.go.
+	groups     []string
+	requestID  string
+	expanded   int
+	rewritten  *url.URL
+	setHeaders []routetable.Header
 
 	status     int
 	written    int64
@@ -68,7 +86,10 @@ func (s *Server) newExchange(w http.ResponseWriter, r *http.Request) *exchange {
 	x.conn = r.Context().Value(connKey{}).(*conn)
 	x.client = identify(r, x.conn.peer, x.routes.trustedProxies)
 	if r.ContentLength != 0 {
-		x.body = &requestBody{x: x, from: r.Body}
+		x.body = &requestBody{x: x, from: r.Body, buffer: buffer{spool: s.spool, client: x.client.ip}}
+	}
+	if r.ProtoMajor == 1 {
+		x.conn.releaseWindow()
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -117,6 +138,9 @@ func (x *exchange) WriteHeader(status int) {
 	if status >= http.StatusOK {
 		x.status = status
 		h := x.Header()
+		x.addCORS(h)
+		x.setResponseHeaders(h)
+		x.addAuthCookies(h, status)
 		// Otherwise net/http would wait for the rest of the body before it sends the response.
 		unread := x.request.ProtoMajor == 1 && x.body != nil && !x.body.ended.Load()
 		if unread || x.closeAfter || x.server.draining.Load() {
@@ -179,6 +203,12 @@ func (x *exchange) finish() {
 			_ = control.SetReadDeadline(time.Now().Add(lingerTimeout))
 			_ = x.request.Body.Close()
 		}
+	}
+	if x.body != nil {
+		x.body.buffer.release()
+	}
+	if x.holdsRouteSlot {
+		x.server.routeRequests.release(x.routeClient())
 	}
 	if x.holdsSlot {
 		x.server.requests.release(x.client.ip)

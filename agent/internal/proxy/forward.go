@@ -25,8 +25,13 @@ func newReverseProxy(errorLog *log.Logger) *httputil.ReverseProxy {
 
 // forward sends the request to one of its rule's backends.
 func (x *exchange) forward() {
-	if x.target = x.rule.pickTarget(); x.target == nil || x.target.backend == nil {
+	x.chooseTarget()
+	if x.target == nil || x.target.backend == nil {
 		x.fail(http.StatusInternalServerError, "The route has no valid backend.")
+		return
+	}
+	x.setHeaders = x.expandHeaders(x.rule.SetHeaders)
+	if !x.expandTarget() || x.expandedTooMuch() {
 		return
 	}
 	ctx := context.WithValue(x.request.Context(), exchangeKey{}, x)
@@ -36,7 +41,7 @@ func (x *exchange) forward() {
 		defer cancel()
 	}
 	if x.body != nil {
-		if err := x.body.prepare(); err != nil {
+		if err := x.body.prepare(ctx); err != nil {
 			x.explain(err)
 			return
 		}
@@ -55,6 +60,12 @@ func (x *exchange) rewrite(out *http.Request) {
 	if x.query == nil { // httputil removes parameters that Go cannot parse, which matters only if a rule read them
 		out.URL.RawQuery = x.request.URL.RawQuery
 	}
+	if to := x.rewritten; to != nil {
+		out.URL.Path, out.URL.RawPath, out.URL.RawQuery = to.Path, to.RawPath, to.RawQuery
+	}
+	if b := x.body; b != nil {
+		b.describe(out)
+	}
 	h := out.Header
 	delete(h, "Proxy") // CGI programs would take it for HTTP_PROXY
 	// After an upgrade to HTTP/2, the client could send the backend requests that no rule has seen.
@@ -63,14 +74,41 @@ func (x *exchange) rewrite(out *http.Request) {
 		delete(h, "Connection")
 	}
 	x.setForwardingHeaders(h)
+	x.setIdentity(h)
+	setHeaders(out, x.setHeaders)
 	changeHeaders(h, &x.rule.RequestHeaders)
 	changeHeaders(h, &x.target.RequestHeaders)
+	if h["Upgrade"] != nil {
+		respellWebSocket(h, h)
+	}
 	// http.Transport repeats any request that has one of these, but knows only this spelling.
 	for _, name := range [...]string{"Idempotency-Key", "X-Idempotency-Key"} {
 		if values, ok := h[name]; ok {
 			delete(h, name)
 			h[strings.ToLower(name)] = values
 		}
+	}
+}
+
+// respellWebSocket moves headers to the spelling of RFC 6455, which some peers require. net/http has changed it.
+func respellWebSocket(from, to http.Header) {
+	for _, suffix := range [...]string{"Key", "Accept", "Version", "Protocol", "Extensions"} {
+		if values, ok := from["Sec-Websocket-"+suffix]; ok {
+			delete(from, "Sec-Websocket-"+suffix)
+			to["Sec-WebSocket-"+suffix] = values
+		}
+	}
+}
+
+// changeResponse edits the header of an endpoint's response.
+func (x *exchange) changeResponse(response *http.Response, from *endpoint) {
+	h := response.Header
+	changeHeaders(h, &x.rule.ResponseHeaders)
+	changeHeaders(h, &x.target.ResponseHeaders)
+	x.keepSession(h, from)
+	if response.StatusCode == http.StatusSwitchingProtocols { // which httputil writes without WriteHeader
+		x.addAuthCookies(h, response.StatusCode)
+		respellWebSocket(h, x.Header())
 	}
 }
 

@@ -53,11 +53,15 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		x.fail(http.StatusNotFound, routetable.NoRoute)
 	case x.rule.Response != nil:
 		x.respond(x.rule.Response.Status, x.rule.Response.Body)
+	case x.rule.Location != nil:
+		x.redirectTo(x.rule.Location.URL, x.rule.Location.Status)
 	case x.redirects():
 		x.redirect(l, x.rule.Redirect)
 	case httpsOnly && !x.client.https && !strings.HasPrefix(x.rule.path+"/", challengePath):
 		x.redirect(l, &routetable.Redirect{Scheme: "https", Status: http.StatusPermanentRedirect})
-	default:
+	case x.isPreflight():
+		x.WriteHeader(http.StatusNoContent)
+	case x.admit():
 		x.forward()
 	}
 }
@@ -93,6 +97,16 @@ func (x *exchange) redirect(l *listener, to *routetable.Redirect) {
 	x.Header().Set("Location", u.String())
 	changeHeaders(x.Header(), &x.rule.ResponseHeaders)
 	x.respond(cmp.Or(to.Status, http.StatusFound), "")
+}
+
+func (x *exchange) redirectTo(to routetable.Template, status int) {
+	location := x.expand(to, escapePath)
+	if x.expandedTooMuch() {
+		return
+	}
+	x.Header().Set("Location", location)
+	changeHeaders(x.Header(), &x.rule.ResponseHeaders)
+	x.respond(status, "")
 }
 
 // fail responds with an error of the proxy itself. reason holds nothing that the client sent.

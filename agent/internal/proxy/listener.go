@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pires/go-proxyproto"
@@ -23,9 +24,10 @@ type conn struct {
 	tcp    *net.TCPConn
 	server *Server
 	local  netip.AddrPort
-	peer   netip.Addr // from the PROXY protocol header, if there was one
-	excess bool       // over the client's limit
-	ahead  []byte     // was read together with that header
+	peer   netip.Addr  // from the PROXY protocol header, if there was one
+	excess bool        // over the client's limit
+	ahead  []byte      // was read together with that header, or to find the server name
+	wide   atomic.Bool // it holds one of Server.wideWindows
 	closed sync.Once
 }
 
@@ -47,7 +49,15 @@ func (c *conn) Close() error {
 	return err
 }
 
+// releaseWindow is called once the connection cannot be one of HTTP/2.
+func (c *conn) releaseWindow() {
+	if c.wide.Swap(false) {
+		c.server.wideWindows.release(c.peer)
+	}
+}
+
 func (c *conn) release() {
+	c.releaseWindow()
 	c.server.connections.release(c.peer)
 	c.server.active.Done()
 }
@@ -94,10 +104,20 @@ func (s *Server) admit(tcp *net.TCPConn) bool {
 	}
 	c.excess = held > limit
 	s.active.Add(1)
+	if l.anyPassthrough && s.passThrough(c, r, l) {
+		_ = c.Close() // all that was written has been sent
+		return true
+	}
+	f := s.front.Load()
+	queue := f.narrow
+	if s.wideWindows.acquire(c.peer, wideWindowsPerClient) > 0 {
+		c.wide.Store(true)
+		queue = f.wide
+	}
 	if l.tls {
-		s.front.Load().conns <- tls.Server(c, s.tls)
+		queue <- tls.Server(c, s.tls)
 	} else {
-		s.front.Load().conns <- c
+		queue <- c
 	}
 	return true
 }

@@ -68,8 +68,8 @@ func run(program, logDir, memoryLimit string, ready *os.File) error {
 	}
 	unmapStartupPages()
 	time.Local = time.UTC // the zone files are outside the new root
-	// The additional system calls rotate the log.
-	if err := confine.Process(logDir, User, unix.SYS_RENAMEAT, unix.SYS_RENAMEAT2, unix.SYS_NEWFSTATAT); err != nil {
+	// The additional system calls rotate the log, and find the free space for request bodies.
+	if err := confine.Process(logDir, User, unix.SYS_RENAMEAT, unix.SYS_RENAMEAT2, unix.SYS_NEWFSTATAT, unix.SYS_FSTATFS); err != nil {
 		return err
 	}
 	// A connection needs a descriptor, and so do its backend's and an idle one.

@@ -29,16 +29,21 @@ func normalize(u *url.URL) (p requestPath, ok bool) {
 	}
 	p.escaped = removeDotSegments(p.escaped)
 	decoded, err := url.PathUnescape(p.escaped)
-	if err != nil || strings.ContainsRune(decoded, 0) {
+	if err != nil || strings.ContainsRune(decoded, 0) || hasDotSegment(decoded) {
 		return p, false
-	}
-	for segment := range strings.FieldsFuncSeq(decoded, func(r rune) bool { return r == '/' || r == '\\' }) {
-		if name, _, _ := strings.Cut(segment, ";"); name == "." || name == ".." {
-			return p, false
-		}
 	}
 	p.decoded = mergeSlashes(decoded)
 	return p, true
+}
+
+// hasDotSegment reports whether any backend may see one in a decoded path.
+func hasDotSegment(decoded string) bool {
+	for segment := range strings.FieldsFuncSeq(decoded, func(r rune) bool { return r == '/' || r == '\\' }) {
+		if name, _, _ := strings.Cut(segment, ";"); name == "." || name == ".." {
+			return true
+		}
+	}
+	return false
 }
 
 var escapedDots = strings.NewReplacer("%2e", ".", "%2E", ".")

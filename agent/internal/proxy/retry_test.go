@@ -20,7 +20,7 @@ import (
 )
 
 func TestRefusedConnectionIsRetriedForAnyRequest(t *testing.T) {
-	for _, size := range []int{1, 2 * replayLimit} {
+	for _, size := range []int{1, 2 * memoryBufferBytes} {
 		f := newFixture(t, refusing(t), refusing(t), serve(t, says("web")))
 		body := strings.Repeat("x", size)
 		for range 6 {
@@ -68,7 +68,7 @@ func TestOnlyIdempotentRequestsAreRepeated(t *testing.T) {
 		method string
 		size   int
 		sends  int32
-	}{{"GET", 0, 2}, {"PUT", 10, 2}, {"DELETE", 0, 2}, {"PUT", 2 * replayLimit, 1}, {"POST", 0, 1}, {"POST", 10, 1}, {"PATCH", 10, 1}} {
+	}{{"GET", 0, 2}, {"PUT", 10, 2}, {"DELETE", 0, 2}, {"PUT", 2 * memoryBufferBytes, 2}, {"POST", 0, 1}, {"POST", 10, 1}, {"PATCH", 10, 1}} {
 		for range 2 { // on a reused connection, http.Transport has rules of its own
 			want(t, f.send("GET", "/", nil), "200")
 		}

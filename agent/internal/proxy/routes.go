@@ -23,6 +23,7 @@ type routes struct {
 	counters     map[string]*counters
 	challenges   map[challengeKey]string
 	patterns     map[string]pattern
+	passwords    map[string]map[string]string
 
 	trustedProxies, proxyProtocolFrom prefixes
 	limits                            routetable.Limits
@@ -42,6 +43,8 @@ func (p prefixes) contain(ip netip.Addr) bool {
 type listener struct {
 	port uint16
 	tls  bool
+	// anyPassthrough: the server name must be read before the handshake.
+	anyPassthrough bool
 	// The keys of the wildcards begin with their dot. The host for any name is exact[""].
 	exact, oneLabel, anyLabels map[string]*host
 }
@@ -50,18 +53,19 @@ type host struct {
 	certificates                                  []*tls.Certificate
 	rules                                         []*rule
 	fallThrough, redirectFallthrough, placeholder bool
+	passthrough                                   *routetable.Passthrough
 }
 
 // compile builds the routes of a table. A certificate without content is the one of previous.
 func compile(t *routetable.Table, previous *routes) *routes {
 	r := &routes{
 		listeners: map[netip.AddrPort]*listener{}, certificates: map[string]*tls.Certificate{}, backends: map[string]*backend{},
-		counters: map[string]*counters{}, challenges: map[challengeKey]string{}, patterns: map[string]pattern{},
+		counters: map[string]*counters{}, challenges: map[challengeKey]string{}, patterns: map[string]pattern{}, passwords: t.Passwords,
 		trustedProxies: t.TrustedProxies, proxyProtocolFrom: t.ProxyProtocolFrom, limits: withDefaults(t.Limits), accessLog: !t.NoAccessLog,
 	}
 	r.addCertificates(t.Certificates, previous.certificates)
 	for key, b := range t.Backends {
-		r.backends[key] = cmp.Or(previous.backends[key], &backend{})
+		r.backends[key] = cmp.Or(previous.backends[key], &backend{key: key})
 		r.backends[key].update(b)
 	}
 	for _, c := range t.Challenges {
@@ -145,6 +149,10 @@ func (r *routes) compileListener(from *routetable.Listener, previous *routes) *l
 		}
 		compiled := &host{fallThrough: h.Fallthrough, redirectFallthrough: h.RedirectFallthrough, placeholder: h.Placeholder}
 		hosts[name] = compiled
+		if h.Passthrough != nil && l.tls {
+			compiled.passthrough, l.anyPassthrough = h.Passthrough, true
+			r.countersFor(h.Passthrough.Route, previous)
+		}
 		for _, key := range h.Certificates {
 			if c := r.certificates[key]; c != nil {
 				compiled.certificates = append(compiled.certificates, c)

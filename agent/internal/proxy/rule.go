@@ -3,7 +3,6 @@ package proxy
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net/http"
 	"regexp"
 	"slices"
@@ -20,6 +19,7 @@ type rule struct {
 	headers, query []valueMatch
 	targets        []target
 	weight         uint64 // of all targets
+	canary         *canary
 	counters       *counters
 }
 
@@ -37,6 +37,9 @@ type target struct {
 // conditions select: to skip it could send those requests to a route that is less protected.
 func compileRule(from *routetable.Rule, backends map[string]*backend, compileWhole regexpCompiler) (*rule, error) {
 	u := &rule{Rule: *from}
+	if u.Level > 0 && u.Level <= routetable.RuleLevel {
+		u.Response = nil
+	}
 	var err error
 	switch m := from.Match; m.PathType {
 	case routetable.PathPrefix:
@@ -56,7 +59,12 @@ func compileRule(from *routetable.Rule, backends map[string]*backend, compileWho
 		u.targets = append(u.targets, target{t, backends[t.Backend]})
 		u.weight += uint64(t.Weight)
 	}
-	if u.Response != nil && (u.Response.Status < 200 || u.Response.Status > 599) ||
+	if c := from.Canary; c != nil {
+		var canaryErr error
+		u.canary, canaryErr = compileCanary(c, backends, compileWhole)
+		err = errors.Join(err, canaryErr)
+	}
+	if u.Response != nil && (u.Response.Status < 200 || u.Response.Status > 599) || u.Location != nil && u.Location.Status/100 != 3 ||
 		u.Redirect != nil && u.Redirect.Status != 0 && u.Redirect.Status/100 != 3 {
 		err = errors.Join(err, errors.New("invalid status code"))
 	}
@@ -124,22 +132,6 @@ func (u *rule) matchesPath(path string) bool {
 		return path == u.path
 	}
 	return strings.HasPrefix(path, u.path) && (len(path) == len(u.path) || path[len(u.path)] == '/')
-}
-
-// pickTarget draws one by weight. It returns nil if all weights are zero.
-func (u *rule) pickTarget() *target {
-	if u.weight == 0 {
-		return nil
-	}
-	n := rand.Uint64N(u.weight)
-	for i := range u.targets {
-		weight := uint64(u.targets[i].Weight)
-		if n < weight {
-			return &u.targets[i]
-		}
-		n -= weight
-	}
-	return nil
 }
 
 func changeHeaders(h http.Header, c *routetable.HeaderChanges) {

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/netip"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,7 +28,13 @@ type Server struct {
 	reverse               *httputil.ReverseProxy
 	transports            transports
 	connections, requests *limiter
-	refused, retries      atomic.Uint64
+	// wideWindows are the connections that may have the large HTTP/2 window.
+	wideWindows      *limiter
+	spool            *spool
+	rates            rateLimiter
+	routeRequests    routeLimiter
+	passwords        *passwordChecker
+	refused, retries atomic.Uint64
 
 	routes   atomic.Pointer[routes]
 	front    atomic.Pointer[front]
@@ -41,6 +48,7 @@ type Server struct {
 // newServer returns a Server for at most capacity connections, and as many requests in flight.
 func newServer(capacity int, accessLog *accessLog) *Server {
 	s := &Server{log: accessLog, transports: newTransports(), connections: newLimiter(capacity), requests: newLimiter(capacity)}
+	s.wideWindows, s.spool, s.passwords = newLimiter(capacity/connectionsPerWideWindow), newSpool(filepath.Dir(accessLog.path)), newPasswordChecker()
 	s.tls = &tls.Config{GetCertificate: s.certificate, MinVersion: tls.VersionTLS12, NextProtos: []string{"h2", "http/1.1"}}
 	s.reverse = newReverseProxy(log.New(accessLog, "", 0))
 	s.routes.Store(compile(&routetable.Table{}, &routes{}))
@@ -104,27 +112,42 @@ func (s *Server) drain() <-chan struct{} {
 	return done
 }
 
-// front is an http.Server and the net.Listener that feeds it. The server's limits cannot change
-// while it runs, so other limits need another front. The old one keeps its connections.
+// An HTTP/2 upload is as fast as one window in each round trip, and the proxy may have to hold a whole
+// window. So only as many connections get the wide one as fit a quarter of the memory.
+const (
+	narrowWindow, wideWindow = 256 << 10, 1 << 20
+	connectionsPerWideWindow = 4 * wideWindow / connectionBytes
+	wideWindowsPerClient     = 8
+)
+
+// front is an http.Server for each window. A server's limits cannot change while it runs, so other
+// limits need another front. The old one keeps its connections.
 type front struct {
 	headerBytes   int
 	headerTimeout time.Duration
-	conns         chan net.Conn
+	narrow, wide  connQueue
 }
 
-func (f *front) Accept() (net.Conn, error) { return <-f.conns, nil }
-func (f *front) Close() error              { return nil }
-func (f *front) Addr() net.Addr            { return &net.TCPAddr{} }
+// connQueue is the net.Listener that feeds an http.Server.
+type connQueue chan net.Conn
+
+func (q connQueue) Accept() (net.Conn, error) { return <-q, nil }
+func (q connQueue) Close() error              { return nil }
+func (q connQueue) Addr() net.Addr            { return &net.TCPAddr{} }
 
 type connKey struct{}
 
 func (s *Server) newFront(limits routetable.Limits) *front {
-	f := &front{headerBytes: limits.HeaderBytes, headerTimeout: limits.HeaderTimeout, conns: make(chan net.Conn)}
+	return &front{headerBytes: limits.HeaderBytes, headerTimeout: limits.HeaderTimeout,
+		narrow: s.startHTTP(limits, narrowWindow, narrowWindow*3/4), wide: s.startHTTP(limits, wideWindow, wideWindow*15/16)}
+}
+
+// startHTTP starts a server. A stream's window is the smaller one, so a blocked stream leaves others some.
+func (s *Server) startHTTP(limits routetable.Limits, connectionWindow, streamWindow int) connQueue {
 	server := &http.Server{
 		Handler: s, Protocols: &http.Protocols{}, ErrorLog: s.reverse.ErrorLog,
-		MaxHeaderBytes: f.headerBytes, ReadHeaderTimeout: f.headerTimeout, IdleTimeout: idleTimeout,
-		// By default, each connection could make the proxy hold 2 MiB.
-		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerConnection: 256 << 10, MaxReceiveBufferPerStream: 192 << 10,
+		MaxHeaderBytes: limits.HeaderBytes, ReadHeaderTimeout: limits.HeaderTimeout, IdleTimeout: idleTimeout,
+		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerConnection: connectionWindow, MaxReceiveBufferPerStream: streamWindow,
 			WriteByteTimeout: idleTimeout},
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			return context.WithValue(ctx, connKey{}, connOf(c))
@@ -133,6 +156,7 @@ func (s *Server) newFront(limits routetable.Limits) *front {
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetHTTP2(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
-	go func() { s.log.error("the HTTP server has stopped: " + server.Serve(f).Error()) }()
-	return f
+	conns := make(connQueue)
+	go func() { s.log.error("the HTTP server has stopped: " + server.Serve(conns).Error()) }()
+	return conns
 }

@@ -2,6 +2,7 @@ package proxysync
 
 import (
 	"cmp"
+	"maps"
 	"net/http"
 	"reflect"
 	"slices"
@@ -16,7 +17,11 @@ import (
 // would not have sent there. A host whose restrictions do not fit is closed, which needs no space.
 func restrict(frozen, wanted *routetable.Table, limit int64) *routetable.Table {
 	out := *frozen
-	out.Listeners = slices.Clone(frozen.Listeners)
+	out.Listeners, out.Passwords = slices.Clone(frozen.Listeners), maps.Clone(frozen.Passwords)
+	for key, users := range frozen.Passwords { // a password that was changed or removed ends
+		out.Passwords[key] = maps.Clone(users)
+		maps.DeleteFunc(out.Passwords[key], func(user, hash string) bool { return wanted.Passwords[key][user] != hash })
+	}
 	budget := max(0, remaining(reflect.ValueOf(frozen), limit))
 	// The hosts that are served get the space first.
 	for _, step := range []func(*routetable.Listener, []routetable.Host, int64) int64{restrictKnownHosts, restrictNewHosts} {
@@ -95,8 +100,8 @@ func restrictHost(h routetable.Host, wanted *routetable.Host) routetable.Host {
 	redirects := map[string]*routetable.Redirect{} // by route
 	for _, r := range wanted.Rules {
 		known := len(rest) > 0 && rest[0].Route == r.Route && reflect.DeepEqual(rest[0].Match, r.Match)
-		if withholds(r) {
-			rules = append(rules, r)
+		if withholds(r) && !(known && hasSameProtection(rest[0], r)) {
+			rules = append(rules, withheld(r))
 		} else if known {
 			rules = append(rules, rest[0])
 		}
@@ -111,8 +116,25 @@ func restrictHost(h routetable.Host, wanted *routetable.Host) routetable.Host {
 	for i := range rules {
 		rules[i].Redirect = cmp.Or(rules[i].Redirect, redirects[rules[i].Route])
 	}
+	if !reflect.DeepEqual(h.Passthrough, wanted.Passthrough) {
+		h.Passthrough = nil
+	}
 	h.Rules, h.RedirectFallthrough = rules, h.RedirectFallthrough || wanted.RedirectFallthrough
 	return h
+}
+
+// hasSameProtection reports whether a protected rule may stay as it is.
+func hasSameProtection(old, wanted routetable.Rule) bool {
+	return wanted.Level > 0 && old.Level == wanted.Level && reflect.DeepEqual(old.Access, wanted.Access) && reflect.DeepEqual(old.SetHeaders, wanted.SetHeaders)
+}
+
+// withheld turns a protected rule into a refusal. The frozen table may lack its backends and passwords.
+func withheld(r routetable.Rule) routetable.Rule {
+	if r.Level == 0 {
+		return r
+	}
+	return routetable.Rule{Route: r.Route, Match: r.Match, Response: &routetable.Response{
+		Status: http.StatusServiceUnavailable, Body: "This route waits until the routing table is smaller.\n"}}
 }
 
 func redirectsToHTTPS(r routetable.Rule) bool {

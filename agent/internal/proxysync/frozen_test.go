@@ -17,6 +17,8 @@ func TestAFrozenTableGetsNewRestrictions(t *testing.T) {
 	refused := routetable.Rule{Match: routetable.Match{Path: "/admin"}, Response: &routetable.Response{Status: 503}}
 	redirect := routetable.Rule{Redirect: &routetable.Redirect{Scheme: "https"}}
 	secure, huge := web, refused
+	protected := web
+	protected.Level, protected.Response, protected.Access = 1, refused.Response, &routetable.Access{Basic: &routetable.BasicAuth{Passwords: "users"}}
 	secure.Redirect = redirect.Redirect
 	huge.Match.Path = strings.Repeat("x", maxTableBytes)
 	table := func(h hosts) *routetable.Table {
@@ -34,6 +36,7 @@ func TestAFrozenTableGetsNewRestrictions(t *testing.T) {
 		{"a new backend", hosts{{Rules: rules{other}}, {Name: "a", Rules: rules{other}}}, frozen},
 		{"a refusal", hosts{{Rules: rules{refused, other}}}, hosts{{Rules: rules{refused, web}}}},
 		{"a refusal of lower precedence", hosts{{Rules: rules{web, refused}}}, hosts{{Rules: rules{web, refused}}}},
+		{"new protection", hosts{{Rules: rules{protected}}}, hosts{{Rules: rules{withheld(protected)}}}},
 		{"TLS", hosts{{Rules: rules{secure}}}, hosts{{Rules: rules{secure}}}},
 		{"an HTTPRoute's redirect", hosts{{Rules: rules{redirect}}}, hosts{{Rules: rules{redirect, web}}}},
 		{"a refusal under the catch-all", hosts{{Name: "a", Rules: rules{refused}}}, hosts{{Rules: rules{web}}, {Name: "a", Fallthrough: true, Rules: rules{refused}}}},
@@ -50,8 +53,17 @@ func TestAFrozenTableGetsNewRestrictions(t *testing.T) {
 	}
 
 	// A refusal that the table has already is not added again.
-	both := table(hosts{{Rules: rules{web, refused}}})
+	both := table(hosts{{Rules: rules{protected, web, refused}}})
+	both.Passwords = map[string]map[string]string{"users": {"alice": "1", "bob": "2"}}
 	if got := restrict(both, both, maxTableBytes); !reflect.DeepEqual(got, both) {
 		t.Errorf("without changes, table = %+v, want %+v", got, both)
+	}
+	changed := *both
+	changed.Passwords = map[string]map[string]string{"users": {"alice": "1", "bob": "3"}}
+	if got := restrict(both, &changed, maxTableBytes).Passwords["users"]; !reflect.DeepEqual(got, map[string]string{"alice": "1"}) {
+		t.Errorf("after bob's password has changed, users = %v, want only alice", got)
+	}
+	if r := withheld(protected); r.Level != 0 || r.Targets != nil || r.Response.Status != 503 {
+		t.Errorf("withheld rule = %+v, want a refusal", r)
 	}
 }

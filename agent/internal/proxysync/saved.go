@@ -53,7 +53,8 @@ func (s *Syncer) load() []netip.AddrPort {
 // saveIsDue lets changes of endpoints collect, but not those of routes: the next agent gives the saved
 // table to the proxy, and an outdated one would undo a refusal or a redirect.
 func (s *Syncer) saveIsDue(table *routetable.Table) bool {
-	return time.Since(s.savedAt) >= syncInterval/2 || s.saved.Table == nil || !reflect.DeepEqual(table.Listeners, s.saved.Table.Listeners)
+	return time.Since(s.savedAt) >= syncInterval/2 || s.saved.Table == nil ||
+		!reflect.DeepEqual(table.Listeners, s.saved.Table.Listeners) || !reflect.DeepEqual(table.Passwords, s.saved.Table.Passwords)
 }
 
 func (s *Syncer) save(table *routetable.Table) {

@@ -295,3 +295,24 @@ func TestABrokenSecretNeverLeavesATableWithoutCertificate(t *testing.T) {
 		}
 	})
 }
+
+func TestPasswordsEndWhenTheirSecretIsNoLongerReadable(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		protected := webIngress("")
+		protected.Annotations = map[string]string{"nginx.ingress.kubernetes.io/auth-type": "basic", "nginx.ingress.kubernetes.io/auth-secret": "first"}
+		w.put("ingress", protected)
+		w.put("secret first", &corev1.Secret{Data: map[string][]byte{"auth": []byte("alice:{SHA}y7CtESbycYYqFv/wvULUYzzl84U=")}})
+		if tables := w.mark(wire.IngressOnly); len(tables) != 1 || len(tables[0].Passwords["a/first"]) != 1 {
+			t.Fatalf("the tables are %v, want one with a user", tables)
+		}
+		w.locked(func() { // as after its last user was removed
+			forbidden := apierrors.NewForbidden(schema.GroupResource{}, "first", errors.New("it has no users"))
+			w.failing["secret first"] = forbidden
+			w.watches["secret first"].Error(&forbidden.ErrStatus)
+		})
+		time.Sleep(5 * time.Second)
+		if tables := w.step(func() {}); len(tables) != 1 || len(tables[0].Passwords["a/first"]) != 0 {
+			t.Errorf("the tables are %v, want one without users", tables)
+		}
+	})
+}

@@ -16,7 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// secret is a TLS Secret that routes name. The session's lock guards it.
+// secret is a Secret that routes name, for its certificate or its passwords. The session's lock guards it.
 type secret struct {
 	pair ingress.KeyPair
 	// previous is the last usable pair before that one, or nil.
@@ -126,8 +126,12 @@ func (s *session) secretReflector(name ingress.Name, one *secret) *listwatch.Ref
 				return nil, ctx.Err()
 			}
 			list, err := source.List(ctx, o)
-			if apierrors.IsForbidden(err) { // it is no TLS Secret; what was read before stays in use
-				s.update(func() { one.awaited, s.routesChanged = false, s.routesChanged || one.awaited })
+			// It has neither a certificate nor users. A certificate that was read before stays in use, but no password does.
+			if apierrors.IsForbidden(err) {
+				s.update(func() {
+					s.routesChanged = s.routesChanged || one.awaited || one.pair.Passwords.Hashes != nil
+					one.awaited, one.pair.Passwords = false, ingress.Passwords{}
+				})
 			}
 			return list, err
 		},

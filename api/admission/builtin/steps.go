@@ -51,6 +51,9 @@ func (s *Steps) Validate(r *Request) error {
 	if err := s.checkFeatures(r); err != nil {
 		return err
 	}
+	if err := s.warnOfAnnotations(r); err != nil {
+		return err
+	}
 	return s.checkStorage(r)
 }
 

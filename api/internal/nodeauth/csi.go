@@ -42,7 +42,7 @@ func (r Request) checkSecret() (bool, string, error) {
 	if allowed || err != nil || r.Info.Subresource != "" || !request.IsRead(r.Info.Verb) {
 		return allowed, reason, err
 	}
-	if served, err := r.isServedCertificate(); served || err != nil {
+	if served, err := r.isServedSecret(); served || err != nil {
 		return served, "", err
 	}
 	snapshot := r.Index.Current()

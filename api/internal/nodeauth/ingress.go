@@ -3,6 +3,7 @@ package nodeauth
 import (
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -44,10 +45,10 @@ func (r Request) checkConfigMap() (bool, string, error) {
 	return r.checkReferenced()
 }
 
-// isServedCertificate reports whether an ingress node reads a Secret that the leader has recorded as
-// in use. It must hold a certificate, so that a route cannot send other Secrets to those nodes. An
-// absent one may be watched: the watch is authorized again before each event.
-func (r Request) isServedCertificate() (bool, error) {
+// isServedSecret reports whether an ingress node reads a Secret that the leader has recorded as
+// in use. It must hold a certificate or password hashes, so that a route cannot send other Secrets to those nodes.
+// An absent one may be watched: the watch is authorized again before each event.
+func (r Request) isServedSecret() (bool, error) {
 	if ok, err := r.isIngressRead(); !ok || r.Info.Namespace == "" {
 		return false, err
 	}
@@ -61,5 +62,5 @@ func (r Request) isServedCertificate() (bool, error) {
 		return err == nil, err
 	}
 	_, holdsCertificate := secret.Data[corev1.TLSCertKey]
-	return holdsCertificate, nil
+	return holdsCertificate || len(ingress.ParsePasswords(secret).Hashes) > 0, nil
 }

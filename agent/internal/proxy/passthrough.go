@@ -1,0 +1,101 @@
+package proxy
+
+import (
+	"bytes"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
+)
+
+// maxHelloBytes limits the start of a TLS connection that is searched for the server name.
+const maxHelloBytes = 32 << 10
+
+// passThrough serves a connection whose server name has a Passthrough. It reports false if the
+// proxy is to end TLS itself. Then the connection can be read again from its start.
+func (s *Server) passThrough(c *conn, r *routes, l *listener) bool {
+	began := time.Now()
+	if c.SetReadDeadline(began.Add(r.limits.HeaderTimeout)) != nil {
+		return true
+	}
+	name := peekServerName(c)
+	if time.Since(began) >= r.limits.HeaderTimeout || c.SetReadDeadline(time.Time{}) != nil {
+		return true
+	}
+	var to *routetable.Passthrough
+	for h := range l.hosts(name) {
+		to = h.passthrough
+		break
+	}
+	if to == nil {
+		return false
+	}
+	status, written := http.StatusForbidden, int64(0)
+	if !c.excess && admitsSource(&to.Sources, c.peer) {
+		if backend, err := dialBackend(r.backends[to.Backend]); err != nil {
+			status = http.StatusBadGateway
+			s.log.error("TLS passthrough of " + to.Route + ": " + err.Error())
+		} else {
+			status, written = http.StatusSwitchingProtocols, relay(c, backend)
+		}
+	}
+	r.counters[to.Route].add(status, written, time.Since(began))
+	return true
+}
+
+// helloConn lets crypto/tls read a connection's start, and drops its alert.
+type helloConn struct {
+	net.Conn
+	from io.Reader
+}
+
+func (c helloConn) Read(p []byte) (int, error)  { return c.from.Read(p) }
+func (c helloConn) Write(p []byte) (int, error) { return len(p), nil }
+
+// peekServerName returns the name in the ClientHello, or "". It consumes nothing.
+func peekServerName(c *conn) (name string) {
+	var seen bytes.Buffer
+	config := &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		name = strings.ToLower(hello.ServerName)
+		return nil, errors.New("only the name is needed")
+	}}
+	_ = tls.Server(helloConn{c, io.TeeReader(io.LimitReader(c, maxHelloBytes), &seen)}, config).Handshake() // it always fails
+	c.ahead = append(seen.Bytes(), c.ahead...)
+	return name
+}
+
+func dialBackend(b *backend) (*net.TCPConn, error) {
+	err := errNoEndpoint
+	for tried := []*endpoint(nil); b != nil && len(tried) < maxSends; {
+		e := b.pick(tried)
+		if e == nil {
+			break
+		}
+		tried = append(tried, e)
+		var c net.Conn
+		if c, err = net.DialTimeout("tcp", e.address, connectTimeout); err == nil {
+			return c.(*net.TCPConn), nil
+		}
+		e.failing.Store(true)
+	}
+	return nil, err
+}
+
+// relay copies in both directions until the backend's side ends, and returns what the client got.
+// An error is the end of one side, and nobody is left to tell.
+func relay(client *conn, backend *net.TCPConn) int64 {
+	defer backend.Close()
+	// The wrappers keep io.Copy from splice(2), which the seccomp filter refuses.
+	go func() {
+		if _, err := io.Copy(struct{ io.Writer }{backend}, client); err != nil || backend.CloseWrite() != nil {
+			_ = backend.Close()
+		}
+	}()
+	written, _ := io.Copy(client, struct{ io.Reader }{backend})
+	return written
+}

@@ -1,0 +1,94 @@
+package ingress
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"strings"
+
+	"k8s.io/utils/ptr"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
+)
+
+const maxAttributeBytes = 256
+
+// sessionName returns a cookie's name that differs for each owner.
+func sessionName(owner string) string {
+	sum := sha256.Sum256([]byte(owner))
+	return fmt.Sprintf("session-%x", sum[:4])
+}
+
+// cookie reads the attributes that ingress-nginx and Traefik name alike.
+func (r *reader) cookie(prefix string) *routetable.Session {
+	attribute := func(name string, cookie func(string) *http.Cookie) string {
+		return read(r, prefix+name, "", func(text string) (string, error) {
+			if len(text) > maxAttributeBytes || cookie(text).Valid() != nil {
+				return "", errors.New("a cookie cannot have this " + name)
+			}
+			return text, nil
+		})
+	}
+	return &routetable.Session{
+		Name:     read(r, prefix+"name", "", parseHeaderName),
+		Path:     attribute("path", func(text string) *http.Cookie { return &http.Cookie{Name: "a", Path: text} }),
+		Domain:   attribute("domain", func(text string) *http.Cookie { return &http.Cookie{Name: "a", Domain: text} }),
+		SameSite: r.choice(prefix+"samesite", "none", "lax", "strict"),
+		Secure:   r.flag(prefix+"secure", false),
+	}
+}
+
+func readAffinity(r *reader) {
+	if r.choice("affinity", "cookie") == "" {
+		return
+	}
+	s := r.cookie("session-cookie-")
+	s.Name, s.HTTPOnly = cmp.Or(s.Name, "INGRESSCOOKIE"), true
+	s.MaxAge = r.number("session-cookie-max-age", r.number("session-cookie-expires", 0, 0, math.MaxInt32), 0, math.MaxInt32)
+	r.target.Session = s
+}
+
+// readStickyCookie follows Traefik, for which any attribute turns the cookie on.
+func readStickyCookie(r *reader) {
+	const prefix = "service.sticky.cookie."
+	if !r.flag("service.sticky.cookie", true) {
+		return
+	}
+	s := r.cookie(prefix)
+	s.Path, s.HTTPOnly, s.MaxAge = cmp.Or(s.Path, "/"), r.flag(prefix+"httponly", false), r.number(prefix+"maxage", 0, math.MinInt32, math.MaxInt32)
+	r.target.Session = s
+}
+
+// cookiePath returns the longest path for which a browser sends a cookie with all requests of an Ingress's path.
+func cookiePath(path string) string {
+	if at := strings.IndexAny(path, patternCharacters+";"); at >= 0 && strings.HasPrefix(path[at:], "(/|$)") {
+		path = path[:at]
+	} else if at >= 0 {
+		path = path[:strings.LastIndexByte(path[:at], '/')+1]
+	}
+	if len(path) > maxAttributeBytes {
+		return "/"
+	}
+	return cmp.Or(strings.TrimRight(path, "/"), "/")
+}
+
+// translateSession returns nil for a rule without sessionPersistence. rule names it uniquely.
+func translateSession(p *gatewayv1.SessionPersistence, rule string) (*routetable.Session, error) {
+	if p == nil {
+		return nil, nil
+	}
+	s := &routetable.Session{Header: ptr.Deref(p.Type, "") == gatewayv1.HeaderBasedSessionPersistence, Path: "/", HTTPOnly: true}
+	var errs [3]error
+	s.Name, errs[0] = parseHeaderName(cmp.Or(ptr.Deref(p.SessionName, ""), sessionName(rule)))
+	s.Lifetime, errs[1] = translateTimeout(p.AbsoluteTimeout)
+	s.IdleTimeout, errs[2] = translateTimeout(p.IdleTimeout)
+	s.Lifetime, s.IdleTimeout = max(s.Lifetime, 0), max(s.IdleTimeout, 0)
+	if p.CookieConfig != nil && ptr.Deref(p.CookieConfig.LifetimeType, "") == gatewayv1.PermanentCookieLifetimeType {
+		s.MaxAge = int(math.Ceil(s.Lifetime.Seconds()))
+	}
+	return s, cmp.Or(errs[:]...)
+}

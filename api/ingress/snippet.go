@@ -1,0 +1,105 @@
+package ingress
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/api/routetable"
+)
+
+// Most snippets of nginx only set headers. Those are translated, and any other directive refuses the route.
+
+const maxDirectives = 64
+
+// snippetToken matches white space, a comment, a semicolon, a quoted string, or a word.
+var snippetToken = regexp.MustCompile(`^(?:\s+|#[^\n]*|;|"(?:[^"\\]|\\["'\\])*"|'(?:[^'\\]|\\["'\\])*'|(?:\$\{\w+\}|[^\s;"'{}\\])+)`)
+
+var unquoter = strings.NewReplacer(`\"`, `"`, `\'`, `'`, `\\`, `\`)
+
+// parseDirectives returns the words of each directive.
+func parseDirectives(text string) (directives [][]string, _ error) {
+	var words []string
+	for text != "" && len(directives) <= maxDirectives {
+		token := snippetToken.FindString(text)
+		switch {
+		case token == "":
+			return nil, fmt.Errorf("only directives for headers are supported, and no blocks: %.30q", strings.Join(words, " ")+" "+text)
+		case token == ";" && len(words) > 0:
+			directives, words = append(directives, words), nil
+		case token[0] == '"' || token[0] == '\'':
+			words = append(words, unquoter.Replace(token[1:len(token)-1]))
+		case token[0] != '#' && token != ";" && strings.TrimSpace(token) != "":
+			words = append(words, token)
+		}
+		text = text[len(token):]
+	}
+	if len(words) > 0 || text != "" {
+		return nil, fmt.Errorf("it must have at most %d directives, each with a semicolon", maxDirectives)
+	}
+	return directives, nil
+}
+
+// parseSnippet returns a rule with the snippet's headers.
+func parseSnippet(text string) (out routetable.Rule, _ error) {
+	directives, err := parseDirectives(text)
+	for _, words := range directives {
+		if err == nil {
+			err = addDirective(&out, words[0], words[1:])
+		}
+	}
+	if err == nil && len(out.SetHeaders)+len(out.SetResponseHeaders) > maxDirectives {
+		err = fmt.Errorf("it must set at most %d headers", maxDirectives)
+	}
+	return out, err
+}
+
+// idleDirectives tune what the proxy does not have, or does by itself.
+var idleDirectives = wordSet("proxy_http_version proxy_cache_bypass proxy_no_cache proxy_cache proxy_buffering chunked_transfer_encoding")
+
+func addDirective(out *routetable.Rule, name string, args []string) (err error) {
+	add := func(to *[]routetable.Header, name, value string) {
+		_, badName := parseHeaderName(name)
+		_, badValue := parseTemplate(value)
+		if name == "" || strings.Contains(name, "*") || name[0] == '-' {
+			badName = errors.New("options and patterns are not supported in a header's name")
+		}
+		if err == nil {
+			err = errors.Join(badName, badValue)
+		}
+		*to = append(*to, routetable.Header{Name: name, Value: value})
+	}
+	addLines := func(to *[]routetable.Header) {
+		for _, line := range args {
+			name, value, _ := strings.Cut(line, ":")
+			add(to, strings.TrimSpace(name), strings.TrimSpace(value))
+		}
+	}
+	switch {
+	case idleDirectives[name]:
+	case name == "proxy_set_header" && len(args) == 2:
+		if !slices.Contains([]string{"upgrade", "connection", "content-length"}, strings.ToLower(args[0])) { // the proxy sets those
+			add(&out.SetHeaders, args[0], args[1])
+		}
+	case name == "more_set_input_headers", name == "more_clear_input_headers":
+		addLines(&out.SetHeaders)
+	case name == "more_set_headers", name == "more_clear_headers", name == "proxy_hide_header":
+		addLines(&out.SetResponseHeaders)
+	case name == "add_header" && (len(args) == 2 || len(args) == 3 && args[2] == "always"):
+		if strings.EqualFold(args[0], "Set-Cookie") || strings.EqualFold(args[0], "Vary") {
+			return fmt.Errorf("add_header would replace the backend's %s", args[0])
+		}
+		add(&out.SetResponseHeaders, args[0], args[1])
+	default:
+		return fmt.Errorf("the directive %.50s is not supported. Move it into the application", name)
+	}
+	return err
+}
+
+func readSnippet(r *reader) {
+	headers := read(r, "configuration-snippet", routetable.Rule{}, parseSnippet)
+	r.action.SetHeaders, r.action.SetResponseHeaders = append(r.action.SetHeaders, headers.SetHeaders...), headers.SetResponseHeaders
+	r.hasSnippet = true
+}
