@@ -62,6 +62,9 @@ func (s *siteLab) visit(ctx context.Context, url string) string {
 	if err != nil {
 		return err.Error()
 	}
+	if password, ok := request.URL.User.Password(); ok {
+		request.SetBasicAuth(request.URL.User.Username(), password)
+	}
 	response, err := transport.RoundTrip(request)
 	if err != nil {
 		return err.Error()
@@ -175,6 +178,7 @@ func TestNoSiteIsExposed(t *testing.T) {
 	s := newSiteLab(t)
 	t.Run("placeholder", s.testPlaceholder)
 	t.Run("refusals", s.testRefusals)
+	t.Run("protection", s.testProtection)
 	t.Run("names", s.testNames)
 	t.Run("last good certificate", s.testLastGood)
 }
@@ -188,17 +192,50 @@ func (s *siteLab) testPlaceholder(t *testing.T) {
 	for _, host := range []string{"pending.test", "traefik.test", "bare.test"} {
 		s.expect(t, "http://"+host+" -> 308", "https://"+host+" -> 200 live placeholder.invalid")
 	}
-	s.expect(t, "http://"+token+" -> 200 live", "https://waiting.test -> 200 live placeholder.invalid")
+	s.expect(t, "http://"+token+" -> 200 live", "https://"+token+" -> 200 live placeholder.invalid", "https://waiting.test -> 200 live placeholder.invalid")
 	s.awaitOutput(t, s.live, `get gateway waiting -o jsonpath={.status.conditions[?(@.type=="Programmed")].status}`, "False")
 	s.live.steps(t, []step{{args: "doctor", refused: true, want: []string{"host/traefik.test", "host/bare.test", "secret/live/absent", "gateway/live/waiting"}}})
 }
 
 func (s *siteLab) testRefusals(t *testing.T) {
-	const allowList = "nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.0/24"
+	const allowList = "nginx.ingress.kubernetes.io/whitelist-source-range: the-office"
 	s.live.apply(t, ingressManifest("blog", "blog.test/", "", "")+ingressManifest("login", "blog.test/wp-login", allowList, "")+
 		ingressManifest("users", "blog.test/users?/.*", allowList, "")+siteGateway("filtered", "absent"))
 	s.expect(t, "http://blog.test/wp-content -> 200 live", "http://blog.test/wp-login.php -> 503", "http://blog.test//WP-%4Cogin.php -> 503", "http://blog.test/user/1 -> 503",
 		"https://filtered.test/ -> 200 live placeholder.invalid", "https://filtered.test/admin/x -> 500 placeholder.invalid")
+}
+
+func (s *siteLab) testProtection(t *testing.T) {
+	publish := func(password string, options ...string) {
+		t.Helper()
+		if out, code := s.live.try(t, password+"\n", append([]string{"publish", "web", "admin.test", "--no-tls", "--timeout=0"}, options...)...); code != 0 {
+			t.Fatal(out)
+		}
+	}
+	publish("first", "--basic-auth=alice")
+	publish("other", "--basic-auth=bob")
+	s.expect(t, "http://admin.test -> 401", "http://alice:first@admin.test -> 200 live", "http://bob:other@admin.test -> 200 live")
+	publish("second", "--basic-auth=alice")
+	s.expect(t, "http://alice:second@admin.test -> 200 live", "http://alice:first@admin.test -> 401", "http://bob:other@admin.test -> 200 live")
+	publish("", "--allow=192.0.2.0/24")
+	s.expect(t, "http://bob:other@admin.test -> 403")
+	publish("", "--allow=10.0.0.0/8")
+	s.expect(t, "http://bob:other@admin.test -> 200 live")
+	s.live.run(t, "patch", "secret", "admin.test-auth", "-p", `{"stringData":{"auth":""}}`) // which nodes may no longer read
+	s.expect(t, "http://bob:other@admin.test -> 503")
+	publish("third", "--basic-auth=alice")
+	s.expect(t, "http://alice:third@admin.test -> 200 live")
+
+	site := ingressManifest("sso", "sso.test/", "nginx.ingress.kubernetes.io/auth-url: 'http://web.staging.svc.cluster.local/'", "")
+	if out, code := s.live.try(t, site, "apply", "-f", "-"); code != 0 || !strings.Contains(out, "sheepctl annotate service web -n staging shepherd.io/auth-clients=live") {
+		t.Errorf("apply exits with %d and prints %q, want a warning with the remedy", code, out)
+	}
+	s.expect(t, "http://sso.test -> 503")
+	s.staging.run(t, "annotate", "service", "web", "shepherd.io/auth-clients=live")
+	s.expect(t, "http://sso.test -> 200 live")
+	s.staging.run(t, "patch", "service", "web", "-p", `{"spec":{"selector":{"app":"none"}}}`)
+	s.expect(t, "http://sso.test -> 500")
+	s.staging.run(t, "patch", "service", "web", "-p", `{"spec":{"selector":{"app":"staging"}}}`)
 }
 
 func (s *siteLab) testNames(t *testing.T) {

@@ -83,6 +83,7 @@ func (w *waiter) check(ctx context.Context) (string, error) {
 		return "", err
 	}
 	s := site{host: w.Host, validated: in.Annotations[wire.AnnotationIssuer] == wire.IssuerACME, issued: in.Annotations[wire.AnnotationIssuer] != ""}
+	s.user, s.password = w.Access.User, w.password
 	for _, a := range in.Status.LoadBalancer.Ingress {
 		s.addresses = append(s.addresses, cmp.Or(a.IP, a.Hostname))
 	}
@@ -105,6 +106,9 @@ func (w *waiter) check(ctx context.Context) (string, error) {
 		return "", err
 	}
 	w.say("%s", note)
+	if allowed := in.Annotations[annotationAllow]; allowed != "" && strings.Contains(note, "403") {
+		w.say("only %s may visit it, so this machine could not check the application", allowed)
+	}
 	w.warnOfOneMachine(ctx, s.addresses)
 	if err := s.trusted(); err != nil && in.Annotations[wire.AnnotationIssuer] == wire.IssuerPrivate {
 		w.say("browsers must trust the private CA first: sheepctl get secret %s -n %s -o jsonpath='{.data.ca\\.crt}' | base64 -d", secret, w.Namespace)

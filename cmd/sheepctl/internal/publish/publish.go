@@ -3,6 +3,7 @@
 package publish
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,7 @@ type Options struct {
 	Issuer, Secret string
 	NoTLS          bool
 	ACME           ACME
+	Access         Access
 	Timeout        time.Duration // 0 does not wait
 }
 
@@ -44,8 +46,11 @@ type Publisher struct {
 	Progress io.Writer
 	// Confirm asks a question. It is nil without a terminal.
 	Confirm func(question string) bool
+	// ReadPassword returns that of Access.User.
+	ReadPassword func() (string, error)
 
-	since uint64 // the revision of the latest write; older events may be outdated
+	password string
+	since    uint64 // the revision of the latest write; older events may be outdated
 }
 
 // Run returns the URL once it works, or "" if it is not to wait. It changes nothing before all
@@ -56,6 +61,9 @@ func (p *Publisher) Run(ctx context.Context) (string, error) {
 	}
 	port, err := p.checkCluster(ctx)
 	if err != nil {
+		return "", err
+	}
+	if err := p.readPassword(); err != nil {
 		return "", err
 	}
 	var in *networkingv1.Ingress
@@ -103,7 +111,7 @@ func (o *Options) normalize() error {
 	case o.ACME.given():
 		o.Issuer = wire.IssuerACME
 	}
-	return o.ACME.validate()
+	return cmp.Or(o.ACME.validate(), o.Access.validate())
 }
 
 // checkCluster returns the Service's port. What the user may not read is left to the controllers.
@@ -175,6 +183,9 @@ func (p *Publisher) apply(ctx context.Context, port int32) (*networkingv1.Ingres
 		if err := p.configureACME(ctx, in); err != nil {
 			return nil, err
 		}
+	}
+	if err := p.protect(ctx, in); err != nil {
+		return nil, err
 	}
 	done := "unchanged"
 	if old == nil {

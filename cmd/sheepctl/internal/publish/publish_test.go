@@ -44,6 +44,9 @@ func TestBadInput(t *testing.T) {
 		"not an email":            {ACME: ACME{Email: "ops"}},
 		"certificates in PEM":     {ACME: ACME{Trust: []byte{}}},
 		"nor a CIDR":              {ACME: ACME{PublicAddresses: []string{"nat.invalid"}}},
+		"--allow: \"office\"":     {Access: Access{Allow: []string{"192.0.2.1", "office"}}},
+		"--allow is empty":        {Access: Access{Allow: []string{}}},
+		"without a colon":         {Access: Access{User: "alice:secret"}},
 		"negative":                {Timeout: -1},
 	} {
 		if o.Host = "web"; o.Service == "" {
@@ -209,5 +212,21 @@ func TestARedirectToAPlaceholderIsNoSuccess(t *testing.T) {
 	}}
 	if status, err := s.get(t.Context(), "proxy"); err == nil || !strings.Contains(err.Error(), "no certificate of its own") {
 		t.Errorf("got %q, %v", status, err)
+	}
+}
+
+func TestAPasswordMustBeAskedForAndAccepted(t *testing.T) {
+	for current, want := range map[string]string{"": "does not ask for a password yet", "old": "does not accept the new password yet", "new": ""} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if _, password, _ := r.BasicAuth(); password != current {
+				http.Error(w, routetable.NeedsPassword, http.StatusUnauthorized)
+			}
+		}))
+		s := site{host: "shop.test", user: "alice", password: "new", dial: func(_ context.Context, network, _ string) (net.Conn, error) {
+			return net.Dial(network, server.Listener.Addr().String())
+		}}
+		_, err := s.get(t.Context(), "proxy")
+		wantError(t, err, want)
+		server.Close()
 	}
 }

@@ -35,6 +35,8 @@ type site struct {
 	issued bool
 	// doubted holds why a response from a VIP proves nothing on the machine that has the VIP.
 	doubted map[string]string
+	// user and password, if set, must be what the proxy asks for.
+	user, password string
 	// dial replaces the network in tests.
 	dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
@@ -129,7 +131,7 @@ func (s site) get(ctx context.Context, machine string) (status string, err error
 	if err != nil {
 		return "", err
 	}
-	resp, err := transport.RoundTrip(req)
+	resp, err := s.signIn(transport, req)
 	if dns, ok := errors.AsType[*net.DNSError](err); ok {
 		return "", fmt.Errorf("cannot resolve %s", dns.Name) // the rest changes with each query
 	} else if err != nil {
