@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
@@ -19,14 +20,14 @@ func nameOf(o metav1.Object) name { return name{Namespace: o.GetNamespace(), Nam
 // indexes keep the checks linear. Each is built at its first use, so a healthy cluster needs few.
 type indexes struct {
 	podsByName   map[name]*corev1.Pod
-	podsByLabel  map[name]map[string][]*corev1.Pod // by namespace and key, then by value
+	podsByLabel  byLabel[*corev1.Pod]
 	services     map[name]*corev1.Service
 	claims       map[name]*corev1.PersistentVolumeClaim
 	endpoints    map[name][]discoveryv1.Endpoint // the ready ones, by Service
 	warnings     map[types.UID]*corev1.Event
 	outages      map[name]outage
-	controllers  map[string][]*Controller // by namespace
-	localVolumes map[name]string          // nodes by claim
+	idleByLabel  byLabel[*Controller]
+	localVolumes map[name]string // nodes by claim
 }
 
 func byName[T metav1.Object](index *map[name]T, objects []T) map[name]T {
@@ -47,34 +48,64 @@ func (v *verdict) service(namespace, service string) *corev1.Service {
 	return byName(&v.services, v.Services)[name{Namespace: namespace, Name: service}]
 }
 
-// labelled returns the pods of a namespace that have a label, by its value.
-func (v *verdict) labelled(namespace, key string) map[string][]*corev1.Pod {
-	if v.podsByLabel == nil {
-		v.podsByLabel = map[name]map[string][]*corev1.Pod{}
-		for _, p := range v.Pods {
-			for key, value := range p.Labels {
-				at := name{Namespace: p.Namespace, Name: key}
-				if v.podsByLabel[at] == nil {
-					v.podsByLabel[at] = map[string][]*corev1.Pod{}
-				}
-				v.podsByLabel[at][value] = append(v.podsByLabel[at][value], p)
-			}
+// byLabel holds objects by namespace and label key, and then by value.
+type byLabel[T any] map[name]map[string][]T
+
+func (index byLabel[T]) add(namespace string, labels map[string]string, object T) {
+	for key, value := range labels {
+		at := name{Namespace: namespace, Name: key}
+		if index[at] == nil {
+			index[at] = map[string][]T{}
 		}
+		index[at][value] = append(index[at][value], object)
 	}
-	return v.podsByLabel[name{Namespace: namespace, Name: key}]
 }
 
-// controllersIn returns the workloads of a namespace that could serve, and have no ready pod.
-func (v *verdict) controllersIn(namespace string) []*Controller {
-	if v.controllers == nil {
-		v.controllers = map[string][]*Controller{}
+// selectedBy tries the objects that have the rarest label of a Service's selector.
+func (index byLabel[T]) selectedBy(s *corev1.Service, labelsOf func(T) map[string]string) (selected []T) {
+	var fewest []T
+	for key, value := range s.Spec.Selector {
+		candidates := index[name{Namespace: s.Namespace, Name: key}][value]
+		if len(candidates) == 0 {
+			return nil
+		} else if fewest == nil || len(candidates) < len(fewest) {
+			fewest = candidates
+		}
+	}
+	selector := labels.SelectorFromValidatedSet(s.Spec.Selector)
+	for _, object := range fewest {
+		if selector.Matches(labels.Set(labelsOf(object))) {
+			selected = append(selected, object)
+		}
+	}
+	return selected
+}
+
+func (v *verdict) podsOf(s *corev1.Service) []*corev1.Pod {
+	if v.podsByLabel == nil {
+		v.podsByLabel = byLabel[*corev1.Pod]{}
+		for _, p := range v.Pods {
+			v.podsByLabel.add(p.Namespace, p.Labels, p)
+		}
+	}
+	return v.podsByLabel.selectedBy(s, (*corev1.Pod).GetLabels)
+}
+
+// idleWorkloadOf returns a workload without a ready pod whose pods the Service would select, or nil.
+func (v *verdict) idleWorkloadOf(s *corev1.Service) *Workload {
+	labelsOf := func(c *Controller) map[string]string { return c.Spec.Template.Metadata.Labels }
+	if v.idleByLabel == nil {
+		v.idleByLabel = byLabel[*Controller]{}
 		for _, c := range v.Controllers {
-			if w := v.workloads.Named(c); w != nil && w.Kind == c.Kind && w.Ready == 0 && c.Kind != "Job" && c.Kind != "CronJob" {
-				v.controllers[c.Metadata.Namespace] = append(v.controllers[c.Metadata.Namespace], c)
+			if w := v.workloads.Named(c); w != nil && w.Kind == c.Kind && w.Ready == 0 && c.Kind != "Job" {
+				v.idleByLabel.add(c.Metadata.Namespace, labelsOf(c), c)
 			}
 		}
 	}
-	return v.controllers[namespace]
+	if idle := v.idleByLabel.selectedBy(s, labelsOf); len(idle) > 0 {
+		return v.workloads.Named(idle[0])
+	}
+	return nil
 }
 
 func (v *verdict) readyEndpoints(namespace, service string) []discoveryv1.Endpoint {

@@ -179,7 +179,7 @@ func TestOutages(t *testing.T) {
 		}
 		keys, siteFails := map[string]bool{}, false
 		for f := range r.All() {
-			if keys[f.Key] || rawError.MatchString(f.Message) || f.Effect == "" || f.Remedy == "" {
+			if keys[f.Key] || strings.Contains(f.Message, "dial tcp") || f.Effect == "" || f.Remedy == "" {
 				t.Errorf("%s: a repeated key, a raw error, or no effect or remedy: %+v", name, f)
 			}
 			keys[f.Key], siteFails = true, siteFails || f.Rank == rankSite

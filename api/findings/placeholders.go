@@ -90,8 +90,19 @@ func (v *verdict) listeners() {
 				f := v.checkObject(certificateCheck, gatewayResource, g.Namespace, g.Name).variant(string(l.Name)).
 					add(Failed, fmt.Sprintf("listener %s: %s", l.Name, c.Message), "name a Secret with a valid certificate in the listener's certificateRefs")
 				f.Rank, f.Effect = rankSite, fmt.Sprintf("browsers reject the certificate of the listener %s of %s", l.Name, f.Subject)
+				f.CausedBy = secretKeyOf(g, l.Name)
 				f.Planned = g.Annotations[wire.AnnotationIssuer] != "" && v.age(g) < orderTime
 			}
 		}
 	}
+}
+
+// secretKeyOf is the key of a finding about a listener's Secret in the Gateway's own namespace.
+func secretKeyOf(g *gatewayv1.Gateway, listener gatewayv1.SectionName) string {
+	for _, l := range g.Spec.Listeners {
+		if l.Name == listener && l.TLS != nil && len(l.TLS.CertificateRefs) > 0 && l.TLS.CertificateRefs[0].Namespace == nil {
+			return certificateCheck + ":" + subjectOf("secrets", g.Namespace, string(l.TLS.CertificateRefs[0].Name))
+		}
+	}
+	return ""
 }

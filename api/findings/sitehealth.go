@@ -3,17 +3,14 @@ package findings
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net/http"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
-	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -109,124 +106,6 @@ func (v *verdict) backends(s *site) bool {
 		f.Effect = "a part of the site " + s.label() + " is down"
 	}
 	return false
-}
-
-// outage is why a Service has no ready endpoint.
-type outage struct {
-	reason, remedy string
-	cause          string // the key of a finding
-	planned        bool
-}
-
-func (v *verdict) outageOf(namespace, service string) outage {
-	at := name{Namespace: namespace, Name: service}
-	if _, known := v.outages[at]; !known {
-		if v.outages == nil {
-			v.outages = map[name]outage{}
-		}
-		v.outages[at] = v.explainService(at, v.service(namespace, service))
-	}
-	return v.outages[at]
-}
-
-func (v *verdict) explainService(at name, service *corev1.Service) outage {
-	switch {
-	case service == nil:
-		return outage{reason: "it does not exist", remedy: "create the Service, or correct its name in the route"}
-	case len(service.Spec.Selector) == 0:
-		return outage{reason: "it has no selector", remedy: "give it a selector, or an EndpointSlice"}
-	case v.Missing["pods"] != nil:
-		return outage{remedy: "check that its selector matches ready pods"}
-	}
-	pods, hint := v.selected(service)
-	if len(pods) == 0 {
-		return v.unmatched(service, hint)
-	}
-	o := outage{reason: "none of its pods is ready", remedy: fmt.Sprintf("look at them with `sheepctl get pods -n %s -l %s`", at.Namespace, labels.Set(service.Spec.Selector))}
-	for _, p := range pods {
-		switch w := v.workloads.Of(p); {
-		case w != nil && w.Cause != nil:
-			o.cause, o.planned, o.remedy = workloadCheck+":"+subjectOfWorkload(w), false, w.Cause.Remedy
-			return o
-		case v.downKey(p.Spec.NodeName) != "":
-			o.cause = v.downKey(p.Spec.NodeName)
-		case w != nil && w.Health == workload.Starting:
-			o.planned = true
-		}
-	}
-	return o
-}
-
-// selected returns the pods that a Service selects. If one label of the selector is on no pod, hint says so.
-func (v *verdict) selected(service *corev1.Service) (pods []*corev1.Pod, hint string) {
-	var fewest []*corev1.Pod
-	for i, key := range slices.Sorted(maps.Keys(service.Spec.Selector)) {
-		byValue := v.labelled(service.Namespace, key)
-		candidates := byValue[service.Spec.Selector[key]]
-		switch {
-		case len(byValue) == 0:
-			return nil, "no pod has the label " + key
-		case len(candidates) == 0:
-			return nil, fmt.Sprintf("the nearest is %s=%s", key, nearest(service.Spec.Selector[key], byValue))
-		case i == 0 || len(candidates) < len(fewest):
-			fewest = candidates
-		}
-	}
-	selector := labels.SelectorFromValidatedSet(service.Spec.Selector)
-	for _, p := range fewest {
-		if selector.Matches(labels.Set(p.Labels)) {
-			pods = append(pods, p)
-		}
-	}
-	return pods, ""
-}
-
-// nearest returns the value whose letters differ least from those of a mistyped one.
-func nearest(typed string, values map[string][]*corev1.Pod) (best string) {
-	least := -1
-	for value := range values {
-		var surplus [256]int8 // label values have at most 63 bytes
-		for i := range len(typed) {
-			surplus[typed[i]]++
-		}
-		distance := len(typed)
-		for i := range len(value) {
-			if surplus[value[i]] > 0 {
-				surplus[value[i]]--
-				distance -= 2
-			}
-			distance++
-		}
-		if least < 0 || distance < least || distance == least && value < best {
-			least, best = distance, value
-		}
-	}
-	return best
-}
-
-// unmatched explains a selector without pods: by a workload that should have some, or as a mistake.
-func (v *verdict) unmatched(service *corev1.Service, hint string) outage {
-	selector := labels.SelectorFromValidatedSet(service.Spec.Selector)
-	for _, c := range v.controllersIn(service.Namespace) {
-		if !selector.Matches(labels.Set(c.Spec.Template.Metadata.Labels)) {
-			continue
-		}
-		w := v.workloads.Named(c)
-		o := outage{reason: subjectOfWorkload(w) + " has no pods", planned: w.Health == workload.Starting,
-			remedy: fmt.Sprintf("look at it with `sheepctl describe %s %s -n %s`", strings.ToLower(w.Kind), w.Name, w.Namespace)}
-		if w.Cause != nil {
-			o.cause, o.remedy = workloadCheck+":"+subjectOfWorkload(w), w.Cause.Remedy
-		} else if w.Health == workload.Idle {
-			o.reason, o.remedy = o.reason+", because "+w.Summary, "scale it up, or remove the site"
-		}
-		return o
-	}
-	o := outage{reason: fmt.Sprintf("its selector %s matches no pod", selector), planned: v.age(service) < pendingGrace,
-		remedy: fmt.Sprintf("compare it with `sheepctl get pods -n %s --show-labels`, and correct it with `sheepctl edit service %s -n %[1]s`", service.Namespace, service.Name)}
-	if hint != "" {
-		o.reason += "; " + hint
-	}
-	return o
 }
 
 // probed reports whether the site has responded well to the leader.

@@ -2,12 +2,12 @@ package findings
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 )
 
-// rawError matches the start of an error of Go's network and TLS packages.
-var rawError = regexp.MustCompile(`(Get|Head|Post|Put) "https?://|\b(dial|read|write) (tcp|udp|unix)[46]?\b|context (deadline exceeded|canceled)|rpc error|net/http:|http2:|i/o timeout`)
+// rawErrors begin the errors of Go's network packages.
+var rawErrors = []string{`Get "http`, `Head "http`, `Post "http`, `Put "http`, "dial tcp", "dial udp", "dial unix", "read tcp", "read udp", "write tcp",
+	"context deadline exceeded", "context canceled", "rpc error", "net/http:", "http2:", "i/o timeout"}
 
 // maxText limits what a finding keeps of a message, in bytes.
 const maxText = 2048
@@ -17,11 +17,16 @@ func headline(message string) (head, detail string) {
 	if len(message) > maxText {
 		message = strings.ToValidUTF8(message[:maxText], "") + "…"
 	}
-	at := rawError.FindStringIndex(message)
-	if at == nil {
+	at := len(message)
+	for _, raw := range rawErrors {
+		if i := strings.Index(message[:at], raw); i >= 0 {
+			at = i
+		}
+	}
+	if at == len(message) {
 		return message, ""
 	}
-	end := max(strings.LastIndex(message[:at[0]], ": "), strings.LastIndex(message[:at[0]], "; "))
+	end := max(strings.LastIndex(message[:at], ": "), strings.LastIndex(message[:at], "; "))
 	if end < 0 {
 		return "a request got no response", message
 	}

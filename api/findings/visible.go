@@ -1,6 +1,9 @@
 package findings
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // For returns the part of the report that a user may read. mayList is asked for a resource as kubectl
 // takes it, in a namespace or in all (""). mayDiagnose says whether the user may get wire.PathDiagnosis.
@@ -52,9 +55,16 @@ func (r *Report) For(namespace string, mayList func(resource, namespace string) 
 	}
 	out.Findings, out.Passed = group(found)
 	for _, s := range r.Sites {
-		if shows(s.Resource, s.Namespace) {
-			out.Sites = append(out.Sites, s)
+		if !shows(s.Resource, s.Namespace) {
+			continue
 		}
+		if !nodes {
+			s.Findings = slices.Clone(s.Findings)
+			for i := range s.Findings {
+				s.Findings[i].CausedBy = "" // it may name a node
+			}
+		}
+		out.Sites = append(out.Sites, s)
 	}
 	for _, w := range r.Workloads {
 		if shows(w.Resource, w.Namespace) {

@@ -8,6 +8,12 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: No server reports being the leader. Run sheepctl cluster status.
+  - alert: ShepherdCheckFails
+    expr: sum by (check) (shepherd_findings{status="failed", planned="false"}) > 0
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: The check {{ $labels.check }} fails. Run sheepctl doctor for the cause and the remedy.
   - alert: ShepherdStateDiverged
     expr: shepherd_state_differs == 1
     labels: {severity: critical}

@@ -24,6 +24,8 @@ func TestNoClockAndNoChance(t *testing.T) {
 		"cluster/internal/election": {},
 		"controllers/scheduler":     {},
 
+		"api/findings":                                 {},
+		"api/findings/internal/workload":               {},
 		"cluster/server/internal/notify/internal/plan": {},
 	} {
 		files, err := filepath.Glob(filepath.Join("..", "..", "..", dir, "*.go"))

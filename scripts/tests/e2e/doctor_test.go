@@ -162,7 +162,7 @@ func TestDoctor(t *testing.T) {
 	t.Log(out)
 
 	must(c.servers[2].Daemon.Kill(), os.RemoveAll(dir))
-	want("unknown fsync server/s3", "failed backup server/s1", "ok dns node/w1")
+	want("failed server server/s3", "failed backup server/s1", "ok dns node/w1")
 	must(c.servers[0].Daemon.Kill(), c.servers[1].Daemon.Kill())
 	want("failed quorum", "unknown dns cluster")
 }

@@ -49,7 +49,7 @@ func TestChangeSettings(t *testing.T) {
 
 	// This value harms only a leader.
 	same = s.unchangedOnAll(configFiles)
-	s.writeSettings("eviction-grace: 2m, max-state-bytes: 1Ki", "max-pods: 200")
+	s.writeSettings("rebalance-delay: 2m, max-state-bytes: 1Ki", "max-pods: 200")
 	laptop.fails(upWithFile, "going back", "healthy with its earlier settings", "does not work as the leader", "No other service was changed")
 	same()
 	pod()

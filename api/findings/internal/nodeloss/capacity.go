@@ -36,7 +36,7 @@ func (c *Cluster) Capacity(limit int) (shortages []Shortage, pinned int) {
 // replace leaves all nodes as they were.
 func replace(lost *node, pods []*pod) Shortage {
 	slices.SortStableFunc(pods, func(a, b *pod) int {
-		return cmp.Or(len(a.eligible)-len(b.eligible), cmp.Compare(b.share(lost), a.share(lost)))
+		return cmp.Or(len(a.eligible)-len(b.eligible), cmp.Compare(b.size, a.size))
 	})
 	s, lacking := Shortage{Node: lost.Name}, amounts{}
 	for _, p := range pods {

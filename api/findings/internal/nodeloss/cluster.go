@@ -33,6 +33,14 @@ func amountsOf(list corev1.ResourceList) amounts {
 	return a
 }
 
+// requestsOf spares most pods the general calculation, which copies each quantity several times.
+func requestsOf(p *corev1.Pod) amounts {
+	if s := &p.Spec; len(s.Containers) == 1 && len(s.InitContainers)+len(s.Overhead) == 0 && s.Resources == nil {
+		return amountsOf(s.Containers[0].Resources.Requests)
+	}
+	return amountsOf(podresource.PodRequests(p, podresource.PodResourcesOptions{}))
+}
+
 func (a amounts) list() corev1.ResourceList {
 	list := corev1.ResourceList{}
 	for name, amount := range a {
@@ -59,6 +67,7 @@ type pod struct {
 	name     string
 	workload Workload
 	requests amounts
+	size     float64 // its share of its node
 	ties     resource.Ties
 	*choice
 }
@@ -101,7 +110,7 @@ func (c *Cluster) Add(object *corev1.Pod) error {
 	if n == nil || object.DeletionTimestamp != nil || object.Status.Phase == corev1.PodSucceeded || object.Status.Phase == corev1.PodFailed {
 		return nil
 	}
-	requests := amountsOf(podresource.PodRequests(object, podresource.PodResourcesOptions{}))
+	requests := requestsOf(object)
 	requests[corev1.ResourcePods] = 1
 	n.free.add(requests, -1)
 	owner := metav1.GetControllerOf(object)
@@ -113,6 +122,7 @@ func (c *Cluster) Add(object *corev1.Pod) error {
 		return fmt.Errorf("pod %s/%s: %w", object.Namespace, object.Name, err)
 	}
 	p := &pod{name: object.Name, workload: Workload{owner.Kind, object.Namespace, owner.Name}, requests: requests, ties: resource.OwnTies(object), choice: choice}
+	p.size = p.share(n)
 	if name, ok := strings.CutSuffix(owner.Name, "-"+object.Labels[appsv1.DefaultDeploymentUniqueLabelKey]); ok && owner.Kind == "ReplicaSet" {
 		p.workload.Kind, p.workload.Name = "Deployment", name
 	}

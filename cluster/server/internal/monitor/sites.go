@@ -3,10 +3,8 @@ package monitor
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"net"
 	"net/http"
-	"net/url"
 	"slices"
 	"time"
 
@@ -23,7 +21,7 @@ const (
 	// lengthen the time between requests, and not the load.
 	sitesPerRound = 10
 	parallelSites = 16
-	siteTimeout   = 3 * time.Second
+	siteTimeout   = 5 * time.Second
 	retryDelay    = 500 * time.Millisecond
 )
 
@@ -147,9 +145,6 @@ func (m *Monitor) request(ctx context.Context, target, address string) findings.
 	if err == nil {
 		req.Header.Set("User-Agent", "shepherd-probe")
 		resp, err = transport.RoundTrip(req)
-	}
-	if wrapped, ok := errors.AsType[*url.Error](err); ok {
-		err = wrapped.Err
 	}
 	if err != nil {
 		result.Error = err.Error()
