@@ -33,6 +33,9 @@ func (v *verdict) allBalancers() {
 			judgeNodeAddresses(c, s, v.Nodes)
 		case len(s.Status.LoadBalancer.Ingress) == 0:
 			v.pendingBalancer(c, s)
+		case v.downKey(s.Annotations[wire.AnnotationVIPOwner]) != "": // the reports about it are old
+			v.checkObject(vipCheck, "services", s.Namespace, s.Name).variant(s.Status.LoadBalancer.Ingress[0].IP).
+				add(Warning, "the owner of its VIP, node "+s.Annotations[wire.AnnotationVIPOwner]+", is down", "bring a node back that can take the VIP")
 		case managed:
 			for _, in := range s.Status.LoadBalancer.Ingress {
 				ip, err := netip.ParseAddr(in.IP)

@@ -229,7 +229,7 @@ func (v *verdict) restore() {
 	if v.RestoreUnconfirmed {
 		v.check("pending", "restore").add(Warning, "the cluster was restored or recovered, and that is not confirmed",
 			"check the workloads, then run `sheepctl cluster confirm-restore`, unless this is a test copy").
-			Effect = "the cluster uploads no backups, sends no notifications, orders no certificates, and gives new nodes no VIPs"
+			Effect = "the cluster uploads no backups, sends no notifications, orders no certificates, and may give new nodes no VIPs"
 	}
 }
 

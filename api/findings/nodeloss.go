@@ -29,6 +29,9 @@ func (v *verdict) nodeLoss() {
 			up = append(up, n.object)
 		}
 	}
+	if len(up) == 0 {
+		return
+	}
 	v.placement = nodeloss.New(up, down)
 	for _, pod := range v.Pods {
 		if err := v.placement.Add(pod); err != nil {

@@ -266,6 +266,10 @@ func TestUsersSeeOnlyWhatTheyMayList(t *testing.T) {
 			}
 		}
 	}
+	s.Status.Leader, s.Status.Message = "", "start s1"
+	if got := Judge(s).For("", func(string, string) bool { return false }, false); outline(got) != "failed quorum cluster" || strings.Contains(fmt.Sprint(got), "s1") {
+		t.Errorf("without a leader, any user gets %+v", got)
+	}
 	all := func(string, string) bool { return true }
 	if got := r.For("", all, true); !reflect.DeepEqual(got, r) {
 		t.Errorf("an administrator gets %+v, want %+v", got, r)

@@ -39,6 +39,10 @@ func (r *Report) For(namespace string, mayList func(resource, namespace string) 
 	var found []*Finding
 	for f := range r.All() {
 		if !visible(f) {
+			if f.Key == noLeaderKey { // everybody feels it, but the remedy names the servers
+				found = append(found, &Finding{Key: f.Key, Check: f.Check, Subject: f.Subject, Status: f.Status, Rank: rankDown,
+					Message: f.Message, Effect: noLeaderEffect, Remedy: "tell the cluster's administrator"})
+			}
 			continue
 		}
 		for _, s := range f.Symptoms {

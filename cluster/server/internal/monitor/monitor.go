@@ -46,7 +46,6 @@ type Cluster interface {
 	Servers() []wire.Server
 	Status(context.Context) wire.ClusterStatus
 	Ages(context.Context) (map[string]time.Duration, error)
-	TimeoutScale() int
 	LinkTransport() http.RoundTripper
 }
 

@@ -57,7 +57,6 @@ func (f *fixture) Name() string                     { return "a" }
 func (f *fixture) Now() time.Time                   { return time.Now() }
 func (f *fixture) Leader() (id, address string)     { return "", "" }
 func (f *fixture) Servers() []wire.Server           { return []wire.Server{{ID: "a", Name: "a"}} }
-func (f *fixture) TimeoutScale() int                { return 1 }
 func (f *fixture) LinkTransport() http.RoundTripper { return nil }
 
 func (f *fixture) Status(context.Context) wire.ClusterStatus {

@@ -108,8 +108,8 @@ func (m *Monitor) probeMembers(ctx context.Context) {
 		return
 	}
 	// By default 15 s, which is a heartbeat and a half. It also finds what gets no early verdict, such as the
-	// loss of half the nodes.
-	overdue := max(m.cfg.NodeGrace*3/8, 15*time.Second) * time.Duration(m.cfg.Cluster.TimeoutScale())
+	// loss of half the nodes. No action follows from it, so it need not grow with the load as timeouts do.
+	overdue := max(m.cfg.NodeGrace*3/8, 15*time.Second)
 	silent := map[string]time.Duration{}
 	for node, age := range ages {
 		if age > overdue {
