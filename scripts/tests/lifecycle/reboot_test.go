@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 )
 
@@ -117,4 +118,21 @@ func (s *site) rebootAll() {
 	laptop.ok("sheepctl wait pod/db-0 --for=condition=Ready --timeout=0; sheepctl uncordon b")
 	volume()
 	laptop.fails("sheepctl -n kube-system get secret/shepherd-reboot || sheepctl -n kube-system get lease/shepherd-cluster-operation")
+}
+
+// The API, the lease and the progress are all away during the reboot.
+func TestRebootOnlyMachine(t *testing.T) {
+	s := newSite(t, "a")
+	laptop, a := s.laptop, s.hosts["a"]
+	a.ok(rebootable)
+	laptop.ok("sheepctl cluster up admin@a")
+	volume := laptop.runWithVolume(a)
+	laptop.fails("sheepctl cluster reboot", "it is the only node", "default/db-0", "the API is unavailable", "--yes", "No machine was changed")
+	if got := s.withPower("sheepctl cluster reboot a --yes >log 2>&1"); !slices.Equal(got, []string{"a"}) {
+		t.Errorf("rebooted %v, want a", got)
+	}
+	laptop.ok("cat log; sheepctl wait pod/db-0 --for=condition=Ready --timeout=0", "new boot ID", "1 machine(s) are rebooted and healthy")
+	a.ok("pgrep -f 'web db$'")
+	volume()
+	laptop.fails("sheepctl -n kube-system get lease/shepherd-cluster-operation")
 }

@@ -48,6 +48,7 @@ type rebootTarget struct {
 	server, agent *service // nil for a role that it does not have
 	bootID        string   // at the start of this run
 	isLocal       bool     // this command runs on it
+	drains        bool
 	drainFlags    []string // the losses that the user was told of
 	cordoned      bool     // by this run
 }

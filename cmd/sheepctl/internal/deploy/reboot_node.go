@@ -58,6 +58,8 @@ func (b *reboot) whyNoDrain(ctx context.Context, t *rebootTarget) (string, error
 		return "it is the only node", nil
 	case t.agent.running == "":
 		return "its agent does not run", nil
+	case !isReady(nodes.Items[i]) && b.pingAgents(ctx, t.agent) != nil:
+		return "its agent does not respond", nil
 	}
 	return "", nil
 }
@@ -91,6 +93,7 @@ func (b *reboot) planDrain(ctx context.Context, t *rebootTarget) error {
 		}
 		return nil
 	}
+	t.drains = true
 	if len(bare) > 0 {
 		b.cost("the drain of %s deletes these pods, and no controller will replace them: %s", t.label, some(bare))
 	}
@@ -108,16 +111,15 @@ func (b *reboot) drain(ctx context.Context, t *rebootTarget) error {
 	if t.agent == nil {
 		return b.saveProgress(ctx, t)
 	}
-	why, errNodes := b.whyNoDrain(ctx, t)
 	pods, errPods := b.activePods(ctx)
 	node, errNode := b.node(ctx, t)
-	if err := errors.Join(errNodes, errPods, errNode); err != nil {
+	if err := errors.Join(errPods, errNode); err != nil {
 		return err
 	}
 	if t.At.IsZero() { // else the pods have left already
 		t.Unready = unreadyByOwner(pods, node.Name)
 	}
-	if err := b.saveProgress(ctx, t); err != nil || why != "" {
+	if err := b.saveProgress(ctx, t); err != nil || !t.drains {
 		return err
 	}
 	first := b.first()
