@@ -88,6 +88,21 @@ func TestResumedProgress(t *testing.T) {
 	}
 }
 
+func TestOwnsCordon(t *testing.T) {
+	for _, c := range []struct {
+		manager        string
+		recorded, want bool
+	}{{cordonManager, false, true}, {"sheepctl", true, false}, {"", true, true}, {"", false, false}} {
+		node := &corev1.Node{Spec: corev1.NodeSpec{Unschedulable: true}}
+		if c.manager != "" {
+			node.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: c.manager, FieldsV1: metav1.NewFieldsV1(`{"f:spec":{"f:unschedulable":{}}}`)}}
+		}
+		if got := (&rebootProgress{Cordoned: c.recorded}).ownsCordon(node); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}
+
 func TestLessReady(t *testing.T) {
 	pod := func(kind, owner, node string, ready corev1.ConditionStatus) corev1.Pod {
 		return corev1.Pod{

@@ -50,7 +50,6 @@ type rebootTarget struct {
 	isLocal       bool     // this command runs on it
 	drains        bool
 	drainFlags    []string // the losses that the user was told of
-	cordoned      bool     // by this run
 }
 
 // Reboot restarts machines one at a time, and continues an interrupted run.

@@ -16,15 +16,20 @@ import (
 // administrator's later cordon is not taken for it.
 const cordonManager = "sheepctl-reboot"
 
-func cordonedForReboot(node *corev1.Node) bool {
-	return node.Spec.Unschedulable && slices.ContainsFunc(node.ManagedFields, func(e metav1.ManagedFieldsEntry) bool {
+// ownsCordon falls back on the progress, because servers up to v0.4.0 record no manager for a patch.
+func (p *rebootProgress) ownsCordon(node *corev1.Node) bool {
+	var managers []string
+	for _, e := range node.ManagedFields {
 		var fields map[string]map[string]any
-		return e.Manager == cordonManager && e.FieldsV1 != nil && json.Unmarshal(e.FieldsV1.GetRawBytes(), &fields) == nil && fields["f:spec"]["f:unschedulable"] != nil
-	})
+		if e.FieldsV1 != nil && json.Unmarshal(e.FieldsV1.GetRawBytes(), &fields) == nil && fields["f:spec"]["f:unschedulable"] != nil {
+			managers = append(managers, e.Manager)
+		}
+	}
+	return node.Spec.Unschedulable && (slices.Contains(managers, cordonManager) || len(managers) == 0 && p.Cordoned)
 }
 
 func (t *rebootTarget) cordonNote() string {
-	if !t.cordoned {
+	if !t.Cordoned {
 		return ""
 	}
 	return fmt.Sprintf(". Node %s is cordoned; to give up, run `sheepctl uncordon %[1]s`", t.agent.name())
@@ -119,6 +124,7 @@ func (b *reboot) drain(ctx context.Context, t *rebootTarget) error {
 	if t.At.IsZero() { // else the pods have left already
 		t.Unready = unreadyByOwner(pods, node.Name)
 	}
+	t.Cordoned = t.drains && !node.Spec.Unschedulable || t.ownsCordon(node)
 	if err := b.saveProgress(ctx, t); err != nil || !t.drains {
 		return err
 	}
@@ -128,7 +134,6 @@ func (b *reboot) drain(ctx context.Context, t *rebootTarget) error {
 			return err
 		}
 	}
-	t.cordoned = !node.Spec.Unschedulable || cordonedForReboot(node)
 	t.say("draining node %s", node.Name)
 	args := slices.Concat([]string{"drain", node.Name, "--ignore-daemonsets", fmt.Sprint("--delete-emptydir-data=", b.dropsScratch), "--timeout=" + b.Timeout.String()}, t.drainFlags)
 	return first.host.do(ctx, nil, `"$@" 2>&1 || { echo "the drain did not finish, so the machine was not rebooted" >&2; exit 1; }`, first.command(args...)...)
@@ -140,18 +145,21 @@ func (b *reboot) uncordon(ctx context.Context, t *rebootTarget) error {
 	}
 	node, err := b.node(ctx, t)
 	switch {
-	case err != nil || !node.Spec.Unschedulable:
+	case err != nil:
 		return err
-	case !cordonedForReboot(node):
+	case !node.Spec.Unschedulable:
+		t.Cordoned = false
+		return nil
+	case !t.ownsCordon(node):
 		t.say("node %s stays cordoned, because somebody else has cordoned it", node.Name)
-		t.cordoned, t.Unready = false, nil // pods that need this node cannot return
+		t.Cordoned, t.Unready = false, nil // pods that need this node cannot return
 		return nil
 	}
 	t.say("uncordoning node %s", node.Name)
 	if err := b.first().run(ctx, "uncordon", node.Name); err != nil {
 		return err
 	}
-	t.cordoned = false
+	t.Cordoned = false
 	return nil
 }
 

@@ -28,6 +28,8 @@ type rebootProgress struct {
 	Command string    `json:"command"` // a checksum
 	// Unready is the result of unreadyByOwner before the drain.
 	Unready map[string]int `json:"unready,omitempty"`
+	// Cordoned says that the command has cordoned the node, or is about to.
+	Cordoned bool `json:"cordoned,omitempty"`
 	// BootID is that before the reboot. It is set once the command has succeeded.
 	BootID string `json:"bootID,omitempty"`
 	Done   bool   `json:"done,omitempty"`
@@ -40,7 +42,7 @@ func (p *rebootProgress) resumed(command string, now time.Time) *rebootProgress 
 	case p == nil || now.Sub(p.At).Abs() > progressLifetime || p.Command != sum && p.Done:
 		return &rebootProgress{Command: sum}
 	case p.Command != sum: // it may be drained already
-		return &rebootProgress{Command: sum, At: p.At, Unready: p.Unready}
+		return &rebootProgress{Command: sum, At: p.At, Unready: p.Unready, Cordoned: p.Cordoned}
 	}
 	return p
 }
