@@ -29,8 +29,12 @@ read -r line; thaw "$@"; kill -9 $!`
 // cleanupTimeout limits the removal of the timer.
 const cleanupTimeout = 30 * time.Second
 
-// ErrInterrupted is returned for a pause during which the containers may have run.
-var ErrInterrupted = errors.New("the pause ended early")
+var (
+	// ErrInterrupted is returned for a pause during which the containers may have run.
+	ErrInterrupted = errors.New("the pause ended early")
+	// ErrNotStopped is returned if the context ends before all processes have stopped.
+	ErrNotStopped = errors.New("a process did not stop within the pause limit, as when it waits for a disk")
+)
 
 // pause is one call of Pause.
 type pause struct {
@@ -181,7 +185,7 @@ func (c control) awaitFrozen(ctx context.Context, groups []cgroup.Group) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("a process did not stop, as when it waits for a disk: %w", ctx.Err())
+			return ErrNotStopped
 		case <-time.After(wait):
 			wait = min(2*wait, 5*time.Millisecond)
 		}

@@ -22,8 +22,8 @@ func Backup(localDir string) string { return filepath.Join(localDir, prefix+"bac
 // Fill is the directory into which a volume is restored.
 func Fill(localDir, volume string) string { return filepath.Join(localDir, prefix+"fill-"+volume) }
 
-// RemoveAll removes all of them. No task may be running.
-func RemoveAll(ctx context.Context, localDir string) error {
+// Clear removes all of them. No task may be running.
+func Clear(ctx context.Context, localDir string) error {
 	entries, err := os.ReadDir(localDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -52,9 +52,7 @@ const (
 	// maxPasses limits the passes before the pause. They end sooner if one takes less than shortPass.
 	maxPasses, shortPass = 4, 50 * time.Millisecond
 	// maxPauses limits the last passes. A container that starts during one spoils it.
-	maxPauses = 3
-	// hopeless is how many times the limit a pass may take before the pause is not even tried.
-	hopeless   = 3
+	maxPauses  = 3
 	maxReaders = 8
 )
 
@@ -91,15 +89,16 @@ type Result struct {
 // copier is the state of one Copy.
 type copier struct {
 	Request
-	sources    []*source
-	seed       maphash.Seed
-	blockSize  int64
-	total      int64 // bytes, an estimate
-	canClone   bool
-	settleTime time.Duration
-	lastObject int
-	garbage    []int // objects to remove after the pass
-	result     Result
+	sources     []*source
+	seed        maphash.Seed
+	blockSize   int64
+	total       int64 // bytes, an estimate
+	canClone    bool
+	settleTime  time.Duration
+	memoryLimit int64 // of the list of files
+	lastObject  int
+	garbage     []int // objects to remove after the pass
+	result      Result
 }
 
 // Copy copies the trees. Without an error, the targets equal the sources at Result.Time.
@@ -131,6 +130,11 @@ func (c *copier) run(ctx context.Context) (Result, error) {
 
 // prepare opens the sources, and refuses a copy that cannot fit.
 func (c *copier) prepare(ctx context.Context) error {
+	var machine unix.Sysinfo_t
+	if err := unix.Sysinfo(&machine); err != nil {
+		return os.NewSyscallError("sysinfo", err)
+	}
+	c.memoryLimit = min(maxMemory, int64(machine.Totalram)*int64(machine.Unit)/memoryShare)
 	var used tree.Usage
 	for _, t := range c.Trees {
 		s, err := openSource(t)
@@ -170,7 +174,8 @@ func (c *copier) need(more tree.Usage) error {
 	return nil
 }
 
-// copyAhead repeats passes while they get shorter.
+// copyAhead repeats passes while they get shorter. The last one is a trial of the pause, which is
+// not begun if it would only stop the writers for the whole limit, and then fail.
 func (c *copier) copyAhead(ctx context.Context) error {
 	var last time.Duration
 	for n := range maxPasses {
@@ -191,11 +196,12 @@ func (c *copier) copyAhead(ctx context.Context) error {
 		if err := c.collect(); err != nil {
 			return err
 		}
-		if last < shortPass || n > 0 && last > previous*2/3 {
+		nearMiss := last > c.PauseLimit && last < 2*c.PauseLimit
+		if last < shortPass || n > 0 && last > previous*2/3 && !nearMiss {
 			break
 		}
 	}
-	if last > hopeless*c.PauseLimit {
+	if last > c.PauseLimit {
 		return fmt.Errorf("%w of %v: a trial took %v", ErrTooSlow, c.PauseLimit, last.Round(time.Millisecond))
 	}
 	return nil
@@ -231,13 +237,14 @@ func (c *copier) paused(ctx context.Context, work func(context.Context) error) e
 		return err
 	}
 	err = work(limited)
-	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		err = fmt.Errorf("%w of %v", ErrTooSlow, c.PauseLimit)
-	}
+	expired := limited.Err() != nil
 	took, resumed := resume()
 	c.result.Pause = max(c.result.Pause, took)
-	if errors.Is(err, ErrTooSlow) && errors.Is(resumed, context.DeadlineExceeded) {
-		return err
+	if (expired || errors.Is(resumed, context.DeadlineExceeded)) && ctx.Err() == nil {
+		err = fmt.Errorf("%w of %v", ErrTooSlow, c.PauseLimit) // any other error may come from writers that ran again
+		if errors.Is(resumed, context.DeadlineExceeded) {
+			return err
+		}
 	}
 	return errors.Join(err, resumed)
 }

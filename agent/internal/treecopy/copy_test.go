@@ -259,7 +259,12 @@ func TestRefusals(t *testing.T) {
 		"full disk": {func(t *testing.T, f *fixture) {
 			must(t, os.WriteFile(f.at("more"), disktest.Random(5<<20), 0o600))
 		}, ErrNoSpace.Error()},
-		"hopeless limit": {func(_ *testing.T, f *fixture) { f.PauseLimit = time.Nanosecond }, ErrTooSlow.Error() + " of 1ns: a trial took"},
+		"failed trial": {func(t *testing.T, f *fixture) {
+			f.PauseLimit = 300 * time.Millisecond
+			must(t, os.Truncate(f.at("file"), 1)) // each pass stages a small file anew
+			spare := f.Spare
+			f.Spare = func() (tree.Usage, error) { <-time.After(f.PauseLimit); return spare() }
+		}, ErrTooSlow.Error() + " of 300ms: a trial took"},
 		"limit reached": {func(_ *testing.T, f *fixture) {
 			f.PauseLimit = time.Second
 			f.Pause = func(ctx context.Context) (func() (time.Duration, error), error) {

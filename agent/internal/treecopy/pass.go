@@ -16,8 +16,10 @@ import (
 )
 
 const (
-	// maxMemory limits the list of files, which is in memory. Each takes entrySize besides its name and attributes.
-	maxMemory, entrySize = 256 << 20, 230
+	// The list of files may take maxMemory, and an eighth of the machine's memory.
+	maxMemory, memoryShare = 256 << 20, 8
+	// entrySize is what a file takes of that, besides its name and attributes.
+	entrySize = 230
 	// maxPath leaves space for the target's own path within PATH_MAX.
 	maxPath = 3500
 	// maxHoles limits what a reader of the copy must read in vain.
@@ -240,8 +242,8 @@ func (p *pass) charge(n *inode, st *unix.Stat_t) error {
 
 func (p *pass) allocate(size int) error {
 	p.memory += int64(size)
-	if p.memory > maxMemory {
-		return fmt.Errorf("%w: the list of files exceeds %d MiB, which is about a million files", ErrTooLarge, maxMemory>>20)
+	if p.memory > p.memoryLimit {
+		return fmt.Errorf("%w: the list of files exceeds %d MiB, which holds about %d files", ErrTooLarge, p.memoryLimit>>20, p.memoryLimit>>20*4000)
 	}
 	return nil
 }

@@ -171,8 +171,10 @@ func explainBackup(err error, localDir string) error {
 	switch {
 	case errors.Is(err, treecopy.ErrNoSpace):
 		return fmt.Errorf("%w. Free space on the disk of %s, or use XFS or Btrfs there, where a copy takes almost none", err, localDir)
-	case errors.Is(err, treecopy.ErrTooSlow), errors.Is(err, context.DeadlineExceeded), errors.Is(err, freezer.ErrInterrupted):
+	case errors.Is(err, treecopy.ErrTooSlow), errors.Is(err, freezer.ErrNotStopped):
 		return fmt.Errorf("%w. Raise the pod's annotation %s, or %s", err, annotationPauseLimit, useDump)
+	case errors.Is(err, freezer.ErrInterrupted):
+		return fmt.Errorf("%w. If this repeats, stop what else freezes and thaws the containers", err)
 	case errors.Is(err, treecopy.ErrChanged):
 		return fmt.Errorf("%w. Stop what writes to the volume without its claim, such as a program on the node or a pod with a hostPath", err)
 	case errors.Is(err, treecopy.ErrTooLarge):

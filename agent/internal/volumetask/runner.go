@@ -97,7 +97,7 @@ func Cleanup(ctx context.Context, localDir string, f freezer.Freezer) error {
 			err = errors.Join(err, g.Kill(ctx), g.Remove())
 		}
 	}
-	return errors.Join(err, staging.RemoveAll(ctx, localDir))
+	return errors.Join(err, staging.Clear(ctx, localDir))
 }
 
 // YieldSpace returns when no staging directory keeps the disk nearly full. Call it before deciding on an eviction.

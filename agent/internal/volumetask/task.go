@@ -47,6 +47,9 @@ func (t *task) run(ctx context.Context) {
 	defer cancel(nil)
 	start := time.Now()
 	t.setProgress("waiting", 0, 0)
+	if errors.Is(t.send(ctx, t.progressReport()), errOver) {
+		return // a server that lags has listed it, and no pod is paused for that
+	}
 	done := make(chan struct{})
 	err := errors.New("the agent has failed; see its log") // stays after a panic
 	go func() {
@@ -54,13 +57,13 @@ func (t *task) run(ctx context.Context) {
 		loop.Guard(t.logger, "volume task", func() { err = t.work(ctx) })
 	}()
 	for working := true; working; {
-		if errors.Is(t.send(ctx, t.progressReport()), errOver) {
-			cancel(errOver)
-		}
 		select {
 		case <-done:
 			working = false
 		case <-time.After(volumebackup.ReportInterval):
+			if errors.Is(t.send(ctx, t.progressReport()), errOver) {
+				cancel(errOver)
+			}
 		}
 	}
 	logger := t.logger.With("kind", t.Kind, "claims", t.claims(), "duration", time.Since(start).Round(time.Millisecond))
