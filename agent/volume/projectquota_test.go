@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -39,8 +40,16 @@ func TestSizeIsEnforced(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	for _, name := range []string{"pvc-1", "pvc-2"} {
+	for _, name := range []string{"pvc-1", "pvc-2", "restored"} {
 		v := o.bound("data", name, corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: name}})
+		large := 2 << 20
+		if name == "restored" { // what a backup has brought counts too
+			large = 400 << 10
+			allSucceed(t, m.FillLocal(t.Context(), v, func(dir string) (string, error) {
+				dir += "/data"
+				return dir, errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, 0o777), os.WriteFile(dir+"/old", make([]byte, large), 0o600))
+			}))
+		}
 		path, err := m.makeLocal(v, Info{Notice: func(_, message string) { t.Error(message) }})
 		if err != nil {
 			t.Fatal(err)
@@ -48,7 +57,7 @@ func TestSizeIsEnforced(t *testing.T) {
 		if out, err := writeAsUser(t, filepath.Join(path, "small"), 512<<10); err != nil {
 			t.Fatalf("%s: write within the quota: %v: %s", name, err, out)
 		}
-		if out, err := writeAsUser(t, filepath.Join(path, "large"), 2<<20); err == nil || !strings.Contains(out, "quota exceeded") {
+		if out, err := writeAsUser(t, filepath.Join(path, "large"), large); err == nil || !strings.Contains(out, "quota exceeded") {
 			t.Errorf("%s: write beyond the quota: %v: %q, want a quota error", name, err, out)
 		}
 	}

@@ -55,11 +55,11 @@ func runDatabase(data, log string) error {
 }
 
 // startDatabase starts a pod with the claims data and log. The heap must exist.
-func (n *node) startDatabase(annotations map[string]string) {
+func (n *node) startDatabase() {
 	must(n.t, os.MkdirAll(n.dir("log"), 0o700))
 	cmd := exec.Command("/proc/self/exe", n.dir("data"), n.dir("log"))
 	cmd.Env = append(os.Environ(), "VOLUMETASK_DATABASE=1")
-	n.start(newPod("database", annotations, "data", "log"), cmd)
+	n.start(newPod("database", nil, "data", "log"), cmd)
 	testenv.Eventually(n.t, "the database runs", func() error { _, err := os.Stat(n.dir("data/control")); return err })
 }
 
@@ -142,7 +142,7 @@ func TestBusyDatabases(t *testing.T) {
 			n := newNode(t, disktest.Mount(t, disk, 600<<20), restic)
 			volumes := []volumebackup.Volume{n.volume("data"), n.volume("log")}
 			must(t, os.Mkdir(n.dir("data"), 0o700), os.WriteFile(n.dir("data/heap"), make([]byte, 16<<20), 0o600))
-			n.startDatabase(nil)
+			n.startDatabase()
 			n.startSQLite()
 			var previous uint64
 			for _, suffix := range []string{"-1", "-2", "-3"} {

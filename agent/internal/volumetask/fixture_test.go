@@ -210,6 +210,7 @@ func newPod(name string, annotations map[string]string, claims ...string) *corev
 
 // start runs a command as the container of a pod.
 func (n *node) start(pod *corev1.Pod, cmd *exec.Cmd) {
+	metav1.SetMetaDataAnnotation(&pod.ObjectMeta, annotationPauseLimit, "10m") // for a busy machine
 	g := n.group(pod.Name)
 	cmd.Stderr, cmd.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	must(n.t, g.Create(cgroup.Resources{}), g.Complete(), cmd.Start())
@@ -249,6 +250,17 @@ func (n *node) finish() volumebackup.Report {
 	must(n.t, <-ended)
 	n.wantNothingLeft()
 	return report
+}
+
+// agentProcess returns a command that runs an agent until it is killed.
+func (n *node) agentProcess(killAt string) *exec.Cmd {
+	m := n.machine
+	m.KillAt = killAt
+	text, err := json.Marshal(m)
+	must(n.t, err)
+	agent := exec.CommandContext(n.t.Context(), "/proc/self/exe")
+	agent.Env, agent.Stderr = append(os.Environ(), "VOLUMETASK_AGENT="+string(text)), os.Stderr
+	return agent
 }
 
 func (n *node) wantNothingLeft() {

@@ -224,14 +224,9 @@ func TestEndedTaskStops(t *testing.T) {
 // killAgent runs an agent until it is killed: by itself at a step, or here at a request.
 func (n *node) killAgent(step string, at func(*http.Request) bool) {
 	n.t.Helper()
-	m := n.machine
-	m.KillAt = step
-	text, err := json.Marshal(m)
-	must(n.t, err)
-	agent := exec.CommandContext(n.t.Context(), "/proc/self/exe")
-	agent.Env, agent.Stderr = append(os.Environ(), "VOLUMETASK_AGENT="+string(text)), os.Stderr
+	agent := n.agentProcess(step)
 	n.mu.Lock()
-	err = agent.Start()
+	err := agent.Start()
 	n.intercept = func(_ http.ResponseWriter, r *http.Request) bool {
 		if at == nil || !at(r) {
 			return false
@@ -253,7 +248,7 @@ func TestKillAtEachStep(t *testing.T) {
 	n := newNode(t, disktest.Mount(t, "ext4", 200<<20), "restic")
 	volumes := []volumebackup.Volume{n.volume("data"), n.volume("log")}
 	must(t, os.Mkdir(n.dir("data"), 0o700), os.WriteFile(n.dir("data/heap"), disktest.Random(4<<20), 0o600))
-	n.startDatabase(nil)
+	n.startDatabase()
 	request := func(method, kind string) func(*http.Request) bool {
 		return func(r *http.Request) bool { return isRequest(r, method, kind) }
 	}

@@ -51,13 +51,15 @@ func TestNodesBehindRouters(t *testing.T) {
 	m.boot(t, `network 0, 4 passed`, `down after`)
 }
 
-// TestVolumes boots a machine whose kernel has project quotas, and both sides of NFS.
+// TestVolumes boots a machine whose kernel has project quotas, and both sides of NFS. It has only
+// cgroup v2, so the pause of a backup is tested there too.
 func TestVolumes(t *testing.T) {
 	m := newMachine(t, "testdata/volumes")
 	m.build(t, "volume.test", "./agent/volume")
+	m.build(t, "freezer.test", "./agent/internal/freezer")
 	m.run(t, "truncate", "-s", "16M", m.path("tests/disk"))
 	m.run(t, "mkfs.ext4", "-q", "-O", "quota,project", "-E", "quotatype=prjquota", m.path("tests/disk"))
-	m.boot(t, `volume 0, 2 passed`, `down after`)
+	m.boot(t, `volume 0, 2 passed`, `freezer 0, 2 passed`, `down after`)
 }
 
 // machine is a virtual one that is being put together in a directory.
