@@ -8,11 +8,11 @@ import (
 	"slices"
 	"sort"
 	"strings"
-	"time"
 
 	"github.com/vishvananda/netlink"
 
 	"github.com/shepherd-project/shepherd/agent/network/listing"
+	"github.com/shepherd-project/shepherd/agent/network/sourceip"
 )
 
 var errNoRoute = errors.New("there is no default route")
@@ -50,19 +50,13 @@ func (s *settings) advertisedHost(memberAt string) (string, error) {
 	return fallback, err
 }
 
-// sourceTowards is this machine's address on the route to HOST:PORT. Connecting a UDP socket
-// sends no packet; the timeout is for DNS.
+// sourceTowards is this machine's address on the route to HOST:PORT.
 func sourceTowards(address string) (net.IP, error) {
-	dialer := net.Dialer{Deadline: time.Now().Add(5 * time.Second)}
-	conn, err := dialer.Dial("udp4", address)
+	source, err := sourceip.Towards("udp4", address)
 	if err != nil {
-		conn, err = dialer.Dial("udp", address)
+		source, err = sourceip.Towards("udp", address)
 	}
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-	return conn.LocalAddr().(*net.UDPAddr).IP, nil
+	return source.AsSlice(), err
 }
 
 // defaultSource is the address that this machine uses towards its default

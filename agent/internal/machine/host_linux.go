@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"runtime"
@@ -21,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/network/sourceip"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -109,20 +109,15 @@ func sourceAddress(peers []string) (netip.Addr, error) {
 	return sourceAddressIn("udp", peers)
 }
 
-// sourceAddressIn connects a UDP socket, which sends nothing.
+// sourceAddressIn returns the address towards the first peer that has a route.
 func sourceAddressIn(network string, peers []string) (netip.Addr, error) {
 	var errs []error
 	for _, peer := range peers {
-		c, err := net.Dial(network, peer)
-		if err != nil {
-			errs = append(errs, err)
-			continue
+		addr, err := sourceip.Towards(network, peer)
+		if err == nil {
+			return addr, nil
 		}
-		addr := c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap().WithZone("")
-		if err := c.Close(); err != nil {
-			return netip.Addr{}, err
-		}
-		return addr, nil
+		errs = append(errs, err)
 	}
 	return netip.Addr{}, fmt.Errorf("this machine has no route to any server: %w", errors.Join(errs...))
 }
