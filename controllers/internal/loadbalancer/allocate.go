@@ -104,7 +104,7 @@ func (a *allocator) assign(b *balancer, ip netip.Addr) (problem string) {
 
 // assignRequested gives the service the address that it asks for, if it asks for one.
 func (a *allocator) assignRequested(b *balancer) (problem string) {
-	text := b.service.Spec.LoadBalancerIP
+	text := b.requested()
 	if text == "" {
 		return ""
 	}

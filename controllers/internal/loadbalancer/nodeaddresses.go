@@ -33,7 +33,8 @@ func splitByAddresses(p *plan.Plan, all []*balancer, nodes []*corev1.Node) (with
 	for i, b := range all {
 		s, first := b.service, i == 0 || all[i-1].service != b.service
 		_, otherProxy := s.Labels[labelOtherProxy]
-		has, wants := lbstatus.UsesNodeAddresses(s), offered && !otherProxy && s.Spec.LoadBalancerIP == ""
+		has := lbstatus.UsesNodeAddresses(s)
+		wants := offered && !otherProxy && s.Spec.LoadBalancerIP == "" && (has || len(metalLBAddresses(s)) == 0)
 		switch {
 		case !has && (!wants || len(s.Status.LoadBalancer.Ingress) > 0):
 			withVIPs = append(withVIPs, b)
