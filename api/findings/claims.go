@@ -38,7 +38,8 @@ func (v *verdict) pendingClaim(c check, claim *corev1.PersistentVolumeClaim) {
 	className, reason := ptr.Deref(claim.Spec.StorageClassName, ""), v.latestWarning(claim.UID)
 	remedy := fmt.Sprintf("check its size, access modes and StorageClass with `sheepctl describe pvc %s -n %s`", claim.Name, claim.Namespace)
 	i := slices.IndexFunc(v.StorageClasses, func(class *storagev1.StorageClass) bool { return class.Name == className })
-	mayWait := v.Missing["storageclasses"] != nil || i >= 0 && ptr.Deref(v.StorageClasses[i].VolumeBindingMode, "") == storagev1.VolumeBindingWaitForFirstConsumer
+	impliedLocal := i < 0 && className == "local-path"
+	mayWait := impliedLocal || v.Missing["storageclasses"] != nil || i >= 0 && ptr.Deref(v.StorageClasses[i].VolumeBindingMode, "") == storagev1.VolumeBindingWaitForFirstConsumer
 	node := claim.Annotations[volume.AnnSelectedNode]
 	switch {
 	case mayWait && node == "" && reason == "" && claim.Spec.VolumeName == "":

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -59,7 +58,7 @@ func addStorageUsers(i *plan.Impact) bool {
 		for _, v := range plan.Versions[*corev1.PersistentVolume](i) {
 			if ref := v.Spec.ClaimRef; ref != nil {
 				users(fsm.Key{Resource: res.Claims, Namespace: ref.Namespace, Name: ref.Name})
-			} else if i.Index().Has(i.Key, index.FreeVolumes) && volumeutil.WaitsForConsumer(plan.Lookup[*storagev1.StorageClass](i.World, res.StorageClasses, "", v.Spec.StorageClassName)) {
+			} else if i.Index().Has(i.Key, index.FreeVolumes) && volumeutil.WaitsForConsumer(volumeutil.LookupClass(i.World, v.Spec.StorageClassName)) {
 				return false
 			}
 		}
