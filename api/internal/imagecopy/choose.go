@@ -142,7 +142,7 @@ func sources(q *question, witnesses []witness, digest string) (nodes []wire.Imag
 	closest := 0
 	for _, w := range witnesses {
 		for _, offer := range w.offers {
-			grants := wire.MatchGrants(offer.Grants, q.credentials)
+			grants := wire.MatchGrants(offer.Grants, withPredecessors(q.credentials, offer.Grants))
 			cached := w.self && offer.Unsendable // the node itself decides whether the pod may use it
 			failed := slices.Index([]bool{
 				digest != "" && !offer.HasDigest(digest),

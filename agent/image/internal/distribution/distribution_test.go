@@ -122,11 +122,35 @@ func TestExhaustedQuotaSparesCachedImagesAndOtherAccounts(t *testing.T) {
 	for _, c := range []struct {
 		image, user    string
 		cached, passes bool
-	}{{"outdated", "", true, false}, {"new", "", false, false}, {"cached", "", true, true}, {"new", "ann", false, true}} {
+	}{{"outdated", "", true, false}, {"new", "", false, true}, {"cached", "", true, true}, {"outdated", "ann", false, true}} {
 		if _, err := registry.client(s, c.image, c.user).Resolve(t.Context(), c.cached); (err == nil) != c.passes {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
+}
+
+func TestLimitedRepositoryDelaysNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		registry := inMemory(func(w http.ResponseWriter, r *http.Request) {
+			if strings.Contains(r.URL.Path, "limited") {
+				w.WriteHeader(http.StatusTooManyRequests)
+			}
+		})
+		s := NewState()
+		var pulls sync.WaitGroup
+		pulls.Go(func() {
+			if _, err := registry.client(s, "limited", "").Manifest(t.Context(), "1", ""); !errors.Is(err, errCooldown) {
+				t.Errorf("the limited repository: %v, want a cooldown", err)
+			}
+		})
+		for _, wait := range []func(){synctest.Wait, pulls.Wait} { // during its retries, and during its cooldown
+			wait()
+			began := time.Now()
+			if _, err := registry.client(s, "other", "").Manifest(t.Context(), "1", ""); err != nil || time.Since(began) != 0 {
+				t.Errorf("another repository: %v after %v of simulated time", err, time.Since(began))
+			}
+		}
+	})
 }
 
 func FuzzBearerChallenge(f *testing.F) {

@@ -3,6 +3,7 @@ package distribution
 import (
 	"context"
 	"net/http"
+	"sync/atomic"
 	"time"
 )
 
@@ -16,8 +17,10 @@ const maxRetryDelay = 10 * time.Second
 // attempt would begin with the first request again, and meet the same limit.
 type retrier struct {
 	inner http.RoundTripper
-	// lock is held by the one request of the account that is being retried. The others wait for it.
-	lock chan struct{}
+	// lock is held by the one request of the account that is being retried. Those of other
+	// clients wait for it once they have been limited too.
+	lock    chan struct{}
+	limited *atomic.Bool
 }
 
 func (r retrier) acquire(ctx context.Context) error {
@@ -32,10 +35,12 @@ func (r retrier) acquire(ctx context.Context) error {
 // RoundTrip implements http.RoundTripper.
 func (r retrier) RoundTrip(req *http.Request) (*http.Response, error) {
 	ctx := req.Context()
-	if err := r.acquire(ctx); err != nil {
-		return nil, err
+	if r.limited.Load() {
+		if err := r.acquire(ctx); err != nil {
+			return nil, err
+		}
+		<-r.lock
 	}
-	<-r.lock
 	resp, err := r.inner.RoundTrip(req)
 	for attempt, delay := range retryDelays {
 		if err != nil || resp.StatusCode != http.StatusTooManyRequests || req.Body != nil {
@@ -46,6 +51,7 @@ func (r retrier) RoundTrip(req *http.Request) (*http.Response, error) {
 		}
 		resp.Body.Close()
 		if attempt == 0 {
+			r.limited.Store(true)
 			if err := r.acquire(ctx); err != nil {
 				return nil, err
 			}
@@ -70,5 +76,5 @@ func (s *State) retrying(account string, rt http.RoundTripper) http.RoundTripper
 		lock = make(chan struct{}, 1)
 		s.retryLocks.Add(account, lock)
 	}
-	return retrier{inner: rt, lock: lock}
+	return retrier{inner: rt, lock: lock, limited: new(atomic.Bool)}
 }

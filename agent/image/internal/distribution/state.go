@@ -32,11 +32,11 @@ type State struct {
 	secure    *lru.Cache // true by host, once it has spoken TLS
 
 	mu         sync.Mutex // guards the values
-	cooldowns  *lru.Cache // *cooldown by account
+	cooldowns  *lru.Cache // *cooldown by Client.limitKey
 	retryLocks *lru.Cache // retrier.lock by account
 }
 
-// cooldown is a registry's request to be left alone.
+// cooldown is a registry's request to leave a repository alone.
 type cooldown struct {
 	status  int
 	until   time.Time
@@ -72,12 +72,16 @@ func (s *State) setPlain(host string, plain bool) {
 	}
 }
 
+// limitKey is the scope of a cooldown. A registry does not say what it has limited, and one
+// repository's limit must not delay the others.
+func (c *Client) limitKey() string { return c.account + " " + c.repo.Name }
+
 // admit refuses a request during a cooldown. If the registry limits only downloads, a cached image
 // may still be revalidated: an exhausted quota must not keep its containers from restarting.
 func (s *State) admit(c *Client, revalidation bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	cd, image := lookup[*cooldown](s.cooldowns, c.account), c.repo.Name+":"+c.reference
+	cd, image := lookup[*cooldown](s.cooldowns, c.limitKey()), c.repo.Name+":"+c.reference
 	if cd == nil || !time.Now().Before(cd.until) || revalidation && !cd.heads && !cd.images[image] {
 		return nil
 	}
@@ -92,14 +96,14 @@ func (s *State) coolDown(c *Client, resp *http.Response, head bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	cd := lookup[*cooldown](s.cooldowns, c.account)
+	cd := lookup[*cooldown](s.cooldowns, c.limitKey())
 	if cd == nil || !now.Before(cd.until) {
 		delay := firstCooldown
 		if cd != nil && now.Sub(cd.until) < maxBackoff {
 			delay = backoff.Exponential{Base: firstCooldown, Limit: maxBackoff}.Next(cd.backoff)
 		}
 		cd = &cooldown{backoff: delay, images: map[string]bool{}}
-		s.cooldowns.Add(c.account, cd)
+		s.cooldowns.Add(c.limitKey(), cd)
 	}
 	if until := now.Add(retryAfter(resp.Header, now, cd.backoff)); until.After(cd.until) {
 		cd.until = until
