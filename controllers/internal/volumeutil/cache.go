@@ -49,7 +49,7 @@ func NewCache(w *plan.World) *Cache {
 			return plan.Lookup[*corev1.PersistentVolume](w, res.Volumes, "", name)
 		}),
 		Class: plan.Memoize(func(name string) *storagev1.StorageClass { return LookupClass(w, name) }),
-		Node: plan.Memoize(func(name string) *corev1.Node { return plan.Lookup[*corev1.Node](w, res.Nodes, "", name) }),
+		Node:  plan.Memoize(func(name string) *corev1.Node { return plan.Lookup[*corev1.Node](w, res.Nodes, "", name) }),
 		CsiDriver: plan.Memoize(func(name string) *storagev1.CSIDriver {
 			return plan.Lookup[*storagev1.CSIDriver](w, res.CSIDrivers, "", name)
 		}),

@@ -53,8 +53,8 @@ func TestRetryAfter(t *testing.T) {
 				w.Header().Set("Retry-After", c.header)
 				w.WriteHeader(c.status)
 			})
-			for i := range 100 {
-				if _, err := registry.client(s, fmt.Sprint("image", i), "").Resolve(t.Context(), true); !errors.Is(err, errCooldown) {
+			for range 100 {
+				if _, err := registry.client(s, "image", "").Resolve(t.Context(), true); !errors.Is(err, errCooldown) {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Second)
