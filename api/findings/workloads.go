@@ -80,7 +80,7 @@ func (v *verdict) traceWorkload(f *Finding, pod *corev1.Pod) {
 		case v.downKey(node) != "":
 			f.CausedBy = v.downKey(node)
 			f.Effect += fmt.Sprintf(" until node %s returns, which has the local volume of its claim %s", node, claim.Name)
-			f.Remedy = fmt.Sprintf("bring node %s back: the data is only there. If it is gone for good, restore the claim from a backup", node)
+			f.Remedy = fmt.Sprintf("bring node %s back: the data is only there. If it is permanently lost, restore the claim from a backup", node)
 			return
 		case node == "" && waits && f.CausedBy == "" && v.isPending(claim):
 			f.CausedBy = claimCheck + ":" + subjectOf(claimResource, claim.Namespace, claim.Name)

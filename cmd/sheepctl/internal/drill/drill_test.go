@@ -52,8 +52,12 @@ func TestPulledCable(t *testing.T) {
 	simulate(t, 3, func(s *simulation) {
 		s.fault(func(string) { s.net.Isolate("s1:1", []string{"s2:1", "s3:1", "client:1"}, true) })
 		start := time.Now()
-		if r := s.wantVerdicts(); r.GapMillis < 75 || r.GapMillis > 1000 || !r.Servers[0].Down || time.Since(start) > 10*time.Second {
+		r := s.wantVerdicts()
+		if r.GapMillis < 75 || r.GapMillis > 1000 || !r.Servers[0].Down || time.Since(start) > 10*time.Second {
 			s.Errorf("after %v:%v", time.Since(start), r)
+		}
+		if !strings.Contains(r.String(), "failed: server/s1: it does not respond to the other servers") {
+			s.Errorf("the findings lack the victim:%v", r)
 		}
 		s.net.Heal() // writes that were stuck arrive now
 		time.Sleep(25 * time.Second)
