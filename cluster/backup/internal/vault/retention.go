@@ -20,6 +20,8 @@ type Retention struct {
 	Repository *Repository
 	Newest     volumebackup.Backup
 	Keep       int
+	// Damaged are the revisions of backups that have failed their check. They do not count towards Keep.
+	Damaged []uint64
 	// Allow is asked before each change.
 	Allow func(context.Context) error
 }
@@ -66,6 +68,8 @@ func (r Retention) split(all []volumebackup.Backup) (kept, expired []volumebacku
 	for _, b := range all {
 		switch {
 		case b.Revision>>fsm.EpochBits != r.Newest.Revision>>fsm.EpochBits, b.Revision >= r.Newest.Revision:
+			kept = append(kept, b)
+		case room > 0 && slices.Contains(r.Damaged, b.Revision):
 			kept = append(kept, b)
 		case room > 0:
 			kept, room = append(kept, b), room-1

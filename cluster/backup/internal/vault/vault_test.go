@@ -44,9 +44,17 @@ func newRepository(t *testing.T) (*Repository, Dir) {
 	return r, dir
 }
 
-func needRestic(t *testing.T) {
+// withRestic runs a test with the oldest version that is supported, which is Debian 12's, and with a recent one.
+func withRestic(t *testing.T, test func(*testing.T)) {
 	testenv.Long(t)
-	t.Setenv("PATH", filepath.Dir(testenv.Program(t, "restic"))+":"+os.Getenv("PATH"))
+	for name, program := range map[string]string{"oldest": testenv.Program(t, "restic"), "recent": testenv.Fetched(t, "restic-recent")} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			must(t, os.Symlink(program, filepath.Join(dir, "restic")))
+			t.Setenv("PATH", dir)
+			test(t)
+		})
+	}
 }
 
 // backUp does what a node does, with one file of random bytes. It returns the snapshot and those bytes.
@@ -77,8 +85,9 @@ func verify(t *testing.T, r *Repository, snapshot string) (int, error) {
 	return restic.Verify(t.Context(), r, r.Key, snapshot, func(int64, int64) {})
 }
 
-func TestPlainResticReadsWhatANodeWrote(t *testing.T) {
-	needRestic(t)
+func TestPlainResticReadsWhatANodeWrote(t *testing.T) { withRestic(t, testPlainRestic) }
+
+func testPlainRestic(t *testing.T) {
 	r, dir := newRepository(t)
 	snapshot, content := backUp(t, r)
 	must(t, r.CheckSnapshot(t.Context(), snapshot))
@@ -189,8 +198,9 @@ type appendOnly struct{ Store }
 
 func (appendOnly) Delete(context.Context, string) error { return bucket.ErrDenied }
 
-func TestRetention(t *testing.T) {
-	needRestic(t)
+func TestRetention(t *testing.T) { withRestic(t, testRetention) }
+
+func testRetention(t *testing.T) {
 	r, dir := newRepository(t)
 	create := func() *Repository {
 		other, err := Create(t.Context(), dir, NewPath("shop", "data"), passphrase)
@@ -256,6 +266,17 @@ func TestRetention(t *testing.T) {
 		t.Errorf("a repository without backups: %v", err)
 	}
 	must(t, original.Exists(t.Context()))
+}
+
+func TestDamagedBackupsPushOutNoSoundOnes(t *testing.T) {
+	var all []volumebackup.Backup
+	for revision := uint64(6); revision > 0; revision-- {
+		all = append(all, volumebackup.Backup{Revision: revision})
+	}
+	kept, expired := Retention{Newest: all[0], Keep: 2, Damaged: []uint64{5, 4, 1}}.split(all)
+	if !slices.Equal(kept, all[:4]) || !slices.Equal(expired, all[4:]) {
+		t.Errorf("it keeps %v, and removes %v", kept, expired)
+	}
 }
 
 func TestEnsure(t *testing.T) {

@@ -11,8 +11,12 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 )
 
-// maintainTimeout limits the check and the prune of one repository.
-const maintainTimeout = 2 * time.Hour
+const (
+	// maintainTimeout limits the check and the prune of one repository.
+	maintainTimeout = 2 * time.Hour
+	// maxDamaged limits record.Damaged. With backupRetry, that many take ten days.
+	maxDamaged = 500
+)
 
 // startMaintenance takes the claim that has waited longest. One restic at a time runs on a server.
 func (l *leader) startMaintenance(w *world, claims []*claim) {
@@ -41,6 +45,7 @@ func (l *leader) maintain(ctx context.Context, w *world, c *claim) error {
 	case errors.Is(err, vault.ErrDamaged):
 		// restic would go on referring to data that is lost. If this is wrong, it costs one full upload.
 		r.Scope, r.Target = "", ""
+		r.Damaged = append([]uint64{r.Newest.Revision}, r.Damaged[:min(len(r.Damaged), maxDamaged-1)]...)
 		r.fail(l.cfg.Node.Now(), fmt.Sprintf("the next backup begins a new repository, because %v", err), false)
 	case errors.Is(err, restic.ErrMissing):
 		r.failure = failure{}
@@ -52,7 +57,8 @@ func (l *leader) maintain(ctx context.Context, w *world, c *claim) error {
 		if w.restoring(c) {
 			break
 		}
-		err = vault.Retention{Repository: repository, Newest: r.Newest, Keep: w.schedule.Keep, Allow: func(ctx context.Context) error { return l.mayPrune(ctx, w, c) }}.Apply(limited)
+		allow := func(ctx context.Context) error { return l.mayPrune(ctx, w, c) }
+		err = vault.Retention{Repository: repository, Newest: r.Newest, Keep: w.schedule.Keep, Damaged: r.Damaged, Allow: allow}.Apply(limited)
 		if errors.Is(err, bucket.ErrDenied) {
 			r.Note, err = "the key may not delete, so all volume backups stay", nil
 		} else if err != nil {

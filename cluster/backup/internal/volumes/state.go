@@ -81,9 +81,11 @@ type record struct {
 	Target string              `json:"target,omitempty"` // that has Newest
 	Pause  time.Duration       `json:"pauseNanos,omitempty"`
 	// Unchecked says that Newest awaits its check, and the removal of old backups.
-	Unchecked bool   `json:"unchecked,omitempty"`
-	Warning   string `json:"warning,omitempty"`
-	Note      string `json:"note,omitempty"`
+	Unchecked bool `json:"unchecked,omitempty"`
+	// Damaged are the revisions of the latest backups that have failed their check.
+	Damaged []uint64 `json:"damaged,omitempty"`
+	Warning string   `json:"warning,omitempty"`
+	Note    string   `json:"note,omitempty"`
 }
 
 // task is a volumebackup.Task with what only servers may know.

@@ -1,0 +1,29 @@
+package backup
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+func TestVolumesOption(t *testing.T) {
+	on, err := policy{}.with(Change{Target: new("/mnt/backups"), Passphrase: "secret", Volumes: new(true)}, time.Now())
+	if err == nil {
+		on, err = on.with(Change{Keep: new(3)}, time.Now())
+	}
+	if err != nil || !on.describe().Volumes || !on.forVolumes().Enabled {
+		t.Fatalf("another change must keep the option: %+v, %v", on, err)
+	}
+	if _, err := on.with(Change{Target: new("")}, time.Now()); err == nil || !strings.Contains(err.Error(), "--volumes=false") {
+		t.Errorf("without a target: %v", err)
+	}
+	if off, err := on.with(Change{Interval: new(time.Duration(0))}, time.Now()); err != nil || off.forVolumes().Enabled {
+		t.Errorf("with the schedule off: %+v, %v", off, err)
+	}
+	beforeUpgrade := fsm.New(fsm.DefaultConfig()).View()
+	if _, err := new(Service).plan(beforeUpgrade, Change{Volumes: new(true)}); err == nil || !strings.Contains(err.Error(), "finish the upgrade") {
+		t.Errorf("while an older server could lead: %v", err)
+	}
+}
