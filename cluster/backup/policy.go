@@ -44,6 +44,8 @@ type policy struct {
 	Earlier    []string `json:"earlier,omitempty"` // passphrases, the latest first
 	// Volumes adds the data of local volumes, and imported images, to Dir or S3.
 	Volumes bool `json:"volumes,omitempty"`
+	// Generation counts the changes with Full.
+	Generation int `json:"generation,omitempty"`
 	// Changed makes each Change a new revision, which is what makes a backup due at once.
 	Changed time.Time `json:"changed"`
 
@@ -74,6 +76,8 @@ type Change struct {
 	Passphrase string `json:"passphrase,omitempty"`
 	// Volumes adds the data of local volumes, and imported images. It needs a target.
 	Volumes *bool `json:"volumes,omitempty"`
+	// Full gives each claim a new repository, so that its next backup shares no data with earlier ones.
+	Full bool `json:"full,omitempty"`
 }
 
 // with returns the policy after a change, or says what is wrong with the change.
@@ -103,6 +107,12 @@ func (p policy) with(c Change, now time.Time) (*policy, error) {
 	}
 	if p.Volumes && p.Dir == "" && p.S3 == nil {
 		return nil, errors.New("volume backups need a target outside the cluster: give one with --to, or turn them off with --volumes=false")
+	}
+	if c.Full && (!p.Volumes || p.Interval == 0) {
+		return nil, errors.New("--full is for volume backups, which are off: see `sheepctl backup schedule`")
+	}
+	if c.Full {
+		p.Generation++
 	}
 	if p.Changed.Equal(now) {
 		now = now.Add(1)

@@ -57,7 +57,7 @@ func (s *Service) volumeSchedule(view *fsm.View) (volumes.Schedule, error) {
 func (p *policy) forVolumes() volumes.Schedule {
 	schedule := volumes.Schedule{
 		Enabled: p.Volumes && p.Interval > 0, Interval: p.Interval, Keep: p.Keep, Revision: p.revision, Changed: p.Changed,
-		Target: p.Dir, Passphrases: append([]string{p.Passphrase}, p.Earlier...),
+		Target: p.Dir, Generation: p.Generation, Passphrases: append([]string{p.Passphrase}, p.Earlier...),
 	}
 	if p.S3 != nil {
 		schedule.Target = p.S3.URL + " at " + p.S3.Endpoint

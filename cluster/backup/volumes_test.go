@@ -22,6 +22,9 @@ func TestVolumesOption(t *testing.T) {
 	if off, err := on.with(Change{Interval: new(time.Duration(0))}, time.Now()); err != nil || off.forVolumes().Enabled {
 		t.Errorf("with the schedule off: %+v, %v", off, err)
 	}
+	if _, err := (policy{}).with(Change{Full: true}, time.Now()); err == nil || !strings.Contains(err.Error(), "which are off") {
+		t.Errorf("--full without volume backups: %v", err)
+	}
 	beforeUpgrade := fsm.New(fsm.DefaultConfig()).View()
 	if _, err := new(Service).plan(beforeUpgrade, Change{Volumes: new(true)}); err == nil || !strings.Contains(err.Error(), "finish the upgrade") {
 		t.Errorf("while an older server could lead: %v", err)

@@ -138,7 +138,7 @@ func (c *clients) changeSchedule(ctx context.Context, progress io.Writer, change
 	}
 	var info backup.ScheduleInfo
 	if err := c.call(ctx, http.MethodPost, backup.PathSchedule, change, &info); err != nil {
-		if strings.Contains(err.Error(), `unknown field "volumes"`) {
+		if strings.Contains(err.Error(), `unknown field "volumes"`) || strings.Contains(err.Error(), `unknown field "full"`) {
 			return nil, errNoVolumeBackups
 		}
 		return nil, explainEarlierRelease(err)
@@ -245,14 +245,15 @@ func printBackupProblems(w io.Writer, problems []backup.Problem) {
 }
 
 func newBackupNow(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
-	return &cobra.Command{
+	var change backup.Change
+	cmd := &cobra.Command{
 		Use:   "now",
 		Short: "Make the scheduled backups now, on every server and in the target",
 		Long: "Make the scheduled backups now, on every server and in the target, and wait for them. They count towards\n" +
 			"the number that is kept. The exit code is 1 if one of them fails.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			report, err := c.changeSchedule(cmd.Context(), streams.ErrOut, backup.Change{})
+			report, err := c.changeSchedule(cmd.Context(), streams.ErrOut, change)
 			if err != nil {
 				return err
 			}
@@ -265,6 +266,8 @@ func newBackupNow(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 			return errors.Join(backupFailure(report), c.awaitVolumes(cmd.Context(), streams.Out, streams.ErrOut, report))
 		},
 	}
+	cmd.Flags().BoolVar(&change.Full, "full", false, "Upload all data of the volumes again, into new repositories; use it when stored data is damaged")
+	return cmd
 }
 
 func newBackupPassphrase(c *clients, streams genericiooptions.IOStreams) *cobra.Command {

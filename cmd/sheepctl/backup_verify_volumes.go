@@ -68,7 +68,7 @@ func (v *volumeVerifier) verify(ctx context.Context) error {
 		fmt.Fprintf(v.streams.Out, "Volume:    %s: %s\n", name, result)
 	}
 	if len(failed) > 0 {
-		return fmt.Errorf("the data of claim %s cannot be restored from its newest backup: run `sheepctl backup now`, and verify again", strings.Join(failed, ", "))
+		return fmt.Errorf("the data of claim %s cannot be restored from its newest backup: run `sheepctl backup now`, with --full if its data is damaged, and verify again", strings.Join(failed, ", "))
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ func (v *volumeVerifier) verifyClaim(ctx context.Context, c volumebackup.Claim, 
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", b.Repository, err)
 	}
-	return fmt.Sprintf("the backup of %s is intact (%d files, %s)", b.Time.Format(time.RFC3339), files, humanize.IBytes(uint64(b.Bytes))), nil
+	return fmt.Sprintf("the backup of %s is intact (%s; files: %d)", b.Time.Format(time.RFC3339), humanize.IBytes(uint64(b.Bytes)), files), nil
 }
 
 func (v *volumeVerifier) verifyImages(ctx context.Context) error {

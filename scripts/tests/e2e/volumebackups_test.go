@@ -19,7 +19,6 @@ import (
 // damaged repository and the loss of its node. The target is a directory that all servers see.
 func TestVolumeBackupSchedule(t *testing.T) {
 	restic, bin := testenv.Program(t, "restic"), t.TempDir()
-	_, absent := exec.LookPath("restic")
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	c := ownCluster(t, 2)
 	target, pass := filepath.Join(c.dir, "target"), filepath.Join(c.dir, "pass")
@@ -81,10 +80,10 @@ func TestVolumeBackupSchedule(t *testing.T) {
 	expect(1, "backup schedule --volumes", "need a target")
 	doctor("in no backup", true)
 	schedule := "backup schedule --keep 2 --volumes --to " + target + " --passphrase-file " + pass
-	if absent != nil {
-		expect(1, schedule, "no backup was saved of claim shop/data", "install restic")
-		doctor("restic", true)
-	}
+	must(os.Symlink("/bin/false", filepath.Join(bin, "restic"))) // it hides the host's own
+	expect(1, schedule, "no backup was saved of claim shop/data", "install restic")
+	doctor("restic is missing or unusable", true)
+	must(os.Remove(filepath.Join(bin, "restic")))
 	must(os.Symlink(restic, filepath.Join(bin, "restic")))
 	expect(0, schedule, "saved claim shop/data")
 	doctor("in no backup", false)
@@ -123,11 +122,20 @@ func TestVolumeBackupSchedule(t *testing.T) {
 		t.Fatalf("restic alone reads %q, %v", out, err)
 	}
 
-	must(os.RemoveAll(filepath.Join(repository, "data")))
-	expect(1, "backup verify", "shop/data: FAILED")
+	packs, err := filepath.Glob(filepath.Join(repository, "data", "*", "*"))
+	must(err)
+	for _, pack := range packs {
+		content, err := os.ReadFile(pack)
+		must(err)
+		content[20] ^= 1
+		must(os.WriteFile(pack, content, 0o600))
+	}
+	expect(1, "backup verify", "shop/data: FAILED", "--full")
+	expect(0, "backup now --full")
+	expect(0, "backup verify")
+	must(os.RemoveAll(filepath.Join(target, list()[0].Repository, "data")))
 	expect(1, "backup now", "the repository is damaged")
 	save("three")
-	expect(0, "backup verify")
 
 	must(home.PowerOff())
 	expect(0, "delete node "+home.Name)

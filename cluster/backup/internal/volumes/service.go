@@ -45,6 +45,8 @@ type Schedule struct {
 	// Target identifies Store, which is nil if there is none.
 	Target string
 	Store  vault.Store
+	// Generation is raised when an administrator asks for new repositories.
+	Generation int
 	// Passphrases has the present one first.
 	Passphrases []string
 }
@@ -54,7 +56,7 @@ func (s Schedule) scope(view *fsm.View) string {
 	if !s.Enabled {
 		return ""
 	}
-	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q %q %d", s.Target, s.Passphrases[0], view.Epoch())))
+	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q %q %d %d", s.Target, s.Passphrases[0], view.Epoch(), s.Generation)))
 }
 
 // Consensus is the part of cluster.Node that is used.

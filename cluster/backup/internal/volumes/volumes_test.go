@@ -300,6 +300,12 @@ func TestSchedule(t *testing.T) {
 		if _, err := vault.Open(s.t.Context(), s.dir, newest.Repository, "shepherd-ZYXWVUTSRQPONMLKJIHGFEDCBA"); err != nil || newest.Repository == first[1].Repository {
 			s.t.Errorf("the new passphrase has no repository of its own: %+v, %v", newest, err)
 		}
+		s.backUp("a", "single")
+		s.changeSchedule(func(p *Schedule) { p.Generation++ })
+		s.backUp("a", "data", "logs", "wal")
+		if got := s.catalog()[0]; got.Claim != newest.Claim || got.Repository == newest.Repository {
+			s.t.Errorf("a full backup has no repository of its own: %+v", got)
+		}
 		s.changeSchedule(func(p *Schedule) { p.Enabled = false })
 		s.wantTask("a")
 	})
