@@ -102,8 +102,7 @@ sheepctl wait pod --all --for=condition=Ready --timeout=3m`)
 
 	laptop.fails("sheepctl cluster restore s3://backups/prod x,y,z --yes"+bucket.flags(), "the old server", "still runs", "No machine was changed")
 	for _, name := range []string{"a", "b", "c"} {
-		must(t, s.hosts[name].PowerOff())
-		<-s.hosts[name].Gone()
+		s.hosts[name].powerOff()
 		delete(s.hosts, name)
 	}
 	laptop.ok("rm -r .kube cluster.yaml colleague.kubeconfig")
