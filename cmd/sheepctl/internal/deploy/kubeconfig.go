@@ -82,7 +82,8 @@ func (r *run) saveKubeconfig(ctx context.Context, path string, former ...string)
 		return err
 	}
 	for name, cluster := range admin.Clusters {
-		if err := r.chooseAddress(ctx, name, cluster); err != nil {
+		unowned := r.restoring && entryAddress(name).IsValid() && entryAddress(name) == vipOf(r.first().settings) // the restore checks it later
+		if err := r.chooseAddress(ctx, name, cluster); err != nil && !unowned {
 			r.say("warning: %s is not reachable from here: %v; open that port, or use sheepctl on a server", cluster.Server, err)
 		}
 	}
