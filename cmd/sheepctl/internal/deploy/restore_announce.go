@@ -134,27 +134,9 @@ func (t *restore) announceData(ctx context.Context) error {
 
 // announceUnsavedImages knows only the images that were imported through the API.
 func (t *restore) announceUnsavedImages() {
-	var names []string
-	for _, m := range t.saved.configMaps {
-		if m.Name != wire.ImportRecordName {
-			continue
-		}
-		for line := range strings.FieldsSeq(m.Data[wire.ImportRecordKey]) {
-			name, _, _ := strings.Cut(line, "@")
-			if slices.ContainsFunc(t.saved.pods, func(p corev1.Pod) bool { return t.x.heirs[p.Spec.NodeName] != nil && usesImage(p, name) }) {
-				names = append(names, wire.ShortImageName(name))
-			}
-		}
-	}
-	if len(names) > 0 {
+	if names := recordedImages(t.saved.configMaps, t.lostNodes()); len(names) > 0 {
 		t.cost("these imported images are in no backup: %s. Unless a node still has them, import them again with `sheepctl image import --all-nodes`", some(names))
 	}
-}
-
-func usesImage(p corev1.Pod, name string) bool {
-	return slices.ContainsFunc(slices.Concat(p.Spec.InitContainers, p.Spec.Containers), func(c corev1.Container) bool {
-		return wire.ShortImageName(c.Image) == wire.ShortImageName(name)
-	})
 }
 
 // planOwnership lets new nodes own VIPs before the restore is confirmed, if that can take none from the

@@ -70,7 +70,7 @@ func (t *restore) takeOver(ctx context.Context) error {
 	if err := t.x.moveVolumes(ctx, everyVolume); err != nil {
 		return err
 	}
-	if err := steps(ctx, t.x.fillVolumes, t.x.restoreImages, t.x.repin); err != nil {
+	if err := steps(ctx, t.x.fillVolumes, t.restoreImages, t.x.repin); err != nil {
 		return err
 	}
 	for _, node := range dead {
