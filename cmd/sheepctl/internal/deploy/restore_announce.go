@@ -98,7 +98,7 @@ func (t *restore) announceData(ctx context.Context) error {
 		}
 	}
 	if !t.Confirm && slices.ContainsFunc(foreign, func(v corev1.PersistentVolume) bool { return v.Spec.CSI != nil }) {
-		t.say("warning: new nodes get no CSI volumes until the restore is confirmed. If the old cluster is gone for good, give --confirm")
+		t.say("warning: new nodes get no CSI volumes until the restore is confirmed. If the old cluster is permanently lost, give --confirm")
 	}
 	h := t.first().host
 	out, err := h.output(ctx, `"$1/sheepctl" cluster restore --help`, h.stage)
