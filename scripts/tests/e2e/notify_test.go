@@ -15,6 +15,11 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/operation"
 )
 
 const targetSecret = "s3cr3t-of-a-target"
@@ -140,6 +145,11 @@ func TestNotifications(t *testing.T) {
 	box.hanging = true
 	box.mu.Unlock()
 
+	p.apply(t, manifest("web", 2))
+	p.run(t, "rollout", "restart", "deployment/web")
+	p.run(t, "rollout", "status", "deployment/web", "--timeout=300s")
+	p.run(t, "delete", "deployment/web", "--cascade=foreground")
+
 	// A machine is lost, and comes back under another leader.
 	must(c.workers[1].Unplug())
 	await("failed node:node/w2")
@@ -152,9 +162,15 @@ func TestNotifications(t *testing.T) {
 	})
 	run(p, "", "notify list", 0, "failing: ")
 	run(p, "", "notify remove chat", 0, "removed target chat")
-	leader := c.leader(t)
-	must(leader.Daemon.Kill(), leader.Daemon.Start(), c.workers[1].Plug())
+	// The old leader stays away under the Lease of a reboot, for longer than a message would wait.
+	leases := c.client.CoordinationV1().Leases(operation.Namespace)
+	_, err := leases.Create(t.Context(), &coordinationv1.Lease{
+		ObjectMeta: metav1.ObjectMeta{Name: operation.LeaseName},
+		Spec:       coordinationv1.LeaseSpec{RenewTime: new(metav1.NowMicro()), LeaseDurationSeconds: new(int32(600))},
+	}, metav1.CreateOptions{})
+	must(err, c.leader(t).Daemon.Kill(), c.workers[1].Plug())
 	await("resolved node:node/w2")
+	must(leases.Delete(t.Context(), operation.LeaseName, metav1.DeleteOptions{}))
 
 	// All servers die, and only one returns.
 	for _, s := range c.servers {
