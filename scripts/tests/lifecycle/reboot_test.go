@@ -95,7 +95,7 @@ func (s *site) rebootAll() {
 	running()
 	wantCordoned("b d")
 
-	// Killed while the first machine is away. The next run waits for the lease, and does not reboot it again.
+	// Killed while the first machine is away. The next run takes the lease over, and does not reboot it again.
 	const patch = "echo patched >>/etc/patches"
 	order := s.withPower(reboot + "--run '" + patch + `' >log 2>&1 &
 		until grep -q 'd: is back' log; do kill -0 $!; sleep 0.1; done; kill -9 $!`)
@@ -108,7 +108,7 @@ func (s *site) rebootAll() {
 	if got := strings.Join(slices.Sorted(slices.Values(order)), ""); got != "abcd" || order[0] != "d" {
 		t.Errorf("rebooted %v, want d and then each server once", order)
 	}
-	laptop.ok("cat log", "waiting up to 40s", "d: was rebooted by the interrupted run", "uncordoning node d", "node b stays cordoned")
+	laptop.ok("cat log", "d: was rebooted by the interrupted run", "uncordoning node d", "node b stays cordoned")
 	for _, h := range s.hosts {
 		if got := h.ok("cat /etc/patches"); got != "patched" {
 			t.Errorf("the command on %s wrote %q, want one line", h.Name, got)

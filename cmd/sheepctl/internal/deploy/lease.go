@@ -90,7 +90,7 @@ func (l *lease) step(ctx context.Context) error {
 	}
 	next := &coordinationv1.Lease{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "coordination.k8s.io/v1", Kind: "Lease"},
-		ObjectMeta: metav1.ObjectMeta{Namespace: operation.Namespace, Name: operation.LeaseName, Annotations: map[string]string{operation.Annotation: l.operation}},
+		ObjectMeta: metav1.ObjectMeta{Namespace: operation.Namespace, Name: operation.LeaseName, Annotations: map[string]string{operation.Annotation: l.operation, processAnnotation: ownProcess()}},
 		Spec: coordinationv1.LeaseSpec{HolderIdentity: &l.holder, LeaseDurationSeconds: new(int32(leaseDuration / time.Second)),
 			AcquireTime: &metav1.MicroTime{Time: now}, RenewTime: &metav1.MicroTime{Time: now}},
 	}
@@ -113,7 +113,7 @@ func (l *lease) judge(current *coordinationv1.Lease) error {
 	switch {
 	case free && l.seen != nil && holderOf(current) == "": // what this command has seen of the machines is outdated
 		return heldError{l.seen}
-	case free:
+	case free, hasEnded(current.Annotations[processAnnotation]):
 		return nil
 	case l.held && l.operation != "restore": // a backup may bring an old Lease
 		return heldError{current}

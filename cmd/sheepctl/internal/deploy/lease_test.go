@@ -107,6 +107,17 @@ func TestLease(t *testing.T) {
 				t.Errorf("holder = %q, want bob", got)
 			}
 		},
+		"it is taken at once from an ended process of this computer": func(t *testing.T, ann, bob laptop) {
+			if processPrefix() == "" {
+				t.Skip("it needs /proc")
+			}
+			const unused = "2147483647" // above the kernel's limit
+			acquire(t, ann, 0)
+			ann.storedLease.lease.Annotations[processAnnotation] = processPrefix() + unused
+			acquire(t, bob, 0)
+			bob.storedLease.lease.Annotations[processAnnotation] = "other/" + processPrefix() + unused
+			acquire(t, laptop{&lease{store: ann.store, holder: "ann again"}, nil}, leaseDuration)
+		},
 		"a repair takes it once the quorum is back": func(t *testing.T, ann, bob laptop) {
 			ann.setCut(true)
 			if err := ann.acquire(t.Context(), quiet); !errors.Is(err, errNoQuorum) {
