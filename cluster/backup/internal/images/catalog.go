@@ -12,6 +12,9 @@ import (
 type catalog struct {
 	Version int     `json:"version"`
 	Images  []entry `json:"images"`
+	// Orphans are snapshots that were found without a catalog, and when. They may be the only copies
+	// of their images, and plain restic reads them.
+	Orphans map[string]time.Time `json:"orphans,omitempty"`
 }
 
 // entry is an image that was saved and read back.
@@ -59,6 +62,13 @@ func (c *catalog) observe(s survey, now time.Time, retention time.Duration) {
 			}
 		}
 		e.Holders = slices.DeleteFunc(e.Holders, func(h holder) bool { return !h.Gone.IsZero() && now.Sub(h.Gone) > retention })
+	}
+	for id, found := range c.Orphans {
+		if found.IsZero() || found.After(now) {
+			c.Orphans[id] = now
+		} else if now.Sub(found) > retention {
+			delete(c.Orphans, id)
+		}
 	}
 	c.Images = slices.DeleteFunc(c.Images, func(e entry) bool { return len(e.Holders) == 0 })
 }

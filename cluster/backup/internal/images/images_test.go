@@ -119,7 +119,11 @@ func TestImagesComeBackFromTheTargetAlone(t *testing.T) {
 		t.Error("the node did not get the archive")
 	}
 
+	must(t, os.RemoveAll(dir+"/images/c/catalog"))
 	for _, hour := range []int{1, 3} {
+		if snapshots, err := os.ReadDir(dir + "/images/c/restic/snapshots"); len(snapshots) == 0 {
+			t.Errorf("without its catalog, the image is gone before hour %d: %v", hour, err)
+		}
 		warnings, err := restored.Save(ctx, roundAt(hour))
 		if must(t, err); warnings != nil {
 			t.Errorf("warnings = %q", warnings)

@@ -10,6 +10,7 @@ import (
 	"path"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/shepherd-project/shepherd/api/imported"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
@@ -52,8 +53,15 @@ func (r *repository) load(ctx context.Context) error {
 			r.numbers = append(r.numbers, number)
 		}
 	}
+	snapshots, err := r.IDs(ctx, restic.Snapshots)
+	if err != nil {
+		return err
+	}
 	if slices.Sort(r.numbers); len(r.numbers) == 0 {
-		r.catalog.Version = 1
+		r.catalog = catalog{Version: 1, Orphans: map[string]time.Time{}}
+		for _, id := range snapshots {
+			r.catalog.Orphans[id] = time.Time{}
+		}
 		return nil
 	}
 	name := r.catalogName(r.numbers[len(r.numbers)-1])
@@ -65,9 +73,8 @@ func (r *repository) load(ctx context.Context) error {
 	if json.Unmarshal(r.stored, &r.catalog) != nil || r.catalog.Version != 1 {
 		return fmt.Errorf("a newer release has written %s/%s: upgrade this server", r.Store, name)
 	}
-	snapshots, err := r.IDs(ctx, restic.Snapshots)
 	r.catalog.Images = slices.DeleteFunc(r.catalog.Images, func(e entry) bool { return !slices.Contains(snapshots, e.Snapshot) })
-	return err
+	return nil
 }
 
 // store writes the catalog if it has changed.
@@ -137,7 +144,8 @@ func (r *repository) prune(ctx context.Context) error {
 	}
 	catalogs := len(names)
 	for _, id := range snapshots {
-		if !slices.ContainsFunc(r.catalog.Images, func(e entry) bool { return e.Snapshot == id }) {
+		_, orphan := r.catalog.Orphans[id]
+		if !orphan && !slices.ContainsFunc(r.catalog.Images, func(e entry) bool { return e.Snapshot == id }) {
 			names = append(names, path.Join(r.Path, restic.Snapshots, id))
 		}
 	}
