@@ -133,7 +133,7 @@ func widen(m routetable.Match) (routetable.Match, int) {
 // isTypo reports whether a path is no expression in any dialect, and shows no prefix that was meant.
 // It would have matched nothing, so it must not close the whole host.
 func isTypo(m routetable.Match) bool {
-	_, err := syntax.Parse(m.Path, syntax.Perl)
+	_, err := parseExpression(m.Path)
 	failure, ok := errors.AsType[*syntax.Error](err)
 	return ok && m.PathType == routetable.PathRegexp && patternPrefix(m.Path) == "" &&
 		slices.Contains([]syntax.ErrorCode{syntax.ErrMissingParen, syntax.ErrUnexpectedParen, syntax.ErrMissingBracket, syntax.ErrMissingRepeatArgument}, failure.Code)

@@ -193,6 +193,18 @@ func (t *ingressTranslator) collectHosts() {
 			t.certificateOnly[host] = isWildcard(name) && len(paths) == 0 && spec.DefaultBackend == nil
 		}
 	}
+	if !t.options.protects() && t.options.refusal == nil {
+		return
+	}
+	// Such a host of another Ingress would bypass the protection of these paths.
+	for _, origin := range slices.Clone(t.hosts) {
+		for _, host := range t.siblings.of(t.Object.Namespace, origin).derived {
+			if _, known := t.paths[host]; !known {
+				add(host, t.paths[origin])
+				t.origins[host] = origin
+			}
+		}
+	}
 }
 
 // addAliases adds the other names of the rules' hosts. A name that has rules of its own is no alias.
@@ -207,7 +219,7 @@ func (t *ingressTranslator) addAliases() {
 	t.canonical = map[hostName]hostName{}
 	for _, host := range slices.Clone(t.hosts) {
 		for _, alias := range t.siblings.of(t.Object.Namespace, host).aliases {
-			if add(alias, t.paths[host]) {
+			if t.siblings.aliasOf[namespacedHost{t.Object.Namespace, alias}] == host && add(alias, t.paths[host]) {
 				t.origins[alias] = host
 			}
 		}

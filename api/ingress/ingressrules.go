@@ -2,8 +2,9 @@ package ingress
 
 import (
 	"cmp"
+	"fmt"
 	"net/http"
-	"regexp/syntax"
+	"slices"
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
@@ -78,6 +79,11 @@ func (t *ingressTranslator) pathRule(host hostName, p *networkingv1.HTTPIngressP
 	case expression != "":
 		// ingress-nginx orders all paths by length, and adds a slash to a Prefix.
 		r.Match, r.precedence, r.pathLength = routetable.Match{Path: expression, PathType: routetable.PathRegexp}, prefixPath, len(path)-1
+		if t.options.protects() && t.hasOpenTwin(host, path) { // which must not take its requests
+			if r.pathLength = len(path); pathTypeOf(p) == networkingv1.PathTypeExact {
+				r.precedence = exactPath
+			}
+		}
 		return r, true
 	case specific && strings.ContainsAny(path, patternCharacters):
 		t.warn(problemf(reasonLiteralPath, "Path %.100q is matched as a literal prefix. For a regular expression, add the annotation %suse-regex=true", path, nginxPrefix))
@@ -86,6 +92,13 @@ func (t *ingressTranslator) pathRule(host hostName, p *networkingv1.HTTPIngressP
 		return t.coveringRule(host, p), false
 	}
 	return r, false
+}
+
+// hasOpenTwin reports whether an Ingress without protection has the same path.
+func (t *ingressTranslator) hasOpenTwin(host hostName, path string) bool {
+	return slices.ContainsFunc(t.siblings.of(t.Object.Namespace, t.origin(host)).paths, func(other sharedPath) bool {
+		return strings.TrimRight(other.Path, "/") == strings.TrimRight(path, "/") && !other.options.protects()
+	})
 }
 
 func (o *options) rewrites(path string) bool {
@@ -113,7 +126,10 @@ func (t *ingressTranslator) pathExpression(host hostName, p *networkingv1.HTTPIn
 
 // wrapExpression puts a user's expression between two others, and returns the result with its cost.
 func wrapExpression(before, expression, after string) (string, int, error) {
-	if _, err := syntax.Parse(expression, syntax.Perl); err != nil { // by itself, or it could close a group of before
+	if len(expression) > maxExpressionBytes {
+		return "", 0, fmt.Errorf("it is longer than %d bytes", maxExpressionBytes)
+	}
+	if _, err := parseExpression(expression); err != nil { // by itself, or it could close a group of before
 		return "", 0, err
 	}
 	match := routetable.Match{PathType: routetable.PathRegexp, Path: before + expression + after}

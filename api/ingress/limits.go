@@ -123,7 +123,7 @@ func matchBytes(m *routetable.Match) (n int, _ error) {
 		if n += partOverhead + textBytes(v.Name) + textBytes(v.Value); !v.Regexp {
 			continue
 		}
-		re, err := syntax.Parse(v.Value, syntax.Perl)
+		re, err := parseExpression(v.Value)
 		if err != nil {
 			return 0, err
 		}

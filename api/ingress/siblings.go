@@ -29,6 +29,8 @@ type siblings struct {
 	hosts map[namespacedHost]*sharedHost
 	// below are the exact names that each wildcard matches.
 	below map[namespacedHost][]hostName
+	// aliasOf has the host whose paths each alias gets, which is the same for all Ingresses.
+	aliasOf map[namespacedHost]hostName
 	// primaries are the paths of the Ingresses that are no canaries. canaries has the oldest for each path.
 	primaries map[pathKey]bool
 	canaries  map[pathKey]canaryPath
@@ -38,6 +40,8 @@ type siblings struct {
 type sharedHost struct {
 	paths   []sharedPath
 	aliases []hostName
+	// derived are the names in spec.tls that get its paths, because they have no rule.
+	derived []hostName
 	// served is set if it has a path that is no ACME solver's.
 	served bool
 	// regex is set if ingress-nginx takes its paths for regular expressions, and patterns if any controller may.
@@ -75,7 +79,7 @@ func pathTypeOf(p *networkingv1.HTTPIngressPath) networkingv1.PathType {
 }
 
 func readSiblings(all []*entry) siblings {
-	s := siblings{hosts: make(map[namespacedHost]*sharedHost, len(all)), below: map[namespacedHost][]hostName{}}
+	s := siblings{hosts: make(map[namespacedHost]*sharedHost, len(all)), below: map[namespacedHost][]hostName{}, aliasOf: map[namespacedHost]hostName{}}
 	for _, e := range all {
 		patterns := enablesPatterns(e.Annotations)
 		for _, r := range e.Spec.Rules {
@@ -83,6 +87,12 @@ func readSiblings(all []*entry) siblings {
 			h.patterns = h.patterns || patterns
 			if len(h.aliases) == 0 && r.Host != "" { // the oldest Ingress decides
 				h.aliases = e.options.aliases
+				s.addAliases(e.Namespace, ingressHost(r.Host), h.aliases)
+			}
+		}
+		for host, origin := range derivedHosts(&e.Spec) {
+			if h := s.hosts[namespacedHost{e.Namespace, origin}]; h != nil {
+				h.derived = append(h.derived, host)
 			}
 		}
 		for host, p := range pathsOf(e.Ingress) {
@@ -95,6 +105,35 @@ func readSiblings(all []*entry) siblings {
 		s.pairCanaries(all)
 	}
 	return s
+}
+
+func (s siblings) addAliases(namespace string, host hostName, aliases []hostName) {
+	for _, alias := range aliases {
+		key := namespacedHost{namespace, alias}
+		s.aliasOf[key] = cmp.Or(s.aliasOf[key], host)
+	}
+}
+
+// derivedHosts yields the names in spec.tls that have no rule, with the wildcard or catch-all that
+// matches them. A wildcard that only describes the certificate of some rules is none.
+func derivedHosts(spec *networkingv1.IngressSpec) iter.Seq2[hostName, hostName] {
+	return func(yield func(host, origin hostName) bool) {
+		ruled, covering := map[hostName]bool{}, map[hostName]bool{}
+		for _, r := range spec.Rules {
+			ruled[ingressHost(r.Host)], covering[wildcardOf(r.Host)] = true, true
+		}
+		for _, tls := range spec.TLS {
+			for _, name := range tls.Hosts {
+				host, origin := ingressHost(name), wildcardOf(name)
+				if !ruled[origin] {
+					origin = ingressHost("")
+				}
+				if !ruled[host] && !covering[host] && ruled[origin] && !yield(host, origin) {
+					return
+				}
+			}
+		}
+	}
 }
 
 func (s siblings) addHost(namespace, name string) *sharedHost {
