@@ -8,7 +8,8 @@ import "testing"
 func TestRestoreListsWhatIsMissing(t *testing.T) {
 	s := newSite(t, "a", "b", "x")
 	laptop, a, b, x := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["x"]
-	laptop.ok("echo " + a.IP + " api.internal >>/etc/hosts; sheepctl cluster up --servers a --workers a,b --set api-address=api.internal")
+	const apiAddress = "10.99.0.60"
+	laptop.ok("sheepctl cluster up --servers a --workers a,b --set api-address=" + apiAddress)
 	need(t, "demo.tar")
 	laptop.ok("sheepctl image import --nodes a /builds/demo.tar") // no pod uses it
 	laptop.runWithVolume(b)
@@ -18,15 +19,15 @@ func TestRestoreListsWhatIsMissing(t *testing.T) {
 	b.ok("systemctl disable --now shepherd-agent; shepherd cleanup; rm -r /var/lib/shepherd/agent /etc/shepherd; mv /var/lib/shepherd/local-volumes saved")
 
 	const restore = "sheepctl cluster restore plain x,b --timeout 3m"
-	laptop.fails(restore, "x: takes the place of a", "removed as lost: a", "leads to "+a.IP, "in no backup: demo/web:1", "have no backup", "claim default/data", "--yes", "No machine was changed")
+	laptop.fails(restore, "x: takes the place of a", "removed as lost: a", "in no backup: demo/web:1", "have no backup", "claim default/data", "--yes", "No machine was changed")
 	laptop.fails(restore+" --yes", "this is missing", "image demo/web:1 is on no node", "claim default/data has no backup", "statefulset default/db has 0 of 1", "run the same command again")
-	x.ok("grep api-address /etc/shepherd/server.yaml", "api.internal")
+	x.ok("grep api-address /etc/shepherd/server.yaml", apiAddress)
 	laptop.await("sheepctl get events | grep 'the data is not on this node'")
 	b.fails("ls /var/lib/shepherd/local-volumes/pvc-*")
 
 	b.ok("mkdir -p /var/lib/shepherd/local-volumes; mv saved/pvc-* /var/lib/shepherd/local-volumes")
 	laptop.ok("sheepctl image import --nodes x /builds/demo.tar")
-	laptop.ok(restore, "continuing the restore", "claim default/data has its directory on node b", "statefulset default/db has 1 of 1", "1 server(s) and 2 node(s)")
+	laptop.ok(restore+" --confirm", "continuing the restore", "the restore is confirmed", "claim default/data has its directory on node b", "statefulset default/db has 1 of 1", "responds at its api-address", "1 server(s) and 2 node(s)")
 }
 
 // TestReplaceALostNodeFromItsBackup also keeps the role of a machine that replaces itself.

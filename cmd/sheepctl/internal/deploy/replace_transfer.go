@@ -62,7 +62,7 @@ func (p *replacement) announce(ctx context.Context) error {
 	if err := errors.Join(errSites, errServices); err != nil {
 		return err
 	}
-	return p.x.announceAddresses(ctx, addresses, sites, services, p.first().settings.Get("api-address"))
+	return p.x.announceAddresses(ctx, addresses, sites, services)
 }
 
 // announceNode puts the node's role into the record of the removal, which outlives the Node.

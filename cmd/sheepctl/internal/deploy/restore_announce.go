@@ -54,9 +54,7 @@ func (t *restore) announce(ctx context.Context) error {
 	}
 	t.x.announcePins(t.saved.workloads)
 	t.announcePods()
-	first := t.first()
-	apiAddress := merged(first.kept, first.host.wanted[layout.Server]).Get("api-address")
-	if err := t.x.announceAddresses(ctx, addresses, t.saved.sites, t.saved.services, apiAddress); err != nil {
+	if err := t.x.announceAddresses(ctx, addresses, t.saved.sites, t.saved.services); err != nil {
 		return err
 	}
 	return steps(ctx, t.announceData, t.planOwnership, t.announceGrants)

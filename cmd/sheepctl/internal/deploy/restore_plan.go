@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,7 +12,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
@@ -85,7 +83,7 @@ func (t *restore) plan(ctx context.Context) error {
 	first := t.first()
 	t.address = first.joined.Address
 	t.old = t.services(func(s *service) bool { return s.role == layout.Server && (s.hasData() || listed(s)) })
-	if err := steps(ctx, t.planSettings, t.sendBackup, t.checkUnlisted, t.planVIP, t.planNodes); err != nil {
+	if err := steps(ctx, t.planSettings, t.sendBackup, t.checkUnlisted, t.planAPIAddress, t.planVIP, t.planNodes); err != nil {
 		return err
 	}
 	var holding []string
@@ -213,31 +211,6 @@ func (t *restore) oldClusterResponds(ctx context.Context, address string) (bool,
 	out, err := h.output(ctx, `cd "$1"; ./sheepctl get --raw /livez --kubeconfig /dev/null --server "https://$2" --certificate-authority ca.crt \
 	--tls-server-name localhost --token none --request-timeout 5s 2>/dev/null || true`, h.stage, address)
 	return strings.TrimSpace(out) == "ok", err
-}
-
-// checkSharedAddresses finds an original whose servers are out of reach, but not its api-address or
-// VIP. The copy's kubeconfigs would lead there, and the original would accept them.
-func (t *restore) checkSharedAddresses(ctx context.Context) error {
-	if len(t.services((*service).serves)) > 0 {
-		return nil
-	}
-	first := t.first()
-	settings := merged(first.kept, first.host.wanted[layout.Server])
-	for _, key := range []string{"api-address", vipKey} {
-		name, port, err := input.HostPort(settings.Get(key))
-		if err != nil || name == "" { // the machine's check explains a bad one
-			continue
-		}
-		address := net.JoinHostPort(name, cmp.Or(port, "9876"))
-		runs, err := t.oldClusterResponds(ctx, address)
-		if err != nil {
-			return err
-		}
-		if runs || askReady(ctx, address, t.backup.CA.CertPEM()) == nil {
-			return fmt.Errorf("the old cluster still responds at its %s %s: stop its servers. For a test copy, give --set %[1]s=", key, address)
-		}
-	}
-	return nil
 }
 
 // planSettings gives a blank first server the cluster-wide settings that the old machines or the

@@ -150,6 +150,7 @@ func (t *restore) prove(ctx context.Context) error {
 		x.prove(ctx, "the workloads", long, func(ctx context.Context) ([]result, error) {
 			return x.checkWorkloads(ctx, t.saved.pods, t.believer(ctx))
 		}),
+		x.prove(ctx, "the API", short, t.checkAPIAddress),
 		x.prove(ctx, "the VIPs", short, t.checkVIPs),
 		x.prove(ctx, "the sites", short, func(ctx context.Context) ([]result, error) { return x.checkSites(ctx, t.saved.sites) }),
 	)

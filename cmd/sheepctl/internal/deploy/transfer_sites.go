@@ -68,7 +68,7 @@ func addressesOf(node *corev1.Node) (addresses []string) {
 
 // announceAddresses names what leads to an address that the cluster gives up. Only a VIP can move.
 // old has the machine of each such address.
-func (x *transfer) announceAddresses(ctx context.Context, old map[string]string, sites []site.Site, services []corev1.Service, apiAddress string) error {
+func (x *transfer) announceAddresses(ctx context.Context, old map[string]string, sites []site.Site, services []corev1.Service) error {
 	for _, s := range x.services(listed) {
 		external, _ := input.List(merged(s.kept, s.host.wanted[layout.Agent]).Get(succession.ExternalIP)) // the machine's check explains a bad one
 		for _, address := range append(external, s.host.address) {
@@ -81,9 +81,6 @@ func (x *transfer) announceAddresses(ctx context.Context, old map[string]string,
 	published := map[string][]string{}
 	for _, s := range sites {
 		published[hostOfURL(s.URL)] = s.Addresses
-	}
-	if name, _, err := input.HostPort(apiAddress); err == nil {
-		published[name] = published[name]
 	}
 	delete(published, "")
 	var mu sync.Mutex

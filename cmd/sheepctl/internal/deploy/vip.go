@@ -56,7 +56,7 @@ func planVIPChange(s *service) (c *change, err error) {
 // ownContext keeps a server's sheepctl from waiting for a shared address that leads nowhere yet. In a
 // restore, that address may lead to the original cluster, so there is no failover either.
 func (s *service) ownContext() []string {
-	if !vipOf(s.settings).IsValid() && s.settings.Get("api-address") == "" {
+	if !vipOf(s.settings).IsValid() && s.settings.Get(apiAddressKey) == "" {
 		return nil
 	}
 	if s.host.run.restoring && s.joined.Address != "" {
