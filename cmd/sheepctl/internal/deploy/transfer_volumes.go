@@ -243,8 +243,10 @@ func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Re
 	switch {
 	case resource.NodeOfVolume(v.PersistentVolume) != node:
 		return newResult(subject, lost, "stays with node %s, because the servers' release cannot move a volume. Its pods stay Pending until you delete the claim", v.old)
-	case present && fill.Volume != "":
+	case present && saved && fill.Volume != "":
 		return newResult(subject, proved, "is restored on node %s: %s", node, describeBackup(fill.Backup))
+	case present && fill.Volume != "": // by an earlier command, so it may have newer data
+		return newResult(subject, proved, "has its directory on node %s, which was filled earlier from the backup of %s", node, fill.Backup.Time.UTC().Format(time.RFC3339))
 	case present:
 		return newResult(subject, proved, "has its directory on node %s", node)
 	case x.refused[v.Name] != nil:
