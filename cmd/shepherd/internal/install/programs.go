@@ -20,7 +20,7 @@ import (
 
 // shippedUnits are the checksums of the units of all releases. Any other unit was edited by an
 // operator and is kept: it may name another data directory.
-var shippedUnits = []string{"3d7279ad1466", "7184a35861de", "2d77db5f90c6"}
+var shippedUnits = []string{"3d7279ad1466", "7184a35861de", "2d77db5f90c6", "267127b8d413"}
 
 const binPlaceholder = "@PREFIX@/bin"
 
