@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -14,13 +16,25 @@ const listedImages = 50
 
 // importedImages finds those with at most one copy on the nodes that are up. No registry has them.
 func (v *verdict) importedImages() {
-	if v.ImportedImages == "" || len(v.nodes) < 2 {
+	if len(v.nodes) < 2 {
 		return
 	}
 	holders := map[string][]*node{} // by short name
 	for line := range strings.FieldsSeq(v.ImportedImages) {
 		image, _, _ := strings.Cut(line, "@")
 		holders[wire.ShortImageName(image)] = nil
+	}
+	for _, p := range v.Pods { // an import on the node itself is in no record
+		for _, containers := range [][]corev1.Container{p.Spec.InitContainers, p.Spec.Containers} {
+			for i := range containers {
+				if containers[i].ImagePullPolicy == corev1.PullNever {
+					holders[wire.ShortImageName(containers[i].Image)] = nil
+				}
+			}
+		}
+	}
+	if len(holders) == 0 {
+		return
 	}
 	unsure := map[*node]bool{}
 	for _, n := range v.nodes {
@@ -58,7 +72,7 @@ func (v *verdict) copiesOf(image string, holders []*node, unsure map[*node]bool)
 	if len(holders) == 0 || len(up)+unlisted > 1 || len(up) == 0 && unlisted > 0 {
 		return
 	}
-	c, remedy := v.check("image", "image/"+image), "import it again with `sheepctl image import`, which sends it to every node"
+	c, remedy := v.check("image", "image/"+image), "send it to every node with `sheepctl image import FILE --all-nodes`"
 	if len(down) > 0 {
 		c = c.causedBy(v.downKey(down[0]))
 	}

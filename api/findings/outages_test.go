@@ -166,6 +166,10 @@ func TestOutages(t *testing.T) {
 			s.Services = nil
 			s.Ingresses[0].Annotations, s.Probes[siteURL] = map[string]string{"nginx.ingress.kubernetes.io/permanent-redirect": "https://new.test"}, Probe{Code: 301}
 		}, "", ""},
+		"one that was imported on its node": {func(s *State) {
+			images(0)(s)
+			s.ImportedImages, s.Pods[0].Spec.Containers = "", []corev1.Container{{Image: "shop:1", ImagePullPolicy: corev1.PullNever}}
+		}, "warning image image/shop:1", "node w0 has its only copy"},
 		"an unsupported annotation": {func(s *State) {
 			s.Ingresses[0].Annotations, s.Probes[siteURL] = map[string]string{"nginx.ingress.kubernetes.io/server-snippet": "deny all;"}, Probe{Code: 503}
 		}, "failed ingress ingress/shop/web [site host/shop.test]", "server-snippet"},

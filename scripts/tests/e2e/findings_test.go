@@ -123,6 +123,7 @@ func TestFindings(t *testing.T) {
 	const database = "statefulset/data/db is down until node w2 returns, which has the local volume of its claim data-db-0"
 	await(s1, 1, "failed node/w2: unreachable", database)
 	noError(t, errors.Join(c.workers[0].Unplug(), c.workers[2].Unplug())) // too many for an early verdict
+	await(s1, 3, "failed node/w3")
 	await(s1, 3, "failed node/w", "=> the site shop.test is down", "failed node/w2", database)
 	out, _ := admin.try(t, "", "doctor")
 	t.Log(out)
