@@ -82,8 +82,8 @@ function Details({ schedule, targets, backups, problems }: Report) {
           ]}
         />
         <p class="muted">
-          A backup holds the cluster’s objects, but not the data in volumes. <code>sheepctl backup verify</code> tests
-          one, and <code>sheepctl backup save FILE</code> downloads a new one.
+          A backup holds the cluster’s objects, and the data in volumes only if the schedule has <code>--volumes</code>.{" "}
+          <code>sheepctl backup verify</code> tests one, and <code>sheepctl backup save FILE</code> downloads a new one.
         </p>
       </div>
       {targets.length > 0 && (

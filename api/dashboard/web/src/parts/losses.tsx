@@ -8,8 +8,8 @@ const roleOf = (m: Machine) => [m.server && "server", m.node && "worker"].filter
 
 function verdict({ down, losses }: Machine) {
   if (down) return <Badge tone="failed">Down now</Badge>;
-  if (losses?.some((l) => l.lasting)) return <Badge tone="warning">Lasting loss</Badge>;
-  return losses?.length ? <Badge tone="unknown">Recovers by itself</Badge> : <Badge tone="ok">No effect</Badge>;
+  if (losses?.some((l) => l.lasting)) return <Badge tone="warning">Would need repair</Badge>;
+  return losses?.length ? <Badge tone="unknown">Would recover</Badge> : <Badge tone="ok">No effect</Badge>;
 }
 
 const line = (l: Loss) => (

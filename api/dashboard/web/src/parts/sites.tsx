@@ -25,7 +25,8 @@ export function SiteTile(site: Site) {
       <p>{sentence(site.summary)}</p>
       <small class="muted">
         {site.namespace}/{site.name}
-        {site.certificate && ` · certificate ends ${until(site.certificate.notAfter)}`}
+        {site.certificate &&
+          ` · certificate expire${Date.parse(site.certificate.notAfter) < Date.now() ? "d" : "s"} ${until(site.certificate.notAfter)}`}
       </small>
     </a>
   );
