@@ -3,7 +3,6 @@ package findings
 import (
 	"cmp"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -13,6 +12,9 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 )
+
+// statusTexts are those of package http, which a function without I/O does not import.
+var statusTexts = map[int]string{500: "Internal Server Error", 502: "Bad Gateway", 503: "Service Unavailable", 504: "Gateway Timeout"}
 
 // allSites adds nothing for a cluster without sites.
 func (v *verdict) allSites() {
@@ -122,7 +124,7 @@ func (v *verdict) probed(s *site) bool {
 	var f *Finding
 	switch {
 	case p.Code != 0:
-		f = v.fail(s, Failed, fmt.Sprintf("%s responds with %d %s", s.URL, p.Code, http.StatusText(p.Code)),
+		f = v.fail(s, Failed, strings.TrimSpace(fmt.Sprintf("%s responds with %d %s", s.URL, p.Code, statusTexts[p.Code])),
 			fmt.Sprintf("check the Service's ports, the events of the %s and the log of its pods. If that response is normal, set its annotation %s to another path, or to none", s.Kind, annotationProbe))
 	case p.Reached:
 		f = v.fail(s, Failed, "it has stopped responding at "+p.Address, "check the log of its pods, the ingress nodes and the firewalls before them")

@@ -2,7 +2,6 @@ package findings
 
 import (
 	"cmp"
-	"net"
 	"net/url"
 	"slices"
 	"strconv"
@@ -66,7 +65,7 @@ func (s *site) probeURL() string {
 		u.Scheme = "https"
 	}
 	if s.Port != 0 {
-		u.Host = net.JoinHostPort(u.Host, strconv.Itoa(int(s.Port)))
+		u.Host = u.Host + ":" + strconv.Itoa(int(s.Port))
 	}
 	return u.String()
 }

@@ -174,16 +174,16 @@ func TestAffinity(t *testing.T) {
 	}
 
 	s.service("web", echo("0"), echo("1"), echo("2"))
-	s.ingress("app", "/", "web", "upstream-hash-by=$arg_room")
-	rooms := map[string]bool{}
-	for room := range 40 {
-		request := fmt.Sprint("GET /?room=", room)
+	s.ingress("app", "/", "web", "upstream-hash-by=$arg_chat")
+	chats := map[string]bool{}
+	for chat := range 40 {
+		request := fmt.Sprint("GET /?chat=", chat)
 		backend := strings.Fields(s.visit(request))[1]
 		s.expectSession(request, backend)
-		rooms[backend] = true
+		chats[backend] = true
 	}
-	if len(rooms) < 2 {
-		t.Errorf("all rooms are on %v", rooms)
+	if len(chats) < 2 {
+		t.Errorf("all chats are on %v", chats)
 	}
 
 	s.services["web"] = map[string]string{"traefik.ingress.kubernetes.io/service.sticky.cookie": "true"}
