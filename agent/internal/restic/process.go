@@ -58,7 +58,7 @@ func (p Program) run(ctx context.Context, relay *proxy, args []string, onLine fu
 		}
 		complaints = append(complaints, fmt.Sprintf("%.300s", line))
 	}}
-	err = runConfined(cmd, relay.Group)
+	err = runConfined(cmd, args[0] == "restore", func(pid int) error { return lowerPriority(pid, relay.Group) })
 	if err == nil {
 		return nil
 	}
@@ -75,23 +75,41 @@ func (p Program) run(ctx context.Context, relay *proxy, args []string, onLine fu
 	return fmt.Errorf("restic %s: %w: %s", args[0], err, strings.Join(complaints, "; "))
 }
 
-// runConfined runs cmd in group with a low priority, and as the first choice of the OOM killer. It dies with the agent.
-func runConfined(cmd *exec.Cmd, group cgroup.Group) error {
+// runConfined runs cmd, which dies with the agent, and passes its PID to limit. With restores, it can write only below cmd.Dir.
+func runConfined(cmd *exec.Cmd, restores bool, limit func(pid int) error) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: true}
-	runtime.LockOSThread() // the death signal follows the thread
-	defer runtime.UnlockOSThread()
-	if err := cmd.Start(); err != nil {
+	cmd.Stdin = strings.NewReader("") // /dev/null may not open
+	started, ended := make(chan error), make(chan struct{})
+	defer close(ended)
+	go func() {
+		runtime.LockOSThread() // for good: the mount namespace and the death signal follow the thread
+		var err error
+		if restores {
+			err = writeOnlyBelow(cmd.Dir)
+		}
+		if err == nil {
+			err = cmd.Start()
+		}
+		started <- err
+		<-ended
+	}()
+	if err := <-started; err != nil {
 		return err
 	}
-	pid := cmd.Process.Pid
-	err := errors.Join(group.Join(pid), os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("1000"), 0))
-	if _, _, errno := unix.Syscall(unix.SYS_IOPRIO_SET, ioPriorityOfGroup, uintptr(pid), lowestIOPriority); errno != 0 {
-		err = errors.Join(err, fmt.Errorf("set the I/O priority: %w", errno))
-	}
+	err := limit(cmd.Process.Pid)
 	if err != nil {
 		err = errors.Join(err, cmd.Process.Kill())
 	}
 	return errors.Join(err, cmd.Wait())
+}
+
+// lowerPriority also makes a process the first choice of the OOM killer.
+func lowerPriority(pid int, group cgroup.Group) error {
+	err := errors.Join(group.Join(pid), os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("1000"), 0))
+	if _, _, errno := unix.Syscall(unix.SYS_IOPRIO_SET, ioPriorityOfGroup, uintptr(pid), lowestIOPriority); errno != 0 {
+		err = errors.Join(err, fmt.Errorf("set the I/O priority: %w", errno))
+	}
+	return err
 }
 
 // lineWriter splits output into lines, and drops empty ones.

@@ -16,6 +16,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	goruntime "runtime"
 	"strings"
 	"sync"
 	"syscall"
@@ -213,8 +214,10 @@ func (n *node) start(pod *corev1.Pod, cmd *exec.Cmd) {
 	metav1.SetMetaDataAnnotation(&pod.ObjectMeta, annotationPauseLimit, "10m") // for a busy machine
 	g := n.group(pod.Name)
 	cmd.Stderr, cmd.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	goruntime.LockOSThread() // the death signal follows the thread, which no other goroutine may end
 	must(n.t, g.Create(cgroup.Resources{}), g.Complete(), cmd.Start())
 	n.t.Cleanup(func() {
+		defer goruntime.UnlockOSThread()
 		must(n.t, g.Kill(context.Background()))
 		_ = cmd.Wait() // killed
 	})
