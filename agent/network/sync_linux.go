@@ -325,9 +325,9 @@ func (m *Manager) nodeFD() int {
 }
 
 // setUplinkForwarding turns IPv4 forwarding on or off for every host interface with a route, because
-// replies to pods arrive there.
+// replies to pods arrive there. VPNs keep their routes in tables of their own, so all tables count.
 func (m *Manager) setUplinkForwarding(node *netlink.Handle, on bool) error {
-	routes, err := listRoutes(node, nft.IPv4, &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
+	routes, err := listRoutes(node, nft.IPv4, &netlink.Route{Table: unix.RT_TABLE_UNSPEC, Type: unix.RTN_UNICAST}, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/listing"
@@ -154,7 +155,10 @@ func (h *Host) firewalls(ctx context.Context, r *finding.Report) {
 }
 
 func (h *Host) routes(r *finding.Report) {
-	routes, err := listing.Whole(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+	routes, err := listing.Whole(func() ([]netlink.Route, error) { // of all tables: those of a VPN come before the main one
+		return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+	})
+	routes = slices.DeleteFunc(routes, func(r netlink.Route) bool { return r.Table == unix.RT_TABLE_LOCAL })
 	for _, cidr := range h.CIDRs {
 		var overlaps []string
 		for _, route := range routes {
@@ -165,7 +169,7 @@ func (h *Host) routes(r *finding.Report) {
 		}
 		switch c := r.Check("cidr", cidr.String()); {
 		case err != nil:
-			c.Add(finding.Unknown, "list routes: "+err.Error(), "compare the output of `ip route` with the CIDR")
+			c.Add(finding.Unknown, "list routes: "+err.Error(), "compare the output of `ip route show table all` with the CIDR")
 		case len(overlaps) > 0:
 			c.Add(finding.Warning, "overlaps the host's routes to "+strings.Join(overlaps, ", "),
 				"unless these routes are Shepherd's own, choose another --cluster-cidr or --service-cidr before the first server starts")
