@@ -75,7 +75,7 @@ func (s *settings) hostCheck() hostcheck.Host {
 	c := &s.controllers
 	cidrs := []netip.Prefix{c.ClusterCIDR, c.ServiceCIDR, c.SecondaryClusterCIDR, c.SecondaryServiceCIDR}
 	return hostcheck.Host{
-		Server: s.isServer(), Agent: s.isAgent(), DataDir: s.DataDir, RunDir: s.RunDir,
+		Server: s.isServer(), Agent: s.isAgent(), DataDir: s.DataDir, RunDir: s.RunDir, CgroupRoot: s.CgroupRoot,
 		Addr: s.Addr, Advertise: s.Advertise, LocalAddr: s.agent.LocalAddr, KubeletPort: s.agent.KubeletPort, Join: s.Join, TokenFile: s.TokenFile,
 		Shim: s.agent.ShimPath, DNS: s.agent.DNSPath, DNSServers: s.agent.DNS.Servers, Backups: s.backups,
 		LeaveFirewall: s.agent.HostFirewall == "off", CIDRs: slices.DeleteFunc(cidrs, func(p netip.Prefix) bool { return !p.IsValid() }),

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
@@ -51,7 +50,7 @@ func (c *Checker) runTest(ctx context.Context, withPod bool) *fault {
 	case err != nil:
 		return &fault{fmt.Errorf("the network of a test pod failed: %w", err), "check the node's network setup and kernel modules with `shepherd check`"}
 	}
-	if err := c.startTestPod(ctx, netns); err != nil {
+	if err := c.cfg.Runtime.TryPod(ctx, runtime.PodConfig{UID: PodUID, Namespace: "shepherd", Name: PodUID, NetNS: netns}); err != nil {
 		return &fault{fmt.Errorf("a test pod failed: %w", err), "check the node's cgroups, mounts and PID limits with `shepherd check` and dmesg, or reboot it"}
 	}
 	return nil
@@ -79,24 +78,6 @@ func checkWritable(dir string, write bool) error {
 	}
 	_, err = unix.Write(fd, make([]byte, 4096))
 	return errors.Join(err, unix.Close(fd))
-}
-
-// startTestPod needs no image. Its container has an empty root, so a start that works goes through
-// every step and ends with execve's ENOENT.
-func (c *Checker) startTestPod(ctx context.Context, netns string) error {
-	empty := filepath.Join(c.cfg.RunDir, "empty")
-	if err := os.MkdirAll(empty, 0o755); err != nil {
-		return err
-	}
-	err := c.cfg.Runtime.CreatePod(ctx, runtime.PodConfig{UID: PodUID, Namespace: "shepherd", Name: PodUID, NetNS: netns})
-	if err != nil {
-		return err
-	}
-	err = c.cfg.Runtime.StartContainer(ctx, PodUID, runtime.ContainerConfig{Name: "test", RootLayers: []string{empty}, Args: []string{"/none"}})
-	if step := new(runtime.StartError); errors.As(err, &step) && step.Step == "exec" && step.Errno == unix.ENOENT {
-		return nil
-	}
-	return err
 }
 
 // removeTestPod also removes the one of an agent that was killed during its self-test.

@@ -32,11 +32,18 @@ func TestHostCheck(t *testing.T) {
 		}
 	}
 	t.Log(outputOn(t, m, command("-o text")))
-	want(command(""), "ok kernel overlayfs", "ok kernel nftables", "ok kernel veth", "ok kernel cgroups", "ok kernel seccomp", "ok kernel version",
+	want(command(""), "ok kernel overlayfs", "ok kernel nftables", "ok kernel veth", "ok kernel cgroups", "ok kernel seccomp", "ok kernel version", "ok pod start",
 		"ok port --addr", "ok port DNS", "ok program shepherd-dns", "ok firewall", "ok cidr 10.42.0.0/16", "ok address")
 	want(command("--mode agent --join "+server+",127.0.0.1:1 --token-file "+c.token("agent")), "ok join "+server+": responds with a certificate", "warning join 127.0.0.1:1")
 	want(command("--mode server --join 127.0.0.1:1 --token-file "+c.token("agent")), "failed join --token-file", "failed join 127.0.0.1:1")
-	want(command("--data-dir /proc/none"), "failed directory --data-dir", "unknown filesystem", "failed kernel overlayfs")
+	want(command("--data-dir /proc/none"), "failed directory --data-dir", "unknown filesystem", "failed kernel overlayfs", "failed pod start")
+	want(command("--shim /bin/true"), "ok program shepherd-shim", "failed pod start")
+	inLXC := command("")
+	ids := []syscall.SysProcIDMap{{Size: 65536}}
+	inLXC.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET, UidMappings: ids, GidMappings: ids}
+	if err := hasFindings(outputOn(t, nil, inLXC), inLXC.ProcessState.ExitCode(), "failed pod start: this system runs in a user namespace"); err != nil {
+		t.Error(err)
+	}
 	inNetworkOf(t, m, func(ns int) error {
 		files, err1 := os.ReadDir(dir)
 		links, err2 := net.Interfaces()
@@ -56,7 +63,7 @@ func TestHostCheck(t *testing.T) {
 	defer program.Close()
 	unprivileged.Path, unprivileged.Stdin = "/proc/self/fd/0", program
 	unprivileged.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
-	want(unprivileged, "unknown kernel namespaces", "unknown kernel nftables", "unknown firewall", "unknown port DNS")
+	want(unprivileged, "unknown kernel namespaces", "unknown kernel nftables", "unknown firewall", "unknown port DNS", "unknown pod start")
 
 	for _, address := range []string{":53", ":" + port} {
 		inNetworkOf(t, m, func(int) error {

@@ -30,6 +30,7 @@ const useSudo = "run the check as root: sudo shepherd check"
 type Host struct {
 	Server, Agent              bool
 	DataDir, RunDir            string
+	CgroupRoot                 string
 	Addr, Advertise, LocalAddr string
 	Join                       []string
 	TokenFile                  string
@@ -62,6 +63,7 @@ func (h *Host) Examine(ctx context.Context) *finding.Report {
 		h.kernel(r)
 		program(r, "shepherd-shim", h.Shim)
 		program(r, "shepherd-dns", h.DNS)
+		h.pod(ctx, r)
 		directory(r, "--run-dir", h.RunDir)
 		port(r, "--local-addr", h.LocalAddr)
 		if h.KubeletPort != 0 {
@@ -129,14 +131,20 @@ func (h *Host) dataDir(r *finding.Report) {
 	}
 }
 
-func program(r *finding.Report, name, path string) {
-	var err error
+// findProgram returns path, or if that is empty the program beside this one.
+func findProgram(name, path string) (string, error) {
 	if path == "" {
-		path, err = os.Executable()
-		path = filepath.Join(filepath.Dir(path), name)
+		self, err := os.Executable()
+		if err != nil {
+			return "", err
+		}
+		path = filepath.Join(filepath.Dir(self), name)
 	}
-	if err == nil {
-		_, err = exec.LookPath(path)
-	}
+	_, err := exec.LookPath(path)
+	return path, err
+}
+
+func program(r *finding.Report, name, path string) {
+	path, err := findProgram(name, path)
 	r.Check("program", name).Result(err, path+" is executable", finding.Failed, fmt.Sprintf("install %s beside shepherd, as scripts/install does", name))
 }
