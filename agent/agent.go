@@ -83,6 +83,8 @@ type Agent struct {
 
 	logLinks *loglinks.Linker // nil without PodLogDir
 
+	defaultAppArmor bool
+
 	podManager       atomic.Pointer[podsync.Manager] // nil until pods are recovered
 	shutdownDeadline atomic.Pointer[time.Time]       // not nil while the host shuts down
 }
@@ -193,6 +195,9 @@ func (a *Agent) openLocal() error {
 	if a.cfg.PodLogDir != "" {
 		a.logLinks = loglinks.New(a.cfg.logLinks(a.cfg.Logger))
 		rc.LogLinker = a.logLinks
+	}
+	if a.defaultAppArmor, err = a.cfg.defaultAppArmor(); err != nil {
+		return err
 	}
 	if a.runtime, err = runtime.New(rc); err != nil {
 		return err

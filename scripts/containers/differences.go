@@ -23,8 +23,8 @@ var Differences = []Difference{
 		Why:   "Most kernel exploits need those calls.",
 		Facts: `^(default|restricted|tunnel-\S+|read-only-volume) (status Seccomp: 0 \| 2|try create a user namespace:  \| Operation not permitted)$`,
 	}, {
-		What: "A container that names no [AppArmor profile](pods.md#apparmor) gets none.",
-		Why:  "The pod then behaves alike on nodes with and without AppArmor.",
+		What: "On an upgraded node, a container that names no [AppArmor profile](pods.md#apparmor) may get none.",
+		Why:  "An upgrade must not break pods that work.",
 	}, {
 		What:  "`pids.max` is set; `--container-pids` changes it.",
 		Why:   "A fork bomb must not stop the node.",

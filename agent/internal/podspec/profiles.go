@@ -35,6 +35,13 @@ func LoadSeccomp(kubeletDir string, pod *corev1.Pod, c *corev1.Container, out *r
 	return out.LoadSeccompProfile(filepath.Join(kubeletDir, "seccomp"), ptr.Deref(p.LocalhostProfile, ""))
 }
 
+// NamesAppArmorProfile reports whether the pod chooses the container's profile, be it Unconfined.
+func NamesAppArmorProfile(pod *corev1.Pod, c *corev1.Container) bool {
+	return ptr.Deref(c.SecurityContext, corev1.SecurityContext{}).AppArmorProfile != nil ||
+		ptr.Deref(pod.Spec.SecurityContext, corev1.PodSecurityContext{}).AppArmorProfile != nil ||
+		pod.Annotations[corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix+c.Name] != ""
+}
+
 // AppArmorProfile names the container's profile, "" for none: from its own field, else its
 // annotation, else the pod's field. Only a Localhost field is required, because earlier versions ran
 // pods with RuntimeDefault or an annotation on any node.

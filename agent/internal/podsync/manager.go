@@ -111,6 +111,8 @@ type Config struct {
 	RunDir, KubeletDir      string
 	// SyncInterval is the longest time between two syncs of a pod.
 	SyncInterval time.Duration
+	// DefaultAppArmor gives the default profile to containers that name none, if the host has AppArmor.
+	DefaultAppArmor bool
 
 	Registry  *Registry
 	Source    Source

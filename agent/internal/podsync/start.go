@@ -220,6 +220,15 @@ func (w *worker) loadProfiles(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		return err
 	}
 	name, required := podspec.AppArmorProfile(pod, c)
+	if w.cfg.DefaultAppArmor && !out.Privileged && !podspec.NamesAppArmorProfile(pod, c) {
+		// The pod has asked for nothing, so a host that cannot load the profile must not stop it.
+		if err := apparmor.Ensure(ctx, apparmor.Default); err == nil {
+			out.AppArmorProfile = apparmor.Default
+		} else if !errors.Is(err, apparmor.ErrUnavailable) {
+			return lacks(fmt.Errorf("cannot apply AppArmor profile %q: %w", apparmor.Default, err), false)
+		}
+		return nil
+	}
 	if !required && (name == "" || name == apparmor.Default && out.Privileged) {
 		return nil
 	}

@@ -22,6 +22,8 @@ func TestConfinement(t *testing.T) {
 		`default shepherd-default \(enforce\) <nil> permission denied $`,
 		`annotated own \(enforce\) permission denied $`,
 		`unconfined unconfined <nil> <nil> $`,
+		`unnamed shepherd-default \(enforce\) $`,
+		`privileged unconfined $`,
 		`exec own \(enforce\) permission denied own \(enforce\) $`,
 		`users .*(UserNamespaces|created)`, `down after`)
 }

@@ -25,3 +25,12 @@ spec:
     image: vm/guest:1
     args: [ask, read /proc/self/attr/current, write /file, mount /etc]
     securityContext: {appArmorProfile: {type: Unconfined}, capabilities: {add: [SYS_ADMIN]}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: plain}
+spec:
+  restartPolicy: Never
+  containers:
+  - {name: unnamed, image: vm/guest:1, args: [ask, read /proc/self/attr/current]}
+  - {name: privileged, image: vm/guest:1, args: [ask, read /proc/self/attr/current], securityContext: {privileged: true}}
