@@ -54,8 +54,7 @@ func (b *builder) addHTTPRoutes(gateways map[Name]*GatewayReport) {
 		a := &attacher{builder: b, route: route, sites: map[siteKey]*site{}}
 		r := &RouteReport{Object: route}
 		for _, ref := range route.Spec.ParentRefs {
-			isGateway := ptr.Deref(ref.Group, gatewayv1.GroupName) == gatewayv1.GroupName && ptr.Deref(ref.Kind, KindGateway) == KindGateway
-			if g := gateways[referenced(route.Namespace, ref.Namespace, ref.Name)]; isGateway && g != nil {
+			if g := gateways[referenced(route.Namespace, ref.Namespace, ref.Name)]; namesGateway(ref) && g != nil {
 				r.Parents = append(r.Parents, a.attach(g, ref))
 			}
 		}
@@ -64,6 +63,10 @@ func (b *builder) addHTTPRoutes(gateways map[Name]*GatewayReport) {
 			b.out.HTTPRoutes = append(b.out.HTTPRoutes, r)
 		}
 	}
+}
+
+func namesGateway(ref gatewayv1.ParentReference) bool {
+	return ptr.Deref(ref.Group, gatewayv1.GroupName) == gatewayv1.GroupName && ptr.Deref(ref.Kind, KindGateway) == KindGateway
 }
 
 // attacher finds the sites of one HTTPRoute.

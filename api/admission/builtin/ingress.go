@@ -39,11 +39,16 @@ func (s *Steps) warnOfAnnotations(r *Request) error {
 			}
 		}
 	}
-	for _, warning := range ingress.Warnings(in) { // a header cannot have control characters
-		r.Warnings = append(r.Warnings, strings.Join(strings.FieldsFunc(strings.ToValidUTF8(warning, ""), unicode.IsControl), " "))
-	}
+	r.warn(ingress.Warnings(in))
 	if failed != nil {
 		return apierrors.NewInternalError(failed)
 	}
 	return nil
+}
+
+// warn adds warnings that quote the user's text. A header cannot have control characters.
+func (r *Request) warn(warnings []string) {
+	for _, warning := range warnings {
+		r.Warnings = append(r.Warnings, strings.Join(strings.FieldsFunc(strings.ToValidUTF8(warning, ""), unicode.IsControl), " "))
+	}
 }

@@ -54,6 +54,9 @@ func (s *Steps) Validate(r *Request) error {
 	if err := s.warnOfAnnotations(r); err != nil {
 		return err
 	}
+	if err := s.warnOfGatewayAPI(r); err != nil {
+		return err
+	}
 	return s.checkStorage(r)
 }
 
