@@ -20,20 +20,21 @@ func (s *Steps) warnOfGatewayAPI(r *Request) error {
 	if kind.Group != gatewayv1.GroupName || kind.Resource != "httproutes" && kind.Resource != "gateways" || r.Object == nil || r.Controller || r.Subresource != "" {
 		return nil
 	}
-	classes, failed := resource.List[runtime.Object](s.Decoder, r.View, "gatewayclasses."+gatewayv1.GroupName, "")
+	view := r.View // a closure that held r would move every request to the heap
+	classes, failed := resource.List[runtime.Object](s.Decoder, view, "gatewayclasses."+gatewayv1.GroupName, "")
 	in := ingress.Input{GatewayClasses: typed[gatewayv1.GatewayClass](classes...), Service: func(name ingress.Name) *corev1.Service {
-		service, _, err := resource.Get[*corev1.Service](s.Decoder, r.View, "services", name.Namespace, name.Name)
+		service, _, err := resource.Get[*corev1.Service](s.Decoder, view, "services", name.Namespace, name.Name)
 		failed = errors.Join(failed, err)
 		return service
 	}}
 	if kind.Resource == "gateways" {
-		settings, err := resource.List[*networkingv1.IngressClass](s.Decoder, r.View, "ingressclasses.networking.k8s.io", "")
+		settings, err := resource.List[*networkingv1.IngressClass](s.Decoder, view, "ingressclasses.networking.k8s.io", "")
 		in.IngressClasses, in.Gateways, failed = settings, typed[gatewayv1.Gateway](r.Object), errors.Join(failed, err)
 		r.warn(ingress.GatewayWarnings(in))
 	} else {
 		in.HTTPRoutes = typed[gatewayv1.HTTPRoute](r.Object)
 		r.warn(ingress.RouteWarnings(in, func(name ingress.Name) *gatewayv1.Gateway {
-			gateway, found, err := resource.Get[runtime.Object](s.Decoder, r.View, "gateways."+gatewayv1.GroupName, name.Namespace, name.Name)
+			gateway, found, err := resource.Get[runtime.Object](s.Decoder, view, "gateways."+gatewayv1.GroupName, name.Namespace, name.Name)
 			failed = errors.Join(failed, err)
 			if fits := typed[gatewayv1.Gateway](gateway); found && len(fits) > 0 {
 				return fits[0]

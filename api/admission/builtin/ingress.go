@@ -24,14 +24,15 @@ func (s *Steps) warnOfAnnotations(r *Request) error {
 	if old, ok := r.Old.(*networkingv1.Ingress); ok && maps.Equal(old.Annotations, i.Annotations) && apiequality.Semantic.DeepEqual(old.Spec, i.Spec) {
 		return nil
 	}
-	classes, failed := resource.List[*networkingv1.IngressClass](s.Decoder, r.View, "ingressclasses.networking.k8s.io", "")
+	view := r.View // a closure that held r would move every request to the heap
+	classes, failed := resource.List[*networkingv1.IngressClass](s.Decoder, view, "ingressclasses.networking.k8s.io", "")
 	in := ingress.Input{IngressClasses: classes, Ingresses: []*networkingv1.Ingress{i}, Service: func(name ingress.Name) *corev1.Service {
-		service, _, err := resource.Get[*corev1.Service](s.Decoder, r.View, "services", name.Namespace, name.Name)
+		service, _, err := resource.Get[*corev1.Service](s.Decoder, view, "services", name.Namespace, name.Name)
 		failed = errors.Join(failed, err)
 		return service
 	}}
 	for _, namespace := range ingress.SiblingNamespaces(classes, i) {
-		others, err := resource.List[*networkingv1.Ingress](s.Decoder, r.View, "ingresses.networking.k8s.io", namespace)
+		others, err := resource.List[*networkingv1.Ingress](s.Decoder, view, "ingresses.networking.k8s.io", namespace)
 		failed = errors.Join(failed, err)
 		for _, other := range others {
 			if other.Name != i.Name || other.Namespace != i.Namespace {
