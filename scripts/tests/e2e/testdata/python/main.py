@@ -15,7 +15,7 @@ def official(kubeconfig: str, pod: str) -> None:
     for _ in range(10):
         session = stream.stream(
             api.connect_get_namespaced_pod_exec, pod, "default", command=["/tools", "exit", "3"],
-            stdout=True, stderr=True, _preload_content=False,
+            container="tools", stdout=True, stderr=True, _preload_content=False,
         )
         time.sleep(0.2)  # As on a busy machine, all frames arrive before the first read.
         session.run_forever()
@@ -25,8 +25,8 @@ def official(kubeconfig: str, pod: str) -> None:
 
 def other(kubeconfig: str, pod: str) -> None:
     found = Pod.get(pod, api=kr8s.api(kubeconfig=kubeconfig))
-    print("kr8s: bytes", len(found.exec(["/tools", "dump", "1000000"]).stdout))
-    print("kr8s: after a keep-alive", found.exec(["/tools", "nap", "17s"]).returncode)
+    print("kr8s: bytes", len(found.exec(["/tools", "dump", "1000000"], container="tools").stdout))
+    print("kr8s: after a keep-alive", found.exec(["/tools", "nap", "17s"], container="tools").returncode)
 
 
 signal.alarm(300)  # A hang ends the program.
