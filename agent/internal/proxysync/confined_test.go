@@ -19,8 +19,11 @@ import (
 func TestTheConfinedProxyBuffersAndPassesThrough(t *testing.T) {
 	n := newNode(t)
 	var disk unix.Statfs_t
-	if err := unix.Statfs(t.TempDir(), &disk); err != nil || disk.Bavail < disk.Blocks*13/100 {
-		t.Skipf("the temporary directory's disk is nearly full or unknown: %v", err)
+	if err := unix.Statfs(t.TempDir(), &disk); err != nil {
+		t.Fatal(err)
+	}
+	if disk.Bavail < disk.Blocks*13/100 {
+		t.Skip("the temporary directory's disk is nearly full")
 	}
 	lengths := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		received, err := io.Copy(io.Discard, r.Body)
