@@ -1,13 +1,18 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/cluster/join"
+	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
 // copyAndRestart returns a function that kills the server, and puts the copy in its directory's place.
@@ -41,6 +46,18 @@ func (s *testServer) awaitWatermark(write string) {
 		}
 		return err
 	})
+}
+
+// closeTerm makes a stopped server give no vote up to that term.
+func (s *testServer) closeTerm(term uint64) {
+	s.t.Helper()
+	home, err := join.OpenHome(s.dir)
+	check(s.t, err)
+	cfg := storage.DefaultConfig()
+	cfg.DataDir = s.dir
+	files, err := storage.Open(&cfg, home.ID(), hclog.NewNullLogger())
+	check(s.t, err)
+	check(s.t, errors.Join(files.SetVote(term, []byte("nobody")), files.Close(), home.Close()))
 }
 
 // TestOlderCopyDoesNotVote rolls back the second copy of a write while the first is down.
@@ -95,6 +112,45 @@ func TestOlderCopiesOfAllServersServe(t *testing.T) {
 	}
 }
 
+// TestOlderCopiesOfDifferentTimesAgree lets the two older copies elect a leader without the newest. In that one's
+// term, they would write other entries under its indexes.
+func TestOlderCopiesOfDifferentTimesAgree(t *testing.T) {
+	servers := threeServers(t)
+	a, b, c := servers[0], servers[1], servers[2]
+	a.mustCreate("kept")
+	b.mustHave("kept")
+	rollBacks := []func(){a.copyAndRestart(t), b.copyAndRestart(t)}
+	for _, s := range servers {
+		s.kill()
+	}
+	for _, s := range servers {
+		s.run(t)
+	}
+	c.awaitReady()
+	c.awaitWatermark("only-in-the-newest")
+	used := c.metric("shepherd_term")
+	rollBacks = append(rollBacks, c.copyAndRestart(t))
+	for _, s := range servers {
+		s.awaitWatermark("forgotten-" + s.name)
+	}
+	for _, rollBack := range rollBacks {
+		rollBack()
+	}
+	c.run(t).awaitLog("the repair waits")
+	a.run(t)
+	b.run(t)
+	a.awaitLog("going on without them")
+	b.awaitLog("going on without them")
+	c.signal(unix.SIGSTOP)
+	a.awaitReady()
+	if term := a.metric("shepherd_term"); term <= used {
+		t.Errorf("the older copies lead in term %v, but the newest has entries of term %v", term, used)
+	}
+	c.signal(unix.SIGCONT)
+	a.awaitVoters(3)
+	c.mustHave("kept")
+}
+
 // TestOlderCopyDoesNotCondemnTheOriginal puts the original back while the server waits in the copy.
 func TestOlderCopyDoesNotCondemnTheOriginal(t *testing.T) {
 	a := bootstrap(t, "a")
@@ -122,6 +178,9 @@ func TestLostWritesAreArchived(t *testing.T) {
 	c.kill()
 	rollBack := b.copyAndRestart(t)
 	a.awaitWatermark("acknowledged")
+	// A slow restart of b costs an election. If the others used that term again, the leader's log would
+	// seem to match a's, and only the comparison of the states would show the loss.
+	c.closeTerm(uint64(a.metric("shepherd_term")))
 	a.kill()
 	rollBack()
 	check(t, unix.Removexattr(filepath.Dir(b.dir), "user.shepherd.committed."+b.name))
