@@ -146,7 +146,8 @@ func (r *reader) classify(key, value string) support {
 		return refused
 	case f == nil:
 		own := key == wire.AnnotationMaxBodySize || key == wire.AnnotationResponseTimeout || key == wire.AnnotationHTTPSRedirect
-		if (ofController || settings[key] != nil) && !own && !isHarmless(name, value) && requestedTLS(key, value) == noTLS {
+		followed := requestedTLS(key, value) != noTLS && !strings.Contains(name, "hsts") // HSTS gets the redirect, but no header
+		if (ofController || settings[key] != nil) && !own && !isHarmless(name, value) && !followed {
 			r.ignored = append(r.ignored, key)
 		}
 		return ignored

@@ -94,6 +94,7 @@ func TestWarnings(t *testing.T) {
 	for _, tc := range []struct{ path, annotations, outcome, warning string }{
 		{"/", "proxy-body-size=8m proxy-buffering=off proxy-redirect-from=off enable-modsecurity=false", "a/web", ""},
 		{"/", "custom-http-errors=404", "a/web", "custom-http-errors (clients get"},
+		{"/", "hsts-max-age=31536000", "308", "hsts-max-age (set Strict-Transport-Security"},
 		{"/", "proxy-bodysize=8m", "a/web", "no effect on an Ingress of this class: " + nginxPrefix + "proxy-bodysize"},
 		{"/", "proxy-body-size=8MB proxy-read-timeout=soon", "a/web", `for no limit. Annotation ` + nginxPrefix + `proxy-read-timeout has the value "soon"`},
 		{"/", "backend-protocol=FCGI", "a/web", "supports only http, https, grpc, grpcs"},

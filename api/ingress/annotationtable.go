@@ -52,6 +52,7 @@ var features = []feature{
 	{prefix: nginxPrefix, names: "affinity-canary-behavior", support: ignored, off: "sticky", note: "a session stays with the canary or the main backend"},
 	{prefix: nginxPrefix, names: "limit-rate limit-rate-after", support: ignored, off: "0", note: "bandwidth is not limited"},
 	{prefix: nginxPrefix, names: "rate-limit* global-rate-limit*", support: ignored, note: "ingress-nginx does not read it either; use limit-rps"},
+	{prefix: nginxPrefix, names: "hsts*", support: ignored, off: "false", note: "set Strict-Transport-Security with more_set_headers in a configuration-snippet"},
 	{prefix: nginxPrefix, names: "ssl-ciphers ssl-protocols", support: ignored, note: "the proxy has Go's defaults for TLS 1.2 and 1.3"},
 	{prefix: nginxPrefix, names: "proxy-ssl-secret proxy-ssl-name proxy-ssl-server-name proxy-ssl-protocols proxy-ssl-ciphers proxy-ssl-verify-depth",
 		support: ignored, off: "off", note: "a backend gets no client certificate and no server name"},
