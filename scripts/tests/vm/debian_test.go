@@ -36,7 +36,7 @@ func (m *machine) bootDebian(t *testing.T, script, options string) {
 	defer cancel()
 	qemu := m.qemu(ctx, "-smp", "1", "-m", "2000",
 		"-drive", "if=none,id=root,format=raw,cache=unsafe,file="+m.path("disk"), "-device", "nvme,serial=root,drive=root",
-		"-append", "root=/dev/nvme0n1 rw rootwait console=ttyS0 quiet loglevel=5 panic=-1 mitigations=off tsc=reliable systemd.setenv=SCRIPT="+script+" "+options)
+		"-append", "root=/dev/nvme0n1 rw rootwait console=ttyS0 quiet loglevel=5 panic=-1 mitigations=off no_timer_check tsc=reliable systemd.setenv=SCRIPT="+script+" "+options)
 	var console strings.Builder
 	qemu.Stdout, qemu.Stderr = io.MultiWriter(&console, os.Stdout), os.Stderr
 	if err := qemu.Run(); err != nil || !strings.Contains(console.String(), "machine: end of "+script) {

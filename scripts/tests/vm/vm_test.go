@@ -127,8 +127,8 @@ func (m *machine) qemu(ctx context.Context, args ...string) *exec.Cmd {
 	return qemu
 }
 
-// kernelArgs turn off what only costs time under emulation.
-const kernelArgs = "console=ttyS0 quiet panic=-1 mitigations=off cryptomgr.notests init_on_alloc=0"
+// kernelArgs turn off what only costs time under emulation, and the timer test, which panics on a busy host.
+const kernelArgs = "console=ttyS0 quiet panic=-1 mitigations=off cryptomgr.notests init_on_alloc=0 no_timer_check"
 
 // boot runs the machine until it switches itself off, and looks for what it must say.
 func (m *machine) boot(t *testing.T, must ...string) {
