@@ -23,6 +23,7 @@ type indexes struct {
 	podsByLabel  byLabel[*corev1.Pod]
 	services     map[name]*corev1.Service
 	claims       map[name]*corev1.PersistentVolumeClaim
+	volumes      map[name]*corev1.PersistentVolume
 	endpoints    map[name][]discoveryv1.Endpoint // the ready ones, by Service
 	warnings     map[types.UID]*corev1.Event
 	outages      map[name]outage

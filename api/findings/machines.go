@@ -175,11 +175,24 @@ func (v *verdict) costOfWorkload(c costs, subject string, p *corev1.Pod, count i
 		c.add(node, "pinned", subject, true, "%s has no controller that would replace it", subject)
 	case len(v.nodes) == 1 || v.placement != nil && v.placement.Pinned(p):
 		c.add(node, "pinned", subject, true, "%s, and no other node may take it", has)
-	case owner.Kind == "StatefulSet" && resource.FenceAfter(p) == 0:
+	case resource.FenceAfter(p) == 0 && (owner.Kind == "StatefulSet" || v.holdsSingleNodeDisk(p)):
 		c.add(node, "replica", subject, true, "%s, and is down until the machine returns or is declared off", has)
 	default:
 		c.add(node, "replica", subject, false, "%s, and is down until another node has started one", has)
 	}
+}
+
+// holdsSingleNodeDisk reports whether the pod has a CSI volume that stays with a lost node.
+func (v *verdict) holdsSingleNodeDisk(p *corev1.Pod) bool {
+	return slices.ContainsFunc(claimsOf(p), func(n name) bool {
+		claim := byName(&v.claims, v.Claims)[n]
+		if claim == nil {
+			return false
+		}
+		volume := byName(&v.volumes, v.Volumes)[name{Name: claim.Spec.VolumeName}]
+		return volume != nil && volume.Spec.CSI != nil &&
+			!slices.Contains(volume.Spec.AccessModes, corev1.ReadWriteMany) && !slices.Contains(volume.Spec.AccessModes, corev1.ReadOnlyMany)
+	})
 }
 
 func (v *verdict) costOfAddresses(c costs) {

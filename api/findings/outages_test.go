@@ -245,6 +245,27 @@ func TestCostOfEachMachine(t *testing.T) {
 	}
 }
 
+func TestSingleNodeDiskMovesOnlyWithFencing(t *testing.T) {
+	for lease, lasting := range map[string]bool{"": true, "6s": false} {
+		s := shop(t)
+		web := s.Pods[0]
+		web.Annotations, web.Spec.Volumes = map[string]string{wire.AnnotationFence: lease}, s.Pods[1].Spec.Volumes
+		s.Claims = decode[corev1.PersistentVolumeClaim](t, `{metadata: {name: files, namespace: shop}, spec: {volumeName: disk}}`)
+		s.Volumes = decode[corev1.PersistentVolume](t, `{metadata: {name: disk}, spec: {accessModes: [ReadWriteOnce], csi: {driver: disks}}}`)
+		var got []bool
+		for _, m := range Judge(s).Machines {
+			for _, loss := range m.Losses {
+				if loss.Subject == "deployment/shop/web" {
+					got = append(got, loss.Lasting)
+				}
+			}
+		}
+		if !slices.Equal(got, []bool{lasting}) {
+			t.Errorf("with the lease %q, the losses are lasting: %v, want %v", lease, got, lasting)
+		}
+	}
+}
+
 func TestUsersSeeOnlyWhatTheyMayList(t *testing.T) {
 	s := shop(t)
 	s.lose(0)

@@ -99,6 +99,10 @@ func validateDeployment(d *appsv1.Deployment) field.ErrorList {
 	errs = append(errs, validateSelector(s.Selector, &s.Template, "deployment")...)
 	errs = append(errs, validateWorkloadTemplate(&s.Template, specPath.Child("template"), "Deployment")...)
 	errs = append(errs, validateStrategy(&s.Strategy, specPath.Child("strategy"))...)
+	if _, fenced := s.Template.Annotations[AnnotationFence]; fenced && s.Strategy.Type == appsv1.RollingUpdateDeploymentStrategyType {
+		errs = append(errs, field.Invalid(specPath.Child("strategy", "type"), s.Strategy.Type,
+			"must be Recreate with the annotation "+AnnotationFence+", because a rolling update runs a pod beside its replacement"))
+	}
 	errs = append(errs, validate.NonNegative(int64(s.MinReadySeconds), specPath.Child("minReadySeconds"))...)
 	errs = append(errs, validate.NonNegative(int64(ptr.Deref(s.RevisionHistoryLimit, 0)), specPath.Child("revisionHistoryLimit"))...)
 	if deadline := s.ProgressDeadlineSeconds; deadline != nil {

@@ -18,9 +18,11 @@ func TestFenceIsValidated(t *testing.T) {
 		{"pods", `{metadata: {annotations: {shepherd.io/fence-after: 30s}}, spec: {terminationGracePeriodSeconds: 0}}`, `spec.terminationGracePeriodSeconds: Invalid value: 0`},
 		{"statefulsets", `spec: {template: {metadata: {annotations: {shepherd.io/fence-after: 30s}}}}`, ""},
 		{"statefulsets", `spec: {template: {metadata: {annotations: {shepherd.io/fence-after: soon}}}}`, `spec.template.metadata.annotations[shepherd.io/fence-after]: Invalid value: "soon"`},
-		{"deployments", `spec: {template: {metadata: {annotations: {shepherd.io/fence-after: 30s}}}}`, `only pods of a StatefulSet and pods without an owner can be fenced`},
-		{"daemonsets", `spec: {template: {metadata: {annotations: {shepherd.io/fence-after: 30s}}}}`, `only pods of a StatefulSet`},
-		{"jobs", `spec: {template: {metadata: {annotations: {shepherd.io/fence-after: 30s}}}}`, `only pods of a StatefulSet`},
+		{"deployments", `spec: {template: {metadata: {annotations: {shepherd.io/fence-after: 30s}}}}`, `spec.strategy.type: Invalid value: "RollingUpdate": must be Recreate`},
+		{"deployments", `spec: {strategy: {type: Recreate, rollingUpdate: null}, template: {metadata: {annotations: {shepherd.io/fence-after: 30s}}}}`, ""},
+		{"replicasets", `spec: {template: {metadata: {annotations: {shepherd.io/fence-after: 30s}}}}`, ""},
+		{"daemonsets", `spec: {template: {metadata: {annotations: {shepherd.io/fence-after: 30s}}}}`, `pods of a DaemonSet or a Job cannot be fenced`},
+		{"jobs", `spec: {template: {metadata: {annotations: {shepherd.io/fence-after: 30s}}}}`, `pods of a DaemonSet or a Job cannot be fenced`},
 	} {
 		obj := patched(t, c.kind, c.patch)
 		expect(t, c.kind+" "+c.patch, ForObject(obj).Validate(obj), c.want)

@@ -73,7 +73,7 @@ func validateReplicaCounts(replicas, labelled, ready, available int32, generatio
 // validateWorkloadTemplate checks the pod template of a workload whose pods run until they are deleted.
 func validateWorkloadTemplate(t *corev1.PodTemplateSpec, path *field.Path, kind string) field.ErrorList {
 	errs := podspec.ValidateTemplate(t, path)
-	if kind != "StatefulSet" {
+	if kind == "DaemonSet" {
 		errs = append(errs, podspec.ForbidFence(&t.ObjectMeta, path.Child("metadata"))...)
 	}
 	if t.Spec.RestartPolicy != corev1.RestartPolicyAlways {

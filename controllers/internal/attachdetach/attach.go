@@ -2,7 +2,6 @@ package attachdetach
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
@@ -132,9 +131,8 @@ func (v *csiVolume) singleNode() bool {
 	return slices.ContainsFunc(v.sources, volumeutil.AllowsOneNode)
 }
 
-// attachmentKey has the name under which agents and kubelets look for the attachment.
 func (v *csiVolume) attachmentKey(node string) fsm.Key {
-	return fsm.Key{Resource: res.Attachments, Name: fmt.Sprintf("csi-%x", sha256.Sum256([]byte(v.handle+v.driver+node)))}
+	return volumeutil.AttachmentKey(v.driver, v.handle, node)
 }
 
 // activeOn returns the users on a node that are not being deleted.
@@ -245,8 +243,12 @@ func (v *csiVolume) waitingNodes() (waiting []volumeUser) {
 // unknownUser describes a ready node that uses the volume with neither an attachment nor an active
 // pod, as after a restore or a manual deletion of the attachment. Fenced pods that have stopped do
 // not count: the node may be back from a fenced detach, and unable to unmount a disk that it lost.
+// Nor does a Lost node that a detach has cut off, as a storage operator does within seconds.
 func (v *csiVolume) unknownUser() string {
 	for _, node := range plan.Find[*corev1.Node](v.World, index.OfCSIVolume(res.Nodes, v.name)) {
+		if wire.VerdictOf(node) == wire.Lost && confirmed(v.World, node) && slices.ContainsFunc(v.sources, v.DetachCutsOff) {
+			continue
+		}
 		running := slices.ContainsFunc(v.usersOn[node.Name], func(u volumeUser) bool { return podutil.HasRunningContainer(u.pod) })
 		if nodeutil.ReadyStatus(node) == corev1.ConditionTrue && len(v.activeOn(node.Name)) == 0 && (running || !v.attachRequired() || len(fencedUsers(node, v.name)) == 0) {
 			return fmt.Sprintf("node %s still has it mounted for a deleted pod. Check the CSI driver there; after a restore, run sheepctl cluster confirm-restore", node.Name)

@@ -144,7 +144,15 @@ func (c *csiCluster) attacher() {
 			plantest.Edit(c.Cluster, a, func(a *storagev1.VolumeAttachment) {
 				a.Status.Attached, a.Finalizers = len(a.Finalizers) > 0, []string{attacherFinalizer}
 			})
+			c.holdVolume(*a.Spec.Source.PersistentVolumeName)
 		}
+	}
+}
+
+// holdVolume adds the attacher's finalizer to a PersistentVolume.
+func (c *csiCluster) holdVolume(name string) {
+	if v := plantest.Volume(name, "", "1Gi"); c.Exists(v) && !slices.Contains(plantest.Read(c.Cluster, v).Finalizers, attacherFinalizer) {
+		plantest.Edit(c.Cluster, v, func(v *corev1.PersistentVolume) { v.Finalizers = append(v.Finalizers, attacherFinalizer) })
 	}
 }
 

@@ -91,7 +91,7 @@ func addVolumesOfNode(i *plan.Impact) {
 	changed := before.SymmetricDifference(after)
 	differs := func(annotation string) bool { return old.Annotations[annotation] != node.Annotations[annotation] }
 	if len(nodes) == 1 || nodeutil.ReadyStatus(old) != corev1.ConditionTrue || nodeutil.ReadyStatus(node) != corev1.ConditionTrue || differs(wire.AnnotationRestoreEpoch) ||
-		hasOutOfServiceTaint(old) != hasOutOfServiceTaint(node) {
+		hasOutOfServiceTaint(old) != hasOutOfServiceTaint(node) || nodeutil.VerdictChanged(nodes) {
 		changed = before.Union(after)
 		i.AddAll(i.Index().Find(index.Uses(res.Attachments, i.Key)))
 		for _, pod := range plan.Find[*corev1.Pod](i.World, index.ClaimingOn(node.Name)) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -57,8 +56,7 @@ type nodeAccess struct {
 // For a driver without ControllerPublishVolume, the external-attacher marks an attachment as
 // attached and does nothing else. Only for other drivers does it add its finalizer, before it attaches.
 func (v *csiVolume) accessBy(a *storagev1.VolumeAttachment) nodeAccess {
-	held := slices.ContainsFunc(a.Finalizers, func(f string) bool { return strings.HasPrefix(f, "external-attacher/") })
-	return nodeAccess{node: a.Spec.NodeName, epoch: a.Annotations[wire.AnnotationRestoreEpoch], cutsOff: held || !a.Status.Attached,
+	return nodeAccess{node: a.Spec.NodeName, epoch: a.Annotations[wire.AnnotationRestoreEpoch], cutsOff: volumeutil.HeldByAttacher(a) || !a.Status.Attached,
 		subject: v.subject(a), storedIn: a, end: func(c *plan.Change) { c.Delete(a, v.Now) }}
 }
 
@@ -130,7 +128,7 @@ func (v *csiVolume) detach(a nodeAccess) string {
 	case !isCurrentEpoch(v.World, a.epoch) && !confirmed(v.World, node):
 		return fmt.Sprintf("it is attached to node %s, which may run pods that the restored cluster does not know. Run sheepctl cluster confirm-restore", name)
 	case idle:
-	case nodeutil.ReadyStatus(node) != corev1.ConditionUnknown:
+	case nodeutil.ReadyStatus(node) != corev1.ConditionUnknown && wire.VerdictOf(node) != wire.Lost:
 		return fmt.Sprintf("node %s has not unmounted it yet. If this lasts, check the terminating pods and the CSI driver on that node", name)
 	case w.unfenced:
 		return fmt.Sprintf("it is attached to the unreachable node %s, where a pod without fencing may still write to it. If that machine is off, run: %s", name, outOfServiceCommand(name))

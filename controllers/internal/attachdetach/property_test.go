@@ -12,6 +12,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodelifecycle"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -167,7 +168,11 @@ func (m *attachModel) step(n int) {
 			a.uses = nil // switched off
 			plantest.Edit(m.Cluster, plantest.Node(a.name), asOutOfService)
 		}
-	case dice < 22:
+	case dice < 19: // a verdict can be wrong, and outlasts the agent's return
+		if verdict := []wire.Verdict{wire.Lost, wire.Reachable}[dice%2]; wire.VerdictOf(plantest.Read(m.Cluster, plantest.Node(a.name))) != verdict {
+			m.Judge(a.name, verdict)
+		}
+	case dice < 23:
 		m.elapse(time.Duration(m.IntN(50)) * time.Second)
 	case dice < 38:
 		p, err := newAttachPlanner()(m.World())

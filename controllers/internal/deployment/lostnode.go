@@ -2,18 +2,15 @@ package deployment
 
 import (
 	"fmt"
-	"slices"
 	"strings"
-	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/klog/v2"
 
 	"github.com/shepherd-project/shepherd/api/index"
-	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
 
@@ -51,7 +48,7 @@ func (r *pass) nodeOf(pod *corev1.Pod) *corev1.Node {
 
 // replacedEarly reports whether the pod is on a lost node, and may run twice.
 func (r *pass) replacedEarly(pod *corev1.Pod) bool {
-	return r.onLostNode(pod) && !toleratesLonger(pod, r.Config.EvictionGrace) && r.tiesOf(pod).NoCopy == ""
+	return r.onLostNode(pod) && !podutil.ToleratesLonger(pod, r.Config.EvictionGrace) && r.tiesOf(pod).NoCopy == ""
 }
 
 func (r *pass) onLostNode(pod *corev1.Pod) bool {
@@ -60,17 +57,6 @@ func (r *pass) onLostNode(pod *corev1.Pod) bool {
 	}
 	node := r.nodeOf(pod)
 	return node != nil && wire.VerdictOf(node) == wire.Lost
-}
-
-// toleratesLonger reports whether the pod has asked to stay on a failed node for longer than the grace.
-func toleratesLonger(pod *corev1.Pod, grace time.Duration) bool {
-	return slices.ContainsFunc(pod.Spec.Tolerations, func(t corev1.Toleration) bool {
-		tolerates := func(key string) bool {
-			return t.ToleratesTaint(klog.Background(), &corev1.Taint{Key: key, Effect: corev1.TaintEffectNoExecute}, false)
-		}
-		return (t.TolerationSeconds == nil || *t.TolerationSeconds > resource.TolerationSeconds(grace)) &&
-			(tolerates(corev1.TaintNodeUnreachable) || tolerates(corev1.TaintNodeNotReady))
-	})
 }
 
 // explainReplacements adds an event about the lost pods to the changes that create pods.

@@ -77,6 +77,11 @@ func (r *pass) replicate(set *replicator) []*plan.Change {
 		wanted++
 	}
 	missing := min(wanted-len(pods), podcontrol.CreateLimit(set.template, slices.Values(pods)))
+	if missing > 0 {
+		stopping := r.stoppingFenced(set)
+		r.explainStopping(set, stopping)
+		missing = max(min(missing, wanted-len(pods)-len(stopping)), 0)
+	}
 	delay := r.failureBackoff(set)
 	switch {
 	case missing > 0 && delay > 0:

@@ -1,5 +1,5 @@
 // Package nodefailure decides within a second that a node's machine is unreachable, and writes that into
-// the Node. Endpoints, VIPs, the scheduler and ReplicaSets act on it; eviction and fencing do not.
+// the Node. Endpoints, VIPs, the scheduler and ReplicaSets act on it. It is no proof that a pod has stopped.
 //
 // A verdict needs three things (evidence.go): a majority of the node's observers reports it, its agent
 // has not been heard since, and the leader cannot connect to it either (check.go). If half of the nodes

@@ -8,5 +8,6 @@
 //
 // A pod of a StatefulSet on a lost node stays Terminating, because it may still run. It also blocks the
 // deletion of its namespace, until the node returns, its fencing lease expires (fencing.go), or an
-// operator marks the node as out of service. DaemonSet pods are not evicted.
+// operator marks the node as out of service. DaemonSet pods are not evicted. On a node with the verdict
+// Lost, single writers do not wait for the eviction once they provably cannot write (singlewriter.go).
 package nodelifecycle

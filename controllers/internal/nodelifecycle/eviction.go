@@ -8,6 +8,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
 
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -27,8 +28,8 @@ import (
 // the node is back or removed, or somebody deletes the pod by force. A fenced pod is asked
 // to stop, too, and removed when it must have ended by itself.
 //
-// g is nil for a node that is ready.
-func (n *pass) evict(node *corev1.Node, g *grace) {
+// g is nil for a node that is ready. changed are the pods that already have a change in this pass.
+func (n *pass) evict(node *corev1.Node, g *grace, changed map[types.UID]bool) {
 	unreachable, off := nodeutil.ReadyStatus(node) == corev1.ConditionUnknown, nodeutil.OutOfService(node)
 	if !unreachable && !off && !slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Effect == corev1.TaintEffectNoExecute }) {
 		return // without reading its pods
@@ -41,7 +42,10 @@ func (n *pass) evict(node *corev1.Node, g *grace) {
 		return
 	}
 	for _, pod := range n.podsOn(node.Name) {
-		fenced := (unreachable || off) && resource.FenceAfter(pod) > 0 && slices.Contains(node.Status.DeclaredFeatures, resource.FeatureFence)
+		if changed[pod.UID] {
+			continue
+		}
+		fenced := (unreachable || off) && resource.FenceAfter(pod) > 0 && enforcesFence(node)
 		if fenced && pod.DeletionTimestamp != nil {
 			if n.Ages != nil {
 				n.releaseFenced((&plan.Change{}).IfLive(node), pod, n.NodeAge(node))

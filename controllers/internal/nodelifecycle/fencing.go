@@ -1,6 +1,7 @@
 package nodelifecycle
 
 import (
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -9,6 +10,11 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
+
+// enforcesFence is false for a node whose agent would run a fenced pod without a lease.
+func enforcesFence(node *corev1.Node) bool {
+	return slices.Contains(node.Status.DeclaredFeatures, resource.FeatureFence)
+}
 
 // fenceTimeout is the heartbeat age of its node at which a fenced pod must have stopped.
 func fenceTimeout(pod *corev1.Pod) time.Duration {

@@ -5,10 +5,12 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -39,7 +41,7 @@ func Controller(c *config.Config, gatherAges plan.GatherFunc) plan.Controller {
 		Name:          "node",
 		Period:        c.NodePeriod,
 		FixedPeriod:   true,
-		Kinds:         []string{res.Nodes, res.ServiceCIDRs},
+		Kinds:         []string{res.Nodes, res.ServiceCIDRs, res.Attachments},
 		Affects:       affects,
 		SkipAdmission: true,
 		Gather:        gatherAges,
@@ -48,9 +50,16 @@ func Controller(c *config.Config, gatherAges plan.GatherFunc) plan.Controller {
 }
 
 func affects(i *plan.Impact) {
-	if i.Key.Resource == res.Nodes {
+	switch i.Key.Resource {
+	case res.Nodes:
 		i.Add(i.Key)
-	} else {
+	case res.Attachments: // a finished detach may release a pod
+		for _, a := range plan.Versions[*storagev1.VolumeAttachment](i) {
+			if i.Deleted && i.Index().IsUnreachable(a.Spec.NodeName) {
+				i.Add(fsm.Key{Resource: res.Nodes, Name: a.Spec.NodeName})
+			}
+		}
+	default:
 		i.Add(plan.Everything) // the cluster may have gained an IP family
 	}
 }
@@ -64,7 +73,7 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 	cidrs, graces := newCIDRAllocator(w, nodes), n.graces(nodes)
 	// The grace of a lost node depends on all others, so it is in every pass.
 	nodes = slices.DeleteFunc(nodes, func(node *corev1.Node) bool {
-		return graces[node.Name] == nil && !w.InScope(fsm.Key{Resource: res.Nodes, Name: node.Name})
+		return graces[node.Name] == nil && wire.VerdictOf(node) != wire.Lost && !w.InScope(fsm.Key{Resource: res.Nodes, Name: node.Name})
 	})
 	for _, node := range nodes {
 		if node.DeletionTimestamp != nil {
@@ -82,7 +91,7 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 				node.Name, resource.AnnotationAccepted, reported)}))
 		}
 		if len(c.Ops) == 0 { // else its taints may be outdated
-			n.evict(node, graces[node.Name])
+			n.evict(node, graces[node.Name], n.releaseSingleWriters(node))
 			n.moveStuckPods(node)
 		}
 	}

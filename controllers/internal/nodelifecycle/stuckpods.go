@@ -32,7 +32,7 @@ func (n *pass) moveStuckPods(node *corev1.Node) {
 		return
 	}
 	volumes := volumeutil.NewCache(n.World)
-	others := slices.DeleteFunc(n.AllNodes(), func(other *corev1.Node) bool { return other.Name == node.Name || !takesPods(other) })
+	others := n.otherNodes(node.Name)
 	for _, pod := range n.podsOn(node.Name) {
 		owner := plan.ControllerOf(pod)
 		if owner == nil || pod.DeletionTimestamp != nil || !awaitsStart(pod) || toleratesTaint(pod, &node.Spec.Taints[at]) ||
@@ -74,6 +74,11 @@ func hasRun(pod *corev1.Pod) bool {
 		return s.RestartCount > 0 || s.State.Terminated != nil || s.LastTerminationState.Terminated != nil
 	}
 	return pod.Status.Phase == corev1.PodRunning || slices.ContainsFunc(pod.Status.InitContainerStatuses, ran) || slices.ContainsFunc(pod.Status.ContainerStatuses, ran)
+}
+
+// otherNodes returns the nodes that take pods, without the named one.
+func (n *pass) otherNodes(name string) []*corev1.Node {
+	return slices.DeleteFunc(n.AllNodes(), func(other *corev1.Node) bool { return other.Name == name || !takesPods(other) })
 }
 
 func takesPods(node *corev1.Node) bool {

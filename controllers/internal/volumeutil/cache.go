@@ -67,6 +67,14 @@ func NewCache(w *plan.World) *Cache {
 	}
 }
 
+// VolumeOf returns the volume that a claim names, or nil.
+func (s *Cache) VolumeOf(claim types.NamespacedName) *corev1.PersistentVolume {
+	if c := s.Claim(claim); c != nil {
+		return s.Volume(c.Spec.VolumeName)
+	}
+	return nil
+}
+
 // NameOf returns the namespace and name of an object.
 func NameOf(obj metav1.Object) types.NamespacedName {
 	return types.NamespacedName{Namespace: obj.GetNamespace(), Name: obj.GetName()}

@@ -1,11 +1,14 @@
 package volumeutil
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
@@ -33,6 +36,23 @@ func AttachedVolume(w *plan.World, a *storagev1.VolumeAttachment) string {
 func (s *Cache) AttachRequired(driver string) bool {
 	d := s.CsiDriver(driver)
 	return d == nil || ptr.Deref(d.Spec.AttachRequired, true)
+}
+
+// AttachmentKey has the name under which agents and kubelets look for an attachment.
+func AttachmentKey(driver, handle, node string) fsm.Key {
+	return fsm.Key{Resource: res.Attachments, Name: fmt.Sprintf("csi-%x", sha256.Sum256([]byte(handle+driver+node)))}
+}
+
+// HeldByAttacher reports whether an attachment or a PersistentVolume has the external-attacher's finalizer.
+// The attacher adds it to both before it calls ControllerPublishVolume, and never for a driver without that call.
+func HeldByAttacher(obj metav1.Object) bool {
+	return slices.ContainsFunc(obj.GetFinalizers(), func(f string) bool { return strings.HasPrefix(f, "external-attacher/") })
+}
+
+// DetachCutsOff reports whether a node without an attachment of the volume cannot write to it. The
+// PersistentVolume's finalizer outlasts the attachments.
+func (s *Cache) DetachCutsOff(source *corev1.PersistentVolume) bool {
+	return source.Spec.CSI != nil && s.AttachRequired(source.Spec.CSI.Driver) && AllowsOneNode(source) && HeldByAttacher(source)
 }
 
 // AllowsOneNode reports whether the volume's access modes allow only one node at a time.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
@@ -17,9 +18,14 @@ import (
 // nodeIDAnnotation keeps the node's ID for the detach, when the CSINode may be gone.
 const nodeIDAnnotation = "csi.alpha.kubernetes.io/node-id"
 
+// finalizer is on each attachment, and on each PersistentVolume that was ever attached.
+func (c *controller) finalizer() string {
+	return "external-attacher/" + strings.ReplaceAll(c.cloud.Driver, ".", "-")
+}
+
 // syncAttachment takes one step: add the finalizer, attach, or detach and remove the finalizer.
 func (c *controller) syncAttachment(ctx context.Context, a *storagev1.VolumeAttachment) error {
-	finalizer := "external-attacher/" + strings.ReplaceAll(c.cloud.Driver, ".", "-")
+	finalizer := c.finalizer()
 	held, deleted := slices.Contains(a.Finalizers, finalizer), a.DeletionTimestamp != nil
 	switch {
 	case a.Spec.Attacher != c.cloud.Driver, deleted && !held, !deleted && a.Status.Attached:
@@ -48,6 +54,9 @@ func (c *controller) syncAttachment(ctx context.Context, a *storagev1.VolumeAtta
 }
 
 func (c *controller) attach(ctx context.Context, a *storagev1.VolumeAttachment) error {
+	if err := c.holdVolume(ctx, ptr.Deref(a.Spec.Source.PersistentVolumeName, "")); err != nil {
+		return err
+	}
 	failure := c.callFor(ctx, a, cloud.Attach, func(disk cloud.Attachment) error {
 		a.Status = storagev1.VolumeAttachmentStatus{Attached: true, AttachmentMetadata: map[string]string{"serial": disk.Serial}}
 		return nil
@@ -57,6 +66,42 @@ func (c *controller) attach(ctx context.Context, a *storagev1.VolumeAttachment) 
 	}
 	_, err := c.storage.VolumeAttachments().UpdateStatus(ctx, a, metav1.UpdateOptions{})
 	return errors.Join(failure, err)
+}
+
+func (c *controller) holdVolume(ctx context.Context, name string) error {
+	pv, err := c.core.PersistentVolumes().Get(ctx, name, metav1.GetOptions{})
+	if err != nil || slices.Contains(pv.Finalizers, c.finalizer()) {
+		return err
+	}
+	pv.Finalizers = append(pv.Finalizers, c.finalizer())
+	_, err = c.core.PersistentVolumes().Update(ctx, pv, metav1.UpdateOptions{})
+	return err
+}
+
+// releaseVolume lets a deleted PersistentVolume go once it has no attachment.
+func (c *controller) releaseVolume(ctx context.Context, pv *corev1.PersistentVolume) error {
+	if pv.DeletionTimestamp == nil || !slices.Contains(pv.Finalizers, c.finalizer()) {
+		return nil
+	}
+	if err := c.checkDetached(ctx, pv); err != nil {
+		return err
+	}
+	pv.Finalizers = slices.DeleteFunc(pv.Finalizers, func(f string) bool { return f == c.finalizer() })
+	_, err := c.core.PersistentVolumes().Update(ctx, pv, metav1.UpdateOptions{})
+	return err
+}
+
+func (c *controller) checkDetached(ctx context.Context, pv *corev1.PersistentVolume) error {
+	attachments, err := c.storage.VolumeAttachments().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	for _, a := range attachments.Items {
+		if ptr.Deref(a.Spec.Source.PersistentVolumeName, "") == pv.Name && !c.cloud.Direct {
+			return fmt.Errorf("still attached to %s", a.Spec.NodeName)
+		}
+	}
+	return nil
 }
 
 func (c *controller) callFor(ctx context.Context, a *storagev1.VolumeAttachment, method cloud.Method, part func(cloud.Attachment) error) error {

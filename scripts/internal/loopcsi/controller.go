@@ -42,6 +42,7 @@ func runController(ctx context.Context, api cloud.Client) error {
 	}
 	go reconcile(ctx, c.core.RESTClient(), "persistentvolumeclaims", &corev1.PersistentVolumeClaim{}, c.syncClaim)
 	go reconcile(ctx, c.core.RESTClient(), "persistentvolumes", &corev1.PersistentVolume{}, c.reclaim)
+	go reconcile(ctx, c.core.RESTClient(), "persistentvolumes", &corev1.PersistentVolume{}, c.releaseVolume)
 	reconcile(ctx, c.storage.RESTClient(), "volumeattachments", &storagev1.VolumeAttachment{}, c.syncAttachment)
 	return nil
 }

@@ -102,14 +102,8 @@ func (c *controller) reclaim(ctx context.Context, pv *corev1.PersistentVolume) e
 		pv.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
 		return nil
 	}
-	attachments, err := c.storage.VolumeAttachments().List(ctx, metav1.ListOptions{})
-	if err != nil {
+	if err := c.checkDetached(ctx, pv); err != nil {
 		return err
-	}
-	for _, a := range attachments.Items {
-		if ptr.Deref(a.Spec.Source.PersistentVolumeName, "") == pv.Name && !c.cloud.Direct {
-			return fmt.Errorf("still attached to %s", a.Spec.NodeName)
-		}
 	}
 	if err := c.cloud.Do(cloud.Call{Method: cloud.Delete, Volume: pv.Spec.CSI.VolumeHandle}, nil); err != nil {
 		return err

@@ -49,8 +49,9 @@ type database struct {
 	acks string // path of the acknowledged records
 }
 
-// startDatabase puts the data on a CSI volume, or in a directory that all workers share.
-func (c *csiCluster) startDatabase(t testing.TB, name, annotations string, onCSI bool) *database {
+// startDatabase puts the data on a CSI volume, or in a directory that all workers share. edits are
+// pairs of old and new text for the workload's manifest.
+func (c *csiCluster) startDatabase(t testing.TB, name, annotations string, onCSI bool, edits ...string) *database {
 	t.Helper()
 	dir, err := os.MkdirTemp(c.dir, name)
 	noError(t, errors.Join(err, os.Chmod(dir, 0o777)))
@@ -58,7 +59,7 @@ func (c *csiCluster) startDatabase(t testing.TB, name, annotations string, onCSI
 	if onCSI {
 		claim, source = csiClaim(name, ""), "persistentVolumeClaim: {claimName: "+name+"}"
 	}
-	c.user.apply(t, claim+fmt.Sprintf(databaseSet, name, annotations, source, dir))
+	c.user.apply(t, claim+strings.NewReplacer(edits...).Replace(fmt.Sprintf(databaseSet, name, annotations, source, dir)))
 	d := &database{c: c, pod: name + "-0", acks: filepath.Join(dir, "acks")}
 	d.awaitRun(t, time.Time{})
 	return d
@@ -293,7 +294,7 @@ func (c *csiCluster) testUnfenced(t *testing.T) {
 // it writes again. One needs its CSI volume moved; the other's directory is on every worker.
 func BenchmarkVolumeFailover(b *testing.B) {
 	const target = 5 * time.Second
-	c := newCSICluster(b, fmt.Sprintf("node-monitor-grace: %v\neviction-grace: %v\n", monitorGrace, evictionGrace))
+	c := newCSICluster(b, usualConfig)
 	var alone, moved, extra []time.Duration
 	c.checked(b, func() {
 		c.user.run(b, "cordon", "w2")

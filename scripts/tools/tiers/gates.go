@@ -126,7 +126,7 @@ func soak() (tiers []tier) {
 // longEndToEndTests have clusters of their own, and mostly wait. They are chosen so that both waiting lanes end together.
 var longEndToEndTests = []string{
 	"TestCSI", "TestCSIWithoutControllerPublish", "TestDrillFaults", "TestExpelledWorker", "TestNodeThatCannotStartPods",
-	"TestDrillOfSites", "TestMixedFaults", "TestNotifications", "TestVolumeBackupSchedule",
+	"TestSingleWritersLeaveALostNode", "TestDrillOfSites", "TestMixedFaults", "TestNotifications", "TestVolumeBackupSchedule",
 }
 
 // The race detector makes a test five to ten times slower. The tests of the next two lists run

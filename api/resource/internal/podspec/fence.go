@@ -48,11 +48,11 @@ func validateFence(m *metav1.ObjectMeta, spec *corev1.PodSpec, meta, path *field
 	return errs
 }
 
-// ForbidFence rejects the fence annotation. It is for templates whose pods have no stable identity, so
-// that "at most one instance" has no meaning.
+// ForbidFence rejects the fence annotation. It is for templates whose controller does not wait for a fenced
+// pod's end before it starts another.
 func ForbidFence(m *metav1.ObjectMeta, meta *field.Path) field.ErrorList {
 	if _, fenced := m.Annotations[wire.AnnotationFence]; !fenced {
 		return nil
 	}
-	return field.ErrorList{field.Forbidden(meta.Child("annotations").Key(wire.AnnotationFence), "only pods of a StatefulSet and pods without an owner can be fenced")}
+	return field.ErrorList{field.Forbidden(meta.Child("annotations").Key(wire.AnnotationFence), "pods of a DaemonSet or a Job cannot be fenced")}
 }
