@@ -51,6 +51,28 @@ func TestFencedPodGetsNoReplacementWhileItMayRun(t *testing.T) {
 	}
 }
 
+// A paused Deployment scales its newest ReplicaSet without regard to the strategy.
+func TestFencedPodOfAnOldRevisionIsAwaited(t *testing.T) {
+	plantest.Bubble(t, func(_ *testing.T, c *plantest.Cluster) {
+		d := spreadOut(c, fencedDeployment(1))
+		setImage := func(image string, paused bool) {
+			plantest.Edit(c, d, func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Image, d.Spec.Paused = image, paused })
+		}
+		first := d.Spec.Template.Spec.Containers[0].Image
+		setImage("second", false)
+		work(c)
+		old := c.ActivePods("default")[0]
+		setImage(first, false)
+		c.Settle(Plan)
+		setImage(first, true)
+		c.Settle(Plan)
+		wantPods(c, 1, 0)
+		c.MustApply((&plan.Change{}).Remove(plantest.Read(c, old)))
+		c.Settle(Plan)
+		wantPods(c, 1, 1)
+	})
+}
+
 func TestFencedDeploymentLeavesALostNode(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		spreadOut(c, fencedDeployment(1))
