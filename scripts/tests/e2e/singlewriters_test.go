@@ -54,7 +54,6 @@ func TestSingleWritersLeaveALostNode(t *testing.T) {
 		t.Logf("after the operator's deletions: writes again after %v", cut.awaitRun(t, released))
 		c.awaitEvent(t, "StorageCutOff", cut.pod, "")
 
-		noError(t, w.Plug())
 		noError(t, powerOn(w))
 		c.awaitHealed(t, w)
 		pods, err := c.client.CoreV1().Pods("default").List(t.Context(), metav1.ListOptions{LabelSelector: "app=deployment"})
