@@ -50,7 +50,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r, end = s.withCaller(r, id, until)
 		defer end()
 	}
-	if !failsVersion(r, refused) && s.servePublic(w, r) {
+	if !s.failsVersion(r, refused) && s.servePublic(w, r) {
 		return
 	}
 	if refused != nil {

@@ -44,9 +44,10 @@ func (s *Server) publicHandler(path string) http.HandlerFunc {
 
 // failsVersion reports whether a request for /version has an invalid token. Clients test their
 // credentials there. Health checks ignore one, or it could take all servers out of a load balancer.
-func failsVersion(r *http.Request, refused error) bool {
+// So does a server that is not ready: its clock or its state may be what is wrong.
+func (s *Server) failsVersion(r *http.Request, refused error) bool {
 	return refused != nil && !errors.Is(refused, errNoCredentials) && !errors.Is(refused, token.ErrUnconfirmed) &&
-		strings.TrimSuffix(r.URL.Path, "/") == "/version"
+		strings.TrimSuffix(r.URL.Path, "/") == "/version" && s.ready() == nil
 }
 
 // servePublic serves a public path. It returns false for any other.

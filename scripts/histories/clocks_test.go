@@ -259,17 +259,11 @@ func TestTokensAtAServerWithAWrongClock(t *testing.T) {
 			setClocks(c.clock, h)
 			s.restart(h)
 			s.poll("its status needs no leader", func() error { return s.send(t.Context(), h, "GET", wire.PathStatus, "").want(http.StatusOK) })
-			for _, public := range []struct {
-				path, token string
-				want        int
-			}{
-				{"/livez", "unknown", http.StatusOK},
-				{"/healthz", "unknown", http.StatusOK},
-				{"/version", "unknown", http.StatusUnauthorized},
-				{"/version", c.token, http.StatusOK}, // this server's clock must not judge it
-			} {
-				if r := s.kubectl(h, now, public.token, "GET", public.path, ""); r.code != public.want { // the body need not be JSON
-					t.Errorf("%s without a quorum: %d %s %v, want %d", public.path, r.code, r.text, r.err, public.want)
+			for _, public := range []string{"/livez", "/healthz", "/version"} {
+				for _, token := range []string{"unknown", c.token} {
+					if r := s.kubectl(h, now, token, "GET", public, ""); r.code != http.StatusOK { // the body need not be JSON
+						t.Errorf("%s without a quorum: %d %s %v", public, r.code, r.text, r.err)
+					}
 				}
 			}
 			s.heal()
