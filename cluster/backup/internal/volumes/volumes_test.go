@@ -149,6 +149,7 @@ func (s *site) addPod(name, node string, claims ...string) {
 
 // changeSchedule makes all backups due, as `sheepctl backup schedule` does.
 func (s *site) changeSchedule(edit func(*Schedule)) {
+	synctest.Wait() // this schedule is not read from a view, so a step in flight would pair it with an older one
 	s.putRaw(fsm.Key{Resource: "backups.shepherd.internal", Name: "schedule"}, fmt.Append(nil, s.cfg.Store.View().Revision()))
 	s.mu.Lock()
 	s.schedule.Revision, s.schedule.Changed = s.cfg.Store.View().Revision(), time.Now()
