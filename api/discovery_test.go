@@ -197,10 +197,8 @@ func TestHealth(t *testing.T) {
 			t.Errorf("%s: %d %s", path, resp.StatusCode, body)
 		}
 	}
-	for path, want := range map[string]int{"/version": http.StatusUnauthorized, "/version/": http.StatusUnauthorized, "/livez": http.StatusOK} {
-		if resp, body := f.get("an-invalid-token", path, ""); resp.StatusCode != want {
-			t.Errorf("%s with an invalid token: %d %s, want %d", path, resp.StatusCode, body, want)
-		}
+	if resp, body := f.get("an-invalid-token", "/version", ""); resp.StatusCode != http.StatusOK {
+		t.Errorf("a server that is not ready has judged a token: %d %s", resp.StatusCode, body)
 	}
 	if resp, body := f.get("", "/readyz", ""); resp.StatusCode != http.StatusInternalServerError || !strings.Contains(string(body), ready.Error()) {
 		t.Errorf("/readyz: %d %s", resp.StatusCode, body)
@@ -214,6 +212,11 @@ func TestHealth(t *testing.T) {
 	wantSLI("admin", 200, `kubernetes_healthcheck{name="state",type="livez"} 1`)
 	wantSLI("admin", 200, `kubernetes_healthcheck{name="caught-up",type="readyz"} 0`)
 	ready = nil
+	for path, want := range map[string]int{"/version": http.StatusUnauthorized, "/version/": http.StatusUnauthorized, "/livez": http.StatusOK} {
+		if resp, body := f.get("an-invalid-token", path, ""); resp.StatusCode != want {
+			t.Errorf("%s with an invalid token: %d %s, want %d", path, resp.StatusCode, body, want)
+		}
+	}
 	wantSLI("admin", 200, `kubernetes_healthcheck{name="caught-up",type="readyz"} 1`)
 	wantSLI("node:n1", 403, "cannot get path")
 	wantSLI("", 401, "")
