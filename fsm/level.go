@@ -36,6 +36,9 @@ const (
 	// LevelAccess: no new command, but administrator credentials may be rotated, and a namespace's
 	// Pod Security level may be locked. An older server would enforce neither.
 	LevelAccess = 6
+	// LevelReplicas: no new command, but volumes may be replicated. An older leader would schedule
+	// their pods beside stale copies, and an older server would refuse their agents.
+	LevelReplicas = 6
 )
 
 // Level is the highest command level that this build can apply.

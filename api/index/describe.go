@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -150,6 +151,8 @@ func (e *entry) content(obj runtime.Object) {
 			e.add(FreeVolumes)
 		}
 		e.uses(nodes, "", resource.NodeOfVolume(o))
+		e.addIf(replica.Is(o), Replicated)
+		e.addIf(o.Annotations[replica.AnnotationConvert] != "", Converting)
 		e.csiReferences(&o.Spec)
 	}
 }

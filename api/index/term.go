@@ -48,6 +48,8 @@ var (
 	External = term("external")
 	// FreeVolumes are the PersistentVolumes that name no claim.
 	FreeVolumes = term("free volumes")
+	// Replicated are the replicated PersistentVolumes, and Converting the local ones that are to become such.
+	Replicated, Converting = term("replicated volumes"), term("converting volumes")
 	// UnboundClaims are the PersistentVolumeClaims that are not in the phase Bound.
 	UnboundClaims = term("unbound claims")
 )

@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
 	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
 	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
@@ -61,7 +63,7 @@ var persistentVolumeKind = define(
 		validate:       validatePersistentVolume,
 		validateUpdate: validatePersistentVolumeUpdate,
 		fields: func(v *corev1.PersistentVolume) fields.Set { // an agent watches the volumes on its node
-			return fields.Set{"spec.nodeName": NodeOfVolume(v)}
+			return fields.Set{"spec.nodeName": NodeOfVolume(v), replica.Selector: strconv.FormatBool(replica.Is(v))}
 		},
 		columns: []metav1.TableColumnDefinition{
 			table.NameColumn,
@@ -141,7 +143,7 @@ func validatePersistentVolume(v *corev1.PersistentVolume) field.ErrorList {
 		corev1.PersistentVolumeBlock, corev1.PersistentVolumeFilesystem,
 	}, specPath.Child("volumeMode"))...)
 	errs = append(errs, validateVolumeAffinity(s.NodeAffinity, specPath.Child("nodeAffinity"))...)
-	return append(errs, validatePersistentVolumeSource(v)...)
+	return slices.Concat(errs, validatePersistentVolumeSource(v), validateReplicas(v))
 }
 
 func validateVolumeAffinity(a *corev1.VolumeNodeAffinity, path *field.Path) field.ErrorList {
@@ -215,7 +217,8 @@ func validatePersistentVolumeUpdate(n, o *corev1.PersistentVolume) field.ErrorLi
 		errs = append(errs, field.Forbidden(specPath.Child("persistentvolumesource"), "spec.persistentvolumesource is immutable after creation"))
 	}
 	errs = append(errs, apivalidation.ValidateImmutableField(n.Spec.VolumeMode, o.Spec.VolumeMode, specPath.Child("volumeMode"))...)
-	moves := IsLocalData(o) && n.Annotations[handover.MovedFrom] == NodeOfVolume(o)
+	errs = append(errs, validateReplicasUpdate(n, o)...)
+	moves := IsLocalData(o) && n.Annotations[handover.MovedFrom] == NodeOfVolume(o) || replica.Is(o)
 	if o.Spec.NodeAffinity != nil && !moves {
 		errs = append(errs, apivalidation.ValidateImmutableField(n.Spec.NodeAffinity, o.Spec.NodeAffinity, specPath.Child("nodeAffinity"))...)
 	}

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -121,6 +122,9 @@ func (t *Ties) addClaim(d *Decoder, v *fsm.View, namespace, name string, waived 
 	switch {
 	case !found:
 		t.NoCopy = "its claim " + name + " has no volume"
+	case replica.Is(volume):
+		t.NoCopy = "the volume of its claim " + name + " allows a single writer"
+		t.Keep = t.NoCopy
 	case volume.Spec.Local != nil || NodeOfVolume(volume) != "":
 		t.NoCopy = "the volume of its claim " + name + " stays on its node"
 		t.Keep = t.NoCopy

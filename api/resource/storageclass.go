@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -99,15 +100,19 @@ func validateStorageClass(c *storagev1.StorageClass) field.ErrorList {
 	for i, term := range c.AllowedTopologies {
 		errs = append(errs, validateTopology(term, field.NewPath("allowedTopologies").Index(i).Child("matchLabelExpressions"))...)
 	}
-	if c.Provisioner != LocalProvisioner {
+	if c.Provisioner != LocalProvisioner && c.Provisioner != replica.Provisioner {
 		return errs
 	}
 	if ptr.Deref(c.VolumeBindingMode, "") == storagev1.VolumeBindingImmediate {
-		errs = append(errs, field.Invalid(field.NewPath("volumeBindingMode"), *c.VolumeBindingMode, "must be WaitForFirstConsumer for "+LocalProvisioner+": the volume is made on the node of the first pod"))
+		errs = append(errs, field.Invalid(field.NewPath("volumeBindingMode"), *c.VolumeBindingMode, "must be WaitForFirstConsumer for "+c.Provisioner+": the volume is made on the node of the first pod"))
+	}
+	what := "a volume is a directory on the node of its first pod"
+	if c.Provisioner == replica.Provisioner {
+		what = "a volume is ext4 on the node of its first pod, and on another that suits that pod"
 	}
 	for name, set := range map[string]bool{"parameters": len(c.Parameters) > 0, "mountOptions": len(c.MountOptions) > 0, "allowedTopologies": len(c.AllowedTopologies) > 0} {
 		if set {
-			errs = append(errs, field.Forbidden(field.NewPath(name), LocalProvisioner+" does not support this field: a volume is a directory on the node of its first pod"))
+			errs = append(errs, field.Forbidden(field.NewPath(name), c.Provisioner+" does not support this field: "+what))
 		}
 	}
 	return errs

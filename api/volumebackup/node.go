@@ -32,6 +32,9 @@ const (
 	ReportInterval = 2 * time.Second
 )
 
+// AnnotationCommand on a pod is a JSON array, or else a line for sh. Its output is stored instead of a volume's files.
+const AnnotationCommand = "shepherd.io/backup-command"
+
 // AnnotationBackup with the value "false" excludes a claim from backups.
 const AnnotationBackup = "shepherd.io/backup"
 

@@ -9,6 +9,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -29,12 +30,15 @@ func (s *Steps) checkStorage(r *Request) error {
 	if old, ok := r.Old.(*corev1.PersistentVolumeClaim); ok {
 		return s.checkClaimUpdate(r, claim, old)
 	}
-	name := resource.CSIFieldOfClaim(&claim.Spec)
-	if name == "" || claim.Spec.VolumeName != "" {
+	name, unfit := resource.CSIFieldOfClaim(&claim.Spec), replica.CheckClaim(&claim.Spec)
+	if name == "" && unfit == nil || claim.Spec.VolumeName != "" {
 		return nil
 	}
 	class, err := s.classOf(r.View, claim)
-	if class != nil && class.Provisioner == resource.LocalProvisioner {
+	if class != nil && class.Provisioner == replica.Provisioner && unfit != nil {
+		return forbidden(r.Kind, claim, unfit)
+	}
+	if class != nil && class.Provisioner == resource.LocalProvisioner && name != "" {
 		return forbidden(r.Kind, claim, fmt.Errorf("StorageClass %q does not support %s: its volumes are new directories on a node; "+
 			"set storageClassName to the class of a CSI driver", class.Name, name))
 	}
@@ -51,8 +55,12 @@ func (s *Steps) checkClaimUpdate(r *Request, claim, old *corev1.PersistentVolume
 	switch {
 	case err != nil:
 		return apierrors.NewInternalError(err)
+	case replica.Is(volume):
+		if err := replica.CheckClaim(&claim.Spec); err != nil {
+			return forbidden(r.Kind, claim, err)
+		}
 	case found && volume.Spec.CSI == nil:
-		return forbidden(r.Kind, claim, fmt.Errorf("volume %s cannot be resized or modified: only CSI volumes can; copy the data to a new claim", volume.Name))
+		return forbidden(r.Kind, claim, fmt.Errorf("volume %s cannot be resized or modified: only CSI volumes can, and replicated ones can grow; copy the data to a new claim", volume.Name))
 	case growth == 0:
 		return nil
 	}

@@ -34,10 +34,7 @@ func (r Request) AllowsName(name string) bool {
 // is the stored version, or nil for a create.
 func (r Request) AuthorizeObject(old, obj runtime.Object, m metav1.Object) (reason string, err error) {
 	if volume, ok := obj.(*corev1.PersistentVolume); ok {
-		if !onlyRemovesDataFinalizer(old, volume) {
-			return "a node may only confirm that the data of a deleted volume was removed", nil
-		}
-		return "", nil
+		return r.forbiddenInVolume(old, volume), nil
 	}
 	if reason := forbiddenMetadata(old, m, r.Node); reason != "" {
 		return reason, nil

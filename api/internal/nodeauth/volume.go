@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shepherd-project/shepherd/api/internal/request"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -17,19 +18,21 @@ const (
 )
 
 // checkVolume lets an agent read a PersistentVolume that is on its node, or whose claim a pod
-// there uses. It may write only one that is being deleted and whose data it has; see
-// onlyRemovesDataFinalizer.
+// there uses, and all replicated ones. It may write only one whose data it has; see forbiddenInVolume.
 func (r Request) checkVolume() (bool, string, error) {
 	if r.Info.Subresource != "" || !request.IsRead(r.Info.Verb) && r.Info.Verb != "patch" {
 		return false, "", nil
 	}
 	lists, name := r.Info.Verb == "list" || r.Info.Verb == "watch", r.objectName()
-	if own := lists && r.Info.Selects("spec.nodeName", r.Node); own || name == "" {
+	if own := lists && (r.Info.Selects("spec.nodeName", r.Node) || r.Info.Selects(replica.Selector, "true")); own || name == "" {
 		return own, reasonVolumes, nil
 	}
 	volume, found, err := resource.Get[*corev1.PersistentVolume](r.Decoder, r.View, "persistentvolumes", "", name)
 	if err != nil || !found {
 		return !lists, reasonOtherVolume, err // an absent one gets 404, which an agent that cleans up must see
+	}
+	if record, err := replica.Of(volume); err == nil && record.On(r.Node) != nil {
+		return true, "", nil
 	}
 	here := resource.NodeOfVolume(volume) == r.Node
 	if r.Info.Verb == "patch" {
@@ -43,6 +46,38 @@ func (r Request) checkVolume() (bool, string, error) {
 	claim := r.View.Get(key)
 	released := ref.UID != "" && (claim == nil || claim.UID != string(ref.UID))
 	return !released && r.Index.NodeUses(r.Node, key), reasonOtherVolume, nil
+}
+
+// forbiddenInVolume returns why an agent must not write a PersistentVolume like this, or "".
+func (r Request) forbiddenInVolume(old runtime.Object, volume *corev1.PersistentVolume) string {
+	before, _ := old.(*corev1.PersistentVolume)
+	if replica.Is(before) && !onlyRunsCopy(before, volume, r.Node) {
+		return "a node may only change the state of its copy of a replicated volume"
+	}
+	if !replica.Is(before) && !onlyRemovesDataFinalizer(old, volume) {
+		return "a node may only confirm that the data of a deleted volume was removed"
+	}
+	return ""
+}
+
+// onlyRunsCopy reports whether a change leaves alone where a replicated volume is, how large, and what else
+// the leader decides. A node with a copy can spoil that volume in any case, but no other.
+func onlyRunsCopy(before, volume *corev1.PersistentVolume, node string) bool {
+	was, errWas := replica.Of(before)
+	is, errIs := replica.Of(volume)
+	if errWas != nil || errIs != nil || was.On(node) == nil {
+		return false
+	}
+	fixed := func(r replica.Record) replica.Record {
+		return replica.Record{
+			Volume: r.Volume, History: r.History, Port: r.Port, Source: r.Source, Wanted: r.Wanted, Requested: r.Requested, Size: r.Size,
+			Copies: [2]replica.Copy{{Node: r.Copies[0].Node}, {Node: r.Copies[1].Node}},
+		}
+	}
+	rest := before.DeepCopy()
+	rest.Annotations[replica.Annotation] = volume.Annotations[replica.Annotation]
+	rest.ManagedFields, rest.ResourceVersion = volume.ManagedFields, volume.ResourceVersion
+	return fixed(was) == fixed(is) && (is.Move == "" || is.Move == was.Move) && (was.New || !is.New) && apiequality.Semantic.DeepEqual(rest, volume)
 }
 
 // onlyRemovesDataFinalizer reports whether the only change to a PersistentVolume is the removal of the

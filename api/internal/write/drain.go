@@ -1,6 +1,7 @@
 package write
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -44,6 +46,37 @@ func (w *write) awaitsReplacement(v *fsm.View, pod *corev1.Pod, now metav1.Time)
 	}
 	available, err := w.availableElsewhere(v, d, now)
 	return !available, err
+}
+
+// checkReplicas refuses an eviction from a cordoned node while only that node can serve one of the pod's
+// replicated volumes. The pod's successor could run nowhere.
+func (w *write) checkReplicas(v *fsm.View, pod *corev1.Pod) error {
+	x := w.h.cfg.Index.Current()
+	if x.Count(index.Replicated, 1) == 0 || pod.Status.Phase != corev1.PodRunning || pod.DeletionTimestamp != nil || x.IsUnreachable(pod.Spec.NodeName) {
+		return nil
+	}
+	if cordoned, err := w.cordoned(v, pod.Spec.NodeName); !cordoned {
+		return err
+	}
+	for i := range pod.Spec.Volumes {
+		source := pod.Spec.Volumes[i].PersistentVolumeClaim
+		if source == nil {
+			continue
+		}
+		claim := fsm.Key{Resource: "persistentvolumeclaims", Namespace: pod.Namespace, Name: source.ClaimName}
+		for stored := range x.Find(index.Uses("persistentvolumes", claim), index.Replicated) {
+			obj, err := w.h.cfg.Decoder.Decode(stored)
+			if err != nil {
+				return err
+			}
+			volume := obj.(*corev1.PersistentVolume)
+			if r, err := replica.Of(volume); err == nil && volume.Status.Phase == corev1.VolumeBound && r.Needs(pod.Spec.NodeName) {
+				return refuseEviction(fmt.Sprintf("Cannot evict pod yet: the copy of its claim %s on node %s is not up to date. "+
+					"Retry, or delete the pod to stop it now.", source.ClaimName, r.Peer(pod.Spec.NodeName).Node))
+			}
+		}
+	}
+	return nil
 }
 
 // forbidsEvictions reports whether a budget is the idiom for "do not evict without asking me". An

@@ -61,6 +61,9 @@ func (evictionAction) decide(w *write, v *fsm.View) (*plan, error) {
 		return nil, apierrors.NewInternalError(err)
 	}
 	pod := obj.(*corev1.Pod)
+	if err := w.checkReplicas(v, pod); err != nil {
+		return nil, err
+	}
 	switch wait, err := w.awaitsReplacement(v, pod, now); {
 	case err != nil:
 		return nil, apierrors.NewInternalError(err)

@@ -27,6 +27,7 @@ var allowed = map[string][]string{
 	"api/imported":                       {"api/wire"},
 	"api/lbstatus":                       {"api/wire"},
 	"api/postmortem":                     {},
+	"api/replica":                        {},
 	"api/routetable":                     {},
 	"api/volumebackup":                   {"api/wire"},
 	"api/wire":                           {},
@@ -135,7 +136,7 @@ var allowed = map[string][]string{
 }
 
 // common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last one to tests.
-var common = []string{"api/handover", "api/input", "api/atomicfile", "api/datadir", "api/backoff", "api/kubemetrics", "scripts/testenv"}
+var common = []string{"api/handover", "api/replica", "api/input", "api/atomicfile", "api/datadir", "api/backoff", "api/kubemetrics", "scripts/testenv"}
 
 func TestImportEdges(t *testing.T) {
 	for pkg, imports := range packages(t) {
@@ -207,7 +208,7 @@ func TestProgramsLinkNoSimulation(t *testing.T) {
 		t.Error("a program links cluster/simnet, cluster/pki/pkitest or controllers/internal/plantest, or the list of its packages is wrong")
 	}
 	for _, dep := range strings.Fields(string(out)) {
-		if strings.HasPrefix(dep, module+"scripts/") || dep == module+"agent/internal/agenttest" || dep == module+"agent/simnode" {
+		if strings.HasPrefix(dep, module+"scripts/") || dep == module+"agent/internal/agenttest" || dep == module+"agent/simnode" || dep == module+"agent/internal/replicas/drbdsim" {
 			t.Errorf("a program links %s, which only tests may import", dep)
 		}
 	}
