@@ -30,6 +30,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/quota"
 	"github.com/shepherd-project/shepherd/controllers/internal/rbac"
 	"github.com/shepherd-project/shepherd/controllers/internal/rebalance"
+	"github.com/shepherd-project/shepherd/controllers/internal/replicatedvolume"
 	"github.com/shepherd-project/shepherd/controllers/internal/runner"
 	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
 	"github.com/shepherd-project/shepherd/controllers/internal/service"
@@ -49,6 +50,7 @@ func controllers(t *leaderTerm) []plan.Controller {
 		scheduling.Controller(c, t.metrics.scheduler),
 		persistentvolume.Controller(c),
 		attachdetach.Controller(c, t.gatherAges),
+		replicatedvolume.Controller(c),
 		disruption.Controller(c),
 		quota.Controller(c),
 		deployment.Controller(c),

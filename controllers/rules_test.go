@@ -86,6 +86,7 @@ func TestControllersAreIndependent(t *testing.T) {
 		"persistentvolume": {"attachdetach"},
 		"plantest":         {"admit", "runner"},
 		"rebalance":        {"scheduling"},
+		"replicatedvolume": {"nodelifecycle"},
 		"runner":           {"admit", "workqueue"},
 	}
 	files, err := filepath.Glob("internal/*/*.go")

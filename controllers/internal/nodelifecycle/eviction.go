@@ -207,21 +207,29 @@ func ownedByStatefulSet(pod *corev1.Pod) bool {
 	return ref != nil && ref.Kind == "StatefulSet" && strings.HasPrefix(ref.APIVersion, appsv1.GroupName+"/")
 }
 
-// forceDelete completes the deletion of a pod on a node that is out of service. A pod with
-// finalizers stays as Failed, so that its Job can count and replace it.
-func (n *pass) forceDelete(node *corev1.Node, pod *corev1.Pod) {
-	c := (&plan.Change{}).IfLive(node)
+// ForceDelete adds the end of a pod whose agent cannot confirm it, and reports false if nothing is left
+// to do. A pod with finalizers stays as Failed, so that its Job can count and replace it.
+func ForceDelete(c *plan.Change, pod *corev1.Pod, now time.Time) bool {
 	if len(pod.Finalizers) == 0 {
 		c.Remove(pod)
-	} else {
-		ended := pod.DeepCopy()
-		if shortened := resource.SetDeleted(ended, n.Now, 0); !shortened && podutil.Finished(pod) {
-			return
-		}
-		if !podutil.Finished(pod) {
-			ended.Status.Phase = corev1.PodFailed
-		}
-		c.Update(pod, ended)
+		return true
+	}
+	ended := pod.DeepCopy()
+	if shortened := resource.SetDeleted(ended, now, 0); !shortened && podutil.Finished(pod) {
+		return false
+	}
+	if !podutil.Finished(pod) {
+		ended.Status.Phase = corev1.PodFailed
+	}
+	c.Update(pod, ended)
+	return true
+}
+
+// forceDelete completes the deletion of a pod on a node that is out of service.
+func (n *pass) forceDelete(node *corev1.Node, pod *corev1.Pod) {
+	c := (&plan.Change{}).IfLive(node)
+	if !ForceDelete(c, pod, n.Now) {
+		return
 	}
 	n.RecordEvent(c, pod, plan.Event{Source: evictionEventSource, Reason: "NodeOutOfService", Message: "Force deleting the pod: node " + node.Name + " is out of service"})
 	n.plan.Add(c)

@@ -47,11 +47,22 @@ func (n *pass) releaseSingleWriters(node *corev1.Node) (changed map[types.UID]bo
 
 // wantsEarlyReplacement is false for a pod whose deletion gains nothing: its node restarts it if it returns.
 func (n *pass) wantsEarlyReplacement(pod *corev1.Pod, volumes *volumeutil.Cache) bool {
+	return WantsReplacement(volumes, pod, n.otherNodes(pod.Spec.NodeName))
+}
+
+// WantsReplacement reports whether a pod's controller would replace it with one that can run on one of
+// the nodes, and the pod has not asked to wait for its own.
+func WantsReplacement(volumes *volumeutil.Cache, pod *corev1.Pod, nodes []*corev1.Node) bool {
 	owner := plan.ControllerOf(pod)
-	if owner == nil || podutil.Finished(pod) || podutil.ToleratesLonger(pod, n.Config.EvictionGrace) || pinnedByOwner(n.World, pod, owner) {
+	if owner == nil || podutil.Finished(pod) || podutil.ToleratesLonger(pod, volumes.Config.EvictionGrace) || pinnedByOwner(volumes.World, pod, owner) {
 		return false
 	}
-	return hasAlternative(volumes, pod, n.otherNodes(pod.Spec.NodeName))
+	return hasAlternative(volumes, pod, nodes)
+}
+
+// WritesOnlyToClaims reports whether all that a pod's successor could read of its writes is in its claims.
+func WritesOnlyToClaims(pod *corev1.Pod) bool {
+	return resource.OwnTies(pod).HostPath == "" && !slices.ContainsFunc(pod.Spec.Volumes, writesElsewhere)
 }
 
 // evictFenced marks a fenced pod as deleted, at the last moment that does not delay its replacement.
@@ -72,7 +83,7 @@ func (n *pass) evictFenced(c *plan.Change, pod *corev1.Pod, node *corev1.Node) {
 // operator does it. The pod may still run, but it can no longer write anything that its successor reads.
 func (n *pass) releaseCutOff(c *plan.Change, pod *corev1.Pod, volumes *volumeutil.Cache) {
 	claims := volumeutil.ClaimsOf(pod)
-	if len(claims) == 0 || len(pod.Finalizers) > 0 || resource.OwnTies(pod).HostPath != "" || slices.ContainsFunc(pod.Spec.Volumes, writesElsewhere) {
+	if len(claims) == 0 || len(pod.Finalizers) > 0 || !WritesOnlyToClaims(pod) {
 		return
 	}
 	for _, name := range claims {

@@ -5,8 +5,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-
-	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 // maxAbandoned limits controller.abandoned.
@@ -35,8 +33,8 @@ func (s *pass) reasonToKeep(v *corev1.PersistentVolume, namesake *corev1.Persist
 	ref := v.Spec.ClaimRef
 	switch {
 	case v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete:
-	case v.Status.Phase == corev1.VolumeReleased && !resource.IsLocalData(v): // its provisioner has taken over
-	case namesake == nil && resource.IsLocalData(v) && len(s.RunningPods(types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name})) > 0:
+	case v.Status.Phase == corev1.VolumeReleased && !isOwnData(v): // its provisioner has taken over
+	case namesake == nil && isOwnData(v) && len(s.RunningPods(types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name})) > 0:
 		return "a pod still uses it" // the claim's finalizer was removed by hand
 	case namesake != nil && namesake.Spec.VolumeName == v.Name:
 		return "a new claim of that name asks for it"

@@ -9,6 +9,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -35,7 +36,7 @@ func (s *pass) reportModification(p *plan.Plan, c *corev1.PersistentVolumeClaim,
 		}
 		p.Add(s.ReportBlocked(c, r))
 	}
-	if c.Spec.Resources.Requests.Storage().Cmp(*v.Spec.Capacity.Storage()) > 0 {
+	if c.Spec.Resources.Requests.Storage().Cmp(*v.Spec.Capacity.Storage()) > 0 && !replica.Is(v) {
 		waits("ExternalExpanding", "expand")
 	}
 	if class := ptr.Deref(c.Spec.VolumeAttributesClassName, ""); class != "" && class != ptr.Deref(v.Spec.VolumeAttributesClassName, "") {

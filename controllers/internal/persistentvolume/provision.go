@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -27,6 +28,8 @@ func (s *pass) provision(p *plan.Plan, c *corev1.PersistentVolumeClaim) {
 	switch {
 	case name == "":
 		failed("FailedBinding", "no persistent volumes available for this claim and no storage class is set")
+	case class == nil && name == replica.Class:
+		failed("ProvisioningFailed", "no node can hold a replicated volume: it needs %s. The agent's log says what is missing", replica.Requirements)
 	case class == nil:
 		failed("ProvisioningFailed", "storageclass.storage.k8s.io %q not found", name)
 	case class.Provisioner == resource.LocalProvisioner && volumeutil.NeedsCSI(c) != "":
@@ -37,6 +40,7 @@ func (s *pass) provision(p *plan.Plan, c *corev1.PersistentVolumeClaim) {
 		failed("FailedBinding", "no persistent volumes available for this claim, and storage class %q has no dynamic provisioner", name)
 	case c.Spec.Selector != nil:
 		failed("ProvisioningFailed", "claim.Spec.Selector is not supported for dynamic provisioning")
+	case class.Provisioner == replica.Provisioner: // package replicatedvolume makes the volume
 	case class.Provisioner == resource.LocalProvisioner && volumeutil.HasDataSource(c):
 		p.Add(s.ReportBlocked(c, plan.Event{Source: eventSource, Reason: "Provisioning", Message: "waiting for an external populator to provide a volume with the data of the claim's source"}))
 	case class.Provisioner == resource.LocalProvisioner:

@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/attachdetach"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -14,6 +15,9 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
 	"github.com/shepherd-project/shepherd/fsm"
 )
+
+// isOwnData reports whether agents hold the volume's data, and remove it.
+func isOwnData(v *corev1.PersistentVolume) bool { return resource.IsLocalData(v) || replica.Is(v) }
 
 // planVolume does what is next for one volume.
 func (s *pass) planVolume(p *plan.Plan, v *corev1.PersistentVolume) {
@@ -59,7 +63,7 @@ func (s *pass) reclaim(p *plan.Plan, v *corev1.PersistentVolume) {
 	switch {
 	case v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete, v.Status.Phase != corev1.VolumeReleased && v.Status.Phase != corev1.VolumeFailed:
 		s.release(p, v)
-	case resource.IsLocalData(v):
+	case isOwnData(v):
 		p.Add((&plan.Change{}).Delete(v, s.Now)) // its node removes the data first
 	case provisioner != "" || v.Spec.CSI != nil:
 		// Its provisioner deletes it.
@@ -83,7 +87,7 @@ func (s *pass) planDeletedVolume(p *plan.Plan, v *corev1.PersistentVolume) {
 	lost := s.View.Get(fsm.Key{Resource: res.Nodes, Name: resource.NodeOfVolume(v)}) == nil
 	claimed := v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != ""
 	switch {
-	case claimed && !resource.IsLocalData(v) && v.Status.Phase != corev1.VolumeReleased && v.Status.Phase != corev1.VolumeFailed:
+	case claimed && !isOwnData(v) && v.Status.Phase != corev1.VolumeReleased && v.Status.Phase != corev1.VolumeFailed:
 		s.release(p, v) // a provisioner keeps its finalizer until then
 	case plan.HasFinalizer(v, resource.FinalizerVolumeInUse):
 		p.Add((&plan.Change{}).RemoveFinalizer(v, resource.FinalizerVolumeInUse))
@@ -112,7 +116,7 @@ func (s *pass) setPhase(p *plan.Plan, v *corev1.PersistentVolume, phase corev1.P
 // no original of this cluster can have it.
 func (s *pass) release(p *plan.Plan, v *corev1.PersistentVolume) {
 	deletes := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
-	if deletes && !resource.IsLocalData(v) && s.View.FromUnconfirmedRestore(plan.KeyOf(v)) {
+	if deletes && !isOwnData(v) && s.View.FromUnconfirmedRestore(plan.KeyOf(v)) {
 		p.Add(s.WarnBlocked(v, plan.Event{Source: eventSource, Reason: "RestoreNotConfirmed", Message: "The volume is not deleted, because the cluster was restored or recovered, " +
 			"and its original may still use the volume. If the original is gone, run: sheepctl cluster confirm-restore"}))
 		p.RequeueAfter(s.Config.ReplicationPeriod)

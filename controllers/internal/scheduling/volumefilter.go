@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
 )
@@ -23,7 +24,7 @@ func (s *volumeBinder) filter(pod *corev1.Pod, node *corev1.Node) string {
 	}
 	for _, name := range names {
 		c := s.Claim(name)
-		if why := s.checkVolume(c, node); why != "" {
+		if why := s.checkVolume(pod, c, node); why != "" {
 			return why
 		}
 		driver, _ := s.csiVolumeOf(c, node)
@@ -59,6 +60,8 @@ func (s *volumeBinder) preFilter(pod *corev1.Pod) string {
 			return "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
 		case c.Status.Phase == corev1.ClaimLost, c.Status.Phase == corev1.ClaimBound && s.Volume(c.Spec.VolumeName) == nil:
 			return fmt.Sprintf("persistentvolumeclaim %q bound to non-existent persistentvolume %q", c.Name, c.Spec.VolumeName)
+		case c.Status.Phase == corev1.ClaimBound && s.Volume(c.Spec.VolumeName).Annotations[replica.AnnotationConvert] != "":
+			return fmt.Sprintf("persistentvolumeclaim %q is being copied into a replicated volume", c.Name)
 		case c.Status.Phase != corev1.ClaimBound && (!s.DelaysBinding(c) || c.Spec.VolumeName != ""):
 			return "pod has unbound immediate PersistentVolumeClaims"
 		}
@@ -67,7 +70,7 @@ func (s *volumeBinder) preFilter(pod *corev1.Pod) string {
 }
 
 // checkVolume returns why the claim cannot have a volume on the node, or "".
-func (s *volumeBinder) checkVolume(c *corev1.PersistentVolumeClaim, node *corev1.Node) string {
+func (s *volumeBinder) checkVolume(pod *corev1.Pod, c *corev1.PersistentVolumeClaim, node *corev1.Node) string {
 	const conflict = "node(s) had volume node affinity conflict"
 	selected := c.Annotations[volumeutil.AnnotationSelectedNode]
 	switch {
@@ -75,22 +78,27 @@ func (s *volumeBinder) checkVolume(c *corev1.PersistentVolumeClaim, node *corev1
 		if !s.NodeMatcher(s.Volume(c.Spec.VolumeName))(node) {
 			return conflict
 		}
+		if r := s.Replicas(s.Volume(c.Spec.VolumeName)); r != nil && !r.IsCurrent(node.Name) {
+			return "node(s) had no up-to-date copy of the pod's replicated volume"
+		}
 	case selected != "" && selected != node.Name:
 		return conflict
 	case s.Match(c, node, false) == nil:
-		return s.checkProvisioning(c, node)
+		return s.checkProvisioning(pod, c, node)
 	}
 	return ""
 }
 
 // checkProvisioning says why no volume for the claim can be made for the node, or "".
-func (s *volumeBinder) checkProvisioning(c *corev1.PersistentVolumeClaim, node *corev1.Node) string {
+func (s *volumeBinder) checkProvisioning(pod *corev1.Pod, c *corev1.PersistentVolumeClaim, node *corev1.Node) string {
 	class := s.Class(resource.ClassOfClaim(c))
 	switch {
 	case class.Provisioner == volumeutil.NoProvisioner:
 		return "node(s) didn't find available persistent volumes to bind"
 	case class.Provisioner == resource.LocalProvisioner && !nodefeature.OwnAgent(node):
 		return "node(s) were run by another agent, which cannot provision volumes of " + resource.LocalProvisioner
+	case class.Provisioner == replica.Provisioner:
+		return s.checkReplicas(pod, c, node)
 	case !topologyAllows(class.AllowedTopologies, node):
 		return "node(s) didn't match the allowed topologies of the storage class"
 	case class.Provisioner == resource.LocalProvisioner && volumeutil.NeedsCSI(c) != "":
@@ -99,6 +107,23 @@ func (s *volumeBinder) checkProvisioning(c *corev1.PersistentVolumeClaim, node *
 		return fmt.Sprintf("node(s) were rejected by the provisioner of persistentvolumeclaim %q", c.Name)
 	case c.Annotations[volumeutil.AnnotationSelectedNode] == "" && s.lacksCapacity(c, class, node): // later the volume itself lowers it
 		return "node(s) did not have enough free storage"
+	}
+	return ""
+}
+
+// checkReplicas says why a new replicated volume cannot have its first copy on the node, or "".
+func (s *volumeBinder) checkReplicas(pod *corev1.Pod, c *corev1.PersistentVolumeClaim, node *corev1.Node) string {
+	if err := replica.CheckClaim(&c.Spec); err != nil {
+		return err.Error()
+	}
+	size := c.Spec.Resources.Requests.Storage().Value()
+	switch {
+	case !replica.Supports(node):
+		return "node(s) cannot hold a replicated volume, which needs " + replica.Requirements
+	case !s.HasRoom(node, size):
+		return "node(s) did not have enough free storage"
+	case s.ChoosePeer(node.Name, size, []*corev1.Pod{pod}, "") == "":
+		return "node(s) had no second node that is up, suits the pod and has the storage for its replicated volume"
 	}
 	return ""
 }

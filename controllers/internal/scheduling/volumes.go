@@ -96,9 +96,18 @@ func (s *volumeBinder) place(state *scheduler.State, nodes int, pod *corev1.Pod)
 
 // mountingNode returns the node on which another pod uses a volume of this one that needs a
 // volumeutil.MountGrant, or "". Elsewhere the pod would wait for that one, and a rolling update would never end.
+// A replicated volume is such a volume too, and without pods it prefers its primary, because a move needs a resync.
 func (s *volumeBinder) mountingNode(pod *corev1.Pod) string {
 	for _, name := range volumeutil.ClaimsOf(pod) {
 		v := s.Volume(s.Claim(name).Spec.VolumeName)
+		if r := s.Replicas(v); r != nil {
+			for _, user := range s.users(name) {
+				if podutil.Active(user) && user.Spec.NodeName == "" {
+					return s.placedOn[user.UID]
+				}
+			}
+			return r.Wanted
+		}
 		if v == nil || v.Spec.CSI == nil || !volumeutil.AllowsOneNode(v) || s.AttachRequired(v.Spec.CSI.Driver) {
 			continue
 		}

@@ -12,6 +12,7 @@ import (
 	"k8s.io/component-helpers/storage/ephemeral"
 
 	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -34,6 +35,10 @@ type Cache struct {
 	withClaimRef func(*corev1.PersistentVolumeClaim) []*corev1.PersistentVolume
 	// RunningPods are the pods that use a claim, have a node, and have not finished.
 	RunningPods func(types.NamespacedName) []*corev1.Pod
+	// Replicas returns the record of a replicated volume, or nil for any other volume and for nil.
+	Replicas func(*corev1.PersistentVolume) *replica.Record
+	// copied is the bytes of replicated volumes by node; see allocated.
+	copied map[string]int64
 	// Taken are the volumes that this pass has bound or reserved.
 	Taken map[string]bool
 }
@@ -53,6 +58,7 @@ func NewCache(w *plan.World) *Cache {
 		CsiDriver: plan.Memoize(func(name string) *storagev1.CSIDriver {
 			return plan.Lookup[*storagev1.CSIDriver](w, res.CSIDrivers, "", name)
 		}),
+		Replicas:    plan.Memoize(recordOf),
 		NodeMatcher: plan.Memoize(nodeMatcher),
 		Volumes:     plan.Memoize(func(t index.Term) []*corev1.PersistentVolume { return plan.Find[*corev1.PersistentVolume](w, t) }),
 		IsCSI:       plan.Memoize(func(provisioner string) bool { return isCSIDriver(w, provisioner) }),
