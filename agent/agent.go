@@ -38,6 +38,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podsource"
 	"github.com/shepherd-project/shepherd/agent/internal/podsync"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
+	"github.com/shepherd-project/shepherd/agent/internal/replicas"
 	"github.com/shepherd-project/shepherd/agent/internal/reserve"
 	"github.com/shepherd-project/shepherd/agent/internal/systemd"
 	"github.com/shepherd-project/shepherd/agent/network"
@@ -81,6 +82,7 @@ type Agent struct {
 	devices *devices.Manager
 	volumes *volume.Manager
 
+	replicas *replicas.Manager
 	logLinks *loglinks.Linker // nil without PodLogDir
 
 	defaultAppArmor bool
@@ -262,8 +264,11 @@ func (a *Agent) openVolumes() (err error) {
 	if damaged := a.csi.Damaged(); len(damaged) > 0 {
 		a.problems.Report(problem.Problem{Type: "CSIRecordUnreadable", Cause: strings.Join(damaged, "; "), Remedy: csi.DamageRemedy})
 	}
+	if err := a.openReplicas(); err != nil {
+		return err
+	}
 	vc := a.cfg.volumes(c)
-	vc.CSI, vc.Held = a.csi, a.dir
+	vc.CSI, vc.Replicas, vc.Held = a.csi, a.replicas, a.dir
 	a.volumes, err = volume.New(vc)
 	return err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loglinks"
 	"github.com/shepherd-project/shepherd/agent/internal/podresources"
 	"github.com/shepherd-project/shepherd/agent/internal/proxysync"
+	"github.com/shepherd-project/shepherd/agent/internal/replicas"
 	"github.com/shepherd-project/shepherd/agent/internal/volumetask"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/address"
@@ -51,6 +52,17 @@ func Cleanup(ctx context.Context, cfg Config) (err error) {
 			return fmt.Errorf("unmount the pod logs: %w", err)
 		}
 	}
+	v, err := volume.New(cfg.volumes(nil))
+	if err != nil {
+		return err
+	}
+	copies, err := replicas.New(ctx, cfg.replicas(r, func() *volume.Manager { return v }))
+	if err == nil {
+		err = copies.Stop(ctx) // first, because a pod cannot end while its writes are held
+	}
+	if err != nil {
+		return fmt.Errorf("detach replicated volumes: %w", err)
+	}
 	if err := r.Cleanup(ctx); err != nil {
 		return fmt.Errorf("stop pods: %w", err)
 	}
@@ -81,10 +93,6 @@ func Cleanup(ctx context.Context, cfg Config) (err error) {
 	}
 	if err := held.Cleanup(); err != nil {
 		return fmt.Errorf("release load balancer VIPs: %w", err)
-	}
-	v, err := volume.New(cfg.volumes(nil))
-	if err != nil {
-		return err
 	}
 	if err := errors.Join(v.Cleanup(ctx), csi.Cleanup(cfg.csiRecordDir(), cfg.Logger)); err != nil {
 		return fmt.Errorf("remove the pods' volumes: %w", err)

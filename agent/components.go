@@ -129,7 +129,7 @@ func (c *components) wirePods() {
 		NodeName: cfg.NodeName, Client: c.client, Volumes: c.volumes, RunReflector: c.nodes.RunReflector, Logger: c.logger,
 	})
 	c.volumeTasks = volumetask.New(volumetask.Config{
-		LocalDir: cfg.localVolumeDir(), Transport: c.transport, Relay: c.pool.NewRelayTransport(), Known: c.localVolumes, Volumes: c.volumes,
+		LocalDir: cfg.localVolumeDir(), Transport: c.transport, Relay: c.pool.NewRelayTransport(), Known: c.localVolumes, Volumes: c.volumes, Replicas: c.replicas,
 		Runtime: c.runtime, Pods: c.pods, Freezer: cfg.freezer(c.scope), Logger: c.logger,
 	})
 	c.selfTest = selftest.New(selftest.Config{
@@ -171,7 +171,7 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 		NodeName: cfg.NodeName, Labels: cfg.Labels, Taints: cfg.taints(), ProviderID: cfg.ProviderID,
 		KubeletPort: cfg.KubeletPort, Interval: cfg.NodeStatusInterval, Changed: c.nodeStatus,
 		Client: c.client.Nodes(), Events: c.events, Machine: c.machine, Features: c.features, Pressure: c.pressure, Problems: c.problems, CSI: c.csi, Devices: c.devices,
-		NotReady: c.recovery.Err, DNSChecked: c.dnsSync.Checked(), Images: c.images.Sizes, ImageDigests: c.images.Digests, Tunnel: c.network.TunnelOffer,
+		NoReplicas: c.replicas.Unsupported, NotReady: c.recovery.Err, DNSChecked: c.dnsSync.Checked(), Images: c.images.Sizes, ImageDigests: c.images.Digests, Tunnel: c.network.TunnelOffer,
 		Conditions: c.lbSync.Conditions, ExternalIPs: cfg.nodeExternalIPs(),
 		Ingress: c.routeSync.Condition, Clones: clones, Stop: stop, Logger: c.logger,
 	})
@@ -226,6 +226,7 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 	g.Go("network", c.netSync.Run)
 	g.Go("load balancers", c.lbSync.Run)
 	g.Go("local volumes", c.localVolumes.Run)
+	g.Go("replicated volumes", c.replicas.Run) // before the recovery, which may wait for held writes
 	g.Go("names", c.dnsSync.Run)
 	g.Go("ingress routes", c.routeSync.Run)
 	g.Go("ingress proxy", c.proxySync.Run)

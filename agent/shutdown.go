@@ -74,5 +74,6 @@ func (a *Agent) finishShutdown() error {
 	}
 	ctx, cancel := context.WithDeadline(context.Background(), deadline.Add(shutdownReserve))
 	defer cancel()
-	return errors.Join(a.runtime.Recover(ctx), a.runtime.StopAll(ctx, time.Until(*deadline)), a.dns.Stop(ctx), proxysync.Stop(ctx, a.cfg.proxy()))
+	// Once the network is down, a replicated volume could not be unmounted.
+	return errors.Join(a.replicas.Stop(ctx), a.runtime.Recover(ctx), a.runtime.StopAll(ctx, time.Until(*deadline)), a.dns.Stop(ctx), proxysync.Stop(ctx, a.cfg.proxy()))
 }

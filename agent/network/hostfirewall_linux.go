@@ -83,7 +83,7 @@ func (r *rules) addMarks(t *nft.Table) {
 		output = append(output, append(protocolIs(unix.IPPROTO_UDP), portTo(8, sourcePortAt), equalsPort(r.tunnelPort)))
 	}
 	toProxy, ofProxy := r.proxyMarks()
-	input, output = append(input, toProxy...), append(output, ofProxy...)
+	input, output = slices.Concat(input, toProxy, r.replicaMarks(sourceAt)), slices.Concat(output, ofProxy, r.replicaMarks(destinationAt))
 	t.Chains = slices.Concat(t.Chains, marking("forward", unix.NF_INET_FORWARD, forward),
 		marking("input", unix.NF_INET_LOCAL_IN, input), marking("output", unix.NF_INET_LOCAL_OUT, output))
 }

@@ -125,7 +125,8 @@ type Manager struct {
 	localMu      sync.Mutex
 	localAddress netip.Addr // as last given to SetLocal
 
-	proxyPorts atomic.Pointer[[]netip.AddrPort] // as last given to SetProxyPorts
+	proxyPorts   atomic.Pointer[[]netip.AddrPort] // as last given to SetProxyPorts
+	replicaPeers atomic.Pointer[[]netip.AddrPort] // as last given to SetReplicaPeers
 	// balancers is as last given to SetBalancers.
 	balancers atomic.Pointer[map[service.Name][]service.Front]
 

@@ -57,6 +57,7 @@ func (r *rules) table() *nft.Table {
 	r.addAPIReset(t)
 	r.addLostPodReset(t)
 	r.addProxyPolicies(t)
+	r.addReplicaPorts(t)
 	r.addMarks(t)
 	return t
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/agent/internal/mounts"
+	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 	"github.com/shepherd-project/shepherd/agent/runtime/shim"
 	"github.com/shepherd-project/shepherd/agent/tree"
 )
@@ -84,6 +85,28 @@ func (r *Runtime) StopPod(ctx context.Context, podUID string) error {
 		return ErrAttached
 	}
 	return r.stopPod(ctx, p, 0)
+}
+
+// killWait is how long KillPod repeats the signal, for a cgroup without cgroup.kill.
+const killWait = 500 * time.Millisecond
+
+// KillPod sends SIGKILL to all processes of a pod, with its shim. It does not wait for those that
+// are blocked in the kernel, and works before Recover. The pod needs a new sandbox afterwards.
+func (r *Runtime) KillPod(ctx context.Context, podUID string) error {
+	if err := checkName("pod UID", podUID); err != nil {
+		return err
+	}
+	g := r.rootOf(podUID, r.root).Child(groupPrefix + podUID)
+	delete(g.V1, cgroup.HugeTLB) // not every pod has it
+	if !g.Exists() {
+		return nil
+	}
+	limited, cancel := context.WithTimeout(ctx, killWait)
+	defer cancel()
+	if err := g.Kill(limited); err != nil && !errors.Is(err, context.DeadlineExceeded) && g.Exists() {
+		return err
+	}
+	return ctx.Err()
 }
 
 // stopPod is RemovePod without the removal of logs.

@@ -123,6 +123,9 @@ func (m *Manager) Hold(pod *corev1.Pod, start func() error) error {
 				}
 			}
 		}
+		if m.cfg.Replicas.Check(string(pod.UID)) != nil {
+			return csi.ErrPending
+		}
 		return start()
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/api/replica"
 )
 
 // driver provides one kind of storage.
@@ -69,6 +70,8 @@ func (m *Manager) mounted(ctx context.Context, pod *corev1.Pod, v *corev1.Volume
 		d = csiDriver{m}
 	case v.NFS != nil, source.NFS != nil:
 		d = nfsDriver{m}
+	case replica.Is(r.persistent):
+		d = replicatedDriver{m}
 	case source.Local != nil, source.HostPath != nil:
 		d = localDriver{m}
 	default:
@@ -106,10 +109,18 @@ func (d localDriver) mount(ctx context.Context, r *request) (err error) {
 		return bind(source, r.path)
 	}
 	if !filepath.IsAbs(source) {
+		if r.persistent.Annotations[replica.AnnotationConvert] != "" {
+			return fmt.Errorf("volume %s is being copied into a replicated volume: delete the pod, so that its successor gets that one", r.persistent.Name)
+		}
 		if source, err = d.makeLocal(r.persistent, r.info); err != nil {
 			return err
 		}
 	}
+	return bindDirectory(ctx, r, source)
+}
+
+// bindDirectory gives a directory of the node to the pod.
+func bindDirectory(ctx context.Context, r *request, source string) error {
 	if err := ApplyFSGroup(ctx, r.pod, source, corev1.FSGroupChangeOnRootMismatch); errors.Is(err, csi.ErrPartialFSGroup) && r.info.Notice != nil {
 		r.info.Notice("FSGroupNotApplied", fmt.Sprintf("Volume %q: %v", r.volume.Name, err))
 	} else if err != nil {

@@ -24,6 +24,9 @@ const subPathDir = ".subpaths"
 // Mounts returns the container's mounts. Setup must have succeeded. expand
 // replaces $(VAR) in a subPathExpr; its error says which it does not know.
 func (m *Manager) Mounts(pod *corev1.Pod, c *corev1.Container, expand func(string) (string, error)) ([]Mount, error) {
+	if err := m.cfg.Replicas.Check(string(pod.UID)); err != nil {
+		return nil, err
+	}
 	var out []Mount
 	for i := range c.VolumeMounts {
 		vm := &c.VolumeMounts[i]

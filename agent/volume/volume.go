@@ -22,6 +22,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/agent/internal/replicas"
 	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/datadir"
 )
@@ -77,6 +78,8 @@ type Config struct {
 	KubeletDir string
 	// CSI provides the volumes of CSI drivers. It may be nil.
 	CSI *csi.Manager
+	// Replicas provides replicated volumes. It may be nil.
+	Replicas *replicas.Manager
 	// Objects reads ConfigMaps and Secrets.
 	Objects Objects
 	Claims  Claims
@@ -353,8 +356,11 @@ func (m *Manager) remove(ctx context.Context, uid string) error {
 		}
 		errs = append(errs, tree.Discard(ctx, m.cfg.Logger, dir, parent))
 	}
-	if err := errors.Join(errs...); err != nil || m.cfg.CSI == nil {
+	if err := errors.Join(errs...); err != nil {
 		return err // a volume must not be unstaged while the pod's mount holds it
+	}
+	if err := m.cfg.Replicas.Release(uid); err != nil || m.cfg.CSI == nil {
+		return err
 	}
 	return m.cfg.CSI.Unpublish(ctx, uid)
 }

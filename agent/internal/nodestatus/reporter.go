@@ -29,6 +29,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
 	"github.com/shepherd-project/shepherd/agent/internal/podsize"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -52,6 +53,8 @@ type Config struct {
 	Problems *problem.Set
 	CSI      *csi.Manager     // may be nil
 	Devices  *devices.Manager // may be nil
+	// NoReplicas returns why the node cannot hold replicated volumes, or nil. If it is nil, the node cannot.
+	NoReplicas func() error
 	// NotReady returns why no pod can run here, or nil.
 	NotReady func() error
 	// DNSChecked is closed once a failure of the node-local DNS server would be in Problems. Until
@@ -337,6 +340,9 @@ func (n *Reporter) status(st *corev1.NodeStatus) {
 	st.NodeInfo = n.cfg.Machine.Info
 	n.reportImages(st)
 	st.DeclaredFeatures = n.cfg.Features.Declared()
+	if n.cfg.NoReplicas != nil && n.cfg.NoReplicas() == nil {
+		st.DeclaredFeatures = slices.Sorted(slices.Values(append(st.DeclaredFeatures, replica.Feature)))
+	}
 	n.cfg.Features.DescribeRuntime(st)
 	ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady", Message: "the agent is ready to run pods"}
 	if err := n.cfg.NotReady(); err != nil {

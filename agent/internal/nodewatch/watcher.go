@@ -93,6 +93,22 @@ func (w *Watcher) Own() *corev1.Node {
 	return w.nodes[w.cfg.NodeName]
 }
 
+// IPsOf returns the IPs at which other machines reach a node, if it is known.
+func (w *Watcher) IPsOf(name string) (ips []netip.Addr) {
+	w.mu.Lock()
+	node := w.nodes[name]
+	w.mu.Unlock()
+	if node == nil {
+		return nil
+	}
+	for _, a := range wire.AddressesOf(node) {
+		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP {
+			ips = append(ips, ip)
+		}
+	}
+	return ips
+}
+
 // IngressMarkChanged wakes its one receiver when the own Node is first seen, and after each change of
 // its wire.AnnotationIngressNode.
 func (w *Watcher) IngressMarkChanged() <-chan struct{} { return w.marked }

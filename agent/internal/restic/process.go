@@ -2,6 +2,7 @@ package restic
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,7 +49,7 @@ func (p Program) run(ctx context.Context, relay *proxy, args []string, onLine fu
 	cmd.Dir, cmd.WaitDelay = relay.Dir, 5*time.Second
 	cmd.Env = []string{
 		"RESTIC_REPOSITORY=rest:" + url, "RESTIC_PASSWORD=" + relay.Password, "RESTIC_PROGRESS_FPS=1",
-		"GOMAXPROCS=2", "GOMEMLIMIT=160MiB", "TMPDIR=" + relay.Dir, "TZ=UTC", "PATH=" + os.Getenv("PATH"),
+		"GOMAXPROCS=2", "GOMEMLIMIT=160MiB", "TMPDIR=" + cmp.Or(relay.TempDir, relay.Dir), "TZ=UTC", "PATH=" + os.Getenv("PATH"),
 	}
 	var complaints []string // the first and the last two
 	cmd.Stdout = &lineWriter{onLine: onLine}

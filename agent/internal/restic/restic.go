@@ -70,7 +70,9 @@ type Job struct {
 	// Relay sends requests to a server. Repository is the path there, and ends in a slash.
 	Relay                http.RoundTripper
 	Repository, Password string
-	// Dir holds DataDir, and temporary files.
+	// TempDir is for the temporary files of a backup whose Dir has no room for them. It may be empty.
+	TempDir string
+	// Dir holds DataDir, and by default temporary files.
 	Dir string
 	// Group is created for the process, and removed afterwards.
 	Group cgroup.Group

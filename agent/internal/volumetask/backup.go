@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
@@ -17,13 +18,14 @@ import (
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 )
 
 // staged is a volume on its way into a snapshot.
 type staged struct {
 	volumebackup.Volume
-	source string
+	source string // empty for a replicated volume, until it is mounted
 	dir    string // holds restic.DataDir
 	dump   *dump  // nil if its files are copied
 	time   time.Time
@@ -55,17 +57,51 @@ func (t *task) backup(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if len(copied) > 0 {
-		if err := t.copy(ctx, copied, filepath.Join(dir, "objects")); err != nil {
-			return err
+	upload := func() error {
+		for _, v := range volumes {
+			if err := t.upload(ctx, v, dir); err != nil {
+				return fmt.Errorf("upload claim %s/%s: %w", v.Namespace, v.Claim, err)
+			}
 		}
+		return nil
 	}
+	if len(copied) == 0 {
+		return upload()
+	}
+	if !slices.ContainsFunc(copied, func(v *staged) bool { return v.source != "" }) {
+		return t.fromSnapshots(ctx, copied, upload)
+	}
+	if err := t.withSources(copied, func() error { return t.copy(ctx, copied, filepath.Join(dir, "objects")) }); err != nil {
+		return err
+	}
+	return upload()
+}
+
+// fromSnapshots stages replicated volumes without a copy, and pauses no pod.
+func (t *task) fromSnapshots(ctx context.Context, volumes []*staged, upload func() error) error {
+	var names []string
 	for _, v := range volumes {
-		if err := t.upload(ctx, v); err != nil {
-			return fmt.Errorf("upload claim %s/%s: %w", v.Namespace, v.Claim, err)
-		}
+		names = append(names, v.Name)
 	}
-	return nil
+	at := time.Now()
+	return t.cfg.Replicas.Snapshot(ctx, names, func(roots []string) error {
+		for i, v := range volumes {
+			v.dir, v.time = roots[i], at
+		}
+		return upload()
+	})
+}
+
+// withSources mounts the replicated volumes among local ones, which are copied with them at one instant.
+func (t *task) withSources(volumes []*staged, do func() error) error {
+	i := slices.IndexFunc(volumes, func(v *staged) bool { return v.source == "" })
+	if i < 0 {
+		return do()
+	}
+	return t.cfg.Replicas.Read(volumes[i].Name, func(dir string) error {
+		volumes[i].source = dir
+		return t.withSources(volumes, do)
+	})
 }
 
 // resolve finds the directory and the dump command of each volume.
@@ -77,7 +113,9 @@ func (t *task) resolve(ctx context.Context, dir string) (volumes []*staged, err 
 			return nil, err
 		}
 		s := &staged{Volume: v, dir: filepath.Join(dir, strconv.Itoa(i))}
-		s.source, err = t.cfg.Volumes.FindLocal(pv)
+		if !replica.Is(pv) {
+			s.source, err = t.cfg.Volumes.FindLocal(pv)
+		}
 		if errors.Is(err, fs.ErrNotExist) { // an empty backup would displace those with the data
 			return nil, fmt.Errorf("claim %s/%s has no directory on this node: start a pod that uses it, or restore it if its data was lost", v.Namespace, v.Claim)
 		}
@@ -151,12 +189,13 @@ func (t *task) pause(ctx context.Context, claims []volumebackup.Volume) (func() 
 	}, nil
 }
 
-func (t *task) upload(ctx context.Context, v *staged) error {
+func (t *task) upload(ctx context.Context, v *staged, tempDir string) error {
 	t.setProgress("uploading", 0, 0)
 	job, err := t.job(v.Volume, v.dir, func(done, total int64) { t.setProgress("uploading", done, total) })
 	if err != nil {
 		return err
 	}
+	job.TempDir = tempDir
 	snapshot, err := t.restic.Backup(ctx, job, v.time)
 	if err != nil {
 		return err

@@ -4,24 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
-	"math"
-	"path/filepath"
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/staging"
 	"github.com/shepherd-project/shepherd/agent/internal/treecopy"
 	"github.com/shepherd-project/shepherd/agent/tree"
 )
 
 const (
-	// Evictions begin when less than a twentieth of the disk is free. Tasks leave as much again, up to these margins.
-	evictionShare            = 20
-	marginBytes, marginFiles = 2 << 30, 100_000
 	// guardInterval is how often the free space is checked. Pods may use it up at any time.
 	guardInterval = 100 * time.Millisecond
 	// yieldTimeout is how long an eviction waits for the removal of a staging directory.
@@ -43,24 +36,7 @@ func newDiskGuard(dir string) *diskGuard {
 }
 
 // spare returns what tasks may still take. It may be negative.
-func (d *diskGuard) spare() (tree.Usage, error) {
-	var st unix.Statfs_t
-	err := unix.Statfs(d.dir, &st)
-	if errors.Is(err, fs.ErrNotExist) { // the node has had no volume yet
-		err = unix.Statfs(filepath.Dir(d.dir), &st)
-	}
-	if err != nil {
-		return tree.Usage{}, fmt.Errorf("space in %s: %w", d.dir, err)
-	}
-	above := func(free, total, margin int64) int64 {
-		return free - total/evictionShare - min(total/evictionShare, margin)
-	}
-	spare := tree.Usage{Bytes: above(int64(st.Bavail)*st.Bsize, int64(st.Blocks)*st.Bsize, marginBytes), Files: math.MaxInt64}
-	if st.Files > 0 { // Btrfs has no limit
-		spare.Files = above(int64(st.Ffree), int64(st.Files), marginFiles)
-	}
-	return spare, nil
-}
+func (d *diskGuard) spare() (tree.Usage, error) { return staging.Spare(d.dir) }
 
 func (d *diskGuard) nearlyFull() bool {
 	spare, err := d.spare()

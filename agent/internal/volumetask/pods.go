@@ -18,9 +18,8 @@ import (
 
 // The annotations of a pod.
 const (
-	// annotationCommand is a JSON array, or else a line for sh. Its output is stored instead of a volume's files.
-	annotationCommand = "shepherd.io/backup-command"
-	// annotationCommandVolume names that volume, in a pod with several claims.
+	annotationCommand = volumebackup.AnnotationCommand
+	// annotationCommandVolume names the volume that the command's output stands for, in a pod with several claims.
 	annotationCommandVolume = "shepherd.io/backup-command-volume"
 	annotationPauseLimit    = "shepherd.io/backup-pause-limit"
 )

@@ -1,4 +1,4 @@
-// Package volumetask runs the servers' tasks for this node's local volumes: it backs them up, and
+// Package volumetask runs the servers' tasks for this node's volumes: it backs them up, and
 // fills new ones from backups. api/volumebackup has the protocol.
 //
 // A task keeps no state. After a crash its staging directory is removed, and it begins again.
@@ -39,6 +39,13 @@ type KnownVolumes interface {
 	Find(name string) *corev1.PersistentVolume
 }
 
+// Replicas is replicas.Manager.
+type Replicas interface {
+	KnownVolumes
+	Read(name string, use func(dir string) error) error
+	Snapshot(ctx context.Context, names []string, use func(roots []string) error) error
+}
+
 // Runtime is runtime.Runtime.
 type Runtime interface {
 	Pods(context.Context) []runtime.PodStatus
@@ -60,6 +67,7 @@ type Config struct {
 	Transport, Relay http.RoundTripper
 	Known            KnownVolumes
 	Volumes          *volume.Manager
+	Replicas         Replicas // may be nil
 	Runtime          Runtime
 	Pods             Pods
 	Freezer          freezer.Freezer
@@ -135,7 +143,7 @@ func (r *Runner) Run(ctx context.Context) {
 }
 
 func (r *Runner) list(ctx context.Context) (tasks []volumebackup.Task, err error) {
-	if !r.cfg.Known.Any() {
+	if !r.cfg.Known.Any() && (r.cfg.Replicas == nil || !r.cfg.Replicas.Any()) {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
@@ -151,6 +159,9 @@ func (r *Runner) find(ctx context.Context, name string) (*corev1.PersistentVolum
 	for {
 		if v := r.cfg.Known.Find(name); v != nil {
 			return v, nil
+		}
+		if r.cfg.Replicas != nil && r.cfg.Replicas.Find(name) != nil {
+			return r.cfg.Replicas.Find(name), nil
 		}
 		if !loop.Sleep(ctx, 100*time.Millisecond) {
 			return nil, fmt.Errorf("volume %s is not on this node", name)

@@ -24,6 +24,8 @@ func TestNoClockAndNoChance(t *testing.T) {
 		"cluster/internal/election": {},
 		"controllers/scheduler":     {},
 
+		"agent/internal/replicas/protocol":             {},
+		"api/replica":                                  {},
 		"api/findings":                                 {},
 		"api/findings/internal/workload":               {},
 		"cluster/server/internal/notify/internal/plan": {},

@@ -93,7 +93,7 @@ var everything = []tier{
 	{"same responses as Kubernetes", computing, []string{"./scripts/tests/parity"}},
 	{"deterministic simulation", computing, []string{uncached, "./scripts/sim/..."}},
 	{"histories of the simulated API", computing, []string{"./scripts/histories"}},
-	{"model of replicated volumes", computing, []string{"./scripts/tests/replication"}},
+	{"model of replicated volumes", computing, []string{"./agent/internal/replicas/drbdsim"}},
 	consensus,
 	{"controllers under the race detector", computing, []string{"-race", skip(sequential), "./controllers", "./controllers/internal/autoscaler", "./controllers/internal/issuer/...", "./controllers/internal/runner", "./controllers/internal/nodefailure"}},
 	{"simulations under the race detector", computing, []string{"-race", skip(longSimulations), "./cluster", "-sim.seeds=2"}},

@@ -1,4 +1,4 @@
-package replication
+package drbdsim
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shepherd-project/shepherd/agent/internal/replicas/protocol"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
@@ -55,7 +56,7 @@ func history(visits []visit, at int) string {
 	for v := visits[at]; v.parent >= 0; v = visits[v.parent] {
 		what, before := events[v.event].name, visits[v.parent].agent[v.node]
 		if strings.HasPrefix(what, "agent") && what != "agent restarts" {
-			what = "agent " + [...]string{"reads", "decides", actions[before.step.action]}[before.phase]
+			what = "agent " + [...]string{"reads", "decides", actions[before.step.Action]}[before.phase]
 		}
 		lines = append(lines, fmt.Sprintf("node %d: %-30s %v", v.node, what, v.record))
 	}
@@ -67,7 +68,7 @@ func history(visits []visit, at int) string {
 // every state once the faults end. It may wait for an operator only if a copy's files are gone.
 func TestEveryState(t *testing.T) {
 	testenv.Long(t)
-	m := &model{decide: decide}
+	m := &model{decide: protocol.Decide}
 	visits := search(m)
 	t.Logf("%d states", len(visits))
 	if last := len(visits) - 1; visits[last].broken != none {
@@ -96,7 +97,7 @@ func runUntil(w *world, done func() bool, alone bool, nodes ...int8) bool {
 		if done() {
 			return w.broken == none
 		}
-		w.round(&model{decide: decide}, alone, nodes...)
+		w.round(&model{decide: protocol.Decide}, alone, nodes...)
 	}
 	return false
 }
@@ -113,13 +114,13 @@ func healthyVolume(t *testing.T) *world {
 func TestSurvivorServesWithoutAnOperator(t *testing.T) {
 	for name, fault := range map[string]func(*world, int8){
 		"power cut":   (*world).powerCut,
-		"failed disk": func(w *world, i int8) { w.node[i].disk = failed },
+		"failed disk": func(w *world, i int8) { w.node[i].Disk = protocol.Failed },
 		"wiped disk":  func(w *world, i int8) { w.powerCut(i); w.node[i].storage = storage{} },
 	} {
 		for victim := range int8(2) {
 			w, survivor := healthyVolume(t), 1-victim
 			fault(w, victim)
-			if !runUntil(w, func() bool { return w.serves(survivor) && w.record.state[victim] == stale }, true, survivor) {
+			if !runUntil(w, func() bool { return w.serves(survivor) && w.record.State[victim] == protocol.Stale }, true, survivor) {
 				t.Fatalf("%s on node %d: the survivor stays at %+v", name, victim, w)
 			}
 			if !runUntil(w, w.healthy, false, 0, 1) {
@@ -135,7 +136,7 @@ func TestOneCopyWaitsAfterAPowerCutOfBoth(t *testing.T) {
 		w := healthyVolume(t)
 		w.powerCut(0)
 		w.powerCut(1)
-		if runUntil(w, func() bool { return w.node[first].primary }, true, first) {
+		if runUntil(w, func() bool { return w.node[first].Primary }, true, first) {
 			t.Errorf("node %d is promoted alone", first)
 		}
 		if !runUntil(w, w.healthy, false, 0, 1) {
@@ -148,37 +149,39 @@ func TestOneCopyWaitsAfterAPowerCutOfBoth(t *testing.T) {
 func TestEveryRuleIsNeeded(t *testing.T) {
 	testenv.Long(t)
 	// trusting keeps a copy current when it is attached again, if trust says so.
-	trusting := func(trust func(record, observation) bool) model {
-		return model{decide: func(r record, o observation) step {
-			s := decide(r, o)
-			if s.action == propose && r.state[o.self] == current && trust(r, o) {
-				s.record.state[o.self] = current
+	trusting := func(trust func(protocol.Record, protocol.Observation) bool) model {
+		return model{decide: func(r protocol.Record, o protocol.Observation) protocol.Step {
+			s := protocol.Decide(r, o)
+			if s.Action == protocol.Propose && r.State[o.Self] == protocol.Current && trust(r, o) {
+				s.Record.State[o.Self] = protocol.Current
 			}
 			return s
 		}}
 	}
 	for name, m := range map[string]model{
-		"a rebooted secondary is trusted":    trusting(func(r record, o observation) bool { return r.primary != o.self }),
-		"a rebooted primary is trusted":      trusting(func(r record, o observation) bool { return r.primary == o.self && r.state[1-o.self] == current }),
-		"a syncing peer raises no doubt":     trusting(func(r record, o observation) bool { return r.state[1-o.self] == syncing }),
-		"the secret does not follow a claim": {decide: decide, quirks: quirks{oneSecret: true}},
-		"a teardown kills no writer": {decide: func(r record, o observation) step {
-			o.writer = false
-			return decide(r, o)
+		"a rebooted secondary is trusted": trusting(func(r protocol.Record, o protocol.Observation) bool { return r.Primary != o.Self }),
+		"a rebooted primary is trusted": trusting(func(r protocol.Record, o protocol.Observation) bool {
+			return r.Primary == o.Self && r.State[1-o.Self] == protocol.Current
+		}),
+		"a syncing peer raises no doubt":     trusting(func(r protocol.Record, o protocol.Observation) bool { return r.State[1-o.Self] == protocol.Syncing }),
+		"the secret does not follow a claim": {decide: protocol.Decide, quirks: quirks{oneSecret: true}},
+		"a teardown kills no writer": {decide: func(r protocol.Record, o protocol.Observation) protocol.Step {
+			o.Writer = false
+			return protocol.Decide(r, o)
 		}},
-		"a claim keeps the connection": {decide: func(r record, o observation) step {
-			s := decide(r, o)
-			if s.action == disconnect && o.epoch == r.epoch {
-				o.link = standAlone
-				s = claim(r, o)
+		"a claim keeps the connection": {decide: func(r protocol.Record, o protocol.Observation) protocol.Step {
+			s := protocol.Decide(r, o)
+			if s.Action == protocol.Disconnect && o.Epoch == r.Epoch {
+				r.Primary, r.State[1-o.Self], r.Epoch = o.Self, protocol.Stale, r.Epoch+1
+				s = protocol.Step{Action: protocol.Propose, Record: r}
 			}
 			return s
 		}},
-		"an epoch is used twice": {decide: func(r record, o observation) step {
-			if o.link == standAlone {
-				o.epoch = 0
+		"an epoch is used twice": {decide: func(r protocol.Record, o protocol.Observation) protocol.Step {
+			if o.Link == protocol.StandAlone {
+				o.Epoch = 0
 			}
-			return decide(r, o)
+			return protocol.Decide(r, o)
 		}},
 	} {
 		t.Run(name, func(t *testing.T) { wantLoss(t, &m) })
@@ -187,7 +190,7 @@ func TestEveryRuleIsNeeded(t *testing.T) {
 
 func TestAssumptionOfTheMark(t *testing.T) {
 	testenv.Long(t)
-	wantLoss(t, &model{decide: decide, quirks: quirks{lateMark: true}})
+	wantLoss(t, &model{decide: protocol.Decide, quirks: quirks{lateMark: true}})
 }
 
 func wantLoss(t *testing.T, m *model) {

@@ -1,6 +1,10 @@
-package replication
+package drbdsim
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/shepherd-project/shepherd/agent/internal/replicas/protocol"
+)
 
 type phase uint8
 
@@ -13,41 +17,41 @@ const (
 // agent reads, decides and acts. Anything can happen between two of these.
 type agent struct {
 	phase phase
-	step  step // in the phase read, only its record is set
-	fresh bool // the record has not changed since the read
+	step  protocol.Step // in the phase read, only its record is set
+	fresh bool          // the record has not changed since the read
 	// late is a proposal of an earlier agent on this machine, which may still be committed.
-	late    record
+	late    protocol.Record
 	hasLate bool
 }
 
 // world is one state of the model.
 type world struct {
 	machines
-	record record
+	record protocol.Record
 	agent  [2]agent
 }
 
 // model is a protocol with a kernel.
 type model struct {
 	quirks
-	decide func(record, observation) step
+	decide func(protocol.Record, protocol.Observation) protocol.Step
 }
 
 // newVolume has one empty copy, and none on the other node yet.
 func newVolume() world {
-	w := world{record: record{state: [2]copyState{current, stale}, primary: nobody, epoch: 1}}
+	w := world{record: protocol.Record{State: [2]protocol.State{protocol.Current, protocol.Stale}, Primary: protocol.Nobody, Epoch: 1}}
 	w.node[0].storage = storage{exists: true, consistent: true, complete: true}
-	w.node[1].self = 1
+	w.node[1].Self = 1
 	return w
 }
 
-func (w *world) commit(r record) {
+func (w *world) commit(r protocol.Record) {
 	w.record = r
 	for i := range w.agent {
 		a := &w.agent[i]
-		a.fresh, a.late, a.hasLate = false, record{}, false
-		a.step.record.incarnation[1-i] = 0 // only a proposal would need it
-		if a.step.action == propose {
+		a.fresh, a.late, a.hasLate = false, protocol.Record{}, false
+		a.step.Record.Incarnation[1-i] = 0 // only a proposal would need it
+		if a.step.Action == protocol.Propose {
 			*a = agent{}
 		}
 	}
@@ -57,36 +61,36 @@ func (w *world) commit(r record) {
 func (w *world) advance(m *model, i int8, alone bool) {
 	switch a := &w.agent[i]; a.phase {
 	case idle:
-		a.phase, a.step, a.fresh = read, step{record: w.record}, true
+		a.phase, a.step, a.fresh = read, protocol.Step{Record: w.record}, true
 	case read:
-		o := w.node[i].observation
-		o.alone = alone
+		o := w.node[i].Observation
+		o.Alone = alone
 		if !w.node[i].exists {
-			o.disk = missing
+			o.Disk = protocol.Missing
 		}
-		s := m.decide(a.step.record, o)
-		if s.action == propose {
-			w.node[i].epoch = a.step.record.epoch
+		s := m.decide(a.step.Record, o)
+		if s.Action == protocol.Propose {
+			w.node[i].Epoch = a.step.Record.Epoch
 		}
-		if s.action == propose && !a.fresh {
-			s = step{}
+		if s.Action == protocol.Propose && !a.fresh {
+			s = protocol.Step{}
 		}
 		a.phase, a.step, a.fresh = decided, s, false
-		switch s.action {
-		case wait, create, attach, killWriters, tearDown: // their reasons last, so a delay shows nothing new
+		switch s.Action {
+		case protocol.Wait, protocol.Create, protocol.Attach, protocol.KillWriters, protocol.TearDown: // their reasons last, so a delay shows nothing new
 			w.advance(m, i, alone)
-		case connect:
-			a.step.record = record{epoch: s.record.epoch}
-			a.step.record.state[i] = s.record.state[i]
-		case propose, disconnect, promote, resume:
+		case protocol.Connect:
+			a.step.Record = protocol.Record{Epoch: s.Record.Epoch}
+			a.step.Record.State[i] = s.Record.State[i]
+		case protocol.Propose, protocol.Disconnect, protocol.Promote, protocol.Resume:
 		}
 	case decided:
 		s := a.step
-		a.phase, a.step = idle, step{}
-		switch s.action {
-		case propose:
-			w.commit(s.record)
-		case attach:
+		a.phase, a.step = idle, protocol.Step{}
+		switch s.Action {
+		case protocol.Propose:
+			w.commit(s.Record)
+		case protocol.Attach:
 			w.forgetIncarnation(i)
 			fallthrough
 		default:
@@ -97,10 +101,10 @@ func (w *world) advance(m *model, i int8, alone bool) {
 
 func (w *world) restartAgent(i int8) {
 	a := &w.agent[i]
-	if a.step.action == propose {
-		a.late, a.hasLate = a.step.record, true
+	if a.step.Action == protocol.Propose {
+		a.late, a.hasLate = a.step.Record, true
 	}
-	a.phase, a.step, a.fresh = idle, step{}, false
+	a.phase, a.step, a.fresh = idle, protocol.Step{}, false
 }
 
 func (w *world) powerCut(i int8) {
@@ -109,15 +113,15 @@ func (w *world) powerCut(i int8) {
 	w.forgetIncarnation(i)
 }
 
-func (w *world) records() [5]*record {
-	return [5]*record{&w.record, &w.agent[0].step.record, &w.agent[1].step.record, &w.agent[0].late, &w.agent[1].late}
+func (w *world) records() [5]*protocol.Record {
+	return [5]*protocol.Record{&w.record, &w.agent[0].step.Record, &w.agent[1].step.Record, &w.agent[0].late, &w.agent[1].late}
 }
 
 // forgetIncarnation keeps the model finite. An incarnation is only compared with the machine's present one,
 // so that is always 1, and all earlier ones are 0.
 func (w *world) forgetIncarnation(i int8) {
 	for _, r := range w.records() {
-		r.incarnation[i] = 0
+		r.Incarnation[i] = 0
 	}
 }
 
@@ -125,13 +129,13 @@ func (w *world) forgetIncarnation(i int8) {
 func (w *world) renumber() {
 	for i := range w.node {
 		k := &w.node[i]
-		k.discard = k.discard && k.link == connecting
-		if k.link == standAlone && k.epoch != w.record.epoch && k.epoch != w.agent[i].step.record.epoch {
-			k.epoch = 0 // nothing can be equal to it again
+		k.discard = k.discard && k.Link == protocol.Connecting
+		if k.Link == protocol.StandAlone && k.Epoch != w.record.Epoch && k.Epoch != w.agent[i].step.Record.Epoch {
+			k.Epoch = 0 // nothing can be equal to it again
 		}
 	}
 	r := w.records()
-	epochs := [...]*uint8{&r[0].epoch, &r[1].epoch, &r[2].epoch, &r[3].epoch, &r[4].epoch, &w.node[0].epoch, &w.node[1].epoch}
+	epochs := [...]*uint8{&r[0].Epoch, &r[1].Epoch, &r[2].Epoch, &r[3].Epoch, &r[4].Epoch, &w.node[0].Epoch, &w.node[1].Epoch}
 	var values [len(epochs) + 1]uint8
 	for i, e := range epochs {
 		values[i] = *e
@@ -168,23 +172,23 @@ var events = slices.Concat(progress, []event{
 	}},
 	{"link breaks", func(w *world, _ *model, _ int8) { w.session = false }},
 	{"DRBD stops connecting", func(w *world, _ *model, i int8) {
-		if w.node[i].link == connecting {
-			w.node[i].link = standAlone
+		if w.node[i].Link == protocol.Connecting {
+			w.node[i].Link = protocol.StandAlone
 		}
 	}},
 	{"disk fails", func(w *world, _ *model, i int8) {
 		if w.node[i].attached() {
-			w.node[i].disk = failed
+			w.node[i].Disk = protocol.Failed
 		}
 	}},
 	{"disk is wiped", func(w *world, _ *model, i int8) {
-		if w.node[i].disk == detached {
+		if w.node[i].Disk == protocol.Detached {
 			w.node[i].storage = storage{}
 		}
 	}},
 	{"agent restarts", func(w *world, _ *model, i int8) { w.restartAgent(i) }},
 	{"power cut", func(w *world, _ *model, i int8) { w.powerCut(i) }},
-	{"cluster is restored", func(w *world, _ *model, _ int8) { w.commit(w.record.restored()) }},
+	{"cluster is restored", func(w *world, _ *model, _ int8) { w.commit(restored(w.record)) }},
 })
 
 // round lets the kernels and agents of some nodes take one step each, without faults.
@@ -193,9 +197,10 @@ func (w *world) round(m *model, alone bool, nodes ...int8) {
 		for _, e := range progress {
 			e.do(w, m, i)
 		}
-		w.advance(m, i, alone)
+		wanted := alone || w.record.Primary == protocol.Nobody // as the leader would ask
+		w.advance(m, i, wanted)
 		for w.agent[i].phase != idle {
-			w.advance(m, i, alone)
+			w.advance(m, i, wanted)
 		}
 		w.renumber()
 	}
@@ -204,10 +209,15 @@ func (w *world) round(m *model, alone bool, nodes ...int8) {
 // serves reports whether a node's pod can write.
 func (w *world) serves(i int8) bool {
 	k := &w.node[i]
-	return k.primary && k.writer && !k.held && k.disk == upToDate && w.record.primary == i && (k.link != connected || w.session)
+	return k.Primary && k.Writer && !k.Held && k.Disk == protocol.UpToDate && w.record.Primary == i && (k.Link != protocol.Connected || w.session)
 }
 
 // healthy reports whether the volume serves, and would survive the loss of either machine.
 func (w *world) healthy() bool {
-	return (w.serves(0) || w.serves(1)) && w.record.state == [2]copyState{current, current} && w.session && w.node[0].inSync() && w.node[1].inSync()
+	return (w.serves(0) || w.serves(1)) && w.record.State == [2]protocol.State{protocol.Current, protocol.Current} && w.session && w.node[0].InSync() && w.node[1].InSync()
+}
+
+// restored is replica.Record.Restored. The backup's own may be of any age, so nothing of it counts.
+func restored(r protocol.Record) protocol.Record {
+	return protocol.Record{State: [2]protocol.State{protocol.InDoubt, protocol.InDoubt}, Primary: protocol.Nobody, Epoch: r.Epoch + 1}
 }

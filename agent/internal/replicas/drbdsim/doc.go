@@ -1,10 +1,9 @@
-// Package replication model checks the arbitration of a volume with two DRBD 8.4 copies. It has only tests,
-// and no program uses the protocol.
+// Package drbdsim is a model of DRBD 8.4 and its disks, for tests. It knows which copies have every
+// acknowledged write, so it notices a loss.
 //
-// protocol_test.go is what each node's agent decides, kernel_test.go what DRBD and the disks do, and
-// search_test.go visits every state that they can reach. Faults are unlimited in number and order: broken
-// links, failed and wiped disks, power cuts, restarted agents, late commands, wrong verdicts, and restores
-// of the cluster.
+// A Network runs the model under real workers. The package's own tests visit every state that the model and
+// protocol.Decide can reach. Their faults are unlimited in number and order: broken links, failed and wiped
+// disks, power cuts, restarted agents, late commands, wrong verdicts, and restores of the cluster.
 //
 // The model assumes what it cannot check:
 //
@@ -16,4 +15,4 @@
 //   - A held volume does not stop the servers. Its dirty pages can throttle all writes of its machine, except
 //     those of a process with PR_SET_IO_FLUSHER.
 //   - A command of an agent that has died ends before the next agent looks at the kernel.
-package replication
+package drbdsim

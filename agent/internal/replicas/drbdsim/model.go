@@ -1,4 +1,6 @@
-package replication
+package drbdsim
+
+import "github.com/shepherd-project/shepherd/agent/internal/replicas/protocol"
 
 // storage is what a machine keeps through a power cut.
 type storage struct {
@@ -12,7 +14,7 @@ type storage struct {
 
 // kernel is DRBD on one machine, with the fencing policy resource-and-stonith and no fence-peer helper.
 type kernel struct {
-	observation
+	protocol.Observation
 	storage
 	discard bool // the connection has discard-my-data
 }
@@ -45,69 +47,70 @@ type quirks struct {
 	lateMark  bool // the power fails before a secondary has marked that only it has a write
 }
 
-func (k *kernel) attached() bool { return k.disk >= inconsistent }
+func (k *kernel) attached() bool { return k.Disk >= protocol.Inconsistent }
 
 // write completes one write of a node's pod, if DRBD would. It succeeds if either disk takes it.
-func (m *machines) write(i int8, q quirks) {
+func (m *machines) write(i int8, q quirks) (acknowledged bool) {
 	k, peer := &m.node[i], &m.node[1-i]
-	if !k.primary || !k.writer || k.held || k.link == connected && !m.session && k.peerDisk != failed {
-		return
+	if !k.Primary || !k.Writer || k.Held || k.Link == protocol.Connected && !m.session && k.PeerDisk != protocol.Failed {
+		return false
 	}
-	local, remote := k.disk == upToDate, k.link == connected && m.session && peer.disk == upToDate
+	local, remote := k.Disk == protocol.UpToDate, k.Link == protocol.Connected && m.session && peer.Disk == protocol.UpToDate
 	switch {
 	case !local && !remote:
-		return
+		return false
 	case local && !k.complete, !local && !peer.complete:
 		m.broken = staleServed
-	case peer.primary && peer.writer && !peer.held && peer.link != connected && peer.disk == upToDate:
+	case peer.Primary && peer.Writer && !peer.Held && peer.Link != protocol.Connected && peer.Disk == protocol.UpToDate:
 		m.broken = twoWriters
 	}
 	k.complete, peer.complete = k.complete && local, peer.complete && remote
 	k.ahead = k.ahead || !remote
 	peer.ahead = peer.ahead || !local && !q.lateMark
+	return true
 }
 
 // loseLink holds a primary's writes, unless it knows that its peer is of no use.
-func (k *kernel) loseLink(to linkState) {
-	if k.link == connected && k.peerDisk != inconsistent {
-		k.held, k.peerDisk = k.primary && k.attached(), detached
+func (k *kernel) loseLink(to protocol.Link) {
+	if k.Link == protocol.Connected && k.PeerDisk != protocol.Inconsistent {
+		k.Held, k.PeerDisk = k.Primary && k.attached(), protocol.Detached
 	}
-	k.link = to
+	k.Link = to
 }
 
 // handshake connects two kernels that are trying to, and starts a resync if their metadata calls for one.
 func (m *machines) handshake(q quirks) {
 	a, b := &m.node[0], &m.node[1]
-	if a.link != connecting || b.link != connecting {
+	if a.Link != protocol.Connecting || b.Link != protocol.Connecting {
 		return
 	}
 	source, ok := m.resyncSource()
-	if !ok || a.epoch != b.epoch && !q.oneSecret || a.primary && b.primary {
-		a.link, b.link = standAlone, standAlone
+	if !ok || a.Epoch != b.Epoch && !q.oneSecret || a.Primary && b.Primary {
+		a.Link, b.Link = protocol.StandAlone, protocol.StandAlone
 		return
 	}
 	for i := range m.node {
 		// "Can not thaw IO with an only Consistent peer": DRBD drops the connection, but completes the held writes.
-		if k := &m.node[i]; k.held && source == nobody && m.node[1-i].disk == consistent {
-			k.held, k.ahead = false, true
+		if k := &m.node[i]; k.Held && source == protocol.Nobody && m.node[1-i].Disk == protocol.Consistent {
+			k.Held, k.ahead = false, true
 			return
 		}
 	}
-	if source != nobody {
+	if source != protocol.Nobody {
 		target := &m.node[1-source]
 		if target.complete && !m.node[source].complete {
 			m.broken = completeOverwritten
 		}
-		target.disk, target.consistent, target.complete = inconsistent, false, false
+		target.Disk, target.consistent, target.complete = protocol.Inconsistent, false, false
 	}
 	for i := range m.node {
-		if k := &m.node[i]; k.disk == consistent {
-			k.disk = upToDate
+		if k := &m.node[i]; k.Disk == protocol.Consistent {
+			k.Disk = protocol.UpToDate
 		}
 	}
-	a.peerDisk, b.peerDisk = b.disk, a.disk
-	a.link, b.link, m.session = connected, connected, true
-	a.held, b.held, a.discard, b.discard = false, false, false, false
+	a.PeerDisk, b.PeerDisk = b.Disk, a.Disk
+	a.Link, b.Link, m.session = protocol.Connected, protocol.Connected, true
+	a.Held, b.Held, a.discard, b.discard = false, false, false, false
 }
 
 // resyncSource follows drbd_sync_handshake. ok is false if DRBD refuses the connection.
@@ -121,88 +124,88 @@ func (m *machines) resyncSource() (source int8, ok bool) {
 	}
 	switch {
 	case !a.attached() || !b.attached(): // a primary without a disk accepts only the data that it had
-		return nobody, !(a.primary && a.disk == failed && a.ahead) && !(b.primary && b.disk == failed && b.ahead)
+		return protocol.Nobody, !(a.Primary && a.Disk == protocol.Failed && a.ahead) && !(b.Primary && b.Disk == protocol.Failed && b.ahead)
 	case !a.consistent && !b.consistent:
-		return nobody, true
+		return protocol.Nobody, true
 	case a.consistent != b.consistent:
 		source = first(a.consistent)
 	case a.ahead && b.ahead: // split brain
 		if a.discard == b.discard {
-			return nobody, false
+			return protocol.Nobody, false
 		}
 		source = first(b.discard)
 	case a.ahead != b.ahead:
 		source = first(a.ahead)
 	case a.crashedPrimary || b.crashedPrimary:
-		source = first(a.primary || a.crashedPrimary && !b.primary)
+		source = first(a.Primary || a.crashedPrimary && !b.Primary)
 	default:
-		return nobody, true
+		return protocol.Nobody, true
 	}
-	return source, !m.node[1-source].primary
+	return source, !m.node[1-source].Primary
 }
 
 // finishResync ends it on the target. The source learns of that later.
 func (m *machines) finishResync(i int8) {
 	target, source := &m.node[i], &m.node[1-i]
-	if m.session && target.disk == inconsistent && source.disk == upToDate {
-		target.disk, target.consistent, target.complete = upToDate, true, source.complete
+	if m.session && target.Disk == protocol.Inconsistent && source.Disk == protocol.UpToDate {
+		target.Disk, target.consistent, target.complete = protocol.UpToDate, true, source.complete
 		target.ahead, source.ahead, target.crashedPrimary, source.crashedPrimary = false, false, false, false
 	}
 }
 
 func (m *machines) learnPeerDisk(i int8) {
 	if m.session {
-		m.node[i].peerDisk = m.node[1-i].disk
+		m.node[i].PeerDisk = m.node[1-i].Disk
 	}
 }
 
 func (m *machines) noticeLoss(i int8) {
-	if k := &m.node[i]; k.link == connected && !m.session {
-		k.loseLink(connecting)
+	if k := &m.node[i]; k.Link == protocol.Connected && !m.session {
+		k.loseLink(protocol.Connecting)
 	}
 }
 
 // stop is a power cut, or the end of a teardown.
 func (m *machines) stop(i int8) {
 	k := &m.node[i]
-	k.crashedPrimary = k.crashedPrimary || k.primary
+	k.crashedPrimary = k.crashedPrimary || k.Primary
 	m.session = false
-	*k = kernel{observation: observation{self: i}, storage: k.storage}
+	*k = kernel{Observation: protocol.Observation{Self: i}, storage: k.storage}
 }
 
 // run carries out an agent's command. The kernel may have changed since the agent looked.
-func (m *machines) run(i int8, s step, q quirks) {
-	switch k := &m.node[i]; s.action {
-	case create:
+func (m *machines) run(i int8, s protocol.Step, q quirks) {
+	switch k := &m.node[i]; s.Action {
+	case protocol.Create:
 		k.storage = storage{exists: true}
-	case attach:
+	case protocol.Attach:
 		if k.exists {
-			k.disk, k.incarnation = inconsistent, 1
+			k.Disk, k.Incarnation = protocol.Inconsistent, 1
 		}
 		if k.consistent {
-			k.disk = consistent
+			k.Disk = protocol.Consistent
 		}
-	case connect:
-		k.link, k.epoch, k.discard = connecting, s.record.epoch, s.record.state[i] == syncing
-	case disconnect:
-		m.session = m.session && k.link != connected
-		k.loseLink(standAlone)
-	case promote:
-		if k.disk >= consistent {
-			k.disk, k.primary, k.writer, k.ahead, k.peerDisk = upToDate, true, true, true, detached
+	case protocol.Connect:
+		k.Link, k.Epoch, k.discard = protocol.Connecting, s.Record.Epoch, s.Record.State[i] == protocol.Syncing
+	case protocol.Disconnect:
+		m.session = m.session && k.Link != protocol.Connected
+		k.loseLink(protocol.StandAlone)
+	case protocol.Promote:
+		if k.Disk >= protocol.Consistent {
+			k.Disk, k.Primary, k.Writer, k.ahead, k.PeerDisk = protocol.UpToDate, true, true, true, protocol.Detached
 			if !k.complete {
 				m.broken = stalePromoted
 			}
 		}
-	case resume:
-		k.held, k.ahead = false, k.ahead || k.attached()
-	case killWriters:
-		k.writer = false
-	case tearDown:
-		m.run(i, step{action: disconnect}, q)
-		k.held = false
+	case protocol.Resume:
+		k.Held, k.ahead = false, k.ahead || k.attached()
+	case protocol.KillWriters:
+		k.Writer = false
+	case protocol.TearDown:
+		m.run(i, protocol.Step{Action: protocol.Disconnect}, q)
+		k.Held = false
 		m.write(i, q)
 		m.stop(i)
-	case wait, propose:
+	case protocol.Wait, protocol.Propose:
 	}
 }

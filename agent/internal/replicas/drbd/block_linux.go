@@ -1,0 +1,121 @@
+package drbd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/api/replica"
+)
+
+// The loop devices of a copy. The scratch one is for a new file system, or for a snapshot's changes.
+const (
+	dataLoop = iota
+	metadataLoop
+	scratchLoop
+	loopsPerCopy
+
+	// firstLoop is far above the numbers that the kernel hands out.
+	firstLoop = 4000
+	blockSize = 4096
+)
+
+func loopNumber(minor uint16, role int) int {
+	return firstLoop + loopsPerCopy*(int(minor)-replica.FirstPort) + role
+}
+
+func loopName(minor uint16, role int) string { return fmt.Sprint("loop", loopNumber(minor, role)) }
+
+func controlLoop(request uint, number int) error {
+	control, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer control.Close()
+	return unix.IoctlSetInt(int(control.Fd()), request, number)
+}
+
+// openLoop puts a file behind a loop device, until the last user has closed that.
+func openLoop(minor uint16, role int, path string) (*os.File, error) {
+	file, err := os.OpenFile(path, os.O_RDWR|unix.O_DIRECT, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	if err := controlLoop(unix.LOOP_CTL_ADD, loopNumber(minor, role)); err != nil && !errors.Is(err, unix.EEXIST) {
+		return nil, fmt.Errorf("add a loop device: %w", err)
+	}
+	name := loopName(minor, role)
+	device, err := os.OpenFile("/dev/"+name, os.O_RDWR, 0)
+	if err != nil {
+		return nil, err
+	}
+	config := unix.LoopConfig{Fd: uint32(file.Fd()), Size: blockSize, Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR | unix.LO_FLAGS_DIRECT_IO}}
+	err = unix.IoctlLoopConfigure(int(device.Fd()), &config)
+	if err == nil { // a discard, as from fstrim, would give away the file's blocks
+		err = os.WriteFile(filepath.Join("/sys/block", name, "queue/discard_max_bytes"), []byte("0"), 0)
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("set up /dev/%s: %w", name, err), device.Close())
+	}
+	return device, nil
+}
+
+// removeLoops keeps other programs from getting a device without discards. One that is still open
+// stays for the next attachment.
+func removeLoops(minor uint16) {
+	for role := range loopsPerCopy {
+		_ = controlLoop(unix.LOOP_CTL_REMOVE, loopNumber(minor, role))
+	}
+}
+
+// resourceName is that of DRBD's resource, and of the dm device below it.
+func resourceName(minor uint16) string { return fmt.Sprint("shepherd-", minor) }
+
+// mapped returns the path of a dm device, or "".
+func mapped(name string) string {
+	paths, _ := filepath.Glob("/sys/block/dm-*/dm/name") // the pattern is valid
+	for _, path := range paths {
+		if text, err := os.ReadFile(path); err == nil && strings.TrimSpace(string(text)) == name {
+			return "/dev/" + filepath.Base(filepath.Dir(filepath.Dir(path)))
+		}
+	}
+	return ""
+}
+
+func dmsetup(ctx context.Context, args ...string) error {
+	return run(ctx, nil, "dmsetup", append(args, "--noudevsync", "--noudevrules")...)
+}
+
+// table maps all of a copy's data. target has %s for its loop device.
+func table(minor uint16, target string) (string, error) {
+	name := loopName(minor, dataLoop)
+	size, err := sizeOf(name)
+	return fmt.Sprintf("--table=0 %d %s", size/512, fmt.Sprintf(target, "/dev/"+name)), err
+}
+
+// mapPlainly creates or reloads the dm device with a linear table, and resumes it.
+func mapPlainly(ctx context.Context, minor uint16) error {
+	name := resourceName(minor)
+	linear, err := table(minor, "linear %s 0")
+	if err != nil {
+		return err
+	}
+	if mapped(name) == "" {
+		return dmsetup(ctx, "create", name, linear)
+	}
+	return errors.Join(dmsetup(ctx, "reload", name, linear), dmsetup(ctx, "resume", name, "--nolockfs"))
+}
+
+// mount leaves the inode tables alone. They are zero already, and zeroing them would punch holes.
+func mount(device, dir string) error {
+	if err := unix.Mount(device, dir, "ext4", unix.MS_NODEV, "errors=remount-ro,noinit_itable"); err != nil {
+		return &os.PathError{Op: "mount", Path: device, Err: err}
+	}
+	return nil
+}

@@ -1,0 +1,144 @@
+package drbd
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/agent/internal/mounts"
+	"github.com/shepherd-project/shepherd/agent/internal/staging"
+	"github.com/shepherd-project/shepherd/api/replica"
+)
+
+const (
+	dataFile, metadataFile = "data", "metadata"
+	// metadataSize has room for the bitmap of the largest volume: one bit for each 4 KiB.
+	metadataSize = replica.MaxSize>>15 + 1<<20
+	// syncFlag is the attribute S. DRBD acknowledges an fsync before the secondary has flushed its
+	// disk, so each write to these files has to be durable by itself.
+	syncFlag = 0x8
+)
+
+// allocating keeps two copies from counting on the same free space.
+var allocating sync.Mutex
+
+// Create makes the files of a copy in an empty directory. Without fill they wait for a resync. With
+// it they are a volume's first copy, and fill gets the root of its file system.
+func (k Kernel) Create(ctx context.Context, minor uint16, dir string, size int64, fill func(root string) error) error {
+	data, metadata := filepath.Join(dir, dataFile), filepath.Join(dir, metadataFile)
+	if err := errors.Join(load(ctx), allocate(data, size, 0)); err != nil {
+		return err
+	}
+	if err := allocate(metadata, metadataSize, 0); err != nil {
+		return err
+	}
+	if err := meta(ctx, minor, metadata, "create-md"); err != nil {
+		return err
+	}
+	if fill != nil {
+		if err := k.format(ctx, minor, data, fill); err != nil {
+			return err
+		}
+		// The fields are the current UUID, three older ones, and the flags Consistent and WasUpToDate.
+		uuid := make([]byte, 8)
+		rand.Read(uuid)
+		uuid[0], uuid[7] = uuid[0]|0x80, uuid[7]&^1 // small values are reserved, and the last bit is the role
+		if err := meta(ctx, minor, metadata, "set-gi", fmt.Sprintf("%X:0:0:0:1:1", uuid)); err != nil {
+			return err
+		}
+	}
+	return errors.Join(allocate(data, size, 0), allocate(metadata, metadataSize, 0)) // fills the holes that mkfs has punched, and syncs
+}
+
+func meta(ctx context.Context, minor uint16, path string, command ...string) error {
+	return run(ctx, nil, "drbdmeta", append([]string{"--force", fmt.Sprint(minor), "v08", path, "flex-external"}, command...)...)
+}
+
+func (k Kernel) format(ctx context.Context, minor uint16, path string, fill func(root string) error) (err error) {
+	if err := run(ctx, nil, "mkfs.ext4", "-qF", "-T", "default", "-b", "4096", "-m", "0", "-E", "nodiscard,lazy_itable_init=0,lazy_journal_init=0", path); err != nil {
+		return err
+	}
+	root := filepath.Join(k.RunDir, fmt.Sprint(".new-", minor))
+	if err := errors.Join(mounts.Detach(root), os.MkdirAll(root, 0o700)); err != nil { // of an agent that was killed
+		return err
+	}
+	device, err := openLoop(minor, scratchLoop, path)
+	if err != nil {
+		return err
+	}
+	defer device.Close()
+	if err := mount(device.Name(), root); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, mounts.Detach(root), os.Remove(root)) }()
+	if err := fill(root); err != nil {
+		return err
+	}
+	dir, err := os.Open(root)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return os.NewSyscallError("syncfs", unix.Syncfs(int(dir.Fd())))
+}
+
+// Reserve makes the disk hold size bytes for a copy, and leaves the size of its device as it is.
+func (Kernel) Reserve(dir string, size int64) error {
+	return allocate(filepath.Join(dir, dataFile), size, unix.FALLOC_FL_KEEP_SIZE)
+}
+
+// allocate gives a file all its blocks up to size, so that a full disk cannot fail a write to it.
+func allocate(path string, size int64, mode uint32) (err error) {
+	allocating.Lock()
+	defer allocating.Unlock()
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	var st unix.Stat_t
+	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
+		return err
+	}
+	// The blocks of the extent tree count too, so only a large surplus is a canceled reservation.
+	if mode == unix.FALLOC_FL_KEEP_SIZE && st.Blocks*512 > size+size/100 {
+		if err := errors.Join(f.Truncate(st.Size), unix.Fstat(int(f.Fd()), &st)); err != nil {
+			return err
+		}
+	}
+	if more := size - max(st.Blocks*512, st.Size); more > 0 {
+		spare, err := staging.Spare(filepath.Dir(path))
+		if err != nil {
+			return err
+		}
+		if more > spare.Bytes {
+			return fmt.Errorf("the node's disk cannot spare %d MiB for it", more>>20)
+		}
+	}
+	if err := unix.Fallocate(int(f.Fd()), mode, 0, size); err != nil {
+		return &os.PathError{Op: "allocate", Path: path, Err: err}
+	}
+	return f.Sync()
+}
+
+func setSync(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close() // read-only
+	flags, err := unix.IoctlGetUint32(int(f.Fd()), unix.FS_IOC_GETFLAGS)
+	if err == nil && flags&syncFlag == 0 {
+		err = unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags|syncFlag))
+	}
+	if err != nil {
+		return &os.PathError{Op: "chattr +S", Path: path, Err: err}
+	}
+	return nil
+}

@@ -1,0 +1,43 @@
+package staging
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/agent/tree"
+)
+
+// Evictions begin when less than a twentieth of the disk is free. Spare leaves as much again, up to these margins.
+const (
+	evictionShare            = 20
+	marginBytes, marginFiles = 2 << 30, 100_000
+)
+
+// Spare returns what can be taken of a directory's disk without causing evictions. It may be negative.
+func Spare(dir string) (tree.Usage, error) {
+	return space(dir, func(total, margin int64) int64 { return total/evictionShare + min(total/evictionShare, margin) })
+}
+
+// Free returns all that is free.
+func Free(dir string) (tree.Usage, error) { return space(dir, func(_, _ int64) int64 { return 0 }) }
+
+func space(dir string, kept func(total, margin int64) int64) (tree.Usage, error) {
+	var st unix.Statfs_t
+	err := unix.Statfs(dir, &st)
+	if errors.Is(err, fs.ErrNotExist) { // the node has had no volume yet
+		err = unix.Statfs(filepath.Dir(dir), &st)
+	}
+	if err != nil {
+		return tree.Usage{}, fmt.Errorf("space in %s: %w", dir, err)
+	}
+	spare := tree.Usage{Bytes: int64(st.Bavail)*st.Bsize - kept(int64(st.Blocks)*st.Bsize, marginBytes), Files: math.MaxInt64}
+	if st.Files > 0 { // Btrfs has no limit
+		spare.Files = int64(st.Ffree) - kept(int64(st.Files), marginFiles)
+	}
+	return spare, nil
+}

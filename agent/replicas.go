@@ -1,0 +1,39 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"path/filepath"
+
+	"github.com/hashicorp/go-hclog"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/replicas"
+	"github.com/shepherd-project/shepherd/agent/internal/replicas/drbd"
+	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/volume"
+)
+
+// replicas returns what is needed to stop the node's copies of replicated volumes.
+func (c *Config) replicas(r *runtime.Runtime, volumes func() *volume.Manager) replicas.Config {
+	dataDir, runDir := filepath.Join(c.DataDir, "replicated-volumes"), filepath.Join(c.RunDir, "replicated-volumes")
+	logger := cmp.Or(c.Logger, hclog.NewNullLogger())
+	return replicas.Config{
+		NodeName: c.NodeName, DataDir: dataDir, RunDir: runDir, Kernel: drbd.Kernel{DataDir: dataDir, RunDir: runDir}, Logger: logger.Named("replicas"),
+		Pods: replicas.Pods{Kill: r.KillPod, Unmount: func(uid, name string, names []string) error { return volumes().Revoke(uid, name, names) }},
+	}
+}
+
+// openReplicas comes before the volume manager, which mounts through it.
+func (a *Agent) openReplicas() (err error) {
+	rc := a.cfg.replicas(a.runtime, func() *volume.Manager { return a.volumes })
+	rc.API, rc.RunReflector, rc.Now, rc.NodeStatus = a.client.Volumes(), a.nodes.RunReflector, a.client.Clock().Now, a.nodeStatus
+	rc.Addresses, rc.SetPeers, rc.Pods.Wake = a.nodes.IPsOf, a.network.SetReplicaPeers, a.pods.VolumeChanged
+	rc.LocalPath = func(name string) (string, error) {
+		source := corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: name}}
+		return a.volumes.FindLocal(&corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PersistentVolumeSpec{PersistentVolumeSource: source}})
+	}
+	a.replicas, err = replicas.New(context.Background(), rc)
+	return err
+}
