@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -73,7 +74,9 @@ type claim struct {
 
 func (c *claim) name() string { return c.Namespace + "/" + c.Name }
 
-func (c *claim) supported() bool { return resource.IsLocalData(c.volume) && c.node != "" }
+func (c *claim) supported() bool {
+	return (resource.IsLocalData(c.volume) || replica.Is(c.volume)) && c.node != ""
+}
 
 // optedOut is true by default for the claim of an ephemeral volume, which goes with its pod.
 // A value that is no boolean opts nothing out.
@@ -100,6 +103,11 @@ func (w *world) claim(namespace, name string) (*claim, error) {
 	}
 	c := &claim{PersistentVolumeClaim: pvc, volume: volume, node: resource.NodeOfVolume(volume)}
 	c.created = w.view.Get(fsm.Key{Resource: volumeResource, Name: volume.Name}).Created
+	if replica.Is(volume) {
+		if c.node, err = w.nodeOfReplicas(c); err != nil {
+			return nil, err
+		}
+	}
 	c.record, err = readRecord(w.view, c.name(), pvc.UID)
 	return c, err
 }
@@ -223,7 +231,7 @@ func (w *world) groupOf(first *claim, claims []*claim) ([]*claim, error) {
 		return nil, err
 	}
 	pods = slices.DeleteFunc(pods, func(p *corev1.Pod) bool {
-		return p.Spec.NodeName != first.node || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
+		return p.Spec.NodeName != first.node && !replica.Is(first.volume) || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
 	})
 	group := []*claim{first}
 	for i := 0; i < len(group); i++ {

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
@@ -147,7 +148,7 @@ func (w *world) planInPlace(c *change, src *source) (volumebackup.Restore, error
 	if err != nil {
 		return volumebackup.Restore{}, err
 	}
-	if target == nil || !target.supported() {
+	if target == nil || !target.supported() || replica.Is(target.volume) {
 		return volumebackup.Restore{}, refusef("claim %s/%s is not bound to a local volume", src.Namespace, src.Into)
 	}
 	t := w.newFill(src, target.node, target.volume.Name)
@@ -236,7 +237,8 @@ func (w *world) newVolume(src *source, pvc *corev1.PersistentVolumeClaim, old *c
 	if err != nil {
 		return nil, err
 	}
-	if found && class.Provisioner != resource.LocalProvisioner || old != nil && !resource.IsLocalData(old) || pvc.Spec.VolumeMode != nil && *pvc.Spec.VolumeMode == corev1.PersistentVolumeBlock {
+	replicated := replica.Is(old) || found && class.Provisioner == replica.Provisioner
+	if !replicated && (found && class.Provisioner != resource.LocalProvisioner || old != nil && !resource.IsLocalData(old)) || pvc.Spec.VolumeMode != nil && *pvc.Spec.VolumeMode == corev1.PersistentVolumeBlock {
 		return nil, refusef("claim %s/%s is not one for a local volume: restore into a new claim with --into", pvc.Namespace, pvc.Name)
 	}
 	policy := corev1.PersistentVolumeReclaimDelete
@@ -260,6 +262,9 @@ func (w *world) newVolume(src *source, pvc *corev1.PersistentVolumeClaim, old *c
 			ClaimRef:               &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: pvc.Namespace, Name: pvc.Name + volumebackup.RestoringSuffix},
 		},
 	}
+	if replicated { // the leader converts it when it is filled and bound
+		volume.Annotations[replica.AnnotationConvert] = capacity.String()
+	}
 	kind := resource.ForObject(volume)
 	kind.Default(volume)
 	resource.SetCreated(volume, uuid.NewUUID(), w.now)
@@ -279,7 +284,7 @@ func (w *world) release(c *change, old *corev1.PersistentVolume, pvc *corev1.Per
 		old.Spec.PersistentVolumeReclaimPolicy, old.DeletionTimestamp = corev1.PersistentVolumeReclaimDelete, &metav1.Time{Time: w.now}
 	case ref.Name != pvc.Name:
 		return "" // the claim has only asked for it
-	case w.view.Get(fsm.Key{Resource: "nodes", Name: resource.NodeOfVolume(old)}) == nil:
+	case !replica.Is(old) && w.view.Get(fsm.Key{Resource: "nodes", Name: resource.NodeOfVolume(old)}) == nil:
 		c.remove(w.view.Get(fsm.Key{Resource: volumeResource, Name: old.Name}))
 		return ""
 	default:
@@ -317,6 +322,12 @@ func (w *world) chooseNode(src *source, old *corev1.PersistentVolume) (string, e
 		if !node.Spec.Unschedulable && !repels {
 			candidates = append(candidates, node.Name)
 		}
+	}
+	if src.Spec.Class == replica.Class || replica.Is(old) {
+		supports := func(name string) bool {
+			return slices.ContainsFunc(nodes, func(n *corev1.Node) bool { return n.Name == name && replica.Supports(n) })
+		}
+		candidates = append(slices.DeleteFunc(slices.Clone(candidates), func(name string) bool { return !supports(name) }), candidates...)
 	}
 	for _, name := range candidates {
 		if name != "" && w.nodeProblem(name) == "" {
