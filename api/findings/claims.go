@@ -8,6 +8,8 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/replica"
 )
 
 const claimCheck, claimResource = "claim", "persistentvolumeclaims"
@@ -44,6 +46,8 @@ func (v *verdict) pendingClaim(c check, claim *corev1.PersistentVolumeClaim) {
 	switch {
 	case mayWait && node == "" && reason == "" && claim.Spec.VolumeName == "":
 		return // it waits for its first pod, as it should
+	case i < 0 && className == replica.Class && !mayWait:
+		reason, remedy = "no node can hold a replicated volume", "give two nodes "+replica.Requirements+"; `sheepctl cluster up` installs the packages"
 	case i < 0 && className != "" && !mayWait:
 		reason, remedy = "there is no StorageClass "+className, "create that class, or create the claim again with one that `sheepctl get storageclasses` lists"
 	case reason == "":

@@ -24,6 +24,7 @@ const (
 
 // checks judge the objects, and whatever else the leader knows best. Later ones use the results of earlier ones.
 var checks = []func(*verdict){
+	(*verdict).replicatedVolumes,
 	(*verdict).allWorkloads,
 	(*verdict).unmetNeeds,
 	(*verdict).allClaims,
@@ -76,6 +77,7 @@ type verdict struct {
 	routes     *ingress.Result
 	sites      []*site
 	machines   []Machine
+	replicated []Volume
 	indexes
 }
 
@@ -97,10 +99,11 @@ func Judge(s *State) *Report {
 	if s.Status != nil {
 		v.run(serverChecks)
 	}
-	r := &Report{Time: v.clusterTime(), Workloads: v.workloads.Workloads, Machines: v.machines}
+	r := &Report{Time: v.clusterTime(), Workloads: v.workloads.Workloads, Machines: v.machines, Volumes: v.replicated}
 	if base := s.Base; base != nil {
 		v.adopt(base)
 		r.Server, r.FromLeader, r.Sites, r.Workloads, r.Machines = base.Server, base.FromLeader, base.Sites, base.Workloads, base.Machines
+		r.Volumes = base.Volumes
 	}
 	r.Findings, r.Passed = group(v.found)
 	if s.Base == nil {

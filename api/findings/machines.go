@@ -45,6 +45,7 @@ func (v *verdict) allMachines() {
 		}
 	}
 	v.costOfReplicas(c, v.costOfVolumes(c))
+	v.costOfSoleCopies(c)
 	v.costOfAddresses(c)
 	for node, images := range v.soleImages {
 		c.add(node, "image", "image/"+images[0], true, "it has the only copy of the imported image(s) %s", some(images))
@@ -175,7 +176,7 @@ func (v *verdict) costOfWorkload(c costs, subject string, p *corev1.Pod, count i
 		c.add(node, "pinned", subject, true, "%s has no controller that would replace it", subject)
 	case len(v.nodes) == 1 || v.placement != nil && v.placement.Pinned(p):
 		c.add(node, "pinned", subject, true, "%s, and no other node may take it", has)
-	case resource.FenceAfter(p) == 0 && (owner.Kind == "StatefulSet" || v.holdsSingleNodeDisk(p)):
+	case resource.FenceAfter(p) == 0 && !v.isReplicated(p) && (owner.Kind == "StatefulSet" || v.holdsSingleNodeDisk(p)):
 		c.add(node, "replica", subject, true, "%s, and is down until the machine returns or is declared off", has)
 	default:
 		c.add(node, "replica", subject, false, "%s, and is down until another node has started one", has)

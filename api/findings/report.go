@@ -23,6 +23,8 @@ type Report struct {
 	Sites     []Site     `json:"sites"`
 	Workloads []Workload `json:"workloads"`
 	Machines  []Machine  `json:"machines"`
+	// Volumes are the replicated ones, the worst first.
+	Volumes []Volume `json:"volumes,omitempty"`
 	// Partial says that the user may read only a part of the cluster.
 	Partial bool `json:"partial,omitempty"`
 }

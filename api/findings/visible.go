@@ -75,6 +75,11 @@ func (r *Report) For(namespace string, mayList func(resource, namespace string) 
 			out.Workloads = append(out.Workloads, w)
 		}
 	}
+	for _, v := range r.Volumes {
+		if shows(claimResource, v.Namespace) {
+			out.Volumes = append(out.Volumes, v)
+		}
+	}
 	if nodes {
 		out.Machines = r.Machines
 	}

@@ -77,6 +77,9 @@ func (v *verdict) traceWorkload(f *Finding, pod *corev1.Pod) {
 	for _, claim := range claimsOf(pod) {
 		node := v.nodesOfClaims()[claim]
 		switch {
+		case v.unavailableKey(claim) != "":
+			f.CausedBy, f.Remedy = v.unavailableKey(claim), "make the volume of its claim "+claim.Name+" available"
+			return
 		case v.downKey(node) != "":
 			f.CausedBy = v.downKey(node)
 			f.Effect += fmt.Sprintf(" until node %s returns, which has the local volume of its claim %s", node, claim.Name)

@@ -14,6 +14,7 @@ import { List } from "./pages/list";
 import { Overview } from "./pages/overview";
 import { SignIn } from "./pages/signin";
 import { Sites } from "./pages/sites";
+import { Volumes } from "./pages/volumes";
 import { Workloads } from "./pages/workloads";
 import { Badge, Notice } from "./parts/basics";
 import { Navigation } from "./parts/navigation";
@@ -66,6 +67,7 @@ function Page({ route, namespace, stale }: { route: Route; namespace: string; st
   if (route.page === "workloads") return <Workloads namespace={namespace} />;
   if (route.page === "deleted") return <Deleted namespace={namespace} />;
   if (route.page === "sites") return <Sites namespace={namespace} route={route} />;
+  if (route.page === "volumes") return <Volumes namespace={namespace} />;
   if (route.page === "backups") return <Backups />;
   if (!route.kind && route.page !== "kinds") return <Overview namespace={namespace} stale={stale} />;
   if (!kinds) return <Notice error={error} loaded={false} />;

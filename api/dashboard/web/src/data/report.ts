@@ -53,6 +53,24 @@ export interface Machine {
   losses: Loss[] | null;
 }
 
+export interface VolumeCopy {
+  node: string;
+  primary?: boolean;
+  state: string;
+  percent?: number;
+  down?: boolean;
+}
+
+export interface Volume {
+  namespace: string;
+  claim: string;
+  bytes: number;
+  status: Tone;
+  copies: VolumeCopy[];
+  compared?: string;
+  findings?: Finding[];
+}
+
 /** Each list has the worst first. */
 export interface Report {
   time: string;
@@ -61,6 +79,7 @@ export interface Report {
   sites: Site[];
   workloads: Workload[];
   machines: Machine[];
+  volumes?: Volume[];
   /** The user may read only a part of the cluster. */
   partial?: boolean;
 }

@@ -20,6 +20,7 @@ function usePlaces(namespace: string) {
     ["Workloads", { page: "workloads" }, lists(podKind.resource)],
     ["Pods", { kind: "pods" }, lists(podKind.resource)],
     ["Services", { kind: "services" }, lists("services")],
+    ["Volumes", { page: "volumes" }, lists("persistentvolumeclaims")],
     ["Events", { kind: "events" }, lists(eventKind.resource)],
     ["Nodes", { kind: "nodes" }, !cluster.known || cluster.can("list", nodeKind)],
     ["Backups", { page: "backups" }, gets(backupsPath)],
