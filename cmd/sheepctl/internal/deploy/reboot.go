@@ -14,7 +14,7 @@ import (
 
 // The reboot of one machine takes this path. Its progress is kept in the cluster (reboot_progress.go).
 //
-//  1. awaitTurn    the other servers must be healthy
+//  1. awaitTurn    the other servers must be healthy, and awaitResync that each replicated volume has another copy
 //  2. drain        cordon the node and evict its pods (reboot_node.go)
 //  3. runCommand   the user's, such as a package upgrade
 //  4. restart      check the servers again, and reboot
@@ -86,9 +86,9 @@ func Reboot(ctx context.Context, o Options, options RebootOptions) error {
 
 func (b *reboot) rebootOne(ctx context.Context, t *rebootTarget) error {
 	b.avoid(t.host)
-	list := []func(context.Context, *rebootTarget) error{b.awaitTurn, b.drain, b.runCommand, b.restart, b.awaitBoot, b.uncordon, b.awaitPods}
+	list := []func(context.Context, *rebootTarget) error{b.awaitTurn, b.awaitResync, b.drain, b.runCommand, b.awaitResync, b.restart, b.awaitBoot, b.uncordon, b.awaitPods}
 	if t.rebooted() {
-		list = list[4:]
+		list = list[6:]
 	}
 	for _, step := range list {
 		if err := step(ctx, t); err != nil {

@@ -86,6 +86,9 @@ func (m *removal) planNode(ctx context.Context) error {
 	if err := m.first().get(ctx, "/api/v1/persistentvolumes", &volumes); err != nil {
 		return err
 	}
+	if claims := soleCopies(m.Node, volumes.Items); len(claims) > 0 {
+		m.cost("%s has the only up-to-date copy of these replicated volumes: %s. To keep their data, wait until `sheepctl volume list` shows two", m.Node, some(claims))
+	}
 	if m.replacing { // the successor gets those of the local class
 		volumes.Items = slices.DeleteFunc(volumes.Items, func(v corev1.PersistentVolume) bool { return resource.IsLocalData(&v) })
 	}

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
@@ -93,6 +94,12 @@ func (t *restore) announceData(ctx context.Context) error {
 	for _, old := range slices.Sorted(maps.Keys(t.x.heirs)) {
 		if claims := claimsOn(old, foreign); len(claims) > 0 {
 			t.cost("these volumes on node %s are not of the local class, so they are neither backed up nor moved: %s", old, some(claims))
+		}
+	}
+	for i := range foreign {
+		if r, err := replica.Of(&foreign[i]); err == nil && (t.x.heirs[r.Copies[0].Node] != nil || t.x.heirs[r.Copies[1].Node] != nil) {
+			t.cost("the replicated claim %s has a copy on a replaced machine, so it waits for you. Afterwards, run `sheepctl volume promote` if its other copy is left, "+
+				"or else `sheepctl backup restore-volume %[1]s --replace`", replica.ClaimOf(&foreign[i]))
 		}
 	}
 	if !t.Confirm && slices.ContainsFunc(foreign, func(v corev1.PersistentVolume) bool { return v.Spec.CSI != nil }) {

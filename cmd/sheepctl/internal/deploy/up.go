@@ -34,6 +34,7 @@ func Up(ctx context.Context, o Options, kubeconfig string) error {
 		}
 		if r.DryRun {
 			r.ensureRestic(ctx)
+			r.ensureDRBD(ctx)
 			r.say("dry run: all checks passed, nothing was installed or changed. The kubeconfig would go to %s", kubeconfig)
 			return nil
 		}
@@ -279,6 +280,7 @@ func (u *up) apply(ctx context.Context) error {
 		return err
 	}
 	u.ensureRestic(ctx)
+	u.ensureDRBD(ctx)
 	return u.await(ctx, u.Timeout, 1, func() error { return u.verify(ctx) })
 }
 

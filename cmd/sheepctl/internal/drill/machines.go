@@ -136,6 +136,9 @@ func (r *run) healthy(ctx context.Context) error {
 	if _, silent, forbidden := r.askNodes(ctx, names); len(silent) > 0 {
 		return errors.Join(fmt.Errorf("the agents of %s do not respond", strings.Join(silent, ", ")), forbidden)
 	}
+	if err := r.volumesRedundant(ctx, ""); err != nil {
+		return err
+	}
 	pods, err := r.pods(ctx)
 	if err != nil {
 		return err

@@ -176,7 +176,12 @@ func (r *run) checkPods(ctx context.Context, before []corev1.Pod, nodes, silent 
 	if err != nil {
 		return Pods{Error: err.Error()}
 	}
+	followsVolume, err := r.followsVolume(ctx)
+	if err != nil {
+		return Pods{Error: err.Error()}
+	}
 	pods := comparePods(before, after, jobs, r.asked)
+	pods.excuseDeleted(before, followsVolume, "was replaced beside the other copy of its volume")
 	t := r.recorder.snapshot()
 	pods.excuse(r.Node, before, t.faultEnd.Sub(t.fault), t.has(eventNotReady))
 	pods.excuseDeleted(before, r.workloads.surplus, "was deleted after another pod had taken its place")

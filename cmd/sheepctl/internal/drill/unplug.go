@@ -121,6 +121,11 @@ func (r *run) planMachine(ctx context.Context, status *survey.Result, nodes []co
 			return planned, err
 		}
 	}
+	if r.Node != "" && !r.All { // that waits for them before each machine
+		if err := r.volumesRedundant(ctx, r.Node); err != nil {
+			return planned, err
+		}
+	}
 	own, noID := machineid.Get() // without an ID, this is not Linux
 	r.onVictim = noID == nil && own == planned.Machine.ID
 	if r.onVictim && r.Fault.Name == wire.FaultUnplug { // a freeze spares sheepctl

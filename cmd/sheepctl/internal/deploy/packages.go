@@ -10,16 +10,21 @@ import (
 // leastRestic is the release of Debian 12.
 const leastRestic = "0.14.0"
 
-// installRestic limits only the download, because an interrupted installation would damage the package database.
-const installRestic = `exec 2>&1 </dev/null; trap '' HUP PIPE
+// installPackages returns a script for packages by their names in Debian, and in other distributions. It
+// limits only the download, because an interrupted installation would damage the package database.
+func installPackages(debian, others string) string {
+	return strings.NewReplacer("@DEBIAN@", debian, "@OTHERS@", others).Replace(installScript)
+}
+
+const installScript = `exec 2>&1 </dev/null; trap '' HUP PIPE
 has() { command -v "$1" >/dev/null; }
 if has apt-get; then
 	export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 	apt="apt-get -qq -y --no-remove --no-install-recommends -o Acquire::Retries=0 -o Acquire::http::Timeout=10 -o DPkg::Lock::Timeout=30"
-	timeout 90 $apt install --download-only restic || { timeout 60 $apt update && timeout 90 $apt install --download-only restic; } && $apt install restic
-elif has dnf; then timeout 150 dnf -q -y install --downloadonly restic && dnf -q -y install restic
-elif has zypper; then timeout 150 zypper -q -n install --download-only restic && zypper -q -n --no-refresh install restic
-elif has pacman; then timeout 150 pacman -Sw --noconfirm restic && pacman -S --noconfirm restic
+	timeout 90 $apt install --download-only @DEBIAN@ || { timeout 60 $apt update && timeout 90 $apt install --download-only @DEBIAN@; } && $apt install @DEBIAN@
+elif has dnf; then timeout 150 dnf -q -y install --downloadonly @OTHERS@ && dnf -q -y install @OTHERS@
+elif has zypper; then timeout 150 zypper -q -n install --download-only @OTHERS@ && zypper -q -n --no-refresh install @OTHERS@
+elif has pacman; then timeout 150 pacman -Sw --noconfirm @OTHERS@ && pacman -S --noconfirm @OTHERS@
 else echo "it has none of apt-get, dnf, zypper and pacman"
 fi || true`
 
@@ -46,15 +51,20 @@ func (h *host) ensureRestic(ctx context.Context) (problem string) {
 		return ""
 	}
 	h.say("installing restic, for volume backups")
-	log, err := h.output(ctx, installRestic)
+	log, err := h.output(ctx, installPackages("restic", "restic"))
 	if err == nil {
 		found, err = h.output(ctx, version)
 	}
 	if err != nil || found != "" {
 		return resticProblem(found, err)
 	}
+	return fmt.Sprintf("it could not be installed (%s)", lastLine(log))
+}
+
+// lastLine returns the package manager's last words.
+func lastLine(log string) string {
 	lines := slices.Insert(strings.FieldsFunc(printable(log), func(r rune) bool { return r == '\n' }), 0, "the package manager did not finish in time")
-	return fmt.Sprintf("it could not be installed (%s)", lines[len(lines)-1])
+	return lines[len(lines)-1]
 }
 
 // resticProblem judges the result of `restic version`.

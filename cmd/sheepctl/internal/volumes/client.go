@@ -1,0 +1,152 @@
+// Package volumes is `sheepctl volume`. Each command writes one request into a PersistentVolume, and
+// then only waits, so it can be interrupted at any time.
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/util/retry"
+
+	"github.com/shepherd-project/shepherd/api/replica"
+)
+
+const pollInterval = 500 * time.Millisecond
+
+// Client runs one command.
+type Client struct {
+	API coreclient.CoreV1Interface
+	// Namespace is for a claim that names none.
+	Namespace     string
+	Out, Progress io.Writer
+}
+
+// find returns a bound claim and its volume.
+func (c *Client) find(ctx context.Context, name string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume, error) {
+	namespace, bare, qualified := strings.Cut(name, "/")
+	if !qualified {
+		namespace, bare = c.Namespace, name
+	}
+	claim, err := c.API.PersistentVolumeClaims(namespace).Get(ctx, bare, metav1.GetOptions{})
+	if err != nil {
+		return nil, nil, fmt.Errorf("namespace %s: %w", namespace, err)
+	}
+	if claim.Status.Phase != corev1.ClaimBound {
+		return nil, nil, fmt.Errorf("claim %s/%s has no volume: it is %s", namespace, bare, claim.Status.Phase)
+	}
+	volume, err := c.API.PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
+	return claim, volume, err
+}
+
+func (c *Client) record(ctx context.Context, name string) (*corev1.PersistentVolume, replica.Record, error) {
+	_, volume, err := c.find(ctx, name)
+	if err != nil {
+		return nil, replica.Record{}, err
+	}
+	if !replica.Is(volume) {
+		return nil, replica.Record{}, fmt.Errorf("claim %s has no replicated volume: see `sheepctl volume list`", replica.ClaimOf(volume))
+	}
+	r, err := replica.Of(volume)
+	return volume, r, err
+}
+
+// change decides again if an agent or the leader has written the record meanwhile.
+func (c *Client) change(ctx context.Context, name string, decide func(*replica.Record) error) error {
+	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
+		volume, r, err := c.record(ctx, name)
+		if err != nil {
+			return err
+		}
+		if err := decide(&r); err != nil {
+			return err
+		}
+		_, err = c.API.PersistentVolumes().Update(ctx, r.Into(volume), metav1.UpdateOptions{})
+		return err
+	})
+}
+
+// await polls until check has nothing more to wait for. It prints each new reason.
+func (c *Client) await(ctx context.Context, check func() (waiting string, err error)) error {
+	for said := ""; ; {
+		waiting, err := check()
+		if apierrors.IsServiceUnavailable(err) || apierrors.IsTimeout(err) {
+			waiting, err = "waiting for the servers", nil
+		}
+		if err != nil || waiting == "" {
+			return err
+		}
+		if waiting != said {
+			said = waiting
+			fmt.Fprintln(c.Progress, waiting)
+		}
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// awaitRecord is await for a claim's record.
+func (c *Client) awaitRecord(ctx context.Context, name string, check func(*replica.Record) (string, error)) error {
+	return c.await(ctx, func() (string, error) {
+		_, r, err := c.record(ctx, name)
+		if err != nil {
+			return "", err
+		}
+		return check(&r)
+	})
+}
+
+// List prints what the records say. `sheepctl doctor` also knows which nodes are down.
+func (c *Client) List(ctx context.Context) error {
+	list, err := c.API.PersistentVolumes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	all := slices.DeleteFunc(list.Items, func(v corev1.PersistentVolume) bool { return !replica.Is(&v) })
+	if len(all) == 0 {
+		_, err := fmt.Fprintln(c.Progress, "No replicated volumes found. A claim gets one with storageClassName: "+replica.Class)
+		return err
+	}
+	slices.SortFunc(all, func(a, b corev1.PersistentVolume) int { return cmp.Compare(replica.ClaimOf(&a), replica.ClaimOf(&b)) })
+	table := tabwriter.NewWriter(c.Out, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(table, "CLAIM\tSIZE\tPRIMARY\tCOPIES\tCOMPARED")
+	for i := range all {
+		r, err := replica.Of(&all[i])
+		if err != nil {
+			return err
+		}
+		compared := "never"
+		if r.Differing > 0 {
+			compared = fmt.Sprintf("%d KiB differ", r.Differing>>10)
+		} else if !r.Compared.IsZero() {
+			compared = r.Compared.Format(time.RFC3339)
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s, %s\t%s\n", replica.ClaimOf(&all[i]), resource.NewQuantity(r.Usable, resource.BinarySI), cmp.Or(r.Primary, "<none>"),
+			describe(&r.Copies[0]), describe(&r.Copies[1]), compared)
+	}
+	return table.Flush()
+}
+
+func describe(c *replica.Copy) string {
+	switch text := fmt.Sprintf("%s: %s", c.Node, c.State); {
+	case c.Problem != "":
+		return text + " (fails)"
+	case c.State == replica.Syncing:
+		return fmt.Sprintf("%s %d%%", text, c.Percent)
+	default:
+		return text
+	}
+}

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
+	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
+)
+
+func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+	root := &cobra.Command{Use: "volume", Short: "Manage replicated volumes", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }}
+	add := func(cmd *cobra.Command, run func(*cobra.Command, *volumes.Client, []string) error) *cobra.Command {
+		cmd.RunE = func(cmd *cobra.Command, args []string) error {
+			config, err := c.flags.ToRESTConfig()
+			if err != nil {
+				return err
+			}
+			client := &volumes.Client{Out: streams.Out, Progress: streams.ErrOut}
+			if client.API, err = coreclient.NewForConfig(config); err != nil {
+				return err
+			}
+			if client.Namespace, _, err = c.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
+				return err
+			}
+			return run(cmd, client, args)
+		}
+		root.AddCommand(cmd)
+		return cmd
+	}
+	var node, size string
+	var yes bool
+
+	add(&cobra.Command{Use: "list", Short: "Show the copies of all replicated volumes", Args: cobra.NoArgs},
+		func(cmd *cobra.Command, v *volumes.Client, _ []string) error { return v.List(cmd.Context()) })
+
+	f := add(&cobra.Command{
+		Use: "replicate [NAMESPACE/]CLAIM", Short: "Copy a local claim into a replicated volume", Args: exactly(1),
+		Long: "Copy the data of a local claim into a new replicated volume, and give that to the claim. The local volume is retained.\n" +
+			"The claim's pods are deleted, and their successors start when the copy is complete. After a failure they get the\n" +
+			"local volume again. An interrupted command does not stop the copy: repeat it to wait again.",
+		Example: "  sheepctl volume replicate shop/data-db-0 --yes",
+	}, func(cmd *cobra.Command, v *volumes.Client, args []string) error {
+		return v.Replicate(cmd.Context(), args[0], size, yes)
+	}).Flags()
+	f.StringVar(&size, "size", "", "Size of the new volume, such as 20Gi (default: the claim's)")
+	f.BoolVar(&yes, "yes", false, "Delete the pods that use the claim")
+
+	add(&cobra.Command{
+		Use: "rebuild [NAMESPACE/]CLAIM", Short: "Replace the secondary copy with a new one", Args: exactly(1),
+		Long: "Discard the secondary copy, and build a new one from the primary. The volume has one copy until that is done.",
+	}, func(cmd *cobra.Command, v *volumes.Client, args []string) error {
+		return v.Rebuild(cmd.Context(), args[0], node)
+	}).Flags().StringVar(&node, "node", "", "Node for the new copy (default: that of the old one)")
+
+	add(&cobra.Command{Use: "compare [NAMESPACE/]CLAIM", Short: "Compare the two copies now, and wait for the result", Args: exactly(1)},
+		func(cmd *cobra.Command, v *volumes.Client, args []string) error {
+			return v.Compare(cmd.Context(), args[0])
+		})
+
+	f = add(&cobra.Command{
+		Use: "promote [NAMESPACE/]CLAIM --node NODE", Short: "Serve a volume from a copy that may lack writes", Args: exactly(1),
+		Long: "Declare the files on one node to be the volume, when the other copy is permanently lost. Writes that only the other\n" +
+			"copy has are lost, and that copy is overwritten if it returns. Switch its machine off first, if it cannot be reached.",
+	}, func(cmd *cobra.Command, v *volumes.Client, args []string) error {
+		return v.Promote(cmd.Context(), args[0], node, yes)
+	}).Flags()
+	f.StringVar(&node, "node", "", "Node whose copy is kept")
+	f.BoolVar(&yes, "yes", false, "Accept the loss of the other copy's writes")
+	return root
+}
