@@ -2,8 +2,8 @@
 // pretends to run containers. It has no place in a program, and its names are no promise.
 //
 // Registration, clone detection, heartbeats, probes of other nodes, failover between servers, pod
-// workers, fencing, volumes, CSI, the routing table, status and events are the real code. The Host
-// replaces the runtime, the pod network, images and DNS.
+// workers, fencing, volumes with their replication, CSI, the routing table, status and events are the real
+// code. The Host replaces the runtime, the pod network, images and DNS.
 package simnode
 
 import (
@@ -34,6 +34,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
 	"github.com/shepherd-project/shepherd/agent/internal/podsync"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
+	"github.com/shepherd-project/shepherd/agent/internal/replicas"
 	"github.com/shepherd-project/shepherd/agent/internal/routesync"
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
 	"github.com/shepherd-project/shepherd/agent/upstream"
@@ -54,6 +55,7 @@ type Config struct {
 	TLS               func() (*tls.Config, error)
 	HeartbeatInterval time.Duration
 	Host              *Host
+	DRBD              *DRBD
 	// Ping returns the round-trip time to another machine, or false if the probe is lost.
 	Ping   func(netip.Addr) (time.Duration, bool)
 	Logger hclog.Logger
@@ -74,6 +76,7 @@ type agent struct {
 	nodes     *nodewatch.Watcher
 	machine   *machine.Machine
 	csi       *csi.Manager
+	replicas  *replicas.Manager
 	routes    *routesync.Syncer
 }
 
@@ -148,9 +151,13 @@ func (a *agent) startPods(g *loop.Group, store *podsource.Store) error {
 	if a.csi, err = a.openCSI(registry); err != nil {
 		return err
 	}
-	volumes, err := volume.New(volume.Config{
+	var volumes *volume.Manager
+	if a.replicas, err = a.openReplicas(registry, func() *volume.Manager { return volumes }); err != nil {
+		return err
+	}
+	volumes, err = volume.New(volume.Config{
 		DataDir: filepath.Join(a.DataDir, "volumes"), RunDir: filepath.Join(a.RunDir, "volumes"), LocalDir: filepath.Join(a.DataDir, "local-volumes"),
-		KubeletDir: a.KubeletDir, CSI: a.csi, Objects: c.Objects(), Claims: c.Objects(), Tokens: apiclient.NewTokenCache(c), Logger: a.Logger.Named("volume"),
+		KubeletDir: a.KubeletDir, CSI: a.csi, Replicas: a.replicas, Objects: c.Objects(), Claims: c.Objects(), Tokens: apiclient.NewTokenCache(c), Logger: a.Logger.Named("volume"),
 	})
 	if err != nil {
 		return err
@@ -167,6 +174,7 @@ func (a *agent) startPods(g *loop.Group, store *podsource.Store) error {
 	g.Go("pod source", watcher.Run)
 	g.Go("status", status.Run)
 	g.Go("CSI", a.csi.Run)
+	g.Go("replicated volumes", a.replicas.Run)
 	g.Go("local volumes", localvolume.New(localvolume.Config{NodeName: a.NodeName, Client: c, Volumes: volumes, RunReflector: a.nodes.RunReflector, Logger: a.Logger}).Run)
 	g.Go("pods", manager.Run)
 	return nil
@@ -212,7 +220,7 @@ func (a *agent) startNode(g *loop.Group, clones *nodestatus.CloneDetector, stop 
 	g.Go("node", nodestatus.New(nodestatus.Config{
 		NodeName: a.NodeName, Interval: 30 * time.Minute, Changed: a.nodeStatus, Client: a.client.Nodes(), Events: a.events, Machine: a.machine,
 		Pressure: &nodestatus.Pressure{}, Problems: a.problems, CSI: a.csi, Features: machine.Features{nodefeature.CSI: nil}, Ingress: a.routes.Condition,
-		Clones: clones, Stop: stop, Logger: a.Logger,
+		NoReplicas: a.replicas.Unsupported, Clones: clones, Stop: stop, Logger: a.Logger,
 		NotReady: func() error { return nil }, Tunnel: func() string { return "" }, Images: func() (map[string]int64, error) { return nil, nil },
 	}).Run)
 	g.Go("server list", func(ctx context.Context) { apiclient.PollServers(ctx, a.pool, a.transport, a.Logger) })

@@ -91,7 +91,7 @@ func (h *Host) exit(c *runtime.ContainerStatus, code int) {
 // Running returns the pods that have a running container, whatever the API says.
 func (h *Host) Running() (pods []Pod) {
 	for _, p := range h.Pods(context.Background()) {
-		if slices.ContainsFunc(p.Containers, func(c runtime.ContainerStatus) bool { return c.State == runtime.Running }) {
+		if (&sandbox{PodStatus: p}).isRunning() {
 			pods = append(pods, Pod{p.UID, p.Namespace, p.Name})
 		}
 	}
@@ -181,6 +181,10 @@ func (h *Host) start(uid string, c runtime.ContainerConfig) (Pod, error) {
 		runtime.ContainerStatus{Name: c.Name, Attempt: c.Attempt, State: runtime.Running, StartedAt: time.Now().Round(0), Labels: c.Labels})
 	loop.Kick(h.changed)
 	return Pod{p.UID, p.Namespace, p.Name}, nil
+}
+
+func (p *sandbox) isRunning() bool {
+	return slices.ContainsFunc(p.Containers, func(c runtime.ContainerStatus) bool { return c.State == runtime.Running })
 }
 
 func (p *sandbox) container(name string) *runtime.ContainerStatus {

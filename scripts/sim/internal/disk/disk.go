@@ -35,7 +35,7 @@ type Disk struct {
 	committed     int      // how many changes have left the journal
 	files         map[uintptr]*openFile
 	syncing       chan struct{}
-	binds         []string // mount points
+	binds         []bind
 	attributes    map[attribute]string
 }
 

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -18,21 +19,33 @@ const (
 	rootMount, rootID = "1 0 8:1 / / rw shared:1 - ext4 /dev/sda1 rw\n", 1
 )
 
+type bind struct{ source, target string }
+
+// SourceOf returns the source of the first bind mount whose target has a part, or "". A process may call it.
+func (d *Disk) SourceOf(part string) string {
+	for _, b := range d.binds {
+		if strings.Contains(b.target, part) {
+			return b.source
+		}
+	}
+	return ""
+}
+
 // handleMount lists bind mounts in the mount table, where an agent looks for its volumes. No mount
 // changes what a path shows.
 func (d *Disk) handleMount(c *rt.Call) syscall.Errno {
 	switch {
 	case c.Trap == unix.SYS_UMOUNT2:
 		target := path.Clean(unix.BytePtrToString((*byte)(c.Pointer(0))))
-		d.binds = slices.DeleteFunc(d.binds, func(point string) bool { return point == target })
+		d.binds = slices.DeleteFunc(d.binds, func(b bind) bool { return b.target == target })
 	case c.Args[3]&(unix.MS_BIND|unix.MS_REMOUNT) == unix.MS_BIND:
-		d.binds = append(d.binds, path.Clean(unix.BytePtrToString((*byte)(c.Pointer(1)))))
+		d.binds = append(d.binds, bind{unix.BytePtrToString((*byte)(c.Pointer(0))), path.Clean(unix.BytePtrToString((*byte)(c.Pointer(1))))})
 	default:
 		return 0
 	}
 	table := []byte(rootMount)
-	for i, point := range d.binds {
-		table = fmt.Appendf(table, "%d %d 8:1 / %s rw - ext4 /dev/sda1 rw\n", rootID+1+i, rootID, point)
+	for i, b := range d.binds {
+		table = fmt.Appendf(table, "%d %d 8:1 / %s rw - ext4 /dev/sda1 rw\n", rootID+1+i, rootID, b.target)
 	}
 	defer rt.Process{}.Enter().Enter()
 	if os.WriteFile(d.Path(mountTable), table, 0o600) != nil {

@@ -15,6 +15,22 @@ func HasCSIVolume(pod string) bool {
 	return strings.HasPrefix(pod, "disk-") || strings.HasPrefix(pod, "mover-")
 }
 
+// HasReplicatedVolume reports whether a pod of this name writes to one.
+func HasReplicatedVolume(pod string) bool {
+	return strings.HasPrefix(pod, "mirrored-") || strings.HasPrefix(pod, "sqlite-")
+}
+
+// replicatedObjects are a StatefulSet and a Deployment that ask for no fencing, and a fenced Deployment without a volume.
+func replicatedObjects() [][2]string {
+	const class = `"storageClassName":"replicated",`
+	return [][2]string{
+		{apps + "/statefulsets", mounting(set("mirrored", claims(class), ""))},
+		{core + "/persistentvolumeclaims", `{"metadata":{"name":"sqlite"},"spec":` + claim(class) + `}`},
+		{apps + "/deployments", withVolume(set("sqlite", rolling(1, 0, 1), ""), `"persistentVolumeClaim":{"claimName":"sqlite"}`)},
+		{apps + "/deployments", set("sole", `"strategy":{"type":"Recreate"},`, fence)},
+	}
+}
+
 // claim is the spec of a single-node claim. class is empty for the default, or ends with a comma.
 func claim(class string) string {
 	return `{` + class + `"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"1Mi"}}}`

@@ -72,9 +72,12 @@ func New(cfg Config) *Workload {
 	return &Workload{Config: cfg, rand: rand.New(rand.NewPCG(cfg.Seed, 1)), decoder: resource.NewDecoder(1 << 20)}
 }
 
-// IsSingleWriter reports whether two pods of this name must never run at once.
-func IsSingleWriter(pod string) bool {
-	return strings.HasPrefix(pod, "fenced-") || strings.HasPrefix(pod, "db-") || strings.HasPrefix(pod, "disk-")
+// Exclude reports whether two different pods with these names must never run at once.
+func Exclude(a, b string) bool {
+	if strings.HasPrefix(a, "sole-") {
+		return strings.HasPrefix(b, "sole-")
+	}
+	return a == b && (strings.HasPrefix(a, "fenced-") || strings.HasPrefix(a, "db-") || strings.HasPrefix(a, "disk-"))
 }
 
 // template returns a pod template. extra continues its spec.
@@ -134,7 +137,7 @@ func (w *Workload) Create() error {
 	if err := w.labelIngressNodes(); err != nil {
 		return err
 	}
-	for _, o := range slices.Concat(w.objects(), csiObjects())[w.created:] {
+	for _, o := range slices.Concat(w.objects(), csiObjects(), replicatedObjects())[w.created:] {
 		if err := w.Send(http.MethodPost, o[0], o[1]); err != nil && !HasCode(err, http.StatusConflict) {
 			return fmt.Errorf("%s: %w", o[0], err)
 		}
@@ -155,7 +158,7 @@ func (w *Workload) Change(d time.Duration) {
 
 func (w *Workload) change() func() {
 	w.serial++
-	serial, kind, number := w.serial, w.rand.IntN(18), w.rand.IntN(60)
+	serial, kind, number := w.serial, w.rand.IntN(20), w.rand.IntN(60)
 	restart := fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{"version":"%d"}}}}}`, serial)
 	replicas := func(limit int) string { return fmt.Sprintf(`{"spec":{"replicas":%d}}`, number%(limit+1)) }
 	stateful := apps + "/statefulsets/" + []string{"fenced", "db"}[number/30]
@@ -193,6 +196,10 @@ func (w *Workload) change() func() {
 		case 15, 16:
 			w.try(http.MethodPost, apps+"/daemonsets", refusedSet(name))
 			w.deleteAfter(3*life, apps+"/daemonsets/"+name)
+		case 17:
+			w.try(http.MethodPatch, apps+[]string{"/statefulsets/mirrored", "/deployments/sqlite"}[number/30], moveTo(w.Nodes[number%len(w.Nodes)]))
+		case 18:
+			w.try(http.MethodPatch, apps+"/deployments/sole", restart)
 		default:
 			w.try(http.MethodPost, "/api/v1/namespaces", `{"metadata":{"name":"`+name+`"}}`)
 			w.try(http.MethodPost, "/apis/apps/v1/namespaces/"+name+"/deployments", set(name, rolling(2, 1, 0), ""))

@@ -25,9 +25,11 @@ type daemon struct {
 	*machine.Machine
 	w    *world
 	main func() error // runs in the process
-	// onBoot runs after each PowerOn, and onExit after the end of each process. They may be nil.
+	// onBoot runs after each PowerOn, and onExit after the end of each process. They may be nil, like the next two.
 	onBoot, onExit func()
-	gate           flaky.Gate // of the simulated service that it runs
+	onPowerCut     func()
+	failDisk       func() (repair func()) // that of its replicated volumes
+	gate           flaky.Gate             // of the simulated service that it runs
 
 	process           *machine.Process // nil while it is down
 	held, off, frozen int              // the faults that keep it down, without power, and frozen
@@ -107,6 +109,9 @@ func (d *daemon) cutPower() (restore func()) {
 		loss, err := d.PowerCut()
 		must(err)
 		d.w.storage.PowerCut(d.Name)
+		if d.onPowerCut != nil {
+			d.onPowerCut()
+		}
 		d.w.trace.Logf(d.Name, "power cut: %+v", loss)
 		for what, happened := range map[string]bool{"lost writes": len(loss.Lost) > 0, "torn writes": len(loss.Torn) > 0, "lost names": loss.Changes > 0} {
 			if happened {

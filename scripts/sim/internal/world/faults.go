@@ -73,7 +73,11 @@ func (w *world) begin(f plan.Fault, name string) (end func()) {
 	case plan.Hang:
 		return d.gate.Hang()
 	case plan.Fail:
-		return d.gate.Fail()
+		if d.failDisk == nil {
+			return d.gate.Fail()
+		}
+		end, repair := d.gate.Fail(), d.failDisk()
+		return func() { end(); repair() }
 	case plan.Stall, plan.Straggle, plan.SlowWrites, plan.SlowDisk, plan.FullDisk, plan.Clock:
 		return d.impair(f)
 	}

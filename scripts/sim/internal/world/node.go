@@ -22,14 +22,15 @@ type nodeDaemon struct {
 	*daemon
 	host *simnode.Host
 	csi  *csidriver.Node
+	drbd *simnode.DRBD
 }
 
 func nodeAddress(index int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 1, byte(index + 1)}) }
 
 func (w *world) newNode(name string, ip netip.Addr) *nodeDaemon {
-	n := &nodeDaemon{daemon: w.newDaemon(name, ip)}
+	n := &nodeDaemon{daemon: w.newDaemon(name, ip), drbd: w.drbd.Add(ip, runDir)}
 	n.csi = &csidriver.Node{Name: name, Storage: w.storage, Gate: &n.gate, Interrupted: func() bool { return n.interrupted }}
-	n.main, n.onBoot = n.run, n.boot
+	n.main, n.onBoot, n.onPowerCut, n.failDisk = n.run, n.boot, n.drbd.PowerCut, n.drbd.FailDisk
 	n.boot()
 	n.start()
 	return n
@@ -47,17 +48,22 @@ func (n *nodeDaemon) boot() {
 	n.startPlugins()
 }
 
-// started checks that a pod of a StatefulSet is the only one of its name, on all machines, and that
-// a pod has its CSI volume.
+// started checks that a single writer is the only one, on all machines, and that
+// a pod has its CSI or replicated volume.
 func (n *nodeDaemon) started(pod simnode.Pod) {
 	n.w.trace.Logf(n.Name, "a container of %s runs", pod.Name)
 	n.w.trace.Count("container starts")
 	if workload.HasCSIVolume(pod.Name) {
 		n.w.storage.Started(csidriver.Pod{Node: n.Name, UID: pod.UID})
 	}
+	if workload.HasReplicatedVolume(pod.Name) {
+		if err := n.drbd.Write(n.Disk.SourceOf(pod.UID+"/data"), n.host.Process(pod.UID)); err != nil {
+			n.w.trace.Failf("two copies", "%s starts on %s: %v", pod.Name, n.Name, err)
+		}
+	}
 	for node, pods := range n.w.running() {
 		for _, other := range pods {
-			if other.Namespace == pod.Namespace && other.Name == pod.Name && other.UID != pod.UID && workload.IsSingleWriter(pod.Name) && !n.w.restoring {
+			if other.Namespace == pod.Namespace && other.UID != pod.UID && workload.Exclude(pod.Name, other.Name) && !n.w.restoring {
 				n.w.trace.Failf("single writer", "%s starts on %s while it runs on %s", pod.Name, n.Name, node)
 			}
 		}
@@ -95,7 +101,7 @@ func (n *nodeDaemon) run() error {
 	}
 	verifier := pki.NewVerifier(home.CA, nil)
 	return simnode.Run(ctx, simnode.Config{
-		NodeName: n.Name, NodeIP: n.IP, DataDir: dataDir, RunDir: runDir, KubeletDir: kubeletDir, Servers: n.w.addresses(), Host: n.host,
+		NodeName: n.Name, NodeIP: n.IP, DataDir: dataDir, RunDir: runDir, KubeletDir: kubeletDir, Servers: n.w.addresses(), Host: n.host, DRBD: n.drbd,
 		HeartbeatInterval: heartbeatInterval, Logger: logger,
 		TLS:  func() (*tls.Config, error) { return verifier.ClientConfig(home.Source), nil },
 		Ping: func(to netip.Addr) (time.Duration, bool) { return n.w.net.Ping(n.IP, to) },

@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/shepherd-project/shepherd/agent/simnode"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/scripts/histories"
@@ -52,6 +53,7 @@ type world struct {
 	admin   *http.Client
 	ledger  *ledger.Ledger
 	storage *csidriver.Storage
+	drbd    *simnode.DRBDNetwork
 	acme    *acmeserver.Server // nil without nodes
 	load    *workload.Workload // nil without nodes
 
@@ -75,6 +77,7 @@ func Run(p plan.Plan, dir string, t *trace.Trace) {
 			rt.Collect()
 		}
 	}()
+	w.startDRBD()
 	go w.checkClusterTime()
 	done := make(chan struct{})
 	go func() {
@@ -260,7 +263,7 @@ func (w *world) awaitConvergence() bool {
 			return errors.New("no server leads")
 		}
 		view := leader.running.Store().View()
-		if err := errors.Join(w.load.Converged(view, w.running()), w.leakedVolumes(view)); err != nil {
+		if err := errors.Join(w.load.Converged(view, w.running()), w.leakedVolumes(view), w.replicasServe(view)); err != nil {
 			since = time.Now()
 			return err
 		}
