@@ -1,6 +1,7 @@
 package replicas
 
 import (
+	"context"
 	"crypto/ecdh"
 	"crypto/hmac"
 	"crypto/rand"
@@ -11,10 +12,10 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 
 	"github.com/shepherd-project/shepherd/agent/internal/replicas/drbd"
+	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/api/replica"
 )
@@ -105,7 +106,7 @@ func (w *worker) noteLocked(change func(*attachment)) (err error) {
 	a.Users = maps.Clone(a.Users)
 	change(&a)
 	if !a.exists() {
-		err = os.RemoveAll(filepath.Dir(w.attachmentPath()))
+		err = tree.Remove(context.Background(), filepath.Dir(w.attachmentPath()))
 	} else if text, errJSON := json.Marshal(a); errJSON != nil {
 		err = errJSON
 	} else {

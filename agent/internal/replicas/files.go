@@ -39,7 +39,7 @@ func (w *worker) create(ctx context.Context, v view) (err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	defer func() { err = errors.Join(err, tree.Remove(context.WithoutCancel(ctx), dir)) }()
 	var fill func(root string) error
 	if r.New && r.IsCurrent(w.cfg.NodeName) {
 		fill = func(root string) error { return w.fill(ctx, r.Source, root) }
@@ -112,8 +112,8 @@ func (w *worker) reportProgress(ctx context.Context, percent int) {
 }
 
 // erase removes the files of a detached copy. The rename keeps a crash from leaving some of them.
-func (w *worker) erase(context.Context) error {
-	if err := os.RemoveAll(w.partialDir()); err != nil {
+func (w *worker) erase(ctx context.Context) error {
+	if err := tree.Remove(ctx, w.partialDir()); err != nil {
 		return err
 	}
 	if err := os.Rename(w.dir(), w.partialDir()); errors.Is(err, fs.ErrNotExist) {
@@ -122,7 +122,7 @@ func (w *worker) erase(context.Context) error {
 		return err
 	}
 	w.logger.Info("erasing a copy of a replicated volume")
-	return errors.Join(atomicfile.SyncDir(w.cfg.DataDir), os.RemoveAll(w.partialDir()))
+	return errors.Join(atomicfile.SyncDir(w.cfg.DataDir), tree.Remove(ctx, w.partialDir()))
 }
 
 func (w *worker) attach(ctx context.Context, r *replica.Record) error {

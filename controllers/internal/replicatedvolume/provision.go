@@ -94,7 +94,7 @@ func (p *pass) freePort() uint16 {
 func (p *pass) choosePeer(first string, size int64, pods []*corev1.Pod, avoid string) string {
 	peer := p.ChoosePeer(first, size, pods, avoid)
 	for _, pod := range pods {
-		if chosen := p.peers[pod.UID]; peer != "" && chosen != "" && chosen != avoid && p.HasRoom(p.Node(chosen), size) {
+		if chosen := p.peers[pod.UID]; peer != "" && chosen != "" && chosen != avoid && p.HasCapacity(p.Node(chosen), size) {
 			peer = chosen
 		}
 	}

@@ -120,7 +120,7 @@ func (s *volumeBinder) checkReplicas(pod *corev1.Pod, c *corev1.PersistentVolume
 	switch {
 	case !replica.Supports(node):
 		return "node(s) cannot hold a replicated volume, which needs " + replica.Requirements
-	case !s.HasRoom(node, size):
+	case !s.HasCapacity(node, size):
 		return "node(s) did not have enough free storage"
 	case s.ChoosePeer(node.Name, size, []*corev1.Pod{pod}, "") == "":
 		return "node(s) had no second node that is up, suits the pod and has the storage for its replicated volume"

@@ -43,8 +43,8 @@ func (s *Cache) allocated() map[string]int64 {
 // Allocate counts a copy that this pass has put on a node.
 func (s *Cache) Allocate(node string, size int64) { s.allocated()[node] += size }
 
-// HasRoom reports whether a copy may fit on a node. Only its agent knows what else is on the disk.
-func (s *Cache) HasRoom(node *corev1.Node, size int64) bool {
+// HasCapacity reports whether a copy may fit on a node. Only its agent knows what else is on the disk.
+func (s *Cache) HasCapacity(node *corev1.Node, size int64) bool {
 	disk := node.Status.Capacity.StorageEphemeral().Value()
 	return disk == 0 || s.allocated()[node.Name]+size <= disk
 }
@@ -56,7 +56,7 @@ func (s *Cache) ChoosePeer(first string, size int64, pods []*corev1.Pod, avoid s
 	siblings := s.siblingPeers(first, pods)
 	for _, node := range s.AllNodes() {
 		switch {
-		case node.Name == first, node.Name == avoid, !replica.Supports(node), node.Spec.Unschedulable, !s.HasRoom(node, size):
+		case node.Name == first, node.Name == avoid, !replica.Supports(node), node.Spec.Unschedulable, !s.HasCapacity(node, size):
 		case nodeutil.ReadyStatus(node) != corev1.ConditionTrue, wire.VerdictOf(node) != wire.Reachable:
 		case slices.ContainsFunc(pods, func(pod *corev1.Pod) bool { return !suits(node, pod) }):
 		case slices.Contains(siblings, node.Name):

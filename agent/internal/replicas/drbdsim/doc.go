@@ -12,7 +12,7 @@
 //   - The disk of the only complete copy does not fail during a write.
 //   - When a write reaches one disk only, DRBD marks that copy as newer before both machines lose their
 //     power. It does so some milliseconds after the acknowledgement; TestAssumptionOfTheMark shows the loss.
-//   - A held volume does not stop the servers. Its dirty pages can throttle all writes of its machine, except
-//     those of a process with PR_SET_IO_FLUSHER.
+//   - A held volume does not stop the servers. Its dirty pages would throttle all writes of its machine, so
+//     package drbd limits their share.
 //   - A command of an agent that has died ends before the next agent looks at the kernel.
 package drbdsim

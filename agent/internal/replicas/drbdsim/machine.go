@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/internal/replicas/drbd"
 	"github.com/shepherd-project/shepherd/agent/internal/replicas/protocol"
+	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 )
 
@@ -120,12 +121,12 @@ func (m *Machine) Status(minor uint16) (s drbd.Status, _ error) {
 	return s, nil
 }
 
-func (m *Machine) Create(_ context.Context, _ uint16, dir string, size int64, fill func(root string) error) error {
+func (m *Machine) Create(ctx context.Context, _ uint16, dir string, size int64, fill func(root string) error) error {
 	if fill != nil {
 		if err := fill(dir); err != nil {
 			return err
 		}
-		if err := os.RemoveAll(filepath.Join(dir, indexFile)); err != nil {
+		if err := tree.Remove(ctx, filepath.Join(dir, indexFile)); err != nil {
 			return err
 		}
 	}
