@@ -9,6 +9,7 @@ import (
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
@@ -27,6 +28,8 @@ type boltStore struct {
 	info os.FileInfo
 	// broken is set after a panic. bbolt may still hold its locks then, so it is not called again.
 	broken atomic.Bool
+	// mapped is held by close, and by whoever relies on the address of bbolt's mapping.
+	mapped sync.Mutex
 }
 
 // openBolt checks and opens a file. It returns the values of the stable store as they are stored.
@@ -95,6 +98,8 @@ func (b *boltStore) close() error {
 	if b.broken.Load() {
 		return nil
 	}
+	b.mapped.Lock()
+	defer b.mapped.Unlock()
 	err := b.call((*raftboltdb.BoltStore).Close)
 	if lockErr := b.lock.Close(); !errors.Is(lockErr, os.ErrClosed) { // as in bbolt, a second close does nothing
 		err = errors.Join(err, lockErr)
@@ -118,6 +123,7 @@ type logFile struct {
 	values      map[string][]byte // as they are stored
 	first, last uint64            // 0 for an empty log
 	damage      error             // the first that was found in this file
+	cachedAt    time.Time         // when the file was last read from the disk
 }
 
 func openLogFile(path string, v Verifier, suspect func()) (*logFile, error) {
@@ -125,7 +131,7 @@ func openLogFile(path string, v Verifier, suspect func()) (*logFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &logFile{path: path, verifier: v, suspect: suspect, values: values}
+	f := &logFile{path: path, verifier: v, suspect: suspect, values: values, cachedAt: time.Now()}
 	f.store.Store(b)
 	err = b.call(func(db *raftboltdb.BoltStore) (err error) {
 		if f.first, err = db.FirstIndex(); err == nil {

@@ -15,6 +15,11 @@ func dropCache(path string) {
 	}
 }
 
+// dropRange is dropCache for a part of an open file. Mapped pages stay.
+func dropRange(f *os.File, offset, size int64) {
+	_ = unix.Fadvise(int(f.Fd()), offset, size, unix.FADV_DONTNEED)
+}
+
 // startWriteback makes the kernel write a range now, and not within its usual 30 s. It does not
 // wait. It is only advice, and the next fsync reports a write that failed.
 func startWriteback(f *os.File, offset, size int64) {

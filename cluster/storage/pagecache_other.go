@@ -6,6 +6,8 @@ import "os"
 
 func dropCache(string) {}
 
+func dropRange(*os.File, int64, int64) {}
+
 func startWriteback(*os.File, int64, int64) {}
 
 func writeBack(string) {}

@@ -118,13 +118,22 @@ func errEndsEarly(last, committed uint64) error {
 }
 
 func (f *logFile) scrub(ctx context.Context) error {
+	if err := f.refreshCache(ctx); err != nil {
+		return err
+	}
 	if err := f.scrubVotes(); err != nil {
 		return err
 	}
+	defer f.release()
 	first, last := f.bounds()
-	for index := first; index <= last && ctx.Err() == nil; index++ {
-		if err := f.GetLog(index, new(raft.Log)); errors.Is(err, ErrDamaged) {
+	for index, read := first, 0; index <= last && ctx.Err() == nil; index++ {
+		var entry raft.Log
+		if err := f.GetLog(index, &entry); errors.Is(err, ErrDamaged) {
 			return err
+		}
+		if read += len(entry.Data); read > residentBytes {
+			f.release()
+			read = 0
 		}
 	}
 	return nil

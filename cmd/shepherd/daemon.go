@@ -15,6 +15,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/shepherd-project/shepherd/agent/network/listing"
+	"github.com/shepherd-project/shepherd/api/residency"
 	"github.com/shepherd-project/shepherd/cluster/server"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 	"github.com/shepherd-project/shepherd/cmd/shepherd/internal/logspace"
@@ -30,6 +31,7 @@ func runDaemon(ctx context.Context, s *settings, logger hclog.Logger) error {
 	if err := outlive(); err != nil {
 		return err
 	}
+	residency.ReleaseProgram()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// The server outlives the agent, which reports the end of its pods when the host shuts down.

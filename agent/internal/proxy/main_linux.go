@@ -16,6 +16,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/internal/confine"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
+	"github.com/shepherd-project/shepherd/api/residency"
 )
 
 const (
@@ -37,6 +38,9 @@ const (
 // SocketName names the control socket of a process.
 func SocketName(pid int) string { return strconv.Itoa(pid) + ".sock" }
 
+// gcPercent is above Go's default, because the proxy has few live objects and each request leaves garbage.
+const gcPercent = 300
+
 // The proxy is the agent's own program under another name. It starts here, not in main, so that
 // this works in every program that links the agent, and later packages allocate nothing.
 func init() {
@@ -57,6 +61,7 @@ func run(program, logDir, memoryLimit string, ready *os.File) error {
 		return fmt.Errorf("memory limit: %w", err)
 	}
 	debug.SetMemoryLimit(memory * 3 / 4) // the rest is for the kernel's socket buffers
+	debug.SetGCPercent(gcPercent)
 	files, err := raiseFileLimit()
 	if err != nil {
 		return err
@@ -66,7 +71,7 @@ func run(program, logDir, memoryLimit string, ready *os.File) error {
 	if err != nil {
 		return err
 	}
-	unmapStartupPages()
+	residency.ReleaseProgram()
 	time.Local = time.UTC // the zone files are outside the new root
 	// The additional system calls rotate the log, and find the free space for request bodies.
 	if err := confine.Process(logDir, User, unix.SYS_RENAMEAT, unix.SYS_RENAMEAT2, unix.SYS_NEWFSTATAT, unix.SYS_FSTATFS); err != nil {

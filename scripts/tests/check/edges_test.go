@@ -28,6 +28,7 @@ var allowed = map[string][]string{
 	"api/lbstatus":                       {"api/wire"},
 	"api/postmortem":                     {},
 	"api/replica":                        {},
+	"api/residency":                      {},
 	"api/routetable":                     {},
 	"api/volumebackup":                   {"api/wire"},
 	"api/wire":                           {},
@@ -136,7 +137,7 @@ var allowed = map[string][]string{
 }
 
 // common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last one to tests.
-var common = []string{"api/handover", "api/replica", "api/input", "api/atomicfile", "api/datadir", "api/backoff", "api/kubemetrics", "scripts/testenv"}
+var common = []string{"api/handover", "api/replica", "api/residency", "api/input", "api/atomicfile", "api/datadir", "api/backoff", "api/kubemetrics", "scripts/testenv"}
 
 func TestImportEdges(t *testing.T) {
 	for pkg, imports := range packages(t) {
