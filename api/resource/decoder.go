@@ -131,6 +131,24 @@ func (d *Decoder) evictLocked() {
 			break
 		}
 	}
+	d.removeLocked(i)
+}
+
+// Expire drops the objects that were not read since the last call. Otherwise a small cluster would fill
+// the cache with outdated versions and deleted objects.
+func (d *Decoder) Expire() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for i := 0; d.bytes > 0 && i < len(*d.entries); {
+		if (*d.entries)[i].used.Swap(false) {
+			i++
+		} else {
+			d.removeLocked(i)
+		}
+	}
+}
+
+func (d *Decoder) removeLocked(i int) {
 	d.cache.Delete((*d.entries)[i].revision)
 	d.bytes -= (*d.entries)[i].cost
 	last := len(*d.entries) - 1

@@ -109,6 +109,24 @@ func TestDecoderResistsScans(t *testing.T) {
 	}
 }
 
+func TestDecoderExpiresWhatIsNotRead(t *testing.T) {
+	d, current, outdated := NewDecoder(1<<20), configMap(t, 1, 11), configMap(t, 1, 10)
+	for _, o := range []*fsm.Object{outdated, current, current} {
+		if _, err := d.Decode(o); err != nil {
+			t.Fatal(err)
+		}
+	}
+	d.Expire()
+	if d.Has(outdated) || !d.Has(current) {
+		t.Errorf("it has the outdated version: %t, and the current one: %t", d.Has(outdated), d.Has(current))
+	}
+	d.Expire()
+	d.Expire()
+	if d.Bytes() != 0 {
+		t.Errorf("%d bytes are left", d.Bytes())
+	}
+}
+
 func TestDecoderWithoutCache(t *testing.T) {
 	d := NewDecoder(0)
 	o := configMap(t, 1, 10)

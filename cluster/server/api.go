@@ -20,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/token"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/notify"
@@ -118,6 +119,7 @@ func (srv *instance) startAPI() (err error) {
 	srv.port.SetRevoked(srv.revoked)
 	srv.loops.Go(srv.closeRevoked)
 	srv.loops.Go(srv.announceSteps)
+	srv.loops.Go(srv.expireDecoded)
 	srv.loops.Go(srv.serveHTTP)
 	srv.loops.Go(srv.serveAgents)
 	srv.loops.Go(func() { srv.api.Aggregator.Run(srv.stopCh) })
@@ -191,5 +193,19 @@ func (srv *instance) serveAgents() {
 				srv.logger.Debug("an agent's stream ended", "node", peer.Peer.Name, "reason", err)
 			}
 		})
+	}
+}
+
+// decodedTime is longer than the sweeps of the controllers, so what they read stays cached.
+const decodedTime = 2 * time.Minute
+
+func (srv *instance) expireDecoded() {
+	for {
+		select {
+		case <-srv.stopCh:
+			return
+		case <-task.NextTick(decodedTime):
+			srv.decoder.Expire()
+		}
 	}
 }
