@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/goreleaser/nfpm/v2"
 	"github.com/goreleaser/nfpm/v2/deb"
@@ -25,6 +27,11 @@ const (
 	formerName  = "shepherd"
 	lastFormer  = "1.0.0" // ours were 0.1.0~DATE; Debian's are 1.0.x with a revision
 )
+
+// formerPages are the manual's files in that package. One that the manual no longer has is a link to its index.
+var formerPages = strings.Fields(`admission.md aggregation.md alerts.yaml benchmarks.md configuration.md custom-resources.md
+	dashboard.md dashboard.png drills.md hosts.md images.md install.md kubernetes.md metrics.md monitoring.md networking.md partitions.md
+	pods.md recovery.md security.md servers.md settings.md sizing.md sizing.svg storage.md troubleshooting.md upgrade.md`)
 
 func (r release) packages() error {
 	units, err := os.MkdirTemp(r.bin, "units")
@@ -66,6 +73,11 @@ func (r release) describe(units string) *nfpm.Info {
 	add(r.staged(noticesFile), "/usr/share/doc/shepherd/", 0o644)
 	add(r.staged(manual)+"/*.*", "/usr/share/doc/shepherd/", 0o644)
 	add(r.staged(manual)+"/how-to/*", "/usr/share/doc/shepherd/how-to/", 0o644)
+	for _, page := range formerPages {
+		if !slices.Contains(r.docs, manual+"/"+page) {
+			info.Contents = append(info.Contents, &files.Content{Source: "README.md", Destination: "/usr/share/doc/shepherd/" + page, Type: files.TypeSymlink, FileInfo: &files.ContentFileInfo{MTime: r.time}})
+		}
+	}
 	for _, dir := range []string{"/usr/share/shepherd", "/usr/share/doc/shepherd", "/usr/share/doc/shepherd/how-to"} {
 		info.Contents = append(info.Contents, &files.Content{Destination: dir, Type: files.TypeDir})
 	}
