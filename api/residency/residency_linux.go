@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ReleaseProgram is for the start of main. The initialization of packages has touched much that is never used again.
+// ReleaseProgram is for the end of a start, which has touched much of the program that is never used again.
 func ReleaseProgram() {
 	release("/proc/self/smaps", func(m mapping) bool { return (m.mode == "r-xp" || m.mode == "r--p") && !m.changed })
 }

@@ -4,8 +4,10 @@ import (
 	"os"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/residency"
 	"github.com/shepherd-project/shepherd/cluster/internal/task"
 )
 
@@ -17,15 +19,17 @@ type gcPace struct {
 	headroom  uint64 // bytes of garbage that a busy server may carry
 	allocated uint64 // in total, at the last step
 	load      uint64 // bytes allocated in the busy steps of the current load; 0 when idle
+	heavy     int    // steps in a row that allocated gcBusyBytes
 	calm      int    // steps since the last busy one
 }
 
 const (
 	gcStep      = time.Second
-	gcBusyBytes = 8 << 20   // allocated in a step, that make a server busy
-	gcCalmSteps = 5         // that make it idle again
-	gcLoadBytes = 128 << 20 // allocated by a load whose garbage is worth returning to the OS
-	gcHeadroom  = 64 << 20  // bytes of garbage that any server may carry
+	gcBusyBytes = 8 << 20  // allocated in a step, that make a server busy
+	gcBusySteps = 3        // in a row, unless one allocates a quarter of the heap; periodic passes are shorter
+	gcCalmSteps = 5        // that make it idle again
+	gcLoadBytes = 32 << 20 // allocated by a load whose garbage is worth returning to the OS
+	gcHeadroom  = 64 << 20 // bytes of garbage that any server may carry
 
 	// Percentages.
 	gcLeast     = 50
@@ -37,7 +41,11 @@ const (
 // next returns the percentage for the next step, and whether a large load has just ended.
 // live is the heap that the last collection left.
 func (p *gcPace) next(allocated, live uint64) (percent int, release bool) {
-	if step := allocated - p.allocated; step >= gcBusyBytes {
+	step := allocated - p.allocated
+	if p.heavy++; step < gcBusyBytes {
+		p.heavy = 0
+	}
+	if p.heavy >= gcBusySteps || step >= max(gcBusyBytes, live/4) {
 		p.load, p.calm = p.load+step, 0
 	} else if p.calm++; p.calm == gcCalmSteps {
 		p.load, release = 0, p.load >= gcLoadBytes
@@ -64,6 +72,8 @@ func PaceGCWithin(headroom uint64, stopCh <-chan struct{}) {
 	pace, percent, samples := gcPace{headroom: headroom}, gcIdle, gcSamples()
 	metrics.Read(samples)
 	pace.allocated = samples[0].Value.Uint64()
+	pace.load = gcLoadBytes                                   // the start is a load too
+	releaseProgram := sync.OnceFunc(residency.ReleaseProgram) // much of it runs only at the start
 	for {
 		select {
 		case <-stopCh:
@@ -74,6 +84,7 @@ func PaceGCWithin(headroom uint64, stopCh <-chan struct{}) {
 		next, release := pace.next(samples[0].Value.Uint64(), samples[1].Value.Uint64())
 		if release {
 			debug.FreeOSMemory() // first: this collection needs the headroom too
+			releaseProgram()
 		}
 		if next != percent {
 			percent = next

@@ -26,7 +26,14 @@ func TestGCPace(t *testing.T) {
 		{200, 1, 15, 100, false},
 		{1, 10, 15, 400, false},
 		{gcCalmSteps - 1, 0, 15, 400, false},
-		{1, 0, 15, 100, false}, // a short burst leaves little garbage
+		{1, 0, 15, 100, false},                // a short burst leaves little garbage
+		{gcBusySteps - 1, 20, 200, 50, false}, // a periodic pass over a large state is no load
+		{1, 0, 200, 50, false},
+		{gcBusySteps - 1, 20, 200, 50, false},
+		{2, 20, 200, 200, false},
+		{2, 0, 200, 200, false},
+		{2, 20, 200, 200, false}, // nor does it prolong one
+		{1, 0, 200, 50, true},
 	} {
 		for range c.steps {
 			total += c.allocated * mib
