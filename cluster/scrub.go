@@ -22,9 +22,11 @@ import (
 
 const (
 	// scrubInterval is the shortest pause between two passes. Large files get a pause of
-	// scrubDuty times the pass, up to maxScrubInterval.
+	// scrubDuty times the pass, up to maxScrubInterval. All that a pass reads becomes garbage, so
+	// the log is also read at no more than scrubRate bytes a second on average.
 	scrubInterval    = 20 * time.Second
 	scrubDuty        = 200
+	scrubRate        = 256 << 10
 	maxScrubInterval = time.Hour
 )
 
@@ -45,7 +47,8 @@ func (s *scrubber) run() {
 		}
 		begun := time.Now()
 		found, err := s.files.Scrub(s.ctx)
-		wait = min(max(scrubInterval, scrubDuty*time.Since(begun)), maxScrubInterval)
+		bySize := time.Duration(s.files.LogBytes()/scrubRate) * time.Second
+		wait = min(max(scrubInterval, scrubDuty*time.Since(begun), bySize), maxScrubInterval)
 		switch {
 		case err != nil:
 			s.logger.Warn("cannot verify the Raft log and the snapshots", "error", err)
