@@ -38,9 +38,6 @@ const (
 // SocketName names the control socket of a process.
 func SocketName(pid int) string { return strconv.Itoa(pid) + ".sock" }
 
-// gcPercent is above Go's default, because the proxy has few live objects and each request leaves garbage.
-const gcPercent = 300
-
 // The proxy is the agent's own program under another name. It starts here, not in main, so that
 // this works in every program that links the agent, and later packages allocate nothing.
 func init() {
@@ -61,7 +58,6 @@ func run(program, logDir, memoryLimit string, ready *os.File) error {
 		return fmt.Errorf("memory limit: %w", err)
 	}
 	debug.SetMemoryLimit(memory * 3 / 4) // the rest is for the kernel's socket buffers
-	debug.SetGCPercent(gcPercent)
 	files, err := raiseFileLimit()
 	if err != nil {
 		return err
