@@ -30,7 +30,7 @@ func TestManualStatesTheDefaults(t *testing.T) {
 	c, a := controllers.DefaultConfig(), agent.DefaultConfig()
 	for _, want := range []string{
 		fmt.Sprintf("| node is NotReady after | %.0f s without a heartbeat |", c.NodeMonitorGrace.Seconds()),
-		fmt.Sprintf("| its pods are replaced after | %.0f s more |", c.EvictionGrace.Seconds()),
+		fmt.Sprintf(" are evicted after | %.0f s more |", c.EvictionGrace.Seconds()),
 		fmt.Sprintf("| agent: heartbeat, pod sync | %.0f s, %.0f s |", a.HeartbeatInterval.Seconds(), a.SyncInterval.Seconds()),
 		"| local API proxy on a worker | " + a.LocalAddr + " |",
 		fmt.Sprintf("`%s`, `%s`, `%s`", a.DataDir, a.RunDir, "/"+a.CgroupRoot),

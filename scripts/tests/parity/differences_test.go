@@ -102,7 +102,7 @@ var differences = []difference{
 		what: "The default `not-ready` and `unreachable` tolerations last for `--eviction-grace`, not 300 seconds.",
 		why:  "Pods of a lost node are replaced sooner.",
 	}, {
-		what: "A ReplicaSet may have more pods than replicas: it [replaces the pods of a lost node](node-failure.md#replacements) without deleting them, and [moves pods](rebalancing.md) to restore their spread.",
+		what: "A ReplicaSet may have more pods than replicas: it [replaces the pods of a lost node](failures.md#replacements) without deleting them, and [moves pods](rebalancing.md) to restore their spread.",
 		why:  "Replicas are back in seconds, and a returned node does not stay empty.",
 	}, {
 		what: "On a cordoned node, the eviction of a Deployment's last available pod gets 429 until [a replacement is available](rebalancing.md#drains).",
