@@ -30,9 +30,9 @@ func (a *Agent) openReplicas() (err error) {
 	rc := a.cfg.replicas(a.runtime, func() *volume.Manager { return a.volumes })
 	rc.API, rc.RunReflector, rc.Now, rc.NodeStatus = a.client.Volumes(), a.nodes.RunReflector, a.client.Clock().Now, a.nodeStatus
 	rc.Addresses, rc.SetPeers, rc.Pods.Wake = a.nodes.IPsOf, a.network.SetReplicaPeers, a.pods.VolumeChanged
-	rc.LocalPath = func(name string) (string, error) {
+	rc.LocalPath = func(ctx context.Context, name string) (string, error) {
 		source := corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: name}}
-		return a.volumes.FindLocal(&corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PersistentVolumeSpec{PersistentVolumeSource: source}})
+		return a.volumes.FindUnused(ctx, &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PersistentVolumeSpec{PersistentVolumeSource: source}})
 	}
 	a.replicas, err = replicas.New(context.Background(), rc)
 	return err

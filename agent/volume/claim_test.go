@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 )
 
@@ -81,6 +83,36 @@ func TestClaimOutlivesItsPods(t *testing.T) {
 	}
 	if _, err := os.Lstat(path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("after its deletion: %v", err)
+	}
+}
+
+// The servers know nothing of a pod that was force deleted, but a copy would lack its last writes.
+func TestVolumeInUseIsNotCopied(t *testing.T) {
+	o := &objects{}
+	m := newManager(t, o)
+	var volumes []*corev1.PersistentVolume
+	var pods []*corev1.Pod
+	for _, name := range []string{"pvc-1", "pvc-2"} {
+		volumes = append(volumes, o.bound(name, name, corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: name}}))
+		pod := podWith(claimVolume(name))
+		pod.UID += types.UID(name)
+		if err := m.Setup(t.Context(), pod, Info{}); err != nil {
+			t.Fatal(err)
+		}
+		pods = append(pods, pod)
+	}
+	impatient, cancel := context.WithCancel(t.Context())
+	cancel()
+	for i, v := range volumes {
+		if _, err := m.FindUnused(impatient, v); err == nil || !strings.Contains(err.Error(), "still uses volume "+v.Name) {
+			t.Errorf("while its pod has it: %v", err)
+		}
+		removed := make(chan error, 1)
+		go func() { removed <- m.Remove(t.Context(), string(pods[i].UID)) }()
+		path, err := m.FindUnused(t.Context(), v)
+		if err := errors.Join(err, <-removed); err != nil || path != filepath.Join(m.cfg.LocalDir, v.Name) {
+			t.Errorf("after its pod: %q, %v", path, err)
+		}
 	}
 }
 

@@ -7,13 +7,18 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/mounts"
 	"github.com/shepherd-project/shepherd/agent/internal/staging"
 	"github.com/shepherd-project/shepherd/agent/tree"
 )
+
+const unusedInterval = 200 * time.Millisecond
 
 func (m *Manager) fillDir(volume *corev1.PersistentVolume) string {
 	return staging.Fill(m.cfg.LocalDir, volume.Name)
@@ -31,6 +36,23 @@ func (m *Manager) FindLocal(volume *corev1.PersistentVolume) (string, error) {
 	}
 	_, err = os.Lstat(path)
 	return path, err
+}
+
+// FindUnused is FindLocal for a volume that is to be copied. It waits until no pod has it mounted, because
+// one that was force deleted still writes for a while.
+func (m *Manager) FindUnused(ctx context.Context, volume *corev1.PersistentVolume) (string, error) {
+	path, err := m.FindLocal(volume)
+	if err != nil {
+		return "", err
+	}
+	for {
+		if uses, err := mounts.Showing(path, m.cfg.RunDir); err != nil || len(uses) == 0 {
+			return path, err
+		}
+		if !loop.Sleep(ctx, unusedInterval) {
+			return "", fmt.Errorf("a deleted pod still uses volume %s: try again when it has ended", volume.Name)
+		}
+	}
 }
 
 // FillLocal gives a new local volume its data, unless it has a directory already. fill gets an empty

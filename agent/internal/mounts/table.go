@@ -76,6 +76,20 @@ func Below(path string) ([]Mount, error) {
 	return slices.DeleteFunc(table, func(m Mount) bool { return !Within(m.Point, path) }), err
 }
 
+// Showing lists the mounts at path and below it whose root is dir. It asks no file server.
+func Showing(dir, path string) ([]Mount, error) {
+	var want unix.Statx_t
+	if err := unix.Statx(unix.AT_FDCWD, dir, 0, unix.STATX_INO, &want); err != nil {
+		return nil, &os.PathError{Op: "statx", Path: dir, Err: err}
+	}
+	all, err := Below(path)
+	return slices.DeleteFunc(all, func(m Mount) bool {
+		var have unix.Statx_t
+		gone := unix.Statx(unix.AT_FDCWD, m.Point, unix.AT_STATX_DONT_SYNC|unix.AT_NO_AUTOMOUNT, unix.STATX_INO, &have) != nil
+		return gone || have.Ino != want.Ino || have.Dev_major != want.Dev_major || have.Dev_minor != want.Dev_minor
+	}), err
+}
+
 // Resolve spells a path as the mount table does: without links. A missing one stays as it is.
 func Resolve(path string) string {
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {

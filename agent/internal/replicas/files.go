@@ -22,6 +22,9 @@ import (
 // PostgreSQL and others would refuse.
 const DataDir = "data"
 
+// unusedTimeout is how long a copy of a local volume waits for the end of its last pod.
+const unusedTimeout = 2 * time.Minute
+
 // partialDir holds a copy that is being created or erased. No volume's name begins with a dot.
 func (w *worker) partialDir() string { return filepath.Join(w.cfg.DataDir, ".partial-"+w.name) }
 
@@ -70,7 +73,9 @@ func (w *worker) fill(ctx context.Context, source, root string) error {
 	if source == "" {
 		return errors.Join(os.Mkdir(target, 0o777), os.Chmod(target, 0o777))
 	}
-	from, err := w.cfg.LocalPath(source)
+	waiting, cancel := context.WithTimeout(ctx, unusedTimeout)
+	defer cancel()
+	from, err := w.cfg.LocalPath(waiting, source)
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("volume %s has no directory on this node", source)
 	} else if err != nil {

@@ -117,7 +117,7 @@ func (n *node) start() {
 	m, err := New(ctx, Config{
 		NodeName: n.name, DataDir: filepath.Dir(n.copyDir()), RunDir: n.runDir(), Kernel: n.kernel, API: n, Addresses: addressOf, Now: time.Now,
 		Logger:    hclog.New(&hclog.LoggerOptions{Name: n.name, Output: n.t.Output(), TimeFormat: time.TimeOnly}),
-		LocalPath: func(string) (string, error) { return "", fs.ErrNotExist },
+		LocalPath: func(context.Context, string) (string, error) { return "", fs.ErrNotExist },
 		RunReflector: func(ctx context.Context, _ string, r *listwatch.Reflector) {
 			for r.AlwaysList = true; loop.Sleep(ctx, time.Second); {
 				_ = r.Run(ctx) // it ends when the node is offline

@@ -91,8 +91,8 @@ type Config struct {
 	Addresses func(node string) []netip.Addr
 	// SetPeers gets the address and port of each copy's peer, whenever they may have changed.
 	SetPeers func([]netip.AddrPort)
-	// LocalPath returns the directory of a local PersistentVolume, or fs.ErrNotExist.
-	LocalPath func(name string) (string, error)
+	// LocalPath returns the directory of a local PersistentVolume once no pod uses it, or fs.ErrNotExist.
+	LocalPath func(ctx context.Context, name string) (string, error)
 	Pods      Pods
 	// Now is the cluster time.
 	Now func() time.Time

@@ -21,7 +21,8 @@ import (
 // it creates a replicated volume, which the agent fills. Then one command gives that volume to the claim.
 //
 // Invariant: the source does not change between the copy and the switch. The scheduler and the agent start
-// no pod on it while it has the annotation, and a copy that outlives the annotation is deleted.
+// no pod on it while it has the annotation, the agent waits for one that was force deleted, and a copy that
+// outlives the annotation is deleted.
 func (p *pass) planConversion(source *corev1.PersistentVolume) {
 	claim := p.claimOf(source)
 	if claim == nil || claim.Status.Phase != corev1.ClaimBound || source.DeletionTimestamp != nil {
