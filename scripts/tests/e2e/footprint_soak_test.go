@@ -157,7 +157,9 @@ func wantLevel(t *testing.T, rounds []footprint) {
 func (c *testCluster) ownProcesses(t *testing.T, machine int) []int {
 	pids, err := nodeProcesses(c.workers[machine])
 	noError(t, err)
-	pids = slices.DeleteFunc(pids, func(pid int) bool { return !strings.HasPrefix(filepath.Base(strings.Split(procFile(pid, "cmdline"), "\x00")[0]), "shepherd") })
+	pids = slices.DeleteFunc(pids, func(pid int) bool {
+		return !strings.HasPrefix(filepath.Base(strings.Split(procFile(pid, "cmdline"), "\x00")[0]), "shepherd")
+	})
 	return append(pids, c.servers[machine].Daemon.PID(), c.workers[machine].Daemon.PID())
 }
 
