@@ -1,3 +1,7 @@
+//go:build !race
+
+// The search shares no memory, and would take half an hour under the race detector.
+
 package drbdsim
 
 import (
