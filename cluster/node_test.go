@@ -172,7 +172,7 @@ func TestShutdownHandsLeadershipOver(t *testing.T) {
 		defer c.stop()
 		old := c.leader()
 		n, _ := old.current()
-		other, _ := c.followersOf(old)[0].current()
+		others := c.followersOf(old)
 		start := time.Now()
 		if err := n.Shutdown(t.Context()); err != nil {
 			t.Fatal(err)
@@ -180,8 +180,20 @@ func TestShutdownHandsLeadershipOver(t *testing.T) {
 		if took := time.Since(start); took > 400*time.Millisecond {
 			t.Errorf("the stop took %v", took)
 		}
-		if id, _ := other.Leader(); id == "" || id == old.id {
-			t.Errorf("the leader is %q", id)
+		// The successor leads already, but its first message may still be on its way to the third server.
+		successor := ""
+		for _, h := range others {
+			other, _ := h.current()
+			if id, _ := other.Leader(); id == h.id {
+				successor = id
+			}
+		}
+		<-time.After(5 * time.Millisecond)
+		for _, h := range others {
+			other, _ := h.current()
+			if id, _ := other.Leader(); id == "" || id != successor {
+				t.Errorf("the leader of %s is %q, and at the stop %q led", h.id, id, successor)
+			}
 		}
 		if err := n.Ready(); !errors.Is(err, ErrStopped) {
 			t.Errorf("ready after the stop: %v", err)
