@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/agent/internal/staging"
 	"github.com/shepherd-project/shepherd/api/routetable"
 )
 
@@ -183,7 +184,7 @@ func (b *buffer) grow() bool {
 	}
 	var stat unix.Statfs_t
 	err := unix.Fstatfs(int(b.file.Fd()), &stat)
-	return err == nil && stat.Bavail > stat.Blocks*12/100
+	return err == nil && staging.SpareOn(&stat).Bytes >= blockBytes
 }
 
 func (b *buffer) reader() io.Reader {

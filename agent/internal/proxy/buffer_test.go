@@ -16,16 +16,14 @@ import (
 	"testing"
 
 	"golang.org/x/net/http2"
-	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/agent/internal/staging"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // needSpool skips a test on a disk that the proxy would not use.
 func needSpool(t *testing.T, f *fixture) {
-	var stat unix.Statfs_t
-	must(0, unix.Statfs(f.server.spool.dir, &stat))
-	if stat.Bavail < stat.Blocks*13/100 {
+	if must(staging.Spare(f.server.spool.dir)).Bytes < 64<<20 {
 		t.Skip("the temporary directory's disk is nearly full")
 	}
 }

@@ -11,8 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/shepherd-project/shepherd/agent/internal/staging"
 	"github.com/shepherd-project/shepherd/api/routetable"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
@@ -20,11 +19,9 @@ import (
 // Files for request bodies and the copying between sockets need system calls that nothing else does.
 func TestTheConfinedProxyBuffersAndPassesThrough(t *testing.T) {
 	n := newNode(t)
-	var disk unix.Statfs_t
-	if err := unix.Statfs(t.TempDir(), &disk); err != nil {
+	if spare, err := staging.Spare(t.TempDir()); err != nil {
 		t.Fatal(err)
-	}
-	if disk.Bavail < disk.Blocks*13/100 {
+	} else if spare.Bytes < 64<<20 {
 		t.Skip("the temporary directory's disk is nearly full")
 	}
 	lengths := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

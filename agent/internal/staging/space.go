@@ -19,12 +19,17 @@ const (
 )
 
 // Spare returns what can be taken of a directory's disk without causing evictions. It may be negative.
-func Spare(dir string) (tree.Usage, error) {
-	return space(dir, func(total, margin int64) int64 { return total/evictionShare + min(total/evictionShare, margin) })
-}
+func Spare(dir string) (tree.Usage, error) { return space(dir, evictionReserve) }
+
+// SpareOn is Spare for a disk that the caller has measured.
+func SpareOn(disk *unix.Statfs_t) tree.Usage { return available(disk, evictionReserve) }
 
 // Free returns all that is free.
 func Free(dir string) (tree.Usage, error) { return space(dir, func(_, _ int64) int64 { return 0 }) }
+
+func evictionReserve(total, margin int64) int64 {
+	return total/evictionShare + min(total/evictionShare, margin)
+}
 
 func space(dir string, kept func(total, margin int64) int64) (tree.Usage, error) {
 	var st unix.Statfs_t
@@ -35,9 +40,13 @@ func space(dir string, kept func(total, margin int64) int64) (tree.Usage, error)
 	if err != nil {
 		return tree.Usage{}, fmt.Errorf("space in %s: %w", dir, err)
 	}
+	return available(&st, kept), nil
+}
+
+func available(st *unix.Statfs_t, kept func(total, margin int64) int64) tree.Usage {
 	spare := tree.Usage{Bytes: int64(st.Bavail)*st.Bsize - kept(int64(st.Blocks)*st.Bsize, marginBytes), Files: math.MaxInt64}
 	if st.Files > 0 { // Btrfs has no limit
 		spare.Files = int64(st.Ffree) - kept(int64(st.Files), marginFiles)
 	}
-	return spare, nil
+	return spare
 }
