@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -66,11 +67,14 @@ func openLoop(minor uint16, role int, path string) (*os.File, error) {
 	return device, nil
 }
 
-// removeLoops keeps other programs from getting a device without discards. One that is still open
-// stays for the next attachment.
-func removeLoops(minor uint16) {
-	for role := range loopsPerCopy {
-		_ = controlLoop(unix.LOOP_CTL_REMOVE, loopNumber(minor, role))
+// removeLoops keeps other programs from getting a device without discards. udev opens a device
+// briefly after each change. One that remains open stays for the next attachment.
+func removeLoops(minor uint16, roles ...int) {
+	deadline := time.Now().Add(2 * time.Second)
+	for _, role := range roles {
+		for errors.Is(controlLoop(unix.LOOP_CTL_REMOVE, loopNumber(minor, role)), unix.EBUSY) && time.Now().Before(deadline) {
+			time.Sleep(20 * time.Millisecond)
+		}
 	}
 }
 

@@ -140,7 +140,7 @@ func (k Kernel) Down(ctx context.Context, minor uint16, l Link) error {
 			return err
 		}
 	}
-	removeLoops(minor)
+	removeLoops(minor, dataLoop, metadataLoop, scratchLoop)
 	return nil
 }
 

@@ -68,6 +68,7 @@ func (k Kernel) format(ctx context.Context, minor uint16, path string, fill func
 	if err := errors.Join(mounts.Detach(root), os.MkdirAll(root, 0o700)); err != nil { // of an agent that was killed
 		return err
 	}
+	defer removeLoops(minor, scratchLoop)
 	device, err := openLoop(minor, scratchLoop, path)
 	if err != nil {
 		return err
