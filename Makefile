@@ -19,6 +19,8 @@ VCS      = $(shell [ -d .git ] && git rev-parse HEAD >/dev/null 2>&1 && echo -bu
 LDFLAGS  = -s -w -X $(WIRE).linkedVersion=$(VERSION) -X $(WIRE).linkedCheckout=$(CHECKOUT)
 # gRPC's trace page executes templates, which makes the linker keep every exported method.
 TAGS     = grpcnotrace
+# The linker drops debug information. client-go's generated code rarely runs, and compiles a third faster without inlining.
+GCFLAGS  = -gcflags=all=-dwarf=false $(foreach p,applyconfigurations informers kubernetes listers,'-gcflags=k8s.io/client-go/$p/...=-dwarf=false -l')
 # Installing into DESTDIR needs no root. sudo clears the environment, so variables come after it.
 SUDO     = $(if $(DESTDIR),,$(shell [ "$$(id -u)" = 0 ] || echo sudo))
 
@@ -30,7 +32,7 @@ help: ## List the targets
 build: ## Build the static programs in bin
 	@echo '$(VERSION)' | grep -Eqx '(v[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.]+)?)?' || { echo 'VERSION must look like v1.2.3 or v1.2.3-rc.1' >&2; exit 2; }
 	@mkdir -p $(BIN)
-	CGO_ENABLED=0 $(GO) build -trimpath $(VCS) -tags $(TAGS) -ldflags '$(LDFLAGS)' -o $(BIN)/ $(addprefix ./cmd/,$(PROGRAMS))
+	CGO_ENABLED=0 GOGC=$${GOGC:-400} $(GO) build -trimpath $(VCS) -tags $(TAGS) $(GCFLAGS) -ldflags '$(LDFLAGS)' -o $(BIN)/ $(addprefix ./cmd/,$(PROGRAMS))
 
 dist: ## Build archives, deb, rpm and checksums in dist; TARGETS=linux/amd64 builds one platform
 	@GO=$(GO) MAKE=$(MAKE) scripts/tools/dist/run '$(DIST)' $(TARGETS)

@@ -19,7 +19,8 @@ if [ ${#missing[@]} -gt 0 ]; then
 fi
 
 ${MAKE:-make} --no-print-directory build image
-CGO_ENABLED=0 $GO build -trimpath -tags grpcnotrace -ldflags '-s -w' -o dist/demo ./scripts/demo
+. scripts/tools/tiers/goenv
+$GO build -o dist/demo ./scripts/demo
 
 kubectl=${KUBECTL:-${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/kubectl}
 [ -x "$kubectl" ] || kubectl=$(command -v kubectl || true)

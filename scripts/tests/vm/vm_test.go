@@ -101,8 +101,8 @@ func (m *machine) path(name string) string { return filepath.Join(m.dir, name) }
 // run runs a command at the top of the project.
 func (m *machine) run(t *testing.T, name string, args ...string) {
 	t.Helper()
-	cmd := exec.Command(name, args...)
-	cmd.Env, cmd.Dir = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-trimpath -tags=grpcnotrace"), "../../.."
+	cmd := exec.Command("bash", append([]string{"-ec", `. scripts/tools/tiers/goenv; exec "$0" "$@"`, name}, args...)...)
+	cmd.Dir = "../../.."
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)
 	}
