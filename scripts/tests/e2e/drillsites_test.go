@@ -24,8 +24,8 @@ import (
 const shopVIP = "10.99.0.50"
 
 // shopCluster has three machines with both roles, and the site https://shop.internal with three replicas.
-func shopCluster(t *testing.T) (*testCluster, *clientProgram) {
-	c := bothRolesWith(t, "vip: "+shopVIP)
+func shopCluster(t *testing.T, settings ...string) (*testCluster, *clientProgram) {
+	c := bothRolesWith(t, strings.Join(append(settings, "vip: "+shopVIP), "\n"))
 	admin := c.sheepctl(t)
 	c.setDeskHosts(t, shopVIP+" shop.internal")
 	admin.apply(t, manifest("web", 3))

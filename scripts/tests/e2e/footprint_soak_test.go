@@ -77,7 +77,8 @@ func (f footprint) String() (text string) {
 
 // TestSmallMachines gives the server and the agent of each machine 1 GiB. Nothing that they use may keep growing.
 func TestSmallMachines(t *testing.T) {
-	c, admin := shopCluster(t)
+	// Each of the 28 kept backups has all Events. With the default of an hour, they would grow for 81 minutes.
+	c, admin := shopCluster(t, "event-ttl: 5m")
 	hierarchy, err := cgroup.Detect()
 	noError(t, err)
 	for i, s := range c.servers {
@@ -139,15 +140,16 @@ func (c *testCluster) churn(t *testing.T, admin *clientProgram, round int) {
 	}
 }
 
-// wantLevel compares the least use in the last quarter of the run with the most in the quarter before it.
+// wantLevel compares the least use in the last sixth of the run with the most in the fourth sixth.
+// Adjacent periods would hide a steady growth.
 func wantLevel(t *testing.T, rounds []footprint) {
-	quarter := len(rounds) / 4
+	sixth := len(rounds) / 6
 	for _, name := range slices.Sorted(maps.Keys(rounds[0])) {
 		var amounts []float64
-		for _, f := range rounds[len(rounds)-2*quarter:] {
+		for _, f := range rounds[len(rounds)-3*sixth:] {
 			amounts = append(amounts, f[name])
 		}
-		before, after := slices.Max(amounts[:quarter]), slices.Min(amounts[quarter:])
+		before, after := slices.Max(amounts[:sixth]), slices.Min(amounts[2*sixth:])
 		if name != "CPU s" && name != "written MB" && after > before*1.02 {
 			t.Errorf("%s still grows, from at most %.1f to at least %.1f", name, before, after)
 		}
