@@ -144,6 +144,12 @@ func (d *databases) settle(t *testing.T) {
 	for _, l := range d.both() {
 		l.audit(t)
 	}
+	for _, g := range d.guests { // a later reboot would hide them
+		await(t, "no unused loop device is on "+g.name, func() error {
+			_, err := g.try(`for d in /sys/block/loop4???; do [ ! -e $d ] || [ -e $d/loop ] || echo $d; done | { ! grep .; }`)
+			return err
+		})
+	}
 }
 
 // wantFinding waits until doctor has the text.

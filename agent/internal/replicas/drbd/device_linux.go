@@ -140,7 +140,7 @@ func (k Kernel) Down(ctx context.Context, minor uint16, l Link) error {
 			return err
 		}
 	}
-	removeLoops(minor, dataLoop, metadataLoop, scratchLoop)
+	removeLoops(minor, dataLoop, metadataLoop)
 	return nil
 }
 

@@ -103,5 +103,6 @@ func (k Kernel) EndSnapshot(ctx context.Context, minor uint16) error {
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("remove a backup's snapshot: %w", err)
 	}
+	removeLoops(minor, scratchLoop)
 	return nil
 }
