@@ -69,6 +69,23 @@ func preemptOne(t *testing.T, priority int32) {
 	})
 }
 
+// A nomination must follow the reservation: a drain waits for a nominated pod, and other pods avoid its node.
+func TestNominationPassesToAMoreImportantPod(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		withDevices(c, "w1")
+		var pods []*corev1.Pod
+		for priority, name := range []string{"low", "middle", "high"} {
+			pods = append(pods, plantest.Create(c, device(name, int32(priority))))
+			c.SettleNew(NewPlanner)
+		}
+		for i, want := range []string{"", "", "w1"} {
+			if got := plantest.Read(c, pods[i]); got.Status.NominatedNodeName != want {
+				t.Errorf("pod %s is nominated for %q, want %q", got.Name, got.Status.NominatedNodeName, want)
+			}
+		}
+	})
+}
+
 func preemptHeldByFinalizer(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		withDevices(c, "w1")

@@ -32,6 +32,9 @@ type queuedPod struct {
 	created         int64
 }
 
+// awaitsVictims reports whether the pod waits for others to leave its nominated node.
+func (q queuedPod) awaitsVictims() bool { return q.nominated && !q.awaitsVolume }
+
 // queue returns the pods of a set or in scope that wait for this scheduler: higher priority first,
 // then nominated ones, then older ones. A long queue is not decoded again in each pass.
 func (st *controller) queue(w *plan.World, set index.Term) (queue []queuedPod) {

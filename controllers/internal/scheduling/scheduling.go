@@ -3,6 +3,7 @@ package scheduling
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -54,6 +55,9 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	}
 	st.attempts = nil
 	waiting := st.queue(w, which)
+	if w.Partial && slices.ContainsFunc(waiting, queuedPod.awaitsVictims) {
+		waiting = st.queue(w, index.Unscheduled) // it may lose its node in this pass, which frees capacity
+	}
 	if len(waiting) == 0 {
 		return p, w.Err
 	}
@@ -85,7 +89,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 		case errors.As(err, &unfit) && replicas.speculative(pod):
 			result = resultUnschedulable
 			why := unfit.Error() + " It preempts no pod, because it is a copy of one that still exists."
-			p.Add(unschedulable(w, pod, corev1.PodReasonUnschedulable, why))
+			p.Add(unschedulable(w, pod, "", corev1.PodReasonUnschedulable, why))
 			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: why}))
 		case errors.As(err, &unfit):
 			result = resultUnschedulable
@@ -93,17 +97,19 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 			if err != nil {
 				return nil, err
 			}
+			nominated := ""
 			if candidate != nil {
+				nominated = candidate.Node.Name
 				replicas.addPlaced(pod)
 			}
 			if candidate != nil && len(candidate.Victims) > 0 {
 				p.Add(preempt(w, pod, candidate, unfit.Error()))
 			} else {
-				p.Add(unschedulable(w, pod, corev1.PodReasonUnschedulable, unfit.Error()))
+				p.Add(unschedulable(w, pod, nominated, corev1.PodReasonUnschedulable, unfit.Error()))
 			}
 			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: unfit.Error()}))
 		default:
-			p.Add(unschedulable(w, pod, corev1.PodReasonSchedulerError, err.Error()))
+			p.Add(unschedulable(w, pod, "", corev1.PodReasonSchedulerError, err.Error()))
 			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: err.Error()}))
 		}
 		st.attempts = append(st.attempts, attempt{plan.KeyOf(pod), string(pod.UID), result})
@@ -129,12 +135,13 @@ func bind(w *plan.World, pod *corev1.Pod, node *corev1.Node) *plan.Change {
 	return c
 }
 
-// unschedulable writes into the pod why it has to wait. The change is empty if the pod
-// says so already.
-func unschedulable(w *plan.World, pod *corev1.Pod, reason, message string) *plan.Change {
+// unschedulable writes into the pod why it has to wait, and which node is reserved for it, if any. The
+// change is empty if the pod says so already.
+func unschedulable(w *plan.World, pod *corev1.Pod, nominated, reason, message string) *plan.Change {
 	updated := pod.DeepCopy()
+	updated.Status.NominatedNodeName = nominated
 	c := &plan.Change{}
-	if podutil.SetCondition(updated, notScheduled(reason, message), w.Timestamp()) {
+	if podutil.SetCondition(updated, notScheduled(reason, message), w.Timestamp()) || nominated != pod.Status.NominatedNodeName {
 		c.IfLive(pod).Update(pod, updated)
 	}
 	return c
