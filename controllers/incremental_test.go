@@ -25,6 +25,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
 	"github.com/shepherd-project/shepherd/controllers/internal/podtemplate"
+	"github.com/shepherd-project/shepherd/controllers/internal/quota"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/runner"
 	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
@@ -75,7 +76,7 @@ func agree(t *testing.T, seed uint64) {
 			}
 			whole := *w
 			whole.Partial = false
-			if got, want := plantest.Decisions(t, planner, *w), plantest.Decisions(t, planner, whole); !slices.Equal(got, want) {
+			if got, want := plantest.Decisions(t, planner, *w), plantest.Decisions(t, planner, whole); !slices.Equal(got, want) && (r.Name == "quota" || !awaitsRecount(t, want, whole)) {
 				t.Fatalf("after%s, %s plans\n%v for %v, and for everything\n%v", story, r.Name, got, w.Scope, want)
 			}
 			return planner(w)
@@ -105,9 +106,15 @@ func agree(t *testing.T, seed uint64) {
 	}
 }
 
+// awaitsRecount reports whether the decisions take from a quota whose status is not current. Owners that
+// the quota has blocked are planned again when that status is written, so one pass later.
+func awaitsRecount(t *testing.T, decisions []string, whole plan.World) bool {
+	return slices.ContainsFunc(plantest.Decisions(t, quota.Plan, whole), func(recount string) bool { return slices.Contains(decisions, recount) })
+}
+
 // rareChanges are the first steps of every seed: chance seldom builds what they need.
 func rareChanges(c *plantest.Cluster) []func() {
-	set, quota := plantest.StatefulSet("my-db", 1), plantest.PodQuota(1)
+	set, podQuota := plantest.StatefulSet("my-db", 1), plantest.PodQuota(1)
 	set.Spec.VolumeClaimTemplates = []corev1.PersistentVolumeClaim{*plantest.Claim("my-data", "", "1Gi")}
 	policy := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "wide"}, Spec: networkingv1.NetworkPolicySpec{
 		Ingress: []networkingv1.NetworkPolicyIngressRule{{From: []networkingv1.NetworkPolicyPeer{{NamespaceSelector: plantest.Selector("app", "a0")}}}}}}
@@ -116,13 +123,13 @@ func rareChanges(c *plantest.Cluster) []func() {
 			c.ReadyNodes("a0")
 			c.PodOn("first", "a0")
 			plantest.Create(c, policy)
-			plantest.Create(c, quota)
+			plantest.Create(c, podQuota)
 			plantest.Create(c, set)
 		},
 		func() {
 			plantest.Edit(c, plantest.Namespace("default"), func(ns *corev1.Namespace) { ns.Labels = podcontrol.WithLabel(ns.Labels, "app", "a0") })
 		},
-		func() { plantest.Remove(c, quota) },
+		func() { plantest.Remove(c, podQuota) },
 		func() { plantest.Remove(c, plantest.Claim("my-data-my-db-0", "", "1Gi")) },
 	}
 }
