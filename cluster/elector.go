@@ -43,6 +43,7 @@ func (e *elector) run() {
 			e.followed = election.Leader{ID: string(l.leader), Term: l.term, Incarnation: e.detector.View().Incarnation(l.leader)}
 		}
 		e.updateLoss(l)
+		e.holdSpares(l)
 		wait := task.UntilTick(time.Now(), e.timing.Heartbeat)
 		if until := e.reclaim(l); !until.IsZero() {
 			wait = min(wait, time.Until(until))
@@ -96,6 +97,18 @@ func (e *elector) updateLoss(l *leadership) {
 	e.log.Warn("the leader is lost", "leader", e.followed.ID, "term", e.followed.Term, "reason", reason)
 	e.detector.SetElection(true, "")
 	e.connectToCandidates()
+}
+
+// holdSpares connects a follower to the other followers, whose votes it needs if the leader is lost.
+func (e *elector) holdSpares(l *leadership) {
+	if l.elected || l.leader == "" || e.loss != nil {
+		return
+	}
+	for _, s := range e.others(quorum.Voters(e.servers())) {
+		if s.ID != l.leader && e.detector.View().Responds(s.ID) && !e.transport.HoldsSpares(s.ID) {
+			e.tasks.Go(func() { e.transport.HoldSpares(s) })
+		}
+	}
 }
 
 // connectToCandidates opens the streams for forwarded requests while the election waits for disks.

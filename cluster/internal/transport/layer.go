@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"sync"
 
 	"github.com/hashicorp/raft"
 
@@ -34,6 +35,7 @@ type streamLayer struct {
 	open    *connset.Set
 	host    atomic.Pointer[Host]
 	routing atomic.Pointer[Routing] // nil without the failure detector
+	spares  sync.Map                // a chan net.Conn by member ID; see HoldSpares
 }
 
 // Accept waits for a peer's connection.
@@ -55,7 +57,7 @@ func (l *streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (co
 		if conn, err = l.routing.Load().DialRelay(via, id, timeout); err == nil {
 			conn, err = l.open.Track(conn)
 		}
-	} else {
+	} else if conn = l.takeSpare(id); conn == nil {
 		conn, err = l.dialMember(id, raft.ServerAddress(at), timeout)
 	}
 	if err != nil {

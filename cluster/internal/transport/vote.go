@@ -12,8 +12,8 @@ import (
 
 // voteAttempts is how often a request for a vote is sent at most. The pool may hold
 // MaxPool connections that the peer has closed long ago, and each of them makes one try
-// fail.
-const voteAttempts = MaxPool + 3
+// fail. So may each spare.
+const voteAttempts = MaxPool + sparesPerPeer + 3
 
 // retryInterval is the wait before each further try.
 const retryInterval = 5 * time.Millisecond
