@@ -68,6 +68,7 @@ type Keeper struct {
 	sockets       sockets
 	written       []byte // the content of the records file
 	probeFailures int    // consecutive failures of the liveness probe
+	tcpTaken      bool   // another program has the TCP port, which was logged
 	log           *net.UnixConn
 }
 
@@ -236,13 +237,19 @@ func (k *Keeper) ensureSockets(address netip.Addr) (changed bool, err error) {
 	}
 	l, err := openListener(address)
 	if errors.Is(err, ErrTaken) {
-		k.logger.Warn("DNS over TCP is unavailable", "error", err)
+		if !k.tcpTaken {
+			k.logger.Warn("DNS over TCP is unavailable", "error", err)
+		}
+		k.tcpTaken = true
 		return changed, nil
 	}
 	if err != nil {
 		return changed, err
 	}
-	k.sockets = append(k.sockets, l)
+	if k.tcpTaken {
+		k.logger.Info("DNS over TCP is available again")
+	}
+	k.sockets, k.tcpTaken = append(k.sockets, l), false
 	return true, nil
 }
 

@@ -222,7 +222,14 @@ func TestMissingProgram(t *testing.T) {
 
 // Whoever has port 53 of all addresses keeps the DNS server out, and is named.
 func TestPortTaken(t *testing.T) {
-	k := open(t, testConfig(t))
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = log.Close() }) // after the keeper has stopped
+	cfg := testConfig(t)
+	cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: log})
+	k := open(t, cfg)
 	udp, err := net.ListenPacket("udp4", "0.0.0.0:53")
 	if err != nil {
 		t.Fatal(err)
@@ -246,8 +253,13 @@ func TestPortTaken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := k.Sync(testContext(t), dnsAddress, &someNames); err != nil {
-		t.Fatal(err)
+	for range 2 {
+		if err := k.Sync(testContext(t), dnsAddress, &someNames); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if text, err := os.ReadFile(log.Name()); err != nil || strings.Count(string(text), "DNS over TCP is unavailable") != 1 {
+		t.Errorf("want one warning, got %v\n%s", err, text)
 	}
 	lookup(t, web)
 	if err := tcp.Close(); err != nil {
