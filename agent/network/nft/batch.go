@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
@@ -147,24 +148,38 @@ func (b *batch) addRule(c *Chain, r Rule) {
 	b.text(unix.NFTA_RULE_CHAIN, c.Name)
 	b.nest(unix.NFTA_RULE_EXPRESSIONS, func() {
 		for _, e := range r {
-			if o, ok := e.(OriginalDestination); ok {
-				b.nest(unix.NFTA_LIST_ELEM, func() { b.original(o) })
-				continue
-			}
-			data, err := expr.Marshal(b.family.Number(), e)
-			if err != nil {
-				b.err = errors.Join(b.err, fmt.Errorf("rule of chain %s: %w", c.Name, err))
-			}
-			b.bytes(unix.NLA_F_NESTED|unix.NFTA_LIST_ELEM, data)
+			b.expression(c, e)
 		}
 	})
 }
 
-func (b *batch) original(o OriginalDestination) {
-	b.text(unix.NFTA_EXPR_NAME, "ct")
-	b.nest(unix.NFTA_EXPR_DATA, func() {
-		b.number(unix.NFTA_CT_KEY, [...]uint32{unix.NFT_CT_DST_IP, unix.NFT_CT_DST_IP6}[b.family])
-		b.number(unix.NFTA_CT_DREG, o.Register)
-		b.bytes(unix.NFTA_CT_DIRECTION, []byte{0}) // IP_CT_DIR_ORIGINAL
+func (b *batch) expression(c *Chain, e expr.Any) {
+	switch e := e.(type) {
+	case OriginalDestination:
+		b.loadTuple([...]uint32{unix.NFT_CT_DST_IP, unix.NFT_CT_DST_IP6}[b.family], e.Register, 0) // IP_CT_DIR_ORIGINAL
+		return
+	case *expr.Ct:
+		if slices.Contains([]expr.CtKey{expr.CtKeySRC, expr.CtKeyDST, expr.CtKeyPROTOSRC, expr.CtKeyPROTODST}, e.Key) && !e.SourceRegister {
+			b.loadTuple(uint32(e.Key), e.Register, byte(e.Direction))
+			return
+		}
+	}
+	data, err := expr.Marshal(b.family.Number(), e)
+	if err != nil {
+		b.err = errors.Join(b.err, fmt.Errorf("rule of chain %s: %w", c.Name, err))
+	}
+	b.bytes(unix.NLA_F_NESTED|unix.NFTA_LIST_ELEM, data)
+}
+
+// loadTuple loads an address or a port of the connection. The library would send the direction in four
+// bytes, and the kernel would log a warning for each such rule.
+func (b *batch) loadTuple(key, register uint32, direction byte) {
+	b.nest(unix.NFTA_LIST_ELEM, func() {
+		b.text(unix.NFTA_EXPR_NAME, "ct")
+		b.nest(unix.NFTA_EXPR_DATA, func() {
+			b.number(unix.NFTA_CT_KEY, key)
+			b.number(unix.NFTA_CT_DREG, register)
+			b.bytes(unix.NFTA_CT_DIRECTION, []byte{direction})
+		})
 	})
 }
