@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
-	"sync"
 
 	"github.com/hashicorp/raft"
 
