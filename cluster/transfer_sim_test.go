@@ -69,6 +69,8 @@ func TestSlowElectionIsNoFailedTransfer(t *testing.T) {
 		leader := c.leader()
 		n, _ := leader.current()
 		target, term := c.followersOf(leader)[0], n.raft.CurrentTerm()
+		// Both votes are slow, so the old leader sees the new term before the result.
+		c.net.slow(target.addr, c.followersOf(leader)[1].addr, 5*time.Millisecond)
 		c.net.slow(target.addr, leader.addr, 5*time.Millisecond)
 		done := make(chan error, 1)
 		go func() { done <- n.Transfer(t.Context(), target.name) }()
