@@ -20,8 +20,11 @@ import (
 const (
 	sliceUnit = "shepherd.slice"
 	scopeUnit = "shepherd-pods.scope"
+	// idleGroup holds the process that keeps the scope alive.
+	idleGroup = "keepalive"
 	// retryInterval keeps a systemd that does not respond from delaying the start of every pod.
-	retryInterval = time.Minute
+	retryInterval    = time.Minute
+	stopPollInterval = 500 * time.Millisecond
 )
 
 // Scope is the transient unit whose cgroup systemd delegates to the agent. It is safe for
@@ -49,7 +52,7 @@ func NewScope(h *cgroup.Hierarchy) *Scope {
 // Group names a cgroup in the scope. Call Ensure before creating it.
 func (s *Scope) Group(name string) cgroup.Group { return s.group.Child(name) }
 
-// Ensure starts the scope unless it is running.
+// Ensure starts the scope unless it is running. If systemd is stopping the scope, it waits for that first.
 func (s *Scope) Ensure() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,7 +64,10 @@ func (s *Scope) Ensure() error {
 }
 
 func (s *Scope) ensureLocked() error {
-	if !s.populated() {
+	if err := s.awaitStop(); err != nil {
+		return err
+	}
+	if !populated(s.group) {
 		if err := s.start(); err != nil {
 			return fmt.Errorf("start %s: %w", scopeUnit, err)
 		}
@@ -71,7 +77,7 @@ func (s *Scope) ensureLocked() error {
 	if err != nil {
 		return err
 	}
-	leaf := s.Group("keepalive")
+	leaf := s.Group(idleGroup)
 	for field := range strings.FieldsSeq(string(procs)) {
 		pid, err := strconv.Atoi(field)
 		if err != nil {
@@ -84,8 +90,23 @@ func (s *Scope) ensureLocked() error {
 	return nil
 }
 
-func (s *Scope) populated() bool {
-	events, err := os.ReadFile(filepath.Join(s.group.Unified, "cgroup.events"))
+// awaitStop waits while systemd stops the scope. A process that joined the scope then would get no
+// SIGTERM, so it would delay the stop until its timeout, and be killed.
+func (s *Scope) awaitStop() error {
+	if !s.group.Exists() || populated(s.Group(idleGroup)) { // a stop ends the idle process at once
+		return nil
+	}
+	for end := time.Now().Add(callTimeout); time.Now().Before(end); time.Sleep(stopPollInterval) {
+		state, err := systemctl(context.Background(), "show", "--value", "--property=ActiveState", scopeUnit)
+		if err != nil || state != "deactivating" {
+			return err
+		}
+	}
+	return fmt.Errorf("systemd is still stopping %s after %v", scopeUnit, callTimeout)
+}
+
+func populated(g cgroup.Group) bool {
+	events, err := os.ReadFile(filepath.Join(g.Unified, "cgroup.events"))
 	return err == nil && strings.Contains(string(events), "populated 1")
 }
 
@@ -122,7 +143,7 @@ func (s *Scope) start() error {
 	go func() { _ = cmd.Wait() }() // its output and the cgroup show the result
 	// The pipe closes when systemd-run has failed, or has started the shell.
 	out, err := io.ReadAll(r)
-	if err == nil && !s.populated() {
+	if err == nil && !populated(s.group) {
 		err = fmt.Errorf("systemd-run did not create %s: %s", s.group.Unified, strings.TrimSpace(string(out)))
 	}
 	if err != nil {
@@ -143,7 +164,7 @@ func (s *Scope) Yield(ctx context.Context, yield bool) error {
 
 // Stop ends the scope and all processes in it.
 func (s *Scope) Stop(ctx context.Context) error {
-	if !s.populated() {
+	if !populated(s.group) {
 		return nil
 	}
 	_, err := systemctl(ctx, "stop", scopeUnit, sliceUnit)
