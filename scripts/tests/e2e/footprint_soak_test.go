@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"encoding/binary"
 	"errors"
 	"flag"
 	"fmt"
@@ -197,7 +198,7 @@ func (c *testCluster) footprintOf(t *testing.T, machine int) footprint {
 	agent := c.workers[machine]
 	f["mounts"] = float64(strings.Count(procFile(agent.Daemon.PID(), "mountinfo"), "\n"))
 	f["rules"] = countRules(t, agent.PID())
-	f["disk MB"] = diskUse(agent.Data()) // the server has the same directory
+	f["disk MB"] = diskUse(agent.Data()) - unusedLog(t, agent.Data()) // the server has the same directory
 	return f
 }
 
@@ -251,4 +252,26 @@ func diskUse(dir string) (mb float64) {
 		return nil
 	})
 	return mb
+}
+
+// unusedLog returns the end of the Raft log's file, in MB, that no page has reached yet. bbolt extends
+// the file by 16 MiB at a time, so one more page could look like growth, and a slow growth like none.
+func unusedLog(t *testing.T, dir string) float64 {
+	file, err := os.Open(filepath.Join(dir, "raft.db"))
+	noError(t, err)
+	defer file.Close()
+	var meta struct { // the first page; the server's lock keeps bbolt from opening the file
+		_        [24]byte
+		PageSize uint32
+		_        [28]byte
+		Pages    uint64
+	}
+	noError(t, binary.Read(file, binary.NativeEndian, &meta))
+	info, err := file.Stat()
+	noError(t, err)
+	unused := info.Size() - int64(meta.Pages)*int64(meta.PageSize)
+	if unused < 0 || unused > 32<<20 {
+		t.Fatalf("%s has %d bytes, but uses %d pages of %d bytes", file.Name(), info.Size(), meta.Pages, meta.PageSize)
+	}
+	return float64(unused) / 1e6
 }
