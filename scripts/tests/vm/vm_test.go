@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -123,6 +124,7 @@ func (m *machine) qemu(ctx context.Context, args ...string) *exec.Cmd {
 		"-accel", "tcg,thread=single", "-cpu", "qemu64,+rdrand", "-display", "none", "-monitor", "none", "-serial", "stdio",
 		"-no-reboot", "-net", "none", "-kernel", m.kernel)
 	qemu.Args = append(qemu.Args, args...)
+	qemu.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // an interrupted test runs no cleanup
 	qemu.Env = append(os.Environ(), "LD_LIBRARY_PATH="+filepath.Join(m.cache, "usr/lib/x86_64-linux-gnu")+":"+filepath.Join(m.cache, "lib/x86_64-linux-gnu"))
 	return qemu
 }
