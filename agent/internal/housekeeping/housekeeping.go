@@ -55,8 +55,11 @@ func (t *Tasks) ensureScope(context.Context) {
 		return
 	}
 	if err := t.cfg.Scope.Ensure(); err != nil {
-		t.cfg.Problems.Report(problem.Problem{Type: condition, Cause: "new pods run in a cgroup that systemd has not delegated: " + err.Error(),
-			Remedy: "make `systemd-run --scope true` work for the agent, or name a delegated cgroup with --cgroup-root"})
+		remedy := "make `systemd-run --scope true` work for the agent, or name a delegated cgroup with --cgroup-root"
+		if errors.Is(err, systemd.ErrStopping) {
+			remedy = "wait up to 5 minutes for the stop; `systemctl status shepherd-pods.scope` lists the processes that delay it"
+		}
+		t.cfg.Problems.Report(problem.Problem{Type: condition, Cause: "new pods run in a cgroup that systemd has not delegated: " + err.Error(), Remedy: remedy})
 		return
 	}
 	t.cfg.Problems.Clear(condition)

@@ -27,6 +27,9 @@ const (
 	stopPollInterval = 500 * time.Millisecond
 )
 
+// ErrStopping is returned by [Scope.Ensure] if a stop of the scope takes too long to wait for.
+var ErrStopping = errors.New("systemd is still stopping " + scopeUnit)
+
 // Scope is the transient unit whose cgroup systemd delegates to the agent. It is safe for
 // concurrent use.
 //
@@ -56,7 +59,8 @@ func (s *Scope) Group(name string) cgroup.Group { return s.group.Child(name) }
 func (s *Scope) Ensure() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failure == nil || time.Now().After(s.retryAt) {
+	stopEnded := errors.Is(s.failure, ErrStopping) && !populated(s.group)
+	if s.failure == nil || stopEnded || time.Now().After(s.retryAt) {
 		s.failure = s.ensureLocked()
 		s.retryAt = time.Now().Add(retryInterval)
 	}
@@ -102,7 +106,7 @@ func (s *Scope) awaitStop() error {
 			return err
 		}
 	}
-	return fmt.Errorf("systemd is still stopping %s after %v", scopeUnit, callTimeout)
+	return fmt.Errorf("%w after %v", ErrStopping, callTimeout)
 }
 
 func populated(g cgroup.Group) bool {
