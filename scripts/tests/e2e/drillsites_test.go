@@ -129,7 +129,7 @@ func TestDrillOfSites(t *testing.T) {
 			}
 			return nil
 		})
-		out, code := drill(t, "--all", `(shop.internal/|:9876) stayed down`)
+		out, code := drill(t, "--all", `(shop.internal/|:9876) stayed (down|slow)`)
 		for _, want := range []string{
 			`site https://shop.internal/ +[\d.]+ +[\d.]+ +-\n`, `site http://pinned.internal/ +[\d.]+ +[\d.]+ DOWN +-\n`,
 			`kubeconfig https://10.99.0.50:9876 +[\d.]+ +[\d.]+ +-\n`, `ReplicaSet default/web-\w+ +[\d.]+`, `result +passed +FAILED +not tested\n`,
@@ -147,7 +147,7 @@ func TestDrillOfSites(t *testing.T) {
 		c.awaitShop(t, 3)
 		owner, err := c.shopOwner(t.Context())
 		noError(t, err)
-		out, code := drill(t, "--fault freeze --node "+owner, `stayed down`)
+		out, code := drill(t, "--fault freeze --node "+owner, `stayed (down|slow)`)
 		for _, want := range []string{`fault +freeze on ` + owner + ` and its server`, `site +https://shop.internal/ at 10.99.0.50 \(private CA\): \d+ of [1-9]`, `pods restarted +0 of 3`} {
 			if code != 0 || !regexp.MustCompile(want).MatchString(out) {
 				t.Errorf("exit code %d, want 0 and %s", code, want)

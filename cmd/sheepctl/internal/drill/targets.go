@@ -58,6 +58,7 @@ type Target struct {
 
 	get     func(context.Context) error
 	latency time.Duration // of the first success
+	slow    bool          // Down only because responses came late
 
 	mu       sync.Mutex // guards attempts while requests are in flight
 	attempts []attempt
@@ -226,7 +227,9 @@ func (t *Target) measure(start, fault, faultEnd, end time.Time) {
 	if anyHit {
 		t.LostMillis = max(t.GapMillis, failing.Milliseconds())
 	}
-	t.Down = t.downAt(fault, faultEnd) || t.partlyDownAt(fault, faultEnd) || t.downAt(fault, end)
+	silent := t.downAt(fault, faultEnd) || t.downAt(fault, end)
+	t.Down = silent || t.partlyDownAt(fault, faultEnd)
+	t.slow = t.Down && !silent && !t.failedSince(faultEnd.Add(-downTime))
 	t.attempts = nil // a drill of many rounds keeps its reports
 }
 
@@ -262,6 +265,10 @@ func (t *Target) partlyDownAt(fault, end time.Time) bool {
 	return from.Sub(fault) >= unplugProbeLimit && hit > max(sent/10, 1)
 }
 
+func (t *Target) failedSince(since time.Time) bool {
+	return slices.ContainsFunc(t.attempts, func(a attempt) bool { return a.err != nil && !a.sent.Before(since) })
+}
+
 // awaitTargets gives each target downTime for one more success, since the victim may only just be back.
 func (r *run) awaitTargets(ctx context.Context) {
 	start := time.Now()
@@ -282,6 +289,10 @@ func (t *Target) respondedSince(since time.Time) bool {
 
 // failure says what a target that stayed down means, and what to do.
 func (t *Target) failure(victim string) error {
+	if t.slow {
+		return fmt.Errorf("%s stayed slow without %s: at the end of the fault it responded, but over a tenth of the requests stalled for %v or more; "+
+			"check that the other machines can carry the load (`sheepctl top nodes`), and that no DNS record of it leads to %[2]s", t.URL, victim, stallTime)
+	}
 	cause := fmt.Sprintf("%d of %d requests failed: %s", t.Failed, t.Requests, cmp.Or(t.Error, "they stalled"))
 	if t.Kind == kindKubeconfig {
 		return fmt.Errorf("the kubeconfig's address %s stayed down without %s (%s), so kubectl fails although sheepctl works: "+

@@ -23,19 +23,25 @@ func TestTargetVerdict(t *testing.T) {
 	for name, c := range map[string]struct {
 		respond func(sent int) (took int, err error)
 		lost    int64
-		down    bool
+		stayed  string // "" if it passes
 	}{
-		"unaffected":               {failing(0, 0, 0), 0, false},
-		"one request fails":        {failing(14000, 14100, 10), 200, false},
-		"a VIP moves":              {failing(0, 1500, 5000), 1600, false},
-		"the only pod is replaced": {failing(0, 12000, 10), 12100, false},
-		"back with the machine":    {failing(0, 15000, 5000), 15100, true},
-		"down after the fault":     {failing(16000, 20000, 10), 4090, true},
-		"served only at the thaw":  {func(sent int) (int, error) { return max(15010-sent, 10), nil }, 17010, true},
-		"each request stalls":      {func(sent int) (int, error) { return 10 + 2000*min(max(sent+100, 0), 1), nil }, 2100, true},
+		"unaffected":               {failing(0, 0, 0), 0, ""},
+		"one request fails":        {failing(14000, 14100, 10), 200, ""},
+		"a VIP moves":              {failing(0, 1500, 5000), 1600, ""},
+		"the only pod is replaced": {failing(0, 12000, 10), 12100, ""},
+		"back with the machine":    {failing(0, 15000, 5000), 15100, "down"},
+		"down after the fault":     {failing(16000, 20000, 10), 4090, "down"},
+		"served only at the thaw":  {func(sent int) (int, error) { return max(15010-sent, 10), nil }, 17010, "down"},
+		"each request stalls":      {func(sent int) (int, error) { return 10 + 2000*min(max(sent+100, 0), 1), nil }, 2100, "slow"},
+		"a VIP moves to a busy machine": {func(sent int) (int, error) {
+			if sent >= 13000 && sent < 13500 {
+				return 1200, nil
+			}
+			return failing(0, 1500, 5000)(sent)
+		}, 1600, "slow"},
 		"every other request fails": {func(sent int) (int, error) {
 			return failing(0, 15000*(1-sent/100%2), 10)(sent)
-		}, 7500, true},
+		}, 7500, "down"},
 	} {
 		target := &Target{}
 		for sent := -2000; sent < 20000; sent += 100 {
@@ -43,8 +49,14 @@ func TestTargetVerdict(t *testing.T) {
 			target.attempts = append(target.attempts, attempt{at(sent), at(sent + took), err})
 		}
 		target.measure(at(-2000), at(0), at(15000), at(20000))
-		if target.LostMillis != c.lost || target.Down != c.down {
-			t.Errorf("%s: lost %d ms, down %v; want %d ms, %v", name, target.LostMillis, target.Down, c.lost, c.down)
+		if down := c.stayed != ""; target.LostMillis != c.lost || target.Down != down {
+			t.Errorf("%s: lost %d ms, down %v; want %d ms, %v", name, target.LostMillis, target.Down, c.lost, down)
+		}
+		if _, got, _ := strings.Cut(target.row().Text, "; STAYED "); got != strings.ToUpper(c.stayed) {
+			t.Errorf("%s: the report says that it stayed %q, want %q", name, got, c.stayed)
+		}
+		if err := target.failure("s2"); target.Down && !strings.HasPrefix(err.Error(), " stayed "+c.stayed+" without s2") {
+			t.Errorf("%s: error %q, want one for a target that stayed %s", name, err, c.stayed)
 		}
 	}
 }

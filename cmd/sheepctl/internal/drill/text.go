@@ -157,7 +157,10 @@ func (t *Target) row() line {
 		text += " (private CA)"
 	}
 	text += fmt.Sprintf(": %d of %d requests failed, %s lost", t.Failed, t.Requests, humanMillis(t.LostMillis))
-	if t.Down {
+	switch {
+	case t.slow:
+		text += "; STAYED SLOW"
+	case t.Down:
 		text += "; STAYED DOWN"
 	}
 	return line{t.Kind, text}
