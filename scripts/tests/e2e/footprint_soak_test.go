@@ -79,7 +79,9 @@ func (f footprint) String() (text string) {
 // TestSmallMachines gives the server and the agent of each machine 1 GiB. Nothing that they use may keep growing.
 func TestSmallMachines(t *testing.T) {
 	// Each of the 28 kept backups has all Events. With the default of an hour, they would grow for 81 minutes.
-	c, admin := shopCluster(t, "event-ttl: 5m")
+	// The Raft log has its full size only at the third snapshot. With the defaults that comes after 48 minutes, between
+	// the periods that wantLevel compares. With a quarter of them, each period has whole cycles of compaction.
+	c, admin := shopCluster(t, "event-ttl: 5m", "snapshot-threshold: 2048", "trailing-logs: 2560")
 	hierarchy, err := cgroup.Detect()
 	noError(t, err)
 	for i, s := range c.servers {
