@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
@@ -161,6 +162,9 @@ func (l *Manager) removeFinalizer(ctx context.Context, v *corev1.PersistentVolum
 	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
 	defer cancel()
 	_, err = l.cfg.Client.Volumes().Patch(ctx, v.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	if apierrors.IsNotFound(err) { // the cache has not seen the deletion yet
+		return nil
+	}
 	return err
 }
 
