@@ -68,7 +68,7 @@ const (
 	CSI = "csi"
 	// ACME is the machine of the ACME CA.
 	ACME = "acme"
-	// Spare is the server that Grow adds. It is the target of nothing else.
+	// Spare is the server that Grow adds. Other faults reach it only as the Leader.
 	Spare = "spare"
 	// Desk is where the clients run. It can only be a peer.
 	Desk = "desk"

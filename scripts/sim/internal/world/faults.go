@@ -165,7 +165,7 @@ func (s *serverDaemon) begin(f plan.Fault) (end func()) {
 	case plan.Leave:
 		return s.leave()
 	case plan.Restore:
-		s.takeBackup()
+		w.takeBackup(f.Target)
 	case plan.OldLevel:
 		if first := w.servers[0]; first != s {
 			first.upgrade()

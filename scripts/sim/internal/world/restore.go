@@ -15,15 +15,14 @@ const backupFile = "/backup"
 
 // savedBackup is what the fault restore has downloaded.
 type savedBackup struct {
-	target *serverDaemon
+	target string // of the fault. It is resolved at the restore, because the leader at the backup may have left by then.
 	data   []byte
 	rewind func() // of the ledger
 }
 
-func (s *serverDaemon) takeBackup() {
-	w := s.w
+func (w *world) takeBackup(target string) {
 	w.await("a backup is taken", func() (err error) {
-		b := &savedBackup{target: s, rewind: w.ledger.Mark()}
+		b := &savedBackup{target: target, rewind: w.ledger.Mark()}
 		if b.data, err = w.request(w.anyServer(), http.MethodGet, backup.Path, ""); err == nil {
 			w.backup = b
 		}
@@ -34,6 +33,7 @@ func (s *serverDaemon) takeBackup() {
 // restore destroys all servers, and follows the manual: it restores the backup on one, lets the others
 // join, and confirms the restore to the nodes.
 func (w *world) restore(b *savedBackup) bool {
+	target := w.serversByName[w.resolve(b.target)]
 	var powerOn []func()
 	for _, s := range w.servers {
 		powerOn, s.oldLevel = append(powerOn, s.wipe()), false
@@ -46,7 +46,7 @@ func (w *world) restore(b *savedBackup) bool {
 		w.storage.Restored()
 		w.daemons[plan.CSI].hold()()
 	}
-	b.target.backup = b.data
+	target.backup = b.data
 	for _, on := range powerOn {
 		on()
 	}
