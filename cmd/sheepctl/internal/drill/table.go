@@ -27,6 +27,8 @@ type Loss struct {
 	Down bool `json:"down,omitempty"`
 	// NotProbed is as in Target.
 	NotProbed string `json:"notProbed,omitempty"`
+
+	slow bool // as in Target
 }
 
 // tabulate takes the rounds of the first machines.
@@ -43,7 +45,7 @@ func tabulate(names []string, rounds []*Report) (machines []Machine) {
 
 func (r *Report) losses() (losses []Loss) {
 	for _, t := range r.Targets {
-		losses = append(losses, Loss{t.Kind, t.name(), t.LostMillis, t.Down, t.NotProbed})
+		losses = append(losses, Loss{t.Kind, t.name(), t.LostMillis, t.Down, t.NotProbed, t.slow})
 	}
 	for _, p := range r.Probes {
 		loss := Loss{Kind: "probe", Name: p.URL, Down: p.Failed > p.Excused}
@@ -66,6 +68,8 @@ func (l Loss) cell() string {
 	switch {
 	case l.NotProbed != "":
 		return "not probed"
+	case l.slow:
+		return fmt.Sprintf("%.1f SLOW", float64(l.Millis)/1000)
 	case l.Down:
 		return fmt.Sprintf("%.1f DOWN", float64(l.Millis)/1000)
 	}

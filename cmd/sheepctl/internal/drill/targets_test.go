@@ -55,6 +55,10 @@ func TestTargetVerdict(t *testing.T) {
 		if _, got, _ := strings.Cut(target.row().Text, "; STAYED "); got != strings.ToUpper(c.stayed) {
 			t.Errorf("%s: the report says that it stayed %q, want %q", name, got, c.stayed)
 		}
+		cell := (&Report{Targets: []*Target{target}}).losses()[0].cell()
+		if _, got, _ := strings.Cut(cell, " "); got != strings.ToUpper(c.stayed) {
+			t.Errorf("%s: the table has %q for a target that stayed %q", name, cell, c.stayed)
+		}
 		if err := target.failure("s2"); target.Down && !strings.HasPrefix(err.Error(), " stayed "+c.stayed+" without s2") {
 			t.Errorf("%s: error %q, want one for a target that stayed %s", name, err, c.stayed)
 		}
