@@ -54,7 +54,7 @@ func (t *Tasks) ensureScope(context.Context) {
 	if t.cfg.Scope == nil || t.cfg.ShuttingDown() {
 		return
 	}
-	if err := t.cfg.Scope.Ensure(); err != nil {
+	if err := t.cfg.Scope.Maintain(); err != nil {
 		remedy := "make `systemd-run --scope true` work for the agent, or name a delegated cgroup with --cgroup-root"
 		if errors.Is(err, systemd.ErrStopping) {
 			remedy = "wait up to 5 minutes for the stop; `systemctl status shepherd-pods.scope` lists the processes that delay it"

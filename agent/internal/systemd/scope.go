@@ -42,6 +42,7 @@ type Scope struct {
 	mu      sync.Mutex
 	failure error
 	retryAt time.Time
+	askAt   time.Time // before this, a scope with its idle process counts as running
 }
 
 // NewScope starts nothing. It returns nil on hosts without systemd or without cgroup v2.
@@ -54,6 +55,17 @@ func NewScope(h *cgroup.Hierarchy) *Scope {
 
 // Group names a cgroup in the scope. Call Ensure before creating it.
 func (s *Scope) Group(name string) cgroup.Group { return s.group.Child(name) }
+
+// Maintain is Ensure for a periodic check, after which no process starts. It runs no program while all is well.
+func (s *Scope) Maintain() error {
+	s.mu.Lock()
+	well := s.failure == nil && s.hasIdleProcess()
+	s.mu.Unlock()
+	if well {
+		return nil
+	}
+	return s.Ensure()
+}
 
 // Ensure starts the scope unless it is running. If systemd is stopping the scope, it waits for that first.
 func (s *Scope) Ensure() error {
@@ -96,18 +108,27 @@ func (s *Scope) ensureLocked() error {
 
 // awaitStop waits while systemd stops the scope. A process that joined the scope then would get no
 // SIGTERM, so it would delay the stop until its timeout, and be killed.
+//
+// Only systemd knows of a stop in time: the process that the caller replaces may have ended before the
+// idle one. If systemd does not respond, the idle process decides, so that pods stay in a working scope.
 func (s *Scope) awaitStop() error {
-	if !s.group.Exists() || populated(s.Group(idleGroup)) { // a stop ends the idle process at once
+	if !s.group.Exists() || (time.Now().Before(s.askAt) && s.hasIdleProcess()) {
 		return nil
 	}
 	for end := time.Now().Add(callTimeout); time.Now().Before(end); time.Sleep(stopPollInterval) {
 		state, err := systemctl(context.Background(), "show", "--value", "--property=ActiveState", scopeUnit)
+		if err != nil && s.hasIdleProcess() {
+			s.askAt = time.Now().Add(retryInterval)
+			return nil
+		}
 		if err != nil || state != "deactivating" {
 			return err
 		}
 	}
 	return fmt.Errorf("%w after %v", ErrStopping, callTimeout)
 }
+
+func (s *Scope) hasIdleProcess() bool { return populated(s.Group(idleGroup)) }
 
 func populated(g cgroup.Group) bool {
 	events, err := os.ReadFile(filepath.Join(g.Unified, "cgroup.events"))

@@ -52,3 +52,60 @@ func TestScopeStartsAsSoonAsASlowStopEnds(t *testing.T) {
 		}
 	})
 }
+
+// scopeWithIdleProcess returns a scope whose systemctl runs the shell code, and a count of those runs.
+func scopeWithIdleProcess(t *testing.T, code string) (s *Scope, calls func() int) {
+	s, programs := stoppingScope(t), t.TempDir()
+	t.Setenv("PATH", programs+":"+os.Getenv("PATH"))
+	idle, log := s.Group(idleGroup).Unified, filepath.Join(programs, "systemctl.calls")
+	if err := errors.Join(
+		os.Mkdir(idle, 0o700),
+		os.WriteFile(filepath.Join(idle, "cgroup.events"), []byte("populated 1\n"), 0o600),
+		os.WriteFile(filepath.Join(s.group.Unified, "cgroup.procs"), nil, 0o600),
+		os.WriteFile(filepath.Join(programs, "systemctl"), []byte("#!/bin/sh\necho >>\"$0.calls\"\n"+code), 0o700),
+		os.WriteFile(log, nil, 0o600),
+	); err != nil {
+		t.Fatal(err)
+	}
+	return s, func() int {
+		text, err := os.ReadFile(log)
+		if err != nil {
+			t.Error(err)
+		}
+		return len(text)
+	}
+}
+
+func TestStopIsSeenBeforeTheIdleProcessEnds(t *testing.T) {
+	s, _ := scopeWithIdleProcess(t, "echo deactivating")
+	synctest.Test(t, func(t *testing.T) {
+		if err := s.Ensure(); !errors.Is(err, ErrStopping) {
+			t.Errorf("Ensure = %v, want %v", err, ErrStopping)
+		}
+		if err := s.Maintain(); !errors.Is(err, ErrStopping) {
+			t.Errorf("Maintain = %v, want %v", err, ErrStopping)
+		}
+	})
+}
+
+func TestRunningScopeIsUsedWhileSystemctlFails(t *testing.T) {
+	s, calls := scopeWithIdleProcess(t, "exit 1")
+	synctest.Test(t, func(t *testing.T) {
+		for want := 1; want <= 2; want++ {
+			if err := errors.Join(s.Ensure(), s.Ensure()); err != nil || calls() != want {
+				t.Errorf("Ensure = %v after %d runs of systemctl, want nil after %d", err, calls(), want)
+			}
+			<-time.After(retryInterval)
+		}
+	})
+}
+
+func TestMaintainRunsNoProgramUntilTheScopeIsGone(t *testing.T) {
+	s, calls := scopeWithIdleProcess(t, "echo active")
+	if err := s.Maintain(); err != nil || calls() != 0 {
+		t.Errorf("Maintain = %v after %d runs of systemctl, want nil after none", err, calls())
+	}
+	if err := errors.Join(os.RemoveAll(s.group.Unified), s.Maintain()); err != nil || !populated(s.group) {
+		t.Errorf("no new scope was started: %v", err)
+	}
+}
