@@ -90,9 +90,13 @@ func (w *worker) shutDown(ctx context.Context, s *nodeShutdown) {
 		w.m.drainVolumes(ctx, deadline, w.m.isDriver)
 	}
 	w.observe(ctx, pod)
+	wait := endpointsDelay
+	if w.isReadyEndpoint(pod) {
+		wait = max(wait, time.Until(deadline)/4) // the rest is for its grace period
+	}
 	w.stopProbes() // without them no container is ready
 	w.reportFinal(ctx, w.report(ctx, pod))
-	loop.Sleep(ctx, endpointsDelay)
+	w.awaitEndpointRemoval(ctx, pod, wait)
 	w.observe(ctx, pod)
 	if w.anyRunning() {
 		w.stopForShutdown(ctx, pod, deadline)

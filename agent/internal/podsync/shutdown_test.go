@@ -3,6 +3,7 @@ package podsync
 import (
 	"context"
 	"net/http"
+	"net/netip"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -57,6 +58,30 @@ func TestShutdownOrder(t *testing.T) {
 					t.Errorf("phase %s after %q, want %q", got.Status.Phase, n.runtime.requests(), want)
 				}
 			})
+		})
+	}
+}
+
+func TestShutdownWaitsForLateEndpointSlices(t *testing.T) {
+	for _, test := range []struct{ late, limit, want time.Duration }{
+		{late: 0, limit: time.Hour, want: endpointsDelay}, // the pod is in no Service
+		{late: 5 * time.Second, limit: time.Hour, want: 5*time.Second + leaveDelay},
+		{late: time.Hour, limit: time.Hour, want: maxLeaveDelay},
+		{late: time.Hour, limit: 20 * time.Second, want: 5 * time.Second},
+	} {
+		onNode(t, func(n *node) {
+			began := time.Now().Add(time.Minute)
+			n.cfg.IsReadyEndpoint = func(netip.Addr) bool { return time.Since(began) < test.late }
+			n.run(agenttest.Pod("a"))
+			n.after(time.Until(began))
+			go n.ShutDown(context.Background(), began.Add(test.limit))
+			n.after(test.want - time.Millisecond)
+			before := len(n.runtime.requests())
+			n.after(time.Second)
+			if got := n.runtime.requests(); before != 1 || len(got) != 2 {
+				t.Errorf("slices that are %v late, %v to shut down: %d of %q came before %v, want the start before and the stop after",
+					test.late, test.limit, before, got, test.want)
+			}
 		})
 	}
 }

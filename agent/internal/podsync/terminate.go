@@ -29,11 +29,11 @@ const orphanGrace = 10 * time.Second
 const deleteRetry = 10 * time.Second
 
 const (
-	// movedPodDelay is how long a pod that has been replaced keeps running after it has left its Services.
-	movedPodDelay = 2 * endpointsDelay
-	// maxMovedPodDelay includes the wait for that. A Service with publishNotReadyAddresses keeps the pod.
-	maxMovedPodDelay = 10 * time.Second
-	endpointsPoll    = 100 * time.Millisecond
+	// leaveDelay is how long a pod keeps running after it has left its Services, in a move or a shutdown.
+	leaveDelay = 2 * endpointsDelay
+	// maxLeaveDelay includes the wait for that. A Service with publishNotReadyAddresses keeps the pod.
+	maxLeaveDelay = 10 * time.Second
+	endpointsPoll = 100 * time.Millisecond
 )
 
 // finalStatusTimeout is how long a deletion waits for the final status update.
@@ -114,14 +114,19 @@ func (w *worker) leaveServices(ctx context.Context, pod *corev1.Pod) bool {
 	if pod.Annotations[wire.AnnotationMove] == "" || !w.stoppingSince.IsZero() || !w.anyRunning() {
 		return true
 	}
-	// The EndpointSlices follow the deletion late if a disk stalls, or a new leader must be elected.
-	limit := time.Now().Add(min(maxMovedPodDelay, podspec.GracePeriod(pod)))
-	for time.Until(limit) > movedPodDelay && w.isReadyEndpoint(pod) {
+	return w.awaitEndpointRemoval(ctx, pod, podspec.GracePeriod(pod))
+}
+
+// awaitEndpointRemoval waits until the pod has left its EndpointSlices, which is late if a disk stalls or a
+// new leader must be elected, and then for the other nodes. It reports false if ctx has ended.
+func (w *worker) awaitEndpointRemoval(ctx context.Context, pod *corev1.Pod, timeout time.Duration) bool {
+	limit := time.Now().Add(min(maxLeaveDelay, timeout))
+	for time.Until(limit) > leaveDelay && w.isReadyEndpoint(pod) {
 		if !loop.Sleep(ctx, endpointsPoll) {
 			return false
 		}
 	}
-	return loop.Sleep(ctx, min(movedPodDelay, time.Until(limit)))
+	return loop.Sleep(ctx, min(leaveDelay, time.Until(limit)))
 }
 
 // isReadyEndpoint is false on the host's network, where the IP may stand for other pods.

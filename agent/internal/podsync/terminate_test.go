@@ -18,7 +18,7 @@ func TestMovedPodLeavesItsServicesBeforeItStops(t *testing.T) {
 		n.after(time.Minute)
 		stopped := func() bool { return slices.Contains(n.runtime.requests(), "stop a 30s") }
 		n.cluster.Delete(30)
-		n.after(movedPodDelay - time.Millisecond)
+		n.after(leaveDelay - time.Millisecond)
 		if stopped() {
 			t.Error("it was stopped at once")
 		}
@@ -30,7 +30,7 @@ func TestMovedPodLeavesItsServicesBeforeItStops(t *testing.T) {
 }
 
 func TestMovedPodWaitsForLateEndpointSlices(t *testing.T) {
-	for late, want := range map[time.Duration]time.Duration{5 * time.Second: 5*time.Second + movedPodDelay, time.Hour: maxMovedPodDelay} {
+	for late, want := range map[time.Duration]time.Duration{5 * time.Second: 5*time.Second + leaveDelay, time.Hour: maxLeaveDelay} {
 		onNode(t, func(n *node) {
 			pod := agenttest.Pod("a")
 			pod.Annotations = map[string]string{wire.AnnotationMove: "{}"}
