@@ -58,7 +58,7 @@ var Kinds = []Kind{
 
 // The targets besides servers (s1, s2, ...) and nodes (n1, n2, ...).
 const (
-	// Leader is the server that leads when the fault begins, or s1.
+	// Leader is the server that leads when the fault begins, or s1. For Restore it is chosen at the restore.
 	Leader = "leader"
 	// AllServers gives the fault to each server.
 	AllServers = "servers"
