@@ -105,7 +105,7 @@ func (d *discovery) meet(ctx context.Context, addresses []string) *wire.MeetResp
 			}
 		}
 	}
-	resp.Message = d.missing(ctx, members)
+	resp.Message = d.missing(ctx, d.servers()) // a leader may have written new addresses meanwhile
 	return resp
 }
 

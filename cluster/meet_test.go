@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -166,4 +167,28 @@ func TestMembersChangePlaces(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A slow link keeps Meet busy while the leader writes the new address into the configuration.
+func TestMeetFindsAMemberThatMovesMeanwhile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSimCluster(t, 1, 3, nil)
+		defer c.stop()
+		n, moved := c.lead(c.hosts[0]), c.hosts[1]
+		c.crash(moved)
+		moved.addr = "elsewhere:9876"
+		c.net.Throttle(c.hosts[0].addr, moved.addr, 1_000_000)
+		c.restart(moved)
+		message := make(chan string, 1)
+		go func() { message <- n.Meet(t.Context(), slices.Repeat([]string{moved.addr}, 200)).Message }()
+		synctest.Wait()
+		poll(t, "move "+moved.name, func() error { return n.AddServer(t.Context(), moved.id, moved.addr) })
+		if len(message) > 0 {
+			t.Fatal("Meet has ended before the move")
+		}
+		if got, want := <-message, "3 of 3 voters respond"; got != want {
+			t.Errorf("Meet says %q, want %q", got, want)
+		}
+	})
 }
