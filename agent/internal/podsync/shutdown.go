@@ -61,6 +61,7 @@ func (m *Manager) ShutDown(ctx context.Context, deadline time.Time) {
 
 const (
 	// endpointsDelay lets all nodes take a pod that is no longer ready out of its Services.
+	// It is the shortest wait: a ready endpoint also waits for its EndpointSlices.
 	endpointsDelay = time.Second
 	// criticalPriority is that of system-cluster-critical.
 	criticalPriority = 2_000_000_000
