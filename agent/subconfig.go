@@ -112,7 +112,11 @@ func (c *Config) scope() *systemd.Scope {
 	if err != nil || strings.Trim(c.CgroupRoot, "/") != DefaultConfig().CgroupRoot { // runtime.New returns the error
 		return nil
 	}
-	return systemd.NewScope(h)
+	logger := hclog.NewNullLogger()
+	if c.Logger != nil {
+		logger = c.Logger.Named("systemd")
+	}
+	return systemd.NewScope(h, logger)
 }
 
 func (c *Config) freezer(scope *systemd.Scope) freezer.Freezer {

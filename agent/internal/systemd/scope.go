@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 )
 
@@ -38,6 +40,7 @@ var ErrStopping = errors.New("systemd is still stopping " + scopeUnit)
 // tools that restart services after a library upgrade.
 type Scope struct {
 	slice, group cgroup.Group
+	logger       hclog.Logger
 
 	mu      sync.Mutex
 	failure error
@@ -46,11 +49,11 @@ type Scope struct {
 }
 
 // NewScope starts nothing. It returns nil on hosts without systemd or without cgroup v2.
-func NewScope(h *cgroup.Hierarchy) *Scope {
+func NewScope(h *cgroup.Hierarchy, logger hclog.Logger) *Scope {
 	if !booted() || !h.V2() {
 		return nil
 	}
-	return &Scope{slice: h.Group(sliceUnit), group: h.Group(sliceUnit + "/" + scopeUnit)}
+	return &Scope{slice: h.Group(sliceUnit), group: h.Group(sliceUnit + "/" + scopeUnit), logger: logger}
 }
 
 // Group names a cgroup in the scope. Call Ensure before creating it.
@@ -118,6 +121,7 @@ func (s *Scope) awaitStop() error {
 	for end := time.Now().Add(callTimeout); time.Now().Before(end); time.Sleep(stopPollInterval) {
 		state, err := systemctl(context.Background(), "show", "--value", "--property=ActiveState", scopeUnit)
 		if err != nil && s.hasIdleProcess() {
+			s.logger.Warn("cannot ask systemd whether it is stopping "+scopeUnit+"; pods still start in it; check `systemctl status`", "error", err)
 			s.askAt = time.Now().Add(retryInterval)
 			return nil
 		}

@@ -4,9 +4,12 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 )
@@ -26,7 +29,7 @@ func stoppingScope(t *testing.T) *Scope {
 			t.Fatal(err)
 		}
 	}
-	return &Scope{group: cgroup.Group{Unified: dir}}
+	return &Scope{group: cgroup.Group{Unified: dir}, logger: hclog.NewNullLogger()}
 }
 
 func TestScopeStartsAsSoonAsASlowStopEnds(t *testing.T) {
@@ -89,11 +92,16 @@ func TestStopIsSeenBeforeTheIdleProcessEnds(t *testing.T) {
 }
 
 func TestRunningScopeIsUsedWhileSystemctlFails(t *testing.T) {
-	s, calls := scopeWithIdleProcess(t, "exit 1")
+	s, calls := scopeWithIdleProcess(t, "echo no bus >&2; exit 1")
+	var log strings.Builder
+	s.logger = hclog.New(&hclog.LoggerOptions{Output: &log})
 	synctest.Test(t, func(t *testing.T) {
 		for want := 1; want <= 2; want++ {
 			if err := errors.Join(s.Ensure(), s.Ensure()); err != nil || calls() != want {
 				t.Errorf("Ensure = %v after %d runs of systemctl, want nil after %d", err, calls(), want)
+			}
+			if got := strings.Count(log.String(), "no bus"); got != want {
+				t.Errorf("the log has the error %d times, want %d:\n%s", got, want, &log)
 			}
 			<-time.After(retryInterval)
 		}
