@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"k8s.io/apimachinery/pkg/util/duration"
 
@@ -89,6 +90,13 @@ func (v *verdict) volumeBackup(claim volumebackup.Claim) bool {
 	}
 	if f != nil {
 		f.Effect = effect
+	}
+	if shrinkage := claim.Shrinkage(); shrinkage != "" {
+		remedy := fmt.Sprintf("check its data and its dump command, and see `sheepctl backup volumes %s/%s`; "+
+			"if this is intended, run `sheepctl annotate --overwrite -n %[1]s pvc %[2]s %s=%s`",
+			claim.Namespace, claim.Name, volumebackup.AnnotationAcceptShrink, claim.LastFull.Time.Format(time.RFC3339))
+		f = c.variant("shrunk").add(Warning, shrinkage, remedy)
+		f.Effect = "its newest backup would restore almost nothing"
 	}
 	return f == nil && !claim.Newest.IsZero()
 }

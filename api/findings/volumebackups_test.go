@@ -27,6 +27,10 @@ func TestVolumeBackups(t *testing.T) {
 		"never worked": {claims: []claim{{Error: "full"}}, want: []string{"failed pvc/shop/c0"}},
 		"stale":        {claims: []claim{{Newest: recent, Overdue: true}}, want: []string{"failed pvc/shop/c0"}},
 		"not pruned":   {claims: []claim{{Newest: recent, Warning: "no restic"}}, want: []string{"ok volumes:ok", "warning pvc/shop/c0:retention"}},
+		"shrunk": {
+			claims: []claim{{Newest: recent, LastFull: volumebackup.Backup{Snapshot: "full"}}},
+			want:   []string{"warning pvc/shop/c0:shrunk"},
+		},
 		"no restic": {
 			claims: []claim{{Error: "absent", NoRestic: true}, {Error: "absent", NoRestic: true}},
 			want:   []string{"failed node/w0:restic", "failed pvc/shop/c0", "failed pvc/shop/c1"},

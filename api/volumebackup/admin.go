@@ -1,7 +1,11 @@
 package volumebackup
 
 import (
+	"fmt"
 	"time"
+
+	"github.com/dustin/go-humanize"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -16,6 +20,8 @@ const (
 	// PathRestore takes a POST of a RestoreRequest, and responds with a Restore. 422 is a refusal.
 	// It also works before a restored cluster is confirmed.
 	PathRestore = PathStatus + "/restore"
+	// PathForget takes a POST of a ForgetRequest, and responds with a Forgotten. 422 is a refusal.
+	PathForget = PathStatus + "/forget"
 	// PathRead, followed by Backup.Repository, serves restic's REST protocol for reading.
 	PathRead = PathStatus + "/read/"
 )
@@ -26,6 +32,8 @@ type Backup struct {
 	Namespace string    `json:"namespace"`
 	Claim     string    `json:"claim"`
 	Time      time.Time `json:"time"`
+	// ClaimUID is empty for a backup by v0.5.0 whose claim is not known; see Owner.
+	ClaimUID types.UID `json:"claimUID,omitempty"`
 	// Revision is that of the cluster's state at Time. It orders backups, as no clock moves it back.
 	Revision uint64 `json:"revision"`
 	// Repository is a path below the target.
@@ -41,12 +49,9 @@ type Backup struct {
 
 // Newest returns the backup to restore for each "namespace/claim", from a list with the newest
 // first. It prefers one whose group is complete, so that the volumes of a pod match.
+// It goes by the name alone. For a certain claim, use NewestOf.
 func Newest(backups []Backup) map[string]Backup {
-	members := map[string]int{}
-	for _, b := range backups {
-		members[b.Group]++
-	}
-	complete := func(b Backup) bool { return members[b.Group] >= b.GroupSize }
+	complete := inCompleteGroup(backups)
 	newest := map[string]Backup{}
 	for _, b := range backups {
 		name := b.Namespace + "/" + b.Claim
@@ -95,6 +100,22 @@ type Restore struct {
 	Manifest []byte `json:"manifest,omitempty"`
 }
 
+// ForgetRequest asks for the removal of all backups of a deleted claim.
+type ForgetRequest struct {
+	Namespace string `json:"namespace"`
+	Claim     string `json:"claim"`
+	// Owner is Backup.Owner.
+	Owner string `json:"owner"`
+	// DryRun only checks that the backups may be removed.
+	DryRun bool `json:"dryRun,omitempty"`
+}
+
+// Forgotten is what one ForgetRequest has done within a few seconds. Repeat the request until Done is set.
+type Forgotten struct {
+	Files int  `json:"files"`
+	Done  bool `json:"done"`
+}
+
 // Status is the state of all claims' backups.
 type Status struct {
 	Enabled bool `json:"enabled"`
@@ -106,9 +127,10 @@ type Status struct {
 
 // Claim is the state of one bound claim's backups.
 type Claim struct {
-	Namespace string `json:"namespace"`
-	Name      string `json:"name"`
-	Node      string `json:"node,omitempty"`
+	Namespace string    `json:"namespace"`
+	Name      string    `json:"name"`
+	UID       types.UID `json:"uid,omitempty"`
+	Node      string    `json:"node,omitempty"`
 	// OptedOut is set by AnnotationBackup. Unsupported says that the volume is not a local one.
 	OptedOut    bool `json:"optedOut,omitempty"`
 	Unsupported bool `json:"unsupported,omitempty"`
@@ -125,6 +147,18 @@ type Claim struct {
 	NoRestic bool     `json:"noRestic,omitempty"`
 	Warning  string   `json:"warning,omitempty"` // about its check and retention
 	Note     string   `json:"note,omitempty"`    // the same, but no fault
+	// LastFull is set while the newest backup is almost nothing beside this earlier one; see Fuller.
+	LastFull Backup `json:"lastFull,omitzero"`
+}
+
+// Shrinkage describes LastFull, or is "" if there is none.
+func (c Claim) Shrinkage() string {
+	if c.LastFull.Snapshot == "" {
+		return ""
+	}
+	return fmt.Sprintf("its backup has shrunk from %s to %s; the last full one, %.8s of %s, is kept",
+		humanize.IBytes(uint64(c.LastFull.Bytes)), humanize.IBytes(uint64(c.Bytes)),
+		c.LastFull.Snapshot, c.LastFull.Time.Format(time.RFC3339))
 }
 
 // RestoringSuffix ends the name in the claimRef of a volume that is being filled. No claim can have

@@ -119,7 +119,7 @@ func (b *Backup) VolumeBackups(ctx context.Context) (backups []volumebackup.Back
 	}
 	store, err := p.S3.vaultStore()
 	if err == nil {
-		backups, err = vault.Catalog(ctx, store, b.Header.ClusterID)
+		backups, err = volumes.Catalog(ctx, b.Store.View(), store, b.Header.ClusterID)
 	}
 	return backups, p.Volumes, err
 }

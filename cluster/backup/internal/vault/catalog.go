@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"fmt"
 	"path"
 	"regexp"
@@ -12,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
@@ -29,6 +30,9 @@ var (
 	// An entry's name holds a whole Backup, so that one listing reads the catalog:
 	// CLUSTER/NAMESPACE/CLAIM/TIME_REPOSITORY_SNAPSHOT_REVISION_BYTES_GROUP_GROUPSIZE, and _dump for a dump.
 	entryPattern = regexp.MustCompile(`^` + namePart + `/` + namePart + `/` + namePart + `/(\d{8}T\d{6}Z)_([a-z2-7]+)_([0-9a-f]{64})_(\d{1,20})_(\d{1,19})_([0-9a-f]+)_(\d{1,6})(_dump)?$`)
+	// CLUSTER/NAMESPACE/CLAIM/owner_REPOSITORY_UID names the claim of a repository. The UID is not in the
+	// entries' names, because a leader of v0.5.0 would prune the snapshots of entries that it cannot parse.
+	ownerPattern = regexp.MustCompile(`^[^/]+/([^/]+/[^/]+)/owner_([a-z2-7]+)_([a-z0-9-]+)$`)
 	// RepositoryPattern splits a path into that of a repository of a claim or of images, and the rest.
 	RepositoryPattern = regexp.MustCompile(`^(images/[a-z0-9-]+/restic|` + resticDir + `/[a-z0-9][a-z0-9.-]*/[a-z0-9][a-z0-9.-]*/[a-z2-7]+)(/.*)$`)
 )
@@ -38,11 +42,14 @@ func NewPath(namespace, claim string) string {
 	return path.Join(resticDir, namespace, claim, strings.ToLower(rand.Text()[:12]))
 }
 
-// Claim is the content of a catalog entry: what it takes to create the claim again.
-type Claim struct {
-	Class       string   `json:"class"`
-	AccessModes []string `json:"accessModes"`
-	Capacity    string   `json:"capacity"`
+func ownerName(b volumebackup.Backup) string {
+	name := fmt.Sprintf("owner_%s_%s", path.Base(b.Repository), b.ClaimUID)
+	return path.Join(catalogDir, b.Cluster, b.Namespace, b.Claim, name)
+}
+
+// RecordOwner gives all backups in the repository of b the ClaimUID of b.
+func RecordOwner(ctx context.Context, store Store, b volumebackup.Backup) error {
+	return put(ctx, store, ownerName(b), []byte(b.ClaimUID))
 }
 
 func entryName(b volumebackup.Backup) string {
@@ -74,9 +81,16 @@ func Catalog(ctx context.Context, store Store, within ...string) ([]volumebackup
 	if err != nil {
 		return nil, err
 	}
+	owners := map[string]types.UID{} // by repository
+	for _, o := range objects {
+		if m := ownerPattern.FindStringSubmatch(path.Join(below, o.Name)); m != nil {
+			owners[path.Join(resticDir, m[1], m[2])] = types.UID(m[3])
+		}
+	}
 	backups := []volumebackup.Backup{}
 	for _, o := range objects {
 		if b, ok := parseEntry(path.Join(below, o.Name)); ok {
+			b.ClaimUID = owners[b.Repository]
 			backups = append(backups, b)
 		}
 	}
@@ -96,22 +110,4 @@ func (r *Repository) CheckSnapshot(ctx context.Context, id string) error {
 		return fmt.Errorf("read snapshot %.8s back: %w", id, err)
 	}
 	return nil
-}
-
-// Record makes a snapshot count as a backup.
-func Record(ctx context.Context, store Store, b volumebackup.Backup, claim Claim) error {
-	content, err := json.Marshal(claim)
-	if err != nil {
-		return err
-	}
-	return put(ctx, store, entryName(b), content)
-}
-
-// ReadClaim returns what Record was given.
-func ReadClaim(ctx context.Context, store Store, b volumebackup.Backup) (claim Claim, err error) {
-	content, err := get(ctx, store, entryName(b), maxSmall)
-	if err == nil {
-		err = json.Unmarshal(content, &claim)
-	}
-	return claim, err
 }

@@ -19,7 +19,7 @@ import (
 // config is the one file of a repository that has no ID. It is written last.
 const config = "config"
 
-// maxSmall limits key files, snapshots and catalog entries, which servers read into memory.
+// maxSmall limits key files and snapshots, which servers read into memory.
 const maxSmall = 1 << 20
 
 // Repository is a restic repository in a Store. It is safe for concurrent use.

@@ -3,7 +3,6 @@ package vault
 import (
 	"context"
 	"fmt"
-	"path"
 	"slices"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
@@ -12,6 +11,7 @@ import (
 )
 
 // Retention removes the old backups of one claim. Nothing else may use its repositories meanwhile.
+// It leaves alone the backups of other claims that have had the name.
 //
 // Invariant: only the catalog, which servers write, decides what stays. The snapshots and dates that
 // a node has put into the repository count for nothing.
@@ -22,6 +22,8 @@ type Retention struct {
 	Keep       int
 	// Damaged are the revisions of backups that have failed their check. They do not count towards Keep.
 	Damaged []uint64
+	// AcceptShrink is the claim's volumebackup.AnnotationAcceptShrink.
+	AcceptShrink string
 	// Allow is asked before each change.
 	Allow func(context.Context) error
 }
@@ -33,14 +35,15 @@ func (r Retention) Apply(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(all, func(b volumebackup.Backup) bool { return b.Snapshot == r.Newest.Snapshot }) {
+	i := slices.IndexFunc(all, func(b volumebackup.Backup) bool { return b.Snapshot == r.Newest.Snapshot })
+	if i < 0 {
 		return fmt.Errorf("the catalog in %s lacks the newest backup", r.Repository.Store)
 	}
-	kept, expired := r.split(all)
-	for _, b := range slices.Backward(expired) {
-		if err := r.expire(ctx, b, kept); err != nil {
-			return err
-		}
+	owner := all[i].Owner()
+	kept, expired := r.split(slices.DeleteFunc(all, func(b volumebackup.Backup) bool { return b.Owner() != owner }))
+	remover := Remover{Store: r.Repository.Store, Allow: r.Allow}
+	if err := remover.Remove(ctx, expired, kept); err != nil {
+		return err
 	}
 	snapshots, err := r.Repository.IDs(ctx, restic.Snapshots)
 	if err != nil {
@@ -50,7 +53,7 @@ func (r Retention) Apply(ctx context.Context) error {
 		return slices.ContainsFunc(kept, func(b volumebackup.Backup) bool { return b.Snapshot == id })
 	})
 	for _, id := range surplus {
-		if err := r.remove(ctx, r.Repository.name(restic.Snapshots, id)); err != nil {
+		if err := remover.remove(ctx, r.Repository.name(restic.Snapshots, id)); err != nil {
 			return err
 		}
 	}
@@ -64,6 +67,10 @@ func (r Retention) Apply(ctx context.Context) error {
 // split takes backups with the newest first. Those of other restore epochs stay: their cluster may
 // still run, and they let an administrator choose again.
 func (r Retention) split(all []volumebackup.Backup) (kept, expired []volumebackup.Backup) {
+	candidates := slices.DeleteFunc(slices.Clone(all), func(b volumebackup.Backup) bool {
+		return b.Revision > r.Newest.Revision || slices.Contains(r.Damaged, b.Revision)
+	})
+	full := volumebackup.Fuller(candidates, r.AcceptShrink)
 	room := r.Keep - 1
 	for _, b := range all {
 		switch {
@@ -73,33 +80,11 @@ func (r Retention) split(all []volumebackup.Backup) (kept, expired []volumebacku
 			kept = append(kept, b)
 		case room > 0:
 			kept, room = append(kept, b), room-1
+		case slices.Contains(full, b):
+			kept = append(kept, b)
 		default:
 			expired = append(expired, b)
 		}
 	}
 	return kept, expired
-}
-
-// expire removes a backup from the catalog. A repository that was replaced, as by a new passphrase,
-// goes with its last backup.
-func (r Retention) expire(ctx context.Context, b volumebackup.Backup, kept []volumebackup.Backup) error {
-	if !slices.ContainsFunc(kept, func(k volumebackup.Backup) bool { return k.Repository == b.Repository }) {
-		files, err := r.Repository.Store.Walk(ctx, b.Repository)
-		if err != nil {
-			return err
-		}
-		for _, f := range files {
-			if err := r.remove(ctx, path.Join(b.Repository, f.Name)); err != nil {
-				return err
-			}
-		}
-	}
-	return r.remove(ctx, entryName(b))
-}
-
-func (r Retention) remove(ctx context.Context, name string) error {
-	if err := r.Allow(ctx); err != nil {
-		return err
-	}
-	return r.Repository.Store.Delete(ctx, name)
 }

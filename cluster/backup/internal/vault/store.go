@@ -1,7 +1,8 @@
 // Package vault keeps restic repositories and their catalog in a backup target:
 //
 //	volumes/restic/NAMESPACE/CLAIM/ID/         a repository that plain restic opens with the passphrase
-//	volumes/catalog/CLUSTER/NAMESPACE/CLAIM/…  one object for each snapshot that counts as a backup
+//	volumes/catalog/CLUSTER/NAMESPACE/CLAIM/…  one object for each snapshot that counts as a backup,
+//	                                           and one with the claim's UID for each repository
 //
 // It serves repositories in restic's REST protocol, with the permissions that its caller chooses.
 package vault

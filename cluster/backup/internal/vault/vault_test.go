@@ -19,6 +19,8 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/bucket"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
@@ -73,11 +75,20 @@ func backUp(t *testing.T, r *Repository, args ...string) (string, []byte) {
 
 func record(t *testing.T, r *Repository, snapshot string, revision uint64) volumebackup.Backup {
 	t.Helper()
+	return recordFor(t, "present", r, snapshot, revision)
+}
+
+func recordFor(t *testing.T, uid types.UID, r *Repository, snapshot string, revision uint64) volumebackup.Backup {
+	t.Helper()
 	b := volumebackup.Backup{
 		Cluster: "c1", Namespace: "shop", Claim: "data", Time: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Revision: revision,
 		Repository: r.Path, Snapshot: snapshot, Bytes: 7, Group: fmt.Sprintf("%x", revision), GroupSize: 1,
 	}
-	must(t, Record(t.Context(), r.Store, b, Claim{Class: "local", Capacity: "1Gi"}))
+	b.ClaimUID = uid
+	if uid != "" {
+		must(t, RecordOwner(t.Context(), r.Store, b))
+	}
+	must(t, r.Record(t.Context(), b, Claim{Class: "local", Capacity: "1Gi"}))
 	return b
 }
 
@@ -276,6 +287,33 @@ func TestDamagedBackupsPushOutNoSoundOnes(t *testing.T) {
 	kept, expired := Retention{Newest: all[0], Keep: 2, Damaged: []uint64{5, 4, 1}}.split(all)
 	if !slices.Equal(kept, all[:4]) || !slices.Equal(expired, all[4:]) {
 		t.Errorf("it keeps %v, and removes %v", kept, expired)
+	}
+}
+
+func TestShrunkBackupsPushOutNoFullOne(t *testing.T) {
+	var all []volumebackup.Backup
+	for i, size := range []int64{20, 20, 20, 5000, 5000, 5000} {
+		all = append(all, volumebackup.Backup{Revision: uint64(6 - i), Bytes: size})
+	}
+	kept, _ := Retention{Newest: all[0], Keep: 2, Damaged: []uint64{3}}.split(all)
+	if want := []volumebackup.Backup{all[0], all[1], all[4]}; !slices.Equal(kept, want) {
+		t.Errorf("it keeps %v, want %v", kept, want)
+	}
+}
+
+func TestRetentionSparesOtherClaimsOfTheName(t *testing.T) {
+	r, dir := newRepository(t)
+	var want []volumebackup.Backup
+	for i, uid := range []types.UID{"", "deleted"} {
+		other, err := Create(t.Context(), dir, NewPath("shop", "data"), passphrase)
+		must(t, err)
+		want = slices.Insert(want, 0, recordFor(t, uid, other, restic.ID([]byte(uid)), uint64(i)))
+	}
+	record(t, r, restic.ID([]byte("expires")), 3)
+	want = slices.Insert(want, 0, record(t, r, restic.ID([]byte("newest")), 4))
+	must(t, Retention{Repository: r, Newest: want[0], Keep: 1, Allow: allow}.Apply(t.Context()))
+	if got, err := Catalog(t.Context(), dir); err != nil || !slices.Equal(got, want) {
+		t.Errorf("the catalog has %v, %v; want %v", got, err, want)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/bucket"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
@@ -58,7 +59,10 @@ func (l *leader) maintain(ctx context.Context, w *world, c *claim) error {
 			break
 		}
 		allow := func(ctx context.Context) error { return l.mayPrune(ctx, w, c) }
-		err = vault.Retention{Repository: repository, Newest: r.Newest, Keep: w.schedule.Keep, Damaged: r.Damaged, Allow: allow}.Apply(limited)
+		err = vault.Retention{
+			Repository: repository, Newest: r.Newest, Keep: w.schedule.Keep, Damaged: r.Damaged, Allow: allow,
+			AcceptShrink: c.Annotations[volumebackup.AnnotationAcceptShrink],
+		}.Apply(limited)
 		if errors.Is(err, bucket.ErrDenied) {
 			r.Note, err = "the key may not delete, so all volume backups stay", nil
 		} else if err != nil {

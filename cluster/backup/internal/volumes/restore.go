@@ -53,7 +53,7 @@ func (s *Service) findSource(ctx context.Context, w *world, req volumebackup.Res
 	if store == nil {
 		return nil, errNoTarget
 	}
-	backups, err := vault.Catalog(ctx, store, s.cfg.ClusterID, req.Namespace)
+	backups, err := w.catalog(ctx, s.cfg.ClusterID, req.Namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -68,14 +68,14 @@ func (s *Service) findSource(ctx context.Context, w *world, req volumebackup.Res
 		}
 		b = backups[i]
 	}
-	spec, err := vault.ReadClaim(ctx, store, b)
-	if err != nil {
-		return nil, err
-	}
 	opened, err := vault.Open(ctx, store, b.Repository, w.schedule.Passphrases...)
 	if err == nil {
 		err = opened.CheckSnapshot(ctx, b.Snapshot)
 	}
+	if err != nil {
+		return nil, err
+	}
+	spec, err := opened.ReadClaim(ctx, b)
 	if err != nil {
 		return nil, err
 	}

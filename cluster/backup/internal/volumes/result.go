@@ -9,7 +9,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
-	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 )
 
 // errOver is returned for a task that the node does not have, or no longer.
@@ -124,7 +123,8 @@ func (l *leader) record(ctx context.Context, w *world, t *task, report volumebac
 	defer cancel()
 	backups, err := l.readBack(limited, w, t, report.Snapshots)
 	for i := 0; err == nil && i < len(backups); i++ {
-		err = vault.Record(limited, w.schedule.Store, backups[i], specOf(claims[i]))
+		backups[i].ClaimUID = claims[i].UID
+		err = w.enter(limited, claims[i], backups[i])
 	}
 	c := new(change)
 	switch {
@@ -171,12 +171,4 @@ func (l *leader) readBack(ctx context.Context, w *world, t *task, snapshots []vo
 		backups[i].Group, backups[i].Time = restic.ID([]byte(group))[:12], instant
 	}
 	return backups, nil
-}
-
-func specOf(c *claim) vault.Claim {
-	spec := vault.Claim{Class: c.volume.Spec.StorageClassName, Capacity: c.volume.Spec.Capacity.Storage().String()}
-	for _, mode := range c.Spec.AccessModes {
-		spec.AccessModes = append(spec.AccessModes, string(mode))
-	}
-	return spec
 }

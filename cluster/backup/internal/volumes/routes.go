@@ -11,7 +11,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 	"github.com/shepherd-project/shepherd/cluster/port"
 )
 
@@ -29,6 +28,7 @@ func (s *Service) Register(mux *http.ServeMux, admin func(http.HandlerFunc) http
 	mux.HandleFunc("GET "+volumebackup.PathStatus, admin(s.handle(s.serveStatus)))
 	mux.HandleFunc("GET "+volumebackup.PathCatalog, admin(s.handle(s.serveCatalog)))
 	mux.HandleFunc("POST "+volumebackup.PathRestore, admin(s.handle(s.serveRestore)))
+	mux.HandleFunc("POST "+volumebackup.PathForget, admin(s.handle(s.serveForget)))
 	mux.HandleFunc("GET "+volumebackup.PathRead, admin(s.handle(s.serveRead)))
 }
 
@@ -176,7 +176,7 @@ func (s *Service) serveCatalog(w http.ResponseWriter, r *http.Request) error {
 	schedule, err := s.cfg.Schedule(s.cfg.Store.View())
 	backups := []volumebackup.Backup{}
 	if err == nil && schedule.Store != nil {
-		backups, err = vault.Catalog(r.Context(), schedule.Store, s.cfg.ClusterID)
+		backups, err = Catalog(r.Context(), s.cfg.Store.View(), schedule.Store, s.cfg.ClusterID)
 	}
 	if err == nil {
 		respond(w, http.StatusOK, backups)

@@ -47,8 +47,10 @@ func (w *world) status(progress map[string]volumebackup.Progress) (volumebackup.
 func (w *world) describeClaim(c *claim, progress map[string]volumebackup.Progress) volumebackup.Claim {
 	r := c.record
 	d := volumebackup.Claim{Namespace: c.Namespace, Name: c.Name, Node: c.node, OptedOut: c.optedOut(), Unsupported: !c.supported()}
+	d.UID = c.UID
 	if r.Target == w.schedule.Target {
 		d.Newest, d.Bytes, d.Pause = r.Newest.Time, r.Newest.Bytes, r.Pause
+		d.LastFull = c.lastFull(r.Newest, r.LastFull) // it may have been accepted since
 	}
 	if !w.writable() || !c.included() || w.filling(c) {
 		return d

@@ -1,0 +1,95 @@
+package volumebackup
+
+import (
+	"cmp"
+	"path"
+	"slices"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// The functions of this file take and return lists of one cluster's backups, with the newest first.
+
+// AnnotationAcceptShrink on a claim is a time in RFC 3339. Backups up to that time expire as usual,
+// however small the later ones are.
+const AnnotationAcceptShrink = "shepherd.io/backup-accept-shrink"
+
+// shrinkFactor is how many times smaller a backup must be than an earlier one to count as almost nothing.
+const shrinkFactor = 10
+
+// Owner tells apart the claims that have had one name. It is the claim's UID. If that is unknown, it is
+// the ID of the repository, which two claims never share.
+func (b Backup) Owner() string { return cmp.Or(string(b.ClaimUID), path.Base(b.Repository)) }
+
+// ByOwner returns the backups under one name, in one list for each Owner.
+func ByOwner(backups []Backup, namespace, name string) (lists [][]Backup) {
+	index := map[string]int{}
+	for _, b := range backups {
+		if b.Namespace != namespace || b.Claim != name {
+			continue
+		}
+		i, known := index[b.Owner()]
+		if !known {
+			i = len(lists)
+			index[b.Owner()] = i
+			lists = append(lists, nil)
+		}
+		lists[i] = append(lists[i], b)
+	}
+	return lists
+}
+
+// OfClaim returns the backups of a claim, without those of other claims that have had its name.
+// If no backup has the claim's UID, it takes the first repository without a UID that was begun after
+// the claim's creation: a later repository may be that of a successor.
+func OfClaim(backups []Backup, claim metav1.Object) (own []Backup) {
+	for _, list := range ByOwner(backups, claim.GetNamespace(), claim.GetName()) {
+		oldest := list[len(list)-1]
+		if oldest.Owner() == string(claim.GetUID()) {
+			return list
+		}
+		if oldest.ClaimUID == "" && !oldest.Time.Before(claim.GetCreationTimestamp().Time) {
+			own = list
+		}
+	}
+	return own
+}
+
+// NewestOf returns the backup to restore for a claim. It prefers one whose group is complete, so that
+// the volumes of a pod match. For that it needs the backups of the claim's whole namespace.
+func NewestOf(backups []Backup, claim metav1.Object) (Backup, bool) {
+	own := OfClaim(backups, claim)
+	if len(own) == 0 {
+		return Backup{}, false
+	}
+	return own[max(0, slices.IndexFunc(own, inCompleteGroup(backups)))], true
+}
+
+func inCompleteGroup(backups []Backup) func(Backup) bool {
+	members := map[string]int{}
+	for _, b := range backups {
+		members[b.Group]++
+	}
+	return func(b Backup) bool { return members[b.Group] >= b.GroupSize }
+}
+
+// Fuller returns the last full backups of one claim if its newest backup has shrunk to almost nothing.
+// Retention keeps them. There are several if the data was lost in steps, as during a long deletion.
+// accepted is the claim's AnnotationAcceptShrink.
+func Fuller(own []Backup, accepted string) (full []Backup) {
+	if len(own) == 0 {
+		return nil
+	}
+	acceptedUpTo, invalid := time.Parse(time.RFC3339, accepted)
+	var largest int64
+	for _, b := range own[1:] {
+		isAccepted := invalid == nil && !b.Time.After(acceptedUpTo)
+		// Of several full backups of similar size, the newest is enough.
+		if !isAccepted && b.Bytes/shrinkFactor > own[0].Bytes && b.Bytes/2 > largest {
+			full = append(full, b)
+			largest = b.Bytes
+		}
+	}
+	return full
+}
