@@ -2,7 +2,10 @@ package findings
 
 import (
 	"fmt"
+	"path"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
@@ -12,18 +15,28 @@ const (
 	repeatedRepairs = 3
 )
 
-// repairs reports the corrupt files that a server has repaired.
+// repairs reports the corrupt files that a server has repaired, and the writes that it has found lost.
 func (v *verdict) repairs(s *server) {
 	recent := 0
+	var last, loss wire.Repair
 	for _, r := range s.Server.Repairs() {
-		if s.Server.Sent.Sub(r.Time).Abs() < repairAge {
+		switch {
+		case s.Server.Sent.Sub(r.Time).Abs() >= repairAge:
+		case r.LostWrites:
+			loss = r
+		default:
 			recent++
+			last = r
 		}
+	}
+	if loss.LostWrites {
+		text := fmt.Sprintf("acknowledged writes were lost at %s: %s", loss.Time.Format(time.RFC3339), loss.Cause)
+		remedy := fmt.Sprintf("%s. To accept the loss, remove %s/repairs.json on that server", loss.Action, path.Dir(loss.File))
+		v.check("lost-writes", s.subject).add(Failed, text, remedy)
 	}
 	if recent == 0 {
 		return
 	}
-	last := s.Server.Repairs()[len(s.Server.Repairs())-1]
 	text := fmt.Sprintf("%s was corrupt at %s (%s), and was repaired: %s", last.File, last.Time.Format(time.RFC3339), last.Cause, last.Action)
 	c := v.check("repair", s.subject)
 	if recent < repeatedRepairs {

@@ -78,6 +78,7 @@ var effects = map[string]string{
 	"node":          "pods may fail or not start there",
 	"pending":       "this does not finish by itself",
 	"pod-network":   "connections between the pods of these nodes fail",
+	"lost-writes":   "the cluster has forgotten the changes after that copy",
 	"repair":        "the disk may lose more data",
 	"server":        "the cluster has less reserve for the next failure",
 	"server-links":  "these servers cannot replicate to each other",

@@ -11,4 +11,6 @@ type Repair struct {
 	File   string    `json:"file"`
 	Cause  string    `json:"cause"`
 	Action string    `json:"action"`
+	// LostWrites says that no file was corrupt, but the cluster went on from an older copy. Action is then a remedy.
+	LostWrites bool `json:"lostWrites,omitempty"`
 }
