@@ -248,7 +248,7 @@ func (c *clients) backupPassphrase(ctx context.Context) (backup.Passphrase, erro
 
 // explainEarlierRelease is for the paths of the backup schedule, which respond with 404 only where they are unknown.
 func explainEarlierRelease(err error) error {
-	if err != nil && strings.Contains(err.Error(), "404 Not Found") {
+	if isUnknownPath(err) {
 		return errors.New("the server runs an earlier release, which has no backup schedule of the cluster: upgrade it, or run `sheepctl backup save FILE`")
 	}
 	return err

@@ -65,7 +65,7 @@ var errNoVolumeBackups = errors.New("the server runs an earlier release, which h
 
 func (c *clients) getVolumePath(ctx context.Context, path string, read func(io.Reader) error) error {
 	err := c.stream(ctx, path, read)
-	if err != nil && strings.Contains(err.Error(), "404 Not Found") {
+	if isUnknownPath(err) {
 		return errNoVolumeBackups
 	}
 	return err

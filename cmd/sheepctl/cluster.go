@@ -101,16 +101,3 @@ func callServer(ctx context.Context, config *rest.Config, method, path string, i
 	}
 	return nil
 }
-
-// answerError is what an answer says that is no success.
-func answerError(method, path string, resp *http.Response) error {
-	answer, err := io.ReadAll(io.LimitReader(resp.Body, wire.MaxSmall))
-	if err != nil {
-		return err
-	}
-	var e wire.Error
-	if json.Unmarshal(answer, &e) == nil && e.Message != "" {
-		return fmt.Errorf("%s", e.Message)
-	}
-	return fmt.Errorf("%s %s: %s: %s", method, path, resp.Status, bytes.TrimSpace(answer))
-}

@@ -56,7 +56,7 @@ func (c *clients) notify(ctx context.Context, path string, req notification.Requ
 	} else {
 		err = c.call(ctx, http.MethodPost, path, req, &status)
 	}
-	if err != nil && strings.Contains(err.Error(), path+": 404 Not Found") {
+	if isUnknownPath(err) {
 		err = errors.New("the server runs an earlier release, which sends no notifications: upgrade it")
 	}
 	return status, err
