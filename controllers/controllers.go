@@ -37,8 +37,8 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/statefulset"
 )
 
-// controllers is the one list of everything that runs on the leader. Each call returns
-// controllers with new state.
+// controllers is the one list of the controllers. Each call returns them with new state.
+// cluster/server/leader.go starts them, together with the leader's work that does I/O.
 func controllers(t *leaderTerm) []plan.Controller {
 	c := &t.Config
 	return []plan.Controller{
@@ -84,8 +84,8 @@ func newLoops(t leaderTerm) []*Loop {
 		r := runner.New(env, c)
 		loops = append(loops, &Loop{
 			name: c.Name, period: c.Period, reconcile: r.Reconcile,
-			store: t.Store, isKick: r.IsKick, external: c.Poll, beside: c.Background, kick: r.Reviews.Wake, background: &r.Reviews.Workers,
-			stopTimeout: t.Config.StopTimeout, fatal: t.Fatal, metrics: t.metrics, logger: t.Logger,
+			store: t.Store, isKick: r.IsKick, external: c.Poll, beside: c.Background, kick: r.Reviews.Wake,
+			stopTimeout: t.Config.StopTimeout, fatal: t.Fatal, metrics: t.metrics, runner: t.runner, logger: t.Logger,
 		})
 	}
 	return loops

@@ -5,11 +5,31 @@ import (
 	"errors"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // pollInterval is how often an input from outside the store is checked.
 const pollInterval = 250 * time.Millisecond
+
+// kickSources returns the functions that send kicks. Their starting points are read here, before the first
+// reconcile reads the state, so that no change is missed between the two.
+func (l *Loop) kickSources(kick chan<- struct{}) []func(context.Context) {
+	var sources []func(context.Context)
+	if l.store != nil {
+		cursor, err := l.store.Cursor(l.store.View().Revision())
+		sources = append(sources, func(ctx context.Context) { l.kickOnChanges(ctx, cursor, err, kick) })
+	}
+	if l.external != nil {
+		seen := l.external()
+		sources = append(sources, func(ctx context.Context) { l.poll(ctx, seen, kick) })
+	}
+	if l.beside != nil {
+		sources = append(sources, func(ctx context.Context) { l.beside(ctx, func() { loop.Wake(kick) }) })
+	}
+	return sources
+}
 
 // kickOnChanges sends a kick whenever a watched object changes, until the context ends. err is the
 // error of opening the cursor.
@@ -27,25 +47,18 @@ func (l *Loop) kickOnChanges(ctx context.Context, cursor *fsm.Cursor, err error,
 			return
 		}
 		cursor, err = l.store.Cursor(l.store.View().Revision())
-		notify(kick) // some changes were missed: the next reconcile sees them
+		loop.Wake(kick) // some changes were missed: the next reconcile sees them
 	}
 }
 
 // poll sends a kick whenever the external input changes, until the context ends. It checks at
 // multiples of the interval, when the server's pings wake it anyway.
 func (l *Loop) poll(ctx context.Context, seen string, kick chan<- struct{}) {
-	for sleep(ctx, pollInterval-time.Duration(time.Now().UnixNano())%pollInterval) {
+	for backoff.Sleep(ctx, pollInterval-time.Duration(time.Now().UnixNano())%pollInterval) {
 		if now := l.external(); now != seen {
 			seen = now
-			notify(kick)
+			loop.Wake(kick)
 		}
-	}
-}
-
-func notify(kick chan<- struct{}) {
-	select {
-	case kick <- struct{}{}:
-	default: // a kick is waiting already, and its reconcile will see this change, too
 	}
 }
 
@@ -61,7 +74,7 @@ func (l *Loop) follow(ctx context.Context, cursor *fsm.Cursor, kick chan<- struc
 		}
 		for i := range events {
 			if l.isKick(events[i]) || events[i].Object.Key == fsm.StepsKey { // a step of the cluster time moves deadlines
-				notify(kick)
+				loop.Wake(kick)
 				break
 			}
 		}

@@ -13,24 +13,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
 
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/runner"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 )
-
-// counted reads a counter.
-func counted(t *testing.T, c prometheus.Counter) float64 {
-	t.Helper()
-	var m dto.Metric
-	if err := c.Write(&m); err != nil {
-		t.Fatal(err)
-	}
-	return m.GetCounter().GetValue()
-}
 
 // testLoop is a loop over what a test wants to happen.
 func testLoop(t *testing.T, reconcile func(context.Context) (runner.Result, error)) *Loop {
@@ -40,7 +29,17 @@ func testLoop(t *testing.T, reconcile func(context.Context) (runner.Result, erro
 		t.Fatal(err)
 	}
 	return &Loop{name: "test", period: time.Second, reconcile: reconcile, stopTimeout: 10 * time.Second,
-		fatal: func(err error) { t.Errorf("fatal: %v", err) }, metrics: m, logger: plantest.QuietLogger()}
+		fatal: func(err error) { t.Errorf("fatal: %v", err) }, metrics: m,
+		logger: plantest.QuietLogger(), runner: testRunner(t, plantest.QuietLogger())}
+}
+
+func testRunner(t *testing.T, logger hclog.Logger) *loop.Runner {
+	t.Helper()
+	r, err := loop.NewRunner(logger, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
 }
 
 // startLoop starts a loop and returns how to stop it and wait.
@@ -106,6 +105,7 @@ func TestLoopTellsOperatorsWhatIsNew(t *testing.T) {
 		})
 		var log bytes.Buffer
 		l.logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Info, Output: &log, DisableTime: true})
+		l.runner = testRunner(t, l.logger)
 		stop := startLoop(l)
 		time.Sleep(9500 * time.Millisecond)
 		stop()
@@ -141,33 +141,6 @@ func TestLoopKeepsADeadline(t *testing.T) {
 	})
 }
 
-func TestLoopSurvivesPanicsAndErrors(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var runs atomic.Int32
-		l := testLoop(t, func(context.Context) (runner.Result, error) {
-			switch runs.Add(1) {
-			case 1:
-				panic("boom")
-			case 2:
-				return runner.Result{}, errors.New("no luck")
-			}
-			return runner.Result{}, nil
-		})
-		stop := startLoop(l)
-		time.Sleep(2500 * time.Millisecond)
-		stop()
-		if runs.Load() != 3 {
-			t.Errorf("%d reconciles, want 3", runs.Load())
-		}
-		if n := counted(t, l.metrics.panics.WithLabelValues("test")); n != 1 {
-			t.Errorf("%v panics counted, want 1", n)
-		}
-		if n := counted(t, l.metrics.reconciles.WithLabelValues("test", "error")); n != 1 {
-			t.Errorf("%v errors counted, want 1", n)
-		}
-	})
-}
-
 func TestLoopStopReachesTheReconcileAndWaitsForIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := false
@@ -197,8 +170,8 @@ func TestLoopThatDoesNotStopEndsTheProcess(t *testing.T) {
 		synctest.Wait()
 		start := time.Now()
 		stop()
-		if !errors.Is(reason, errNotStopped) || at.Sub(start) != 10*time.Second {
-			t.Errorf("ended after %v with %v, want 10 s and %v", at.Sub(start), reason, errNotStopped)
+		if !errors.Is(reason, loop.ErrNotStopped) || at.Sub(start) != 10*time.Second {
+			t.Errorf("ended after %v with %v, want 10 s and %v", at.Sub(start), reason, loop.ErrNotStopped)
 		}
 	})
 }

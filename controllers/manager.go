@@ -6,16 +6,17 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/shepherd-project/shepherd/controllers/loop"
 )
 
-// Manager runs the controllers while this server leads. It looks only at whether this
-// server leads now, and in which term. It does not count changes, because several may
-// show as one. When leadership ends, it stops all loops and waits for them before it
-// looks again, so two sets of loops never run at once.
+// Manager runs the controllers while this server leads. When leadership ends, it stops all
+// loops and waits for them, so two sets of loops never run at once.
 type Manager struct {
 	leadership Leadership
 	deps       Deps
 	metrics    *metrics
+	runner     *loop.Runner
 	// loops creates the loops of one term.
 	loops func(leaderTerm) []*Loop
 }
@@ -27,13 +28,7 @@ type leaderTerm struct {
 	// leading reports whether this server still leads in this term.
 	leading func() bool
 	metrics *metrics
-}
-
-// runningLoops are the loops of one term.
-type runningLoops struct {
-	term   uint64
-	stopCh chan struct{}
-	loops  sync.WaitGroup
+	runner  *loop.Runner
 }
 
 // NewManager checks the dependencies and registers the metrics. It starts
@@ -55,93 +50,58 @@ func NewManager(leadership Leadership, deps Deps) (*Manager, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Manager{leadership: leadership, deps: deps, metrics: m, loops: newLoops}, nil
+	runner, err := loop.NewRunner(deps.Logger, deps.Registerer)
+	if err != nil {
+		return nil, err
+	}
+	return &Manager{leadership: leadership, deps: deps, metrics: m, runner: runner, loops: newLoops}, nil
 }
 
 // Run follows the leadership until stopCh is closed. It returns only when every
 // loop has returned. It is called once.
 func (m *Manager) Run(stopCh <-chan struct{}) {
-	var current *runningLoops
-	for {
-		changed := m.leadership.LeadershipChanged()
-		term, leading := m.leadership.Leadership()
-		if current != nil && (!leading || term != current.term) {
-			m.stop(current)
-			current = nil
-			continue // leadership may have changed while the loops were stopping
-		}
-		if current == nil && leading && !stopped(stopCh) {
-			if m.deps.StartDelay > 0 {
-				select {
-				case <-time.After(m.deps.StartDelay):
-				case <-changed:
-					continue
-				case <-stopCh:
-					return
-				}
-			}
-			current = m.start(term)
-		}
-		select {
-		case <-changed:
-		case <-stopCh:
-			if current != nil {
-				m.stop(current)
-			}
-			return
-		}
-	}
+	loop.WhileLeading(m.leadership, stopCh, m.lead)
 }
 
-func stopped(stopCh <-chan struct{}) bool {
+// lead runs new loops for the term until stopCh is closed, and waits for all of them.
+func (m *Manager) lead(term uint64, stopCh <-chan struct{}) {
 	select {
+	case <-time.After(m.deps.StartDelay):
 	case <-stopCh:
-		return true
-	default:
-		return false
+		return
 	}
-}
-
-// start starts new loops for the term.
-func (m *Manager) start(term uint64) *runningLoops {
 	m.deps.Logger.Info("controllers start", "term", term)
-	r := &runningLoops{term: term, stopCh: make(chan struct{})}
-	t := leaderTerm{Deps: m.deps, term: term, metrics: m.metrics, leading: func() bool {
+	t := leaderTerm{Deps: m.deps, term: term, metrics: m.metrics, runner: m.runner, leading: func() bool {
 		now, leading := m.leadership.Leadership()
 		return leading && now == term
 	}}
 	loops, started := m.loops(t), time.Now()
 	first := make(chan struct{}, len(loops))
-	for _, loop := range loops {
-		loop.onFirstSync = func() { first <- struct{}{} }
-		r.loops.Go(func() { loop.Run(r.stopCh) })
+	var running sync.WaitGroup
+	for _, l := range loops {
+		l.onFirstSync = func() { first <- struct{}{} }
+		running.Go(func() { l.Run(stopCh) })
 	}
-	r.loops.Go(func() { m.awaitFirstSync(r, first, len(loops), started) })
+	running.Go(func() { m.awaitFirstSync(term, stopCh, first, len(loops), started) })
 	if m.deps.Started != nil {
 		m.deps.Started(term)
 	}
-	return r
+	running.Wait()
+	m.metrics.queues.DropQueues()
+	m.deps.Logger.Info("controllers stopped", "term", term)
 }
 
 // awaitFirstSync records when every loop has finished its first sweep. From then on, all work that
 // waited while there was no leader has been planned.
-func (m *Manager) awaitFirstSync(r *runningLoops, first <-chan struct{}, loops int, started time.Time) {
+func (m *Manager) awaitFirstSync(term uint64, stopCh, first <-chan struct{}, loops int, started time.Time) {
 	for range loops {
 		select {
 		case <-first:
-		case <-r.stopCh:
+		case <-stopCh:
 			return
 		}
 	}
 	took := time.Since(started)
 	m.metrics.first.Set(took.Seconds())
-	m.deps.Logger.Info("every controller has reconciled once", "term", r.term, "after", took)
-}
-
-// stop ends the loops and waits for all of them.
-func (m *Manager) stop(r *runningLoops) {
-	close(r.stopCh)
-	r.loops.Wait()
-	m.metrics.queues.DropQueues()
-	m.deps.Logger.Info("controllers stopped", "term", r.term)
+	m.deps.Logger.Info("every controller has reconciled once", "term", term, "after", took)
 }

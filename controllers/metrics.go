@@ -10,38 +10,29 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/workqueue"
 )
 
-// metrics counts what the loops do, by the name of the controller.
+// metrics counts what the controllers do, by their names. Package loop counts the reconciles.
 type metrics struct {
-	reconciles *prometheus.CounterVec
-	duration   *prometheus.HistogramVec
-	changes    *prometheus.CounterVec
-	conflicts  *prometheus.CounterVec
-	keys       *prometheus.CounterVec
-	panics     *prometheus.CounterVec
-	first      prometheus.Gauge
-	scheduler  *scheduling.Metrics
-	queues     *workqueue.Metrics
+	changes   *prometheus.CounterVec
+	conflicts *prometheus.CounterVec
+	keys      *prometheus.CounterVec
+	first     prometheus.Gauge
+	scheduler *scheduling.Metrics
+	queues    *workqueue.Metrics
 }
 
 // newMetrics registers the metrics unless registerer is nil.
 func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
-	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
+	counter := func(name, help string) *prometheus.CounterVec {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{
 			Namespace: "shepherd", Subsystem: "controller", Name: name, Help: help,
-		}, append([]string{"controller"}, labels...))
+		}, []string{"controller"})
 	}
 	m := &metrics{
-		scheduler:  scheduling.NewMetrics(),
-		queues:     workqueue.NewMetrics(),
-		reconciles: counter("reconciles_total", "Reconciles, by result: ok, error or panic.", "result"),
-		changes:    counter("changes_total", "Commands that were applied."),
-		conflicts:  counter("conflicts_total", "Commands rejected because of a conflict."),
-		keys:       counter("planned_keys_total", "Keys reconciled, after a change or by the periodic sweep."),
-		panics:     counter("panics_total", "Panics caught in reconciles."),
-		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Namespace: "shepherd", Subsystem: "controller", Name: "reconcile_seconds",
-			Help: "Duration of reconciles.", Buckets: prometheus.ExponentialBuckets(0.0005, 4, 9),
-		}, []string{"controller"}),
+		scheduler: scheduling.NewMetrics(),
+		queues:    workqueue.NewMetrics(),
+		changes:   counter("changes_total", "Commands that were applied."),
+		conflicts: counter("conflicts_total", "Commands rejected because of a conflict."),
+		keys:      counter("planned_keys_total", "Keys reconciled, after a change or by the periodic sweep."),
 		first: prometheus.NewGauge(prometheus.GaugeOpts{
 			Namespace: "shepherd", Subsystem: "controller", Name: "first_reconcile_seconds",
 			Help: "Time from the last start of the controllers on this server until each had reconciled once.",
@@ -51,7 +42,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 		return m, nil
 	}
 	for _, c := range slices.Concat(m.scheduler.Collectors(), m.queues.Collectors(),
-		[]prometheus.Collector{m.reconciles, m.duration, m.changes, m.conflicts, m.keys, m.panics, m.first}) {
+		[]prometheus.Collector{m.changes, m.conflicts, m.keys, m.first}) {
 		if err := registerer.Register(c); err != nil {
 			return nil, fmt.Errorf("register controller metrics: %w", err)
 		}

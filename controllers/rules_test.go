@@ -12,7 +12,7 @@ import (
 
 // waits are the only files that may look at the clock: they time loops, and
 // decide nothing about objects.
-var waits = map[string]bool{"manager.go": true, "loop.go": true, "kick.go": true, "pacer.go": true, "internal/runner/clock.go": true, "internal/nodefailure/check.go": true, "../api/index/index.go": true}
+var waits = map[string]bool{"manager.go": true, "loop.go": true, "kick.go": true, "internal/runner/clock.go": true, "internal/nodefailure/check.go": true, "../api/index/index.go": true}
 
 // TestPlannersAreDeterministic finds uses of the clock, of the shared random source and of I/O:
 // planners get all that they know as arguments.
@@ -33,6 +33,8 @@ func TestPlannersAreDeterministic(t *testing.T) {
 
 		"k8s.io/apimachinery/pkg/apis/meta/v1": {"Now": true, "NowMicro": true},
 		"k8s.io/apimachinery/pkg/util/rand":    {"String": true, "Int": true, "Intn": true, "Perm": true},
+
+		"github.com/shepherd-project/shepherd/api/backoff": {"Sleep": true},
 
 		"math/rand":    nil, // not at all
 		"crypto/rand":  nil,

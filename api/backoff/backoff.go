@@ -1,5 +1,5 @@
-// Package backoff computes exponential backoff delays. It reads no clock and no source of
-// randomness, so planners can use it. Every package may import it.
+// Package backoff computes exponential backoff delays, and waits for them. Only Sleep uses the clock, and
+// nothing draws random numbers, so planners can use the rest. Every package may import it.
 package backoff
 
 import "time"

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 )
 
 const (
@@ -103,7 +104,12 @@ func (s *Service) report(ctx context.Context, backups bool) *Report {
 	var inS3 part
 	var asking sync.WaitGroup
 	for i, server := range servers {
-		asking.Go(func() { parts[i], errs[i] = s.ask(ctx, server, backups) })
+		asking.Go(func() {
+			errs[i] = loop.Recover(ctx, func() (err error) {
+				parts[i], err = s.ask(ctx, server, backups)
+				return err
+			})
+		})
 	}
 	if backups {
 		inS3 = s.list(ctx, func(k *Keeper) bool { return k.kind == KindS3 })

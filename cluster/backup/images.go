@@ -20,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/images"
 	"github.com/shepherd-project/shepherd/cluster/port"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -98,58 +99,36 @@ func (s *Service) newImageSaver(p *policy) *imageSaver {
 
 // leads reports whether it is for this server to write to the target, and in which term.
 func (s *imageSaver) leads() (uint64, bool) {
-	term, leading := s.cfg.Node.Leadership()
+	term, leading := s.cfg.Source.Cluster.Leadership()
 	return term, leading && !s.cfg.Source.Store.View().RestoreUnconfirmed()
 }
 
-// run saves the images at each interval, and after each import through the API.
-func (s *imageSaver) run(stopCh <-chan struct{}) {
-	ticker := time.NewTicker(imageTick)
-	defer ticker.Stop()
-	for {
-		var record uint64
-		if o := s.cfg.Source.Store.View().Get(importRecordKey); o != nil {
-			record = o.Modified
-		}
-		changed, last := s.cfg.Node.LeadershipChanged(), s.last.Load()
-		if term, leads := s.leads(); leads && (term != last.term || record != last.record || !time.Now().Before(last.next)) {
-			s.attempt(imageRound{term: term, record: record}, stopCh, changed)
-		}
-		select {
-		case <-stopCh:
-			return
-		case <-ticker.C:
-		}
-	}
+// lead saves the images at each interval, and after each import through the API, until stopCh is closed.
+func (s *imageSaver) lead(_ uint64, stopCh <-chan struct{}) {
+	s.runner.Run(stopCh, loop.Loop{Name: "image backups", Reconcile: s.saveIfDue, Period: imageTick})
 }
 
-// attempt gives up once one of the channels is closed. It does not wait for a file system that hangs.
-func (s *imageSaver) attempt(round imageRound, stopCh, changed <-chan struct{}) {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		if round = s.save(ctx, round); ctx.Err() == nil {
-			s.last.Store(&round)
-		}
-	}()
-	select {
-	case <-done:
-		return
-	case <-stopCh:
-	case <-changed:
+func (s *imageSaver) saveIfDue(ctx context.Context) (loop.Result, error) {
+	var record uint64
+	if o := s.cfg.Source.Store.View().Get(importRecordKey); o != nil {
+		record = o.Modified
 	}
-	cancel()
-	select {
-	case <-done:
-	case <-time.After(cleanupTimeout):
+	last := s.last.Load()
+	term, leads := s.leads()
+	due := term != last.term || record != last.record || !time.Now().Before(last.next)
+	if !leads || !due {
+		return loop.Result{}, nil
 	}
+	round, err := s.save(ctx, imageRound{term: term, record: record})
+	if ctx.Err() == nil {
+		s.last.Store(&round)
+	}
+	return loop.Result{}, err
 }
 
-func (s *imageSaver) save(ctx context.Context, round imageRound) imageRound {
+func (s *imageSaver) save(ctx context.Context, round imageRound) (imageRound, error) {
 	allow := func(ctx context.Context) error {
-		if err := s.cfg.Node.ReadIndex(ctx); err != nil {
+		if err := s.cfg.Source.Cluster.ReadIndex(ctx); err != nil {
 			return err
 		}
 		if term, leads := s.leads(); !leads || term != round.term {
@@ -157,14 +136,18 @@ func (s *imageSaver) save(ctx context.Context, round imageRound) imageRound {
 		}
 		return nil
 	}
-	now, last := s.cfg.Node.Now(), s.last.Load()
+	now, last := s.cfg.Source.Cluster.Now(), s.last.Load()
 	var warnings []string
-	k, err := s.imageKeeper()
-	if err == nil {
+	err := loop.Recover(ctx, func() error { // so that a panic shows in the status, and is retried with backoff
+		k, err := s.imageKeeper()
+		if err != nil {
+			return err
+		}
 		const century = 100 * maxInterval // the product could overflow
 		retention := time.Duration(min(float64(s.policy.Keep)*float64(s.policy.Interval), float64(century)))
 		warnings, err = k.Save(ctx, images.Round{Now: now, Retention: retention, Allow: allow})
-	}
+		return err
+	})
 	wait := s.policy.Interval
 	if round.saved = now; err != nil {
 		round.saved, round.failures, round.failure = last.saved, last.failures+1, oneLine(err)
@@ -177,7 +160,7 @@ func (s *imageSaver) save(ctx context.Context, round imageRound) imageRound {
 		round.warning, wait = strings.Join(warnings[:min(len(warnings), 3)], "; "), min(wait, retryAfter)
 	}
 	round.next = time.Now().Add(wait)
-	return round
+	return round, err
 }
 
 func (s *imageSaver) describe() Target {
@@ -190,7 +173,7 @@ func (s *imageSaver) describe() Target {
 		t.Revision, since = s.policy.revision, round.saved
 	}
 	term, _ := s.leads()
-	t.Overdue = term == round.term && s.cfg.Node.Now().Sub(since) > 2*s.policy.Interval+attemptTimeout
+	t.Overdue = term == round.term && s.cfg.Source.Cluster.Now().Sub(since) > 2*s.policy.Interval+attemptTimeout
 	return t
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/api/input"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -28,8 +29,6 @@ const (
 	attemptTimeout = time.Hour
 	// heldPoll is how often a keeper looks whether a restore has been confirmed.
 	heldPoll = time.Second
-	// cleanupTimeout is how long an attempt that was given up gets to remove its file.
-	cleanupTimeout = 3 * time.Second
 )
 
 // KeeperConfig is what a Keeper needs.
@@ -55,6 +54,7 @@ type KeeperConfig struct {
 type Keeper struct {
 	cfg KeeperConfig
 	metrics
+	runner *loop.Runner
 	kind   string
 	target target
 	secret func() ([]byte, error)
@@ -90,7 +90,12 @@ type keeperState struct {
 // NewKeeper returns a keeper that Run sets to work. The schedule must be
 // valid and not off.
 func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
+	runner, err := loop.NewRunner(cfg.Logger, cfg.Registerer)
+	if err != nil {
+		return nil, err
+	}
 	k := newKeeper(cfg, KindFlags, nil, newMetrics())
+	k.runner = runner
 	k.target = dirTarget{dir: cfg.Dir, admit: k.admit, load: true}
 	return k, register(cfg.Registerer, k.collectors()...)
 }
@@ -130,64 +135,46 @@ func (k *Keeper) update(change func(*keeperState)) keeperState {
 // Run makes backups until stopCh is closed. One that is being made then, or when
 // leadership is lost, is given up. Only a call to a file system that hangs outlives Run.
 func (k *Keeper) Run(stopCh <-chan struct{}) {
-	for {
-		changed := k.cfg.LeadershipChanged()
-		wait := lookAfter
-		if k.active() {
-			wait = k.keepUntil(stopCh, changed)
-		} else {
-			k.update(func(s *keeperState) { *s = keeperState{} })
-		}
-		select {
-		case <-stopCh:
-			return
-		default: // it goes before the timer
-		}
-		select {
-		case <-time.After(wait):
-		case <-changed:
-		case <-k.cfg.Repaired:
-		case <-stopCh:
-			return
-		}
+	backups := loop.Loop{Name: k.kind + " backups", Reconcile: k.keep, Period: lookAfter, Kick: k.cfg.Repaired}
+	if k.cfg.Interval <= 0 {
+		<-stopCh
+		return
 	}
+	if k.kind == KindLocal {
+		k.runner.Run(stopCh, backups)
+		return
+	}
+	leader := leadership{k.cfg.Source.Cluster, k.cfg.LeadershipChanged}
+	loop.WhileLeading(leader, stopCh, func(_ uint64, termEnded <-chan struct{}) {
+		k.runner.Run(termEnded, backups)
+		k.update(func(s *keeperState) { *s = keeperState{} })
+	})
 }
 
-// keepUntil is keep, given up once one of the channels is closed.
-func (k *Keeper) keepUntil(stopCh, changed <-chan struct{}) time.Duration {
-	ctx, cancel := context.WithCancel(context.Background())
-	watched := make(chan struct{})
-	go func() {
-		defer close(watched)
-		select {
-		case <-stopCh:
-		case <-changed:
-		case <-ctx.Done():
-		}
-		cancel()
-	}()
-	wait := k.keep(ctx)
-	cancel()
-	<-watched
-	return wait
+// leadership joins the two halves of a loop.Leadership, which KeeperConfig has apart.
+type leadership struct {
+	Cluster
+	changed func() <-chan struct{}
 }
+
+func (l leadership) LeadershipChanged() <-chan struct{} { return l.changed() }
 
 // keep makes a backup if one is due, and returns how long to wait then.
-func (k *Keeper) keep(ctx context.Context) time.Duration {
+func (k *Keeper) keep(ctx context.Context) (loop.Result, error) {
 	wait, err := k.attempt(ctx)
 	if ctx.Err() != nil { // one that was given up is no failure
-		return min(wait, lookAfter)
+		return loop.Result{}, ctx.Err()
 	}
 	if err == nil {
 		k.update(func(s *keeperState) { s.failures, s.failure = 0, "" })
-		return min(wait, lookAfter)
+		return loop.Result{After: max(wait, time.Nanosecond)}, nil // 0 would mean a whole period
 	}
 	state := k.update(func(s *keeperState) { s.failures, s.failure = s.failures+1, oneLine(err) })
 	wait = min(backoff.Exponential{Base: firstRetry, Limit: retryAfter}.Delay(state.failures-1), k.cfg.Interval)
 	k.results.WithLabelValues("failed").Inc()
 	k.cfg.Logger.Error("scheduled backup failed; fix the cause, or save one manually with sheepctl backup save",
 		"target", k.target.String(), "error", err, "again-in", wait)
-	return wait
+	return loop.Result{After: wait}, err
 }
 
 func oneLine(err error) string { return strings.ReplaceAll(datadir.Display(err.Error()), "\n", "; ") }
@@ -198,20 +185,16 @@ func (k *Keeper) attempt(ctx context.Context) (time.Duration, error) {
 	defer cancel()
 	var wait time.Duration
 	done := make(chan error, 1)
-	go func() {
-		var err error
-		wait, err = k.once(ctx)
-		done <- err
-	}()
+	loop.Go(ctx, func() {
+		done <- loop.Recover(ctx, func() (err error) {
+			wait, err = k.once(ctx)
+			return err
+		})
+	})
 	select {
 	case err := <-done:
 		return wait, err
 	case <-ctx.Done():
-	}
-	select {
-	case err := <-done:
-		return wait, err
-	case <-time.After(cleanupTimeout):
 		return 0, fmt.Errorf("%s does not respond: %w", k.target, ctx.Err())
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/bucket"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 )
 
 // S3 names a prefix in an S3-compatible store, or one backup there, and how to reach it.
@@ -120,7 +121,7 @@ func (t s3Target) putOnce(ctx context.Context, c *content) error {
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
-		w.CloseWithError(c.write(w))
+		w.CloseWithError(loop.Recover(ctx, func() error { return c.write(w) }))
 	}()
 	err := t.Put(ctx, c.name, r, c.size, c.md5, c.sha256)
 	r.CloseWithError(io.ErrClosedPipe)

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
 	"k8s.io/apimachinery/pkg/util/uuid"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/volumes"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -49,6 +51,7 @@ type ServiceConfig struct {
 type Service struct {
 	cfg      ServiceConfig
 	metrics  metrics
+	runner   *loop.Runner
 	dirGuard input.Guard
 
 	volumes        *volumes.Service
@@ -71,7 +74,12 @@ func NewService(cfg ServiceConfig) (*Service, error) {
 	if cfg.Decoder == nil {
 		cfg.Decoder = resource.NewDecoder(1 << 20)
 	}
-	s := &Service{cfg: cfg, metrics: newMetrics(), dirGuard: input.Guard{Timeout: listTimeout}, stop: func() {}}
+	runner, err := loop.NewRunner(cfg.Source.Logger, cfg.Registerer)
+	if err != nil {
+		return nil, err
+	}
+	s := &Service{cfg: cfg, metrics: newMetrics(), runner: runner, dirGuard: input.Guard{Timeout: listTimeout}}
+	s.stop = func() {}
 	s.current.Store(&keeperSet{})
 	s.volumes = s.newVolumes()
 	return s, register(cfg.Registerer, collector{s})
@@ -86,7 +94,12 @@ func (s *Service) Sync() {
 	s.Stop()
 	set := &keeperSet{revision: p.revision, err: err}
 	if p.Version != 0 {
-		set.keepers, set.err = s.keepersOf(p)
+		// Every server gets here at the same moment, so a panic would end them all.
+		ctx := hclog.WithContext(context.Background(), s.cfg.Source.Logger)
+		set.err = loop.Recover(ctx, func() (err error) {
+			set.keepers, err = s.keepersOf(p)
+			return err
+		})
 	}
 	if set.err != nil {
 		s.cfg.Source.Logger.Error("this server cannot follow the backup schedule", "error", set.err)
@@ -103,7 +116,7 @@ func (s *Service) Sync() {
 	}
 	if p.Volumes && p.Interval > 0 {
 		set.images = s.newImageSaver(p)
-		running.Go(func() { set.images.run(stopCh) })
+		running.Go(func() { loop.WhileLeading(s.cfg.Node, stopCh, set.images.lead) })
 	}
 	s.stop = sync.OnceFunc(func() { close(stopCh); running.Wait() })
 	s.current.Store(set)
@@ -117,13 +130,14 @@ func (s *Service) keepersOf(p *policy) ([]*Keeper, error) {
 	keeper := func(kind string, t target) *Keeper {
 		cfg := KeeperConfig{
 			Schedule: Schedule{Dir: p.Dir, Interval: p.Interval, Keep: p.Keep}, Disk: s.cfg.Disk, Source: s.cfg.Source, Logger: s.cfg.Source.Logger,
-			LeadershipChanged: func() <-chan struct{} { return nil },
+			LeadershipChanged: s.cfg.Node.LeadershipChanged,
 		}
 		m := s.metrics
 		if kind != KindLocal {
-			cfg.LeadershipChanged, m.latest = s.cfg.Node.LeadershipChanged, newMetrics().latest // the exported one is the local target's
+			m.latest = newMetrics().latest // the exported one is the local target's
 		}
 		k := newKeeper(cfg, kind, t, m)
+		k.runner = s.runner
 		k.revision, k.since, k.secret = p.revision, p.Changed, func() ([]byte, error) { return []byte(p.Passphrase), nil }
 		return k
 	}

@@ -16,7 +16,7 @@ func (s *Service) newVolumes() *volumes.Service {
 	source := s.cfg.Source
 	cfg := volumes.Config{
 		ClusterID: source.CA.ClusterID(), Name: source.Name, Store: source.Store, Decoder: s.cfg.Decoder, Node: s.cfg.Node,
-		Schedule: s.volumeSchedule, Agent: s.cfg.Agent, Logger: source.Logger,
+		Schedule: s.volumeSchedule, Agent: s.cfg.Agent, Runner: s.runner, Logger: source.Logger,
 	}
 	if cfg.Agent == nil {
 		cfg.Agent = func(*http.Request) (string, bool) { return "", false }

@@ -83,7 +83,9 @@ func (srv *instance) startAPI() (err error) {
 		return err
 	}
 	cfg.Findings = srv.findings
-	srv.newNotify(own)
+	if err := srv.newNotify(own); err != nil {
+		return err
+	}
 	cfg.Paths, cfg.PauseReads = srv.rbacPaths(), port.PauseReads
 	if srv.frontProxy, err = srv.home.CA.FrontProxy(); err != nil {
 		return err

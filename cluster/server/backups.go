@@ -68,17 +68,9 @@ func (srv *instance) newBackupKeeper() (*backup.Keeper, error) {
 	})
 }
 
-func (srv *instance) startBackups() error {
-	if srv.backupKeeper != nil {
-		srv.loops.Go(func() { srv.backupKeeper.Run(srv.stopCh) })
-	}
-	return nil
-}
-
-// followBackupSchedule runs from when the server is ready, and so knows the current schedule, until it stops.
-func (srv *instance) followBackupSchedule() {
+// followBackupSchedule runs a loop for each target of the current schedule, until the server stops.
+func (srv *instance) followBackupSchedule(<-chan struct{}) {
 	defer srv.backupService.Stop()
-	srv.loops.Go(func() { srv.backupService.RunVolumes(srv.stopCh) })
 	srv.followEvents(backup.Resource, srv.backupService.Sync, func(key fsm.Key) {
 		if key.Resource == backup.Resource {
 			srv.backupService.Sync()

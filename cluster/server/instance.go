@@ -62,6 +62,7 @@ type instance struct {
 	backupKeeper  *backup.Keeper // nil without --backup-interval
 	backupDir     *backupDir
 
+	manager *controllers.Manager
 	monitor *monitor.Monitor
 	notify  *notify.Service
 
@@ -74,8 +75,9 @@ type instance struct {
 	disk    fault.Disk
 
 	forwards      atomic.Pointer[forwards]
-	notSuperseded atomic.Bool // the other servers were asked, and did not say that the cluster went on without this one
-	ready         atomic.Bool // the first upkeep has succeeded
+	notSuperseded atomic.Bool   // the other servers were asked, and did not say that the cluster went on without this one
+	ready         atomic.Bool   // the first upkeep has succeeded
+	becameReady   chan struct{} // closed when ready is set
 
 	savedGeneration atomic.Pointer[string] // of the administrator's certificate in the data directory
 	rotated         chan struct{}          // wakes upkeep
@@ -102,6 +104,7 @@ type forwards struct {
 // leaves nothing behind.
 func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 	srv := &instance{cfg: cfg, logger: cfg.Logger, registry: prometheus.NewRegistry(), stopCh: make(chan struct{}), failed: make(chan struct{})}
+	srv.becameReady = make(chan struct{})
 	srv.asking, srv.askNoMore = context.WithCancel(context.Background())
 	srv.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	defer func() {
@@ -123,13 +126,13 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 	if err := srv.openPort(listener); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
-	for _, start := range []func() error{srv.registerInputs, srv.startNode, srv.startStorageQuota, srv.startAPI, srv.startInputs, srv.startControllers, srv.startBackups, srv.startNotify, srv.startAPIAddress} {
+	for _, start := range []func() error{srv.registerInputs, srv.startNode, srv.newStorageQuota, srv.startAPI, srv.startInputs, srv.newControllers, srv.startNotify, srv.startAPIAddress} {
 		if err := start(); err != nil {
 			return nil, err
 		}
 	}
 	srv.loops.Go(func() { srv.index.Run(srv.stopCh) })
-	srv.loops.Go(func() { srv.monitor.Run(srv.stopCh) })
+	srv.startLeaderWork()
 	srv.loops.Go(srv.watchNode)
 	srv.loops.Go(srv.keepWatermark)
 	srv.loops.Go(srv.watchSupersession)
@@ -228,7 +231,7 @@ func (srv *instance) startNode() error {
 // controllersDelay is about the time that a new leader needs for the writes that have waited for it.
 const controllersDelay = 15 * time.Millisecond
 
-func (srv *instance) startControllers() error {
+func (srv *instance) newControllers() error {
 	var seed [32]byte
 	_, _ = rand.Read(seed[:]) // never fails: crypto/rand ends the process instead
 	manager, err := controllers.NewManager(srv.node, controllers.Deps{
@@ -242,7 +245,7 @@ func (srv *instance) startControllers() error {
 	if err != nil {
 		return err
 	}
-	srv.controllers.Go(func() { manager.Run(srv.stopCh) })
+	srv.manager = manager
 	return nil
 }
 

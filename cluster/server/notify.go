@@ -12,17 +12,22 @@ import (
 const faultAftermath = 10 * time.Second
 
 // newNotify makes the service that tells the operator of findings, and adds its routes.
-func (srv *instance) newNotify(own *http.ServeMux) {
-	srv.notify = notify.New(notify.Config{
+func (srv *instance) newNotify(own *http.ServeMux) (err error) {
+	srv.notify, err = notify.New(notify.Config{
 		Node: srv.node, Store: srv.store, ClusterID: srv.home.CA.ClusterID(), DataDir: srv.cfg.DataDir, Keys: srv.home.Keys,
 		Maintenance: func() bool { return srv.faults.ActiveWithin(faultAftermath) || srv.operationRuns(srv.node.Now()) },
-		Reports:     srv.monitor.Subscribe(), Admin: srv.isAdmin, Logger: srv.logger.Named("notify"),
+		Reports:     srv.monitor.Subscribe(), Admin: srv.isAdmin, Logger: srv.logger.Named("notify"), Registerer: srv.registry,
 	})
+	if err != nil {
+		return err
+	}
 	srv.notify.Register(own)
+	return nil
 }
 
+// startNotify starts the part of notifications that runs on every server.
 func (srv *instance) startNotify() error {
-	srv.loops.Go(func() { srv.notify.Run(srv.asking) })
+	srv.loops.Go(func() { srv.notify.WatchQuorum(srv.asking.Done()) })
 	srv.loops.Go(func() {
 		srv.followEvents(notify.Resource, srv.notify.Wake, func(key fsm.Key) {
 			if key.Resource == notify.Resource {

@@ -8,9 +8,9 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/server/internal/storagequota"
 )
 
-// startStorageQuota records the voters' memory, also under a quota that was set: doctor needs it.
+// newStorageQuota makes the keeper of the voters' memory, also under a quota that was set: doctor needs it.
 // It runs before the API and the controllers get their settings.
-func (srv *instance) startStorageQuota() error {
+func (srv *instance) newStorageQuota() (err error) {
 	if srv.cfg.API.MemoryLimit == nil {
 		return nil
 	}
@@ -18,15 +18,14 @@ func (srv *instance) startStorageQuota() error {
 	if srv.cfg.DefaultStorageQuota {
 		srv.cfg.API.StorageQuota, srv.cfg.Controllers.StorageQuota = &users, &controllers
 	}
-	srv.quota = storagequota.New(storagequota.Config{
-		Node: srv.node, Store: srv.store, Memory: srv.cfg.API.MemoryLimit, Logger: srv.logger,
+	srv.quota, err = storagequota.New(storagequota.Config{
+		Node: srv.node, Store: srv.store, Memory: srv.cfg.API.MemoryLimit, Logger: srv.logger, Registerer: srv.registry,
 		Apply: func(quota int64) {
 			users.Store(quota)
 			controllers.Store(api.StateReserve(quota))
 		},
 	})
-	srv.loops.Go(func() { srv.quota.Run(srv.asking) })
-	return nil
+	return err
 }
 
 func (srv *instance) diagnoseStorage() *wire.StorageDiagnosis {

@@ -53,7 +53,7 @@ func (srv *instance) upkeep() {
 		switch {
 		case err == nil:
 			if !srv.ready.Swap(true) {
-				srv.loops.Go(srv.followBackupSchedule)
+				close(srv.becameReady)
 			}
 			wait, failing = upkeepInterval, trouble{}
 		case ctx.Err() != nil:

@@ -1,14 +1,15 @@
-package controllers
+package loop
 
 import (
 	"context"
 	"time"
 
-	"github.com/shepherd-project/shepherd/controllers/internal/plan"
-	"github.com/shepherd-project/shepherd/controllers/internal/runner"
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 const (
+	// minWait is the shortest wait for a deadline, so that one that has passed causes no busy loop.
+	minWait = 10 * time.Millisecond
 	// maxIdlePeriods is how many periods an idle loop waits at most.
 	maxIdlePeriods = 4
 	// minThrottle is the shortest delay that a busy loop observes. Shorter ones are skipped, so
@@ -19,6 +20,7 @@ const (
 // pacer adapts a ticker loop to its load. It lengthens the interval while there is no work, shortens
 // it for a requeue, and throttles kicks that never stop. Only the loop's goroutine uses it.
 type pacer struct {
+	adaptive       bool // if false, only a requeue changes the interval
 	period         time.Duration
 	periods        int       // between two ticks; it doubles while the loop is idle
 	throttledUntil time.Time // when the loop will have slept for as long as it has computed
@@ -26,7 +28,7 @@ type pacer struct {
 
 // nextTick returns how long the loop waits after a reconcile that began at start. That counts from
 // the end of the reconcile, so a slow one is not repeated at once.
-func (p *pacer) nextTick(start time.Time, result runner.Result, err error) time.Duration {
+func (p *pacer) nextTick(start time.Time, result Result, err error) time.Duration {
 	computed := time.Since(start) - result.Waited
 	notSlept := max(p.throttledUntil.Sub(start), 0)
 	p.throttledUntil = time.Now().Add(min(notSlept+computed, p.period))
@@ -36,33 +38,22 @@ func (p *pacer) nextTick(start time.Time, result runner.Result, err error) time.
 	}
 	interval := p.period * time.Duration(p.periods)
 	if result.After > 0 {
-		return min(interval, max(result.After, plan.MinWait))
+		return min(interval, max(result.After, minWait))
 	}
 	return interval
 }
 
 // backOff doubles the next interval, unless the reconcile before it finds work.
-func (p *pacer) backOff() { p.periods = min(p.periods*2, maxIdlePeriods) }
+func (p *pacer) backOff() {
+	if p.adaptive {
+		p.periods = min(p.periods*2, maxIdlePeriods)
+	}
+}
 
 // throttleKick waits, so that the loop computes at most half of the time if changes never stop.
 func (p *pacer) throttleKick(ctx context.Context) {
 	p.periods = 1
-	if delay := time.Until(p.throttledUntil); delay >= minThrottle {
-		sleep(ctx, delay)
-	}
-}
-
-// sleep waits, and reports false if the context ended meanwhile.
-func sleep(ctx context.Context, d time.Duration) bool {
-	if d <= 0 {
-		return ctx.Err() == nil
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
+	if delay := time.Until(p.throttledUntil); p.adaptive && delay >= minThrottle {
+		backoff.Sleep(ctx, delay)
 	}
 }

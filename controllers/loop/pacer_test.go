@@ -1,4 +1,4 @@
-package controllers
+package loop
 
 import (
 	"context"
@@ -6,37 +6,34 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/shepherd-project/shepherd/controllers/internal/runner"
 )
 
 func TestLoopPacesSlowReconciles(t *testing.T) {
 	const ms = time.Millisecond
 	for name, c := range map[string]struct {
 		takes  time.Duration
-		result runner.Result
+		result Result
 		kicks  bool
 		want   []time.Duration
 	}{
-		"kicks get half of the time":    {300 * ms, runner.Result{}, true, []time.Duration{0, 600 * ms, 1200 * ms}},
-		"waiting is not throttled":      {300 * ms, runner.Result{Waited: 300 * ms}, true, []time.Duration{0, 300 * ms, 600 * ms}},
-		"a requeue is not throttled":    {300 * ms, runner.Result{After: 200 * ms}, false, []time.Duration{0, 500 * ms, 1000 * ms}},
-		"a requeue at a tick runs once": {0, runner.Result{After: 1000 * ms}, false, []time.Duration{0, 1000 * ms, 2000 * ms, 3000 * ms}},
-		"a missed tick is not made up":  {1500 * ms, runner.Result{Changes: 1}, false, []time.Duration{0, 2500 * ms, 5000 * ms}},
+		"kicks get half of the time":    {300 * ms, Result{}, true, []time.Duration{0, 600 * ms, 1200 * ms}},
+		"waiting is not throttled":      {300 * ms, Result{Waited: 300 * ms}, true, []time.Duration{0, 300 * ms, 600 * ms}},
+		"a requeue is not throttled":    {300 * ms, Result{After: 200 * ms}, false, []time.Duration{0, 500 * ms, 1000 * ms}},
+		"a requeue at a tick runs once": {0, Result{After: 1000 * ms}, false, []time.Duration{0, 1000 * ms, 2000 * ms, 3000 * ms}},
+		"a missed tick is not made up":  {1500 * ms, Result{Changes: 1}, false, []time.Duration{0, 2500 * ms, 5000 * ms}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			start, kick := time.Now(), make(chan struct{}, 1)
 			var got []time.Duration
-			l := testLoop(t, func(context.Context) (runner.Result, error) {
+			reconcile := func(context.Context) (Result, error) {
 				got = append(got, time.Since(start))
 				if c.kicks {
-					notify(kick)
+					Wake(kick)
 				}
 				time.Sleep(c.takes)
 				return c.result, nil
-			})
-			l.kick = kick
-			stop := startLoop(l)
+			}
+			_, stop := startLoop(t, Loop{Period: time.Second, Adaptive: true, Kick: kick, Reconcile: reconcile})
 			time.Sleep(slices.Max(c.want) + ms)
 			stop()
 			if !slices.Equal(got, c.want) {

@@ -23,6 +23,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -151,17 +152,15 @@ func (a *Admitter) userOf(w *reviewedWrite) user.DefaultInfo {
 
 // review takes the write through the chain, and sets its error or its final operation.
 func (w *reviewedWrite) review(ctx context.Context, chain Reviewer) {
-	defer func() {
-		if p := recover(); p != nil { // no loop guards this goroutine
-			w.err = fmt.Errorf("%w: admission: %v", plan.ErrPanic, p)
+	if w.err != nil {
+		return
+	}
+	w.err = loop.Recover(ctx, func() error {
+		if err := w.mutate(ctx, chain); err != nil {
+			return err
 		}
-	}()
-	if w.err == nil {
-		w.err = w.mutate(ctx, chain)
-	}
-	if w.err == nil {
-		w.err = chain.Validate(ctx, &w.request)
-	}
+		return chain.Validate(ctx, &w.request)
+	})
 }
 
 func (w *reviewedWrite) mutate(ctx context.Context, chain Reviewer) (err error) {

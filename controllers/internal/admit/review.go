@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -36,9 +37,8 @@ type Reviews struct {
 	bytes      int                 // of the running ones
 	// denials are cached for a period, so that a webhook is not called in every pass.
 	denials map[fsm.Key]cachedDenial
-	// Wake gets a signal when a review is done. Workers counts the goroutines of all reviews.
-	Wake    chan struct{}
-	Workers sync.WaitGroup
+	// Wake gets a signal when a review is done.
+	Wake chan struct{}
 }
 
 type cachedDenial struct {
@@ -152,7 +152,7 @@ func (rs *Reviews) start(ctx context.Context, chain Reviewer, rv *review) {
 	ctx, rv.cancel = context.WithCancel(ctx)
 	rs.running[rv.subject] = rv
 	rs.bytes += rv.bytes
-	rs.Workers.Go(func() {
+	loop.Go(ctx, func() {
 		var calls sync.WaitGroup
 		var first *reviewedWrite
 		for _, w := range rv.writes {
@@ -168,10 +168,7 @@ func (rs *Reviews) start(ctx context.Context, chain Reviewer, rv *review) {
 		}
 		calls.Wait()
 		rv.done.Store(true)
-		select {
-		case rs.Wake <- struct{}{}:
-		default:
-		}
+		loop.Wake(rs.Wake)
 	})
 }
 

@@ -2,7 +2,6 @@ package plan
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -72,6 +71,3 @@ func (c *Controller) Watches(resource string) bool {
 func IgnoreReservations(e fsm.Event) bool {
 	return e.Object.Key.Resource != fsm.ReservationResource || e.Object.Key == fsm.LevelKey
 }
-
-// ErrPanic is part of the error of a reconcile that panicked.
-var ErrPanic = errors.New("reconcile panicked")

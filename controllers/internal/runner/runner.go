@@ -3,7 +3,6 @@ package runner
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
@@ -18,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/workqueue"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -114,4 +114,4 @@ type Result struct {
 }
 
 // ErrLeadershipLost is returned by a reconcile if this server does not lead any more.
-var ErrLeadershipLost = errors.New("leadership lost")
+var ErrLeadershipLost = loop.ErrLeadershipLost

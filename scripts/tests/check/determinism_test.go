@@ -17,6 +17,8 @@ func TestNoClockAndNoChance(t *testing.T) {
 	forbiddenCalls := map[string][]string{
 		"time":      {"Now", "Since", "Until", "After", "AfterFunc", "Tick", "NewTimer", "NewTicker", "Sleep"},
 		"math/rand": nil, // as a whole
+
+		module + "api/backoff": {"Sleep"},
 	}
 	for dir, exempt := range map[string]map[string]bool{
 		"fsm":                       {"crypto/rand": true}, // NewRequestID, which no Apply calls

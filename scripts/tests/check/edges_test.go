@@ -42,6 +42,7 @@ var allowed = map[string][]string{
 	"cluster/internal/inflight":          {"fsm", "api/wire"},
 	"cluster/internal/link":              {"api/wire", "cluster/internal/connset", "cluster/internal/task"},
 	"cluster/internal/quorum":            {"cluster/internal/task"},
+	"cluster/internal/looptest":          {"fsm"},
 	"cluster/internal/task":              {},
 	"cluster/internal/watermark":         {},
 	"cluster/internal/timeouts":          {},
@@ -115,6 +116,7 @@ var allowed = map[string][]string{
 	"controllers":                        {"fsm", "api/resource", "api/index", "api/admission/...", "api/wire", "api/nodefeature", "controllers/..."},
 	"controllers/internal/...":           {"fsm", "api/resource", "api/index", "api/admission/builtin", "api/wire", "api/nodefeature", "api/vipstate", "api/ingress", "api/lbstatus", "api/volumebackup", "controllers/internal/...", "controllers/scheduler"}, // see TestControllersAreIndependent
 	"controllers/internal/workqueue":     {"fsm"},
+	"controllers/loop":                   {},
 	"controllers/scheduler":              {"fsm", "api/nodefeature", "api/resource", "api/wire"},
 	"api":                                {"fsm", "api/findings", "api/postmortem", "api/resource", "api/index", "api/admission", "api/rbac", "api/access", "api/audit", "api/token", "api/wire", "api/nodefeature", "api/openapi", "api/internal/..."},
 	"agent":                              {"agent/..."},
@@ -136,8 +138,8 @@ var allowed = map[string][]string{
 	"cluster/server/internal/notify/internal/target": {"cluster/server/internal/notify/internal/plan"},
 }
 
-// common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last one to tests.
-var common = []string{"api/handover", "api/replica", "api/residency", "api/input", "api/atomicfile", "api/datadir", "api/backoff", "api/kubemetrics", "scripts/testenv"}
+// common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last two to tests.
+var common = []string{"api/handover", "api/replica", "api/residency", "api/input", "api/atomicfile", "api/datadir", "api/backoff", "api/kubemetrics", "controllers/loop", "cluster/internal/looptest", "scripts/testenv"}
 
 func TestImportEdges(t *testing.T) {
 	for pkg, imports := range packages(t) {
@@ -209,7 +211,8 @@ func TestProgramsLinkNoSimulation(t *testing.T) {
 		t.Error("a program links cluster/simnet, cluster/pki/pkitest or controllers/internal/plantest, or the list of its packages is wrong")
 	}
 	for _, dep := range strings.Fields(string(out)) {
-		if strings.HasPrefix(dep, module+"scripts/") || dep == module+"agent/internal/agenttest" || dep == module+"agent/simnode" || dep == module+"agent/internal/replicas/drbdsim" {
+		if strings.HasPrefix(dep, module+"scripts/") || dep == module+"cluster/internal/looptest" ||
+			dep == module+"agent/internal/agenttest" || dep == module+"agent/simnode" || dep == module+"agent/internal/replicas/drbdsim" {
 			t.Errorf("a program links %s, which only tests may import", dep)
 		}
 	}

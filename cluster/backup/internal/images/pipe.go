@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"github.com/shepherd-project/shepherd/controllers/loop"
 )
 
 // pipe runs read on what write produces, and returns the error that came first. A failure of one
@@ -19,7 +21,7 @@ func pipe(ctx context.Context, write func(context.Context, io.Writer) error, rea
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
-		err := write(ctx, progress{w, stall})
+		err := loop.Recover(ctx, func() error { return write(ctx, progress{w, stall}) })
 		if err != nil {
 			stop(err)
 		}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/imported"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 )
 
 const (
@@ -62,7 +63,11 @@ func (k Keeper) survey(ctx context.Context) survey {
 	asking.SetLimit(askParallel)
 	for _, node := range k.Nodes {
 		asking.Go(func() error {
-			list, err := k.ask(ctx, node)
+			var list []imported.Held
+			err := loop.Recover(ctx, func() (err error) {
+				list, err = k.ask(ctx, node)
+				return err
+			})
 			mu.Lock()
 			defer mu.Unlock()
 			if s.add(node, list); err != nil {

@@ -9,16 +9,17 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 const (
-	tick = time.Second
+	// tick and idleTick are the shortest and the longest time between two steps without a Kick.
+	tick, idleTick = time.Second, time.Minute
 	// maxBackups limits the backups in flight. One that takes longer than slowBackup no longer
 	// counts, so that no node can hold up the others.
 	maxBackups, slowBackup = 4, 5 * time.Minute
@@ -28,77 +29,43 @@ const (
 	startTimeout = 2 * time.Minute
 	// keepDone is how long a restore that is done stays in the status.
 	keepDone = 24 * time.Hour
-	// stopTimeout is how long Run waits for jobs: a directory may hang.
-	stopTimeout = 3 * time.Second
 )
 
 // leader is the work of one term.
 type leader struct {
 	*Service
-	term    uint64
-	ctx     context.Context // ends with the term
-	running sync.WaitGroup
+	term uint64
+	ctx  context.Context // ends with the term; guarded by mu
 }
 
 // Run does the leader's work whenever this server leads, until stopCh is closed.
-func (s *Service) Run(stopCh <-chan struct{}) {
-	for {
-		changed := s.cfg.Node.LeadershipChanged()
-		if term, leading := s.cfg.Node.Leadership(); leading {
-			(&leader{Service: s, term: term}).run(stopCh, changed)
-		}
-		select {
-		case <-stopCh:
-			return
-		case <-changed:
-		}
-	}
+func (s *Service) Run(stopCh <-chan struct{}) { loop.WhileLeading(s.cfg.Node, stopCh, s.lead) }
+
+func (s *Service) lead(term uint64, stopCh <-chan struct{}) {
+	l := &leader{Service: s, term: term}
+	s.cfg.Runner.Run(stopCh, loop.Loop{Name: "volume backups", Reconcile: l.reconcile, Period: idleTick, Kick: s.kick})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.leader = nil
+	clear(s.contacts)
 }
 
-func (l *leader) run(stopCh, changed <-chan struct{}) {
-	ctx, cancel := context.WithCancel(context.Background())
+func (l *leader) reconcile(ctx context.Context) (loop.Result, error) {
+	l.mu.Lock()
 	l.ctx = ctx
-	l.mu.Lock()
-	l.leader = l
+	if ctx.Err() == nil { // from here on, requests can spawn jobs in this term
+		l.leader = l
+	}
 	l.mu.Unlock()
-	l.running.Go(func() { l.loop(ctx) })
-	select {
-	case <-stopCh:
-	case <-changed:
+	start := time.Now()
+	idle, err := l.step(ctx)
+	if idle && err == nil {
+		return loop.Result{}, nil
 	}
-	l.mu.Lock()
-	cancel() // no job is spawned from here on
-	l.leader = nil
-	clear(l.contacts)
-	l.mu.Unlock()
-	stopped := make(chan struct{})
-	go func() { l.running.Wait(); close(stopped) }()
-	select {
-	case <-stopped:
-	case <-time.After(stopTimeout):
+	if errors.Is(err, errConflict) {
+		err = nil // the next step plans again
 	}
-}
-
-func (l *leader) loop(ctx context.Context) {
-	var logged string
-	for {
-		start := time.Now()
-		idle, err := l.step(ctx)
-		if err != nil && !errors.Is(err, errConflict) && err.Error() != logged {
-			logged = err.Error()
-			l.cfg.Logger.Error("volume backups cannot be planned", "error", err)
-		}
-		var next <-chan time.Time
-		if !idle || err != nil {
-			next = time.After(min(max(tick, 20*time.Since(start)), time.Minute)) // a step reads all claims
-		}
-		select {
-		case <-next:
-		case <-l.kick:
-		case <-ctx.Done():
-			return
-		}
-	}
+	return loop.Result{After: max(tick, 20*time.Since(start))}, err // a step reads all claims
 }
 
 // step does what is next. It returns true if only a Kick can bring new work.
@@ -226,9 +193,9 @@ func (l *leader) spawn(name string, job func(context.Context) error) {
 	}
 	ctx, cancel := context.WithCancel(l.ctx)
 	l.jobs[name] = cancel
-	l.running.Go(func() {
+	loop.Go(ctx, func() {
 		defer cancel()
-		err := job(ctx)
+		err := loop.Recover(ctx, func() error { return job(ctx) })
 		if err != nil && ctx.Err() == nil && !errors.Is(err, errConflict) {
 			l.cfg.Logger.Error("a step of volume backups failed", "step", name, "error", err)
 		}
@@ -251,7 +218,7 @@ func (l *leader) start(ctx context.Context, w *world, group []*claim) error {
 	var failed error
 	for _, c := range group {
 		if failed == nil {
-			failed = prepare(ctx, w, c)
+			failed = loop.Recover(ctx, func() error { return prepare(ctx, w, c) }) // a panic shows in the status
 		}
 		v := taskVolume{Name: c.volume.Name, Namespace: c.Namespace, Claim: c.Name, Repository: c.record.Repository}
 		if c.record.Newest.Repository == v.Repository.Path {

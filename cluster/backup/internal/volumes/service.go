@@ -31,6 +31,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -78,6 +79,7 @@ type Config struct {
 	Schedule        func(*fsm.View) (Schedule, error)
 	// Agent returns the node that has sent a request.
 	Agent  func(*http.Request) (string, bool)
+	Runner *loop.Runner
 	Logger hclog.Logger
 }
 
@@ -112,12 +114,7 @@ func New(cfg Config) *Service {
 }
 
 // Kick makes Run look at the state now. Call it when the schedule has changed.
-func (s *Service) Kick() {
-	select {
-	case s.kick <- struct{}{}:
-	default:
-	}
-}
+func (s *Service) Kick() { loop.Wake(s.kick) }
 
 // errConflict is returned if the state has changed since a decision read it.
 var errConflict = errors.New("the state has changed meanwhile")

@@ -26,6 +26,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -41,27 +42,35 @@ type site struct {
 	schedule Schedule
 }
 
+func newSite(t *testing.T, store *fsm.Store) *site {
+	s := &site{t: t, mux: http.NewServeMux(), dir: vault.Dir{Path: t.TempDir(), Admit: func(context.Context, int64) error { return nil }}}
+	s.schedule = Schedule{Enabled: true, Interval: 10 * time.Minute, Keep: 3, Target: "dir", Store: s.dir, Passphrases: []string{"shepherd-ABCDEFGHIJKLMNOPQRSTUVWXYZ"}}
+	runner, err := loop.NewRunner(hclog.NewNullLogger(), nil)
+	s.must(err)
+	s.Service = New(Config{
+		Runner:    runner,
+		ClusterID: "c1", Name: "s1", Store: store, Decoder: resource.NewDecoder(1 << 20), Node: s, Logger: hclog.NewNullLogger(),
+		Agent: func(r *http.Request) (string, bool) { return r.Header.Get("Node"), r.Header.Get("Node") != "" },
+		Schedule: func(*fsm.View) (Schedule, error) {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			return s.schedule, nil
+		},
+	})
+	s.Register(s.mux, func(next http.HandlerFunc) http.HandlerFunc { return next })
+	s.putRaw(fsm.LevelKey, fsm.LevelData(fsm.Level))
+	for _, name := range []string{"shop", "other"} {
+		s.put("namespaces", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
+	}
+	s.setNode("a", corev1.ConditionTrue)
+	s.setNode("b", corev1.ConditionTrue)
+	return s
+}
+
 func inSite(t *testing.T, test func(*site)) {
 	t.Setenv("PATH", t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
-		s := &site{t: t, mux: http.NewServeMux(), dir: vault.Dir{Path: t.TempDir(), Admit: func(context.Context, int64) error { return nil }}}
-		s.schedule = Schedule{Enabled: true, Interval: 10 * time.Minute, Keep: 3, Target: "dir", Store: s.dir, Passphrases: []string{"shepherd-ABCDEFGHIJKLMNOPQRSTUVWXYZ"}}
-		s.Service = New(Config{
-			ClusterID: "c1", Name: "s1", Store: fsm.New(fsm.DefaultConfig()), Decoder: resource.NewDecoder(1 << 20), Node: s, Logger: hclog.NewNullLogger(),
-			Agent: func(r *http.Request) (string, bool) { return r.Header.Get("Node"), r.Header.Get("Node") != "" },
-			Schedule: func(*fsm.View) (Schedule, error) {
-				s.mu.Lock()
-				defer s.mu.Unlock()
-				return s.schedule, nil
-			},
-		})
-		s.Register(s.mux, func(next http.HandlerFunc) http.HandlerFunc { return next })
-		s.putRaw(fsm.LevelKey, fsm.LevelData(fsm.Level))
-		for _, name := range []string{"shop", "other"} {
-			s.put("namespaces", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
-		}
-		s.setNode("a", corev1.ConditionTrue)
-		s.setNode("b", corev1.ConditionTrue)
+		s := newSite(t, fsm.New(fsm.DefaultConfig()))
 		stopCh := make(chan struct{})
 		defer close(stopCh)
 		go s.Run(stopCh)

@@ -124,7 +124,7 @@ func BenchmarkPeriod(b *testing.B) {
 				}
 				pods, next := f.populate(size, outage), 0
 				pass := func() {
-					r, err := f.judge()
+					r, err := f.judge(b.Context())
 					if err != nil || len(r.Workloads) != size/5 || len(r.Sites) != size/25 || (r.Sites[0].Status == "failed") != outage {
 						b.Fatalf("a wrong report: %v", err)
 					}

@@ -12,7 +12,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"runtime/debug"
 	"sync"
 	"time"
 
@@ -21,6 +20,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -28,6 +28,8 @@ const (
 	period = 5 * time.Second
 	// reuse is how long a report serves further requests.
 	reuse = 2 * time.Second
+	// idleTimeout is how long a server keeps the decoded objects after its last report.
+	idleTimeout = time.Minute
 	// firstProbesTimeout limits how long slow probes keep a new leader's reports from the subscribers.
 	firstProbesTimeout = 15 * time.Second
 	// askTimeout limits a request to another server.
@@ -71,6 +73,7 @@ type Config struct {
 type Monitor struct {
 	cfg     Config
 	metrics *metrics
+	runner  *loop.Runner
 	kick    chan struct{}
 
 	mu          sync.Mutex // guards what follows
@@ -81,7 +84,8 @@ type Monitor struct {
 	judging chan struct{} // a lock that can be given up; it guards what follows
 	objects objects
 	last    *findings.Report
-	begun   time.Time // of the last report
+	begun   time.Time   // of the last report
+	idle    *time.Timer // calls forgetIfIdle
 }
 
 // New starts nothing.
@@ -89,8 +93,15 @@ func New(cfg Config) (*Monitor, error) {
 	if cfg.Dial == nil {
 		cfg.Dial = new(net.Dialer).DialContext
 	}
+	runner, err := loop.NewRunner(cfg.Logger, cfg.Registerer)
+	if err != nil {
+		return nil, err
+	}
 	metrics, err := newMetrics(cfg.Registerer)
-	return &Monitor{cfg: cfg, metrics: metrics, kick: make(chan struct{}, 1), judging: make(chan struct{}, 1)}, err
+	return &Monitor{
+		cfg: cfg, metrics: metrics, runner: runner,
+		kick: make(chan struct{}, 1), judging: make(chan struct{}, 1),
+	}, err
 }
 
 // Subscribe returns a channel with the leader's newest report. A report comes only after the first
@@ -118,68 +129,11 @@ func (m *Monitor) publish(r *findings.Report) {
 	}
 }
 
-// Run judges while this server leads, until stopCh is closed.
-func (m *Monitor) Run(stopCh <-chan struct{}) {
-	ticker := time.NewTicker(period)
-	defer ticker.Stop()
-	var current *term
-	defer func() { m.end(current) }()
-	for {
-		changed := m.cfg.Cluster.LeadershipChanged()
-		number, leading := m.cfg.Cluster.Leadership()
-		if current != nil && (!leading || current.number != number) {
-			m.end(current)
-			current = nil
-		}
-		if current == nil && leading {
-			current = m.begin(number)
-		}
-		select {
-		case <-stopCh:
-			return
-		case <-changed:
-			continue
-		case <-ticker.C:
-		case <-m.kick:
-		}
-		if current != nil {
-			m.tick(current)
-		} else {
-			m.forgetIfIdle()
-		}
-	}
-}
-
-func (m *Monitor) tick(t *term) {
-	if time.Since(t.begun) < startDelay {
-		return
-	}
-	probed := t.unprobed.Load() == 0 || time.Since(t.begun) > firstProbesTimeout
-	r, err := m.cached(t.ctx, time.Now(), m.judge)
-	if err != nil {
-		if t.ctx.Err() == nil {
-			m.cfg.Logger.Error("the cluster was not judged, so problems are not reported", "error", err)
-		}
-		return
-	}
-	m.metrics.show(r)
-	if probed && r.FromLeader {
-		m.publish(r)
-	}
-}
-
-func (m *Monitor) wake() {
-	select {
-	case m.kick <- struct{}{}:
-	default:
-	}
-}
-
 // forgetIfIdle frees what a follower has decoded for a request.
 func (m *Monitor) forgetIfIdle() {
 	select {
 	case m.judging <- struct{}{}:
-		if time.Since(m.begun) > time.Minute {
+		if time.Since(m.begun) >= idleTimeout {
 			m.objects, m.last = objects{}, nil
 		}
 		<-m.judging
@@ -187,8 +141,10 @@ func (m *Monitor) forgetIfIdle() {
 	}
 }
 
+type producer func(context.Context) (*findings.Report, error)
+
 // cached returns a report that was begun at since or later. Only one is made at a time.
-func (m *Monitor) cached(ctx context.Context, since time.Time, produce func() (*findings.Report, error)) (*findings.Report, error) {
+func (m *Monitor) cached(ctx context.Context, since time.Time, produce producer) (*findings.Report, error) {
 	select {
 	case m.judging <- struct{}{}:
 		defer func() { <-m.judging }()
@@ -199,35 +155,44 @@ func (m *Monitor) cached(ctx context.Context, since time.Time, produce func() (*
 		return m.last, nil
 	}
 	begun := time.Now()
-	r, err := produce()
+	r, err := produce(ctx)
+	if m.idle != nil {
+		m.idle.Stop()
+	}
+	m.idle = time.AfterFunc(idleTimeout, m.forgetIfIdle)
 	if err == nil {
 		m.last, m.begun = r, begun
 	}
 	return r, err
 }
 
-// judge needs the lock judging. All servers have the same objects, so a panic must not end this one.
-func (m *Monitor) judge() (r *findings.Report, err error) {
+// judge needs the lock judging. Requests call it too, so it recovers a panic by itself.
+func (m *Monitor) judge(ctx context.Context) (r *findings.Report, err error) {
 	begun := time.Now()
-	defer func() {
-		m.metrics.seconds.Add(time.Since(begun).Seconds())
-		if p := recover(); p != nil {
-			m.cfg.Logger.Error("panic while judging the cluster", "panic", p, "stack", string(debug.Stack()))
-			r, err = nil, fmt.Errorf("judge the cluster: panic: %v", p)
-		}
-	}()
+	err = loop.Recover(hclog.WithContext(ctx, m.cfg.Logger), func() error {
+		r = m.judgeState()
+		return nil
+	})
+	m.metrics.seconds.Add(time.Since(begun).Seconds())
+	if err != nil {
+		return nil, fmt.Errorf("judge the cluster: %w", err)
+	}
+	return r, nil
+}
+
+func (m *Monitor) judgeState() *findings.Report {
 	s := &findings.State{Now: m.cfg.Cluster.Now()}
 	m.objects.read(m.cfg.Store.View(), s)
 	m.readProbes(s)
 	for _, input := range m.cfg.Inputs {
 		input(s)
 	}
-	r = findings.Judge(s)
+	r := findings.Judge(s)
 	r.Server = m.cfg.Cluster.Name()
 	if _, r.FromLeader = m.cfg.Cluster.Leadership(); r.FromLeader {
 		m.aim(r.Sites, s)
 	}
-	return r, nil
+	return r
 }
 
 // Report returns the leader's report. If there is none to be had, this server judges its own state.
@@ -244,7 +209,7 @@ func (m *Monitor) report(ctx context.Context, fresh bool) (*findings.Report, err
 	if !fresh {
 		since = since.Add(-reuse)
 	}
-	return m.cached(ctx, since, func() (*findings.Report, error) {
+	return m.cached(ctx, since, func(ctx context.Context) (*findings.Report, error) {
 		if id, address := m.cfg.Cluster.Leader(); id != "" && id != m.cfg.Cluster.ID() {
 			r := &findings.Report{}
 			err := m.askLeader(ctx, address, fmt.Sprintf("%s?fresh=%t", findings.Path, fresh), r)
@@ -257,7 +222,7 @@ func (m *Monitor) report(ctx context.Context, fresh bool) (*findings.Report, err
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		return m.judge()
+		return m.judge(ctx)
 	})
 }
 
@@ -265,10 +230,13 @@ func (m *Monitor) asLeader(ctx context.Context, fresh bool) (*findings.Report, e
 	if !fresh {
 		return m.cached(ctx, time.Now().Add(-reuse), m.judge)
 	}
-	var probes sync.WaitGroup
-	probes.Go(func() { m.probeMembers(ctx) })
+	probed := make(chan struct{})
+	loop.Go(ctx, func() {
+		defer close(probed)
+		m.probeMembers(ctx)
+	})
 	m.probeSites(ctx, true)
-	probes.Wait()
+	<-probed
 	return m.cached(ctx, time.Now(), m.judge)
 }
 

@@ -6,29 +6,12 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 )
-
-const (
-	// startDelay leaves the CPU of a new leader to the writes and the controllers that have waited for it.
-	startDelay     = 2 * time.Second
-	memberPeriod   = period / 2
-	diagnosePeriod = 20 * time.Second
-)
-
-// term is one leadership, with its probes.
-type term struct {
-	number   uint64
-	begun    time.Time
-	ctx      context.Context
-	cancel   context.CancelFunc
-	probes   sync.WaitGroup
-	unprobed atomic.Int32 // probes that have not run yet
-}
 
 // serverEvidence is replaced, never changed, so a State may share its parts.
 type serverEvidence struct {
@@ -36,50 +19,6 @@ type serverEvidence struct {
 	silent    map[string]time.Duration
 	responses map[string]*findings.Response
 	backups   *findings.Backups
-}
-
-func (m *Monitor) begin(number uint64) *term {
-	t := &term{number: number, begun: time.Now()}
-	t.ctx, t.cancel = context.WithCancel(context.Background())
-	m.forgetProbes()
-	repeat := func(interval time.Duration, probe func(context.Context)) {
-		t.unprobed.Add(1)
-		t.probes.Go(func() {
-			timer := time.NewTimer(startDelay)
-			defer timer.Stop()
-			for first := true; ; first = false {
-				select {
-				case <-t.ctx.Done():
-					return
-				case <-timer.C:
-				}
-				timer.Reset(interval)
-				probe(t.ctx)
-				if first && t.unprobed.Add(-1) == 0 {
-					m.wake()
-				}
-			}
-		})
-	}
-	repeat(memberPeriod, m.probeMembers)
-	repeat(diagnosePeriod, m.probeServers)
-	repeat(period, func(ctx context.Context) {
-		if _, err := m.cached(ctx, t.begun, m.judge); err == nil { // a report names the sites; tick logs an error
-			m.probeSites(ctx, false)
-		}
-	})
-	return t
-}
-
-func (m *Monitor) end(t *term) {
-	if t == nil {
-		return
-	}
-	t.cancel()
-	t.probes.Wait()
-	m.forgetProbes()
-	m.publish(nil)
-	m.metrics.show(nil)
 }
 
 func (m *Monitor) forgetProbes() {
@@ -125,7 +64,7 @@ func (m *Monitor) probeMembers(ctx context.Context) {
 	m.servers.status, m.servers.silent = &status, silent
 	sameHealth := func(a, b wire.Member) bool { return a.Healthy == b.Healthy }
 	if before.status != nil && (len(silent) != len(before.silent) || !slices.EqualFunc(before.status.Members, status.Members, sameHealth)) {
-		m.wake()
+		loop.Wake(m.kick)
 	}
 }
 
@@ -135,7 +74,8 @@ func (m *Monitor) probeServers(ctx context.Context) {
 	var backups *findings.Backups
 	var requests sync.WaitGroup
 	requests.Go(func() {
-		if err := convert(m.cfg.Backups(ctx), &backups); err != nil {
+		err := loop.Recover(ctx, func() error { return convert(m.cfg.Backups(ctx), &backups) })
+		if err != nil {
 			m.cfg.Logger.Error("the backups are not judged", "error", err)
 		}
 	})
@@ -144,7 +84,8 @@ func (m *Monitor) probeServers(ctx context.Context) {
 	for i, member := range members {
 		requests.Go(func() {
 			r := &findings.Response{}
-			if err := m.diagnose(ctx, member, &r.Server); err != nil {
+			err := loop.Recover(ctx, func() error { return m.diagnose(ctx, member, &r.Server) })
+			if err != nil {
 				m.cfg.Logger.Debug("a server has sent no diagnosis", "server", member.Name, "error", err)
 				return
 			}
@@ -152,6 +93,9 @@ func (m *Monitor) probeServers(ctx context.Context) {
 		})
 	}
 	requests.Wait()
+	if ctx.Err() != nil {
+		return
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	known := map[string]*findings.Response{}
@@ -164,19 +108,12 @@ func (m *Monitor) probeServers(ctx context.Context) {
 	m.servers.responses, m.servers.backups = known, backups
 }
 
-// diagnose does not wait for this server's disk beyond the end of the term.
 func (m *Monitor) diagnose(ctx context.Context, member wire.Server, into *wire.ServerDiagnosis) error {
 	if member.ID != m.cfg.Cluster.ID() {
 		return m.ask(ctx, member.Address, wire.PathDiagnosis, into)
 	}
-	own := make(chan wire.ServerDiagnosis, 1)
-	go func() { own <- m.cfg.Diagnose() }()
-	select {
-	case *into = <-own:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	*into = m.cfg.Diagnose()
+	return nil
 }
 
 // convert decodes a value's JSON into another type.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 )
 
 const (
@@ -94,16 +95,22 @@ func (m *Monitor) probeSites(ctx context.Context, onlyFailing bool) {
 	requests.SetLimit(parallelSites)
 	for _, due := range m.dueSites(onlyFailing) {
 		requests.Go(func() error {
-			result := m.probeSite(ctx, due)
-			m.mu.Lock()
-			defer m.mu.Unlock()
-			if p := m.sites[due.url]; p != nil && ctx.Err() == nil {
-				p.result, p.probed = result, time.Now()
-			}
-			return nil
+			return loop.Recover(ctx, func() error {
+				m.recordSite(ctx, due.url, m.probeSite(ctx, due))
+				return nil
+			})
 		})
 	}
-	_ = requests.Wait() // none fails
+	_ = requests.Wait() // only a panic fails, and Recover has reported it
+}
+
+func (m *Monitor) recordSite(ctx context.Context, url string, result findings.Probe) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if p := m.sites[url]; p != nil && ctx.Err() == nil {
+		p.result = result
+		p.probed = time.Now()
+	}
 }
 
 // probeSite confirms a new failure by a second request, to another address if there is one.

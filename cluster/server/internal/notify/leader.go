@@ -3,69 +3,58 @@ package notify
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/notify/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // agesTimeout limits the query for the nodes' last heartbeats.
 const agesTimeout = time.Second
 
-// followLeadership leads each of this server's terms with a new planner.
-func (s *Service) followLeadership(ctx context.Context) {
-	for ctx.Err() == nil {
-		changed := s.cfg.Node.LeadershipChanged()
-		term, leading := s.cfg.Node.Leadership()
-		if leading {
-			s.lead(ctx, term)
-			continue
-		}
-		select {
-		case <-changed:
-		case <-s.cfg.Reports: // of a term that has ended
-		case <-ctx.Done():
-		}
-	}
-}
+// Run delivers the findings while this server leads, until stopCh is closed.
+func (s *Service) Run(stopCh <-chan struct{}) { loop.WhileLeading(s.cfg.Node, stopCh, s.lead) }
 
-// lead returns when the term has ended.
-func (s *Service) lead(ctx context.Context, term uint64) {
+// lead runs a new planner for the term.
+func (s *Service) lead(term uint64, stopCh <-chan struct{}) {
 	var ledger replicatedLedger
-	n := s.newNotifier()
+	n := s.newNotifier(s.wakeLeader)
 	n.proveWrite = func(ctx context.Context) error { return s.proveWrite(ctx, term) }
 	n.commit = func(ctx context.Context, c *plan.Change) error { return s.commit(ctx, term, &ledger, c) }
-	ctx, cancel := context.WithCancel(ctx)
-	ticker := time.NewTicker(tick)
-	defer func() {
-		ticker.Stop()
-		cancel()
-		n.sending.Wait()
-		s.health.keep(nil)
-	}()
-	var report *findings.Report
-	for {
-		changed := s.cfg.Node.LeadershipChanged()
-		current, leading := s.cfg.Node.Leadership()
-		if !leading || current != term || ctx.Err() != nil {
-			return
-		}
-		if err := n.leaderStep(ctx, &ledger, report); err != nil && ctx.Err() == nil {
-			s.cfg.Logger.Warn("notifications are delayed; retrying", "error", err)
-		}
-		report = nil
-		select {
-		case report = <-s.cfg.Reports:
-		case r := <-n.results:
-			n.done(r)
+
+	var report atomic.Pointer[findings.Report] // nil once a step has taken it
+	receive := func(ctx context.Context) { s.receiveReports(ctx, &report) }
+	reconcile := func(ctx context.Context) (loop.Result, error) {
+		for _, r := range n.takeResults() {
 			if !errors.Is(r.err, errCannotWrite) {
 				s.health.record(r.target.ID, s.cfg.Node.Now(), r.err)
 			}
-		case <-s.wakeLeader:
-		case <-ticker.C:
-		case <-changed:
+		}
+		return loop.Result{}, n.leaderStep(ctx, &ledger, report.Swap(nil))
+	}
+	select {
+	case <-s.cfg.Reports: // of a term that has ended
+	default:
+	}
+	s.runner.Run(stopCh, loop.Loop{
+		Name: "notifications", Reconcile: reconcile, Period: tick,
+		Kick: s.wakeLeader, Beside: []func(context.Context){receive},
+	})
+	s.health.keep(nil)
+}
+
+// receiveReports stores each report, and wakes the leader's loop.
+func (s *Service) receiveReports(ctx context.Context, newest *atomic.Pointer[findings.Report]) {
+	for {
+		select {
+		case report := <-s.cfg.Reports:
+			newest.Store(report)
+			loop.Wake(s.wakeLeader)
 		case <-ctx.Done():
+			return
 		}
 	}
 }

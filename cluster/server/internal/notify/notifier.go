@@ -11,6 +11,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cluster/server/internal/notify/internal/plan"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/notify/internal/target"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 )
 
 // errCannotWrite is why a heartbeat is left out. It is no fault of the target.
@@ -26,8 +27,11 @@ type notifier struct {
 	// proveWrite must succeed before each heartbeat.
 	proveWrite func(context.Context) error
 
-	results chan result
-	sending sync.WaitGroup
+	// wake is the kick of the loop, which then takes the results.
+	wake chan<- struct{}
+
+	mu      sync.Mutex // guards results, to which the deliveries append
+	results []result
 }
 
 type result struct {
@@ -36,8 +40,8 @@ type result struct {
 	err     error
 }
 
-func (s *Service) newNotifier() *notifier {
-	return &notifier{Service: s, planner: plan.New(), start: time.Now(), results: make(chan result)}
+func (s *Service) newNotifier(wake chan<- struct{}) *notifier {
+	return &notifier{Service: s, planner: plan.New(), start: time.Now(), wake: wake}
 }
 
 // step takes in an observation, which may be nil, writes what has changed, and starts the deliveries that are due.
@@ -53,11 +57,12 @@ func (n *notifier) step(ctx context.Context, l *plan.Ledger, targets []target.Ta
 	}
 	for _, m := range n.planner.Messages(l, in) {
 		t := targets[slices.IndexFunc(targets, func(t target.Target) bool { return t.ID == m.Target.ID })]
-		n.sending.Go(func() {
-			select {
-			case n.results <- result{m, t, n.deliver(ctx, t, m)}:
-			case <-ctx.Done():
-			}
+		loop.Go(ctx, func() {
+			err := loop.Recover(ctx, func() error { return n.deliver(ctx, t, m) })
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			n.results = append(n.results, result{m, t, err})
+			loop.Wake(n.wake)
 		})
 	}
 	return nil
@@ -72,7 +77,18 @@ func (n *notifier) deliver(ctx context.Context, t target.Target, m plan.Message)
 	return n.send(ctx, t, m.Records)
 }
 
-// done takes a value of results.
+// takeResults tells the planner of the deliveries that have ended, and returns them.
+func (n *notifier) takeResults() []result {
+	n.mu.Lock()
+	results := n.results
+	n.results = nil
+	n.mu.Unlock()
+	for _, r := range results {
+		n.done(r)
+	}
+	return results
+}
+
 func (n *notifier) done(r result) {
 	n.planner.Done(r.message, r.err == nil, time.Since(n.start))
 	switch {

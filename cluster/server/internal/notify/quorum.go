@@ -10,43 +10,39 @@ import (
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/notify/internal/plan"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/notify/internal/target"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 )
 
 // quorumTimeout limits one test of the quorum.
 const quorumTimeout = 3 * time.Second
 
-// watchQuorum announces that this server has lost its quorum, and that it is back. Nothing can be
+// WatchQuorum announces that this server has lost its quorum, and that it is back. Nothing can be
 // replicated then, so each server has a ledger of its own for this one problem.
-func (s *Service) watchQuorum(ctx context.Context) {
+func (s *Service) WatchQuorum(stopCh <-chan struct{}) {
 	file := openLocalFile(s.cfg)
-	n := s.newNotifier()
+	n := s.newNotifier(s.wakeQuorum)
 	n.commit = func(_ context.Context, c *plan.Change) error {
 		file.state.Ledger.Apply(c)
 		return nil // a full disk must not hold back the message
 	}
-	defer n.sending.Wait()
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
-	for {
+	nextTest := time.Now().Add(tick) // kicks neither hasten nor delay it
+	reconcile := func(ctx context.Context) (loop.Result, error) {
+		n.takeResults()
 		var o *plan.Observation
-		select {
-		case <-ticker.C:
+		if time.Until(nextTest) <= 0 {
+			nextTest = time.Now().Add(tick)
 			if len(file.state.Settings.Targets) > 0 {
 				o = s.observeQuorum(ctx)
 			}
-		case r := <-n.results:
-			n.done(r)
-		case <-s.wakeQuorum:
-		case <-ctx.Done():
 		}
 		if ctx.Err() != nil {
-			return
+			return loop.Result{}, ctx.Err()
 		}
-		if err := n.quorumStep(ctx, &file.state, o); err != nil {
-			s.cfg.Logger.Warn("this server cannot announce a lost quorum", "error", err)
-		}
+		err := n.quorumStep(ctx, &file.state, o)
 		file.save()
+		return loop.Result{After: max(time.Until(nextTest), time.Nanosecond)}, err
 	}
+	s.runner.Run(stopCh, loop.Loop{Name: "quorum notifications", Reconcile: reconcile, Period: tick, Kick: s.wakeQuorum})
 }
 
 func (n *notifier) quorumStep(ctx context.Context, local *localState, o *plan.Observation) error {

@@ -11,23 +11,38 @@ package notify
 import (
 	"context"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shepherd-project/shepherd/api/findings"
-	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/seal"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // tick is how often the loops look for retries and heartbeats that are due.
 const tick = 5 * time.Second
 
+// Node is this server's part in the cluster. cluster.Node is one.
+type Node interface {
+	loop.Leadership
+	Name() string
+	Now() time.Time
+	Ready() error
+	ReadIndex(context.Context) error
+	ReachesLeader() bool
+	Unheard() []wire.Server
+	Ages(context.Context) (map[string]time.Duration, error)
+	Propose(context.Context, fsm.Command) (fsm.Result, error)
+	Forward(context.Context, *wire.Request) (*wire.Response, error)
+}
+
 // Config is what a Service needs.
 type Config struct {
-	Node      *cluster.Node
+	Node      Node
 	Store     *fsm.Store
 	ClusterID string
 	// DataDir gets a copy of the targets, sealed with Keys.
@@ -39,37 +54,31 @@ type Config struct {
 	Maintenance func() bool
 	Admin       func(*http.Request) bool
 	Logger      hclog.Logger
+	Registerer  prometheus.Registerer
 }
 
 // Service is one server's part in notifications. It is safe for concurrent use.
 type Service struct {
 	cfg    Config
+	runner *loop.Runner
 	health health
 	// The loops wait for these beside their tickers.
 	wakeLeader, wakeQuorum chan struct{}
 }
 
-// New returns a service that sends nothing until Run is called.
-func New(cfg Config) *Service {
-	return &Service{cfg: cfg, wakeLeader: make(chan struct{}, 1), wakeQuorum: make(chan struct{}, 1)}
-}
-
-// Run returns when ctx has ended, and with it all deliveries.
-func (s *Service) Run(ctx context.Context) {
-	var loops sync.WaitGroup
-	loops.Go(func() { s.watchQuorum(ctx) })
-	s.followLeadership(ctx)
-	loops.Wait()
+// New returns a service that sends nothing until Run and WatchQuorum are called.
+func New(cfg Config) (*Service, error) {
+	runner, err := loop.NewRunner(cfg.Logger, cfg.Registerer)
+	if err != nil {
+		return nil, err
+	}
+	return &Service{cfg: cfg, runner: runner, wakeLeader: make(chan struct{}, 1), wakeQuorum: make(chan struct{}, 1)}, nil
 }
 
 // Wake must be called after each change of Resource.
 func (s *Service) Wake() {
-	for _, wake := range []chan struct{}{s.wakeLeader, s.wakeQuorum} {
-		select {
-		case wake <- struct{}{}:
-		default:
-		}
-	}
+	loop.Wake(s.wakeLeader)
+	loop.Wake(s.wakeQuorum)
 }
 
 // Failing returns the targets whose last delivery has failed. Only the leader knows them.

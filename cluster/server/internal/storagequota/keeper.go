@@ -11,10 +11,12 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
 	"k8s.io/apimachinery/pkg/util/uuid"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -40,20 +42,31 @@ func Handler(id string, memory *atomic.Int64) http.HandlerFunc {
 	}
 }
 
+// Node is this server's part in the cluster. cluster.Node is one.
+type Node interface {
+	loop.Leadership
+	ID() string
+	Members() []wire.Member
+	LinkTransport() http.RoundTripper
+	Propose(context.Context, fsm.Command) (fsm.Result, error)
+}
+
 // Config configures a Keeper. All fields must be set.
 type Config struct {
-	Node   *cluster.Node
+	Node   Node
 	Store  *fsm.Store
 	Memory *atomic.Int64 // of this server, in bytes
 	// Apply gets each new quota, in bytes. Calls do not overlap.
-	Apply  func(quota int64)
-	Logger hclog.Logger
+	Apply      func(quota int64)
+	Logger     hclog.Logger
+	Registerer prometheus.Registerer
 }
 
 // Keeper keeps the record and the quota current while its server leads. It is safe for concurrent use.
 type Keeper struct {
-	cfg  Config
-	wake chan struct{}
+	cfg    Config
+	runner *loop.Runner
+	wake   chan struct{}
 
 	mu      sync.Mutex
 	term    uint64    // in which current was read from the state
@@ -62,30 +75,27 @@ type Keeper struct {
 }
 
 // New returns a Keeper, and applies the quota of this server alone.
-func New(cfg Config) *Keeper {
+func New(cfg Config) (*Keeper, error) {
+	runner, err := loop.NewRunner(cfg.Logger, cfg.Registerer)
+	if err != nil {
+		return nil, err
+	}
 	cfg.Apply(quotaFor(cfg.Memory.Load()))
-	return &Keeper{cfg: cfg, wake: make(chan struct{}, 1)}
+	return &Keeper{cfg: cfg, runner: runner, wake: make(chan struct{}, 1)}, nil
 }
 
-// Run polls the voters until ctx ends.
-func (k *Keeper) Run(ctx context.Context) {
-	for ctx.Err() == nil {
-		changed := k.cfg.Node.LeadershipChanged()
-		var again <-chan time.Time
-		if term, leading := k.cfg.Node.Leadership(); leading {
-			k.BeforeWrite() // those of the controllers
-			if err := k.store(ctx, term, k.poll(ctx)); err != nil && ctx.Err() == nil {
-				k.cfg.Logger.Warn("cannot record the voters' memory, retrying", "error", err)
-			}
-			again = time.After(pollInterval)
+// Run polls the voters while this server leads, until stopCh is closed.
+func (k *Keeper) Run(stopCh <-chan struct{}) { loop.WhileLeading(k.cfg.Node, stopCh, k.lead) }
+
+func (k *Keeper) lead(term uint64, stopCh <-chan struct{}) {
+	reconcile := func(ctx context.Context) (loop.Result, error) {
+		k.BeforeWrite() // those of the controllers
+		if err := k.store(ctx, term, k.poll(ctx)); err != nil {
+			return loop.Result{}, fmt.Errorf("record the voters' memory: %w", err)
 		}
-		select {
-		case <-changed:
-		case <-again:
-		case <-k.wake:
-		case <-ctx.Done():
-		}
+		return loop.Result{}, nil
 	}
+	k.runner.Run(stopCh, loop.Loop{Name: "storage quota", Reconcile: reconcile, Period: pollInterval, Kick: k.wake})
 }
 
 // BeforeWrite makes sure that a new leader's first write meets the recorded quota, and that a new
@@ -104,10 +114,7 @@ func (k *Keeper) BeforeWrite() {
 	k.looked = time.Now()
 	for _, id := range k.voters() {
 		if _, known := k.current.Memory[id]; !known {
-			select {
-			case k.wake <- struct{}{}:
-			default: // a wakeup is pending
-			}
+			loop.Wake(k.wake)
 		}
 	}
 }
@@ -156,7 +163,11 @@ func (k *Keeper) poll(ctx context.Context) map[string]int64 {
 			continue
 		}
 		queries.Go(func() {
-			memory, err := k.query(ctx, m)
+			var memory int64
+			err := loop.Recover(ctx, func() (err error) {
+				memory, err = k.query(ctx, m)
+				return err
+			})
 			if err != nil {
 				k.cfg.Logger.Trace("a server does not report its memory, keeping its last report", "server", m.Name, "error", err)
 				return
@@ -194,14 +205,18 @@ func (k *Keeper) query(ctx context.Context, m wire.Member) (int64, error) {
 	return r.Memory, nil
 }
 
+// advance puts the reports into force, and returns the new record.
+func (k *Keeper) advance(reports map[string]int64, view *fsm.View) record {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.applyLocked(k.current.next(k.voters(), reports, view.Size()))
+	return k.current
+}
+
 // store applies the reports of a term, and replicates the record if it has changed.
 func (k *Keeper) store(ctx context.Context, term uint64, reports map[string]int64) error {
 	view := k.cfg.Store.View()
-	k.mu.Lock()
-	next := k.current.next(k.voters(), reports, view.Size())
-	k.applyLocked(next)
-	k.mu.Unlock()
-
+	next := k.advance(reports, view)
 	old := view.Get(key)
 	if stored, err := decode(old); err == nil && stored.equal(next) {
 		return nil

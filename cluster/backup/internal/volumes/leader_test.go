@@ -1,0 +1,65 @@
+package volumes
+
+import (
+	"context"
+	"testing"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/looptest"
+	"github.com/shepherd-project/shepherd/controllers/loop"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// otherMethods lets those of a looptest.Server go first.
+type otherMethods struct{ Consensus }
+
+type leadingNode struct {
+	otherMethods
+	*looptest.Server
+}
+
+// faultySite is a site with a claim that is due, on the server's store.
+func faultySite(t *testing.T, server *looptest.Server) *site {
+	runner, err := loop.NewRunner(hclog.NewNullLogger(), server.Registry)
+	s := newSite(t, server.Store)
+	s.must(err)
+	s.cfg.Runner = runner
+	s.cfg.Node = leadingNode{otherMethods{s}, server}
+	s.addClaim("data", "a")
+	return s
+}
+
+// beganBackup reports whether the claim has a repository.
+func (s *site) beganBackup() bool {
+	w, err := s.world()
+	s.must(err)
+	claims, err := w.claims()
+	s.must(err)
+	return claims[0].record.Repository.Path != ""
+}
+
+func TestLeaderSurvivesFaultsOfAStep(t *testing.T) {
+	looptest.Run(t, "volume backups", func(t *testing.T, server *looptest.Server) looptest.Work {
+		s := faultySite(t, server)
+		cfg := s.cfg
+		cfg.Schedule = func(view *fsm.View) (Schedule, error) {
+			server.Fault()
+			return s.cfg.Schedule(view)
+		}
+		return looptest.Work{Run: New(cfg).Run, Done: s.beganBackup}
+	})
+}
+
+func TestLeaderSurvivesFaultsOfTheShare(t *testing.T) {
+	looptest.Run(t, "volume backups", func(t *testing.T, server *looptest.Server) looptest.Work {
+		s := faultySite(t, server)
+		s.dir.Admit = func(context.Context, int64) error {
+			server.Fault()
+			return nil
+		}
+		s.schedule.Store = s.dir
+		// A job that hangs keeps its name, so that the same job does not pile up.
+		return looptest.Work{Run: s.Run, Done: s.beganBackup, HangBlocks: true}
+	})
+}
