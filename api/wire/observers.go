@@ -37,9 +37,7 @@ func NewObserverRing(nodes []*corev1.Node) *ObserverRing {
 
 // InObserverRing reports whether a node probes others and is probed by them.
 func InObserverRing(node *corev1.Node) bool {
-	return VerdictOf(node) != Lost && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	})
+	return VerdictOf(node) != Lost && NodeReady(node)
 }
 
 // Members returns all nodes of the ring. The caller must not change the slice.
