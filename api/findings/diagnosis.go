@@ -1,7 +1,6 @@
 package findings
 
 import (
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
 const (
@@ -125,7 +123,7 @@ func (v *verdict) certificate(subject string, life wire.Validity, remedy string)
 		c.add(Failed, "expired at "+end, remedy)
 	case now.Before(life.NotBefore):
 		c.add(Failed, "not valid before "+life.NotBefore.UTC().Format(time.RFC3339), "correct the clocks; then "+remedy)
-	case pki.NeedsRenewal(&x509.Certificate{NotBefore: life.NotBefore, NotAfter: life.NotAfter}, now.Add(-renewalGrace)):
+	case life.NeedsRenewal(now.Add(-renewalGrace)):
 		c.add(Warning, "due for renewal; expires at "+end, remedy)
 	default:
 		c.ok("valid until " + end)

@@ -30,6 +30,18 @@ type Validity struct {
 	NotAfter  time.Time `json:"notAfter"`
 }
 
+// CertificateBackdate is how long before its issue the certificate of a machine begins.
+const CertificateBackdate = 48 * time.Hour
+
+// NeedsRenewal reports whether the certificate is not valid yet, or half of its life after its issue has passed.
+func (v Validity) NeedsRenewal(now time.Time) bool {
+	issued := v.NotBefore.Add(CertificateBackdate)
+	if !issued.Before(v.NotAfter) { // shorter than the backdating: only the end counts
+		issued = v.NotBefore
+	}
+	return now.Before(v.NotBefore) || now.After(issued.Add(v.NotAfter.Sub(issued)/2))
+}
+
 // Build is the value of Diagnosis.Build. Releases can share a version, so it adds the commit,
 // or the program's checksum if no commit is recorded.
 func Build(version string) string { return version + " (" + buildID() + ")" }

@@ -18,12 +18,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
 	// Backdate is how long before its issue a certificate begins, so that
 	// machines whose clock is behind accept it.
-	Backdate = 48 * time.Hour
+	Backdate = wire.CertificateBackdate
 	// userBackdate is Backdate for users, whom only servers check, by the cluster's time.
 	userBackdate = 5 * time.Minute
 	// DefaultTTL is how long certificates of servers, agents and

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"sync"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // Source is a certificate and its key, kept in two files and renewed while in
@@ -141,11 +143,7 @@ func (s *Source) NeedsRenewal(now time.Time) bool {
 
 // NeedsRenewal is Source.NeedsRenewal for any certificate.
 func NeedsRenewal(cert *x509.Certificate, now time.Time) bool {
-	issued := cert.NotBefore.Add(Backdate)
-	if !issued.Before(cert.NotAfter) { // shorter than the backdating: only the end counts
-		issued = cert.NotBefore
-	}
-	return now.Before(cert.NotBefore) || now.After(issued.Add(cert.NotAfter.Sub(issued)/2))
+	return wire.Validity{NotBefore: cert.NotBefore, NotAfter: cert.NotAfter}.NeedsRenewal(now)
 }
 
 // PEM is the current certificate, without the CA's, and the key.
