@@ -22,12 +22,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// databases is a cluster in which PostgreSQL and SQLite commit without a pause.
-type databases struct {
-	*cluster
-	postgres, sqlite *ledger
-}
-
 // TestReplicatedVolumes runs real DRBD under both databases. Each subtest begins and ends with all
 // copies in sync, and fails if an acknowledged commit is lost. It needs two idle cores: a starved guest counts as a lost machine.
 func TestReplicatedVolumes(t *testing.T) {
@@ -49,7 +43,7 @@ func newDatabases(t *testing.T) *databases {
 	c.serveInitdb(t, image)
 	d := &databases{c, c.newLedger(t, "postgres", "data-postgres-0"), c.newLedger(t, "sqlite", "sqlite")}
 	copyFile(t, "testdata/replicas/databases.yaml", c.path("databases.yaml"))
-	c.sheepctl(t, "apply", "-f", c.path("databases.yaml"))
+	c.sheepctl(t, "apply", "-f", c.path("databases.yaml"), "-f", "testdata/replicas/sqlite.yaml")
 	return d
 }
 
@@ -84,33 +78,6 @@ func (d *databases) scenarios() []scenario {
 	}
 }
 
-func (d *databases) both() []*ledger { return []*ledger{d.postgres, d.sqlite} }
-
-func (d *databases) readRecord(l *ledger) (replica.Record, error) {
-	return call(d.cluster, func(ctx context.Context, api coreclient.CoreV1Interface) (replica.Record, error) {
-		claim, err := api.PersistentVolumeClaims("default").Get(ctx, l.claim, metav1.GetOptions{})
-		if err != nil {
-			return replica.Record{}, err
-		}
-		volume, err := api.PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
-		if err != nil {
-			return replica.Record{}, err
-		}
-		return replica.Of(volume)
-	})
-}
-
-func (d *databases) awaitRecord(t *testing.T, l *ledger, what string, holds func(r *replica.Record) bool) (r replica.Record) {
-	t.Helper()
-	await(t, l.app+": "+what, func() (err error) {
-		if r, err = d.readRecord(l); err == nil && !holds(&r) {
-			err = fmt.Errorf("the record is %+v", r)
-		}
-		return err
-	})
-	return r
-}
-
 // roles returns the machines of PostgreSQL's copies, and the third one.
 func (d *databases) roles(t *testing.T) (primary, secondary, third *guest) {
 	t.Helper()
@@ -118,49 +85,6 @@ func (d *databases) roles(t *testing.T) (primary, secondary, third *guest) {
 	check(t, err)
 	i := slices.IndexFunc(d.guests, func(g *guest) bool { return r.On(g.name) == nil })
 	return d.guest(r.Primary), d.guest(r.Peer(r.Primary).Node), d.guests[i]
-}
-
-func (d *databases) settle(t *testing.T) {
-	t.Helper()
-	await(t, "all nodes are back", func() error {
-		nodes, err := call(d.cluster, func(ctx context.Context, api coreclient.CoreV1Interface) (*corev1.NodeList, error) {
-			return api.Nodes().List(ctx, metav1.ListOptions{})
-		})
-		for i := 0; err == nil && i < len(nodes.Items); i++ {
-			if n := &nodes.Items[i]; len(n.Spec.Taints) > 0 || wire.VerdictOf(n) != wire.Reachable {
-				err = fmt.Errorf("node %s is %s, with the taints %v", n.Name, wire.VerdictOf(n), n.Spec.Taints)
-			}
-		}
-		return err
-	})
-	for range 2 { // a pod may move at the end of a resync
-		for _, l := range d.both() {
-			d.awaitRecord(t, l, "two copies", func(r *replica.Record) bool {
-				return r.Redundant() && r.Primary == r.Wanted && r.Copies[0].Connected && r.Copies[1].Connected && r.Copies[0].Problem+r.Copies[1].Problem == ""
-			})
-			l.awaitCommits(t)
-		}
-	}
-	for _, l := range d.both() {
-		l.audit(t)
-	}
-	for _, g := range d.guests { // a later reboot would hide them
-		await(t, "no unused loop device is on "+g.name, func() error {
-			_, err := g.try(`for d in /sys/block/loop4???; do [ ! -e $d ] || [ -e $d/loop ] || echo $d; done | { ! grep .; }`)
-			return err
-		})
-	}
-}
-
-// wantFinding waits until doctor has the text.
-func (d *databases) wantFinding(t *testing.T, text string) {
-	t.Helper()
-	await(t, "doctor says "+text, func() error {
-		if out, _ := d.try("doctor"); !strings.Contains(strings.Join(strings.Fields(out), " "), text) { // it exits with 1
-			return errors.New(out)
-		}
-		return nil
-	})
 }
 
 // wantSilence fails if PostgreSQL acknowledges anything within the time of several failovers.
@@ -305,7 +229,7 @@ func (d *databases) promote(t *testing.T) {
 	d.powerOn(t, primary, secondary)
 	d.wantFinding(t, "its files are missing")
 	d.wantSilence(t)
-	for _, l := range d.both() {
+	for _, l := range d.ledgers() {
 		r, err := d.readRecord(l)
 		check(t, err)
 		if r.On(third.name) == nil {

@@ -1,5 +1,5 @@
-# Two databases that know nothing about replication. Each connects a command line client to the test, which
-# sends the transactions and gets the acknowledgements.
+# This database and that of sqlite.yaml know nothing about replication. Each connects a command line client
+# to the test, which sends the transactions and gets the acknowledgements.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: postgres}
@@ -36,26 +36,3 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: sqlite}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 32Mi}}}
----
-apiVersion: apps/v1
-kind: Deployment
-metadata: {name: sqlite}
-spec:
-  selector: {matchLabels: {app: sqlite}}
-  template:
-    metadata: {labels: {app: sqlite}}
-    spec:
-      terminationGracePeriodSeconds: 1
-      containers:
-      - name: sqlite
-        image: test/databases:1
-        command:
-        - sh
-        - -ec
-        - |
-          mkfifo /tmp/replies
-          while :; do
-            nc 10.99.0.1 9002 </tmp/replies | sqlite3 -bail -cmd '.timeout 600000' /data/app.db >/tmp/replies || sleep 0.5
-          done
-        volumeMounts: [{name: data, mountPath: /data}]
-      volumes: [{name: data, persistentVolumeClaim: {claimName: sqlite}}]
