@@ -34,7 +34,7 @@ func buildEarlier(t *testing.T, commit string) (agent, shim string) {
 	top := strings.TrimSpace(string(git("rev-parse", "--show-toplevel")))
 	dir := t.TempDir()
 	tar := exec.Command("tar", "-x", "-C", dir)
-	tar.Stdin = bytes.NewReader(git("-C", top, "archive", commit, "go.mod", "go.sum", "agent", "cmd/shepherd-shim"))
+	tar.Stdin = bytes.NewReader(git("-C", top, "archive", commit, "go.mod", "go.sum", "agent", "api", "cmd/shepherd-shim"))
 	if out, err := tar.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -48,9 +48,9 @@ func buildEarlier(t *testing.T, commit string) (agent, shim string) {
 	if err := os.WriteFile(filepath.Join(dir, "cmd", "earlier", "main.go"), source, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	build := exec.Command("go", "build", "-o", dir+"/", "./cmd/earlier", "./cmd/shepherd-shim")
+	build := exec.Command("go", "build", "-trimpath", "-o", dir+"/", "./cmd/earlier", "./cmd/shepherd-shim")
 	build.Dir = dir
-	build.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-trimpath")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -94,7 +94,7 @@ func TestUpgrade(t *testing.T) {
 	t.Run("released shims", upgradeReleasedShims)
 	t.Run("late output", upgradeShimsThatDropLateOutput)
 	t.Run("zombies", upgradeShimsWithoutReaper)
-	for _, release := range []string{"7714094", "1904a6e"} {
+	for _, release := range []string{"7714094", "1904a6e", "0960cd4", "dff4bdf3", "32fe96f0"} {
 		t.Run("restart after "+release, func(t *testing.T) {
 			r := openRuntime(t, runEarlier(t, release, PodConfig{UID: "uid-1", Namespace: "default", Name: "web"}))
 			guestSays(t, r, "a", succeeds, "ask", "write /x")

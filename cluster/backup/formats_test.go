@@ -41,6 +41,7 @@ func eachBuild(t *testing.T, test func(*testing.T, build)) {
 		"1904a6e":  {"testdata/1904a6e", time.Date(2026, 12, 25, 5, 5, 0, 0, time.UTC)},
 		"0960cd4":  {"testdata/0960cd4", time.Date(2026, 12, 25, 23, 55, 0, 0, time.UTC)},
 		"dff4bdf3": {"testdata/dff4bdf3", time.Date(2026, 12, 29, 10, 40, 0, 0, time.UTC)},
+		"32fe96f0": {"testdata/32fe96f0", time.Date(2026, 12, 31, 19, 30, 0, 0, time.UTC)},
 	} {
 		t.Run(commit, func(t *testing.T) { test(t, b) })
 	}
@@ -49,7 +50,13 @@ func eachBuild(t *testing.T, test func(*testing.T, build)) {
 // unpackServer returns a copy of the data directory.
 func unpackServer(t *testing.T, from build) string {
 	t.Helper()
-	f, err := os.Open(filepath.Join(from.dir, "data-directory.tar.gz"))
+	return filepath.Join(unpackFixture(t, filepath.Join(from.dir, "data-directory.tar.gz")), "one")
+}
+
+// unpackFixture returns a new directory with the content of an archive.
+func unpackFixture(t *testing.T, archive string) string {
+	t.Helper()
+	f, err := os.Open(archive)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +69,7 @@ func unpackServer(t *testing.T, from build) string {
 	for in := tar.NewReader(plain); ; {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
-			return filepath.Join(dir, "one")
+			return dir
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -1,0 +1,62 @@
+package backup
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/images"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+)
+
+// TestTargetOfAnEarlierBuild reads the catalogs of volumes and images, and every byte of the volumes' backups.
+//
+//gate:norace it is sequential
+func TestTargetOfAnEarlierBuild(t *testing.T) {
+	const passphrase = "the passphrase of 32fe96f0"
+	target := vault.Dir{Path: filepath.Join(unpackFixture(t, "testdata/32fe96f0/target.tar.gz"), "target")}
+	catalog, err := vault.Catalog(t.Context(), target)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	repositories := map[string]*vault.Repository{}
+	for _, b := range catalog {
+		got = append(got, fmt.Sprintf("%s/%s at %d: %d bytes, group of %d, dump %v",
+			b.Namespace, b.Claim, b.Revision, b.Bytes, b.GroupSize, b.Dump))
+		if repositories[b.Repository] == nil {
+			repositories[b.Repository], err = vault.Open(t.Context(), target, b.Repository, passphrase)
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		r := repositories[b.Repository]
+		if files, err := restic.Verify(t.Context(), r, r.Key, b.Snapshot, func(_, _ int64) {}); files != 1 || err != nil {
+			t.Errorf("%s has %d files, want 1: %v", b.Claim, files, err)
+		}
+		claim, err := r.ReadClaim(t.Context(), b)
+		if err != nil || claim.Capacity != "1Mi" || !slices.Equal(claim.AccessModes, []string{"ReadWriteOnce"}) {
+			t.Errorf("%s has the claim %+v: %v", b.Claim, claim, err)
+		}
+	}
+	want := []string{
+		"shop/dumped at 234: 7 bytes, group of 1, dump true",
+		"shop/data at 229: 12 bytes, group of 2, dump false",
+		"shop/wal at 229: 11 bytes, group of 2, dump false",
+		"shop/reused at 225: 14 bytes, group of 1, dump false",
+		"shop/reused at 191: 13 bytes, group of 1, dump false",
+		"shop/dumped at 185: 7 bytes, group of 1, dump true",
+		"shop/data at 179: 11 bytes, group of 2, dump false",
+		"shop/wal at 179: 10 bytes, group of 2, dump false",
+	}
+	if !slices.Equal(got, want) {
+		t.Fatalf("the catalog has\n%q\nwant\n%q", got, want)
+	}
+
+	list := images.Keeper{Cluster: catalog[0].Cluster, Store: target, Passphrase: passphrase}.List(t.Context())
+	if len(list.Problems) > 0 || len(list.Images) != 1 || list.Images[0].Name != "127.0.0.1:1/idle:1" {
+		t.Errorf("the images are %+v", list)
+	}
+}

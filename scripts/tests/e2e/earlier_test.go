@@ -1,0 +1,69 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/daemons"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
+)
+
+// TestMachineOfAnEarlierRelease starts a server and an agent on all that v0.5.0 has stored, as after
+// an upgrade with a reboot. cluster/backup/testdata/README.md describes the data.
+func TestMachineOfAnEarlierRelease(t *testing.T) {
+	testenv.Program(t, "restic")
+	c := loneMachine(t)
+	unpack := exec.Command("sh", "-ec", `mount --bind "$0" /mnt
+		for dir in /run /var/lib /var/log; do mount -t tmpfs tmpfs $dir; done
+		for archive in *.tar.gz; do tar -xzf $archive -C /mnt; done
+		install -m 600 passphrase /mnt`, c.dir)
+	fixtures, err := filepath.Abs("../../../cluster/backup/testdata/32fe96f0")
+	noError(t, err)
+	unpack.Dir = fixtures
+	unpack.Stderr = t.Output()
+	noError(t, c.desk.Run(unpack))
+
+	start := func(mode string, args ...string) {
+		d := &daemons.Daemon{Path: filepath.Join(binDir, "shepherd"), Machine: c.desk, Log: filepath.Join(c.dir, mode+".log")}
+		noError(t, d.Start(append(args, "--mode", mode)...))
+		t.Cleanup(func() {
+			noError(t, d.Kill())
+			if t.Failed() {
+				t.Logf("the %s's log ends with\n%s", mode, d.Tail(30))
+			}
+		})
+	}
+	start("server", "--data-dir", "/mnt/one", "--addr", "10.99.0.1:19876")
+	start("agent", "--data-dir", "/mnt/node", "--node-name", "node", "--cgroup-root", "/"+c.name, keepImages)
+
+	p := &clientProgram{machine: c.desk, path: filepath.Join(binDir, "sheepctl"),
+		kubeconfig: "/mnt/one/admin.kubeconfig", namespace: "shop", home: t.TempDir()}
+	for _, step := range [][2]string{
+		{"exec db -- /idle dump", "a dump"},
+		{"exec user -- /idle dump", "a dump"},
+		{"notify list", "ntfy"},
+		{"get clusterrolebindings", "shepherd:user:developer"},
+		{"backup verify --passphrase-file /mnt/passphrase", "shop/wal: the backup of"},
+	} {
+		testenv.Eventually(t, "sheepctl "+step[0], func() error {
+			if out, code := p.try(t, "", strings.Fields(step[0])...); code != 0 || !strings.Contains(out, step[1]) {
+				return errors.New(out)
+			}
+			return nil
+		})
+	}
+
+	p.run(t, "backup", "restore-volume", "data", "--into", "old", "--at", "2026-12-31T19:26:02Z")
+	for claim, want := range map[string]string{"data": "second data", "reused": "second reused", "old": "first data"} {
+		volume := p.run(t, "get", "pvc", claim, "-o", "jsonpath={.spec.volumeName}")
+		got, err := os.ReadFile(filepath.Join(c.dir, "node", "local-volumes", volume, "file"))
+		if string(got) != fmt.Sprintln(want) || err != nil {
+			t.Errorf("claim %s has %q, want %q: %v", claim, got, want, err)
+		}
+	}
+}
