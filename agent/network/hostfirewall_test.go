@@ -82,7 +82,8 @@ func TestHostFirewalls(t *testing.T) {
 		"nftables, zones":           {zones, "nft -s list table inet firewalld", "sed '1i delete table inet firewalld' | nft -f -"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			needProgram(t, strings.Fields(f.load)[0])
+			loader := strings.Fields(f.load)[0]
+			testenv.Programs(t, loader, strings.TrimSuffix(loader, "-restore"), strings.Fields(f.save)[0])
 			p := newPair(t)
 			p.probing(t)
 			names := p.answerNames(t)
@@ -178,7 +179,8 @@ func (p *pair) nothingElsePasses(t *testing.T) {
 
 // TestFirewallLeftAlone: the setting removes the agent's rules, and the remedies work as printed.
 func TestFirewallLeftAlone(t *testing.T) {
-	needProgram(t, "nft")
+	testenv.Programs(t, "nft", "iptables-nft", "iptables-nft-restore")
+	testenv.Programs(t, "iptables-legacy", "iptables-legacy-restore")
 	p := newPair(t)
 	for _, load := range []string{"iptables-nft" + dropPolicies, "iptables-legacy" + dropPolicies, zones} {
 		shell(t, p.nsA, load)

@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // askAsProxy connects with a socket of the proxy's user, and returns the source that the server saw.
@@ -89,7 +90,7 @@ func TestIngressProxyTraffic(t *testing.T) {
 	}
 	reachesPods()
 
-	needProgram(t, "nft")
+	testenv.Program(t, "nft")
 	serveAt(t, p.nsA, ":443", "proxy")
 	serveAt(t, p.nsA, ":444", "other")
 	shell(t, p.nsA, zones)

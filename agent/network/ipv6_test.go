@@ -321,7 +321,7 @@ func TestIPv6Services(t *testing.T) {
 	if reaches(p.street, "[fd43::a]:80") {
 		t.Error("a client outside reaches the node's DNS address")
 	}
-	needProgram(t, "nft")
+	testenv.Program(t, "nft")
 	if text := shell(t, p.nsA, "nft list table ip6 "+tableName); !strings.Contains(text, "fd43::7") {
 		t.Error(text)
 	}
@@ -469,7 +469,7 @@ func TestIPv6Guards(t *testing.T) {
 
 func TestIPv6HostFirewalls(t *testing.T) {
 	for _, program := range []string{"ip6tables-nft", "ip6tables-legacy"} {
-		needProgram(t, program)
+		testenv.Program(t, program)
 		p := newPair6(t)
 		shell(t, p.nsB, program+" -A FORWARD -p udp -j DROP; "+program+" -P FORWARD DROP")
 		p.sync(t)

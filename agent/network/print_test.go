@@ -11,12 +11,13 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestNftPrintsTheTable, for those who look at a machine with it. Its older versions end
 // themselves at what they do not understand.
 func TestNftPrintsTheTable(t *testing.T) {
-	needProgram(t, "nft")
+	testenv.Program(t, "nft")
 	p := newPair(t)
 	if _, _, err := p.a.AddPod(t.Context(), "local", HostPort{IP: netip.MustParseAddr("127.0.0.1"), Protocol: unix.IPPROTO_TCP, Port: 9090, PodPort: 8080}); err != nil {
 		t.Fatal(err)

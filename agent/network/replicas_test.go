@@ -3,6 +3,8 @@ package network
 import (
 	"net/netip"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestOnlyThePeerReachesAReplicaPort(t *testing.T) {
@@ -21,7 +23,7 @@ func TestOnlyThePeerReachesAReplicaPort(t *testing.T) {
 	if got := others(); got != [3]bool{} {
 		t.Errorf("with a volume, the pods and an outside client connect: %v", got)
 	}
-	needProgram(t, "nft")
+	testenv.Program(t, "nft")
 	for _, firewall := range []bool{false, true} {
 		if firewall {
 			shell(t, p.nsA, zones)

@@ -2,10 +2,7 @@ package network
 
 import (
 	"net"
-	"os"
 	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -14,21 +11,10 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// needProgram finds a program among those of `scripts/setup network` or of the machine.
-func needProgram(t *testing.T, name string) {
-	t.Helper()
-	if cache, err := os.UserCacheDir(); err == nil {
-		if dir, path := filepath.Join(cache, "shepherd/network/run"), os.Getenv("PATH"); !strings.HasPrefix(path, dir) {
-			t.Setenv("PATH", dir+":"+path)
-		}
-	}
-	testenv.Program(t, name)
-}
-
 // shell runs an administrator's commands in a network namespace.
 func shell(t *testing.T, ns netns.NsHandle, script string) string {
 	t.Helper()
-	needProgram(t, "ip")
+	testenv.Program(t, "ip")
 	var out []byte
 	err := inNetNS(ns, func() (err error) {
 		out, err = exec.Command("sh", "-ec", script).CombinedOutput()

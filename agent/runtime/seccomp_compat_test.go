@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/runtime/shim"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestSeccompIsTheSameOnAllArchitectures(t *testing.T) {
@@ -41,7 +42,8 @@ func TestSeccompIsTheSameOnAllArchitectures(t *testing.T) {
 }
 
 func Test32BitProgram(t *testing.T) {
-	if _, err := exec.LookPath("gcc"); err != nil || goruntime.GOARCH != "amd64" {
+	testenv.Program(t, "gcc")
+	if goruntime.GOARCH != "amd64" {
 		t.Skip("needs gcc for x86")
 	}
 	layer := t.TempDir()

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // A file system with project quotas stops a volume at its size.
@@ -23,7 +25,7 @@ func TestSizeIsEnforced(t *testing.T) {
 		image = filepath.Join(t.TempDir(), "disk")
 		commands = [][]string{
 			{"truncate", "-s", "16M", image},
-			{"mkfs.ext4", "-q", "-O", "quota,project", "-E", "quotatype=prjquota", image},
+			{testenv.Program(t, "mkfs.ext4"), "-q", "-O", "quota,project", "-E", "quotatype=prjquota", image},
 			{"mount", "-o", "loop,prjquota", image, m.cfg.LocalDir},
 		}
 	}

@@ -83,9 +83,10 @@ func TestRoundTrip(t *testing.T) {
 
 // TestEncodeIsDeterministic checks that the iteration order of maps does not change the bytes.
 func TestEncodeIsDeterministic(t *testing.T) {
+	random := rand.New(rand.NewSource(1))
 	encode := func() []byte {
 		cm := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "c"}, Data: map[string]string{}}
-		for _, i := range rand.Perm(200) {
+		for _, i := range random.Perm(200) {
 			cm.Data[fmt.Sprint("key-", i)] = fmt.Sprint(i)
 		}
 		data, err := Encode(cm)

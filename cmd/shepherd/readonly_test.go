@@ -21,6 +21,7 @@ func newFailingDisk(t *testing.T, s *testServer) *failingDisk {
 	t.Helper()
 	testenv.Long(t)
 	testenv.Root(t)
+	testenv.Program(t, "mkfs.ext4")
 	d := &failingDisk{image: filepath.Join(t.TempDir(), "image"), dir: s.dir}
 	for _, err := range []error{os.MkdirAll(s.dir, 0o700), os.WriteFile(d.image, nil, 0o600), os.Truncate(d.image, 64<<20)} {
 		if err != nil {

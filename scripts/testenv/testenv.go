@@ -2,6 +2,8 @@
 //
 // A test that lacks something is skipped with the reason. `make test` counts these skips, and the
 // later gates fail on them. No function here downloads or installs anything.
+//
+// Importing the package restricts the PATH of a test binary to the basic programs. See [Program].
 package testenv
 
 import (
@@ -31,23 +33,10 @@ func Long(t testing.TB) {
 func History(t testing.TB, commit string) {
 	t.Helper()
 	Long(t)
+	Program(t, "git")
 	if err := exec.Command("git", "cat-file", "-e", commit).Run(); err != nil {
 		t.Skipf("needs commit %s of the project's history (git fetch --unshallow): %v", commit, err)
 	}
-}
-
-// Program returns the path of a program that scripts/setup has fetched, or else of one in PATH.
-// It skips the test if there is none.
-func Program(t testing.TB, name string) string {
-	t.Helper()
-	path, err := fetched(name)
-	if err != nil {
-		path, err = exec.LookPath(name)
-	}
-	if err != nil {
-		t.Skipf("needs the program %s: install it, or run `scripts/setup all`", name)
-	}
-	return path
 }
 
 // Fetched returns the path of a file or directory that scripts/setup has fetched.

@@ -53,6 +53,7 @@ func TestProgramPrefersTheFetchedOne(t *testing.T) {
 	cache, bin := t.TempDir(), t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", cache)
 	t.Setenv("PATH", bin)
+	t.Setenv(linkRoot, t.TempDir())
 	missing := &skipRecorder{TB: t}
 	Program(missing, "tool")
 	if want := "needs the program tool: install it, or run `scripts/setup all`"; missing.reason != want {

@@ -14,11 +14,13 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/disktest"
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // BenchmarkBackup backs up and restores the worst case for the pause: one file, with writes all over it.
 // A quarter of each page is random. Run it with -benchtime 1x.
 func BenchmarkBackup(b *testing.B) {
+	testenv.Program(b, "fstrim")
 	for _, size := range []int64{1 << 30, 10 << 30} {
 		for _, c := range []struct{ disk, restic string }{{"ext4", "restic"}, {"xfs", "restic-recent"}} {
 			b.Run(fmt.Sprintf("%dGiB/%s", size>>30, c.disk), func(b *testing.B) {

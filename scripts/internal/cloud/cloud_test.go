@@ -16,6 +16,7 @@ import (
 // startWithDisk returns a cloud, and a function that makes a call for its one disk.
 func startWithDisk(t *testing.T) (*Cloud, func(Method, string) (Attachment, error)) {
 	testenv.Root(t)
+	testenv.Programs(t, "mkfs.ext4", "resize2fs")
 	c, err := Start(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

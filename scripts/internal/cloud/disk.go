@@ -34,7 +34,7 @@ func (d *disk) create(size int64, source *disk) error {
 	if err := errors.Join(os.WriteFile(d.path, nil, 0o600), os.Truncate(d.path, size)); err != nil || d.block {
 		return err
 	}
-	return run("/sbin/mkfs.ext4", "-q", "-b", "4096", "-e", "remount-ro", d.path)
+	return run("mkfs.ext4", "-q", "-b", "4096", "-e", "remount-ro", d.path)
 }
 
 // grow enlarges the disk, and its file system if it is detached.
@@ -45,7 +45,7 @@ func (d *disk) grow(size int64) error {
 	if err := os.Truncate(d.path, size); err != nil || d.block || d.node != "" {
 		return err
 	}
-	return run("/sbin/resize2fs", "-f", d.path)
+	return run("resize2fs", "-f", d.path)
 }
 
 func run(program string, args ...string) error {

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var programs = []string{"shepherd", "sheepctl", "shepherd-shim", "shepherd-dns"}
@@ -134,6 +136,8 @@ func TestInstallAndUninstall(t *testing.T) {
 }
 
 // The units hold what keeps containers running and a cluster coming back.
+//
+//gate:optional only machines with systemd have systemd-analyze
 func TestUnits(t *testing.T) {
 	dir, dest := checkout(t), t.TempDir()
 	runScript(t, dir, "install", dest, filepath.Join(dest, "usr")) // ExecStart must exist for the verifier
@@ -157,21 +161,19 @@ func TestUnits(t *testing.T) {
 			t.Errorf("%s has a place that was not filled in:\n%s", unit, text)
 		}
 	}
-	verify, err := exec.LookPath("systemd-analyze")
-	if err != nil {
-		t.Log("no systemd-analyze here: the units are checked by their lines only")
-		return
-	}
-	// The first run put the programs below DESTDIR and PREFIX; where ExecStart
-	// says they are, put them too.
-	if err := os.CopyFS(filepath.Join(dest, "usr/bin"), os.DirFS(filepath.Join(dir, "bin"))); err != nil {
-		t.Fatal(err)
-	}
-	for unit := range units {
-		path := filepath.Join(dest, "etc/systemd/system", unit+".service")
-		// It exits 0 for an unknown key, and only prints it.
-		if out, err := exec.Command(verify, "verify", "--man=no", path).CombinedOutput(); err != nil || bytes.Contains(out, []byte(unit)) {
-			t.Errorf("systemd-analyze verify %s: %v\n%s", unit, err, out)
+	t.Run("systemd-analyze", func(t *testing.T) {
+		verify := testenv.Program(t, "systemd-analyze")
+		// The first run put the programs below DESTDIR and PREFIX; where ExecStart
+		// says they are, put them too.
+		if err := os.CopyFS(filepath.Join(dest, "usr/bin"), os.DirFS(filepath.Join(dir, "bin"))); err != nil {
+			t.Fatal(err)
 		}
-	}
+		for unit := range units {
+			path := filepath.Join(dest, "etc/systemd/system", unit+".service")
+			// It exits 0 for an unknown key, and only prints it.
+			if out, err := exec.Command(verify, "verify", "--man=no", path).CombinedOutput(); err != nil || bytes.Contains(out, []byte(unit)) {
+				t.Errorf("systemd-analyze verify %s: %v\n%s", unit, err, out)
+			}
+		}
+	})
 }

@@ -63,11 +63,7 @@ func holdOpens(t *testing.T, path string, onOpen func()) (stop func()) {
 // TestBackupPause: a pause that reaches its limit, or whose agent is killed, harms no pod and saves
 // nothing wrong. A dump command runs in its container.
 func TestBackupPause(t *testing.T) {
-	bin := t.TempDir()
-	if err := os.Symlink(testenv.Program(t, "restic"), filepath.Join(bin, "restic")); err != nil {
-		t.Fatal(err)
-	}
-	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+	testenv.Program(t, "restic")
 	c := ownCluster(t, 1)
 	w, target, pass := c.workers[0], filepath.Join(c.dir, "target"), filepath.Join(c.dir, "pass")
 	p := space(t, c, "shop", strings.Replace(dataClaim, "name: data", "name: log", 1)+pausedPod+dataClaim+claimPod("db"))

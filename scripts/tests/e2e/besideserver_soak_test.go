@@ -20,6 +20,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/scripts/daemons"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var hogTime = flag.Duration("hogs.time", time.Minute, "how long TestServerBesideGreedyPods writes beside its pods")
@@ -38,6 +39,7 @@ spec:
 // clusterOnSmallDisk starts three servers that share one ext4 file system, and returns its directory.
 func clusterOnSmallDisk(t *testing.T) (*testCluster, string) {
 	needLab(t)
+	testenv.Program(t, "mkfs.ext4")
 	outer, disk := workDir, filepath.Join(workDir, "d")
 	if out, err := exec.Command("sh", "-ec", `truncate -s 768M "$0.img"; mkfs.ext4 -qm0 "$0.img"; mkdir "$0"; mount -o loop "$0.img" "$0"`, disk).CombinedOutput(); err != nil {
 		t.Fatalf("make a disk: %v: %s", err, out)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/scripts/daemons"
 	"github.com/shepherd-project/shepherd/scripts/internal/cloud"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // csiCluster is a cluster with scripts/internal/loopcsi. Workers w1 and w2 are in zone a. Worker w3 is in
@@ -32,6 +33,7 @@ type csiCluster struct {
 func newCSICluster(t testing.TB, config string, edits ...string) *csiCluster {
 	t.Helper()
 	needLab(t)
+	testenv.Programs(t, "mkfs.ext4", "resize2fs")
 	program := filepath.Join(binDir, "loopcsi")
 	build := exec.Command("go", "build", "-trimpath", "-tags=grpcnotrace", "-ldflags=-s -w", "-o", program, "../../internal/loopcsi")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")

@@ -14,6 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 const dashboardSource = "../../../api/dashboard/web"
@@ -21,12 +23,11 @@ const dashboardSource = "../../../api/dashboard/web"
 // browserScript prepares a script that drives Chromium, or skips the test.
 func browserScript(t testing.TB, name string) *exec.Cmd {
 	t.Helper()
-	chromium, err := exec.LookPath("chromium")
-	if err == nil {
-		_, err = os.Stat(filepath.Join(dashboardSource, "node_modules"))
-	}
+	testenv.Program(t, "node")
+	chromium := testenv.Program(t, "chromium")
+	_, err := os.Stat(filepath.Join(dashboardSource, "node_modules"))
 	if err != nil {
-		t.Skipf("run `scripts/setup dashboard` and `scripts/setup chromium`: %v", err)
+		t.Skipf("run `scripts/setup dashboard`: %v", err)
 	}
 	cmd := exec.Command("node", "--test-reporter=spec", filepath.Join("test", name))
 	if cmd.Dir, err = filepath.Abs(dashboardSource); err != nil {

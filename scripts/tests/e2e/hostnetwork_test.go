@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -19,7 +18,7 @@ import (
 // the Node and `network trace` say what is wrong.
 func TestPodNetworkOnRealHosts(t *testing.T) {
 	t.Parallel()
-	programs := testenv.Fetched(t, "network/run")
+	testenv.Programs(t, "ip", "nft", "iptables-nft", "iptables-nft-restore")
 	c := newCluster(t, 2, usualConfig)
 	p, w1 := c.sheepctl(t), c.workers[0]
 	ips := map[string]string{}
@@ -31,7 +30,7 @@ func TestPodNetworkOnRealHosts(t *testing.T) {
 	admin := func(script string) {
 		t.Helper()
 		cmd := exec.Command("sh", "-ec", script)
-		cmd.Env, cmd.Stderr = []string{"PATH=" + programs + ":" + os.Getenv("PATH")}, t.Output()
+		cmd.Stderr = t.Output()
 		if err := w1.Run(cmd); err != nil {
 			t.Fatalf("%s: %v", script, err)
 		}

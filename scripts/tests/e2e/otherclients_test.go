@@ -28,6 +28,7 @@ spec:
 
 // TestJavaScript uses the API with Kubernetes' own library for that language.
 func TestJavaScript(t *testing.T) {
+	testenv.Program(t, "node")
 	modules := testenv.Fetched(t, "javascript/node_modules")
 	c := sharedCluster(t)
 	p := startTools(t, c)
@@ -69,6 +70,7 @@ func TestPython(t *testing.T) {
 
 // TestK9s looks at a pod as people do in a terminal: in the list, with a shell in it, its log.
 func TestK9s(t *testing.T) {
+	testenv.Program(t, "script")
 	k9s, busybox := testenv.Fetched(t, "k9s"), testenv.Fetched(t, "machine/bin/busybox")
 	c := sharedCluster(t)
 	p := c.kubectl(t)

@@ -31,7 +31,7 @@ mount -t tmpfs tmpfs /var/log
 
 // TestQuickStart runs the commands of the README's quick start as they stand there.
 func TestQuickStart(t *testing.T) {
-	testenv.Program(t, "curl")
+	testenv.Programs(t, "curl", "git")
 	source, err := filepath.Abs("../../..")
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func readyz(ctx context.Context, client kubernetes.Interface) error {
@@ -25,6 +27,7 @@ func readyz(ctx context.Context, client kubernetes.Interface) error {
 // TestCatchUpBehindSlowLink shapes the leader's interface with tc. The simulation asserts the
 // times; here they are logged.
 func TestCatchUpBehindSlowLink(t *testing.T) {
+	testenv.Program(t, "tc")
 	c := newCluster(t, 0, usualConfig)
 	leader, behind := c.servers[0], c.servers[2]
 	writer, reader := c.clientAt(t, leader), c.clientAt(t, behind)

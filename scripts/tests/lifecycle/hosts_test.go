@@ -45,6 +45,7 @@ func newSiteOn(t *testing.T, families machines.Families, names ...string) *site 
 	testenv.Root(t)
 	t.Parallel()
 	need(t, "base", "web.tar", "dist", "new")
+	testenv.Program(t, "mkfs.ext4")
 	lab, err := machines.NewWith(families)
 	must(t, err)
 	t.Cleanup(func() { must(t, lab.Close()) })

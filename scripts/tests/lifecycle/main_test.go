@@ -58,6 +58,7 @@ var building sync.Mutex
 func need(t *testing.T, names ...string) {
 	t.Helper()
 	testenv.Long(t)
+	testenv.Program(t, "git")
 	building.Lock()
 	defer building.Unlock()
 	for _, name := range names {

@@ -79,6 +79,7 @@ func TestPackages(t *testing.T) {
 // returns the commit and what go printed. The machine gives it mounts of its own, and no network.
 func goInstall(t *testing.T, m *machines.Machine, flags ...string) (commit, log string) {
 	t.Helper()
+	testenv.Program(t, "git")
 	script, err := filepath.Abs("testdata/goinstall")
 	must(t, err)
 	must(t, exec.Command("go", "mod", "graph").Run()) // downloads the go.mod files that a build does not need
@@ -111,6 +112,7 @@ func TestGoInstallFindsEverything(t *testing.T) {
 
 // `go install` uses cgo wherever there is a C compiler, and the DNS server filters system calls.
 func TestDNSServerWithCgo(t *testing.T) {
+	testenv.Program(t, "gcc")
 	cmd := exec.Command("go", "test", "-vet=off", "-v", "-run=^TestThreadsStartUnderSeccomp$", "../../../agent/internal/confine")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=1")
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS") {

@@ -57,7 +57,6 @@ func newCluster(t *testing.T, image string) *cluster {
 	copyFile(t, "testdata/replicas/init", c.path("root/init"))
 	restic := testenv.Program(t, "restic")
 	copyFile(t, restic, c.path("root/usr/bin/restic"))
-	t.Setenv("PATH", os.Getenv("PATH")+":"+filepath.Dir(restic)) // for the servers
 	c.run(t, "mkfs.ext4", "-q", "-O", "^has_journal", "-d", c.path("root"), c.path("root.disk"), "900M")
 	c.run(t, c.path("root/usr/bin/sheepctl"), "image", "import", "--data-dir", c.path("data"), image)
 	lab, err := machines.New()

@@ -32,6 +32,7 @@ func newContainersMachine(t *testing.T, arguments string) *machine {
 // copyProgram puts a program of scripts/setup into a directory of the machine, and its libraries into /lib.
 func (m *machine) copyProgram(t *testing.T, program, dir string) {
 	t.Helper()
+	testenv.Program(t, "ldd")
 	copyFile(t, program, m.path(filepath.Join(dir, filepath.Base(program))))
 	ldd := exec.Command("ldd", program)
 	ldd.Env = append(os.Environ(), "LD_LIBRARY_PATH="+filepath.Join(filepath.Dir(program), "lib"))

@@ -22,6 +22,7 @@ const released = "1904a6e"
 // boot1 to boot3 in testdata/debian. The machine has no network device.
 func TestDebian(t *testing.T) {
 	testenv.Root(t)
+	testenv.History(t, released)
 	m := newMachine(t, "testdata/debian/run")
 	testenv.Fetched(t, "debian/complete")
 	m.run(t, "scripts/tests/vm/testdata/debian/mkdisk", m.dir, filepath.Dir(m.cache), released)

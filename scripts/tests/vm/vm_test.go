@@ -70,6 +70,7 @@ type machine struct{ dir, cache, kernel string }
 func newMachine(t *testing.T, script string) *machine {
 	t.Helper()
 	testenv.Long(t)
+	testenv.Program(t, "mkfs.ext4")
 	m := &machine{dir: t.TempDir(), cache: filepath.Dir(testenv.Fetched(t, "machine/complete"))}
 	kernels, err := filepath.Glob(filepath.Join(m.cache, "boot", "vmlinuz-*"))
 	if err != nil || len(kernels) == 0 {
