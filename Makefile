@@ -45,16 +45,16 @@ image: ## Pack a small web server into dist/web.tar, without a registry
 test: ## Run the short tests; they need only Go, and those that need root run only as root
 	@GO=$(GO) scripts/test $(TESTFLAGS)
 
-test-all: ## Run all tests except soak, as root; resumes on the same commit
+test-all: ## Run the slow tests too, as root; reruns only what has failed or changed
 	@GO=$(GO) scripts/test -all $(TESTFLAGS)
 
-release-check: ## Run all tests and soak, as root; resumes on the same commit
+release-check: ## Run test-all and the long scenarios on a clean work tree, as root
 	@GO=$(GO) scripts/test -release $(TESTFLAGS)
 
 demo: ## Show a cluster of five machines that loses its leader and its power
 	@GO=$(GO) scripts/demo.sh
 
-soak: ## Run the long tests: many seeds, many cycles, timed fuzzing
+soak: ## Search for faults with fresh seeds, fuzzing and mutations; blocks nothing
 	@GO=$(GO) scripts/soak
 
 lint: ## Check formatting, vet, staticcheck and the import edges

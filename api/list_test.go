@@ -113,6 +113,7 @@ func listContinueExpires(t *testing.T, expire func(*fixture)) {
 	}
 }
 
+//gate:proves monotonic-reads
 func TestListRevisions(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, func(c *Config) { c.RevisionWait = 50 * time.Millisecond })

@@ -315,6 +315,7 @@ func (r *streamRecorder) Header() http.Header { return r.header }
 func (r *streamRecorder) WriteHeader(int)     {}
 func (r *streamRecorder) Flush()              {}
 
+//gate:proves monotonic-reads
 func TestWatchFromTheFuture(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, func(c *Config) { c.RevisionWait = 50 * time.Millisecond })

@@ -15,6 +15,8 @@ func (h *simHost) jump(d time.Duration) { h.wrong.Add(int64(d)) }
 // TestClockJumpsElectNobodyAndKillNoNode: every host's wall clock in turn jumps
 // by a day, forth and back, alone and together with all others. Nobody holds an
 // election, the ages of nodes do not move, and cluster time goes on as time does.
+//
+//gate:proves clock-jumps
 func TestClockJumpsElectNobodyAndKillNoNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -54,6 +56,8 @@ func TestClockJumpsElectNobodyAndKillNoNode(t *testing.T) {
 // TestOneWrongClockDoesNotMoveClusterTime: whatever one server's wall clock
 // says, a new leader's time goes on as time does, and never back. Over a time in
 // which the whole cluster was down it never goes on by more than that.
+//
+//gate:proves clock-jumps
 func TestOneWrongClockDoesNotMoveClusterTime(t *testing.T) {
 	t.Parallel()
 	const down = 3 * time.Hour

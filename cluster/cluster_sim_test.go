@@ -71,11 +71,15 @@ func TestThreeServersElectForwardAndRead(t *testing.T) {
 // the network and the power supply can do, and checks that their histories are
 // linearizable, that what was acknowledged is there once, and that in the end all
 // replicas agree and every server serves every client. A goroutine that outlives the nodes fails it too.
+//
+//gate:proves equal-replicas
 func TestFaults(t *testing.T) {
 	testFaults(t, 3, seeds())
 }
 
 // TestFaultsOfFive is the same for five servers, for fewer seeds: it takes longer.
+//
+//gate:norace TestFaults is shorter, and has the same mechanism
 func TestFaultsOfFive(t *testing.T) {
 	testFaults(t, 5, (seeds()+5)/6)
 }

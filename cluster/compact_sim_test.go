@@ -30,6 +30,8 @@ func (s *countedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c 
 // TestLaggardCatchesUpInOneTransfer: a follower that is behind the truncated log
 // gets one snapshot while writes go on, drops its old log, and has no gap in the
 // new one.
+//
+//gate:proves catch-up
 func TestLaggardCatchesUpInOneTransfer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

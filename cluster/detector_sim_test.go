@@ -170,6 +170,8 @@ func TestRestartedLeaderIsReplaced(t *testing.T) {
 
 // TestOneFollowerAloneDoesNotElect: it has lost its connections to the leader,
 // which everybody else hears. Only the leader acts, by one transfer that brings it back.
+//
+//gate:proves no-false-leader
 func TestOneFollowerAloneDoesNotElect(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		for _, protocols := range [][]string{{"link"}, {"link", "raft"}, {}} {
@@ -211,6 +213,8 @@ func TestOneFollowerAloneDoesNotElect(t *testing.T) {
 }
 
 // TestMinorityDoesNotElect: servers that hear only each other.
+//
+//gate:proves no-false-leader
 func TestMinorityDoesNotElect(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{3, 5} {

@@ -81,6 +81,9 @@ func mustWrite(t *testing.T, c *simCluster, via *simHost, key string) {
 // them: no server ends, writes go on wherever a majority can and through every
 // server, and nobody has to restart anything. The same if the disk is read-only
 // or broken for a while.
+//
+//gate:norace TestTermsPassWhileDiskIsFull is shorter, and has the same mechanism
+//gate:proves full-disk
 func TestFullDisk(t *testing.T) {
 	for why, rounds := range map[error]int{syscall.ENOSPC: 4, syscall.EROFS: 2, syscall.EIO: 2} {
 		t.Run(why.Error(), func(t *testing.T) {
@@ -170,6 +173,8 @@ func checkReads(t *testing.T, c *simCluster, faulty *simHost, key string) {
 
 // TestOnlyServerWithFullDisk: small writes such as that of a term still succeed, entries do not.
 // The server does not lead and give up in turns, says once what is wrong, and goes on by itself.
+//
+//gate:proves full-disk
 func TestOnlyServerWithFullDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

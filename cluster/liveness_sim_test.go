@@ -154,6 +154,8 @@ func (s *simAgents) check(t *testing.T) (answered bool) {
 // TestOneWayPartitionsKillNoLiveNode: in turn each server loses one direction,
 // or both, to some of the others and of the agents, for up to a minute. No live
 // node is ever declared dead, and dead ones are within the limit.
+//
+//gate:norace TestNodeThatDiesWithTheLeaderIsFoundInTheSameTime is shorter, and has the same mechanism
 func TestOneWayPartitionsKillNoLiveNode(t *testing.T) {
 	t.Parallel()
 	const count = 9
@@ -199,6 +201,8 @@ func TestOneWayPartitionsKillNoLiveNode(t *testing.T) {
 
 // TestNodeThatDiesWithTheLeaderIsFoundInTheSameTime: the time until some leader
 // has the dead node's age at the grace period, with and without the leader's loss.
+//
+//gate:proves node-lost-with-leader
 func TestNodeThatDiesWithTheLeaderIsFoundInTheSameTime(t *testing.T) {
 	t.Parallel()
 	found := func(t *testing.T, seed int64, withLeader bool) (took time.Duration) {
@@ -277,6 +281,8 @@ func (h *simHost) terms(t *testing.T) map[string][]string {
 // TestFlappingLeadershipAppliesNothingOfAnOldTerm: controllers of every server
 // write what they planned in a term, some of it late, while leadership moves
 // again and again. What was applied was planned in the term that applied it.
+//
+//gate:proves planning-term
 func TestFlappingLeadershipAppliesNothingOfAnOldTerm(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 4, func(t *testing.T, seed int64) {

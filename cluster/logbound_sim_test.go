@@ -15,6 +15,8 @@ import (
 // TestLogOfLargeEntriesStaysSmall writes few but large entries, of which Raft
 // alone would keep gigabytes: snapshots come when bytes say so, and a follower
 // that missed a few still catches up by the log.
+//
+//gate:proves bounded-growth
 func TestLogOfLargeEntriesStaysSmall(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

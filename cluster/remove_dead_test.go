@@ -37,6 +37,8 @@ func (c *simCluster) drop(h *simHost) {
 // TestRebuiltServerTakesItsPlace: a server that lost its disk comes back under
 // its name and address without a change of leader; one that still responds there
 // is never replaced.
+//
+//gate:proves rejoin
 func TestRebuiltServerTakesItsPlace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -71,6 +73,8 @@ func TestRebuiltServerTakesItsPlace(t *testing.T) {
 
 // TestDeadMembersExpire: joiners that never came and servers that are long dead
 // go by themselves, but never below three voters.
+//
+//gate:proves rejoin
 func TestDeadMembersExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -131,6 +135,8 @@ func TestHalfDoneRemovalIsFinished(t *testing.T) {
 // TestGrowAndShrinkUnderWrites: 1, 3, 5 and 3 servers again while writers write,
 // the joiners of each step at once, and the leader dies while two are joining.
 // Nothing that was acknowledged is lost or there twice.
+//
+//gate:proves rejoin
 func TestGrowAndShrinkUnderWrites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -78,6 +78,8 @@ func TestRemoveKeepsQuorum(t *testing.T) {
 
 // TestRemovedServerIsQuiet: a removed server that goes on running never disturbs
 // those that are left, whether it could hear of its removal or not (https://github.com/hashicorp/raft/issues/524).
+//
+//gate:norace TestGrowAndShrinkUnderWrites is shorter, and has the same mechanism
 func TestRemovedServerIsQuiet(t *testing.T) {
 	t.Parallel()
 	for _, cutOff := range []bool{false, true} {

@@ -46,6 +46,9 @@ func (d *slowDisk) SetUint64(key []byte, value uint64) error {
 // write to the log takes 200 ms, and an election 1.2 s: more than its timeout.
 // Nobody is at fault: the leader goes on leading, writes go on slowly, and if it
 // dies, or all do, another one is elected at that pace.
+//
+//gate:norace TestSlowDisksEverywhereAreNoReasonToGiveUp is shorter, and has the same mechanism
+//gate:proves slow-disks
 func TestSlowDisksEverywhere(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 3, func(t *testing.T, seed int64) {

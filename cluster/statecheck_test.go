@@ -76,6 +76,8 @@ func (w *meteredCluster) refuses(h *simHost) {
 // TestReplicaThatDiffersStops: a replica whose log was corrupted is found out by
 // the others' hash at the same index, and serves nothing any more, as a follower,
 // as the leader and after a restart. The others go on.
+//
+//gate:proves equal-replicas
 func TestReplicaThatDiffersStops(t *testing.T) {
 	for _, lead := range []bool{false, true} {
 		t.Run(fmt.Sprint("leads=", lead), func(t *testing.T) {

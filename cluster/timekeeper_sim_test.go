@@ -51,6 +51,9 @@ func (w *meteredCluster) wantTime(when string, offset time.Duration) {
 
 // TestClusterTimeFollowsTheVoters: in both directions, within 10 s, without an election, and
 // while writes are in flight. The age of a node does not notice.
+//
+//gate:norace TestOneWrongClockDoesNotMoveClusterTime is shorter, and has the same mechanism
+//gate:proves clock-jumps
 func TestClusterTimeFollowsTheVoters(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1, 3} {

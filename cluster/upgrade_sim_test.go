@@ -87,6 +87,8 @@ func (c *simCluster) awaitLevel(level uint8) {
 // TestNewerServerLeads: a newer build that leads proposes nothing that the others
 // cannot apply. Once all are upgraded the level rises by itself, and an older
 // build is refused on that data.
+//
+//gate:proves version-skew
 func TestNewerServerLeads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -151,6 +153,8 @@ func TestNewerServerLeads(t *testing.T) {
 
 // TestOldJoinerIsRefused: a server that cannot apply the cluster's commands does
 // not become a member, and with a newer build does.
+//
+//gate:proves version-skew
 func TestOldJoinerIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

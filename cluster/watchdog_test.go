@@ -121,6 +121,8 @@ func (w *stallingCluster) gaveUp() (names []string) {
 }
 
 // TestLeaderWithHangingDiskGivesUp: writes go on elsewhere, and it comes back.
+//
+//gate:proves hung-disk
 func TestLeaderWithHangingDiskGivesUp(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
@@ -148,6 +150,8 @@ func TestLeaderWithHangingDiskGivesUp(t *testing.T) {
 }
 
 // TestSlowDisksEverywhereAreNoReasonToGiveUp: then nobody would do better.
+//
+//gate:proves slow-disks
 func TestSlowDisksEverywhereAreNoReasonToGiveUp(t *testing.T) {
 	for _, hang := range []int{2, 3} { // so that no majority is left
 		t.Run(fmt.Sprint(hang, " of 3"), func(t *testing.T) {
@@ -205,6 +209,8 @@ func TestLeaderWithoutQuorumAndDiskDoesNotEnd(t *testing.T) {
 }
 
 // TestStalledFollowerCatchesUp: within 10 s, under the same leader.
+//
+//gate:proves hung-disk
 func TestStalledFollowerCatchesUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

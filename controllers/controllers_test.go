@@ -241,6 +241,8 @@ func TestLeadershipFlapsDuringRollouts(t *testing.T) {
 
 // TestStaleTermIsRefused lets a controller plan in one term and propose in the
 // next: nothing of it may be applied.
+//
+//gate:proves planning-term
 func TestStaleTermIsRefused(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		plantest.Create(c, plantest.ReplicaSet("web", 3))

@@ -28,6 +28,8 @@ import (
 // TestAnyOrderComesToTheSame: users and agents do what they do in another order for each seed,
 // and all planners run in between, of whose commands some are lost. In the end the cluster
 // is always the same.
+//
+//gate:norace it is sequential
 func TestAnyOrderComesToTheSame(t *testing.T) {
 	want := ""
 	for seed := range uint64(16) {

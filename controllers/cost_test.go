@@ -71,6 +71,7 @@ func (s *sizedCluster) converge() (reads int) {
 	}
 }
 
+//gate:norace it is sequential
 func TestChangeCostsTheSameAtEverySize(t *testing.T) {
 	apart := plantest.Deployment("apart", 2)
 	apart.Spec.Template.Spec.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{

@@ -52,6 +52,8 @@ func runners(c *plantest.Cluster) (all []*runner.Runner) {
 // TestIncrementalAndFullPlanningAgree makes random changes under runners that never tick. Each of
 // their passes must do what a plan of everything would, and when they rest, a plan of everything
 // on a new index must find nothing to do.
+//
+//gate:norace it is sequential
 func TestIncrementalAndFullPlanningAgree(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*agreementSeeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { agree(t, seed) }) })

@@ -10,6 +10,9 @@ import (
 // Two replicas apply the same entries; one of them is thrown away and restored
 // from the other's snapshot now and then. They agree on every result, every
 // hash, every revision, and on what the next snapshot says.
+//
+//gate:norace it is sequential
+//gate:proves equal-replicas
 func TestTwinsAgree(t *testing.T) {
 	for seed := range uint64(30) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

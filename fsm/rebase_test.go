@@ -7,6 +7,8 @@ import (
 
 // A new epoch keeps the objects, exceeds every earlier revision, ends old
 // cursors and refuses old requests; a snapshot carries all of it.
+//
+//gate:proves revisions-after-restore
 func TestRebase(t *testing.T) {
 	m := newMachine(t, DefaultConfig())
 	id := requestID(1, 0)

@@ -66,6 +66,7 @@ func TestForgottenRequestIsRefused(t *testing.T) {
 	}
 }
 
+//gate:proves bounded-growth
 func TestOutcomeTableIsBoundedInBytes(t *testing.T) {
 	m := newMachine(t, Config{RingBytes: 1 << 20, MaxOutcomes: 1 << 20, MaxOutcomeBytes: 1 << 14})
 	big := string(make([]byte, 3000))
@@ -115,6 +116,8 @@ func TestListOrderAndRange(t *testing.T) {
 
 // A snapshot that is cut short anywhere, or has any byte changed, is refused,
 // and the store stays as it was.
+//
+//gate:norace it is sequential
 func TestDamagedSnapshotIsRefused(t *testing.T) {
 	m := newMachine(t, DefaultConfig())
 	g := newGenerator(3)

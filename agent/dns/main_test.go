@@ -13,6 +13,8 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
+//gate:builds
+
 // program is the DNS server, built by TestMain.
 var program string
 

@@ -195,6 +195,8 @@ func TestIPv6Routes(t *testing.T) {
 }
 
 // TestIPv6Tunnel carries both families through WireGuard, over either.
+//
+//gate:optional scripts/tests/vm runs it on a kernel with WireGuard
 func TestIPv6Tunnel(t *testing.T) {
 	for _, host := range []string{"192.0.2.%d/24", "2001:db8::%d/64"} {
 		p := newNodes(t, host)

@@ -16,6 +16,8 @@ import (
 
 // TestNftPrintsTheTable, for those who look at a machine with it. Its older versions end
 // themselves at what they do not understand.
+//
+//gate:optional the product does not need nft
 func TestNftPrintsTheTable(t *testing.T) {
 	testenv.Program(t, "nft")
 	p := newPair(t)

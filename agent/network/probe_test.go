@@ -102,6 +102,8 @@ func (p *pair) settle(t *testing.T, tunnel bool) {
 }
 
 // TestTunnelInOneSubnet: by a setting on one node, and where the switch drops pod addresses.
+//
+//gate:optional scripts/tests/vm runs it on a kernel with WireGuard
 func TestTunnelInOneSubnet(t *testing.T) {
 	p := newPair(t)
 	p.a.cfg.AlwaysTunnel = true

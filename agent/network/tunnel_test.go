@@ -123,6 +123,8 @@ var megabytes = flag.Int64("megabytes", 100, "how many are sent through a tunnel
 
 // TestNodesBehindRouters: pods of nodes on different networks reach each other with
 // nothing configured, also when one of the nodes is behind NAT.
+//
+//gate:optional scripts/tests/vm runs it on a kernel with WireGuard
 func TestNodesBehindRouters(t *testing.T) {
 	a, nsA := newNode(t, "a")
 	b, nsB := newNode(t, "b")

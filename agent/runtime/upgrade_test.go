@@ -90,6 +90,8 @@ func runEarlier(t *testing.T, commit string, pods ...PodConfig) Config {
 // TestUpgrade takes over the pods of an agent of the last version that had another
 // way into containers. They go on, and whatever enters them from now on comes by
 // the new way.
+//
+//gate:ci
 func TestUpgrade(t *testing.T) {
 	t.Run("released shims", upgradeReleasedShims)
 	t.Run("late output", upgradeShimsThatDropLateOutput)

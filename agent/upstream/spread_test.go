@@ -9,6 +9,8 @@ import (
 
 // TestSpreadGrowsWithTheCluster: a handful of agents is back at once, five
 // thousand take seconds, and none takes longer than the limit.
+//
+//gate:proves agent-load
 func TestSpreadGrowsWithTheCluster(t *testing.T) {
 	for nodes, most := range map[int]time.Duration{0: spreadEach, 1: spreadEach, 5: 5 * spreadEach, 400: spreadLimit, 5000: spreadLimit} {
 		longest := time.Duration(0)

@@ -154,6 +154,8 @@ func TestMovesOffADeadServer(t *testing.T) {
 
 // A stream on a server that goes silent breaks within the two ping times, and
 // requests that are waiting for it are answered by the other server.
+//
+//gate:proves heartbeat-failover
 func TestMovesOffASilentServer(t *testing.T) {
 	t.Parallel() // it waits for the ping times
 	stop := make(chan struct{})

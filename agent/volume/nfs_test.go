@@ -51,6 +51,8 @@ func startNFSServer(t *testing.T, dir string) (stop func()) {
 
 // TestNFS writes through the kernel's client to a server, and removes a pod whose server has
 // died.
+//
+//gate:optional scripts/tests/vm runs it on a kernel with an NFS server
 func TestNFS(t *testing.T) {
 	testenv.Root(t)
 	exported := t.TempDir()

@@ -16,6 +16,8 @@ import (
 )
 
 // A file system with project quotas stops a volume at its size.
+//
+//gate:optional scripts/tests/vm runs it on a kernel with project quotas
 func TestSizeIsEnforced(t *testing.T) {
 	o := &objects{}
 	m := newManager(t, o)

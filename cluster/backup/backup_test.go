@@ -50,6 +50,8 @@ func backupOf(t *testing.T, n int, passphrase string) (string, *fsm.Store) {
 
 // TestBackupHoldsEverything reads back what was written, sealed or not, and
 // shows the objects to nobody without the passphrase.
+//
+//gate:proves restore
 func TestBackupHoldsEverything(t *testing.T) {
 	t.Parallel()
 	for _, pass := range []string{"", "correct horse"} {
@@ -76,6 +78,8 @@ func TestBackupHoldsEverything(t *testing.T) {
 
 // TestBackupDamage finds each flipped byte, each cut and each other format, and
 // says which it is; a wrong passphrase is told from damage.
+//
+//gate:norace it is sequential
 func TestBackupDamage(t *testing.T) {
 	t.Parallel()
 	for _, pass := range []string{"", "correct horse"} {
@@ -151,6 +155,8 @@ func TestBackupSaveIsWholeOrNothing(t *testing.T) {
 // TestRestoreTwice begins two epochs, the later one higher, whose revisions
 // exceed all of before; refuses a directory in use; and leaves the old server
 // behind.
+//
+//gate:proves revisions-after-restore
 func TestRestoreTwice(t *testing.T) {
 	path, store := backupOf(t, 10, "")
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Add(1000 * time.Hour)

@@ -199,6 +199,8 @@ func checkSnapshot(t *testing.T, from build) {
 }
 
 // TestBackupOfAnEarlierBuild opens the backup and restores it.
+//
+//gate:norace it is sequential
 func TestBackupOfAnEarlierBuild(t *testing.T) { eachBuild(t, checkBackup) }
 
 func checkBackup(t *testing.T, from build) {

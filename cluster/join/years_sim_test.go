@@ -338,6 +338,8 @@ func (c *oldCluster) check(w *worker) {
 // TestTwoYearsWithoutARestart lives through two years in steps of four days. Handshakes are
 // real ones, files are on disk, and nothing may end at any moment but what
 // somebody has copied away.
+//
+//gate:proves no-expiry
 func TestTwoYearsWithoutARestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -370,6 +372,8 @@ func TestTwoYearsWithoutARestart(t *testing.T) {
 
 // TestTheCAOutlivesItsCertificate lives through the end of the first certificate
 // of the CA, and the agent keeps what it was given when it joined.
+//
+//gate:proves no-expiry
 func TestTheCAOutlivesItsCertificate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

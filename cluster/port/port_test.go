@@ -88,6 +88,7 @@ func (c *credentials) talk(source *pki.Source, address, protocol string) (string
 	return string(out), err
 }
 
+//gate:proves no-false-leader
 func TestPortChecksRoles(t *testing.T) {
 	c := newCredentials(t)
 	foreign := newCredentials(t)
@@ -144,6 +145,7 @@ func TestPortChecksRoles(t *testing.T) {
 	}
 }
 
+//gate:proves no-false-leader
 func TestDialerKnowsServers(t *testing.T) {
 	c, foreign := newCredentials(t), newCredentials(t)
 	port := foreign.port(nil)

@@ -50,6 +50,8 @@ func indexes(t *testing.T, store raft.LogStore, upTo uint64) (have []uint64, siz
 // TestBoundedLogAgreesWithItsStore appends, truncates, compacts, installs and
 // reopens at random: what is measured is what is stored, there is no gap, and a
 // compaction leaves all that the bounds allow and no more.
+//
+//gate:norace it is sequential
 func TestBoundedLogAgreesWithItsStore(t *testing.T) {
 	t.Parallel()
 	for seed := range int64(50) {
@@ -122,6 +124,8 @@ func checkCompaction(t *testing.T, store raft.LogStore, before []uint64, to, kee
 
 // TestLogIsKeptWhileASnapshotIsSent keeps what follows a snapshot until its
 // reader has had the time to ask for that: one compaction after its end.
+//
+//gate:proves catch-up
 func TestLogIsKeptWhileASnapshotIsSent(t *testing.T) {
 	store := raft.NewInmemStore()
 	l := mustBound(t, store, 10, 1<<20)
@@ -173,6 +177,8 @@ func (p *piecemeal) DeleteRange(from, to uint64) error {
 }
 
 // TestCompactionComesInPieces lets new entries in between.
+//
+//gate:proves bounded-growth
 func TestCompactionComesInPieces(t *testing.T) {
 	store := &piecemeal{LogStore: raft.NewInmemStore()}
 	l := mustBound(t, store, 100, 1<<20)

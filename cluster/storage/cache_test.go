@@ -31,6 +31,8 @@ func (l *countedLog) StoreLogs(entries []*raft.Log) error {
 
 // TestLogCacheAgreesWithItsLog appends, truncates, compacts, skips and fails at
 // random: what is read is what is stored, and no more is held than may be.
+//
+//gate:norace it is sequential
 func TestLogCacheAgreesWithItsLog(t *testing.T) {
 	t.Parallel()
 	for seed := range int64(100) {
@@ -104,6 +106,8 @@ func checkCache(t *testing.T, cache *logCache, store *countedLog, last uint64) {
 
 // TestLogCacheIsBoundedInBytes keeps the last entries that fit, whatever their
 // size, and none that is larger than all.
+//
+//gate:proves bounded-growth
 func TestLogCacheIsBoundedInBytes(t *testing.T) {
 	store := &countedLog{LogStore: raft.NewInmemStore()}
 	cache := newLogCache(store, cachedEntries, cachedBytes)

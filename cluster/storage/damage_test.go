@@ -78,6 +78,8 @@ func openDamaged(t *testing.T, content []byte, last uint64) error {
 // TestDamagedLog spoils every page of a real log, in several ways, and cuts the
 // file off at each: it opens with all that it held, or is refused as damaged.
 // bbolt alone panics or is killed by the kernel at most of them.
+//
+//gate:norace it is sequential
 func TestDamagedLog(t *testing.T) {
 	t.Parallel()
 	content, last := realLog(t)

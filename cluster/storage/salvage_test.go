@@ -105,6 +105,9 @@ var stride = flag.Int("stride", 13, "TestEveryByteIsGuarded damages one of so ma
 
 // TestEveryByteIsGuarded flips a bit in the bytes that are in use in each file. The server then has
 // all that it had, or a peer restores that, or it is told that it must rejoin.
+//
+//gate:norace it is sequential
+//gate:proves corruption
 func TestEveryByteIsGuarded(t *testing.T) {
 	t.Parallel()
 	peer, _ := testServer(t)

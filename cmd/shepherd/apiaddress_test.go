@@ -31,6 +31,9 @@ const apiAddress = "10.99.0.50"
 // TestAPIAddress: clients that know one address go on whichever server is lost. The
 // leader's loss does not even cut their connections, because it never has the address for
 // long.
+//
+//gate:ci a server that could not serve kept the VIP
+//gate:proves partial-connectivity
 func TestAPIAddress(t *testing.T) {
 	testenv.Root(t)
 	d := &disturber{t: t, disk: "32m", done: map[string]int{}}

@@ -86,6 +86,9 @@ func (s *testServer) checkEpoch(n int, before uint64) {
 
 // TestBackupRestore loses three servers, and gets everything back on a blank one
 // from one file and one passphrase. One of the three returns with its old disk.
+//
+//gate:ci the product's promise
+//gate:proves restore revisions-after-restore
 func TestBackupRestore(t *testing.T) {
 	ctl := sheepctl(t)
 	a := bootstrap(t, "a")

@@ -122,6 +122,7 @@ func (c *clockCluster) wantTime(what string, offset time.Duration, servers ...*t
 	check(t, err)
 }
 
+//gate:release
 func TestWrongClocksAtBoot(t *testing.T) {
 	c, ctl := newClockCluster(t), sheepctl(t)
 	all, a := c.servers, c.servers[0]
@@ -158,6 +159,7 @@ func TestWrongClocksAtBoot(t *testing.T) {
 	c.stop(a)
 }
 
+//gate:release
 func TestWrongClocksAreCorrectedLive(t *testing.T) {
 	c, ctl := newClockCluster(t), sheepctl(t)
 	ctx, all, a := t.Context(), c.servers, c.servers[0]

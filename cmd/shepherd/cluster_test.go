@@ -20,6 +20,8 @@ import (
 // TestThreeServers goes through a cluster's life: it is born, grows, loses its
 // leader by SIGKILL and by SIGTERM, loses its first server for good, and takes
 // in new machines through the others.
+//
+//gate:ci the product's promise
 func TestThreeServers(t *testing.T) {
 	begun := time.Now()
 	a := bootstrap(t, "a")

@@ -36,6 +36,8 @@ func (p *process) mustRefuse(want string) {
 }
 
 // TestUnmountedDataDiskLosesNothing takes the disk from under the second copy of acknowledged writes.
+//
+//gate:ci a repair in the bare mount point lost acknowledged writes
 func TestUnmountedDataDiskLosesNothing(t *testing.T) {
 	testenv.Root(t)
 	t.Parallel() // it waits for the scrubbers

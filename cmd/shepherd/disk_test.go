@@ -155,6 +155,9 @@ func fillAndRead(t *testing.T, s *testServer, path string) (filler string) {
 // writes go on while two can be written, and are refused with the reason after
 // that; nothing old is read; no server ends, each comes back by itself when there
 // is space, and one that is killed and started meanwhile waits for it.
+//
+//gate:ci writes hung while the followers' disks were full
+//gate:proves full-disk
 func TestFullDisk(t *testing.T) {
 	a, b, c := newServer(t, "a"), newServer(t, "b"), newServer(t, "c")
 	for _, s := range []*testServer{a, b, c} {

@@ -94,6 +94,8 @@ func (a fluxApp) addBeforeFirstApply() {
 }
 
 // TestFlux lets Flux take over what kubectl has applied and others have added to.
+//
+//gate:ci Flux pruned the fields of others, and deleted a volume
 func TestFlux(t *testing.T) {
 	server, dir := bootstrap(t, "a"), t.TempDir()
 	a := fluxApp{t: t, server: server, ctl: sheepctl(t), flux: dir + "/flux", namespace: "default", file: dir + "/app.yaml"}

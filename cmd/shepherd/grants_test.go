@@ -77,6 +77,7 @@ const grantObjects = `
  rules: [{verbs: [patch], apiGroups: [apps], resources: [deployments], resourceNames: [web]}]}
 `
 
+//gate:ci a developer's pod could read the administrator's key
 func TestGrantsEnforcePodSecurity(t *testing.T) {
 	const enforce = "pod-security.kubernetes.io/enforce"
 	s, dir := bootstrap(t, "a"), t.TempDir()

@@ -23,6 +23,8 @@ var (
 // TestHistoriesOfProcesses kills, stops and restarts real servers under clients
 // and watchers that use all of them, and checks what these were told. With root
 // the servers are on machines of their own, and packets between them are dropped.
+//
+//gate:proves monotonic-reads
 func TestHistoriesOfProcesses(t *testing.T) {
 	d := &disturber{t: t, rng: rand.New(rand.NewSource(*historySeed)), done: map[string]int{}}
 	d.startServers()

@@ -29,6 +29,9 @@ var (
 // three at a time, and now and then one that is still starting. After each round
 // all have the same state at the same entry of the log, and every write that was
 // acknowledged is there exactly once.
+//
+//gate:ci the product's promise
+//gate:proves equal-replicas
 func TestRandomKills(t *testing.T) {
 	// Servers that start again meet snapshots, and now and then one that is sent.
 	often := []string{"--snapshot-threshold", "128", "--trailing-logs", "64", "--snapshot-interval", "500ms"}

@@ -10,6 +10,8 @@ import (
 // TestLaggingFollowerTakesOneSnapshot keeps a server away until the others have
 // dropped what comes after its log, and starts it under the load that has gone on
 // all the time: it is sent one snapshot, catches up, and nobody else is elected.
+//
+//gate:proves catch-up
 func TestLaggingFollowerTakesOneSnapshot(t *testing.T) {
 	const trailing = 128 // more than between two snapshots, as by default
 	often := []string{"--snapshot-threshold", "64", "--trailing-logs", fmt.Sprint(trailing), "--snapshot-interval", "100ms"}

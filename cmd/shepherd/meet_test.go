@@ -16,6 +16,8 @@ import (
 // of them at each other's: no one finds another, and one command, given to one of
 // them, brings them together.
 // All that was written is there, and the configuration has the new addresses.
+//
+//gate:ci a server could not take another's former address
 func TestAllServersMove(t *testing.T) {
 	program := buildSheepctl(t)
 	a := bootstrap(t, "a")

@@ -176,6 +176,8 @@ func TestRotateToken(t *testing.T) {
 // TestRebuildAndMove wipes a server and starts it again with the command that it
 // first joined with, and lets another one come back at another address: neither
 // needs anything else, nor a change of leader.
+//
+//gate:proves rejoin new-address
 func TestRebuildAndMove(t *testing.T) {
 	a, b, c := calmServers(t)
 	before := a.awaitVoters(3)

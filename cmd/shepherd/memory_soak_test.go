@@ -42,6 +42,8 @@ func (s *limitedServer) await(c call) {
 
 // TestMemoryLimitOfThreeServers lists 500 custom objects of 150 KB with sheepctl. The clients are on
 // another machine, so responses are compressed.
+//
+//gate:release
 func TestMemoryLimitOfThreeServers(t *testing.T) {
 	const objects = 500
 	l, ctl := newLab(t), sheepctl(t)

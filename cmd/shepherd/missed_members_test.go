@@ -9,6 +9,8 @@ import (
 )
 
 // c is off while d replaces b, and a dies. c and d are then two sound voters of three.
+//
+//gate:ci two sound voters of three elected nobody
 func TestServerThatMissedAReplacementVotes(t *testing.T) {
 	ctl := sheepctl(t)
 	a := bootstrap(t, "a")

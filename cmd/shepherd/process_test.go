@@ -30,6 +30,8 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
+//gate:builds
+
 // asDaemon makes this test's program be the daemon.
 const asDaemon = "SHEPHERD_TEST_DAEMON"
 

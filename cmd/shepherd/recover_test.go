@@ -17,6 +17,9 @@ import (
 // TestRecover loses two servers of three, recovers the third with one command,
 // and takes the two back with their old data directories, both at once, though
 // they are the old majority.
+//
+//gate:ci a recovery left two clusters that both took writes
+//gate:proves status-without-leader quorum-recovery
 func TestRecover(t *testing.T) {
 	ctl := sheepctl(t)
 	a := bootstrap(t, "a")

@@ -17,6 +17,8 @@ import (
 
 // TestRefusals starts daemons that must not run: each ends with code 1, or 2
 // for its command line, and a sentence that says why.
+//
+//gate:proves no-false-leader
 func TestRefusals(t *testing.T) {
 	a := bootstrap(t, "a")
 	other := bootstrap(t, "o")

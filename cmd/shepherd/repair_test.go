@@ -138,6 +138,8 @@ func (s *testServer) awaitSnapshots() {
 
 // TestDamagedEntryDoesNotSpread damages the second of two copies of an acknowledged write. Its
 // server must wait for the first copy, and is named meanwhile.
+//
+//gate:proves corruption
 func TestDamagedEntryDoesNotSpread(t *testing.T) {
 	a, b, c := calmServers(t)
 	for name, how := range map[string]func(*raft.Log){
@@ -169,6 +171,9 @@ func TestDamagedEntryDoesNotSpread(t *testing.T) {
 }
 
 // TestTwoDamagedServersRepairEachOther needs neither a quorum nor the third server.
+//
+//gate:ci a server rejoined although it could repair in place
+//gate:proves corruption
 func TestTwoDamagedServersRepairEachOther(t *testing.T) {
 	a, b, c := calmServers(t)
 	a.awaitVoters(3)
@@ -238,6 +243,8 @@ func TestOnlyServerRepairsItsIdentity(t *testing.T) {
 }
 
 // TestStoppedServerIsRepaired damages each file of one server, which returns as a voter.
+//
+//gate:proves corruption
 func TestStoppedServerIsRepaired(t *testing.T) {
 	servers := threeServers(t, snapshotOften...)
 	a, victim := servers[0], servers[1]
@@ -280,6 +287,8 @@ func TestStoppedServerIsRepaired(t *testing.T) {
 
 // TestRunningServersAreRepaired damages the leader's snapshot while a follower needs it, and then
 // files that only the scrubber reads.
+//
+//gate:proves corruption
 func TestRunningServersAreRepaired(t *testing.T) {
 	servers := threeServers(t, snapshotOften...)
 	lagging := servers[2]

@@ -9,6 +9,7 @@ import (
 	"time"
 )
 
+//gate:release
 func TestMemoryLimitOfSmallFollowers(t *testing.T) {
 	a := limitedTo(t, 16<<30, newServer(t, "a"), "--bootstrap")
 	b, c := a.joinLimited("b", 512<<20), a.joinLimited("c", 512<<20)
@@ -21,6 +22,7 @@ func TestMemoryLimitOfSmallFollowers(t *testing.T) {
 	}
 }
 
+//gate:release
 func TestMemoryLimitOfSmallJoiners(t *testing.T) {
 	a := limitedTo(t, 16<<30, newServer(t, "a"), "--bootstrap")
 	stored := a.fill(70)

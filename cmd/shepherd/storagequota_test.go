@@ -28,6 +28,7 @@ func (s *limitedServer) fill(n int) int {
 	return n
 }
 
+//gate:ci a large leader's state killed its followers
 func TestStorageQuotaFollowsTheSmallestVoter(t *testing.T) {
 	a := limitedTo(t, 4<<30, newServer(t, "a"), "--bootstrap")
 	b, c := a.joinLimited("b", 4<<30), a.joinLimited("c", 305<<20)

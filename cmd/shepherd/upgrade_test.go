@@ -47,6 +47,9 @@ func steadyWriter(client *http.Client, addresses []string) (stop func() (acknowl
 // TestRollingUpgrade takes three servers to a newer build, one at a time and the
 // leader first, while a client writes. Then an older build neither returns nor
 // joins: it ends with code 1 and says which build is needed.
+//
+//gate:ci the product's promise
+//gate:proves version-skew
 func TestRollingUpgrade(t *testing.T) {
 	ctl := sheepctl(t)
 	a := bootstrap(t, "a")

@@ -21,6 +21,8 @@ func rareBookmarks(cfg *server.Config) { cfg.API.BookmarkInterval = 20 * time.Se
 
 // TestEveryPartitionOfThree tries all 64 states of the six directed links, with all packets
 // dropped and, but for mirror images, with only large ones.
+//
+//gate:proves partial-connectivity
 func TestEveryPartitionOfThree(t *testing.T) {
 	testenv.Long(t)
 	for _, mtu := range []int{0, 1300} {
@@ -61,6 +63,8 @@ func TestRandomPartitionsOfFive(t *testing.T) {
 }
 
 // TestPartialConnectivity has the three cases of the Omni-Paxos paper (EuroSys 2023).
+//
+//gate:proves partial-connectivity
 func TestPartialConnectivity(t *testing.T) {
 	testenv.Long(t)
 	const hub = 2
@@ -79,6 +83,8 @@ func TestPartialConnectivity(t *testing.T) {
 }
 
 // TestElectionsTripNoServer: the survivors of an ordinary failover keep their watches.
+//
+//gate:proves partial-connectivity
 func TestElectionsTripNoServer(t *testing.T) {
 	testenv.Long(t)
 	for _, c := range []struct {

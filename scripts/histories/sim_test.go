@@ -23,6 +23,8 @@ var (
 
 // TestSimulatedHistories: whatever the network and the power supply do, clients
 // and watchers of the API are told one consistent story by all replicas.
+//
+//gate:proves monotonic-reads
 func TestSimulatedHistories(t *testing.T) {
 	testenv.Long(t)
 	n := *seeds

@@ -15,6 +15,8 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/runner"
 )
 
+//gate:builds
+
 var repeats = flag.Int("repeats", 0, "how many more times each seed is replayed")
 
 // kept has a line for each failure that was fixed: its name, seed and faults. The faults are written out,
@@ -23,6 +25,8 @@ var repeats = flag.Int("repeats", 0, "how many more times each seed is replayed"
 //go:embed testdata/kept.tsv
 var kept string
 
+//gate:ci
+//gate:proves planning-term
 func TestSimulation(t *testing.T) {
 	overlay.Require(t)
 	r, err := runner.Build(t.Context(), t.TempDir(), t.Output())

@@ -95,6 +95,8 @@ func TestHoldersSpeakMoreOften(t *testing.T) {
 
 // A heartbeat that the first server swallows is acknowledged by the second,
 // and the lease runs from before it was sent.
+//
+//gate:proves heartbeat-failover
 func TestHeartbeatFailsOver(t *testing.T) {
 	var swallowed, beats atomic.Int64
 	stop := make(chan struct{})

@@ -7,6 +7,7 @@ import (
 	"testing"
 )
 
+//gate:release
 func TestHungProxyIsReplaced(t *testing.T) {
 	n := newNode(t)
 	s, _ := n.run("v1")

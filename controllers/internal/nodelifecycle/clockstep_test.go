@@ -11,6 +11,8 @@ import (
 )
 
 // TestStepsDoNotMoveEvictions: a lost node's pod goes after 100 s, wherever the step falls.
+//
+//gate:proves clock-jumps
 func TestStepsDoNotMoveEvictions(t *testing.T) {
 	plantest.ForEachStep(t, func(t *testing.T, by time.Duration) {
 		for _, before := range []int{0, 20, 60} {

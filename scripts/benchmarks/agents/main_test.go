@@ -9,8 +9,12 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
+//gate:builds
+
 // TestAgentsThroughTheLossOfALeader runs the program as its users do: few
 // agents, often heard, lose their leader, and nobody is thought dead.
+//
+//gate:proves agent-load
 func TestAgentsThroughTheLossOfALeader(t *testing.T) {
 	testenv.Long(t)
 	dir := t.TempDir()

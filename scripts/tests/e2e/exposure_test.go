@@ -174,6 +174,8 @@ func siteSecret(t *testing.T, names ...string) (good, reversed string) {
 }
 
 // TestNoSiteIsExposed makes an operator's mistakes, and visits the sites through the built-in proxy.
+//
+//gate:ci a broken certificate turned HTTPS into HTTP
 func TestNoSiteIsExposed(t *testing.T) {
 	s := newSiteLab(t)
 	t.Run("placeholder", s.testPlaceholder)

@@ -20,6 +20,8 @@ var alarmTime = flag.Duration("alarm.time", 2*time.Second, "how long each fault 
 
 // TestNoFalseAlarm injects faults that look like a lost machine to somebody. None may cause a verdict,
 // and a machine that is really unplugged afterwards must get one.
+//
+//gate:ci the last node to return from an outage was judged unreachable
 func TestNoFalseAlarm(t *testing.T) {
 	c := newCluster(t, 4, usualConfig)
 	w, hosts := c.workers, c.hosts()

@@ -89,6 +89,8 @@ func TestHands(t *testing.T) {
 }
 
 // TestManyExecs runs hundreds of commands at once.
+//
+//gate:ci concurrent commands in one pod failed
 func TestManyExecs(t *testing.T) {
 	c := sharedCluster(t)
 	startTools(t, c)

@@ -16,6 +16,8 @@ spec:
 `
 
 // The worker is a cgroup of 500 MiB, in which another program holds 200.
+//
+//gate:ci one pod's emptyDir got another pod killed
 func TestEvictionByTheMemoryOfTheHost(t *testing.T) {
 	c := ownCluster(t, 1)
 	w, p := c.workers[0], c.sheepctl(t)

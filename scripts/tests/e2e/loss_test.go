@@ -13,6 +13,8 @@ import (
 
 // TestWorkerLoss powers a worker off alone, and another one together with the leader. Its
 // pods run elsewhere, but not before its grace times are over.
+//
+//gate:proves node-lost-with-leader
 func TestWorkerLoss(t *testing.T) {
 	c := newCluster(t, 3, quickConfig)
 	p := c.sheepctl(t)

@@ -9,6 +9,8 @@ import (
 
 // TestSurplusGoesWithoutAFailedRequest unplugs a worker until its pods have replacements, and plugs
 // it in again. All settings are the defaults.
+//
+//gate:release
 func TestSurplusGoesWithoutAFailedRequest(t *testing.T) {
 	c := newCluster(t, 3, usualConfig)
 	c.sheepctl(t).apply(t, manifest("web", 6))

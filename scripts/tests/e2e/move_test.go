@@ -14,6 +14,8 @@ import (
 
 // TestMovesFailNoRequest lets the rebalancer move a pod to an empty node, and drains the node of a
 // single replica. The pods have no preStop hook, and close their port as soon as they get SIGTERM.
+//
+//gate:ci a moved pod stopped before it had left its Services
 func TestMovesFailNoRequest(t *testing.T) {
 	c := newCluster(t, 2, usualConfig+"rebalance-delay: 1s\nreplication-period: 500ms\n")
 	p := c.sheepctl(t)

@@ -4,6 +4,7 @@ package e2e
 
 import "testing"
 
+//gate:release
 func TestNodeThatCannotStartPodsForOtherReasons(t *testing.T) {
 	testNodeFaults(t,
 		nodeFault{"no inodes", "out of inodes", "mkdir data/filler; ! seq -f data/filler/%g 2000 | xargs touch 2>/dev/null", "rm -r data/filler"},

@@ -27,6 +27,8 @@ spec:
 `
 
 // TestJavaScript uses the API with Kubernetes' own library for that language.
+//
+//gate:optional its client cannot be fetched everywhere
 func TestJavaScript(t *testing.T) {
 	testenv.Program(t, "node")
 	modules := testenv.Fetched(t, "javascript/node_modules")
@@ -49,6 +51,8 @@ func TestJavaScript(t *testing.T) {
 }
 
 // TestPython runs commands with Kubernetes' own library for that language, and with kr8s.
+//
+//gate:optional its client cannot be fetched everywhere
 func TestPython(t *testing.T) {
 	python := testenv.Fetched(t, "forge/python/bin/python")
 	p := startTools(t, sharedCluster(t))
@@ -69,6 +73,8 @@ func TestPython(t *testing.T) {
 }
 
 // TestK9s looks at a pod as people do in a terminal: in the list, with a shell in it, its log.
+//
+//gate:optional its client cannot be fetched everywhere
 func TestK9s(t *testing.T) {
 	testenv.Program(t, "script")
 	k9s, busybox := testenv.Fetched(t, "k9s"), testenv.Fetched(t, "machine/bin/busybox")

@@ -86,6 +86,8 @@ func endpoints(ctx context.Context, c *testCluster, namespace, service string) (
 
 // TestPodsServe calls each pod from the machine that it is not on, and keeps
 // all of them over the leader's death.
+//
+//gate:ci the product's promise
 func TestPodsServe(t *testing.T) {
 	c := sharedCluster(t)
 	p := deploy(t, c, "serve", 4)
@@ -187,6 +189,8 @@ func containerProcesses(t *testing.T, c *testCluster, w *daemons.Host, without s
 }
 
 // An agent that is killed and started again adopts its pods as they are.
+//
+//gate:ci the product's promise
 func TestAgentRestart(t *testing.T) {
 	c := sharedCluster(t)
 	p := deploy(t, c, "adopt", 4)

@@ -128,6 +128,8 @@ func TestRollbackOfAllServers(t *testing.T) {
 var returnOneByOne = flag.Bool("recovery.staggered", false, "run TestWorkersReturnOneByOne, whose second agent must start within the grace periods")
 
 // TestWorkersReturnOneByOne silences all workers for longer than their pods tolerate.
+//
+//gate:optional scripts/soak runs it
 func TestWorkersReturnOneByOne(t *testing.T) {
 	if !*returnOneByOne {
 		t.Skip("part of make soak: -recovery.staggered")

@@ -21,6 +21,8 @@ import (
 
 // TestBrokenServerLinks drops packets between real servers by nftables, always at the server
 // that a worker uses. The simulation asserts the times; here they are logged.
+//
+//gate:proves partial-connectivity
 func TestBrokenServerLinks(t *testing.T) {
 	c := newCluster(t, 1, usualConfig)
 	const used, leader, third = 0, 1, 2

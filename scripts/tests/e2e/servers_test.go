@@ -81,6 +81,8 @@ func TestClusterTransfer(t *testing.T) {
 }
 
 // With two of three servers dead, the third still says what is missing.
+//
+//gate:proves status-without-leader
 func TestStatusWithoutLeader(t *testing.T) {
 	c := sharedCluster(t)
 	t.Cleanup(func() { c.restore(t) })
@@ -132,6 +134,8 @@ func TestDrillTransfer(t *testing.T) {
 // The drill's command kills the leader: it names its victim to this test
 // through one pipe and waits at another one, since no machine sees the
 // processes of another.
+//
+//gate:ci the product's promise
 func TestDrillKill(t *testing.T) {
 	c := sharedCluster(t)
 	t.Cleanup(func() { c.restore(t) })

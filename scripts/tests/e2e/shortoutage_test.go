@@ -8,6 +8,8 @@ import (
 
 // TestShortOutageCostsNothing switches a worker off until its pods have got their early replacements,
 // with default settings. Afterwards the cluster has the same pods as before, and their data.
+//
+//gate:ci a copy on an empty hostPath replaced the original
 func TestShortOutageCostsNothing(t *testing.T) {
 	c := newCluster(t, 3, usualConfig)
 	p, victim := c.sheepctl(t), c.workers[0]

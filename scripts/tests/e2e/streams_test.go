@@ -57,6 +57,8 @@ spec:
 const listening = ", readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}"
 
 // TestSlowStreams compares every byte of each kind of stream behind a slow reader.
+//
+//gate:ci a finished pod's output was cut off
 func TestSlowStreams(t *testing.T) {
 	c := sharedCluster(t)
 	const once = ", stdin: true, stdinOnce: true"

@@ -6,6 +6,8 @@ import "testing"
 
 // TestUpNamesAdvertise: the first server advertises an address that the second cannot reach. The
 // remedy in the message must work.
+//
+//gate:release
 func TestUpNamesAdvertise(t *testing.T) {
 	s := newSite(t, "a", "b")
 	laptop, a, b := s.laptop, s.hosts["a"], s.hosts["b"]

@@ -5,6 +5,8 @@ package lifecycle
 import "testing"
 
 // TestRestoreListsWhatIsMissing has a backup without volumes. One new machine has the old one's name.
+//
+//gate:release
 func TestRestoreListsWhatIsMissing(t *testing.T) {
 	s := newSite(t, "a", "b", "x")
 	laptop, a, b, x := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["x"]
@@ -31,6 +33,8 @@ func TestRestoreListsWhatIsMissing(t *testing.T) {
 }
 
 // TestReplaceALostNodeFromItsBackup also keeps the role of a machine that replaces itself.
+//
+//gate:release
 func TestReplaceALostNodeFromItsBackup(t *testing.T) {
 	s := newSite(t, "a", "b", "x", "store")
 	laptop, b, x, bucket := s.laptop, s.hosts["b"], s.hosts["x"], s.withBucket()
@@ -46,6 +50,7 @@ func TestReplaceALostNodeFromItsBackup(t *testing.T) {
 	x.ok("cat /var/lib/shepherd/local-volumes/pvc-*/file", "precious")
 }
 
+//gate:release
 func TestRestoreWithAnEarlierRelease(t *testing.T) {
 	s := newSite(t, "a", "b")
 	need(t, "candidate")

@@ -5,6 +5,8 @@ package lifecycle
 import "testing"
 
 // TestGoInstall compiles every package again, because the module's version is part of their paths.
+//
+//gate:release
 func TestGoInstall(t *testing.T) {
 	s := newSite(t, "a")
 	a := s.hosts["a"]

@@ -9,6 +9,8 @@ import (
 )
 
 // TestUpOnIPv6OnlyMachines installs without any setting, and loses the leader and a whole machine.
+//
+//gate:release
 func TestUpOnIPv6OnlyMachines(t *testing.T) {
 	s := newSiteOn(t, machines.IPv6Only, "a", "b", "c")
 	laptop := s.laptop

@@ -4,6 +4,7 @@ package lifecycle
 
 import "testing"
 
+//gate:release
 func TestSettingsThatFail(t *testing.T) {
 	s := newSite(t, "a", "b", "c")
 	laptop, c := s.laptop, s.hosts["c"]

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"sync"
 	"syscall"
@@ -21,23 +22,18 @@ const silence = 10 * time.Minute
 // rareGC trades memory for CPU time. Servers that tests start run without it, as they are shipped.
 const rareGC = "GOGC=400"
 
-// compile has the tiers' packages compiled once, before several need them, with
+// compile has packages compiled once, before several tiers need them, with
 // or without the race detector.
-func compile(ctx context.Context, tiers []tier, race bool, w io.Writer) error {
+func compile(ctx context.Context, packages []string, race bool, w io.Writer) error {
 	args, what := []string{"list", "-export", "-test"}, "the tests"
 	env := append(os.Environ(), rareGC)
 	if race {
 		args, what, env = append(args, "-race"), "the tests with the race detector", append(env, "CGO_ENABLED=1")
 	}
-	flags := len(args)
-	for _, t := range tiers {
-		if t.races() == race && t.flag("-tags") == "" && !t.seeded() { // the others have builds of their own
-			args = append(args, t.packages()...)
-		}
-	}
-	if len(args) == flags {
+	if len(packages) == 0 {
 		return nil
 	}
+	args = append(args, packages...)
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Env, cmd.Stderr = env, w
 	fmt.Fprintf(w, "compiling %s; cached packages are skipped\n", what)
@@ -65,8 +61,8 @@ func compile(ctx context.Context, tiers []tier, race bool, w io.Writer) error {
 	return nil
 }
 
-func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
-	o, command := newTestResults(), t.command()
+// execute runs one command of the tier, and returns the CPU time of its processes.
+func (t tier) execute(ctx context.Context, command []string, events *reader, w io.Writer) (time.Duration, error) {
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Stderr = w
 	cmd.Env = os.Environ()
@@ -78,17 +74,17 @@ func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
 	}
 	out, err := cmd.StdoutPipe()
 	if err != nil {
-		return o, err
+		return 0, err
 	}
 	if err := startSession(cmd, t.lane == computing, w); err != nil {
-		return o, err
+		return 0, err
 	}
 	patience := silence
 	if t.lane == computing { // it may compile a lot before it says anything, on a small part of a core
 		patience *= 3
 	}
-	if t.args[0] == "scripts/soak" { // its steps have their own timeouts, of up to two hours
-		patience = 3 * time.Hour
+	if slices.Contains(t.tags(), "soak") { // some of these measure for an hour
+		patience = 2 * time.Hour
 	}
 	heard := &listener{Reader: out, patience: patience, quiet: func(times int) {
 		fmt.Fprintf(w, "tier %s: no progress for %v: stopping its tests\n", t.name, patience)
@@ -99,15 +95,11 @@ func (t tier) run(ctx context.Context, w io.Writer) (testResults, error) {
 			fmt.Fprintf(w, "end tier %s: %v\n", t.name, err)
 		}
 	}}
-	if err := o.read(t, heard, w); err != nil {
-		return o, errors.Join(err, cmd.Cancel(), cmd.Wait())
+	if err := events.read(heard); err != nil {
+		return 0, errors.Join(err, cmd.Cancel(), cmd.Wait())
 	}
 	err = cmd.Wait()
-	o.cpu = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-	if err != nil && len(o.failed) == 0 {
-		return o, fmt.Errorf("%s: %w", command[0], err) // it did not get as far as a test
-	}
-	return o, nil
+	return cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), err
 }
 
 // startSession starts a command in a session of its own, which ends with its context.

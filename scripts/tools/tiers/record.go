@@ -1,92 +1,84 @@
 package main
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
-	"strings"
+	"slices"
 )
 
-// record has a file for each tier that has passed on one commit. A nil record keeps nothing.
-//
-// A file vouches for the commit, so it is written only if the work tree equals the commit both when the run
-// starts and when the tier ends. It is removed before the tier runs again, so a later failure outweighs it.
-type record struct{ commit, dir string }
+// result is what became of one test with one set of inputs.
+type result struct {
+	Key    string `json:"key"`
+	Passed bool   `json:"passed,omitempty"`
+	// Skips has the reason for the test or each subtest that was skipped.
+	Skips map[string]string `json:"skips,omitempty"`
+	// Failure is the summary of the last failure. It stays after a pass, and then means that the test is flaky.
+	Failure string `json:"failure,omitempty"`
+}
 
-// openRecord returns the record of the commit in the current directory.
-func openRecord() (*record, error) {
-	commit, err := cleanCommit()
-	if err != nil {
-		return nil, err
-	}
+// record is an append-only file of results, one JSON object per line. The last line of a key counts.
+// Several runs may append at once.
+type record string
+
+const recordFile = "test-results.jsonl"
+
+// keptResults is enough for several runs of the largest gate.
+const keptResults = 50_000
+
+func cacheDir() (string, error) {
 	cache, err := os.UserCacheDir()
+	return filepath.Join(cache, "shepherd"), err
+}
+
+// openRecord returns the user's record with its results, and drops the oldest if there are too many.
+func openRecord() (record, map[string]result, error) {
+	cache, err := cacheDir()
 	if err != nil {
-		return nil, err
+		return "", nil, err
 	}
-	dir := filepath.Join(cache, "shepherd", "passed", commit)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, err
+	if err := os.MkdirAll(cache, 0o755); err != nil {
+		return "", nil, err
 	}
-	return &record{commit, dir}, nil
+	path := filepath.Join(cache, recordFile)
+	text, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", nil, err
+	}
+	lines := slices.Collect(bytes.Lines(text))
+	if len(lines) > 2*keptResults {
+		lines = lines[len(lines)-keptResults:]
+		if err := os.WriteFile(path+".new", bytes.Join(lines, nil), 0o644); err != nil {
+			return "", nil, err
+		}
+		if err := os.Rename(path+".new", path); err != nil {
+			return "", nil, err
+		}
+	}
+	results := map[string]result{}
+	for _, line := range lines {
+		var r result
+		if json.Unmarshal(line, &r) == nil { // a killed run may leave half a line; that test runs again
+			results[r.Key] = r
+		}
+	}
+	return record(path), results, nil
 }
 
-var errUncommitted = errors.New("the work tree has uncommitted changes")
-
-func cleanCommit() (string, error) {
-	changes, err := exec.Command("git", "status", "--porcelain", "--untracked-files=normal").Output()
-	if err != nil {
-		return "", fmt.Errorf("git status: %w", err)
+func (r record) add(results []result) error {
+	text := bytes.NewBufferString("\n") // ends a half line
+	for _, result := range results {
+		if err := json.NewEncoder(text).Encode(result); err != nil {
+			return err
+		}
 	}
-	if len(changes) > 0 {
-		return "", errUncommitted
-	}
-	commit, err := exec.Command("git", "rev-parse", "HEAD").Output()
-	if err != nil {
-		return "", fmt.Errorf("git rev-parse: %w", err)
-	}
-	return strings.TrimSpace(string(commit)), nil
-}
-
-// conditions is the content of a tier's file: what its result depends on, apart from the commit.
-func conditions(t tier) string {
-	if t.args[0] == "scripts/soak" {
-		return runtime.Version() + " SOAK_MINUTES=" + os.Getenv("SOAK_MINUTES") + "\n"
-	}
-	return runtime.Version() + "\n"
-}
-
-func (r *record) has(t tier) bool {
-	if r == nil {
-		return false
-	}
-	text, err := os.ReadFile(filepath.Join(r.dir, t.name))
-	return err == nil && string(text) == conditions(t)
-}
-
-func (r *record) add(t tier) error {
-	if r == nil {
-		return nil
-	}
-	commit, err := cleanCommit()
+	file, err := os.OpenFile(string(r), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	if err != nil {
 		return err
 	}
-	if commit != r.commit {
-		return fmt.Errorf("the commit has changed from %.8s to %.8s", r.commit, commit)
-	}
-	return os.WriteFile(filepath.Join(r.dir, t.name), []byte(conditions(t)), 0o644)
-}
-
-func (r *record) remove(t tier) error {
-	if r == nil {
-		return nil
-	}
-	if err := os.Remove(filepath.Join(r.dir, t.name)); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	_, err = file.Write(text.Bytes())
+	return errors.Join(err, file.Close())
 }

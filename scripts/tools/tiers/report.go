@@ -1,6 +1,8 @@
 package main
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -8,42 +10,111 @@ import (
 	"time"
 )
 
-// report prints the failures, times and skips of a run. It returns an error if anything failed.
-func report(w io.Writer, tiers []tier, results []testResults, took time.Duration) error {
-	all := newTestResults()
-	for _, o := range results {
-		maps.Copy(all.passed, o.passed)
-		maps.Copy(all.skipped, o.skipped)
-		all.failed = append(all.failed, o.failed...)
-		all.slow = append(all.slow, o.slow...)
-		all.cpu += o.cpu
+func printPlan(w io.Writer, jobs []*job) {
+	const row = "%-48s %6v %7v\n"
+	fmt.Fprintf(w, row, "tier", "tests", "to run")
+	for _, j := range jobs {
+		fmt.Fprintf(w, row, j.name, len(j.units), len(j.pending()))
 	}
-	maps.DeleteFunc(all.skipped, func(name, _ string) bool { return all.passed[name] }) // in another tier
-	for _, f := range all.failed {
+}
+
+// tally sums up the units of a run.
+type tally struct {
+	passed, recorded int
+	failures         []failure
+	flaky            map[string]bool   // summaries of earlier failures
+	skipped          map[string]string // the reason, by test
+	notRun           []string
+}
+
+func (g gate) tally(jobs []*job) tally {
+	t := tally{flaky: map[string]bool{}, skipped: map[string]string{}}
+	ran := map[string]bool{}
+	for _, j := range jobs {
+		for _, u := range j.units {
+			name := u.pkg + "." + u.test
+			if !u.result.Passed {
+				t.failures = append(t.failures, u.failures...)
+				if len(u.failures) == 0 {
+					t.notRun = append(t.notRun, name)
+				}
+				continue
+			}
+			t.failures = append(t.failures, g.forbiddenSkips(j.tier, u)...)
+			maps.Copy(t.skipped, u.result.Skips)
+			if u.result.Skips[name] != "" {
+				continue
+			}
+			ran[name] = true
+			t.passed++
+			if u.recorded {
+				t.recorded++
+			}
+			if u.result.Failure != "" {
+				t.flaky[u.result.Failure] = true
+			}
+		}
+	}
+	t.failures = slices.Compact(t.failures)                                    // a package's failure is that of all its units
+	maps.DeleteFunc(t.skipped, func(name, _ string) bool { return ran[name] }) // in another tier
+	return t
+}
+
+var errFailed = errors.New("the gate has failed: the same command reruns only what has failed or changed")
+
+// report prints the outcome of a run. It returns errFailed unless every unit has passed.
+func (g gate) report(w io.Writer, jobs []*job, took time.Duration) error {
+	t := g.tally(jobs)
+	for _, f := range t.failures {
 		fmt.Fprintf(w, "\n%v", f)
 	}
-	all.printSlowest(w)
-
-	const row = "%-48s %6.1f s %7.1f s\n"
-	fmt.Fprintf(w, "\n%-48s %8s %9s\n", "tier", "time", "CPU")
-	for i, o := range results {
-		fmt.Fprintf(w, row, tiers[i].name, o.took.Seconds(), o.cpu.Seconds())
-	}
-	fmt.Fprintf(w, row+"\n", "all, side by side", took.Seconds(), all.cpu.Seconds())
-
+	printTimes(w, jobs, took)
 	reasons := map[string]int{}
-	for _, reason := range all.skipped {
+	for _, reason := range t.skipped {
 		reasons[reason]++
 	}
 	for _, reason := range slices.Sorted(maps.Keys(reasons)) {
 		fmt.Fprintf(w, "%4d skipped: %s\n", reasons[reason], reason)
 	}
-	for _, f := range all.failed {
+	for _, summary := range slices.Sorted(maps.Keys(t.flaky)) {
+		fmt.Fprint(w, "FLAKY ", summary)
+	}
+	if len(t.flaky) > 0 {
+		fmt.Fprintln(w, "A flaky test has both failed and passed with the same inputs. Find the cause, and fix it.")
+	}
+	for _, f := range t.failures {
 		fmt.Fprint(w, f.summary())
 	}
-	fmt.Fprintf(w, "%d passed, %d failed, %d skipped\n", len(all.passed), len(all.failed), len(all.skipped))
-	if len(all.failed) > 0 {
-		return fmt.Errorf("%d problems", len(all.failed))
+	if len(t.notRun) > 0 {
+		fmt.Fprintf(w, "%d did not run, such as %s\n", len(t.notRun), t.notRun[0])
+	}
+	fmt.Fprintf(w, "%d passed, %d failed, %d skipped, %d flaky; %d of the passes are from earlier runs\n",
+		t.passed, len(t.failures), len(t.skipped), len(t.flaky), t.recorded)
+	if len(t.failures)+len(t.notRun) > 0 {
+		return errFailed
 	}
 	return nil
+}
+
+// printTimes shows where to look when a gate takes too long.
+func printTimes(w io.Writer, jobs []*job, took time.Duration) {
+	var slow []slowTest
+	var cpu time.Duration
+	for _, j := range jobs {
+		slow = append(slow, j.slow...)
+		cpu += j.cpu
+	}
+	slices.SortFunc(slow, func(a, b slowTest) int { return cmp.Compare(b.seconds, a.seconds) })
+	if len(slow) > 0 {
+		fmt.Fprintln(w, "\nslowest tests")
+	}
+	for _, s := range slow[:min(len(slow), 25)] {
+		fmt.Fprintf(w, "%6.1f s  %s\n", s.seconds, s.name)
+	}
+	const row = "%-48s %6.1f s %7.1f s\n"
+	fmt.Fprintf(w, "\n%-48s %8s %9s\n", "tier", "time", "CPU")
+	for _, j := range jobs {
+		fmt.Fprintf(w, row, j.name, j.took.Seconds(), j.cpu.Seconds())
+	}
+	fmt.Fprintf(w, row+"\n", "all, side by side", took.Seconds(), cpu.Seconds())
 }

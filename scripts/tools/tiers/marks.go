@@ -1,0 +1,60 @@
+package main
+
+import (
+	"fmt"
+	"go/ast"
+	"slices"
+	"strings"
+)
+
+// mark is a line such as "//gate:ci" in the doc comment of a test. It stays with the test when that
+// is renamed or moved, as a list of names would not.
+type mark string
+
+const (
+	// markCI is for a slow test that has caught a fault, or proves the product's promise. It joins .ci/run.
+	markCI mark = "ci"
+	// markRelease adds a test with the build tag soak to the release gate.
+	markRelease mark = "release"
+	// markNoRace keeps a test from the race detector, which makes it five to ten times slower.
+	markNoRace mark = "norace"
+	// markAlone is for a test that needs all cores.
+	markAlone mark = "alone"
+	// markOptional lets a strict gate skip the test. The reason follows.
+	markOptional mark = "optional"
+	// markProves is followed by names of guarantees in cluster/guarantees.md.
+	markProves mark = "proves"
+
+	// markSoak is not written: a test has it if its file needs the build tag soak.
+	markSoak mark = "soak"
+	// markBuilds stands apart, and is for the whole package. See [scope].
+	markBuilds mark = "builds"
+)
+
+var testMarks = []mark{markCI, markRelease, markNoRace, markAlone, markOptional, markProves}
+
+// marks has the words that follow each mark.
+type marks map[mark][]string
+
+func (m marks) has(name mark) bool {
+	_, ok := m[name]
+	return ok
+}
+
+// read adds the marks of a comment, and refuses those that would have no effect there.
+func (m marks) read(comment *ast.CommentGroup, allowed ...mark) error {
+	for _, line := range comment.List {
+		text, ok := strings.CutPrefix(line.Text, "//gate:")
+		if !ok {
+			continue
+		}
+		word, rest, _ := strings.Cut(text, " ")
+		name := mark(word)
+		if !slices.Contains(allowed, name) {
+			return fmt.Errorf("%q has no effect here: a test's doc comment takes %v, and any other comment %s",
+				line.Text, testMarks, markBuilds)
+		}
+		m[name] = append(m[name], strings.Fields(rest)...)
+	}
+	return nil
+}

@@ -1,0 +1,152 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// unit is what passes or fails, and is recorded, as one: a top-level test in a tier, or a script.
+type unit struct {
+	pkg, test string // of a script: its path, and ""
+	marks     marks
+	inputs    inputs
+	result    result
+	recorded  bool      // an earlier run has passed it
+	failures  []failure // of its last attempt in this run
+}
+
+// job is a tier with the state of its units. One goroutine uses it at a time.
+type job struct {
+	tier
+	units     []*unit
+	compiled  map[string]int // the number of tests in each package's binary
+	took, cpu time.Duration
+	slow      []slowTest
+}
+
+// newJob lists the tier's units.
+func (p *project) newJob(t tier) *job {
+	j := &job{tier: t, compiled: map[string]int{}}
+	if t.script != "" {
+		j.units = []*unit{{pkg: t.script, inputs: t.reads, result: result{Key: p.key(t.reads, t.script)}}}
+	}
+	for _, dir := range slices.Sorted(maps.Keys(p.packages)) {
+		if !t.has(dir) {
+			continue
+		}
+		for _, fn := range p.packages[dir].tests {
+			if !t.compiles(fn) {
+				continue
+			}
+			j.compiled[dir]++
+			if t.selects(fn) {
+				u := &unit{pkg: dir, test: fn.name, marks: fn.marks}
+				u.inputs, u.result.Key = p.testKey(t, p.packages[dir], fn)
+				j.units = append(j.units, u)
+			}
+		}
+	}
+	return j
+}
+
+// plan returns the gate's jobs. If there are words, it keeps the units that any of them selects.
+func (g gate) plan(p *project, words []string) ([]*job, error) {
+	var jobs []*job
+	var names []string
+	used := map[string]bool{}
+	for _, t := range g.tiers {
+		names = append(names, t.name)
+		j := p.newJob(t)
+		if len(j.units) == 0 {
+			return nil, fmt.Errorf("tier %s has no test: correct it in %sgates.go", t.name, runnerDir)
+		}
+		j.units = slices.DeleteFunc(j.units, func(u *unit) bool {
+			wanted := len(words) == 0
+			for _, word := range words {
+				isPackage := strings.HasPrefix(word, "./") && matches(strings.TrimSuffix(word, "/"), u.pkg)
+				if isPackage || word == u.test || strings.Contains(t.name, word) {
+					used[word] = true
+					wanted = true
+				}
+			}
+			return !wanted
+		})
+		if len(j.units) > 0 {
+			jobs = append(jobs, j)
+		}
+	}
+	for _, word := range words {
+		if !used[word] {
+			return nil, fmt.Errorf("%q selects nothing in this gate. After the flags, give a test's name, "+
+				"a package such as ./fsm, or a part of a tier's name:\n  %s", word, strings.Join(names, "\n  "))
+		}
+	}
+	return jobs, nil
+}
+
+// resume takes over the results of earlier runs. With again, it keeps only their failures, to notice flaky tests.
+func (g gate) resume(j *job, earlier map[string]result, again bool) {
+	for _, u := range j.units {
+		if r, ok := earlier[u.result.Key]; ok {
+			u.result = r
+			u.recorded = r.Passed && !again && len(g.forbiddenSkips(j.tier, u)) == 0
+			u.result.Passed = u.recorded
+		}
+	}
+}
+
+func (g gate) forbiddenSkips(t tier, u *unit) (failures []failure) {
+	for _, name := range slices.Sorted(maps.Keys(u.result.Skips)) {
+		if reason := u.result.Skips[name]; !g.allowsSkip(t, u.marks, reason) {
+			failures = append(failures, failure{name: name + " must run, but was skipped: " + reason})
+		}
+	}
+	return failures
+}
+
+// pending returns the units that have not passed.
+func (j *job) pending() []*unit {
+	return slices.DeleteFunc(slices.Clone(j.units), func(u *unit) bool { return u.result.Passed })
+}
+
+// batch is the units that one command runs.
+type batch struct {
+	units   []*unit
+	command []string
+}
+
+// batches returns the commands for the pending units. Whole packages share one, which tests them side by side.
+func (j *job) batches() (batches []batch) {
+	byPackage := map[string][]*unit{}
+	for _, u := range j.pending() {
+		if j.script != "" {
+			return []batch{{j.units, []string{j.script}}}
+		}
+		byPackage[u.pkg] = append(byPackage[u.pkg], u)
+	}
+	// scripts/lint vets all packages at once. Go's test cache does not see the programs that a test builds.
+	flags := []string{"-json", "-vet=off", "-timeout=0", "-count=1"}
+	var whole []string
+	var wholeUnits []*unit
+	for _, pkg := range slices.Sorted(maps.Keys(byPackage)) {
+		units := byPackage[pkg]
+		if len(units) == j.compiled[pkg] {
+			whole = append(whole, "./"+pkg)
+			wholeUnits = append(wholeUnits, units...)
+			continue
+		}
+		var names []string
+		for _, u := range units {
+			names = append(names, u.test)
+		}
+		selected := append(slices.Clone(flags), "-run=^("+strings.Join(names, "|")+")$")
+		batches = append(batches, batch{units, j.command([]string{"./" + pkg}, selected...)})
+	}
+	if len(whole) > 0 {
+		batches = append(batches, batch{wholeUnits, j.command(whole, flags...)})
+	}
+	return batches
+}

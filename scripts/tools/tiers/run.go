@@ -1,0 +1,181 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// options is what the command line says about one run.
+type options struct {
+	words       []string
+	again, list bool
+}
+
+var (
+	errInterrupted = errors.New("interrupted: the same command continues with the tests that have not passed")
+	errUncommitted = errors.New("a release is checked on a commit, and the work tree has uncommitted changes")
+)
+
+// run runs what has not passed with its present inputs, and reports.
+func (g gate) run(ctx context.Context, opts options, out io.Writer) error {
+	start := time.Now()
+	if g.release && !opts.list {
+		if err := checkCommitted(); err != nil {
+			return err
+		}
+	}
+	p, err := readProject()
+	if err != nil {
+		return err
+	}
+	jobs, err := g.plan(p, opts.words)
+	if err != nil {
+		return err
+	}
+	file, earlier, err := openRecord()
+	if err != nil {
+		fmt.Fprintf(out, "results are not recorded, so the next run repeats them: %v\n", err)
+	}
+	for _, j := range jobs {
+		g.resume(j, earlier, opts.again)
+	}
+	printPlan(out, jobs)
+	if opts.list {
+		return nil
+	}
+	r := &runner{out: out, recorder: &recorder{project: p, record: file, out: out}}
+	if err := r.runJobs(ctx, jobs, g.rerun); err != nil && ctx.Err() == nil {
+		return err
+	}
+	err = g.report(out, jobs, time.Since(start))
+	switch {
+	case ctx.Err() != nil:
+		return errInterrupted
+	case g.release && r.recorder.edited != "":
+		return fmt.Errorf("%s has changed during the release check: run it again", r.recorder.edited)
+	}
+	return err
+}
+
+func checkCommitted() error {
+	changes, err := exec.Command("git", "status", "--porcelain", "--untracked-files=normal").Output()
+	if err != nil {
+		return fmt.Errorf("a release is checked on a commit: git status: %w", err)
+	}
+	if len(changes) > 0 {
+		return errUncommitted
+	}
+	return nil
+}
+
+// runner runs jobs, and records each result as it arrives.
+type runner struct {
+	out      io.Writer
+	recorder *recorder
+}
+
+func (r *runner) runJobs(ctx context.Context, jobs []*job, rerun bool) error {
+	if err := compile(ctx, sharedBuild(jobs, false), false, r.out); err != nil {
+		return err
+	}
+	// Compiling for the race detector fills the time in which the first tiers wait.
+	raced := sharedBuild(jobs, true)
+	compileForRaces := sync.OnceFunc(func() {
+		if err := compile(ctx, raced, true, r.out); err != nil {
+			fmt.Fprintln(r.out, err) // the tiers that need the package fail too
+		}
+	})
+	schedule(jobs, runtime.GOMAXPROCS(0), func(j *job) {
+		if j.races() && ctx.Err() == nil {
+			compileForRaces()
+		}
+		r.runJob(ctx, j, "tier")
+	})
+	for _, j := range jobs {
+		repeatable := j.lane == computing && (j.script != "" || j.seeded()) // it would only fail again
+		if rerun && !repeatable {
+			r.runJob(ctx, j, "rerun of tier")
+		}
+	}
+	return nil
+}
+
+// sharedBuild returns the packages with pending tests, except those of tiers with a build of their own.
+func sharedBuild(jobs []*job, race bool) (packages []string) {
+	for _, j := range jobs {
+		if j.races() == race && j.script == "" && j.tags() == nil && !j.seeded() {
+			for _, u := range j.pending() {
+				packages = append(packages, "./"+u.pkg)
+			}
+		}
+	}
+	slices.Sort(packages)
+	return slices.Compact(packages)
+}
+
+func (r *runner) runJob(ctx context.Context, j *job, title string) {
+	count := len(j.pending())
+	if count == 0 || ctx.Err() != nil {
+		return
+	}
+	fmt.Fprintf(r.out, "--- %s %s: %d to run\n", title, j.name, count)
+	start := time.Now()
+	for _, b := range j.batches() {
+		r.runBatch(ctx, j, b)
+	}
+	took := time.Since(start)
+	j.took += took
+	fmt.Fprintf(r.out, "--- %s %s: %d of %d passed in %.0f s\n", title, j.name, count-len(j.pending()), count, took.Seconds())
+}
+
+func (r *runner) runBatch(ctx context.Context, j *job, b batch) {
+	defer r.recorder.flush()
+	ended := map[*unit]bool{}
+	end := func(pkg, test string, skips map[string]string, failures []failure) {
+		if len(failures) > 0 && ctx.Err() != nil {
+			return // the interrupt has caused them
+		}
+		for _, u := range b.units {
+			if u.pkg == pkg && (test == "" || u.test == test) {
+				ended[u] = true
+				u.end(skips, failures)
+				r.recorder.add(u)
+			}
+		}
+	}
+	events := newReader(j.tier, r.out, end)
+	cpu, err := j.execute(ctx, b.command, events, r.out)
+	j.cpu += cpu
+	j.slow = append(j.slow, events.slow...)
+	switch {
+	case err == nil && j.script != "":
+		end(j.script, "", nil, nil)
+	case err != nil && !events.failed:
+		// No test explains the failure. It counts for those that were left, or else for all.
+		failures := []failure{{name: fmt.Sprintf("tier %s: %s: %v", j.name, b.command[0], err)}}
+		complete := len(ended) == len(b.units)
+		for _, u := range b.units {
+			if complete || !ended[u] {
+				end(u.pkg, u.test, nil, failures)
+			}
+		}
+	}
+}
+
+// end notes the outcome of an attempt.
+func (u *unit) end(skips map[string]string, failures []failure) {
+	u.failures = failures
+	u.result.Skips = skips
+	u.result.Passed = len(failures) == 0
+	if len(failures) > 0 {
+		u.result.Failure = strings.TrimPrefix(failures[0].summary(), "FAIL ")
+	}
+}
