@@ -14,6 +14,10 @@ type Rule struct {
 	// would ignore the rule's protection. The others ignore Response.
 	Level int `json:"level,omitempty"`
 
+	// GuardOnly marks a rule without Targets. A request must pass its Access, and goes to the next rule
+	// that matches. A proxy that ignores this field responds with 500 instead.
+	GuardOnly bool `json:"guardOnly,omitempty"`
+
 	Response *Response `json:"response,omitempty"`
 	Location *Location `json:"location,omitempty"`
 	Redirect *Redirect `json:"redirect,omitempty"`
@@ -68,7 +72,19 @@ type Match struct {
 	Method   string       `json:"method,omitempty"`
 	Headers  []ValueMatch `json:"headers,omitempty"`
 	Query    []ValueMatch `json:"query,omitempty"`
+	// Partial lets a PathPrefix also end within a segment, as /swagger does in /swagger-ui.html. Such a request
+	// must still pass the Access or the Response of the rule that would get it otherwise, which is where a
+	// proxy that ignores this field sends it.
+	Partial Partial `json:"partial,omitempty"`
 }
+
+// Partial says how the start of a path is compared with a prefix that may end within a segment.
+type Partial string
+
+const (
+	PartialText    Partial = "text"    // byte for byte
+	PartialPattern Partial = "pattern" // in any case, and a dot stands for any byte
+)
 
 // PathType says how Match.Path is compared.
 type PathType string
@@ -128,6 +144,10 @@ type HeaderChanges struct {
 type Header struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`
+	// These are for Rule.SetResponseHeaders. Add keeps the backend's values, and OnSuccess limits the
+	// header to the statuses of nginx's add_header.
+	Add       bool `json:"add,omitempty"`
+	OnSuccess bool `json:"onSuccess,omitempty"`
 }
 
 // A Target gets a part of a rule's requests in proportion to its Weight.

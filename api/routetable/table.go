@@ -1,6 +1,7 @@
 // Package routetable is the routing table of the ingress proxy, as plain data.
 // The agent derives it from Ingresses, Gateway API objects, EndpointSlices and
-// Secrets, and the proxy serves it. It imports only the standard library.
+// Secrets, and the proxy serves it. A Router chooses the rule for a request.
+// The package imports only the standard library.
 //
 // A running proxy meets the tables of a newer agent until it is replaced. So
 // fields are only added, and a zero value keeps the earlier behaviour. A field

@@ -13,15 +13,37 @@ type denial func()
 
 func (x *exchange) deny(status int, reason string) denial { return func() { x.fail(status, reason) } }
 
-// admit applies the rule's Access. If it reports false, it has responded.
-func (x *exchange) admit() bool {
-	a := x.rule.Access
-	if a == nil {
+// accessCheck applies the Access of one route to a request.
+type accessCheck struct {
+	*exchange
+	route  string
+	access *routetable.Access
+	// holdsRouteSlot: the request counts against the route's concurrency limit.
+	holdsRouteSlot bool
+	// authHeader is that of the external authentication's response, which has admitted the request if authorized.
+	authHeader http.Header
+	authorized bool
+}
+
+// admit applies the Access of the guards and of the rule. If it reports false, it has responded.
+func (x *exchange) admit(guards []*routetable.Rule) bool {
+	for _, guard := range guards {
+		if !x.passes(guard) {
+			return false
+		}
+	}
+	return x.passes(&x.rule.Rule)
+}
+
+func (x *exchange) passes(rule *routetable.Rule) bool {
+	if rule.Access == nil {
 		return true
 	}
-	denied := x.checkLimits(a)
+	check := &accessCheck{exchange: x, route: rule.Route, access: rule.Access}
+	x.checks = append(x.checks, check)
+	denied := check.checkLimits(rule.Access)
 	if denied == nil {
-		denied = x.checkClient(a)
+		denied = check.checkClient(rule.Access)
 	}
 	if denied != nil {
 		denied()
@@ -33,7 +55,7 @@ func admitsSource(s *routetable.Sources, ip netip.Addr) bool {
 	return !prefixes(s.Deny).contain(ip) && (len(s.Allow) == 0 || prefixes(s.Allow).contain(ip))
 }
 
-func (x *exchange) checkClient(a *routetable.Access) (denied denial) {
+func (x *accessCheck) checkClient(a *routetable.Access) (denied denial) {
 	listed := admitsSource(&a.Sources, x.client.ip)
 	if !listed {
 		denied = x.deny(http.StatusForbidden, "Your address may not use this route.")
@@ -54,13 +76,16 @@ func (x *exchange) checkClient(a *routetable.Access) (denied denial) {
 }
 
 // checkLimits responds with 503, as ingress-nginx does.
-func (x *exchange) checkLimits(a *routetable.Access) denial {
+func (x *accessCheck) checkLimits(a *routetable.Access) denial {
 	if prefixes(a.Unlimited).contain(x.client.ip) {
 		return nil
 	}
 	within := true
+	for _, rate := range a.Rates { // a request that one rate refuses must not use up the other
+		within = within && x.server.rates.admits(rateKey{routeClient: x.routeClient(), Rate: rate}, x.began)
+	}
 	for _, rate := range a.Rates {
-		within = within && x.server.rates.take(rateKey{x.routeClient(), rate}, x.began)
+		within = within && x.server.rates.take(rateKey{routeClient: x.routeClient(), Rate: rate}, x.began)
 	}
 	if within && a.Concurrency > 0 {
 		within = x.server.routeRequests.acquire(x.routeClient(), a.Concurrency)
@@ -74,12 +99,12 @@ func (x *exchange) checkLimits(a *routetable.Access) denial {
 }
 
 // setIdentity gives the backend the headers of the external authentication, and never the client's own.
-func (x *exchange) setIdentity(out http.Header) {
-	a := x.rule.Access
-	if a != nil && a.Basic != nil {
+func (x *accessCheck) setIdentity(out http.Header) {
+	a := x.access
+	if a.Basic != nil {
 		delete(out, "Authorization")
 	}
-	if a == nil || a.External == nil {
+	if a.External == nil {
 		return
 	}
 	for _, name := range a.External.CopyHeaders {

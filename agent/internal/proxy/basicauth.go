@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"hash/maphash"
 	"net/http"
+	"net/netip"
 	"runtime"
 	"strings"
 	"sync"
@@ -13,7 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/routetable"
 )
 
-// wrongPasswords is how often one client may guess at one route.
+// wrongPasswords is how often one client may guess the password of one user at one route.
 var wrongPasswords = routetable.Rate{Interval: time.Second + 1, Burst: 20} // no annotation has this interval
 
 // passwordChecker keeps hashing from taking the CPU. Good passwords are cached. Other checks run on at most
@@ -24,7 +25,27 @@ type passwordChecker struct {
 	cores      chan struct{}
 
 	mu   sync.Mutex
-	good cache[[sha256.Size]byte, bool]
+	good cache[passwordDigest, bool]
+	// wrong is by client, so that no response tells what others have tried.
+	wrong cache[guess, bool]
+}
+
+// passwordDigest stands for a stored hash and a password that was tried for it.
+type passwordDigest = [sha256.Size]byte
+
+type guess struct {
+	client netip.Addr
+	digest passwordDigest
+}
+
+// isWrong looks up a guess. With add, it stores it.
+func (c *passwordChecker) isWrong(g guess, add bool) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if add {
+		c.wrong.set(g, true)
+	}
+	return c.wrong.get(g)
 }
 
 func newPasswordChecker() *passwordChecker {
@@ -36,7 +57,7 @@ func newPasswordChecker() *passwordChecker {
 }
 
 // isGood looks up the digest of a hash and a password. With add, it stores it.
-func (c *passwordChecker) isGood(digest [sha256.Size]byte, add bool) bool {
+func (c *passwordChecker) isGood(digest passwordDigest, add bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	good := add || c.good.get(digest)
@@ -46,44 +67,76 @@ func (c *passwordChecker) isGood(digest [sha256.Size]byte, add bool) bool {
 	return good
 }
 
-func (x *exchange) checkPassword(a *routetable.BasicAuth) denial {
+func (x *accessCheck) checkPassword(a *routetable.BasicAuth) denial {
 	users := x.routes.passwords[a.Passwords]
 	if len(users) == 0 {
 		return x.deny(http.StatusServiceUnavailable, "This route has no usable passwords. Its owner finds the reason with sheepctl describe.")
 	}
-	ask := func() {
-		x.Header().Set("WWW-Authenticate", `Basic realm="`+strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(a.Realm)+`"`)
+	user, password, given := x.request.BasicAuth()
+	status := http.StatusUnauthorized
+	if given {
+		namespace, _, _ := strings.Cut(a.Passwords, "/")
+		status = x.verify(namespace, users[user], password)
+	}
+	switch status {
+	case http.StatusOK:
+		return nil
+	case http.StatusTooManyRequests:
+		return x.deny(status, "Too many wrong passwords came from your address.")
+	case statusClientGone:
+		return x.deny(status, "The client closed the connection.")
+	}
+	return func() {
+		realm := strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(a.Realm)
+		x.Header().Set("WWW-Authenticate", `Basic realm="`+realm+`"`)
 		x.fail(http.StatusUnauthorized, routetable.NeedsPassword)
 	}
-	user, password, given := x.request.BasicAuth()
-	if !given {
-		return ask
+}
+
+// verify returns the status for a password. hash is empty for an unknown user.
+//
+// Many people may share an address. So guesses count for each user, and a script that repeats an outdated
+// password uses up a limit of its own.
+func (x *accessCheck) verify(namespace, hash, password string) int {
+	c, rates := x.server.passwords, &x.server.rates
+	try := guess{clientKey(x.client.ip), sha256.Sum256([]byte(hash + "\n" + password))}
+	guesses := rateKey{routeClient: x.routeClient(), Rate: wrongPasswords, user: hash}
+	repeats := guesses
+	repeats.repeated = true
+	// known returns 0 if the password must be hashed.
+	known := func() int {
+		switch {
+		case c.isWrong(try, false):
+			if rates.take(repeats, time.Now()) {
+				return http.StatusUnauthorized
+			}
+			return http.StatusTooManyRequests
+		case !rates.admits(guesses, time.Now()): // before the cache, which would tell which guess is right
+			return http.StatusTooManyRequests
+		case c.isGood(try.digest, false):
+			return http.StatusOK
+		}
+		return 0
 	}
-	// The limit comes before the cache, which would otherwise tell which guess is right.
-	c, guesses := x.server.passwords, rateKey{x.routeClient(), wrongPasswords}
-	tooMany := x.deny(http.StatusTooManyRequests, "Too many wrong passwords came from your address.")
-	if !x.server.rates.admits(guesses, time.Now()) {
-		return tooMany
+	if status := known(); status != 0 {
+		return status
 	}
-	digest := sha256.Sum256([]byte(users[user] + "\n" + password))
-	if c.isGood(digest, false) {
-		return nil
-	}
-	namespace, _, _ := strings.Cut(a.Passwords, "/")
-	for _, slots := range []chan struct{}{c.namespaces[maphash.String(c.seed, namespace)%uint64(len(c.namespaces))], c.cores} {
+	queue := c.namespaces[maphash.String(c.seed, namespace)%uint64(len(c.namespaces))]
+	for _, slots := range []chan struct{}{queue, c.cores} {
 		select {
 		case slots <- struct{}{}:
 			defer func() { <-slots }()
 		case <-x.request.Context().Done():
-			return x.deny(statusClientGone, "The client closed the connection.")
+			return statusClientGone
 		}
 	}
-	if !x.server.rates.admits(guesses, time.Now()) { // its requests ahead in the queue have failed
-		return tooMany
+	if status := known(); status != 0 { // from the requests that were ahead in the queue
+		return status
 	}
-	if c.isGood(digest, false) || c.isGood(digest, htpasswd.Matches(users[user], password)) {
-		return nil
+	if c.isGood(try.digest, htpasswd.Matches(hash, password)) {
+		return http.StatusOK
 	}
-	x.server.rates.take(guesses, time.Now())
-	return ask
+	c.isWrong(try, true)
+	rates.take(guesses, time.Now())
+	return http.StatusUnauthorized
 }

@@ -66,7 +66,7 @@ func isForwarding(name string) bool {
 	return strings.HasPrefix(name, "X-Forwarded-") || name == "Forwarded" || name == "X-Real-Ip"
 }
 
-// setForwardingHeaders tells the backend who the client is.
+// setForwardingHeaders tells the backend who the client is, and the ID of the request.
 func (x *exchange) setForwardingHeaders(out http.Header) {
 	in := x.request.Header
 	for name := range in {
@@ -83,6 +83,7 @@ func (x *exchange) setForwardingHeaders(out http.Header) {
 		hops = strings.Join(earlier, ", ") + ", " + hops
 	}
 	out["X-Forwarded-For"] = []string{hops}
+	out["X-Request-Id"] = []string{x.id()}
 	out["X-Real-Ip"] = []string{x.client.ip.String()}
 	// The port that a trusted proxy listens on is not known.
 	if out["X-Forwarded-Port"] == nil && out["X-Forwarded-Proto"] == nil {

@@ -47,14 +47,10 @@ type exchange struct {
 	preferred *endpoint // is tried first
 	tried     []*endpoint
 	holdsSlot bool
-	// holdsRouteSlot: it counts against the route's concurrency limit.
-	holdsRouteSlot bool
+	checks    []*accessCheck
 	// resumed: the request belongs to a session, which began at sessionStart in Unix seconds.
 	resumed      bool
 	sessionStart int64
-	// authHeader is that of the external authentication's response, which has admitted the request if authorized.
-	authHeader http.Header
-	authorized bool
 
 	// These come from templates; see template.go.
 	groups     []string
@@ -207,8 +203,10 @@ func (x *exchange) finish() {
 	if x.body != nil {
 		x.body.buffer.release()
 	}
-	if x.holdsRouteSlot {
-		x.server.routeRequests.release(x.routeClient())
+	for _, check := range x.checks {
+		if check.holdsRouteSlot {
+			x.server.routeRequests.release(check.routeClient())
+		}
 	}
 	if x.holdsSlot {
 		x.server.requests.release(x.client.ip)

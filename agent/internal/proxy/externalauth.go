@@ -15,7 +15,7 @@ import (
 const authTimeout = 15 * time.Second
 
 // checkExternal admits a request only after a 2xx. It follows no redirect.
-func (x *exchange) checkExternal(a *routetable.ExternalAuth) denial {
+func (x *accessCheck) checkExternal(a *routetable.ExternalAuth) denial {
 	out := x.authRequest(a)
 	if x.expanded > maxExpandedBytes {
 		return func() { x.expandedTooMuch() }
@@ -101,7 +101,10 @@ func (x *exchange) askEndpoint(b *backend, e *endpoint, template *http.Request) 
 
 // addAuthCookies passes on the cookies with which the external authentication renews a login.
 func (x *exchange) addAuthCookies(h http.Header, status int) {
-	if cookies := x.authHeader["Set-Cookie"]; len(cookies) > 0 && (status < http.StatusBadRequest || x.rule.Access.External.AlwaysSetCookie) {
-		h["Set-Cookie"] = append(h["Set-Cookie"], cookies...)
+	for _, check := range x.checks {
+		cookies := check.authHeader["Set-Cookie"]
+		if len(cookies) > 0 && (status < http.StatusBadRequest || check.access.External.AlwaysSetCookie) {
+			h["Set-Cookie"] = append(h["Set-Cookie"], cookies...)
+		}
 	}
 }

@@ -74,7 +74,9 @@ func (x *exchange) rewrite(out *http.Request) {
 		delete(h, "Connection")
 	}
 	x.setForwardingHeaders(h)
-	x.setIdentity(h)
+	for _, check := range x.checks {
+		check.setIdentity(h)
+	}
 	setHeaders(out, x.setHeaders)
 	changeHeaders(h, &x.rule.RequestHeaders)
 	changeHeaders(h, &x.target.RequestHeaders)

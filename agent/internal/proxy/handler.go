@@ -46,8 +46,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	var httpsOnly bool
-	x.rule, httpsOnly = l.match(x)
+	choice := l.choose(x)
 	switch {
 	case x.rule == nil:
 		x.fail(http.StatusNotFound, routetable.NoRoute)
@@ -57,11 +56,11 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		x.redirectTo(x.rule.Location.URL, x.rule.Location.Status)
 	case x.redirects():
 		x.redirect(l, x.rule.Redirect)
-	case httpsOnly && !x.client.https && !strings.HasPrefix(x.rule.path+"/", challengePath):
+	case choice.HTTPSOnly && !x.client.https && !strings.HasPrefix(x.rule.path+"/", challengePath):
 		x.redirect(l, &routetable.Redirect{Scheme: "https", Status: http.StatusPermanentRedirect})
 	case x.isPreflight():
 		x.WriteHeader(http.StatusNoContent)
-	case x.admit():
+	case x.admit(choice.Guards):
 		x.forward()
 	}
 }

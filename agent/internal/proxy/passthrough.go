@@ -28,8 +28,8 @@ func (s *Server) passThrough(c *conn, r *routes, l *listener) bool {
 		return true
 	}
 	var to *routetable.Passthrough
-	for h := range l.hosts(name) {
-		to = h.passthrough
+	for h := range l.router.Hosts(name) {
+		to = h.Passthrough
 		break
 	}
 	if to == nil {

@@ -75,14 +75,6 @@ func mergeSlashes(path string) string {
 	return path
 }
 
-// decodeRulePath brings a rule's path into the form of requestPath.decoded.
-func decodeRulePath(path string) string {
-	if decoded, err := url.PathUnescape(path); err == nil {
-		path = decoded
-	}
-	return mergeSlashes(path)
-}
-
 // rewritten returns the escaped path after a rewrite, which may be nil. prefix is what the rule
 // matched, without a trailing slash.
 func (p requestPath) rewritten(rewrite *routetable.PathRewrite, prefix string) string {

@@ -14,8 +14,8 @@ type routeClient struct {
 	client netip.Addr
 }
 
-func (x *exchange) routeClient() routeClient {
-	return routeClient{x.rule.Route, clientKey(x.client.ip)}
+func (x *accessCheck) routeClient() routeClient {
+	return routeClient{x.route, clientKey(x.client.ip)}
 }
 
 // cacheGeneration is how many entries each half of a cache has.
@@ -41,6 +41,9 @@ func (c *cache[K, V]) set(key K, value V) {
 type rateKey struct {
 	routeClient
 	routetable.Rate
+	// These divide the limit for wrong passwords.
+	user     string
+	repeated bool
 }
 
 // rateLimiter is the generic cell rate algorithm: a leaky bucket, stored as the time at which it is empty.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"fmt"
-	"iter"
+	"net/http"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -45,15 +45,10 @@ type listener struct {
 	tls  bool
 	// anyPassthrough: the server name must be read before the handshake.
 	anyPassthrough bool
-	// The keys of the wildcards begin with their dot. The host for any name is exact[""].
-	exact, oneLabel, anyLabels map[string]*host
-}
-
-type host struct {
-	certificates                                  []*tls.Certificate
-	rules                                         []*rule
-	fallThrough, redirectFallthrough, placeholder bool
-	passthrough                                   *routetable.Passthrough
+	router         *routetable.Router
+	// These have what the proxy adds to the router's rules and hosts.
+	rules        map[*routetable.Rule]*rule
+	certificates map[*routetable.Host][]*tls.Certificate
 }
 
 // compile builds the routes of a table. A certificate without content is the one of previous.
@@ -126,45 +121,41 @@ type pattern struct {
 	err    error
 }
 
-// regexpFor compiles an expression for whole values, once for all hosts and tables that have it.
+// regexpFor compiles an expression once for all hosts and tables that have it.
 func (r *routes) regexpFor(expression string, previous *routes) (*regexp.Regexp, error) {
 	p := cmp.Or(r.patterns[expression], previous.patterns[expression])
 	if p == (pattern{}) {
-		p.regexp, p.err = regexp.Compile(`^(?:` + expression + `)$`)
+		p.regexp, p.err = regexp.Compile(expression)
 	}
 	r.patterns[expression] = p
 	return p.regexp, p.err
 }
 
 func (r *routes) compileListener(from *routetable.Listener, previous *routes) *listener {
-	l := &listener{port: from.Port, tls: from.TLS, exact: map[string]*host{}, oneLabel: map[string]*host{}, anyLabels: map[string]*host{}}
-	compileRegexp := func(expression string) (*regexp.Regexp, error) { return r.regexpFor(expression, previous) }
-	for _, h := range from.Hosts {
-		name, wildcard := strings.CutPrefix(h.Name, "*")
-		hosts := l.exact
-		if wildcard && h.SingleLabel {
-			hosts = l.oneLabel
-		} else if wildcard {
-			hosts = l.anyLabels
-		}
-		compiled := &host{fallThrough: h.Fallthrough, redirectFallthrough: h.RedirectFallthrough, placeholder: h.Placeholder}
-		hosts[name] = compiled
+	compile := func(expression string) (*regexp.Regexp, error) { return r.regexpFor(expression, previous) }
+	compileWhole := func(expression string) (*regexp.Regexp, error) { return compile(`^(?:` + expression + `)$`) }
+	l := &listener{port: from.Port, tls: from.TLS, router: routetable.NewRouter(from, compile),
+		rules: map[*routetable.Rule]*rule{}, certificates: map[*routetable.Host][]*tls.Certificate{}}
+	for i := range from.Hosts {
+		h := &from.Hosts[i]
 		if h.Passthrough != nil && l.tls {
-			compiled.passthrough, l.anyPassthrough = h.Passthrough, true
+			l.anyPassthrough = true
 			r.countersFor(h.Passthrough.Route, previous)
 		}
 		for _, key := range h.Certificates {
 			if c := r.certificates[key]; c != nil {
-				compiled.certificates = append(compiled.certificates, c)
+				l.certificates[h] = append(l.certificates[h], c)
 			}
 		}
-		for i := range h.Rules {
-			u, err := compileRule(&h.Rules[i], r.backends, compileRegexp)
-			if err != nil {
+		for j := range h.Rules {
+			source := &h.Rules[j]
+			u, err := compileRule(source, r.backends, compileWhole)
+			if err = cmp.Or(l.router.Err(source), err); err != nil {
 				r.warnings = append(r.warnings, fmt.Sprintf("%s: %v", u.Route, err))
+				u.Response = &routetable.Response{Status: http.StatusInternalServerError, Body: "The route is invalid.\n"}
 			}
 			u.counters = r.countersFor(u.Route, previous)
-			compiled.rules = append(compiled.rules, u)
+			l.rules[source] = u
 		}
 	}
 	return l
@@ -178,58 +169,30 @@ func (r *routes) listenerAt(local netip.AddrPort) *listener {
 	return r.listeners[netip.AddrPortFrom(netip.IPv6Unspecified(), local.Port())]
 }
 
-// hosts yields those that match a name, the most specific first.
-func (l *listener) hosts(name string) iter.Seq[*host] {
-	return func(yield func(*host) bool) {
-		offer := func(h *host) bool { return h == nil || yield(h) }
-		if name != "" && !offer(l.exact[name]) {
-			return
-		}
-		first := true
-		for i := 1; i < len(name) && len(name) <= maxHostLength; i++ {
-			if name[i] != '.' {
-				continue
-			}
-			if first && !offer(l.oneLabel[name[i:]]) || !offer(l.anyLabels[name[i:]]) {
-				return
-			}
-			first = false
-		}
-		offer(l.exact[""])
+// choose finds the rule and the guards for a request.
+func (l *listener) choose(x *exchange) routetable.Choice {
+	r := x.request
+	request := routetable.Request{
+		Host: x.host, Authority: r.Host, Path: x.path.decoded, Method: r.Method, Header: r.Header, RawQuery: r.URL.RawQuery,
 	}
-}
-
-// maxHostLength is that of a DNS name. Longer ones match no wildcard, which would cost a lookup per dot.
-const maxHostLength = 253
-
-// match returns the rule for a request, or nil, and whether a more specific host requires HTTPS.
-func (l *listener) match(x *exchange) (_ *rule, httpsOnly bool) {
-	for h := range l.hosts(x.host) {
-		for _, u := range h.rules {
-			if u.matches(x) {
-				return u, httpsOnly
-			}
-		}
-		if !h.fallThrough {
-			break
-		}
-		httpsOnly = httpsOnly || h.redirectFallthrough
-	}
-	return nil, false
+	choice := l.router.Choose(&request)
+	x.rule, x.query = l.rules[choice.Rule], request.Query
+	return choice
 }
 
 // certificate returns the one for a handshake, or nil.
 func (l *listener) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	for h := range l.hosts(strings.ToLower(hello.ServerName)) {
-		for _, c := range h.certificates {
-			if len(h.certificates) == 1 || hello.SupportsCertificate(c) == nil {
+	for h := range l.router.Hosts(strings.ToLower(hello.ServerName)) {
+		certificates := l.certificates[h]
+		for _, c := range certificates {
+			if len(certificates) == 1 || hello.SupportsCertificate(c) == nil {
 				return c, nil
 			}
 		}
-		if len(h.certificates) > 0 {
-			return h.certificates[0], nil // the client then says what is wrong with it
+		if len(certificates) > 0 {
+			return certificates[0], nil // the client then says what is wrong with it
 		}
-		if h.placeholder {
+		if h.Placeholder {
 			return placeholder()
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -69,10 +70,7 @@ func (x *exchange) variable(name string, escape escaper) string {
 	case "server_port", "pass_port":
 		return strconv.Itoa(int(x.conn.local.Port()))
 	case "req_id", "request_id":
-		if x.requestID == "" {
-			x.requestID = cmp.Or(r.Header.Get("X-Request-Id"), fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64()))
-		}
-		return x.requestID
+		return x.id()
 	case "request_method":
 		return r.Method
 	case "remote_addr", "binary_remote_addr", "proxy_add_x_forwarded_for":
@@ -89,6 +87,15 @@ func (x *exchange) variable(name string, escape escaper) string {
 		return url.QueryEscape(r.URL.Query().Get(rest))
 	}
 	return ""
+}
+
+// id returns the client's X-Request-ID, or else a random one, as ingress-nginx does.
+func (x *exchange) id() string {
+	x.requestID = cmp.Or(x.requestID, x.request.Header.Get("X-Request-Id"))
+	if x.requestID == "" {
+		x.requestID = fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64())
+	}
+	return x.requestID
 }
 
 // requestURI has the path that the backend would get, so that both agree on the resource.
@@ -147,7 +154,8 @@ func (x *exchange) expandHeaders(templates []routetable.Header) (headers []route
 		if !httpguts.ValidHeaderFieldValue(value) {
 			value = ""
 		}
-		headers = append(headers, routetable.Header{Name: h.Name, Value: value})
+		h.Value = value
+		headers = append(headers, h)
 	}
 	return headers
 }
@@ -164,14 +172,28 @@ func setHeaders(out *http.Request, headers []routetable.Header) {
 	}
 }
 
+// successStatuses are those for which nginx's add_header works without "always".
+var successStatuses = []int{200, 201, 204, 206, 301, 302, 303, 304, 307, 308}
+
 func (x *exchange) setResponseHeaders(h http.Header) {
 	if x.rule == nil {
 		return
 	}
-	for _, set := range x.expandHeaders(x.rule.SetResponseHeaders) {
+	headers := x.expandHeaders(x.rule.SetResponseHeaders)
+	for _, set := range headers {
+		if set.Add {
+			continue
+		}
 		h.Del(set.Name)
 		if set.Value != "" {
 			h.Set(set.Name, set.Value)
+		}
+	}
+	// These come last, because proxy_hide_header hides only the backend's values, wherever it stands.
+	for _, added := range headers {
+		applies := !added.OnSuccess || slices.Contains(successStatuses, x.status)
+		if added.Add && applies && added.Value != "" {
+			h.Add(added.Name, added.Value)
 		}
 	}
 }
