@@ -77,7 +77,7 @@ func TestAnIngressGetsWarningsForItsAnnotations(t *testing.T) {
 		return `{"metadata":{"name":"` + name + `","annotations":{"` + prefix + annotation + `}},"spec":{"ingressClassName":"shepherd","defaultBackend":{"service":{"name":"web","port":{"number":80}}}}}`
 	}
 	for _, step := range []struct{ method, path, body, warning string }{
-		{"POST", "?dryRun=All", manifest("canary", `canary":"true"`), "This canary gets all requests"},
+		{"POST", "?dryRun=All", manifest("canary", `canary":"true"`), "This canary gets no requests"},
 		{"POST", "", manifest("web", `proxy-body-size":"0"`), ""},
 		{"POST", "", manifest("canary", `canary":"true"`), ""},
 		{"PATCH", "/web", manifest("web", `server-snippet":"deny all;"`), "Not served"},

@@ -25,6 +25,14 @@ func parseRanges(text string) ([]netip.Prefix, error) {
 	return all, err
 }
 
+// parseOptionalRanges is for the lists that ask for nothing when they are empty, as charts often render them.
+func parseOptionalRanges(text string) ([]netip.Prefix, error) {
+	if text == "" {
+		return nil, nil
+	}
+	return parseRanges(text)
+}
+
 // readSources drops an allow list with every IPv4 address, such as that of cert-manager's solver.
 func readSources(r *reader) {
 	for _, name := range []string{"allowlist-source-range", "whitelist-source-range"} {
@@ -32,7 +40,7 @@ func readSources(r *reader) {
 			r.access.Allow = read(r, name, nil, parseRanges)
 		}
 	}
-	r.access.Deny = read(r, "denylist-source-range", nil, parseRanges)
+	r.access.Deny = read(r, "denylist-source-range", nil, parseOptionalRanges)
 }
 
 func readSatisfy(r *reader) { r.access.Any = r.choice("satisfy", "all", "any") == "any" }
@@ -49,7 +57,8 @@ func readRateLimits(r *reader) {
 		}
 	}
 	r.access.Concurrency = r.number("limit-connections", 0, 0, most)
-	r.access.Unlimited = read(r, "limit-allowlist", read(r, "limit-whitelist", nil, parseRanges), parseRanges)
+	r.access.Unlimited = read(r, "limit-whitelist", nil, parseOptionalRanges)
+	r.access.Unlimited = read(r, "limit-allowlist", r.access.Unlimited, parseOptionalRanges)
 }
 
 // accessFor returns the Access of a host's rules, or nil. It reports false if the host lacks its external
@@ -84,7 +93,7 @@ func (t *ingressTranslator) rootBackend(host hostName) *networkingv1.IngressBack
 			return &t.paths[host][i].Backend
 		}
 	}
-	return t.Object.Spec.DefaultBackend
+	return t.defaultBackend(host)
 }
 
 func (t *ingressTranslator) checkPassthrough() *refusal {

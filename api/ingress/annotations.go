@@ -92,6 +92,7 @@ type options struct {
 	redirectWWW bool
 
 	noRedirect, passthrough bool
+	prefersTLS              bool // it asks for the redirect to HTTPS, if the host has a certificate
 	tls                     tlsRequest
 
 	bytes    int // what they add to each rule
@@ -99,10 +100,15 @@ type options struct {
 	problems []Problem
 }
 
-// protects reports whether the Ingress restricts its clients.
+// protects reports whether the Ingress restricts its clients, or limits their requests.
 func (o *options) protects() bool {
+	return o.restrictsClients() || len(o.access.Rates)+o.access.Concurrency > 0
+}
+
+// restrictsClients reports whether the Ingress says who may send requests.
+func (o *options) restrictsClients() bool {
 	a := &o.access
-	return len(a.Allow)+len(a.Deny)+len(a.Rates)+a.Concurrency > 0 || a.Basic != nil || o.authURL != nil
+	return len(a.Allow)+len(a.Deny) > 0 || a.Basic != nil || o.authURL != nil
 }
 
 // reader reads the annotations of one feature after the other.
@@ -127,6 +133,7 @@ func readOptions(namespace string, annotations map[string]string) *options {
 	r.refusal = refusalFor("this Ingress", protective)
 	r.readFeatures(false)
 	r.readOwn(annotations)
+	r.dropHostOptionsOfCanary()
 	if len(r.ignored) > 0 {
 		r.problems = append(r.problems, *problemf(reasonIgnored, "These annotations have no effect on an Ingress of this class: %s", listed(r.ignored)))
 	}

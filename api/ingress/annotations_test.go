@@ -59,6 +59,9 @@ func TestTheTableAgreesWithEarlierReleases(t *testing.T) {
 			i.Annotations = map[string]string{key: value}
 			c.settle()
 			r, _ := c.lookup("80 a.org/")
+			if r == nil && key == nginxPrefix+"canary" {
+				continue // it has no primary
+			}
 			if (r.Response != nil || r.Access != nil) && !protects(key, value, false) {
 				t.Errorf("%s=%q is refused or protected, but an earlier release serves it to all", key, value)
 			}
@@ -99,7 +102,7 @@ func TestWarnings(t *testing.T) {
 		{"/", "proxy-body-size=8MB proxy-read-timeout=soon", "a/web", `for no limit. Annotation ` + nginxPrefix + `proxy-read-timeout has the value "soon"`},
 		{"/", "backend-protocol=FCGI", "a/web", "supports only http, https, grpc, grpcs"},
 		{"/", "rewrite-target=/$nothing", "a/web", "no variable $nothing"},
-		{"/", "canary=true", "a/web", "This canary gets all requests for a.org/"},
+		{"/", "canary=true", "404", "This canary gets no requests for a.org/"},
 		{"/(?!api)", "use-regex=true", "404", "not RE2"},
 		{"/a)|(", "use-regex=true", "404", "not RE2"},
 		{"/", "whitelist-source-range=10.0.0.0/8,office", "503", `"office" is neither`},
@@ -113,7 +116,7 @@ func TestWarnings(t *testing.T) {
 		{"/", "auth-url=https://login.example.com/", "503", "reaches only Services"},
 		{"/", "auth-url=http://$arg_server/", "503", "it must be a URL"},
 		{"/", "auth-url=http://missing/", "503", "Service a/missing does not exist"},
-		{"/", "auth-url=http://login.b.svc/", "503", "sheepctl annotate service login -n b shepherd.io/auth-clients=a"},
+		{"/", "auth-url=http://login.b.svc/", "503", "sheepctl annotate service login -n b --overwrite auth-clients.shepherd.io/a=true"},
 		{"/", "auth-url=http://$host/oauth2/auth", "503", "no Ingress of this namespace has the path /oauth2/auth"},
 		{"/", "limit-rps=many", "503", "it must be a number"},
 		{"/", "ssl-passthrough=true limit-rps=1", "503", "would not see the requests"},

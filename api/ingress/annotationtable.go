@@ -4,13 +4,13 @@ package ingress
 // cmd/docs/annotations.md is generated from them.
 //
 // An agent of an earlier release refuses what protects says may protect a site. Only such annotations may be
-// enforced or refused here: that agent then serves no protected route, and an upgrade refuses none that it served.
+// enforced or refused here: that agent then serves no protected route.
 var features = []feature{
 	{prefix: nginxPrefix, names: "proxy-body-size", read: readBodySize, note: "`0` is unlimited. Without it, the limit is 1 GiB"},
 	{prefix: nginxPrefix, names: "proxy-read-timeout proxy-send-timeout", read: readTimeouts, note: "until the response's header; streams and WebSockets have no limit"},
 	{prefix: nginxPrefix, names: "proxy-request-buffering", read: readBuffering, note: "`off` streams each body; `on` also buffers slow ones without a length"},
 	{prefix: nginxPrefix, names: "backend-protocol", read: readProtocol, note: "`HTTP`, `HTTPS`, `GRPC` or `GRPCS`"},
-	{prefix: nginxPrefix, names: "use-regex rewrite-target x-forwarded-prefix", read: readRewrite, note: "paths are RE2, ignore case and match a prefix; the longest expression wins"},
+	{prefix: nginxPrefix, names: "use-regex rewrite-target x-forwarded-prefix", read: readRewrite, note: "paths are RE2, ignore case and match a prefix; see the [order](ingress.md#which-route-gets-a-request)"},
 	{prefix: nginxPrefix, names: "upstream-vhost", read: readUpstreamHost, note: "the backend's `Host` header"},
 	{prefix: nginxPrefix, names: "ssl-redirect force-ssl-redirect", read: readHTTPSRedirect, note: "see [HTTPS](ingress.md#https)"},
 	{prefix: nginxPrefix, names: "permanent-redirect permanent-redirect-code temporal-redirect temporal-redirect-code app-root", read: readRedirects, note: "the backend need not exist"},
@@ -18,7 +18,7 @@ var features = []feature{
 	{prefix: nginxPrefix, names: "enable-cors cors-allow-origin cors-allow-methods cors-allow-headers cors-expose-headers cors-allow-credentials cors-max-age",
 		read: readCORS, note: "preflight requests need no authentication"},
 	{prefix: nginxPrefix, names: "canary canary-weight canary-weight-total canary-by-header canary-by-header-value canary-by-header-pattern canary-by-cookie",
-		read: readCanary, note: "it shares the path and the annotations of an Ingress in its namespace. **Without one, it gets all requests, so delete it first**"},
+		read: readCanary, note: "it shares the path and the annotations of an Ingress in its namespace. Without one, it gets no requests"},
 	{prefix: nginxPrefix, names: "affinity session-cookie-name session-cookie-path session-cookie-domain session-cookie-max-age session-cookie-expires session-cookie-samesite session-cookie-secure",
 		read: readAffinity, note: "a cookie works on all nodes, until its pod is not ready"},
 	{prefix: nginxPrefix, names: "upstream-hash-by", read: func(r *reader) { r.target.HashBy = r.template("upstream-hash-by") }, note: "consistent hashing"},
@@ -31,6 +31,8 @@ var features = []feature{
 		support: enforced, read: readRateLimits, note: "for each client IP, on each ingress node; beyond them, 503"},
 	{prefix: nginxPrefix, names: "ssl-passthrough", support: enforced, read: readPassthrough, note: "all TLS connections of the host go to the backend of `/`; of the protections, only the source ranges can apply"},
 	{prefix: nginxPrefix, names: "configuration-snippet", support: enforced, read: readSnippet, note: "only [directives for headers](#snippets-and-variables)"},
+	{prefix: nginxPrefix, names: "server-snippet", support: enforced, read: readServerSnippet,
+		note: "only [directives for tuning](#snippets-and-variables); any other refuses the whole host"},
 
 	{prefix: nginxPrefix, names: "client-body-buffer-size proxy-buffering proxy-buffer-size proxy-buffers-number proxy-busy-buffers-size proxy-max-temp-file-size",
 		support: harmless, note: "responses are streamed, and may have 256 KiB of headers"},
@@ -58,8 +60,8 @@ var features = []feature{
 		support: ignored, off: "off", note: "a backend gets no client certificate and no server name"},
 	{prefix: nginxPrefix, names: "enable-opentelemetry opentelemetry-* enable-opentracing opentracing-*", support: ignored, off: "false", note: "the proxy passes trace headers on, and adds no span"},
 
-	{prefix: nginxPrefix, names: "auth-tls-*", support: refused, note: "client certificates; the whole host is refused"},
-	{prefix: nginxPrefix, names: "server-snippet stream-snippet", support: refused, note: "for a server snippet, the whole host is refused"},
+	{prefix: nginxPrefix, names: "auth-tls-*", support: refused, off: "off false", note: "client certificates; the whole host is refused"},
+	{prefix: nginxPrefix, names: "stream-snippet", support: refused, note: "use a Service of the type LoadBalancer"},
 	{prefix: nginxPrefix, names: "auth-proxy-set-headers", support: refused, note: "use `proxy_set_header` in `auth-snippet`"},
 	{prefix: nginxPrefix, names: "enable-modsecurity enable-owasp-core-rules modsecurity-snippet", support: refused, off: "false", note: "there is no web application firewall"},
 	{prefix: nginxPrefix, names: "proxy-ssl-verify", support: refused, off: "off", note: "a backend's certificate is not verified"},
@@ -67,7 +69,7 @@ var features = []feature{
 	{prefix: traefikPrefix, names: "router.entrypoints", support: enforced, read: readEntryPoints,
 		note: "`web`, `websecure`, `http` or `https`; any other may be private. A port 443 or named `https` then gets HTTPS, as with all of Traefik's annotations"},
 	{prefix: traefikPrefix, names: "router.tls", note: "see [HTTPS](ingress.md#https)"},
-	{prefix: traefikPrefix, names: "router.pathmatcher", read: readPathMatcher, note: "`Path`, `PathPrefix` or `PathRegexp`. A prefix ends at a slash"},
+	{prefix: traefikPrefix, names: "router.pathmatcher", read: readPathMatcher, note: "`Path`, `PathPrefix` or `PathRegexp`, for `ImplementationSpecific` paths"},
 	{prefix: traefikPrefix, names: "service.serversscheme", onService: true, read: readScheme, note: "on the Service: `http`, `https` or `h2c`"},
 	{prefix: traefikPrefix, names: "service.sticky.cookie*", onService: true, read: readStickyCookie, note: "on the Service, with `name`, `path`, `domain`, `maxage`, `samesite`, `secure` and `httponly`"},
 	{prefix: traefikPrefix, names: "router.tls.domains* router.rulesyntax router.observability* service.nativelb service.nodeportlb", support: harmless, note: "no request is served differently"},

@@ -6,64 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/shepherd-project/shepherd/api/routetable"
 )
-
-// precedence orders the kinds of rules.
-type precedence int
-
-const (
-	challenge precedence = iota // the path of an ACME solver
-	wholeHost                   // a refusal that yields to no longer path
-	exactPath
-	regexpPath
-	prefixPath
-	defaultBackend
-)
-
-// rule is a rule of the table, with what decides its position.
-type rule struct {
-	routetable.Rule
-	object             metav1.Object
-	precedence         precedence
-	pathLength         int
-	refused, protected bool
-	bytes              int // what an HTTPRoute's rule costs; see usage
-}
-
-func newRule(object metav1.Object, route string, match routetable.Match) rule {
-	r := rule{Rule: routetable.Rule{Route: route, Match: match}, object: object, precedence: prefixPath, pathLength: len(match.Path)}
-	switch match.PathType {
-	case routetable.PathExact:
-		r.precedence = exactPath
-	case routetable.PathRegexp:
-		r.precedence = regexpPath
-	default:
-		r.pathLength = len(strings.TrimRight(match.Path, "/"))
-	}
-	if r.isChallenge() && len(match.Path) > len(challengePath) {
-		r.precedence = challenge
-	}
-	return r
-}
-
-// compareRules is the order of the Gateway API, which includes that of Ingresses. Of equal matches a
-// refused one wins, then a protected one.
-func compareRules(a, b rule) int {
-	first := func(x, y bool) int {
-		if x == y {
-			return 0
-		} else if x {
-			return -1
-		}
-		return 1
-	}
-	return cmp.Or(int(a.precedence-b.precedence), b.pathLength-a.pathLength, first(a.Match.Method != "", b.Match.Method != ""),
-		len(b.Match.Headers)-len(a.Match.Headers), len(b.Match.Query)-len(a.Match.Query), first(a.refused, b.refused), first(a.protected, b.protected),
-		compareAge(a.object, b.object))
-}
 
 // virtualHost is the sites of one host name on one port.
 type virtualHost struct {
@@ -90,6 +34,7 @@ func (b *builder) assemble(owners ownership) {
 	}
 	b.addGuards(listeners)
 	b.addDefaultCertificates(listeners, owners)
+	listeners[PortHTTPS].followPreferences(owners)
 	for _, port := range slices.Sorted(maps.Keys(listeners)) {
 		l := listeners[port]
 		if b.tls[port] {
@@ -100,19 +45,21 @@ func (b *builder) assemble(owners ownership) {
 			l.shield(owners)
 		}
 		out := routetable.Listener{Port: port, TLS: b.tls[port], Hosts: make([]routetable.Host, 0, len(l))}
-		for name := range l {
-			out.Hosts = append(out.Hosts, l.host(name, owners, wide, listeners[PortHTTPS][name].wantsTLS()))
+		for _, name := range slices.SortedFunc(maps.Keys(l), compareHosts) {
+			out.Hosts = append(out.Hosts, b.mergeSites(l, name, owners, wide, listeners[PortHTTPS][name].wantsTLS()))
 		}
-		slices.SortFunc(out.Hosts, func(a, b routetable.Host) int {
-			if c := cmp.Compare(a.Name, b.Name); c != 0 || a.SingleLabel == b.SingleLabel {
-				return c
-			} else if a.SingleLabel {
-				return -1
-			}
-			return 1
-		})
 		b.out.Table.Listeners = append(b.out.Table.Listeners, out)
 	}
+}
+
+func compareHosts(a, b hostName) int {
+	if a.name != b.name || a.singleLabel == b.singleLabel {
+		return cmp.Compare(a.name, b.name)
+	}
+	if a.singleLabel {
+		return -1
+	}
+	return 1
 }
 
 func (l listener) add(s *site) {
@@ -172,12 +119,12 @@ func (l listener) reachesOthers(name hostName, trusted []string) bool {
 	return false
 }
 
-// host merges the sites of a name. wide is hasWideRules, and secure says whether the name asks for TLS
+// mergeSites merges the sites of a name. wide is hasWideRules, and secure says whether the name asks for TLS
 // on the HTTPS port.
-func (l listener) host(name hostName, owners ownership, wide, secure bool) routetable.Host {
+func (b *builder) mergeSites(l listener, name hostName, owners ownership, wide, secure bool) routetable.Host {
 	out := routetable.Host{Name: strings.TrimSuffix(name.name, anyHost), SingleLabel: name.singleLabel}
 	isolated := name.name == anyHost || len(l[name].sites) == 0
-	var rules []rule
+	var rules []*rule
 	redirect := false
 	for _, s := range l[name].sites {
 		isolated = isolated || s.isolated
@@ -188,19 +135,24 @@ func (l listener) host(name hostName, owners ownership, wide, secure bool) route
 				out.Certificates = append(out.Certificates, key)
 			}
 		}
-		for _, r := range s.rules {
+		for i := range s.rules {
+			r := &s.rules[i]
 			if s.redirect && secure {
+				r = new(*r) // the sites of both ports share their rules
 				r.redirectToHTTPS()
 			}
 			rules = append(rules, r)
 		}
 	}
-	slices.SortStableFunc(rules, compareRules)
-	for i := range rules {
-		out.Rules = append(out.Rules, rules[i].Rule)
+	rules = b.orderRules(name, rules)
+	for _, r := range rules {
+		out.Rules = append(out.Rules, r.Rule)
 	}
 	out.Passthrough = l[name].passthrough()
 	out.Fallthrough = wide && !isolated && !l.reachesOthers(name, l[name].trusted(owners.byName[name.name]))
 	out.RedirectFallthrough = out.Fallthrough && redirect
+	if slices.Contains(l[name].authors, b.noted) {
+		noteOverlaps(name, rules, out.Fallthrough)
+	}
 	return out
 }

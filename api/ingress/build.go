@@ -7,7 +7,10 @@
 //  1. Each object becomes sites: what it adds to one host name on one port (ingress.go, gateway.go,
 //     httproute.go).
 //  2. Each host name gets one owning namespace, and the sites of others are dropped (owners.go).
-//  3. The remaining sites are merged into listeners (assemble.go).
+//  3. The remaining sites are merged into listeners (assemble.go), with the rules of each host in one
+//     order (order.go).
+//
+// The warnings for an applied object are the reports of the same Build (warnings.go).
 //
 // The annotations of ingress-nginx and Traefik are translated by one table (annotationtable.go).
 //
@@ -50,6 +53,8 @@ type Input struct {
 	Gateways        []*gatewayv1.Gateway
 	HTTPRoutes      []*gatewayv1.HTTPRoute
 	ReferenceGrants []*gatewayv1.ReferenceGrant
+	// OtherRoutes only get reports.
+	OtherRoutes []*OtherRoute
 	// Records are the ConfigMaps in wire.IngressNamespace that have wire.LabelIngress.
 	Records []*corev1.ConfigMap
 
@@ -84,6 +89,7 @@ type Result struct {
 	GatewayClasses []*GatewayClassReport
 	Gateways       []*GatewayReport
 	HTTPRoutes     []*RouteReport
+	OtherRoutes    map[*OtherRoute][]*ParentReport
 }
 
 // InUse reports whether any object names the proxy.
@@ -112,6 +118,10 @@ type builder struct {
 	passwords   map[Name]Passwords
 	services    map[Name]service
 	permissions map[permission]bool
+	// compiled has the expressions that findRivals has needed.
+	compiled map[string]compiledPath
+	// noted is the namespace whose Ingresses are searched for overlaps, which only warnings tell.
+	noted string
 }
 
 func newBuilder(in *Input) *builder {
@@ -120,6 +130,7 @@ func newBuilder(in *Input) *builder {
 		Backends: make(map[string]ServicePort, n), Services: make(map[Name]bool, n), Secrets: map[Name]bool{},
 		Grants: map[string]Grants{}, Recorded: readGrants(in.Records), Settings: readSettings(in.IngressClasses),
 	}}
+	b.compiled = map[string]compiledPath{}
 	b.out.Table = b.out.Settings.table()
 	b.out.Table.Certificates = map[string]routetable.Certificate{}
 	b.out.Table.Challenges = readChallenges(in.Records)
@@ -127,10 +138,13 @@ func newBuilder(in *Input) *builder {
 }
 
 // Build computes the table and the reports. Equal inputs give equal results.
-func Build(in *Input) *Result {
-	b := newBuilder(in)
+func Build(in *Input) *Result { return newBuilder(in).build() }
+
+func (b *builder) build() *Result {
 	b.addIngresses()
-	b.addHTTPRoutes(b.addGateways())
+	gateways := b.addGateways()
+	b.addHTTPRoutes(gateways)
+	b.rejectOtherRoutes(gateways)
 	owners := b.assignOwners()
 	for _, r := range b.out.Gateways {
 		r.finish()

@@ -8,13 +8,13 @@ import (
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
-	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/routetable"
 )
 
 // A canary has no rules of its own. Its backend is added to the rule of a primary: an Ingress of its
 // namespace with the same host and path. So the primary's annotations, and its protection, apply to both.
+// Without a primary it gets no requests, because that protection is gone.
 
 func readCanary(r *reader) {
 	if !r.flag("canary", false) {
@@ -34,25 +34,32 @@ func readCanary(r *reader) {
 	r.canary = c
 }
 
-// pathKey is a path of a host, or without a path the default backend.
+// dropHostOptionsOfCanary removes what would give a canary requests that no primary has seen.
+func (r *reader) dropHostOptionsOfCanary() {
+	if r.canary != nil {
+		r.passthrough, r.redirectWWW = false, false
+	}
+}
+
+// pathKey is a path of a host, or without a path its default backend. As in ingress-nginx, the types Prefix
+// and ImplementationSpecific are the same here.
 type pathKey struct {
 	namespacedHost
-	path     string
-	pathType networkingv1.PathType
+	path  string
+	exact bool
 }
 
 func keyOfPath(namespace string, host hostName, p *networkingv1.HTTPIngressPath) pathKey {
-	return pathKey{namespacedHost{namespace, host}, cmp.Or(p.Path, "/"), pathTypeOf(p)}
+	return pathKey{namespacedHost{namespace, host}, cmp.Or(p.Path, "/"), pathTypeOf(p) == networkingv1.PathTypeExact}
 }
 
-func keyOfDefault(namespace string) pathKey {
-	return pathKey{namespacedHost: namespacedHost{namespace: namespace}}
+func keyOfDefault(namespace string, host hostName) pathKey {
+	return pathKey{namespacedHost: namespacedHost{namespace, host}}
 }
 
 type canaryPath struct {
 	*entry
 	backend *networkingv1.IngressBackend
-	bytes   int // what it adds to a rule
 }
 
 // maxSessionBytes is about the most that a Service's annotations add to a target.
@@ -69,43 +76,58 @@ func (s *siblings) pairCanaries(all []*entry) {
 			if e.options.canary == nil {
 				s.primaries[key] = true
 			} else if s.canaries[key].entry == nil {
-				s.canaries[key] = canaryPath{e, backend, size}
+				s.canaries[key] = canaryPath{e, backend}
+			}
+			if h := s.hosts[key.namespacedHost]; h != nil {
+				h.canaryBytes = max(h.canaryBytes, size)
 			}
 		}
 		for host, p := range pathsOf(e.Ingress) {
 			add(keyOfPath(e.Namespace, host, p), &p.Backend)
-			h := s.hosts[namespacedHost{e.Namespace, host}]
-			h.canaryBytes = max(h.canaryBytes, size)
 		}
 		if e.Spec.DefaultBackend != nil {
-			add(keyOfDefault(e.Namespace), e.Spec.DefaultBackend)
+			for _, host := range ruleHosts(&e.Spec) {
+				add(keyOfDefault(e.Namespace, host), e.Spec.DefaultBackend)
+			}
 		}
 	}
 }
 
-// joinsPrimary reports whether a path of this Ingress is served by another's rule. One without a primary is
-// served as any path, because releases without canaries did so.
-func (t *ingressTranslator) joinsPrimary(key pathKey, backend *networkingv1.IngressBackend) bool {
-	switch {
-	case t.options.canary == nil || t.refusal != nil:
-		return false
-	case !t.siblings.primaries[key]:
-		t.BackendsOptional = t.options.action.Location != nil
-		t.warnAlso(problemf(reasonIgnored, "This canary gets all requests for %.200s, since no other Ingress of the namespace has the same host, path and pathType. Create the main Ingress first",
-			cmp.Or(key.host.name+key.path, "the default backend")))
-		return false
-	case t.siblings.canaries[key].Ingress != t.Object:
-		t.warnAlso(problemf(reasonIgnored, "This canary gets no requests for %.200s: a path has only one canary, which is %s", cmp.Or(key.host.name+key.path, "the default backend"), t.siblings.canaries[key].Name))
+// checkCanary reports why this canary gets no requests for paths of a host.
+func (t *ingressTranslator) checkCanary(host hostName) {
+	namespace := t.Object.Namespace
+	check := func(key pathKey, backend *networkingv1.IngressBackend) {
+		place := key.host.name + cmp.Or(key.path, " as its default backend")
+		if !t.siblings.primaries[key] {
+			t.warnAlso(problemf(reasonIgnored, "This canary gets no requests for %.200s, since no other Ingress of "+
+				"the namespace has the same host, path and pathType. Create the main Ingress", place))
+		} else if first := t.siblings.canaries[key]; first.entry != nil && first.Ingress != t.Object {
+			t.warnAlso(problemf(reasonIgnored,
+				"This canary gets no requests for %.200s: a path has only one canary, which is %s", place, first.Name))
+		}
+		if s := backend.Service; s != nil && t.service(Name{Namespace: namespace, Name: s.Name}).Service == nil {
+			t.warn(absentService(Name{Namespace: namespace, Name: s.Name}))
+		}
 	}
-	if s := backend.Service; s != nil && t.service(Name{Namespace: t.Object.Namespace, Name: s.Name}).Service == nil {
-		t.warn(problemf(gatewayv1.RouteReasonBackendNotFound, "Service %s/%s does not exist", t.Object.Namespace, s.Name))
+	for i := range t.paths[host] {
+		p := &t.paths[host][i]
+		check(keyOfPath(namespace, t.origin(host), p), &p.Backend)
 	}
-	return true
+	if backend := t.defaultBackend(host); backend != nil {
+		check(keyOfDefault(namespace, t.origin(host)), backend)
+	}
 }
 
 // protectsAs reports whether o has each restriction on who may send requests that other has.
 func (o *options) protectsAs(other *options) bool {
 	a, b := &o.access, &other.access
+	if a.Any && other.restrictsClients() { // then each further check of o is another way in
+		sameChecks := slices.Equal(a.Allow, b.Allow) && o.passwords == other.passwords &&
+			(o.authURL == nil) == (other.authURL == nil)
+		if !b.Any || !sameChecks {
+			return false
+		}
+	}
 	return (len(b.Allow) == 0 || slices.Equal(a.Allow, b.Allow)) && (len(b.Deny) == 0 || slices.Equal(a.Deny, b.Deny)) &&
 		(b.Basic == nil || o.passwords == other.passwords) && (other.authURL == nil || o.authURL != nil && o.authURL.text == other.authURL.text)
 }
@@ -114,7 +136,7 @@ func (o *options) protectsAs(other *options) bool {
 // protection which the primary lacks, gets no requests.
 func (t *ingressTranslator) canaryFor(key pathKey, primary routetable.Target) *routetable.Canary {
 	c := t.siblings.canaries[key]
-	if c.entry == nil || t.options.canary != nil || c.options.refusal != nil {
+	if c.entry == nil || c.options.refusal != nil {
 		return nil
 	} else if !t.options.protectsAs(c.options) {
 		t.warnAlso(problemf(reasonIgnored, "The canary %s gets no requests, because it asks for protection that this Ingress lacks. Give both the same annotations", c.Name))

@@ -30,15 +30,19 @@ type KeyPair struct {
 	notBefore, notAfter time.Time
 	// damagedChain is no Err, because some clients accept such a chain.
 	damagedChain bool
+	// assumed marks the stand-in for a Secret that was not read. It is valid for every host.
+	assumed bool
 }
 
 // maxKeyPairBytes limits what one Secret adds to every table.
 const maxKeyPairBytes = 64 << 10
 
+var errNoSecret = errors.New("it does not exist")
+
 // ParseSecret checks a Secret, which may be nil. That is expensive, so callers keep the result.
 func ParseSecret(s *corev1.Secret) KeyPair {
 	if s == nil {
-		return KeyPair{Err: errors.New("it does not exist")}
+		return KeyPair{Err: errNoSecret}
 	}
 	pair := parseKeyPair(s)
 	pair.Passwords = ParsePasswords(s)
@@ -80,7 +84,7 @@ const clockSkew = time.Minute
 // verify returns why clients of a host would reject the pair. A zero now skips the dates.
 func (p KeyPair) verify(host string, now time.Time) error {
 	switch {
-	case p.Err != nil:
+	case p.Err != nil, p.assumed:
 		return p.Err
 	case p.damagedChain:
 		return errors.New("an intermediate certificate in tls.crt is damaged or cut off")

@@ -21,6 +21,10 @@ import (
 // annotationAuthClients on a Service lists the other namespaces that may use it in an auth-url, or is "*".
 const annotationAuthClients = "shepherd.io/auth-clients"
 
+// authClientPrefix and a namespace are the key of an annotation that does the same for one namespace, if it is
+// "true". Messages suggest this form, because setting it cannot remove another namespace.
+const authClientPrefix = "auth-clients.shepherd.io/"
+
 // authURL is an external authentication that lacks its backend.
 type authURL struct {
 	routetable.ExternalAuth
@@ -100,7 +104,7 @@ func (t *ingressTranslator) resolveAuth() *refusal {
 	t.auth = map[hostName]*routetable.ExternalAuth{}
 	var key string
 	for _, host := range t.hosts {
-		if _, redirects := t.canonical[host]; redirects || len(t.paths[host]) == 0 && t.Object.Spec.DefaultBackend == nil {
+		if _, redirects := t.canonical[host]; redirects || len(t.paths[host]) == 0 && t.defaultBackend(host) == nil {
 			continue
 		}
 		var err error
@@ -135,15 +139,25 @@ func (t *ingressTranslator) authBackend(u *authURL, host hostName) (string, erro
 // authService does not tell whether another namespace's Service exists.
 func (t *ingressTranslator) authService(u *authURL, name Name) (string, error) {
 	own, s := t.Object.Namespace, t.service(name)
-	invites := func(namespace string) bool { return namespace == own || namespace == "*" }
-	if name.Namespace != own && (s.Service == nil || !slices.ContainsFunc(splitList(s.Annotations[annotationAuthClients]), invites)) {
-		return "", fmt.Errorf("a Service of another namespace must list this one: sheepctl annotate service %s -n %s %s=%s", name.Name, name.Namespace, annotationAuthClients, own)
+	if name.Namespace != own && !s.invites(own) {
+		return "", fmt.Errorf("a Service of another namespace must admit this one: "+
+			"sheepctl annotate service %s -n %s --overwrite %s%s=true", name.Name, name.Namespace, authClientPrefix, own)
 	}
 	protocol := routetable.HTTP1
 	if u.https {
 		protocol = routetable.HTTPS
 	}
 	return t.checkedBackend(name, networkingv1.ServiceBackendPort{Number: u.port}, protocol)
+}
+
+// invites reports whether another namespace may use the Service in an auth-url.
+func (s service) invites(namespace string) bool {
+	if s.Service == nil {
+		return false
+	}
+	listed := splitList(s.Annotations[annotationAuthClients])
+	return s.Annotations[authClientPrefix+namespace] == "true" ||
+		slices.Contains(listed, namespace) || slices.Contains(listed, "*")
 }
 
 func (t *ingressTranslator) checkedBackend(name Name, port networkingv1.ServiceBackendPort, protocol routetable.Protocol) (string, error) {
@@ -171,7 +185,7 @@ func (t *ingressTranslator) publishedBackend(u *authURL, host hostName) (string,
 	// The root of an application could respond to any path with 200.
 	case e == nil, p.Backend.Service == nil, strings.Trim(p.Path, "/") == "" && (isOwnHost || shared.regex):
 		return "", fmt.Errorf("the proxy reaches only Services, and no Ingress of this namespace has the path %s of %s. %s%[1]s, or create that Ingress", u.Path, host.name, remedy)
-	case e.options.refusal != nil, e.options.protects(), e.options.rewrites(cmp.Or(p.Path, "/")), e.options.action.Location != nil:
+	case e.options.refusal != nil, e.options.restrictsClients(), e.options.rewrites(cmp.Or(p.Path, "/")), e.options.action.Location != nil:
 		return "", fmt.Errorf("it leads to the Ingress %s, which is protected, rewrites or redirects. %s%s", e.Name, remedy, u.Path)
 	}
 	name, port := Name{Namespace: e.Namespace, Name: p.Backend.Service.Name}, p.Backend.Service.Port
@@ -183,7 +197,7 @@ func longestPath(paths []sharedPath, request string) (*entry, *networkingv1.HTTP
 	var longest sharedPath
 	for _, p := range paths {
 		matches := p.Path == request || pathTypeOf(p.HTTPIngressPath) != networkingv1.PathTypeExact && strings.HasPrefix(request+"/", strings.TrimRight(p.Path, "/")+"/")
-		if matches && p.options.canary == nil && (longest.entry == nil || len(p.Path) > len(longest.Path)) {
+		if matches && (longest.entry == nil || len(p.Path) > len(longest.Path)) {
 			longest = p
 		}
 	}

@@ -134,49 +134,24 @@ func (c *cluster) settle() *Result {
 	return c.result
 }
 
-// lookup follows the rules that package routetable states, for "PORT HOST/PATH".
+// lookup returns the rule for "PORT HOST/PATH", and the certificates of the host.
 func (c *cluster) lookup(request string) (rule *routetable.Rule, certificates []string) {
 	port, url, _ := strings.Cut(request, " ")
 	name, path, _ := strings.Cut(url, "/")
-	var hosts []routetable.Host
-	for _, l := range c.result.Table.Listeners {
-		for _, h := range l.Hosts {
-			label, below := strings.CutSuffix(name, strings.TrimPrefix(h.Name, "*"))
-			if fmt.Sprint(l.Port) == port && (h.Name == name || h.Name == "" || h.Name[0] == '*' && below && !(h.SingleLabel && strings.Contains(label, "."))) {
-				hosts = append(hosts, h)
-			}
-		}
+	at := slices.IndexFunc(c.result.Table.Listeners, func(l routetable.Listener) bool { return fmt.Sprint(l.Port) == port })
+	if at < 0 {
+		return nil, nil
 	}
-	slices.SortStableFunc(hosts, func(a, b routetable.Host) int {
-		return specificity(hostName{name: b.Name + "*"}) - specificity(hostName{name: a.Name + "*"})
-	})
-	for _, h := range slices.Backward(hosts) {
+	router := routetable.NewRouter(&c.result.Table.Listeners[at], regexp.Compile)
+	rule = router.Choose(&routetable.Request{Host: name, Path: "/" + path}).Rule
+	for h := range router.Hosts(name) {
 		if len(h.Certificates) > 0 {
-			certificates = h.Certificates
+			return rule, h.Certificates
 		} else if h.Placeholder {
-			certificates = []string{"placeholder"}
+			return rule, []string{"placeholder"}
 		}
 	}
-	for _, h := range hosts {
-		if at := slices.IndexFunc(h.Rules, func(r routetable.Rule) bool { return matches(r.Match, "/"+path) }); at >= 0 {
-			return &h.Rules[at], certificates
-		} else if !h.Fallthrough {
-			break
-		}
-	}
-	return nil, certificates
-}
-
-func matches(m routetable.Match, path string) bool {
-	switch {
-	case len(m.Headers)+len(m.Query) > 0:
-		return false
-	case m.PathType == routetable.PathExact:
-		return m.Path == path
-	case m.PathType == routetable.PathRegexp:
-		return regexp.MustCompile("^(?:" + m.Path + ")$").MatchString(path)
-	}
-	return strings.HasPrefix(path+"/", strings.TrimRight(m.Path, "/")+"/")
+	return rule, nil
 }
 
 // outcome is a backend as "namespace/name", or a status.

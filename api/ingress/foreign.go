@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -20,6 +21,10 @@ var (
 		"entrypoints shield frontendconfig conditions access internal responder ca")
 	// harmlessPhrases are parts of names that have such a word and protect nothing.
 	harmlessPhrases = []string{"cors-allow", "cors-config", "ingress.allow-http", "affinity-canary", "serversscheme", "traffic-policy", "lb-policy", "access-log"}
+	// bystanderWords mark the prefix of a tool that sees no request, and digestWords a key that only tracks changes.
+	bystanderWords = wordSet("reloader argocd argoproj fluxcd helm kapp gethomepage hajimari forecastle " +
+		"prometheus datadoghq backstage")
+	digestWords = wordSet("checksum checksums sha256sum")
 	// hostWidePhrases are parts of names whose effect is on the whole host.
 	hostWidePhrases = []string{"server-snippet", "auth-tls", "passthrough", "client-ca", "mtls", "mutual-auth", "tls.options", "verify-client"}
 )
@@ -60,17 +65,36 @@ func protects(key, value string, controllersOnly bool) bool {
 	switch {
 	case !ofController && controllersOnly, hasPhrase(name, harmlessPhrases), isHarmless(name, value):
 		return false
+	case isBookkeeping(key, value):
+		return false
 	case strings.HasSuffix(strings.ToLower(key), "pomerium.io/"+name):
 		return true // it authenticates every request
 	}
 	return hasWord(name, protectiveWords) || ofController && hasWord(name, protectiveControllerWords)
 }
 
+var hexDigest = regexp.MustCompile(`^[0-9a-f]{32,128}$`)
+
+// isBookkeeping reports whether an annotation is for a tool that cannot protect a site, as checksum/oauth-secret is.
+func isBookkeeping(key, value string) bool {
+	name, ofController := splitKey(key)
+	prefix, _, hasPrefix := strings.Cut(strings.ToLower(key), "/")
+	switch {
+	case hasWord(prefix, digestWords):
+		return true
+	case ofController:
+		return false
+	case hasWord(name, digestWords), strings.Contains(key, "hash") && hexDigest.MatchString(value):
+		return true
+	}
+	return hasPrefix && hasWord(prefix, bystanderWords)
+}
+
 // isHarmless reports whether a value turns the protection off. cert-manager's solver, for one, sets an
 // allow list with every address.
 func isHarmless(name, value string) bool {
 	switch {
-	case strings.HasPrefix(name, "enable-") || strings.HasSuffix(name, "passthrough"):
+	case strings.HasPrefix(name, "enable-") || strings.HasSuffix(name, "passthrough") || name == "ssl-verify":
 		return value == "false"
 	case strings.HasPrefix(name, "whitelist") || strings.HasPrefix(name, "allow"):
 		return slices.Contains(splitList(value), "0.0.0.0/0")

@@ -19,6 +19,8 @@ type RouteReport struct {
 	BadReference *Problem
 	// Invalid is the first rule that responds with an error, because the proxy cannot do what it says.
 	Invalid *Problem
+
+	rejected *Problem // whatever its parents are
 }
 
 // ParentReport says what became of one parentRef.
@@ -30,6 +32,8 @@ type ParentReport struct {
 
 	listeners []*ListenerReport
 	sites     []*site
+	// gatewayAssumed is set for a Gateway without listeners, which only assumeGateways makes.
+	gatewayAssumed bool
 }
 
 func (r *RouteReport) finish() {
@@ -110,6 +114,7 @@ func (a *attacher) addSites(r *RouteReport) {
 	} else {
 		a.builder.sites = append(a.builder.sites, a.order...)
 	}
+	r.rejected = rejected
 	for _, p := range r.Parents {
 		p.Rejected = cmp.Or(p.Rejected, rejected)
 	}
@@ -130,6 +135,7 @@ func routeName(r *gatewayv1.HTTPRoute) string { return "HTTPRoute/" + r.Namespac
 func (a *attacher) attach(g *GatewayReport, ref gatewayv1.ParentReference) *ParentReport {
 	// Comparing names is work too, also where it ends in no rule.
 	p := &ParentReport{Ref: ref, Rejected: a.charge(a.route.Namespace, usage{rules: len(g.Listeners) * (1 + len(a.route.Spec.Hostnames)) / 16})}
+	p.gatewayAssumed = len(g.Listeners) == 0
 	if p.Rejected != nil {
 		return p
 	}

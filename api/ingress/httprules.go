@@ -99,6 +99,7 @@ func refuseAll(rules []rule) []rule {
 			r.Match.Path = "(?is:" + r.Match.Path + ")(?s:.*)"
 		}
 		r.refuse(http.StatusInternalServerError)
+		r.lead = 1
 	}
 	return rules
 }

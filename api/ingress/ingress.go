@@ -2,6 +2,7 @@ package ingress
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -31,6 +32,17 @@ type IngressReport struct {
 	BackendsOptional bool
 
 	sites []*site // on the HTTPS port
+	// notes say what may surprise its author, and is no fault. They are warnings, but no events.
+	notes []string
+}
+
+// maxNotes limits those of one Ingress.
+const maxNotes = 8
+
+func (r *IngressReport) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); len(r.notes) < maxNotes && !slices.Contains(r.notes, text) {
+		r.notes = append(r.notes, text)
+	}
 }
 
 func (r *IngressReport) warn(p *Problem) {
@@ -53,12 +65,16 @@ func (r *IngressReport) warnAlso(p *Problem) {
 }
 
 func (r *IngressReport) finish() {
-	conflict, served := firstConflict(r.sites)
-	r.warn(conflict)
-	if !served {
+	if _, served := firstConflict(r.sites); !served {
 		r.Ports = nil
 	}
 	for _, s := range r.sites {
+		if s.conflict != nil && !s.weak {
+			r.warnAlso(s.conflict)
+		}
+		if s.conflict == nil && s.prefersTLS && !s.wantsTLS {
+			r.note("Host %s is served by plain HTTP: ssl-redirect has no effect until spec.tls lists it", s.host.name)
+		}
 		if s.passthroughBlocked {
 			r.warn(problemf(ReasonUnsupportedAnnotation, "TLS is not passed through for %s, because that would bypass the protection of another route of this host. Give one of them another host", s.host.name))
 		}
@@ -110,6 +126,8 @@ type ingressTranslator struct {
 
 	hosts []hostName // in the order of the spec
 	paths map[hostName][]networkingv1.HTTPIngressPath
+	// ruled are the hosts of spec.rules, or without any rule the catch-all.
+	ruled map[hostName]bool
 	// secrets are those of spec.tls. An entry without hosts is under the catch-all.
 	secrets map[hostName][]string
 	// certificateOnly are the wildcards of spec.tls that have nothing to serve. They reserve no names.
@@ -150,9 +168,6 @@ func (t *ingressTranslator) translate(class *networkingv1.IngressClass) {
 	for _, host := range t.hosts {
 		t.addSites(host, t.certificateOnly[host])
 	}
-	if catchAll := ingressHost(""); i.Spec.DefaultBackend != nil && !slices.Contains(t.hosts, catchAll) && t.refusal == nil {
-		t.addSites(catchAll, true)
-	}
 }
 
 // collectHosts finds the names that the Ingress claims, and the paths of each.
@@ -174,34 +189,26 @@ func (t *ingressTranslator) collectHosts() {
 	if len(spec.Rules) == 0 {
 		add(ingressHost(""), nil)
 	}
+	t.ruled = make(map[hostName]bool, len(t.hosts))
+	for _, host := range t.hosts {
+		t.ruled[host] = true
+	}
+	ruled := slices.Clip(t.hosts)
 	t.addAliases()
-	// A TLS host without a rule gets the paths that match it. A wildcard that only describes the
-	// certificate of some rules claims nothing.
+	// Such a host gets the paths of all Ingresses, or one of them would bypass the protection of another.
+	for _, origin := range ruled {
+		for _, host := range t.siblings.of(t.Object.Namespace, origin).derived {
+			add(host, t.paths[origin])
+			t.origins[host] = origin
+		}
+	}
+	// The other TLS hosts get only the certificate. A wildcard that describes that of some rules claims nothing.
 	for _, tls := range spec.TLS {
 		for _, name := range tls.Hosts {
 			host := ingressHost(name)
-			if _, known := t.paths[host]; known || covering[host] {
-				continue
-			}
-			origin := wildcardOf(name)
-			if _, ok := t.paths[origin]; !ok {
-				origin = ingressHost("")
-			}
-			paths := t.paths[origin]
-			add(host, paths)
-			t.origins[host] = origin
-			t.certificateOnly[host] = isWildcard(name) && len(paths) == 0 && spec.DefaultBackend == nil
-		}
-	}
-	if !t.options.protects() && t.options.refusal == nil {
-		return
-	}
-	// Such a host of another Ingress would bypass the protection of these paths.
-	for _, origin := range slices.Clone(t.hosts) {
-		for _, host := range t.siblings.of(t.Object.Namespace, origin).derived {
-			if _, known := t.paths[host]; !known {
-				add(host, t.paths[origin])
-				t.origins[host] = origin
+			if _, known := t.paths[host]; !known && !covering[host] {
+				add(host, nil)
+				t.certificateOnly[host] = isWildcard(name)
 			}
 		}
 	}
@@ -251,12 +258,9 @@ func (t *ingressTranslator) chargeAll() *Problem {
 	}
 	cost.ruleBytes = len(t.hosts) * min(len(spec.TLS), maxCertificates) * longestKey // each host names its certificates
 	perRule := ruleOverhead + partOverhead + len(t.route) + t.options.bytes + t.backendBytes
-	if spec.DefaultBackend != nil {
-		perRule += t.siblings.canaries[keyOfDefault(t.Object.Namespace)].bytes
-	}
 	for _, host := range t.hosts {
 		paths, copies := t.paths[host], 1+len(t.guardedHosts(host))
-		rules := copies * (len(paths) + 1)
+		rules := copies * t.countRules(host)
 		if t.options.appRoot != "" {
 			rules++
 		}
@@ -264,7 +268,7 @@ func (t *ingressTranslator) chargeAll() *Problem {
 		cost = cost.plus(usage{rules: rules, ruleBytes: 2 * perRule * rules, nameBytes: nameBytes(host.name)}) // on both ports
 		for i := 0; i < len(paths) && cost.ruleBytes <= namespaceLimit.ruleBytes; i++ {
 			cost.ruleBytes += 2 * copies * textBytes(paths[i].Path)
-			if t.refusal != nil || t.options.protects() { // which makes it a regular expression
+			if t.needsCovers() || t.splits(host, &paths[i]) { // which makes it a regular expression
 				cost.ruleBytes += 2 * copies * instructionBytes * len(paths[i].Path)
 			}
 			if _, size, err := t.pathExpression(host, &paths[i]); err == nil {
@@ -273,6 +277,24 @@ func (t *ingressTranslator) chargeAll() *Problem {
 		}
 	}
 	return t.charge(t.Object.Namespace, cost)
+}
+
+// countRules returns the most rules that the paths and the default backend of a host become.
+func (t *ingressTranslator) countRules(host hostName) int {
+	paths := t.paths[host]
+	n := len(paths)
+	if t.defaultBackend(host) != nil {
+		n++
+	}
+	if t.needsCovers() {
+		n *= 2
+	}
+	for i := range paths {
+		if t.splits(host, &paths[i]) {
+			n++
+		}
+	}
+	return max(n, len(paths)+1)
 }
 
 // findRefusal looks for protection that the proxy cannot give.
@@ -350,6 +372,7 @@ func (t *ingressTranslator) addSites(host hostName, weak bool) {
 	plain := &site{object: t.Object, host: host, port: PortHTTP, owner: t.Object.Namespace, weak: weak, rules: t.rules(host)}
 	secure := *plain
 	secure.port, secure.wantsTLS = PortHTTPS, t.wantsTLS(host)
+	secure.prefersTLS = t.options.prefersTLS
 	if !t.passThrough(&secure) {
 		secure.certificates = t.certificates(host, weak)
 	}

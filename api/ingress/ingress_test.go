@@ -41,7 +41,7 @@ func TestPathsHostsAndDefaultBackends(t *testing.T) {
 	c.ingress("a/two", "shop.example.com/api==exact", "shop.example.com/api/v2=v2", "shop.example.com/api=younger", "other.org/x=x").Spec.DefaultBackend = serviceBackend("default")
 	broken := c.ingress("a/three", "shop.example.com/gone=missing")
 	c.expect("80 shop.example.com/apiary -> a/root", "80 shop.example.com/api -> a/exact", "80 shop.example.com/api/x -> a/api", "80 shop.example.com/api/v2/x -> a/v2",
-		"80 x.example.com/ -> a/wild", "80 x.y.example.com/ -> a/default", "80 other.org/y -> a/default", "80 unknown.org/ -> a/default", "80 shop.example.com/gone -> 503")
+		"80 x.example.com/ -> a/wild", "80 x.y.example.com/ -> 404", "80 other.org/y -> a/default", "80 unknown.org/ -> 404", "80 shop.example.com/gone -> 503")
 	c.expectProblem(broken, "Service a/missing does not exist", true)
 }
 

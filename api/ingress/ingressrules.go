@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
@@ -14,6 +13,10 @@ import (
 
 // rules returns those of one host of an Ingress.
 func (t *ingressTranslator) rules(host hostName) []rule {
+	if t.options.canary != nil {
+		t.checkCanary(host)
+		return nil
+	}
 	if t.refusal != nil && t.refusal.wholeHost {
 		return refuseHost(t.Object, t.route, http.StatusServiceUnavailable)
 	}
@@ -26,6 +29,7 @@ func (t *ingressTranslator) rules(host hostName) []rule {
 	rules := append(t.pathRules(host), t.defaultRules(host)...)
 	if root := t.options.appRoot; root != "" && t.refusal == nil && len(rules) > 0 {
 		r := newRule(t.Object, t.route, routetable.Match{Path: "/", PathType: routetable.PathExact})
+		r.precedence, r.written = appRoot, ""
 		r.Location = &routetable.Location{URL: "$scheme://${http_host}" + root, Status: http.StatusFound}
 		r.Redirect = &routetable.Redirect{Path: &routetable.PathRewrite{Value: string(root)}} // for a proxy that knows no Location
 		rules = append(rules, r)
@@ -33,72 +37,127 @@ func (t *ingressTranslator) rules(host hostName) []rule {
 	return rules
 }
 
+// defaultRules returns the rule of the default backend, for the hosts that the Ingress has rules for. Under any
+// other name, the backend would lack the protection that other Ingresses give to paths of those hosts.
 func (t *ingressTranslator) defaultRules(host hostName) []rule {
-	backend, key := t.Object.Spec.DefaultBackend, keyOfDefault(t.Object.Namespace)
-	if backend == nil || t.joinsPrimary(key, backend) {
+	backend := t.defaultBackend(host)
+	if backend == nil {
 		return nil
 	}
+	if t.options.rewrites("/") {
+		t.note("The annotation rewrite-target does not apply to the default backend. Give that backend the path /")
+	}
 	r := newRule(t.Object, t.route, routetable.Match{})
-	r.precedence = defaultBackend
-	t.setAction(&r, host, key, backend)
+	r.precedence, r.written, r.report = defaultBackend, "the default backend", t.IngressReport
+	if t.needsCovers() {
+		r.cover = t.asCover(host, r)
+	}
+	t.setAction(&r, host, keyOfDefault(t.Object.Namespace, t.origin(host)), backend)
 	return []rule{r}
+}
+
+// defaultBackend returns the backend for the requests to a host that match no path, or nil.
+func (t *ingressTranslator) defaultBackend(host hostName) *networkingv1.IngressBackend {
+	origin := t.origin(host)
+	namesHosts := len(t.ruled) > 1
+	if !t.ruled[origin] || (origin.name == anyHost && namesHosts) {
+		return nil
+	}
+	return t.Object.Spec.DefaultBackend
 }
 
 func (t *ingressTranslator) pathRules(host hostName) (rules []rule) {
 	for i := range t.paths[host] {
 		p := &t.paths[host][i]
 		key := keyOfPath(t.Object.Namespace, t.origin(host), p)
-		if t.joinsPrimary(key, &p.Backend) {
-			continue
+		r := t.pathRule(host, p)
+		if t.needsCovers() && r.precedence != challenge {
+			r.cover = t.asCover(host, t.widestReading(host, p, r))
 		}
-		r, isExpression := t.pathRule(host, p)
 		t.setAction(&r, host, key, &p.Backend)
-		if isExpression && !r.refused && t.options.rewrites(key.path) {
+		if r.isExpression() && !r.refused && t.options.rewrites(key.path) {
 			r.rewriteTo(t.options.rewriteTarget)
 		}
-		rules = append(rules, r)
+		rules = append(rules, t.splitAtFinalSlash(host, p, r)...)
 	}
 	return rules
 }
 
-// pathRule returns a rule without an action. It treats ImplementationSpecific as Prefix.
-func (t *ingressTranslator) pathRule(host hostName, p *networkingv1.HTTPIngressPath) (_ rule, isExpression bool) {
-	if t.refusal != nil {
-		return t.coveringRule(host, p), false
+// pathRule returns a rule without an action, which matches the path as it is written.
+func (t *ingressTranslator) pathRule(host hostName, p *networkingv1.HTTPIngressPath) rule {
+	path := cmp.Or(p.Path, "/")
+	specific := pathTypeOf(p) == networkingv1.PathTypeImplementationSpecific
+	exact := pathTypeOf(p) == networkingv1.PathTypeExact || (specific && t.options.pathMatcher == "path")
+	match := routetable.Match{Path: path}
+	if exact {
+		match.PathType = routetable.PathExact
 	}
-	path, specific := cmp.Or(p.Path, "/"), pathTypeOf(p) == networkingv1.PathTypeImplementationSpecific
-	r := newRule(t.Object, t.route, routetable.Match{Path: path})
-	if pathTypeOf(p) == networkingv1.PathTypeExact || specific && t.options.pathMatcher == "path" {
-		r = newRule(t.Object, t.route, routetable.Match{Path: path, PathType: routetable.PathExact})
+	r := newRule(t.Object, t.route, match)
+	r.report = t.IngressReport
+	if r.precedence == challenge {
+		return r
 	}
-	switch expression, _, err := t.pathExpression(host, p); {
-	case r.precedence == challenge:
-		return r, false
-	case err != nil:
-		t.warn(problemf(reasonLiteralPath, "Path %.100q is not matched as a regular expression, nor rewritten, because it is not RE2: %.200v", path, err))
-	case expression != "":
-		// ingress-nginx orders all paths by length, and adds a slash to a Prefix.
-		r.Match, r.precedence, r.pathLength = routetable.Match{Path: expression, PathType: routetable.PathRegexp}, prefixPath, len(path)-1
-		if t.options.protects() && t.hasOpenTwin(host, path) { // which must not take its requests
-			if r.pathLength = len(path); pathTypeOf(p) == networkingv1.PathTypeExact {
-				r.precedence = exactPath
-			}
+	regexHost := t.hasExpressions(host)
+	expression, _, err := t.pathExpression(host, p)
+	if regexHost || expression != "" { // ingress-nginx then orders all paths by their text, whatever their type is
+		r.precedence = prefixPath
+		r.setPath(routetable.CleanPath(path))
+		if path == "/" {
+			r.setPath("") // like every other rule for the root
 		}
-		return r, true
-	case specific && strings.ContainsAny(path, patternCharacters):
-		t.warn(problemf(reasonLiteralPath, "Path %.100q is matched as a literal prefix. For a regular expression, add the annotation %suse-regex=true", path, nginxPrefix))
 	}
-	if t.options.protects() && r.pathLength > 0 {
-		return t.coveringRule(host, p), false
+	switch {
+	case err != nil:
+		t.warnAlso(problemf(reasonLiteralPath, "Path %.100q gets no requests, because it is not RE2: %.200v. "+
+			"Instead of a lookahead, give the excluded paths rules of their own", path, err))
+	case expression != "":
+		r.Match = routetable.Match{Path: expression, PathType: routetable.PathRegexp}
+		r.stem = literalPrefix(path)
+		if !exact {
+			r.stem = strings.TrimSuffix(r.stem, "/")
+		}
+		if t.options.pathMatcher == "pathregexp" { // which is not anchored
+			r.stem = ""
+		}
+	case (specific || regexHost) && strings.ContainsAny(path, patternCharacters):
+		t.warnAlso(problemf(reasonLiteralPath, "Path %.100q is matched as a literal prefix. "+
+			"For a regular expression, add the annotation %suse-regex=true", path, nginxPrefix))
+	case !specific, exact, strings.HasSuffix(path, "/"), r.isChallenge():
+	case regexHost:
+		r.Match.Partial = routetable.PartialPattern
+	default:
+		r.Match.Partial = routetable.PartialText
 	}
-	return r, false
+	return r
 }
 
-// hasOpenTwin reports whether an Ingress without protection has the same path.
-func (t *ingressTranslator) hasOpenTwin(host hostName, path string) bool {
-	return slices.ContainsFunc(t.siblings.of(t.Object.Namespace, t.origin(host)).paths, func(other sharedPath) bool {
-		return strings.TrimRight(other.Path, "/") == strings.TrimRight(path, "/") && !other.options.protects()
-	})
+// hasExpressions reports whether ingress-nginx takes all paths of a host for regular expressions.
+func (t *ingressTranslator) hasExpressions(host hostName) bool {
+	return t.siblings.of(t.Object.Namespace, t.origin(host)).regex
+}
+
+// splitAtFinalSlash returns the rules for a path. A prefix such as /a/ may need a second one for /a.
+func (t *ingressTranslator) splitAtFinalSlash(host hostName, p *networkingv1.HTTPIngressPath, r rule) []rule {
+	if !t.splits(host, p) || r.Match.PathType != routetable.PathPrefix || r.isChallenge() {
+		return []rule{r}
+	}
+	bare := r
+	bare.Match = routetable.Match{Path: strings.TrimRight(p.Path, "/"), PathType: routetable.PathExact}
+	bare.written, bare.cover = "", nil
+	if t.hasExpressions(host) { // the specification gives /a to this Prefix, but the slash counts for the order
+		bare.role = bareRole
+		bare.setPath(r.stem)
+		r.Match = routetable.Match{Path: quotePath(p.Path) + "(?s:.*)", PathType: routetable.PathRegexp}
+	} else { // as in nginx
+		bare.Location = &routetable.Location{
+			URL: "$scheme://$http_host$uri/$is_args$args", Status: http.StatusMovedPermanently}
+	}
+	return []rule{bare, r}
+}
+
+func (t *ingressTranslator) splits(host hostName, p *networkingv1.HTTPIngressPath) bool {
+	specific := pathTypeOf(p) == networkingv1.PathTypeImplementationSpecific
+	return len(p.Path) > 1 && strings.HasSuffix(p.Path, "/") && (specific || t.hasExpressions(host))
 }
 
 func (o *options) rewrites(path string) bool {
@@ -111,9 +170,12 @@ func (o *options) isRegex(path string) bool { return o.useRegex || o.rewrites(pa
 // pathExpression returns a path's expression for the table and what it costs, or "" if the path is literal.
 func (t *ingressTranslator) pathExpression(host hostName, p *networkingv1.HTTPIngressPath) (string, int, error) {
 	path, specific := cmp.Or(p.Path, "/"), pathTypeOf(p) == networkingv1.PathTypeImplementationSpecific
+	needsExpression := strings.ContainsAny(path, patternCharacters) || strings.HasSuffix(path, "/")
 	switch {
 	case path == "/" && !t.options.rewrites(path):
-	case t.options.isRegex(path), specific && strings.ContainsAny(path, patternCharacters) && t.siblings.of(t.Object.Namespace, t.origin(host)).regex:
+	case path == "/" && pathTypeOf(p) == networkingv1.PathTypeExact: // ingress-nginx gives it no other request either
+		return wrapExpression("", path, "")
+	case t.options.isRegex(path), specific && needsExpression && t.hasExpressions(host):
 		if hasOuterAlternative(path) { // only the first alternative is anchored
 			return wrapExpression("(?s:.*?)(?i:^", path, ")(?s:.*)")
 		}
@@ -181,10 +243,16 @@ func (t *ingressTranslator) setAction(r *rule, host hostName, key pathKey, backe
 		action.Location = nil
 	}
 	if access != nil || t.options.hasSnippet {
-		action.Level = 1
-		action.Response = &routetable.Response{Status: http.StatusServiceUnavailable, Body: "This route needs a newer proxy. Reconnect.\n"}
+		requireLevel(&action)
 	}
 	r.Rule = action
+}
+
+// requireLevel makes the proxies that would ignore a rule's protection refuse it.
+func requireLevel(r *routetable.Rule) {
+	r.Level = 1
+	r.Response = &routetable.Response{
+		Status: http.StatusServiceUnavailable, Body: "This route needs a newer proxy. Reconnect.\n"}
 }
 
 // target resolves a backend of the Ingress or of its canary, whose options are own.

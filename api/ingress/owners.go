@@ -169,7 +169,9 @@ func (o ownership) conflict(s *site, name, relation string) *Problem {
 	} else if name == s.host.name {
 		name = "it"
 	}
-	return problemf(ReasonHostConflict, "Host %s is not served: %s %s another namespace. %s", s.host.name, name, relation, remedy)
+	return problemf(ReasonHostConflict,
+		"Host %s is not served: %s %s another namespace, whose routes get its requests. %s",
+		s.host.name, name, relation, remedy)
 }
 
 // maxReleasedBytes limits the released names of one namespace, which must fit its record.

@@ -35,7 +35,7 @@ func TestWildcardsAndCatchAllsGetNoRequestsOfAnOwnedHost(t *testing.T) {
 	c.settle()
 	c.ingress("b/wild", "*.example.com/=wild", "*.org/=org").Spec.TLS = []networkingv1.IngressTLS{{SecretName: "tls"}}
 	c.ingress("c/weak", "c.net/=web").Spec.DefaultBackend = serviceBackend("weak")
-	c.expect("80 unknown.net/ -> c/weak")
+	c.expect("80 unknown.net/ -> 404")
 	c.gateway("d/all", "[{name: http, port: 80, protocol: HTTP}, {name: alt, port: 8080, protocol: HTTP}]")
 	c.route("d/all", "d/all", "rules: [{backendRefs: [{name: all, port: 80}]}]")
 	late, second := c.ingress("a/late", "late.example.com/=web", "a.org/=web"), c.ingress("e/second", "/=web")

@@ -61,7 +61,7 @@ func (b *builder) backend(name Name, port networkingv1.ServiceBackendPort, proto
 	p := s.ports[port]
 	switch {
 	case s.Service == nil:
-		return "", problemf(gatewayv1.RouteReasonBackendNotFound, "Service %s does not exist", name)
+		return "", absentService(name)
 	case s.Spec.Type == corev1.ServiceTypeExternalName:
 		return "", problemf("UnsupportedBackend", "Service %s has the type ExternalName, which could lead to any address. "+
 			"Use an EndpointSlice, and have an administrator allow its addresses with %s", name, wire.AnnotationExternalBackends)
@@ -78,6 +78,16 @@ func (b *builder) backend(name Name, port networkingv1.ServiceBackendPort, proto
 	}
 	b.out.Backends[key] = backend
 	return key, nil
+}
+
+const absentSuffix = " does not exist"
+
+func absentService(name Name) *Problem {
+	return problemf(gatewayv1.RouteReasonBackendNotFound, "Service %s%s", name, absentSuffix)
+}
+
+func (p *Problem) isAbsentService() bool {
+	return p.Reason == string(gatewayv1.RouteReasonBackendNotFound) && strings.HasSuffix(p.Message, absentSuffix)
 }
 
 func backendProtocol(appProtocol string) routetable.Protocol {

@@ -3,14 +3,12 @@ package ingress
 import (
 	"cmp"
 	"net/http"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/routetable"
 )
@@ -57,28 +55,51 @@ func refuseHost(object metav1.Object, route string, status int) []rule {
 	return []rule{r}
 }
 
-// coveringRule returns the rule for a path of a refused or protected Ingress, without an action. It ignores case.
-func (t *ingressTranslator) coveringRule(host hostName, p *networkingv1.HTTPIngressPath) rule {
-	path, pathType := cmp.Or(p.Path, "/"), ptr.Deref(p.PathType, networkingv1.PathTypeImplementationSpecific)
-	patterns := t.siblings.of(t.Object.Namespace, t.origin(host)).patterns
-	r := newRule(t.Object, t.route, routetable.Match{Path: path})
+func (t *ingressTranslator) needsCovers() bool { return t.refusal != nil || t.options.protects() }
+
+// asCover gives a rule without an action the protection or the refusal of the Ingress, and no backend.
+func (t *ingressTranslator) asCover(host hostName, r rule) *rule {
+	access, resolved := t.accessFor(host, false)
+	if t.refusal != nil || !resolved {
+		r.refuse(http.StatusServiceUnavailable)
+		return &r
+	}
+	r.GuardOnly, r.Access = true, access
+	requireLevel(&r.Rule)
+	return &r
+}
+
+// widestReading widens the rule of a path to all that a controller or a backend may take the path for.
+func (t *ingressTranslator) widestReading(host hostName, p *networkingv1.HTTPIngressPath, r rule) rule {
+	path := r.written
+	patterns := t.hasExpressions(host) || t.siblings.of(t.Object.Namespace, t.origin(host)).patterns
+	exact := pathTypeOf(p) == networkingv1.PathTypeExact
+	asNginx := t.refusal == nil || t.refusal.bySegments
+	isDirectory := path != "/" && strings.HasSuffix(path, "/") && !strings.ContainsAny(path, "."+patternCharacters)
 	var expression string
 	switch {
-	case t.Object.Annotations[traefikPrefix+"router.pathmatcher"] == "PathRegexp": // which is not anchored
+	case path == "/" && !exact && t.refusal == nil, r.isExpression() && asNginx && !isDirectory:
+		return r
+	case t.options.pathMatcher == "pathregexp": // which is not anchored
 		expression, r.precedence = ".*"+patternPrefix(path)+".*", wholeHost
-	case strings.ContainsAny(path, patternCharacters) && (patterns || pathType != networkingv1.PathTypeExact):
-		expression, r.precedence = patternPrefix(path)+".*", regexpPath
-		if patterns { // then an Exact path has no priority
+		r.stem = ""
+	case strings.ContainsAny(path, patternCharacters) && (patterns || !exact):
+		expression = patternPrefix(path) + ".*"
+		r.stem = literalPrefix(path)
+		if !patterns {
+			r.precedence = regexpPath
+		} else if !asNginx || !t.hasExpressions(host) { // the order is unknown, and an Exact path has no priority
 			r.precedence = exactPath
 		}
-	case pathType == networkingv1.PathTypeExact && !patterns:
-		expression, r.precedence, r.pathLength = quotePath(path), exactPath, len(path)
-	case strings.HasSuffix(path, "/"), pathType == networkingv1.PathTypePrefix && (t.refusal == nil || t.refusal.bySegments) && !patterns:
+	case exact && (!patterns || (path == "/" && asNginx)):
+		expression = quotePath(path)
+	case strings.HasSuffix(path, "/"), pathTypeOf(p) == networkingv1.PathTypePrefix && asNginx && !patterns:
 		expression = quotePath(strings.TrimRight(path, "/")) + "(?:[/;].*)?"
+		r.precedence = prefixPath
 	case patterns:
-		expression = patternPrefix(path) + ".*"
+		expression, r.precedence = patternPrefix(path)+".*", prefixPath
 	default:
-		expression = quotePath(path) + ".*"
+		expression, r.precedence = quotePath(path)+".*", prefixPath
 	}
 	if t.Object.Annotations[traefikPrefix+"router.priority"] != "" {
 		r.precedence = wholeHost
@@ -89,12 +110,7 @@ func (t *ingressTranslator) coveringRule(host hostName, p *networkingv1.HTTPIngr
 
 // quotePath returns the expression for a literal path, in the form in which the proxy compares it.
 func quotePath(path string) string {
-	if decoded, err := url.PathUnescape(path); err == nil {
-		path = decoded
-	}
-	for strings.Contains(path, "//") {
-		path = strings.ReplaceAll(path, "//", "/")
-	}
+	path = routetable.CleanPath(path)
 	return regexp.QuoteMeta(string([]rune(path))) // an invalid byte matches as U+FFFD
 }
 
@@ -104,6 +120,15 @@ const patternCharacters = `*?+()[]{}|^$\`
 // patternPrefix returns an expression for how all matches of a pattern begin, whether that is RE2, PCRE
 // or a glob. It is empty if they may begin with anything.
 func patternPrefix(pattern string) string {
+	parts := strings.Split(literalPrefix(pattern), ".")
+	for i := range parts {
+		parts[i] = quotePath(parts[i])
+	}
+	return strings.Join(parts, ".")
+}
+
+// literalPrefix returns the start of a pattern in which only dots have a meaning.
+func literalPrefix(pattern string) string {
 	if hasOuterAlternative(pattern) {
 		return ""
 	}
@@ -118,11 +143,7 @@ func patternPrefix(pattern string) string {
 		}
 		pattern = strings.TrimRight(string(literal), "./")
 	}
-	parts := strings.Split(pattern, ".")
-	for i := range parts {
-		parts[i] = quotePath(parts[i])
-	}
-	return strings.Join(parts, ".")
+	return pattern
 }
 
 // escapesAndClasses matches the parts of a pattern in which parentheses and bars are literal.
@@ -150,7 +171,7 @@ func hasOuterAlternative(pattern string) bool {
 
 // guardedHosts returns the exact names of the namespace to which the refusal of a wildcard extends.
 func (t *ingressTranslator) guardedHosts(wildcard hostName) []hostName {
-	if t.refusal == nil || !t.refusal.acrossHosts {
+	if t.refusal == nil || !t.refusal.acrossHosts || t.options.canary != nil {
 		return nil
 	}
 	return t.siblings.below[namespacedHost{t.Object.Namespace, wildcard}]
@@ -162,9 +183,6 @@ func (t *ingressTranslator) guardSiblings() {
 		for _, port := range []uint16{PortHTTP, PortHTTPS} {
 			t.guards = append(t.guards, &site{object: t.Object, host: host, port: port, rules: rules})
 		}
-	}
-	if t.Object.Spec.DefaultBackend != nil {
-		guard(ingressHost(""), t.defaultRules(ingressHost("")))
 	}
 	for _, wildcard := range t.hosts {
 		hosts := t.guardedHosts(wildcard)
@@ -184,7 +202,7 @@ func (t *ingressTranslator) guardSiblings() {
 func (t *ingressTranslator) guardOverLimit() {
 	rules := refuseHost(t.Object, t.route, http.StatusServiceUnavailable)
 	for _, host := range t.hosts {
-		if t.refusal != nil || t.options.protects() {
+		if t.options.canary == nil && (t.refusal != nil || t.options.restrictsClients()) {
 			for _, port := range []uint16{PortHTTP, PortHTTPS} {
 				t.guards = append(t.guards, &site{object: t.Object, host: host, port: port, rules: rules, overLimit: true})
 			}

@@ -92,7 +92,9 @@ func TestRefusedWildcardsAndDefaultBackends(t *testing.T) {
 	annotate(c.ingress("b/guarded", "b.org/x=web"), allowList).Spec.DefaultBackend = serviceBackend("web")
 	c.expect("80 b.org/ -> 503", "80 unknown.org/ -> a/web")
 	annotate(c.ingress("a/guarded", "own.org/x=web"), allowList).Spec.DefaultBackend = serviceBackend("web")
-	c.expect("80 own.org/ -> 503", "80 own.org/public -> a/web", "80 unknown.org/ -> 503")
+	c.expect("80 own.org/ -> 503", "80 own.org/public -> a/web", "80 unknown.org/ -> a/web")
+	annotate(c.ingress("a/all"), allowList).Spec.DefaultBackend = serviceBackend("web")
+	c.expect("80 unknown.org/ -> 503")
 }
 
 func TestALimitDropsNoProtection(t *testing.T) {

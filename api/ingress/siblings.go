@@ -42,9 +42,9 @@ type sharedHost struct {
 	aliases []hostName
 	// derived are the names in spec.tls that get its paths, because they have no rule.
 	derived []hostName
-	// served is set if it has a path that is no ACME solver's.
+	// served is set if it has a default backend, or a path that is no ACME solver's.
 	served bool
-	// regex is set if ingress-nginx takes its paths for regular expressions, and patterns if any controller may.
+	// regex is set if ingress-nginx takes its paths for regular expressions, and patterns if another controller may.
 	regex, patterns bool
 	canaryBytes     int // the most that a canary adds to a rule
 }
@@ -81,18 +81,20 @@ func pathTypeOf(p *networkingv1.HTTPIngressPath) networkingv1.PathType {
 func readSiblings(all []*entry) siblings {
 	s := siblings{hosts: make(map[namespacedHost]*sharedHost, len(all)), below: map[namespacedHost][]hostName{}, aliasOf: map[namespacedHost]hostName{}}
 	for _, e := range all {
+		if e.options.canary != nil {
+			continue // it has no effect on a host
+		}
+		if len(e.Spec.Rules) == 0 {
+			s.addHost(e.Namespace, "")
+		}
 		patterns := enablesPatterns(e.Annotations)
 		for _, r := range e.Spec.Rules {
 			h := s.addHost(e.Namespace, r.Host)
+			h.served = h.served || e.Spec.DefaultBackend != nil
 			h.patterns = h.patterns || patterns
 			if len(h.aliases) == 0 && r.Host != "" { // the oldest Ingress decides
 				h.aliases = e.options.aliases
 				s.addAliases(e.Namespace, ingressHost(r.Host), h.aliases)
-			}
-		}
-		for host, origin := range derivedHosts(&e.Spec) {
-			if h := s.hosts[namespacedHost{e.Namespace, origin}]; h != nil {
-				h.derived = append(h.derived, host)
 			}
 		}
 		for host, p := range pathsOf(e.Ingress) {
@@ -101,6 +103,7 @@ func readSiblings(all []*entry) siblings {
 			h.regex = h.regex || e.options.isRegex(cmp.Or(p.Path, "/"))
 		}
 	}
+	s.deriveHosts(all)
 	if slices.ContainsFunc(all, func(e *entry) bool { return e.options.canary != nil }) {
 		s.pairCanaries(all)
 	}
@@ -114,23 +117,45 @@ func (s siblings) addAliases(namespace string, host hostName, aliases []hostName
 	}
 }
 
-// derivedHosts yields the names in spec.tls that have no rule, with the wildcard or catch-all that
-// matches them. A wildcard that only describes the certificate of some rules is none.
-func derivedHosts(spec *networkingv1.IngressSpec) iter.Seq2[hostName, hostName] {
-	return func(yield func(host, origin hostName) bool) {
-		ruled, covering := map[hostName]bool{}, map[hostName]bool{}
-		for _, r := range spec.Rules {
-			ruled[ingressHost(r.Host)], covering[wildcardOf(r.Host)] = true, true
+// ruleHosts returns the hosts of spec.rules, or without any rule the catch-all.
+func ruleHosts(spec *networkingv1.IngressSpec) (hosts []hostName) {
+	for _, r := range spec.Rules {
+		hosts = append(hosts, ingressHost(r.Host))
+	}
+	if len(hosts) == 0 {
+		return []hostName{ingressHost("")}
+	}
+	return hosts
+}
+
+// deriveHosts finds the names in spec.tls that have no rule in their namespace, and that a wildcard or the
+// catch-all of their Ingress matches. Each gets the paths that would serve it without that entry.
+func (s siblings) deriveHosts(all []*entry) {
+	seen := map[namespacedHost]bool{}
+	for _, e := range all {
+		if len(e.Spec.TLS) == 0 || e.options.canary != nil {
+			continue
 		}
-		for _, tls := range spec.TLS {
+		ruled, covering := map[hostName]bool{}, map[hostName]bool{}
+		for _, host := range ruleHosts(&e.Spec) {
+			ruled[host] = true
+			covering[wildcardOf(host.name)] = true
+		}
+		for _, tls := range e.Spec.TLS {
 			for _, name := range tls.Hosts {
-				host, origin := ingressHost(name), wildcardOf(name)
-				if !ruled[origin] {
-					origin = ingressHost("")
+				key := namespacedHost{e.Namespace, ingressHost(name)}
+				_, isAlias := s.aliasOf[key]
+				hasRules := isAlias || ruled[key.host] || s.of(e.Namespace, key.host).served
+				matched := ruled[wildcardOf(name)] || ruled[ingressHost("")]
+				if hasRules || !matched || covering[key.host] || seen[key] {
+					continue
 				}
-				if !ruled[host] && !covering[host] && ruled[origin] && !yield(host, origin) {
-					return
+				seen[key] = true
+				origin := s.hosts[namespacedHost{e.Namespace, wildcardOf(name)}]
+				if origin == nil || isWildcard(name) {
+					origin = s.addHost(e.Namespace, "")
 				}
+				origin.derived = append(origin.derived, key.host)
 			}
 		}
 	}
@@ -150,6 +175,9 @@ func (s siblings) addHost(namespace, name string) *sharedHost {
 
 func enablesPatterns(annotations map[string]string) bool {
 	for key, value := range annotations {
+		if strings.HasPrefix(key, nginxPrefix) {
+			continue // options.isRegex knows what these do
+		}
 		name, ofController := splitKey(key)
 		if ofController && value != "false" && (strings.Contains(name, "regex") || name == "rewrite-target" || value == "regex") {
 			return true

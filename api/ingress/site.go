@@ -22,13 +22,15 @@ type site struct {
 	// it is served, and delegated says that a wildcard listener there admits the object.
 	owner, gateway string
 	delegated      bool
-	// weak marks a claim that an Ingress makes in passing, such as that of a default backend to the
-	// catch-all. It yields to all others without a report.
+	// weak marks a claim that an Ingress makes in passing, such as that of a wildcard that only
+	// describes a certificate. It yields to all others without a report.
 	weak bool
 	// isolated marks a listener's own host name, whose requests go to no less specific one.
 	isolated bool
 	// redirect sends the requests to HTTPS if the host asks for TLS there, which wantsTLS says.
 	redirect, wantsTLS bool
+	// prefersTLS becomes wantsTLS if the host has a certificate.
+	prefersTLS bool
 	// overLimit marks a guard that stands in for the refusals of an object that exceeds a limit.
 	overLimit bool
 

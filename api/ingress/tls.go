@@ -45,13 +45,13 @@ func requestedTLS(key, value string) tlsRequest {
 		return tlsForListedHosts
 	case key == "route.openshift.io/termination":
 		return tlsForAllHosts
-	case !ofController:
+	case !ofController, strings.EqualFold(key, nginxPrefix+"ssl-redirect"): // see followPreferences
 		return noTLS
 	case name == "force-ssl-redirect":
 		return tlsOnly
 	case hasPhrase(name, certificatePhrases), namesOnlyTLS(name, value):
 		return tlsForAllHosts
-	case key == "nginx.ingress.kubernetes.io/ssl-redirect", key == "ingress.kubernetes.io/ssl-redirect", strings.HasPrefix(name, "hsts"):
+	case key == "ingress.kubernetes.io/ssl-redirect", strings.HasPrefix(name, "hsts"):
 		return tlsForListedHosts
 	case hasPhrase(name, redirectPhrases):
 		return tlsForAllHosts
@@ -105,6 +105,27 @@ func (h *virtualHost) hasCertificate() bool {
 
 func (h *virtualHost) wantsTLS() bool {
 	return h != nil && slices.ContainsFunc(h.sites, func(s *site) bool { return s.wantsTLS })
+}
+
+// followPreferences gives TLS to the sites with ssl-redirect whose host has it, or for which a less specific
+// host names a Secret. As in ingress-nginx, the others are served by plain HTTP.
+func (l listener) followPreferences(owners ownership) {
+	for name, h := range l {
+		if !slices.ContainsFunc(h.sites, func(s *site) bool { return s.prefersTLS }) {
+			continue
+		}
+		trusted := h.trusted(owners.byName[name.name])
+		namesSecret := func(s *site) bool {
+			return len(s.certificates) > 0 && slices.Contains(trusted, cmp.Or(s.gateway, s.owner))
+		}
+		available := h.wantsTLS()
+		for next := range name.wider() {
+			available = available || (l[next] != nil && slices.ContainsFunc(l[next].sites, namesSecret))
+		}
+		for _, s := range h.sites {
+			s.wantsTLS = s.wantsTLS || (s.prefersTLS && available)
+		}
+	}
 }
 
 // planHandshakes handles the hosts without a certificate. They may use a less specific host's, unless

@@ -31,7 +31,7 @@ func TestASiteThatAsksForTLSIsNotServedWithout(t *testing.T) {
 		test(name, func(i *networkingv1.Ingress) { i.Spec.TLS = []networkingv1.IngressTLS{entry} })
 	}
 	for _, text := range []string{
-		nginxPrefix + "ssl-redirect=true", nginxPrefix + "force-ssl-redirect=True", traefikPrefix + "router.tls=true", traefikPrefix + "router.tls.certresolver=le",
+		nginxPrefix + "force-ssl-redirect=True", traefikPrefix + "router.tls=true", traefikPrefix + "router.tls.certresolver=le",
 		traefikPrefix + "router.entrypoints=websecure", "cert-manager.io/cluster-issuer=x", "cert-manager.io/issuer=x", "kubernetes.io/tls-acme=true",
 		wire.AnnotationIssuer + "=acme", "kubernetes.io/ingress.allow-http=false", "haproxy.org/ssl-redirect=true", "nginx.org/redirect-to-https=true",
 		"konghq.com/protocols=https", "alb.ingress.kubernetes.io/certificate-arn=x", `alb.ingress.kubernetes.io/listen-ports=[{"HTTPS":443}]`,

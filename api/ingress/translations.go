@@ -22,31 +22,34 @@ import (
 
 var nginxSize = regexp.MustCompile(`^([0-9]{1,12})([kmg]?)$`)
 
-func readBodySize(r *reader) {
-	r.action.BodyBytes = read(r, "proxy-body-size", 0, func(text string) (int64, error) {
-		parts := nginxSize.FindStringSubmatch(strings.ToLower(text))
-		if parts == nil {
-			return 0, errors.New(`it must be a size such as 100m, or "0" for no limit`)
-		}
-		n, err := strconv.ParseInt(parts[1], 10, 64)
-		shift := map[string]int{"k": 10, "m": 20, "g": 30}[parts[2]]
-		if n == 0 || n > math.MaxInt64>>shift {
-			return -1, err
-		}
-		return n << shift, err
-	})
+func readBodySize(r *reader) { r.action.BodyBytes = read(r, "proxy-body-size", 0, parseNginxSize) }
+
+// parseNginxSize returns -1 for no limit.
+func parseNginxSize(text string) (int64, error) {
+	parts := nginxSize.FindStringSubmatch(strings.ToLower(text))
+	if parts == nil {
+		return 0, errors.New(`it must be a size such as 100m, or "0" for no limit`)
+	}
+	n, err := strconv.ParseInt(parts[1], 10, 64)
+	shift := map[string]int{"k": 10, "m": 20, "g": 30}[parts[2]]
+	if n == 0 || n > math.MaxInt64>>shift {
+		return -1, err
+	}
+	return n << shift, err
 }
 
 func readTimeouts(r *reader) {
-	seconds := func(text string) (time.Duration, error) {
-		if d, err := parseTimeout(text + "s"); err == nil && !strings.HasSuffix(text, "m") {
-			return d, nil
-		} else if d, err := parseTimeout(text); err == nil {
-			return d, nil
-		}
-		return 0, errors.New("it must be a positive number of seconds")
+	r.action.ResponseTimeout = read(r, "proxy-read-timeout", 0, parseNginxTime)
+	r.action.SendTimeout = read(r, "proxy-send-timeout", 0, parseNginxTime)
+}
+
+func parseNginxTime(text string) (time.Duration, error) {
+	if d, err := parseTimeout(text + "s"); err == nil && !strings.HasSuffix(text, "m") {
+		return d, nil
+	} else if d, err := parseTimeout(text); err == nil {
+		return d, nil
 	}
-	r.action.ResponseTimeout, r.action.SendTimeout = read(r, "proxy-read-timeout", 0, seconds), read(r, "proxy-send-timeout", 0, seconds)
+	return 0, errors.New("it must be a positive number of seconds")
 }
 
 func readBuffering(r *reader) {
@@ -79,6 +82,7 @@ func readUpstreamHost(r *reader) {
 // readHTTPSRedirect leaves the requests for TLS to requestedTLS, which knows those of all controllers.
 func readHTTPSRedirect(r *reader) {
 	r.noRedirect = !r.flag("ssl-redirect", true) && !r.flag("force-ssl-redirect", false)
+	r.prefersTLS = r.has("ssl-redirect") && !r.noRedirect
 }
 
 func readRedirects(r *reader) {

@@ -1,9 +1,11 @@
 package ingress
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -12,81 +14,202 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// Warnings returns what its author must know of the annotations and paths of in.Ingresses[0]. The
-// others are those of SiblingNamespaces. It reads no Secret.
-func Warnings(in Input) (warnings []string) {
-	own := *in.Ingresses[0]
-	if own.CreationTimestamp.IsZero() { // it is the youngest
-		own.CreationTimestamp = metav1.Unix(1<<40, 0)
-	}
-	in.Ingresses = append(slices.Clone(in.Ingresses[1:]), &own)
-	in.KeyPair, in.LastGood = func(Name) KeyPair { return ParseSecret(nil) }, nil
-	b := newBuilder(&in)
-	all := b.readIngresses()
-	at := slices.IndexFunc(all, func(e *entry) bool { return e.Ingress == &own })
-	if at < 0 {
-		return nil
-	}
-	for _, p := range b.translateIngress(all[at], readSiblings(all)).Problems {
-		if slices.Contains([]string{ReasonUnsupportedAnnotation, reasonIgnored, reasonInvalid, reasonLiteralPath}, p.Reason) {
-			warnings = append(warnings, p.Message)
+// WarningsFor returns what the author of an Ingress, Gateway, HTTPRoute or OtherRoute must know when applying it to
+// the cluster in: all that Build then reports of the object, and what it newly reports of others in the namespace.
+//
+// A Service, Secret or Gateway that does not exist is no cause, because it may follow in the same manifest.
+// Certificates count as valid. in.KeyPair may be nil, and is asked only for the passwords of the object.
+func WarningsFor(in Input, object metav1.Object) (warnings []string) {
+	assumeSecrets(&in, object)
+	assumeGateways(&in, object)
+	after, object := withObject(in, object)
+	before := sync.OnceValue(func() map[remark]bool {
+		known := map[remark]bool{}
+		for _, r := range remarksOf(&in, object.GetNamespace()) {
+			known[r] = true
+		}
+		return known
+	})
+	var others []string
+	for _, r := range remarksOf(&after, object.GetNamespace()) {
+		if r.object == object {
+			warnings = append(warnings, r.text)
+		} else if len(others) < maxOtherWarnings && !before()[r] {
+			others = append(others, fmt.Sprintf("%s %s: %s", r.kind, r.object.GetName(), r.text))
 		}
 	}
-	return warnings
+	return append(warnings, others...)
 }
 
-// GatewayWarnings returns why the proxy would refuse in.Gateways or their listeners. It reads no Secret.
-func GatewayWarnings(in Input) (warnings []string) {
-	in.KeyPair, in.LastGood = func(Name) KeyPair { return ParseSecret(nil) }, nil
-	b := newBuilder(&in)
-	b.addGateways()
-	for _, g := range b.out.Gateways {
-		if g.Rejected != nil {
-			warnings = append(warnings, "The Gateway is not served: "+g.Rejected.Message)
+// maxOtherWarnings limits the warnings about other objects than the applied one. Those get events too.
+const maxOtherWarnings = 8
+
+// A remark is one message of an object's report.
+type remark struct {
+	kind   string
+	object metav1.Object
+	text   string
+}
+
+// remarksOf builds the table, and returns the remarks on one namespace.
+func remarksOf(in *Input, namespace string) (all []remark) {
+	b := newBuilder(in)
+	b.noted = namespace
+	result := b.build()
+	seen := map[remark]bool{}
+	add := func(kind string, object metav1.Object, intro string, problems ...*Problem) {
+		for _, p := range problems {
+			if p == nil || p.isAbsentService() || object.GetNamespace() != namespace {
+				continue
+			}
+			if r := (remark{kind, object, intro + p.Message}); !seen[r] {
+				seen[r] = true
+				all = append(all, r)
+			}
 		}
+	}
+	for _, r := range result.Ingresses {
+		for i := range r.Problems {
+			add("Ingress", r.Object, "", &r.Problems[i])
+		}
+		for _, note := range r.notes {
+			add("Ingress", r.Object, "", &Problem{Message: note})
+		}
+	}
+	for _, g := range result.Gateways {
+		add(KindGateway, g.Object, "The Gateway is not served: ", g.Rejected)
 		for _, l := range g.Listeners {
-			if l.Rejected != nil {
-				warnings = append(warnings, fmt.Sprintf("Listener %s is not served: %s", l.Spec.Name, l.Rejected.Message))
+			add(KindGateway, g.Object, fmt.Sprintf("Listener %s is not served: ", l.Spec.Name), l.Rejected, l.Conflict)
+			add(KindGateway, g.Object, fmt.Sprintf("Listener %s: ", l.Spec.Name), l.BadReference)
+		}
+	}
+	for _, r := range result.HTTPRoutes {
+		for _, parent := range r.Parents {
+			if !parent.gatewayAssumed {
+				add(KindHTTPRoute, r.Object, "", parent.Rejected, parent.Conflict)
 			}
 		}
+		add(KindHTTPRoute, r.Object, "", r.rejected, r.Invalid, r.BadReference)
+	}
+	for _, route := range in.OtherRoutes {
+		for _, parent := range result.OtherRoutes[route] {
+			add(route.Kind, route, "", parent.Rejected)
+		}
+	}
+	return all
+}
+
+// withObject returns the input after the apply, and the copy of the object that it has.
+func withObject(in Input, object metav1.Object) (Input, metav1.Object) {
+	switch o := object.(type) {
+	case *networkingv1.Ingress:
+		in.Ingresses, object = replace(in.Ingresses, new(*o))
+	case *gatewayv1.Gateway:
+		in.Gateways, object = replace(in.Gateways, new(*o))
+	case *gatewayv1.HTTPRoute:
+		in.HTTPRoutes, object = replace(in.HTTPRoutes, new(*o))
+	case *OtherRoute:
+		in.OtherRoutes, object = replace(in.OtherRoutes, new(*o))
+	}
+	return in, object
+}
+
+// replace returns a copy of a list in which object stands for its earlier version.
+func replace[T metav1.Object](list []T, object T) ([]T, metav1.Object) {
+	if object.GetCreationTimestamp().Time.IsZero() { // it is the youngest
+		object.SetCreationTimestamp(metav1.Unix(1<<40, 0))
+	}
+	others := slices.DeleteFunc(slices.Clone(list), func(other T) bool {
+		return other.GetNamespace() == object.GetNamespace() && other.GetName() == object.GetName()
+	})
+	return append(others, object), object
+}
+
+// assumeSecrets spares each apply the parsing of all keys in the cluster.
+func assumeSecrets(in *Input, object metav1.Object) {
+	passwords := readOptions(object.GetNamespace(), object.GetAnnotations()).passwords
+	usable := KeyPair{assumed: true, Passwords: Passwords{Hashes: map[string]string{"": ""}}}
+	own := usable
+	if in.KeyPair != nil && passwords.Name != "" {
+		if stored := in.KeyPair(passwords); !errors.Is(stored.Err, errNoSecret) {
+			own.Passwords = stored.Passwords
+		}
+	}
+	in.LastGood = nil
+	in.KeyPair = func(name Name) KeyPair {
+		if name == passwords {
+			return own
+		}
+		return usable
+	}
+}
+
+// assumeGateways adds a Gateway without listeners for each absent parent of a route, unless it could be
+// another controller's.
+func assumeGateways(in *Input, object metav1.Object) {
+	isForeign := func(class *gatewayv1.GatewayClass) bool { return class.Spec.ControllerName != wire.IngressController }
+	if len(in.GatewayClasses) == 0 || slices.ContainsFunc(in.GatewayClasses, isForeign) {
+		return
+	}
+	var parents []gatewayv1.ParentReference
+	switch route := object.(type) {
+	case *gatewayv1.HTTPRoute:
+		parents = route.Spec.ParentRefs
+	case *OtherRoute:
+		parents = route.Spec.ParentRefs
+	}
+	for _, ref := range parents {
+		name := referenced(object.GetNamespace(), ref.Namespace, ref.Name)
+		isNamed := func(g *gatewayv1.Gateway) bool { return g.Namespace == name.Namespace && g.Name == name.Name }
+		if !slices.ContainsFunc(in.Gateways, isNamed) {
+			in.Gateways = append(slices.Clip(in.Gateways), &gatewayv1.Gateway{
+				ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name},
+				Spec:       gatewayv1.GatewaySpec{GatewayClassName: gatewayv1.ObjectName(in.GatewayClasses[0].Name)},
+			})
+		}
+	}
+}
+
+// Warnings returns those for in.Ingresses[0]. It reads no Secret.
+//
+// Deprecated: Use WarningsFor.
+func Warnings(in Input) []string {
+	own := in.Ingresses[0]
+	in.Ingresses, in.KeyPair = in.Ingresses[1:], nil
+	return WarningsFor(in, own)
+}
+
+// GatewayWarnings returns those for each of in.Gateways.
+//
+// Deprecated: Use WarningsFor.
+func GatewayWarnings(in Input) (warnings []string) {
+	for _, g := range in.Gateways {
+		warnings = append(warnings, WarningsFor(in, g)...)
 	}
 	return warnings
 }
 
-// RouteWarnings returns why the proxy would refuse rules of in.HTTPRoutes. gateway returns nil for one that
-// does not exist. It may follow in the same manifest, and counts as the proxy's unless another class exists.
+// RouteWarnings returns those for each of in.HTTPRoutes. gateway returns nil for one that does not exist.
+//
+// Deprecated: Use WarningsFor.
 func RouteWarnings(in Input, gateway func(Name) *gatewayv1.Gateway) (warnings []string) {
-	own := map[gatewayv1.ObjectName]bool{}
-	for _, class := range in.GatewayClasses {
-		if class.Spec.ControllerName == wire.IngressController {
-			own[gatewayv1.ObjectName(class.Name)] = true
-		}
+	if in.NamespaceLabels == nil {
+		in.NamespaceLabels = func(string) map[string]string { return nil }
 	}
-	b := newBuilder(&in)
 	for _, route := range in.HTTPRoutes {
-		if !slices.ContainsFunc(route.Spec.ParentRefs, func(ref gatewayv1.ParentReference) bool {
-			if !namesGateway(ref) {
-				return false
-			}
+		for _, ref := range route.Spec.ParentRefs {
 			if g := gateway(referenced(route.Namespace, ref.Namespace, ref.Name)); g != nil {
-				return own[g.Spec.GatewayClassName]
-			}
-			return len(own) > 0 && len(own) == len(in.GatewayClasses)
-		}) {
-			continue
-		}
-		r := &RouteReport{Object: route}
-		_, rejected := b.translateRules(r, false)
-		for _, p := range slices.Compact([]*Problem{rejected, r.Invalid}) {
-			if p != nil {
-				warnings = append(warnings, p.Message)
+				in, _ = withObject(in, g)
 			}
 		}
+		warnings = append(warnings, WarningsFor(in, route)...)
 	}
 	return warnings
 }
 
-// SiblingNamespaces returns those on whose Ingresses the Warnings for one depend. Most depend on none.
+// SiblingNamespaces returns those on whose Ingresses the annotations of one depend.
+//
+// Deprecated: WarningsFor takes the objects of all namespaces.
 func SiblingNamespaces(classes []*networkingv1.IngressClass, i *networkingv1.Ingress) []string {
 	own := []string{i.Namespace}
 	if u, err := parseAuthURL(strings.TrimSpace(i.Annotations[nginxPrefix+"auth-url"])); err == nil {

@@ -179,3 +179,24 @@ func TestRateLimiterRefills(t *testing.T) {
 		}
 	}
 }
+
+func TestWrongPasswordsSpareOthersAtTheAddress(t *testing.T) {
+	s := newSite(t)
+	s.users = alice + "bob:{SHA}y7CtESbycYYqFv/wvULUYzzl84U="
+	s.ingress("admin", "/", "web", "auth-type=basic", "auth-secret=users")
+	n := 0
+	for _, credentials := range []string{"alice:outdated", "bob:guessN", "userN:guessN"} {
+		testenv.Until(t, credentials+" is limited", func() bool {
+			n++
+			return s.visit("GET /"+as(strings.ReplaceAll(credentials, "N", fmt.Sprint(n)))) == "429"
+		})
+		s.expect("GET /"+as("alice:secret"), "200 web /")
+	}
+}
+
+func TestALimitOnTheLoginRefusesNoSite(t *testing.T) {
+	s := newSite(t)
+	s.ingress("login", "/oauth2", "web", "limit-rps=10")
+	s.ingress("admin", "/", "web", "auth-url=https://$host/oauth2/auth")
+	s.expect("GET /", "200 web /")
+}

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -245,4 +246,26 @@ func TestPassthrough(t *testing.T) {
 	want(t, fetch("shop.test", "shop.test"), "example.com 200 own /")
 	s.ingress("admin", "/admin", "own", "whitelist-source-range=192.0.2.1")
 	want(t, fetch("shop.test", "shop.test"), "placeholder.invalid 421")
+}
+
+func TestAddHeaderKeepsTheBackendsValues(t *testing.T) {
+	const policy = "Content-Security-Policy"
+	s := newDraftSite(t)
+	s.ingress("app", "/a", "r0", "configuration-snippet="+addPolicy)
+	s.expect("GET /a", "200 [backend proxy]", policy)
+	s.ingress("app", "/a", "r0", "configuration-snippet="+addPolicy+"proxy_hide_header "+policy+";")
+	s.expect("GET /a", "200 [proxy]", policy)
+	s.ingress("app", "/a", "r0", allowOthers, "configuration-snippet="+addPolicy+"add_header X-A 1 always;")
+	s.expect("GET /a", "403 [] [1]", policy, "X-A")
+}
+
+func TestRequestID(t *testing.T) {
+	s := newSite(t)
+	s.ingress("app", "/", "web")
+	const request = "GET /\nShow: X-Request-ID"
+	s.expect(request+"\nX-Request-ID: mine", "200 web / [mine]")
+	first, second := s.visit(request), s.visit(request)
+	if first == second || !regexp.MustCompile(`\[[0-9a-f]{32}\]`).MatchString(first) {
+		t.Errorf("two requests give %q and %q, want different IDs", first, second)
+	}
 }

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"net/http"
 	"testing"
 
 	networkingv1 "k8s.io/api/networking/v1"
@@ -51,4 +52,72 @@ func TestAliasKeepsTheProtectionOfItsHost(t *testing.T) {
 	s.sync()
 	s.expect("GET /", "200 web /")
 	s.expect("GET /admin", "403")
+}
+
+func TestASecondIngressOpensNothing(t *testing.T) {
+	everything := draft{path: "/(.*)", useRegex: true, limit: true}
+	for name, tc := range map[string]struct {
+		one, other                 draft
+		request, outsider, insider string
+	}{
+		"an expression of equal length": {everything, draft{path: "/api/", password: true}, "/api/x", "401", "200 r1"},
+		"an open path of equal length":  {everything, draft{path: "/auth"}, "/auth/x", "200 r1", "200 r1"},
+		"a longer expression":           {everything, draft{path: "/api", password: true}, "/api/x", "401", "200 r0"},
+		"the same path": {
+			draft{path: "/api", limit: true}, draft{path: "/api", password: true}, "/api", "401", "200"},
+		"the same path as an expression": {
+			draft{path: "/api", useRegex: true}, draft{path: "/api", password: true}, "/API/x", "401", "200"},
+		"a directory without its slash": {everything, draft{path: "/api/", password: true}, "/api", "401", "200 r0"},
+		"a limit on a prefix": {
+			draft{path: "/api", limit: true}, draft{path: "/", password: true, rewrite: "/"}, "/api-keys", "401", "200"},
+		"another spelling": {draft{path: "/"}, draft{path: "/api", password: true}, "/API", "401", "200 r0"},
+		"an exception": {
+			draft{path: "/.*[.]css", useRegex: true}, draft{path: "/", password: true}, "/a.css", "200 r0", "200 r0"},
+		"a lookahead": {
+			draft{path: "/((?!metrics).*)", useRegex: true, limit: true}, draft{path: "/x"}, "/metrics", "404", "404"},
+		"a canary without its primary": {draft{path: "/", canary: true}, draft{path: "/x"}, "/", "404", "404"},
+		"a refused canary": {
+			draft{path: "/", canary: true, refused: true}, draft{path: "/", password: true}, "/", "401", "200 r1"},
+		"a default backend by IP address": {
+			draft{path: "/", hasDefault: true}, draft{path: "/admin", password: true}, "/admin\nHost: 127.0.0.1", "404", "404"},
+		"a default backend by a name in spec.tls": {
+			draft{path: "/", hasDefault: true, tlsHost: "www.test"}, draft{path: "/admin", password: true},
+			"/admin\nHost: www.test", "404", "404"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newDraftSite(t)
+			one, other := tc.one, tc.other
+			one.name, other.name = "r0", "r1"
+			one.host, other.host = "shop.test", "shop.test"
+			for _, pathType := range []networkingv1.PathType{prefix, specific} {
+				one.pathType, other.pathType = pathType, pathType
+				for _, set := range [][]draft{{one, other}, {other, one}} {
+					s.input = s.inputOf(set)
+					s.sync()
+					want(t, s.visit("GET "+tc.request), tc.outsider)
+					want(t, s.visit("GET "+tc.request+as("alice:secret")), tc.insider)
+				}
+			}
+		})
+	}
+}
+
+func TestAPathMayEndWithinASegment(t *testing.T) {
+	s := newSite(t)
+	s.service("docs", echo("docs"))
+	s.ingress("docs", "/swagger", "docs")
+	s.expect("GET /swagger-ui.html", "200 docs /swagger-ui.html")
+	s.ingress("root", "/", "web")
+	s.expect("GET /swagger-ui.html", "200 docs /swagger-ui.html")
+	s.ingress("root", "/", "web", allowOthers)
+	s.expect("GET /swagger-ui.html", "403")
+	s.expect("GET /swagger/x", "200 docs /swagger/x")
+}
+
+func TestACoverReplacesForgedIdentities(t *testing.T) {
+	s := newSite(t)
+	s.service("auth", func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("X-User", "alice") })
+	s.ingress("public", "/", "web")
+	s.ingress("admin", "/admin", "web", "auth-url=http://auth/", "auth-response-headers=X-User")
+	s.expect("GET /ADMIN\nX-User: root\nShow: X-User", "200 web /ADMIN [alice]")
 }

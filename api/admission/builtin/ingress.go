@@ -1,50 +1,151 @@
 package builtin
 
 import (
-	"errors"
+	"cmp"
+	"encoding/json"
 	"maps"
+	"slices"
 	"strings"
+	"sync"
 	"unicode"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// warnOfAnnotations says what the built-in proxy will not do for a new or changed Ingress.
-func (s *Steps) warnOfAnnotations(r *Request) error {
-	i, ok := r.Object.(*networkingv1.Ingress)
-	if !ok || r.Controller || r.Subresource != "" {
+// tableBuild lets one request at a time build the routing table, whose memory grows with the cluster.
+var tableBuild sync.Mutex
+
+// warnOfRoutes says what the built-in proxy will not do for an Ingress, a Gateway or a route.
+func (s *Steps) warnOfRoutes(r *Request) error {
+	if r.Object == nil || r.Controller || r.Subresource != "" {
 		return nil
 	}
-	if old, ok := r.Old.(*networkingv1.Ingress); ok && maps.Equal(old.Annotations, i.Annotations) && apiequality.Semantic.DeepEqual(old.Spec, i.Spec) {
+	object := routeObject(r)
+	if object == nil {
 		return nil
 	}
-	view := r.View // a closure that held r would move every request to the heap
-	classes, failed := resource.List[*networkingv1.IngressClass](s.Decoder, view, "ingressclasses.networking.k8s.io", "")
-	in := ingress.Input{IngressClasses: classes, Ingresses: []*networkingv1.Ingress{i}, Service: func(name ingress.Name) *corev1.Service {
-		service, _, err := resource.Get[*corev1.Service](s.Decoder, view, "services", name.Namespace, name.Name)
-		failed = errors.Join(failed, err)
-		return service
-	}}
-	for _, namespace := range ingress.SiblingNamespaces(classes, i) {
-		others, err := resource.List[*networkingv1.Ingress](s.Decoder, view, "ingresses.networking.k8s.io", namespace)
-		failed = errors.Join(failed, err)
-		for _, other := range others {
-			if other.Name != i.Name || other.Namespace != i.Namespace {
-				in.Ingresses = append(in.Ingresses, other)
-			}
-		}
+	reader := &routeReader{decoder: s.Decoder, view: r.View}
+	if reader.concernsProxy(object) {
+		tableBuild.Lock()
+		defer tableBuild.Unlock()
+		r.warn(ingress.WarningsFor(reader.input(), object))
 	}
-	r.warn(ingress.Warnings(in))
-	if failed != nil {
-		return apierrors.NewInternalError(failed)
+	if reader.err != nil { // no other object may block this one
+		r.warn([]string{"The warnings may be incomplete, because a stored object cannot be read. Run sheepctl doctor"})
 	}
 	return nil
+}
+
+// routeObject returns the request's object in the form of package ingress, or nil if it needs no warnings.
+func routeObject(r *Request) metav1.Object {
+	if i, ok := r.Object.(*networkingv1.Ingress); ok {
+		old, ok := r.Old.(*networkingv1.Ingress)
+		if ok && maps.Equal(old.Annotations, i.Annotations) && apiequality.Semantic.DeepEqual(old.Spec, i.Spec) {
+			return nil
+		}
+		return i
+	}
+	var object metav1.Object
+	switch kind := r.Kind.GVR(); {
+	case kind.Group != gatewayv1.GroupName:
+	case kind.Resource == "gateways":
+		object = &gatewayv1.Gateway{}
+	case kind.Resource == "httproutes":
+		object = &gatewayv1.HTTPRoute{}
+	case slices.Contains(ingress.OtherRouteResources(), kind.Resource):
+		object = &ingress.OtherRoute{}
+	}
+	if object == nil || !convertCustom(r.Object, object) {
+		return nil
+	}
+	return object
+}
+
+// convertCustom reports whether a custom object fits a type. The ingress controller reports those that do not.
+func convertCustom(from runtime.Object, to any) bool {
+	text, err := json.Marshal(from)
+	return err == nil && json.Unmarshal(text, to) == nil
+}
+
+// routeReader reads what the routing table is built from, and keeps the first error.
+type routeReader struct {
+	decoder *resource.Decoder
+	view    *fsm.View
+	err     error
+}
+
+const ingressClasses = "ingressclasses.networking.k8s.io"
+
+// concernsProxy spares the Ingresses of other controllers the build.
+func (r *routeReader) concernsProxy(object metav1.Object) bool {
+	i, ok := object.(*networkingv1.Ingress)
+	if !ok {
+		return true
+	}
+	class := getStored[*networkingv1.IngressClass](r, ingressClasses, ingress.Name{Name: ingress.ClassName(i)})
+	return class != nil && class.Spec.Controller == wire.IngressController
+}
+
+func (r *routeReader) input() ingress.Input {
+	in := ingress.Input{
+		IngressClasses:  listStored[*networkingv1.IngressClass](r, ingressClasses),
+		Ingresses:       listStored[*networkingv1.Ingress](r, "ingresses.networking.k8s.io"),
+		GatewayClasses:  listGatewayAPI[gatewayv1.GatewayClass](r, "gatewayclasses"),
+		Gateways:        listGatewayAPI[gatewayv1.Gateway](r, "gateways"),
+		HTTPRoutes:      listGatewayAPI[gatewayv1.HTTPRoute](r, "httproutes"),
+		ReferenceGrants: listGatewayAPI[gatewayv1.ReferenceGrant](r, "referencegrants"),
+		Service:         func(name ingress.Name) *corev1.Service { return getStored[*corev1.Service](r, "services", name) },
+		KeyPair: func(name ingress.Name) ingress.KeyPair {
+			return ingress.ParseSecret(getStored[*corev1.Secret](r, "secrets", name))
+		},
+		NamespaceLabels: func(name string) map[string]string {
+			if namespace := getStored[*corev1.Namespace](r, "namespaces", ingress.Name{Name: name}); namespace != nil {
+				return namespace.Labels
+			}
+			return nil
+		},
+	}
+	for stored := range r.view.List("configmaps", wire.IngressNamespace) {
+		if !strings.HasPrefix(stored.Key.Name, wire.IngressGrantsName("")) {
+			continue
+		}
+		name := ingress.Name{Namespace: wire.IngressNamespace, Name: stored.Key.Name}
+		if record := getStored[*corev1.ConfigMap](r, "configmaps", name); record != nil {
+			in.Records = append(in.Records, record)
+		}
+	}
+	return in
+}
+
+func getStored[T runtime.Object](r *routeReader, groupResource string, name ingress.Name) T {
+	object, _, err := resource.Get[T](r.decoder, r.view, groupResource, name.Namespace, name.Name)
+	r.err = cmp.Or(r.err, err)
+	return object
+}
+
+func listStored[T runtime.Object](r *routeReader, groupResource string) []T {
+	objects, err := resource.List[T](r.decoder, r.view, groupResource, "")
+	r.err = cmp.Or(r.err, err)
+	return objects
+}
+
+func listGatewayAPI[T any](r *routeReader, name string) (all []*T) {
+	for _, custom := range listStored[runtime.Object](r, name+"."+gatewayv1.GroupName) {
+		if typed := new(T); convertCustom(custom, typed) {
+			all = append(all, typed)
+		}
+	}
+	return all
 }
 
 // warn adds warnings that quote the user's text. A header cannot have control characters.

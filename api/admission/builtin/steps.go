@@ -51,10 +51,7 @@ func (s *Steps) Validate(r *Request) error {
 	if err := s.checkFeatures(r); err != nil {
 		return err
 	}
-	if err := s.warnOfAnnotations(r); err != nil {
-		return err
-	}
-	if err := s.warnOfGatewayAPI(r); err != nil {
+	if err := s.warnOfRoutes(r); err != nil {
 		return err
 	}
 	return s.checkStorage(r)

@@ -64,7 +64,16 @@ func (p *pass) planGatewayAPI() {
 	}
 	for _, route := range p.input.HTTPRoutes {
 		if r := reports[route.UID]; r != nil || slices.ContainsFunc(route.Status.Parents, isOurs) {
-			p.setStatus(httpRoutes, route, &route.Status, p.routeStatus(route, cmp.Or(r, &routes.RouteReport{})))
+			old := &route.Status.RouteStatus
+			p.setStatus(httpRoutes, route, old, p.routeStatus(route, old, cmp.Or(r, &routes.RouteReport{})))
+		}
+	}
+	for _, name := range otherRouteResources() {
+		for _, route := range p.otherRoutes[name] {
+			r := &routes.RouteReport{Parents: p.result.OtherRoutes[route]}
+			if len(r.Parents) > 0 || slices.ContainsFunc(route.Status.Parents, isOurs) {
+				p.setStatus(name, route, &route.Status, p.routeStatus(route, &route.Status, r))
+			}
 		}
 	}
 }
@@ -200,17 +209,21 @@ func isOurs(parent gatewayv1.RouteParentStatus) bool {
 const maxParents = 32
 
 // routeStatus keeps the entries of other controllers, and the position of each entry.
-func (p *pass) routeStatus(route *gatewayv1.HTTPRoute, r *routes.RouteReport) *gatewayv1.HTTPRouteStatus {
+func (p *pass) routeStatus(route metav1.Object, was *gatewayv1.RouteStatus, r *routes.RouteReport) *gatewayv1.RouteStatus {
+	references := condition(resolvedRefs, r.BadReference)
+	if r.Object == nil { // only those of an HTTPRoute are checked
+		references.Status = ""
+	}
 	entry := func(report *routes.ParentReport, old []metav1.Condition) gatewayv1.RouteParentStatus {
 		partial := cmp.Or(r.Invalid, report.Conflict)
 		if report.Rejected != nil {
 			partial = nil
 		}
 		return gatewayv1.RouteParentStatus{ParentRef: report.Ref, ControllerName: wire.IngressController, Conditions: p.conditions(route, old,
-			condition(accepted, report.Rejected), condition(resolvedRefs, r.BadReference), trouble(gatewayv1.RouteConditionPartiallyInvalid, partial))}
+			condition(accepted, report.Rejected), references, trouble(gatewayv1.RouteConditionPartiallyInvalid, partial))}
 	}
 	parents, missing := []gatewayv1.RouteParentStatus{}, slices.Clone(r.Parents)
-	for _, old := range route.Status.Parents {
+	for _, old := range was.Parents {
 		if !isOurs(old) {
 			parents = append(parents, old)
 		} else if at := slices.IndexFunc(missing, func(o *routes.ParentReport) bool { return apiequality.Semantic.DeepEqual(o.Ref, old.ParentRef) }); at >= 0 {
@@ -221,5 +234,5 @@ func (p *pass) routeStatus(route *gatewayv1.HTTPRoute, r *routes.RouteReport) *g
 	for _, report := range missing[:min(len(missing), max(maxParents-len(parents), 0))] {
 		parents = append(parents, entry(report, nil))
 	}
-	return &gatewayv1.HTTPRouteStatus{RouteStatus: gatewayv1.RouteStatus{Parents: parents}}
+	return &gatewayv1.RouteStatus{Parents: parents}
 }

@@ -40,14 +40,22 @@ const (
 	referenceGrants = "referencegrants." + gatewayv1.GroupName
 )
 
+func otherRouteResources() (all []string) {
+	for _, name := range routes.OtherRouteResources() {
+		all = append(all, name+"."+gatewayv1.GroupName)
+	}
+	return all
+}
+
 // Controller returns the ingress controller.
 func Controller(c *config.Config) plan.Controller {
 	st := &controller{last: &routes.Result{}}
 	return plan.Controller{
 		Name:   "ingress",
 		Period: c.ServicePeriod,
-		Kinds: []string{res.Ingresses, res.IngressClasses, res.CRDs, gatewayClasses, gateways, httpRoutes, referenceGrants,
-			res.Services, res.EndpointSlices, res.Secrets, res.ConfigMaps, res.Namespaces, res.Nodes, res.Pods},
+		Kinds: append(otherRouteResources(), res.Ingresses, res.IngressClasses, res.CRDs,
+			gatewayClasses, gateways, httpRoutes, referenceGrants,
+			res.Services, res.EndpointSlices, res.Secrets, res.ConfigMaps, res.Namespaces, res.Nodes, res.Pods),
 		Kicks:         st.kicks,
 		Affects:       st.affects,
 		SkipAdmission: true,
@@ -73,6 +81,8 @@ type pass struct {
 	result *routes.Result
 	front  front
 	copies map[string]*corev1.Secret // of last good certificates, by name
+	// otherRoutes are those of the input, by resource.
+	otherRoutes map[string][]*routes.OtherRoute
 }
 
 func (st *controller) plan(w *plan.World) (*plan.Plan, error) {

@@ -317,7 +317,9 @@ func TestHandWrittenEndpointsAreVerified(t *testing.T) {
 }
 
 func (f *fixture) installGatewayAPI() {
-	for kind, name := range map[string]string{"GatewayClass": gatewayClasses, "Gateway": gateways, "HTTPRoute": httpRoutes} {
+	kinds := map[string]string{
+		"GatewayClass": gatewayClasses, "Gateway": gateways, "HTTPRoute": httpRoutes, "GRPCRoute": grpcRoutes}
+	for kind, name := range kinds {
 		plural, _, _ := strings.Cut(name, ".")
 		crd := &plantest.CRD{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: apiextensionsv1.CustomResourceDefinitionSpec{
 			Group: gatewayv1.GroupName, Scope: apiextensionsv1.NamespaceScoped, Names: apiextensionsv1.CustomResourceDefinitionNames{Plural: plural, Kind: kind},
@@ -377,5 +379,19 @@ func TestGatewayAPIInstalledLater(t *testing.T) {
 		plantest.Remove(f.Cluster, gateway)
 		f.settle()
 		f.wantStatus(httpRoutes, "default", "web", "example.com/other", "!"+wire.IngressController)
+	})
+}
+
+const grpcRoutes = "grpcroutes." + gatewayv1.GroupName
+
+func TestAGRPCRouteIsRejected(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, f *fixture) {
+		f.installGatewayAPI()
+		gateway := f.custom(gateways, "spec: {gatewayClassName: shepherd, listeners: [{name: l, port: 80, protocol: HTTP}]}")
+		f.custom(grpcRoutes, "spec: {parentRefs: [{name: web}, {name: foreign}]}")
+		f.wantStatus(grpcRoutes, "default", "web", `"status":"False","type":"Accepted"`, "kind GRPCRoute", "!True", "!foreign")
+		plantest.Remove(f.Cluster, gateway)
+		f.settle()
+		f.wantStatus(grpcRoutes, "default", "web", "!"+wire.IngressController)
 	})
 }

@@ -72,6 +72,11 @@ func (p *pass) readInput(c *cache) *routes.Input {
 			return nil
 		},
 	}
+	p.otherRoutes = map[string][]*routes.OtherRoute{}
+	for _, name := range otherRouteResources() {
+		p.otherRoutes[name] = readCustom[routes.OtherRoute](p, c, name)
+		in.OtherRoutes = append(in.OtherRoutes, p.otherRoutes[name]...)
+	}
 	for stored := range p.View.List(res.Ingresses, "") {
 		if i := cached(c, stored, func() *networkingv1.Ingress {
 			i, _ := plan.Decode[*networkingv1.Ingress](p.World, stored)
