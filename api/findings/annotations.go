@@ -11,7 +11,7 @@ import (
 const refusedReason = "UnsupportedAnnotation"
 
 // annotationReasons are the problems that an Ingress shows by itself. The others need more than buildRoutes has.
-var annotationReasons = []string{refusedReason, "IgnoredAnnotation", "InvalidAnnotation", "LiteralPath"}
+var annotationReasons = []string{refusedReason, "IgnoredAnnotation", "InvalidAnnotation", "LiteralPath", "PathConflict"}
 
 func (v *verdict) annotations() {
 	optional := map[metav1.Object]bool{}

@@ -36,6 +36,7 @@ func (v *verdict) allSites() {
 		v.check("ingress", "cluster").ok(fmt.Sprintf("%d Ingress(es) have an address", len(v.Ingresses)))
 	}
 	v.annotations()
+	v.rejectedRoutes()
 	if len(v.sites) == 0 || v.lacks([]string{"services", "endpointslices"}, "site") {
 		return
 	}

@@ -12,6 +12,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
+	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -52,6 +53,7 @@ type State struct {
 	GatewayClasses []*gatewayv1.GatewayClass
 	Gateways       []*gatewayv1.Gateway
 	HTTPRoutes     []*gatewayv1.HTTPRoute
+	OtherRoutes    []*ingress.OtherRoute
 	// Issued are the records of the certificates that the cluster issues.
 	Issued []*wire.CertificateStatus
 	// Certificate returns the leaf of a TLS Secret, if it fits the key. An error of the API says that the

@@ -84,7 +84,7 @@ var allowed = map[string][]string{
 	"api/workloads":                      {"api/findings"},
 	"api/findings":                       {"api/wire", "api/ingress", "api/lbstatus", "api/nodefeature", "api/resource", "api/routetable", "api/volumebackup", "api/findings/internal/..."},
 	"api/findings/internal/...":          {"api/resource"},
-	"cluster/server/internal/monitor":    {"fsm", "api/findings", "api/resource", "api/wire"},
+	"cluster/server/internal/monitor":    {"fsm", "api/findings", "api/ingress", "api/resource", "api/wire"},
 	"api/internal/aggregator":            {"fsm", "api/resource", "api/internal/tunnel", "api/internal/discovery"},
 	"api/internal/apistatus":             {},
 	"api/internal/authn":                 {"api/rbac"},

@@ -44,7 +44,7 @@ func newSiteLab(t *testing.T) *siteLab {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, kind := range []string{"gatewayclasses", "gateways", "httproutes", "referencegrants"} {
+	for _, kind := range []string{"gatewayclasses", "gateways", "httproutes", "grpcroutes", "referencegrants"} {
 		s.live.run(t, "create", "-f", filepath.Join(strings.TrimSpace(string(module)), "config/crd/standard/gateway.networking.k8s.io_"+kind+".yaml"))
 	}
 	c.awaitOutput(t, s.live, "get gatewayclass", "shepherd")
@@ -181,6 +181,7 @@ func TestNoSiteIsExposed(t *testing.T) {
 	t.Run("placeholder", s.testPlaceholder)
 	t.Run("refusals", s.testRefusals)
 	t.Run("protection", s.testProtection)
+	t.Run("warnings", s.testWarnings)
 	t.Run("names", s.testNames)
 	t.Run("last good certificate", s.testLastGood)
 }
@@ -228,16 +229,45 @@ func (s *siteLab) testProtection(t *testing.T) {
 	publish("third", "--basic-auth=alice")
 	s.expect(t, "http://alice:third@admin.test -> 200 live")
 
+	const remedy = "annotate service web -n staging --overwrite auth-clients.shepherd.io/live=true"
 	site := ingressManifest("sso", "sso.test/", "nginx.ingress.kubernetes.io/auth-url: 'http://web.staging.svc.cluster.local/'", "")
-	if out, code := s.live.try(t, site, "apply", "-f", "-"); code != 0 || !strings.Contains(out, "sheepctl annotate service web -n staging shepherd.io/auth-clients=live") {
+	if out, code := s.live.try(t, site, "apply", "-f", "-"); code != 0 || !strings.Contains(out, "sheepctl "+remedy) {
 		t.Errorf("apply exits with %d and prints %q, want a warning with the remedy", code, out)
 	}
 	s.expect(t, "http://sso.test -> 503")
-	s.staging.run(t, "annotate", "service", "web", "shepherd.io/auth-clients=live")
+	s.staging.run(t, strings.Fields(remedy)...)
 	s.expect(t, "http://sso.test -> 200 live")
 	s.staging.run(t, "patch", "service", "web", "-p", `{"spec":{"selector":{"app":"none"}}}`)
 	s.expect(t, "http://sso.test -> 500")
 	s.staging.run(t, "patch", "service", "web", "-p", `{"spec":{"selector":{"app":"staging"}}}`)
+}
+
+func (s *siteLab) testWarnings(t *testing.T) {
+	apply := func(p *clientProgram, manifest, warning string) {
+		t.Helper()
+		if out, code := p.try(t, manifest, "apply", "-f", "-"); code != 0 || !strings.Contains(out, warning) {
+			t.Errorf("apply exits with %d and prints %q, want the warning %q", code, out, warning)
+		}
+	}
+	const nginx = "nginx.ingress.kubernetes.io/"
+	s.live.apply(t, ingressManifest("api", "two.test/api", nginx+"allowlist-source-range: 192.0.2.1", ""))
+	apply(s.live, ingressManifest("all", "two.test/(.*)", nginx+"use-regex: 'true'", ""), "Ingress api: Requests for /api")
+	s.expect(t, "http://two.test/ -> 200 live", "http://two.test/api/x -> 403")
+	apply(s.staging, ingressManifest("all", "two.test/", "", ""), "belongs to another namespace")
+	apply(s.live, siteGateway("rpc", "absent")+`---
+apiVersion: gateway.networking.k8s.io/v1
+kind: GRPCRoute
+metadata: {name: rpc}
+spec: {parentRefs: [{name: rpc}]}
+`, "does not support the kind GRPCRoute")
+	s.awaitOutput(t, s.live, "describe grpcroute rpc", "Use an HTTPRoute")
+	s.await(t, time.Minute, "the findings", func(context.Context) error {
+		out, _ := s.live.try(t, "", "doctor")
+		if !strings.Contains(out, "grpcroute/live/rpc") || !strings.Contains(out, "ingress/live/api") {
+			return fmt.Errorf("doctor prints %s", out)
+		}
+		return nil
+	})
 }
 
 func (s *siteLab) testNames(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/findings"
+	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -78,6 +79,9 @@ func (o *objects) read(view *fsm.View, s *findings.State) {
 	s.GatewayClasses = list(r, "gatewayclasses", "."+gatewayv1.GroupName, "", custom[gatewayv1.GatewayClass])
 	s.Gateways = list(r, "gateways", "."+gatewayv1.GroupName, "", custom[gatewayv1.Gateway])
 	s.HTTPRoutes = list(r, "httproutes", "."+gatewayv1.GroupName, "", custom[gatewayv1.HTTPRoute])
+	for _, plural := range ingress.OtherRouteResources() {
+		s.OtherRoutes = append(s.OtherRoutes, list(r, plural, "."+gatewayv1.GroupName, "", custom[ingress.OtherRoute])...)
+	}
 	s.Issued = list(r, "secrets", "", metav1.NamespaceSystem, issued)
 	for _, k := range controllerKinds {
 		s.Controllers = append(s.Controllers, list(r, k.resource, k.group, "", func(obj any) (*findings.Controller, error) {

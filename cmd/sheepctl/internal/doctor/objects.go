@@ -22,6 +22,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/findings"
+	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -145,6 +146,9 @@ func (l *lister) gateways(ctx context.Context) {
 	if s.Gateways = list[gatewayv1.Gateway](ctx, l, prefix, "gateways", ""); len(s.Gateways) > 0 {
 		s.GatewayClasses = list[gatewayv1.GatewayClass](ctx, l, prefix, "gatewayclasses", "")
 		s.HTTPRoutes = list[gatewayv1.HTTPRoute](ctx, l, prefix, "httproutes", "")
+		for _, plural := range ingress.OtherRouteResources() {
+			s.OtherRoutes = append(s.OtherRoutes, list[ingress.OtherRoute](ctx, l, prefix, plural, "")...)
+		}
 	}
 }
 
