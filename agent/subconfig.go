@@ -74,7 +74,8 @@ func (c *Config) vips() address.Config {
 
 func (c *Config) volumes(api *apiclient.Client) volume.Config {
 	vc := volume.Config{DataDir: filepath.Join(c.DataDir, "volumes"), RunDir: filepath.Join(c.RunDir, "volumes"), KubeletDir: c.KubeletDir,
-		LocalDir: c.localVolumeDir(), Objects: api.Objects(), Claims: api.Objects(), Tokens: apiclient.NewTokenCache(api)}
+		LocalDir: c.localVolumeDir(), Objects: api.Objects(), Claims: api.Objects(), States: api.Objects(),
+		Tokens: apiclient.NewTokenCache(api)}
 	if c.Logger != nil {
 		vc.Logger = c.Logger.Named("volume")
 	}

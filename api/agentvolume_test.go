@@ -14,7 +14,7 @@ import (
 )
 
 // An agent reads the claims and volumes of its pods, follows those on its node, and may say of
-// a deleted one that the data is gone, and nothing else.
+// a deleted one that the data is gone. Of the others it may only report the state.
 func TestAgentAndVolumes(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -45,6 +45,8 @@ func TestAgentAndVolumes(t *testing.T) {
 
 	const claims, volumes, merge = "/api/v1/namespaces/default/persistentvolumeclaims", "/api/v1/persistentvolumes", string(types.MergePatchType)
 	const gone = `{"metadata":{"finalizers":null}}`
+	state := func(s string) string { return `{"metadata":{"annotations":{"shepherd.io/volume-state":"` + s + `"}}}` }
+	f.want(f.as("node:n1", "PATCH", volumes+"/here", merge, state("Created")), http.StatusOK, "")
 	f.unchanged(func() {
 		for _, tt := range []struct {
 			method, path, body string
@@ -61,6 +63,10 @@ func TestAgentAndVolumes(t *testing.T) {
 			{"GET", volumes, "", http.StatusForbidden},
 			{"GET", volumes + "?fieldSelector=spec.nodeName%3Dn2", "", http.StatusForbidden},
 			{"PATCH", volumes + "/here", gone, http.StatusForbidden},
+			{"PATCH", volumes + "/here", state("New"), http.StatusForbidden},
+			{"PATCH", volumes + "/here", state("Accepted"), http.StatusForbidden},
+			{"PATCH", volumes + "/here", state(""), http.StatusForbidden},
+			{"PATCH", volumes + "/shared", state("Missing"), http.StatusForbidden},
 			{"PATCH", volumes + "/going-there", gone, http.StatusForbidden},
 			{"PATCH", volumes + "/going", `{"metadata":{"finalizers":["example.com/stay"]}}`, http.StatusForbidden},
 			{"PATCH", volumes + "/going", `{"metadata":{"finalizers":null},"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`, http.StatusForbidden},

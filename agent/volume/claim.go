@@ -16,14 +16,10 @@ import (
 	"k8s.io/component-helpers/storage/ephemeral"
 
 	"github.com/shepherd-project/shepherd/agent/tree"
-	"github.com/shepherd-project/shepherd/api/datadir"
-	"github.com/shepherd-project/shepherd/api/handover"
 )
 
 // ErrUnbound is returned while a claim has no volume yet: it gets one at any moment.
 var ErrUnbound = errors.New("the PersistentVolumeClaim is not bound yet")
-
-var errNoData = errors.New("the data is not on this node")
 
 // ClaimName is the claim that a volume of a pod stands for, or "".
 func ClaimName(pod *corev1.Pod, v *corev1.Volume) string {
@@ -94,43 +90,6 @@ func (m *Manager) LocalPath(volume *corev1.PersistentVolume) (string, error) {
 	return filepath.Join(m.cfg.LocalDir, volume.Name), checkName(volume.Name)
 }
 
-// makeLocal makes the directory of such a volume, or finds it, and holds it to its size.
-func (m *Manager) makeLocal(volume *corev1.PersistentVolume, info Info) (string, error) {
-	path, err := m.LocalPath(volume)
-	if err != nil {
-		return "", err
-	}
-	m.local.Lock() // numbers of projects are unique
-	defer m.local.Unlock()
-	if err := m.checkLocalDirLocked(); err != nil {
-		return "", err
-	}
-	if err := os.MkdirAll(m.cfg.LocalDir, 0o700); err != nil {
-		return "", err
-	}
-	if from, moved := volume.Annotations[handover.MovedFrom]; moved {
-		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
-			return "", fmt.Errorf("%w: volume %s had its data on node %s. Restore it, or copy it to %s. To start with an empty volume, run: sheepctl annotate pv %[2]s %[5]s-",
-				errNoData, volume.Name, from, datadir.Display(path), handover.MovedFrom)
-		}
-	}
-	err = os.Mkdir(path, 0o700)
-	fresh := err == nil
-	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return "", err
-	}
-	size := volume.Spec.Capacity.Storage()
-	if err := limitSize(m.cfg.LocalDir, volume.Name, size.Value()); err != nil && fresh && info.Notice != nil {
-		info.Notice("VolumeSizeNotEnforced", fmt.Sprintf("volume %s can grow beyond its %s: %s has no project quotas (%v)", volume.Name, size, m.cfg.LocalDir, err))
-	}
-	if fresh { // the last step: until then nobody can write to it
-		err = os.Chmod(path, 0o777)
-	} else {
-		err = nil
-	}
-	return path, errors.Join(err, m.checkLocalDirLocked())
-}
-
 // RemoveLocal removes the data of such a volume, whatever it is. The caller knows that no
 // claim has it any more.
 func (m *Manager) RemoveLocal(ctx context.Context, volume *corev1.PersistentVolume) error {
@@ -142,6 +101,9 @@ func (m *Manager) RemoveLocal(ctx context.Context, volume *corev1.PersistentVolu
 		return err
 	}
 	if err := tree.SetAside(m.fillDir(volume), m.cfg.LocalDir); err != nil { // so that no fill can end later
+		return err
+	}
+	if err := m.forgetOriginal(volume.Name); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {

@@ -49,7 +49,15 @@ func (m *Manager) mounted(ctx context.Context, pod *corev1.Pod, v *corev1.Volume
 		// It may have been detached since: a new sandbox gets a verified mount.
 		done, err = false, m.unbind(string(pod.UID), v.Name)
 	}
+	if done && !info.Running {
+		var dropped bool
+		dropped, err = m.dropStaleUse(pod, path)
+		done = !dropped
+	}
 	if err != nil || done {
+		return err
+	}
+	if err := os.Remove(useLink(path)); err != nil && !isAbsent(err) { // the claim may have another volume by now
 		return err
 	}
 	r := &request{pod: pod, volume: v, path: path, info: info}
@@ -112,7 +120,10 @@ func (d localDriver) mount(ctx context.Context, r *request) (err error) {
 		if r.persistent.Annotations[replica.AnnotationConvert] != "" {
 			return fmt.Errorf("volume %s is being copied into a replicated volume: delete the pod, so that its successor gets that one", r.persistent.Name)
 		}
-		if source, err = d.makeLocal(r.persistent, r.info); err != nil {
+		if source, err = d.openLocal(ctx, r); err != nil {
+			return err
+		}
+		if err := (localUse{r.persistent.Name, r.path}).record(); err != nil {
 			return err
 		}
 	}

@@ -25,7 +25,7 @@ func (m *Manager) fillDir(volume *corev1.PersistentVolume) string {
 }
 
 // FindLocal is LocalPath for a volume that has a directory. Otherwise the error is fs.ErrNotExist,
-// unless the volumes' disk may not be mounted.
+// unless the volumes' disk may not be mounted. A directory that has replaced one in use is refused.
 func (m *Manager) FindLocal(volume *corev1.PersistentVolume) (string, error) {
 	path, err := m.LocalPath(volume)
 	if err != nil {
@@ -34,8 +34,12 @@ func (m *Manager) FindLocal(volume *corev1.PersistentVolume) (string, error) {
 	if err := m.checkLocalDir(); err != nil {
 		return "", fmt.Errorf("%v", err) // whatever its cause, it does not say that the volume is missing
 	}
-	_, err = os.Lstat(path)
-	return path, err
+	if _, err := os.Lstat(path); err != nil {
+		return path, err
+	}
+	m.local.Lock()
+	defer m.local.Unlock()
+	return path, m.checkOriginalLocked(volume.Name)
 }
 
 // FindUnused is FindLocal for a volume that is to be copied. It waits until no pod has it mounted, because
@@ -64,6 +68,12 @@ func (m *Manager) FillLocal(ctx context.Context, volume *corev1.PersistentVolume
 		return syncPath(m.cfg.LocalDir, unix.Fsync) // an earlier call may have been killed after its rename
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if len(m.usesOf(volume.Name)) > 0 {
+		return fmt.Errorf("a pod still uses the directory that volume %s had: move that back, or stop the pod", volume.Name)
+	}
+	if err := m.forgetOriginal(volume.Name); err != nil {
 		return err
 	}
 	dir := m.fillDir(volume)

@@ -24,8 +24,8 @@ func TestMissingVolumeMayBeUnmounted(t *testing.T) {
 
 	for dir, want := range map[string]error{data: datadir.ErrDisplaced, local: errOtherLocalDir} {
 		allSucceed(t, os.Rename(dir, dir+"-disk"), os.Mkdir(dir, 0o700))
-		if _, err := m.makeLocal(v, Info{}); !errors.Is(err, want) {
-			t.Errorf("makeLocal without %s = %v, want %v", dir, err, want)
+		if _, err := m.openLocal(t.Context(), &request{pod: podWith(), persistent: v}); !errors.Is(err, want) {
+			t.Errorf("openLocal without %s = %v, want %v", dir, err, want)
 		}
 		if err := m.RemoveLocal(t.Context(), v); !errors.Is(err, want) {
 			t.Errorf("RemoveLocal without %s = %v, want %v", dir, err, want)
@@ -35,7 +35,7 @@ func TestMissingVolumeMayBeUnmounted(t *testing.T) {
 
 	// A new disk that has the volumes is accepted, and so is a removal by hand there.
 	allSucceed(t, os.Rename(local, local+"-old"), os.CopyFS(local, os.DirFS(local+"-old")))
-	path, err := m.makeLocal(v, Info{})
+	path, err := m.openLocal(t.Context(), &request{pod: podWith(), persistent: v})
 	allSucceed(t, err)
 	if got := read(t, path, "file"); got != "precious" {
 		t.Errorf("the volume has %q, want precious", got)

@@ -54,7 +54,8 @@ func TestSizeIsEnforced(t *testing.T) {
 				return dir, errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, 0o777), os.WriteFile(dir+"/old", make([]byte, large), 0o600))
 			}))
 		}
-		path, err := m.makeLocal(v, Info{Notice: func(_, message string) { t.Error(message) }})
+		info := Info{Notice: func(_, message string) { t.Error(message) }}
+		path, err := m.openLocal(t.Context(), &request{pod: podWith(), persistent: v, info: info})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -84,6 +84,8 @@ type Config struct {
 	Objects Objects
 	Claims  Claims
 	Tokens  Tokens
+	// States may be nil if no pod is started.
+	States States
 	// Logger may be nil.
 	Logger hclog.Logger
 }
@@ -113,6 +115,9 @@ func New(cfg Config) (*Manager, error) {
 	m := &Manager{cfg: cfg, metrics: newMetrics()}
 	if err := m.checkLocalDir(); err != nil {
 		cfg.Logger.Error("pods with local volumes cannot start", "error", err)
+	}
+	if err := m.adoptUses(); err != nil {
+		cfg.Logger.Error("cannot check the local volumes of running pods", "error", err)
 	}
 	return m, nil
 }
@@ -346,6 +351,9 @@ func (m *Manager) remove(ctx context.Context, uid string) error {
 	if err := errors.Join(checkName(uid), m.cfg.Held.Check()); err != nil {
 		return err
 	}
+	if err := m.keepOriginals(uid); err != nil {
+		return err
+	}
 	errs := []error{m.removePodDir(uid)}
 	for _, parent := range []string{m.cfg.RunDir, m.cfg.DataDir} {
 		dir := filepath.Join(parent, uid)
@@ -403,6 +411,6 @@ func (m *Manager) Cleanup(ctx context.Context) error {
 	for _, uid := range uids {
 		errs = append(errs, m.Remove(ctx, uid))
 	}
-	errs = append(errs, m.Sweep(ctx))
+	errs = append(errs, m.Sweep(ctx), m.removePluginDir(m.originalsDir()))
 	return errors.Join(errs...)
 }

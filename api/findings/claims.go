@@ -9,7 +9,9 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 const claimCheck, claimResource = "claim", "persistentvolumeclaims"
@@ -32,8 +34,39 @@ func (v *verdict) allClaims() {
 			c.add(Failed, "its volume "+claim.Spec.VolumeName+" no longer exists", "create the PersistentVolume again, or restore the claim from a backup").Effect = "no pod can mount it"
 		case claim.Status.Phase == corev1.ClaimPending && v.age(claim) >= pendingGrace:
 			v.pendingClaim(c, claim)
+		case claim.Status.Phase == corev1.ClaimBound:
+			v.claimData(c, claim)
 		}
 	}
+}
+
+// blockedVolume returns the local volume of a claim if its node lets no pod start on it, or nil.
+func (v *verdict) blockedVolume(claim name) *corev1.PersistentVolume {
+	c := byName(&v.claims, v.Claims)[claim]
+	if c == nil {
+		return nil
+	}
+	bound := byName(&v.volumes, v.Volumes)[name{Name: c.Spec.VolumeName}]
+	if bound == nil || !handover.VolumeStateOf(bound.Annotations).Blocks() {
+		return nil
+	}
+	return bound
+}
+
+// claimData reports a directory that is missing, or was replaced under a pod.
+func (v *verdict) claimData(c check, claim *corev1.PersistentVolumeClaim) {
+	blocked := v.blockedVolume(name{Namespace: claim.Namespace, Name: claim.Name})
+	if blocked == nil {
+		return
+	}
+	remedy := "mount its disk, put the directory back, or run `sheepctl backup restore-volume %s/%s`. " +
+		"To start with an empty volume, run `sheepctl volume accept %[1]s/%[2]s`"
+	if handover.VolumeStateOf(blocked.Annotations) == handover.VolumeDiverged {
+		remedy = "stop its pods, copy the original if you want its writes, and run `sheepctl volume accept %s/%s`"
+	}
+	message := "node " + resource.NodeOfVolume(blocked) + ": " + blocked.Annotations[handover.AnnotationVolumeProblem]
+	f := c.add(Failed, message, fmt.Sprintf(remedy, claim.Namespace, claim.Name))
+	f.Effect = "no pod can start on it, and it is not backed up"
 }
 
 func (v *verdict) pendingClaim(c check, claim *corev1.PersistentVolumeClaim) {

@@ -85,6 +85,10 @@ func (v *verdict) traceWorkload(f *Finding, pod *corev1.Pod) {
 			f.Effect += fmt.Sprintf(" until node %s returns, which has the local volume of its claim %s", node, claim.Name)
 			f.Remedy = fmt.Sprintf("bring node %s back: the data is only there. If it is permanently lost, restore the claim from a backup", node)
 			return
+		case v.blockedVolume(claim) != nil:
+			f.CausedBy = claimCheck + ":" + subjectOf(claimResource, claim.Namespace, claim.Name)
+			f.Remedy = "give its claim " + claim.Name + " its data back"
+			return
 		case node == "" && waits && f.CausedBy == "" && v.isPending(claim):
 			f.CausedBy = claimCheck + ":" + subjectOf(claimResource, claim.Namespace, claim.Name)
 		}

@@ -32,6 +32,8 @@ const (
 	Observer = "NodeObserver"
 	// APIAtVIP means that the node forwards the API's port of the cluster's VIP to the servers.
 	APIAtVIP = "APIAtVIP"
+	// VolumeStates means that the agent creates a local volume only once, and reports the state of its directory.
+	VolumeStates = "LocalVolumeStates"
 )
 
 // Need is a feature and the field that asks for it.

@@ -58,7 +58,9 @@ var persistentVolumeKind = define(
 		create: func(v *corev1.PersistentVolume) {
 			v.Status = corev1.PersistentVolumeStatus{Phase: corev1.VolumePending, LastPhaseTransitionTime: v.CreationTimestamp.DeepCopy()}
 			addFinalizer(v, FinalizerVolumeInUse)
+			initVolumeState(v)
 		},
+		update:         updateVolumeState,
 		setStatus:      func(dst, src *corev1.PersistentVolume) { dst.Status = src.Status },
 		validate:       validatePersistentVolume,
 		validateUpdate: validatePersistentVolumeUpdate,

@@ -23,3 +23,27 @@ func TestOnlyALocalVolumeThatNamesItsPreviousNodeMoves(t *testing.T) {
 		}
 	}
 }
+
+func TestVolumeStateFollowsAMove(t *testing.T) {
+	for _, c := range []struct {
+		fromBefore, from string
+		state, want      handover.VolumeState
+	}{
+		{"", "a", handover.VolumeNew, handover.VolumeUnchecked},
+		{"", "a", handover.VolumeCreated, handover.VolumeUnchecked},
+		{"a", "a", handover.VolumeMissing, handover.VolumeMissing},
+		{"", "", handover.VolumeMissing, handover.VolumeMissing},
+		{"a", "", handover.VolumeMissing, handover.VolumeAccepted},
+		{"a", "", handover.VolumeDiverged, handover.VolumeDiverged},
+	} {
+		old := &corev1.PersistentVolume{}
+		old.Spec.Local = &corev1.LocalVolumeSource{Path: "pv"}
+		old.Annotations = map[string]string{handover.MovedFrom: c.fromBefore, handover.AnnotationVolumeState: string(c.state)}
+		updated := old.DeepCopy()
+		updated.Annotations[handover.MovedFrom] = c.from
+		updateVolumeState(updated, old)
+		if got := handover.VolumeStateOf(updated.Annotations); got != c.want {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}

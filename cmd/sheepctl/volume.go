@@ -9,7 +9,7 @@ import (
 )
 
 func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
-	root := &cobra.Command{Use: "volume", Short: "Manage replicated volumes", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }}
+	root := &cobra.Command{Use: "volume", Short: "Manage local and replicated volumes", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }}
 	add := func(cmd *cobra.Command, run func(*cobra.Command, *volumes.Client, []string) error) *cobra.Command {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			config, err := c.flags.ToRESTConfig()
@@ -67,5 +67,14 @@ func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	}).Flags()
 	f.StringVar(&node, "node", "", "Node whose copy is kept")
 	f.BoolVar(&yes, "yes", false, "Accept the loss of the other copy's writes")
+
+	add(&cobra.Command{
+		Use: "accept [NAMESPACE/]CLAIM", Short: "Use a local volume whose directory is missing or was replaced", Args: exactly(1),
+		Long: "Let pods start on a local volume as it is now on its node. A missing directory is created empty.\n" +
+			"No data is removed. To get the data from a backup instead, run `sheepctl backup restore-volume`.",
+		Example: "  sheepctl volume accept shop/cache --yes",
+	}, func(cmd *cobra.Command, v *volumes.Client, args []string) error {
+		return v.Accept(cmd.Context(), args[0], yes)
+	}).Flags().BoolVar(&yes, "yes", false, "Accept that the volume may be empty or outdated")
 	return root
 }

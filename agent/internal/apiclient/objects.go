@@ -2,9 +2,13 @@ package apiclient
 
 import (
 	"context"
+	"encoding/json"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/handover"
 )
 
 // Objects reads the objects that pods refer to. It reads the newest version unless the context
@@ -41,4 +45,24 @@ func (o Objects) Volume(ctx context.Context, name string) (*corev1.PersistentVol
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	return o.client.Volumes().Get(ctx, name, metav1.GetOptions{})
+}
+
+// SetVolumeState implements volume.States.
+func (o Objects) SetVolumeState(
+	ctx context.Context, v *corev1.PersistentVolume, state handover.VolumeState, problem string,
+) error {
+	annotations := map[string]any{handover.AnnotationVolumeState: state, handover.AnnotationVolumeProblem: nil}
+	if problem != "" {
+		annotations[handover.AnnotationVolumeProblem] = problem
+	}
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+		"uid": v.UID, "resourceVersion": v.ResourceVersion, "annotations": annotations,
+	}})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	_, err = o.client.Volumes().Patch(ctx, v.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	return err
 }

@@ -1,6 +1,6 @@
-// Package localvolume watches the PersistentVolumes on this node's disk, and removes the data of
-// deleted ones. It removes nothing else: data without a volume may have been retained, or the
-// cluster may have been restored from an older backup.
+// Package localvolume watches the PersistentVolumes on this node's disk, reports the state of their
+// directories, and removes the data of deleted ones. It removes nothing else: data without a volume may have
+// been retained, or the cluster may have been restored from an older backup.
 package localvolume
 
 import (
@@ -22,14 +22,15 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/listwatch"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
 	// finalizerInUse keeps a volume until no claim has it.
 	finalizerInUse = "kubernetes.io/pv-protection"
-	// reclaimInterval is how soon a failed removal is retried.
-	reclaimInterval = 30 * time.Second
+	// checkInterval is how soon a missing directory is noticed, and a failed removal is retried.
+	checkInterval = 10 * time.Second
 )
 
 // Config configures a Manager.
@@ -62,7 +63,11 @@ func (l *Manager) Run(ctx context.Context) {
 	g := loop.NewGroup(ctx, l.cfg.Logger)
 	defer g.Wait()
 	g.Go("volume watch", func(ctx context.Context) { l.cfg.RunReflector(ctx, "volume watch", l.Reflector()) })
-	g.Every("deleted volumes", reclaimInterval, l.kick, l.Reclaim)
+	// One loop does both, so that no directory is created after its removal.
+	g.Every("local volumes", checkInterval, l.kick, func(ctx context.Context) {
+		l.syncStates(ctx)
+		l.Reclaim(ctx)
+	})
 }
 
 // Reflector returns a reflector that fills the cache.
@@ -127,6 +132,22 @@ func (l *Manager) Find(name string) *corev1.PersistentVolume {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.known[name]
+}
+
+// syncStates covers the volumes that no pod is about to mount.
+func (l *Manager) syncStates(ctx context.Context) {
+	for _, v := range l.all() {
+		_, foreign := l.cfg.Volumes.LocalPath(v)
+		released := v.DeletionTimestamp != nil && !slices.Contains(v.Finalizers, finalizerInUse)
+		converting := v.Annotations[replica.AnnotationConvert] != "" // any change would start its copy again
+		if foreign != nil || released || converting {
+			continue
+		}
+		err := l.cfg.Volumes.SyncLocal(ctx, v)
+		if err != nil && ctx.Err() == nil && !apierrors.IsNotFound(err) {
+			l.logger.Warn("cannot report the state of a volume, retrying", "volume", v.Name, "error", err)
+		}
+	}
 }
 
 // Reclaim removes the data of deleted volumes that no claim has any more.

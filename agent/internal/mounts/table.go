@@ -16,7 +16,8 @@ import (
 type Mount struct {
 	ID, Parent uint64
 	Point      string
-	Shared     bool // it is in a peer group: mounts and unmounts on it propagate
+	Shared     bool   // it is in a peer group: mounts and unmounts on it propagate
+	Root       string // the directory that it shows, as a path in its file system
 }
 
 // Parse reads the format of /proc/PID/mountinfo.
@@ -28,6 +29,7 @@ func Parse(text string) ([]Mount, error) {
 	table := make([]Mount, len(infos))
 	for i, m := range infos {
 		table[i] = Mount{ID: uint64(m.ID), Parent: uint64(m.Parent), Point: m.Mountpoint, Shared: strings.Contains(m.Optional, "shared:")}
+		table[i].Root = m.Root
 	}
 	return table, nil
 }

@@ -29,6 +29,9 @@ func (w *worker) start(ctx context.Context, pod *corev1.Pod, p *podplan.Plan) ti
 		return time.Millisecond
 	}
 	if alive {
+		if err := w.cfg.Volumes.CheckRunning(pod); err != nil {
+			return w.stopWithoutVolume(ctx, pod, err)
+		}
 		w.volumes.refresh(ctx, pod)
 		w.objects.follow(ctx, pod)
 		w.refreshResolvConf(ctx, pod)
@@ -77,6 +80,18 @@ func (w *worker) start(ctx context.Context, pod *corev1.Pod, p *podplan.Plan) ti
 		}
 	}
 	return next
+}
+
+// stopWithoutVolume removes the pod's sandbox, and returns when to sync again. The next sandbox waits for the volume.
+func (w *worker) stopWithoutVolume(ctx context.Context, pod *corev1.Pod, cause error) time.Duration {
+	w.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, "VolumeLost", "Stopping the pod: %v", cause)
+	w.stopContainers(ctx, pod, podspec.GracePeriod(pod))
+	w.observe(ctx, pod)
+	if err := w.cfg.Runtime.StopPod(ctx, w.uid); err != nil {
+		w.logger.Warn("cannot stop a pod without its volume, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+		return w.removalRetry.Next()
+	}
+	return time.Millisecond
 }
 
 func (w *worker) backOff(pod *corev1.Pod, name string, c *containerState, wait time.Duration) {

@@ -7,6 +7,7 @@ import (
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -36,7 +37,7 @@ func (r Request) checkVolume() (bool, string, error) {
 	}
 	here := resource.NodeOfVolume(volume) == r.Node
 	if r.Info.Verb == "patch" {
-		return here && volume.DeletionTimestamp != nil && resource.IsLocalData(volume), reasonOtherVolume, nil
+		return here && resource.IsLocalData(volume), reasonOtherVolume, nil
 	}
 	if here || volume.Spec.ClaimRef == nil {
 		return here, reasonOtherVolume, nil
@@ -54,8 +55,8 @@ func (r Request) forbiddenInVolume(old runtime.Object, volume *corev1.Persistent
 	if replica.Is(before) && !onlyRunsCopy(before, volume, r.Node) {
 		return "a node may only change the state of its copy of a replicated volume"
 	}
-	if !replica.Is(before) && !onlyRemovesDataFinalizer(old, volume) {
-		return "a node may only confirm that the data of a deleted volume was removed"
+	if !replica.Is(before) && !onlyRemovesDataFinalizer(old, volume) && !onlyReportsState(before, volume) {
+		return "a node may only report the state of a volume's directory, or confirm that the data of a deleted volume was removed"
 	}
 	return ""
 }
@@ -84,11 +85,28 @@ func onlyRunsCopy(before, volume *corev1.PersistentVolume, node string) bool {
 // finalizer for its local data.
 func onlyRemovesDataFinalizer(old runtime.Object, volume *corev1.PersistentVolume) bool {
 	before, ok := old.(*corev1.PersistentVolume)
-	if !ok {
+	if !ok || before.DeletionTimestamp == nil {
 		return false
 	}
 	without := before.DeepCopy()
 	without.Finalizers = slices.DeleteFunc(without.Finalizers, func(f string) bool { return f == resource.FinalizerLocalData })
 	without.ManagedFields, without.ResourceVersion = volume.ManagedFields, volume.ResourceVersion
 	return apiequality.Semantic.DeepEqual(without, volume)
+}
+
+// onlyReportsState reports whether the only change to a local volume is a report on its directory. A node
+// cannot permit an empty volume.
+func onlyReportsState(before, volume *corev1.PersistentVolume) bool {
+	state := handover.VolumeStateOf(volume.Annotations)
+	if before == nil || (state != handover.VolumeCreated && !state.Blocks()) {
+		return false
+	}
+	rest := func(v *corev1.PersistentVolume) *corev1.PersistentVolume {
+		v = v.DeepCopy()
+		delete(v.Annotations, handover.AnnotationVolumeState)
+		delete(v.Annotations, handover.AnnotationVolumeProblem)
+		v.ManagedFields, v.ResourceVersion = nil, ""
+		return v
+	}
+	return apiequality.Semantic.DeepEqual(rest(before), rest(volume))
 }

@@ -2,11 +2,14 @@ package persistentvolume
 
 import (
 	"fmt"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -90,6 +93,9 @@ func (s *pass) provisionLocal(c *corev1.PersistentVolumeClaim, nodeName string) 
 			PersistentVolumeSource:        corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: name}},
 			NodeAffinity:                  resource.OnNode(node.Name),
 		},
+	}
+	if slices.Contains(node.Status.DeclaredFeatures, nodefeature.VolumeStates) { // an older agent would leave it New
+		v.Annotations[handover.AnnotationVolumeState] = string(handover.VolumeNew)
 	}
 	s.PrepareForCreate(v)
 	v.Status.Phase = corev1.VolumeBound

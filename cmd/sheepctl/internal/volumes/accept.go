@@ -1,0 +1,76 @@
+package volumes
+
+import (
+	"context"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/resource"
+)
+
+// Accept lets pods use a local volume as it is on its node, or an empty one if its directory is missing.
+func (c *Client) Accept(ctx context.Context, name string, yes bool) error {
+	_, volume, err := c.find(ctx, name)
+	if err != nil {
+		return err
+	}
+	claim := replica.ClaimOf(volume)
+	if err := checkAcceptance(volume, yes); err != nil {
+		return fmt.Errorf("claim %s: %w", claim, err)
+	}
+	node, err := c.API.Nodes().Get(ctx, resource.NodeOfVolume(volume), metav1.GetOptions{})
+	if err != nil {
+		return fmt.Errorf("the node of claim %s: %w", claim, err)
+	}
+	reports := nodefeature.Missing(node, nodefeature.Need{Feature: nodefeature.VolumeStates}) == nil
+	if reports {
+		metav1.SetMetaDataAnnotation(&volume.ObjectMeta, handover.AnnotationVolumeState, string(handover.VolumeAccepted))
+	} else { // an agent of v0.5.0 refuses only moved volumes, and would never withdraw the consent
+		delete(volume.Annotations, handover.AnnotationVolumeState)
+		delete(volume.Annotations, handover.MovedFrom)
+	}
+	if _, err := c.API.PersistentVolumes().Update(ctx, volume, metav1.UpdateOptions{}); err != nil {
+		return err
+	}
+	err = c.await(ctx, func() (string, error) {
+		_, volume, err := c.find(ctx, name)
+		if err != nil {
+			return "", err
+		}
+		switch state := handover.VolumeStateOf(volume.Annotations); {
+		case state == handover.VolumeDiverged:
+			return "", fmt.Errorf("a pod still uses the original directory of claim %s: stop it first", claim)
+		case state == handover.VolumeMissing:
+			return "", fmt.Errorf("node %s refuses: %s", node.Name, volume.Annotations[handover.AnnotationVolumeProblem])
+		case reports && state != handover.VolumeCreated:
+			return "waiting for node " + node.Name, nil
+		}
+		return "", nil
+	})
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(c.Out, "Pods can use claim %s again.\n", claim)
+	return err
+}
+
+func checkAcceptance(volume *corev1.PersistentVolume, yes bool) error {
+	node := resource.NodeOfVolume(volume)
+	switch state := handover.VolumeStateOf(volume.Annotations); {
+	case !resource.IsLocalData(volume):
+		return fmt.Errorf("its volume %s is not of the class local", volume.Name)
+	case state == handover.VolumeCreated, state == handover.VolumeNew:
+		return fmt.Errorf("node %s reports no problem with its volume, so there is nothing to accept", node)
+	case yes:
+		return nil
+	case state == handover.VolumeDiverged:
+		return fmt.Errorf("its pods will lack the writes that you have not copied from the original on node %s. "+
+			"To go on, give --yes", node)
+	}
+	return fmt.Errorf("its pods will start on an empty volume, unless node %s has the directory. To go on, give --yes", node)
+}
