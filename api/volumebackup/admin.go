@@ -69,7 +69,7 @@ type RestoreRequest struct {
 	Namespace string `json:"namespace"`
 	// Claim is the one whose backup is restored. It need not exist any more.
 	Claim string `json:"claim"`
-	// Snapshot is that of a Backup; empty means Newest.
+	// Snapshot is that of a Backup; empty means Newest, and is refused if several claims have had the name.
 	Snapshot string `json:"snapshot,omitempty"`
 	// Into is the claim in Namespace that gets the volume; empty means Claim. If it does not exist,
 	// the caller creates it from Restore.Manifest.
@@ -78,9 +78,8 @@ type RestoreRequest struct {
 	// volume is retained if that volume's node exists. Pods that run already keep the old data.
 	Replace bool `json:"replace,omitempty"`
 	// InPlace makes no new volume: the node of Into's present one fills it if its directory is missing.
-	// It is for a volume that was moved to another node; see handover.MovedFrom.
 	InPlace bool `json:"inPlace,omitempty"`
-	// Node gets the volume, and may join later. Empty means the claim's node if that is ready, or else another.
+	// Node gets the volume, and may join later. Empty means the node that had it if that is ready, or else another.
 	Node string `json:"node,omitempty"`
 }
 

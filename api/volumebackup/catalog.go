@@ -60,6 +60,12 @@ func OfClaim(backups []Backup, claim metav1.Object) (own []Backup) {
 // the volumes of a pod match. For that it needs the backups of the claim's whole namespace.
 func NewestOf(backups []Backup, claim metav1.Object) (Backup, bool) {
 	own := OfClaim(backups, claim)
+	if len(own) == 0 { // a restored claim has the backup that filled it, until it has one of its own
+		origin := claim.GetAnnotations()[AnnotationRestoredFrom]
+		own = slices.DeleteFunc(slices.Clone(backups), func(b Backup) bool {
+			return origin == "" || b.Snapshot != origin || b.Namespace != claim.GetNamespace()
+		})
+	}
 	if len(own) == 0 {
 		return Backup{}, false
 	}

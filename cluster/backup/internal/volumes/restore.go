@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -60,6 +59,10 @@ func (s *Service) findSource(ctx context.Context, w *world, req volumebackup.Res
 	b, found := volumebackup.Newest(backups)[req.Namespace+"/"+req.Claim]
 	if !found {
 		return nil, refusef("%s has no backup of claim %s/%s: see `sheepctl backup volumes`", store, req.Namespace, req.Claim)
+	}
+	if owners := volumebackup.ByOwner(backups, req.Namespace, req.Claim); req.Snapshot == "" && len(owners) > 1 {
+		return nil, refusef("%d claims have had the name %s/%s: choose a snapshot from `sheepctl backup volumes %[2]s/%[3]s` with --at",
+			len(owners), req.Namespace, req.Claim)
 	}
 	if req.Snapshot != "" {
 		i := slices.IndexFunc(backups, func(b volumebackup.Backup) bool { return b.Claim == req.Claim && b.Snapshot == req.Snapshot })
@@ -172,11 +175,19 @@ func (w *world) newFill(src *source, node, volume string) *task {
 // restoreInto returns the task of an equal request, or nil. pvc is nil if the claim does not exist.
 func (w *world) restoreInto(src *source, pvc *corev1.PersistentVolumeClaim) (*task, error) {
 	for _, t := range w.tasks {
-		switch v := t.Volumes[0]; {
+		v := t.Volumes[0]
+		equal := t.Backup.Snapshot == src.Backup.Snapshot && cmp.Or(src.Node, t.Node) == t.Node &&
+			(pvc == nil || pvc.Spec.VolumeName == v.Name)
+		switch {
 		case v.Name == src.Volume:
 			return t, nil
-		case t.Kind != volumebackup.KindFill || t.Done || v.Namespace != src.Namespace || v.Claim != src.Into:
-		case t.Backup.Snapshot == src.Backup.Snapshot && cmp.Or(src.Node, t.Node) == t.Node && (pvc == nil || pvc.Spec.VolumeName == v.Name):
+		case t.Kind != volumebackup.KindFill || v.Namespace != src.Namespace || v.Claim != src.Into:
+		case t.Done: // the caller may have been interrupted before it created the claim
+			volume, err := w.volume(v.Name)
+			if err != nil || (equal && awaitsClaim(volume)) {
+				return t, err
+			}
+		case equal:
 			return t, nil
 		case pvc == nil || pvc.Spec.VolumeName != v.Name: // otherwise Replace cancels it
 			return nil, refusef("another restore into claim %s is in progress: to cancel it, run `sheepctl delete pv %s`", v.claimName(), v.Name)
@@ -185,6 +196,12 @@ func (w *world) restoreInto(src *source, pvc *corev1.PersistentVolumeClaim) (*ta
 	return nil, nil
 }
 
+func awaitsClaim(v *corev1.PersistentVolume) bool {
+	return v != nil && v.DeletionTimestamp == nil && v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID == ""
+}
+
+// newClaim returns the saved claim, so that its release takes it back. A copy under another name belongs to no
+// release. Owners are left out: the garbage collector would delete the claim of one that is gone.
 func newClaim(src *source) (*corev1.PersistentVolumeClaim, error) {
 	capacity, err := quantity.ParseQuantity(src.Spec.Capacity)
 	if err != nil {
@@ -201,6 +218,14 @@ func newClaim(src *source) (*corev1.PersistentVolumeClaim, error) {
 	for _, mode := range src.Spec.AccessModes {
 		pvc.Spec.AccessModes = append(pvc.Spec.AccessModes, corev1.PersistentVolumeAccessMode(mode))
 	}
+	if saved := src.Spec.Object; saved != nil && src.Into == src.Claim {
+		pvc.Labels = saved.Labels
+		pvc.Annotations = volumebackup.WithoutBinding(saved.Annotations)
+		pvc.ManagedFields = saved.ManagedFields
+		pvc.Spec = *saved.Spec.DeepCopy()
+		pvc.Spec.VolumeName = ""
+	}
+	metav1.SetMetaDataAnnotation(&pvc.ObjectMeta, volumebackup.AnnotationRestoredFrom, src.Backup.Snapshot)
 	return pvc, nil
 }
 
@@ -223,8 +248,8 @@ func (w *world) beginRestore(c *change, src *source, pvc *corev1.PersistentVolum
 		t.Retained = w.release(c, old, pvc)
 		pvc = pvc.DeepCopy()
 		pvc.Spec.VolumeName, pvc.Status = volume.Name, corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimPending}
-		delete(pvc.Annotations, "pv.kubernetes.io/bind-completed")
-		delete(pvc.Annotations, "volume.kubernetes.io/selected-node")
+		pvc.Annotations = volumebackup.WithoutBinding(pvc.Annotations)
+		metav1.SetMetaDataAnnotation(&pvc.ObjectMeta, volumebackup.AnnotationRestoredFrom, src.Backup.Snapshot)
 		c.saveObject(w.view, claimResource, pvc)
 	}
 	c.save(t)
@@ -293,48 +318,6 @@ func (w *world) release(c *change, old *corev1.PersistentVolume, pvc *corev1.Per
 	}
 	c.saveObject(w.view, volumeResource, old)
 	return retained
-}
-
-// chooseNode prefers the node of the claim that gets the volume, and then that of the one that was saved.
-func (w *world) chooseNode(src *source, old *corev1.PersistentVolume) (string, error) {
-	if src.Node != "" {
-		return src.Node, nil
-	}
-	original, err := w.claim(src.Namespace, src.Claim)
-	nodes, listErr := resource.List[*corev1.Node](w.decoder, w.view, "nodes", "")
-	if err := errors.Join(err, listErr); err != nil {
-		return "", err
-	}
-	var candidates []string
-	if old != nil {
-		candidates = append(candidates, resource.NodeOfVolume(old))
-	}
-	if original != nil {
-		candidates = append(candidates, original.node)
-	}
-	for _, t := range w.tasks { // the volumes of a pod must be on one node
-		if t.Kind == volumebackup.KindFill && t.Backup.Group == src.Backup.Group {
-			candidates = append(candidates, t.Node)
-		}
-	}
-	for _, node := range nodes {
-		repels := slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule })
-		if !node.Spec.Unschedulable && !repels {
-			candidates = append(candidates, node.Name)
-		}
-	}
-	if src.Spec.Class == replica.Class || replica.Is(old) {
-		supports := func(name string) bool {
-			return slices.ContainsFunc(nodes, func(n *corev1.Node) bool { return n.Name == name && replica.Supports(n) })
-		}
-		candidates = append(slices.DeleteFunc(slices.Clone(candidates), func(name string) bool { return !supports(name) }), candidates...)
-	}
-	for _, name := range candidates {
-		if name != "" && w.nodeProblem(name) == "" {
-			return name, nil
-		}
-	}
-	return "", refusef("no node is ready and schedulable: name one with --node")
 }
 
 // finishRestore offers the filled volume to its claim.

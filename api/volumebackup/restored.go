@@ -1,0 +1,21 @@
+package volumebackup
+
+import (
+	"maps"
+	"strings"
+)
+
+// AnnotationRestoredFrom links a restored claim or Namespace to its predecessor, because it has a new UID.
+// On a claim that was filled from a backup, it is that backup's Snapshot.
+const AnnotationRestoredFrom = "shepherd.io/restored-from"
+
+// WithoutBinding returns the annotations of a claim that do not describe its volume.
+func WithoutBinding(annotations map[string]string) map[string]string {
+	kept := maps.Clone(annotations)
+	maps.DeleteFunc(kept, func(key, _ string) bool {
+		return strings.HasPrefix(key, "pv.kubernetes.io/") || strings.HasPrefix(key, "volume.kubernetes.io/") ||
+			key == "volume.beta.kubernetes.io/storage-provisioner" || key == "shepherd.io/tried-nodes" ||
+			key == AnnotationRestoredFrom
+	})
+	return kept
+}

@@ -1,0 +1,72 @@
+package volumes
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// saveAndDelete leaves only a backup of the claim data, which was on node b.
+func (s *site) saveAndDelete() {
+	s.addClaim("data", "b", func(c *corev1.PersistentVolumeClaim, _ *corev1.PersistentVolume) {
+		c.Labels = map[string]string{"release": "shop"}
+		c.Annotations = map[string]string{"release": "shop", "pv.kubernetes.io/bind-completed": "yes"}
+		c.OwnerReferences = []metav1.OwnerReference{{Kind: "StatefulSet", UID: "gone"}}
+	})
+	s.backUpNow()
+	s.backUp("b", "data")
+	s.remove(fsm.Key{Resource: claimResource, Namespace: "shop", Name: "data"})
+	s.remove(fsm.Key{Resource: volumeResource, Name: "pv-data"})
+}
+
+func TestDeletedClaimReturnsAsItWas(t *testing.T) {
+	inSite(t, func(s *site) {
+		s.saveAndDelete()
+		r := s.restoreOK(volumebackup.RestoreRequest{})
+		var claim corev1.PersistentVolumeClaim
+		s.must(json.Unmarshal(r.Manifest, &claim))
+		if r.Node != "b" || claim.Labels["release"] != "shop" || claim.Annotations["release"] != "shop" {
+			s.t.Errorf("on node %s: %s", r.Node, r.Manifest)
+		}
+		if len(claim.OwnerReferences) > 0 || claim.Annotations["pv.kubernetes.io/bind-completed"] != "" {
+			s.t.Errorf("it has its old owner or binding: %s", r.Manifest)
+		}
+		s.report("b", volumebackup.Report{Task: s.wantTask("b", "data").ID, Done: true})
+		if again := s.restoreOK(volumebackup.RestoreRequest{}); again.Volume != r.Volume {
+			s.t.Errorf("a caller that did not create the claim gets a second volume, %s", again.Volume)
+		}
+	})
+}
+
+func TestVolumeOfALostNodeAvoidsItsNeighbours(t *testing.T) {
+	inSite(t, func(s *site) {
+		s.saveAndDelete()
+		s.addClaim("replica", "a")
+		s.setNode("b", corev1.ConditionFalse)
+		s.setNode("c", corev1.ConditionTrue)
+		if r := s.restoreOK(volumebackup.RestoreRequest{}); r.Node != "c" {
+			s.t.Errorf("it goes to node %s, want c", r.Node)
+		}
+	})
+}
+
+func TestRestoreDoesNotGuessBetweenNamesakes(t *testing.T) {
+	inSite(t, func(s *site) {
+		s.saveAndDelete()
+		s.addClaim("data", "b", func(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
+			c.UID, v.Spec.ClaimRef.UID = "second", "second"
+		})
+		s.backUpNow()
+		s.backUp("b", "data")
+		req := volumebackup.RestoreRequest{Namespace: "shop", Claim: "data", Replace: true}
+		if got := s.want(422, "", "POST", volumebackup.PathRestore, req, nil); !strings.Contains(got, "2 claims have had") {
+			s.t.Error(got)
+		}
+	})
+}
