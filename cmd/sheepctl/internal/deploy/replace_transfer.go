@@ -192,7 +192,7 @@ func (p *replacement) copyVolumes(ctx context.Context) error {
 
 // moveVolumes moves those that were not copied.
 func (p *replacement) moveVolumes(ctx context.Context) error {
-	return p.x.moveVolumes(ctx, everyVolume)
+	return p.x.moveVolumes(ctx, hasHeir)
 }
 
 // fillVolumes fails if a volume that has a backup does not get it.

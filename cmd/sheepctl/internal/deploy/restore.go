@@ -104,7 +104,7 @@ func (t *restore) work(ctx context.Context) error {
 		return nil
 	}
 	if !begun {
-		err = steps(ctx, t.retire, t.awaitLeases, t.restoreFirst)
+		err = steps(ctx, t.retire, t.stopEarlierAgents, t.awaitLeases, t.restoreFirst)
 	}
 	if err == nil {
 		err = steps(ctx, t.startFirst, t.holdVolumes, t.addServers, t.reconnectAgents, t.join)

@@ -87,8 +87,9 @@ func (t *restore) announcePods() {
 
 // announceData covers volumes and imported images.
 func (t *restore) announceData(ctx context.Context) error {
-	if len(t.x.heirs) == 0 {
-		return nil
+	deleted, err := t.deletedVolumes(ctx)
+	if err != nil || len(t.x.heirs)+len(deleted) == 0 {
+		return err
 	}
 	foreign := slices.DeleteFunc(slices.Clone(t.saved.volumes), func(v corev1.PersistentVolume) bool { return resource.IsLocalData(&v) })
 	for _, old := range slices.Sorted(maps.Keys(t.x.heirs)) {
@@ -112,7 +113,7 @@ func (t *restore) announceData(ctx context.Context) error {
 	}
 	volumes := t.x.pickVolumes(t.saved.volumes, t.saved.claims)
 	if !strings.Contains(out, "--confirm") { // it came with the release that moves volumes
-		for _, v := range volumes {
+		for _, v := range append(slices.DeleteFunc(volumes, func(v localVolume) bool { return v.stays }), deleted...) {
 			t.cost("%s can neither move nor restore volumes. On a node with its old name, %s starts empty unless %s has it; otherwise its pods stay Pending", h.version, v, v.heir.volumeDir())
 		}
 		t.announceUnsavedImages()

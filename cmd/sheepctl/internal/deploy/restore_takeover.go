@@ -18,11 +18,6 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
-// holdVolumes precedes the agents' start.
-func (t *restore) holdVolumes(ctx context.Context) error {
-	return t.x.moveVolumes(ctx, func(v localVolume) bool { return v.heir.name() == v.old })
-}
-
 // takeOver runs once all listed machines have joined. The pods of a lost node are bound to it until
 // the last step, so none starts before its node has its labels, images and volumes.
 func (t *restore) takeOver(ctx context.Context) error {
@@ -64,13 +59,16 @@ func (t *restore) takeOver(ctx context.Context) error {
 			}
 		}
 	}
-	if err := t.allowVIPs(ctx, epoch); err != nil || len(t.x.heirs) == 0 {
+	if err := t.allowVIPs(ctx, epoch); err != nil {
 		return err
 	}
-	if err := t.x.moveVolumes(ctx, everyVolume); err != nil {
+	if err := t.x.moveVolumes(ctx, hasHeir); err != nil {
 		return err
 	}
-	if err := steps(ctx, t.x.fillVolumes, t.restoreImages, t.x.repin); err != nil {
+	if err := steps(ctx, t.askKeepers, t.x.fillVolumes); err != nil || len(t.x.heirs) == 0 {
+		return err
+	}
+	if err := steps(ctx, t.restoreImages, t.x.repin); err != nil {
 		return err
 	}
 	for _, node := range dead {
@@ -168,7 +166,10 @@ func (t *restore) believer(ctx context.Context) func(*corev1.Pod) bool {
 	}
 	return func(pod *corev1.Pod) bool {
 		node := pod.Spec.NodeName
-		if t.x.heirs[node] != nil && slices.ContainsFunc(t.saved.pods, func(old corev1.Pod) bool { return old.UID == pod.UID && sameContainers(&old, pod) }) {
+		mustRestart := t.x.heirs[node] != nil || slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
+			return v.PersistentVolumeClaim != nil && t.x.absent[pod.Namespace+"/"+v.PersistentVolumeClaim.ClaimName]
+		})
+		if mustRestart && slices.ContainsFunc(t.saved.pods, func(old corev1.Pod) bool { return old.UID == pod.UID && sameContainers(&old, pod) }) {
 			return false
 		}
 		if _, asked := responds[node]; !asked {

@@ -28,17 +28,21 @@ import (
 type transfer struct {
 	*up
 	heirs map[string]*service // by the name of the old node
+	// keepers are the other nodes whose volumes a restore checks. One without SSH access has a nil service.
+	keepers map[string]*service
 
 	backups  map[string]volumebackup.Backup // by claim
 	failures map[string]int                 // of each volume's fill before this run
 	refused  map[string]error               // why a volume is not being filled
+	absent   map[string]bool                // the claims that had no directory
 	unfilled map[string]bool                // the claims that will not get their data
 	missing  []string                       // what has failed
 	lost     []string                       // what was announced as a loss
 }
 
 func newTransfer(u *up) *transfer {
-	return &transfer{up: u, heirs: map[string]*service{}, failures: map[string]int{}, refused: map[string]error{}, unfilled: map[string]bool{}}
+	return &transfer{up: u, heirs: map[string]*service{}, failures: map[string]int{}, refused: map[string]error{}, unfilled: map[string]bool{},
+		keepers: map[string]*service{}, absent: map[string]bool{}, backups: map[string]volumebackup.Backup{}}
 }
 
 // successors has the new name of each old node.

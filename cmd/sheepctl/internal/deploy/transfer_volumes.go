@@ -18,15 +18,25 @@ import (
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 )
 
-// A volume keeps its name and its claim. It is moved to the new node with handover.MovedFrom, so its pods
-// wait there until the directory appears. Whoever fills it creates that directory last, by a rename.
+// A volume keeps its name and its claim. Its pods wait on its node until the directory appears, because an
+// agent creates a volume only once. Whoever fills it creates that directory last, by a rename.
 
-// localVolume is a volume of the local class that belongs to an old node, or has moved from one.
+// localVolume is a volume of the local class that belongs to an old node, has moved from one, or is on a keeper.
 type localVolume struct {
 	*corev1.PersistentVolume
-	old   string // the node
-	heir  *service
-	claim string // "namespace/name", or "" if it has none
+	old   string            // the node
+	heir  *service          // nil on a keeper without SSH access
+	stays bool              // it is on a keeper
+	claim string            // "namespace/name", or "" if it has none
+	owner metav1.ObjectMeta // of the claim
+}
+
+// node is where the volume belongs now.
+func (v localVolume) node() string {
+	if v.stays {
+		return v.old
+	}
+	return v.heir.name()
 }
 
 func (v localVolume) String() string {
@@ -45,7 +55,11 @@ func (x *transfer) pickVolumes(volumes []corev1.PersistentVolume, claims []corev
 		if from := v.Annotations[handover.MovedFrom]; x.heirs[v.old] == nil && x.heirs[from] != nil && x.heirs[from].name() == v.old {
 			v.old = from
 		}
-		if v.heir = x.heirs[v.old]; v.heir == nil || !resource.IsLocalData(v.PersistentVolume) {
+		v.heir = x.heirs[v.old]
+		if v.heir == nil {
+			v.heir, v.stays = x.keepers[v.old]
+		}
+		if (v.heir == nil && !v.stays) || !resource.IsLocalData(v.PersistentVolume) {
 			continue
 		}
 		at := slices.IndexFunc(claims, func(c corev1.PersistentVolumeClaim) bool {
@@ -56,7 +70,8 @@ func (x *transfer) pickVolumes(volumes []corev1.PersistentVolume, claims []corev
 				continue
 			}
 			v.claim = claims[at].Namespace + "/" + claims[at].Name
-		} else if v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {
+			v.owner = claims[at].ObjectMeta
+		} else if v.stays || v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {
 			continue
 		}
 		picked = append(picked, v)
@@ -65,7 +80,7 @@ func (x *transfer) pickVolumes(volumes []corev1.PersistentVolume, claims []corev
 }
 
 func (x *transfer) volumes(ctx context.Context) ([]localVolume, error) {
-	if len(x.heirs) == 0 {
+	if len(x.heirs)+len(x.keepers) == 0 {
 		return nil, nil
 	}
 	volumes, err := listOf[corev1.PersistentVolume](ctx, x.first(), "/api/v1/persistentvolumes")
@@ -80,6 +95,11 @@ func (x *transfer) volumes(ctx context.Context) ([]localVolume, error) {
 func arrived(ctx context.Context, volumes []localVolume) (map[string]bool, error) {
 	present, listings := map[string]bool{}, map[*service][]string{}
 	for _, v := range volumes {
+		if v.heir == nil { // see askKeepers
+			state := handover.VolumeStateOf(v.Annotations)
+			present[v.Name] = state == handover.VolumeCreated || state == handover.VolumeDiverged
+			continue
+		}
 		if _, asked := listings[v.heir]; !asked {
 			out, err := v.heir.host.output(ctx, `if [ -d "$1" ]; then ls -- "$1"; fi`, v.heir.volumeDir())
 			if err != nil {
@@ -92,23 +112,28 @@ func arrived(ctx context.Context, volumes []localVolume) (map[string]bool, error
 	return present, nil
 }
 
-// announceFills says where the data of volumes comes from whose machines are lost. unknown is why the
+// announceFills says where the data of volumes comes from whose directories are gone. unknown is why the
 // backups could not be listed.
 func (x *transfer) announceFills(ctx context.Context, volumes []localVolume, backups []volumebackup.Backup, unknown error) error {
 	present, err := arrived(ctx, volumes)
 	if err != nil {
 		return err
 	}
-	newest := volumebackup.Newest(backups)
 	var lacking []string
 	for _, v := range volumes {
-		switch b, saved := newest[v.claim]; {
+		switch b, saved := volumebackup.NewestOf(backups, &v.owner); {
+		case present[v.Name] && v.stays:
 		case present[v.Name]:
 			v.heir.host.say("has the data of %s already", v)
 		case b.Dump:
 			x.cost("the backup of %s is a dump (%s), which you must load yourself. Its pods will wait until then", v, describeBackup(b))
 		case saved:
 			x.cost("%s will get the data of its backup (%s) on %s; later changes are lost", v, describeBackup(b), v.heir.host.label)
+			own := volumebackup.OfClaim(backups, &v.owner)
+			if fuller := volumebackup.Fuller(own, v.owner.Annotations[volumebackup.AnnotationAcceptShrink]); len(fuller) > 0 {
+				x.cost("%s had far more data before (%s). For that, run `sheepctl backup restore-volume %s --replace --at %.8s` afterwards",
+					v, describeBackup(fuller[0]), v.claim, fuller[0].Snapshot)
+			}
 		default:
 			lacking = append(lacking, v.String())
 		}
@@ -118,7 +143,7 @@ func (x *transfer) announceFills(ctx context.Context, volumes []localVolume, bac
 	case len(lacking) > 0 && unknown != nil:
 		x.cost("the volume backups cannot be listed now (%v), so these may have none: %s. %s", unknown, strings.Join(lacking, ", "), consequence)
 	case len(lacking) > 0:
-		x.cost("these have no backup, so their data is lost with their machines: %s. %s", strings.Join(lacking, ", "), consequence)
+		x.cost("these have no backup, and no machine has their data: %s. %s", strings.Join(lacking, ", "), consequence)
 	}
 	return nil
 }
@@ -149,8 +174,8 @@ func isImmutable(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "field is immutable")
 }
 
-// moveVolumes must precede the start of an agent that takes an old node's name. Otherwise that would
-// create the missing directories.
+// moveVolumes must precede the start of an agent that takes an old node's name. One of v0.5.0 would
+// otherwise create the missing directories.
 func (x *transfer) moveVolumes(ctx context.Context, which func(localVolume) bool) error {
 	volumes, err := x.volumes(ctx)
 	if err != nil {
@@ -167,7 +192,7 @@ func (x *transfer) moveVolumes(ctx context.Context, which func(localVolume) bool
 	return nil
 }
 
-func everyVolume(localVolume) bool { return true }
+func hasHeir(v localVolume) bool { return !v.stays }
 
 // fillVolumes lets the new nodes fill the volumes that they lack from the newest backups.
 func (x *transfer) fillVolumes(ctx context.Context) error {
@@ -177,7 +202,7 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 	}
 	present, err := arrived(ctx, volumes)
 	volumes = slices.DeleteFunc(volumes, func(v localVolume) bool {
-		return present[v.Name] || resource.NodeOfVolume(v.PersistentVolume) != v.heir.name()
+		return present[v.Name] || resource.NodeOfVolume(v.PersistentVolume) != v.node()
 	})
 	if err != nil || len(volumes) == 0 {
 		return err
@@ -187,19 +212,24 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 		backups, err = x.catalog(ctx)
 		return err
 	})
-	x.backups = volumebackup.Newest(backups)
 	fills, err := x.fills(ctx)
 	if err != nil {
 		return err
 	}
 	for _, v := range volumes {
-		b, saved := x.backups[v.claim]
+		b, saved := volumebackup.NewestOf(backups, &v.owner)
+		if saved {
+			x.backups[v.claim] = b
+		}
+		x.absent[v.claim] = true
 		x.failures[v.Name] = fills[v.Name].Failures
 		if unlisted != nil {
 			x.refused[v.Name] = fmt.Errorf("its backups cannot be listed: %w", unlisted)
 		} else if saved && !b.Dump { // an application would take a directory with a dump for an empty one
-			v.heir.host.say("restoring %s", v)
-			x.refused[v.Name] = x.first().post(ctx, volumebackup.PathRestore, volumebackup.RestoreRequest{Namespace: b.Namespace, Claim: b.Claim, Snapshot: b.Snapshot, InPlace: true})
+			x.say("restoring %s on node %s", v, v.node())
+			x.refused[v.Name] = x.first().post(ctx, volumebackup.PathRestore, volumebackup.RestoreRequest{
+				Namespace: b.Namespace, Claim: b.Claim, Snapshot: b.Snapshot, Into: v.owner.Name, InPlace: true,
+			})
 		}
 	}
 	return ctx.Err()
@@ -238,11 +268,13 @@ func (x *transfer) checkVolumes(ctx context.Context) (results []result, err erro
 }
 
 func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Restore) result {
-	node, subject := v.heir.name(), v.String()
+	node, subject := v.node(), v.String()
 	b, saved := x.backups[v.claim]
 	switch {
 	case resource.NodeOfVolume(v.PersistentVolume) != node:
 		return newResult(subject, lost, "stays with node %s, because the servers' release cannot move a volume. Its pods stay Pending until you delete the claim", v.old)
+	case present && handover.VolumeStateOf(v.Annotations) == handover.VolumeDiverged:
+		return newResult(subject, awaited, "is refused by node %s: %s", node, v.Annotations[handover.AnnotationVolumeProblem])
 	case present && saved && fill.Volume != "":
 		return newResult(subject, proved, "is restored on node %s: %s", node, describeBackup(fill.Backup))
 	case present && fill.Volume != "": // by an earlier command, so it may have newer data
@@ -256,13 +288,20 @@ func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Re
 	case fill.Error != "":
 		return newResult(subject, awaited, "is not restored yet on node %s: %s", node, fill.Error)
 	case b.Dump:
-		return newResult(subject, lost, "has only a dump (%s). Get it with `sheepctl backup restore-volume %s --into %s-dump`, accept an empty volume with `sheepctl annotate pv %s %s-`, and load the dump",
-			describeBackup(b), v.claim, b.Claim, v.Name, handover.MovedFrom)
+		return newResult(subject, lost, "has only a dump (%s). Get it with `sheepctl backup restore-volume %s --at %.8s --into %s-dump`, "+
+			"accept an empty volume with `sheepctl volume accept %[2]s`, and load the dump", describeBackup(b), v.claim, b.Snapshot, b.Claim)
 	case saved:
 		r := newResult(subject, awaited, "is being restored on node %s: %s of %s", node, humanize.IBytes(uint64(fill.Progress.Bytes)), humanize.IBytes(uint64(b.Bytes)))
 		r.progress = fill.Progress.Bytes
 		return r
 	}
-	return newResult(subject, lost, "has no backup. Put its data into %s:%s/%s, or accept an empty volume with `sheepctl annotate pv %[3]s %s-`",
-		v.heir.host.label, v.heir.volumeDir(), v.Name, handover.MovedFrom)
+	place := "local-volumes/" + v.Name + " on node " + node
+	if v.heir != nil {
+		place = v.heir.host.label + ":" + v.heir.volumeDir() + "/" + v.Name
+	}
+	otherwise := "accept an empty volume with `sheepctl volume accept " + v.claim + "`"
+	if v.claim == "" {
+		otherwise = "delete the PersistentVolume"
+	}
+	return newResult(subject, lost, "has no backup. Put its data into %s, or %s", place, otherwise)
 }

@@ -1,0 +1,127 @@
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
+
+// A node that survives may still lack volumes of the backup: their claims may have been deleted since.
+
+// keeperTimeout is how long an unlisted node gets to reconnect, and then to check its volumes.
+const keeperTimeout = time.Minute
+
+// deletedVolumes finds the keepers with SSH access, and returns the backup's volumes that those lack.
+func (t *restore) deletedVolumes(ctx context.Context) ([]localVolume, error) {
+	for _, s := range t.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) }) {
+		t.x.keepers[s.name()] = s
+	}
+	volumes := slices.DeleteFunc(t.x.pickVolumes(t.saved.volumes, t.saved.claims), hasHeir)
+	present, err := arrived(ctx, volumes)
+	return slices.DeleteFunc(volumes, func(v localVolume) bool { return present[v.Name] }), err
+}
+
+// stopEarlierAgents stops those that would create a deleted volume as soon as they reach the restored server,
+// as an agent of v0.5.0 does. Their pods keep running, and reconnectAgents starts them after holdVolumes.
+func (t *restore) stopEarlierAgents(ctx context.Context) error {
+	deleted, err := t.deletedVolumes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, v := range deleted {
+		if handover.VolumeStateOf(v.Annotations) == handover.VolumeCreated || !v.heir.member() {
+			continue
+		}
+		if err := v.heir.host.do(ctx, nil, `systemctl stop "$1"`, layout.Agent.Unit()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// holdVolumes precedes the agents' start.
+func (t *restore) holdVolumes(ctx context.Context) error {
+	deleted, err := t.deletedVolumes(ctx)
+	if err != nil {
+		return err
+	}
+	return t.x.moveVolumes(ctx, func(v localVolume) bool {
+		if v.stays {
+			return slices.ContainsFunc(deleted, func(d localVolume) bool { return d.Name == v.Name })
+		}
+		return v.heir.name() == v.old
+	})
+}
+
+// askKeepers has the unlisted nodes check their volumes again, because the states are those of the backup.
+func (t *restore) askKeepers(ctx context.Context) error {
+	var nodes []string
+	for i := range t.saved.volumes {
+		v := &t.saved.volumes[i]
+		node := resource.NodeOfVolume(v)
+		unlisted := t.x.heirs[node] == nil && t.x.keepers[node] == nil
+		if resource.IsLocalData(v) && v.Status.Phase == corev1.VolumeBound && unlisted && !slices.Contains(nodes, node) {
+			nodes = append(nodes, node)
+		}
+	}
+	for _, node := range nodes {
+		t.x.keepers[node] = nil
+		if err := t.askKeeper(ctx, node); err != nil {
+			delete(t.x.keepers, node)
+			t.x.missing = append(t.x.missing, fmt.Sprintf("the volumes on node %s are not checked: %v", node, err))
+		}
+	}
+	return ctx.Err()
+}
+
+func (t *restore) askKeeper(ctx context.Context, name string) error {
+	first := t.first()
+	timeout := min(t.Timeout, keeperTimeout)
+	var node corev1.Node
+	if err := first.get(ctx, "/api/v1/nodes/"+name, &node); isAbsent(err) { // the operator has given it up
+		delete(t.x.keepers, name)
+		return nil
+	}
+	err := t.await(ctx, timeout, 1, func() error {
+		if err := first.get(ctx, "/api/v1/nodes/"+name, &node); err != nil {
+			return err
+		}
+		if !slices.Contains(node.Status.DeclaredFeatures, nodefeature.VolumeStates) {
+			return fmt.Errorf("agent %s is of an earlier release, which creates missing volumes empty: "+
+				"check their data, and list its machine too", name)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	volumes, err := t.x.volumes(ctx)
+	if err != nil {
+		return err
+	}
+	unchecked := map[string]any{"metadata": map[string]any{
+		"annotations": map[string]any{handover.AnnotationVolumeState: handover.VolumeUnchecked},
+	}}
+	for _, v := range slices.DeleteFunc(volumes, func(v localVolume) bool { return v.node() != name }) {
+		if err := first.patch(ctx, unchecked, "persistentvolume", v.Name); err != nil {
+			return err
+		}
+	}
+	return t.await(ctx, timeout, 1, func() error {
+		volumes, err := t.x.volumes(ctx)
+		for _, v := range volumes {
+			if v.node() == name && handover.VolumeStateOf(v.Annotations) == handover.VolumeUnchecked {
+				return fmt.Errorf("agent %s has not reported on %s", name, v)
+			}
+		}
+		return err
+	})
+}
