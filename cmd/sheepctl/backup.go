@@ -34,7 +34,7 @@ func newBackupCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	}
 	root.AddCommand(newBackupSchedule(c, streams), newBackupNow(c, streams), newBackupPassphrase(c, streams), newBackupList(c, streams),
 		newBackupSave(c, streams), newBackupVerify(c, streams), newBackupInspect(c, streams), newBackupRestore(c, streams),
-		newBackupVolumes(c, streams), newBackupRestoreVolume(c, streams), newBackupForgetVolume(c, streams))
+		newBackupVolumes(c, streams), newBackupRestoreVolume(c, streams), newBackupRestoreNamespace(c, streams), newBackupForgetVolume(c, streams))
 	return root
 }
 

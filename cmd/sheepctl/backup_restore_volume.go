@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -14,12 +15,17 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nsrestore"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
 // restoreAttempts is how many failures `backup restore-volume` waits for. The servers go on afterwards.
@@ -27,18 +33,19 @@ const restoreAttempts = 2
 
 func newBackupRestoreVolume(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
 	var req volumebackup.RestoreRequest
-	var at string
+	var at, uid string
 	cmd := &cobra.Command{
 		Use:   "restore-volume [NAMESPACE/]CLAIM",
 		Short: "Restore the data of one claim into a new volume",
 		Long: "Restore a backup of a claim into a new volume, and wait for that. No existing data is changed.\n" +
-			"If CLAIM was deleted, it is created again. Otherwise --into names a new claim in its namespace, or --replace gives\n" +
+			"If CLAIM was deleted, it is created again. If only its directory is missing, that is filled.\n" +
+			"Otherwise --into names a new claim in its namespace, or --replace gives\n" +
 			"the new volume to CLAIM and retains its old one. No pod can use the claim before all its data is there.\n" +
 			"An interrupted command does not stop the restore: repeat it to wait again.",
 		Example: "  sheepctl backup restore-volume shop/data --into data-yesterday --at 2026-05-01T06:00:00Z\n  sheepctl backup restore-volume shop/data --replace",
 		Args:    exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			for _, name := range []string{"at", "into", "node"} {
+			for _, name := range []string{"at", "into", "node", "uid"} {
 				if flag := cmd.Flags().Lookup(name); flag.Changed && flag.Value.String() == "" {
 					return fmt.Errorf("--%s is empty: give a value, or leave it out", name)
 				}
@@ -52,20 +59,65 @@ func newBackupRestoreVolume(c *clients, streams genericiooptions.IOStreams) *cob
 				return err
 			}
 			req.Namespace, req.Claim = backups[0].Namespace, backups[0].Claim
-			if at != "" {
-				if req.Snapshot, err = snapshotAt(backups, at); err != nil {
-					return fmt.Errorf("%w: see `sheepctl backup volumes %s/%s`", err, req.Namespace, req.Claim)
-				}
+			chosen, err := chooseVolumeBackup(all, backups, uid, at)
+			if err != nil {
+				return fmt.Errorf("%w\nSee `sheepctl backup volumes %s/%s`", err, req.Namespace, req.Claim)
 			}
-			return c.restoreVolume(cmd.Context(), streams, req)
+			warnOfShrinkage(streams.ErrOut, backups, chosen)
+			req.Snapshot = chosen.Snapshot
+			return c.restoreVolume(cmd.Context(), streams, req, chosen.Dump)
 		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&at, "at", "", "Snapshot ID, or a time such as 2026-05-01T06:00:00Z for the last backup up to then (default: the newest)")
+	f.StringVar(&uid, "uid", "", "UID of the claim, or its beginning, if several claims have had the name")
 	f.StringVar(&req.Into, "into", "", "Claim that gets the new volume, in the same namespace (default: CLAIM)")
 	f.BoolVar(&req.Replace, "replace", false, "Give the new volume to a claim that exists, and retain its old volume; stop its pods first")
 	f.StringVar(&req.Node, "node", "", "Node for the new volume (default: the claim's node if that is ready, else another)")
 	return cmd
+}
+
+// chooseVolumeBackup takes the whole catalog, and the backups under one name. It does not guess between
+// the claims that have had that name: the newest is often the empty successor of the one that is wanted.
+func chooseVolumeBackup(all, named []volumebackup.Backup, uid, at string) (chosen volumebackup.Backup, err error) {
+	namespace, name := named[0].Namespace, named[0].Claim
+	other := func(b volumebackup.Backup) bool {
+		return b.Namespace == namespace && b.Claim == name && !strings.HasPrefix(b.Owner(), uid)
+	}
+	matching := slices.DeleteFunc(slices.Clone(named), other)
+	switch owners := len(volumebackup.ByOwner(matching, namespace, name)); {
+	case owners == 0:
+		return chosen, fmt.Errorf("no claim %s/%s with the UID %q has a backup. These have:%s",
+			namespace, name, uid, listOwners(named))
+	case at != "":
+		snapshot, err := snapshotAt(matching, at)
+		if err != nil {
+			return chosen, err
+		}
+		return matching[slices.IndexFunc(matching, func(b volumebackup.Backup) bool { return b.Snapshot == snapshot })], nil
+	case owners > 1:
+		return chosen, fmt.Errorf("%d claims have had the name %s/%s. Choose one, or a backup with --at:%s",
+			owners, namespace, name, listOwners(matching))
+	}
+	return volumebackup.Newest(slices.DeleteFunc(slices.Clone(all), other))[namespace+"/"+name], nil
+}
+
+// listOwners has a line for each claim among the backups under one name.
+func listOwners(named []volumebackup.Backup) (lines string) {
+	for _, own := range volumebackup.ByOwner(named, named[0].Namespace, named[0].Claim) {
+		lines += fmt.Sprintf("\n  --uid %s  %d backup(s), the newest of %s (%s)",
+			own[0].Owner(), len(own), own[0].Time.Format(time.RFC3339), humanize.IBytes(uint64(own[0].Bytes)))
+	}
+	return lines
+}
+
+func warnOfShrinkage(w io.Writer, named []volumebackup.Backup, chosen volumebackup.Backup) {
+	upToChosen := slices.DeleteFunc(slices.Clone(named), func(b volumebackup.Backup) bool { return b.Revision > chosen.Revision })
+	if fuller := volumebackup.Fuller(upToChosen, ""); len(fuller) > 0 {
+		fmt.Fprintf(w, "Warning: this backup has %s, but that of %s has %s. For that one, give --at %.8s\n",
+			humanize.IBytes(uint64(chosen.Bytes)), fuller[0].Time.Format(time.RFC3339),
+			humanize.IBytes(uint64(fuller[0].Bytes)), fuller[0].Snapshot)
+	}
 }
 
 // snapshotAt takes backups with the newest first.
@@ -84,7 +136,7 @@ func snapshotAt(backups []volumebackup.Backup, at string) (string, error) {
 	return matches[0].Snapshot, nil
 }
 
-func (c *clients) restoreVolume(ctx context.Context, streams genericiooptions.IOStreams, req volumebackup.RestoreRequest) error {
+func (c *clients) restoreVolume(ctx context.Context, streams genericiooptions.IOStreams, req volumebackup.RestoreRequest, dump bool) error {
 	config, err := c.flags.ToRESTConfig()
 	if err != nil {
 		return err
@@ -100,7 +152,13 @@ func (c *clients) restoreVolume(ctx context.Context, streams genericiooptions.IO
 	}
 	req.Into = cmp.Or(req.Into, req.Claim)
 	if req.Replace {
-		if err := refuseIfUsed(ctx, core, req.Namespace, req.Into); err != nil {
+		if err := volumes.CheckUnused(ctx, core, req.Namespace, req.Into); err != nil {
+			return fmt.Errorf("%w; --into restores beside it", err)
+		}
+	}
+	// The pods that wait would take a directory with a dump for an empty one.
+	if !req.Replace && req.Node == "" && req.Into == req.Claim && !dump {
+		if req.InPlace, err = lacksItsDirectory(ctx, core, req.Namespace, req.Into); err != nil {
 			return err
 		}
 	}
@@ -117,7 +175,7 @@ func (c *clients) restoreVolume(ctx context.Context, streams genericiooptions.IO
 	if r.Retained != "" {
 		fmt.Fprintf(streams.ErrOut, "The claim's old data stays in volume %s. To free its space, run: sheepctl patch pv %[1]s -p '{\"spec\":{\"persistentVolumeReclaimPolicy\":\"Delete\"}}'\n", r.Retained)
 	}
-	if err := c.awaitRestore(ctx, streams, core, r); err != nil {
+	if err := c.awaitRestore(ctx, streams, core, r, req.InPlace); err != nil {
 		return err
 	}
 	if r.Backup.Dump {
@@ -127,21 +185,17 @@ func (c *clients) restoreVolume(ctx context.Context, streams genericiooptions.IO
 	return err
 }
 
-// refuseIfUsed fails while a pod may write to the claim's old volume: it would not see the restore.
-func refuseIfUsed(ctx context.Context, core coreclient.CoreV1Interface, namespace, claim string) error {
-	pods, err := core.Pods(namespace).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed"})
-	if err != nil {
-		return err
+// lacksItsDirectory reports whether a claim's volume can be filled where it is, with nothing overwritten.
+func lacksItsDirectory(ctx context.Context, core coreclient.CoreV1Interface, namespace, name string) (bool, error) {
+	claim, err := core.PersistentVolumeClaims(namespace).Get(ctx, name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return false, nil
 	}
-	for _, pod := range pods.Items {
-		if slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-			return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim
-		}) {
-			return fmt.Errorf("pod %s on node %s uses claim %s/%s: scale its workload to 0 first, or remove the node if it is lost; --into restores beside it",
-				pod.Name, pod.Spec.NodeName, namespace, claim)
-		}
+	if err != nil || claim.Status.Phase != corev1.ClaimBound {
+		return false, err
 	}
-	return nil
+	volume, err := core.PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
+	return err == nil && handover.VolumeStateOf(volume.Annotations) == handover.VolumeMissing, err
 }
 
 // createClaim goes through the API, so that quotas and admission apply. If they refuse, it cancels the restore.
@@ -154,10 +208,17 @@ func createClaim(ctx context.Context, core coreclient.CoreV1Interface, r volumeb
 	if err != nil {
 		return fmt.Errorf("nothing was restored: %w", errors.Join(err, core.PersistentVolumes().Delete(ctx, r.Volume, metav1.DeleteOptions{})))
 	}
+	patch, err := nsrestore.ManagersPatch(claim.ManagedFields)
+	if err == nil {
+		_, err = core.PersistentVolumeClaims(claim.Namespace).Patch(ctx, claim.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	}
+	if err != nil {
+		return fmt.Errorf("the restore goes on, but a server-side apply of the claim may need --force-conflicts: %w", err)
+	}
 	return nil
 }
 
-func (c *clients) awaitRestore(ctx context.Context, streams genericiooptions.IOStreams, core coreclient.CoreV1Interface, begun volumebackup.Restore) error {
+func (c *clients) awaitRestore(ctx context.Context, streams genericiooptions.IOStreams, core coreclient.CoreV1Interface, begun volumebackup.Restore, inPlace bool) error {
 	var stuck, filled time.Time
 	_, err := c.pollVolumes(ctx, streams.ErrOut, func(status volumebackup.Status) (string, error) {
 		i := slices.IndexFunc(status.Restores, func(r volumebackup.Restore) bool { return r.Volume == begun.Volume })
@@ -170,7 +231,11 @@ func (c *clients) awaitRestore(ctx context.Context, streams genericiooptions.IOS
 		}
 		switch {
 		case r.Failures >= begun.Failures+restoreAttempts, time.Since(stuck) > 2*time.Minute:
-			return "", fmt.Errorf("the restore fails: %s\nIt is retried, and `sheepctl backup volumes` shows its state. To cancel it, run `sheepctl delete pv %s`", r.Error, r.Volume)
+			err := fmt.Errorf("the restore fails: %s\nIt is retried, and `sheepctl backup volumes` shows its state", r.Error)
+			if !inPlace { // the claim's own volume must stay
+				err = fmt.Errorf("%w. To cancel it, run `sheepctl delete pv %s`", err, r.Volume)
+			}
+			return "", err
 		case r.Error != "" && r.Progress.Step == "":
 			return "waiting: " + r.Error, nil
 		case !r.Done:

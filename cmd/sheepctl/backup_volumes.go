@@ -1,12 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -97,7 +97,12 @@ func (c *clients) backupsOfClaim(all []volumebackup.Backup, ref string) ([]volum
 
 func printVolumeBackups(w io.Writer, output string, backups []volumebackup.Backup) error {
 	var names []string
+	owners := map[string]string{}
+	reused := false // one name has had several claims
 	for _, b := range backups {
+		name := b.Namespace + "/" + b.Claim
+		owners[name] = cmp.Or(owners[name], b.Owner())
+		reused = reused || owners[name] != b.Owner()
 		names = append(names, b.Snapshot)
 	}
 	return printList(w, output, backups, names, func(w io.Writer, wide bool) {
@@ -105,11 +110,17 @@ func printVolumeBackups(w io.Writer, output string, backups []volumebackup.Backu
 		if wide {
 			columns += "\tREPOSITORY\tCLUSTER"
 		}
+		if wide || reused {
+			columns += "\tUID"
+		}
 		fmt.Fprintln(w, columns)
 		for _, b := range backups {
 			fmt.Fprintf(w, "%s/%s\t%s\t%s\t%s\t%.8s", b.Namespace, b.Claim, b.Time.Format(time.RFC3339), backupAge(time.Now(), b.Time), humanize.IBytes(uint64(b.Bytes)), b.Snapshot)
 			if wide {
 				fmt.Fprintf(w, "\t%s\t%s", b.Repository, b.Cluster)
+			}
+			if wide || reused {
+				fmt.Fprintf(w, "\t%s", b.Owner())
 			}
 			fmt.Fprintln(w)
 		}
@@ -122,36 +133,22 @@ func (c *clients) showVolumes(ctx context.Context, streams genericiooptions.IOSt
 		return err
 	}
 	backups, unlisted := backup.VolumeReader{Get: c.getVolumePath}.Catalog(ctx)
-	kept, newest := map[string]int{}, volumebackup.Newest(backups)
-	for _, b := range backups {
-		kept[b.Namespace+"/"+b.Claim]++
+	rows := volumeRows(status, backups)
+	var names []string
+	for _, row := range rows {
+		names = append(names, row.claim)
 	}
-	type row struct{ node, state string }
-	rows := map[string]row{}
-	for name := range newest {
-		rows[name] = row{"<none>", "no bound claim"}
-	}
-	for _, claim := range status.Claims {
-		rows[claim.Namespace+"/"+claim.Name] = row{claim.Node, volumeState(status, claim)}
-	}
-	for _, r := range status.Restores {
-		if !r.Done {
-			rows[r.Backup.Namespace+"/"+r.Into] = row{r.Node, "restoring" + describeProgress(r.Progress)}
-		}
-	}
-	names := slices.Sorted(maps.Keys(rows))
-	err = printList(streams.Out, output, status, names, func(w io.Writer, _ bool) {
+	err = printList(streams.Out, output, status, slices.Compact(names), func(w io.Writer, _ bool) {
 		fmt.Fprintln(w, "CLAIM\tNODE\tBACKUPS\tNEWEST\tSIZE\tSTATE")
-		for _, name := range names {
-			age, size := "none", "-"
-			if b, found := newest[name]; found {
-				age, size = backupAge(time.Now(), b.Time), humanize.IBytes(uint64(b.Bytes))
-			}
+		for _, row := range rows {
+			saved := "0\tnone\t-"
 			if unlisted != nil {
-				fmt.Fprintf(w, "%s\t%s\t?\t?\t?\t%s\n", name, rows[name].node, rows[name].state)
-			} else {
-				fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n", name, rows[name].node, kept[name], age, size, rows[name].state)
+				saved = "?\t?\t?"
+			} else if len(row.backups) > 0 {
+				b := row.backups[0]
+				saved = fmt.Sprintf("%d\t%s\t%s", len(row.backups), backupAge(time.Now(), b.Time), humanize.IBytes(uint64(b.Bytes)))
 			}
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", row.claim, row.node, saved, row.state)
 		}
 	})
 	if !status.Enabled {
@@ -159,6 +156,47 @@ func (c *clients) showVolumes(ctx context.Context, streams genericiooptions.IOSt
 	}
 	printVolumeProblems(streams.ErrOut, status)
 	return errors.Join(err, unlisted)
+}
+
+// volumeRow is one claim, present or deleted, with its own backups.
+type volumeRow struct {
+	claim, node, state string
+	backups            []volumebackup.Backup
+}
+
+// volumeRows puts a claim before the earlier ones of its name.
+func volumeRows(status volumebackup.Status, backups []volumebackup.Backup) (rows []*volumeRow) {
+	type identity struct{ claim, owner string }
+	known := map[identity]*volumeRow{}
+	for _, c := range status.Claims {
+		row := &volumeRow{claim: c.Namespace + "/" + c.Name, node: c.Node, state: volumeState(status, c)}
+		known[identity{row.claim, string(c.UID)}] = row
+		rows = append(rows, row)
+	}
+	for _, r := range status.Restores {
+		if r.Done {
+			continue
+		}
+		name := r.Backup.Namespace + "/" + r.Into
+		i := slices.IndexFunc(rows, func(row *volumeRow) bool { return row.claim == name })
+		if i < 0 {
+			i = len(rows)
+			rows = append(rows, &volumeRow{claim: name, node: r.Node})
+		}
+		rows[i].state = "restoring" + describeProgress(r.Progress)
+	}
+	for _, b := range backups {
+		id := identity{b.Namespace + "/" + b.Claim, b.Owner()}
+		row := cmp.Or(known[id], known[identity{claim: id.claim}]) // servers of v0.5.0 name no UIDs
+		if row == nil {
+			row = &volumeRow{claim: id.claim, node: "<none>", state: "no bound claim with UID " + id.owner}
+			known[id] = row
+			rows = append(rows, row)
+		}
+		row.backups = append(row.backups, b)
+	}
+	slices.SortStableFunc(rows, func(a, b *volumeRow) int { return cmp.Compare(a.claim, b.claim) })
+	return rows
 }
 
 func volumeState(status volumebackup.Status, c volumebackup.Claim) string {
@@ -177,6 +215,8 @@ func volumeState(status volumebackup.Status, c volumebackup.Claim) string {
 		return "failing"
 	case c.Overdue:
 		return "overdue"
+	case c.Shrinkage() != "":
+		return "shrunk"
 	case c.Newest.IsZero():
 		return "pending"
 	}
@@ -198,6 +238,9 @@ func printVolumeProblems(w io.Writer, status volumebackup.Status) {
 	for _, c := range status.Claims {
 		if c.Error != "" {
 			fmt.Fprintf(w, "Warning: the backup of claim %s/%s failed: %s\n", c.Namespace, c.Name, c.Error)
+		}
+		if text := c.Shrinkage(); text != "" {
+			fmt.Fprintf(w, "Warning: claim %s/%s: %s\n", c.Namespace, c.Name, text)
 		}
 		if c.Warning != "" {
 			fmt.Fprintf(w, "Warning: claim %s/%s: %s\n", c.Namespace, c.Name, c.Warning)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -23,5 +24,28 @@ func TestSnapshotAt(t *testing.T) {
 		if got != want && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("--at %s: %q, %v; want %q", at, got, err, want)
 		}
+	}
+}
+
+func TestClaimsThatHaveHadOneName(t *testing.T) {
+	all := []volumebackup.Backup{
+		{Namespace: "shop", Claim: "data", ClaimUID: "new-uid", Snapshot: "the-empty-one"},
+		{Namespace: "shop", Claim: "data", ClaimUID: "old-uid", Snapshot: "the-full-one"},
+	}
+	for _, c := range []struct{ uid, at, want string }{
+		{"", "", "2 claims have had the name"},
+		{"old", "", "the-full-one"},
+		{"", "the-full", "the-full-one"},
+		{"new", "the-full", "nor the ID of one snapshot"},
+		{"other", "", "--uid old-uid"},
+	} {
+		chosen, err := chooseVolumeBackup(all, all, c.uid, c.at)
+		if got := fmt.Sprint(chosen.Snapshot, err); !strings.Contains(got, c.want) {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+	status := volumebackup.Status{Claims: []volumebackup.Claim{{Namespace: "shop", Name: "data", UID: "new-uid"}}}
+	if rows := volumeRows(status, all[1:]); len(rows) != 2 || len(rows[0].backups) != 0 {
+		t.Errorf("the backup of the deleted claim counts for the new one: %+v", rows[0])
 	}
 }

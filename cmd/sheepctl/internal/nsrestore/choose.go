@@ -1,0 +1,140 @@
+package nsrestore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+)
+
+// Request says what to restore.
+type Request struct {
+	Namespace string `json:"-"`
+	// Backup names a backup, and At a time. With neither, the newest state is wanted.
+	Backup string    `json:"backup,omitempty"`
+	At     time.Time `json:"at,omitzero"`
+	// Only has selectors of the form KIND or KIND/NAME.
+	Only []string `json:"only,omitempty"`
+}
+
+func (r Request) wantsNewest() bool { return r.Backup == "" && r.At.IsZero() }
+
+// Backups are the backups of a cluster's objects.
+type Backups interface {
+	// List returns the newest first.
+	List(ctx context.Context) ([]backup.Entry, error)
+	// Read is as the function Read.
+	Read(ctx context.Context, name, namespace string) (*Saved, error)
+}
+
+// Choose finds the backup for a request. The newest ones may be from after the deletion.
+func Choose(ctx context.Context, backups Backups, req Request, out io.Writer) (*Saved, error) {
+	if req.Backup != "" {
+		return readNamed(ctx, backups, req.Backup, req)
+	}
+	entries, err := backups.List(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s := &search{backups: backups, req: req, progress: newProgress(out), seen: map[uint64]bool{}}
+	found, rest, err := s.next(ctx, entries, req.At)
+	if err != nil {
+		return nil, fmt.Errorf("%w\nTo use another backup, name one from `sheepctl backup list`", err)
+	}
+	if found == nil {
+		return nil, s.notFound()
+	}
+	if !req.At.IsZero() {
+		return found, nil
+	}
+	return found, s.checkUnique(ctx, found, rest)
+}
+
+func readNamed(ctx context.Context, backups Backups, name string, req Request) (*Saved, error) {
+	saved, err := backups.Read(ctx, name, req.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	if saved == nil {
+		return nil, fmt.Errorf("backup %s lacks namespace %s, or was made during its deletion: name an earlier one",
+			name, req.Namespace)
+	}
+	if unmatched := saved.narrow(req.Only); unmatched != "" {
+		return nil, fmt.Errorf("backup %s has no %s in namespace %s: `-o name` lists its objects",
+			name, unmatched, req.Namespace)
+	}
+	return saved, nil
+}
+
+type search struct {
+	backups  Backups
+	req      Request
+	progress *progress
+	seen     map[uint64]bool // by revision, because each server has a copy
+}
+
+// next returns the first backup up to a time that has what is wanted, or nil, and the entries after it.
+func (s *search) next(ctx context.Context, entries []backup.Entry, until time.Time) (*Saved, []backup.Entry, error) {
+	for i, e := range entries {
+		if s.seen[e.Revision] || (!until.IsZero() && e.Created.After(until)) {
+			continue
+		}
+		s.seen[e.Revision] = true
+		s.progress.say("searching the backup of %s", stamp(e.Created))
+		saved, err := s.backups.Read(ctx, e.Name, s.req.Namespace)
+		if err != nil || (saved != nil && saved.narrow(s.req.Only) == "") {
+			return saved, entries[i+1:], err
+		}
+	}
+	return nil, nil, nil
+}
+
+func (s *search) notFound() error {
+	which := "no backup"
+	if !s.req.At.IsZero() {
+		which += " up to " + stamp(s.req.At)
+	}
+	what := "namespace " + s.req.Namespace
+	if len(s.req.Only) > 0 {
+		what = strings.Join(s.req.Only, " and ") + " in " + what
+	}
+	return fmt.Errorf("%s has %s: see `sheepctl backup list`, or name a file. "+
+		"`sheepctl backup volumes` lists the data of deleted claims, which is kept longer", which, what)
+}
+
+// checkUnique fails if the name has had another UID: a tool may have created the namespace again, with
+// empty volumes and new passwords. A namespace that was restored continues its predecessor.
+func (s *search) checkUnique(ctx context.Context, newest *Saved, older []backup.Entry) error {
+	if len(older) > 0 { // one location's copies are enough
+		longest := older[len(older)-1].Location
+		older = slices.DeleteFunc(slices.Clone(older), func(e backup.Entry) bool { return e.Location != longest })
+	}
+	all := []*Saved{newest}
+	for last := newest; len(older) > 0 && last.namespace.GetAnnotations()[volumebackup.AnnotationRestoredFrom] == ""; {
+		earlier, rest, err := s.next(ctx, older, last.namespace.GetCreationTimestamp().Time)
+		if err != nil {
+			return fmt.Errorf("look for earlier namespaces of that name: %w\nTo go on, name the backup %s", err, newest.Name)
+		}
+		if earlier != nil && earlier.namespace.GetUID() != last.namespace.GetUID() {
+			all = append(all, earlier)
+			last = earlier
+		}
+		older = rest
+	}
+	if len(all) == 1 {
+		return nil
+	}
+	message := fmt.Sprintf("%d namespaces have had the name %s. Name the backup of the one that you want:",
+		len(all), s.req.Namespace)
+	for _, saved := range all {
+		message += fmt.Sprintf("\n  UID %s, created %s: sheepctl backup restore-namespace %s %s",
+			saved.namespace.GetUID(), stamp(saved.namespace.GetCreationTimestamp().Time), s.req.Namespace, saved.Name)
+	}
+	return errors.New(message)
+}

@@ -1,0 +1,214 @@
+package nsrestore
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+)
+
+// Invariant: a claim that had a volume is created with the name of one, before any workload. So no
+// provisioner gives it an empty volume, and if its data is lost, its pods wait.
+
+// claimData says where a claim's volume comes from.
+type claimData struct {
+	// fill asks the servers for a volume with the data of a backup. Without it, the claim names volume.
+	fill   *volumebackup.RestoreRequest
+	volume string
+	// retained is the claim's old volume, which is bound again.
+	retained *corev1.PersistentVolume
+	// placeholder is a local volume without a directory, so that `sheepctl volume accept` works.
+	placeholder *corev1.PersistentVolume
+
+	begun   volumebackup.Restore // the response to fill
+	arrived bool
+}
+
+// originOf is volumebackup.AnnotationRestoredFrom for a claim whose volume no backup has filled.
+func originOf(claim *object) string { return "claim/" + string(claim.GetUID()) }
+
+func (p *planner) planClaim(s *step) {
+	b, saved := p.backupOf(s.object)
+	usable := saved && !b.Dump // an application would take a directory with a dump for an empty one
+	if s.present != nil {
+		p.planExistingClaim(s, b, usable)
+		return
+	}
+	s.action = create
+	if usable && (p.retainedVolume(s.object) == nil || !p.req.wantsNewest()) {
+		p.planFill(s, b)
+		return
+	}
+	p.planWithoutBackup(s, b)
+}
+
+func (p *planner) planExistingClaim(s *step, b volumebackup.Backup, usable bool) {
+	s.action = keep
+	origin := s.present.GetAnnotations()[volumebackup.AnnotationRestoredFrom]
+	volume := p.now.volumes[text(s.present, "spec", "volumeName")]
+	bound := volume != nil && text(s.present, "status", "phase") == string(corev1.ClaimBound)
+	missing := bound && handover.VolumeStateOf(volume.Annotations) == handover.VolumeMissing
+	filled := usable && origin == b.Snapshot
+	continues := s.present.GetUID() == s.GetUID() || origin == originOf(s.object) || filled ||
+		slices.ContainsFunc(volumebackup.OfClaim(p.now.catalog, s), func(b volumebackup.Backup) bool {
+			return b.Snapshot == origin
+		})
+	switch {
+	case filled && !bound:
+		p.planFill(s, b)
+		s.data.fill.Node = "" // it may have begun on another one
+		s.data.fill.Replace = volume == nil
+	case usable && missing && continues:
+		p.planFill(s, b)
+		s.data.fill.InPlace = true
+	case filled && p.resumes:
+		s.note = "it has got " + describe(b)
+	case usable && p.overwrite:
+		p.planFill(s, b)
+		s.action = overwrite
+		s.data.fill.Node = ""
+		s.data.fill.Replace = true
+		s.note += "; its present volume is retained"
+	case origin == originOf(s.object) && !bound:
+		p.planWithoutBackup(s, b)
+	case missing:
+		s.problem = p.whyNoData(s, b) + ". " + acceptAdvice(s)
+	case continues && usable:
+		s.note = "with its present data: --overwrite gives it " + describe(b)
+	case continues && !p.overwrite:
+		s.note = "with its present data"
+	case usable:
+		s.problem = "a new claim has its name, and lacks its data. Stop its pods, and give --overwrite for " + describe(b)
+	default:
+		s.problem = "the claim of that name keeps its present data, because " + p.whyNoData(s, b)
+	}
+}
+
+func (p *planner) planFill(s *step, b volumebackup.Backup) {
+	fill := &volumebackup.RestoreRequest{Namespace: b.Namespace, Claim: b.Claim, Snapshot: b.Snapshot, Into: s.GetName()}
+	if old := p.savedVolume(s.object); old != nil && takesPods(p.now.nodes[resource.NodeOfVolume(old)]) {
+		fill.Node = resource.NodeOfVolume(old) // its pods' affinities were met there
+	}
+	s.data = &claimData{fill: fill}
+	s.note = "with " + describe(b)
+	own := slices.DeleteFunc(volumebackup.OfClaim(p.now.catalog, s), func(other volumebackup.Backup) bool {
+		return other.Revision > b.Revision
+	})
+	if fuller := volumebackup.Fuller(own, s.GetAnnotations()[volumebackup.AnnotationAcceptShrink]); len(fuller) > 0 {
+		s.note += "; WARNING: that is far less than " + describe(fuller[0]) + ", which --at can choose"
+	}
+	if len(volumebackup.ByOwner(p.now.catalog, b.Namespace, b.Claim)) > 1 {
+		s.note += fmt.Sprintf("; `sheepctl backup volumes %s/%s` shows other claims of that name", b.Namespace, b.Claim)
+	}
+}
+
+func (p *planner) planWithoutBackup(s *step, dump volumebackup.Backup) {
+	s.data = &claimData{volume: text(s.Unstructured, "spec", "volumeName"), retained: p.retainedVolume(s.object)}
+	old := p.savedVolume(s.object)
+	switch {
+	case s.data.retained != nil:
+		s.note = "with the present data of its volume " + s.data.volume + ", which was retained"
+	case old != nil && resource.IsLocalData(old) && p.now.nodes[resource.NodeOfVolume(old)] != nil:
+		s.data.placeholder = placeholderFor(s.object, old)
+		s.data.volume = s.data.placeholder.Name
+		s.problem = p.whyNoData(s, dump) + ". " + acceptAdvice(s)
+	default:
+		s.problem = fmt.Sprintf("%s. Its pods wait for a PersistentVolume %s. For an empty volume, delete the claim, "+
+			"and apply your own manifest", p.whyNoData(s, dump), s.data.volume)
+	}
+}
+
+func (p *planner) whyNoData(s *step, b volumebackup.Backup) string {
+	own := volumebackup.OfClaim(p.now.catalog, s)
+	switch {
+	case b.Dump:
+		return fmt.Sprintf("its backup is a dump, which you must load yourself: get it with "+
+			"`sheepctl backup restore-volume %s/%s --at %.8s --into %[2]s-dump`", b.Namespace, b.Claim, b.Snapshot)
+	case b.Snapshot != "":
+		return "a new claim has its name, and no directory: --overwrite gives it " + describe(b)
+	case len(own) > 0:
+		return "its data has no backup before " + stamp(own[len(own)-1].Time)
+	}
+	return "its data is in no backup"
+}
+
+func acceptAdvice(s *step) string {
+	return fmt.Sprintf("Its pods wait. For an empty volume, run `sheepctl volume accept %s/%s`", s.GetNamespace(), s.GetName())
+}
+
+// backupOf chooses among the backups of a claim's UID. Volumes are saved a little before or after the
+// objects, so a request for one backup of the objects gets the nearest.
+func (p *planner) backupOf(claim *object) (volumebackup.Backup, bool) {
+	catalog := slices.Clone(p.now.catalog)
+	header := p.saved.header
+	named := p.req.Backup != "" || p.req.At.Equal(header.Created.Truncate(time.Second))
+	switch own := volumebackup.OfClaim(catalog, claim); {
+	case named && len(own) > 0:
+		distance := func(b volumebackup.Backup) uint64 {
+			return max(b.Revision, header.Revision) - min(b.Revision, header.Revision)
+		}
+		nearest := slices.MinFunc(own, func(a, b volumebackup.Backup) int { return cmp.Compare(distance(a), distance(b)) })
+		catalog = slices.DeleteFunc(catalog, func(b volumebackup.Backup) bool { return b.Revision > nearest.Revision })
+	case !p.req.At.IsZero():
+		catalog = slices.DeleteFunc(catalog, func(b volumebackup.Backup) bool { return b.Time.After(p.req.At) })
+	}
+	return volumebackup.NewestOf(catalog, claim)
+}
+
+func (p *planner) savedVolume(claim *object) *corev1.PersistentVolume {
+	return p.saved.volumes[text(claim.Unstructured, "spec", "volumeName")]
+}
+
+// retainedVolume returns the claim's old volume if that still has its data and no other claim, or nil.
+func (p *planner) retainedVolume(claim *object) *corev1.PersistentVolume {
+	v := p.now.volumes[text(claim.Unstructured, "spec", "volumeName")]
+	if v == nil || v.DeletionTimestamp != nil || handover.VolumeStateOf(v.Annotations).Blocks() {
+		return nil
+	}
+	if resource.IsLocalData(v) && p.now.nodes[resource.NodeOfVolume(v)] == nil {
+		return nil
+	}
+	ref := v.Spec.ClaimRef
+	free := ref == nil || (ref.UID == "" && ref.Namespace == claim.GetNamespace() && ref.Name == claim.GetName())
+	kept := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain || v.Status.Phase == corev1.VolumeFailed
+	if free || (kept && ref.UID == claim.GetUID()) {
+		return v
+	}
+	return nil
+}
+
+// placeholderFor has another name than the old volume, which may still be waiting for its removal.
+func placeholderFor(claim *object, old *corev1.PersistentVolume) *corev1.PersistentVolume {
+	v := &corev1.PersistentVolume{Spec: *old.Spec.DeepCopy(), ObjectMeta: metav1.ObjectMeta{
+		Name:       "pvc-" + string(claim.GetUID()) + "-restored",
+		Finalizers: []string{resource.FinalizerLocalData},
+		Annotations: map[string]string{
+			"pv.kubernetes.io/provisioned-by": resource.LocalProvisioner,
+			handover.MovedFrom:                resource.NodeOfVolume(old), // agents of v0.5.0 heed only this
+		},
+	}}
+	v.Spec.Local.Path = v.Name
+	v.Spec.ClaimRef = &corev1.ObjectReference{Namespace: claim.GetNamespace(), Name: claim.GetName()}
+	return v
+}
+
+func takesPods(node *corev1.Node) bool {
+	if node == nil || node.Spec.Unschedulable {
+		return false
+	}
+	return slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+	})
+}
+
+func describe(b volumebackup.Backup) string {
+	return fmt.Sprintf("the data of %s (%s)", stamp(b.Time), humanize.IBytes(uint64(b.Bytes)))
+}

@@ -1,0 +1,170 @@
+package nsrestore
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/site"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
+)
+
+// addressTimeout is for what needs no pod to start.
+const addressTimeout = 30 * time.Second
+
+// evidence is the result of one check, in whole sentences.
+type evidence struct {
+	proved, awaited []string
+	// unknown is awaited too, but ends as a warning. Its cause may be where this command runs.
+	unknown []string
+	// details explain awaited. Unlike those, they may change without progress.
+	details []string
+}
+
+// prove waits for what worked at the time of the backup. It ends at the first failure, which explains the rest.
+func (r *Restore) prove(ctx context.Context) {
+	timeout := r.Timeout
+	for _, check := range []func(context.Context, *evidence) error{r.checkWorkloads, r.checkBalancers, r.checkSites} {
+		if r.failures("") != nil {
+			return
+		}
+		var e evidence
+		r.await(ctx, timeout, func() []string {
+			e = evidence{}
+			if err := check(ctx, &e); err != nil {
+				e = evidence{awaited: []string{"the result cannot be checked"}, details: []string{err.Error()}}
+			}
+			return slices.Concat(e.awaited, e.unknown)
+		})
+		for _, line := range e.proved {
+			fmt.Fprintln(r.Out, line)
+		}
+		for _, line := range e.unknown {
+			fmt.Fprintln(r.Progress, "Warning:", line)
+		}
+		r.missing = slices.Concat(r.missing, e.awaited, e.details)
+		timeout = min(timeout, addressTimeout)
+	}
+}
+
+func (r *Restore) checkWorkloads(ctx context.Context, e *evidence) error {
+	pods, err := r.Core.Pods(r.Namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	var workloads []succession.Workload
+	for _, s := range r.steps {
+		kind := strings.ToLower(s.GetKind())
+		if s.present == nil || succession.Kinds[kind] != s.GetAPIVersion() {
+			continue
+		}
+		present, err := r.client(s.object).Get(ctx, s.GetName(), metav1.GetOptions{})
+		if err != nil {
+			return err
+		}
+		var w succession.Workload
+		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(present.Object, &w); err != nil {
+			return err
+		}
+		w.Kind = kind
+		workloads = append(workloads, w)
+		observed, _, _ := unstructured.NestedInt64(present.Object, "status", "observedGeneration") // or else 0
+		if kind != "cronjob" && observed < present.GetGeneration() {
+			e.awaited = append(e.awaited, w.Name()+" waits for its controller")
+		}
+	}
+	for _, w := range succession.Compare(r.saved.pods, pods.Items, workloads, func(*corev1.Pod) bool { return true }) {
+		line := fmt.Sprintf("%s has %d of %d pod(s) ready", w.Workload, w.Ready, w.Want)
+		if w.Ready >= w.Want {
+			e.proved = append(e.proved, line)
+			continue
+		}
+		e.awaited = append(e.awaited, line)
+		if w.Why != "" {
+			e.details = append(e.details, w.Why)
+		}
+	}
+	return nil
+}
+
+// checkBalancers tells the user of a new address, because names in DNS still lead to the old one.
+func (r *Restore) checkBalancers(ctx context.Context, e *evidence) error {
+	for _, s := range r.steps {
+		before := addressesOf(s.Unstructured)
+		if s.present == nil || s.isCustom() || before == "" || (!s.written && differs(s.object, s.present)) {
+			continue
+		}
+		present, err := r.client(s.object).Get(ctx, s.GetName(), metav1.GetOptions{})
+		if err != nil {
+			return err
+		}
+		switch now := addressesOf(present); now {
+		case "":
+			e.awaited = append(e.awaited, fmt.Sprintf("%s has no address, and had %s: its events say why", s, before))
+		case before:
+			e.proved = append(e.proved, fmt.Sprintf("%s has its address %s", s, now))
+		default:
+			e.proved = append(e.proved, fmt.Sprintf("Warning: %s has moved from %s to %s: update DNS", s, before, now))
+		}
+	}
+	return nil
+}
+
+// addressesOf is for a Service or an Ingress.
+func addressesOf(u *unstructured.Unstructured) string {
+	var addresses []string
+	for _, entry := range items(u, "status", "loadBalancer", "ingress") {
+		for _, field := range []string{"ip", "hostname"} {
+			if address, ok := entry[field].(string); ok {
+				addresses = append(addresses, address)
+			}
+		}
+	}
+	slices.Sort(addresses)
+	return strings.Join(addresses, ", ")
+}
+
+// checkSites requests each site at the cluster's own address, because its name may lead elsewhere.
+func (r *Restore) checkSites(ctx context.Context, e *evidence) error {
+	sites, err := site.List(ctx, r.Core.RESTClient(), r.Namespace)
+	if err != nil {
+		return err
+	}
+	for _, s := range sites {
+		if s.URL == "" || !strings.Contains(s.Source, " "+r.Namespace+"/") {
+			continue
+		}
+		if len(s.Addresses) == 0 {
+			e.unknown = append(e.unknown, fmt.Sprintf("site %s has no address: the events of the %s say why", s.URL, s.Source))
+			continue
+		}
+		own := s.Addresses[0]
+		var connected atomic.Bool
+		err := site.NewVisitorVia(s.URL, func(ctx context.Context, network, address string) (net.Conn, error) {
+			_, port, _ := net.SplitHostPort(address) // it comes from a URL
+			conn, err := new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(own, port))
+			connected.Store(err == nil)
+			return conn, err
+		}).Get(ctx)
+		switch {
+		case err == nil:
+			e.proved = append(e.proved, fmt.Sprintf("site %s responds at %s", s.URL, own))
+		case !connected.Load():
+			e.unknown = append(e.unknown,
+				fmt.Sprintf("site %s is not checked, because this machine cannot reach %s: run `sheepctl doctor`", s.URL, own))
+		default:
+			e.awaited = append(e.awaited, fmt.Sprintf("site %s does not work at %s", s.URL, own))
+			e.details = append(e.details, fmt.Sprintf("%s: %v", s.URL, err))
+		}
+	}
+	return nil
+}

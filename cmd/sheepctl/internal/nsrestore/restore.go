@@ -1,0 +1,222 @@
+package nsrestore
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/dynamic"
+	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+)
+
+// annotationRestoring on a Namespace holds a marker until all its objects are back. A repeated command
+// must not choose a backup of the half-restored namespace.
+const annotationRestoring = "shepherd.io/restoring"
+
+type marker struct {
+	Request
+	Chosen string `json:"chosen"` // the backup
+}
+
+// Restore is one run of the command.
+type Restore struct {
+	Request
+	Overwrite, DryRun bool
+	// Timeout ends a wait in which nothing advances.
+	Timeout time.Duration
+
+	Backups       Backups
+	Volumes       Volumes
+	Core          coreclient.CoreV1Interface
+	Dynamic       dynamic.Interface
+	Out, Progress io.Writer
+
+	saved    *Saved
+	resumes  bool
+	now      *cluster
+	steps    []*step
+	progress *progress
+	missing  []string // what does not work afterwards
+}
+
+// Run prints the plan and carries it out. It fails unless all data is back and the workloads are ready.
+func (r *Restore) Run(ctx context.Context) error {
+	r.progress = newProgress(r.Progress)
+	if err := r.prepare(ctx); err != nil {
+		return fmt.Errorf("%w\nNothing was changed", err)
+	}
+	if r.DryRun {
+		fmt.Fprintln(r.Out, "Dry run: nothing was changed.")
+		return r.failures("this cannot be restored:")
+	}
+	works := r.resumes || hasWork(r.steps)
+	if works {
+		if err := r.apply(ctx); err != nil {
+			return fmt.Errorf("%w\nThe restore is not complete: repeat the command to continue", err)
+		}
+	}
+	if len(r.Only) == 0 {
+		r.prove(ctx)
+	}
+	heading := fmt.Sprintf("namespace %s is not fully restored. Correct this, and repeat the command:", r.Namespace)
+	if err := errors.Join(ctx.Err(), r.failures(heading)); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(r.Out, r.summary(works))
+	return err
+}
+
+func (r *Restore) summary(worked bool) string {
+	switch {
+	case !worked:
+		return "Nothing was changed, because nothing of that backup is missing. --at chooses an earlier one."
+	case len(r.Only) > 0:
+		return fmt.Sprintf("Restored %s in namespace %s.", strings.Join(r.Only, ", "), r.Namespace)
+	case !r.resumes && slices.ContainsFunc(r.steps, func(s *step) bool { return s.action == keep && s.note != "" && s.data == nil }):
+		return fmt.Sprintf("Namespace %s has all its objects again. Those that existed were kept as they are.", r.Namespace)
+	}
+	return fmt.Sprintf("Namespace %s is restored.", r.Namespace)
+}
+
+// prepare only reads.
+func (r *Restore) prepare(ctx context.Context) error {
+	namespace, err := r.awaitDeletion(ctx)
+	if err != nil {
+		return err
+	}
+	if err := r.choose(ctx, namespace.Annotations[annotationRestoring]); err != nil {
+		return err
+	}
+	if err := r.readCluster(ctx); err != nil {
+		return err
+	}
+	p := planner{saved: r.saved, now: r.now, req: r.Request, overwrite: r.Overwrite, resumes: r.resumes}
+	r.steps = p.plan()
+	fmt.Fprintf(r.Out, "Plan for namespace %s, from %s:\n", r.Namespace, r.saved)
+	if err := printPlan(r.Out, r.steps); err != nil {
+		return err
+	}
+	return r.checkUnused(ctx)
+}
+
+// awaitDeletion returns the Namespace, or an empty one if there is none.
+func (r *Restore) awaitDeletion(ctx context.Context) (*corev1.Namespace, error) {
+	for began := time.Now(); time.Since(began) < r.Timeout; pause(ctx) {
+		namespace, err := r.Core.Namespaces().Get(ctx, r.Namespace, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) {
+			return &corev1.Namespace{}, nil
+		}
+		if err != nil || namespace.DeletionTimestamp == nil {
+			return namespace, err
+		}
+		r.progress.say("waiting for the deletion of namespace %s to end", r.Namespace)
+	}
+	return nil, fmt.Errorf("namespace %s is still being deleted: `sheepctl describe namespace %[1]s` says why", r.Namespace)
+}
+
+func (r *Restore) choose(ctx context.Context, annotation string) (err error) {
+	startOver := fmt.Sprintf("To start over, run `sheepctl annotate namespace %s %s-`", r.Namespace, annotationRestoring)
+	var begun marker
+	if annotation != "" {
+		if err := json.Unmarshal([]byte(annotation), &begun); err != nil {
+			return fmt.Errorf("read the record of an earlier restore: %w. %s", err, startOver)
+		}
+	}
+	same := r.Backup == begun.Backup && r.At.Equal(begun.At)
+	r.resumes = begun.Chosen != "" && slices.Equal(r.Only, begun.Only) && (same || r.wantsNewest())
+	if !r.resumes {
+		r.saved, err = Choose(ctx, r.Backups, r.Request, r.Progress)
+		return err
+	}
+	// Whoever may annotate the namespace must not make this command open a file or a URL.
+	if begun.Chosen != r.Backup && !backup.IsName(begun.Chosen) {
+		return fmt.Errorf("a restore from %q is not complete: to continue, name that backup. %s", begun.Chosen, startOver)
+	}
+	fmt.Fprintln(r.Out, "Continuing a restore that is not complete.")
+	r.Backup, r.At = begun.Backup, begun.At
+	r.saved, err = readNamed(ctx, r.Backups, begun.Chosen, r.Request)
+	if err != nil {
+		return fmt.Errorf("%w\n%s", err, startOver)
+	}
+	return nil
+}
+
+func (r *Restore) apply(ctx context.Context) error {
+	if err := r.begin(ctx); err != nil {
+		return fmt.Errorf("namespace %s: %w", r.Namespace, err)
+	}
+	// A webhook that runs in this namespace refuses objects until its own pods are back.
+	r.await(ctx, r.Timeout, func() (waiting []string) {
+		r.writeStages(ctx, stageSettings, stageClaims)
+		r.awaitVolumes(ctx)
+		r.writeStages(ctx, stageHistory, stageLast)
+		r.finishAll(ctx)
+		for _, s := range r.steps {
+			if isTransient(s.err) {
+				waiting = append(waiting, s.String()+" is refused for now")
+			}
+		}
+		return waiting
+	})
+	if r.failures("") != nil || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	done := map[string]any{annotationRestoring: nil}
+	if len(r.Only) == 0 && r.steps[0].present.GetUID() != r.saved.namespace.GetUID() {
+		done[volumebackup.AnnotationRestoredFrom] = "namespace/" + r.saved.namespace.GetUID()
+	}
+	return r.annotateNamespace(ctx, done)
+}
+
+// begin gives the Namespace its marker. A new one has that from the start.
+func (r *Restore) begin(ctx context.Context) error {
+	record, err := json.Marshal(marker{Request: r.Request, Chosen: r.saved.Name})
+	if err != nil {
+		return err
+	}
+	s := r.steps[0]
+	if !s.writes() {
+		return r.annotateNamespace(ctx, map[string]any{annotationRestoring: string(record)})
+	}
+	manifest := manifestOf(namespaces, s.Unstructured)
+	annotate(manifest, annotationRestoring, string(record))
+	return r.write(ctx, s, manifest)
+}
+
+func (r *Restore) annotateNamespace(ctx context.Context, annotations map[string]any) error {
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": annotations}})
+	if err != nil {
+		return err
+	}
+	_, err = r.Core.Namespaces().Patch(ctx, r.Namespace, types.MergePatchType, patch, metav1.PatchOptions{})
+	return err
+}
+
+// failures is nil if there are none.
+func (r *Restore) failures(heading string) error {
+	var lines []string
+	for _, s := range r.steps {
+		if s.err != nil {
+			lines = append(lines, fmt.Sprintf("%s: %v", s, s.err))
+		} else if s.problem != "" {
+			lines = append(lines, fmt.Sprintf("%s: %s", s, s.problem))
+		}
+	}
+	lines = append(lines, r.missing...)
+	if len(lines) == 0 {
+		return nil
+	}
+	return errors.New(heading + "\n- " + strings.Join(lines, "\n- "))
+}

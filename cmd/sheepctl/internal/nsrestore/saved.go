@@ -1,0 +1,186 @@
+// Package nsrestore is `sheepctl backup restore-namespace`. It creates the objects of a backup through the API,
+// so admission applies, and has the servers fill new volumes for the claims.
+//
+//	choose.go    which backup
+//	saved.go     its objects
+//	manifest.go  which of them come back, and in what form
+//	plan.go      what to do with each object, and claims.go with each claim; both are pure
+//	restore.go   the order of the steps, which are in objects.go, volumes.go and evidence.go
+//
+// A plan holds only what the cluster lacks, so a repeated command continues an interrupted one.
+package nsrestore
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+const (
+	namespaces = "namespaces"
+	claims     = "persistentvolumeclaims"
+	volumes    = "persistentvolumes"
+)
+
+// object is an object of the backup.
+type object struct {
+	*unstructured.Unstructured
+	resource string // such as "deployments.apps"
+}
+
+func (o *object) String() string { return strings.ToLower(o.GetKind()) + "/" + o.GetName() }
+
+func (o *object) key() fsm.Key {
+	return fsm.Key{Resource: o.resource, Namespace: o.GetNamespace(), Name: o.GetName()}
+}
+
+func (o *object) gvr() schema.GroupVersionResource {
+	return schema.ParseGroupResource(o.resource).WithVersion(o.GroupVersionKind().Version)
+}
+
+func (o *object) isCustom() bool { return resource.ByGroupResource(o.resource) == nil }
+
+// matches takes KIND or KIND/NAME.
+func (o *object) matches(selector string) bool {
+	kind, name, named := strings.Cut(selector, "/")
+	singular := strings.ToLower(o.GetKind())
+	spellings := []string{o.resource, o.gvr().Resource, singular, singular + "." + o.gvr().Group}
+	if builtin := resource.ByGroupResource(o.resource); builtin != nil {
+		spellings = append(spellings, builtin.ShortNames...)
+	}
+	return slices.Contains(spellings, strings.ToLower(kind)) && (!named || name == o.GetName())
+}
+
+// text returns a string field, or "".
+func text(u *unstructured.Unstructured, path ...string) string {
+	value, _, _ := unstructured.NestedString(u.Object, path...) // another type is no text either
+	return value
+}
+
+// Saved is one namespace in one backup.
+type Saved struct {
+	// Name is how the user can name the backup again.
+	Name   string
+	header backup.Header
+
+	namespace *object
+	objects   []*object             // those in the namespace
+	outside   []*object             // cluster-wide objects that own them, or belong to their Helm releases
+	byUID     map[types.UID]*object // all of the above
+	pods      []corev1.Pod
+	volumes   map[string]*corev1.PersistentVolume
+	only      []string
+}
+
+// Read returns nil if the backup lacks the namespace, or was made during its deletion.
+func Read(b *backup.Backup, name, namespace string) (*Saved, error) {
+	if b.Newer != nil {
+		return nil, b.Newer
+	}
+	view := b.Store.View()
+	if stored := view.Get(fsm.Key{Resource: namespaces, Name: namespace}); stored == nil || stored.Deleting {
+		return nil, nil
+	}
+	var all []*object
+	for stored := range view.All() {
+		foreign := stored.Key.Namespace != "" && stored.Key.Namespace != namespace
+		if foreign || stored.Key.Internal() || stored.Key.Resource == "events" {
+			continue
+		}
+		o, err := decode(stored)
+		if err != nil {
+			return nil, fmt.Errorf("read %s in backup %s: %w", stored.Key, name, err)
+		}
+		all = append(all, o)
+	}
+	s := &Saved{Name: name, header: b.Header}
+	return s, s.index(namespace, all)
+}
+
+func decode(stored *fsm.Object) (*object, error) {
+	typed, err := resource.Decode(stored)
+	if err != nil {
+		return nil, err
+	}
+	encoded, err := json.Marshal(typed)
+	if err != nil {
+		return nil, err
+	}
+	o := &object{Unstructured: &unstructured.Unstructured{}, resource: stored.Key.Resource}
+	return o, o.UnmarshalJSON(encoded)
+}
+
+func (s *Saved) index(namespace string, all []*object) error {
+	s.byUID = map[types.UID]*object{}
+	s.volumes = map[string]*corev1.PersistentVolume{}
+	owners := map[types.UID]bool{}
+	for _, o := range all {
+		for _, ref := range o.GetOwnerReferences() {
+			owners[ref.UID] = owners[ref.UID] || o.GetNamespace() == namespace
+		}
+	}
+	for _, o := range all {
+		if err := s.keepTyped(o); err != nil {
+			return fmt.Errorf("read %s in backup %s: %w", o, s.Name, err)
+		}
+		switch {
+		case o.GetNamespace() == namespace:
+			s.objects = append(s.objects, o)
+		case o.resource == namespaces && o.GetName() == namespace:
+			s.namespace = o
+		case owners[o.GetUID()], o.GetAnnotations()[helmNamespace] == namespace:
+			s.outside = append(s.outside, o)
+		default:
+			continue
+		}
+		s.byUID[o.GetUID()] = o
+	}
+	slices.SortStableFunc(s.objects, func(a, b *object) int { return int(stageOf(a) - stageOf(b)) })
+	return nil
+}
+
+func (s *Saved) keepTyped(o *object) error {
+	switch o.resource {
+	case "pods":
+		s.pods = append(s.pods, corev1.Pod{})
+		return runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &s.pods[len(s.pods)-1])
+	case volumes:
+		s.volumes[o.GetName()] = &corev1.PersistentVolume{}
+		return runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, s.volumes[o.GetName()])
+	}
+	return nil
+}
+
+// narrow limits all work to some objects. It returns a selector that matches none, or "".
+func (s *Saved) narrow(only []string) (unmatched string) {
+	s.only = only
+	for _, selector := range only {
+		matches := func(o *object) bool { return o.matches(selector) && o.GetDeletionTimestamp() == nil }
+		if !matches(s.namespace) && !slices.ContainsFunc(s.objects, matches) {
+			return selector
+		}
+	}
+	return ""
+}
+
+func (s *Saved) selects(o *object) bool {
+	return len(s.only) == 0 || slices.ContainsFunc(s.only, o.matches)
+}
+
+func (s *Saved) String() string {
+	return fmt.Sprintf("the backup of %s (%s)", stamp(s.header.Created), s.Name)
+}
+
+func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }

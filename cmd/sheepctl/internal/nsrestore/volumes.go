@@ -1,0 +1,160 @@
+package nsrestore
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/dustin/go-humanize"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	volumeclient "github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
+)
+
+// fillAttempts is how many failures of a fill the command waits for. The servers go on afterwards.
+const fillAttempts = 2
+
+// Volumes are the servers' routes for volume backups.
+type Volumes interface {
+	Catalog(ctx context.Context) ([]volumebackup.Backup, error)
+	Restore(ctx context.Context, req volumebackup.RestoreRequest) (volumebackup.Restore, error)
+	Status(ctx context.Context) (volumebackup.Status, error)
+}
+
+func (r *Restore) readVolumes(ctx context.Context) error {
+	catalog, err := r.Volumes.Catalog(ctx)
+	if err != nil {
+		return fmt.Errorf("list the backups of volumes: %w", err)
+	}
+	r.now.catalog = slices.DeleteFunc(catalog, func(b volumebackup.Backup) bool {
+		return b.Cluster != r.saved.header.ClusterID || b.Namespace != r.Namespace
+	})
+	list, err := r.Core.PersistentVolumes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	r.now.volumes = map[string]*corev1.PersistentVolume{}
+	for _, v := range list.Items {
+		r.now.volumes[v.Name] = &v
+	}
+	nodes, err := r.Core.Nodes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	r.now.nodes = map[string]*corev1.Node{}
+	for _, node := range nodes.Items {
+		r.now.nodes[node.Name] = &node
+	}
+	return nil
+}
+
+// checkUnused fails if a pod uses a claim that is to get another volume.
+func (r *Restore) checkUnused(ctx context.Context) error {
+	for _, s := range r.steps {
+		if s.data == nil || s.action != overwrite {
+			continue
+		}
+		if err := volumeclient.CheckUnused(ctx, r.Core, r.Namespace, s.GetName()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeClaim can be repeated after each of its requests.
+func (r *Restore) writeClaim(ctx context.Context, s *step) error {
+	d := s.data
+	origin := originOf(s.object)
+	if d.fill != nil {
+		begun, err := r.Volumes.Restore(ctx, *d.fill)
+		if err != nil {
+			return err
+		}
+		d.begun, d.volume, origin = begun, begun.Volume, d.fill.Snapshot
+		if begun.Retained != "" {
+			fmt.Fprintf(r.Out, "%s leaves its present data in volume %s\n", s, begun.Retained)
+		}
+	}
+	if s.action == create {
+		manifest := manifestOf(claims, s.Unstructured)
+		annotate(manifest, volumebackup.AnnotationRestoredFrom, origin)
+		if err := unstructured.SetNestedField(manifest.Object, d.volume, "spec", "volumeName"); err != nil {
+			return err
+		}
+		if err := r.write(ctx, s, manifest); err != nil {
+			return err
+		}
+	}
+	switch {
+	case d.placeholder != nil:
+		_, err := r.Core.PersistentVolumes().Create(ctx, d.placeholder, metav1.CreateOptions{})
+		if !apierrors.IsAlreadyExists(err) {
+			return err
+		}
+	case d.retained != nil && d.retained.Spec.ClaimRef != nil && d.retained.Spec.ClaimRef.UID != "":
+		patch := fmt.Appendf(nil,
+			`[{"op":"test","path":"/spec/claimRef/uid","value":%q},{"op":"remove","path":"/spec/claimRef/uid"}]`, s.GetUID())
+		_, err := r.Core.PersistentVolumes().Patch(ctx, d.volume, types.JSONPatchType, patch, metav1.PatchOptions{})
+		return err
+	}
+	return nil
+}
+
+// awaitVolumes precedes the workloads, whose rollouts have deadlines. A claim that fails gets a problem.
+func (r *Restore) awaitVolumes(ctx context.Context) {
+	pending := slices.DeleteFunc(slices.Clone(r.steps), func(s *step) bool {
+		return s.data == nil || s.data.arrived || !s.written || s.problem != ""
+	})
+	if len(pending) == 0 {
+		return
+	}
+	r.await(ctx, r.Timeout, func() (waiting []string) {
+		status, err := r.Volumes.Status(ctx)
+		pending = slices.DeleteFunc(pending, func(s *step) bool {
+			final := false
+			if err != nil {
+				s.problem = "its state is unknown: " + err.Error()
+			} else {
+				s.problem, final = r.checkClaim(ctx, s, status)
+			}
+			s.data.arrived = s.problem == ""
+			if s.data.arrived {
+				fmt.Fprintf(r.Out, "%s has its data\n", s)
+			} else if !final {
+				waiting = append(waiting, s.String()+": "+s.problem)
+			}
+			return final
+		})
+		return waiting
+	})
+}
+
+// checkClaim says why a claim lacks its data, and whether waiting is of no more use.
+func (r *Restore) checkClaim(ctx context.Context, s *step, status volumebackup.Status) (problem string, final bool) {
+	i := slices.IndexFunc(status.Restores, func(fill volumebackup.Restore) bool {
+		return fill.Volume == s.data.volume && !fill.Done
+	})
+	if i >= 0 {
+		fill := status.Restores[i]
+		if fill.Error != "" && fill.Progress.Step == "" {
+			return fmt.Sprintf("its restore on node %s is retried: %s", fill.Node, fill.Error),
+				fill.Failures >= s.data.begun.Failures+fillAttempts
+		}
+		return fmt.Sprintf("node %s has restored %s of %s bytes",
+			fill.Node, humanize.Comma(fill.Progress.Bytes), humanize.Comma(fill.Backup.Bytes)), false
+	}
+	claim, err := r.Core.PersistentVolumeClaims(r.Namespace).Get(ctx, s.GetName(), metav1.GetOptions{})
+	if err != nil {
+		return err.Error(), !isTransient(err)
+	}
+	if claim.Status.Phase != corev1.ClaimBound {
+		return fmt.Sprintf("it is not bound to volume %s: see `sheepctl describe pvc -n %s %s`",
+			s.data.volume, r.Namespace, claim.Name), false
+	}
+	return "", true
+}
