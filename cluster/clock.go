@@ -75,9 +75,13 @@ func (r *replica) termReply() *wire.TermReply {
 	return reply
 }
 
-func (r *replica) serveTerm(w http.ResponseWriter, req *http.Request) {
+func (n *Node) serveTerm(w http.ResponseWriter, req *http.Request) {
 	if _, ok := link.ReadRequest(w, req, wire.MaxSmall, wire.DecodeTermQuery); !ok {
 		return
 	}
-	r.respond(w, wire.EncodeTermReply(r.termReply()))
+	if n.witness.isOld() && n.witness.followed.Load() == nil { // a forgotten term must not confirm a deposed leader's read
+		http.Error(w, errOldLog.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	n.respond(w, wire.EncodeTermReply(n.termReply()))
 }

@@ -25,6 +25,7 @@ func (n *Node) linkRoutes() http.Handler {
 	mux.HandleFunc("POST "+wire.LinkLevel, n.commandLevels.serveLink)
 	mux.HandleFunc("POST "+wire.LinkDigest, n.stateChecker.serveLink)
 	mux.HandleFunc("POST "+wire.LinkMeet, n.discovery.serveLink)
+	mux.HandleFunc("POST "+linkLog, n.witness.serveLink)
 	mux.HandleFunc("POST "+linkReach, n.reach.serveLink)
 	mux.HandleFunc("GET "+wire.LinkWatch, n.detector.ServeHTTP)
 	mux.HandleFunc("GET "+wire.LinkRelay, n.relay.serveLink)

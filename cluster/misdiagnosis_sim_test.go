@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/shepherd-project/shepherd/cluster/internal/watermark"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -194,4 +195,16 @@ func TestMembershipChangeOnAFullDisk(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestCommittedEntriesAreNotOverwritten deletes the log's end as Raft does for a leader with another history.
+func TestCommittedEntriesAreNotOverwritten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSimCluster(t, 1, 1, nil)
+		defer c.stop()
+		n := c.waitLeader()
+		if err := n.disk.DeleteRange(n.raft.AppliedIndex(), n.raft.LastIndex()); !errors.Is(err, watermark.ErrLostWrites) {
+			t.Errorf("DeleteRange = %v, want ErrLostWrites", err)
+		}
+	})
 }

@@ -102,8 +102,9 @@ func (n *Node) start() (err error) {
 		Commit: configured.CommitTimeout, Idle: n.timing.idleInterval(), Silence: n.timing.Silence, Logger: n.logger.Named("pace"),
 	})
 	n.disk = disk.New(disk.Config{
-		Context: n.ctx, Files: n.files, Raft: n.started.Load, Unreadable: n.unreadable, BeforeTruncate: n.keepCommitted, OnWrite: n.timeouts.ObserveWrite,
-		RetryInterval: n.timing.Round, ElectionTimeout: n.timing.Election, StallTimeout: n.timing.DiskStall, Logger: n.logger,
+		Context: n.ctx, Files: n.files, Raft: n.started.Load, Unreadable: n.unreadable, OnWrite: n.timeouts.ObserveWrite,
+		BeforeTruncate: func(from uint64) error { return n.witness.keepCommitted(from) },
+		RetryInterval:  n.timing.Round, ElectionTimeout: n.timing.Election, StallTimeout: n.timing.DiskStall, Logger: n.logger,
 	})
 	n.wire()
 	if err := n.registerMetrics(); err != nil {
@@ -133,7 +134,7 @@ func (n *Node) wire() {
 	n.machine.onConfiguration = n.detector.Notify // the elector then watches a new member at once
 	n.peers = &peers{replica: r, links: link.NewClient(n.cfg.DialLink, n.timing.Transport), view: n.detector.View, awaitResponse: n.detector.AwaitLeader}
 	n.outsiders = newOutsiders(r, n.peers)
-	n.witness = newWitness(r, n.peers)
+	n.witness = &witness{replica: r, health: n.health, peers: n.peers, outsiders: n.outsiders}
 	n.watchdog = &diskWatchdog{replica: r, detector: n.detector, links: n.peers.links}
 	n.relay = &relay{replica: r, peers: n.peers}
 	n.discovery = &discovery{replica: r, peers: n.peers, notify: n.detector.Notify}
@@ -212,9 +213,10 @@ func (n *Node) startTasks() {
 	n.tasks.Go((&healthProbe{replica: r, health: n.health, peers: n.peers, reads: n.reads}).run)
 	n.tasks.Go(n.stateChecker.run)
 	n.tasks.Go(n.compactLoop)
+	n.tasks.Go(n.witness.run)
 	if n.files.OnDisk() {
 		n.tasks.Go((&scrubber{replica: r, transfer: n.transfer}).run)
-		n.tasks.Go(n.witness.run)
+		n.tasks.Go(n.witness.keepWatermark)
 	}
 	n.startFailover()
 	go n.watchStore() // not a task: it may stop the node, and stopping waits for all tasks

@@ -11,7 +11,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
 
@@ -113,7 +112,7 @@ func (o *outsiders) voterFor(candidate raft.Server, lastTerm, lastIndex uint64) 
 }
 
 // unknownCandidates is wire.ClusterStatus.Candidates.
-func (o *outsiders) unknownCandidates() []wire.Server {
+func (o *outsiders) unknownCandidates() []raft.Server {
 	l, members := o.leadership.Load(), o.servers()
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -124,7 +123,7 @@ func (o *outsiders) unknownCandidates() []wire.Server {
 		}
 	}
 	slices.SortFunc(list, func(a, b raft.Server) int { return cmp.Compare(a.ID, b.ID) })
-	return wireServers(list)
+	return list
 }
 
 func hasServer(servers []raft.Server, id raft.ServerID) bool {

@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/internal/clock"
+	"github.com/shepherd-project/shepherd/cluster/internal/election"
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
 
@@ -61,8 +62,8 @@ func (r *statusReporter) local() *wire.ServerStatus {
 		if err := r.readiness.canServe(); err != nil {
 			st.Notice = "cannot serve clients: " + err.Error()
 		}
-	default:
-		st.Notice = r.witness.notice()
+	case r.witness.latest.Load() != nil:
+		st.Notice = r.witness.latest.Load().Advice()
 	}
 	return st
 }
@@ -130,7 +131,7 @@ func (r *statusReporter) cluster(ctx context.Context) wire.ClusterStatus {
 	slices.SortFunc(status.Members, func(a, b wire.Member) int { return cmp.Compare(a.Name, b.Name) })
 	status.Level = uint64(r.store.View().Level())
 	status.LevelNote = levelNote(status.Level, status.Members)
-	status.Candidates = r.outsiders.unknownCandidates()
+	status.Candidates = wireServers(r.outsiders.unknownCandidates())
 	status.Message = seen.message()
 	return status
 }
@@ -197,7 +198,7 @@ func (s *survey) message() string {
 	all := len(heard) + len(silent)
 	need := quorum.Size(all)
 	for _, m := range s.servers {
-		if st := s.responses[m.ID]; st != nil && strings.Contains(st.Notice, olderCopy) {
+		if st := s.responses[m.ID]; st != nil && strings.Contains(st.Notice, election.OlderCopy) {
 			return "no leader; " + st.Notice
 		}
 	}

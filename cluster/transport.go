@@ -53,10 +53,7 @@ func (n *Node) attachTransport() raft.LogStore {
 
 		CheckSender: n.outsiders.checkSender,
 		VoterFor:    n.outsiders.voterFor,
-
-		LastIndex:     func() uint64 { return n.started.Load().LastIndex() }, // CheckSender has waited for Raft
-		CountsVote:    n.witness.countsVote,
-		CountsPreVote: n.witness.countsPreVote,
+		Logs:        n.witness,
 	})
 	return n.transport.Log()
 }

@@ -3,197 +3,209 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
-	"maps"
-	"strings"
+	"net/http"
+	"slices"
+	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/election"
+	"github.com/shepherd-project/shepherd/cluster/internal/link"
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/internal/watermark"
 )
 
-// A server whose whole machine was rolled back cannot know that. Its peers can: each one records a
-// committed entry that both have stored, and a sound log never ends before such an entry.
-//
-// Invariant: a candidate counts the vote of a shorter log only if every voter responds and none has a newer
-// log than its own. The voter may have lost the second copy of an acknowledged write. It need not be refused
-// as a candidate, because the witness has the entry too, and Raft compares their logs.
-//
-// Nothing is stopped or deleted, and any leader ends the suspicion by sending the entries again. So a wrong
-// diagnosis, or a rollback of all servers to different times, at worst makes one election wait for all voters.
+const (
+	// linkLog?committed=INDEX responds with an election.LogReport.
+	linkLog = "/link/log"
+	// witnessInterval is the time between two comparisons. An idle cluster with a leader makes none.
+	witnessInterval = 250 * time.Millisecond
+	// emptyTimeout is how long NoteEmpty holds. A server that waits to join asks more often.
+	emptyTimeout = 30 * time.Second
+)
 
-// witnessDelay is how long after an entry the peers are asked whether they have it.
-const witnessDelay = 250 * time.Millisecond
-
-// witness recognizes peers that were rolled back. It is safe for concurrent use.
+// witness compares this server's log with those of its peers, in the background. oldlog.go has the rules that
+// use the result. It is safe for concurrent use.
 type witness struct {
 	*replica
-	peers *peers
+	health    *healthMonitor
+	peers     *peers
+	outsiders *outsiders
+	marks     *watermark.Marks
 
-	mu         sync.Mutex
-	committed  map[string]uint64 // watermark.Peers.Committed; it is replaced, never changed
-	rolledBack map[string]bool   // those whose last vote was not counted
+	logged   string                        // the last advice in the log; only run uses it
+	reported sync.Once                     // guards reportLoss
+	latest   atomic.Pointer[logComparison] // nil before the first comparison
+	empty    sync.Map                      // the time of NoteEmpty by server name
+
+	followed atomic.Value  // the election.Leader that was accepted last
+	refused  atomic.Value  // the election.Leader that contradicted a committed entry
+	voted    atomic.Uint64 // the last term in which this server voted
+	cleared  atomic.Uint64 // the term in which this server may count old voters
 }
 
-func newWitness(r *replica, p *peers) *witness {
-	return &witness{replica: r, peers: p, rolledBack: make(map[string]bool)}
+type logComparison struct {
+	election.Logs
+	begun time.Time
 }
 
-// load reads the record before Raft starts.
-func (w *witness) load() error {
-	if !w.files.OnDisk() {
-		return nil
+// load reads the watermarks before Raft starts.
+func (w *witness) load() (err error) {
+	w.marks = new(watermark.Marks)
+	if w.files.OnDisk() {
+		last, committed := w.files.End()
+		w.marks, err = watermark.Open(w.cfg.DataDir, w.cfg.ID, last, committed, w.logger)
 	}
-	last, err := w.files.Log.LastIndex()
-	snapshot, _ := w.files.Snapshots.Latest()
-	w.committed = watermark.ReadPeers(w.cfg.DataDir, w.cfg.ID, max(last, snapshot))
 	return err
 }
 
-// run keeps the record until the node stops. An idle cluster causes no queries.
+// run compares the logs after new entries, and all the time while this server has no place in a working cluster.
 func (w *witness) run() {
-	logged := false
-	for applied := uint64(0); w.store.WaitApplied(w.ctx, applied+1) == nil && w.ctx.Err() == nil; {
-		applied = w.store.Applied()
-		w.pause(nil, witnessDelay)
-		if err := w.record(); err != nil && !logged {
-			logged = true
-			w.logger.Info("after a restart, this server may not recognize a peer that was rolled back", "reason", err)
+	for applied := uint64(0); w.ctx.Err() == nil; {
+		l := w.leadership.Load()
+		others := w.others(w.servers())
+		leaderless := l.leader == "" && time.Since(l.leaderless) > witnessInterval // a failover is over sooner
+		switch {
+		case leaderless, !w.health.caughtUp.Load():
+			w.compare(append(others, w.outsiders.unknownCandidates()...))
+		case applied != w.store.Applied():
+			applied = w.store.Applied()
+			w.compare(w.peers.view().WithoutDown(others, 0))
+		}
+		w.pause(nil, task.UntilTick(time.Now(), witnessInterval))
+	}
+}
+
+func (w *witness) compare(servers []raft.Server) {
+	c := &logComparison{begun: time.Now()}
+	own := w.report(0)
+	c.Reports = []election.LogReport{own}
+	voters := w.voterIDs()
+	if own.Old { // the copy may be from before some of them joined
+		voters = append(voters, w.marks.Voters...)
+	}
+	for _, id := range voters {
+		if name := ServerName(id); !slices.Contains(c.Voters, name) {
+			c.Voters = append(c.Voters, name)
 		}
 	}
-}
-
-func (w *witness) record() error {
-	others := w.others(w.servers())
-	statuses := w.ask(w.peers.view().WithoutDown(others, 0))
-	before, after := w.known(), make(map[string]uint64)
-	for _, s := range others {
-		id := string(s.ID)
-		after[id] = before[id]
-		if st := statuses[id]; st != nil {
-			after[id] = max(before[id], min(st.AppliedIndex, w.store.Applied()))
-		}
-	}
-	w.mu.Lock()
-	w.committed = after
-	maps.DeleteFunc(w.rolledBack, func(id string, _ bool) bool {
-		return after[id] == 0 || statuses[id] != nil && statuses[id].LastIndex >= after[id]
-	})
-	w.mu.Unlock()
-	if maps.Equal(before, after) {
-		return nil
-	}
-	return watermark.Peers{Witness: w.cfg.ID, Committed: after}.Write(w.cfg.DataDir)
-}
-
-func (w *witness) known() map[string]uint64 {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.committed
-}
-
-// ask returns the statuses of those that respond, by ID.
-func (w *witness) ask(servers []raft.Server) map[string]*wire.ServerStatus {
-	ctx, cancel := context.WithTimeout(w.ctx, w.roundTimeout())
+	ctx, cancel := context.WithTimeout(w.ctx, w.timeouts.Widen(w.timing.Status))
 	defer cancel()
-	statuses := make(map[string]*wire.ServerStatus)
-	err := quorum.AskAll(ctx, &w.tasks, servers, w.peers.askStatus, func(s raft.Server, st *wire.ServerStatus, err error) bool {
-		if err == nil {
-			statuses[string(s.ID)] = st
+	seen := make(map[string]uint64)
+	for _, s := range w.others(w.servers()) {
+		seen[string(s.ID)] = 0 // a member that is down keeps its watermark
+	}
+	err := quorum.AskAll(ctx, &w.tasks, servers, w.ask, func(_ raft.Server, r election.LogReport, err error) bool {
+		if err == nil && !slices.ContainsFunc(c.Reports, func(have election.LogReport) bool { return have.ID == r.ID }) {
+			c.Reports = append(c.Reports, r)
+		}
+		if err == nil && !r.Forked {
+			seen[r.ID] = min(r.Committed.Index, own.Committed.Index)
 		}
 		return false
 	})
 	if err != nil {
 		w.logger.Debug("not all servers have reported their logs", "error", err)
 	}
-	return statuses
+	w.marks.RaisePeers(seen)
+	w.conclude(c.Logs)
+	w.latest.Store(c)
+	if advice := c.Advice(); advice != "" && advice != w.logged && own.Leader == "" {
+		w.logged = advice
+		w.logger.Warn(advice)
+	}
 }
 
-// countsVote reports whether this server may use the vote of a peer whose log ends at lastIndex.
-func (w *witness) countsVote(voter raft.ServerID, lastIndex uint64) bool {
-	id := string(voter)
-	committed := w.known()[id]
-	counts := lastIndex >= committed || w.isSafeAnyway(id, committed)
-	w.mu.Lock()
-	first := !counts && !w.rolledBack[id]
-	w.rolledBack[id] = !counts
-	w.mu.Unlock()
-	if first {
-		w.logger.Error(rolledBackMessage(ServerName(id)), "server", id, "committed", committed)
+// ask returns the report of whichever server has the member's address.
+func (w *witness) ask(ctx context.Context, s raft.Server) (r election.LogReport, err error) {
+	// Both are read before the query, so that a sound peer has reached them when it responds.
+	committed := w.entry(w.committed())
+	known := w.marks.Peer(string(s.ID))
+	text, err := w.peers.links.Post(ctx, string(w.peers.address(s)), fmt.Sprint(linkLog, "?committed=", committed.Index), nil)
+	if err == nil {
+		err = json.Unmarshal(text, &r)
+	} else if errors.Is(err, link.ErrNoRoute) {
+		r, err = w.askOlderBuild(ctx, s)
 	}
-	return counts
+	if err != nil {
+		return r, err
+	}
+	refused := w.refused.Load() == election.Leader{ID: r.ID, Term: r.Term}
+	sameEpoch := r.Epoch == w.store.View().Epoch()
+	r.Forked = refused || (sameEpoch && r.Contradicts(committed, w.entry(r.Common.Index)))
+	r.Old = r.Old || (r.ID == string(s.ID) && r.Last.Index < known)
+	return r, nil
 }
 
-// countsPreVote keeps a vote that was not counted from raising the term again and again.
-func (w *witness) countsPreVote(voter raft.ServerID) bool {
-	w.mu.Lock()
-	suspected := w.rolledBack[string(voter)]
-	w.mu.Unlock()
-	return !suspected || w.countsVote(voter, 0)
+func (w *witness) askOlderBuild(ctx context.Context, s raft.Server) (election.LogReport, error) {
+	st, err := w.peers.askStatus(ctx, s)
+	if err != nil {
+		return election.LogReport{}, err
+	}
+	r := election.LogReport{ID: st.ID, Name: ServerName(st.ID), Leader: st.Leader, Term: st.Term, Epoch: st.Epoch}
+	r.Last = election.LogPosition{Term: cmp.Or(st.LastTerm, st.Term), Index: st.LastIndex} // Term is an upper limit
+	r.CanLead = st.Problem == "" && st.LastTerm != 0 && s.Suffrage == raft.Voter
+	r.Committed.Index = st.AppliedIndex
+	if st.AppliedIndex == st.LastIndex {
+		r.Committed.Term = st.LastTerm
+	}
+	return r, nil
 }
 
-// isSafeAnyway reports whether the suspect has caught up, or no voter has more than this server.
-func (w *witness) isSafeAnyway(suspect string, committed uint64) bool {
-	if w.started.Load() == nil {
-		return false
+func (w *witness) serveLink(rw http.ResponseWriter, r *http.Request) {
+	committed, _ := strconv.ParseUint(r.URL.Query().Get("committed"), 10, 64) // 0 compares no entry
+	w.writeJSON(rw, http.StatusOK, w.report(committed))
+}
+
+// report describes this server's log to a server that has committed up to an index.
+func (w *witness) report(committed uint64) election.LogReport {
+	l := w.leadership.Load()
+	r := election.LogReport{ID: w.cfg.ID, Name: ServerName(w.cfg.ID), Term: w.raft.CurrentTerm(), Epoch: w.store.View().Epoch()}
+	r.Committed = w.entry(w.committed())
+	r.Common = w.entry(min(committed, r.Committed.Index))
+	r.Last.Term, r.Last.Index = w.lastEntry()
+	r.Old = w.isOld()
+	if l.term == w.raft.CurrentTerm() { // the leader, the term and the log belong together
+		r.Leader = string(l.leader)
 	}
-	voters := w.others(quorum.Voters(w.servers()))
-	statuses := w.ask(voters)
-	if st := statuses[suspect]; st != nil && st.LastIndex >= committed {
-		return true
-	}
-	term, index := w.lastEntry()
-	for _, st := range statuses {
-		lastTerm := cmp.Or(st.LastTerm, st.Term) // an older build reports only this upper limit
-		if cmp.Or(cmp.Compare(lastTerm, term), cmp.Compare(st.LastIndex, index)) > 0 {
-			return false
+	c := w.latest.Load()
+	reachesQuorum := c == nil || len(c.Reports) >= quorum.Size(len(c.Voters))
+	r.CanLead = reachesQuorum && w.isVoter() && w.disk.Problem() == nil && w.health.current().cannotLead == nil
+	for name, value := range w.empty.Range {
+		if at := value.(time.Time); l.leader == "" && !at.Before(l.leaderless) && time.Since(at) < emptyTimeout {
+			r.Empty = append(r.Empty, name.(string))
 		}
 	}
-	return len(statuses) == len(voters)
+	return r
 }
 
-// notice says why this server is not elected, or is "".
-func (w *witness) notice() string {
-	if w.leadership.Load().leader != "" {
-		return ""
-	}
-	servers := w.servers()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	var names []string
-	for _, s := range servers {
-		if w.rolledBack[string(s.ID)] {
-			names = append(names, ServerName(string(s.ID)))
-		}
-	}
-	if len(names) == 0 {
-		return ""
-	}
-	return rolledBackMessage(strings.Join(names, ", "))
+// committed is the last entry of this server's log that it knows to be committed.
+func (w *witness) committed() uint64 {
+	return max(w.marks.Committed, w.raft.AppliedIndex())
 }
 
-// olderCopy marks the notice in a status. sheepctl looks for it too.
-const olderCopy = "is an older copy"
-
-func rolledBackMessage(names string) string {
-	return "the data of " + names + " " + olderCopy + ", so its vote counts only when all voters respond. " +
-		"Start the servers that are down. If they are permanently lost, stop all servers, and run `shepherd recover` on a sound one"
+func (w *witness) entry(index uint64) election.Entry {
+	var stored raft.Log
+	if w.files.Log.GetLog(index, &stored) == nil { // the scrubber reports a damaged entry
+		return election.Entry{Index: index, Term: stored.Term, AppendedAt: stored.AppendedAt.UnixNano()}
+	}
+	if last, term := w.files.Snapshots.LatestEntry(); last == index {
+		return election.Entry{Index: index, Term: term}
+	}
+	return election.Entry{Index: index}
 }
 
-// keepCommitted stops this server before a leader overwrites entries that it knows to be committed. That
-// leader was elected with an older copy that nobody could recognize, so these files may be all that is left
-// of acknowledged writes. The server's owner archives them.
-func (r *replica) keepCommitted(from uint64) error {
-	committed := max(r.cfg.Committed, r.store.Applied())
-	if !r.files.OnDisk() || from > committed {
-		return nil
+// NoteEmpty records that the member at the address runs without a log, so an election need not wait for that log.
+// The caller must have authenticated the member.
+func (n *Node) NoteEmpty(name, address string) {
+	if s, ok := memberOf(n.servers(), name); ok && string(n.peers.address(s)) == address {
+		n.witness.empty.Store(ServerName(string(s.ID)), time.Now())
 	}
-	err := fmt.Errorf("%w: entries %d to %d", watermark.ErrLostWrites, from, committed)
-	r.disk.Fence()
-	r.store.Halt(err)
-	return err
 }

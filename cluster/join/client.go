@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -55,7 +56,8 @@ type Dial = func(ctx context.Context, network, address string) (net.Conn, error)
 // has refused (ErrRefused, pki.ErrPin), or with ctx's error and the last one.
 func (j *Client) Join(ctx context.Context, token pki.Token, req wire.JoinRequest) (*wire.JoinResponse, *pki.CA, error) {
 	var res wire.JoinResponse
-	err := j.ask(ctx, pki.PinnedConfig(token.CAPin, j.Now), wire.PathJoin, token.Reveal(), req, &res)
+	query := url.Values{"name": {req.Name}, "address": {req.Address}} // a server without a leader does not read the body
+	err := j.ask(ctx, pki.PinnedConfig(token.CAPin, j.Now), wire.PathJoin+"?"+query.Encode(), token.Reveal(), req, &res)
 	if err != nil {
 		return nil, nil, fmt.Errorf("join as %s %q: %w", req.Role, req.Name, err)
 	}

@@ -189,6 +189,7 @@ func (g *Gate) checkBearer(r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	g.noteEmpty(r, token)
 	if err := g.cfg.Cluster.ReadIndex(r.Context()); err != nil {
 		return fmt.Errorf("the cluster is unavailable: %w", err)
 	}

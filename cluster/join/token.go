@@ -2,6 +2,7 @@ package join
 
 import (
 	"context"
+	"crypto/subtle"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
 	"k8s.io/apimachinery/pkg/util/uuid"
@@ -43,6 +45,20 @@ func CheckToken(view *fsm.View, token pki.Token, now time.Time) error {
 		return err
 	}
 	return record.Check(token, now)
+}
+
+// noteEmpty tells the node of a member that was wiped and joins again. The join needs a leader, whose election may be
+// waiting for that member. Without a leader the state may be incomplete, so this server's token file counts too.
+func (g *Gate) noteEmpty(r *http.Request, token pki.Token) {
+	node, ok := g.cfg.Cluster.(*cluster.Node)
+	if !ok || token.Role != pki.RoleServer {
+		return
+	}
+	own, err := pki.ReadToken(TokenPath(g.cfg.DataDir, pki.RoleServer))
+	isOwn := err == nil && subtle.ConstantTimeCompare([]byte(own.Reveal()), []byte(token.Reveal())) == 1
+	if isOwn || CheckToken(g.cfg.Store.View(), token, node.Now()) == nil {
+		node.NoteEmpty(r.URL.Query().Get("name"), r.URL.Query().Get("address"))
+	}
 }
 
 // TokenPath is the file in which a server keeps its token of a role.

@@ -16,7 +16,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/backup"
-	"github.com/shepherd-project/shepherd/cluster/internal/watermark"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
@@ -99,8 +98,7 @@ type Config struct {
 	Logger hclog.Logger // nil: silent
 
 	// Set by holdDataDir.
-	dir       *datadir.Dir
-	watermark *watermark.Mark
+	dir *datadir.Dir
 }
 
 // DefaultConfig returns a Config with all defaults. The fields without one must still

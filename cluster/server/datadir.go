@@ -11,7 +11,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/cluster/internal/mounts"
 	"github.com/shepherd-project/shepherd/cluster/internal/task"
-	"github.com/shepherd-project/shepherd/cluster/internal/watermark"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
 	"github.com/shepherd-project/shepherd/cluster/storage"
@@ -31,7 +30,6 @@ func (c *Config) holdDataDir() (err error) {
 	if err != nil {
 		return errors.Join(storage.Explain("open", c.DataDir, err), sandboxed("--data-dir", c.DataDir, true))
 	}
-	c.watermark = watermark.Read(c.DataDir, c.dir.Path())
 	c.DataDir, c.Logger = c.dir.Path(), datadir.DisplayLogger(c.Logger)
 	return nil
 }
@@ -57,10 +55,7 @@ func (c *Config) markCopy() {
 	}
 	defer other.Close() // read-only
 	path := fmt.Sprint("/proc/self/fd/", other.Fd())
-	if mounts.Marked(path) || !mounts.IsCopy(path, c.dir.Path()) {
-		return
-	}
-	if err := mounts.Mark(path); err != nil {
+	if err := mounts.MarkCopy(path, c.dir.Path()); err != nil {
 		c.Logger.Debug("cannot mark a copy of the data directory as outdated", "error", err) // the check data-dir has warned of a restart
 	}
 }

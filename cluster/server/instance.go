@@ -24,7 +24,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/backup"
-	"github.com/shepherd-project/shepherd/cluster/internal/watermark"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
@@ -134,7 +133,6 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 	srv.loops.Go(func() { srv.index.Run(srv.stopCh) })
 	srv.startLeaderWork()
 	srv.loops.Go(srv.watchNode)
-	srv.loops.Go(srv.keepWatermark)
 	srv.loops.Go(srv.watchSupersession)
 	srv.loops.Go(srv.upkeep)
 	srv.logger.Info("server started", "name", srv.home.Name(), "id", srv.home.ID(), "cluster", srv.home.CA.ClusterID(),
@@ -190,7 +188,7 @@ func (srv *instance) startNode() error {
 	cfg := srv.cfg.Cluster
 	dialer := &port.Dialer{Source: srv.home.Server, Verifier: srv.verifier, Approved: srv.approved, DialContext: srv.cfg.Dial}
 	cfg.ID, cfg.Name, cfg.Address, cfg.DataDir = srv.home.ID(), srv.home.Name(), srv.cfg.Advertise, srv.cfg.DataDir
-	cfg.Bootstrap, cfg.Committed = srv.home.MustBootstrap(), srv.cfg.watermark.Index(cfg.ID)
+	cfg.Bootstrap = srv.home.MustBootstrap()
 	cfg.Store, cfg.Keys = srv.store, srv.home.Keys
 	cfg.Transport = cluster.NewTransport(srv.network.Raft(port.NewRaftLayer(srv.port, dialer, srv.cfg.Advertise)), cfg.Timing.Transport, srv.logger)
 	cfg.DialLink = func(ctx context.Context, address string) (net.Conn, error) {
@@ -258,9 +256,7 @@ func (srv *instance) addresses() []string {
 func (srv *instance) watchNode() {
 	select {
 	case <-srv.node.Done():
-		if err := srv.node.Err(); errors.Is(err, watermark.ErrLostWrites) {
-			srv.fail(srv.reportLostWrites(err))
-		} else if err != nil {
+		if err := srv.node.Err(); err != nil {
 			srv.fail(fmt.Errorf("fatal server error: %w", err))
 		}
 	case <-srv.stopCh:

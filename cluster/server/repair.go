@@ -14,7 +14,7 @@ import (
 func beginSound(ctx context.Context, cfg Config, cause error) (*instance, error) {
 	repairs := repair.Config{
 		DataDir: cfg.DataDir, Advertise: cfg.Advertise, Join: cfg.Join, Listen: cfg.Listen, Dial: cfg.Dial, Port: cfg.Port,
-		Watermark: cfg.watermark, Wall: cfg.Wall, Logger: cfg.Logger.Named("repair"),
+		Wall: cfg.Wall, Logger: cfg.Logger.Named("repair"),
 		Certify: func(h *join.Home) error { return h.Complete(cfg.hosts(), cfg.CertificateTTL, cfg.Wall()) },
 	}
 	for {
@@ -32,7 +32,7 @@ func beginSound(ctx context.Context, cfg Config, cause error) (*instance, error)
 // repairSource serves this server's data to peers that repair theirs.
 func (srv *instance) repairSource() http.Handler {
 	return &repair.Source{
-		ID: srv.home.ID(), CA: srv.home.CA, Verifier: srv.verifier, Keys: srv.home.Keys,
+		ID: srv.home.ID(), CA: srv.home.CA, Verifier: srv.verifier, Keys: srv.home.Keys, NoteEmpty: srv.node.NoteEmpty,
 		Files: srv.node.Files(), Members: srv.node.Servers, Store: srv.store, Logger: srv.logger.Named("repair"),
 	}
 }

@@ -3,12 +3,14 @@ package server
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/cluster/internal/watermark"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/repair"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -101,8 +103,9 @@ func (s *Server) successor(ctx context.Context, srv *instance) (*instance, error
 	if superseded, ok := errors.AsType[*join.SupersededError](srv.err); ok {
 		return s.beginAnew(ctx, srv, superseded, superseded.Via)
 	}
-	if lost, ok := errors.AsType[*lostWritesError](srv.err); ok {
-		return s.beginAnew(ctx, srv, lost, lost.via)
+	if errors.Is(srv.err, watermark.ErrLostWrites) {
+		via := slices.DeleteFunc(srv.addresses(), func(a string) bool { return a == s.cfg.Advertise })
+		return s.beginAnew(ctx, srv, watermark.ErrLostWrites, via)
 	}
 	if err := srv.stop(); err != nil || !repair.IsDamage(srv.err) {
 		return nil, errors.Join(srv.err, err)

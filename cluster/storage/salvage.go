@@ -96,6 +96,8 @@ func (s *Salvage) lose(err error) {
 }
 
 // Require reports whether files that could be rebuilt end before Config.Committed. It sets Lost then.
+//
+// Deprecated: an older copy is not damaged, and catches up with its leader.
 func (s *Salvage) Require(committed uint64) (rolledBack bool) {
 	if s.Lost != nil || s.last >= committed {
 		return false

@@ -99,18 +99,20 @@ func (s *Files) MarkCommitted(index uint64) error {
 	return s.file.SetUint64([]byte(keyCommitted), index)
 }
 
+// End returns the last entry of the log or the snapshot, and the index of MarkCommitted. The files must be OnDisk.
+func (s *Files) End() (last, committed uint64) {
+	committed, _ = s.file.GetUint64([]byte(keyCommitted)) // it may be missing; Open has verified all values
+	_, last = s.file.bounds()
+	snapshot, _ := s.Snapshots.Latest()
+	return max(last, snapshot), committed
+}
+
 // checkEnd returns ErrDamaged if an entry that was committed is neither in the log nor in a snapshot.
 func (s *Files) checkEnd(known uint64) error {
-	committed, err := s.file.GetUint64([]byte(keyCommitted))
-	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
-		err = nil
+	if last, committed := s.End(); last < max(committed, known) {
+		return errEndsEarly(last, max(committed, known))
 	}
-	committed = max(committed, known)
-	_, last := s.file.bounds()
-	if snapshot, _ := s.Snapshots.Latest(); err == nil && max(last, snapshot) < committed {
-		return errEndsEarly(max(last, snapshot), committed)
-	}
-	return err
+	return nil
 }
 
 func errEndsEarly(last, committed uint64) error {

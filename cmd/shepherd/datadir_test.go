@@ -3,9 +3,11 @@ package main
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -110,6 +112,82 @@ func TestReplacedDataDirectory(t *testing.T) {
 	a.awaitRepair("data.keys", "from memory")
 	a.kill()
 	a.run(t).mustHave("after-the-copy")
+}
+
+// bindMount mounts a directory until the test ends, or until the returned function is called.
+func bindMount(t *testing.T, dir, point string) (detach func()) {
+	t.Helper()
+	check(t, os.MkdirAll(point, 0o700))
+	check(t, syscall.Mount(dir, point, "", syscall.MS_BIND, ""))
+	detach = sync.OnceFunc(func() { check(t, syscall.Unmount(point, syscall.MNT_DETACH)) })
+	t.Cleanup(detach)
+	return detach
+}
+
+// TestCurrentDataStartsOnAFormerMountPoint moves the data of a server that has marked its mount point.
+func TestCurrentDataStartsOnAFormerMountPoint(t *testing.T) {
+	testenv.Root(t)
+	for _, move := range []string{"back", "back over its old copy", "back under a mark of v0.5.0", "one directory deeper"} {
+		t.Run(move, func(t *testing.T) {
+			a, disk := newServer(t, "a"), t.TempDir()
+			if move == "back over its old copy" {
+				a.run(t, "--bootstrap").awaitReady()
+				a.kill()
+				check(t, exec.Command("cp", "-a", a.dir+"/.", disk).Run())
+			}
+			detach := bindMount(t, disk, a.dir)
+			a.run(t, "--bootstrap").awaitReady()
+			a.mustCreate("on-the-disk")
+			a.kill()
+			detach()
+			if move == "back under a mark of v0.5.0" {
+				var stat syscall.Stat_t
+				check(t, syscall.Stat(a.dir, &stat))
+				check(t, syscall.Setxattr(a.dir, "user.shepherd.not-data-dir", fmt.Append(nil, stat.Ino), 0))
+			}
+			a.run(t).mustRefuse("use-this-directory")
+			if move == "one directory deeper" {
+				a.dir = filepath.Join(a.dir, "shepherd")
+				bindMount(t, disk, a.dir)
+			} else {
+				check(t, exec.Command("cp", "-a", disk+"/.", a.dir).Run())
+			}
+			mustCatchUp(t, "on-the-disk", a.run(t))
+		})
+	}
+}
+
+// TestStaleCopyMountedOverTheData expects a failed finding, and follows its advice. A mount on the parent directory
+// hides the watermark too.
+func TestStaleCopyMountedOverTheData(t *testing.T) {
+	testenv.Root(t)
+	for name, path := range map[string]string{"on the directory": ".", "on its parent": ".."} {
+		t.Run(name, func(t *testing.T) {
+			user := newBackupUser(t)
+			a := bootstrap(t, "a")
+			a.kill()
+			point, stale := filepath.Join(a.dir, path), t.TempDir()
+			check(t, exec.Command("cp", "-a", point+"/.", stale).Run())
+			a.run(t).awaitReady()
+			a.awaitWatermark("newer")
+			a.kill()
+			detach := bindMount(t, stale, point)
+			for start := range 2 { // the copy's log has become the longer one by the second start
+				a.run(t).awaitReady()
+				user.fails(a, "doctor", "lost-writes", "is at "+a.dir+", beneath the mount on "+point)
+				for i := range 20 {
+					a.mustCreate(fmt.Sprint("stale-", start, "-", i))
+				}
+				a.kill()
+			}
+			detach()
+			a.run(t).mustHave("newer")
+			check(t, os.RemoveAll(filepath.Join(a.dir, "repairs.json"))) // it may report the loss of the copy's writes
+			if out, _ := user.ctl(a, "doctor"); strings.Contains(out, "lost-writes") {
+				t.Errorf("doctor still reports the loss:\n%s", out)
+			}
+		})
+	}
 }
 
 func TestAgentWaitsForItsDataDirectory(t *testing.T) {

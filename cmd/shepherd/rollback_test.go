@@ -2,17 +2,17 @@ package main
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
-	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/storage"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // copyAndRestart returns a function that kills the server, and puts the copy in its directory's place.
@@ -48,16 +48,110 @@ func (s *testServer) awaitWatermark(write string) {
 	})
 }
 
-// closeTerm makes a stopped server give no vote up to that term.
-func (s *testServer) closeTerm(term uint64) {
-	s.t.Helper()
-	home, err := join.OpenHome(s.dir)
-	check(s.t, err)
-	cfg := storage.DefaultConfig()
-	cfg.DataDir = s.dir
-	files, err := storage.Open(&cfg, home.ID(), hclog.NewNullLogger())
-	check(s.t, err)
-	check(s.t, errors.Join(files.SetVote(term, []byte("nobody")), files.Close(), home.Close()))
+// snapshotMachines stops the servers at one instant, and restarts them. The function that it returns for each one
+// kills it, and rolls back its files and its watermarks.
+func snapshotMachines(t *testing.T, servers ...*testServer) (rollBacks []func()) {
+	for _, s := range servers {
+		s.kill()
+	}
+	for _, s := range servers {
+		check(t, os.CopyFS(s.dir+"-copy", os.DirFS(s.dir)))
+		rollBacks = append(rollBacks, func() {
+			s.kill()
+			check(t, os.RemoveAll(s.dir))
+			check(t, os.CopyFS(s.dir, os.DirFS(s.dir+"-copy")))
+			check(t, unix.Removexattr(filepath.Dir(s.dir), "user.shepherd.committed."+s.name))
+		})
+		s.run(t)
+	}
+	return rollBacks
+}
+
+// mustCatchUp expects the write on every server, with no repair and no archived log.
+func mustCatchUp(t *testing.T, write string, servers ...*testServer) {
+	t.Helper()
+	for _, s := range servers {
+		s.mustHave(write)
+		for _, name := range []string{"repairs.json", "superseded", "damaged"} {
+			if _, err := os.Stat(filepath.Join(s.dir, name)); !errors.Is(err, os.ErrNotExist) {
+				t.Errorf("%s has %s: %v", s.name, name, err)
+			}
+		}
+	}
+	servers[0].awaitVoters(len(servers))
+}
+
+var rollbackRounds = flag.Int("rollback.rounds", 2, "how often two machines return from their snapshots")
+
+// TestTwoMachinesReturnFromSnapshots lets them return one after the other, while the third runs with every write.
+//
+//gate:ci
+func TestTwoMachinesReturnFromSnapshots(t *testing.T) {
+	a, b, c := calmServers(t)
+	a.awaitVoters(3)
+	rollBacks := snapshotMachines(t, a, b)
+	for round := range *rollbackRounds {
+		c.awaitVoters(3)
+		a.awaitWatermark(fmt.Sprint("first-", round))
+		b.awaitWatermark(fmt.Sprint("last-", round))
+		c.mustHave(fmt.Sprint("last-", round))
+		rollBacks[0]()
+		rollBacks[1]()
+		testenv.Until(t, "c has no leader", func() bool {
+			st, err := c.status()
+			return err == nil && st.Leader == ""
+		})
+		a.run(t).awaitLog("entering candidate state")
+		b.run(t)
+		mustCatchUp(t, fmt.Sprint("last-", round), a, b, c)
+	}
+}
+
+// TestTwoOlderCopiesCatchUp restores two data directories that lack the present data key.
+func TestTwoOlderCopiesCatchUp(t *testing.T) {
+	a, b, c := calmServers(t)
+	a.awaitVoters(3)
+	rollBacks := []func(){a.copyAndRestart(t), b.copyAndRestart(t)}
+	c.awaitVoters(3)
+	newBackupUser(t).ok(c, "cluster rotate-key")
+	a.awaitWatermark("first")
+	b.awaitWatermark("last")
+	c.mustHave("last")
+	c.kill()
+	rollBacks[0]()
+	rollBacks[1]()
+	a.run(t)
+	b.run(t).awaitLog("the data of a, b is an older copy, which counts only when all voters respond. Start c.")
+	c.run(t)
+	mustCatchUp(t, "last", a, b, c)
+}
+
+// TestOlderCopyDoesNotWaitForALostLog restores one server, while another has lost its log.
+func TestOlderCopyDoesNotWaitForALostLog(t *testing.T) {
+	a, b, c := calmServers(t)
+	a.awaitVoters(3)
+	rollBack := b.copyAndRestart(t)
+	b.awaitWatermark("acknowledged")
+	a.mustHave("acknowledged")
+	a.kill()
+	c.kill()
+	rollBack()
+	check(t, os.Remove(filepath.Join(c.dir, storage.LogFile)))
+	for _, s := range []*testServer{a, b, c} {
+		s.run(t)
+	}
+	c.awaitRepair("raft.db", "rejoined")
+	c.mustHave("acknowledged")
+}
+
+// TestCopyFromBeforeTheJoinsIsRefused restores a log whose server is its only voter, and would ask nobody.
+func TestCopyFromBeforeTheJoinsIsRefused(t *testing.T) {
+	a := bootstrap(t, "a")
+	rollBack := a.copyAndRestart(t)
+	newServer(t, "b").joinVia(t, a).awaitVoters(2)
+	a.awaitWatermark("acknowledged")
+	rollBack()
+	a.run(t).mustRefuse("would start a second cluster")
 }
 
 // TestOlderCopyDoesNotVote rolls back the second copy of a write while the first is down.
@@ -77,12 +171,10 @@ func TestOlderCopyDoesNotVote(t *testing.T) {
 				b.dir = moved
 			}
 			c.run(t)
-			b.run(t).awaitLog("the repair waits")
+			b.run(t).awaitLog("is an older copy")
+			c.awaitLog("pre-vote campaign failed")
 			a.run(t)
-			b.awaitRepair("raft.db", "rejoined")
-			for _, s := range []*testServer{a, b, c} {
-				s.mustHave("acknowledged")
-			}
+			mustCatchUp(t, "acknowledged", a, b, c)
 		})
 	}
 }
@@ -112,8 +204,7 @@ func TestOlderCopiesOfAllServersServe(t *testing.T) {
 	}
 }
 
-// TestOlderCopiesOfDifferentTimesAgree lets the two older copies elect a leader without the newest. In that one's
-// term, they would write other entries under its indexes.
+// TestOlderCopiesOfDifferentTimesAgree expects the newest of three copies to lead, in a term that none of them has seen.
 func TestOlderCopiesOfDifferentTimesAgree(t *testing.T) {
 	servers := threeServers(t)
 	a, b, c := servers[0], servers[1], servers[2]
@@ -136,19 +227,16 @@ func TestOlderCopiesOfDifferentTimesAgree(t *testing.T) {
 	for _, rollBack := range rollBacks {
 		rollBack()
 	}
-	c.run(t).awaitLog("the repair waits")
+	c.run(t).awaitLog("is an older copy")
 	a.run(t)
 	b.run(t)
-	a.awaitLog("going on without them")
-	b.awaitLog("going on without them")
-	c.signal(unix.SIGSTOP)
+	c.awaitLog("going on without them")
 	a.awaitReady()
 	if term := a.metric("shepherd_term"); term <= used {
-		t.Errorf("the older copies lead in term %v, but the newest has entries of term %v", term, used)
+		t.Errorf("the cluster is in term %v, but the newest has entries of term %v", term, used)
 	}
-	c.signal(unix.SIGCONT)
 	a.awaitVoters(3)
-	c.mustHave("kept")
+	a.mustHave("only-in-the-newest")
 }
 
 // TestOlderCopyDoesNotCondemnTheOriginal puts the original back while the server waits in the copy.
@@ -161,7 +249,7 @@ func TestOlderCopyDoesNotCondemnTheOriginal(t *testing.T) {
 	b.kill()
 	check(t, os.Rename(b.dir, b.dir+"-original"))
 	rollBack()
-	b.run(t).awaitLog("the repair waits")
+	b.run(t).awaitLog("is an older copy")
 	check(t, os.Rename(b.dir, b.dir+"-copy"))
 	check(t, os.Rename(b.dir+"-original", b.dir))
 	b.signal(unix.SIGTERM)
@@ -178,9 +266,6 @@ func TestLostWritesAreArchived(t *testing.T) {
 	c.kill()
 	rollBack := b.copyAndRestart(t)
 	a.awaitWatermark("acknowledged")
-	// A slow restart of b costs an election. If the others used that term again, the leader's log would
-	// seem to match a's, and only the comparison of the states would show the loss.
-	c.closeTerm(uint64(a.metric("shepherd_term")))
 	a.kill()
 	rollBack()
 	check(t, unix.Removexattr(filepath.Dir(b.dir), "user.shepherd.committed."+b.name))

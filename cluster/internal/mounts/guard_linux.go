@@ -10,14 +10,18 @@ import (
 	"strings"
 
 	"github.com/hashicorp/go-hclog"
+	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/repairlog"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
 // A process that starts before its disk is mounted finds an empty directory, or an old copy that
 // was left beneath the mount. With the first it would begin a second cluster, or replace a sound
 // member. With the second it would vote without entries that it has acknowledged. Nothing on the
-// missing disk can prevent that, so each start marks the directory beneath the mount.
+// missing disk can prevent that, so each start marks the directory beneath the mount. A mark refuses
+// that place only while it holds nothing, or data that is older than the mark.
 
 // Files in a data directory.
 const (
@@ -47,11 +51,11 @@ func Guard(dir string, logger hclog.Logger) error {
 		return fmt.Errorf("data directory %s: %w. To start with this directory as it is, create the file %s", dir, cause, override)
 	}
 	for path := target; path != "/"; path = filepath.Dir(path) {
-		switch {
-		case !Marked(path):
-		case accepted:
-			if err := unmark(path); err != nil {
-				return storage.Explain("accept", path, err)
+		switch cutoff, marked := readMark(path); {
+		case !marked:
+		case accepted, lastUsed(dir) > cutoff:
+			if err := unix.Removexattr(path, markAttribute); err != nil {
+				logger.Warn("cannot remove the mark of a former mount point", "path", path, "error", err)
 			}
 		case used:
 			return refuse(errors.New("it is an outdated copy, which may lack acknowledged writes: mount or move the original back"))
@@ -90,12 +94,12 @@ func markBareMountPoint(point, dir string) error {
 		hidden := filepath.Join(bare, strings.TrimPrefix(dir, point))
 		entries, err := os.ReadDir(bare)
 		switch {
-		case err != nil, Marked(hidden), sameFile(hidden, dir):
+		case err != nil, sameFile(hidden, dir):
 			return err
 		case len(entries) == 0:
-			return Mark(bare)
-		case IsCopy(hidden, dir), exists(hidden) && !hasData(hidden) && (point == dir || len(entries) == 1):
-			return Mark(hidden)
+			return mark(bare, dir)
+		case isOutdated(hidden), isCopy(hidden, dir), exists(hidden) && !hasData(hidden) && (point == dir || len(entries) == 1):
+			return mark(hidden, dir)
 		case hasData(hidden) && !hasData(dir):
 			return errCovered
 		}
@@ -115,17 +119,51 @@ func sameFile(a, b string) bool {
 }
 
 // hasData reports whether a server or an agent has used the directory.
-func hasData(dir string) bool {
-	return slices.ContainsFunc([]string{storage.LogFile, serverKeyFile, agentKeyFile}, func(name string) bool { return exists(filepath.Join(dir, name)) })
+func hasData(dir string) bool { return lastUsed(dir) > 0 }
+
+func isOutdated(dir string) bool {
+	cutoff, marked := readMark(dir)
+	return marked && lastUsed(dir) <= cutoff
 }
 
-// IsCopy reports whether dir is a second directory of the machine that has the original. One with
-// a longer log is not: the supposed original is the copy then.
-func IsCopy(dir, original string) bool {
-	return slices.ContainsFunc([]string{serverKeyFile, agentKeyFile}, func(name string) bool {
-		key, err := os.ReadFile(filepath.Join(original, name))
+// isTwin reports whether dir is a second directory of the machine that has the other one.
+func isTwin(dir, other string) bool {
+	return !sameFile(dir, other) && slices.ContainsFunc([]string{serverKeyFile, agentKeyFile}, func(name string) bool {
+		key, err := os.ReadFile(filepath.Join(other, name))
 		return err == nil && hasContent(filepath.Join(dir, name), key)
-	}) && !sameFile(dir, original) && storage.PeekLast(dir) <= storage.PeekLast(original)
+	})
+}
+
+// isCopy reports whether dir is a twin with nothing that the original lacks. A log that went on without acknowledged
+// writes soon grows longer than the log that has them.
+func isCopy(dir, original string) bool {
+	repairs, _ := repairlog.Read(original) // the server reports an unreadable file
+	lostWrites := slices.ContainsFunc(repairs, func(r wire.Repair) bool { return r.LostWrites })
+	return !lostWrites && isTwin(dir, original) && storage.PeekLast(dir) <= storage.PeekLast(original)
+}
+
+// MarkCopy keeps later starts from using dir, if it is a copy of the original.
+func MarkCopy(dir, original string) error {
+	if isOutdated(dir) || !isCopy(dir, original) {
+		return nil
+	}
+	return mark(dir, original)
+}
+
+// Covered returns the mount point of dir's disk, or "". last is the end of the same server's log beneath that mount,
+// or 0 if none can be seen.
+func Covered(dir string) (point string, last uint64) {
+	table, target, err := Locate(dir)
+	if point = table.Point(target); err != nil || slices.Contains(systemMounts, point) {
+		return "", 0
+	}
+	_ = beneath(point, func(bare string) error { // Guard has logged both errors
+		if hidden := filepath.Join(bare, strings.TrimPrefix(target, point)); !isOutdated(hidden) && isTwin(hidden, dir) {
+			last = storage.PeekLast(hidden)
+		}
+		return nil
+	})
+	return point, last
 }
 
 // HasOtherData reports whether dir has data that is not that of the server with this key.

@@ -1,47 +1,61 @@
 package mounts
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
-// markAttribute is an extended attribute of a directory that can be mistaken for a data directory.
-// Unlike a file, it leaves a mount point empty. Its value is the directory's inode number, so a
-// copy of the attribute marks nothing.
+// markAttribute is an extended attribute of a directory that can be mistaken for a data directory. Unlike a file, it
+// leaves a mount point empty. Its value is "INODE CUTOFF". The inode number keeps a copy of the attribute from marking
+// anything. Data that was last used at the cutoff or before, in Unix nanoseconds, is outdated. v0.5.0 wrote no cutoff.
 const markAttribute = "user.shepherd.not-data-dir"
 
-func markValue(dir string) ([]byte, error) {
+// mark records that the data is in original now, and that whatever dir holds is outdated.
+func mark(dir, original string) error {
 	var stat unix.Stat_t
-	err := unix.Stat(dir, &stat)
-	return fmt.Append(nil, stat.Ino), os.NewSyscallError("stat", err)
-}
-
-// Mark records that the data does not belong in or below dir.
-func Mark(dir string) error {
-	value, err := markValue(dir)
-	if err != nil || Marked(dir) {
-		return err
+	if err := unix.Stat(dir, &stat); err != nil {
+		return os.NewSyscallError("stat", err)
 	}
-	return os.NewSyscallError("setxattr", unix.Setxattr(dir, markAttribute, value, 0))
-}
-
-// unmark undoes Mark.
-func unmark(dir string) error {
-	return os.NewSyscallError("removexattr", unix.Removexattr(dir, markAttribute))
-}
-
-// Marked reports whether dir has a readable mark.
-func Marked(dir string) bool {
-	have := make([]byte, 32)
-	size, err := unix.Getxattr(dir, markAttribute, have)
-	if err != nil {
-		return false
+	// The margins allow for tools and file systems that round times.
+	cutoff := max(lastUsed(dir), time.Now().Add(-time.Minute).UnixNano())
+	used := time.Unix(0, max(cutoff+int64(time.Second), time.Now().UnixNano()))
+	for _, name := range []string{serverKeyFile, agentKeyFile} { // an agent has no log whose time would move
+		if err := os.Chtimes(filepath.Join(original, name), used, used); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
 	}
-	want, err := markValue(dir)
-	return err == nil && string(have[:size]) == string(want)
+	return os.NewSyscallError("setxattr", unix.Setxattr(dir, markAttribute, fmt.Append(nil, stat.Ino, cutoff), 0))
+}
+
+// readMark returns the cutoff of a directory that has a mark.
+func readMark(dir string) (cutoff int64, marked bool) {
+	value := make([]byte, 64)
+	size, err := unix.Getxattr(dir, markAttribute, value)
+	var stat unix.Stat_t
+	if err != nil || unix.Stat(dir, &stat) != nil {
+		return 0, false
+	}
+	var inode uint64
+	_, _ = fmt.Sscan(string(value[:size]), &inode, &cutoff) // what is missing stays 0
+	return cutoff, inode == stat.Ino
+}
+
+// lastUsed returns when a server or an agent last used the directory, in Unix nanoseconds, or 0 if it has no data.
+func lastUsed(dir string) (last int64) {
+	for _, name := range []string{storage.LogFile, serverKeyFile, agentKeyFile} {
+		if info, err := os.Stat(filepath.Join(dir, name)); err == nil {
+			last = max(last, info.ModTime().UnixNano(), 1)
+		}
+	}
+	return last
 }
 
 // beneath calls look with a path of the directory that the mount on point hides. It needs CAP_SYS_ADMIN.

@@ -53,16 +53,29 @@ func Read(dataDir string) ([]wire.Repair, error) {
 // Add logs and records that the damaged files were repaired by the action. The repair does not
 // depend on its record, so a failure is only logged.
 func (w *Writer) Add(dataDir string, now time.Time, logger hclog.Logger, action string, damage ...*storage.Damage) {
+	var added []wire.Repair
+	for _, d := range damage {
+		logger.Warn("a corrupt file was repaired; check this server's disk", "file", d.Path, "cause", d.Cause(), "repair", action)
+		added = append(added, wire.Repair{Time: now.UTC(), File: datadir.Display(d.Path), Cause: d.Cause(), Action: action})
+	}
+	w.write(dataDir, logger, added...)
+}
+
+// AddLoss logs and records that the cluster goes on without acknowledged writes.
+func (w *Writer) AddLoss(dataDir string, now time.Time, logger hclog.Logger, cause, remedy string) {
+	file := datadir.Display(filepath.Join(dataDir, storage.LogFile))
+	logger.Error(cause, "file", file, "remedy", remedy)
+	w.write(dataDir, logger, wire.Repair{Time: now.UTC(), File: file, Cause: cause, Action: remedy, LostWrites: true})
+}
+
+func (w *Writer) write(dataDir string, logger hclog.Logger, added ...wire.Repair) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	repairs, err := Read(dataDir)
 	if err != nil {
 		logger.Warn("the record of earlier repairs is unreadable and starts anew", "error", err)
 	}
-	for _, d := range damage {
-		logger.Warn("a corrupt file was repaired; check this server's disk", "file", d.Path, "cause", d.Cause(), "repair", action)
-		repairs = append(repairs, wire.Repair{Time: now.UTC(), File: datadir.Display(d.Path), Cause: d.Cause(), Action: action})
-	}
+	repairs = append(repairs, added...)
 	text, err := json.MarshalIndent(repairs[max(len(repairs)-kept, 0):], "", "  ")
 	if err == nil {
 		err = pki.WriteFile(filepath.Join(dataDir, fileName), append(text, '\n'))

@@ -31,11 +31,20 @@ type Host struct {
 	// VoterFor returns the ID under which Raft gets the request of a candidate with that last entry.
 	VoterFor func(candidate raft.Server, lastTerm, lastIndex uint64) raft.ServerID
 
-	// LastIndex is the end of this server's log, which it sends with its votes.
-	LastIndex func() uint64
-	// CountsVote and CountsPreVote are called for each one that a peer has granted. They may block.
-	CountsVote    func(voter raft.ServerID, lastIndex uint64) bool
-	CountsPreVote func(voter raft.ServerID) bool
+	// Logs is nil without a server.
+	Logs LogRules
+}
+
+// LogRules keep old logs from deciding an election. Only Follows may block.
+type LogRules interface {
+	// Supports reports whether this server may vote for a candidate with that last entry, itself included.
+	Supports(candidate raft.ServerID, lastTerm, lastIndex uint64) bool
+	// Voted returns what this server sends with a vote. CountsVote gets that on the candidate.
+	Voted(term uint64) (lastIndex uint64, old bool)
+	CountsVote(voter raft.ServerID, term, lastIndex uint64, old bool) bool
+	CountsPreVote(voter raft.ServerID, term uint64) bool
+	// Follows is called for each RPC of a leader. An error refuses the RPC.
+	Follows(leader raft.Server, term uint64) error
 }
 
 // noHost is the host of a transport without a server.
@@ -52,10 +61,6 @@ func noHost(timeout time.Duration) *Host {
 
 		CheckSender: func(raft.Server) error { return nil },
 		VoterFor:    func(s raft.Server, _, _ uint64) raft.ServerID { return s.ID },
-
-		LastIndex:     func() uint64 { return 0 },
-		CountsVote:    func(raft.ServerID, uint64) bool { return true },
-		CountsPreVote: func(raft.ServerID) bool { return true },
 	}
 }
 

@@ -41,11 +41,7 @@ func (t *Transport) deliver(rpc raft.RPC) {
 	}
 	switch req := rpc.Command.(type) {
 	case *raft.RequestVoteRequest:
-		candidate := senderOf(req.RPCHeader)
-		req.Addr = []byte(memberAt(candidate.ID, candidate.Address))
-		req.ID = []byte(t.layer.host.Load().VoterFor(candidate, req.LastLogTerm, req.LastLogIndex))
-		t.voteRequest.Store(req)
-		t.deliverVote(rpc)
+		t.deliverVote(rpc, req)
 		return
 	case *raft.RequestPreVoteRequest:
 		t.deliverPreVote(rpc, req)
@@ -72,19 +68,30 @@ func senderOf(h raft.RPCHeader) raft.Server {
 	return raft.Server{ID: raft.ServerID(h.ID), Address: raft.ServerAddress(h.Addr)}
 }
 
-// checkSender is Host.CheckSender. A call that comes while the server opens its files waits for the host,
-// because it would pass every check without one.
+// checkSender is Host.CheckSender and LogRules.Follows. A call that comes while the server opens its files waits
+// for the host, because it would pass every check without one.
 func (t *Transport) checkSender(rpc raft.RPC) error {
 	timeout := time.NewTimer(t.timeout)
 	defer timeout.Stop()
 	select {
 	case <-t.consumed:
-		return t.layer.host.Load().CheckSender(senderOf(rpc.Command.(raft.WithRPCHeader).GetRPCHeader()))
 	case <-t.closed:
 		return raft.ErrTransportShutdown
 	case <-timeout.C:
 		return errBusy
 	}
+	host := t.layer.host.Load()
+	sender := senderOf(rpc.Command.(raft.WithRPCHeader).GetRPCHeader())
+	if err := host.CheckSender(sender); err != nil || host.Logs == nil {
+		return err
+	}
+	switch req := rpc.Command.(type) {
+	case *raft.AppendEntriesRequest:
+		return host.Logs.Follows(sender, req.Term)
+	case *raft.InstallSnapshotRequest:
+		return host.Logs.Follows(sender, req.Term)
+	}
+	return nil
 }
 
 // enqueue waits until Raft takes the call, or the transport is closed.

@@ -8,21 +8,17 @@ import (
 // the requested term. Raft would consent, and the sender would then vote for itself in that term too. On slow
 // disks this split the vote many times in a row, because the sender's timer ends while this server writes its vote.
 func (t *Transport) deliverPreVote(rpc raft.RPC, req *raft.RequestPreVoteRequest) {
-	candidate := senderOf(req.RPCHeader)
-	req.ID = []byte(t.layer.host.Load().VoterFor(candidate, req.LastLogTerm, req.LastLogIndex))
-	responses := make(chan raft.RPCResponse, 1)
-	if err := t.enqueue(raft.RPC{Command: req, RespChan: responses}); err != nil {
-		reject(rpc, err)
+	if !t.supports(req.ID, req.LastLogTerm, req.LastLogIndex) {
+		rpc.Respond(&raft.RequestPreVoteResponse{}, nil)
 		return
 	}
-	select {
-	case r := <-responses:
-		if resp, ok := r.Response.(*raft.RequestPreVoteResponse); ok && resp.Granted && t.layer.host.Load().Campaigns(req.Term) {
+	candidate := senderOf(req.RPCHeader)
+	req.ID = []byte(t.layer.host.Load().VoterFor(candidate, req.LastLogTerm, req.LastLogIndex))
+	amend(t, rpc, func(resp *raft.RequestPreVoteResponse) {
+		if resp.Granted && t.layer.host.Load().Campaigns(req.Term) {
 			resp.Granted = !t.firstPreVote(candidate.ID, req.Term)
 		}
-		rpc.Respond(r.Response, r.Error)
-	case <-t.closed:
-	}
+	})
 }
 
 // firstPreVote reports whether a peer asks for the first time in a term. Only that request is refused,

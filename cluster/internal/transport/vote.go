@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"math"
 	"syscall"
 	"time"
 
@@ -59,17 +60,32 @@ func (t *Transport) Elect(ctx context.Context, id raft.ServerID, address raft.Se
 	}
 }
 
+var errOutranked = errors.New("another server may have a newer log")
+
+// supports is LogRules.Supports.
+func (t *Transport) supports(candidate []byte, lastTerm, lastIndex uint64) bool {
+	rules := t.layer.host.Load().Logs
+	return rules == nil || rules.Supports(raft.ServerID(candidate), lastTerm, lastIndex)
+}
+
 // cannotCampaign returns an error while this server should not become the leader.
-func (t *Transport) cannotCampaign() error {
+func (t *Transport) cannotCampaign(id []byte, lastTerm, lastIndex uint64) error {
 	if t.resigned.Load() {
 		return errResigned
+	}
+	if !t.supports(id, lastTerm, lastIndex) {
+		return errOutranked
 	}
 	return t.layer.host.Load().CannotLead()
 }
 
+// A vote carries the voter's last index in the field Peers, which Raft no longer uses. An old voter sends oldVote
+// there instead, and leaves Granted false. So an earlier release, which does not know the rules, does not count it.
+const oldVote = "old"
+
 // RequestVote asks a peer for its vote.
 func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	if err := t.cannotCampaign(); err != nil {
+	if err := t.cannotCampaign(req.ID, req.LastLogTerm, req.LastLogIndex); err != nil {
 		return err
 	}
 	err := t.retryVote(func() error {
@@ -80,15 +96,42 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req
 		}
 		return err
 	})
-	if err == nil && resp.Granted && len(resp.Peers) == 8 { // an older build sends no index
-		resp.Granted = t.layer.host.Load().CountsVote(id, binary.BigEndian.Uint64(resp.Peers))
+	old := string(resp.Peers) == oldVote
+	lastIndex := uint64(math.MaxUint64) // an older build sends no index
+	if len(resp.Peers) == 8 {
+		lastIndex = binary.BigEndian.Uint64(resp.Peers)
+	}
+	if rules := t.layer.host.Load().Logs; err == nil && rules != nil && (resp.Granted || old) {
+		resp.Granted = rules.CountsVote(id, req.Term, lastIndex, old)
 	}
 	return err
 }
 
-// deliverVote gives a vote request to Raft, and adds the end of this server's log to the response. It
-// travels in the field Peers, which Raft no longer uses.
-func (t *Transport) deliverVote(rpc raft.RPC) {
+// deliverVote gives a vote request to Raft, and describes this server's log in the response.
+func (t *Transport) deliverVote(rpc raft.RPC, req *raft.RequestVoteRequest) {
+	if !t.supports(req.ID, req.LastLogTerm, req.LastLogIndex) {
+		rpc.Respond(&raft.RequestVoteResponse{}, nil)
+		return
+	}
+	host := t.layer.host.Load()
+	candidate := senderOf(req.RPCHeader)
+	req.Addr = []byte(memberAt(candidate.ID, candidate.Address))
+	req.ID = []byte(host.VoterFor(candidate, req.LastLogTerm, req.LastLogIndex))
+	t.voteRequest.Store(req)
+	amend(t, rpc, func(resp *raft.RequestVoteResponse) {
+		if !resp.Granted || host.Logs == nil {
+			return
+		}
+		lastIndex, old := host.Logs.Voted(req.Term)
+		resp.Peers = binary.BigEndian.AppendUint64(nil, lastIndex)
+		if old {
+			resp.Granted, resp.Peers = false, []byte(oldVote)
+		}
+	})
+}
+
+// amend gives a call to Raft, and changes the response before it is sent.
+func amend[R any](t *Transport, rpc raft.RPC, change func(*R)) {
 	responses := make(chan raft.RPCResponse, 1)
 	if err := t.enqueue(raft.RPC{Command: rpc.Command, RespChan: responses}); err != nil {
 		reject(rpc, err)
@@ -96,8 +139,8 @@ func (t *Transport) deliverVote(rpc raft.RPC) {
 	}
 	select {
 	case r := <-responses:
-		if resp, ok := r.Response.(*raft.RequestVoteResponse); ok {
-			resp.Peers = binary.BigEndian.AppendUint64(nil, t.layer.host.Load().LastIndex())
+		if resp, ok := r.Response.(*R); ok {
+			change(resp)
 		}
 		rpc.Respond(r.Response, r.Error)
 	case <-t.closed:
@@ -106,12 +149,12 @@ func (t *Transport) deliverVote(rpc raft.RPC) {
 
 // RequestPreVote asks a peer whether it would vote.
 func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	if err := t.cannotCampaign(); err != nil {
+	if err := t.cannotCampaign(req.ID, req.LastLogTerm, req.LastLogIndex); err != nil {
 		return err
 	}
 	err := t.retryVote(func() error { return t.NetworkTransport.RequestPreVote(id, t.route(id, target), req, resp) })
-	if err == nil && resp.Granted {
-		resp.Granted = t.layer.host.Load().CountsPreVote(id)
+	if rules := t.layer.host.Load().Logs; err == nil && rules != nil && resp.Granted {
+		resp.Granted = rules.CountsPreVote(id, req.Term)
 	}
 	return err
 }

@@ -1,168 +1,215 @@
-// Package watermark records how far a server's log was committed, in places that an older copy of its
-// data directory does not replace.
+// Package watermark records how far each server's log was committed, in places that an older copy of that log does
+// not replace: beside the server's own data directory, and on its peers. A log that ends before a watermark is old.
 //
-// Such a copy is consistent, so nothing in it shows that entries are missing. A server that voted with
-// it could elect a leader without acknowledged writes. Mark is kept on the server's own machine, and
-// Peers on the other servers.
-//
-// Both are written after the entries are durable, and are never synced. So they can only be too low,
-// which hides a loss but invents none.
+// A watermark is written after the entries are durable, and is never synced. So it can only be too low, which hides
+// an old log but invents none.
 package watermark
 
 import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/shepherd-project/shepherd/api/datadir"
+	"github.com/shepherd-project/shepherd/cluster/internal/mounts"
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
 const (
-	// attributePrefix is followed by the data directory's name. The attribute is on its parent, and has
-	// the value "SERVER-ID INDEX PEER-ID...".
-	attributePrefix = "user.shepherd.committed."
+	// ownAttribute is followed by the data directory's name. The attribute is on the directory's parent, and has
+	// the value "SERVER-ID INDEX OTHER-VOTER-ID...".
+	ownAttribute = "user.shepherd.committed."
+	// peersAttribute is on the data directory itself, and holds a peerMarks.
+	peersAttribute = "user.shepherd.peers"
 	// pathsFile, in the data directory, lists the paths at which it has been used. A copy takes it along,
-	// and so shares the watermarks of its original.
+	// and so shares the watermark of its original.
 	pathsFile = "used-at.json"
 	maxPaths  = 8
 )
 
-// ErrLostWrites is wrapped when a server stops because its leader contradicts committed entries.
+// ErrLostWrites is wrapped when a leader contradicts entries that this server has committed.
 var ErrLostWrites = errors.New("the other servers went on from an older copy, and lack acknowledged writes that this one has")
 
-// record is the watermark of one path.
-type record struct {
-	path, id string
-	index    uint64
-	peers    []string
+var errCopyBeforeJoins = errors.New("is a copy from before other servers joined, and would start a second cluster")
+
+// peerMarks has, by server ID, a committed entry that both that server and the witness have stored.
+type peerMarks struct {
+	Witness   string            `json:"witness"`
+	Committed map[string]uint64 `json:"committed"`
 }
 
-func (r record) location() (parent, attribute string) {
-	return filepath.Dir(r.path), attributePrefix + filepath.Base(r.path)
+// Marks are the watermarks that one server keeps. The exported fields describe its start, and are read only.
+// Marks is safe for concurrent use. The zero value keeps nothing.
+type Marks struct {
+	Reached   uint64   // the server's own watermark
+	Voters    []string // the IDs of the other voters at that entry
+	Place     string   // where the data with that entry is or was, as the end of a sentence
+	Committed uint64   // an entry of the present log that is committed
+
+	dir, id string
+	paths   []string // the first is the present one
+	logger  hclog.Logger
+	failed  sync.Once
+	left    atomic.Bool // see LeaveOriginal
+
+	mu    sync.Mutex
+	peers map[string]uint64
 }
 
-// readRecord returns the index 0 for a missing or unreadable one.
-func readRecord(path string) record {
-	r := record{path: path}
-	text := getAttribute(r.location())
-	_, _ = fmt.Sscan(text, &r.id, &r.index) // an error leaves the index at 0
-	words := strings.Fields(text)
-	r.peers = words[min(2, len(words)):]
-	return r
-}
-
-func (r record) write() error {
-	parent, attribute := r.location()
-	return setAttribute(parent, attribute, fmt.Sprintf("%s %d %s", r.id, r.index, strings.Join(r.peers, " ")))
-}
-
-// Mark is the watermark of a data directory, at its present path and its earlier ones. It is safe for concurrent use.
-type Mark struct {
-	dir string
-
-	mu      sync.Mutex
-	records []record // the first is that of the present path
-	listed  bool     // pathsFile has that path
-}
-
-// Read returns the watermark of the data directory that is configured as path, and opened as dir.
-func Read(path, dir string) *Mark {
-	if absolute, err := filepath.Abs(path); err == nil {
-		path = absolute
-	}
-	var paths []string
-	if text, err := os.ReadFile(filepath.Join(dir, pathsFile)); err == nil {
-		_ = json.Unmarshal(text, &paths) // a damaged file is written anew
-	}
-	m := &Mark{dir: dir, records: []record{readRecord(path)}, listed: slices.Contains(paths, path)}
-	for _, other := range paths {
-		if other != path && len(m.records) < maxPaths {
-			m.records = append(m.records, readRecord(other))
+// Open reads the watermarks for a log that ends at last, and that says of itself how far it is committed.
+// It fails for an old log that would elect itself without asking any server.
+func Open(dir, id string, last, committed uint64, logger hclog.Logger) (*Marks, error) {
+	m := &Marks{Committed: committed, dir: dir, id: id, logger: logger, peers: make(map[string]uint64)}
+	m.listPaths()
+	var removals []string
+	for _, path := range m.paths {
+		index, voters, ok := m.read(path)
+		if index > m.Reached {
+			m.Reached, m.Voters, m.Place = index, voters, "was at "+path
+		}
+		if parent, attribute := location(path); ok {
+			removals = append(removals, fmt.Sprintf("setfattr -x %q %q", attribute, parent))
 		}
 	}
-	return m
+	if last >= m.Reached {
+		m.Committed = max(committed, m.Reached)
+	}
+	if point, hidden := mounts.Covered(m.paths[0]); hidden > last {
+		m.Reached = max(m.Reached, hidden)
+		m.Place = fmt.Sprintf("is at %s, beneath the mount on %s", m.paths[0], point)
+	} else if point != "" {
+		m.Place += ", and may be beneath the mount on " + point
+	}
+	var stored peerMarks
+	if json.Unmarshal([]byte(getAttribute(dir, peersAttribute)), &stored) == nil && stored.Witness == id {
+		for peer, index := range stored.Committed {
+			if index <= last { // otherwise only the files were restored, and the attribute is of a later log
+				m.peers[peer] = index
+			}
+		}
+	}
+	if last >= m.Reached || len(m.Voters) == 0 {
+		return m, nil
+	}
+	_, members, err := storage.Peek(dir)
+	if voters := quorum.Voters(members); err != nil || len(voters) != 1 || string(voters[0].ID) != id {
+		return m, err
+	}
+	return nil, fmt.Errorf("data directory %s %w: put the original back, or move the copy away and start with --join. Only if all other "+
+		"servers (%s) are permanently lost, run: %s", dir, errCopyBeforeJoins, strings.Join(m.Voters, ", "), strings.Join(removals, "; "))
 }
 
-func (m *Mark) highest(id string) (highest record) {
+func presentPath(dir string) string {
+	path, err := filepath.Abs(datadir.Display(dir))
+	if err != nil {
+		return datadir.Display(dir)
+	}
+	return path
+}
+
+func (m *Marks) listPaths() {
+	var earlier []string
+	if text, err := os.ReadFile(filepath.Join(m.dir, pathsFile)); err == nil {
+		_ = json.Unmarshal(text, &earlier) // a damaged file is written anew
+	}
+	m.paths = []string{presentPath(m.dir)}
+	for _, path := range earlier {
+		if path != m.paths[0] && len(m.paths) < maxPaths {
+			m.paths = append(m.paths, path)
+		}
+	}
+	if !slices.Contains(earlier, m.paths[0]) {
+		m.writePaths(m.paths)
+	}
+}
+
+func (m *Marks) writePaths(paths []string) {
+	text, _ := json.Marshal(paths) // strings always encode
+	m.report(os.WriteFile(filepath.Join(m.dir, pathsFile), text, 0o600))
+}
+
+func location(path string) (parent, attribute string) {
+	return filepath.Dir(path), ownAttribute + filepath.Base(path)
+}
+
+// read returns the watermark at a path, if it is this server's.
+func (m *Marks) read(path string) (index uint64, voters []string, ok bool) {
+	text := getAttribute(location(path))
+	var id string
+	if _, err := fmt.Sscan(text, &id, &index); err != nil || id != m.id {
+		return 0, nil, false
+	}
+	return index, strings.Fields(text)[2:], true
+}
+
+func (m *Marks) report(err error) {
+	if err != nil {
+		m.failed.Do(func() {
+			m.logger.Info("a later start may not recognize an older copy of a server's data", "reason", err)
+		})
+	}
+}
+
+// Set moves the server's own watermark. It does so at the earlier paths too, because the directory that was left
+// there is now the older copy.
+func (m *Marks) Set(index uint64, voters []string) {
+	others := slices.DeleteFunc(slices.Clone(voters), func(id string) bool { return id == m.id })
+	for i, path := range m.paths {
+		if _, _, ok := m.read(path); i == 0 || (ok && !m.left.Load()) { // another server may use an earlier path now
+			parent, attribute := location(path)
+			m.report(setAttribute(parent, attribute, fmt.Sprintf("%s %d %s", m.id, index, strings.Join(others, " "))))
+		}
+	}
+}
+
+// Peer returns a peer's watermark, or 0.
+func (m *Marks) Peer(id string) uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, r := range m.records {
-		if r.id == id && r.index > highest.index {
-			highest = r
-		}
-	}
-	return highest
+	return m.peers[id]
 }
 
-// Index returns a committed entry that the server with this ID has stored, or 0.
-func (m *Mark) Index(id string) uint64 { return m.highest(id).index }
-
-// Peers returns the IDs of the other members at that entry. They are read only.
-func (m *Mark) Peers(id string) []string { return m.highest(id).peers }
-
-// RemovalCommand is how an operator discards the watermark.
-func (m *Mark) RemovalCommand(id string) string {
+// RaisePeers raises the watermarks of the peers in seen, and drops those of all other servers. One caller at a time
+// may use it.
+func (m *Marks) RaisePeers(seen map[string]uint64) {
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	var commands []string
-	for _, r := range m.records {
-		if parent, attribute := r.location(); r.id == id {
-			commands = append(commands, fmt.Sprintf("setfattr -x %q %q", attribute, parent))
-		}
+	for id := range seen {
+		seen[id] = max(seen[id], m.peers[id])
 	}
-	return strings.Join(commands, "; ")
-}
-
-// Set moves the watermark. It does so at the earlier paths too, because the directory that was left
-// there is now the older copy. After an error it may have moved only for this process.
-func (m *Mark) Set(id string, index uint64, peers ...string) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	var errs []error
-	for i, r := range m.records {
-		if i > 0 && readRecord(r.path).id != id { // another server may use that path now
-			m.records[i] = record{path: r.path}
-			continue
-		}
-		m.records[i] = record{r.path, id, index, peers}
-		errs = append(errs, m.records[i].write())
+	changed := m.dir != "" && !maps.Equal(seen, m.peers)
+	if changed {
+		m.peers = seen
 	}
-	if !m.listed {
-		errs = append(errs, m.listPathsLocked())
-	}
-	return errors.Join(errs...)
-}
-
-func (m *Mark) listPathsLocked() error {
-	var paths []string
-	for _, r := range m.records {
-		paths = append(paths, r.path)
-	}
-	text, err := json.Marshal(paths)
-	if err == nil {
-		err = os.WriteFile(filepath.Join(m.dir, pathsFile), text, 0o600)
-	}
-	m.listed = err == nil
-	return err
-}
-
-// Reset lets the server go on with an older copy. The watermarks of earlier paths stay with the original.
-func (m *Mark) Reset(id string) error {
-	m.mu.Lock()
-	m.records, m.listed = m.records[:1], false
 	m.mu.Unlock()
-	return m.Set(id, 0)
+	if changed { // without the lock, so that no vote waits for the disk
+		text, _ := json.Marshal(peerMarks{m.id, seen}) // numbers always encode
+		m.report(setAttribute(m.dir, peersAttribute, string(text)))
+	}
 }
 
-// Detach makes a stopped data directory forget its earlier paths. Call it before its log parts from that
-// of its original, whose watermark it would otherwise raise.
+// LeaveOriginal is for a copy that goes on without its original's writes. It moves no earlier path's watermark any more.
+func (m *Marks) LeaveOriginal() {
+	m.left.Store(true)
+	m.writePaths(m.paths[:1])
+}
+
+// Detach is for a stopped log that parts from that of its original. The directory forgets its watermark and its
+// earlier paths, whose watermarks stay with the original.
 func Detach(dir string) error {
-	if err := os.Remove(filepath.Join(dir, pathsFile)); !errors.Is(err, fs.ErrNotExist) {
-		return err
+	if parent, attribute := location(presentPath(dir)); getAttribute(parent, attribute) != "" {
+		if err := setAttribute(parent, attribute, ""); err != nil {
+			return err
+		}
 	}
-	return nil
+	return os.RemoveAll(filepath.Join(dir, pathsFile))
 }

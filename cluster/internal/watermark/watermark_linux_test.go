@@ -1,10 +1,11 @@
 package watermark
 
 import (
-	"maps"
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/hashicorp/go-hclog"
 )
 
 const id = "a-00000001"
@@ -16,64 +17,54 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// originalAndCopy returns a directory at entry 20, and its copy from entry 10 under another parent.
-func originalAndCopy(t *testing.T) (original, copied string) {
-	original, copied = filepath.Join(t.TempDir(), "a"), filepath.Join(t.TempDir(), "copy")
-	must(t, os.Mkdir(original, 0o700))
-	m := Read(original, original)
-	must(t, m.Set(id, 10))
-	must(t, os.CopyFS(copied, os.DirFS(original)))
-	must(t, m.Set(id, 20))
-	return original, copied
+func open(t *testing.T, dir, id string, last uint64) *Marks {
+	t.Helper()
+	m, err := Open(dir, id, last, 0, hclog.NewNullLogger())
+	must(t, err)
+	return m
 }
 
+// TestCopyAtAnotherPath has a directory at entry 20, and its copy from entry 10 under another parent.
 func TestCopyAtAnotherPath(t *testing.T) {
+	var original, copied string
 	for name, c := range map[string]struct {
-		change           func(t *testing.T, original, copied string)
+		change           func()
 		original, copied uint64
 	}{
-		"it has the watermark of its original": {func(*testing.T, string, string) {}, 20, 20},
-		"it outdates its original": {func(t *testing.T, _, copied string) {
-			must(t, Read(copied, copied).Set(id, 30))
-		}, 30, 30},
-		"its rollback is accepted": {func(t *testing.T, _, copied string) {
-			must(t, Read(copied, copied).Reset(id))
-			must(t, Read(copied, copied).Set(id, 11))
+		"it has the watermark of its original": {func() {}, 20, 20},
+		"it outdates its original":             {func() { open(t, copied, id, 10).Set(30, nil) }, 30, 30},
+		"its rollback is accepted": {func() {
+			running := open(t, copied, id, 10)
+			running.LeaveOriginal()
+			running.Set(11, nil)
 		}, 20, 11},
-		"it is recovered": {func(t *testing.T, _, copied string) {
-			must(t, Detach(copied))
-			must(t, Read(copied, copied).Set(id, 30))
-		}, 20, 30},
-		"another server takes the first path": {func(t *testing.T, original, copied string) {
-			running := Read(copied, copied)
-			must(t, Read(original, original).Set("b-00000002", 99))
-			must(t, running.Set(id, 30))
+		"it is recovered": {func() { must(t, Detach(copied)) }, 20, 0},
+		"another server takes the first path": {func() {
+			running := open(t, copied, id, 10)
+			open(t, original, "b-00000002", 0).Set(99, nil)
+			running.Set(30, nil)
 		}, 0, 30},
-		"its list of paths is damaged": {func(t *testing.T, _, copied string) {
+		"its list of paths is damaged": {func() {
 			must(t, os.WriteFile(filepath.Join(copied, pathsFile), []byte("["), 0o600))
-			must(t, Read(copied, copied).Set(id, 11))
+			open(t, copied, id, 10).Set(11, nil)
 		}, 20, 11},
 	} {
-		t.Run(name, func(t *testing.T) {
-			original, copied := originalAndCopy(t)
-			c.change(t, original, copied)
-			if a, b := Read(original, original).Index(id), Read(copied, copied).Index(id); a != c.original || b != c.copied {
-				t.Errorf("original at %d and copy at %d, want %d and %d", a, b, c.original, c.copied)
-			}
-		})
+		original, copied = t.TempDir(), filepath.Join(t.TempDir(), "copy")
+		open(t, original, id, 0).Set(20, nil)
+		must(t, os.CopyFS(copied, os.DirFS(original)))
+		c.change()
+		if a, b := open(t, original, id, 0).Reached, open(t, copied, id, 0).Reached; a != c.original || b != c.copied {
+			t.Errorf("%s: original at %d and copy at %d, want %d and %d", name, a, b, c.original, c.copied)
+		}
 	}
 }
 
 func TestPeersOfAnotherLogAreIgnored(t *testing.T) {
-	dir, want := t.TempDir(), map[string]uint64{"b-00000002": 7}
-	must(t, Peers{Witness: id, Committed: want}.Write(dir))
-	if got := ReadPeers(dir, id, 7); !maps.Equal(got, want) {
-		t.Errorf("peers = %v, want %v", got, want)
-	}
-	if got := ReadPeers(dir, id, 6); got != nil {
-		t.Errorf("after a rollback of the witness: %v, want none", got)
-	}
-	if got := ReadPeers(dir, "a-00000009", 7); got != nil {
-		t.Errorf("after a rejoin of the witness: %v, want none", got)
+	const peer = "b-00000002"
+	dir := t.TempDir()
+	open(t, dir, id, 7).RaisePeers(map[string]uint64{peer: 7})
+	got := [3]uint64{open(t, dir, id, 7).Peer(peer), open(t, dir, id, 6).Peer(peer), open(t, dir, "a-00000009", 7).Peer(peer)}
+	if want := [3]uint64{7, 0, 0}; got != want {
+		t.Errorf("watermarks after a restart, a rollback and a rejoin of the witness = %v, want %v", got, want)
 	}
 }

@@ -44,7 +44,7 @@ var allowed = map[string][]string{
 	"cluster/internal/quorum":            {"cluster/internal/task"},
 	"cluster/internal/looptest":          {"fsm"},
 	"cluster/internal/task":              {},
-	"cluster/internal/watermark":         {},
+	"cluster/internal/watermark":         {"cluster/internal/mounts", "cluster/internal/quorum", "cluster/storage"},
 	"cluster/internal/timeouts":          {},
 	"cluster/internal/transport":         {"cluster/storage", "cluster/internal/bulk", "cluster/internal/connset", "cluster/internal/detector", "cluster/internal/disk", "cluster/internal/quorum", "cluster/internal/task", "cluster/simnet"}, // the last one in tests alone
 	"cluster/port":                       {"api/wire", "cluster/pki", "cluster/pki/pkitest", "cluster/simnet"},                                                                                                                                 // the last two in tests alone
@@ -60,9 +60,9 @@ var allowed = map[string][]string{
 	"cluster/pki/pkitest":                {"cluster/pki"},
 	"cluster/server":                     {"fsm", "cluster/...", "api/...", "controllers/..."},
 	"cluster/server/...":                 {"fsm", "api/wire", "cluster"},
-	"cluster/internal/mounts":            {"cluster/pki", "cluster/storage"},
+	"cluster/internal/mounts":            {"api/wire", "cluster/internal/repairlog", "cluster/pki", "cluster/storage"},
 	"cluster/internal/repairlog":         {"api/wire", "cluster/pki", "cluster/storage"},
-	"cluster/server/internal/repair":     {"fsm", "api/wire", "cluster", "cluster/internal/repairlog", "cluster/join", "cluster/pki", "cluster/port", "cluster/seal", "cluster/internal/watermark", "cluster/storage"},
+	"cluster/server/internal/repair":     {"fsm", "api/wire", "cluster", "cluster/internal/repairlog", "cluster/join", "cluster/pki", "cluster/port", "cluster/seal", "cluster/storage"},
 	"cluster/server/internal/notify":     {"fsm", "api/findings", "api/notification", "api/wire", "cluster", "cluster/port", "cluster/seal", "cluster/server/internal/notify/..."},
 	"api/notification":                   {},
 	"cluster/simnet":                     {},

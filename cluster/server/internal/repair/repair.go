@@ -18,6 +18,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -31,7 +32,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/internal/repairlog"
-	"github.com/shepherd-project/shepherd/cluster/internal/watermark"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/cluster/seal"
@@ -56,7 +56,6 @@ type Config struct {
 	Listen             func(context.Context) (net.Listener, error)
 	Dial               join.Dial
 	Port               port.Config
-	Watermark          *watermark.Mark
 	// Certify issues the certificates that are missing.
 	Certify func(*join.Home) error
 	Wall    func() time.Time
@@ -215,8 +214,6 @@ func (r *repairer) repairStorage(ctx context.Context, cause error) (err error) {
 		return nil
 	case len(damage) == 0:
 		return cause
-	case s.rolledBack && len(s.otherMembers()) == 0:
-		return s.acceptRollbackAlone(ctx)
 	case len(r.peers) == 0 && s.wrongKeys != nil:
 		return fmt.Errorf("%w; no other server is known: restore that file from a copy, or restore a backup", s.wrongKeys)
 	case len(r.peers) == 0 && !s.salvage.Complete():
@@ -238,7 +235,6 @@ type storageRepair struct {
 	*repairer
 	salvage    *storage.Salvage
 	wrongKeys  *storage.Damage // set while the data keys may be what is damaged
-	rolledBack bool            // the log ends below the watermark
 	superseded bool            // the cluster was recovered or restored without this server
 }
 
@@ -247,7 +243,6 @@ func (s *storageRepair) inspect() (err error) {
 	if s.salvage, err = storage.Inspect(s.DataDir, s.home.ID(), keys); err != nil {
 		return err
 	}
-	s.rolledBack = s.salvage.Require(s.Watermark.Index(s.home.ID()))
 	s.wrongKeys = nil
 	if err := keys.verdict(); err != nil {
 		s.wrongKeys = &storage.Damage{Path: filepath.Join(s.DataDir, seal.FileName), Err: err}
@@ -329,9 +324,6 @@ func (s *storageRepair) fetchKeys(p *peer) error {
 
 // rebuild repairs in place.
 func (s *storageRepair) rebuild(ctx context.Context) error {
-	if s.rolledBack {
-		return s.acceptRollback(ctx)
-	}
 	if s.salvage.Lost != nil {
 		return errors.New("its votes or the end of its log are lost, so it has to rejoin")
 	}
@@ -377,7 +369,11 @@ func (s *storageRepair) mayRejoin(p *peer) error {
 		}
 		s.superseded = true
 	}
-	return p.hasQuorum()
+	err = p.hasQuorum()
+	if err != nil && storage.PeekLast(s.DataDir) == 0 { // the election may be waiting for this log
+		return errors.Join(err, p.getJSON(p.server, pathOffer+"?empty="+url.QueryEscape(s.Advertise), new(offer)))
+	}
+	return err
 }
 
 // setAside gives the server a new ID, and keeps its files for inspection. A superseded log may

@@ -23,6 +23,7 @@ import (
 const Path = wire.PathPrefix + "repair/"
 
 const (
+	// pathOffer?empty=ADDRESS also says that the caller has no log.
 	pathOffer = Path + "offer"
 	// pathEntries?first=&last= is a gob stream of raft.Log, which ends with index 0.
 	pathEntries = Path + "entries"
@@ -50,9 +51,10 @@ type Source struct {
 	Keys     *seal.Ring   // nil while they are damaged
 	Files    storage.Copy // nil until they are verified
 	Members  func() []wire.Server
-	// Store is nil on a server that is being repaired itself.
-	Store  *fsm.Store
-	Logger hclog.Logger
+	// Store and NoteEmpty are nil on a server that is being repaired itself.
+	Store     *fsm.Store
+	NoteEmpty func(name, address string)
+	Logger    hclog.Logger
 }
 
 // ServeHTTP serves the paths below Path.
@@ -65,6 +67,9 @@ func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		refuse(w, http.StatusUnauthorized, "a server certificate is required: "+err.Error())
 		return
+	}
+	if address := r.URL.Query().Get("empty"); address != "" && s.NoteEmpty != nil {
+		s.NoteEmpty(cluster.ServerName(caller.Name), address)
 	}
 	o := s.offerTo(caller.Name)
 	number := func(name string) uint64 {

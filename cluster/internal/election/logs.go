@@ -1,0 +1,121 @@
+package election
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+)
+
+// Entry identifies a log entry. Restored servers can use a term twice, so the leader's timestamp belongs to it.
+// The timestamp is 0 for a compacted entry, and so is the term, unless a snapshot ends with that entry.
+type Entry struct {
+	Index, Term uint64
+	AppendedAt  int64
+}
+
+// LogReport is what a server says about its log. Servers exchange it as JSON.
+type LogReport struct {
+	ID, Name, Leader string // Leader is an ID
+	Term, Epoch      uint64
+	Last             LogPosition
+	Committed        Entry
+	Common           Entry    // the last entry that the asking server has committed too
+	Old              bool     // the log ends before a committed entry that the server once had
+	CanLead          bool     // the server is a sound voter, and reaches a quorum
+	Empty            []string // names of members that have asked it for help, because they have no log
+	Forked           bool     `json:"-"` // the server contradicts a committed entry of the asking server
+}
+
+// Contradicts reports whether the log cannot be of the same history as a log with these committed entries.
+// common is that log's entry at the index of r.Common.
+func (r LogReport) Contradicts(committed, common Entry) bool {
+	if committed.Term == 0 || r.Committed.Term == 0 {
+		return false
+	}
+	differs := common.AppendedAt != 0 && r.Common.AppendedAt != 0 && common != r.Common
+	termsGoBack := cmp.Compare(committed.Index, r.Committed.Index)*cmp.Compare(committed.Term, r.Committed.Term) < 0
+	leadsWithout := r.Leader == r.ID && r.Term >= committed.Term && r.Last.Index < committed.Index
+	return differs || termsGoBack || leadsWithout
+}
+
+// Logs is one comparison of the servers' logs. Voters are names, because a restored server may know a peer by an
+// earlier ID.
+type Logs struct {
+	Voters  []string
+	Reports []LogReport // of the servers that responded; the first is this server's
+}
+
+// Missing returns the voters about whose logs nothing is known.
+func (l Logs) Missing() []string {
+	return slices.DeleteFunc(slices.Clone(l.Voters), func(name string) bool {
+		return slices.ContainsFunc(l.Reports, func(r LogReport) bool { return r.Name == name || slices.Contains(r.Empty, name) })
+	})
+}
+
+// Term is the highest term that any of the servers has seen.
+func (l Logs) Term() uint64 {
+	return slices.MaxFunc(l.Reports, func(a, b LogReport) int { return cmp.Compare(a.Term, b.Term) }).Term
+}
+
+// Newest returns the newest log of this server's history. Of equal ones, it returns this server's.
+func (l Logs) Newest() LogReport {
+	newest := l.Reports[0]
+	for _, r := range l.Reports {
+		if !r.Forked && r.Last.compare(newest.Last) > 0 {
+			newest = r
+		}
+	}
+	return newest
+}
+
+// Outranks reports whether a candidate with that last entry must yield to the server. A server that cannot lead
+// holds up an election only for committed entries.
+func (r LogReport) Outranks(candidate LogPosition) bool {
+	return !r.Forked && r.Last.compare(candidate) > 0 && (r.CanLead || r.Committed.Index > candidate.Index)
+}
+
+// Overruled reports whether a quorum follows a leader that has committed another history than this server's.
+// That cannot be true of a majority at once.
+func (l Logs) Overruled() bool {
+	return slices.ContainsFunc(l.Reports, func(leader LogReport) bool {
+		followers := l.names(func(r LogReport) bool { return r.Leader == leader.ID && r.ID != l.Reports[0].ID })
+		return leader.Forked && leader.Committed.Term == leader.Term && len(followers) >= quorum.Size(len(l.Voters))
+	})
+}
+
+func (l Logs) names(match func(LogReport) bool) (names []string) {
+	for _, r := range l.Reports {
+		if match(r) {
+			names = append(names, r.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// OlderCopy is part of all Advice. sheepctl looks for it.
+const OlderCopy = "is an older copy"
+
+// Advice says what an old log makes an election wait for, or is "".
+func (l Logs) Advice() string {
+	self := l.Reports[0]
+	newest := l.Newest()
+	old := l.names(func(r LogReport) bool { return r.Old })
+	text := fmt.Sprintf("the data of %s %s, which counts only when all voters respond. ", strings.Join(old, ", "), OlderCopy)
+	keep := newest.Name + ", which has the newest log that responds"
+	if forked := l.names(func(r LogReport) bool { return r.Forked }); len(forked) > 0 {
+		text = fmt.Sprintf("the data of %s or of %s %s that has taken other writes since. ", self.Name, strings.Join(forked, ", "), OlderCopy)
+		keep = "the server whose writes you keep"
+	} else if len(old) == 0 {
+		return ""
+	}
+	if missing := l.Missing(); len(missing) > 0 {
+		text += "Start " + strings.Join(missing, ", ") + ". Only if that is permanently impossible, "
+	} else {
+		text += "All voters respond: wait for the election. Only if none comes and no server reports a fault, "
+	}
+	return text + "stop all servers, run `shepherd recover` on " + keep + ", and start that server first"
+}

@@ -1,0 +1,162 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/election"
+	"github.com/shepherd-project/shepherd/cluster/internal/watermark"
+)
+
+// A log from a file backup or a VM snapshot is sound, and catches up like any other. But a majority of such logs can
+// elect itself, and their servers have forgotten later votes and acknowledgements. Three rules prevent the damage:
+//
+//  1. A server that has not caught up since its start supports no candidate that a responding server outranks.
+//  2. A server that is known to be old counts only when all voters respond, and in a term that none of them has seen.
+//  3. No server gives up a committed entry, until a quorum has committed something else.
+//
+// Votes only read the witness's latest comparison, so no failover waits for a query.
+
+var errOldLog = errors.New("the data of this server " + election.OlderCopy + ", and the leader may be out of date")
+
+// isOld reports whether this server lacks committed entries that it once had.
+func (w *witness) isOld() bool {
+	return !w.health.caughtUp.Load() && w.raft.LastIndex() < w.marks.Reached
+}
+
+// Supports is rule 1.
+func (w *witness) Supports(candidate raft.ServerID, lastTerm, lastIndex uint64) bool {
+	c := w.latest.Load()
+	followed := w.followed.Load() != nil
+	if c == nil {
+		return followed
+	}
+	last := election.LogPosition{Term: lastTerm, Index: lastIndex}
+	return !slices.ContainsFunc(c.Reports[1:], func(r election.LogReport) bool {
+		if r.ID == string(candidate) {
+			return r.Forked
+		}
+		// The comparison may be from before the loss of the leader.
+		lost := followed && len(w.peers.view().WithoutDown([]raft.Server{{ID: raft.ServerID(r.ID)}}, 0)) == 0
+		return !w.health.caughtUp.Load() && !lost && r.Outranks(last)
+	})
+}
+
+// CountsPreVote prepares rule 2. It also keeps votes that would not count from raising the term again and again.
+func (w *witness) CountsPreVote(voter raft.ServerID, term uint64) bool {
+	c := w.latest.Load()
+	if c == nil || c.begun.Before(w.leadership.Load().leaderless) {
+		return true
+	}
+	unanimous := len(c.Missing()) == 0 && c.Newest().ID == w.cfg.ID
+	if unanimous && c.Term() < term {
+		w.cleared.Store(term)
+	}
+	return unanimous || !slices.ContainsFunc(c.Reports, func(r election.LogReport) bool {
+		return r.Old && (r.ID == string(voter) || r.ID == w.cfg.ID)
+	})
+}
+
+// CountsVote is rule 2. The candidate applies it, because an old voter may not know the present members.
+func (w *witness) CountsVote(voter raft.ServerID, term, lastIndex uint64, old bool) bool {
+	old = old || w.isOld() || lastIndex < w.marks.Peer(string(voter))
+	return !old || w.cleared.Load() == term
+}
+
+// Voted returns what this server sends with its vote.
+func (w *witness) Voted(term uint64) (lastIndex uint64, old bool) {
+	w.voted.Store(term)
+	return w.raft.LastIndex(), w.isOld()
+}
+
+// Follows compares logs with a leader once, before a server that has been away takes its entries. Raft would not notice
+// other entries in a term that was used twice. And an old server may have forgotten that it deposed this leader.
+func (w *witness) Follows(leader raft.Server, term uint64) error {
+	sender := election.Leader{ID: string(leader.ID), Term: term}
+	away := !w.health.caughtUp.Load() || w.health.serving().Err() != nil
+	switch {
+	case sender == w.refused.Load():
+		return watermark.ErrLostWrites
+	case sender == w.followed.Load() || !away:
+		return nil
+	}
+	needsProof := w.isOld() && w.voted.Load() != term
+	timeout := w.timing.LeaderLease / 4 // a leader behind a relay never responds, and must keep its lease
+	if needsProof {
+		timeout = w.timing.Transport
+	}
+	ctx, cancel := context.WithTimeout(w.ctx, timeout)
+	defer cancel()
+	r, err := w.ask(ctx, leader)
+	c := w.latest.Load()
+	hasAll := err == nil && r.Committed.Index >= w.marks.Reached
+	latest := c != nil && len(c.Missing()) == 0 && c.Term() <= term
+	switch {
+	case r.Forked:
+		w.refused.Store(sender)
+		return watermark.ErrLostWrites
+	case needsProof && !hasAll && !latest:
+		return errors.Join(errOldLog, err)
+	}
+	w.followed.Store(sender)
+	return nil
+}
+
+// keepCommitted is the first half of rule 3: it refuses a leader that overwrites a committed entry.
+func (w *witness) keepCommitted(from uint64) error {
+	if w.started.Load() == nil || from > w.committed() { // only a foreign transport lets Raft act before its start returns
+		return nil
+	}
+	_, leader := w.raft.LeaderWithID()
+	w.refused.Store(election.Leader{ID: string(leader), Term: w.raft.CurrentTerm()})
+	return fmt.Errorf("%w: entries %d to %d", watermark.ErrLostWrites, from, w.committed())
+}
+
+// conclude is the second half of rule 3: it stops an overruled server, whose owner then archives the log.
+// It also reports acknowledged writes that no server has any more.
+func (w *witness) conclude(logs election.Logs) {
+	if w.files.OnDisk() && logs.Overruled() {
+		w.repairs.AddLoss(w.cfg.DataDir, w.cfg.Wall(), w.logger, watermark.ErrLostWrites.Error(),
+			`this server has rejoined, and its log is under superseded; to go back to that log, see "Lost writes" in repair.md`)
+		w.disk.Fence()
+		w.store.Halt(watermark.ErrLostWrites)
+		<-w.ctx.Done()
+	}
+	if logs.Reports[0].Old && len(logs.Missing()) == 0 && logs.Newest().Last.Index < w.marks.Reached {
+		w.reportLoss()
+	}
+}
+
+func (w *witness) reportLoss() {
+	w.reported.Do(func() {
+		cause := fmt.Sprintf("this server started from an older copy, no server has the later writes, and the cluster is "+
+			"going on without them; the newer data, up to entry %d, %s", w.marks.Reached, w.marks.Place)
+		w.repairs.AddLoss(w.cfg.DataDir, w.cfg.Wall(), w.logger, cause, `to go back to the newer data, see "Lost writes" in repair.md`)
+		w.marks.LeaveOriginal()
+	})
+}
+
+// watermarkInterval is the shortest time between two writes of the watermark.
+const watermarkInterval = 100 * time.Millisecond
+
+// keepWatermark makes the watermark follow the applied entries. Only a server that has caught up lowers it.
+func (w *witness) keepWatermark() {
+	for marked := uint64(0); w.store.WaitApplied(w.ctx, marked+1) == nil; w.pause(nil, watermarkInterval) {
+		stopping := w.ctx.Err() != nil
+		if w.health.caughtUp.Load() || w.store.Applied() >= w.marks.Reached {
+			if w.raft.LastIndex() < w.marks.Reached {
+				w.reportLoss()
+			}
+			marked = w.store.Applied()
+			w.marks.Set(marked, w.voterIDs())
+		}
+		if stopping {
+			return
+		}
+	}
+}
