@@ -13,12 +13,17 @@ var (
 	}
 	// wrapperMutations undo the other interceptions that cluster/internal/transport/README.md lists.
 	wrapperMutations = []mutation{
-		{"raft: an unknown candidate gets no vote", transportDir + "inbound.go", "req.ID = []byte(", "_ = []byte(", "./cluster", "TestOutsiderNeedsANewerLog", nil},
+		{"raft: an unknown candidate gets no vote", transportDir + "vote.go", "req.ID = []byte(", "_ = []byte(", "./cluster", "TestOutsiderNeedsANewerLog", nil},
 		{"raft: a removed server can raise the term", "cluster/outsiders.go", "ownIndex)) <= 0 {", "ownIndex)) < -1 {", "./cluster", "TestOutsiderNeedsANewerLog", nil},
 		{"raft: a recovered server obeys its old cluster", "cluster/outsiders.go", "case st.Epoch < epoch:", "case false:", "./cluster", "TestOutsiderOfAnEarlierEpochIsRefused", nil},
-		{"raft: the vote of an older copy counts", transportDir + "vote.go", "len(resp.Peers) == 8", "false", "./cluster", "TestRolledBackMachineElectsNobody", nil},
-		{"raft: committed entries are overwritten", diskDir + "disk.go", "s.isTruncation(from) {", "false {", "./cmd/shepherd", "TestLostWritesAreArchived", nil},
-		{"raft: a vote is for an address", transportDir + "inbound.go", "req.Addr = []byte(", "_ = []byte(", "./cluster", "TestVoteIsForAServer", nil},
+		{"raft: the vote of an older copy counts", "cluster/oldlog.go", "unanimous := len(c.Missing()) == 0 && ", "unanimous := ",
+			"./cmd/sheepctl/internal/survey", "TestOldLogs", nil},
+		{"raft: a starting server yields to nobody", "cluster/oldlog.go", "!lost && ", "!lost && false && ",
+			"./cmd/sheepctl/internal/survey", "TestOldLogsWithOtherFaults", nil},
+		{"raft: an older copy follows a deposed leader", "cluster/oldlog.go", "case needsProof && ", "case false && ",
+			"./cmd/sheepctl/internal/survey", "TestOldLogsWithOtherFaults", nil},
+		{"raft: committed entries are overwritten", diskDir + "disk.go", "s.isTruncation(from) {", "false {", "./cluster", "TestCommittedEntriesAreNotOverwritten", nil},
+		{"raft: a vote is for an address", transportDir + "vote.go", "req.Addr = []byte(", "_ = []byte(", "./cluster", "TestVoteIsForAServer", nil},
 		{"raft: heartbeats write terms", transportDir + "inbound.go", "!d.InTerm(req.Term, func() { fastPath(rpc) })", "func() bool { fastPath(rpc); return req == nil }()",
 			"./" + transportDir, "TestHeartbeatOfANewTermGoesToTheMainLoop", nil},
 		{"raft: a follower commits its own tail", transportDir + "match.go", "req.LeaderCommitIndex = min(", "_ = min(", "./" + transportDir, "TestAppendCommitsOnlyWhatMatches", nil},
