@@ -20,7 +20,7 @@ import (
 //  2. A server that is known to be old counts only when all voters respond, and in a term that none of them has seen.
 //  3. No server gives up a committed entry, until a quorum has committed something else.
 //
-// Votes only read the witness's latest comparison, so no failover waits for a query.
+// Votes only read the witness's latest comparison, so a server that has followed a leader never waits for a query.
 
 var errOldLog = errors.New("the data of this server " + election.OlderCopy + ", and the leader may be out of date")
 
@@ -37,13 +37,10 @@ func (w *witness) Supports(candidate raft.ServerID, lastTerm, lastIndex uint64) 
 		return followed
 	}
 	last := election.LogPosition{Term: lastTerm, Index: lastIndex}
-	return !slices.ContainsFunc(c.Reports[1:], func(r election.LogReport) bool {
-		if r.ID == string(candidate) {
-			return r.Forked
-		}
+	return !c.Forked(string(candidate)) && !slices.ContainsFunc(c.Reports[1:], func(r election.LogReport) bool {
 		// The comparison may be from before the loss of the leader.
 		lost := followed && len(w.peers.view().WithoutDown([]raft.Server{{ID: raft.ServerID(r.ID)}}, 0)) == 0
-		return !w.health.caughtUp.Load() && !lost && r.Outranks(last)
+		return !w.health.caughtUp.Load() && !lost && r.ID != string(candidate) && r.Outranks(last)
 	})
 }
 
@@ -86,7 +83,7 @@ func (w *witness) Follows(leader raft.Server, term uint64) error {
 		return nil
 	}
 	needsProof := w.isOld() && w.voted.Load() != term
-	timeout := w.timing.LeaderLease / 4 // a leader behind a relay never responds, and must keep its lease
+	timeout := w.timeouts.Widen(w.timing.LeaderLease) / 4 // a leader behind a relay never responds, and must keep its lease
 	if needsProof {
 		timeout = w.timing.Transport
 	}
@@ -99,6 +96,8 @@ func (w *witness) Follows(leader raft.Server, term uint64) error {
 	switch {
 	case r.Forked:
 		w.refused.Store(sender)
+		return watermark.ErrLostWrites
+	case err != nil && c != nil && c.Forked(sender.ID):
 		return watermark.ErrLostWrites
 	case needsProof && !hasAll && !latest:
 		return errors.Join(errOldLog, err)
@@ -127,7 +126,8 @@ func (w *witness) conclude(logs election.Logs) {
 		w.store.Halt(watermark.ErrLostWrites)
 		<-w.ctx.Done()
 	}
-	if logs.Reports[0].Old && len(logs.Missing()) == 0 && logs.Newest().Last.Index < w.marks.Reached {
+	canElect := len(logs.Missing()) == 0 && logs.HasQuorum()
+	if logs.Reports[0].Old && canElect && logs.Newest().Last.Index < w.marks.Reached {
 		w.reportLoss()
 	}
 }
@@ -153,7 +153,11 @@ func (w *witness) keepWatermark() {
 				w.reportLoss()
 			}
 			marked = w.store.Applied()
-			w.marks.Set(marked, w.voterIDs())
+			var others []string
+			for _, s := range w.others(w.servers()) {
+				others = append(others, string(s.ID))
+			}
+			w.marks.Set(marked, others)
 		}
 		if stopping {
 			return

@@ -89,7 +89,7 @@ func (w *witness) compare(servers []raft.Server) {
 	c.Reports = []election.LogReport{own}
 	voters := w.voterIDs()
 	if own.Old { // the copy may be from before some of them joined
-		voters = append(voters, w.marks.Voters...)
+		voters = append(voters, w.marks.Members...)
 	}
 	for _, id := range voters {
 		if name := ServerName(id); !slices.Contains(c.Voters, name) {
@@ -105,6 +105,9 @@ func (w *witness) compare(servers []raft.Server) {
 	err := quorum.AskAll(ctx, &w.tasks, servers, w.ask, func(_ raft.Server, r election.LogReport, err error) bool {
 		if err == nil && !slices.ContainsFunc(c.Reports, func(have election.LogReport) bool { return have.ID == r.ID }) {
 			c.Reports = append(c.Reports, r)
+		}
+		if r.Forked && r.Leader == r.ID && r.ID == own.Leader { // Follows got no response in time
+			w.refused.Store(election.Leader{ID: r.ID, Term: r.Term})
 		}
 		if err == nil && !r.Forked {
 			seen[r.ID] = min(r.Committed.Index, own.Committed.Index)
@@ -152,6 +155,7 @@ func (w *witness) askOlderBuild(ctx context.Context, s raft.Server) (election.Lo
 	r := election.LogReport{ID: st.ID, Name: ServerName(st.ID), Leader: st.Leader, Term: st.Term, Epoch: st.Epoch}
 	r.Last = election.LogPosition{Term: cmp.Or(st.LastTerm, st.Term), Index: st.LastIndex} // Term is an upper limit
 	r.CanLead = st.Problem == "" && st.LastTerm != 0 && s.Suffrage == raft.Voter
+	r.OlderBuild = true
 	r.Committed.Index = st.AppliedIndex
 	if st.AppliedIndex == st.LastIndex {
 		r.Committed.Term = st.LastTerm
@@ -176,7 +180,7 @@ func (w *witness) report(committed uint64) election.LogReport {
 		r.Leader = string(l.leader)
 	}
 	c := w.latest.Load()
-	reachesQuorum := c == nil || len(c.Reports) >= quorum.Size(len(c.Voters))
+	reachesQuorum := c == nil || c.HasQuorum()
 	r.CanLead = reachesQuorum && w.isVoter() && w.disk.Problem() == nil && w.health.current().cannotLead == nil
 	for name, value := range w.empty.Range {
 		if at := value.(time.Time); l.leader == "" && !at.Before(l.leaderless) && time.Since(at) < emptyTimeout {

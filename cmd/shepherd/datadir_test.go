@@ -127,10 +127,11 @@ func bindMount(t *testing.T, dir, point string) (detach func()) {
 // TestCurrentDataStartsOnAFormerMountPoint moves the data of a server that has marked its mount point.
 func TestCurrentDataStartsOnAFormerMountPoint(t *testing.T) {
 	testenv.Root(t)
-	for _, move := range []string{"back", "back over its old copy", "back under a mark of v0.5.0", "one directory deeper"} {
+	for _, move := range []string{"back", "back over its old copy", "back under a mark of v0.5.0",
+		"back over its old copy under a mark of v0.5.0", "one directory deeper"} {
 		t.Run(move, func(t *testing.T) {
 			a, disk := newServer(t, "a"), t.TempDir()
-			if move == "back over its old copy" {
+			if strings.Contains(move, "old copy") {
 				a.run(t, "--bootstrap").awaitReady()
 				a.kill()
 				check(t, exec.Command("cp", "-a", a.dir+"/.", disk).Run())
@@ -140,7 +141,7 @@ func TestCurrentDataStartsOnAFormerMountPoint(t *testing.T) {
 			a.mustCreate("on-the-disk")
 			a.kill()
 			detach()
-			if move == "back under a mark of v0.5.0" {
+			if strings.Contains(move, "v0.5.0") {
 				var stat syscall.Stat_t
 				check(t, syscall.Stat(a.dir, &stat))
 				check(t, syscall.Setxattr(a.dir, "user.shepherd.not-data-dir", fmt.Append(nil, stat.Ino), 0))

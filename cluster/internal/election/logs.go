@@ -27,6 +27,7 @@ type LogReport struct {
 	CanLead          bool     // the server is a sound voter, and reaches a quorum
 	Empty            []string // names of members that have asked it for help, because they have no log
 	Forked           bool     `json:"-"` // the server contradicts a committed entry of the asking server
+	OlderBuild       bool     `json:"-"` // the server runs a release that counts no vote of an old server
 }
 
 // Contradicts reports whether the log cannot be of the same history as a log with these committed entries.
@@ -55,6 +56,14 @@ func (l Logs) Missing() []string {
 	})
 }
 
+// HasQuorum reports whether enough servers have responded for an election.
+func (l Logs) HasQuorum() bool { return len(l.Reports) >= quorum.Size(len(l.Voters)) }
+
+// Forked reports whether the server with this ID has committed another history.
+func (l Logs) Forked(id string) bool {
+	return slices.ContainsFunc(l.Reports, func(r LogReport) bool { return r.ID == id && r.Forked })
+}
+
 // Term is the highest term that any of the servers has seen.
 func (l Logs) Term() uint64 {
 	return slices.MaxFunc(l.Reports, func(a, b LogReport) int { return cmp.Compare(a.Term, b.Term) }).Term
@@ -64,7 +73,8 @@ func (l Logs) Term() uint64 {
 func (l Logs) Newest() LogReport {
 	newest := l.Reports[0]
 	for _, r := range l.Reports {
-		if !r.Forked && r.Last.compare(newest.Last) > 0 {
+		r.CanLead = r.CanLead || slices.Contains(l.Voters, r.Name) // a non-voter counts only for committed entries
+		if r.Outranks(newest.Last) {
 			newest = r
 		}
 	}
@@ -114,6 +124,8 @@ func (l Logs) Advice() string {
 	}
 	if missing := l.Missing(); len(missing) > 0 {
 		text += "Start " + strings.Join(missing, ", ") + ". Only if that is permanently impossible, "
+	} else if newest.OlderBuild {
+		text += "Upgrade Shepherd on " + newest.Name + ". Only if that is impossible, "
 	} else {
 		text += "All voters respond: wait for the election. Only if none comes and no server reports a fault, "
 	}

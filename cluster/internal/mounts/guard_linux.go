@@ -138,7 +138,7 @@ func isTwin(dir, other string) bool {
 // writes soon grows longer than the log that has them.
 func isCopy(dir, original string) bool {
 	repairs, _ := repairlog.Read(original) // the server reports an unreadable file
-	lostWrites := slices.ContainsFunc(repairs, func(r wire.Repair) bool { return r.LostWrites })
+	lostWrites := slices.ContainsFunc(repairs, func(r wire.Repair) bool { return r.LostWrites && lastUsed(dir) < r.Time.UnixNano() })
 	return !lostWrites && isTwin(dir, original) && storage.PeekLast(dir) <= storage.PeekLast(original)
 }
 

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -44,13 +45,26 @@ func readMark(dir string) (cutoff int64, marked bool) {
 		return 0, false
 	}
 	var inode uint64
-	_, _ = fmt.Sscan(string(value[:size]), &inode, &cutoff) // what is missing stays 0
+	if _, err := fmt.Sscan(string(value[:size]), &inode, &cutoff); err != nil && stat.Ctim != stat.Mtim && writtenInPlace(dir) {
+		cutoff = stat.Ctim.Nano() // a mark of v0.5.0 was the directory's last change
+	}
 	return cutoff, inode == stat.Ino
 }
 
+// writtenInPlace reports whether dir has data that was not moved there, or copied there with its times.
+func writtenInPlace(dir string) bool {
+	const renameDelay = 250 * time.Millisecond // a key is synced and renamed after its last write
+	return hasData(dir) && !slices.ContainsFunc(dataFiles, func(name string) bool {
+		var stat unix.Stat_t
+		return unix.Stat(filepath.Join(dir, name), &stat) == nil && stat.Ctim.Nano()-stat.Mtim.Nano() > int64(renameDelay)
+	})
+}
+
+var dataFiles = []string{storage.LogFile, serverKeyFile, agentKeyFile}
+
 // lastUsed returns when a server or an agent last used the directory, in Unix nanoseconds, or 0 if it has no data.
 func lastUsed(dir string) (last int64) {
-	for _, name := range []string{storage.LogFile, serverKeyFile, agentKeyFile} {
+	for _, name := range dataFiles {
 		if info, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			last = max(last, info.ModTime().UnixNano(), 1)
 		}

@@ -27,7 +27,7 @@ import (
 
 const (
 	// ownAttribute is followed by the data directory's name. The attribute is on the directory's parent, and has
-	// the value "SERVER-ID INDEX OTHER-VOTER-ID...".
+	// the value "SERVER-ID INDEX PEER-ID...".
 	ownAttribute = "user.shepherd.committed."
 	// peersAttribute is on the data directory itself, and holds a peerMarks.
 	peersAttribute = "user.shepherd.peers"
@@ -52,7 +52,7 @@ type peerMarks struct {
 // Marks is safe for concurrent use. The zero value keeps nothing.
 type Marks struct {
 	Reached   uint64   // the server's own watermark
-	Voters    []string // the IDs of the other voters at that entry
+	Members   []string // the IDs of the other members at that entry
 	Place     string   // where the data with that entry is or was, as the end of a sentence
 	Committed uint64   // an entry of the present log that is committed
 
@@ -73,9 +73,9 @@ func Open(dir, id string, last, committed uint64, logger hclog.Logger) (*Marks, 
 	m.listPaths()
 	var removals []string
 	for _, path := range m.paths {
-		index, voters, ok := m.read(path)
+		index, members, ok := m.read(path)
 		if index > m.Reached {
-			m.Reached, m.Voters, m.Place = index, voters, "was at "+path
+			m.Reached, m.Members, m.Place = index, members, "was at "+path
 		}
 		if parent, attribute := location(path); ok {
 			removals = append(removals, fmt.Sprintf("setfattr -x %q %q", attribute, parent))
@@ -98,7 +98,7 @@ func Open(dir, id string, last, committed uint64, logger hclog.Logger) (*Marks, 
 			}
 		}
 	}
-	if last >= m.Reached || len(m.Voters) == 0 {
+	if last >= m.Reached || len(m.Members) == 0 {
 		return m, nil
 	}
 	_, members, err := storage.Peek(dir)
@@ -106,7 +106,7 @@ func Open(dir, id string, last, committed uint64, logger hclog.Logger) (*Marks, 
 		return m, err
 	}
 	return nil, fmt.Errorf("data directory %s %w: put the original back, or move the copy away and start with --join. Only if all other "+
-		"servers (%s) are permanently lost, run: %s", dir, errCopyBeforeJoins, strings.Join(m.Voters, ", "), strings.Join(removals, "; "))
+		"servers (%s) are permanently lost, run: %s", dir, errCopyBeforeJoins, strings.Join(m.Members, ", "), strings.Join(removals, "; "))
 }
 
 func presentPath(dir string) string {
@@ -143,7 +143,7 @@ func location(path string) (parent, attribute string) {
 }
 
 // read returns the watermark at a path, if it is this server's.
-func (m *Marks) read(path string) (index uint64, voters []string, ok bool) {
+func (m *Marks) read(path string) (index uint64, members []string, ok bool) {
 	text := getAttribute(location(path))
 	var id string
 	if _, err := fmt.Sscan(text, &id, &index); err != nil || id != m.id {
@@ -162,8 +162,7 @@ func (m *Marks) report(err error) {
 
 // Set moves the server's own watermark. It does so at the earlier paths too, because the directory that was left
 // there is now the older copy.
-func (m *Marks) Set(index uint64, voters []string) {
-	others := slices.DeleteFunc(slices.Clone(voters), func(id string) bool { return id == m.id })
+func (m *Marks) Set(index uint64, others []string) {
 	for i, path := range m.paths {
 		if _, _, ok := m.read(path); i == 0 || (ok && !m.left.Load()) { // another server may use an earlier path now
 			parent, attribute := location(path)
