@@ -1,9 +1,11 @@
 package volumetask
 
 import (
+	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -63,7 +65,7 @@ func (t *task) runDump(ctx context.Context, v *staged) (err error) {
 	v.time = time.Now()
 	t.setProgress("dumping", 0, 0)
 	code, err := t.cfg.Runtime.Exec(ctx, string(d.pod.UID), d.container, runtime.ExecConfig{
-		Args: d.args, AwaitOutput: true, Reap: true,
+		Args: failEarly(d.args), AwaitOutput: true, Reap: true,
 		Stdout: writerFunc(func(p []byte) (n int, err error) {
 			err = t.disk.need(int64(len(p)))
 			if err == nil {
@@ -91,6 +93,18 @@ func (t *task) runDump(ctx context.Context, v *staged) (err error) {
 		return fmt.Errorf("exit code %d: %q. Correct the pod's annotation %s", code, strings.TrimSpace(string(complaint)), annotationCommand)
 	case size == 0:
 		return errors.New("it printed nothing. Make it write the dump to standard output")
+	case isEmptyGzip(io.NewSectionReader(file, 0, size)): // a script has hidden the failure in its pipe
+		return fmt.Errorf("it printed a gzip file without content: %q. Check the command before gzip",
+			strings.TrimSpace(string(complaint)))
 	}
 	return nil
+}
+
+func isEmptyGzip(r io.Reader) bool {
+	content, err := gzip.NewReader(r)
+	if err != nil {
+		return false
+	}
+	_, err = io.ReadFull(content, make([]byte, 1))
+	return err == io.EOF
 }
