@@ -1,6 +1,7 @@
 package restic
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"runtime"
@@ -18,7 +19,7 @@ func TestResticWritesOnlyToItsDirectory(t *testing.T) {
 	var out strings.Builder
 	cmd := exec.Command("sh", "-c", `echo data >file; ln -s "$1" link; echo x >link/escaped; mknod null c 1 3; echo x >null`, "sh", other)
 	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.Env = own, &out, &out, []string{"PATH=" + os.Getenv("PATH")}
-	err := runConfined(cmd, true, func(int) error { return nil })
+	err := runConfined(cmd, mounts{writeOnly: own}, func(int) error { return nil })
 	if err == nil || !strings.Contains(out.String(), "Read-only file system") || !strings.Contains(out.String(), "Permission denied") {
 		t.Errorf("error = %v with %q, want a refusal of the symlink and of the device", err, out.String())
 	}
@@ -27,5 +28,22 @@ func TestResticWritesOnlyToItsDirectory(t *testing.T) {
 	}
 	if err := os.WriteFile(other+"/later", nil, 0o600); err != nil {
 		t.Errorf("the caller's view has changed: %v", err)
+	}
+}
+
+func TestFUSEWithoutADeviceNode(t *testing.T) {
+	testenv.Root(t)
+	own := t.TempDir()
+	if err := errors.Join(os.Mkdir(own+"/mount", 0o700), CheckFUSE(own)); err != nil {
+		t.Skip("needs FUSE:", err)
+	}
+	cmd := exec.Command("sh", "-c", "echo data >mount/file")
+	cmd.Dir, cmd.Stdout, cmd.Stderr = own, t.Output(), t.Output()
+	m := mounts{writeOnly: own, memoryDir: "/dev", fuse: newSparseFS(own), fuseDir: own + "/mount"}
+	if err := runConfined(cmd, m, func(int) error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	if data, err := os.ReadFile(own + "/file"); string(data) != "data\n" {
+		t.Errorf("the file = %q, %v", data, err)
 	}
 }

@@ -2,13 +2,11 @@ package restic
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -32,7 +30,7 @@ const (
 )
 
 // run runs restic to its end, and passes each line of its standard output to onLine.
-func (p Program) run(ctx context.Context, relay *proxy, args []string, onLine func([]byte)) (err error) {
+func (p Program) run(ctx context.Context, relay *proxy, m mounts, args []string, onLine func([]byte)) (err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	url, stop, err := relay.start(cancel)
@@ -45,11 +43,19 @@ func (p Program) run(ctx context.Context, relay *proxy, args []string, onLine fu
 	}
 	defer func() { err = errors.Join(err, relay.Group.Remove()) }()
 
-	cmd := exec.CommandContext(ctx, p.path, append([]string{"--no-cache", "--option", "rest.connections=2"}, args...)...)
+	if err := os.MkdirAll(relay.TempDir, 0o700); err != nil {
+		return err
+	}
+	if relay.TempInMemory {
+		m.memoryDir = relay.TempDir
+	}
+	// Without a cache, restic makes a request each time that it reads a directory of a snapshot.
+	options := []string{"--cache-dir", relay.TempDir + "/cache", "--option", "rest.connections=2"}
+	cmd := exec.CommandContext(ctx, p.path, append(options, args...)...)
 	cmd.Dir, cmd.WaitDelay = relay.Dir, 5*time.Second
 	cmd.Env = []string{
 		"RESTIC_REPOSITORY=rest:" + url, "RESTIC_PASSWORD=" + relay.Password, "RESTIC_PROGRESS_FPS=1",
-		"GOMAXPROCS=2", "GOMEMLIMIT=160MiB", "TMPDIR=" + cmp.Or(relay.TempDir, relay.Dir), "TZ=UTC", "PATH=" + os.Getenv("PATH"),
+		"GOMAXPROCS=2", "GOMEMLIMIT=160MiB", "TMPDIR=" + relay.TempDir, "TZ=UTC", "PATH=" + os.Getenv("PATH"),
 	}
 	var complaints []string // the first and the last two
 	cmd.Stdout = &lineWriter{onLine: onLine}
@@ -59,7 +65,7 @@ func (p Program) run(ctx context.Context, relay *proxy, args []string, onLine fu
 		}
 		complaints = append(complaints, fmt.Sprintf("%.300s", line))
 	}}
-	err = runConfined(cmd, args[0] == "restore", func(pid int) error { return lowerPriority(pid, relay.Group) })
+	err = runConfined(cmd, m, func(pid int) error { return lowerPriority(pid, relay.Group) })
 	if err == nil {
 		return nil
 	}
@@ -76,32 +82,22 @@ func (p Program) run(ctx context.Context, relay *proxy, args []string, onLine fu
 	return fmt.Errorf("restic %s: %w: %s", args[0], err, strings.Join(complaints, "; "))
 }
 
-// runConfined runs cmd, which dies with the agent, and passes its PID to limit. With restores, it can write only below cmd.Dir.
-func runConfined(cmd *exec.Cmd, restores bool, limit func(pid int) error) error {
+// runConfined runs cmd, which dies with the agent, and passes its PID to limit.
+func runConfined(cmd *exec.Cmd, m mounts, limit func(pid int) error) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: true}
 	cmd.Stdin = strings.NewReader("") // /dev/null may not open
-	started, ended := make(chan error), make(chan struct{})
-	defer close(ended)
-	go func() {
-		runtime.LockOSThread() // for good: the mount namespace and the death signal follow the thread
-		var err error
-		if restores {
-			err = writeOnlyBelow(cmd.Dir)
+	return m.enter(func() error {
+		if err := cmd.Start(); err != nil { // the death signal follows this thread
+			return err
 		}
-		if err == nil {
-			err = cmd.Start()
+		limited := make(chan error)
+		go func() { limited <- limit(cmd.Process.Pid) }() // this thread may see the cgroups read-only
+		err := <-limited
+		if err != nil {
+			err = errors.Join(err, cmd.Process.Kill())
 		}
-		started <- err
-		<-ended
-	}()
-	if err := <-started; err != nil {
-		return err
-	}
-	err := limit(cmd.Process.Pid)
-	if err != nil {
-		err = errors.Join(err, cmd.Process.Kill())
-	}
-	return errors.Join(err, cmd.Wait())
+		return errors.Join(err, cmd.Wait())
+	})
 }
 
 // lowerPriority also makes a process the first choice of the OOM killer.

@@ -16,6 +16,7 @@ import (
 	"path"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shepherd-project/shepherd/agent/upstream"
@@ -36,8 +37,11 @@ const (
 type proxy struct {
 	Job
 	countsDownloads bool
-	secret          string
-	abort           context.CancelCauseFunc
+	// parent, unless it is empty, is the only snapshot that restic finds.
+	parent       string
+	secret       string
+	abort        context.CancelCauseFunc
+	readSnapshot atomic.Bool
 
 	mu           sync.Mutex
 	snapshot     string
@@ -65,6 +69,11 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "this port is for the agent's restic", http.StatusUnauthorized)
 		return
 	}
+	if p.parent != "" && r.URL.Path == "/snapshots/" { // the relay lists only snapshots that count as backups
+		w.Header().Set("Content-Type", "application/vnd.x.restic.rest.v2")
+		fmt.Fprintf(w, `[{"name":%q}]`, p.parent)
+		return
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	resp, err := p.forward(ctx, r)
@@ -89,6 +98,12 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		p.mu.Lock()
 		p.snapshot = id
 		p.mu.Unlock()
+	}
+	if isSnapshot && r.Method == http.MethodGet && id != "" {
+		p.readSnapshot.Store(true)
+	}
+	if resp.StatusCode == http.StatusNotFound && r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/data/") {
+		p.abort(fmt.Errorf("the repository lacks the file %s", r.URL.Path)) // restic 0.14 would retry for minutes
 	}
 	copyHeaders(w.Header(), resp.Header, "Content-Type", "Content-Length", "Content-Range")
 	w.WriteHeader(resp.StatusCode)

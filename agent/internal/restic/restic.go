@@ -2,15 +2,19 @@
 package restic
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 )
@@ -70,9 +74,11 @@ type Job struct {
 	// Relay sends requests to a server. Repository is the path there, and ends in a slash.
 	Relay                http.RoundTripper
 	Repository, Password string
-	// TempDir is for the temporary files of a backup whose Dir has no room for them. It may be empty.
+	// TempDir is created for restic's cache and temporary files. For a restore, it must be in Dir.
 	TempDir string
-	// Dir holds DataDir, and by default temporary files.
+	// TempInMemory keeps those files off a disk that has no room for them.
+	TempInMemory bool
+	// Dir holds DataDir.
 	Dir string
 	// Group is created for the process, and removed afterwards.
 	Group cgroup.Group
@@ -88,6 +94,41 @@ type Snapshot struct {
 
 // Backup stores DataDir, which must not change meanwhile, as a snapshot of that time.
 func (p Program) Backup(ctx context.Context, j Job, at time.Time) (Snapshot, error) {
+	// --force reads every file: the timestamps of a copy prove nothing.
+	return p.backup(ctx, &proxy{Job: j}, mounts{}, at, "--force")
+}
+
+// View is treecopy.View. Its inode numbers and ctimes prove a file unchanged.
+type View interface {
+	FileSystem() fuse.RawFileSystem
+	// Err says why a read has failed, or is nil.
+	Err() error
+}
+
+// BackupView is Backup with a View in place of DataDir. It reads only the files that the parent lacks;
+// an empty parent means the claim's newest backup. If some files cannot be read, it returns the
+// View's error, and a snapshot of the others as the parent for another attempt.
+func (p Program) BackupView(ctx context.Context, j Job, at time.Time, view View, parent string) (Snapshot, error) {
+	m := mounts{fuse: view.FileSystem(), fuseDir: filepath.Join(j.Dir, DataDir)}
+	if err := os.MkdirAll(m.fuseDir, 0o700); err != nil {
+		return Snapshot{}, err
+	}
+	relay := &proxy{Job: j, parent: parent}
+	snapshot, err := p.backup(ctx, relay, m, at)
+	unexplained := err != nil && ctx.Err() == nil && relay.lastFailure() == nil
+	incomplete := func() bool { return view.Err() != nil && relay.savedSnapshot() != "" }
+	if unexplained && !incomplete() && relay.readSnapshot.Load() {
+		// The parent may be damaged. The leader finds that out when it checks a new snapshot.
+		relay = &proxy{Job: j}
+		snapshot, err = p.backup(ctx, relay, m, at, "--force")
+	}
+	if incomplete() {
+		return Snapshot{ID: relay.savedSnapshot()}, view.Err()
+	}
+	return snapshot, err
+}
+
+func (p Program) backup(ctx context.Context, relay *proxy, m mounts, at time.Time, flags ...string) (Snapshot, error) {
 	var summary struct {
 		Type      string `json:"message_type"`
 		Done      int64  `json:"bytes_done"`
@@ -95,12 +136,10 @@ func (p Program) Backup(ctx context.Context, j Job, at time.Time) (Snapshot, err
 		Processed int64  `json:"total_bytes_processed"`
 		ID        string `json:"snapshot_id"`
 	}
-	// --force reads every file: an unchanged mtime proves nothing.
-	args := []string{"backup", "--json", "--force", "--host", "shepherd", "--time", at.UTC().Format(time.DateTime), DataDir}
-	relay := &proxy{Job: j}
-	err := p.run(ctx, relay, args, func(line []byte) {
+	args := append([]string{"backup", "--json", "--host", "shepherd", "--time", at.UTC().Format(time.DateTime)}, flags...)
+	err := p.run(ctx, relay, m, append(args, DataDir), func(line []byte) {
 		if json.Unmarshal(line, &summary) == nil && summary.Type == "status" {
-			j.Progress(summary.Done, summary.Total)
+			relay.Progress(summary.Done, summary.Total)
 		}
 	})
 	if err != nil {
@@ -115,13 +154,42 @@ func (p Program) Backup(ctx context.Context, j Job, at time.Time) (Snapshot, err
 
 // Restore writes a snapshot into j.Dir, and reads the files back.
 func (p Program) Restore(ctx context.Context, j Job, snapshot string) error {
-	args := []string{"restore", "--no-lock", "--verify", "--target", "."}
+	m := mounts{writeOnly: j.Dir}
 	if p.RestoresHoles() {
-		args = append(args, "--sparse")
+		return p.restore(ctx, j, m, "--target", ".", "--sparse", "--", snapshot)
 	}
-	err := p.run(ctx, &proxy{Job: j, countsDownloads: true}, append(args, "--", snapshot), func([]byte) {})
-	if err != nil || p.RestoresHoles() {
+	if err := p.restore(ctx, j, m, "--target", ".", "--", snapshot); err != nil {
 		return err
 	}
 	return punchHoles(ctx, filepath.Join(j.Dir, DataDir))
+}
+
+// RestoreSparse is a slower Restore, during which no block of zeros takes any space. It needs CheckFUSE.
+func (p Program) RestoreSparse(ctx context.Context, j Job, snapshot string) error {
+	m := mounts{writeOnly: j.Dir, fuse: newSparseFS(j.Dir), fuseDir: filepath.Join(j.Dir, "sparse")}
+	if err := os.Mkdir(m.fuseDir, 0o700); err != nil {
+		return err
+	}
+	return p.restore(ctx, j, m, "--target", m.fuseDir, "--", snapshot)
+}
+
+func (p Program) restore(ctx context.Context, j Job, m mounts, args ...string) error {
+	args = append([]string{"restore", "--no-lock", "--verify"}, args...)
+	return p.run(ctx, &proxy{Job: j, countsDownloads: true}, m, args, func([]byte) {})
+}
+
+// StoredBytes returns the compressed size of a snapshot, which is about the least that its files can take.
+func (p Program) StoredBytes(ctx context.Context, j Job, snapshot string) (int64, error) {
+	var last []byte
+	args := []string{"stats", "--no-lock", "--json", "--mode", "raw-data", "--", snapshot}
+	if err := p.run(ctx, &proxy{Job: j}, mounts{}, args, func(line []byte) { last = bytes.Clone(line) }); err != nil {
+		return 0, err
+	}
+	var stats struct {
+		Size int64 `json:"total_size"`
+	}
+	if err := json.Unmarshal(last, &stats); err != nil {
+		return 0, fmt.Errorf("restic stats prints %.100q: %w", last, err)
+	}
+	return stats.Size, nil
 }

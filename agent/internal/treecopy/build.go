@@ -10,9 +10,9 @@ import (
 	"github.com/shepherd-project/shepherd/agent/tree"
 )
 
-// build makes the targets from what the last pass saw. It can use paths, because it made all their directories.
+// build stages the trees, and makes the targets. It can use paths, because it made all their directories.
 func (c *copier) build(ctx context.Context) error {
-	if err := c.collect(); err != nil {
+	if err := c.stage(ctx); err != nil {
 		return err
 	}
 	for _, s := range c.sources {

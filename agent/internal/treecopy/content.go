@@ -30,7 +30,13 @@ const (
 
 // blockHashes has the hashes of an object's blocks, by chunk. A block of zeros has the hash 0, and so
 // has each block of a missing chunk. The seed is secret, so a change goes unnoticed once in 2^64.
-type blockHashes map[int64]*[blocksPerChunk]uint64
+type blockHashes map[int64]*chunk
+
+type chunk struct {
+	hashes [blocksPerChunk]uint64
+	// inSource says that the object lacks the chunk, and that the hashes are those of the source.
+	inSource bool
+}
 
 var zeros [maxBlockSize]byte
 
@@ -56,13 +62,7 @@ func (c *copier) collect() error {
 
 // copyFile brings the object of a regular file up to date. flush makes later stores to its mapped pages set the ctime.
 func (p *pass) copyFile(ctx context.Context, dir int, e *entry, st *unix.Stat_t, flush bool) (err error) {
-	// Opening a device or a FIFO has effects, so the type is checked on a descriptor that opens nothing.
-	handle, err := openSame(dir, e.name, unix.O_PATH, st)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(handle)
-	fd, err := unix.Open(fdPath(handle), unix.O_RDONLY|unix.O_NOATIME|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	fd, err := openRegular(dir, e.name, st)
 	if err != nil {
 		return err
 	}
@@ -74,6 +74,18 @@ func (p *pass) copyFile(ctx context.Context, dir int, e *entry, st *unix.Stat_t,
 		}
 	}
 	n := e.inode
+	placement, err := p.place(n, st, flush)
+	if err != nil {
+		return err
+	}
+	if placement != n.placement {
+		p.beganLargeCopy = p.beganLargeCopy || (placement == inObject && st.Size > maxLateCopy)
+		p.discard(n)
+		n.placement = placement
+	}
+	if placement == inSource {
+		return nil
+	}
 	fresh := n.hashes == nil
 	to, err := p.openObject(n)
 	if err != nil {
@@ -94,10 +106,10 @@ func (p *pass) copyFile(ctx context.Context, dir int, e *entry, st *unix.Stat_t,
 		hashes = blockHashes{}
 	}
 	n.hashes = nil // after an error they do not describe the object
-	if err := p.copyBlocks(ctx, from, to, st.Size, hashes); err != nil {
+	if err := p.copyBlocks(ctx, from, to, st.Size, hashes, fresh && placement == inBoth); err != nil {
 		return err
 	}
-	if st.Size > p.blockSize*blocksPerChunk/4 {
+	if st.Size > p.blockSize*blocksPerChunk/4 || placement == inBoth {
 		n.hashes = hashes
 	}
 	return nil
@@ -121,12 +133,13 @@ func (p *pass) openObject(n *inode) (*os.File, error) {
 }
 
 // copyBlocks writes the blocks of from that differ from hashes, and updates those.
-func (p *pass) copyBlocks(ctx context.Context, from, to *os.File, size int64, hashes blockHashes) error {
+// With hashOnly, it leaves all chunks in the source.
+func (p *pass) copyBlocks(ctx context.Context, from, to *os.File, size int64, hashes blockHashes, hashOnly bool) error {
 	chunkSize := p.blockSize * blocksPerChunk
 	if err := to.Truncate(size); err != nil {
 		return err
 	}
-	maps.DeleteFunc(hashes, func(chunk int64, _ *[blocksPerChunk]uint64) bool { return chunk*chunkSize >= size })
+	maps.DeleteFunc(hashes, func(index int64, _ *chunk) bool { return index*chunkSize >= size })
 	if err := addChunksWithData(ctx, hashes, from, size, chunkSize); err != nil {
 		return err
 	}
@@ -142,7 +155,8 @@ func (p *pass) copyBlocks(ctx context.Context, from, to *os.File, size int64, ha
 				return err
 			}
 			offset := chunks[i] * chunkSize
-			written, err := p.copyChunk(from, to, offset, p.buffers[reader][:min(chunkSize, size-offset)], hashes[chunks[i]])
+			data := p.buffers[reader][:min(chunkSize, size-offset)]
+			written, err := p.copyChunk(from, to, offset, data, hashes[chunks[i]], hashOnly)
 			unflushed += written
 			if err == nil && unflushed >= flushBytes && !p.last() {
 				unflushed, err = 0, dropCache(to)
@@ -180,7 +194,7 @@ func addChunksWithData(ctx context.Context, hashes blockHashes, file *os.File, s
 		end = min(max(end, start+1), size)
 		for offset = start - start%chunkSize; offset < end; offset += chunkSize {
 			if hashes[offset/chunkSize] == nil {
-				hashes[offset/chunkSize] = new([blocksPerChunk]uint64)
+				hashes[offset/chunkSize] = new(chunk)
 			}
 		}
 	}
@@ -188,7 +202,7 @@ func addChunksWithData(ctx context.Context, hashes blockHashes, file *os.File, s
 }
 
 // copyChunk reads a chunk into data, and writes each run of changed blocks.
-func (p *pass) copyChunk(from, to *os.File, offset int64, data []byte, hashes *[blocksPerChunk]uint64) (written int, err error) {
+func (p *pass) copyChunk(from, to *os.File, offset int64, data []byte, c *chunk, hashOnly bool) (int, error) {
 	n, err := from.ReadAt(data, offset)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return 0, err
@@ -198,6 +212,16 @@ func (p *pass) copyChunk(from, to *os.File, offset int64, data []byte, hashes *[
 		p.progress(min(read, p.total), p.total)
 	}
 	clear(data[n:]) // the file has shrunk, so the next pass reads it again
+	before := *c
+	c.hashes = p.hashBlocks(data)
+	c.inSource = hashOnly || (before.inSource && c.hashes == before.hashes)
+	if c.inSource {
+		return 0, nil
+	}
+	if before.inSource {
+		clear(before.hashes[:]) // the object has a hole there
+	}
+	written := 0
 	blockSize, runStart := int(p.blockSize), 0
 	writeRun := func(end int) error {
 		if end <= runStart {
@@ -212,24 +236,28 @@ func (p *pass) copyChunk(from, to *os.File, offset int64, data []byte, hashes *[
 		written += n
 		return err
 	}
-	blocks := 0
-	for block := range slices.Chunk(data, blockSize) {
-		var hash uint64
-		if !bytes.Equal(block, zeros[:len(block)]) {
-			hash = max(maphash.Bytes(p.seed, block), 1)
-		}
-		if hash == hashes[blocks] {
-			if err := writeRun(blocks * blockSize); err != nil {
+	for block := 0; block*blockSize < len(data); block++ {
+		if c.hashes[block] == before.hashes[block] {
+			if err := writeRun(block * blockSize); err != nil {
 				return written, err
 			}
-			runStart = (blocks + 1) * blockSize
+			runStart = (block + 1) * blockSize
 		}
-		hashes[blocks] = hash
-		blocks++
 	}
-	clear(hashes[blocks:])
 	err = writeRun(len(data))
 	return written, err
+}
+
+// hashBlocks takes at most a chunk.
+func (c *copier) hashBlocks(data []byte) (hashes [blocksPerChunk]uint64) {
+	i := 0
+	for block := range slices.Chunk(data, int(c.blockSize)) {
+		if !bytes.Equal(block, zeros[:len(block)]) {
+			hashes[i] = max(maphash.Bytes(c.seed, block), 1)
+		}
+		i++
+	}
+	return hashes
 }
 
 // dropCache waits for the previous writeback of a file, starts the next, and drops the pages that are clean.

@@ -15,6 +15,8 @@
 //
 // The last pass also checks that no ctime lies within the pause, which finds writers that were not paused.
 //
+// Copy stages every file. Serve stages only those that are changing; see serve.go.
+//
 // The trees are untrusted: no symlink is followed, no mount is entered, and only directories and
 // regular files are opened. Contents are staged by inode, and get their names after the pause.
 // So a rename costs nothing, and hard links stay.
@@ -86,7 +88,7 @@ type Result struct {
 	Read int64
 }
 
-// copier is the state of one Copy.
+// copier is the state of one Copy or Serve.
 type copier struct {
 	Request
 	sources     []*source
@@ -99,6 +101,12 @@ type copier struct {
 	lastObject  int
 	garbage     []int // objects to remove after the pass
 	result      Result
+
+	// These are for Serve.
+	reader func(Result, []*View) error
+	round  int
+	// reserve is the spare space that is kept for late changes. It is 0 if a whole copy fits.
+	reserve int64
 }
 
 // Copy copies the trees. Without an error, the targets equal the sources at Result.Time.
@@ -113,19 +121,28 @@ func (c *copier) run(ctx context.Context) (Result, error) {
 		}
 	}()
 	err := c.prepare(ctx)
-	if err == nil {
-		err = c.copyAhead(ctx)
-	}
-	if err == nil {
-		err = c.copyPaused(ctx)
-	}
-	if err == nil {
+	switch {
+	case err != nil:
+	case c.reader != nil:
+		err = c.serve(ctx)
+	default:
 		err = c.build(ctx)
 	}
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 		err = fmt.Errorf("%w: %w", ErrNoSpace, err)
 	}
 	return c.result, err
+}
+
+// stage brings the list of files and the objects to a new instant.
+func (c *copier) stage(ctx context.Context) error {
+	if err := c.copyAhead(ctx); err != nil {
+		return err
+	}
+	if err := c.copyPaused(ctx); err != nil {
+		return err
+	}
+	return c.collect()
 }
 
 // prepare opens the sources, and refuses a copy that cannot fit.
@@ -157,7 +174,12 @@ func (c *copier) prepare(ctx context.Context) error {
 	if c.canClone {
 		used.Bytes = 0
 	}
-	return c.need(used)
+	if err := c.need(used); c.reader == nil || !errors.Is(err, ErrNoSpace) {
+		return err
+	}
+	spare, err := c.Spare()
+	c.reserve = max(spare.Bytes/2, 1)
+	return err
 }
 
 // need fails unless the copy may take that much more.
@@ -196,8 +218,14 @@ func (c *copier) copyAhead(ctx context.Context) error {
 		if err := c.collect(); err != nil {
 			return err
 		}
+		if p.beganLargeCopy { // the pause would only read that file, so this pass was no trial
+			last = 0
+			continue
+		}
 		nearMiss := last > c.PauseLimit && last < 2*c.PauseLimit
-		if last < shortPass || n > 0 && last > previous*2/3 && !nearMiss {
+		idle := c.lastObject == 0 && last < c.PauseLimit/2
+		stalled := previous > 0 && last > previous*2/3 && !nearMiss
+		if last < shortPass || idle || stalled {
 			break
 		}
 	}

@@ -20,6 +20,8 @@ const (
 	maxMemory, memoryShare = 256 << 20, 8
 	// entrySize is what a file takes of that, besides its name and attributes.
 	entrySize = 230
+	// hashesSize is added for a file that has hashes, however small it is.
+	hashesSize = 500
 	// maxPath leaves space for the target's own path within PATH_MAX.
 	maxPath = 3500
 	// maxHoles limits what a reader of the copy must read in vain.
@@ -47,8 +49,10 @@ type entry struct {
 
 // inode is a file of any type. If its number is reused, the new file looks like a change of the old one.
 type inode struct {
+	id                  inodeID
 	mode, uid, gid      uint32
 	settled             bool // any later change alters ctime
+	placement           placement
 	device              uint64
 	links               int // the names that the pass has seen
 	size                int64
@@ -85,9 +89,11 @@ type pass struct {
 	readers  int
 	progress func(done, total int64) // may be nil
 
-	memory, holes int64
-	buffers       [maxReaders][]byte
-	read          atomic.Int64
+	// beganLargeCopy says that a large file was staged which an earlier pass had left in the source.
+	beganLargeCopy bool
+	memory, holes  int64
+	buffers        [maxReaders][]byte
+	read           atomic.Int64
 }
 
 func (p *pass) last() bool { return !p.instant.IsZero() }
@@ -115,6 +121,12 @@ func (p *pass) run(ctx context.Context) error {
 // errReplaced says that a name has come to mean another file between two system calls.
 var errReplaced = errors.New("replaced")
 
+// isRace reports whether a name no longer leads to its file.
+func isRace(err error) bool {
+	return errors.Is(err, errReplaced) || errors.Is(err, unix.ENOENT) ||
+		errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP)
+}
+
 // pathError is an error that already names its file.
 type pathError struct{ error }
 
@@ -126,7 +138,7 @@ func (p *pass) visit(ctx context.Context, s *source, dir int, e *entry, name str
 	if _, named := errors.AsType[pathError](err); named || err == nil || ctx.Err() != nil {
 		return err
 	}
-	raced := errors.Is(err, errReplaced) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP)
+	raced := isRace(err)
 	switch {
 	case !p.last() && (raced || errors.Is(err, unix.EWOULDBLOCK)): // the latter is a lease, which now ends
 		e.inode = nil
@@ -153,7 +165,7 @@ func (p *pass) update(ctx context.Context, s *source, dir int, e *entry, name st
 	id := inodeID{st.Dev, st.Ino}
 	n := s.inodes[id]
 	if n == nil {
-		n = &inode{}
+		n = &inode{id: id}
 		s.inodes[id] = n
 	}
 	e.inode = n
@@ -234,6 +246,9 @@ func (p *pass) charge(n *inode, st *unix.Stat_t) error {
 		return fmt.Errorf("%w: sparse files have more than %d GiB of holes", ErrTooLarge, maxHoles>>30)
 	}
 	size := len(n.target)
+	if n.placement == inBoth {
+		size += hashesSize
+	}
 	for _, x := range n.xattrs {
 		size += 32 + len(x.name) + len(x.value)
 	}
@@ -294,6 +309,17 @@ func openSame(dir int, name string, flags uint64, st *unix.Stat_t) (int, error) 
 		return -1, errors.Join(err, unix.Close(fd))
 	}
 	return fd, nil
+}
+
+// openRegular opens a regular file for reading. Opening a device or a FIFO has effects, so the type is
+// checked on a descriptor that opens nothing.
+func openRegular(dir int, name string, st *unix.Stat_t) (int, error) {
+	handle, err := openSame(dir, name, unix.O_PATH, st)
+	if err != nil {
+		return -1, err
+	}
+	defer unix.Close(handle)
+	return unix.Open(fdPath(handle), unix.O_RDONLY|unix.O_NOATIME|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 }
 
 func fdPath(fd int) string { return "/proc/self/fd/" + strconv.Itoa(fd) }

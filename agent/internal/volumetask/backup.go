@@ -29,9 +29,11 @@ type staged struct {
 	dir    string // holds restic.DataDir
 	dump   *dump  // nil if its files are copied
 	time   time.Time
+	// snapshot is that of the latest upload, which may be incomplete until the backup has succeeded.
+	snapshot restic.Snapshot
 }
 
-// backup stages all volumes of the task, and then uploads them.
+// backup saves all volumes of the task.
 func (t *task) backup(ctx context.Context) (err error) {
 	dir := staging.Backup(t.cfg.LocalDir)
 	volumes, err := t.resolve(ctx, dir)
@@ -57,24 +59,81 @@ func (t *task) backup(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	if err := t.saveFiles(ctx, copied); err != nil {
+		return err
+	}
+	for _, v := range volumes {
+		if v.dump != nil {
+			if err := t.upload(ctx, v, nil); err != nil {
+				return err
+			}
+		}
+		t.result.Snapshots = append(t.result.Snapshots, volumebackup.Snapshot{
+			Volume: v.Name, ID: v.snapshot.ID, Bytes: v.snapshot.Bytes, Time: v.time, Dump: v.dump != nil,
+		})
+	}
+	return nil
+}
+
+// saveFiles uploads the volumes' files as of one instant.
+func (t *task) saveFiles(ctx context.Context, volumes []*staged) error {
 	upload := func() error {
 		for _, v := range volumes {
-			if err := t.upload(ctx, v, dir); err != nil {
-				return fmt.Errorf("upload claim %s/%s: %w", v.Namespace, v.Claim, err)
+			if err := t.upload(ctx, v, nil); err != nil {
+				return err
 			}
 		}
 		return nil
 	}
-	if len(copied) == 0 {
-		return upload()
+	local := slices.DeleteFunc(slices.Clone(volumes), func(v *staged) bool { return v.source == "" })
+	var whyWhole string
+	switch {
+	case len(volumes) == 0:
+		return nil
+	case len(local) == 0:
+		return t.fromSnapshots(ctx, volumes, upload)
+	case len(local) < len(volumes): // a mount during the whole upload would keep that volume from moving
+		whyWhole = "the pod also has a replicated volume"
+	default:
+		err := restic.CheckFUSE(volumes[0].dir)
+		if err == nil {
+			return t.fromViews(ctx, volumes)
+		}
+		whyWhole = "FUSE is unavailable: " + err.Error()
 	}
-	if !slices.ContainsFunc(copied, func(v *staged) bool { return v.source != "" }) {
-		return t.fromSnapshots(ctx, copied, upload)
+	t.logger.Info("the backup stages a whole copy", "claims", t.claims(), "cause", whyWhole)
+	err := t.withSources(volumes, func() error { return t.copy(ctx, volumes) })
+	if errors.Is(err, treecopy.ErrNoSpace) {
+		return fmt.Errorf("%w (all files are copied, because %s)", err, whyWhole)
 	}
-	if err := t.withSources(copied, func() error { return t.copy(ctx, copied, filepath.Join(dir, "objects")) }); err != nil {
+	if err != nil {
 		return err
 	}
 	return upload()
+}
+
+// fromViews stages only the files that are changing.
+func (t *task) fromViews(ctx context.Context, volumes []*staged) error {
+	r, err := t.copyRequest(ctx, volumes)
+	if err != nil {
+		return err
+	}
+	var failedUpload error
+	result, err := treecopy.Serve(ctx, r, func(result treecopy.Result, views []*treecopy.View) error {
+		for i, v := range volumes {
+			v.time = result.Time
+			if err := t.upload(ctx, v, views[i]); err != nil && !errors.Is(err, treecopy.ErrStale) {
+				failedUpload = err
+				break
+			}
+		}
+		return failedUpload
+	})
+	t.result.Pause = result.Pause
+	if err != nil && failedUpload == nil {
+		return fmt.Errorf("no consistent copy: %w", err)
+	}
+	return err
 }
 
 // fromSnapshots stages replicated volumes without a copy, and pauses no pod.
@@ -131,10 +190,9 @@ func (t *task) resolve(ctx context.Context, dir string) (volumes []*staged, err 
 	return volumes, nil
 }
 
-// copy stages the volumes' files as of one instant.
-func (t *task) copy(ctx context.Context, volumes []*staged, dir string) error {
+func (t *task) copyRequest(ctx context.Context, volumes []*staged) (treecopy.Request, error) {
 	t.setProgress("copying", 0, 0)
-	r := treecopy.Request{Dir: dir, Spare: t.disk.spare}
+	r := treecopy.Request{Dir: filepath.Join(staging.Backup(t.cfg.LocalDir), "objects"), Spare: t.disk.spare}
 	var claims []volumebackup.Volume
 	for _, v := range volumes {
 		claims = append(claims, v.Volume)
@@ -145,9 +203,15 @@ func (t *task) copy(ctx context.Context, volumes []*staged, dir string) error {
 	var err error
 	r.PauseLimit, err = pauseLimit(writers(t.pods(ctx), claims))
 	if err != nil {
-		return err
+		return r, err
 	}
-	if err := os.Mkdir(dir, 0o700); err != nil {
+	return r, os.Mkdir(r.Dir, 0o700)
+}
+
+// copy stages all files of the volumes.
+func (t *task) copy(ctx context.Context, volumes []*staged) error {
+	r, err := t.copyRequest(ctx, volumes)
+	if err != nil {
 		return err
 	}
 	result, err := treecopy.Copy(ctx, r)
@@ -189,18 +253,21 @@ func (t *task) pause(ctx context.Context, claims []volumebackup.Volume) (func() 
 	}, nil
 }
 
-func (t *task) upload(ctx context.Context, v *staged, tempDir string) error {
-	t.setProgress("uploading", 0, 0)
-	job, err := t.job(v.Volume, v.dir, func(done, total int64) { t.setProgress("uploading", done, total) })
-	if err != nil {
-		return err
+// upload saves the view, or without one the volume's staged directory.
+func (t *task) upload(ctx context.Context, v *staged, view *treecopy.View) error {
+	progress := func(done, total int64) { t.setProgress("uploading", done, total) }
+	progress(0, 0)
+	job, err := t.job(v.Volume, staging.Backup(t.cfg.LocalDir), v.dir, progress)
+	switch {
+	case err != nil:
+	case view != nil:
+		v.snapshot, err = t.restic.BackupView(ctx, job, v.time, view, v.snapshot.ID)
+	default:
+		v.snapshot, err = t.restic.Backup(ctx, job, v.time)
 	}
-	job.TempDir = tempDir
-	snapshot, err := t.restic.Backup(ctx, job, v.time)
 	if err != nil {
-		return err
+		return fmt.Errorf("upload claim %s/%s: %w", v.Namespace, v.Claim, err)
 	}
-	t.result.Snapshots = append(t.result.Snapshots, volumebackup.Snapshot{Volume: v.Name, ID: snapshot.ID, Bytes: snapshot.Bytes, Time: v.time, Dump: v.dump != nil})
 	return nil
 }
 

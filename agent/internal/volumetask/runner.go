@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -169,8 +170,11 @@ func (r *Runner) find(ctx context.Context, name string) (*corev1.PersistentVolum
 	}
 }
 
+// tempSpace is ample for the packs that restic is writing, and for its cache.
+const tempSpace = 256 << 20
+
 // job describes a run of restic in dir.
-func (t *task) job(v volumebackup.Volume, dir string, progress func(done, total int64)) (restic.Job, error) {
+func (t *task) job(v volumebackup.Volume, stagingDir, dir string, progress func(_, _ int64)) (restic.Job, error) {
 	h, err := cgroup.Detect()
 	if err == nil && t.cfg.Freezer.Scope != nil {
 		err = t.cfg.Freezer.Scope.Ensure()
@@ -180,6 +184,7 @@ func (t *task) job(v volumebackup.Volume, dir string, progress func(done, total 
 	}
 	return restic.Job{
 		Relay: t.cfg.Relay, Repository: v.Repository, Password: v.Password, Dir: dir,
+		TempDir: filepath.Join(stagingDir, "temp"), TempInMemory: t.disk.need(tempSpace) != nil,
 		Group: t.cfg.Freezer.Sibling(h, cgroupNames[t.Kind]), Progress: progress,
 	}, nil
 }

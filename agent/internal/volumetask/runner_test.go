@@ -88,6 +88,8 @@ func TestDumpCommand(t *testing.T) {
 
 	for command, want := range map[string]string{
 		"echo half; echo broken >&2; exit 3": `pod shop/db, in container main: exit code 3: "broken"`,
+		"(echo refused >&2; exit 2) | gzip":  `exit code 2: "refused"`,
+		`sh -c 'echo hidden >&2 | gzip'`:     `a gzip file without content: "hidden"`,
 		`["true"]`:                           "it printed nothing",
 		`["yes"]`:                            "not enough free disk space",
 	} {
@@ -155,7 +157,12 @@ func TestFullDisk(t *testing.T) {
 		return errors.Join(err, os.WriteFile(n.dir("ballast"), make([]byte, spare.Bytes-bytes), 0o600))
 	}
 	must(t, leave(2<<20))
-	n.wantFailure(backup, v, "not enough free disk space: the copy needs", "Free space on the disk of "+n.LocalDir)
+	n.backup("-new", v)
+	restoreFUSE := hideFUSE(t)
+	n.wantFailure(backup, v, "not enough free disk space: the copy needs", "FUSE is unavailable",
+		"Free space on the disk of "+n.LocalDir)
+	n.wantFailure(fill, copies[0], "not enough free disk space: it needs", "FUSE is unavailable")
+	restoreFUSE()
 	n.wantFailure(fill, copies[0], "not enough free disk space: it needs", "or restore to another node")
 
 	must(t, os.Remove(n.dir("ballast")), os.WriteFile(n.dir("data/new"), []byte("new"), 0o600))
