@@ -13,6 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/api/input"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -96,7 +97,7 @@ func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 	}
 	k := newKeeper(cfg, KindFlags, nil, newMetrics())
 	k.runner = runner
-	k.target = dirTarget{dir: cfg.Dir, admit: k.admit, load: true}
+	k.target = dirTarget{Dir: vault.Dir{Path: cfg.Dir, Admit: k.admit}, load: true}
 	return k, register(cfg.Registerer, k.collectors()...)
 }
 

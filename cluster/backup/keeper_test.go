@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -71,7 +72,7 @@ func (c *steppedCluster) names(in target) (names []string) {
 }
 
 func (c *steppedCluster) restored(from dirTarget, name string) *steppedCluster {
-	b, err := Open(path.Join(from.dir, name), []byte(steppedPassphrase))
+	b, err := Open(path.Join(from.Path, name), []byte(steppedPassphrase))
 	c.must(err)
 	_, err = b.Restore(RestoreConfig{DataDir: c.t.TempDir(), Name: "spare", Address: "127.0.0.1:1", Now: c.now})
 	c.must(err)
@@ -83,7 +84,7 @@ func (c *steppedCluster) confirm() {
 }
 
 func tempTarget(t *testing.T) dirTarget {
-	return dirTarget{dir: t.TempDir(), admit: func(context.Context, int64) error { return nil }}
+	return dirTarget{Dir: vault.Dir{Path: t.TempDir(), Admit: func(context.Context, int64) error { return nil }}}
 }
 
 func TestRestoredCopyLeavesASharedTargetAlone(t *testing.T) {
@@ -154,6 +155,6 @@ func TestClockJumpAndAnotherClusterCostNoBackups(t *testing.T) {
 			t.Fatalf("step %d: %v, want %d backups", i, got, want)
 		}
 	}
-	_, err := os.Stat(path.Join(dir.dir, foreign))
+	_, err := os.Stat(path.Join(dir.Path, foreign))
 	c.must(err)
 }

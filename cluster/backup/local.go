@@ -12,6 +12,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/shepherd-project/shepherd/api/atomicfile"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -62,13 +63,13 @@ func (d *Disk) admit(dir string, size int64) error {
 // target is for the server's own backups.
 func (d *Disk) target() dirTarget {
 	dir := filepath.Join(d.DataDir, LocalDir)
-	return dirTarget{dir: dir, admit: func(_ context.Context, size int64) error { return d.admit(dir, size) }}
+	return dirTarget{Dir: vault.Dir{Path: dir, Admit: func(_ context.Context, size int64) error { return d.admit(dir, size) }}}
 }
 
 // prepare makes the directory, and stores the passphrases before anything is encrypted with them.
 // Those that the file already has stay: older backups on this disk may need them.
 func (d *Disk) prepare(p *policy) error {
-	dir, file := d.target().dir, filepath.Join(d.DataDir, PassphraseFile)
+	dir, file := d.target().Path, filepath.Join(d.DataDir, PassphraseFile)
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return storage.Explain("create", dir, err)
 	}
@@ -96,7 +97,7 @@ func (d *Disk) removeBegun() error {
 	saved, err := t.list(context.Background())
 	for _, b := range saved {
 		if b.begun {
-			err = errors.Join(err, t.remove(context.Background(), b.name))
+			err = errors.Join(err, t.Delete(context.Background(), b.name))
 		}
 	}
 	return err

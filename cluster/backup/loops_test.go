@@ -31,7 +31,7 @@ func TestKeeperSurvivesFaults(t *testing.T) {
 		c, dir := newSteppedCluster(t), tempTarget(t)
 		c.write(fsm.Op{Verb: fsm.Create, Key: fsm.Key{Resource: "secrets", Name: "s"}, UID: "s", Data: []byte("x")})
 		k, err := NewKeeper(KeeperConfig{
-			Schedule: Schedule{Dir: dir.dir, Interval: time.Hour, Keep: 2, Plain: true},
+			Schedule: Schedule{Dir: dir.Path, Interval: time.Hour, Keep: 2, Plain: true},
 			Source:   leadingSource(c, s), LeadershipChanged: s.LeadershipChanged,
 			Logger: hclog.NewNullLogger(), Registerer: s.Registry,
 			Usable: func(context.Context) error {

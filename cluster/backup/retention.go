@@ -52,7 +52,7 @@ func (k *Keeper) verify(ctx context.Context, b savedBackup) (bool, error) {
 	if whole, known := k.whole.Load(b); known {
 		return whole.(bool), nil
 	}
-	r, err := k.target.open(ctx, b.name)
+	r, _, err := k.target.Range(ctx, b.name, 0, 0)
 	if err != nil {
 		return false, err
 	}
@@ -107,7 +107,7 @@ func (k *Keeper) prune(ctx context.Context, latest savedBackup, finished, begun 
 	var errs []error
 	remove := func(names []string) {
 		for _, name := range names {
-			err := k.target.remove(ctx, name)
+			err := k.target.Delete(ctx, name)
 			if errors.Is(err, bucket.ErrDenied) {
 				k.noteAppendOnly()
 				return

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -54,7 +55,7 @@ func TestBackupThatChangedOnItsWayIsRefused(t *testing.T) {
 		texts = texts[1:]
 		return err
 	}}
-	err := errors.Join(c.measure(t.Context()), dirTarget{dir: dir, admit: (&Keeper{}).admit}.save(t.Context(), c))
+	err := errors.Join(c.measure(t.Context()), dirTarget{Dir: vault.Dir{Path: dir, Admit: (&Keeper{}).admit}}.save(t.Context(), c))
 	if left, _ := os.ReadDir(dir); !errors.Is(err, ErrDamaged) || len(left) > 0 {
 		t.Errorf("%v, and %v is left", err, left)
 	}
@@ -65,7 +66,7 @@ func TestOverdueTargetIsAProblem(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	k := newKeeper(KeeperConfig{Schedule: Schedule{Interval: time.Hour}, Source: &Source{CA: ca, Cluster: &crown{}, Name: "s"}}, KindLocal, dirTarget{dir: "/b"}, newMetrics())
+	k := newKeeper(KeeperConfig{Schedule: Schedule{Interval: time.Hour}, Source: &Source{CA: ca, Cluster: &crown{}, Name: "s"}}, KindLocal, dirTarget{Dir: vault.Dir{Path: "/b"}}, newMetrics())
 	for _, c := range []struct {
 		since, newest time.Duration // ages; 0 means that there is no backup
 		want          bool
@@ -138,7 +139,7 @@ func TestNewestOf(t *testing.T) {
 
 func TestLocalBackupsFromBeforeARestoreGoOnlyForSpace(t *testing.T) {
 	for free, want := range map[uint64]int{1000: 2, 10: 0} {
-		k := newKeeper(KeeperConfig{Schedule: Schedule{Keep: 1}, Source: &Source{Store: fsm.New(fsm.DefaultConfig())}}, KindLocal, dirTarget{dir: t.TempDir()}, newMetrics())
+		k := newKeeper(KeeperConfig{Schedule: Schedule{Keep: 1}, Source: &Source{Store: fsm.New(fsm.DefaultConfig())}}, KindLocal, dirTarget{Dir: vault.Dir{Path: t.TempDir()}}, newMetrics())
 		k.free = func() (uint64, error) { return free, nil }
 		before := []savedBackup{{name: "a", revision: 1, size: 10}, {name: "b", revision: 2, size: 10}}
 		if left := k.prune(t.Context(), savedBackup{name: "latest", revision: 1 << fsm.EpochBits, size: 10}, before, nil); len(left) != want {

@@ -121,7 +121,7 @@ func (s *Service) serveFile(w http.ResponseWriter, r *http.Request) {
 		if k.kind != r.FormValue("kind") || !IsName(name) {
 			continue
 		}
-		file, err := k.target.open(r.Context(), name)
+		file, _, err := k.target.Range(r.Context(), name, 0, 0)
 		if err != nil {
 			s.fail(w, http.StatusConflict, err.Error())
 			return

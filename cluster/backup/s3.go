@@ -89,12 +89,6 @@ func (t s3Target) list(ctx context.Context) (saved []savedBackup, err error) {
 	return saved, err
 }
 
-func (t s3Target) open(ctx context.Context, name string) (io.ReadCloser, error) {
-	return t.Get(ctx, name)
-}
-
-func (t s3Target) remove(ctx context.Context, name string) error { return t.Delete(ctx, name) }
-
 func (t s3Target) save(ctx context.Context, c *content) error {
 	if len(c.passphrase) == 0 {
 		return errors.New("a backup is never sent to S3 unencrypted")
@@ -130,7 +124,7 @@ func (t s3Target) putOnce(ctx context.Context, c *content) error {
 }
 
 func (t s3Target) check(ctx context.Context, c *content) error {
-	r, err := t.Get(ctx, c.name)
+	r, _, err := t.Range(ctx, c.name, 0, 0)
 	if err != nil {
 		return err
 	}

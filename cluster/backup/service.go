@@ -19,6 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/volumes"
 	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -156,7 +157,7 @@ func (s *Service) keepersOf(p *policy) ([]*Keeper, error) {
 		return []*Keeper{local, k}, nil
 	case p.Dir != "":
 		k := keeper(KindDirectory, nil)
-		k.target = dirTarget{dir: p.Dir, admit: k.admit}
+		k.target = dirTarget{Dir: vault.Dir{Path: p.Dir, Admit: k.admit}}
 		k.cfg.Usable = func(ctx context.Context) error { return s.checkDir(ctx, p.Dir) }
 		return []*Keeper{local, k}, nil
 	}

@@ -12,23 +12,21 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/shepherd-project/shepherd/api/datadir"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
-// target is a place for scheduled backups. Its methods may hang.
+// target is a Store with the scheduled backups at its top. Its methods may hang.
 type target interface {
-	fmt.Stringer
+	vault.Store
 	// list returns what has the name of a scheduled backup, of any cluster.
 	list(ctx context.Context) ([]savedBackup, error)
-	open(ctx context.Context, name string) (io.ReadCloser, error)
 	// save writes a backup and reads it back.
 	save(ctx context.Context, c *content) error
-	remove(ctx context.Context, name string) error
 }
 
 func copyFrom(ctx context.Context, t target, name string, w io.Writer) error {
-	r, err := t.open(ctx, name)
+	r, _, err := t.Range(ctx, name, 0, 0)
 	if err != nil {
 		return err
 	}
@@ -88,20 +86,16 @@ func (w *writerUntil) Write(p []byte) (int, error) {
 
 // dirTarget keeps backups in a directory.
 type dirTarget struct {
-	dir string
-	// admit is called when the file is open, which pins its file system, and before it has any data.
-	admit func(ctx context.Context, size int64) error
+	vault.Dir
 	// load checks a new backup by loading its state, which takes as much memory again as the
 	// server's own. Otherwise only its bytes are compared.
 	load bool
 }
 
-func (t dirTarget) String() string { return datadir.Display(t.dir) }
-
 func (t dirTarget) list(context.Context) (saved []savedBackup, err error) {
-	entries, err := os.ReadDir(t.dir)
+	entries, err := os.ReadDir(t.Path)
 	if err != nil {
-		return nil, storage.Explain("look for backups in", t.dir, err)
+		return nil, storage.Explain("look for backups in", t.Path, err)
 	}
 	for _, e := range entries {
 		b, ok := parseName(e.Name())
@@ -113,7 +107,7 @@ func (t dirTarget) list(context.Context) (saved []savedBackup, err error) {
 			continue
 		}
 		if err != nil {
-			return nil, storage.Explain("look for backups in", t.dir, err)
+			return nil, storage.Explain("look for backups in", t.Path, err)
 		}
 		b.size = info.Size()
 		saved = append(saved, b)
@@ -121,25 +115,15 @@ func (t dirTarget) list(context.Context) (saved []savedBackup, err error) {
 	return saved, nil
 }
 
-func (t dirTarget) open(_ context.Context, name string) (io.ReadCloser, error) {
-	return os.Open(filepath.Join(t.dir, name))
-}
-
-func (t dirTarget) remove(_ context.Context, name string) error {
-	if err := os.Remove(filepath.Join(t.dir, name)); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
-}
-
 func (t dirTarget) save(ctx context.Context, c *content) error {
 	write := func(f *os.File) error {
-		if err := t.admit(ctx, c.size); err != nil {
+		// The open file pins its file system, and has no data yet.
+		if err := t.Admit(ctx, c.size); err != nil {
 			return err
 		}
-		return c.write(&writerUntil{ctx: ctx, w: &syncWriter{f: f}})
+		return c.write(&writerUntil{ctx: ctx, w: vault.SyncWriter(f)})
 	}
-	return saveFile(filepath.Join(t.dir, c.name), write, func(temp string) error {
+	return saveFile(filepath.Join(t.Path, c.name), write, func(temp string) error {
 		if t.load {
 			_, err := open(temp, c.passphrase)
 			return err
@@ -151,21 +135,4 @@ func (t dirTarget) save(ctx context.Context, c *content) error {
 		defer f.Close()
 		return c.check(f, t)
 	})
-}
-
-// syncEvery limits the dirty data of a backup. One large fsync at the end could stall the Raft
-// log on the same disk for long enough that the leader gives up.
-const syncEvery = 4 << 20
-
-type syncWriter struct {
-	f     *os.File
-	dirty int
-}
-
-func (w *syncWriter) Write(p []byte) (int, error) {
-	n, err := w.f.Write(p)
-	if w.dirty += n; err == nil && w.dirty >= syncEvery {
-		w.dirty, err = 0, w.f.Sync()
-	}
-	return n, err
 }

@@ -86,7 +86,7 @@ func (s S3) vaultStore() (vault.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return vault.S3{Bucket: t.Bucket}, nil
+	return t.Bucket, nil
 }
 
 // VolumeBackups returns the volume backups of all clusters below the prefix, the newest first. It needs no cluster.

@@ -29,6 +29,9 @@ import (
 // stallTimeout ends a request during which no byte moves. A slow one may go on.
 const stallTimeout = 30 * time.Second
 
+// maxIdle is how many connections are kept for later requests.
+const maxIdle = 8
+
 // maxPut is the largest object that S3 accepts in one request.
 const maxPut = 5 << 30
 
@@ -42,7 +45,7 @@ type Config struct {
 	AccessKey, SecretKey, SessionToken string
 }
 
-// Bucket is safe for concurrent use.
+// Bucket is safe for concurrent use. An absent object gives fs.ErrNotExist.
 type Bucket struct {
 	// Backoff gives the waits of Retry. Tests change it before the first request.
 	Backoff backoff.Exponential
@@ -140,7 +143,9 @@ func newTransport(ca string, stall time.Duration) (*http.Transport, error) {
 		config.RootCAs = roots
 	}
 	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true, DisableCompression: true,
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableCompression: true,
+		// An idle connection is closed before it would count as stalled.
+		MaxIdleConnsPerHost: maxIdle, IdleConnTimeout: stall / 2,
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := (&net.Dialer{Timeout: stall / 3}).DialContext(ctx, network, address)
 			if err != nil {
@@ -209,15 +214,6 @@ func (b *Bucket) Put(ctx context.Context, name string, r io.Reader, size int64, 
 		b.versioned.Store(info.VersionID != "" && info.VersionID != "null")
 	}
 	return b.explain("write", name, err)
-}
-
-// Get opens an object.
-func (b *Bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	d := &download{ctx: ctx, bucket: b, name: name}
-	if err := b.Retry(ctx, d.open); err != nil {
-		return nil, err
-	}
-	return d, nil
 }
 
 // Delete removes an object. One that is absent is no error.

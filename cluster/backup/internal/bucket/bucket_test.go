@@ -1,8 +1,12 @@
 package bucket
 
 import (
+	"io"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -54,6 +58,45 @@ func TestSilentServerEndsARequest(t *testing.T) {
 	}
 	if _, err := b.List(t.Context(), ""); err == nil || !strings.Contains(err.Error(), "does not respond") {
 		t.Error(err)
+	}
+}
+
+func TestRangesResumeAndShareAConnection(t *testing.T) {
+	var requests, connections atomic.Int64
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if requests.Add(1) > 1 {
+			http.ServeContent(w, r, "", time.Now(), strings.NewReader("0123456789"))
+			return
+		}
+		w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
+		w.Header().Set("Content-Length", "5")
+		w.WriteHeader(http.StatusPartialContent)
+		io.WriteString(w, "23") // the first response breaks off
+	}))
+	server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+		if state == http.StateNew {
+			connections.Add(1)
+		}
+	}
+	server.Start()
+	defer server.Close()
+	b, err := New(Config{URL: "s3://backups", Endpoint: server.URL, Region: "test", AccessKey: "a", SecretKey: "s"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 20 {
+		r, size, err := b.Range(t.Context(), "object", 2, 5)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := io.ReadAll(r)
+		r.Close()
+		if string(got) != "23456" || size != 5 || err != nil {
+			t.Fatalf("%q of %d bytes, %v", got, size, err)
+		}
+	}
+	if got := connections.Load(); got > 5 {
+		t.Errorf("20 downloads have made %d connections", got)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -27,8 +28,6 @@ var defaultBackoff = backoff.Exponential{Base: 200 * time.Millisecond, Limit: 5 
 var (
 	// ErrDenied matches the error of a request that the key may not make.
 	ErrDenied = errors.New("access denied")
-	// ErrNotFound matches the error of a request for an object that does not exist.
-	ErrNotFound = errors.New("no such object")
 
 	errTransient = errors.New("transient error")
 )
@@ -48,7 +47,7 @@ func classify(explained, cause error) error {
 	case response.Code == "AccessDenied", response.Code == "" && response.StatusCode == http.StatusForbidden:
 		return classified{explained, ErrDenied}
 	case response.Code == "NoSuchKey":
-		return classified{explained, ErrNotFound}
+		return classified{explained, fs.ErrNotExist}
 	case isTransient(response, cause):
 		return classified{explained, errTransient}
 	}
@@ -92,22 +91,27 @@ func (b *Bucket) Retry(ctx context.Context, request func() error) error {
 	}
 }
 
-// download is the body of an object. After a transient error it continues where it was.
+// download is a range of an object. After a transient error it continues where it was.
 type download struct {
 	ctx    context.Context
 	bucket *Bucket
 	name   string
+	// A length of 0 means all from start.
+	start, length int64
 
 	body   io.ReadCloser // nil after an error
 	etag   string
-	offset int64
+	offset int64 // from start
 	size   int64 // -1 if the server has not said
 }
 
 func (d *download) open() error {
 	var options minio.GetObjectOptions
-	if d.offset > 0 {
-		options.Set("Range", fmt.Sprintf("bytes=%d-", d.offset))
+	position := d.start + d.offset
+	if d.length > 0 {
+		options.Set("Range", fmt.Sprintf("bytes=%d-%d", position, d.start+d.length-1))
+	} else if position > 0 {
+		options.Set("Range", fmt.Sprintf("bytes=%d-", position))
 	}
 	body, info, header, err := d.bucket.client.GetObject(d.ctx, d.bucket.name, d.bucket.prefix+d.name, options)
 	if err != nil {

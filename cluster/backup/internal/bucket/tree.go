@@ -34,19 +34,13 @@ func (b *Bucket) Walk(ctx context.Context, dir string) (objects []Object, err er
 }
 
 // Range opens length bytes at offset, or all from there if length is 0, and returns their number.
-func (b *Bucket) Range(ctx context.Context, name string, offset, length int64) (r io.ReadCloser, size int64, err error) {
-	var options minio.GetObjectOptions
-	if length > 0 {
-		options.Set("Range", fmt.Sprintf("bytes=%d-%d", offset, offset+length-1))
-	} else if offset > 0 {
-		options.Set("Range", fmt.Sprintf("bytes=%d-", offset))
+// That is -1 if the server does not say it.
+func (b *Bucket) Range(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
+	d := &download{ctx: ctx, bucket: b, name: name, start: offset, length: length}
+	if err := b.Retry(ctx, d.open); err != nil {
+		return nil, 0, err
 	}
-	err = b.Retry(ctx, func() error {
-		body, info, _, err := b.client.GetObject(ctx, b.name, b.prefix+name, options)
-		r, size = body, info.Size
-		return b.explain("read", name, err)
-	})
-	return r, size, err
+	return d, d.size, nil
 }
 
 // Size returns the size of an object.

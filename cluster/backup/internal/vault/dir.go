@@ -15,9 +15,6 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/bucket"
 )
 
-// syncEvery limits dirty data, which could stall a Raft log on the same disk.
-const syncEvery = 4 << 20
-
 // Dir is a Store in a directory that all servers have mounted. Its methods may hang.
 type Dir struct {
 	Path string
@@ -92,11 +89,7 @@ func (d Dir) Put(ctx context.Context, name string, r io.Reader, size int64, _, _
 	if err != nil {
 		return err
 	}
-	for left := size; left > 0 && err == nil; left -= syncEvery {
-		if _, err = io.CopyN(f.File, r, min(left, syncEvery)); err == nil {
-			err = f.Sync()
-		}
-	}
+	_, err = io.CopyN(SyncWriter(f.File), r, size)
 	if err == nil {
 		err = f.Commit()
 	}
@@ -116,4 +109,24 @@ func (d Dir) Delete(_ context.Context, name string) error {
 		return err
 	}
 	return nil
+}
+
+// syncEvery limits the dirty data of a backup. One large fsync at the end could stall the Raft
+// log on the same disk for long enough that the leader gives up.
+const syncEvery = 4 << 20
+
+// SyncWriter returns a writer that syncs the file every few MiB.
+func SyncWriter(f *os.File) io.Writer { return &syncWriter{f: f} }
+
+type syncWriter struct {
+	f     *os.File
+	dirty int
+}
+
+func (w *syncWriter) Write(p []byte) (int, error) {
+	n, err := w.f.Write(p)
+	if w.dirty += n; err == nil && w.dirty >= syncEvery {
+		w.dirty, err = 0, w.f.Sync()
+	}
+	return n, err
 }

@@ -12,15 +12,14 @@ import (
 	"context"
 	"crypto/md5"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/bucket"
 )
 
-// Store is a backup target. Names are paths below it. An absent object gives fs.ErrNotExist.
+// Store is a backup target: a Dir or a bucket.Bucket. Names are paths below it.
+// An absent object gives fs.ErrNotExist.
 type Store interface {
 	fmt.Stringer
 	// Walk returns all objects below a directory, with names relative to it.
@@ -33,56 +32,18 @@ type Store interface {
 	Delete(ctx context.Context, name string) error
 }
 
-// S3 is a Store in a bucket.
-type S3 struct{ *bucket.Bucket }
-
-// Range implements Store.
-func (s S3) Range(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
-	r, size, err := s.Bucket.Range(ctx, name, offset, length)
-	return r, size, markAbsent(err)
-}
-
-// Size implements Store.
-func (s S3) Size(ctx context.Context, name string) (int64, error) {
-	size, err := s.Bucket.Size(ctx, name)
-	return size, markAbsent(err)
-}
-
-type absentError struct{ error }
-
-func (absentError) Is(target error) bool { return target == fs.ErrNotExist }
-
-func markAbsent(err error) error {
-	if errors.Is(err, bucket.ErrNotFound) {
-		return absentError{err}
-	}
-	return err
-}
-
 func put(ctx context.Context, s Store, name string, content []byte) error {
 	weak, strong := md5.Sum(content), sha256.Sum256(content)
 	request := func() error {
 		return s.Put(ctx, name, bytes.NewReader(content), int64(len(content)), weak[:], strong[:])
 	}
-	if remote, ok := s.(S3); ok {
+	if remote, ok := s.(*bucket.Bucket); ok {
 		return remote.Retry(ctx, request)
 	}
 	return request()
 }
 
-// get repeats a download that breaks off.
 func get(ctx context.Context, s Store, name string, limit int64) (content []byte, err error) {
-	for range 3 {
-		if content, err = getOnce(ctx, s, name, limit); !errors.Is(err, errBrokeOff) {
-			break
-		}
-	}
-	return content, err
-}
-
-var errBrokeOff = errors.New("the download broke off")
-
-func getOnce(ctx context.Context, s Store, name string, limit int64) (content []byte, err error) {
 	r, size, err := s.Range(ctx, name, 0, 0)
 	if err != nil {
 		return nil, err
@@ -93,7 +54,7 @@ func getOnce(ctx context.Context, s Store, name string, limit int64) (content []
 	}
 	content = make([]byte, size)
 	if _, err := io.ReadFull(r, content); err != nil {
-		return nil, fmt.Errorf("read %s/%s: %w: %w", s, name, errBrokeOff, err)
+		return nil, fmt.Errorf("read %s/%s: %w", s, name, err)
 	}
 	return content, nil
 }
