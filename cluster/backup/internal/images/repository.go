@@ -160,7 +160,7 @@ func (r *repository) prune(ctx context.Context) error {
 	if len(names) == catalogs {
 		return nil
 	}
-	return r.Run(ctx, vault.Command{Args: []string{"prune", "--max-unused", "10%", "--max-repack-size", "4G"}, Allow: r.allow})
+	return r.Prune(ctx, r.allow)
 }
 
 // lastLine keeps the last line that is written to it.

@@ -28,9 +28,16 @@ type Run struct {
 	Stdout   io.Writer
 }
 
-// Do runs restic with the lowest priority and without a cache. The backend is served on the
-// loopback address meanwhile, behind a random password.
-func (r Run) Do(ctx context.Context) (err error) {
+// Do runs restic with the lowest priority. The backend is served on the loopback address
+// meanwhile, behind a random password.
+func (r Run) Do(ctx context.Context) error {
+	if r.Stdin != nil || r.Stdout != nil { // a stream has no directories to cache, and cannot be repeated
+		return r.run(ctx, "--no-cache")
+	}
+	return r.cached(ctx, cacheLimit())
+}
+
+func (r Run) run(ctx context.Context, cacheFlag string) (err error) {
 	program, err := exec.LookPath("restic")
 	if err != nil {
 		return ErrMissing
@@ -54,7 +61,7 @@ func (r Run) Do(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, server.Close()); <-served }()
 
 	var stderr tail
-	cmd := exec.CommandContext(ctx, program, append([]string{"--no-cache"}, r.Args...)...)
+	cmd := exec.CommandContext(ctx, program, append([]string{cacheFlag}, r.Args...)...)
 	cmd.Env = []string{
 		fmt.Sprintf("RESTIC_REPOSITORY=rest:http://shepherd:%s@%s/", secret, listener.Addr()), "RESTIC_PASSWORD=" + r.Password,
 		"TMPDIR=" + os.TempDir(), "GOMAXPROCS=2", "GOGC=50",

@@ -48,3 +48,12 @@ func runOnThread(cmd *exec.Cmd) error {
 	}
 	return nil // it needed no limits
 }
+
+// cacheLimit leaves most of the free space to others.
+func cacheLimit() int64 {
+	var disk unix.Statfs_t
+	if unix.Statfs(os.TempDir(), &disk) != nil {
+		return 0
+	}
+	return min(maxCache, int64(disk.Bavail)*int64(disk.Bsize)/8)
+}

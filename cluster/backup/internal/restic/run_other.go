@@ -6,3 +6,5 @@ import "os/exec"
 
 // runLimited sets no limits, because servers run only on Linux.
 func runLimited(cmd *exec.Cmd) error { return cmd.Run() }
+
+func cacheLimit() int64 { return maxCache }

@@ -28,40 +28,37 @@ type Retention struct {
 	Allow func(context.Context) error
 }
 
-// Apply removes the backups beyond Keep, the snapshots that are no backups, and the data that only
-// those had. It stops at the first failure, and can be repeated.
-func (r Retention) Apply(ctx context.Context) error {
+// Apply removes the backups beyond Keep, and the snapshots that are no backups. It returns the number
+// of snapshots that it has removed; their data stays until a prune.
+// It stops at the first failure, and can be repeated.
+func (r Retention) Apply(ctx context.Context) (removed int, err error) {
 	all, err := Catalog(ctx, r.Repository.Store, r.Newest.Cluster, r.Newest.Namespace, r.Newest.Claim)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	i := slices.IndexFunc(all, func(b volumebackup.Backup) bool { return b.Snapshot == r.Newest.Snapshot })
 	if i < 0 {
-		return fmt.Errorf("the catalog in %s lacks the newest backup", r.Repository.Store)
+		return 0, fmt.Errorf("the catalog in %s lacks the newest backup", r.Repository.Store)
 	}
 	owner := all[i].Owner()
 	kept, expired := r.split(slices.DeleteFunc(all, func(b volumebackup.Backup) bool { return b.Owner() != owner }))
 	remover := Remover{Store: r.Repository.Store, Allow: r.Allow}
 	if err := remover.Remove(ctx, expired, kept); err != nil {
-		return err
+		return 0, err
 	}
 	snapshots, err := r.Repository.IDs(ctx, restic.Snapshots)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	surplus := slices.DeleteFunc(snapshots, func(id string) bool {
 		return slices.ContainsFunc(kept, func(b volumebackup.Backup) bool { return b.Snapshot == id })
 	})
 	for _, id := range surplus {
 		if err := remover.remove(ctx, r.Repository.name(restic.Snapshots, id)); err != nil {
-			return err
+			return 0, err
 		}
 	}
-	if len(surplus) == 0 {
-		return nil
-	}
-	// The limit bounds the time, and the traffic through the leader. The next prune goes on.
-	return r.Repository.Run(ctx, Command{Args: []string{"prune", "--max-unused", "10%", "--max-repack-size", "4G"}, Allow: r.Allow})
+	return len(surplus), nil
 }
 
 // split takes backups with the newest first. Those of other restore epochs stay: their cluster may

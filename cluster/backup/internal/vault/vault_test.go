@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -240,20 +241,30 @@ func testRetention(t *testing.T) {
 	denied.Repository = &Repository{Store: appendOnly{dir}, Path: r.Path, Key: r.Key}
 	notLeader.Allow = func(context.Context) error { return deposed }
 	unlisted.Newest.Snapshot = restic.ID(nil)
-	if err := denied.Apply(t.Context()); !errors.Is(err, bucket.ErrDenied) {
+	if _, err := denied.Apply(t.Context()); !errors.Is(err, bucket.ErrDenied) {
 		t.Errorf("with a key that may not delete: %v", err)
 	}
-	if err := notLeader.Apply(t.Context()); !errors.Is(err, deposed) {
+	if _, err := notLeader.Apply(t.Context()); !errors.Is(err, deposed) {
 		t.Errorf("after the loss of leadership: %v", err)
 	}
-	if err := unlisted.Apply(t.Context()); err == nil || !strings.Contains(err.Error(), "lacks the newest backup") {
+	if _, err := unlisted.Apply(t.Context()); err == nil || !strings.Contains(err.Error(), "lacks the newest backup") {
 		t.Errorf("with an incomplete catalog: %v", err)
 	}
 	if got := files(); !slices.Equal(got, all) {
 		t.Fatalf("those have changed %v to %v", all, got)
 	}
 
-	must(t, retention.Apply(t.Context()))
+	if removed, err := retention.Apply(t.Context()); removed != 2 || err != nil {
+		t.Fatalf("%d snapshots were removed, %v; want 2", removed, err)
+	}
+	var usage Usage
+	for _, after := range []time.Duration{0, time.Hour, pruneInterval} {
+		var err error
+		usage, err = r.PruneIfDue(t.Context(), usage, backups[0].Time.Add(after), allow)
+		if pruned := usage.Bytes < 700<<10; err != nil || pruned != (after == pruneInterval) {
+			t.Errorf("after %v: %+v, %v", after, usage, err)
+		}
+	}
 	kept, err := Catalog(t.Context(), dir)
 	if want := []volumebackup.Backup{backups[2], backups[1], beforeRestore}; err != nil || !slices.Equal(kept, want) {
 		t.Errorf("the catalog has %v, %v; want %v", kept, err, want)
@@ -311,10 +322,59 @@ func TestRetentionSparesOtherClaimsOfTheName(t *testing.T) {
 	}
 	record(t, r, restic.ID([]byte("expires")), 3)
 	want = slices.Insert(want, 0, record(t, r, restic.ID([]byte("newest")), 4))
-	must(t, Retention{Repository: r, Newest: want[0], Keep: 1, Allow: allow}.Apply(t.Context()))
+	_, err := Retention{Repository: r, Newest: want[0], Keep: 1, Allow: allow}.Apply(t.Context())
+	must(t, err)
 	if got, err := Catalog(t.Context(), dir); err != nil || !slices.Equal(got, want) {
 		t.Errorf("the catalog has %v, %v; want %v", got, err, want)
 	}
+}
+
+func TestGrowthMakesAPruneDue(t *testing.T) {
+	last := Usage{Bytes: 100 << 20, Packs: 10}
+	for present, want := range map[Usage]bool{
+		{Bytes: 110 << 20, Packs: 20}: false,
+		{Bytes: 130 << 20, Packs: 12}: true,
+		{Bytes: 101 << 20, Packs: 40}: true,
+	} {
+		if got := present.needsPrune(last); got != want {
+			t.Errorf("%+v: %v", present, got)
+		}
+	}
+}
+
+// countingStore counts downloads.
+type countingStore struct {
+	Store
+	downloads atomic.Int64
+}
+
+func (s *countingStore) Range(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
+	s.downloads.Add(1)
+	return s.Store.Range(ctx, name, offset, length)
+}
+
+func TestDirectoriesCostNoRequests(t *testing.T) {
+	withRestic(t, func(t *testing.T) {
+		r, dir := newRepository(t)
+		volume, temp := t.TempDir(), t.TempDir()
+		t.Setenv("TMPDIR", temp)
+		for i := range 100 {
+			must(t, os.MkdirAll(fmt.Sprint(volume, "/", i, "/", i), 0o700))
+		}
+		must(t, r.Run(t.Context(), Command{Args: []string{"backup", volume}, Allow: allow}))
+		snapshots, err := r.IDs(t.Context(), restic.Snapshots)
+		must(t, err)
+		store := &countingStore{Store: dir}
+		r.Store = store
+		must(t, r.Check(t.Context(), snapshots[0]))
+		must(t, r.Prune(t.Context(), allow))
+		if got := store.downloads.Load(); got > 12 {
+			t.Errorf("a check and a prune have made %d downloads", got)
+		}
+		if left, err := os.ReadDir(temp); len(left) > 0 || err != nil {
+			t.Errorf("they have left %v, %v", left, err)
+		}
+	})
 }
 
 func TestEnsure(t *testing.T) {

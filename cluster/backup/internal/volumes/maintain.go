@@ -58,11 +58,7 @@ func (l *leader) maintain(ctx context.Context, w *world, c *claim) error {
 		if w.restoring(c) {
 			break
 		}
-		allow := func(ctx context.Context) error { return l.mayPrune(ctx, w, c) }
-		err = vault.Retention{
-			Repository: repository, Newest: r.Newest, Keep: w.schedule.Keep, Damaged: r.Damaged, Allow: allow,
-			AcceptShrink: c.Annotations[volumebackup.AnnotationAcceptShrink],
-		}.Apply(limited)
+		err = l.removeOld(limited, w, c)
 		if errors.Is(err, bucket.ErrDenied) {
 			r.Note, err = "the key may not delete, so all volume backups stay", nil
 		} else if err != nil {
@@ -78,6 +74,22 @@ func (l *leader) maintain(ctx context.Context, w *world, c *claim) error {
 	change := new(change)
 	change.save(r)
 	return l.commit(ctx, l.term, change)
+}
+
+// removeOld applies the retention, and now and then frees the space.
+func (l *leader) removeOld(ctx context.Context, w *world, c *claim) error {
+	r := c.record
+	repository := r.Repository.in(w.schedule.Store)
+	allow := func(ctx context.Context) error { return l.mayPrune(ctx, w, c) }
+	removed, err := vault.Retention{
+		Repository: repository, Newest: r.Newest, Keep: w.schedule.Keep, Damaged: r.Damaged, Allow: allow,
+		AcceptShrink: c.Annotations[volumebackup.AnnotationAcceptShrink],
+	}.Apply(ctx)
+	// A removal also proves that the key may delete. Without that permission, a prune would only add data.
+	if err == nil && (removed > 0 || r.Pruned.Repository != repository.Path) {
+		r.Pruned, err = repository.PruneIfDue(ctx, r.Pruned, w.now, allow)
+	}
+	return err
 }
 
 // mayPrune takes the place of restic's exclusive lock. No backup of the claim begins without a

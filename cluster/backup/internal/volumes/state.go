@@ -84,6 +84,8 @@ type record struct {
 	LastFull volumebackup.Backup `json:"lastFull,omitzero"`
 	// Unchecked says that Newest awaits its check, and the removal of old backups.
 	Unchecked bool `json:"unchecked,omitempty"`
+	// Pruned is the size of the repository after its latest prune.
+	Pruned vault.Usage `json:"pruned,omitzero"`
 	// Damaged are the revisions of the latest backups that have failed their check.
 	Damaged []uint64 `json:"damaged,omitempty"`
 	Warning string   `json:"warning,omitempty"`
