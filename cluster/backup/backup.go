@@ -48,6 +48,8 @@ type Backup struct {
 	// Newer says why only a newer release can restore the backup, or is nil. If this
 	// release cannot even read the state's format, Store is empty and halted.
 	Newer error
+
+	retarget *Change // see SetOrigin
 }
 
 // Counts says how many objects there are of each kind, internal ones included.

@@ -89,6 +89,12 @@ func (b *Backup) restore(cfg RestoreConfig, nodes []string) (_ *Restored, err er
 	if index, err = b.releaseNodes(nodes, index, term); err != nil {
 		return nil, err
 	}
+	if b.retarget != nil {
+		index++
+		if err := b.storePolicy(index, term, cfg.Now); err != nil {
+			return nil, fmt.Errorf("change the target of the backup schedule: %w", err)
+		}
+	}
 	index++
 	if err := markUnconfirmed(b.Store, index, term); err != nil {
 		return nil, err

@@ -229,7 +229,12 @@ func (s *Service) try(ctx context.Context, p *policy) (err error) {
 	defer cancel()
 	if p.S3 != nil {
 		var t s3Target
-		if t, err = p.S3.target(); err == nil {
+		t, err = p.S3.target()
+		switch {
+		case err != nil:
+		case s.cfg.Source.Store.View().RestoreUnconfirmed(): // it only reads, and its key may allow no more
+			_, err = t.list(ctx)
+		default:
 			err = t.try(ctx)
 		}
 	} else if p.Dir != "" {

@@ -108,9 +108,9 @@ func (b *Backup) VolumeStatus() (volumebackup.Status, error) {
 }
 
 // VolumeBackups reads the catalog in the S3 target of the backup's own schedule, with that schedule's
-// keys. enabled says whether the schedule includes volumes.
+// keys, unless SetOrigin has replaced them. enabled says whether the schedule includes volumes.
 func (b *Backup) VolumeBackups(ctx context.Context) (backups []volumebackup.Backup, enabled bool, err error) {
-	p, err := readPolicy(b.Store.View())
+	p, err := b.policy(b.Header.Created)
 	switch {
 	case err != nil, p.S3 == nil && !p.Volumes:
 		return nil, false, err

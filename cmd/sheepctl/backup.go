@@ -186,6 +186,9 @@ func newBackupRestore(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			if err != nil {
 				return fmt.Errorf("--advertise: %q: %w", cfg.Address, err)
 			}
+			if err := f.setOrigin(cmd.Context(), b, streams.ErrOut); err != nil {
+				fmt.Fprintln(streams.ErrOut, "Warning: volumes cannot be restored yet:", err)
+			}
 			objects := b.Store.View().Len()
 			cfg.Address, cfg.Now = address, time.Now()
 			done, err := b.RestoreReleasing(cfg, releaseNodes)

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/url"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -51,6 +52,8 @@ type fetchedBackup struct {
 	header     backup.Header
 	passphrase backup.Passphrase
 	temporary  bool
+	// s3 is the prefix from which it was fetched without a cluster, or nil.
+	s3 *backup.S3
 	// clusterKnows says that the cluster has the passphrase.
 	clusterKnows bool
 }
@@ -68,6 +71,18 @@ func (f *fetchedBackup) remove() {
 func (f *fetchedBackup) open() (*backup.Backup, error) {
 	b, err := f.passphrase.Open(f.path)
 	return b, f.named(err)
+}
+
+// setOrigin makes a restore of the opened backup read its volumes from where the backup came.
+func (f *fetchedBackup) setOrigin(ctx context.Context, b *backup.Backup, notes io.Writer) error {
+	if f.s3 == nil {
+		return nil
+	}
+	change, err := b.SetOrigin(ctx, *f.s3)
+	if change != nil {
+		fmt.Fprintf(notes, "Note: a restore gives the backup schedule the target %s, with the given key.\n", f.s3.URL)
+	}
+	return err
 }
 
 // named replaces the temporary file in an error by what the user knows.
@@ -113,6 +128,8 @@ func (s *backupSource) fetchFile(ctx context.Context, c *clients, streams generi
 			if err == nil {
 				f.origin, err = access.Fetch(ctx, w)
 			}
+			access.URL = strings.TrimSuffix(f.origin, "/"+path.Base(f.origin))
+			f.s3 = &access
 			return err
 		})
 	case ref == newestBackup || backup.IsS3(ref) || statErr != nil && backup.IsName(ref):

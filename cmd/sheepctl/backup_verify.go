@@ -40,7 +40,7 @@ func newBackupVerify(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 			defer f.remove()
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM) // the scratch directory holds keys
 			defer stop()
-			return verifyBackup(ctx, c, streams, f, &source, volumes)
+			return verifyBackup(ctx, c, streams, f, volumes)
 		},
 	}
 	source.flags(cmd)
@@ -48,7 +48,7 @@ func newBackupVerify(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 	return cmd
 }
 
-func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOStreams, f *fetchedBackup, source *backupSource, volumes bool) error {
+func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOStreams, f *fetchedBackup, volumes bool) error {
 	h := f.header
 	fmt.Fprintf(streams.Out, "Backup:    %s\nSaved:     %s, at revision %d of cluster %s\n", f.origin, h.Created.Format(time.RFC3339), h.Revision, h.ClusterID)
 	b, err := f.open()
@@ -59,9 +59,13 @@ func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOSt
 	if errors.Is(notCompared, backup.ErrIncomplete) {
 		return notCompared
 	}
-	claims, err := b.VolumeStatus() // before the store is used up
+	v, err := newVolumeVerifier(streams, f, b) // before the store is used up
 	if err != nil {
 		return err
+	}
+	var unreachable error
+	if volumes && v.claims.Enabled {
+		unreachable = v.open(ctx, c, f, b, notCompared)
 	}
 	fmt.Fprintln(streams.ErrOut, "restoring into a scratch server")
 	objects, err := b.Verify(ctx)
@@ -74,19 +78,18 @@ func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOSt
 	} else if err := printDifferences(streams.Out, differences); err != nil {
 		return err
 	}
-	reader, unreachable := source.volumeReader(c, f, notCompared)
-	v := &volumeVerifier{streams: streams, reader: reader, cluster: h.ClusterID, passphrase: f.passphrase, claims: claims}
-	switch promised := slices.ContainsFunc(claims.Claims, v.included); {
+	switch promised := slices.ContainsFunc(v.claims.Claims, v.included); {
 	case promised && !volumes:
 		fmt.Fprintln(streams.Out, "Volumes:   not verified")
-	case promised && unreachable != nil:
-		return fmt.Errorf("the volumes were not verified: %w; name the backup by its s3:// URL, or give --volumes=false", unreachable)
+	case unreachable != nil && (promised || unreachable != notCompared):
+		return fmt.Errorf("the volumes were not verified: %w; name the backup by its s3:// URL with --s3-endpoint, "+
+			"or give --volumes=false", unreachable)
 	default:
 		if err := v.verify(ctx); err != nil {
 			return err
 		}
 	}
-	if claims.Enabled && volumes && unreachable == nil {
+	if v.claims.Enabled && volumes && unreachable == nil {
 		if err := v.verifyImages(ctx); err != nil {
 			return err
 		}

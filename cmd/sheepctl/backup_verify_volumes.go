@@ -5,14 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 )
@@ -25,16 +27,60 @@ type volumeVerifier struct {
 	passphrase backup.Passphrase
 	// claims are those in the cluster backup.
 	claims volumebackup.Status
+	// objects are those claims, by their UID.
+	objects map[types.UID]*corev1.PersistentVolumeClaim
+	backups []volumebackup.Backup
 }
 
-// volumeReader reads from where the cluster backup came, or else through its cluster. notCompared
-// says why that cluster cannot be asked.
-func (s *backupSource) volumeReader(c *clients, f *fetchedBackup, notCompared error) (backup.VolumeReader, error) {
-	if !backup.IsS3(f.origin) || f.clusterKnows {
-		return backup.VolumeReader{Get: c.getVolumePath}, notCompared
+func newVolumeVerifier(streams genericiooptions.IOStreams, f *fetchedBackup, b *backup.Backup) (*volumeVerifier, error) {
+	v := &volumeVerifier{streams: streams, cluster: b.Header.ClusterID, passphrase: f.passphrase}
+	objects, err := resource.List[*corev1.PersistentVolumeClaim](
+		resource.NewDecoder(1<<20), b.Store.View(), "persistentvolumeclaims", "")
+	if err != nil {
+		return nil, err
 	}
-	access, err := s.s3.access(strings.TrimSuffix(f.origin, "/"+path.Base(f.origin)))
-	return backup.VolumeReader{S3: &access}, err
+	v.objects = map[types.UID]*corev1.PersistentVolumeClaim{}
+	for _, claim := range objects {
+		v.objects[claim.UID] = claim
+	}
+	v.claims, err = b.VolumeStatus()
+	return v, err
+}
+
+// open reads the catalog with the target and the key that a restore of the same source would use.
+// notCompared says why the backup's cluster cannot be asked.
+func (v *volumeVerifier) open(
+	ctx context.Context, c *clients, f *fetchedBackup, b *backup.Backup, notCompared error,
+) (err error) {
+	if err := f.setOrigin(ctx, b, v.streams.ErrOut); err != nil {
+		return err
+	}
+	if v.reader, err = b.VolumeReader(); err != nil {
+		return err
+	}
+	if v.reader.S3 != nil && (notCompared != nil || !c.readsLikeRestore(ctx, f)) {
+		v.backups, _, err = b.VolumeBackups(ctx)
+		if err != nil && f.s3 == nil {
+			return fmt.Errorf("a restore would use the target and the key that are stored in the backup: %w", err)
+		}
+		return err
+	}
+	if notCompared != nil {
+		return notCompared
+	}
+	v.reader = backup.VolumeReader{Get: c.getVolumePath}
+	v.backups, err = v.reader.Catalog(ctx)
+	return err
+}
+
+// readsLikeRestore reports whether the running cluster has fetched the backup from its bucket, or still has the
+// backup's schedule. It is then asked, because this machine may not reach that bucket.
+func (c *clients) readsLikeRestore(ctx context.Context, f *fetchedBackup) bool {
+	if backup.IsS3(f.origin) {
+		return f.s3 == nil
+	}
+	report, err := c.backupReport(ctx, false)
+	return err == nil && report.Schedule.Revision <= f.header.Revision
 }
 
 // included reports whether the schedule promises a backup of the claim.
@@ -44,21 +90,13 @@ func (v *volumeVerifier) included(c volumebackup.Claim) bool {
 
 // verify goes on after a failure, and names each claim whose data a restore would lack.
 func (v *volumeVerifier) verify(ctx context.Context) error {
-	var newest map[string]volumebackup.Backup
-	if slices.ContainsFunc(v.claims.Claims, v.included) {
-		backups, err := v.reader.Catalog(ctx)
-		if err != nil {
-			return fmt.Errorf("the volumes were not verified: %w", err)
-		}
-		newest = volumebackup.Newest(slices.DeleteFunc(backups, func(b volumebackup.Backup) bool { return b.Cluster != v.cluster }))
-	}
 	claims := map[string]volumebackup.Claim{}
 	for _, c := range v.claims.Claims {
 		claims[c.Namespace+"/"+c.Name] = c
 	}
 	var failed []string
 	for _, name := range slices.Sorted(maps.Keys(claims)) {
-		result, err := v.verifyClaim(ctx, claims[name], newest[name])
+		result, err := v.verifyClaim(ctx, claims[name])
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -73,7 +111,9 @@ func (v *volumeVerifier) verify(ctx context.Context) error {
 	return nil
 }
 
-func (v *volumeVerifier) verifyClaim(ctx context.Context, c volumebackup.Claim, b volumebackup.Backup) (string, error) {
+func (v *volumeVerifier) verifyClaim(ctx context.Context, c volumebackup.Claim) (string, error) {
+	claim := v.objects[c.UID]
+	b, saved := volumebackup.NewestOf(v.backups, claim)
 	switch {
 	case c.OptedOut:
 		return "in no backup: it has opted out", nil
@@ -81,12 +121,17 @@ func (v *volumeVerifier) verifyClaim(ctx context.Context, c volumebackup.Claim, 
 		return "in no backup: it is not a local volume", nil
 	case !v.included(c):
 		return "in no backup: the schedule lacks --volumes", nil
-	case b.Snapshot == "":
+	case !saved:
 		return "", errors.New("it has no backup")
 	}
 	files, err := v.reader.Verify(ctx, b, v.passphrase, v.progress("claim "+c.Namespace+"/"+c.Name))
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", b.Repository, err)
+	}
+	own := volumebackup.OfClaim(v.backups, claim)
+	if full := volumebackup.Fuller(own, claim.Annotations[volumebackup.AnnotationAcceptShrink]); len(full) > 0 {
+		shrunk := volumebackup.Claim{Bytes: own[0].Bytes, LastFull: full[0]}
+		fmt.Fprintf(v.streams.ErrOut, "Warning: claim %s/%s: %s\n", c.Namespace, c.Name, shrunk.Shrinkage())
 	}
 	return fmt.Sprintf("the backup of %s is intact (%s; files: %d)", b.Time.Format(time.RFC3339), humanize.IBytes(uint64(b.Bytes)), files), nil
 }

@@ -59,6 +59,7 @@ func newRestoreCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 		}
 		defer got.remove()
 		options.File, options.Passphrase, options.Origin = got.path, got.passphrase, got.origin
+		options.S3 = got.s3
 		return got.named(restore(cmd, args))
 	}
 	return cmd

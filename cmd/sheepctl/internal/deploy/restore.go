@@ -25,6 +25,8 @@ type RestoreOptions struct {
 	Kubeconfig string
 	// Origin is how the user can name this backup again.
 	Origin string
+	// S3 is the prefix from which the backup was fetched, or nil.
+	S3 *backup.S3
 	// Confirm confirms the restore, so the original cluster must be gone.
 	Confirm bool
 }
@@ -34,6 +36,7 @@ type restore struct {
 	*up
 	RestoreOptions
 	backup   *backup.Backup
+	retarget *backup.Change // for its schedule, or nil
 	saved    saved
 	machines []*oldMachine
 	decided  decisions
@@ -92,6 +95,7 @@ func (t *restore) work(ctx context.Context) error {
 	if err := t.readMachines(); err != nil {
 		return unchanged(err)
 	}
+	t.planSource(ctx)
 	begun, err := t.begun(ctx)
 	if err == nil && !begun {
 		err = steps(ctx, t.plan, t.announce, t.confirm)
@@ -107,7 +111,7 @@ func (t *restore) work(ctx context.Context) error {
 		err = steps(ctx, t.retire, t.stopEarlierAgents, t.awaitLeases, t.restoreFirst)
 	}
 	if err == nil {
-		err = steps(ctx, t.startFirst, t.holdVolumes, t.addServers, t.reconnectAgents, t.join)
+		err = steps(ctx, t.startFirst, t.useSource, t.holdVolumes, t.addServers, t.reconnectAgents, t.join)
 	}
 	if err == nil {
 		err = t.saveKubeconfig(ctx, t.Kubeconfig, t.former...)

@@ -1,0 +1,39 @@
+package deploy
+
+import (
+	"context"
+	"time"
+
+	"github.com/shepherd-project/shepherd/cluster/backup"
+)
+
+// planSource decides from where the servers will read volumes and images.
+func (t *restore) planSource(ctx context.Context) {
+	if t.S3 == nil {
+		return
+	}
+	var err error
+	t.retarget, err = t.backup.SetOrigin(ctx, *t.S3)
+	if err != nil {
+		t.cost("volumes and images may not be restored: %v", err)
+	} else if t.retarget != nil {
+		t.say("the backup schedule gets the target %s at %s, with the given key. Volumes and images are read from "+
+			"there, and new backups go there once the restore is confirmed", t.S3.URL, t.S3.Endpoint)
+	}
+}
+
+// useSource goes through the API, so that a restore which failed for its key can be continued with another.
+// The servers may not reach what this machine does. Their own target may then still work, and if it does not,
+// each volume that needs it fails the restore.
+func (t *restore) useSource(ctx context.Context) error {
+	if t.retarget == nil {
+		return nil
+	}
+	err := t.await(ctx, min(t.Timeout, 30*time.Second), 1, func() error {
+		return t.first().post(ctx, backup.PathSchedule, t.retarget)
+	})
+	if err != nil {
+		t.say("warning: the servers cannot use %s, so they keep the target and the key of the backup: %v", t.S3.URL, err)
+	}
+	return ctx.Err()
+}
