@@ -52,13 +52,19 @@ type Server struct {
 	// Pause is how many nanoseconds the front waits before each KiB.
 	Pause atomic.Int64
 
-	t       *testing.T
+	t       testing.TB
 	address string
 }
 
 // Start returns when the server accepts objects, which it stores in volumes. It skips the test
 // under -short, or if scripts/setup has not fetched SeaweedFS.
 func Start(t *testing.T, volumes string) *Server {
+	t.Helper()
+	return StartTB(t, volumes)
+}
+
+// StartTB is Start for a test or a benchmark.
+func StartTB(t testing.TB, volumes string) *Server {
 	t.Helper()
 	testenv.Long(t)
 	dir := t.TempDir()

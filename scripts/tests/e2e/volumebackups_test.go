@@ -16,7 +16,8 @@ import (
 )
 
 // TestVolumeBackupSchedule follows one claim through retention, a new leader, a new passphrase, a
-// damaged repository and the loss of its node. The target is a directory that all servers see.
+// damaged repository, the loss of its node, the loss of its data, and its deletion.
+// The target is a directory that all servers see.
 func TestVolumeBackupSchedule(t *testing.T) {
 	restic, bin := testenv.Program(t, "restic"), t.TempDir()
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
@@ -142,4 +143,31 @@ func TestVolumeBackupSchedule(t *testing.T) {
 	expect(0, "delete pod db --force --ignore-not-found")
 	expect(0, "backup restore-volume data --replace", "on node "+other.Name)
 	wantData("db", "data", "three")
+
+	save(strings.Repeat("rows", 500))
+	for range 2 {
+		save("none")
+	}
+	doctor("its backup has shrunk", true)
+	expect(0, "backup verify", "its backup has shrunk")
+	backups = list()
+	if len(backups) != 3 || backups[2].Bytes != 2000 {
+		t.Fatalf("with --keep 2, want the last full backup too: %+v", backups)
+	}
+	expect(0, "annotate pvc data shepherd.io/backup-accept-shrink="+backups[2].Time.Format(time.RFC3339))
+	doctor("its backup has shrunk", false)
+
+	expect(1, "backup forget-volume data --yes", "claim shop/data exists")
+	expect(0, "delete pod/db pvc/data")
+	p.apply(t, dataClaim+claimPod("db"))
+	p.run(t, "wait", "--for=condition=Ready", "pod/db", "--timeout=300s")
+	for range 2 {
+		save("new")
+	}
+	expect(1, "backup forget-volume data", "backups: 3", "--yes")
+	expect(0, "backup forget-volume data --yes", string(backups[0].ClaimUID))
+	if left := list(); len(left) != 2 || left[1].ClaimUID == backups[0].ClaimUID {
+		t.Fatalf("want only the backups of the new claim: %+v", left)
+	}
+	expect(0, "backup verify")
 }
