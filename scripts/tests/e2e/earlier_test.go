@@ -39,7 +39,7 @@ func TestMachineOfAnEarlierRelease(t *testing.T) {
 		})
 	}
 	start("server", "--data-dir", "/mnt/one", "--addr", "10.99.0.1:19876")
-	start("agent", "--data-dir", "/mnt/node", "--node-name", "node", "--cgroup-root", "/"+c.name, keepImages)
+	start("agent", "--data-dir", "/mnt/node", "--node-name", "node", "--cgroup-root", "/"+c.name+"/node", keepImages)
 
 	p := &clientProgram{machine: c.desk, path: filepath.Join(binDir, "sheepctl"),
 		kubeconfig: "/mnt/one/admin.kubeconfig", namespace: "shop", home: t.TempDir()}
