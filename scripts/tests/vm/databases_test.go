@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -30,7 +31,7 @@ func TestReplicatedVolumeFailsOver(t *testing.T) {
 	testenv.Long(t)
 	c := newCluster(t, testenv.Fetched(t, "databases.tar"))
 	d := &databases{cluster: c, sqlite: c.newLedger(t, "sqlite", "sqlite")}
-	c.sheepctl(t, "apply", "-f", "testdata/replicas/replicated-claim.yaml", "-f", "testdata/replicas/sqlite.yaml")
+	c.sheepctl(t, "apply", "-f", manifest(t, "replicated-claim.yaml"), "-f", manifest(t, "sqlite.yaml"))
 	d.settle(t)
 
 	before, err := d.readRecord(d.sqlite)
@@ -47,6 +48,14 @@ func TestReplicatedVolumeFailsOver(t *testing.T) {
 	if out := d.sheepctl(t, "volume", "compare", "sqlite"); !strings.Contains(out, "are equal") {
 		t.Errorf("the copies differ after the resync:\n%s", out)
 	}
+}
+
+// manifest returns an absolute path, because commands on the desk start in its root directory.
+func manifest(t *testing.T, name string) string {
+	t.Helper()
+	path, err := filepath.Abs(filepath.Join("testdata", "replicas", name))
+	check(t, err)
+	return path
 }
 
 func (d *databases) ledgers() []*ledger {

@@ -42,8 +42,7 @@ func newDatabases(t *testing.T) *databases {
 	c := newCluster(t, image)
 	c.serveInitdb(t, image)
 	d := &databases{c, c.newLedger(t, "postgres", "data-postgres-0"), c.newLedger(t, "sqlite", "sqlite")}
-	copyFile(t, "testdata/replicas/databases.yaml", c.path("databases.yaml"))
-	c.sheepctl(t, "apply", "-f", c.path("databases.yaml"), "-f", "testdata/replicas/sqlite.yaml")
+	c.sheepctl(t, "apply", "-f", manifest(t, "databases.yaml"), "-f", manifest(t, "sqlite.yaml"))
 	return d
 }
 

@@ -205,7 +205,7 @@ func (d *databases) restoreCluster(t *testing.T) {
 }
 
 func (d *databases) deleteAll(t *testing.T) {
-	d.sheepctl(t, "delete", "-f", d.path("databases.yaml"), "-f", "testdata/replicas/sqlite.yaml")
+	d.sheepctl(t, "delete", "-f", manifest(t, "databases.yaml"), "-f", manifest(t, "sqlite.yaml"))
 	d.sheepctl(t, "delete", "pvc", "--all")
 	d.sheepctl(t, "wait", "pv", "--field-selector="+replica.Selector+"=true", "--for=delete", "--timeout=5m")
 	for _, g := range d.guests {
