@@ -18,7 +18,7 @@ func TestKillDuringWritesSplitsNoVote(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 4, func(t *testing.T, seed int64) {
 		synctest.Test(t, func(t *testing.T) {
-			random := rand.New(rand.NewPCG(uint64(seed), rand.Uint64()))
+			random := rand.New(rand.NewPCG(uint64(seed), uint64(*simFirst)))
 			takes := map[string]*atomic.Int64{"s1": {}, "s2": {}, "s3": {}}
 			w := newMeteredCluster(t, seed, 3, func(c *Config) {
 				d := &slowDisk{InmemStore: c.Log.(*raft.InmemStore), takes: takes[c.Name]}

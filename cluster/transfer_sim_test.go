@@ -21,7 +21,7 @@ var transferCycles = flag.Int("sim.transfers", 50, "cycles of transfer and parti
 func TestTransferUnderPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		seed := rand.Int63() // on the deterministic runtime, it follows from the test's seed
+		seed := *simFirst
 		t.Logf("scenario %d", seed)
 		c := newSimCluster(t, seed, 3, nil)
 		defer c.stop()

@@ -16,8 +16,8 @@ import (
 )
 
 var (
-	historyTime = flag.Duration("histories.time", 20*time.Second, "how long servers are killed, stopped and cut off")
-	historySeed = flag.Int64("histories.seed", 1, "what decides which and when")
+	historyFaults = flag.Int("histories.faults", 10, "how often a server is killed, stopped or cut off")
+	historySeed   = flag.Int64("histories.seed", 1, "what decides which and when")
 )
 
 // TestHistoriesOfProcesses kills, stops and restarts real servers under clients
@@ -36,7 +36,7 @@ func TestHistoriesOfProcesses(t *testing.T) {
 		run.Replicas = append(run.Replicas, histories.Replica{Name: s.name, URL: "https://" + s.address, Client: s.historyClient()})
 	}
 	if err := run.Do(t.Context(), func() {
-		for end := time.Now().Add(*historyTime); time.Now().Before(end); {
+		for range *historyFaults {
 			d.disturb()
 		}
 		d.servers[0].awaitVoters(3)
@@ -54,7 +54,7 @@ func TestHistoriesOfProcesses(t *testing.T) {
 		t.Error(p)
 	}
 	if t.Failed() {
-		t.Logf("again: go test ./cmd/shepherd -run 'TestHistoriesOfProcesses$' -histories.seed %d -histories.time %v -artifacts", *historySeed, *historyTime)
+		t.Logf("again: go test ./cmd/shepherd -run 'TestHistoriesOfProcesses$' -histories.seed %d -histories.faults %v -artifacts", *historySeed, *historyFaults)
 	}
 }
 
