@@ -4,9 +4,10 @@ import (
 	"cmp"
 	"encoding/json"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
-	"sync"
+	"time"
 	"unicode"
 
 	corev1 "k8s.io/api/core/v1"
@@ -23,7 +24,10 @@ import (
 )
 
 // tableBuild lets one request at a time build the routing table, whose memory grows with the cluster.
-var tableBuild sync.Mutex
+var tableBuild = make(chan struct{}, 1)
+
+// tableBuildWait limits how long the routes of others delay a write.
+const tableBuildWait = 5 * time.Second
 
 // warnOfRoutes says what the built-in proxy will not do for an Ingress, a Gateway or a route.
 func (s *Steps) warnOfRoutes(r *Request) error {
@@ -36,9 +40,14 @@ func (s *Steps) warnOfRoutes(r *Request) error {
 	}
 	reader := &routeReader{decoder: s.Decoder, view: r.View}
 	if reader.concernsProxy(object) {
-		tableBuild.Lock()
-		defer tableBuild.Unlock()
-		r.warn(ingress.WarningsFor(reader.input(), object))
+		select {
+		case tableBuild <- struct{}{}:
+			defer func() { <-tableBuild }()
+			r.warn(ingress.WarningsFor(reader.input(), object))
+		case <-time.After(tableBuildWait):
+			r.warn([]string{"The routes were not checked, because the server is busy with others. " +
+				"sheepctl describe shows the problems of this object"})
+		}
 	}
 	if reader.err != nil { // no other object may block this one
 		r.warn([]string{"The warnings may be incomplete, because a stored object cannot be read. Run sheepctl doctor"})
@@ -57,7 +66,7 @@ func routeObject(r *Request) metav1.Object {
 	}
 	var object metav1.Object
 	switch kind := r.Kind.GVR(); {
-	case kind.Group != gatewayv1.GroupName:
+	case kind.Group != gatewayv1.GroupName, keepsCustomSpec(r):
 	case kind.Resource == "gateways":
 		object = &gatewayv1.Gateway{}
 	case kind.Resource == "httproutes":
@@ -69,6 +78,14 @@ func routeObject(r *Request) metav1.Object {
 		return nil
 	}
 	return object
+}
+
+// keepsCustomSpec reports whether an update leaves the spec and the annotations of a custom object as they are.
+func keepsCustomSpec(r *Request) bool {
+	old, existed := r.Old.(*resource.Custom)
+	updated, isCustom := r.Object.(*resource.Custom)
+	return existed && isCustom && maps.Equal(old.Annotations, updated.Annotations) &&
+		reflect.DeepEqual(old.Content["spec"], updated.Content["spec"])
 }
 
 // convertCustom reports whether a custom object fits a type. The ingress controller reports those that do not.
