@@ -185,13 +185,14 @@ func TestWrongPasswordsSpareOthersAtTheAddress(t *testing.T) {
 	s.users = alice + "bob:{SHA}y7CtESbycYYqFv/wvULUYzzl84U="
 	s.ingress("admin", "/", "web", "auth-type=basic", "auth-secret=users")
 	n := 0
-	for _, credentials := range []string{"alice:outdated", "bob:guessN", "userN:guessN"} {
+	for _, credentials := range []string{"alice:outdated", "bob:guessN", "nobody:guessN"} {
 		testenv.Until(t, credentials+" is limited", func() bool {
 			n++
 			return s.visit("GET /"+as(strings.ReplaceAll(credentials, "N", fmt.Sprint(n)))) == "429"
 		})
 		s.expect("GET /"+as("alice:secret"), "200 web /")
 	}
+	s.expect("GET /"+as("unknown:guess"), "401") // as for a user who exists
 }
 
 func TestALimitOnTheLoginRefusesNoSite(t *testing.T) {

@@ -17,6 +17,9 @@ import (
 // wrongPasswords is how often one client may guess the password of one user at one route.
 var wrongPasswords = routetable.Rate{Interval: time.Second + 1, Burst: 20} // no annotation has this interval
 
+// allWrongPasswords is the same for all user names together. It keeps invented names from flushing the limiter.
+var allWrongPasswords = routetable.Rate{Interval: time.Second/10 + 1, Burst: 200}
+
 // passwordChecker keeps hashing from taking the CPU. Good passwords are cached. Other checks run on at most
 // half of the cores, and one at a time for each namespace. It is safe for concurrent use.
 type passwordChecker struct {
@@ -30,7 +33,7 @@ type passwordChecker struct {
 	wrong cache[guess, bool]
 }
 
-// passwordDigest stands for a stored hash and a password that was tried for it.
+// passwordDigest stands for a stored hash and the credentials that were tried for it.
 type passwordDigest = [sha256.Size]byte
 
 type guess struct {
@@ -76,7 +79,7 @@ func (x *accessCheck) checkPassword(a *routetable.BasicAuth) denial {
 	status := http.StatusUnauthorized
 	if given {
 		namespace, _, _ := strings.Cut(a.Passwords, "/")
-		status = x.verify(namespace, users[user], password)
+		status = x.verify(namespace, user, users[user], password)
 	}
 	switch status {
 	case http.StatusOK:
@@ -93,14 +96,15 @@ func (x *accessCheck) checkPassword(a *routetable.BasicAuth) denial {
 	}
 }
 
-// verify returns the status for a password. hash is empty for an unknown user.
+// verify returns the status for a password. hash is empty for an unknown user, whom no status gives away.
 //
 // Many people may share an address. So guesses count for each user, and a script that repeats an outdated
 // password uses up a limit of its own.
-func (x *accessCheck) verify(namespace, hash, password string) int {
+func (x *accessCheck) verify(namespace, user, hash, password string) int {
 	c, rates := x.server.passwords, &x.server.rates
-	try := guess{clientKey(x.client.ip), sha256.Sum256([]byte(hash + "\n" + password))}
-	guesses := rateKey{routeClient: x.routeClient(), Rate: wrongPasswords, user: hash}
+	try := guess{clientKey(x.client.ip), sha256.Sum256([]byte(hash + "\n" + user + ":" + password))}
+	guesses := rateKey{routeClient: x.routeClient(), Rate: wrongPasswords, user: maphash.String(c.seed, user)}
+	total := rateKey{routeClient: x.routeClient(), Rate: allWrongPasswords}
 	repeats := guesses
 	repeats.repeated = true
 	// known returns 0 if the password must be hashed.
@@ -111,8 +115,8 @@ func (x *accessCheck) verify(namespace, hash, password string) int {
 				return http.StatusUnauthorized
 			}
 			return http.StatusTooManyRequests
-		case !rates.admits(guesses, time.Now()): // before the cache, which would tell which guess is right
-			return http.StatusTooManyRequests
+		case !rates.admits(guesses, time.Now()), !rates.admits(total, time.Now()):
+			return http.StatusTooManyRequests // before the cache, which would tell which guess is right
 		case c.isGood(try.digest, false):
 			return http.StatusOK
 		}
@@ -138,5 +142,6 @@ func (x *accessCheck) verify(namespace, hash, password string) int {
 	}
 	c.isWrong(try, true)
 	rates.take(guesses, time.Now())
+	rates.take(total, time.Now())
 	return http.StatusUnauthorized
 }

@@ -42,7 +42,7 @@ type rateKey struct {
 	routeClient
 	routetable.Rate
 	// These divide the limit for wrong passwords.
-	user     string
+	user     uint64 // a hash of the name
 	repeated bool
 }
 
