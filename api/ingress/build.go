@@ -118,7 +118,7 @@ type builder struct {
 	passwords   map[Name]Passwords
 	services    map[Name]service
 	permissions map[permission]bool
-	// compiled has the expressions that findRivals has needed.
+	// compiled has the expressions that findCovers has needed.
 	compiled map[string]compiledPath
 	// noted is the namespace whose Ingresses are searched for overlaps, which only warnings tell.
 	noted string

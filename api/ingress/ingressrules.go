@@ -144,11 +144,10 @@ func (t *ingressTranslator) splitAtFinalSlash(host hostName, p *networkingv1.HTT
 	bare := r
 	bare.Match = routetable.Match{Path: strings.TrimRight(p.Path, "/"), PathType: routetable.PathExact}
 	bare.written, bare.cover = "", nil
-	if t.hasExpressions(host) { // the specification gives /a to this Prefix, but the slash counts for the order
-		bare.role = bareRole
-		bare.setPath(r.stem)
-		r.Match = routetable.Match{Path: quotePath(p.Path) + "(?s:.*)", PathType: routetable.PathRegexp}
-	} else { // as in nginx
+	bare.role = bareRole
+	bare.setPath(r.stem)
+	r.Match = routetable.Match{Path: quotePath(p.Path) + "(?s:.*)", PathType: routetable.PathRegexp}
+	if pathTypeOf(p) != networkingv1.PathTypePrefix { // the specification gives /a to a Prefix, and nginx redirects it
 		bare.Location = &routetable.Location{
 			URL: "$scheme://$http_host$uri/$is_args$args", Status: http.StatusMovedPermanently}
 	}

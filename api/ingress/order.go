@@ -63,6 +63,8 @@ func (a *rank) compare(b *rank) int {
 	)
 }
 
+func (a *rank) hasConditions() bool { return a.methods+a.headers+a.parameters > 0 }
+
 func (a *rank) setPath(path string) { a.path, a.pathLength = path, len(path) }
 
 // rule is a rule of the table, with what decides its position.
@@ -110,15 +112,7 @@ func compareRules(a, b *rule) int {
 // orderRules returns the rules of a host with their covers, in the table's order. It may change the slice.
 func (b *builder) orderRules(host hostName, rules []*rule) []*rule {
 	slices.SortStableFunc(rules, compareRules)
-	var covers []*rule
-	for i, rival := range b.findRivals(rules) {
-		r := rules[i]
-		r.warnOfRival(host, rival)
-		if cover := r.placeCover(rival); cover != nil {
-			covers = append(covers, cover)
-		}
-	}
-	rules = append(rules, covers...) // so a cover follows its rule, unless it has another rank
+	rules = append(rules, b.findCovers(host, rules)...) // so a cover follows its rule, unless it has another rank
 	slices.SortStableFunc(rules, compareRules)
 	return rules
 }

@@ -15,8 +15,9 @@ const reasonPathConflict = "PathConflict"
 const unremarkableSuffix = "/~q/~z"
 
 const (
-	// Matching costs the size of the expression times that of the path. These limit the sum for one host.
-	stepsPerHost, stepsPerRule = 200_000, 4000
+	// Matching costs the size of the expression times that of the path. These limit the sums for one host.
+	// Protected rules have their own, because for them an expression that was not tried counts as a rival.
+	openSteps, protectedSteps = 200_000, 5_000_000
 	// maxStemKey limits the lookups for one path.
 	maxStemKey = 64
 )
@@ -24,10 +25,12 @@ const (
 // rivalSearch has the rules of a host that come before the current one, by their positions.
 type rivalSearch struct {
 	*builder
-	rules       []*rule
-	firstOfPath map[samePath]int
-	expressions map[string][]int // by stemKey
-	steps       int              // that are left
+	rules                     []*rule
+	firstOfPath               map[samePath]int
+	expressions               map[string][]int // by stemKey
+	host                      hostName
+	openSteps, protectedSteps int // that are left
+	covers                    []*rule
 }
 
 type samePath struct {
@@ -35,27 +38,28 @@ type samePath struct {
 	exact, isDefault bool
 }
 
-// findRivals returns the first rival of each of the sorted rules, or nil.
-func (b *builder) findRivals(rules []*rule) []*rule {
-	rivals := make([]*rule, len(rules))
-	if len(rules) < 2 {
-		return rivals
-	}
-	s := rivalSearch{builder: b, rules: rules, firstOfPath: map[samePath]int{}, expressions: map[string][]int{},
-		steps: stepsPerHost + stepsPerRule*len(rules)}
+// findCovers returns the covers of a host's sorted rules, each ahead of its rule's rivals, and warns of those.
+func (b *builder) findCovers(host hostName, rules []*rule) []*rule {
+	s := rivalSearch{builder: b, host: host, rules: rules, openSteps: openSteps, protectedSteps: protectedSteps,
+		firstOfPath: map[samePath]int{}, expressions: map[string][]int{}}
 	for i, r := range rules {
 		if r.written == "" {
 			continue
 		}
+		var rival *rule
 		if first := s.firstExpression(r, s.firstWithPath(r, i)); first < i {
-			rivals[i] = rules[first]
+			rival = rules[first]
+		}
+		r.warnOfRival(host, rival)
+		if cover := r.placeCover(rival); cover != nil {
+			s.covers = append(s.covers, cover)
 		}
 		if r.isExpression() {
 			key := stemKey(r.stem)
 			s.expressions[key] = append(s.expressions[key], i)
 		}
 	}
-	return rivals
+	return s.covers
 }
 
 // firstWithPath returns the position of the first rule with the path of r, which is at position own.
@@ -76,26 +80,63 @@ func (s *rivalSearch) firstExpression(r *rule, first int) int {
 	if len(s.expressions) == 0 || r.precedence == defaultBackend {
 		return first
 	}
-	example := r.stem
-	if r.role != exactRole {
-		example += unremarkableSuffix
+	protected := r.cover != nil || r.refused
+	steps := &s.openSteps
+	if protected {
+		steps = &s.protectedSteps
 	}
+	example := s.example(r, steps)
 	key := stemKey(example)
 	for end := range len(key) + 1 {
 		for _, at := range s.expressions[key[:end]] {
-			if at >= first || s.steps < 0 {
+			if at >= first || (*steps < 0 && !protected) {
 				break
 			}
-			if s.matches(s.rules[at], example) && (!r.isExpression() || s.matches(r, example)) {
+			matched := s.matches(s.rules[at], example, steps)
+			untried := *steps < 0 && protected
+			if untried && r.report != nil {
+				r.report.warnAlso(problemf(reasonPathConflict, "The host has too many regular expressions to compare, so "+
+					"the protection of this Ingress applies to longer paths too. Move some to another host"))
+			}
+			if untried || (matched && !s.coverConditions(r, s.rules[at])) {
 				first = at
 			}
 		}
 	}
-	if s.steps < 0 && r.cover != nil {
-		r.report.warnAlso(problemf(reasonPathConflict, "The host has too many regular expressions to check whether a "+
-			"longer one takes the requests of this Ingress, without its protection. Move some to another host"))
-	}
 	return first
+}
+
+// example returns a typical path of a rule.
+func (s *rivalSearch) example(r *rule, steps *int) string {
+	path := r.stem
+	if r.isExpression() {
+		if parsed, err := parseExpression(r.Match.Path); err == nil { // see matches for the error
+			path = shortestMatch(parsed)
+		}
+	}
+	below := strings.TrimSuffix(path, "/") + unremarkableSuffix
+	if r.role == exactRole || (r.isExpression() && !s.matches(r, below, steps)) {
+		return path
+	}
+	return below
+}
+
+// coverConditions adds a cover for only the requests that meet a rival's conditions, and reports whether it has.
+// For all other requests, the exceptions between the two rules stay open.
+func (s *rivalSearch) coverConditions(r, rival *rule) bool {
+	if r.cover == nil || !rival.hasConditions() {
+		return false
+	}
+	cover := r.placeCover(rival)
+	cover.Match.Method = rival.Match.Method
+	cover.Match.Headers = rival.Match.Headers
+	cover.Match.Query = rival.Match.Query
+	if s.charge(r.object.GetNamespace(), usage{rules: 1, ruleBytes: jsonBytes(&cover.Rule)}) != nil {
+		return false
+	}
+	s.covers = append(s.covers, cover)
+	r.warnOfRival(s.host, rival)
+	return true
 }
 
 // compiledPath is the expression of a rule. The zero value matches nothing.
@@ -104,18 +145,22 @@ type compiledPath struct {
 	instructions int
 }
 
-func (s *rivalSearch) matches(r *rule, path string) bool {
+// matches subtracts its cost from steps, and reports false if that leaves none.
+func (s *rivalSearch) matches(r *rule, path string, steps *int) bool {
+	if *steps < 0 {
+		return false
+	}
 	compiled, known := s.compiled[r.Match.Path]
 	if !known {
 		// Only the refusal of an HTTPRoute can be invalid here, and that serves no request.
-		if size, err := matchBytes(&r.Match); err == nil {
+		if parsed, err := parseExpression(r.Match.Path); err == nil {
 			compiled.Regexp, _ = regexp.Compile(`^(?:` + r.Match.Path + `)$`)
-			compiled.instructions = size / instructionBytes
+			compiled.instructions = instructions(parsed)
 		}
 		s.compiled[r.Match.Path] = compiled
 	}
-	s.steps -= 1 + compiled.instructions*len(path)
-	return s.steps >= 0 && compiled.Regexp != nil && compiled.MatchString(path)
+	*steps -= 1 + compiled.instructions*len(path)
+	return *steps >= 0 && compiled.Regexp != nil && compiled.MatchString(path)
 }
 
 // stemKey returns a prefix of a stem that has one spelling for all the paths that begin with the stem.
@@ -132,8 +177,7 @@ func (r *rule) warnOfRival(host hostName, rival *rule) {
 		return
 	}
 	repeated := rival.object == r.object && rival.path == r.path
-	conditional := rival.methods+rival.headers+rival.parameters > 0
-	if repeated || (conditional && r.cover == nil) {
+	if repeated || (rival.hasConditions() && r.cover == nil) {
 		return
 	}
 	effect := ""

@@ -134,9 +134,12 @@ func TestTheRemedyForAuthClientsKeepsOtherNamespaces(t *testing.T) {
 func TestTheSearchForRivalsHasALimit(t *testing.T) {
 	c := newCluster(t)
 	for n := range 20 {
-		nginx(c.ingress(fmt.Sprint("a/i", n), fmt.Sprintf("a.org/(.*x){200}%d=web", n)), "use-regex=true")
+		nginx(c.ingress(fmt.Sprint("a/i", n), fmt.Sprintf("a.org/(.*x){200}%0300d=web", n)), "use-regex=true")
 	}
-	c.expectWarning(nginx(c.ingress("a/admin", "a.org/admin=web"), "limit-rps=1"), "too many regular expressions")
+	long := "a.org/" + strings.Repeat("y", 300)
+	nginx(c.ingress("a/all", "a.org/(.*)"+strings.Repeat("()", 150)+"=web"), "use-regex=true")
+	c.expectWarning(annotate(c.ingress("a/admin", long+"=web"), allowList), "too many regular expressions")
+	c.expect("80 "+long+" -> 503", "80 a.org/other -> a/web")
 }
 
 // BenchmarkWarnings is a server's work for one apply among 1,000 routes.

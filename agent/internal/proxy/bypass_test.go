@@ -68,6 +68,13 @@ func TestASecondIngressOpensNothing(t *testing.T) {
 		"the same path as an expression": {
 			draft{path: "/api", useRegex: true}, draft{path: "/api", password: true}, "/API/x", "401", "200"},
 		"a directory without its slash": {everything, draft{path: "/api/", password: true}, "/api", "401", "200 r0"},
+		"a wider expression": {
+			draft{path: "/api(/|$)(.*)", useRegex: true}, draft{path: "/api/v[12]", useRegex: true, password: true},
+			"/api/v1/x", "401", "200 r0"},
+		"an anchored expression": {
+			draft{path: "/?(.*)/?", useRegex: true}, draft{path: "/admin$", useRegex: true, password: true},
+			"/admin", "401", "200 r0"},
+		"a path with and without a slash": {draft{path: "/a/"}, draft{path: "/a"}, "/a", "200", "200"},
 		"a limit on a prefix": {
 			draft{path: "/api", limit: true}, draft{path: "/", password: true, rewrite: "/"}, "/api-keys", "401", "200"},
 		"another spelling": {draft{path: "/"}, draft{path: "/api", password: true}, "/API", "401", "200 r0"},
@@ -120,4 +127,17 @@ func TestACoverReplacesForgedIdentities(t *testing.T) {
 	s.ingress("public", "/", "web")
 	s.ingress("admin", "/admin", "web", "auth-url=http://auth/", "auth-response-headers=X-User")
 	s.expect("GET /ADMIN\nX-User: root\nShow: X-User", "200 web /ADMIN [alice]")
+}
+
+func TestARouteWithConditionsLeavesExceptionsOpen(t *testing.T) {
+	s := newSite(t)
+	s.ingress("app", "/", "web", allowOthers)
+	s.ingress("login", "/oauth2", "web")
+	s.httpRoute("backendRefs: [{name: web, port: 80}], " +
+		"matches: [{path: {type: RegularExpression, value: /.*}, headers: [{name: Preview, value: a}]}]")
+	s.input.HTTPRoutes[0].Spec.Hostnames = append(s.input.HTTPRoutes[0].Spec.Hostnames, "shop.test")
+	s.sync()
+	s.expect("GET /x\nPreview: a", "403")
+	s.expect("GET /x", "403")
+	s.expect("GET /oauth2/start", "200 web /oauth2/start")
 }
