@@ -83,6 +83,7 @@ func TestMemoryLimitOfThreeServers(t *testing.T) {
 	a.awaitVoters(3)
 }
 
+//gate:release
 func TestMemoryLimitOfConversionWebhooks(t *testing.T) {
 	hook := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var review struct {
@@ -119,6 +120,8 @@ func TestMemoryLimitOfConversionWebhooks(t *testing.T) {
 }
 
 // TestMemoryLimitOfDefaults sends bodies of 3 KB that the schema's defaults turn into 2 MB of JSON.
+//
+//gate:release
 func TestMemoryLimitOfDefaults(t *testing.T) {
 	s := newLimitedServer(t)
 	s.await(call{method: "POST", path: crdsPath, media: mediaJSON, body: thingsCRD("example.com",
@@ -130,6 +133,8 @@ func TestMemoryLimitOfDefaults(t *testing.T) {
 
 // TestMemoryLimitOfLogsAndProxies has clients open streams of 4 MB from a real pod. They read
 // nothing until all have a response.
+//
+//gate:release
 func TestMemoryLimitOfLogsAndProxies(t *testing.T) {
 	const size, clients = 4 << 20, 600
 	l, ctl := newLab(t), sheepctl(t)

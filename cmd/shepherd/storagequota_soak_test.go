@@ -45,6 +45,8 @@ func TestMemoryLimitOfSmallJoiners(t *testing.T) {
 }
 
 // TestMemoryLimitOfControllers asks for 3 GB of pods, which a new leader finds all at once.
+//
+//gate:release
 func TestMemoryLimitOfControllers(t *testing.T) {
 	t.Run("long values", func(t *testing.T) { scaleLargeTemplates(t, 200, 100, 290) })
 	t.Run("many values", func(t *testing.T) { scaleLargeTemplates(t, 16, 2500, 1) })

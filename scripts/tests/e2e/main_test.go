@@ -58,7 +58,8 @@ func TestMain(m *testing.M) {
 	}
 	code := m.Run()
 	if err := cleanUp(); err != nil {
-		code = errorCode(err)
+		// The gates know these words, and then count no test of this run as passed.
+		code = errorCode(fmt.Errorf("the check after all tests has failed: %w", err))
 	}
 	os.Exit(code)
 }

@@ -13,7 +13,7 @@ type gate struct {
 	strict bool
 	// rerun gates run what has failed once more, when the machine is idle. What passes then is flaky.
 	rerun bool
-	// release gates need a clean work tree, and fail if the simulation is skipped for the version of Go.
+	// release gates need a clean work tree, no flaky test, and the simulation's version of Go.
 	release bool
 }
 
@@ -21,13 +21,13 @@ var gates = map[string]gate{
 	"quick":   {tiers: quick},
 	"ci":      {tiers: ci, strict: true},
 	"all":     {tiers: everything, strict: true, rerun: true},
-	"release": {tiers: slices.Concat(everything, scenarios(markRelease, clusters)), strict: true, rerun: true, release: true},
+	"release": {tiers: release, strict: true, rerun: true, release: true},
 	// This one blocks nothing. scripts/soak calls it.
 	"soak": {tiers: scenarios(markSoak, alone)},
 }
 
 // oneCluster keeps a tier from starting several clusters on its one core.
-const oneCluster = "-parallel=1"
+const oneCluster = "-p=1 -parallel=1"
 
 // quick is `make test`: `go test -short ./...` in two lanes.
 var quick = []tier{
@@ -85,18 +85,22 @@ var everything = []tier{
 	{name: "clients and real pods", lane: clusters, flags: oneCluster, packages: "./scripts/tests/e2e/..."},
 	{name: "install and upgrade", lane: clusters, flags: oneCluster, packages: "./scripts/tests/lifecycle"},
 	{name: "server processes", lane: clusters, flags: oneCluster, packages: "./cmd/shepherd/... ./cmd/internal/..."},
-	{name: "another kernel", lane: clusters, except: markAlone, packages: "./scripts/tests/vm/... ./scripts/containers"},
+	{name: "another kernel", lane: clusters, flags: oneCluster, except: markAlone,
+		packages: "./scripts/tests/vm/... ./scripts/containers"},
 	{name: "agent under the race detector", lane: clusters, flags: "-race", packages: "./agent/... ./scripts/machines/..."},
 	{name: "short tests without root, git or downloads", lane: clusters, flags: "-short", fresh: true, packages: "./..."},
 	shortAgent,
 	{name: "agent without the race detector", lane: clusters,
 		packages: "./agent/internal/confine ./agent/internal/proxysync"},
-	{name: "benchmark drivers and fixtures", lane: clusters, flags: "-p=1",
+	{name: "benchmark drivers and fixtures", lane: clusters, flags: oneCluster,
 		packages: "./scripts/benchmarks/... ./scripts/daemons ./scripts/internal/..."},
 
 	{name: "real DRBD", lane: alone, only: markAlone, packages: "./scripts/tests/vm/..."},
 	{name: "demo", lane: alone, script: "scripts/demo.sh", reads: inputs{scope: allCode}},
 }
+
+// release is `make release-check`.
+var release = slices.Concat(everything, scenarios(markRelease, clusters))
 
 // scenarios are the tests with the build tag soak that have a mark.
 func scenarios(only mark, l lane) []tier {

@@ -126,7 +126,7 @@ func (p *project) checkPages(t *testing.T) {
 	for page, want := range map[string]int{"cmd/docs/architecture.md": 0, "cmd/docs/how-to/give-access.md": 1} {
 		var readers []string
 		for _, u := range units {
-			if p.covers(u.inputs, page) {
+			if p.covers(u.inputs, page) && !u.marks.has(markDocs) {
 				readers = append(readers, u.test)
 			}
 		}

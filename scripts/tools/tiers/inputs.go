@@ -130,10 +130,12 @@ func (p *project) testKey(t tier, pkg *goPackage, fn *test) (inputs, string) {
 		if strings.HasSuffix(text, ".md") {
 			pages[strings.TrimLeft(text[strings.LastIndex(text, "*")+1:], "./")] = true
 		}
-		name, _, _ := strings.Cut(text, "/")
-		if state := p.machine[name] + p.machine[name+"/"]; state != "" {
-			named[name] = state
+		if state := p.stateOf(text); state != "" {
+			named[text] = state
 		}
+	}
+	if fn.marks.has(markDocs) {
+		pages[""] = true // every path ends with it
 	}
 	in.pages = slices.Sorted(maps.Keys(pages))
 	if in.scope == allFiles && pkg.marks.has(markBuilds) {
@@ -144,6 +146,28 @@ func (p *project) testKey(t tier, pkg *goPackage, fn *test) (inputs, string) {
 		in.below = slices.Concat(in.below, []string{"scripts/sim"})
 	}
 	return in, p.key(in, t.flags, t.fresh, t.seeded(), pkg.dir, pkg.fixtures, fn.name, source, named)
+}
+
+// stateOf describes the program, download or environment variable that a string names, if any.
+func (p *project) stateOf(text string) string {
+	name, _, isPath := strings.Cut(text, "/")
+	download := p.machine[name+"/"]
+	if download != "" && isPath {
+		if cache, err := cacheDir(); err == nil {
+			download += stamp(filepath.Join(cache, text))
+		}
+	}
+	return p.machine[text] + download
+}
+
+// scriptKey is testKey for a script. It depends on the parts of the machine that any of its words names.
+func (p *project) scriptKey(t tier) string {
+	script, _ := os.ReadFile(t.script) // one that is missing fails when it runs
+	var states []string
+	for _, word := range regexp.MustCompile(`\w+`).FindAllString(string(script), -1) {
+		states = append(states, p.stateOf(word))
+	}
+	return p.key(t.reads, t.script, states)
 }
 
 func (p *project) key(in inputs, more ...any) string {

@@ -27,7 +27,7 @@ func TestWhichChangesRerunATest(t *testing.T) {
 	const unitTests = `package unit
 		import _ "` + module + `lib"
 		func TestPlain() { first() }
-		func TestTool() { Program("tool"); Getenv("TIERS_SETTING") }
+		func TestTool() { Program("tool"); Fetched("forge/x/y"); Getenv("TIERS_SETTING") }
 		func TestWide() { helper() }
 		func helper() { Open(top) }
 		const top = "../x"
@@ -69,11 +69,16 @@ func TestWhichChangesRerunATest(t *testing.T) {
 		"one test":           {editTests("first", "second"), "Plain Wide"},
 		"a helper":           {editTests("Open", "Stat"), "Plain Tool Wide"},
 		"a program":          {edit("bin/tool", "x"), "Tool"},
+		"a download":         {edit("bin/cache/shepherd/forge/x/y", "x"), "Tool"},
 		"the environment":    {func(t *testing.T) { t.Setenv("TIERS_SETTING", "1") }, "Tool"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			newModule(t, files)
 			t.Setenv("PATH", "bin")
+			write(t, "bin/cache/shepherd/forge/other", "")
+			cache, err := filepath.Abs("bin/cache")
+			must(t, err)
+			t.Setenv("XDG_CACHE_HOME", cache)
 			units := func() []*unit {
 				p, err := readProject()
 				must(t, err)

@@ -21,7 +21,7 @@ func main() {
 	var opts options
 	name := flag.String("gate", "quick", "quick, ci, all, release or soak")
 	strict := flag.Bool("strict", false, "fail if a test lacks root or a program, as the gates ci, all and release do")
-	flag.BoolVar(&opts.again, "again", false, "also run the tests that have passed with the same inputs")
+	flag.BoolVar(&opts.again, "again", false, "ignore the recorded results, and replace them")
 	flag.BoolVar(&opts.list, "list", false, "only print the tiers, and how many of their tests would run")
 	flag.Parse()
 	opts.words = flag.Args()

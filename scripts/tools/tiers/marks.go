@@ -13,25 +13,27 @@ type mark string
 
 const (
 	// markCI is for a slow test that has caught a fault, or proves the product's promise. It joins .ci/run.
-	markCI mark = "ci"
+	markCI mark = "//gate:ci"
 	// markRelease adds a test with the build tag soak to the release gate.
-	markRelease mark = "release"
+	markRelease mark = "//gate:release"
 	// markNoRace keeps a test from the race detector, which makes it five to ten times slower.
-	markNoRace mark = "norace"
+	markNoRace mark = "//gate:norace"
 	// markAlone is for a test that needs all cores.
-	markAlone mark = "alone"
+	markAlone mark = "//gate:alone"
 	// markOptional lets a strict gate skip the test. The reason follows.
-	markOptional mark = "optional"
+	markOptional mark = "//gate:optional"
+	// markDocs adds all pages and their pictures to the inputs of a test.
+	markDocs mark = "//gate:docs"
 	// markProves is followed by names of guarantees in cluster/guarantees.md.
-	markProves mark = "proves"
+	markProves mark = "//gate:proves"
 
 	// markSoak is not written: a test has it if its file needs the build tag soak.
 	markSoak mark = "soak"
 	// markBuilds stands apart, and is for the whole package. See [scope].
-	markBuilds mark = "builds"
+	markBuilds mark = "//gate:builds"
 )
 
-var testMarks = []mark{markCI, markRelease, markNoRace, markAlone, markOptional, markProves}
+var testMarks = []mark{markCI, markRelease, markNoRace, markAlone, markOptional, markDocs, markProves}
 
 // marks has the words that follow each mark.
 type marks map[mark][]string
@@ -44,11 +46,10 @@ func (m marks) has(name mark) bool {
 // read adds the marks of a comment, and refuses those that would have no effect there.
 func (m marks) read(comment *ast.CommentGroup, allowed ...mark) error {
 	for _, line := range comment.List {
-		text, ok := strings.CutPrefix(line.Text, "//gate:")
-		if !ok {
+		if !strings.HasPrefix(line.Text, "//gate:") {
 			continue
 		}
-		word, rest, _ := strings.Cut(text, " ")
+		word, rest, _ := strings.Cut(line.Text, " ")
 		name := mark(word)
 		if !slices.Contains(allowed, name) {
 			return fmt.Errorf("%q has no effect here: a test's doc comment takes %v, and any other comment %s",

@@ -31,7 +31,7 @@ type job struct {
 func (p *project) newJob(t tier) *job {
 	j := &job{tier: t, compiled: map[string]int{}}
 	if t.script != "" {
-		j.units = []*unit{{pkg: t.script, inputs: t.reads, result: result{Key: p.key(t.reads, t.script)}}}
+		j.units = []*unit{{pkg: t.script, inputs: t.reads, result: result{Key: p.scriptKey(t)}}}
 	}
 	for _, dir := range slices.Sorted(maps.Keys(p.packages)) {
 		if !t.has(dir) {
@@ -87,12 +87,12 @@ func (g gate) plan(p *project, words []string) ([]*job, error) {
 	return jobs, nil
 }
 
-// resume takes over the results of earlier runs. With again, it keeps only their failures, to notice flaky tests.
-func (g gate) resume(j *job, earlier map[string]result, again bool) {
+// resume takes over the results of earlier runs.
+func (g gate) resume(j *job, earlier map[string]result) {
 	for _, u := range j.units {
 		if r, ok := earlier[u.result.Key]; ok {
 			u.result = r
-			u.recorded = r.Passed && !again && len(g.forbiddenSkips(j.tier, u)) == 0
+			u.recorded = r.Passed && len(g.forbiddenSkips(j.tier, u)) == 0
 			u.result.Passed = u.recorded
 		}
 	}

@@ -106,10 +106,10 @@ func (t tier) execute(ctx context.Context, command []string, events *reader, w i
 func startSession(cmd *exec.Cmd, lowPriority bool, w io.Writer) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
-	if err := cmd.Start(); err != nil || !lowPriority {
+	if err := cmd.Start(); err != nil {
 		return err
 	}
-	if err := yield(cmd.Process.Pid); err != nil {
+	if err := yield(cmd.Process.Pid, lowPriority); err != nil {
 		fmt.Fprintf(w, "%s takes CPU time from the other tiers: %v\n", cmd, err)
 	}
 	return nil
@@ -119,13 +119,24 @@ func startSession(cmd *exec.Cmd, lowPriority bool, w io.Writer) error {
 // from starving where the machine has other work, too.
 const niceness = 5
 
-// yield gives a session a lower priority: by sched(7), the nice value of a
-// process counts only within its session where the kernel groups them.
-func yield(session int) error {
-	if err := syscall.Setpriority(syscall.PRIO_PGRP, session, niceness); err != nil {
+// yield gives a session the priority of this program, or a lower one: by sched(7), the nice
+// value of a process counts only within its session where the kernel groups them.
+func yield(session int, lowPriority bool) error {
+	priority, err := syscall.Getpriority(syscall.PRIO_PROCESS, 0)
+	if err != nil {
 		return err
 	}
-	err := os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", session), []byte(strconv.Itoa(niceness)), 0)
+	nice := 20 - priority // Linux returns no negative number
+	if lowPriority {
+		nice = max(nice, niceness)
+	}
+	if nice <= 0 {
+		return nil
+	}
+	if err := syscall.Setpriority(syscall.PRIO_PGRP, session, nice); err != nil {
+		return err
+	}
+	err = os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", session), []byte(strconv.Itoa(nice)), 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -128,6 +128,9 @@ func (r *reader) endTest(pkg string, e event) {
 	r.end(pkg, top, state.skips[top], state.failures[top])
 }
 
+// finalCheckFailed is what a TestMain prints about a leak. Beside a failed test, the exit code would not show it.
+const finalCheckFailed = "the check after all tests has failed"
+
 // endPackage finds the cause of a package's failure: tests that have said so, what ended it while
 // tests were running, or what came before or after them.
 func (r *reader) endPackage(pkg string, e event) {
@@ -150,7 +153,7 @@ func (r *reader) endPackage(pkg string, e event) {
 		state.failures[top] = append(state.failures[top], f)
 		r.end(pkg, top, nil, state.failures[top])
 	}
-	if len(state.failures) == 0 {
+	if len(state.failures) == 0 || strings.Contains(string(outside), finalCheckFailed) {
 		r.end(pkg, "", nil, []failure{r.fail(pkg, outside, r.tier.again(pkg, ""))})
 		return
 	}

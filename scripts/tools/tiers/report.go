@@ -34,7 +34,11 @@ func (g gate) tally(jobs []*job) tally {
 		for _, u := range j.units {
 			name := u.pkg + "." + u.test
 			if !u.result.Passed {
-				t.failures = append(t.failures, u.failures...)
+				for _, f := range u.failures {
+					if !slices.Contains(t.failures, f) { // a package's failure is that of all its units
+						t.failures = append(t.failures, f)
+					}
+				}
 				if len(u.failures) == 0 {
 					t.notRun = append(t.notRun, name)
 				}
@@ -55,12 +59,14 @@ func (g gate) tally(jobs []*job) tally {
 			}
 		}
 	}
-	t.failures = slices.Compact(t.failures)                                    // a package's failure is that of all its units
 	maps.DeleteFunc(t.skipped, func(name, _ string) bool { return ran[name] }) // in another tier
 	return t
 }
 
 var errFailed = errors.New("the gate has failed: the same command reruns only what has failed or changed")
+
+var errFlaky = errors.New("a release may have no flaky test: fix it, or if the machine was the cause, " +
+	"run it with TESTFLAGS='-again NAME'")
 
 // report prints the outcome of a run. It returns errFailed unless every unit has passed.
 func (g gate) report(w io.Writer, jobs []*job, took time.Duration) error {
@@ -92,6 +98,9 @@ func (g gate) report(w io.Writer, jobs []*job, took time.Duration) error {
 		t.passed, len(t.failures), len(t.skipped), len(t.flaky), t.recorded)
 	if len(t.failures)+len(t.notRun) > 0 {
 		return errFailed
+	}
+	if g.release && len(t.flaky) > 0 {
+		return errFlaky
 	}
 	return nil
 }

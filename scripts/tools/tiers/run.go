@@ -44,8 +44,11 @@ func (g gate) run(ctx context.Context, opts options, out io.Writer) error {
 	if err != nil {
 		fmt.Fprintf(out, "results are not recorded, so the next run repeats them: %v\n", err)
 	}
+	if opts.again {
+		clear(earlier)
+	}
 	for _, j := range jobs {
-		g.resume(j, earlier, opts.again)
+		g.resume(j, earlier)
 	}
 	printPlan(out, jobs)
 	if opts.list {
@@ -144,7 +147,8 @@ func (r *runner) runBatch(ctx context.Context, j *job, b batch) {
 			return // the interrupt has caused them
 		}
 		for _, u := range b.units {
-			if u.pkg == pkg && (test == "" || u.test == test) {
+			ownFailure := ended[u] && !u.result.Passed
+			if u.pkg == pkg && (u.test == test || (test == "" && !ownFailure)) {
 				ended[u] = true
 				u.end(skips, failures)
 				r.recorder.add(u)

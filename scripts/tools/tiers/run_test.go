@@ -21,6 +21,7 @@ func TestMain(m *testing.M) {
 	os.Chdir("../bin")
 	m.Run()
 	if os.Remove("leak") == nil { os.Exit(1) }
+	if os.Remove("named") == nil { println("` + finalCheckFailed + `") }
 }
 func TestA(t *testing.T) { step(t) }
 func TestB(t *testing.T) { step(t) }
@@ -34,6 +35,7 @@ func step(t *testing.T) {
 	os.Remove(name)
 	switch string(fault) {
 	case "fail": t.Error("bad luck")
+	case "leak": os.WriteFile("named", nil, 0o600); t.Error("bad luck")
 	case "always": os.WriteFile(name, fault, 0o600); t.Error("broken")
 	case "skip": t.Run("part", func(t *testing.T) { t.Skip("needs root") })
 	case "crash": os.Exit(3)
@@ -69,15 +71,20 @@ func TestGateRunsOnlyWhatHasNotPassed(t *testing.T) {
 		err       error
 	}
 	for name, steps := range map[string][]step{
-		"pass":                    {{ran: "ABC"}, {says: "3 of the passes"}, {options: options{again: true}, ran: "ABC"}},
-		"selection":               {{options: options{list: true}}, {options: options{words: []string{"TestB"}}, ran: "B"}, {ran: "AC"}},
-		"flaky":                   {{fault: "B=fail", ran: "ABC", err: errFailed}, {ran: "B", says: "FLAKY a.TestB"}, {says: "bad luck"}},
-		"rerun":                   {{gate: gate{rerun: true}, fault: "B=fail", ran: "ABCB", says: "FLAKY a.TestB"}},
-		"broken":                  {{gate: gate{rerun: true}, fault: "B=always", ran: "ABCB", says: "0 flaky", err: errFailed}},
-		"crash":                   {{fault: "B=crash", ran: "AB", says: "1 did not run", err: errFailed}, {ran: "BC", says: "1 flaky"}},
-		"interrupt":               {{fault: "B=hang", ran: "AB", err: errInterrupted}, {ran: "BC", says: "0 flaky"}},
-		"edit":                    {{fault: "A=edit", ran: "ABC", says: "go.mod has changed"}, {ran: "ABC"}},
-		"failure after the tests": {{fault: "leak=", ran: "ABC", err: errFailed}, {ran: "ABC", says: "1 flaky"}},
+		"pass":      {{ran: "ABC"}, {says: "3 of the passes"}, {options: options{again: true}, ran: "ABC"}},
+		"selection": {{options: options{list: true}}, {options: options{words: []string{"TestB"}}, ran: "B"}, {ran: "AC"}},
+		"flaky":     {{fault: "B=fail", ran: "ABC", err: errFailed}, {ran: "B", says: "FLAKY a.TestB"}, {says: "bad luck"}},
+		"rerun":     {{gate: gate{rerun: true}, fault: "B=fail", ran: "ABCB", says: "FLAKY a.TestB"}},
+		"broken":    {{gate: gate{rerun: true}, fault: "B=always", ran: "ABCB", says: "0 flaky", err: errFailed}},
+		"crash":     {{fault: "B=crash", ran: "AB", says: "1 did not run", err: errFailed}, {ran: "BC", says: "1 flaky"}},
+		"interrupt": {{fault: "B=hang", ran: "AB", err: errInterrupted}, {ran: "BC", says: "0 flaky"}},
+		"edit":      {{fault: "A=edit", ran: "ABC", says: "go.mod has changed"}, {ran: "ABC"}},
+		"leak":      {{fault: "leak=", ran: "ABC", err: errFailed}, {ran: "ABC", says: "1 flaky"}},
+		"leak beside a failure": {
+			{fault: "B=leak", ran: "ABC", says: "FAIL a.TestB", err: errFailed},
+			{ran: "ABC", says: "2 flaky"},
+			{options: options{again: true}, ran: "ABC", says: "0 flaky"},
+		},
 		"failure after a pass": {
 			{ran: "ABC"},
 			{options: options{again: true}, fault: "A=always", ran: "ABC", err: errFailed},
@@ -151,5 +158,14 @@ func TestReleaseNeedsACommit(t *testing.T) {
 	must(t, exec.Command("git", "init", "-q").Run())
 	if err := gates["release"].run(t.Context(), options{}, t.Output()); !errors.Is(err, errUncommitted) {
 		t.Errorf("got %v, want %v", err, errUncommitted)
+	}
+}
+
+func TestFlakyTestBlocksOnlyARelease(t *testing.T) {
+	jobs := []*job{{units: []*unit{{result: result{Passed: true, Failure: "a.TestA\n"}}}}}
+	for name, want := range map[string]error{"all": nil, "release": errFlaky} {
+		if err := gates[name].report(t.Output(), jobs, 0); !errors.Is(err, want) {
+			t.Errorf("gate %s: got %v, want %v", name, err, want)
+		}
 	}
 }
