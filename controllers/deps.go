@@ -43,6 +43,8 @@ type Deps struct {
 	TimeoutScale func() int
 	// Probes is what the agents report about silent nodes. If it is nil, no node gets an early verdict.
 	Probes ProbeSource
+	// Agents may be nil. Then no node is found frozen or silent.
+	Agents Agents
 	// Usage asks the agents of some nodes for the resource usage of their pods. It omits those that
 	// do not respond, and returns the error of one of them. It may be nil.
 	Usage func(ctx context.Context, nodes []string) (map[string]*wire.Usage, error)
@@ -111,6 +113,14 @@ type ProbeSource interface {
 	ProbeReportsChanged() <-chan struct{}
 	// LocalAges returns the time since each node's last heartbeat. It does not block.
 	LocalAges() map[string]time.Duration
+}
+
+// Agents are the agents' connections to this server. api.Streams is one.
+type Agents interface {
+	// Nodes returns the nodes whose agents are connected, sorted.
+	Nodes() []string
+	// Ping reports whether an agent responds before ctx ends, or ignores a ping that has reached its machine.
+	Ping(ctx context.Context, node string) (responded, ignored bool)
 }
 
 // Aggregator reaches the extension API servers. api.Server has one.

@@ -12,7 +12,8 @@ import (
 
 // waits are the only files that may look at the clock: they time loops, and
 // decide nothing about objects.
-var waits = map[string]bool{"manager.go": true, "loop.go": true, "kick.go": true, "internal/runner/clock.go": true, "internal/nodefailure/check.go": true, "../api/index/index.go": true}
+var waits = map[string]bool{"manager.go": true, "loop.go": true, "kick.go": true, "internal/runner/clock.go": true,
+	"internal/nodefailure/check.go": true, "internal/nodefailure/pinger.go": true, "../api/index/index.go": true}
 
 // TestPlannersAreDeterministic finds uses of the clock, of the shared random source and of I/O:
 // planners get all that they know as arguments.

@@ -51,7 +51,7 @@ func (v *verdict) readNodes() {
 				n.since = later(n.since, c.LastTransitionTime.Time)
 			}
 		}
-		n.down = wire.VerdictOf(object) != wire.Reachable || n.ready.Status != corev1.ConditionTrue || v.Silent[object.Name] > 0
+		n.down = wire.HealthOf(object) != wire.NodeHealthy || v.Silent[object.Name] > 0
 		v.nodes, v.nodeByName[object.Name] = append(v.nodes, n), n
 		v.settling = v.settling || object.Spec.Unschedulable || v.clusterTime().Sub(n.since) < maintenanceTime
 	}
@@ -126,18 +126,28 @@ func (v *verdict) lostNode(c check, n *node) {
 	case wire.VerdictOf(n.object) != wire.Reachable:
 		f = c.add(Failed, "unreachable: its machine responds neither to other nodes nor to the servers", power)
 	case n.ready.Status == corev1.ConditionTrue:
-		f = c.add(Failed, fmt.Sprintf("silent: its agent has sent no heartbeat for %v", v.Silent[n.object.Name].Round(time.Second)), power+". If it is up, "+agentLog)
+		f = c.add(Failed, v.describeSilence(n.object), power+". If it is up, "+agentLog)
 	case n.ready.Status == corev1.ConditionUnknown:
 		f = c.add(Failed, "not Ready: "+n.ready.Message, power+". If it is up, "+agentLog)
 	default:
 		f = c.add(Failed, "not Ready: "+n.ready.Message, agentLog)
 	}
-	drained := n.object.Spec.Unschedulable && (n.ready.Status == corev1.ConditionTrue && wire.VerdictOf(n.object) == wire.Reachable || v.clusterTime().Sub(n.since) < maintenanceTime)
+	drained := n.object.Spec.Unschedulable && (wire.HealthOf(n.object) != wire.NodeDown || v.clusterTime().Sub(n.since) < maintenanceTime)
 	f.Planned = v.Maintenance || drained || v.age(n.object) < pendingGrace && n.ready.Status != corev1.ConditionTrue
 	f.Effect = "no pod starts on it, and the cluster has less reserve for the next failure"
 	if lasting := v.lastingLosses(n.object.Name); len(lasting) > 0 {
 		f.Effect = few(lasting)
 	}
+}
+
+func (v *verdict) describeSilence(node *corev1.Node) string {
+	switch age := v.Silent[node.Name]; {
+	case wire.HealthOf(node) == wire.NodeFrozen:
+		return "silent: its agent does not respond, so the machine may be frozen; Services avoid its pods"
+	case age > 0:
+		return fmt.Sprintf("silent: its agent has sent no heartbeat for %v", age.Round(time.Second))
+	}
+	return "silent: its agent has stopped its heartbeats"
 }
 
 // agents judges what the nodes have tried for a client.

@@ -33,7 +33,8 @@ type State struct {
 	Backups   *Backups
 	// VolumeBackups has its error under "volume backups".
 	VolumeBackups *volumebackup.Status
-	// Silent has the time since the last heartbeat of the nodes for which one is overdue.
+	// Silent has the time since the last heartbeat of the nodes that are silent by wire.HealthOf.
+	// Any other node in it counts as silent too.
 	Silent map[string]time.Duration
 	// Probes are by Site.URL.
 	Probes map[string]Probe

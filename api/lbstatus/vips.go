@@ -37,7 +37,7 @@ type VIPs map[string]map[string][]string
 func VIPsOf(nodes []*corev1.Node) VIPs {
 	all := VIPs{}
 	for _, node := range nodes {
-		if !wire.InObserverRing(node) || wire.VerdictOf(node) != wire.Reachable {
+		if wire.HealthOf(node) == wire.NodeDown {
 			continue
 		}
 		for subject, state := range ReportOf(node, NodeVIPs) {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -45,9 +44,7 @@ func (s *Service) imageKeeper() (k images.Keeper, err error) {
 		if err != nil {
 			return k, err
 		}
-		ready := wire.VerdictOf(node) == wire.Reachable && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-		})
+		ready := wire.HealthOf(node) == wire.NodeHealthy
 		k.Nodes = append(k.Nodes, images.Node{Name: node.Name, Architecture: node.Status.NodeInfo.Architecture, Ready: ready})
 	}
 	record, found, err := resource.Get[*corev1.ConfigMap](s.cfg.Decoder, view, importRecordKey.Resource, importRecordKey.Namespace, importRecordKey.Name)

@@ -23,7 +23,10 @@ type leadingCluster struct {
 func (leadingCluster) Now() time.Time { return time.Now() }
 
 func leadingSource(c *steppedCluster, s *looptest.Server) *Source {
-	return &Source{CA: c.state.CA, Store: c.state.Store, Cluster: leadingCluster{Server: s}, Name: "s", Logger: hclog.NewNullLogger()}
+	return &Source{
+		CA: c.state.CA, Store: c.state.Store, Cluster: leadingCluster{Server: s},
+		Name: "s", Logger: hclog.NewNullLogger(),
+	}
 }
 
 func TestKeeperSurvivesFaults(t *testing.T) {

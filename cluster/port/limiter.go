@@ -9,6 +9,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -282,4 +283,13 @@ func (c *trackedConn) CloseWrite() error {
 		return socket.CloseWrite()
 	}
 	return errors.ErrUnsupported
+}
+
+// SyscallConn implements syscall.Conn, so that the state of the socket can be read.
+func (c *trackedConn) SyscallConn() (syscall.RawConn, error) {
+	socket, ok := c.Conn.(syscall.Conn)
+	if !ok {
+		return nil, errors.ErrUnsupported
+	}
+	return socket.SyscallConn()
 }

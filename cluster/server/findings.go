@@ -44,7 +44,7 @@ func (srv *instance) operationRuns(now time.Time) bool {
 // newMonitor makes the monitor. It runs once all parts have started.
 func (srv *instance) newMonitor() (err error) {
 	srv.monitor, err = monitor.New(monitor.Config{
-		Cluster: srv.node, Store: srv.store, NodeGrace: srv.cfg.Controllers.NodeMonitorGrace, Inputs: srv.findingInputs(), Dial: srv.cfg.Dial,
+		Cluster: srv.node, Store: srv.store, Inputs: srv.findingInputs(), Dial: srv.cfg.Dial,
 		Diagnose: func() wire.ServerDiagnosis { return srv.describe(false) },
 		Backups:  func(ctx context.Context) any { return srv.backupService.Summary(ctx) },
 		Logger:   srv.logger.Named("findings"), Registerer: srv.registry,

@@ -234,7 +234,7 @@ func (srv *instance) newControllers() error {
 	_, _ = rand.Read(seed[:]) // never fails: crypto/rand ends the process instead
 	manager, err := controllers.NewManager(srv.node, controllers.Deps{
 		Store: srv.store, Index: srv.index, Decoder: srv.decoder, Admission: srv.api.Admission, Propose: srv.propose, Ages: srv.node.Ages, Probes: srv.node, Usage: srv.api.Usage, Servers: srv.node.Addresses, Now: srv.node.Now, IssueUser: srv.issueUser,
-		StartDelay: controllersDelay, TimeoutScale: srv.node.TimeoutScale,
+		StartDelay: controllersDelay, TimeoutScale: srv.node.TimeoutScale, Agents: srv.api.Streams(),
 		Started:    func(term uint64) { srv.faults.Record(wire.EventControllers, term) },
 		Aggregator: srv.api.Aggregator, FrontProxyCA: string(srv.frontProxy.CertPEM()),
 		RootCA: func() string { return string(srv.home.CA.CertPEM()) },

@@ -94,7 +94,7 @@ func nodeFitOf(pod *corev1.Pod, n *corev1.Node, required nodeaffinity.RequiredNo
 		s.reason = "node(s) were unschedulable"
 	case taint != nil:
 		s.reason = fmt.Sprintf("node(s) had untolerated taint {%s: %s}", taint.Key, taint.Value)
-	case !ready(n):
+	case !wire.NodeReady(n):
 		s.reason = "node(s) were not ready"
 	case !reachable:
 		s.reason = "node(s) were unreachable"
@@ -106,15 +106,6 @@ func nodeFitOf(pod *corev1.Pod, n *corev1.Node, required nodeaffinity.RequiredNo
 		s.reason = "node(s) didn't match Pod's node affinity/selector"
 	}
 	return s
-}
-
-func ready(n *corev1.Node) bool {
-	for i := range n.Status.Conditions {
-		if c := &n.Status.Conditions[i]; c.Type == corev1.NodeReady {
-			return c.Status == corev1.ConditionTrue
-		}
-	}
-	return false
 }
 
 // untolerated returns the first taint that keeps the pod off the node.

@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
-	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/pulse"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -138,7 +137,7 @@ func (o *observer) setSilent(silent map[netip.Addr]pulse.Silence) {
 func (o *observer) isLost(node *corev1.Node) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return wire.VerdictOf(node) == wire.Lost || o.failed[node.Name] && !nodewatch.IsReady(node)
+	return wire.VerdictOf(node) == wire.Lost || o.failed[node.Name] && !wire.NodeReady(node)
 }
 
 // stopped reports whether a peer that used to respond does not.

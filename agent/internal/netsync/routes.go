@@ -13,7 +13,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
-	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -131,7 +130,7 @@ func RoutesTo(from, to *corev1.Node) (routes []network.NodeRoute) {
 	for _, cidr := range podCIDRs(to) {
 		ip := ips[max(0, slices.IndexFunc(ips, func(ip netip.Addr) bool { return ip.Is4() == cidr.Addr().Is4() }))]
 		routes = append(routes, network.NodeRoute{PodCIDR: cidr, NodeIP: ip, Name: to.Name, Tunnel: to.Annotations[wire.AnnotationTunnel],
-			Probes: slices.Contains(to.Status.DeclaredFeatures, machine.FeatureProbes), Down: !nodewatch.IsReady(to)})
+			Probes: slices.Contains(to.Status.DeclaredFeatures, machine.FeatureProbes), Down: !wire.NodeReady(to)})
 	}
 	return routes
 }

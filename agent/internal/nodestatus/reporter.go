@@ -26,7 +26,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
-	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
 	"github.com/shepherd-project/shepherd/agent/internal/podsize"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/api/replica"
@@ -325,7 +324,7 @@ func (n *Reporter) status(st *corev1.NodeStatus) {
 	n.ingressCondition(st)
 	n.furtherConditions(st)
 	// A restarted agent has the DNS server of its predecessor, and must not make its Node flap.
-	awaitsDNS := n.pendingDNS() != nil && !(st.NodeInfo.BootID == n.cfg.Machine.Info.BootID && nodewatch.IsReady(&corev1.Node{Status: *st}))
+	awaitsDNS := n.pendingDNS() != nil && !(st.NodeInfo.BootID == n.cfg.Machine.Info.BootID && wire.NodeReady(&corev1.Node{Status: *st}))
 	if st.Capacity == nil {
 		st.Capacity = corev1.ResourceList{}
 	}

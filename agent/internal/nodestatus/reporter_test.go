@@ -24,7 +24,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
-	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -89,7 +88,7 @@ func TestNodeIsReportedWhateverIsRefusedOfIt(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if len(server.reported) != 2 || !nodewatch.IsReady(server.reported[0]) {
+	if len(server.reported) != 2 || !wire.NodeReady(server.reported[0]) {
 		t.Fatalf("%d reports", len(server.reported))
 	}
 	if images := server.reported[0].Status.Images; len(images) != reportedImages || images[0].SizeBytes != 1<<30 || images[0].Names[0] != "docker.io/library/large:latest" {
@@ -111,7 +110,7 @@ func TestNodeIsNotReadyBeforeItsDNSServerIsChecked(t *testing.T) {
 	expect := func(when string, n *Reporter, want bool) {
 		t.Helper()
 		n.status(&st)
-		if nodewatch.IsReady(&corev1.Node{Status: st}) != want {
+		if wire.NodeReady(&corev1.Node{Status: st}) != want {
 			t.Errorf("%s: %+v", when, st.Conditions)
 		}
 	}

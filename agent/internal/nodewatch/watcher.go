@@ -200,7 +200,7 @@ func (w *Watcher) notify() {
 	}
 	w.mu.Unlock()
 	loop.Kick(w.cfg.Changed)
-	if own == nil || !IsReady(own) || resized || relabeled || readdressed || own.Status.NodeInfo.BootID != w.cfg.BootID {
+	if own == nil || !wire.NodeReady(own) || resized || relabeled || readdressed || own.Status.NodeInfo.BootID != w.cfg.BootID {
 		loop.Kick(w.cfg.NodeStatus) // it was deleted, marked NotReady or edited, or another boot claims it
 	}
 	if own != nil {
@@ -208,16 +208,6 @@ func (w *Watcher) notify() {
 			w.cfg.ConfirmRestore(epoch)
 		}
 	}
-}
-
-// IsReady reports whether the Node's Ready condition is true.
-func IsReady(node *corev1.Node) bool {
-	for _, c := range node.Status.Conditions {
-		if c.Type == corev1.NodeReady {
-			return c.Status == corev1.ConditionTrue
-		}
-	}
-	return false
 }
 
 // RollbackConfirmation returns the own Node's wire.AnnotationRollback.

@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/netsync"
-	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
 	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // hostState is a node's response, or the error of the request.
@@ -23,7 +23,7 @@ func (t *tracer) host(node *corev1.Node) hostState {
 	state, known := t.hosts[node.Name]
 	if !known && t.Network != nil {
 		state.err = errors.New("the node is not ready")
-		if nodewatch.IsReady(node) {
+		if wire.NodeReady(node) {
 			state.NodeNetwork, state.err = t.Network(node.Name)
 		}
 		t.hosts[node.Name] = state

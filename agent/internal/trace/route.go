@@ -8,12 +8,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/netsync"
-	"github.com/shepherd-project/shepherd/agent/internal/nodewatch"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // forward follows a connection from a node to its destination: the sender's egress policies, the
@@ -126,7 +126,7 @@ func (t *tracer) route(node, there *corev1.Node, to netip.AddrPort) bool {
 		}
 	}
 	text := ""
-	if !nodewatch.IsReady(there) {
+	if !wire.NodeReady(there) {
 		text = "; that node is not ready and may be down"
 	}
 	t.addStep("route", "from node %s to node %s (%s) by %s%s", node.Name, there.Name, target.NodeIP, way, text)

@@ -169,10 +169,7 @@ func (r Request) addressOwner(name, address string) (string, error) {
 			return "", err
 		}
 		node := obj.(*corev1.Node)
-		ready := slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-		})
-		if node.Name != name && ready {
+		if node.Name != name && wire.NodeReady(node) {
 			return node.Name, nil
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -22,9 +23,17 @@ type Streams struct {
 	logger hclog.Logger
 
 	mu       sync.Mutex
-	sessions map[string]*yamux.Session // by node, guarded by mu
-	changed  chan struct{}             // closed when sessions has changed, guarded by mu
-	closed   bool                      // guarded by mu
+	sessions map[string]*agentSession // by node, guarded by mu
+	changed  chan struct{}            // closed when sessions has changed, guarded by mu
+	closed   bool                     // guarded by mu
+}
+
+// agentSession is a session with the connection that carries it.
+type agentSession struct {
+	*yamux.Session
+	conn net.Conn
+	// waiting is the time of the first Ping without a response, or nil.
+	waiting atomic.Pointer[time.Time]
 }
 
 // NewStreams makes an empty set. A nil logger is silent.
@@ -32,7 +41,7 @@ func NewStreams(logger hclog.Logger) *Streams {
 	if logger == nil {
 		logger = hclog.NewNullLogger()
 	}
-	return &Streams{logger: logger, sessions: map[string]*yamux.Session{}, changed: make(chan struct{})}
+	return &Streams{logger: logger, sessions: map[string]*agentSession{}, changed: make(chan struct{})}
 }
 
 // Serve holds the session of a node's agent on conn until it ends, and closes
@@ -44,10 +53,11 @@ func (s *Streams) Serve(conn net.Conn, node string) error {
 	config.ConnectionWriteTimeout = 10 * time.Second
 	config.StreamCloseTimeout = 10 * time.Second                                                                     // so that a blocked agent learns that the client is gone
 	config.LogOutput = s.logger.Named("yamux").StandardWriter(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}) // an agent can cause these messages
-	session, err := yamux.Client(conn, config)
+	client, err := yamux.Client(conn, config)
 	if err != nil {
 		return errors.Join(fmt.Errorf("session of node %s: %w", node, err), conn.Close())
 	}
+	session := &agentSession{Session: client, conn: conn}
 	old, ok := s.put(node, session)
 	if !ok {
 		return errors.Join(net.ErrClosed, session.Close())
@@ -68,7 +78,7 @@ func (s *Streams) Serve(conn net.Conn, node string) error {
 // logReplaced warns if a node's agent connects from another address while its old session is open.
 // Either the node has a new address, or a machine was cloned with its data directory: then both run
 // the node's pods, and keep replacing each other's session.
-func (s *Streams) logReplaced(node string, old, now *yamux.Session) {
+func (s *Streams) logReplaced(node string, old, now *agentSession) {
 	before, _, _ := net.SplitHostPort(old.RemoteAddr().String())
 	after, _, _ := net.SplitHostPort(now.RemoteAddr().String())
 	if before == after || old.IsClosed() {
@@ -79,7 +89,7 @@ func (s *Streams) logReplaced(node string, old, now *yamux.Session) {
 		"it on the clone, which then joins under its own name", "node", node, "before", before, "now", after)
 }
 
-func (s *Streams) put(node string, session *yamux.Session) (old *yamux.Session, ok bool) {
+func (s *Streams) put(node string, session *agentSession) (old *agentSession, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -91,7 +101,7 @@ func (s *Streams) put(node string, session *yamux.Session) (old *yamux.Session, 
 	return old, true
 }
 
-func (s *Streams) remove(node string, session *yamux.Session) {
+func (s *Streams) remove(node string, session *agentSession) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.sessions[node] == session {
@@ -139,7 +149,7 @@ func (s *Streams) Dial(ctx context.Context, node string) (net.Conn, error) {
 }
 
 // openStream pings the peer and opens a stream, or returns the context's error.
-func openStream(ctx context.Context, session *yamux.Session) (net.Conn, error) {
+func openStream(ctx context.Context, session *agentSession) (net.Conn, error) {
 	type result struct {
 		stream *yamux.Stream
 		err    error

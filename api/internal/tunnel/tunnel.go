@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -22,6 +21,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -69,16 +69,12 @@ func (t *Tunnel) dialAgent(ctx context.Context, _, addr string) (net.Conn, error
 	}
 	node, found, err := resource.Get[*corev1.Node](t.cfg.Decoder, t.cfg.Store.View(), "nodes", "", name)
 	timeout := t.cfg.DialTimeout
-	if err != nil || !found || !slices.ContainsFunc(node.Status.Conditions, isReady) {
+	if err != nil || !found || !wire.NodeReady(node) {
 		timeout = min(timeout, notReadyTimeout)
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return t.cfg.DialAgent(ctx, name)
-}
-
-func isReady(c corev1.NodeCondition) bool {
-	return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 }
 
 // Get is Send for a GET request.

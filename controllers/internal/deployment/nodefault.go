@@ -79,7 +79,7 @@ func cannotStart(node string) string {
 }
 
 func isUp(node *corev1.Node) bool {
-	return wire.VerdictOf(node) == wire.Reachable && nodeutil.ReadyStatus(node) == corev1.ConditionTrue
+	return wire.HealthOf(node) != wire.NodeDown
 }
 
 // isDown reports whether the node is down, or has just returned.

@@ -13,7 +13,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
-	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
 
@@ -36,7 +35,7 @@ type nodeSummary struct {
 
 func summarize(node *corev1.Node) nodeSummary {
 	s := nodeSummary{mark: node.Annotations[wire.AnnotationIngressNode],
-		live: nodeutil.ReadyStatus(node) == corev1.ConditionTrue && wire.VerdictOf(node) == wire.Reachable && node.DeletionTimestamp == nil}
+		live: wire.HealthOf(node).Serves() && node.DeletionTimestamp == nil}
 	s.reports = slices.Contains(node.Status.DeclaredFeatures, nodefeature.Observer) // it came with the proxy
 	s.forwardsAPI = forwardsAPI(node)
 	_, s.chosen = node.Annotations[wire.AnnotationIngressNode]

@@ -145,7 +145,6 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	}
 	if st.balancing = len(all) > 0; !st.balancing {
 		warnExternalIPConflicts(w, p, external, nil)
-		st.planAvoidance(w, p, w.AllNodes())
 		return p, w.Err
 	}
 	nodes := w.AllNodes()
@@ -162,7 +161,6 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	warnExternalIPConflicts(w, p, external, all)
 	st.recordWatched(w, all, nodes)
 	st.rankNodes(w, all, nodes)
-	st.planAvoidance(w, p, nodes)
 	fit := st.eligibleOwners(w, p, nodes)
 	requireIPv6(all, nodes, fit)
 	st.avoidUnreachable(w, all, nodes, fit)

@@ -219,7 +219,7 @@ func TestLoadBalancersMove(t *testing.T) {
 		slice = plantest.Edit(c, slice, func(s *discoveryv1.EndpointSlice) {
 			s.Endpoints = []discoveryv1.Endpoint{{Addresses: []string{"10.42.0.2"}, NodeName: &w1}}
 		})
-		time.Sleep(idleGrace - time.Second) // a node that holds nothing speaks rarely, and may hold something all the same
+		time.Sleep(14 * time.Second) // a node that holds nothing speaks rarely, and may hold something all the same
 		expect("with an endpoint", "192.0.2.10", "w1")
 		c.Heartbeat("w1", "w2")
 		plantest.Edit(c, slice, func(s *discoveryv1.EndpointSlice) {

@@ -14,7 +14,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
-	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
 
@@ -65,7 +64,7 @@ func planNodeAddresses(w *plan.World, p *plan.Plan, all []*balancer, nodes []*co
 	var live []balancerNode
 	for _, node := range nodes {
 		_, excluded := node.Labels[corev1.LabelNodeExcludeBalancers]
-		if hasRole(node) && !excluded && node.DeletionTimestamp == nil && nodeutil.ReadyStatus(node) == corev1.ConditionTrue && wire.VerdictOf(node) == wire.Reachable {
+		if hasRole(node) && !excluded && node.DeletionTimestamp == nil && wire.HealthOf(node) != wire.NodeDown {
 			live = append(live, balancerNode{node, lbstatus.ReportOf(node, lbstatus.NodePorts), fit[node.Name] && handicapOf(node)&^stopping == 0})
 		}
 	}

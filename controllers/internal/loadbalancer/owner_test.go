@@ -12,9 +12,34 @@ import (
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/nodefailure"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
+	"github.com/shepherd-project/shepherd/fsm"
 )
+
+// heartbeatsOnly is a server to which no agent has a connection for pings.
+type heartbeatsOnly struct {
+	nodefailure.Source
+	nodefailure.Agents
+	cluster *plantest.Cluster
+}
+
+func (h heartbeatsOnly) LocalAges() map[string]time.Duration { return h.cluster.World().Ages }
+func (h heartbeatsOnly) Nodes() []string                     { return nil }
+
+// startSilencePlanner returns the planner that marks silent nodes, and raises the command level for it.
+func startSilencePlanner(t *testing.T, c *plantest.Cluster) plan.Func {
+	level := fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.LevelAccess)}
+	c.MustApply((&plan.Change{}).AddOp(level))
+	server := heartbeatsOnly{cluster: c}
+	controller := nodefailure.SilenceController(&c.Config, server, server)
+	go controller.Background(t.Context(), func() {})
+	return func(w *plan.World) (*plan.Plan, error) {
+		controller.Gather(t.Context(), w)
+		return controller.Plan(w)
+	}
+}
 
 // In each case the agent of the owner w1 falls silent. The agents are of v0.4.0.
 func TestVIPFollowsTheVerdict(t *testing.T) {
@@ -44,8 +69,9 @@ func TestVIPFollowsTheVerdict(t *testing.T) {
 				web.Spec.Type = corev1.ServiceTypeLoadBalancer
 				web = plantest.Create(c, web)
 				plantest.Create(c, slice)
-				planner := newBalancerPlanner()
+				planner, silence := newBalancerPlanner(), startSilencePlanner(t, c)
 				owner := func() string {
+					c.Settle(silence)
 					c.Settle(func(w *plan.World) (*plan.Plan, error) { w.Reports = tc.reports; return planner(w) })
 					return plantest.Read(c, web).Annotations[resource.AnnotationHolder]
 				}

@@ -12,14 +12,10 @@ import (
 	"github.com/shepherd-project/shepherd/api/vipstate"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
-	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
 
 const (
-	// idleGrace is the heartbeat timeout of a node without a VIP: its agent sends a heartbeat every ten
-	// seconds. As soon as an agent knows that its node owns a VIP or is a standby, it sends one each second.
-	idleGrace = 15 * time.Second
 	// electionCredit is the part of HolderGrace that counts as over when a term starts. The old leader's
 	// machine may be the owner's, and an election has delayed the failover already.
 	electionCredit = time.Second
@@ -89,7 +85,7 @@ func (st *controller) recordWatched(w *plan.World, all []*balancer, nodes []*cor
 			if st.named[node.Name] = at; !known && age >= w.Elapsed(at) {
 				continue // its agent may not know yet
 			}
-		case !known || age < w.Config.HolderGrace || age >= idleGrace:
+		case !known || age < w.Config.HolderGrace:
 			continue
 		}
 		if before == nil {
@@ -101,12 +97,33 @@ func (st *controller) recordWatched(w *plan.World, all []*balancer, nodes []*cor
 	}
 }
 
-// heartbeatLeft is the time until a node's last heartbeat is too old.
-func (st *controller) heartbeatLeft(w *plan.World, node *corev1.Node) time.Duration {
-	if since, watched := st.watched[node.Name]; watched && !mayBeUpgrading(w, node) {
-		return w.Config.HolderGrace - min(w.NodeAge(node), w.Elapsed(since))
+// leaseLeft is the time until an owner or a standby has missed HolderGrace. That is a lease, and no reading of
+// the node's health: the owner's kernel drops the VIP soon afterwards, even if the agent is only restarting.
+func (st *controller) leaseLeft(w *plan.World, node *corev1.Node) (left time.Duration, hasLease bool) {
+	since, watched := st.watched[node.Name]
+	if !watched || w.Ages == nil {
+		return 0, false
 	}
-	return max(idleGrace, w.Config.HolderGrace) - w.NodeAge(node)
+	if mayBeUpgrading(w, node) && wire.HealthOf(node) == wire.NodeHealthy {
+		return 0, false
+	}
+	return w.Config.HolderGrace - min(w.NodeAge(node), w.Elapsed(since)), true
+}
+
+// healthOf is wire.HealthOf, with the lease of a VIP.
+func (st *controller) healthOf(w *plan.World, node *corev1.Node) wire.NodeHealth {
+	health := wire.HealthOf(node)
+	left, hasLease := st.leaseLeft(w, node)
+	expired := hasLease && left <= 0
+	// An operator who raises --holder-grace wants the owner to outlast an early reading.
+	waits := st.owners[node.Name] && w.Config.HolderGrace > config.Default().HolderGrace
+	switch {
+	case expired && health == wire.NodeHealthy:
+		return wire.NodeSilent
+	case !expired && waits && wire.NodeReady(node):
+		return wire.NodeHealthy
+	}
+	return health
 }
 
 // mayBeUpgrading reports whether a node has an agent that stops without a handover, and a kernel that
@@ -124,13 +141,14 @@ func mayBeUpgrading(w *plan.World, node *corev1.Node) bool {
 	return true
 }
 
-// isSilent reports whether a node's heartbeats are overdue, and it has no other sign of failure.
+// isSilent reports whether a node's agent is not heard, and the node has no other sign of failure.
 func (st *controller) isSilent(w *plan.World, node *corev1.Node) bool {
-	return w.Ages != nil && st.heartbeatLeft(w, node) <= 0 && wire.VerdictOf(node) == wire.Reachable && nodeutil.ReadyStatus(node) == corev1.ConditionTrue
+	health := st.healthOf(w, node)
+	return health == wire.NodeSilent || health == wire.NodeFrozen
 }
 
-// eligibleOwners returns the nodes that can own a VIP now: they are ready, have no early verdict, their
-// last heartbeat is recent, and no label excludes them. They may still have a handicap.
+// eligibleOwners returns the nodes that can own a VIP now: they are healthy, and no label excludes them.
+// They may still have a handicap.
 func (st *controller) eligibleOwners(w *plan.World, p *plan.Plan, nodes []*corev1.Node) map[string]bool {
 	fit := map[string]bool{}
 	for _, node := range nodes {
@@ -140,21 +158,19 @@ func (st *controller) eligibleOwners(w *plan.World, p *plan.Plan, nodes []*corev
 			continue // the node of a test copy would take the VIP from the original cluster
 		}
 		_, excluded := node.Labels[corev1.LabelNodeExcludeBalancers]
-		waits := st.owners[node.Name] && w.Config.HolderGrace > config.Default().HolderGrace
-		if excluded || nodeutil.Avoidance(node).Reason == reasonSilent || node.DeletionTimestamp != nil || nodeutil.ReadyStatus(node) != corev1.ConditionTrue || wire.VerdictOf(node) != wire.Reachable && !waits {
+		if excluded || node.DeletionTimestamp != nil {
 			continue
 		}
-		if w.Ages != nil {
-			left := st.heartbeatLeft(w, node)
-			if left <= 0 {
-				if _, watched := st.watched[node.Name]; watched {
-					p.RequeueAfter(silentPoll)
-				}
-				continue
+		left, hasLease := st.leaseLeft(w, node)
+		switch {
+		case st.healthOf(w, node) == wire.NodeHealthy:
+			fit[node.Name] = true
+			if hasLease {
+				p.RequeueAfter(left) // a missing heartbeat causes no event
 			}
-			p.RequeueAfter(left) // a missing heartbeat causes no event
+		case hasLease && st.isSilent(w, node):
+			p.RequeueAfter(silentPoll)
 		}
-		fit[node.Name] = true
 	}
 	return fit
 }

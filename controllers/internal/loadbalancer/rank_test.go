@@ -12,10 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/vipstate"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
-	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // In each case w1 owns the VIP and w2 is its standby. Then the nodes get faults, for 20 s.
@@ -26,7 +23,6 @@ func TestVIPGoesToANodeThatCanServe(t *testing.T) {
 		endpoints        string // their nodes; "": all
 		local            bool
 		owners, failover string // all owners in turn, and the last annotation
-		avoided          string // the nodes whose pods leave their Services
 	}{
 		{name: "none", faults: "- - -", owners: "w1", failover: "standby=w2,lifetime=5s"},
 		{name: "a drain", faults: "cordoned - -", owners: "w1 w2", failover: planned},
@@ -34,22 +30,24 @@ func TestVIPGoesToANodeThatCanServe(t *testing.T) {
 		{name: "a drain of the only endpoint's node", faults: "cordoned - -", endpoints: "w1", owners: "w1 w2", failover: planned},
 		{name: "the same with policy Local", faults: "cordoned - -", endpoints: "w1", local: true, owners: "w1"},
 		{name: "an earlier release", faults: "cordoned,old - -", owners: "w1 w2", failover: "standby=w3,lifetime=5s,from=w1"},
-		{name: "a firewall", avoided: "w1", faults: "firewall - -", owners: "w1 w2", failover: "standby=w3,lifetime=5s,from=w1"},
+		{name: "a firewall", faults: "firewall - -", owners: "w1 w2", failover: "standby=w3,lifetime=5s,from=w1"},
 		{name: "no rules", faults: "nftables cordoned -", owners: "w1 w3", failover: "standby=w2,lifetime=5s,from=w1"},
 		{name: "all have a firewall", faults: "firewall firewall firewall", owners: "w1", failover: "standby=w2,lifetime=5s"},
 		{name: "all are cordoned", faults: "cordoned cordoned cordoned", owners: "w1", failover: "standby=w2,lifetime=5s"},
 		{name: "all stop", faults: "stopping stopping stopping", owners: "w1"},
-		{name: "the others cannot serve", avoided: "w2", faults: "stopping,silent firewall nftables", owners: "w1"},
-		{name: "frozen", avoided: "w1", faults: "silent - -", owners: "w1 w2", failover: "standby=w3,lifetime=5s,from=w1"},
-		{name: "cordoned is better than frozen", avoided: "w1", faults: "silent cordoned cordoned", owners: "w1 w2", failover: "standby=w3,lifetime=5s,from=w1"},
-		{name: "the standby is frozen", avoided: "w2", faults: "- silent -", owners: "w1", failover: "standby=w3,lifetime=5s"},
+		{name: "the others cannot serve", faults: "stopping,silent firewall nftables", owners: "w1"},
+		{name: "frozen", faults: "silent - -", owners: "w1 w2", failover: "standby=w3,lifetime=5s,from=w1"},
+		{name: "cordoned is better than frozen", faults: "silent cordoned cordoned", owners: "w1 w2", failover: "standby=w3,lifetime=5s,from=w1"},
+		{name: "the standby is frozen", faults: "- silent -", owners: "w1", failover: "standby=w3,lifetime=5s"},
 		{name: "both are frozen", faults: "silent silent -", owners: "w1 w3", failover: "lifetime=5s,from=w1"},
+		{name: "the next standby is silent too", faults: "silent - silent,marked", owners: "w1 w2", failover: "lifetime=5s,from=w1"},
+		{name: "the owner is marked, but heard again", faults: "marked - -", owners: "w1", failover: "standby=w2,lifetime=5s"},
 		{name: "all lose the servers", faults: "silent silent silent", owners: "w1"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 				c.Config.LoadBalancerRange = ranges(t, "192.0.2.10")
-				c.MustApply((&plan.Change{}).AddOp(fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.LevelAccess)}))
+				silence := startSilencePlanner(t, c)
 				slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web-1", Labels: map[string]string{discoveryv1.LabelServiceName: "web"}}}
 				nodes := c.ReadyNodes("w1", "w2", "w3")
 				for _, node := range nodes {
@@ -68,6 +66,7 @@ func TestVIPGoesToANodeThatCanServe(t *testing.T) {
 				var owners []string
 				for second := range 20 {
 					c.Settle(planner)
+					c.Settle(silence)
 					web = plantest.Read(c, web)
 					if owner := web.Annotations[wire.AnnotationVIPOwner]; len(owners) == 0 || owners[len(owners)-1] != owner {
 						owners = append(owners, owner)
@@ -88,23 +87,6 @@ func TestVIPGoesToANodeThatCanServe(t *testing.T) {
 				if got := web.Annotations[vipstate.Annotation]; got != tc.failover {
 					t.Errorf("annotation = %q, want %q", got, tc.failover)
 				}
-				avoided := func() (names string) {
-					for _, node := range nodes {
-						if nodeutil.Avoidance(plantest.Read(c, node)).Status == corev1.ConditionTrue {
-							names += node.Name
-						}
-					}
-					return names
-				}
-				if got := avoided(); got != tc.avoided {
-					t.Errorf("avoided = %q, want %q", got, tc.avoided)
-				}
-				time.Sleep(firewallAvoidance)
-				c.Heartbeat("w1", "w2", "w3")
-				c.Settle(planner)
-				if got := avoided(); got != "" {
-					t.Errorf("after the faults, %s is still avoided", got)
-				}
 			})
 		})
 	}
@@ -120,6 +102,10 @@ func impair(node *corev1.Node, faults string) {
 			node.Status.Conditions = append(node.Status.Conditions, corev1.NodeCondition{Type: kind, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()})
 		case fault == "cordoned":
 			node.Spec.Unschedulable = true
+		case fault == "marked":
+			node.Status.Conditions = append(node.Status.Conditions, corev1.NodeCondition{
+				Type: wire.ConditionAvoided, Status: corev1.ConditionFalse, Reason: wire.ReasonSilent,
+			})
 		case fault == "old":
 			node.Status.DeclaredFeatures = nil
 		}

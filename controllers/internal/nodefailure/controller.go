@@ -1,5 +1,9 @@
-// Package nodefailure decides within a second that a node's machine is unreachable, and writes that into
-// the Node. Endpoints, VIPs, the scheduler and ReplicaSets act on it. It is no proof that a pod has stopped.
+// Package nodefailure judges whether a node works, long before it is NotReady, and writes that into the Node.
+// Everything else reads the result through wire.HealthOf. It is no proof that a pod has stopped.
+//
+// One controller decides within a second that a node's machine is unreachable. Endpoints, VIPs, the scheduler
+// and ReplicaSets act on that verdict. The other one (silence.go) finds the agents that are frozen or silent
+// while their machines respond.
 //
 // A verdict needs three things (evidence.go): a majority of the node's observers reports it, its agent
 // has not been heard since, and the leader cannot connect to it either (check.go). If half of the nodes

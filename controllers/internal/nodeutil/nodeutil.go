@@ -2,10 +2,13 @@
 package nodeutil
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // ReadyStatus is the status of the node's Ready condition, Unknown if it has none.
@@ -15,12 +18,7 @@ func ReadyStatus(node *corev1.Node) corev1.ConditionStatus {
 
 // ConditionStatus returns the status of a condition of the node, Unknown if it has none.
 func ConditionStatus(node *corev1.Node, kind corev1.NodeConditionType) corev1.ConditionStatus {
-	for i := range node.Status.Conditions {
-		if c := &node.Status.Conditions[i]; c.Type == kind {
-			return c.Status
-		}
-	}
-	return corev1.ConditionUnknown
+	return cmp.Or(wire.NodeCondition(node, kind).Status, corev1.ConditionUnknown)
 }
 
 // OutOfService reports whether an administrator has declared a node that is not ready to be

@@ -32,7 +32,7 @@ type nodeVersion struct {
 func (s stableNodes) observe(w *plan.World, nodes []*corev1.Node) {
 	now := w.Now.Sub(w.TermStart)
 	for _, node := range nodes {
-		if nodeutil.ReadyStatus(node) != corev1.ConditionTrue || wire.VerdictOf(node) != wire.Reachable || node.Spec.Unschedulable {
+		if wire.HealthOf(node) != wire.NodeHealthy || node.Spec.Unschedulable {
 			delete(s, node.Name)
 			continue
 		}

@@ -9,12 +9,12 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
-	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 )
 
 // isAvoided reports whether a node has an early verdict, or seems half alive.
 func isAvoided(node *corev1.Node) bool {
-	return wire.VerdictOf(node) != wire.Reachable || nodeutil.Avoidance(node).Status == corev1.ConditionTrue
+	return wire.VerdictOf(node) != wire.Reachable ||
+		wire.NodeCondition(node, wire.ConditionAvoided).Status == corev1.ConditionTrue
 }
 
 // avoidUnreachable marks the endpoints on such nodes as not ready. The diagnosis may be

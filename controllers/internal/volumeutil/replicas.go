@@ -11,7 +11,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 )
 
 // recordOf leaves an invalid record to the controller of replicated volumes, which reports it.
@@ -57,7 +56,7 @@ func (s *Cache) ChoosePeer(first string, size int64, pods []*corev1.Pod, avoid s
 	for _, node := range s.AllNodes() {
 		switch {
 		case node.Name == first, node.Name == avoid, !replica.Supports(node), node.Spec.Unschedulable, !s.HasCapacity(node, size):
-		case nodeutil.ReadyStatus(node) != corev1.ConditionTrue, wire.VerdictOf(node) != wire.Reachable:
+		case wire.HealthOf(node) != wire.NodeHealthy:
 		case slices.ContainsFunc(pods, func(pod *corev1.Pod) bool { return !suits(node, pod) }):
 		case slices.Contains(siblings, node.Name):
 			return node.Name

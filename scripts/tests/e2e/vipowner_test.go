@@ -217,9 +217,9 @@ func blockForwarding(t *testing.T, h *daemons.Host, block bool) {
 	succeed(t, c.Flush())
 }
 
-func (l *vipLab) awaitAgent(t *testing.T, w *daemons.Host) {
+func (c *testCluster) awaitAgent(t *testing.T, w *daemons.Host) {
 	t.Helper()
-	l.await(t, time.Minute, "the agent of "+w.Name, func(ctx context.Context) error {
-		return l.client.CoreV1().RESTClient().Get().AbsPath("/api/v1/nodes", w.Name, "proxy/healthz").Do(ctx).Error()
+	c.await(t, time.Minute, "the agent of "+w.Name, func(ctx context.Context) error {
+		return c.client.CoreV1().RESTClient().Get().AbsPath("/api/v1/nodes", w.Name, "proxy/healthz").Do(ctx).Error()
 	})
 }

@@ -3,9 +3,12 @@ package volumes
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
+	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/internal/looptest"
 	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -62,4 +65,26 @@ func TestLeaderSurvivesFaultsOfTheShare(t *testing.T) {
 		// A job that hangs keeps its name, so that the same job does not pile up.
 		return looptest.Work{Run: s.Run, Done: s.beganBackup, HangBlocks: true}
 	})
+}
+
+func TestOnlyAHealthyNodeGetsABackupTask(t *testing.T) {
+	ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionTrue}
+	for want, fault := range map[string]corev1.NodeCondition{
+		"node a is down":   {Type: wire.ConditionUnreachable, Status: corev1.ConditionTrue},
+		"node a is frozen": {Type: wire.ConditionAvoided, Status: corev1.ConditionTrue, Reason: wire.ReasonSilent},
+		"node a is silent": {Type: wire.ConditionAvoided, Status: corev1.ConditionFalse, Reason: wire.ReasonSilent},
+	} {
+		inSite(t, func(s *site) {
+			node := &corev1.Node{Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{ready, fault}}}
+			node.Name = "a"
+			s.put("nodes", node)
+			s.addClaim("data", "a")
+			s.backUpNow()
+			s.wantTask("a")
+			s.wantError("data", want)
+			s.setNode("a", corev1.ConditionTrue)
+			s.pass(2 * time.Second)
+			s.wantTask("a", "data")
+		})
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -142,10 +143,10 @@ func (w *world) nodeProblem(name string) string {
 		return err.Error()
 	case !found:
 		return fmt.Sprintf("node %s does not exist", name)
-	case !slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	}):
+	case !wire.NodeReady(node):
 		return fmt.Sprintf("node %s is not ready", name)
+	case wire.HealthOf(node) != wire.NodeHealthy:
+		return fmt.Sprintf("node %s is %s", name, wire.HealthOf(node))
 	}
 	return ""
 }

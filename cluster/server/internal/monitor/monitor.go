@@ -55,8 +55,6 @@ type Cluster interface {
 type Config struct {
 	Cluster Cluster
 	Store   *fsm.Store
-	// NodeGrace is the time without a heartbeat after which a node is NotReady.
-	NodeGrace time.Duration
 	// Diagnose describes this server, without measurements that cost much.
 	Diagnose func() wire.ServerDiagnosis
 	// Backups returns a *backup.Report.

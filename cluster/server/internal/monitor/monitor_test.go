@@ -43,7 +43,7 @@ type fixture struct {
 func newFixture(t testing.TB) *fixture {
 	f := &fixture{t: t, leading: true, changed: make(chan struct{}), heard: map[string]time.Time{}}
 	var err error
-	f.Monitor, err = New(Config{Cluster: f, Store: fsm.New(fsm.DefaultConfig()), NodeGrace: 40 * time.Second, Logger: hclog.NewNullLogger(), Registerer: prometheus.NewRegistry(),
+	f.Monitor, err = New(Config{Cluster: f, Store: fsm.New(fsm.DefaultConfig()), Logger: hclog.NewNullLogger(), Registerer: prometheus.NewRegistry(),
 		Diagnose: func() wire.ServerDiagnosis { return wire.ServerDiagnosis{Disk: wire.DiskDiagnosis{FreeBytes: 1 << 20}} },
 		Backups:  func(context.Context) any { return nil }})
 	if err != nil {
@@ -127,11 +127,16 @@ func TestOnlyALeaderPublishes(t *testing.T) {
 		if !has(r, "disk-space:server/a") || has(r, "node:node/w1") {
 			t.Errorf("the first report lacks a probe, or blames the node: %+v", r.Findings)
 		}
-		for !has(r, "node:node/w1") {
-			r = <-reports
-		}
-		if got, want := time.Since(begun), 17*time.Second; got != want {
-			t.Errorf("a node without heartbeats is reported after %v, want %v", got, want)
+		silent := readyNode("w1", "10.0.0.1")
+		silent.Status.Conditions = append(silent.Status.Conditions, corev1.NodeCondition{
+			Type: wire.ConditionAvoided, Status: corev1.ConditionFalse, Reason: wire.ReasonSilent,
+		})
+		time.Sleep(15 * time.Second)
+		f.put(silent)
+		time.Sleep(period)
+		synctest.Wait()
+		if r = <-reports; !has(r, "node:node/w1") || !strings.Contains(fmt.Sprint(r.Findings), "no heartbeat for 2") {
+			t.Errorf("the next report lacks the silent node, or its heartbeat's age: %+v", r.Findings)
 		}
 
 		time.Sleep(period) // leaves a report in the channel

@@ -16,7 +16,7 @@ import (
 // serverEvidence is replaced, never changed, so a State may share its parts.
 type serverEvidence struct {
 	status    *wire.ClusterStatus
-	silent    map[string]time.Duration
+	ages      map[string]time.Duration
 	responses map[string]*findings.Response
 	backups   *findings.Backups
 }
@@ -30,7 +30,15 @@ func (m *Monitor) forgetProbes() {
 func (m *Monitor) readProbes(s *findings.State) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s.Status, s.Silent, s.Responses, s.Backups = m.servers.status, m.servers.silent, m.servers.responses, m.servers.backups
+	s.Status = m.servers.status
+	s.Responses = m.servers.responses
+	s.Backups = m.servers.backups
+	s.Silent = map[string]time.Duration{}
+	for _, node := range s.Nodes {
+		if wire.HealthOf(node) == wire.NodeSilent {
+			s.Silent[node.Name] = m.servers.ages[node.Name]
+		}
+	}
 	s.Probes = map[string]findings.Probe{}
 	for url, site := range m.sites {
 		if !site.probed.IsZero() {
@@ -39,31 +47,22 @@ func (m *Monitor) readProbes(s *findings.State) {
 	}
 }
 
-// probeMembers asks for the servers' health and the nodes' heartbeats. A change is judged at once.
+// probeMembers asks for the servers' health and the nodes' heartbeats. A server's change is judged at once.
 func (m *Monitor) probeMembers(ctx context.Context) {
 	status := m.cfg.Cluster.Status(ctx)
 	ages, err := m.cfg.Cluster.Ages(ctx)
 	if ctx.Err() != nil {
 		return
 	}
-	// By default 15 s, which is a heartbeat and a half. It also finds what gets no early verdict, such as the
-	// loss of half the nodes. No action follows from it, so it need not grow with the load as timeouts do.
-	overdue := max(m.cfg.NodeGrace*3/8, 15*time.Second)
-	silent := map[string]time.Duration{}
-	for node, age := range ages {
-		if age > overdue {
-			silent[node] = age
-		}
-	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	before := m.servers
-	if err != nil { // without a quorum nothing new is known
-		silent = before.silent
+	m.servers.status = &status
+	if err == nil { // without a quorum nothing new is known
+		m.servers.ages = ages
 	}
-	m.servers.status, m.servers.silent = &status, silent
 	sameHealth := func(a, b wire.Member) bool { return a.Healthy == b.Healthy }
-	if before.status != nil && (len(silent) != len(before.silent) || !slices.EqualFunc(before.status.Members, status.Members, sameHealth)) {
+	if before.status != nil && !slices.EqualFunc(before.status.Members, status.Members, sameHealth) {
 		loop.Wake(m.kick)
 	}
 }

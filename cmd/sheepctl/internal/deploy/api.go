@@ -97,9 +97,7 @@ func (r *run) nodeList(ctx context.Context) (*corev1.NodeList, error) {
 }
 
 func isReady(node corev1.Node) bool {
-	return wire.VerdictOf(&node) == wire.Reachable && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	})
+	return wire.HealthOf(&node) != wire.NodeDown
 }
 
 // pingAgents needs a response from each process: a Node stays Ready for a while without one.

@@ -21,7 +21,7 @@ func machinesHealthy(members []wire.Member, nodes []corev1.Node) error {
 	}
 	for i := range nodes {
 		switch n := &nodes[i]; {
-		case !ready(n):
+		case !wire.NodeReady(n):
 			return fmt.Errorf("node %s is not Ready: repair or remove it first", n.Name)
 		case wire.VerdictOf(n) != wire.Reachable:
 			return fmt.Errorf("node %s is %s: see `sheepctl doctor`", n.Name, wire.VerdictOf(n))

@@ -185,7 +185,7 @@ func (r *run) observeVerdict(ctx context.Context) {
 		if err != nil {
 			continue // the healing needs a successful read
 		}
-		if !ready(node) {
+		if !wire.NodeReady(node) {
 			r.recorder.mark(Event{Kind: eventNotReady, Subject: r.Node, Time: time.Now()})
 		}
 		if verdict := wire.VerdictOf(node); verdict != last {

@@ -18,15 +18,9 @@ const (
 	agentSilence = 500 * time.Millisecond
 )
 
-func ready(node *corev1.Node) bool {
-	return slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	})
-}
-
 // usable nodes are Ready and not cordoned, and have no verdict.
 func usable(node *corev1.Node) bool {
-	return ready(node) && !node.Spec.Unschedulable && wire.VerdictOf(node) == wire.Reachable
+	return wire.HealthOf(node) != wire.NodeDown && !node.Spec.Unschedulable
 }
 
 func (r *run) nodes(ctx context.Context) (nodes []corev1.Node, err error) {
@@ -116,7 +110,7 @@ func (r *run) observeWorker(ctx context.Context) {
 			}
 			cancel()
 		}
-		if node, err := r.api.Nodes().Get(ctx, r.Node, metav1.GetOptions{}); err == nil && !ready(node) {
+		if node, err := r.api.Nodes().Get(ctx, r.Node, metav1.GetOptions{}); err == nil && !wire.NodeReady(node) {
 			r.recorder.mark(Event{Kind: eventNotReady, Subject: r.Node, Time: time.Now()})
 		}
 	}
@@ -127,11 +121,14 @@ func (r *run) workerHealthy(ctx context.Context) error {
 		return fmt.Errorf("the agent of %s does not respond", r.Node)
 	}
 	node, err := r.api.Nodes().Get(ctx, r.Node, metav1.GetOptions{})
-	if err == nil && !ready(node) {
+	if err == nil && !wire.NodeReady(node) {
 		return fmt.Errorf("node %s is NotReady", r.Node)
 	}
 	if err == nil && wire.VerdictOf(node) != wire.Reachable {
 		return fmt.Errorf("node %s is still %s", r.Node, wire.VerdictOf(node))
+	}
+	if err == nil && wire.HealthOf(node) != wire.NodeHealthy {
+		return fmt.Errorf("node %s is still %s", r.Node, wire.HealthOf(node))
 	}
 	return err
 }

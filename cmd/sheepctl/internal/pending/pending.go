@@ -84,7 +84,7 @@ func unconfirmed(epoch uint64, nodes []corev1.Node) string {
 }
 
 func backInService(n corev1.Node) bool {
-	return hasCondition(n, corev1.NodeReady) && wire.VerdictOf(&n) == wire.Reachable &&
+	return wire.HealthOf(&n) != wire.NodeDown &&
 		slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeOutOfService })
 }
 

@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -131,8 +129,5 @@ func (c *Client) isServing(ctx context.Context, name string) bool {
 	if err != nil {
 		return !apierrors.IsNotFound(err)
 	}
-	ready := slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	})
-	return ready && wire.VerdictOf(node) == wire.Reachable && replica.Supports(node)
+	return wire.HealthOf(node) != wire.NodeDown && replica.Supports(node)
 }

@@ -7,11 +7,11 @@ import (
 	"path/filepath"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
@@ -97,10 +97,8 @@ func nodeReady(ctx context.Context, config *rest.Config, name string) error {
 	if err != nil {
 		return err
 	}
-	for _, c := range node.Status.Conditions {
-		if c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue {
-			return nil
-		}
+	if wire.NodeReady(node) {
+		return nil
 	}
 	return fmt.Errorf("node %s is not Ready; see `sheepctl describe node %[1]s`", name)
 }

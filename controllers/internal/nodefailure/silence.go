@@ -1,0 +1,217 @@
+package nodefailure
+
+import (
+	"bytes"
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/vipstate"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+const (
+	// firewallAvoidance limits how long a firewall's condition counts. It is also reported where the
+	// administrator's own rules admit the pods, and those must not lose their traffic for good.
+	firewallAvoidance = 15 * time.Minute
+	// maxNewlySilent limits the nodes that one pass marks as silent. Overloaded servers miss the heartbeats of
+	// many nodes, and must not get a flood of writes too.
+	maxNewlySilent = 16
+	// never is the time since something that has not happened.
+	never = time.Duration(math.MaxInt64)
+)
+
+// mark is the content of wire.ConditionAvoided. The zero value stands for no condition.
+type mark struct {
+	reason  string
+	avoided bool
+}
+
+var (
+	markSilent   = mark{reason: wire.ReasonSilent}
+	markFrozen   = mark{reason: wire.ReasonSilent, avoided: true}
+	markFirewall = mark{reason: vipstate.ConditionFirewall, avoided: true}
+)
+
+var markMessages = map[mark]string{
+	markSilent: "The servers do not hear the agent; its pods may still serve, so Services keep using them",
+	markFrozen: "The agent does not respond, so the machine may be frozen; " +
+		"Services use its pods only if they have no others",
+	markFirewall: "The host's firewall blocks pod traffic; Services use its pods only if they have no others",
+}
+
+func markOf(node *corev1.Node) mark {
+	c := wire.NodeCondition(node, wire.ConditionAvoided)
+	return mark{reason: c.Reason, avoided: c.Status == corev1.ConditionTrue}
+}
+
+// silentAfter is how long an agent may go unheard. By default it is 15 s, which is a heartbeat and a half.
+func silentAfter(c *config.Config) time.Duration { return max(c.NodeMonitorGrace/8*3, 15*time.Second) }
+
+// SilenceController returns the controller that marks half-alive nodes: their machines respond, so they get no
+// verdict. Without a source or agents, it finds no node silent.
+func SilenceController(c *config.Config, source Source, agents Agents) plan.Controller {
+	out := plan.Controller{
+		Name: "node silence", Period: c.NodePeriod, Kinds: []string{res.Nodes}, Kicks: mentionsFirewall,
+		SkipAdmission: true, Plan: planMarks,
+	}
+	if source != nil && agents != nil {
+		pinger := newPinger(agents)
+		out.Background = pinger.run
+		out.Gather = func(_ context.Context, w *plan.World) {
+			w.Ages = source.LocalAges()
+			w.Gathered = pinger.results(silentAfter(c))
+		}
+	}
+	return out
+}
+
+// mentionsFirewall spares the pass over all nodes for most changes of a node. The pinger and requeues find the rest.
+func mentionsFirewall(e fsm.Event) bool {
+	return bytes.Contains(e.Object.Data, []byte(vipstate.ConditionFirewall))
+}
+
+// silencePass is one run of planMarks.
+type silencePass struct {
+	*plan.World
+	plan  *plan.Plan
+	pings pingResults
+}
+
+// planMarks writes wire.ConditionAvoided. A fault of most nodes is probably misjudged, and would overload the
+// others, so then no more nodes leave their Services.
+func planMarks(w *plan.World) (*plan.Plan, error) {
+	s := &silencePass{World: w, plan: &plan.Plan{}, pings: plan.GatheredAs[pingResults](w)}
+	if w.View.Level() < fsm.LevelAccess { // a leader of an earlier release would never end a mark
+		return s.plan, nil
+	}
+	nodes := w.AllNodes()
+	marks := make([]mark, len(nodes))
+	faulty := 0
+	for i, node := range nodes {
+		marks[i] = s.deservedMark(node)
+		if marks[i].avoided || s.pings.ignored[node.Name] >= frozenAfter-1 { // a round's results come one by one
+			faulty++
+		}
+	}
+	widespread := 2*faulty > len(nodes)
+	newlySilent := 0
+	for i, node := range nodes {
+		current, next := markOf(node), marks[i]
+		if w.Config.DisableEarlyFailover || (widespread && !current.avoided) {
+			next = s.withoutAvoidance(node)
+		}
+		if next == markSilent && current != markSilent {
+			newlySilent++
+			if newlySilent > maxNewlySilent {
+				continue
+			}
+		}
+		if next != current {
+			s.plan.Add(s.write(node, next))
+		}
+	}
+	return s.plan, w.Err
+}
+
+// deservedMark judges a node by itself.
+func (s *silencePass) deservedMark(node *corev1.Node) mark {
+	down := wire.HealthOf(node) == wire.NodeDown // that says more already
+	ignoresPings := !down && s.pings.ignored[node.Name] >= frozenAfter
+	frozen := ignoresPings && s.unheard(node) >= heartbeatGap // the other servers do not hear it either
+	silent := s.isSilent(node)
+	blocked := s.hasBlockingFirewall(node)
+	switch {
+	case silent, ignoresPings:
+		s.plan.RequeueAfter(idlePoll) // a heartbeat causes no event
+	case !down:
+		s.plan.RequeueAfter(max(s.untilSilent(node), idlePoll))
+	}
+	switch {
+	case frozen, silent && (blocked || markOf(node) == markFrozen):
+		return markFrozen
+	case silent:
+		return markSilent
+	case blocked:
+		return markFirewall
+	}
+	return mark{}
+}
+
+// withoutAvoidance returns the mark of a node that must stay in its Services.
+func (s *silencePass) withoutAvoidance(node *corev1.Node) mark {
+	if s.isSilent(node) {
+		return markSilent
+	}
+	return mark{}
+}
+
+// isSilent reports whether the agent is overdue, or has not been heard since this or an earlier leader marked it.
+func (s *silencePass) isSilent(node *corev1.Node) bool {
+	c := wire.NodeCondition(node, wire.ConditionAvoided)
+	if c.Reason == wire.ReasonSilent {
+		return s.Ages != nil && s.unheard(node) >= max(s.Elapsed(c.LastTransitionTime.Time), heartbeatGap)
+	}
+	return wire.HealthOf(node) != wire.NodeDown && s.untilSilent(node) <= 0
+}
+
+func (s *silencePass) untilSilent(node *corev1.Node) time.Duration {
+	exists := s.Elapsed(node.CreationTimestamp.Time)
+	return silentAfter(s.Config) - min(s.unheard(node), s.pings.listening, exists)
+}
+
+// unheard returns the time since the agent's last heartbeat or response to a ping.
+func (s *silencePass) unheard(node *corev1.Node) time.Duration {
+	unheard := never
+	if age, ok := s.Ages[node.Name]; ok {
+		unheard = age
+	}
+	if age, ok := s.pings.sinceResponse[node.Name]; ok {
+		unheard = min(unheard, age)
+	}
+	return unheard
+}
+
+// hasBlockingFirewall counts a firewall only in a cluster with load balancers: a VIP that has left the node
+// would still send visitors there.
+func (s *silencePass) hasBlockingFirewall(node *corev1.Node) bool {
+	c := wire.NodeCondition(node, vipstate.ConditionFirewall)
+	if c.Status != corev1.ConditionTrue || s.Elapsed(c.LastTransitionTime.Time) >= firewallAvoidance {
+		return false
+	}
+	return slices.ContainsFunc(plan.Find[*corev1.Service](s.World, index.External), func(service *corev1.Service) bool {
+		return service.Spec.Type == corev1.ServiceTypeLoadBalancer && service.Spec.LoadBalancerClass == nil
+	})
+}
+
+func (s *silencePass) write(node *corev1.Node, m mark) *plan.Change {
+	updated := node.DeepCopy()
+	updated.Status.Conditions = slices.DeleteFunc(updated.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == wire.ConditionAvoided
+	})
+	if m != (mark{}) {
+		c := corev1.NodeCondition{
+			Type: wire.ConditionAvoided, Status: corev1.ConditionFalse, Reason: m.reason, Message: markMessages[m],
+			LastHeartbeatTime: s.Timestamp(), LastTransitionTime: s.Timestamp(),
+		}
+		if m.avoided {
+			c.Status = corev1.ConditionTrue
+		}
+		updated.Status.Conditions = append(updated.Status.Conditions, c)
+	}
+	change := (&plan.Change{}).Update(node, updated)
+	if m.avoided { // the condition leaves no trace
+		s.RecordEvent(change, node, plan.Event{
+			Source: "node-controller", Reason: "NodeAvoided", Message: markMessages[m], Warning: true,
+		})
+	}
+	return change
+}
