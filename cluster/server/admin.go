@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
@@ -213,7 +214,7 @@ func (srv *instance) serveRotation(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	for *srv.savedGeneration.Load() != join.AdminGeneration(srv.store.View()) {
-		if !sleep(ctx, renewalPoll) {
+		if !backoff.Sleep(ctx, renewalPoll) {
 			unavailable(w, fmt.Errorf("it has not renewed its %s; its log says why", join.KubeconfigFile))
 			return
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -62,7 +63,7 @@ func (c consensus) unlessShed(ctx context.Context, refusal func() error, do func
 	inner, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(c.Serving(), func() {
-		for more := true; more; more = sleep(inner, shedGrace) {
+		for more := true; more; more = backoff.Sleep(inner, shedGrace) {
 			if err := c.lasting(inner, refusal); err != nil {
 				cancel(err)
 			}
@@ -78,19 +79,9 @@ func (c consensus) unlessShed(ctx context.Context, refusal func() error, do func
 // lasting returns the refusal if it holds for all of shedGrace, else nil.
 func (c consensus) lasting(ctx context.Context, refusal func() error) error {
 	for waited := time.Duration(0); c.Serving().Err() != nil; waited += shedPoll {
-		if err := refusal(); err == nil || waited >= shedGrace || !sleep(ctx, shedPoll) {
+		if err := refusal(); err == nil || waited >= shedGrace || !backoff.Sleep(ctx, shedPoll) {
 			return err
 		}
 	}
 	return nil
-}
-
-// sleep reports false if ctx ended first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

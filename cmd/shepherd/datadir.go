@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/datadir"
 )
 
@@ -27,8 +28,8 @@ func awaitDataDir(ctx context.Context, dir *datadir.Dir, logger hclog.Logger) er
 			logger.Error("the agent is paused until its data directory is back; its pods keep running. Mount or move the original back, "+
 				"or restart the agent if that is lost", "reason", cause)
 		}
-		if err := pause(ctx, dataDirPoll); err != nil {
-			return err
+		if !backoff.Sleep(ctx, dataDirPoll) {
+			return ctx.Err()
 		}
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent"
 	"github.com/shepherd-project/shepherd/api"
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
@@ -44,8 +45,8 @@ func awaitRevocation(ctx context.Context, home *join.AgentHome, servers func() [
 		case err != nil:
 			logger.Debug("a server refused the certificate", "error", err)
 		}
-		if err := pause(ctx, rejoinInterval); err != nil {
-			return err
+		if !backoff.Sleep(ctx, rejoinInterval) {
+			return ctx.Err()
 		}
 	}
 }
@@ -86,8 +87,8 @@ func rejoin(ctx context.Context, s *settings, home *join.AgentHome, cfg agent.Co
 				cfg.Logger.Info("all pods of this machine are stopped")
 			}
 		}
-		if err := pause(ctx, rejoinInterval); err != nil {
-			return err
+		if !backoff.Sleep(ctx, rejoinInterval) {
+			return ctx.Err()
 		}
 	}
 }
@@ -109,14 +110,4 @@ func joinWithToken(ctx context.Context, tokenFile string, home *join.AgentHome, 
 		return home.Rejoin(ctx, j, token, api.Version.GitVersion)
 	}
 	return home.Join(ctx, j, token, home.Node(), api.Version.GitVersion)
-}
-
-// pause returns the context's error if that ends first.
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

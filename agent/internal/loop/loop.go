@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 // Guard runs fn and turns a panic into a log entry with its stack: one loop's
@@ -53,17 +55,8 @@ func Retry(ctx context.Context, logger hclog.Logger, name string, limit time.Dur
 	}
 }
 
-// Sleep waits for d. It reports false if ctx ended first.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
+// Sleep is backoff.Sleep.
+func Sleep(ctx context.Context, d time.Duration) bool { return backoff.Sleep(ctx, d) }
 
 // Kick wakes the receiver of a channel of capacity one. It never blocks, and kicks coalesce.
 func Kick(ch chan<- struct{}) {

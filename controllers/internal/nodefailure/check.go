@@ -8,6 +8,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 const (
@@ -83,14 +85,14 @@ func (c *checker) run(ctx context.Context, reports <-chan struct{}, kick func())
 			return
 		case <-reports:
 			kick()
-			pause(ctx, kickPause)
+			backoff.Sleep(ctx, kickPause)
 		case <-c.wanted:
 			for node, address := range c.start() {
 				checks.Go(func() {
 					if c.record(node, address, c.check(ctx, node, address)) {
 						kick()
 					}
-					pause(ctx, checkPause)
+					backoff.Sleep(ctx, checkPause)
 					c.finish(node)
 				})
 			}
@@ -151,11 +153,4 @@ func (c *checker) check(ctx context.Context, node, address string) bool {
 		}
 	}
 	return len(responded) > 0
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }

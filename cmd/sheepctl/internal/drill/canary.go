@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 const (
@@ -105,7 +107,7 @@ func (r *run) startCanary(ctx context.Context, at replica, name string) (took ti
 		return 0, "", fmt.Errorf("create a Job in namespace %s: %w", r.Namespace, err)
 	}
 	reason := errors.New("its Job created no pod: see `sheepctl events`")
-	for ; ctx.Err() == nil; pause(ctx, errorPause) {
+	for ; ctx.Err() == nil; backoff.Sleep(ctx, errorPause) {
 		stream, err := at.api.Pods(r.Namespace).Watch(ctx, metav1.ListOptions{LabelSelector: r.everything() + "," + canaryLabel + "=" + name})
 		if err != nil {
 			reason = err

@@ -25,6 +25,7 @@ import (
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/failover"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
@@ -129,7 +130,7 @@ func (r *run) publish() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var publisher sync.WaitGroup
 	publisher.Go(func() {
-		for more := r.Observe != nil; more; pause(ctx, pollInterval) {
+		for more := r.Observe != nil; more; backoff.Sleep(ctx, pollInterval) {
 			more = ctx.Err() == nil
 			r.Observe(Snapshot{r.round, r.Rounds, r.phase.Load().(string), r.recorder.snapshot()})
 		}
@@ -259,16 +260,9 @@ func retry(ctx context.Context, step func(context.Context) error) error {
 func retryFor(ctx context.Context, limit time.Duration, step func(context.Context) error) error {
 	ctx, cancel := context.WithDeadline(ctx, time.Now().Add(limit).Add(requestTimeout))
 	defer cancel()
-	for start := time.Now(); ; pause(ctx, 100*time.Millisecond) {
+	for start := time.Now(); ; backoff.Sleep(ctx, 100*time.Millisecond) {
 		if err := step(ctx); err == nil || ctx.Err() != nil || apierrors.IsForbidden(err) || time.Since(start) >= limit {
 			return err
 		}
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }

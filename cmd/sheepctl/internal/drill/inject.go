@@ -13,6 +13,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
@@ -148,13 +149,13 @@ func (r *run) inject(ctx context.Context, status *survey.Result, leader wire.Mem
 		r.faultEnd, report.Fault.DurationMillis = report.FaultTime.Add(granted.Duration), granted.Duration.Milliseconds()
 		fmt.Fprintf(r.Progress, "the fault ends by itself in %v\n", granted.Duration)
 	}
-	pause(ctx, time.Until(report.FaultTime))
+	backoff.Sleep(ctx, time.Until(report.FaultTime))
 	return nil
 }
 
 // awaitHealing returns when the cluster could take the next fault.
 func (r *run) awaitHealing(ctx context.Context, report *Report) {
-	pause(ctx, time.Until(r.faultEnd))
+	backoff.Sleep(ctx, time.Until(r.faultEnd))
 	r.enter("waiting until " + report.Fault.Victim + " is healthy")
 	var healed time.Time // exact, so that it follows the events that it has waited for
 	err := retryFor(ctx, r.HealTimeout, func(ctx context.Context) error {

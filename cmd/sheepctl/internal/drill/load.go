@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 const (
@@ -55,9 +57,9 @@ func (r *run) startLoad() *load {
 			for n := 0; writing.Err() == nil; n++ {
 				sent := time.Now()
 				if request(n) != nil {
-					pause(writing, errorPause)
+					backoff.Sleep(writing, errorPause)
 				}
-				pause(writing, interval-time.Since(sent))
+				backoff.Sleep(writing, interval-time.Since(sent))
 			}
 		})
 	}

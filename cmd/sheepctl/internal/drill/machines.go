@@ -9,6 +9,8 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 // runAll loses each machine in turn. It returns no report if no machine has a verdict.
@@ -96,7 +98,7 @@ func (r *run) planMachines(ctx context.Context) (names []string, err error) {
 // an election, within HealTimeout: nothing has happened to the cluster then.
 func (r *run) loseWhenHealthy(ctx context.Context, cfg Config, round int) (report *Report, err error) {
 	said := ""
-	for start := time.Now(); ; pause(ctx, time.Second) {
+	for start := time.Now(); ; backoff.Sleep(ctx, time.Second) {
 		if err = r.healthy(ctx); err != nil {
 			err = refusal(fmt.Errorf("the cluster is not fully healthy: %w", err))
 		} else if report, err = runRound(ctx, cfg, round); !errors.Is(err, errRefused) {

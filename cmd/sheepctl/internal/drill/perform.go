@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
@@ -34,7 +35,7 @@ func (r *run) perform(ctx context.Context) (_ *Report, err error) {
 	load := r.startLoad()
 	defer load.stop()
 	r.startObservers(ctx, &observers, revision)
-	pause(ctx, r.Before)
+	backoff.Sleep(ctx, r.Before)
 	if err := load.awaitAck(ctx); err != nil {
 		return nil, refusal(err)
 	}
@@ -117,7 +118,7 @@ func (r *run) startObservers(ctx context.Context, observers *sync.WaitGroup, rev
 		r.watchers = append(r.watchers, w)
 		observers.Go(func() { r.watch(ctx, w, i) })
 		observers.Go(func() {
-			for ; ctx.Err() == nil; pause(ctx, pollInterval) {
+			for ; ctx.Err() == nil; backoff.Sleep(ctx, pollInterval) {
 				r.readJournal(ctx, at)
 			}
 		})
@@ -141,7 +142,7 @@ func (r *run) endure(ctx context.Context, report *Report) {
 	if !r.faultEnd.IsZero() {
 		waits.Go(func() { r.awaitHealing(ctx, report) })
 	}
-	pause(ctx, r.After)
+	backoff.Sleep(ctx, r.After)
 }
 
 // measure counts gaps from the request for the fault, whose exact start only the victim knows.

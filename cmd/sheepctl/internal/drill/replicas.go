@@ -20,6 +20,7 @@ import (
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -239,7 +240,7 @@ func (r *run) watchWorkloads(ctx context.Context, observers *sync.WaitGroup) err
 	}
 	r.workloads = ws
 	observers.Go(func() {
-		for ws.follow(stream); ctx.Err() == nil; pause(ctx, pollInterval) {
+		for ws.follow(stream); ctx.Err() == nil; backoff.Sleep(ctx, pollInterval) {
 			pods, stream, err := listAndWatch(ctx, api)
 			if err != nil {
 				ws.change(func() { ws.err = err })

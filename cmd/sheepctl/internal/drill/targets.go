@@ -14,6 +14,7 @@ import (
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/site"
 )
 
@@ -149,7 +150,7 @@ func (t *Target) tryFirst(ctx context.Context, workedEarlier bool) (err error) {
 			t.latency = time.Since(sent)
 			return nil
 		}
-		pause(ctx, targetInterval)
+		backoff.Sleep(ctx, targetInterval)
 	}
 	if workedEarlier {
 		return fmt.Errorf("%s worked earlier in this drill, and fails now: %w", t.URL, err)
@@ -170,7 +171,7 @@ func (r *run) probeTargets(ctx context.Context, requests *sync.WaitGroup) {
 			lane = r.recorder.addLane(groupProbes, t.host())
 		}
 		requests.Go(func() {
-			for pause(ctx, interval*time.Duration(i)/time.Duration(len(probed))); ctx.Err() == nil; pause(ctx, interval) {
+			for backoff.Sleep(ctx, interval*time.Duration(i)/time.Duration(len(probed))); ctx.Err() == nil; backoff.Sleep(ctx, interval) {
 				requests.Go(func() {
 					a := t.try()
 					if lane >= 0 {
@@ -276,7 +277,7 @@ func (r *run) awaitTargets(ctx context.Context) {
 	defer cancel()
 	for _, t := range r.targets {
 		for t.NotProbed == "" && ctx.Err() == nil && !t.respondedSince(start) {
-			pause(ctx, errorPause)
+			backoff.Sleep(ctx, errorPause)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/machineid"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
@@ -151,7 +152,7 @@ func (r *run) observeMachine(ctx context.Context, observers *sync.WaitGroup, rep
 		})
 	}
 	observers.Go(func() {
-		pause(ctx, time.Until(r.faultEnd))
+		backoff.Sleep(ctx, time.Until(r.faultEnd))
 		r.workloads.setUnplugged(false)
 		if victim, err := r.replica(r.server); err == nil {
 			r.connections.closeTo(victim.address)
@@ -164,7 +165,7 @@ func (r *run) observeMachine(ctx context.Context, observers *sync.WaitGroup, rep
 
 // observeSilence collects the evidence for the fault: the victim falls silent, and stays so.
 func (r *run) observeSilence(ctx context.Context, from replica, path string, start, end time.Time) {
-	for ; ctx.Err() == nil && time.Now().Before(end); pause(ctx, pollInterval) {
+	for ; ctx.Err() == nil && time.Now().Before(end); backoff.Sleep(ctx, pollInterval) {
 		asked := time.Now()
 		ping, cancel := context.WithTimeout(ctx, agentSilence)
 		_, err := from.api.RESTClient().Get().AbsPath(path).MaxRetries(0).DoRaw(ping)
@@ -180,7 +181,7 @@ func (r *run) observeSilence(ctx context.Context, from replica, path string, sta
 // observeVerdict puts each change of the verdict on the timeline.
 func (r *run) observeVerdict(ctx context.Context) {
 	nodes := r.witness(r.server).api.Nodes()
-	for last := wire.Reachable; ctx.Err() == nil; pause(ctx, verdictInterval) {
+	for last := wire.Reachable; ctx.Err() == nil; backoff.Sleep(ctx, verdictInterval) {
 		node, err := nodes.Get(ctx, r.Node, metav1.GetOptions{})
 		if err != nil {
 			continue // the healing needs a successful read

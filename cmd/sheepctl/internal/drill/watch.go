@@ -13,6 +13,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 // watchIdle is the silence after which a watch resumes at the next server.
@@ -47,7 +49,7 @@ func (r *run) watch(ctx context.Context, w *watcher, server int) {
 		w.mu.Lock()
 		w.result.Error = err.Error()
 		w.mu.Unlock()
-		pause(ctx, errorPause)
+		backoff.Sleep(ctx, errorPause)
 	}
 }
 

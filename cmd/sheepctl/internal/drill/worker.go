@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -101,7 +102,7 @@ func (r *run) announceFenced(pods []corev1.Pod) error {
 
 // observeWorker notes when the victim falls silent, and when the cluster notices.
 func (r *run) observeWorker(ctx context.Context) {
-	for silent := false; ctx.Err() == nil; pause(ctx, pollInterval) {
+	for silent := false; ctx.Err() == nil; backoff.Sleep(ctx, pollInterval) {
 		if asked := time.Now(); !silent && asked.Before(r.faultEnd) {
 			ping, cancel := context.WithTimeout(ctx, agentSilence)
 			if alive, _, _ := r.askNodes(ping, []string{r.Node}); len(alive) == 0 && ping.Err() != nil {

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -117,8 +118,8 @@ func (r Runner) awaitChallenge(ctx context.Context, c Challenge, direct, own []n
 	for i, ip := range targets {
 		probes.Go(func() error {
 			for errs[i] = r.probe(ctx, ip, c); errs[i] != nil && time.Now().Before(deadline); errs[i] = r.probe(ctx, ip, c) {
-				if err := sleep(ctx, probeInterval); err != nil {
-					return err
+				if !backoff.Sleep(ctx, probeInterval) {
+					return ctx.Err()
 				}
 			}
 			return nil

@@ -147,7 +147,7 @@ func (s *session) advance(ctx context.Context) (Result, error) {
 			}
 			return Result{}, fmt.Errorf("%w: the order is %.20s: %s", ErrRejected, order.Status, describe(order.Error))
 		}
-		if err := sleep(ctx, max(s.transport.retryAfter, pollBackoff.Delay(polls))); err != nil {
+		if !backoff.Sleep(ctx, max(s.transport.retryAfter, pollBackoff.Delay(polls))) {
 			return Result{}, fmt.Errorf("%w: it is still %s", ErrUnfinished, order.Status)
 		}
 	}

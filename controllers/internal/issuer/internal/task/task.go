@@ -145,15 +145,3 @@ func (r Runner) Run(ctx context.Context, t Task) (out Result) {
 	}
 	return out
 }
-
-// sleep waits, unless the context ends first.
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
-}
