@@ -18,7 +18,12 @@ const workloadCheck = "workload"
 var blamesLostNodes = regexp.MustCompile(`were (not ready|unreachable)|taint \{node.kubernetes.io/(not-ready|unreachable)`)
 
 // workloadResources are what the check needs besides pods.
-var workloadResources = []string{"deployments", "statefulsets", "daemonsets", "replicasets", "replicationcontrollers", "cronjobs", "jobs", "events"}
+var workloadResources = func() (resources []string) {
+	for _, kind := range ControllerKinds() {
+		resources = append(resources, kind.Resource)
+	}
+	return append(resources, "events")
+}()
 
 func subjectOfWorkload(w *Workload) string { return subjectOf(w.Resource, w.Namespace, w.Name) }
 

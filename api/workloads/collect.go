@@ -23,19 +23,10 @@ import (
 // Getter sends a GET for JSON to the API. The URI begins with a slash.
 type Getter func(ctx context.Context, uri string) (*http.Response, error)
 
-// kind is a kind of object that Examine lists.
-type kind struct{ name, resource, group string }
-
 var (
-	podKind   = kind{"Pod", "pods", ""}
-	nodeKind  = kind{"Node", "nodes", ""}
-	eventKind = kind{"Event", "events", ""}
-
-	controllerKinds = []kind{
-		{"Deployment", "deployments", "apps"}, {"StatefulSet", "statefulsets", "apps"}, {"DaemonSet", "daemonsets", "apps"},
-		{"ReplicaSet", "replicasets", "apps"}, {"ReplicationController", "replicationcontrollers", ""},
-		{"CronJob", "cronjobs", "batch"}, {"Job", "jobs", "batch"},
-	}
+	podKind   = findings.Kind{Name: "Pod", Resource: "pods"}
+	nodeKind  = findings.Kind{Name: "Node", Resource: "nodes"}
+	eventKind = findings.Kind{Name: "Event", Resource: "events"}
 )
 
 // metadata leaves out labels, annotations and managed fields, which are most of an object.
@@ -86,8 +77,8 @@ func Examine(ctx context.Context, get Getter, namespace string) (*Report, error)
 	}
 	s := &findings.State{}
 	l := &lister{get: get, namespace: namespace, now: &s.Now}
-	for _, k := range controllerKinds {
-		err := list(ctx, l, k, "", func(c *findings.Controller) { c.Kind, s.Controllers = k.name, append(s.Controllers, c) })
+	for _, k := range findings.ControllerKinds() {
+		err := list(ctx, l, k, "", func(c *findings.Controller) { c.Kind, s.Controllers = k.Name, append(s.Controllers, c) })
 		if err = l.tolerate(k, err); err != nil {
 			return nil, err
 		}
@@ -123,10 +114,10 @@ type lister struct {
 }
 
 // tolerate records a kind that the user may not list, and skips one that an older server lacks.
-func (l *lister) tolerate(k kind, err error) error {
+func (l *lister) tolerate(k findings.Kind, err error) error {
 	switch codeOf(err) {
 	case http.StatusForbidden:
-		l.forbidden = append(l.forbidden, k.resource)
+		l.forbidden = append(l.forbidden, k.Resource)
 	case http.StatusNotFound:
 	default:
 		return err
@@ -141,23 +132,20 @@ func codeOf(err error) int {
 	return 0
 }
 
-func (l *lister) uri(k kind, fieldSelector string) string {
-	path := "/api/v1"
-	if k.group != "" {
-		path = "/apis/" + k.group + "/v1"
-	}
+func (l *lister) uri(k findings.Kind, fieldSelector string) string {
+	path := k.APIPath()
 	if l.namespace != "" && k != nodeKind {
 		path += "/namespaces/" + l.namespace
 	}
 	// A request that names a revision needs no leader.
-	return path + "/" + k.resource + "?" + url.Values{"resourceVersion": {"1"}, "fieldSelector": {fieldSelector}}.Encode()
+	return path + "/" + k.Resource + "?" + url.Values{"resourceVersion": {"1"}, "fieldSelector": {fieldSelector}}.Encode()
 }
 
 // list calls add for each object. It holds one object at a time, however long the list is.
-func list[T any](ctx context.Context, l *lister, k kind, fieldSelector string, add func(*T)) error {
+func list[T any](ctx context.Context, l *lister, k findings.Kind, fieldSelector string, add func(*T)) error {
 	resp, err := l.get(ctx, l.uri(k, fieldSelector))
 	if err != nil {
-		return fmt.Errorf("list %s: %w", k.resource, err)
+		return fmt.Errorf("list %s: %w", k.Resource, err)
 	}
 	defer resp.Body.Close()
 	if *l.now, err = http.ParseTime(resp.Header.Get("Date")); err != nil { // the server does not know the cluster time
@@ -169,7 +157,7 @@ func list[T any](ctx context.Context, l *lister, k kind, fieldSelector string, a
 		err = decodeItems(json.NewDecoder(resp.Body), add)
 	}
 	if err != nil {
-		return fmt.Errorf("list %s: %w", k.resource, err)
+		return fmt.Errorf("list %s: %w", k.Resource, err)
 	}
 	return nil
 }

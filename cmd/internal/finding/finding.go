@@ -10,17 +10,19 @@ import (
 	"strings"
 	"text/tabwriter"
 	"unicode"
+
+	"github.com/shepherd-project/shepherd/api/findings"
 )
 
 // Status is the result of one check.
-type Status string
+type Status = findings.Status
 
 // Unknown means that the check could not be made. It fails a report, as Failed does.
 const (
-	OK      Status = "ok"
-	Warning Status = "warning"
-	Unknown Status = "unknown"
-	Failed  Status = "failed"
+	OK      = findings.OK
+	Warning = findings.Warning
+	Unknown = findings.Unknown
+	Failed  = findings.Failed
 )
 
 // Finding is one line of a report. All but OK have a remedy.

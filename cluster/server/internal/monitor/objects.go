@@ -12,6 +12,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/findings"
@@ -20,11 +21,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
-
-var controllerKinds = []struct{ kind, resource, group string }{
-	{"Deployment", "deployments", ".apps"}, {"StatefulSet", "statefulsets", ".apps"}, {"DaemonSet", "daemonsets", ".apps"},
-	{"ReplicaSet", "replicasets", ".apps"}, {"ReplicationController", "replicationcontrollers", ""}, {"CronJob", "cronjobs", ".batch"}, {"Job", "jobs", ".batch"},
-}
 
 // objects keeps what matters of each stored object, so that a pass decodes only those that have changed.
 // The shared resource.Decoder would not do: a scan of a large cluster would empty its cache for everybody.
@@ -69,26 +65,26 @@ func (o *objects) read(view *fsm.View, s *findings.State) {
 	s.Pods = list(r, "pods", "", "", trimPod)
 	s.Warnings = list(r, "events", "", "", trimEvent)
 	s.Services = list(r, "services", "", "", whole[*corev1.Service])
-	s.EndpointSlices = list(r, "endpointslices", ".discovery.k8s.io", "", whole[*discoveryv1.EndpointSlice])
+	s.EndpointSlices = list(r, "endpointslices", "discovery.k8s.io", "", whole[*discoveryv1.EndpointSlice])
 	s.Claims = list(r, "persistentvolumeclaims", "", "", whole[*corev1.PersistentVolumeClaim])
 	s.Volumes = list(r, "persistentvolumes", "", "", whole[*corev1.PersistentVolume])
-	s.StorageClasses = list(r, "storageclasses", ".storage.k8s.io", "", whole[*storagev1.StorageClass])
-	s.Attachments = list(r, "volumeattachments", ".storage.k8s.io", "", whole[*storagev1.VolumeAttachment])
-	s.IngressClasses = list(r, "ingressclasses", ".networking.k8s.io", "", whole[*networkingv1.IngressClass])
-	s.Ingresses = list(r, "ingresses", ".networking.k8s.io", "", whole[*networkingv1.Ingress])
-	s.GatewayClasses = list(r, "gatewayclasses", "."+gatewayv1.GroupName, "", custom[gatewayv1.GatewayClass])
-	s.Gateways = list(r, "gateways", "."+gatewayv1.GroupName, "", custom[gatewayv1.Gateway])
-	s.HTTPRoutes = list(r, "httproutes", "."+gatewayv1.GroupName, "", custom[gatewayv1.HTTPRoute])
+	s.StorageClasses = list(r, "storageclasses", "storage.k8s.io", "", whole[*storagev1.StorageClass])
+	s.Attachments = list(r, "volumeattachments", "storage.k8s.io", "", whole[*storagev1.VolumeAttachment])
+	s.IngressClasses = list(r, "ingressclasses", "networking.k8s.io", "", whole[*networkingv1.IngressClass])
+	s.Ingresses = list(r, "ingresses", "networking.k8s.io", "", whole[*networkingv1.Ingress])
+	s.GatewayClasses = list(r, "gatewayclasses", gatewayv1.GroupName, "", custom[gatewayv1.GatewayClass])
+	s.Gateways = list(r, "gateways", gatewayv1.GroupName, "", custom[gatewayv1.Gateway])
+	s.HTTPRoutes = list(r, "httproutes", gatewayv1.GroupName, "", custom[gatewayv1.HTTPRoute])
 	for _, plural := range ingress.OtherRouteResources() {
-		s.OtherRoutes = append(s.OtherRoutes, list(r, plural, "."+gatewayv1.GroupName, "", custom[ingress.OtherRoute])...)
+		s.OtherRoutes = append(s.OtherRoutes, list(r, plural, gatewayv1.GroupName, "", custom[ingress.OtherRoute])...)
 	}
 	s.Issued = list(r, "secrets", "", metav1.NamespaceSystem, issued)
-	for _, k := range controllerKinds {
-		s.Controllers = append(s.Controllers, list(r, k.resource, k.group, "", func(obj any) (*findings.Controller, error) {
+	for _, k := range findings.ControllerKinds() {
+		s.Controllers = append(s.Controllers, list(r, k.Resource, k.Group, "", func(obj any) (*findings.Controller, error) {
 			c := &findings.Controller{}
 			obj.(metav1.Object).SetManagedFields(nil)
 			err := convert(obj, c)
-			c.Kind = k.kind
+			c.Kind = k.Name
 			return c, err
 		})...)
 	}
@@ -118,7 +114,7 @@ func derive[T any](r reading, stored *fsm.Object, leaf bool, keep func(obj any) 
 
 // list leaves out the objects of which keep returns nil.
 func list[T any](r reading, plural, group, namespace string, keep func(obj any) (*T, error)) (all []*T) {
-	for stored := range r.view.List(plural+group, namespace) {
+	for stored := range r.view.List(schema.GroupResource{Group: group, Resource: plural}.String(), namespace) {
 		value, err := derive(r, stored, false, keep)
 		if err != nil {
 			r.state.Missing[plural] = fmt.Errorf("%s: %w", stored.Key, err)

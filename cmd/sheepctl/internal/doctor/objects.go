@@ -95,13 +95,9 @@ func list[T any](ctx context.Context, l *lister, prefix, resource, fields string
 func (l *lister) all(ctx context.Context) *findings.Report {
 	const core, networking, storage = "/api/v1", "/apis/networking.k8s.io/v1", "/apis/storage.k8s.io/v1"
 	s := l.state
-	for _, k := range [][3]string{
-		{"/apis/apps/v1", "deployments", "Deployment"}, {"/apis/apps/v1", "statefulsets", "StatefulSet"}, {"/apis/apps/v1", "daemonsets", "DaemonSet"},
-		{"/apis/apps/v1", "replicasets", "ReplicaSet"}, {core, "replicationcontrollers", "ReplicationController"},
-		{"/apis/batch/v1", "cronjobs", "CronJob"}, {"/apis/batch/v1", "jobs", "Job"},
-	} {
-		for _, c := range list[findings.Controller](ctx, l, k[0], k[1], "") {
-			c.Kind, s.Controllers = k[2], append(s.Controllers, c)
+	for _, k := range findings.ControllerKinds() {
+		for _, c := range list[findings.Controller](ctx, l, k.APIPath(), k.Resource, "") {
+			c.Kind, s.Controllers = k.Name, append(s.Controllers, c)
 		}
 	}
 	s.Nodes = list[corev1.Node](ctx, l, core, "nodes", "")

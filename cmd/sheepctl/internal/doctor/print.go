@@ -14,7 +14,7 @@ const maxPerCheck = 50
 func Rows(r *findings.Report) *finding.Report {
 	rows := &finding.Report{Ranked: true}
 	add := func(f findings.Finding) {
-		rows.Findings = append(rows.Findings, finding.Finding{Check: f.Check, Subject: f.Subject, Status: finding.Status(f.Status), Message: f.Message, Remedy: f.Remedy,
+		rows.Findings = append(rows.Findings, finding.Finding{Check: f.Check, Subject: f.Subject, Status: f.Status, Message: f.Message, Remedy: f.Remedy,
 			Key: f.Key, Detail: f.Detail, Effect: f.Effect, CausedBy: f.CausedBy})
 	}
 	for _, f := range r.Passed {
@@ -34,7 +34,7 @@ func Rows(r *findings.Report) *finding.Report {
 		}
 	}
 	for _, f := range left {
-		rows.Check(f.Check, "cluster").Add(finding.Status(f.Status), fmt.Sprintf("%d more have problems", count[f.Check]-maxPerCheck), "`sheepctl ui` lists all of them")
+		rows.Check(f.Check, "cluster").Add(f.Status, fmt.Sprintf("%d more have problems", count[f.Check]-maxPerCheck), "`sheepctl ui` lists all of them")
 	}
 	return rows
 }
