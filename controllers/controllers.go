@@ -69,7 +69,7 @@ func controllers(t *leaderTerm) []plan.Controller {
 		ingress.Controller(c),
 		issuer.Controller(c, t.clusterCAs),
 		nodefailure.Controller(c, t.Probes, t.agentResponds),
-		nodefailure.SilenceController(c, t.Probes, t.Agents),
+		nodefailure.SilenceController(c, t.Probes, t.Agents, t.gatherAges),
 		nodelifecycle.Controller(c, t.gatherAges),
 		garbage.Controller(c),
 		garbage.CRDController(c),

@@ -48,7 +48,8 @@ func (s *agentSession) ping(ctx context.Context, since time.Time) (responded, ig
 	if socket.sinceReceived <= time.Since(since)+kernelTick { // the response may wait behind a large transfer
 		return true, false
 	}
-	return false, socket.sinceSent <= time.Since(sent)+kernelTick && socket.allAcknowledged
+	delivered := socket.sinceSent <= time.Since(sent)+kernelTick && socket.allAcknowledged
+	return false, delivered || socket.peerIsFull
 }
 
 // kernelTick is the resolution of the times in socketActivity, at worst.
@@ -58,6 +59,8 @@ const kernelTick = 10 * time.Millisecond
 type socketActivity struct {
 	sinceSent, sinceReceived time.Duration
 	allAcknowledged          bool
+	// peerIsFull says that the peer has stopped reading, which a running agent never does.
+	peerIsFull bool
 }
 
 // innermost returns the connection below TLS.

@@ -33,5 +33,6 @@ func activityOf(conn net.Conn) (socketActivity, bool) {
 		sinceSent:       time.Duration(info.Last_data_sent) * time.Millisecond,
 		sinceReceived:   time.Duration(info.Last_data_recv) * time.Millisecond,
 		allAcknowledged: info.Unacked == 0 && info.Notsent_bytes == 0,
+		peerIsFull:      info.Unacked == 0 && info.Notsent_bytes > 0 && info.Snd_wnd == 0,
 	}, true
 }

@@ -78,3 +78,16 @@ func TestPingTellsAFrozenAgentFromOneThatHasExited(t *testing.T) {
 		})
 	}
 }
+
+func TestPingFindsAnAgentThatFrozeDuringAnUpload(t *testing.T) {
+	streams, _ := connect(t, false)
+	conn := streams.sessions["n"].conn
+	go func() { _, _ = conn.Write(make([]byte, 16<<20)) }() // it fails when the test closes the connection
+	testenv.Until(t, "an ignored ping behind the upload", func() bool {
+		socket, _ := activityOf(conn)
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		_, ignored := streams.Ping(ctx, "n")
+		return ignored && !socket.allAcknowledged
+	})
+}

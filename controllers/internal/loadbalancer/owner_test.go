@@ -1,6 +1,7 @@
 package loadbalancer
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -33,7 +34,8 @@ func startSilencePlanner(t *testing.T, c *plantest.Cluster) plan.Func {
 	level := fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.LevelAccess)}
 	c.MustApply((&plan.Change{}).AddOp(level))
 	server := heartbeatsOnly{cluster: c}
-	controller := nodefailure.SilenceController(&c.Config, server, server)
+	// The worlds of plantest have the ages of a quorum already.
+	controller := nodefailure.SilenceController(&c.Config, server, server, func(context.Context, *plan.World) {})
 	go controller.Background(t.Context(), func() {})
 	return func(w *plan.World) (*plan.Plan, error) {
 		controller.Gather(t.Context(), w)

@@ -16,6 +16,8 @@ import (
 )
 
 const (
+	// upgradeGrace replaces HolderGrace for an owner that mayBeUpgrading.
+	upgradeGrace = 15 * time.Second
 	// electionCredit is the part of HolderGrace that counts as over when a term starts. The old leader's
 	// machine may be the owner's, and an election has delayed the failover already.
 	electionCredit = time.Second
@@ -104,8 +106,8 @@ func (st *controller) leaseLeft(w *plan.World, node *corev1.Node) (left time.Dur
 	if !watched || w.Ages == nil {
 		return 0, false
 	}
-	if mayBeUpgrading(w, node) && wire.HealthOf(node) == wire.NodeHealthy {
-		return 0, false
+	if mayBeUpgrading(w, node) {
+		return max(upgradeGrace, w.Config.HolderGrace) - w.NodeAge(node), true
 	}
 	return w.Config.HolderGrace - min(w.NodeAge(node), w.Elapsed(since)), true
 }

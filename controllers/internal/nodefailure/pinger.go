@@ -5,6 +5,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"github.com/shepherd-project/shepherd/controllers/loop"
 )
 
 const (
@@ -71,7 +73,9 @@ func (p *pinger) round(ctx context.Context, kick func()) {
 	defer cancel()
 	var pings sync.WaitGroup
 	for node := range p.beginRound(p.agents.Nodes()) {
-		pings.Go(func() {
+		pings.Add(1)
+		loop.Go(ctx, func() {
+			defer pings.Done()
 			responded, ignored := p.agents.Ping(ctx, node)
 			if p.record(node, responded, ignored) {
 				kick()

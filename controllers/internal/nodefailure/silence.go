@@ -22,9 +22,8 @@ const (
 	// firewallAvoidance limits how long a firewall's condition counts. It is also reported where the
 	// administrator's own rules admit the pods, and those must not lose their traffic for good.
 	firewallAvoidance = 15 * time.Minute
-	// maxNewlySilent limits the nodes that one pass marks as silent. Overloaded servers miss the heartbeats of
-	// many nodes, and must not get a flood of writes too.
-	maxNewlySilent = 16
+	// manyOverdue is how many overdue nodes are blamed on the servers, if those respond late themselves.
+	manyOverdue = 3
 	// never is the time since something that has not happened.
 	never = time.Duration(math.MaxInt64)
 )
@@ -53,12 +52,12 @@ func markOf(node *corev1.Node) mark {
 	return mark{reason: c.Reason, avoided: c.Status == corev1.ConditionTrue}
 }
 
-// silentAfter is how long an agent may go unheard. By default it is 15 s, which is a heartbeat and a half.
+// silentAfter is how long an agent may send no heartbeat. By default it is 15 s, which is a heartbeat and a half.
 func silentAfter(c *config.Config) time.Duration { return max(c.NodeMonitorGrace/8*3, 15*time.Second) }
 
 // SilenceController returns the controller that marks half-alive nodes: their machines respond, so they get no
 // verdict. Without a source or agents, it finds no node silent.
-func SilenceController(c *config.Config, source Source, agents Agents) plan.Controller {
+func SilenceController(c *config.Config, source Source, agents Agents, gatherAges plan.GatherFunc) plan.Controller {
 	out := plan.Controller{
 		Name: "node silence", Period: c.NodePeriod, Kinds: []string{res.Nodes}, Kicks: mentionsFirewall,
 		SkipAdmission: true, Plan: planMarks,
@@ -66,9 +65,16 @@ func SilenceController(c *config.Config, source Source, agents Agents) plan.Cont
 	if source != nil && agents != nil {
 		pinger := newPinger(agents)
 		out.Background = pinger.run
-		out.Gather = func(_ context.Context, w *plan.World) {
-			w.Ages = source.LocalAges()
-			w.Gathered = pinger.results(silentAfter(c))
+		out.Gather = func(ctx context.Context, w *plan.World) {
+			ages := source.LocalAges()
+			looksOverdue := func(node *corev1.Node) bool {
+				return ageIn(ages, node) >= silentAfter(c) && wire.HealthOf(node) != wire.NodeDown
+			}
+			if slices.ContainsFunc(w.AllNodes(), looksOverdue) {
+				gatherAges(ctx, w)        // its heartbeats may reach only the other servers
+				ages = source.LocalAges() // the query has taken time
+			}
+			w.Gathered = hearing{localAges: ages, pings: pinger.results(silentAfter(c))}
 		}
 	}
 	return out
@@ -79,41 +85,53 @@ func mentionsFirewall(e fsm.Event) bool {
 	return bytes.Contains(e.Object.Data, []byte(vipstate.ConditionFirewall))
 }
 
+// hearing is what this server has heard of the agents by itself.
+type hearing struct {
+	localAges map[string]time.Duration
+	pings     pingResults
+}
+
+func ageIn(ages map[string]time.Duration, node *corev1.Node) time.Duration {
+	if age, ok := ages[node.Name]; ok {
+		return age
+	}
+	return never
+}
+
 // silencePass is one run of planMarks.
 type silencePass struct {
 	*plan.World
-	plan  *plan.Plan
-	pings pingResults
+	hearing
+	plan    *plan.Plan
+	overdue map[string]bool
 }
 
 // planMarks writes wire.ConditionAvoided. A fault of most nodes is probably misjudged, and would overload the
 // others, so then no more nodes leave their Services.
 func planMarks(w *plan.World) (*plan.Plan, error) {
-	s := &silencePass{World: w, plan: &plan.Plan{}, pings: plan.GatheredAs[pingResults](w)}
+	s := &silencePass{World: w, plan: &plan.Plan{}, hearing: plan.GatheredAs[hearing](w)}
 	if w.View.Level() < fsm.LevelAccess { // a leader of an earlier release would never end a mark
 		return s.plan, nil
 	}
 	nodes := w.AllNodes()
+	s.overdue = s.findOverdue(nodes)
 	marks := make([]mark, len(nodes))
-	faulty := 0
+	live, faulty := 0, 0
 	for i, node := range nodes {
 		marks[i] = s.deservedMark(node)
+		if wire.HealthOf(node) == wire.NodeDown {
+			continue
+		}
+		live++
 		if marks[i].avoided || s.pings.ignored[node.Name] >= frozenAfter-1 { // a round's results come one by one
 			faulty++
 		}
 	}
-	widespread := 2*faulty > len(nodes)
-	newlySilent := 0
+	widespread := 2*faulty > live
 	for i, node := range nodes {
 		current, next := markOf(node), marks[i]
 		if w.Config.DisableEarlyFailover || (widespread && !current.avoided) {
 			next = s.withoutAvoidance(node)
-		}
-		if next == markSilent && current != markSilent {
-			newlySilent++
-			if newlySilent > maxNewlySilent {
-				continue
-			}
 		}
 		if next != current {
 			s.plan.Add(s.write(node, next))
@@ -126,7 +144,9 @@ func planMarks(w *plan.World) (*plan.Plan, error) {
 func (s *silencePass) deservedMark(node *corev1.Node) mark {
 	down := wire.HealthOf(node) == wire.NodeDown // that says more already
 	ignoresPings := !down && s.pings.ignored[node.Name] >= frozenAfter
-	frozen := ignoresPings && s.unheard(node) >= heartbeatGap // the other servers do not hear it either
+	// A heartbeat since the first of those pings shows that only their connection is stuck.
+	ignoredFor := time.Duration(s.pings.ignored[node.Name]-1) * pingInterval
+	frozen := ignoresPings && ageIn(s.localAges, node) >= ignoredFor
 	silent := s.isSilent(node)
 	blocked := s.hasBlockingFirewall(node)
 	switch {
@@ -154,30 +174,46 @@ func (s *silencePass) withoutAvoidance(node *corev1.Node) mark {
 	return mark{}
 }
 
+// findOverdue returns the nodes whose heartbeats are overdue according to a quorum.
+func (s *silencePass) findOverdue(nodes []*corev1.Node) map[string]bool {
+	if s.Ages == nil {
+		return nil
+	}
+	overdue := map[string]bool{}
+	for _, node := range nodes {
+		if wire.HealthOf(node) != wire.NodeDown && s.untilSilent(node) <= 0 {
+			overdue[node.Name] = true
+		}
+	}
+	if s.TimeoutScale > 1 && len(overdue) >= manyOverdue {
+		return nil
+	}
+	return overdue
+}
+
 // isSilent reports whether the agent is overdue, or has not been heard since this or an earlier leader marked it.
 func (s *silencePass) isSilent(node *corev1.Node) bool {
-	c := wire.NodeCondition(node, wire.ConditionAvoided)
-	if c.Reason == wire.ReasonSilent {
-		return s.Ages != nil && s.unheard(node) >= max(s.Elapsed(c.LastTransitionTime.Time), heartbeatGap)
+	if s.overdue[node.Name] {
+		return true
 	}
-	return wire.HealthOf(node) != wire.NodeDown && s.untilSilent(node) <= 0
+	c := wire.NodeCondition(node, wire.ConditionAvoided)
+	if c.Reason != wire.ReasonSilent || s.localAges == nil {
+		return false
+	}
+	unheard := s.heartbeatAge(node)
+	if markOf(node) == markFrozen { // its next heartbeat may be 10 s away
+		unheard = min(unheard, ageIn(s.pings.sinceResponse, node))
+	}
+	return unheard >= max(s.Elapsed(c.LastTransitionTime.Time), heartbeatGap)
 }
 
 func (s *silencePass) untilSilent(node *corev1.Node) time.Duration {
 	exists := s.Elapsed(node.CreationTimestamp.Time)
-	return silentAfter(s.Config) - min(s.unheard(node), s.pings.listening, exists)
+	return silentAfter(s.Config) - min(s.heartbeatAge(node), s.pings.listening, exists)
 }
 
-// unheard returns the time since the agent's last heartbeat or response to a ping.
-func (s *silencePass) unheard(node *corev1.Node) time.Duration {
-	unheard := never
-	if age, ok := s.Ages[node.Name]; ok {
-		unheard = age
-	}
-	if age, ok := s.pings.sinceResponse[node.Name]; ok {
-		unheard = min(unheard, age)
-	}
-	return unheard
+func (s *silencePass) heartbeatAge(node *corev1.Node) time.Duration {
+	return min(ageIn(s.localAges, node), ageIn(s.Ages, node))
 }
 
 // hasBlockingFirewall counts a firewall only in a cluster with load balancers: a VIP that has left the node

@@ -3,6 +3,7 @@ package nodefailure
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -27,20 +28,23 @@ type agentFault int
 const (
 	isFrozen agentFault = iota
 	hasExited
-	isCutFromLeader // its heartbeats reach another server
+	isCutFromLeader // its heartbeats reach only the other servers
+	hasStuckTunnel
+	sendsNoHeartbeats
 )
 
 // agents models the agents around a real silence controller, which plans only when it is kicked or has asked to.
 type agents struct {
 	*plantest.Cluster
 	Source
-	names      []string
-	faults     sync.Map // agentFault by node
-	pings      atomic.Int64
-	kicked     atomic.Bool
-	due        time.Time
-	controller plan.Controller
-	stop       func()
+	names        []string
+	faults       sync.Map // agentFault by node
+	pings        atomic.Int64
+	kicked       atomic.Bool
+	timeoutScale int
+	due          time.Time
+	controller   plan.Controller
+	stop         func()
 }
 
 func withAgents(t *testing.T, n int, test func(*agents)) {
@@ -61,7 +65,10 @@ func withAgents(t *testing.T, n int, test func(*agents)) {
 
 func (a *agents) newLeader() {
 	a.stop()
-	a.controller = SilenceController(&a.Config, a, a)
+	a.controller = SilenceController(&a.Config, a, a, func(_ context.Context, w *plan.World) {
+		w.Ages = a.World().Ages
+		w.TimeoutScale = a.timeoutScale
+	})
 	a.resume()
 }
 
@@ -77,21 +84,30 @@ func (a *agents) resume() {
 	}
 }
 
-func (a *agents) LocalAges() map[string]time.Duration { return a.World().Ages }
+func (a *agents) LocalAges() map[string]time.Duration {
+	ages := a.World().Ages
+	maps.DeleteFunc(ages, func(node string, _ time.Duration) bool {
+		fault, _ := a.faults.Load(node)
+		return fault == isCutFromLeader
+	})
+	return ages
+}
 
 func (a *agents) Nodes() []string { return a.names }
 
 func (a *agents) Ping(ctx context.Context, node string) (responded, ignored bool) {
 	a.pings.Add(1)
 	fault, faulty := a.faults.Load(node)
-	if faulty {
-		<-ctx.Done()
+	if !faulty || fault == sendsNoHeartbeats {
+		return true, false
 	}
-	return !faulty, fault == isFrozen
+	<-ctx.Done()
+	return false, fault == isFrozen || fault == hasStuckTunnel
 }
 
 func (a *agents) pass() {
 	a.Plan(func(w *plan.World) (*plan.Plan, error) {
+		w.Ages = nil // as in the runner
 		a.controller.Gather(context.Background(), w)
 		p, err := a.controller.Plan(w)
 		a.due = time.Now().Add(p.After)
@@ -108,7 +124,8 @@ func (a *agents) after(d time.Duration, want string) {
 		synctest.Wait()
 		for _, name := range a.names {
 			fault, faulty := a.faults.Load(name)
-			if (!faulty || fault == isCutFromLeader) && time.Since(a.LastHeartbeat[name]) >= 10*time.Second {
+			beats := !faulty || fault == isCutFromLeader || fault == hasStuckTunnel
+			if beats && time.Since(a.LastHeartbeat[name]) >= 10*time.Second {
 				a.Heartbeat(name)
 			}
 		}
@@ -190,6 +207,22 @@ func TestNoFalseAvoidance(t *testing.T) {
 			a.faults.Store("n1", isFrozen)
 			a.after(14*time.Second, "")
 			a.after(2*time.Second, "n0 silent, n1 silent")
+		},
+		"only the connection for pings is stuck": func(a *agents) {
+			a.faults.Store("n1", hasStuckTunnel)
+			a.after(12*time.Second, "n1 frozen, n1 healthy")
+			a.after(time.Minute, "")
+		},
+		"an agent only responds to pings": func(a *agents) {
+			a.faults.Store("n1", sendsNoHeartbeats)
+			a.after(30*time.Second, "n1 silent")
+		},
+		"overloaded servers miss the heartbeats": func(a *agents) {
+			a.timeoutScale = 2
+			for _, name := range a.names {
+				a.faults.Store(name, sendsNoHeartbeats)
+			}
+			a.after(time.Minute, "")
 		},
 		"early failover is off": func(a *agents) {
 			a.Config.DisableEarlyFailover = true

@@ -13,6 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // Invariant: a claim that had a volume is created with the name of one, before any workload. So no
@@ -204,9 +205,7 @@ func takesPods(node *corev1.Node) bool {
 	if node == nil || node.Spec.Unschedulable {
 		return false
 	}
-	return slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	})
+	return wire.HealthOf(node) == wire.NodeHealthy
 }
 
 func describe(b volumebackup.Backup) string {
