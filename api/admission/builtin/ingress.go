@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"time"
+	"sync"
 	"unicode"
 
 	corev1 "k8s.io/api/core/v1"
@@ -24,10 +24,10 @@ import (
 )
 
 // tableBuild lets one request at a time build the routing table, whose memory grows with the cluster.
-var tableBuild = make(chan struct{}, 1)
+var tableBuild sync.Mutex
 
-// tableBuildWait limits how long the routes of others delay a write.
-const tableBuildWait = 5 * time.Second
+// tableBuildQueue has a slot for each request that builds or waits, so few builds can delay a write.
+var tableBuildQueue = make(chan struct{}, 32)
 
 // warnOfRoutes says what the built-in proxy will not do for an Ingress, a Gateway or a route.
 func (s *Steps) warnOfRoutes(r *Request) error {
@@ -41,10 +41,12 @@ func (s *Steps) warnOfRoutes(r *Request) error {
 	reader := &routeReader{decoder: s.Decoder, view: r.View}
 	if reader.concernsProxy(object) {
 		select {
-		case tableBuild <- struct{}{}:
-			defer func() { <-tableBuild }()
+		case tableBuildQueue <- struct{}{}:
+			defer func() { <-tableBuildQueue }()
+			tableBuild.Lock()
+			defer tableBuild.Unlock()
 			r.warn(ingress.WarningsFor(reader.input(), object))
-		case <-time.After(tableBuildWait):
+		default:
 			r.warn([]string{"The routes were not checked, because the server is busy with others. " +
 				"sheepctl describe shows the problems of this object"})
 		}
