@@ -150,6 +150,22 @@ func (w *worker) attach(ctx context.Context, r *replica.Record) error {
 	return nil
 }
 
+// distrustReplacedFiles is for files that were copied while DRBD wrote to the originals, and have taken their
+// path. DRBD would take them for current at the next attachment. With the oldest marker they count as
+// rolled back, so the peer replaces them. The originals stay as they are.
+func (w *worker) distrustReplacedFiles() error {
+	a := w.attached()
+	if !a.exists() {
+		return nil
+	}
+	replaced, err := w.cfg.Kernel.Replaced(a.Port, w.dir())
+	if err != nil || !replaced {
+		return err
+	}
+	w.logger.Warn("the files of a replicated volume were replaced while in use, so this copy is outdated")
+	return errors.Join(createMarker(w.dir(), 0, ""), w.note(func(a *attachment) { a.Ending = true }))
+}
+
 func (w *worker) tearDownTask() task { return task{name: "detach", vital: true, do: w.tearDown} }
 
 // tearDown ends the attachment, and needs no server.

@@ -40,6 +40,7 @@ type Kernel interface {
 	Check(context.Context) error
 	States() (map[uint32]drbd.State, error)
 	Status(minor uint16) (drbd.Status, error)
+	Replaced(minor uint16, dir string) (bool, error)
 
 	Create(ctx context.Context, minor uint16, dir string, size int64, fill func(root string) error) error
 	Attach(ctx context.Context, minor uint16, dir string) error
@@ -113,7 +114,7 @@ type Manager struct {
 	workers map[string]*worker
 }
 
-// New finds the attachments of the previous agent, and changes nothing.
+// New finds the attachments of the previous agent, and changes nothing in the kernel.
 func New(ctx context.Context, cfg Config) (*Manager, error) {
 	m := &Manager{cfg: cfg, changed: make(chan struct{}, 1), workers: map[string]*worker{}}
 	m.unsupported.Store(new(cfg.Kernel.Check(ctx)))
@@ -126,6 +127,9 @@ func New(ctx context.Context, cfg Config) (*Manager, error) {
 			w := newWorker(m, e.Name())
 			if w.attachment, err = loadAttachment(w.attachmentPath()); err != nil {
 				return nil, err
+			}
+			if err := w.distrustReplacedFiles(); err != nil {
+				w.logger.Error("cannot check that the copy's files are those in use: if they were moved, rebuild it", "error", err)
 			}
 			m.workers[w.name] = w
 		}

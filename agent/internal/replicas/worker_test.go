@@ -158,6 +158,20 @@ func TestRolledBackDiskIsNoticed(t *testing.T) {
 	})
 }
 
+func TestFilesThatWereCopiedInUseAreRebuilt(t *testing.T) {
+	withVolume(t, func(t *testing.T, w *world) {
+		w.a.stopAgent()
+		original := w.a.dir + "/original"
+		must(t, os.Rename(w.a.copyDir(), original))
+		must(t, os.CopyFS(w.a.copyDir(), os.DirFS(original)))
+		w.a.start()
+		w.await("a report", func(r *replica.Record) bool { return r.On("a").Problem == errOlderFiles.Error() })
+		w.b.serve()
+		w.awaitRedundancy()
+		w.a.serve()
+	})
+}
+
 // Servers that were all rolled back have no new restore epoch.
 func TestOlderRecordIsDistrusted(t *testing.T) {
 	withVolume(t, func(_ *testing.T, w *world) {

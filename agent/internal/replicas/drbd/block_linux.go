@@ -67,6 +67,32 @@ func openLoop(minor uint16, role int, path string) (*os.File, error) {
 	return device, nil
 }
 
+// Replaced reports whether dir has another data file than the one that the attached copy uses.
+func (Kernel) Replaced(minor uint16, dir string) (bool, error) {
+	replaced, err := usesOtherFile("/dev/"+loopName(minor, dataLoop), filepath.Join(dir, dataFile))
+	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENXIO) { // there is no file, or no device has one
+		return false, nil
+	}
+	return replaced, err
+}
+
+func usesOtherFile(loop, path string) (bool, error) {
+	var file unix.Stat_t
+	if err := unix.Stat(path, &file); err != nil {
+		return false, &os.PathError{Op: "stat", Path: path, Err: err}
+	}
+	device, err := os.Open(loop)
+	if err != nil {
+		return false, err
+	}
+	defer device.Close() // read-only
+	used, err := unix.IoctlLoopGetStatus64(int(device.Fd()))
+	if err != nil {
+		return false, &os.PathError{Op: "status", Path: loop, Err: err}
+	}
+	return used.Inode != file.Ino || used.Device != uint64(file.Dev), nil
+}
+
 // removeLoops keeps other programs from getting a device without discards. udev opens a device
 // briefly after each change. One that remains open stays for the next attachment.
 func removeLoops(minor uint16, roles ...int) {

@@ -147,6 +147,10 @@ func (m *Machine) Attach(_ context.Context, minor uint16, dir string) error {
 	if err != nil {
 		return err
 	}
+	opened, err := os.Stat(filepath.Join(dir, indexFile))
+	if err != nil {
+		return err
+	}
 	index, err := strconv.Atoi(string(text))
 	if err != nil {
 		return err
@@ -157,9 +161,19 @@ func (m *Machine) Attach(_ context.Context, minor uint16, dir string) error {
 		return errDisk
 	}
 	f := m.net.files[index]
-	m.devices[minor] = &device{files: f, size: f.size}
+	m.devices[minor] = &device{files: f, opened: opened, size: f.size}
 	m.run(m.devices[minor], protocol.Step{Action: protocol.Attach})
 	return nil
+}
+
+func (m *Machine) Replaced(minor uint16, dir string) (bool, error) {
+	m.net.mu.Lock()
+	defer m.net.mu.Unlock()
+	file, err := os.Stat(filepath.Join(dir, indexFile))
+	if m.devices[minor] == nil || errors.Is(err, os.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil && !os.SameFile(file, m.devices[minor].opened), err
 }
 
 func (m *Machine) Connect(_ context.Context, minor uint16, l drbd.Link, secret string, discard bool) error {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -42,6 +43,7 @@ type files struct {
 type device struct {
 	kernel
 	files   *files
+	opened  os.FileInfo // of its index file
 	link    drbd.Link
 	secret  string
 	partner *device // the other end of its TCP connection
