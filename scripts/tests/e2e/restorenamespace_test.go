@@ -225,6 +225,8 @@ func undoReinstallation(s *shop) {
 func undoUninstall(s *shop) {
 	s.helm.run(s.t, "uninstall", "shop", "--wait")
 	s.await("get pvc", "No resources")
+	s.expect(0, "backup now")
+	s.expect(0, "backup restore-namespace release --dry-run", "this backup lacks the claim a")
 	s.expect(0, "backup restore-volume a")
 	s.expect(0, "backup restore-volume b")
 	s.upgrade()

@@ -11,6 +11,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
@@ -97,6 +98,11 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 	volumes = slices.DeleteFunc(volumes, func(v localVolume) bool { return resource.NodeOfVolume(v.PersistentVolume) != p.Node })
 	if err != nil || len(volumes) == 0 {
 		return err
+	}
+	for _, v := range volumes {
+		if p.source() != nil && handover.VolumeStateOf(v.Annotations) == handover.VolumeDiverged {
+			return fmt.Errorf("%s would move without its last writes: first do what `sheepctl doctor` says about it", v)
+		}
 	}
 	var names []string
 	if err := p.x.move(ctx, volumes[0], "dry-run."+p.Node, "--dry-run=server"); isImmutable(err) {

@@ -29,8 +29,8 @@ type claimData struct {
 	// placeholder is a local volume without a directory, so that `sheepctl volume accept` works.
 	placeholder *corev1.PersistentVolume
 
-	begun   volumebackup.Restore // the response to fill
-	arrived bool
+	failures *int // of its fill, when this run began to wait
+	arrived  bool
 }
 
 // originOf is volumebackup.AnnotationRestoredFrom for a claim whose volume no backup has filled.
@@ -63,15 +63,16 @@ func (p *planner) planExistingClaim(s *step, b volumebackup.Backup, usable bool)
 			return b.Snapshot == origin
 		})
 	switch {
-	case filled && !bound:
+	case filled && volume == nil: // its restore was canceled
 		p.planFill(s, b)
-		s.data.fill.Node = "" // it may have begun on another one
-		s.data.fill.Replace = volume == nil
+		s.data.fill.Replace = true
+	case filled && !bound:
+		s.data = &claimData{volume: volume.Name}
+		s.note = "it is getting " + describe(b)
 	case usable && missing && continues:
 		p.planFill(s, b)
 		s.data.fill.InPlace = true
-	case filled && p.resumes:
-		s.note = "it has got " + describe(b)
+	case filled && p.resumes: // the interrupted run has restored it
 	case usable && p.overwrite:
 		p.planFill(s, b)
 		s.action = overwrite
@@ -164,6 +165,26 @@ func (p *planner) backupOf(claim *object) (volumebackup.Backup, bool) {
 	return volumebackup.NewestOf(catalog, claim)
 }
 
+// unlistedClaims names the claims that have saved data, but are neither in the backup nor in the cluster.
+func (p *planner) unlistedClaims() (names []string) {
+	seen := map[string]bool{}
+	for _, o := range p.saved.objects {
+		seen[o.GetName()] = seen[o.GetName()] || o.resource == claims
+	}
+	for _, v := range p.now.volumes {
+		if ref := v.Spec.ClaimRef; ref != nil && ref.Namespace == p.req.Namespace && v.Status.Phase == corev1.VolumeBound {
+			seen[ref.Name] = seen[ref.Name] || v.DeletionTimestamp == nil
+		}
+	}
+	for _, b := range p.now.catalog {
+		if !seen[b.Claim] && len(p.saved.only) == 0 {
+			seen[b.Claim] = true
+			names = append(names, b.Claim+" with "+describe(b))
+		}
+	}
+	return names
+}
+
 func (p *planner) savedVolume(claim *object) *corev1.PersistentVolume {
 	return p.saved.volumes[text(claim.Unstructured, "spec", "volumeName")]
 }
@@ -202,10 +223,7 @@ func placeholderFor(claim *object, old *corev1.PersistentVolume) *corev1.Persist
 }
 
 func takesPods(node *corev1.Node) bool {
-	if node == nil || node.Spec.Unschedulable {
-		return false
-	}
-	return wire.HealthOf(node) == wire.NodeHealthy
+	return node != nil && !node.Spec.Unschedulable && wire.HealthOf(node) == wire.NodeHealthy
 }
 
 func describe(b volumebackup.Backup) string {

@@ -64,10 +64,15 @@ func (r *Restore) readCluster(ctx context.Context) error {
 			r.now.objects[present.key()] = present.Unstructured
 		}
 	}
-	if !hasClaims {
+	if !hasClaims && len(r.Only) > 0 {
 		return nil
 	}
-	return r.readVolumes(ctx)
+	err := r.readVolumes(ctx)
+	if err != nil && !hasClaims { // it would only have named other claims
+		fmt.Fprintln(r.Progress, "Warning:", err)
+		return nil
+	}
+	return err
 }
 
 // writeStages goes on after a failure, which it leaves in the step.

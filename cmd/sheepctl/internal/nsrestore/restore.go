@@ -79,12 +79,13 @@ func (r *Restore) Run(ctx context.Context) error {
 }
 
 func (r *Restore) summary(worked bool) string {
+	deviates := func(s *step) bool { return s.action == keep && s.note != "" && s.data == nil }
 	switch {
 	case !worked:
 		return "Nothing was changed, because nothing of that backup is missing. --at chooses an earlier one."
 	case len(r.Only) > 0:
 		return fmt.Sprintf("Restored %s in namespace %s.", strings.Join(r.Only, ", "), r.Namespace)
-	case !r.resumes && slices.ContainsFunc(r.steps, func(s *step) bool { return s.action == keep && s.note != "" && s.data == nil }):
+	case slices.ContainsFunc(r.steps, deviates):
 		return fmt.Sprintf("Namespace %s has all its objects again. Those that existed were kept as they are.", r.Namespace)
 	}
 	return fmt.Sprintf("Namespace %s is restored.", r.Namespace)
@@ -107,6 +108,9 @@ func (r *Restore) prepare(ctx context.Context) error {
 	fmt.Fprintf(r.Out, "Plan for namespace %s, from %s:\n", r.Namespace, r.saved)
 	if err := printPlan(r.Out, r.steps); err != nil {
 		return err
+	}
+	for _, claim := range p.unlistedClaims() {
+		fmt.Fprintf(r.Out, "Warning: this backup lacks the claim %s. For that, give --at, or run `sheepctl backup restore-volume`.\n", claim)
 	}
 	return r.checkUnused(ctx)
 }

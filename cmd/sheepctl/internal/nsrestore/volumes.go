@@ -1,6 +1,7 @@
 package nsrestore
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -75,7 +76,7 @@ func (r *Restore) writeClaim(ctx context.Context, s *step) error {
 		if err != nil {
 			return err
 		}
-		d.begun, d.volume, origin = begun, begun.Volume, d.fill.Snapshot
+		d.volume, origin = begun.Volume, d.fill.Snapshot
 		if begun.Retained != "" {
 			fmt.Fprintf(r.Out, "%s leaves its present data in volume %s\n", s, begun.Retained)
 		}
@@ -141,9 +142,10 @@ func (r *Restore) checkClaim(ctx context.Context, s *step, status volumebackup.S
 	})
 	if i >= 0 {
 		fill := status.Restores[i]
+		s.data.failures = cmp.Or(s.data.failures, &fill.Failures)
 		if fill.Error != "" && fill.Progress.Step == "" {
 			return fmt.Sprintf("its restore on node %s is retried: %s", fill.Node, fill.Error),
-				fill.Failures >= s.data.begun.Failures+fillAttempts
+				fill.Failures >= *s.data.failures+fillAttempts
 		}
 		return fmt.Sprintf("node %s has restored %s of %s bytes",
 			fill.Node, humanize.Comma(fill.Progress.Bytes), humanize.Comma(fill.Backup.Bytes)), false
