@@ -128,8 +128,8 @@ func (m *Manager) checkOriginalLocked(volume string) error {
 	}
 	shown := datadir.Display(path)
 	if isMount(kept) && !isDeleted(kept) {
-		return fmt.Errorf("%s %w. To keep those, stop its pods, and run on the node before its next reboot: "+
-			"`mv -T %[1]s %[1]s.outdated && cp -aT %[3]s %[1]s`", shown, errDiverged, kept)
+		return fmt.Errorf("%s %w. To keep those, scale its workload to 0, and run on the node, before any reboot or cleanup: "+
+			"`cp -aT %[3]s %[1]s.new && mv -T %[1]s %[1]s.outdated && mv -T %[1]s.new %[1]s`", shown, errDiverged, kept)
 	}
 	_, err := os.Lstat(m.markPath(volume))
 	if isAbsent(err) {

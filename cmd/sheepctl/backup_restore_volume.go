@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -63,7 +62,12 @@ func newBackupRestoreVolume(c *clients, streams genericiooptions.IOStreams) *cob
 			if err != nil {
 				return fmt.Errorf("%w\nSee `sheepctl backup volumes %s/%s`", err, req.Namespace, req.Claim)
 			}
-			warnOfShrinkage(streams.ErrOut, backups, chosen)
+			if err := checkShrinkage(backups, chosen); err != nil {
+				if at == "" && cmp.Or(req.Into, req.Claim) == req.Claim { // the application would start on it
+					return fmt.Errorf("%w, and for the newest --at %.8s", err, chosen.Snapshot)
+				}
+				fmt.Fprintln(streams.ErrOut, "Warning:", err)
+			}
 			req.Snapshot = chosen.Snapshot
 			return c.restoreVolume(cmd.Context(), streams, req, chosen.Dump)
 		},
@@ -111,13 +115,18 @@ func listOwners(named []volumebackup.Backup) (lines string) {
 	return lines
 }
 
-func warnOfShrinkage(w io.Writer, named []volumebackup.Backup, chosen volumebackup.Backup) {
-	upToChosen := slices.DeleteFunc(slices.Clone(named), func(b volumebackup.Backup) bool { return b.Revision > chosen.Revision })
-	if fuller := volumebackup.Fuller(upToChosen, ""); len(fuller) > 0 {
-		fmt.Fprintf(w, "Warning: this backup has %s, but that of %s has %s. For that one, give --at %.8s\n",
-			humanize.IBytes(uint64(chosen.Bytes)), fuller[0].Time.Format(time.RFC3339),
-			humanize.IBytes(uint64(fuller[0].Bytes)), fuller[0].Snapshot)
+// checkShrinkage fails if a backup has almost nothing of what its claim had before.
+func checkShrinkage(named []volumebackup.Backup, chosen volumebackup.Backup) error {
+	own := slices.DeleteFunc(slices.Clone(named), func(b volumebackup.Backup) bool {
+		return b.Owner() != chosen.Owner() || b.Revision > chosen.Revision
+	})
+	fuller := volumebackup.Fuller(own, "")
+	if len(fuller) == 0 {
+		return nil
 	}
+	return fmt.Errorf("the backup has only %s, but that of %s has %s. For that one, give --at %.8s",
+		humanize.IBytes(uint64(chosen.Bytes)), fuller[0].Time.Format(time.RFC3339),
+		humanize.IBytes(uint64(fuller[0].Bytes)), fuller[0].Snapshot)
 }
 
 // snapshotAt takes backups with the newest first.

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"fmt"
+
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
@@ -74,7 +76,11 @@ func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			"No data is removed. To get the data from a backup instead, run `sheepctl backup restore-volume`.",
 		Example: "  sheepctl volume accept shop/cache --yes",
 	}, func(cmd *cobra.Command, v *volumes.Client, args []string) error {
-		return v.Accept(cmd.Context(), args[0], yes)
+		status, err := c.volumeStatus(cmd.Context())
+		if err != nil { // an access grant may change volumes, but cannot see backups
+			fmt.Fprintln(streams.ErrOut, "Warning: cannot check whether the claim is being restored:", err)
+		}
+		return v.Accept(cmd.Context(), args[0], yes, status.Restores)
 	}).Flags().BoolVar(&yes, "yes", false, "Accept that the volume may be empty or outdated")
 	return root
 }

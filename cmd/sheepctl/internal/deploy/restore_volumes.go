@@ -68,6 +68,9 @@ func (t *restore) askKeepers(ctx context.Context) error {
 		v := &t.saved.volumes[i]
 		node := resource.NodeOfVolume(v)
 		unlisted := t.x.heirs[node] == nil && t.x.keepers[node] == nil
+		if unlisted && handover.VolumeStateOf(v.Annotations).PermitsEmpty() {
+			t.say("warning: volume %s had no data at the time of the backup, so node %s may have created it empty", v.Name, node)
+		}
 		if resource.IsLocalData(v) && v.Status.Phase == corev1.VolumeBound && unlisted && !slices.Contains(nodes, node) {
 			nodes = append(nodes, node)
 		}

@@ -129,10 +129,8 @@ func (x *transfer) announceFills(ctx context.Context, volumes []localVolume, bac
 			x.cost("the backup of %s is a dump (%s), which you must load yourself. Its pods will wait until then", v, describeBackup(b))
 		case saved:
 			x.cost("%s will get the data of its backup (%s) on %s; later changes are lost", v, describeBackup(b), v.heir.host.label)
-			own := volumebackup.OfClaim(backups, &v.owner)
-			if fuller := volumebackup.Fuller(own, v.owner.Annotations[volumebackup.AnnotationAcceptShrink]); len(fuller) > 0 {
-				x.cost("%s had far more data before (%s). For that, run `sheepctl backup restore-volume %s --replace --at %.8s` afterwards",
-					v, describeBackup(fuller[0]), v.claim, fuller[0].Snapshot)
+			for _, doubt := range doubtsAbout(v, volumes, present, backups) {
+				x.cost("%s", doubt)
 			}
 		default:
 			lacking = append(lacking, v.String())
@@ -146,6 +144,29 @@ func (x *transfer) announceFills(ctx context.Context, volumes []localVolume, bac
 		x.cost("these have no backup, and no machine has their data: %s. %s", strings.Join(lacking, ", "), consequence)
 	}
 	return nil
+}
+
+// doubtsAbout says why a volume that is filled from its newest backup does not count as restored.
+func doubtsAbout(v localVolume, all []localVolume, present map[string]bool, backups []volumebackup.Backup) (doubts []string) {
+	own := volumebackup.OfClaim(backups, &v.owner)
+	if fuller := volumebackup.Fuller(own, v.owner.Annotations[volumebackup.AnnotationAcceptShrink]); len(fuller) > 0 {
+		doubts = append(doubts, fmt.Sprintf("the newest backup of %s has almost nothing of an earlier one (%s). "+
+			"For that, run `sheepctl backup restore-volume %s --replace --at %.8s`",
+			v, describeBackup(fuller[0]), v.claim, fuller[0].Snapshot))
+	}
+	b, _ := volumebackup.NewestOf(backups, &v.owner)
+	for _, other := range all {
+		if !other.stays || !present[other.Name] {
+			continue
+		}
+		for _, sibling := range volumebackup.OfClaim(backups, &other.owner) {
+			if sibling.Group == b.Group {
+				doubts = append(doubts, fmt.Sprintf("%s may be newer than the backup of %s, which the same pod uses. To make them "+
+					"match, run `sheepctl backup restore-volume %s --replace --at %.8s`", other, v, other.claim, sibling.Snapshot))
+			}
+		}
+	}
+	return doubts
 }
 
 func describeBackup(b volumebackup.Backup) string {
@@ -201,6 +222,7 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 		return err
 	}
 	present, err := arrived(ctx, volumes)
+	all := slices.Clone(volumes)
 	volumes = slices.DeleteFunc(volumes, func(v localVolume) bool {
 		return present[v.Name] || resource.NodeOfVolume(v.PersistentVolume) != v.node()
 	})
@@ -226,6 +248,7 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 		if unlisted != nil {
 			x.refused[v.Name] = fmt.Errorf("its backups cannot be listed: %w", unlisted)
 		} else if saved && !b.Dump { // an application would take a directory with a dump for an empty one
+			x.lost = append(x.lost, doubtsAbout(v, all, present, backups)...)
 			x.say("restoring %s on node %s", v, v.node())
 			x.refused[v.Name] = x.first().post(ctx, volumebackup.PathRestore, volumebackup.RestoreRequest{
 				Namespace: b.Namespace, Claim: b.Claim, Snapshot: b.Snapshot, Into: v.owner.Name, InPlace: true,

@@ -23,6 +23,7 @@ import (
 type claimData struct {
 	// fill asks the servers for a volume with the data of a backup. Without it, the claim names volume.
 	fill   *volumebackup.RestoreRequest
+	backup volumebackup.Backup
 	volume string
 	// retained is the claim's old volume, which is bound again.
 	retained *corev1.PersistentVolume
@@ -35,6 +36,17 @@ type claimData struct {
 
 // originOf is volumebackup.AnnotationRestoredFrom for a claim whose volume no backup has filled.
 func originOf(claim *object) string { return "claim/" + string(claim.GetUID()) }
+
+// volumeOf is the name that provisioners choose, for a claim that was bound after the backup.
+func volumeOf(claim *object) string {
+	return cmp.Or(text(claim.Unstructured, "spec", "volumeName"), "pvc-"+string(claim.GetUID()))
+}
+
+// hasData is also true for a claim that was bound after the backup of the objects.
+func (p *planner) hasData(claim *object) bool {
+	_, saved := p.backupOf(claim)
+	return saved || text(claim.Unstructured, "spec", "volumeName") != "" || p.retainedVolume(claim) != nil
+}
 
 func (p *planner) planClaim(s *step) {
 	b, saved := p.backupOf(s.object)
@@ -84,9 +96,9 @@ func (p *planner) planExistingClaim(s *step, b volumebackup.Backup, usable bool)
 	case missing:
 		s.problem = p.whyNoData(s, b) + ". " + acceptAdvice(s)
 	case continues && usable:
-		s.note = "with its present data: --overwrite gives it " + describe(b)
+		s.note = "with its present volume: --overwrite gives it " + describe(b)
 	case continues && !p.overwrite:
-		s.note = "with its present data"
+		s.note = "with its present volume"
 	case usable:
 		s.problem = "a new claim has its name, and lacks its data. Stop its pods, and give --overwrite for " + describe(b)
 	default:
@@ -99,21 +111,12 @@ func (p *planner) planFill(s *step, b volumebackup.Backup) {
 	if old := p.savedVolume(s.object); old != nil && takesPods(p.now.nodes[resource.NodeOfVolume(old)]) {
 		fill.Node = resource.NodeOfVolume(old) // its pods' affinities were met there
 	}
-	s.data = &claimData{fill: fill}
+	s.data = &claimData{fill: fill, backup: b}
 	s.note = "with " + describe(b)
-	own := slices.DeleteFunc(volumebackup.OfClaim(p.now.catalog, s), func(other volumebackup.Backup) bool {
-		return other.Revision > b.Revision
-	})
-	if fuller := volumebackup.Fuller(own, s.GetAnnotations()[volumebackup.AnnotationAcceptShrink]); len(fuller) > 0 {
-		s.note += "; WARNING: that is far less than " + describe(fuller[0]) + ", which --at can choose"
-	}
-	if len(volumebackup.ByOwner(p.now.catalog, b.Namespace, b.Claim)) > 1 {
-		s.note += fmt.Sprintf("; `sheepctl backup volumes %s/%s` shows other claims of that name", b.Namespace, b.Claim)
-	}
 }
 
 func (p *planner) planWithoutBackup(s *step, dump volumebackup.Backup) {
-	s.data = &claimData{volume: text(s.Unstructured, "spec", "volumeName"), retained: p.retainedVolume(s.object)}
+	s.data = &claimData{volume: volumeOf(s.object), retained: p.retainedVolume(s.object)}
 	old := p.savedVolume(s.object)
 	switch {
 	case s.data.retained != nil:
@@ -186,12 +189,12 @@ func (p *planner) unlistedClaims() (names []string) {
 }
 
 func (p *planner) savedVolume(claim *object) *corev1.PersistentVolume {
-	return p.saved.volumes[text(claim.Unstructured, "spec", "volumeName")]
+	return p.saved.volumes[volumeOf(claim)]
 }
 
 // retainedVolume returns the claim's old volume if that still has its data and no other claim, or nil.
 func (p *planner) retainedVolume(claim *object) *corev1.PersistentVolume {
-	v := p.now.volumes[text(claim.Unstructured, "spec", "volumeName")]
+	v := p.now.volumes[volumeOf(claim)]
 	if v == nil || v.DeletionTimestamp != nil || handover.VolumeStateOf(v.Annotations).Blocks() {
 		return nil
 	}

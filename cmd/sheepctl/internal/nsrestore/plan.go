@@ -99,7 +99,7 @@ func (p *planner) hasOwnHistory(o *object) bool {
 
 func (p *planner) planObject(o *object) *step {
 	s := &step{object: o, action: skip, present: p.now.objects[o.key()]}
-	hasData := o.resource == claims && text(o.Unstructured, "spec", "volumeName") != ""
+	hasData := o.resource == claims && p.hasData(o)
 	switch {
 	case p.now.unserved[o.resource]:
 		s.problem = fmt.Sprintf("the cluster does not serve %s in version %s: install its CustomResourceDefinition",

@@ -144,6 +144,7 @@ func TestPlanOfAClaim(t *testing.T) {
 		"with a named backup":       {func(p *planner) { p.req.Backup = "file" }, "create six"},
 		"at the time of the backup": {func(p *planner) { p.req.At = hour(6) }, "create six"},
 		"only a namesake is saved":  {func(p *planner) { p.now.catalog = p.now.catalog[:1] }, "create old fails"},
+		"bound after the backup":    {func(p *planner) { delete(p.saved.objects[0].Object, "spec") }, "create nine"},
 		"a dump":                    {func(p *planner) { p.now.catalog[1].Dump = true }, "create old fails"},
 		"a retained volume":         {released("Retain", "data"), "create old"},
 		"a volume about to go":      {released("Delete", "data"), "create nine"},
@@ -169,6 +170,31 @@ func TestPlanOfAClaim(t *testing.T) {
 				t.Errorf("got %q (%s%s), want %q", got, s.note, s.problem, c.want)
 			}
 		})
+	}
+}
+
+func TestDoubtfulDataNeedsAChoice(t *testing.T) {
+	for want, spoil := range map[string]func(newest, older *volumebackup.Backup){
+		"an earlier claim of that name": func(_, older *volumebackup.Backup) { older.ClaimUID = "earlier" },
+		"shrunk to almost nothing":      func(newest, _ *volumebackup.Backup) { newest.Bytes = 1 },
+		"the same instant":              func(newest, older *volumebackup.Backup) { newest.GroupSize, older.GroupSize = 2, 2 },
+	} {
+		p := plannerFor(t, []string{savedClaim + ", metadata: {creationTimestamp: '2026-05-01T03:00:00Z'}"}, nil)
+		for _, at := range []int{6, 3} {
+			p.now.catalog = append(p.now.catalog, volumebackup.Backup{Namespace: "shop", Claim: "data", ClaimUID: "data",
+				Snapshot: fmt.Sprint(at), Group: fmt.Sprint(at), GroupSize: 1, Time: hour(at), Revision: uint64(at), Bytes: 1 << 30})
+		}
+		if warnings, err := p.checkDoubts(p.plan()); len(warnings) > 0 || err != nil {
+			t.Errorf("sound backups: %q, %v", warnings, err)
+		}
+		spoil(&p.now.catalog[0], &p.now.catalog[1])
+		if _, err := p.checkDoubts(p.plan()); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+		p.req.At = hour(7)
+		if warnings, err := p.checkDoubts(p.plan()); len(warnings) != 1 || err != nil {
+			t.Errorf("%s, with a time: %q, %v", want, warnings, err)
+		}
 	}
 }
 

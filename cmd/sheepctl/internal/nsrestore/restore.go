@@ -43,8 +43,10 @@ type Restore struct {
 	Dynamic       dynamic.Interface
 	Out, Progress io.Writer
 
-	saved    *Saved
-	resumes  bool
+	saved   *Saved
+	resumes bool
+	// standing is the marker of an unfinished restore of the whole namespace, which Only leaves alone.
+	standing string
 	now      *cluster
 	steps    []*step
 	progress *progress
@@ -112,6 +114,13 @@ func (r *Restore) prepare(ctx context.Context) error {
 	for _, claim := range p.unlistedClaims() {
 		fmt.Fprintf(r.Out, "Warning: this backup lacks the claim %s. For that, give --at, or run `sheepctl backup restore-volume`.\n", claim)
 	}
+	warnings, err := p.checkDoubts(r.steps)
+	if err != nil {
+		return err
+	}
+	for _, warning := range warnings {
+		fmt.Fprintln(r.Out, "Warning:", warning)
+	}
 	return r.checkUnused(ctx)
 }
 
@@ -140,6 +149,9 @@ func (r *Restore) choose(ctx context.Context, annotation string) (err error) {
 	}
 	same := r.Backup == begun.Backup && r.At.Equal(begun.At)
 	r.resumes = begun.Chosen != "" && slices.Equal(r.Only, begun.Only) && (same || r.wantsNewest())
+	if len(r.Only) > 0 && len(begun.Only) == 0 {
+		r.standing = annotation
+	}
 	if !r.resumes {
 		r.saved, err = Choose(ctx, r.Backups, r.Request, r.Progress)
 		return err
@@ -174,7 +186,7 @@ func (r *Restore) apply(ctx context.Context) error {
 		}
 		return waiting
 	})
-	if r.failures("") != nil || ctx.Err() != nil {
+	if r.failures("") != nil || ctx.Err() != nil || r.standing != "" {
 		return ctx.Err()
 	}
 	done := map[string]any{annotationRestoring: nil}
@@ -189,6 +201,9 @@ func (r *Restore) begin(ctx context.Context) error {
 	record, err := json.Marshal(marker{Request: r.Request, Chosen: r.saved.Name})
 	if err != nil {
 		return err
+	}
+	if r.standing != "" {
+		record = []byte(r.standing)
 	}
 	s := r.steps[0]
 	if !s.writes() {

@@ -5,6 +5,7 @@
 //	saved.go     its objects
 //	manifest.go  which of them come back, and in what form
 //	plan.go      what to do with each object, and claims.go with each claim; both are pure
+//	doubts.go    when the user must choose the data
 //	restore.go   the order of the steps, which are in objects.go, volumes.go and evidence.go
 //
 // A plan holds only what the cluster lacks, so a repeated command continues an interrupted one.

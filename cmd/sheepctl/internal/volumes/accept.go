@@ -11,10 +11,11 @@ import (
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
 )
 
 // Accept lets pods use a local volume as it is on its node, or an empty one if its directory is missing.
-func (c *Client) Accept(ctx context.Context, name string, yes bool) error {
+func (c *Client) Accept(ctx context.Context, name string, yes bool, fills []volumebackup.Restore) error {
 	_, volume, err := c.find(ctx, name)
 	if err != nil {
 		return err
@@ -22,6 +23,11 @@ func (c *Client) Accept(ctx context.Context, name string, yes bool) error {
 	claim := replica.ClaimOf(volume)
 	if err := checkAcceptance(volume, yes); err != nil {
 		return fmt.Errorf("claim %s: %w", claim, err)
+	}
+	for _, fill := range fills {
+		if fill.Volume == volume.Name && !fill.Done && fill.Failures < 2 { // no command waits for it after that
+			return fmt.Errorf("claim %s is being restored from a backup: see `sheepctl backup volumes`", claim)
+		}
 	}
 	node, err := c.API.Nodes().Get(ctx, resource.NodeOfVolume(volume), metav1.GetOptions{})
 	if err != nil {

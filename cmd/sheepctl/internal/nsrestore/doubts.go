@@ -1,0 +1,91 @@
+package nsrestore
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+)
+
+// doubts says why the data that a claim has or gets may not be what the user wants. The newest backup
+// is often from after the mistake.
+func (p *planner) doubts(s *step, steps []*step) (doubts []string) {
+	if s.resource != claims {
+		return nil
+	}
+	if earlier, found := p.predecessor(s.object); found {
+		doubts = append(doubts, "an earlier claim of that name has "+offer(earlier))
+	}
+	if s.data == nil || s.data.fill == nil {
+		return doubts
+	}
+	b := s.data.backup
+	own := slices.DeleteFunc(volumebackup.OfClaim(p.now.catalog, s), func(other volumebackup.Backup) bool {
+		return other.Revision > b.Revision
+	})
+	if fuller := volumebackup.Fuller(own, s.GetAnnotations()[volumebackup.AnnotationAcceptShrink]); len(fuller) > 0 {
+		doubts = append(doubts, "its backup has shrunk to almost nothing since "+offer(fuller[0]))
+	}
+	if p.countGroup(steps, b.Group) < b.GroupSize {
+		doubts = append(doubts, "the other claims of its pods will not have the data of the same instant")
+	}
+	return doubts
+}
+
+func offer(b volumebackup.Backup) string {
+	return describe(b) + ": for that, give --at " + stamp(b.Time)
+}
+
+// predecessor returns the last backup of an earlier claim of the same name, unless a restore has settled that.
+func (p *planner) predecessor(claim *object) (volumebackup.Backup, bool) {
+	own := volumebackup.OfClaim(p.now.catalog, claim)
+	restored := claim.GetAnnotations()[volumebackup.AnnotationRestoredFrom] != ""
+	for _, list := range volumebackup.ByOwner(p.now.catalog, claim.GetNamespace(), claim.GetName()) {
+		other := len(own) == 0 || list[0].Owner() != own[0].Owner()
+		if other && !restored && !list[0].Time.After(claim.GetCreationTimestamp().Time) {
+			return list[0], true
+		}
+	}
+	return volumebackup.Backup{}, false
+}
+
+// countGroup counts the claims that get, or have got, the backups of one instant.
+func (p *planner) countGroup(steps []*step, group string) (n int) {
+	for _, b := range p.now.catalog {
+		has := func(s *step) bool {
+			if s.data != nil && s.data.fill != nil {
+				return s.data.fill.Snapshot == b.Snapshot
+			}
+			return s.present != nil && s.present.GetAnnotations()[volumebackup.AnnotationRestoredFrom] == b.Snapshot
+		}
+		if b.Group == group && slices.ContainsFunc(steps, has) {
+			n++
+		}
+	}
+	return n
+}
+
+// checkDoubts returns warnings. It fails instead if it would have to guess which data to restore.
+func (p *planner) checkDoubts(steps []*step) (warnings []string, err error) {
+	guesses := false
+	for _, s := range steps {
+		for _, doubt := range p.doubts(s, steps) {
+			warnings = append(warnings, fmt.Sprintf("%s: %s", s, doubt))
+			guesses = guesses || s.writes() || s.data != nil
+		}
+	}
+	if !guesses || p.resumes || !p.req.wantsNewest() {
+		return warnings, nil
+	}
+	newest := p.saved.header.Created
+	for _, b := range p.now.catalog {
+		if b.Time.After(newest) {
+			newest = b.Time
+		}
+	}
+	return nil, errors.New("the newest backups may not have the data that you want:\n- " + strings.Join(warnings, "\n- ") +
+		"\nTo restore the newest ones anyway, give --at " + stamp(newest.Add(time.Second)))
+}
