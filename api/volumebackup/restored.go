@@ -14,8 +14,7 @@ func WithoutBinding(annotations map[string]string) map[string]string {
 	kept := maps.Clone(annotations)
 	maps.DeleteFunc(kept, func(key, _ string) bool {
 		return strings.HasPrefix(key, "pv.kubernetes.io/") || strings.HasPrefix(key, "volume.kubernetes.io/") ||
-			key == "volume.beta.kubernetes.io/storage-provisioner" || key == "shepherd.io/tried-nodes" ||
-			key == AnnotationRestoredFrom
+			key == "volume.beta.kubernetes.io/storage-provisioner" || key == AnnotationRestoredFrom
 	})
 	return kept
 }
