@@ -104,6 +104,9 @@ func (s scanner) add(kind string, form *regexp.Regexp, values []string) {
 func (s scanner) metrics(n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.CompositeLit: // the options of a Prometheus metric
+		if !strings.HasSuffix(s.TypesInfo.TypeOf(n).String(), "Opts") {
+			break // a pod has a namespace and a name too
+		}
 		parts := map[string][]string{}
 		for _, e := range n.Elts {
 			if kv, ok := e.(*ast.KeyValueExpr); ok {
