@@ -69,7 +69,10 @@ func NewestOf(backups []Backup, claim metav1.Object) (Backup, bool) {
 	if len(own) == 0 {
 		return Backup{}, false
 	}
-	return own[max(0, slices.IndexFunc(own, inCompleteGroup(backups)))], true
+	complete := inCompleteGroup(backups)
+	// A smaller group is from before the pod had its other claims, so it matches them no better.
+	matches := func(b Backup) bool { return complete(b) && b.GroupSize >= own[0].GroupSize }
+	return own[max(0, slices.IndexFunc(own, matches))], true
 }
 
 func inCompleteGroup(backups []Backup) func(Backup) bool {
@@ -80,22 +83,32 @@ func inCompleteGroup(backups []Backup) func(Backup) bool {
 	return func(b Backup) bool { return members[b.Group] >= b.GroupSize }
 }
 
-// Fuller returns the last full backups of one claim if its newest backup has shrunk to almost nothing.
-// Retention keeps them. There are several if the data was lost in steps, as during a long deletion.
+// Fuller returns the last full backups of one claim if a later one has shrunk to almost nothing, and none since
+// has regained half their size. Retention keeps them.
+// There are several if the data was lost in steps, as during a long deletion.
 // accepted is the claim's AnnotationAcceptShrink.
 func Fuller(own []Backup, accepted string) (full []Backup) {
-	if len(own) == 0 {
-		return nil
-	}
 	acceptedUpTo, invalid := time.Parse(time.RFC3339, accepted)
 	var largest int64
-	for _, b := range own[1:] {
+	for i, b := range own {
 		isAccepted := invalid == nil && !b.Time.After(acceptedUpTo)
 		// Of several full backups of similar size, the newest is enough.
-		if !isAccepted && b.Bytes/shrinkFactor > own[0].Bytes && b.Bytes/2 > largest {
+		if !isAccepted && b.Bytes/2 > largest && hasShrunk(own[:i], b.Bytes) {
 			full = append(full, b)
 			largest = b.Bytes
 		}
 	}
 	return full
+}
+
+func hasShrunk(later []Backup, from int64) bool {
+	for _, b := range later {
+		if b.Bytes >= from/2 {
+			return false
+		}
+		if b.Bytes < from/shrinkFactor {
+			return true
+		}
+	}
+	return false
 }

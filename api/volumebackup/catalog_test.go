@@ -13,9 +13,11 @@ func day(n int) time.Time { return time.Date(2026, 1, n, 0, 0, 0, 0, time.UTC) }
 
 func TestNewestOf(t *testing.T) {
 	backups := []Backup{
-		{Snapshot: "successor", Time: day(9), ClaimUID: "b", Repository: "r5"},
+		{Snapshot: "successor", Time: day(9), ClaimUID: "b", Repository: "r5", Group: "sibling forgotten", GroupSize: 2},
+		{Snapshot: "alone", Time: day(9), ClaimUID: "b", Repository: "r5", GroupSize: 1},
 		{Snapshot: "cut off", Time: day(8), ClaimUID: "a", Repository: "r4", Group: "half", GroupSize: 2},
-		{Snapshot: "whole", Time: day(7), ClaimUID: "a", Repository: "r3"},
+		{Snapshot: "whole", Time: day(7), ClaimUID: "a", Repository: "r3", Group: "pair", GroupSize: 2},
+		{Claim: "sibling", Group: "pair", GroupSize: 2},
 		{Snapshot: "second without UID", Time: day(5), Repository: "r2"},
 		{Snapshot: "first without UID", Time: day(3), Repository: "r1"},
 		{Snapshot: "oldest", Time: day(2), Repository: "r1"},
@@ -49,6 +51,7 @@ func TestFuller(t *testing.T) {
 		"smaller":           {sizes: []int64{200, 1000}},
 		"almost nothing":    {sizes: []int64{20, 20, 900, 1000}, want: []int64{900}},
 		"lost in steps":     {sizes: []int64{0, 300, 1000}, want: []int64{300, 1000}},
+		"grown a little":    {sizes: []int64{300, 80, 1000}, want: []int64{1000}},
 		"full again":        {sizes: []int64{800, 0, 1000}},
 		"accepted":          {sizes: []int64{0, 900, 1000}, accepted: "2026-01-19T00:00:00Z"},
 		"accepted earlier":  {sizes: []int64{0, 50, 1000}, accepted: "2026-01-18T00:00:00Z", want: []int64{50}},

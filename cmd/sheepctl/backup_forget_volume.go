@@ -57,7 +57,9 @@ func newBackupForgetVolume(c *clients, streams genericiooptions.IOStreams) *cobr
 }
 
 // backupsToForget chooses one claim's backups among those under a name. It does not guess between deleted claims.
-func backupsToForget(named []volumebackup.Backup, live []volumebackup.Claim, uid string) ([]volumebackup.Backup, error) {
+func backupsToForget(
+	named []volumebackup.Backup, live []volumebackup.Claim, uid string,
+) ([]volumebackup.Backup, error) {
 	var matches [][]volumebackup.Backup
 	var choices string
 	for _, own := range volumebackup.ByOwner(named, named[0].Namespace, named[0].Claim) {
@@ -83,8 +85,12 @@ func backupsToForget(named []volumebackup.Backup, live []volumebackup.Claim, uid
 
 func describeForgettable(own []volumebackup.Backup) string {
 	newest := own[0]
-	return fmt.Sprintf("UID %s; backups: %d, the newest of %s (%s)",
-		newest.Owner(), len(own), newest.Time.Format(time.RFC3339), humanize.IBytes(uint64(newest.Bytes)))
+	var largest int64 // the newest backup may be an empty one
+	for _, b := range own {
+		largest = max(largest, b.Bytes)
+	}
+	return fmt.Sprintf("UID %s; backups: %d, the newest of %s, the largest with %s",
+		newest.Owner(), len(own), newest.Time.Format(time.RFC3339), humanize.IBytes(uint64(largest)))
 }
 
 func (c *clients) forgetVolume(

@@ -81,7 +81,7 @@ func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOSt
 	switch promised := slices.ContainsFunc(v.claims.Claims, v.included); {
 	case promised && !volumes:
 		fmt.Fprintln(streams.Out, "Volumes:   not verified")
-	case unreachable != nil && (promised || unreachable != notCompared):
+	case unreachable != nil && (promised || !errors.Is(unreachable, notCompared)):
 		return fmt.Errorf("the volumes were not verified: %w; name the backup by its s3:// URL with --s3-endpoint, "+
 			"or give --volumes=false", unreachable)
 	default:

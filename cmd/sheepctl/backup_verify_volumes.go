@@ -32,7 +32,9 @@ type volumeVerifier struct {
 	backups []volumebackup.Backup
 }
 
-func newVolumeVerifier(streams genericiooptions.IOStreams, f *fetchedBackup, b *backup.Backup) (*volumeVerifier, error) {
+func newVolumeVerifier(
+	streams genericiooptions.IOStreams, f *fetchedBackup, b *backup.Backup,
+) (*volumeVerifier, error) {
 	v := &volumeVerifier{streams: streams, cluster: b.Header.ClusterID, passphrase: f.passphrase}
 	objects, err := resource.List[*corev1.PersistentVolumeClaim](
 		resource.NewDecoder(1<<20), b.Store.View(), "persistentvolumeclaims", "")
@@ -73,11 +75,11 @@ func (v *volumeVerifier) open(
 	return err
 }
 
-// readsLikeRestore reports whether the running cluster has fetched the backup from its bucket, or still has the
-// backup's schedule. It is then asked, because this machine may not reach that bucket.
+// readsLikeRestore reports whether the running cluster still has the target and the key that a restore
+// would use. It is then asked, because this machine may not reach the bucket.
 func (c *clients) readsLikeRestore(ctx context.Context, f *fetchedBackup) bool {
-	if backup.IsS3(f.origin) {
-		return f.s3 == nil
+	if f.s3 != nil {
+		return false
 	}
 	report, err := c.backupReport(ctx, false)
 	return err == nil && report.Schedule.Revision <= f.header.Revision
@@ -131,7 +133,8 @@ func (v *volumeVerifier) verifyClaim(ctx context.Context, c volumebackup.Claim) 
 	own := volumebackup.OfClaim(v.backups, claim)
 	if full := volumebackup.Fuller(own, claim.Annotations[volumebackup.AnnotationAcceptShrink]); len(full) > 0 {
 		shrunk := volumebackup.Claim{Bytes: own[0].Bytes, LastFull: full[0]}
-		fmt.Fprintf(v.streams.ErrOut, "Warning: claim %s/%s: %s\n", c.Namespace, c.Name, shrunk.Shrinkage())
+		return "", fmt.Errorf("%s; if this is intended, annotate the claim with %s=%s",
+			shrunk.Shrinkage(), volumebackup.AnnotationAcceptShrink, full[0].Time.Format(time.RFC3339))
 	}
 	return fmt.Sprintf("the backup of %s is intact (%s; files: %d)", b.Time.Format(time.RFC3339), humanize.IBytes(uint64(b.Bytes)), files), nil
 }

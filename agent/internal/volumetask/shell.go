@@ -17,14 +17,19 @@ exit 125`
 
 var (
 	shells      = []string{"sh", "ash", "dash", "bash", "ksh", "zsh"}
+	wrappers    = []string{"env", "gosu", "su-exec", "nice", "ionice", "timeout", "busybox"}
 	commandFlag = regexp.MustCompile(`^-[a-z]*c[a-z]*$`)
 )
 
 // failEarly makes a shell's command line fail if any of its commands does. Otherwise only the last
 // one counts, and `pg_dumpall | gzip` succeeds without a database. Other programs stay as they are.
 func failEarly(args []string) []string {
+	shell := slices.IndexFunc(args, func(arg string) bool { return slices.Contains(shells, path.Base(arg)) })
+	if shell > 0 && slices.Contains(wrappers, path.Base(args[0])) {
+		return slices.Concat(args[:shell], failEarly(args[shell:]))
+	}
 	flag := slices.IndexFunc(args, commandFlag.MatchString)
-	if !slices.Contains(shells, path.Base(args[0])) || flag < 0 || flag == len(args)-1 {
+	if shell != 0 || flag < 0 || flag == len(args)-1 {
 		return args
 	}
 	if strings.HasPrefix(args[1], "--") { // only bash has these, and takes them before all other options

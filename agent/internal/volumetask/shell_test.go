@@ -17,7 +17,7 @@ func TestFailEarly(t *testing.T) {
 		`echo "it's" '$1' | cat`:  0,
 		"set +e; false; echo row": 0,
 	} {
-		for _, shell := range []string{"sh -c", "/bin/sh -uc", "bash -c", "bash --norc -c"} {
+		for _, shell := range []string{"sh -c", "/bin/sh -uc", "env A=b sh -c", "bash -c", "bash --norc -c"} {
 			args := failEarly(append(strings.Fields(shell), line))
 			cmd := exec.Command(args[0], args[1:]...)
 			if out, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != want {

@@ -149,7 +149,7 @@ func TestVolumeBackupSchedule(t *testing.T) {
 		save("none")
 	}
 	doctor("its backup has shrunk", true)
-	expect(0, "backup verify", "its backup has shrunk")
+	expect(1, "backup verify", "its backup has shrunk")
 	backups = list()
 	if len(backups) != 3 || backups[2].Bytes != 2000 {
 		t.Fatalf("with --keep 2, want the last full backup too: %+v", backups)

@@ -1,6 +1,7 @@
 package vault
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -22,8 +23,8 @@ type Retention struct {
 	Keep       int
 	// Damaged are the revisions of backups that have failed their check. They do not count towards Keep.
 	Damaged []uint64
-	// AcceptShrink is the claim's volumebackup.AnnotationAcceptShrink.
-	AcceptShrink string
+	// AcceptShrink has the volumebackup.AnnotationAcceptShrink of the namespace's claims, by their UID.
+	AcceptShrink map[string]string
 	// Allow is asked before each change.
 	Allow func(context.Context) error
 }
@@ -32,7 +33,7 @@ type Retention struct {
 // of snapshots that it has removed; their data stays until a prune.
 // It stops at the first failure, and can be repeated.
 func (r Retention) Apply(ctx context.Context) (removed int, err error) {
-	all, err := Catalog(ctx, r.Repository.Store, r.Newest.Cluster, r.Newest.Namespace, r.Newest.Claim)
+	all, err := Catalog(ctx, r.Repository.Store, r.Newest.Cluster, r.Newest.Namespace)
 	if err != nil {
 		return 0, err
 	}
@@ -40,8 +41,8 @@ func (r Retention) Apply(ctx context.Context) (removed int, err error) {
 	if i < 0 {
 		return 0, fmt.Errorf("the catalog in %s lacks the newest backup", r.Repository.Store)
 	}
-	owner := all[i].Owner()
-	kept, expired := r.split(slices.DeleteFunc(all, func(b volumebackup.Backup) bool { return b.Owner() != owner }))
+	r.Newest.ClaimUID = all[i].ClaimUID
+	kept, expired := r.split(all)
 	remover := Remover{Store: r.Repository.Store, Allow: r.Allow}
 	if err := remover.Remove(ctx, expired, kept); err != nil {
 		return 0, err
@@ -61,27 +62,48 @@ func (r Retention) Apply(ctx context.Context) (removed int, err error) {
 	return len(surplus), nil
 }
 
-// split takes backups with the newest first. Those of other restore epochs stay: their cluster may
+// split takes the namespace's backups with the newest first, and returns the claim's.
+// Those of other restore epochs stay: their cluster may
 // still run, and they let an administrator choose again.
 func (r Retention) split(all []volumebackup.Backup) (kept, expired []volumebackup.Backup) {
-	candidates := slices.DeleteFunc(slices.Clone(all), func(b volumebackup.Backup) bool {
-		return b.Revision > r.Newest.Revision || slices.Contains(r.Damaged, b.Revision)
-	})
-	full := volumebackup.Fuller(candidates, r.AcceptShrink)
+	held := r.held(all)
 	room := r.Keep - 1
 	for _, b := range all {
 		switch {
+		case b.Owner() != r.Newest.Owner():
 		case b.Revision>>fsm.EpochBits != r.Newest.Revision>>fsm.EpochBits, b.Revision >= r.Newest.Revision:
 			kept = append(kept, b)
 		case room > 0 && slices.Contains(r.Damaged, b.Revision):
 			kept = append(kept, b)
 		case room > 0:
 			kept, room = append(kept, b), room-1
-		case slices.Contains(full, b):
+		case held[b.Revision]:
 			kept = append(kept, b)
 		default:
 			expired = append(expired, b)
 		}
 	}
 	return kept, expired
+}
+
+// held returns the revisions that stay beyond Keep because a claim has shrunk. The backups of one instant
+// share their revision, so the other claims of a pod keep what matches its last full backup.
+func (r Retention) held(all []volumebackup.Backup) map[uint64]bool {
+	byOwner := map[string][]volumebackup.Backup{}
+	for _, b := range all {
+		damaged := b.Owner() == r.Newest.Owner() && slices.Contains(r.Damaged, b.Revision)
+		if b.Revision>>fsm.EpochBits <= r.Newest.Revision>>fsm.EpochBits && !damaged {
+			byOwner[b.Owner()] = append(byOwner[b.Owner()], b)
+		}
+	}
+	bySize := func(a, b volumebackup.Backup) int { return cmp.Compare(a.Bytes, b.Bytes) }
+	held := map[uint64]bool{}
+	for owner, own := range byOwner {
+		for _, full := range volumebackup.Fuller(own, r.AcceptShrink[owner]) {
+			held[full.Revision] = true
+			// The smallest one since is the evidence, also when the emptied volume has grown a little.
+			held[slices.MinFunc(own[:slices.Index(own, full)], bySize).Revision] = true
+		}
+	}
+	return held
 }

@@ -312,6 +312,26 @@ func TestShrunkBackupsPushOutNoFullOne(t *testing.T) {
 	}
 }
 
+func TestLastFullBackupKeepsItsGroupWhileTheVolumeRegrows(t *testing.T) {
+	var all []volumebackup.Backup
+	for i, size := range []int64{500, 500, 40, 56, 72, 88} {
+		data := volumebackup.Backup{ClaimUID: "data", Revision: uint64(i), Bytes: size}
+		wal := volumebackup.Backup{ClaimUID: "wal", Revision: uint64(i), Bytes: 16}
+		all = slices.Insert(all, 0, data, wal)
+		for _, newest := range []volumebackup.Backup{wal, data} {
+			_, expired := Retention{Newest: newest, Keep: 1}.split(all)
+			all = slices.DeleteFunc(all, func(b volumebackup.Backup) bool { return slices.Contains(expired, b) })
+		}
+	}
+	var got []string
+	for _, b := range all {
+		got = append(got, fmt.Sprint(b.ClaimUID, b.Revision))
+	}
+	if want := "[data5 wal5 data2 wal2 data1 wal1]"; fmt.Sprint(got) != want {
+		t.Errorf("it keeps %v, want %s", got, want)
+	}
+}
+
 func TestRetentionSparesOtherClaimsOfTheName(t *testing.T) {
 	r, dir := newRepository(t)
 	var want []volumebackup.Backup

@@ -140,6 +140,11 @@ func TestForget(t *testing.T) {
 		s.saveData(10)
 		wantRefusal(req, "the restore into claim shop/copy reads")
 		s.report("b", volumebackup.Report{Task: s.wantTask("b", "copy").ID, Done: true})
+		s.addClaim("copy", "b", func(c *corev1.PersistentVolumeClaim, _ *corev1.PersistentVolume) {
+			c.Annotations = map[string]string{volumebackup.AnnotationRestoredFrom: old.Snapshot}
+		})
+		wantRefusal(req, "claim shop/copy was restored from these backups")
+		s.remove(fsm.Key{Resource: claimResource, Namespace: "shop", Name: "copy"})
 		s.putRaw(fsm.RestoreKey, []byte("{}"))
 		wantRefusal(req, "confirm-restore")
 		s.remove(fsm.RestoreKey)

@@ -7,10 +7,8 @@ import (
 	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/bucket"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
@@ -47,11 +45,13 @@ func (s *Service) forget(ctx context.Context, req volumebackup.ForgetRequest) (r
 	if err != nil {
 		return res, err
 	}
-	all, err := w.catalog(ctx, s.cfg.ClusterID, req.Namespace, req.Claim)
+	all, err := w.catalog(ctx, s.cfg.ClusterID, req.Namespace)
 	if err != nil {
 		return res, err
 	}
-	doomed := slices.DeleteFunc(slices.Clone(all), func(b volumebackup.Backup) bool { return b.Owner() != req.Owner })
+	doomed := slices.DeleteFunc(slices.Clone(all), func(b volumebackup.Backup) bool {
+		return b.Claim != req.Claim || b.Owner() != req.Owner
+	})
 	if err := w.mayForget(req, all); err != nil || req.DryRun {
 		return res, err
 	}
@@ -82,21 +82,28 @@ func (s *Service) forget(ctx context.Context, req volumebackup.ForgetRequest) (r
 	return res, nil
 }
 
-// mayForget refuses while anything may need the backups. all has the backups under the claim's name.
+// mayForget refuses while anything may need the backups. all has the backups of the namespace.
 func (w *world) mayForget(req volumebackup.ForgetRequest, all []volumebackup.Backup) error {
 	if w.view.RestoreUnconfirmed() {
 		return refusef("this cluster was restored, and its original may still need the backups: " +
 			"if the original is gone, run `sheepctl cluster confirm-restore` first")
 	}
-	pvc, exists, err := resource.Get[*corev1.PersistentVolumeClaim](
-		w.decoder, w.view, claimResource, req.Namespace, req.Claim)
+	claims, err := w.claimsIn(req.Namespace)
 	if err != nil {
 		return err
 	}
 	isDoomed := func(b volumebackup.Backup) bool { return b.Owner() == req.Owner }
-	if exists && slices.ContainsFunc(volumebackup.OfClaim(all, pvc), isDoomed) {
-		return refusef("these are the backups of claim %s/%s, which exists: only those of a deleted claim can be removed",
-			req.Namespace, req.Claim)
+	for _, pvc := range claims {
+		b, saved := volumebackup.NewestOf(all, pvc)
+		switch {
+		case !saved || !isDoomed(b):
+		case len(volumebackup.OfClaim(all, pvc)) > 0:
+			return refusef("these are the backups of claim %s/%s, which exists: "+
+				"only those of a deleted claim can be removed", pvc.Namespace, pvc.Name)
+		case !(&claim{PersistentVolumeClaim: pvc}).optedOut():
+			return refusef("claim %s/%s was restored from these backups, and has none of its own yet: "+
+				"run `sheepctl backup now` first", pvc.Namespace, pvc.Name)
+		}
 	}
 	for _, t := range w.tasks {
 		isRead := func(b volumebackup.Backup) bool { return isDoomed(b) && b.Repository == t.Backup.Repository }

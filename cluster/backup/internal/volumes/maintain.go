@@ -81,9 +81,17 @@ func (l *leader) removeOld(ctx context.Context, w *world, c *claim) error {
 	r := c.record
 	repository := r.Repository.in(w.schedule.Store)
 	allow := func(ctx context.Context) error { return l.mayPrune(ctx, w, c) }
+	neighbors, err := w.claimsIn(c.Namespace)
+	if err != nil {
+		return err
+	}
+	accepted := map[string]string{}
+	for _, pvc := range neighbors {
+		accepted[string(pvc.UID)] = pvc.Annotations[volumebackup.AnnotationAcceptShrink]
+	}
 	removed, err := vault.Retention{
 		Repository: repository, Newest: r.Newest, Keep: w.schedule.Keep, Damaged: r.Damaged, Allow: allow,
-		AcceptShrink: c.Annotations[volumebackup.AnnotationAcceptShrink],
+		AcceptShrink: accepted,
 	}.Apply(ctx)
 	// A removal also proves that the key may delete. Without that permission, a prune would only add data.
 	if err == nil && (removed > 0 || r.Pruned.Repository != repository.Path) {

@@ -122,6 +122,11 @@ func (w *world) volume(name string) (*corev1.PersistentVolume, error) {
 	return volume, nil
 }
 
+// claimsIn also returns the claims that are not bound.
+func (w *world) claimsIn(namespace string) ([]*corev1.PersistentVolumeClaim, error) {
+	return resource.List[*corev1.PersistentVolumeClaim](w.decoder, w.view, claimResource, namespace)
+}
+
 func (w *world) claims() (claims []*claim, err error) {
 	for o := range w.view.List(claimResource, "") {
 		c, err := w.claim(o.Key.Namespace, o.Key.Name)

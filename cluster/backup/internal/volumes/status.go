@@ -50,7 +50,8 @@ func (w *world) describeClaim(c *claim, progress map[string]volumebackup.Progres
 	d.UID = c.UID
 	if r.Target == w.schedule.Target {
 		d.Newest, d.Bytes, d.Pause = r.Newest.Time, r.Newest.Bytes, r.Pause
-		d.LastFull = c.lastFull(r.Newest, r.LastFull) // it may have been accepted since
+		// Beside an empty backup, LastFull stays unless it has been accepted since.
+		d.LastFull = c.lastFull(volumebackup.Backup{}, r.LastFull)
 	}
 	if !w.writable() || !c.included() || w.filling(c) {
 		return d
