@@ -59,11 +59,10 @@ func TestMachinesTalkUntilUnplugged(t *testing.T) {
 	reach := func() error {
 		return a.Run(exec.Command("bash", "-c", "exec 3<>/dev/tcp/"+b.IP+"/7000 && read -t 60 <&3"))
 	}
-	server := exec.Command("python3", "-c", "import socket\n"+
+	server := exec.Command(testenv.Program(t, "python3"), "-c", "import socket\n"+
 		"s=socket.socket(); s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)\n"+
 		"s.bind(('"+b.IP+"',7000)); s.listen()\nprint('up', flush=True)\n"+
 		"while True:\n c,_=s.accept(); c.sendall(b'hello\\n'); c.close()\n")
-	testenv.Program(t, "python3")
 	out, err := server.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
