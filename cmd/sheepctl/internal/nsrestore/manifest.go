@@ -147,7 +147,7 @@ func manifestOf(resource string, saved *unstructured.Unstructured) *unstructured
 // needsItsNode reports whether the pod's author chose the node, or the pod has files there.
 func needsItsNode(pod *unstructured.Unstructured) bool {
 	chosen := slices.ContainsFunc(pod.GetManagedFields(), func(e metav1.ManagedFieldsEntry) bool {
-		return e.FieldsV1 != nil && bytes.Contains(e.FieldsV1.Raw, []byte(`"f:nodeName"`))
+		return e.FieldsV1 != nil && bytes.Contains(e.FieldsV1.GetRawBytes(), []byte(`"f:nodeName"`))
 	})
 	return chosen || slices.ContainsFunc(items(pod, "spec", "volumes"), func(v map[string]any) bool {
 		return v["hostPath"] != nil
