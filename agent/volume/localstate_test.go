@@ -193,3 +193,33 @@ func TestHiddenOriginal(t *testing.T) {
 		f.wantData("early")
 	})
 }
+
+func TestCopyThatARebootMounts(t *testing.T) {
+	for name, want := range map[string]error{"a whole copy": nil, "a write after the copy": errDiverged} {
+		t.Run(name, func(t *testing.T) {
+			f := newLocalFixture(t, handover.VolumeNew)
+			f.start(nil)
+			f.write("early")
+			earlier := time.Now().Add(-time.Minute)
+			allSucceed(t, os.Chtimes(filepath.Join(f.dir, "file"), earlier, earlier), os.Chtimes(f.dir, earlier, earlier))
+			disk := f.cfg.LocalDir + "-disk"
+			allSucceed(t, exec.Command("cp", "-a", f.cfg.LocalDir, disk).Run())
+			if want != nil {
+				f.write("late")
+			}
+			f.stop()
+			allSucceed(t, mountOver(disk, f.cfg.LocalDir))
+			t.Cleanup(func() { allSucceed(t, unmountBelow(f.cfg.LocalDir)) })
+			_, err := New(f.cfg)
+			allSucceed(t, err)
+			f.start(want)
+
+			f.accept()
+			f.wantData("early")
+			f.stop()
+			_, err = New(f.cfg)
+			allSucceed(t, err)
+			f.wantData("early")
+		})
+	}
+}

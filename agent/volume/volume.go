@@ -119,6 +119,9 @@ func New(cfg Config) (*Manager, error) {
 	if err := m.adoptUses(); err != nil {
 		cfg.Logger.Error("cannot check the local volumes of running pods", "error", err)
 	}
+	if err := m.checkHiddenOriginals(); err != nil {
+		cfg.Logger.Warn("cannot check whether a mount hides newer local volumes", "error", err)
+	}
 	return m, nil
 }
 

@@ -1,0 +1,93 @@
+package volume
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/agent/internal/mounts"
+	"github.com/shepherd-project/shepherd/api/atomicfile"
+)
+
+// If a reboot first mounts a copy of the volumes, no pod's mount shows that the originals were written after the
+// copy. But the originals are still beneath the new mount, with the times of those writes.
+
+// checkHiddenOriginals marks each volume as diverged whose namesake beneath a mount has a later write.
+func (m *Manager) checkHiddenOriginals() error {
+	dir := mounts.Resolve(m.cfg.LocalDir)
+	table, err := mounts.Table()
+	for _, mount := range table {
+		if mount.Point != "/" && mounts.Within(dir, mount.Point) {
+			err = errors.Join(err, m.compareBeneath(mount.Point, dir))
+		}
+	}
+	return err
+}
+
+func (m *Manager) compareBeneath(point, dir string) error {
+	parent := filepath.Dir(point)
+	bare, err := unix.OpenTree(unix.AT_FDCWD, parent, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC) // without submounts
+	if err != nil {
+		return &os.PathError{Op: "open_tree", Path: parent, Err: err}
+	}
+	defer unix.Close(bare) // nothing is written through it
+	hidden := filepath.Join(fmt.Sprint("/proc/self/fd/", bare), strings.TrimPrefix(dir, parent))
+	volumes, err := os.ReadDir(hidden)
+	if isAbsent(err) || isSameDir(hidden, dir) {
+		return nil
+	}
+	for _, volume := range volumes {
+		if name := volume.Name(); volume.IsDir() && name[0] != '.' && len(m.usesOf(name)) == 0 {
+			err = errors.Join(err, m.compareOriginal(name, filepath.Join(hidden, name)))
+		}
+	}
+	return err
+}
+
+// compareOriginal compares two directories only once, so that an operator's consent lasts and later starts are quick.
+func (m *Manager) compareOriginal(volume, original string) error {
+	path := filepath.Join(m.cfg.LocalDir, volume)
+	var before, now unix.Stat_t
+	if unix.Stat(original, &before) != nil || unix.Stat(path, &now) != nil {
+		return nil // the volume was deleted, or inspectLocal reports it
+	}
+	compared := m.markPath(fmt.Sprintf(".compared-%d-%d", before.Ino, now.Ino))
+	if _, err := os.Lstat(compared); !isAbsent(err) {
+		return err
+	}
+	written, originalErr := lastWrite(original)
+	copied, copyErr := lastWrite(path)
+	if err := errors.Join(originalErr, copyErr); err != nil {
+		return err
+	}
+	if copied.Nanosecond() == 0 { // tar keeps only whole seconds
+		written = written.Truncate(time.Second)
+	}
+	if written.After(copied) {
+		if err := atomicfile.Save(m.markPath(volume), nil, 0o600); err != nil {
+			return err
+		}
+	}
+	return atomicfile.Save(compared, nil, 0o600)
+}
+
+// lastWrite returns the latest modification time in a tree.
+func lastWrite(dir string) (last time.Time, err error) {
+	err = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
+		if err != nil || (!entry.IsDir() && !entry.Type().IsRegular()) {
+			return err
+		}
+		info, err := entry.Info()
+		if err == nil && info.ModTime().After(last) {
+			last = info.ModTime()
+		}
+		return err
+	})
+	return last, err
+}
