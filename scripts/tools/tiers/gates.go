@@ -75,7 +75,8 @@ var everything = []tier{
 	consensus,
 	{name: "controllers under the race detector", flags: "-race",
 		packages: `./controllers ./controllers/internal/autoscaler ./controllers/internal/issuer/...
-			./controllers/internal/runner ./controllers/internal/nodefailure ./controllers/loop`},
+			./controllers/internal/runner ./controllers/internal/nodefailure ./controllers/loop
+			./controllers/internal/loadbalancer`},
 	{name: "simulations under the race detector", flags: "-race -sim.seeds=2", packages: "./cluster"},
 	{name: "long simulations", flags: "-sim.seeds=2", only: markNoRace, packages: "./cluster"},
 	{name: "recipes and tools",
