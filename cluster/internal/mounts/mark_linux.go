@@ -56,7 +56,10 @@ func writtenInPlace(dir string) bool {
 	const renameDelay = 250 * time.Millisecond // a key is synced and renamed after its last write
 	return hasData(dir) && !slices.ContainsFunc(dataFiles, func(name string) bool {
 		var stat unix.Stat_t
-		return unix.Stat(filepath.Join(dir, name), &stat) == nil && stat.Ctim.Nano()-stat.Mtim.Nano() > int64(renameDelay)
+		if unix.Stat(filepath.Join(dir, name), &stat) != nil || stat.Ctim == stat.Mtim {
+			return false
+		}
+		return name == storage.LogFile || time.Duration(stat.Ctim.Nano()-stat.Mtim.Nano()).Abs() > renameDelay
 	})
 }
 
