@@ -177,6 +177,9 @@ func TestMeetFindsAMemberThatMovesMeanwhile(t *testing.T) {
 		defer c.stop()
 		n, moved := c.lead(c.hosts[0]), c.hosts[1]
 		c.crash(moved)
+		// Raft logs a failed pipeline's address without its lock, so that pipeline must end before the address changes.
+		mustWrite(t, c, c.hosts[0], "while-down")
+		time.Sleep(time.Second)
 		moved.addr = "elsewhere:9876"
 		c.net.Throttle(c.hosts[0].addr, moved.addr, 1_000_000)
 		c.restart(moved)
