@@ -208,17 +208,19 @@ func TestExtensionAvailabilityAndDiscovery(t *testing.T) {
 
 func TestExtensionReplacesResourceMetricsWhileAvailable(t *testing.T) {
 	t.Parallel()
-	f := newExtensionFixture(t)
-	const path = "/apis/metrics.k8s.io/v1beta1/pods"
-	f.respond(path, `{"from":"extension"}`)
-	f.want(f.register("metrics.k8s.io", "v1beta1"), 201, "")
-	f.setDown("v1beta1.metrics.k8s.io", true)
-	f.want(f.do("GET", path, "", ""), 200, "PodMetricsList")
-	if _, _, err := f.typed().Discovery().ServerGroupsAndResources(); err != nil {
-		t.Error(err)
+	for _, version := range []string{"v1beta1", "v1"} {
+		f := newExtensionFixture(t)
+		path := "/apis/metrics.k8s.io/" + version + "/pods"
+		f.respond(path, `{"from":"extension"}`)
+		f.want(f.register("metrics.k8s.io", version), 201, "")
+		f.setDown(version+".metrics.k8s.io", true)
+		f.want(f.do("GET", path, "", ""), 200, "PodMetricsList")
+		if _, _, err := f.typed().Discovery().ServerGroupsAndResources(); err != nil {
+			t.Error(err)
+		}
+		f.setDown(version+".metrics.k8s.io", false)
+		f.want(f.do("GET", path, "", ""), 200, "extension")
 	}
-	f.setDown("v1beta1.metrics.k8s.io", false)
-	f.want(f.do("GET", path, "", ""), 200, "extension")
 }
 
 func TestExtensionEmptiesNamespaces(t *testing.T) {

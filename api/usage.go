@@ -130,6 +130,7 @@ func (s *Server) renderUsageList(accept string, info request.Info, revision uint
 
 // usageTarget is a node or a pod, and the node whose agent measures it.
 type usageTarget struct {
+	kind *resource.Kind // of the response
 	node string
 	pod  string // its UID; "": the node itself
 	meta metav1.ObjectMeta
@@ -158,7 +159,7 @@ func (s *Server) usageTargets(rd *read.Reader, view *fsm.View, info request.Info
 		if err != nil {
 			return nil, err
 		}
-		one := usageTarget{node: o.Key.Name}
+		one := usageTarget{kind: info.Kind, node: o.Key.Name}
 		if pod, ok := obj.(*corev1.Pod); ok {
 			if pod.Spec.NodeName == "" || pod.Status.Phase != corev1.PodRunning {
 				continue
@@ -212,14 +213,14 @@ func (m usageTarget) object(u *wire.Usage) runtime.Object {
 		m.meta.CreationTimestamp = at
 	}
 	if m.pod == "" {
-		o := resource.NodeMetrics.New().(*metricsv1beta1.NodeMetrics)
+		o := m.kind.New().(*metricsv1beta1.NodeMetrics)
 		o.ObjectMeta, o.Timestamp, o.Window = m.meta, at, window
 		if u != nil {
 			o.Usage = usageList(u.Node)
 		}
 		return o
 	}
-	o := resource.PodMetrics.New().(*metricsv1beta1.PodMetrics)
+	o := m.kind.New().(*metricsv1beta1.PodMetrics)
 	o.ObjectMeta, o.Timestamp, o.Window = m.meta, at, window
 	if u != nil {
 		for name, used := range u.Pods[m.pod] {

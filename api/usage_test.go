@@ -3,6 +3,7 @@ package api
 import (
 	"io"
 	"net/http"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -50,4 +51,11 @@ func TestUsage(t *testing.T) {
 	f.want(f.do("GET", base+"namespaces/default/pods/waits", "", ""), 404, "not found")
 	f.want(f.do("POST", base+"nodes", "", "{}"), 405, "read-only")
 	f.want(f.as("node:n1", "GET", base+"nodes", "", ""), 403, "")
+
+	const stable = "/apis/metrics.k8s.io/v1/"
+	for _, path := range []string{"nodes", "nodes/n1", "pods", "namespaces/default/pods/on-n1"} {
+		beta := f.want(f.do("GET", base+path, "", ""), 200, `"metrics.k8s.io/v1beta1"`)
+		f.want(f.do("GET", stable+path, "", ""), 200, strings.ReplaceAll(string(beta.body), "/v1beta1", "/v1"))
+	}
+	f.want(f.as("node:n1", "GET", stable+"nodes", "", ""), 403, "")
 }

@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
@@ -14,9 +15,22 @@ import (
 // NodeMetrics and PodMetrics are the resource metrics API, for kubectl top. They are not in All,
 // because they are not stored: agents measure them on request.
 var (
-	NodeMetrics = define(
+	NodeMetrics = defineNodeMetrics(metricsv1beta1.SchemeGroupVersion)
+	PodMetrics  = definePodMetrics(metricsv1beta1.SchemeGroupVersion)
+)
+
+// metricsV1 has the same fields and protobuf tags as v1beta1, so both versions share the Go types.
+var metricsV1 = schema.GroupVersion{Group: metricsv1beta1.GroupName, Version: "v1"}
+
+// IsMetricsAPI reports whether gv is a built-in version of the resource metrics API.
+func IsMetricsAPI(gv schema.GroupVersion) bool {
+	return gv == metricsV1 || gv == metricsv1beta1.SchemeGroupVersion
+}
+
+func defineNodeMetrics(gv schema.GroupVersion) *Kind {
+	return define(
 		Kind{
-			GVK: metricsv1beta1.SchemeGroupVersion.WithKind("NodeMetrics"), Resource: "nodes", Singular: "nodemetrics",
+			GVK: gv.WithKind("NodeMetrics"), Resource: "nodes", Singular: "nodemetrics",
 			Verbs: []string{"get", "list"}, ReadOnly: metricsReadOnly,
 		},
 		func() *metricsv1beta1.NodeMetrics { return &metricsv1beta1.NodeMetrics{} },
@@ -28,9 +42,12 @@ var (
 			},
 		},
 	)
-	PodMetrics = define(
+}
+
+func definePodMetrics(gv schema.GroupVersion) *Kind {
+	return define(
 		Kind{
-			GVK: metricsv1beta1.SchemeGroupVersion.WithKind("PodMetrics"), Resource: "pods", Singular: "podmetrics",
+			GVK: gv.WithKind("PodMetrics"), Resource: "pods", Singular: "podmetrics",
 			Namespaced: true, Verbs: []string{"get", "list"}, ReadOnly: metricsReadOnly,
 		},
 		func() *metricsv1beta1.PodMetrics { return &metricsv1beta1.PodMetrics{} },
@@ -50,7 +67,7 @@ var (
 			},
 		},
 	)
-)
+}
 
 const metricsReadOnly = "metrics are read-only"
 

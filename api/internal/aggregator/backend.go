@@ -139,7 +139,7 @@ func (b *Backend) newTransport(spec *apiregistrationv1.APIServiceSpec) *http.Tra
 // fallsBack reports whether the built-in resource metrics stand in for an unavailable extension.
 func (b *Backend) fallsBack() bool {
 	s := b.snapshot()
-	return b.gv == resource.NodeMetrics.GVK.GroupVersion() && !s.available()
+	return resource.IsMetricsAPI(b.gv) && !s.available()
 }
 
 // checkAvailable fails fast if neither this replica nor the leader can reach the extension.

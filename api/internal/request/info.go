@@ -118,7 +118,7 @@ func (i Info) IsTokenRequest() bool {
 
 // IsUsage reports whether the request is for node or pod metrics, which agents measure.
 func (i Info) IsUsage() bool {
-	return i.Kind == resource.NodeMetrics || i.Kind == resource.PodMetrics
+	return i.Kind != nil && i.Kind.Definition == nil && resource.IsMetricsAPI(i.Kind.GVK.GroupVersion())
 }
 
 // RenewsNodeLease reports whether a write renews a node's Lease, and so counts as a heartbeat. Agents

@@ -92,7 +92,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 		wanted, known := availability[s.UID]
 		if s.Spec.Service == nil {
 			gv := schema.GroupVersion{Group: s.Spec.Group, Version: s.Spec.Version}
-			wanted, known = localCondition(local[s.Name] != nil || gv == resource.NodeMetrics.GVK.GroupVersion()), true
+			wanted, known = localCondition(local[s.Name] != nil || resource.IsMetricsAPI(gv)), true
 		}
 		switch old := helper.GetAPIServiceConditionByType(s, apiregistrationv1.Available); {
 		case s.Spec.Service == nil && local[s.Name] == nil && s.Labels[labelAutoManaged] != "":
