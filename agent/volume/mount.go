@@ -129,7 +129,7 @@ func pinSubPath(volume, sub string, out Mount) error {
 			return err
 		}
 	}
-	fd, err := openInside(volume, sub)
+	fd, err := openInside(volume, sub, 0)
 	if err != nil {
 		return fmt.Errorf("sub-path %q: %w", sub, err)
 	}
@@ -156,14 +156,15 @@ func pinSubPath(volume, sub string, out Mount) error {
 	return nil
 }
 
-// openInside returns a descriptor that only names what sub leads to.
-func openInside(volume, sub string) (int, error) {
+// openInside returns a descriptor that only names what sub leads to. resolve has further flags for openat2.
+func openInside(volume, sub string, resolve uint64) (int, error) {
 	root, err := unix.Open(volume, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return -1, err
 	}
 	defer unix.Close(root)
 	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS}
+	how.Resolve |= resolve
 	for range 100 {
 		fd, err := unix.Openat2(root, sub, &how)
 		if err != unix.EAGAIN { // something was renamed meanwhile

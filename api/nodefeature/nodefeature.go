@@ -19,11 +19,13 @@ const (
 	BidirectionalMounts = "BidirectionalMounts"
 	BlockVolumes        = "BlockVolumes"
 	CSI                 = "CSI"
+	EnvFiles            = "EnvFiles"
 	HostnameFQDN        = "HostnameFQDN"
 	HugePages           = "HugePages"
 	ImageVolumes        = "ImageVolumes"
 	LocalhostSeccomp    = "LocalhostSeccomp"
 	PodLevelResources   = "PodLevelResources"
+	RestartRules        = "ContainerRestartRules"
 	StrictGroups        = "StrictSupplementalGroups"
 	UserNamespaces      = "UserNamespaces"
 	// InPlaceResize is needed by a resize, not by a pod.
@@ -62,10 +64,16 @@ func Needs(spec *corev1.PodSpec) []Need {
 		n.add(v.EmptyDir != nil && strings.HasPrefix(string(v.EmptyDir.Medium), string(corev1.StorageMediumHugePages)), HugePages, "emptyDir.medium")
 	}
 	for i := range spec.InitContainers {
-		n.container(&spec.InitContainers[i])
+		c := &spec.InitContainers[i]
+		n.container(c)
+		// Every agent runs sidecars, which have the policy Always.
+		ownPolicy := c.RestartPolicy != nil && *c.RestartPolicy != corev1.ContainerRestartPolicyAlways
+		n.add(ownPolicy, RestartRules, "a container's restartPolicy")
 	}
 	for i := range spec.Containers {
-		n.container(&spec.Containers[i])
+		c := &spec.Containers[i]
+		n.container(c)
+		n.add(c.RestartPolicy != nil, RestartRules, "a container's restartPolicy")
 	}
 	for i := range spec.EphemeralContainers {
 		n.container((*corev1.Container)(&spec.EphemeralContainers[i].EphemeralContainerCommon))
@@ -99,6 +107,11 @@ func (n *needs) add(needed bool, feature, field string) {
 
 func (n *needs) container(c *corev1.Container) {
 	n.add(len(c.VolumeDevices) > 0, BlockVolumes, "volumeDevices")
+	n.add(len(c.RestartPolicyRules) > 0, RestartRules, "restartPolicyRules")
+	for i := range c.Env {
+		from := c.Env[i].ValueFrom
+		n.add(from != nil && from.FileKeyRef != nil, EnvFiles, "fileKeyRef")
+	}
 	for i := range c.VolumeMounts {
 		both := ptr.Deref(c.VolumeMounts[i].MountPropagation, "") == corev1.MountPropagationBidirectional
 		n.add(both, BidirectionalMounts, "mountPropagation: Bidirectional")

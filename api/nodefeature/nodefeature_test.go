@@ -18,6 +18,9 @@ func TestNeeds(t *testing.T) {
 		`securityContext: {appArmorProfile: {type: Localhost}}`:                           AppArmor,
 		`volumes: [{csi: {}}, {csi: {}}, {image: {}}, {emptyDir: {medium: Memory}}]`:      "CSI ImageVolumes",
 		`volumes: [{emptyDir: {medium: HugePages-2Mi}}]`:                                  HugePages,
+		`containers: [{restartPolicy: Always}]`:                                           RestartRules,
+		`initContainers: [{restartPolicy: Never}]`:                                        RestartRules,
+		`initContainers: [{restartPolicy: Always}]`:                                       "",
 	}
 	for container, want := range map[string]string{
 		`volumeDevices: [{name: disk}]`:                         BlockVolumes,
@@ -27,6 +30,8 @@ func TestNeeds(t *testing.T) {
 		`resources: {limits: {hugepages-2Mi: 0, memory: 1Gi}}`:  "",
 		`securityContext: {seccompProfile: {type: Localhost}}`:  LocalhostSeccomp,
 		`securityContext: {appArmorProfile: {type: Localhost}}`: AppArmor,
+		`restartPolicyRules: [{action: Restart}]`:               RestartRules,
+		`env: [{}, {valueFrom: {fileKeyRef: {}}}]`:              EnvFiles,
 	} {
 		for _, list := range []string{"containers", "initContainers", "ephemeralContainers"} {
 			cases[list+": [{}, {"+container+"}]"] = want

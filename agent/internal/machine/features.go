@@ -50,6 +50,8 @@ func ProbeFeatures(r *runtime.Runtime, kubeletDir string, logger hclog.Logger) F
 		nodefeature.PodLevelResources:   nil,
 		nodefeature.ImageVolumes:        nil,
 		nodefeature.HostnameFQDN:        nil,
+		nodefeature.RestartRules:        nil,
+		nodefeature.EnvFiles:            nil,
 	}
 	for _, name := range slices.Sorted(maps.Keys(f)) {
 		if f[name] != nil {

@@ -2,6 +2,7 @@
 package podplan
 
 import (
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -26,15 +27,36 @@ type Container struct {
 // Exited reports whether the latest attempt has exited.
 func (v *Container) Exited() bool { return v.State == runtime.Exited }
 
-// ShouldRestart says whether a container that ended is to be run again.
-func ShouldRestart(policy corev1.RestartPolicy, exitCode int) bool {
-	switch policy {
+// Restarts reports whether an app container that has exited is to run again.
+func Restarts(pod *corev1.Pod, c *corev1.Container, exitCode int) bool {
+	return shouldRestart(pod, c, false, exitCode)
+}
+
+// shouldRestart applies the container's restart rules, and its restart policy if no rule matches.
+func shouldRestart(pod *corev1.Pod, c *corev1.Container, init bool, exitCode int) bool {
+	for _, rule := range c.RestartPolicyRules {
+		if rule.Action == corev1.ContainerRestartRuleActionRestart && matches(rule.ExitCodes, exitCode) {
+			return true
+		}
+	}
+	switch restartPolicy(pod, c, init) {
 	case corev1.RestartPolicyNever:
 		return false
 	case corev1.RestartPolicyOnFailure:
 		return exitCode != 0
 	}
 	return true
+}
+
+func matches(codes *corev1.ContainerRestartRuleOnExitCodes, exitCode int) bool {
+	if codes == nil {
+		return false
+	}
+	listed := slices.Contains(codes.Values, int32(exitCode))
+	if codes.Operator == corev1.ContainerRestartRuleOnExitCodesOpNotIn {
+		return !listed
+	}
+	return listed
 }
 
 // restartPolicy is the container's own, where it has one, or the pod's. An
@@ -105,7 +127,7 @@ func planContainers(pod *corev1.Pod, views map[string]Container) Plan {
 			return p // those after it are started when its hook has returned
 		case v.State == "":
 			p.Starts = append(p.Starts, Start{Container: c, Attempt: v.Attempt + 1})
-		case v.Exited() && (v.Replace || ShouldRestart(restartPolicy(pod, c, false), v.ExitCode)):
+		case v.Exited() && (v.Replace || Restarts(pod, c, v.ExitCode)):
 			p.Starts = append(p.Starts, restart(c, v))
 		case v.Exited():
 			ended++
@@ -142,7 +164,7 @@ func (p *Plan) init(pod *corev1.Pod, views map[string]Container) (failed bool) {
 			p.Starts = append(p.Starts, Start{Container: c, Attempt: v.Attempt + 1})
 		case v.Exited() && !sidecar && v.ExitCode == 0:
 			continue
-		case v.Exited() && !ShouldRestart(restartPolicy(pod, c, true), v.ExitCode):
+		case v.Exited() && !shouldRestart(pod, c, true, v.ExitCode):
 			return true
 		case v.Exited():
 			p.Starts = append(p.Starts, restart(c, v))

@@ -70,6 +70,7 @@ func (e *Env) list() []string {
 // EnvSource holds what environment variables can refer to.
 type EnvSource struct {
 	Objects     volume.Objects
+	Files       Files
 	Services    []service.Variable
 	IPs         IPs
 	Allocatable corev1.ResourceList
@@ -99,14 +100,18 @@ func (s *EnvSource) Build(ctx context.Context, pod *corev1.Pod, c *corev1.Contai
 			}
 		}
 	}
+	files := envFiles{source: s.Files, pod: pod, parsed: map[envFileName]envFile{}}
 	for i := range c.Env {
 		v := &c.Env[i]
 		var value string
 		var err error
 		ok := true
-		if v.ValueFrom == nil {
+		switch {
+		case v.ValueFrom == nil:
 			value, err = expand(v.Value, env.lookup)
-		} else {
+		case v.ValueFrom.FileKeyRef != nil:
+			value, ok, err = files.lookup(v.ValueFrom.FileKeyRef)
+		default:
 			value, ok, err = s.valueFrom(ctx, pod, c, v.ValueFrom)
 		}
 		if err == nil && ok {

@@ -172,7 +172,10 @@ func (w *worker) containerConfig(ctx context.Context, pod *corev1.Pod, s podplan
 	if err != nil {
 		return runtime.ContainerConfig{}, err
 	}
-	source := podspec.EnvSource{Objects: w.cfg.Client.Objects(), Services: services, IPs: w.ips(pod), Allocatable: w.cfg.Machine.Allocatable()}
+	source := podspec.EnvSource{
+		Objects: w.cfg.Client.Objects(), Files: w.cfg.Volumes, Services: services,
+		IPs: w.ips(pod), Allocatable: w.cfg.Machine.Allocatable(),
+	}
 	env, err := source.Build(ctx, pod, s.Container)
 	if err != nil {
 		return runtime.ContainerConfig{}, err

@@ -95,11 +95,13 @@ func (w *worker) stopContainers(ctx context.Context, pod *corev1.Pod, grace time
 		before = append(before, e)
 		wg.Go(func() { e.wait(ctx, others...) })
 	}
-	for _, list := range [][]corev1.Container{pod.Spec.Containers, podspec.EphemeralContainers(pod), pod.Spec.InitContainers} {
-		for i := range list {
-			if c := &list[i]; runs(c) && !podspec.IsSidecar(c) {
-				stop(c, nil)
-			}
+	// Only an init container can be a sidecar, although an app container may have the same restartPolicy.
+	inits := slices.DeleteFunc(slices.Clone(pod.Spec.InitContainers), func(c corev1.Container) bool {
+		return podspec.IsSidecar(&c)
+	})
+	for _, c := range slices.Concat(pod.Spec.Containers, podspec.EphemeralContainers(pod), inits) {
+		if runs(&c) {
+			stop(&c, nil)
 		}
 	}
 	for i := range slices.Backward(pod.Spec.InitContainers) {
