@@ -186,6 +186,9 @@ func (a *autoscaler) step() *plan.Change {
 	size, reason := a.decide()
 	if a.missing == nil {
 		s.CurrentReplicas, s.DesiredReplicas = a.replicas, size
+		if a.replicas > 0 { // Somebody else may have scaled the target up.
+			a.setScaledToZero(false)
+		}
 		if size != a.replicas {
 			a.rescale(c, size, reason)
 		}
@@ -213,6 +216,7 @@ func (a *autoscaler) rescale(c *plan.Change, size int32, reason string) {
 	at := a.Timestamp()
 	a.updated.Status.LastScaleTime = &at
 	a.history.changed(at.Time, size-a.replicas)
+	a.setScaledToZero(size == 0)
 	a.setAble("SucceededRescale", fmt.Sprintf("the HPA controller was able to update the target scale to %d", size))
 	a.RecordEvent(c, a.current, plan.Event{Source: eventSource, Reason: "SuccessfulRescale", Message: fmt.Sprintf("New size: %d; reason: %s", size, reason)})
 }
@@ -231,7 +235,7 @@ func (a *autoscaler) decide() (size int32, reason string) {
 	case len(a.competitors) > 1:
 		a.setInactive("AmbiguousSelector", fmt.Sprintf("the pods of %s are controlled by multiple HPAs: %s", a.target.GetName(), strings.Join(a.competitors[:min(len(a.competitors), maxNamedCompetitors)], ", ")))
 		return a.replicas, ""
-	case a.replicas == 0:
+	case a.paused():
 		a.setCondition(autoscalingv2.ScalingActive, corev1.ConditionFalse, "ScalingDisabled", "scaling is disabled since the replica count of the target is zero")
 		return 0, ""
 	case a.replicas > s.MaxReplicas:

@@ -148,6 +148,9 @@ func (a *autoscaler) rateLimit(rules *autoscalingv2.HPAScalingRules, direction f
 		step := float64(policy.Value)
 		if policy.Type == autoscalingv2.PercentScalingPolicy {
 			step = math.Ceil((float64(a.replicas) - moved) * step / 100)
+			if direction > 0 { // No percentage of zero replicas would allow a first pod.
+				step = max(step, 1)
+			}
 		}
 		limits = append(limits, step-direction*moved)
 	}

@@ -106,7 +106,7 @@ func (a *autoscaler) byTotal(values map[string]float64, target *autoscalingv2.Me
 	total, pods := values[""], 0.0
 	var goal float64
 	if target.Value == nil || target.AverageValue != nil && target.Type == autoscalingv2.AverageValueMetricType {
-		pods = float64(a.replicas)
+		pods = float64(max(a.replicas, 1))
 		goal, current.AverageValue = max(toMilli(target.AverageValue), 1)*pods, fromMilli(total/pods)
 	} else {
 		for _, pod := range a.pods {
@@ -116,8 +116,14 @@ func (a *autoscaler) byTotal(values map[string]float64, target *autoscalingv2.Me
 		}
 		goal, current.Value = max(toMilli(target.Value), 1), fromMilli(total)
 	}
+	if a.replicas == 0 { // The value is compared with the target of one replica, without a tolerance.
+		return wholeReplicas(total / goal), current, nil
+	}
 	up, down := tolerances(a.updated.Spec.Behavior)
-	size = int32(min(max(math.Ceil(total*pods/goal), 0), math.MaxInt32))
+	size = wholeReplicas(total * pods / goal)
+	if total > 0 { // While there is work, the last pod stays, even if it is not ready yet.
+		size = max(size, 1)
+	}
 	switch ratio := total / goal; {
 	case ratio > 1+up:
 		return max(size, a.replicas), current, nil // unready pods are no reason to scale down under load
@@ -126,6 +132,8 @@ func (a *autoscaler) byTotal(values map[string]float64, target *autoscalingv2.Me
 	}
 	return a.replicas, current, nil
 }
+
+func wholeReplicas(n float64) int32 { return int32(min(max(math.Ceil(n), 0), math.MaxInt32)) }
 
 // toMilli converts to a finite whole number, so that sums and ratios are exact.
 func toMilli(q *apiresource.Quantity) float64 {

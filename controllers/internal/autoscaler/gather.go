@@ -147,7 +147,7 @@ func metricQueries(w *plan.World) map[metricQuery]*metricResult {
 	all, _ := listAutoscalers(w)
 	for _, a := range all {
 		for i := range a.current.Spec.Metrics {
-			if m := &a.current.Spec.Metrics[i]; a.missing == nil && a.replicas > 0 && isFromAdapter(m) {
+			if m := &a.current.Spec.Metrics[i]; a.missing == nil && !a.paused() && isFromAdapter(m) {
 				if q, err := a.query(m); err == nil {
 					results[q] = &metricResult{}
 				}
