@@ -281,12 +281,20 @@ func TestReplicaSetAdoptsAndReleases(t *testing.T) {
 
 // TestPodsThatKeepFailingAreReplacedSlowly has a machine fail every pod that comes.
 func TestPodsThatKeepFailingAreReplacedSlowly(t *testing.T) {
+	testSlowReplacement(t, corev1.PodFailed)
+}
+
+func TestPodsThatKeepSucceedingAreReplacedSlowly(t *testing.T) {
+	testSlowReplacement(t, corev1.PodSucceeded)
+}
+
+func testSlowReplacement(t *testing.T, phase corev1.PodPhase) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		plantest.Create(c, plantest.Deployment("web", 3))
 		fail := func() (failed int) {
 			c.Settle(Plan)
 			for _, pod := range c.ActivePods("default") {
-				plantest.Edit(c, pod, func(p *corev1.Pod) { p.Status.Phase = corev1.PodFailed })
+				plantest.Edit(c, pod, func(p *corev1.Pod) { p.Status.Phase = phase })
 				failed++
 			}
 			return failed

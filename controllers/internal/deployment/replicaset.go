@@ -120,7 +120,10 @@ func (r *pass) failureBackoff(set *replicator) time.Duration {
 		if created.After(newest) {
 			newest = created
 		}
-		if pod.Status.Phase == corev1.PodFailed && r.Now.Sub(created) < failureWindow {
+		// A pod succeeds by itself if its containers have their own restartPolicy. It needs a replacement too.
+		completed := pod.Status.Phase == corev1.PodSucceeded && pod.DeletionTimestamp == nil
+		ended := completed || pod.Status.Phase == corev1.PodFailed
+		if ended && r.Now.Sub(created) < failureWindow {
 			failed++
 		}
 	}
