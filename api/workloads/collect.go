@@ -43,6 +43,7 @@ type pod struct {
 	Metadata metadata
 	Spec     struct {
 		NodeName                   string
+		RestartPolicy              corev1.RestartPolicy
 		Containers, InitContainers []podContainer
 		Volumes                    []struct {
 			PersistentVolumeClaim *corev1.PersistentVolumeClaimVolumeSource
@@ -53,6 +54,7 @@ type pod struct {
 
 type podContainer struct {
 	Name                         string
+	RestartPolicy                *corev1.ContainerRestartPolicy
 	ReadinessProbe, StartupProbe *corev1.Probe
 	Stdin, StdinOnce, TTY        bool
 	Resources                    struct{ Limits corev1.ResourceList }
@@ -63,10 +65,12 @@ func (p *pod) object() *corev1.Pod {
 	out := &corev1.Pod{Spec: corev1.PodSpec{NodeName: p.Spec.NodeName}, Status: p.Status, ObjectMeta: metav1.ObjectMeta{
 		Name: m.Name, Namespace: m.Namespace, UID: m.UID, CreationTimestamp: m.CreationTimestamp, DeletionTimestamp: m.DeletionTimestamp, OwnerReferences: m.OwnerReferences,
 	}}
+	out.Spec.RestartPolicy = p.Spec.RestartPolicy
 	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
 		out.Spec.Containers = append(out.Spec.Containers, corev1.Container{
 			Name: c.Name, ReadinessProbe: c.ReadinessProbe, StartupProbe: c.StartupProbe,
-			Stdin: c.Stdin, StdinOnce: c.StdinOnce, TTY: c.TTY, Resources: corev1.ResourceRequirements{Limits: c.Resources.Limits},
+			RestartPolicy: c.RestartPolicy,
+			Stdin:         c.Stdin, StdinOnce: c.StdinOnce, TTY: c.TTY, Resources: corev1.ResourceRequirements{Limits: c.Resources.Limits},
 		})
 	}
 	for _, v := range p.Spec.Volumes {

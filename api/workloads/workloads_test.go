@@ -113,6 +113,10 @@ func TestExamine(t *testing.T) {
 			p(old, container("restartCount: 4, state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {exitCode: 3}}")), ""),
 		"Degraded Deployment 1/1 Container crashes": web("", p(old, strings.TrimSuffix(isReady, "}")+
 			", containerStatuses: [{name: c, restartCount: 4, state: {running: {startedAt: '"+justNow+"'}}, lastState: {terminated: {exitCode: 3}}}]}"), ""),
+		"Down Deployment 0/1 Container is not restarted: container c exited with code 0": web("", p(old,
+			"spec: {nodeName: w1, restartPolicy: Always, containers: [{name: c, restartPolicy: Never}, {name: d}]}, "+
+				"status: {phase: Running, containerStatuses: [{name: c, state: {terminated: {exitCode: 0}}}, "+
+				"{name: d, state: {running: {startedAt: '"+old+"'}}}]}"), ""),
 
 		"Degraded StatefulSet 1/2 Quota exceeded":         {"statefulsets": db, "pods": object("db-0", "db", justNow, isReady), "events": warningAbout("db", "FailedCreate", recent, "Error creating: exceeded quota")},
 		"Starting StatefulSet 0/2":                        {"statefulsets": db, "pods": object("db-0", "db", justNow, isCreating), "events": warningAbout("db", "FailedCreate", recent, "mended since")},

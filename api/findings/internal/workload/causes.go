@@ -66,6 +66,7 @@ type symptom struct {
 	ready      bool     // for now, between crashes
 	ended      bool
 	oom        bool
+	stopped    bool // its container has exited, and is not restarted
 	exitCode   int32
 	outdated   bool // it belongs to an earlier revision of its Deployment
 	overdue    bool // it has had the time to start
@@ -127,6 +128,7 @@ func (s *survey) symptomOf(p *corev1.Pod) *symptom {
 		y.ready = ready.Status == corev1.ConditionTrue
 		y.readStart(p)
 		y.readContainers(status, s.now, s.unalive[y.uid])
+		y.readStopped(p, s.now)
 		if y.ready && y.stage == probing {
 			return nil
 		}
@@ -261,6 +263,8 @@ func (s *survey) explain(t *tally, y *symptom) *Cause {
 		return cause("Image pull fails", y.detail, "check the image name and pull secret, or import the image with `sheepctl image import FILE`")
 	case y.stage == misconfigured:
 		return cause("Configuration error", y.detail, configRemedy)
+	case y.stopped:
+		return cause("Container is not restarted", y.detail, output+"; then replace the pod, or change that policy")
 	case y.oom:
 		return cause("Out of memory", y.detail, t.memoryRemedy(y))
 	case y.stage == crashing && s.now.Sub(probe.at) < crashInterval && !strings.HasPrefix(strings.ToLower(probe.message), "readiness") && probe.message != "":

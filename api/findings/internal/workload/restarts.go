@@ -52,6 +52,33 @@ func diesRepeatedly(c *corev1.ContainerStatus, exit *corev1.ContainerStateTermin
 	return died && c.RestartCount > crashRestarts && lived < crashInterval && survived < 3*lived
 }
 
+// readStopped finds a container that its own restartPolicy has left stopped in a pod that goes on.
+// Such a pod never becomes ready, and no controller replaces it.
+func (y *symptom) readStopped(p *corev1.Pod, now time.Time) {
+	// In a new sandbox, containers that will restart also show their last exit until the first of them runs.
+	goesOn := p.Spec.RestartPolicy == corev1.RestartPolicyAlways && !lastStart(p.Status.ContainerStatuses).IsZero()
+	if !goesOn || y.stage > crashing || y.oom {
+		return
+	}
+	for _, c := range p.Status.ContainerStatuses {
+		exit := c.State.Terminated
+		if exit == nil || now.Sub(exit.FinishedAt.Time) <= statusDelay || !mayStayStopped(p, c.Name) {
+			continue
+		}
+		y.stage = crashing
+		y.stopped = true
+		y.container = c.Name
+		y.detail = describeExit(&c, exit) + "; its own restartPolicy keeps it stopped, so the pod is not ready"
+		return
+	}
+}
+
+func mayStayStopped(p *corev1.Pod, container string) bool {
+	return slices.ContainsFunc(p.Spec.Containers, func(c corev1.Container) bool {
+		return c.Name == container && c.RestartPolicy != nil && *c.RestartPolicy != corev1.ContainerRestartPolicyAlways
+	})
+}
+
 func livenessFailures(events []*corev1.Event) map[types.UID]time.Time {
 	last := map[types.UID]time.Time{}
 	for _, e := range events {
