@@ -8,6 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/podtask"
 )
 
 // stableRun is how long a container must run before its restart backoff is reset.
@@ -56,7 +58,7 @@ func change(was, is *corev1.Pod, activeJobs map[types.UID]bool, fault time.Time)
 	case is.Status.Phase == corev1.PodFailed && is.Status.Reason != "":
 		return "failed: " + is.Status.Reason, is.Status.Reason != "DeadlineExceeded"
 	}
-	mayExit := was.Spec.RestartPolicy != corev1.RestartPolicyAlways || was.Status.Phase == corev1.PodPending
+	mayExit := podtask.MayEnd(&was.Spec) || was.Status.Phase == corev1.PodPending
 	current := map[string]corev1.ContainerStatus{}
 	for _, c := range containers(is) {
 		current[c.Name] = c

@@ -47,6 +47,8 @@ func TestComparePods(t *testing.T) {
 	up, restarted := running(0, time.Hour, 0), pod(running(9, 0, 0))
 	backoff := corev1.ContainerStatus{Name: "c", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}}}
 	working, replacement, terminating := job(corev1.PodRunning, up), job(corev1.PodRunning, up), pod(up)
+	task := pod(up)
+	task[0].Spec.Containers = []corev1.Container{{Name: "c", RestartPolicy: new(corev1.ContainerRestartPolicyNever)}}
 	assisted := withSidecar(job(corev1.PodRunning, up), up)
 	replacement[0].UID, terminating[0].DeletionTimestamp = "new", &metav1.Time{}
 	for name, tt := range map[string]struct {
@@ -56,6 +58,7 @@ func TestComparePods(t *testing.T) {
 		"unchanged":                  {pod(up), pod(up), 0, 0},
 		"restarted":                  {pod(up), restarted, 1, 0},
 		"stopped, not yet restarted": {pod(up), pod(exited(0)), 1, 0},
+		"a container's task ends":    {task, pod(exited(0)), 0, 0},
 		"begins to crash":            {pod(up), pod(backoff), 1, 0},
 		"deleted":                    {pod(up), nil, 1, 0},
 		"being evicted":              {pod(up), terminating, 1, 0},

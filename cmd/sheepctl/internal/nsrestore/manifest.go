@@ -11,10 +11,12 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shepherd-project/shepherd/api/vipstate"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/podtask"
 )
 
 const helmNamespace = "meta.helm.sh/release-namespace"
@@ -84,7 +86,12 @@ func runsOnce(o *object) bool {
 		suspended, _, err := unstructured.NestedBool(o.Object, "spec", "suspend")
 		return !suspended || err != nil
 	}
-	return o.resource == "pods" && text(o.Unstructured, "spec", "restartPolicy") != string(corev1.RestartPolicyAlways)
+	if o.resource != "pods" {
+		return false
+	}
+	var pod corev1.Pod
+	err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &pod)
+	return err != nil || podtask.MayEnd(&pod.Spec)
 }
 
 func isToken(u *unstructured.Unstructured) bool {

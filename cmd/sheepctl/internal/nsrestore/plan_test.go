@@ -273,3 +273,16 @@ func TestChoose(t *testing.T) {
 		}
 	}
 }
+
+func TestContainerPolicyMakesAPodRunOnce(t *testing.T) {
+	for policy, want := range map[string]bool{"Always": false, "OnFailure": true, "Never": true} {
+		pod := &object{Unstructured: &unstructured.Unstructured{}, resource: "pods"}
+		manifest := "spec: {restartPolicy: Always, containers: [{restartPolicy: " + policy + "}]}"
+		if err := yaml.Unmarshal([]byte(manifest), &pod.Object); err != nil {
+			t.Fatal(err)
+		}
+		if got := runsOnce(pod); got != want {
+			t.Errorf("%s: runs once = %t, want %t", policy, got, want)
+		}
+	}
+}

@@ -10,6 +10,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/podtask"
 )
 
 // Readiness compares the ready pods of one workload with those that it had before.
@@ -70,7 +72,7 @@ func Compare(before, now []corev1.Pod, workloads []Workload, believed func(*core
 func workloadOf(pod *corev1.Pod) string {
 	owner, hash := metav1.GetControllerOf(pod), pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey]
 	switch {
-	case pod.Spec.RestartPolicy != corev1.RestartPolicyAlways:
+	case pod.Spec.RestartPolicy != corev1.RestartPolicyAlways, owner == nil && podtask.MayEnd(&pod.Spec):
 		return ""
 	case owner == nil:
 		return "pod " + pod.Namespace + "/" + pod.Name

@@ -123,6 +123,13 @@ func TestOnlyPodsThatNeverEndAreRecreated(t *testing.T) {
 	if got := Recreated(&pod, nil); got != nil {
 		t.Errorf("a task would run again: %+v", got)
 	}
+	pod = decode[corev1.Pod](t, `spec: {nodeName: a, restartPolicy: Always, containers: [{restartPolicy: Never}]}`)
+	if got := Recreated(&pod, nil); got != nil {
+		t.Errorf("a container's task would run again: %+v", got)
+	}
+	if got := workloadOf(&pod); got != "" {
+		t.Errorf("a container's task is awaited as %q", got)
+	}
 }
 
 func TestCompare(t *testing.T) {

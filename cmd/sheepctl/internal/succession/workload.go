@@ -6,6 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/podtask"
 )
 
 // Workload decodes what this package needs of a Deployment, StatefulSet, DaemonSet or CronJob.
@@ -93,7 +95,7 @@ func repin(spec *corev1.PodSpec, successors map[string]string) map[string]any {
 // Recreated is a pod without a controller for the successor of its node. It is nil for a pod that may
 // end, because running a task a second time can do harm.
 func Recreated(old *corev1.Pod, successors map[string]string) *corev1.Pod {
-	if metav1.GetControllerOf(old) != nil || old.Spec.RestartPolicy != corev1.RestartPolicyAlways || !runs(old) {
+	if metav1.GetControllerOf(old) != nil || podtask.MayEnd(&old.Spec) || !runs(old) {
 		return nil
 	}
 	pod := &corev1.Pod{
