@@ -62,7 +62,10 @@ func TestAutoscalersAreChecked(t *testing.T) {
 	f.unchanged(func() {
 		f.check(t, []rule{
 			{"no bound", "POST", newAutoscalers, "", strings.Replace(autoscalerBody("v2", ""), `"maxReplicas":5`, `"minReplicas":1`, 1), 422, "spec.maxReplicas: Required value"},
-			{"none at least", "POST", newAutoscalers, "", autoscalerBody("v2", `,"minReplicas":0`), 422, "spec.minReplicas: Invalid value: 0: must be greater than or equal to 1"},
+			{"none at least", "POST", newAutoscalers, "", autoscalerBody("v2", `,"minReplicas":0`), 422,
+				"spec.metrics: Forbidden: `minReplicas: 0` needs an Object or External metric"},
+			{"a negative minimum", "POST", newAutoscalers, "", autoscalerBody("v2", `,"minReplicas":-1`), 422,
+				"spec.minReplicas: Invalid value: -1: must be greater than or equal to 0"},
 			{"least above most", "POST", newAutoscalers, "", autoscalerBody("v2", `,"minReplicas":6`), 422, "must be greater than or equal to `minReplicas`"},
 			{"no target", "POST", newAutoscalers, "", strings.Replace(autoscalerBody("v2", ""), `"name":"web"},"maxR`, `"name":""},"maxR`, 1), 422, "spec.scaleTargetRef.name: Required value"},
 			{"another source", "POST", newAutoscalers, "", metric(strings.Replace(memoryMetric, `"Resource"`, `"Pods"`, 1)), 422, "spec.metrics[0].pods: Required value"},

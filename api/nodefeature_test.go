@@ -9,6 +9,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 func TestPodsNeedNodeFeatures(t *testing.T) {
@@ -35,4 +36,29 @@ func TestPodsNeedNodeFeatures(t *testing.T) {
 	f.want(create("c", ""), 201, "")
 	f.want(bind("old"), 409, lacks)
 	f.want(bind("new"), 201, "")
+}
+
+func TestWorkloadFieldsNeedTheirLevel(t *testing.T) {
+	t.Parallel()
+	const (
+		pods = "/api/v1/namespaces/default/pods"
+		spec = `"spec":{"volumes":[{"name":"v"}],"containers":[{"name":"c","image":"i",%s}]}`
+		env  = `"env":[{"name":"A","valueFrom":{"fileKeyRef":{"volumeName":"v","path":"p","key":"K"}}}]`
+		zero = `,"minReplicas":0,"metrics":[{"type":"External",` +
+			`"external":{"metric":{"name":"queue"},"target":{"type":"Value","value":"1"}}}]`
+	)
+	older := newFixture(t)
+	level := fsm.LevelData(fsm.LevelWorkloads - 1)
+	older.apply(fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: level}, nil)
+	current := newFixture(t)
+	current.upgraded()
+	for _, test := range []struct{ field, path, body string }{
+		{"restartPolicy", pods, object("a", fmt.Sprintf(spec, `"restartPolicy":"Never"`))},
+		{"fileKeyRef", pods, object("b", fmt.Sprintf(spec, env))},
+		{"minReplicas: 0", newAutoscalers, autoscalerBody("v2", zero)},
+	} {
+		refusal := test.field + " cannot be used until every server is upgraded"
+		older.want(older.do("POST", test.path, codec.TypeJSON, test.body), 403, refusal)
+		current.want(current.do("POST", test.path, codec.TypeJSON, test.body), 201, "")
+	}
 }

@@ -39,10 +39,13 @@ const (
 	// LevelReplicas: no new command, but volumes may be replicated. An older leader would schedule
 	// their pods beside stale copies, and an older server would refuse their agents.
 	LevelReplicas = 6
+	// LevelWorkloads: no new command, but containers may have restart rules and env files, and autoscalers
+	// may scale to zero. An older leader would bind such pods to any agent, and never scale up from zero.
+	LevelWorkloads = 7
 )
 
 // Level is the highest command level that this build can apply.
-const Level = LevelAccess
+const Level = LevelWorkloads
 
 // LevelKey holds the level of the state, as a decimal number.
 var LevelKey = Key{Resource: ReservationResource, Name: "commandlevel/current"}

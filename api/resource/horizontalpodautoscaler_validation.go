@@ -2,10 +2,13 @@ package resource
 
 import (
 	"math"
+	"slices"
 	"strings"
 
+	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -25,7 +28,11 @@ const (
 func validateAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList {
 	s := &a.Spec
 	minimum := ptr.Deref(s.MinReplicas, 1)
-	errs := validate.Between(minimum, 1, math.MaxInt32, specPath.Child("minReplicas"))
+	errs := validate.Between(minimum, 0, math.MaxInt32, specPath.Child("minReplicas"))
+	if minimum == 0 && !slices.ContainsFunc(s.Metrics, existsWithoutPods) {
+		errs = append(errs, field.Forbidden(specPath.Child("metrics"),
+			"`minReplicas: 0` needs an Object or External metric, because other metrics have no value without pods"))
+	}
 	switch {
 	case s.MaxReplicas == 0:
 		errs = append(errs, field.Required(specPath.Child("maxReplicas"), "must be set and greater than 0"))
@@ -47,6 +54,21 @@ func validateAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) field.ErrorLis
 		errs = append(errs, validateScalingRules(s.Behavior.ScaleDown, specPath.Child("behavior", "scaleDown"))...)
 	}
 	return errs
+}
+
+func existsWithoutPods(m autoscalingv2.MetricSpec) bool {
+	return m.Type == autoscalingv2.ObjectMetricSourceType || m.Type == autoscalingv2.ExternalMetricSourceType
+}
+
+// scalesToZero reports whether obj is an autoscaler with minReplicas 0.
+func scalesToZero(obj runtime.Object) bool {
+	switch a := obj.(type) {
+	case *autoscalingv1.HorizontalPodAutoscaler:
+		return ptr.Deref(a.Spec.MinReplicas, 1) == 0
+	case *autoscalingv2.HorizontalPodAutoscaler:
+		return ptr.Deref(a.Spec.MinReplicas, 1) == 0
+	}
+	return false
 }
 
 func validateAutoscalerStatus(a, _ *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList {

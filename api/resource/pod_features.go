@@ -12,10 +12,18 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
+const awaitsUpgrade = " cannot be used until every server is upgraded; " +
+	"`sheepctl cluster status` shows which servers are behind"
+
 // CheckFeatures says why a pod or pod template cannot have a node feature that it newly needs, or
 // returns "". An older leader would schedule the pod to any node, and an older agent would ignore
 // the field. old is nil for a new object and for a binding.
+//
+// It also refuses an autoscaler that an older leader would leave at zero replicas.
 func CheckFeatures(d *Decoder, v *fsm.View, obj, old runtime.Object) (why string, err error) {
+	if scalesToZero(obj) && !scalesToZero(old) && v.Level() < fsm.LevelWorkloads {
+		return "minReplicas: 0" + awaitsUpgrade, nil
+	}
 	needs := featuresOf(obj)
 	if len(needs) > 0 {
 		had := featuresOf(old)
@@ -24,8 +32,10 @@ func CheckFeatures(d *Decoder, v *fsm.View, obj, old runtime.Object) (why string
 	if len(needs) == 0 {
 		return "", nil
 	}
-	if v.Level() < fsm.LevelVolumes {
-		return fmt.Sprintf("%s cannot be used until every server is upgraded; `sheepctl cluster status` shows which servers are behind", needs[0].Field), nil
+	for _, need := range needs {
+		if v.Level() < levelOf(need) {
+			return need.Field + awaitsUpgrade, nil
+		}
 	}
 	pod, isPod := obj.(*corev1.Pod)
 	if !isPod || pod.Spec.NodeName == "" {
@@ -39,6 +49,15 @@ func CheckFeatures(d *Decoder, v *fsm.View, obj, old runtime.Object) (why string
 		why = fmt.Sprintf("node %s lacks the feature %s; upgrade its agent, or see the agent's log for what the host lacks", node.Name, need)
 	}
 	return why, nil
+}
+
+// levelOf returns the command level from which every leader knows a node feature.
+func levelOf(need nodefeature.Need) uint8 {
+	switch need.Feature {
+	case nodefeature.RestartRules, nodefeature.EnvFiles:
+		return fsm.LevelWorkloads
+	}
+	return fsm.LevelVolumes
 }
 
 func featuresOf(obj runtime.Object) []nodefeature.Need {

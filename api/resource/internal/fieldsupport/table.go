@@ -78,8 +78,14 @@ var effects = map[reflect.Type][]rule{
 		supported("livenessProbe readinessProbe startupProbe lifecycle terminationMessagePath terminationMessagePolicy securityContext tty stdin stdinOnce"),
 		supported("resizePolicy"),
 		supported("volumeDevices"),
-		rejected("restartPolicyRules", "rules by exit code are not supported; use restartPolicy"),
+		supported("restartPolicyRules"),
 	},
+	reflect.TypeFor[corev1.ContainerRestartRule](): {
+		supported("exitCodes"),
+		rejected("action", "containers restart one by one; use Restart, or let a controller replace the pod").
+			only("RestartAllContainers"),
+	},
+	reflect.TypeFor[corev1.ContainerRestartRuleOnExitCodes](): {supported("operator values")},
 	reflect.TypeFor[corev1.EphemeralContainer](): {
 		supported("name image imagePullPolicy command args workingDir env envFrom volumeMounts targetContainerName"),
 		supported("terminationMessagePath terminationMessagePolicy securityContext tty stdin stdinOnce"),
@@ -90,9 +96,9 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[corev1.ContainerPort](): {supported("name containerPort protocol hostPort hostIP")},
 	reflect.TypeFor[corev1.EnvVar]():        {supported("name value valueFrom")},
 	reflect.TypeFor[corev1.EnvVarSource](): {
-		supported("fieldRef resourceFieldRef configMapKeyRef secretKeyRef"),
-		rejected("fileKeyRef", "variables from files are not supported; use configMapKeyRef or secretKeyRef"),
+		supported("fieldRef resourceFieldRef configMapKeyRef secretKeyRef fileKeyRef"),
 	},
+	reflect.TypeFor[corev1.FileKeySelector]():       {supported("volumeName path key optional")},
 	reflect.TypeFor[corev1.ConfigMapKeySelector]():  {supported("name key optional")},
 	reflect.TypeFor[corev1.SecretKeySelector]():     {supported("name key optional")},
 	reflect.TypeFor[corev1.ObjectFieldSelector]():   {supported("apiVersion fieldPath")},

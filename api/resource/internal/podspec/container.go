@@ -37,9 +37,7 @@ func validateContainers(s *corev1.PodSpec, volumes map[string]*corev1.VolumeSour
 		uniqueName(c.Name, at.Child("name"))
 		errs = append(errs, validateContainer(c, volumes, s.HostNetwork, at)...)
 		errs = append(errs, validateProbes(c, at)...)
-		if c.RestartPolicy != nil {
-			errs = append(errs, field.Forbidden(at.Child("restartPolicy"), "may not be set for non-init containers"))
-		}
+		errs = append(errs, validateRestart(c, at)...)
 	}
 	for i := range s.InitContainers {
 		at := path.Child("initContainers").Index(i)
@@ -52,10 +50,7 @@ func validateContainers(s *corev1.PodSpec, volumes map[string]*corev1.VolumeSour
 }
 
 func validateInitContainer(c *corev1.Container, path *field.Path) field.ErrorList {
-	var errs field.ErrorList
-	if c.RestartPolicy != nil {
-		errs = append(errs, validate.OneOf(*c.RestartPolicy, []corev1.ContainerRestartPolicy{corev1.ContainerRestartPolicyAlways}, path.Child("restartPolicy"))...)
-	}
+	errs := validateRestart(c, path)
 	if IsSidecar(c) {
 		return append(errs, validateProbes(c, path)...)
 	}
@@ -83,7 +78,7 @@ func validateContainer(c *corev1.Container, volumes map[string]*corev1.VolumeSou
 		corev1.TerminationMessageReadFile, corev1.TerminationMessageFallbackToLogsOnError,
 	}, path.Child("terminationMessagePolicy"))...)
 	errs = append(errs, validatePorts(c.Ports, hostNetwork, path.Child("ports"))...)
-	errs = append(errs, validateEnv(c.Env, path.Child("env"))...)
+	errs = append(errs, validateEnv(c.Env, volumes, path.Child("env"))...)
 	errs = append(errs, validateEnvFrom(c.EnvFrom, path.Child("envFrom"))...)
 	errs = append(errs, ValidateEnvReferences(c, false, path)...)
 	errs = append(errs, validateMounts(c, volumes, path)...)

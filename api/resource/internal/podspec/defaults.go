@@ -90,6 +90,9 @@ func defaultContainer(c *corev1.Container) {
 	for i := range c.Env {
 		if from := c.Env[i].ValueFrom; from != nil {
 			defaultFieldRef(from.FieldRef)
+			if from.FileKeyRef != nil {
+				defaults.Pointer(&from.FileKeyRef.Optional, false)
+			}
 		}
 	}
 	resourcelist.Round(c.Resources.Limits)

@@ -12,7 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 )
 
-func validateEnv(env []corev1.EnvVar, path *field.Path) field.ErrorList {
+func validateEnv(env []corev1.EnvVar, volumes map[string]*corev1.VolumeSource, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	for i, e := range env {
 		at := path.Index(i)
@@ -22,7 +22,7 @@ func validateEnv(env []corev1.EnvVar, path *field.Path) field.ErrorList {
 			errs = append(errs, validate.Invalid(e.Name, validation.IsRelaxedEnvVarName(e.Name), at.Child("name"))...)
 		}
 		if e.ValueFrom != nil {
-			errs = append(errs, validateEnvSource(e, at.Child("valueFrom"))...)
+			errs = append(errs, validateEnvSource(e, volumes, at.Child("valueFrom"))...)
 		}
 	}
 	return errs
@@ -33,7 +33,7 @@ var envFields = []string{
 	"status.hostIP", "status.hostIPs", "status.podIP", "status.podIPs",
 }
 
-func validateEnvSource(e corev1.EnvVar, path *field.Path) field.ErrorList {
+func validateEnvSource(e corev1.EnvVar, volumes map[string]*corev1.VolumeSource, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	sources := 0
 	if f := e.ValueFrom.FieldRef; f != nil {
@@ -52,12 +52,14 @@ func validateEnvSource(e corev1.EnvVar, path *field.Path) field.ErrorList {
 		sources++
 		errs = append(errs, validateKeyRef(r.Name, r.Key, path.Child("secretKeyRef"))...)
 	}
-	if e.ValueFrom.FileKeyRef != nil {
+	if r := e.ValueFrom.FileKeyRef; r != nil {
 		sources++
+		errs = append(errs, validateFileKeyRef(r, volumes[r.VolumeName], path.Child("fileKeyRef"))...)
 	}
 	switch {
 	case sources == 0:
-		errs = append(errs, field.Invalid(path, "", "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`"))
+		errs = append(errs, field.Invalid(path, "",
+			"must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`"))
 	case e.Value != "":
 		errs = append(errs, field.Invalid(path, "", "may not be specified when `value` is not empty"))
 	case sources > 1:
@@ -75,6 +77,23 @@ func validateKeyRef(name, key string, path *field.Path) field.ErrorList {
 		return append(errs, field.Required(path.Child("key"), ""))
 	}
 	return append(errs, validate.Invalid(key, validation.IsConfigMapKey(key), path.Child("key"))...)
+}
+
+// validateFileKeyRef checks a reference to an env file. volume is nil if the pod has none of that name.
+func validateFileKeyRef(r *corev1.FileKeySelector, volume *corev1.VolumeSource, path *field.Path) field.ErrorList {
+	errs := validate.RequiredText(r.Key, path.Child("key"), validation.IsRelaxedEnvVarName)
+	errs = append(errs, validate.Required(r.Path, path.Child("path"))...)
+	// Kubernetes accepts a leading slash, which stands for the top of the volume.
+	errs = append(errs, validate.RelativePath(strings.TrimLeft(r.Path, "/"), path.Child("path"))...)
+	switch at := path.Child("volumeName"); {
+	case r.VolumeName == "":
+		errs = append(errs, field.Required(at, ""))
+	case volume == nil:
+		errs = append(errs, field.NotFound(at, r.VolumeName))
+	case volume.EmptyDir == nil:
+		errs = append(errs, field.Invalid(at, r.VolumeName, "must name an emptyDir volume"))
+	}
+	return errs
 }
 
 // validateFieldRef checks a downward API path: one of the known ones, or one annotation or label.
