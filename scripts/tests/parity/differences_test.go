@@ -35,12 +35,12 @@ var differences = []difference{
 		cases: `^((PodDisruptionBudget|RuntimeClass) full put manifest|Service headless spec.clusterIP|Service balanced spec.type|` +
 			`ConfigMap full metadata.generation|Namespace full status.phase) \w+: 422 \| 20`,
 	}, {
-		what: "Validation is stricter for  `hostIP`, `emptyDir.medium`, `nfs.server`, `local.path`, `topologyKey`, operands of `Gt` and `Lt`, an init container's " +
-			"`restartPolicy`, a pod's phase, duplicate claim templates, a negative `revisionHistoryLimit`, an empty Job selector, EndpointSlice ports, " +
+		what: "Validation is stricter for `hostIP`, `emptyDir.medium`, `nfs.server`, `local.path`, `topologyKey`, operands of `Gt` and `Lt`, " +
+			"a pod's phase, duplicate claim templates, a negative `revisionHistoryLimit`, an empty Job selector, EndpointSlice ports, " +
 			"a LimitRange's name and quantities, a Node's `podCIDRs` and conditions, resource names in a status, " +
 			"an APIService's Service name, an empty `reclaimPolicy`, `nodeStageSecretRef`, and a malformed `resourceVersion` on create, except in a dry run.",
 		why: "The values have no valid meaning. An error at the request is easier to fix than one on a node.",
-		cases: `(\.hostIP wrong|\.medium wrong|nfs.server wrong|local.path wrong|topologyKey wrong|preference.*values\[0] \w+|initContainers\[0].restartPolicy \w+|` +
+		cases: `(\.hostIP wrong|\.medium wrong|nfs.server wrong|local.path wrong|topologyKey wrong|preference.*values\[0] \w+|` +
 			`^Pod running status.phase wrong|volumeClaimTemplates twice|revisionHistoryLimit wrong|^Job manual spec.selector.*|^EndpointSlice full ports\[0].port \w+|` +
 			`^LimitRange full (metadata.*|.*storage wrong)|^Node full (spec.podCIDRs|status.(capacity|allocatable|conditions)).*|reclaimPolicy empty|nodeStageSecretRef.*|` +
 			`status.capacity wrong|^APIService .*service.name\w* wrong|metadata.resourceVersion wrong): 20. .*\| 4`,
@@ -173,7 +173,7 @@ var differences = []difference{
 		what: "A HorizontalPodAutoscaler has a `generation`. A terminating Namespace or CustomResourceDefinition has `deletionGracePeriodSeconds: 0`. " +
 			"The `generation` of a CustomResourceDefinition also rises when it is deleted or gets an empty `conversion.webhook`.",
 		why: "Clients can treat them like other kinds.",
-		cases: `^(HorizontalPodAutoscaler .*: 20. \| 20. metadata.generation=.|` +
+		cases: `^((HorizontalPodAutoscaler|later-defaults zero) .*: 20. \| 20. metadata.generation=.|` +
 			`(Namespace|CustomResourceDefinition) \S+ (delete is|spec.conversion.webhook add): 200 \| 200( metadata.deletionGracePeriodSeconds=0)?( metadata.generation=2)?)$`,
 	}, {
 		what: "An update gets warnings only for what it changes. Endpoints get no deprecation warning. " +

@@ -11,6 +11,8 @@
 //	!path         it left alone a field that it changes in the sample
 //	warn(subject) it sent a warning
 //
+// The last sections of cmd/docs/kubernetes.md are written in testdata/manual-end.txt.
+//
 // To record the responses again, and to regenerate cmd/docs/kubernetes.md:
 //
 //	go test ./scripts/tests/parity -record "$(scripts/setup kubernetes)" -update

@@ -108,7 +108,8 @@ func (s *session) settled(k *resource.Kind, path string) (obj object) {
 
 // featureGates turn on in the recorded version what Shepherd's newer API types have.
 const featureGates = "MaxUnavailableStatefulSet=true,HostnameOverride=true,ContainerStopSignals=true,HPAConfigurableTolerance=true," +
-	"RelaxedServiceNameValidation=true,DeploymentReplicaSetTerminatingReplicas=true,MutatingAdmissionPolicy=true,MutableCSINodeAllocatableCount=true,ImageVolume=true"
+	"RelaxedServiceNameValidation=true,DeploymentReplicaSetTerminatingReplicas=true,MutatingAdmissionPolicy=true,MutableCSINodeAllocatableCount=true,ImageVolume=true," +
+	"ContainerRestartRules=true,EnvFiles=true,HPAScaleToZero=true"
 
 func startKubernetes(t *testing.T, bin string) *server {
 	dir, token := t.TempDir(), crand.Text()

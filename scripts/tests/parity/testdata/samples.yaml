@@ -56,6 +56,17 @@
       envFrom: [{prefix: P, configMapRef: {name: config, optional: false}}, {secretRef: {name: secret, optional: true}}]
 - apiVersion: v1
   kind: Pod
+  metadata: {name: rules}
+  spec:
+    containers:
+    - name: main
+      image: web:1
+      restartPolicy: Never
+      restartPolicyRules: [{action: Restart, exitCodes: {operator: In, values: [42]}}]
+      env: [{name: A, valueFrom: {fileKeyRef: {volumeName: config, path: app.env, key: KEY, optional: true}}}]
+    volumes: [{name: config, emptyDir: {}}]
+- apiVersion: v1
+  kind: Pod
   metadata: {name: probes}
   spec:
     os: {name: linux}
