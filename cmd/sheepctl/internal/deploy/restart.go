@@ -60,7 +60,8 @@ func (u *upgrade) revive(ctx context.Context) error {
 
 func (u *upgrade) stoppedAt() string {
 	text := fmt.Sprintf("The upgrade stopped after %d of %d services. Old and new versions work together. To go back, "+
-		"give --from with the old release, and --allow-downgrade", u.done, u.done+len(u.pending))
+		"give --from with the old release, and --allow-downgrade. If all servers are upgraded and the command level "+
+		"has risen, restore the backup from before the upgrade instead", u.done, u.done+len(u.pending))
 	if u.saved {
 		text += ". The backup is " + u.Backup
 	}
