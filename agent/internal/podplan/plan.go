@@ -27,9 +27,10 @@ type Container struct {
 // Exited reports whether the latest attempt has exited.
 func (v *Container) Exited() bool { return v.State == runtime.Exited }
 
-// Restarts reports whether an app container that has exited is to run again.
-func Restarts(pod *corev1.Pod, c *corev1.Container, exitCode int) bool {
-	return shouldRestart(pod, c, false, exitCode)
+// Resumes reports whether a new sandbox runs all app containers of the pod again, whatever their own
+// restart policies say. Without one of them the pod would never be ready, and no controller would replace it.
+func Resumes(pod *corev1.Pod) bool {
+	return pod.Spec.RestartPolicy == corev1.RestartPolicyAlways || pod.Spec.RestartPolicy == ""
 }
 
 // shouldRestart applies the container's restart rules, and its restart policy if no rule matches.
@@ -122,12 +123,13 @@ func planContainers(pod *corev1.Pod, views map[string]Container) Plan {
 	for i := range pod.Spec.Containers {
 		c := &pod.Spec.Containers[i]
 		v := views[c.Name]
+		resumed := v.OldSandbox && Resumes(pod)
 		switch {
 		case v.Starting:
 			return p // those after it are started when its hook has returned
 		case v.State == "":
 			p.Starts = append(p.Starts, Start{Container: c, Attempt: v.Attempt + 1})
-		case v.Exited() && (v.Replace || Restarts(pod, c, v.ExitCode)):
+		case v.Exited() && (v.Replace || resumed || shouldRestart(pod, c, false, v.ExitCode)):
 			p.Starts = append(p.Starts, restart(c, v))
 		case v.Exited():
 			ended++

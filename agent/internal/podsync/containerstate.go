@@ -2,6 +2,7 @@ package podsync
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -134,6 +135,7 @@ func (w *worker) observe(ctx context.Context, pod *corev1.Pod) {
 		for _, name := range w.resizer.seed(pod, st != nil && st.Alive) {
 			w.container(name).replace = true
 		}
+		w.seedOldSandbox(pod, st)
 		w.seeded = true
 	}
 	listed := map[string]bool{}
@@ -169,6 +171,7 @@ func (w *worker) observeContainer(pod *corev1.Pod, rc *runtime.ContainerStatus) 
 	switch rc.State {
 	case runtime.Running:
 		c.state, c.startedAt = runtime.Running, rc.StartedAt
+		c.oldSandbox = false
 		c.waiting, c.waitMessage = "", ""
 	case runtime.Exited:
 		if c.state == runtime.Exited && c.finishedAt.Equal(rc.FinishedAt) {
@@ -191,6 +194,21 @@ func (w *worker) seed(pod *corev1.Pod, alive bool) {
 		for i := range list {
 			w.seedContainer(&list[i], alive)
 		}
+	}
+}
+
+// seedOldSandbox marks the app containers that an earlier agent had yet to start in a new sandbox.
+func (w *worker) seedOldSandbox(pod *corev1.Pod, sandbox *runtime.PodStatus) {
+	if sandbox == nil || !sandbox.Alive {
+		return
+	}
+	for i := range pod.Spec.Containers {
+		c := w.container(pod.Spec.Containers[i].Name)
+		listed := slices.ContainsFunc(sandbox.Containers, func(s runtime.ContainerStatus) bool {
+			return s.Name == c.name
+		})
+		// The runtime does not list a failed start either.
+		c.oldSandbox = c.state == runtime.Exited && !listed && c.reason != reasonStartError
 	}
 }
 

@@ -65,21 +65,91 @@ func TestRestartRules(t *testing.T) {
 	}
 }
 
-func TestShutdownWithOwnRestartPolicy(t *testing.T) {
-	for policy, want := range map[string]corev1.PodPhase{
-		"Always":                    corev1.PodRunning,
-		"Never, " + restartUnless42: corev1.PodRunning,
-		"OnFailure":                 corev1.PodFailed,
-		"Never":                     corev1.PodFailed,
-	} {
-		onNode(t, func(n *node) {
-			n.run(podWithPolicy(n.t, policy, "a", "b"))
-			n.after(time.Minute)
-			n.ShutDown(n.t.Context(), time.Now().Add(time.Hour))
-			got := n.after(time.Minute).Status.Phase
-			if got != want || !slices.Contains(n.runtime.requests(), "stop a 30s") {
-				n.t.Errorf("%s: %s after %q, want %s after a graceful stop", policy, got, n.runtime.requests(), want)
-			}
-		})
+func (n *node) restartAgent() {
+	n.stop()
+	n.start(n.cfg.RunDir)
+	n.run(n.cluster.Pod())
+}
+
+func (n *node) loseSandbox() {
+	if err := n.runtime.StopPod(n.t.Context(), string(n.cluster.Pod().UID)); err != nil {
+		n.t.Fatal(err)
 	}
+}
+
+func (n *node) losePower() {
+	n.stop()
+	n.loseSandbox()
+	n.restartAgent()
+}
+
+func (n *node) rebootCleanly() {
+	n.ShutDown(n.t.Context(), time.Now().Add(time.Hour))
+	n.after(time.Minute)
+	if !slices.Contains(n.runtime.requests(), "stop a 30s") {
+		n.t.Errorf("no graceful stop in %q", n.runtime.requests())
+	}
+	n.losePower()
+}
+
+func (n *node) wantFirstContainer(ready bool, restarts int32) {
+	n.t.Helper()
+	got := n.after(time.Minute).Status.ContainerStatuses[0]
+	if got.Ready != ready || got.RestartCount != restarts {
+		n.t.Errorf("ready is %t after %d restarts, want %t after %d", got.Ready, got.RestartCount, ready, restarts)
+	}
+}
+
+func TestNewSandboxRunsAllContainers(t *testing.T) {
+	for name, interrupt := range map[string]func(*node){
+		"shutdown":     (*node).rebootCleanly,
+		"power loss":   (*node).losePower,
+		"sandbox loss": (*node).loseSandbox,
+	} {
+		for _, policy := range []string{"Always", "OnFailure", "Never"} {
+			t.Run(name+"/"+policy, func(t *testing.T) {
+				onNode(t, func(n *node) {
+					n.run(podWithPolicy(n.t, policy, "a", "b"))
+					n.wantFirstContainer(true, 0)
+					interrupt(n)
+					n.wantFirstContainer(true, 1)
+				})
+			})
+		}
+	}
+}
+
+func TestNewSandboxAcrossAgentRestarts(t *testing.T) {
+	onNode(t, func(n *node) {
+		pod := podWithPolicy(n.t, "Never", "a", "b")
+		pod.Spec.InitContainers = agenttest.Pod("init").Spec.Containers
+		n.run(pod)
+		n.after(time.Minute)
+		n.runtime.exit(string(pod.UID), "init", 0)
+		n.wantFirstContainer(true, 0)
+
+		n.losePower()
+		n.wantFirstContainer(false, 0)
+		n.restartAgent()
+		n.wantFirstContainer(false, 0)
+		n.runtime.exit(string(pod.UID), "init", 0)
+		n.wantFirstContainer(true, 1)
+
+		// Within one sandbox, the policy holds.
+		n.runtime.exit(string(pod.UID), "a", 1)
+		n.wantFirstContainer(false, 1)
+		n.restartAgent()
+		n.wantFirstContainer(false, 1)
+	})
+}
+
+func TestNewSandboxKeepsPolicyInJob(t *testing.T) {
+	onNode(t, func(n *node) {
+		pod := podWithPolicy(n.t, "Never", "a", "b")
+		pod.Spec.RestartPolicy = corev1.RestartPolicyOnFailure
+		n.run(pod)
+		n.wantFirstContainer(true, 0)
+		n.losePower()
+		n.wantFirstContainer(false, 0)
+	})
 }

@@ -134,29 +134,12 @@ func (w *worker) stopForShutdown(ctx context.Context, pod *corev1.Pod, deadline 
 	}
 	w.logger.Info("stopping a pod", "pod", pod.Namespace+"/"+pod.Name, "grace", wait.Round(time.Second))
 	unfinished := !podplan.Make(pod, w.views()).Done && w.failReason == ""
-	interrupted := slices.DeleteFunc(slices.Clone(pod.Spec.Containers), func(c corev1.Container) bool {
-		return !w.isRunning(c.Name)
-	})
 	w.stopContainers(ctx, pod, wait)
 	w.observe(ctx, pod)
-	if unfinished && !w.resumesAfterBoot(pod, interrupted) {
+	resumesAfterBoot := podplan.Resumes(pod) && !podplan.Make(pod, w.views()).Done
+	if unfinished && !resumesAfterBoot {
 		w.failReason, w.failMessage = podstatus.ShutdownReason, podstatus.ShutdownMessage
 	}
-}
-
-// resumesAfterBoot reports whether the pod will run again with all the app containers that a shutdown
-// has interrupted. Without one of them it would never be ready, and no controller would replace it.
-func (w *worker) resumesAfterBoot(pod *corev1.Pod, interrupted []corev1.Container) bool {
-	policy := pod.Spec.RestartPolicy
-	if policy == corev1.RestartPolicyNever || policy == corev1.RestartPolicyOnFailure {
-		return false
-	}
-	for _, c := range interrupted {
-		if !podplan.Restarts(pod, &c, w.container(c.Name).exit) {
-			return false
-		}
-	}
-	return !podplan.Make(pod, w.views()).Done
 }
 
 // isDriver reports whether a pod can register a CSI driver.
