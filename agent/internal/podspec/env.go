@@ -100,7 +100,7 @@ func (s *EnvSource) Build(ctx context.Context, pod *corev1.Pod, c *corev1.Contai
 			}
 		}
 	}
-	files := envFiles{source: s.Files, pod: pod, parsed: map[envFileName]envFile{}}
+	files := envFiles{source: s.Files, pod: pod, env: c.Env, parsed: map[envFileName]envFile{}}
 	for i := range c.Env {
 		v := &c.Env[i]
 		var value string

@@ -15,7 +15,7 @@ const maxEnvFilesSize = 1 << 20
 // These errors appear in events and in the pod's status, so they never quote the file.
 var (
 	errEnvFilesTooLarge = fmt.Errorf("the container's env files exceed the limit of %d bytes", maxEnvFilesSize)
-	errNoSuchKey        = errors.New("the file has no such key")
+	errNoSuchKey        = errors.New("the key is missing, or its value is empty")
 	errNULInValue       = errors.New("the value contains a NUL byte")
 	errNoAssignment     = errors.New("expected KEY='value', with single quotes and no space around =")
 	errOpenQuote        = errors.New("the value has no closing quote")
@@ -32,6 +32,7 @@ type Files interface {
 type envFiles struct {
 	source Files
 	pod    *corev1.Pod
+	env    []corev1.EnvVar
 	parsed map[envFileName]envFile
 	size   int // of the files that were read, in bytes
 }
@@ -70,7 +71,20 @@ func (f *envFiles) read(name envFileName) envFile {
 	if f.size > maxEnvFilesSize {
 		return envFile{err: errEnvFilesTooLarge}
 	}
-	return parseEnvFile(string(data))
+	return parseEnvFile(string(data), f.referencedKeys(name))
+}
+
+func (f *envFiles) referencedKeys(name envFileName) map[string]bool {
+	keys := map[string]bool{}
+	for _, v := range f.env {
+		if v.ValueFrom == nil {
+			continue
+		}
+		if ref := v.ValueFrom.FileKeyRef; ref != nil && ref.VolumeName == name.volume && ref.Path == name.path {
+			keys[ref.Key] = true
+		}
+	}
+	return keys
 }
 
 func (f envFile) value(key string) (string, error) {
@@ -78,7 +92,7 @@ func (f envFile) value(key string) (string, error) {
 	switch {
 	case !found && f.err != nil:
 		return "", f.err
-	case !found:
+	case value == "": // The kubelet treats an empty value as a missing key.
 		return "", errNoSuchKey
 	case len(value) >= maxStringSize:
 		return "", errStringTooLong
@@ -91,8 +105,8 @@ func (f envFile) value(key string) (string, error) {
 const blanks = " \t"
 
 // parseEnvFile reads assignments of the form KEY='value', between empty lines and # comments. A
-// value is literal and may span lines. The first assignment to a key counts.
-func parseEnvFile(text string) envFile {
+// value is literal and may span lines. The first assignment to a key counts. Only the given keys are kept.
+func parseEnvFile(text string, keys map[string]bool) envFile {
 	text = strings.ReplaceAll(text+"\n", "\r\n", "\n")
 	file := envFile{values: map[string]string{}}
 	for rest := text; ; {
@@ -110,7 +124,7 @@ func parseEnvFile(text string) envFile {
 			file.err = fmt.Errorf("line %d: %w", line, err)
 			return file
 		}
-		if _, repeated := file.values[key]; !repeated {
+		if _, repeated := file.values[key]; keys[key] && !repeated {
 			file.values[key] = value
 		}
 		rest = after
