@@ -132,3 +132,16 @@ func TestResizeBeforeTheFirstReportNeedsRoom(t *testing.T) {
 		}
 	})
 }
+
+func TestResizeOverridesOwnRestartPolicy(t *testing.T) {
+	onNode(t, func(n *node) {
+		pod := sizedPod(1)
+		c := &pod.Spec.Containers[0]
+		c.RestartPolicy = new(corev1.ContainerRestartPolicyNever)
+		c.ResizePolicy = []corev1.ContainerResizePolicy{{ResourceName: "memory", RestartPolicy: corev1.RestartContainer}}
+		n.run(pod)
+		n.wantSize("1Gi 1Gi 0")
+		n.resize(2)
+		n.wantSize("2Gi 2Gi 1")
+	})
+}
