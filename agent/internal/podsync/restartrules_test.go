@@ -65,23 +65,13 @@ func TestRestartRules(t *testing.T) {
 	}
 }
 
-func (n *node) restartAgent() {
-	n.stop()
-	n.start(n.cfg.RunDir)
-	n.run(n.cluster.Pod())
-}
-
 func (n *node) loseSandbox() {
 	if err := n.runtime.StopPod(n.t.Context(), string(n.cluster.Pod().UID)); err != nil {
 		n.t.Fatal(err)
 	}
 }
 
-func (n *node) losePower() {
-	n.stop()
-	n.loseSandbox()
-	n.restartAgent()
-}
+func (n *node) losePower() { n.restartAgent(n.loseSandbox) }
 
 func (n *node) rebootCleanly() {
 	n.ShutDown(n.t.Context(), time.Now().Add(time.Hour))
@@ -121,8 +111,7 @@ func TestNewSandboxRunsAllContainers(t *testing.T) {
 
 func TestNewSandboxAcrossAgentRestarts(t *testing.T) {
 	onNode(t, func(n *node) {
-		pod := podWithPolicy(n.t, "Never", "a", "b")
-		pod.Spec.InitContainers = agenttest.Pod("init").Spec.Containers
+		pod := podWithPolicy(n.t, "Never", "init", "a", "b")
 		n.run(pod)
 		n.after(time.Minute)
 		n.runtime.exit(string(pod.UID), "init", 0)
@@ -130,7 +119,7 @@ func TestNewSandboxAcrossAgentRestarts(t *testing.T) {
 
 		n.losePower()
 		n.wantFirstContainer(false, 0)
-		n.restartAgent()
+		n.restartAgent(func() {})
 		n.wantFirstContainer(false, 0)
 		n.runtime.exit(string(pod.UID), "init", 0)
 		n.wantFirstContainer(true, 1)
@@ -138,7 +127,7 @@ func TestNewSandboxAcrossAgentRestarts(t *testing.T) {
 		// Within one sandbox, the policy holds.
 		n.runtime.exit(string(pod.UID), "a", 1)
 		n.wantFirstContainer(false, 1)
-		n.restartAgent()
+		n.restartAgent(func() {})
 		n.wantFirstContainer(false, 1)
 	})
 }

@@ -84,7 +84,7 @@ func TestRestartRulesAndEnvFiles(t *testing.T) {
 		const late = "{.status.containerStatuses[1].state"
 		wait(t, "pod/configured", "{.status.containerStatuses[0].ready}=true")
 		wait(t, "pod/configured", late+".waiting.reason}=CreateContainerConfigError")
-		want(t, "key SIZE of file app.env in volume config: the file has no such key",
+		want(t, "key SIZE of file app.env in volume config: the key is missing, or its value is empty",
 			"get", "pod/configured", "-o", "jsonpath="+late+"}")
 		p.run(t, "exec", "configured", "-c", "app", "--", "/tools", "write", "/config/app.env", "SIZE='large'")
 		wait(t, "pod/configured", late+".terminated.reason}=Completed")
