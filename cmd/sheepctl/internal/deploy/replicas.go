@@ -209,6 +209,7 @@ func (r *run) awaitReplicas(ctx context.Context, problem string, pending func(*r
 
 // replicatedClaims names those whose record matches, and describes their resyncs.
 func replicatedClaims(all []corev1.PersistentVolume, match func(*replica.Record) bool) (claims []string, progress string) {
+	var percents []string
 	for i := range all {
 		r, err := replica.Of(&all[i])
 		if err != nil || all[i].DeletionTimestamp != nil || !match(&r) {
@@ -216,8 +217,11 @@ func replicatedClaims(all []corev1.PersistentVolume, match func(*replica.Record)
 		}
 		claims = append(claims, replica.ClaimOf(&all[i]))
 		if a, b := r.Copies[0], r.Copies[1]; a.Connected || b.Connected {
-			progress += fmt.Sprintf(" (resync at %d%%)", max(a.Percent, b.Percent))
+			percents = append(percents, fmt.Sprintf("%d%%", max(a.Percent, b.Percent)))
 		}
+	}
+	if len(percents) > 0 {
+		progress = " (resync at " + strings.Join(percents, ", ") + ")"
 	}
 	return claims, progress
 }
