@@ -131,7 +131,7 @@ func (v *verdict) certificate(subject string, life wire.Validity, remedy string)
 }
 
 func (v *verdict) versions() {
-	const remedy = "finish the upgrade: one server at a time, then the agents"
+	const remedy = "finish the upgrade with `sheepctl cluster upgrade`, or by hand: one server at a time, then the agents"
 	c := v.check("version", "cluster")
 	var groups []string
 	for _, build := range slices.Sorted(maps.Keys(v.builds)) {

@@ -19,6 +19,8 @@ type Drain struct {
 	Stranded []string
 	// Interrupted pods are their workload's only replica, and stop before their replacement starts.
 	Interrupted []string
+	// Moved pods have another replica or a replacement, which serves while they stop.
+	Moved []string
 	// Unowned pods get no replacement.
 	Unowned []string
 	// EmptyDir and HostPath pods leave data behind.
@@ -67,9 +69,12 @@ func DrainOf(node string, nodes []corev1.Node, pods []corev1.Pod, volumes []core
 		claimed := volumesClaimedBy(pod, volumes)
 		moves := unmovable[pod] == nil
 		ties := resource.OwnTies(pod)
+		leaves := moves && ties.HostPath == ""
+		interrupted := isInterrupted(pod, pods, len(claimed) > 0)
 		for list, belongs := range map[*[]string]bool{
 			&d.Stranded:    !moves,
-			&d.Interrupted: moves && ties.HostPath == "" && isInterrupted(pod, pods, len(claimed) > 0),
+			&d.Interrupted: leaves && interrupted,
+			&d.Moved:       leaves && !interrupted && owner != nil && owner.Kind != "Job",
 			&d.Unowned:     owner == nil,
 			&d.EmptyDir:    slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.EmptyDir != nil }),
 			&d.HostPath:    ties.HostPath != "",

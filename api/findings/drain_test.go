@@ -41,7 +41,7 @@ func TestDrainOf(t *testing.T) {
 	}, []corev1.PersistentVolume{local})
 	want := Drain{
 		Pods:     []string{"n/db", "n/queue", "n/web", "n/files", "n/bare", "n/fifth"},
-		Stranded: []string{"n/db", "n/fifth"}, Interrupted: []string{"n/queue"},
+		Stranded: []string{"n/db", "n/fifth"}, Interrupted: []string{"n/queue"}, Moved: []string{"n/web"},
 		Unowned: []string{"n/bare"}, EmptyDir: []string{"n/bare"}, HostPath: []string{"n/files"},
 	}
 	if err != nil || !reflect.DeepEqual(got, want) {

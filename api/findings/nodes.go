@@ -140,12 +140,20 @@ func (v *verdict) lostNode(c check, n *node) {
 	default:
 		f = c.add(Failed, "not Ready: "+n.ready.Message, agentLog)
 	}
+	if n.ready.Status != corev1.ConditionFalse { // an agent that reports a problem still has its machine
+		f.Remedy += ifLostForGood(n.object.Name)
+	}
 	drained := n.object.Spec.Unschedulable && (wire.HealthOf(n.object) != wire.NodeDown || v.clusterTime().Sub(n.since) < maintenanceTime)
 	f.Planned = v.Maintenance || drained || v.age(n.object) < pendingGrace && n.ready.Status != corev1.ConditionTrue
 	f.Effect = "no pod starts on it, and the cluster has less reserve for the next failure"
 	if lasting := v.lastingLosses(n.object.Name); len(lasting) > 0 {
 		f.Effect = few(lasting)
 	}
+}
+
+// ifLostForGood is the last sentence of the remedy for a machine that does not respond.
+func ifLostForGood(machine string) string {
+	return ". If the machine is permanently lost, run `sheepctl cluster replace " + machine + " NEW`"
 }
 
 func (v *verdict) describeSilence(node *corev1.Node) string {

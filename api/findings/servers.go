@@ -117,6 +117,7 @@ func (v *verdict) health(s *server) {
 		f := c.add(Failed, s.Detail, remedy)
 		if f.Planned = v.Maintenance; s.down {
 			f.Message, f.Detail, f.Remedy = "it does not respond to the other servers", s.Detail, "check its machine's power; "+remedy
+			f.Remedy += ifLostForGood(s.Name)
 		}
 		if voters, healthy := v.voters(); v.Status.Leader != "" && healthy <= voters/2+1 {
 			f.Effect = "the next failure of a server stops all changes and failovers"

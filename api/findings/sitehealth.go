@@ -200,7 +200,9 @@ func (v *verdict) failedProbe(s *site, p Probe) {
 		f.Detail = p.Error
 	}
 	if failing := v.failingPaths(s); len(failing) > 0 {
-		f.Detail = failing[0].describe(s, v.suspectsOf(s, failing[0]))
+		by := v.suspectsOf(s, failing[0])
+		f.Detail = failing[0].describe(s, by)
+		f.Remedy += v.wayBack(s, by)
 	}
 	f.CausedBy = v.causeOfProbe(s, p)
 }

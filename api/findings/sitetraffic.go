@@ -179,6 +179,7 @@ func (v *verdict) judgeTraffic(s *site, probeFails bool) (reported bool) {
 		clauses = append(clauses, "so have requests to "+p.path)
 	}
 	f := v.fail(s, Failed, few(clauses), v.trafficRemedy(s, failing[0], first))
+	f.Remedy += v.wayBack(s, first)
 	f.CausedBy = first.downKey
 	s.failsPartly(f)
 	var paths []string
@@ -187,6 +188,14 @@ func (v *verdict) judgeTraffic(s *site, probeFails bool) (reported bool) {
 	}
 	f.Occurrence = strings.Join(paths, " ")
 	return true
+}
+
+// wayBack offers to undo a recent release of the pods. A failure of only some pods is not the release's fault.
+func (v *verdict) wayBack(s *site, by suspects) string {
+	if len(by.pods) == 0 || by.othersWork || by.downKey != "" {
+		return ""
+	}
+	return v.workloads.WayBack(v.pod(s.Namespace, by.pods[0]))
 }
 
 func (v *verdict) trafficRemedy(s *site, p failingPath, by suspects) string {

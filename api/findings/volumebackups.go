@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 )
@@ -53,6 +54,13 @@ func (v *verdict) volumeBackups() {
 				add(Failed, "its restore does not succeed: "+r.Error, "correct the cause, and it is retried; to cancel it, delete volume "+r.Volume).Effect = "no pod can use the claim"
 		}
 	}
+}
+
+// mayRestore reports whether a claim does not exist, in a cluster that backs up its claims.
+func (v *verdict) mayRestore(claim name) bool {
+	absent := v.Missing[claimResource] == nil && byName(&v.claims, v.Claims)[claim] == nil
+	valid := len(validation.IsDNS1123Subdomain(claim.Name)) == 0 // a pod may name any text, and this goes into a command
+	return absent && valid && v.VolumeBackups != nil && v.VolumeBackups.Enabled
 }
 
 func (v *verdict) isRestoring(volume string) bool {

@@ -95,6 +95,10 @@ func (v *verdict) traceWorkload(f *Finding, pod *corev1.Pod) {
 	for _, claim := range claimsOf(pod) {
 		node := v.nodesOfClaims()[claim]
 		switch {
+		case waits && v.mayRestore(claim):
+			f.Remedy = fmt.Sprintf("if its claim was deleted by mistake, run `sheepctl backup restore-volume %s`. "+
+				"Otherwise create the claim, which starts empty", claim)
+			return
 		case v.unavailableKey(claim) != "":
 			f.CausedBy, f.Remedy = v.unavailableKey(claim), "make the volume of its claim "+claim.Name+" available"
 			return

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -54,9 +55,25 @@ func (s *survey) wayBack(t *tally) string {
 	if y := t.symptom; t.Cause.Pod != "" && (y.outdated || y.stage == onLostNode || y.stage == terminating) {
 		return ""
 	}
+	return t.undoAdvice()
+}
+
+// WayBack is the sentence to add to the remedy for a pod that is ready and fails its requests, or "".
+func (r Result) WayBack(p *corev1.Pod) string {
+	t := r.survey.owner(p.Namespace, p.OwnerReferences)
+	if t == nil || t.current.number < 2 || ownerOf(p.OwnerReferences) != t.current.uid {
+		return ""
+	}
+	if !t.rolling && r.survey.now.Sub(t.rolledOut) >= recentRollout {
+		return ""
+	}
+	return t.undoAdvice()
+}
+
+func (t *tally) undoAdvice() string {
 	name := "deployment/" + t.Name
 	goodFails := slices.ContainsFunc(t.symptoms, func(y *symptom) bool { return y.owner == t.good.uid && y.stage >= crashing })
-	if t.good.number == 0 || goodFails {
+	if t.good.number == 0 || t.good == t.current || goodFails {
 		return ". No earlier revision is known to work; `" + command("rollout history", t.Namespace, name) + "` lists them"
 	}
 	undo := fmt.Sprintf("`%s --to-revision=%d`", command("rollout undo", t.Namespace, name), t.good.number)

@@ -52,6 +52,7 @@ func (r *run) planEvictions(node string, d findings.Drain) {
 	about(d.Unowned, r.cost, "these pods of node %[2]s may be deleted, and no controller will replace them: %[1]s", node)
 	about(d.EmptyDir, r.cost, "these pods of node %[2]s may lose the data in their emptyDir volumes: %[1]s", node)
 	about(d.Interrupted, r.outage, "these pods have no other replica, and are down while they move from node %[2]s: %[1]s", node)
+	about(d.Moved, r.say, "these pods move from node %[2]s, which cuts long connections to them: %[1]s", node)
 }
 
 // cordon names a field manager, which tells whose cordon it is.
