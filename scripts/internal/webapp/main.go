@@ -27,6 +27,7 @@ func main() {
 	addr := flag.String("addr", ":8080", "address to listen on")
 	first := flag.String("first", "", "host:port to call before anything else, once; the log says what came of it")
 	write := flag.String("write", "", "file to add lines to, without end; they show who else does")
+	fault := flag.String("fault", "", "fail or hang: what to do with requests for pages, from the start")
 	flag.Parse()
 	if *write != "" {
 		go writeOn(*write)
@@ -34,12 +35,12 @@ func main() {
 	if *first != "" {
 		callFirst(*first)
 	}
-	if err := run(*addr); err != nil {
+	if err := run(*addr, *fault); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(addr string) error {
+func run(addr, firstFault string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	host, err := os.Hostname()
@@ -49,6 +50,7 @@ func run(addr string) error {
 	started := time.Now()
 	mux := http.NewServeMux()
 	var fault atomic.Value // it leaves /healthz alone, so the pod stays Ready
+	fault.Store(firstFault)
 	mux.HandleFunc("POST /fault/{kind}", func(_ http.ResponseWriter, r *http.Request) { fault.Store(r.PathValue("kind")) })
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		switch fault.Load() {

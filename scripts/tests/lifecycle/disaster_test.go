@@ -13,14 +13,15 @@ import (
 type bucket struct {
 	store    *host
 	endpoint string
+	key      string
 }
 
 // withBucket also gives the other machines restic, because the lab reaches no package repository.
 func (s *site) withBucket() *bucket {
 	need(s.t, "weed", "restic")
 	store := s.hosts["store"]
-	b := &bucket{store, fmt.Sprintf("http://%s:8333", store.IP)}
-	store.ok(fmt.Sprintf("mkdir s3; cd s3; echo '%s' >s3.json; systemd-run --unit=s3 --same-dir /builds/weed %s -dir=. -s3.ip.bind=%s",
+	b := &bucket{store, fmt.Sprintf("http://%s:8333", store.IP), s3server.AccessKey}
+	store.ok(fmt.Sprintf("mkdir s3; cd s3; echo '%s' >s3.json; systemd-run --unit=s3 -p KillSignal=KILL --same-dir /builds/weed %s -dir=. -s3.ip.bind=%s",
 		s3server.Config, strings.Join(s3server.Args, " "), store.IP))
 	for _, h := range s.hosts {
 		h.ok("ln -s /builds/restic /usr/bin/")
@@ -30,9 +31,16 @@ func (s *site) withBucket() *bucket {
 	return b
 }
 
+// replaceKey restarts SeaweedFS, which reads its keys only then.
+func (b *bucket) replaceKey(key string) {
+	b.store.ok(fmt.Sprintf("sed -i s/%s/%s/ s3/s3.json; systemctl restart s3", b.key, key))
+	b.key = key
+	b.store.await(b.curl("/ready") + " -X PUT -d yes")
+}
+
 func (b *bucket) curl(path string) string {
 	return fmt.Sprintf("curl -sf --aws-sigv4 aws:amz:us-east-1:s3 -u %s:%s -H x-amz-content-sha256:UNSIGNED-PAYLOAD %s/%s%s",
-		s3server.AccessKey, s3server.SecretKey, b.endpoint, s3server.Bucket, path)
+		b.key, s3server.SecretKey, b.endpoint, s3server.Bucket, path)
 }
 
 func (b *bucket) flags() string {

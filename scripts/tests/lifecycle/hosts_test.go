@@ -32,6 +32,7 @@ type host struct {
 	t        *testing.T
 	holder   int    // the parent of its systemd
 	disk     string // the directory that outlives a reboot
+	cgroup   string // in the v2 hierarchy
 	powerOff func()
 	// remote runs the scripts of a virtual machine.
 	remote func(script string) (string, error)
@@ -53,14 +54,21 @@ func newSiteOn(t *testing.T, families machines.Families, names ...string) *site 
 	t.Cleanup(func() { must(t, lab.Close()) })
 	s := &site{t: t, lab: lab, hosts: map[string]*host{}, cgroups: siteCgroups(t)}
 	s.laptop = s.boot("laptop", 100)
-	key := s.laptop.ok(`ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; ln -s /builds/new/bin/sheepctl /usr/bin/; cat ~/.ssh/id_ed25519.pub`)
+	s.laptop.ok(`ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; ln -s /builds/new/bin/sheepctl /usr/bin/`)
 	for i, name := range names {
-		h := s.boot(name, byte(i+1))
-		hostKey := h.ok(`echo '` + key + `' >/etc/ssh/authorized_keys; cat /etc/ssh/ssh_host_ed25519_key.pub`)
-		s.laptop.ok(fmt.Sprintf(`printf 'Host %s\nHostName %s\n' >>.ssh/config; echo '%[2]s %s' >>.ssh/known_hosts`, name, h.IP, hostKey))
-		s.hosts[name] = h
+		s.addHost(name, byte(i+1))
 	}
 	return s
+}
+
+// addHost boots a blank machine, to which the laptop can log in.
+func (s *site) addHost(name string, number byte) *host {
+	h := s.boot(name, number)
+	key := s.laptop.ok("cat .ssh/id_ed25519.pub")
+	hostKey := h.ok(`echo '` + key + `' >/etc/ssh/authorized_keys; cat /etc/ssh/ssh_host_ed25519_key.pub`)
+	s.laptop.ok(fmt.Sprintf(`printf 'Host %s\nHostName %s\n' >>.ssh/config; echo '%[2]s %s' >>.ssh/known_hosts`, name, h.IP, hostKey))
+	s.hosts[name] = h
+	return h
 }
 
 func (s *site) boot(name string, number byte) *host {
@@ -84,7 +92,9 @@ func (s *site) start(h *host) {
 	t, m := s.t, h.Machine
 	script, err := filepath.Abs("testdata/boot")
 	must(t, err)
-	cmd := exec.Command("unshare", append([]string{"--pid", "--fork", "--mount", "--uts", "--ipc", script, h.Name, work + "/base", h.disk, work}, hostCgroups(t, s.cgroups)...)...)
+	cgroups := hostCgroups(t, s.cgroups)
+	h.cgroup = cgroups[0]
+	cmd := exec.Command("unshare", append([]string{"--pid", "--fork", "--mount", "--uts", "--ipc", script, h.Name, work + "/base", h.disk, work}, cgroups...)...)
 	cmd.Stderr = os.Stderr
 	must(t, m.Start(cmd))
 	h.holder = cmd.Process.Pid
@@ -92,13 +102,17 @@ func (s *site) start(h *host) {
 		must(t, m.PowerOff())
 		_ = cmd.Wait() // killed
 		<-m.Gone()
+		h.holder = 0 // another process may get that ID
 	})
 	await(t, func() error { // until then, a command would run on the real root
-		_, err := os.Stat(fmt.Sprintf("/proc/%d/root/cgroup-v1", h.holder))
+		_, err := os.Stat(h.path("/cgroup-v1"))
 		return err
 	})
 	h.await("systemctl is-active ssh")
 }
+
+// path is where the test sees a file of the machine.
+func (h *host) path(name string) string { return fmt.Sprintf("/proc/%d/root%s", h.holder, name) }
 
 func (h *host) addAddress(ip string) {
 	h.editLink(func(links *netlink.Handle, eth netlink.Link) {
@@ -132,6 +146,9 @@ func (h *host) editLink(edit func(*netlink.Handle, netlink.Link)) {
 func (h *host) try(script string) (string, error) {
 	if h.remote != nil {
 		return h.remote(script)
+	}
+	if h.holder == 0 {
+		return "", fmt.Errorf("%s is off", h.Name)
 	}
 	cmd := exec.Command("nsenter", fmt.Sprint("--target=", h.holder), fmt.Sprintf("--pid=/proc/%d/ns/pid_for_children", h.holder), "--mount", "--uts", "--ipc", "--net", "sh", "-e")
 	cmd.Env = []string{"HOME=/root", "PATH=/usr/local/bin:/usr/sbin:/usr/bin"}

@@ -46,6 +46,10 @@ var recipes = map[string]string{
 	"candidate": `make dist TARGETS=$TARGET VERSION=v9.0.0-rc.1 DIST="$OUT"`,
 	"dist":      `make dist TARGETS=$TARGET VERSION=v9.0.0 DIST="$OUT"; cd "$OUT"; sha256sum -c SHA256SUMS`,
 	"new":       `mkdir "$OUT"; tar -xzf "$WORK"/dist/*.tar.gz --strip-components=1 -C "$OUT"`,
+	"next":      `make build VERSION=v9.0.1 BIN="$OUT/bin"`,
+	// The last release, and the same source as a later version. The second needs the first.
+	"previous":       `mkdir "$OUT"; git archive 32fe96f0 | tar -xC "$OUT"; make -C "$OUT" build VERSION=v0.5.0`,
+	"previous-again": `make -C "$WORK/previous" build VERSION=v0.5.1 BIN="$OUT/bin"`,
 	// With today's dependencies, which are compiled already.
 	"released": `mkdir "$OUT"; git archive 1904a6e | tar -xC "$OUT"; cp go.mod go.sum "$OUT"; make -C "$OUT" build`,
 	// The last release that was packaged as "shepherd", with the version that git gives it.

@@ -64,7 +64,7 @@ func (s *site) withPower(script string) (rebooted []string) {
 		case <-poll:
 		}
 		for _, h := range s.hosts {
-			if exists(fmt.Sprintf("/proc/%d/root/run/shut-down", h.holder)) {
+			if exists(h.path("/run/shut-down")) {
 				s.powerCycle(h)
 				rebooted = append(rebooted, h.Name)
 			}

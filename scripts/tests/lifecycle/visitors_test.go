@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -51,7 +52,6 @@ func (s *site) visit(what string, visitors map[string]visitor, work func()) {
 	work()
 }
 
-// httpVisitor uses PUT, which Go's client never repeats.
 func (s *site) httpVisitor(keepAlive bool) visitor {
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return s.laptop.Dial(ctx, network, clusterVIP+":80")
@@ -59,8 +59,15 @@ func (s *site) httpVisitor(keepAlive bool) visitor {
 	transport := &http.Transport{DisableKeepAlives: !keepAlive, DialContext: dial}
 	client := &http.Client{Timeout: visitTimeout, Transport: transport}
 	s.t.Cleanup(client.CloseIdleConnections)
-	request := func() error {
-		put, err := http.NewRequest(http.MethodPut, "http://web.internal/healthz", nil)
+	request := pageVisitor(client, "http://web.internal/healthz", "ok\n")
+	await(s.t, request)
+	return request
+}
+
+// pageVisitor wants a page that begins with a text. It uses PUT, which Go's client never repeats.
+func pageVisitor(client *http.Client, url, want string) visitor {
+	return func() error {
+		put, err := http.NewRequest(http.MethodPut, url, nil)
 		if err != nil {
 			return err
 		}
@@ -69,13 +76,12 @@ func (s *site) httpVisitor(keepAlive bool) visitor {
 			return err
 		}
 		defer response.Body.Close()
-		if body, err := io.ReadAll(response.Body); string(body) != "ok\n" {
-			return fmt.Errorf("%s: %q, %v", response.Status, body, err)
+		body, err := io.ReadAll(response.Body)
+		if err != nil || response.StatusCode != http.StatusOK || !strings.HasPrefix(string(body), want) {
+			return errors.Join(fmt.Errorf("%s: %.100q", response.Status, body), err)
 		}
 		return nil
 	}
-	await(s.t, request)
-	return request
 }
 
 // connect returns the first connection on which the handshake succeeds.
@@ -103,30 +109,47 @@ func (s *site) webSocketVisitor() visitor {
 		socket, err = websocket.NewClient(config, conn)
 		return err
 	})
-	return func() error {
-		if err := errors.Join(extend(socket), websocket.Message.Send(socket, "hello")); err != nil {
-			return err
-		}
-		var echo string
-		if err := websocket.Message.Receive(socket, &echo); echo != "hello" {
-			return fmt.Errorf("the echo is %q: %v", echo, err)
-		}
-		return nil
+	return func() error { return errors.Join(extend(socket), echo(socket)) }
+}
+
+func echo(socket *websocket.Conn) error {
+	if err := websocket.Message.Send(socket, "hello"); err != nil {
+		return err
 	}
+	var reply string
+	if err := websocket.Message.Receive(socket, &reply); reply != "hello" {
+		return fmt.Errorf("the echo is %q: %v", reply, err)
+	}
+	return nil
 }
 
 // databaseVisitor keeps one session with PostgreSQL.
 func (s *site) databaseVisitor() visitor {
-	const startup = "\x00\x03\x00\x00user\x00postgres\x00\x00" // protocol 3.0
-	conn := s.connect(databaseVIP+":5432", func(conn net.Conn) error { return askPostgres(conn, "", startup) })
-	return func() error { return errors.Join(extend(conn), askPostgres(conn, "Q", "select 1\x00")) }
+	conn := s.connect(databaseVIP+":5432", loginToPostgres)
+	return func() error {
+		if err := extend(conn); err != nil {
+			return err
+		}
+		_, err := queryPostgres(conn, "select 1")
+		return err
+	}
+}
+
+func loginToPostgres(conn net.Conn) error {
+	_, err := askPostgres(conn, "", "\x00\x03\x00\x00user\x00postgres\x00\x00") // protocol 3.0
+	return err
+}
+
+// queryPostgres is for a statement that returns at most one value.
+func queryPostgres(conn net.Conn, statement string) (string, error) {
+	return askPostgres(conn, "Q", statement+"\x00")
 }
 
 // askPostgres sends a message, and reads until ReadyForQuery.
-func askPostgres(conn net.Conn, kind, body string) error {
+func askPostgres(conn net.Conn, kind, body string) (value string, err error) {
 	message := binary.BigEndian.AppendUint32([]byte(kind), uint32(4+len(body)))
 	if _, err := conn.Write(append(message, body...)); err != nil {
-		return err
+		return "", err
 	}
 	for {
 		var header struct {
@@ -134,14 +157,17 @@ func askPostgres(conn net.Conn, kind, body string) error {
 			Length uint32
 		}
 		if err := binary.Read(conn, binary.BigEndian, &header); err != nil {
-			return err
+			return "", err
 		}
 		reply := make([]byte, header.Length-4)
 		if _, err := io.ReadFull(conn, reply); err != nil || header.Kind == 'Z' {
-			return err
+			return value, err
 		}
-		if header.Kind == 'E' {
-			return fmt.Errorf("PostgreSQL refuses: %q", reply)
+		switch header.Kind {
+		case 'E':
+			return "", fmt.Errorf("PostgreSQL refuses: %q", reply)
+		case 'D':
+			value = string(reply[6:]) // after the number of columns, and the length of the first
 		}
 	}
 }

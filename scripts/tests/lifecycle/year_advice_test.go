@@ -1,0 +1,171 @@
+package lifecycle
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/internal/checktest"
+	"github.com/shepherd-project/shepherd/scripts/tests/lifecycle/internal/year"
+)
+
+const (
+	// repairTimeout begins anew with each damage that is repaired.
+	repairTimeout = 3 * time.Minute
+	// adviceInterval is how long the operator waits before typing the same advice again.
+	adviceInterval = 30 * time.Second
+)
+
+// damage is what an accident has left for the operator, who does nothing about it until `doctor` says so.
+type damage struct {
+	// about matches the check and subject of a finding, and advice is a part of its remedy.
+	// Without them, the fix comes when no other damage is left.
+	about, advice string
+	// fix gets the command of the remedy that begins with the advice, if there is one. It is repeated after an error.
+	fix     func(command string) error
+	started bool
+}
+
+// repairCommands are typed whenever a finding offers them, whatever the accident was. So wrong advice does its harm.
+var repairCommands = regexp.MustCompile("`(sheepctl (backup (now|restore-volume)|uncordon|" +
+	"cluster (up -f|upgrade|promote|confirm-restore))[^`]*)`")
+
+// awaitMessages leaves an accident alone while an outage has not been told.
+func (y *team) awaitMessages() {
+	y.pause(visitorTimeout + y.upTo(5*time.Second))
+	for waiting := true; waiting; <-time.After(200 * time.Millisecond) {
+		y.log.update(func(r *year.Record) {
+			waiting = slices.ContainsFunc(r.Outages, func(o year.Outage) bool {
+				return o.End.IsZero() && r.Untold(o) && time.Since(o.Start) < year.Lasting
+			})
+		})
+	}
+}
+
+// repair follows the advice of `doctor`, and reports whether that has led to health.
+func (y *team) repair() bool {
+	typed := map[string]time.Time{}
+	var shown string
+	for since := time.Now(); ; <-time.After(time.Second + time.Since(since)/10) {
+		problems, err := y.examine()
+		if text := describeProblems(problems); text != shown {
+			y.t.Logf("%s doctor:\n%s", time.Now().Format(time.TimeOnly), text)
+			shown = text
+		}
+		if y.repairDamage(problems) {
+			since = time.Now()
+			continue
+		}
+		for _, d := range y.damage {
+			err = errors.Join(err, fmt.Errorf("the damage %q remains, which needs the advice %q", d.about, d.advice))
+		}
+		if command := firstCommand(problems); command != "" {
+			err = errors.Join(err, fmt.Errorf("doctor still advises `%s`", command))
+			if time.Since(typed[command]) > adviceInterval {
+				err = errors.Join(err, y.typeAdvice(command))
+				typed[command] = time.Now()
+			}
+		}
+		if err == nil {
+			err = errors.Join(y.settled(), y.log.served())
+		}
+		if err == nil {
+			return true
+		}
+		if time.Since(since) > repairTimeout {
+			y.deadEnd("%v\n%s", err, shown)
+			return false
+		}
+	}
+}
+
+// repairDamage reports whether it has repaired any.
+func (y *team) repairDamage(problems []checktest.Finding) bool {
+	for i := range y.damage {
+		d := &y.damage[i]
+		command, advised := d.adviceIn(problems)
+		if d.about == "" {
+			advised = len(y.damage) == 1
+		}
+		if !advised && !d.started {
+			continue
+		}
+		d.started = true
+		if d.fix(command) == nil {
+			y.damage = slices.Delete(y.damage, i, i+1)
+			return true
+		}
+	}
+	return false
+}
+
+func (d *damage) adviceIn(problems []checktest.Finding) (command string, found bool) {
+	about := regexp.MustCompile(d.about)
+	for _, f := range problems {
+		if at := strings.Index(f.Remedy, d.advice); at >= 0 && about.MatchString(f.Check+" "+f.Subject) {
+			command, _, _ = strings.Cut(f.Remedy[at:], "`")
+			return command, true
+		}
+	}
+	return "", false
+}
+
+// firstCommand leaves out the remedies of symptoms, as the text of `doctor` does.
+func firstCommand(problems []checktest.Finding) string {
+	for _, f := range problems {
+		if match := repairCommands.FindStringSubmatch(f.Remedy); match != nil && f.CausedBy == "" {
+			return match[1]
+		}
+	}
+	return ""
+}
+
+// typeAdvice fills in what a printed command leaves to the operator.
+func (y *team) typeAdvice(command string) error {
+	switch {
+	case strings.Contains(command, "backup restore-"):
+		y.rollBack(y.lastBackup)
+	case strings.Contains(command, "cluster upgrade"):
+		command += upgradeFlags
+	case strings.Contains(command, "-f FILE"):
+		y.writeClusterFile()
+		command = strings.Replace(command, "FILE", "cluster.yaml", 1)
+	}
+	_, err := y.enter(command)
+	return err
+}
+
+// examine runs `doctor`, and fails if that does.
+func (y *team) examine() ([]checktest.Finding, error) {
+	const doctor = "sheepctl doctor -o json 2>/dev/null"
+	began := time.Now()
+	out, exit := y.query(doctor)
+	var report struct{ Findings []checktest.Finding }
+	if err := json.Unmarshal([]byte(out), &report); err != nil {
+		return nil, errors.Join(exit, err)
+	}
+	problems := slices.DeleteFunc(report.Findings, func(f checktest.Finding) bool { return f.Status == "ok" })
+	if exit != nil {
+		return problems, errors.New("doctor fails")
+	}
+	y.succeeded(year.Success{Command: doctor, Diagnosis: true, Span: year.Span{Start: began, End: time.Now()}})
+	return problems, nil
+}
+
+func describeProblems(problems []checktest.Finding) string {
+	var text strings.Builder
+	for _, f := range problems {
+		switch {
+		case f.Check == "dns-upstream": // the lab has no DNS server
+		case f.CausedBy == "":
+			fmt.Fprintf(&text, "%s %s %s: %s %s => %s\n", f.Status, f.Check, f.Subject, f.Message, f.Detail, f.Remedy)
+		case f.Status == "failed":
+			fmt.Fprintf(&text, "  %s %s: %s\n", f.Check, f.Subject, f.Message)
+		}
+	}
+	return text.String()
+}
