@@ -54,6 +54,7 @@ func TestHistoryAcrossClockSteps(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	offsets := []time.Duration{time.Hour, -time.Hour}
+	var revisions []uint64
 	var run *Run
 	synctest.Test(t, func(t *testing.T) {
 		run = simulateHistory(t, 1, "", func(s *simulation) {
@@ -67,13 +68,16 @@ func TestHistoryAcrossClockSteps(t *testing.T) {
 					}
 					return nil
 				})
+				revisions = append(revisions, s.awaitLeader().up.Load().Store().View().Get(fsm.StepsKey).Modified)
 			}
 		})
 	})
 	if problems := run.Check().Problems; len(problems) > 0 {
 		t.Error(problems)
 	}
-	clear(run.rec.internal)
+	for _, revision := range revisions {
+		delete(run.rec.internal, revision)
+	}
 	if problems := run.Check().Problems; len(problems) != len(offsets) {
 		t.Errorf("if the steps are not reported, want one problem for each, got %q", problems)
 	}
@@ -93,7 +97,7 @@ func simulateHistory(t *testing.T, seed int64, drawing string, faults func(*simu
 		run.Replicas = append(run.Replicas, Replica{Name: h.name, URL: "https://" + h.addr, Client: s.client("client:1")})
 	}
 	err := run.Do(t.Context(), func() {
-		s.reportClockSteps(run)
+		s.reportInternalWrites(run)
 		faults(s)
 		s.heal()
 		s.awaitService(run)
@@ -105,24 +109,41 @@ func simulateHistory(t *testing.T, seed int64, drawing string, faults func(*simu
 	return run
 }
 
-// reportClockSteps tells the run the revision of each step of the cluster time, which comes
-// when the clocks of a majority are wrong. Steps are seconds apart, so polling sees each.
-func (s *simulation) reportClockSteps(run *Run) {
+// reportInternalWrites tells the run the revisions of the servers' own records: the history, and the steps of
+// the cluster time, which come when the clocks of a majority are wrong.
+func (s *simulation) reportInternalWrites(run *Run) {
 	s.with = func(up *running) {
+		var read uint64
 		for stopped := false; !stopped; {
 			select {
 			case <-up.stopCh:
 				stopped = true
 			case <-time.After(100 * time.Millisecond):
 			}
-			if steps := up.Store().View().Get(fsm.StepsKey); steps != nil {
-				run.Internal(steps.Modified)
+			for ; read < up.Store().View().Revision(); read++ {
+				if isInternalAfter(up.Store(), read) {
+					run.Internal(read + 1)
+				}
 			}
 		}
 	}
 	for _, h := range s.hosts {
 		s.accompany(h.up.Load())
 	}
+}
+
+// isInternalAfter is false for a change that came in a snapshot. The server that has applied the change reports it.
+func isInternalAfter(store *fsm.Store, revision uint64) bool {
+	cursor, err := store.Cursor(revision)
+	if err != nil {
+		return false
+	}
+	events, err := cursor.Next(1)
+	if err != nil || len(events) == 0 {
+		return false
+	}
+	key := events[0].Object.Key
+	return key == fsm.StepsKey || key.Resource == "history.shepherd.internal"
 }
 
 // snapshotOften: restarts read snapshots, laggards get them.
