@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -81,6 +82,9 @@ type RestoreRequest struct {
 	InPlace bool `json:"inPlace,omitempty"`
 	// Node gets the volume, and may join later. Empty means the node that had it if that is ready, or else another.
 	Node string `json:"node,omitempty"`
+	// Placement has the node selector, affinity and tolerations of a pod that will use the claim and does not exist yet.
+	// They limit the choice for an empty Node, as do those of the claim's present pods.
+	Placement *corev1.PodSpec `json:"placement,omitempty"`
 }
 
 // Restore is a volume that is being filled, or recently was. A failure is retried until the volume is deleted.

@@ -148,7 +148,7 @@ var remedies = map[string]string{
 	KindLocal:     "free some space on the disk of --data-dir, or correct the cause; the server retries every minute",
 	KindS3:        "repair the S3 server, or change the target, its keys or --keep with `sheepctl backup schedule`; the leader retries every minute",
 	KindDirectory: "make the directory writable on all servers, or change the target with `sheepctl backup schedule --to`; the leader retries every minute",
-	kindImages:    "correct the cause, and install restic on all servers; the leader retries, and `sheepctl backup now` does so at once",
+	kindImages:    "correct the cause, or install restic on all servers if that is missing; the leader retries, and `sheepctl backup now` does so at once",
 	KindFlags:     "check --backup-dir and --backup-passphrase-file; meanwhile run `sheepctl backup save FILE`",
 }
 

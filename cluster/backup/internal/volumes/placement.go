@@ -5,6 +5,9 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	scheduling "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	"k8s.io/klog/v2"
 
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -12,14 +15,15 @@ import (
 )
 
 // chooseNode prefers the node of the claim that gets the volume, and then that of the one that was saved.
-// The affinities and tolerations of its pods were met there.
+// It takes only a node that the claim's pods select, because they can run nowhere but beside the volume.
 func (w *world) chooseNode(src *source, old *corev1.PersistentVolume) (string, error) {
 	if src.Node != "" {
 		return src.Node, nil
 	}
 	original, err := w.claim(src.Namespace, src.Claim)
 	nodes, listErr := resource.List[*corev1.Node](w.decoder, w.view, "nodes", "")
-	if err := errors.Join(err, listErr); err != nil {
+	user, podErr := w.userOf(src)
+	if err := errors.Join(err, listErr, podErr); err != nil {
 		return "", err
 	}
 	var candidates []string
@@ -39,7 +43,7 @@ func (w *world) chooseNode(src *source, old *corev1.PersistentVolume) (string, e
 	if slices.ContainsFunc(nodes, func(n *corev1.Node) bool { return n.Name == src.Spec.Node && !n.Spec.Unschedulable }) {
 		candidates = append(candidates, src.Spec.Node)
 	}
-	others, err := w.spreadOrder(nodes, src.Namespace)
+	others, err := w.spreadOrder(nodes, src.Namespace, user.Spec.Tolerations)
 	if err != nil {
 		return "", err
 	}
@@ -50,17 +54,48 @@ func (w *world) chooseNode(src *source, old *corev1.PersistentVolume) (string, e
 		}
 		candidates = append(slices.DeleteFunc(slices.Clone(candidates), func(name string) bool { return !supports(name) }), candidates...)
 	}
+	affinity := nodeaffinity.GetRequiredNodeAffinity(user)
+	selected := map[string]bool{}
+	for _, node := range nodes {
+		matches, invalid := affinity.Match(node)
+		selected[node.Name] = matches && invalid == nil
+	}
+	problem := "no node is ready and schedulable: name one with --node"
 	for _, name := range candidates {
-		if name != "" && w.nodeProblem(name) == "" {
+		switch {
+		case name == "" || w.nodeProblem(name) != "":
+		case selected[name]:
 			return name, nil
+		default:
+			problem = "the claim's pods select no node that is ready: bring their node back, " +
+				"give its labels to another node, or choose one with `sheepctl backup restore-volume --node`"
 		}
 	}
-	return "", refusef("no node is ready and schedulable: name one with --node")
+	return "", refusef("%s", problem)
 }
 
-// spreadOrder returns the nodes that take any pod, first those with the fewest volumes of a namespace.
+// userOf returns the newest pod of the claim that gets the volume. Without one, the pod has only the request's placement.
+func (w *world) userOf(src *source) (*corev1.Pod, error) {
+	user := &corev1.Pod{}
+	if src.Placement != nil {
+		user.Spec = *src.Placement
+	}
+	target := &claim{PersistentVolumeClaim: &corev1.PersistentVolumeClaim{}}
+	target.Namespace = src.Namespace
+	target.Name = src.Into
+	pods, err := resource.List[*corev1.Pod](w.decoder, w.view, "pods", src.Namespace)
+	for _, pod := range pods {
+		finished := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
+		if uses(pod, target) && !finished && !pod.CreationTimestamp.Before(&user.CreationTimestamp) {
+			user = pod
+		}
+	}
+	return user, err
+}
+
+// spreadOrder returns the nodes that take a pod with the tolerations, first those with the fewest volumes of a namespace.
 // The pods of different volumes may have to run on different nodes.
-func (w *world) spreadOrder(nodes []*corev1.Node, namespace string) (names []string, err error) {
+func (w *world) spreadOrder(nodes []*corev1.Node, namespace string, tolerations []corev1.Toleration) (names []string, err error) {
 	volumes, err := resource.List[*corev1.PersistentVolume](w.decoder, w.view, volumeResource, "")
 	if err != nil {
 		return nil, err
@@ -72,9 +107,10 @@ func (w *world) spreadOrder(nodes []*corev1.Node, namespace string) (names []str
 			count[resource.NodeOfVolume(v)]++
 		}
 	}
-	repels := func(t corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule }
+	repels := func(t *corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule }
 	for _, node := range nodes {
-		if !node.Spec.Unschedulable && !slices.ContainsFunc(node.Spec.Taints, repels) {
+		_, tainted := scheduling.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, tolerations, repels, false)
+		if !node.Spec.Unschedulable && !tainted {
 			names = append(names, node.Name)
 		}
 	}

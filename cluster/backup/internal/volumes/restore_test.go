@@ -56,6 +56,38 @@ func TestVolumeOfALostNodeAvoidsItsNeighbours(t *testing.T) {
 	})
 }
 
+func TestVolumeGoesWhereItsPodCanRun(t *testing.T) {
+	ssd := map[string]string{"disk": "ssd"}
+	source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}
+	spec := corev1.PodSpec{
+		NodeSelector: ssd,
+		Tolerations:  []corev1.Toleration{{Key: "databases"}},
+		Volumes:      []corev1.Volume{{VolumeSource: source}},
+	}
+	for _, podExists := range []bool{true, false} {
+		inSite(t, func(s *site) {
+			s.saveAndDelete()
+			req := volumebackup.RestoreRequest{Namespace: "shop", Claim: "data"}
+			if podExists {
+				s.put("pods", &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db"}, Spec: spec})
+			} else {
+				req.Placement = &spec
+			}
+			if got := s.want(422, "", "POST", volumebackup.PathRestore, req, nil); !strings.Contains(got, "select no node") {
+				s.t.Error(got)
+			}
+			s.put("nodes", &corev1.Node{
+				ObjectMeta: metav1.ObjectMeta{Name: "successor", Labels: ssd},
+				Spec:       corev1.NodeSpec{Taints: []corev1.Taint{{Key: "databases", Effect: corev1.TaintEffectNoSchedule}}},
+				Status:     corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: "True"}}},
+			})
+			if r := s.restoreOK(req); r.Node != "successor" {
+				s.t.Errorf("it goes to node %s, want the one that the pod selects", r.Node)
+			}
+		})
+	}
+}
+
 func TestRestoreDoesNotGuessBetweenNamesakes(t *testing.T) {
 	inSite(t, func(s *site) {
 		s.saveAndDelete()

@@ -116,8 +116,23 @@ func (p *planner) planFill(s *step, b volumebackup.Backup) {
 	if old := p.savedVolume(s.object); old != nil && takesPods(p.now.nodes[resource.NodeOfVolume(old)]) {
 		fill.Node = resource.NodeOfVolume(old) // its pods' affinities were met there
 	}
+	fill.Placement = p.placementOf(s.GetName())
 	s.data = &claimData{fill: fill, backup: b}
 	s.note = "with " + describe(b)
+}
+
+// placementOf returns the constraints of a saved pod of the claim, or nil.
+func (p *planner) placementOf(claim string) *corev1.PodSpec {
+	isClaim := func(v corev1.Volume) bool {
+		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim
+	}
+	for _, pod := range p.saved.pods {
+		finished := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
+		if !finished && slices.ContainsFunc(pod.Spec.Volumes, isClaim) {
+			return &corev1.PodSpec{NodeSelector: pod.Spec.NodeSelector, Affinity: pod.Spec.Affinity, Tolerations: pod.Spec.Tolerations}
+		}
+	}
+	return nil
 }
 
 func (p *planner) planWithoutBackup(s *step, dump volumebackup.Backup) {

@@ -117,6 +117,16 @@ func summarize(s *step, detail string) string {
 
 const savedClaim = "PersistentVolumeClaim data spec: {volumeName: old}"
 
+func TestAFillNamesThePlacementOfItsPod(t *testing.T) {
+	p := plannerFor(t, []string{savedClaim, "Pod another spec: {nodeSelector: {disk: any}}",
+		"Pod db spec: {nodeSelector: {disk: ssd}, volumes: [{persistentVolumeClaim: {claimName: data}}]}"}, nil)
+	s := &step{object: parse(t, savedClaim)}
+	p.planFill(s, volumebackup.Backup{})
+	if got := s.data.fill.Placement; got == nil || got.NodeSelector["disk"] != "ssd" {
+		t.Errorf("the placement is %v, want the selector of the pod db", got)
+	}
+}
+
 func TestPlanOfAClaim(t *testing.T) {
 	entry := func(snapshot string, uid types.UID, at int) volumebackup.Backup {
 		return volumebackup.Backup{Namespace: "shop", Claim: "data", ClaimUID: uid, Snapshot: snapshot, Group: snapshot,
