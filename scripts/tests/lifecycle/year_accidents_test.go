@@ -1,10 +1,13 @@
 package lifecycle
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/scripts/tests/lifecycle/internal/year"
 )
@@ -72,7 +75,14 @@ func (y *team) deleteNamespace() {
 
 func (y *team) fillDisk() {
 	m := y.hit("files on that file system", func(m *member) { y.on(m.host, "rm /var/lib/dump") })
-	y.on(m.host, "! fallocate -l 16G /var/lib/dump; ! cat /dev/zero >>/var/lib/dump")
+	// Allocating is much faster than writing, but leaves some blocks.
+	dump, err := os.Create(m.path("/var/lib/dump"))
+	must(y.t, err)
+	defer dump.Close()
+	if err := unix.Fallocate(int(dump.Fd()), 0, 0, 1<<40); !errors.Is(err, unix.ENOSPC) {
+		y.t.Fatalf("the disk of %s is not full: %v", m.Name, err)
+	}
+	y.on(m.host, "! cat /dev/zero >>/var/lib/dump")
 }
 
 func (y *team) crashMachine() { y.switchOff(y.hit("power", y.switchOn)) }

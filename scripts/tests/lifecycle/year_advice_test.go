@@ -135,7 +135,10 @@ func (y *team) typeAdvice(command string) error {
 		y.writeClusterFile()
 		command = strings.Replace(command, "FILE", "cluster.yaml", 1)
 	}
-	_, err := y.enter(command)
+	out, err := y.enter(command)
+	if newest := regexp.MustCompile(` --uid \S+`).FindString(out); err != nil && newest != "" { // it offers a choice
+		_, err = y.enter(command + newest)
+	}
 	return err
 }
 
