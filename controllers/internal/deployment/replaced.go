@@ -29,6 +29,9 @@ const stableRun = 10 * time.Minute
 func (ro *rollout) lastReplaced() (last *appsv1.ReplicaSet) {
 	for _, set := range ro.sets {
 		marked := set.Annotations[wire.AnnotationLastGood] == markReplaced
+		if marked && set == ro.newSet { // the revision that an undo leaves was not good, even if its pods are ready
+			return set
+		}
 		deserves := marked || (set != ro.newSet && ro.works(set))
 		if deserves && (last == nil || revisionOf(set) > revisionOf(last)) {
 			last = set
@@ -57,7 +60,7 @@ func (ro *rollout) works(set *appsv1.ReplicaSet) bool {
 
 func (ro *rollout) justCrashed(c corev1.ContainerStatus) bool {
 	last := c.LastTerminationState.Terminated
-	if last == nil {
+	if last == nil || last.Reason == "ContainerStatusUnknown" { // a power cut is not the release's fault
 		return false
 	}
 	lived := last.FinishedAt.Sub(last.StartedAt.Time)
