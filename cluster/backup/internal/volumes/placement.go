@@ -15,7 +15,7 @@ import (
 )
 
 // chooseNode prefers the node of the claim that gets the volume, and then that of the one that was saved.
-// It takes only a node that the claim's pods select, because they can run nowhere but beside the volume.
+// It takes a node that the claim's pods select, because they can run nowhere but beside the volume.
 func (w *world) chooseNode(src *source, old *corev1.PersistentVolume) (string, error) {
 	if src.Node != "" {
 		return src.Node, nil
@@ -57,14 +57,15 @@ func (w *world) chooseNode(src *source, old *corev1.PersistentVolume) (string, e
 	affinity := nodeaffinity.GetRequiredNodeAffinity(user)
 	selected := map[string]bool{}
 	for _, node := range nodes {
-		matches, invalid := affinity.Match(node)
-		selected[node.Name] = matches && invalid == nil
+		if matches, invalid := affinity.Match(node); matches && invalid == nil {
+			selected[node.Name] = true
+		}
 	}
 	problem := "no node is ready and schedulable: name one with --node"
 	for _, name := range candidates {
 		switch {
 		case name == "" || w.nodeProblem(name) != "":
-		case selected[name]:
+		case selected[name], len(selected) == 0: // a pod that selects no node at all has to change anyway
 			return name, nil
 		default:
 			problem = "the claim's pods select no node that is ready: bring their node back, " +

@@ -73,6 +73,7 @@ func TestVolumeGoesWhereItsPodCanRun(t *testing.T) {
 			} else {
 				req.Placement = &spec
 			}
+			s.put("nodes", &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "down", Labels: ssd}})
 			if got := s.want(422, "", "POST", volumebackup.PathRestore, req, nil); !strings.Contains(got, "select no node") {
 				s.t.Error(got)
 			}
