@@ -40,7 +40,7 @@ func (y *team) rollBack(backup time.Time) {
 func (y *team) hit(advice string, fix func(*member)) *member {
 	m := y.pick(anyMember)
 	m.damaged = true
-	y.happen(year.Accident{Victims: []string{m.Name}})
+	y.happen(year.Accident{Machine: m.Name})
 	y.damage = append(y.damage, damage{about: "/" + m.Name + "$", advice: advice, fix: func(string) error {
 		m.damaged = false
 		fix(m)
@@ -52,21 +52,21 @@ func (y *team) hit(advice string, fix func(*member)) *member {
 // releaseBadly deploys a program that exits, or one that is ready and fails every request.
 func (y *team) releaseBadly() {
 	app := y.oneOf("blog", "portal", "vault")
-	y.happen(year.Accident{Victims: []string{app}})
+	y.happen(year.Accident{Apps: []string{app}})
 	y.must(`sheepctl patch deployment %s -p '{"spec":{"template":{"spec":{"containers":[{"name":"web","args":[%q,"%d"]}]}}}}'`,
 		app, y.oneOf("-addr=none", "-fault=fail"), y.nextSerial())
 	y.damage = append(y.damage, damage{about: "/" + app, advice: "sheepctl rollout undo", fix: y.typeAdvice})
 }
 
 func (y *team) deleteClaim() {
-	y.happen(year.Accident{Victims: []string{"ledger"}})
+	y.happen(year.Accident{Apps: []string{"ledger"}})
 	y.must("sheepctl -n shop delete pvc ledger --wait=false --ignore-not-found")
 	y.must("sheepctl -n shop delete pod -l app=ledger --wait=false")
 }
 
 // deleteNamespace takes its remedy from the manual. To the cluster, a deletion is a request like any other.
 func (y *team) deleteNamespace() {
-	y.happen(year.Accident{Victims: []string{"shop", "ledger"}, Deleted: true})
+	y.happen(year.Accident{Apps: []string{"shop", "ledger"}, Deleted: true})
 	y.must("sheepctl delete namespace shop --wait=false")
 	y.damage = append(y.damage, damage{fix: func(string) error {
 		return y.typeAdvice("sheepctl backup restore-namespace shop")
@@ -94,14 +94,11 @@ func (y *team) freezeMachine() {
 func (y *team) loseMachine() {
 	m := y.pick(anyMember)
 	m.damaged = true
-	y.happen(year.Accident{Victims: []string{m.Name}})
+	y.happen(year.Accident{Machine: m.Name})
 	y.switchOff(m)
 	successor := y.buyMachine()
 	replace := "sheepctl cluster replace " + m.Name
 	y.damage = append(y.damage, damage{about: "/" + m.Name + "$", advice: replace, fix: func(string) error {
-		if m.database {
-			y.rollBack(y.lastBackup)
-		}
 		err := y.typeAdvice(fmt.Sprint(replace, " ", successor.Name, " --yes"))
 		if err == nil {
 			y.succeed(m, successor)
@@ -116,7 +113,7 @@ func (y *team) restoreSnapshot() {
 	if m == nil {
 		m = y.pick(anyMember)
 	}
-	y.happen(year.Accident{Victims: []string{m.Name}})
+	y.happen(year.Accident{Machine: m.Name})
 	if m.snapshot == nil {
 		y.switchOff(m)
 		y.switchOn(m)
@@ -125,7 +122,7 @@ func (y *team) restoreSnapshot() {
 	y.switchOff(m)
 	y.note("give %s the disk of its snapshot", m.Name)
 	must(y.t, os.Rename(m.disk+"/snapshot", m.disk+"/disk"))
-	if m.database {
+	if m.database && m.snapshot.taken.After(y.lastRestore) { // otherwise the snapshot lacks today's volume
 		y.rollBack(m.snapshot.taken)
 	}
 	m.settings = m.snapshot.settings
@@ -137,7 +134,7 @@ func (y *team) cutPower() {
 	running := slices.DeleteFunc(slices.Clone(y.members), func(m *member) bool { return m.off || m.frozen })
 	y.random.Shuffle(len(running), func(i, j int) { running[i], running[j] = running[j], running[i] })
 	for _, m := range running {
-		y.happen(year.Accident{Victims: []string{m.Name}})
+		y.happen(year.Accident{Machine: m.Name})
 		must(y.t, m.Unplug()) // all at once, because switching off takes a moment
 	}
 	for _, m := range running {

@@ -34,27 +34,31 @@ type damage struct {
 var repairCommands = regexp.MustCompile("`(sheepctl (backup (now|restore-volume)|uncordon|" +
 	"cluster (up -f|upgrade|promote|confirm-restore))[^`]*)`")
 
-// awaitMessages leaves an accident alone while an outage has not been told.
-func (y *team) awaitMessages() {
-	y.pause(visitorTimeout + y.upTo(5*time.Second))
-	for waiting := true; waiting; <-time.After(200 * time.Millisecond) {
-		y.log.update(func(r *year.Record) {
-			waiting = slices.ContainsFunc(r.Outages, func(o year.Outage) bool {
-				return o.End.IsZero() && r.Untold(o) && time.Since(o.Start) < year.Lasting
-			})
+// restoredTime finds the time of a volume's backup in the output of each command that restores one.
+var restoredTime = regexp.MustCompile(`(restoring the backup|the data|B) of (\d{4}-[0-9T:-]+Z)`)
+
+// expectsMessage reports whether an outage is to be left alone, because it has not been told yet.
+func (y *team) expectsMessage() (expects bool) {
+	y.log.update(func(r *year.Record) {
+		expects = slices.ContainsFunc(r.Outages, func(o year.Outage) bool {
+			return o.End.IsZero() && r.Untold(o) && time.Since(o.Start) < year.Lasting
 		})
-	}
+	})
+	return expects
 }
 
 // repair follows the advice of `doctor`, and reports whether that has led to health.
 func (y *team) repair() bool {
 	typed := map[string]time.Time{}
 	var shown string
-	for since := time.Now(); ; <-time.After(time.Second + time.Since(since)/10) {
+	for since := time.Now(); ; <-time.After(min(time.Second+time.Since(since)/5, 5*time.Second)) {
 		problems, err := y.examine()
 		if text := describeProblems(problems); text != shown {
 			y.t.Logf("%s doctor:\n%s", time.Now().Format(time.TimeOnly), text)
 			shown = text
+		}
+		if y.expectsMessage() && time.Since(since) < repairTimeout {
+			continue
 		}
 		if y.repairDamage(problems) {
 			since = time.Now()
@@ -127,17 +131,27 @@ func firstCommand(problems []checktest.Finding) string {
 // typeAdvice fills in what a printed command leaves to the operator.
 func (y *team) typeAdvice(command string) error {
 	switch {
-	case strings.Contains(command, "backup restore-"):
-		y.rollBack(y.lastBackup)
 	case strings.Contains(command, "cluster upgrade"):
 		command += upgradeFlags
 	case strings.Contains(command, "-f FILE"):
 		y.writeClusterFile()
 		command = strings.Replace(command, "FILE", "cluster.yaml", 1)
 	}
+	began := time.Now()
 	out, err := y.enter(command)
 	if newest := regexp.MustCompile(` --uid \S+`).FindString(out); err != nil && newest != "" { // it offers a choice
-		_, err = y.enter(command + newest)
+		out, err = y.enter(command + newest)
+	}
+	if match := restoredTime.FindStringSubmatch(out); match != nil {
+		printed, err := time.Parse(time.RFC3339, match[2])
+		must(y.t, err)
+		// The operator has asked for the newest backup, whatever the command took.
+		y.rollBack(slices.MaxFunc([]time.Time{printed, y.lastBackup}, time.Time.Compare))
+		y.lastRestore = time.Now()
+	}
+	waits := strings.Contains(command, "cluster replace") || strings.Contains(command, "restore-namespace")
+	if err == nil && waits && !y.overlapping {
+		y.succeeded(year.Success{Command: command, Span: year.Span{Start: began, End: time.Now()}})
 	}
 	return err
 }

@@ -86,15 +86,19 @@ func (y *team) observe(healthy bool) {
 		return
 	}
 	await(y.t, y.log.readRows)
-	actual := y.actualMachines()
+	actual := y.actualFacts()
 	y.log.update(func(r *year.Record) {
-		r.Asked = y.askedMachines()
+		r.Asked = y.askedFacts()
 		r.Actual = actual
 	})
 }
 
-func (y *team) askedMachines() map[string]string {
-	facts := map[string]string{}
+func (y *team) readSchedule() string {
+	return y.desk.ok("sheepctl backup schedule | grep -E '^(Schedule|Target|Volumes):'")
+}
+
+func (y *team) askedFacts() map[string]string {
+	facts := map[string]string{"backup schedule": y.schedule}
 	for _, m := range y.members {
 		facts[m.Name+" cordoned"] = "false"
 		facts[m.Name+" max-pods"] = fmt.Sprint(m.settings.maxPods)
@@ -109,8 +113,8 @@ func (y *team) askedMachines() map[string]string {
 	return facts
 }
 
-func (y *team) actualMachines() map[string]string {
-	facts := map[string]string{}
+func (y *team) actualFacts() map[string]string {
+	facts := map[string]string{"backup schedule": y.readSchedule()}
 	var nodes struct{ Items []object }
 	must(y.t, y.decode("sheepctl get nodes", &nodes))
 	for _, node := range nodes.Items {

@@ -48,7 +48,7 @@ func (y *team) deploy() {
 		return
 	}
 	y.perform(instant, fmt.Sprintf("sheepctl set env deployment/%s RELEASE=%d", app, y.nextSerial()))
-	y.must("sheepctl rollout status deployment/%s", app)
+	y.perform(0, "sheepctl rollout status deployment/"+app)
 }
 
 func (y *team) scale() {
@@ -122,7 +122,7 @@ func (y *team) drill() {
 	line := "sheepctl drill --fault " + fault
 	if fault == "unplug" || fault == "freeze" { // the loss of a machine is the plan
 		victim := y.pick(anyMember)
-		y.happen(year.Accident{Victims: []string{victim.Name}})
+		y.happen(year.Accident{Machine: victim.Name})
 		line += " --node " + victim.Name
 	}
 	if y.habit == year.Interrupted || y.habit == year.HandedOver {

@@ -19,20 +19,23 @@ type team struct {
 	log       *logbook
 
 	// What the operators have asked for.
-	members    []*member
-	settings   settings
-	releases   [2]string // the builds between which upgrades alternate; the first is the next
-	routeOpen  bool
-	lastBackup time.Time
-	revoked    map[string]string // by credential, a command that uses the former one
-	serial     int               // makes names and secrets unique
+	members     []*member
+	settings    settings
+	releases    [2]string // the builds between which upgrades alternate; the first is the next
+	schedule    string
+	routeOpen   bool
+	lastBackup  time.Time
+	lastRestore time.Time
+	revoked     map[string]string // by credential, a command that uses the former one
+	serial      int               // makes names and secrets unique
 
 	// The current step.
-	habit    year.Habit
-	random   *rand.Rand
-	desk     *host // the laptop in use
-	warnings []string
-	damage   []damage
+	habit       year.Habit
+	overlapping bool // the accident before it is not repaired
+	random      *rand.Rand
+	desk        *host // the laptop in use
+	warnings    []string
+	damage      []damage
 
 	transcript []string
 	objections map[string]bool
@@ -82,6 +85,7 @@ func (y *team) install() {
 	y.must("sheepctl image import --all-nodes /builds/web.tar")
 	y.must("sheepctl image import --all-nodes /builds/databases.tar")
 	y.must("for app in blog chat portal vault; do sed s/APP/$app/ web.yaml; done | sheepctl apply -f - -f others.yaml")
+	y.must("sheepctl rollout status deployment")
 	// A move would cut the connection at a time that no plan can name.
 	y.must(`sheepctl patch deployment chat -p '{"spec":{"template":{"metadata":{"annotations":{%s}}}}}'`,
 		`"shepherd.io/rebalance":"false"`)
@@ -95,12 +99,12 @@ func (y *team) install() {
 	y.must("sheepctl access grant developer")
 	y.must("sheepctl notify add %s", y.log.listen())
 	y.must("sheepctl backup passphrase backup.pass")
-	y.must("sheepctl rollout status deployment")
 	y.share(".kube", "s3.keys", "backup.pass", "password", "developer.kubeconfig")
 	await(y.t, y.settled)
 	y.log.startVisitors(authority)
 	y.lastBackup = time.Now()
 	y.must(scheduleBackups + y.bucket.flags())
+	y.schedule = y.readSchedule()
 }
 
 const (

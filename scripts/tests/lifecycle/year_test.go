@@ -59,8 +59,9 @@ func TestYear(t *testing.T) {
 	for i, step := range steps {
 		taken++
 		y.note("step %d: %v", taken, step)
+		objections := len(y.objections)
 		y.take(step, actions[slices.Index(kinds, step.Kind)])
-		if i > 0 {
+		if i > 0 && len(y.objections) == objections { // later runs must not avoid a pair that fails
 			addPair(t, pairs, year.Pair(steps[i-1].Kind, step.Kind))
 		}
 	}
@@ -68,6 +69,7 @@ func TestYear(t *testing.T) {
 
 // take does one step, brings the cluster back to health, and asks the judges.
 func (y *team) take(step year.Step, a action) {
+	y.overlapping = y.habit == year.Unrepaired
 	y.habit = step.Habit
 	y.random = rand.New(rand.NewPCG(step.Choice, 0))
 	y.desk = y.laptop
@@ -82,7 +84,7 @@ func (y *team) take(step year.Step, a action) {
 		return
 	}
 	if step.Accident {
-		y.awaitMessages()
+		y.pause(visitorTimeout + y.upTo(5*time.Second))
 	}
 	y.pause(year.Aftermath)
 	healthy := y.repair()

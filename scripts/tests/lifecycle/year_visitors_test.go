@@ -110,8 +110,8 @@ func (l *logbook) startVisitors(authority string) {
 		}}
 	}
 	l.watch(year.Visitor{App: "shop"}, pageVisitor(browser(false), "http://shop.internal", "shop-"))
-	l.watch(year.Visitor{App: "blog"}, pageVisitor(browser(true), "https://blog.internal", "blog-"))
-	l.watch(year.Visitor{App: "portal"}, pageVisitor(browser(false), "http://portal.internal/app/", "portal-"))
+	l.watch(year.Visitor{App: "blog"}, pageVisitor(browser(false), "https://blog.internal", "blog-"))
+	l.watch(year.Visitor{App: "portal"}, pageVisitor(browser(true), "http://portal.internal/app/", "portal-"))
 	login := "https://visitor:" + visitorPassword + "@vault.internal"
 	l.watch(year.Visitor{App: "vault"}, pageVisitor(browser(true), login, "vault-"))
 	l.watch(year.Visitor{App: "chat", Through: "shepherd-ingress"}, l.session(clusterVIP+":80", joinChat))

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -58,7 +59,9 @@ func unnamedCosts(r *Record, _ time.Time) (objections []string) {
 	for _, o := range r.Outages {
 		// The request that fails first may have been in flight when the step began.
 		failing := Span{o.Start, o.Start.Add(Aftermath)}
-		accidental := slices.ContainsFunc(r.Accidents, func(a Accident) bool { return a.overlaps(failing) })
+		accidental := slices.ContainsFunc(r.Accidents, func(a Accident) bool {
+			return a.overlaps(failing) && (a.Machine != "" || slices.Contains(a.Apps, o.App))
+		})
 		planned := slices.ContainsFunc(r.Routines, func(step Routine) bool {
 			return step.overlaps(failing) && slices.ContainsFunc(step.Warnings, o.namedBy)
 		})
@@ -69,9 +72,14 @@ func unnamedCosts(r *Record, _ time.Time) (objections []string) {
 	return objections
 }
 
+// appearsIn does not take a namespace for the application of the same name.
+func (v Visitor) appearsIn(texts ...string) bool {
+	return regexp.MustCompile(`\b` + v.App + `\b([^/]|$)`).MatchString(strings.Join(texts, " "))
+}
+
 // namedBy takes a warning of cut connections for that alone, and not for downtime.
 func (o Outage) namedBy(warning string) bool {
-	namesApp := strings.Contains(warning, "/"+o.App)
+	namesApp := o.appearsIn(warning)
 	if !strings.Contains(warning, "cuts long connections") {
 		return namesApp
 	}
@@ -81,8 +89,11 @@ func (o Outage) namedBy(warning string) bool {
 
 func falseSuccesses(r *Record, _ time.Time) (objections []string) {
 	for _, o := range r.Outages {
-		i := slices.IndexFunc(r.Successes, o.contradicts)
-		if i >= 0 && !r.deleted(o) {
+		i := slices.IndexFunc(r.Successes, func(s Success) bool {
+			unknowable := s.Diagnosis && r.deleted(o)
+			return o.contradicts(s) && !unknowable
+		})
+		if i >= 0 {
 			s := r.Successes[i]
 			objections = append(objections, fmt.Sprintf("`%s` succeeded at %s, but %v", s.Command, s.End.Format(time.TimeOnly), o))
 		}
@@ -100,7 +111,7 @@ func (o Outage) contradicts(s Success) bool {
 
 func (r *Record) deleted(o Outage) bool {
 	return slices.ContainsFunc(r.Accidents, func(a Accident) bool {
-		return a.Deleted && a.overlaps(o.Span) && slices.Contains(a.Victims, o.App)
+		return a.Deleted && a.overlaps(o.Span) && slices.Contains(a.Apps, o.App)
 	})
 }
 
@@ -112,7 +123,7 @@ func (r *Record) Untold(o Outage) bool { return !r.deleted(o) && !r.told(o) }
 func (r *Record) told(o Outage) bool {
 	open := map[string]bool{}
 	for _, m := range r.Messages {
-		relevant := m.Check == "quorum" || strings.Contains(m.Subject+m.Message+m.Detail+m.Effect, o.App)
+		relevant := m.Check == "quorum" || o.appearsIn(m.Subject, m.Message, m.Detail, m.Effect)
 		tells := relevant && m.Status == "failed"
 		if m.Received.Before(o.Start) {
 			open[m.Check+" "+m.Subject] = tells
@@ -125,8 +136,9 @@ func (r *Record) told(o Outage) bool {
 
 func (r *Record) recorded(o Outage) bool {
 	return slices.ContainsFunc(r.History, func(e Event) bool {
-		names := e.Kind == "finding" && strings.Contains(e.Subject+e.Message, o.App)
-		return e.overlaps(o.Span) && (names || e.Kind == "quorum")
+		names := e.Kind == "finding" && o.appearsIn(e.Subject, e.Message)
+		explains := e.Kind == "quorum" && (e.End.IsZero() || o.endsBefore(e.End.Add(Lasting)))
+		return e.overlaps(o.Span) && (names || explains)
 	})
 }
 
@@ -170,7 +182,7 @@ func (r *Record) truthful(m Message) bool {
 		felt := slices.ContainsFunc(r.Outages, func(o Outage) bool { return o.App == name && o.overlaps(lately) })
 		blames := m.Check == "site" || m.Check == "node" || m.Check == "server"
 		return felt || slices.ContainsFunc(r.Accidents, func(a Accident) bool {
-			return a.overlaps(lately) && (!blames || slices.Contains(a.Victims, name))
+			return a.overlaps(lately) && (!blames || a.Machine == name || slices.Contains(a.Apps, name))
 		})
 	}
 	return true

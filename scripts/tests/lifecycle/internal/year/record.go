@@ -75,9 +75,10 @@ type Routine struct {
 // Accident lasts until the cluster is healthy again.
 type Accident struct {
 	Span
-	// Victims are the machines and applications that were hit directly.
-	Victims []string
-	// Deleted means that the operator has deleted the victims, so the cluster cannot know that anyone misses them.
+	// Machine is the one that was hit, which any application may feel. Other accidents must harm only their Apps.
+	Machine string
+	Apps    []string
+	// Deleted means that the operator has deleted the Apps, so the cluster cannot know that anyone misses them.
 	Deleted bool
 }
 
