@@ -12,6 +12,9 @@ const (
 	maxTerms = 64
 	// causeLife is how long a cause can explain the end of a term. An older one has had no effect.
 	causeLife = 30 * time.Second
+	// briefReturn is how long a leader may be back without ending its loss. One that was frozen sends a last
+	// heartbeat before it steps down.
+	briefReturn = 3 * time.Second
 )
 
 // Cause is why a term has ended. Of several servers' opinions, the greatest is the most specific.
@@ -47,6 +50,9 @@ type Log struct {
 	mu     sync.Mutex
 	terms  []Term
 	blamed time.Time // when the last term got its cause
+	// lost is the last term as it was before its leader returned.
+	lost     Term
+	returned time.Time
 }
 
 // New returns the log of a server that has just started.
@@ -65,8 +71,15 @@ func (l *Log) Follow(term uint64, leader string, ordered time.Time) {
 	now := time.Now()
 	last := l.lastLocked()
 	if leader != "" && term == last.Number {
+		if !last.Ended.IsZero() {
+			l.lost = *last
+			l.returned = now
+		}
 		*last = Term{Number: term, Leader: leader, Began: last.Began} // it is back, or was never lost
 		return
+	}
+	if last.Ended.IsZero() && last.Number == l.lost.Number && now.Sub(l.returned) < briefReturn {
+		*last = l.lost
 	}
 	if last.Ended.IsZero() {
 		last.Ended = now

@@ -46,3 +46,21 @@ func TestLogIsBounded(t *testing.T) {
 		t.Errorf("got %+v", terms)
 	}
 }
+
+func TestALastHeartbeatDoesNotEndALoss(t *testing.T) {
+	for back, want := range map[time.Duration]time.Duration{time.Second: time.Minute + time.Second, time.Hour: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			l := New()
+			l.Follow(3, "a", time.Time{})
+			l.Follow(3, "", time.Time{})
+			time.Sleep(time.Minute)
+			l.Follow(3, "a", time.Time{})
+			time.Sleep(back)
+			l.Follow(4, "a", time.Time{})
+			terms := l.Terms(time.Now())
+			if got := terms[2].Began.Sub(terms[1].Ended); got != want {
+				t.Errorf("after a return of %v, there was no leader for %v, want %v", back, got, want)
+			}
+		})
+	}
+}
