@@ -52,3 +52,16 @@ func TestSlowStartExcusesOnlyANewSite(t *testing.T) {
 		}
 	}
 }
+
+func TestTwoPowerCutsAreNoCrashLoop(t *testing.T) {
+	for reason, want := range map[string]string{"ContainerStatusUnknown": "", "Error": "warning workload statefulset/data/db"} {
+		s := shop(t)
+		status := corev1.ContainerStatus{RestartCount: 2}
+		status.State.Running = &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(now)}
+		status.LastTerminationState.Terminated = &corev1.ContainerStateTerminated{ExitCode: 137, Reason: reason}
+		s.Pods[1].Status.ContainerStatuses = []corev1.ContainerStatus{status}
+		if got := outline(Judge(s)); got != want {
+			t.Errorf("after %s: got %q, want %q", reason, got, want)
+		}
+	}
+}

@@ -211,13 +211,14 @@ func (y *symptom) readContainers(status *corev1.PodStatus, now, unalive time.Tim
 		}
 		unstable := c.State.Running != nil && c.RestartCount >= crashRestarts && now.Sub(c.State.Running.StartedAt.Time) < stableAfter
 		recovering := previous && exit != nil && !exit.StartedAt.IsZero() && exit.FinishedAt.Sub(exit.StartedAt.Time) > longRun
+		interrupted := previous && exit != nil && exit.Reason == lostWithMachine
 		found, detail := terminating, join(waiting.Message, "", waiting.Reason)
 		switch {
 		case strings.Contains(waiting.Reason, "Image"):
 			found = pulling
 		case strings.HasPrefix(waiting.Reason, "CreateContainer"):
 			found = misconfigured
-		case exit != nil && (waiting.Reason == "CrashLoopBackOff" || !recovering && (unstable || c.State.Running == nil && exit.ExitCode != 0)):
+		case exit != nil && (waiting.Reason == "CrashLoopBackOff" || !recovering && !interrupted && (unstable || c.State.Running == nil && exit.ExitCode != 0)):
 			found, detail = crashing, describeExit(&c, exit)
 		case diesRepeatedly(&c, exit, now, unalive):
 			found = crashing

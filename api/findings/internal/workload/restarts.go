@@ -27,9 +27,12 @@ const (
 	exitTerminated = 143
 )
 
+// lostWithMachine is the reason of a container whose end nobody saw, as after a power cut.
+const lostWithMachine = "ContainerStatusUnknown"
+
 // crashed leaves out the runs that a shutdown or a lost machine has ended.
 func crashed(exit *corev1.ContainerStateTerminated) bool {
-	return exit != nil && exit.ExitCode != 0 && exit.ExitCode != exitTerminated && exit.Reason != "ContainerStatusUnknown"
+	return exit != nil && exit.ExitCode != 0 && exit.ExitCode != exitTerminated && exit.Reason != lostWithMachine
 }
 
 // diesRepeatedly reports whether a container that may look well between its deaths has yet to outlive them.
