@@ -26,7 +26,7 @@ func (s *site) withBucket() *bucket {
 	for _, h := range s.hosts {
 		h.ok("ln -s /builds/restic /usr/bin/")
 	}
-	store.await(b.curl("") + " -X PUT || true; " + b.curl("/ready") + " -X PUT -d yes")
+	b.awaitStart()
 	s.laptop.ok(fmt.Sprintf(`umask 077; printf 'aws_access_key_id=%s\naws_secret_access_key=%s\n' >s3.keys`, s3server.AccessKey, s3server.SecretKey))
 	return b
 }
@@ -35,7 +35,16 @@ func (s *site) withBucket() *bucket {
 func (b *bucket) replaceKey(key string) {
 	b.store.ok(fmt.Sprintf("sed -i s/%s/%s/ s3/s3.json; systemctl restart s3", b.key, key))
 	b.key = key
-	b.store.await(b.curl("/ready") + " -X PUT -d yes")
+	b.awaitStart()
+}
+
+// awaitStart repeats a start in which SeaweedFS has lost a race. Its master then closes the channel of a client
+// that has just reconnected, and spends a whole core on that channel.
+func (b *bucket) awaitStart() {
+	b.store.await(b.curl("") + " -X PUT || true; " + b.curl("/ready") + ` -X PUT -d yes
+		for client in filer s3; do
+			if journalctl -u s3 -o cat | grep -o "[+-] client .$client" | tail -n 1 | grep '^-'; then systemctl restart s3; false; fi
+		done`)
 }
 
 func (b *bucket) curl(path string) string {

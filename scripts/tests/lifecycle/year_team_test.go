@@ -55,7 +55,7 @@ func newTeam(t *testing.T) *team {
 	if *yearOld {
 		y.releases = [2]string{"previous-again", "previous"}
 	}
-	need(t, "databases.tar", "helm4", "previous", y.releases[0])
+	need(t, "databases.tar", "helm4", "previous")
 	y.bucket = y.withBucket()
 	y.desk = y.laptop
 	y.colleague = y.hosts["colleague"]

@@ -15,9 +15,10 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/tests/lifecycle/internal/year"
 )
 
+// The default seed has an upgrade, a drill, the loss of the database's machine, a release, a route and a deleted namespace.
 var (
-	yearSeed   = flag.Uint64("year.seed", 1, "the seed that draws the steps of TestYear")
-	yearLength = flag.Int("year.length", 8, "how many steps TestYear draws")
+	yearSeed   = flag.Uint64("year.seed", 49766, "the seed that draws the steps of TestYear")
+	yearLength = flag.Int("year.length", 6, "how many steps TestYear draws")
 	yearSteps  = flag.String("year.steps", "", "replay these steps, as a failure prints them")
 	yearPairs  = flag.String("year.pairs", "", "a file with the pairs of steps that have run; others are preferred and added")
 	yearOld    = flag.Bool("year.previous", false, "stay on the previous release, to see the judges object")

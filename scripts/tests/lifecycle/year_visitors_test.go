@@ -117,7 +117,7 @@ func (l *logbook) startVisitors(authority string) {
 	l.watch(year.Visitor{App: "chat", Through: "shepherd-ingress"}, l.session(clusterVIP+":80", joinChat))
 	l.watch(year.Visitor{App: "ledger", Through: "shop/ledger"}, l.session(databaseVIP+":5432", l.rowWriter()))
 
-	for _, url := range []string{"https://vault.internal", "http://vault.staff.internal/api/x"} {
+	for _, url := range []string{"https://vault.internal", "http://vault.staff.internal/api-keys"} {
 		outsider := pageVisitor(browser(true), url, "vault-")
 		l.repeat(func() {
 			if outsider() == nil {

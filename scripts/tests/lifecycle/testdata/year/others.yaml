@@ -21,12 +21,15 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: vault.staff
-  annotations: {nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: staff}
+  annotations:
+    nginx.ingress.kubernetes.io/auth-type: basic
+    nginx.ingress.kubernetes.io/auth-secret: staff
+    nginx.ingress.kubernetes.io/rewrite-target: /
 spec:
   ingressClassName: shepherd
   rules:
   - host: vault.staff.internal
-    http: {paths: [{path: /api/, pathType: Prefix, backend: {service: {name: vault, port: {number: 80}}}}]}
+    http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: vault, port: {number: 80}}}}]}
 ---
 apiVersion: batch/v1
 kind: CronJob
