@@ -36,18 +36,21 @@ func observe(report *findings.Report, ages func() map[string]time.Duration) *pla
 	return o
 }
 
-// aspectsOf makes sure that a newly failing site is told, although its cause was told before.
+// aspectsOf makes sure that a newly failing site or workload is told, although its cause was told before.
 func aspectsOf(f findings.Finding) (aspects []plan.Aspect) {
 	for word := range strings.FieldsSeq(f.Occurrence) {
 		aspects = append(aspects, plan.Aspect{Key: f.Key + "@" + word})
 	}
 	for _, symptom := range f.Symptoms {
-		if p := problemOf(symptom); p.Severity == plan.Outage {
+		if p := problemOf(symptom); p.Severity == plan.Outage || isDown(symptom) {
 			aspects = append(aspects, plan.Aspect{Key: p.Key, Effect: p.Effect})
 		}
 	}
 	return aspects
 }
+
+// isDown reports whether a finding is about something other than a site that serves nobody, such as a database.
+func isDown(f findings.Finding) bool { return f.Status == findings.Failed && f.Rank == 2 }
 
 func problemOf(f findings.Finding) plan.Problem {
 	line := func(text string) string { return target.Line(text, maxText) }

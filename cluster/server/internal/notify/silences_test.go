@@ -61,6 +61,16 @@ func TestSitesFollowTheirOwnSilence(t *testing.T) {
 	}
 }
 
+func TestAWorkloadThatGoesDownIsNewsOfItsCause(t *testing.T) {
+	aspects := aspectsOf(findings.Finding{Key: "node", Symptoms: []findings.Finding{
+		{Key: "database", Status: findings.Failed, Rank: 2},
+		{Key: "links", Status: findings.Failed, Rank: 3},
+	}})
+	if len(aspects) != 1 || aspects[0].Key != "database" {
+		t.Errorf("the aspects are %+v, want the database", aspects)
+	}
+}
+
 func TestSilencedSitesCoverTheirWorkload(t *testing.T) {
 	sites := []findings.Finding{
 		{Key: "host/a", Status: findings.Failed, Rank: 1, CausedBy: "cause"},
