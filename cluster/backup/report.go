@@ -174,7 +174,8 @@ func (r *Report) judge() {
 			p.Failed, p.Message, p.Remedy = false, t.Location+": "+t.Warning, "correct that, and run `sheepctl backup now`"
 		case t.Warning != "":
 			p.Failed, p.Message = false, t.Location+": "+t.Warning
-			p.Remedy = "make space or correct the permissions there, or keep fewer with `sheepctl backup schedule --keep N`"
+			p.Remedy = "make space or correct the permissions there, or keep fewer with `sheepctl backup schedule --keep N`. " +
+				"The next backup ends this warning, and `sheepctl backup now` makes one"
 		}
 		if p.Message != "" {
 			r.Problems = append(r.Problems, p)
