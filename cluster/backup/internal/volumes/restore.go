@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
@@ -329,6 +330,12 @@ func (w *world) finishRestore(c *change, t *task) error {
 	if ref := volume.Spec.ClaimRef; ref != nil && strings.HasSuffix(ref.Name, volumebackup.RestoringSuffix) {
 		volume = volume.DeepCopy()
 		volume.Spec.ClaimRef.Name = t.Volumes[0].Claim
+		c.saveObject(w.view, volumeResource, volume)
+	} else if handover.VolumeStateOf(volume.Annotations) == handover.VolumeMissing {
+		// The agent's next report may be seconds away, and until then findings would advise another restore.
+		volume = volume.DeepCopy()
+		volume.Annotations[handover.AnnotationVolumeState] = string(handover.VolumeUnchecked)
+		delete(volume.Annotations, handover.AnnotationVolumeProblem)
 		c.saveObject(w.view, volumeResource, volume)
 	}
 	t.ID, t.Password, t.Done, t.Time, t.failure = "", "", true, w.now.UTC(), failure{}

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -87,6 +88,24 @@ func TestVolumeGoesWhereItsPodCanRun(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAFilledVolumeIsNoLongerMissing(t *testing.T) {
+	inSite(t, func(s *site) {
+		s.saveAndDelete()
+		s.addClaim("data", "b", func(_ *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
+			metav1.SetMetaDataAnnotation(&v.ObjectMeta, handover.AnnotationVolumeState, string(handover.VolumeMissing))
+		})
+		s.restoreOK(volumebackup.RestoreRequest{InPlace: true})
+		s.report("b", volumebackup.Report{Task: s.wantTask("b", "data").ID, Done: true})
+		w, err := s.world()
+		s.must(err)
+		volume, err := w.volume("pv-data")
+		s.must(err)
+		if got := handover.VolumeStateOf(volume.Annotations); got != handover.VolumeUnchecked {
+			s.t.Errorf("the state is %s, want Unchecked", got)
+		}
+	})
 }
 
 func TestRestoreDoesNotGuessBetweenNamesakes(t *testing.T) {
