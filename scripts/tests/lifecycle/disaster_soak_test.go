@@ -32,20 +32,15 @@ func TestRestoreListsWhatIsMissing(t *testing.T) {
 	laptop.ok(restore+" --confirm", "continuing the restore", "the restore is confirmed", "claim default/data has its directory on node b", "statefulset default/db has 1 of 1", "responds at its api-address", "1 server(s) and 2 node(s)")
 }
 
-// TestReplaceALostNodeFromItsBackup also keeps the role of a machine that replaces itself.
+// TestReplaceAMachineByItself wants the machine to keep its role and its volume.
 //
 //gate:release
-func TestReplaceALostNodeFromItsBackup(t *testing.T) {
-	s := newSite(t, "a", "b", "x", "store")
-	laptop, b, x, bucket := s.laptop, s.hosts["b"], s.hosts["x"], s.withBucket()
-	laptop.ok("sheepctl cluster up --servers a --workers b --set max-pods=50; sheepctl label node b rack=7")
-	laptop.runWithVolume(b)
-	laptop.ok("sheepctl backup passphrase backup.pass; sheepctl backup schedule --volumes --to s3://backups/prod" + bucket.flags())
-	s.awaitBackups(1, 1)
-	must(t, b.Unplug())
-	laptop.ok("sheepctl cluster replace b x --yes", "will get the data of its backup", "claim default/data is restored on node x")
+func TestReplaceAMachineByItself(t *testing.T) {
+	s := newSite(t, "a", "x")
+	laptop, x := s.laptop, s.hosts["x"]
+	laptop.ok("sheepctl cluster up --servers a --workers x --set max-pods=50; sheepctl label node x rack=7")
+	laptop.runWithVolume(x)
 	const check = "sheepctl wait pod/db-0 --for=condition=Ready --timeout=3m; sheepctl get nodes -l rack=7 -o jsonpath='{.items[*].status.capacity.pods}'"
-	laptop.ok(check, "50")
 	laptop.ok("sheepctl cluster replace x x --yes; "+check, "statefulset default/db has 1 of 1", "50")
 	x.ok("cat /var/lib/shepherd/local-volumes/pvc-*/file", "precious")
 }

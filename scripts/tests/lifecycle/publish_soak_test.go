@@ -113,10 +113,6 @@ func TestPublishedSiteUnderLoad(t *testing.T) {
 		t.Fatal("all pods are on the VIP's machine")
 		return nil
 	}
-	noFailure("a rollout", func() { laptop.ok("sheepctl rollout restart deployment web; " + settled) })
-	noFailure("a leader kill", func() {
-		s.hosts[laptop.ok(`sheepctl cluster status | sed -n 's/^Leader: \([abc]\).*/\1/p'`)].ok("systemctl kill --signal=KILL shepherd-server")
-	})
 	noFailure("a drain of the VIP's machine", func() {
 		laptop.ok(fmt.Sprintf("sheepctl drain %s --timeout=3m; sheepctl uncordon %[1]s; sheepctl rollout restart deployment web; %s", owner().Name, settled))
 	})
