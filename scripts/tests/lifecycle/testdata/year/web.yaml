@@ -12,6 +12,7 @@ spec:
       - name: web
         image: test/web:1
         env: [{name: RELEASE, value: "{{ .Release.Revision }}"}]
+        resources: {requests: {cpu: 100m}}
         readinessProbe: {httpGet: {path: /healthz, port: 8080}}
         lifecycle: {preStop: {sleep: {seconds: 2}}}
 ---

@@ -28,6 +28,7 @@ spec:
             echo 'host all all all trust' >$PGDATA/pg_hba.conf
           fi
           exec postgres -k /tmp -c 'listen_addresses=*' -c shared_buffers=1MB -c max_wal_size=8MB -c min_wal_size=2MB
+        resources: {requests: {cpu: 100m}}
         readinessProbe: {exec: {command: [pg_isready, -h, 127.0.0.1]}, timeoutSeconds: 5}
         lifecycle: {preStop: {exec: {command: [sh, -c, kill -INT 1]}}} # after SIGTERM it would wait for its clients
         volumeMounts: [{name: data, mountPath: /data}]
