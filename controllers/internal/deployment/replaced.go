@@ -24,15 +24,18 @@ const (
 // stableRun is how long a container must run, before or after its last restart, to count as working.
 const stableRun = 10 * time.Minute
 
+// trialTime is the age up to which an undo counts as a verdict on the revision that it leaves.
+const trialTime = time.Hour
+
 // lastReplaced returns the ReplicaSet that deserves markReplaced, or nil. A complete rollout would be
 // weaker evidence, because a pod without a readiness probe is ready until it crashes.
 func (ro *rollout) lastReplaced() (last *appsv1.ReplicaSet) {
+	undoing := ro.newSet != nil && ro.newSet.Annotations[wire.AnnotationLastGood] == markReplaced
 	for _, set := range ro.sets {
 		marked := set.Annotations[wire.AnnotationLastGood] == markReplaced
-		if marked && set == ro.newSet { // the revision that an undo leaves was not good, even if its pods are ready
-			return set
-		}
-		deserves := marked || (set != ro.newSet && ro.works(set))
+		// A new revision that is undone was not good, even if its pods are ready.
+		rejected := undoing && ro.Elapsed(set.CreationTimestamp.Time) < trialTime
+		deserves := marked || (set != ro.newSet && !rejected && ro.works(set))
 		if deserves && (last == nil || revisionOf(set) > revisionOf(last)) {
 			last = set
 		}
