@@ -78,7 +78,9 @@ func (l *Log) Follow(term uint64, leader string, ordered time.Time) {
 		*last = Term{Number: term, Leader: leader, Began: last.Began} // it is back, or was never lost
 		return
 	}
-	if last.Ended.IsZero() && last.Number == l.lost.Number && now.Sub(l.returned) < briefReturn {
+	justReturned := last.Number == l.lost.Number && now.Sub(l.returned) < briefReturn
+	newCause := last.Cause > Silent || ordered.After(l.returned)
+	if last.Ended.IsZero() && justReturned && !newCause {
 		*last = l.lost
 	}
 	if last.Ended.IsZero() {
