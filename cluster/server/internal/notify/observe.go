@@ -43,7 +43,7 @@ func aspectsOf(f findings.Finding) (aspects []plan.Aspect) {
 	}
 	for _, symptom := range f.Symptoms {
 		if p := problemOf(symptom); p.Severity == plan.Outage || isDown(symptom) {
-			aspects = append(aspects, plan.Aspect{Key: p.Key, Effect: p.Effect})
+			aspects = append(aspects, plan.Aspect{Key: p.Key, Effect: p.Effect, Severity: p.Severity})
 		}
 	}
 	return aspects

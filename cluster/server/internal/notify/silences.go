@@ -91,17 +91,17 @@ func (s *settings) describeSilences(at instant, report *findings.Report) (descri
 // for its repair has not accepted an outage, and a silenced site is no reason to announce its cause.
 func separateSites(o *plan.Observation, report *findings.Report, silences plan.Silences) {
 	silenced := map[string]bool{}
-	hasSilencedSite := map[string]bool{} // by namespace
 	for _, s := range o.Sightings {
 		silenced[s.Key] = silences.Cover(s.Problem)
-		if silenced[s.Key] && s.Severity == plan.Outage {
-			hasSilencedSite[s.Namespace] = true
-		}
 	}
 	hidden := map[string]bool{}
 	covered := map[string]bool{} // never a machine, which matters beyond its sites
 	for _, cause := range report.Findings {
+		hasSilencedSite := map[string]bool{} // by namespace; sites are the first symptoms
 		for _, symptom := range cause.Symptoms {
+			if silenced[symptom.Key] && problemOf(symptom).Severity == plan.Outage {
+				hasSilencedSite[symptom.Namespace] = true
+			}
 			hidden[symptom.Key] = silenced[cause.Key] && !symptom.Planned
 			if isDown(symptom) && hasSilencedSite[symptom.Namespace] { // it may be that site's workload
 				silenced[symptom.Key] = true

@@ -22,6 +22,8 @@ type Aspect struct {
 	Key string
 	// Effect is named in that announcement. It may be empty.
 	Effect string
+	// Severity decides which effects are named if there are many.
+	Severity Severity
 }
 
 // seenAspect is an aspect of the last observation.
@@ -71,6 +73,7 @@ func (t *presence) news(l *Ledger, old Record, early time.Duration) (news []Aspe
 			news = append(news, a.Aspect)
 		}
 	}
+	slices.SortStableFunc(news, func(a, b Aspect) int { return int(b.Severity - a.Severity) })
 	return news
 }
 
