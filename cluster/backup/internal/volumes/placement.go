@@ -68,7 +68,7 @@ func (w *world) chooseNode(src *source, old *corev1.PersistentVolume) (string, e
 		case selected[name], len(selected) == 0: // a pod that selects no node at all has to change anyway
 			return name, nil
 		default:
-			problem = "the claim's pods select no node that is ready: bring their node back, " +
+			problem = "the claim's pods select no node that is ready and schedulable: bring their node back, " +
 				"give its labels to another node, or choose one with `sheepctl backup restore-volume --node`"
 		}
 	}
@@ -87,7 +87,8 @@ func (w *world) userOf(src *source) (*corev1.Pod, error) {
 	pods, err := resource.List[*corev1.Pod](w.decoder, w.view, "pods", src.Namespace)
 	for _, pod := range pods {
 		finished := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
-		if uses(pod, target) && !finished && !pod.CreationTimestamp.Before(&user.CreationTimestamp) {
+		stays := !finished && pod.DeletionTimestamp == nil
+		if uses(pod, target) && stays && !pod.CreationTimestamp.Before(&user.CreationTimestamp) {
 			user = pod
 		}
 	}
