@@ -84,7 +84,7 @@ var everything = []tier{
 
 	// The longest come first, so that the cores end at about the same time.
 	{name: "clients and real pods", lane: clusters, flags: oneCluster, packages: "./scripts/tests/e2e/..."},
-	{name: "install and upgrade", lane: clusters, flags: oneCluster, packages: "./scripts/tests/lifecycle"},
+	{name: "install and upgrade", lane: clusters, flags: oneCluster, packages: "./scripts/tests/lifecycle/..."},
 	{name: "server processes", lane: clusters, flags: oneCluster, packages: "./cmd/shepherd/... ./cmd/internal/..."},
 	{name: "another kernel", lane: clusters, flags: oneCluster, except: markAlone,
 		packages: "./scripts/tests/vm/... ./scripts/containers"},
