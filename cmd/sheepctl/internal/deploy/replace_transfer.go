@@ -13,6 +13,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
@@ -71,16 +72,24 @@ func (p *replacement) announceNode(ctx context.Context) error {
 	drivers, errDrivers := listOf[storagev1.CSINode](ctx, p.first(), "/apis/storage.k8s.io/v1/csinodes")
 	pods, errPods := listOf[corev1.Pod](ctx, p.first(), podsPath)
 	workloads, errWorkloads := p.x.workloads(ctx)
-	if err := errors.Join(errDrivers, errPods, errWorkloads); err != nil {
+	volumes, errVolumes := listOf[corev1.PersistentVolume](ctx, p.first(), volumesPath)
+	if err := errors.Join(errDrivers, errPods, errWorkloads, errVolumes); err != nil {
 		return err
 	}
 	p.Role = new(succession.RoleOf(p.node, drivers))
 	p.x.announceRole(p.Node, *p.Role)
 	p.x.announcePins(workloads)
 	moving := map[string]bool{}
-	for _, pod := range pods {
-		if pod.Spec.NodeName == p.Node && metav1.GetControllerOf(&pod) != nil && ownerOf(&pod) != "" {
-			moving[ownerOf(&pod)] = true
+	lost := wire.HealthOf(p.node) != wire.NodeHealthy
+	for i := range pods {
+		pod := &pods[i]
+		stranded := lost && succession.StrandedBy(p.Node, pod, volumes)
+		if stranded { // the replacement is meant to bring it back, so it counts as one that was ready
+			pod.DeletionTimestamp = nil
+			pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+		}
+		if (stranded || pod.Spec.NodeName == p.Node) && metav1.GetControllerOf(pod) != nil && ownerOf(pod) != "" {
+			moving[ownerOf(pod)] = true
 		}
 	}
 	p.before = slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return !moving[ownerOf(&pod)] })

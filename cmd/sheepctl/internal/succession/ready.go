@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/podtask"
 )
 
@@ -66,6 +67,25 @@ func Compare(before, now []corev1.Pod, workloads []Workload, believed func(*core
 		}
 	}
 	return all
+}
+
+// StrandedBy reports whether a pod is down only because a lost node has its local volume.
+// The pod may still be on that node, or wait for a node after an eviction.
+func StrandedBy(node string, pod *corev1.Pod, volumes []corev1.PersistentVolume) bool {
+	waits := func(s corev1.ContainerStatus) bool { return s.State.Running == nil }
+	failedBefore := slices.ContainsFunc(pod.Status.ContainerStatuses, waits)
+	if failedBefore || cmp.Or(pod.Spec.NodeName, node) != node {
+		return false
+	}
+	return slices.ContainsFunc(volumes, func(v corev1.PersistentVolume) bool {
+		ref := v.Spec.ClaimRef
+		if ref == nil || ref.Namespace != pod.Namespace || !resource.IsLocalData(&v) || resource.NodeOfVolume(&v) != node {
+			return false
+		}
+		return slices.ContainsFunc(pod.Spec.Volumes, func(own corev1.Volume) bool {
+			return own.PersistentVolumeClaim != nil && own.PersistentVolumeClaim.ClaimName == ref.Name
+		})
+	})
 }
 
 // workloadOf is "" for a pod that is meant to end.
