@@ -103,7 +103,7 @@ func (y *team) install() {
 	await(y.t, y.settled)
 	y.log.startVisitors(authority)
 	y.lastBackup = time.Now()
-	y.must(scheduleBackups + y.bucket.flags())
+	y.must("%s", scheduleBackups+y.bucket.flags())
 	y.schedule = y.readSchedule()
 }
 
