@@ -72,6 +72,9 @@ type Input struct {
 	NamespaceGone func(string) bool
 	// NamespaceLabels returns the labels of a namespace. If it is nil, every selector matches.
 	NamespaceLabels func(string) map[string]string
+	// SessionIdleTimeout returns sessionPersistence.idleTimeout of a rule of one of HTTPRoutes, or "".
+	// Gateway API v1.6 has removed that field from its types. If the function is nil, no rule has one.
+	SessionIdleTimeout func(route Name, rule int) gatewayv1.Duration
 }
 
 // Result is what Build has decided.

@@ -58,7 +58,7 @@ type ruleTranslator struct {
 func (t *ruleTranslator) rules(spec *gatewayv1.HTTPRouteRule, index int) (rules []rule, err error) {
 	route := t.report.Object
 	action, err := t.action(spec)
-	session, badSession := translateSession(spec.SessionPersistence, fmt.Sprint(routeName(route), "/", index))
+	session, badSession := t.session(spec.SessionPersistence, index)
 	for i := range action.Targets {
 		action.Targets[i].Session = session
 	}

@@ -76,16 +76,30 @@ func cookiePath(path string) string {
 	return cmp.Or(strings.TrimRight(path, "/"), "/")
 }
 
-// translateSession returns nil for a rule without sessionPersistence. rule names it uniquely.
-func translateSession(p *gatewayv1.SessionPersistence, rule string) (*routetable.Session, error) {
+// idleTimeout returns sessionPersistence.idleTimeout of the rule with an index, or nil.
+func (t *ruleTranslator) idleTimeout(index int) *gatewayv1.Duration {
+	if t.SessionIdleTimeout == nil {
+		return nil
+	}
+	route := t.report.Object
+	timeout := t.SessionIdleTimeout(Name{Namespace: route.Namespace, Name: route.Name}, index)
+	if timeout == "" {
+		return nil
+	}
+	return &timeout
+}
+
+// session translates sessionPersistence of the rule with an index. It returns nil if the rule has none.
+func (t *ruleTranslator) session(p *gatewayv1.SessionPersistence, index int) (*routetable.Session, error) {
 	if p == nil {
 		return nil, nil
 	}
+	rule := fmt.Sprint(routeName(t.report.Object), "/", index)
 	s := &routetable.Session{Header: ptr.Deref(p.Type, "") == gatewayv1.HeaderBasedSessionPersistence, Path: "/", HTTPOnly: true}
 	var errs [3]error
 	s.Name, errs[0] = parseHeaderName(cmp.Or(ptr.Deref(p.SessionName, ""), sessionName(rule)))
 	s.Lifetime, errs[1] = translateTimeout(p.AbsoluteTimeout)
-	s.IdleTimeout, errs[2] = translateTimeout(p.IdleTimeout)
+	s.IdleTimeout, errs[2] = translateTimeout(t.idleTimeout(index))
 	s.Lifetime, s.IdleTimeout = max(s.Lifetime, 0), max(s.IdleTimeout, 0)
 	if p.CookieConfig != nil && ptr.Deref(p.CookieConfig.LifetimeType, "") == gatewayv1.PermanentCookieLifetimeType {
 		s.MaxAge = int(math.Ceil(s.Lifetime.Seconds()))

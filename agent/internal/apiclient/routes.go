@@ -27,7 +27,7 @@ var (
 
 func addGatewayAPI(scheme *runtime.Scheme) {
 	scheme.AddKnownTypes(gatewayV1, &gatewayv1.GatewayClass{}, &gatewayv1.GatewayClassList{}, &gatewayv1.Gateway{}, &gatewayv1.GatewayList{},
-		&gatewayv1.HTTPRoute{}, &gatewayv1.HTTPRouteList{})
+		&HTTPRoute{}, &HTTPRouteList{})
 	for _, version := range []schema.GroupVersion{gatewayV1, gatewayBeta} {
 		scheme.AddKnownTypes(version, &gatewayv1.ReferenceGrant{}, &gatewayv1.ReferenceGrantList{})
 		metav1.AddToGroupVersion(scheme, version)
@@ -94,7 +94,7 @@ func (c *Client) RouteSources() RouteSources {
 		Records:        source[corev1.ConfigMapList](c, collection{resource: "configmaps", namespace: wire.IngressNamespace, labels: wire.LabelIngress}),
 		GatewayClasses: source[gatewayv1.GatewayClassList](c, collection{version: gatewayV1, resource: "gatewayclasses"}),
 		Gateways:       source[gatewayv1.GatewayList](c, collection{version: gatewayV1, resource: "gateways"}),
-		HTTPRoutes:     source[gatewayv1.HTTPRouteList](c, collection{version: gatewayV1, resource: "httproutes"}),
+		HTTPRoutes:     source[HTTPRouteList](c, collection{version: gatewayV1, resource: "httproutes"}),
 		ReferenceGrants: withFallback(source[gatewayv1.ReferenceGrantList](c, collection{version: gatewayV1, resource: "referencegrants"}),
 			source[gatewayv1.ReferenceGrantList](c, collection{version: gatewayBeta, resource: "referencegrants"})),
 	}

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
 	"github.com/shepherd-project/shepherd/api/ingress"
 )
 
@@ -198,7 +200,8 @@ func TestSessionPersistence(t *testing.T) {
 	s := newSite(t)
 	s.service("web", echo("0"), echo("1"))
 	s.service("new", echo("2"), echo("3"))
-	s.httpRoute(backends + "sessionPersistence: {sessionName: s, absoluteTimeout: 2h, idleTimeout: 1h, cookieConfig: {lifetimeType: Permanent}}")
+	s.input.SessionIdleTimeout = func(ingress.Name, int) gatewayv1.Duration { return "1h" }
+	s.httpRoute(backends + "sessionPersistence: {sessionName: s, absoluteTimeout: 2h, cookieConfig: {lifetimeType: Permanent}}")
 	request, backend, cookie := s.startSession("/")
 	s.expectSession(request, backend)
 	if cookie.MaxAge != 7200 {
@@ -211,6 +214,7 @@ func TestSessionPersistence(t *testing.T) {
 			t.Errorf("a session with the ages %v still goes to %v", ago, got)
 		}
 	}
+	s.input.SessionIdleTimeout = nil
 	s.httpRoute(backends + "sessionPersistence: {sessionName: X-Session, type: Header}")
 	s.expectSession("GET /\nX-Session: "+id, backend)
 	s.expect("GET /\nX-Session: "+id, "200 ["+id+"]", "X-Session")

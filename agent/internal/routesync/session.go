@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/api/ingress"
 )
@@ -42,7 +43,7 @@ type session struct {
 	ingresses       collection[*networkingv1.Ingress, networkingv1.Ingress]
 	gatewayClasses  collection[*gatewayv1.GatewayClass, gatewayv1.GatewayClass]
 	gateways        collection[*gatewayv1.Gateway, gatewayv1.Gateway]
-	httpRoutes      collection[*gatewayv1.HTTPRoute, gatewayv1.HTTPRoute]
+	httpRoutes      collection[*apiclient.HTTPRoute, apiclient.HTTPRoute]
 	referenceGrants collection[*gatewayv1.ReferenceGrant, gatewayv1.ReferenceGrant]
 	records         collection[*corev1.ConfigMap, corev1.ConfigMap]
 	namespaces      collection[*corev1.Namespace, map[string]string]
@@ -140,7 +141,7 @@ func (s *session) followGatewayAPI() {
 		return &o.TypeMeta, &o.ObjectMeta
 	})
 	s.gateways.follow(s, "Gateway watch", sources.Gateways)
-	s.httpRoutes = routeKind(s, func(o *gatewayv1.HTTPRoute) (*typeMeta, *objectMeta) {
+	s.httpRoutes = routeKind(s, func(o *apiclient.HTTPRoute) (*typeMeta, *objectMeta) {
 		o.Status = gatewayv1.HTTPRouteStatus{}
 		return &o.TypeMeta, &o.ObjectMeta
 	})
@@ -216,11 +217,18 @@ func (s *session) sync(ctx context.Context, now time.Time) (wait time.Duration) 
 }
 
 func (s *session) input(now time.Time) *ingress.Input {
+	var routes []*gatewayv1.HTTPRoute
+	for _, route := range s.httpRoutes.items {
+		routes = append(routes, &route.HTTPRoute)
+	}
 	return &ingress.Input{
 		IngressClasses: s.classes.values(), Ingresses: s.ingresses.values(), Records: s.records.values(),
-		GatewayClasses: s.gatewayClasses.values(), Gateways: s.gateways.values(), HTTPRoutes: s.httpRoutes.values(), ReferenceGrants: s.referenceGrants.values(),
+		GatewayClasses: s.gatewayClasses.values(), Gateways: s.gateways.values(), HTTPRoutes: routes, ReferenceGrants: s.referenceGrants.values(),
 		Service: func(name ingress.Name) *corev1.Service { return s.services.items[name] },
 		KeyPair: s.keyPair, LastGood: s.lastGood, Now: now,
+		SessionIdleTimeout: func(route ingress.Name, rule int) gatewayv1.Duration {
+			return s.httpRoutes.items[route].IdleTimeouts[rule]
+		},
 		NamespaceLabels: func(name string) map[string]string {
 			if labels := s.namespaces.items[ingress.Name{Name: name}]; labels != nil {
 				return *labels
