@@ -46,7 +46,7 @@ func (e *elector) reclaim(l *leadership) (next time.Time) {
 // deposedByStaleCandidate reports whether this server led last, could lead again, and the candidate of
 // the current term lacks an entry that it has committed.
 func (e *elector) deposedByStaleCandidate() bool {
-	req := e.transport.LastVoteRequest()
+	req := e.disk.LastVoteRequest()
 	if req == nil || req.Term <= e.ledTerm || req.Term != e.raft.CurrentTerm() {
 		return false
 	}

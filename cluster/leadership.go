@@ -54,6 +54,7 @@ func (n *Node) Leader() (id, address string) {
 type leaderWatcher struct {
 	*replica
 	health     *healthMonitor
+	reads      *reader
 	timekeeper *timekeeper
 	onReady    func() // called when this server leads with its state complete
 }
@@ -156,15 +157,17 @@ func (w *leaderWatcher) publish(l *leadership) {
 // that its log has every committed entry, but its commit index and its store may still be behind. It would
 // miss acknowledged writes, and the outcomes of requests that are sent again.
 func (w *leaderWatcher) barrier(term uint64) uint64 {
-	if err := w.raft.Barrier(w.timing.Transport).Error(); err != nil {
+	ctx, cancel := context.WithTimeout(w.ctx, w.timing.Transport)
+	defer cancel()
+	if !w.awaitFirstCommit(ctx, term) {
+		return 0
+	}
+	if err := w.reads.applyCommitted(ctx); err != nil {
 		w.logger.Debug("barrier", "term", term, "error", err)
-		// Raft may refuse it while leadership is being handed over: wait a little
-		// before the next try.
 		w.pause(nil, w.timing.Commit)
 		return 0
 	}
-	// Terms only grow. If it is still the same term, the barrier belongs to it.
-	if w.raft.CurrentTerm() != term || w.raft.State() != raft.Leader {
+	if !w.electedIn(term) {
 		return 0
 	}
 	if !w.timekeeper.initialize(term) {
@@ -172,6 +175,39 @@ func (w *leaderWatcher) barrier(term uint64) uint64 {
 		return 0
 	}
 	return term
+}
+
+// minCommitPoll is the shortest pause of awaitFirstCommit.
+const minCommitPoll = 50 * time.Microsecond
+
+// awaitFirstCommit reports whether this server has committed an entry as the leader of the term.
+//
+// Raft begins each term with a no-op, but has no event for its commit. Raft's own Barrier would be a second
+// entry, and so another transaction on each server. The pauses grow with the wait, and add 3% to it.
+func (w *leaderWatcher) awaitFirstCommit(ctx context.Context, term uint64) bool {
+	begun := time.Now()
+	for ctx.Err() == nil && w.electedIn(term) {
+		if w.committedTerm() == term {
+			return true
+		}
+		w.pauseContext(ctx, nil, max(minCommitPoll, time.Since(begun)/32))
+	}
+	return false
+}
+
+// committedTerm is the term of an entry that is known to be committed: the last one, or else the snapshot's.
+// The log lacks the last one before the first commit since the start, and after a compaction.
+func (w *leaderWatcher) committedTerm() uint64 {
+	var entry raft.Log
+	if w.files.Log.GetLog(w.raft.CommitIndex(), &entry) == nil {
+		return entry.Term
+	}
+	_, term := w.files.Snapshots.LatestEntry()
+	return term
+}
+
+func (w *leaderWatcher) electedIn(term uint64) bool {
+	return w.raft.State() == raft.Leader && w.raft.CurrentTerm() == term
 }
 
 // whileLeading runs ensure whenever this server begins to lead, and repeats it until it

@@ -34,17 +34,19 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	return m.Store.Restore(r)
 }
 
-// ApplyBatch applies entries, of commands and of configurations.
+// ApplyBatch applies entries, of commands and of configurations. The index comes first, so whoever
+// has waited for the store finds it up to date.
 func (m *machine) ApplyBatch(logs []*raft.Log) []any {
-	out := m.Store.ApplyBatch(logs)
+	configured := false
 	for _, l := range logs {
-		if l.Type != raft.LogConfiguration {
-			continue
+		if l.Type == raft.LogConfiguration {
+			m.index.Store(l.Index)
+			configured = true
 		}
-		m.index.Store(l.Index)
-		if m.onConfiguration != nil {
-			m.onConfiguration()
-		}
+	}
+	out := m.Store.ApplyBatch(logs)
+	if configured && m.onConfiguration != nil {
+		m.onConfiguration()
 	}
 	return out
 }

@@ -104,6 +104,7 @@ func (n *Node) start() (err error) {
 	})
 	n.disk = disk.New(disk.Config{
 		Context: n.ctx, Files: n.files, Raft: n.started.Load, Unreadable: n.unreadable, OnWrite: n.timeouts.ObserveWrite,
+		Self:           n.cfg.Transport.EncodePeer(raft.ServerID(n.cfg.ID), n.cfg.Transport.LocalAddr()),
 		BeforeTruncate: func(from uint64) error { return n.witness.keepCommitted(from) },
 		RetryInterval:  n.timing.Round, ElectionTimeout: n.timing.Election, StallTimeout: n.timing.DiskStall, Logger: n.logger,
 	})
@@ -204,7 +205,7 @@ func (n *Node) startTasks() {
 	n.tasks.Go(n.commandLevels.run)
 	n.linkServer = link.NewServer(n.ctx, n.linkRoutes(), n.cfg.MaxForwards+1024, n.logger.Named("link"))
 	keeper := &timekeeper{replica: r, health: n.health, peers: n.peers, batch: n.batch, prune: func() { n.live.prune(); n.probes.prune() }}
-	n.tasks.Go((&leaderWatcher{replica: r, health: n.health, timekeeper: keeper, onReady: n.members.wakePromoter}).run)
+	n.tasks.Go((&leaderWatcher{replica: r, health: n.health, reads: n.reads, timekeeper: keeper, onReady: n.members.wakePromoter}).run)
 	n.tasks.Go(n.serveLinks)
 	n.tasks.Go(n.probes.run)
 	n.tasks.Go(n.members.promoteLoop)

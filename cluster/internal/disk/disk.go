@@ -44,6 +44,7 @@ type Config struct {
 	Context context.Context // ends when the server stops
 	Files   *storage.Files
 	Raft    func() *raft.Raft // returns nil until Raft has started
+	Self    []byte            // this server's name in its own vote
 	// Unreadable decides what Raft gets for a damaged entry.
 	Unreadable func(r *raft.Raft, index uint64, entry *raft.Log, damage error) error
 	// BeforeTruncate, if it is set, is called before entries are deleted that conflict with a leader's. An error keeps them.
@@ -70,7 +71,7 @@ type Store struct {
 
 	unwritten atomic.Pointer[storage.Call] // the write of a configuration that is being retried, or nil
 
-	voteTerm uint64 // of the vote whose candidate comes next; only Raft's main loop uses it
+	vote voteState
 
 	termMu sync.RWMutex // held while another term is written, and by InTerm
 	term   uint64       // on the disk; 0: Raft has not started
@@ -234,7 +235,7 @@ func (s *Store) SetUint64(key []byte, value uint64) error {
 	case s.fenced.Load():
 		return task.ErrStopped
 	case s.combines(key, keyVoteTerm):
-		s.voteTerm = value
+		s.vote.term = value
 		return nil
 	}
 	return s.record("write "+string(key), 8, func() error { return s.StableStore.SetUint64(key, value) })
@@ -251,8 +252,7 @@ func (s *Store) setTerm(term uint64) {
 	s.termMu.Lock()
 	defer s.termMu.Unlock()
 	for !s.fenced.Load() {
-		err := s.record("write "+storage.KeyTerm, 8, func() error { return s.StableStore.SetUint64([]byte(storage.KeyTerm), term) })
-		if err == nil {
+		if s.writeTerm(term) == nil {
 			s.term = term
 			return
 		}

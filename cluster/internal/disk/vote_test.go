@@ -72,7 +72,7 @@ func startVoter(t *testing.T, image []byte) *voter {
 			files.Log.StoreLog(&raft.Log{Index: 2, Term: 1, Type: raft.LogNoop}))
 	}
 	var started atomic.Pointer[raft.Raft]
-	v.store = New(Config{Context: t.Context(), Files: files, Raft: started.Load, ElectionTimeout: time.Hour, Logger: cfg.Logger})
+	v.store = New(Config{Context: t.Context(), Files: files, Raft: started.Load, Self: []byte("v"), ElectionTimeout: time.Hour, Logger: cfg.Logger})
 	r, err := raft.NewRaft(cfg, &raft.MockFSM{}, v.store, v.store, files.Snapshots, own)
 	noError(t, err)
 	started.Store(r)
@@ -97,13 +97,16 @@ func (v *voter) grants(req raft.RequestVoteRequest) bool {
 func TestVoteAtEveryCrashPoint(t *testing.T) {
 	x, y, behind := request("x", 3, 2), request("y", 3, 2), request("x", 3, 1)
 	for name, c := range map[string]struct {
-		asked   raft.RequestVoteRequest
-		granted bool
-		writes  int
+		expected, asked raft.RequestVoteRequest
+		granted         bool
+		writes          int
 	}{
-		"the same candidate": {x, true, 2},
-		"another candidate":  {y, true, 2},
-		"behind":             {behind, false, 1},
+		"expected":              {x, x, true, 1},
+		"not expected":          {request("x", 2, 2), x, true, 2},
+		"overtaken":             {y, x, true, 2},
+		"behind":                {behind, behind, false, 1},
+		"after a refused one":   {behind, y, true, 2},
+		"refused and overtaken": {y, behind, false, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := startVoter(t, nil)
@@ -111,6 +114,7 @@ func TestVoteAtEveryCrashPoint(t *testing.T) {
 				t.Fatal("no vote in term 2")
 			}
 			v.crashes()
+			v.store.ExpectVote(c.expected)
 			granted, images := v.grants(c.asked), v.crashes()
 			if granted != c.granted || len(images)-1 != c.writes {
 				t.Fatalf("granted: %v, with %d writes", granted, len(images)-1)
@@ -132,13 +136,13 @@ func TestVoteAtEveryCrashPoint(t *testing.T) {
 	}
 }
 
-func TestOwnVoteSurvivesACrash(t *testing.T) {
+func TestCandidateWritesOnce(t *testing.T) {
 	v := startVoter(t, nil)
 	noError(t, v.peer.TimeoutNow("v", "v", &raft.TimeoutNowRequest{RPCHeader: request("x", 0, 0).RPCHeader}, &raft.TimeoutNowResponse{}))
 	if v.grants(request("x", 2, 2)) { // Raft has campaigned before it takes the next call
 		t.Error("the candidate voted for another server")
 	}
-	if images := v.crashes(); len(images) != 3 || startVoter(t, images[2]).grants(request("x", 2, 2)) {
+	if images := v.crashes(); len(images) != 2 || startVoter(t, images[1]).grants(request("x", 2, 2)) {
 		t.Errorf("its vote took %d writes, or is lost in a crash", len(images)-1)
 	}
 }

@@ -115,9 +115,6 @@ func (c *Control) LastTakeoverOrder() time.Time {
 	return time.Time{}
 }
 
-// LastVoteRequest returns the latest request for this server's vote, or nil. It is read only.
-func (c *Control) LastVoteRequest() *raft.RequestVoteRequest { return c.t.voteRequest.Load() }
-
 // AnnounceCommit tells the followers the commit index. The caller must read it before the term.
 func (c *Control) AnnounceCommit(term, index uint64) { c.t.commits.publish(term, index) }
 

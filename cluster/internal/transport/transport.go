@@ -66,11 +66,10 @@ type Transport struct {
 	consumed     chan struct{} // closed when Raft has asked for inbound; the host is attached by then
 	consumedOnce sync.Once
 
-	commits     commitFeed
-	voteRequest atomic.Pointer[raft.RequestVoteRequest] // the latest from the network
-	ordered     atomic.Pointer[time.Time]               // when a leader last told this server to take over
-	resigned    atomic.Bool
-	waiting     atomic.Int64 // RPCs from the network that Raft has not taken yet
+	commits  commitFeed
+	ordered  atomic.Pointer[time.Time] // when a leader last told this server to take over
+	resigned atomic.Bool
+	waiting  atomic.Int64 // RPCs from the network that Raft has not taken yet
 
 	voteRetries, holds, installs, staleSnapshots atomic.Uint64 // see Stats
 

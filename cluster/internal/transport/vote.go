@@ -117,7 +117,9 @@ func (t *Transport) deliverVote(rpc raft.RPC, req *raft.RequestVoteRequest) {
 	candidate := senderOf(req.RPCHeader)
 	req.Addr = []byte(memberAt(candidate.ID, candidate.Address))
 	req.ID = []byte(host.VoterFor(candidate, req.LastLogTerm, req.LastLogIndex))
-	t.voteRequest.Store(req)
+	if host.Disk != nil {
+		host.Disk.ExpectVote(*req)
+	}
 	amend(t, rpc, func(resp *raft.RequestVoteResponse) {
 		if !resp.Granted || host.Logs == nil {
 			return
