@@ -56,6 +56,7 @@ func (srv *instance) upkeep() {
 				close(srv.becameReady)
 			}
 			wait, failing = upkeepInterval, trouble{}
+			changed = nil // nothing waits for a leader, and a failover needs the CPU
 		case ctx.Err() != nil:
 			return
 		default:
