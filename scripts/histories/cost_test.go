@@ -1,0 +1,108 @@
+//go:build !race
+
+package histories
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shepherd-project/shepherd/cluster/storage"
+)
+
+// cost is what an operation takes on whole servers. These counts do not depend on the machine's speed.
+type cost struct {
+	transactions uint64 // of bbolt, on the server that made the most; each has two syncs
+	allocations  uint64 // of all servers, the simulated network and the client
+}
+
+// Whoever raises a budget makes every write or every failover slower.
+var (
+	writeBudget = cost{transactions: 1, allocations: 1_300}
+	// A survivor stores its vote with the term, the new leader's no-op, and the write.
+	failoverBudget = cost{transactions: 3, allocations: 7_600}
+)
+
+// TestBudgetsOfAWriteAndAFailover is not parallel, because allocations are counted for the process.
+func TestBudgetsOfAWriteAndAFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := simulate(t, 1, 3, nil)
+		for _, from := range s.hosts {
+			for _, to := range s.others(from) {
+				s.net.Slow(from.addr, to.addr, 100*time.Microsecond) // so all other work of a step runs before the next
+			}
+		}
+		var writes, failovers []cost
+		for round := range 3 {
+			time.Sleep(3 * time.Second)
+			leader := s.awaitLeader()
+			survivors := s.others(leader)
+			create := func(name string) {
+				body := fmt.Sprintf(`{"metadata":{"name":"%s-%d"},"data":{"key":"value"}}`, name, round)
+				response := s.send(t.Context(), survivors[0], "POST", "/api/v1/namespaces/default/configmaps", body)
+				if err := response.want(http.StatusCreated); err != nil {
+					t.Fatal(err)
+				}
+			}
+			create("connect")
+			writes = append(writes, measureCost(t, s.hosts, func() { create("write") }))
+			failovers = append(failovers, measureCost(t, survivors, func() {
+				s.net.Crash(leader.addr)
+				create("failover")
+			}))
+			s.crash(leader)
+			s.restart(leader)
+		}
+		checkBudget(t, "a write", writes, writeBudget)
+		checkBudget(t, "a failover and its first write", failovers, failoverBudget)
+	})
+}
+
+// checkBudget takes the cheapest sample, because periodic work may fall into another one.
+func checkBudget(t *testing.T, operation string, samples []cost, budget cost) {
+	t.Helper()
+	t.Logf("%s: %+v", operation, samples)
+	least := samples[0]
+	for _, sample := range samples {
+		least.transactions = min(least.transactions, sample.transactions)
+		least.allocations = min(least.allocations, sample.allocations)
+	}
+	if least.transactions != budget.transactions || least.allocations > budget.allocations {
+		t.Errorf("%s costs %+v, and its budget is %+v", operation, least, budget)
+	}
+}
+
+func measureCost(t *testing.T, hosts []*host, operation func()) cost {
+	time.Sleep(10 * time.Millisecond) // the slower follower stores the previous write
+	synctest.Wait()
+	transactions := make(map[*host]uint64)
+	for _, h := range hosts {
+		transactions[h] = lastTransaction(t, h)
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	operation()
+	synctest.Wait()
+	runtime.ReadMemStats(&after)
+	c := cost{allocations: after.Mallocs - before.Mallocs}
+	for _, h := range hosts {
+		c.transactions = max(c.transactions, lastTransaction(t, h)-transactions[h])
+	}
+	return c
+}
+
+// lastTransaction reads bbolt's own count from the two meta pages of a server's log.
+func lastTransaction(t *testing.T, h *host) uint64 {
+	const offset = 64
+	file, err := os.ReadFile(filepath.Join(h.dir, storage.LogFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return max(binary.NativeEndian.Uint64(file[offset:]), binary.NativeEndian.Uint64(file[os.Getpagesize()+offset:]))
+}
