@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"os"
 	"regexp"
 	"testing"
@@ -26,8 +27,13 @@ func requirements(t *testing.T, dir string) map[string]string {
 func TestLargeModulesShareTheirDependencies(t *testing.T) {
 	ours := requirements(t, "../../..")
 	for _, dir := range []string{"benchmarks/throughput/machinery", "benchmarks/throughput/etcdload", "tests/e2e/testdata/manager", "tests/e2e/testdata/gateway", "internal/flux"} {
-		for path, version := range requirements(t, "../../"+dir) {
-			if want := ours[path]; want != "" && version != want {
+		theirs := requirements(t, "../../"+dir)
+		for path, version := range theirs {
+			want := ours[path]
+			if path == "sigs.k8s.io/gateway-api" { // its conformance tests need the types and CRDs of their own release
+				want = cmp.Or(theirs[path+"/conformance"], want)
+			}
+			if want != "" && version != want {
 				t.Errorf("scripts/%s requires %s %s: run go get -C scripts/%[1]s %[2]s@%[4]s", dir, path, version, want)
 			}
 		}
