@@ -6,6 +6,7 @@ import (
 	"io"
 	"log"
 	"os"
+	"runtime/debug"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -44,10 +45,19 @@ func serveFUSE(dir string, fs fuse.RawFileSystem, use func() error) error {
 	if err := unix.Mount("shepherd", dir, "fuse", flags, options); err != nil {
 		return errors.Join(fmt.Errorf("mount FUSE at %s: %w", dir, err), unix.Close(device))
 	}
+	panicked := make(chan error, 1)
 	// This name hands the descriptor over to the library, which then runs no fusermount.
 	server, err := fuse.NewServer(fs, fmt.Sprint("/dev/fd/", device), &fuse.MountOptions{
 		DisableSplice: true,
 		Logger:        log.New(io.Discard, "", 0), // it logs each optional request that it lacks; restic reports failures
+		// The library would only log a panic, and restic tolerates some failed requests.
+		PanicHandler: func(cause any) fuse.Status {
+			select {
+			case panicked <- fmt.Errorf("panic in the FUSE file system: %v\n%s", cause, debug.Stack()):
+			default: // the first one is reported
+			}
+			return fuse.EIO
+		},
 	})
 	if err != nil {
 		return fmt.Errorf("start FUSE at %s: %w", dir, err)
@@ -58,5 +68,10 @@ func serveFUSE(dir string, fs fuse.RawFileSystem, use func() error) error {
 		return errors.Join(used, fmt.Errorf("unmount %s: %w", dir, err))
 	}
 	server.Wait()
-	return used
+	select {
+	case err := <-panicked:
+		return err // it is the cause of any error of use
+	default:
+		return used
+	}
 }

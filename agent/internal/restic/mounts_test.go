@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
+
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
@@ -45,5 +47,24 @@ func TestFUSEWithoutADeviceNode(t *testing.T) {
 	}
 	if data, err := os.ReadFile(own + "/file"); string(data) != "data\n" {
 		t.Errorf("the file = %q, %v", data, err)
+	}
+}
+
+type panickingFS struct{ fuse.RawFileSystem }
+
+func (panickingFS) Lookup(<-chan struct{}, *fuse.InHeader, string, *fuse.EntryOut) fuse.Status {
+	panic("broken lookup")
+}
+
+func TestPanicInFUSEFailsTheRun(t *testing.T) {
+	testenv.Root(t)
+	dir := t.TempDir()
+	if err := CheckFUSE(dir); err != nil {
+		t.Skip("needs FUSE:", err)
+	}
+	m := mounts{fuse: panickingFS{fuse.NewDefaultRawFileSystem()}, fuseDir: dir}
+	err := m.enter(exec.Command("sh", "-c", `test -e "$1/file" || true`, "sh", dir).Run)
+	if err == nil || !strings.Contains(err.Error(), "broken lookup") {
+		t.Errorf("error = %v, want the panic", err)
 	}
 }
