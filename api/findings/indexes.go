@@ -1,6 +1,7 @@
 package findings
 
 import (
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -24,7 +25,7 @@ type indexes struct {
 	services       map[name]*corev1.Service
 	claims         map[name]*corev1.PersistentVolumeClaim
 	volumes        map[name]*corev1.PersistentVolume
-	endpoints      map[name][]discoveryv1.Endpoint // the ready ones, by Service
+	endpoints      map[name][]*discoveryv1.Endpoint // the ready ones, by Service
 	warnings       map[types.UID]*corev1.Event
 	outages        map[name]outage
 	idleByLabel    byLabel[*Controller]
@@ -111,16 +112,18 @@ func (v *verdict) idleWorkloadOf(s *corev1.Service) *Workload {
 	return nil
 }
 
-func (v *verdict) readyEndpoints(namespace, service string) []discoveryv1.Endpoint {
+func (v *verdict) readyEndpoints(namespace, service string) []*discoveryv1.Endpoint {
 	if v.endpoints == nil {
-		v.endpoints = map[name][]discoveryv1.Endpoint{}
+		v.endpoints = map[name][]*discoveryv1.Endpoint{}
 		for _, slice := range v.EndpointSlices {
 			at := name{Namespace: slice.Namespace, Name: slice.Labels[discoveryv1.LabelServiceName]}
-			for _, e := range slice.Endpoints {
-				if ptr.Deref(e.Conditions.Ready, true) {
-					v.endpoints[at] = append(v.endpoints[at], e)
+			ready := slices.Grow(v.endpoints[at], len(slice.Endpoints))
+			for i := range slice.Endpoints {
+				if e := &slice.Endpoints[i]; ptr.Deref(e.Conditions.Ready, true) {
+					ready = append(ready, e)
 				}
 			}
+			v.endpoints[at] = ready
 		}
 	}
 	return v.endpoints[name{Namespace: namespace, Name: service}]

@@ -74,7 +74,9 @@ type verdict struct {
 	builds            map[string][]string // subjects by build
 
 	workloads  workload.Result
-	placement  *nodeloss.Cluster // nil with fewer than two nodes
+	placement  *nodeloss.Cluster // has no pods; nil with fewer than two nodes
+	forecast   *lossForecast
+	cached     *lossForecast // of the previous report, or nil
 	shortages  []nodeloss.Shortage
 	soleImages map[string][]string // by node
 	routes     *ingress.Result
@@ -85,8 +87,13 @@ type verdict struct {
 }
 
 // Judge returns the findings. Equal states give equal reports, in a time that is linear in their size.
-func Judge(s *State) *Report {
+func Judge(s *State) *Report { return new(Cache).Judge(s) }
+
+// Judge returns the same report as the function Judge. It compares objects by their addresses, so the caller
+// must not modify an object or a list that it has passed.
+func (c *Cache) Judge(s *State) *Report {
 	v := &verdict{State: s, byKey: map[string]*Finding{}, nodeByName: map[string]*node{}, builds: map[string][]string{}}
+	v.cached = c.forecast
 	v.readServers()
 	v.findReference()
 	v.readNodes()
@@ -102,6 +109,7 @@ func Judge(s *State) *Report {
 	if s.Status != nil {
 		v.run(serverChecks)
 	}
+	c.forecast = v.forecast
 	r := &Report{Time: v.clusterTime(), Workloads: v.workloads.Workloads, Machines: v.machines, Volumes: v.replicated}
 	if base := s.Base; base != nil {
 		v.adopt(base)

@@ -32,11 +32,12 @@ func (v *verdict) nodeLoss() {
 	if len(up) == 0 {
 		return
 	}
-	v.placement = nodeloss.New(up, down)
-	v.placement.SetVolumes(v.Volumes)
-	v.placement.Stays = v.keptByOwner()
-	for _, pod := range v.Pods {
-		if err := v.placement.Add(pod); err != nil {
+	in := lossInput{up: up, down: down, pods: v.Pods, volumes: v.Volumes, controllers: v.Controllers}
+	v.placement = in.emptyCluster()
+	v.forecast = v.cached
+	if v.forecast == nil || !v.forecast.input.equal(in) {
+		var err error
+		if v.forecast, err = forecastLosses(in, v.keptByOwner()); err != nil {
 			v.unknown("cluster", err, "spread", "capacity")
 			return
 		}
@@ -50,6 +51,37 @@ func (v *verdict) nodeLoss() {
 		}
 	}
 	v.hostPaths()
+}
+
+// lossForecast is what the loss of each node would cost. It is immutable.
+type lossForecast struct {
+	input          lossInput
+	concentrated   []nodeloss.Concentration
+	spread, single int // workloads
+	shortages      []nodeloss.Shortage
+	pinned         int // pods
+	hostPaths      []nodeloss.HostPath
+}
+
+func (in lossInput) emptyCluster() *nodeloss.Cluster {
+	cluster := nodeloss.New(in.up, in.down)
+	cluster.SetVolumes(in.volumes)
+	return cluster
+}
+
+// forecastLosses simulates the loss of each node. Its result is cached, so stays may depend only on the input.
+func forecastLosses(in lossInput, stays func(*corev1.Pod) bool) (*lossForecast, error) {
+	cluster := in.emptyCluster()
+	cluster.Stays = stays
+	for _, pod := range in.pods {
+		if err := cluster.Add(pod); err != nil {
+			return nil, err
+		}
+	}
+	f := &lossForecast{input: in, hostPaths: cluster.HostPaths()}
+	f.concentrated, f.spread, f.single = cluster.Spread()
+	f.shortages, f.pinned = cluster.Capacity(maxShortages + 1)
+	return f, nil
 }
 
 // keptByOwner returns a test for the pods that their controllers keep on their nodes.
@@ -76,7 +108,7 @@ func (v *verdict) checkOwner(name string, w nodeloss.Workload) check {
 }
 
 func (v *verdict) spreadOfReplicas() {
-	concentrated, spread, single := v.placement.Spread()
+	concentrated, spread, single := v.forecast.concentrated, v.forecast.spread, v.forecast.single
 	if len(concentrated) == 0 {
 		text := fmt.Sprintf("no workload has all of several replicas on one node; %d are on several nodes", spread)
 		if single > 0 {
@@ -99,7 +131,7 @@ func (v *verdict) spreadOfReplicas() {
 
 func (v *verdict) spareCapacity() {
 	const remedy = "add a node, or lower the requests or replicas of workloads"
-	shortages, pinned := v.placement.Capacity(maxShortages + 1)
+	shortages, pinned := v.forecast.shortages, v.forecast.pinned
 	v.shortages = shortages
 	if len(shortages) == 0 {
 		text := "if any one node is lost, the others have the capacity for its pods"
@@ -132,7 +164,7 @@ func (v *verdict) spareCapacity() {
 }
 
 func (v *verdict) hostPaths() {
-	for _, p := range v.placement.HostPaths() {
+	for _, p := range v.forecast.hostPaths {
 		v.checkOwner("hostpath", p.Workload).add(Warning,
 			fmt.Sprintf("its hostPath %s stays on node %s, but after an eviction or a rollout its pod may start on another node", p.Path, p.Node),
 			fmt.Sprintf(`use a claim, or a nodeSelector for %s. If the pod needs nothing that is in that path, give its template the annotation %s: "true"`,

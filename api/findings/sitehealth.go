@@ -225,7 +225,7 @@ func (v *verdict) causeOfProbe(s *site, p Probe) string {
 }
 
 // allDown returns the key of a node's finding, if all the endpoints are on nodes that are down.
-func (v *verdict) allDown(endpoints []discoveryv1.Endpoint) (key string) {
+func (v *verdict) allDown(endpoints []*discoveryv1.Endpoint) (key string) {
 	for _, e := range slices.Backward(endpoints) {
 		key = v.downKey(ptr.Deref(e.NodeName, ""))
 		if key == "" {

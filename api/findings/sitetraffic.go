@@ -124,13 +124,14 @@ func (v *verdict) suspectsOf(s *site, p failingPath) (found suspects) {
 			failing[address.Addr().String()] = true
 		}
 	}
-	var hit []discoveryv1.Endpoint
+	var hit []*discoveryv1.Endpoint
 	for _, slice := range v.EndpointSlices {
 		if slice.Namespace != s.Namespace {
 			continue
 		}
 		before, others := len(hit), false
-		for _, e := range slice.Endpoints {
+		for i := range slice.Endpoints {
+			e := &slice.Endpoints[i]
 			if len(e.Addresses) > 0 && failing[e.Addresses[0]] && e.TargetRef != nil {
 				hit = append(hit, e)
 			} else if ptr.Deref(e.Conditions.Ready, true) {

@@ -112,7 +112,7 @@ func (c *Cluster) Add(object *corev1.Pod) error {
 		return nil
 	}
 	c.pods, c.state = append(c.pods, object), nil
-	owner := metav1.GetControllerOf(object)
+	owner := metav1.GetControllerOfNoCopy(object)
 	if owner == nil || owner.Kind == "DaemonSet" || owner.Kind == "Node" {
 		return nil
 	}

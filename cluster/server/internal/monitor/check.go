@@ -54,8 +54,8 @@ func (m *Monitor) checkerNodes() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if time.Since(c.read) >= period {
-		once := reading{&objects{cache: map[cacheKey]*entry{}}, m.cfg.Store.View(), &findings.State{}}
-		once.state.Missing = map[string]error{} // the report tells of a node that cannot be decoded
+		// The report tells of a node that cannot be decoded.
+		once := new(objects).begin(m.cfg.Store.View(), &findings.State{})
 		c.nodes = proxyNodes(list(once, "nodes", "", "", whole[*corev1.Node]))
 		c.read = time.Now()
 	}

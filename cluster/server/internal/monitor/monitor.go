@@ -90,6 +90,7 @@ type Monitor struct {
 
 	judging chan struct{} // a lock that can be given up; it guards what follows
 	objects objects
+	cache   findings.Cache
 	last    *findings.Report
 	begun   time.Time   // of the last report
 	idle    *time.Timer // calls forgetIfIdle
@@ -142,6 +143,7 @@ func (m *Monitor) forgetIfIdle() {
 	case m.judging <- struct{}{}:
 		if time.Since(m.begun) >= idleTimeout {
 			m.objects, m.last = objects{}, nil
+			m.cache = findings.Cache{}
 		}
 		<-m.judging
 	default:
@@ -194,7 +196,7 @@ func (m *Monitor) judgeState() *findings.Report {
 	for _, input := range m.cfg.Inputs {
 		input(s)
 	}
-	r := findings.Judge(s)
+	r := m.cache.Judge(s)
 	r.Server = m.cfg.Cluster.Name()
 	if _, r.FromLeader = m.cfg.Cluster.Leadership(); r.FromLeader {
 		m.aim(r.Sites, s)

@@ -91,9 +91,16 @@ func (f *fixture) put(obj runtime.Object) {
 		f.t.Fatal(err)
 	}
 	op := fsm.Op{Verb: fsm.Create, Key: resource.ForObject(obj).Key(m.GetNamespace(), m.GetName()), UID: m.GetName(), Data: data}
+	if f.cfg.Store.View().Get(op.Key) != nil {
+		op.Verb = fsm.Update
+	}
+	f.apply(op)
+}
+
+func (f *fixture) apply(op fsm.Op) {
 	command := fsm.Command{Term: 1, Time: time.Now().UnixNano()}
 	if old := f.cfg.Store.View().Get(op.Key); old != nil {
-		op.Verb, command.Pre = fsm.Update, []fsm.Precondition{{Key: op.Key, Revision: old.Modified}}
+		command.Pre = []fsm.Precondition{{Key: op.Key, Revision: old.Modified}}
 	}
 	command.Ops = []fsm.Op{op}
 	f.index++

@@ -26,7 +26,8 @@ import (
 // The shared resource.Decoder would not do: a scan of a large cluster would empty its cache for everybody.
 type objects struct {
 	pass  uint64
-	cache map[cacheKey]*entry
+	cache map[cacheKey]*entry // of the objects that are read by name
+	lists map[string][]*entry // by resource, in the order of their keys
 }
 
 // cacheKey does not keep the stored bytes alive. A revision belongs to one version of one object.
@@ -36,10 +37,11 @@ type cacheKey struct {
 }
 
 type entry struct {
-	key   fsm.Key
-	value any
-	err   error
-	pass  uint64 // that has last used it
+	key      fsm.Key
+	revision uint64
+	value    any
+	err      error
+	pass     uint64 // that has last used it
 }
 
 // reading is one pass over a view.
@@ -49,9 +51,11 @@ type reading struct {
 	state *findings.State
 }
 
-func (o *objects) read(view *fsm.View, s *findings.State) {
+// begin starts a pass, which records its errors in s.Missing.
+func (o *objects) begin(view *fsm.View, s *findings.State) reading {
 	if o.cache == nil {
 		o.cache = map[cacheKey]*entry{}
+		o.lists = map[string][]*entry{}
 	}
 	for key, e := range o.cache {
 		if e.pass != o.pass {
@@ -59,8 +63,14 @@ func (o *objects) read(view *fsm.View, s *findings.State) {
 		}
 	}
 	o.pass++
-	r := reading{o, view, s}
-	s.Missing, s.RestoreUnconfirmed, s.Certificate = map[string]error{}, view.RestoreUnconfirmed(), r.certificate
+	s.Missing = map[string]error{}
+	return reading{o, view, s}
+}
+
+func (o *objects) read(view *fsm.View, s *findings.State) {
+	r := o.begin(view, s)
+	s.RestoreUnconfirmed = view.RestoreUnconfirmed()
+	s.Certificate = r.certificate
 	s.Nodes = list(r, "nodes", "", "", whole[*corev1.Node])
 	s.Pods = list(r, "pods", "", "", trimPod)
 	s.Warnings = list(r, "events", "", "", trimEvent)
@@ -97,16 +107,22 @@ func (o *objects) read(view *fsm.View, s *findings.State) {
 	}
 }
 
-// derive returns the cached result of keep, which owns its argument.
+// newEntry holds the result of keep, which owns its argument.
+func newEntry[T any](stored *fsm.Object, keep func(obj any) (*T, error)) *entry {
+	e := &entry{key: stored.Key, revision: stored.Modified}
+	var obj any
+	if obj, e.err = resource.Decode(stored); e.err == nil {
+		e.value, e.err = keep(obj)
+	}
+	return e
+}
+
+// derive returns the cached result of keep.
 func derive[T any](r reading, stored *fsm.Object, leaf bool, keep func(obj any) (*T, error)) (*T, error) {
 	key := cacheKey{stored.Modified, leaf}
 	e := r.cache[key]
 	if e == nil || e.key != stored.Key {
-		e = &entry{key: stored.Key}
-		var obj any
-		if obj, e.err = resource.Decode(stored); e.err == nil {
-			e.value, e.err = keep(obj)
-		}
+		e = newEntry(stored, keep)
 		r.cache[key] = e
 	}
 	e.pass = r.pass
@@ -114,17 +130,40 @@ func derive[T any](r reading, stored *fsm.Object, leaf bool, keep func(obj any) 
 	return value, e.err
 }
 
-// list leaves out the objects of which keep returns nil.
+// list leaves out the objects of which keep returns nil. It merges the stored objects with the entries of the
+// previous pass, which have the same order. A pass lists each resource only once.
 func list[T any](r reading, plural, group, namespace string, keep func(obj any) (*T, error)) (all []*T) {
-	for stored := range r.view.List(schema.GroupResource{Group: group, Resource: plural}.String(), namespace) {
-		value, err := derive(r, stored, false, keep)
-		if err != nil {
-			r.state.Missing[plural] = fmt.Errorf("%s: %w", stored.Key, err)
-		} else if value != nil {
+	name := schema.GroupResource{Group: group, Resource: plural}.String()
+	previous := r.lists[name]
+	entries := make([]*entry, 0, len(previous))
+	for stored := range r.view.List(name, namespace) {
+		var e *entry
+		e, previous = seek(previous, stored.Key)
+		if e == nil || e.revision != stored.Modified {
+			e = newEntry(stored, keep)
+		}
+		entries = append(entries, e)
+		if e.err != nil {
+			r.state.Missing[plural] = fmt.Errorf("%s: %w", stored.Key, e.err)
+		} else if value := e.value.(*T); value != nil {
 			all = append(all, value)
 		}
 	}
+	r.lists[name] = entries
 	return all
+}
+
+// seek returns the entry of a key, or nil, and the entries of the later keys.
+func seek(sorted []*entry, key fsm.Key) (found *entry, later []*entry) {
+	for i, e := range sorted {
+		if e.key == key {
+			return e, sorted[i+1:]
+		}
+		if e.key.Compare(key) > 0 {
+			return nil, sorted[i:]
+		}
+	}
+	return nil, nil
 }
 
 func whole[P metav1.Object](obj any) (P, error) {
@@ -172,10 +211,9 @@ func trimEvent(obj any) (*corev1.Event, error) {
 	return e, nil
 }
 
-// ingressRecord keeps the record of imported images too, because one object has one entry in the cache.
 func ingressRecord(obj any) (*corev1.ConfigMap, error) {
 	record, err := whole[*corev1.ConfigMap](obj)
-	if err != nil || (record.Labels[wire.LabelIngress] == "" && record.Name != wire.ImportRecordName) {
+	if err != nil || record.Labels[wire.LabelIngress] == "" {
 		return nil, err
 	}
 	return record, nil
