@@ -46,13 +46,14 @@ var collectedResources = sync.OnceValue(func() []string {
 // Controller returns the garbage collector.
 func Controller(c *config.Config) plan.Controller {
 	return plan.Controller{
-		Name:       "garbage",
-		Period:     c.GCPeriod,
-		Kicks:      kicks,
-		Affects:    affects,
-		Sweeps:     collectedResources(),
-		MoreSweeps: res.Custom,
-		Plan:       Plan,
+		Name:         "garbage",
+		Period:       c.GCPeriod,
+		Kicks:        kicks,
+		Affects:      affects,
+		Sweeps:       collectedResources(),
+		MoreSweeps:   res.Custom,
+		SweepExpires: true,
+		Plan:         Plan,
 	}
 }
 

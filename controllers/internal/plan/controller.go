@@ -36,6 +36,8 @@ type Controller struct {
 	// tick plans everything. MoreSweeps adds resources at the start of each round.
 	Sweeps     []string
 	MoreSweeps func(*fsm.View) []string
+	// SweepExpires says that only the sweep finds expired objects. Such a sweep runs faster.
+	SweepExpires bool
 	// RetryOnAdmissionChange requeues the blocked keys when a quota, limit range or other input of admission changes.
 	RetryOnAdmissionChange bool
 	// SkipAdmission lets all writes skip admission. No quota or webhook may keep the cluster from starting,

@@ -10,6 +10,7 @@ import (
 
 const (
 	FirstSweepDelay = firstSweepDelay
+	LargeState      = largeState
 	SliceKeys       = sliceKeys
 	SliceReads      = sliceReads
 	TickReads       = tickReads

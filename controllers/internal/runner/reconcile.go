@@ -28,8 +28,10 @@ const (
 	// sweepDelay is how long queued keys can keep the sweep from its next slice.
 	sweepDelay = 100 * time.Millisecond
 	// With each tick the sweep may read one in sweepFraction of the state's objects, and at least
-	// tickReads.
-	sweepFraction, tickReads = 128, 1024
+	// tickReads. That is enough for a safety net. A sweep that expires objects gets at least expiryReads.
+	sweepFraction, tickReads, expiryReads = 128, 256, 1024
+	// largeState is the number of objects above which firstSweepDelay applies.
+	largeState = 1024
 	// replayedChanges is how many changes from before its term a new leader treats as new: its
 	// predecessor may not have acted on them.
 	replayedChanges = 256
@@ -84,7 +86,7 @@ func (r *Runner) Reconcile(ctx context.Context) (out Result, err error) {
 	if now >= r.NextTick {
 		r.tick(now, w.View)
 	}
-	if first && w.View.Len() > tickReads {
+	if first && w.View.Len() > largeState {
 		r.nextSlice = now + firstSweepDelay
 	}
 	keys := r.Queue.Take(now, r.batchKeys)
@@ -110,7 +112,11 @@ func (r *Runner) tick(now time.Duration, view *fsm.View) {
 	if !r.sweep.Active() {
 		r.nextSlice = now
 	}
-	r.sweep.Grant(max(tickReads, view.Len()/sweepFraction))
+	least := tickReads
+	if r.SweepExpires {
+		least = expiryReads
+	}
+	r.sweep.Grant(max(least, view.Len()/sweepFraction))
 }
 
 // readChanges queues the keys that the changes up to the world's view affect. If some are

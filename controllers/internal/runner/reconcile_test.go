@@ -13,10 +13,10 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/runner"
 )
 
-// withIdleSets has more ReplicaSets than a tick may read, and a new runner of replication.
-func withIdleSets(t *testing.T, test func(c *plantest.Cluster, r *runner.Runner, reconcile func() runner.Result)) {
+// withIdleSets has that many ReplicaSets, and a new runner of replication.
+func withIdleSets(t *testing.T, sets int, test func(c *plantest.Cluster, r *runner.Runner, reconcile func() runner.Result)) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
-		for i := range 2 * runner.TickReads {
+		for i := range sets {
 			set := plantest.ReplicaSet(fmt.Sprint("idle-", i), 0)
 			c.World().PrepareForCreate(set)
 			set.Status.ObservedGeneration = set.Generation
@@ -34,7 +34,7 @@ func withIdleSets(t *testing.T, test func(c *plantest.Cluster, r *runner.Runner,
 }
 
 func TestNewLeaderActsBeforeItsSweepEnds(t *testing.T) {
-	withIdleSets(t, func(c *plantest.Cluster, _ *runner.Runner, reconcile func() runner.Result) {
+	withIdleSets(t, 2*runner.LargeState, func(c *plantest.Cluster, _ *runner.Runner, reconcile func() runner.Result) {
 		for n, name := range []string{"z-before-the-term", "z-in-the-term"} {
 			plantest.Create(c, plantest.ReplicaSet(name, 1))
 			if out := reconcile(); !out.Incomplete || len(c.Pods("")) != n+1 {
@@ -52,7 +52,7 @@ func TestNewLeaderActsBeforeItsSweepEnds(t *testing.T) {
 }
 
 func TestMissedChangesDoNotWaitForTheSweep(t *testing.T) {
-	withIdleSets(t, func(c *plantest.Cluster, r *runner.Runner, reconcile func() runner.Result) {
+	withIdleSets(t, 2*runner.LargeState, func(c *plantest.Cluster, r *runner.Runner, reconcile func() runner.Result) {
 		plantest.Create(c, plantest.ReplicaSet("y", 1))
 		c.Drain([]*runner.Runner{r})
 		plantest.Remove(c, c.Pods("")[0])
@@ -68,7 +68,7 @@ func TestMissedChangesDoNotWaitForTheSweep(t *testing.T) {
 }
 
 func TestTicksFindWhatNoKickTold(t *testing.T) {
-	withIdleSets(t, func(c *plantest.Cluster, r *runner.Runner, reconcile func() runner.Result) {
+	withIdleSets(t, 2*runner.TickReads, func(c *plantest.Cluster, r *runner.Runner, reconcile func() runner.Result) {
 		c.Drain([]*runner.Runner{r})
 		r.Affects = func(*plan.Impact) {}
 		plantest.Create(c, plantest.ReplicaSet("z", 1))
