@@ -73,7 +73,7 @@ func (w *leaderWatcher) run() {
 	w.raft.RegisterObserver(observer)
 	defer w.raft.DeregisterObserver(observer)
 
-	ready := make(chan uint64, 1) // the term whose barrier was applied
+	ready := make(chan uint64, 1) // the term whose barrier has ended
 	pending := uint64(0)          // the term a barrier runs for, 0 for none
 	tick := time.NewTimer(0)
 	defer tick.Stop()
@@ -105,7 +105,7 @@ func (w *leaderWatcher) run() {
 }
 
 // observe reads Raft's state, publishes it and returns it. completed is the last term
-// whose barrier was applied.
+// whose barrier has ended.
 func (w *leaderWatcher) observe(completed uint64) *leadership {
 	for {
 		term := w.raft.CurrentTerm()
@@ -153,7 +153,7 @@ func (w *leaderWatcher) publish(l *leadership) {
 // barrier waits until all entries of earlier terms are applied here. It returns the
 // term if this server still leads in it, else 0.
 //
-// Invariant: a leader plans nothing and confirms no read before its barrier is applied. An election proves
+// Invariant: a leader plans nothing and confirms no read before its barrier has ended. An election proves
 // that its log has every committed entry, but its commit index and its store may still be behind. It would
 // miss acknowledged writes, and the outcomes of requests that are sent again.
 func (w *leaderWatcher) barrier(term uint64) uint64 {
@@ -174,7 +174,19 @@ func (w *leaderWatcher) barrier(term uint64) uint64 {
 		w.pause(nil, w.timing.Commit)
 		return 0
 	}
+	w.tasks.Go(func() { w.coverNoop(term) })
 	return term
+}
+
+// coverNoop appends an empty entry if no write follows the term's no-op. A snapshot ends at the last entry
+// other than a no-op, and Raft takes none before the first such entry since its start. The scrubber needs
+// that snapshot to repair an idle server from memory.
+func (w *leaderWatcher) coverNoop(term uint64) {
+	last := w.raft.LastIndex()
+	w.pause(nil, w.timing.Commit)
+	if w.ctx.Err() == nil && w.electedIn(term) && w.raft.LastIndex() == last {
+		w.raft.Barrier(w.timing.Commit) // it fails only if Raft is busy with a write, or the term ends
+	}
 }
 
 // minCommitPoll is the shortest pause of awaitFirstCommit.
@@ -182,8 +194,8 @@ const minCommitPoll = 50 * time.Microsecond
 
 // awaitFirstCommit reports whether this server has committed an entry as the leader of the term.
 //
-// Raft begins each term with a no-op, but has no event for its commit. Raft's own Barrier would be a second
-// entry, and so another transaction on each server. The pauses grow with the wait, and add 3% to it.
+// Raft begins each term with a no-op, but has no event for its commit. Raft's own Barrier would delay the
+// first write by a transaction on each server. The pauses grow with the wait, and add 3% to it.
 func (w *leaderWatcher) awaitFirstCommit(ctx context.Context, term uint64) bool {
 	begun := time.Now()
 	for ctx.Err() == nil && w.electedIn(term) {

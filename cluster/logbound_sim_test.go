@@ -125,6 +125,27 @@ func TestSnapshotsAreNotRepeatedOrInLockstep(t *testing.T) {
 	})
 }
 
+// TestIdleServerTakesASnapshotAfterItsStart: no command follows the snapshot, and a repair needs a new one.
+func TestIdleServerTakesASnapshotAfterItsStart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSimCluster(t, 1, 1, nil)
+		defer c.stop()
+		for range 2 {
+			n := c.waitLeader()
+			time.Sleep(time.Second)
+			if err := n.raft.Snapshot().Error(); err != nil {
+				t.Fatal(err)
+			}
+			if index, _ := n.files.Snapshots.Latest(); index != n.raft.LastIndex() {
+				t.Errorf("the snapshot ends at entry %d, and the log at %d", index, n.raft.LastIndex())
+			}
+			c.crash(c.hosts[0])
+			c.restart(c.hosts[0])
+		}
+	})
+}
+
 // TestReadAfterBarriersAreCompacted: the last command is no longer in the log, and the store never sees what follows it.
 func TestReadAfterBarriersAreCompacted(t *testing.T) {
 	t.Parallel()
