@@ -48,7 +48,7 @@ func (w *write) track(obj, old runtime.Object) error {
 		w.stopTracking(m, err)
 		return nil
 	}
-	if err := fieldmanager.Update(w.info.Kind, w.info.Subresource, old, obj, w.options.Manager); err != nil {
+	if err := w.recordOwner(obj, old); err != nil {
 		// A conversion webhook is down, or a list item lacks its key. As in Kubernetes, the write goes on.
 		if !w.beginsTracking {
 			w.warn(fmt.Sprintf("this change of %s %s is not recorded in managedFields: %v", w.info.GVR.Resource, m.GetName(), err))
@@ -62,6 +62,14 @@ func (w *write) track(obj, old runtime.Object) error {
 	}
 	w.stampEntries(m, slices.Concat(sent, stored))
 	return nil
+}
+
+// recordOwner makes the client the owner of the fields in which obj differs from old.
+func (w *write) recordOwner(obj, old runtime.Object) error {
+	if old.(metav1.Object).GetName() == "" && w.info.Subresource == "" {
+		return fieldmanager.Create(w.info.Kind, obj, w.options.Manager)
+	}
+	return fieldmanager.Update(w.info.Kind, w.info.Subresource, old, obj, w.options.Manager)
 }
 
 // isExempt reports whether a write is one of the frequent ones that no manifest competes with: an
