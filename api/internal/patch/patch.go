@@ -65,6 +65,16 @@ func Apply(patchType types.PatchType, before, patch []byte, like any) (after []b
 	return after, strict, err
 }
 
+// OnlyStatus reports whether a merge patch or strategic merge patch is valid JSON, and has no member
+// or directive beside "status".
+func OnlyStatus(patch []byte) bool {
+	var known struct {
+		Status json.RawMessage `json:"status"`
+	}
+	others, err := kjson.UnmarshalStrict(patch, &known)
+	return err == nil && len(others) == 0
+}
+
 // mergePatch applies a JSON merge patch: null deletes a member, an object is merged, and any other
 // value replaces the old one.
 func mergePatch(into, patch map[string]any) {

@@ -45,7 +45,12 @@ func (a *patchAction) decide(w *write, v *fsm.View) (*plan, error) {
 		return nil, err
 	}
 	obj := w.info.Kind.New()
-	if err := w.applyPatch(patchType, old, w.info.Kind.GVK, obj); err != nil {
+	if pod, ok := old.(*corev1.Pod); ok && w.patchesOnlyStatus(patchType, live) {
+		err = w.patchPodStatus(patchType, pod, obj.(*corev1.Pod))
+	} else {
+		err = w.applyPatch(patchType, old, w.info.Kind.GVK, obj)
+	}
+	if err != nil {
 		return nil, err
 	}
 	return w.replace(v, live, old, obj)
@@ -70,9 +75,6 @@ func (w *write) patchType() (types.PatchType, error) {
 // applyPatch applies the request's body to old, an object of kind gvk that is
 // only read, and decodes the result into obj, an empty object of that kind.
 func (w *write) applyPatch(patchType types.PatchType, old runtime.Object, gvk schema.GroupVersionKind, obj runtime.Object) error {
-	if pod, ok := old.(*corev1.Pod); ok && w.ignoresSpec(patchType) {
-		old = &corev1.Pod{Status: pod.Status, ObjectMeta: metav1.ObjectMeta{ResourceVersion: pod.ResourceVersion}}
-	}
 	before, err := codec.EncodeJSON(gvk, old)
 	if err != nil {
 		return apierrors.NewInternalError(err)
@@ -107,10 +109,31 @@ func (w *write) invalidPatch(err error) error {
 	return w.invalid(w.info.Name, field.ErrorList{field.Invalid(field.NewPath("patch"), field.OmitValueType{}, err.Error())})
 }
 
-// ignoresSpec reports whether spec and metadata can stay out of the patch's passes through JSON.
-// That holds for the most frequent write, an agent's status report: the stored ones are kept anyway.
-func (w *write) ignoresSpec(patchType types.PatchType) bool {
-	return w.caller.Node != "" && w.info.Subresource == "status" && patchType != types.JSONPatchType
+// patchesOnlyStatus reports whether spec and metadata can stay out of the patch's passes through JSON.
+func (w *write) patchesOnlyStatus(patchType types.PatchType, live *fsm.Object) bool {
+	if w.info.Subresource != "status" || patchType == types.JSONPatchType {
+		return false
+	}
+	if w.caller.Node != "" {
+		return true // whatever an agent sends, the stored ones are kept
+	}
+	// The limits on a patch's result apply to the whole object.
+	small := len(live.Data)+len(w.req.Body) < resource.LargeObject
+	return small && patch.OnlyStatus(w.req.Body)
+}
+
+// patchPodStatus is applyPatch for the most frequent write, a report of a pod's status.
+func (w *write) patchPodStatus(patchType types.PatchType, old, pod *corev1.Pod) error {
+	status := &corev1.Pod{TypeMeta: old.TypeMeta, Status: old.Status}
+	status.ResourceVersion = old.ResourceVersion
+	if err := w.applyPatch(patchType, status, w.info.Kind.GVK, pod); err != nil {
+		return err
+	}
+	if w.caller.Node == "" { // field tracking and mutating admission read the whole pod
+		old.ObjectMeta.DeepCopyInto(&pod.ObjectMeta)
+		old.Spec.DeepCopyInto(&pod.Spec)
+	}
+	return nil
 }
 
 // patchError is the response to a patch that could not be applied: a 400 for one that makes no sense,
