@@ -37,13 +37,13 @@ const (
 
 // describe fills in the entry of an object. One that cannot be decoded is in no set; the garbage
 // collector's sweep reports it.
-func (w *writer) describe(e *entry, stored *fsm.Object) {
+func (w *writer) describe(e *entry, stored *fsm.Object, decoder *resource.Decoder) {
 	if onlyOwnersMatter(stored.Key.Resource) {
 		if owned, err := resource.HasOwners(stored); err != nil || !owned {
 			return
 		}
 	}
-	obj, err := resource.Decode(stored)
+	obj, err := decoder.Decode(stored)
 	if err != nil {
 		return
 	}

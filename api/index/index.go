@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -41,7 +42,14 @@ func Build(view *fsm.View) *Snapshot {
 
 // Current returns a snapshot that is at least as new as the store's view at the time of the
 // call. It first indexes what has changed since the last call.
-func (x *Index) Current() *Snapshot {
+func (x *Index) Current() *Snapshot { return x.CurrentWith(uncached) }
+
+// uncached decodes for a server that runs no controllers, and would not read the objects again.
+var uncached = resource.NewDecoder(0)
+
+// CurrentWith is Current for a caller that goes on to read the changed objects through a decoder.
+// They are then decoded only once.
+func (x *Index) CurrentWith(decoder *resource.Decoder) *Snapshot {
 	if s := x.latest.Load(); s != nil && s.view == x.store.View() {
 		return s
 	}
@@ -54,7 +62,7 @@ func (x *Index) Current() *Snapshot {
 			return s
 		}
 	}
-	if !x.followLocked(from, view) {
+	if !x.followLocked(from, view, decoder) {
 		view = x.reopenLocked()
 		x.writer.diff(from, view)
 	}
@@ -64,7 +72,7 @@ func (x *Index) Current() *Snapshot {
 }
 
 // followLocked indexes the events between two views. It reports false if they are gone.
-func (x *Index) followLocked(from, to *fsm.View) bool {
+func (x *Index) followLocked(from, to *fsm.View, decoder *resource.Decoder) bool {
 	if x.cursor == nil || to.Epoch() != from.Epoch() || to.Revision() < from.Revision() {
 		return false
 	}
@@ -74,7 +82,7 @@ func (x *Index) followLocked(from, to *fsm.View) bool {
 	}
 	for _, e := range events {
 		if now := to.Get(e.Object.Key); now == nil || now.Modified == e.Revision {
-			x.writer.set(e.Object.Key, now)
+			x.writer.set(e.Object.Key, now, decoder)
 		}
 	}
 	return true

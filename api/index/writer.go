@@ -5,6 +5,7 @@ import (
 
 	"github.com/tidwall/btree"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -68,18 +69,18 @@ func (w *writer) snapshot(view *fsm.View) *Snapshot {
 func (w *writer) diff(from, to *fsm.View) {
 	for _, e := range w.entries {
 		if to.Get(*e.key) == nil {
-			w.set(*e.key, nil)
+			w.set(*e.key, nil, uncached)
 		}
 	}
 	for o := range to.All() {
 		if from == nil || from.Get(o.Key) != o {
-			w.set(o.Key, o)
+			w.set(o.Key, o, uncached)
 		}
 	}
 }
 
 // set indexes the newest version of an object; nil if it is gone.
-func (w *writer) set(key fsm.Key, stored *fsm.Object) {
+func (w *writer) set(key fsm.Key, stored *fsm.Object, decoder *resource.Decoder) {
 	if key.Internal() || key.Resource == "events" {
 		return
 	}
@@ -90,7 +91,7 @@ func (w *writer) set(key fsm.Key, stored *fsm.Object) {
 	}
 	now := &entry{key: old.key}
 	if stored != nil {
-		w.describe(now, stored)
+		w.describe(now, stored, decoder)
 	}
 	for _, t := range old.terms {
 		if !now.has(t) {

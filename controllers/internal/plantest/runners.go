@@ -60,6 +60,7 @@ func (c *Cluster) Drain(runners []*runner.Runner) {
 
 // CountReads is how many objects a function asks the decoder for, cached or not.
 func (c *Cluster) CountReads(do func()) int {
+	c.Index.Current() // indexing earlier changes is not its work
 	before, _ := c.Decoder.Stats()
 	do()
 	after, _ := c.Decoder.Stats()

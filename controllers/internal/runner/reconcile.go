@@ -102,7 +102,7 @@ func (r *Runner) Reconcile(ctx context.Context) (out Result, err error) {
 
 // current returns a world with the newest view. A pass takes it before anything is gathered:
 // fencing needs heartbeat ages that are newer than the view.
-func (r *Runner) current() *plan.World { return r.world.At(r.env.Index.Current()) }
+func (r *Runner) current() *plan.World { return r.world.At(r.env.Index.CurrentWith(r.env.Decoder)) }
 
 func (r *Runner) tick(now time.Duration, view *fsm.View) {
 	if r.NextTick = now + r.Period; r.Sweeps == nil {
