@@ -19,7 +19,7 @@ import (
 )
 
 func affects(i *plan.Impact) {
-	if i.Key.Resource != res.Attachments && i.Index().Count(index.CSIVolumes, 1) == 0 && !anyAttachment(i.World) {
+	if i.Key.Resource != res.Attachments && i.Index().Count(index.CSIVolumes, 1) == 0 && !i.Any(res.Attachments) {
 		return // a cluster without CSI decodes nothing
 	}
 	switch i.Key.Resource {
@@ -41,13 +41,6 @@ func affects(i *plan.Impact) {
 	case res.Nodes:
 		addVolumesOfNode(i)
 	}
-}
-
-func anyAttachment(w *plan.World) bool {
-	for range w.View.List(res.Attachments, "") {
-		return true
-	}
-	return false
 }
 
 // addCSIVolume adds one key that leads to the volume.

@@ -140,7 +140,7 @@ func (ro *rollout) change() (*plan.Change, map[types.UID]bool) {
 		switch {
 		case ro.removed[set.UID]:
 			c.Delete(stored, ro.Now)
-		case plan.SameBytes(stored, set):
+		case plan.SameBytes(&stored.Status, &set.Status) && plan.SameBytes(stored, set): // the status is small
 			c.IfUnchanged(stored)
 			continue
 		default:
@@ -153,7 +153,7 @@ func (ro *rollout) change() (*plan.Change, map[types.UID]bool) {
 		touched[set.UID] = true
 	}
 	switch {
-	case !plan.SameBytes(ro.current, ro.updated):
+	case !plan.SameBytes(&ro.current.Status, &ro.updated.Status), !plan.SameBytes(ro.current, ro.updated):
 		c.Update(ro.current, ro.updated)
 	case ro.current.DeletionTimestamp == nil:
 		c.IfLive(ro.current)

@@ -45,6 +45,9 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 }
 
 func affects(i *plan.Impact) {
+	if i.Key.Resource != res.DisruptionBudgets && !i.Any(res.DisruptionBudgets) {
+		return
+	}
 	switch i.Key.Resource {
 	case res.DisruptionBudgets:
 		i.Add(i.Key)

@@ -64,6 +64,9 @@ func selectsObject(s *metav1.LabelSelector, obj metav1.Object) bool {
 }
 
 func addPeersOfPod(i *plan.Impact) {
+	if !i.Any(res.NetworkPolicies) {
+		return
+	}
 	pods := plan.Versions[*corev1.Pod](i)
 	if len(pods) == 2 && slices.Equal(peerAddresses(pods[0]), peerAddresses(pods[1])) && maps.Equal(pods[0].Labels, pods[1].Labels) {
 		return // the ports of a pod never change

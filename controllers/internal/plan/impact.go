@@ -18,6 +18,27 @@ type Impact struct {
 	fsm.Event
 	Key fsm.Key
 	Add func(fsm.Key)
+
+	// exists caches the results of Any. The changes of a batch share one Impact and one world.
+	exists map[string]bool
+}
+
+// Any reports whether the world has an object of a resource, in any namespace. A controller without
+// objects need not read the pods that change.
+func (i *Impact) Any(groupResource string) bool {
+	found, known := i.exists[groupResource]
+	if known {
+		return found
+	}
+	if i.exists == nil {
+		i.exists = map[string]bool{}
+	}
+	i.exists[groupResource] = false
+	for range i.View.List(groupResource, "") {
+		i.exists[groupResource] = true
+		break
+	}
+	return i.exists[groupResource]
 }
 
 // Versions returns the object before and after the change: one version if it was created or
@@ -49,6 +70,9 @@ func (i *Impact) AddSelecting(groupResource string, obj metav1.Object) {
 // may adopt it.
 func (i *Impact) Owners(groupResource string) iter.Seq[*fsm.Object] {
 	var all []*fsm.Object
+	if !i.Any(groupResource) {
+		return slices.Values(all)
+	}
 	for _, obj := range Versions[Object](i) {
 		if ControllerOf(obj) == nil {
 			all = append(all, i.Index().Selecting(groupResource, obj.GetNamespace(), obj.GetLabels())...)

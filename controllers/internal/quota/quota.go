@@ -42,7 +42,7 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 }
 
 func affects(i *plan.Impact) {
-	if i.Key.Namespace != "" {
+	if i.Key.Namespace != "" && i.Any(res.Quotas) {
 		i.AddAll(i.View.List(res.Quotas, i.Key.Namespace))
 	}
 }
