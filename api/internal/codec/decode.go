@@ -21,8 +21,11 @@ import (
 // BodyMediaType returns the media type of a Content-Type header. An absent
 // header means JSON. Parameters are ignored.
 func BodyMediaType(header string) (string, *apierrors.StatusError) {
-	if strings.TrimSpace(header) == "" {
+	switch strings.TrimSpace(header) {
+	case "", TypeJSON:
 		return TypeJSON, nil
+	case TypeProtobuf:
+		return TypeProtobuf, nil
 	}
 	media, _, err := mime.ParseMediaType(header)
 	if err != nil {

@@ -71,8 +71,11 @@ func (p *plan) removes(v *fsm.View) bool {
 	if op.Verb == fsm.Delete {
 		return true
 	}
+	if !op.Deleting {
+		return false
+	}
 	live := v.Get(op.Key)
-	return op.Deleting && live != nil && !live.Deleting
+	return live != nil && !live.Deleting
 }
 
 // StateReserve returns the size that the state may reach if the quota for users is limit.

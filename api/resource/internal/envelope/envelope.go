@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -37,7 +38,7 @@ type Marshaler interface {
 // Encode returns the envelope of a message, in one buffer of the right size.
 func Encode(gvk schema.GroupVersionKind, m Marshaler) ([]byte, error) {
 	apiVersion, kind := gvk.ToAPIVersionAndKind()
-	typeMeta := protowire.AppendTag(nil, typeMetaAPIVersion, protowire.BytesType)
+	typeMeta := protowire.AppendTag(make([]byte, 0, 128), typeMetaAPIVersion, protowire.BytesType)
 	typeMeta = protowire.AppendString(typeMeta, apiVersion)
 	typeMeta = protowire.AppendTag(typeMeta, typeMetaKind, protowire.BytesType)
 	typeMeta = protowire.AppendString(typeMeta, kind)
@@ -61,9 +62,13 @@ func Encode(gvk schema.GroupVersionKind, m Marshaler) ([]byte, error) {
 	return data, nil
 }
 
+// maxFraming is enough bytes for the prefix, the tags and the lengths of an envelope.
+const maxFraming = 20
+
 // Append appends the envelope of the message that consists of raw and suffix.
 func Append(dst []byte, gvk schema.GroupVersionKind, raw, suffix []byte) []byte {
 	apiVersion, kind := gvk.ToAPIVersionAndKind()
+	dst = slices.Grow(dst, maxFraming+len(apiVersion)+len(kind)+len(raw)+len(suffix))
 	dst = append(dst, Prefix...)
 	dst = protowire.AppendTag(dst, unknownTypeMeta, protowire.BytesType)
 	dst = protowire.AppendVarint(dst, uint64(2+protowire.SizeBytes(len(apiVersion))+protowire.SizeBytes(len(kind))))
