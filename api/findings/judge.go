@@ -89,8 +89,9 @@ type verdict struct {
 // Judge returns the findings. Equal states give equal reports, in a time that is linear in their size.
 func Judge(s *State) *Report { return new(Cache).Judge(s) }
 
-// Judge returns the same report as the function Judge. It compares objects by their addresses, so the caller
-// must not modify an object or a list that it has passed.
+// Judge returns the same report as the function Judge, but from 2,000 pods on, the first warning about the loss
+// of a node may be a minute late. It compares objects by their addresses, so the caller must not modify an
+// object or a list that it has passed.
 func (c *Cache) Judge(s *State) *Report {
 	v := &verdict{State: s, byKey: map[string]*Finding{}, nodeByName: map[string]*node{}, builds: map[string][]string{}}
 	v.cached = c.forecast

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -35,12 +36,13 @@ func (v *verdict) nodeLoss() {
 	in := lossInput{up: up, down: down, pods: v.Pods, volumes: v.Volumes, controllers: v.Controllers}
 	v.placement = in.emptyCluster()
 	v.forecast = v.cached
-	if v.forecast == nil || !v.forecast.input.equal(in) {
+	if v.forecast == nil || !v.forecast.serves(in, v.Now) {
 		var err error
 		if v.forecast, err = forecastLosses(in, v.keptByOwner()); err != nil {
 			v.unknown("cluster", err, "spread", "capacity")
 			return
 		}
+		v.forecast.made = v.Now
 	}
 	before := len(v.found)
 	v.spreadOfReplicas()
@@ -56,6 +58,7 @@ func (v *verdict) nodeLoss() {
 // lossForecast is what the loss of each node would cost. It is immutable.
 type lossForecast struct {
 	input          lossInput
+	made           time.Time
 	concentrated   []nodeloss.Concentration
 	spread, single int // workloads
 	shortages      []nodeloss.Shortage

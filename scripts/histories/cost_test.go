@@ -24,9 +24,9 @@ type cost struct {
 
 // Whoever raises a budget makes every write or every failover slower.
 var (
-	writeBudget = cost{transactions: 1, allocations: 1_300}
+	writeBudget = cost{transactions: 1, allocations: 1_170}
 	// A survivor stores its vote with the term, the new leader's no-op, and the write.
-	failoverBudget = cost{transactions: 3, allocations: 7_600}
+	failoverBudget = cost{transactions: 3, allocations: 7_400}
 )
 
 // TestBudgetsOfAWriteAndAFailover is not parallel, because allocations are counted for the process.

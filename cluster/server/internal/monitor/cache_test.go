@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -112,6 +113,49 @@ func TestCachedReportEqualsUncached(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestForecastOfALargeCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		for _, name := range []string{"w0", "w1"} {
+			node := readyNode(name, "127.0.0.1")
+			node.Status.Allocatable = corev1.ResourceList{"pods": apiresource.MustParse("5000")}
+			f.put(node)
+		}
+		place := func(name, owner, node string) {
+			pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}}
+			pod.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: owner, Controller: new(true)}}
+			pod.Spec = corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "c"}}}
+			f.put(pod)
+		}
+		expect := func(when string, r *findings.Report, warning bool) {
+			t.Helper()
+			got := slices.ContainsFunc(r.Findings, func(f findings.Finding) bool {
+				return f.Check == "spread" && f.Status == findings.Warning
+			})
+			if got != warning {
+				t.Errorf("%s, the warning is shown: %v", when, got)
+			}
+		}
+		for i := range 2000 {
+			place(fmt.Sprint("filler", i), "filler", fmt.Sprint("w", i%2))
+		}
+		place("a", "web", "w0")
+		expect("with one replica", f.judgeState(), false)
+		place("b", "web", "w0")
+		expect("right after a change", f.judgeState(), false)
+		time.Sleep(time.Minute)
+		expect("a minute later", f.judgeState(), true)
+		place("b", "web", "w1")
+		expect("right after the repair", f.judgeState(), false)
+		place("b", "web", "w0")
+		fresh, err := f.asLeader(t.Context(), true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		expect("in a fresh report", fresh, true)
+	})
 }
 
 // TestIdleRoundAllocatesNothingPerPod: such a round neither decodes nor places a pod.

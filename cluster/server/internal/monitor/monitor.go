@@ -246,7 +246,10 @@ func (m *Monitor) asLeader(ctx context.Context, fresh bool) (*findings.Report, e
 	})
 	m.probeSites(ctx, true)
 	<-probed
-	return m.cached(ctx, time.Now(), m.judge)
+	return m.cached(ctx, time.Now(), func(ctx context.Context) (*findings.Report, error) {
+		m.cache = findings.Cache{} // that of a large cluster may be out of date
+		return m.judge(ctx)
+	})
 }
 
 // ServeLink serves findings.Path and wire.PathDiagnosis to the other servers.
