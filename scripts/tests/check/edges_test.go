@@ -96,7 +96,7 @@ var allowed = map[string][]string{
 	"api/internal/codec":                 {"fsm", "api/resource", "api/internal/apistatus", "api/internal/crd", "api/internal/jsontext", "api/internal/request", "api/internal/response"},
 	"api/internal/connect":               {"api/internal/request", "api/internal/tunnel"},
 	"api/internal/fairqueue":             {"api/internal/authn"},
-	"api/internal/fieldmanager":          {"api/openapi", "api/resource", "api/internal/codec"},
+	"api/internal/fieldmanager":          {"api/openapi", "api/resource", "api/internal/codec", "api/internal/memo"},
 	"api/internal/flowcontrol":           {"fsm", "api/rbac", "api/resource", "api/internal/authn", "api/internal/fairqueue", "api/internal/request"},
 	"api/internal/imagecopy":             {"fsm", "api/index", "api/resource", "api/wire", "api/internal/fairqueue", "api/internal/response"},
 	"api/internal/keyqueue":              {"fsm"},
