@@ -59,11 +59,29 @@ func (loop *eventLoop) run(ctx context.Context) error {
 		case <-loop.kick:
 			loop.sync(time.Now())
 		case event := <-loop.events:
-			loop.syncIfDue(time.Now()) // after a pause, the state is outdated
-			loop.receive(time.Now(), event)
+			loop.handleEvent(event)
 		case <-timer.C:
 		}
+		loop.handleQueued()
 		timer.Reset(time.Until(loop.tick(time.Now())))
+	}
+}
+
+func (loop *eventLoop) handleEvent(event linkEvent) {
+	loop.syncIfDue(time.Now()) // after a pause, the state is outdated
+	loop.receive(time.Now(), event)
+}
+
+// handleQueued comes before the timeouts, because a probe whose reply is in the queue is not unanswered.
+// Its limit keeps a flood of packets from delaying them for ever.
+func (loop *eventLoop) handleQueued() {
+	for range cap(loop.events) {
+		select {
+		case event := <-loop.events:
+			loop.handleEvent(event)
+		default:
+			return
+		}
 	}
 }
 

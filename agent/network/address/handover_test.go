@@ -136,6 +136,45 @@ func TestHandoverKeepsOpenConnections(t *testing.T) {
 	})
 }
 
+// slowLog holds up the event loop for longer than a probe's timeout, as nftables does on a busy machine.
+type slowLog struct{ io.Writer }
+
+func (l slowLog) Write(line []byte) (int, error) {
+	time.Sleep(probeInterval + probeInterval/4)
+	return l.Writer.Write(line)
+}
+
+func TestBusySuccessorKeepsTheConnectionsOfAllVIPs(t *testing.T) {
+	t.Parallel()
+	const count = 4
+	l := newLAN(t)
+	a, b, client := l.plug(t, "a"), l.plug(t, "b"), l.plug(t, "client")
+	a.serve(t)
+	b.serve(t)
+	a.start(t, 0)
+	b.startWithLog(t, 0, slowLog{b.log})
+	claimAll := func(m *machine, claim Claim) {
+		claims := map[netip.Addr]Claim{}
+		for vip := shared; len(claims) < count; vip = vip.Next() {
+			claims[vip] = claim
+		}
+		m.Set(claims)
+	}
+	claimAll(a, Claim{Mine: true})
+	testenv.Until(t, "a has the addresses", func() bool { return len(a.Held()) == count })
+	var open []net.Conn
+	for _, vip := range a.Held() {
+		open = append(open, client.dial(t, vip))
+	}
+	claimAll(a, Claim{Handover: true})
+	time.Sleep(probeInterval) // after its first offers, a responds to each probe with another
+	claimAll(b, Claim{Mine: true, Handover: true, From: []netip.Addr{a.ip}})
+	testenv.Until(t, "b has the addresses", func() bool { return len(b.Held()) == count })
+	for _, conn := range open {
+		wantServer(t, "the connection to "+conn.RemoteAddr().String(), conn, a)
+	}
+}
+
 // The old owner's kernel keeps the address for ever, as that of an earlier release does.
 func TestTakeoverFromAFrozenOwner(t *testing.T) {
 	t.Parallel()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"os"
@@ -196,7 +197,12 @@ func (m *machine) power(t *testing.T, on bool) {
 // start runs a Keeper on the machine, as a new process would.
 func (m *machine) start(t *testing.T, life time.Duration) *machine {
 	t.Helper()
-	k, err := New(Config{Dir: m.dir, Lifetime: life, Logger: hclog.New(&hclog.LoggerOptions{Output: m.log})})
+	return m.startWithLog(t, life, m.log)
+}
+
+func (m *machine) startWithLog(t *testing.T, life time.Duration, log io.Writer) *machine {
+	t.Helper()
+	k, err := New(Config{Dir: m.dir, Lifetime: life, Logger: hclog.New(&hclog.LoggerOptions{Output: log})})
 	if err != nil {
 		t.Fatal(err)
 	}
