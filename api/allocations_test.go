@@ -19,6 +19,8 @@ import (
 
 // TestWriteAllocations holds budgets for the leader's half of a write: planning, applying and
 // responding, without HTTP and Raft. Each budget is about 5% above the measured count.
+//
+//gate:norace
 func TestWriteAllocations(t *testing.T) {
 	t.Run("ConfigMap create in JSON", func(t *testing.T) {
 		requireAllocations(t, newFixture(t), 132, func(name string) *wire.Request {

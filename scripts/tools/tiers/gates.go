@@ -68,6 +68,7 @@ var everything = []tier{
 			./cluster/port/... ./cluster/seal/... ./cluster/server/... ./cluster/storage/... ./cmd/sheepctl/...`},
 	{name: "API and controllers with the mutation detector", flags: "-tags=grpcnotrace,shepherddebug",
 		packages: "./api/... ./controllers/..."},
+	{name: "allocations of the API", only: markNoRace, packages: "./api"},
 	{name: "same responses as Kubernetes", packages: "./scripts/tests/parity"},
 	{name: "deterministic simulation", packages: "./scripts/sim/..."},
 	{name: "histories of the simulated API", packages: "./scripts/histories"},
