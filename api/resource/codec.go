@@ -7,11 +7,13 @@ import (
 	"strconv"
 
 	"google.golang.org/protobuf/encoding/protowire"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/envelope"
+	"github.com/shepherd-project/shepherd/api/resource/internal/sharedspec"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -84,7 +86,10 @@ func withoutRevision(obj runtime.Object) (envelope.Marshaler, error) {
 
 // Decode returns the typed object of a stored one, with resourceVersion,
 // apiVersion and kind set. The caller owns it.
-func Decode(o *fsm.Object) (runtime.Object, error) {
+func Decode(o *fsm.Object) (runtime.Object, error) { return decode(o, nil) }
+
+// decode takes a pod's spec from specs, unless specs is nil.
+func decode(o *fsm.Object, specs *sharedspec.Cache) (runtime.Object, error) {
 	gvk, raw, err := Open(o.Data)
 	if err != nil {
 		return nil, fmt.Errorf("decode %s: %w", o.Key, err)
@@ -98,7 +103,12 @@ func Decode(o *fsm.Object) (runtime.Object, error) {
 	if !ok {
 		return nil, fmt.Errorf("decode %s: %T has no protobuf form", o.Key, obj)
 	}
-	if err := u.Unmarshal(raw); err != nil {
+	if pod, isPod := obj.(*corev1.Pod); isPod && specs != nil {
+		err = specs.Unmarshal(raw, pod)
+	} else {
+		err = u.Unmarshal(raw)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("decode %s: %w", o.Key, err)
 	}
 	obj.(metav1.Object).SetResourceVersion(FormatRevision(o.Modified))

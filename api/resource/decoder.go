@@ -6,6 +6,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/shepherd-project/shepherd/api/resource/internal/sharedspec"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -24,6 +25,7 @@ type Decoder struct {
 	reads, decodes atomic.Uint64
 
 	registries registryCache
+	specs      sharedspec.Cache
 
 	mu      sync.Mutex
 	bytes   int
@@ -41,7 +43,7 @@ type cacheEntry struct {
 }
 
 // NewDecoder returns a Decoder that caches about maxBytes of decoded objects. With maxBytes <= 0 it
-// caches nothing.
+// caches no objects, but pods with equal specs still share memory.
 func NewDecoder(maxBytes int) *Decoder {
 	return &Decoder{maxBytes: maxBytes, cache: new(sync.Map), entries: new([]*cacheEntry)}
 }
@@ -62,7 +64,7 @@ func (d *Decoder) Decode(o *fsm.Object) (runtime.Object, error) {
 		return e.obj, nil
 	}
 	d.decodes.Add(1)
-	obj, err := Decode(o)
+	obj, err := decode(o, &d.specs)
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,9 @@ const (
 	// FeatureVolumes is the feature that a Node declares if its agent mounts PersistentVolumeClaims.
 	FeatureVolumes = "PersistentVolumes"
 
-	tokenVolumePrefix    = "kube-api-access-" // and five random characters
+	// Kubernetes adds five random characters to tokenVolumePrefix. A fixed name lets replicas have equal specs.
+	tokenVolumePrefix    = "kube-api-access-"
+	tokenVolumeName      = tokenVolumePrefix + "token"
 	tokenMountPath       = "/var/run/secrets/kubernetes.io/serviceaccount"
 	tokenLifetimeSeconds = 60 * 60 // of the projected token
 )
@@ -42,7 +44,7 @@ var ErrNoAccount = errors.New("it does not exist")
 // UseAccount is ServiceAccount admission for a new pod. It copies the account's imagePullSecrets if
 // the pod has none, and adds a token volume unless automountServiceAccountToken is false. The default
 // account may be missing: a new namespace gets it shortly, and the pod's token waits for it.
-func UseAccount(d *Decoder, v *fsm.View, r Source, pod *corev1.Pod) error {
+func UseAccount(d *Decoder, v *fsm.View, _ Source, pod *corev1.Pod) error {
 	defaults.Value(&pod.Spec.ServiceAccountName, pod.Spec.DeprecatedServiceAccount)
 	defaults.Value(&pod.Spec.ServiceAccountName, DefaultAccount)
 	pod.Spec.DeprecatedServiceAccount = pod.Spec.ServiceAccountName
@@ -65,20 +67,18 @@ func UseAccount(d *Decoder, v *fsm.View, r Source, pod *corev1.Pod) error {
 		wanted = account.AutomountServiceAccountToken
 	}
 	if given && ptr.Deref(wanted, true) {
-		mountToken(r, &pod.Spec)
+		mountToken(&pod.Spec)
 	}
 	return nil
 }
 
 // mountToken mounts the token volume in the containers that have no other mount at its path. A pod
 // that was copied from another one has the volume already.
-func mountToken(r Source, spec *corev1.PodSpec) {
+func mountToken(spec *corev1.PodSpec) {
 	at := slices.IndexFunc(spec.Volumes, func(v corev1.Volume) bool { return strings.HasPrefix(v.Name, tokenVolumePrefix) })
-	name := ""
+	name := tokenVolumeName
 	if at >= 0 {
 		name = spec.Volumes[at].Name
-	} else {
-		name = tokenVolumePrefix + Suffix(r, suffixLength)
 	}
 	mounted := false
 	podspec.EachContainer(spec, func(c *corev1.Container) {

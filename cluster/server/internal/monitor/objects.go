@@ -5,6 +5,8 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -107,11 +109,18 @@ func (o *objects) read(view *fsm.View, s *findings.State) {
 	}
 }
 
-// newEntry holds the result of keep, which owns its argument.
+// podDecoder keeps no objects. It lets the replicas of a workload share most of their specs.
+var podDecoder = resource.NewDecoder(0)
+
+// newEntry holds the result of keep, which owns its argument unless that is a pod.
 func newEntry[T any](stored *fsm.Object, keep func(obj any) (*T, error)) *entry {
 	e := &entry{key: stored.Key, revision: stored.Modified}
+	decode := resource.Decode
+	if stored.Key.Resource == "pods" {
+		decode = podDecoder.Decode
+	}
 	var obj any
-	if obj, e.err = resource.Decode(stored); e.err == nil {
+	if obj, e.err = decode(stored); e.err == nil {
 		e.value, e.err = keep(obj)
 	}
 	return e
@@ -186,11 +195,17 @@ func custom[T any](obj any) (*T, error) {
 	return typed, nil
 }
 
+// trimPod copies what it changes, because the decoded pod is read-only.
 func trimPod(obj any) (*corev1.Pod, error) {
-	pod, err := whole[*corev1.Pod](obj)
-	if err != nil {
-		return nil, err
+	shared, ok := obj.(*corev1.Pod)
+	if !ok {
+		return nil, fmt.Errorf("it is a %T", obj)
 	}
+	pod := new(*shared)
+	pod.Annotations = maps.Clone(pod.Annotations)
+	pod.Spec.InitContainers = slices.Clone(pod.Spec.InitContainers)
+	pod.Spec.Containers = slices.Clone(pod.Spec.Containers)
+	pod.Spec.Volumes = slices.Clone(pod.Spec.Volumes)
 	for _, containers := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
 		for i := range containers {
 			c := &containers[i]
@@ -200,7 +215,7 @@ func trimPod(obj any) (*corev1.Pod, error) {
 	for i := range pod.Spec.Volumes {
 		pod.Spec.Volumes[i].Projected = nil
 	}
-	return pod, nil
+	return whole[*corev1.Pod](pod)
 }
 
 func trimEvent(obj any) (*corev1.Event, error) {
