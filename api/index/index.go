@@ -17,8 +17,8 @@ import (
 )
 
 // batchDelay is how long Run lets changes collect. An object that changes several times in a
-// batch is decoded once.
-const batchDelay = 100 * time.Millisecond
+// batch is decoded once, as is a new pod that gets its node in that time. Readers do not wait for the delay.
+const batchDelay = 500 * time.Millisecond
 
 // Index follows a store. It is safe for concurrent use.
 type Index struct {
