@@ -14,6 +14,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -80,6 +81,8 @@ type Monitor struct {
 	kick    chan struct{}
 
 	checkers checkers
+	// dropCache makes the next report begin with an empty cache, whoever asks for that report.
+	dropCache atomic.Bool
 
 	mu          sync.Mutex // guards what follows
 	usage       map[string]nodeUsage
@@ -190,6 +193,9 @@ func (m *Monitor) judge(ctx context.Context) (r *findings.Report, err error) {
 }
 
 func (m *Monitor) judgeState() *findings.Report {
+	if m.dropCache.Swap(false) {
+		m.cache = findings.Cache{}
+	}
 	s := &findings.State{Now: m.cfg.Cluster.Now()}
 	m.objects.read(m.cfg.Store.View(), s)
 	m.readProbes(s)
@@ -246,10 +252,8 @@ func (m *Monitor) asLeader(ctx context.Context, fresh bool) (*findings.Report, e
 	})
 	m.probeSites(ctx, true)
 	<-probed
-	return m.cached(ctx, time.Now(), func(ctx context.Context) (*findings.Report, error) {
-		m.cache = findings.Cache{} // that of a large cluster may be out of date
-		return m.judge(ctx)
-	})
+	m.dropCache.Store(true) // the forecast of a large cluster may be out of date
+	return m.cached(ctx, time.Now(), m.judge)
 }
 
 // ServeLink serves findings.Path and wire.PathDiagnosis to the other servers.
