@@ -95,7 +95,12 @@ func (k *Keeper) lead(term uint64, stopCh <-chan struct{}) {
 		}
 		return loop.Result{}, nil
 	}
-	k.runner.Run(stopCh, loop.Loop{Name: "storage quota", Reconcile: reconcile, Period: pollInterval, Kick: k.wake})
+	// The recorded quota applies at once. The first poll lets the writes that have waited for a leader go first.
+	applyRecorded := func(context.Context) { k.BeforeWrite() }
+	k.runner.Run(stopCh, loop.Loop{
+		Name: "storage quota", Reconcile: reconcile, Delay: memberInterval, Period: pollInterval, Kick: k.wake,
+		Beside: []func(context.Context){applyRecorded},
+	})
 }
 
 // BeforeWrite makes sure that a new leader's first write meets the recorded quota, and that a new
