@@ -50,22 +50,11 @@ type amount struct {
 // largest init container, whichever is more, plus overhead, and a slot.
 func (r *resources) amounts(pod *corev1.Pod) []amount {
 	out := []amount{{podSlots, 1}}
-	for name, quantity := range requestsOf(pod) {
+	for name, quantity := range resource.PodRequests(pod) {
 		if wanted := resource.Units(name, quantity); wanted > 0 && name != corev1.ResourcePods {
 			out = append(out, amount{r.indexOf(name), wanted})
 		}
 	}
 	slices.SortFunc(out, func(a, b amount) int { return a.resource - b.resource }) // so that equal pods have equal lists
 	return out
-}
-
-// requestsOf is resource.PodRequests, but its result is read-only. That spares most pods several maps.
-func requestsOf(pod *corev1.Pod) corev1.ResourceList {
-	spec := &pod.Spec
-	oneContainer := len(spec.Containers) == 1 && len(spec.InitContainers) == 0
-	neverResized := pod.Generation <= 1
-	if oneContainer && neverResized && len(spec.Overhead) == 0 && spec.Resources == nil {
-		return spec.Containers[0].Resources.Requests
-	}
-	return resource.PodRequests(pod)
 }

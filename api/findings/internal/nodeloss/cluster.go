@@ -12,7 +12,6 @@ import (
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	podresource "k8s.io/component-helpers/resource"
 	scheduling "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
@@ -32,14 +31,6 @@ func amountsOf(list corev1.ResourceList) amounts {
 		}
 	}
 	return a
-}
-
-// requestsOf spares most pods the general calculation, which copies each quantity several times.
-func requestsOf(p *corev1.Pod) amounts {
-	if s := &p.Spec; len(s.Containers) == 1 && len(s.InitContainers)+len(s.Overhead) == 0 && s.Resources == nil {
-		return amountsOf(s.Containers[0].Resources.Requests)
-	}
-	return amountsOf(podresource.PodRequests(p, podresource.PodResourcesOptions{}))
 }
 
 func (a amounts) list() corev1.ResourceList {
@@ -120,7 +111,7 @@ func (c *Cluster) Add(object *corev1.Pod) error {
 	if err != nil {
 		return fmt.Errorf("pod %s/%s: %w", object.Namespace, object.Name, err)
 	}
-	requests := requestsOf(object)
+	requests := amountsOf(resource.PodRequests(object))
 	requests[corev1.ResourcePods] = 1
 	p := &pod{object: object, name: object.Name, workload: Workload{owner.Kind, object.Namespace, owner.Name}, requests: requests, ties: resource.OwnTies(object), choice: choice}
 	p.size = p.share(n)

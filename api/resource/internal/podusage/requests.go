@@ -14,7 +14,21 @@ import (
 // of the desired, allocated and applied requests; the desired ones of an infeasible resize do not
 // count.
 func Requests(pod *corev1.Pod) corev1.ResourceList {
+	if requests := onlyRequests(pod); requests != nil {
+		return requests.DeepCopy()
+	}
 	return maxTotal(resizeStates(pod, !isInfeasible(pod)), resourcehelper.PodRequests)
+}
+
+// onlyRequests returns the requests of a pod's only container if nothing else counts, and otherwise nil.
+// It spares most pods the general calculation, which makes several maps.
+func onlyRequests(pod *corev1.Pod) corev1.ResourceList {
+	spec := &pod.Spec
+	oneContainer := len(spec.Containers) == 1 && len(spec.InitContainers) == 0
+	if !oneContainer || len(spec.Overhead) > 0 || spec.Resources != nil || mayBeResizing(pod) {
+		return nil
+	}
+	return spec.Containers[0].Resources.Requests
 }
 
 // isInfeasible ignores the condition of an earlier resize: the node may accept the present one.
