@@ -26,13 +26,14 @@ func NewSpread(w *plan.World, pods []*corev1.Pod) *Spread {
 	})}
 	for _, pod := range pods {
 		if pod.Spec.NodeName != "" {
-			s.add(pod.Spec.NodeName, 1)
+			s.Add(pod.Spec.NodeName, 1)
 		}
 	}
 	return s
 }
 
-func (s *Spread) add(node string, n int) {
+// Add counts n more pods on a node.
+func (s *Spread) Add(node string, n int) {
 	s.nodes[node] += n
 	if zone := s.zoneOf(node); zone != "" {
 		s.zones[zone] += n
@@ -44,7 +45,7 @@ func (s *Spread) Crowding(node string) int { return s.nodes[node] + s.zones[s.zo
 
 // Improves reports whether one of the counted pods would have fewer others near it on another node.
 func (s *Spread) Improves(from, to string) bool {
-	s.add(from, -1)
-	defer s.add(from, 1)
+	s.Add(from, -1)
+	defer s.Add(from, 1)
 	return s.Crowding(to) < s.Crowding(from)
 }

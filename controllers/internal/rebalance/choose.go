@@ -1,6 +1,7 @@
 package rebalance
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -53,7 +55,7 @@ func newPass(w *plan.World, p *plan.Plan, nodes []*corev1.Node, stable stableNod
 
 // deployment begins a move if the Deployment needs one, and reports whether it has one in flight.
 func (r *pass) deployment(d *appsv1.Deployment) (moving bool) {
-	if !r.wanted(d) || ptr.Deref(d.Spec.Replicas, 1) < 2 {
+	if !r.wanted(d) || ptr.Deref(d.Spec.Replicas, 1) < 2 || r.fullySpread(d) {
 		return false
 	}
 	var pods []*corev1.Pod
@@ -72,6 +74,29 @@ func (r *pass) deployment(d *appsv1.Deployment) (moving bool) {
 		r.plan.AddProblem(plan.ObjectError(d, err))
 	}
 	return moving
+}
+
+// fullySpread reports whether no two pods of a Deployment share a node or a zone, and no pod has a move.
+// The check decodes no pod.
+func (r *pass) fullySpread(d *appsv1.Deployment) bool {
+	spread := podcontrol.NewSpread(r.World, nil)
+	pods := 0
+	for _, set := range r.setsOf.By(d) {
+		for pod := range r.Index().Find(index.OwnedBy(string(set.UID))) {
+			if pod.Key.Resource != res.Pods {
+				continue
+			}
+			node := resource.NodeOfPod(pod)
+			mayHaveMove := bytes.Contains(pod.Data, []byte(wire.AnnotationMove))
+			if mayHaveMove || spread.Crowding(node) > 0 {
+				return false
+			}
+			spread.Add(node, 1)
+			pods++
+		}
+	}
+	r.Reads += pods
+	return true
 }
 
 // wanted reads the Deployment's annotation.
