@@ -81,6 +81,9 @@ func (x *Index) followLocked(from, to *fsm.View, decoder *resource.Decoder) bool
 		return false
 	}
 	for _, e := range events {
+		if !indexed(e.Object.Key) {
+			continue
+		}
 		if now := to.Get(e.Object.Key); now == nil || now.Modified == e.Revision {
 			x.writer.set(e.Object.Key, now, decoder)
 		}

@@ -79,9 +79,11 @@ func (w *writer) diff(from, to *fsm.View) {
 	}
 }
 
+func indexed(key fsm.Key) bool { return !key.Internal() && key.Resource != "events" }
+
 // set indexes the newest version of an object; nil if it is gone.
 func (w *writer) set(key fsm.Key, stored *fsm.Object, decoder *resource.Decoder) {
-	if key.Internal() || key.Resource == "events" {
+	if !indexed(key) {
 		return
 	}
 	id := term(key.Resource, key.Namespace, key.Name)
