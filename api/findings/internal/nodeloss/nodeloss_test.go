@@ -52,6 +52,10 @@ func clusterOf(t *testing.T, changeC func(*corev1.Node), pods ...string) *Cluste
 					{TopologyKey: "name", LabelSelector: &metav1.LabelSelector{}},
 				},
 			}}
+		case "shrinking": // from 600m, which it still holds
+			held := corev1.ResourceList{"cpu": resource.MustParse("600m")}
+			p.Generation = 2
+			p.Status.ContainerStatuses = []corev1.ContainerStatus{{AllocatedResources: held, Resources: &corev1.ResourceRequirements{Requests: held}}}
 		case "done":
 			p.Status.Phase = corev1.PodSucceeded
 		case "deleted":
@@ -94,6 +98,7 @@ func TestCapacity(t *testing.T) {
 		{"Job/x a 300m, Job/x a 700m, bare b 300m, bare c 700m", nil, "0 pinned"},
 		{"Job/x a 600m, bare b 600m", nil, "0 pinned"},
 		{"Job/x a 600m, bare b 600m", taint, "a:1:600m 0 pinned"},
+		{"Job/x a 600m, bare b 100m shrinking", taint, "a:1:600m 0 pinned"},
 		{"Job/x a 600m, bare b 600m", cordon, "a:1:600m 0 pinned"},
 		{"Job/x a 600m tolerant, bare b 600m", taint, "0 pinned"},
 		{"Job/x a 600m, bare b 600m done", taint, "0 pinned"},
