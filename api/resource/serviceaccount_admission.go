@@ -44,6 +44,7 @@ var ErrNoAccount = errors.New("it does not exist")
 // UseAccount is ServiceAccount admission for a new pod. It copies the account's imagePullSecrets if
 // the pod has none, and adds a token volume unless automountServiceAccountToken is false. The default
 // account may be missing: a new namespace gets it shortly, and the pod's token waits for it.
+// The Source is not used, and may be nil.
 func UseAccount(d *Decoder, v *fsm.View, _ Source, pod *corev1.Pod) error {
 	defaults.Value(&pod.Spec.ServiceAccountName, pod.Spec.DeprecatedServiceAccount)
 	defaults.Value(&pod.Spec.ServiceAccountName, DefaultAccount)

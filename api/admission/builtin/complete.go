@@ -46,7 +46,7 @@ func (s *Steps) completePod(r *Request, pod *corev1.Pod) error {
 	if ptr.Deref(pod.Spec.AutomountServiceAccountToken, false) && r.View.Get(resource.PodTokensKey) == nil {
 		r.Warnings = append(r.Warnings, "spec.automountServiceAccountToken: ignored: new pods get tokens once all servers and agents are upgraded")
 	}
-	if err := resource.UseAccount(s.Decoder, r.View, r.Rand, pod); err != nil {
+	if err := resource.UseAccount(s.Decoder, r.View, nil, pod); err != nil {
 		return err
 	}
 	if !r.Controller {

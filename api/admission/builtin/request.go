@@ -35,7 +35,7 @@ type Request struct {
 	// Controller: a built-in controller makes the request. It reads no warnings, and its pod
 	// templates may be older than today's rules.
 	Controller bool
-	Rand       resource.Source
+	Rand       resource.Source // no step uses it
 
 	// BuiltinOnly makes admission.Chain skip webhooks and policies, and with them the following
 	// fields. Steps.Admit does the same without a chain.

@@ -28,7 +28,7 @@ func AdmissionRequest(v *fsm.View, id authn.Identity, info request.Info, old, ob
 
 func (w *write) admissionRequest(v *fsm.View, old, obj runtime.Object) admission.Request {
 	r := AdmissionRequest(v, w.caller, w.info, old, obj)
-	r.Rand, r.DryRun, r.DeleteOptions, r.Memo, r.Waiter = w.h.cfg.Rand, w.options.DryRun, w.deleting, &w.memo, w
+	r.DryRun, r.DeleteOptions, r.Memo, r.Waiter = w.options.DryRun, w.deleting, &w.memo, w
 	return r
 }
 

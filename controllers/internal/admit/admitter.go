@@ -220,7 +220,7 @@ func (a *Admitter) fork(batch *QuotaBatch, namespace string) error {
 // admitObject runs the built-in steps, and encodes the kinds that they change.
 func (a *Admitter) admitObject(c *plan.Change, made plan.Creation, kind *resource.Kind) error {
 	r := builtin.Request{View: a.w.View, Operation: builtin.Create, Kind: kind, Namespace: made.Object.GetNamespace(), Name: made.Object.GetName(),
-		Object: made.Object, Controller: true, Rand: a.w.Rand}
+		Object: made.Object, Controller: true}
 	err := a.chain.Steps.Admit(&r)
 	if err != nil || made.Op < 0 {
 		return err

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math/rand/v2"
 	"slices"
 	"strings"
 
@@ -63,7 +62,6 @@ func (a *Admitter) writes(e Extensions, c *plan.Change) iter.Seq[*reviewedWrite]
 			if at := slices.IndexFunc(c.Created, func(made plan.Creation) bool { return made.Op == i }); at >= 0 {
 				w.creation, w.obj = &c.Created[at], c.Created[at].Object
 				w.request.Operation, w.request.Kind = builtin.Create, resource.ForObject(w.obj)
-				w.request.Rand = rand.NewPCG(a.w.Rand.Uint64(), a.w.Rand.Uint64())
 			} else if !a.classify(e, w) {
 				continue
 			}
