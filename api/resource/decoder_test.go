@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/fsm"
@@ -52,6 +53,26 @@ func TestDecoderSharesByVersion(t *testing.T) {
 	other := configMap(t, 2, 10) // as from another store
 	if z, err := d.Decode(other); err != nil || z.(*corev1.ConfigMap).Name != "c-2" {
 		t.Errorf("the revision alone found %v (%v)", z, err)
+	}
+}
+
+func TestOnlyADecoderSharesTheSpecOfReplicas(t *testing.T) {
+	containerOn := func(node string, decode func(*fsm.Object) (runtime.Object, error)) *corev1.Container {
+		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "web-" + node, Namespace: "default", UID: types.UID(node)}}
+		pod.Spec = corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "web"}}}
+		mountToken(&pod.Spec)
+		obj, err := decode(stored(t, pod, 1))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return &obj.(*corev1.Pod).Spec.Containers[0]
+	}
+	d := NewDecoder(0)
+	if containerOn("w1", d.Decode) != containerOn("w2", d.Decode) {
+		t.Error("a Decoder has decoded the spec of each replica")
+	}
+	if containerOn("w1", Decode) == containerOn("w2", Decode) {
+		t.Error("pods that their callers own share a spec")
 	}
 }
 

@@ -76,6 +76,25 @@ func TestNewNodesGetTheirPodsOneAtATime(t *testing.T) {
 	})
 }
 
+func TestSpreadPodsAreNotDecoded(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		c.ReadyNodes("a", "b", "c")
+		plantest.Create(c, plantest.Deployment("web", 3))
+		f := &fixture{c, NewPlanner()}
+		f.work()
+		c.WantPlacement("a:1 b:1 c:1")
+		c.Decoder = resource.NewDecoder(1 << 20)
+		f.run(1, time.Minute)
+		for kind, want := range map[string]bool{"replicasets.apps": true, "pods": false} {
+			for stored := range c.Store.View().List(kind, "") {
+				if decoded := c.Decoder.Has(stored); decoded != want {
+					t.Errorf("%s is decoded: %t, want %t", stored.Key, decoded, want)
+				}
+			}
+		}
+	})
+}
+
 func TestEmptyZoneGetsPods(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		inZone := func(zone string, names ...string) {
