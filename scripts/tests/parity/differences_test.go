@@ -132,6 +132,9 @@ var differences = []difference{
 		why:   "In Kubernetes 3607 marks a token that may be extended to a year. Shepherd extends none.",
 		cases: `automountServiceAccountToken wrong: 201 spec.volumes=\S*3607\S* \| 201 spec.volumes=\S*3600\S*$`,
 	}, {
+		what: "A new pod's token volume is named `kube-api-access-token`, without a random suffix.",
+		why:  "Replicas then have equal specs, which a server decodes only once.",
+	}, {
 		what:  "In an IPv4 cluster, a headless Service without a selector defaults to `SingleStack`.",
 		why:   "Earlier releases did so, and its endpoints of both families are served anyway.",
 		cases: `^Service headless spec.selector\S* omit: 20.*DualStack" \| 20`,
