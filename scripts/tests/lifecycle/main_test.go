@@ -81,8 +81,12 @@ func need(t *testing.T, names ...string) {
 		}
 		cmd := exec.Command("sh", "-ec", "umask 022; "+recipe)
 		cmd.Dir, cmd.Env = "../../..", append(os.Environ(), "CGO_ENABLED=0", "GOGC=400", "MAKEFLAGS=", "WORK="+work, "OUT="+path, "FETCHED="+fetched, "TARGET=linux/"+runtime.GOARCH)
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Errorf("build %s: %v\n%s", name, err, out)
+		cmd.Env = append(cmd.Env, "GOFLAGS=-v "+os.Getenv("GOFLAGS")) // Go names each package that it compiles
+		out := &buildOutput{report: func(latest []byte) { t.Logf("building %s: %s", name, latest) }}
+		cmd.Stdout = out
+		cmd.Stderr = out
+		if err := cmd.Run(); err != nil {
+			t.Errorf("build %s: %v\n%s", name, err, out.all)
 			must(t, os.RemoveAll(path))
 			t.FailNow()
 		}
