@@ -96,7 +96,7 @@ func TestUpgrade(t *testing.T) {
 	t.Run("released shims", upgradeReleasedShims)
 	t.Run("late output", upgradeShimsThatDropLateOutput)
 	t.Run("zombies", upgradeShimsWithoutReaper)
-	for _, release := range []string{"7714094", "1904a6e", "0960cd4", "dff4bdf3", "32fe96f0"} {
+	for _, release := range []string{"7714094", "1904a6e", "0960cd4", "dff4bdf3", "32fe96f0", "d52e2aa6"} {
 		t.Run("restart after "+release, func(t *testing.T) {
 			r := openRuntime(t, runEarlier(t, release, PodConfig{UID: "uid-1", Namespace: "default", Name: "web"}))
 			guestSays(t, r, "a", succeeds, "ask", "write /x")

@@ -48,8 +48,8 @@ var recipes = map[string]string{
 	"new":       `mkdir "$OUT"; tar -xzf "$WORK"/dist/*.tar.gz --strip-components=1 -C "$OUT"`,
 	"next":      `make build VERSION=v9.0.1 BIN="$OUT/bin"`,
 	// The last release, and the same source as a later version. The second needs the first.
-	"previous":       `mkdir "$OUT"; git archive 32fe96f0 | tar -xC "$OUT"; make -C "$OUT" build VERSION=v0.5.0`,
-	"previous-again": `make -C "$WORK/previous" build VERSION=v0.5.1 BIN="$OUT/bin"`,
+	"previous":       `mkdir "$OUT"; git archive d52e2aa6 | tar -xC "$OUT"; make -C "$OUT" build VERSION=v0.6.0`,
+	"previous-again": `make -C "$WORK/previous" build VERSION=v0.6.1 BIN="$OUT/bin"`,
 	// With today's dependencies, which are compiled already.
 	"released": `mkdir "$OUT"; git archive 1904a6e | tar -xC "$OUT"; cp go.mod go.sum "$OUT"; make -C "$OUT" build`,
 	// The last release that was packaged as "shepherd", with the version that git gives it.
