@@ -15,8 +15,36 @@ import (
 //
 //gate:norace it is sequential
 func TestTargetOfAnEarlierBuild(t *testing.T) {
-	const passphrase = "the passphrase of 32fe96f0"
-	target := vault.Dir{Path: filepath.Join(unpackFixture(t, "testdata/32fe96f0/target.tar.gz"), "target")}
+	for commit, want := range map[string][]string{
+		"32fe96f0": {
+			"shop/dumped at 234: 7 bytes, group of 1, dump true",
+			"shop/data at 229: 12 bytes, group of 2, dump false",
+			"shop/wal at 229: 11 bytes, group of 2, dump false",
+			"shop/reused at 225: 14 bytes, group of 1, dump false",
+			"shop/reused at 191: 13 bytes, group of 1, dump false",
+			"shop/dumped at 185: 7 bytes, group of 1, dump true",
+			"shop/data at 179: 11 bytes, group of 2, dump false",
+			"shop/wal at 179: 10 bytes, group of 2, dump false",
+		},
+		"d52e2aa6": {
+			"shop/dumped at 260: 7 bytes, group of 1, dump true",
+			"shop/data at 255: 12 bytes, group of 2, dump false",
+			"shop/wal at 255: 11 bytes, group of 2, dump false",
+			"shop/reused at 251: 14 bytes, group of 1, dump false",
+			"shop/reused at 212: 13 bytes, group of 1, dump false",
+			"shop/dumped at 206: 7 bytes, group of 1, dump true",
+			"shop/data at 191: 11 bytes, group of 2, dump false",
+			"shop/wal at 191: 10 bytes, group of 2, dump false",
+		},
+	} {
+		t.Run(commit, func(t *testing.T) { checkTarget(t, commit, want) })
+	}
+}
+
+func checkTarget(t *testing.T, commit string, want []string) {
+	passphrase := "the passphrase of " + commit
+	unpacked := unpackFixture(t, filepath.Join("testdata", commit, "target.tar.gz"))
+	target := vault.Dir{Path: filepath.Join(unpacked, "target")}
 	catalog, err := vault.Catalog(t.Context(), target)
 	if err != nil {
 		t.Fatal(err)
@@ -40,16 +68,6 @@ func TestTargetOfAnEarlierBuild(t *testing.T) {
 		if err != nil || claim.Capacity != "1Mi" || !slices.Equal(claim.AccessModes, []string{"ReadWriteOnce"}) {
 			t.Errorf("%s has the claim %+v: %v", b.Claim, claim, err)
 		}
-	}
-	want := []string{
-		"shop/dumped at 234: 7 bytes, group of 1, dump true",
-		"shop/data at 229: 12 bytes, group of 2, dump false",
-		"shop/wal at 229: 11 bytes, group of 2, dump false",
-		"shop/reused at 225: 14 bytes, group of 1, dump false",
-		"shop/reused at 191: 13 bytes, group of 1, dump false",
-		"shop/dumped at 185: 7 bytes, group of 1, dump true",
-		"shop/data at 179: 11 bytes, group of 2, dump false",
-		"shop/wal at 179: 10 bytes, group of 2, dump false",
 	}
 	if !slices.Equal(got, want) {
 		t.Fatalf("the catalog has\n%q\nwant\n%q", got, want)

@@ -42,6 +42,7 @@ func eachBuild(t *testing.T, test func(*testing.T, build)) {
 		"0960cd4":  {"testdata/0960cd4", time.Date(2026, 12, 25, 23, 55, 0, 0, time.UTC)},
 		"dff4bdf3": {"testdata/dff4bdf3", time.Date(2026, 12, 29, 10, 40, 0, 0, time.UTC)},
 		"32fe96f0": {"testdata/32fe96f0", time.Date(2026, 12, 31, 19, 30, 0, 0, time.UTC)},
+		"d52e2aa6": {"testdata/d52e2aa6", time.Date(2027, 1, 1, 18, 45, 0, 0, time.UTC)},
 	} {
 		t.Run(commit, func(t *testing.T) { test(t, b) })
 	}

@@ -13,16 +13,25 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// TestMachineOfAnEarlierRelease starts a server and an agent on all that v0.5.0 has stored, as after
+// TestMachineOfAnEarlierRelease starts a server and an agent on all that a release has stored, as after
 // an upgrade with a reboot. cluster/backup/testdata/README.md describes the data.
 func TestMachineOfAnEarlierRelease(t *testing.T) {
+	for commit, betweenBackups := range map[string]string{
+		"32fe96f0": "2026-12-31T19:26:02Z",
+		"d52e2aa6": "2027-01-01T18:41:52Z",
+	} {
+		t.Run(commit, func(t *testing.T) { startEarlierMachine(t, commit, betweenBackups) })
+	}
+}
+
+func startEarlierMachine(t *testing.T, commit, betweenBackups string) {
 	testenv.Program(t, "restic")
 	c := loneMachine(t)
 	unpack := exec.Command("sh", "-ec", `mount --bind "$0" /mnt
 		for dir in /run /var/lib /var/log; do mount -t tmpfs tmpfs $dir; done
 		for archive in *.tar.gz; do tar -xzf $archive -C /mnt; done
 		install -m 600 passphrase /mnt`, c.dir)
-	fixtures, err := filepath.Abs("../../../cluster/backup/testdata/32fe96f0")
+	fixtures, err := filepath.Abs("../../../cluster/backup/testdata/" + commit)
 	noError(t, err)
 	unpack.Dir = fixtures
 	unpack.Stderr = t.Output()
@@ -58,7 +67,7 @@ func TestMachineOfAnEarlierRelease(t *testing.T) {
 		})
 	}
 
-	p.run(t, "backup", "restore-volume", "data", "--into", "old", "--at", "2026-12-31T19:26:02Z")
+	p.run(t, "backup", "restore-volume", "data", "--into", "old", "--at", betweenBackups)
 	for claim, want := range map[string]string{"data": "second data", "reused": "second reused", "old": "first data"} {
 		volume := p.run(t, "get", "pvc", claim, "-o", "jsonpath={.spec.volumeName}")
 		got, err := os.ReadFile(filepath.Join(c.dir, "node", "local-volumes", volume, "file"))

@@ -1,0 +1,65 @@
+package recorder
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/findings"
+	"github.com/shepherd-project/shepherd/api/history"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+)
+
+// TestHistoryOfAnEarlierRelease reads the history in a backup that the release's own server has saved.
+func TestHistoryOfAnEarlierRelease(t *testing.T) {
+	for commit, want := range map[string][]string{
+		"d52e2aa6": {
+			"18:41:27 leader ok became the leader in term 2: the history begins here",
+			"18:41:29 finding warning the backups are only on the disk of the only server",
+			"18:41:29 finding warning one leads; 1 of 1 voters are healthy: losing one stops the cluster",
+			"18:41:30 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"18:41:34 finding failed no proxy serves it",
+			"18:41:34 finding warning the data of these claims is in no backup: shop/data, shop/dumped, shop/reused, shop/wal",
+			"18:42:02 drill ok a drill",
+			"18:42:04 finding failed no proxy serves it",
+			"18:42:09 command failed a command",
+			"18:42:12 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"site web.example.com: 0 s up, 15 s down",
+			"node node: measured true",
+		},
+	} {
+		t.Run(commit, func(t *testing.T) {
+			saved, err := backup.Open("../../../backup/testdata/"+commit+"/saved.backup", []byte("the passphrase of "+commit))
+			if err != nil {
+				t.Fatal(err)
+			}
+			view := saved.Store.View()
+			notes, err := readNotes(view)
+			if err != nil {
+				t.Fatal(err)
+			}
+			all := history.Query{Since: time.Hour, MayRead: func(findings.Finding) bool { return true }}
+			report := draft{}.open(view).Report(saved.Header.Created, all, notes)
+			if got := outline(report); !slices.Equal(got, want) {
+				t.Errorf("the history has\n%q\nwant\n%q", got, want)
+			}
+		})
+	}
+}
+
+// outline has a line for each warning, event, site and node.
+func outline(report *history.Report) []string {
+	lines := slices.Clone(report.Warnings)
+	for _, e := range report.Events {
+		lines = append(lines, fmt.Sprintf("%s %s %s %s", e.Start.Format(time.TimeOnly), e.Kind, e.Status, e.Message))
+	}
+	for _, s := range report.Sites {
+		lines = append(lines, fmt.Sprintf("site %s: %d s up, %d s down", s.Host, s.UpSeconds, s.DownSeconds))
+	}
+	for _, n := range report.Nodes {
+		measured := slices.ContainsFunc(n.Memory, func(mean *float64) bool { return mean != nil })
+		lines = append(lines, fmt.Sprintf("node %s: measured %t", n.Name, measured))
+	}
+	return lines
+}
