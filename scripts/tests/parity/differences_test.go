@@ -91,7 +91,7 @@ var differences = []difference{
 		why:   "Permission to report a status should not move a pod into a Service or attract pods to a node.",
 		cases: `label by status is: 200 metadata.labels.new="a" \| 200$`,
 	}, {
-		what: "Fields whose writer is unknown, as in objects from v0.4.0, belong to `unrecorded-changes` instead of `before-first-apply`. An apply does not remove them, nor metadata that nobody owns; a patch does. " +
+		what: "Fields whose writer is unknown, as in objects that early releases stored, belong to `unrecorded-changes` instead of `before-first-apply`. An apply does not remove them, nor metadata that nobody owns; a patch does. " +
 			"The tool named by the label `app.kubernetes.io/managed-by` may take over those fields and its own patches without a conflict.",
 		why:   "Flux prunes all that `before-first-apply` owns, and Helm 4 continues the releases of Helm 3.",
 		cases: `^first-apply labelled, over its own is: 409 \| 200`,
