@@ -28,6 +28,7 @@ const (
 	noMetric           = "only cpu and memory are measured"
 	noQueues           = "each client has one queue, limited by its requests in flight"
 	noOwner            = "the files of a volume belong to root; use fsGroup"
+	otherIngress       = "read by other ingress controllers; the built-in proxy serves no route that depends on it"
 )
 
 // effects classifies every field of a spec, and of kinds without one; a test walks the types and fails
@@ -333,11 +334,17 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[networkingv1.NetworkPolicyPort]():        {supported("protocol port endPort")},
 	reflect.TypeFor[networkingv1.NetworkPolicyPeer]():        {supported("podSelector namespaceSelector ipBlock")},
 	reflect.TypeFor[networkingv1.IPBlock]():                  {supported("cidr except")},
-	reflect.TypeFor[networkingv1.IngressSpec](): {
-		noOp("ingressClassName defaultBackend rules tls", "read by the ingress controller"),
-	},
-	reflect.TypeFor[networkingv1.IngressClassSpec](): {noOp("controller parameters", "read by the ingress controller")},
-	reflect.TypeFor[networkingv1.IPAddressSpec]():    {noOp("parentRef", "informational")},
+	reflect.TypeFor[networkingv1.IPAddressSpec]():            {noOp("parentRef", "informational")},
+
+	reflect.TypeFor[networkingv1.IngressSpec]():           {supported("ingressClassName defaultBackend rules tls")},
+	reflect.TypeFor[networkingv1.IngressTLS]():            {supported("hosts secretName")},
+	reflect.TypeFor[networkingv1.IngressRule]():           {supported("host http")},
+	reflect.TypeFor[networkingv1.HTTPIngressRuleValue]():  {supported("paths")},
+	reflect.TypeFor[networkingv1.HTTPIngressPath]():       {supported("path pathType backend")},
+	reflect.TypeFor[networkingv1.IngressBackend]():        {supported("service"), noOp("resource", otherIngress)},
+	reflect.TypeFor[networkingv1.IngressServiceBackend](): {supported("name port")},
+	reflect.TypeFor[networkingv1.ServiceBackendPort]():    {supported("name number")},
+	reflect.TypeFor[networkingv1.IngressClassSpec]():      {supported("controller"), noOp("parameters", otherIngress)},
 
 	reflect.TypeFor[certificatesv1.CertificateSigningRequestSpec](): {
 		supported("request signerName expirationSeconds usages"),
