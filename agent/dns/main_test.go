@@ -13,8 +13,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-//gate:builds
-
 // program is the DNS server, built by TestMain.
 var program string
 

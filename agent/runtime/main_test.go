@@ -18,8 +18,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-//gate:builds
-
 // built holds what TestMain builds: the shim and a root file system with the guest.
 var built struct{ dir, shim, layer, tracer string }
 

@@ -30,8 +30,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-//gate:builds
-
 // asDaemon makes this test's program be the daemon.
 const asDaemon = "SHEPHERD_TEST_DAEMON"
 

@@ -17,8 +17,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-//gate:builds
-
 var built = flag.String("built", "", "a directory with shepherd-shim, runc and busybox, for a machine without Go and apt")
 
 func check(t *testing.T, errs ...error) {

@@ -11,8 +11,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-//gate:builds api controllers
-
 const top = "../.."
 
 // environment makes a recipe's commands use the build cache of `make test`.

@@ -15,8 +15,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/runner"
 )
 
-//gate:builds
-
 var repeats = flag.Int("repeats", 0, "how many more times each seed is replayed")
 
 // kept has a line for each failure that was fixed: its name, seed and faults. The faults are written out,

@@ -9,8 +9,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-//gate:builds
-
 // TestAgentsThroughTheLossOfALeader runs the program as its users do: few
 // agents, often heard, lose their leader, and nobody is thought dead.
 //

@@ -11,8 +11,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-//gate:builds
-
 // The whole benchmark at its smallest, on real servers. No time is judged.
 func TestSmallClusterIsMeasured(t *testing.T) {
 	testenv.Long(t)

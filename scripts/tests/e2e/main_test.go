@@ -24,8 +24,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-//gate:builds
-
 // prefix begins the names of this package's cgroups and directories; the
 // process ID that follows tells a later run which of them are nobody's.
 const prefix = "shepherd-e2e-"

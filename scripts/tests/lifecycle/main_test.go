@@ -17,8 +17,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-//gate:builds agent/internal/confine
-
 var keep = flag.String("lifecycle.work", "", "keep the builds in this directory, and reuse those that it has")
 
 // work has the builds. Machines see it as /builds.

@@ -48,7 +48,6 @@ func (h *host) checkNotices(dir string) {
 	done`, "github.com/hashicorp/raft@")
 }
 
-//gate:docs it checks the links of the packaged manual
 func TestPackages(t *testing.T) {
 	t.Parallel()
 	for format, commands := range map[string][2]string{"deb": {"dpkg --refuse-downgrade -i", "dpkg -r"}, "rpm": {"rpm -U", "rpm -e"}} {

@@ -20,8 +20,6 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-//gate:builds agent/internal/freezer agent/network agent/runtime agent/volume scripts/containers
-
 // inside are the tests of the runtime that depend on control groups most.
 const inside = "^(TestLimits|TestResize|TestLeaseEscapesTheCPULimit|TestForkBomb|TestIsolation|TestExec|TestBidirectionalMounts|TestBlockDevices|TestDeviceNodes|TestPodsDoNotPinHostMounts|TestContainerWithNestedCgroups)$" +
 	"|^TestImageMounts$/userNS=false" // this kernel cannot idmap a tmpfs

@@ -38,10 +38,9 @@ var quick = []tier{
 
 var (
 	shortAgent = tier{name: "short tests of the agent", lane: clusters, flags: "-short", packages: "./agent/..."}
-	lint       = tier{name: "lint", script: "scripts/lint", reads: inputs{scope: allFiles}}
-	compat     = tier{name: "released names", script: "scripts/compat/run",
-		reads: inputs{scope: allCode, below: []string{"scripts/compat"}}}
-	consensus = tier{name: "consensus under the race detector", flags: "-race",
+	lint       = tier{name: "lint", script: "scripts/lint"}
+	compat     = tier{name: "released names", script: "scripts/compat/run"}
+	consensus  = tier{name: "consensus under the race detector", flags: "-race",
 		packages: `./fsm/... ./cluster/internal/... ./cluster/port ./cluster/storage ./cluster/join ./cluster/backup
 			./cluster/pki/... ./cluster/seal/...`}
 )
@@ -98,7 +97,7 @@ var everything = []tier{
 		packages: "./scripts/benchmarks/... ./scripts/daemons ./scripts/internal/..."},
 
 	{name: "real DRBD", lane: alone, only: markAlone, packages: "./scripts/tests/vm/..."},
-	{name: "demo", lane: alone, script: "scripts/demo.sh", reads: inputs{scope: allCode}},
+	{name: "demo", lane: alone, script: "scripts/demo.sh"},
 }
 
 // release is `make release-check`.

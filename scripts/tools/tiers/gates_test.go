@@ -33,7 +33,6 @@ func TestGatesFitTheProject(t *testing.T) {
 	t.Run("every guarantee is proven", p.checkGuarantees)
 	t.Run("soak and mutations name tests that exist", p.checkNames)
 	t.Run("controllers with goroutines run under the race detector", p.checkRaces)
-	t.Run("a page reruns only the slow tests that read it", p.checkPages)
 }
 
 func runs(tiers []tier, fn *test) bool {
@@ -56,11 +55,6 @@ func (p *project) checkMembership(t *testing.T) {
 			require(fn.marks.has(markCI), ".ci/run", long(ci))
 			require(fn.marks.has(markRelease), "make release-check", long(gates["release"].tiers))
 			require(fn.marks.has(markAlone), "the last lane", solitary)
-		}
-		for _, dir := range pkg.marks[markBuilds] {
-			if _, err := os.Stat(dir); err != nil {
-				t.Errorf("the mark builds of %s: %v", pkg.dir, err)
-			}
 		}
 	}
 }
@@ -88,9 +82,12 @@ func (p *project) checkGuarantees(t *testing.T) {
 // These files pair a test with its flags or with a mutation. go test passes if a name matches nothing.
 func (p *project) checkNames(t *testing.T) {
 	declared := map[string]bool{}
-	for _, pkg := range p.packages {
-		for name := range pkg.uses {
-			declared[name] = true
+	function := regexp.MustCompile(`(?m)^func (\w+)`)
+	for _, file := range p.files.paths {
+		if strings.HasSuffix(file, "_test.go") {
+			for _, match := range function.FindAllStringSubmatch(readText(t, file), -1) {
+				declared[match[1]] = true
+			}
 		}
 	}
 	names := regexp.MustCompile(`\b(Test|Benchmark)[A-Z]\w+`)
@@ -117,21 +114,6 @@ func (p *project) checkRaces(t *testing.T) {
 		raced := slices.ContainsFunc(everything, func(t tier) bool { return t.has(pkg.dir) && t.races() })
 		if !raced && goroutine.MatchString(readText(t, file)) {
 			t.Errorf("%s starts goroutines: add ./%s to the race tier of the controllers in gates.go", file, pkg.dir)
-		}
-	}
-}
-
-func (p *project) checkPages(t *testing.T) {
-	units := p.newJob(tier{packages: "./scripts/tests/e2e ./scripts/tests/lifecycle ./scripts/tests/vm ./cmd/shepherd"}).units
-	for page, want := range map[string]int{"cmd/docs/architecture.md": 0, "cmd/docs/how-to/give-access.md": 1} {
-		var readers []string
-		for _, u := range units {
-			if p.covers(u.inputs, page) && !u.marks.has(markDocs) {
-				readers = append(readers, u.test)
-			}
-		}
-		if len(readers) != want {
-			t.Errorf("%s is an input of %v, want %d tests", page, readers, want)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -23,79 +24,84 @@ func write(t *testing.T, path, text string) {
 	must(t, os.WriteFile(path, []byte(text), 0o755))
 }
 
-func TestWhichChangesRerunATest(t *testing.T) {
-	const unitTests = `package unit
-		import _ "` + module + `lib"
-		func TestPlain() { first() }
-		func TestTool() { Program("tool"); Fetched("forge/x/y"); Getenv("TIERS_SETTING") }
-		func TestWide() { helper() }
-		func helper() { Open(top) }
-		const top = "../x"
-		`
+func TestWhichChangesDiscardAPass(t *testing.T) {
 	files := map[string]string{
-		"lib/lib.go":     `package lib; import _ "` + module + `base"`,
-		"base/base.go":   "package base",
+		"a/a_test.go":    "package a; func TestA() {}",
 		"other/other.go": "package other",
-		"unit/a_test.go": unitTests,
-		"slow/a_test.go": `package slow
-			//gate:builds other
-
-			func TestMain() { Command("go", "build") }
-			func TestBuild() {}
-			func TestPage() { follow("how-to/a.md") }`,
 	}
-	edit := func(path, text string) func(*testing.T) { return func(t *testing.T) { write(t, path, text) } }
-	editTests := func(from, to string) func(*testing.T) {
-		return edit("unit/a_test.go", strings.Replace(unitTests, from, to, 1))
+	edit := func(path string) func(*testing.T) {
+		return func(t *testing.T) { write(t, os.ExpandEnv(path), "package edited") }
 	}
-	const all = "Build Page Plain Tool Wide"
+	set := func(name string) func(*testing.T) { return func(t *testing.T) { t.Setenv(name, "edited") } }
+	checkOut := func(t *testing.T) {
+		newModule(t, files)
+		t.Setenv("GOFLAGS", "-toolexec="+os.Getenv("PWD")+"/toolexec")
+	}
 	for name, c := range map[string]struct {
-		change func(*testing.T)
-		want   string
+		change   func(*testing.T)
+		discards bool
 	}{
-		"another checkout":   {func(t *testing.T) { newModule(t, files) }, ""},
-		"a build":            {edit("dist/web", "x"), ""},
-		"a log":              {edit("test.log", "x"), ""},
-		"a README":           {edit("lib/README.md", "x"), "Wide"},
-		"a followed page":    {edit("cmd/docs/how-to/a.md", "x"), "Page Wide"},
-		"an indirect import": {edit("base/base.go", "package base // x"), all},
-		"a removed file":     {func(t *testing.T) { must(t, os.Remove("base/base.go")) }, all},
-		"an embedded file":   {edit("base/static/x", "x"), all},
-		"a dependency":       {edit("go.sum", "x"), all},
-		"unlinked code":      {edit("other/other.go", "package other // x"), "Build Page Wide"},
-		"an import's tests":  {edit("lib/a_test.go", "package lib"), "Wide"},
-		"tests it builds":    {edit("other/a_test.go", "package other"), "Build Page Wide"},
-		"testdata":           {edit("unit/testdata/x.md", "x"), "Plain Tool Wide"},
-		"one test":           {editTests("first", "second"), "Plain Wide"},
-		"a helper":           {editTests("Open", "Stat"), "Plain Tool Wide"},
-		"a program":          {edit("bin/tool", "x"), "Tool"},
-		"a download":         {edit("bin/cache/shepherd/forge/x/y", "x"), "Tool"},
-		"the environment":    {func(t *testing.T) { t.Setenv("TIERS_SETTING", "1") }, "Tool"},
+		"another checkout":      {checkOut, false},
+		"a build":               {edit("dist/web"), false},
+		"a log":                 {edit("test.log"), false},
+		"the record":            {edit("$XDG_CACHE_HOME/shepherd/" + recordFile), false},
+		"an earlier release":    {edit("$XDG_CACHE_HOME/shepherd/earlier/x"), false},
+		"a lock":                {edit("$XDG_CACHE_HOME/shepherd/network/lock"), false},
+		"the flags of make":     {set("MAKEFLAGS"), false},
+		"a page":                {edit("cmd/docs/page.md"), true},
+		"a new page at the top": {edit("CHANGES.md"), true},
+		"unlinked code":         {edit("other/other.go"), true},
+		"another test":          {edit("other/other_test.go"), true},
+		"a removed file":        {func(t *testing.T) { must(t, os.Remove("other/other.go")) }, true},
+		"a file's mode":         {func(t *testing.T) { must(t, os.Chmod("other/other.go", 0o644)) }, true},
+		"a dependency":          {edit("go.sum"), true},
+		"a program":             {edit("$TIERS_BIN/tool"), true},
+		"a download":            {edit("$XDG_CACHE_HOME/shepherd/network/complete"), true},
+		"the environment":       {set("TIERS_SETTING"), true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			newModule(t, files)
-			t.Setenv("PATH", "bin")
-			write(t, "bin/cache/shepherd/forge/other", "")
-			cache, err := filepath.Abs("bin/cache")
-			must(t, err)
-			t.Setenv("XDG_CACHE_HOME", cache)
-			units := func() []*unit {
+			t.Setenv("XDG_CACHE_HOME", t.TempDir())
+			t.Setenv("TIERS_BIN", t.TempDir())
+			t.Setenv("PATH", os.ExpandEnv("$XDG_CACHE_HOME/shepherd:$TIERS_BIN"))
+			write(t, os.ExpandEnv("$XDG_CACHE_HOME/shepherd/network/complete"), "")
+			checkOut(t)
+			key := func() string {
 				p, err := readProject()
 				must(t, err)
-				return p.newJob(tier{packages: "./..."}).units
+				return p.key(tier{}, "a", "TestA")
 			}
-			before := units()
+			before := key()
 			c.change(t)
-			var changed []string
-			for i, u := range units() {
-				if u.result.Key != before[i].result.Key {
-					changed = append(changed, strings.TrimPrefix(u.test, "Test"))
-				}
-			}
-			if got := strings.Join(changed, " "); got != c.want {
-				t.Errorf("reruns %q, want %q", got, c.want)
+			if discards := key() != before; discards != c.discards {
+				t.Errorf("it discards the pass: %t, want %t", discards, c.discards)
 			}
 		})
+	}
+}
+
+func TestGoCacheIsNotUsedWhereItIsBlind(t *testing.T) {
+	newModule(t, map[string]string{
+		testenvDir + "/testenv.go": "package testenv",
+		"fixture/fixture.go":       `package fixture; import _ "` + module + testenvDir + `"`,
+		"plain/a_test.go":          "package a; func TestA() {}",
+		"programs/a_test.go":       `package a; import _ "` + module + `fixture"; func TestA() {}`,
+		"main/a_test.go":           "package a; func TestMain() {}; func TestA() {}",
+		"init/a_test.go":           "package a; func init() {}; func TestA() {}",
+	})
+	p, err := readProject()
+	must(t, err)
+	for fresh, want := range map[bool][]string{false: {"plain"}, true: nil} {
+		var cached []string
+		for _, b := range p.newJob(tier{packages: "./...", fresh: fresh}).batches() {
+			for _, u := range b.units {
+				if !slices.Contains(b.command, "-count=1") {
+					cached = append(cached, u.pkg)
+				}
+			}
+		}
+		if !slices.Equal(cached, want) {
+			t.Errorf("with fresh=%t, Go's cache is used for %v, want %v", fresh, cached, want)
+		}
 	}
 }
 

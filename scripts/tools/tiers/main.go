@@ -2,7 +2,7 @@
 // tiers, packages or tests. It fails unless each test has passed with its present inputs, now or earlier.
 //
 // A run has four steps:
-//  1. source.go finds the tests and their marks, and inputs.go hashes what each one depends on.
+//  1. source.go finds the tests and their marks, and inputs.go hashes the project and the machine.
 //  2. plan.go leaves out those that record.go has as passed.
 //  3. run.go runs the others in the lanes of lanes.go. No test is ended for being slow, only for silence.
 //  4. report.go prints failures, flaky tests, skips and times.

@@ -22,18 +22,14 @@ const (
 	markAlone mark = "//gate:alone"
 	// markOptional lets a strict gate skip the test. The reason follows.
 	markOptional mark = "//gate:optional"
-	// markDocs adds all pages and their pictures to the inputs of a test.
-	markDocs mark = "//gate:docs"
 	// markProves is followed by names of guarantees in cluster/guarantees.md.
 	markProves mark = "//gate:proves"
 
 	// markSoak is not written: a test has it if its file needs the build tag soak.
 	markSoak mark = "soak"
-	// markBuilds stands apart, and is for the whole package. See [scope].
-	markBuilds mark = "//gate:builds"
 )
 
-var testMarks = []mark{markCI, markRelease, markNoRace, markAlone, markOptional, markDocs, markProves}
+var testMarks = []mark{markCI, markRelease, markNoRace, markAlone, markOptional, markProves}
 
 // marks has the words that follow each mark.
 type marks map[mark][]string
@@ -43,17 +39,16 @@ func (m marks) has(name mark) bool {
 	return ok
 }
 
-// read adds the marks of a comment, and refuses those that would have no effect there.
-func (m marks) read(comment *ast.CommentGroup, allowed ...mark) error {
+// read adds the marks of a comment. If m is nil, the comment belongs to no test, and may have none.
+func (m marks) read(comment *ast.CommentGroup) error {
 	for _, line := range comment.List {
 		if !strings.HasPrefix(line.Text, "//gate:") {
 			continue
 		}
 		word, rest, _ := strings.Cut(line.Text, " ")
 		name := mark(word)
-		if !slices.Contains(allowed, name) {
-			return fmt.Errorf("%q has no effect here: a test's doc comment takes %v, and any other comment %s",
-				line.Text, testMarks, markBuilds)
+		if m == nil || !slices.Contains(testMarks, name) {
+			return fmt.Errorf("%q has no effect here: only a test's doc comment takes marks, which are %v", line.Text, testMarks)
 		}
 		m[name] = append(m[name], strings.Fields(rest)...)
 	}

@@ -12,7 +12,7 @@ import (
 type unit struct {
 	pkg, test string // of a script: its path, and ""
 	marks     marks
-	inputs    inputs
+	cacheable bool // Go's test cache may stand in for a run
 	result    result
 	recorded  bool      // an earlier run has passed it
 	failures  []failure // of its last attempt in this run
@@ -22,30 +22,31 @@ type unit struct {
 type job struct {
 	tier
 	units     []*unit
+	machine   string         // see project
 	compiled  map[string]int // the number of tests in each package's binary
 	took, cpu time.Duration
-	slow      []slowTest
 }
 
 // newJob lists the tier's units.
 func (p *project) newJob(t tier) *job {
-	j := &job{tier: t, compiled: map[string]int{}}
+	j := &job{tier: t, machine: p.machine, compiled: map[string]int{}}
 	if t.script != "" {
-		j.units = []*unit{{pkg: t.script, inputs: t.reads, result: result{Key: p.scriptKey(t)}}}
+		r := result{Key: p.key(t, t.script, ""), Tier: t.name, Test: t.script}
+		j.units = []*unit{{pkg: t.script, result: r}}
 	}
 	for _, dir := range slices.Sorted(maps.Keys(p.packages)) {
 		if !t.has(dir) {
 			continue
 		}
+		cacheable := !t.fresh && !t.seeded() && p.goCaches(p.packages[dir])
 		for _, fn := range p.packages[dir].tests {
 			if !t.compiles(fn) {
 				continue
 			}
 			j.compiled[dir]++
 			if t.selects(fn) {
-				u := &unit{pkg: dir, test: fn.name, marks: fn.marks}
-				u.inputs, u.result.Key = p.testKey(t, p.packages[dir], fn)
-				j.units = append(j.units, u)
+				r := result{Key: p.key(t, dir, fn.name), Tier: t.name, Test: dir + "." + fn.name}
+				j.units = append(j.units, &unit{pkg: dir, test: fn.name, marks: fn.marks, cacheable: cacheable, result: r})
 			}
 		}
 	}
@@ -92,9 +93,17 @@ func (g gate) resume(j *job, earlier map[string]result) {
 	for _, u := range j.units {
 		if r, ok := earlier[u.result.Key]; ok {
 			u.result = r
+			u.cacheable = false // Go may keep an older pass than this result
 			u.recorded = r.Passed && len(g.forbiddenSkips(j.tier, u)) == 0
 			u.result.Passed = u.recorded
 		}
+	}
+}
+
+// bypassCache keeps Go's test cache from standing in for any of the job's tests.
+func (j *job) bypassCache() {
+	for _, u := range j.units {
+		u.cacheable = false
 	}
 }
 
@@ -127,26 +136,41 @@ func (j *job) batches() (batches []batch) {
 		}
 		byPackage[u.pkg] = append(byPackage[u.pkg], u)
 	}
-	// scripts/lint vets all packages at once. Go's test cache does not see the programs that a test builds.
-	flags := []string{"-json", "-vet=off", "-timeout=0", "-count=1"}
-	var whole []string
-	var wholeUnits []*unit
+	whole := map[bool][]string{} // by whether Go's test cache may be used
 	for _, pkg := range slices.Sorted(maps.Keys(byPackage)) {
 		units := byPackage[pkg]
+		cached := !slices.ContainsFunc(units, func(u *unit) bool { return !u.cacheable })
 		if len(units) == j.compiled[pkg] {
-			whole = append(whole, "./"+pkg)
-			wholeUnits = append(wholeUnits, units...)
+			whole[cached] = append(whole[cached], pkg)
 			continue
 		}
 		var names []string
 		for _, u := range units {
 			names = append(names, u.test)
 		}
-		selected := append(slices.Clone(flags), "-run=^("+strings.Join(names, "|")+")$")
-		batches = append(batches, batch{units, j.command([]string{"./" + pkg}, selected...)})
+		flags := append(j.runnerFlags(cached), "-run=^("+strings.Join(names, "|")+")$")
+		batches = append(batches, batch{units, j.command([]string{"./" + pkg}, flags...)})
 	}
-	if len(whole) > 0 {
-		batches = append(batches, batch{wholeUnits, j.command(whole, flags...)})
+	for _, cached := range []bool{true, false} {
+		var units []*unit
+		var packages []string
+		for _, pkg := range whole[cached] {
+			units = append(units, byPackage[pkg]...)
+			packages = append(packages, "./"+pkg)
+		}
+		if len(units) > 0 {
+			batches = append(batches, batch{units, j.command(packages, j.runnerFlags(cached)...)})
+		}
 	}
 	return batches
+}
+
+// runnerFlags returns the flags of go test that every tier gets.
+func (j *job) runnerFlags(cached bool) []string {
+	flags := []string{"-json", "-vet=off", "-timeout=0"} // scripts/lint vets all packages at once
+	if cached {
+		// This matches no test. It puts the machine's state into the key of Go's test cache.
+		return append(flags, "-skip=^"+j.machine+"$")
+	}
+	return append(flags, "-count=1")
 }

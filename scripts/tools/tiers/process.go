@@ -58,6 +58,7 @@ func compile(ctx context.Context, packages []string, race bool, w io.Writer) err
 	if err != nil {
 		return fmt.Errorf("compile %s: %w", what, err)
 	}
+	fmt.Fprintf(w, "compiled %s in %.0f s\n", what, time.Since(start).Seconds())
 	return nil
 }
 

@@ -22,17 +22,19 @@ type event struct {
 	Elapsed float64 // seconds
 }
 
-// slowTest is a top-level test that took slowAfter seconds or more.
-type slowTest struct {
-	name    string
-	seconds float64
-}
-
+// slowAfter is the number of seconds from which a test's pass is printed.
 const slowAfter = 20
 
-// endFunc gets the outcome of a top-level test with its subtests. If test is empty, the package has
+// outcome is how one attempt of a top-level test has ended, with its subtests.
+type outcome struct {
+	seconds  float64
+	skips    map[string]string
+	failures []failure
+}
+
+// endFunc gets the outcome of a test. If test is empty, the package has
 // failed outside its tests, which overrules their passes.
-type endFunc func(pkg, test string, skips map[string]string, failures []failure)
+type endFunc func(pkg, test string, o outcome)
 
 // reader follows the events of one go test.
 type reader struct {
@@ -40,7 +42,6 @@ type reader struct {
 	w        io.Writer // is told of progress and failures
 	end      endFunc
 	packages map[string]*packageState
-	slow     []slowTest
 	failed   bool
 }
 
@@ -48,6 +49,7 @@ type reader struct {
 type packageState struct {
 	output   map[string][]byte // by running test; "" is for output outside them
 	paused   map[string]bool
+	below    map[string]float64           // the seconds of each test's subtests
 	skips    map[string]map[string]string // by top-level test
 	failures map[string][]failure         // likewise
 }
@@ -78,7 +80,7 @@ func (r *reader) take(e event) {
 	pkg := strings.TrimPrefix(e.Package, module)
 	if r.packages[pkg] == nil {
 		r.packages[pkg] = &packageState{
-			output: map[string][]byte{}, paused: map[string]bool{},
+			output: map[string][]byte{}, paused: map[string]bool{}, below: map[string]float64{},
 			skips: map[string]map[string]string{}, failures: map[string][]failure{},
 		}
 	}
@@ -118,14 +120,26 @@ func (r *reader) endTest(pkg string, e event) {
 		state.failures[top] = append(state.failures[top], r.fail(name, state.output[e.Test], r.tier.again(pkg, e.Test)))
 	}
 	delete(state.output, e.Test)
+	seconds := max(e.Elapsed, state.below[e.Test]) // Go leaves out the time of parallel subtests
 	if isSubtest {
+		state.below[state.parent(e.Test)] += seconds
 		return
 	}
-	if e.Action == "pass" && e.Elapsed >= slowAfter {
-		r.slow = append(r.slow, slowTest{name, e.Elapsed})
-		fmt.Fprintf(r.w, "ok   %s (%.0f s)\n", name, e.Elapsed)
+	if e.Action == "pass" && seconds >= slowAfter {
+		fmt.Fprintf(r.w, "ok   %s (%.0f s)\n", name, seconds)
 	}
-	r.end(pkg, top, state.skips[top], state.failures[top])
+	r.end(pkg, top, outcome{seconds, state.skips[top], state.failures[top]})
+}
+
+// parent returns the running test that has started a subtest, whose own name may have slashes.
+func (s *packageState) parent(test string) string {
+	for strings.Contains(test, "/") {
+		test = test[:strings.LastIndex(test, "/")]
+		if _, running := s.output[test]; running {
+			break
+		}
+	}
+	return test
 }
 
 // finalCheckFailed is what a TestMain prints about a leak. Beside a failed test, the exit code would not show it.
@@ -151,10 +165,11 @@ func (r *reader) endPackage(pkg string, e event) {
 		f := r.fail(name, append(state.output[test], outside...), r.tier.again(pkg, test))
 		outside = nil
 		state.failures[top] = append(state.failures[top], f)
-		r.end(pkg, top, nil, state.failures[top])
+		r.end(pkg, top, outcome{failures: state.failures[top]})
 	}
 	if len(state.failures) == 0 || strings.Contains(string(outside), finalCheckFailed) {
-		r.end(pkg, "", nil, []failure{r.fail(pkg, outside, r.tier.again(pkg, ""))})
+		f := r.fail(pkg, outside, r.tier.again(pkg, ""))
+		r.end(pkg, "", outcome{failures: []failure{f}})
 		return
 	}
 	fmt.Fprint(r.w, clipLines(readable(string(outside))))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -37,10 +38,10 @@ func TestFailuresTellWhy(t *testing.T) {
 	var out bytes.Buffer
 	var failed []failure
 	var others []string
-	end := func(_, test string, skips map[string]string, failures []failure) {
-		failed = append(failed, failures...)
-		if len(failures) == 0 {
-			others = append(others, fmt.Sprint(test, skips))
+	end := func(_, test string, o outcome) {
+		failed = append(failed, o.failures...)
+		if len(o.failures) == 0 {
+			others = append(others, fmt.Sprint(test, o.skips))
 		}
 	}
 	if err := newReader(tier{flags: "-race -seeds=4"}, &out, end).read(strings.NewReader(events)); err != nil {
@@ -60,6 +61,28 @@ func TestFailuresTellWhy(t *testing.T) {
 				t.Errorf("failure %d lacks %q, or has more than its own output:\n%s", i, part, text)
 			}
 		}
+	}
+}
+
+func TestTimeIncludesParallelSubtests(t *testing.T) {
+	seconds := map[string]float64{}
+	r := newReader(tier{}, io.Discard, func(_, test string, o outcome) { seconds[test] = o.seconds })
+	ends := []event{
+		{Test: "TestSerial/x", Elapsed: 2},
+		{Test: "TestSerial", Elapsed: 3},
+		{Test: "TestParallel/seed/1", Elapsed: 4},
+		{Test: "TestParallel/seed/with/slashes", Elapsed: 5},
+		{Test: "TestParallel/seed"},
+		{Test: "TestParallel"},
+	}
+	for _, action := range []string{"run", "pass"} {
+		for _, e := range ends {
+			e.Action = action
+			r.take(e)
+		}
+	}
+	if want := map[string]float64{"TestSerial": 3, "TestParallel": 9}; !maps.Equal(seconds, want) {
+		t.Errorf("got %v, want %v", seconds, want)
 	}
 }
 

@@ -13,7 +13,11 @@ import (
 // result is what became of one test with one set of inputs.
 type result struct {
 	Key    string `json:"key"`
+	Tier   string `json:"tier"`
+	Test   string `json:"test"` // with its package; or a script
 	Passed bool   `json:"passed,omitempty"`
+	// Seconds is how long the last attempt took.
+	Seconds float64 `json:"seconds"`
 	// Skips has the reason for the test or each subtest that was skipped.
 	Skips map[string]string `json:"skips,omitempty"`
 	// Failure is the summary of the last failure. It stays after a pass, and then means that the test is flaky.

@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"time"
 )
@@ -11,23 +10,23 @@ import (
 // flushEvery limits the cost of looking for changed files. A slower test is recorded as it ends.
 const flushEvery = 3 * time.Second
 
-// recorder adds results to the record while a gate runs. It leaves out a result whose inputs were
-// edited meanwhile, because the test may have seen either version. It is safe for concurrent use.
+// recorder adds results to the record while a gate runs. It stops when a file of the project changes,
+// because a test may then see either version. It is safe for concurrent use.
 type recorder struct {
-	project *project
-	out     io.Writer
+	files *tree
+	out   io.Writer
 
 	mu      sync.Mutex
 	record  record // empty if it cannot be written
-	queue   []unit
+	queue   []result
 	flushed time.Time
-	edited  string // a file that has cost a result
+	edited  string // the file whose change has stopped it
 }
 
-func (r *recorder) add(u *unit) {
+func (r *recorder) add(outcome result) {
 	r.mu.Lock()
-	r.queue = append(r.queue, *u)
-	due := !u.result.Passed || time.Since(r.flushed) >= flushEvery
+	r.queue = append(r.queue, outcome)
+	due := !outcome.Passed || time.Since(r.flushed) >= flushEvery
 	r.mu.Unlock()
 	if due {
 		r.flush()
@@ -46,25 +45,19 @@ func (r *recorder) flush() {
 }
 
 func (r *recorder) writeLocked() error {
-	if len(r.queue) == 0 {
+	if len(r.queue) == 0 || r.edited != "" {
 		return nil
 	}
-	changed, err := r.project.files.changed()
-	if err != nil {
+	var err error
+	if r.edited, err = r.files.changed(); err != nil {
 		return err
 	}
-	var results []result
-	for _, u := range r.queue {
-		i := slices.IndexFunc(changed, func(file string) bool { return r.project.covers(u.inputs, file) })
-		if i < 0 {
-			results = append(results, u.result)
-		} else if r.edited == "" {
-			r.edited = changed[i]
-			fmt.Fprintf(r.out, "%s has changed during the run: results that depend on it are not recorded\n", r.edited)
-		}
+	if r.edited != "" {
+		fmt.Fprintf(r.out, "%s has changed during the run: further results are not recorded\n", r.edited)
+		return nil
 	}
 	if r.record == "" {
 		return nil
 	}
-	return r.record.add(results)
+	return r.record.add(r.queue)
 }

@@ -63,7 +63,7 @@ func (g gate) tally(jobs []*job) tally {
 	return t
 }
 
-var errFailed = errors.New("the gate has failed: the same command reruns only what has failed or changed")
+var errFailed = errors.New("the gate has failed: until a file changes, the same command reruns only what has failed")
 
 var errFlaky = errors.New("a release may have no flaky test: fix it, or if the machine was the cause, " +
 	"run it with TESTFLAGS='-again NAME'")
@@ -107,23 +107,27 @@ func (g gate) report(w io.Writer, jobs []*job, took time.Duration) error {
 
 // printTimes shows where to look when a gate takes too long.
 func printTimes(w io.Writer, jobs []*job, took time.Duration) {
-	var slow []slowTest
-	var cpu time.Duration
+	var results []result
 	for _, j := range jobs {
-		slow = append(slow, j.slow...)
-		cpu += j.cpu
+		for _, u := range j.units {
+			if !u.recorded && u.result.Seconds >= 1 {
+				results = append(results, u.result)
+			}
+		}
 	}
-	slices.SortFunc(slow, func(a, b slowTest) int { return cmp.Compare(b.seconds, a.seconds) })
-	if len(slow) > 0 {
-		fmt.Fprintln(w, "\nslowest tests")
+	slices.SortFunc(results, func(a, b result) int { return cmp.Compare(b.Seconds, a.Seconds) })
+	if len(results) > 0 {
+		fmt.Fprintf(w, "\nslowest tests; %s has all times\n", recordFile)
 	}
-	for _, s := range slow[:min(len(slow), 25)] {
-		fmt.Fprintf(w, "%6.1f s  %s\n", s.seconds, s.name)
+	for _, r := range results[:min(len(results), 25)] {
+		fmt.Fprintf(w, "%6.1f s  %s\n", r.Seconds, r.Test)
 	}
 	const row = "%-48s %6.1f s %7.1f s\n"
 	fmt.Fprintf(w, "\n%-48s %8s %9s\n", "tier", "time", "CPU")
+	var cpu time.Duration
 	for _, j := range jobs {
 		fmt.Fprintf(w, row, j.name, j.took.Seconds(), j.cpu.Seconds())
+		cpu += j.cpu
 	}
 	fmt.Fprintf(w, row+"\n", "all, side by side", took.Seconds(), cpu.Seconds())
 }

@@ -44,17 +44,18 @@ func (g gate) run(ctx context.Context, opts options, out io.Writer) error {
 	if err != nil {
 		fmt.Fprintf(out, "results are not recorded, so the next run repeats them: %v\n", err)
 	}
-	if opts.again {
-		clear(earlier)
-	}
 	for _, j := range jobs {
-		g.resume(j, earlier)
+		if opts.again {
+			j.bypassCache()
+		} else {
+			g.resume(j, earlier)
+		}
 	}
 	printPlan(out, jobs)
 	if opts.list {
 		return nil
 	}
-	r := &runner{out: out, recorder: &recorder{project: p, record: file, out: out}}
+	r := &runner{out: out, recorder: &recorder{files: p.files, record: file, out: out}}
 	if err := r.runJobs(ctx, jobs, g.rerun); err != nil && ctx.Err() == nil {
 		return err
 	}
@@ -105,6 +106,7 @@ func (r *runner) runJobs(ctx context.Context, jobs []*job, rerun bool) error {
 	for _, j := range jobs {
 		repeatable := j.lane == computing && (j.script != "" || j.seeded()) // it would only fail again
 		if rerun && !repeatable {
+			j.bypassCache()
 			r.runJob(ctx, j, "rerun of tier")
 		}
 	}
@@ -142,44 +144,45 @@ func (r *runner) runJob(ctx context.Context, j *job, title string) {
 func (r *runner) runBatch(ctx context.Context, j *job, b batch) {
 	defer r.recorder.flush()
 	ended := map[*unit]bool{}
-	end := func(pkg, test string, skips map[string]string, failures []failure) {
-		if len(failures) > 0 && ctx.Err() != nil {
+	end := func(pkg, test string, o outcome) {
+		if len(o.failures) > 0 && ctx.Err() != nil {
 			return // the interrupt has caused them
 		}
 		for _, u := range b.units {
 			ownFailure := ended[u] && !u.result.Passed
 			if u.pkg == pkg && (u.test == test || (test == "" && !ownFailure)) {
 				ended[u] = true
-				u.end(skips, failures)
-				r.recorder.add(u)
+				u.end(o)
+				r.recorder.add(u.result)
 			}
 		}
 	}
 	events := newReader(j.tier, r.out, end)
+	start := time.Now()
 	cpu, err := j.execute(ctx, b.command, events, r.out)
 	j.cpu += cpu
-	j.slow = append(j.slow, events.slow...)
 	switch {
 	case err == nil && j.script != "":
-		end(j.script, "", nil, nil)
+		end(j.script, "", outcome{seconds: time.Since(start).Seconds()})
 	case err != nil && !events.failed:
 		// No test explains the failure. It counts for those that were left, or else for all.
 		failures := []failure{{name: fmt.Sprintf("tier %s: %s: %v", j.name, b.command[0], err)}}
 		complete := len(ended) == len(b.units)
 		for _, u := range b.units {
 			if complete || !ended[u] {
-				end(u.pkg, u.test, nil, failures)
+				end(u.pkg, u.test, outcome{failures: failures})
 			}
 		}
 	}
 }
 
 // end notes the outcome of an attempt.
-func (u *unit) end(skips map[string]string, failures []failure) {
-	u.failures = failures
-	u.result.Skips = skips
-	u.result.Passed = len(failures) == 0
-	if len(failures) > 0 {
-		u.result.Failure = strings.TrimPrefix(failures[0].summary(), "FAIL ")
+func (u *unit) end(o outcome) {
+	u.failures = o.failures
+	u.result.Seconds = o.seconds
+	u.result.Skips = o.skips
+	u.result.Passed = len(o.failures) == 0
+	if !u.result.Passed {
+		u.result.Failure = strings.TrimPrefix(o.failures[0].summary(), "FAIL ")
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
@@ -58,11 +59,17 @@ func (c *console) Write(p []byte) (int, error) {
 	return c.Builder.Write(p)
 }
 
-func TestGateRunsOnlyWhatHasNotPassed(t *testing.T) {
-	testenv.Long(t)
+// keepBuildCache lets a test change XDG_CACHE_HOME without compiling the standard library again.
+func keepBuildCache(t *testing.T) {
+	t.Helper()
 	buildCache, err := exec.Command("go", "env", "GOCACHE").Output()
 	must(t, err)
 	t.Setenv("GOCACHE", strings.TrimSpace(string(buildCache)))
+}
+
+func TestGateRunsOnlyWhatHasNotPassed(t *testing.T) {
+	testenv.Long(t)
+	keepBuildCache(t)
 	type step struct {
 		gate
 		options
@@ -119,15 +126,73 @@ func TestGateRunsOnlyWhatHasNotPassed(t *testing.T) {
 	}
 }
 
+// pageTest reads a page outside its package, and notes that it ran in a file outside the project.
+const pageTest = `package a
+
+import ("os"; "testing"; "time")
+
+func TestPage(t *testing.T) {
+	os.WriteFile(os.Getenv("TIERS_RAN"), []byte("ran"), 0o600)
+	time.Sleep(20 * time.Millisecond)
+	if page, _ := os.ReadFile("../docs/page.md"); string(page) != "good" { t.Error("bad page") }
+}
+`
+
+func TestGoCacheSparesOnlyUnaffectedTests(t *testing.T) {
+	testenv.Long(t)
+	keepBuildCache(t)
+	ran := filepath.Join(t.TempDir(), "ran")
+	t.Setenv("TIERS_RAN", ran)
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	newModule(t, map[string]string{"a/a_test.go": pageTest})
+	edit := func(path, text string) func() {
+		return func() {
+			write(t, path, text)
+			past := time.Now().Add(-time.Hour) // Go caches no test that has read a new file
+			must(t, os.Chtimes(path, past, past))
+		}
+	}
+	g := gate{tiers: []tier{{name: "sample", lane: clusters, packages: "./..."}}}
+	for _, step := range []struct {
+		name        string
+		change      func()
+		again, runs bool
+		err         error
+	}{
+		{name: "the first run", change: edit("docs/page.md", "good"), runs: true},
+		{name: "another page", change: edit("README.md", "1")},
+		{name: "-again", change: edit("README.md", "2"), again: true, runs: true},
+		{name: "the machine", change: func() { t.Setenv("TIERS_SETTING", "1") }, runs: true},
+		{name: "its page", change: edit("docs/page.md", "bad"), runs: true, err: errFailed},
+	} {
+		step.change()
+		write(t, ran, "")
+		err := g.run(t.Context(), options{again: step.again}, &printer{to: t.Output()})
+		if runs := readText(t, ran) != ""; runs != step.runs || !errors.Is(err, step.err) {
+			t.Fatalf("%s: the test ran: %t, with error %v; want %t and %v", step.name, runs, err, step.runs, step.err)
+		}
+	}
+	_, results, err := openRecord()
+	must(t, err)
+	if len(results) != 5 {
+		t.Errorf("the record has %d results, want one for each step", len(results))
+	}
+	for _, r := range results {
+		if r.Tier != "sample" || r.Test != "a.TestPage" || r.Seconds == 0 {
+			t.Errorf("the record lacks the tier, the test or its time: %+v", r)
+		}
+	}
+}
+
 func TestScriptIsRecordedByItsInputs(t *testing.T) {
 	newModule(t, map[string]string{"scripts/check": "#!/bin/sh\nprintf x >>ran; test ! -e a/bad"})
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
-	g := gate{tiers: []tier{{name: "check", lane: alone, script: "scripts/check", reads: inputs{scope: allCode}}}}
+	g := gate{tiers: []tier{{name: "check", lane: alone, script: "scripts/check"}}}
 	for _, step := range []struct {
 		file string
 		runs int
 		err  error
-	}{{"a/code", 1, nil}, {"README.md", 1, nil}, {"a/bad", 2, errFailed}, {"README.md", 3, errFailed}} {
+	}{{"a/code", 1, nil}, {"a/code", 1, nil}, {"README.md", 2, nil}, {"a/bad", 3, errFailed}, {"a/bad", 4, errFailed}} {
 		write(t, step.file, "")
 		err := g.run(t.Context(), options{}, &printer{to: t.Output()})
 		if runs := len(readText(t, "ran")); runs != step.runs || !errors.Is(err, step.err) {

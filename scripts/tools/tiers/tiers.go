@@ -16,7 +16,6 @@ type tier struct {
 	fresh        bool   // runs them as on a new contributor's machine, where any test may be skipped
 
 	script string
-	reads  inputs // of the script
 }
 
 // seeded says whether the tier tests only a package of simulations. `sim test` runs those on the deterministic

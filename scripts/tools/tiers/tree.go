@@ -16,7 +16,7 @@ import (
 type tree struct {
 	paths  []string // sorted
 	stamps map[string]string
-	sums   map[string][sha256.Size]byte
+	sum    []byte // of all names and contents
 }
 
 // readTree reads the current directory.
@@ -25,7 +25,8 @@ func readTree() (*tree, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &tree{paths: slices.Sorted(maps.Keys(stamps)), stamps: stamps, sums: map[string][sha256.Size]byte{}}
+	t := &tree{paths: slices.Sorted(maps.Keys(stamps)), stamps: stamps}
+	all := sha256.New()
 	for _, path := range t.paths {
 		content, err := os.ReadFile(path)
 		if err != nil {
@@ -36,8 +37,9 @@ func readTree() (*tree, error) {
 			return nil, err
 		}
 		executable := info.Mode()&0o100 != 0
-		t.sums[path] = sha256.Sum256(fmt.Append(content, path, executable))
+		fmt.Fprintln(all, path, executable, sha256.Sum256(content))
 	}
+	t.sum = all.Sum(nil)
 	return t, nil
 }
 
@@ -65,45 +67,32 @@ func isSource(path string, entry fs.DirEntry) bool {
 	case filepath.Dir(path) != ".":
 		return entry.Name() != "node_modules"
 	case entry.IsDir():
-		hidden := path[0] == '.' && path != "." && path != ".ci"
+		hidden := path[0] == '.' && !slices.Contains([]string{".", ".ci", ".github"}, path)
 		return !hidden && path != "bin" && path != "dist"
 	}
-	return slices.Contains([]string{"Makefile", "README.md", "go.mod", "go.sum", ".gitattributes", ".gitignore"}, path)
+	extensions := []string{".go", ".md", ".mod", ".sum", ".work", ".gitattributes", ".gitignore"}
+	return path == "Makefile" || slices.Contains(extensions, filepath.Ext(path))
 }
 
-// stamp returns the size, mode and time of a file, or "" if there is none.
+// stamp returns the size, mode and time of a file, or "" if there is none or it is a directory.
 func stamp(path string) string {
 	info, err := os.Stat(path)
-	if err != nil {
+	if err != nil || info.IsDir() {
 		return ""
 	}
 	return fmt.Sprint(info.Size(), info.Mode(), info.ModTime().UnixNano())
 }
 
-// changed returns the files that were written, added or removed since the tree was read.
-func (t *tree) changed() ([]string, error) {
+// changed returns a file that was written, added or removed since the tree was read, or "".
+func (t *tree) changed() (string, error) {
 	now, err := stampFiles()
 	if err != nil {
-		return nil, err
+		return "", err
 	}
-	var paths []string
-	for _, path := range t.paths {
+	for _, path := range slices.AppendSeq(slices.Clone(t.paths), maps.Keys(now)) {
 		if now[path] != t.stamps[path] {
-			paths = append(paths, path)
-		}
-		delete(now, path)
-	}
-	return slices.AppendSeq(paths, maps.Keys(now)), nil
-}
-
-// sum hashes the names and contents of some files.
-func (t *tree) sum(include func(path string) bool) string {
-	hash := sha256.New()
-	for _, path := range t.paths {
-		if include(path) {
-			sum := t.sums[path]
-			hash.Write(sum[:])
+			return path, nil
 		}
 	}
-	return string(hash.Sum(nil))
+	return "", nil
 }

@@ -9,8 +9,6 @@ import (
 	"testing"
 )
 
-//gate:builds
-
 // TestSeedDecidesEverything runs a program that races goroutines, timers and maps with pointer keys,
 // at addresses that differ from run to run.
 func TestSeedDecidesEverything(t *testing.T) {
