@@ -45,10 +45,10 @@ image: ## Pack a small web server into dist/web.tar, without a registry
 test: ## Run the short tests; they need only Go, and those that need root run only as root
 	@GO=$(GO) scripts/test $(TESTFLAGS)
 
-test-all: ## Run the slow tests too, as root; reruns only what has failed or changed
+test-all: ## Run the slow tests too, as root; continues an interrupted or failed run
 	@GO=$(GO) scripts/test -all $(TESTFLAGS)
 
-release-check: ## Run test-all and the long scenarios on a clean work tree, as root
+release-check: ## Run test-all, old upgrades and the long scenarios on a clean work tree, as root
 	@GO=$(GO) scripts/test -release $(TESTFLAGS)
 
 demo: ## Show a cluster of five machines that loses its leader and its power

@@ -39,6 +39,7 @@ func (c *simCluster) lostPeers() (count uint64) {
 // TestCatchUpOnSlowLink: within twice the time that the link needs, and no server loses another.
 //
 //gate:norace TestLaggardCatchesUpInOneTransfer is shorter, and has the same mechanism
+//gate:slow
 func TestCatchUpOnSlowLink(t *testing.T) {
 	t.Parallel()
 	for name, k := range map[string]struct {

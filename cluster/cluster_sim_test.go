@@ -80,6 +80,7 @@ func TestFaults(t *testing.T) {
 // TestFaultsOfFive is the same for five servers, for fewer seeds: it takes longer.
 //
 //gate:norace TestFaults is shorter, and has the same mechanism
+//gate:slow
 func TestFaultsOfFive(t *testing.T) {
 	testFaults(t, 5, (seeds()+5)/6)
 }

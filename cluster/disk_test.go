@@ -84,6 +84,7 @@ func mustWrite(t *testing.T, c *simCluster, via *simHost, key string) {
 //
 //gate:norace TestTermsPassWhileDiskIsFull is shorter, and has the same mechanism
 //gate:proves full-disk
+//gate:slow
 func TestFullDisk(t *testing.T) {
 	for why, rounds := range map[error]int{syscall.ENOSPC: 4, syscall.EROFS: 2, syscall.EIO: 2} {
 		t.Run(why.Error(), func(t *testing.T) {

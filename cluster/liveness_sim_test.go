@@ -156,6 +156,7 @@ func (s *simAgents) check(t *testing.T) (answered bool) {
 // node is ever declared dead, and dead ones are within the limit.
 //
 //gate:norace TestNodeThatDiesWithTheLeaderIsFoundInTheSameTime is shorter, and has the same mechanism
+//gate:slow
 func TestOneWayPartitionsKillNoLiveNode(t *testing.T) {
 	t.Parallel()
 	const count = 9

@@ -120,6 +120,8 @@ func (w *starvedCluster) replaceHungLeader() time.Duration {
 
 // TestStarvedServersKeepTheirLeader: the timeouts widen, and then there is no election, and every
 // server can serve. A dead or hung leader is still replaced, and as fast as ever after the load.
+//
+//gate:slow
 func TestStarvedServersKeepTheirLeader(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 2, func(t *testing.T, seed int64) {

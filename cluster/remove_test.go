@@ -80,6 +80,7 @@ func TestRemoveKeepsQuorum(t *testing.T) {
 // those that are left, whether it could hear of its removal or not (https://github.com/hashicorp/raft/issues/524).
 //
 //gate:norace TestGrowAndShrinkUnderWrites is shorter, and has the same mechanism
+//gate:slow
 func TestRemovedServerIsQuiet(t *testing.T) {
 	t.Parallel()
 	for _, cutOff := range []bool{false, true} {

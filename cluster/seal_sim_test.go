@@ -355,6 +355,8 @@ func TestDamagedEntryHalts(t *testing.T) {
 
 // TestRotationDuringFaults: clients write, servers die, and somebody rotates all
 // the time. Everything acknowledged is there once, and every replica agrees.
+//
+//gate:slow
 func TestRotationDuringFaults(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 4, func(t *testing.T, seed int64) {

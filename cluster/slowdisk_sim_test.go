@@ -49,6 +49,7 @@ func (d *slowDisk) SetUint64(key []byte, value uint64) error {
 //
 //gate:norace TestSlowDisksEverywhereAreNoReasonToGiveUp is shorter, and has the same mechanism
 //gate:proves slow-disks
+//gate:slow
 func TestSlowDisksEverywhere(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 3, func(t *testing.T, seed int64) {

@@ -14,6 +14,8 @@ import (
 
 // TestKillDuringWritesSplitsNoVote: the followers are still storing entries when the leader dies, so
 // their logs grow while they decide who campaigns. A split vote would cost an election timeout.
+//
+//gate:slow
 func TestKillDuringWritesSplitsNoVote(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 4, func(t *testing.T, seed int64) {

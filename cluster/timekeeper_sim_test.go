@@ -54,6 +54,7 @@ func (w *meteredCluster) wantTime(when string, offset time.Duration) {
 //
 //gate:norace TestOneWrongClockDoesNotMoveClusterTime is shorter, and has the same mechanism
 //gate:proves clock-jumps
+//gate:slow
 func TestClusterTimeFollowsTheVoters(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1, 3} {

@@ -18,6 +18,7 @@ var transferCycles = flag.Int("sim.transfers", 50, "cycles of transfer and parti
 // a leader that comes out of it must never go on refusing writes.
 //
 //gate:proves interrupted-transfer
+//gate:slow
 func TestTransferUnderPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -255,6 +255,8 @@ func TestOldSnapshotReceiverHalts(t *testing.T) {
 
 // TestUpgradeDuringFaults: clients write, and servers are upgraded one after the
 // other while others die. Everything acknowledged is there once.
+//
+//gate:slow
 func TestUpgradeDuringFaults(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 4, func(t *testing.T, seed int64) {

@@ -316,6 +316,8 @@ func TestCronJobOverManyLeaders(t *testing.T) {
 
 // TestManyJobsOverManyLeaders: leaders come and go, and each Job has exactly the pods that
 // it needs, at every revision.
+//
+//gate:slow
 func TestManyJobsOverManyLeaders(t *testing.T) {
 	live(t, func(t *testing.T, c *plantest.Cluster, _ map[string]chan struct{}) {
 		const jobs, completions = 20, 4

@@ -30,6 +30,7 @@ import (
 // is always the same.
 //
 //gate:norace it is sequential
+//gate:slow
 func TestAnyOrderComesToTheSame(t *testing.T) {
 	want := ""
 	for seed := range uint64(16) {

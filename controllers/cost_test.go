@@ -72,6 +72,7 @@ func (s *sizedCluster) converge() (reads int) {
 }
 
 //gate:norace it is sequential
+//gate:slow
 func TestChangeCostsTheSameAtEverySize(t *testing.T) {
 	apart := plantest.Deployment("apart", 2)
 	apart.Spec.Template.Spec.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{

@@ -54,6 +54,7 @@ func runners(c *plantest.Cluster) (all []*runner.Runner) {
 // on a new index must find nothing to do.
 //
 //gate:norace it is sequential
+//gate:slow
 func TestIncrementalAndFullPlanningAgree(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*agreementSeeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { agree(t, seed) }) })

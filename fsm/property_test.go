@@ -13,6 +13,7 @@ import (
 //
 //gate:norace it is sequential
 //gate:proves equal-replicas
+//gate:slow
 func TestTwinsAgree(t *testing.T) {
 	for seed := range uint64(30) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -52,6 +52,7 @@ func indexes(t *testing.T, store raft.LogStore, upTo uint64) (have []uint64, siz
 // compaction leaves all that the bounds allow and no more.
 //
 //gate:norace it is sequential
+//gate:slow
 func TestBoundedLogAgreesWithItsStore(t *testing.T) {
 	t.Parallel()
 	for seed := range int64(50) {

@@ -33,6 +33,7 @@ func (l *countedLog) StoreLogs(entries []*raft.Log) error {
 // random: what is read is what is stored, and no more is held than may be.
 //
 //gate:norace it is sequential
+//gate:slow
 func TestLogCacheAgreesWithItsLog(t *testing.T) {
 	t.Parallel()
 	for seed := range int64(100) {

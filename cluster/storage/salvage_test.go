@@ -108,6 +108,7 @@ var stride = flag.Int("stride", 13, "TestEveryByteIsGuarded damages one of so ma
 //
 //gate:norace it is sequential
 //gate:proves corruption
+//gate:slow
 func TestEveryByteIsGuarded(t *testing.T) {
 	t.Parallel()
 	peer, _ := testServer(t)

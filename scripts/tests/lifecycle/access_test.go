@@ -8,8 +8,10 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// TestAccessAndVolumeData starts with the last release, which has neither grants nor the kubelet's
+// TestAccessAndVolumeData starts with an early release, which has neither grants nor the kubelet's
 // pod directories, and upgrades it under running pods.
+//
+//gate:release
 func TestAccessAndVolumeData(t *testing.T) {
 	testenv.History(t, "0960cd4")
 	s := newSite(t, "a", "b", "c")

@@ -29,24 +29,36 @@ var gates = map[string]gate{
 // oneCluster keeps a tier from starting several clusters on its one core.
 const oneCluster = "-p=1 -parallel=1"
 
-// quick is `make test`: `go test -short ./...` in two lanes.
-var quick = []tier{
+// short is `go test -short ./...` in two lanes.
+var short = []tier{
 	{name: "servers and tools", flags: "-short",
 		packages: "./api/... ./cluster/... ./cmd/... ./controllers/... ./fsm/... ./scripts/..."},
-	shortAgent,
+	{name: "short tests of the agent", lane: clusters, flags: "-short", packages: "./agent/..."},
+}
+
+// quick is `make test`.
+var quick = except(short, markSlow)
+
+// except returns tiers that leave out the tests with a mark.
+func except(tiers []tier, m mark) []tier {
+	tiers = slices.Clone(tiers)
+	for i := range tiers {
+		tiers[i].except = m
+	}
+	return tiers
 }
 
 var (
-	shortAgent = tier{name: "short tests of the agent", lane: clusters, flags: "-short", packages: "./agent/..."}
-	lint       = tier{name: "lint", script: "scripts/lint"}
-	compat     = tier{name: "released names", script: "scripts/compat/run"}
-	consensus  = tier{name: "consensus under the race detector", flags: "-race",
+	lint      = tier{name: "lint", script: "scripts/lint"}
+	compat    = tier{name: "released names", script: "scripts/compat/run"}
+	consensus = tier{name: "consensus under the race detector", flags: "-race",
 		packages: `./fsm/... ./cluster/internal/... ./cluster/port ./cluster/storage ./cluster/join ./cluster/backup
 			./cluster/pki/... ./cluster/seal/...`}
 )
 
-// ci is what .ci/run runs between `make test` and the demo. `make test` has the servers' stored formats.
-var ci = []tier{
+// ci is what .ci/run runs between `make test` and the demo. Of the short tests, only the slow ones are
+// left by then, because the others are recorded as passed.
+var ci = slices.Concat(short, []tier{
 	lint,
 	{name: "kept simulation seeds", only: markCI, packages: "./scripts/sim"},
 	consensus,
@@ -56,7 +68,12 @@ var ci = []tier{
 	{name: "core tests with real pods", lane: clusters, flags: oneCluster, only: markCI, packages: "./scripts/tests/..."},
 	{name: "core tests with real servers", lane: clusters, flags: oneCluster, only: markCI, packages: "./cmd/..."},
 	{name: "core tests of the agent", lane: clusters, only: markCI, packages: "./agent/..."},
-}
+})
+
+// unracedAgent is the agent's packages with tests that the race detector cannot run.
+const unracedAgent = "./agent/internal/confine ./agent/internal/proxysync"
+
+const drbdModel = "./agent/internal/replicas/drbdsim"
 
 // everything is `make test-all`. It has every test of the earlier gates.
 var everything = []tier{
@@ -71,15 +88,14 @@ var everything = []tier{
 	{name: "same responses as Kubernetes", packages: "./scripts/tests/parity"},
 	{name: "deterministic simulation", packages: "./scripts/sim/..."},
 	{name: "histories of the simulated API", packages: "./scripts/histories"},
-	{name: "model of replicated volumes", packages: "./agent/internal/replicas/drbdsim"},
+	{name: "model of replicated volumes", packages: drbdModel},
 	consensus,
 	{name: "controllers under the race detector", flags: "-race",
 		packages: `./controllers ./controllers/internal/autoscaler ./controllers/internal/issuer/...
 			./controllers/internal/runner ./controllers/internal/nodefailure ./controllers/loop
 			./controllers/internal/loadbalancer`},
-	{name: "simulations under the race detector", flags: "-race -sim.seeds=2", packages: "./cluster"},
-	{name: "long simulations", flags: "-sim.seeds=2", only: markNoRace, packages: "./cluster"},
-	{name: "recipes and tools",
+	{name: "simulations of consensus", flags: "-sim.seeds=2", packages: "./cluster"},
+	{name: "tools",
 		packages: "./scripts/recipes ./scripts/tools/... ./scripts/demo ./scripts/testenv ./scripts/tests/check"},
 
 	// The longest come first, so that the cores end at about the same time.
@@ -89,21 +105,24 @@ var everything = []tier{
 	{name: "another kernel", lane: clusters, flags: oneCluster, except: markAlone,
 		packages: "./scripts/tests/vm/... ./scripts/containers"},
 	{name: "agent under the race detector", lane: clusters, flags: "-race", packages: "./agent/... ./scripts/machines/..."},
-	{name: "short tests without root, git or downloads", lane: clusters, flags: "-short", fresh: true, packages: "./..."},
-	shortAgent,
-	{name: "agent without the race detector", lane: clusters,
-		packages: "./agent/internal/confine ./agent/internal/proxysync"},
+	{name: "short tests of the agent", lane: clusters, flags: "-short",
+		packages: "./agent/...", without: unracedAgent + " " + drbdModel},
+	{name: "agent without the race detector", lane: clusters, packages: unracedAgent},
 	{name: "benchmark drivers and fixtures", lane: clusters, flags: oneCluster,
 		packages: "./scripts/benchmarks/... ./scripts/daemons ./scripts/internal/..."},
 
-	{name: "real DRBD", lane: alone, only: markAlone, packages: "./scripts/tests/vm/..."},
 	{name: "demo", lane: alone, script: "scripts/demo.sh"},
 }
 
-// release is `make release-check`.
-var release = slices.Concat(everything, scenarios(markRelease, clusters))
+// release is `make release-check`. It adds what a release needs, and a change does not.
+var release = slices.Concat(everything, scenarios(markRelease, clusters), []tier{
+	{name: "simulations under the race detector", flags: "-race -sim.seeds=2", packages: "./cluster"},
+	{name: "recipes", only: markRelease, packages: "./scripts/recipes"},
+	{name: "short tests without root, git or downloads", lane: clusters, flags: "-short", fresh: true, packages: "./..."},
+	{name: "real DRBD", lane: alone, only: markAlone, packages: "./scripts/tests/vm/..."},
+})
 
-// scenarios are the tests with the build tag soak that have a mark.
+// scenarios are the tests that have a mark. They are compiled with the build tag soak.
 func scenarios(only mark, l lane) []tier {
 	tiers := []tier{
 		{name: "scenarios: install", packages: "./scripts/tests/lifecycle"},

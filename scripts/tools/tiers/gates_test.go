@@ -30,18 +30,22 @@ func TestGatesFitTheProject(t *testing.T) {
 	p, err := readProject()
 	must(t, err)
 	t.Run("every test is in its gates", p.checkMembership)
+	t.Run("nothing runs in three tiers", p.checkRepeats)
 	t.Run("every guarantee is proven", p.checkGuarantees)
 	t.Run("soak and mutations name tests that exist", p.checkNames)
 	t.Run("controllers with goroutines run under the race detector", p.checkRaces)
 }
 
+func (t tier) runs(fn *test) bool { return t.has(path.Dir(fn.file)) && t.selects(fn) && t.compiles(fn) }
+
 func runs(tiers []tier, fn *test) bool {
-	return slices.ContainsFunc(tiers, func(t tier) bool { return t.has(path.Dir(fn.file)) && t.selects(fn) && t.compiles(fn) })
+	return slices.ContainsFunc(tiers, func(t tier) bool { return t.runs(fn) })
 }
 
 func (p *project) checkMembership(t *testing.T) {
 	long := func(tiers []tier) []tier { return slices.DeleteFunc(slices.Clone(tiers), tier.short) }
-	solitary := slices.DeleteFunc(long(everything), func(t tier) bool { return t.lane != alone })
+	solitary := slices.DeleteFunc(long(release), func(t tier) bool { return t.lane != alone })
+	unraced := slices.DeleteFunc(slices.Clone(ci), func(t tier) bool { return t.races() || t.only != "" })
 	for _, pkg := range p.packages {
 		for _, fn := range pkg.tests {
 			require := func(applies bool, what string, tiers []tier) {
@@ -49,12 +53,46 @@ func (p *project) checkMembership(t *testing.T) {
 					t.Errorf("%s leaves out %s of %s: extend a tier in gates.go", what, fn.name, fn.file)
 				}
 			}
-			require(fn.compiledWith(), "make test", quick)
-			require(!fn.marks.has(markSoak) || fn.marks.has(markProves), "make test-all", long(everything))
-			require(fn.marks.has(markSoak), "make soak", gates["soak"].tiers)
-			require(fn.marks.has(markCI), ".ci/run", long(ci))
-			require(fn.marks.has(markRelease), "make release-check", long(gates["release"].tiers))
-			require(fn.marks.has(markAlone), "the last lane", solitary)
+			has := fn.marks.has
+			later := has(markSoak) || has(markRelease) || has(markAlone)
+			require(fn.compiledWith() && !has(markSlow), "make test", quick)
+			require(fn.compiledWith() || has(markSlow), "the short tests of .ci/run", unraced)
+			require(has(markCI), ".ci/run", long(ci))
+			require(!later || has(markProves) || has(markCI), "make test-all", long(everything))
+			require(!has(markSoak) || has(markRelease), "make release-check", long(release))
+			require(has(markAlone), "the last lane", solitary)
+			require(has(markSoak), "make soak", gates["soak"].tiers)
+
+			if has(markSlow) && runs(quick, fn) {
+				t.Errorf("make test runs %s of %s despite its mark", fn.name, fn.file)
+			}
+			if later && runs(long(everything), fn) {
+				t.Errorf("make test-all runs %s of %s despite its mark", fn.name, fn.file)
+			}
+		}
+	}
+}
+
+// The release gate spreads the tests of a package over more tiers, and repeats the short ones without root.
+func (p *project) checkRepeats(t *testing.T) {
+	for name, g := range gates {
+		tiersOf := map[string][]string{}
+		for _, tier := range g.tiers {
+			if tier.fresh {
+				continue
+			}
+			for _, u := range p.newJob(tier).units {
+				what := u.pkg
+				if g.release {
+					what = u.result.Test
+				}
+				tiersOf[what] = slices.Compact(append(tiersOf[what], tier.name))
+			}
+		}
+		for what, tiers := range tiersOf {
+			if len(tiers) > 2 {
+				t.Errorf("the gate %s runs %s in the tiers %q: leave it out of one", name, what, tiers)
+			}
 		}
 	}
 }

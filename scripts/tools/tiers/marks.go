@@ -12,9 +12,11 @@ import (
 type mark string
 
 const (
+	// markSlow moves a simulation or search from make test to .ci/run, where it runs with -short.
+	markSlow mark = "//gate:slow"
 	// markCI is for a slow test that has caught a fault, or proves the product's promise. It joins .ci/run.
 	markCI mark = "//gate:ci"
-	// markRelease adds a test with the build tag soak to the release gate.
+	// markRelease moves a test from make test-all to the release gate, or adds one with the build tag soak to it.
 	markRelease mark = "//gate:release"
 	// markNoRace keeps a test from the race detector, which makes it five to ten times slower.
 	markNoRace mark = "//gate:norace"
@@ -29,7 +31,7 @@ const (
 	markSoak mark = "soak"
 )
 
-var testMarks = []mark{markCI, markRelease, markNoRace, markAlone, markOptional, markProves}
+var testMarks = []mark{markSlow, markCI, markRelease, markNoRace, markAlone, markOptional, markProves}
 
 // marks has the words that follow each mark.
 type marks map[mark][]string

@@ -11,6 +11,7 @@ type tier struct {
 	lane lane
 
 	packages     string // patterns of the go command, separated by spaces
+	without      string // patterns of packages to leave out, likewise
 	flags        string // of go test, likewise
 	only, except mark   // select among the packages' tests, if set
 	fresh        bool   // runs them as on a new contributor's machine, where any test may be skipped
@@ -38,7 +39,11 @@ func (t tier) tags() []string {
 
 // has says whether the tier's patterns match a package.
 func (t tier) has(dir string) bool {
-	return slices.ContainsFunc(strings.Fields(t.packages), func(pattern string) bool { return matches(pattern, dir) })
+	match := func(pattern string) bool { return matches(pattern, dir) }
+	if slices.ContainsFunc(strings.Fields(t.without), match) {
+		return false
+	}
+	return slices.ContainsFunc(strings.Fields(t.packages), match)
 }
 
 func matches(pattern, dir string) bool {
@@ -59,7 +64,10 @@ func (t tier) selects(fn *test) bool {
 	if fn.marks.has(t.except) || (t.races() && fn.marks.has(markNoRace)) {
 		return false
 	}
-	return t.only == "" || fn.marks.has(t.only)
+	if t.only != "" {
+		return fn.marks.has(t.only)
+	}
+	return t.short() || !fn.marks.has(markRelease) // a short tier counts it among the tests that are too long
 }
 
 // command returns the words that test some packages with the tier's flags, and further ones.
