@@ -15,45 +15,20 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// buildEarlier builds the agent of testdata/earlier and the shim from a commit; "" is the last
-// one before shims had a generation.
+// beforeGenerations is the last commit whose shims had no generation.
+const beforeGenerations = "5c06ef1e"
+
+// buildEarlier returns the agent of testdata/earlier and the shim, as built from a commit.
 func buildEarlier(t *testing.T, commit string) (agent, shim string) {
 	t.Helper()
-	testenv.History(t, "b802f45^")
-	git := func(args ...string) []byte {
-		out, err := exec.Command("git", args...).Output()
-		if err != nil {
-			t.Fatalf("git %v: %v", args, err)
-		}
-		return out
-	}
-	commits := strings.Fields(string(git("log", "--format=%H", "-S", "const Generation", "--", "shim/frame.go")))
-	if commit == "" {
-		commit = commits[len(commits)-1] + "^"
-	}
-	top := strings.TrimSpace(string(git("rev-parse", "--show-toplevel")))
-	dir := t.TempDir()
-	tar := exec.Command("tar", "-x", "-C", dir)
-	tar.Stdin = bytes.NewReader(git("-C", top, "archive", commit, "go.mod", "go.sum", "agent", "api", "cmd/shepherd-shim"))
-	if out, err := tar.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	source, err := os.ReadFile("testdata/earlier/main.go")
+	testenv.History(t, commit)
+	build := exec.Command("../../scripts/earlier", "agent", commit)
+	build.Stderr = t.Output()
+	out, err := build.Output()
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("%s: %v", build, err)
 	}
-	if err := os.MkdirAll(filepath.Join(dir, "cmd", "earlier"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, "cmd", "earlier", "main.go"), source, 0o644); err != nil {
-		t.Fatal(err)
-	}
-	build := exec.Command("go", "build", "-trimpath", "-o", dir+"/", "./cmd/earlier", "./cmd/shepherd-shim")
-	build.Dir = dir
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	dir := strings.TrimSuffix(string(out), "\n")
 	return filepath.Join(dir, "earlier"), filepath.Join(dir, "shepherd-shim")
 }
 
@@ -109,7 +84,7 @@ func TestUpgrade(t *testing.T) {
 			observe(t, r, c, map[string]string{"ids": "1000 1001 [1001]"})
 		})
 	}
-	c := runEarlier(t, "",
+	c := runEarlier(t, beforeGenerations,
 		PodConfig{UID: "uid-1", Namespace: "default", Name: "web", Hostname: "web-host"},
 		PodConfig{UID: "uid-2", Namespace: "default", Name: "shared", SharePIDNamespace: true})
 	r := openRuntime(t, c)

@@ -45,15 +45,20 @@ var recipes = map[string]string{
 	"dist":      `make dist TARGETS=$TARGET VERSION=v9.0.0 DIST="$OUT"; cd "$OUT"; sha256sum -c SHA256SUMS`,
 	"new":       `mkdir "$OUT"; tar -xzf "$WORK"/dist/*.tar.gz --strip-components=1 -C "$OUT"`,
 	"next":      `make build VERSION=v9.0.1 BIN="$OUT/bin"`,
-	// The last release, and the same source as a later version. The second needs the first.
-	"previous":       `mkdir "$OUT"; git archive d52e2aa6 | tar -xC "$OUT"; make -C "$OUT" build VERSION=v0.6.0`,
-	"previous-again": `make -C "$WORK/previous" build VERSION=v0.6.1 BIN="$OUT/bin"`,
-	// With today's dependencies, which are compiled already.
-	"released": `mkdir "$OUT"; git archive 1904a6e | tar -xC "$OUT"; cp go.mod go.sum "$OUT"; make -C "$OUT" build`,
+	// The last release, and the same source as a later version.
+	"previous":       earlier("programs " + lastRelease + " v0.6.0"),
+	"previous-again": earlier("programs " + lastRelease + " v0.6.1"),
+	"released":       earlier("programs 1904a6e"),
 	// The last release that was packaged as "shepherd", with the version that git gives it.
-	"former": `mkdir "$OUT" "$OUT/source"; git archive 0960cd4 | tar -xC "$OUT/source"
-		make -C "$OUT/source" dist TARGETS=$TARGET VERSION=v0.1.0-0.20261225204751 DIST="$OUT"; rm -r "$OUT/source"
-		tar -xzf "$OUT"/*.tar.gz --strip-components=1 -C "$OUT"`,
+	"former": earlier("packages 0960cd4 v0.1.0-0.20261225204751"),
+}
+
+// lastRelease is the commit of the build "previous".
+const lastRelease = "d52e2aa6"
+
+// earlier returns a recipe that copies a build of scripts/earlier.
+func earlier(arguments string) string {
+	return `built=$(scripts/earlier ` + arguments + `); cp -r "$built" "$OUT"`
 }
 
 var building sync.Mutex

@@ -105,8 +105,10 @@ func (m *machine) run(t *testing.T, name string, args ...string) {
 	t.Helper()
 	cmd := exec.Command("bash", append([]string{"-ec", `. scripts/tools/tiers/goenv; exec "$0" "$@"`, name}, args...)...)
 	cmd.Dir = "../../.."
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)
+	cmd.Stdout = t.Output() // a long build reports its progress
+	cmd.Stderr = cmd.Stdout
+	if err := cmd.Run(); err != nil {
+		t.Fatalf("%s %s: %v", name, strings.Join(args, " "), err)
 	}
 }
 
