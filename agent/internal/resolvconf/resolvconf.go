@@ -135,12 +135,23 @@ func Parse(text string) File {
 		case "nameserver":
 			r.Servers = append(r.Servers, fields[1])
 		case "search", "domain":
-			r.Searches = fields[1:]
+			r.Searches = searchDomains(fields[1:])
 		case "options":
 			r.Options = append(r.Options, fields[1:]...)
 		}
 	}
 	return r
+}
+
+// searchDomains removes final dots, as the kubelet does. systemd-resolved writes "." for an empty list,
+// and with that entry musl resolves no name that it tries with the search list.
+func searchDomains(fields []string) (domains []string) {
+	for _, field := range fields {
+		if field != "." {
+			domains = append(domains, strings.TrimSuffix(field, "."))
+		}
+	}
+	return domains
 }
 
 // String returns the file's text.

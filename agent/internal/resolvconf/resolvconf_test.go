@@ -77,3 +77,18 @@ func TestDNSConfig(t *testing.T) {
 		t.Errorf("%d domains are left out, %d are there", len(left), len(r.Searches))
 	}
 }
+
+func TestRootIsNoSearchDomain(t *testing.T) {
+	const inCluster = "ns.svc.cluster.local svc.cluster.local cluster.local"
+	for line, want := range map[string]string{
+		"search .":                     inCluster,
+		"search lan\nsearch .":         inCluster,
+		"search lan. . cluster.local.": inCluster + " lan",
+	} {
+		host := agenttest.WriteFile(t, "nameserver 192.0.2.53\n"+line+"\n")
+		file := ForPod(agenttest.Pod("a"), "cluster.local", []string{"10.43.0.10"}, host)
+		if got := strings.Join(file.Searches, " "); got != want {
+			t.Errorf("%q gives the search list %q, want %q", line, got, want)
+		}
+	}
+}
