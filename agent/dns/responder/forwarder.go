@@ -13,12 +13,15 @@ import (
 
 const (
 	// staleResponseTimeout is how long a client waits for a fresh response before it gets a stale one.
+	// While all servers are down, a client without a stale response gets an error after that time.
 	staleResponseTimeout = time.Second
 	// failureBackoff is how long a server that did not respond is tried last. While that holds for all
 	// servers, stale responses are served at once.
 	failureBackoff = 10 * time.Second
-	// These limit the queries that wait for upstream servers.
+	// These limit the queries that wait for upstream servers. A client may exceed its own limit while
+	// the total is below maxWaitingForBursts, so the other slots stay free for other clients.
 	maxWaiting          = 2000
+	maxWaitingForBursts = 1000
 	maxWaitingPerClient = 100
 )
 
@@ -38,11 +41,14 @@ type forwarder struct {
 	flights map[cacheKey]*flight
 	waiting map[netip.Addr]int
 	total   int
-	failed  map[netip.AddrPort]time.Time // when each server last failed to respond
+	// These say when each server last responded, was late or failed, and responded to no query for
+	// a whole upstreamTimeout. A response clears the last two.
+	responded, failed, down map[netip.AddrPort]time.Time
 }
 
 // flight is an upstream query in progress.
 type flight struct {
+	client   netip.Addr // holds a slot until the flight ends, even if it stops waiting
 	done     chan struct{}
 	response *response
 	err      error
@@ -51,7 +57,8 @@ type flight struct {
 func newForwarder() *forwarder {
 	f := &forwarder{
 		cache: newCache(cacheBytes), flights: map[cacheKey]*flight{},
-		waiting: map[netip.Addr]int{}, failed: map[netip.AddrPort]time.Time{},
+		waiting: map[netip.Addr]int{}, responded: map[netip.AddrPort]time.Time{},
+		failed: map[netip.AddrPort]time.Time{}, down: map[netip.AddrPort]time.Time{},
 	}
 	f.exchange = f.client.exchange
 	return f
@@ -69,35 +76,37 @@ func (f *forwarder) cached(k cacheKey, now time.Time) *response {
 
 // resolve returns a fresh response, or a stale one if the upstream servers fail or are slow.
 func (f *forwarder) resolve(client netip.Addr, servers []netip.AddrPort, k cacheKey) (*response, error) {
-	if err := f.acquire(client); err != nil {
-		return nil, err
-	}
-	defer f.release(client)
+	now := time.Now()
 	f.mu.Lock()
 	old := f.cache.get(k)
-	if old != nil && old.fresh(time.Now()) {
+	if old != nil && (old.fresh(now) || len(servers) == 0) {
 		f.mu.Unlock()
 		return old, nil
 	}
-	allDown := f.allFailed(servers, time.Now())
-	fl := f.flights[k]
-	if fl == nil && len(f.flights) < maxWaiting { // a refresh outlives a client that was served stale
-		fl = &flight{done: make(chan struct{})}
-		f.flights[k] = fl
-		limit := upstreamTimeout
-		if allDown { // a short attempt is enough to detect their recovery
-			limit = staleResponseTimeout
-		}
-		go f.runFlight(fl, servers, k, limit)
+	if len(servers) == 0 {
+		f.mu.Unlock()
+		return nil, errNoServers
 	}
-	serveStale := fl == nil || allDown
-	f.mu.Unlock()
+	admitted := f.acquireLocked(client)
+	fl := f.flights[k]
 	switch {
-	case old != nil && serveStale:
+	case admitted && fl == nil:
+		fl = &flight{client: client, done: make(chan struct{})}
+		f.flights[k] = fl
+		go f.runFlight(fl, servers, k)
+	case admitted:
+		defer f.release(client)
+	}
+	allFailed := allRecent(f.failed, servers, now)
+	allDown := allRecent(f.down, servers, now)
+	f.mu.Unlock()
+
+	switch {
+	case old != nil && (!admitted || allFailed):
 		return old, nil
-	case fl == nil:
+	case !admitted:
 		return nil, errTooMany
-	case old == nil:
+	case old == nil && !allDown:
 		<-fl.done
 		return fl.response, fl.err
 	}
@@ -105,23 +114,29 @@ func (f *forwarder) resolve(client netip.Addr, servers []netip.AddrPort, k cache
 	defer wait.Stop()
 	select {
 	case <-fl.done:
-		if fl.err == nil && conclusive(fl.response) {
-			return fl.response, nil
+		if old == nil || fl.err == nil && conclusive(fl.response) {
+			return fl.response, fl.err
 		}
 	case <-wait.C:
+		if old == nil {
+			return nil, errSlow // the flight goes on, so a retry may get its response
+		}
 	}
 	return old, nil
 }
 
-func (f *forwarder) acquire(client netip.Addr) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.total >= maxWaiting || f.waiting[client] >= maxWaitingPerClient {
-		return errTooMany
+// acquireLocked takes a concurrency slot for the client, if it may have one more.
+func (f *forwarder) acquireLocked(client netip.Addr) bool {
+	limit := maxWaiting
+	if f.waiting[client] >= maxWaitingPerClient {
+		limit = maxWaitingForBursts
+	}
+	if f.total >= limit {
+		return false
 	}
 	f.total++
 	f.waiting[client]++
-	return nil
+	return true
 }
 
 func (f *forwarder) release(client netip.Addr) {
@@ -133,9 +148,10 @@ func (f *forwarder) release(client netip.Addr) {
 	}
 }
 
-func (f *forwarder) allFailed(servers []netip.AddrPort, now time.Time) bool {
+// allRecent reports whether each server has a time within the last failureBackoff.
+func allRecent(times map[netip.AddrPort]time.Time, servers []netip.AddrPort, now time.Time) bool {
 	for _, s := range servers {
-		if now.Sub(f.failed[s]) > failureBackoff {
+		if now.Sub(times[s]) > failureBackoff {
 			return false
 		}
 	}
@@ -143,8 +159,9 @@ func (f *forwarder) allFailed(servers []netip.AddrPort, now time.Time) bool {
 }
 
 // runFlight queries the servers and caches a conclusive response.
-func (f *forwarder) runFlight(fl *flight, servers []netip.AddrPort, k cacheKey, limit time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
+func (f *forwarder) runFlight(fl *flight, servers []netip.AddrPort, k cacheKey) {
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(context.Background(), upstreamTimeout)
 	defer cancel()
 	fl.response, fl.err = f.hedge(ctx, f.order(servers), k)
 	f.mu.Lock()
@@ -152,7 +169,13 @@ func (f *forwarder) runFlight(fl *flight, servers []netip.AddrPort, k cacheKey, 
 	if fl.err == nil && conclusive(fl.response) {
 		f.cache.put(k, fl.response)
 	}
+	for _, s := range servers {
+		if fl.err != nil && f.responded[s].Before(began) {
+			f.down[s] = time.Now()
+		}
+	}
 	f.mu.Unlock()
+	f.release(fl.client)
 	close(fl.done)
 }
 
@@ -189,9 +212,6 @@ var errSlow = errors.New("no response yet")
 // and returns the first conclusive response. After the last server it retries the first, because packets
 // get lost.
 func (f *forwarder) hedge(ctx context.Context, servers []netip.AddrPort, k cacheKey) (*response, error) {
-	if len(servers) == 0 {
-		return nil, errNoServers
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan exchangeResult)
@@ -242,7 +262,9 @@ func (f *forwarder) recordHealth(server netip.AddrPort, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err == nil {
+		f.responded[server] = time.Now()
 		delete(f.failed, server)
+		delete(f.down, server)
 	} else {
 		f.failed[server] = time.Now()
 	}

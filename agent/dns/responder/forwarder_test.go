@@ -3,6 +3,7 @@ package responder
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
@@ -99,7 +100,7 @@ func TestQueriesAreCoalesced(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		time.Sleep(59 * time.Second)
+		time.Sleep(29 * time.Second)
 		if f.cached(aKey, time.Now()) == nil || s.count() != 1 {
 			t.Errorf("asked %d times within the answer's life", s.count())
 		}
@@ -200,9 +201,9 @@ func TestWaitingIsLimited(t *testing.T) {
 	forwarding(t, func(t *testing.T, f *forwarder, s *servers) {
 		var refused int
 		var mu sync.Mutex
-		for i := range 3 * maxWaitingPerClient {
+		for i := range maxWaitingForBursts + 2*maxWaitingPerClient {
 			k := aKey
-			k.name = string(rune('a'+i%26)) + string(rune('a'+i/26)) + ".example."
+			k.name = fmt.Sprint("n", i, ".example.")
 			go func() {
 				if _, err := f.resolve(client, []netip.AddrPort{first}, k); errors.Is(err, errTooMany) {
 					mu.Lock()

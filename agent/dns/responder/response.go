@@ -10,9 +10,8 @@ import (
 
 const (
 	headerSize = 12
-	// maxTTL and maxNegativeTTL cap how long positive and negative responses are fresh.
-	maxTTL         = 24 * time.Hour
-	maxNegativeTTL = 5 * time.Minute
+	// maxTTL caps how long a response is fresh, here and in clients' caches. Kubernetes gives CoreDNS the same cap.
+	maxTTL = 30 * time.Second
 	// staleTTL is the TTL of a response that is served stale, in seconds.
 	staleTTL = 30
 )
@@ -68,7 +67,7 @@ func parseResponse(msg []byte, now time.Time) (*response, error) {
 	}
 	switch {
 	case negative >= 0:
-		resp.ttl = min(resp.ttl, negative, maxNegativeTTL)
+		resp.ttl = min(resp.ttl, negative)
 	case len(resp.records) == 0 || resp.records[0].section != 1:
 		resp.ttl = 0 // a negative response without an SOA record has no TTL
 	}
@@ -203,10 +202,11 @@ func (resp *response) updateTTLs(msg []byte, now time.Time) {
 		switch {
 		case stale:
 			seconds = staleTTL
-		case seconds > 1<<31-1 || seconds < age:
+		case seconds > 1<<31-1:
 			seconds = 0
 		default:
-			seconds -= age
+			seconds = min(seconds, uint32(maxTTL/time.Second))
+			seconds -= min(seconds, age)
 		}
 		binary.BigEndian.PutUint32(msg[r.ttl:], seconds)
 	}

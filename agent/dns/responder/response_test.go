@@ -176,7 +176,7 @@ func TestForwarding(t *testing.T) {
 	})
 	for _, name := range []string{"www.example.com.", "WWW.example.COM.", "www.example.com."} {
 		m := get(t, r, packQuery(t, name, dnsmessage.TypeA, 1232), false)
-		if len(m.Answers) != 1 || m.Answers[0].Header.TTL > 50 || m.Answers[0].Header.TTL < 40 || m.ID != 4711 || !m.RecursionAvailable || m.Authoritative ||
+		if len(m.Answers) != 1 || m.Answers[0].Header.TTL > 20 || m.Answers[0].Header.TTL < 10 || m.ID != 4711 || !m.RecursionAvailable || m.Authoritative ||
 			m.Questions[0].Name.String() != name || !strings.EqualFold(m.Answers[0].Header.Name.String(), name) || len(m.Additionals) != 1 {
 			t.Errorf("%s: %+v", name, m)
 		}
