@@ -144,6 +144,8 @@ type Manager struct {
 	nextScan      time.Time                // the earliest time for another conntrack scan
 	blockedUntil  map[netip.Addr]time.Time // pods over their conntrack limit
 	tunnel        tunnel
+
+	closeWaitWarning sync.Once
 }
 
 // New opens the records in the run directory.

@@ -70,6 +70,7 @@ func (m *Manager) SyncRules(ctx context.Context) error {
 		return err
 	}
 	_, err = m.syncLocked(ctx)
+	m.keepHalfClosed()
 	return errors.Join(err, m.checkConntrackCapacity(ctx))
 }
 

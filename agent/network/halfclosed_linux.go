@@ -1,0 +1,33 @@
+package network
+
+import (
+	"errors"
+	"io/fs"
+	"strconv"
+)
+
+const (
+	closeWaitSysctl = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait"
+	// closeWaitSeconds is kube-proxy's value. The kernel's default is 60.
+	closeWaitSeconds = 3600
+)
+
+// keepHalfClosed raises the time for which conntrack keeps a half-closed connection that is silent. Without
+// its entry, a late reply from a Service's endpoint is not translated, and never reaches the client.
+// A full table still evicts such entries for new ones.
+func (m *Manager) keepHalfClosed() {
+	err := m.inNode(func() error {
+		seconds, err := readNumber(closeWaitSysctl)
+		if err != nil || seconds >= closeWaitSeconds {
+			return err
+		}
+		return writeSysctl(closeWaitSysctl, strconv.Itoa(closeWaitSeconds))
+	})
+	if err == nil || errors.Is(err, fs.ErrNotExist) { // conntrack is not loaded yet
+		return
+	}
+	m.closeWaitWarning.Do(func() {
+		m.logger.Warn("half-closed connections lose replies after a minute of silence: set the sysctl "+
+			"net.netfilter.nf_conntrack_tcp_timeout_close_wait to 3600", "error", err)
+	})
+}
