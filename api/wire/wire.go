@@ -1,6 +1,6 @@
 // Package wire holds what servers and agents say to each other: protocol
-// names, paths, message types and their codecs, and nothing else. It imports
-// none of the other packages and starts nothing.
+// names, paths, message types and their codecs, and the readings of a pod or a
+// node on which all must agree. It imports none of the other packages and starts nothing.
 //
 // There are two encodings. What people and agents meet on the API port (join,
 // heartbeat, status, server list) is JSON. What only servers exchange over
