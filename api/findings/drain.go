@@ -88,14 +88,13 @@ func DrainOf(node string, nodes []corev1.Node, pods []corev1.Pod, volumes []core
 }
 
 func volumesClaimedBy(pod *corev1.Pod, volumes []corev1.PersistentVolume) (claimed []*corev1.PersistentVolume) {
+	claims := wire.PersistentClaims(pod)
 	for i := range volumes {
 		ref := volumes[i].Spec.ClaimRef
 		if ref == nil || ref.Namespace != pod.Namespace || volumes[i].Status.Phase == corev1.VolumeReleased {
 			continue
 		}
-		if slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-			return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == ref.Name
-		}) {
+		if slices.Contains(claims, ref.Name) {
 			claimed = append(claimed, &volumes[i])
 		}
 	}

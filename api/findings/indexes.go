@@ -12,6 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 type name = types.NamespacedName
@@ -169,12 +170,15 @@ func (v *verdict) nodesOfClaims() map[name]string {
 	return v.localVolumes
 }
 
-// claimsOf returns the claims that a pod mounts.
+// claimsOf is wire.PodClaims with the pod's namespace.
 func claimsOf(p *corev1.Pod) (claims []name) {
-	for i := range p.Spec.Volumes {
-		if source := p.Spec.Volumes[i].PersistentVolumeClaim; source != nil {
-			claims = append(claims, name{Namespace: p.Namespace, Name: source.ClaimName})
-		}
+	for _, claim := range wire.PodClaims(p) {
+		claims = append(claims, name{Namespace: p.Namespace, Name: claim})
 	}
 	return claims
+}
+
+// outlives reports whether one of the pod's claims stays when the pod is deleted.
+func outlives(claim name, p *corev1.Pod) bool {
+	return slices.Contains(wire.PersistentClaims(p), claim.Name)
 }

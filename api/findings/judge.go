@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -251,11 +250,6 @@ func (v *verdict) restore() {
 
 func (v *verdict) age(o metav1.Object) time.Duration {
 	return v.clusterTime().Sub(o.GetCreationTimestamp().Time)
-}
-
-// isActive reports whether a pod runs or is meant to.
-func isActive(p *corev1.Pod) bool {
-	return p.DeletionTimestamp == nil && p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed
 }
 
 // orEmpty keeps null out of the JSON.

@@ -100,13 +100,19 @@ func (v *verdict) ownerOf(p *corev1.Pod) string {
 	return "pod/" + p.Namespace + "/" + p.Name
 }
 
-// costOfVolumes returns the workloads that it has named.
+// costOfVolumes finds the data on local volumes, and returns the workloads that it has named. An ephemeral
+// volume is no loss, because it ends with its pod in any case.
 func (v *verdict) costOfVolumes(c costs) (named map[string]bool) {
 	local, users := v.nodesOfClaims(), map[name]map[string]bool{}
 	named = map[string]bool{}
+	ephemeral := map[name]bool{}
 	for _, p := range v.Pods {
 		for _, claim := range claimsOf(p) {
 			if local[claim] == "" {
+				continue
+			}
+			if !outlives(claim, p) {
+				ephemeral[claim] = true
 				continue
 			}
 			if users[claim] == nil {
@@ -116,6 +122,9 @@ func (v *verdict) costOfVolumes(c costs) (named map[string]bool) {
 		}
 	}
 	for claim, node := range local {
+		if ephemeral[claim] && len(users[claim]) == 0 {
+			continue
+		}
 		subject := subjectOf(claimResource, claim.Namespace, claim.Name)
 		if len(users[claim]) == 0 {
 			c.add(node, "volume", subject, true, "the data of the claim %s is on a local volume of this machine", claim)
@@ -136,7 +145,7 @@ func (v *verdict) costOfReplicas(c costs, named map[string]bool) {
 	}
 	byOwner := map[any]*placed{}
 	for _, p := range v.Pods {
-		if !isActive(p) || p.Spec.NodeName == "" {
+		if !wire.PodActive(p) || p.Spec.NodeName == "" {
 			continue
 		}
 		var key any = p
@@ -185,8 +194,8 @@ func (v *verdict) costOfWorkload(c costs, subject string, p *corev1.Pod, count i
 
 // holdsSingleNodeDisk reports whether the pod has a CSI volume that stays with a lost node.
 func (v *verdict) holdsSingleNodeDisk(p *corev1.Pod) bool {
-	return slices.ContainsFunc(claimsOf(p), func(n name) bool {
-		claim := byName(&v.claims, v.Claims)[n]
+	return slices.ContainsFunc(wire.PersistentClaims(p), func(claimName string) bool {
+		claim := byName(&v.claims, v.Claims)[name{Namespace: p.Namespace, Name: claimName}]
 		if claim == nil {
 			return false
 		}

@@ -219,7 +219,8 @@ func (v *verdict) costOfSoleCopies(c costs) {
 	}
 }
 
-// isReplicated reports whether the pod has claims, and only replicated ones.
+// isReplicated reports whether the pod has claims, and only replicated ones. Ephemeral claims count, as they do
+// when the controller releases a pod from a lost node.
 func (v *verdict) isReplicated(p *corev1.Pod) bool {
 	claims := claimsOf(p)
 	return len(claims) > 0 && !slices.ContainsFunc(claims, func(claim name) bool {

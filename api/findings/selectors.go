@@ -13,6 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const serviceCheck = "service"
@@ -81,7 +83,7 @@ func (v *verdict) samplePods(namespaces map[string][]*corev1.Service) map[string
 	samples := map[string][]*corev1.Pod{}
 	seen := map[types.UID]bool{}
 	for _, p := range v.Pods {
-		if namespaces[p.Namespace] == nil || !isActive(p) {
+		if namespaces[p.Namespace] == nil || !wire.PodActive(p) {
 			continue
 		}
 		if owner := metav1.GetControllerOfNoCopy(p); owner != nil {

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/component-helpers/storage/ephemeral"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -64,13 +63,11 @@ func (v *verdict) measurements() map[name]measurement {
 		ask(node, claim)
 	}
 	for _, p := range v.Pods {
-		for i := 0; i < len(p.Spec.Volumes) && isActive(p); i++ {
-			switch volume := &p.Spec.Volumes[i]; {
-			case volume.PersistentVolumeClaim != nil:
-				ask(p.Spec.NodeName, name{Namespace: p.Namespace, Name: volume.PersistentVolumeClaim.ClaimName})
-			case volume.Ephemeral != nil:
-				ask(p.Spec.NodeName, name{Namespace: p.Namespace, Name: ephemeral.VolumeClaimName(p, volume)})
-			}
+		if !wire.PodActive(p) {
+			continue
+		}
+		for _, claim := range claimsOf(p) {
+			ask(p.Spec.NodeName, claim)
 		}
 	}
 	return v.measured

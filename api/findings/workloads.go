@@ -68,7 +68,7 @@ func (v *verdict) troubledWorkload(w *Workload) {
 		f.Effect = f.Subject + " has not done its work"
 	default:
 		f.Effect = f.Subject + " does not have the pods that it asks for"
-		if w.Ready >= w.Desired && w.Cause.Pod != "" && isReady(v.pod(w.Namespace, w.Cause.Pod)) {
+		if w.Ready >= w.Desired && w.Cause.Pod != "" && wire.PodReady(v.pod(w.Namespace, w.Cause.Pod)) {
 			f.Effect = f.Subject + " drops its requests and its work at each restart"
 		}
 	}
@@ -77,12 +77,6 @@ func (v *verdict) troubledWorkload(w *Workload) {
 		f.Occurrence = pod.Labels["pod-template-hash"] + pod.Labels["controller-revision-hash"] // its release
 		v.traceWorkload(f, pod)
 	}
-}
-
-func isReady(p *corev1.Pod) bool {
-	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
 }
 
 // traceWorkload looks for the machine or the claim behind the pod's problem.
@@ -95,13 +89,15 @@ func (v *verdict) traceWorkload(f *Finding, pod *corev1.Pod) {
 	for _, claim := range claimsOf(pod) {
 		node := v.nodesOfClaims()[claim]
 		switch {
-		case waits && v.mayRestore(claim):
+		case waits && outlives(claim, pod) && v.mayRestore(claim):
 			f.Remedy = fmt.Sprintf("if its claim was deleted by mistake, run `sheepctl backup restore-volume %s`. "+
 				"Otherwise create the claim, which starts empty", claim)
 			return
 		case v.unavailableKey(claim) != "":
 			f.CausedBy, f.Remedy = v.unavailableKey(claim), "make the volume of its claim "+claim.Name+" available"
 			return
+		case v.downKey(node) != "" && !outlives(claim, pod):
+			f.CausedBy = v.downKey(node) // but its successor needs nothing from that node
 		case v.downKey(node) != "":
 			f.CausedBy = v.downKey(node)
 			f.Effect += fmt.Sprintf(" until node %s returns, which has the local volume of its claim %s", node, claim.Name)

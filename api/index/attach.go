@@ -1,12 +1,12 @@
 package index
 
 import (
-	"slices"
-
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // AnnotationAttachedVolume on a VolumeAttachment is the CSIVolumeName of its volume. It outlives
@@ -40,8 +40,7 @@ func ClaimingOn(node string) Term { return term("claiming", node) }
 func (e *entry) csi(obj runtime.Object) {
 	switch o := obj.(type) {
 	case *corev1.Pod:
-		claimed := func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil || v.Ephemeral != nil }
-		if o.Spec.NodeName != "" && !finished(o) && slices.ContainsFunc(o.Spec.Volumes, claimed) {
+		if o.Spec.NodeName != "" && !wire.PodFinished(o) && len(wire.PodClaims(o)) > 0 {
 			e.add(ClaimingOn(o.Spec.NodeName))
 		}
 	case *corev1.Node:

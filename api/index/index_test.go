@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -107,7 +108,7 @@ func compareWithScans(t *testing.T, s *Snapshot) {
 	for _, pod := range all {
 		equal("budgets", must(s.BudgetsOf(d, pod)), must(resource.BudgetsOf(d, s.view, pod)))
 		used = used || pod.Spec.NodeName == "n1" && pod.Namespace == "x" && pod.Spec.ImagePullSecrets[0].Name == "o1"
-		if pod.Spec.NodeName == "n1" && !finished(pod) {
+		if pod.Spec.NodeName == "n1" && !wire.PodFinished(pod) {
 			cpu += float64(pod.Spec.Containers[0].Resources.Requests.Cpu().MilliValue())
 		}
 	}

@@ -6,24 +6,20 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/component-helpers/storage/ephemeral"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
-
-func finished(pod *corev1.Pod) bool {
-	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
-}
 
 func (e *entry) pod(pod *corev1.Pod) {
 	if e.node = pod.Spec.NodeName; e.node != "" {
 		e.add(OnNode(e.node))
 		e.affinity(pod.Spec.Affinity)
-	} else if pod.DeletionTimestamp == nil && !finished(pod) {
+	} else if wire.PodActive(pod) {
 		e.add(Unscheduled)
 		e.addIf(!parked(pod), Untried)
 	}
-	e.addIf(finished(pod) && pod.DeletionTimestamp == nil, Finished)
+	e.addIf(wire.PodFinished(pod) && pod.DeletionTimestamp == nil, Finished)
 	e.addIf(slices.Contains(pod.Finalizers, batchv1.JobTrackingFinalizer), Uncounted)
 	e.addIf(pod.Status.PodIP != "", Address(pods, pod.Status.PodIP))
 	for _, ip := range pod.Status.PodIPs {
@@ -87,11 +83,9 @@ func (e *entry) affinity(a *corev1.Affinity) {
 
 func (e *entry) volume(pod *corev1.Pod, v *corev1.Volume) {
 	switch {
-	case v.PersistentVolumeClaim != nil:
-		e.uses(claims, pod.Namespace, v.PersistentVolumeClaim.ClaimName)
-	case v.Ephemeral != nil:
-		e.add(Ephemeral)
-		e.uses(claims, pod.Namespace, ephemeral.VolumeClaimName(pod, v))
+	case v.PersistentVolumeClaim != nil, v.Ephemeral != nil:
+		e.addIf(v.Ephemeral != nil, Ephemeral)
+		e.uses(claims, pod.Namespace, wire.VolumeClaim(pod, v))
 	case v.CSI != nil && v.CSI.NodePublishSecretRef != nil:
 		e.uses(secrets, pod.Namespace, v.CSI.NodePublishSecretRef.Name)
 	case v.Secret != nil:

@@ -11,6 +11,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // maxRequest caps one request in a node's sum, so that the sum cannot overflow.
@@ -42,7 +43,7 @@ func (w *writer) shapeOf(e *entry, obj runtime.Object) *shape {
 	s := &shape{id: id, quota: counter{group: term("shapes", e.key.Resource, e.key.Namespace), class: encoded, n: 1, sample: sample}}
 	w.shapes[id] = s
 	pod, ok := sample.(*corev1.Pod)
-	if !ok || finished(pod) {
+	if !ok || wire.PodFinished(pod) {
 		return s
 	}
 	priority := ptr.Deref(pod.Spec.Priority, 0)

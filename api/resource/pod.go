@@ -14,6 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/fieldsupport"
 	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 var podKind = define(
@@ -97,7 +98,7 @@ func podGracePeriod(p *corev1.Pod, requested *int64) int64 {
 	if grace < 0 {
 		grace = 1
 	}
-	if p.Spec.NodeName == "" || p.Status.Phase == corev1.PodFailed || p.Status.Phase == corev1.PodSucceeded {
+	if p.Spec.NodeName == "" || wire.PodFinished(p) {
 		return 0
 	}
 	return grace

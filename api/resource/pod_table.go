@@ -10,6 +10,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 var podColumns = []metav1.TableColumnDefinition{
@@ -91,7 +92,7 @@ func summarizePod(p *corev1.Pod) podSummary {
 		s.restarts, s.lastRestart = sidecars.restarts, sidecars.lastRestart
 		s.addMain(p)
 	}
-	switch terminal := p.Status.Phase == corev1.PodFailed || p.Status.Phase == corev1.PodSucceeded; {
+	switch terminal := wire.PodFinished(p); {
 	case p.DeletionTimestamp != nil && p.Status.Reason == nodeLost:
 		s.reason = "Unknown"
 	case p.DeletionTimestamp != nil && !terminal:
@@ -170,7 +171,7 @@ func (s *podSummary) addMain(p *corev1.Pod) {
 	}
 	if s.reason == "Completed" && running {
 		s.reason = "NotReady"
-		if podConditionTrue(p, corev1.PodReady) {
+		if wire.PodReady(p) {
 			s.reason = string(corev1.PodRunning)
 		}
 	}

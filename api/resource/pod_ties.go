@@ -59,12 +59,8 @@ func TiesOf(d *Decoder, v *fsm.View, pod *corev1.Pod) (Ties, error) {
 	if deployment != nil && deployment.Annotations[wire.AnnotationRebalance] == "false" {
 		t.Keep = "its Deployment has asked it to stay"
 	}
-	for i := range pod.Spec.Volumes {
-		source := pod.Spec.Volumes[i].PersistentVolumeClaim
-		if source == nil {
-			continue
-		}
-		if err := t.addClaim(d, v, pod.Namespace, source.ClaimName, waived); err != nil {
+	for _, name := range wire.PersistentClaims(pod) { // ownTies has the ephemeral ones
+		if err := t.addClaim(d, v, pod.Namespace, name, waived); err != nil {
 			return Ties{NoCopy: unknown, Keep: unknown}, err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -56,18 +57,9 @@ func MarkDisrupted(pod *corev1.Pod, reason, message string, now metav1.Time) {
 	pod.Status.Conditions = append(pod.Status.Conditions, wanted)
 }
 
-// Healthy reports whether a pod counts as available for its budgets.
-func Healthy(pod *corev1.Pod) bool {
-	if pod.DeletionTimestamp != nil || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
-		return false
-	}
-	for i := range pod.Status.Conditions {
-		if c := &pod.Status.Conditions[i]; c.Type == corev1.PodReady {
-			return c.Status == corev1.ConditionTrue
-		}
-	}
-	return false
-}
+// Healthy reports whether a pod counts as an available replica, as for its budgets: it is ready, has not
+// finished, and is not being deleted.
+func Healthy(pod *corev1.Pod) bool { return wire.PodActive(pod) && wire.PodReady(pod) }
 
 // CountBudget computes the status of a budget from the pods in a view, as if those in gone were
 // deleted. A caller that deletes pods writes this status in the same command, with a precondition on
@@ -90,7 +82,7 @@ func CountBudgetAmong(d *Decoder, v *fsm.View, candidates func(labels.Selector) 
 		if err != nil {
 			return nil, err
 		}
-		if !selector.Matches(labels.Set(pod.Labels)) || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
+		if !selector.Matches(labels.Set(pod.Labels)) || wire.PodFinished(pod) {
 			continue
 		}
 		count++

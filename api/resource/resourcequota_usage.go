@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/podusage"
 	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
 	"github.com/shepherd-project/shepherd/api/resource/internal/servicespec"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -123,7 +124,7 @@ func quotaUsage(q *corev1.ResourceQuota, obj runtime.Object, now time.Time) core
 	if claim, ok := obj.(*corev1.PersistentVolumeClaim); ok && !claimInScopes(q, claim) {
 		return out
 	}
-	finished := isPod && (pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed || isPastGracePeriod(pod, now))
+	finished := isPod && (wire.PodFinished(pod) || isPastGracePeriod(pod, now))
 	var requests, limits corev1.ResourceList
 	if isPod && !finished {
 		requests, limits = podusage.ForQuota(pod)

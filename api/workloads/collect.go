@@ -46,7 +46,9 @@ type pod struct {
 		RestartPolicy              corev1.RestartPolicy
 		Containers, InitContainers []podContainer
 		Volumes                    []struct {
+			Name                  string
 			PersistentVolumeClaim *corev1.PersistentVolumeClaimVolumeSource
+			Ephemeral             *struct{}
 		}
 	}
 	Status corev1.PodStatus
@@ -74,8 +76,13 @@ func (p *pod) object() *corev1.Pod {
 		})
 	}
 	for _, v := range p.Spec.Volumes {
-		if v.PersistentVolumeClaim != nil {
-			out.Spec.Volumes = append(out.Spec.Volumes, corev1.Volume{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: v.PersistentVolumeClaim}})
+		switch volume := (corev1.Volume{Name: v.Name}); {
+		case v.PersistentVolumeClaim != nil:
+			volume.PersistentVolumeClaim = v.PersistentVolumeClaim
+			out.Spec.Volumes = append(out.Spec.Volumes, volume)
+		case v.Ephemeral != nil:
+			volume.Ephemeral = &corev1.EphemeralVolumeSource{}
+			out.Spec.Volumes = append(out.Spec.Volumes, volume)
 		}
 	}
 	return out

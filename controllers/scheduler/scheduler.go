@@ -14,6 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // Cluster is what the decisions depend on.
@@ -87,7 +89,7 @@ func New(c Cluster) *State {
 
 // nodeOf returns the node of which the pod claims a part, or nil.
 func (s *State) nodeOf(pod *corev1.Pod) *node {
-	if pod.Spec.NodeName == "" || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
+	if pod.Spec.NodeName == "" || wire.PodFinished(pod) {
 		return nil
 	}
 	return s.byName[pod.Spec.NodeName]

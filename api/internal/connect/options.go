@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shepherd-project/shepherd/api/internal/request"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // Options returns the options object of a CONNECT request, for admission.
@@ -51,7 +52,7 @@ func StreamTarget(pod *corev1.Pod, info request.Info) (*url.URL, error) {
 	switch {
 	case pod.Spec.NodeName == "":
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("pod %s does not have a host assigned", pod.Name))
-	case pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed:
+	case wire.PodFinished(pod):
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("pod %s has terminated; current phase is %s", pod.Name, pod.Status.Phase))
 	}
 	out, path := url.Values{"podUID": {string(pod.UID)}}, "/portForward/"+pod.Namespace+"/"+pod.Name

@@ -8,7 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
-	"k8s.io/component-helpers/storage/ephemeral"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/internal/request"
@@ -72,12 +71,8 @@ func claimKey(namespace, name string) fsm.Key {
 }
 
 func claimKeys(pod *corev1.Pod) (keys []fsm.Key) {
-	for i := range pod.Spec.Volumes {
-		if v := &pod.Spec.Volumes[i]; v.PersistentVolumeClaim != nil {
-			keys = append(keys, claimKey(pod.Namespace, v.PersistentVolumeClaim.ClaimName))
-		} else if v.Ephemeral != nil {
-			keys = append(keys, claimKey(pod.Namespace, ephemeral.VolumeClaimName(pod, v)))
-		}
+	for _, name := range wire.PodClaims(pod) {
+		keys = append(keys, claimKey(pod.Namespace, name))
 	}
 	return keys
 }

@@ -78,7 +78,7 @@ func volumeReportSize(node *corev1.Node) int {
 // would cause the deletion of a healthy replica on another node.
 func (r Request) limitPod(old runtime.Object, pod *corev1.Pod, warn func(...string)) error {
 	before, _ := old.(*corev1.Pod)
-	if before != nil && (before.Status.Phase == corev1.PodSucceeded || before.Status.Phase == corev1.PodFailed) && pod.Status.Phase != before.Status.Phase {
+	if before != nil && wire.PodFinished(before) && pod.Status.Phase != before.Status.Phase {
 		warn(fmt.Sprintf("pod %s/%s: phase %s is terminal", pod.Namespace, pod.Name, before.Status.Phase))
 		pod.Status.Phase = before.Status.Phase
 	}

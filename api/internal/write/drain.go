@@ -14,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -58,12 +59,8 @@ func (w *write) checkReplicas(v *fsm.View, pod *corev1.Pod) error {
 	if cordoned, err := w.cordoned(v, pod.Spec.NodeName); !cordoned {
 		return err
 	}
-	for i := range pod.Spec.Volumes {
-		source := pod.Spec.Volumes[i].PersistentVolumeClaim
-		if source == nil {
-			continue
-		}
-		claim := fsm.Key{Resource: "persistentvolumeclaims", Namespace: pod.Namespace, Name: source.ClaimName}
+	for _, name := range wire.PersistentClaims(pod) {
+		claim := fsm.Key{Resource: "persistentvolumeclaims", Namespace: pod.Namespace, Name: name}
 		for stored := range x.Find(index.Uses("persistentvolumes", claim), index.Replicated) {
 			obj, err := w.h.cfg.Decoder.Decode(stored)
 			if err != nil {
@@ -72,7 +69,7 @@ func (w *write) checkReplicas(v *fsm.View, pod *corev1.Pod) error {
 			volume := obj.(*corev1.PersistentVolume)
 			if r, err := replica.Of(volume); err == nil && volume.Status.Phase == corev1.VolumeBound && r.Needs(pod.Spec.NodeName) {
 				return refuseEviction(fmt.Sprintf("Cannot evict pod yet: the copy of its claim %s on node %s is not up to date. "+
-					"Retry, or delete the pod to stop it now.", source.ClaimName, r.Peer(pod.Spec.NodeName).Node))
+					"Retry, or delete the pod to stop it now.", name, r.Peer(pod.Spec.NodeName).Node))
 			}
 		}
 	}

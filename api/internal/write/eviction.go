@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -82,7 +83,7 @@ func (evictionAction) decide(w *write, v *fsm.View) (*plan, error) {
 // are written only if the budgets have not changed since: so two evictions at once never
 // both take the last disruption that is allowed.
 func (w *write) spendBudgets(p *plan, pod *corev1.Pod, now metav1.Time) error {
-	if pod.DeletionTimestamp != nil || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed || pod.Status.Phase == corev1.PodPending {
+	if !wire.PodActive(pod) || pod.Status.Phase == corev1.PodPending {
 		return nil // nobody relies on it
 	}
 	newest := w.h.cfg.Index.Current()

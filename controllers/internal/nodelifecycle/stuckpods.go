@@ -13,6 +13,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
@@ -88,22 +89,20 @@ func takesPods(node *corev1.Node) bool {
 // hasAlternative reports whether taints, node affinity and bound volumes allow the pod on one of the nodes.
 func hasAlternative(s *volumeutil.Cache, pod *corev1.Pod, nodes []*corev1.Node) bool {
 	required := nodeaffinity.GetRequiredNodeAffinity(pod)
+	claims := wire.PersistentClaims(pod) // an ephemeral volume is created anew
 	return slices.ContainsFunc(nodes, func(node *corev1.Node) bool {
 		repels := func(t corev1.Taint) bool {
 			return t.Effect != corev1.TaintEffectPreferNoSchedule && !toleratesTaint(pod, &t)
 		}
-		unreachable := func(v corev1.Volume) bool {
-			if v.PersistentVolumeClaim == nil { // an ephemeral volume is created anew
-				return false
-			}
-			c := s.Claim(types.NamespacedName{Namespace: pod.Namespace, Name: v.PersistentVolumeClaim.ClaimName})
+		unreachable := func(claim string) bool {
+			c := s.Claim(types.NamespacedName{Namespace: pod.Namespace, Name: claim})
 			if c == nil || s.Volume(c.Spec.VolumeName) == nil {
 				return c == nil || c.Annotations[volumeutil.AnnotationSelectedNode] == pod.Spec.NodeName
 			}
 			return !s.NodeMatcher(s.Volume(c.Spec.VolumeName))(node)
 		}
 		matches, err := required.Match(node)
-		return matches && err == nil && !slices.ContainsFunc(node.Spec.Taints, repels) && !slices.ContainsFunc(pod.Spec.Volumes, unreachable)
+		return matches && err == nil && !slices.ContainsFunc(node.Spec.Taints, repels) && !slices.ContainsFunc(claims, unreachable)
 	})
 }
 

@@ -165,13 +165,13 @@ func Selector(s *metav1.LabelSelector) (labels.Selector, error) {
 // Available reports whether the pod has been ready for minReady. If it is ready, but
 // not long enough yet, left is how long it still needs.
 func Available(w *plan.World, pod *corev1.Pod, minReady time.Duration) (yes bool, left time.Duration) {
-	c := podutil.Condition(pod, corev1.PodReady)
-	if c == nil || c.Status != corev1.ConditionTrue {
+	if !podutil.Ready(pod) {
 		return false, 0
 	}
 	if minReady <= 0 {
 		return true, 0
 	}
+	c := podutil.Condition(pod, corev1.PodReady)
 	if c.LastTransitionTime.IsZero() {
 		return false, 0
 	}

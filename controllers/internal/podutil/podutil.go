@@ -6,16 +6,15 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// Finished reports whether the pod has succeeded or failed.
-func Finished(pod *corev1.Pod) bool {
-	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
-}
+// Finished is wire.PodFinished.
+func Finished(pod *corev1.Pod) bool { return wire.PodFinished(pod) }
 
-// Active reports whether the pod counts as a replica: it has not finished, and is not
-// being deleted.
-func Active(pod *corev1.Pod) bool { return pod.DeletionTimestamp == nil && !Finished(pod) }
+// Active is wire.PodActive. Such a pod counts as a replica.
+func Active(pod *corev1.Pod) bool { return wire.PodActive(pod) }
 
 // Condition returns the pod's condition of that type, or nil.
 func Condition(pod *corev1.Pod, kind corev1.PodConditionType) *corev1.PodCondition {
@@ -27,11 +26,8 @@ func Condition(pod *corev1.Pod, kind corev1.PodConditionType) *corev1.PodConditi
 	return nil
 }
 
-// Ready reports whether the pod's Ready condition is true.
-func Ready(pod *corev1.Pod) bool {
-	c := Condition(pod, corev1.PodReady)
-	return c != nil && c.Status == corev1.ConditionTrue
-}
+// Ready is wire.PodReady.
+func Ready(pod *corev1.Pod) bool { return wire.PodReady(pod) }
 
 // SetCondition sets the condition, and reports whether anything has changed. The
 // transition time changes only with the status.

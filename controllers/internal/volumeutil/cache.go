@@ -9,10 +9,10 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/component-helpers/storage/ephemeral"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -91,15 +91,10 @@ func ClaimKey(name types.NamespacedName) fsm.Key {
 	return fsm.Key{Resource: res.Claims, Namespace: name.Namespace, Name: name.Name}
 }
 
-// ClaimsOf names the claims that a pod uses.
+// ClaimsOf is wire.PodClaims with the pod's namespace.
 func ClaimsOf(pod *corev1.Pod) (names []types.NamespacedName) {
-	for i := range pod.Spec.Volumes {
-		switch v := &pod.Spec.Volumes[i]; {
-		case v.PersistentVolumeClaim != nil:
-			names = append(names, types.NamespacedName{Namespace: pod.Namespace, Name: v.PersistentVolumeClaim.ClaimName})
-		case v.Ephemeral != nil:
-			names = append(names, types.NamespacedName{Namespace: pod.Namespace, Name: ephemeral.VolumeClaimName(pod, v)})
-		}
+	for _, name := range wire.PodClaims(pod) {
+		names = append(names, types.NamespacedName{Namespace: pod.Namespace, Name: name})
 	}
 	return names
 }
@@ -107,6 +102,6 @@ func ClaimsOf(pod *corev1.Pod) (names []types.NamespacedName) {
 // ForeignEphemeral says whether the pod has a template for the claim, but the claim is not its own.
 func (s *Cache) ForeignEphemeral(pod *corev1.Pod, c *corev1.PersistentVolumeClaim) bool {
 	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-		return v.Ephemeral != nil && ephemeral.VolumeClaimName(pod, &v) == c.Name && !metav1.IsControlledBy(c, pod)
+		return v.Ephemeral != nil && wire.VolumeClaim(pod, &v) == c.Name && !metav1.IsControlledBy(c, pod)
 	})
 }

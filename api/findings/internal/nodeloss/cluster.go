@@ -17,6 +17,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/scheduler"
 )
 
@@ -99,7 +100,7 @@ func New(nodes, down []*corev1.Node) *Cluster {
 // Add counts a pod, unless it has ended, is ending, or is on none of the nodes.
 func (c *Cluster) Add(object *corev1.Pod) error {
 	n := c.byName[object.Spec.NodeName]
-	if n == nil || object.DeletionTimestamp != nil || object.Status.Phase == corev1.PodSucceeded || object.Status.Phase == corev1.PodFailed {
+	if n == nil || !wire.PodActive(object) {
 		return nil
 	}
 	c.pods, c.state = append(c.pods, object), nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // volume is one that only some nodes can use.
@@ -39,12 +40,8 @@ func (c *Cluster) SetVolumes(volumes []*corev1.PersistentVolume) {
 
 // volumesOf leaves out ephemeral volumes, because a successor gets new ones.
 func (c *Cluster) volumesOf(p *corev1.Pod) (volumes []*volume) {
-	for i := range p.Spec.Volumes {
-		source := p.Spec.Volumes[i].PersistentVolumeClaim
-		if source == nil {
-			continue
-		}
-		if v := c.volumes[types.NamespacedName{Namespace: p.Namespace, Name: source.ClaimName}]; v != nil {
+	for _, claim := range wire.PersistentClaims(p) {
+		if v := c.volumes[types.NamespacedName{Namespace: p.Namespace, Name: claim}]; v != nil {
 			volumes = append(volumes, v)
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
@@ -98,7 +100,7 @@ func (a *symptom) outranks(b *symptom) bool {
 func (s *survey) symptomOf(p *corev1.Pod) *symptom {
 	m, status := &p.ObjectMeta, &p.Status
 	ready, placed := conditionOf(p, corev1.PodReady), conditionOf(p, corev1.PodScheduled)
-	serves := ready.Status == corev1.ConditionTrue && status.Phase == corev1.PodRunning && m.DeletionTimestamp == nil
+	serves := wire.PodReady(p) && status.Phase == corev1.PodRunning && m.DeletionTimestamp == nil
 	undisturbed := allUndisturbed(status.ContainerStatuses) && allUndisturbed(status.InitContainerStatuses)
 	if serves && undisturbed && p.Spec.NodeName != "" && !s.unreachable[p.Spec.NodeName] { // as nearly all pods are
 		return nil
@@ -125,7 +127,7 @@ func (s *survey) symptomOf(p *corev1.Pod) *symptom {
 		y.overdue = y.overdue || placed.Reason == corev1.PodReasonUnschedulable && s.now.Sub(m.CreationTimestamp.Time) >= placementGrace
 	default:
 		y.detail = ready.Message
-		y.ready = ready.Status == corev1.ConditionTrue
+		y.ready = wire.PodReady(p)
 		y.readStart(p)
 		y.readContainers(status, s.now, s.unalive[y.uid])
 		y.readStopped(p, s.now)
@@ -139,10 +141,8 @@ func (s *survey) symptomOf(p *corev1.Pod) *symptom {
 			y.memoryLimit = c.Resources.Limits.Memory().Value()
 		}
 	}
-	for _, v := range p.Spec.Volumes {
-		if source := v.PersistentVolumeClaim; source != nil {
-			y.claims = append(y.claims, claimKey(m.Namespace, source.ClaimName))
-		}
+	for _, claim := range wire.PodClaims(p) {
+		y.claims = append(y.claims, claimKey(m.Namespace, claim))
 	}
 	return y
 }
@@ -173,7 +173,7 @@ func lastChange(p *corev1.Pod) time.Time {
 	if p.DeletionTimestamp != nil {
 		last = later(last, p.DeletionTimestamp.Time)
 	}
-	if p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed {
+	if !wire.PodFinished(p) {
 		return last
 	}
 	for _, c := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {

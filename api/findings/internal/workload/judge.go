@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/postmortem"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
@@ -149,21 +150,20 @@ func (t *tally) readConditions(conditions []condition) {
 
 func (s *survey) addPod(p *corev1.Pod) {
 	t, found := s.owner(p.Namespace, p.OwnerReferences), s.symptomOf(p)
-	deleted, phase := p.DeletionTimestamp != nil, p.Status.Phase
 	if t == nil {
-		if found == nil || deleted || found.endedByHand(p) {
+		if found == nil || p.DeletionTimestamp != nil || found.endedByHand(p) {
 			return
 		}
 		t = newTally("Pod", &metadata{Name: p.Name, Namespace: p.Namespace, UID: p.UID, CreationTimestamp: p.CreationTimestamp.Time})
 		s.single[p.UID] = t
 		t.Desired, s.all = 1, append(s.all, t)
-		if phase == corev1.PodFailed {
+		if p.Status.Phase == corev1.PodFailed {
 			t.failure = found.detail
 		}
 	}
 	t.changed = later(t.changed, lastChange(p))
 	s.countEviction(t, p)
-	if !deleted && phase != corev1.PodFailed && phase != corev1.PodSucceeded {
+	if wire.PodActive(p) {
 		t.somePod = p.Name
 		if t.pods++; found == nil || found.ready {
 			t.Ready++

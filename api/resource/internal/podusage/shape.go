@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // Shape reduces a pod to the fields that Requests, ForQuota and quota scopes read. It shares memory
@@ -28,7 +30,7 @@ func Shape(pod *corev1.Pod) *corev1.Pod {
 	if HasCrossNamespaceAffinity(spec.Affinity) {
 		shape.Spec.Affinity = spec.Affinity
 	}
-	if pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
+	if wire.PodFinished(pod) {
 		shape.Status.Phase = corev1.PodSucceeded
 	}
 	return shape
