@@ -13,24 +13,16 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/component-helpers/storage/ephemeral"
 
 	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // ErrUnbound is returned while a claim has no volume yet: it gets one at any moment.
 var ErrUnbound = errors.New("the PersistentVolumeClaim is not bound yet")
 
 // ClaimName is the claim that a volume of a pod stands for, or "".
-func ClaimName(pod *corev1.Pod, v *corev1.Volume) string {
-	switch {
-	case v.PersistentVolumeClaim != nil:
-		return v.PersistentVolumeClaim.ClaimName
-	case v.Ephemeral != nil:
-		return ephemeral.VolumeClaimName(pod, v)
-	}
-	return ""
-}
+func ClaimName(pod *corev1.Pod, v *corev1.Volume) string { return wire.VolumeClaim(pod, v) }
 
 // volumeOf returns the volume that is bound to the claim of a pod.
 func (m *Manager) volumeOf(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) (*corev1.PersistentVolume, error) {

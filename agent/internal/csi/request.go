@@ -16,6 +16,8 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
@@ -55,7 +57,7 @@ func (r *Request) target() target {
 	}
 	for _, v := range r.Pod.Spec.Volumes {
 		c := v.PersistentVolumeClaim
-		if v.Name == r.Volume.Name || c != nil && c.ClaimName == t.Claim || v.Ephemeral != nil && r.Pod.Name+"-"+v.Name == t.Claim {
+		if v.Name == r.Volume.Name || t.Claim != "" && wire.VolumeClaim(r.Pod, &v) == t.Claim {
 			t.Names = append(t.Names, v.Name)
 			t.ReadOnly = t.ReadOnly && c != nil && c.ReadOnly
 		}

@@ -11,12 +11,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // IsTerminal reports whether the phase is Succeeded or Failed.
-func IsTerminal(s *corev1.PodStatus) bool {
-	return s.Phase == corev1.PodSucceeded || s.Phase == corev1.PodFailed
-}
+func IsTerminal(s *corev1.PodStatus) bool { return wire.PhaseFinished(s.Phase) }
 
 // EphemeralContainers returns the pod's ephemeral containers as ordinary ones.
 func EphemeralContainers(pod *corev1.Pod) []corev1.Container {

@@ -71,7 +71,7 @@ func (f fencer) lease(ctx context.Context, pod *corev1.Pod) (lease, from time.Du
 // predecessor. A database's lock file does not help, because it cannot see the processes of another
 // pod.
 func (f fencer) checkPredecessor(ctx context.Context, pod *corev1.Pod) error {
-	if !slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil }) {
+	if len(wire.PersistentClaims(pod)) == 0 {
 		return nil
 	}
 	for _, st := range f.cfg.Runtime.Pods(ctx) {
