@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // chooseNode prefers the node of the claim that gets the volume, and then that of the one that was saved.
@@ -86,9 +87,7 @@ func (w *world) userOf(src *source) (*corev1.Pod, error) {
 	target.Name = src.Into
 	pods, err := resource.List[*corev1.Pod](w.decoder, w.view, "pods", src.Namespace)
 	for _, pod := range pods {
-		finished := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
-		stays := !finished && pod.DeletionTimestamp == nil
-		if uses(pod, target) && stays && !pod.CreationTimestamp.Before(&user.CreationTimestamp) {
+		if uses(pod, target) && wire.PodActive(pod) && !pod.CreationTimestamp.Before(&user.CreationTimestamp) {
 			user = pod
 		}
 	}

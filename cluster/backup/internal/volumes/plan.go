@@ -8,7 +8,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/replica"
@@ -83,7 +82,7 @@ func (c *claim) supported() bool {
 // A value that is no boolean opts nothing out.
 func (c *claim) optedOut() bool {
 	text, given := c.Annotations[volumebackup.AnnotationBackup]
-	if owner := metav1.GetControllerOfNoCopy(c); !given && owner != nil && owner.Kind == "Pod" {
+	if !given && wire.ClaimEphemeral(c.PersistentVolumeClaim) {
 		return true
 	}
 	wanted, err := strconv.ParseBool(text)
@@ -237,7 +236,7 @@ func (w *world) groupOf(first *claim, claims []*claim) ([]*claim, error) {
 		return nil, err
 	}
 	pods = slices.DeleteFunc(pods, func(p *corev1.Pod) bool {
-		return p.Spec.NodeName != first.node && !replica.Is(first.volume) || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
+		return p.Spec.NodeName != first.node && !replica.Is(first.volume) || wire.PodFinished(p)
 	})
 	group := []*claim{first}
 	for i := 0; i < len(group); i++ {
@@ -257,9 +256,7 @@ func (w *world) groupOf(first *claim, claims []*claim) ([]*claim, error) {
 }
 
 func uses(pod *corev1.Pod, c *claim) bool {
-	return pod.Namespace == c.Namespace && slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == c.Name || v.Ephemeral != nil && pod.Name+"-"+v.Name == c.Name
-	})
+	return pod.Namespace == c.Namespace && slices.Contains(wire.PodClaims(pod), c.Name)
 }
 
 // claimsOf returns the claims of a backup task, or nil if the task must not go on.

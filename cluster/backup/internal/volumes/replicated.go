@@ -9,6 +9,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // nodeOfReplicas returns the node that backs a replicated volume up: its secondary, so that the pod's node
@@ -30,14 +31,24 @@ func (w *world) nodeOfReplicas(c *claim) (string, error) {
 	}
 	needsPrimary := func(pod *corev1.Pod) bool {
 		return pod.Spec.NodeName == primary && uses(pod, c) && (pod.Annotations[volumebackup.AnnotationCommand] != "" ||
-			slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-				return v.PersistentVolumeClaim != nil && !w.isCurrentOn(secondary.Node, pod.Namespace, v.PersistentVolumeClaim.ClaimName)
-			}))
+			slices.ContainsFunc(w.claimsToSave(pod), func(name string) bool { return !w.isCurrentOn(secondary.Node, pod.Namespace, name) }))
 	}
 	if slices.ContainsFunc(pods, needsPrimary) {
 		return primary, nil
 	}
 	return secondary.Node, nil
+}
+
+// claimsToSave returns the pod's persistent claims, and those of its ephemeral ones that ask for backups.
+// A claim that cannot be read counts.
+func (w *world) claimsToSave(pod *corev1.Pod) []string {
+	return slices.DeleteFunc(wire.PodClaims(pod), func(name string) bool {
+		if slices.Contains(wire.PersistentClaims(pod), name) {
+			return false
+		}
+		pvc, found, err := resource.Get[*corev1.PersistentVolumeClaim](w.decoder, w.view, claimResource, pod.Namespace, name)
+		return err == nil && (!found || (&claim{PersistentVolumeClaim: pvc}).optedOut())
+	})
 }
 
 // isCurrentOn is false for a claim that cannot be read.
