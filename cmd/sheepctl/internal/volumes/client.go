@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const pollInterval = 500 * time.Millisecond
@@ -153,14 +154,12 @@ func describe(c *replica.Copy) string {
 
 // CheckUnused fails while a pod may write to the claim's old volume: it would not see the restore.
 func CheckUnused(ctx context.Context, core coreclient.CoreV1Interface, namespace, claim string) error {
-	pods, err := core.Pods(namespace).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed"})
+	pods, err := core.Pods(namespace).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName!="})
 	if err != nil {
 		return err
 	}
 	for _, pod := range pods.Items {
-		if slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-			return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim
-		}) {
+		if !wire.PodFinished(&pod) && slices.Contains(wire.PodClaims(&pod), claim) {
 			return fmt.Errorf("pod %s on node %s uses claim %s/%s: scale its workload to 0 first, or remove the node if it is lost",
 				pod.Name, pod.Spec.NodeName, namespace, claim)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // Replicate has the leader convert a local claim. size may be empty. stops allows it to delete the claim's pods.
@@ -24,6 +25,10 @@ func (c *Client) Replicate(ctx context.Context, name, size string, stops bool) e
 	}
 	if replica.Is(source) {
 		return c.awaitRedundancy(ctx, name)
+	}
+	if wire.ClaimEphemeral(claim) {
+		return fmt.Errorf("claim %s/%s is ephemeral: the conversion would stop its pod, and that deletes the claim. "+
+			"Set storageClassName: %s in the pod's volumeClaimTemplate instead", claim.Namespace, claim.Name, replica.Class)
 	}
 	if source.Annotations[replica.AnnotationConvert] == "" {
 		if err := c.beginConversion(ctx, claim, source, cmp.Or(size, source.Spec.Capacity.Storage().String()), stops); err != nil {
@@ -85,14 +90,12 @@ func (c *Client) checkNodes(ctx context.Context, first string) error {
 
 // podsOf returns the pods that have a node and may write to the claim.
 func (c *Client) podsOf(ctx context.Context, claim *corev1.PersistentVolumeClaim) ([]corev1.Pod, error) {
-	pods, err := c.API.Pods(claim.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed"})
+	pods, err := c.API.Pods(claim.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName!="})
 	if err != nil {
 		return nil, err
 	}
 	return slices.DeleteFunc(pods.Items, func(pod corev1.Pod) bool {
-		return !slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-			return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name
-		})
+		return wire.PodFinished(&pod) || !slices.Contains(wire.PodClaims(&pod), claim.Name)
 	}), nil
 }
 
