@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
@@ -145,7 +146,7 @@ func started(pod *corev1.Pod) (final bool, err error) {
 			return false, errors.New(c.Message)
 		}
 	}
-	return finished(pod), fmt.Errorf("it is %s %s", pod.Status.Phase, pod.Status.Message)
+	return wire.PodFinished(pod), fmt.Errorf("it is %s %s", pod.Status.Phase, pod.Status.Message)
 }
 
 // removeCanaries leaves the pods to the garbage collector.

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -34,7 +35,7 @@ func machinesHealthy(members []wire.Member, nodes []corev1.Node) error {
 
 func noFencedPods(pods []corev1.Pod) error {
 	for i := range pods {
-		if pod := &pods[i]; pod.Spec.NodeName != "" && pod.Annotations[wire.AnnotationFence] != "" && !finished(pod) {
+		if pod := &pods[i]; pod.Spec.NodeName != "" && pod.Annotations[wire.AnnotationFence] != "" && !wire.PodFinished(pod) {
 			return fmt.Errorf("losing %s could kill the fenced pod %s/%s: to accept that, test each machine with --node", pod.Spec.NodeName, pod.Namespace, pod.Name)
 		}
 	}
@@ -58,7 +59,7 @@ func workloadsSettled(pods []corev1.Pod, sets []appsv1.ReplicaSet) error {
 	for i := range pods {
 		pod := &pods[i]
 		owner := metav1.GetControllerOf(pod)
-		if owner == nil || finished(pod) || pod.DeletionTimestamp != nil || !slices.Contains([]string{"ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet"}, owner.Kind) {
+		if owner == nil || !wire.PodActive(pod) || !slices.Contains([]string{"ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet"}, owner.Kind) {
 			continue
 		}
 		if isMoved(pod) {
@@ -68,7 +69,7 @@ func workloadsSettled(pods []corev1.Pod, sets []appsv1.ReplicaSet) error {
 			counts[owner.UID], owners = &count{name: owner.Kind + " " + pod.Namespace + "/" + owner.Name}, append(owners, owner.UID)
 		}
 		counts[owner.UID].active++
-		if serving(pod) {
+		if resource.Healthy(pod) {
 			counts[owner.UID].ready++
 		}
 	}

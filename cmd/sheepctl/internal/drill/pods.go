@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/podtask"
 )
 
@@ -28,7 +29,7 @@ func comparePods(before, after []corev1.Pod, jobs []batchv1.Job, fault time.Time
 	}
 	for i := range before {
 		was := &before[i]
-		if finished(was) {
+		if wire.PodFinished(was) {
 			continue
 		}
 		report.Checked++
@@ -66,7 +67,7 @@ func change(was, is *corev1.Pod, activeJobs map[types.UID]bool, fault time.Time)
 	for i, old := range containers(was) {
 		c := current[old.Name]
 		// Sidecars get a signal when their pod ends. The main containers tell why it did.
-		dismissed := finished(is) && was.Status.Phase == corev1.PodRunning && i < len(was.Status.InitContainerStatuses)
+		dismissed := wire.PodFinished(is) && was.Status.Phase == corev1.PodRunning && i < len(was.Status.InitContainerStatuses)
 		exited := mayExit && c.State.Terminated != nil && (!signaled(c.State.Terminated.ExitCode) || dismissed || is.Status.Phase == corev1.PodSucceeded)
 		switch {
 		case crashLooping(old, fault):
@@ -81,7 +82,7 @@ func change(was, is *corev1.Pod, activeJobs map[types.UID]bool, fault time.Time)
 			return "container " + old.Name + " stopped", true
 		}
 	}
-	if finished(is) {
+	if wire.PodFinished(is) {
 		what = "ran to its end: " + string(is.Status.Phase)
 	}
 	return what, false
@@ -109,10 +110,6 @@ func crashLooping(c corev1.ContainerStatus, now time.Time) bool {
 
 func containers(p *corev1.Pod) []corev1.ContainerStatus {
 	return slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses)
-}
-
-func finished(p *corev1.Pod) bool {
-	return p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
 }
 
 // wantsPods is false once a Job has ended, is about to, or is suspended: each condition says one of these.

@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -66,12 +67,6 @@ type workloads struct {
 	err       error // why the pods are not being watched
 }
 
-func serving(pod *corev1.Pod) bool {
-	return pod.DeletionTimestamp == nil && slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
-}
-
 // isMoved reports whether a controller has marked the pod to stop after another has taken its place.
 func isMoved(pod *corev1.Pod) bool {
 	var move struct {
@@ -86,7 +81,7 @@ func newWorkloads(node string, pods []corev1.Pod, recorder *recorder) *workloads
 	ws := &workloads{node: node, recorder: recorder, byOwner: map[types.UID]*workload{}, moved: map[types.UID]bool{}}
 	for i := range pods {
 		pod := &pods[i]
-		if owner := metav1.GetControllerOf(pod); owner != nil && pod.Spec.NodeName == node && serving(pod) &&
+		if owner := metav1.GetControllerOf(pod); owner != nil && pod.Spec.NodeName == node && resource.Healthy(pod) &&
 			slices.Contains([]string{"ReplicaSet", "ReplicationController", "StatefulSet"}, owner.Kind) {
 			ws.byOwner[owner.UID] = &workload{Replicas: Replicas{Kind: owner.Kind, Name: pod.Namespace + "/" + owner.Name}}
 		}
@@ -121,7 +116,7 @@ func (ws *workloads) observeLocked(pod *corev1.Pod, deleted bool) {
 	}
 	switch w := ws.ownerLocked(pod); {
 	case w == nil:
-	case deleted || !serving(pod):
+	case deleted || !resource.Healthy(pod):
 		delete(w.ready, pod.UID)
 	default:
 		w.ready[pod.UID] = pod.Spec.NodeName

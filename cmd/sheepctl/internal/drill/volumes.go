@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	volume "github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // replicatedVolumes returns the records of bound claims, by NAMESPACE/NAME. Roles of earlier releases
@@ -52,12 +53,14 @@ func (r *run) volumesRedundant(ctx context.Context, node string) error {
 func (r *run) followsVolume(ctx context.Context) (func(*corev1.Pod) bool, error) {
 	records, err := r.replicatedVolumes(ctx)
 	return func(pod *corev1.Pod) bool {
-		return r.losesMachine() && pod.Spec.NodeName == r.Node && slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-			if v.PersistentVolumeClaim == nil {
-				return false
-			}
-			record, found := records[pod.Namespace+"/"+v.PersistentVolumeClaim.ClaimName]
-			return found && record.Primary != r.Node
-		})
+		return r.losesMachine() && pod.Spec.NodeName == r.Node && hasVolumeElsewhere(pod, records)
 	}, err
+}
+
+// hasVolumeElsewhere reports whether one of the pod's replicated volumes has left the pod's node.
+func hasVolumeElsewhere(pod *corev1.Pod, records map[string]volume.Record) bool {
+	return slices.ContainsFunc(wire.PodClaims(pod), func(claim string) bool {
+		record, found := records[pod.Namespace+"/"+claim]
+		return found && record.Primary != pod.Spec.NodeName
+	})
 }

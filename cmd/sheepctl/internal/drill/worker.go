@@ -45,7 +45,7 @@ func (r *run) usableNodes(ctx context.Context) ([]corev1.Node, error) {
 func podsByNode(pods []corev1.Pod) (count map[string]int, fenced map[string]bool) {
 	count, fenced = map[string]int{}, map[string]bool{}
 	for i := range pods {
-		if node := pods[i].Spec.NodeName; node != "" && !finished(&pods[i]) {
+		if node := pods[i].Spec.NodeName; node != "" && !wire.PodFinished(&pods[i]) {
 			count[node]++
 			fenced[node] = fenced[node] || pods[i].Annotations[wire.AnnotationFence] != ""
 		}
@@ -90,7 +90,7 @@ func chooseWorker(wanted string, nodes []corev1.Node, pods []corev1.Pod) (chosen
 func (r *run) announceFenced(pods []corev1.Pod) error {
 	for i := range pods {
 		switch pod := &pods[i]; {
-		case r.Node == "" || pod.Spec.NodeName != r.Node || pod.Annotations[wire.AnnotationFence] == "" || finished(pod):
+		case r.Node == "" || pod.Spec.NodeName != r.Node || pod.Annotations[wire.AnnotationFence] == "" || wire.PodFinished(pod):
 		case r.chosenNode:
 			return fmt.Errorf("the fenced pod %s/%s has just been scheduled on %s: run the drill again", pod.Namespace, pod.Name, r.Node)
 		default:

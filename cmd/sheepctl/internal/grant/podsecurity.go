@@ -18,6 +18,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/access"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // fieldManager owns the label and the lock, so that applying the namespace's manifest keeps them.
@@ -139,7 +140,7 @@ func activeTemplate(obj runtime.Object) *corev1.PodTemplateSpec {
 			return &o.Spec.Template
 		}
 	case *corev1.Pod:
-		if o.Status.Phase != corev1.PodSucceeded && o.Status.Phase != corev1.PodFailed {
+		if !wire.PodFinished(o) {
 			return &corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec}
 		}
 	}

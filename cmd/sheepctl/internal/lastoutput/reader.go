@@ -16,6 +16,7 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/postmortem"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // maxLines is how much of an existing pod's log is read: as much as nodes keep of a deleted one.
@@ -89,10 +90,7 @@ func (r *Reader) existing(ctx context.Context) ([]postmortem.Pod, error) {
 	for i := range pods.Items {
 		pod := &pods.Items[i]
 		p := postmortem.Describe(pod)
-		ready := slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-			return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-		})
-		if p.BelongsTo(r.Workload) && (p.Failed && !ready || pod.DeletionTimestamp != nil || r.Workload == "pod/"+p.Name) {
+		if p.BelongsTo(r.Workload) && (p.Failed && !wire.PodReady(pod) || pod.DeletionTimestamp != nil || r.Workload == "pod/"+p.Name) {
 			found = append(found, p)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/podtask"
 )
 
@@ -21,7 +22,7 @@ type Readiness struct {
 	Ready, Want int
 	// Why is about one pod that is not ready.
 	Why string
-	// Claims are those of its pods that are not ready, as "namespace/name".
+	// Claims are the persistent claims of its pods that are not ready, as "namespace/name".
 	Claims []string
 }
 
@@ -30,7 +31,7 @@ type Readiness struct {
 func Compare(before, now []corev1.Pod, workloads []Workload, believed func(*corev1.Pod) bool) (all []Readiness) {
 	byName := map[string]*Readiness{}
 	for i := range before {
-		if name := workloadOf(&before[i]); name != "" && ready(&before[i]) {
+		if name := workloadOf(&before[i]); name != "" && resource.Healthy(&before[i]) {
 			byName[name] = cmp.Or(byName[name], &Readiness{Workload: name})
 			byName[name].Want++
 		}
@@ -39,14 +40,12 @@ func Compare(before, now []corev1.Pod, workloads []Workload, believed func(*core
 		pod := &now[i]
 		switch r := byName[workloadOf(pod)]; {
 		case r == nil:
-		case ready(pod) && believed(pod):
+		case resource.Healthy(pod) && believed(pod):
 			r.Ready++
-		case runs(pod):
+		case wire.PodActive(pod):
 			r.Why = cmp.Or(r.Why, fmt.Sprintf("pod %s %s", pod.Name, whyNotReady(pod)))
-			for _, v := range pod.Spec.Volumes {
-				if v.PersistentVolumeClaim != nil {
-					r.Claims = append(r.Claims, pod.Namespace+"/"+v.PersistentVolumeClaim.ClaimName)
-				}
+			for _, claim := range wire.PersistentClaims(pod) {
+				r.Claims = append(r.Claims, pod.Namespace+"/"+claim)
 			}
 		}
 	}
@@ -82,9 +81,7 @@ func StrandedBy(node string, pod *corev1.Pod, volumes []corev1.PersistentVolume)
 		if ref == nil || ref.Namespace != pod.Namespace || !resource.IsLocalData(&v) || resource.NodeOfVolume(&v) != node {
 			return false
 		}
-		return slices.ContainsFunc(pod.Spec.Volumes, func(own corev1.Volume) bool {
-			return own.PersistentVolumeClaim != nil && own.PersistentVolumeClaim.ClaimName == ref.Name
-		})
+		return slices.Contains(wire.PersistentClaims(pod), ref.Name) // an ephemeral volume is not brought back
 	})
 }
 
@@ -104,14 +101,8 @@ func workloadOf(pod *corev1.Pod) string {
 	return strings.ToLower(owner.Kind) + " " + pod.Namespace + "/" + owner.Name
 }
 
-func ready(pod *corev1.Pod) bool {
-	return runs(pod) && slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
-}
-
 func whyNotReady(pod *corev1.Pod) string {
-	if ready(pod) {
+	if resource.Healthy(pod) {
 		return "is not confirmed by node " + pod.Spec.NodeName
 	}
 	for _, c := range pod.Status.Conditions {

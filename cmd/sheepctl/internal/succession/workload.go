@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/podtask"
 )
 
@@ -95,7 +96,7 @@ func repin(spec *corev1.PodSpec, successors map[string]string) map[string]any {
 // Recreated is a pod without a controller for the successor of its node. It is nil for a pod that may
 // end, because running a task a second time can do harm.
 func Recreated(old *corev1.Pod, successors map[string]string) *corev1.Pod {
-	if metav1.GetControllerOf(old) != nil || podtask.MayEnd(&old.Spec) || !runs(old) {
+	if metav1.GetControllerOf(old) != nil || podtask.MayEnd(&old.Spec) || !wire.PodActive(old) {
 		return nil
 	}
 	pod := &corev1.Pod{
@@ -106,8 +107,4 @@ func Recreated(old *corev1.Pod, successors map[string]string) *corev1.Pod {
 	pod.Spec.EphemeralContainers = nil
 	repin(&pod.Spec, successors)
 	return pod
-}
-
-func runs(pod *corev1.Pod) bool {
-	return pod.DeletionTimestamp == nil && pod.Status.Phase != corev1.PodSucceeded && pod.Status.Phase != corev1.PodFailed
 }
