@@ -24,6 +24,7 @@ func EncodeServerStatus(s *ServerStatus) []byte {
 	e.uint(12, uint64(s.ClockOffset))
 	e.uint(13, s.LastTerm)
 	e.uint(14, s.Epoch)
+	e.string(15, string(s.Cause))
 	return e.b
 }
 
@@ -33,6 +34,7 @@ func DecodeServerStatus(b []byte) (*ServerStatus, error) {
 	return s, decode(b, MaxSmall, into(map[protowire.Number]any{
 		1: &s.ID, 2: &s.Name, 3: &s.Term, 4: &s.Leader, 5: &s.LastIndex, 6: &s.AppliedIndex, 7: &s.Problem, 8: &s.Notice,
 		9: &s.MaxLevel, 10: &s.Version, 11: &s.KnowsTime, 12: &s.ClockOffset, 13: &s.LastTerm, 14: &s.Epoch,
+		15: (*string)(&s.Cause),
 	}))
 }
 

@@ -3,6 +3,7 @@ package wire
 import "time"
 
 // Repairing is part of the message with which a server refuses requests until its data is repaired.
+// Clients before release 0.7 look for it. Later ones get CauseRepairing.
 const Repairing = "is repairing corrupt data"
 
 // Repair is a corrupt file that a server has repaired by itself.

@@ -262,6 +262,8 @@ type Member struct {
 	// LastTerm and Epoch are as in ServerStatus.
 	LastTerm uint64 `json:"lastTerm,omitempty"`
 	Epoch    uint64 `json:"epoch,omitempty"`
+	// Cause is that of Detail, if it was stated. Read it with ServerCause.
+	Cause Cause `json:"cause,omitempty"`
 }
 
 // ClusterStatus is what `sheepctl cluster status` shows. Leader is empty when
@@ -325,6 +327,7 @@ type ServerStatus struct {
 	ClockOffset  int64  // how far its wall clock is ahead of that, in nanoseconds
 	LastTerm     uint64 // of its last entry; 0 for older builds, which report no Epoch either
 	Epoch        uint64 // the restore epoch of its state
+	Cause        Cause  // of Problem or Notice; read it with ServerCause
 }
 
 // LevelPromise asks a server to write down, before it answers, that no build that

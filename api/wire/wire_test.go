@@ -58,7 +58,7 @@ func TestRoundTrips(t *testing.T) {
 	roundTrip(t, &Response{Status: 201, Header: map[string][]string{"Warning": {"299 - \"a\"", "299 - \"b\""}}, Body: []byte("x"), Committed: true}, EncodeResponse, DecodeResponse)
 	roundTrip(t, &Response{NotLeader: true}, EncodeResponse, DecodeResponse)
 	roundTrip(t, &Response{Status: 504, NewBirth: 1 << 36}, EncodeResponse, DecodeResponse)
-	roundTrip(t, &ServerStatus{"s1-a", "s1", 3, "s2-b", 10, 9, "disk", "look", 2, "v0.3.0", true, -5, 2, 7}, EncodeServerStatus, DecodeServerStatus)
+	roundTrip(t, &ServerStatus{"s1-a", "s1", 3, "s2-b", 10, 9, "disk", "look", 2, "v0.3.0", true, -5, 2, 7, CauseOther}, EncodeServerStatus, DecodeServerStatus)
 	roundTrip(t, &TermQuery{"s1-a", 7}, EncodeTermQuery, DecodeTermQuery)
 	roundTrip(t, &TermReply{"s1-a", 7, -5, 7, -9, true}, EncodeTermReply, DecodeTermReply)
 	roundTrip(t, &ReadIndexReply{7, 99, true}, EncodeReadIndexReply, DecodeReadIndexReply)

@@ -1,0 +1,82 @@
+package wire
+
+import (
+	"errors"
+	"strings"
+)
+
+// Cause is the kind of a problem. It travels beside the message that describes the problem, so that programs
+// decide on a value, and the words may change. Releases before 0.7 state none. A reader treats a value that it
+// does not know as CauseOther.
+type Cause string
+
+const (
+	// AnnotationCause on a warning Event has its Cause. The reasons of events are those of Kubernetes, which say less.
+	AnnotationCause = "shepherd.io/cause"
+	// HeaderCause has the Cause for which a server refuses a request.
+	HeaderCause = "Shepherd-Cause"
+)
+
+// CauseOther is a problem that has none of the other causes.
+const CauseOther Cause = "Other"
+
+// Why admission has refused an object.
+const (
+	CauseServiceAccount Cause = "ServiceAccount" // the pod's account does not exist
+	CauseQuota          Cause = "Quota"          // a quota would be exceeded
+	CauseQuotaRequests  Cause = "QuotaRequests"  // a container lacks a request or a limit that a quota counts
+	CausePodSecurity    Cause = "PodSecurity"
+	CauseWebhookDenial  Cause = "WebhookDenial"
+	CauseWebhookFailure Cause = "WebhookFailure" // a webhook gave no verdict
+)
+
+// Why a pod has no node, does not start, or is unhealthy.
+const (
+	CauseVolume         Cause = "Volume"
+	CauseConfiguration  Cause = "Configuration" // a ConfigMap, a Secret or one of their keys does not exist
+	CauseStartupProbe   Cause = "StartupProbe"
+	CauseLivenessProbe  Cause = "LivenessProbe"
+	CauseReadinessProbe Cause = "ReadinessProbe"
+)
+
+// Why a server does not help to elect a leader.
+const (
+	CauseRepairing Cause = "Repairing" // it waits for a sound copy of its corrupt data
+	CauseOlderCopy Cause = "OlderCopy" // it knows that its own data or that of a peer was rolled back
+)
+
+type causedError struct {
+	error
+	cause Cause
+}
+
+func (e causedError) Unwrap() error { return e.error }
+
+// WithCause returns an error with the text of err, for which CauseOf gives the cause. It returns err itself
+// if that is nil, or if the cause is "".
+func WithCause(err error, cause Cause) error {
+	if err == nil || cause == "" {
+		return err
+	}
+	return causedError{err, cause}
+}
+
+// CauseOf returns the first cause in the tree of err, or "".
+func CauseOf(err error) Cause {
+	caused, _ := errors.AsType[causedError](err)
+	return caused.cause
+}
+
+// ServerCause returns the cause that a server has stated with a message. If it has stated none, the server or
+// one that passed the message on may be of a release before 0.7, whose two phrases are known.
+func ServerCause(stated Cause, message string) Cause {
+	switch {
+	case stated != "":
+		return stated
+	case strings.Contains(message, Repairing):
+		return CauseRepairing
+	case strings.Contains(message, "is an older copy"):
+		return CauseOlderCopy
+	}
+	return CauseOther
+}

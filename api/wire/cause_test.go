@@ -1,0 +1,33 @@
+package wire
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"testing"
+)
+
+func TestCauseSurvivesWrapping(t *testing.T) {
+	err := errors.Join(nil, fmt.Errorf("read: %w", WithCause(io.EOF, CauseVolume)))
+	if CauseOf(err) != CauseVolume || !errors.Is(err, io.EOF) || err.Error() != "read: EOF" {
+		t.Errorf("got %q with the cause %q", err, CauseOf(err))
+	}
+	if WithCause(nil, CauseVolume) != nil || WithCause(io.EOF, "") != io.EOF || CauseOf(io.EOF) != "" || CauseOf(nil) != "" {
+		t.Error("an error or a cause has come from nothing")
+	}
+}
+
+func TestServerCauseReadsWordsOnlyIfNoneIsStated(t *testing.T) {
+	for message, earlier := range map[string]Cause{
+		"server s1 is repairing corrupt data, and waits for a server with a sound copy": CauseRepairing,
+		"the data of s2 is an older copy, which counts only when all voters respond.":   CauseOlderCopy,
+		"does not respond": CauseOther,
+	} {
+		if got := ServerCause("", message); got != earlier {
+			t.Errorf("%q: got %s, want %s", message, got, earlier)
+		}
+		if got := ServerCause(CauseOther, message); got != CauseOther {
+			t.Errorf("%q with a stated cause: got %s", message, got)
+		}
+	}
+}
