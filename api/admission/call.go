@@ -20,6 +20,7 @@ import (
 	"k8s.io/apiserver/pkg/apis/audit"
 	"k8s.io/apiserver/pkg/warning"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -87,7 +88,7 @@ func (c *Chain) extend(ctx context.Context, r *Request, mutating bool) error {
 	}
 	k.deliver(r)
 	if err != nil {
-		return asStatus(err)
+		return wire.WithCause(asStatus(err), wire.CauseOf(err))
 	}
 	*last = k
 	return nil
@@ -197,14 +198,14 @@ func (k *call) mutateOnce(ctx context.Context) error {
 	if err := k.evaluate(ctx, k.mutatingPolicies); err != nil {
 		return err
 	}
-	return k.callWebhooks(ctx)
+	return withWebhookCause(k.callWebhooks(ctx))
 }
 
 func (k *call) validate(ctx context.Context) error {
 	if err := k.evaluate(ctx, k.validatingPolicies); err != nil {
 		return err
 	}
-	return k.callWebhooks(ctx)
+	return withWebhookCause(k.callWebhooks(ctx))
 }
 
 // AddWarning implements warning.Recorder. The text goes into an HTTP header.

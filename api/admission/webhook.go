@@ -23,6 +23,8 @@ import (
 	"k8s.io/apiserver/pkg/admission/plugin/webhook/validating"
 	webhookutil "k8s.io/apiserver/pkg/util/webhook"
 	"k8s.io/client-go/rest"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
@@ -90,6 +92,15 @@ func (w *webhooks) start(cfg *Config) error {
 	w.plugin.SetExternalKubeInformerFactory(factory{namespaces: namespaces{cfg: cfg}, configurations: w.configurations})
 	w.plugin.SetUnconditionalAuthorizer(cfg.Authorizer)
 	return w.plugin.ValidateInitialization()
+}
+
+// withWebhookCause tells the verdict of a webhook from a call that has failed or was not made.
+func withWebhookCause(err error) error {
+	status, ok := errors.AsType[*apierrors.StatusError](err)
+	if ok && status.ErrStatus.Code < http.StatusInternalServerError && !apierrors.IsTooManyRequests(err) {
+		return wire.WithCause(err, wire.CauseWebhookDenial)
+	}
+	return wire.WithCause(err, wire.CauseWebhookFailure)
 }
 
 // callWebhooks calls those that match. Only then does the request take a slot and give up its own.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
 	"github.com/shepherd-project/shepherd/api/resource/internal/resourcelist"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -89,7 +90,8 @@ func (c *Charges) Add(obj, old runtime.Object) (err error) {
 		a := &c.quotas[i]
 		if former, isPod := old.(*corev1.Pod); old == nil || isPod && !inScopes(a.quota, former) {
 			if names := unspecifiedResources(a.quota, obj); len(names) > 0 {
-				return fmt.Errorf("%w: %s: each container must specify %s", ErrQuota, a.quota.Name, strings.Join(names, ","))
+				err := fmt.Errorf("%w: %s: each container must specify %s", ErrQuota, a.quota.Name, strings.Join(names, ","))
+				return wire.WithCause(err, wire.CauseQuotaRequests)
 			}
 		}
 		wanted := quotaUsage(a.quota, obj, c.now)
@@ -122,8 +124,9 @@ func (c *Charges) charge(a *quotaCharge, wanted corev1.ResourceList) error {
 		a.used, a.recounted = counted.Status.Used, true
 	}
 	if over := a.exceeded(wanted); len(over) > 0 {
-		return fmt.Errorf("%w: %s, requested: %s, used: %s, limited: %s", ErrQuota, a.quota.Name,
+		err := fmt.Errorf("%w: %s, requested: %s, used: %s, limited: %s", ErrQuota, a.quota.Name,
 			formatResources(wanted, over), formatResources(resourcelist.Sum(a.used, a.pending), over), formatResources(a.quota.Spec.Hard, over))
+		return wire.WithCause(err, wire.CauseQuota)
 	}
 	a.pending = resourcelist.Sum(a.pending, wanted)
 	c.charged++

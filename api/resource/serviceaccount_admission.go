@@ -11,6 +11,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
 	"github.com/shepherd-project/shepherd/api/resource/internal/podspec"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -56,7 +57,8 @@ func UseAccount(d *Decoder, v *fsm.View, _ Source, pod *corev1.Pod) error {
 	given := v.Get(PodTokensKey) != nil
 	if !found {
 		if given && pod.Spec.ServiceAccountName != DefaultAccount {
-			return fmt.Errorf("error looking up service account %s/%s: %w", pod.Namespace, pod.Spec.ServiceAccountName, ErrNoAccount)
+			err := fmt.Errorf("error looking up service account %s/%s: %w", pod.Namespace, pod.Spec.ServiceAccountName, ErrNoAccount)
+			return wire.WithCause(err, wire.CauseServiceAccount)
 		}
 		account = &corev1.ServiceAccount{}
 	}

@@ -1,6 +1,6 @@
 package scheduler
 
-import "cmp"
+import "github.com/shepherd-project/shepherd/api/wire"
 
 // The reasons that come from other pods, in the words of kube-scheduler.
 const (
@@ -17,32 +17,44 @@ func (r *request) fits(n *node) bool {
 	return r.nodeFits.byNode[n.index].reason == "" && n.has(r.amounts) && r.topologyConflict(n) == "" && r.freePorts(n) && r.volumeConflict(n) == ""
 }
 
-// reasons lists why the node cannot take the pod, and is empty if it can. The filters run in
+// explain adds to unfit why the node cannot take the pod, or nothing if it can. The filters run in
 // kube-scheduler's order, and the first failure ends the check. Only resources can give several reasons.
-func (r *request) reasons(n *node) []string {
+func (r *request) explain(n *node, unfit *FitError) {
 	if reason := r.nodeFits.byNode[n.index].reason; reason != "" {
-		return []string{reason}
+		unfit.Reasons[reason]++
+		return
 	}
 	if !r.freePorts(n) {
-		return []string{noPorts}
+		unfit.Reasons[noPorts]++
+		return
 	}
-	var short []string
+	if !n.has(r.amounts) {
+		r.explainResources(n, unfit)
+		return
+	}
+	if reason := r.topologyConflict(n); reason != "" {
+		unfit.Reasons[reason]++
+		return
+	}
+	if reason := r.volumeConflict(n); reason != "" {
+		unfit.Reasons[reason]++
+		unfit.Cause = wire.CauseVolume
+	}
+}
+
+func (r *request) explainResources(n *node, unfit *FitError) {
 	for _, a := range r.amounts {
-		switch {
-		case n.has([]amount{a}):
-		case a.resource == podSlots:
-			short = append(short, "Too many pods")
-		default:
-			short = append(short, "Insufficient "+string(r.resources.names[a.resource]))
+		if n.has([]amount{a}) {
+			continue
 		}
+		name := r.resources.names[a.resource]
+		reason := "Insufficient " + string(name)
+		if a.resource == podSlots {
+			reason = "Too many pods"
+		}
+		unfit.Reasons[reason]++
+		unfit.Lacking[reason] = name
 	}
-	if len(short) > 0 {
-		return short
-	}
-	if reason := cmp.Or(r.topologyConflict(n), r.volumeConflict(n)); reason != "" {
-		return []string{reason}
-	}
-	return nil
 }
 
 // has reports whether the node has these amounts free.

@@ -99,6 +99,14 @@ func (s *State) nodeOf(pod *corev1.Pod) *node {
 type FitError struct {
 	Nodes   int            // how many nodes there are
 	Reasons map[string]int // reason -> on how many nodes
+	// Lacking has the resource of each reason that is a lack of one.
+	Lacking map[string]corev1.ResourceName
+	// Cause is wire.CauseVolume if the pod's volumes are among the reasons, and else wire.CauseOther.
+	Cause wire.Cause
+}
+
+func newFitError(nodes int) *FitError {
+	return &FitError{Nodes: nodes, Reasons: map[string]int{}, Lacking: map[string]corev1.ResourceName{}, Cause: wire.CauseOther}
 }
 
 // Error gives the reasons in alphabetical order, so that equal states give
@@ -175,11 +183,9 @@ func (s *State) fitError(l *shortlist) *FitError {
 	if l.fitError != nil && l.placed == s.placed {
 		return l.fitError
 	}
-	l.fitError, l.placed = &FitError{Nodes: len(s.nodes), Reasons: map[string]int{}}, s.placed
+	l.fitError, l.placed = newFitError(len(s.nodes)), s.placed
 	for _, n := range s.nodes {
-		for _, reason := range l.request.reasons(n) {
-			l.fitError.Reasons[reason]++
-		}
+		l.request.explain(n, l.fitError)
 	}
 	return l.fitError
 }

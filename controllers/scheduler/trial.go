@@ -96,7 +96,8 @@ func (s *State) TryLoss(
 		}
 		unfit, err := t.replace(t.lost.pods[i], func(victim *corev1.Pod) bool { return mayDisplace(pod, victim) })
 		if err != nil { // its constraints are invalid, so the scheduler would refuse it too
-			unfit = &FitError{Nodes: len(s.nodes), Reasons: map[string]int{err.Error(): len(s.nodes)}}
+			unfit = newFitError(len(s.nodes))
+			unfit.Reasons[err.Error()] = len(s.nodes)
 		}
 		if unfit != nil {
 			pending[pod] = unfit
@@ -118,15 +119,13 @@ func (t *trial) replace(p *placedPod, movable func(*corev1.Pod) bool) (*FitError
 		t.move(p, chosen.node)
 		return nil, nil
 	}
-	unfit := &FitError{Nodes: len(t.nodes) - 1, Reasons: map[string]int{}}
+	unfit := newFitError(len(t.nodes) - 1)
 	return unfit, t.asSuccessor(p, func(r *request) {
 		for _, n := range t.nodes {
 			if n == t.lost || r.volumeConflict(n) != "" || r.nodeFits.byNode[n.index].reason != "" {
 				continue // no other pod is the cause there
 			}
-			for _, reason := range r.reasons(n) {
-				unfit.Reasons[reason]++
-			}
+			r.explain(n, unfit)
 		}
 	})
 }

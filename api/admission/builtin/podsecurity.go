@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // AnnotationViolations is the audit annotation of Pod Security.
@@ -32,7 +33,7 @@ func (s *Steps) checkPodSecurity(r *Request) error {
 	}
 	if isPod {
 		if why := security.Refuses(pod); why != "" {
-			return forbidden(r.Kind, pod, errors.New(why))
+			return forbidden(r.Kind, pod, wire.WithCause(errors.New(why), wire.CausePodSecurity))
 		}
 	}
 	if r.Controller {

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // Steps are safe for concurrent use. Their errors are API statuses.
@@ -59,5 +60,6 @@ func (s *Steps) Validate(r *Request) error {
 
 func forbidden(kind *resource.Kind, obj runtime.Object, why error) error {
 	m := obj.(metav1.Object)
-	return apierrors.NewForbidden(kind.GVR().GroupResource(), cmp.Or(m.GetName(), m.GetGenerateName()), why)
+	status := apierrors.NewForbidden(kind.GVR().GroupResource(), cmp.Or(m.GetName(), m.GetGenerateName()), why)
+	return wire.WithCause(status, wire.CauseOf(why))
 }

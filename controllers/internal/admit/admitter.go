@@ -14,11 +14,14 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/admission/builtin"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/fsm"
 )
+
+const eventSource = "admission"
 
 // maxReplans is how often one pass plans a key again after a denial.
 const maxReplans = 3
@@ -236,14 +239,15 @@ func (a *Admitter) admitObject(c *plan.Change, made plan.Creation, kind *resourc
 // deny records why an object is not created, and has its planner or an event say so.
 func (a *Admitter) deny(d plan.Draft, obj plan.Object, err error) {
 	if !slices.Contains(replannedKinds, plan.KeyOf(obj).Resource) || a.w.Denied(obj) != nil {
-		a.reportDenial(d, "FailedCreate", "Error creating: "+err.Error())
+		a.reportDenial(d, plan.FailedCreate(eventSource, err))
 		return
 	}
 	key := plan.KeyOf(obj)
 	if pod, ok := obj.(*corev1.Pod); ok {
 		// The names of pods change with their owner's version, and the text goes into its status.
 		if _, ordinal := pod.Labels[appsv1.StatefulSetPodNameLabel]; pod.GenerateName != "" && !ordinal {
-			err = errors.New(strings.ReplaceAll(err.Error(), pod.Name, pod.GenerateName))
+			text := strings.ReplaceAll(err.Error(), pod.Name, pod.GenerateName)
+			err = wire.WithCause(errors.New(text), wire.CauseOf(err))
 		}
 		if startsWith(d, pod) {
 			key = plan.SiblingsKey(pod)
@@ -254,7 +258,7 @@ func (a *Admitter) deny(d plan.Draft, obj plan.Object, err error) {
 }
 
 // reportDenial records a denial in an event about the object that was planned.
-func (a *Admitter) reportDenial(d plan.Draft, reason, message string) {
+func (a *Admitter) reportDenial(d plan.Draft, event plan.Event) {
 	if a.reported == d.Keys[0] && a.reported != plan.Everything { // a second event of that name would conflict
 		return
 	}
@@ -265,10 +269,10 @@ func (a *Admitter) reportDenial(d plan.Draft, reason, message string) {
 		about, _ = plan.Decode[plan.Object](a.w, stored)
 	}
 	if about == nil {
-		a.out.AddProblem(errors.New(message))
+		a.out.AddProblem(errors.New(event.Message))
 		return
 	}
-	a.out.Add(a.w.WarnBlocked(about, plan.Event{Source: "admission", Reason: reason, Message: message}))
+	a.out.Add(a.w.WarnBlocked(about, event))
 }
 
 // startsWith reports whether the pod is the first that the draft makes for its owner.

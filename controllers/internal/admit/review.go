@@ -129,9 +129,9 @@ func (a *Admitter) withoutDenied(d plan.Draft) plan.Draft {
 		op := c.Ops[at]
 		a.out.Begin(d.Keys...)
 		if a.deletes(op) {
-			a.reportDenial(d, "FailedDelete", "Error deleting "+op.Key.String()+": "+a.w.Denials[op.Key].Error())
+			a.reportDenial(d, plan.Event{Source: eventSource, Reason: "FailedDelete", Message: "Error deleting " + op.Key.String() + ": " + a.w.Denials[op.Key].Error()})
 		} else {
-			a.reportDenial(d, "FailedUpdate", "Error updating "+op.Key.String()+": "+a.w.Denials[op.Key].Error())
+			a.reportDenial(d, plan.Event{Source: eventSource, Reason: "FailedUpdate", Message: "Error updating " + op.Key.String() + ": " + a.w.Denials[op.Key].Error()})
 		}
 		if !slices.ContainsFunc(c.Ops, func(op fsm.Op) bool { return !a.deletes(op) || op.Key == d.Keys[0] }) {
 			c.Ops, i = slices.DeleteFunc(c.Ops, denied), i+1

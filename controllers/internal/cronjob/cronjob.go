@@ -178,6 +178,12 @@ func (s *step) warn(reason, message string) {
 	s.warning = s.WarnBlocked(s.current, plan.Event{Source: eventSource, Reason: reason, Message: message})
 }
 
+func (s *step) failCreate(err error) {
+	event := plan.FailedCreate(eventSource, err)
+	event.Message = "Error creating job: " + err.Error()
+	s.warning = s.WarnBlocked(s.current, event)
+}
+
 // schedule starts a Job if its time has come. Of several times that were missed, only the
 // last one counts.
 func (s *step) schedule() {
@@ -250,7 +256,7 @@ func (s *step) start(at time.Time, zone *time.Location) {
 	job := s.newJob(at, zone)
 	if stored := s.View.Get(plan.KeyOf(job)); stored != nil {
 		if !slices.ContainsFunc(slices.Concat(s.running, s.finished), func(j *batchv1.Job) bool { return string(j.UID) == stored.UID }) {
-			s.warn("FailedCreate", fmt.Sprintf("Error creating job: %s already exists and has a different owner", job.Name))
+			s.failCreate(fmt.Errorf("%s already exists and has a different owner", job.Name))
 			return
 		}
 		s.updated.Status.LastScheduleTime = &metav1.Time{Time: at.UTC()}
@@ -260,11 +266,11 @@ func (s *step) start(at time.Time, zone *time.Location) {
 		return
 	}
 	if errs := resource.ForObject(job).Validate(job); len(errs) > 0 {
-		s.warn("FailedCreate", "Error creating job: "+errs.ToAggregate().Error())
+		s.failCreate(errs.ToAggregate())
 		return
 	}
 	if err := s.Denied(job); err != nil {
-		s.warn("FailedCreate", "Error creating job: "+err.Error())
+		s.failCreate(err)
 		return
 	}
 	if s.current.Spec.ConcurrencyPolicy == batchv1.ReplaceConcurrent {

@@ -93,7 +93,7 @@ func (s *step) createPods(n int) {
 	for _, index := range indexes {
 		pod, err := s.newPod(index, nextName)
 		if err != nil { // the others would fail as well
-			s.extra = append(s.extra, s.WarnBlocked(s.current, plan.Event{Source: eventSource, Reason: "FailedCreate", Message: "Error creating: " + err.Error()}))
+			s.extra = append(s.extra, s.WarnBlocked(s.current, plan.FailedCreate(eventSource, err)))
 			break
 		}
 		s.countRetry(index)

@@ -118,7 +118,7 @@ func (s *pass) planEphemeral(p *plan.Plan, pod *corev1.Pod) {
 		c := (&plan.Change{}).IfNamespaceActive(pod.Namespace).IfExists(pod)
 		s.PrepareForCreate(claim)
 		if err := s.Denied(claim); err != nil {
-			p.Add(s.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedCreate", Message: "Error creating: " + err.Error()}))
+			p.Add(s.WarnBlocked(pod, plan.FailedCreate(eventSource, err)))
 			continue
 		}
 		p.Add(c.Create(claim))

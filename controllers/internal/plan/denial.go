@@ -5,6 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -19,7 +20,7 @@ func (w *World) Deny(key fsm.Key, err error) {
 	if w.Denials == nil {
 		w.Denials = map[fsm.Key]error{}
 	}
-	w.Denials[key] = denial{err}
+	w.Denials[key] = wire.WithCause(denial{err}, wire.CauseOf(err))
 }
 
 // Denied returns why admission has rejected a write of this object in an earlier plan, or nil.

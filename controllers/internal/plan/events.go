@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"hash/fnv"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
 
@@ -35,9 +37,19 @@ type Event struct {
 	Reason  string // "Scheduled"
 	Message string
 	Warning bool
+	// Cause is for the warnings that findings tell apart. It may be "".
+	Cause wire.Cause
 	// Name replaces the name that follows from the content.
 	Name  string
 	count int // how many equal ones it stands for; 0 means 1
+}
+
+// FailedCreate returns the event that says why a controller could not create an object.
+func FailedCreate(source string, err error) Event {
+	return Event{
+		Source: source, Reason: "FailedCreate", Message: "Error creating: " + err.Error(),
+		Cause: cmp.Or(wire.CauseOf(err), wire.CauseOther),
+	}
 }
 
 // RecordEvent adds an event to the change that it describes: both are applied, or neither. If the
@@ -67,6 +79,10 @@ func (w *World) createEvent(c *Change, e *corev1.Event) {
 func repeated(old, e *corev1.Event) *corev1.Event {
 	updated := old.DeepCopy()
 	updated.Message, updated.LastTimestamp = e.Message, e.LastTimestamp
+	delete(updated.Annotations, wire.AnnotationCause)
+	if cause := e.Annotations[wire.AnnotationCause]; cause != "" {
+		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, wire.AnnotationCause, cause)
+	}
 	if old.InvolvedObject.UID != e.InvolvedObject.UID { // only with Event.Name
 		updated.InvolvedObject = e.InvolvedObject
 	}
@@ -124,6 +140,9 @@ func (w *World) newEvent(about Object, r Event) *corev1.Event {
 		InvolvedObject: ref, Reason: r.Reason, Message: r.Message, Type: corev1.EventTypeNormal,
 		Source: corev1.EventSource{Component: r.Source}, ReportingController: r.Source,
 		FirstTimestamp: w.Timestamp(), LastTimestamp: w.Timestamp(), Count: int32(max(r.count, 1)),
+	}
+	if r.Cause != "" {
+		e.Annotations = map[string]string{wire.AnnotationCause: string(r.Cause)}
 	}
 	if r.Name != "" {
 		e.Name = r.Name

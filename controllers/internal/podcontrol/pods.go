@@ -115,7 +115,7 @@ func FreePodName(w *plan.World, names *rand.Rand, namespace, base string, taken 
 
 // FailedCreate plans the event that says why an owner has no new pods.
 func FailedCreate(w *plan.World, owner plan.Object, source string, err error) *plan.Change {
-	return w.WarnBlocked(owner, plan.Event{Source: source, Reason: "FailedCreate", Message: "Error creating: " + err.Error()})
+	return w.WarnBlocked(owner, plan.FailedCreate(source, err))
 }
 
 // ClaimPods lets an owner adopt the active orphans that match its selector, and release the
