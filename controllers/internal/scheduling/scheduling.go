@@ -9,6 +9,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
@@ -90,7 +91,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 			result = resultUnschedulable
 			why := unfit.Error() + " It preempts no pod, because it is a copy of one that still exists."
 			p.Add(unschedulable(w, pod, "", corev1.PodReasonUnschedulable, why))
-			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: why}))
+			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: why, Cause: unfit.Cause}))
 		case errors.As(err, &unfit):
 			result = resultUnschedulable
 			candidate, err := volumes.findVictims(p, state, pod)
@@ -111,10 +112,10 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 			} else {
 				p.Add(unschedulable(w, pod, nominated, corev1.PodReasonUnschedulable, unfit.Error()))
 			}
-			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: unfit.Error()}))
+			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: unfit.Error(), Cause: unfit.Cause}))
 		default:
 			p.Add(unschedulable(w, pod, "", corev1.PodReasonSchedulerError, err.Error()))
-			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: err.Error()}))
+			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: err.Error(), Cause: wire.CauseOther}))
 		}
 		st.attempts = append(st.attempts, attempt{plan.KeyOf(pod), string(pod.UID), result})
 	}

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -83,7 +84,7 @@ func (s *volumeBinder) place(state *scheduler.State, nodes int, pod *corev1.Pod)
 		return state.Place(pod, s.Rand)
 	}
 	if why := s.preFilter(pod); why != "" {
-		return nil, &scheduler.FitError{Nodes: nodes, Reasons: map[string]int{why: nodes}}
+		return nil, &scheduler.FitError{Nodes: nodes, Reasons: map[string]int{why: nodes}, Cause: wire.CauseVolume}
 	}
 	if s.only = s.mountingNode(pod); s.only != "" {
 		node, err := s.placeWithinLimits(state, pod)
