@@ -15,6 +15,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const defaultMode = 0o644
@@ -139,13 +140,17 @@ func (p *payload) secret(ctx context.Context, name string, items []corev1.KeyToP
 	return p.project(fmt.Sprintf("secret %q", name), data, err, items, optional, def)
 }
 
+func missingError(what string) error {
+	return wire.WithCause(fmt.Errorf("%s %w", what, ErrMissing), wire.CauseConfiguration)
+}
+
 // project chooses the keys of an object that become files: all, or the items.
 // err is that of reading the object.
 func (p *payload) project(what string, data map[string][]byte, err error, items []corev1.KeyToPath, optional bool, def os.FileMode) error {
 	switch {
 	case apierrors.IsNotFound(err):
 		if !optional {
-			p.missing = append(p.missing, fmt.Errorf("%s %w", what, ErrMissing))
+			p.missing = append(p.missing, missingError(what))
 		}
 		return nil
 	case err != nil:
@@ -163,7 +168,7 @@ func (p *payload) project(what string, data map[string][]byte, err error, items 
 		v, ok := data[item.Key]
 		if !ok {
 			if !optional {
-				p.missing = append(p.missing, fmt.Errorf("key %q of %s %w", item.Key, what, ErrMissing))
+				p.missing = append(p.missing, missingError(fmt.Sprintf("key %q of %s", item.Key, what)))
 			}
 			continue
 		}

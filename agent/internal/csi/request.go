@@ -156,6 +156,9 @@ func (m *Manager) secrets(ctx context.Context, ref *corev1.SecretReference) (map
 		return out, nil
 	}
 	secret, err := m.cfg.API.Secret(ctx, ref.Namespace, ref.Name)
+	if apierrors.IsNotFound(err) {
+		err = wire.WithCause(err, wire.CauseConfiguration)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read Secret %s/%s: %w", ref.Namespace, ref.Name, err)
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/ratelimit"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
@@ -74,8 +75,17 @@ func New(cfg Config) *Recorder {
 
 // Pod records an event about a pod, or about one of its containers.
 func (r *Recorder) Pod(pod *corev1.Pod, container, kind, reason, format string, args ...any) {
-	r.Object(corev1.ObjectReference{Kind: "Pod", APIVersion: "v1", Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID,
-		ResourceVersion: pod.ResourceVersion, FieldPath: fieldPath(pod, container)}, kind, reason, fmt.Sprintf(format, args...))
+	r.Object(podReference(pod, container), kind, reason, fmt.Sprintf(format, args...))
+}
+
+// PodWarning is Pod for a warning that findings tell from others with the same reason.
+func (r *Recorder) PodWarning(pod *corev1.Pod, container, reason string, cause wire.Cause, format string, args ...any) {
+	r.record(podReference(pod, container), corev1.EventTypeWarning, reason, cause, fmt.Sprintf(format, args...))
+}
+
+func podReference(pod *corev1.Pod, container string) corev1.ObjectReference {
+	return corev1.ObjectReference{Kind: "Pod", APIVersion: "v1", Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID,
+		ResourceVersion: pod.ResourceVersion, FieldPath: fieldPath(pod, container)}
 }
 
 // NodeWarning records a warning about a Node.
@@ -85,6 +95,10 @@ func (r *Recorder) NodeWarning(node *corev1.Node, reason, message string) {
 
 // Object records an event about any object.
 func (r *Recorder) Object(ref corev1.ObjectReference, kind, reason, message string) {
+	r.record(ref, kind, reason, "", message)
+}
+
+func (r *Recorder) record(ref corev1.ObjectReference, kind, reason string, cause wire.Cause, message string) {
 	message = strings.ToValidUTF8(message, "?")
 	if len(message) > MaxMessage {
 		message = strings.ToValidUTF8(message[:MaxMessage-3], "") + "..."
@@ -103,6 +117,9 @@ func (r *Recorder) Object(ref corev1.ObjectReference, kind, reason, message stri
 			ReportingController: "kubelet", ReportingInstance: r.cfg.NodeName,
 			FirstTimestamp: now,
 		}}
+		if cause != "" {
+			s.event.Annotations = map[string]string{wire.AnnotationCause: string(cause)}
+		}
 		r.series.Add(key, s)
 	}
 	s.event.Count++

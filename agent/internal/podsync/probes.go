@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/probe"
 	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // syncProbes starts and stops probes as containers come and go, and restarts those
@@ -45,6 +46,12 @@ func (w *worker) syncProbes(pod *corev1.Pod) {
 	}
 }
 
+var probeCauses = map[probe.Kind]wire.Cause{
+	probe.Startup:   wire.CauseStartupProbe,
+	probe.Liveness:  wire.CauseLivenessProbe,
+	probe.Readiness: wire.CauseReadinessProbe,
+}
+
 // startProbes replaces a container's probes. last is what is known of its attempt.
 func (w *worker) startProbes(pod *corev1.Pod, spec *corev1.Container, last probe.State) {
 	c := w.container(spec.Name)
@@ -52,7 +59,7 @@ func (w *worker) startProbes(pod *corev1.Pod, spec *corev1.Container, last probe
 	c.probeAttempt, c.adopted = c.attempt, probe.State{}
 	c.probes = probe.Resume(w.life, spec, w.probeTarget(pod, spec, true), c.startedAt, last, func(kind probe.Kind, err error) {
 		if err != nil {
-			w.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeWarning, "Unhealthy", "%s probe failed: %v", kind, err)
+			w.cfg.Events.PodWarning(pod, spec.Name, "Unhealthy", probeCauses[kind], "%s probe failed: %v", kind, err)
 		}
 		loop.Kick(w.wake)
 	})

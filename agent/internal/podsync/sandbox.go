@@ -1,6 +1,7 @@
 package podsync
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // createSandbox makes what the pod's containers share. It returns how long to
@@ -60,7 +62,7 @@ func (w *worker) createSandbox(ctx context.Context, pod *corev1.Pod) time.Durati
 	}
 	w.logger.Warn("cannot create pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 	if errors.As(err, new(volumeError)) {
-		w.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, "FailedMount", "Failed to set up volumes: %v", err)
+		w.cfg.Events.PodWarning(pod, "", "FailedMount", cmp.Or(wire.CauseOf(err), wire.CauseVolume), "Failed to set up volumes: %v", err)
 	} else {
 		w.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, "FailedCreatePodSandBox", "Failed to create pod sandbox: %v", err)
 	}

@@ -1,6 +1,7 @@
 package podsync
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -13,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // volumeSyncer sets up, refreshes and removes the volumes of one pod. Except for changed, it belongs
@@ -111,7 +113,7 @@ func (v *volumeSyncer) refresh(ctx context.Context, pod *corev1.Pod) {
 		v.logger.Warn("cannot update volumes", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 	}
 	if missing != "" && missing != v.missing {
-		v.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, "FailedMount", "Failed to update volumes: %v", err)
+		v.cfg.Events.PodWarning(pod, "", "FailedMount", cmp.Or(wire.CauseOf(err), wire.CauseVolume), "Failed to update volumes: %v", err)
 	}
 	if due {
 		v.missing = missing
