@@ -15,7 +15,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/internal/clock"
-	"github.com/shepherd-project/shepherd/cluster/internal/election"
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
 
@@ -64,6 +63,12 @@ func (r *statusReporter) local() *wire.ServerStatus {
 		}
 	case r.witness.latest.Load() != nil:
 		st.Notice = r.witness.latest.Load().Advice()
+		if st.Notice != "" {
+			st.Cause = wire.CauseOlderCopy
+		}
+	}
+	if st.Cause == "" && st.Problem+st.Notice != "" {
+		st.Cause = wire.CauseOther
 	}
 	return st
 }
@@ -72,7 +77,7 @@ func (r *statusReporter) local() *wire.ServerStatus {
 type survey struct {
 	servers   []raft.Server
 	responses map[raft.ServerID]*wire.ServerStatus
-	problems  map[raft.ServerID]string // why others have given no response
+	problems  map[raft.ServerID]error // why others have given no response
 	term      uint64
 	leader    raft.ServerID // "" if nobody says that it leads in the latest term
 }
@@ -81,11 +86,11 @@ type survey struct {
 func (r *statusReporter) survey(ctx context.Context) *survey {
 	ctx, cancel := context.WithTimeout(ctx, r.timing.Status)
 	defer cancel()
-	s := &survey{servers: r.servers(), problems: make(map[raft.ServerID]string),
+	s := &survey{servers: r.servers(), problems: make(map[raft.ServerID]error),
 		responses: map[raft.ServerID]*wire.ServerStatus{raft.ServerID(r.cfg.ID): r.local()}}
 	err := quorum.AskAll(ctx, &r.tasks, r.others(s.servers), r.peers.askStatus, func(who raft.Server, st *wire.ServerStatus, err error) bool {
 		if err != nil {
-			s.problems[who.ID] = err.Error()
+			s.problems[who.ID] = err
 		} else {
 			s.responses[who.ID] = st
 		}
@@ -151,11 +156,15 @@ func (r *statusReporter) lastContact(id raft.ServerID, now bool) *int64 {
 	return age
 }
 
-func describeMember(m *wire.Member, st *wire.ServerStatus, problem string, leader raft.ServerID) {
+func describeMember(m *wire.Member, st *wire.ServerStatus, problem error, leader raft.ServerID) {
 	if st == nil {
-		m.Detail = cmp.Or(problem, "does not respond")
+		m.Detail = "does not respond"
+		if problem != nil {
+			m.Detail, m.Cause = problem.Error(), wire.CauseOf(problem)
+		}
 		return
 	}
+	m.Cause = st.Cause
 	m.LastIndex, m.AppliedIndex, m.MaxLevel = st.LastIndex, st.AppliedIndex, max(st.MaxLevel, 1)
 	m.Version, m.LastTerm, m.Epoch = st.Version, st.LastTerm, st.Epoch
 	switch {
@@ -198,7 +207,7 @@ func (s *survey) message() string {
 	all := len(heard) + len(silent)
 	need := quorum.Size(all)
 	for _, m := range s.servers {
-		if st := s.responses[m.ID]; st != nil && strings.Contains(st.Notice, election.OlderCopy) {
+		if st := s.responses[m.ID]; st != nil && wire.ServerCause(st.Cause, st.Notice) == wire.CauseOlderCopy {
 			return "no leader; " + st.Notice
 		}
 	}

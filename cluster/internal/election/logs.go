@@ -106,7 +106,7 @@ func (l Logs) names(match func(LogReport) bool) (names []string) {
 	return names
 }
 
-// OlderCopy is part of all Advice. sheepctl looks for it.
+// OlderCopy is part of all Advice. Servers and clients before release 0.7 look for it.
 const OlderCopy = "is an older copy"
 
 // Advice says what an old log makes an election wait for, or is "".

@@ -213,7 +213,8 @@ func (c *Client) Post(ctx context.Context, address, path string, body []byte) ([
 	case resp.StatusCode == http.StatusNotFound:
 		return nil, fmt.Errorf("link to %s: %s: %w %s", address, resp.Status, ErrNoRoute, path)
 	case resp.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("link to %s: %s: %s", address, resp.Status, bytes.TrimSpace(data[:min(len(data), 512)]))
+		err = fmt.Errorf("link to %s: %s: %s", address, resp.Status, bytes.TrimSpace(data[:min(len(data), 512)]))
+		return nil, wire.WithCause(err, wire.Cause(resp.Header.Get(wire.HeaderCause)))
 	case len(data) > wire.MaxMessage:
 		return nil, fmt.Errorf("link to %s: response is too large", address)
 	}

@@ -60,9 +60,11 @@ func openWaitingPort(ctx context.Context, cfg Config, home *join.Home, damage *s
 			}
 		}
 		rw.Header().Set("Connection", "close")
+		rw.Header().Set(wire.HeaderCause, string(wire.CauseRepairing))
 		refuse(rw, http.StatusServiceUnavailable, message)
 	})
 	w.link = w.start(plainListener{w.port.Link()}, cfg.Logger, func(rw http.ResponseWriter, _ *http.Request) {
+		rw.Header().Set(wire.HeaderCause, string(wire.CauseRepairing))
 		http.Error(rw, detail, http.StatusServiceUnavailable) // the peers show it in the cluster's status
 	})
 	for _, l := range []net.Listener{w.port.Raft(), w.port.Agents()} {
