@@ -12,8 +12,7 @@ import (
 // A recovery discards every log but one. So the advice counts the voters of the newest configuration that any
 // server has, and names no server while a log that may be newer is known and could not be read.
 
-// olderCopy is in the detail of a member that does not count the vote of a peer that was rolled back.
-const olderCopy = "is an older copy"
+func causeOf(m wire.Member) wire.Cause { return wire.ServerCause(m.Cause, m.Detail) }
 
 // compareLogs is positive if a's log is newer than b's. An older build reports only its last index.
 func compareLogs(a, b wire.Member) int {
@@ -31,7 +30,7 @@ func (r *Result) advice(views []*view) string {
 			continue
 		}
 		name := fmt.Sprintf("%s (%s)", m.Name, m.Address)
-		if strings.Contains(r.Servers[i].Error+m.Detail, wire.Repairing) {
+		if r.Servers[i].repairing || causeOf(m) == wire.CauseRepairing {
 			corrupt = append(corrupt, name)
 			continue
 		}
@@ -49,7 +48,7 @@ func (r *Result) advice(views []*view) string {
 	const moved = "if their addresses have changed, run: sheepctl cluster meet ADDRESS..."
 	all := len(heard) + len(silent) + len(corrupt)
 	count, missing := fmt.Sprintf("no leader; %d of %d voters respond", len(heard), all), all/2+1-len(heard)
-	rolledBack := slices.IndexFunc(r.Members, func(m wire.Member) bool { return strings.Contains(m.Detail, olderCopy) })
+	rolledBack := slices.IndexFunc(r.Members, func(m wire.Member) bool { return causeOf(m) == wire.CauseOlderCopy })
 	switch {
 	case missing <= 0 && rolledBack >= 0:
 		return "no leader; " + r.Members[rolledBack].Detail

@@ -135,7 +135,7 @@ func (v *view) fetch(ctx context.Context, client *http.Client) error {
 	err = json.NewDecoder(io.LimitReader(resp.Body, wire.MaxSmall)).Decode(&status)
 	switch {
 	case resp.StatusCode != http.StatusOK:
-		return fmt.Errorf("%s: %s", resp.Status, status.Message)
+		return wire.WithCause(fmt.Errorf("%s: %s", resp.Status, status.Message), wire.Cause(resp.Header.Get(wire.HeaderCause)))
 	case err != nil:
 		return fmt.Errorf("read the status: %w", err)
 	}

@@ -37,7 +37,8 @@ type Server struct {
 	// Reaches says, for each other member, whether a request to it got a response.
 	Reaches map[string]bool `json:"reaches,omitempty"`
 
-	alive bool // it responds to this client or to any server
+	alive     bool // it responds to this client or to any server
+	repairing bool // it has refused this client because its data is corrupt
 }
 
 // reached reports whether the member responded to the server that describes it.
@@ -113,6 +114,7 @@ func describe(m *wire.Member, views []*view) Server {
 		if v.status == nil {
 			if v.url == s.URL {
 				s.Error, s.alive = v.err.Error(), s.alive || v.alive
+				s.repairing = wire.ServerCause(wire.CauseOf(v.err), s.Error) == wire.CauseRepairing
 			}
 			continue
 		}
@@ -134,12 +136,13 @@ func describe(m *wire.Member, views []*view) Server {
 		return s
 	}
 	s.URL, s.Error, s.Leader, s.Term = own.url, "", own.status.Leader, own.status.Term
+	s.repairing = false
 	s.Reaches = map[string]bool{}
 	for _, peer := range own.status.Members {
 		if peer.ID != m.ID {
 			s.Reaches[peer.Name] = reached(peer)
 		} else if !peer.Healthy {
-			m.Healthy, m.Detail = false, peer.Detail
+			m.Healthy, m.Detail, m.Cause = false, peer.Detail, peer.Cause
 		}
 	}
 	return s
