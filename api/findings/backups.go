@@ -72,7 +72,8 @@ func (v *verdict) backups() {
 	var silent, unscheduled []string
 	for _, s := range v.servers {
 		b := s.Server.Backup
-		if b.Error != "" && !slices.ContainsFunc(s.Server.Inputs(), func(in wire.InputDiagnosis) bool { return in.Message == b.Error }) {
+		reported := slices.ContainsFunc(s.Server.Inputs(), func(in wire.InputDiagnosis) bool { return in.Check == wire.InputBackup && in.Failed })
+		if b.Error != "" && !reported {
 			v.check("backup", s.subject).add(Failed, b.Error, "check that --backup-dir is mounted and readable")
 		}
 		if !s.responded() || b.Error != "" {

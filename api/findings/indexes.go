@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/findings/internal/nodeloss"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -21,18 +22,20 @@ func nameOf(o metav1.Object) name { return name{Namespace: o.GetNamespace(), Nam
 
 // indexes keep the checks linear. Each is built at its first use, so a healthy cluster needs few.
 type indexes struct {
-	podsByName     map[name]*corev1.Pod
-	podsByLabel    byLabel[*corev1.Pod]
-	services       map[name]*corev1.Service
-	claims         map[name]*corev1.PersistentVolumeClaim
-	volumes        map[name]*corev1.PersistentVolume
-	endpoints      map[name][]*discoveryv1.Endpoint // the ready ones, by Service
-	warnings       map[types.UID]*corev1.Event
-	outages        map[name]outage
-	idleByLabel    byLabel[*Controller]
-	localVolumes   map[name]string // nodes by claim
-	behindServices map[name]bool   // by pod
-	measured       map[name]measurement
+	podsByName      map[name]*corev1.Pod
+	podsByLabel     byLabel[*corev1.Pod]
+	services        map[name]*corev1.Service
+	claims          map[name]*corev1.PersistentVolumeClaim
+	volumes         map[name]*corev1.PersistentVolume
+	endpoints       map[name][]*discoveryv1.Endpoint // the ready ones, by Service
+	warnings        map[types.UID]*corev1.Event
+	outages         map[name]outage
+	idleByLabel     byLabel[*Controller]
+	localVolumes    map[name]string // nodes by claim
+	behindServices  map[name]bool   // by pod
+	measured        map[name]measurement
+	heldClaims      map[name]bool
+	volumePlacement *nodeloss.Cluster // has only the volumes
 }
 
 func byName[T metav1.Object](index *map[name]T, objects []T) map[name]T {

@@ -24,9 +24,9 @@ const (
 // checks judge the objects, and whatever else the leader knows best. Later ones use the results of earlier ones.
 var checks = []func(*verdict){
 	(*verdict).replicatedVolumes,
+	(*verdict).allClaims,
 	(*verdict).allWorkloads,
 	(*verdict).unmetNeeds,
-	(*verdict).allClaims,
 	(*verdict).claimSpace,
 	(*verdict).allAttachments,
 	(*verdict).nodeLoss,
@@ -62,10 +62,11 @@ type verdict struct {
 	found []*Finding
 	byKey map[string]*Finding
 
-	servers    []*server
-	nodes      []*node
-	downNodes  []*node
-	nodeByName map[string]*node
+	servers       []*server
+	nodes         []*node
+	downNodes     []*node
+	cordonedNodes []*node
+	nodeByName    map[string]*node
 	// settling says that a node is drained, or has just left or returned, so that pods and VIPs may still move.
 	settling bool
 	// reference is how far the servers' median clock is ahead of Now, give or take spread.

@@ -67,6 +67,9 @@ func (v *verdict) readNodes() {
 		if n.down {
 			v.downNodes = append(v.downNodes, n)
 		}
+		if n.object.Spec.Unschedulable {
+			v.cordonedNodes = append(v.cordonedNodes, n)
+		}
 	}
 }
 

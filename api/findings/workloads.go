@@ -2,22 +2,16 @@ package findings
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	podresource "k8s.io/component-helpers/resource"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const workloadCheck = "workload"
-
-var blamesLostNodes = regexp.MustCompile(`were (not ready|unreachable)|taint \{node.kubernetes.io/(not-ready|unreachable)`)
 
 // workloadResources are what the check needs besides pods.
 var workloadResources = func() (resources []string) {
@@ -88,6 +82,7 @@ func (v *verdict) traceWorkload(f *Finding, pod *corev1.Pod) {
 	waits := pod.Spec.NodeName == ""
 	for _, claim := range claimsOf(pod) {
 		node := v.nodesOfClaims()[claim]
+		key := claimCheck + ":" + subjectOf(claimResource, claim.Namespace, claim.Name)
 		switch {
 		case waits && outlives(claim, pod) && v.mayRestore(claim):
 			f.Remedy = fmt.Sprintf("if its claim was deleted by mistake, run `sheepctl backup restore-volume %s`. "+
@@ -104,35 +99,14 @@ func (v *verdict) traceWorkload(f *Finding, pod *corev1.Pod) {
 			f.Remedy = fmt.Sprintf("bring node %s back: the data is only there. If it is permanently lost, restore the claim from a backup", node)
 			return
 		case v.blockedVolume(claim) != nil:
-			f.CausedBy = claimCheck + ":" + subjectOf(claimResource, claim.Namespace, claim.Name)
+			f.CausedBy = key
 			f.Remedy = "give its claim " + claim.Name + " its data back"
 			return
-		case node == "" && waits && f.CausedBy == "" && v.isPending(claim):
-			f.CausedBy = claimCheck + ":" + subjectOf(claimResource, claim.Namespace, claim.Name)
+		case node == "" && waits && f.CausedBy == "" && v.isPending(claim) && v.byKey[key] != nil: // else it waits for the pod
+			f.CausedBy = key
 		}
 	}
-	if !waits || f.CausedBy != "" {
-		return
+	if waits && f.CausedBy == "" {
+		v.traceWaiting(f, pod)
 	}
-	// The scheduler's message counts the nodes that it has passed over, by reason.
-	if blamesLostNodes.MatchString(f.Message) || len(v.downNodes) == len(v.nodes) {
-		f.CausedBy = v.downNodeFor(pod)
-	}
-	f.Planned = strings.Contains(f.Message, "were unschedulable") && v.age(pod) < maintenanceTime
-}
-
-// downNodeFor returns the key of a node that is down, and that a waiting pod selects and is not too large for, or "".
-func (v *verdict) downNodeFor(pod *corev1.Pod) string {
-	affinity := nodeaffinity.GetRequiredNodeAffinity(pod)
-	requests := podresource.PodRequests(pod, podresource.PodResourcesOptions{})
-	for _, n := range v.downNodes {
-		fits, err := affinity.Match(n.object)
-		for resource, amount := range requests {
-			fits = fits && amount.Cmp(n.object.Status.Allocatable[resource]) <= 0
-		}
-		if fits && err == nil { // an affinity that is not valid selects no node
-			return v.downKey(n.object.Name)
-		}
-	}
-	return ""
 }

@@ -113,7 +113,7 @@ func Examine(ctx context.Context, get Getter, namespace string) (*Report, error)
 		return nil, err
 	}
 	err = list(ctx, l, eventKind, "type=Warning", func(e *corev1.Event) {
-		e.ObjectMeta = metav1.ObjectMeta{Namespace: e.Namespace, Name: e.Name}
+		e.ObjectMeta = metav1.ObjectMeta{Namespace: e.Namespace, Name: e.Name, Annotations: e.Annotations}
 		s.Warnings = append(s.Warnings, e)
 	})
 	if err = l.tolerate(eventKind, err); err != nil {

@@ -2,9 +2,7 @@ package nodeloss
 
 import (
 	"cmp"
-	"maps"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -31,8 +29,9 @@ type Stranded struct {
 	Workload Workload
 	// Pinned says that this is by design: no other node is allowed, or each has a replica that excludes it.
 	Pinned bool
-	// Reasons are the scheduler's, for the nodes that are up and allowed.
-	Reasons []string
+	// Lacking are the resources that the nodes lack which are up and allowed, and Rules the scheduler's other reasons there.
+	Lacking []corev1.ResourceName
+	Rules   []string
 
 	requests amounts
 }
@@ -78,9 +77,14 @@ func (c *Cluster) Stranded(node string) (stranded []Stranded) {
 		case unfit == nil:
 			continue
 		default:
-			s.Reasons = slices.Sorted(maps.Keys(unfit.Reasons))
-			lacksResources := slices.ContainsFunc(s.Reasons, func(reason string) bool { return resourceOf(reason) != "" })
-			s.Pinned = !lacksResources && p.isEverywhere()
+			for reason := range unfit.Reasons {
+				if name, lacks := unfit.Lacking[reason]; lacks {
+					s.Lacking = append(s.Lacking, name)
+				} else {
+					s.Rules = append(s.Rules, reason)
+				}
+			}
+			s.Pinned = len(s.Lacking) == 0 && p.isEverywhere()
 		}
 		stranded = append(stranded, s)
 	}
@@ -119,28 +123,15 @@ func (c *Cluster) scheduler() *scheduler.State {
 	return c.state
 }
 
-// resourceOf returns the resource whose lack is a reason of the scheduler, or "".
-func resourceOf(reason string) corev1.ResourceName {
-	if name, ok := strings.CutPrefix(reason, "Insufficient "); ok {
-		return corev1.ResourceName(name)
-	} else if reason == "Too many pods" {
-		return corev1.ResourcePods
-	}
-	return ""
-}
-
 func (c *Cluster) shortageOf(lost *node, pending []Stranded) Shortage {
 	s := Shortage{Node: lost.Name, Pods: len(pending)}
 	lacking := amounts{}
 	for _, p := range pending {
 		s.Workloads = append(s.Workloads, p.Workload.String())
 		s.Replicated = s.Replicated || c.isReplicated(p.Pod)
-		for _, reason := range p.Reasons {
-			if name := resourceOf(reason); name != "" {
-				lacking[name] += p.requests[name]
-			} else {
-				s.Rules = append(s.Rules, reason)
-			}
+		s.Rules = append(s.Rules, p.Rules...)
+		for _, name := range p.Lacking {
+			lacking[name] += p.requests[name]
 		}
 	}
 	s.Requests = lacking.list()

@@ -39,9 +39,13 @@ func (c *Cluster) SetVolumes(volumes []*corev1.PersistentVolume) {
 }
 
 // volumesOf leaves out ephemeral volumes, because a successor gets new ones.
-func (c *Cluster) volumesOf(p *corev1.Pod) (volumes []*volume) {
-	for _, claim := range wire.PersistentClaims(p) {
-		if v := c.volumes[types.NamespacedName{Namespace: p.Namespace, Name: claim}]; v != nil {
+func (c *Cluster) volumesOf(p *corev1.Pod) []*volume {
+	return c.boundTo(p.Namespace, wire.PersistentClaims(p))
+}
+
+func (c *Cluster) boundTo(namespace string, claims []string) (volumes []*volume) {
+	for _, claim := range claims {
+		if v := c.volumes[types.NamespacedName{Namespace: namespace, Name: claim}]; v != nil {
 			volumes = append(volumes, v)
 		}
 	}

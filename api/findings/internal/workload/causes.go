@@ -28,17 +28,28 @@ const (
 
 // The reasons of the events that explain a problem.
 const (
-	failedCreate   = "FailedCreate"
-	failedSandbox  = "FailedCreatePodSandBox"
-	probeFailed    = "Unhealthy"
-	missedSchedule = "MissSchedule"
+	failedCreate     = "FailedCreate"
+	failedMount      = "FailedMount"
+	failedScheduling = "FailedScheduling"
+	failedSandbox    = "FailedCreatePodSandBox"
+	probeFailed      = "Unhealthy"
+	missedSchedule   = "MissSchedule"
 )
 
 var (
-	setupReasons   = []string{"FailedMount", "FailedAttachVolume", failedCreate, failedSandbox}
+	setupReasons   = []string{failedMount, "FailedAttachVolume", failedCreate, failedSandbox}
 	claimReasons   = []string{"ProvisioningFailed", "FailedBinding"}
-	tellingReasons = slices.Concat(setupReasons, claimReasons, []string{probeFailed, missedSchedule})
+	tellingReasons = slices.Concat(setupReasons, claimReasons, []string{probeFailed, missedSchedule, failedScheduling})
 )
+
+// The reasons for which a container waits.
+var (
+	pullReasons   = []string{"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName", "ImageInspectError"}
+	configReasons = []string{"CreateContainerConfigError", "CreateContainerError"}
+)
+
+// waitingForVolume is the reason of the condition PodScheduled while a driver provisions the pod's volume.
+const waitingForVolume = "WaitingForVolume"
 
 // stage is what a pod's own status shows. A higher one explains more.
 type stage int
@@ -58,20 +69,21 @@ const (
 
 // symptom is what is kept of a pod that is not well.
 type symptom struct {
-	stage      stage
-	pod, node  string
-	uid, owner types.UID
-	created    time.Time
-	container  string
-	detail     string
-	claims     []string // by claimKey
-	ready      bool     // for now, between crashes
-	ended      bool
-	oom        bool
-	stopped    bool // its container has exited, and is not restarted
-	exitCode   int32
-	outdated   bool // it belongs to an earlier revision of its Deployment
-	overdue    bool // it has had the time to start
+	stage        stage
+	pod, node    string
+	uid, owner   types.UID
+	created      time.Time
+	container    string
+	detail       string
+	claims       []string // by claimKey
+	ready        bool     // for now, between crashes
+	provisioning bool     // it waits for a driver to provision its volume
+	ended        bool
+	oom          bool
+	stopped      bool // its container has exited, and is not restarted
+	exitCode     int32
+	outdated     bool // it belongs to an earlier revision of its Deployment
+	overdue      bool // it has had the time to start
 
 	since       time.Time // when the present step of its start began, if it is on a node
 	grace       time.Duration
@@ -124,6 +136,7 @@ func (s *survey) symptomOf(p *corev1.Pod) *symptom {
 		y.stage, y.overdue = onLostNode, true
 	case y.node == "":
 		y.stage, y.detail = unscheduled, placed.Message
+		y.provisioning = placed.Reason == waitingForVolume
 		y.overdue = y.overdue || placed.Reason == corev1.PodReasonUnschedulable && s.now.Sub(m.CreationTimestamp.Time) >= placementGrace
 	default:
 		y.detail = ready.Message
@@ -214,9 +227,9 @@ func (y *symptom) readContainers(status *corev1.PodStatus, now, unalive time.Tim
 		interrupted := previous && exit != nil && exit.Reason == lostWithMachine
 		found, detail := terminating, join(waiting.Message, "", waiting.Reason)
 		switch {
-		case strings.Contains(waiting.Reason, "Image"):
+		case slices.Contains(pullReasons, waiting.Reason):
 			found = pulling
-		case strings.HasPrefix(waiting.Reason, "CreateContainer"):
+		case slices.Contains(configReasons, waiting.Reason):
 			found = misconfigured
 		case exit != nil && (waiting.Reason == "CrashLoopBackOff" || !recovering && !interrupted && (unstable || c.State.Running == nil && exit.ExitCode != 0)):
 			found, detail = crashing, describeExit(&c, exit)
@@ -245,8 +258,6 @@ func describeExit(c *corev1.ContainerStatus, exit *corev1.ContainerStateTerminat
 	return join(text, strings.TrimSpace(exit.Message), "")
 }
 
-var missingConfig = regexp.MustCompile(`(?i)\b(configmap|secret)s?\b`)
-
 // explain combines a symptom with the warnings about its pod and claims. It returns nil for a normal start.
 func (s *survey) explain(t *tally, y *symptom) *Cause {
 	namespace := t.Namespace
@@ -268,7 +279,7 @@ func (s *survey) explain(t *tally, y *symptom) *Cause {
 		return cause("Container is not restarted", y.detail, output+"; then replace the pod, or change that policy")
 	case y.oom:
 		return cause("Out of memory", y.detail, t.memoryRemedy(y))
-	case y.stage == crashing && s.now.Sub(probe.at) < crashInterval && !strings.HasPrefix(strings.ToLower(probe.message), "readiness") && probe.message != "":
+	case y.stage == crashing && s.now.Sub(probe.at) < crashInterval && probe.cause != wire.CauseReadinessProbe:
 		return cause("Container crashes", y.detail+"; "+probe.message, "check the probe, and "+output)
 	case y.stage == crashing:
 		return cause("Container crashes", y.detail, output)
@@ -280,13 +291,13 @@ func (s *survey) explain(t *tally, y *symptom) *Cause {
 		return cause("Node is down", "its node "+y.node+" is not ready", "bring the node back, or wait until its pods are replaced on other nodes")
 	case y.stage == creating && settled && setup == failedSandbox:
 		return cause("Pod setup fails", failure.message, "check the node "+y.node+" with `sheepctl doctor`")
-	case y.stage == creating && settled && setup != "" && missingConfig.MatchString(failure.message):
+	case y.stage == creating && settled && failure.cause == wire.CauseConfiguration:
 		return cause("Configuration error", failure.message, configRemedy)
 	case y.stage == creating && settled && setup != "":
 		return cause("Volume not available", failure.message+s.claimProblem(y), volumeRemedy)
 	case !y.overdue:
 		return nil
-	case y.stage == unscheduled && strings.Contains(strings.ToLower(y.detail), "volume"):
+	case y.stage == unscheduled && s.lacksVolume(y):
 		return cause("Volume not available", strings.TrimSuffix(y.detail, ".")+s.claimProblem(y), volumeRemedy)
 	case y.stage == unscheduled && y.detail != "":
 		return cause("Cannot be scheduled", y.detail, "add or uncordon a node, lower the pod's requests, or correct its node selector, affinity, tolerations or scheduling gates")
@@ -302,6 +313,17 @@ func (s *survey) explain(t *tally, y *symptom) *Cause {
 		return cause("Not ready", probe.message, "check the probe, and "+output)
 	}
 	return cause("Not ready", join(y.detail, "", "the pod runs, but is not ready"), events)
+}
+
+// lacksVolume reports whether a pod has no node because of its volumes.
+func (s *survey) lacksVolume(y *symptom) bool {
+	if y.provisioning {
+		return true
+	}
+	if _, w := s.latest(string(y.uid), failedScheduling); w.stated {
+		return w.cause == wire.CauseVolume
+	}
+	return len(y.claims) > 0 && unstated(failedScheduling, y.detail).cause == wire.CauseVolume
 }
 
 // readOutput is the remedy for a pod or a Job. Unlike logs, its command still works when the pod is gone, which
@@ -334,24 +356,22 @@ func (s *survey) claimProblem(y *symptom) string {
 // denialPrefix is what the API and the controllers put before the reason of a refusal.
 var denialPrefix = regexp.MustCompile(`^(Error creating( job)?: )?(\S+ "[^"]*" is forbidden: )?(Internal error occurred: )?`)
 
-// denialCause classifies the message with which admission refused a pod, claim or Job.
-func denialCause(t *tally, message string) *Cause {
-	detail := denialPrefix.ReplaceAllString(message, "")
+// denialCause explains the warning with which admission refused a pod, claim or Job.
+func denialCause(t *tally, w warning) *Cause {
+	detail := denialPrefix.ReplaceAllString(w.message, "")
 	cause := func(reason, remedy string) *Cause { return &Cause{Reason: reason, Detail: detail, Remedy: remedy} }
-	account, noAccount := strings.CutPrefix(detail, "error looking up service account "+t.Namespace+"/")
-	switch {
-	case noAccount:
-		account, _, _ = strings.Cut(account, ":")
-		return cause("ServiceAccount is missing", "create it with `"+command("create serviceaccount", t.Namespace, account)+"`, or correct serviceAccountName")
-	case strings.Contains(detail, "failed calling webhook"):
+	switch w.cause {
+	case wire.CauseServiceAccount:
+		return cause("ServiceAccount is missing", "create it with `"+command("create serviceaccount", t.Namespace, w.account)+"`, or correct serviceAccountName")
+	case wire.CauseWebhookFailure:
 		return cause("Webhook fails", "repair the webhook's Service and pods, or remove its configuration")
-	case strings.Contains(detail, "admission webhook"):
+	case wire.CauseWebhookDenial:
 		return cause("Denied by a webhook", "change the pod template as the webhook demands, or change the webhook's rules")
-	case strings.Contains(detail, "exceeded quota"):
+	case wire.CauseQuota:
 		return cause("Quota exceeded", "raise the quota, or lower the requests or replicas; see `"+command("describe quota", t.Namespace, "")+"`")
-	case strings.Contains(detail, "failed quota"):
+	case wire.CauseQuotaRequests:
 		return cause("Denied by a quota", "give every container the requests and limits that the quota counts")
-	case strings.Contains(detail, "PodSecurity"):
+	case wire.CausePodSecurity:
 		return cause("Denied by Pod Security", "change the pod's securityContext, or the namespace's pod-security.kubernetes.io/enforce label")
 	}
 	return cause("Creation is denied", "correct the template, or the policy that the message names; "+t.describe())

@@ -20,7 +20,9 @@ type details struct {
 		Schedule                string
 		TimeZone                *string
 		ConcurrencyPolicy       batchv1.ConcurrencyPolicy
-		Template                struct{ Spec struct{ NodeName string } }
+		Template                struct {
+			Spec struct{ NodeName, ServiceAccountName string }
+		}
 	}
 	Status struct {
 		LastScheduleTime, LastSuccessfulTime, CompletionTime time.Time

@@ -60,7 +60,7 @@ func (s *survey) judgeCronJob(t *tally) {
 	failed := t.failedRun()
 	switch {
 	case active && s.now.Sub(denied.at) < eventLife && (t.newest == nil || denied.at.After(t.newest.created)):
-		t.Health, t.Summary, t.Cause = Down, "it cannot create its Job", denialCause(t, denied.message)
+		t.Health, t.Summary, t.Cause = Down, "it cannot create its Job", denialCause(t, denied)
 	case unfinished && t.newest.Cause != nil:
 		adopt(t.newest)
 	case active && s.hangs(t):

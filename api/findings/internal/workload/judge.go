@@ -37,6 +37,7 @@ type survey struct {
 	unreachable map[string]bool         // by node
 	warnings    map[string]warnings     // by the UID of a tally or pod, or by claimKey
 	unalive     map[types.UID]time.Time // when the liveness probe of a pod last failed
+	accounts    map[types.UID]string    // the service account in the template of a controller
 	expiredJobs []*corev1.Event
 }
 
@@ -48,7 +49,8 @@ type tally struct {
 	changed time.Time // when it last had a reason to create pods
 	pods    int       // that have not ended and are not being deleted
 	symptom *symptom  // of its most telling pod
-	denial  string    // why its pods cannot be created
+	denial  string    // why its pods cannot be created, by its condition
+	denied  warning   // the latest event that states why, also of a Deployment's ReplicaSets
 	failure string    // why a Job has failed, or a rollout has timed out
 	idle    string    // why it needs no pods
 
@@ -73,6 +75,18 @@ type warnings map[string]warning
 type warning struct {
 	message string
 	at      time.Time
+	cause   wire.Cause
+	stated  bool   // the event has the cause as a value
+	account string // the missing one, for wire.CauseServiceAccount
+}
+
+func warningOf(e *corev1.Event) warning {
+	w := warning{message: clip(e.Message), cause: wire.Cause(e.Annotations[wire.AnnotationCause]), stated: true}
+	if w.cause == "" {
+		w = unstated(e.Reason, e.Message)
+	}
+	w.at = later(e.LastTimestamp.Time, e.EventTime.Time)
+	return w
 }
 
 func newTally(kind string, m *metadata) *tally {
@@ -91,6 +105,9 @@ func (s *survey) owner(namespace string, references []metav1.OwnerReference) *ta
 }
 
 func (s *survey) addController(c *Controller) {
+	if account := c.details.Spec.Template.Spec.ServiceAccountName; account != "" {
+		s.accounts[c.Metadata.UID] = account
+	}
 	owner := s.owner(c.Metadata.Namespace, c.Metadata.OwnerReferences)
 	if owner != nil && owner.Kind == "Deployment" {
 		s.byUID[c.Metadata.UID] = owner
@@ -215,8 +232,21 @@ func (s *survey) addEvent(e *corev1.Event) {
 	if e.InvolvedObject.Kind == "PersistentVolumeClaim" {
 		key = claimKey(e.InvolvedObject.Namespace, e.InvolvedObject.Name)
 	}
-	if known, at := s.warnings[key], later(e.LastTimestamp.Time, e.EventTime.Time); known != nil && slices.Contains(tellingReasons, e.Reason) && !at.Before(known[e.Reason].at) {
-		known[e.Reason] = warning{clip(e.Message), at}
+	known := s.warnings[key]
+	t := s.byUID[e.InvolvedObject.UID]
+	explainsDenial := e.Reason == failedCreate && t != nil && t.denial != ""
+	if !explainsDenial && (known == nil || !slices.Contains(tellingReasons, e.Reason)) {
+		return
+	}
+	w := warningOf(e)
+	if w.stated {
+		w.account = s.accounts[e.InvolvedObject.UID]
+	}
+	if explainsDenial && w.stated && !w.at.Before(t.denied.at) {
+		t.denied = w
+	}
+	if known != nil && !w.at.Before(known[e.Reason].at) {
+		known[e.Reason] = w
 	}
 }
 
@@ -313,12 +343,15 @@ func (s *survey) causeOf(t *tally) *Cause {
 	if ofPod != nil && t.symptom.stage > ended {
 		return ofPod
 	}
+	if s.now.Sub(t.denied.at) < eventLife {
+		return denialCause(t, t.denied)
+	}
 	if t.denial != "" {
-		return denialCause(t, t.denial)
+		return denialCause(t, unstated(failedCreate, t.denial))
 	}
 	// An event outlives its problem. A pod that started after it shows that the problem has passed.
 	if _, denied := s.latest(string(t.uid), failedCreate); s.now.Sub(denied.at) < eventLife && (t.Ready == t.pods || !denied.at.Before(t.changed)) {
-		return denialCause(t, denied.message)
+		return denialCause(t, denied)
 	}
 	switch {
 	case ofPod != nil && t.symptom.ended && t.Ready < t.Desired && (t.Ready == 0 || t.Kind != "Job"),

@@ -3,11 +3,12 @@ package workload
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 const (
@@ -85,7 +86,7 @@ func mayStayStopped(p *corev1.Pod, container string) bool {
 func livenessFailures(events []*corev1.Event) map[types.UID]time.Time {
 	last := map[types.UID]time.Time{}
 	for _, e := range events {
-		if e.Reason == probeFailed && strings.HasPrefix(strings.ToLower(e.Message), "liveness") {
+		if e.Reason == probeFailed && warningOf(e).cause == wire.CauseLivenessProbe {
 			last[e.InvolvedObject.UID] = later(last[e.InvolvedObject.UID], e.LastTimestamp.Time)
 		}
 	}

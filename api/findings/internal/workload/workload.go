@@ -113,6 +113,7 @@ type Result struct {
 // Judge takes the warning events, and the names of the nodes that are down.
 func Judge(now time.Time, controllers []*Controller, pods []*corev1.Pod, events []*corev1.Event, down map[string]bool) Result {
 	s := &survey{now: now, byUID: make(map[types.UID]*tally, len(controllers)), single: map[types.UID]*tally{}, unreachable: down, warnings: map[string]warnings{}}
+	s.accounts = map[types.UID]string{}
 	for _, owned := range []bool{false, true} { // owners come before what they own
 		for _, c := range controllers {
 			if (c.Kind == "ReplicaSet" || c.Kind == "Job") == owned {

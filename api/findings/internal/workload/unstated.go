@@ -1,0 +1,62 @@
+package workload
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// This file supplies the cause of a message that comes without one. Servers and agents before release 0.7 state
+// none, and a user may be allowed to read a condition but not the event beside it. Only this file reads the
+// words of a message, and it knows those of these releases. A new cause needs no entry here.
+
+var (
+	earlierAccount       = regexp.MustCompile(`^error looking up service account [^/]*/([a-z0-9][-a-z0-9.]*):`)
+	earlierConfiguration = regexp.MustCompile(`\b(configmap|secret)s? "[^"]*" not found`)
+)
+
+// earlierDenials are in the order of testing. A webhook's own text may contain any of the later phrases.
+var earlierDenials = []struct {
+	phrase string
+	cause  wire.Cause
+}{
+	{"failed calling webhook", wire.CauseWebhookFailure},
+	{"admission webhook", wire.CauseWebhookDenial},
+	{"each container must specify", wire.CauseQuotaRequests},
+	{"failed quota", wire.CauseQuotaRequests},
+	{"exceeded quota", wire.CauseQuota},
+	{"violates PodSecurity", wire.CausePodSecurity},
+}
+
+// unstated returns the warning for a message without a cause. reason is that of its event.
+func unstated(reason, message string) warning {
+	w := warning{message: clip(message), cause: wire.CauseOther}
+	lower := strings.ToLower(w.message)
+	switch {
+	case reason == failedCreate:
+		w.cause, w.account = unstatedDenial(w.message)
+	case reason == failedMount && earlierConfiguration.MatchString(w.message):
+		w.cause = wire.CauseConfiguration
+	case reason == failedScheduling && strings.Contains(lower, "volume"):
+		w.cause = wire.CauseVolume
+	case reason == probeFailed && strings.HasPrefix(lower, "liveness"):
+		w.cause = wire.CauseLivenessProbe
+	case reason == probeFailed && strings.HasPrefix(lower, "readiness"):
+		w.cause = wire.CauseReadinessProbe
+	}
+	return w
+}
+
+func unstatedDenial(message string) (cause wire.Cause, account string) {
+	detail := denialPrefix.ReplaceAllString(message, "")
+	if match := earlierAccount.FindStringSubmatch(detail); match != nil {
+		return wire.CauseServiceAccount, match[1]
+	}
+	for _, known := range earlierDenials {
+		if strings.Contains(detail, known.phrase) {
+			return known.cause, ""
+		}
+	}
+	return wire.CauseOther, ""
+}
