@@ -145,10 +145,14 @@ func giveToGroup(ctx context.Context, path string, gid int, always bool) error {
 	if err := unix.Fstat(bare, &st); err != nil {
 		return err
 	}
-	if !always && int(st.Gid) == gid && st.Mode&unix.S_ISGID != 0 {
+	if !always && rootMatches(&st, gid) {
 		return nil
 	}
-	give := func(name string, mode fs.FileMode) error {
+	give := func(name string, info fs.FileInfo) error {
+		if isGiven(info, gid) {
+			return nil // a new ctime would make each backup read the file again
+		}
+		mode := info.Mode()
 		if err := root.Lchown(name, -1, gid); err != nil || mode&fs.ModeSymlink != 0 {
 			return err
 		}
@@ -169,7 +173,7 @@ func giveToGroup(ctx context.Context, path string, gid int, always bool) error {
 			info, err = d.Info()
 		}
 		if err == nil {
-			err = give(name, info.Mode())
+			err = give(name, info)
 		}
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil // another pod has just removed it
@@ -186,7 +190,7 @@ func giveToGroup(ctx context.Context, path string, gid int, always bool) error {
 	if err != nil {
 		return err
 	}
-	return cmp.Or(give(".", info.Mode()), skipped)
+	return cmp.Or(give(".", info), skipped)
 }
 
 // isRefusal reports whether a file system does not allow a change of group or mode, so that a

@@ -2,7 +2,6 @@ package volume
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -127,14 +126,12 @@ func (d localDriver) mount(ctx context.Context, r *request) (err error) {
 			return err
 		}
 	}
-	return bindDirectory(ctx, r, source)
+	return d.bindDirectory(ctx, r, source)
 }
 
 // bindDirectory gives a directory of the node to the pod.
-func bindDirectory(ctx context.Context, r *request, source string) error {
-	if err := ApplyFSGroup(ctx, r.pod, source, corev1.FSGroupChangeOnRootMismatch); errors.Is(err, csi.ErrPartialFSGroup) && r.info.Notice != nil {
-		r.info.Notice("FSGroupNotApplied", fmt.Sprintf("Volume %q: %v", r.volume.Name, err))
-	} else if err != nil {
+func (m *Manager) bindDirectory(ctx context.Context, r *request, source string) error {
+	if err := m.applyLocalFSGroup(ctx, r, source); err != nil {
 		return err
 	}
 	return bind(source, r.path)

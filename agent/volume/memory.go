@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -20,12 +21,9 @@ func mountMedium(pod *corev1.Pod, e *corev1.EmptyDirVolumeSource, path string) (
 	switch {
 	case e.Medium == corev1.StorageMediumDefault:
 	case e.Medium == corev1.StorageMediumMemory && isMount(path):
-		var st unix.Statfs_t
-		if err = unix.Statfs(path, &st); err == nil {
-			err = unix.Mount("", path, "", memoryFlags|unix.MS_REMOUNT, tmpfsSize(pod, e, int64(st.Blocks-st.Bfree)*st.Bsize))
-		}
+		err = resizeTmpfs(path, tmpfsLimit(pod, e))
 	case e.Medium == corev1.StorageMediumMemory:
-		fresh, err = true, unix.Mount("tmpfs", path, "tmpfs", memoryFlags, "mode=1777,"+tmpfsSize(pod, e, 0))
+		fresh, err = true, mountTmpfs("tmpfs", path, 0, "mode=1777,"+sizeOption(tmpfsLimit(pod, e)))
 	case !strings.HasPrefix(string(e.Medium), string(corev1.StorageMediumHugePages)):
 		err = ErrUnsupported
 	case !isMount(path):
@@ -37,16 +35,46 @@ func mountMedium(pod *corev1.Pod, e *corev1.EmptyDirVolumeSource, path string) (
 	return fresh, nil
 }
 
-// tmpfsSize is the lower of sizeLimit and the pod's memory limit, but not less than is used.
-func tmpfsSize(pod *corev1.Pod, e *corev1.EmptyDirVolumeSource, used int64) string {
+// mountTmpfs mounts or remounts a tmpfs with noswap, so that its secrets reach no disk. Where the kernel
+// refuses that option, it does without: before Linux 6.4, and for a remount of a tmpfs that lacks it.
+func mountTmpfs(source, path string, flags uintptr, options string) error {
+	err := unix.Mount(source, path, "tmpfs", memoryFlags|flags, options+",noswap")
+	if errors.Is(err, unix.EINVAL) {
+		return unix.Mount(source, path, "tmpfs", memoryFlags|flags, options)
+	}
+	return err
+}
+
+// resizeTmpfs gives a tmpfs the size of limit, but not less than is used.
+func resizeTmpfs(path string, limit int64) error {
+	if limit == 0 {
+		return nil // a limit cannot be removed, so there never was one
+	}
+	var st unix.Statfs_t
+	if err := unix.Statfs(path, &st); err != nil {
+		return err
+	}
+	size := max(limit, int64(st.Blocks-st.Bfree)*st.Bsize)
+	if blocks := (size + st.Bsize - 1) / st.Bsize; blocks == int64(st.Blocks) {
+		return nil
+	}
+	return mountTmpfs("", path, unix.MS_REMOUNT, sizeOption(size))
+}
+
+// tmpfsLimit is the lower of sizeLimit and the pod's memory limit, or 0 if there is neither.
+func tmpfsLimit(pod *corev1.Pod, e *corev1.EmptyDirVolumeSource) int64 {
 	size := podsize.PodMemoryLimit(pod)
 	if limit := e.SizeLimit; limit != nil && limit.Value() > 0 && (size == 0 || limit.Value() < size) {
 		size = limit.Value()
 	}
-	if size == 0 {
+	return size
+}
+
+func sizeOption(limit int64) string {
+	if limit == 0 {
 		return "size=50%" // the kernel's default
 	}
-	return "size=" + strconv.FormatInt(max(size, used), 10)
+	return "size=" + strconv.FormatInt(limit, 10)
 }
 
 func mountHugePages(pod *corev1.Pod, e *corev1.EmptyDirVolumeSource, path string) error {

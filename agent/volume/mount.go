@@ -21,6 +21,8 @@ import (
 // name never begins with a dot.
 const subPathDir = ".subpaths"
 
+var errNoSubPath = errors.New("does not exist, and the volume is read-only: create it, or remove readOnly from the volume")
+
 // Mounts returns the container's mounts. Setup must have succeeded. expand
 // replaces $(VAR) in a subPathExpr; its error says which it does not know.
 func (m *Manager) Mounts(pod *corev1.Pod, c *corev1.Container, expand func(string) (string, error)) ([]Mount, error) {
@@ -36,17 +38,21 @@ func (m *Manager) Mounts(pod *corev1.Pod, c *corev1.Container, expand func(strin
 		}
 		out = append(out, mount)
 	}
+	for i, inner := range out {
+		if err := makeNestedMountPoint(pod, c, out, inner); err != nil {
+			return nil, fmt.Errorf("mount %q on %s: %w", c.VolumeMounts[i].Name, inner.Target, err)
+		}
+	}
 	return out, nil
 }
 
 func (m *Manager) mount(pod *corev1.Pod, c *corev1.Container, i int, expand func(string) (string, error)) (Mount, error) {
 	vm := &c.VolumeMounts[i]
-	at := slices.IndexFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == vm.Name })
-	if at < 0 {
+	v := findVolume(pod, vm.Name)
+	if v == nil {
 		return Mount{}, fmt.Errorf("%w: the pod has no such volume", ErrInvalid)
 	}
-	v := &pod.Spec.Volumes[at]
-	out := Mount{Source: m.path(pod, v), Target: vm.MountPath, ReadOnly: vm.ReadOnly}
+	out := Mount{Source: m.path(pod, v), Target: vm.MountPath}
 	if err := m.checkMounted(pod, v, &out); err != nil {
 		return Mount{}, err
 	}
@@ -59,7 +65,8 @@ func (m *Manager) mount(pod *corev1.Pod, c *corev1.Container, i int, expand func
 	if c := v.PersistentVolumeClaim; c != nil && c.ReadOnly || v.NFS != nil && v.NFS.ReadOnly {
 		out.ReadOnly = true
 	}
-	if v.ConfigMap != nil || v.Secret != nil || v.DownwardAPI != nil || v.Projected != nil || v.Image != nil {
+	writable := !out.ReadOnly // the volume itself, whatever this container may do with it
+	if vm.ReadOnly || isFromObjects(v) || v.Image != nil {
 		out.ReadOnly = true
 	}
 	sub := vm.SubPath
@@ -81,7 +88,18 @@ func (m *Manager) mount(pod *corev1.Pod, c *corev1.Container, i int, expand func
 	}
 	volume, target := out.Source, m.subPathTarget(pod, c.Name, i)
 	out.Source = target
-	return out, m.patiently(target, remoteLimit, func() error { return pinSubPath(volume, sub, out) })
+	if isFromObjects(v) {
+		return out, pinObjectSubPath(volume, sub, out, fsGroup(pod))
+	}
+	return out, m.patiently(target, remoteLimit, func() error { return pinSubPath(volume, sub, out, writable) })
+}
+
+func findVolume(pod *corev1.Pod, name string) *corev1.Volume {
+	at := slices.IndexFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == name })
+	if at < 0 {
+		return nil
+	}
+	return &pod.Spec.Volumes[at]
 }
 
 // subPathTarget is where a mount's sub-path is pinned.
@@ -107,11 +125,29 @@ func expandSubPath(expr string, expand func(string) (string, error)) (string, er
 	return strings.Join(names, "/"), nil
 }
 
+// pinObjectSubPath pins a path of a volume that is made from objects. For a missing one the container gets
+// an empty directory. That is made outside the volume, where it cannot hide a key that arrives later.
+func pinObjectSubPath(volume, sub string, out Mount, gid *int64) error {
+	if name := path.Clean(sub); name != "." && !isReserved(name) {
+		sub = dataLink + "/" + name // a visible name may be a mount point
+	}
+	err := pinSubPath(volume, sub, out, false)
+	if !errors.Is(err, errNoSubPath) {
+		return err
+	}
+	if err := remakeTarget(out.Source, true); err != nil {
+		return err
+	}
+	return setDirGroup(out.Source, gid)
+}
+
 // pinSubPath pins a path inside a volume by a mount of its own. Containers write
 // what they like into a volume: links, FIFOs, devices. So the path is resolved
 // inside of the volume, what it leads to is never opened, and the mount is made
 // from the descriptor that was found: nothing can be swapped in between.
-func pinSubPath(volume, sub string, out Mount) error {
+//
+// A missing path is created as a directory if the volume is writable.
+func pinSubPath(volume, sub string, out Mount, writable bool) error {
 	target := out.Source
 	if out.Bidirectional { // a restart keeps the pin: unmounting it could propagate
 		if pinned, err := isMountPoint(target); pinned || err != nil {
@@ -124,9 +160,12 @@ func pinSubPath(volume, sub string, out Mount) error {
 		return err
 	}
 	defer root.Close()
-	if _, err := root.Stat(sub); errors.Is(err, fs.ErrNotExist) && !out.ReadOnly {
+	if _, err := root.Stat(sub); errors.Is(err, fs.ErrNotExist) {
+		if !writable {
+			return fmt.Errorf("sub-path %q %w", sub, errNoSubPath)
+		}
 		if err := makeSubPath(root, sub); err != nil {
-			return err
+			return fmt.Errorf("make sub-path %q: %w", sub, err)
 		}
 	}
 	fd, err := openInside(volume, sub, 0)
@@ -174,17 +213,27 @@ func openInside(volume, sub string, resolve uint64) (int, error) {
 	return -1, unix.EAGAIN
 }
 
-// makeSubPath makes a missing directory that every user may write to, as the
-// volume itself is.
+// makeSubPath makes the missing directories of a path. Each gets the mode of the volume's root, so that
+// whoever may write to the volume may write to them.
 func makeSubPath(root *os.Root, sub string) error {
-	if err := root.MkdirAll(sub, 0o755); err != nil {
-		return fmt.Errorf("make sub-path: %w", err)
-	}
 	st, err := root.Stat(".")
 	if err != nil {
 		return err
 	}
-	return root.Chmod(sub, st.Mode()&(os.ModePerm|os.ModeSetgid|os.ModeSticky))
+	dir := "."
+	for name := range strings.SplitSeq(path.Clean(sub), "/") {
+		dir = path.Join(dir, name)
+		if _, err := root.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+			continue // any other error comes again with the next name
+		}
+		if err := root.MkdirAll(dir, 0o755); err != nil {
+			return err
+		}
+		if err := root.Chmod(dir, st.Mode()&(os.ModePerm|os.ModeSetgid|os.ModeSticky)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // remakeTarget makes an empty directory or file to mount something on. It never removes what

@@ -37,6 +37,11 @@ type payload struct {
 	missing []error // what must be there and is not; each is an ErrMissing
 }
 
+// isFromObjects reports whether the agent writes the files of a volume. Containers can only read those.
+func isFromObjects(v *corev1.Volume) bool {
+	return v.ConfigMap != nil || v.Secret != nil || v.DownwardAPI != nil || v.Projected != nil
+}
+
 func (p *payload) collect(ctx context.Context, v *corev1.Volume) error {
 	switch {
 	case v.ConfigMap != nil:
@@ -236,6 +241,9 @@ func writePayload(dir string, files map[string]file, gid *int64) error {
 	if same(current, files) {
 		return nil
 	}
+	if err := setDirGroup(dir, gid); err != nil {
+		return err
+	}
 	fresh, err := os.MkdirTemp(dir, "..v")
 	if err != nil {
 		return err
@@ -257,7 +265,12 @@ func writePayload(dir string, files map[string]file, gid *int64) error {
 	if err := os.Rename(next, current); err != nil {
 		return err
 	}
-	if err := linkNames(dir, files); err != nil {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	if err := linkNames(root, ".", "."); err != nil {
 		return err
 	}
 	if old != "" {
@@ -266,8 +279,20 @@ func writePayload(dir string, files map[string]file, gid *int64) error {
 	return nil
 }
 
+// setDirGroup makes a directory readable, and gives it to the pod's fsGroup if there is one. What is
+// created in it then inherits that group.
+func setDirGroup(dir string, gid *int64) error {
+	if gid == nil {
+		return os.Chmod(dir, 0o755)
+	}
+	if err := os.Chown(dir, -1, int(*gid)); err != nil {
+		return err
+	}
+	return os.Chmod(dir, 0o755|os.ModeSetgid)
+}
+
 func fill(dir string, files map[string]file, gid *int64) error {
-	if err := os.Chmod(dir, 0o755); err != nil {
+	if err := setDirGroup(dir, gid); err != nil {
 		return err
 	}
 	for name, f := range files {
@@ -281,43 +306,12 @@ func fill(dir string, files map[string]file, gid *int64) error {
 		m, group := f.mode, -1
 		if gid != nil {
 			group = int(*gid)
-			m |= 0o040
+			m |= 0o440
 		}
 		if err := os.Chown(path, int(f.uid), group); err != nil {
 			return err
 		}
 		if err := os.Chmod(path, m); err != nil { // whatever the umask is
-			return err
-		}
-	}
-	return nil
-}
-
-// linkNames makes the visible links and removes those of files that went.
-func linkNames(dir string, files map[string]file) error {
-	want := map[string]bool{}
-	for name := range files {
-		first, _, _ := strings.Cut(name, "/")
-		want[first] = true
-	}
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return err
-	}
-	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), "..") {
-			continue
-		}
-		if want[e.Name()] {
-			delete(want, e.Name())
-			continue
-		}
-		if err := os.Remove(filepath.Join(dir, e.Name())); err != nil {
-			return err
-		}
-	}
-	for name := range want {
-		if err := os.Symlink(filepath.Join(dataLink, name), filepath.Join(dir, name)); err != nil {
 			return err
 		}
 	}

@@ -18,7 +18,7 @@ func (d replicatedDriver) mount(ctx context.Context, r *request) error {
 		return ErrUnsupported
 	}
 	return d.patiently(r.path, remoteLimit, func() error {
-		err := d.cfg.Replicas.Mount(string(r.pod.UID), r.volume.Name, r.persistent, func(dir string) error { return bindDirectory(ctx, r, dir) })
+		err := d.cfg.Replicas.Mount(string(r.pod.UID), r.volume.Name, r.persistent, func(dir string) error { return d.bindDirectory(ctx, r, dir) })
 		if errors.Is(err, replicas.ErrPending) {
 			return csi.ErrPending
 		}

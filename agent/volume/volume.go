@@ -203,7 +203,7 @@ func (m *Manager) makeMemoryDir(dir string) error {
 	} else if err != nil {
 		return err
 	}
-	if err := unix.Mount("shepherd-volumes", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, fmt.Sprintf("mode=0755,size=%d", memoryBytes)); err != nil {
+	if err := mountTmpfs("shepherd-volumes", dir, 0, fmt.Sprintf("mode=0755,size=%d", memoryBytes)); err != nil {
 		return errors.Join(fmt.Errorf("mount the pod's volumes: %w", err), os.Remove(dir))
 	}
 	return nil
@@ -230,7 +230,7 @@ func (m *Manager) setup(ctx context.Context, pod *corev1.Pod, v *corev1.Volume, 
 		return m.emptyDir(pod, v, path)
 	case v.PersistentVolumeClaim != nil, v.Ephemeral != nil, v.NFS != nil, v.CSI != nil:
 		return m.mounted(ctx, pod, v, path, info)
-	case v.ConfigMap != nil, v.Secret != nil, v.DownwardAPI != nil, v.Projected != nil:
+	case isFromObjects(v):
 		p := payload{m: m, pod: pod, info: info, files: map[string]file{}}
 		if err := p.collect(ctx, v); err != nil {
 			return err
