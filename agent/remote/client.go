@@ -73,6 +73,11 @@ func (c *client) readSizes(r io.Reader) {
 	}
 }
 
+// failure is the Status of a session whose process has no exit code.
+func failure(reason metav1.StatusReason, code int32, err error) *metav1.Status {
+	return &metav1.Status{Status: metav1.StatusFailure, Reason: reason, Code: code, Message: err.Error()}
+}
+
 // exitStatus converts a process's result to the Status that clients expect. A program that could not be
 // executed gets exit code 126 or 127, as in a shell.
 func exitStatus(c *client, code int, err error) *metav1.Status {
@@ -84,9 +89,7 @@ func exitStatus(c *client, code int, err error) *metav1.Status {
 			code = 127
 		}
 	case err != nil:
-		return &metav1.Status{
-			Status: metav1.StatusFailure, Reason: metav1.StatusReasonInternalError, Code: http.StatusInternalServerError, Message: err.Error(),
-		}
+		return failure(metav1.StatusReasonInternalError, http.StatusInternalServerError, err)
 	case code == 0:
 		return &metav1.Status{Status: metav1.StatusSuccess}
 	}

@@ -111,7 +111,10 @@ func (session *wsSession) readPorts(inputs []*inputBuffer) {
 		switch _, err := io.ReadFull(message, id[:]); {
 		case errors.Is(err, io.EOF): // an empty message keeps a connection alive
 			continue
-		case err != nil || id[0]%2 != 0 || int(id[0]/2) >= len(inputs):
+		case err != nil:
+			return
+		case id[0]%2 != 0 || int(id[0]/2) >= len(inputs):
+			session.reject(fmt.Sprintf("channel %d takes no input", id[0]))
 			return
 		}
 		if !inputs[id[0]/2].readMessage(message) {

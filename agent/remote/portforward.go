@@ -49,15 +49,13 @@ func (s *Server) servePorts(w http.ResponseWriter, r *http.Request) {
 	f := &portForwarder{session: session, pairs: map[string]*streamPair{}, dial: func(ctx context.Context, port uint16) (net.Conn, error) {
 		return s.cfg.Runtime.Dial(ctx, uid, port)
 	}}
-	if err := f.run(); err != nil {
-		s.cfg.Logger.Debug("port-forward ended", "pod", r.PathValue("pod"), "error", err)
-	}
+	f.run(s.streamTimeout)
 }
 
 // openTunnel upgrades to SPDY, or to SPDY tunneled in a WebSocket.
 func (s *Server) openTunnel(w http.ResponseWriter, r *http.Request) (*session, error) {
 	if !websocket.IsWebSocketUpgrade(r) {
-		return upgradeSPDY(w, r, portforward.PortForwardProtocolV1Name, s.cfg.Beat)
+		return upgradeSPDY(w, r, portforward.PortForwardProtocolV1Name, "", s.cfg.Beat)
 	}
 	ws, ok := s.upgrade(w, r, &tunnelUpgrader)
 	if !ok {
@@ -65,7 +63,7 @@ func (s *Server) openTunnel(w http.ResponseWriter, r *http.Request) (*session, e
 	}
 	conn := portforward.NewTunnelingConnection("agent", ws)
 	transport := newSPDYConn(conn, conn)
-	session, err := newSession(transport, s.cfg.Beat)
+	session, err := newSession(transport, "", s.cfg.Beat)
 	if err != nil {
 		return nil, errors.Join(err, transport.Close())
 	}
@@ -83,70 +81,85 @@ type portForwarder struct {
 
 // streamPair holds the two streams of a forwarded connection.
 type streamPair struct {
-	port        uint16
+	port        string // as the client has spelled it
+	began       time.Time
 	data, error *spdystream.Stream
 }
 
-// run serves the client until it disconnects or violates the protocol.
-func (f *portForwarder) run() error {
+// run serves the client until it disconnects. A connection whose second stream has not come within the
+// timeout gets an error.
+func (f *portForwarder) run(timeout time.Duration) {
 	f.running = make(chan struct{}, maxForwards)
 	defer f.wg.Wait()
 	defer f.session.close() // which ends them
+	tick := time.NewTicker(timeout / 2)
+	defer tick.Stop()
 	for {
 		select {
 		case stream := <-f.session.newStreams:
-			p, err := f.match(stream)
-			if err != nil {
-				return err
+			if p := f.match(stream); p != nil {
+				f.start(p)
 			}
-			if p == nil {
-				continue
-			}
-			select {
-			case f.running <- struct{}{}:
-				f.wg.Go(func() { defer func() { <-f.running }(); f.forward(p) })
-			default:
-				f.end(p, fmt.Errorf("more than %d connections at once", maxForwards))
+		case <-tick.C:
+			for id, p := range f.pairs {
+				if time.Since(p.began) >= timeout {
+					delete(f.pairs, id)
+					f.end(p, fmt.Errorf("the client has opened no data stream within %v", timeout))
+				}
 			}
 		case <-f.session.transport.ctx.Done():
-			return nil
+			return
 		}
 	}
 }
 
-// match finds the other stream of a connection; nil: it has not come yet.
-func (f *portForwarder) match(stream *spdystream.Stream) (*streamPair, error) {
-	h := stream.Headers()
-	port, err := strconv.ParseUint(h.Get(corev1.PortHeader), 10, 16)
-	if err != nil || port == 0 {
-		return nil, fmt.Errorf("%q is not a port", h.Get(corev1.PortHeader))
-	}
-	id := h.Get(corev1.PortForwardRequestIDHeader)
+// match finds the other stream of a connection. It returns nil if that has not come yet, or if the
+// stream was refused.
+func (f *portForwarder) match(stream *spdystream.Stream) *streamPair {
+	id := stream.Headers().Get(corev1.PortForwardRequestIDHeader)
 	p := f.pairs[id]
 	if p == nil {
-		if len(f.pairs) >= maxForwards {
-			return nil, errors.New("too many unpaired port-forward streams")
-		}
-		p = &streamPair{port: uint16(port)}
-		f.pairs[id] = p
+		p = &streamPair{port: stream.Headers().Get(corev1.PortHeader), began: time.Now()}
 	}
-	switch kind := h.Get(corev1.StreamType); {
+	delete(f.pairs, id)
+	switch kind := typeOf(stream); {
 	case kind == corev1.StreamTypeData && p.data == nil:
 		p.data = stream
 	case kind == corev1.StreamTypeError && p.error == nil:
 		p.error = stream
 	default:
-		return nil, fmt.Errorf("a stream of type %q was not expected", kind)
+		f.end(p, fmt.Errorf("a stream of type %q was not expected", kind))
+		f.session.resetStream(stream)
+		return nil
 	}
-	if p.data == nil || p.error == nil {
-		return nil, nil
+	switch {
+	case p.data != nil && p.error != nil:
+		return p
+	case len(f.pairs) >= maxForwards:
+		f.end(p, fmt.Errorf("more than %d connections lack their second stream", maxForwards))
+	default:
+		f.pairs[id] = p
 	}
-	delete(f.pairs, id)
-	return p, nil
+	return nil
 }
 
-func (f *portForwarder) forward(p *streamPair) {
-	dial := func(ctx context.Context) (net.Conn, error) { return f.dial(ctx, p.port) }
+// start forwards a connection in the background.
+func (f *portForwarder) start(p *streamPair) {
+	port, err := strconv.ParseUint(p.port, 10, 16)
+	if err != nil || port == 0 {
+		f.end(p, errors.New("it must be a number from 1 to 65535"))
+		return
+	}
+	select {
+	case f.running <- struct{}{}:
+		f.wg.Go(func() { defer func() { <-f.running }(); f.forward(p, uint16(port)) })
+	default:
+		f.end(p, fmt.Errorf("more than %d connections at once", maxForwards))
+	}
+}
+
+func (f *portForwarder) forward(p *streamPair, port uint16) {
+	dial := func(ctx context.Context) (net.Conn, error) { return f.dial(ctx, port) }
 	proxyConn(f.session.transport.ctx, dial, p.data, p.data, func(cause error) {
 		if cause != nil {
 			f.end(p, cause)
@@ -184,13 +197,20 @@ func proxyConn(clientCtx context.Context, dial func(context.Context) (net.Conn, 
 	<-sent
 }
 
-// end reports cause to the client, if there is one, and closes both streams.
+// end reports cause to the client, if there is one, and closes the streams that have come. Without an
+// error stream, a reset of the data stream is the only report.
 func (f *portForwarder) end(p *streamPair, cause error) {
+	if p.error == nil {
+		if p.data != nil {
+			f.session.resetStream(p.data)
+		}
+		return
+	}
 	if cause != nil {
-		_, _ = fmt.Fprintf(p.error, "port %d: %v", p.port, cause) // or the client has gone
+		_, _ = fmt.Fprintf(p.error, "port %s: %v", p.port, cause) // or the client has gone
 	}
-	for _, stream := range []*spdystream.Stream{p.data, p.error} {
-		_ = stream.Close()
-		f.session.resetStream(stream)
+	if p.data != nil {
+		f.session.endStream(p.data)
 	}
+	f.session.endStream(p.error)
 }

@@ -51,11 +51,14 @@ type Server struct {
 	cfg     Config
 	limiter streamLimiter
 	mux     *http.ServeMux
+	// streamTimeout is how long a client may take to open its streams.
+	streamTimeout time.Duration
 }
 
 // NewServer makes a Server. It starts nothing by itself.
 func NewServer(cfg Config) *Server {
 	s := &Server{cfg: cfg, limiter: streamLimiter{limit: cfg.MaxClients, byPod: map[string]int{}}, mux: http.NewServeMux()}
+	s.streamTimeout = streamCreationTimeout
 	s.mux.HandleFunc("/exec/{namespace}/{pod}/{container}", s.serveProcess(func(ctx context.Context, uid, container string, e runtime.ExecConfig) (int, error) {
 		e.AwaitOutput = true
 		return cfg.Runtime.Exec(ctx, uid, container, e)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"sync"
 	"time"
@@ -40,54 +39,59 @@ func (i spdyInput) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// openSPDY waits for one stream of each type that the client has wanted.
+// openSPDY waits for the streams that the client has requested. If they do not come, the client gets
+// the reason as its status.
 func (s *Server) openSPDY(w http.ResponseWriter, r *http.Request, o streamOptions) (*client, bool) {
-	session, err := upgradeSPDY(w, r, remotecommand.StreamProtocolV4Name, s.cfg.Beat)
+	session, err := upgradeSPDY(w, r, remotecommand.StreamProtocolV4Name, statusPrefix, s.cfg.Beat)
 	if err != nil {
 		s.cfg.Logger.Debug("upgrade to SPDY", "error", err) // the error response was sent
 		return nil, false
 	}
-	streams, err := session.awaitStreams(o)
-	if err == nil {
-		_, err = io.WriteString(streams[corev1.StreamTypeError], statusPrefix)
-	}
+	streams, err := session.awaitStreams(o, s.streamTimeout)
+	c := &client{options: o, ctx: session.transport.ctx, close: session.close, sizes: make(chan runtime.Winsize, 1)}
+	c.finish = func(status *metav1.Status) { session.finish(streams, status) }
+	go session.serveLateStreams(c, o.tty && streams[corev1.StreamTypeResize] == nil)
 	if err != nil {
 		s.cfg.Logger.Debug("a client did not open its streams", "error", err)
-		session.close()
+		if streams[corev1.StreamTypeError] != nil {
+			c.finish(failure(metav1.StatusReasonBadRequest, http.StatusBadRequest, fmt.Errorf("nothing was run: %w", err)))
+		}
+		c.close()
 		return nil, false
 	}
-	c := &client{options: o, ctx: session.transport.ctx, close: session.close, sizes: make(chan runtime.Winsize, 1)}
 	if in := streams[corev1.StreamTypeStdin]; in != nil {
 		c.stdin = spdyInput{in, c.ctx}
 	}
-	if out := streams[corev1.StreamTypeStdout]; out != nil {
+	if out := streams[corev1.StreamTypeStdout]; out != nil && o.stdout {
 		c.stdout = out
 	}
-	if out := streams[corev1.StreamTypeStderr]; out != nil {
+	if out := streams[corev1.StreamTypeStderr]; out != nil && o.stderr {
 		c.stderr = out
 	}
 	if sizes := streams[corev1.StreamTypeResize]; sizes != nil {
 		go c.readSizes(sizes)
 	}
-	c.finish = func(status *metav1.Status) {
-		text, err := json.Marshal(status)
-		if err == nil {
-			_, err = streams[corev1.StreamTypeError].Write(text[1:])
-		}
-		for name, stream := range streams {
-			switch name {
-			case corev1.StreamTypeStdin:
-				go func() { _, _ = io.Copy(io.Discard, stream) }() // unread input would hide the disconnect
-			case corev1.StreamTypeResize:
-			default:
-				err = errors.Join(err, stream.Close())
-			}
-		}
-		if err == nil {
-			waitFor(session.CloseChan(), hangUpTimeout)
+	return c, true
+}
+
+// finish sends the status, ends the output, and waits for the client to disconnect.
+func (s *session) finish(streams streamSet, status *metav1.Status) {
+	text, err := json.Marshal(status)
+	if err == nil {
+		_, err = streams[corev1.StreamTypeError].Write(text[1:])
+	}
+	for name, stream := range streams {
+		switch name {
+		case corev1.StreamTypeStdin:
+			go func() { _, _ = io.Copy(io.Discard, stream) }() // unread input would hide the disconnect
+		case corev1.StreamTypeResize:
+		default:
+			err = errors.Join(err, stream.Close())
 		}
 	}
-	return c, true
+	if err == nil {
+		waitFor(s.CloseChan(), hangUpTimeout)
+	}
 }
 
 // session is a client's connection with the streams that it has opened.
@@ -96,12 +100,15 @@ type session struct {
 	transport  *spdyConn
 	newStreams chan *spdystream.Stream
 
+	replyMu     sync.Mutex // held while a stream is accepted
+	errorPrefix string     // begins each error stream
+
 	mu      sync.Mutex
 	streams map[*spdystream.Stream]bool // not yet reset; guarded by mu
 }
 
 // upgradeSPDY upgrades the request to SPDY.
-func upgradeSPDY(w http.ResponseWriter, r *http.Request, protocol string, pingInterval time.Duration) (*session, error) {
+func upgradeSPDY(w http.ResponseWriter, r *http.Request, protocol, errorPrefix string, pingInterval time.Duration) (*session, error) {
 	if _, err := httpstream.Handshake(r, w, []string{protocol}); err != nil {
 		return nil, err
 	}
@@ -109,7 +116,7 @@ func upgradeSPDY(w http.ResponseWriter, r *http.Request, protocol string, pingIn
 	if err != nil {
 		return nil, err
 	}
-	s, err := newSession(transport, pingInterval)
+	s, err := newSession(transport, errorPrefix, pingInterval)
 	if err != nil {
 		return nil, errors.Join(err, transport.Close())
 	}
@@ -117,13 +124,16 @@ func upgradeSPDY(w http.ResponseWriter, r *http.Request, protocol string, pingIn
 }
 
 // newSession serves SPDY on the transport until that ends.
-func newSession(transport *spdyConn, pingInterval time.Duration) (*session, error) {
+func newSession(transport *spdyConn, errorPrefix string, pingInterval time.Duration) (*session, error) {
 	conn, err := spdystream.NewConnectionWithOptions(transport, true,
 		spdy.WithMaxControlFramePayloadSize(maxFrame), spdy.WithMaxHeaderFieldSize(4<<10), spdy.WithMaxHeaderCount(32))
 	if err != nil {
 		return nil, err
 	}
-	s := &session{Connection: conn, transport: transport, newStreams: make(chan *spdystream.Stream, 8), streams: map[*spdystream.Stream]bool{}}
+	s := &session{
+		Connection: conn, transport: transport, errorPrefix: errorPrefix,
+		newStreams: make(chan *spdystream.Stream, 8), streams: map[*spdystream.Stream]bool{},
+	}
 	go conn.Serve(s.acceptStream)
 	go func() { <-conn.CloseChan(); transport.cancel() }() // Serve waits longer: for data that nobody reads
 	go s.keepAlive(pingInterval)
@@ -133,7 +143,7 @@ func newSession(transport *spdyConn, pingInterval time.Duration) (*session, erro
 // acceptStream queues a new stream. It blocks while the queue is full, because a client would wait forever
 // for a dropped stream.
 func (s *session) acceptStream(stream *spdystream.Stream) {
-	if stream.SendReply(http.Header{}, false) != nil {
+	if s.reply(stream) != nil {
 		return // the connection has ended
 	}
 	s.mu.Lock()
@@ -143,6 +153,26 @@ func (s *session) acceptStream(stream *spdystream.Stream) {
 	case s.newStreams <- stream:
 	case <-s.transport.ctx.Done():
 	}
+}
+
+// reply accepts a stream. An error stream gets its prefix before any later stream is accepted, so a
+// client that has all its streams has the prefix too, wherever the connection breaks.
+func (s *session) reply(stream *spdystream.Stream) error {
+	s.replyMu.Lock()
+	defer s.replyMu.Unlock()
+	err := stream.SendReply(http.Header{}, false)
+	if err == nil && s.errorPrefix != "" && typeOf(stream) == corev1.StreamTypeError {
+		_, err = io.WriteString(stream, s.errorPrefix)
+	}
+	return err
+}
+
+func typeOf(stream *spdystream.Stream) string { return stream.Headers().Get(corev1.StreamType) }
+
+// endStream gives the client the end of a stream, and discards what the client sends on it.
+func (s *session) endStream(stream *spdystream.Stream) {
+	_ = stream.Close() // or the client has gone
+	s.resetStream(stream)
 }
 
 // resetStream aborts a stream, and discards its data in flight.
@@ -180,38 +210,6 @@ func (s *session) keepAlive(interval time.Duration) {
 			return
 		}
 	}
-}
-
-// awaitStreams waits until the client has opened all streams that it requested.
-func (s *session) awaitStreams(o streamOptions) (map[string]*spdystream.Stream, error) {
-	wanted := map[string]bool{
-		corev1.StreamTypeError: true, corev1.StreamTypeStdin: o.stdin, corev1.StreamTypeStdout: o.stdout,
-		corev1.StreamTypeStderr: o.stderr, corev1.StreamTypeResize: o.tty,
-	}
-	missing := 0
-	for _, yes := range wanted {
-		if yes {
-			missing++
-		}
-	}
-	streams := map[string]*spdystream.Stream{}
-	timeout := time.NewTimer(streamCreationTimeout)
-	defer timeout.Stop()
-	for ; missing > 0; missing-- {
-		select {
-		case stream := <-s.newStreams:
-			name := stream.Headers().Get(corev1.StreamType)
-			if !wanted[name] || streams[name] != nil {
-				return nil, fmt.Errorf("a stream of type %q was not expected", name)
-			}
-			streams[name] = stream
-		case <-s.CloseChan():
-			return nil, net.ErrClosed
-		case <-timeout.C:
-			return nil, fmt.Errorf("%d streams are missing", missing)
-		}
-	}
-	return streams, nil
 }
 
 // waitFor waits until the channel is closed, or the timeout has passed.

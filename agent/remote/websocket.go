@@ -3,8 +3,10 @@ package remote
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -60,15 +62,14 @@ func (s *Server) openWebSocket(w http.ResponseWriter, r *http.Request, o streamO
 // upgrade upgrades the request to a WebSocket with one of the upgrader's protocols, or none.
 func (s *Server) upgrade(w http.ResponseWriter, r *http.Request, u *websocket.Upgrader) (*websocket.Conn, bool) {
 	asked := websocket.Subprotocols(r)
+	if len(asked) > 0 && !slices.ContainsFunc(asked, func(p string) bool { return slices.Contains(u.Subprotocols, p) }) {
+		// After the upgrade, clients would take the close for the end of an empty output.
+		http.Error(w, fmt.Sprintf("none of the WebSocket subprotocols %q is supported: use one of %q", asked, u.Subprotocols), http.StatusBadRequest)
+		return nil, false
+	}
 	ws, err := u.Upgrade(w, r, nil)
 	if err != nil {
 		s.cfg.Logger.Debug("upgrade to a WebSocket", "error", err) // the error response was sent
-		return nil, false
-	}
-	if len(asked) > 0 && ws.Subprotocol() == "" {
-		text := websocket.FormatCloseMessage(websocket.CloseProtocolError, "none of the requested subprotocols is supported")
-		_ = ws.WriteControl(websocket.CloseMessage, text, time.Now().Add(time.Second)) // closed next
-		ws.Close()
 		return nil, false
 	}
 	return ws, true
@@ -171,26 +172,39 @@ func (session *wsSession) read(c *client) {
 		}
 		switch id[0] {
 		case remotecommand.StreamStdIn:
-			if !open || !session.stdin.readMessage(message) {
+			if !open {
+				session.reject("input needs stdin=true in the URL, and must not follow the close of stdin")
+				return
+			}
+			if !session.stdin.readMessage(message) {
 				return
 			}
 		case remotecommand.StreamResize:
 			var size terminalSize
 			if json.NewDecoder(io.LimitReader(message, 1<<10)).Decode(&size) != nil {
+				session.reject("malformed terminal size")
 				return
 			}
 			c.resize(size)
 		case remotecommand.StreamClose:
 			if _, err := io.ReadFull(message, id[:]); err != nil || session.ws.Subprotocol() != remotecommand.StreamProtocolV5Name {
+				session.reject("closing a channel needs its number, and the subprotocol " + remotecommand.StreamProtocolV5Name)
 				return
 			}
 			if id[0] == remotecommand.StreamStdIn {
 				closeInput()
 			}
 		default:
+			session.reject(fmt.Sprintf("channel %d takes no input", id[0]))
 			return
 		}
 	}
+}
+
+// reject tells a client how it has violated the protocol. Nothing can be sent after that.
+func (session *wsSession) reject(reason string) {
+	text := websocket.FormatCloseMessage(websocket.CloseProtocolError, reason)
+	_ = session.ws.WriteControl(websocket.CloseMessage, text, time.Now().Add(time.Second)) // the connection is closed anyway
 }
 
 // writeStatus sends the exit status.
