@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -22,7 +21,6 @@ import (
 var ErrUnsupported = errors.New("unsupported probe")
 
 const (
-	userAgent = "shepherd-probe/1"
 	// maxHeader and maxBody are how much of an answer is read, in bytes: it
 	// comes from a container, which may send what it likes.
 	maxHeader = 64 << 10
@@ -42,13 +40,15 @@ type Target struct {
 	// output. It may return long after the end of ctx: when nothing is left of the
 	// command.
 	Exec func(ctx context.Context, args []string) (int, string, error)
-	// Warn, if set, is told of a probe that passed although the container may be unwell.
+	// Warn, if set, is told of a probe or hook that passed although the container may be unwell.
 	Warn func(text string)
 	// Observe, if set, gets the result of each probe of a Runner.
 	Observe func(Kind, error)
 	// Paused, if set, reports whether the node has paused the container since that time. A Runner
 	// ignores the failure of a probe that such a pause may have caused.
 	Paused func(since time.Time) bool
+	// Hook says that the check is a lifecycle hook. Any HTTP response is then a success, as in Kubernetes.
+	Hook bool
 }
 
 // A probe that does not ask for HTTP/2 speaks HTTP/1.1.
@@ -157,31 +157,9 @@ func port(p intstr.IntOrString, t Target) (string, error) {
 }
 
 func checkHTTP(ctx context.Context, a *corev1.HTTPGetAction, t Target) error {
-	number, err := port(a.Port, t)
+	req, err := newRequest(ctx, a, t)
 	if err != nil {
 		return err
-	}
-	host := a.Host
-	if host == "" {
-		host = t.IP
-	}
-	path, query, _ := strings.Cut(a.Path, "?")
-	u := url.URL{Scheme: "http", Host: net.JoinHostPort(host, number), Path: "/" + strings.TrimPrefix(path, "/"), RawQuery: query}
-	if a.Scheme == corev1.URISchemeHTTPS {
-		u.Scheme = "https"
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
-	if err != nil {
-		return err
-	}
-	req.Header.Set("User-Agent", userAgent)
-	req.Header.Set("Accept", "*/*")
-	for _, h := range a.HTTPHeaders {
-		if http.CanonicalHeaderKey(h.Name) == "Host" {
-			req.Host = h.Value
-			continue
-		}
-		req.Header.Add(h.Name, h.Value)
 	}
 	client := http.Client{Transport: overHTTP1, CheckRedirect: sameHost}
 	if a.Protocol != nil && *a.Protocol == corev1.HTTPProtocolHTTP2 {
@@ -192,6 +170,13 @@ func checkHTTP(ctx context.Context, a *corev1.HTTPGetAction, t Target) error {
 		return err
 	}
 	defer resp.Body.Close()
+	if t.Hook {
+		_, _ = io.CopyN(io.Discard, resp.Body, maxBody) // the hook may work until its response ends
+		if resp.StatusCode >= 400 && t.Warn != nil {
+			t.Warn(fmt.Sprintf("A lifecycle hook got the HTTP status %d, which counts as a success", resp.StatusCode))
+		}
+		return nil
+	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
 	if err != nil {
 		return err

@@ -28,7 +28,7 @@ func checkGRPC(ctx context.Context, a *corev1.GRPCAction, t Target) error {
 		security = credentials.NewTLS(&tls.Config{InsecureSkipVerify: true}) // a pod's certificate names its Service
 	}
 	conn, err := grpc.NewClient("passthrough:///"+net.JoinHostPort(t.IP, strconv.Itoa(int(a.Port))),
-		grpc.WithTransportCredentials(security), grpc.WithUserAgent(userAgent), grpc.WithNoProxy(),
+		grpc.WithTransportCredentials(security), grpc.WithUserAgent(userAgent("probe")), grpc.WithNoProxy(),
 		grpc.WithMaxHeaderListSize(maxHeader), grpc.WithStaticStreamWindowSize(64<<10))
 	if err != nil {
 		return fmt.Errorf("gRPC health check: %w", err)

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	corev1 "k8s.io/api/core/v1"
 )
 
 // Linux's limits for one argument or variable, and for all of them, in bytes. Without a limit, ten
@@ -65,6 +67,16 @@ func (e *Env) Resolve(s string) (string, error) {
 		return v, ok
 	})
 	return out, errors.Join(unknown, err)
+}
+
+// ProbeCommand expands the command of an exec probe as the kubelet does. That sees only the container's env
+// as it is written: a value is not expanded itself, one with valueFrom is empty, and envFrom is unknown.
+func ProbeCommand(c *corev1.Container, command []string) ([]string, error) {
+	literal := Env{values: map[string]string{}}
+	for _, v := range c.Env {
+		literal.values[v.Name] = v.Value
+	}
+	return expandAll(command, literal.lookup)
 }
 
 func expandAll(list []string, lookup func(string) (string, bool)) ([]string, error) {

@@ -75,6 +75,9 @@ func HostsFile(pod *corev1.Pod, domain, hostname string, ips []netip.Addr, machi
 			fmt.Fprintf(&b, "%s\t%s\n", ip, strings.Join(names, "\t"))
 		}
 	}
+	if len(pod.Spec.HostAliases) > 0 {
+		b.WriteString("\n# Entries added by HostAliases.\n")
+	}
 	for _, a := range pod.Spec.HostAliases {
 		fmt.Fprintf(&b, "%s\t%s\n", a.IP, strings.Join(a.Hostnames, "\t"))
 	}

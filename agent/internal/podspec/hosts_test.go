@@ -64,7 +64,7 @@ func TestHostsFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		if strings.Contains(got, "\n192.0.2.7 db.internal db\n") != onHost || strings.Contains(got, "\n10.42.0.2\tweb\n") == onHost ||
-			!strings.HasPrefix(got, head) || !strings.Contains(got, "localhost") || !strings.HasSuffix(got, "\n192.0.2.8\tmail\n") {
+			!strings.HasPrefix(got, head) || !strings.Contains(got, "localhost") || !strings.HasSuffix(got, "\n\n# Entries added by HostAliases.\n192.0.2.8\tmail\n") {
 			t.Errorf("host network %v:\n%s", onHost, got)
 		}
 	}

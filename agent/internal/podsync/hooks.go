@@ -73,7 +73,7 @@ func (w *worker) hook(ctx context.Context, pod *corev1.Pod, spec *corev1.Contain
 		ProbeHandler:   corev1.ProbeHandler{Exec: h.Exec, HTTPGet: h.HTTPGet, TCPSocket: h.TCPSocket},
 		TimeoutSeconds: int32(max(limit/time.Second, 1)),
 	}
-	return probe.Check(ctx, p, w.probeTarget(pod, spec, false))
+	return probe.Check(ctx, p, w.probeTarget(pod, spec, true))
 }
 
 // postStart begins the hook of a container that has just started. Until it has

@@ -57,7 +57,11 @@ func (w *worker) startProbes(pod *corev1.Pod, spec *corev1.Container, last probe
 	c := w.container(spec.Name)
 	c.stopProbes()
 	c.probeAttempt, c.adopted = c.attempt, probe.State{}
-	c.probes = probe.Resume(w.life, spec, w.probeTarget(pod, spec, true), c.startedAt, last, func(kind probe.Kind, err error) {
+	target := w.probeTarget(pod, spec, false)
+	if w.expandsProbes() {
+		target.Exec = expanding(spec, target.Exec)
+	}
+	c.probes = probe.Resume(w.life, spec, target, c.startedAt, last, func(kind probe.Kind, err error) {
 		if err != nil {
 			w.cfg.Events.PodWarning(pod, spec.Name, "Unhealthy", probeCauses[kind], "%s probe failed: %v", kind, err)
 		}
@@ -97,18 +101,40 @@ func (w *worker) stopProbes() {
 	}
 }
 
-// probeTarget describes a container to probes and hooks. See runtime.ExecConfig for reap.
-func (w *worker) probeTarget(pod *corev1.Pod, spec *corev1.Container, reap bool) probe.Target {
+// labelProbes marks a sandbox whose exec probes have their variables expanded. The pods that an agent up to
+// v0.6.0 has started lack it. They keep their commands, because a liveness probe with $$ could begin to fail.
+const labelProbes, probesExpanded = "shepherd.io/probes", "expanded"
+
+func (w *worker) expandsProbes() bool {
+	st := w.sandboxStatus(w.life)
+	return st == nil || st.Labels[labelProbes] == probesExpanded
+}
+
+type execFunc = func(ctx context.Context, args []string) (int, string, error)
+
+// expanding returns an exec that first expands the variables in a probe's command.
+func expanding(spec *corev1.Container, exec execFunc) execFunc {
+	return func(ctx context.Context, args []string) (int, string, error) {
+		args, err := podspec.ProbeCommand(spec, args)
+		if err != nil {
+			return 0, "", err
+		}
+		return exec(ctx, args)
+	}
+}
+
+// probeTarget describes a container to its probes, or to a hook. What a hook has started may keep running.
+func (w *worker) probeTarget(pod *corev1.Pod, spec *corev1.Container, hook bool) probe.Target {
 	exec := func(ctx context.Context, args []string) (int, string, error) {
 		out := &limitedBuffer{limit: 4096}
-		code, err := w.cfg.Runtime.Exec(ctx, w.uid, spec.Name, runtime.ExecConfig{Args: args, Stdout: out, Stderr: out, Reap: reap})
+		code, err := w.cfg.Runtime.Exec(ctx, w.uid, spec.Name, runtime.ExecConfig{Args: args, Stdout: out, Stderr: out, Reap: !hook})
 		return code, out.String(), err
 	}
 	warn := func(text string) {
 		w.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeWarning, "ProbeWarning", "%s", text)
 	}
 	return probe.Target{IP: podspec.Primary(w.ips(pod).Pod), Ports: spec.Ports, Exec: exec, Warn: warn, Paused: w.paused.since,
-		Observe: countProbes(w.cfg.Probes, pod, spec.Name)}
+		Observe: countProbes(w.cfg.Probes, pod, spec.Name), Hook: hook}
 }
 
 // killUnhealthy stops a container whose startup or liveness probe has failed.

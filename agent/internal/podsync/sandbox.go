@@ -84,7 +84,7 @@ func (w *worker) tryCreateSandbox(ctx context.Context, pod *corev1.Pod) error {
 		UID: w.uid, Namespace: pod.Namespace, Name: pod.Name, Hostname: name,
 		HostNetwork: pod.Spec.HostNetwork, HostIPC: pod.Spec.HostIPC, HostPID: pod.Spec.HostPID,
 		HugePages:         podsize.PodHugePages(pod),
-		SharePIDNamespace: ptr.Deref(pod.Spec.ShareProcessNamespace, false), UserNamespace: podspec.HasUserNamespace(pod), Labels: map[string]string{labelProfiles: profilesEnforced},
+		SharePIDNamespace: ptr.Deref(pod.Spec.ShareProcessNamespace, false), UserNamespace: podspec.HasUserNamespace(pod), Labels: map[string]string{labelProfiles: profilesEnforced, labelProbes: probesExpanded},
 		Resources: podspec.PodResources(pod), Sysctls: podspec.Sysctls(pod), StopGrace: max(podspec.GracePeriod(pod), time.Millisecond),
 	}
 	if !pod.Spec.HostNetwork {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -36,13 +37,38 @@ func newVolumeSyncer(h *podHandle, rounds *apiclient.RefreshRounds) *volumeSynce
 	return &volumeSyncer{podHandle: h, rounds: rounds, images: map[string]*containerState{}}
 }
 
-// create sets up the volumes for a new sandbox.
+// create sets up the volumes for a new sandbox. As in Kubernetes, a volume that no container mounts
+// does not keep the pod from starting.
 func (v *volumeSyncer) create(ctx context.Context, pod *corev1.Pod) error {
 	v.refreshedAt = time.Now()
-	if err := v.setup(ctx, pod, false); err != nil {
+	err := v.setup(ctx, pod, false)
+	if err == nil {
+		return nil
+	}
+	needed := *pod
+	needed.Spec.Volumes = neededVolumes(pod)
+	if len(needed.Spec.Volumes) == len(pod.Spec.Volumes) {
 		return volumeError{err}
 	}
+	if err := v.setup(ctx, &needed, false); err != nil {
+		return volumeError{err}
+	}
+	v.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, "FailedMount", "Failed to set up volumes: %v", err)
 	return nil
+}
+
+// neededVolumes leaves out the host paths, and the volumes made from objects, that no container mounts.
+func neededVolumes(pod *corev1.Pod) []corev1.Volume {
+	mounted := map[string]bool{}
+	for _, c := range podspec.AllContainers(pod) {
+		for _, m := range c.VolumeMounts {
+			mounted[m.Name] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(pod.Spec.Volumes), func(v corev1.Volume) bool {
+		optional := v.HostPath != nil || v.ConfigMap != nil || v.Secret != nil || v.DownwardAPI != nil || v.Projected != nil
+		return optional && !mounted[v.Name]
+	})
 }
 
 // invalidate makes the next refresh set the volumes up again.
