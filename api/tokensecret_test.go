@@ -50,7 +50,7 @@ func TestTokenInASecret(t *testing.T) {
 	is(token, 401, "")
 	is(second, 201, "robot")
 
-	// Without its account it has no token, until it is changed once that is there.
+	// Without its account it has no token, until it is changed once that is there. No controller runs here.
 	early := create("early", "later")
 	if early.at("data") != nil || early.header.Get("Warning") == "" {
 		t.Errorf("of an account that is not there: %s, warned of %q", early.body, early.header.Get("Warning"))

@@ -35,6 +35,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
 	"github.com/shepherd-project/shepherd/controllers/internal/service"
 	"github.com/shepherd-project/shepherd/controllers/internal/statefulset"
+	"github.com/shepherd-project/shepherd/controllers/internal/tokensecret"
 )
 
 // controllers is the one list of the controllers. Each call returns them with new state.
@@ -47,6 +48,7 @@ func controllers(t *leaderTerm) []plan.Controller {
 		apiservice.Controller(c, t.Aggregator),
 		flowschema.Controller(c),
 		certificate.Controller(c, certificate.Signer(t.IssueUser)),
+		tokensecret.Controller(c, t.FillTokenSecret, t.RootCA),
 		scheduling.Controller(c, t.metrics.scheduler),
 		persistentvolume.Controller(c),
 		attachdetach.Controller(c, t.gatherAges),

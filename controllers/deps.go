@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
@@ -61,6 +62,8 @@ type Deps struct {
 	FrontProxyCA string
 	// IssueUser may be nil.
 	IssueUser IssueUser
+	// FillTokenSecret is token.Authority.FillSecret. It may be nil.
+	FillTokenSecret func(secret *corev1.Secret, account *corev1.ServiceAccount, rootCA string) error
 	// StartDelay is the time from the start of a leadership to that of the controllers. The requests that
 	// have waited for a leader get the CPU first, because each controller begins by reading all its objects.
 	StartDelay time.Duration

@@ -78,6 +78,7 @@ func (srv *instance) startAPI() (err error) {
 	if err != nil {
 		return err
 	}
+	srv.tokens = cfg.Tokens
 	srv.startFaults(cfg.Streams)
 	if err := srv.newBackups(cfg.Streams); err != nil {
 		return err

@@ -22,6 +22,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/history"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/token"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/backup"
@@ -54,6 +55,7 @@ type instance struct {
 	gate       *join.Gate
 	inputs     inputs
 	api        *api.Server
+	tokens     *token.Authority
 	frontProxy *pki.FrontProxy
 	audit      *audit.Log // nil without one
 	http       *http.Server
@@ -242,8 +244,9 @@ func (srv *instance) newControllers() error {
 		StartDelay: controllersDelay, TimeoutScale: srv.node.TimeoutScale, Agents: srv.api.Streams(),
 		Started:    func(term uint64) { srv.faults.Record(wire.EventControllers, term) },
 		Aggregator: srv.api.Aggregator, FrontProxyCA: string(srv.frontProxy.CertPEM()),
-		RootCA: func() string { return string(srv.home.CA.CertPEM()) },
-		Rand:   mathrand.New(mathrand.NewChaCha8(seed)), Config: srv.cfg.Controllers, Fatal: srv.cfg.Exit, Logger: srv.logger.Named("controllers"), Registerer: srv.registry,
+		FillTokenSecret: srv.tokens.FillSecret,
+		RootCA:          func() string { return string(srv.home.CA.CertPEM()) },
+		Rand:            mathrand.New(mathrand.NewChaCha8(seed)), Config: srv.cfg.Controllers, Fatal: srv.cfg.Exit, Logger: srv.logger.Named("controllers"), Registerer: srv.registry,
 	})
 	if err != nil {
 		return err

@@ -79,7 +79,8 @@ func (w *write) create(v *fsm.View, obj runtime.Object) (*plan, error) {
 	}
 	switch o := obj.(type) {
 	case *corev1.Secret:
-		if err := w.fillTokenSecret(v, o, w.uid); err != nil {
+		o.UID = w.uid // a token names it
+		if err := w.fillTokenSecret(v, o); err != nil {
 			return nil, apierrors.NewInternalError(err)
 		}
 	case *certificatesv1.CertificateSigningRequest:

@@ -108,7 +108,7 @@ func (w *write) replace(v *fsm.View, live *fsm.Object, old, obj runtime.Object) 
 		kind.PrepareForUpdate(obj, old)
 		switch o := obj.(type) {
 		case *corev1.Secret:
-			if err := w.fillTokenSecret(v, o, o.UID); err != nil {
+			if err := w.fillTokenSecret(v, o); err != nil {
 				return nil, apierrors.NewInternalError(err)
 			}
 		case *batchv1.CronJob:

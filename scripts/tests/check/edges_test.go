@@ -140,6 +140,8 @@ var allowed = map[string][]string{
 
 	"api/findings/internal/nodeloss": {"api/resource", "api/wire", "controllers/scheduler"}, // it predicts that pure package
 
+	"controllers/internal/tokensecret": {"fsm", "controllers/internal/...", "api/token"}, // the last one in tests alone
+
 	"cluster/server/internal/notify/internal/plan":   {},
 	"cluster/server/internal/notify/internal/target": {"cluster/server/internal/notify/internal/plan"},
 

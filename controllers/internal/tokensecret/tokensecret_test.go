@@ -1,0 +1,68 @@
+package tokensecret
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/token"
+	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
+	"github.com/shepherd-project/shepherd/controllers/internal/runner"
+)
+
+func TestSecretWaitsForItsAccount(t *testing.T) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		c.AllowExtensions() // a level that has tokens
+		tokens, err := token.New(token.Config{
+			Store: c.Store, Now: time.Now, CatchUp: func(context.Context) error { return nil },
+			Key: func(int64) (*ecdsa.PrivateKey, error) { return key, nil },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := runner.New(c.Env(), Controller(&c.Config, tokens.FillSecret, func() string { return "the CA" }))
+		settle := func() { c.Drain([]*runner.Runner{r}) }
+		settle()
+		plantest.WithoutTicks(r)
+		create := func(name, account string, kind corev1.SecretType) *corev1.Secret {
+			annotations := map[string]string{corev1.ServiceAccountNameKey: account, "note": string(corev1.SecretTypeServiceAccountToken)}
+			return plantest.Create(c, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, Annotations: annotations}, Type: kind})
+		}
+		early := create("early", "robot", corev1.SecretTypeServiceAccountToken)
+		others := []*corev1.Secret{create("lonely", "nobody", corev1.SecretTypeServiceAccountToken), create("opaque", "robot", corev1.SecretTypeOpaque)}
+		settle()
+
+		account := plantest.Create(c, &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "robot"}})
+		settle()
+		filled := plantest.Read(c, early)
+		claims, err := tokens.Verify(t.Context(), string(filled.Data["token"]), token.Issuer)
+		if err != nil || claims.Subject.User() != "system:serviceaccount:default:robot" {
+			t.Fatalf("the token says %+v, %v", claims, err)
+		}
+		if string(filled.Data["namespace"]) != "default" || len(filled.OwnerReferences) != 1 || filled.OwnerReferences[0].UID != account.UID {
+			t.Errorf("namespace %q, owners %+v", filled.Data["namespace"], filled.OwnerReferences)
+		}
+		for _, other := range others {
+			if got := plantest.Read(c, other); got == nil || len(got.Data) > 0 {
+				t.Errorf("Secret %s has become %+v", other.Name, got)
+			}
+		}
+
+		// In a new namespace, the API fills a Secret before the CA certificate is there.
+		plantest.Edit(c, filled, func(s *corev1.Secret) { delete(s.Data, "ca.crt") })
+		settle()
+		if got := plantest.Read(c, early); string(got.Data["ca.crt"]) != "the CA" || string(got.Data["token"]) != string(filled.Data["token"]) {
+			t.Errorf("the Secret has the CA certificate %q, or another token", got.Data["ca.crt"])
+		}
+	})
+}
