@@ -17,7 +17,7 @@ import (
 // preempts no others.
 func preempt(w *plan.World, pod *corev1.Pod, candidate *scheduler.Room, why string) *plan.Change {
 	waiting := pod.DeepCopy()
-	waiting.Status.NominatedNodeName = candidate.Node.Name
+	reservation{node: candidate.Node.Name}.writeTo(waiting)
 	podutil.SetCondition(waiting, notScheduled(corev1.PodReasonUnschedulable, why), w.Timestamp())
 	c := (&plan.Change{}).IfLive(pod).IfExists(candidate.Node).Update(pod, waiting)
 	for _, victim := range candidate.Victims {

@@ -90,7 +90,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 		case errors.As(err, &unfit) && replicas.speculative(pod):
 			result = resultUnschedulable
 			why := unfit.Error() + " It preempts no pod, because it is a copy of one that still exists."
-			p.Add(unschedulable(w, pod, "", corev1.PodReasonUnschedulable, why))
+			p.Add(unschedulable(w, pod, reservation{}, corev1.PodReasonUnschedulable, why))
 			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: why, Cause: unfit.Cause}))
 		case errors.As(err, &unfit):
 			result = resultUnschedulable
@@ -98,23 +98,23 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 			if err != nil {
 				return nil, err
 			}
-			nominated := ""
+			var reserved reservation
 			if candidate != nil {
-				nominated = candidate.Node.Name
-			} else if nominated, err = volumes.displace(p, state, pod); err != nil {
+				reserved.node = candidate.Node.Name
+			} else if reserved, err = volumes.displace(p, state, pod); err != nil {
 				return nil, err
 			}
-			if nominated != "" {
+			if reserved.node != "" {
 				replicas.addPlaced(pod)
 			}
 			if candidate != nil && len(candidate.Victims) > 0 {
 				p.Add(preempt(w, pod, candidate, unfit.Error()))
 			} else {
-				p.Add(unschedulable(w, pod, nominated, corev1.PodReasonUnschedulable, unfit.Error()))
+				p.Add(unschedulable(w, pod, reserved, corev1.PodReasonUnschedulable, unfit.Error()))
 			}
 			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: unfit.Error(), Cause: unfit.Cause}))
 		default:
-			p.Add(unschedulable(w, pod, "", corev1.PodReasonSchedulerError, err.Error()))
+			p.Add(unschedulable(w, pod, reservation{}, corev1.PodReasonSchedulerError, err.Error()))
 			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: err.Error(), Cause: wire.CauseOther}))
 		}
 		st.attempts = append(st.attempts, attempt{plan.KeyOf(pod), string(pod.UID), result})
@@ -131,7 +131,8 @@ func needsScheduling(pod *corev1.Pod) bool {
 
 func bind(w *plan.World, pod *corev1.Pod, node *corev1.Node) *plan.Change {
 	bound := pod.DeepCopy()
-	bound.Spec.NodeName, bound.Status.NominatedNodeName = node.Name, ""
+	bound.Spec.NodeName = node.Name
+	reservation{}.writeTo(bound)
 	podutil.SetCondition(bound, corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionTrue}, w.Timestamp())
 	c := (&plan.Change{}).IfLive(pod).IfExists(node).Update(pod, bound)
 	c.Pre = append(c.Pre, resource.NoResize(w.View, node.Name))
@@ -140,13 +141,13 @@ func bind(w *plan.World, pod *corev1.Pod, node *corev1.Node) *plan.Change {
 	return c
 }
 
-// unschedulable writes into the pod why it has to wait, and which node is reserved for it, if any. The
+// unschedulable writes into the pod why it has to wait, and what is reserved for it. The
 // change is empty if the pod says so already.
-func unschedulable(w *plan.World, pod *corev1.Pod, nominated, reason, message string) *plan.Change {
+func unschedulable(w *plan.World, pod *corev1.Pod, reserved reservation, reason, message string) *plan.Change {
 	updated := pod.DeepCopy()
-	updated.Status.NominatedNodeName = nominated
+	changed := reserved.writeTo(updated)
 	c := &plan.Change{}
-	if podutil.SetCondition(updated, notScheduled(reason, message), w.Timestamp()) || nominated != pod.Status.NominatedNodeName {
+	if podutil.SetCondition(updated, notScheduled(reason, message), w.Timestamp()) || changed {
 		c.IfLive(pod).Update(pod, updated)
 	}
 	return c

@@ -169,7 +169,7 @@ func (s *volumeBinder) assign(pod *corev1.Pod, node *corev1.Node) *plan.Change {
 		why := fmt.Sprintf("waiting for CSI driver %s to provision persistentvolumeclaim %q for node %s; see the claim's events", driver, claim.Name, node.Name)
 		if condition := podutil.Condition(pod, corev1.PodScheduled); condition == nil || condition.Message != why || pod.Status.NominatedNodeName != node.Name {
 			waiting := pod.DeepCopy()
-			waiting.Status.NominatedNodeName = node.Name
+			reservation{node: node.Name}.writeTo(waiting)
 			podutil.SetCondition(waiting, notScheduled(reasonProvisioning, why), s.Timestamp())
 			s.RecordEvent(c.Update(pod, waiting), pod, plan.Event{Source: eventSource, Reason: reasonProvisioning, Message: why})
 		}
