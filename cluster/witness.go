@@ -17,7 +17,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/cluster/internal/election"
 	"github.com/shepherd-project/shepherd/cluster/internal/link"
-	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/internal/watermark"
 )
@@ -40,20 +39,25 @@ type witness struct {
 	outsiders *outsiders
 	marks     *watermark.Marks
 
-	logged   string                        // the last advice in the log; only run uses it
+	logged   string                        // the last obstacle in the log; only run uses it
 	reported sync.Once                     // guards reportLoss
 	latest   atomic.Pointer[logComparison] // nil before the first comparison
 	empty    sync.Map                      // the time of NoteEmpty by server name
+	heard    sync.Map                      // the IDs that hasComparedFor has refused since the last comparison began
 
 	followed atomic.Value  // the election.Leader that was accepted last
 	refused  atomic.Value  // the election.Leader that contradicted a committed entry
 	voted    atomic.Uint64 // the last term in which this server voted
 	cleared  atomic.Uint64 // the term in which this server may count old voters
+
+	mu      sync.Mutex
+	highest election.LogReport // see ahead
 }
 
 type logComparison struct {
 	election.Logs
-	begun time.Time
+	begun       time.Time
+	unreachable map[string]int // by ID, for how many comparisons a peer was heard but did not respond; see hasComparedFor
 }
 
 // load reads the watermarks before Raft starts.
@@ -69,6 +73,7 @@ func (w *witness) load() (err error) {
 // run compares the logs after new entries, and all the time while this server has no place in a working cluster.
 func (w *witness) run() {
 	for applied := uint64(0); w.ctx.Err() == nil; {
+		w.expireAhead()
 		l := w.leadership.Load()
 		others := w.others(w.servers())
 		leaderless := l.leader == "" && time.Since(l.leaderless) > witnessInterval // a failover is over sooner
@@ -85,8 +90,9 @@ func (w *witness) run() {
 
 func (w *witness) compare(servers []raft.Server) {
 	c := &logComparison{begun: time.Now()}
+	c.Ahead = w.ahead() // before the reports, so that the sound logs among them have reached it
+	heard := w.takeHeard()
 	own := w.report(0)
-	c.Reports = []election.LogReport{own}
 	voters := w.voterIDs()
 	if own.Old { // the copy may be from before some of them joined
 		voters = append(voters, w.marks.Members...)
@@ -96,33 +102,24 @@ func (w *witness) compare(servers []raft.Server) {
 			c.Voters = append(c.Voters, name)
 		}
 	}
-	ctx, cancel := context.WithTimeout(w.ctx, w.timeouts.Widen(w.timing.Status))
-	defer cancel()
+	c.Reports = w.collect(own, servers)
+	c.unreachable = w.countUnreachable(c.Logs, heard)
 	seen := make(map[string]uint64)
 	for _, s := range w.others(w.servers()) {
 		seen[string(s.ID)] = 0 // a member that is down keeps its watermark
 	}
-	err := quorum.AskAll(ctx, &w.tasks, servers, w.ask, func(_ raft.Server, r election.LogReport, err error) bool {
-		if err == nil && !slices.ContainsFunc(c.Reports, func(have election.LogReport) bool { return have.ID == r.ID }) {
-			c.Reports = append(c.Reports, r)
-		}
-		if r.Forked && r.Leader == r.ID && r.ID == own.Leader { // Follows got no response in time
-			w.refused.Store(election.Leader{ID: r.ID, Term: r.Term})
-		}
-		if err == nil && !r.Forked {
+	for _, r := range c.Peers() {
+		if !r.Forked {
 			seen[r.ID] = min(r.Committed.Index, own.Committed.Index)
 		}
-		return false
-	})
-	if err != nil {
-		w.logger.Debug("not all servers have reported their logs", "error", err)
 	}
 	w.marks.RaisePeers(seen)
 	w.conclude(c.Logs)
 	w.latest.Store(c)
-	if advice := c.Advice(); advice != "" && advice != w.logged && own.Leader == "" {
-		w.logged = advice
-		w.logger.Warn(advice)
+	// The log outlasts the moment, and the others may be about to start. So only the status names the last resort.
+	if obstacle := c.Obstacle(); obstacle != "" && obstacle != w.logged && own.Leader == "" {
+		w.logged = obstacle
+		w.logger.Warn(obstacle + " If no leader is elected, `sheepctl cluster status` says what to do")
 	}
 }
 
@@ -144,6 +141,9 @@ func (w *witness) ask(ctx context.Context, s raft.Server) (r election.LogReport,
 	sameEpoch := r.Epoch == w.store.View().Epoch()
 	r.Forked = refused || (sameEpoch && r.Contradicts(committed, w.entry(r.Common.Index)))
 	r.Old = r.Old || (r.ID == string(s.ID) && r.Last.Index < known)
+	if sameEpoch { // the logs of two epochs cannot be compared
+		w.keepAhead(r)
+	}
 	return r, nil
 }
 

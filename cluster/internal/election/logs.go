@@ -2,9 +2,7 @@ package election
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 )
@@ -42,18 +40,41 @@ func (r LogReport) Contradicts(committed, common Entry) bool {
 	return differs || termsGoBack || leadsWithout
 }
 
+// HasCommittedBeyond reports whether the server has committed an entry that a log with that last entry lacks.
+//
+// It is false for a log that Raft ranks as high as the server's own. Such a log can lack the entry only if it is of
+// another history. Raft would not elect the server against it, so the two would block each other.
+func (r LogReport) HasCommittedBeyond(last LogPosition) bool {
+	if r.Forked || r.Last.compare(last) <= 0 {
+		return false
+	}
+	return last.Index < r.Committed.Index || last.Term < r.Committed.Term
+}
+
 // Logs is one comparison of the servers' logs. Voters are names, because a restored server may know a peer by an
 // earlier ID.
 type Logs struct {
 	Voters  []string
 	Reports []LogReport // of the servers that responded; the first is this server's
+	Ahead   LogReport   // the earlier report with the highest committed entry, or the zero value
+}
+
+// Peers returns the reports of the other servers.
+func (l Logs) Peers() []LogReport { return l.Reports[1:] }
+
+// Responded reports whether the server with this ID has responded.
+func (l Logs) Responded(id string) bool {
+	return slices.ContainsFunc(l.Reports, func(r LogReport) bool { return r.ID == id })
 }
 
 // Missing returns the voters about whose logs nothing is known.
 func (l Logs) Missing() []string {
-	return slices.DeleteFunc(slices.Clone(l.Voters), func(name string) bool {
-		return slices.ContainsFunc(l.Reports, func(r LogReport) bool { return r.Name == name || slices.Contains(r.Empty, name) })
-	})
+	return slices.DeleteFunc(slices.Clone(l.Voters), l.accountsFor)
+}
+
+// accountsFor reports whether the server with this name has responded, or is known to have no log.
+func (l Logs) accountsFor(name string) bool {
+	return slices.ContainsFunc(l.Reports, func(r LogReport) bool { return r.Name == name || slices.Contains(r.Empty, name) })
 }
 
 // HasQuorum reports whether enough servers have responded for an election.
@@ -106,28 +127,39 @@ func (l Logs) names(match func(LogReport) bool) (names []string) {
 	return names
 }
 
-// OlderCopy is part of all Advice. Servers and clients before release 0.7 look for it.
-const OlderCopy = "is an older copy"
-
-// Advice says what an old log makes an election wait for, or is "".
-func (l Logs) Advice() string {
-	self := l.Reports[0]
-	newest := l.Newest()
-	old := l.names(func(r LogReport) bool { return r.Old })
-	text := fmt.Sprintf("the data of %s %s, which counts only when all voters respond. ", strings.Join(old, ", "), OlderCopy)
-	keep := newest.Name + ", which has the newest log that responds"
-	if forked := l.names(func(r LogReport) bool { return r.Forked }); len(forked) > 0 {
-		text = fmt.Sprintf("the data of %s or of %s %s that has taken other writes since. ", self.Name, strings.Join(forked, ", "), OlderCopy)
-		keep = "the server whose writes you keep"
-	} else if len(old) == 0 {
-		return ""
+// isQuorum reports whether the servers with these names include a quorum of the voters.
+func (l Logs) isQuorum(names []string) bool {
+	count := 0
+	for _, voter := range l.Voters {
+		if slices.Contains(names, voter) {
+			count++
+		}
 	}
-	if missing := l.Missing(); len(missing) > 0 {
-		text += "Start " + strings.Join(missing, ", ") + ". Only if that is permanently impossible, "
-	} else if newest.OlderBuild {
-		text += "Upgrade Shepherd on " + newest.Name + ". Only if that is impossible, "
-	} else {
-		text += "All voters respond: wait for the election. Only if none comes and no server reports a fault, "
-	}
-	return text + "stop all servers, run `shepherd recover` on " + keep + ", and start that server first"
+	return count >= quorum.Size(len(l.Voters))
 }
+
+// behindAhead returns the names of the servers that lack the committed entry of Ahead, if that is all of this history
+// that respond, and they are a quorum. A quorum has stored that entry, so one of them is old. Otherwise it returns nil.
+func (l Logs) behindAhead() []string {
+	if l.Forked(l.Ahead.ID) {
+		return nil
+	}
+	behind := l.names(func(r LogReport) bool { return !r.Forked && l.Ahead.HasCommittedBeyond(r.Last) })
+	all := l.names(func(r LogReport) bool { return !r.Forked })
+	if len(behind) < len(all) || !l.isQuorum(behind) {
+		return nil
+	}
+	return behind
+}
+
+// awaited returns the servers that may have a log that an election needs. Ahead may have joined after this log's end.
+func (l Logs) awaited() []string {
+	names := l.Missing()
+	if l.behindAhead() != nil && !l.accountsFor(l.Ahead.Name) && !slices.Contains(names, l.Ahead.Name) {
+		names = append(names, l.Ahead.Name)
+	}
+	return names
+}
+
+// AheadIsLost reports whether no server has the committed entry of Ahead any more.
+func (l Logs) AheadIsLost() bool { return l.behindAhead() != nil && len(l.awaited()) == 0 }

@@ -8,12 +8,13 @@ import (
 // the requested term. Raft would consent, and the sender would then vote for itself in that term too. On slow
 // disks this split the vote many times in a row, because the sender's timer ends while this server writes its vote.
 func (t *Transport) deliverPreVote(rpc raft.RPC, req *raft.RequestPreVoteRequest) {
-	if !t.supports(req.ID, req.LastLogTerm, req.LastLogIndex) {
+	candidate := senderOf(req.RPCHeader)
+	// This comes first: the server compares logs with an unknown candidate only after it has been told of it.
+	req.ID = []byte(t.layer.host.Load().VoterFor(candidate, req.LastLogTerm, req.LastLogIndex))
+	if !t.supports([]byte(candidate.ID), req.LastLogTerm, req.LastLogIndex) {
 		rpc.Respond(&raft.RequestPreVoteResponse{}, nil)
 		return
 	}
-	candidate := senderOf(req.RPCHeader)
-	req.ID = []byte(t.layer.host.Load().VoterFor(candidate, req.LastLogTerm, req.LastLogIndex))
 	amend(t, rpc, func(resp *raft.RequestPreVoteResponse) {
 		if resp.Granted && t.layer.host.Load().Campaigns(req.Term) {
 			resp.Granted = !t.firstPreVote(candidate.ID, req.Term)
