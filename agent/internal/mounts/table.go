@@ -18,6 +18,7 @@ type Mount struct {
 	Point      string
 	Shared     bool   // it is in a peer group: mounts and unmounts on it propagate
 	Root       string // the directory that it shows, as a path in its file system
+	Source     string // usually a device
 }
 
 // Parse reads the format of /proc/PID/mountinfo.
@@ -29,7 +30,7 @@ func Parse(text string) ([]Mount, error) {
 	table := make([]Mount, len(infos))
 	for i, m := range infos {
 		table[i] = Mount{ID: uint64(m.ID), Parent: uint64(m.Parent), Point: m.Mountpoint, Shared: strings.Contains(m.Optional, "shared:")}
-		table[i].Root = m.Root
+		table[i].Root, table[i].Source = m.Root, m.Source
 	}
 	return table, nil
 }
