@@ -183,7 +183,9 @@ func (d *Disk) handlePath(c *rt.Call) (uintptr, syscall.Errno) {
 	case unix.SYS_MKNODAT:
 		add(name, &inode{mode: fs.ModeSocket | fs.FileMode(c.Args[2]).Perm(), modified: time.Now()})
 	case unix.SYS_STATX:
-		(*unix.Statx_t)(c.Pointer(4)).Mnt_id = rootID
+		st := (*unix.Statx_t)(c.Pointer(4))
+		st.Mnt_id = rootID
+		st.Mask &^= unix.STATX_INO | unix.STATX_BTIME // the real ones differ between runs, and after a power cut
 	case unix.SYS_LINKAT:
 		add(names[1], n)
 	case unix.SYS_UNLINKAT:
