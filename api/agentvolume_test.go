@@ -47,6 +47,8 @@ func TestAgentAndVolumes(t *testing.T) {
 	const gone = `{"metadata":{"finalizers":null}}`
 	state := func(s string) string { return `{"metadata":{"annotations":{"shepherd.io/volume-state":"` + s + `"}}}` }
 	f.want(f.as("node:n1", "PATCH", volumes+"/here", merge, state("Created")), http.StatusOK, "")
+	const directory = `{"metadata":{"annotations":{"shepherd.io/volume-directory":"{}"}}}`
+	f.want(f.as("node:n1", "PATCH", volumes+"/here", merge, directory), http.StatusOK, "")
 	f.unchanged(func() {
 		for _, tt := range []struct {
 			method, path, body string
@@ -67,6 +69,7 @@ func TestAgentAndVolumes(t *testing.T) {
 			{"PATCH", volumes + "/here", state("Accepted"), http.StatusForbidden},
 			{"PATCH", volumes + "/here", state(""), http.StatusForbidden},
 			{"PATCH", volumes + "/shared", state("Missing"), http.StatusForbidden},
+			{"PATCH", volumes + "/shared", directory, http.StatusForbidden},
 			{"PATCH", volumes + "/going-there", gone, http.StatusForbidden},
 			{"PATCH", volumes + "/going", `{"metadata":{"finalizers":["example.com/stay"]}}`, http.StatusForbidden},
 			{"PATCH", volumes + "/going", `{"metadata":{"finalizers":null},"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`, http.StatusForbidden},

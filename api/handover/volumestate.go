@@ -8,6 +8,9 @@ const (
 	AnnotationVolumeState = "shepherd.io/volume-state"
 	// AnnotationVolumeProblem says what the agent has found, in the states VolumeMissing and VolumeDiverged.
 	AnnotationVolumeProblem = "shepherd.io/volume-problem"
+	// AnnotationVolumeDirectory says which directory on the node is the volume, and since when. Only the agent
+	// reads it.
+	AnnotationVolumeDirectory = "shepherd.io/volume-directory"
 )
 
 // VolumeState is the state of a local volume's directory. It is empty until an agent later than v0.5.0 has
@@ -26,11 +29,11 @@ const (
 
 // The states that the agent reports.
 const (
-	// VolumeCreated says that the directory exists.
+	// VolumeCreated says that the directory exists, and has the last writes.
 	VolumeCreated VolumeState = "Created"
 	// VolumeMissing says that the directory was created, and is not there.
 	VolumeMissing VolumeState = "Missing"
-	// VolumeDiverged says that the directory was replaced while a pod used it, so it may lack that pod's writes.
+	// VolumeDiverged says that another directory has the volume's path, and may lack its last writes.
 	VolumeDiverged VolumeState = "Diverged"
 )
 

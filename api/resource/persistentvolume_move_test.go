@@ -39,11 +39,15 @@ func TestVolumeStateFollowsAMove(t *testing.T) {
 		old := &corev1.PersistentVolume{}
 		old.Spec.Local = &corev1.LocalVolumeSource{Path: "pv"}
 		old.Annotations = map[string]string{handover.MovedFrom: c.fromBefore, handover.AnnotationVolumeState: string(c.state)}
+		old.Annotations[handover.AnnotationVolumeDirectory] = "on the first node"
 		updated := old.DeepCopy()
 		updated.Annotations[handover.MovedFrom] = c.from
 		updateVolumeState(updated, old)
 		if got := handover.VolumeStateOf(updated.Annotations); got != c.want {
 			t.Errorf("%+v: got %s", c, got)
+		}
+		if _, kept := updated.Annotations[handover.AnnotationVolumeDirectory]; kept == (c.want == handover.VolumeUnchecked) {
+			t.Errorf("%+v: the record of the directory is kept: %v", c, kept)
 		}
 	}
 }

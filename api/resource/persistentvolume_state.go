@@ -24,8 +24,9 @@ func updateVolumeState(v, old *corev1.PersistentVolume) {
 	from := v.Annotations[handover.MovedFrom]
 	switch {
 	case from == old.Annotations[handover.MovedFrom] && NodeOfVolume(v) == NodeOfVolume(old):
-	case from != "": // the state was that on the previous machine
+	case from != "": // the state and the directory were those on the previous machine
 		setVolumeState(v, handover.VolumeUnchecked)
+		delete(v.Annotations, handover.AnnotationVolumeDirectory)
 	case handover.VolumeStateOf(v.Annotations) == handover.VolumeMissing:
 		setVolumeState(v, handover.VolumeAccepted) // as the sheepctl of v0.5.0 advises
 	}

@@ -105,6 +105,7 @@ func onlyReportsState(before, volume *corev1.PersistentVolume) bool {
 		v = v.DeepCopy()
 		delete(v.Annotations, handover.AnnotationVolumeState)
 		delete(v.Annotations, handover.AnnotationVolumeProblem)
+		delete(v.Annotations, handover.AnnotationVolumeDirectory)
 		v.ManagedFields, v.ResourceVersion = nil, ""
 		return v
 	}
