@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
 )
 
 const (
@@ -349,7 +351,9 @@ func readXattrs(path string) (list []xattr, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("attribute %q: %w", name, err)
 		}
-		list = append(list, xattr{name, string(buffer[:size])})
+		if name != volumedir.Attribute { // it describes the original directory, and is no part of the data
+			list = append(list, xattr{name, string(buffer[:size])})
+		}
 	}
 	return list, nil
 }

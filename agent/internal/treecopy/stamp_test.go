@@ -1,0 +1,19 @@
+package treecopy
+
+import (
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/agent/internal/disktest"
+	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
+)
+
+func TestStampOfAVolumeIsNotCopied(t *testing.T) {
+	dir := disktest.Mount(t, "tmpfs", 1<<20)
+	disktest.Must(t, unix.Setxattr(dir, volumedir.Attribute, []byte("{}"), 0), unix.Setxattr(dir, "trusted.note", []byte("kept"), 0))
+	list, err := readXattrs(dir)
+	if err != nil || len(list) != 1 || list[0].value != "kept" {
+		t.Errorf("the copy gets %v, %v", list, err)
+	}
+}
