@@ -35,8 +35,11 @@ func (a *Agent) openReplicas() (err error) {
 	rc.API, rc.RunReflector, rc.Now, rc.NodeStatus = a.client.Volumes(), a.nodes.RunReflector, a.client.Clock().Now, a.nodeStatus
 	rc.Addresses, rc.SetPeers, rc.Pods.Wake = a.nodes.IPsOf, a.network.SetReplicaPeers, a.pods.VolumeChanged
 	rc.LocalPath = func(ctx context.Context, name string) (string, error) {
-		source := corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: name}}
-		return a.volumes.FindUnused(ctx, &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PersistentVolumeSpec{PersistentVolumeSource: source}})
+		source, err := a.client.Objects().Volume(ctx, name) // it has the record of its directory
+		if err != nil {
+			return "", err
+		}
+		return a.volumes.FindUnused(ctx, source)
 	}
 	rc.IsReady = func(ctx context.Context, name string) (bool, error) {
 		node, err := a.client.Nodes().Get(ctx, name, metav1.GetOptions{})

@@ -79,6 +79,9 @@ func (a *Agent) finishShutdown() error {
 	ctx, cancel := context.WithDeadline(context.Background(), deadline.Add(shutdownReserve))
 	defer cancel()
 	err := stopPodsAndCopies(ctx, a.runtime, a.replicas, *deadline)
+	if err == nil {
+		err = a.volumes.SealLocal() // the disk may be copied before the next boot
+	}
 	return errors.Join(err, a.dns.Stop(ctx), proxysync.Stop(ctx, a.cfg.proxy()))
 }
 

@@ -14,6 +14,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
 	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -95,7 +96,8 @@ func (m *Manager) RemoveLocal(ctx context.Context, volume *corev1.PersistentVolu
 	if err := tree.SetAside(m.fillDir(volume), m.cfg.LocalDir); err != nil { // so that no fill can end later
 		return err
 	}
-	if err := m.forgetOriginal(volume.Name); err != nil {
+	stamp := volumedir.StampFile(m.cfg.LocalDir, volume.Name)
+	if err := errors.Join(m.forgetOriginal(volume.Name), removeIfPresent(stamp)); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {

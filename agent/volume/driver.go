@@ -98,7 +98,7 @@ func (d nfsDriver) mount(ctx context.Context, r *request) error {
 
 type localDriver struct{ *Manager }
 
-func (d localDriver) mount(ctx context.Context, r *request) (err error) {
+func (d localDriver) mount(ctx context.Context, r *request) error {
 	s := &r.persistent.Spec
 	if s.HostPath != nil {
 		if err := checkHostPath(s.HostPath); err != nil {
@@ -119,12 +119,7 @@ func (d localDriver) mount(ctx context.Context, r *request) (err error) {
 		if r.persistent.Annotations[replica.AnnotationConvert] != "" {
 			return fmt.Errorf("volume %s is being copied into a replicated volume: delete the pod, so that its successor gets that one", r.persistent.Name)
 		}
-		if source, err = d.openLocal(ctx, r); err != nil {
-			return err
-		}
-		if err := (localUse{r.persistent.Name, r.path}).record(); err != nil {
-			return err
-		}
+		return d.mountLocal(ctx, r)
 	}
 	return d.bindDirectory(ctx, r, source)
 }

@@ -1,11 +1,9 @@
 package volume
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -16,31 +14,15 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/mounts"
 	"github.com/shepherd-project/shepherd/agent/internal/staging"
+	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
 	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/api/handover"
 )
 
 const unusedInterval = 200 * time.Millisecond
 
 func (m *Manager) fillDir(volume *corev1.PersistentVolume) string {
 	return staging.Fill(m.cfg.LocalDir, volume.Name)
-}
-
-// FindLocal is LocalPath for a volume that has a directory. Otherwise the error is fs.ErrNotExist,
-// unless the volumes' disk may not be mounted. A directory that has replaced one in use is refused.
-func (m *Manager) FindLocal(volume *corev1.PersistentVolume) (string, error) {
-	path, err := m.LocalPath(volume)
-	if err != nil {
-		return "", err
-	}
-	if err := m.checkLocalDir(); err != nil {
-		return "", fmt.Errorf("%v", err) // whatever its cause, it does not say that the volume is missing
-	}
-	if _, err := os.Lstat(path); err != nil {
-		return path, err
-	}
-	m.local.Lock()
-	defer m.local.Unlock()
-	return path, m.checkOriginalLocked(volume.Name)
 }
 
 // FindUnused is FindLocal for a volume that is to be copied. It waits until no pod has it mounted, because
@@ -62,17 +44,25 @@ func (m *Manager) FindUnused(ctx context.Context, volume *corev1.PersistentVolum
 
 // FillLocal gives a new local volume its data, unless it has files already. fill gets an empty
 // directory, and returns the one below it that becomes the volume. The volume's directory appears
-// whole and durable, or not at all.
+// whole and durable, or not at all. Files that pods may not use are an error, and stay.
 func (m *Manager) FillLocal(ctx context.Context, volume *corev1.PersistentVolume, fill func(dir string) (string, error)) (err error) {
-	path, err := m.FindLocal(volume)
-	if err == nil && isEmptyDir(path) && len(m.usesOf(volume.Name)) == 0 { // someone has made it by hand
-		err = cmp.Or(os.Remove(path), fs.ErrNotExist)
-	}
-	if err == nil {
-		return syncPath(m.cfg.LocalDir, unix.Fsync) // an earlier call may have been killed after its rename
-	}
-	if !errors.Is(err, fs.ErrNotExist) {
+	path, err := m.LocalPath(volume)
+	if err != nil {
 		return err
+	}
+	verdict, err := m.findLocal(volume)
+	switch {
+	case verdict == "":
+		return err
+	case verdict == volumedir.Absent:
+	case isEmptyDir(path) && len(m.usesOf(volume.Name)) == 0: // someone has made it by hand
+		if err := os.Remove(path); err != nil {
+			return err
+		}
+	case err != nil:
+		return err
+	default:
+		return syncPath(m.cfg.LocalDir, unix.Fsync) // an earlier call may have been killed after its rename
 	}
 	if len(m.usesOf(volume.Name)) > 0 {
 		return fmt.Errorf("a pod still uses the directory that volume %s had: move that back, or stop the pod", volume.Name)
@@ -101,13 +91,33 @@ func (m *Manager) FillLocal(ctx context.Context, volume *corev1.PersistentVolume
 	}
 	m.local.Lock()
 	defer m.local.Unlock()
-	if err := m.checkLocalDirLocked(); err != nil {
+	if err := m.checkLocalDirLocked(false); err != nil {
+		return err
+	}
+	if err := m.stampFilled(volume, filled); err != nil {
 		return err
 	}
 	if err := os.Rename(filled, path); err != nil { // it refuses to replace a directory
 		return err
 	}
-	return errors.Join(syncPath(m.cfg.LocalDir, unix.Fsync), m.checkLocalDirLocked())
+	return errors.Join(syncPath(m.cfg.LocalDir, unix.Fsync), m.checkLocalDirLocked(false))
+}
+
+// stampFilled makes a restored directory the successor of the one in the volume's record.
+func (m *Manager) stampFilled(volume *corev1.PersistentVolume, filled string) error {
+	record, err := volumedir.Parse(volume.Annotations[handover.AnnotationVolumeDirectory])
+	if err != nil {
+		return fmt.Errorf("the annotation %s of volume %s is unreadable: %w", handover.AnnotationVolumeDirectory, volume.Name, err)
+	}
+	if record == nil {
+		return nil // the next check adopts the directory
+	}
+	dir, err := volumedir.Open(filled, m.cfg.LocalDir, volume.Name)
+	if err != nil {
+		return err
+	}
+	_, err = dir.Begin(record, time.Now())
+	return errors.Join(err, dir.Close())
 }
 
 func (m *Manager) makeFillDir(dir string) error {

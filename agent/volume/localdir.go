@@ -11,23 +11,30 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/api/datadir"
 )
 
-// LocalDir is often a disk of its own. While that is not mounted, a pod would get an empty volume,
-// and a deleted volume would count as erased. So a missing volume is believed only in the directory
-// that had it. Another directory is accepted once it has all volumes, as after a move to a new disk.
+// LocalDir is often a disk of its own. While that is not mounted, a new volume would be made on the wrong disk,
+// and a deleted one would count as erased. So another directory must have all volumes. If the previous disk
+// is not mounted, it must also have one that is proven to be current, which a hidden original has not.
 
 // localDirFile, in the held data directory, has a localDirRecord.
 const localDirFile = "agent/local-volumes.json"
 
-var errOtherLocalDir = errors.New("its disk may not be mounted")
+var (
+	errOtherLocalDir = errors.New("its disk may not be mounted")
+	// errLocalDiskLost is for a directory that has the names of all volumes.
+	errLocalDiskLost = fmt.Errorf("%w", errOtherLocalDir)
+)
 
 // localDirRecord is how LocalDir looked when it was last accepted.
 type localDirRecord struct {
 	Identity string   `json:"identity"` // file system and inode; "" if it does not exist
 	Volumes  []string `json:"volumes"`
+	// Mount is empty until a volume in this directory was found to be current.
+	Mount volumedir.Mount `json:"mount,omitzero"`
 }
 
 func describeLocalDir(path string) (r localDirRecord, err error) {
@@ -49,14 +56,45 @@ func describeLocalDir(path string) (r localDirRecord, err error) {
 	return r, err
 }
 
+func mountOfLocalDir(path string) (volumedir.Mount, error) {
+	dir, err := os.Open(path)
+	if err != nil {
+		return volumedir.Mount{}, err
+	}
+	defer dir.Close() // read-only
+	return volumedir.MountOf(dir)
+}
+
+// objectTo returns why another directory must not take the place of the recorded one, and a volume at stake.
+func (r localDirRecord) objectTo(other localDirRecord, proven bool) (volume string, cause error) {
+	for _, name := range r.Volumes {
+		if !slices.Contains(other.Volumes, name) {
+			return name, errOtherLocalDir
+		}
+	}
+	if !proven && len(r.Volumes) > 0 && r.Mount.IsLost() {
+		return r.Volumes[0], errLocalDiskLost
+	}
+	return "", nil
+}
+
+// disk names what the operator must mount.
+func (r localDirRecord) disk() string {
+	if !r.Mount.IsLost() {
+		return "it"
+	}
+	return r.Mount.Source + " on " + r.Mount.Point
+}
+
 // checkLocalDir fails if LocalDir is not the directory that has the volumes, and otherwise records it.
 func (m *Manager) checkLocalDir() error {
 	m.local.Lock()
 	defer m.local.Unlock()
-	return m.checkLocalDirLocked()
+	return m.checkLocalDirLocked(false)
 }
 
-func (m *Manager) checkLocalDirLocked() error {
+// checkLocalDirLocked is told whether a volume in LocalDir is current, or has an operator's consent.
+func (m *Manager) checkLocalDirLocked(proven bool) error {
 	if m.cfg.Held == nil {
 		return nil
 	}
@@ -73,13 +111,18 @@ func (m *Manager) checkLocalDirLocked() error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.cfg.Logger.Warn("the record of the local volumes is unreadable and starts anew", "file", path, "error", err)
 	}
-	for _, name := range before.Volumes {
-		if now.Identity != before.Identity && !slices.Contains(now.Volumes, name) {
-			return fmt.Errorf("%s is not the directory that had volume %s: %w. Mount it, or remove %s if the volumes are lost",
-				m.cfg.LocalDir, name, errOtherLocalDir, datadir.Display(path))
+	if now.Identity == before.Identity {
+		now.Mount = before.Mount
+	} else if name, cause := before.objectTo(now, proven); cause != nil {
+		return fmt.Errorf("%s is not the directory that had volume %s: %w. Mount %s, or remove %s if the volumes are lost",
+			m.cfg.LocalDir, name, cause, before.disk(), datadir.Display(path))
+	}
+	if proven && now.Identity != "" && now.Mount.Point == "" {
+		if now.Mount, err = mountOfLocalDir(m.cfg.LocalDir); err != nil {
+			m.cfg.Logger.Warn("cannot find the disk of the local volumes", "error", err)
 		}
 	}
-	if now.Identity == before.Identity && slices.Equal(now.Volumes, before.Volumes) {
+	if now.Identity == before.Identity && now.Mount == before.Mount && slices.Equal(now.Volumes, before.Volumes) {
 		return nil
 	}
 	text, err = json.Marshal(now)

@@ -9,9 +9,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/datadir"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestMissingVolumeMayBeUnmounted(t *testing.T) {
+	testenv.Root(t)
 	o := &objects{}
 	held, err := datadir.Hold(filepath.Join(t.TempDir(), "data"))
 	allSucceed(t, err)
@@ -22,10 +24,14 @@ func TestMissingVolumeMayBeUnmounted(t *testing.T) {
 	allSucceed(t, err)
 	v := o.bound("data", "pvc-1", corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: "pvc-1"}})
 
+	pod := podWith(claimVolume("data"))
+	t.Cleanup(func() { allSucceed(t, unmountBelow(m.cfg.RunDir)) })
+	mount := &request{pod: pod, persistent: v, path: m.path(pod, &pod.Spec.Volumes[0])}
+
 	for dir, want := range map[string]error{data: datadir.ErrDisplaced, local: errOtherLocalDir} {
 		allSucceed(t, os.Rename(dir, dir+"-disk"), os.Mkdir(dir, 0o700))
-		if _, err := m.openLocal(t.Context(), &request{pod: podWith(), persistent: v}); !errors.Is(err, want) {
-			t.Errorf("openLocal without %s = %v, want %v", dir, err, want)
+		if err := m.mountLocal(t.Context(), mount); !errors.Is(err, want) {
+			t.Errorf("mountLocal without %s = %v, want %v", dir, err, want)
 		}
 		if err := m.RemoveLocal(t.Context(), v); !errors.Is(err, want) {
 			t.Errorf("RemoveLocal without %s = %v, want %v", dir, err, want)
@@ -35,10 +41,9 @@ func TestMissingVolumeMayBeUnmounted(t *testing.T) {
 
 	// A new disk that has the volumes is accepted, and so is a removal by hand there.
 	allSucceed(t, os.Rename(local, local+"-old"), os.CopyFS(local, os.DirFS(local+"-old")))
-	path, err := m.openLocal(t.Context(), &request{pod: podWith(), persistent: v})
-	allSucceed(t, err)
-	if got := read(t, path, "file"); got != "precious" {
+	allSucceed(t, m.mountLocal(t.Context(), mount))
+	if got := read(t, mount.path, "file"); got != "precious" {
 		t.Errorf("the volume has %q, want precious", got)
 	}
-	allSucceed(t, os.RemoveAll(path), m.RemoveLocal(t.Context(), v))
+	allSucceed(t, os.RemoveAll(local+"/pvc-1"), m.RemoveLocal(t.Context(), v))
 }

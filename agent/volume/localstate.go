@@ -13,23 +13,23 @@ import (
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/shepherd-project/shepherd/api/datadir"
+	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
 	"github.com/shepherd-project/shepherd/api/handover"
 )
 
-// Invariant: no pod mounts a local volume while the cluster's record permits an empty directory. The
-// directory becomes durable first, then the record changes, and then the pod starts. A crash in between
-// leaves an empty directory that nobody has used.
-
-var errNoData = errors.New("the data is not on this node")
+// Invariant: a pod mounts a local volume only when the cluster's record names that directory and that use, and
+// permits no empty directory. The directory and its stamp become durable first, then the record changes, and then
+// the pod starts. A crash in between leaves a directory that nobody has used since.
 
 // recordAttempts covers the conflicts between the pods of a volume and the periodic check.
 const recordAttempts = 4
 
 // States keeps the cluster's record of local volumes.
 type States interface {
-	// SetVolumeState fails with a conflict if the volume has changed since it was read.
+	// SetVolumeState also stores handover.AnnotationVolumeDirectory as v has it. It fails with a conflict if
+	// the volume has changed since it was read.
 	SetVolumeState(ctx context.Context, v *corev1.PersistentVolume, state handover.VolumeState, problem string) error
 }
 
@@ -37,6 +37,10 @@ type States interface {
 type localState struct {
 	state   handover.VolumeState
 	problem error
+	verdict volumedir.Verdict
+	record  string      // the directory's, if the cluster lacks it
+	due     bool        // the directory needs a new record
+	info    fs.FileInfo // the directory that a pod is to get
 }
 
 func (s localState) text() string {
@@ -47,33 +51,47 @@ func (s localState) text() string {
 }
 
 func (s localState) isRecordedIn(volume *corev1.PersistentVolume) bool {
-	return s.state == handover.VolumeStateOf(volume.Annotations) &&
+	return s.record == "" && !s.due && s.state == handover.VolumeStateOf(volume.Annotations) &&
 		s.text() == volume.Annotations[handover.AnnotationVolumeProblem]
 }
 
-// openLocal returns the directory of a volume for a pod, and holds the directory to its size.
-func (m *Manager) openLocal(ctx context.Context, r *request) (string, error) {
+// mountLocal gives a pod the directory of a volume, and holds the directory to its size.
+func (m *Manager) mountLocal(ctx context.Context, r *request) error {
 	volume := r.persistent
 	path, err := m.LocalPath(volume)
 	if err != nil {
-		return "", err
+		return err
 	}
-	found, err := m.settleLocal(ctx, volume, r.pod)
+	found, err := m.settleLocal(ctx, volume, r)
 	if err != nil {
-		return "", err
+		return err
 	}
 	if found.problem != nil {
-		return "", fmt.Errorf("%w. `sheepctl doctor` says how to go on", found.problem)
+		return fmt.Errorf("%w. `sheepctl doctor` says how to go on", found.problem)
 	}
+	m.limitLocal(r, path)
+	if err := bindDirectory(ctx, r, path); err != nil {
+		return err
+	}
+	mounted, err := os.Stat(r.path)
+	if err == nil && isMount(r.path) && !os.SameFile(mounted, found.info) { // a late disk was mounted meanwhile
+		err = fmt.Errorf("the directory of volume %s was replaced while it was being mounted", volume.Name)
+	}
+	if err != nil {
+		return errors.Join(err, unmountBelow(r.path))
+	}
+	return nil
+}
+
+func (m *Manager) limitLocal(r *request, path string) {
 	m.local.Lock() // numbers of projects are unique
 	defer m.local.Unlock()
-	size := volume.Spec.Capacity.Storage()
-	err = limitSize(m.cfg.LocalDir, volume.Name, size.Value())
+	name, size := r.persistent.Name, r.persistent.Spec.Capacity.Storage()
+	err := limitSize(m.cfg.LocalDir, name, size.Value())
 	if err != nil && r.info.Notice != nil && isEmptyDir(path) {
 		r.info.Notice("VolumeSizeNotEnforced", fmt.Sprintf(
-			"volume %s can grow beyond its %s: %s has no project quotas (%v)", volume.Name, size, m.cfg.LocalDir, err))
+			"volume %s can grow beyond its %s: %s has no project quotas (%v)", name, size, m.cfg.LocalDir, err))
 	}
-	return path, nil
 }
 
 // SyncLocal creates the directory of a new local volume, and reports its state to the cluster. The volume
@@ -94,10 +112,13 @@ func (m *Manager) SyncLocal(ctx context.Context, cached *corev1.PersistentVolume
 	return err
 }
 
-// settleLocal does what the record of a volume asks for, and records the result. pod may be nil.
-func (m *Manager) settleLocal(
-	ctx context.Context, volume *corev1.PersistentVolume, pod *corev1.Pod,
-) (localState, error) {
+// settleLocal does what the record of a volume asks for, and records the result. r is nil unless a pod starts.
+func (m *Manager) settleLocal(ctx context.Context, volume *corev1.PersistentVolume, r *request) (localState, error) {
+	var pod *corev1.Pod
+	var mount string
+	if r != nil {
+		pod, mount = r.pod, r.path
+	}
 	for attempt := 1; ; attempt++ {
 		recorded := handover.VolumeStateOf(volume.Annotations)
 		if recorded.PermitsEmpty() || (recorded == "" && isFirstUse(volume, pod)) {
@@ -108,14 +129,11 @@ func (m *Manager) settleLocal(
 				return localState{}, err
 			}
 		}
-		found, err := m.inspectLocal(volume)
+		found, err := m.advanceLocal(volume, mount)
 		if err != nil || m.cfg.States == nil || found.isRecordedIn(volume) {
 			return found, err
 		}
-		if pod != nil && found.problem == nil && !recorded.PermitsEmpty() {
-			return found, nil // the pod need not wait for SyncLocal's report
-		}
-		err = m.cfg.States.SetVolumeState(ctx, volume, found.state, found.text())
+		err = m.reportLocal(ctx, volume, found)
 		if err == nil {
 			return found, nil
 		}
@@ -127,6 +145,26 @@ func (m *Manager) settleLocal(
 			return found, err
 		}
 	}
+}
+
+// reportLocal stores a volume's state together with its record.
+func (m *Manager) reportLocal(ctx context.Context, volume *corev1.PersistentVolume, found localState) error {
+	if found.record != "" {
+		updated := volume.DeepCopy()
+		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, handover.AnnotationVolumeDirectory, found.record)
+		err := m.cfg.States.SetVolumeState(ctx, updated, found.state, found.text())
+		if !apierrors.IsForbidden(err) {
+			return err
+		}
+		// Servers of v0.6.0 take only the state. The stamp keeps the record until SyncLocal can store it.
+		m.cfg.Logger.Warn("the servers do not take the record of a volume's directory: upgrade them",
+			"volume", volume.Name, "error", err)
+		found.record = ""
+		if found.isRecordedIn(volume) || (found.info != nil && !handover.VolumeStateOf(volume.Annotations).PermitsEmpty()) {
+			return nil // the pod need not wait for SyncLocal's report
+		}
+	}
+	return m.cfg.States.SetVolumeState(ctx, volume, found.state, found.text())
 }
 
 // isFirstUse is for a volume of v0.5.0, which has no record. It is new only if the pod for which it was
@@ -149,13 +187,8 @@ func (m *Manager) createLocal(volume *corev1.PersistentVolume, accepted bool) er
 	}
 	m.local.Lock()
 	defer m.local.Unlock()
-	if err := m.checkLocalDirLocked(); err != nil {
+	if err := m.checkLocalDirLocked(accepted); err != nil {
 		return err
-	}
-	if accepted {
-		if err := m.forgetOriginal(volume.Name); err != nil {
-			return err
-		}
 	}
 	_, err = os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -177,35 +210,6 @@ func makeWritableDir(path string) error {
 		return err
 	}
 	return os.Rename(partial, path)
-}
-
-// inspectLocal fails if the state is unknown.
-func (m *Manager) inspectLocal(volume *corev1.PersistentVolume) (localState, error) {
-	path, err := m.LocalPath(volume)
-	if err != nil {
-		return localState{}, err
-	}
-	m.local.Lock()
-	defer m.local.Unlock()
-	err = m.checkLocalDirLocked()
-	if errors.Is(err, errOtherLocalDir) {
-		return localState{handover.VolumeMissing, err}, nil
-	}
-	if err != nil {
-		return localState{}, err
-	}
-	_, err = os.Stat(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		problem := fmt.Errorf("%w: %s is missing", errNoData, datadir.Display(path))
-		return localState{handover.VolumeMissing, problem}, nil
-	}
-	if err == nil {
-		err = m.checkOriginalLocked(volume.Name)
-	}
-	if errors.Is(err, errDiverged) {
-		return localState{handover.VolumeDiverged, err}, nil
-	}
-	return localState{state: handover.VolumeCreated}, err
 }
 
 func isEmptyDir(path string) bool {

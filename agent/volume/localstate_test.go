@@ -41,8 +41,9 @@ func (f *localFixture) SetVolumeState(
 	_ context.Context, v *corev1.PersistentVolume, state handover.VolumeState, problem string,
 ) error {
 	if f.apiError == nil {
-		v.Annotations[handover.AnnotationVolumeState] = string(state)
-		v.Annotations[handover.AnnotationVolumeProblem] = problem
+		f.volume.Annotations[handover.AnnotationVolumeState] = string(state)
+		f.volume.Annotations[handover.AnnotationVolumeProblem] = problem
+		f.volume.Annotations[handover.AnnotationVolumeDirectory] = v.Annotations[handover.AnnotationVolumeDirectory]
 	}
 	return f.apiError
 }
@@ -163,7 +164,6 @@ func TestHiddenOriginal(t *testing.T) {
 		f.start(errDiverged)
 		advice := strings.Split(f.volume.Annotations[handover.AnnotationVolumeProblem], "`")[1]
 		allSucceed(t, exec.Command("sh", "-c", advice).Run())
-		f.accept()
 		f.wantData("late")
 	})
 	t.Run("the original returns", func(t *testing.T) {
@@ -192,34 +192,4 @@ func TestHiddenOriginal(t *testing.T) {
 		f.accept()
 		f.wantData("early")
 	})
-}
-
-func TestCopyThatARebootMounts(t *testing.T) {
-	for name, want := range map[string]error{"a whole copy": nil, "a write after the copy": errDiverged} {
-		t.Run(name, func(t *testing.T) {
-			f := newLocalFixture(t, handover.VolumeNew)
-			f.start(nil)
-			f.write("early")
-			earlier := time.Now().Add(-time.Minute)
-			allSucceed(t, os.Chtimes(filepath.Join(f.dir, "file"), earlier, earlier), os.Chtimes(f.dir, earlier, earlier))
-			disk := f.cfg.LocalDir + "-disk"
-			allSucceed(t, exec.Command("cp", "-a", f.cfg.LocalDir, disk).Run())
-			if want != nil {
-				f.write("late")
-			}
-			f.stop()
-			allSucceed(t, mountOver(disk, f.cfg.LocalDir))
-			t.Cleanup(func() { allSucceed(t, unmountBelow(f.cfg.LocalDir)) })
-			_, err := New(f.cfg)
-			allSucceed(t, err)
-			f.start(want)
-
-			f.accept()
-			f.wantData("early")
-			f.stop()
-			_, err = New(f.cfg)
-			allSucceed(t, err)
-			f.wantData("early")
-		})
-	}
 }

@@ -14,18 +14,15 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/internal/mounts"
 	"github.com/shepherd-project/shepherd/api/atomicfile"
-	"github.com/shepherd-project/shepherd/api/datadir"
 )
 
 // A pod's mount stays with its directory when a copy takes that directory's path. The pod then writes to
 // the hidden original, and its next start would get the outdated copy. Only the operator knows which of
-// the two is wanted. So the pod keeps running, the original gets a mount that outlives the pod, and the
-// copy gets a mark that keeps other pods off it. None of this needs a server.
+// the two is wanted. So the pod keeps running, and the original gets a mount that outlives the pod. The
+// copy gets a mark, which keeps other pods off it while the volume has no record. None of this needs a server.
 
 // usesDir, beside a pod's volumes, has a link from the name of each local one to that of its PersistentVolume.
 const usesDir = ".local"
-
-var errDiverged = errors.New("was replaced while a pod used it, so it may lack that pod's last writes")
 
 // localUse is a pod's mount of a local volume.
 type localUse struct {
@@ -47,20 +44,31 @@ func useAt(mount string) (localUse, bool) {
 	return localUse{volume, mount}, err == nil && isMount(mount)
 }
 
-// localUses returns the mounts of one pod, or with "*" those of all pods.
-func (m *Manager) localUses(uid string) (uses []localUse) {
+// localLinks returns the uses of one pod, or with "*" those of all pods. Some may not be mounted yet.
+func (m *Manager) localLinks(uid string) (uses []localUse) {
 	links, _ := fs.Glob(os.DirFS(m.cfg.RunDir), uid+"/"+usesDir+"/*") // only a malformed pattern fails
 	for _, name := range links {
 		pod, _, _ := strings.Cut(name, "/")
-		if use, found := useAt(filepath.Join(m.memoryDir(pod), filepath.Base(name))); found {
-			uses = append(uses, use)
+		mount := filepath.Join(m.memoryDir(pod), filepath.Base(name))
+		if volume, err := os.Readlink(useLink(mount)); err == nil {
+			uses = append(uses, localUse{volume, mount})
 		}
 	}
 	return uses
 }
 
+// localUses is localLinks for those that are mounted.
+func (m *Manager) localUses(uid string) []localUse {
+	return slices.DeleteFunc(m.localLinks(uid), func(u localUse) bool { return !isMount(u.mount) })
+}
+
 func (m *Manager) usesOf(volume string) []localUse {
-	return slices.DeleteFunc(m.localUses("*"), func(u localUse) bool { return u.volume != volume })
+	return slices.DeleteFunc(m.localLinks("*"), func(u localUse) bool { return u.volume != volume || !isMount(u.mount) })
+}
+
+// isClaimed reports whether a pod has a mount of the volume, or is about to get one.
+func (m *Manager) isClaimed(volume string) bool {
+	return slices.ContainsFunc(m.localLinks("*"), func(u localUse) bool { return u.volume == volume })
 }
 
 // adoptUses checks the pods that run already. Those of v0.5.0 have no links, but the mount table names
@@ -81,10 +89,34 @@ func (m *Manager) adoptUses() error {
 			err = errors.Join(err, localUse{volume, mount.Point}.record())
 		}
 	}
-	return errors.Join(err, m.keepOriginals("*"))
+	return errors.Join(err, m.adoptUsesByInode(runDir), m.keepOriginals("*"))
 }
 
-// keepOriginals must precede the removal of a pod's mounts, which are the only evidence.
+// adoptUsesByInode finds the pods of a volume that has a disk of its own, where its directory has another name.
+func (m *Manager) adoptUsesByInode(runDir string) error {
+	volumes, err := os.ReadDir(m.cfg.LocalDir)
+	if isAbsent(err) {
+		return nil
+	}
+	for _, volume := range volumes {
+		name := volume.Name()
+		if checkName(name) != nil {
+			continue
+		}
+		showing, failed := mounts.Showing(filepath.Join(m.cfg.LocalDir, name), m.cfg.RunDir)
+		if !isAbsent(failed) {
+			err = errors.Join(err, failed)
+		}
+		for _, mount := range showing {
+			if filepath.Dir(filepath.Dir(mount.Point)) == runDir {
+				err = errors.Join(err, localUse{name, mount.Point}.record())
+			}
+		}
+	}
+	return err
+}
+
+// keepOriginals is keepOriginalLocked for the mounts of one pod, or with "*" those of all pods.
 func (m *Manager) keepOriginals(uid string) (err error) {
 	for _, use := range m.localUses(uid) {
 		m.local.Lock()
@@ -105,6 +137,7 @@ func (m *Manager) keepOriginalLocked(use localUse) error {
 			return err
 		}
 	}
+	m.warnOfStamp(use.volume, m.unstampClone(use, path))
 	if _, err := os.Lstat(m.markPath(use.volume)); !isAbsent(err) {
 		return err
 	}
@@ -112,46 +145,55 @@ func (m *Manager) keepOriginalLocked(use localUse) error {
 	return atomicfile.Save(m.markPath(use.volume), nil, 0o600)
 }
 
-// checkOriginalLocked returns errDiverged for a directory that has taken the place of one in use.
-func (m *Manager) checkOriginalLocked(volume string) error {
-	path := filepath.Join(m.cfg.LocalDir, volume)
-	kept := m.originalPath(volume)
-	if isSameDir(path, kept) { // the original is back
-		if err := m.forgetOriginal(volume); err != nil {
+// addUsesLocked adds what the mounts of pods say about a directory.
+func (m *Manager) addUsesLocked(in *inspection) error {
+	kept := m.originalPath(in.volume)
+	if isSameDir(in.path, kept) { // the original is back
+		if err := m.forgetOriginal(in.volume); err != nil {
 			return err
 		}
 	}
-	for _, use := range m.usesOf(volume) {
+	for _, use := range m.usesOf(in.volume) {
 		if err := m.keepOriginalLocked(use); err != nil {
 			return err
 		}
+		if isSameDir(in.path, use.mount) {
+			in.facts.InUse = true
+		} else {
+			in.facts.OtherInUse = true
+		}
 	}
-	shown := datadir.Display(path)
-	if isMount(kept) && !isDeleted(kept) {
-		return fmt.Errorf("%s %w. To keep those, scale its workload to 0, and run on the node, before any reboot or cleanup: "+
-			"`cp -aT %[3]s %[1]s.new && mv -T %[1]s %[1]s.outdated && mv -T %[1]s.new %[1]s`", shown, errDiverged, kept)
-	}
-	_, err := os.Lstat(m.markPath(volume))
+	in.facts.Claimed = m.isClaimed(in.volume)
+	in.facts.OtherKept = isMount(kept) && !isDeleted(kept)
+	_, err := os.Lstat(m.markPath(in.volume))
+	in.facts.Marked = err == nil
 	if isAbsent(err) {
 		return nil
 	}
-	if err != nil {
-		return err
-	}
-	return fmt.Errorf("%s %w. If you still have the original, which a mount may hide, copy it again", shown, errDiverged)
+	return err
 }
 
 // forgetOriginal leaves the original's files where they are.
 func (m *Manager) forgetOriginal(volume string) error {
-	if err := unmountBelow(m.originalPath(volume)); err != nil {
-		return err
+	if kept := m.originalPath(volume); isMount(kept) {
+		if err := unmountBelow(kept); err != nil {
+			return err
+		}
 	}
 	for _, path := range []string{m.originalPath(volume), m.markPath(volume)} {
-		if err := os.Remove(path); err != nil && !isAbsent(err) {
+		if err := removeIfPresent(path); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// removeIfPresent looks first, because a read-only disk refuses even the removal of a missing file.
+func removeIfPresent(path string) error {
+	if _, err := os.Lstat(path); isAbsent(err) {
+		return nil
+	}
+	return os.Remove(path)
 }
 
 func (m *Manager) originalsDir() string { return m.cfg.RunDir + "-originals" }
@@ -163,16 +205,25 @@ func (m *Manager) markPath(volume string) string {
 	return filepath.Join(m.cfg.LocalDir, ".diverged", volume)
 }
 
-// dropStaleUse removes a stopped pod's mount of a directory that is no longer the volume, and reports that.
+// dropStaleUse removes a stopped pod's mount of a directory that is no longer the volume, or was sealed for a
+// shutdown. It reports whether it did.
 func (m *Manager) dropStaleUse(pod *corev1.Pod, mount string) (bool, error) {
 	use, found := useAt(mount)
-	if !found || isSameDir(mount, filepath.Join(m.cfg.LocalDir, use.volume)) {
+	if !found {
 		return false, nil
 	}
-	if err := m.keepOriginals(string(pod.UID)); err != nil {
+	if isSameDir(mount, filepath.Join(m.cfg.LocalDir, use.volume)) {
+		if sealed, err := m.isSealed(use); err != nil || !sealed {
+			return false, err
+		}
+	}
+	if err := m.endUse(use); err != nil {
 		return false, err
 	}
-	return true, m.Revoke(string(pod.UID), use.volume, []string{filepath.Base(mount)})
+	if err := m.Revoke(string(pod.UID), use.volume, []string{filepath.Base(mount)}); err != nil {
+		return false, errors.Join(err, use.record()) // the next attempt must find the mount again
+	}
+	return true, nil
 }
 
 // CheckRunning fails if the directory of one of the pod's local volumes was deleted. The pod must stop,

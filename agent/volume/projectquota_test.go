@@ -55,10 +55,8 @@ func TestSizeIsEnforced(t *testing.T) {
 			}))
 		}
 		info := Info{Notice: func(_, message string) { t.Error(message) }}
-		path, err := m.openLocal(t.Context(), &request{pod: podWith(), persistent: v, info: info})
-		if err != nil {
-			t.Fatal(err)
-		}
+		path := filepath.Join(m.memoryDir("uid-1"), name)
+		allSucceed(t, m.mountLocal(t.Context(), &request{pod: podWith(), persistent: v, path: path, info: info}))
 		if out, err := writeAsUser(t, filepath.Join(path, "small"), 512<<10); err != nil {
 			t.Fatalf("%s: write within the quota: %v: %s", name, err, out)
 		}

@@ -119,9 +119,6 @@ func New(cfg Config) (*Manager, error) {
 	if err := m.adoptUses(); err != nil {
 		cfg.Logger.Error("cannot check the local volumes of running pods", "error", err)
 	}
-	if err := m.checkHiddenOriginals(); err != nil {
-		cfg.Logger.Warn("cannot check whether a mount hides newer local volumes", "error", err)
-	}
 	return m, nil
 }
 
@@ -354,7 +351,7 @@ func (m *Manager) remove(ctx context.Context, uid string) error {
 	if err := errors.Join(checkName(uid), m.cfg.Held.Check()); err != nil {
 		return err
 	}
-	if err := m.keepOriginals(uid); err != nil {
+	if err := m.endUses(uid); err != nil {
 		return err
 	}
 	errs := []error{m.removePodDir(uid)}
@@ -407,13 +404,13 @@ func (m *Manager) Pods() ([]string, error) {
 	return out, nil
 }
 
-// Cleanup removes the volumes of every pod.
+// Cleanup removes the volumes of every pod, and seals the local ones.
 func (m *Manager) Cleanup(ctx context.Context) error {
 	uids, err := m.Pods()
 	errs := []error{err}
 	for _, uid := range uids {
 		errs = append(errs, m.Remove(ctx, uid))
 	}
-	errs = append(errs, m.Sweep(ctx), m.removePluginDir(m.originalsDir()))
+	errs = append(errs, m.SealLocal(), m.Sweep(ctx), m.removePluginDir(m.originalsDir()))
 	return errors.Join(errs...)
 }

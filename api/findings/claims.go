@@ -53,7 +53,7 @@ func (v *verdict) blockedVolume(claim name) *corev1.PersistentVolume {
 	return bound
 }
 
-// claimData reports a directory that is missing, or was replaced under a pod.
+// claimData reports a directory that is missing, or may lack the last writes.
 func (v *verdict) claimData(c check, claim *corev1.PersistentVolumeClaim) {
 	blocked := v.blockedVolume(name{Namespace: claim.Namespace, Name: claim.Name})
 	if blocked == nil {
@@ -62,7 +62,8 @@ func (v *verdict) claimData(c check, claim *corev1.PersistentVolumeClaim) {
 	remedy := "mount its disk, put the directory back, or run `sheepctl backup restore-volume %s/%s`. " +
 		"To start with an empty volume, run `sheepctl volume accept %[1]s/%[2]s`"
 	if handover.VolumeStateOf(blocked.Annotations) == handover.VolumeDiverged {
-		remedy = "stop its pods, copy the original if you want its writes, and run `sheepctl volume accept %s/%s`"
+		remedy = "bring back the directory that pods last used, as the message says; the pods then start by themselves. " +
+			"To go on with the present one, without the later writes, run `sheepctl volume accept %s/%s`"
 	}
 	message := "node " + resource.NodeOfVolume(blocked) + ": " + blocked.Annotations[handover.AnnotationVolumeProblem]
 	f := c.add(Failed, message, fmt.Sprintf(remedy, claim.Namespace, claim.Name))

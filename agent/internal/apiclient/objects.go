@@ -55,6 +55,9 @@ func (o Objects) SetVolumeState(
 	if problem != "" {
 		annotations[handover.AnnotationVolumeProblem] = problem
 	}
+	if record := v.Annotations[handover.AnnotationVolumeDirectory]; record != "" {
+		annotations[handover.AnnotationVolumeDirectory] = record
+	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"uid": v.UID, "resourceVersion": v.ResourceVersion, "annotations": annotations,
 	}})

@@ -50,7 +50,8 @@ func (c *Client) Accept(ctx context.Context, name string, yes bool, fills []volu
 		}
 		switch state := handover.VolumeStateOf(volume.Annotations); {
 		case state == handover.VolumeDiverged:
-			return "", fmt.Errorf("a pod still uses the original directory of claim %s: stop it first", claim)
+			return "", fmt.Errorf("node %s refuses: %s. If a pod still uses the original directory of claim %s, stop it first",
+				node.Name, volume.Annotations[handover.AnnotationVolumeProblem], claim)
 		case state == handover.VolumeMissing:
 			return "", fmt.Errorf("node %s refuses: %s", node.Name, volume.Annotations[handover.AnnotationVolumeProblem])
 		case reports && state != handover.VolumeCreated:
@@ -75,8 +76,8 @@ func checkAcceptance(volume *corev1.PersistentVolume, yes bool) error {
 	case yes:
 		return nil
 	case state == handover.VolumeDiverged:
-		return fmt.Errorf("its pods will lack the writes that you have not copied from the original on node %s. "+
-			"To go on, give --yes", node)
+		return fmt.Errorf("its pods will go on without the writes that the present directory lacks. Node %s reports: %s. "+
+			"To go on, give --yes", node, volume.Annotations[handover.AnnotationVolumeProblem])
 	}
 	return fmt.Errorf("its pods will start on an empty volume, unless node %s has the directory. To go on, give --yes", node)
 }

@@ -1,0 +1,178 @@
+package volume
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
+	"github.com/shepherd-project/shepherd/api/handover"
+)
+
+// inspection is a local volume's directory at one moment. Package volumedir has the rules.
+type inspection struct {
+	localState
+	volume, path string
+	dir          *volumedir.Dir // nil if there is none
+	facts        volumedir.Facts
+}
+
+// inspectLocal returns the state of a volume, and fails if that is unknown. The volume may come from a cache.
+func (m *Manager) inspectLocal(volume *corev1.PersistentVolume) (localState, error) {
+	return m.withInspection(volume, func(in *inspection) error {
+		switch in.facts.Step(false) {
+		case volumedir.Begin, volumedir.End:
+			in.due = true
+			return nil
+		case volumedir.Reseal:
+			m.warnOfStamp(in.volume, in.dir.Seal(*in.facts.Latest()))
+		}
+		in.propose(*in.facts.Latest())
+		return nil
+	})
+}
+
+// advanceLocal is inspectLocal for a volume that was just read from the servers. It stamps the directory, and
+// returns the record that the cluster must store next. mount is that of a pod which is about to start, or "".
+func (m *Manager) advanceLocal(volume *corev1.PersistentVolume, mount string) (localState, error) {
+	return m.withInspection(volume, func(in *inspection) (err error) {
+		starts := mount != ""
+		record, errStamp := in.take(in.facts.Step(starts), starts || in.facts.Claimed)
+		m.warnOfStamp(in.volume, errStamp)
+		in.propose(record)
+		if in.verdict == volumedir.Copied {
+			if err := volumedir.Supersede(in.path, *in.facts.Latest(), record); err != nil {
+				m.cfg.Logger.Warn("cannot mark the original of a moved volume as outdated", "volume", in.volume, "error", err)
+			}
+		}
+		if !starts {
+			return nil
+		}
+		if in.info, err = in.dir.Stat(); err != nil {
+			return err
+		}
+		return localUse{in.volume, mount}.record() // from now on, nobody seals the directory
+	})
+}
+
+// take carries out a step, and returns the directory's record. That is valid also with an error.
+func (in *inspection) take(step volumedir.Step, busy bool) (volumedir.Record, error) {
+	switch step {
+	case volumedir.Begin:
+		record, errBegin := in.dir.Begin(in.facts.Record, time.Now())
+		if busy {
+			return record, errors.Join(errBegin, in.dir.Unseal())
+		}
+		record, errEnd := in.dir.End(record)
+		return record, errors.Join(errBegin, errEnd)
+	case volumedir.End:
+		return in.dir.End(*in.facts.Latest())
+	}
+	return *in.facts.Latest(), nil
+}
+
+// propose notes the directory's record, unless the cluster has it already.
+func (in *inspection) propose(record volumedir.Record) {
+	if in.facts.Record == nil || *in.facts.Record != record {
+		in.record = record.String()
+	}
+}
+
+func (m *Manager) warnOfStamp(volume string, err error) {
+	if err != nil {
+		m.cfg.Logger.Warn("cannot mark a volume's directory, so a copy of it will need `sheepctl volume accept`",
+			"volume", volume, "error", err)
+	}
+}
+
+// withInspection inspects a volume under the lock, and calls usable if pods may use its directory.
+func (m *Manager) withInspection(volume *corev1.PersistentVolume, usable func(*inspection) error) (localState, error) {
+	path, err := m.LocalPath(volume)
+	if err != nil {
+		return localState{}, err
+	}
+	m.local.Lock()
+	defer m.local.Unlock()
+	in := &inspection{volume: volume.Name, path: path}
+	in.dir, err = volumedir.Open(path, m.cfg.LocalDir, volume.Name)
+	if err == nil {
+		defer in.dir.Close() // its writes were synced
+		in.facts.Found = &in.dir.Found
+	} else if !isAbsent(err) {
+		return localState{}, err
+	}
+	if err := m.judgeLocked(in, volume); err != nil || in.problem != nil {
+		return in.localState, err
+	}
+	if err := errors.Join(m.forgetOriginal(in.volume), m.checkLocalDirLocked(true)); err != nil {
+		return localState{}, err
+	}
+	err = usable(in)
+	return in.localState, err
+}
+
+// judgeLocked gathers the facts, and sets the state.
+func (m *Manager) judgeLocked(in *inspection, volume *corev1.PersistentVolume) error {
+	errLocalDir := m.checkLocalDirLocked(false)
+	if errLocalDir != nil && !errors.Is(errLocalDir, errOtherLocalDir) {
+		return errLocalDir
+	}
+	if err := m.addUsesLocked(in); err != nil {
+		return err
+	}
+	record, errRecord := volumedir.Parse(volume.Annotations[handover.AnnotationVolumeDirectory])
+	in.facts.Record = record
+	in.facts.Accepted = handover.VolumeStateOf(volume.Annotations) == handover.VolumeAccepted
+	in.facts.DiskLost = errors.Is(errLocalDir, errLocalDiskLost)
+	in.verdict = in.facts.Verdict()
+
+	in.state = handover.VolumeMissing
+	if in.verdict == volumedir.Outdated || in.verdict == volumedir.Replaced {
+		in.state = handover.VolumeDiverged
+	}
+	switch lacksVolumes := errLocalDir != nil && !in.facts.DiskLost; {
+	case lacksVolumes, in.facts.DiskLost && record == nil && !in.verdict.Usable():
+		in.problem = errLocalDir
+	case !in.verdict.Usable():
+		in.problem = m.explain(in)
+	case errRecord != nil && !in.facts.Accepted:
+		in.state = handover.VolumeDiverged
+		in.problem = fmt.Errorf("the annotation %s of volume %s is unreadable: %w",
+			handover.AnnotationVolumeDirectory, in.volume, errRecord)
+	default:
+		in.state = handover.VolumeCreated
+	}
+	return nil
+}
+
+// FindLocal is LocalPath for a volume whose directory has the last writes. If it has no directory, the error
+// is fs.ErrNotExist, unless the volumes' disk may not be mounted.
+func (m *Manager) FindLocal(volume *corev1.PersistentVolume) (string, error) {
+	path, err := m.LocalPath(volume)
+	if err != nil {
+		return "", err
+	}
+	_, err = m.findLocal(volume)
+	return path, err
+}
+
+// findLocal returns the error of FindLocal, with the verdict behind it if there is one.
+func (m *Manager) findLocal(volume *corev1.PersistentVolume) (volumedir.Verdict, error) {
+	found, err := m.withInspection(volume, func(*inspection) error { return nil })
+	if err != nil {
+		return "", fmt.Errorf("%v", err) // whatever its cause, it does not say that the volume is missing
+	}
+	if found.problem == nil {
+		return found.verdict, nil
+	}
+	if err := m.checkLocalDir(); err != nil {
+		return "", fmt.Errorf("%v", err)
+	}
+	if found.verdict == volumedir.Absent {
+		return found.verdict, fmt.Errorf("%w (%w)", found.problem, fs.ErrNotExist)
+	}
+	return found.verdict, found.problem
+}

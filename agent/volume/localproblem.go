@@ -1,0 +1,69 @@
+package volume
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
+	"github.com/shepherd-project/shepherd/api/datadir"
+)
+
+var (
+	errNoData   = errors.New("the data is not on this node")
+	errOutdated = errors.New("is not the directory that pods last used, so it may lack their last writes")
+	errDiverged = errors.New("was replaced while a pod used it, so it may lack that pod's last writes")
+)
+
+// explain says why pods must not use a directory, and where the right one is. The text changes only with the
+// situation, because each change is a write to the cluster.
+func (m *Manager) explain(in *inspection) error {
+	shown := datadir.Display(in.path)
+	latest := in.facts.Latest()
+	switch {
+	case in.verdict == volumedir.Absent:
+		return fmt.Errorf("%w: %s is missing%s", errNoData, shown, whereabouts(latest))
+	case in.verdict == volumedir.Bare:
+		return fmt.Errorf("%w: %s is another, empty directory%s", errNoData, shown, whereabouts(latest))
+	case in.facts.Record != nil && latest.Mount.IsLost():
+		return fmt.Errorf("%s %w%s", shown, errOutdated, whereabouts(latest))
+	case in.facts.OtherKept:
+		return fmt.Errorf("%s %w. %s", shown, errDiverged, m.adviseOnKept(in, shown))
+	case in.facts.Record == nil:
+		return fmt.Errorf("%s %w. If you still have the original, which a mount may hide, copy it again, "+
+			"and then accept the volume", shown, errDiverged)
+	}
+	cause := errOutdated
+	if in.facts.Marked {
+		cause = errDiverged
+	}
+	return fmt.Errorf("%s %w%s. Put that directory back, or stop the agent, run `shepherd cleanup` while it is in place, "+
+		"and copy it again with `cp -a`", shown, cause, whereabouts(latest))
+}
+
+// whereabouts returns a sentence that names the disk of a record, or "".
+func whereabouts(r *volumedir.Record) string {
+	if r == nil || r.Mount.Point == "" {
+		return ""
+	}
+	disk := r.Mount.Source
+	if r.ID.Hardware != "" {
+		disk += " (" + r.ID.Hardware + ")"
+	}
+	if r.Mount.IsLost() {
+		return fmt.Sprintf(". The volume's disk %s is not mounted: mount it on %s", disk, r.Mount.Point)
+	}
+	return fmt.Sprintf(". The volume was on the disk %s, mounted on %s", disk, r.Mount.Point)
+}
+
+// adviseOnKept says how to get the writes of an original that the agent has kept mounted.
+func (m *Manager) adviseOnKept(in *inspection, shown string) string {
+	if isMount(in.path) {
+		return fmt.Sprintf("To keep those, run on the node: `umount %s`", shown)
+	}
+	advice := fmt.Sprintf("To keep those, scale its workload to 0, and run on the node, before any reboot or cleanup: "+
+		"`cp -aT %[2]s %[1]s.new && mv -T %[1]s %[1]s.outdated && mv -T %[1]s.new %[1]s`", shown, m.originalPath(in.volume))
+	if in.facts.Record == nil {
+		advice += ". Then accept the volume"
+	}
+	return advice
+}

@@ -1,0 +1,104 @@
+package volume
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+
+	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
+)
+
+// A directory is sealed when its last pod has ended, so that a later copy can prove itself. That takes only
+// the directory's stamp, and no server.
+
+// endUses must precede the removal of a pod's mounts, which are the only way to a hidden directory.
+func (m *Manager) endUses(uid string) (err error) {
+	for _, use := range m.localUses(uid) {
+		err = errors.Join(err, m.endUse(use))
+	}
+	return err
+}
+
+// endUse seals the directory of a pod that has stopped, unless another pod has the volume.
+func (m *Manager) endUse(use localUse) error {
+	m.local.Lock()
+	defer m.local.Unlock()
+	if err := m.keepOriginalLocked(use); err != nil {
+		return err
+	}
+	if err := removeIfPresent(useLink(use.mount)); err != nil {
+		return err
+	}
+	if !m.isClaimed(use.volume) {
+		m.sealLocked(use.mount, use.volume)
+	}
+	return nil
+}
+
+// SealLocal marks all local volumes as unused, so that copies of them are accepted after a move to another
+// disk. Every pod must have stopped.
+func (m *Manager) SealLocal() error {
+	if err := m.keepOriginals("*"); err != nil {
+		return err
+	}
+	m.local.Lock()
+	defer m.local.Unlock()
+	for _, use := range m.localUses("*") {
+		m.sealLocked(use.mount, use.volume)
+	}
+	entries, err := os.ReadDir(m.cfg.LocalDir) // after a power cut, no mount leads to the volumes
+	for _, entry := range entries {
+		if checkName(entry.Name()) == nil {
+			m.sealLocked(filepath.Join(m.cfg.LocalDir, entry.Name()), entry.Name())
+		}
+	}
+	if isAbsent(err) {
+		return nil
+	}
+	return err
+}
+
+// sealLocked leaves alone a directory without its own stamp, because that may be an early copy. A failure is
+// only logged: it must not keep a pod from being removed.
+func (m *Manager) sealLocked(path, volume string) {
+	dir, err := volumedir.Open(path, m.cfg.LocalDir, volume)
+	if isAbsent(err) {
+		return
+	}
+	if err != nil {
+		m.warnOfStamp(volume, err)
+		return
+	}
+	defer dir.Close() // its writes were synced
+	if dir.HasOwnStamp() && !(dir.Stamp.Ended && dir.IsSealed()) {
+		_, err = dir.End(*dir.Stamp)
+		m.warnOfStamp(volume, err)
+	}
+}
+
+// isSealed reports whether a pod's mount leads to a directory that is marked as unused.
+func (m *Manager) isSealed(use localUse) (bool, error) {
+	dir, err := volumedir.Open(use.mount, m.cfg.LocalDir, use.volume)
+	if err != nil {
+		return false, err
+	}
+	defer dir.Close() // read-only
+	return dir.IsSealed(), nil
+}
+
+// unstampClone handles a cloned disk that has taken the path of a directory in use. Only the pod's mount may
+// show that they are two, and it ends with the pod.
+func (m *Manager) unstampClone(use localUse, path string) error {
+	original, err := volumedir.Open(use.mount, m.cfg.LocalDir, use.volume)
+	if err != nil {
+		return err
+	}
+	clone, err := volumedir.Open(path, m.cfg.LocalDir, use.volume)
+	if err != nil {
+		return errors.Join(err, original.Close())
+	}
+	if clone.ID.Matches(original.ID) {
+		err = clone.Unstamp()
+	}
+	return errors.Join(err, clone.Close(), original.Close())
+}
