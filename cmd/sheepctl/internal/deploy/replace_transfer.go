@@ -127,6 +127,9 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 			if size, err = from.measure(ctx, v); err != nil {
 				return err
 			}
+			if size >= 0 && handover.VolumeStateOf(v.Annotations) == handover.VolumeMissing { // such as a bare mount point
+				return fmt.Errorf("%s would move without its data: first do what `sheepctl doctor` says about it", v)
+			}
 		}
 		if size < 0 {
 			unreadable = append(unreadable, v)
