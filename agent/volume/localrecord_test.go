@@ -348,6 +348,14 @@ func TestFileSystems(t *testing.T) {
 		m.wantRows()
 		m.wantEarlyCopyRefused()
 	})
+	t.Run("a disk in use gets another name", func(t *testing.T) {
+		m := newMove(t, localPath, cloned)
+		m.sh(`mv "$1" renamed.img`, oldDisk)
+		m.wantState(handover.VolumeCreated)
+		m.cutPower()
+		m.startAgent()
+		m.wantRows()
+	})
 	t.Run("no extended attributes", func(t *testing.T) {
 		m := newMachine(t)
 		m.sh(`mkdir -p "$1"; mount -t ramfs none "$1"`, localPath)

@@ -124,11 +124,15 @@ func (f Facts) refusal() Verdict {
 
 // isLatest reports whether the directory is the recorded one, and not an earlier clone of it.
 func (f Facts) isLatest() bool {
-	if !f.Latest().ID.Matches(f.Found.ID) {
+	id := f.Latest().ID
+	if f.InUse { // a pod's mount leads to no clone, and a migration may give a running disk another serial number
+		id.Hardware = ""
+		return id.Matches(f.Found.ID)
+	}
+	if !id.Matches(f.Found.ID) {
 		return false
 	}
-	// A pod's mount leads to no clone, and a clone has no stamp of another volume.
-	return f.InUse || f.Found.Foreign || !f.lacksStamp()
+	return f.Found.Foreign || !f.lacksStamp() // a clone has no stamp of another volume
 }
 
 // lacksStamp reports whether the directory should have a later stamp than it has.
@@ -153,10 +157,10 @@ const (
 
 // Step plans the next step for a directory whose verdict is usable. starts says that a pod is about to start.
 func (f Facts) Step(starts bool) Step {
-	if f.Verdict() != Recorded || f.lacksStamp() {
+	latest := f.Latest()
+	if f.Verdict() != Recorded || f.lacksStamp() || !latest.ID.Matches(f.Found.ID) {
 		return Begin
 	}
-	latest := f.Latest()
 	sealed := f.Found.hasSeal(*latest)
 	switch {
 	case starts && !f.Claimed:

@@ -111,7 +111,7 @@ func verdictInTable(t *testing.T, columns []string) Verdict {
 // withFlags returns what the flags make of a verdict in the table.
 func withFlags(f Facts, columns []string, v Verdict) Verdict {
 	hasRecord := f.Record != nil
-	ownLatest := columns[1] == "recorded" && columns[2] != "copied"
+	ownLatest := columns[1] != "other" && columns[2] != "copied"
 	latestSeal := "recorded"
 	if columns[2] == "later" || columns[2] == "copied" {
 		latestSeal = "later"
@@ -171,7 +171,7 @@ func checkStep(t *testing.T, name string, f Facts) {
 		latest := f.Latest()
 		busy := starts || f.Claimed
 		switch {
-		case f.Verdict() != Recorded:
+		case f.Verdict() != Recorded || !latest.ID.Matches(f.Found.ID):
 			t.Fatalf("%s with %+v: another directory gets the step %s", name, f, step)
 		case busy && (step != Keep || latest.Ended || f.Found.hasSeal(*latest) || !f.Claimed):
 			t.Fatalf("%s with %+v: a directory in use gets the step %s", name, f, step)
