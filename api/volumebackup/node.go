@@ -86,6 +86,8 @@ type Report struct {
 	Restic string `json:"restic,omitempty"`
 	// Snapshots has one entry for each volume of a backup that is complete and consistent.
 	Snapshots []Snapshot `json:"snapshots,omitempty"`
+	// RestoreError says why the node's trial restore of a new snapshot has failed. The Snapshots count anyway.
+	RestoreError string `json:"restoreError,omitempty"`
 	// Pause is how long the pods were frozen.
 	Pause time.Duration `json:"pauseNanos,omitempty"`
 }

@@ -19,6 +19,8 @@ type mounts struct {
 	// fuse is mounted at fuseDir.
 	fuse    fuse.RawFileSystem
 	fuseDir string
+	// keepXattrs forbids the removal of extended attributes; see xattrs.go.
+	keepXattrs bool
 }
 
 // enter calls use on a thread of its own that has the mounts. The processes that use starts inherit them.
@@ -62,6 +64,11 @@ func (m mounts) enterOnThread(use func() error) error {
 }
 
 func (m mounts) restrict() error {
+	if m.keepXattrs {
+		if err := disableXattrRemoval(); err != nil {
+			return err
+		}
+	}
 	if m.writeOnly == "" {
 		return nil
 	}

@@ -37,8 +37,8 @@ const (
 type proxy struct {
 	Job
 	countsDownloads bool
-	// parent, unless it is empty, is the only snapshot that restic finds.
-	parent       string
+	// only, unless it is empty, is the only snapshot that restic finds.
+	only         string
 	secret       string
 	abort        context.CancelCauseFunc
 	readSnapshot atomic.Bool
@@ -69,9 +69,9 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "this port is for the agent's restic", http.StatusUnauthorized)
 		return
 	}
-	if p.parent != "" && r.URL.Path == "/snapshots/" { // the relay lists only snapshots that count as backups
+	if p.only != "" && r.URL.Path == "/snapshots/" { // the relay lists only snapshots that count as backups
 		w.Header().Set("Content-Type", "application/vnd.x.restic.rest.v2")
-		fmt.Fprintf(w, `[{"name":%q}]`, p.parent)
+		fmt.Fprintf(w, `[{"name":%q}]`, p.only)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)

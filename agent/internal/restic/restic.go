@@ -80,6 +80,8 @@ type Job struct {
 	TempInMemory bool
 	// Dir holds DataDir.
 	Dir string
+	// Trial limits a restore to DataDir itself, without its content.
+	Trial bool
 	// Group is created for the process, and removed afterwards.
 	Group cgroup.Group
 	// Progress gets the bytes that are done, and their total if that is known.
@@ -113,7 +115,7 @@ func (p Program) BackupView(ctx context.Context, j Job, at time.Time, view View,
 	if err := os.MkdirAll(m.fuseDir, 0o700); err != nil {
 		return Snapshot{}, err
 	}
-	relay := &proxy{Job: j, parent: parent}
+	relay := &proxy{Job: j, only: parent}
 	snapshot, err := p.backup(ctx, relay, m, at)
 	unexplained := err != nil && ctx.Err() == nil && relay.lastFailure() == nil
 	incomplete := func() bool { return view.Err() != nil && relay.savedSnapshot() != "" }
@@ -156,9 +158,9 @@ func (p Program) backup(ctx context.Context, relay *proxy, m mounts, at time.Tim
 func (p Program) Restore(ctx context.Context, j Job, snapshot string) error {
 	m := mounts{writeOnly: j.Dir}
 	if p.RestoresHoles() {
-		return p.restore(ctx, j, m, "--target", ".", "--sparse", "--", snapshot)
+		return p.restore(ctx, j, m, snapshot, "--target", ".", "--sparse")
 	}
-	if err := p.restore(ctx, j, m, "--target", ".", "--", snapshot); err != nil {
+	if err := p.restore(ctx, j, m, snapshot, "--target", "."); err != nil {
 		return err
 	}
 	return punchHoles(ctx, filepath.Join(j.Dir, DataDir))
@@ -170,12 +172,24 @@ func (p Program) RestoreSparse(ctx context.Context, j Job, snapshot string) erro
 	if err := os.Mkdir(m.fuseDir, 0o700); err != nil {
 		return err
 	}
-	return p.restore(ctx, j, m, "--target", m.fuseDir, "--", snapshot)
+	return p.restore(ctx, j, m, snapshot, "--target", m.fuseDir)
 }
 
-func (p Program) restore(ctx context.Context, j Job, m mounts, args ...string) error {
-	args = append([]string{"restore", "--no-lock", "--verify"}, args...)
-	return p.run(ctx, &proxy{Job: j, countsDownloads: true}, m, args, func([]byte) {})
+func (p Program) restore(ctx context.Context, j Job, m mounts, snapshot string, flags ...string) error {
+	if err := removeDefaultACL(j.Dir); err != nil {
+		return err
+	}
+	m.keepXattrs = p.atLeast(0, 17)
+	relay := &proxy{Job: j, countsDownloads: true}
+	args := append([]string{"restore", "--no-lock", "--verify"}, flags...)
+	if p.atLeast(0, 18) {
+		args = append(args, "--exclude-xattr", labelAttribute)
+	}
+	if j.Trial {
+		relay.only = snapshot // it is not in the catalog yet
+		args = append(args, "--exclude", "/"+DataDir+"/*")
+	}
+	return p.run(ctx, relay, m, append(args, "--", snapshot), func([]byte) {})
 }
 
 // StoredBytes returns the compressed size of a snapshot, which is about the least that its files can take.

@@ -329,6 +329,8 @@ func fdPath(fd int) string { return "/proc/self/fd/" + strconv.Itoa(fd) }
 // pathAt is for system calls that take no directory descriptor. They must not follow the last component.
 func pathAt(dir int, name string) string { return fdPath(dir) + "/" + name }
 
+// readXattrs returns a file's extended attributes. It leaves out the SELinux label, which belongs to the node's
+// policy: a staged copy may not be able to take it, and a View would show the label of its FUSE mount instead.
 func readXattrs(path string) (list []xattr, err error) {
 	size, err := unix.Llistxattr(path, nil)
 	if errors.Is(err, unix.ENOTSUP) {
@@ -344,6 +346,9 @@ func readXattrs(path string) (list []xattr, err error) {
 		return nil, err
 	}
 	for name := range strings.FieldsFuncSeq(string(buffer[:size]), func(r rune) bool { return r == 0 }) {
+		if name == "security.selinux" {
+			continue
+		}
 		size, err := unix.Lgetxattr(path, name, buffer)
 		if errors.Is(err, unix.ENODATA) {
 			return nil, errReplaced

@@ -115,9 +115,7 @@ func (f viewFS) ListXAttr(_ <-chan struct{}, in *fuse.InHeader, buffer []byte) (
 	}
 	var names strings.Builder
 	for _, x := range f.node(in.NodeId).inode.xattrs {
-		if x.name != "security.selinux" { // SELinux would respond with the label of the FUSE mount
-			names.WriteString(x.name + "\x00")
-		}
+		names.WriteString(x.name + "\x00")
 	}
 	return sized(buffer, names.String())
 }

@@ -72,6 +72,11 @@ func (t *task) backup(ctx context.Context) (err error) {
 			Volume: v.Name, ID: v.snapshot.ID, Bytes: v.snapshot.Bytes, Time: v.time, Dump: v.dump != nil,
 		})
 	}
+	// The snapshots count in any case, because another node or another restic may restore them.
+	if err := t.tryRestore(ctx, volumes[0]); err != nil {
+		t.result.RestoreError = oneLine(err)
+		t.logger.Warn("the trial restore of a backup failed", "claims", t.claims(), "error", t.result.RestoreError)
+	}
 	return nil
 }
 

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 
 	"github.com/shepherd-project/shepherd/agent/internal/restic"
+	"github.com/shepherd-project/shepherd/agent/internal/staging"
 	"github.com/shepherd-project/shepherd/agent/internal/treecopy"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 )
@@ -45,7 +47,7 @@ func (t *task) fillVolume(ctx context.Context, v volumebackup.Volume) error {
 
 // restore takes the slower way, which needs no space for holes, unless the disk has ample room for them.
 func (t *task) restore(ctx context.Context, job restic.Job, v volumebackup.Volume, capacity int64) error {
-	if t.disk.need(v.Bytes+v.Bytes/4) == nil {
+	if t.hasAmpleSpace(v.Bytes) {
 		return t.restic.Restore(ctx, job, v.Snapshot)
 	}
 	if noFUSE := restic.CheckFUSE(job.Dir); noFUSE != nil {
@@ -66,6 +68,31 @@ func (t *task) restore(ctx context.Context, job restic.Job, v volumebackup.Volum
 		return err
 	}
 	return t.restic.RestoreSparse(ctx, job, v.Snapshot)
+}
+
+func (t *task) hasAmpleSpace(bytes int64) bool { return t.disk.need(bytes+bytes/4) == nil }
+
+// tryRestore restores the top directory of a new snapshot, in the way that a fill would take now. It finds what
+// makes every restore on this node fail, which no reading of the repository can show.
+func (t *task) tryRestore(ctx context.Context, v *staged) error {
+	t.setProgress("testing a restore", 0, 0)
+	dir := staging.Backup(t.cfg.LocalDir) // it has restic's cache
+	job, err := t.job(v.Volume, dir, dir, func(_, _ int64) {})
+	if err != nil {
+		return err
+	}
+	job.Trial = true
+	restore := t.restic.Restore
+	if !t.hasAmpleSpace(v.snapshot.Bytes) && restic.CheckFUSE(dir) == nil {
+		restore = t.restic.RestoreSparse
+	}
+	if err := restore(ctx, job, v.snapshot.ID); err != nil {
+		return err
+	}
+	if _, err := os.Lstat(filepath.Join(dir, restic.DataDir)); err != nil {
+		return fmt.Errorf("restic has restored nothing: %w", err)
+	}
+	return nil
 }
 
 func explainFill(err error, localDir string) error {

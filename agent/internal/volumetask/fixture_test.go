@@ -292,7 +292,7 @@ func (n *node) backup(suffix string, volumes ...volumebackup.Volume) (volumeback
 
 func (n *node) restorable(report volumebackup.Report, suffix string, volumes ...volumebackup.Volume) (list []volumebackup.Volume) {
 	n.t.Helper()
-	if report.Error != "" || len(report.Snapshots) != len(volumes) {
+	if report.Error != "" || report.RestoreError != "" || len(report.Snapshots) != len(volumes) {
 		n.t.Fatalf("backup: %+v", report)
 	}
 	for i, v := range volumes {

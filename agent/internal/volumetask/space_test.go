@@ -63,8 +63,8 @@ func TestMostlyStaticVolumeOnAFullDisk(t *testing.T) {
 		})
 		_, copies := n.backup("-new", n.volume("data"))
 		n.setIntercept(nil)
-		if len(atInstant) != 2 {
-			t.Fatalf("restic ran %d times, want 2", len(atInstant))
+		if len(atInstant) != 3 {
+			t.Fatalf("restic ran %d times, want two uploads and the trial restore", len(atInstant))
 		}
 		must(t, os.RemoveAll(n.dir("data")))
 		n.fill(copies...)

@@ -73,7 +73,7 @@ func (t *task) run(ctx context.Context) {
 		logger.Info("volume task stopped", "cause", context.Cause(ctx))
 	case err != nil:
 		t.result.Snapshots, t.result.NoRestic = nil, errors.Is(err, restic.ErrUnavailable)
-		t.result.Error = strings.ReplaceAll(strings.ToValidUTF8(err.Error(), "?"), "\n", "; ")
+		t.result.Error = oneLine(err)
 		logger.Warn("volume task failed", "error", t.result.Error)
 	default:
 		logger.Info("volume task done", "pause", t.result.Pause, "restic", t.restic.Version)
@@ -85,6 +85,10 @@ func (t *task) run(ctx context.Context) {
 		}
 		logger.Log(retry.Level(), "cannot report the result of a volume task, retrying", "error", err)
 	}
+}
+
+func oneLine(err error) string {
+	return strings.ReplaceAll(strings.ToValidUTF8(err.Error(), "?"), "\n", "; ")
 }
 
 func (t *task) claims() (names []string) {
