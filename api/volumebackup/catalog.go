@@ -42,7 +42,7 @@ func ByOwner(backups []Backup, namespace, name string) (lists [][]Backup) {
 
 // OfClaim returns the backups of a claim, without those of other claims that have had its name.
 // If no backup has the claim's UID, it takes the first repository without a UID that was begun after
-// the claim's creation: a later repository may be that of a successor.
+// the claim's creation: a later repository may be that of a successor. Unattributed returns those.
 func OfClaim(backups []Backup, claim metav1.Object) (own []Backup) {
 	for _, list := range ByOwner(backups, claim.GetNamespace(), claim.GetName()) {
 		oldest := list[len(list)-1]
@@ -54,6 +54,28 @@ func OfClaim(backups []Backup, claim metav1.Object) (own []Backup) {
 		}
 	}
 	return own
+}
+
+// Unattributed returns the backups that are newer than all of OfClaim, and may be the claim's too. They have no
+// UID, so they are either in a second repository of the claim, or in that of a successor with its name.
+// A restore must not pass over them, nor take them, without asking.
+func Unattributed(backups []Backup, claim metav1.Object) (later []Backup) {
+	own := OfClaim(backups, claim)
+	if len(own) == 0 {
+		return nil
+	}
+	for _, b := range backups {
+		switch {
+		case b.Namespace != claim.GetNamespace() || b.Claim != claim.GetName():
+		case b.Owner() == own[0].Owner():
+			return later
+		case b.ClaimUID != "": // a successor had the name by then, so all that is newer is not the claim's
+			later = nil
+		default:
+			later = append(later, b)
+		}
+	}
+	return later
 }
 
 // NewestOf returns the backup to restore for a claim. It prefers one whose group is complete, so that

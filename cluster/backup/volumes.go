@@ -107,6 +107,12 @@ func (b *Backup) VolumeStatus() (volumebackup.Status, error) {
 	return volumes.StatusOf(b.Store.View(), p.forVolumes())
 }
 
+// IdentifyVolumeBackups sets the ClaimUID of the backups that lack one, as far as this backup proves it. The
+// running cluster cannot do that for a claim that it has deleted.
+func (b *Backup) IdentifyVolumeBackups(backups []volumebackup.Backup) error {
+	return volumes.Identify(b.Store.View(), backups)
+}
+
 // VolumeBackups reads the catalog in the S3 target of the backup's own schedule, with that schedule's
 // keys, unless SetOrigin has replaced them. enabled says whether the schedule includes volumes.
 func (b *Backup) VolumeBackups(ctx context.Context) (backups []volumebackup.Backup, enabled bool, err error) {

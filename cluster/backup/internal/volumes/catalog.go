@@ -18,7 +18,7 @@ func Catalog(ctx context.Context, view *fsm.View, store vault.Store, within ...s
 	if err != nil {
 		return nil, err
 	}
-	return backups, identify(view, backups)
+	return backups, Identify(view, backups)
 }
 
 func (w *world) catalog(ctx context.Context, within ...string) ([]volumebackup.Backup, error) {
@@ -28,8 +28,8 @@ func (w *world) catalog(ctx context.Context, within ...string) ([]volumebackup.B
 	return Catalog(ctx, w.view, w.schedule.Store, within...)
 }
 
-// identify sets the ClaimUID of the backups that lack one, and belong to a claim in the view.
-func identify(view *fsm.View, backups []volumebackup.Backup) error {
+// Identify sets the ClaimUID of the backups that lack one, and belong to a claim in the view.
+func Identify(view *fsm.View, backups []volumebackup.Backup) error {
 	owners := map[string]types.UID{} // by repository
 	for _, b := range backups {
 		claim := view.Get(fsm.Key{Resource: claimResource, Namespace: b.Namespace, Name: b.Claim})
@@ -65,7 +65,7 @@ func (w *world) enter(ctx context.Context, c *claim, b volumebackup.Backup) erro
 	for _, earlier := range stored {
 		hasOwner[earlier.Repository] = earlier.ClaimUID != ""
 	}
-	if err := identify(w.view, stored); err != nil {
+	if err := Identify(w.view, stored); err != nil {
 		return err
 	}
 	own := volumebackup.OfClaim(slices.Insert(stored, 0, b), c)

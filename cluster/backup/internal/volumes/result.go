@@ -139,6 +139,10 @@ func (l *leader) record(ctx context.Context, w *world, t *task, report volumebac
 		r := claim.record
 		r.Newest, r.Target, r.Pause, r.Attempted, r.Unchecked = backups[i], w.schedule.Target, max(0, report.Pause), t.ScheduleRevision, true
 		r.failure = failure{Failures: r.Failures} // the check resets the backoff
+		r.RestoreError = ""
+		if report.RestoreError != "" {
+			r.RestoreError = oneLine(fmt.Sprintf("node %s: %s", t.Node, report.RestoreError))
+		}
 		c.save(r)
 		l.cfg.Logger.Info("volume backup saved", "claim", claim.name(), "snapshot", r.Newest.Snapshot[:8], "bytes", r.Newest.Bytes, "pause", r.Pause)
 	}

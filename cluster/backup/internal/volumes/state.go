@@ -80,6 +80,8 @@ type record struct {
 	Newest volumebackup.Backup `json:"newest,omitzero"`
 	Target string              `json:"target,omitempty"` // that has Newest
 	Pause  time.Duration       `json:"pauseNanos,omitempty"`
+	// RestoreError is that of the node's trial restore of Newest.
+	RestoreError string `json:"restoreError,omitempty"`
 	// LastFull is set if Newest has shrunk to almost nothing.
 	LastFull volumebackup.Backup `json:"lastFull,omitzero"`
 	// Unchecked says that Newest awaits its check, and the removal of old backups.
