@@ -106,6 +106,11 @@ func (v *verdict) volumeBackup(claim volumebackup.Claim) bool {
 		f = c.variant("shrunk").add(Warning, shrinkage, remedy)
 		f.Effect = "its newest backup would restore almost nothing"
 	}
+	if claim.RestoreError != "" {
+		f = c.variant("restore").add(Warning, "the trial restore of its backup fails: "+claim.RestoreError,
+			"correct the cause, and run `sheepctl backup now`")
+		f.Effect = "its node may be unable to restore it"
+	}
 	return f == nil && !claim.Newest.IsZero()
 }
 

@@ -31,6 +31,7 @@ func TestVolumeBackups(t *testing.T) {
 			claims: []claim{{Newest: recent, LastFull: volumebackup.Backup{Snapshot: "full"}}},
 			want:   []string{"warning pvc/shop/c0:shrunk"},
 		},
+		"trial restore": {claims: []claim{{Newest: recent, RestoreError: "denied"}}, want: []string{"warning pvc/shop/c0:restore"}},
 		"no restic": {
 			claims: []claim{{Error: "absent", NoRestic: true}, {Error: "absent", NoRestic: true}},
 			want:   []string{"failed node/w0:restic", "failed pvc/shop/c0", "failed pvc/shop/c1"},
