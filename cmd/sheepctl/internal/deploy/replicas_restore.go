@@ -78,6 +78,9 @@ func (t *restore) announceReplicas(ctx context.Context, backups []volumebackup.B
 			t.cost("the replicated claim %s %s", v, v.choice())
 		case saved && !b.Dump:
 			t.cost("the replicated claim %s will get the data of its backup (%s); later changes are lost", v, describeBackup(b))
+			for _, doubt := range doubtsAbout(localVolume{claim: v.String(), owner: v.claim.ObjectMeta}, nil, nil, backups) {
+				t.cost("%s", doubt)
+			}
 		default:
 			t.cost("the replicated claim %s has lost both copies, and no backup of its files is listed. Its pods will wait", v)
 		}

@@ -1,0 +1,26 @@
+package deploy
+
+import (
+	"strings"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+)
+
+func TestRestoreOffersANewerRepository(t *testing.T) {
+	v := localVolume{claim: "shop/data", owner: metav1.ObjectMeta{Namespace: "shop", Name: "data", UID: "own"}}
+	backups := []volumebackup.Backup{
+		{Namespace: "shop", Claim: "data", Repository: "second", Snapshot: "22222222"},
+		{Namespace: "shop", Claim: "data", Repository: "first", Snapshot: "11111111", ClaimUID: "own"},
+	}
+	doubts := doubtsAbout(v, nil, nil, backups)
+	if len(doubts) != 1 || !strings.Contains(doubts[0], "restore-volume shop/data --replace --at 22222222") {
+		t.Errorf("doubts = %q, want the offer of the newer backup", doubts)
+	}
+	backups[0].ClaimUID = "own"
+	if doubts := doubtsAbout(v, nil, nil, backups); len(doubts) > 0 {
+		t.Errorf("with a UID: %q", doubts)
+	}
+}
