@@ -111,6 +111,9 @@ func listOwners(named []volumebackup.Backup) (lines string) {
 	for _, own := range volumebackup.ByOwner(named, named[0].Namespace, named[0].Claim) {
 		lines += fmt.Sprintf("\n  --uid %s  %d backup(s), the newest of %s (%s)",
 			own[0].Owner(), len(own), own[0].Time.Format(time.RFC3339), humanize.IBytes(uint64(own[0].Bytes)))
+		if own[0].ClaimUID == "" {
+			lines += "; its UID is not recorded, so it may be the same claim as another"
+		}
 	}
 	return lines
 }

@@ -29,6 +29,7 @@ func newBackupVerify(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 			"responds, the command also shows what a restore would undo. The exit code is 1 if the backup cannot be\n" +
 			"restored, or lacks something that the cluster had at its time.\n" +
 			"If the schedule includes volumes, it also downloads and checks the newest backup of each claim, and the imported images.\n" +
+			"It fails if a claim's node has failed the trial restore that follows each backup.\n" +
 			"Without BACKUP it takes the newest one in the schedule's target, or else on the servers." + backupRefHelp,
 		Example: "  sheepctl backup verify\n  sheepctl backup verify cluster.backup --passphrase-file pass",
 		Args:    cobra.MaximumNArgs(1),
@@ -66,6 +67,14 @@ func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOSt
 	var unreachable error
 	if volumes && v.claims.Enabled {
 		unreachable = v.open(ctx, c, f, b, notCompared)
+		if err := b.IdentifyVolumeBackups(v.backups); err != nil {
+			return err
+		}
+		if notCompared == nil {
+			if err := v.updateTrials(ctx, c); err != nil {
+				return err
+			}
+		}
 	}
 	fmt.Fprintln(streams.ErrOut, "restoring into a scratch server")
 	objects, err := b.Verify(ctx)

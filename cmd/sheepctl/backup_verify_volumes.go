@@ -85,6 +85,21 @@ func (c *clients) readsLikeRestore(ctx context.Context, f *fetchedBackup) bool {
 	return err == nil && report.Schedule.Revision <= f.header.Revision
 }
 
+// updateTrials takes the results of the nodes' trial restores from the running cluster. Those in the backup are
+// of earlier backups of the volumes.
+func (v *volumeVerifier) updateTrials(ctx context.Context, c *clients) error {
+	now, err := c.volumeStatus(ctx)
+	if err != nil {
+		return fmt.Errorf("ask for the nodes' trial restores: %w", err)
+	}
+	for i, saved := range v.claims.Claims {
+		if j := slices.IndexFunc(now.Claims, func(c volumebackup.Claim) bool { return c.UID == saved.UID }); j >= 0 {
+			v.claims.Claims[i].RestoreError = now.Claims[j].RestoreError
+		}
+	}
+	return nil
+}
+
 // included reports whether the schedule promises a backup of the claim.
 func (v *volumeVerifier) included(c volumebackup.Claim) bool {
 	return v.claims.Enabled && !c.OptedOut && !c.Unsupported
@@ -126,15 +141,34 @@ func (v *volumeVerifier) verifyClaim(ctx context.Context, c volumebackup.Claim) 
 	case !saved:
 		return "", errors.New("it has no backup")
 	}
-	files, err := v.reader.Verify(ctx, b, v.passphrase, v.progress("claim "+c.Namespace+"/"+c.Name))
+	result, err := v.read(ctx, b)
 	if err != nil {
-		return "", fmt.Errorf("%s: %w", b.Repository, err)
+		return "", err
+	}
+	if later := volumebackup.Unattributed(v.backups, claim); len(later) > 0 { // a restore offers both
+		second, err := v.read(ctx, later[0])
+		if err != nil {
+			return "", err
+		}
+		result += "; " + second + ", but may be of a later claim of that name"
+	}
+	if c.RestoreError != "" {
+		return "", fmt.Errorf("its data is intact, but the trial restore has failed, which you must correct first: %s", c.RestoreError)
 	}
 	own := volumebackup.OfClaim(v.backups, claim)
 	if full := volumebackup.Fuller(own, claim.Annotations[volumebackup.AnnotationAcceptShrink]); len(full) > 0 {
 		shrunk := volumebackup.Claim{Bytes: own[0].Bytes, LastFull: full[0]}
 		return "", fmt.Errorf("%s; if this is intended, annotate the claim with %s=%s",
 			shrunk.Shrinkage(), volumebackup.AnnotationAcceptShrink, full[0].Time.Format(time.RFC3339))
+	}
+	return result, nil
+}
+
+// read downloads and checks one backup.
+func (v *volumeVerifier) read(ctx context.Context, b volumebackup.Backup) (string, error) {
+	files, err := v.reader.Verify(ctx, b, v.passphrase, v.progress("claim "+b.Namespace+"/"+b.Claim))
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", b.Repository, err)
 	}
 	return fmt.Sprintf("the backup of %s is intact (%s; files: %d)", b.Time.Format(time.RFC3339), humanize.IBytes(uint64(b.Bytes)), files), nil
 }

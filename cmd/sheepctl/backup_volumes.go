@@ -215,6 +215,8 @@ func volumeState(status volumebackup.Status, c volumebackup.Claim) string {
 		return "failing"
 	case c.Overdue:
 		return "overdue"
+	case c.RestoreError != "":
+		return "trial restore failed"
 	case c.Shrinkage() != "":
 		return "shrunk"
 	case c.Newest.IsZero():
@@ -241,6 +243,9 @@ func printVolumeProblems(w io.Writer, status volumebackup.Status) {
 		}
 		if text := c.Shrinkage(); text != "" {
 			fmt.Fprintf(w, "Warning: claim %s/%s: %s\n", c.Namespace, c.Name, text)
+		}
+		if c.RestoreError != "" {
+			fmt.Fprintf(w, "Warning: the trial restore of claim %s/%s failed: %s\n", c.Namespace, c.Name, c.RestoreError)
 		}
 		if c.Warning != "" {
 			fmt.Fprintf(w, "Warning: claim %s/%s: %s\n", c.Namespace, c.Name, c.Warning)
