@@ -62,13 +62,17 @@ func newBackupRestoreNamespace(c *clients, streams genericiooptions.IOStreams) *
 				return err
 			}
 			fmt.Fprintf(streams.ErrOut, "# from %s\n", saved)
+			for _, warning := range saved.Warnings() {
+				fmt.Fprintln(streams.ErrOut, "# Warning:", warning)
+			}
 			return printManifests(streams.Out, output, saved.Manifests())
 		},
 	}
 	backups.source.flags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&at, "at", "", "Use the last backups up to a time such as 2026-05-01T06:00:00Z (default: the newest)")
-	f.StringSliceVar(&r.Only, "only", nil, "Restore or print only these objects, each as KIND or KIND/NAME")
+	f.StringSliceVar(&r.Only, "only", nil,
+		"Restore or print only these objects, each as KIND or KIND/NAME; a workload is restored with its missing claims")
 	f.BoolVar(&r.Overwrite, "overwrite", false,
 		"Replace the objects that differ, and give existing claims new volumes; their old volumes are retained")
 	f.BoolVar(&r.DryRun, "dry-run", false, "Print the plan, and change nothing")

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/dustin/go-humanize"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -48,66 +48,147 @@ func (p *planner) hasData(claim *object) bool {
 	return saved || text(claim.Unstructured, "spec", "volumeName") != "" || p.retainedVolume(claim) != nil
 }
 
+// planClaim turns the verdict about a claim into its step.
 func (p *planner) planClaim(s *step) {
-	b, saved := p.backupOf(s.object)
-	usable := saved && !b.Dump // an application would take a directory with a dump for an empty one
-	if s.present != nil {
-		p.planExistingClaim(s, b, usable)
-		return
-	}
-	s.action = create
-	retained := p.retainedVolume(s.object)
-	wantsNewest := p.req.wantsNewest() || p.req.At.Equal(p.afterNewest())
-	if !usable || (retained != nil && wantsNewest) {
-		p.planWithoutBackup(s, b)
-		return
-	}
-	p.planFill(s, b)
-	if retained != nil {
-		s.note += "; its later data stays in the retained volume " + retained.Name
-	}
-}
-
-func (p *planner) planExistingClaim(s *step, b volumebackup.Backup, usable bool) {
+	b, _ := p.backupOf(s.object)
+	flags := p.overwriteFlags(s.object)
+	facts := p.factsOf(s, b)
 	s.action = keep
-	origin := s.present.GetAnnotations()[volumebackup.AnnotationRestoredFrom]
-	volume := p.now.volumes[text(s.present, "spec", "volumeName")]
-	bound := volume != nil && text(s.present, "status", "phase") == string(corev1.ClaimBound)
-	missing := bound && handover.VolumeStateOf(volume.Annotations) == handover.VolumeMissing
-	filled := usable && origin == b.Snapshot
-	continues := s.present.GetUID() == s.GetUID() || origin == originOf(s.object) || filled ||
-		slices.ContainsFunc(volumebackup.OfClaim(p.now.catalog, s), func(b volumebackup.Backup) bool {
-			return b.Snapshot == origin
-		})
-	switch {
-	case filled && volume == nil: // its restore was canceled
+	if s.present == nil {
+		s.action = create
+	}
+	switch decide(facts) {
+	case fillNew:
 		p.planFill(s, b)
-		s.data.fill.Replace = true
-	case filled && !bound:
-		s.data = &claimData{volume: volume.Name}
-		s.note = "it is getting " + describe(b)
-	case usable && missing && continues:
+		if facts.volume == retained {
+			s.note += "; its later data stays in the retained volume " + volumeOf(s.object)
+		}
+	case fillInPlace:
 		p.planFill(s, b)
 		s.data.fill.InPlace = true
-	case filled && p.resumes: // the interrupted run has restored it
-	case usable && p.overwrite:
+	case fillAgain:
+		p.planFill(s, b)
+		s.data.fill.Replace = true
+	case fillInstead:
 		p.planFill(s, b)
 		s.action = overwrite
 		s.data.fill.Node = ""
 		s.data.fill.Replace = true
 		s.note += "; its present volume is retained"
-	case origin == originOf(s.object) && !bound:
-		p.planWithoutBackup(s, b)
-	case missing:
+	case awaitFill:
+		s.data = &claimData{volume: text(s.present, "spec", "volumeName")}
+		s.note = "it is getting " + describe(b)
+	case rebind:
+		s.data = &claimData{volume: volumeOf(s.object), retained: p.retainedVolume(s.object)}
+		s.note = "with the present data of its volume " + s.data.volume + ", which was retained"
+	case keepData:
+		p.planKeep(s, b, facts)
+	case keepRestored:
+		s.note = "with its present volume, which an earlier run has restored"
+	case holdPods:
+		p.planWithoutData(s, b)
+	case reportLost:
 		s.problem = p.whyNoData(s, b) + ". " + acceptAdvice(s)
-	case continues && usable:
-		s.note = "with its present volume: --overwrite gives it " + describe(b)
-	case continues && !p.overwrite:
-		s.note = "with its present volume"
-	case usable:
-		s.problem = "a new claim has its name, and lacks its data. Stop its pods, and give --overwrite for " + describe(b)
-	default:
+		s.dataLost = true
+	case reportNoVolume:
+		s.problem = "it is bound to no volume, and " + p.whyNoData(s, b)
+		if facts.source != noBackup {
+			s.problem = "it is bound to no volume: " + flags + " gives it " + describe(b)
+		}
+	case reportNamesake:
+		s.problem = "a new claim has its name, and lacks its data. Stop its pods, and give " + flags + " for " + describe(b)
+	case reportNoBackup:
 		s.problem = "the claim of that name keeps its present data, because " + p.whyNoData(s, b)
+	}
+}
+
+// factsOf takes the backup that was chosen for the claim, or the zero value.
+func (p *planner) factsOf(s *step, b volumebackup.Backup) claimFacts {
+	return claimFacts{claim: p.lineageOf(s, b), volume: p.volumeStateOf(s), source: p.sourceOf(b), mode: p.modeOf(s)}
+}
+
+func (p *planner) lineageOf(s *step, b volumebackup.Backup) lineage {
+	if s.present == nil {
+		return absent
+	}
+	origin := s.present.GetAnnotations()[volumebackup.AnnotationRestoredFrom]
+	isOrigin := func(own volumebackup.Backup) bool { return own.Snapshot == origin }
+	switch {
+	case isUsable(b) && isOrigin(b):
+		return filled
+	case origin == originOf(s.object):
+		return reattached
+	case s.present.GetUID() == s.GetUID(), slices.ContainsFunc(p.backupsOf(s.object), isOrigin):
+		return original
+	}
+	return namesake
+}
+
+func (p *planner) volumeStateOf(s *step) volumeState {
+	old := p.retainedVolume(s.object)
+	if s.present == nil && old != nil {
+		return retained
+	}
+	if s.present == nil {
+		return gone
+	}
+	volume := p.now.volumes[text(s.present, "spec", "volumeName")]
+	isBound := text(s.present, "status", "phase") == string(corev1.ClaimBound)
+	switch {
+	case volume == nil:
+		return gone
+	case isBound && handover.VolumeStateOf(volume.Annotations) == handover.VolumeMissing:
+		return missing
+	case isBound:
+		return bound
+	case volume == old:
+		return retained
+	}
+	return unbound
+}
+
+func (p *planner) sourceOf(b volumebackup.Backup) source {
+	switch {
+	case !isUsable(b):
+		return noBackup
+	case p.wantsNewestData():
+		return newest
+	}
+	return earlier
+}
+
+func (p *planner) modeOf(s *step) mode {
+	switch {
+	case !p.overwrites(s.object):
+		return preserve
+	case p.resumes && !p.isSavedAgain(s.present):
+		return finishReplace
+	}
+	return replace
+}
+
+// isSavedAgain reports whether a claim of the cluster has a backup of its present volume. It has then been in
+// use for a while, so --overwrite is a new request. The claim may be nil.
+func (p *planner) isSavedAgain(claim *unstructured.Unstructured) bool {
+	if claim == nil {
+		return false
+	}
+	volume := p.now.volumes[text(claim, "spec", "volumeName")]
+	own := volumebackup.OfClaim(p.now.catalog, claim)
+	return volume != nil && len(own) > 0 && own[0].Time.After(volume.CreationTimestamp.Time)
+}
+
+func isUsable(b volumebackup.Backup) bool { return b.Snapshot != "" && !b.Dump }
+
+// wantsNewestData is also true for the time with which a user confirms the plan for the newest data.
+func (p *planner) wantsNewestData() bool {
+	return p.req.wantsNewest() || p.req.At.Equal(p.afterNewest())
+}
+
+func (p *planner) planKeep(s *step, b volumebackup.Backup, facts claimFacts) {
+	s.note = "with its present volume"
+	if facts.source != noBackup {
+		s.note += ": " + p.overwriteFlags(s.object) + " gives it " + describe(b)
 	}
 }
 
@@ -135,30 +216,28 @@ func (p *planner) placementOf(claim string) *corev1.PodSpec {
 	return nil
 }
 
-func (p *planner) planWithoutBackup(s *step, dump volumebackup.Backup) {
-	s.data = &claimData{volume: volumeOf(s.object), retained: p.retainedVolume(s.object)}
+// planWithoutData gives a claim the name of a volume on which no pod can start.
+func (p *planner) planWithoutData(s *step, dump volumebackup.Backup) {
+	s.data = &claimData{volume: volumeOf(s.object)}
+	s.dataLost = true
 	old := p.savedVolume(s.object)
-	switch {
-	case s.data.retained != nil:
-		s.note = "with the present data of its volume " + s.data.volume + ", which was retained"
-	case old != nil && resource.IsLocalData(old) && p.now.nodes[resource.NodeOfVolume(old)] != nil:
+	if old != nil && resource.IsLocalData(old) && p.now.nodes[resource.NodeOfVolume(old)] != nil {
 		s.data.placeholder = placeholderFor(s.object, old)
 		s.data.volume = s.data.placeholder.Name
 		s.problem = p.whyNoData(s, dump) + ". " + acceptAdvice(s)
-	default:
-		s.problem = fmt.Sprintf("%s. Its pods wait for a PersistentVolume %s. For an empty volume, delete the claim, "+
-			"and apply your own manifest", p.whyNoData(s, dump), s.data.volume)
+		return
 	}
+	s.problem = fmt.Sprintf("%s. Its pods wait for a PersistentVolume %s. For an empty volume, delete the claim, "+
+		"and apply your own manifest", p.whyNoData(s, dump), s.data.volume)
 }
 
-func (p *planner) whyNoData(s *step, b volumebackup.Backup) string {
-	own := volumebackup.OfClaim(p.now.catalog, s)
+// whyNoData takes the claim's dump, or the zero value.
+func (p *planner) whyNoData(s *step, dump volumebackup.Backup) string {
+	own := p.backupsOf(s.object)
 	switch {
-	case b.Dump:
+	case dump.Dump:
 		return fmt.Sprintf("its backup is a dump, which you must load yourself: get it with "+
-			"`sheepctl backup restore-volume %s/%s --at %.8s --into %[2]s-dump`", b.Namespace, b.Claim, b.Snapshot)
-	case b.Snapshot != "":
-		return "a new claim has its name, and no directory: --overwrite gives it " + describe(b)
+			"`sheepctl backup restore-volume %s/%s --at %.8s --into %[2]s-dump`", dump.Namespace, dump.Claim, dump.Snapshot)
 	case len(own) > 0:
 		return "its data has no backup before " + stamp(own[len(own)-1].Time)
 	}
@@ -167,45 +246,6 @@ func (p *planner) whyNoData(s *step, b volumebackup.Backup) string {
 
 func acceptAdvice(s *step) string {
 	return fmt.Sprintf("Its pods wait. For an empty volume, run `sheepctl volume accept %s/%s`", s.GetNamespace(), s.GetName())
-}
-
-// backupOf chooses among the backups of a claim's UID. Volumes are saved a little before or after the
-// objects, so a request for one backup of the objects gets the nearest.
-func (p *planner) backupOf(claim *object) (volumebackup.Backup, bool) {
-	catalog := slices.Clone(p.now.catalog)
-	header := p.saved.header
-	named := p.req.Backup != "" || p.req.At.Equal(header.Created.Truncate(time.Second))
-	switch own := volumebackup.OfClaim(catalog, claim); {
-	case named && len(own) > 0:
-		distance := func(b volumebackup.Backup) uint64 {
-			return max(b.Revision, header.Revision) - min(b.Revision, header.Revision)
-		}
-		nearest := slices.MinFunc(own, func(a, b volumebackup.Backup) int { return cmp.Compare(distance(a), distance(b)) })
-		catalog = slices.DeleteFunc(catalog, func(b volumebackup.Backup) bool { return b.Revision > nearest.Revision })
-	case !p.req.At.IsZero():
-		catalog = slices.DeleteFunc(catalog, func(b volumebackup.Backup) bool { return b.Time.After(p.req.At) })
-	}
-	return volumebackup.NewestOf(catalog, claim)
-}
-
-// unlistedClaims names the claims that have saved data, but are neither in the backup nor in the cluster.
-func (p *planner) unlistedClaims() (names []string) {
-	seen := map[string]bool{}
-	for _, o := range p.saved.objects {
-		seen[o.GetName()] = seen[o.GetName()] || o.resource == claims
-	}
-	for _, v := range p.now.volumes {
-		if ref := v.Spec.ClaimRef; ref != nil && ref.Namespace == p.req.Namespace && v.Status.Phase == corev1.VolumeBound {
-			seen[ref.Name] = seen[ref.Name] || v.DeletionTimestamp == nil
-		}
-	}
-	for _, b := range p.now.catalog {
-		if !seen[b.Claim] && len(p.saved.only) == 0 {
-			seen[b.Claim] = true
-			names = append(names, b.Claim+" with "+describe(b))
-		}
-	}
-	return names
 }
 
 func (p *planner) savedVolume(claim *object) *corev1.PersistentVolume {
@@ -230,7 +270,8 @@ func (p *planner) retainedVolume(claim *object) *corev1.PersistentVolume {
 	return nil
 }
 
-// placeholderFor has another name than the old volume, which may still be waiting for its removal.
+// placeholderFor returns an empty local volume for a claim whose data is lost, so that its pods wait.
+// It gets a new name, because the old volume may still exist.
 func placeholderFor(claim *object, old *corev1.PersistentVolume) *corev1.PersistentVolume {
 	v := &corev1.PersistentVolume{Spec: *old.Spec.DeepCopy(), ObjectMeta: metav1.ObjectMeta{
 		Name:       "pvc-" + string(claim.GetUID()) + "-restored",

@@ -19,13 +19,19 @@ func (p *planner) doubts(s *step, steps []*step) (doubts []string) {
 	if earlier, found := p.predecessor(s.object); found {
 		doubts = append(doubts, "an earlier claim of that name has "+offer(earlier))
 	}
-	if s.data == nil || s.data.fill == nil {
+	if !s.fills() {
 		return doubts
 	}
 	b := s.data.backup
-	own := slices.DeleteFunc(volumebackup.OfClaim(p.now.catalog, s), func(other volumebackup.Backup) bool {
-		return other.Revision > b.Revision
-	})
+	isChosen := func(other volumebackup.Backup) bool { return other.Snapshot == b.Snapshot }
+	if slices.ContainsFunc(volumebackup.Unattributed(p.now.catalog, s), isChosen) {
+		doubts = append(doubts, "its backup has no UID, so it may be of a later claim of that name. The one before has "+
+			offer(volumebackup.OfClaim(p.now.catalog, s)[0]))
+	}
+	if doubt := p.successorDoubt(s); doubt != "" {
+		doubts = append(doubts, doubt)
+	}
+	own := slices.DeleteFunc(p.backupsOf(s.object), func(other volumebackup.Backup) bool { return other.Revision > b.Revision })
 	if fuller := volumebackup.Fuller(own, s.GetAnnotations()[volumebackup.AnnotationAcceptShrink]); len(fuller) > 0 {
 		doubts = append(doubts, "its backup has shrunk to almost nothing since "+offer(fuller[0]))
 	}
@@ -52,11 +58,25 @@ func (p *planner) predecessor(claim *object) (volumebackup.Backup, bool) {
 	return volumebackup.Backup{}, false
 }
 
+// successorDoubt is "" unless a claim that has lost its data is filled, and a later claim of its name has a newer backup.
+func (p *planner) successorDoubt(s *step) string {
+	if !s.fills() || s.action == overwrite {
+		return ""
+	}
+	for _, list := range volumebackup.ByOwner(p.now.catalog, s.GetNamespace(), s.GetName()) {
+		if b := list[0]; b.ClaimUID != "" && b.ClaimUID != s.GetUID() && b.Revision > s.data.backup.Revision {
+			return fmt.Sprintf("a later claim of that name has %s: for that, run "+
+				"`sheepctl backup restore-volume %s/%s --replace --at %.8s` afterwards", describe(b), b.Namespace, b.Claim, b.Snapshot)
+		}
+	}
+	return ""
+}
+
 // countGroup counts the claims that get, or have got, the backups of one instant.
 func (p *planner) countGroup(steps []*step, group string) (n int) {
 	for _, b := range p.now.catalog {
 		has := func(s *step) bool {
-			if s.data != nil && s.data.fill != nil {
+			if s.fills() {
 				return s.data.fill.Snapshot == b.Snapshot
 			}
 			return s.present != nil && s.present.GetAnnotations()[volumebackup.AnnotationRestoredFrom] == b.Snapshot
@@ -78,16 +98,33 @@ func (p *planner) checkDoubts(steps []*step) (warnings []string, err error) {
 		}
 	}
 	savesClaims := slices.ContainsFunc(steps, func(s *step) bool { return s.resource == claims })
-	for _, claim := range p.unlistedClaims() {
-		warnings = append(warnings, "this backup lacks the claim "+claim+
-			". For that, give --at, or run `sheepctl backup restore-volume`.")
-		guesses = guesses || (hasWork(steps) && !savesClaims) // the namespace would come back without any data
+	whole := len(p.saved.only) == 0
+	for _, b := range p.unlistedClaims() {
+		startsEmpty := p.wouldStartEmpty(b.Claim)
+		if whole || startsEmpty {
+			warnings = append(warnings, "this backup lacks the claim "+b.Claim+" with "+describe(b)+
+				". For that, give --at, or run `sheepctl backup restore-volume`.")
+		}
+		returnsWithoutData := whole && hasWork(steps) && !savesClaims
+		guesses = guesses || startsEmpty || returnsWithoutData
 	}
-	if !guesses || p.resumes || !p.req.wantsNewest() {
+	if whole && p.saved.namespace.GetAnnotations()[annotationRestoring] != "" && hasWork(steps) {
+		warnings = append(warnings, "this backup was made while a restore was not complete, so it may lack objects. "+
+			"For an earlier one, see `sheepctl backup list`.")
+		guesses = true
+	}
+	if !guesses || !p.req.wantsNewest() {
 		return warnings, nil
 	}
 	return nil, errors.New("the newest backups may not have the data that you want:\n- " + strings.Join(warnings, "\n- ") +
 		"\nTo restore the newest ones anyway, give --at " + stamp(p.afterNewest()))
+}
+
+// wouldStartEmpty reports whether a StatefulSet returns that would create the claim with an empty volume.
+func (p *planner) wouldStartEmpty(claim string) bool {
+	return slices.ContainsFunc(p.saved.selectedSets(), func(set *object) bool {
+		return p.now.objects[set.key()] == nil && createsClaim(set, claim)
+	})
 }
 
 // afterNewest is the time with which a user confirms the plan for the newest data.

@@ -32,20 +32,23 @@ type evidence struct {
 }
 
 // prove waits for what worked at the time of the backup. It ends at the first failure, which explains the rest.
-func (r *Restore) prove(ctx context.Context) {
+func (r *Restore) prove(ctx context.Context) error {
 	timeout := r.Timeout
 	for _, check := range []func(context.Context, *evidence) error{r.checkWorkloads, r.checkBalancers, r.checkSites} {
 		if r.failures("") != nil {
-			return
+			break
 		}
 		var e evidence
-		r.await(ctx, timeout, func() []string {
+		err := r.await(ctx, timeout, func() ([]string, error) {
 			e = evidence{}
 			if err := check(ctx, &e); err != nil {
 				e = evidence{awaited: []string{"the result cannot be checked"}, details: []string{err.Error()}}
 			}
-			return slices.Concat(e.awaited, e.unknown)
+			return slices.Concat(e.awaited, e.unknown), nil
 		})
+		if err != nil {
+			return fmt.Errorf("%w, while %s", err, strings.Join(slices.Concat(e.awaited, e.unknown), "; "))
+		}
 		for _, line := range e.proved {
 			fmt.Fprintln(r.Out, line)
 		}
@@ -55,6 +58,7 @@ func (r *Restore) prove(ctx context.Context) {
 		r.missing = slices.Concat(r.missing, e.awaited, e.details)
 		timeout = min(timeout, addressTimeout)
 	}
+	return nil
 }
 
 func (r *Restore) checkWorkloads(ctx context.Context, e *evidence) error {
@@ -78,8 +82,7 @@ func (r *Restore) checkWorkloads(ctx context.Context, e *evidence) error {
 		}
 		w.Kind = kind
 		workloads = append(workloads, w)
-		observed, _, _ := unstructured.NestedInt64(present.Object, "status", "observedGeneration") // or else 0
-		if kind != "cronjob" && observed < present.GetGeneration() {
+		if kind != "cronjob" && number(present, "status", "observedGeneration") < present.GetGeneration() {
 			e.awaited = append(e.awaited, w.Name()+" waits for its controller")
 		}
 	}

@@ -2,6 +2,7 @@ package nsrestore
 
 import (
 	"bytes"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -11,12 +12,10 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shepherd-project/shepherd/api/vipstate"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/podtask"
 )
 
 const helmNamespace = "meta.helm.sh/release-namespace"
@@ -80,20 +79,6 @@ func (s *Saved) isDerived(o *object) bool {
 
 func isHistory(o *object) bool { return stageOf(o) == stageHistory && metav1.GetControllerOf(o) != nil }
 
-// runsOnce reports whether the object would repeat its work, such as a migration, on the restored data.
-func runsOnce(o *object) bool {
-	if o.resource == "jobs.batch" {
-		suspended, _, err := unstructured.NestedBool(o.Object, "spec", "suspend")
-		return !suspended || err != nil
-	}
-	if o.resource != "pods" {
-		return false
-	}
-	var pod corev1.Pod
-	err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &pod)
-	return err != nil || podtask.MayEnd(&pod.Spec)
-}
-
 func isToken(u *unstructured.Unstructured) bool {
 	return u.GetKind() == "Secret" && text(u, "type") == string(corev1.SecretTypeServiceAccountToken)
 }
@@ -101,13 +86,36 @@ func isToken(u *unstructured.Unstructured) bool {
 // Manifests returns the objects in a form that `sheepctl apply` takes. Those that controllers make are
 // left out, unless the request names them.
 func (s *Saved) Manifests() (manifests []*unstructured.Unstructured) {
-	for _, o := range slices.Concat([]*object{s.namespace}, s.objects) {
-		generated := s.isDerived(o) || isHistory(o)
-		if s.selects(o) && (len(s.only) > 0 || !generated) {
-			manifests = append(manifests, manifestOf(o.resource, o.Unstructured))
-		}
+	for _, o := range s.printed() {
+		manifests = append(manifests, manifestOf(o.resource, o.Unstructured))
 	}
 	return manifests
+}
+
+func (s *Saved) printed() (objects []*object) {
+	for _, o := range slices.Concat([]*object{s.namespace}, s.objects) {
+		generated := s.isDerived(o) || isHistory(o)
+		if s.names(o) && (len(s.only) > 0 || !generated) {
+			objects = append(objects, o)
+		}
+	}
+	return objects
+}
+
+// Warnings says what can go wrong if the Manifests are applied.
+func (s *Saved) Warnings() (warnings []string) {
+	for _, o := range s.objects {
+		if user := s.neededBy[o]; user != nil && !s.isDerived(o) {
+			warnings = append(warnings, fmt.Sprintf("%s needs %s, and may start with an empty one. "+
+				"Without -o, the command restores both", user, o))
+		}
+	}
+	for _, o := range s.printed() {
+		if s.isTask(o) {
+			warnings = append(warnings, fmt.Sprintf("%s may have done its work, and runs again if you apply it", o))
+		}
+	}
+	return append(warnings, statusWarning(s.printed())...)
 }
 
 // manifestOf returns a copy without what belongs to the old object's identity. A claim keeps the name of
@@ -181,21 +189,6 @@ func removeJobSelector(job *unstructured.Unstructured) {
 	for _, label := range []string{batchv1.ControllerUidLabel, "controller-uid"} {
 		unstructured.RemoveNestedField(job.Object, "metadata", "labels", label)
 		unstructured.RemoveNestedField(job.Object, "spec", "template", "metadata", "labels", label)
-	}
-}
-
-// removeClusterIPs lets the cluster choose them, or keep those that the Service has.
-func removeClusterIPs(service *unstructured.Unstructured) {
-	if text(service, "spec", "clusterIP") != corev1.ClusterIPNone {
-		unstructured.RemoveNestedField(service.Object, "spec", "clusterIP")
-		unstructured.RemoveNestedField(service.Object, "spec", "clusterIPs")
-	}
-}
-
-func removeNodePorts(service *unstructured.Unstructured) {
-	unstructured.RemoveNestedField(service.Object, "spec", "healthCheckNodePort")
-	for _, port := range items(service, "spec", "ports") {
-		delete(port, "nodePort")
 	}
 }
 

@@ -40,17 +40,47 @@ func (r *Restore) client(o *object) dynamic.ResourceInterface {
 	return r.Dynamic.Resource(o.gvr()).Namespace(o.GetNamespace())
 }
 
-// readCluster lists each kind of the backup once.
 func (r *Restore) readCluster(ctx context.Context) error {
-	r.now = &cluster{objects: map[fsm.Key]*unstructured.Unstructured{}, unserved: map[string]bool{}}
-	listed := map[string]bool{}
-	hasClaims := false
-	for _, o := range slices.Concat([]*object{r.saved.namespace}, r.saved.objects, r.saved.outside) {
-		hasClaims = hasClaims || (o.resource == claims && r.saved.selects(o))
-		if listed[o.resource] {
+	r.now = &cluster{
+		objects: map[fsm.Key]*unstructured.Unstructured{}, listed: map[string]bool{}, unserved: map[string]bool{},
+	}
+	if err := r.listKinds(ctx, r.saved); err != nil {
+		return err
+	}
+	var hasServices, hasClaims, needsCatalog bool
+	for _, o := range r.saved.objects {
+		if !r.saved.selects(o) {
 			continue
 		}
-		listed[o.resource] = true
+		hasServices = hasServices || o.resource == services
+		if o.resource == claims {
+			hasClaims = true
+			needsCatalog = needsCatalog || r.saved.names(o) || r.now.objects[o.key()] == nil
+		}
+	}
+	if hasServices {
+		if err := r.readAddresses(ctx); err != nil {
+			return err
+		}
+	}
+	if !hasClaims && len(r.Only) > 0 && len(r.saved.selectedSets()) == 0 {
+		return nil
+	}
+	if err := r.readCatalog(ctx); err != nil && needsCatalog {
+		return err
+	} else if err != nil { // it would only have named other claims
+		fmt.Fprintln(r.Progress, "Warning:", err)
+	}
+	return r.readVolumes(ctx)
+}
+
+// listKinds reads the present objects of each kind that a backup has, once.
+func (r *Restore) listKinds(ctx context.Context, saved *Saved) error {
+	for _, o := range slices.Concat([]*object{saved.namespace}, saved.objects, saved.outside) {
+		if r.now.listed[o.resource] {
+			continue
+		}
+		r.now.listed[o.resource] = true
 		list, err := r.client(o).List(ctx, metav1.ListOptions{})
 		if apierrors.IsNotFound(err) {
 			r.now.unserved[o.resource] = true
@@ -64,15 +94,7 @@ func (r *Restore) readCluster(ctx context.Context) error {
 			r.now.objects[present.key()] = present.Unstructured
 		}
 	}
-	if !hasClaims && len(r.Only) > 0 {
-		return nil
-	}
-	err := r.readVolumes(ctx)
-	if err != nil && !hasClaims { // it would only have named other claims
-		fmt.Fprintln(r.Progress, "Warning:", err)
-		return nil
-	}
-	return err
+	return nil
 }
 
 // writeStages goes on after a failure, which it leaves in the step.
@@ -106,11 +128,11 @@ func (r *Restore) blockerOf(s *step) *object {
 		if earlier.err == nil && earlier.problem == "" {
 			continue
 		}
-		absent := earlier.present == nil || earlier.present.GetDeletionTimestamp() != nil
+		lacking := earlier.present == nil || earlier.present.GetDeletionTimestamp() != nil
 		needed := earlier.resource == "networkpolicies.networking.k8s.io" ||
-			(earlier.resource == claims && (s.isCustom() || s.resource == "statefulsets.apps")) ||
+			(earlier.resource == claims && (s.isCustom() || s.resource == statefulSets)) ||
 			(earlier.resource == "secrets" && s.isCustom())
-		if absent && needed {
+		if lacking && needed {
 			return earlier.object
 		}
 	}
@@ -138,28 +160,12 @@ func (r *Restore) write(ctx context.Context, s *step, manifest *unstructured.Uns
 	return nil
 }
 
-// create keeps the addresses of a Service, unless another one has taken them.
 func (r *Restore) create(
 	ctx context.Context, s *step, manifest *unstructured.Unstructured,
 ) (*unstructured.Unstructured, error) {
-	options := metav1.CreateOptions{FieldManager: fieldManager}
-	created, refusal := r.client(s.object).Create(ctx, manifest, options)
-	if s.resource != "services" || !apierrors.IsInvalid(refusal) {
-		return created, refusal
-	}
-	manifest = manifest.DeepCopy()
-	for _, relax := range []func(*unstructured.Unstructured){removeClusterIPs, removeNodePorts} {
-		relax(manifest)
-		created, err := r.client(s.object).Create(ctx, manifest, options)
-		if err == nil {
-			fmt.Fprintf(r.Progress, "Warning: %s has a new cluster IP or new node ports: %v\n", s, refusal)
-		}
-		if !apierrors.IsInvalid(err) {
-			return created, err
-		}
-		refusal = err
-	}
-	return nil, refusal
+	return r.send(s, manifest, func(m *unstructured.Unstructured, dryRun []string) (*unstructured.Unstructured, error) {
+		return r.client(s.object).Create(ctx, m, metav1.CreateOptions{FieldManager: fieldManager, DryRun: dryRun})
+	})
 }
 
 // replace also meets the objects that have appeared since the plan.
@@ -181,10 +187,16 @@ func (r *Restore) replace(
 	manifest.SetResourceVersion(present.GetResourceVersion())
 	manifest.SetFinalizers(present.GetFinalizers())
 	manifest.SetOwnerReferences(present.GetOwnerReferences())
-	if s.resource == "services" {
+	if s.resource == services {
 		removeClusterIPs(manifest)
 	}
-	return r.client(s.object).Update(ctx, manifest, metav1.UpdateOptions{FieldManager: fieldManager})
+	// Without the subresource status, an update would erase it, and a task that is done would run again.
+	if status := present.Object["status"]; status != nil && s.isCustom() {
+		manifest.Object["status"] = status
+	}
+	return r.send(s, manifest, func(m *unstructured.Unstructured, dryRun []string) (*unstructured.Unstructured, error) {
+		return r.client(s.object).Update(ctx, m, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: dryRun})
+	})
 }
 
 func (r *Restore) finishAll(ctx context.Context) {

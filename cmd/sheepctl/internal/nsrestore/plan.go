@@ -32,6 +32,8 @@ type step struct {
 	note   string
 	// problem says what cannot be restored. It makes the command fail, after the other steps.
 	problem string
+	// dataLost says that the problem is a claim without data, which no repetition brings.
+	dataLost bool
 	// present is the object of that name in the cluster, or nil.
 	present *unstructured.Unstructured
 	// data is nil unless the object is a claim that is to get a volume.
@@ -43,13 +45,17 @@ type step struct {
 
 func (s *step) writes() bool { return s.action == create || s.action == overwrite }
 
+func (s *step) fills() bool { return s.data != nil && s.data.fill != nil }
+
 // cluster is the present state, as far as a plan depends on it.
 type cluster struct {
-	objects  map[fsm.Key]*unstructured.Unstructured
-	unserved map[string]bool // resources
-	volumes  map[string]*corev1.PersistentVolume
-	nodes    map[string]*corev1.Node
-	catalog  []volumebackup.Backup
+	objects   map[fsm.Key]*unstructured.Unstructured
+	listed    map[string]bool   // resources
+	unserved  map[string]bool   // resources
+	addresses map[string]string // the Service that has each address, by the address's name
+	volumes   map[string]*corev1.PersistentVolume
+	nodes     map[string]*corev1.Node
+	catalog   []volumebackup.Backup
 }
 
 type planner struct {
@@ -58,6 +64,17 @@ type planner struct {
 	req       Request
 	overwrite bool
 	resumes   bool
+}
+
+// overwrites reports whether --overwrite holds for an object. It does not for one that only comes with another.
+func (p *planner) overwrites(o *object) bool { return p.overwrite && p.saved.names(o) }
+
+// overwriteFlags are what the user must give to overwrite an object.
+func (p *planner) overwriteFlags(o *object) string {
+	if p.saved.names(o) {
+		return "--overwrite"
+	}
+	return "--overwrite --only " + o.String()
 }
 
 // plan returns the steps in their order. The first is for the Namespace.
@@ -73,7 +90,7 @@ func (p *planner) plan() []*step {
 	}
 	// The claims that return to their nodes come first, so that the servers place the others around them.
 	rank := func(s *step) int {
-		if s.data != nil && s.data.fill != nil && s.data.fill.Node == "" {
+		if s.fills() && s.data.fill.Node == "" {
 			return 2*int(stageClaims) + 1
 		}
 		return 2 * int(stageOf(s.object))
@@ -112,7 +129,7 @@ func (p *planner) planObject(o *object) *step {
 		s.note = "it was being deleted"
 	case s.present != nil:
 		p.planExisting(s)
-	case runsOnce(o) && len(p.saved.only) == 0:
+	case p.saved.isTask(o) && len(p.saved.only) == 0:
 		s.note = "it may have done its work: to run it again, give --only " + o.String()
 	case p.isOrphan(o, map[types.UID]bool{}):
 		owner := o.GetOwnerReferences()[0]
@@ -123,6 +140,9 @@ func (p *planner) planObject(o *object) *step {
 			s.note = "with a new token"
 		}
 	}
+	if o.resource == services && s.writes() {
+		p.noteTakenAddresses(s)
+	}
 	return s
 }
 
@@ -132,10 +152,10 @@ func (p *planner) planExisting(s *step) {
 	case s.resource == claims, isHistory(s.object), !differs(s.object, s.present):
 	case s.resource == "pods", s.resource == "jobs.batch":
 		s.note = "it differs from the backup: to restore it, delete it first"
-	case p.overwrite, isBlankAccount(s.present) && s.present.GetUID() != s.GetUID():
+	case p.overwrites(s.object), isBlankAccount(s.present) && s.present.GetUID() != s.GetUID():
 		s.action = overwrite
 	default:
-		s.note = "it differs from the backup: --overwrite replaces it"
+		s.note = "it differs from the backup: " + p.overwriteFlags(s.object) + " replaces it"
 	}
 }
 
@@ -182,6 +202,15 @@ func printPlan(w io.Writer, steps []*step) error {
 		fmt.Fprintf(table, "  %s\t%d other object(s) that exist already\n", keep, same)
 	}
 	return table.Flush()
+}
+
+func createdBy(steps []*step) (created []*object) {
+	for _, s := range steps {
+		if s.action == create {
+			created = append(created, s.object)
+		}
+	}
+	return created
 }
 
 func hasWork(steps []*step) bool {

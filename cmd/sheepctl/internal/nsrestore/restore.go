@@ -14,21 +14,12 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/dynamic"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
-	"github.com/shepherd-project/shepherd/cluster/backup"
 )
-
-// annotationRestoring on a Namespace holds a marker until all its objects are back. A repeated command
-// must not choose a backup of the half-restored namespace.
-const annotationRestoring = "shepherd.io/restoring"
-
-type marker struct {
-	Request
-	Chosen string `json:"chosen"` // the backup
-}
 
 // Restore is one run of the command.
 type Restore struct {
@@ -70,7 +61,9 @@ func (r *Restore) Run(ctx context.Context) error {
 		}
 	}
 	if len(r.Only) == 0 {
-		r.prove(ctx)
+		if err := r.prove(ctx); err != nil {
+			return err
+		}
 	}
 	heading := fmt.Sprintf("namespace %s is not fully restored. Correct this, and repeat the command:", r.Namespace)
 	if err := errors.Join(ctx.Err(), r.failures(heading)); err != nil {
@@ -99,7 +92,9 @@ func (r *Restore) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := r.choose(ctx, namespace.Annotations[annotationRestoring]); err != nil {
+	annotation := namespace.Annotations[annotationRestoring]
+	namesNoBackup := r.wantsNewest() // choose takes over the request of an unfinished restore
+	if err := r.choose(ctx, annotation); err != nil {
 		return err
 	}
 	if err := r.readCluster(ctx); err != nil {
@@ -107,6 +102,14 @@ func (r *Restore) prepare(ctx context.Context) error {
 	}
 	p := planner{saved: r.saved, now: r.now, req: r.Request, overwrite: r.Overwrite, resumes: r.resumes}
 	r.steps = p.plan()
+	if r.resumes && namesNoBackup {
+		if err := r.checkSuperseded(ctx, &p, annotation); err != nil {
+			return err
+		}
+	}
+	if r.resumes {
+		fmt.Fprintln(r.Out, "Continuing a restore that is not complete.")
+	}
 	fmt.Fprintf(r.Out, "Plan for namespace %s, from %s:\n", r.Namespace, r.saved)
 	if err := printPlan(r.Out, r.steps); err != nil {
 		return err
@@ -115,55 +118,30 @@ func (r *Restore) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, warning := range warnings {
+	for _, warning := range slices.Concat(warnings, statusWarning(createdBy(r.steps))) {
 		fmt.Fprintln(r.Out, "Warning:", warning)
 	}
 	return r.checkUnused(ctx)
 }
 
 // awaitDeletion returns the Namespace, or an empty one if there is none.
-func (r *Restore) awaitDeletion(ctx context.Context) (*corev1.Namespace, error) {
-	for began := time.Now(); time.Since(began) < r.Timeout; pause(ctx) {
-		namespace, err := r.Core.Namespaces().Get(ctx, r.Namespace, metav1.GetOptions{})
-		if apierrors.IsNotFound(err) {
-			return &corev1.Namespace{}, nil
+func (r *Restore) awaitDeletion(ctx context.Context) (namespace *corev1.Namespace, err error) {
+	var failure error
+	err = wait.PollUntilContextTimeout(ctx, pollInterval, r.Timeout, true, func(context.Context) (bool, error) {
+		namespace, failure = r.Core.Namespaces().Get(ctx, r.Namespace, metav1.GetOptions{})
+		if apierrors.IsNotFound(failure) {
+			namespace, failure = &corev1.Namespace{}, nil
 		}
-		if err != nil || namespace.DeletionTimestamp == nil {
-			return namespace, err
+		if failure != nil || namespace.DeletionTimestamp == nil {
+			return true, nil
 		}
 		r.progress.say("waiting for the deletion of namespace %s to end", r.Namespace)
+		return false, nil
+	})
+	if err != nil && ctx.Err() == nil {
+		return nil, fmt.Errorf("namespace %s is still being deleted: `sheepctl describe namespace %[1]s` says why", r.Namespace)
 	}
-	return nil, fmt.Errorf("namespace %s is still being deleted: `sheepctl describe namespace %[1]s` says why", r.Namespace)
-}
-
-func (r *Restore) choose(ctx context.Context, annotation string) (err error) {
-	startOver := fmt.Sprintf("To start over, run `sheepctl annotate namespace %s %s-`", r.Namespace, annotationRestoring)
-	var begun marker
-	if annotation != "" {
-		if err := json.Unmarshal([]byte(annotation), &begun); err != nil {
-			return fmt.Errorf("read the record of an earlier restore: %w. %s", err, startOver)
-		}
-	}
-	same := r.Backup == begun.Backup && r.At.Equal(begun.At)
-	r.resumes = begun.Chosen != "" && slices.Equal(r.Only, begun.Only) && (same || r.wantsNewest())
-	if len(r.Only) > 0 && len(begun.Only) == 0 {
-		r.standing = annotation
-	}
-	if !r.resumes {
-		r.saved, err = Choose(ctx, r.Backups, r.Request, r.Progress)
-		return err
-	}
-	// Whoever may annotate the namespace must not make this command open a file or a URL.
-	if begun.Chosen != r.Backup && !backup.IsName(begun.Chosen) {
-		return fmt.Errorf("a restore from %q is not complete: to continue, name that backup. %s", begun.Chosen, startOver)
-	}
-	fmt.Fprintln(r.Out, "Continuing a restore that is not complete.")
-	r.Backup, r.At = begun.Backup, begun.At
-	r.saved, err = readNamed(ctx, r.Backups, begun.Chosen, r.Request)
-	if err != nil {
-		return fmt.Errorf("%w\n%s", err, startOver)
-	}
-	return nil
+	return namespace, errors.Join(err, failure)
 }
 
 func (r *Restore) apply(ctx context.Context) error {
@@ -171,9 +149,11 @@ func (r *Restore) apply(ctx context.Context) error {
 		return fmt.Errorf("namespace %s: %w", r.Namespace, err)
 	}
 	// A webhook that runs in this namespace refuses objects until its own pods are back.
-	r.await(ctx, r.Timeout, func() (waiting []string) {
+	err := r.await(ctx, r.Timeout, func() (waiting []string, err error) {
 		r.writeStages(ctx, stageSettings, stageClaims)
-		r.awaitVolumes(ctx)
+		if err := r.awaitVolumes(ctx); err != nil {
+			return nil, err
+		}
 		r.writeStages(ctx, stageHistory, stageLast)
 		r.finishAll(ctx)
 		for _, s := range r.steps {
@@ -181,10 +161,10 @@ func (r *Restore) apply(ctx context.Context) error {
 				waiting = append(waiting, s.String()+" is refused for now")
 			}
 		}
-		return waiting
+		return waiting, ctx.Err()
 	})
-	if r.failures("") != nil || ctx.Err() != nil || r.standing != "" {
-		return ctx.Err()
+	if err != nil || !r.isFinished() || r.standing != "" {
+		return err
 	}
 	done := map[string]any{annotationRestoring: nil}
 	if len(r.Only) == 0 && r.steps[0].present.GetUID() != r.saved.namespace.GetUID() {

@@ -1,12 +1,14 @@
 // Package nsrestore is `sheepctl backup restore-namespace`. It creates the objects of a backup through the API,
 // so admission applies, and has the servers fill new volumes for the claims.
 //
-//	choose.go    which backup
-//	saved.go     its objects
-//	manifest.go  which of them come back, and in what form
-//	plan.go      what to do with each object, and claims.go with each claim; both are pure
+//	choose.go    which backup, and resume.go whether that of an unfinished restore
+//	saved.go     its objects, and needs.go those that come with --only
+//	manifest.go  which of them come back, and in what form; tasks.go finds those that would run again
+//	plan.go      what to do with each object; it is pure
+//	claims.go    the facts about a claim, and its step; decide.go has the table between them
+//	catalog.go   which backup of its volume
 //	doubts.go    when the user must choose the data
-//	restore.go   the order of the steps, which are in objects.go, volumes.go and evidence.go
+//	restore.go   the order of the steps, which are in objects.go, services.go, volumes.go and evidence.go
 //
 // A plan holds only what the cluster lacks, so a repeated command continues an interrupted one.
 package nsrestore
@@ -19,20 +21,24 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 const (
-	namespaces = "namespaces"
-	claims     = "persistentvolumeclaims"
-	volumes    = "persistentvolumes"
+	namespaces   = "namespaces"
+	claims       = "persistentvolumeclaims"
+	volumes      = "persistentvolumes"
+	services     = "services"
+	statefulSets = "statefulsets.apps"
 )
 
 // object is an object of the backup.
@@ -53,6 +59,10 @@ func (o *object) gvr() schema.GroupVersionResource {
 
 func (o *object) isCustom() bool { return resource.ByGroupResource(o.resource) == nil }
 
+func (o *object) isOwnedBy(owner *object) bool {
+	return slices.ContainsFunc(o.GetOwnerReferences(), func(ref metav1.OwnerReference) bool { return ref.UID == owner.GetUID() })
+}
+
 // matches takes KIND or KIND/NAME.
 func (o *object) matches(selector string) bool {
 	kind, name, named := strings.Cut(selector, "/")
@@ -70,11 +80,19 @@ func text(u *unstructured.Unstructured, path ...string) string {
 	return value
 }
 
+// number returns an integer field, or 0.
+func number(u *unstructured.Unstructured, path ...string) int64 {
+	value, _, _ := unstructured.NestedInt64(u.Object, path...) // another type is no number either
+	return value
+}
+
 // Saved is one namespace in one backup.
 type Saved struct {
 	// Name is how the user can name the backup again.
 	Name   string
 	header backup.Header
+	// identify is backup.Backup.IdentifyVolumeBackups.
+	identify func([]volumebackup.Backup) error
 
 	namespace *object
 	objects   []*object             // those in the namespace
@@ -83,6 +101,7 @@ type Saved struct {
 	pods      []corev1.Pod
 	volumes   map[string]*corev1.PersistentVolume
 	only      []string
+	neededBy  map[*object]*object // the objects that come with those in only
 }
 
 // Read returns nil if the backup lacks the namespace, or was made during its deletion.
@@ -106,7 +125,7 @@ func Read(b *backup.Backup, name, namespace string) (*Saved, error) {
 		}
 		all = append(all, o)
 	}
-	s := &Saved{Name: name, header: b.Header}
+	s := &Saved{Name: name, header: b.Header, identify: b.IdentifyVolumeBackups}
 	return s, s.index(namespace, all)
 }
 
@@ -167,6 +186,7 @@ func (s *Saved) keepTyped(o *object) error {
 // narrow limits all work to some objects. It returns a selector that matches none, or "".
 func (s *Saved) narrow(only []string) (unmatched string) {
 	s.only = only
+	s.neededBy = s.findNeeds()
 	for _, selector := range only {
 		matches := func(o *object) bool { return o.matches(selector) && o.GetDeletionTimestamp() == nil }
 		if !matches(s.namespace) && !slices.ContainsFunc(s.objects, matches) {
@@ -176,9 +196,12 @@ func (s *Saved) narrow(only []string) (unmatched string) {
 	return ""
 }
 
-func (s *Saved) selects(o *object) bool {
+// names reports whether the request itself is for an object.
+func (s *Saved) names(o *object) bool {
 	return len(s.only) == 0 || slices.ContainsFunc(s.only, o.matches)
 }
+
+func (s *Saved) selects(o *object) bool { return s.names(o) || s.neededBy[o] != nil }
 
 func (s *Saved) String() string {
 	return fmt.Sprintf("the backup of %s (%s)", stamp(s.header.Created), s.Name)

@@ -27,7 +27,8 @@ type Volumes interface {
 	Status(ctx context.Context) (volumebackup.Status, error)
 }
 
-func (r *Restore) readVolumes(ctx context.Context) error {
+// readCatalog reads the namespace's backups of volumes.
+func (r *Restore) readCatalog(ctx context.Context) error {
 	catalog, err := r.Volumes.Catalog(ctx)
 	if err != nil {
 		return fmt.Errorf("list the backups of volumes: %w", err)
@@ -35,6 +36,13 @@ func (r *Restore) readVolumes(ctx context.Context) error {
 	r.now.catalog = slices.DeleteFunc(catalog, func(b volumebackup.Backup) bool {
 		return b.Cluster != r.saved.header.ClusterID || b.Namespace != r.Namespace
 	})
+	if err := r.saved.identify(r.now.catalog); err != nil {
+		return fmt.Errorf("read %s: %w", r.saved, err)
+	}
+	return nil
+}
+
+func (r *Restore) readVolumes(ctx context.Context) error {
 	list, err := r.Core.PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
@@ -107,14 +115,14 @@ func (r *Restore) writeClaim(ctx context.Context, s *step) error {
 }
 
 // awaitVolumes precedes the workloads, whose rollouts have deadlines. A claim that fails gets a problem.
-func (r *Restore) awaitVolumes(ctx context.Context) {
+func (r *Restore) awaitVolumes(ctx context.Context) error {
 	pending := slices.DeleteFunc(slices.Clone(r.steps), func(s *step) bool {
 		return s.data == nil || s.data.arrived || !s.written || s.problem != ""
 	})
 	if len(pending) == 0 {
-		return
+		return nil
 	}
-	r.await(ctx, r.Timeout, func() (waiting []string) {
+	return r.await(ctx, r.Timeout, func() (waiting []string, _ error) {
 		status, err := r.Volumes.Status(ctx)
 		pending = slices.DeleteFunc(pending, func(s *step) bool {
 			final := false
@@ -131,7 +139,7 @@ func (r *Restore) awaitVolumes(ctx context.Context) {
 			}
 			return final
 		})
-		return waiting
+		return waiting, nil
 	})
 }
 

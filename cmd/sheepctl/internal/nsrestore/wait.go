@@ -6,6 +6,8 @@ import (
 	"io"
 	"strings"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/wait"
 )
 
 const (
@@ -28,25 +30,21 @@ func (p *progress) say(format string, args ...any) {
 	}
 }
 
-func pause(ctx context.Context) {
-	select {
-	case <-time.After(pollInterval):
-	case <-ctx.Done():
-	}
-}
-
-// await polls until check waits for nothing, or has said nothing new for the timeout. It returns the last result.
-func (r *Restore) await(ctx context.Context, timeout time.Duration, check func() (waiting []string)) []string {
+// await polls until check waits for nothing, or has said nothing new for the timeout. It fails only if check
+// does, or the context ends: what is still awaited, the caller reports.
+func (r *Restore) await(ctx context.Context, timeout time.Duration, check func() (waiting []string, err error)) error {
 	seen := map[string]bool{}
-	for advanced := time.Now(); ; pause(ctx) {
-		waiting := check()
+	advanced := time.Now()
+	return wait.PollUntilContextCancel(ctx, pollInterval, true, func(context.Context) (bool, error) {
+		waiting, err := check()
+		if err != nil || len(waiting) == 0 {
+			return true, err
+		}
 		if state := strings.Join(waiting, "\n"); !seen[state] {
 			seen[state] = true
 			advanced = time.Now()
 		}
-		if len(waiting) == 0 || time.Since(advanced) > timeout || ctx.Err() != nil {
-			return waiting
-		}
 		r.progress.say("waiting for %d: %s", len(waiting), waiting[0])
-	}
+		return time.Since(advanced) > timeout, nil
+	})
 }
