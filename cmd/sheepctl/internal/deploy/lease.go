@@ -127,23 +127,22 @@ func (l *lease) judge(current *coordinationv1.Lease) error {
 
 // acquire returns a heldError if another command is at work, and another error if the Lease cannot be reached.
 func (l *lease) acquire(ctx context.Context, say func(string, ...any)) error {
-	for failures, said := 0, false; ; {
+	failures, said := 0, false
+	return poll(ctx, 2*time.Second, func(ctx context.Context) (bool, error) {
 		err := l.step(ctx)
 		switch {
 		case err == nil, errors.As(err, &heldError{}):
-			return err
+			return true, err
 		case !errors.Is(err, errLeaseWatched): // a write fails if another command was faster
 			if failures++; failures == 2 {
-				return err
+				return false, err
 			}
 		case !said:
 			said = true
 			say("%s; waiting up to %v to see whether that still runs", describeLease(l.seen), durationOf(l.seen))
 		}
-		if err := sleep(ctx, 2*time.Second); err != nil {
-			return err
-		}
-	}
+		return false, nil
+	})
 }
 
 // keep renews the Lease until stop is called, which gives it up.

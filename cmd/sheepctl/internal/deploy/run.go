@@ -193,36 +193,3 @@ func each[T any](items []T, work func(T) error) error {
 	}
 	return errors.Join(group.Wait(), errors.Join(errs...))
 }
-
-// permanent is a failure that waiting does not cure.
-type permanent struct{ error }
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err()
-}
-
-// await polls until check has passed that many times in a row.
-func (r *run) await(ctx context.Context, timeout time.Duration, times int, check func() error) error {
-	deadline := time.Now().Add(timeout)
-	defer r.waitFor("")
-	for passed := 0; ; {
-		err := check()
-		if passed++; err != nil {
-			passed = 0
-			r.waitFor(err.Error())
-		}
-		switch {
-		case passed == times, errors.As(err, &permanent{}):
-			return err
-		case err != nil && time.Now().After(deadline):
-			return fmt.Errorf("after %v: %w", timeout, err)
-		}
-		if err := sleep(ctx, time.Second); err != nil {
-			return err
-		}
-	}
-}

@@ -41,7 +41,7 @@ func (x *transfer) prove(ctx context.Context, what string, timeout time.Duration
 	said, furthest := map[string]bool{}, map[string]int64{}
 	advanced := time.Now()
 	defer x.waitFor("")
-	for {
+	return poll(ctx, evidenceInterval, func(ctx context.Context) (bool, error) {
 		results, err := check(ctx)
 		if err != nil {
 			results = []result{newResult(what, awaited, "cannot be checked: %v", err)}
@@ -61,13 +61,11 @@ func (x *transfer) prove(ctx context.Context, what string, timeout time.Duration
 		}
 		if len(waiting) == 0 || time.Since(advanced) > timeout {
 			x.record(results)
-			return ctx.Err()
+			return true, ctx.Err()
 		}
 		x.waitFor(some(waiting))
-		if err := sleep(ctx, evidenceInterval); err != nil {
-			return err
-		}
-	}
+		return false, nil
+	})
 }
 
 func (x *transfer) record(results []result) {
