@@ -1,0 +1,104 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+)
+
+// API requests travel in an SSH session to a server's machine, with that server's own credentials. So only SSH
+// must be reachable, and any release can be served. The session lasts as long as its HTTP/2 connection.
+
+// login is what requests need of an inspection. The lease sends its own while the next inspection runs.
+type login struct {
+	kubeconfig, server string
+	clockOffset        time.Duration // of the machine, because the laptop's clock may be wrong
+}
+
+func (l *login) now() time.Time { return time.Now().Add(l.clockOffset) }
+
+func (h *host) newTransport() *http.Transport {
+	health := &http.HTTP2Config{SendPingTimeout: 5 * time.Second}
+	return &http.Transport{DialTLSContext: h.dialAPI, ForceAttemptHTTP2: true, HTTP2: health, MaxConnsPerHost: 1}
+}
+
+// adminKubeconfig reads the server's file. It returns the entry of the current context too.
+func (h *host) adminKubeconfig(ctx context.Context) (*clientcmdapi.Config, *clientcmdapi.Context, error) {
+	path := h.login.Load().kubeconfig
+	text, err := h.output(ctx, `cat -- "$1"`, path)
+	if err != nil {
+		return nil, nil, err
+	}
+	admin, err := clientcmd.Load([]byte(text))
+	if err == nil {
+		current := admin.Contexts[admin.CurrentContext]
+		if current != nil && admin.Clusters[current.Cluster] != nil && admin.AuthInfos[current.AuthInfo] != nil {
+			return admin, current, nil
+		}
+	}
+	return nil, nil, errors.Join(fmt.Errorf("%s: %s is damaged", h.label, path), err)
+}
+
+// trusting accepts the servers of one CA, which all have the name localhost.
+func trusting(ca []byte) *tls.Config {
+	config := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}
+	config.RootCAs.AppendCertsFromPEM(ca)
+	return config
+}
+
+// dialAPI reads the kubeconfig each time, because a restart may have changed addresses and credentials.
+func (h *host) dialAPI(ctx context.Context, _, address string) (net.Conn, error) {
+	admin, current, err := h.adminKubeconfig(ctx)
+	if err != nil {
+		return nil, err
+	}
+	user, login := admin.AuthInfos[current.AuthInfo], h.login.Load()
+	pair, err := tls.X509KeyPair(user.ClientCertificateData, user.ClientKeyData)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %s: %w", h.label, login.kubeconfig, err)
+	}
+	config := trusting(admin.Clusters[current.Cluster].CertificateAuthorityData)
+	config.Certificates = []tls.Certificate{pair}
+	config.NextProtos = []string{"h2", "http/1.1"}
+	if address != anyServer {
+		return h.dialTLS(ctx, address, config)
+	}
+	own := cmp.Or(admin.Clusters[login.server], admin.Clusters[current.Cluster])
+	conn, err := h.dialTLS(ctx, strings.TrimPrefix(own.Server, "https://"), config)
+	if err == nil || h.run.restoring { // any other address may lead to the original cluster
+		return conn, err
+	}
+	for name, other := range admin.Clusters {
+		if isVIP := entryAddress(name).IsValid(); other != own && !isVIP {
+			if conn, err := h.dialTLS(ctx, strings.TrimPrefix(other.Server, "https://"), config); err == nil {
+				return conn, nil
+			}
+		}
+	}
+	return nil, err
+}
+
+func (h *host) dialTLS(ctx context.Context, address string, config *tls.Config) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	plain, err := h.dial(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	config.Time = h.login.Load().now
+	conn := tls.Client(plain, config)
+	if err := conn.HandshakeContext(ctx); err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: %w at %s: %w", h.label, errNoServer, address, err), plain.Close())
+	}
+	return conn, nil
+}
