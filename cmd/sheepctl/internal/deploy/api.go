@@ -9,6 +9,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -61,7 +62,7 @@ func (s *service) put(ctx context.Context, collection string, o metav1.Object) e
 
 // overwrite stores an object, whether it exists or not.
 func (s *service) overwrite(ctx context.Context, collection string, o metav1.Object) error {
-	if err := s.call(ctx, http.MethodPut, collection+"/"+o.GetName(), o, nil); !isAbsent(err) {
+	if err := s.call(ctx, http.MethodPut, collection+"/"+o.GetName(), o, nil); !apierrors.IsNotFound(err) {
 		return err
 	}
 	return s.post(ctx, collection, o)

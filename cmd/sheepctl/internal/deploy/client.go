@@ -1,16 +1,24 @@
 package deploy
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/rest"
 )
+
+// Requests go through client-go's REST client, over the transport of client_ssh.go. Its typed clients would
+// drop the text of a response that is no Status, and cannot name Shepherd's own routes.
 
 const (
 	// anyServer is the host of a request that another server may get, if the machine's own does not respond.
@@ -19,82 +27,97 @@ const (
 	maxAttempts    = 5
 )
 
-// statusError is a response that is no success.
-type statusError struct {
-	status  int
-	Message string
-	Details struct{ Causes []struct{ Message string } }
-}
-
-func (e *statusError) Error() string {
-	if e.status == http.StatusTooManyRequests && len(e.Details.Causes) > 0 { // it names the disruption budget
-		return printable(e.Message + " " + e.Details.Causes[0].Message)
-	}
-	return printable(e.Message)
-}
-
-func hasStatus(err error, status int) bool {
-	refusal, ok := errors.AsType[*statusError](err)
-	return ok && refusal.status == status
-}
-
-func isAbsent(err error) bool { return hasStatus(err, http.StatusNotFound) }
-
 // unlessAbsent is for an object that may be gone, and for a route that earlier releases lack.
 func unlessAbsent(err error) error {
-	if isAbsent(err) {
+	if apierrors.IsNotFound(err) {
 		return nil
 	}
 	return err
 }
 
-// attempt sends one request. A path that begins with HOST:PORT is for that server alone. again says that the
-// request has failed, and may be repeated.
-func (s *service) attempt(ctx context.Context, method, path string, in, out any) (again bool, err error) {
-	var body []byte
-	if in != nil {
-		body, err = json.Marshal(in)
-	}
+// newRequest returns a request for any server. A path that begins with HOST:PORT is for that server alone.
+func (h *host) newRequest(method, path string, in any) (*rest.Request, error) {
 	if strings.HasPrefix(path, "/") {
 		path = anyServer + path
 	}
-	req, errURL := http.NewRequestWithContext(ctx, method, "https://"+path, bytes.NewReader(body))
-	if err := errors.Join(err, errURL, s.host.run.lease.check()); err != nil {
-		return false, permanent{err}
-	}
-	req.Header = http.Header{"User-Agent": {"sheepctl"}, "Content-Type": {"application/json"}}
-	if method == http.MethodPatch {
-		req.Header.Set("Content-Type", "application/merge-patch+json")
-	}
-	resp, err := s.host.transport.RoundTrip(req)
+	target, err := url.Parse("https://" + path)
 	if err != nil {
-		connected := !errors.Is(err, errNoServer) && !errors.As(err, &exitError{})
-		return connected && method == http.MethodGet, err
+		return nil, err
 	}
-	defer resp.Body.Close()
-	if body, err = io.ReadAll(resp.Body); err != nil {
-		return method == http.MethodGet, err
+	client := &http.Client{
+		Transport:     h.transport,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
-	if resp.StatusCode/100 != 2 {
-		refusal := &statusError{status: resp.StatusCode}
-		refusal.Message = fmt.Sprintf("%s %s: %s: %.300s", method, req.URL.Path, resp.Status, body)
-		_ = json.Unmarshal(body, refusal) // if the response has a message of its own
-		return resp.Header.Get("Retry-After") != "", refusal
+	server := &url.URL{Scheme: target.Scheme, Host: target.Host}
+	content := rest.ClientContentConfig{ContentType: runtime.ContentTypeJSON}
+	req := rest.NewRequestWithClient(server, "", content, client).Verb(method).RequestURI(target.RequestURI())
+	req.MaxRetries(0) // see mayRepeat
+	req.SetHeader("User-Agent", "sheepctl").SetHeader("Content-Type", runtime.ContentTypeJSON)
+	if method == http.MethodPatch {
+		req.SetHeader("Content-Type", string(types.MergePatchType))
 	}
-	if out == nil {
-		return false, nil
+	if in == nil {
+		return req, nil
 	}
-	return false, json.Unmarshal(body, out)
+	body, err := json.Marshal(in)
+	return req.Body(body), err
+}
+
+// mayRepeat reports whether a failed request is sent again. client-go's own rule does not know the
+// errors of an SSH session that ends.
+func mayRepeat(method string, err error) bool {
+	if _, responded := errors.AsType[*apierrors.StatusError](err); responded {
+		// This is the header Retry-After. A server drops it, but keeps the body, if a write may have been made.
+		_, invited := apierrors.SuggestsClientDelay(err)
+		return invited
+	}
+	connected := !errors.Is(err, errNoServer) && !errors.As(err, &exitError{})
+	return connected && method == http.MethodGet
+}
+
+// refusalText is the message of a response that is no success.
+func refusalText(method, path string, code int, body []byte) string {
+	status := metav1.Status{Message: fmt.Sprintf("%s %s: %d %s: %.300s", method, path, code, http.StatusText(code), body)}
+	_ = json.Unmarshal(body, &status) // if the response has a message of its own
+	if code == http.StatusTooManyRequests && status.Details != nil && len(status.Details.Causes) > 0 {
+		status.Message += " " + status.Details.Causes[0].Message // it names the disruption budget
+	}
+	return printable(status.Message)
+}
+
+// send returns the body of a successful response. Any other response is an *apierrors.StatusError.
+func send(ctx context.Context, method string, req *rest.Request) ([]byte, error) {
+	body, err := req.DoRaw(ctx)
+	switch err := err.(type) {
+	case *url.Error: // its URL may name anyServer
+		return nil, err.Err
+	case *apierrors.StatusError:
+		err.ErrStatus.Message = refusalText(method, req.URL().Path, int(err.ErrStatus.Code), body)
+	}
+	return body, err
 }
 
 // request waits as long as the server works on it. in and out may be nil.
 func (s *service) request(ctx context.Context, method, path string, in, out any) error {
-	for n := 1; ; n++ {
-		again, err := s.attempt(ctx, method, path, in, out)
-		if !again || n == maxAttempts || sleep(ctx, time.Second) != nil {
-			return err
-		}
+	req, err := s.host.newRequest(method, path, in)
+	if err != nil {
+		return permanent{err}
 	}
+	var body []byte
+	attempts := 0
+	_ = poll(ctx, time.Second, func(ctx context.Context) (bool, error) { // the last failure says more than a timeout
+		if lost := s.host.run.lease.check(); lost != nil {
+			err = permanent{lost}
+			return true, nil
+		}
+		attempts++
+		body, err = send(ctx, method, req)
+		return err == nil || attempts == maxAttempts || !mayRepeat(method, err), nil
+	})
+	if err != nil || out == nil {
+		return err
+	}
+	return json.Unmarshal(body, out)
 }
 
 // call is request with a timeout.

@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
@@ -133,4 +135,22 @@ func TestNoRequestFollowsTheLossOfTheLease(t *testing.T) {
 			t.Errorf("got %v after %d attempts, want a permanent error after one", err, attempts)
 		}
 	})
+}
+
+func TestKindsOfRefusals(t *testing.T) {
+	for _, c := range []struct {
+		method string
+		code   int
+		is     func(error) bool
+	}{
+		{http.MethodGet, http.StatusNotFound, apierrors.IsNotFound},
+		{http.MethodPost, http.StatusConflict, apierrors.IsAlreadyExists},
+		{http.MethodDelete, http.StatusConflict, apierrors.IsConflict},
+		{http.MethodPatch, http.StatusUnprocessableEntity, isImmutable},
+	} {
+		s := serverBehind(responding(c.code, "", "no Status"))
+		if err := s.call(t.Context(), c.method, "/x", nil, nil); !c.is(err) {
+			t.Errorf("%s with %d is not recognized: %v", c.method, c.code, err)
+		}
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/replica"
@@ -152,7 +153,7 @@ func (t *restore) restartUsers(ctx context.Context, claim *corev1.PersistentVolu
 			pod.Spec.NodeName = ""
 			err = t.first().post(ctx, podsIn(pod.Namespace), pod)
 		}
-		if err != nil && !hasStatus(err, http.StatusConflict) {
+		if err != nil && !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) {
 			return err
 		}
 	}
@@ -181,7 +182,7 @@ func (t *restore) checkReplicas(ctx context.Context) (results []result, err erro
 	}
 	for _, v := range volumes {
 		volume, err := t.volumeOf(ctx, v)
-		if isAbsent(err) { // the operator has given it up
+		if apierrors.IsNotFound(err) { // the operator has given it up
 			continue
 		} else if err != nil {
 			return nil, err

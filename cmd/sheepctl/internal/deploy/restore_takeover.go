@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
@@ -121,7 +122,7 @@ func (t *restore) replacePods(ctx context.Context) error {
 	for _, p := range slices.DeleteFunc(pods, func(p corev1.Pod) bool { return gone[p.Spec.NodeName] == "" }) {
 		options := metav1.DeleteOptions{GracePeriodSeconds: new(int64), Preconditions: &metav1.Preconditions{UID: &p.UID}}
 		err := first.call(ctx, http.MethodDelete, podsIn(p.Namespace)+"/"+p.Name, options, nil)
-		if unlessAbsent(err) != nil && !hasStatus(err, http.StatusConflict) {
+		if unlessAbsent(err) != nil && !apierrors.IsConflict(err) {
 			return err
 		}
 	}
@@ -131,7 +132,7 @@ func (t *restore) replacePods(ctx context.Context) error {
 		if pod == nil || gone[old.Spec.NodeName] == "" {
 			continue
 		}
-		if err := first.post(ctx, podsIn(pod.Namespace), pod); err != nil && !hasStatus(err, http.StatusConflict) {
+		if err := first.post(ctx, podsIn(pod.Namespace), pod); err != nil && !apierrors.IsAlreadyExists(err) {
 			t.x.missing = append(t.x.missing, fmt.Sprintf("pod %s/%s cannot be created again: %v", pod.Namespace, pod.Name, err))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
@@ -88,7 +89,7 @@ func (t *restore) askKeepers(ctx context.Context) error {
 func (t *restore) askKeeper(ctx context.Context, name string) error {
 	first := t.first()
 	timeout := min(t.Timeout, keeperTimeout)
-	if _, err := t.node(ctx, name); isAbsent(err) { // the operator has given it up
+	if _, err := t.node(ctx, name); apierrors.IsNotFound(err) { // the operator has given it up
 		delete(t.x.keepers, name)
 		return nil
 	}

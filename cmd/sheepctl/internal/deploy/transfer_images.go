@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/imported"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -16,7 +17,7 @@ import (
 
 // importedImages is empty for a release that cannot list them.
 func (x *transfer) importedImages(ctx context.Context) (list imported.List, known bool, err error) {
-	if err = x.first().get(ctx, imported.PathList, &list); isAbsent(err) {
+	if err = x.first().get(ctx, imported.PathList, &list); apierrors.IsNotFound(err) {
 		return list, false, nil
 	}
 	return list, true, err

@@ -13,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/input"
@@ -34,7 +35,7 @@ func (x *transfer) sites(ctx context.Context) ([]site.Site, error) {
 	if len(routes) > 0 {
 		gateways, err = listOf[gatewayv1.Gateway](ctx, x.first(), prefix+"/gateways")
 	}
-	if isAbsent(err) { // the Gateway API is not installed
+	if apierrors.IsNotFound(err) { // the Gateway API is not installed
 		err = nil
 	}
 	return site.Find(ingresses, routes, gateways), err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
@@ -194,7 +195,7 @@ func (x *transfer) move(ctx context.Context, v localVolume, node, query string) 
 }
 
 // isImmutable reports whether a move failed because the servers are of an earlier release.
-func isImmutable(err error) bool { return hasStatus(err, http.StatusUnprocessableEntity) }
+func isImmutable(err error) bool { return apierrors.IsInvalid(err) }
 
 // moveVolumes must precede the start of an agent that takes an old node's name. One of v0.5.0 would
 // otherwise create the missing directories.
@@ -262,7 +263,7 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 // fills are by the name of the volume.
 func (x *transfer) fills(ctx context.Context) (map[string]volumebackup.Restore, error) {
 	var status volumebackup.Status
-	if err := x.first().get(ctx, volumebackup.PathStatus, &status); err != nil && !isAbsent(err) {
+	if err := x.first().get(ctx, volumebackup.PathStatus, &status); err != nil && !apierrors.IsNotFound(err) {
 		return nil, err
 	}
 	fills := map[string]volumebackup.Restore{}
