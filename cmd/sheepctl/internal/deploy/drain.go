@@ -114,14 +114,14 @@ func (r *run) checkBudgets(ctx context.Context, names []string) error {
 }
 
 // planAddresses says what visitors lose while a node is away.
-func (u *up) planAddresses(ctx context.Context, node *corev1.Node) error {
-	vips, errVIPs := u.vipsOf(ctx, node.Name)
-	about(vips, u.outage, "the VIPs of these Services leave node %[2]s, which cuts long connections to them: %[1]s", node.Name)
-	sites, errSites := newTransfer(u).sites(ctx)
+func (r *run) planAddresses(ctx context.Context, node *corev1.Node) error {
+	vips, errVIPs := r.vipsOf(ctx, node.Name)
+	about(vips, r.outage, "the VIPs of these Services leave node %[2]s, which cuts long connections to them: %[1]s", node.Name)
+	sites, errSites := r.sites(ctx)
 	names := collect(sites, func(s site.Site) (string, bool) {
 		return s.Name(), slices.ContainsFunc(lookUp(ctx, s.Name()), func(a string) bool { return slices.Contains(addressesOf(node), a) })
 	})
-	about(slices.Compact(names), u.outage, "the names of these sites lead to node %[2]s, and fail there while it is away: %[1]s. "+
+	about(slices.Compact(names), r.outage, "the names of these sites lead to node %[2]s, and fail there while it is away: %[1]s. "+
 		"A VIP avoids that: `sheepctl cluster up --vip`", node.Name)
 	return cmp.Or(errVIPs, errSites)
 }

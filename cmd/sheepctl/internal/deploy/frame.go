@@ -15,7 +15,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
 type step = func(context.Context) error
@@ -51,9 +50,7 @@ type command struct {
 	installs  bool
 }
 
-func (o Options) begin() *up {
-	return &up{run: &run{Options: o, id: rand.Text()[:8], began: time.Now()}, tokens: map[layout.Role]string{}}
-}
+func (o Options) begin() *run { return &run{Options: o, id: rand.Text()[:8], began: time.Now()} }
 
 // execute cleans up even after an interrupt.
 func (r *run) execute(ctx context.Context, c command) (err error) {

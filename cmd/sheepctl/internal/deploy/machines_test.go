@@ -123,7 +123,7 @@ func TestAListKeepsRoles(t *testing.T) {
 		"new cluster with a VIP": {Spec{Set: vip}, "", "", "", "abc/abc"},
 	} {
 		c.spec.Machines = []string{"a,b,c"}
-		u := Options{Spec: c.spec, Out: io.Discard}.begin()
+		u := newUp(Options{Spec: c.spec, Out: io.Discard}.begin())
 		_, err := u.Spec.hosts()
 		u.hosts = inspected(t, u.Spec, c.servers, c.agents)
 		for _, h := range u.hosts {

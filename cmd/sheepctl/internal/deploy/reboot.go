@@ -36,7 +36,7 @@ type RebootOptions struct {
 }
 
 type reboot struct {
-	*up
+	*run
 	RebootOptions
 	targets  []*rebootTarget // in their order
 	progress map[string]*rebootProgress
@@ -62,7 +62,7 @@ type rebootTarget struct {
 
 // Reboot restarts machines one at a time, and continues an interrupted run.
 func Reboot(ctx context.Context, o Options, options RebootOptions) error {
-	b := &reboot{up: o.begin(), RebootOptions: options}
+	b := &reboot{run: o.begin(), RebootOptions: options}
 	return b.execute(ctx, command{everyMachine: true, needsLeader: true, mayAppear: b.isBooting, stoppedAt: b.stoppedAt,
 		choose: []step{b.selectTargets},
 		plan:   []step{b.plan},

@@ -11,9 +11,9 @@ import (
 // leftBehind reports whether a server seems to hold the data of a member that was removed, or that
 // a restore or recovery has superseded. Started as it is, it could form a second cluster. One
 // that runs and was superseded joins again by itself.
-func (u *up) leftBehind(s *service) bool {
-	return s.role == layout.Server && s.member() && s != u.first() &&
-		(u.wasRemoved(s) || s.running == "" && slices.Contains(u.first().joined.LeftBehind, s.joined.ID))
+func (r *run) leftBehind(s *service) bool {
+	return s.role == layout.Server && s.member() && s != r.first() &&
+		(r.wasRemoved(s) || s.running == "" && slices.Contains(r.first().joined.LeftBehind, s.joined.ID))
 }
 
 // startRestored starts a first server that `sheepctl backup restore` has written, although its

@@ -29,7 +29,7 @@ type replacement struct {
 // Replace adds a machine with the roles of another, and removes that one.
 func Replace(ctx context.Context, o Options, options RemoveOptions, successor string) error {
 	options.replacing = true
-	u := o.begin()
+	u := newUp(o.begin())
 	p := &replacement{removal: &removal{up: u, RemoveOptions: options}, x: newTransfer(u)}
 	findSuccessor := func(ctx context.Context) error { return p.findSuccessor(ctx, successor) }
 	return p.execute(ctx, command{needsLeader: true, stoppedAt: p.stoppedAt,

@@ -59,7 +59,7 @@ func (p *replacement) announce(ctx context.Context) error {
 			return err
 		}
 	}
-	sites, errSites := p.x.sites(ctx)
+	sites, errSites := p.sites(ctx)
 	services, errServices := p.serviceList(ctx)
 	if err := errors.Join(errSites, errServices); err != nil {
 		return err

@@ -43,7 +43,7 @@ func TestRebootWaitsWhileAResyncAdvances(t *testing.T) {
 		r := &run{}
 		h := &host{label: "a", hostname: "a", run: r, transport: &bodies}
 		r.hosts, h.services = []*host{h}, map[layout.Role]*service{layout.Server: {host: h, role: layout.Server}}
-		b := &reboot{up: &up{run: r}}
+		b := &reboot{run: r}
 		if err := b.awaitResync(t.Context(), &rebootTarget{host: h, agent: &service{host: h, role: layout.Agent}}); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("with %v: got %v, want %s", percents, err, want)
 		}

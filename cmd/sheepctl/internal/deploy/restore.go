@@ -60,7 +60,7 @@ const restoreMarker = "restore-in-progress"
 
 // Restore rebuilds a cluster from a backup, on its old machines or on blank ones.
 func Restore(ctx context.Context, o Options, options RestoreOptions) (err error) {
-	t := &restore{up: o.begin(), RestoreOptions: options}
+	t := &restore{up: newUp(o.begin()), RestoreOptions: options}
 	t.restoring = true
 	t.x = newTransfer(t.up)
 	t.Kubeconfig, err = resolve(".", t.Kubeconfig)

@@ -24,16 +24,16 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
-func (x *transfer) sites(ctx context.Context) ([]site.Site, error) {
-	ingresses, err := listOf[networkingv1.Ingress](ctx, x.first(), "/apis/networking.k8s.io/v1/ingresses")
+func (r *run) sites(ctx context.Context) ([]site.Site, error) {
+	ingresses, err := listOf[networkingv1.Ingress](ctx, r.first(), "/apis/networking.k8s.io/v1/ingresses")
 	if err != nil {
 		return nil, err
 	}
 	prefix := "/apis/" + gatewayv1.GroupVersion.String()
-	routes, err := listOf[gatewayv1.HTTPRoute](ctx, x.first(), prefix+"/httproutes")
+	routes, err := listOf[gatewayv1.HTTPRoute](ctx, r.first(), prefix+"/httproutes")
 	var gateways []gatewayv1.Gateway
 	if len(routes) > 0 {
-		gateways, err = listOf[gatewayv1.Gateway](ctx, x.first(), prefix+"/gateways")
+		gateways, err = listOf[gatewayv1.Gateway](ctx, r.first(), prefix+"/gateways")
 	}
 	if apierrors.IsNotFound(err) { // the Gateway API is not installed
 		err = nil

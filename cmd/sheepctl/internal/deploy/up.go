@@ -20,7 +20,7 @@ func Up(ctx context.Context, o Options, kubeconfig string) error {
 	if err := cmp.Or(err, checkKubeconfigs(kubeconfig)); err != nil {
 		return err
 	}
-	u := o.begin()
+	u := newUp(o.begin())
 	verify := func(ctx context.Context) error {
 		u.adoptFile()
 		unreachable := u.awaitVIP(ctx) // the kubeconfig is needed to find the cause
@@ -53,6 +53,8 @@ type up struct {
 	// keepsSettings says that a machine has settings that the cluster file lacks.
 	keepsSettings bool
 }
+
+func newUp(r *run) *up { return &up{run: r, tokens: map[layout.Role]string{}} }
 
 func listed(s *service) bool  { return s.host.wanted[s.role] != nil }
 func missing(s *service) bool { return listed(s) && !s.member() }

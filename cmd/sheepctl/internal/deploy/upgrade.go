@@ -28,7 +28,7 @@ type UpgradeOptions struct {
 // Upgrade saves a backup, then restarts followers, leader and agents with the new programs, one
 // at a time. It skips services that run them already.
 func Upgrade(ctx context.Context, o Options, options UpgradeOptions) error {
-	u := &upgrade{up: o.begin(), UpgradeOptions: options, replaced: map[*host]bool{}}
+	u := &upgrade{run: o.begin(), UpgradeOptions: options, replaced: map[*host]bool{}}
 	u.checksums = true
 	u.Yes = true // it has no such flag, and loses nothing
 	return u.execute(ctx, command{everyMachine: true, stoppedAt: u.stoppedAt,
@@ -39,7 +39,7 @@ func Upgrade(ctx context.Context, o Options, options UpgradeOptions) error {
 }
 
 type upgrade struct {
-	*up
+	*run
 	UpgradeOptions
 	pending   []*service
 	done      int
