@@ -185,5 +185,5 @@ func (u *up) applyChanges(ctx context.Context) error {
 	if len(u.restarting()) == 0 || len(u.services(missing)) == 0 {
 		return nil
 	}
-	return u.readCluster(ctx) // new machines join at the servers' present addresses
+	return u.installer.readCluster(ctx) // new machines join at the servers' present addresses
 }

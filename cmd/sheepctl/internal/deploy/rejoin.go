@@ -30,16 +30,16 @@ func (u *up) startRestored(ctx context.Context) error {
 	if first.host.bin != "" {
 		return first.host.do(ctx, nil, `systemctl --quiet enable --now "$1"`, first.role.Unit())
 	}
-	return steps(ctx, first.host.upload, u.startFirst)
+	return steps(ctx, first.host.upload, u.installer.startFirst)
 }
 
 // startFirst starts a first server that has its data, and installs what it lacks.
-func (u *up) startFirst(ctx context.Context) error {
-	first := u.first()
-	if err := u.install(ctx, first, "--timeout="+u.Timeout.String()); err != nil {
+func (in *installer) startFirst(ctx context.Context) error {
+	first := in.first()
+	if err := in.install(ctx, first, "--timeout="+in.Timeout.String()); err != nil {
 		return err
 	}
-	return steps(ctx, first.host.inspect, u.readCluster)
+	return steps(ctx, first.host.inspect, in.readCluster)
 }
 
 // planRejoins makes the servers that the cluster has left behind count as missing.
@@ -48,7 +48,7 @@ func (u *up) planRejoins(ctx context.Context) error {
 	if !u.first().member() || u.DryRun && u.first().running == "" || !unread && len(u.returning)+len(u.services(u.leftBehind)) == 0 {
 		return nil
 	}
-	if err := u.readCluster(ctx); err != nil {
+	if err := u.installer.readCluster(ctx); err != nil {
 		return err
 	}
 	if unread {
@@ -63,7 +63,7 @@ func (u *up) planRejoins(ctx context.Context) error {
 		if _, err := s.in(u.cluster); err != nil {
 			s.host.say("the cluster went on without server %s; its data will be set aside", s.name())
 			s.renew()
-			u.rejoining = append(u.rejoining, s)
+			u.installer.rejoining = append(u.installer.rejoining, s)
 		} else if err := u.start(ctx, s); err != nil { // the removal or recovery did not happen
 			return err
 		}
@@ -71,7 +71,7 @@ func (u *up) planRejoins(ctx context.Context) error {
 	// The agent of a machine that was removed while it was off has revoked credentials.
 	for _, s := range u.services(func(s *service) bool { return listed(s) && s.role == layout.Agent && s.member() }) {
 		if slices.ContainsFunc(u.returning, func(gone pending.Removal) bool { return gone.Finished && gone.Offline && gone.Node == s.name() }) {
-			u.rejoining = append(u.rejoining, s)
+			u.installer.rejoining = append(u.installer.rejoining, s)
 		}
 	}
 	return nil
@@ -88,11 +88,11 @@ func (s *service) renew() {
 }
 
 // prepareRejoins clears the way for the services that planRejoins has found.
-func (u *up) prepareRejoins(ctx context.Context) error {
-	for _, s := range u.rejoining {
+func (in *installer) prepareRejoins(ctx context.Context) error {
+	for _, s := range in.rejoining {
 		var err error
 		if s.role == layout.Agent {
-			err = u.sendToken(ctx, s)
+			err = in.sendToken(ctx, s)
 		} else if err = s.stop(ctx); err == nil {
 			err = s.reset(ctx)
 		}
@@ -100,16 +100,16 @@ func (u *up) prepareRejoins(ctx context.Context) error {
 			return err
 		}
 	}
-	u.rejoining = nil
-	for _, gone := range u.returning {
+	in.rejoining = nil
+	for _, gone := range in.returning {
 		if !gone.Finished && gone.Node != "" { // the removal may have cordoned it
-			u.say("the removal of %s is given up; if its node is still cordoned, run `sheepctl uncordon %s`", gone.Name, gone.Node)
+			in.say("the removal of %s is given up; if its node is still cordoned, run `sheepctl uncordon %s`", gone.Name, gone.Node)
 		}
-		if err := u.dropRemoval(ctx, gone); err != nil {
+		if err := in.dropRemoval(ctx, gone); err != nil {
 			return err
 		}
 	}
-	u.returning = nil
+	in.returning = nil
 	return nil
 }
 
@@ -124,12 +124,12 @@ func (s *service) reset(ctx context.Context) error {
 }
 
 // sendToken gives an agent a valid token. It reads the file whenever it must join again.
-func (u *up) sendToken(ctx context.Context, s *service) error {
+func (in *installer) sendToken(ctx context.Context, s *service) error {
 	path := s.settings.Get("token-file")
 	if path == "" {
 		return nil
 	}
-	return s.host.write(ctx, path, u.tokens[layout.Agent])
+	return s.host.write(ctx, path, in.tokens[layout.Agent])
 }
 
 func (r *run) dropRemoval(ctx context.Context, gone pending.Removal) error {

@@ -29,7 +29,7 @@ type RemoveOptions struct {
 
 // removal is one machine on its way out.
 type removal struct {
-	*up
+	*run
 	RemoveOptions
 	pending.Removal
 
@@ -44,7 +44,7 @@ type removal struct {
 
 // Remove takes a machine out of the cluster, whether it still responds or not.
 func Remove(ctx context.Context, o Options, options RemoveOptions) error {
-	m := &removal{up: newUp(o.begin()), RemoveOptions: options}
+	m := &removal{run: o.begin(), RemoveOptions: options}
 	plan := func(ctx context.Context) error {
 		if m.first().host == m.host {
 			return fmt.Errorf("%s is the only server that responds to SSH, and another must stay: list one that does. "+

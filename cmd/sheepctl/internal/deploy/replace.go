@@ -16,7 +16,8 @@ import (
 // replacement is a removal with a successor, which gets the roles of the old machine.
 type replacement struct {
 	*removal
-	next *host
+	installer *installer
+	next      *host
 	// inPlace says that the successor needs the old machine's name or address, so it joins last.
 	inPlace bool
 
@@ -29,8 +30,8 @@ type replacement struct {
 // Replace adds a machine with the roles of another, and removes that one.
 func Replace(ctx context.Context, o Options, options RemoveOptions, successor string) error {
 	options.replacing = true
-	u := newUp(o.begin())
-	p := &replacement{removal: &removal{up: u, RemoveOptions: options}, x: newTransfer(u)}
+	r := o.begin()
+	p := &replacement{removal: &removal{run: r, RemoveOptions: options}, installer: newInstaller(r), x: newTransfer(r)}
 	findSuccessor := func(ctx context.Context) error { return p.findSuccessor(ctx, successor) }
 	return p.execute(ctx, command{needsLeader: true, stoppedAt: p.stoppedAt,
 		choose: []step{p.find},
@@ -105,13 +106,13 @@ func (p *replacement) prepare(ctx context.Context) error {
 	if p.inPlace || p.next.services[layout.Server].member() {
 		added = 0
 	}
-	if err := steps(ctx, func(ctx context.Context) error { return p.plan(ctx, added) }, p.readCluster); err != nil {
+	if err := steps(ctx, func(ctx context.Context) error { return p.plan(ctx, added) }, p.installer.readCluster); err != nil {
 		return err
 	}
 	if p.first().host == p.host && (p.inPlace || p.member == nil || !p.member.Healthy) {
 		return fmt.Errorf("%s is the only server that responds to SSH, and another must stay: list one that does", p.host.label)
 	}
-	p.interim = true
+	p.installer.interim = true
 	fresh := p.services(func(s *service) bool { return missing(s) || listed(s) && slices.Contains(p.leaving(), s) })
 	for _, s := range fresh {
 		if p.inPlace { // the same machine keeps its settings
@@ -122,12 +123,12 @@ func (p *replacement) prepare(ctx context.Context) error {
 				return err
 			}
 		}
-		p.planMissing(s)
+		p.installer.planMissing(s)
 	}
 	if err := p.planCopies(ctx); err != nil {
 		return err
 	}
-	return p.checkNew(ctx, fresh)
+	return p.installer.checkNew(ctx, fresh)
 }
 
 // apply keeps as many voters as it can: a healthy server leaves after its successor has joined. A
@@ -166,7 +167,7 @@ func (p *replacement) join(ctx context.Context) error {
 			p.returning = append(p.returning, gone)
 		}
 	}
-	return steps(ctx, p.readCluster, p.up.apply)
+	return steps(ctx, p.installer.readCluster, p.installer.apply)
 }
 
 func withoutJoining(settings layout.Settings) layout.Settings {

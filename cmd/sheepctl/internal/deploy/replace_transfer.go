@@ -31,7 +31,7 @@ func (p *replacement) inheritSettings(ctx context.Context, s *service) error {
 	if old == nil && !p.hasFile() {
 		p.say("note: the settings of the old %s are unknown, so %s gets only the cluster-wide ones. Give others with --set or in a cluster file", s.role, p.next.label)
 	}
-	return p.inherit(ctx, s, p.Removal.Name, old, slices.Contains(p.Addresses, p.next.address))
+	return p.installer.inherit(ctx, s, p.Removal.Name, old, slices.Contains(p.Addresses, p.next.address))
 }
 
 // source is the old agent, if its volumes can be read and must be copied.

@@ -15,7 +15,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
 // RestoreOptions add to Options.
@@ -32,16 +31,17 @@ type RestoreOptions struct {
 	Confirm bool
 }
 
-// restore is an Up whose first server begins with a backup.
+// restore installs a cluster whose first server begins with a backup.
 type restore struct {
-	*up
+	*run
 	RestoreOptions
-	backup   *backup.Backup
-	retarget *backup.Change // for its schedule, or nil
-	saved    saved
-	machines []*oldMachine
-	decided  decisions
-	x        *transfer
+	installer *installer
+	backup    *backup.Backup
+	retarget  *backup.Change // for its schedule, or nil
+	saved     saved
+	machines  []*oldMachine
+	decided   decisions
+	x         *transfer
 
 	continued           bool // an interrupted run has restored the first server
 	confirmed, vipWorks bool
@@ -60,9 +60,10 @@ const restoreMarker = "restore-in-progress"
 
 // Restore rebuilds a cluster from a backup, on its old machines or on blank ones.
 func Restore(ctx context.Context, o Options, options RestoreOptions) (err error) {
-	t := &restore{up: newUp(o.begin()), RestoreOptions: options}
+	t := &restore{run: o.begin(), RestoreOptions: options}
 	t.restoring = true
-	t.x = newTransfer(t.up)
+	t.installer = newInstaller(t.run)
+	t.x = newTransfer(t.run)
 	t.Kubeconfig, err = resolve(".", t.Kubeconfig)
 	if err := cmp.Or(err, checkKubeconfigs(t.Kubeconfig)); err != nil {
 		return err
@@ -85,9 +86,9 @@ func Restore(ctx context.Context, o Options, options RestoreOptions) (err error)
 	return t.execute(ctx, command{
 		choose: choose,
 		plan:   []step{t.planOrContinue},
-		act: []step{t.replaceState, t.startFirst, t.useSource, t.holdVolumes, t.addServers, t.reconnectAgents, t.join,
-			saveKubeconfig, t.takeOver, t.prove, t.conclude},
-		verify: []step{t.finishUp},
+		act: []step{t.replaceState, t.installer.startFirst, t.useSource, t.holdVolumes, t.installer.addServers,
+			t.reconnectAgents, t.join, saveKubeconfig, t.takeOver, t.prove, t.conclude},
+		verify: []step{t.installer.finishUp},
 	})
 }
 
@@ -132,8 +133,8 @@ func (t *restore) replaceState(ctx context.Context) error {
 }
 
 func (t *restore) conclude(ctx context.Context) error {
-	t.interim = false
-	if err := t.await(ctx, t.Timeout, 1, func() error { return t.verify(ctx) }); err != nil {
+	t.installer.interim = false
+	if err := t.await(ctx, t.Timeout, 1, func() error { return t.installer.verify(ctx) }); err != nil {
 		return err
 	}
 	if t.continued {
@@ -146,8 +147,8 @@ func (t *restore) conclude(ctx context.Context) error {
 
 // join installs what is missing. Lost nodes leave afterwards, so the numbers are not final.
 func (t *restore) join(ctx context.Context) error {
-	t.interim = true
-	return t.apply(ctx)
+	t.installer.interim = true
+	return t.installer.apply(ctx)
 }
 
 // identity tells this backup from others.
@@ -184,7 +185,7 @@ func (t *restore) begun(ctx context.Context) (bool, error) {
 		if err := steps(ctx, s.host.upload, t.follow); err != nil {
 			return false, err
 		}
-		return true, t.checkNew(ctx, t.services(missing))
+		return true, t.installer.checkNew(ctx, t.services(missing))
 	}
 	return false, nil
 }
@@ -247,7 +248,7 @@ func (t *restore) reconnectAgents(ctx context.Context) error {
 		addresses = append(addresses, m.Address)
 	}
 	return each(t.services(func(s *service) bool { return s.role == layout.Agent && s.member() }), func(s *service) error {
-		if err := t.sendToken(ctx, s); err != nil {
+		if err := t.installer.sendToken(ctx, s); err != nil {
 			return err
 		}
 		known := slices.ContainsFunc(s.settings["join"], func(a string) bool { return slices.Contains(addresses, a) })
@@ -273,24 +274,4 @@ if [ -e "$exe" ] && [ "$(sha256sum <"$exe")" != "$(sha256sum <"$2/shepherd")" ];
 fi
 systemctl --quiet enable --now "$1"`, s.role.Unit(), s.host.bin)
 	})
-}
-
-// finishUp ends an Up or a Restore whose machines are all healthy.
-func (u *up) finishUp(ctx context.Context) error {
-	first := u.first()
-	if err := first.host.do(ctx, nil, `rm -f -- "$1"`, first.dataDir()+"/"+restoreMarker); err != nil {
-		return err
-	}
-	nodes, err := u.nodeList(ctx)
-	if err != nil {
-		return err
-	}
-	epoch, err := pending.Epoch(nodes)
-	if err = errors.Join(err, u.readRemovals(ctx, first)); err != nil {
-		return err
-	}
-	for _, task := range pending.Find(epoch, nodes.Items, u.removals) {
-		u.say("pending: %s. Next, %s", task.Message, task.Remedy)
-	}
-	return nil
 }

@@ -113,14 +113,14 @@ func (t *restore) plan(ctx context.Context) error {
 	}
 	first.host.say("will restore the backup as server %s", first.name())
 	for _, s := range t.services(func(s *service) bool { return missing(s) && s != first }) {
-		t.planMissing(s)
+		t.installer.planMissing(s)
 	}
 	for _, h := range hostsOf(t.services(func(s *service) bool { return listed(s) || s.member() })) {
 		if err := t.planPrograms(ctx, h); err != nil {
 			return err
 		}
 	}
-	return t.checkNew(ctx, t.services(missing))
+	return t.installer.checkNew(ctx, t.services(missing))
 }
 
 // sendBackup lets the release that will restore the backup read it first.

@@ -22,7 +22,7 @@ import (
 //	transfer_sites.go     names that lead to old machines, and requests to the sites
 //	transfer_evidence.go  the wait for all of that
 type transfer struct {
-	*up
+	*run
 	heirs map[string]*service // by the name of the old node
 	// keepers are the other nodes whose volumes a restore checks. One without SSH access has a nil service.
 	keepers map[string]*service
@@ -36,8 +36,8 @@ type transfer struct {
 	lost     []string                       // what was announced as a loss
 }
 
-func newTransfer(u *up) *transfer {
-	return &transfer{up: u, heirs: map[string]*service{}, failures: map[string]int{}, refused: map[string]error{}, unfilled: map[string]bool{},
+func newTransfer(r *run) *transfer {
+	return &transfer{run: r, heirs: map[string]*service{}, failures: map[string]int{}, refused: map[string]error{}, unfilled: map[string]bool{},
 		keepers: map[string]*service{}, absent: map[string]bool{}, backups: map[string]volumebackup.Backup{}}
 }
 
@@ -52,10 +52,10 @@ func (x *transfer) successors() map[string]string {
 
 // inherit gives a new service the settings of an old one, unless the user gives others. It leaves out
 // those whose files the machine lacks, because the service would not start.
-func (u *up) inherit(ctx context.Context, s *service, from string, old layout.Settings, sameAddress bool) error {
+func (in *installer) inherit(ctx context.Context, s *service, from string, old layout.Settings, sameAddress bool) error {
 	h, settings := s.host, succession.Settings(old, sameAddress)
 	given := merged(s.kept, h.wanted[s.role])
-	if s.role == layout.Server && s != u.first() { // it gets those of the first server
+	if s.role == layout.Server && s != in.first() { // it gets those of the first server
 		for key := range settings.Inherited(layout.Server) {
 			if key != "tls-san" {
 				delete(settings, key)
@@ -74,11 +74,11 @@ func (u *up) inherit(ctx context.Context, s *service, from string, old layout.Se
 		if out != "" {
 			var removed []string
 			settings, removed = succession.Without(settings, key)
-			u.cost("%s lacks the file %s, so its %s does not get these settings of %s: %s. To keep them, put the file there first", h.label, path, s.role, from, strings.Join(removed, ", "))
+			in.cost("%s lacks the file %s, so its %s does not get these settings of %s: %s. To keep them, put the file there first", h.label, path, s.role, from, strings.Join(removed, ", "))
 		}
 	}
 	if address := old.Get(succession.ExternalIP); address != "" && !sameAddress && given[succession.ExternalIP] == nil && s.role == layout.Agent {
-		u.cost("%s does not get the external address %s of %s. If you move that address to it, give it the setting %s", h.label, address, from, succession.ExternalIP)
+		in.cost("%s does not get the external address %s of %s. If you move that address to it, give it the setting %s", h.label, address, from, succession.ExternalIP)
 	}
 	if keys := slices.DeleteFunc(settings.Keys(), func(key string) bool { return given[key] != nil }); len(keys) > 0 {
 		h.say("its %s gets these settings of %s: %s", s.role, from, strings.Join(keys, ", "))

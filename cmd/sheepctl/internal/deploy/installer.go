@@ -1,0 +1,254 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/setting"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
+)
+
+// installer checks, installs and joins the services that are missing, for Up, Replace and Restore.
+type installer struct {
+	*run
+	tokens map[layout.Role]string
+	// rejoining are the services whose data or credentials the cluster no longer accepts.
+	rejoining []*service
+	interim   bool // a machine leaves afterwards, so the numbers of servers and nodes are not final
+}
+
+func newInstaller(r *run) *installer { return &installer{run: r, tokens: map[layout.Role]string{}} }
+
+// checkNew uploads the programs, and lets each machine check the services that it is to get.
+func (in *installer) checkNew(ctx context.Context, services []*service) error {
+	return each(hostsOf(services), func(h *host) error {
+		if err := h.upload(ctx); err != nil {
+			return err
+		}
+		for _, m := range in.cluster.Members {
+			if m.Healthy && m.Version != h.version {
+				return fmt.Errorf("%s would get %s, but server %s runs %s: run `sheepctl cluster upgrade` first, or give --from with the cluster's release",
+					h.label, h.version, m.Name, orEarlier(m.Version))
+			}
+		}
+		for _, s := range services {
+			if s.host != h {
+				continue
+			}
+			if in.hasFile() {
+				s.record = record(s.declared(), s.role)
+			}
+			if err := in.checkInstall(ctx, s); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// checkInstall checks only the settings of a service whose predecessor still holds its ports and files.
+func (in *installer) checkInstall(ctx context.Context, s *service) error {
+	if !s.renewed {
+		return in.install(ctx, s, "--dry-run")
+	}
+	return s.host.do(ctx, strings.NewReader(merged(s.kept, s.host.wanted[s.role]).YAML()),
+		`cd "$1"; cat >settings; ./shepherd check --mode "$2" --config settings >/dev/null || [ $? = 1 ]`, s.host.stage, string(s.role))
+}
+
+// planMissing says what becomes of a new service.
+func (in *installer) planMissing(s *service) {
+	h := s.host
+	if s != in.first() {
+		h.say("will join as %s %s", s.role, s.name())
+		return
+	}
+	guess := s.sshAdvertise()
+	s.kept = merged(s.kept, guess)
+	s.guessed = guess != nil
+	wanted := merged(s.kept, h.wanted[s.role])
+	h.say("will create a new cluster as server %s", strings.TrimSuffix(s.name()+" at "+wanted.Get("advertise"), " at "))
+}
+
+// sshAdvertise is the default address of a first server. On a machine with several networks, the
+// user's choice for SSH is the best guess.
+func (s *service) sshAdvertise() layout.Settings {
+	wanted := merged(s.kept, s.host.wanted[s.role])
+	listensOnAll := wanted.Get("addr") == "" || strings.HasPrefix(wanted.Get("addr"), ":")
+	given := cmp.Or(wanted.Get("cluster-cidr"), wanted.Get("service-cidr"))
+	primary, _, _ := strings.Cut(given, ",")
+	ipv6 := strings.Contains(primary, ":") || given == "" && s.host.onlyIPv6
+	ip, err := netip.ParseAddr(s.host.address)
+	if err != nil || ip.Is6() != ipv6 || !ip.IsGlobalUnicast() || !listensOnAll || wanted.Get("advertise") != "" {
+		return nil
+	}
+	chosen := layout.Settings{"advertise": {s.host.address}}
+	if ipv6 && given == "" { // written down, so that other machines inherit them and a change is seen as one
+		chosen["cluster-cidr"], chosen["service-cidr"] = []string{setting.DefaultCIDR("cluster-cidr", true)}, []string{setting.DefaultCIDR("service-cidr", true)}
+	}
+	return chosen
+}
+
+// readCluster gets the members and the join tokens from the first server.
+func (in *installer) readCluster(ctx context.Context) error {
+	first := in.first()
+	in.leases.use(in.runningServers())
+	return in.await(ctx, in.Timeout, 1, func() (err error) {
+		if in.cluster, err = first.status(ctx); err != nil {
+			return err
+		}
+		for _, role := range layout.Roles {
+			if in.tokens[role], err = first.host.output(ctx, `cat -- "$1/token/$2"`, first.settings.DataDir(), string(role)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// install sends the settings as a file and the token on standard input.
+func (in *installer) install(ctx context.Context, s *service, flag string) error {
+	h, first := s.host, in.first()
+	settings := merged(s.kept, h.wanted[s.role])
+	switch advertise := merged(first.kept, first.host.wanted[layout.Server])["advertise"]; {
+	case s == first && flag == "--dry-run" && h.services[layout.Agent].member(): // a restore, which will give the machine its server
+	case s == first:
+		settings["bootstrap"] = []string{"true"}
+	case first.member():
+		settings = merged(first.settings.Inherited(s.role), settings)
+		for _, m := range in.cluster.Members {
+			settings["join"] = append(settings["join"], m.Address)
+		}
+	default: // only a check, for which the route to the first server matters
+		settings["join"] = advertise
+	}
+	if err := h.do(ctx, strings.NewReader(settings.YAML()), `cat >"$1/settings"`, h.stage); err != nil {
+		return err
+	}
+	err := h.do(ctx, strings.NewReader(in.tokens[s.role]), `cd "$1"; ./shepherd install --config settings --mode "$2" "$3"`, h.stage, string(s.role), flag)
+	if err != nil && s != first && in.missesServer(ctx, h) {
+		advertised := collect(in.cluster.Members, func(m wire.Member) (string, bool) { return m.Name + " at " + m.Address, true })
+		return fmt.Errorf("%w\n%s must reach each server at its --advertise address: %s. To change one, set advertise in %s on that server and restart %s",
+			err, h.label, some(advertised), layout.Server.Config(), layout.Server.Unit())
+	}
+	if err != nil || flag == "--dry-run" {
+		return err
+	}
+	if err := s.forgetGuess(ctx); err != nil || s.record == "" {
+		return err
+	}
+	return h.do(ctx, strings.NewReader(s.record), `cat >>"$1"`, s.role.Config())
+}
+
+// missesServer reports whether the machine cannot connect to a server that is healthy.
+func (in *installer) missesServer(ctx context.Context, h *host) bool {
+	return slices.ContainsFunc(in.cluster.Members, func(m wire.Member) bool {
+		reached, err := h.reaches(ctx, m.Address)
+		return m.Healthy && err == nil && !reached
+	})
+}
+
+// followsAddress is the first release whose server stays in its network without advertise or join.
+const followsAddress = "v0.6.0-0"
+
+// forgetGuess lets a server follow a new address of its machine. Until then it keeps the one that it has joined with.
+func (s *service) forgetGuess(ctx context.Context) error {
+	if !s.guessed || older(s.host.version, followsAddress) {
+		return nil
+	}
+	return s.host.do(ctx, nil, `sed -i --follow-symlinks '/^advertise: "/d' "$1"; sync "$1"`, s.role.Config())
+}
+
+// addServers adds them one at a time.
+func (in *installer) addServers(ctx context.Context) error {
+	for _, s := range in.services(func(s *service) bool { return missing(s) && s.role == layout.Server }) {
+		if agent := s.host.services[layout.Agent]; missing(agent) && !agent.existed() { // see keepRoles
+			if err := s.host.do(ctx, strings.NewReader(layout.Header), `mkdir -p /etc/shepherd; cat >"$1"`, agent.role.Config()); err != nil {
+				return err
+			}
+		}
+		if err := in.install(ctx, s, "--timeout="+in.Timeout.String()); err != nil {
+			return err
+		}
+		if err := steps(ctx, s.host.inspect, in.readCluster); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// apply adds the servers, then the agents in parallel.
+func (in *installer) apply(ctx context.Context) error {
+	if err := steps(ctx, in.prepareRejoins, in.addServers); err != nil {
+		return err
+	}
+	timeout := "--timeout=" + in.Timeout.String()
+	if err := each(in.services(missing), func(s *service) error { return in.install(ctx, s, timeout) }); err != nil {
+		return err
+	}
+	in.ensureRestic(ctx)
+	in.ensureDRBD(ctx)
+	return in.await(ctx, in.Timeout, 1, func() error { return in.verify(ctx) })
+}
+
+func (in *installer) verify(ctx context.Context) error {
+	status, err := in.first().status(ctx)
+	if err != nil {
+		return err
+	}
+	for _, s := range in.services(listed) {
+		m, err := s.in(status)
+		switch {
+		case s.role == layout.Agent:
+			err = in.checkService(ctx, s)
+		case err != nil:
+			err = cmp.Or(s.readRecord(ctx), err) // after a restore, a server takes a new ID by itself
+		default:
+			err = healthyVoters(m)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	nodes, err := in.nodes(ctx)
+	if err != nil || in.interim {
+		return err
+	}
+	in.say("all listed machines are healthy; the cluster has %d server(s) and %d node(s), and its leader is %s", len(status.Members), len(nodes), status.Leader)
+	if len(nodes) == 0 {
+		in.say("warning: no machine runs pods yet. Add --workers; a server may be listed there too")
+	}
+	if len(status.Members) == 1 && in.first().host.anyRole {
+		in.say("warning: the API stops if %s fails. With three machines, a cluster survives the loss of any one", in.first().host.label)
+	}
+	if n := len(status.Members); n%2 == 0 {
+		in.say("warning: %d servers survive no more failures than %d; use an odd number", n, n-1)
+	}
+	return nil
+}
+
+// finishUp ends an Up or a Restore whose machines are all healthy.
+func (in *installer) finishUp(ctx context.Context) error {
+	first := in.first()
+	if err := first.host.do(ctx, nil, `rm -f -- "$1"`, first.dataDir()+"/"+restoreMarker); err != nil {
+		return err
+	}
+	nodes, err := in.nodeList(ctx)
+	if err != nil {
+		return err
+	}
+	epoch, err := pending.Epoch(nodes)
+	if err = errors.Join(err, in.readRemovals(ctx, first)); err != nil {
+		return err
+	}
+	for _, task := range pending.Find(epoch, nodes.Items, in.removals) {
+		in.say("pending: %s. Next, %s", task.Message, task.Remedy)
+	}
+	return nil
+}
