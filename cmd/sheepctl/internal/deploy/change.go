@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,44 +13,16 @@ import (
 
 // A change of settings takes this path:
 //
-//  1. planChanges   compare each machine's file with the cluster file (change_plan.go)
+//  1. planChanges   compare each machine's file with the cluster file (up_plan.go, change_plan.go)
 //  2. checkChanges  let each machine judge its new file (change_check.go)
 //  3. applyChanges  restart one service at a time, and confirm it or go back (change_trial.go)
 
 // planChanges shows how the services that have joined differ from the cluster file.
 func (u *up) planChanges() error {
-	var all []*change
-	for _, s := range u.services(func(s *service) bool { return listed(s) && s.member() }) {
-		wanted, declared := s.host.wanted[s.role], s.declared()
-		if keys := slices.DeleteFunc(wanted.Keys(), func(key string) bool {
-			_, inFile := declared[key]
-			return inFile || key == vipKey || !differs(s.settings, wanted, key)
-		}); len(keys) > 0 {
-			s.host.say("warning: not applied: %s; --set is for new machines. To change a setting, put it into a cluster file and give -f FILE", strings.Join(keys, ", "))
-		}
-		plan := planChange
-		if !u.hasFile() {
-			plan = planVIPChange
-		}
-		c, err := plan(s)
-		if err != nil {
-			return fmt.Errorf("%s: %s: %w", s.host.label, s.role.Config(), err)
-		}
-		if c == nil {
-			continue
-		}
-		for _, line := range c.describe() {
-			s.host.say("%s", line)
-		}
-		all, u.keepsSettings = append(all, c), u.keepsSettings || len(c.kept) > 0
-	}
-	var errs []error
-	for _, c := range all {
-		if errs = append(errs, c.refusals(all)); c.restarts() || c.newText != c.oldText && c.oldText != "" {
-			u.changes = append(u.changes, c)
-		}
-	}
-	return errors.Join(errs...)
+	p, err := planSettings(u.hosts, u.hasFile())
+	u.show(p.plan)
+	u.changes, u.keepsSettings = p.changes, p.keepsSettings
+	return err
 }
 
 func (u *up) restarting() []*change {
@@ -78,32 +49,15 @@ func (u *up) checkChanges(ctx context.Context) error {
 		if err := u.awaitTurn(ctx, min(u.Timeout, 30*time.Second), pending); err != nil {
 			return err
 		}
-		if err := u.checkServersListed(pending); err != nil {
-			return err
+		if pending[0].role == layout.Server {
+			p, err := planServerRestarts(u.hosts, u.cluster.Members, u.hasFile())
+			if err != nil {
+				return err
+			}
+			u.show(p)
 		}
 	}
 	u.say("%d service(s) will restart, one at a time; pods keep running", len(pending))
-	return nil
-}
-
-// checkServersListed refuses a file that describes a part of the cluster. It would take settings
-// from the servers that it lists, and make them disagree with the others.
-func (u *up) checkServersListed(pending []*change) error {
-	if pending[0].role != layout.Server {
-		return nil
-	}
-	for _, m := range u.cluster.Members {
-		switch {
-		case len(u.services(func(s *service) bool { return listed(s) && s.joined.ID == m.ID })) > 0:
-		case u.hasFile():
-			return fmt.Errorf("server %s is not listed: a file that changes the settings of servers must list them all. To only add machines, give --servers and --workers without a file", m.Name)
-		default:
-			return fmt.Errorf("server %s is not listed: the VIP is a setting of all servers, so list them all", m.Name)
-		}
-	}
-	if n := len(u.cluster.Members); n < 3 {
-		u.say("warning: with %d server(s), the API is unavailable while one restarts", n)
-	}
 	return nil
 }
 

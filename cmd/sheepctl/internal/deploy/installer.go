@@ -5,13 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
-	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
@@ -64,35 +62,14 @@ func (in *installer) checkInstall(ctx context.Context, s *service) error {
 
 // planMissing says what becomes of a new service.
 func (in *installer) planMissing(s *service) {
-	h := s.host
 	if s != in.first() {
-		h.say("will join as %s %s", s.role, s.name())
+		s.host.say("will join as %s %s", s.role, s.name())
 		return
 	}
-	guess := s.sshAdvertise()
+	p, guess := planNewCluster(s)
+	in.show(p)
 	s.kept = merged(s.kept, guess)
 	s.guessed = guess != nil
-	wanted := merged(s.kept, h.wanted[s.role])
-	h.say("will create a new cluster as server %s", strings.TrimSuffix(s.name()+" at "+wanted.Get("advertise"), " at "))
-}
-
-// sshAdvertise is the default address of a first server. On a machine with several networks, the
-// user's choice for SSH is the best guess.
-func (s *service) sshAdvertise() layout.Settings {
-	wanted := merged(s.kept, s.host.wanted[s.role])
-	listensOnAll := wanted.Get("addr") == "" || strings.HasPrefix(wanted.Get("addr"), ":")
-	given := cmp.Or(wanted.Get("cluster-cidr"), wanted.Get("service-cidr"))
-	primary, _, _ := strings.Cut(given, ",")
-	ipv6 := strings.Contains(primary, ":") || given == "" && s.host.onlyIPv6
-	ip, err := netip.ParseAddr(s.host.address)
-	if err != nil || ip.Is6() != ipv6 || !ip.IsGlobalUnicast() || !listensOnAll || wanted.Get("advertise") != "" {
-		return nil
-	}
-	chosen := layout.Settings{"advertise": {s.host.address}}
-	if ipv6 && given == "" { // written down, so that other machines inherit them and a change is seen as one
-		chosen["cluster-cidr"], chosen["service-cidr"] = []string{setting.DefaultCIDR("cluster-cidr", true)}, []string{setting.DefaultCIDR("service-cidr", true)}
-	}
-	return chosen
 }
 
 // readCluster gets the members and the join tokens from the first server.

@@ -93,7 +93,7 @@ func (r *run) saveKubeconfig(ctx context.Context, path string, former ...string)
 	prefix := contextPrefix(r.first().joined.ClusterID)
 	hasVIP := r.keepUsableVIP(admin)
 	mergeKubeconfig(config, admin, prefix)
-	for _, s := range r.members(layout.Server) {
+	for _, s := range r.hosts.members(layout.Server) {
 		if entry := config.Clusters[prefix+s.name()]; entry != nil {
 			description.SetLogin(entry, s.host.user, s.host.host, s.host.port)
 		}

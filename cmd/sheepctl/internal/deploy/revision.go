@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
@@ -50,33 +49,10 @@ func (u *up) checkRevision(ctx context.Context) error {
 	return u.refuseOlderFile()
 }
 
-// planRemovals warns before a setting is removed. Scripts need --yes only if a file of unknown age
-// removes an address, or if the description has never had the setting.
+// planRemovals warns before a setting is removed.
 func (u *up) planRemovals(context.Context) error {
-	var removed, doubtful []string
-	for _, c := range u.changes {
-		m := u.described.Find(c.role, c.name())
-		unread := u.revision > 0 && m != nil && m.Services[c.role].Unread // a printed file cannot have its settings
-		for _, key := range c.keys {
-			_, inFile := c.next[key]
-			if c.old.Get(key) == "" || c.next.Get(key) != "" {
-				continue
-			}
-			text := key + ": " + shown(c.old, key)
-			if removed = append(removed, text); !inFile && (unread || !u.fileCurrent && slices.Contains(addressKeys, key)) {
-				doubtful = append(doubtful, text)
-			}
-		}
-	}
-	list := func(items []string) string {
-		return strings.Join(slices.Compact(slices.Sorted(slices.Values(items))), "; ")
-	}
-	if len(doubtful) > 0 {
-		u.cost("%s would remove %s. The file may be older than that; `sheepctl cluster describe -f %[1]s` prints what the machines have", u.file, list(doubtful))
-	}
-	if len(removed) > len(doubtful) && u.Interactive {
-		u.cost("these settings will be removed: %s", list(removed))
-	}
+	file := clusterFile{name: u.file, revision: u.revision, current: u.fileCurrent}
+	u.show(planRemovedSettings(u.changes, file, u.described, u.Interactive))
 	return nil
 }
 

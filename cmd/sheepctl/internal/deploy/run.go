@@ -46,7 +46,7 @@ type run struct {
 	Options
 	console
 	id      string
-	hosts   []*host
+	hosts   fleet
 	aliases []*host // further addresses of hosts, and machines that are left out
 	source  *source
 	sockets string // directory of ssh's shared connections
@@ -125,9 +125,6 @@ func (r *run) close() error {
 	return errors.Join(os.RemoveAll(r.sockets), os.RemoveAll(r.scratch), r.source.close())
 }
 
-// first is the server that creates the cluster, or says which cluster is meant.
-func (r *run) first() *service { return r.hosts[0].services[layout.Server] }
-
 // checkIdentities refuses machines of another cluster, and duplicate names.
 func (r *run) checkIdentities() error {
 	var errs []error
@@ -157,18 +154,6 @@ func (r *run) checkNames() error {
 		names[key] = s.host
 	}
 	return errors.Join(errs...)
-}
-
-// services lists those that match, servers first.
-func (r *run) services(match func(*service) bool) (list []*service) {
-	for _, role := range layout.Roles {
-		for _, h := range r.hosts {
-			if s := h.services[role]; match(s) {
-				list = append(list, s)
-			}
-		}
-	}
-	return list
 }
 
 func hostsOf(services []*service) (hosts []*host) {

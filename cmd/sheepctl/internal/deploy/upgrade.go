@@ -52,10 +52,6 @@ type upgrade struct {
 
 func orEarlier(version string) string { return cmp.Or(version, "an earlier release") }
 
-func (r *run) members(role layout.Role) []*service {
-	return r.services(func(s *service) bool { return s.role == role && s.member() })
-}
-
 // plan checks every machine before any is changed.
 func (u *upgrade) plan(ctx context.Context) error {
 	err := u.await(ctx, min(u.Timeout, 30*time.Second), 1, func() error {
@@ -69,7 +65,7 @@ func (u *upgrade) plan(ctx context.Context) error {
 			}
 		}
 		stopped := len(u.services(u.isStoppedServer))
-		u.leaderless = u.cluster.Leader == "" && 2*stopped >= len(u.members(layout.Server))
+		u.leaderless = u.cluster.Leader == "" && 2*stopped >= len(u.hosts.members(layout.Server))
 		if u.leaderless {
 			u.say("warning: too many servers are stopped, so the command level is not checked, and the backup follows their start")
 			return nil
@@ -95,7 +91,7 @@ func (u *upgrade) plan(ctx context.Context) error {
 			s.host.say("will remove advertise, which `cluster up` has guessed; the server keeps %s while the machine has it", s.host.address)
 		}
 	}
-	if n := len(u.members(layout.Server)); n < defaultServers {
+	if n := len(u.hosts.members(layout.Server)); n < defaultServers {
 		u.outage("with %d server(s), the API is unavailable while one restarts", n)
 	}
 	u.say("will save a backup in %s", u.Backup)
@@ -162,13 +158,13 @@ func (s *service) hasStoredGuess() bool {
 // checkUnlisted needs every server, because agents must not become newer than any of them.
 func (u *upgrade) checkUnlisted(ctx context.Context) error {
 	for _, m := range u.cluster.Members {
-		if !slices.ContainsFunc(u.members(layout.Server), func(s *service) bool { return s.joined.ID == m.ID }) {
+		if !slices.ContainsFunc(u.hosts.members(layout.Server), func(s *service) bool { return s.joined.ID == m.ID }) {
 			return permanent{fmt.Errorf("server %s (%s) is not listed: an upgrade needs all servers", m.Name, m.Address)}
 		}
 	}
 	nodes, err := u.nodes(ctx)
 	for _, node := range nodes {
-		if !slices.ContainsFunc(u.members(layout.Agent), func(s *service) bool { return s.name() == node.Name }) {
+		if !slices.ContainsFunc(u.hosts.members(layout.Agent), func(s *service) bool { return s.name() == node.Name }) {
 			u.say("warning: node %s is not listed, and stays at %s", node.Name, node.Status.NodeInfo.KubeletVersion)
 		} else if len(u.pending) > 0 && strings.HasPrefix(node.Status.NodeInfo.ContainerRuntimeVersion, "shepherd://0.5.") {
 			vips, errVIPs := u.vipsOf(ctx, node.Name)
@@ -186,13 +182,13 @@ func (u *upgrade) checkHealth(ctx context.Context) (err error) {
 		return err
 	}
 	slices.SortStableFunc(u.pending, func(a, b *service) int { return u.turn(a) - u.turn(b) })
-	for _, s := range u.members(layout.Server) {
+	for _, s := range u.hosts.members(layout.Server) {
 		m, gone := s.in(u.cluster)
 		if gone != nil || !u.isStoppedServer(s) {
 			err = errors.Join(err, cmp.Or(gone, healthyVoters(m)))
 		}
 	}
-	return errors.Join(err, each(u.members(layout.Agent), func(s *service) error {
+	return errors.Join(err, each(u.hosts.members(layout.Agent), func(s *service) error {
 		if s.running == "" {
 			return nil
 		}
@@ -241,7 +237,7 @@ func (u *upgrade) checkDowngrade(ctx context.Context) error {
 // wayBack is the command that restores the last state of a release.
 func (u *upgrade) wayBack(version string) string {
 	saved := u.described.BackupOf(version)
-	servers, workers := labels(hostsOf(u.members(layout.Server))), labels(hostsOf(u.members(layout.Agent)))
+	servers, workers := labels(hostsOf(u.hosts.members(layout.Server))), labels(hostsOf(u.hosts.members(layout.Agent)))
 	return fmt.Sprintf("`%s`. %s has saved that file", Quote("sheepctl", "cluster", "restore", saved.Path, "--from", u.From,
 		"--servers", strings.Join(servers, ","), "--workers", strings.Join(workers, ",")), printable(saved.By))
 }

@@ -38,19 +38,10 @@ func checkVIPText(hosts []*host) error {
 // compared it with the CIDRs and api-address.
 func (u *up) checkVIP(ctx context.Context) error {
 	first := u.first()
-	ip, changes := vipOf(merged(first.kept, first.host.wanted[layout.Server])), !first.member()
-	for _, c := range u.changes {
-		if slices.Contains(c.keys, vipKey) {
-			ip, changes = vipOf(c.next), true
-			if old := vipOf(c.old); old.IsValid() {
-				u.formerVIP = old
-			}
-		}
-	}
-	if changes && !ip.IsValid() && u.formerVIP.IsValid() {
-		u.say("warning: kubeconfigs that name %s will stop working. The sites keep that address until you run `sheepctl delete service %s -n %s`", u.formerVIP, wire.IngressService, wire.IngressNamespace)
-	}
-	if !changes || !ip.IsValid() {
+	p, ip, former := planNewVIP(first, u.changes)
+	u.show(p)
+	u.formerVIP = former
+	if !ip.IsValid() {
 		return nil
 	}
 	var services []corev1.Service

@@ -1,0 +1,88 @@
+package deploy
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
+
+// fleetOf returns inspected machines, from words such as "a:SA b:a". A capital letter is a running server or
+// agent, and a small one is listed but missing. The machines have no output and no SSH, so a plan cannot use them.
+func fleetOf(words string) (hosts fleet) {
+	r := &run{}
+	for i, word := range strings.Fields(words) {
+		name, roles, _ := strings.Cut(word, ":")
+		h := &host{label: name, hostname: name, address: fmt.Sprint("10.0.0.", i+1), arch: "amd64", run: r}
+		h.wanted, h.services = map[layout.Role]layout.Settings{}, map[layout.Role]*service{}
+		for role, letter := range map[layout.Role]string{layout.Server: "S", layout.Agent: "A"} {
+			s := &service{host: h, role: role}
+			h.services[role] = s
+			if strings.Contains(strings.ToUpper(roles), letter) {
+				h.wanted[role] = layout.Settings{}
+			}
+			if strings.Contains(roles, letter) {
+				s.running = "sum"
+				s.joined = membership{ClusterID: "cluster", ID: name}
+			}
+		}
+		hosts = append(hosts, h)
+	}
+	return hosts
+}
+
+// statusOf returns a cluster's status, from words such as "a* b c-". The star leads, and the minus is down.
+func statusOf(words string) (status wire.ClusterStatus) {
+	for word := range strings.FieldsSeq(words) {
+		name := strings.TrimRight(word, "*-")
+		m := wire.Member{Name: name, ID: name, Address: name + ":9876", Healthy: !strings.HasSuffix(word, "-")}
+		status.Members = append(status.Members, m)
+		if strings.HasSuffix(word, "*") {
+			status.Leader = name
+		}
+	}
+	return status
+}
+
+// checkPlan compares each line, and then the error, with a pattern in which "..." is any text.
+func checkPlan(t *testing.T, p plan, err error, want []string) {
+	t.Helper()
+	var got []string
+	for _, line := range p {
+		got = append(got, map[lineKind]string{outageLine: "outage: ", costLine: "cost: "}[line.kind]+line.text)
+	}
+	if err != nil {
+		got = append(got, "error: "+err.Error())
+	}
+	matches := func(line, pattern string) bool {
+		return regexp.MustCompile(`(?s)^` + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\.\.\.`, ".*") + `$`).MatchString(line)
+	}
+	if !slices.EqualFunc(got, want, matches) {
+		t.Errorf("got:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}
+
+func TestOnlyACostStopsAScript(t *testing.T) {
+	for name, c := range map[string]struct {
+		add   func(*plan, string, ...any)
+		want  string
+		stops bool
+	}{
+		"plain":  {(*plan).say, "] 5% of a\n", false},
+		"outage": {(*plan).outage, "] warning: 5% of a\n", false},
+		"cost":   {(*plan).cost, "] warning: 5% of a\n", true},
+	} {
+		var p plan
+		c.add(&p, "%s of a", "5%")
+		var out strings.Builder
+		r := Options{Out: &out}.begin()
+		r.show(p)
+		if err := r.confirm(t.Context()); (err != nil) != c.stops || !strings.HasSuffix(out.String(), c.want) {
+			t.Errorf("%s: got %q and %v", name, &out, err)
+		}
+	}
+}

@@ -1,0 +1,161 @@
+package deploy
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/setting"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
+)
+
+// settingsPlan says how the services that have joined differ from the cluster file.
+type settingsPlan struct {
+	plan
+	changes []*change
+	// keepsSettings says that a machine has settings that the cluster file lacks.
+	keepsSettings bool
+}
+
+// planSettings compares each machine's file with the cluster file. Without one, only the VIP can change.
+func planSettings(hosts fleet, hasFile bool) (p settingsPlan, err error) {
+	compare := planChange
+	if !hasFile {
+		compare = planVIPChange
+	}
+	var all []*change
+	for _, s := range hosts.services(func(s *service) bool { return listed(s) && s.member() }) {
+		wanted, declared := s.host.wanted[s.role], s.declared()
+		if keys := slices.DeleteFunc(wanted.Keys(), func(key string) bool {
+			_, inFile := declared[key]
+			return inFile || key == vipKey || !differs(s.settings, wanted, key)
+		}); len(keys) > 0 {
+			p.sayOf(s.host, "warning: not applied: %s; --set is for new machines. To change a setting, put it into a cluster file and give -f FILE", strings.Join(keys, ", "))
+		}
+		c, err := compare(s)
+		if err != nil {
+			return p, fmt.Errorf("%s: %s: %w", s.host.label, s.role.Config(), err)
+		}
+		if c == nil {
+			continue
+		}
+		for _, line := range c.describe() {
+			p.sayOf(s.host, "%s", line)
+		}
+		all = append(all, c)
+		p.keepsSettings = p.keepsSettings || len(c.kept) > 0
+	}
+	var errs []error
+	for _, c := range all {
+		errs = append(errs, c.refusals(all))
+		if c.restarts() || c.newText != c.oldText && c.oldText != "" {
+			p.changes = append(p.changes, c)
+		}
+	}
+	return p, errors.Join(errs...)
+}
+
+// planServerRestarts refuses a file that describes a part of the cluster. It would take settings
+// from the servers that it lists, and make them disagree with the others.
+func planServerRestarts(hosts fleet, members []wire.Member, hasFile bool) (p plan, err error) {
+	for _, m := range members {
+		switch {
+		case len(hosts.services(func(s *service) bool { return listed(s) && s.joined.ID == m.ID })) > 0:
+		case hasFile:
+			return nil, fmt.Errorf("server %s is not listed: a file that changes the settings of servers must list them all. To only add machines, give --servers and --workers without a file", m.Name)
+		default:
+			return nil, fmt.Errorf("server %s is not listed: the VIP is a setting of all servers, so list them all", m.Name)
+		}
+	}
+	if n := len(members); n < 3 {
+		p.say("warning: with %d server(s), the API is unavailable while one restarts", n)
+	}
+	return p, nil
+}
+
+// clusterFile is what tells the age of the user's file.
+type clusterFile struct {
+	name     string
+	revision int64 // 0 if it names none
+	current  bool  // it has the changes of all other commands
+}
+
+// planRemovedSettings warns before a setting is removed. Scripts need --yes only if a file of unknown age
+// removes an address, or if the description has never had the setting.
+func planRemovedSettings(changes []*change, file clusterFile, described *description.Description, interactive bool) (p plan) {
+	var removed, doubtful []string
+	for _, c := range changes {
+		m := described.Find(c.role, c.name())
+		unread := file.revision > 0 && m != nil && m.Services[c.role].Unread // a printed file cannot have its settings
+		for _, key := range c.keys {
+			_, inFile := c.next[key]
+			if c.old.Get(key) == "" || c.next.Get(key) != "" {
+				continue
+			}
+			text := key + ": " + shown(c.old, key)
+			removed = append(removed, text)
+			if !inFile && (unread || !file.current && slices.Contains(addressKeys, key)) {
+				doubtful = append(doubtful, text)
+			}
+		}
+	}
+	list := func(items []string) string {
+		return strings.Join(slices.Compact(slices.Sorted(slices.Values(items))), "; ")
+	}
+	if len(doubtful) > 0 {
+		p.cost("%s would remove %s. The file may be older than that; `sheepctl cluster describe -f %[1]s` prints what the machines have", file.name, list(doubtful))
+	}
+	if len(removed) > len(doubtful) && interactive {
+		p.cost("these settings will be removed: %s", list(removed))
+	}
+	return p
+}
+
+// planNewVIP returns the VIP that the cluster is to get, and the one that it gives up. Either may be invalid.
+func planNewVIP(first *service, changes []*change) (p plan, next, former netip.Addr) {
+	if !first.member() {
+		next = vipOf(merged(first.kept, first.host.wanted[layout.Server]))
+	}
+	for _, c := range changes {
+		if slices.Contains(c.keys, vipKey) {
+			next = vipOf(c.next)
+			former = cmp.Or(vipOf(c.old), former)
+		}
+	}
+	if !next.IsValid() && former.IsValid() {
+		p.say("warning: kubeconfigs that name %s will stop working. The sites keep that address until you run `sheepctl delete service %s -n %s`", former, wire.IngressService, wire.IngressNamespace)
+	}
+	return p, next, former
+}
+
+// planNewCluster also returns the settings that are guessed for the first server, or nil.
+func planNewCluster(first *service) (p plan, guess layout.Settings) {
+	guess = first.sshAdvertise()
+	advertise := merged(first.kept, guess, first.host.wanted[first.role]).Get("advertise")
+	p.sayOf(first.host, "will create a new cluster as server %s", strings.TrimSuffix(first.name()+" at "+advertise, " at "))
+	return p, guess
+}
+
+// sshAdvertise is the default address of a first server. On a machine with several networks, the
+// user's choice for SSH is the best guess.
+func (s *service) sshAdvertise() layout.Settings {
+	wanted := merged(s.kept, s.host.wanted[s.role])
+	listensOnAll := wanted.Get("addr") == "" || strings.HasPrefix(wanted.Get("addr"), ":")
+	given := cmp.Or(wanted.Get("cluster-cidr"), wanted.Get("service-cidr"))
+	primary, _, _ := strings.Cut(given, ",")
+	ipv6 := strings.Contains(primary, ":") || given == "" && s.host.onlyIPv6
+	ip, err := netip.ParseAddr(s.host.address)
+	if err != nil || ip.Is6() != ipv6 || !ip.IsGlobalUnicast() || !listensOnAll || wanted.Get("advertise") != "" {
+		return nil
+	}
+	chosen := layout.Settings{"advertise": {s.host.address}}
+	if ipv6 && given == "" { // written down, so that other machines inherit them and a change is seen as one
+		chosen["cluster-cidr"], chosen["service-cidr"] = []string{setting.DefaultCIDR("cluster-cidr", true)}, []string{setting.DefaultCIDR("service-cidr", true)}
+	}
+	return chosen
+}

@@ -1,0 +1,147 @@
+package deploy
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
+)
+
+func TestPlanSettings(t *testing.T) {
+	const vip = "10.0.0.50"
+	for name, c := range map[string]struct {
+		hasFile          bool
+		has, wanted, set layout.Settings
+		changes          int
+		want             []string
+	}{
+		"nothing": {},
+		"a file": {hasFile: true, wanted: layout.Settings{"event-ttl": {"2h"}}, changes: 1,
+			want: []string{"a: server setting event-ttl: ... (default) -> 2h"}},
+		"a fixed setting": {hasFile: true, wanted: layout.Settings{"data-dir": {"/srv"}}, changes: 1,
+			want: []string{"a: server setting data-dir: ...", "error: a: data-dir: it cannot change ..."}},
+		"--set is for new machines": {set: layout.Settings{"event-ttl": {"2h"}},
+			want: []string{"a: warning: not applied: event-ttl; ..."}},
+		"--vip": {set: layout.Settings{vipKey: {vip}}, changes: 1,
+			want: []string{"a: server setting vip: (not set) -> " + vip}},
+		"the same --vip": {has: layout.Settings{vipKey: {vip}}, set: layout.Settings{vipKey: {vip}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			hosts := fleetOf("a:S b:s")
+			s := hosts.first()
+			s.settings, s.config = c.has, c.has.YAML()
+			s.host.run.set = c.set
+			s.host.wanted[layout.Server] = merged(c.wanted, c.set)
+			p, err := planSettings(hosts, c.hasFile)
+			checkPlan(t, p.plan, err, c.want)
+			if len(p.changes) != c.changes {
+				t.Errorf("%d changes, want %d", len(p.changes), c.changes)
+			}
+		})
+	}
+}
+
+func TestPlanServerRestarts(t *testing.T) {
+	for name, c := range map[string]struct {
+		hosts, members string
+		hasFile        bool
+		want           []string
+	}{
+		"all are listed":  {"a:S b:S c:S", "a b c", true, nil},
+		"one server":      {"a:S", "a", true, []string{"warning: with 1 server(s), the API is unavailable ..."}},
+		"a partial file":  {"a:S b:S", "a b c", true, []string{"error: server c is not listed: a file ..."}},
+		"a partial --vip": {"a:S", "a b c", false, []string{"error: server b is not listed: the VIP ..."}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p, err := planServerRestarts(fleetOf(c.hosts), statusOf(c.members).Members, c.hasFile)
+			checkPlan(t, p, err, c.want)
+		})
+	}
+}
+
+func TestPlanRemovedSettings(t *testing.T) {
+	doubt := []string{"cost: f would remove ...: x. The file may be older ..."}
+	for name, c := range map[string]struct {
+		key                          string
+		file                         clusterFile
+		emptied, unread, interactive bool
+		want                         []string
+	}{
+		"an address, by a current file":   {key: "tls-san", file: clusterFile{revision: 1, current: true}},
+		"an address, by a file of no age": {key: "tls-san", want: doubt},
+		"an address, explicitly":          {key: "tls-san", emptied: true},
+		"another setting":                 {key: "audit-log"},
+		"one that was never described":    {key: "audit-log", file: clusterFile{revision: 1, current: true}, unread: true, want: doubt},
+		"on a terminal":                   {key: "audit-log", interactive: true, want: []string{"cost: these settings will be removed: audit-log: x"}},
+		"a terminal is warned once":       {key: "tls-san", interactive: true, want: doubt},
+	} {
+		t.Run(name, func(t *testing.T) {
+			removal := &change{service: fleetOf("a:S").first(), keys: []string{c.key}, old: layout.Settings{c.key: {"x"}}}
+			if c.emptied {
+				removal.next = layout.Settings{c.key: {""}}
+			}
+			services := map[layout.Role]description.Service{layout.Server: {Name: "a", Unread: c.unread}}
+			described := &description.Description{Machines: []description.Machine{{Services: services}}}
+			c.file.name = "f"
+			checkPlan(t, planRemovedSettings([]*change{removal}, c.file, described, c.interactive), nil, c.want)
+		})
+	}
+}
+
+func TestPlanNewVIP(t *testing.T) {
+	const one, two = "10.0.0.50", "10.0.0.51"
+	for name, c := range map[string]struct {
+		hosts, has, wanted, next, former string
+		want                             []string
+	}{
+		"a new cluster": {hosts: "a:s", wanted: one, next: one},
+		"unchanged":     {hosts: "a:S", has: one, wanted: one},
+		"added":         {hosts: "a:S", wanted: one, next: one},
+		"moved":         {hosts: "a:S", has: one, wanted: two, next: two, former: one},
+		"removed":       {hosts: "a:S", has: one, former: one, want: []string{"warning: kubeconfigs that name " + one + " will stop ..."}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			first := fleetOf(c.hosts).first()
+			has, wanted := layout.Settings{vipKey: {c.has}}, layout.Settings{vipKey: {c.wanted}}
+			first.host.wanted[layout.Server] = wanted
+			var changes []*change
+			if first.member() && c.has != c.wanted {
+				changes = []*change{{service: first, keys: []string{vipKey}, old: has, next: wanted}}
+			}
+			p, next, former := planNewVIP(first, changes)
+			checkPlan(t, p, nil, c.want)
+			parse := func(text string) netip.Addr { return vipOf(layout.Settings{vipKey: {text}}) }
+			if next != parse(c.next) || former != parse(c.former) {
+				t.Errorf("got %v after %v, want %q after %q", next, former, c.next, c.former)
+			}
+		})
+	}
+}
+
+func TestPlanNewCluster(t *testing.T) {
+	for name, c := range map[string]struct {
+		address     string
+		wanted      layout.Settings
+		at, guessed string
+	}{
+		"the address of SSH": {"10.0.0.1", nil, " at 10.0.0.1", "advertise"},
+		"the user's address": {"10.0.0.1", layout.Settings{"advertise": {"x"}}, " at x", ""},
+		"one interface":      {"10.0.0.1", layout.Settings{"addr": {"10.1.0.1:9876"}}, "", ""},
+		"a tunnel":           {"127.0.0.1", nil, "", ""},
+		"another IP family":  {"10.0.0.1", layout.Settings{"cluster-cidr": {"fd00::/48"}}, "", ""},
+		"only IPv6":          {"fd00::1", nil, " at fd00::1", "advertise cluster-cidr service-cidr"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			first := fleetOf("a:s").first()
+			first.host.address, first.host.onlyIPv6 = c.address, strings.Contains(c.address, ":")
+			first.host.wanted[layout.Server] = c.wanted
+			p, guess := planNewCluster(first)
+			checkPlan(t, p, nil, []string{"a: will create a new cluster as server a" + c.at})
+			if got := strings.Join(guess.Keys(), " "); got != c.guessed {
+				t.Errorf("it guesses %q, want %q", got, c.guessed)
+			}
+		})
+	}
+}
