@@ -67,7 +67,7 @@ func (u *up) awaitTurn(ctx context.Context, timeout time.Duration, pending []*ch
 		if u.cluster, err = u.first().status(ctx); err != nil {
 			return fmt.Errorf("the cluster must have a leader before a setting changes: %w", err)
 		}
-		slices.SortStableFunc(pending, func(a, b *change) int { return u.turn(a.service) - u.turn(b.service) })
+		slices.SortStableFunc(pending, func(a, b *change) int { return a.turn(u.cluster) - b.turn(u.cluster) })
 		return pending[0].mayRestart(u.cluster)
 	})
 }
@@ -80,13 +80,13 @@ const (
 	turnAgent
 )
 
-func (r *run) turn(s *service) int {
-	switch m, _ := s.in(r.cluster); { // mayRestart refuses a server that is no member
+func (s *service) turn(status wire.ClusterStatus) int {
+	switch m, _ := s.in(status); { // mayRestart refuses a server that is no member
 	case s.role == layout.Agent:
 		return turnAgent
 	case !m.Healthy:
 		return turnUnhealthy
-	case m.Name != r.cluster.Leader:
+	case m.Name != status.Leader:
 		return turnFollower
 	}
 	return turnLeader

@@ -1,6 +1,10 @@
 package deploy
 
-import "github.com/shepherd-project/shepherd/cmd/internal/layout"
+import (
+	"slices"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
 
 // fleet is the machines of a command, as they were inspected.
 type fleet []*host
@@ -23,6 +27,11 @@ func (f fleet) services(match func(*service) bool) (list []*service) {
 // members lists the services of a role that have joined.
 func (f fleet) members(role layout.Role) []*service {
 	return f.services(func(s *service) bool { return s.role == role && s.member() })
+}
+
+// hasAgent reports whether the agent of a node is on one of the machines.
+func (f fleet) hasAgent(node string) bool {
+	return slices.ContainsFunc(f.members(layout.Agent), func(s *service) bool { return s.name() == node })
 }
 
 func (r *run) first() *service { return r.hosts.first() }

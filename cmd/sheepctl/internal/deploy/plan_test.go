@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
@@ -46,6 +49,21 @@ func statusOf(words string) (status wire.ClusterStatus) {
 		}
 	}
 	return status
+}
+
+// nodesOf returns nodes, from words such as "a b-". The minus is down.
+func nodesOf(words string) (nodes []corev1.Node) {
+	for _, m := range statusOf(words).Members {
+		ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionUnknown}
+		if m.Healthy {
+			ready.Status = corev1.ConditionTrue
+		}
+		nodes = append(nodes, corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: m.Name},
+			Status:     corev1.NodeStatus{Conditions: []corev1.NodeCondition{ready}},
+		})
+	}
+	return nodes
 }
 
 // checkPlan compares each line, and then the error, with a pattern in which "..." is any text.

@@ -148,7 +148,7 @@ func (b *reboot) plan(ctx context.Context) error {
 // rank puts first what an interrupted run has begun, and a server whose reboot may be its repair. Workers
 // then show a bad update before it reaches a server, and the leader hands over only once.
 func (b *reboot) rank(t *rebootTarget) int {
-	turn := b.turn(cmp.Or(t.server, t.agent))
+	turn := cmp.Or(t.server, t.agent).turn(b.cluster)
 	order := []bool{t.Done, t.rebooted(), turn == turnUnhealthy, !t.At.IsZero(), turn == turnAgent, turn == turnFollower, true}
 	if t.isLocal && !t.Done && !t.rebooted() {
 		return len(order)

@@ -73,7 +73,7 @@ func (u *upgrade) restart(ctx context.Context, services ...*service) (err error)
 	started := map[*service]string{}
 	for i, s := range services {
 		h := s.host
-		h.say("upgrading %s (%d of %d)", u.describe(s), u.done+i+1, u.done+len(u.pending))
+		h.say("upgrading %s (%d of %d)", s.title(u.cluster), u.done+i+1, u.done+len(u.pending))
 		if !u.replaced[h] {
 			if err := h.do(ctx, nil, replaceScripts[h.packager], h.stage); err != nil {
 				return err

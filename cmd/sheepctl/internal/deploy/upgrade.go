@@ -85,16 +85,7 @@ func (u *upgrade) plan(ctx context.Context) error {
 	if err := each(hostsOf(u.pending), func(h *host) error { return u.stage(ctx, h) }); err != nil {
 		return err
 	}
-	for _, s := range u.pending {
-		s.host.say("will upgrade %s to %s", u.describe(s), s.host.version)
-		if s.guessed && !older(s.host.version, followsAddress) {
-			s.host.say("will remove advertise, which `cluster up` has guessed; the server keeps %s while the machine has it", s.host.address)
-		}
-	}
-	if n := len(u.hosts.members(layout.Server)); n < defaultServers {
-		u.outage("with %d server(s), the API is unavailable while one restarts", n)
-	}
-	u.say("will save a backup in %s", u.Backup)
+	u.show(planUpgrade(u.pending, u.cluster, len(u.hosts.members(layout.Server)), u.Backup))
 	return nil
 }
 
@@ -107,16 +98,12 @@ func (u *upgrade) findPending(ctx context.Context) error {
 	keepJoinedRoles(u.hosts)
 	for _, s := range u.services(func(s *service) bool { return listed(s) || s.member() }) {
 		h := s.host
-		switch {
-		case !s.member():
-			return fmt.Errorf("%s has no %s in %s: leave it out, or add it with `sheepctl cluster up`", h.label, s.role, s.settings.DataDir())
-		case s.running == "" && !listed(s): // a role that it had earlier
+		if s.member() && s.running == "" && !listed(s) { // a role that it had earlier
 			h.services[s.role] = &service{host: h, role: s.role}
 			continue
-		case s.onTrial:
-			return fmt.Errorf("%s: a change of settings was interrupted: finish it with `sheepctl cluster up` first", h.label)
-		case s.running == "" && u.leftBehind(s):
-			return fmt.Errorf("the cluster went on without server %s: list %s only in --workers, or run `sheepctl cluster up`", s.name(), h.label)
+		}
+		if err := checkUpgradable(s, u.leftBehind(s)); err != nil {
+			return err
 		}
 		dir, err := u.source.programs(h.arch)
 		if err != nil {
@@ -136,42 +123,29 @@ func (u *upgrade) findPending(ctx context.Context) error {
 		}
 		if s.role == layout.Server {
 			u.installed = append(u.installed, version)
-			s.guessed = older(version, followsAddress) && s.hasStoredGuess()
-			if old := s.settings.Get("advertise"); old != "" && !s.guessed && older(version, followsAddress) {
-				h.say("note: keeps advertise: %s. Without that line in %s, the server follows its machine's address", old, s.role.Config())
-			}
 		}
-		if keys := s.settings.Ignored(h.wanted[s.role]); len(keys) > 0 {
-			h.say("warning: an upgrade changes no settings; %s differs in %v, which `sheepctl cluster up -f` applies", s.role.Config(), keys)
-		}
+		var p plan
+		p, s.guessed = planKeptSettings(s, version)
+		u.show(p)
 	}
 	return nil
 }
 
-// hasStoredGuess recognizes the advertise that releases up to v0.5.0 have left on the first server.
-func (s *service) hasStoredGuess() bool {
-	guess := layout.Settings{"advertise": {s.host.address}}.YAML()
-	declared := s.host.wanted[s.role]["advertise"] != nil || slices.Contains(s.recordedKeys(), "advertise")
-	return strings.Contains(s.config, "\n"+guess) && s.settings["join"] == nil && !declared
-}
-
-// checkUnlisted needs every server, because agents must not become newer than any of them.
+// checkUnlisted compares the cluster with the listed machines.
 func (u *upgrade) checkUnlisted(ctx context.Context) error {
-	for _, m := range u.cluster.Members {
-		if !slices.ContainsFunc(u.hosts.members(layout.Server), func(s *service) bool { return s.joined.ID == m.ID }) {
-			return permanent{fmt.Errorf("server %s (%s) is not listed: an upgrade needs all servers", m.Name, m.Address)}
-		}
+	if err := checkServersListed(u.hosts, u.cluster.Members); err != nil {
+		return permanent{err}
 	}
 	nodes, err := u.nodes(ctx)
+	vips := map[string][]string{}
 	for _, node := range nodes {
-		if !slices.ContainsFunc(u.hosts.members(layout.Agent), func(s *service) bool { return s.name() == node.Name }) {
-			u.say("warning: node %s is not listed, and stays at %s", node.Name, node.Status.NodeInfo.KubeletVersion)
-		} else if len(u.pending) > 0 && strings.HasPrefix(node.Status.NodeInfo.ContainerRuntimeVersion, "shepherd://0.5.") {
-			vips, errVIPs := u.vipsOf(ctx, node.Name)
+		if len(u.pending) > 0 && u.hosts.hasAgent(node.Name) && releasesVIPs(node) {
+			var errVIPs error
+			vips[node.Name], errVIPs = u.vipsOf(ctx, node.Name)
 			err = cmp.Or(err, errVIPs)
-			about(vips, u.outage, "an agent of v0.5.0 hands its VIPs over when it restarts, which cuts long connections to %s")
 		}
 	}
+	u.show(planNodeUpgrades(u.hosts, nodes, vips))
 	return err
 }
 
@@ -181,7 +155,7 @@ func (u *upgrade) checkHealth(ctx context.Context) (err error) {
 	if u.cluster, err = u.first().status(ctx); err != nil {
 		return err
 	}
-	slices.SortStableFunc(u.pending, func(a, b *service) int { return u.turn(a) - u.turn(b) })
+	slices.SortStableFunc(u.pending, func(a, b *service) int { return a.turn(u.cluster) - b.turn(u.cluster) })
 	for _, s := range u.hosts.members(layout.Server) {
 		m, gone := s.in(u.cluster)
 		if gone != nil || !u.isStoppedServer(s) {
@@ -201,14 +175,6 @@ func (u *upgrade) checkHealth(ctx context.Context) (err error) {
 		}
 		return u.checkService(ctx, s)
 	}))
-}
-
-func (u *upgrade) describe(s *service) string {
-	if s.running == "" {
-		return fmt.Sprintf("stopped %s %s", s.role, s.name())
-	}
-	parts := map[int]string{turnUnhealthy: "server", turnFollower: "follower", turnLeader: "leader", turnAgent: "agent"}
-	return parts[u.turn(s)] + " " + s.name()
 }
 
 // checkDowngrade lets the release itself say whether it can read the cluster's state.

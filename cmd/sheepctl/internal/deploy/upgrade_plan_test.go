@@ -1,0 +1,101 @@
+package deploy
+
+import (
+	"cmp"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
+
+func TestPlanUpgrade(t *testing.T) {
+	const backup, alone = "will save a backup in file", "outage: with 1 server(s), the API is unavailable ..."
+	for name, c := range map[string]struct {
+		hosts, members, release string
+		change                  func(first *service)
+		want                    []string
+	}{
+		"three servers": {"a:SA b:S c:S", "a* b c-", "v1.0.0", nil, []string{"a: will upgrade leader a to v1.0.0",
+			"b: will upgrade follower b ...", "c: will upgrade server c ...", "a: will upgrade agent a ...", backup}},
+		"a stopped server": {"a:S", "a-", "v1.0.0", func(s *service) { s.running = "" },
+			[]string{"a: will upgrade stopped server a ...", alone, backup}},
+		"a guessed address": {"a:S", "a*", "v0.6.0", func(s *service) { s.guessed = true },
+			[]string{"a: will upgrade ...", "a: will remove advertise, ... keeps 10.0.0.1 ...", alone, backup}},
+		"a release that needs the guess": {"a:S", "a*", "v0.5.0", func(s *service) { s.guessed = true },
+			[]string{"a: will upgrade ...", alone, backup}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			hosts, status := fleetOf(c.hosts), statusOf(c.members)
+			for _, h := range hosts {
+				h.version = c.release
+			}
+			if c.change != nil {
+				c.change(hosts.first())
+			}
+			checkPlan(t, planUpgrade(hosts.services(listed), status, len(status.Members), "file"), nil, c.want)
+		})
+	}
+}
+
+func TestUpgradeRefusals(t *testing.T) {
+	for name, c := range map[string]struct {
+		hosts, members               string
+		onTrial, stopped, leftBehind bool
+		want                         []string
+	}{
+		"healthy":                  {hosts: "a:S", members: "a"},
+		"stopped":                  {hosts: "a:S", members: "a", stopped: true},
+		"blank":                    {hosts: "a:s", want: []string{"error: a has no server in /var/lib/shepherd: ..."}},
+		"unconfirmed settings":     {hosts: "a:S", onTrial: true, want: []string{"error: a: a change of settings was interrupted: ..."}},
+		"left behind, and stopped": {hosts: "a:S", stopped: true, leftBehind: true, want: []string{"error: the cluster went on without server a: ..."}},
+		"left behind, but running": {hosts: "a:S", leftBehind: true},
+		"an unlisted server":       {hosts: "a:S b:A", members: "a b", want: []string{"error: server b (b:9876) is not listed: ..."}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			hosts := fleetOf(c.hosts)
+			s := hosts.first()
+			s.onTrial = c.onTrial
+			if c.stopped {
+				s.running = ""
+			}
+			checkPlan(t, nil, cmp.Or(checkUpgradable(s, c.leftBehind), checkServersListed(hosts, statusOf(c.members).Members)), c.want)
+		})
+	}
+}
+
+func TestPlanKeptSettings(t *testing.T) {
+	own, other := layout.Settings{"advertise": {"10.0.0.1"}}, layout.Settings{"advertise": {"10.1.0.1"}}
+	keeps := []string{"a: note: keeps advertise: ..."}
+	for name, c := range map[string]struct {
+		installed   string
+		has, wanted layout.Settings
+		guessed     bool
+		want        []string
+	}{
+		"a stored guess":              {installed: "v0.5.0", has: own, guessed: true},
+		"another address":             {installed: "v0.5.0", has: other, want: keeps},
+		"in the cluster file":         {installed: "v0.5.0", has: own, wanted: own, want: keeps},
+		"a release that guesses none": {installed: "v0.6.0", has: own},
+		"a change of settings": {installed: "v0.6.0", wanted: layout.Settings{"event-ttl": {"2h"}},
+			want: []string{"a: warning: an upgrade changes no settings; ... differs in [event-ttl], ..."}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := fleetOf("a:S").first()
+			s.settings, s.config = c.has, layout.Header+c.has.YAML()
+			s.host.wanted[s.role] = c.wanted
+			p, guessed := planKeptSettings(s, c.installed)
+			checkPlan(t, p, nil, c.want)
+			if guessed != c.guessed {
+				t.Errorf("guessed is %v", guessed)
+			}
+		})
+	}
+}
+
+func TestPlanNodeUpgrades(t *testing.T) {
+	nodes := nodesOf("a b c")
+	nodes[2].Status.NodeInfo.KubeletVersion = "v1"
+	checkPlan(t, planNodeUpgrades(fleetOf("a:SA b:A c:S"), nodes, map[string][]string{"b": {"shop/web"}}), nil, []string{
+		"outage: an agent of v0.5.0 ... connections to shop/web",
+		"warning: node c is not listed, and stays at v1",
+	})
+}
