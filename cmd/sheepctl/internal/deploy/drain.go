@@ -48,11 +48,12 @@ func (r *run) drainOf(ctx context.Context, node string) (findings.Drain, error) 
 }
 
 // planEvictions says what any drain costs.
-func (r *run) planEvictions(node string, d findings.Drain) {
-	about(d.Unowned, r.cost, "these pods of node %[2]s may be deleted, and no controller will replace them: %[1]s", node)
-	about(d.EmptyDir, r.cost, "these pods of node %[2]s may lose the data in their emptyDir volumes: %[1]s", node)
-	about(d.Interrupted, r.outage, "these pods have no other replica, and are down while they move from node %[2]s: %[1]s", node)
-	about(d.Moved, r.say, "these pods move from node %[2]s, which cuts long connections to them: %[1]s", node)
+func planEvictions(node string, d findings.Drain) (p plan) {
+	about(d.Unowned, p.cost, "these pods of node %[2]s may be deleted, and no controller will replace them: %[1]s", node)
+	about(d.EmptyDir, p.cost, "these pods of node %[2]s may lose the data in their emptyDir volumes: %[1]s", node)
+	about(d.Interrupted, p.outage, "these pods have no other replica, and are down while they move from node %[2]s: %[1]s", node)
+	about(d.Moved, p.say, "these pods move from node %[2]s, which cuts long connections to them: %[1]s", node)
+	return p
 }
 
 // cordon names a field manager, which tells whose cordon it is.
@@ -113,17 +114,28 @@ func (r *run) checkBudgets(ctx context.Context, names []string) error {
 	return err
 }
 
-// planAddresses says what visitors lose while a node is away.
-func (r *run) planAddresses(ctx context.Context, node *corev1.Node) error {
+// entrances are the ways by which visitors reach one node.
+type entrances struct {
+	vips  []string // the Services whose VIPs it owns
+	sites []string // the names that lead to its own addresses
+	err   error    // why the lists may be incomplete
+}
+
+func (r *run) entrancesOf(ctx context.Context, node *corev1.Node) entrances {
 	vips, errVIPs := r.vipsOf(ctx, node.Name)
-	about(vips, r.outage, "the VIPs of these Services leave node %[2]s, which cuts long connections to them: %[1]s", node.Name)
 	sites, errSites := r.sites(ctx)
 	names := collect(sites, func(s site.Site) (string, bool) {
 		return s.Name(), slices.ContainsFunc(lookUp(ctx, s.Name()), func(a string) bool { return slices.Contains(addressesOf(node), a) })
 	})
-	about(slices.Compact(names), r.outage, "the names of these sites lead to node %[2]s, and fail there while it is away: %[1]s. "+
-		"A VIP avoids that: `sheepctl cluster up --vip`", node.Name)
-	return cmp.Or(errVIPs, errSites)
+	return entrances{vips: vips, sites: slices.Compact(names), err: cmp.Or(errVIPs, errSites)}
+}
+
+// planEntrances says what visitors lose while a node is away.
+func planEntrances(node string, e entrances) (p plan) {
+	about(e.vips, p.outage, "the VIPs of these Services leave node %[2]s, which cuts long connections to them: %[1]s", node)
+	about(e.sites, p.outage, "the names of these sites lead to node %[2]s, and fail there while it is away: %[1]s. "+
+		"A VIP avoids that: `sheepctl cluster up --vip`", node)
+	return p
 }
 
 func (r *run) vipsOf(ctx context.Context, node string) ([]string, error) {

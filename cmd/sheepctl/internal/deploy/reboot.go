@@ -13,7 +13,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
@@ -50,13 +49,12 @@ type reboot struct {
 type rebootTarget struct {
 	*host
 	*rebootProgress
-	server, agent     *service // nil for a role that it does not have
-	bootID            string   // at the start of this run
-	isLocal           bool     // this command runs on it
-	drains            bool
-	planned           findings.Drain // what the user was told
-	staying           []string       // the pods that are not evicted
-	before            []corev1.Pod   // at the drain
+	server, agent     *service     // nil for a role that it does not have
+	bootID            string       // at the start of this run
+	isLocal           bool         // this command runs on it
+	planned           nodeFacts    // what the user was told
+	staying           []string     // the pods that are not evicted
+	before            []corev1.Pod // at the drain
 	commandRuns, away bool
 }
 
@@ -198,7 +196,7 @@ func (b *reboot) restart(ctx context.Context, t *rebootTarget) (err error) {
 	if err := b.saveProgress(ctx, t); err != nil {
 		return err
 	}
-	if t.drains { // a shutdown respects no PodDisruptionBudget
+	if t.planned.drains() { // a shutdown respects no PodDisruptionBudget
 		err = b.await(ctx, b.Timeout, 1, func() error { return b.checkBudgets(ctx, t.staying) })
 	}
 	if err := cmp.Or(err, b.awaitTurn(ctx, t)); err != nil {

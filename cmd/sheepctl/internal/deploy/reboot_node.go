@@ -31,38 +31,6 @@ func (p *rebootProgress) ownsCordon(node *corev1.Node) bool {
 	return node.Spec.Unschedulable && (slices.Contains(managers, cordonManager) || len(managers) == 0 && p.Cordoned)
 }
 
-// planDrain says what the reboot costs the node's pods.
-func (b *reboot) planDrain(ctx context.Context, t *rebootTarget) (err error) {
-	if t.agent == nil {
-		return nil
-	}
-	name := t.agent.name()
-	nodes, errNodes := b.nodes(ctx)
-	t.planned, err = b.drainOf(ctx, name)
-	const undrained = "%[2]s is not drained, because %[3]s. These pods are down during its reboot: %[1]s"
-	switch i := slices.IndexFunc(nodes, func(n corev1.Node) bool { return n.Name == name }); {
-	case errNodes != nil || err != nil:
-		return cmp.Or(errNodes, err)
-	case i < 0:
-		return fmt.Errorf("the cluster has no node %s: leave %s out", name, t.label)
-	case len(nodes) == 1:
-		about(t.planned.Pods, b.cost, undrained, t.label, "it is the only node")
-	case t.agent.running == "" || (!isReady(nodes[i]) && b.ping(ctx, name) != nil):
-		about(t.planned.Pods, b.cost, undrained, t.label, "its agent does not respond")
-	default:
-		t.drains = true
-		b.dropsScratch = b.dropsScratch || len(t.planned.EmptyDir) > 0
-		b.planEvictions(name, t.planned)
-		about(t.planned.Staying(), b.outage, "these pods need a local volume of %[2]s, or fit no other node. "+
-			"They run until it shuts down, and are down until it is back: %[1]s", t.label)
-		if err := b.checkBudgets(ctx, t.planned.Staying()); errors.As(err, &permanent{}) { // else restart waits
-			return err
-		}
-		return b.planAddresses(ctx, &nodes[i])
-	}
-	return nil
-}
-
 func (b *reboot) drain(ctx context.Context, t *rebootTarget) error {
 	if t.agent == nil {
 		return b.saveProgress(ctx, t)
@@ -74,7 +42,7 @@ func (b *reboot) drain(ctx context.Context, t *rebootTarget) error {
 		return err
 	}
 	unforeseen := len(d.Unowned) > len(t.planned.Unowned) || (len(d.EmptyDir) > 0 && !b.dropsScratch)
-	if t.drains && unforeseen && !b.Yes {
+	if t.planned.drains() && unforeseen && !b.Yes {
 		return fmt.Errorf("since the plan, node %s has got pods without a controller or with emptyDir data", node.Name)
 	}
 	t.before, t.staying = pods, d.Pods
@@ -82,8 +50,8 @@ func (b *reboot) drain(ctx context.Context, t *rebootTarget) error {
 		t.Unready = unreadyByOwner(pods, node.Name)
 	}
 	t.Replicas = t.Replicas || replica.Supports(node)
-	t.Cordoned = t.drains && !node.Spec.Unschedulable || t.ownsCordon(node)
-	if err := b.saveProgress(ctx, t); err != nil || !t.drains {
+	t.Cordoned = t.planned.drains() && !node.Spec.Unschedulable || t.ownsCordon(node)
+	if err := b.saveProgress(ctx, t); err != nil || !t.planned.drains() {
 		return err
 	}
 	if !node.Spec.Unschedulable {

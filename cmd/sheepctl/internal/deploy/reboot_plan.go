@@ -2,153 +2,45 @@ package deploy
 
 import (
 	"cmp"
-	"context"
-	"errors"
-	"fmt"
-	"os"
 	"slices"
 	"strings"
-	"time"
 
-	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/api/findings"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// selectTargets needs the machines that are to be rebooted, and one server.
-func (b *reboot) selectTargets(ctx context.Context) error {
-	b.targets = nil
-	var hosts []*host
-	if len(b.Names) == 0 {
-		if err := b.selectListed(ctx); err != nil {
-			return fmt.Errorf("%w\nTo reboot only some machines, name them", err)
-		}
-		hosts = b.hosts
-	}
-	for _, name := range b.Names {
-		h := b.listedAs(name)
-		if h == nil {
-			return errors.Join(fmt.Errorf("%s is none of the machines %s", name, some(labels(b.hosts))), b.failedLogins())
-		}
-		if !slices.Contains(hosts, h) {
-			hosts = append(hosts, h)
-		}
-	}
-	keepJoinedRoles(b.hosts)
-	for _, h := range hosts {
-		b.targets = append(b.targets, &rebootTarget{host: h})
-	}
-	if err := each(b.targets, func(t *rebootTarget) error { return t.examine(ctx) }); err != nil {
-		return err
-	}
-	return b.selectReachable(ctx)
+// nodeFacts are what was read of a machine's node for the plan.
+type nodeFacts struct {
+	findings.Drain
+	alone     bool // it is the only node
+	responds  bool // its agent
+	entrances entrances
+	// err refuses the reboot. The other fields have what was read before it.
+	err error
 }
 
-// isBooting reports whether an interrupted run may have left a machine in its reboot.
-func (b *reboot) isBooting(ctx context.Context) bool {
-	if b.DryRun || len(b.hosts) == 0 {
-		return false
-	}
-	if !b.first().serves() || b.readProgress(ctx) != nil { // the progress is away with the quorum
-		if slices.ContainsFunc(b.hosts, func(h *host) bool { return exitOf(h.err).away || h.state == "starting" || h.state == "stopping" }) {
-			b.sayOnce("the cluster does not respond; waiting up to %v, in case a server is booting", b.Timeout)
-			b.lastAway = time.Now()
-		}
-		return time.Since(b.lastAway) < time.Minute // sshd starts before the server
-	}
-	for id, p := range b.progress {
-		back := b.services(func(s *service) bool { return s.host.err == nil && s.progressID() == id })
-		if p.BootID != "" && !p.Done && len(back) == 0 {
-			b.sayOnce("an interrupted run has rebooted %s; waiting up to %v for its machine", id, b.Timeout)
-			return true
-		}
-	}
-	return false
-}
+func (f nodeFacts) drains() bool { return f.responds && !f.alone }
 
-// examine refuses a machine whose services would not come back as they are.
-func (t *rebootTarget) examine(ctx context.Context) (err error) {
-	if t.state == "stopping" {
-		t.err = fmt.Errorf("%s is shutting down", t.label)
-	}
-	if t.err != nil {
-		return t.err
-	}
-	for role, own := range map[layout.Role]**service{layout.Server: &t.server, layout.Agent: &t.agent} {
-		s := t.services[role]
-		if s.damaged != nil {
-			return s.damaged
-		}
-		if !s.member() || s.running == "" && !listed(s) { // a role that it had earlier
+// orderReboots returns the machines in their order. It fails if the first server among them cannot have its turn.
+func orderReboots(targets []*rebootTarget, status wire.ClusterStatus) ([]*rebootTarget, error) {
+	ordered := slices.Clone(targets)
+	slices.SortStableFunc(ordered, func(x, y *rebootTarget) int { return x.rank(status) - y.rank(status) })
+	for _, t := range ordered {
+		if t.server == nil || t.Done {
 			continue
 		}
-		if s.onTrial {
-			return fmt.Errorf("%s: a change of settings was interrupted: finish it with `sheepctl cluster up` first", t.label)
+		if t.rebooted() { // it may still be starting
+			return ordered, nil
 		}
-		const script = `[ "$(systemctl is-enabled "$1")" = enabled ] || { echo "$1 would not start after a reboot: run systemctl enable $1 there" >&2; exit 1; }`
-		if err := t.do(ctx, nil, script, role.Unit()); err != nil {
-			return err
-		}
-		*own = s
+		return ordered, t.server.mayRestart(status)
 	}
-	if t.server == nil && t.agent == nil {
-		return fmt.Errorf("%s is not a machine of the cluster: leave it out", t.label)
-	}
-	t.bootID, err = t.ask(ctx, readBootID)
-	ownID, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // only Linux has it
-	ownName, _ := os.Hostname()                                // containers share the boot ID
-	t.isLocal = strings.TrimSpace(string(ownID)) == t.bootID && ownName == t.hostname
-	return err
-}
-
-// plan orders the machines, and says what their reboots cost.
-func (b *reboot) plan(ctx context.Context) error {
-	if err := b.readProgress(ctx); err != nil {
-		return err
-	}
-	for _, t := range b.targets {
-		t.rebootProgress = b.progress[t.progressID()].resumed(b.Command, time.Now())
-	}
-	err := b.await(ctx, min(b.Timeout, 30*time.Second), 1, func() error {
-		if err := b.chooseFirst(ctx, nil); err != nil {
-			return err
-		}
-		slices.SortStableFunc(b.targets, func(x, y *rebootTarget) int { return b.rank(x) - b.rank(y) })
-		return b.checkQuorum()
-	})
-	if err != nil {
-		return err
-	}
-	var pending []string
-	for _, t := range b.targets {
-		switch {
-		case t.Done:
-			t.say("was rebooted by the interrupted run, and is skipped")
-			continue
-		case t.rebooted():
-			t.say("was rebooted by the interrupted run; its health will be checked")
-			continue
-		case t.isLocal:
-			t.say("warning: this command runs there, so it goes last. After its reboot, run the command again to finish")
-		}
-		if err := b.planDrain(ctx, t); err != nil {
-			return err
-		}
-		if n := len(b.cluster.Members); t.server != nil && n < defaultServers {
-			b.cost("with %d server(s), the API is unavailable while %s reboots", n, t.label)
-		}
-		pending = append(pending, t.label)
-	}
-	if b.Interactive && !b.Yes && !b.DryRun {
-		about(pending, b.outage, "these machines will be rebooted, one at a time: %s")
-	} else if len(pending) > 0 {
-		b.say("will reboot, one at a time: %s", strings.Join(pending, ", "))
-	}
-	return nil
+	return ordered, nil
 }
 
 // rank puts first what an interrupted run has begun, and a server whose reboot may be its repair. Workers
 // then show a bad update before it reaches a server, and the leader hands over only once.
-func (b *reboot) rank(t *rebootTarget) int {
-	turn := cmp.Or(t.server, t.agent).turn(b.cluster)
+func (t *rebootTarget) rank(status wire.ClusterStatus) int {
+	turn := cmp.Or(t.server, t.agent).turn(status)
 	order := []bool{t.Done, t.rebooted(), turn == turnUnhealthy, !t.At.IsZero(), turn == turnAgent, turn == turnFollower, true}
 	if t.isLocal && !t.Done && !t.rebooted() {
 		return len(order)
@@ -156,16 +48,52 @@ func (b *reboot) rank(t *rebootTarget) int {
 	return slices.Index(order, true)
 }
 
-// checkQuorum fails early if the first server among the targets cannot have its turn.
-func (b *reboot) checkQuorum() error {
-	for _, t := range b.targets {
-		if t.server == nil || t.Done {
+// planReboot says what the reboots cost. With asks, the user must agree to them even if they cost nothing.
+func planReboot(targets []*rebootTarget, servers int, asks bool) (p plan, err error) {
+	var pending []string
+	for _, t := range targets {
+		switch {
+		case t.Done:
+			p.sayOf(t.host, "was rebooted by the interrupted run, and is skipped")
 			continue
+		case t.rebooted():
+			p.sayOf(t.host, "was rebooted by the interrupted run; its health will be checked")
+			continue
+		case t.isLocal:
+			p.sayOf(t.host, "warning: this command runs there, so it goes last. After its reboot, run the command again to finish")
 		}
-		if t.rebooted() { // it may still be starting
-			return nil
+		if t.agent != nil {
+			p = append(p, planDrain(t)...)
 		}
-		return t.server.mayRestart(b.cluster)
+		if t.planned.err != nil {
+			return p, t.planned.err
+		}
+		if t.server != nil && servers < defaultServers {
+			p.cost("with %d server(s), the API is unavailable while %s reboots", servers, t.label)
+		}
+		pending = append(pending, t.label)
 	}
-	return nil
+	if asks {
+		about(pending, p.outage, "these machines will be rebooted, one at a time: %s")
+	} else if len(pending) > 0 {
+		p.say("will reboot, one at a time: %s", strings.Join(pending, ", "))
+	}
+	return p, nil
+}
+
+// planDrain says what the reboot costs the node's pods.
+func planDrain(t *rebootTarget) (p plan) {
+	const undrained = "%[2]s is not drained, because %[3]s. These pods are down during its reboot: %[1]s"
+	switch f := t.planned; {
+	case f.alone:
+		about(f.Pods, p.cost, undrained, t.label, "it is the only node")
+	case !f.responds:
+		about(f.Pods, p.cost, undrained, t.label, "its agent does not respond")
+	default:
+		p = planEvictions(t.agent.name(), f.Drain)
+		about(f.Staying(), p.outage, "these pods need a local volume of %[2]s, or fit no other node. "+
+			"They run until it shuts down, and are down until it is back: %[1]s", t.label)
+		p = append(p, planEntrances(t.agent.name(), f.entrances)...)
+	}
+	return p
 }

@@ -105,7 +105,7 @@ func (m *removal) planNode(ctx context.Context) error {
 	if m.host == nil { // the rest is lost already
 		d = findings.Drain{Unowned: d.Unowned, Stranded: d.Stranded}
 	}
-	m.planEvictions(m.Node, d)
+	m.show(planEvictions(m.Node, d))
 	about(d.HostPath, m.cost, "the data in the hostPath volumes of these pods stays on %[2]s: %[1]s", m.Node)
 	if !m.drains {
 		about(d.Pods, m.cost, "the agent of %[2]s does not respond, so these pods will be stopped without an eviction: %[1]s", m.Node)
@@ -119,7 +119,9 @@ func (m *removal) planNode(ctx context.Context) error {
 	if err != nil || !m.drains {
 		return err
 	}
-	return m.planAddresses(ctx, m.node)
+	e := m.entrancesOf(ctx, m.node)
+	m.show(planEntrances(m.Node, e))
+	return e.err
 }
 
 // claimsOn names the claims whose volumes exist only on the node, or the volumes that have none.

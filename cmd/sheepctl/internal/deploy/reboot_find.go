@@ -1,0 +1,163 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
+
+// selectTargets needs the machines that are to be rebooted, and one server.
+func (b *reboot) selectTargets(ctx context.Context) error {
+	b.targets = nil
+	var hosts []*host
+	if len(b.Names) == 0 {
+		if err := b.selectListed(ctx); err != nil {
+			return fmt.Errorf("%w\nTo reboot only some machines, name them", err)
+		}
+		hosts = b.hosts
+	}
+	for _, name := range b.Names {
+		h := b.listedAs(name)
+		if h == nil {
+			return errors.Join(fmt.Errorf("%s is none of the machines %s", name, some(labels(b.hosts))), b.failedLogins())
+		}
+		if !slices.Contains(hosts, h) {
+			hosts = append(hosts, h)
+		}
+	}
+	keepJoinedRoles(b.hosts)
+	for _, h := range hosts {
+		b.targets = append(b.targets, &rebootTarget{host: h})
+	}
+	if err := each(b.targets, func(t *rebootTarget) error { return t.examine(ctx) }); err != nil {
+		return err
+	}
+	return b.selectReachable(ctx)
+}
+
+// isBooting reports whether an interrupted run may have left a machine in its reboot.
+func (b *reboot) isBooting(ctx context.Context) bool {
+	if b.DryRun || len(b.hosts) == 0 {
+		return false
+	}
+	if !b.first().serves() || b.readProgress(ctx) != nil { // the progress is away with the quorum
+		if slices.ContainsFunc(b.hosts, func(h *host) bool { return exitOf(h.err).away || h.state == "starting" || h.state == "stopping" }) {
+			b.sayOnce("the cluster does not respond; waiting up to %v, in case a server is booting", b.Timeout)
+			b.lastAway = time.Now()
+		}
+		return time.Since(b.lastAway) < time.Minute // sshd starts before the server
+	}
+	for id, p := range b.progress {
+		back := b.services(func(s *service) bool { return s.host.err == nil && s.progressID() == id })
+		if p.BootID != "" && !p.Done && len(back) == 0 {
+			b.sayOnce("an interrupted run has rebooted %s; waiting up to %v for its machine", id, b.Timeout)
+			return true
+		}
+	}
+	return false
+}
+
+// examine refuses a machine whose services would not come back as they are.
+func (t *rebootTarget) examine(ctx context.Context) (err error) {
+	if t.state == "stopping" {
+		t.err = fmt.Errorf("%s is shutting down", t.label)
+	}
+	if t.err != nil {
+		return t.err
+	}
+	for role, own := range map[layout.Role]**service{layout.Server: &t.server, layout.Agent: &t.agent} {
+		s := t.services[role]
+		if s.damaged != nil {
+			return s.damaged
+		}
+		if !s.member() || s.running == "" && !listed(s) { // a role that it had earlier
+			continue
+		}
+		if s.onTrial {
+			return fmt.Errorf("%s: a change of settings was interrupted: finish it with `sheepctl cluster up` first", t.label)
+		}
+		const script = `[ "$(systemctl is-enabled "$1")" = enabled ] || { echo "$1 would not start after a reboot: run systemctl enable $1 there" >&2; exit 1; }`
+		if err := t.do(ctx, nil, script, role.Unit()); err != nil {
+			return err
+		}
+		*own = s
+	}
+	if t.server == nil && t.agent == nil {
+		return fmt.Errorf("%s is not a machine of the cluster: leave it out", t.label)
+	}
+	t.bootID, err = t.ask(ctx, readBootID)
+	ownID, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // only Linux has it
+	ownName, _ := os.Hostname()                                // containers share the boot ID
+	t.isLocal = strings.TrimSpace(string(ownID)) == t.bootID && ownName == t.hostname
+	return err
+}
+
+// plan orders the machines, reads their nodes, and says what their reboots cost.
+func (b *reboot) plan(ctx context.Context) error {
+	if err := b.readProgress(ctx); err != nil {
+		return err
+	}
+	for _, t := range b.targets {
+		t.rebootProgress = b.progress[t.progressID()].resumed(b.Command, time.Now())
+	}
+	err := b.await(ctx, min(b.Timeout, 30*time.Second), 1, func() (err error) {
+		if err := b.chooseFirst(ctx, nil); err != nil {
+			return err
+		}
+		b.targets, err = orderReboots(b.targets, b.cluster)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for _, t := range b.targets {
+		if t.agent == nil || t.Done || t.rebooted() {
+			continue
+		}
+		t.planned = b.readNodeFacts(ctx, t)
+		if t.planned.err != nil { // the plan ends there
+			break
+		}
+		b.dropsScratch = b.dropsScratch || t.planned.drains() && len(t.planned.EmptyDir) > 0
+	}
+	p, err := planReboot(b.targets, len(b.cluster.Members), b.Interactive && !b.Yes && !b.DryRun)
+	b.show(p)
+	return err
+}
+
+func (b *reboot) readNodeFacts(ctx context.Context, t *rebootTarget) nodeFacts {
+	name := t.agent.name()
+	nodes, errNodes := b.nodes(ctx)
+	d, errDrain := b.drainOf(ctx, name)
+	if err := cmp.Or(errNodes, errDrain); err != nil {
+		return nodeFacts{err: err}
+	}
+	i := slices.IndexFunc(nodes, func(n corev1.Node) bool { return n.Name == name })
+	if i < 0 {
+		return nodeFacts{err: fmt.Errorf("the cluster has no node %s: leave %s out", name, t.label)}
+	}
+	if len(nodes) == 1 {
+		return nodeFacts{Drain: d, alone: true}
+	}
+	f := nodeFacts{Drain: d}
+	f.responds = t.agent.running != "" && (isReady(nodes[i]) || b.ping(ctx, name) == nil)
+	if !f.drains() {
+		return f
+	}
+	if err := b.checkBudgets(ctx, d.Staying()); errors.As(err, &permanent{}) { // else restart waits
+		f.err = err
+		return f
+	}
+	f.entrances = b.entrancesOf(ctx, &nodes[i])
+	f.err = f.entrances.err
+	return f
+}
