@@ -108,7 +108,7 @@ func (r *run) nodes(ctx context.Context) ([]corev1.Node, error) {
 	return listOf[corev1.Node](ctx, r.first(), nodesPath)
 }
 
-func (r *run) node(ctx context.Context, name string) (*corev1.Node, error) {
+func (r *run) readNode(ctx context.Context, name string) (*corev1.Node, error) {
 	var node corev1.Node
 	return &node, r.first().get(ctx, nodesPath+"/"+name, &node)
 }
@@ -116,7 +116,7 @@ func (r *run) node(ctx context.Context, name string) (*corev1.Node, error) {
 // patchNode tries again if the Node has changed meanwhile.
 func (r *run) patchNode(ctx context.Context, name string, patch func(*corev1.Node) map[string]any) error {
 	return r.await(ctx, min(r.Timeout, 30*time.Second), 1, func() error {
-		node, err := r.node(ctx, name)
+		node, err := r.readNode(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -141,7 +141,7 @@ func (r *run) ping(ctx context.Context, node string) error {
 // checkService is what all commands mean by healthy. It needs responses from the process itself.
 func (r *run) checkService(ctx context.Context, s *service) error {
 	if s.role == layout.Agent {
-		node, err := r.node(ctx, s.name())
+		node, err := r.readNode(ctx, s.name())
 		if err != nil || !isReady(*node) {
 			return errors.Join(fmt.Errorf("node %s is not Ready; see `sheepctl describe node %[1]s`", s.name()), err)
 		}

@@ -249,7 +249,7 @@ func (b *reboot) checkBooted(ctx context.Context, t *rebootTarget, bootID string
 		if s.role != layout.Agent {
 			continue
 		}
-		node, err := b.node(ctx, s.name())
+		node, err := b.readNode(ctx, s.name())
 		if err != nil {
 			return err
 		}

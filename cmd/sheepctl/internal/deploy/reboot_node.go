@@ -36,7 +36,7 @@ func (b *reboot) drain(ctx context.Context, t *rebootTarget) error {
 		return b.saveProgress(ctx, t)
 	}
 	pods, errPods := b.pods(ctx)
-	node, errNode := b.node(ctx, t.agent.name())
+	node, errNode := b.readNode(ctx, t.agent.name())
 	d, errDrain := b.drainOf(ctx, t.agent.name())
 	if err := cmp.Or(errPods, errNode, errDrain); err != nil {
 		return err
@@ -68,7 +68,7 @@ func (b *reboot) uncordon(ctx context.Context, t *rebootTarget) error {
 	if t.agent == nil {
 		return nil
 	}
-	node, err := b.node(ctx, t.agent.name())
+	node, err := b.readNode(ctx, t.agent.name())
 	switch {
 	case err != nil:
 		return err

@@ -23,18 +23,22 @@ type RemoveOptions struct {
 	Name string
 	// Kubeconfigs are the user's files. Replace adds the new server to the first.
 	Kubeconfigs []string
-
-	replacing bool
 }
 
 // removal is one machine on its way out.
 type removal struct {
 	*run
 	RemoveOptions
+	departure
+	found *host // where SSH leads for it, unless that is another member
+}
+
+// departure is what is known of a machine that is to leave.
+type departure struct {
 	pending.Removal
+	replacing bool
 
 	host     *host        // nil if SSH does not lead to it, or if it has been reinstalled
-	found    *host        // where SSH leads for it, unless that is another member
 	whyNot   error        // why host is nil
 	member   *wire.Member // nil if it has no server, or not any more
 	node     *corev1.Node // likewise
@@ -61,6 +65,31 @@ func Remove(ctx context.Context, o Options, options RemoveOptions) error {
 		plan:   []step{plan},
 		act:    []step{m.save, m.takeOut, m.finish, m.report},
 	})
+}
+
+// plan says what the removal does and what it costs. added is the number of servers that join first.
+func (m *removal) plan(ctx context.Context, added int) error {
+	m.drains = m.agentResponds(ctx)
+	if m.node != nil || m.member != nil { // else the record of an earlier run stands
+		m.Offline = m.host == nil
+	}
+	p, err := planRemoval(m.departure, m.cluster.Members, added)
+	m.show(p)
+	if err != nil || m.node == nil {
+		return err
+	}
+	volumes, err := listOf[corev1.PersistentVolume](ctx, m.first(), volumesPath)
+	if err != nil {
+		return err
+	}
+	drain, err := m.drainOf(ctx, m.Node)
+	m.show(planNodeRemoval(m.departure, volumes, drain))
+	if err != nil || !m.drains {
+		return err
+	}
+	e := m.entrancesOf(ctx, m.node)
+	m.show(planEntrances(m.Node, e))
+	return e.err
 }
 
 func (m *removal) report(context.Context) error {
@@ -103,8 +132,8 @@ func (m *removal) hasMember(id string) bool {
 	return slices.ContainsFunc(m.cluster.Members, func(s wire.Member) bool { return s.ID == id })
 }
 
-func (m *removal) hasNode(name string) bool {
-	return slices.ContainsFunc(m.allNodes, func(n corev1.Node) bool { return n.Name == name })
+func (d *departure) hasNode(name string) bool {
+	return slices.ContainsFunc(d.allNodes, func(n corev1.Node) bool { return n.Name == name })
 }
 
 // agentResponds reports whether the node can stop its pods in order.
@@ -135,7 +164,7 @@ func (m *removal) drain(ctx context.Context) error {
 	}
 	// CSI volumes are unstaged after their pods are gone. Those of DaemonSets stay, for releaseVolumes.
 	_ = m.await(ctx, min(m.Timeout, 30*time.Second), 1, func() error {
-		node, err := m.run.node(ctx, m.Node)
+		node, err := m.readNode(ctx, m.Node)
 		if err != nil || len(node.Status.VolumesInUse) == 0 {
 			return err
 		}
@@ -249,7 +278,7 @@ func (m *removal) deleteNode(ctx context.Context) error {
 	m.say("deleting node %s", m.Node)
 	return m.await(ctx, m.Timeout, 1, func() error {
 		errDelete := first.remove(ctx, nodesPath+"/"+m.Node)
-		node, err := m.run.node(ctx, m.Node)
+		node, err := m.readNode(ctx, m.Node)
 		if err == nil && node.UID == m.node.UID {
 			return cmp.Or(errDelete, fmt.Errorf("node %s still has the finalizers %v", m.Node, node.Finalizers))
 		}

@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"context"
 	"fmt"
 	"slices"
 
@@ -13,45 +12,41 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
-// plan says what the removal does and what it costs. added is the number of servers that join first.
-func (m *removal) plan(ctx context.Context, added int) error {
+// planRemoval says what leaves, and what that costs the servers. added is the number of servers that join first.
+func planRemoval(d departure, members []wire.Member, added int) (p plan, err error) {
 	switch {
-	case m.node != nil && m.member != nil:
-		m.say("will remove node %s and server %s", m.Node, m.member.Name)
-	case m.node != nil:
-		m.say("will remove node %s", m.Node)
-	case m.member != nil:
-		m.say("will remove server %s", m.member.Name)
+	case d.node != nil && d.member != nil:
+		p.say("will remove node %s and server %s", d.Node, d.member.Name)
+	case d.node != nil:
+		p.say("will remove node %s", d.Node)
+	case d.member != nil:
+		p.say("will remove server %s", d.member.Name)
 	default:
-		m.say("%s has left the cluster already", m.Removal.Name)
-		return nil
+		p.say("%s has left the cluster already", d.Name)
+		return p, nil
 	}
-	m.drains = m.agentResponds(ctx)
-	if m.host == nil && (m.drains || m.member != nil && m.member.Healthy) {
-		return fmt.Errorf("%w\n%s still works in the cluster, but cannot be stopped over SSH. Repair the access, name it as USER@HOST, or switch the machine off", m.whyNot, m.Removal.Name)
+	if d.host == nil && (d.drains || d.member != nil && d.member.Healthy) {
+		return p, fmt.Errorf("%w\n%s still works in the cluster, but cannot be stopped over SSH. Repair the access, name it as USER@HOST, or switch the machine off", d.whyNot, d.Name)
 	}
-	if m.Offline = m.host == nil; m.Offline {
-		m.say("%v", m.whyNot)
-		m.cost("%s will be removed as permanently lost. Make sure that its old system is off, or its pods may run twice", m.Removal.Name)
-		if m.node != nil {
-			m.cost("the agent join tokens will be revoked, so that %s cannot come back by itself. Other nodes are not affected", m.Removal.Name)
+	if d.host == nil {
+		p.say("%v", d.whyNot)
+		p.cost("%s will be removed as permanently lost. Make sure that its old system is off, or its pods may run twice", d.Name)
+		if d.node != nil {
+			p.cost("the agent join tokens will be revoked, so that %s cannot come back by itself. Other nodes are not affected", d.Name)
 		}
 	}
-	if m.member != nil {
-		warning, err := QuorumWithout(*m.member, m.cluster.Members, added)
+	if d.member != nil {
+		warning, err := QuorumWithout(*d.member, members, added)
 		switch {
 		case err != nil:
-			return err
-		case warning != "" && m.Successor != "":
-			m.cost("until its successor has joined, %s", warning)
+			return p, err
+		case warning != "" && d.Successor != "":
+			p.cost("until its successor has joined, %s", warning)
 		case warning != "":
-			m.cost("%s. To avoid that, use `sheepctl cluster replace`", warning)
+			p.cost("%s. To avoid that, use `sheepctl cluster replace`", warning)
 		}
 	}
-	if m.node == nil {
-		return nil
-	}
-	return m.planNode(ctx)
+	return p, nil
 }
 
 // QuorumWithout says what the removal of a server costs, after others were added. It fails if that is the quorum.
@@ -84,44 +79,35 @@ func tolerance(members []wire.Member, added int) int {
 	return healthy - (voters/2 + 1)
 }
 
-func (m *removal) planNode(ctx context.Context) error {
-	var volumes corev1.PersistentVolumeList
-	if err := m.first().get(ctx, volumesPath, &volumes); err != nil {
-		return err
+// planNodeRemoval says what the removal of a node costs its volumes and pods.
+func planNodeRemoval(d departure, volumes []corev1.PersistentVolume, drain findings.Drain) (p plan) {
+	if claims := soleCopies(d.Node, volumes); len(claims) > 0 {
+		p.cost("%s has the only up-to-date copy of these replicated volumes: %s. To keep their data, wait until `sheepctl volume list` shows two", d.Node, some(claims))
 	}
-	if claims := soleCopies(m.Node, volumes.Items); len(claims) > 0 {
-		m.cost("%s has the only up-to-date copy of these replicated volumes: %s. To keep their data, wait until `sheepctl volume list` shows two", m.Node, some(claims))
+	if d.replacing { // the successor gets those of the local class
+		volumes = slices.DeleteFunc(slices.Clone(volumes), func(v corev1.PersistentVolume) bool { return resource.IsLocalData(&v) })
 	}
-	if m.replacing { // the successor gets those of the local class
-		volumes.Items = slices.DeleteFunc(volumes.Items, func(v corev1.PersistentVolume) bool { return resource.IsLocalData(&v) })
-	}
-	if local := claimsOn(m.Node, volumes.Items); len(local) > 0 && m.host == nil {
-		m.cost("the data of these volumes is lost with %s: %s. Their pods stay Pending until you delete the claims", m.Node, some(local))
+	if local := claimsOn(d.Node, volumes); len(local) > 0 && d.host == nil {
+		p.cost("the data of these volumes is lost with %s: %s. Their pods stay Pending until you delete the claims", d.Node, some(local))
 	} else if len(local) > 0 {
-		m.cost("the data of these volumes stays on %s, and no other node has a copy: %s. It is in %s/local-volumes. Their pods stay Pending until %[1]s returns, or until you delete the claims",
-			m.Node, some(local), m.host.services[layout.Agent].dataDir())
+		p.cost("the data of these volumes stays on %s, and no other node has a copy: %s. It is in %s/local-volumes. Their pods stay Pending until %[1]s returns, or until you delete the claims",
+			d.Node, some(local), d.host.services[layout.Agent].dataDir())
 	}
-	d, err := m.drainOf(ctx, m.Node)
-	if m.host == nil { // the rest is lost already
-		d = findings.Drain{Unowned: d.Unowned, Stranded: d.Stranded}
+	if d.host == nil { // the rest is lost already
+		drain = findings.Drain{Unowned: drain.Unowned, Stranded: drain.Stranded}
 	}
-	m.show(planEvictions(m.Node, d))
-	about(d.HostPath, m.cost, "the data in the hostPath volumes of these pods stays on %[2]s: %[1]s", m.Node)
-	if !m.drains {
-		about(d.Pods, m.cost, "the agent of %[2]s does not respond, so these pods will be stopped without an eviction: %[1]s", m.Node)
+	p = append(p, planEvictions(d.Node, drain)...)
+	about(drain.HostPath, p.cost, "the data in the hostPath volumes of these pods stays on %[2]s: %[1]s", d.Node)
+	if !d.drains {
+		about(drain.Pods, p.cost, "the agent of %[2]s does not respond, so these pods will be stopped without an eviction: %[1]s", d.Node)
 	}
-	takesPods := func(n corev1.Node) bool { return n.Name != m.Node && !n.Spec.Unschedulable && isReady(n) }
-	if m.Successor == "" && slices.ContainsFunc(m.allNodes, takesPods) {
-		about(d.Stranded, m.outage, "no other node can take these pods, so they stay Pending: %s")
-	} else if m.Successor == "" {
-		about(d.Stranded, m.cost, "no other node takes pods, so these stop until you add one: %s")
+	takesPods := func(n corev1.Node) bool { return n.Name != d.Node && !n.Spec.Unschedulable && isReady(n) }
+	if d.Successor == "" && slices.ContainsFunc(d.allNodes, takesPods) {
+		about(drain.Stranded, p.outage, "no other node can take these pods, so they stay Pending: %s")
+	} else if d.Successor == "" {
+		about(drain.Stranded, p.cost, "no other node takes pods, so these stop until you add one: %s")
 	}
-	if err != nil || !m.drains {
-		return err
-	}
-	e := m.entrancesOf(ctx, m.node)
-	m.show(planEntrances(m.Node, e))
-	return e.err
+	return p
 }
 
 // claimsOn names the claims whose volumes exist only on the node, or the volumes that have none.

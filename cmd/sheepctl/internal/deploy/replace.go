@@ -29,9 +29,9 @@ type replacement struct {
 
 // Replace adds a machine with the roles of another, and removes that one.
 func Replace(ctx context.Context, o Options, options RemoveOptions, successor string) error {
-	options.replacing = true
 	r := o.begin()
 	p := &replacement{removal: &removal{run: r, RemoveOptions: options}, installer: newInstaller(r), x: newTransfer(r)}
+	p.replacing = true
 	findSuccessor := func(ctx context.Context) error { return p.findSuccessor(ctx, successor) }
 	return p.execute(ctx, command{needsLeader: true, stoppedAt: p.stoppedAt,
 		choose: []step{p.find},

@@ -96,7 +96,7 @@ func (t *restore) allowVIPs(ctx context.Context, epoch uint64) error {
 
 // removeNode keeps a node whose CSI volumes cannot be detached yet: only its Node can release them.
 func (t *restore) removeNode(ctx context.Context, node *corev1.Node) error {
-	m := &removal{run: t.run, Removal: pending.Removal{Node: node.Name}, node: node}
+	m := &removal{run: t.run, departure: departure{Removal: pending.Removal{Node: node.Name}, node: node}}
 	held, err := m.heldVolumes(ctx)
 	switch {
 	case err != nil:

@@ -89,12 +89,12 @@ func (t *restore) askKeepers(ctx context.Context) error {
 func (t *restore) askKeeper(ctx context.Context, name string) error {
 	first := t.first()
 	timeout := min(t.Timeout, keeperTimeout)
-	if _, err := t.node(ctx, name); apierrors.IsNotFound(err) { // the operator has given it up
+	if _, err := t.readNode(ctx, name); apierrors.IsNotFound(err) { // the operator has given it up
 		delete(t.x.keepers, name)
 		return nil
 	}
 	err := t.await(ctx, timeout, 1, func() error {
-		node, err := t.node(ctx, name)
+		node, err := t.readNode(ctx, name)
 		if err != nil {
 			return err
 		}

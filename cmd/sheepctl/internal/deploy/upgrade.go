@@ -167,7 +167,7 @@ func (u *upgrade) checkHealth(ctx context.Context) (err error) {
 			return nil
 		}
 		if u.replaced[s.host] && !slices.Contains(u.pending, s) {
-			node, err := u.node(ctx, s.name())
+			node, err := u.readNode(ctx, s.name())
 			runs := node.Status.NodeInfo.ContainerRuntimeVersion
 			if err != nil || runs != "shepherd://"+strings.TrimPrefix(s.host.version, "v") {
 				return cmp.Or(err, fmt.Errorf("node %s still reports %s", node.Name, runs))
