@@ -77,8 +77,8 @@ func (p *replacement) announceNode(ctx context.Context) error {
 		return err
 	}
 	p.Role = new(succession.RoleOf(p.node, drivers))
-	p.x.announceRole(p.Node, *p.Role)
-	p.x.announcePins(workloads)
+	p.show(planRole(p.Node, p.x.heirs[p.Node], *p.Role))
+	p.show(planPins(workloads, p.x.heirs))
 	moving := map[string]bool{}
 	lost := wire.HealthOf(p.node) != wire.NodeHealthy
 	for i := range pods {

@@ -78,10 +78,7 @@ func (t *restore) announceReplicas(ctx context.Context, backups []volumebackup.B
 		case v.survivor != "":
 			t.cost("the replicated claim %s %s", v, v.choice())
 		case saved && !b.Dump:
-			t.cost("the replicated claim %s will get the data of its backup (%s); later changes are lost", v, describeBackup(b))
-			for _, doubt := range doubtsAbout(localVolume{claim: v.String(), owner: v.claim.ObjectMeta}, nil, nil, backups) {
-				t.cost("%s", doubt)
-			}
+			t.cost("the replicated claim %s will get the data of its backup (%s); later changes are lost", v, describeBackup(b, time.Now()))
 		default:
 			t.cost("the replicated claim %s has lost both copies, and no backup of its files is listed. Its pods will wait", v)
 		}
@@ -108,7 +105,7 @@ func (t *restore) fillReplicas(ctx context.Context) error {
 			t.x.refused[v.name] = cmp.Or(unlisted, errors.New("it has no backup of its files; see `sheepctl backup volumes`"))
 			continue
 		}
-		t.x.lost = append(t.x.lost, doubtsAbout(localVolume{claim: v.String(), owner: v.claim.ObjectMeta}, nil, nil, backups)...)
+		t.x.lost = append(t.x.lost, doubtsAbout(localVolume{claim: v.String(), owner: v.claim.ObjectMeta}, nil, nil, backups, time.Now())...)
 		t.x.refused[v.name] = t.fillReplica(ctx, v, b)
 	}
 	return ctx.Err()
@@ -128,7 +125,7 @@ func (t *restore) fillReplica(ctx context.Context, v lostVolume, b volumebackup.
 				request.Node = cmp.Or(request.Node, heir.name())
 			}
 		}
-		t.say("restoring claim %s from its backup (%s)", v, describeBackup(b))
+		t.say("restoring claim %s from its backup (%s)", v, describeBackup(b, time.Now()))
 		if err := t.first().request(ctx, http.MethodPost, volumebackup.PathRestore, request, nil); err != nil {
 			return err
 		}

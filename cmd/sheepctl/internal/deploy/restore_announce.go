@@ -37,7 +37,7 @@ func (t *restore) announce(ctx context.Context) error {
 		case heir.name() == old:
 		case t.succeeds(old):
 			removed = append(removed, old)
-			t.x.announceRole(old, succession.RoleOf(m.node, t.saved.drivers))
+			t.show(planRole(old, heir, succession.RoleOf(m.node, t.saved.drivers)))
 		default:
 			removed = append(removed, old)
 			t.cost("no machine takes the place of node %s. Its volumes and images go to %s, but not its settings, labels and taints", old, heir.host.label)
@@ -50,7 +50,7 @@ func (t *restore) announce(ctx context.Context) error {
 		}
 	}
 	about(removed, t.cost, "these nodes are not listed and do not respond, so they will be removed as lost: %s. Make sure that they stay off, or their pods run twice")
-	t.x.announcePins(t.saved.workloads)
+	t.show(planPins(t.saved.workloads, t.x.heirs))
 	t.announcePods()
 	if err := t.x.announceAddresses(ctx, addresses, t.saved.sites, t.saved.services); err != nil {
 		return err

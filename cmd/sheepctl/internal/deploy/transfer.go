@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
@@ -16,6 +15,7 @@ import (
 // reads the cluster and does what is missing, so it can be repeated.
 //
 //	transfer.go           settings, labels, taints, and workloads that name a node
+//	transfer_plan.go      what the user is told first
 //	transfer_volumes.go   local volumes from their backups
 //	transfer_copy.go      local volumes from a machine that still runs
 //	transfer_images.go    imported images
@@ -42,56 +42,37 @@ func newTransfer(r *run) *transfer {
 }
 
 // successors has the new name of each old node.
-func (x *transfer) successors() map[string]string {
+func (x *transfer) successors() map[string]string { return successorsOf(x.heirs) }
+
+func successorsOf(heirs map[string]*service) map[string]string {
 	names := map[string]string{}
-	for old, s := range x.heirs {
+	for old, s := range heirs {
 		names[old] = s.name()
 	}
 	return names
 }
 
-// inherit gives a new service the settings of an old one, unless the user gives others. It leaves out
-// those whose files the machine lacks, because the service would not start.
+// inherit gives a new service the settings of an old one, unless the user gives others.
 func (in *installer) inherit(ctx context.Context, s *service, from string, old layout.Settings, sameAddress bool) error {
-	h, settings := s.host, succession.Settings(old, sameAddress)
-	given := merged(s.kept, h.wanted[s.role])
-	if s.role == layout.Server && s != in.first() { // it gets those of the first server
-		for key := range settings.Inherited(layout.Server) {
-			if key != "tls-san" {
-				delete(settings, key)
-			}
-		}
-	}
-	for _, key := range succession.Files(settings) {
-		path := settings.Get(key)
-		if given[key] != nil || path == "" {
+	b := bequest{from: from, settings: old, sameAddress: sameAddress, toFirst: s == in.first()}
+	offered, given := b.offeredTo(s), merged(s.kept, s.host.wanted[s.role])
+	var absent []string
+	for _, key := range succession.Files(offered) {
+		if given[key] != nil {
 			continue
 		}
-		out, err := h.output(ctx, `[ -e "$1" ] || echo absent`, path)
+		out, err := s.host.output(ctx, `[ -e "$1" ] || echo absent`, offered.Get(key))
 		if err != nil {
 			return err
 		}
 		if out != "" {
-			var removed []string
-			settings, removed = succession.Without(settings, key)
-			in.cost("%s lacks the file %s, so its %s does not get these settings of %s: %s. To keep them, put the file there first", h.label, path, s.role, from, strings.Join(removed, ", "))
+			absent = append(absent, key)
 		}
 	}
-	if address := old.Get(succession.ExternalIP); address != "" && !sameAddress && given[succession.ExternalIP] == nil && s.role == layout.Agent {
-		in.cost("%s does not get the external address %s of %s. If you move that address to it, give it the setting %s", h.label, address, from, succession.ExternalIP)
-	}
-	if keys := slices.DeleteFunc(settings.Keys(), func(key string) bool { return given[key] != nil }); len(keys) > 0 {
-		h.say("its %s gets these settings of %s: %s", s.role, from, strings.Join(keys, ", "))
-	}
+	p, settings := planBequest(s, b, absent)
+	in.show(p)
 	s.kept = merged(settings, s.kept)
 	return nil
-}
-
-// announceRole says what giveRole will do.
-func (x *transfer) announceRole(old string, role succession.Role) {
-	if parts := role.Parts(); len(parts) > 0 {
-		x.heirs[old].host.say("will take over from node %s: %s", old, some(parts))
-	}
 }
 
 func (x *transfer) giveRole(ctx context.Context, old string, role succession.Role) error {
@@ -110,12 +91,6 @@ func (x *transfer) workloads(ctx context.Context) (all []succession.Workload, er
 		}
 	}
 	return all, nil
-}
-
-// announcePins says what repin will do.
-func (x *transfer) announcePins(workloads []succession.Workload) {
-	names := collect(workloads, func(w succession.Workload) (string, bool) { return w.Name(), w.Repin(x.successors()) != nil })
-	about(names, x.say, "warning: these workloads name an old node, and will name its successor: %s. Change your manifests too, or the next apply stops their pods")
 }
 
 // repin changes the pod templates that name an old node.

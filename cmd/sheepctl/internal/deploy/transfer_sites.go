@@ -76,24 +76,16 @@ func (x *transfer) announceAddresses(ctx context.Context, old map[string]string,
 	}
 	delete(published, "")
 	var mu sync.Mutex
-	isOld := func(address string) bool { return old[address] != "" }
-	for _, s := range services {
-		if i := slices.IndexFunc(s.Spec.ExternalIPs, isOld); i >= 0 {
-			x.cost("the Service %s/%s has the external IP %s, which stays with %s: give it another", s.Namespace, s.Name, s.Spec.ExternalIPs[i], old[s.Spec.ExternalIPs[i]])
-		}
-	}
-	return each(slices.Sorted(maps.Keys(published)), func(name string) error {
-		resolved := lookUp(ctx, name)
+	resolved := map[string][]string{}
+	err := each(slices.Sorted(maps.Keys(published)), func(name string) error {
+		addresses := lookUp(ctx, name)
 		mu.Lock()
 		defer mu.Unlock()
-		const remedy = "Point it at a VIP (`sheepctl cluster up --vip`) or at another machine"
-		if i := slices.IndexFunc(resolved, isOld); i >= 0 {
-			x.cost("%s leads to %s, which is the address of %s and cannot be handed over. %s, or it stops working", name, resolved[i], old[resolved[i]], remedy)
-		} else if i := slices.IndexFunc(published[name], isOld); i >= 0 && len(resolved) == 0 {
-			x.say("warning: %s may lead to %s, which is the address of %s and cannot be handed over. %s", name, published[name][i], old[published[name][i]], remedy)
-		}
+		resolved[name] = addresses
 		return ctx.Err()
 	})
+	x.show(planLostAddresses(old, services, published, resolved))
+	return err
 }
 
 // checkSites requests the sites that had an address before.

@@ -13,7 +13,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -121,63 +120,8 @@ func (x *transfer) announceFills(ctx context.Context, volumes []localVolume, bac
 	if err != nil {
 		return err
 	}
-	var lacking []string
-	for _, v := range volumes {
-		switch b, saved := volumebackup.NewestOf(backups, &v.owner); {
-		case present[v.Name] && v.stays:
-		case present[v.Name]:
-			v.heir.host.say("has the data of %s already", v)
-		case b.Dump:
-			x.cost("the backup of %s is a dump (%s), which you must load yourself. Its pods will wait until then", v, describeBackup(b))
-		case saved:
-			x.cost("%s will get the data of its backup (%s) on %s; later changes are lost", v, describeBackup(b), v.heir.host.label)
-			for _, doubt := range doubtsAbout(v, volumes, present, backups) {
-				x.cost("%s", doubt)
-			}
-		default:
-			lacking = append(lacking, v.String())
-		}
-	}
-	const consequence = "Their pods will wait, and not start on empty volumes"
-	switch {
-	case len(lacking) > 0 && unknown != nil:
-		x.cost("the volume backups cannot be listed now (%v), so these may have none: %s. %s", unknown, strings.Join(lacking, ", "), consequence)
-	case len(lacking) > 0:
-		x.cost("these have no backup, and no machine has their data: %s. %s", strings.Join(lacking, ", "), consequence)
-	}
+	x.show(planFills(volumes, present, backups, unknown, time.Now()))
 	return nil
-}
-
-// doubtsAbout says why a volume that is filled from its newest backup does not count as restored.
-func doubtsAbout(v localVolume, all []localVolume, present map[string]bool, backups []volumebackup.Backup) (doubts []string) {
-	own := volumebackup.OfClaim(backups, &v.owner)
-	if fuller := volumebackup.Fuller(own, v.owner.Annotations[volumebackup.AnnotationAcceptShrink]); len(fuller) > 0 {
-		doubts = append(doubts, fmt.Sprintf("the newest backup of %s has almost nothing of an earlier one (%s). "+
-			"For that, run `sheepctl backup restore-volume %s --replace --at %.8s`",
-			v, describeBackup(fuller[0]), v.claim, fuller[0].Snapshot))
-	}
-	if later := volumebackup.Unattributed(backups, &v.owner); len(later) > 0 {
-		doubts = append(doubts, fmt.Sprintf("a newer backup (%s) is of %s, or of a later claim with its name. "+
-			"For that, run `sheepctl backup restore-volume %s --replace --at %.8s`",
-			describeBackup(later[0]), v, v.claim, later[0].Snapshot))
-	}
-	b, _ := volumebackup.NewestOf(backups, &v.owner)
-	for _, other := range all {
-		if !other.stays || !present[other.Name] {
-			continue
-		}
-		for _, sibling := range volumebackup.OfClaim(backups, &other.owner) {
-			if sibling.Group == b.Group {
-				doubts = append(doubts, fmt.Sprintf("%s may be newer than the backup of %s, which the same pod uses. To make them "+
-					"match, run `sheepctl backup restore-volume %s --replace --at %.8s`", other, v, other.claim, sibling.Snapshot))
-			}
-		}
-	}
-	return doubts
-}
-
-func describeBackup(b volumebackup.Backup) string {
-	return fmt.Sprintf("%s of %s, %s old", humanize.IBytes(uint64(b.Bytes)), b.Time.UTC().Format(time.RFC3339), duration.HumanDuration(max(0, time.Since(b.Time))))
 }
 
 // catalog is empty for a release without volume backups.
@@ -250,7 +194,7 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 		if unlisted != nil {
 			x.refused[v.Name] = fmt.Errorf("its backups cannot be listed: %w", unlisted)
 		} else if saved && !b.Dump { // an application would take a directory with a dump for an empty one
-			x.lost = append(x.lost, doubtsAbout(v, all, present, backups)...)
+			x.lost = append(x.lost, doubtsAbout(v, all, present, backups, time.Now())...)
 			x.say("restoring %s on node %s", v, v.node())
 			x.refused[v.Name] = x.first().request(ctx, http.MethodPost, volumebackup.PathRestore, volumebackup.RestoreRequest{
 				Namespace: b.Namespace, Claim: b.Claim, Snapshot: b.Snapshot, Into: v.owner.Name, InPlace: true,
@@ -301,7 +245,7 @@ func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Re
 	case present && handover.VolumeStateOf(v.Annotations) == handover.VolumeDiverged:
 		return newResult(subject, awaited, "is refused by node %s: %s", node, v.Annotations[handover.AnnotationVolumeProblem])
 	case present && saved && fill.Volume != "":
-		return newResult(subject, proved, "is restored on node %s: %s", node, describeBackup(fill.Backup))
+		return newResult(subject, proved, "is restored on node %s: %s", node, describeBackup(fill.Backup, time.Now()))
 	case present && fill.Volume != "": // by an earlier command, so it may have newer data
 		return newResult(subject, proved, "has its directory on node %s, which was filled earlier from the backup of %s", node, fill.Backup.Time.UTC().Format(time.RFC3339))
 	case present:
@@ -314,7 +258,7 @@ func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Re
 		return newResult(subject, awaited, "is not restored yet on node %s: %s", node, fill.Error)
 	case b.Dump:
 		return newResult(subject, lost, "has only a dump (%s). Get it with `sheepctl backup restore-volume %s --at %.8s --into %s-dump`, "+
-			"accept an empty volume with `sheepctl volume accept %[2]s`, and load the dump", describeBackup(b), v.claim, b.Snapshot, b.Claim)
+			"accept an empty volume with `sheepctl volume accept %[2]s`, and load the dump", describeBackup(b, time.Now()), v.claim, b.Snapshot, b.Claim)
 	case saved:
 		r := newResult(subject, awaited, "is being restored on node %s: %s of %s", node, humanize.IBytes(uint64(fill.Progress.Bytes)), humanize.IBytes(uint64(b.Bytes)))
 		r.progress = fill.Progress.Bytes
