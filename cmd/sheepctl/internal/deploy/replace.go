@@ -9,7 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/imported"
-	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
@@ -70,31 +69,7 @@ func (p *replacement) findSuccessor(ctx context.Context, label string) (err erro
 	}
 	p.inPlace = next == p.host || next.isAt(ctx, p.Addresses...) ||
 		len(p.services(func(s *service) bool { return missing(s) && slices.Contains(p.Addresses, s.name()) })) > 0
-	if server := next.services[layout.Server]; p.member != nil && server.member() && next != p.host && !continued {
-		return fmt.Errorf("%s is a server already: name a machine that is not, or use `sheepctl cluster remove %s`", label, p.Removal.Name)
-	}
-	for _, s := range p.services(func(s *service) bool { return s.host == next && s.hasData() }) {
-		if s.member() && s.joined.ClusterID != p.first().joined.ClusterID {
-			return fmt.Errorf("%s is %s %s of another cluster (%s): name another machine", label, s.role, s.name(), s.joined.ClusterID)
-		} else if s.damaged != nil && next != p.host {
-			return s.damaged
-		}
-	}
-	return p.checkSuccessorName()
-}
-
-// checkSuccessorName refuses a successor with the name of a machine that stays.
-func (p *replacement) checkSuccessorName() error {
-	for _, s := range p.services(missing) {
-		taken := p.hasNode(s.name())
-		if s.role == layout.Server {
-			taken = slices.ContainsFunc(p.cluster.Members, func(m wire.Member) bool { return m.Name == s.name() })
-		}
-		if taken && !slices.Contains(p.Addresses, s.name()) {
-			return fmt.Errorf("%s would get the %s name %q, which another machine has: give it its own host name (hostnamectl set-hostname)", s.host.label, s.role, s.name())
-		}
-	}
-	return nil
+	return checkSuccessor(p.departure, next, p.hosts, p.cluster.Members, continued)
 }
 
 // prepare checks the successor before the old machine is touched.
@@ -131,17 +106,15 @@ func (p *replacement) prepare(ctx context.Context) error {
 	return p.installer.checkNew(ctx, fresh)
 }
 
-// apply keeps as many voters as it can: a healthy server leaves after its successor has joined. A
-// lost one leaves first, or the successor would raise the quorum without adding a spare vote.
 func (p *replacement) apply(ctx context.Context) error {
-	order := []step{p.join, p.avoidHost, p.giveRole, p.copyVolumes, p.moveVolumes, p.takeOut, p.fillVolumes}
-	if p.inPlace {
-		order = []step{p.copyVolumes, p.takeOut, p.moveVolumes, p.join, p.giveRole, p.fillVolumes}
-	} else if p.member != nil && !p.member.Healthy {
-		order = slices.Insert(order, 0, p.removeServer)
+	work := map[replaceStep]step{
+		saveRecord: p.save, removeLostServer: p.removeServer, joinSuccessor: p.join, switchServer: p.avoidHost,
+		handOverRole: p.giveRole, copyData: p.copyVolumes, moveVolumes: p.moveVolumes, removeOld: p.takeOut, restoreData: p.fillVolumes,
 	}
-	if err := steps(ctx, slices.Insert(order, 0, p.save)...); err != nil {
-		return err
+	for _, name := range orderReplacement(p.member, p.inPlace) {
+		if err := work[name](ctx); err != nil {
+			return err
+		}
 	}
 	if p.ServerID != "" {
 		if err := p.saveKubeconfig(ctx, p.Kubeconfigs[0], p.Endpoint); err != nil {

@@ -9,11 +9,9 @@ import (
 	"github.com/dustin/go-humanize"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/resource"
-	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
@@ -79,20 +77,7 @@ func (p *replacement) announceNode(ctx context.Context) error {
 	p.Role = new(succession.RoleOf(p.node, drivers))
 	p.show(planRole(p.Node, p.x.heirs[p.Node], *p.Role))
 	p.show(planPins(workloads, p.x.heirs))
-	moving := map[string]bool{}
-	lost := wire.HealthOf(p.node) != wire.NodeHealthy
-	for i := range pods {
-		pod := &pods[i]
-		stranded := lost && succession.StrandedBy(p.Node, pod, volumes)
-		if stranded { // the replacement is meant to bring it back, so it counts as one that was ready
-			pod.DeletionTimestamp = nil
-			pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
-		}
-		if (stranded || pod.Spec.NodeName == p.Node) && metav1.GetControllerOf(pod) != nil && ownerOf(pod) != "" {
-			moving[ownerOf(pod)] = true
-		}
-	}
-	p.before = slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return !moving[ownerOf(&pod)] })
+	p.before = podsToAwait(p.node, pods, volumes)
 	return nil
 }
 

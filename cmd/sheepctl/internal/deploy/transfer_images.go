@@ -139,25 +139,9 @@ func (p *replacement) announceImages(ctx context.Context) error {
 	if !known {
 		p.say("warning: the servers' release cannot hand over imported images. If %s has any, import them on %s too", p.Node, p.next.label)
 	}
-	for _, problem := range list.Problems {
-		p.say("note: imported images: %s", problem)
-	}
-	heir := p.x.heirs[p.Node].name()
-	if heir == p.Node {
-		heir = ""
-	}
-	var names, last []string
-	for _, image := range imagesFor(list.Images, p.Node, heir) {
-		if isLastCopy(image, p.Node) && (p.inPlace || !p.drains) {
-			last = append(last, wire.ShortImageName(image.Name))
-		} else {
-			names, p.images = append(names, wire.ShortImageName(image.Name)), append(p.images, image)
-		}
-	}
-	about(names, p.next.say, "will get the imported images %s")
-	if len(last) > 0 {
-		p.cost("only %s has these imported images, and it cannot send them to %s: %s. Import them again with `sheepctl image import --all-nodes`", p.Node, p.next.label, some(last))
-	}
+	var lines plan
+	lines, p.images = planImages(p.departure, p.x.heirs[p.Node], list, p.inPlace)
+	p.show(lines)
 	return nil
 }
 
