@@ -35,12 +35,11 @@ type RestoreOptions struct {
 type restore struct {
 	*run
 	RestoreOptions
+	lineage
 	installer *installer
 	backup    *backup.Backup
 	retarget  *backup.Change // for its schedule, or nil
 	saved     saved
-	machines  []*oldMachine
-	decided   decisions
 	x         *transfer
 
 	continued           bool // an interrupted run has restored the first server
@@ -116,7 +115,7 @@ func (t *restore) open() (err error) {
 func (t *restore) planOrContinue(ctx context.Context) (err error) {
 	h := t.backup.Header
 	t.say("the backup is sound: cluster %s, %d objects, saved %s", h.ClusterID, t.backup.Store.View().Len(), h.Created.Format(time.RFC3339))
-	t.readMachines()
+	t.machines = machinesOf(t.saved, t.backup.Servers)
 	t.planSource(ctx)
 	if t.continued, err = t.begun(ctx); err != nil || t.continued {
 		t.Yes = true // the first run has asked

@@ -35,7 +35,7 @@ func (t *restore) announce(ctx context.Context) error {
 		heir, m := t.x.heirs[old], t.machine(old)
 		switch {
 		case heir.name() == old:
-		case t.succeeds(old):
+		case t.succeeds(old, heir):
 			removed = append(removed, old)
 			t.show(planRole(old, heir, succession.RoleOf(m.node, t.saved.drivers)))
 		default:

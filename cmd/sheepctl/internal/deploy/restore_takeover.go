@@ -57,7 +57,7 @@ func (t *restore) takeOver(ctx context.Context) error {
 			continue
 		}
 		dead = append(dead, &nodes.Items[i])
-		if t.succeeds(old) {
+		if t.succeeds(old, t.x.heirs[old]) {
 			if err := t.x.giveRole(ctx, old, succession.RoleOf(&nodes.Items[i], t.saved.drivers)); err != nil {
 				return err
 			}
