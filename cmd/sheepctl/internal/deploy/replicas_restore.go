@@ -73,16 +73,7 @@ func (t *restore) lostVolumes(ctx context.Context) (all []lostVolume, err error)
 
 func (t *restore) announceReplicas(ctx context.Context, backups []volumebackup.Backup) error {
 	volumes, err := t.lostVolumes(ctx)
-	for _, v := range volumes {
-		switch b, saved := volumebackup.NewestOf(backups, &v.claim.ObjectMeta); {
-		case v.survivor != "":
-			t.cost("the replicated claim %s %s", v, v.choice())
-		case saved && !b.Dump:
-			t.cost("the replicated claim %s will get the data of its backup (%s); later changes are lost", v, describeBackup(b, time.Now()))
-		default:
-			t.cost("the replicated claim %s has lost both copies, and no backup of its files is listed. Its pods will wait", v)
-		}
-	}
+	t.show(planLostReplicas(volumes, backups, time.Now()))
 	return err
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -74,25 +73,6 @@ func (t *restore) download(ctx context.Context, s *service, path string) (err er
 		t.Passphrase = backup.ParsePassphrase([]byte(text))
 	}
 	return t.open()
-}
-
-func (t *restore) checkPodCIDRs(setting string) error {
-	var all []netip.Prefix
-	for text := range strings.SplitSeq(setting, ",") {
-		cidr, err := netip.ParsePrefix(text)
-		if err != nil {
-			return nil // the machine's check explains it
-		}
-		all = append(all, cidr)
-	}
-	for _, node := range t.saved.nodes {
-		for _, text := range append([]string{node.Spec.PodCIDR}, node.Spec.PodCIDRs...) {
-			if own, err := netip.ParsePrefix(text); err == nil && !slices.ContainsFunc(all, own.Overlaps) {
-				return fmt.Errorf("node %s of the backup has the pod CIDR %s, which is outside %s: give the old cluster's cluster-cidr, with --set or in the cluster file", node.Name, own, setting)
-			}
-		}
-	}
-	return nil
 }
 
 // refuses reports whether the backup reserves an agent's name for another key than its own: the

@@ -7,12 +7,9 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
-	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
@@ -92,18 +89,11 @@ func (t *restore) plan(ctx context.Context) error {
 	if err := steps(ctx, t.planSettings, t.sendBackup, t.checkUnlisted, t.planAPIAddress, t.planVIP, t.planNodes); err != nil {
 		return err
 	}
-	var holding []string
+	t.show(planRollback(t.old, t.backup.Header.Created))
 	for _, s := range t.old {
-		if s.hasData() {
-			holding = append(holding, s.host.label)
-		}
 		if listed(s) {
 			s.renew()
 		}
-	}
-	if len(holding) > 0 {
-		t.cost("the servers on %s will be stopped, and every change since %s will be undone. Their data is set aside, not deleted",
-			some(holding), t.backup.Header.Created.Format(time.RFC3339))
 	}
 	if t.address == "" {
 		if address := first.sshAdvertise()["advertise"]; address != nil { // the CIDRs are the backup's
@@ -149,35 +139,29 @@ if grep -q '^Restore: *needs a newer' summary; then exit 9; fi`, h.stage, fmt.Sp
 	return err
 }
 
-// planPrograms gives a machine that has Shepherd already the release that is uploaded. A worker that
-// has joined keeps an older one, unless --from names a release that can be installed there.
+// planPrograms gives a machine that has Shepherd already the release that is uploaded.
 func (t *restore) planPrograms(ctx context.Context, h *host) error {
 	if h.bin == "" {
 		return nil
 	}
 	installed, err := h.installed(ctx)
 	installed = orEarlier(installed)
-	agent, version := h.services[layout.Agent], t.first().host.version
-	joinedWorker := !missing(agent) && !missing(h.services[layout.Server])
-	if err != nil || joinedWorker && (installed == version || older(installed, version) && (t.From == "" || h.packager != "")) {
+	if err != nil || keepsPrograms(h, installed, t.first().host.version, t.From != "") {
 		return err
 	}
 	if err := h.upload(ctx); err != nil || installed == h.version {
 		return err
 	}
-	if agent.member() { // code 1 is about the machine, which runs the agent already
+	if agent := h.services[layout.Agent]; agent.member() { // code 1 is about the machine, which runs the agent already
 		if err := h.do(ctx, nil, `"$1/shepherd" check --mode agent --config "$2" >/dev/null || [ $? = 1 ]`, h.stage, agent.role.Config()); err != nil {
 			return fmt.Errorf("%w\n%s cannot read %s there: remove the settings that it lacks", err, h.version, agent.role.Config())
 		}
 	}
-	switch {
-	case h.packager != "":
-		return fmt.Errorf("%s has the package of %s, not of %s: give --from with that release, or install the other package there", h.label, installed, h.version)
-	case older(h.version, installed):
-		t.cost("%s goes back from %s to the older %s", h.label, installed, h.version)
-	default:
-		h.say("will get %s in place of %s", h.version, installed)
+	p, err := planRelease(h, installed)
+	if err != nil {
+		return err
 	}
+	t.show(p)
 	t.outdated = append(t.outdated, h)
 	for _, s := range h.services {
 		s.renewed = true
@@ -231,46 +215,14 @@ func (t *restore) oldClusterResponds(ctx context.Context, address string) (bool,
 	return false, err
 }
 
-// planSettings gives a blank first server the cluster-wide settings that the old machines or the
-// backup still know. With other CIDRs, the restored Services and nodes would not work.
-func (t *restore) planSettings(context.Context) error {
-	first := t.first()
-	known := layout.Settings{}
-	var cidr, pods string // an early release has recorded neither, and an IPv4 cluster only the first
-	if list := t.saved.cidrs; len(list) > 0 {
-		cidr = strings.Join(list[0].Spec.CIDRs, ",")
-		pods = list[0].Annotations[wire.AnnotationClusterCIDR]
-	}
-	if cidr != "" && cidr != setting.DefaultCIDR("service-cidr", false) {
-		known["service-cidr"] = []string{cidr}
-	}
-	if pods != "" {
-		known["cluster-cidr"] = []string{pods}
-	}
-	for _, s := range slices.Backward(t.services(func(s *service) bool { return s.member() || listed(s) })) { // servers come last, and win
-		known = merged(known, s.settings.Inherited(layout.Server))
-	}
-	if first.kept = merged(first.kept); !first.hasData() {
-		first.kept = merged(known, first.kept)
-	}
-	settings := merged(first.settings, first.kept, first.host.wanted[layout.Server])
-	if got := setting.Value(settings, "service-cidr"); cidr != "" && got != cidr && !strings.HasPrefix(got, cidr+",") {
-		return fmt.Errorf("the backup's Services are in %s, but service-cidr would be %s: give --set service-cidr=%[1]s", cidr, got)
-	}
-	return t.checkPodCIDRs(setting.Value(settings, "cluster-cidr"))
+func (t *restore) planSettings(context.Context) (err error) {
+	t.first().kept, err = firstSettings(t.hosts, t.saved)
+	return err
 }
 
 // planNodes compares the backup's nodes with the listed machines.
 func (t *restore) planNodes(ctx context.Context) error {
-	var absent []string
-	for _, node := range t.saved.nodes {
-		if t.x.heirs[node.Name] == nil && len(t.services(func(s *service) bool {
-			return s.role == layout.Agent && (listed(s) || s.member()) && s.name() == node.Name
-		})) == 0 {
-			absent = append(absent, node.Name)
-		}
-	}
-	about(absent, t.say, "warning: these nodes of the backup are not listed: %s. One that runs returns if it knows a server's address; remove a lost one with `sheepctl cluster remove`")
+	t.show(planAbsentNodes(t.hosts, t.saved.nodes, t.x.heirs))
 	for _, s := range t.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) }) {
 		refused, err := t.refuses(ctx, s)
 		if err != nil {
