@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/rest"
 	certutil "k8s.io/client-go/util/cert"
@@ -98,16 +99,16 @@ func (r *adminRotation) prepare(ctx context.Context, c *clients) (err error) {
 }
 
 // status waits for the command level after an upgrade: the leader raises it some seconds later.
-func (r *adminRotation) status(ctx context.Context) (*survey.Result, error) {
+func (r *adminRotation) status(ctx context.Context) (status *survey.Result, err error) {
 	older := func(m wire.Member) bool { return m.MaxLevel < fsm.LevelAccess }
 	deadline := time.Now().Add(levelTimeout)
-	for {
-		status, err := r.cluster.Ask(ctx)
-		if err != nil || status.Level >= fsm.LevelAccess || slices.ContainsFunc(status.Members, older) || time.Now().After(deadline) {
-			return status, err
+	err = wait.PollUntilContextCancel(ctx, levelPoll, true, func(ctx context.Context) (_ bool, err error) {
+		if status, err = r.cluster.Ask(ctx); err != nil {
+			return false, err
 		}
-		time.Sleep(levelPoll)
-	}
+		return status.Level >= fsm.LevelAccess || slices.ContainsFunc(status.Members, older) || time.Now().After(deadline), nil
+	})
+	return status, err
 }
 
 func (r *adminRotation) issue(ctx context.Context) (certPEM, keyPEM []byte, _ error) {

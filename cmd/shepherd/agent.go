@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/shepherd-project/shepherd/agent"
 	"github.com/shepherd-project/shepherd/api"
@@ -177,18 +178,11 @@ func joinAgent(ctx context.Context, s *settings, home *join.AgentHome, logger hc
 
 // awaitFile waits until this process's server has written its token.
 func awaitFile(ctx context.Context, path string) error {
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if _, err := os.Stat(path); err == nil {
-			return nil
-		} else if !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("wait for the join token: %w", err)
+	return wait.PollUntilContextCancel(ctx, 20*time.Millisecond, true, func(context.Context) (bool, error) {
+		_, err := os.Stat(path)
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			return false, fmt.Errorf("wait for the join token: %w", err)
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
+		return err == nil, nil
+	})
 }

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/singleflight"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/rest"
 )
 
@@ -99,14 +100,9 @@ func (p *Pool) alive(ctx context.Context, _ time.Duration) (string, error) {
 // read that it died with also kills the next server, the cluster then still has its quorum. A
 // crashed server is restarted by systemd; one that stays away has more likely failed for another reason.
 func (p *Pool) awaitReturn(ctx context.Context, address string) {
-	ctx, cancel := context.WithTimeout(ctx, restartTime)
-	defer cancel()
-	for ctx.Err() == nil && p.probe(ctx, address, servingPath) != nil {
-		select {
-		case <-time.After(restartTime / 50):
-		case <-ctx.Done():
-		}
-	}
+	_ = wait.PollUntilContextTimeout(ctx, restartTime/50, restartTime, true, func(ctx context.Context) (bool, error) {
+		return p.probe(ctx, address, servingPath) == nil, nil
+	}) // the caller goes on after a timeout too
 }
 
 // race starts staggered probes, as Happy Eyeballs does, and returns the first to pass.

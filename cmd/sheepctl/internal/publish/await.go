@@ -17,6 +17,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -44,28 +45,27 @@ func (p *Publisher) await(ctx context.Context, in *networkingv1.Ingress) (string
 	defer cancel()
 	w := &waiter{Publisher: p, written: in, said: map[string]bool{}, began: time.Now()}
 	stays := fmt.Sprintf("The Ingress stays. Repeat the command to wait again, or remove it: sheepctl delete ingress %s -n %s", in.Name, in.Namespace)
-	waiting := ""
-	for tick := time.Tick(pollInterval); ; {
-		url, err := w.check(ctx)
-		if err == nil || errors.Is(err, errDeleted) {
-			return url, err
+	var url, waiting string
+	err := wait.PollUntilContextCancel(ctx, pollInterval, true, func(ctx context.Context) (_ bool, err error) {
+		if url, err = w.check(ctx); err == nil || errors.Is(err, errDeleted) {
+			return true, err
 		}
 		if ctx.Err() == nil && err.Error() != waiting {
 			waiting = err.Error()
 			w.sayOnce("waiting: " + waiting)
 		}
 		if err := w.showEvents(ctx); err != nil {
-			return "", fmt.Errorf("%w\n%s", err, stays)
+			return false, fmt.Errorf("%w\n%s", err, stays)
 		}
-		select {
-		case <-tick:
-		case <-ctx.Done():
-			if w.warning != "" {
-				waiting += "; the last warning was " + w.warning
-			}
-			return "", fmt.Errorf("%s does not work after %v: %s\n%s", p.Host, p.Timeout, oneLine(cmp.Or(waiting, "no response yet")), stays)
-		}
+		return false, nil
+	})
+	if !wait.Interrupted(err) {
+		return url, err
 	}
+	if w.warning != "" {
+		waiting += "; the last warning was " + w.warning
+	}
+	return "", fmt.Errorf("%s does not work after %v: %s\n%s", p.Host, p.Timeout, oneLine(cmp.Or(waiting, "no response yet")), stays)
 }
 
 func (w *waiter) sayOnce(text string) {

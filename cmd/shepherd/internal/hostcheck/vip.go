@@ -1,6 +1,7 @@
 package hostcheck
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/shepherd-project/shepherd/agent/network/listing"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
@@ -66,13 +68,14 @@ func resolveNeighbour(node *netlink.Handle, link int, ip netip.Addr) (string, er
 	if err := node.NeighSet(&netlink.Neigh{LinkIndex: link, IP: ip.AsSlice(), Flags: netlink.NTF_USE}); err != nil {
 		return "", err
 	}
-	for deadline, poll := time.Now().Add(neighbourTimeout), time.Tick(50*time.Millisecond); ; <-poll {
-		found, err := find(netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_PERMANENT)
-		if found != nil {
-			return found.HardwareAddr.String(), nil
-		}
-		if err != nil || time.Now().After(deadline) {
-			return "", err
-		}
+	var found *netlink.Neigh
+	deadline := time.Now().Add(neighbourTimeout) // a check follows it, so that a busy machine misses no response
+	err = wait.PollUntilContextCancel(context.Background(), 50*time.Millisecond, true, func(context.Context) (_ bool, err error) {
+		found, err = find(netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_PERMANENT)
+		return found != nil || time.Now().After(deadline), err
+	})
+	if found == nil {
+		return "", err
 	}
+	return found.HardwareAddr.String(), nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 
@@ -38,27 +39,29 @@ func (m *Machine) await(ctx context.Context, s Service) error {
 	if err != nil {
 		return err
 	}
-	deadline, poll, progress := time.After(m.Timeout), time.Tick(300*time.Millisecond), time.Tick(10*time.Second)
-	for {
+	began := time.Now()
+	said := began
+	return wait.PollUntilContextCancel(ctx, 300*time.Millisecond, true, func(ctx context.Context) (bool, error) {
 		notReady := s.ready(ctx)
 		switch unit, err := show(ctx, s.Role); {
 		case err != nil:
-			return err
+			return false, err
 		case unit["NRestarts"] != first["NRestarts"]:
-			return errors.New("it exited")
+			return false, errors.New("it exited")
 		case notReady == nil && unit["ActiveState"] == "active":
-			return nil
+			return true, nil
 		case notReady == nil:
 			notReady = errors.New("it is " + unit["ActiveState"])
 		}
-		select {
-		case <-deadline:
-			return fmt.Errorf("not ready after %v: %w", m.Timeout, notReady)
-		case <-progress:
-			m.say("waiting: %v", notReady)
-		case <-poll:
+		if time.Since(began) >= m.Timeout {
+			return false, fmt.Errorf("not ready after %v: %w", m.Timeout, notReady)
 		}
-	}
+		if time.Since(said) >= 10*time.Second {
+			said = time.Now()
+			m.say("waiting: %v", notReady)
+		}
+		return false, nil
+	})
 }
 
 // ready asks the server for /readyz, or the agent's servers for its Node.
