@@ -16,6 +16,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/util/retry"
 
@@ -79,24 +80,21 @@ func (c *Client) change(ctx context.Context, name string, decide func(*replica.R
 
 // await polls until check has nothing more to wait for. It prints each new reason.
 func (c *Client) await(ctx context.Context, check func() (waiting string, err error)) error {
-	for said := ""; ; {
+	said := ""
+	return wait.PollUntilContextCancel(ctx, pollInterval, true, func(context.Context) (bool, error) {
 		waiting, err := check()
 		if apierrors.IsServiceUnavailable(err) || apierrors.IsTimeout(err) {
 			waiting, err = "waiting for the servers", nil
 		}
 		if err != nil || waiting == "" {
-			return err
+			return true, err
 		}
 		if waiting != said {
 			said = waiting
 			fmt.Fprintln(c.Progress, waiting)
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
+		return false, nil
+	})
 }
 
 // awaitRecord is await for a claim's record.
