@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/atomicfile"
@@ -144,23 +145,28 @@ func (c *clients) changeSchedule(ctx context.Context, progress io.Writer, change
 		return nil, explainEarlierRelease(err)
 	}
 	start := time.Now()
-	for said := start; ; {
-		report, err := c.backupReport(ctx, false)
-		if err == nil && report.Schedule.Revision >= info.Revision && !report.Pending {
-			return report, nil
+	said := start
+	var report *backup.Report
+	err := wait.PollUntilContextCancel(ctx, 200*time.Millisecond, true, func(ctx context.Context) (_ bool, err error) {
+		if report, err = c.backupReport(ctx, false); err != nil {
+			return false, err
 		}
-		if err == nil && time.Since(start) > backupWait {
-			err = fmt.Errorf("they are not complete after %v", backupWait)
+		if report.Schedule.Revision >= info.Revision && !report.Pending {
+			return true, nil
 		}
-		if err != nil {
-			return nil, fmt.Errorf("the servers are making the backups, and `sheepctl backup schedule` shows their state: %w", err)
+		if time.Since(start) > backupWait {
+			return false, fmt.Errorf("they are not complete after %v", backupWait)
 		}
 		if time.Since(said) >= progressEvery {
 			said = time.Now()
 			fmt.Fprintf(progress, "waiting for the backups (%v)\n", time.Since(start).Round(time.Second))
 		}
-		time.Sleep(200 * time.Millisecond)
+		return false, nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("the servers are making the backups, and `sheepctl backup schedule` shows their state: %w", err)
 	}
+	return report, nil
 }
 
 // backupFailure names the targets of the cluster's schedule that fail.

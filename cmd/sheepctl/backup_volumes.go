@@ -13,6 +13,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
@@ -299,22 +300,26 @@ func (c *clients) awaitVolumes(ctx context.Context, out, progress io.Writer, rep
 
 // pollVolumes asks for the status until check waits for nothing, or fails. It outlasts an election.
 func (c *clients) pollVolumes(ctx context.Context, progress io.Writer, check func(volumebackup.Status) (waitingFor string, err error)) (volumebackup.Status, error) {
-	for said, heard := time.Now(), time.Now(); ; time.Sleep(500 * time.Millisecond) {
-		status, err := c.volumeStatus(ctx)
+	var status volumebackup.Status
+	said, heard := time.Now(), time.Now()
+	err := wait.PollUntilContextCancel(ctx, 500*time.Millisecond, true, func(ctx context.Context) (_ bool, err error) {
+		status, err = c.volumeStatus(ctx)
 		if err != nil && (time.Since(heard) > time.Minute || ctx.Err() != nil) {
-			return status, err
+			return false, err
 		}
 		if err != nil {
-			continue
+			return false, nil
 		}
 		heard = time.Now()
 		waitingFor, err := check(status)
 		if waitingFor == "" || err != nil {
-			return status, err
+			return true, err
 		}
 		if time.Since(said) >= progressEvery {
 			said = time.Now()
 			fmt.Fprintln(progress, waitingFor)
 		}
-	}
+		return false, nil
+	})
+	return status, err
 }
