@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -54,14 +55,27 @@ func newUpCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 }
 
 // addVIPFlag defines --vip as --set vip=IP. It refuses an empty value, which would remove the VIP.
+// The value joins those of --set after all flags are parsed, because the first --set replaces the list.
 func addVIPFlag(cmd *cobra.Command, o *deploy.Options) {
+	var given []string
 	cmd.Flags().Func("vip", "An unused `IP` of the machines' subnet, at which the API and all sites survive the loss of a machine; the cluster keeps it", func(text string) error {
 		ip, err := setting.ParseVIP(text)
 		if err == nil {
-			o.Set = append(o.Set, "vip="+ip.String())
+			given = append(given, "vip="+ip.String())
 		}
 		return err
 	})
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		for _, pair := range given {
+			i := slices.IndexFunc(o.Set, func(other string) bool { return strings.HasPrefix(other, "vip=") })
+			if i < 0 {
+				o.Set = append(o.Set, pair)
+			} else if o.Set[i] != pair {
+				return fmt.Errorf("the VIP is given twice, as %q and %q: give one --vip", o.Set[i], pair)
+			}
+		}
+		return nil
+	}
 }
 
 const addRemovedHelp = "Add the machines of the cluster file that were removed from the cluster; without it they are left out"
