@@ -3,6 +3,7 @@ package deploy
 import (
 	"strings"
 	"testing"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -15,12 +16,12 @@ func TestRestoreOffersANewerRepository(t *testing.T) {
 		{Namespace: "shop", Claim: "data", Repository: "second", Snapshot: "22222222"},
 		{Namespace: "shop", Claim: "data", Repository: "first", Snapshot: "11111111", ClaimUID: "own"},
 	}
-	doubts := doubtsAbout(v, nil, nil, backups)
+	doubts := doubtsAbout(v, nil, nil, backups, time.Time{})
 	if len(doubts) != 1 || !strings.Contains(doubts[0], "restore-volume shop/data --replace --at 22222222") {
 		t.Errorf("doubts = %q, want the offer of the newer backup", doubts)
 	}
 	backups[0].ClaimUID = "own"
-	if doubts := doubtsAbout(v, nil, nil, backups); len(doubts) > 0 {
+	if doubts := doubtsAbout(v, nil, nil, backups, time.Time{}); len(doubts) > 0 {
 		t.Errorf("with a UID: %q", doubts)
 	}
 }

@@ -204,6 +204,9 @@ func planLostReplicas(volumes []lostVolume, backups []volumebackup.Backup, now t
 			p.cost("the replicated claim %s %s", v, v.choice())
 		case saved && !b.Dump:
 			p.cost("the replicated claim %s will get the data of its backup (%s); later changes are lost", v, describeBackup(b, now))
+			for _, doubt := range doubtsAbout(localVolume{claim: v.String(), owner: v.claim.ObjectMeta}, nil, nil, backups, now) {
+				p.cost("%s", doubt)
+			}
 		default:
 			p.cost("the replicated claim %s has lost both copies, and no backup of its files is listed. Its pods will wait", v)
 		}

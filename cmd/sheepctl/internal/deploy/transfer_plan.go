@@ -140,6 +140,11 @@ func doubtsAbout(v localVolume, all []localVolume, present map[string]bool, back
 			"For that, run `sheepctl backup restore-volume %s --replace --at %.8s`",
 			v, describeBackup(fuller[0], now), v.claim, fuller[0].Snapshot))
 	}
+	if later := volumebackup.Unattributed(backups, &v.owner); len(later) > 0 {
+		doubts = append(doubts, fmt.Sprintf("a newer backup (%s) is of %s, or of a later claim with its name. "+
+			"For that, run `sheepctl backup restore-volume %s --replace --at %.8s`",
+			describeBackup(later[0], now), v, v.claim, later[0].Snapshot))
+	}
 	b, _ := volumebackup.NewestOf(backups, &v.owner)
 	for _, other := range all {
 		if !other.stays || !present[other.Name] {
