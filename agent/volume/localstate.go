@@ -70,7 +70,7 @@ func (m *Manager) mountLocal(ctx context.Context, r *request) error {
 		return fmt.Errorf("%w. `sheepctl doctor` says how to go on", found.problem)
 	}
 	m.limitLocal(r, path)
-	if err := bindDirectory(ctx, r, path); err != nil {
+	if err := m.bindDirectory(ctx, r, path); err != nil {
 		return err
 	}
 	mounted, err := os.Stat(r.path)
