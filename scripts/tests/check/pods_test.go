@@ -16,8 +16,6 @@ const podHome = "api/wire/pod.go"
 // ownPodReadings are the other files and packages that may spell these out.
 var ownPodReadings = []string{
 	"api/resource/internal/podspec/volume.go", // it validates the field
-	"cmd/sheepctl/internal/deploy/...",
-	"cmd/sheepctl/internal/nsrestore/...",
 }
 
 func TestPodReadingsHaveOneHome(t *testing.T) {

@@ -21,20 +21,10 @@ import (
 // pods lists those that have not finished.
 func (r *run) pods(ctx context.Context) ([]corev1.Pod, error) {
 	pods, err := listOf[corev1.Pod](ctx, r.first(), podsPath)
-	return slices.DeleteFunc(pods, finished), err
-}
-
-func finished(p corev1.Pod) bool {
-	return p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
+	return slices.DeleteFunc(pods, func(p corev1.Pod) bool { return wire.PodFinished(&p) }), err
 }
 
 func nameOf(p *corev1.Pod) string { return p.Namespace + "/" + p.Name }
-
-func podReady(p *corev1.Pod) bool {
-	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
-}
 
 // drainOf asks the findings what a drain of the node would cost now.
 func (r *run) drainOf(ctx context.Context, node string) (findings.Drain, error) {
@@ -101,7 +91,7 @@ func (r *run) checkBudgets(ctx context.Context, names []string) error {
 		}
 		stopping := collect(pods, func(p corev1.Pod) (string, bool) {
 			selected := p.Namespace == b.Namespace && selector.Matches(k8slabels.Set(p.Labels))
-			return nameOf(&p), selected && podReady(&p) && slices.Contains(names, nameOf(&p))
+			return nameOf(&p), selected && wire.PodReady(&p) && slices.Contains(names, nameOf(&p))
 		})
 		if len(stopping) <= int(b.Status.DisruptionsAllowed) {
 			continue

@@ -157,7 +157,7 @@ func (r *run) stillDown() string {
 	down := slices.Concat(
 		collect(status.Members, func(m wire.Member) (string, bool) { return "server " + m.Name, !m.Healthy }),
 		collect(nodes, func(n corev1.Node) (string, bool) { return "node " + n.Name, !isReady(n) }),
-		collect(pods, func(p corev1.Pod) (string, bool) { return "pod " + nameOf(&p), !podReady(&p) }))
+		collect(pods, func(p corev1.Pod) (string, bool) { return "pod " + nameOf(&p), !wire.PodReady(&p) }))
 	if len(down) == 0 {
 		return "The cluster reports no server, node or pod as down"
 	}

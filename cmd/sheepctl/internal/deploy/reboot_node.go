@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // cordonManager is the field manager of this command's cordon. An uncordon ends its ownership, so an
@@ -134,7 +135,7 @@ func ownerOf(p *corev1.Pod) string {
 func countUnready(pods []corev1.Pod) map[string]int {
 	counts := map[string]int{}
 	for _, p := range pods {
-		if !podReady(&p) && p.DeletionTimestamp == nil {
+		if !wire.PodReady(&p) && p.DeletionTimestamp == nil {
 			counts[ownerOf(&p)]++
 		}
 	}

@@ -248,9 +248,7 @@ func (m *removal) heldVolumes(ctx context.Context) (held []string, err error) {
 
 func claims(pod corev1.Pod, v corev1.PersistentVolume) bool {
 	ref := v.Spec.ClaimRef
-	return ref != nil && ref.Namespace == pod.Namespace && slices.ContainsFunc(pod.Spec.Volumes, func(own corev1.Volume) bool {
-		return own.PersistentVolumeClaim != nil && own.PersistentVolumeClaim.ClaimName == ref.Name
-	})
+	return ref != nil && ref.Namespace == pod.Namespace && slices.Contains(wire.PersistentClaims(&pod), ref.Name)
 }
 
 func staysOutOfService(pod corev1.Pod) bool {

@@ -80,8 +80,8 @@ func TestPodsToAwait(t *testing.T) {
 	pods[0].Spec.Volumes = []corev1.Volume{{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: claim}}}
 	for node, want := range map[string]string{"c": "[web-1=false web-2=false]", "c-": "[db=true web-1=false web-2=false]"} {
 		awaited := podsToAwait(&nodesOf(node)[0], pods, []corev1.PersistentVolume{volumeOn("c", "data")})
-		got := fmt.Sprint(collect(awaited, func(p corev1.Pod) (string, bool) { return fmt.Sprintf("%s=%v", p.Name, podReady(&p)), true }))
-		if got != want || podReady(&pods[0]) {
+		got := fmt.Sprint(collect(awaited, func(p corev1.Pod) (string, bool) { return fmt.Sprintf("%s=%v", p.Name, wire.PodReady(&p)), true }))
+		if got != want || wire.PodReady(&pods[0]) {
 			t.Errorf("node %s: got %s, want %s and an unchanged input", node, got, want)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/replica/drbdhost"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
@@ -41,8 +42,7 @@ func (t *restore) lostVolumes(ctx context.Context) (all []lostVolume, err error)
 		volume := &t.saved.volumes[i]
 		r, err := replica.Of(volume)
 		at := slices.IndexFunc(t.saved.claims, func(c corev1.PersistentVolumeClaim) bool {
-			owner := metav1.GetControllerOf(&c)
-			return c.Spec.VolumeName == volume.Name && (owner == nil || owner.Kind != "Pod")
+			return c.Spec.VolumeName == volume.Name && !wire.ClaimEphemeral(&c)
 		})
 		if err != nil || at < 0 {
 			continue
@@ -128,11 +128,8 @@ func (t *restore) fillReplica(ctx context.Context, v lostVolume, b volumebackup.
 
 // restartUsers ends the backup's pods of a claim, because a volume is replicated only while no node has its pod.
 func (t *restore) restartUsers(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
-	isClaim := func(v corev1.Volume) bool {
-		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name
-	}
 	for _, old := range t.saved.pods {
-		if old.Namespace != claim.Namespace || finished(old) || !slices.ContainsFunc(old.Spec.Volumes, isClaim) {
+		if old.Namespace != claim.Namespace || wire.PodFinished(&old) || !slices.Contains(wire.PersistentClaims(&old), claim.Name) {
 			continue
 		}
 		options := metav1.DeleteOptions{GracePeriodSeconds: new(int64), Preconditions: &metav1.Preconditions{UID: &old.UID}}

@@ -153,7 +153,7 @@ func planLostPods(pods []corev1.Pod, heirs map[string]*service) (p plan) {
 	for i := range pods {
 		pod := &pods[i]
 		heir, name := heirs[pod.Spec.NodeName], pod.Namespace+"/"+pod.Name
-		if heir == nil || finished(*pod) {
+		if heir == nil || wire.PodFinished(pod) {
 			continue
 		}
 		owner := metav1.GetControllerOf(pod)

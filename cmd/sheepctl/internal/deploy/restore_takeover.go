@@ -169,8 +169,8 @@ func (t *restore) believer(ctx context.Context) func(*corev1.Pod) bool {
 	}
 	return func(pod *corev1.Pod) bool {
 		node := pod.Spec.NodeName
-		mustRestart := t.x.heirs[node] != nil || slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-			return v.PersistentVolumeClaim != nil && t.x.absent[pod.Namespace+"/"+v.PersistentVolumeClaim.ClaimName]
+		mustRestart := t.x.heirs[node] != nil || slices.ContainsFunc(wire.PersistentClaims(pod), func(claim string) bool {
+			return t.x.absent[pod.Namespace+"/"+claim]
 		})
 		if mustRestart && unchangedSince(t.saved.pods, pod) {
 			return false

@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // A volume keeps its name and its claim. Its pods wait on its node until the directory appears, because an
@@ -67,7 +68,7 @@ func (x *transfer) pickVolumes(volumes []corev1.PersistentVolume, claims []corev
 			return v.Spec.ClaimRef != nil && c.UID == v.Spec.ClaimRef.UID
 		})
 		if at >= 0 {
-			if owner := metav1.GetControllerOf(&claims[at]); owner != nil && owner.Kind == "Pod" {
+			if wire.ClaimEphemeral(&claims[at]) {
 				continue
 			}
 			v.claim = claims[at].Namespace + "/" + claims[at].Name

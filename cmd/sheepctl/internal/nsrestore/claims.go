@@ -204,12 +204,8 @@ func (p *planner) planFill(s *step, b volumebackup.Backup) {
 
 // placementOf returns the constraints of a saved pod of the claim, or nil.
 func (p *planner) placementOf(claim string) *corev1.PodSpec {
-	isClaim := func(v corev1.Volume) bool {
-		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim
-	}
 	for _, pod := range p.saved.pods {
-		finished := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
-		if !finished && slices.ContainsFunc(pod.Spec.Volumes, isClaim) {
+		if !wire.PodFinished(&pod) && slices.Contains(wire.PersistentClaims(&pod), claim) {
 			return &corev1.PodSpec{NodeSelector: pod.Spec.NodeSelector, Affinity: pod.Spec.Affinity, Tolerations: pod.Spec.Tolerations}
 		}
 	}
