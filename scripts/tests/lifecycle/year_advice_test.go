@@ -142,6 +142,9 @@ func (y *team) typeAdvice(command string) error {
 	if newest := regexp.MustCompile(` --uid \S+`).FindString(out); err != nil && newest != "" { // it offers a choice
 		out, err = y.enter(command + newest)
 	}
+	if offer := regexp.MustCompile(`newest ones anyway, give( --at \S+)`).FindStringSubmatch(out); err != nil && offer != nil {
+		out, err = y.enter(command + offer[1])
+	}
 	if match := restoredTime.FindStringSubmatch(out); match != nil {
 		printed, err := time.Parse(time.RFC3339, match[2])
 		must(y.t, err)

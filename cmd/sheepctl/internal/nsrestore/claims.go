@@ -167,15 +167,16 @@ func (p *planner) modeOf(s *step) mode {
 	return replace
 }
 
-// isSavedAgain reports whether a claim of the cluster has a backup of its present volume. It has then been in
-// use for a while, so --overwrite is a new request. The claim may be nil.
+// isSavedAgain reports whether a claim of the cluster has two backups of its present volume. It has then been in
+// use for a while, so --overwrite is a new request. One backup shows nothing, because it follows a minute after
+// the fill. The claim may be nil.
 func (p *planner) isSavedAgain(claim *unstructured.Unstructured) bool {
 	if claim == nil {
 		return false
 	}
 	volume := p.now.volumes[text(claim, "spec", "volumeName")]
 	own := volumebackup.OfClaim(p.now.catalog, claim)
-	return volume != nil && len(own) > 0 && own[0].Time.After(volume.CreationTimestamp.Time)
+	return volume != nil && len(own) > 1 && own[1].Time.After(volume.CreationTimestamp.Time)
 }
 
 func isUsable(b volumebackup.Backup) bool { return b.Snapshot != "" && !b.Dump }

@@ -149,6 +149,11 @@ func TestOverwriteIsNewOnceTheClaimWasSavedAgain(t *testing.T) {
 	p := situation(t, claimFacts{filled, bound, earlier, finishReplace})
 	p.now.catalog = slices.Insert(p.now.catalog, 0,
 		volumebackup.Backup{Namespace: "shop", Claim: "data", ClaimUID: "new", Snapshot: "nine", Time: hour(9)})
+	if s := p.plan()[1]; s.action == overwrite {
+		t.Errorf("after its first backup, the plan is to overwrite it again: %s", s.note)
+	}
+	p.now.catalog = slices.Insert(p.now.catalog, 0,
+		volumebackup.Backup{Namespace: "shop", Claim: "data", ClaimUID: "new", Snapshot: "ten", Time: hour(10)})
 	if s := p.plan()[1]; s.action != overwrite || s.data.fill.Snapshot != "six" {
 		t.Errorf("the plan is to %s it: %s", s.action, s.note)
 	}

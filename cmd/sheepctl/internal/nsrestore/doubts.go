@@ -64,7 +64,9 @@ func (p *planner) successorDoubt(s *step) string {
 		return ""
 	}
 	for _, list := range volumebackup.ByOwner(p.now.catalog, s.GetNamespace(), s.GetName()) {
-		if b := list[0]; b.ClaimUID != "" && b.ClaimUID != s.GetUID() && b.Revision > s.data.backup.Revision {
+		b := list[0]
+		later := b.Revision > s.data.backup.Revision && b.Time.After(s.GetCreationTimestamp().Time)
+		if b.ClaimUID != "" && b.ClaimUID != s.GetUID() && later {
 			return fmt.Sprintf("a later claim of that name has %s: for that, run "+
 				"`sheepctl backup restore-volume %s/%s --replace --at %.8s` afterwards", describe(b), b.Namespace, b.Claim, b.Snapshot)
 		}

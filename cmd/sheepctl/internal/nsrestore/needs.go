@@ -93,7 +93,15 @@ func hasClaimName(value any, claim string) bool {
 
 // isLabeledFor reports whether a claim has a label with the name of a custom object. Some operators set no owners.
 func isLabeledFor(claim, o *object) bool {
-	return o.isCustom() && slices.Contains(slices.Collect(maps.Values(claim.GetLabels())), o.GetName())
+	if !o.isCustom() || slices.Contains(groupsWithoutClaims, o.gvr().Group) {
+		return false
+	}
+	return slices.Contains(slices.Collect(maps.Values(claim.GetLabels())), o.GetName())
+}
+
+// groupsWithoutClaims have routes, certificates and sources of Secrets, which often share an application's name.
+var groupsWithoutClaims = []string{
+	"gateway.networking.k8s.io", "cert-manager.io", "acme.cert-manager.io", "external-secrets.io", "bitnami.com",
 }
 
 // ordinalOf returns the ordinal of the pod for which a StatefulSet makes a claim of that name.

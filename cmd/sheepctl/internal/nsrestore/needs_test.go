@@ -45,6 +45,7 @@ func TestOnlyBringsWhatAWorkloadNeeds(t *testing.T) {
 		{"database/main", []string{operated, claim + "data metadata: {labels: {cluster: main}}"}, "create data, create main"},
 		{"deployment/web", []string{"Deployment.apps web", "ReplicaSet.apps web-1 " + template + "," + ownedBy("web"), claim + "data"},
 			"create web"},
+		{"certificate/main", []string{"Certificate.cert-manager.io main", claim + "data metadata: {labels: {app: main}}"}, "create main"},
 		{"secret/key", []string{"Secret key", savedSet, claim + "data-db-0"}, "create key"},
 	} {
 		p := plannerFor(t, append(c.saved, claim+"unrelated", "Secret unrelated metadata: {uid: secret}"), nil)

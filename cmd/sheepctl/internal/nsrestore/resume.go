@@ -31,7 +31,7 @@ func (r *Restore) choose(ctx context.Context, annotation string) (err error) {
 			return fmt.Errorf("read the record of an earlier restore: %w. %s", err, startOver)
 		}
 	}
-	same := r.Backup == begun.Backup && r.At.Equal(begun.At)
+	same := r.At.Equal(begun.At) && (r.Backup == begun.Backup || r.Backup == begun.Chosen)
 	r.resumes = begun.Chosen != "" && slices.Equal(r.Only, begun.Only) && (same || r.wantsNewest())
 	if len(r.Only) > 0 && len(begun.Only) == 0 {
 		r.standing = annotation
@@ -44,7 +44,9 @@ func (r *Restore) choose(ctx context.Context, annotation string) (err error) {
 	if begun.Chosen != r.Backup && !backup.IsName(begun.Chosen) {
 		return fmt.Errorf("a restore from %q is not complete: to continue, name that backup. %s", begun.Chosen, startOver)
 	}
-	r.Backup, r.At = begun.Backup, begun.At
+	if r.wantsNewest() {
+		r.Backup, r.At = begun.Backup, begun.At
+	}
 	r.saved, err = readNamed(ctx, r.Backups, begun.Chosen, r.Request)
 	if err != nil {
 		return fmt.Errorf("%w\n%s", err, startOver)

@@ -66,9 +66,9 @@ func hasStatusOfTask(o *object) bool {
 
 // isTask is runsOnce, except for an object that owns a service: a database may have the phase Failed too.
 func (s *Saved) isTask(o *object) bool {
+	services := []string{"deployments.apps", "replicasets.apps", statefulSets, "daemonsets.apps", "cronjobs.batch"}
 	isItsService := func(child *object) bool {
-		isService := slices.Contains([]string{"deployments.apps", statefulSets, "daemonsets.apps"}, child.resource)
-		return isService && child.isOwnedBy(o)
+		return slices.Contains(services, child.resource) && child.isOwnedBy(o)
 	}
 	return runsOnce(o) && !slices.ContainsFunc(s.objects, isItsService)
 }

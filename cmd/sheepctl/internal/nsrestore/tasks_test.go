@@ -60,3 +60,13 @@ func TestFailedDatabaseIsNoTask(t *testing.T) {
 		t.Errorf("got %q with the warnings %s", got, warnings)
 	}
 }
+
+func TestOwnerOfAServiceIsNoTask(t *testing.T) {
+	const rollout = "Rollout.example.com main status: {conditions: [{type: Completed, status: 'True'}]}"
+	for _, kind := range []string{"ReplicaSet.apps", "CronJob.batch"} {
+		p := plannerFor(t, []string{rollout, kind + " child" + ownedBy("main")}, nil)
+		if got := planOf(p); !strings.Contains(got, "create main") {
+			t.Errorf("with a %s: got %q", kind, got)
+		}
+	}
+}
