@@ -42,6 +42,9 @@ func (m *Manager) FindUnused(ctx context.Context, volume *corev1.PersistentVolum
 	}
 }
 
+var errMountPoint = errors.New("is a mount point, which a restore cannot fill: " +
+	"unmount it, and move the volume to that disk after the restore")
+
 // FillLocal gives a new local volume its data, unless it has files already. fill gets an empty
 // directory, and returns the one below it that becomes the volume. The volume's directory appears
 // whole and durable, or not at all. Files that pods may not use are an error, and stay.
@@ -55,6 +58,8 @@ func (m *Manager) FillLocal(ctx context.Context, volume *corev1.PersistentVolume
 	case verdict == "":
 		return err
 	case verdict == volumedir.Absent:
+	case verdict == volumedir.Bare && isMount(path):
+		return fmt.Errorf("%s %w", path, errMountPoint)
 	case isEmptyDir(path) && len(m.usesOf(volume.Name)) == 0: // someone has made it by hand
 		if err := os.Remove(path); err != nil {
 			return err

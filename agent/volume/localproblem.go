@@ -28,6 +28,8 @@ func (m *Manager) explain(in *inspection) error {
 		return fmt.Errorf("%s %w%s", shown, errOutdated, whereabouts(latest))
 	case in.facts.OtherKept:
 		return fmt.Errorf("%s %w. %s", shown, errDiverged, m.adviseOnKept(in, shown))
+	case in.facts.Record == nil && in.facts.Found.IsSuperseded():
+		return fmt.Errorf("%s %w%s", shown, errOutdated, whereabouts(in.facts.Found.Stamp))
 	case in.facts.Record == nil:
 		return fmt.Errorf("%s %w. If you still have the original, which a mount may hide, copy it again, "+
 			"and then accept the volume", shown, errDiverged)

@@ -208,6 +208,38 @@ func TestRestoredCluster(t *testing.T) {
 	}
 }
 
+// TestHiddenOriginalMovesToAnotherNode has no record, because a move to another node removes that.
+func TestHiddenOriginalMovesToAnotherNode(t *testing.T) {
+	m := runningMachine(t)
+	m.cleanup()
+	m.sh(`cp -a "$1" disk; mount --bind disk "$1"`, dataPath)
+	m.startAgent()
+	m.wantRows()
+
+	m.cutPower()
+	m.unmount(dataPath)
+	m.sh(`mv "$1" original; cp -a original "$1"`, volumePath)
+	delete(m.volume.Annotations, handover.AnnotationVolumeDirectory)
+	m.startAgent()
+	m.wantWait(handover.VolumeDiverged, "is not the directory that pods last used")
+}
+
+func TestRestoreIntoABareMountPoint(t *testing.T) {
+	m := runningMachine(t)
+	m.stop()
+	m.sh(`mkdir -p disk/lost+found; mount --bind disk "$1"`, volumePath)
+	if err := m.fillWith("backup"); !errors.Is(err, errMountPoint) {
+		t.Fatalf("a restore into a mount point: %v", err)
+	}
+
+	m.unmount(volumePath)
+	m.sh(`rm -r "$1"`, volumePath)
+	m.rows = "backup"
+	allSucceed(t, m.fillWith(m.rows))
+	m.startAgent()
+	m.wantRows()
+}
+
 func (m *machine) fillWith(rows string) error {
 	return m.FillLocal(m.t.Context(), m.volume, func(dir string) (string, error) {
 		m.sh(`mkdir -p "$1/data/db"; printf %s "$2" >"$1/data/db/table"`, dir, rows)

@@ -17,6 +17,9 @@ type Found struct {
 // HasOwnStamp reports whether the stamp was made for this directory, and did not come with a copy.
 func (f Found) HasOwnStamp() bool { return f.Stamp != nil && f.Stamp.ID.Matches(f.ID) }
 
+// IsSuperseded reports whether this is an original whose copy has become the volume, or a copy of such an original.
+func (f Found) IsSuperseded() bool { return f.Stamp != nil && f.Stamp.Superseded }
+
 func (f Found) hasSeal(r Record) bool { return f.Modified.Equal(r.seal()) }
 
 // Facts are all that is known about a volume and the directory at its path.
@@ -107,7 +110,7 @@ func (f Facts) verdictWithoutRecord() Verdict {
 	switch {
 	case f.Marked || f.OtherKept:
 		return Replaced
-	case f.DiskLost && !f.InUse:
+	case f.Found.IsSuperseded(), f.DiskLost && !f.InUse:
 		return f.refusal()
 	case f.Found.HasOwnStamp():
 		return Recorded // the servers could not store the record yet

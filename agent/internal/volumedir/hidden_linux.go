@@ -14,7 +14,8 @@ import (
 )
 
 // Supersede gives the record of a copy to its original, if a mount hides that at the volume's path. The original
-// is then refused even by a cluster that is restored from a backup in which it still was the volume.
+// is then refused even by a cluster that is restored from a backup in which it still was the volume, and by
+// another node to which it is moved.
 func Supersede(path string, original, copied Record) error {
 	path, point := mounts.Resolve(path), original.Mount.Point
 	if point == "" || !mounts.Within(path, point) {
@@ -34,6 +35,7 @@ func Supersede(path string, original, copied Record) error {
 		return err
 	}
 	if dir.ID.Matches(original.ID) {
+		copied.Superseded = true
 		_, err = dir.stamp(copied)
 	}
 	return errors.Join(err, dir.Close())

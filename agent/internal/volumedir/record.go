@@ -56,6 +56,8 @@ type Record struct {
 	Ended bool `json:"ended,omitempty"`
 	// Stamped is false if the disk did not take the stamp, because it was full or read-only.
 	Stamped bool `json:"stamped,omitempty"`
+	// Superseded marks the stamp of an original. The other fields then describe the copy that has become the volume.
+	Superseded bool `json:"superseded,omitempty"`
 }
 
 // Parse reads what [Record.String] wrote. It returns nil for an empty text.

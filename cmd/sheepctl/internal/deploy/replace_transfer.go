@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
@@ -127,6 +128,10 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 			return err
 		}
 		p.cost("the pods of these volumes are down while %s is copied to %s through this machine: %s", humanize.IBytes(uint64(total)), p.next.label, some(names))
+		if wire.HealthOf(p.node) != wire.NodeHealthy {
+			p.cost("node %s does not report on its volumes, so they are copied as they are in %s. "+
+				"If a disk is not mounted there, mount it first", p.Node, from.volumeDir())
+		}
 	}
 	if len(unreadable) == 0 {
 		return nil

@@ -269,6 +269,9 @@ func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Re
 	if v.heir != nil {
 		place = v.heir.host.label + ":" + v.heir.volumeDir() + "/" + v.Name
 	}
+	if v.claim != "" && v.Annotations[handover.AnnotationVolumeDirectory] != "" { // the agent refuses other data
+		place += " and run `sheepctl volume accept " + v.claim + "`"
+	}
 	otherwise := "accept an empty volume with `sheepctl volume accept " + v.claim + "`"
 	if v.claim == "" {
 		otherwise = "delete the PersistentVolume"
