@@ -45,16 +45,19 @@ func TestFailedMountStatesItsCause(t *testing.T) {
 		wire.CauseConfiguration: {Secret: &corev1.SecretVolumeSource{SecretName: "absent"}},
 		wire.CauseVolume:        {HostPath: &corev1.HostPathVolumeSource{Path: t.TempDir() + "/secret", Type: new(corev1.HostPathDirectory)}},
 	} {
-		onNode(t, func(n *node) {
-			pod := agenttest.Pod("a")
-			pod.Spec.Volumes = []corev1.Volume{{Name: "secret", VolumeSource: source}}
-			n.run(pod)
-			n.after(time.Second)
-			n.wantCause("FailedMount", want)
-			n.cluster.Delete(0)
-			if n.after(time.Minute) != nil {
-				t.Error("the pod was not deleted, so its volumes stay mounted")
-			}
-		})
+		for _, mounts := range [][]corev1.VolumeMount{nil, {{Name: "secret", MountPath: "/secret"}}} {
+			onNode(t, func(n *node) {
+				pod := agenttest.Pod("a")
+				pod.Spec.Volumes = []corev1.Volume{{Name: "secret", VolumeSource: source}}
+				pod.Spec.Containers[0].VolumeMounts = mounts
+				n.run(pod)
+				n.after(time.Second)
+				n.wantCause("FailedMount", want)
+				n.cluster.Delete(0)
+				if n.after(time.Minute) != nil {
+					t.Error("the pod was not deleted, so its volumes stay mounted")
+				}
+			})
+		}
 	}
 }

@@ -53,7 +53,7 @@ func (v *volumeSyncer) create(ctx context.Context, pod *corev1.Pod) error {
 	if err := v.setup(ctx, &needed, false); err != nil {
 		return volumeError{err}
 	}
-	v.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, "FailedMount", "Failed to set up volumes: %v", err)
+	v.cfg.Events.PodWarning(pod, "", "FailedMount", cmp.Or(wire.CauseOf(err), wire.CauseVolume), "Failed to set up volumes: %v", err)
 	return nil
 }
 
