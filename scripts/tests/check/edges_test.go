@@ -148,6 +148,7 @@ var allowed = map[string][]string{
 	"cluster/server/internal/recorder": {
 		"fsm", "api/findings", "api/history", "api/resource", "api/wire",
 		"cluster/internal/termlog", "cluster/server/internal/recorder/...",
+		"cluster/backup", // in tests alone
 	},
 	"cluster/server/internal/recorder/internal/record": {
 		"api/findings", "api/history", "api/wire", "cluster/internal/termlog",
