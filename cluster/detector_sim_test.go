@@ -262,6 +262,8 @@ func TestSurvivorThatMustNotLeadGoesLast(t *testing.T) {
 }
 
 // TestTwoOfFiveDieAtOnce: the last words of the other dead one are no veto.
+//
+//gate:slow
 func TestTwoOfFiveDieAtOnce(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 5, func(t *testing.T, seed int64) {
@@ -325,6 +327,7 @@ func TestReturningPeerIsServedAtOnce(t *testing.T) {
 	})
 }
 
+//gate:slow
 func TestKillRightAfterJoin(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 4, func(t *testing.T, seed int64) {

@@ -204,6 +204,7 @@ func TestOneWayPartitionsKillNoLiveNode(t *testing.T) {
 // has the dead node's age at the grace period, with and without the leader's loss.
 //
 //gate:proves node-lost-with-leader
+//gate:slow
 func TestNodeThatDiesWithTheLeaderIsFoundInTheSameTime(t *testing.T) {
 	t.Parallel()
 	found := func(t *testing.T, seed int64, withLeader bool) (took time.Duration) {
@@ -284,6 +285,7 @@ func (h *simHost) terms(t *testing.T) map[string][]string {
 // again and again. What was applied was planned in the term that applied it.
 //
 //gate:proves planning-term
+//gate:slow
 func TestFlappingLeadershipAppliesNothingOfAnOldTerm(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 4, func(t *testing.T, seed int64) {

@@ -278,6 +278,8 @@ func TestFailedTrialIsNotRepeatedAtOnce(t *testing.T) {
 
 // TestStallsOnAllDisksAreNoReasonToGiveUp: each disk stalls for 1 to 3 s now and then, as SD cards
 // do, and the leader's is the first. A leader whose disk then hangs for good still gives up.
+//
+//gate:slow
 func TestStallsOnAllDisksAreNoReasonToGiveUp(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 3, func(t *testing.T, seed int64) {

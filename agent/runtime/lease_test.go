@@ -103,6 +103,8 @@ func TestLeaseIsRenewed(t *testing.T) {
 
 // TestLeaseEndsWithoutAnybodysHelp: no program has to run for a pod to end. There is no agent,
 // and the shim is stopped, or all of the pod sleeps until its time is over.
+//
+//gate:slow
 func TestLeaseEndsWithoutAnybodysHelp(t *testing.T) {
 	const lease = shortLease
 	for name, disturb := range map[string]func(t *testing.T, r *Runtime, over time.Duration) (wake func()){

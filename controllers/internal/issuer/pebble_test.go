@@ -230,6 +230,7 @@ func (c *pebbleCluster) wantOrders(n int32) {
 	}
 }
 
+//gate:slow
 func TestPebble(t *testing.T) {
 	p := startPebble(t)
 	// They mostly wait, so several run at once. With all at once, a busy machine may not let this process

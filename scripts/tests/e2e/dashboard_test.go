@@ -85,6 +85,8 @@ func visitDashboard(t *testing.T, name string, workers int) {
 }
 
 // TestDashboardFailures scripts the responses that a cluster gives only for a moment.
+//
+//gate:slow
 func TestDashboardFailures(t *testing.T) {
 	if out, err := browserScript(t, "failures.js").CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)

@@ -94,6 +94,8 @@ func goInstall(t *testing.T, m *machines.Machine, flags ...string) (commit, log 
 
 // TestGoInstallFindsEverything downloads the module and plans its build. That fails on a replace
 // directive, on a file that a module may not have, and on an embedded file that git ignores.
+//
+//gate:slow
 func TestGoInstallFindsEverything(t *testing.T) {
 	testenv.Root(t)
 	t.Parallel()

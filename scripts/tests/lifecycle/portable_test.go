@@ -16,6 +16,8 @@ import (
 
 // TestClientIsPortable type-checks sheepctl for the other systems of `make dist`. That takes
 // seconds, and compiling it takes minutes.
+//
+//gate:slow
 func TestClientIsPortable(t *testing.T) {
 	t.Parallel()
 	for _, system := range []string{"darwin", "windows"} {
