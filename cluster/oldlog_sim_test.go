@@ -241,7 +241,7 @@ func TestKeptReportBlocksNoMajority(t *testing.T) {
 					t.Fatalf("an entry without a quorum: %v", err)
 				}
 				leader.StopServing(errors.New("a fault"))
-				time.Sleep(3 * time.Second) // the entries that it has held for s3 must not arrive
+				time.Sleep(3 * time.Second)     // the entries that it has held for s3 must not arrive
 				if variant == "another epoch" { // the others were restored to before the write, and s1 was left behind
 					rollBack()
 					c.tune = func(cfg *Config) {
