@@ -87,7 +87,7 @@ func TestQuickStart(t *testing.T) {
 func loneMachine(t *testing.T) *testCluster {
 	t.Helper()
 	needLab(t)
-	c := &testCluster{name: fmt.Sprintf("%s%d-%s", prefix, os.Getpid(), t.Name())}
+	c := &testCluster{name: fmt.Sprintf("%s%d-%s", prefix, os.Getpid(), strings.ReplaceAll(t.Name(), "/", "-"))}
 	c.dir = filepath.Join(workDir, c.name)
 	err := os.Mkdir(c.dir, 0o700)
 	if err == nil {
