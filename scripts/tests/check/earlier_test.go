@@ -114,6 +114,9 @@ func TestEarlierKeepsNoKilledBuild(t *testing.T) {
 	for lines.Scan() && !strings.HasSuffix(lines.Text(), ": compiling") {
 		t.Log(lines.Text())
 	}
+	if err := lines.Err(); err != nil {
+		t.Error(err)
+	}
 	if err := syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
