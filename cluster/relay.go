@@ -15,6 +15,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/internal/link"
+	"github.com/shepherd-project/shepherd/cluster/internal/task"
 )
 
 // With five voters, the only server that reaches a majority may have an outdated log.
@@ -70,7 +71,7 @@ func (r *relay) serveLink(w http.ResponseWriter, req *http.Request) {
 		http.Error(w, ErrUnknownServer.Error(), http.StatusNotFound)
 		return
 	}
-	out, err := r.transport.DialForPeer(member, r.timing.Transport)
+	out, err := r.dialForPeer(member)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadGateway)
 		return
@@ -86,6 +87,20 @@ func (r *relay) serveLink(w http.ResponseWriter, req *http.Request) {
 		err = splice(in, out)
 	}
 	r.logger.Debug("a relayed connection ended", "to", to, "reason", err)
+}
+
+// dialForPeer dials in a task of the server, so that a shutdown waits for it. Raft's dials cannot be canceled.
+func (r *relay) dialForPeer(member raft.Server) (conn net.Conn, err error) {
+	done := make(chan struct{})
+	started := r.tasks.Go(func() {
+		defer close(done)
+		conn, err = r.transport.DialForPeer(member, r.timing.Transport)
+	})
+	if !started {
+		return nil, task.ErrStopped
+	}
+	<-done
+	return conn, err
 }
 
 // splice copies both ways until one side ends, and returns that side's error.
