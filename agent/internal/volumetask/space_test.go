@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/internal/disktest"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
@@ -136,7 +138,15 @@ func TestNextBackupReadsOnlyWhatHasChanged(t *testing.T) {
 
 		// The leader checks a repository only after a backup, so a lost parent must not prevent that.
 		must(t, os.RemoveAll(n.repositories+"/data/data"))
-		n.backup("", v)
+		n.assign(volumebackup.KindBackup, v)
+		report := n.finish()
+		if report.Error != "" || len(report.Snapshots) != 1 || len(report.Snapshots[0].ID) != 64 {
+			t.Errorf("the backup has failed: %+v", report)
+		}
+		// The trial restore needs a lost file only if the new snapshot shares its top directory with the parent.
+		if report.RestoreError != "" && !strings.Contains(report.RestoreError, "the repository lacks the file") {
+			t.Errorf("the trial restore has failed for another reason: %+v", report)
+		}
 	})
 }
 
