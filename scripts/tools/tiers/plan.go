@@ -22,14 +22,14 @@ type unit struct {
 type job struct {
 	tier
 	units     []*unit
-	machine   string         // see project
-	compiled  map[string]int // the number of tests in each package's binary
+	machine   string              // see project
+	compiled  map[string][]string // the tests in each package's binary
 	took, cpu time.Duration
 }
 
 // newJob lists the tier's units.
 func (p *project) newJob(t tier) *job {
-	j := &job{tier: t, machine: p.machine, compiled: map[string]int{}}
+	j := &job{tier: t, machine: p.machine, compiled: map[string][]string{}}
 	if t.script != "" {
 		r := result{Key: p.key(t, t.script, ""), Tier: t.name, Test: t.script}
 		j.units = []*unit{{pkg: t.script, result: r}}
@@ -43,7 +43,7 @@ func (p *project) newJob(t tier) *job {
 			if !t.compiles(fn) {
 				continue
 			}
-			j.compiled[dir]++
+			j.compiled[dir] = append(j.compiled[dir], fn.name)
 			if t.selects(fn) {
 				r := result{Key: p.key(t, dir, fn.name), Tier: t.name, Test: dir + "." + fn.name}
 				j.units = append(j.units, &unit{pkg: dir, test: fn.name, marks: fn.marks, cacheable: cacheable, result: r})
@@ -119,58 +119,4 @@ func (g gate) forbiddenSkips(t tier, u *unit) (failures []failure) {
 // pending returns the units that have not passed.
 func (j *job) pending() []*unit {
 	return slices.DeleteFunc(slices.Clone(j.units), func(u *unit) bool { return u.result.Passed })
-}
-
-// batch is the units that one command runs.
-type batch struct {
-	units   []*unit
-	command []string
-}
-
-// batches returns the commands for the pending units. Whole packages share one, which tests them side by side.
-func (j *job) batches() (batches []batch) {
-	byPackage := map[string][]*unit{}
-	for _, u := range j.pending() {
-		if j.script != "" {
-			return []batch{{j.units, []string{j.script}}}
-		}
-		byPackage[u.pkg] = append(byPackage[u.pkg], u)
-	}
-	whole := map[bool][]string{} // by whether Go's test cache may be used
-	for _, pkg := range slices.Sorted(maps.Keys(byPackage)) {
-		units := byPackage[pkg]
-		cached := !slices.ContainsFunc(units, func(u *unit) bool { return !u.cacheable })
-		if len(units) == j.compiled[pkg] {
-			whole[cached] = append(whole[cached], pkg)
-			continue
-		}
-		var names []string
-		for _, u := range units {
-			names = append(names, u.test)
-		}
-		flags := append(j.runnerFlags(cached), "-run=^("+strings.Join(names, "|")+")$")
-		batches = append(batches, batch{units, j.command([]string{"./" + pkg}, flags...)})
-	}
-	for _, cached := range []bool{true, false} {
-		var units []*unit
-		var packages []string
-		for _, pkg := range whole[cached] {
-			units = append(units, byPackage[pkg]...)
-			packages = append(packages, "./"+pkg)
-		}
-		if len(units) > 0 {
-			batches = append(batches, batch{units, j.command(packages, j.runnerFlags(cached)...)})
-		}
-	}
-	return batches
-}
-
-// runnerFlags returns the flags of go test that every tier gets.
-func (j *job) runnerFlags(cached bool) []string {
-	flags := []string{"-json", "-vet=off", "-timeout=0"} // scripts/lint vets all packages at once
-	if cached {
-		// This matches no test. It puts the machine's state into the key of Go's test cache.
-		return append(flags, "-skip=^"+j.machine+"$")
-	}
-	return append(flags, "-count=1")
 }
