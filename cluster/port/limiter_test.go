@@ -254,6 +254,8 @@ func TestStalledHandshakesHoldNothing(t *testing.T) {
 
 // TestHerdGetsIn: agents that come back all at once, from one address and more than
 // there are slots for, all get in, though some have to try again.
+//
+//gate:slow
 func TestHerdGetsIn(t *testing.T) {
 	c := newCredentials(t)
 	port := c.port(func(cfg *Config) {

@@ -23,6 +23,8 @@ import (
 )
 
 // TestAgainstNginx sends the same requests to nginx and to the proxy, for pairs and triples of Ingresses.
+//
+//gate:slow
 func TestAgainstNginx(t *testing.T) {
 	testenv.Long(t)
 	program := testenv.Program(t, "nginx")

@@ -49,6 +49,7 @@ func (c *testCluster) runAtDesk(t testing.TB, cmd *exec.Cmd, env ...string) {
 	}
 }
 
+//gate:release
 func TestDashboard(t *testing.T) { visitDashboard(t, "dashboard.js", 3) }
 
 // TestDashboardOutages breaks workloads in every way, and asks the page and doctor for the causes.

@@ -60,6 +60,8 @@ type deviceCluster struct {
 }
 
 // TestDevicePlugin follows devices from the plugin's registration to a reboot.
+//
+//gate:release
 func TestDevicePlugin(t *testing.T) {
 	needLab(t)
 	program := filepath.Join(binDir, "deviceplugin")

@@ -52,6 +52,8 @@ func causes(r *findings.Report) (text string) {
 }
 
 // TestFindings breaks a cluster with default settings, and compares what the servers and doctor say.
+//
+//gate:release
 func TestFindings(t *testing.T) {
 	c := newCluster(t, 3, usualConfig)
 	admin, shop, data := c.sheepctl(t), c.sheepctl(t), c.sheepctl(t)

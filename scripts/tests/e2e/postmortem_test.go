@@ -27,6 +27,8 @@ spec:
 `
 
 // TestPostmortem follows the advice of a rollback's and a failed Job's events.
+//
+//gate:release
 func TestPostmortem(t *testing.T) {
 	c := ownCluster(t, 2)
 	p, w1 := c.sheepctl(t), c.workers[0]

@@ -57,7 +57,7 @@ func except(tiers []tier, m mark) []tier {
 var (
 	lint      = tier{name: "lint", script: "scripts/lint"}
 	compat    = tier{name: "released names", script: "scripts/compat/run"}
-	consensus = tier{name: "consensus under the race detector", flags: "-race",
+	consensus = tier{name: "consensus under the race detector", flags: "-race", except: markSlow,
 		packages: `./fsm/... ./cluster/internal/... ./cluster/port ./cluster/storage ./cluster/join ./cluster/backup
 			./cluster/pki/... ./cluster/seal/...`}
 )
@@ -69,7 +69,7 @@ var ci = slices.Concat(short, []tier{
 	lint,
 	{name: "kept simulation seeds", only: markCI, packages: "./scripts/sim"},
 	consensus,
-	{name: "short simulations under the race detector", flags: "-race -short", packages: "./cluster"},
+	{name: "short simulations under the race detector", flags: "-race -short", except: markSlow, packages: "./cluster"},
 	compat,
 
 	{name: "core tests with real pods", lane: clusters, flags: oneCluster, only: markCI, packages: "./scripts/tests/..."},
@@ -81,6 +81,9 @@ var ci = slices.Concat(short, []tier{
 const unracedAgent = "./agent/internal/confine ./agent/internal/proxysync"
 
 const drbdModel = "./agent/internal/replicas/drbdsim"
+
+const concurrentControllers = `./controllers ./controllers/internal/autoscaler ./controllers/internal/issuer/...
+	./controllers/internal/runner ./controllers/internal/nodefailure ./controllers/loop ./controllers/internal/loadbalancer`
 
 // everything is `make test-all`. It has every test of the earlier gates.
 var everything = []tier{
@@ -97,22 +100,20 @@ var everything = []tier{
 	{name: "histories of the simulated API", packages: "./scripts/histories"},
 	{name: "model of replicated volumes", packages: drbdModel},
 	consensus,
-	{name: "controllers under the race detector", flags: "-race",
-		packages: `./controllers ./controllers/internal/autoscaler ./controllers/internal/issuer/...
-			./controllers/internal/runner ./controllers/internal/nodefailure ./controllers/loop
-			./controllers/internal/loadbalancer`},
+	{name: "controllers under the race detector", flags: "-race", except: markSlow, packages: concurrentControllers},
 	{name: "simulations of consensus", flags: "-sim.seeds=2", packages: "./cluster"},
 	{name: "tools",
 		packages: "./scripts/recipes ./scripts/tools/... ./scripts/demo ./scripts/testenv ./scripts/tests/check"},
 
 	// The longest come first, so that the cores end at about the same time.
 	{name: "clients and real pods", lane: clusters, flags: oneCluster, packages: "./scripts/tests/e2e/..."},
+	{name: "agent under the race detector", lane: clusters, flags: "-race", except: markSlow,
+		packages: "./agent/... ./scripts/machines/..."},
 	{name: "install and upgrade", lane: clusters, flags: oneCluster, packages: "./scripts/tests/lifecycle/..."},
 	{name: "server processes", lane: clusters, flags: oneCluster, packages: "./cmd/shepherd/... ./cmd/internal/..."},
 	{name: "another kernel", lane: clusters, flags: oneCluster, except: markAlone,
 		packages: "./scripts/tests/vm/... ./scripts/containers"},
-	{name: "agent under the race detector", lane: clusters, flags: "-race", packages: "./agent/... ./scripts/machines/..."},
-	{name: "short tests of the agent", lane: clusters, flags: "-short",
+	{name: "slow tests of the agent", lane: clusters, only: markSlow,
 		packages: "./agent/...", without: unracedAgent + " " + drbdModel},
 	{name: "agent without the race detector", lane: clusters, packages: unracedAgent},
 	{name: "benchmark drivers and fixtures", lane: clusters, flags: oneCluster,
@@ -124,6 +125,8 @@ var everything = []tier{
 // release is `make release-check`. It adds what a release needs, and a change does not.
 var release = slices.Concat(everything, scenarios(markRelease, clusters), []tier{
 	{name: "simulations under the race detector", flags: "-race -sim.seeds=2", packages: "./cluster"},
+	{name: "slow tests under the race detector", lane: clusters, flags: "-race", only: markSlow,
+		packages: consensus.packages + " ./agent/... " + concurrentControllers},
 	{name: "recipes", only: markRelease, packages: "./scripts/recipes"},
 	{name: "short tests without root, git or downloads", lane: clusters, flags: "-short", fresh: true, packages: "./..."},
 	{name: "real DRBD", lane: alone, only: markAlone, packages: "./scripts/tests/vm/..."},

@@ -46,6 +46,8 @@ func (p *project) checkMembership(t *testing.T) {
 	long := func(tiers []tier) []tier { return slices.DeleteFunc(slices.Clone(tiers), tier.short) }
 	solitary := slices.DeleteFunc(long(release), func(t tier) bool { return t.lane != alone })
 	unraced := slices.DeleteFunc(slices.Clone(ci), func(t tier) bool { return t.races() || t.only != "" })
+	raced := slices.DeleteFunc(slices.Clone(release), func(t tier) bool { return !t.races() })
+	isRaced := func(dir string) bool { return slices.ContainsFunc(raced, func(t tier) bool { return t.has(dir) }) }
 	for _, pkg := range p.packages {
 		for _, fn := range pkg.tests {
 			require := func(applies bool, what string, tiers []tier) {
@@ -60,6 +62,7 @@ func (p *project) checkMembership(t *testing.T) {
 			require(has(markCI), ".ci/run", long(ci))
 			require(!later || has(markProves) || has(markCI), "make test-all", long(everything))
 			require(!has(markSoak) || has(markRelease), "make release-check", long(release))
+			require(has(markSlow) && !has(markNoRace) && fn.compiledWith("race") && isRaced(pkg.dir), "the race detector", raced)
 			require(has(markAlone), "the last lane", solitary)
 			require(has(markSoak), "make soak", gates["soak"].tiers)
 

@@ -13,6 +13,7 @@ type mark string
 
 const (
 	// markSlow moves a simulation or search from make test to .ci/run, where it runs with -short.
+	// Only the release gate runs it under the race detector.
 	markSlow mark = "//gate:slow"
 	// markCI is for a slow test that has caught a fault, or proves the product's promise. It joins .ci/run.
 	markCI mark = "//gate:ci"
