@@ -104,7 +104,7 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 		err = r.Context().Err() // the client has gone; there is nobody to tell
 	case err != nil && (errors.Is(err, wire.ErrAmbiguous) || r.Context().Err() != nil):
 		// No Retry-After: client-go would send it again, as a new request.
-		err = apierrors.NewTimeoutError(fmt.Sprintf("%s %s: timed out waiting for a leader, the change may or may not have been made", info.Verb, r.URL.Path), 0)
+		err = apierrors.NewTimeoutError(fmt.Sprintf("%s %s: the change may or may not have been made: %v", info.Verb, r.URL.Path, err), 0)
 	case err != nil:
 		err = apistatus.Unavailable(fmt.Sprintf("%s %s: ", info.Verb, r.URL.Path), err)
 	case resp.NotLeader:
