@@ -41,16 +41,17 @@ var allowed = map[string][]string{
 	"cluster/internal/clock":             {"fsm"},
 	"cluster/internal/connset":           {},
 	"cluster/internal/detector":          {"api/wire", "cluster/internal/election", "cluster/internal/link", "cluster/internal/task"},
-	"cluster/internal/disk":              {"cluster/storage", "cluster/internal/quorum", "cluster/internal/task"},
+	"cluster/internal/disk":              {"cluster/storage", "cluster/internal/quorum", "cluster/internal/sendahead", "cluster/internal/task"},
 	"cluster/internal/election":          {"api/wire", "cluster/internal/quorum"},
 	"cluster/internal/inflight":          {"fsm", "api/wire"},
 	"cluster/internal/link":              {"api/wire", "cluster/internal/connset", "cluster/internal/task"},
 	"cluster/internal/quorum":            {"cluster/internal/task"},
 	"cluster/internal/looptest":          {"fsm"},
+	"cluster/internal/sendahead":         {},
 	"cluster/internal/task":              {},
 	"cluster/internal/watermark":         {"cluster/internal/mounts", "cluster/internal/quorum", "cluster/storage"},
 	"cluster/internal/timeouts":          {},
-	"cluster/internal/transport":         {"cluster/storage", "cluster/internal/bulk", "cluster/internal/connset", "cluster/internal/detector", "cluster/internal/disk", "cluster/internal/quorum", "cluster/internal/task", "cluster/simnet"}, // the last one in tests alone
+	"cluster/internal/transport":         {"cluster/storage", "cluster/internal/bulk", "cluster/internal/connset", "cluster/internal/detector", "cluster/internal/disk", "cluster/internal/quorum", "cluster/internal/sendahead", "cluster/internal/task", "cluster/simnet"}, // the last one in tests alone
 	"cluster/port":                       {"api/wire", "cluster/pki", "cluster/pki/pkitest", "cluster/simnet"},                                                                                                                                 // the last two in tests alone
 	"cluster/internal/bitflip":           {},
 	"cluster/storage":                    {"cluster/internal/bitflip"},
