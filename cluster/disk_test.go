@@ -138,13 +138,15 @@ func testFullDisk(t *testing.T, why error, rounds int) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		switch code, body, err := c.write(ctx, c.hosts[0], "PUT", "none", "v"); {
-		case err == nil && code < 400:
-			t.Errorf("a write without a disk: %d %s", code, body)
-		case !errors.Is(err, ErrNoLeader), !strings.Contains(err.Error(), why.Error()):
-			t.Errorf("a write without a disk: %v", err)
-		case why != syscall.EIO && errors.Is(err, ErrAmbiguous):
-			t.Errorf("a write that no disk took may have happened: %v", err)
+		for _, first := range []bool{true, false} { // the first one may be sent before the leader's write fails
+			switch code, body, err := c.write(ctx, c.hosts[0], "PUT", "none", "v"); {
+			case err == nil && code < 400:
+				t.Errorf("a write without a disk: %d %s", code, body)
+			case !errors.Is(err, ErrNoLeader), !strings.Contains(err.Error(), why.Error()):
+				t.Errorf("a write without a disk: %v", err)
+			case !first && errors.Is(err, ErrAmbiguous):
+				t.Errorf("a write that no disk took may have happened: %v", err)
+			}
 		}
 		time.Sleep(10 * time.Second)
 		for _, f := range full {

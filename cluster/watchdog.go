@@ -16,8 +16,8 @@ import (
 )
 
 // The disk watchdog. A leader whose disk stalls still sends heartbeats but commits nothing,
-// forever: Raft writes to its own log before it sends entries, and its main loop waits for
-// that. It cannot even be told to step down. So the server ends itself. That only helps if
+// forever: Raft's main loop waits for the write to its own log, even if the followers have the
+// entries. It cannot even be told to step down. So the server ends itself. That only helps if
 // the others can go on, so they have to prove it first:
 //
 //   - A server says that its disk stalls when a call has not returned for half of

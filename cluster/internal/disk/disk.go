@@ -32,6 +32,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/sendahead"
 	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
@@ -71,7 +72,8 @@ type Store struct {
 
 	unwritten atomic.Pointer[storage.Call] // the write of a configuration that is being retried, or nil
 
-	vote voteState
+	vote   voteState
+	sender sendahead.Sender
 
 	termMu sync.RWMutex // held while another term is written, and by InTerm
 	term   uint64       // on the disk; 0: Raft has not started
@@ -83,6 +85,8 @@ type Store struct {
 	currentErr   error     // the same, but nil again after a success
 	failingSince time.Time // the first failure since entries were written; zero if there was none
 	failedSize   int       // bytes of the smallest write that has failed since one as large succeeded; 0: none has
+
+	writeTime time.Duration // see WriteTime; mu guards it too
 }
 
 // New wraps the files.
@@ -137,8 +141,16 @@ func (s *Store) isTruncation(from uint64) bool {
 // StoreLog writes one entry.
 func (s *Store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs writes entries.
+// StoreLogs writes entries, and returns when they are synced. A leader sends them to its followers meanwhile.
 func (s *Store) StoreLogs(logs []*raft.Log) error {
+	if !s.sendsAhead(logs) {
+		return s.storeWithRetries(logs)
+	}
+	return s.sender.Write(logs, s.cfg.Raft().CommitIndex(), func() error { return s.storeWithRetries(logs) })
+}
+
+// storeWithRetries writes entries, and repeats that where Raft could not go on after an error.
+func (s *Store) storeWithRetries(logs []*raft.Log) error {
 	err := s.storeLogs(logs)
 	truncated := s.truncated.Swap(false)
 	changesMembers := logs[0].Type == raft.LogConfiguration && s.leads()
@@ -166,14 +178,12 @@ func (s *Store) storeLogs(logs []*raft.Log) error {
 	if s.fenced.Load() {
 		return task.ErrStopped
 	}
-	size := 0
-	for _, l := range logs {
-		size += EntryOverhead + len(l.Data)
-	}
-	err := s.record("write entries", size, func() error { return s.LogStore.StoreLogs(logs) })
+	begun := time.Now()
+	err := s.record("write entries", sizeOf(logs), func() error { return s.LogStore.StoreLogs(logs) })
 	if err == nil {
 		s.mu.Lock()
 		s.failingSince = time.Time{}
+		s.writeTime = time.Since(begun)
 		s.mu.Unlock()
 	}
 	return err
@@ -187,10 +197,7 @@ const EntryOverhead = 64
 // many bytes. Raft would step down over it, and small ones would have to wait, too. It
 // only probes if a write of that size has failed.
 func (s *Store) Fits(size int) error {
-	s.mu.Lock()
-	failedSize := s.failedSize
-	s.mu.Unlock()
-	if failedSize == 0 || size+EntryOverhead < failedSize || !s.leadsAlone() {
+	if !s.mayNotFit(size+EntryOverhead) || !s.leadsAlone() {
 		return nil
 	}
 	probe := 4*size + 64<<10 // the file's pages hold entries before it that are written once more

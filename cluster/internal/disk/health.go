@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/shepherd-project/shepherd/cluster/internal/sendahead"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -132,9 +133,12 @@ func (s *Store) RecentFailure() string {
 	return text[:min(len(text), maxReason)]
 }
 
-// NotWritten reports errors after which nothing of an entry is on the disk, because the
-// file system refused the write itself. After an fsync that failed, some of it may be.
+// NotWritten reports errors after which no server has anything of an entry: the file system refused
+// the write itself, and the entry was not sent. After an fsync that failed, some of it may be on the disk.
 func NotWritten(err error) bool {
+	if errors.Is(err, sendahead.ErrSent) {
+		return false
+	}
 	var at *fs.PathError
 	return errors.As(err, &at) && at.Op == "write" &&
 		(errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EROFS))

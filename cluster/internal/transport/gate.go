@@ -35,6 +35,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 		return err
 	}
 	err := t.sendEntries(id, target, req, resp)
+	if d := t.layer.host.Load().Disk; d != nil && err == nil && resp.Success && !heartbeat {
+		d.Sender().Accepted(id, req)
+	}
 	switch {
 	case err == nil && heartbeat && t.diskStalled(id):
 	case err == nil:

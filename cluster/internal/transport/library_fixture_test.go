@@ -152,6 +152,7 @@ type recordingStore struct {
 	full     atomic.Bool
 	reads    recorder[uint64]
 	onDelete func() // may be nil
+	onStore  func() // may be nil
 }
 
 func (s *recordingStore) write(event string, write func() error) error {
@@ -170,6 +171,9 @@ func (s *recordingStore) GetLog(index uint64, entry *raft.Log) error {
 }
 
 func (s *recordingStore) StoreLogs(logs []*raft.Log) error {
+	if s.onStore != nil {
+		s.onStore()
+	}
 	return s.write(fmt.Sprintf("store %v %d-%d", logs[0].Type, logs[0].Index, logs[len(logs)-1].Index), func() error { return s.InmemStore.StoreLogs(logs) })
 }
 

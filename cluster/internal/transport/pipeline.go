@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/cluster/internal/detector"
+	"github.com/shepherd-project/shepherd/cluster/internal/sendahead"
 )
 
 // AppendEntriesPipeline opens a pipeline that closes itself after its first failure.
@@ -16,15 +17,21 @@ import (
 // nothing ends it. The leader would never replicate to that follower again, although
 // heartbeats go on, and Raft could not be shut down. Closing the pipeline ends the
 // send.
+//
+// The pipeline also sends entries while the leader writes them; see package sendahead.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
 	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, t.route(id, target))
 	if err != nil {
 		return nil, fmt.Errorf("pipeline to %s: %w", id, err)
 	}
-	p := newPipeline(batchingPipeline{inner, t.layer.host.Load()})
+	host := t.layer.host.Load()
+	p := newPipeline(batchingPipeline{inner, host})
 	p.rarely = func() bool { return t.repeatsRarely(id) }
 	go p.announceCommits(&t.commits)
-	return p, nil
+	if host.Disk == nil {
+		return p, nil
+	}
+	return host.Disk.Sender().Pipeline(id, p), nil
 }
 
 func newPipeline(inner raft.AppendPipeline) *pipeline {
@@ -77,10 +84,7 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 }
 
 func (p *pipeline) sendLocked(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	p.empty = *req
-	if n := len(req.Entries); n > 0 {
-		p.empty.Entries, p.empty.PrevLogEntry, p.empty.PrevLogTerm = nil, req.Entries[n-1].Index, req.Entries[n-1].Term
-	}
+	p.empty = sendahead.After(req)
 	p.announced.committed, p.announced.at = req.LeaderCommitIndex, time.Now()
 	return p.AppendPipeline.AppendEntries(req, resp)
 }
