@@ -55,6 +55,7 @@ type leaderWatcher struct {
 	*replica
 	health     *healthMonitor
 	reads      *reader
+	batch      *batcher
 	timekeeper *timekeeper
 	onReady    func() // called when this server leads with its state complete
 }
@@ -184,6 +185,9 @@ func (w *leaderWatcher) barrier(term uint64) uint64 {
 func (w *leaderWatcher) coverNoop(term uint64) {
 	last := w.raft.LastIndex()
 	w.pause(nil, w.timing.Commit)
+	if w.batch.busy() {
+		return // a slow disk is still writing the first entry, and a barrier would delay its commit
+	}
 	if w.ctx.Err() == nil && w.electedIn(term) && w.raft.LastIndex() == last {
 		w.raft.Barrier(w.timing.Commit) // it fails only if Raft is busy with a write, or the term ends
 	}

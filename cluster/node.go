@@ -205,7 +205,7 @@ func (n *Node) startTasks() {
 	n.tasks.Go(n.commandLevels.run)
 	n.linkServer = link.NewServer(n.ctx, n.linkRoutes(), n.cfg.MaxForwards+1024, n.logger.Named("link"))
 	keeper := &timekeeper{replica: r, health: n.health, peers: n.peers, batch: n.batch, prune: func() { n.live.prune(); n.probes.prune() }}
-	n.tasks.Go((&leaderWatcher{replica: r, health: n.health, reads: n.reads, timekeeper: keeper, onReady: n.members.wakePromoter}).run)
+	n.tasks.Go((&leaderWatcher{replica: r, health: n.health, reads: n.reads, batch: n.batch, timekeeper: keeper, onReady: n.members.wakePromoter}).run)
 	n.tasks.Go(n.serveLinks)
 	n.tasks.Go(n.probes.run)
 	n.tasks.Go(n.members.promoteLoop)

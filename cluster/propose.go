@@ -13,8 +13,8 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// maxInFlight is how many entries of commands are on their way at once: one is written
-// to disks while the next one is sent.
+// maxInFlight is how many entries of commands are on their way at once: one waits for
+// distant followers while the next one is written.
 const maxInFlight = 2
 
 // Propose puts a command into the log and returns what applying it gave. The caller must
@@ -64,6 +64,8 @@ type batcher struct {
 	waiting   []*proposal
 	inFlight  int
 	progress  time.Time     // when an entry last finished, or was sent while none was in flight
+	sentAt    time.Time     // when the last entry was sent
+	delay     *time.Timer   // ends the wait of maySendLocked; nil before the first one
 	sending   bool          // a goroutine is in send
 	suspended int           // while above zero nothing is sent
 	drained   chan struct{} // closed when nothing is in flight any more; nil if nobody waits for that
@@ -116,6 +118,13 @@ func (b *batcher) waitingCount() int {
 	return len(b.waiting)
 }
 
+// busy reports whether an entry is in flight.
+func (b *batcher) busy() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.inFlight > 0
+}
+
 // stalled reports whether entries are in flight, and none has finished for a heartbeat timeout.
 func (b *batcher) stalled() bool {
 	b.mu.Lock()
@@ -141,11 +150,41 @@ func (b *batcher) withdraw(p *proposal) bool {
 
 // startSenderLocked starts a sender if there is something to send and a free slot for it.
 func (b *batcher) startSenderLocked() {
-	if b.sending || b.suspended > 0 || b.inFlight >= maxInFlight || len(b.waiting) == 0 {
+	if b.sending || !b.maySendLocked() {
 		return
 	}
 	b.sending = true
 	go b.send()
+}
+
+func (b *batcher) startSender() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.startSenderLocked()
+}
+
+// maySendLocked reports whether the next entry can go to Raft now.
+//
+// Raft commits nothing while it writes, so a second entry would delay the one in flight by a whole write.
+// It therefore waits for that one, for up to two writes. After that the network is what takes the time, and
+// overlapping pays. A full entry does not wait, because throughput matters more then.
+func (b *batcher) maySendLocked() bool {
+	if b.suspended > 0 || b.inFlight >= maxInFlight || len(b.waiting) == 0 {
+		return false
+	}
+	if b.inFlight == 0 {
+		return true
+	}
+	wait := 2*b.disk.WriteTime() - time.Since(b.sentAt)
+	if wait <= 0 || b.groupLenLocked() < len(b.waiting) {
+		return true
+	}
+	if b.delay == nil {
+		b.delay = time.AfterFunc(wait, b.startSender)
+	} else {
+		b.delay.Reset(wait)
+	}
+	return false
 }
 
 // send gives entries to Raft until no command waits or enough entries are in flight.
@@ -154,10 +193,11 @@ func (b *batcher) send() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	defer func() { b.sending = false }()
-	for b.suspended == 0 && b.inFlight < maxInFlight && len(b.waiting) > 0 {
+	for b.maySendLocked() {
 		group := b.takeLocked()
+		b.sentAt = time.Now()
 		if b.inFlight++; b.inFlight == 1 {
-			b.progress = time.Now()
+			b.progress = b.sentAt
 		}
 		b.mu.Unlock()
 		cmds := make([]fsm.Command, len(group))
@@ -184,17 +224,25 @@ func (b *batcher) send() {
 	}
 }
 
-func (b *batcher) takeLocked() []*proposal {
+// groupLenLocked is how many of the waiting proposals fit into the next entry.
+func (b *batcher) groupLenLocked() int {
 	count, size := 0, 0
 	for _, p := range b.waiting {
 		if count > 0 && (count >= b.cfg.MaxBatch || size+p.size > b.cfg.MaxBatchBytes) {
 			break
 		}
-		p.sent = true
 		count++
 		size += p.size
 	}
+	return count
+}
+
+func (b *batcher) takeLocked() []*proposal {
+	count := b.groupLenLocked()
 	group := b.waiting[:count:count]
+	for _, p := range group {
+		p.sent = true
+	}
 	b.waiting = append([]*proposal(nil), b.waiting[count:]...)
 	return group
 }

@@ -200,7 +200,8 @@ func (srv *instance) startNode() error {
 	cfg.DialLink = func(ctx context.Context, address string) (net.Conn, error) {
 		return srv.network.Conn(dialer.Link(ctx, address))
 	}
-	cfg.LinkListener, cfg.Gate = srv.network.Listener(srv.port.Link()), &srv.disk
+	cfg.LinkListener = srv.network.Listener(srv.port.Link())
+	cfg.Gate = srv.disk.Before(cfg.Gate)
 	cfg.Handler, cfg.Wall = srv.handleForwarded, srv.cfg.Wall
 	if handle := srv.cfg.Handle; handle != nil {
 		cfg.Handler = func(ctx context.Context, req *wire.Request) *wire.Response {

@@ -9,10 +9,14 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/shepherd-project/shepherd/cluster/server"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -62,6 +66,75 @@ func TestBudgetsOfAWriteAndAFailover(t *testing.T) {
 		checkBudget(t, "a write", writes, writeBudget)
 		checkBudget(t, "a failover and its first write", failovers, failoverBudget)
 	})
+}
+
+// slowSyncs makes each transaction of a log take two syncs.
+type slowSyncs struct{ each atomic.Int64 }
+
+func (s *slowSyncs) Wait() { time.Sleep(2 * time.Duration(s.each.Load())) }
+
+// TestBudgetsOfSyncsInARow counts the syncs for which a client waits, in simulated time. They are all that counts
+// on a slow disk. In a failover the candidate stores its vote, and then the voter. Both store the no-op at once,
+// and then the write.
+func TestBudgetsOfSyncsInARow(t *testing.T) {
+	t.Parallel()
+	const (
+		syncTime                  = 50 * time.Millisecond // longer than all other steps together
+		writeSyncs, failoverSyncs = 2, 8
+	)
+	synctest.Test(t, func(t *testing.T) {
+		var disks slowSyncs
+		s := simulate(t, 1, 3, func(cfg *server.Config) { cfg.Cluster.Gate = &disks })
+		disks.each.Store(int64(syncTime))
+		created := 0
+		// firstWrite sends a write through each of the servers, and returns the syncs until the first has succeeded.
+		firstWrite := func(via ...*host) int {
+			begun := time.Now()
+			took := make(chan time.Duration, len(via))
+			var writers sync.WaitGroup
+			for _, h := range via {
+				created++
+				body := fmt.Sprintf(`{"metadata":{"name":"write-%d"}}`, created)
+				writers.Go(func() {
+					if err := s.send(t.Context(), h, "POST", "/api/v1/namespaces/default/configmaps", body).want(http.StatusCreated); err != nil {
+						t.Error(err)
+					}
+					took <- time.Since(begun)
+				})
+			}
+			writers.Wait()
+			first := <-took
+			t.Logf("%v with %d writers", first, len(via))
+			return int(first / syncTime)
+		}
+		var writes, failovers, busyFailovers []int
+		for round := range 6 {
+			time.Sleep(5 * time.Second)
+			leader := s.awaitLeader()
+			survivors := s.others(leader)
+			writes = append(writes, firstWrite(survivors[0]))
+			time.Sleep(time.Second)
+			s.net.Crash(leader.addr)
+			if round%2 == 0 {
+				failovers = append(failovers, firstWrite(survivors[0]))
+			} else {
+				busyFailovers = append(busyFailovers, firstWrite(survivors...))
+			}
+			s.crash(leader)
+			s.restart(leader)
+		}
+		checkSyncs(t, "a write", writes, writeSyncs)
+		checkSyncs(t, "a failover and its first write", failovers, failoverSyncs)
+		checkSyncs(t, "a failover with two writers", busyFailovers, failoverSyncs)
+	})
+}
+
+// checkSyncs takes the median, because periodic work may come before a write.
+func checkSyncs(t *testing.T, operation string, samples []int, budget int) {
+	t.Helper()
+	if median := slices.Sorted(slices.Values(samples))[len(samples)/2]; median != budget {
+		t.Errorf("%s waits for %v syncs in a row, and its budget is %d", operation, samples, budget)
+	}
 }
 
 // checkBudget takes the cheapest sample, because periodic work may fall into another one.
