@@ -96,17 +96,9 @@ func (t *Transport) sendBatches(id raft.ServerID, target raft.ServerAddress, req
 }
 
 func (t *Transport) sendBatch(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, from int, resp *raft.AppendEntriesResponse) (count int, err error) {
-	batch, size, err := batchOf(t.layer.host.Load().Disk, req, from)
+	batch, _, err := batchOf(t.layer.host.Load().Disk, req, from)
 	if err != nil {
 		return 0, err
-	}
-	if from == 0 && size > maxInlineBytes && req.PrevLogEntry > 0 {
-		// Raft finds where the logs agree by trying one index after the other. A rejection must be cheap.
-		empty := *req
-		empty.Entries, empty.LeaderCommitIndex = nil, min(req.LeaderCommitIndex, req.PrevLogEntry)
-		if err := t.NetworkTransport.AppendEntries(id, t.route(id, target), &empty, resp); err != nil || !resp.Success {
-			return 0, err
-		}
 	}
 	return len(batch.Entries), t.NetworkTransport.AppendEntries(id, t.route(id, target), batch, resp)
 }
