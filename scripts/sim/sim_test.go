@@ -23,6 +23,12 @@ var repeats = flag.Int("repeats", 0, "how many more times each seed is replayed"
 //go:embed testdata/kept.tsv
 var kept string
 
+// interruptedWrites cuts the power and fills the disk between a leader's send and its sync.
+const (
+	interruptedWrites = "full-ahead:leader@200ms+100ms,power-ahead:leader@2s+100ms,power-ahead:servers@3.5s+100ms"
+	sentAhead         = "entries that only followers had"
+)
+
 //gate:ci
 //gate:proves planning-term
 func TestSimulation(t *testing.T) {
@@ -57,6 +63,9 @@ func TestSimulation(t *testing.T) {
 	}{
 		{1, 2, "power:leader@1s+1s,power:servers@3s+500ms,stall:servers@0s+5s=20ms,freeze:leader@5s+1s", []string{"fault power", "appends"}},
 		{2, 0, "slow-writes:servers@0s+2s=50ms,flap:s1@0s+1s=200ms,reset:s2@1s+1s=100ms,straggle:servers@0s+1s=500ms,grow:spare@1s+1s,restore:s2@3s+0s", []string{"appends", "straggling messages", "restores"}},
+		{3, 0, interruptedWrites + ",old-level:s2@0s+9s,grow:spare@500ms+3s", []string{sentAhead}},
+		{9, 0, interruptedWrites, []string{sentAhead}},
+		{31, 0, interruptedWrites, []string{"interrupted syncs of the only server"}},
 		{4, 0, "power:n1@5s+30s,kill:leader@6s+2s,clock:n2@1s+20s=-48h,freeze:webhook@20s+5s,fail:csi@0s+5s,hang:n3@0s+5s,fail:acme@18s+3s", []string{
 			"early verdicts", "webhook reviews", "container starts", "ACME certificates", "mounts of volumes of attaching.csi.test", "mounts of volumes of direct.csi.test",
 		}},

@@ -35,6 +35,7 @@ var (
 	neededFaults = map[string]string{
 		"raft: an unknown candidate gets no pre-vote":         "miss-members",
 		"raft: a full disk is left to Raft's backoff":         "fill-quorum",
+		"ahead: the leader does not wait for its sync":        "power-ahead",
 		"the data directory is used by its path":              "unmount",
 		"every identity file needs a peer":                    "rot-others",
 		"the log is not synced":                               "power",
@@ -59,7 +60,7 @@ var (
 
 // simulated returns the mutations that scripts/sim must notice.
 func simulated() []mutation {
-	return slices.DeleteFunc(slices.Concat(faultMutations, mutations, quorumMutations, scheduleMutations), func(m mutation) bool {
+	return slices.DeleteFunc(slices.Concat(faultMutations, mutations, quorumMutations, []mutation{unsyncedLeader}, scheduleMutations), func(m mutation) bool {
 		return strings.HasPrefix(m.file, "cmd/")
 	})
 }

@@ -47,13 +47,16 @@ const (
 
 	MissMembers Kind = "miss-members"
 	FillQuorum  Kind = "fill-quorum"
+
+	PowerAhead Kind = "power-ahead"
+	FullAhead  Kind = "full-ahead"
 )
 
 // Kinds lists all kinds.
 var Kinds = []Kind{
 	Isolate, Unplug, Cut, Delay, Refuse, Reset, Kill, Power, Stop, Freeze, Stall, SlowWrites, SlowDisk, FullDisk, Rot, Clock,
 	Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore, Hang, Fail, Small, Straggle, Unmount, RotOthers,
-	MissMembers, FillQuorum,
+	MissMembers, FillQuorum, PowerAhead, FullAhead,
 }
 
 // The targets besides servers (s1, s2, ...) and nodes (n1, n2, ...).
@@ -105,8 +108,14 @@ func (k Kind) hasAmount() bool { return slices.Contains(withAmount, k) }
 // RunsAlone reports whether the fault begins when the cluster has recovered from all others, whatever its At.
 func (k Kind) RunsAlone() bool { return k == MissMembers || k == FillQuorum }
 
+// AwaitsWrite reports whether the fault begins between a leader's send of an entry and its own sync.
+func (k Kind) AwaitsWrite() bool { return k == PowerAhead || k == FullAhead }
+
+// forOneServer are the kinds that a cluster of one server survives, and that need no other server.
+var forOneServer = []Kind{Kill, Power, Stop, Freeze, Stall, SlowWrites, SlowDisk, FullDisk, Grow, PowerAhead, FullAhead}
+
 func (k Kind) needsServer() bool {
-	return k.RunsAlone() || slices.Contains([]Kind{Small, Stop, SlowWrites, Rot, RotOthers, Unmount, Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore}, k)
+	return k.RunsAlone() || k.AwaitsWrite() || slices.Contains([]Kind{Small, Stop, SlowWrites, Rot, RotOthers, Unmount, Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore}, k)
 }
 
 // needsService reports whether the kind affects the calls of a simulated service.
@@ -196,6 +205,8 @@ func (p *Plan) parse(word string) (f Fault, err error) {
 	switch {
 	case !slices.Contains(Kinds, f.Kind):
 		return f, fmt.Errorf("the kind must be one of %v", Kinds)
+	case !p.allows(f.Kind):
+		return f, fmt.Errorf("seed %d has one server, so the kind must be one of %v", p.Seed, forOneServer)
 	case !slices.Contains(targets, f.Target):
 		return f, fmt.Errorf("with seed %d, the target of %s must be one of %v", p.Seed, f.Kind, targets)
 	case f.Kind == OldLevel && !slices.Contains(p.ServerNames(), f.Target):

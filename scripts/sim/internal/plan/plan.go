@@ -28,7 +28,7 @@ type Plan struct {
 }
 
 // New returns the plan of a seed. One seed in four has nodes and pods, and runs long enough for
-// evictions. The others are short, with busy clients, and test consensus and storage.
+// evictions. The others are short, with busy clients, and test consensus and storage. One in 32 has a single server.
 func New(seed uint64) Plan {
 	r := rand.New(rand.NewPCG(seed, 0))
 	p := Plan{Seed: seed, Servers: 3, Duration: 4 * time.Second, Think: 150 * time.Millisecond}
@@ -37,12 +37,16 @@ func New(seed uint64) Plan {
 	} else if r.IntN(8) == 0 {
 		p.Servers = 5
 	}
+	if seed%32 == 31 {
+		p.Servers = 1
+	}
 	p.SnapshotEvery, p.Outcomes = pick(r, 0, 16, 64), pick(r, 0, 0, 4, 16)
 	p.CustomLedger = p.Nodes > 0 || r.IntN(4) == 0
 	g := generator{Plan: &p, r: r, weakDisk: pick(r, p.ServerNames()...), weakClock: pick(r, p.ServerNames()...)}
 	// Each seed uses only some kinds, so that they are dense enough to interact (swarm testing).
 	kinds := slices.DeleteFunc(slices.Clone(Kinds), func(k Kind) bool {
-		return k == Straggle || k == Small || k.RunsAlone() || k == Unmount || k == RotOthers || k.needsService() && p.Nodes == 0
+		drawnBelow := k == Straggle || k == Small || k.RunsAlone() || k == Unmount || k == RotOthers || k.AwaitsWrite()
+		return drawnBelow || k.needsService() && p.Nodes == 0 || !p.allows(k)
 	})
 	r.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
 	kinds = kinds[:2+r.IntN(6)]
@@ -65,8 +69,13 @@ func New(seed uint64) Plan {
 	if p.Nodes == 0 && r.IntN(4) == 0 {
 		g.add(pick(r, MissMembers, FillQuorum))
 	}
-	if r.IntN(8) == 0 && p.Nodes == 0 && !p.Has(Restore) {
+	if r.IntN(8) == 0 && p.Nodes == 0 && !p.Has(Restore) && p.allows(Small) {
 		p.Faults = append(p.Faults, Fault{Kind: Small, Target: pick(r, p.ServerNames()...)})
+	}
+	if r.IntN(3) == 0 {
+		for range 1 + r.IntN(3) {
+			g.add(pick(r, PowerAhead, FullAhead))
+		}
 	}
 	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	return p
@@ -87,6 +96,9 @@ func (p *Plan) Undisturbed() Plan {
 func (p *Plan) Has(k Kind) bool {
 	return slices.ContainsFunc(p.Faults, func(f Fault) bool { return f.Kind == k })
 }
+
+// allows reports whether the plan has enough servers for the kind.
+func (p *Plan) allows(k Kind) bool { return p.Servers > 1 || slices.Contains(forOneServer, k) }
 
 // ServerNames returns s1, s2 and so on.
 func (p *Plan) ServerNames() []string { return names("s", p.Servers) }
@@ -133,6 +145,9 @@ func (g *generator) between(low, high time.Duration) time.Duration {
 }
 
 func (g *generator) add(kind Kind) {
+	if !g.allows(kind) {
+		return
+	}
 	r := g.r
 	f := Fault{Kind: kind, At: time.Duration(r.Int64N(int64(g.Duration))).Round(time.Millisecond), For: g.between(g.Duration/100, g.Duration/2)}
 	if len(g.Faults) > 0 && r.IntN(3) == 0 { // during the reaction to another fault
@@ -176,6 +191,8 @@ func (g *generator) add(kind Kind) {
 		f.Target = Spare
 	case FillQuorum:
 		f.For = g.between(5*time.Second, 30*time.Second)
+	case PowerAhead, FullAhead:
+		f.Target = pick(r, Leader, Leader, AllServers)
 	case Restore:
 		f.For = 0
 	case OldLevel:

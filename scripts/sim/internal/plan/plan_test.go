@@ -54,6 +54,12 @@ func TestBadFaults(t *testing.T) {
 	}
 }
 
+func TestOneServerRefusesFaultsThatNeedOthers(t *testing.T) {
+	if p := New(31); p.Servers != 1 || !strings.Contains(errText(p.SetFaults("replace:s1@1s+1s")), "has one server") {
+		t.Errorf("got %d servers and the faults %v", p.Servers, p.Faults)
+	}
+}
+
 func errText(err error) string {
 	if err == nil {
 		return ""

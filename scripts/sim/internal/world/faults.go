@@ -21,6 +21,9 @@ func (w *world) inject(f plan.Fault) {
 	if f.Target == plan.AllServers {
 		targets = w.plan.ServerNames()
 	}
+	if f.Kind.AwaitsWrite() {
+		w.awaitWrite(f)
+	}
 	if f.Kind == plan.Power {
 		select {
 		case <-w.daemons[targets[0]].Disk.Syncing():
@@ -64,9 +67,11 @@ func (w *world) begin(f plan.Fault, name string) (end func()) {
 		return w.breakLinks(f, d)
 	case plan.Kill:
 		return d.hold()
-	case plan.Power:
+	case plan.Power, plan.PowerAhead:
 		reachable, restore := w.safety.MayBeUnreachable(d.Name), d.cutPower()
 		return func() { restore(); reachable() }
+	case plan.FullAhead:
+		return d.impair(plan.Fault{Kind: plan.FullDisk})
 	case plan.Freeze:
 		d.freeze(1)
 		return func() { d.freeze(-1) }

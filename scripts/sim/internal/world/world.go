@@ -95,7 +95,7 @@ func (w *world) run() {
 	if !w.boot() || !w.createWorkloads() || !w.runHistory() || !w.awaitRest() || !w.runQuorumFaults() || !w.fillState() {
 		return
 	}
-	if w.backup != nil && w.restore(w.backup) {
+	if w.checkNoRepairs() && w.backup != nil && w.restore(w.backup) {
 		w.awaitRest()
 	}
 }
