@@ -144,7 +144,7 @@ func (n *Node) wire() {
 	n.readiness = &readiness{replica: r, health: n.health, peers: n.peers, reach: n.reach}
 	n.status = &statusReporter{replica: r, health: n.health, readiness: n.readiness, peers: n.peers, outsiders: n.outsiders, witness: n.witness}
 	n.quorum = newQuorumCheck(r, n.status)
-	n.reads = newReader(r, n.health, n.peers, n.quorum)
+	n.reads = newReader(r, n.health, n.peers, n.quorum, n.witness)
 	if n.cfg.Keys != nil {
 		n.keys = &keychain{replica: r, peers: n.peers, ring: n.cfg.Keys, log: n.logger.Named("seal")}
 	}

@@ -14,13 +14,14 @@ import (
 )
 
 // A log from a file backup or a VM snapshot is sound, and catches up like any other. But a majority of such logs can
-// elect itself, and their servers have forgotten later votes and acknowledgements. Five rules prevent the damage:
+// elect itself, and their servers have forgotten later votes and acknowledgements. Six rules prevent the damage:
 //
 //  1. A server that has not caught up since its start supports no candidate that a responding server outranks.
 //  2. Until it has followed a leader, it exchanges votes only with peers that it could reach when its comparison began.
 //  3. A server that does not serve supports no log that lacks a committed entry which a peer has reported to it.
 //  4. A server that is known to be old counts only when all voters respond, and in a term that none of them has seen.
 //  5. No server gives up a committed entry, until a quorum has committed something else.
+//  6. No server appends, acknowledges or reads on top of an entry that differs from its leader's in the same term.
 //
 // Rules 1 to 3 do not bind a server that serves, so a failover never waits for them. No vote waits for a query.
 // witness_reach.go and witness_ahead.go say why rules 2 and 3 block no healthy majority.
@@ -116,8 +117,9 @@ func (w *witness) Voted(term uint64) (lastIndex uint64, old bool) {
 	return w.raft.LastIndex(), w.isOld()
 }
 
-// Follows compares logs with a leader once, before a server that has been away takes its entries. Raft would not notice
-// other entries in a term that was used twice. And an old server may have forgotten that it deposed this leader.
+// Follows compares logs with a leader once, before a server that has been away takes its entries. An old server may
+// have forgotten that it deposed this leader. Follows also finds most leaders of another history, before their snapshot
+// can replace the log. Rule 6 does not rely on that.
 func (w *witness) Follows(leader raft.Server, term uint64) error {
 	sender := election.Leader{ID: string(leader.ID), Term: term}
 	switch {

@@ -20,12 +20,13 @@ type reader struct {
 	health   *healthMonitor
 	peers    *peers
 	quorum   *quorumCheck
+	witness  *witness
 	own      *task.Rounds // of this replica, for its own reads
 	confirms *task.Rounds // of the leader, for the reads of all replicas
 }
 
-func newReader(base *replica, health *healthMonitor, peers *peers, check *quorumCheck) *reader {
-	r := &reader{replica: base, health: health, peers: peers, quorum: check}
+func newReader(base *replica, health *healthMonitor, peers *peers, check *quorumCheck, witness *witness) *reader {
+	r := &reader{replica: base, health: health, peers: peers, quorum: check, witness: witness}
 	r.own = task.NewRounds(&r.tasks, r.metrics.counted("replica", r.ownRound), nil)
 	r.confirms = task.NewRounds(&r.tasks, r.metrics.counted("leader", r.leaderRound), nil)
 	return r
@@ -131,6 +132,9 @@ func (r *reader) ownRound() (uint64, error) {
 	if reply.NotLeader {
 		return 0, ErrNotLeader
 	}
+	if err := r.witness.checkHistory(l.changed, raft.Server{ID: l.leader, Address: l.address}, reply.Term); err != nil {
+		return 0, err
+	}
 	return reply.Index, nil
 }
 
@@ -219,7 +223,11 @@ func (r *reader) confirmTerm(ctx context.Context, term uint64) error {
 	if got < need && later <= term {
 		query := wire.EncodeTermQuery(&wire.TermQuery{From: r.cfg.ID, Term: term})
 		err := quorum.AskAll(ctx, &r.tasks, rest, func(ctx context.Context, s raft.Server) (*wire.TermReply, error) {
-			return callMember(ctx, r.peers, s, wire.LinkTerm, query, wire.DecodeTermReply)
+			reply, err := callMember(ctx, r.peers, s, wire.LinkTerm, query, wire.DecodeTermReply)
+			if err == nil && reply.Term <= term { // the voter may follow another leader of the same term
+				err = r.witness.checkHistory(nil, s, term)
+			}
+			return reply, err
 		}, func(s raft.Server, reply *wire.TermReply, err error) bool {
 			if err != nil {
 				failed = append(failed, fmt.Errorf("%s: %w", s.ID, err))

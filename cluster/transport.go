@@ -32,7 +32,8 @@ func (n *Node) attachTransport() raft.LogStore {
 	}
 	n.transport.Attach(transport.Host{
 		Context: n.ctx, Timeout: n.timing.Transport, QueueDelay: n.timing.Silence / 6, Disk: n.disk,
-		Address: n.peers.address,
+		MaxPause: n.timing.Heartbeat,
+		Address:  n.peers.address,
 		Applied: func() uint64 {
 			if r := n.started.Load(); r != nil {
 				return r.AppliedIndex()

@@ -44,9 +44,10 @@ type witness struct {
 	latest   atomic.Pointer[logComparison] // nil before the first comparison
 	empty    sync.Map                      // the time of NoteEmpty by server name
 	heard    sync.Map                      // the IDs that hasComparedFor has refused since the last comparison began
+	checked  sync.Map                      // the last historyCheck by server ID
 
 	followed atomic.Value  // the election.Leader that was accepted last
-	refused  atomic.Value  // the election.Leader that contradicted a committed entry
+	refused  atomic.Value  // the election.Leader that contradicted an entry of this server
 	voted    atomic.Uint64 // the last term in which this server voted
 	cleared  atomic.Uint64 // the term in which this server may count old voters
 
@@ -201,7 +202,7 @@ func (w *witness) entry(index uint64) election.Entry {
 		return election.Entry{Index: index, Term: stored.Term, AppendedAt: stored.AppendedAt.UnixNano()}
 	}
 	if last, term := w.files.Snapshots.LatestEntry(); last == index {
-		return election.Entry{Index: index, Term: term}
+		return election.Entry{Index: index, Term: term, AppendedAt: w.disk.Stamp(index, term)}
 	}
 	return election.Entry{Index: index}
 }

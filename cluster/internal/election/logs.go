@@ -8,7 +8,7 @@ import (
 )
 
 // Entry identifies a log entry. Restored servers can use a term twice, so the leader's timestamp belongs to it.
-// The timestamp is 0 for a compacted entry, and so is the term, unless a snapshot ends with that entry.
+// The timestamp and the term are 0 for a compacted entry. A snapshot's last entry has its term, and may have both.
 type Entry struct {
 	Index, Term uint64
 	AppendedAt  int64

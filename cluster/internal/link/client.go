@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -56,6 +57,7 @@ type Client struct {
 	open    *connset.Set // so that Close ends all connections, also those that HTTP/2 does not know as open
 	ctx     context.Context
 	cancel  context.CancelFunc
+	opened  atomic.Uint64 // see Connections
 
 	mu      sync.Mutex
 	closed  bool
@@ -135,6 +137,8 @@ func (c *Client) connect(p *peerLink, address string) {
 	conn, err := c.http.NewClientConn(ctx, "http", address)
 	if err != nil {
 		err = fmt.Errorf("%w: %w", ErrNoConnection, err)
+	} else {
+		c.opened.Add(1)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,6 +146,10 @@ func (c *Client) connect(p *peerLink, address string) {
 	close(p.dialing)
 	p.dialing = nil
 }
+
+// Connections counts the HTTP/2 connections that were ever opened. While it stays the same, all responses from an
+// address come from one process.
+func (c *Client) Connections() uint64 { return c.opened.Load() }
 
 // RoundTrip sends a request to the server at the address in its URL.
 func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {

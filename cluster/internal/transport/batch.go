@@ -100,6 +100,7 @@ func (t *Transport) sendBatch(id raft.ServerID, target raft.ServerAddress, req *
 	if err != nil {
 		return 0, err
 	}
+	batch.Leader = t.layer.host.Load().stamp(batch.Leader, batch.PrevLogEntry, batch.PrevLogTerm)
 	return len(batch.Entries), t.NetworkTransport.AppendEntries(id, t.route(id, target), batch, resp)
 }
 
@@ -116,6 +117,7 @@ func (p batchingPipeline) AppendEntries(req *raft.AppendEntriesRequest, _ *raft.
 		if err != nil {
 			return nil, err
 		}
+		batch.Leader = p.host.stamp(batch.Leader, batch.PrevLogEntry, batch.PrevLogTerm)
 		future, err := p.AppendPipeline.AppendEntries(batch, new(raft.AppendEntriesResponse))
 		if sent += len(batch.Entries); err != nil || sent == len(req.Entries) {
 			return future, err

@@ -16,6 +16,7 @@ type Host struct {
 	Context    context.Context // ends when the server stops
 	Timeout    time.Duration   // for a connection without progress
 	QueueDelay time.Duration   // the most that a large transfer may add to the round trip
+	MaxPause   time.Duration   // a leader that is silent for longer may have restarted and won an election
 	Disk       *disk.Store     // nil without a server
 
 	Address    func(raft.Server) raft.ServerAddress // where a member is reached
@@ -35,7 +36,7 @@ type Host struct {
 	Logs LogRules
 }
 
-// LogRules keep old logs from deciding an election. Only Follows may block.
+// LogRules keep old logs from deciding an election, and two histories apart. Only Follows and Compare may block.
 type LogRules interface {
 	// Supports reports whether this server may vote for a candidate with that last entry, itself included.
 	Supports(candidate raft.ServerID, lastTerm, lastIndex uint64) bool
@@ -45,6 +46,10 @@ type LogRules interface {
 	CountsPreVote(voter raft.ServerID, term uint64) bool
 	// Follows is called for each RPC of a leader. An error refuses the RPC.
 	Follows(leader raft.Server, term uint64) error
+	// Refuse is called for a leader that has another entry at an index, in the same term. It returns the RPC's error.
+	Refuse(leader raft.Server, term, index uint64) error
+	// Compare asks a leader for its committed entries. It fails unless they are of this server's history.
+	Compare(leader raft.Server) error
 }
 
 // noHost is the host of a transport without a server.

@@ -47,7 +47,15 @@ func (t *Transport) deliver(rpc raft.RPC) {
 		t.deliverPreVote(rpc, req)
 		return
 	case *raft.AppendEntriesRequest:
-		t.correctAppend(req)
+		if !isHeartbeat(req) {
+			t.deliverEntries(rpc, req)
+			return
+		}
+	case *raft.InstallSnapshotRequest:
+		if err := t.checkSnapshot(req); err != nil {
+			reject(rpc, err)
+			return
+		}
 	case *raft.TimeoutNowRequest:
 		t.ordered.Store(new(time.Now()))
 	}
@@ -83,17 +91,20 @@ func (t *Transport) checkSender(rpc raft.RPC) error {
 		return errBusy
 	}
 	host := t.layer.host.Load()
-	sender := senderOf(rpc.Command.(raft.WithRPCHeader).GetRPCHeader())
-	if err := host.CheckSender(sender); err != nil || host.Logs == nil {
+	from := sender{Server: senderOf(rpc.Command.(raft.WithRPCHeader).GetRPCHeader())}
+	if err := host.CheckSender(from.Server); err != nil || host.Logs == nil {
 		return err
 	}
 	switch req := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
-		return host.Logs.Follows(sender, req.Term)
+		from.term = req.Term
 	case *raft.InstallSnapshotRequest:
-		return host.Logs.Follows(sender, req.Term)
+		from.term = req.Term
+	default:
+		return nil
 	}
-	return nil
+	t.proof.hear(from, host.MaxPause)
+	return host.Logs.Follows(from.Server, from.term)
 }
 
 // enqueue waits until Raft takes the call, or the transport is closed.

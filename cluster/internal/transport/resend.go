@@ -37,6 +37,7 @@ func (t *Transport) sendEntries(id raft.ServerID, target raft.ServerAddress, req
 // InstallSnapshot sends a peer a snapshot, for as long as this server leads.
 func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	host := t.layer.host.Load()
+	req.Leader = host.stamp(req.Leader, req.LastLogIndex, req.LastLogTerm)
 	for state := io.NopCloser(data); ; {
 		begun := time.Now()
 		err := t.NetworkTransport.InstallSnapshot(id, t.route(id, target), req, resp, leaderReader{state, host, req.Term})

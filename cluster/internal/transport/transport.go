@@ -43,6 +43,7 @@ func New(layer raft.StreamLayer, timeout time.Duration, logger hclog.Logger) *Tr
 		closed:   make(chan struct{}),
 		failures: make(map[raft.ServerID]*failedPeer),
 
+		appending:       make(chan struct{}, 1),
 		refusedPreVotes: make(map[raft.ServerID]uint64),
 	}
 	t.wg.Go(t.forward)
@@ -65,6 +66,9 @@ type Transport struct {
 
 	consumed     chan struct{} // closed when Raft has asked for inbound; the host is attached by then
 	consumedOnce sync.Once
+
+	appending chan struct{} // a lock that is held from the check of a request until Raft's response
+	proof     proof
 
 	commits  commitFeed
 	ordered  atomic.Pointer[time.Time] // when a leader last told this server to take over
