@@ -26,6 +26,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/failover"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
@@ -46,6 +47,7 @@ type run struct {
 	start    time.Time
 	leader   string // at the start
 	replicas []replica
+	voters   []string                     // at the start, also those without a replica
 	api      corev1client.CoreV1Interface // any server that can serve
 	batch    batchv1client.BatchV1Interface
 	owners   []metav1.OwnerReference // of all writes
@@ -115,6 +117,9 @@ func runRound(ctx context.Context, cfg Config, round int) (*Report, error) {
 	err = errors.Join(err, r.removeCanaries(context.WithoutCancel(ctx)), r.cleanUp(context.WithoutCancel(ctx)))
 	if report != nil && report.Outage == "" {
 		r.readFindings(ctx, report)
+		if report.failoverWasSlow() {
+			r.measureDisks(ctx, report)
+		}
 	}
 	return report, err
 }
@@ -180,6 +185,9 @@ func (r *run) dial(status *survey.Result) error {
 	}
 	var urls, addresses []string
 	for i, s := range status.Servers {
+		if status.Members[i].Role != wire.RoleNonvoter {
+			r.voters = append(r.voters, s.Name)
+		}
 		if s.Error != "" || !status.Members[i].Healthy {
 			fmt.Fprintf(r.Progress, "leaving out %s: it is unhealthy or unreachable from here\n", s.Name)
 			continue

@@ -58,6 +58,8 @@ type Report struct {
 	Findings []findings.Finding `json:"findings,omitempty"`
 	// FindingsError is why they are not known.
 	FindingsError string `json:"findingsError,omitempty"`
+	// Disks is set after a slow failover.
+	Disks *Disks `json:"disks,omitempty"`
 
 	// Only for the faults unplug and freeze.
 	NodeVerdicts []NodeVerdict `json:"nodeVerdicts,omitempty"`

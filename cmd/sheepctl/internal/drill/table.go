@@ -120,7 +120,7 @@ func (r *Report) tableNotes() (lines []line) {
 	if slices.ContainsFunc(r.Rounds, func(round *Report) bool { return len(round.Replicas) > 0 }) {
 		lines = append(lines, line{"workloads", "the time until all replicas were Ready again; - means that the machine ran none"})
 	}
-	return lines
+	return append(lines, r.slowDiskNotes()...)
 }
 
 // machinesText is the table, after the evidence of the machine that failed.

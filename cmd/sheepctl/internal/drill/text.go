@@ -96,6 +96,7 @@ func (r *Report) rows() (lines []line) {
 	row("acknowledged", "%d writes (%d more failed or got no response)", r.Acknowledged, r.Unacknowledged)
 	row("gap", "%d ms without an acknowledgement", r.GapMillis)
 	row("read gap", "%d ms without a successful read", r.ReadGapMillis)
+	lines = append(lines, r.diskRows()...)
 	row("history", "%s (%d reads and %d writes of one object, checked with porcupine)", r.History.Result, r.History.Reads, r.History.Writes)
 	for _, w := range r.Watches {
 		row("watch from "+w.Server, "%d events, %d missed, %d out of order; reconnects: %d, gap %d ms%s", w.Events, w.Missed, w.Disordered, w.Resumed, w.GapMillis, strings.TrimSuffix("; "+w.Error, "; "))
