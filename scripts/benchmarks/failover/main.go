@@ -230,11 +230,11 @@ func (b *bench) stopAll() error {
 	}
 	for _, s := range b.servers {
 		if s.disk != nil {
-			errs = append(errs, s.disk.thaw()) // nothing ends that waits for it
+			errs = append(errs, s.disk.Thaw()) // nothing ends that waits for it
 		}
 		errs = append(errs, s.Kill())
 		if s.disk != nil {
-			errs = append(errs, s.disk.close())
+			errs = append(errs, s.disk.Close())
 		}
 	}
 	if b.lab != nil {

@@ -20,7 +20,7 @@ import (
 // server is one of the cluster's.
 type server struct {
 	harness.Server
-	disk *disk // nil: the directory is on the host's
+	disk *harness.Disk // nil: the directory is on the host's
 }
 
 func (b *bench) startAll(ctx context.Context) (err error) {
@@ -63,10 +63,10 @@ func (b *bench) add(name string, host byte) (_ *server, err error) {
 		if err := os.MkdirAll(own, 0o700); err != nil {
 			return nil, err
 		}
-		if s.disk, err = newDisk(own); err != nil {
+		if s.disk, err = harness.NewDisk(own); err != nil {
 			return nil, err
 		}
-		dir = s.disk.mount
+		dir = s.disk.Mount
 	}
 	s.Server = harness.Server{Server: daemons.NewServer(b.bin, dir, name, address, b.extra...)}
 	s.Machine, s.Log = machine, filepath.Join(b.dir, name+".log")
@@ -97,7 +97,7 @@ func (b *bench) take(s *server) error {
 	case "cut":
 		return s.Machine.Unplug()
 	default:
-		return s.disk.freeze()
+		return s.disk.Freeze()
 	}
 }
 
@@ -112,7 +112,7 @@ func (b *bench) bring(s *server) error {
 	case "cut":
 		return s.Machine.Plug()
 	default:
-		if err := s.disk.thaw(); err != nil {
+		if err := s.disk.Thaw(); err != nil {
 			return err
 		}
 		code, err := s.ExitCode(20 * time.Second)

@@ -1,0 +1,124 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/rest"
+
+	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/harness"
+	"github.com/shepherd-project/shepherd/scripts/daemons"
+	"github.com/shepherd-project/shepherd/scripts/machines"
+)
+
+// members is the size of every cluster.
+const members = 3
+
+// site is where a cluster runs.
+type site struct {
+	places []harness.Place
+	logDir string
+	desk   *machines.Machine // of the client; nil is this machine
+	change func(*exec.Cmd)   // of each member, or nil
+}
+
+// system is a cluster under test. A member is given by its index. Only write is safe for concurrent use.
+type system interface {
+	fmt.Stringer
+	// start may leave processes running after an error.
+	start(context.Context, site) error
+	processes() []*daemons.Daemon
+	// awaitLeader waits until all members are healthy.
+	awaitLeader(context.Context) (member int, err error)
+	// write stores a new, small object.
+	write(ctx context.Context, member int, name string) error
+}
+
+// systems returns clusters that are not started yet.
+func (o options) systems() []system {
+	all := []system{&shepherd{program: o.bin}}
+	if o.etcd == "" {
+		return all
+	}
+	return append(all,
+		&etcd{name: "etcd, tuned", program: o.etcd, args: []string{"--heartbeat-interval", "10", "--election-timeout", "50"}},
+		&etcd{name: "etcd, as shipped", program: o.etcd})
+}
+
+type shepherd struct {
+	program string
+	cluster harness.Cluster
+}
+
+func (s *shepherd) String() string               { return "Shepherd" }
+func (s *shepherd) processes() []*daemons.Daemon { return s.cluster.Processes() }
+
+func (s *shepherd) start(ctx context.Context, at site) error {
+	s.cluster.ChangeCommand = at.change
+	s.cluster.ChangeClient = func(config *rest.Config) { config.Dial = at.desk.Dial }
+	for i, place := range at.places {
+		address, err := place.Address("9876")
+		if err != nil {
+			return err
+		}
+		server := daemons.NewServer(s.program, place.Dir, fmt.Sprint("s", i), address)
+		server.Machine, server.Log = place.Machine, filepath.Join(at.logDir, server.Name+".log")
+		if err := s.cluster.Add(ctx, &harness.Server{Server: server}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *shepherd) awaitLeader(ctx context.Context) (int, error) {
+	leader, _, err := s.cluster.AwaitHealthy(ctx)
+	return leader, err
+}
+
+func (s *shepherd) write(ctx context.Context, member int, name string) error {
+	object := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}
+	_, err := s.cluster.Servers[member].Client.CoreV1().ConfigMaps(metav1.NamespaceDefault).Create(ctx, object, metav1.CreateOptions{})
+	return err
+}
+
+// renew updates a Lease as a leader election does, and returns the stored one. It creates a new one too.
+func (s *shepherd) renew(ctx context.Context, lease *coordinationv1.Lease) (*coordinationv1.Lease, error) {
+	leases := s.cluster.Servers[0].Client.CoordinationV1().Leases(metav1.NamespaceDefault)
+	lease.Spec.RenewTime = new(metav1.NowMicro())
+	if lease.ResourceVersion == "" {
+		return leases.Create(ctx, lease, metav1.CreateOptions{})
+	}
+	return leases.Update(ctx, lease, metav1.UpdateOptions{})
+}
+
+// etcd speaks plain HTTP, so it does not pay for TLS as Shepherd does.
+type etcd struct {
+	name, program string
+	args          []string
+	all           []*daemons.Daemon
+	client        harness.EtcdClient
+}
+
+func (e *etcd) String() string               { return e.name }
+func (e *etcd) processes() []*daemons.Daemon { return e.all }
+
+func (e *etcd) start(ctx context.Context, at site) (err error) {
+	e.client.HTTP = &http.Client{Transport: &http.Transport{DialContext: at.desk.Dial}}
+	e.all, e.client.URLs, err = harness.StartEtcdAt(at.places, at.change, e.program, at.logDir, "http", e.args...)
+	if err == nil {
+		_, err = e.awaitLeader(ctx)
+	}
+	return err
+}
+
+func (e *etcd) awaitLeader(ctx context.Context) (int, error) { return e.client.AwaitLeader(ctx) }
+
+func (e *etcd) write(ctx context.Context, member int, name string) error {
+	return e.client.Put(ctx, member, name, []byte(name))
+}
