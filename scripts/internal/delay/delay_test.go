@@ -36,7 +36,11 @@ func TestDiskDelaysSyncs(t *testing.T) {
 		cmd.Stdin = strings.NewReader(conversion)
 		disk.Wrap(cmd)
 		began := time.Now()
-		if out, err := cmd.CombinedOutput(); err != nil {
+		out, err := cmd.CombinedOutput()
+		if strings.Contains(string(out), "which needs Linux") {
+			t.Skipf("%s", out)
+		}
+		if err != nil {
 			t.Fatalf("dd conv=%s: %v: %s", conversion, err, out)
 		}
 		if text, err := os.ReadFile(file); string(text) != conversion {
@@ -59,6 +63,9 @@ func TestDiskDelaysSyncs(t *testing.T) {
 func TestNetworkDelaysHandshakesAndRefusals(t *testing.T) {
 	testenv.Root(t)
 	testenv.Long(t)
+	if _, err := os.Stat(tunPath); err != nil {
+		t.Skipf("needs TUN devices: %v", err)
+	}
 	lab, err := machines.New()
 	noError(t, err)
 	defer func() { noError(t, lab.Close()) }()

@@ -18,6 +18,7 @@ import (
 )
 
 const (
+	tunPath = "/dev/net/tun"
 	tunName = "distant"
 	// maxInFlight is how many packets of one machine can be in flight. Beyond it, the TUN device queues and then drops them.
 	maxInFlight = 4096
@@ -117,20 +118,19 @@ func (n *Network) attach(m *machines.Machine, all []*machines.Machine) error {
 }
 
 func openTUN() (*os.File, error) {
-	const path = "/dev/net/tun"
 	request, err := unix.NewIfreq(tunName)
 	if err != nil {
 		return nil, err
 	}
 	request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
-	fd, err := unix.Open(path, unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(tunPath, unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, &os.PathError{Op: "open", Path: path, Err: err}
+		return nil, &os.PathError{Op: "open", Path: tunPath, Err: err}
 	}
 	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, request); err != nil {
 		return nil, errors.Join(err, unix.Close(fd))
 	}
-	return os.NewFile(uintptr(fd), path), nil
+	return os.NewFile(uintptr(fd), tunPath), nil
 }
 
 // collect reads what a machine sends, until its device is closed.
