@@ -83,19 +83,29 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, _ *raft.AppendE
 }
 
 // unsent returns the request without the entries that were sent ahead, or nil if it has only those.
+//
+// Raft may build a request after its term has ended, from a log in which a later leader has replaced those entries.
+// So the result must not claim that they are still in that log:
+//
+//   - A request without entries commits only what was committed before they were written.
+//   - Further entries follow the request's own entry, so a follower that has another one rejects them.
 func (p *pipeline) unsent(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	w := p.ahead.Load()
 	if w == nil || req.PrevLogEntry >= w.last {
 		return req
 	}
-	count := uint64(len(req.Entries))
-	sent := min(w.last-req.PrevLogEntry, count)
-	if count > 0 && sent == count {
-		return nil
-	}
 	rest := *req
 	rest.PrevLogEntry = w.last
-	rest.PrevLogTerm = w.term
+	if len(req.Entries) == 0 {
+		rest.PrevLogTerm = w.term
+		rest.LeaderCommitIndex = min(req.LeaderCommitIndex, w.commit)
+		return &rest
+	}
+	sent := w.last - req.PrevLogEntry
+	if sent >= uint64(len(req.Entries)) {
+		return nil
+	}
+	rest.PrevLogTerm = req.Entries[sent-1].Term
 	rest.Entries = req.Entries[sent:]
 	return &rest
 }

@@ -289,3 +289,38 @@ func TestFailedSendIsReportedToRaft(t *testing.T) {
 		}
 	})
 }
+
+// In the next two tests a later leader has replaced entry 11 in this server's log, and has committed its own.
+// The follower has not heard of that leader. Raft builds one more request in the old term, from the new log.
+
+func TestDeposedLeaderDoesNotCommitWhatItSentAhead(t *testing.T) {
+	withPipeline(t, func(l *leader) {
+		l.mustEnd(l.write(request(10, 11).Entries))
+		l.wantSent("[11] after 10, commit 9")
+		late := request(10, 10)
+		late.LeaderCommitIndex = 11
+		if _, err := l.pipeline.AppendEntries(late, nil); err != nil {
+			l.t.Fatal(err)
+		}
+		l.wantSent("[] after 11, commit 9")
+	})
+}
+
+func TestDeposedLeaderDoesNotAppendToWhatItSentAhead(t *testing.T) {
+	withPipeline(t, func(l *leader) {
+		l.mustEnd(l.write(request(10, 11).Entries))
+		l.wantSent("[11] after 10, commit 9")
+		late := request(10, 12)
+		for _, entry := range late.Entries {
+			entry.Term = term + 1
+		}
+		if _, err := l.pipeline.AppendEntries(late, nil); err != nil {
+			l.t.Fatal(err)
+		}
+		sent := l.follower.requests
+		l.wantSent("[12] after 11, commit 8")
+		if len(sent) == 1 && sent[0].PrevLogTerm != term+1 {
+			l.t.Errorf("entry 12 follows an entry of term %d, want %d", sent[0].PrevLogTerm, term+1)
+		}
+	})
+}
