@@ -196,12 +196,16 @@ func (w *witness) committed() uint64 {
 	return max(w.marks.Committed, w.raft.AppliedIndex())
 }
 
+// entry identifies an entry of the log, or the last one of the snapshot. Raft counts a leader's snapshot as applied
+// before it has deleted the log that the snapshot replaces, so the snapshot overrides an entry of another term.
 func (w *witness) entry(index uint64) election.Entry {
+	last, term := w.files.Snapshots.LatestEntry()
 	var stored raft.Log
-	if w.files.Log.GetLog(index, &stored) == nil { // the scrubber reports a damaged entry
+	inLog := w.files.Log.GetLog(index, &stored) == nil // the scrubber reports a damaged entry
+	if inLog && (index != last || stored.Term == term) {
 		return election.Entry{Index: index, Term: stored.Term, AppendedAt: stored.AppendedAt.UnixNano()}
 	}
-	if last, term := w.files.Snapshots.LatestEntry(); last == index {
+	if index == last {
 		return election.Entry{Index: index, Term: term, AppendedAt: w.disk.Stamp(index, term)}
 	}
 	return election.Entry{Index: index}
