@@ -245,6 +245,7 @@ func fillAll(t *testing.T, servers ...*testServer) {
 					break
 				}
 				// One server, or two, had room for it: their files have pages to be used again.
+				// Or the leader had sent it when its own write failed.
 			}
 			mustNameDisk(t, "a write through "+s.name+" that no disk has room for", noSpace, res, body, err)
 			t.Logf("%s was refused after %v", refused[i], time.Since(begun).Round(time.Millisecond))
