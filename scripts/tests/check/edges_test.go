@@ -52,7 +52,7 @@ var allowed = map[string][]string{
 	"cluster/internal/watermark":         {"cluster/internal/mounts", "cluster/internal/quorum", "cluster/storage"},
 	"cluster/internal/timeouts":          {},
 	"cluster/internal/transport":         {"cluster/storage", "cluster/internal/bulk", "cluster/internal/connset", "cluster/internal/detector", "cluster/internal/disk", "cluster/internal/quorum", "cluster/internal/sendahead", "cluster/internal/task", "cluster/simnet"}, // the last one in tests alone
-	"cluster/port":                       {"api/wire", "cluster/pki", "cluster/pki/pkitest", "cluster/simnet"},                                                                                                                                 // the last two in tests alone
+	"cluster/port":                       {"api/wire", "cluster/pki", "cluster/pki/pkitest", "cluster/simnet"},                                                                                                                                                               // the last two in tests alone
 	"cluster/internal/bitflip":           {},
 	"cluster/storage":                    {"cluster/internal/bitflip"},
 	"cluster/join":                       {"cluster/internal/bitflip", "fsm", "api/wire", "cluster", "cluster/port", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
