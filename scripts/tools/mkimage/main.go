@@ -1,10 +1,12 @@
 // Command mkimage packs one static program into an image archive (an OCI
-// layout in a tar), without a container engine and without a network.
+// layout in a tar), without a container engine and without a network. Builds
+// of the program for several architectures become one multi-platform image.
 package main
 
 import (
 	"archive/tar"
 	"bytes"
+	"debug/elf"
 	"errors"
 	"flag"
 	"fmt"
@@ -26,35 +28,33 @@ func main() {
 	out := flag.String("o", "", "the archive to write")
 	ref := flag.String("ref", "", "the image's reference, such as demo/web:1")
 	flag.Usage = func() {
-		fmt.Fprintln(flag.CommandLine.Output(), "usage: mkimage -o ARCHIVE -ref REFERENCE PROGRAM")
+		fmt.Fprintln(flag.CommandLine.Output(), "usage: mkimage -o ARCHIVE -ref REFERENCE PROGRAM [PROGRAM-FOR-ANOTHER-ARCHITECTURE]")
 		flag.PrintDefaults()
 	}
 	flag.Parse()
-	if *out == "" || *ref == "" || flag.NArg() != 1 {
+	if *out == "" || *ref == "" || flag.NArg() == 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
-	if err := run(*out, *ref, flag.Arg(0)); err != nil {
+	if err := run(*out, *ref, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "mkimage:", err)
 		os.Exit(1)
 	}
 }
 
-func run(out, ref, program string) error {
-	img, err := build(program)
+func run(out, ref string, programs []string) error {
+	content, err := buildAll(programs)
 	if err != nil {
-		return fmt.Errorf("build image of %s: %w", program, err)
+		return err
 	}
 	dir, err := os.MkdirTemp("", "mkimage")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	path, err := layout.Write(dir, empty.Index)
-	if err != nil {
-		return err
-	}
-	if err := path.AppendImage(img, layout.WithAnnotations(map[string]string{"org.opencontainers.image.ref.name": ref})); err != nil {
+	name := v1.Descriptor{Annotations: map[string]string{"org.opencontainers.image.ref.name": ref}}
+	index := mutate.AppendManifests(empty.Index, mutate.IndexAddendum{Add: content, Descriptor: name})
+	if _, err := layout.Write(dir, index); err != nil {
 		return err
 	}
 	f, err := os.Create(out)
@@ -64,9 +64,50 @@ func run(out, ref, program string) error {
 	return errors.Join(pack(f, dir), f.Close())
 }
 
+// buildAll returns the image of a single program, or an index with an image for each architecture.
+func buildAll(programs []string) (mutate.Appendable, error) {
+	if len(programs) == 1 {
+		return build(programs[0], runtime.GOARCH)
+	}
+	var images []mutate.IndexAddendum
+	seen := map[string]bool{}
+	for _, program := range programs {
+		arch, err := architecture(program)
+		if err != nil {
+			return nil, err
+		}
+		if seen[arch] {
+			return nil, fmt.Errorf("%s is a second program for %s: give one for each architecture", program, arch)
+		}
+		seen[arch] = true
+		img, err := build(program, arch)
+		if err != nil {
+			return nil, err
+		}
+		platform := &v1.Platform{OS: "linux", Architecture: arch}
+		images = append(images, mutate.IndexAddendum{Add: img, Descriptor: v1.Descriptor{Platform: platform}})
+	}
+	return mutate.AppendManifests(empty.Index, images...), nil
+}
+
+func architecture(program string) (string, error) {
+	f, err := elf.Open(program)
+	if err != nil {
+		return "", fmt.Errorf("read the architecture of %s: %w", program, err)
+	}
+	defer f.Close()
+	switch f.Machine {
+	case elf.EM_X86_64:
+		return "amd64", nil
+	case elf.EM_AARCH64:
+		return "arm64", nil
+	}
+	return "", fmt.Errorf("%s is for %v: give programs for amd64 and arm64", program, f.Machine)
+}
+
 // build makes a one-layer image that runs the program. The same program gives
 // the same image.
-func build(program string) (v1.Image, error) {
+func build(program, arch string) (v1.Image, error) {
 	data, err := os.ReadFile(program)
 	if err != nil {
 		return nil, err
@@ -117,7 +158,7 @@ func build(program string) (v1.Image, error) {
 		return nil, err
 	}
 	cf = cf.DeepCopy()
-	cf.OS, cf.Architecture = "linux", runtime.GOARCH
+	cf.OS, cf.Architecture = "linux", arch
 	cf.Config = v1.Config{Entrypoint: []string{name}, User: "web", WorkingDir: "/"}
 	return mutate.ConfigFile(img, cf)
 }
