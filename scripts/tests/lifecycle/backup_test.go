@@ -8,25 +8,33 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/s3server"
 )
 
+// backUpToS3 starts SeaweedFS on the laptop, and follows the page that makes it the cluster's target. It returns its URL.
+func (s *site) backUpToS3() string {
+	need(s.t, "weed")
+	laptop, endpoint := s.laptop, fmt.Sprintf("http://%s:8333", s.laptop.IP)
+	laptop.ok(fmt.Sprintf("mkdir s3; cd s3; echo '%s' >s3.json; systemd-run --unit=s3 --same-dir /builds/weed %s -dir=. -s3.ip.bind=%s",
+		s3server.Config, strings.Join(s3server.Args, " "), laptop.IP))
+	put := fmt.Sprintf("curl -sf -X PUT --aws-sigv4 aws:amz:us-east-1:s3 -u %s:%s -H x-amz-content-sha256:UNSIGNED-PAYLOAD %s/%s",
+		s3server.AccessKey, s3server.SecretKey, endpoint, s3server.Bucket)
+	laptop.await(put + " || true; " + put + "/ready -d yes")
+	s.follow("how-to/back-up-to-s3.md", replace("$KEY", s3server.AccessKey), replace("$SECRET", s3server.SecretKey), replace("https://s3.example.com", endpoint))
+	return endpoint
+}
+
 // TestBackupPages runs the servers in their systemd sandbox, with SeaweedFS on the laptop.
 //
 //gate:release
 func TestBackupPages(t *testing.T) {
 	s := newSite(t, "a")
-	need(t, "weed", "restic")
-	laptop, endpoint := s.laptop, fmt.Sprintf("http://%s:8333", s.laptop.IP)
-	laptop.ok(fmt.Sprintf("mkdir s3; cd s3; echo '%s' >s3.json; systemd-run --unit=s3 --same-dir /builds/weed %s -dir=. -s3.ip.bind=%s",
-		s3server.Config, strings.Join(s3server.Args, " "), laptop.IP))
+	need(t, "restic")
+	laptop := s.laptop
 	a := s.hosts["a"]
 	a.ok("ln -s /builds/restic /usr/bin/")
 	laptop.ok("sheepctl cluster up a")
 	laptop.await("sheepctl backup list | grep a:/var/lib/shepherd/backups")
 	s.follow("how-to/verify-a-backup.md")
 
-	put := fmt.Sprintf("curl -sf -X PUT --aws-sigv4 aws:amz:us-east-1:s3 -u %s:%s -H x-amz-content-sha256:UNSIGNED-PAYLOAD %s/%s",
-		s3server.AccessKey, s3server.SecretKey, endpoint, s3server.Bucket)
-	laptop.await(put + " || true; " + put + "/ready -d yes")
-	s.follow("how-to/back-up-to-s3.md", replace("$KEY", s3server.AccessKey), replace("$SECRET", s3server.SecretKey), replace("https://s3.example.com", endpoint))
+	endpoint := s.backUpToS3()
 	laptop.await("sheepctl doctor | grep '^ok *backup .*in s3://backups/prod'")
 
 	laptop.runPod("idle", a) // imports the image
