@@ -1,6 +1,7 @@
 package address
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -105,17 +106,14 @@ func (l *links) find(addr netip.Addr) (*vipInterface, error) {
 // forever is the lifetime without an end: all bits are set.
 const forever = min(math.MaxUint32, math.MaxInt)
 
-// assign gives the interface the address, or renews its lifetime.
+// assign gives the interface the address, or renews its lifetime. The address is deprecated, because it moves:
+// avahi and systemd-resolved then do not give it out for the machine's name, and the machine's own IPv6
+// connections do not use it.
 func assign(node *netlink.Handle, link netlink.Link, addr netip.Addr, life time.Duration) error {
 	seconds := int(min(life/time.Second, math.MaxInt32))
-	a := &netlink.Addr{IPNet: hostNet(addr), ValidLft: seconds, PreferedLft: seconds}
+	a := &netlink.Addr{IPNet: hostNet(addr), ValidLft: cmp.Or(seconds, forever), PreferedLft: 0}
 	if addr.Is6() {
-		// The claim has looked for duplicates already. The address is deprecated, so that the
-		// machine's own connections do not use it and break when it moves.
-		a.Flags, a.PreferedLft = unix.IFA_F_NODAD|unix.IFA_F_NOPREFIXROUTE, 0
-		if seconds == 0 {
-			a.ValidLft = forever
-		}
+		a.Flags = unix.IFA_F_NODAD | unix.IFA_F_NOPREFIXROUTE // the claim has looked for duplicates already
 	}
 	if err := node.AddrReplace(link, a); err != nil {
 		return fmt.Errorf("add the VIP to interface %s: %w", link.Attrs().Name, err)
