@@ -1,5 +1,5 @@
-// Package drbdhost is the one check of whether a machine can hold replicated volumes. The agent and `shepherd check`
-// run it on their own machine, and sheepctl over SSH.
+// Package drbdhost is the one check of whether a machine can hold replicated volumes. The agent, `shepherd check`
+// and sheepctl's executor run it on their own machine.
 package drbdhost
 
 import (
@@ -63,9 +63,30 @@ func CheckPrograms(ctx context.Context, m Machine) error {
 	return nil
 }
 
+// native is a Machine that asks its kernel, and so needs neither uname nor stat.
+type native interface {
+	kernelRelease() (string, error)
+	filesystemMagic(dir string) (string, error)
+}
+
+func kernelRelease(ctx context.Context, m Machine) (string, error) {
+	if n, ok := m.(native); ok {
+		return n.kernelRelease()
+	}
+	return m.Output(ctx, "uname", "-r")
+}
+
+// filesystemMagic is hexadecimal.
+func filesystemMagic(ctx context.Context, m Machine, dir string) (string, error) {
+	if n, ok := m.(native); ok {
+		return n.filesystemMagic(dir)
+	}
+	return m.Output(ctx, "stat", "-f", "-c", "%t", "--", dir)
+}
+
 // checkKernel refuses those before 6.0, in which a loop device with direct I/O ignores the attribute S of its file.
 func checkKernel(ctx context.Context, m Machine) error {
-	release, err := m.Output(ctx, "uname", "-r")
+	release, err := kernelRelease(ctx, m)
 	if err != nil {
 		return fmt.Errorf("its kernel is unknown: %w", err)
 	}
@@ -77,7 +98,7 @@ func checkKernel(ctx context.Context, m Machine) error {
 }
 
 func checkFilesystem(ctx context.Context, m Machine, dir string) error {
-	magic, err := m.Output(ctx, "stat", "-f", "-c", "%t", "--", dir)
+	magic, err := filesystemMagic(ctx, m, dir)
 	if parent := path.Dir(dir); err != nil && parent != dir {
 		return checkFilesystem(ctx, m, parent)
 	} else if err != nil {
