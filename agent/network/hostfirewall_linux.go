@@ -23,6 +23,14 @@ func HostFirewalls(context.Context) ([]FirewallChain, error) {
 	return (&firewall.Keeper{Own: tableName}).Inspect()
 }
 
+// CheckHostPort says what the host's firewalls do to other machines' TCP connections to one of its addresses, and
+// changes nothing. cause is empty if they admit all clients, and closed is true if they admit none.
+// remedy ends with a command that opens the port.
+func CheckHostPort(ctx context.Context, address string) (closed bool, cause, remedy string, err error) {
+	block, err := firewall.CheckPort(ctx, tableName, "/etc", address)
+	return block.Closed, block.Cause, block.Remedy, err
+}
+
 // SyncFirewall opens the host's firewalls for the cluster's traffic, and returns their state.
 func (m *Manager) SyncFirewall(ctx context.Context) ([]FirewallChain, error) {
 	return m.syncFirewall(ctx, !m.cfg.LeaveFirewall)

@@ -51,6 +51,7 @@ type Keeper struct {
 	// IPv6 includes the firewalls that are only for IPv6.
 	IPv6 bool
 
+	detailed   bool   // rules keep their expressions
 	generation uint32 // of the kernel's nftables, when cached was read
 	cached     []*table
 }

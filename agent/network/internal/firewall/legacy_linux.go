@@ -106,7 +106,7 @@ var errEntry = errors.New("malformed entry")
 
 // parse names user-defined chains by their offsets, as jumps do.
 func (l *legacy) parse(info *legacyInfo, data []byte) (*table, error) {
-	t := &table{name: l.program + "-legacy filter", ipv6: l == legacy6, chains: map[string][]rule{}}
+	t := &table{name: l.program + "-legacy filter", ipv6: l == legacy6, chains: map[string][]rule{}, names: map[string]string{}}
 	chain, policyAt := "", -1
 	for at := 0; at < len(data); {
 		r, target, size, err := l.parseEntry(data[at:])
@@ -121,6 +121,7 @@ func (l *legacy) parse(info *legacyInfo, data []byte) (*table, error) {
 		switch {
 		case target == "ERROR": // the head of a user-defined chain
 			chain = strconv.Itoa(at + size)
+			t.names[chain] = unix.ByteSliceToString(r.raw[size-extensionSize:]) // struct xt_error_target ends with it
 		case at == policyAt:
 			t.bases = append(t.bases, base{name: chain, hook: strings.ToLower(chain), drops: r.verdict == deny})
 		case target == "RETURN" && !r.conditional && !r.limited && at > policyAt:
@@ -141,6 +142,7 @@ func (l *legacy) parseEntry(e []byte) (r rule, target string, size int, err erro
 	if targetAt < l.entrySize || targetAt+extensionSize > size || size > len(e) {
 		return r, "", 0, errEntry
 	}
+	r.raw = e[:size]
 	r.conditional = len(bytes.Trim(e[:l.selectorSize], "\x00")) > 0 || e[l.selectorSize]&l.fragments != 0
 	name := func(extension []byte) string { return unix.ByteSliceToString(extension[2 : extensionSize-1]) }
 	for m := e[l.entrySize:targetAt]; len(m) >= extensionSize; {
@@ -162,7 +164,7 @@ func (l *legacy) parseEntry(e []byte) (r rule, target string, size int, err erro
 		case code == -nfAccept-1:
 			r.verdict = leave
 		default:
-			r.verdict, target = leave, "RETURN"
+			r.verdict, r.returns, target = leave, true, "RETURN"
 		}
 	}
 	return r, target, size, nil

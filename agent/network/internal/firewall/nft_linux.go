@@ -122,7 +122,8 @@ func (k *Keeper) readFamily(c *netlink.Conn, family byte, generation uint32) (ou
 	for _, a := range tables {
 		name, flags := a.get(unix.NFTA_TABLE_NAME).text(), a.get(unix.NFTA_TABLE_FLAGS).number()
 		t := &table{name: families[family] + " " + name, chains: map[string][]rule{}, bases: filterChains(chains, name),
-			ipv6: family == unix.NFPROTO_IPV6, zoned: name == "firewalld", editor: nftEditor{family, name, generation}}
+			ipv6: family == unix.NFPROTO_IPV6, dual: family == unix.NFPROTO_INET,
+			zoned: name == "firewalld", editor: nftEditor{family, name, generation}}
 		// firewalld drops everything with a table of its own during a reload, and in panic mode.
 		if name == k.Own && family != unix.NFPROTO_INET || name == "firewalld_policy_drop" || flags&unix.NFT_TABLE_F_DORMANT != 0 || len(t.bases) == 0 {
 			continue
@@ -139,7 +140,11 @@ func (k *Keeper) readFamily(c *netlink.Conn, family byte, generation uint32) (ou
 		}
 		for _, r := range rules {
 			chain := r.get(unix.NFTA_RULE_CHAIN).text()
-			t.chains[chain] = append(t.chains[chain], parseRule(r))
+			parsed := parseRule(r)
+			if k.detailed {
+				parsed.raw = r.get(unix.NFTA_RULE_EXPRESSIONS)
+			}
+			t.chains[chain] = append(t.chains[chain], parsed)
 		}
 		out = append(out, t)
 	}

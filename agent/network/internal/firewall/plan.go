@@ -10,7 +10,9 @@ type table struct {
 	name   string
 	chains map[string][]rule
 	bases  []base
-	ipv6   bool // it is for IPv6 alone
+	ipv6   bool              // it is for IPv6 alone
+	dual   bool              // it is for both families
+	names  map[string]string // of the chains that have other keys
 	// zoned says that it dispatches by interface to chains with their own default, as firewalld does.
 	zoned bool
 	// locked says why it cannot be edited, unlock what helps.
@@ -54,6 +56,8 @@ type rule struct {
 	logs        bool
 	marked      bool // it matches Mark
 	ours        bool
+	returns     bool   // in iptables-legacy: it leaves only its chain
+	raw         []byte // its entry, or its expressions if the Keeper is detailed
 }
 
 func (r rule) admits() bool { return r.marked && r.verdict == leave }

@@ -121,7 +121,8 @@ func (h *Host) join(ctx context.Context, r *finding.Report) {
 	}
 	dials.Wait()
 	for i, err := range errs {
-		status, remedy := finding.Failed, "check the address, that the server runs, that firewalls allow its TCP port, and this machine's clock; "+
+		status, remedy := finding.Failed, "open its TCP port in all firewalls: `shepherd check` on the server prints the command for its own. "+
+			"Also check the address, that the server runs, and this machine's clock; "+
 			"if the server advertises this address and it is unreachable from here, restart the server with another --advertise"
 		if errors.Is(err, pki.ErrPin) {
 			remedy = "the token is from another cluster: copy it from this server, or correct --join"
@@ -145,16 +146,33 @@ func (h *Host) firewalls(ctx context.Context, r *finding.Report) {
 		case !chain.DefaultDeny:
 		case h.Agent && h.LeaveFirewall && !chain.Admits:
 			c.Add(finding.Warning, chain.Name+" denies by default, and --host-firewall is off", "allow the cluster's traffic yourself, or set --host-firewall auto")
-		case h.Server && strings.EqualFold(chain.Hook, "input"):
-			_, port, _ := net.SplitHostPort(h.Addr) // the settings are validated
-			c.Add(finding.Warning, chain.Name+" denies incoming traffic by default",
-				fmt.Sprintf("make sure that TCP port %[1]s is open: ufw allow %[1]s/tcp, or firewall-cmd --permanent --add-port=%[1]s/tcp", port))
 		case h.Agent:
 			c.OK(chain.Name + " denies by default; the agent will admit the cluster's traffic")
 		}
 	}
+	if h.Server && err == nil {
+		h.serverPort(ctx, c)
+	}
 	if len(r.Findings) == before {
 		c.OK("no chain denies the cluster's traffic by default")
+	}
+}
+
+// serverPort only warns, because a single machine works behind a closed port.
+func (h *Host) serverPort(ctx context.Context, c finding.Check) {
+	ctx, cancel := context.WithTimeout(ctx, networkTimeout)
+	defer cancel()
+	host, _, _ := net.SplitHostPort(h.Advertise) // the settings are validated
+	_, port, _ := net.SplitHostPort(h.Addr)
+	switch closed, cause, remedy, err := network.CheckHostPort(ctx, net.JoinHostPort(host, port)); {
+	case err != nil:
+		c.Add(finding.Warning, "TCP port "+port+" was not checked: "+err.Error(), "make sure that it is open")
+	case closed:
+		c.Add(finding.Warning, cause, remedy)
+	case cause != "":
+		c.OK(cause + "; to admit all, " + remedy)
+	default:
+		c.OK("no chain blocks TCP port " + port)
 	}
 }
 
