@@ -16,10 +16,16 @@ import (
 
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/envfile"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/manifest"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote/executor"
 	_ "github.com/shepherd-project/shepherd/cmd/sheepctl/internal/startheap" // starts faster
 )
 
 func main() {
+	if len(os.Args) > 1 && os.Args[1] == remote.Flag { // another sheepctl works on this machine
+		cmdutil.CheckErr(executor.Main(os.Args[2:]))
+		return
+	}
 	absent := useMachineKubeconfig(os.Args[1:])
 	if err := cli.RunNoErrOutput(newCommand(absent, os.Args...)); err != nil {
 		cmdutil.CheckErr(err) // prints as kubectl does, and exits

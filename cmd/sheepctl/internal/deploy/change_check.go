@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,7 +19,9 @@ func (c *change) staged() string { return c.host.stage + "/" + string(c.role) + 
 // check copies the new file to the machine, and lets the installed program judge it.
 func (c *change) check(ctx context.Context) error {
 	h := c.host
-	h.stage = uploadPrefix + h.run.id
+	if err := h.makeStage(ctx); err != nil {
+		return err
+	}
 	err := h.write(context.WithoutCancel(ctx), c.staged(), c.newText) // or it could follow the cleanup
 	if err != nil || !c.restarts() {
 		return err
@@ -66,9 +69,9 @@ type invalidFile struct{ error }
 // examine runs `shepherd check`, which exits with 1 after a report and with 2 for invalid settings.
 func (c *change) examine(ctx context.Context, file string) ([]finding.Finding, error) {
 	h := c.host
-	out, err := h.output(ctx, `"$1/shepherd" check --mode "$2" --config "$3" -o json 2>"$4" || case $? in 1) ;; 2) cat "$4";; *) cat "$4" >&2; exit 1;; esac`,
-		h.bin, string(c.role), file, h.stage+"/errors")
-	if err != nil {
+	out, err := h.output(ctx, h.bin+"/shepherd", "check", "--mode", string(c.role), "--config", file, "-o", "json")
+	failure := exitOf(err).failure
+	if err != nil && failure.Code != 1 && failure.Code != 2 {
 		return nil, err
 	}
 	var report finding.Report
@@ -78,19 +81,26 @@ func (c *change) examine(ctx context.Context, file string) ([]finding.Finding, e
 	if version, err := h.installed(ctx); err == nil && version == "" {
 		return nil, fmt.Errorf("%s: its release cannot check settings: run `sheepctl cluster upgrade` first", h.label)
 	}
-	out = strings.NewReplacer("shepherd: ", "", file+": ", "", "\n", "\n  ").Replace(printable(out))
+	out = strings.NewReplacer("shepherd: ", "", file+": ", "", "\n", "\n  ").Replace(printable(failure.Message))
 	return nil, invalidFile{fmt.Errorf("%s: the %s would not start: %s", h.label, c.role, setting.Mask("", out))}
 }
 
 // checkUnit refuses a change that the service would ignore, because flags and variables override its file.
 func (c *change) checkUnit(ctx context.Context) error {
-	out, err := c.host.output(ctx, `systemctl show --value -p ExecStart -p Environment -p UnitFileState "$1"
-environ=/proc/$(systemctl show --value -p MainPID "$1")/environ
-if [ -e "$environ" ]; then tr '\0' '\n' <"$environ" | grep -o '^SHEPHERD_[A-Z_]*' || true; fi`, c.role.Unit())
+	out, errUnit := c.systemctl(ctx, "show", "--value", "-p", "ExecStart", "-p", "Environment", "-p", "UnitFileState")
+	pid, errPID := c.mainPID(ctx)
+	if err := cmp.Or(errUnit, errPID); err != nil {
+		return err
+	}
+	environ, err := c.host.read(ctx, "/proc/"+pid+"/environ")
 	if err != nil {
 		return err
 	}
 	words := strings.FieldsFunc(out, func(r rune) bool { return strings.ContainsRune(" \n=\"", r) })
+	for variable := range strings.SplitSeq(environ, "\x00") {
+		name, _, _ := strings.Cut(variable, "=")
+		words = append(words, name)
+	}
 	if c.running == "" && slices.Contains(words, "disabled") {
 		return fmt.Errorf("%s: %s is stopped and disabled, so its new settings cannot be tested: start it, or leave the machine out", c.host.label, c.role.Unit())
 	}

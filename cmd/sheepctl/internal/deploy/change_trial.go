@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"strings"
@@ -12,10 +11,8 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
-
-// A new file is on trial while ROLE.yaml.rollback holds the old one. A timer on the machine puts that
-// back unless the trial is confirmed, so a lost connection or a killed sheepctl leaves no bad setting.
 
 const (
 	// leaderTimeout is how long a server that leads with new settings may fail to write.
@@ -24,43 +21,26 @@ const (
 	timerMargin = 2 * time.Minute
 )
 
-// trialFunctions precede each script. $1 is the role, and $2 this run's directory, which a later run removes.
-const trialFunctions = `
-unit=shepherd-$1.service file=/etc/shepherd/$1.yaml timer=shepherd-$1-rollback
-[ -z "$2" ] || [ -d "$2" ] || { echo "another sheepctl has begun to work on this machine" >&2; exit 1; }
-restore="mv $file.rollback $file && sync $file /etc/shepherd && systemctl restart $unit"
-disarm() { systemctl stop $timer.timer 2>/dev/null || true; }
-arm() { disarm; systemd-run --quiet --collect --unit=$timer --on-active="$1" --timer-property=AccuracySec=1s --timer-property=RemainAfterElapse=no sh -c "$restore"; }
-unedited() { [ "$(sha256sum <$file | cut -c-64)" = "$1" ] || { echo "$file was edited meanwhile; run the command again" >&2; exit 1; }; }
-keep() { cp -p $file $file.new; sync $file.new; mv $file.new $file.$1; }
-replace() { cp -p $file $file.new; cat "$1" >$file.new; sync $file.new; mv $file.new $file; sync /etc/shepherd; }
-`
-
-func (s *service) trialStep(ctx context.Context, script string, args ...string) (string, error) {
-	return s.host.output(ctx, trialFunctions+script, append([]string{string(s.role), s.host.stage}, args...)...)
-}
-
-func (c *change) oldSum() string { return fmt.Sprintf("%x", sha256.Sum256([]byte(c.oldText))) }
-
-func seconds(d time.Duration) string { return fmt.Sprintf("%.0f", d.Seconds()) }
+// trial describes a step in the change of the service's file.
+func (s *service) trial() remote.Trial { return remote.Trial{Role: s.role, Stage: s.host.stage} }
 
 // replaceFile needs no trial: either no value changes, or the service cannot start with its old file.
 func (c *change) replaceFile(ctx context.Context) error {
-	script := `unedited "$3"; replace "$4"`
 	if c.broken {
 		c.host.say("replacing %s, with which %s %s does not start", c.role.Config(), c.role, c.name())
-		script = `unedited "$3"; keep previous; replace "$4"; systemctl restart $unit`
 	}
-	_, err := c.trialStep(ctx, script, c.oldSum(), c.staged())
+	trial := c.trial()
+	trial.Old, trial.New, trial.Broken = c.oldText, c.newText, c.broken
 	c.settings = c.next
-	return err
+	return do(ctx, c.host, remote.ReplaceConfig, trial)
 }
 
 // try restarts a service with its new file, and goes back unless it works.
 func (u *up) try(ctx context.Context, c *change) (failure error) {
 	h, writes := c.host, c.role == layout.Server && u.writesWork(ctx)
-	started, err := c.trialStep(ctx, `unedited "$3"; keep rollback; arm "$5"; replace "$4"; systemctl restart $unit; systemctl show --value -p MainPID $unit`,
-		c.oldSum(), c.staged(), seconds(u.Timeout+timerMargin))
+	trial := c.trial()
+	trial.Old, trial.New, trial.Timeout = c.oldText, c.newText, u.Timeout+timerMargin
+	started, err := query(ctx, h, remote.BeginTrial, trial)
 	if err == nil {
 		err = u.awaitRestarted(ctx, c.service, started)
 	}
@@ -75,7 +55,7 @@ func (u *up) try(ctx context.Context, c *change) (failure error) {
 		}()
 	}
 	if err == nil {
-		_, err = c.trialStep(ctx, `disarm; mv $file.rollback $file.previous || { echo "the machine has gone back by itself" >&2; exit 1; }; sync /etc/shepherd`)
+		err = do(ctx, h, remote.ConfirmTrial, trial)
 	}
 	if err != nil {
 		return errors.Join(err, u.goBack(ctx, c.service))
@@ -87,8 +67,10 @@ func (u *up) try(ctx context.Context, c *change) (failure error) {
 
 // tryAsLeader finds the values that harm only the leader, while the other servers can still take over.
 func (u *up) tryAsLeader(ctx context.Context, c *change, writes bool) error {
+	trial := c.trial()
+	trial.Timeout = timerMargin
 	err := u.awaitBriefly(ctx, stablePolls, func() error {
-		if _, err := c.trialStep(ctx, `arm "$3"`, seconds(timerMargin)); err != nil { // a bad leader must not stay for long
+		if err := do(ctx, c.host, remote.ExtendTrial, trial); err != nil { // a bad leader must not stay for long
 			return err
 		}
 		if err := u.checkService(ctx, c.service); err != nil {
@@ -149,7 +131,7 @@ func (u *up) goBack(ctx context.Context, s *service) error {
 	h.say("going back to the earlier settings of %s %s", s.role, s.name())
 	step, cancel := context.WithTimeout(context.WithoutCancel(ctx), timerMargin)
 	defer cancel()
-	started, err := s.trialStep(step, `if [ -e $file.rollback ]; then keep rejected; sh -c "$restore"; fi; disarm; systemctl show --value -p MainPID $unit`)
+	started, err := query(step, h, remote.RejectTrial, s.trial())
 	if err != nil {
 		return fmt.Errorf("%w\nIf its file has changed, %s goes back by itself within %v, unless it reboots; the next `cluster up` checks that", err, h.label, u.Timeout+timerMargin)
 	}

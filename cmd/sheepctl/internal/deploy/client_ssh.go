@@ -17,7 +17,7 @@ import (
 )
 
 // API requests travel in an SSH session to a server's machine, with that server's own credentials. So only SSH
-// must be reachable, and any release can be served. The session lasts as long as its HTTP/2 connection.
+// must be reachable, and any release can be served.
 
 // login is what requests need of an inspection. The lease sends its own while the next inspection runs.
 type login struct {
@@ -35,7 +35,7 @@ func (h *host) newTransport() *http.Transport {
 // adminKubeconfig reads the server's file. It returns the entry of the current context too.
 func (h *host) adminKubeconfig(ctx context.Context) (*clientcmdapi.Config, *clientcmdapi.Context, error) {
 	path := h.login.Load().kubeconfig
-	text, err := h.output(ctx, `cat -- "$1"`, path)
+	text, err := h.readExisting(ctx, path)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 // Describe reads the machines that respond, and returns the cluster's description, updated with them.
@@ -77,8 +78,9 @@ func (r *run) exclusively(ctx context.Context, work func() error) error {
 			r.say("warning: the cluster's lease stays, so the next command waits %v for it: %v", leaseDuration, err)
 		}
 	}()
+	stage := remote.StagePrefix + r.id
 	// This removes what a killed run left, and stops a concurrent one that has no lease.
-	if err := each(r.reachable(), func(h *host) error { return h.do(ctx, nil, "rm -rf "+uploadPrefix+"*") }); err != nil {
+	if err := each(r.reachable(), func(h *host) error { return do(ctx, h, remote.RemoveOtherStages, stage) }); err != nil {
 		return unchanged(orInterrupt(ctx, err))
 	}
 	err := work()

@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"errors"
 	"reflect"
 	"slices"
 	"testing"
@@ -118,22 +117,6 @@ func TestLessReady(t *testing.T) {
 		pod("StatefulSet", "db", "", "False"), pod("ReplicaSet", "broken", "b", "False"), pod("Job", "once", "b", "False"), pod("ReplicaSet", "elsewhere", "b", "False"),
 	}, before)
 	if want := []string{"StatefulSet n/db"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
-func TestResticProblem(t *testing.T) {
-	for output, want := range map[string]string{
-		"restic 0.14.0 compiled with go1.19.8 on linux/amd64\n": "",
-		"restic 0.18.1-dev (compiled manually)\n":               "",
-		"restic 0.9.6 compiled with go1.12\n":                   "this machine has 0.9.6",
-		"hello\n":                                               "`restic version` prints \"hello\"",
-	} {
-		if got := resticProblem(output, nil); got != want {
-			t.Errorf("%q: got %q, want %q", output, got, want)
-		}
-	}
-	if got, want := resticProblem("", errors.New("wrong format")), "it does not run (wrong format)"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

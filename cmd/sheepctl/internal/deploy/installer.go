@@ -5,12 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 // installer checks, installs and joins the services that are missing, for Up, Replace and Restore.
@@ -24,8 +25,11 @@ type installer struct {
 
 func newInstaller(r *run) *installer { return &installer{run: r, tokens: map[layout.Role]string{}} }
 
-// checkNew uploads the programs, and lets each machine check the services that it is to get.
+// checkNew tries the servers' ports, uploads the programs, and lets each machine check the services that it is to get.
 func (in *installer) checkNew(ctx context.Context, services []*service) error {
+	if err := in.checkPorts(ctx, services); err != nil {
+		return err
+	}
 	return each(hostsOf(services), func(h *host) error {
 		if err := h.upload(ctx); err != nil {
 			return err
@@ -56,8 +60,20 @@ func (in *installer) checkInstall(ctx context.Context, s *service) error {
 	if !s.renewed {
 		return in.install(ctx, s, "--dry-run")
 	}
-	return s.host.do(ctx, strings.NewReader(merged(s.kept, s.host.wanted[s.role]).YAML()),
-		`cd "$1"; cat >settings; ./shepherd check --mode "$2" --config settings >/dev/null || [ $? = 1 ]`, s.host.stage, string(s.role))
+	file := s.host.stage + "/settings"
+	if err := s.host.write(ctx, file, merged(s.kept, s.host.wanted[s.role]).YAML()); err != nil {
+		return err
+	}
+	return s.checkSettings(ctx, file)
+}
+
+// checkSettings lets the uploaded release read a file. Its exit code 1 is about the machine, and not about the file.
+func (s *service) checkSettings(ctx context.Context, file string) error {
+	_, err := s.host.output(ctx, s.host.stage+"/shepherd", "check", "--mode", string(s.role), "--config", file)
+	if exitOf(err).failure.Code == 1 {
+		return nil
+	}
+	return err
 }
 
 // planMissing says what becomes of a new service.
@@ -81,7 +97,7 @@ func (in *installer) readCluster(ctx context.Context) error {
 			return err
 		}
 		for _, role := range layout.Roles {
-			if in.tokens[role], err = first.host.output(ctx, `cat -- "$1/token/$2"`, first.settings.DataDir(), string(role)); err != nil {
+			if in.tokens[role], err = first.host.readExisting(ctx, first.settings.DataDir()+"/token/"+string(role)); err != nil {
 				return err
 			}
 		}
@@ -105,13 +121,15 @@ func (in *installer) install(ctx context.Context, s *service, flag string) error
 	default: // only a check, for which the route to the first server matters
 		settings["join"] = advertise
 	}
-	if err := h.do(ctx, strings.NewReader(settings.YAML()), `cat >"$1/settings"`, h.stage); err != nil {
+	if err := h.write(ctx, h.stage+"/settings", settings.YAML()); err != nil {
 		return err
 	}
-	err := h.do(ctx, strings.NewReader(in.tokens[s.role]), `cd "$1"; ./shepherd install --config settings --mode "$2" "$3"`, h.stage, string(s.role), flag)
+	args := []string{h.stage + "/shepherd", "install", "--config", "settings", "--mode", string(s.role), flag}
+	err := do(ctx, h, remote.Run, remote.Program{Args: args, Dir: h.stage, Input: []byte(in.tokens[s.role])})
 	if err != nil && s != first && in.missesServer(ctx, h) {
 		advertised := collect(in.cluster.Members, func(m wire.Member) (string, bool) { return m.Name + " at " + m.Address, true })
-		return fmt.Errorf("%w\n%s must reach each server at its --advertise address: %s. To change one, set advertise in %s on that server and restart %s",
+		return fmt.Errorf("%w\n%s must reach each server at its --advertise address: %s. Open that port in firewalls and security groups; "+
+			"`shepherd check` on a server prints the command for its own. If an address is wrong, set advertise in %s on that server and restart %s",
 			err, h.label, some(advertised), layout.Server.Config(), layout.Server.Unit())
 	}
 	if err != nil || flag == "--dry-run" {
@@ -120,7 +138,7 @@ func (in *installer) install(ctx context.Context, s *service, flag string) error
 	if err := s.forgetGuess(ctx); err != nil || s.record == "" {
 		return err
 	}
-	return h.do(ctx, strings.NewReader(s.record), `cat >>"$1"`, s.role.Config())
+	return s.editConfig(ctx, func(text string) string { return text + s.record })
 }
 
 // missesServer reports whether the machine cannot connect to a server that is healthy.
@@ -134,19 +152,21 @@ func (in *installer) missesServer(ctx context.Context, h *host) bool {
 // followsAddress is the first release whose server stays in its network without advertise or join.
 const followsAddress = "v0.6.0-0"
 
+var guessedLine = regexp.MustCompile(`(?m)^advertise: ".*\n?`)
+
 // forgetGuess lets a server follow a new address of its machine. Until then it keeps the one that it has joined with.
 func (s *service) forgetGuess(ctx context.Context) error {
 	if !s.guessed || older(s.host.version, followsAddress) {
 		return nil
 	}
-	return s.host.do(ctx, nil, `sed -i --follow-symlinks '/^advertise: "/d' "$1"; sync "$1"`, s.role.Config())
+	return s.editConfig(ctx, func(text string) string { return guessedLine.ReplaceAllString(text, "") })
 }
 
 // addServers adds them one at a time.
 func (in *installer) addServers(ctx context.Context) error {
 	for _, s := range in.services(func(s *service) bool { return missing(s) && s.role == layout.Server }) {
 		if agent := s.host.services[layout.Agent]; missing(agent) && !agent.existed() { // see keepRoles
-			if err := s.host.do(ctx, strings.NewReader(layout.Header), `mkdir -p /etc/shepherd; cat >"$1"`, agent.role.Config()); err != nil {
+			if err := s.host.write(ctx, agent.role.Config(), layout.Header); err != nil {
 				return err
 			}
 		}
@@ -210,10 +230,25 @@ func (in *installer) verify(ctx context.Context) error {
 	return nil
 }
 
+// ensureRestic installs the distribution's restic on the listed machines. A cluster works without it,
+// so a failure is only a note.
+func (r *run) ensureRestic(ctx context.Context) {
+	_ = each(hostsOf(r.services(listed)), func(h *host) error {
+		switch note, err := query(ctx, h, remote.EnsureRestic, r.DryRun); {
+		case ctx.Err() != nil:
+		case err != nil:
+			h.say("note: volume backups need restic, and whether it is installed is unknown: %v", err)
+		case note != "":
+			h.say("note: %s", note)
+		}
+		return nil
+	})
+}
+
 // finishUp ends an Up or a Restore whose machines are all healthy.
 func (in *installer) finishUp(ctx context.Context) error {
 	first := in.first()
-	if err := first.host.do(ctx, nil, `rm -f -- "$1"`, first.dataDir()+"/"+restoreMarker); err != nil {
+	if err := do(ctx, first.host, remote.Remove, first.dataDir()+"/"+restoreMarker); err != nil {
 		return err
 	}
 	nodes, err := in.nodeList(ctx)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -79,11 +80,13 @@ type progressReader struct {
 	host        *host
 	name        string
 	done, total int64
+	ended       atomic.Bool
 }
 
 func (p *progressReader) Read(b []byte) (int, error) {
 	n, err := p.Reader.Read(b)
 	p.done += int64(n)
+	p.ended.Store(err != nil)
 	p.host.run.waitFor(fmt.Sprintf("%s has %d of %d MB of %s", p.host.label, p.done/1e6, p.total/1e6, p.name))
 	return n, err
 }

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 // The reboot of one machine takes this path. Its progress is kept in the cluster (reboot_progress.go).
@@ -139,16 +140,6 @@ func (b *reboot) awaitTurn(ctx context.Context, t *rebootTarget) error {
 	})
 }
 
-// commandScript runs the command on its standard input to its end, even if nobody reads the output any more.
-// Nobody can answer a question, so dpkg and ucf keep a configuration file that was edited, even under sudo.
-// DPKG_FORCE replaces dpkg's default, which is its first two words.
-const commandScript = `exec 4>&1 9>/run/shepherd-reboot.lock
-export DEBIAN_FRONTEND=noninteractive DPKG_FORCE=security-mac,downgrade,confold UCF_FORCE_CONFFOLD=1 NEEDRESTART_SUSPEND=1
-script='sudo() { command sudo --preserve-env=DEBIAN_FRONTEND,DPKG_FORCE,UCF_FORCE_CONFFOLD,NEEDRESTART_SUSPEND "$@"; }; '$(cat)
-if command -v flock >/dev/null; then until flock -w 3 9; do echo "waiting for the command of an interrupted run"; done; fi
-code=$({ { sh -c "$script" </dev/null 2>&1 3>&- 4>&- 9>&- && echo 0 >&3 || echo $? >&3; } | { cat >&4 || cat >/dev/null; }; } 3>&1)
-[ "$code" = 0 ] || { echo "the command failed with code $code, so the machine was not rebooted" >&2; exit 1; }`
-
 // runCommand has no timeout, because a package upgrade must not be cut off.
 func (b *reboot) runCommand(ctx context.Context, t *rebootTarget) error {
 	if b.Command == "" || t.BootID != "" { // an interrupted run has finished it
@@ -159,7 +150,7 @@ func (b *reboot) runCommand(ctx context.Context, t *rebootTarget) error {
 	}
 	t.say("running the command")
 	defer b.enter(b.enter("running the command on " + t.label))
-	err := t.stream(ctx, strings.NewReader(b.Command), func(r io.Reader) error {
+	_, err := stream(ctx, t.host, remote.RunCommand, b.Command, nil, func(r io.Reader) error {
 		for lines := bufio.NewReader(r); ; {
 			line, err := lines.ReadString('\n')
 			if line = printable(line); line != "" {
@@ -171,26 +162,30 @@ func (b *reboot) runCommand(ctx context.Context, t *rebootTarget) error {
 				return err
 			}
 		}
-	}, commandScript)
-	t.commandRuns = err != nil && exitOf(err).code != 1
+	})
+	t.commandRuns = err != nil && !failedThere(err)
 	return err
 }
 
-// ask runs a short script on a machine that may have gone without closing its connections.
-func (h *host) ask(ctx context.Context, script string) (string, error) {
+// briefly limits a call to a machine that may have gone without closing its connections.
+func (h *host) briefly(ctx context.Context, call func(context.Context) (string, error)) (string, error) {
 	limited, cancel := context.WithTimeoutCause(ctx, 30*time.Second, errors.New("ssh gets no response"))
 	defer cancel()
-	out, err := h.output(limited, script)
-	if limited.Err() != nil {
+	out, err := call(limited)
+	if limited.Err() != nil && ctx.Err() == nil {
 		h.disconnect()
 	}
 	return strings.TrimSpace(out), err
 }
 
-const readBootID = `cat /proc/sys/kernel/random/boot_id`
+const bootIDFile = "/proc/sys/kernel/random/boot_id"
+
+func (h *host) readBootID(ctx context.Context) (string, error) {
+	return h.briefly(ctx, func(ctx context.Context) (string, error) { return h.readExisting(ctx, bootIDFile) })
+}
 
 func (b *reboot) restart(ctx context.Context, t *rebootTarget) (err error) {
-	if t.BootID, err = t.ask(ctx, readBootID); err != nil {
+	if t.BootID, err = t.readBootID(ctx); err != nil {
 		return err
 	}
 	if err := b.saveProgress(ctx, t); err != nil {
@@ -204,9 +199,11 @@ func (b *reboot) restart(ctx context.Context, t *rebootTarget) (err error) {
 	}
 	t.say("rebooting")
 	// The shutdown may end the connection first, so only a refusal by a machine that keeps running counts.
-	refusal, _ := t.ask(ctx, `out=$(systemctl reboot 2>&1) || [ "$(systemctl is-system-running)" = stopping ] || echo "refused: $out"`)
+	refusal, _ := t.briefly(ctx, func(ctx context.Context) (string, error) {
+		return query(ctx, t.host, remote.Reboot, remote.None{})
+	})
 	if refusal != "" {
-		return fmt.Errorf("%s: the reboot was %s", t.label, printable(refusal))
+		return fmt.Errorf("%s: the reboot was refused: %s", t.label, printable(refusal))
 	}
 	t.away = true
 	t.disconnect()
@@ -216,7 +213,7 @@ func (b *reboot) restart(ctx context.Context, t *rebootTarget) (err error) {
 func (b *reboot) awaitBoot(ctx context.Context, t *rebootTarget) error {
 	var bootID string
 	err := b.await(ctx, b.Timeout, 1, func() (err error) {
-		if bootID, err = t.ask(ctx, readBootID); err != nil {
+		if bootID, err = t.readBootID(ctx); err != nil {
 			return fmt.Errorf("the machine is not back: %w", err)
 		}
 		if bootID == t.BootID {

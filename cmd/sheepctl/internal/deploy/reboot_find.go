@@ -85,18 +85,21 @@ func (t *rebootTarget) examine(ctx context.Context) (err error) {
 		if s.onTrial {
 			return fmt.Errorf("%s: a change of settings was interrupted: finish it with `sheepctl cluster up` first", t.label)
 		}
-		const script = `[ "$(systemctl is-enabled "$1")" = enabled ] || { echo "$1 would not start after a reboot: run systemctl enable $1 there" >&2; exit 1; }`
-		if err := t.do(ctx, nil, script, role.Unit()); err != nil {
+		state, err := s.systemctl(ctx, "is-enabled")
+		if err != nil && !failedThere(err) {
 			return err
+		}
+		if state != "enabled" {
+			return fmt.Errorf("%s: %s would not start after a reboot: run systemctl enable %[2]s there", t.label, role.Unit())
 		}
 		*own = s
 	}
 	if t.server == nil && t.agent == nil {
 		return fmt.Errorf("%s is not a machine of the cluster: leave it out", t.label)
 	}
-	t.bootID, err = t.ask(ctx, readBootID)
-	ownID, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // only Linux has it
-	ownName, _ := os.Hostname()                                // containers share the boot ID
+	t.bootID, err = t.readBootID(ctx)
+	ownID, _ := os.ReadFile(bootIDFile) // only Linux has it
+	ownName, _ := os.Hostname()         // containers share the boot ID
 	t.isLocal = strings.TrimSpace(string(ownID)) == t.bootID && ownName == t.hostname
 	return err
 }

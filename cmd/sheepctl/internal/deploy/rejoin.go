@@ -28,7 +28,8 @@ func (u *up) startRestored(ctx context.Context) error {
 		return nil
 	}
 	if first.host.bin != "" {
-		return first.host.do(ctx, nil, `systemctl --quiet enable --now "$1"`, first.role.Unit())
+		_, err := first.systemctl(ctx, "--quiet", "enable", "--now")
+		return err
 	}
 	return steps(ctx, first.host.upload, u.installer.startFirst)
 }

@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,48 +14,20 @@ import (
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/replica/drbdhost"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// sshMachine is a drbdhost.Machine. It keeps an error of the connection, which says nothing about the machine.
-type sshMachine struct {
-	host *host
-	err  error
-}
-
-func (m *sshMachine) Output(ctx context.Context, program string, args ...string) (string, error) {
-	const script = `PATH=$PATH:/usr/sbin:/sbin; if out=$("$@" 2>/dev/null); then printf 'ok %s' "$out"; fi`
-	out, err := m.host.output(ctx, script, append([]string{program}, args...)...)
-	m.err = cmp.Or(m.err, err)
-	if text, ok := strings.CutPrefix(out, "ok"); ok {
-		return strings.TrimSpace(printable(text)), nil
-	}
-	return "", fmt.Errorf("%s has failed", program)
-}
-
-func (m *sshMachine) ReadFile(ctx context.Context, path string) (string, error) {
-	return m.Output(ctx, "cat", path)
-}
-
-func (m *sshMachine) HasProgram(ctx context.Context, name string) bool {
-	_, err := m.Output(ctx, "command", "-v", name)
-	return err == nil
-}
-
-// checkDRBD is the agent's own check. It needs no Shepherd on the machine.
-func (h *host) checkDRBD(ctx context.Context) error {
+// checkDRBD is the agent's own check. A failure to ask the machine is a problem too.
+func (h *host) checkDRBD(ctx context.Context) remote.DRBD {
 	agent := h.services[layout.Agent]
 	settings := merged(merged(agent.kept, agent.settings), h.wanted[layout.Agent])
-	m := &sshMachine{host: h}
-	err := drbdhost.Check(ctx, m, path.Join(settings.DataDir(), drbdhost.Dir))
-	return cmp.Or(m.err, err)
+	found, err := query(ctx, h, remote.CheckDRBD, path.Join(settings.DataDir(), drbdhost.Dir))
+	if err != nil {
+		found.Problem = err.Error()
+	}
+	found.Problem = printable(found.Problem)
+	return found
 }
-
-// keepDRBDUnloaded overrides the package's file, which would load the module at each boot. That takes
-// over 30 MB. The agent loads it for the first volume.
-const keepDRBDUnloaded = `
-if command -v drbdsetup >/dev/null && ! [ -e /etc/modules-load.d/drbd.conf ]; then
-	mkdir -p /etc/modules-load.d && echo '# The Shepherd agent loads drbd when a volume needs it.' >/etc/modules-load.d/drbd.conf
-fi`
 
 // ensureDRBD installs the programs for replicated volumes on the listed nodes that lack nothing else.
 // A cluster works without them, so a failure is only a note.
@@ -74,22 +45,20 @@ func (r *run) ensureDRBD(ctx context.Context) {
 }
 
 func (h *host) ensureDRBD(ctx context.Context) (problem string) {
-	switch err := h.checkDRBD(ctx); {
-	case err == nil:
-		return ""
-	case !errors.Is(err, drbdhost.ErrPackage):
-		return err.Error()
+	switch found := h.checkDRBD(ctx); {
+	case !found.OnlyPackages:
+		return found.Problem
 	case h.run.DryRun:
 		h.say("will install drbd-utils and dmsetup, for replicated volumes")
 		return ""
 	}
 	h.say("installing drbd-utils and dmsetup, for replicated volumes")
-	log, err := h.runInstaller(ctx, installPackages("drbd-utils dmsetup e2fsprogs", "drbd-utils device-mapper e2fsprogs")+keepDRBDUnloaded)
+	lastWords, err := query(ctx, h, remote.InstallDRBD, remote.None{})
 	if err != nil {
 		return err.Error()
 	}
-	if err := h.checkDRBD(ctx); err != nil {
-		return fmt.Sprintf("%v (%s)", err, lastLine(log))
+	if found := h.checkDRBD(ctx); found.Problem != "" {
+		return fmt.Sprintf("%s (%s)", found.Problem, lastWords)
 	}
 	return ""
 }
@@ -145,9 +114,9 @@ func (p *replacement) planCopies(ctx context.Context) error {
 	if len(claims) == 0 {
 		return err
 	}
-	if err := p.next.checkDRBD(ctx); err != nil && !errors.Is(err, drbdhost.ErrPackage) {
+	if found := p.next.checkDRBD(ctx); found.Problem != "" && !found.OnlyPackages {
 		p.cost("%s cannot hold replicated volumes, because %v. Unless another node can, these keep one copy: %s",
-			p.next.label, err, some(claims))
+			p.next.label, found.Problem, some(claims))
 	}
 	return nil
 }
@@ -159,8 +128,8 @@ func (r *run) awaitReplicaFeature(ctx context.Context, agent *service) error {
 		if err := r.first().get(ctx, nodesPath+"/"+agent.name(), &node); err != nil || replica.Supports(&node) {
 			return err
 		}
-		if err := agent.host.checkDRBD(ctx); err != nil {
-			return permanent{err}
+		if found := agent.host.checkDRBD(ctx); found.Problem != "" {
+			return permanent{errors.New(found.Problem)}
 		}
 		return fmt.Errorf("agent %s does not offer them; its log says why", node.Name)
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/replica/drbdhost"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
@@ -55,10 +56,10 @@ func (t *restore) lostVolumes(ctx context.Context) (all []lostVolume, err error)
 				v.survivor = node
 				continue
 			}
-			files, err := heir.host.output(ctx, `[ ! -d "$1" ] || echo present`, heir.dataDir()+"/"+drbdhost.Dir+"/"+v.name)
+			files, err := query(ctx, heir.host, remote.Stat, heir.dataDir()+"/"+drbdhost.Dir+"/"+v.name)
 			if err != nil {
 				return nil, err
-			} else if files != "" {
+			} else if files.IsDir {
 				v.survivor = heir.name()
 			} else {
 				v.heirs = append(v.heirs, heir)

@@ -5,23 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 // stablePolls is how many health checks in a row a restarted service must pass, a second apart.
 const stablePolls = 3
-
-// replaceScripts replace the programs without a restart, by packager. A package of the earlier
-// name, shepherd, cannot replace shepherd-cluster, so a downgrade to it removes that first.
-var replaceScripts = map[string]string{
-	"": `"$1/shepherd" install`,
-	"deb": `export SHEPHERD_NO_RESTART=1
-if [ "$(dpkg-deb --field "$1/shepherd.deb" Package)" = shepherd ] && dpkg --status shepherd-cluster >/dev/null 2>&1; then dpkg --remove shepherd-cluster; fi
-dpkg --force-confold --install "$1/shepherd.deb"`,
-	"rpm": `export SHEPHERD_NO_RESTART=1
-if [ "$(rpm -qp --queryformat '%{NAME}' "$1/shepherd.rpm")" = shepherd ] && rpm --quiet -q shepherd-cluster; then rpm --erase shepherd-cluster; fi
-rpm --upgrade --oldpackage --replacepkgs "$1/shepherd.rpm"`,
-}
 
 func (u *upgrade) apply(ctx context.Context) error {
 	if len(u.pending) == 0 {
@@ -75,12 +64,12 @@ func (u *upgrade) restart(ctx context.Context, services ...*service) (err error)
 		h := s.host
 		h.say("upgrading %s (%d of %d)", s.title(u.cluster), u.done+i+1, u.done+len(u.pending))
 		if !u.replaced[h] {
-			if err := h.do(ctx, nil, replaceScripts[h.packager], h.stage); err != nil {
+			if err := do(ctx, h, remote.ReplacePrograms, remote.Release{Stage: h.stage, Packager: h.packager}); err != nil {
 				return err
 			}
 			u.replaced[h] = true
 		}
-		if started[s], err = h.output(ctx, `systemctl daemon-reload; systemctl restart "$1"; `+mainPID, s.role.Unit()); err != nil {
+		if started[s], err = s.reload(ctx); err != nil {
 			return s.unhealthy(ctx, err)
 		}
 		s.running = "unknown"
@@ -90,10 +79,12 @@ func (u *upgrade) restart(ctx context.Context, services ...*service) (err error)
 		if err := u.awaitRestarted(ctx, s, started[s]); err != nil {
 			return err
 		}
-		const runsUpload = `[ "$("/proc/$2/exe" version | cut -d' ' -f2)" = "$3" ] ||
-	{ echo "$1 does not run $3; see systemctl cat $1" >&2; exit 1; }`
-		if err := s.host.do(ctx, nil, runsUpload, s.role.Unit(), strings.TrimSpace(started[s]), s.host.version); err != nil {
+		running, err := s.host.output(ctx, "/proc/"+started[s]+"/exe", "version")
+		if err != nil && !failedThere(err) {
 			return err
+		}
+		if versionIn(running) != s.host.version {
+			return fmt.Errorf("%s: %s does not run %s; see systemctl cat %[2]s", s.host.label, s.role.Unit(), s.host.version)
 		}
 		if err := s.forgetGuess(ctx); err != nil {
 			return err
@@ -105,15 +96,24 @@ func (u *upgrade) restart(ctx context.Context, services ...*service) (err error)
 	return nil
 }
 
-const mainPID = `systemctl show --value -p MainPID "$1"`
+// reload restarts the service with its present unit and program, and returns its process ID.
+func (s *service) reload(ctx context.Context) (string, error) {
+	if _, err := s.host.output(ctx, "systemctl", "daemon-reload"); err != nil {
+		return "", err
+	}
+	if _, err := s.systemctl(ctx, "restart"); err != nil {
+		return "", err
+	}
+	return s.mainPID(ctx)
+}
 
 // awaitRestarted waits until the process that was started is steadily healthy.
 func (r *run) awaitRestarted(ctx context.Context, s *service, started string) error {
 	err := r.await(ctx, r.Timeout, stablePolls, func() error {
-		switch pid, err := s.host.output(ctx, mainPID, s.role.Unit()); {
+		switch pid, err := s.mainPID(ctx); {
 		case err != nil:
 			return err
-		case pid != started || pid == "0\n":
+		case pid != started || pid == "0":
 			return permanent{errors.New("it exited")}
 		}
 		return r.checkService(ctx, s)
@@ -126,6 +126,6 @@ func (r *run) awaitRestarted(ctx context.Context, s *service, started string) er
 
 // unhealthy adds the end of the service's log to the cause.
 func (s *service) unhealthy(ctx context.Context, cause error) error {
-	log, err := s.host.output(ctx, `journalctl --unit "$1" --lines=10 --output=cat --no-pager`, s.role.Unit())
+	log, err := s.host.output(ctx, "journalctl", "--unit", s.role.Unit(), "--lines=10", "--output=cat", "--no-pager")
 	return errors.Join(fmt.Errorf("%s: %s %s is not healthy after its restart: %w. Its log ends with:\n%s", s.host.label, s.role, s.name(), cause, printable(log)), err)
 }

@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -15,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 // RestoreOptions add to Options.
@@ -195,7 +195,7 @@ func (t *restore) retire(ctx context.Context) error {
 		return err
 	}
 	for _, h := range t.outdated {
-		if err := h.do(ctx, nil, replaceScripts[""], h.stage); err != nil {
+		if err := do(ctx, h, remote.ReplacePrograms, remote.Release{Stage: h.stage}); err != nil {
 			return err
 		}
 	}
@@ -229,14 +229,18 @@ func (t *restore) restoreFirst(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	args := []string{h.stage, first.dataDir() + "/" + restoreMarker, t.identity() + "\n" + string(decided), "--data-dir", first.dataDir(), "--name", first.name(),
+	args := []string{h.stage + "/sheepctl", "backup", "restore", "backup", "--passphrase-file", "/dev/stdin",
+		"--data-dir", first.dataDir(), "--name", first.name(),
 		"--advertise", cmp.Or(first.settings.Get("advertise"), t.address, net.JoinHostPort(h.address, "9876"))}
 	if len(t.released) > 0 {
 		args = append(args, "--release-nodes", strings.Join(t.released, ","))
 	}
-	return h.do(ctx, bytes.NewReader(t.Passphrase.Text()), `trap '' HUP PIPE; cd "$1"; marker=$2 identity=$3; shift 3
-./sheepctl backup restore backup --passphrase-file /dev/stdin "$@" >/dev/null
-printf %s "$identity" >"$marker.new"; sync "$marker.new"; mv "$marker.new" "$marker"`, args...)
+	restore := remote.Marked{
+		Program: remote.Program{Args: args, Dir: h.stage, Input: t.Passphrase.Text(), Stdout: "/dev/null"},
+		Path:    first.dataDir() + "/" + restoreMarker,
+		Text:    t.identity() + "\n" + string(decided),
+	}
+	return do(ctx, h, remote.RunAndMark, restore)
 }
 
 // reconnectAgents gives the agents that have joined a valid token, and the new servers' addresses
@@ -255,7 +259,7 @@ func (t *restore) reconnectAgents(ctx context.Context) error {
 			s.host.say("agent %s gets the servers' new addresses", s.name())
 			text, err := layout.Edit([]byte(s.config), merged(s.settings, layout.Settings{"join": addresses}))
 			if err == nil { // it stops first, so that a repeated run starts it
-				err = s.host.do(ctx, nil, `systemctl stop "$1"`, s.role.Unit())
+				_, err = s.systemctl(ctx, "stop")
 			}
 			if err == nil {
 				err = s.host.write(ctx, s.role.Config(), text)
@@ -267,10 +271,28 @@ func (t *restore) reconnectAgents(ctx context.Context) error {
 		if !listed(s) && s.running == "" {
 			return nil
 		}
-		return s.host.do(ctx, nil, `exe=/proc/$(systemctl show --value -p MainPID "$1")/exe
-if [ -e "$exe" ] && [ "$(sha256sum <"$exe")" != "$(sha256sum <"$2/shepherd")" ]; then
-	echo "restarting the agent with the servers' release"; systemctl daemon-reload; systemctl restart "$1"
-fi
-systemctl --quiet enable --now "$1"`, s.role.Unit(), s.host.bin)
+		return s.runInstalled(ctx)
 	})
+}
+
+// runInstalled enables and starts an agent. One that runs another program than the installed one restarts.
+func (s *service) runInstalled(ctx context.Context) error {
+	h := s.host
+	pid, err := s.mainPID(ctx)
+	if err != nil {
+		return err
+	}
+	running, errRunning := query(ctx, h, remote.Sum, "/proc/"+pid+"/exe")
+	installed, errInstalled := query(ctx, h, remote.Sum, h.bin+"/shepherd")
+	if err := cmp.Or(errRunning, errInstalled); err != nil {
+		return err
+	}
+	if running != "" && running != installed {
+		h.say("restarting the agent with the servers' release")
+		if _, err := s.reload(ctx); err != nil {
+			return err
+		}
+	}
+	_, err = s.systemctl(ctx, "--quiet", "enable", "--now")
+	return err
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 // fetch downloads a scheduled backup from the listed machine that has it. That needs no running server.
@@ -25,18 +25,18 @@ func (t *restore) fetch(ctx context.Context) (err error) {
 	}
 	var others []string
 	for _, s := range t.services(func(s *service) bool { return s.role == layout.Server && s.host.err == nil }) {
-		dir := merged(s.settings, s.host.wanted[s.role]).Get("backup-dir")
-		out, err := s.host.output(ctx, `for f in "$1"/shepherd-*.backup "$2"/shepherd-*.backup; do if [ -f "$f" ]; then echo "$f"; fi; done`, s.dataDir()+"/"+backup.LocalDir, dir)
-		if err != nil {
-			return err
-		}
-		for path := range strings.Lines(out) {
-			path = strings.TrimSuffix(path, "\n")
-			if name := path[strings.LastIndex(path, "/")+1:]; name != t.Name {
-				others = append(others, name)
-				continue
+		for _, dir := range []string{s.dataDir() + "/" + backup.LocalDir, merged(s.settings, s.host.wanted[s.role]).Get("backup-dir")} {
+			names, err := query(ctx, s.host, remote.List, dir)
+			if err != nil {
+				return err
 			}
-			return t.download(ctx, s, path)
+			names = slices.DeleteFunc(names, func(name string) bool {
+				return !strings.HasPrefix(name, "shepherd-") || !strings.HasSuffix(name, ".backup")
+			})
+			if slices.Contains(names, t.Name) {
+				return t.download(ctx, s, dir+"/"+t.Name)
+			}
+			others = append(others, names...)
 		}
 	}
 	if len(others) == 0 {
@@ -58,7 +58,7 @@ func (t *restore) download(ctx context.Context, s *service, path string) (err er
 		return err
 	}
 	defer f.Close()
-	if err := s.host.stream(ctx, nil, func(r io.Reader) error { _, err := io.Copy(f, r); return err }, `cat -- "$1"`, path); err != nil {
+	if _, err := stream(ctx, s.host, remote.Read, path, nil, copyTo(f)); err != nil {
 		return err
 	}
 	if len(t.Passphrase.Secret) == 0 {

@@ -1,16 +1,17 @@
 package deploy
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
 	"slices"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 // selectHosts needs the machines that become servers. Workers may be lost.
@@ -119,7 +120,7 @@ func (t *restore) sendBackup(ctx context.Context) error {
 	if err := h.upload(ctx); err != nil {
 		return err
 	}
-	if err := h.send(ctx, t.File, "backup"); err != nil {
+	if err := h.send(ctx, t.File, "backup", 0o600); err != nil {
 		return err
 	}
 	return h.readBackup(ctx, t.Passphrase.Text())
@@ -128,12 +129,16 @@ func (t *restore) sendBackup(ctx context.Context) error {
 // errTooOld is returned if the uploaded release lacks the command level or the format of a backup.
 var errTooOld = errors.New("the backup needs a newer release")
 
+var needsNewer = regexp.MustCompile(`(?m)^Restore: *needs a newer`)
+
 // readBackup lets the uploaded release inspect the file "backup" beside it.
 func (h *host) readBackup(ctx context.Context, passphrase []byte) error {
-	err := h.do(ctx, bytes.NewReader(passphrase), `cd "$1"; if [ "$2" != 0 ]; then key=--passphrase-file=/dev/stdin; fi
-./sheepctl backup inspect backup $key >summary
-if grep -q '^Restore: *needs a newer' summary; then exit 9; fi`, h.stage, fmt.Sprint(len(passphrase)))
-	if exitOf(err).code == 9 {
+	inspect := remote.Program{Args: []string{h.stage + "/sheepctl", "backup", "inspect", "backup"}, Dir: h.stage, Input: passphrase}
+	if len(passphrase) > 0 {
+		inspect.Args = append(inspect.Args, "--passphrase-file=/dev/stdin")
+	}
+	summary, err := h.capture(ctx, inspect)
+	if err == nil && needsNewer.MatchString(summary) {
 		return fmt.Errorf("%w than %s: check --from", errTooOld, h.version)
 	}
 	return err
@@ -152,8 +157,8 @@ func (t *restore) planPrograms(ctx context.Context, h *host) error {
 	if err := h.upload(ctx); err != nil || installed == h.version {
 		return err
 	}
-	if agent := h.services[layout.Agent]; agent.member() { // code 1 is about the machine, which runs the agent already
-		if err := h.do(ctx, nil, `"$1/shepherd" check --mode agent --config "$2" >/dev/null || [ $? = 1 ]`, h.stage, agent.role.Config()); err != nil {
+	if agent := h.services[layout.Agent]; agent.member() {
+		if err := agent.checkSettings(ctx, agent.role.Config()); err != nil {
 			return fmt.Errorf("%w\n%s cannot read %s there: remove the settings that it lacks", err, h.version, agent.role.Config())
 		}
 	}

@@ -37,7 +37,7 @@ func (t *restore) takeOver(ctx context.Context) error {
 	}
 	if t.Confirm {
 		confirm := t.first().sheepctl("cluster", "confirm-restore", "--server=https://"+t.first().joined.Address)
-		if _, err := t.first().host.output(ctx, `"$@"`, confirm...); err != nil {
+		if _, err := t.first().host.output(ctx, confirm...); err != nil {
 			return err
 		}
 		t.say("the restore is confirmed")

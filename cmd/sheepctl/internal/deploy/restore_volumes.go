@@ -41,7 +41,7 @@ func (t *restore) stopEarlierAgents(ctx context.Context) error {
 		if handover.VolumeStateOf(v.Annotations) == handover.VolumeCreated || !v.heir.member() {
 			continue
 		}
-		if err := v.heir.host.do(ctx, nil, `systemctl stop "$1"`, layout.Agent.Unit()); err != nil {
+		if _, err := v.heir.systemctl(ctx, "stop"); err != nil {
 			return err
 		}
 	}

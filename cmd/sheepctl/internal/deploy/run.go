@@ -9,6 +9,8 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -18,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 const parallelHosts = 8 // below sshd's MaxStartups, for jump hosts
@@ -52,7 +55,10 @@ type run struct {
 	sockets string // directory of ssh's shared connections
 	began   time.Time
 	// sessions ends the connections through SSH. It outlasts an interrupt, which is followed by requests.
-	sessions context.Context
+	sessions  context.Context
+	executors remote.Pool
+	staged    sync.Map    // target -> *host, for each machine that has the run's directory
+	closing   atomic.Bool // no executor is uploaded any more
 
 	cluster    wire.ClusterStatus // as it was last read; zero until the cluster exists
 	discovered bool               // the user has not listed the servers
@@ -110,18 +116,24 @@ func (r *run) reachable() []*host {
 }
 
 func (r *run) close() error {
-	leftover := each(slices.Concat(r.hosts, r.aliases), func(h *host) (err error) {
+	r.closing.Store(true)
+	var staged []*host
+	for _, h := range r.staged.Range {
+		staged = append(staged, h.(*host))
+	}
+	leftover := each(staged, func(h *host) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		defer cancel()
-		if h.stage != "" {
-			err = h.do(ctx, nil, `rm -rf "$1" || rm -rf "$1"`, h.stage) // an interrupted upload may add one more file
-		}
-		h.disconnect()
-		return err
+		return do(ctx, h, remote.Remove, h.stage)
 	})
 	if leftover != nil {
-		r.say("warning: cannot remove %s: %v", uploadPrefix+r.id, leftover)
+		r.say("warning: cannot remove %s: %v", remote.StagePrefix+r.id, leftover)
 	}
+	r.executors.Close()
+	_ = each(slices.Concat(r.hosts, r.aliases), func(h *host) error {
+		h.disconnect()
+		return nil
+	})
 	return errors.Join(os.RemoveAll(r.sockets), os.RemoveAll(r.scratch), r.source.close())
 }
 

@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"archive/tar"
+	"bytes"
 	"compress/gzip"
 	"crypto/sha256"
 	"debug/elf"
@@ -12,12 +13,14 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 // source finds what is installed: a directory with the programs, a release archive, or a
@@ -26,13 +29,25 @@ type source struct {
 	from string
 	sums sync.Map // path -> SHA-256
 
+	own       *source  // what is beside sheepctl; nil if that is this source
+	executors sync.Map // architecture -> path
+
 	mu       sync.Mutex
 	unpacked map[string]string // architecture -> temporary directory
 }
 
-func newSource(from string) *source { return &source{from: from, unpacked: map[string]string{}} }
+func newSource(from string) *source {
+	s := &source{from: from, unpacked: map[string]string{}}
+	if from != "" {
+		s.own = newSource("")
+	}
+	return s
+}
 
 func (s *source) close() (err error) {
+	if s.own != nil {
+		err = s.own.close()
+	}
 	for _, dir := range s.unpacked {
 		err = errors.Join(err, os.RemoveAll(dir))
 	}
@@ -88,6 +103,34 @@ func (s *source) programs(arch string) (string, error) {
 	}
 	s.unpacked[arch] = dir
 	return dir, nil
+}
+
+// executor returns a sheepctl for a machine of that architecture, which speaks this one's protocol.
+func (s *source) executor(arch string) (string, error) {
+	find, _ := s.executors.LoadOrStore(arch, sync.OnceValues(func() (string, error) { return s.findExecutor(arch) }))
+	return find.(func() (string, error))()
+}
+
+// findExecutor prefers the one that is to be installed, which then needs no second upload.
+func (s *source) findExecutor(arch string) (string, error) {
+	dir, errSource := s.programs(arch)
+	if errSource == nil {
+		path := filepath.Join(dir, "sheepctl")
+		program, err := os.ReadFile(path)
+		if err != nil || bytes.Contains(program, []byte(remote.Flag)) {
+			return path, err
+		}
+	}
+	if runtime.GOOS == "linux" && runtime.GOARCH == arch {
+		return os.Executable()
+	}
+	if s.own != nil {
+		if path, err := s.own.executor(arch); err == nil {
+			return path, nil
+		}
+	}
+	return "", errors.Join(errSource, fmt.Errorf("it needs this sheepctl's release for linux/%s, to do the work there: "+
+		"put that shepherd_VERSION_linux_%[1]s.tar.gz beside sheepctl", arch))
 }
 
 // file finds and verifies the release's file of one format.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
@@ -61,11 +62,11 @@ func (in *installer) inherit(ctx context.Context, s *service, from string, old l
 		if given[key] != nil {
 			continue
 		}
-		out, err := s.host.output(ctx, `[ -e "$1" ] || echo absent`, offered.Get(key))
+		file, err := query(ctx, s.host, remote.Stat, offered.Get(key))
 		if err != nil {
 			return err
 		}
-		if out != "" {
+		if !file.Exists {
 			absent = append(absent, key)
 		}
 	}

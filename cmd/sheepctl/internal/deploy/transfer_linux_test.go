@@ -1,10 +1,6 @@
 package deploy
 
 import (
-	"bytes"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"reflect"
 	"testing"
 
@@ -14,7 +10,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
-	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestImagesGoOnlyToTheSuccessorsOfTheirHolders(t *testing.T) {
@@ -28,36 +23,6 @@ func TestImagesGoOnlyToTheSuccessorsOfTheirHolders(t *testing.T) {
 	}
 	if got, want := imagesFor(images, "a", "x"), []imported.Image{images[0], images[5]}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\nwant %+v", got, want)
-	}
-}
-
-func TestCopyScriptsNoticeEveryDifference(t *testing.T) {
-	testenv.Program(t, "tar")
-	run := func(stdin []byte, script string, args ...string) []byte {
-		t.Helper()
-		cmd := exec.Command("sh", append([]string{"-ec", script, "sh"}, args...)...)
-		cmd.Stdin, cmd.Stderr = bytes.NewReader(stdin), os.Stderr
-		out, err := cmd.Output()
-		if err != nil {
-			t.Fatalf("%s: %v", script, err)
-		}
-		return out
-	}
-	from, to := t.TempDir(), filepath.Join(t.TempDir(), "local volumes")
-	run(nil, `cd "$1"; mkdir -m 2750 v; cd v; mkdir empty; echo one >-a; ln -- -a hard; echo two >'new
-line'; ln -s /nowhere link; mkfifo pipe; truncate -s 1M sparse`, from)
-	archive, original := run(nil, packScript, from, "v"), run(nil, digestScript, from, "v", "0")
-	for _, change := range []string{"echo One >-a", "rmdir empty", "chmod 700 .", "ln -sfn /other link", "touch .extra", ""} {
-		run(archive, unpackScript, to, "partial")
-		run(nil, `cd "$1/partial"; `+change, to)
-		if same := bytes.Equal(run(nil, digestScript, to, "partial", "1"), original); same != (change == "") {
-			t.Errorf("after %q, the digests are equal: %v", change, same)
-		}
-	}
-	run(nil, `mkdir "$1/v"; echo earlier >"$1/v/file"`, to)
-	run(nil, switchScript, to, "partial", "v")
-	if got := string(run(nil, `cd "$1"; cat v/hard v.set-aside-*/file`, to)); got != "one\nearlier\n" {
-		t.Errorf("after the switch: %q, want the copy and the earlier data", got)
 	}
 }
 

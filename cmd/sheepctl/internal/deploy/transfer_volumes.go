@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -18,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 // A volume keeps its name and its claim. Its pods wait on its node until the directory appears, because an
@@ -103,11 +103,11 @@ func arrived(ctx context.Context, volumes []localVolume) (map[string]bool, error
 			continue
 		}
 		if _, asked := listings[v.heir]; !asked {
-			out, err := v.heir.host.output(ctx, `if [ -d "$1" ]; then ls -- "$1"; fi`, v.heir.volumeDir())
+			names, err := query(ctx, v.heir.host, remote.List, v.heir.volumeDir())
 			if err != nil {
 				return nil, err
 			}
-			listings[v.heir] = strings.Split(out, "\n")
+			listings[v.heir] = names
 		}
 		present[v.Name] = slices.Contains(listings[v.heir], v.Name)
 	}

@@ -114,9 +114,17 @@ func (u *up) planJoined(ctx context.Context, s *service) error {
 }
 
 func (u *up) start(ctx context.Context, s *service) error {
-	if s.running == "" && !u.DryRun {
-		return s.host.do(ctx, nil, `if systemctl is-enabled --quiet "$1"; then echo "starting $1"; systemctl start "$1"
-else echo "warning: $1 is stopped and disabled; to start it: systemctl enable --now $1"; fi`, s.role.Unit())
+	if s.running != "" || u.DryRun {
+		return nil
 	}
-	return nil
+	switch _, err := s.systemctl(ctx, "is-enabled"); {
+	case failedThere(err):
+		u.sayOnce("%s: warning: %s is stopped and disabled; to start it: systemctl enable --now %[2]s", s.host.label, s.role.Unit())
+		return nil
+	case err != nil:
+		return err
+	}
+	s.host.say("starting %s", s.role.Unit())
+	_, err := s.systemctl(ctx, "start")
+	return err
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 // UpgradeOptions add to Options.
@@ -60,7 +61,7 @@ func (u *upgrade) plan(ctx context.Context) error {
 			return u.checkUnlisted(ctx)
 		}
 		for _, s := range u.pending { // one that systemd starts again and again may have seemed to run
-			if pid, err := s.host.output(ctx, mainPID, s.role.Unit()); err == nil && pid == "0\n" {
+			if pid, err := s.mainPID(ctx); err == nil && pid == "0" {
 				s.running = ""
 			}
 		}
@@ -114,9 +115,11 @@ func (u *upgrade) findPending(ctx context.Context) error {
 		if err := errors.Join(errSum, errVersion); err != nil {
 			return err
 		}
-		if s.running == "" && s.role == layout.Server && h.do(ctx, nil, `sha256sum <"$1/shepherd" | grep -q "$2"`, h.bin, sum) == nil {
-			return fmt.Errorf("%s: %s has these programs already, but is not running: start it; see `journalctl -u %[2]s` there",
-				h.label, s.role.Unit())
+		if s.running == "" && s.role == layout.Server {
+			if installed, err := query(ctx, h, remote.Sum, h.bin+"/shepherd"); err == nil && installed == sum { // a damaged one is replaced
+				return fmt.Errorf("%s: %s has these programs already, but is not running: start it; see `journalctl -u %[2]s` there",
+					h.label, s.role.Unit())
+			}
 		}
 		if sum != s.running {
 			u.pending = append(u.pending, s)
@@ -182,8 +185,8 @@ func (u *upgrade) checkDowngrade(ctx context.Context) error {
 	s, h := u.pending[0], u.pending[0].host
 	newer := slices.IndexFunc(u.installed, func(version string) bool { return older(h.version, version) })
 	if mayBeOlder := newer >= 0 || u.AllowDowngrade; mayBeOlder && s.role == layout.Server && !u.leaderless {
-		save := append([]string{h.stage}, s.sheepctl("get", "--raw", backup.Path)...)
-		if err := h.do(ctx, nil, `cd "$1"; shift; "$@" >backup`, save...); err != nil {
+		save := remote.Program{Args: s.sheepctl("get", "--raw", backup.Path), Stdout: h.stage + "/backup"}
+		if err := do(ctx, h, remote.Run, save); err != nil {
 			return err
 		}
 		if err := h.readBackup(ctx, nil); errors.Is(err, errTooOld) {
@@ -218,11 +221,11 @@ func (u *upgrade) stage(ctx context.Context, h *host) error {
 		if err != nil {
 			return fmt.Errorf("%s was installed from a package, so --from needs the release's %s beside its archive: %w", h.label, h.packager, err)
 		}
-		if err := h.send(ctx, file, "shepherd."+h.packager); err != nil {
+		if err := h.send(ctx, file, "shepherd."+h.packager, 0o600); err != nil {
 			return err
 		}
 	}
-	return h.do(ctx, nil, `"$1/shepherd" install --dry-run`, h.stage)
+	return do(ctx, h, remote.Run, remote.Program{Args: []string{h.stage + "/shepherd", "install", "--dry-run"}})
 }
 
 // older is false if a version is unknown.
@@ -236,7 +239,9 @@ func (u *upgrade) saveBackup(ctx context.Context) error {
 	u.say("saving a backup")
 	first := u.first()
 	b, err := backup.Save(u.Backup, u.Passphrase, func(w io.Writer) error {
-		return first.host.stream(ctx, nil, func(r io.Reader) error { return backup.Copy(w, r, u.Passphrase) }, `"$@"`, first.sheepctl("get", "--raw", backup.Path)...)
+		get := remote.Program{Args: first.sheepctl("get", "--raw", backup.Path)}
+		_, err := stream(ctx, first.host, remote.Run, get, nil, func(r io.Reader) error { return backup.Copy(w, r, u.Passphrase) })
+		return err
 	})
 	if err != nil {
 		return fmt.Errorf("no backup was saved: %w", err)

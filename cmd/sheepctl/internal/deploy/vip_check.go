@@ -102,8 +102,8 @@ func (h *host) probeVIP(ctx context.Context, ip netip.Addr) (report setting.VIPR
 	if h.version != "" {
 		dir = h.stage
 	}
-	out, err := h.output(ctx, `"$1/shepherd" probe-vip "$2"`, dir, ip.String())
-	if exitOf(err).code == 2 { // an unknown command
+	out, err := h.output(ctx, dir+"/shepherd", "probe-vip", ip.String())
+	if exitOf(err).failure.Code == 2 { // an unknown command
 		return report, fmt.Errorf("%s: its release cannot serve a VIP: run `sheepctl cluster upgrade` first", h.label)
 	}
 	if err == nil {

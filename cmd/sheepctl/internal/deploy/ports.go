@@ -1,0 +1,139 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/setting"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
+)
+
+// checkPorts finds a firewall in front of a server before anything is installed. The machines of the new services
+// connect to each server's port, on which the executor listens in place of a new server.
+func (in *installer) checkPorts(ctx context.Context, fresh []*service) error {
+	servers := in.services(func(s *service) bool {
+		if s.role != layout.Server || s.host.err != nil || s.renewed {
+			return false
+		}
+		m, err := s.in(in.cluster)
+		return slices.Contains(fresh, s) || (err == nil && m.Healthy)
+	})
+	return each(servers, func(s *service) error {
+		clients := hostsOf(fresh)
+		if first := in.first().host; !s.member() && !slices.Contains(clients, first) {
+			clients = append(clients, first)
+		}
+		clients = slices.DeleteFunc(clients, func(h *host) bool { return h == s.host })
+		if len(clients) == 0 {
+			return nil
+		}
+		return in.checkPort(ctx, s, clients)
+	})
+}
+
+// endpoint is where a server listens, and the address that it advertises or is told to. That may be empty.
+func (s *service) endpoint() (listen, advertised string) {
+	settings := merged(s.kept, s.host.wanted[s.role])
+	if s.member() {
+		return setting.Value(s.settings, "addr"), s.joined.Address
+	}
+	listen, advertised = setting.Value(settings, "addr"), settings.Get("advertise")
+	if _, _, err := net.SplitHostPort(advertised); err != nil && advertised != "" {
+		advertised = atPortOf(listen, advertised)
+	}
+	if host, _, _ := net.SplitHostPort(listen); advertised == "" && host != "" && !net.ParseIP(host).IsUnspecified() {
+		advertised = listen
+	}
+	return listen, advertised
+}
+
+func atPortOf(address, host string) string {
+	_, port, _ := net.SplitHostPort(address) // the machine's check explains a bad one
+	return net.JoinHostPort(host, port)
+}
+
+// checkPort fails only if a client reaches the server at none of its addresses. A wrong advertise is found later.
+func (in *installer) checkPort(ctx context.Context, s *service, clients []*host) error {
+	h, first := s.host, in.first()
+	listen, address := s.endpoint()
+	if _, hub := first.endpoint(); address == "" && hub != "" { // it will advertise its IP on the route to the first
+		ip, err := query(ctx, h, remote.Source, hub)
+		if err != nil || ip == "" {
+			return err
+		}
+		address = atPortOf(listen, ip)
+	}
+	if address == "" {
+		return nil
+	}
+	ip, _, _ := net.SplitHostPort(address)
+	firewall, err := query(ctx, h, remote.CheckFirewall, atPortOf(listen, ip))
+	if err != nil && !failedThere(err) { // else the machine's own check reports it
+		return err
+	}
+	if firewall.Cause == "" && (s.member() || s != first) {
+		// Without evidence on the machine, only the paths count that a join cannot do without.
+		clients = slices.DeleteFunc(clients, func(h *host) bool { return h != first.host })
+	}
+	addresses := []string{address}
+	if net.ParseIP(h.address).IsGlobalUnicast() {
+		addresses = append(addresses, atPortOf(listen, h.address))
+	}
+	cutOff, err := s.unreachedBy(ctx, clients, listen, addresses)
+	if err != nil || len(cutOff) == 0 {
+		return err
+	}
+	problem := fmt.Sprintf("%s cannot connect to %s at %s", some(cutOff), h.label, address)
+	const elsewhere = "open that TCP port in the security groups or routers between them, and check the address"
+	switch cause, remedy := printable(firewall.Cause), printable(firewall.Remedy); {
+	case firewall.Closed:
+		return fmt.Errorf("%s: %s. On %s, %s", problem, cause, h.label, remedy)
+	case cause != "":
+		return fmt.Errorf("%s: %s. If that is not the cause, %s. Otherwise, on %s, %s", problem, cause, elsewhere, h.label, remedy)
+	}
+	return fmt.Errorf("%s, and no firewall on %s blocks that: %s", problem, h.label, elsewhere)
+}
+
+// unreachedBy names the clients that cannot connect. It names none if the port of a new server is not free.
+func (s *service) unreachedBy(ctx context.Context, clients []*host, listen string, addresses []string) (cutOff []string, err error) {
+	if len(clients) == 0 {
+		return nil, nil
+	}
+	missed := make([]string, len(clients))
+	connect := func() error {
+		return each(clients, func(h *host) error {
+			reached, err := h.reaches(ctx, addresses...)
+			if err == nil && !reached {
+				missed[slices.Index(clients, h)] = h.label
+			}
+			return err
+		})
+	}
+	if s.member() {
+		err = connect()
+	} else {
+		err = s.host.whileListening(ctx, listen, connect)
+	}
+	return slices.DeleteFunc(missed, func(label string) bool { return label == "" }), err
+}
+
+// whileListening skips the work if the machine cannot listen there, which its own check explains.
+func (h *host) whileListening(ctx context.Context, address string, work func() error) error {
+	hold, release := io.Pipe()
+	var errWork error
+	_, err := stream(ctx, h, remote.Listen, address, hold, func(r io.Reader) error {
+		if _, err := io.CopyN(io.Discard, r, 1); err == nil {
+			errWork = work()
+		}
+		return release.Close()
+	})
+	if failedThere(err) {
+		return errWork
+	}
+	return cmp.Or(errWork, err)
+}

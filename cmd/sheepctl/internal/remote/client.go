@@ -1,0 +1,209 @@
+package remote
+
+import (
+	"cmp"
+	"context"
+	"encoding/gob"
+	"errors"
+	"io"
+	"os/exec"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/yamux"
+)
+
+// Machine says how to reach an executor.
+type Machine struct {
+	Pool    *Pool
+	Address string // machines with the same one share a session
+	RunID   string // only letters and digits
+	Prompts bool   // ssh may ask on the terminal
+	// SSH returns the command line that gives a command to the machine's login shell.
+	SSH func(command string) *exec.Cmd
+	// Executor calls send with a sheepctl for Linux on that architecture, which knows Flag.
+	Executor func(arch string, send func(program io.Reader, size int64) error) error
+}
+
+// Pool keeps one session for each machine. Its zero value is ready, and it is safe for concurrent use.
+type Pool struct {
+	mu       sync.Mutex
+	sessions map[string]*session
+	closed   bool
+}
+
+// session starts in the background, so that the timeout of one call does not cut off an upload.
+type session struct {
+	abort   context.CancelFunc
+	started chan struct{} // closed when the fields below are set
+	login   *login
+	mux     *yamux.Session
+	err     error
+}
+
+var errClosed = errors.New("the command has ended")
+
+// sessionOf starts a session unless the machine has a live one, and reports whether it has done so.
+func (p *Pool) sessionOf(m Machine) (s *session, isNew bool, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return nil, false, errClosed
+	}
+	if s := p.sessions[m.Address]; s != nil && !s.ended() {
+		return s, false, nil
+	}
+	ctx, abort := context.WithCancel(context.Background())
+	s = &session{abort: abort, started: make(chan struct{})}
+	go func() {
+		defer close(s.started)
+		if s.login, s.err = m.logIn(ctx); s.err == nil {
+			s.mux, s.err = yamux.Client(s.login, muxConfig())
+		}
+	}()
+	if p.sessions == nil {
+		p.sessions = map[string]*session{}
+	}
+	p.sessions[m.Address] = s
+	return s, true, nil
+}
+
+// End ends a machine's session. The next call starts another.
+func (p *Pool) End(address string) {
+	p.mu.Lock()
+	s := p.sessions[address]
+	p.mu.Unlock()
+	if s != nil {
+		s.end()
+	}
+}
+
+// Close ends all sessions, and refuses later calls.
+func (p *Pool) Close() {
+	var ending sync.WaitGroup
+	p.mu.Lock()
+	p.closed = true
+	for _, s := range p.sessions {
+		ending.Go(s.end)
+	}
+	p.mu.Unlock()
+	ending.Wait()
+}
+
+func (s *session) ended() bool {
+	select {
+	case <-s.started:
+		return s.err != nil || s.mux.IsClosed()
+	default:
+		return false
+	}
+}
+
+func (s *session) end() {
+	s.abort()
+	<-s.started
+	if s.err == nil {
+		s.login.stop()
+		_ = s.mux.Close() // it cannot fail
+	}
+}
+
+// broken explains why a stream has failed. Unless its call was cancelled, that ends the session.
+func (s *session) broken(ctx context.Context) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	s.end()
+	exit := s.login.stop()
+	exit.Stderr = cmp.Or(exit.Stderr, "connection closed")
+	return exit
+}
+
+// open returns a stream that the executor has accepted. The end of the context closes it.
+func (s *session) open(ctx context.Context) (*yamux.Stream, error) {
+	select {
+	case <-s.started:
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	if s.err != nil {
+		return nil, s.err
+	}
+	stream, err := s.mux.OpenStream()
+	if err != nil {
+		return nil, s.broken(ctx)
+	}
+	context.AfterFunc(ctx, func() {
+		_ = errors.Join(stream.SetDeadline(time.Now()), stream.Close()) // neither can fail
+	})
+	if _, err := io.ReadFull(stream, make([]byte, 1)); err != nil {
+		return nil, s.broken(ctx)
+	}
+	return stream, nil
+}
+
+// open replaces a session that has ended unnoticed, as after a reboot, or when Ctrl-C has reached ssh too.
+func (m Machine) open(ctx context.Context) (*session, *yamux.Stream, error) {
+	for attempt := 1; ; attempt++ {
+		if ctx.Err() != nil {
+			return nil, nil, context.Cause(ctx)
+		}
+		s, isNew, err := m.Pool.sessionOf(m)
+		if err != nil {
+			return nil, nil, err
+		}
+		stream, err := s.open(ctx)
+		if err == nil || isNew || attempt == 2 {
+			return s, stream, err
+		}
+	}
+}
+
+// Do runs the operation. It returns a *Failure if that fails, and an *Exit if the session does.
+// input may be nil. read gets the output, and what it leaves is discarded.
+func (op Op[In, Out]) Do(ctx context.Context, m Machine, in In, input io.Reader, read func(io.Reader) error) (out Out, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	s, stream, err := m.open(ctx)
+	if err != nil {
+		return out, err
+	}
+	go func() {
+		if err := op.send(gob.NewEncoder(stream), in, input); err != nil {
+			cancel(err)
+		}
+	}()
+	output := &frameReader{from: gob.NewDecoder(stream)}
+	readErr := read(output)
+	if _, err := io.Copy(io.Discard, output); err != nil {
+		return out, s.broken(ctx)
+	}
+	if failure := output.current.Failure; failure != nil {
+		return out, failure
+	}
+	if err := output.from.Decode(&out); err != nil {
+		return out, s.broken(ctx)
+	}
+	return out, readErr
+}
+
+// send returns only an error of the input. If the stream fails, its reader finds out why.
+func (op Op[In, Out]) send(to *gob.Encoder, in In, input io.Reader) error {
+	if to.Encode(op.name) != nil || to.Encode(in) != nil {
+		return nil
+	}
+	if input == nil {
+		_ = to.Encode(frame{Last: true})
+		return nil
+	}
+	for buffer := make([]byte, 64<<10); ; {
+		n, err := input.Read(buffer)
+		if err != nil && err != io.EOF {
+			return err
+		}
+		last := err == io.EOF
+		if to.Encode(frame{Data: buffer[:n], Last: last}) != nil || last {
+			return nil
+		}
+	}
+}
