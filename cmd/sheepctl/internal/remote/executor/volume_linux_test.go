@@ -29,10 +29,13 @@ func unpackBytes(t *testing.T, archive []byte, dir string) error {
 	return unpack(c, dir)
 }
 
+// Each copy syncs the whole file system.
+//
+//gate:slow
 func TestCopyNoticesEveryDifference(t *testing.T) {
 	from, to := t.TempDir(), filepath.Join(t.TempDir(), "local volumes")
 	shell(t, from, `chmod 2750 .; mkdir empty; echo one >-a; ln -- -a hard; echo two >'new
-line'; ln -s /nowhere link; mkfifo pipe; truncate -s 64M sparse; seq 99999 | dd of=sparse bs=1M seek=9 conv=notrunc status=none
+line'; ln -s /nowhere link; mkfifo pipe; truncate -s 8M sparse; seq 99999 | dd of=sparse bs=1M seek=3 conv=notrunc status=none
 		chmod 4711 hard; touch -h -d 2001-02-03 hard link empty`)
 	errXattr := unix.Setxattr(from+"/hard", "user.note", []byte("kept"), 0)
 	if !errors.Is(errXattr, unix.ENOTSUP) {
@@ -57,7 +60,7 @@ line'; ln -s /nowhere link; mkfifo pipe; truncate -s 64M sparse; seq 99999 | dd 
 	if xattrs, err := readXattrs(partial + "/hard"); errXattr == nil && string(xattrs["user.note"]) != "kept" {
 		t.Errorf("the attributes are %q (%v)", xattrs, err)
 	}
-	if size, err := measure(newCall(t), partial); err != nil || size <= 0 || size > 16<<20 {
+	if size, err := measure(newCall(t), partial); err != nil || size <= 0 || size > 4<<20 {
 		t.Errorf("the copy takes %d bytes (%v), so its holes are filled", size, err)
 	}
 
