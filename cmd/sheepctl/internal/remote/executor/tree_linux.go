@@ -35,20 +35,28 @@ func pathAt(dir *os.File, name string) string {
 	return fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), name)
 }
 
-// walker visits a tree in the order of its names. It leaves out sockets, and files that vanish meanwhile.
+// walker visits a tree in the order of its names. It leaves out sockets.
 type walker struct {
 	visit func(e entry, at string, st *unix.Stat_t) error
+	inUse bool                 // files may vanish meanwhile, and are then left out
 	links map[[2]uint64]string // the first path of each inode that has several
 }
 
-// walk follows a symbolic link only at the top.
+// walk is for a tree that nobody changes, so it fails if a listed file cannot be found.
 func walk(ctx context.Context, dir string, visit func(e entry, at string, st *unix.Stat_t) error) error {
-	w := walker{visit: visit, links: map[[2]uint64]string{}}
+	return (&walker{visit: visit}).run(ctx, dir)
+}
+
+// run follows a symbolic link only at the top.
+func (w *walker) run(ctx context.Context, dir string) error {
+	w.links = map[[2]uint64]string{}
 	if err := w.walk(ctx, dir+"/.", "."); err != nil {
 		return fmt.Errorf("%s: %w", dir, err)
 	}
 	return nil
 }
+
+func (w *walker) vanished(err error) bool { return w.inUse && isMissing(err) }
 
 func (w *walker) walk(ctx context.Context, at, name string) error {
 	if err := ctx.Err(); err != nil {
@@ -56,7 +64,7 @@ func (w *walker) walk(ctx context.Context, at, name string) error {
 	}
 	var st unix.Stat_t
 	e, err := w.describe(at, name, &st)
-	if (isMissing(err) && name != ".") || e.is(unix.S_IFSOCK) {
+	if (w.vanished(err) && name != ".") || e.is(unix.S_IFSOCK) {
 		return nil
 	}
 	if err == nil {
@@ -101,7 +109,7 @@ func (w *walker) describe(at, name string, st *unix.Stat_t) (e entry, err error)
 
 func (w *walker) descend(ctx context.Context, at, name string) error {
 	dir, err := os.OpenFile(at, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
-	if isMissing(err) {
+	if w.vanished(err) {
 		return nil
 	}
 	if err != nil {
@@ -109,7 +117,7 @@ func (w *walker) descend(ctx context.Context, at, name string) error {
 	}
 	defer dir.Close()
 	children, err := dir.Readdirnames(0)
-	if err := unlessMissing(err); err != nil {
+	if err != nil && !w.vanished(err) {
 		return fmt.Errorf("%q: %w", name, err)
 	}
 	slices.Sort(children)

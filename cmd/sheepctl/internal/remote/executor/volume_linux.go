@@ -27,12 +27,13 @@ func measure(c *remote.Call, dir string) (bytes int64, err error) {
 	if found, err := stat(dir); !found.IsDir {
 		return -1, err
 	}
-	err = walk(c, dir, func(e entry, _ string, st *unix.Stat_t) error {
+	w := walker{inUse: true, visit: func(e entry, _ string, st *unix.Stat_t) error {
 		if !e.Leave && e.SameAs == "" {
 			bytes += st.Blocks * 512
 		}
 		return nil
-	})
+	}}
+	err = w.run(c, dir)
 	return bytes, err
 }
 
@@ -42,7 +43,7 @@ func free(dir string) (int64, error) {
 	if parent := filepath.Dir(dir); isMissing(err) && parent != dir {
 		return free(parent)
 	}
-	return int64(st.Bavail) * st.Frsize, os.NewSyscallError("statfs "+dir, err)
+	return int64(st.Bavail) * int64(st.Frsize), os.NewSyscallError("statfs "+dir, err)
 }
 
 func openContent(at string) (*os.File, error) {
@@ -104,7 +105,7 @@ func digest(c *remote.Call, dir string) (string, error) {
 	hash := sha256.New()
 	err := walk(c, dir, func(e entry, at string, _ *unix.Stat_t) error {
 		fmt.Fprintf(hash, "%q %o %d %d %d %d %q %q\n", e.Path, e.Mode, e.UID, e.GID, e.Size, e.Device, e.Target, e.SameAs)
-		if !e.hasContent() {
+		if !e.is(unix.S_IFREG) { // each hard link is read, because some file systems repeat inode numbers
 			return nil
 		}
 		f, err := openContent(at)

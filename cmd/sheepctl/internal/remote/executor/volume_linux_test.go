@@ -91,3 +91,21 @@ func TestUnpackStaysInItsDirectory(t *testing.T) {
 		}
 	}
 }
+
+// Otherwise a copy and both digests would leave out the same file, and the digests would match.
+func TestWalkMissesAFileOnlyInATreeInUse(t *testing.T) {
+	for _, inUse := range []bool{false, true} {
+		dir := t.TempDir()
+		shell(t, dir, "touch first second")
+		w := walker{inUse: inUse, visit: func(e entry, _ string, _ *unix.Stat_t) error {
+			if e.Path != "first" {
+				return nil
+			}
+			return os.Remove(filepath.Join(dir, "second"))
+		}}
+		err := w.run(t.Context(), dir)
+		if (inUse && err != nil) || (!inUse && !errors.Is(err, unix.ENOENT)) {
+			t.Errorf("with inUse = %v: %v", inUse, err)
+		}
+	}
+}
