@@ -118,11 +118,11 @@ func (s *site) rebootAll() {
 	// A second command is refused while the first runs. A failed command reboots nothing.
 	running := d.unchanged(daemons + "; pgrep -f 'web db$'")
 	laptop.ok(reboot+"d --dry-run", "down until it is back: default/db-0", "what the command would cost")
-	laptop.ok(reboot + `--run 'touch /run/began; until [ -e /run/end ]; do sleep 0.2; done; echo "it'\''s broken"; exit 7' >log 2>&1 &
+	laptop.ok(reboot + `--run 'pwd; touch /run/began; until [ -e /run/end ]; do sleep 0.2; done; echo "it'\''s broken"; exit 7' >log 2>&1 &
 		until ssh d test -e /run/began; do kill -0 $! || { cat log; exit 1; }; sleep 1; done
 		sheepctl cluster up -f cluster.yaml >second 2>&1 || true; ssh d touch /run/end; ! wait $!`)
 	laptop.ok("cat second", "root@laptop", "for `sheepctl cluster reboot`", "Wait until that has ended", "No machine was changed")
-	laptop.ok("cat log", "d: draining", "d: | it's broken", "failed with code 7", "not stopped: default/db-0", "Node d is cordoned")
+	laptop.ok("cat log", "d: draining", "d: | /root", "d: | it's broken", "failed with code 7", "not stopped: default/db-0", "Node d is cordoned")
 	s.interruptAt("still running the command on d", "INT", reboot+"d --run 'while [ -e /run/end ]; do sleep 0.2; done'")
 	laptop.ok("cat log", "interrupted", "may still run", "sheepctl uncordon d", "run the same command again")
 	d.ok("rm /run/end")

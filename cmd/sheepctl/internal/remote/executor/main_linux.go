@@ -15,11 +15,15 @@ import (
 // self is the path from which this program was started. An upgrade may replace that file.
 var self string
 
+// loginDir is where the session has begun, usually the user's home. It is empty if that is unknown.
+var loginDir string
+
 // Main serves a client on standard input and output. With a role as its argument, it is the timer of a trial.
 func Main(args []string) (err error) {
 	if self, err = os.Executable(); err != nil {
 		return err
 	}
+	loginDir, _ = os.Getwd() // it fails if the directory was deleted
 	if err := resetEnvironment(); err != nil {
 		return err
 	}

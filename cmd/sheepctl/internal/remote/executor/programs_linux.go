@@ -120,6 +120,9 @@ func runCommand(c *remote.Call, command string) error {
 		}
 	}
 	cmd := exec.Command("/bin/sh", "-c", keepUnattended+command)
+	if unix.Access(loginDir, unix.X_OK) == nil { // a home on NFS may be closed to root
+		cmd.Dir = loginDir
+	}
 	cmd.Env = append(os.Environ(), unattended...)
 	cmd.Stdout = lossy{c.Output}
 	cmd.Stderr = cmd.Stdout
