@@ -68,6 +68,9 @@ func beginTrial(t remote.Trial) (pid string, err error) {
 	if err := disarm(t.Role); err != nil {
 		return "", err
 	}
+	if _, err := ensureTimerProgram(t.Role); err != nil { // first, so that going back restarts nothing after a failure
+		return "", err
+	}
 	if err := copyFile(t.Role.Config(), rollbackFile(t.Role)); err != nil {
 		return "", err
 	}
@@ -141,21 +144,33 @@ func renameDurably(from, to string) error {
 	return atomicfile.SyncDir(filepath.Dir(to))
 }
 
-func arm(t remote.Trial) error {
-	program := self
-	if isUploaded() {
-		program = timerProgram(t.Role)
+// ensureTimerProgram returns the path of a sheepctl that outlasts the run.
+func ensureTimerProgram(role layout.Role) (string, error) {
+	if !isUploaded() {
+		return self, nil
 	}
-	if isUploaded() && !exists(program) {
-		if err := os.MkdirAll(filepath.Dir(program), 0o755); err != nil {
-			return err
-		}
-		if err := copyFile(ownProgram, program); err != nil {
-			return err
-		}
+	program := timerProgram(role)
+	if exists(program) {
+		return program, nil
+	}
+	err := os.MkdirAll(filepath.Dir(program), 0o755)
+	if err == nil {
+		err = copyFile(ownProgram, program)
+	}
+	if err != nil {
+		return "", fmt.Errorf("the timer that takes a bad change back needs a copy of sheepctl: %w. "+
+			"Make 100 MB writable there, or run `sheepctl cluster upgrade` first", err)
+	}
+	return program, nil
+}
+
+func arm(t remote.Trial) error {
+	program, err := ensureTimerProgram(t.Role)
+	if err != nil {
+		return err
 	}
 	stopTimer(t.Role)
-	_, err := output("systemd-run", "--quiet", "--collect", "--unit="+timerName(t.Role), fmt.Sprintf("--on-active=%.0f", t.Timeout.Seconds()),
+	_, err = output("systemd-run", "--quiet", "--collect", "--unit="+timerName(t.Role), fmt.Sprintf("--on-active=%.0f", t.Timeout.Seconds()),
 		"--timer-property=AccuracySec=1s", "--timer-property=RemainAfterElapse=no", program, remote.Flag, string(t.Role))
 	return err
 }
