@@ -86,6 +86,12 @@ func TestUpAfterRestoreByHand(t *testing.T) {
 	name := laptop.ok("sheepctl backup list -o name | head -n 1")
 	for _, h := range []*host{a, b, c} {
 		h.ok("systemctl stop shepherd-server")
+		h.ok("cd /var/lib/shepherd; mkdir -p -m 700 backups; mv backups kept; ln -s backups backups") // it cannot be listed
+	}
+	const unlisted = "warning: cannot list the backups on"
+	laptop.fails("sheepctl cluster restore "+name+" a,b,c --yes", unlisted, unlisted, unlisted, "is not a file here")
+	for _, h := range []*host{a, b, c} {
+		h.ok("cd /var/lib/shepherd; rm backups; mv kept backups")
 	}
 	laptop.ok("sheepctl cluster restore "+name+" a,b,c --yes", "reading /var/lib/shepherd/backups/", "3 server(s) and 3 node(s)")
 }

@@ -27,7 +27,9 @@ func (t *restore) fetch(ctx context.Context) (err error) {
 	for _, s := range t.services(func(s *service) bool { return s.role == layout.Server && s.host.err == nil }) {
 		for _, dir := range []string{s.dataDir() + "/" + backup.LocalDir, merged(s.settings, s.host.wanted[s.role]).Get("backup-dir")} {
 			names, err := query(ctx, s.host, remote.List, dir)
-			if err != nil {
+			if failedThere(err) { // another directory or machine may have the backup
+				t.say("warning: cannot list the backups on %v", err)
+			} else if err != nil {
 				return err
 			}
 			names = slices.DeleteFunc(names, func(name string) bool {
