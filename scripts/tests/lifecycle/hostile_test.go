@@ -31,6 +31,7 @@ func TestHostileMachines(t *testing.T) {
 	laptop, a, b, c := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["c"]
 	for _, h := range s.hosts {
 		h.ok(hostileShell + `; printf '#!/bin/sh\necho restic 0.14.0\n' >/usr/bin/restic; chmod 755 /usr/bin/restic`)
+		h.ok("rm /usr/bin/rpm") // Debian's rpm runs bash to find its database
 		h.breakUtilities("base64 bash cp cut date dd df du env find grep id mktemp mv sed sha256sum sort stat sync tail tar timeout tr true wc")
 	}
 	a.breakUtilities("cat")
