@@ -62,27 +62,36 @@ func runEarlier(t *testing.T, commit string, pods ...PodConfig) Config {
 	return c
 }
 
-// TestUpgrade takes over the pods of an agent of the last version that had another
-// way into containers. They go on, and whatever enters them from now on comes by
-// the new way.
+// restartAfter takes over a pod of a release, and restarts its container with today's settings.
+func restartAfter(t *testing.T, release string) {
+	r := openRuntime(t, runEarlier(t, release, PodConfig{UID: "uid-1", Namespace: "default", Name: "web"}))
+	guestSays(t, r, "a", succeeds, "ask", "write /x")
+	if err := r.StopContainer(testContext(t), "uid-1", "a", 0); err != nil {
+		t.Fatal(err)
+	}
+	c := guest("a")
+	c.Attempt, c.User, c.StrictGroups = 1, "web", true
+	c.Mounts = []Mount{{Type: "bind", Source: t.TempDir(), Target: "/v", Follows: true}}
+	observe(t, r, c, map[string]string{"ids": "1000 1001 [1001]"})
+}
+
+// TestUpgrade takes over a pod of the last release.
 //
 //gate:ci
 func TestUpgrade(t *testing.T) {
+	restartAfter(t, "d52e2aa6")
+}
+
+// TestUpgradeFromOlderReleases takes over the pods of each older release, and of the last version that had
+// another way into containers. Those pods go on, and whatever enters them from now on comes by the new way.
+//
+//gate:release It builds six earlier agents.
+func TestUpgradeFromOlderReleases(t *testing.T) {
 	t.Run("released shims", upgradeReleasedShims)
 	t.Run("late output", upgradeShimsThatDropLateOutput)
 	t.Run("zombies", upgradeShimsWithoutReaper)
-	for _, release := range []string{"7714094", "1904a6e", "0960cd4", "dff4bdf3", "32fe96f0", "d52e2aa6"} {
-		t.Run("restart after "+release, func(t *testing.T) {
-			r := openRuntime(t, runEarlier(t, release, PodConfig{UID: "uid-1", Namespace: "default", Name: "web"}))
-			guestSays(t, r, "a", succeeds, "ask", "write /x")
-			if err := r.StopContainer(testContext(t), "uid-1", "a", 0); err != nil {
-				t.Fatal(err)
-			}
-			c := guest("a")
-			c.Attempt, c.User, c.StrictGroups = 1, "web", true
-			c.Mounts = []Mount{{Type: "bind", Source: t.TempDir(), Target: "/v", Follows: true}}
-			observe(t, r, c, map[string]string{"ids": "1000 1001 [1001]"})
-		})
+	for _, release := range []string{"7714094", "1904a6e", "0960cd4", "dff4bdf3", "32fe96f0"} {
+		t.Run("restart after "+release, func(t *testing.T) { restartAfter(t, release) })
 	}
 	c := runEarlier(t, beforeGenerations,
 		PodConfig{UID: "uid-1", Namespace: "default", Name: "web", Hostname: "web-host"},
