@@ -166,9 +166,7 @@ func (d *demo) readyPods(ctx context.Context, node *daemons.Host) (there, all in
 }
 
 func podReady(pod *corev1.Pod) bool {
-	return pod.DeletionTimestamp == nil && slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
+	return pod.DeletionTimestamp == nil && wire.PodReady(pod)
 }
 
 // cutResult has the times from the cut, by row.
