@@ -172,7 +172,7 @@ func (h *host) briefly(ctx context.Context, call func(context.Context) (string, 
 	limited, cancel := context.WithTimeoutCause(ctx, 30*time.Second, errors.New("ssh gets no response"))
 	defer cancel()
 	out, err := call(limited)
-	if limited.Err() != nil && ctx.Err() == nil {
+	if limited.Err() != nil && ctx.Err() == nil && !h.receiving.Load() { // an upload may take longer
 		h.disconnect()
 	}
 	return strings.TrimSpace(out), err

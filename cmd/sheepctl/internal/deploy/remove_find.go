@@ -116,6 +116,9 @@ func (r *run) addHost(ctx context.Context, label, address string) (*host, error)
 
 // examine identifies the machine by what it holds, or else by its names and addresses.
 func (m *removal) examine(ctx context.Context, h *host) error {
+	if errors.Is(h.err, errNoExecutor) {
+		return h.err
+	}
 	var names []string
 	for _, s := range m.services(func(s *service) bool { return s.host == h && s.member() }) {
 		if s.joined.ClusterID != m.first().joined.ClusterID {

@@ -26,6 +26,8 @@ func (t *restore) selectHosts(ctx context.Context) (err error) {
 	for i, h := range slices.Clone(t.hosts) {
 		switch {
 		case h.err == nil:
+		case errors.Is(h.err, errNoExecutor):
+			errs = append(errs, h.err)
 		case h.wanted[layout.Server] != nil && (!h.anyRole || i < defaultServers):
 			errs = append(errs, fmt.Errorf("%w\n  If %s is lost, switch it off and list another machine in its place", h.err, h.label))
 		default:

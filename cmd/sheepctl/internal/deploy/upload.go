@@ -14,6 +14,9 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
+// errNoExecutor is a fault of the user's computer, so the machine must not count as lost.
+var errNoExecutor = errors.New("it responds, but has no matching sheepctl")
+
 // sendExecutor is for a machine that has no Shepherd, or a release with another protocol.
 func (h *host) sendExecutor(arch string, send func(io.Reader, int64) error) error {
 	if h.run.closing.Load() {
@@ -21,8 +24,10 @@ func (h *host) sendExecutor(arch string, send func(io.Reader, int64) error) erro
 	}
 	path, err := h.run.source.executor(arch)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: %w", errNoExecutor, err)
 	}
+	h.receiving.Store(true)
+	defer h.receiving.Store(false)
 	h.say("uploading sheepctl for linux/%s, which does the work there", arch)
 	return h.withProgress(path, "sheepctl", send)
 }
@@ -42,10 +47,8 @@ func (h *host) withProgress(path, name string, send func(io.Reader, int64) error
 }
 
 // makeStage creates the run's directory, which only root can use.
+// It asks the machine each time, because the previous holder of the lease may have removed the directory.
 func (h *host) makeStage(ctx context.Context) error {
-	if h.stage != "" {
-		return nil
-	}
 	stage := remote.StagePrefix + h.run.id
 	if err := do(context.WithoutCancel(ctx), h, remote.MakeStage, stage); err != nil { // or it could follow the cleanup
 		return err

@@ -1,0 +1,25 @@
+package deploy
+
+import (
+	"errors"
+	"io"
+	"runtime"
+	"testing"
+)
+
+// A replacement of a lost machine leaves its volumes behind, so a missing archive must stop the command.
+func TestMachineWithoutExecutorIsNotLost(t *testing.T) {
+	otherArch := "arm64"
+	if runtime.GOARCH == otherArch {
+		otherArch = "amd64"
+	}
+	h := &host{run: &run{source: newSource(t.TempDir())}}
+	h.err = h.sendExecutor(otherArch, func(io.Reader, int64) error {
+		t.Error("a program was uploaded")
+		return nil
+	})
+	var m removal
+	if err := m.examine(t.Context(), h); !errors.Is(err, errNoExecutor) {
+		t.Errorf("the removal got %v, want %v", err, errNoExecutor)
+	}
+}
