@@ -167,5 +167,5 @@ func TestPortBehindNftables(t *testing.T) {
 	if got := g.want(true, "rules of another file").Remedy; strings.Contains(got, "nftables.conf") {
 		t.Errorf("the remedy %q would break that file", got)
 	}
-	g.follow(g.load("nft -f", "nftables.conf", `include "`+g.etc+`/*.nft"`), "an included file")
+	g.follow(g.load("nft -f", "nftables.conf", `include "`+g.etc+"/*.nft\"\n"), "an included file")
 }
