@@ -51,7 +51,8 @@ func (tr *trace) opening(etc string) (now, atBoot string) {
 	for _, name := range []string{"nftables.conf", "sysconfig/nftables.conf"} {
 		file, err := filepath.EvalSymlinks(filepath.Join(etc, name))
 		if err == nil && declares(readIncluding(file, etc, 0), tr.table.name, tr.base.name) { // else the file would no longer load
-			return "nft " + rule, fmt.Sprintf("sed -i '$a %s' %s", rule, file)
+			// The empty line ends the last statement of an included file that has no final newline.
+			return "nft " + rule, fmt.Sprintf("sed -i '$G; $a %s' %s", rule, file)
 		}
 	}
 	if program := iptablesNFT(tr.table.ipv6); program != "" && !tr.table.dual && nft.table == "filter" && tr.base.name == "INPUT" {
