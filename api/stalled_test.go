@@ -110,8 +110,11 @@ func TestAbandonedImageImportCountsAsDisconnect(t *testing.T) {
 	defer disconnect()
 	path := f.startImporter("n1", func(http.ResponseWriter) { disconnect() })
 	if resp, err := (stalledPost{1, "admin", path, "x"}).send(ctx, f); err == nil {
+		// Go's client ends TLS before it closes the socket, so it can still read the response to its disconnect.
 		resp.Body.Close()
-		t.Fatal(resp.Status)
+		if resp.StatusCode != statusClientGone {
+			t.Fatal(resp.Status)
+		}
 	}
 	testenv.Until(t, "the audit log has the import with code 499", func() bool {
 		log.mu.Lock()
