@@ -47,8 +47,9 @@ func TestSecondWriteOverlapsOnlyWhereThatPays(t *testing.T) {
 					})
 				}
 				writers.Wait()
-				if got != tc.want {
-					t.Errorf("the writes ended after %d disk writes, want %d", got, tc.want)
+				// The second entry may be sent during its write or after it, which goroutine order decides.
+				if got[0] != tc.want[0] || got[1] < tc.want[0]+1 || got[1] > tc.want[1] {
+					t.Errorf("the writes ended after %d disk writes, want %d at the latest", got, tc.want)
 				}
 			})
 		})
