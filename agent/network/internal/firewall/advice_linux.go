@@ -10,6 +10,11 @@ import (
 	"strings"
 )
 
+// unlockFirewalld is the remedy for a table that firewalld owns. The administrator runs it, because the reload can
+// close ports. The setting may be missing from the file, and the file is a symbolic link on Fedora.
+const unlockFirewalld = "save firewalld's temporary rules with --permanent, if it has any, and run this as root: " +
+	"sed -i --follow-symlinks -e '$a NftablesTableOwner=no' -e /^NftablesTableOwner=/d /etc/firewalld/firewalld.conf && firewall-cmd --reload"
+
 // advise returns a remedy that ends with one command, which opens the port in all those chains.
 func advise(traces []*trace, etc string) string {
 	var commands []string

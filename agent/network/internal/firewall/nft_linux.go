@@ -132,7 +132,7 @@ func (k *Keeper) readFamily(c *netlink.Conn, family byte, generation uint32) (ou
 			t.locked = "another process owns the table"
 		}
 		if t.zoned {
-			t.unlock = "set NftablesTableOwner=no in /etc/firewalld/firewalld.conf and restart firewalld"
+			t.unlock = unlockFirewalld
 		}
 		rules, err := query(c, unix.NFT_MSG_GETRULE, netlink.Dump, family, netlink.Attribute{Type: unix.NFTA_RULE_TABLE, Data: []byte(name + "\x00")})
 		if err != nil {
