@@ -4,6 +4,7 @@ package lifecycle
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -16,8 +17,10 @@ type standIn struct {
 	kind string
 	// facts succeeds on a machine whose parts all work.
 	facts string
-	// firewall turns the machine's firewall on, and opens the port that install.md names.
+	// firewall turns the machine's firewall on, if it does not start by itself.
 	firewall string
+	// remedies has a part of the command that each refusal of the firewall must print, in order.
+	remedies []string
 }
 
 // TestMatrixDebian has Debian 13 as it is installed.
@@ -40,7 +43,8 @@ func TestMatrixUbuntu(t *testing.T) {
 		iptables -S | grep -c -e '-P INPUT DROP' -e '-j DOCKER-USER' | grep -x 2
 		readlink -f "$(command -v cat)" | grep coreutils
 		sudo --version 2>&1 | grep sudo-rs`,
-		firewall: "ufw allow 22/tcp; ufw allow 9876/tcp; ufw --force enable"})
+		firewall: "ufw allow 22/tcp; ufw --force enable",
+		remedies: []string{"ufw allow 9876/tcp"}})
 	m.run()
 }
 
@@ -63,12 +67,8 @@ func TestMatrixRedHat(t *testing.T) {
 	m := newMatrix(t, standIn{kind: "redhat", facts: `
 		test "$(getenforce) $(stat -fc %T /)" = 'Enforcing xfs'
 		for unit in NetworkManager firewalld; do systemctl is-active $unit; done
-		nft list table inet firewalld | grep 'dport 9876'`,
-		// firewall-cmd waits for 25 s, which an emulated reload can exceed. The daemon finishes anyway.
-		firewall: `nft list table inet firewalld | grep 'flags owner'
-		firewall-cmd --permanent --add-port=9876/tcp
-		sed -i s/^NftablesTableOwner=yes/NftablesTableOwner=no/ /etc/firewalld/firewalld.conf
-		out=$(firewall-cmd --reload 2>&1) || echo "$out" | grep 'Did not receive a reply'`})
+		nft list chain inet firewalld filter_INPUT | grep reject`,
+		remedies: []string{"firewall-cmd --zone=public --add-port=9876/tcp", "NftablesTableOwner=no"}})
 	m.run()
 }
 
@@ -199,7 +199,26 @@ func (m *matrix) tutorial() {
 		image, flags = "mixed.tar", flags+" --from /builds/mixed"
 	}
 	m.laptop.ok("mkdir dist; ln -s /builds/new/bin .; ln -s /builds/" + image + " dist/web.tar")
+	for _, remedy := range m.remedies {
+		m.followAdvice("sheepctl cluster up a,b,c"+flags, remedy)
+	}
 	m.follow("tutorial.md", settledDrill, replace("cluster up a,b,c", "cluster up a,b,c"+flags))
+}
+
+var advisedCommand = regexp.MustCompile(`run this as root: (.*)`)
+
+// followAdvice expects a refusal that installs nothing, and runs its remedy on the guest.
+func (m *matrix) followAdvice(command, remedy string) {
+	out, err := m.laptop.try(command)
+	advice := advisedCommand.FindStringSubmatch(out)
+	if err == nil || advice == nil || !strings.Contains(advice[1], remedy) {
+		m.t.Fatalf("%s should fail, and advise %q (%v):\n%s", command, remedy, err, out)
+	}
+	m.t.Logf("laptop# %s\n%s", command, out)
+	m.hosts["a"].ok("test ! -e /etc/shepherd")
+	// firewall-cmd waits for 25 s, which an emulated reload can exceed. The daemon finishes anyway.
+	m.guest.ok(`out=$({ ` + advice[1] + `; } 2>&1) || echo "$out" | grep 'Did not receive a reply'`)
+	m.until(m.guest.host, m.facts)
 }
 
 // restoreVolume rolls back a claim on the guest, with the restic that `cluster up` has installed there.
