@@ -197,6 +197,8 @@ func countsTasks(property string) bool {
 }
 
 // create runs an idle process in a new scope: systemd removes a scope whose last process ends.
+//
+// The process is no child of the agent. After an upgrade of the C library, needrestart would restart its parent.
 func (s *Scope) create() error {
 	if err := s.group.Remove(); err != nil { // empty leftovers of an earlier scope
 		return err
@@ -205,7 +207,7 @@ func (s *Scope) create() error {
 	cmd := exec.Command("systemd-run", "--scope", "--quiet", "--collect", "--unit="+scopeUnit, "--slice="+sliceUnit,
 		"--description=Shepherd pods", "--property=Delegate=yes", "--property=TasksMax=infinity", "--property=TimeoutStopSec=5min",
 		"--property=Before="+before, "--property=After="+after,
-		"sh", "-c", "exec sleep infinity >/dev/null 2>&1")
+		"sh", "-c", "sleep infinity >/dev/null 2>&1 &")
 	r, w, err := os.Pipe()
 	if err != nil {
 		return err
@@ -218,16 +220,17 @@ func (s *Scope) create() error {
 	if err := errors.Join(cmd.Start(), w.Close()); err != nil {
 		return err
 	}
-	go func() { _ = cmd.Wait() }() // its output and the cgroup show the result
-	// The pipe closes when systemd-run has failed, or has started the shell.
+	// The pipe closes when systemd-run has failed, or the shell has ended.
 	out, err := io.ReadAll(r)
-	if err == nil && !populated(s.group) {
-		err = fmt.Errorf("systemd-run did not create %s: %s", s.group.Unified, strings.TrimSpace(string(out)))
-	}
 	if err != nil {
-		_ = cmd.Process.Kill() // it has usually exited
+		_ = cmd.Process.Kill()         // it may have exited
+		go func() { _ = cmd.Wait() }() // it may be stuck in the kernel
+		return err
 	}
-	return err
+	if err := cmd.Wait(); err != nil || !populated(s.group) {
+		return fmt.Errorf("systemd-run did not create %s (%s): %s", s.group.Unified, cmd.ProcessState, strings.TrimSpace(string(out)))
+	}
+	return nil
 }
 
 // Yield lowers or restores the CPU and I/O weights of the scope's slice, which competes with
