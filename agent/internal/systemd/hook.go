@@ -33,7 +33,8 @@ func HookShutdown(ctx context.Context, program, command string, environ []string
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if out, err := exec.CommandContext(ctx, "systemd-run", append(args, "true")...).CombinedOutput(); err != nil {
+	args = append(args, "systemctl", "--version") // systemd-run needs a command, and every host of systemd has this one
+	if out, err := exec.CommandContext(ctx, "systemd-run", args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("start %s: %w: %s", hookUnit, err, strings.TrimSpace(string(out)))
 	}
 	return nil
