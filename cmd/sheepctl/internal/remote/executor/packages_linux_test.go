@@ -49,6 +49,13 @@ func TestResticNotePromisesOnlyARetryThatCanSucceed(t *testing.T) {
 	}
 }
 
+func TestInterruptedDpkgIsNoProblemThatARetrySolves(t *testing.T) {
+	problem := resticInstallProblem("E: dpkg was interrupted, you must manually run 'dpkg --configure -a' to correct the problem. \n")
+	if strings.Contains(problem, "retries") || !strings.Contains(problem, "`dpkg --configure -a`") {
+		t.Errorf("the problem is: %s", problem)
+	}
+}
+
 // pacman releases its lock after SIGINT and SIGHUP, and has no handler for SIGTERM.
 func TestTimeoutLeavesNoLockOfPacman(t *testing.T) {
 	pacman := standIn(t, "pacman", `trap 'echo free >"$0.lck"; exit 130' INT HUP; echo held >"$0.lck"; sleep 60`)

@@ -64,6 +64,9 @@ func resticInstallProblem(log string) string {
 	if dnfNoMatch.MatchString(log) {
 		return resticNotOffered
 	}
+	if strings.Contains(log, "dpkg was interrupted") { // as after a power cut
+		return "an earlier run of dpkg was interrupted: run `dpkg --configure -a` there as root, and then `sheepctl cluster up`"
+	}
 	return fmt.Sprintf("it could not be installed (%s), which the next `sheepctl cluster up` retries", lastLine(log))
 }
 
