@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/release"
 )
 
 type step = func(context.Context) error
@@ -62,7 +63,7 @@ func (r *run) execute(ctx context.Context, c command) (err error) {
 			return err
 		}
 	}
-	r.source = newSource(r.From)
+	r.source = release.NewSource(r.From)
 	sessions, endSessions := context.WithCancel(context.WithoutCancel(ctx))
 	r.sessions = sessions
 	var reporter sync.WaitGroup

@@ -20,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/release"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
@@ -51,7 +52,7 @@ type run struct {
 	id      string
 	hosts   fleet
 	aliases []*host // further addresses of hosts, and machines that are left out
-	source  *source
+	source  *release.Source
 	sockets string // directory of ssh's shared connections
 	began   time.Time
 	// sessions ends the connections through SSH. It outlasts an interrupt, which is followed by requests.
@@ -134,7 +135,7 @@ func (r *run) close() error {
 		h.disconnect()
 		return nil
 	})
-	return errors.Join(os.RemoveAll(r.sockets), os.RemoveAll(r.scratch), r.source.close())
+	return errors.Join(os.RemoveAll(r.sockets), os.RemoveAll(r.scratch), r.source.Close())
 }
 
 // checkIdentities refuses machines of another cluster, and duplicate names.

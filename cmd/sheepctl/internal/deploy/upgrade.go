@@ -106,11 +106,11 @@ func (u *upgrade) findPending(ctx context.Context) error {
 		if err := checkUpgradable(s, u.leftBehind(s)); err != nil {
 			return err
 		}
-		dir, err := u.source.programs(h.arch)
+		dir, err := u.source.Programs(h.arch)
 		if err != nil {
 			return fmt.Errorf("%s: %w", h.label, err)
 		}
-		sum, errSum := u.source.sum(filepath.Join(dir, "shepherd"))
+		sum, errSum := u.source.Sum(filepath.Join(dir, "shepherd"))
 		version, errVersion := h.installed(ctx)
 		if err := errors.Join(errSum, errVersion); err != nil {
 			return err
@@ -217,7 +217,7 @@ func (u *upgrade) stage(ctx context.Context, h *host) error {
 		return err
 	}
 	if h.packager != "" {
-		file, err := u.source.file(h.arch, h.packager)
+		file, err := u.source.File(h.arch, h.packager)
 		if err != nil {
 			return fmt.Errorf("%s was installed from a package, so --from needs the release's %s beside its archive: %w", h.label, h.packager, err)
 		}

@@ -22,7 +22,7 @@ func (h *host) sendExecutor(arch string, send func(io.Reader, int64) error) erro
 	if h.run.closing.Load() {
 		return errors.New("its session has ended")
 	}
-	path, err := h.run.source.executor(arch)
+	path, err := h.run.source.Executor(arch)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoExecutor, err)
 	}
@@ -63,7 +63,7 @@ func (h *host) upload(ctx context.Context) error {
 	if h.version != "" {
 		return nil
 	}
-	dir, err := h.run.source.programs(h.arch)
+	dir, err := h.run.source.Programs(h.arch)
 	if err != nil {
 		return fmt.Errorf("%s: %w", h.label, err)
 	}
@@ -89,7 +89,7 @@ func (h *host) upload(ctx context.Context) error {
 // sendProgram skips one that the machine has, as its executor or among its installed programs.
 func (h *host) sendProgram(ctx context.Context, path, name string) error {
 	info, errStat := os.Stat(path)
-	sum, errSum := h.run.source.sum(path)
+	sum, errSum := h.run.source.Sum(path)
 	if err := errors.Join(errStat, errSum); err != nil {
 		return err
 	}

@@ -5,6 +5,8 @@ import (
 	"io"
 	"runtime"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/release"
 )
 
 // A replacement of a lost machine leaves its volumes behind, so a missing archive must stop the command.
@@ -13,7 +15,7 @@ func TestMachineWithoutExecutorIsNotLost(t *testing.T) {
 	if runtime.GOARCH == otherArch {
 		otherArch = "amd64"
 	}
-	h := &host{run: &run{source: newSource(t.TempDir())}}
+	h := &host{run: &run{source: release.NewSource(t.TempDir())}}
 	h.err = h.sendExecutor(otherArch, func(io.Reader, int64) error {
 		t.Error("a program was uploaded")
 		return nil

@@ -1,4 +1,6 @@
-package deploy
+// Package release finds the programs and packages that sheepctl installs on machines, verifies them against the
+// release's SHA256SUMS, and unpacks them. It works only on this computer's files.
+package release
 
 import (
 	"archive/tar"
@@ -23,30 +25,33 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// source finds what is installed: a directory with the programs, a release archive, or a
+// Source finds what is installed: a directory with the programs, a release archive, or a
 // directory of release files. It is safe for concurrent use.
-type source struct {
+type Source struct {
 	from string
 	sums sync.Map // path -> SHA-256
 
-	own       *source  // what is beside sheepctl; nil if that is this source
+	own       *Source  // what is beside sheepctl; nil if that is this source
 	executors sync.Map // architecture -> path
 
 	mu       sync.Mutex
 	unpacked map[string]string // architecture -> temporary directory
 }
 
-func newSource(from string) *source {
-	s := &source{from: from, unpacked: map[string]string{}}
+// NewSource looks in from, which is an archive or a directory. If that is empty, it looks beside sheepctl.
+// The caller must call Close.
+func NewSource(from string) *Source {
+	s := &Source{from: from, unpacked: map[string]string{}}
 	if from != "" {
-		s.own = newSource("")
+		s.own = NewSource("")
 	}
 	return s
 }
 
-func (s *source) close() (err error) {
+// Close removes what has been unpacked. It must follow all other calls.
+func (s *Source) Close() (err error) {
 	if s.own != nil {
-		err = s.own.close()
+		err = s.own.Close()
 	}
 	for _, dir := range s.unpacked {
 		err = errors.Join(err, os.RemoveAll(dir))
@@ -55,7 +60,7 @@ func (s *source) close() (err error) {
 }
 
 // place is the directory to look in, and the archive if the user named one.
-func (s *source) place() (dir, archive string, err error) {
+func (s *Source) place() (dir, archive string, err error) {
 	if s.from == "" {
 		self, err := os.Executable()
 		if err == nil {
@@ -70,8 +75,8 @@ func (s *source) place() (dir, archive string, err error) {
 	return filepath.Dir(s.from), s.from, nil
 }
 
-// programs returns a directory with all programs for an architecture.
-func (s *source) programs(arch string) (string, error) {
+// Programs returns a directory with all programs for an architecture.
+func (s *Source) Programs(arch string) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if dir := s.unpacked[arch]; dir != "" {
@@ -85,7 +90,7 @@ func (s *source) programs(arch string) (string, error) {
 	case checkPrograms(dir, arch) == nil:
 		return dir, nil
 	default:
-		if archive, err = s.file(arch, "tar.gz"); errors.Is(err, fs.ErrNotExist) {
+		if archive, err = s.File(arch, "tar.gz"); errors.Is(err, fs.ErrNotExist) {
 			err = fmt.Errorf("%w, and %w. Give --from with a release's Linux archive, or a directory of them", checkPrograms(dir, arch), err)
 		}
 	}
@@ -105,15 +110,15 @@ func (s *source) programs(arch string) (string, error) {
 	return dir, nil
 }
 
-// executor returns a sheepctl for a machine of that architecture, which speaks this one's protocol.
-func (s *source) executor(arch string) (string, error) {
+// Executor returns a sheepctl for a machine of that architecture, which speaks this one's protocol.
+func (s *Source) Executor(arch string) (string, error) {
 	find, _ := s.executors.LoadOrStore(arch, sync.OnceValues(func() (string, error) { return s.findExecutor(arch) }))
 	return find.(func() (string, error))()
 }
 
 // findExecutor prefers the one that is to be installed, which then needs no second upload.
-func (s *source) findExecutor(arch string) (string, error) {
-	dir, errSource := s.programs(arch)
+func (s *Source) findExecutor(arch string) (string, error) {
+	dir, errSource := s.Programs(arch)
 	if errSource == nil {
 		path := filepath.Join(dir, "sheepctl")
 		program, err := os.ReadFile(path)
@@ -125,7 +130,7 @@ func (s *source) findExecutor(arch string) (string, error) {
 		return os.Executable()
 	}
 	if s.own != nil {
-		if path, err := s.own.executor(arch); err == nil {
+		if path, err := s.own.Executor(arch); err == nil {
 			return path, nil
 		}
 	}
@@ -133,8 +138,9 @@ func (s *source) findExecutor(arch string) (string, error) {
 		"put that shepherd_VERSION_linux_%[1]s.tar.gz beside sheepctl", arch))
 }
 
-// file finds and verifies the release's file of one format.
-func (s *source) file(arch, format string) (string, error) {
+// File finds and verifies the release's file of one format: tar.gz, deb or rpm.
+// The error wraps fs.ErrNotExist if there is none.
+func (s *Source) File(arch, format string) (string, error) {
 	dir, archive, err := s.place()
 	if err != nil {
 		return "", err
@@ -157,7 +163,7 @@ func (s *source) file(arch, format string) (string, error) {
 }
 
 // verify compares a file with the SHA256SUMS beside it, if there is one.
-func (s *source) verify(file string) error {
+func (s *Source) verify(file string) error {
 	list, err := input.ReadFile(filepath.Join(filepath.Dir(file), "SHA256SUMS"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -165,14 +171,15 @@ func (s *source) verify(file string) error {
 	if err != nil {
 		return err
 	}
-	sum, err := s.sum(file)
+	sum, err := s.Sum(file)
 	if err == nil && !strings.Contains(strings.ToLower(string(list)), sum) {
 		err = fmt.Errorf("%s does not match the SHA256SUMS beside it: download both again", file)
 	}
 	return err
 }
 
-func (s *source) sum(file string) (string, error) {
+// Sum returns the SHA-256 of a file in hexadecimal. It reads each file only once.
+func (s *Source) Sum(file string) (string, error) {
 	compute, _ := s.sums.LoadOrStore(file, sync.OnceValues(func() (string, error) {
 		f, err := os.Open(file)
 		if err != nil {
