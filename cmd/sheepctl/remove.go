@@ -24,6 +24,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
@@ -265,7 +266,7 @@ func (c *clients) afterRemoval(ctx context.Context, streams genericiooptions.IOS
 	var errs []error
 	if ca, err := pki.ParseCA(config.CAData, nil); err == nil { // else the kubeconfig is not one that Shepherd wrote
 		own := slices.DeleteFunc(c.kubeconfigs(), func(path string) bool { return path == machineKubeconfig() })
-		errs = append(errs, deploy.ForgetServers(own, ca.ClusterID(), members, gone.Address, say))
+		errs = append(errs, kubeconfig.ForgetServers(own, ca.ClusterID(), members, gone.Address, say))
 	}
 	if strings.HasSuffix(config.Host, "//"+gone.Address) { // that server serves no more
 		config = rest.CopyConfig(config)

@@ -18,7 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -87,7 +87,7 @@ func (r *adminRotation) prepare(ctx context.Context, c *clients) (err error) {
 		return err
 	}
 	for _, user := range slices.Sorted(maps.Keys(files)) {
-		if err := deploy.SaveCredentials(files[user], user, cert, key); err != nil {
+		if err := kubeconfig.SaveCredentials(files[user], user, cert, key); err != nil {
 			return fmt.Errorf("save the new credentials: %w", err)
 		}
 		fmt.Fprintf(r.Out, "saved new credentials for %s in %s\n", user, files[user])

@@ -11,7 +11,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 )
 
-const kubeconfig = `apiVersion: v1
+const testKubeconfig = `apiVersion: v1
 kind: Config
 current-context: s2
 clusters:
@@ -44,7 +44,7 @@ func testClients(t *testing.T, content string) *clients {
 // The servers are those of the current cluster, the current one first, and a
 // configuration can reach all of them.
 func TestServersOfTheKubeconfig(t *testing.T) {
-	c := testClients(t, kubeconfig)
+	c := testClients(t, testKubeconfig)
 	servers, err := c.servers()
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestMissingNamesAreExplained(t *testing.T) {
 
 // Whoever names a server gets that server and no other.
 func TestServerFlagIsObeyed(t *testing.T) {
-	c := testClients(t, kubeconfig)
+	c := testClients(t, testKubeconfig)
 	one := "https://10.0.0.3:9876"
 	c.flags.APIServer = &one
 	config, err := c.flags.ToRESTConfig()
@@ -91,7 +91,7 @@ func TestServerFlagIsObeyed(t *testing.T) {
 }
 
 func TestMissingContextIsNamed(t *testing.T) {
-	c := testClients(t, strings.Replace(kubeconfig, "current-context: s2", "current-context: gone", 1))
+	c := testClients(t, strings.Replace(testKubeconfig, "current-context: s2", "current-context: gone", 1))
 	if _, err := c.servers(); err == nil || !strings.Contains(err.Error(), `"gone"`) {
 		t.Fatalf("error does not name the context: %v", err)
 	}
@@ -112,7 +112,7 @@ func TestServersNeedTheSameCA(t *testing.T) {
 		{"insecure-skip-tls-verify: true", "insecure-skip-tls-verify: true", 1},
 		{"certificate-authority: " + dir + "/ours", "certificate-authority: " + dir + "/theirs", 3},
 	} {
-		text := strings.NewReplacer("certificate-authority-data: Y2E=", tt.ours, "certificate-authority-data: b3RoZXI=", tt.theirs).Replace(kubeconfig)
+		text := strings.NewReplacer("certificate-authority-data: Y2E=", tt.ours, "certificate-authority-data: b3RoZXI=", tt.theirs).Replace(testKubeconfig)
 		if servers, err := testClients(t, text).servers(); err != nil || len(servers) != tt.want {
 			t.Errorf("%s: %v, %v; want %d servers", tt.ours, servers, err, tt.want)
 		}
@@ -129,7 +129,7 @@ func TestMachineKubeconfigIsFound(t *testing.T) {
 	if got := os.Getenv("KUBECONFIG"); got != "" {
 		t.Fatalf("a missing file was used: %q", got)
 	}
-	if err := os.WriteFile(path, []byte(kubeconfig), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte(testKubeconfig), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	useMachineKubeconfig([]string{"get", "--kubeconfig=x"})

@@ -14,6 +14,8 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 )
 
 // API requests travel in an SSH session to a server's machine, with that server's own credentials. So only SSH
@@ -79,7 +81,7 @@ func (h *host) dialAPI(ctx context.Context, _, address string) (net.Conn, error)
 		return conn, err
 	}
 	for name, other := range admin.Clusters {
-		if isVIP := entryAddress(name).IsValid(); other != own && !isVIP {
+		if isVIP := kubeconfig.EntryAddress(name).IsValid(); other != own && !isVIP {
 			if conn, err := h.dialTLS(ctx, strings.TrimPrefix(other.Server, "https://"), config); err == nil {
 				return conn, nil
 			}

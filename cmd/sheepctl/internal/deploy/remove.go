@@ -13,6 +13,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
@@ -311,7 +312,7 @@ func (m *removal) finish(ctx context.Context) error {
 	if m.member != nil || m.node != nil {
 		return fmt.Errorf("%s is in the cluster again: stop Shepherd on that machine", m.Removal.Name)
 	}
-	if err := ForgetServers(m.Kubeconfigs, m.first().joined.ClusterID, m.cluster.Members, m.Endpoint, m.say); err != nil {
+	if err := kubeconfig.ForgetServers(m.Kubeconfigs, m.first().joined.ClusterID, m.cluster.Members, m.Endpoint, m.say); err != nil {
 		return err
 	}
 	m.Finished = true

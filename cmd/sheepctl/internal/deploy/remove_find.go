@@ -13,6 +13,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
@@ -29,7 +30,7 @@ func (m *removal) find(ctx context.Context) error {
 		return fmt.Errorf("%q: %w", label, err)
 	}
 	m.say("looking for %s in the cluster", label)
-	if err := errors.Join(checkKubeconfigs(m.Kubeconfigs...), m.readState(ctx), m.readRemovals(ctx, m.first())); err != nil {
+	if err := errors.Join(kubeconfig.Check(m.Kubeconfigs...), m.readState(ctx), m.readRemovals(ctx, m.first())); err != nil {
 		return err
 	}
 	h := m.listedAs(label)

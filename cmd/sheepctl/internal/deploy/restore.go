@@ -14,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
@@ -64,7 +65,7 @@ func Restore(ctx context.Context, o Options, options RestoreOptions) (err error)
 	t.installer = newInstaller(t.run)
 	t.x = newTransfer(t.run)
 	t.Kubeconfig, err = resolve(".", t.Kubeconfig)
-	if err := cmp.Or(err, checkKubeconfigs(t.Kubeconfig)); err != nil {
+	if err := cmp.Or(err, kubeconfig.Check(t.Kubeconfig)); err != nil {
 		return err
 	}
 	if t.File != "" {

@@ -4,25 +4,27 @@ import (
 	"cmp"
 	"context"
 	"errors"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 )
 
 // Up installs the services that are missing, gives the others the settings of the cluster file, and adds the cluster to a kubeconfig file.
-func Up(ctx context.Context, o Options, kubeconfig string) error {
-	kubeconfig, err := resolve(".", kubeconfig)
-	if err := cmp.Or(err, checkKubeconfigs(kubeconfig)); err != nil {
+func Up(ctx context.Context, o Options, path string) error {
+	path, err := resolve(".", path)
+	if err := cmp.Or(err, kubeconfig.Check(path)); err != nil {
 		return err
 	}
 	u := newUp(o.begin())
 	verify := func(ctx context.Context) error {
 		u.adoptFile()
 		unreachable := u.awaitVIP(ctx) // the kubeconfig is needed to find the cause
-		return errors.Join(unreachable, u.saveKubeconfig(ctx, kubeconfig))
+		return errors.Join(unreachable, u.saveKubeconfig(ctx, path))
 	}
 	preview := func(ctx context.Context) error {
 		if u.DryRun {
 			u.ensureRestic(ctx)
 			u.ensureDRBD(ctx)
-			u.say("the kubeconfig would go to %s", kubeconfig)
+			u.say("the kubeconfig would go to %s", path)
 		}
 		return nil
 	}

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 )
 
 // The cluster's VIP is the servers' setting vip. It takes this path:
@@ -24,7 +24,7 @@ import (
 //  1. planVIPChange  unlike other values of --set, it also goes to the servers that have joined
 //  2. checkVIP       a new address must be usable and free (vip_check.go)
 //  3. awaitVIP       the API must respond there
-//  4. preferVIP      the kubeconfig leads there
+//  4. keepUsableVIP  the kubeconfig leads there, through kubeconfig.Add
 
 const (
 	vipKey = "vip"
@@ -168,17 +168,11 @@ func askReady(ctx context.Context, address string, ca []byte) error {
 	return nil
 }
 
-// entryAddress returns the IP after which a kubeconfig's entry is named. That of a server has none.
-func entryAddress(name string) netip.Addr {
-	address, _ := netip.ParseAddrPort(name)
-	return address.Addr()
-}
-
 // keepUsableVIP reports whether a server's kubeconfig leads to the VIP. It takes the VIP out if that
 // would replace an address that works from here by one that does not. chooseAddress has tried them all.
 func (r *run) keepUsableVIP(admin *clientcmdapi.Config) bool {
 	vip := admin.CurrentContext
-	if ip := vipOf(r.first().settings); !ip.IsValid() || entryAddress(vip) != ip {
+	if ip := vipOf(r.first().settings); !ip.IsValid() || kubeconfig.EntryAddress(vip) != ip {
 		return false
 	}
 	own := admin.Clusters[r.first().name()]
@@ -188,27 +182,4 @@ func (r *run) keepUsableVIP(admin *clientcmdapi.Config) bool {
 	delete(admin.Clusters, vip)
 	admin.CurrentContext = r.first().name()
 	return false
-}
-
-// preferVIP leads the current context to the VIP, with its namespace, if it leads to another entry of the cluster.
-func preferVIP(config *clientcmdapi.Config, prefix, vip string) {
-	current, twin := config.Contexts[config.CurrentContext], config.Contexts[vip]
-	switch {
-	case current == nil || !strings.HasPrefix(current.Cluster, prefix):
-	case config.CurrentContext == current.Cluster && current.AuthInfo == twin.AuthInfo:
-		config.CurrentContext, twin.Namespace = vip, current.Namespace
-	default: // the user has made or changed it
-		current.Cluster = vip
-	}
-}
-
-// formerVIPs returns the addresses in a kubeconfig of the VIP that this run has replaced or removed.
-func (r *run) formerVIPs(config *clientcmdapi.Config, prefix string) (addresses []string) {
-	for name := range config.Clusters {
-		address, ours := strings.CutPrefix(name, prefix)
-		if ip := entryAddress(address); ours && ip.IsValid() && ip == r.formerVIP {
-			addresses = append(addresses, address)
-		}
-	}
-	return addresses
 }

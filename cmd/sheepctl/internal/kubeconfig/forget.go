@@ -1,4 +1,4 @@
-package deploy
+package kubeconfig
 
 import (
 	"fmt"
@@ -18,10 +18,10 @@ import (
 func contextPrefix(clusterID string) string { return fmt.Sprintf("shepherd-%.8s-", clusterID) }
 
 // ForgetServers removes former servers from the kubeconfig files that have them: the one at
-// endpoint, and those that Up has added and that are no members any more.
+// endpoint, and those that Add has added and that are no members any more.
 func ForgetServers(paths []string, clusterID string, members []wire.Member, endpoint string, say func(string, ...any)) error {
 	for _, path := range paths {
-		config, err := loadKubeconfig(path)
+		config, err := load(path)
 		if err != nil {
 			return err
 		}
@@ -30,7 +30,7 @@ func ForgetServers(paths []string, clusterID string, members []wire.Member, endp
 		if len(gone) == 0 {
 			continue
 		}
-		if err := writeKubeconfig(config, path); err != nil {
+		if err := write(config, path); err != nil {
 			return fmt.Errorf("update the kubeconfig %s: %w", path, err)
 		}
 		reportForgotten(say, path, gone, current, config.CurrentContext)

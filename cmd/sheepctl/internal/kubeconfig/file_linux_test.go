@@ -1,4 +1,4 @@
-package deploy
+package kubeconfig
 
 import (
 	"errors"
@@ -28,11 +28,11 @@ func TestOnlyAKubeconfigIsReplaced(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := loadKubeconfig(path); !strings.Contains(fmt.Sprint(err), want) {
+		if _, err := load(path); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%q: got %v, want %s", text, err, want)
 		}
 	}
-	if _, err := loadKubeconfig(filepath.Dir(path)); !strings.Contains(fmt.Sprint(err), "not a regular file") {
+	if _, err := load(filepath.Dir(path)); !strings.Contains(fmt.Sprint(err), "not a regular file") {
 		t.Errorf("a directory: got %v", err)
 	}
 }
@@ -41,11 +41,11 @@ func TestKubeconfigKeepsItsOwner(t *testing.T) {
 	testenv.Root(t)
 	path, config := filepath.Join(t.TempDir(), "config"), clientcmdapi.NewConfig()
 	var file syscall.Stat_t
-	err := errors.Join(writeKubeconfig(config, path), os.Chown(path, 1000, 100), writeKubeconfig(config, path), syscall.Stat(path, &file))
+	err := errors.Join(write(config, path), os.Chown(path, 1000, 100), write(config, path), syscall.Stat(path, &file))
 	if err != nil || file.Uid != 1000 || file.Gid != 100 {
 		t.Errorf("the owner is %d:%d: %v", file.Uid, file.Gid, err)
 	}
-	if _, err := loadKubeconfig(path); err != nil {
+	if _, err := load(path); err != nil {
 		t.Error(err)
 	}
 }

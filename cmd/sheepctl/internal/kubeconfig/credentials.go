@@ -1,10 +1,10 @@
-package deploy
+package kubeconfig
 
 import "fmt"
 
 // SaveCredentials gives a user of a kubeconfig file another certificate and key, atomically.
 func SaveCredentials(path, name string, cert, key []byte) error {
-	config, err := loadKubeconfig(path)
+	config, err := load(path)
 	if err != nil {
 		return err
 	}
@@ -14,5 +14,5 @@ func SaveCredentials(path, name string, cert, key []byte) error {
 	}
 	user.ClientCertificate, user.ClientCertificateData = "", cert
 	user.ClientKey, user.ClientKeyData = "", key
-	return writeKubeconfig(config, path)
+	return write(config, path)
 }
