@@ -20,7 +20,8 @@ func stream[In, Out any](ctx context.Context, h *host, op remote.Op[In, Out], in
 	}
 	out, err = op.Do(ctx, h.machine(), in, input, read)
 	if exit, ok := errors.AsType[*remote.Exit](err); ok {
-		return out, h.explain(exit.Code, exit.Stderr)
+		message, away := exit.Explain()
+		return out, exitError{error: h.labelled(message), code: exit.Code, away: away}
 	}
 	if failure, ok := errors.AsType[*remote.Failure](err); ok {
 		return out, exitError{error: h.labelled(failure.Message), failure: *failure}

@@ -68,7 +68,7 @@ func (r *run) chooseAddress(ctx context.Context, name string, cluster *clientcmd
 	}
 	addresses := []string{own.Host}
 	for _, s := range r.services(func(s *service) bool { return s.role == layout.Server && s.joined.Name == name }) {
-		if host := s.host.sshHostname(ctx); host != own.Hostname() {
+		if host := s.host.ssh().Hostname(ctx); host != own.Hostname() {
 			addresses = append(addresses, net.JoinHostPort(host, own.Port()))
 		}
 	}

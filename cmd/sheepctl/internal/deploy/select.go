@@ -1,12 +1,10 @@
 package deploy
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -154,23 +152,9 @@ func (h *host) addresses(ctx context.Context) []string {
 		return []string{h.key()}
 	}
 	if h.resolved == nil {
-		name := h.sshHostname(ctx)
+		name := h.ssh().Hostname(ctx)
 		ips, _ := net.DefaultResolver.LookupHost(ctx, name) // a lost machine may have lost its DNS name too
 		h.resolved = slices.DeleteFunc(append(ips, name), func(ip string) bool { return net.ParseIP(ip).IsLoopback() })
 	}
 	return append([]string{h.key()}, h.resolved...)
-}
-
-// sshHostname is the name or address to which ssh connects.
-func (h *host) sshHostname(ctx context.Context) string {
-	return cmp.Or(h.sshSetting(ctx, "hostname"), h.host)
-}
-
-// sshSetting reads the user's SSH configuration. keys is a regular expression.
-func (h *host) sshSetting(ctx context.Context, keys string) string {
-	config, err := h.ssh(ctx, []string{"-G"}).Output()
-	if m := regexp.MustCompile(`(?m)^(?:` + keys + `) (\S+)`).FindSubmatch(config); err == nil && m != nil {
-		return string(m[1])
-	}
-	return ""
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/gob"
 	"errors"
 	"io"
-	"os/exec"
 	"sync"
 	"time"
 
@@ -18,9 +17,7 @@ type Machine struct {
 	Pool    *Pool
 	Address string // machines with the same one share a session
 	RunID   string // only letters and digits
-	Prompts bool   // ssh may ask on the terminal
-	// SSH returns the command line that gives a command to the machine's login shell.
-	SSH func(command string) *exec.Cmd
+	SSH     SSH
 	// Executor calls send with a sheepctl for Linux on that architecture, which knows Flag.
 	Executor func(arch string, send func(program io.Reader, size int64) error) error
 }

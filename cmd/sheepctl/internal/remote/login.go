@@ -119,7 +119,7 @@ func (m Machine) logIn(ctx context.Context) (*login, error) {
 
 // tryLogin also returns the login with an Exit.
 func (m Machine) tryLogin(ctx context.Context, prefix string) (*login, error) {
-	l, err := startSSH(m.SSH(loginCommand))
+	l, err := startSSH(m.SSH.command(context.Background(), nil, loginCommand))
 	if err != nil {
 		return nil, err
 	}
@@ -186,7 +186,7 @@ func (l *login) stop() *Exit {
 }
 
 func (l *login) negotiate(m Machine, prefix string) error {
-	if err := l.awaitShell(m.Prompts); err != nil {
+	if err := l.awaitShell(m.SSH.Prompts); err != nil {
 		return err
 	}
 	script := strings.NewReplacer("\n", "; ", "@STAGE@", StagePrefix+m.RunID, "@DIR@", prefix+m.RunID).Replace(loginScript)
