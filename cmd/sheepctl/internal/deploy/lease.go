@@ -14,12 +14,17 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/operation"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/processid"
 )
 
 const (
 	leaseDuration = 40 * time.Second
 	leaseRenewal  = 10 * time.Second
 )
+
+// processAnnotation names the process that holds the Lease, so that a command that is repeated on the
+// same computer after a kill need not wait for the Lease to expire.
+const processAnnotation = "shepherd.io/process"
 
 // leaseStore keeps the Lease. Writes fail if its resourceVersion is not the stored one.
 type leaseStore interface {
@@ -88,7 +93,7 @@ func (l *lease) step(ctx context.Context) error {
 	}
 	next := &coordinationv1.Lease{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "coordination.k8s.io/v1", Kind: "Lease"},
-		ObjectMeta: metav1.ObjectMeta{Namespace: operation.Namespace, Name: operation.LeaseName, Annotations: map[string]string{operation.Annotation: l.operation, processAnnotation: ownProcess()}},
+		ObjectMeta: metav1.ObjectMeta{Namespace: operation.Namespace, Name: operation.LeaseName, Annotations: map[string]string{operation.Annotation: l.operation, processAnnotation: processid.Self()}},
 		Spec: coordinationv1.LeaseSpec{HolderIdentity: &l.holder, LeaseDurationSeconds: new(int32(leaseDuration / time.Second)),
 			AcquireTime: &metav1.MicroTime{Time: now}, RenewTime: &metav1.MicroTime{Time: now}},
 	}
@@ -111,7 +116,7 @@ func (l *lease) judge(current *coordinationv1.Lease) error {
 	switch {
 	case free && l.seen != nil && holderOf(current) == "": // what this command has seen of the machines is outdated
 		return heldError{l.seen}
-	case free, hasEnded(current.Annotations[processAnnotation]):
+	case free, processid.HasEnded(current.Annotations[processAnnotation]):
 		return nil
 	case l.held && l.operation != "restore": // a backup may bring an old Lease
 		return heldError{current}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -11,6 +13,8 @@ import (
 	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/processid"
 )
 
 // memoryLeases is one laptop's view of a Lease. Its clock is a year ahead.
@@ -108,14 +112,15 @@ func TestLease(t *testing.T) {
 			}
 		},
 		"it is taken at once from an ended process of this computer": func(t *testing.T, ann, bob laptop) {
-			if processPrefix() == "" {
+			prefix := strings.TrimSuffix(processid.Self(), strconv.Itoa(os.Getpid()))
+			if prefix == "" {
 				t.Skip("it needs /proc")
 			}
 			const unused = "2147483647" // above the kernel's limit
 			acquire(t, ann, 0)
-			ann.storedLease.lease.Annotations[processAnnotation] = processPrefix() + unused
+			ann.storedLease.lease.Annotations[processAnnotation] = prefix + unused
 			acquire(t, bob, 0)
-			bob.storedLease.lease.Annotations[processAnnotation] = "other/" + processPrefix() + unused
+			bob.storedLease.lease.Annotations[processAnnotation] = "other/" + prefix + unused
 			acquire(t, laptop{&lease{store: ann.store, holder: "ann again"}, nil}, leaseDuration)
 		},
 		"a repair takes it once the quorum is back": func(t *testing.T, ann, bob laptop) {

@@ -1,4 +1,6 @@
-package deploy
+// Package processid names a process so that another one on the same computer can tell whether it has ended.
+// A name has the boot ID and the PID namespace, because a PID means nothing outside them.
+package processid
 
 import (
 	"errors"
@@ -8,10 +10,6 @@ import (
 	"strings"
 	"syscall"
 )
-
-// processAnnotation names the process that holds the Lease, so that a command that is repeated on the
-// same computer after a kill need not wait for the Lease to expire.
-const processAnnotation = "shepherd.io/process"
 
 // processPrefix names where this process's ID is valid. It is "" except on Linux.
 func processPrefix() string {
@@ -23,10 +21,11 @@ func processPrefix() string {
 	return fmt.Sprintf("%s/%s/", strings.TrimSpace(string(boot)), namespace)
 }
 
-func ownProcess() string { return processPrefix() + strconv.Itoa(os.Getpid()) }
+// Self returns the name of this process.
+func Self() string { return processPrefix() + strconv.Itoa(os.Getpid()) }
 
-// hasEnded is true only if the process was of this computer, and provably does not exist.
-func hasEnded(process string) bool {
+// HasEnded is true only if the process that Self has named was of this computer, and provably does not exist.
+func HasEnded(process string) bool {
 	prefix := processPrefix()
 	text, local := strings.CutPrefix(process, prefix)
 	pid, err := strconv.Atoi(text)
