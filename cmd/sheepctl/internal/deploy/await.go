@@ -12,14 +12,6 @@ import (
 // permanent is a failure that waiting does not cure.
 type permanent struct{ error }
 
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err()
-}
-
 // poll calls check at once, and again until it is done or fails, or the context ends. The pause follows
 // each call, however long that took, so that two checks never see the same moment.
 func poll(ctx context.Context, pause time.Duration, check wait.ConditionWithContextFunc) error {

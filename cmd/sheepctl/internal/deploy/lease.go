@@ -13,6 +13,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/operation"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/processid"
 )
@@ -155,7 +156,7 @@ func (l *lease) keep(ctx context.Context) (stop func() error) {
 	renewing, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var done sync.WaitGroup
 	done.Go(func() {
-		for sleep(renewing, leaseRenewal) == nil {
+		for backoff.Sleep(renewing, leaseRenewal) {
 			var held heldError
 			if errors.As(l.step(renewing), &held) { // other errors are expected while servers restart
 				l.lost.Store(new(fmt.Errorf("this command has stopped, because %w", held)))

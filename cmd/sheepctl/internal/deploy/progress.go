@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
 )
 
 // maxSilence is how long a command may print nothing.
@@ -61,7 +63,7 @@ func (r *run) waitFor(reason string) {
 
 // breakSilence says what the command is doing whenever no step has done so.
 func (r *run) breakSilence(ctx context.Context) {
-	for sleep(ctx, maxSilence/8) == nil {
+	for backoff.Sleep(ctx, maxSilence/8) {
 		r.mu.Lock()
 		switch {
 		case r.phase == "" || time.Since(cmp.Or(r.lastLine, r.began)) < maxSilence:

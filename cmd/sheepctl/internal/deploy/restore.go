@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
@@ -219,7 +220,8 @@ func (t *restore) awaitLeases(ctx context.Context) error {
 	if longest > 0 {
 		t.say("waiting %v, until the leases of fenced pods have ended", longest)
 	}
-	return sleep(ctx, longest)
+	backoff.Sleep(ctx, longest)
+	return ctx.Err()
 }
 
 func (t *restore) restoreFirst(ctx context.Context) error {
