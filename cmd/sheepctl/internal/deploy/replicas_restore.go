@@ -39,16 +39,16 @@ func (v lostVolume) choice() string {
 }
 
 func (t *restore) lostVolumes(ctx context.Context) (all []lostVolume, err error) {
-	for i := range t.saved.volumes {
-		volume := &t.saved.volumes[i]
+	for i := range t.saved.Volumes {
+		volume := &t.saved.Volumes[i]
 		r, err := replica.Of(volume)
-		at := slices.IndexFunc(t.saved.claims, func(c corev1.PersistentVolumeClaim) bool {
+		at := slices.IndexFunc(t.saved.Claims, func(c corev1.PersistentVolumeClaim) bool {
 			return c.Spec.VolumeName == volume.Name && !wire.ClaimEphemeral(&c)
 		})
 		if err != nil || at < 0 {
 			continue
 		}
-		v := lostVolume{name: volume.Name, claim: &t.saved.claims[at]}
+		v := lostVolume{name: volume.Name, claim: &t.saved.Claims[at]}
 		primary := cmp.Or(r.Primary, r.Copies[0].Node)
 		for _, node := range []string{primary, r.Peer(primary).Node} {
 			heir := t.x.heirs[node]
@@ -129,7 +129,7 @@ func (t *restore) fillReplica(ctx context.Context, v lostVolume, b volumebackup.
 
 // restartUsers ends the backup's pods of a claim, because a volume is replicated only while no node has its pod.
 func (t *restore) restartUsers(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
-	for _, old := range t.saved.pods {
+	for _, old := range t.saved.Pods {
 		if old.Namespace != claim.Namespace || wire.PodFinished(&old) || !slices.Contains(wire.PersistentClaims(&old), claim.Name) {
 			continue
 		}

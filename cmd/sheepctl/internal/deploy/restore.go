@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcontent"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
@@ -41,7 +42,7 @@ type restore struct {
 	installer *installer
 	backup    *backup.Backup
 	retarget  *backup.Change // for its schedule, or nil
-	saved     saved
+	saved     backupcontent.Objects
 	x         *transfer
 
 	continued           bool // an interrupted run has restored the first server
@@ -76,11 +77,11 @@ func Restore(ctx context.Context, o Options, options RestoreOptions) (err error)
 	}
 	choose := []step{t.fetch, t.selectHosts}
 	if len(t.Servers)+len(t.Machines) == 0 {
-		if t.saved.described == nil || len(t.Workers) > 0 {
+		if t.saved.Described == nil || len(t.Workers) > 0 {
 			return errors.New("no servers: list machines as a,b,c, or give --servers or --file cluster.yaml")
 		}
-		t.Servers, t.Workers = t.saved.described.SSHAddresses()
-		t.SSHUser = cmp.Or(t.SSHUser, t.saved.described.SSHUser)
+		t.Servers, t.Workers = t.saved.Described.SSHAddresses()
+		t.SSHUser = cmp.Or(t.SSHUser, t.saved.Described.SSHUser)
 		choose = append(choose, t.refuseRunning)
 	}
 	saveKubeconfig := func(ctx context.Context) error { return t.saveKubeconfig(ctx, t.Kubeconfig, t.former...) }
@@ -110,7 +111,7 @@ func (t *restore) open() (err error) {
 	if t.backup.Newer != nil {
 		return t.backup.Newer
 	}
-	t.saved, err = readSaved(t.backup)
+	t.saved, err = backupcontent.Read(t.backup)
 	return err
 }
 
@@ -212,7 +213,7 @@ func (t *restore) retire(ctx context.Context) error {
 // awaitLeases lets fenced pods end: one may have moved to another node since the backup.
 func (t *restore) awaitLeases(ctx context.Context) error {
 	var longest time.Duration
-	for _, p := range t.saved.pods {
+	for _, p := range t.saved.Pods {
 		if lease, err := time.ParseDuration(p.Annotations[wire.AnnotationFence]); err == nil {
 			longest = max(longest, lease)
 		}

@@ -18,7 +18,7 @@ import (
 func (t *restore) announce(ctx context.Context) error {
 	p, addresses := planSuccession(t.lineage, t.hosts, t.x.heirs, t.saved)
 	t.show(p)
-	if err := t.x.announceAddresses(ctx, addresses, t.saved.sites, t.saved.services); err != nil {
+	if err := t.x.announceAddresses(ctx, addresses, t.saved.Sites, t.saved.Services); err != nil {
 		return err
 	}
 	return steps(ctx, t.announceData, t.planOwnership, t.announceGrants)
@@ -30,9 +30,9 @@ func (t *restore) announceData(ctx context.Context) error {
 	if err != nil || len(t.x.heirs)+len(deleted) == 0 {
 		return err
 	}
-	t.show(planForeignVolumes(t.saved.volumes, t.x.heirs, t.Confirm))
+	t.show(planForeignVolumes(t.saved.Volumes, t.x.heirs, t.Confirm))
 	h := t.first().host
-	volumes := t.x.pickVolumes(t.saved.volumes, t.saved.claims)
+	volumes := t.x.pickVolumes(t.saved.Volumes, t.saved.Claims)
 	if older(h.version, "v0.5.0-0") {
 		for _, v := range append(slices.DeleteFunc(volumes, func(v localVolume) bool { return v.stays }), deleted...) {
 			t.cost("%s can neither move nor restore volumes. On a node with its old name, %s starts empty unless %s has it; otherwise its pods stay Pending", h.version, v, v.heir.volumeDir())
@@ -46,7 +46,7 @@ func (t *restore) announceData(ctx context.Context) error {
 	if !enabled {
 		t.announceUnsavedImages()
 	}
-	t.show(planLaterClaims(t.saved.claims, backups, t.backup.Header.Created))
+	t.show(planLaterClaims(t.saved.Claims, backups, t.backup.Header.Created))
 	if err := t.announceReplicas(ctx, backups); err != nil {
 		return err
 	}
@@ -55,14 +55,14 @@ func (t *restore) announceData(ctx context.Context) error {
 
 // announceUnsavedImages knows only the images that were imported through the API.
 func (t *restore) announceUnsavedImages() {
-	about(recordedImages(t.saved.configMaps, t.lostNodes()), t.cost, "these imported images are in no backup: %s. Unless a node still has them, import them again with `sheepctl image import --all-nodes`")
+	about(recordedImages(t.saved.ConfigMaps, t.lostNodes()), t.cost, "these imported images are in no backup: %s. Unless a node still has them, import them again with `sheepctl image import --all-nodes`")
 }
 
 // planOwnership lets new nodes own VIPs before the restore is confirmed, if that can take none from the
 // original cluster: each VIP is free on their network, and no program moves one in a cloud.
 func (t *restore) planOwnership(ctx context.Context) error {
 	first := t.first()
-	vips := vipsToOwn(vipOf(merged(first.settings, first.kept, first.host.wanted[layout.Server])), t.saved.services)
+	vips := vipsToOwn(vipOf(merged(first.settings, first.kept, first.host.wanted[layout.Server])), t.saved.Services)
 	if t.Confirm || len(vips) == 0 || len(t.services(func(s *service) bool { return s.role == layout.Agent && missing(s) })) == 0 {
 		return nil
 	}
@@ -83,7 +83,7 @@ func (t *restore) planOwnership(ctx context.Context) error {
 
 // announceGrants asks an old server that still runs which grants were revoked since the backup.
 func (t *restore) announceGrants(ctx context.Context) error {
-	if len(t.saved.grants) == 0 {
+	if len(t.saved.Grants) == 0 {
 		return nil
 	}
 	for _, s := range t.old {
@@ -94,7 +94,7 @@ func (t *restore) announceGrants(ctx context.Context) error {
 		if err != nil { // it may be the reason for the restore
 			continue
 		}
-		t.show(planRevokedGrants(t.saved.grants, bindings))
+		t.show(planRevokedGrants(t.saved.Grants, bindings))
 		break
 	}
 	t.say("%s", t.grantWarning())
@@ -103,5 +103,5 @@ func (t *restore) announceGrants(ctx context.Context) error {
 
 func (t *restore) grantWarning() string {
 	return fmt.Sprintf("warning: the restore makes these access grants valid, even if they were revoked since the backup: %s. End one with `sheepctl access revoke NAME`",
-		strings.Join(slices.Sorted(maps.Keys(t.saved.grants)), ", "))
+		strings.Join(slices.Sorted(maps.Keys(t.saved.Grants)), ", "))
 }

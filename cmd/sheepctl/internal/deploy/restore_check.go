@@ -16,7 +16,7 @@ import (
 
 // selectHosts needs the machines that become servers. Workers may be lost.
 func (t *restore) selectHosts(ctx context.Context) (err error) {
-	if t.removals, err = pending.Removals(t.saved.configMaps); err != nil {
+	if t.removals, err = pending.Removals(t.saved.ConfigMaps); err != nil {
 		return err
 	}
 	if err := t.leaveOutRemoved(ctx); err != nil {
@@ -229,7 +229,7 @@ func (t *restore) planSettings(context.Context) (err error) {
 
 // planNodes compares the backup's nodes with the listed machines.
 func (t *restore) planNodes(ctx context.Context) error {
-	t.show(planAbsentNodes(t.hosts, t.saved.nodes, t.x.heirs))
+	t.show(planAbsentNodes(t.hosts, t.saved.Nodes, t.x.heirs))
 	for _, s := range t.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) }) {
 		refused, err := t.refuses(ctx, s)
 		if err != nil {

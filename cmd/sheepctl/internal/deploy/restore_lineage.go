@@ -8,6 +8,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcontent"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
@@ -41,8 +42,8 @@ type oldMachine struct {
 }
 
 // machinesOf joins the backup's servers and nodes, in the order of its description.
-func machinesOf(from saved, servers []wire.Server) (machines []*oldMachine) {
-	nodes := slices.Clone(from.nodes)
+func machinesOf(from backupcontent.Objects, servers []wire.Server) (machines []*oldMachine) {
+	nodes := slices.Clone(from.Nodes)
 	servers = slices.Clone(servers)
 	add := func(server, node string, services map[layout.Role]description.Service) {
 		m := &oldMachine{settings: map[layout.Role]layout.Settings{}}
@@ -64,7 +65,7 @@ func machinesOf(from saved, servers []wire.Server) (machines []*oldMachine) {
 			machines = append(machines, m)
 		}
 	}
-	for _, m := range cmp.Or(from.described, &description.Description{}).Machines {
+	for _, m := range cmp.Or(from.Described, &description.Description{}).Machines {
 		add(m.Services[layout.Server].Name, m.Services[layout.Agent].Name, m.Services)
 	}
 	for len(servers) > 0 {

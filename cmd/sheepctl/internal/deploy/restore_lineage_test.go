@@ -7,6 +7,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcontent"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 )
 
@@ -16,7 +17,7 @@ func backedUp(servers, nodes string) []*oldMachine {
 	for _, m := range statusOf(servers).Members {
 		list = append(list, wire.Server{Name: m.Name, Address: m.Address})
 	}
-	return machinesOf(saved{nodes: nodesOf(nodes)}, list)
+	return machinesOf(backupcontent.Objects{Nodes: nodesOf(nodes)}, list)
 }
 
 func TestMachinesOfABackup(t *testing.T) {
@@ -26,7 +27,7 @@ func TestMachinesOfABackup(t *testing.T) {
 		{Services: map[layout.Role]description.Service{layout.Server: {Name: "s"}, layout.Agent: {Name: "n"}}},
 	}}
 	var got []string
-	for _, m := range machinesOf(saved{described: described, nodes: nodesOf("a e n d")}, []wire.Server{{Name: "a"}, {Name: "b"}, {Name: "s"}}) {
+	for _, m := range machinesOf(backupcontent.Objects{Described: described, Nodes: nodesOf("a e n d")}, []wire.Server{{Name: "a"}, {Name: "b"}, {Name: "s"}}) {
 		got = append(got, fmt.Sprint(m.Name, " ", m.Server, m.Worker, len(m.settings)))
 	}
 	if want := []string{"d false true 0", "n true true 2", "a true true 0", "b true false 0", "e false true 0"}; !slices.Equal(got, want) {

@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcontent"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
@@ -30,11 +31,11 @@ func planRollback(old []*service, created time.Time) (p plan) {
 
 // firstSettings returns what the first server keeps. A blank one gets the cluster-wide settings that the old
 // machines or the backup still know. With other CIDRs, the restored Services and nodes would not work.
-func firstSettings(hosts fleet, from saved) (layout.Settings, error) {
+func firstSettings(hosts fleet, from backupcontent.Objects) (layout.Settings, error) {
 	first := hosts.first()
 	known := layout.Settings{}
 	var cidr, pods string // an early release has recorded neither, and an IPv4 cluster only the first
-	if list := from.cidrs; len(list) > 0 {
+	if list := from.CIDRs; len(list) > 0 {
 		cidr = strings.Join(list[0].Spec.CIDRs, ",")
 		pods = list[0].Annotations[wire.AnnotationClusterCIDR]
 	}
@@ -55,7 +56,7 @@ func firstSettings(hosts fleet, from saved) (layout.Settings, error) {
 	if got := setting.Value(settings, "service-cidr"); cidr != "" && got != cidr && !strings.HasPrefix(got, cidr+",") {
 		return nil, fmt.Errorf("the backup's Services are in %s, but service-cidr would be %s: give --set service-cidr=%[1]s", cidr, got)
 	}
-	return kept, checkPodCIDRs(from.nodes, setting.Value(settings, "cluster-cidr"))
+	return kept, checkPodCIDRs(from.Nodes, setting.Value(settings, "cluster-cidr"))
 }
 
 func checkPodCIDRs(nodes []corev1.Node, setting string) error {
@@ -112,7 +113,7 @@ func planRelease(h *host, installed string) (p plan, err error) {
 
 // planSuccession says what the new machines take over. It also returns the old machine of each address
 // that may be given up.
-func planSuccession(l lineage, hosts fleet, heirs map[string]*service, from saved) (p plan, addresses map[string]string) {
+func planSuccession(l lineage, hosts fleet, heirs map[string]*service, from backupcontent.Objects) (p plan, addresses map[string]string) {
 	addresses = map[string]string{}
 	for _, h := range hosts {
 		if m := l.predecessor(h); m != nil {
@@ -129,7 +130,7 @@ func planSuccession(l lineage, hosts fleet, heirs map[string]*service, from save
 		case heir.name() == old:
 		case l.succeeds(old, heir):
 			removed = append(removed, old)
-			p = append(p, planRole(old, heir, succession.RoleOf(m.node, from.drivers))...)
+			p = append(p, planRole(old, heir, succession.RoleOf(m.node, from.Drivers))...)
 		default:
 			removed = append(removed, old)
 			p.cost("no machine takes the place of node %s. Its volumes and images go to %s, but not its settings, labels and taints", old, heir.host.label)
@@ -142,8 +143,8 @@ func planSuccession(l lineage, hosts fleet, heirs map[string]*service, from save
 		}
 	}
 	about(removed, p.cost, "these nodes are not listed and do not respond, so they will be removed as lost: %s. Make sure that they stay off, or their pods run twice")
-	p = append(p, planPins(from.workloads, heirs)...)
-	p = append(p, planLostPods(from.pods, heirs)...)
+	p = append(p, planPins(from.Workloads, heirs)...)
+	p = append(p, planLostPods(from.Pods, heirs)...)
 	return p, addresses
 }
 

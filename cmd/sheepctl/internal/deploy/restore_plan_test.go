@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcontent"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
@@ -46,12 +47,12 @@ func TestFirstSettings(t *testing.T) {
 		"unknown pod CIDRs":       {first: "x:s", podCIDR: "10.8.1.0/24", want: []string{"error: node b of the backup has the pod CIDR 10.8.1.0/24, ..."}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			hosts, from := fleetOf(c.first+" b:A"), saved{nodes: nodesOf("b"), cidrs: make([]networkingv1.ServiceCIDR, 1)}
+			hosts, from := fleetOf(c.first+" b:A"), backupcontent.Objects{Nodes: nodesOf("b"), CIDRs: make([]networkingv1.ServiceCIDR, 1)}
 			hosts[0].wanted[layout.Server] = merged(c.given)
 			hosts[1].services[layout.Agent].settings = c.ofAnother
-			from.nodes[0].Spec.PodCIDR = c.podCIDR
-			from.cidrs[0].Spec.CIDRs = []string{c.services}
-			from.cidrs[0].Annotations = map[string]string{wire.AnnotationClusterCIDR: c.pods}
+			from.Nodes[0].Spec.PodCIDR = c.podCIDR
+			from.CIDRs[0].Spec.CIDRs = []string{c.services}
+			from.CIDRs[0].Annotations = map[string]string{wire.AnnotationClusterCIDR: c.pods}
 			kept, err := firstSettings(hosts, from)
 			checkPlan(t, nil, err, c.want)
 			if got := strings.Join(kept.Keys(), " "); got != c.kept {
@@ -100,15 +101,15 @@ func TestPlanSuccession(t *testing.T) {
 	for name, c := range map[string]struct {
 		heir, predecessor, arch string
 		labels                  map[string]string
-		from                    saved
+		from                    backupcontent.Objects
 		want                    []string
 	}{
-		"the same name": {heir: "a", predecessor: "a", from: saved{pods: []corev1.Pod{task}}, want: []string{"a: takes the place of a"}},
+		"the same name": {heir: "a", predecessor: "a", from: backupcontent.Objects{Pods: []corev1.Pod{task}}, want: []string{"a: takes the place of a"}},
 		"another name": {heir: "x", predecessor: "a", labels: map[string]string{"disk": "ssd"},
 			want: []string{place, "x: will take over from node a: label disk=ssd", removed}},
 		"no successor": {heir: "x", want: []string{"cost: no machine takes the place of node a. Its volumes and images go to x, ...", removed}},
 		"another CPU":  {heir: "x", predecessor: "a", arch: "arm64", want: []string{place, "cost: node a was arm64, but x is amd64: ...", removed}},
-		"workloads": {heir: "x", predecessor: "a", from: saved{pods: []corev1.Pod{task}, workloads: []succession.Workload{pinned}},
+		"workloads": {heir: "x", predecessor: "a", from: backupcontent.Objects{Pods: []corev1.Pod{task}, Workloads: []succession.Workload{pinned}},
 			want: []string{place, removed, "warning: these workloads name an old node, ...: deployment n/web. ...", "cost: ... not started again: n/task"}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -58,7 +58,7 @@ func (t *restore) takeOver(ctx context.Context) error {
 		}
 		dead = append(dead, &nodes.Items[i])
 		if t.succeeds(old, t.x.heirs[old]) {
-			if err := t.x.giveRole(ctx, old, succession.RoleOf(&nodes.Items[i], t.saved.drivers)); err != nil {
+			if err := t.x.giveRole(ctx, old, succession.RoleOf(&nodes.Items[i], t.saved.Drivers)); err != nil {
 				return err
 			}
 		}
@@ -126,8 +126,8 @@ func (t *restore) replacePods(ctx context.Context) error {
 			return err
 		}
 	}
-	for i := range t.saved.pods {
-		old := &t.saved.pods[i]
+	for i := range t.saved.Pods {
+		old := &t.saved.Pods[i]
 		pod := succession.Recreated(old, gone)
 		if pod == nil || gone[old.Spec.NodeName] == "" {
 			continue
@@ -149,13 +149,13 @@ func (t *restore) prove(ctx context.Context) error {
 		x.prove(ctx, "the volumes", t.Timeout, x.checkVolumes),
 		x.prove(ctx, "the replicated volumes", t.Timeout, t.checkReplicas),
 		x.prove(ctx, "the workloads", long, func(ctx context.Context) ([]result, error) {
-			return x.checkWorkloads(ctx, t.saved.pods, t.believer(ctx))
+			return x.checkWorkloads(ctx, t.saved.Pods, t.believer(ctx))
 		}),
 		x.prove(ctx, "the API", short, t.checkAPIAddress),
 		x.prove(ctx, "the VIPs", short, t.checkVIPs),
-		x.prove(ctx, "the sites", short, func(ctx context.Context) ([]result, error) { return x.checkSites(ctx, t.saved.sites) }),
+		x.prove(ctx, "the sites", short, func(ctx context.Context) ([]result, error) { return x.checkSites(ctx, t.saved.Sites) }),
 	)
-	if len(t.saved.grants) > 0 {
+	if len(t.saved.Grants) > 0 {
 		t.say("%s", t.grantWarning())
 	}
 	return cmp.Or(err, listMissing("the servers are restored, but this is missing:", slices.Concat(x.lost, x.missing)))
@@ -172,7 +172,7 @@ func (t *restore) believer(ctx context.Context) func(*corev1.Pod) bool {
 		mustRestart := t.x.heirs[node] != nil || slices.ContainsFunc(wire.PersistentClaims(pod), func(claim string) bool {
 			return t.x.absent[pod.Namespace+"/"+claim]
 		})
-		if mustRestart && unchangedSince(t.saved.pods, pod) {
+		if mustRestart && unchangedSince(t.saved.Pods, pod) {
 			return false
 		}
 		if _, asked := responds[node]; !asked {
@@ -199,7 +199,7 @@ func unchangedSince(earlier []corev1.Pod, pod *corev1.Pod) bool {
 
 // checkVIPs wants a living owner for each VIP that had one, and the API at the cluster's.
 func (t *restore) checkVIPs(ctx context.Context) (results []result, err error) {
-	if !slices.ContainsFunc(t.saved.services, func(s corev1.Service) bool { return s.Annotations[wire.AnnotationVIPOwner] != "" }) && !vipOf(t.first().settings).IsValid() {
+	if !slices.ContainsFunc(t.saved.Services, func(s corev1.Service) bool { return s.Annotations[wire.AnnotationVIPOwner] != "" }) && !vipOf(t.first().settings).IsValid() {
 		return nil, nil
 	}
 	services, err := t.serviceList(ctx)
@@ -212,7 +212,7 @@ func (t *restore) checkVIPs(ctx context.Context) (results []result, err error) {
 	}
 	for i := range services {
 		s := &services[i]
-		had := slices.ContainsFunc(t.saved.services, func(old corev1.Service) bool {
+		had := slices.ContainsFunc(t.saved.Services, func(old corev1.Service) bool {
 			return old.UID == s.UID && old.Annotations[wire.AnnotationVIPOwner] != ""
 		})
 		if !had || s == ingressService(services) { // the sites and the API show whether that one works

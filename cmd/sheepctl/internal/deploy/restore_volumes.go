@@ -25,7 +25,7 @@ func (t *restore) deletedVolumes(ctx context.Context) ([]localVolume, error) {
 	for _, s := range t.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) }) {
 		t.x.keepers[s.name()] = s
 	}
-	volumes := slices.DeleteFunc(t.x.pickVolumes(t.saved.volumes, t.saved.claims), hasHeir)
+	volumes := slices.DeleteFunc(t.x.pickVolumes(t.saved.Volumes, t.saved.Claims), hasHeir)
 	present, err := arrived(ctx, volumes)
 	return slices.DeleteFunc(volumes, func(v localVolume) bool { return present[v.Name] }), err
 }
@@ -65,8 +65,8 @@ func (t *restore) holdVolumes(ctx context.Context) error {
 // askKeepers has the unlisted nodes check their volumes again, because the states are those of the backup.
 func (t *restore) askKeepers(ctx context.Context) error {
 	var nodes []string
-	for i := range t.saved.volumes {
-		v := &t.saved.volumes[i]
+	for i := range t.saved.Volumes {
+		v := &t.saved.Volumes[i]
 		node := resource.NodeOfVolume(v)
 		unlisted := t.x.heirs[node] == nil && t.x.keepers[node] == nil
 		if unlisted && handover.VolumeStateOf(v.Annotations).PermitsEmpty() {

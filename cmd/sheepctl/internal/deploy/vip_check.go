@@ -193,7 +193,7 @@ func judgeAddress(ip netip.Addr, views []vipView, floating bool) (outside []stri
 // if it can be used here. If the original cluster still responds there, no kubeconfig of the copy may lead to it.
 func (t *restore) planVIP(ctx context.Context) error {
 	first := t.first()
-	services := t.saved.services
+	services := t.saved.Services
 	saved := wire.ClusterVIP(ingressService(services)).Addr()
 	given := first.host.wanted[layout.Server]
 	ip := vipOf(merged(first.settings, first.kept, given))

@@ -1,4 +1,5 @@
-package deploy
+// Package backupcontent decodes the objects in a backup from which the restore of a cluster is planned and verified.
+package backupcontent
 
 import (
 	"encoding/json"
@@ -25,44 +26,45 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
-// saved is what the cluster had at the time of the backup, and must have again.
-type saved struct {
-	described  *description.Description // nil if there is none
-	nodes      []corev1.Node
-	cidrs      []networkingv1.ServiceCIDR
-	pods       []corev1.Pod
-	volumes    []corev1.PersistentVolume
-	claims     []corev1.PersistentVolumeClaim
-	services   []corev1.Service
-	configMaps []corev1.ConfigMap // of kube-system
-	drivers    []storagev1.CSINode
-	workloads  []succession.Workload
-	sites      []site.Site
-	grants     map[string]types.UID // those that have not expired, by name
+// Objects is what the cluster had at the time of the backup, and must have again.
+type Objects struct {
+	Described  *description.Description // nil if there is none
+	Nodes      []corev1.Node
+	CIDRs      []networkingv1.ServiceCIDR
+	Pods       []corev1.Pod
+	Volumes    []corev1.PersistentVolume
+	Claims     []corev1.PersistentVolumeClaim
+	Services   []corev1.Service
+	ConfigMaps []corev1.ConfigMap // of kube-system
+	Drivers    []storagev1.CSINode
+	Workloads  []succession.Workload
+	Sites      []site.Site
+	Grants     map[string]types.UID // those that have not expired, by name
 }
 
-func readSaved(b *backup.Backup) (s saved, err error) {
+// Read decodes an open backup. Its error names each kind that could not be decoded.
+func Read(b *backup.Backup) (s Objects, err error) {
 	var ingresses []networkingv1.Ingress
 	var routes []gatewayv1.HTTPRoute
 	var gateways []gatewayv1.Gateway
 	var bindings []rbacv1.ClusterRoleBinding
 	var secrets []corev1.Secret
 	errs := []error{
-		readKind(b, "nodes", "", &s.nodes), readKind(b, "secrets", metav1.NamespaceSystem, &secrets),
-		readKind(b, "servicecidrs.networking.k8s.io", "", &s.cidrs),
-		readKind(b, "pods", "", &s.pods), readKind(b, "persistentvolumes", "", &s.volumes), readKind(b, "persistentvolumeclaims", "", &s.claims),
-		readKind(b, "services", "", &s.services), readKind(b, "configmaps", metav1.NamespaceSystem, &s.configMaps),
-		readKind(b, "csinodes.storage.k8s.io", "", &s.drivers), readKind(b, "ingresses.networking.k8s.io", "", &ingresses),
+		readKind(b, "nodes", "", &s.Nodes), readKind(b, "secrets", metav1.NamespaceSystem, &secrets),
+		readKind(b, "servicecidrs.networking.k8s.io", "", &s.CIDRs),
+		readKind(b, "pods", "", &s.Pods), readKind(b, "persistentvolumes", "", &s.Volumes), readKind(b, "persistentvolumeclaims", "", &s.Claims),
+		readKind(b, "services", "", &s.Services), readKind(b, "configmaps", metav1.NamespaceSystem, &s.ConfigMaps),
+		readKind(b, "csinodes.storage.k8s.io", "", &s.Drivers), readKind(b, "ingresses.networking.k8s.io", "", &ingresses),
 		readKind(b, "clusterrolebindings.rbac.authorization.k8s.io", "", &bindings),
 		readKind(b, "httproutes."+gatewayv1.GroupName, "", &routes), readKind(b, "gateways."+gatewayv1.GroupName, "", &gateways),
 	}
-	s.sites, s.grants = site.Find(ingresses, routes, gateways), map[string]types.UID{}
-	s.described, _ = description.From(secrets) // without it, the restore warns that it lacks the settings
+	s.Sites, s.Grants = site.Find(ingresses, routes, gateways), map[string]types.UID{}
+	s.Described, _ = description.From(secrets) // without it, the restore warns that it lacks the settings
 	for _, binding := range bindings {
 		name, isGrant := strings.CutPrefix(binding.Name, access.UserPrefix)
 		expires, unreadable := access.Expiry(&binding)
 		if isGrant && binding.DeletionTimestamp == nil && (unreadable != nil || expires.After(time.Now())) {
-			s.grants[name] = binding.UID
+			s.Grants[name] = binding.UID
 		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(succession.Kinds)) {
@@ -71,7 +73,7 @@ func readSaved(b *backup.Backup) (s saved, err error) {
 		errs = append(errs, readKind(b, kind+"s."+group, "", &workloads))
 		for _, w := range workloads {
 			w.Kind = kind
-			s.workloads = append(s.workloads, w)
+			s.Workloads = append(s.Workloads, w)
 		}
 	}
 	return s, errors.Join(errs...)
