@@ -106,6 +106,7 @@ func newDrillCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 	f.DurationVar(&o.killTimeout, "kill-timeout", 2*time.Minute, "Timeout for --kill-command")
 	f.DurationVar(&o.Before, "before", o.Before, "How long to write before the fault")
 	f.DurationVar(&o.After, "after", o.After, "How long to write after the fault, at least")
+	f.DurationVar(&o.Interval, "interval", o.Interval, "Shortest time between two requests of each writer, and to each site, from 4ms to 1s; raise it if the load makes a slow server unhealthy")
 	f.BoolVar(&o.Keep, "keep", false, "Keep the ConfigMaps that were written")
 	f.StringVarP(&o.output, "output", "o", "", "Output format: json, or empty for text")
 	f.VisitAll(shareDurationParser)

@@ -19,6 +19,12 @@ import (
 // MaxRounds limits Config.Rounds: the report keeps every round's timeline.
 const MaxRounds = 1000
 
+const (
+	defaultInterval = 4 * time.Millisecond
+	// maxInterval leaves each client a request within downTime.
+	maxInterval = time.Second
+)
+
 // Config describes one drill.
 type Config struct {
 	Cluster   survey.Cluster
@@ -36,7 +42,7 @@ type Config struct {
 	Before, After time.Duration
 	// HealTimeout is how long the victim may take to be healthy after the fault's end.
 	HealTimeout time.Duration
-	// Interval is the shortest time between two writes of one writer.
+	// Interval is the shortest time between two requests of one client.
 	Interval time.Duration
 	// MaxGap, if not 0, limits the write and read gaps.
 	MaxGap time.Duration
@@ -69,7 +75,7 @@ type Snapshot struct {
 // DefaultConfig lacks Cluster, and has no targets.
 func DefaultConfig() Config {
 	return Config{Namespace: "default", Fault: Transfer(), Rounds: 1, Before: 2 * time.Second, After: 5 * time.Second,
-		HealTimeout: time.Minute, Interval: 4 * time.Millisecond, Progress: io.Discard}
+		HealTimeout: time.Minute, Interval: defaultInterval, Progress: io.Discard}
 }
 
 // probeLimit is 0 if there is none. The loss of a machine always has one, because its probes may fail that long.
@@ -89,6 +95,10 @@ func (c Config) Validate() error {
 		return errors.New("--before and --after must not be negative")
 	case min(c.MaxGap, c.MaxProbeGap, c.HealTimeout) < 0:
 		return errors.New("--max-gap, --max-probe-gap and --heal-timeout must not be negative")
+	case c.Interval < defaultInterval || c.Interval > maxInterval:
+		return fmt.Errorf("--interval must be from %v to %v", defaultInterval, maxInterval)
+	case c.Interval > defaultInterval && c.MaxGap != 0 && c.MaxGap < 4*c.Interval: // a reader pauses for two intervals
+		return fmt.Errorf("the gaps include the clients' pauses: raise --max-gap to %v, or lower --interval", 4*c.Interval)
 	case c.MaxProbeGap != 0 && len(c.Probes) == 0 && !c.Sites && c.Kubeconfig == nil:
 		return errors.New("--max-probe-gap needs --probe, --probe-sites or --probe-kubeconfig")
 	case c.All && !losesMachine(c.Fault.Name):

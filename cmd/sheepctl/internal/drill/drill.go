@@ -151,6 +151,11 @@ var (
 // refusal does not wrap its cause: kubectl would print an API error without our context.
 func refusal(cause error) error { return fmt.Errorf("%w: %v", errRefused, cause) }
 
+// refusalUnderLoad is for a check that had passed before the clients started.
+func refusalUnderLoad(cause error) error {
+	return refusal(fmt.Errorf("%v; or raise --interval, if a slow server does not keep up with the drill's load", cause))
+}
+
 // connect checks the cluster and makes the clients.
 func (r *run) connect(ctx context.Context) error {
 	status, err := r.admitted(ctx)

@@ -105,10 +105,10 @@ func (r *run) preflight(ctx context.Context, status *survey.Result) (err error) 
 	if r.external = errors.Is(err, errTooOld) && r.Fault.Inject != nil; r.external {
 		return nil
 	}
-	if r.slowdown = r.Interval * max(planned.Duration/fullRateTime-1, 0); err != nil || r.slowdown == 0 {
+	interval := max(r.Interval, defaultInterval*(planned.Duration/fullRateTime))
+	if r.slowdown = interval - r.Interval; err != nil || r.slowdown == 0 {
 		return err
 	}
-	interval := r.Interval + r.slowdown
 	if r.MaxGap > 0 && r.MaxGap < 2*interval {
 		return fmt.Errorf("in a fault of %v each writer writes only every %v: raise --max-gap to %v, or shorten --fault-duration", planned.Duration, interval, 2*interval)
 	}
@@ -138,7 +138,7 @@ func (r *run) inject(ctx context.Context, status *survey.Result, leader wire.Mem
 	case errors.Is(err, errUncertain):
 		return err
 	case err != nil:
-		return refusal(err)
+		return refusalUnderLoad(err)
 	case r.Fault.Name == wire.FaultTransfer:
 		return nil
 	case r.Fault.Name == wire.FaultCutLink:

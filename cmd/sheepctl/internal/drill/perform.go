@@ -59,7 +59,7 @@ func (r *run) perform(ctx context.Context) (_ *Report, err error) {
 	}
 	leader, err := r.Fault.admit(before)
 	if err != nil {
-		return nil, refusal(err)
+		return nil, refusalUnderLoad(err)
 	}
 	report.Before, report.Versions = Leader{before.Leader, before.Term}, r.versions()
 	incarnation := r.journal.state(leader.Name).Incarnation

@@ -193,6 +193,7 @@ func (t *Target) tryFirst(ctx context.Context, workedEarlier bool) (err error) {
 func (r *run) probeTargets(ctx context.Context, requests *sync.WaitGroup) {
 	probed := slices.DeleteFunc(slices.Clone(r.targets), func(t *Target) bool { return t.NotProbed != "" })
 	interval := min(targetInterval*time.Duration(1+len(probed)/10), time.Second)
+	interval = max(interval, r.Interval)
 	for i, t := range probed {
 		lane := -1
 		if t.Kind == kindKubeconfig {
