@@ -202,7 +202,9 @@ func (m *matrix) tutorial() {
 	for _, remedy := range m.remedies {
 		m.followAdvice("sheepctl cluster up a,b,c"+flags, remedy)
 	}
-	m.follow("tutorial.md", settledDrill, replace("cluster up a,b,c", "cluster up a,b,c"+flags))
+	// The drill's full load is several times what the emulated server can take.
+	m.follow("tutorial.md", replace("cluster up a,b,c", "cluster up a,b,c"+flags),
+		replace("drill --all", "drill --all --interval 1s --heal-timeout 5m"), settledDrill)
 }
 
 var advisedCommand = regexp.MustCompile(`run this as root: (.*)`)
@@ -247,13 +249,19 @@ func (m *matrix) podFile() string { return `/proc/"$(` + dbProcess + `)"/root/da
 func (m *matrix) upgradePackages() {
 	laptop, g := m.laptop, m.guest
 	laptop.ok("systemd-run --unit=outside /builds/web -addr " + laptop.IP + ":8080; sheepctl cordon a b")
-	m.until(g.host, "ip address | grep -w "+clusterVIP)
-	laptop.ok("sheepctl uncordon a b")
+	const ownsVIP = "ip address | grep -w " + clusterVIP
+	m.until(g.host, ownsVIP)
 	m.checkTraffic()
+	if m.isArm() {
+		g.ok(`journalctl -u avahi-daemon | grep 'Registering new address record' >published
+			grep -w ` + g.IP + ` published; if grep -w ` + clusterVIP + ` published; then exit 1; fi`)
+	}
 
-	processes := g.unchanged(daemons + "; pgrep -x 'web|shepherd-shim|shepherd-dns'")
-	g.ok("export DEBIAN_FRONTEND=noninteractive; apt-get -q update; apt-get -qy dist-upgrade", "Setting up libc6", "Setting up systemd")
+	processes := g.unchanged(daemons + `; ps -o pid=,ppid= -p "$(` + dbProcess + `)"`) // the parent is the shim
+	g.ok("export DEBIAN_FRONTEND=noninteractive; apt-get -q update; apt-get -qy dist-upgrade", "Setting up libc6", "Setting up systemd (")
+	m.until(g.host, ownsVIP)
 	m.checkTraffic()
+	laptop.ok("sheepctl uncordon a b")
 	m.until(laptop, "sheepctl doctor")
 	processes()
 }
@@ -268,6 +276,7 @@ func (m *matrix) reboot() {
 	}
 	m.until(m.guest.host, m.facts)
 	m.until(m.laptop, "sheepctl doctor")
+	m.guest.ok("if systemctl --failed --no-legend | grep shepherd; then exit 1; fi")
 }
 
 // checkTraffic follows each path through the guest's firewall. The pod of db calls the address after /call/.
