@@ -28,7 +28,6 @@ type host struct {
 
 	transport http.RoundTripper // for API requests
 	login     atomic.Pointer[login]
-	receiving atomic.Bool // the executor is being uploaded
 
 	err      error    // why it could not be inspected
 	resolved []string // its addresses according to ssh and DNS, in that case

@@ -172,7 +172,8 @@ func (h *host) briefly(ctx context.Context, call func(context.Context) (string, 
 	limited, cancel := context.WithTimeoutCause(ctx, 30*time.Second, errors.New("ssh gets no response"))
 	defer cancel()
 	out, err := call(limited)
-	if limited.Err() != nil && ctx.Err() == nil && !h.receiving.Load() { // an upload may take longer
+	// A login has its own timeouts, and a later call uses it. A machine that boots may need over 30 s for each one.
+	if limited.Err() != nil && ctx.Err() == nil && !h.run.executors.IsStarting(h.machine().Address) {
 		h.disconnect()
 	}
 	return strings.TrimSpace(out), err

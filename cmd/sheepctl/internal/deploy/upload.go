@@ -26,8 +26,6 @@ func (h *host) sendExecutor(arch string, send func(io.Reader, int64) error) erro
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoExecutor, err)
 	}
-	h.receiving.Store(true)
-	defer h.receiving.Store(false)
 	h.say("uploading sheepctl for linux/%s, which does the work there", arch)
 	return h.withProgress(path, "sheepctl", send)
 }

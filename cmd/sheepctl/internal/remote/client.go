@@ -65,6 +65,14 @@ func (p *Pool) sessionOf(m Machine) (s *session, isNew bool, err error) {
 	return s, true, nil
 }
 
+// IsStarting reports whether a machine's session still logs in, or uploads the executor.
+func (p *Pool) IsStarting(address string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := p.sessions[address]
+	return s != nil && !s.hasStarted()
+}
+
 // End ends a machine's session. The next call starts another.
 func (p *Pool) End(address string) {
 	p.mu.Lock()
@@ -87,14 +95,16 @@ func (p *Pool) Close() {
 	ending.Wait()
 }
 
-func (s *session) ended() bool {
+func (s *session) hasStarted() bool {
 	select {
 	case <-s.started:
-		return s.err != nil || s.mux.IsClosed()
+		return true
 	default:
 		return false
 	}
 }
+
+func (s *session) ended() bool { return s.hasStarted() && (s.err != nil || s.mux.IsClosed()) }
 
 func (s *session) end() {
 	s.abort()
