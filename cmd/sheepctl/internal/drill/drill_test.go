@@ -166,6 +166,29 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
+func TestServerThatFallsBehindUnderLoad(t *testing.T) {
+	simulate(t, 3, func(s *simulation) {
+		s.fault(func(string) { s.Error("the fault was injected") })
+		s.cfg.Before = 5 * time.Second
+		time.AfterFunc(time.Second, func() { s.net.Isolate("s2:1", []string{"s1:1", "s3:1"}, true) })
+		s.wantError(s.Context(), "or raise --interval")
+	})
+}
+
+func TestIntervalLimitsTheLoad(t *testing.T) {
+	simulate(t, 3, func(s *simulation) {
+		s.choose(wire.FaultIsolate)
+		s.cfg.Interval, s.cfg.FaultDuration = time.Second, 15*time.Second
+		start := time.Now()
+		report := s.wantVerdicts()
+		seconds := int(time.Since(start) / time.Second)
+		// The four writers of the majority keep their pace, which a long fault does not lower further.
+		if writes := report.Acknowledged; writes < 4*15 || writes > 6*(seconds+1) {
+			s.Errorf("%d writes in %d s", writes, seconds)
+		}
+	})
+}
+
 func TestAbortedDrillCleansUp(t *testing.T) {
 	simulate(t, 3, func(s *simulation) {
 		s.cfg.Fault = Fault{Inject: func(context.Context, rest.Interface, wire.Member) error { return errors.New("exit status 1") }}

@@ -93,8 +93,8 @@ func TestHealedVictimMustBeRead(t *testing.T) {
 func TestMaxGapBelowTheWritersPace(t *testing.T) {
 	simulate(t, 3, func(s *simulation) {
 		s.choose(wire.FaultIsolate)
-		s.cfg.FaultDuration, s.cfg.MaxGap = time.Minute, time.Second
-		s.wantError(s.Context(), "raise --max-gap to 2.4s")
+		s.cfg.FaultDuration, s.cfg.MaxGap = 10*time.Minute, 500*time.Millisecond
+		s.wantError(s.Context(), "raise --max-gap to 960ms")
 	})
 }
 
