@@ -236,6 +236,23 @@ func TestWithoutProbes(t *testing.T) {
 	}
 }
 
+func TestStartInTheFutureDelaysNoProbe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		target := Target{Exec: func(context.Context, []string) (int, string, error) { return 0, "", nil }}
+		probe := &corev1.Probe{InitialDelaySeconds: 10, ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"ready"}}}}
+		r := Start(t.Context(), &corev1.Container{ReadinessProbe: probe}, target, time.Now().AddDate(1, 0, 0), false, func(Kind, error) {})
+		defer r.Stop()
+		time.Sleep(9 * time.Second)
+		if r.State().Ready {
+			t.Error("it is ready before its initial delay")
+		}
+		time.Sleep(2 * time.Second)
+		if !r.State().Ready {
+			t.Error("it is not ready after its initial delay")
+		}
+	})
+}
+
 // A program that is ready a moment after its start is found to be so within moments, however
 // long the period is. One that stays unready is soon asked once in a period.
 func TestReadySoon(t *testing.T) {

@@ -100,7 +100,8 @@ func (r *Runner) loop(ctx context.Context, kind Kind, p *corev1.Probe, startedAt
 	}
 	var c counter
 	target := r.target.oneAtATime()
-	timer := time.NewTimer(time.Until(startedAt.Add(time.Duration(p.InitialDelaySeconds) * time.Second)))
+	age := max(time.Since(startedAt), 0) // the wall clock may have been set back
+	timer := time.NewTimer(time.Duration(p.InitialDelaySeconds)*time.Second - age)
 	defer timer.Stop()
 	for {
 		select {

@@ -17,11 +17,11 @@ type Container struct {
 	State      runtime.ContainerState // of the latest attempt; "" when there was none
 	ExitCode   int
 	Finished   time.Time
-	Delay      time.Duration // before a restart
-	Starting   bool          // its post-start hook has not returned
-	Started    bool          // the hook has returned, and its startup probe has passed
-	Replace    bool          // it was stopped in order to be restarted
-	OldSandbox bool          // all this was in a sandbox that is gone
+	RestartAt  time.Time // the end of its backoff
+	Starting   bool      // its post-start hook has not returned
+	Started    bool      // the hook has returned, and its startup probe has passed
+	Replace    bool      // it was stopped in order to be restarted
+	OldSandbox bool      // all this was in a sandbox that is gone
 }
 
 // Exited reports whether the latest attempt has exited.
@@ -143,7 +143,7 @@ func planContainers(pod *corev1.Pod, views map[string]Container) Plan {
 }
 
 func restart(c *corev1.Container, v Container) Start {
-	return Start{Container: c, Attempt: v.Attempt + 1, At: v.Finished.Add(v.Delay)}
+	return Start{Container: c, Attempt: v.Attempt + 1, At: v.RestartAt}
 }
 
 // init plans the init containers in order, and reports whether one has failed permanently. Once an

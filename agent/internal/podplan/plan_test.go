@@ -41,8 +41,8 @@ var (
 	ended     = time.Unix(1000, 0)
 	absent    = Container{Attempt: -1}
 	running   = Container{State: runtime.Running, Started: true}
-	succeeded = Container{State: runtime.Exited, Finished: ended, Delay: time.Minute}
-	crashed   = Container{State: runtime.Exited, ExitCode: 1, Finished: ended, Delay: time.Minute}
+	succeeded = Container{State: runtime.Exited, Finished: ended, RestartAt: ended.Add(time.Minute)}
+	crashed   = Container{State: runtime.Exited, ExitCode: 1, Finished: ended, RestartAt: ended.Add(time.Minute)}
 )
 
 func TestPlanPod(t *testing.T) {

@@ -222,7 +222,7 @@ func (s *Reporter) send(ctx context.Context, r *Report) error {
 		updated, err := s.cfg.Client.Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
 		if err == nil {
 			if status.Phase == corev1.PodRunning && pod.Status.Phase != corev1.PodRunning {
-				s.cfg.Starts.Observe(time.Since(r.StartTime).Seconds())
+				s.cfg.Starts.Observe(time.Since(r.ActiveSince).Seconds())
 			}
 			s.cfg.OnUpdate(updated)
 			return nil

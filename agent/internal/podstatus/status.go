@@ -40,6 +40,7 @@ type Report struct {
 	Size        Size
 	IPs         podspec.IPs
 	StartTime   time.Time
+	ActiveSince time.Time // StartTime on the monotonic clock
 	Now         time.Time
 	FailReason  string // set when the pod failed as a whole
 	FailMessage string

@@ -31,6 +31,7 @@ type containerState struct {
 	oldSandbox bool // state is from a sandbox that is gone
 	startedAt  time.Time
 	finishedAt time.Time
+	downSince  time.Time // finishedAt on the monotonic clock
 	last       *corev1.ContainerStateTerminated
 	user       *corev1.ContainerUser
 	imageID    string
@@ -73,7 +74,8 @@ func (w *worker) isRunning(container string) bool {
 
 // view returns the input of planning.
 func (c *containerState) view() podplan.Container {
-	v := podplan.Container{Attempt: c.attempt, State: c.state, ExitCode: c.exit, Finished: c.finishedAt, Delay: c.backoff.Delay(), OldSandbox: c.oldSandbox}
+	v := podplan.Container{Attempt: c.attempt, State: c.state, ExitCode: c.exit, Finished: c.finishedAt, OldSandbox: c.oldSandbox}
+	v.RestartAt = c.downSince.Add(c.backoff.Delay())
 	v.Starting, v.Replace = c.starting(), c.replace
 	v.Started = c.state == runtime.Running && !v.Starting && c.probes != nil && c.probes.State().Started
 	return v
@@ -109,10 +111,15 @@ func (c *containerState) outdated(spec *corev1.Container) bool {
 // markExited records the exit of the latest attempt.
 func (c *containerState) markExited(exit, signal int, reason, message string, at time.Time) {
 	c.state, c.exit, c.signal, c.reason, c.message, c.finishedAt = runtime.Exited, exit, signal, reason, message, at
+	c.downSince = ago(time.Since(at))
 	c.killing = false
 	c.stopHooks()
 	c.backoff.Exited(at.Sub(c.startedAt))
 }
+
+// ago returns the monotonic time of an event with that age, so that a step of the wall clock moves no wait that counts
+// from it. A negative age means now: a machine without an RTC boots with all its stored dates in the future.
+func ago(age time.Duration) time.Time { return time.Now().Add(-max(age, 0)) }
 
 // beginAttempt records the start of a new attempt.
 func (c *containerState) beginAttempt(uid string, attempt int, began time.Time) {
@@ -186,15 +193,24 @@ func (w *worker) observeContainer(pod *corev1.Pod, rc *runtime.ContainerStatus) 
 // seed restores what an earlier agent knew from the pod's status. A container that is running
 // there, but absent here, was lost in a reboot.
 func (w *worker) seed(pod *corev1.Pod, alive bool) {
-	w.startTime = time.Now()
-	if pod.Status.StartTime != nil {
-		w.startTime = pod.Status.StartTime.Time
-	}
+	w.seedStartTime(pod)
 	for _, list := range [][]corev1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses} {
 		for i := range list {
 			w.seedContainer(&list[i], alive)
 		}
 	}
+}
+
+// seedStartTime uses the cluster time, because the machine's clock may differ between two agents of one pod.
+func (w *worker) seedStartTime(pod *corev1.Pod) {
+	now := w.cfg.Client.Clock().Timestamp()
+	w.startTime = now
+	if pod.Status.StartTime != nil {
+		w.startTime = pod.Status.StartTime.Time
+	}
+	// Earlier releases took the start time from the machine's clock, so it can precede the pod's creation.
+	age := min(now.Sub(w.startTime), now.Sub(pod.CreationTimestamp.Time))
+	w.activeSince = ago(age)
 }
 
 // seedOldSandbox marks the app containers that an earlier agent had yet to start in a new sandbox.

@@ -50,11 +50,12 @@ type worker struct {
 	// The rest belongs to the worker's goroutine.
 	containers     map[string]*containerState
 	seeded         bool
-	startTime      time.Time
-	released       bool   // the server has its terminal phase, and its sandbox and IP are gone
-	captured       bool   // its output was handed to the store of deleted pods
-	recoveries     int64  // see selftest.Checker.Recoveries
-	lastResolvConf string // the resolv.conf that the pod was given last
+	startTime      time.Time // as the status shows it
+	activeSince    time.Time // startTime on the monotonic clock
+	released       bool      // the server has its terminal phase, and its sandbox and IP are gone
+	captured       bool      // its output was handed to the store of deleted pods
+	recoveries     int64     // see selftest.Checker.Recoveries
+	lastResolvConf string    // the resolv.conf that the pod was given last
 	sandboxRetry   loop.Backoff
 	sandboxAt      time.Time // of the next attempt at a sandbox
 	allocation     deviceAllocation
@@ -260,7 +261,7 @@ func (w *worker) syncRunning(ctx context.Context, pod *corev1.Pod) time.Duration
 	w.syncProbes(pod)
 	w.cfg.Reporter.Set(w.report(ctx, pod))
 	if d := pod.Spec.ActiveDeadlineSeconds; d != nil && !p.Done && !finished {
-		left := max(time.Until(w.startTime.Add(time.Duration(*d)*time.Second)), time.Millisecond)
+		left := max(time.Until(w.activeSince.Add(time.Duration(*d)*time.Second)), time.Millisecond)
 		if next == 0 || left < next {
 			next = left
 		}
@@ -271,7 +272,7 @@ func (w *worker) syncRunning(ctx context.Context, pod *corev1.Pod) time.Duration
 // expired reports whether the pod has exceeded activeDeadlineSeconds.
 func (w *worker) expired(pod *corev1.Pod) bool {
 	d := pod.Spec.ActiveDeadlineSeconds
-	if d == nil || time.Since(w.startTime) < time.Duration(*d)*time.Second {
+	if d == nil || time.Since(w.activeSince) < time.Duration(*d)*time.Second {
 		return false
 	}
 	w.failReason, w.failMessage = "DeadlineExceeded", "Pod was active on the node longer than the specified deadline"
@@ -335,7 +336,7 @@ func (w *worker) report(ctx context.Context, pod *corev1.Pod) *podstatus.Report 
 	st := w.sandboxStatus(ctx)
 	r := &podstatus.Report{
 		Pod: pod, Containers: map[string]podstatus.Container{}, Plan: podplan.Make(pod, w.views()),
-		IPs: w.ips(pod), StartTime: w.startTime, Now: w.cfg.Client.Clock().Timestamp(), Size: w.resizer.size,
+		IPs: w.ips(pod), StartTime: w.startTime, ActiveSince: w.activeSince, Now: w.cfg.Client.Clock().Timestamp(), Size: w.resizer.size,
 		FailReason: w.failReason, FailMessage: w.failMessage, Rejected: w.rejection.Reason != "", HasSandbox: st != nil && st.Alive,
 	}
 	for name, c := range w.containers {
