@@ -142,7 +142,8 @@ func (s *imageSaver) save(ctx context.Context, round imageRound) (imageRound, er
 		}
 		const century = 100 * maxInterval // the product could overflow
 		retention := time.Duration(min(float64(s.policy.Keep)*float64(s.policy.Interval), float64(century)))
-		warnings, err = k.Save(ctx, images.Round{Now: now, Retention: retention, Allow: allow})
+		steps := s.cfg.Source.Store.View().Steps() // after now, so none is missing
+		warnings, err = k.Save(ctx, images.Round{Now: now, Steps: steps, Retention: retention, Allow: allow})
 		return err
 	})
 	wait := s.policy.Interval

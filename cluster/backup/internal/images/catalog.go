@@ -44,7 +44,11 @@ func (c *catalog) find(id imported.ID) *entry {
 
 // observe brings the holders up to date, and drops the images that no node has had for longer
 // than retention. A node that did not respond keeps what it had.
-func (c *catalog) observe(s survey, now time.Time, retention time.Duration) {
+//
+// Ages are real time, so no step of the cluster time shortens the retention. Only a date that no known
+// step explains is replaced if it is in the future.
+func (c *catalog) observe(s survey, round Round) {
+	age := func(date time.Time) time.Duration { return round.Now.Sub(round.Steps.Adjust(date, round.Now)) }
 	for i := range c.Images {
 		e := &c.Images[i]
 		present := s.holders(e.ID)
@@ -57,16 +61,16 @@ func (c *catalog) observe(s survey, now time.Time, retention time.Duration) {
 			switch h := &e.Holders[j]; {
 			case slices.Contains(present, h.Node):
 				h.Gone = time.Time{}
-			case !s.silent[h.Node] && (h.Gone.IsZero() || h.Gone.After(now)):
-				h.Gone = now
+			case !s.silent[h.Node] && (h.Gone.IsZero() || age(h.Gone) < 0):
+				h.Gone = round.Now
 			}
 		}
-		e.Holders = slices.DeleteFunc(e.Holders, func(h holder) bool { return !h.Gone.IsZero() && now.Sub(h.Gone) > retention })
+		e.Holders = slices.DeleteFunc(e.Holders, func(h holder) bool { return !h.Gone.IsZero() && age(h.Gone) > round.Retention })
 	}
 	for id, found := range c.Orphans {
-		if found.IsZero() || found.After(now) {
-			c.Orphans[id] = now
-		} else if now.Sub(found) > retention {
+		if found.IsZero() || age(found) < 0 {
+			c.Orphans[id] = round.Now
+		} else if age(found) > round.Retention {
 			delete(c.Orphans, id)
 		}
 	}

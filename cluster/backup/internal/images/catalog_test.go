@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/imported"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 var (
@@ -41,13 +42,37 @@ func TestImageOutlivesItsLastHolderByTheRetention(t *testing.T) {
 		{"the end of the retention", 111, surveyOf(nil), []string{"a"}},
 		{"after it", 112, surveyOf(nil), nil},
 	} {
-		c.observe(step.survey, start.Add(time.Duration(step.hour)*time.Hour), 10*time.Hour)
+		c.observe(step.survey, Round{Now: start.Add(time.Duration(step.hour) * time.Hour), Retention: 10 * time.Hour})
 		var got []string
 		if e := c.find(first); e != nil {
 			got = c.savedFrom(e, nil)
 		}
 		if !slices.Equal(got, step.want) || step.want == nil && len(c.Images) > 0 {
 			t.Errorf("%s: holders = %v in %v, want %v", step.what, got, c.Images, step.want)
+		}
+	}
+}
+
+// A single server without an RTC boots months in the past, and makes a round before NTP corrects its clock.
+func TestWrongClockDoesNotShortenTheRetention(t *testing.T) {
+	for _, wrong := range []time.Duration{-6000 * time.Hour, 6000 * time.Hour} {
+		c := catalog{
+			Images:  []entry{{ID: first, Holders: []holder{{Node: "a", Gone: start}}}},
+			Orphans: map[string]time.Time{"snapshot": start},
+		}
+		round := Round{Now: start, Retention: 10 * time.Hour}
+		for _, next := range []struct {
+			step, pass time.Duration
+			kept       int
+		}{{0, time.Hour, 1}, {wrong, time.Hour, 1}, {-wrong, time.Hour, 1}, {0, 7 * time.Hour, 1}, {0, time.Hour, 0}} {
+			if next.step != 0 {
+				round.Steps = round.Steps.With(fsm.Step{From: round.Now, To: round.Now.Add(next.step)})
+			}
+			round.Now = round.Now.Add(next.step + next.pass)
+			c.observe(surveyOf(nil), round)
+			if len(c.Images) != next.kept || len(c.Orphans) != next.kept {
+				t.Fatalf("with a clock that was wrong by %v, after %+v: %+v", wrong, next, c)
+			}
 		}
 	}
 }
@@ -67,11 +92,11 @@ func TestNodeGetsOneImageForAName(t *testing.T) {
 		{"all nodes have left", true, "second", true, []string{"b"}, []string{"a"}},
 	} {
 		c := catalog{Images: []entry{{ID: first}}}
-		c.observe(surveyOf(map[string]imported.ID{"a": first, "b": first}), start, time.Hour)
+		c.observe(surveyOf(map[string]imported.ID{"a": first, "b": first}), Round{Now: start, Retention: time.Hour})
 		c.Images = append(c.Images, entry{ID: second, Recorded: test.secondRecorded})
-		c.observe(surveyOf(map[string]imported.ID{"a": second, "b": first}), start.Add(time.Minute), time.Hour)
+		c.observe(surveyOf(map[string]imported.ID{"a": second, "b": first}), Round{Now: start.Add(time.Minute), Retention: time.Hour})
 		if test.nodesLeft {
-			c.observe(surveyOf(nil), start.Add(2*time.Minute), time.Hour)
+			c.observe(surveyOf(nil), Round{Now: start.Add(2 * time.Minute), Retention: time.Hour})
 		}
 		record := map[string]string{"web:1": test.record}
 		gotFirst, gotSecond := c.savedFrom(c.find(first), record), c.savedFrom(c.find(second), record)

@@ -23,6 +23,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/bucket"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 var errEarlierRelease = errors.New("its agent runs an earlier release; upgrade it")
@@ -51,6 +52,8 @@ type Keeper struct {
 // Round configures one Save.
 type Round struct {
 	Now time.Time
+	// Steps has all steps of the cluster time up to Now.
+	Steps fsm.Steps
 	// Retention is how long an image stays after the last node has lost it.
 	Retention time.Duration
 	// Allow is asked before each change of the target.
@@ -86,7 +89,7 @@ func (k Keeper) Save(ctx context.Context, round Round) (warnings []string, err e
 			}
 		}
 	}
-	r.catalog.observe(s, round.Now, round.Retention)
+	r.catalog.observe(s, round)
 	if err := r.store(ctx); err != nil || len(failures) > 0 {
 		return s.problems, errors.Join(append(failures[:min(len(failures), 3)], err)...)
 	}
