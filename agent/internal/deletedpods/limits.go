@@ -15,10 +15,7 @@ func (s *Store) expire() {
 	var paths []string
 	s.mu.Lock()
 	for uid, e := range s.deleted {
-		if e.Deleted.After(now) { // a wrong clock must not keep it for ever
-			e.Deleted = now
-		}
-		if now.Sub(e.Deleted) > maxAge {
+		if e.age(now) > maxAge {
 			delete(s.deleted, uid)
 			paths = append(paths, s.path(uid))
 		}

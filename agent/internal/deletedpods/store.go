@@ -62,6 +62,21 @@ type record struct {
 type entry struct {
 	record       // without messages and containers
 	size   int64 // of its file
+	// noticed is when Deleted was first found to be in the future.
+	noticed time.Time
+}
+
+// age counts a date in the future from when it was noticed, so that a wrong clock does not keep it for ever.
+// The date stays, because the present clock may be the wrong one.
+func (e *entry) age(now time.Time) time.Duration {
+	if !e.Deleted.After(now) {
+		e.noticed = time.Time{}
+		return now.Sub(e.Deleted)
+	}
+	if e.noticed.IsZero() {
+		e.noticed = now
+	}
+	return now.Sub(e.noticed)
 }
 
 func (e *entry) charge() int64 { return max(e.size, minCharge) }

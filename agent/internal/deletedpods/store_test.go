@@ -204,6 +204,18 @@ func TestExpiry(t *testing.T) {
 	f.wantListed("shop" + anyAge)
 }
 
+// A machine without an RTC boots in the past.
+func TestClockInThePastRemovesNothing(t *testing.T) {
+	f := newFixture(t)
+	f.delete(f.pod("shop", "a", 1))
+	right := f.now.Add(time.Hour)
+	f.now = right.Add(-40 * maxAge)
+	f.expire()
+	f.now = right
+	f.expire()
+	f.wantListed("shop"+anyAge, "a1")
+}
+
 func TestReleaseFreesWhatIsNeeded(t *testing.T) {
 	f := newFixture(t)
 	for range 3 {

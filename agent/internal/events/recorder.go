@@ -103,7 +103,7 @@ func (r *Recorder) record(ref corev1.ObjectReference, kind, reason string, cause
 	if len(message) > MaxMessage {
 		message = strings.ToValidUTF8(message[:MaxMessage-3], "") + "..."
 	}
-	now := metav1.NewTime(time.Now().Truncate(time.Second))
+	now := metav1.NewTime(r.cfg.Client.Clock().Timestamp().Truncate(time.Second))
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	key := fmt.Sprintf("%s\x00%s\x00%s\x00%s", ref.UID, ref.FieldPath, reason, message)

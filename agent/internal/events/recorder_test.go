@@ -82,7 +82,7 @@ func TestEventsAfterRepetitions(t *testing.T) {
 
 // Clients sort the events of one second by their names.
 func TestEventsInOrder(t *testing.T) {
-	r := New(Config{NodeName: "n", Logger: hclog.NewNullLogger()})
+	r := New(Config{Client: agenttest.NewCluster(t).Client(), NodeName: "n", Logger: hclog.NewNullLogger()})
 	for _, reason := range []string{"Pulled", "Created", "Started"} {
 		r.Pod(agenttest.Pod("a"), "a", corev1.EventTypeNormal, reason, "")
 	}

@@ -30,6 +30,7 @@ type containerState struct {
 	message    string
 	oldSandbox bool // state is from a sandbox that is gone
 	startedAt  time.Time
+	upSince    time.Time // startedAt on the monotonic clock; zero unless it was seen running
 	finishedAt time.Time
 	downSince  time.Time // finishedAt on the monotonic clock
 	last       *corev1.ContainerStateTerminated
@@ -130,6 +131,7 @@ func (c *containerState) beginAttempt(uid string, attempt int, began time.Time) 
 	c.attempt, c.id, c.startedAt, c.oldSandbox = attempt, podspec.ContainerID(uid, c.name, attempt), began, false
 	c.postStart, c.preStop, c.killing, c.replace = nil, nil, false, false
 	c.adopted, c.draining = probe.State{}, false
+	c.upSince = time.Time{}
 	c.exit, c.signal, c.reason, c.message, c.finishedAt = 0, 0, "", "", time.Time{}
 	c.waiting, c.waitMessage = "", ""
 }
@@ -178,6 +180,9 @@ func (w *worker) observeContainer(pod *corev1.Pod, rc *runtime.ContainerStatus) 
 	switch rc.State {
 	case runtime.Running:
 		c.state, c.startedAt = runtime.Running, rc.StartedAt
+		if c.upSince.IsZero() {
+			c.upSince = ago(time.Since(rc.StartedAt))
+		}
 		c.oldSandbox = false
 		c.waiting, c.waitMessage = "", ""
 	case runtime.Exited:

@@ -1,6 +1,7 @@
 package podsync
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -61,7 +62,7 @@ func (w *worker) startProbes(pod *corev1.Pod, spec *corev1.Container, last probe
 	if !w.hasOldSandbox() {
 		target.Exec = expanding(spec, target.Exec)
 	}
-	c.probes = probe.Resume(w.life, spec, target, c.startedAt, last, func(kind probe.Kind, err error) {
+	c.probes = probe.Resume(w.life, spec, target, cmp.Or(c.upSince, c.startedAt), last, func(kind probe.Kind, err error) {
 		if err != nil {
 			w.cfg.Events.PodWarning(pod, spec.Name, "Unhealthy", probeCauses[kind], "%s probe failed: %v", kind, err)
 		}
