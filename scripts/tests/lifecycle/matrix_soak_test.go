@@ -21,21 +21,26 @@ type standIn struct {
 	firewall string
 	// remedies has a part of the command that each refusal of the firewall must print, in order.
 	remedies []string
+	// whileOwner checks the machine's parts while it owns the VIP and runs the pod of db.
+	whileOwner func(*matrix)
 }
 
 // TestMatrixDebian has Debian 13 as it is installed.
 //
-//gate:release It takes over half an hour.
+//gate:release
+//gate:alone A starved emulator counts as a lost machine.
 func TestMatrixDebian(t *testing.T) {
 	m := newMatrix(t, standIn{kind: "debian", facts: `
 		test "$(stat -fc %T /sys/fs/cgroup /tmp | xargs)" = 'cgroup2fs tmpfs'
-		aa-enabled; systemctl is-active apparmor`})
+		aa-enabled; systemctl is-active apparmor`,
+		whileOwner: (*matrix).checkAppArmor})
 	m.run()
 }
 
 // TestMatrixUbuntu has Ubuntu's parts, and Docker.
 //
-//gate:release It takes over half an hour.
+//gate:release
+//gate:alone A starved emulator counts as a lost machine.
 func TestMatrixUbuntu(t *testing.T) {
 	m := newMatrix(t, standIn{kind: "ubuntu", facts: `
 		for unit in systemd-networkd systemd-resolved docker; do systemctl is-active $unit; done
@@ -43,32 +48,37 @@ func TestMatrixUbuntu(t *testing.T) {
 		iptables -S | grep -c -e '-P INPUT DROP' -e '-j DOCKER-USER' | grep -x 2
 		readlink -f "$(command -v cat)" | grep coreutils
 		sudo --version 2>&1 | grep sudo-rs`,
-		firewall: "ufw allow 22/tcp; ufw --force enable",
-		remedies: []string{"ufw allow 9876/tcp"}})
+		firewall:   "ufw allow 22/tcp; ufw --force enable",
+		remedies:   []string{"ufw allow 9876/tcp"},
+		whileOwner: (*matrix).checkDocker})
 	m.run()
 }
 
 // TestMatrixArm64 joins a machine like a Raspberry Pi 5 to two of x86-64.
 //
-//gate:release It takes over half an hour.
+//gate:release
+//gate:alone A starved emulator counts as a lost machine.
 func TestMatrixArm64(t *testing.T) {
 	m := newMatrix(t, standIn{kind: "arm64", facts: `
 		test "$(uname -m) $(getconf PAGESIZE)" = 'aarch64 16384'
 		test ! -e /dev/rtc0
 		dmsetup table "$(findmnt -no SOURCE /)" | grep delay
-		systemctl is-active avahi-daemon`})
+		systemctl is-active avahi-daemon`,
+		whileOwner: (*matrix).checkAvahi})
 	m.run()
 }
 
 // TestMatrixRedHat has Red Hat's parts, but Debian's SELinux policy.
 //
-//gate:release It takes over half an hour.
+//gate:release
+//gate:alone A starved emulator counts as a lost machine.
 func TestMatrixRedHat(t *testing.T) {
 	m := newMatrix(t, standIn{kind: "redhat", facts: `
 		test "$(getenforce) $(stat -fc %T /)" = 'Enforcing xfs'
 		for unit in NetworkManager firewalld; do systemctl is-active $unit; done
 		nft list chain inet firewalld filter_INPUT | grep reject`,
-		remedies: []string{"firewall-cmd --zone=public --add-port=9876/tcp", "NftablesTableOwner=no"}})
+		remedies:   []string{"firewall-cmd --zone=public --add-port=9876/tcp", "NftablesTableOwner=no"},
+		whileOwner: (*matrix).checkSELinux})
 	m.run()
 }
 
@@ -193,8 +203,7 @@ func (m *matrix) correctClock() {
 }
 
 func (m *matrix) tutorial() {
-	// While the emulated core is busy, its agent can miss heartbeats for minutes.
-	image, flags := "demo.tar", " --set timing-scale=4 --set eviction-grace=30m"
+	image, flags := "demo.tar", " --set timing-scale=8"
 	if m.isArm() {
 		image, flags = "mixed.tar", flags+" --from /builds/mixed"
 	}
@@ -204,7 +213,7 @@ func (m *matrix) tutorial() {
 	}
 	// The drill's full load is several times what the emulated server can take.
 	m.follow("tutorial.md", replace("cluster up a,b,c", "cluster up a,b,c"+flags),
-		replace("drill --all", "drill --all --interval 1s --heal-timeout 5m"), settledDrill)
+		replace("drill --all", "drill --all --interval 1s --fault-duration 30s --heal-timeout 5m"), settledDrill)
 }
 
 var advisedCommand = regexp.MustCompile(`run this as root: (.*)`)
@@ -252,10 +261,7 @@ func (m *matrix) upgradePackages() {
 	const ownsVIP = "ip address | grep -w " + clusterVIP
 	m.until(g.host, ownsVIP)
 	m.checkTraffic()
-	if m.isArm() {
-		g.ok(`journalctl -u avahi-daemon | grep 'Registering new address record' >published
-			grep -w ` + g.IP + ` published; if grep -w ` + clusterVIP + ` published; then exit 1; fi`)
-	}
+	m.whileOwner(m)
 
 	processes := g.unchanged(daemons + `; ps -o pid=,ppid= -p "$(` + dbProcess + `)"`) // the parent is the shim
 	g.ok("export DEBIAN_FRONTEND=noninteractive; apt-get -q update; apt-get -qy dist-upgrade", "Setting up libc6", "Setting up systemd (")

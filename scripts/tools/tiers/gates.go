@@ -123,14 +123,17 @@ var everything = []tier{
 }
 
 // release is `make release-check`. It adds what a release needs, and a change does not.
-var release = slices.Concat(everything, scenarios(markRelease, clusters), []tier{
+var release = slices.Concat(everything, except(scenarios(markRelease, clusters), markAlone), []tier{
 	{name: "simulations under the race detector", flags: "-race -sim.seeds=2", packages: "./cluster"},
 	{name: "slow tests under the race detector", lane: clusters, flags: "-race", only: markSlow,
 		packages: consensus.packages + " ./agent/... " + concurrentControllers},
 	{name: "recipes", only: markRelease, packages: "./scripts/recipes"},
 	{name: "short tests without root, git or downloads", lane: clusters, flags: "-short", fresh: true, packages: "./..."},
 	{name: "real DRBD", lane: alone, only: markAlone, packages: "./scripts/tests/vm/..."},
+	{name: "matrix of machines", lane: alone, flags: scenarioFlags, only: markAlone, packages: "./scripts/tests/lifecycle"},
 })
+
+const scenarioFlags = "-tags=grpcnotrace,soak " + oneCluster
 
 // scenarios are the tests that have a mark. They are compiled with the build tag soak.
 func scenarios(only mark, l lane) []tier {
@@ -143,7 +146,7 @@ func scenarios(only mark, l lane) []tier {
 	for i := range tiers {
 		tiers[i].lane = l
 		tiers[i].only = only
-		tiers[i].flags = "-tags=grpcnotrace,soak " + oneCluster
+		tiers[i].flags = scenarioFlags
 	}
 	return tiers
 }
