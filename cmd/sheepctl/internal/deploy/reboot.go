@@ -167,9 +167,12 @@ func (b *reboot) runCommand(ctx context.Context, t *rebootTarget) error {
 	return err
 }
 
+// briefTimeout is the limit of a call to a machine that may be rebooting.
+const briefTimeout = 30 * time.Second
+
 // briefly limits a call to a machine that may have gone without closing its connections.
-func (h *host) briefly(ctx context.Context, call func(context.Context) (string, error)) (string, error) {
-	limited, cancel := context.WithTimeoutCause(ctx, 30*time.Second, errors.New("ssh gets no response"))
+func (h *host) briefly(ctx context.Context, limit time.Duration, call func(context.Context) (string, error)) (string, error) {
+	limited, cancel := context.WithTimeoutCause(ctx, limit, errors.New("ssh gets no response"))
 	defer cancel()
 	out, err := call(limited)
 	// A login has its own timeouts, and a later call uses it. A machine that boots may need over 30 s for each one.
@@ -182,7 +185,7 @@ func (h *host) briefly(ctx context.Context, call func(context.Context) (string, 
 const bootIDFile = "/proc/sys/kernel/random/boot_id"
 
 func (h *host) readBootID(ctx context.Context) (string, error) {
-	return h.briefly(ctx, func(ctx context.Context) (string, error) { return h.readExisting(ctx, bootIDFile) })
+	return h.briefly(ctx, briefTimeout, func(ctx context.Context) (string, error) { return h.readExisting(ctx, bootIDFile) })
 }
 
 func (b *reboot) restart(ctx context.Context, t *rebootTarget) (err error) {
@@ -200,7 +203,7 @@ func (b *reboot) restart(ctx context.Context, t *rebootTarget) (err error) {
 	}
 	t.say("rebooting")
 	// The shutdown may end the connection first, so only a refusal by a machine that keeps running counts.
-	refusal, _ := t.briefly(ctx, func(ctx context.Context) (string, error) {
+	refusal, _ := t.briefly(ctx, briefTimeout, func(ctx context.Context) (string, error) {
 		return query(ctx, t.host, remote.Reboot, remote.None{})
 	})
 	if refusal != "" {

@@ -193,8 +193,13 @@ func (l *login) negotiate(m Machine, prefix string) error {
 	if _, err := fmt.Fprintln(l, script); err != nil {
 		return err
 	}
-	for {
-		step, detail, err := l.next()
+	for previous := stepShell; ; {
+		await := l.nextInTime
+		if previous == stepUpload {
+			await = l.next // the end of the upload may still be in the buffers of a slow link
+		}
+		step, detail, err := await()
+		previous = step
 		switch step {
 		case stepUpload:
 			err = l.upload(m, detail)
@@ -220,6 +225,16 @@ func (l *login) next() (step, detail string, err error) {
 			return words[1], words[2], nil
 		}
 	}
+}
+
+// nextInTime is next with a timeout. ssh's keepalives notice only a dead sshd, and not a program that hangs.
+func (l *login) nextInTime() (step, detail string, err error) {
+	timer := time.AfterFunc(loginTimeout, func() { _ = l.Close() })
+	step, detail, err = l.next()
+	if !timer.Stop() {
+		return "", "", fmt.Errorf("sheepctl has not started there after %v: check that `sudo -n systemctl is-system-running` ends", loginTimeout)
+	}
+	return step, detail, err
 }
 
 // awaitShell sends empty lines until the start-up files have ended.

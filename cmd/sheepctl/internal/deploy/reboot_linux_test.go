@@ -1,0 +1,32 @@
+package deploy
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// A machine that boots can take longer for every login than a call may wait.
+func TestSlowLoginOutlastsItsCall(t *testing.T) {
+	dir := t.TempDir()
+	const silentSSH = "#!/bin/sh\nwhile read -r line; do :; done\n"
+	if err := os.WriteFile(filepath.Join(dir, "ssh"), []byte(silentSSH), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir)
+	h := &host{label: "slow", run: &run{}}
+	defer h.run.executors.Close()
+
+	_, err := h.briefly(t.Context(), 100*time.Millisecond, func(ctx context.Context) (string, error) {
+		return h.readExisting(ctx, bootIDFile)
+	})
+	if err == nil || !strings.Contains(err.Error(), "ssh gets no response") {
+		t.Fatalf("the call returned %v", err)
+	}
+	if !h.run.executors.IsStarting(h.machine().Address) {
+		t.Error("the login has ended with its call")
+	}
+}
