@@ -125,6 +125,12 @@ func (o *drillOptions) complete(f *pflag.FlagSet, streams genericiooptions.IOStr
 			return fmt.Errorf("--%s must be positive", name)
 		}
 	}
+	for name, limit := range map[string]time.Duration{"max-gap": o.MaxGap, "max-probe-gap": o.MaxProbeGap} {
+		least := 4 * o.Interval // a reader pauses for two intervals, and one failed request to a site counts as two
+		if f.Changed("interval") && f.Changed(name) && limit < least {
+			return fmt.Errorf("the gaps include the clients' pauses: raise --%s to %v, or lower --interval", name, least)
+		}
+	}
 	if len(o.Probes) > 0 {
 		o.Sites, o.probeKubeconfig = o.Sites && f.Changed("probe-sites"), o.probeKubeconfig && f.Changed("probe-kubeconfig")
 	}

@@ -27,6 +27,7 @@ func TestDrillBadInput(t *testing.T) {
 		"--interval 0s":                    "from 4ms to 1s",
 		"--interval 2s":                    "from 4ms to 1s",
 		"--interval 300ms --max-gap 1s":    "raise --max-gap to 1.2s",
+		"--interval 1s --max-probe-gap 2s": "raise --max-probe-gap to 4s",
 		"--max-gap 0s":                     "must be positive",
 		"--fault kill --fault-duration 2s": "--fault-duration needs",
 		"--fault hang --fault-duration 1h": "--fault-duration must be",

@@ -97,8 +97,6 @@ func (c Config) Validate() error {
 		return errors.New("--max-gap, --max-probe-gap and --heal-timeout must not be negative")
 	case c.Interval < defaultInterval || c.Interval > maxInterval:
 		return fmt.Errorf("--interval must be from %v to %v", defaultInterval, maxInterval)
-	case c.Interval > defaultInterval && c.MaxGap != 0 && c.MaxGap < 4*c.Interval: // a reader pauses for two intervals
-		return fmt.Errorf("the gaps include the clients' pauses: raise --max-gap to %v, or lower --interval", 4*c.Interval)
 	case c.MaxProbeGap != 0 && len(c.Probes) == 0 && !c.Sites && c.Kubeconfig == nil:
 		return errors.New("--max-probe-gap needs --probe, --probe-sites or --probe-kubeconfig")
 	case c.All && !losesMachine(c.Fault.Name):

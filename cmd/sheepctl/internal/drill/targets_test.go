@@ -73,6 +73,7 @@ func (s *simulation) probeKubeconfig(server string) {
 func TestKubeconfigMustSurvive(t *testing.T) {
 	simulate(t, 3, func(s *simulation) {
 		s.chooseUnplug()
+		s.cfg.Interval = targetInterval
 		s.probeKubeconfig("s3")
 		s.cfg.Sites, s.cfg.FaultDuration, s.cfg.Node = true, 3*time.Second, "s2"
 		if r := s.wantVerdicts(); len(r.Targets) != 1 || r.Targets[0].Requests < 30 || r.Targets[0].LostMillis != 0 {
