@@ -20,7 +20,7 @@ import (
 )
 
 // Timing holds every period and timeout of a node. Scale multiplies all of the
-// durations: the one knob for slow links.
+// durations, but does not lengthen Collect: the one knob for slow links.
 type Timing struct {
 	Scale float64
 
@@ -183,11 +183,14 @@ func DefaultConfig() Config {
 	}
 }
 
-// scaled returns the timing with Scale applied to every duration.
+// scaled returns the timing with Scale applied.
 func (t Timing) scaled() Timing {
+	collect := t.Collect
 	for _, d := range t.durations() {
 		*d.value = time.Duration(float64(*d.value) * t.Scale)
 	}
+	// Collect delays every heartbeat, and the timeouts of agents and of the node controllers do not scale.
+	t.Collect = min(t.Collect, collect)
 	return t
 }
 

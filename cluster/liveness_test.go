@@ -163,6 +163,24 @@ func TestHeartbeatNeedsAMajority(t *testing.T) {
 	})
 }
 
+// A node stays unreachable while its heartbeats reach the leader late.
+func TestTimingScaleDelaysNoHeartbeat(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSimCluster(t, 3, 3, func(cfg *Config) { cfg.Timing.Scale = 8 })
+		defer c.stop()
+		leader := c.leader()
+		entry, _ := c.followersOf(leader)[0].current()
+		began := time.Now()
+		if _, err := entry.Heartbeat(t.Context(), "w1"); err != nil {
+			t.Fatal(err)
+		}
+		if took, limit := time.Since(began), 2*DefaultTiming().Collect; took > limit {
+			t.Errorf("the heartbeat took %v of simulated time, want at most %v", took, limit)
+		}
+	})
+}
+
 func TestHandlerServesWhoMayAsk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -121,6 +121,7 @@ func (h *Sender) Run(ctx context.Context) {
 	retry := loop.Backoff{Base: 500 * time.Millisecond, Limit: h.cfg.Interval}
 	var failing bool
 	for ctx.Err() == nil {
+		began := time.Now()
 		wait := h.period()
 		var err error
 		loop.Guard(h.logger, "heartbeat", func() {
@@ -135,6 +136,9 @@ func (h *Sender) Run(ctx context.Context) {
 			failing = false
 			retry.Reset()
 			wait = h.period()
+			if h.unreachable.Load() { // a gap keeps the verdict, so a slow acknowledgement must not widen it
+				wait -= time.Since(began)
+			}
 		case ctx.Err() == nil:
 			if !failing {
 				h.logger.Warn("heartbeat not acknowledged", "error", err)
