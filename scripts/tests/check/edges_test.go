@@ -57,7 +57,7 @@ var allowed = map[string][]string{
 	"cluster/storage":                    {"cluster/internal/bitflip"},
 	"cluster/join":                       {"cluster/internal/bitflip", "fsm", "api/wire", "cluster", "cluster/port", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/backup/internal/bucket":     {},
-	"cluster/backup/internal/images":     {"api/wire", "api/imported", "cluster/backup/internal/..."},
+	"cluster/backup/internal/images":     {"fsm", "api/wire", "api/imported", "cluster/backup/internal/..."},
 	"cluster/backup/internal/restic":     {},
 	"cluster/backup/internal/vault":      {"fsm", "api/wire", "api/volumebackup", "cluster/backup/internal/bucket", "cluster/backup/internal/restic"},
 	"cluster/backup/internal/volumes":    {"fsm", "api/wire", "api/resource", "api/volumebackup", "cluster/port", "cluster/backup/internal/..."},

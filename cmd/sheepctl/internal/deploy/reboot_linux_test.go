@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	_ "github.com/shepherd-project/shepherd/scripts/testenv" // hides the programs that a test has not declared
 )
 
 // A machine that boots can take longer for every login than a call may wait.
