@@ -19,8 +19,8 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// Timing holds every period and timeout of a node. Scale multiplies all of the
-// durations, but does not lengthen Collect: the one knob for slow links.
+// Timing holds every period and timeout of a node. Scale is the one knob for slow links.
+// It multiplies all of the durations, but does not lengthen Collect.
 type Timing struct {
 	Scale float64
 

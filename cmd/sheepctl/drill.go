@@ -113,6 +113,15 @@ func newDrillCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 	return cmd
 }
 
+// checkGap refuses a limit that the clients' own pauses could exceed. A limit of 0 is none.
+func (o *drillOptions) checkGap(flag string, limit time.Duration) error {
+	least := 4 * o.Interval // a reader pauses for two intervals, and one failed request to a site counts as two
+	if limit == 0 || limit >= least {
+		return nil
+	}
+	return fmt.Errorf("the gaps include the clients' pauses: raise --%s to %v, or lower --interval", flag, least)
+}
+
 // complete checks all input before the cluster is touched.
 func (o *drillOptions) complete(f *pflag.FlagSet, streams genericiooptions.IOStreams) (err error) {
 	for name, value := range map[string]string{"kill-command": o.kill, "report": o.report, "node": o.Node, "pod-image": o.PodImage} {
@@ -125,10 +134,9 @@ func (o *drillOptions) complete(f *pflag.FlagSet, streams genericiooptions.IOStr
 			return fmt.Errorf("--%s must be positive", name)
 		}
 	}
-	for name, limit := range map[string]time.Duration{"max-gap": o.MaxGap, "max-probe-gap": o.MaxProbeGap} {
-		least := 4 * o.Interval // a reader pauses for two intervals, and one failed request to a site counts as two
-		if f.Changed("interval") && f.Changed(name) && limit < least {
-			return fmt.Errorf("the gaps include the clients' pauses: raise --%s to %v, or lower --interval", name, least)
+	if f.Changed("interval") {
+		if err := cmp.Or(o.checkGap("max-gap", o.MaxGap), o.checkGap("max-probe-gap", o.MaxProbeGap)); err != nil {
+			return err
 		}
 	}
 	if len(o.Probes) > 0 {

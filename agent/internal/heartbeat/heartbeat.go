@@ -136,15 +136,16 @@ func (h *Sender) Run(ctx context.Context) {
 			failing = false
 			retry.Reset()
 			wait = h.period()
-			if h.unreachable.Load() { // a gap keeps the verdict, so a slow acknowledgement must not widen it
-				wait -= time.Since(began)
-			}
 		case ctx.Err() == nil:
 			if !failing {
 				h.logger.Warn("heartbeat not acknowledged", "error", err)
 			}
 			failing = true
 			wait = min(retry.Next(), h.period())
+		}
+		// A gap keeps the verdict. Servers also record a heartbeat whose acknowledgement is late or times out.
+		if h.unreachable.Load() {
+			wait -= time.Since(began)
 		}
 		select {
 		case <-time.After(wait):

@@ -93,28 +93,37 @@ func TestHoldersSpeakMoreOften(t *testing.T) {
 	})
 }
 
-// slowServer acknowledges each heartbeat after a delay.
-type slowServer time.Duration
+// slowServer counts each heartbeat, and responds after a delay.
+type slowServer struct {
+	delay    time.Duration
+	err      error
+	received int
+}
 
-func (s slowServer) RoundTrip(r *http.Request) (*http.Response, error) {
-	time.Sleep(time.Duration(s))
+func (s *slowServer) RoundTrip(r *http.Request) (*http.Response, error) {
+	s.received++
+	time.Sleep(s.delay)
+	if s.err != nil {
+		return nil, s.err
+	}
 	return ackServer{}.RoundTrip(r)
 }
 
 // The leader ends a verdict only while it hears the node without a gap of 2 s.
 func TestNodeWithAVerdictKeepsItsPaceOnASlowLink(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var beats atomic.Int64
-		h := New(Config{Transport: slowServer(900 * time.Millisecond), Interval: 10 * time.Second, Logger: hclog.NewNullLogger(),
-			OnAck: func(time.Duration) { beats.Add(1) }, Lease: func() time.Duration { return 0 }})
-		h.SetUnreachable(true)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		h.Run(ctx)
-		if got := beats.Load(); got < 60 || got > 62 {
-			t.Errorf("%d heartbeats in a minute, want one each second", got)
-		}
-	})
+	for _, server := range []*slowServer{{delay: 900 * time.Millisecond}, {delay: time.Second, err: context.DeadlineExceeded}} {
+		synctest.Test(t, func(t *testing.T) {
+			h := New(Config{Transport: server, Interval: 10 * time.Second, Logger: hclog.NewNullLogger(),
+				OnAck: func(time.Duration) {}, Lease: func() time.Duration { return 0 }})
+			h.SetUnreachable(true)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			h.Run(ctx)
+			if server.received < 60 || server.received > 62 {
+				t.Errorf("want one heartbeat each second for a minute: %+v", server)
+			}
+		})
+	}
 }
 
 // A heartbeat that the first server swallows is acknowledged by the second,

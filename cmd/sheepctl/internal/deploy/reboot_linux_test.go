@@ -31,4 +31,8 @@ func TestSlowLoginOutlastsItsCall(t *testing.T) {
 	if !h.run.executors.IsStarting(h.machine().Address) {
 		t.Error("the login has ended with its call")
 	}
+	h.disconnect()
+	if h.run.executors.IsStarting(h.machine().Address) {
+		t.Error("the login goes on after a disconnect")
+	}
 }
