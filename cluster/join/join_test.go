@@ -16,6 +16,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -27,6 +28,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/pki/pkitest"
 	"github.com/shepherd-project/shepherd/cluster/port"
+	"github.com/shepherd-project/shepherd/cluster/simnet"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -117,10 +119,15 @@ type door struct {
 
 func newDoor(t *testing.T) *door {
 	t.Helper()
+	return newDoorOn(t, listenOnLoopback(t))
+}
+
+func newDoorOn(t *testing.T, l net.Listener) *door {
+	t.Helper()
 	d := &door{Authority: pkitest.New(t), dataDir: t.TempDir()}
 	d.solo = &solo{store: fsm.New(fsm.DefaultConfig()), now: time.Now()}
 	d.Now = d.solo.Now
-	front := openPort(d.Authority)
+	front := openPortOn(d.Authority, l)
 	d.address = front.Addr().String()
 	d.solo.servers = []wire.Server{{ID: "a-00000001", Name: "a", Address: d.address}}
 	gate, err := NewGate(GateConfig{CA: d.CA, Store: d.solo.store, Cluster: d.solo, Name: "a", DataDir: d.dataDir, TokenTTL: time.Hour})
@@ -146,10 +153,20 @@ func newDoor(t *testing.T) *door {
 // openPort opens the port of server a-00000001. It ends with the test.
 func openPort(a *pkitest.Authority) *port.Port {
 	a.T.Helper()
+	return openPortOn(a, listenOnLoopback(a.T))
+}
+
+func listenOnLoopback(t testing.TB) net.Listener {
+	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		a.T.Fatal(err)
+		t.Fatal(err)
 	}
+	return l
+}
+
+func openPortOn(a *pkitest.Authority, l net.Listener) *port.Port {
+	a.T.Helper()
 	cfg := port.DefaultConfig()
 	cfg.Listener, cfg.Source, cfg.Verifier = l, a.Server("a-00000001"), a.Verifier()
 	p, err := port.New(cfg)
@@ -635,14 +652,17 @@ func TestKubeconfig(t *testing.T) {
 
 // TestStrangerAtTheGate: who guesses a token is refused before the body has come, which
 // it never does here, and has to shake hands again for the next guess.
-func TestStrangerAtTheGate(t *testing.T) {
-	d := newDoor(t)
+func TestStrangerAtTheGate(t *testing.T) { synctest.Test(t, guessTokens) }
+
+func guessTokens(t *testing.T) {
+	network := simnet.New(1)
+	d := newDoorOn(t, network.Listen("tls", "a:9876"))
 	for _, http2 := range []bool{true, false} {
 		var dials atomic.Int32
 		transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: http2,
-			DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 				dials.Add(1)
-				return new(net.Dialer).DialContext(ctx, network, address)
+				return network.Dial(ctx, "tls", "guest", address)
 			}}
 		defer transport.CloseIdleConnections()
 		client := &http.Client{Transport: transport, Timeout: 20 * time.Second}
@@ -663,6 +683,7 @@ func TestStrangerAtTheGate(t *testing.T) {
 				t.Errorf("guess %d: %s %v", i, res.Status, err)
 			}
 			res.Body.Close()
+			synctest.Wait() // in HTTP/2, the GOAWAY can follow the response
 			if n := dials.Load(); n != int32(i+1) {
 				t.Errorf("%d connections for %d guesses", n, i+1)
 			}

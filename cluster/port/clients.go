@@ -31,7 +31,8 @@ type connInfo struct {
 // TendClients enforces per-client limits on an HTTP server:
 //
 //   - A client with neither certificate nor token gets one response per connection. For the next one it
-//     must reconnect, and wait in the handshake queue. tokenOwner returns the user of a request's
+//     must reconnect, and wait in the handshake queue. In HTTP/2, the requests that arrive before the
+//     GOAWAY get their responses too; ServeHTTP2 limits them. tokenOwner returns the user of a request's
 //     token, or false if the request has no valid token.
 //   - An agent has at most maxNodeRequests requests in flight.
 //   - A client must reconnect before its certificate expires. Otherwise a client that is never idle
