@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -84,13 +85,19 @@ func mustCatchUp(t *testing.T, write string, servers ...*testServer) {
 var rollbackRounds = flag.Int("rollback.rounds", 2, "how often two machines return from their snapshots")
 
 // TestTwoMachinesReturnFromSnapshots lets them return one after the other, while the third runs with every write.
+// A round counts only if the first is a candidate when the second starts. Raft's timeouts are random, so the third
+// can also win before that.
 //
 //gate:ci
 func TestTwoMachinesReturnFromSnapshots(t *testing.T) {
 	a, b, c := calmServers(t)
 	a.awaitVoters(3)
 	rollBacks := snapshotMachines(t, a, b)
-	for round := range *rollbackRounds {
+	limit := 20 * *rollbackRounds // about every second round counts
+	for round, counted := 0, 0; counted < *rollbackRounds; round++ {
+		if round == limit {
+			t.Fatalf("a was a candidate in only %d of %d rounds", counted, round)
+		}
 		c.awaitVoters(3)
 		a.awaitWatermark(fmt.Sprint("first-", round))
 		b.awaitWatermark(fmt.Sprint("last-", round))
@@ -101,10 +108,23 @@ func TestTwoMachinesReturnFromSnapshots(t *testing.T) {
 			st, err := c.status()
 			return err == nil && st.Leader == ""
 		})
-		a.run(t).awaitLog("entering candidate state")
+		if a.run(t).campaignsFirst() {
+			counted++
+		}
 		b.run(t)
 		mustCatchUp(t, fmt.Sprint("last-", round), a, b, c)
 	}
+}
+
+// campaignsFirst waits until a server that has just started campaigns or follows a leader.
+func (s *testServer) campaignsFirst() (campaigns bool) {
+	s.t.Helper()
+	testenv.Until(s.t, s.name+" campaigns or follows a leader", func() bool {
+		log := s.out.String()
+		campaigns = strings.Contains(log, "entering candidate state")
+		return campaigns || strings.Contains(log, "leader changed")
+	})
+	return campaigns
 }
 
 // TestTwoOlderCopiesCatchUp restores two data directories that lack the present data key.
