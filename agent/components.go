@@ -110,7 +110,7 @@ func (c *components) wireNetwork() error {
 	c.vips.SetProxy(c.proxySync)
 	c.routeSync = routesync.New(routesync.Config{
 		Client: c.client, Proxy: c.proxySync, Node: c.nodes.Own, NodeChanged: c.nodes.IngressMarkChanged(), RunReflector: c.nodes.RunReflector,
-		NodeStatus: c.nodeStatus, Logger: c.logger,
+		NodeStatus: c.nodeStatus, Now: c.client.Clock().Now, Logger: c.logger,
 	})
 	c.dnsSync = dnssync.New(dnssync.Config{
 		Domain: c.cfg.DNS.Domain, Upstreams: upstreams, Zones: zones, Interval: c.cfg.SyncInterval, Source: c.netSync.Services(),

@@ -206,7 +206,7 @@ func (a *agent) startIngress(g *loop.Group) error {
 	p.table.Store(&routetable.Table{})
 	a.routes = routesync.New(routesync.Config{
 		Client: a.client, Proxy: p, Node: a.nodes.Own, NodeChanged: a.nodes.IngressMarkChanged(), RunReflector: a.nodes.RunReflector,
-		NodeStatus: a.nodeStatus, Logger: a.Logger,
+		NodeStatus: a.nodeStatus, Now: a.client.Clock().Now, Logger: a.Logger,
 	})
 	g.Go("ingress routes", a.routes.Run)
 	g.Go("ingress proxy", func(ctx context.Context) {

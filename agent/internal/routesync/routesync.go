@@ -5,6 +5,7 @@ package routesync
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
@@ -40,7 +41,9 @@ type Config struct {
 	RunReflector func(ctx context.Context, name string, r *listwatch.Reflector)
 	// NodeStatus is kicked when the node stops being an ingress node.
 	NodeStatus chan<- struct{}
-	Logger     hclog.Logger
+	// Now returns the cluster time, by which the leader judges the dates of certificates too.
+	Now    func() time.Time
+	Logger hclog.Logger
 }
 
 // Syncer feeds the proxy. One goroutine calls Run, and any may call Condition.

@@ -39,6 +39,8 @@ type world struct {
 	t      *testing.T
 	syncer *Syncer
 	marked chan struct{}
+	// behind is how far the machine's clock is behind the cluster time. Set it before the first mark.
+	behind time.Duration
 
 	mu      sync.Mutex
 	node    *corev1.Node
@@ -133,6 +135,7 @@ func inWorld(t *testing.T, test func(*testing.T, *world)) {
 			"ingress": webIngress("first"), "record": grants("first"), "secret first": keyPair(t), "secret second": keyPair(t), "slice": slice("web", "10.42.0.1"),
 		}}
 		w.syncer = New(Config{Client: w, Proxy: w, NodeChanged: w.marked, Logger: hclog.NewNullLogger(),
+			Now: func() time.Time { return time.Now().Add(w.behind) },
 			Node: func() (node *corev1.Node) {
 				w.locked(func() { node = w.node })
 				return node
@@ -164,9 +167,12 @@ func slice(service, ip string) *discoveryv1.EndpointSlice {
 		ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: service, Labels: map[string]string{discoveryv1.LabelServiceName: service, discoveryv1.LabelManagedBy: wire.EndpointsManager}}}
 }
 
-func keyPair(t *testing.T) *corev1.Secret {
+func keyPair(t *testing.T) *corev1.Secret { return keyPairFrom(t, time.Now()) }
+
+// keyPairFrom returns a certificate that is valid for a year.
+func keyPairFrom(t *testing.T, start time.Time) *corev1.Secret {
 	public, private, errKey := ed25519.GenerateKey(rand.Reader)
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().AddDate(1, 0, 0)}
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: start, NotAfter: start.AddDate(1, 0, 0)}
 	der, errCertificate := x509.CreateCertificate(rand.Reader, template, template, public, private)
 	key, errEncode := x509.MarshalPKCS8PrivateKey(private)
 	if err := errors.Join(errKey, errCertificate, errEncode); err != nil {
@@ -293,6 +299,25 @@ func TestABrokenSecretNeverLeavesATableWithoutCertificate(t *testing.T) {
 		if slices.Contains(w.watching(), "secret "+name.Name) {
 			t.Error("the copy is still watched")
 		}
+	})
+}
+
+// A machine without an RTC starts in the past, when the earlier certificate was valid and the present one was not.
+func TestTheClusterTimeChoosesTheCertificate(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.behind = 2 * 365 * 24 * time.Hour
+		w.mark(wire.IngressOnly)
+		name := ingress.LastGoodName(ingress.Name{Namespace: "a", Name: "first"})
+		record := grants(name.Name)
+		record.Namespace = wire.IngressNamespace
+		record.Name = wire.IngressGrantsName(name.Namespace)
+		w.put("secret "+name.Name, keyPair(t))
+		w.put("record", record)
+		time.Sleep(secretTimeout)
+		w.step(func() {})
+
+		renewed := keyPairFrom(t, time.Now().Add(w.behind))
+		w.want("after the renewal", w.put("secret first", renewed), "a/first 10.42.0.1:8080")
 	})
 }
 

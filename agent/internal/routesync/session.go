@@ -198,7 +198,7 @@ func (s *session) sync(ctx context.Context, now time.Time) (wait time.Duration) 
 	}
 	if s.routesChanged {
 		s.routesChanged = false
-		s.built = ingress.Build(s.input(now))
+		s.built = ingress.Build(s.input())
 		s.watchSecrets(ctx)
 	}
 	if s.built != s.served {
@@ -216,7 +216,7 @@ func (s *session) sync(ctx context.Context, now time.Time) (wait time.Duration) 
 	return wait
 }
 
-func (s *session) input(now time.Time) *ingress.Input {
+func (s *session) input() *ingress.Input {
 	var routes []*gatewayv1.HTTPRoute
 	for _, route := range s.httpRoutes.items {
 		routes = append(routes, &route.HTTPRoute)
@@ -225,7 +225,7 @@ func (s *session) input(now time.Time) *ingress.Input {
 		IngressClasses: s.classes.values(), Ingresses: s.ingresses.values(), Records: s.records.values(),
 		GatewayClasses: s.gatewayClasses.values(), Gateways: s.gateways.values(), HTTPRoutes: routes, ReferenceGrants: s.referenceGrants.values(),
 		Service: func(name ingress.Name) *corev1.Service { return s.services.items[name] },
-		KeyPair: s.keyPair, LastGood: s.lastGood, Now: now,
+		KeyPair: s.keyPair, LastGood: s.lastGood, Now: s.cfg.Now(),
 		SessionIdleTimeout: func(route ingress.Name, rule int) gatewayv1.Duration {
 			return s.httpRoutes.items[route].IdleTimeouts[rule]
 		},
