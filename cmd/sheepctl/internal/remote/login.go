@@ -95,11 +95,12 @@ var errEnded = errors.New("the session has ended")
 // login is a running ssh. Its reads and writes are those of the session.
 type login struct {
 	*bufio.Reader
-	cmd           *exec.Cmd
-	stdin, stdout *os.File
-	stderr        bytes.Buffer
-	exited        chan struct{}
-	uploading     bool
+	cmd       *exec.Cmd
+	stdin     io.WriteCloser
+	stdout    io.Closer
+	stderr    bytes.Buffer
+	exited    chan struct{}
+	uploading bool
 }
 
 // logIn returns a session whose executor is ready.
