@@ -333,7 +333,8 @@ func (t *Target) failure(victim string) error {
 	cause := fmt.Sprintf("%d of %d requests failed: %s", t.Failed, t.Requests, cmp.Or(t.Error, "they stalled"))
 	if t.Kind == kindKubeconfig {
 		return fmt.Errorf("the kubeconfig's address %s stayed down without %s (%s), so kubectl fails although sheepctl works: "+
-			"give the cluster a VIP (`sheepctl cluster up --vip`), or accept that with `sheepctl drill --probe-kubeconfig=false`", t.URL, victim, cause)
+			"point it at a VIP (`sheepctl cluster up --vip`), or accept that with `sheepctl drill --probe-kubeconfig=false`. "+
+			"If it is a VIP already, see `sheepctl doctor`, and raise --fault-duration on slow machines", t.URL, victim, cause)
 	}
 	if t.NameProblem != "" {
 		return fmt.Errorf("%s stayed down at its published addresses without %s (%s): publish it at an address that moves, "+
