@@ -183,7 +183,7 @@ func (r *Report) judge() {
 			"%s did not respond for %d ms; the limit is %g ms (--max-probe-gap)", p.URL, stall, r.MaxProbeGapMillis)
 	}
 	for _, t := range r.Targets {
-		failIf(t.Down, t.Kind+"-down", "%v", t.failure(r.Fault.Victim))
+		failIf(t.Down, t.Kind+"-down", "%v", t.failure(r.Fault))
 		failIf(!t.Down && r.maxTargetGap > 0 && t.LostMillis > r.maxTargetGap.Milliseconds(), "probe-gap",
 			"%s did not respond for %d ms; the limit is %v (--max-probe-gap)", t.URL, t.LostMillis, r.maxTargetGap)
 	}

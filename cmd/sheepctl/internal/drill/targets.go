@@ -325,7 +325,11 @@ func (t *Target) respondedSince(since time.Time) bool {
 }
 
 // failure says what a target that stayed down means, and what to do.
-func (t *Target) failure(victim string) error {
+func (t *Target) failure(fault FaultReport) error {
+	victim, wait := fault.Victim, "--fault-duration"
+	if fault.DurationMillis == 0 {
+		wait = "--after" // a kill or a transfer takes no duration
+	}
 	if t.slow {
 		return fmt.Errorf("%s stayed slow without %s: at the end of the fault it responded, but over a tenth of the requests stalled for %v or more; "+
 			"check that the other machines can carry the load (`sheepctl top nodes`), and that no DNS record of it leads to %[2]s", t.URL, victim, stallTime)
@@ -334,12 +338,12 @@ func (t *Target) failure(victim string) error {
 	if t.Kind == kindKubeconfig {
 		return fmt.Errorf("the kubeconfig's address %s stayed down without %s (%s), so kubectl fails although sheepctl works: "+
 			"point it at a VIP (`sheepctl cluster up --vip`), or accept that with `sheepctl drill --probe-kubeconfig=false`. "+
-			"If it is a VIP already, see `sheepctl doctor`, and raise --fault-duration on slow machines", t.URL, victim, cause)
+			"If it is a VIP already, see `sheepctl doctor`, and raise %s on slow machines", t.URL, victim, cause, wait)
 	}
 	if t.NameProblem != "" {
 		return fmt.Errorf("%s stayed down at its published addresses without %s (%s): publish it at an address that moves, "+
-			"such as the VIP, and check that its pods run elsewhere within --fault-duration", t.URL, victim, cause)
+			"such as the VIP, and check that its pods run elsewhere within %s", t.URL, victim, cause, wait)
 	}
 	return fmt.Errorf("%s stayed down without %s (%s): its name led to %s; point it at an address that moves, such as the VIP, "+
-		"and check that its pods run elsewhere within --fault-duration", t.URL, victim, cause, t.Address)
+		"and check that its pods run elsewhere within %s", t.URL, victim, cause, t.Address, wait)
 }

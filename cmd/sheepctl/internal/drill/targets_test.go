@@ -59,8 +59,20 @@ func TestTargetVerdict(t *testing.T) {
 		if _, got, _ := strings.Cut(cell, " "); got != strings.ToUpper(c.stayed) {
 			t.Errorf("%s: the table has %q for a target that stayed %q", name, cell, c.stayed)
 		}
-		if err := target.failure("s2"); target.Down && !strings.HasPrefix(err.Error(), " stayed "+c.stayed+" without s2") {
+		if err := target.failure(FaultReport{Victim: "s2"}); target.Down && !strings.HasPrefix(err.Error(), " stayed "+c.stayed+" without s2") {
 			t.Errorf("%s: error %q, want one for a target that stayed %s", name, err, c.stayed)
+		}
+	}
+}
+
+// A kill refuses --fault-duration.
+func TestAdviceNamesAFlagOfTheFault(t *testing.T) {
+	targets := []*Target{{Kind: kindKubeconfig}, {Kind: kindSite}, {Kind: kindSite, NameProblem: "no such host"}}
+	for want, fault := range map[string]FaultReport{"--after": {}, "--fault-duration": {DurationMillis: 5000}} {
+		for _, target := range targets {
+			if err := target.failure(fault); !strings.Contains(err.Error(), want) {
+				t.Errorf("%q does not name %s", err, want)
+			}
 		}
 	}
 }
