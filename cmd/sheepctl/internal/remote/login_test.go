@@ -43,14 +43,15 @@ func TestLoginTimesOutEachStepButTheUpload(t *testing.T) {
 	const slow = loginTimeout - time.Second
 	shell, upload := lateStep{slow, stepShell}, lateStep{slow, stepUpload + " aarch64"}
 	received, ready := lateStep{10 * loginTimeout, stepReceived}, lateStep{slow, stepReady}
+	const notStarted = "sheepctl has not started there after 2m0s: check that `sudo -n systemctl is-system-running` ends"
 	for name, tc := range map[string]struct {
 		steps []lateStep
 		want  string // a part of the error
 	}{
 		"a slow machine on a slow link": {[]lateStep{shell, upload, received, ready}, ""},
-		"start-up files hang":           {nil, "the login has run no command after 2m0s"},
-		"systemctl hangs":               {[]lateStep{shell}, "sheepctl has not started there after 2m0s"},
-		"the uploaded program hangs":    {[]lateStep{shell, upload, received}, "sheepctl has not started there after 2m0s"},
+		"start-up files hang":           {nil, "the login has run no command after 2m0s: check that `ssh HOST true` ends"},
+		"systemctl hangs":               {[]lateStep{shell}, notStarted},
+		"the uploaded program hangs":    {[]lateStep{shell, upload, received}, notStarted},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
