@@ -683,7 +683,7 @@ func guessTokens(t *testing.T) {
 				t.Errorf("guess %d: %s %v", i, res.Status, err)
 			}
 			res.Body.Close()
-			synctest.Wait() // in HTTP/2, the GOAWAY can follow the response
+			time.Sleep(10 * time.Millisecond) // in HTTP/2, the GOAWAY may still be in the network
 			if n := dials.Load(); n != int32(i+1) {
 				t.Errorf("%d connections for %d guesses", n, i+1)
 			}
