@@ -34,6 +34,7 @@ func (s *testServer) awaitWatermark(write string) {
 	s.t.Helper()
 	before := s.metric("shepherd_last_index")
 	s.mustCreate(write)
+	s.mustHave(write) // a follower can forward the write, and store it later
 	eventually(s.t, 20*time.Second, "the watermark of "+s.name, func() error {
 		value := make([]byte, 512)
 		size, err := unix.Getxattr(filepath.Dir(s.dir), "user.shepherd.committed."+s.name, value)
@@ -85,8 +86,8 @@ func mustCatchUp(t *testing.T, write string, servers ...*testServer) {
 var rollbackRounds = flag.Int("rollback.rounds", 2, "how often two machines return from their snapshots")
 
 // TestTwoMachinesReturnFromSnapshots lets them return one after the other, while the third runs with every write.
-// A round counts only if the first is a candidate when the second starts. Raft's timeouts are random, so the third
-// can also win before that.
+// A round counts only if the first has campaigned before the second starts. Raft's timeouts are random, so the
+// third can also win before that.
 //
 //gate:ci
 func TestTwoMachinesReturnFromSnapshots(t *testing.T) {
@@ -283,6 +284,8 @@ func TestOlderCopyDoesNotCondemnTheOriginal(t *testing.T) {
 func TestLostWritesAreArchived(t *testing.T) {
 	a, b, c := calmServers(t)
 	a.awaitVoters(3)
+	b.awaitWatermark("joined") // the copy must know that c votes
+	c.mustHave("joined")
 	c.kill()
 	rollBack := b.copyAndRestart(t)
 	a.awaitWatermark("acknowledged")

@@ -207,7 +207,12 @@ func TestAgentRestart(t *testing.T) {
 		t.Fatalf("no processes of containers on %s", w.Name)
 	}
 	t.Cleanup(func() { c.restore(t) })
-	stop := keepCalling(t, w.Machine, "http://"+c.service(t, p.namespace, "web").Spec.ClusterIP+"/healthz")
+	url := "http://" + c.service(t, p.namespace, "web").Spec.ClusterIP + "/healthz"
+	c.await(t, time.Minute, "a response of the Service", func(ctx context.Context) error {
+		_, err := w.Get(ctx, url)
+		return err
+	})
+	stop := keepCalling(t, w.Machine, url)
 	if err := w.Daemon.Kill(); err != nil {
 		t.Fatal(err)
 	}
