@@ -40,6 +40,8 @@ func TestLaterBuildsSortHigher(t *testing.T) {
 		"v0.5.0",
 		"v0.6.0-0.20270101101202+d52e2aa", // and those of v0.6.0
 		"v0.6.0",
+		"v0.7.0-0.20270102093317+64c1f12", // and those of v0.7.0
+		"v0.7.0",
 		releaseOf("", "").String(),
 		releaseOf("v0.0.0-20261226000000-abcdef012345", "").String(),
 		releaseOf("v0.3.1-0.20261227000000-abcdef012345+dirty", "").String(),

@@ -83,16 +83,16 @@ func TestPort53OfANode(t *testing.T) {
 	}
 }
 
-// TestDNSBesideDnsmasq has pods of the last release resolve names through an upgrade and a rollback. In
+// TestDNSBesideDnsmasq has pods of v0.6.0 resolve names through an upgrade and a rollback. In
 // between, dnsmasq has all addresses of their node, and a wrong address for every name.
 //
-//gate:release it builds the last release
+//gate:release it builds that release
 func TestDNSBesideDnsmasq(t *testing.T) {
-	const lastRelease = "d52e2aa6"
-	testenv.History(t, lastRelease)
+	const release = "d52e2aa6" // the last one that takes port 53 of the node
+	testenv.History(t, release)
 	testenv.Program(t, "nft")
 	dnsmasq := testenv.Fetched(t, "dnsmasq")
-	build := exec.Command("../../earlier", "programs", lastRelease, "v0.6.0")
+	build := exec.Command("../../earlier", "programs", release, "v0.6.0")
 	build.Stderr = t.Output()
 	built, err := build.Output()
 	noError(t, err)

@@ -47,15 +47,19 @@ var recipes = map[string]string{
 	"next":      `make build VERSION=v9.0.1 BIN="$OUT/bin"`,
 	"scope":     `go build -o "$OUT" ./agent/internal/systemd/testdata/scope`,
 	// The last release, and the same source as a later version.
-	"previous":       earlier("programs " + lastRelease + " v0.6.0"),
-	"previous-again": earlier("programs " + lastRelease + " v0.6.1"),
+	"previous":       earlier("programs " + lastRelease + " v0.7.0"),
+	"previous-again": earlier("programs " + lastRelease + " v0.7.1"),
 	"released":       earlier("programs 1904a6e"),
+	"no-executor":    earlier("programs " + beforeExecutor + " v0.6.0"),
 	// The last release that was packaged as "shepherd", with the version that git gives it.
 	"former": earlier("packages 0960cd4 v0.1.0-0.20261225204751"),
 }
 
 // lastRelease is the commit of the build "previous".
-const lastRelease = "d52e2aa6"
+const lastRelease = "64c1f127"
+
+// beforeExecutor is the commit of the last release whose sheepctl does no work for another one.
+const beforeExecutor = "d52e2aa6"
 
 // earlier returns a recipe that copies a build of scripts/earlier.
 func earlier(arguments string) string {

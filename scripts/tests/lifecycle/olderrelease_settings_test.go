@@ -6,15 +6,16 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// TestChangeSettingsOfTheLastRelease has a machine whose own sheepctl is no executor, so the timer needs a copy.
+// TestChangeSettingsOfAnOlderRelease has a machine whose own sheepctl is no executor, so the timer needs a copy.
 //
 //gate:release
-func TestChangeSettingsOfTheLastRelease(t *testing.T) {
-	testenv.History(t, lastRelease)
+func TestChangeSettingsOfAnOlderRelease(t *testing.T) {
+	testenv.History(t, beforeExecutor)
 	s := newSite(t, "a")
-	need(t, "previous")
+	need(t, "no-executor")
 	laptop, a := s.laptop, s.hosts["a"]
-	laptop.ok("echo 'machines: [a]' >cluster.yaml; /builds/previous/bin/" + upWithFile + " --from /builds/previous/bin")
+	const older = "/builds/no-executor/bin"
+	laptop.ok("echo 'machines: [a]' >cluster.yaml; " + older + "/" + upWithFile + " --from " + older)
 	laptop.ok("echo 'worker-settings: {max-pods: 50}' >>cluster.yaml")
 
 	a.ok("mount --bind -o ro /usr/local/bin /usr/local/bin")
