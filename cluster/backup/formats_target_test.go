@@ -36,6 +36,16 @@ func TestTargetOfAnEarlierBuild(t *testing.T) {
 			"shop/data at 191: 11 bytes, group of 2, dump false",
 			"shop/wal at 191: 10 bytes, group of 2, dump false",
 		},
+		"64c1f127": {
+			"shop/dumped at 279: 7 bytes, group of 1, dump true",
+			"shop/data at 274: 12 bytes, group of 2, dump false",
+			"shop/wal at 274: 11 bytes, group of 2, dump false",
+			"shop/reused at 262: 14 bytes, group of 1, dump false",
+			"shop/reused at 225: 13 bytes, group of 1, dump false",
+			"shop/dumped at 214: 7 bytes, group of 1, dump true",
+			"shop/data at 208: 11 bytes, group of 2, dump false",
+			"shop/wal at 208: 10 bytes, group of 2, dump false",
+		},
 	} {
 		t.Run(commit, func(t *testing.T) { checkTarget(t, commit, want) })
 	}

@@ -61,3 +61,14 @@ func TestStampsOfEntriesAndSnapshots(t *testing.T) {
 		}
 	}
 }
+
+// TestSnapshotStampOfAnEarlierRelease reads the key and the value that v0.7.0 stores.
+func TestSnapshotStampOfAnEarlierRelease(t *testing.T) {
+	store := memoryDisk(t)
+	if err := store.StableStore.Set([]byte("ShepherdSnapshotStamp"), []byte("1798882397000000001 9 3 dfa23c1e")); err != nil {
+		t.Fatal(err)
+	}
+	if got := store.Stamp(9, 3); got != 1798882397000000001 {
+		t.Errorf("the stamp is %d", got)
+	}
+}

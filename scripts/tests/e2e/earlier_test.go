@@ -2,7 +2,7 @@ package e2e
 
 import (
 	"errors"
-	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,6 +21,7 @@ func TestMachineOfAnEarlierRelease(t *testing.T) {
 	for commit, betweenBackups := range map[string]string{
 		"32fe96f0": "2026-12-31T19:26:02Z",
 		"d52e2aa6": "2027-01-01T18:41:52Z",
+		"64c1f127": "2027-01-02T16:32:45Z",
 	} {
 		t.Run(commit, func(t *testing.T) { startEarlierMachine(t, commit, betweenBackups) })
 	}
@@ -32,6 +33,7 @@ func startEarlierMachine(t *testing.T, commit, betweenBackups string) {
 	unpack := exec.Command("sh", "-ec", `mount --bind "$0" /mnt
 		for dir in /run /var/lib /var/log; do mount -t tmpfs tmpfs $dir; done
 		for archive in *.tar.gz; do tar -xzf $archive -C /mnt; done
+		[ ! -e /mnt/volumes.img ] || mount -o loop /mnt/volumes.img /mnt/node/local-volumes
 		install -m 600 passphrase /mnt`, c.dir)
 	fixtures, err := filepath.Abs("../../../cluster/backup/testdata/" + commit)
 	noError(t, err)
@@ -69,12 +71,37 @@ func startEarlierMachine(t *testing.T, commit, betweenBackups string) {
 		})
 	}
 
+	// onFile runs a program on the file of a claim, where the volumes' disk is mounted.
+	onFile := func(claim, program string, args ...string) string {
+		volume := p.run(t, "get", "pvc", claim, "-o", "jsonpath={.spec.volumeName}")
+		var out strings.Builder
+		cmd := exec.Command(program, append(args, "/mnt/node/local-volumes/"+volume+"/file")...)
+		cmd.Stdout, cmd.Stderr = &out, t.Output()
+		noError(t, c.desk.Run(cmd))
+		return strings.TrimSpace(out.String())
+	}
 	p.run(t, "backup", "restore-volume", "data", "--into", "old", "--at", betweenBackups)
 	for claim, want := range map[string]string{"data": "second data", "reused": "second reused", "old": "first data"} {
+		if got := onFile(claim, "cat"); got != want {
+			t.Errorf("claim %s has %q, want %q", claim, got, want)
+		}
+	}
+	if _, err := os.Stat(filepath.Join(fixtures, "volume-disk.tar.gz")); errors.Is(err, fs.ErrNotExist) {
+		return // the release has no records and no marks
+	}
+
+	// The file was written after the pod's start, so only the volume's mark has made fsGroup apply to it.
+	if mode := onFile("data", "stat", "-c", "%a"); mode != "664" {
+		t.Errorf("the file has the mode %s, want 664", mode)
+	}
+	// The disk has the recorded directories, so none of them is a copy.
+	stored, err := os.ReadFile(filepath.Join(fixtures, "volumes.json"))
+	noError(t, err)
+	for _, claim := range []string{"data", "sealed"} {
 		volume := p.run(t, "get", "pvc", claim, "-o", "jsonpath={.spec.volumeName}")
-		got, err := os.ReadFile(filepath.Join(c.dir, "node", "local-volumes", volume, "file"))
-		if string(got) != fmt.Sprintln(want) || err != nil {
-			t.Errorf("claim %s has %q, want %q: %v", claim, got, want, err)
+		inode := awaitOutput(t, p, "get pv "+volume+" -o yaml", `(?s)(\d+)\s+born\s+([\d.]+).*volume-state: Created`)
+		if !strings.Contains(string(stored), inode[1]+" born "+inode[2]) {
+			t.Errorf("claim %s has another directory now: %s", claim, inode[0])
 		}
 	}
 }

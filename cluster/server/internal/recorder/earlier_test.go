@@ -28,6 +28,27 @@ func TestHistoryOfAnEarlierRelease(t *testing.T) {
 			"site web.example.com: 0 s up, 15 s down",
 			"node node: measured true",
 		},
+		"64c1f127": {
+			"16:32:08 leader ok became the leader in term 2: the history begins here",
+			"16:32:10 finding warning the backups are only on the disk of the only server",
+			"16:32:10 finding warning there are no nodes: pods cannot run, and there is no pod network or DNS to check",
+			"16:32:10 finding warning one leads; 1 of 1 voters are healthy: losing one stops the cluster",
+			"16:32:13 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"16:32:15 finding failed no proxy serves it",
+			"16:32:20 finding failed no proxy serves it",
+			"16:32:20 finding warning the data of these claims is in no backup: shop/data, shop/wal",
+			"16:32:45 finding failed no proxy serves it",
+			"16:32:45 finding failed no proxy serves it",
+			"16:33:16 drill ok a drill",
+			"16:33:22 command failed a command",
+			"16:33:28 namespace ok it was deleted",
+			"16:33:29 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"16:34:00 finding failed silent: its agent has sent no heartbeat for 19s",
+			"16:34:20 finding failed its backup fails",
+			"site gone.example.com: 0 s up, 45 s down",
+			"site web.example.com: 0 s up, 100 s down",
+			"node node: measured true",
+		},
 	} {
 		t.Run(commit, func(t *testing.T) {
 			saved, err := backup.Open("../../../backup/testdata/"+commit+"/saved.backup", []byte("the passphrase of "+commit))
