@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/cluster/internal/disk"
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -32,7 +33,7 @@ func (l *fillingLog) StoreLogs(entries []*raft.Log) error {
 func TestFullDiskAfterTruncation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg, log := DefaultConfig(), &fillingLog{InmemStore: raft.NewInmemStore()}
-		cfg.ID, cfg.Logger, cfg.Log, cfg.Stable, cfg.Snapshots = "s1", hclog.NewNullLogger(), log, log, raft.NewInmemSnapshotStore()
+		cfg.ID, cfg.Logger, cfg.Log, cfg.Stable, cfg.Snapshots = "s1", hclog.NewNullLogger(), log, log, snapshottest.NewStore()
 		files, err := storage.Open(&cfg.Config, cfg.ID, cfg.Logger)
 		if err != nil {
 			t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -142,7 +143,7 @@ func TestMembership(t *testing.T) {
 		if err := n.Transfer(t.Context(), "s4"); !errors.Is(err, ErrNotVoter) {
 			t.Errorf("transfer to a non-voter: %v", err)
 		}
-		h := &simHost{id: "s4-00000004", name: "s4", addr: "s4:9876", log: raft.NewInmemStore(), snapshots: raft.NewInmemSnapshotStore()}
+		h := &simHost{id: "s4-00000004", name: "s4", addr: "s4:9876", log: raft.NewInmemStore(), snapshots: snapshottest.NewStore()}
 		c.hosts = append(c.hosts, h)
 		c.start(h, false)
 		c.waitVoters(4)
@@ -267,7 +268,7 @@ func TestNewServerBlamesNoDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSimCluster(t, 1, 1, nil)
 		defer c.stop()
-		h := &simHost{id: "s2-00000002", name: "s2", addr: "s2:9876", log: raft.NewInmemStore(), snapshots: raft.NewInmemSnapshotStore()}
+		h := &simHost{id: "s2-00000002", name: "s2", addr: "s2:9876", log: raft.NewInmemStore(), snapshots: snapshottest.NewStore()}
 		c.hosts = append(c.hosts, h)
 		c.start(h, false)
 		n, _ := h.current()

@@ -10,10 +10,11 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 )
 
 func (c *simCluster) startJoiner() *simHost {
-	h := &simHost{id: "s4-00000004", name: "s4", addr: "s4:9876", log: raft.NewInmemStore(), snapshots: raft.NewInmemSnapshotStore()}
+	h := &simHost{id: "s4-00000004", name: "s4", addr: "s4:9876", log: raft.NewInmemStore(), snapshots: snapshottest.NewStore()}
 	c.hosts = append(c.hosts, h)
 	c.start(h, false)
 	return h

@@ -13,11 +13,12 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 )
 
 // addHost gives the cluster another host, that does not run yet.
 func (c *simCluster) addHost(name, id string) *simHost {
-	h := &simHost{id: id, name: name, addr: name + ":9876", log: raft.NewInmemStore(), snapshots: raft.NewInmemSnapshotStore()}
+	h := &simHost{id: id, name: name, addr: name + ":9876", log: raft.NewInmemStore(), snapshots: snapshottest.NewStore()}
 	c.hosts = append(c.hosts, h)
 	return h
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 )
 
 // TestRemoveKeepsQuorum: a removal after which too few voters would respond is
@@ -127,7 +128,7 @@ func TestPromoteSaysWhatIsLacking(t *testing.T) {
 		if promoted, err := n.PromoteServer(t.Context(), "s4"); promoted || !errors.Is(err, ErrNotCaughtUp) || !strings.Contains(err.Error(), "does not respond") {
 			t.Errorf("one that does not run: %v, %v", promoted, err)
 		}
-		h := &simHost{id: "s4-00000004", name: "s4", addr: "s4:9876", log: raft.NewInmemStore(), snapshots: raft.NewInmemSnapshotStore()}
+		h := &simHost{id: "s4-00000004", name: "s4", addr: "s4:9876", log: raft.NewInmemStore(), snapshots: snapshottest.NewStore()}
 		term, _ := n.Leadership()
 		if _, err := n.members.retire(t.Context(), term, raft.Server{ID: raft.ServerID(h.id), Address: raft.ServerAddress(h.addr)}); err != nil {
 			t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -86,7 +87,7 @@ func (f *fork) rollBack(tune func(*Config)) {
 	}
 	for i, h := range f.restored {
 		f.crash(h)
-		h.log, h.snapshots = f.copies[i], raft.NewInmemSnapshotStore()
+		h.log, h.snapshots = f.copies[i], snapshottest.NewStore()
 	}
 	for _, h := range f.restored {
 		f.restart(h)

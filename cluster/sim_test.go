@@ -17,6 +17,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -67,7 +68,7 @@ func newSimCluster(t testing.TB, seed int64, size int, tune func(*Config)) *simC
 	c := &simCluster{t: t, net: newSimNet(seed), tune: tune}
 	for i := range size {
 		name := fmt.Sprintf("s%d", i+1)
-		h := &simHost{id: name + "-0000000" + name[1:], name: name, addr: name + ":9876", log: raft.NewInmemStore(), snapshots: raft.NewInmemSnapshotStore()}
+		h := &simHost{id: name + "-0000000" + name[1:], name: name, addr: name + ":9876", log: raft.NewInmemStore(), snapshots: snapshottest.NewStore()}
 		c.hosts = append(c.hosts, h)
 		c.start(h, i == 0)
 	}

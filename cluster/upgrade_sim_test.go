@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -165,7 +166,7 @@ func TestOldJoinerIsRefused(t *testing.T) {
 		}
 		c.awaitLevel(2)
 		n := c.waitLeader()
-		joiner := &simHost{id: "s4-00000004", name: "s4", addr: "s4:9876", log: raft.NewInmemStore(), snapshots: raft.NewInmemSnapshotStore()}
+		joiner := &simHost{id: "s4-00000004", name: "s4", addr: "s4:9876", log: raft.NewInmemStore(), snapshots: snapshottest.NewStore()}
 		c.hosts = append(c.hosts, joiner)
 		c.start(joiner, false)
 		err := n.AddServer(t.Context(), joiner.id, joiner.addr)
@@ -239,7 +240,7 @@ func TestOldSnapshotReceiverHalts(t *testing.T) {
 			}
 		}
 		time.Sleep(5 * time.Second) // snapshots are taken
-		victim.log, victim.snapshots = raft.NewInmemStore(), raft.NewInmemSnapshotStore()
+		victim.log, victim.snapshots = raft.NewInmemStore(), snapshottest.NewStore()
 		victim.level.Store(1)
 		c.start(victim, false)
 		n, store := victim.current()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cluster/internal/disk"
 	"github.com/shepherd-project/shepherd/cluster/internal/election"
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -20,7 +21,7 @@ func TestInstalledSnapshotOverridesTheReplacedEntry(t *testing.T) {
 	cfg := storage.DefaultConfig()
 	cfg.Log = memory
 	cfg.Stable = memory
-	cfg.Snapshots = raft.NewInmemSnapshotStore()
+	cfg.Snapshots = snapshottest.NewStore()
 	files, err := storage.Open(&cfg, "s1", logger)
 	if err != nil {
 		t.Fatal(err)

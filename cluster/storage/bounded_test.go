@@ -9,12 +9,14 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 )
 
 // mustBound measures a log in memory before which there are no snapshots.
 func mustBound(t *testing.T, store raft.LogStore, entries, bytes uint64) *boundedLog {
 	t.Helper()
-	kept, err := newSnapshots(raft.NewInmemSnapshotStore())
+	kept, err := newSnapshots(snapshottest.NewStore())
 	if err != nil {
 		t.Fatal(err)
 	}

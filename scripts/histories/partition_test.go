@@ -56,7 +56,7 @@ func TestRandomPartitionsOfFive(t *testing.T) {
 		share := 0.1 + 0.4*rng.Float64()
 		p := partition{size: 5, cut: linksWhere(5, func(link) bool { return rng.Float64() < share })}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Logf("cut: %v; again with -first %d -partitions 1", p.cut, seed)
+			t.Logf("cut: %v; -first %d -partitions 1 selects the same links", p.cut, seed)
 			p.test(t, seed)
 		})
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -46,7 +47,7 @@ func startLeader(t *testing.T) *raft.Raft {
 	cfg.LocalID, cfg.Logger = "v", hclog.NewNullLogger()
 	log := raft.NewInmemStore()
 	address, network := raft.NewInmemTransport("v")
-	r, err := raft.NewRaft(cfg, &raft.MockFSM{}, log, log, raft.NewInmemSnapshotStore(), network)
+	r, err := raft.NewRaft(cfg, &raft.MockFSM{}, log, log, snapshottest.NewStore(), network)
 	if err != nil {
 		t.Fatal(err)
 	}

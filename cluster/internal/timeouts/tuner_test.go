@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 )
 
 const ms = time.Millisecond
@@ -153,7 +155,7 @@ func TestRaftFollowsTheTuner(t *testing.T) {
 			c, store := raft.DefaultConfig(), raft.NewInmemStore()
 			c.LocalID, c.Logger = raft.ServerID(transport.LocalAddr()), cfg.Logger
 			c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = heartbeat, heartbeat, cfg.LeaderLease
-			r, err := raft.NewRaft(c, &raft.MockFSM{}, store, store, raft.NewInmemSnapshotStore(), transport)
+			r, err := raft.NewRaft(c, &raft.MockFSM{}, store, store, snapshottest.NewStore(), transport)
 			if err == nil {
 				t.Cleanup(func() { _ = r.Shutdown().Error() }) // always nil
 				err = r.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}, {ID: "b", Address: "b"}}}).Error()

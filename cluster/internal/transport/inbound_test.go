@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/cluster/internal/disk"
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 	"github.com/shepherd-project/shepherd/cluster/simnet"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
@@ -28,7 +29,7 @@ func connected(t *testing.T) (x, v *Transport) {
 
 func memoryDisk(t *testing.T) *disk.Store {
 	cfg, memory := storage.DefaultConfig(), raft.NewInmemStore()
-	cfg.Log, cfg.Stable, cfg.Snapshots = memory, memory, raft.NewInmemSnapshotStore()
+	cfg.Log, cfg.Stable, cfg.Snapshots = memory, memory, snapshottest.NewStore()
 	files, err := storage.Open(&cfg, "v", hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)

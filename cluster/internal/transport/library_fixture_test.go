@@ -15,6 +15,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/shepherd-project/shepherd/cluster/internal/snapshottest"
 )
 
 // library is server v of the real Raft library, without any wrapper. Its log starts with the configuration, in term 1.
@@ -55,7 +57,7 @@ func withLibrary(t *testing.T, members []raft.Server, network *scriptedNetwork, 
 		l := &library{t: t, store: &recordingStore{InmemStore: raft.NewInmemStore()}, network: network}
 		_, network.InmemTransport = raft.NewInmemTransport("v")
 		network.inbound = make(chan raft.RPC)
-		snapshots := raft.NewInmemSnapshotStore()
+		snapshots := snapshottest.NewStore()
 		err := raft.BootstrapCluster(cfg, l.store, l.store, snapshots, network, raft.Configuration{Servers: members})
 		if err == nil {
 			l.Raft, err = raft.NewRaft(cfg, &emptyFSM{}, l.store, l.store, snapshots, network)

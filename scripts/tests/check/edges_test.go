@@ -48,6 +48,7 @@ var allowed = map[string][]string{
 	"cluster/internal/quorum":            {"cluster/internal/task"},
 	"cluster/internal/looptest":          {"fsm"},
 	"cluster/internal/sendahead":         {},
+	"cluster/internal/snapshottest":      {},
 	"cluster/internal/task":              {},
 	"cluster/internal/watermark":         {"cluster/internal/mounts", "cluster/internal/quorum", "cluster/storage"},
 	"cluster/internal/timeouts":          {},
@@ -156,8 +157,12 @@ var allowed = map[string][]string{
 	},
 }
 
-// common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last two to tests.
-var common = []string{"api/handover", "api/replica", "api/replica/drbdhost", "api/residency", "api/input", "api/atomicfile", "api/datadir", "api/backoff", "api/kubemetrics", "controllers/loop", "cluster/internal/looptest", "scripts/testenv"}
+// common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last row to tests.
+var common = []string{
+	"api/handover", "api/replica", "api/replica/drbdhost", "api/residency", "api/input", "api/atomicfile",
+	"api/datadir", "api/backoff", "api/kubemetrics", "controllers/loop",
+	"cluster/internal/looptest", "cluster/internal/snapshottest", "scripts/testenv",
+}
 
 func TestImportEdges(t *testing.T) {
 	for pkg, imports := range packages(t) {
@@ -230,6 +235,7 @@ func TestProgramsLinkNoSimulation(t *testing.T) {
 	}
 	for _, dep := range strings.Fields(string(out)) {
 		if strings.HasPrefix(dep, module+"scripts/") || dep == module+"cluster/internal/looptest" ||
+			dep == module+"cluster/internal/snapshottest" ||
 			dep == module+"agent/internal/agenttest" || dep == module+"agent/simnode" || dep == module+"agent/internal/replicas/drbdsim" {
 			t.Errorf("a program links %s, which only tests may import", dep)
 		}
