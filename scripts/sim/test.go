@@ -21,7 +21,9 @@ func parseTest(flags *flag.FlagSet, args []string, out io.Writer) (command, erro
 	flags.Uint64Var(&seeds.First, "first", 1, "")
 	flags.IntVar(&seeds.Count, "seeds", 1, "")
 	var timeout time.Duration
+	var failures string
 	if flags.Name() == eachCommand {
+		flags.StringVar(&failures, "failures", "", "")
 		flags.DurationVar(&timeout, "timeout", 0, "")
 	}
 	if err := flags.Parse(args); err != nil {
@@ -32,7 +34,7 @@ func parseTest(flags *flag.FlagSet, args []string, out io.Writer) (command, erro
 	}
 	if flags.Name() == eachCommand {
 		binary := append(flags.Args(), fmt.Sprint("-test.timeout=", timeout))
-		return func(ctx context.Context, _ string) error { return seeded.Each(ctx, seeds, binary, out) }, nil
+		return func(ctx context.Context, _ string) error { return seeded.Each(ctx, seeds, binary, failures, out) }, nil
 	}
 	if info, err := os.Stat(flags.Arg(0)); err != nil || !info.IsDir() {
 		return nil, fmt.Errorf("test takes one package's directory, such as ./cluster; got %q", flags.Arg(0))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
@@ -53,9 +54,17 @@ func TestRareFailureOfATestReplays(t *testing.T) {
 	if out, err := simTest(t, fmt.Sprint("-seeds=", many), bubbles, "-v", "-failfast", "-run=Race"); err == nil || len(find(traces, out)) == many {
 		t.Errorf("with -failfast: got %v after %d seeds", err, len(find(traces, out)))
 	}
-	alone, err := simTest(t, "-first="+failed[0], bubbles, "-run=Race")
+	replays := find(`replay: go run ./scripts/sim test (.*)`, all)
+	if len(replays) != len(failed) {
+		t.Fatalf("got the replay commands %q for the seeds %v", replays, failed)
+	}
+	words, err := exec.Command("sh", "-c", `printf '%s\n' `+replays[0]).Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	alone, err := simTest(t, strings.Fields(string(words))...)
 	if trace := find(traces, alone); err == nil || len(trace) != 1 || !strings.Contains(all, trace[0]) {
-		t.Errorf("seed %s alone: %v\n%s", failed[0], err, alone)
+		t.Errorf("%s: %v\n%s", replays[0], err, alone)
 	}
 }
 

@@ -33,7 +33,8 @@ var summary = regexp.MustCompile(`(?m)^\x16?(PASS|FAIL|` + noTests + `)\n`)
 
 // Each stands in for a test binary that Job.Run has built: command is the binary with its arguments. A test
 // gets a process of its own, because caches that an earlier test has filled would change its course.
-func Each(ctx context.Context, seeds Seeds, command []string, out io.Writer) error {
+// It lists the failures in the file failuresPath.
+func Each(ctx context.Context, seeds Seeds, command []string, failuresPath string, out io.Writer) error {
 	top, subtests := splitRun(flagValue(command, "-test.run"))
 	prefix, quiet := "", false
 	switch flagValue(command, "-test.v") {
@@ -45,7 +46,7 @@ func Each(ctx context.Context, seeds Seeds, command []string, out io.Writer) err
 	var (
 		processes errgroup.Group
 		mu        sync.Mutex
-		failures  []string
+		failures  []failure
 		ran       bool
 	)
 	processes.SetLimit(runtime.GOMAXPROCS(0))
@@ -72,7 +73,7 @@ func Each(ctx context.Context, seeds Seeds, command []string, out io.Writer) err
 					output = nil
 				}
 				if err == nil && !passed {
-					failures = append(failures, fmt.Sprintf("%s with seed %d", test, seed))
+					failures = append(failures, failure{test, seed})
 					if !bytes.Contains(output, []byte("--- FAIL: "+test+" ")) { // the runtime has ended it
 						output = fmt.Appendf(output, "%s--- FAIL: %s (0.00s)\n", prefix, test)
 					}
@@ -87,7 +88,7 @@ func Each(ctx context.Context, seeds Seeds, command []string, out io.Writer) err
 	}
 	if len(failures) > 0 {
 		fmt.Fprintf(out, "%sFAIL\n", prefix)
-		return fmt.Errorf("failed: %s", strings.Join(failures, ", "))
+		return errors.Join(fmt.Errorf("failed: %v", failures), writeFailures(failuresPath, failures))
 	}
 	if !ran {
 		fmt.Fprintln(out, noTests)

@@ -10,10 +10,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/shepherd-project/shepherd/scripts/internal/testsource"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/overlay"
 )
 
@@ -34,10 +36,12 @@ type Seeds struct {
 
 // Run runs the tests, and keeps its files in tmp.
 func (j Job) Run(ctx context.Context, tmp string) error {
-	bubbles, others, err := findTests(j.Dir)
+	source, err := testsource.Read(j.Dir)
 	if err != nil {
 		return err
 	}
+	bubbles := source.Simulations()
+	others := slices.DeleteFunc(source.Tests(), func(name string) bool { return slices.Contains(bubbles, name) })
 	top, subtests := splitRun(flagValue(j.Args, "-run"))
 	wanted, err := regexp.Compile(top)
 	if err != nil {
@@ -69,9 +73,12 @@ func (j Job) runBubbles(ctx context.Context, tmp string, tests []string, subtest
 	if err := compile.Run(); err != nil {
 		return fmt.Errorf("compile the tests of %s: %w", j.Dir, err)
 	}
-	// The timeout is for each process, not for all of them.
-	each := fmt.Sprintf("%s -first=%d -seeds=%d -timeout=%s", j.Exec, j.Seeds.First, j.Seeds.Count, cmp.Or(flagValue(j.Args, "-timeout"), "10m"))
-	return j.goTest(ctx, tool, tests, subtests, "-exec="+each, "-timeout=0")
+	timeout := cmp.Or(flagValue(j.Args, "-timeout"), "10m") // for each process, not for all of them
+	failures := filepath.Join(tmp, "failures")
+	each := fmt.Sprintf("%s -first=%d -seeds=%d -timeout=%s '-failures=%s'",
+		j.Exec, j.Seeds.First, j.Seeds.Count, timeout, failures)
+	err = j.goTest(ctx, tool, tests, subtests, "-exec="+each, "-timeout=0")
+	return errors.Join(err, j.printReplays(failures, subtests))
 }
 
 func (j Job) goTest(ctx context.Context, tool overlay.Tool, tests []string, subtests string, flags ...string) error {
