@@ -12,11 +12,11 @@ type batch struct {
 	command []string
 }
 
-// batches returns the commands for the pending units. Packages share a command where they can, because
+// batches returns the commands for some of its units. Packages share a command where they can, because
 // it loads their dependencies once, and tests them side by side.
-func (j *job) batches() (batches []batch) {
+func (j *job) batches(units []*unit) (batches []batch) {
 	byPackage := map[string][]*unit{}
-	for _, u := range j.pending() {
+	for _, u := range units {
 		if j.script != "" {
 			return []batch{{j.units, []string{j.script}}}
 		}

@@ -20,7 +20,7 @@ func TestBatchesRunExactlyThePendingTests(t *testing.T) {
 			j.units = append(j.units, &unit{pkg: pkg, test: test})
 		}
 		var got []string
-		for _, b := range j.batches() {
+		for _, b := range j.batches(j.units) {
 			command := strings.TrimPrefix(strings.Join(b.command, " "), "go test ")
 			got = append(got, strings.Replace(command, " -json -vet=off -timeout=0 -count=1", "", 1))
 		}

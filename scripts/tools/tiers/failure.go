@@ -9,15 +9,11 @@ import (
 // failure is a test, or a package beyond its tests, that failed.
 type failure struct {
 	name, output string
-	again        string // the command that runs it alone
+	again        string // the lines that tell how to run it again
 }
 
 func (f failure) String() string {
-	text := "--- FAIL " + f.name + "\n" + f.output
-	if f.again != "" {
-		text += "    alone: " + f.again + "\n"
-	}
-	return text
+	return "--- FAIL " + f.name + "\n" + f.output + f.again
 }
 
 // summaryLines is how many of a failed test's messages the last lines of a run repeat.

@@ -92,7 +92,8 @@ func TestGoCacheIsNotUsedWhereItIsBlind(t *testing.T) {
 	must(t, err)
 	for fresh, want := range map[bool][]string{false: {"plain"}, true: nil} {
 		var cached []string
-		for _, b := range p.newJob(tier{packages: "./...", fresh: fresh}).batches() {
+		j := p.newJob(tier{packages: "./...", fresh: fresh})
+		for _, b := range j.batches(j.units) {
 			for _, u := range b.units {
 				if !slices.Contains(b.command, "-count=1") {
 					cached = append(cached, u.pkg)

@@ -6,6 +6,8 @@
 //  2. plan.go leaves out those that record.go has as passed.
 //  3. run.go runs the others in the lanes of lanes.go. No test is ended for being slow, only for silence.
 //  4. report.go prints failures, flaky tests, skips and times.
+//
+// With -repeat, repeat.go searches the gate for tests that pass by luck instead.
 package main
 
 import (
@@ -19,22 +21,32 @@ import (
 
 func main() {
 	var opts options
-	name := flag.String("gate", "quick", "quick, ci, all, release or soak")
+	flag.StringVar(&opts.gate, "gate", "quick", "quick, ci, all, release or soak")
 	strict := flag.Bool("strict", false, "fail if a test lacks root or a program, as the gates ci, all and release do")
 	flag.BoolVar(&opts.again, "again", false, "ignore the recorded results, and replace them")
 	flag.BoolVar(&opts.list, "list", false, "only print the tiers, and how many of their tests would run")
+	flag.DurationVar(&opts.repeat, "repeat", 0, "repeat the tests that have goroutines, timers or processes for this long")
+	flag.StringVar(&opts.since, "since", "", "with -repeat: only the tests that were added or touched since this commit")
 	flag.Parse()
 	opts.words = flag.Args()
-	g, ok := gates[*name]
+	if opts.repeat < 0 || (opts.since != "" && opts.repeat == 0) {
+		fmt.Fprintln(os.Stderr, "a search needs -repeat with a positive duration, such as -repeat=5m")
+		os.Exit(2)
+	}
+	g, ok := gates[opts.gate]
 	if !ok {
-		fmt.Fprintf(os.Stderr, "there is no gate %q, only quick, ci, all, release and soak\n", *name)
+		fmt.Fprintf(os.Stderr, "there is no gate %q, only quick, ci, all, release and soak\n", opts.gate)
 		os.Exit(2)
 	}
 	g.strict = g.strict || *strict
 
 	// An interrupt ends the tests, too, which are in sessions of their own.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := g.run(ctx, opts, &printer{to: os.Stdout})
+	run := g.run
+	if opts.repeat > 0 {
+		run = g.search
+	}
+	err := run(ctx, opts, &printer{to: os.Stdout})
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

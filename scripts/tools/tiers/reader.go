@@ -30,6 +30,7 @@ type outcome struct {
 	seconds  float64
 	skips    map[string]string
 	failures []failure
+	suspect  bool // it was running when its binary ended, and no other test has said why
 }
 
 // endFunc gets the outcome of a test. If test is empty, the package has
@@ -43,6 +44,8 @@ type reader struct {
 	end      endFunc
 	packages map[string]*packageState
 	failed   bool
+	// deterministic says whether simulations run on the deterministic runtime.
+	deterministic bool
 }
 
 // packageState is what a running test binary has said so far.
@@ -52,10 +55,11 @@ type packageState struct {
 	below    map[string]float64           // the seconds of each test's subtests
 	skips    map[string]map[string]string // by top-level test
 	failures map[string][]failure         // likewise
+	panicked bool                         // a test has failed with a panic, which ends the binary
 }
 
 func newReader(t tier, w io.Writer, end endFunc) *reader {
-	return &reader{tier: t, w: w, end: end, packages: map[string]*packageState{}}
+	return &reader{tier: t, w: w, end: end, packages: map[string]*packageState{}, deterministic: t.seeded()}
 }
 
 // read takes events, and prints all other lines.
@@ -67,6 +71,9 @@ func (r *reader) read(from io.Reader) error {
 		switch err := json.Unmarshal(lines.Bytes(), &e); {
 		case err != nil || e.Action == "":
 			fmt.Fprintln(r.w, lines.Text())
+			if strings.HasPrefix(lines.Text(), otherVersion) {
+				r.deterministic = false
+			}
 		case e.Action == "build-output":
 			fmt.Fprint(r.w, e.Output)
 		default:
@@ -117,7 +124,14 @@ func (r *reader) endTest(pkg string, e event) {
 		}
 		state.skips[top][name] = skipReason(state.output[e.Test])
 	case "fail":
-		state.failures[top] = append(state.failures[top], r.fail(name, state.output[e.Test], r.tier.again(pkg, e.Test)))
+		f := r.fail(name, state.output[e.Test], r.tier.again(pkg, e.Test, r.deterministic))
+		state.failures[top] = append(state.failures[top], f)
+	}
+	// Go credits a crash to the test that has printed last, even if that one has passed.
+	if crash := crashReport.Find(state.output[e.Test]); crash != nil && e.Action == "fail" {
+		state.panicked = true
+	} else {
+		state.output[""] = append(state.output[""], crash...)
 	}
 	delete(state.output, e.Test)
 	seconds := max(e.Elapsed, state.below[e.Test]) // Go leaves out the time of parallel subtests
@@ -128,8 +142,11 @@ func (r *reader) endTest(pkg string, e event) {
 	if e.Action == "pass" && seconds >= slowAfter {
 		fmt.Fprintf(r.w, "ok   %s (%.0f s)\n", name, seconds)
 	}
-	r.end(pkg, top, outcome{seconds, state.skips[top], state.failures[top]})
+	r.end(pkg, top, outcome{seconds: seconds, skips: state.skips[top], failures: state.failures[top]})
 }
+
+// crashReport matches what the runtime prints when it ends a process.
+var crashReport = regexp.MustCompile(`(?ms)^(panic|fatal error): .*`)
 
 // parent returns the running test that has started a subtest, whose own name may have slashes.
 func (s *packageState) parent(test string) string {
@@ -156,19 +173,29 @@ func (r *reader) endPackage(pkg string, e event) {
 	}
 	outside := state.output[""]
 	delete(state.output, "")
+	cutOff := map[string]bool{} // the top-level tests that were running
 	for _, test := range slices.Sorted(maps.Keys(state.output)) {
 		if state.paused[test] {
 			continue
 		}
 		top, _, _ := strings.Cut(test, "/")
+		cutOff[top] = true
+		if state.panicked {
+			continue
+		}
 		name := pkg + "." + test + ", which was running when its package ended"
-		f := r.fail(name, append(state.output[test], outside...), r.tier.again(pkg, test))
+		f := r.fail(name, append(state.output[test], outside...), r.tier.again(pkg, test, r.deterministic))
 		outside = nil
 		state.failures[top] = append(state.failures[top], f)
-		r.end(pkg, top, outcome{failures: state.failures[top]})
 	}
-	if len(state.failures) == 0 || strings.Contains(string(outside), finalCheckFailed) {
-		f := r.fail(pkg, outside, r.tier.again(pkg, ""))
+	for _, top := range slices.Sorted(maps.Keys(cutOff)) {
+		if failures := state.failures[top]; len(failures) > 0 { // the others get no outcome, and so run again
+			r.end(pkg, top, outcome{failures: failures, suspect: !state.panicked})
+		}
+	}
+	crashed := crashReport.Match(outside) && !state.panicked
+	if len(state.failures) == 0 || crashed || strings.Contains(string(outside), finalCheckFailed) {
+		f := r.fail(pkg, outside, r.tier.again(pkg, "", r.deterministic))
 		r.end(pkg, "", outcome{failures: []failure{f}})
 		return
 	}

@@ -15,8 +15,11 @@ import (
 
 // options is what the command line says about one run.
 type options struct {
+	gate        string
 	words       []string
 	again, list bool
+	repeat      time.Duration
+	since       string
 }
 
 var (
@@ -133,47 +136,10 @@ func (r *runner) runJob(ctx context.Context, j *job, title string) {
 	}
 	fmt.Fprintf(r.out, "--- %s %s: %d to run\n", title, j.name, count)
 	start := time.Now()
-	for _, b := range j.batches() {
-		r.runBatch(ctx, j, b)
-	}
+	r.runUnits(ctx, j, j.pending())
 	took := time.Since(start)
 	j.took += took
 	fmt.Fprintf(r.out, "--- %s %s: %d of %d passed in %.0f s\n", title, j.name, count-len(j.pending()), count, took.Seconds())
-}
-
-func (r *runner) runBatch(ctx context.Context, j *job, b batch) {
-	defer r.recorder.flush()
-	ended := map[*unit]bool{}
-	end := func(pkg, test string, o outcome) {
-		if len(o.failures) > 0 && ctx.Err() != nil {
-			return // the interrupt has caused them
-		}
-		for _, u := range b.units {
-			ownFailure := ended[u] && !u.result.Passed
-			if u.pkg == pkg && (u.test == test || (test == "" && !ownFailure)) {
-				ended[u] = true
-				u.end(o)
-				r.recorder.add(u.result)
-			}
-		}
-	}
-	events := newReader(j.tier, r.out, end)
-	start := time.Now()
-	cpu, err := j.execute(ctx, b.command, events, r.out)
-	j.cpu += cpu
-	switch {
-	case err == nil && j.script != "":
-		end(j.script, "", outcome{seconds: time.Since(start).Seconds()})
-	case err != nil && !events.failed:
-		// No test explains the failure. It counts for those that were left, or else for all.
-		failures := []failure{{name: fmt.Sprintf("tier %s: %s: %v", j.name, b.command[0], err)}}
-		complete := len(ended) == len(b.units)
-		for _, u := range b.units {
-			if complete || !ended[u] {
-				end(u.pkg, u.test, outcome{failures: failures})
-			}
-		}
-	}
 }
 
 // end notes the outcome of an attempt.

@@ -83,7 +83,7 @@ func TestGateRunsOnlyWhatHasNotPassed(t *testing.T) {
 		"flaky":     {{fault: "B=fail", ran: "ABC", err: errFailed}, {ran: "B", says: "FLAKY a.TestB"}, {says: "bad luck"}},
 		"rerun":     {{gate: gate{rerun: true}, fault: "B=fail", ran: "ABCB", says: "FLAKY a.TestB"}},
 		"broken":    {{gate: gate{rerun: true}, fault: "B=always", ran: "ABCB", says: "0 flaky", err: errFailed}},
-		"crash":     {{fault: "B=crash", ran: "AB", says: "1 did not run", err: errFailed}, {ran: "BC", says: "1 flaky"}},
+		"crash":     {{fault: "B=crash", ran: "ABC", says: "2 passed, 1 failed", err: errFailed}, {ran: "B", says: "1 flaky"}},
 		"interrupt": {{fault: "B=hang", ran: "AB", err: errInterrupted}, {ran: "BC", says: "0 flaky"}},
 		"edit":      {{fault: "A=edit", ran: "ABC", says: "go.mod has changed"}, {ran: "ABC"}},
 		"leak":      {{fault: "leak=", ran: "ABC", err: errFailed}, {ran: "ABC", says: "1 flaky"}},

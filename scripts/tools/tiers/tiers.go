@@ -81,19 +81,3 @@ func (t tier) command(packages []string, more ...string) []string {
 	}
 	return slices.Concat(words, packages, more, strings.Fields(t.flags))
 }
-
-// again is the command that runs one test, or all of a package, as the tier did.
-func (t tier) again(pkg, test string) string {
-	cgo := "CGO_ENABLED=0 "
-	if t.races() {
-		cgo = "CGO_ENABLED=1 "
-	}
-	if t.seeded() {
-		test, _, _ = strings.Cut(test, "/") // a subtest replays only after those before it
-	}
-	flags := []string{"-count=1"}
-	if test != "" {
-		flags = append(flags, "-run '^"+strings.ReplaceAll(test, "/", "$/^")+"$'")
-	}
-	return "(. " + runnerDir + "goenv; " + cgo + strings.Join(t.command([]string{"./" + pkg}, flags...), " ") + ")"
-}
