@@ -79,7 +79,7 @@ func TestSearchLimitsItsClusters(t *testing.T) {
 // luckyTests fail with only one value of GOMAXPROCS, or are not repeated.
 const luckyTests = `package a
 
-import ("os"; "runtime"; "testing"; "time")
+import ("os"; "os/signal"; "runtime"; "testing"; "time")
 
 func TestLucky(t *testing.T) {
 	time.Sleep(time.Millisecond)
@@ -88,6 +88,7 @@ func TestLucky(t *testing.T) {
 func TestSound(t *testing.T) {
 	time.Sleep(200 * time.Millisecond)
 	if _, err := os.Stat("a_test.go"); err != nil || !testing.Short() { t.Error("wrong directory or flags") }
+	if signal.Ignored(os.Interrupt) { t.Error("SIGINT is ignored") }
 }
 func TestPure(t *testing.T) {}
 `

@@ -25,7 +25,8 @@ type subject struct {
 	tier      tier
 	pkg, test string
 	marks     marks
-	program   []string // runs the package's tests, and prints the events of go test -json
+	converter string   // the path of test2json, which runs a test binary and prints the events of go test -json
+	program   []string // the test binary, with the tier's flags
 
 	// The queue's lock guards the rest.
 	turns, running int
@@ -148,7 +149,8 @@ func buildBinaries(ctx context.Context, subjects []*subject, dir string, out io.
 	for _, s := range subjects {
 		buildFlags, testFlags := s.tier.splitFlags()
 		binary := filepath.Join(dir, hash(s.pkg, buildFlags), path.Base(s.pkg)+".test")
-		s.program = append([]string{strings.TrimSpace(string(converter)), "-t", "-p", module + s.pkg, binary}, testFlags...)
+		s.converter = strings.TrimSpace(string(converter))
+		s.program = append([]string{binary}, testFlags...)
 		if begun[binary] {
 			continue
 		}
@@ -173,8 +175,10 @@ func buildBinaries(ctx context.Context, subjects []*subject, dir string, out io.
 // command returns the words that run the turn in its package's directory, as go test does.
 func (t turn) command() []string {
 	s := t.subject
-	environment := []string{"env", "-C", s.pkg, "-u", "PWD", fmt.Sprint("GOMAXPROCS=", t.threads)}
-	return slices.Concat(environment, s.program, []string{
+	converter := []string{s.converter, "-t", "-p", module + s.pkg}
+	// test2json ignores SIGINT, and the programs that a test starts would inherit that.
+	environment := []string{"env", "--default-signal", "-C", s.pkg, "-u", "PWD", fmt.Sprint("GOMAXPROCS=", t.threads)}
+	return slices.Concat(converter, environment, s.program, []string{
 		"-test.v=test2json", "-test.paniconexit0", "-test.failfast",
 		"-test.run=" + anyOf([]string{s.test}), fmt.Sprint("-test.count=", t.count),
 	})
