@@ -33,6 +33,27 @@ type holder struct {
 	Node string `json:"node"`
 	// Gone is when the node was first found to lack the image, or to have left the cluster.
 	Gone time.Time `json:"gone,omitzero"`
+	// Order numbers the rounds that have set Gone, because a wrong clock can put their dates out of order.
+	// It is 0 if an earlier release has written the catalog.
+	Order uint64 `json:"order,omitempty"`
+}
+
+// outlasts says whether h has had its image at least as long as the other holder.
+func (h holder) outlasts(other holder) bool {
+	if h.Gone.IsZero() || other.Gone.IsZero() {
+		return h.Gone.IsZero()
+	}
+	return cmp.Or(cmp.Compare(h.Order, other.Order), h.Gone.Compare(other.Gone)) >= 0
+}
+
+// nextOrder returns a number above that of all holders.
+func (c *catalog) nextOrder() (order uint64) {
+	for _, e := range c.Images {
+		for _, h := range e.Holders {
+			order = max(order, h.Order)
+		}
+	}
+	return order + 1
 }
 
 func (c *catalog) find(id imported.ID) *entry {
@@ -49,6 +70,7 @@ func (c *catalog) find(id imported.ID) *entry {
 // step explains is replaced if it is in the future.
 func (c *catalog) observe(s survey, round Round) {
 	age := func(date time.Time) time.Duration { return round.Now.Sub(round.Steps.Adjust(date, round.Now)) }
+	order := c.nextOrder()
 	for i := range c.Images {
 		e := &c.Images[i]
 		present := s.holders(e.ID)
@@ -60,8 +82,11 @@ func (c *catalog) observe(s survey, round Round) {
 		for j := range e.Holders {
 			switch h := &e.Holders[j]; {
 			case slices.Contains(present, h.Node):
-				h.Gone = time.Time{}
-			case !s.silent[h.Node] && (h.Gone.IsZero() || age(h.Gone) < 0):
+				*h = holder{Node: h.Node}
+			case !s.silent[h.Node] && h.Gone.IsZero():
+				h.Gone = round.Now
+				h.Order = order
+			case !s.silent[h.Node] && age(h.Gone) < 0:
 				h.Gone = round.Now
 			}
 		}
@@ -83,15 +108,15 @@ func (c *catalog) observe(s survey, round Round) {
 func (c *catalog) savedFrom(e *entry, recorded map[string]string) (nodes []string) {
 	for _, h := range e.Holders {
 		var last, named *entry
-		var lastGone time.Time
+		var lastHolder holder
 		for i := range c.Images {
 			other := &c.Images[i]
 			j := slices.IndexFunc(other.Holders, func(o holder) bool { return o.Node == h.Node })
 			if other.Name != e.Name || j < 0 {
 				continue
 			}
-			if gone := other.Holders[j].Gone; last == nil || gone.IsZero() || !lastGone.IsZero() && !gone.Before(lastGone) {
-				last, lastGone = other, gone
+			if last == nil || other.Holders[j].outlasts(lastHolder) {
+				last, lastHolder = other, other.Holders[j]
 			}
 			if other.Digest == recorded[e.Name] {
 				named = other

@@ -105,3 +105,40 @@ func TestNodeGetsOneImageForAName(t *testing.T) {
 		}
 	}
 }
+
+// The node has the first image, then the second, and then leaves. The clock is wrong in one of the last two rounds.
+func TestWrongClockRestoresNoOlderImage(t *testing.T) {
+	const wrong = 6000 * time.Hour
+	for name, dates := range map[string][2]time.Time{
+		"ahead at the import":       {start.Add(wrong), start.Add(time.Hour)},
+		"behind when the node left": {start.Add(time.Hour), start.Add(-wrong)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := catalog{Images: []entry{{ID: first}}}
+			round := Round{Now: start, Retention: 10 * time.Hour}
+			c.observe(surveyOf(map[string]imported.ID{"a": first}), round)
+			c.Images = append(c.Images, entry{ID: second})
+			for i, s := range []survey{surveyOf(map[string]imported.ID{"a": second}), surveyOf(nil)} {
+				round.Steps = round.Steps.With(fsm.Step{From: round.Now.Add(time.Minute), To: dates[i]})
+				round.Now = dates[i].Add(time.Minute)
+				c.observe(s, round)
+			}
+			older, newer := c.savedFrom(c.find(first), nil), c.savedFrom(c.find(second), nil)
+			if older != nil || !slices.Equal(newer, []string{"a"}) {
+				t.Errorf("the older image goes to %v and the newer one to %v, want only the newer one on a", older, newer)
+			}
+		})
+	}
+}
+
+func TestHoldersOfAnEarlierReleaseAreOrderedByDate(t *testing.T) {
+	c := catalog{Images: []entry{
+		{ID: first, Holders: []holder{{Node: "a", Gone: start.Add(time.Hour)}, {Node: "b", Gone: start}}},
+		{ID: second, Holders: []holder{{Node: "a", Gone: start}, {Node: "b"}}},
+	}}
+	c.observe(surveyOf(nil), Round{Now: start.Add(2 * time.Hour), Retention: 10 * time.Hour})
+	gotFirst, gotSecond := c.savedFrom(c.find(first), nil), c.savedFrom(c.find(second), nil)
+	if !slices.Equal(gotFirst, []string{"a"}) || !slices.Equal(gotSecond, []string{"b"}) {
+		t.Errorf("got %v and %v, want a and b", gotFirst, gotSecond)
+	}
+}
