@@ -283,8 +283,8 @@ func (m *members) configuration() (configuration, error) {
 	if err != nil {
 		return configuration{}, fmt.Errorf("look for the configuration in the snapshots: %w", err)
 	}
-	for _, s := range snapshots {
-		index = max(index, s.ConfigurationIndex)
+	if len(snapshots) > 0 { // only the newest counts, because a recovery starts again at index 1
+		index = max(index, snapshots[0].ConfigurationIndex)
 	}
 	if index == 0 {
 		return configuration{}, fmt.Errorf("%w: it has not applied the configuration", ErrNotLeader)

@@ -180,8 +180,18 @@ func (r *recovery) run(now time.Time) error {
 		r.out.Revision = r.store.View().Revision()
 		return err
 	}}
-	err := raft.RecoverCluster(rc, machine, r.files.Log, r.files.Stable, r.files.Snapshots, transport, one)
+	err := raft.RecoverCluster(rc, machine, r.files.Log, r.files.Stable, afterLog{r.files.Snapshots}, transport, one)
 	return errors.Join(err, transport.Close())
+}
+
+// afterLog puts the snapshot of a recovery one entry after the log's end. If the recovery dies before it has deleted
+// the log, the next start does that. A server that joins would otherwise replay the log, and miss the new epoch.
+type afterLog struct{ raft.SnapshotStore }
+
+func (s afterLog) Create(
+	version raft.SnapshotVersion, index, term uint64, servers raft.Configuration, at uint64, t raft.Transport,
+) (raft.SnapshotSink, error) {
+	return s.SnapshotStore.Create(version, index+1, term, servers, at, t)
 }
 
 // epochMachine opens what is sealed, and begins a new epoch when the log has

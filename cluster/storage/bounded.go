@@ -90,6 +90,13 @@ func newBoundedLog(log raft.LogStore, cfg *Config, s *Snapshots) (*boundedLog, e
 		case index < last && next.Term < entry.Term:
 			return nil, damaged("entry %d: %w", next.Index, errTermOrder(next.Term, entry.Term))
 		}
+		if !diverged && s.supersedes(&entry) {
+			if err := l.delete(first, snapshot); err != nil {
+				return nil, err
+			}
+			first, sizes = snapshot+1, sizes[:last-snapshot]
+			break
+		}
 		sizes, next = append(sizes, entrySize(&entry)), entry
 		diverged = diverged || index == snapshot && entry.Term != snapshotTerm
 	}

@@ -17,6 +17,8 @@ type Snapshots struct {
 	Seconds *prometheus.HistogramVec
 	log     *boundedLog // nil until it is open
 	suspect func()      // called when one may be damaged
+	// firstMembers says that the last snapshot at the start had the configuration of entry 1, as a recovery's has.
+	firstMembers bool
 
 	mu     sync.Mutex
 	index  uint64 // last entry in the last one
@@ -42,7 +44,15 @@ func newSnapshots(store raft.SnapshotStore) (*Snapshots, error) {
 			s.index, s.term, s.size = meta.Index, meta.Term, uint64(max(meta.Size, 0))
 		}
 	}
+	s.firstMembers = len(list) > 0 && list[0].ConfigurationIndex == 1
 	return s, nil
+}
+
+// supersedes reports whether an entry proves that the last snapshot comes from a recovery, and not from the log: the
+// entry has changed the members, and the snapshot has reset them. An interrupted recovery of an earlier release left that.
+func (s *Snapshots) supersedes(entry *raft.Log) bool {
+	latest, _ := s.Latest()
+	return s.firstMembers && entry.Type == raft.LogConfiguration && entry.Index > 1 && entry.Index <= latest
 }
 
 // Timed notes how long a step takes; the function that it returns notes its

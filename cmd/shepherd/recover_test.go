@@ -168,6 +168,44 @@ func TestRecoverRefusesWrongState(t *testing.T) {
 	a.checkEpoch(5, last)
 }
 
+// TestInterruptedRecoveryAcceptsJoins puts the log back after a recovery, which is the state of one that
+// has died between its snapshot and the log's deletion. An earlier snapshot has the old members, and a
+// server that replayed the log would lack the new epoch.
+func TestInterruptedRecoveryAcceptsJoins(t *testing.T) {
+	a := newServer(t, "a").run(t, "--bootstrap", "--snapshot-threshold=20", "--snapshot-interval=1s")
+	a.awaitReady()
+	b := newServer(t, "b").joinVia(t, a)
+	a.awaitVoters(2)
+	snapshots := func() []string {
+		paths, err := filepath.Glob(filepath.Join(a.dir, "snapshots", "*[0-9]"))
+		noError(t, err)
+		return paths
+	}
+	before := snapshots()
+	last := a.writeSecrets(1, 25)
+	eventually(t, time.Minute, "a snapshot with both members", func() error {
+		if slices.Equal(snapshots(), before) {
+			return errors.New("there is no new snapshot")
+		}
+		return nil
+	})
+	b.kill()
+	a.kill()
+	path := filepath.Join(a.dir, "raft.db")
+	log, err := os.ReadFile(path)
+	noError(t, err)
+	if p := start(t, nil, "recover", "--data-dir", a.dir); p.wait(time.Minute) != 0 {
+		t.Fatalf("recover: %s", p.out)
+	}
+	noError(t, os.WriteFile(path, log, 0o600))
+
+	a.run(t).awaitReady()
+	b.run(t)
+	c := newServer(t, "c").joinVia(t, a)
+	a.awaitVoters(3)
+	c.checkEpoch(25, last)
+}
+
 // TestRecoveredCopyLeavesTheBackupsAlone recovers a copy of a server that could not reach the others.
 func TestRecoveredCopyLeavesTheBackupsAlone(t *testing.T) {
 	u, dir, shared := newBackupUser(t), t.TempDir(), t.TempDir()
