@@ -99,3 +99,36 @@ func TestClaimGetsTheDefaultClass(t *testing.T) {
 	f.want(f.do("POST", claims, codec.TypeJSON, `{"metadata":{"name":"silent"},`+spec+`}}`), http.StatusCreated, `"storageClassName":"fast"`)
 	f.want(f.do("POST", claims, codec.TypeJSON, `{"metadata":{"name":"none"},`+spec+`,"storageClassName":""}}`), http.StatusCreated, `"storageClassName":""`)
 }
+
+// A pod waits for its volume's record, so no rule for manifests may apply to that.
+func TestVolumeRecordSkipsAdmission(t *testing.T) {
+	t.Parallel()
+	refuse := func(_ *hookRequest, out *hookResponse) { out.Allowed = false }
+	for name, deny := range map[string]func(*fixture){
+		"a policy": func(f *fixture) {
+			f.boundPolicy("validating", "persistentvolumes",
+				`"validations":[{"expression":"has(object.metadata.labels)"}]`, `,"validationActions":["Deny"]`)
+		},
+		"a validating webhook": func(f *fixture) { f.webhook("validating", "no", "persistentvolumes", refuse) },
+		"a mutating webhook":   func(f *fixture) { f.webhook("mutating", "no", "persistentvolumes", refuse) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.raiseLevel()
+			v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "here"}}
+			v.Finalizers = []string{resource.FinalizerLocalData}
+			v.Spec.Local, v.Spec.NodeAffinity = &corev1.LocalVolumeSource{Path: "here"}, resource.OnNode("n1")
+			f.put(v)
+			deny(f)
+			const path = "/api/v1/persistentvolumes/here"
+			const record = `{"metadata":{"annotations":{"shepherd.io/volume-state":"Created",
+				"shepherd.io/volume-directory":"{}"}}}`
+			if r := f.do("PATCH", path, mergeType, record); !strings.Contains(string(r.body), "denied") {
+				t.Errorf("an administrator's write is not denied: %d %s", r.code, r.body)
+			}
+			f.want(f.as("node:n1", "PATCH", path, mergeType, record), http.StatusOK, "volume-directory")
+			const label = `{"metadata":{"labels":{"a":"b"}}}`
+			f.want(f.as("node:n1", "PATCH", path, mergeType, label), http.StatusForbidden, "may only report")
+		})
+	}
+}

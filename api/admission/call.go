@@ -53,7 +53,7 @@ func (c *Chain) extend(ctx context.Context, r *Request, mutating bool) error {
 		return nil
 	}
 	e := c.Extensions()
-	if e == nil || detectsClone(r) {
+	if e == nil || detectsClone(r) || reportsOnVolume(r) {
 		return nil
 	}
 	if e.err != nil && r.Kind.GVK.Group != registration.GroupName {

@@ -58,6 +58,13 @@ func detectsClone(r *Request) bool {
 	return apiequality.Semantic.DeepEqual(rest(node), rest(old))
 }
 
+// reportsOnVolume reports whether an agent updates a PersistentVolume. It may only keep the records of its own
+// volumes, and a pod waits for those. That skips admission, so that a rule for manifests cannot stop a database.
+func reportsOnVolume(r *Request) bool {
+	_, isVolume := r.Object.(*corev1.PersistentVolume)
+	return isVolume && r.Operation == Update && fromNode(r)
+}
+
 // failOpenScope returns which webhooks cannot fail the request: allWebhooks, those whose Service
 // is in the returned namespace, or "" for none.
 func (k *call) failOpenScope() (string, error) {
