@@ -347,7 +347,9 @@ func (a *Agent) Run(stopCh <-chan struct{}) (err error) {
 	c.run(working, local)
 	if errors.Is(context.Cause(working), nodestatus.ErrClone) {
 		clones.Idle(ctx)
+		return nil
 	}
+	c.localVolumes.Renew()
 	return nil
 }
 

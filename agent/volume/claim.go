@@ -96,8 +96,9 @@ func (m *Manager) RemoveLocal(ctx context.Context, volume *corev1.PersistentVolu
 	if err := tree.SetAside(m.fillDir(volume), m.cfg.LocalDir); err != nil { // so that no fill can end later
 		return err
 	}
+	notes := m.notesOf(volume.Name)
 	stamp := volumedir.StampFile(m.cfg.LocalDir, volume.Name)
-	if err := errors.Join(m.forgetOriginal(volume.Name), removeIfPresent(stamp)); err != nil {
+	if err := errors.Join(m.forgetOriginal(volume.Name), removeIfPresent(stamp), notes.Remove()); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {

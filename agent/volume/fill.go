@@ -108,13 +108,17 @@ func (m *Manager) FillLocal(ctx context.Context, volume *corev1.PersistentVolume
 	return errors.Join(syncPath(m.cfg.LocalDir, unix.Fsync), m.checkLocalDirLocked(false))
 }
 
-// stampFilled makes a restored directory the successor of the one in the volume's record.
+// stampFilled makes a restored directory the successor of the one in the volume's record, and ends a refusal.
 func (m *Manager) stampFilled(volume *corev1.PersistentVolume, filled string) error {
 	record, err := volumedir.Parse(volume.Annotations[handover.AnnotationVolumeDirectory])
 	if err != nil {
 		return fmt.Errorf("the annotation %s of volume %s is unreadable: %w", handover.AnnotationVolumeDirectory, volume.Name, err)
 	}
-	if record == nil {
+	_, refusal, err := m.notesOf(volume.Name).Read()
+	if err != nil {
+		return err
+	}
+	if record == nil && refusal == nil {
 		return nil // the next check adopts the directory
 	}
 	dir, err := volumedir.Open(filled, m.cfg.LocalDir, volume.Name)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
 	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/replica"
 )
 
 // inspection is a local volume's directory at one moment. Package volumedir has the rules.
@@ -24,7 +25,7 @@ type inspection struct {
 func (m *Manager) inspectLocal(volume *corev1.PersistentVolume) (localState, error) {
 	return m.withInspection(volume, func(in *inspection) error {
 		switch in.facts.Step(false) {
-		case volumedir.Begin, volumedir.End:
+		case volumedir.Begin, volumedir.Renew, volumedir.End:
 			in.due = true
 			return nil
 		case volumedir.Reseal:
@@ -43,8 +44,9 @@ func (m *Manager) advanceLocal(volume *corev1.PersistentVolume, mount string) (l
 		record, errStamp := in.take(in.facts.Step(starts), starts || in.facts.Claimed)
 		m.warnOfStamp(in.volume, errStamp)
 		in.propose(record)
-		if in.verdict == volumedir.Copied {
-			if err := volumedir.Supersede(in.path, *in.facts.Latest(), record); err != nil {
+		delete(m.overdue, in.volume)
+		if original := in.facts.Latest(); original != nil && !original.ID.Matches(record.ID) {
+			if err := volumedir.Supersede(in.path, *original, record); err != nil {
 				m.cfg.Logger.Warn("cannot mark the original of a moved volume as outdated", "volume", in.volume, "error", err)
 			}
 		}
@@ -62,12 +64,14 @@ func (m *Manager) advanceLocal(volume *corev1.PersistentVolume, mount string) (l
 func (in *inspection) take(step volumedir.Step, busy bool) (volumedir.Record, error) {
 	switch step {
 	case volumedir.Begin:
-		record, errBegin := in.dir.Begin(in.facts.Record, time.Now())
+		record, errBegin := in.dir.Begin(in.facts.Expected(), time.Now())
 		if busy {
 			return record, errors.Join(errBegin, in.dir.Unseal())
 		}
 		record, errEnd := in.dir.End(record)
 		return record, errors.Join(errBegin, errEnd)
+	case volumedir.Renew:
+		return in.dir.Begin(in.facts.Expected(), time.Now())
 	case volumedir.End:
 		return in.dir.End(*in.facts.Latest())
 	}
@@ -104,8 +108,15 @@ func (m *Manager) withInspection(volume *corev1.PersistentVolume, usable func(*i
 	} else if !isAbsent(err) {
 		return localState{}, err
 	}
-	if err := m.judgeLocked(in, volume); err != nil || in.problem != nil {
+	if err := m.judgeLocked(in, volume); err != nil {
 		return in.localState, err
+	}
+	m.noteVerdictLocked(in)
+	if in.problem != nil {
+		if expected := in.facts.Expected(); expected != nil {
+			in.propose(*expected) // the cluster may lack the end of the last use
+		}
+		return in.localState, nil
 	}
 	if err := errors.Join(m.forgetOriginal(in.volume), m.checkLocalDirLocked(true)); err != nil {
 		return localState{}, err
@@ -120,24 +131,27 @@ func (m *Manager) judgeLocked(in *inspection, volume *corev1.PersistentVolume) e
 	if errLocalDir != nil && !errors.Is(errLocalDir, errOtherLocalDir) {
 		return errLocalDir
 	}
-	if err := m.addUsesLocked(in); err != nil {
+	if err := errors.Join(m.addUsesLocked(in), m.addNotesLocked(in)); err != nil {
 		return err
 	}
 	record, errRecord := volumedir.Parse(volume.Annotations[handover.AnnotationVolumeDirectory])
 	in.facts.Record = record
 	in.facts.Accepted = handover.VolumeStateOf(volume.Annotations) == handover.VolumeAccepted
+	in.facts.Blocked = handover.VolumeStateOf(volume.Annotations).Blocks()
+	in.facts.Overdue = m.overdue[in.volume] || record != nil && in.facts.Latest().IsOverdue(time.Now())
 	in.facts.DiskLost = errors.Is(errLocalDir, errLocalDiskLost)
 	in.verdict = in.facts.Verdict()
 
 	in.state = handover.VolumeMissing
-	if in.verdict == volumedir.Outdated || in.verdict == volumedir.Replaced {
+	switch in.verdict {
+	case volumedir.Outdated, volumedir.Replaced, volumedir.Unfinished, volumedir.Relocated:
 		in.state = handover.VolumeDiverged
 	}
 	switch lacksVolumes := errLocalDir != nil && !in.facts.DiskLost; {
 	case lacksVolumes, in.facts.DiskLost && record == nil && !in.verdict.Usable():
 		in.problem = errLocalDir
 	case !in.verdict.Usable():
-		in.problem = m.explain(in)
+		in.problem = m.explain(in, replica.ClaimOf(volume))
 	case errRecord != nil && !in.facts.Accepted:
 		in.state = handover.VolumeDiverged
 		in.problem = fmt.Errorf("the annotation %s of volume %s is unreadable: %w",

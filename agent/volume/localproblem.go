@@ -9,25 +9,35 @@ import (
 )
 
 var (
-	errNoData   = errors.New("the data is not on this node")
-	errOutdated = errors.New("is not the directory that pods last used, so it may lack their last writes")
-	errDiverged = errors.New("was replaced while a pod used it, so it may lack that pod's last writes")
+	errNoData     = errors.New("the data is not on this node")
+	errOutdated   = errors.New("is not the directory that pods last used, so it may lack their last writes")
+	errDiverged   = errors.New("was replaced while a pod used it, so it may lack that pod's last writes")
+	errUnfinished = errors.New("is a copy that may lack files, because the agent has not seen it finish")
+	errRelocated  = errors.New("looks like the directory that pods last used")
+	errReverted   = errors.New("has returned to an earlier state, such as a snapshot, so it may lack the last writes")
 )
 
 // explain says why pods must not use a directory, and where the right one is. The text changes only with the
 // situation, because each change is a write to the cluster.
-func (m *Manager) explain(in *inspection) error {
+func (m *Manager) explain(in *inspection, claim string) error {
 	shown := datadir.Display(in.path)
 	latest := in.facts.Latest()
+	accept := fmt.Sprintf("`sheepctl volume accept %s --yes`", claim)
 	switch {
 	case in.verdict == volumedir.Absent:
 		return fmt.Errorf("%w: %s is missing%s", errNoData, shown, whereabouts(latest))
 	case in.verdict == volumedir.Bare:
 		return fmt.Errorf("%w: %s is another, empty directory%s", errNoData, shown, whereabouts(latest))
+	case in.verdict == volumedir.Relocated:
+		return fmt.Errorf("%s %w, but %s. If this is the same disk, in another adapter or machine, run %s. "+
+			"A clone or a snapshot may lack the last writes: then mount the original on %s",
+			shown, errRelocated, difference(latest.ID, in.dir.ID), accept, latest.Mount.Point)
 	case in.facts.Record != nil && latest.Mount.IsLost():
 		return fmt.Errorf("%s %w%s", shown, errOutdated, whereabouts(latest))
+	case in.verdict == volumedir.Unfinished:
+		return fmt.Errorf("%s %w. When the copy is complete, run %s", shown, errUnfinished, accept)
 	case in.facts.OtherKept:
-		return fmt.Errorf("%s %w. %s", shown, errDiverged, m.adviseOnKept(in, shown))
+		return fmt.Errorf("%s %w. %s", shown, errDiverged, m.adviseOnKept(in, shown, accept))
 	case in.facts.Record == nil && in.facts.Found.IsSuperseded():
 		return fmt.Errorf("%s %w%s", shown, errOutdated, whereabouts(in.facts.Found.Stamp))
 	case in.facts.Record == nil:
@@ -37,9 +47,20 @@ func (m *Manager) explain(in *inspection) error {
 	cause := errOutdated
 	if in.facts.Marked {
 		cause = errDiverged
+	} else if latest.ID.Matches(in.dir.ID) {
+		cause = errReverted
 	}
-	return fmt.Errorf("%s %w%s. Put that directory back, or stop the agent, run `shepherd cleanup` while it is in place, "+
-		"and copy it again with `cp -a`", shown, cause, whereabouts(latest))
+	return fmt.Errorf("%s %w%s. Put the latest directory back. If you copy its files instead, wait until the copy "+
+		"is complete, and run %s", shown, cause, whereabouts(latest), accept)
+}
+
+// difference says how the disk of a directory differs from the recorded one.
+func difference(recorded, found volumedir.ID) string {
+	if recorded.MatchesFileSystem(found) {
+		return fmt.Sprintf("only its disk's serial number differs: it is %q, and was %q",
+			found.Hardware, recorded.Hardware)
+	}
+	return fmt.Sprintf("the ID of its file system is %q, and was %q", found.FileSystem, recorded.FileSystem)
 }
 
 // whereabouts returns a sentence that names the disk of a record, or "".
@@ -58,14 +79,11 @@ func whereabouts(r *volumedir.Record) string {
 }
 
 // adviseOnKept says how to get the writes of an original that the agent has kept mounted.
-func (m *Manager) adviseOnKept(in *inspection, shown string) string {
+func (m *Manager) adviseOnKept(in *inspection, shown, accept string) string {
 	if isMount(in.path) {
 		return fmt.Sprintf("To keep those, run on the node: `umount %s`", shown)
 	}
 	advice := fmt.Sprintf("To keep those, scale its workload to 0, and run on the node, before any reboot or cleanup: "+
 		"`cp -aT %[2]s %[1]s.new && mv -T %[1]s %[1]s.outdated && mv -T %[1]s.new %[1]s`", shown, m.originalPath(in.volume))
-	if in.facts.Record == nil {
-		advice += ". Then accept the volume"
-	}
-	return advice
+	return advice + ". Then run " + accept
 }

@@ -132,7 +132,9 @@ func TestChangesByHandInTheRecordedDirectory(t *testing.T) {
 	m.wantState(handover.VolumeCreated)
 	m.sh(`touch "$1/note"`, volumePath)
 	m.wantState(handover.VolumeCreated) // it renews the seal
+	m.stopAgent()
 	m.sh(`mv "$1" original; cp -a original "$1"`, volumePath)
+	m.startAgent()
 	m.wantRows()
 }
 

@@ -9,7 +9,7 @@ import (
 )
 
 // A directory is sealed when its last pod has ended, so that a later copy can prove itself. That takes only
-// the directory's stamp, and no server.
+// the directory's stamp and the node's notes, and no server.
 
 // endUses must precede the removal of a pod's mounts, which are the only way to a hidden directory.
 func (m *Manager) endUses(uid string) (err error) {
@@ -58,22 +58,34 @@ func (m *Manager) SealLocal() error {
 	return err
 }
 
-// sealLocked leaves alone a directory without its own stamp, because that may be an early copy. A failure is
-// only logged: it must not keep a pod from being removed.
+// sealLocked only logs a failure, which must not keep a pod from being removed.
 func (m *Manager) sealLocked(path, volume string) {
+	m.warnOfStamp(volume, m.trySealLocked(path, volume))
+}
+
+// trySealLocked leaves alone a directory that was refused, or may be an early copy.
+func (m *Manager) trySealLocked(path, volume string) error {
 	dir, err := volumedir.Open(path, m.cfg.LocalDir, volume)
 	if isAbsent(err) {
-		return
+		return nil
 	}
 	if err != nil {
-		m.warnOfStamp(volume, err)
-		return
+		return err
 	}
 	defer dir.Close() // its writes were synced
-	if dir.HasOwnStamp() && !(dir.Stamp.Ended && dir.IsSealed()) {
-		_, err = dir.End(*dir.Stamp)
-		m.warnOfStamp(volume, err)
+	notes := m.notesOf(volume)
+	facts := volumedir.Facts{Found: &dir.Found}
+	if facts.Ended, facts.Refusal, err = notes.Read(); err != nil {
+		return err
 	}
+	if !isSameDir(path, filepath.Join(m.cfg.LocalDir, volume)) {
+		facts.Refusal = nil // that is for the directory which hides this one
+	}
+	if !facts.MayEnd() || dir.Stamp.Ended && dir.IsSealed() {
+		return nil
+	}
+	ended, err := dir.End(*dir.Stamp)
+	return errors.Join(err, notes.SaveEnd(ended))
 }
 
 // isSealed reports whether a pod's mount leads to a directory that is marked as unused.

@@ -112,6 +112,15 @@ func (m *Manager) SyncLocal(ctx context.Context, cached *corev1.PersistentVolume
 	return err
 }
 
+// RenewLocal is SyncLocal for an agent that stops. It also renews the record of a volume in use, so that every
+// earlier snapshot of the machine is refused, even if the cluster never learns of the pods' end.
+func (m *Manager) RenewLocal(ctx context.Context, cached *corev1.PersistentVolume) error {
+	m.local.Lock()
+	m.overdue[cached.Name] = true
+	m.local.Unlock()
+	return m.SyncLocal(ctx, cached)
+}
+
 // settleLocal does what the record of a volume asks for, and records the result. r is nil unless a pod starts.
 func (m *Manager) settleLocal(ctx context.Context, volume *corev1.PersistentVolume, r *request) (localState, error) {
 	var pod *corev1.Pod

@@ -164,6 +164,8 @@ func TestHiddenOriginal(t *testing.T) {
 		f.start(errDiverged)
 		advice := strings.Split(f.volume.Annotations[handover.AnnotationVolumeProblem], "`")[1]
 		allSucceed(t, exec.Command("sh", "-c", advice).Run())
+		f.start(errUnfinished)
+		f.accept()
 		f.wantData("late")
 	})
 	t.Run("the original returns", func(t *testing.T) {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
 	"github.com/shepherd-project/shepherd/agent/internal/replicas"
+	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
 	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/datadir"
 )
@@ -99,6 +100,10 @@ type Manager struct {
 	waiting sync.Map   // paths of mounts that the kernel waits for
 	held    sync.Map   // UIDs of pods, see exclusively
 	podDirs sync.Map   // *podDir by UID
+
+	// local guards these two, which are by volume.
+	atStart map[string]volumedir.Found // see localrefusal.go
+	overdue map[string]bool            // see RenewLocal
 }
 
 // New returns a manager; no volume is made before Setup.
@@ -112,7 +117,7 @@ func New(cfg Config) (*Manager, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	m := &Manager{cfg: cfg, metrics: newMetrics()}
+	m := &Manager{cfg: cfg, metrics: newMetrics(), atStart: findAtStart(cfg.LocalDir), overdue: map[string]bool{}}
 	if err := m.checkLocalDir(); err != nil {
 		cfg.Logger.Error("pods with local volumes cannot start", "error", err)
 	}

@@ -59,11 +59,11 @@ func (v *verdict) claimData(c check, claim *corev1.PersistentVolumeClaim) {
 	if blocked == nil {
 		return
 	}
-	remedy := "mount its disk, put the directory back, or run `sheepctl backup restore-volume %s/%s`. " +
-		"To start with an empty volume, run `sheepctl volume accept %[1]s/%[2]s`"
+	remedy := "mount its disk, or run `sheepctl backup restore-volume %s/%s`. " +
+		"After a complete copy of its files, or to start with an empty volume, run `sheepctl volume accept %[1]s/%[2]s`"
 	if handover.VolumeStateOf(blocked.Annotations) == handover.VolumeDiverged {
-		remedy = "bring back the directory that pods last used, as the message says; the pods then start by themselves. " +
-			"To go on with the present one, without the later writes, run `sheepctl volume accept %s/%s`"
+		remedy = "do as the message says; the pods start by themselves when their last directory is back. " +
+			"To go on with the present one, without the writes that it may lack, run `sheepctl volume accept %s/%s`"
 	}
 	// The agent writes this for people, and the remedy refers to it.
 	message := "node " + resource.NodeOfVolume(blocked) + ": " + blocked.Annotations[handover.AnnotationVolumeProblem]

@@ -31,6 +31,8 @@ const (
 	finalizerInUse = "kubernetes.io/pv-protection"
 	// checkInterval is how soon a missing directory is noticed, and a failed removal is retried.
 	checkInterval = 10 * time.Second
+	// renewTimeout is how long servers that do not respond can delay the agent's stop.
+	renewTimeout = 3 * time.Second
 )
 
 // Config configures a Manager.
@@ -65,7 +67,7 @@ func (l *Manager) Run(ctx context.Context) {
 	g.Go("volume watch", func(ctx context.Context) { l.cfg.RunReflector(ctx, "volume watch", l.Reflector()) })
 	// One loop does both, so that no directory is created after its removal.
 	g.Every("local volumes", checkInterval, l.kick, func(ctx context.Context) {
-		l.syncStates(ctx)
+		l.syncStates(ctx, l.cfg.Volumes.SyncLocal)
 		l.Reclaim(ctx)
 	})
 }
@@ -134,18 +136,31 @@ func (l *Manager) Find(name string) *corev1.PersistentVolume {
 	return l.known[name]
 }
 
+// Renew reports on the volumes a last time, after Run has returned. See volume.Manager.RenewLocal.
+func (l *Manager) Renew() {
+	ctx, cancel := context.WithTimeout(context.Background(), renewTimeout)
+	defer cancel()
+	l.syncStates(ctx, l.cfg.Volumes.RenewLocal)
+	if ctx.Err() != nil {
+		l.logger.Warn("cannot renew the records of the local volumes, because the servers have not responded in time")
+	}
+}
+
 // syncStates covers the volumes that no pod is about to mount.
-func (l *Manager) syncStates(ctx context.Context) {
+func (l *Manager) syncStates(ctx context.Context, report func(context.Context, *corev1.PersistentVolume) error) {
 	for _, v := range l.All() {
+		if ctx.Err() != nil {
+			return
+		}
 		_, foreign := l.cfg.Volumes.LocalPath(v)
 		released := v.DeletionTimestamp != nil && !slices.Contains(v.Finalizers, finalizerInUse)
 		converting := v.Annotations[replica.AnnotationConvert] != "" // any change would start its copy again
 		if foreign != nil || released || converting {
 			continue
 		}
-		err := l.cfg.Volumes.SyncLocal(ctx, v)
+		err := report(ctx, v)
 		if err != nil && ctx.Err() == nil && !apierrors.IsNotFound(err) {
-			l.logger.Warn("cannot report the state of a volume, retrying", "volume", v.Name, "error", err)
+			l.logger.Warn("cannot report the state of a volume", "volume", v.Name, "error", err)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -68,6 +69,9 @@ func (d *Dir) read() error {
 		return err
 	}
 	d.Modified = info.ModTime()
+	if st, ok := info.Sys().(*syscall.Stat_t); ok {
+		d.Changed = time.Unix(st.Ctim.Unix())
+	}
 	names, err := d.file.Readdirnames(2)
 	if err != nil && err != io.EOF {
 		return err
@@ -142,7 +146,7 @@ func (d *Dir) Unstamp() error {
 func (d *Dir) Begin(previous *Record, now time.Time) (Record, error) {
 	mount, errMount := d.Mount()
 	since := Facts{Record: previous, Found: &d.Found}.nextUse(now)
-	record, errStamp := d.stamp(Record{Volume: d.volume, ID: d.ID, Mount: mount, Since: since})
+	record, errStamp := d.stamp(Record{Volume: d.volume, ID: d.ID, Mount: mount, Since: since, Written: now.UnixNano()})
 	return record, errors.Join(errMount, errStamp)
 }
 
@@ -152,7 +156,10 @@ func (d *Dir) Unseal() error { return d.setModified(unix.Timespec{Nsec: unix.UTI
 // End ends the use that a record describes, and returns the new record. That is valid also with an error.
 // No pod may write to the directory any more.
 func (d *Dir) End(r Record) (Record, error) {
-	r.Ended = true
+	if !r.Ended {
+		r.Ended = true
+		r.Written = time.Now().UnixNano()
+	}
 	record, err := d.stamp(r)
 	return record, errors.Join(err, d.Seal(r))
 }

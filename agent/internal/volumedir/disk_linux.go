@@ -27,6 +27,9 @@ func identify(fd int) (ID, error) {
 	if fsid != 0 && fsid != unix.Mkdev(st.Dev_major, st.Dev_minor) { // XFS and others report the device number
 		id.FileSystem = fmt.Sprintf("%x", fsid)
 	}
+	if uint32(disk.Type) == unix.BTRFS_SUPER_MAGIC {
+		id.Subvolume = subvolumeOf(fd)
+	}
 	return id, nil
 }
 

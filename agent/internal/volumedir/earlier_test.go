@@ -28,7 +28,7 @@ func TestVolumesOfAnEarlierRelease(t *testing.T) {
 			record := mustParse(t, v.Annotations["shepherd.io/volume-directory"])
 			stamp := mustParse(t, header.PAXRecords["SCHILY.xattr."+Attribute])
 			itself := Facts{Record: record, Found: &Found{ID: stamp.ID, Stamp: stamp, Modified: header.ModTime}}
-			copied := Facts{Record: record, Found: &Found{ID: ID{Inode: "1"}, Modified: header.ModTime}}
+			copied := Facts{Record: record, AtStart: true, Found: &Found{ID: ID{Inode: "1"}, Modified: header.ModTime}}
 			got[v.Spec.ClaimRef.Name] = [2]Verdict{itself.Verdict(), copied.Verdict()}
 		}
 		if !maps.Equal(got, want) {

@@ -8,8 +8,9 @@ type Found struct {
 	// Stamp is nil unless it has one of this volume.
 	Stamp *Record
 	// Foreign says that it has another volume's stamp, because that volume's files were copied into it.
-	Foreign  bool
-	Modified time.Time
+	Foreign bool
+	// Modified is the mtime, and Changed the ctime.
+	Modified, Changed time.Time
 	// Empty ignores lost+found.
 	Empty bool
 }
@@ -28,6 +29,15 @@ type Facts struct {
 	Record *Record
 	// Found is nil if the path has no directory.
 	Found *Found
+	// Ended and Refusal are the node's [Notes].
+	Ended   *Record
+	Refusal *Refusal
+	// Blocked says that the cluster has a refusal.
+	Blocked bool
+	// AtStart says that the directory was there, with its present time, when the agent started.
+	AtStart bool
+	// Overdue says that a use which goes on needs a new record.
+	Overdue bool
 	// Accepted is an operator's consent to the directory as it is.
 	Accepted bool
 	// Claimed says that a pod has a mount of the volume, or is about to get one.
@@ -49,7 +59,7 @@ type Verdict string
 const (
 	// Recorded is the directory that pods last used.
 	Recorded Verdict = "recorded"
-	// Copied is a copy that began after the last use had ended.
+	// Copied is a copy that began after the last use had ended, and was put in place while the agent was stopped.
 	Copied Verdict = "copied"
 	// Adopted has an operator's consent, or belongs to a volume without a record.
 	Adopted Verdict = "adopted"
@@ -65,23 +75,38 @@ const (
 	Outdated Verdict = "outdated"
 	// Replaced has taken the path of a directory that a pod used.
 	Replaced Verdict = "replaced"
+	// Unfinished is a copy that may not be complete. Nothing else speaks against it.
+	Unfinished Verdict = "unfinished"
+	// Relocated differs from the recorded directory only in its disk's identity. That disk is attached in another
+	// way, or is a clone.
+	Relocated Verdict = "relocated"
 )
 
 // Usable reports whether pods may start.
 func (v Verdict) Usable() bool { return v == Recorded || v == Copied || v == Adopted }
 
-// Latest returns the newer of the record and the stamp, or nil. Without a record, only the directory's own
-// stamp counts.
-func (f Facts) Latest() *Record {
-	switch {
-	case f.Found == nil || f.Found.Stamp == nil:
-		return f.Record
-	case f.Record == nil && f.Found.HasOwnStamp():
-		return f.Found.Stamp
-	case f.Record != nil && f.Record.before(*f.Found.Stamp):
-		return f.Found.Stamp
+// Expected returns the record, or the node's note if the recorded directory has ended a later use. It is nil
+// without a record.
+func (f Facts) Expected() *Record {
+	if f.Record != nil && f.Ended != nil && f.Ended.ID.Matches(f.Record.ID) && f.Record.before(*f.Ended) {
+		return f.Ended
 	}
 	return f.Record
+}
+
+// Latest returns the newer of [Facts.Expected] and the stamp, or nil. Without a record, only the directory's own
+// stamp counts.
+func (f Facts) Latest() *Record {
+	expected := f.Expected()
+	switch {
+	case f.Found == nil || f.Found.Stamp == nil:
+		return expected
+	case expected == nil && f.Found.HasOwnStamp():
+		return f.Found.Stamp
+	case expected != nil && expected.before(*f.Found.Stamp):
+		return f.Found.Stamp
+	}
+	return expected
 }
 
 // Verdict judges the directory. The first rule that applies decides.
@@ -95,14 +120,77 @@ func (f Facts) Verdict() Verdict {
 		return Adopted
 	case f.Record == nil:
 		return f.verdictWithoutRecord()
-	case f.isLatest() && !f.OtherKept:
+	case f.isLatest() && !f.OtherKept && !f.isOverwrittenClone():
 		return Recorded
-	case f.Found.hasSeal(*f.Latest()):
+	case f.isSealed() && f.AtStart && !f.Blocked && !f.isRefused():
 		return Copied
+	case f.isRelocated() && !f.OtherKept:
+		return Relocated
+	case f.isSealed() && !f.Found.Empty:
+		return Unfinished
 	case f.OtherKept:
 		return Replaced
 	}
 	return f.refusal()
+}
+
+// isSealed reports whether the directory was copied after the latest use.
+func (f Facts) isSealed() bool { return f.Found.hasSeal(*f.Latest()) && !f.endedApart() }
+
+// isRefused reports whether the node's refusal stands. A later use has overtaken one that an old disk has kept.
+func (f Facts) isRefused() bool { return f.Refusal != nil && f.Refusal.Since >= f.expectedUse() }
+
+func (f Facts) expectedUse() int64 {
+	if expected := f.Expected(); expected != nil {
+		return expected.Since
+	}
+	return 0
+}
+
+// hasExpectedID reports whether the directory is the expected one, or a clone of it.
+func (f Facts) hasExpectedID() bool {
+	return f.Record != nil && f.Found != nil && f.Expected().ID.Matches(f.Found.ID)
+}
+
+// isOverwrittenClone reports whether a copy may have brought the right stamp into a refused clone.
+func (f Facts) isOverwrittenClone() bool { return f.hasExpectedID() && f.changedSinceStrictRefusal() }
+
+func (f Facts) changedSinceStrictRefusal() bool {
+	return f.isRefused() && f.Refusal.Strict && !f.Found.Changed.Before(f.Refusal.At)
+}
+
+// isRelocated reports whether only the disk's identity keeps the directory from being the recorded one.
+func (f Facts) isRelocated() bool {
+	id := f.Latest().ID
+	if id.Inode == "" || id.Inode != f.Found.ID.Inode || id.Matches(f.Found.ID) {
+		return false
+	}
+	return !f.lacksStamp()
+}
+
+// NewRefusal returns the note for a directory whose verdict is not usable, or nil if it needs no new one.
+func (f Facts) NewRefusal() *Refusal {
+	if f.Record == nil && !f.Blocked {
+		return nil // it may be a new volume
+	}
+	isClone := f.hasExpectedID() && !f.OtherInUse && !f.OtherKept
+	isVacant := f.Record == nil && (f.Found == nil || f.Found.Empty)
+	strict := isClone || isVacant
+	if f.isRefused() && (f.Refusal.Strict || !strict) {
+		return nil
+	}
+	return &Refusal{Since: f.expectedUse(), Strict: strict}
+}
+
+// MayEnd reports whether a directory without pods may be sealed, although the record is unknown.
+func (f Facts) MayEnd() bool {
+	if f.Refusal != nil || !f.Found.HasOwnStamp() {
+		return false // without its own stamp it may be an early copy
+	}
+	if f.Ended == nil || !f.Ended.Stamped || !f.Ended.ID.Matches(f.Found.ID) {
+		return true
+	}
+	return !f.Found.Stamp.before(*f.Ended) && !f.Found.Stamp.contradicts(*f.Ended)
 }
 
 // verdictWithoutRecord takes the directory for the volume, unless there is evidence against it.
@@ -114,8 +202,12 @@ func (f Facts) verdictWithoutRecord() Verdict {
 		return f.refusal()
 	case f.Found.HasOwnStamp():
 		return Recorded // the servers could not store the record yet
+	case !f.Blocked || f.InUse || !f.changedSinceStrictRefusal():
+		return Adopted
+	case f.Found.Empty:
+		return Bare
 	}
-	return Adopted
+	return Unfinished
 }
 
 func (f Facts) refusal() Verdict {
@@ -128,9 +220,10 @@ func (f Facts) refusal() Verdict {
 // isLatest reports whether the directory is the recorded one, and not an earlier clone of it.
 func (f Facts) isLatest() bool {
 	id := f.Latest().ID
-	if f.InUse { // a pod's mount leads to no clone, and a migration may give a running disk another serial number
-		id.Hardware = ""
-		return id.Matches(f.Found.ID)
+	if f.InUse {
+		id.Hardware = "" // a migration may give a running disk another serial number
+		// A pod's mount leads to a clone only if the machine has returned to a snapshot with its memory.
+		return id.Matches(f.Found.ID) && (f.Found.Stamp == nil || !f.lacksStamp())
 	}
 	if !id.Matches(f.Found.ID) {
 		return false
@@ -138,10 +231,16 @@ func (f Facts) isLatest() bool {
 	return f.Found.Foreign || !f.lacksStamp() // a clone has no stamp of another volume
 }
 
-// lacksStamp reports whether the directory should have a later stamp than it has.
+// lacksStamp reports whether the directory should have another stamp than it has.
 func (f Facts) lacksStamp() bool {
 	latest := f.Latest()
-	return latest.Stamped && (f.Found.Stamp == nil || f.Found.Stamp.before(*latest))
+	return latest.Stamped && (f.Found.Stamp == nil || f.Found.Stamp.before(*latest) || f.endedApart())
+}
+
+// endedApart reports whether the directory is a clone that was sealed where nobody knew of the original's end.
+func (f Facts) endedApart() bool {
+	latest := f.Latest()
+	return latest.Stamped && f.Found.Stamp != nil && f.Found.Stamp.contradicts(*latest)
 }
 
 // Step is what a usable directory needs.
@@ -152,6 +251,8 @@ const (
 	Keep Step = "keep"
 	// Begin makes a new record, which outdates all other directories.
 	Begin Step = "begin"
+	// Renew is Begin for a use that goes on. It outdates the snapshots of the directory.
+	Renew Step = "renew"
 	// End records that no pod uses the directory, and seals it.
 	End Step = "end"
 	// Reseal renews a seal that a power cut or an operator's change has removed.
@@ -170,6 +271,8 @@ func (f Facts) Step(starts bool) Step {
 		return Begin
 	case f.Claimed && (latest.Ended || sealed):
 		return Begin // a copy of a directory in use must not have a valid seal
+	case f.Claimed && f.Overdue && !starts:
+		return Renew
 	case f.Claimed:
 		return Keep
 	case !latest.Ended:

@@ -21,7 +21,7 @@ var (
 	seals  = strings.Fields("none older recorded later")
 )
 
-// verdicts has exactly one row for each directory with files that no pod has touched since the boot.
+// verdicts has exactly one row for each directory with files that the agent finds after a boot.
 const verdicts = `
 record                directory    stamp                           seal                  verdict
 none                  recorded     older|begun|ended               *                     recorded
@@ -36,7 +36,12 @@ unstamped             recorded     none|foreign|older|begun|ended  *            
 open|ended|unstamped  *            later                           *                     recorded
 
 open|ended|unstamped  clone|other  none|foreign|older|begun|ended  recorded              copied
-open|ended|unstamped  clone|other  none|foreign|older|begun|ended  none|older|later      outdated
+open|ended|unstamped  other        none|foreign|older|begun|ended  none|older|later      outdated
+open                  clone        begun|ended                     none|older|later      relocated
+open                  clone        none|foreign|older              none|older|later      outdated
+ended                 clone        ended                           none|older|later      relocated
+ended                 clone        none|foreign|older|begun        none|older|later      outdated
+unstamped             clone        none|foreign|older|begun|ended  none|older|later      relocated
 open                  recorded     none|older                      recorded              copied
 open                  recorded     none|older                      none|older|later      outdated
 ended                 recorded     none|older|begun                recorded              copied
@@ -65,7 +70,7 @@ func factsOf(record, directory, stamp, seal string) Facts {
 	if at, sealed := map[string]int64{"older": 100, "recorded": 200, "later": 300}[seal]; sealed {
 		found.Modified = use(at, id, true).seal()
 	}
-	f := Facts{Found: found}
+	f := Facts{Found: found, AtStart: true}
 	if record != "none" {
 		f.Record = use(200, recordedID, record == "ended")
 		f.Record.Stamped = record != "unstamped"
@@ -109,9 +114,10 @@ func verdictInTable(t *testing.T, columns []string) Verdict {
 }
 
 // withFlags returns what the flags make of a verdict in the table.
-func withFlags(f Facts, columns []string, v Verdict) Verdict {
+func withFlags(f Facts, columns []string, v, withoutSeal Verdict) Verdict {
 	hasRecord := f.Record != nil
-	ownLatest := columns[1] != "other" && columns[2] != "copied"
+	behind := columns[0] != "unstamped" && columns[2] == "older" || columns[0] == "ended" && columns[2] == "begun"
+	ownLatest := columns[1] != "other" && columns[2] != "copied" && !behind
 	latestSeal := "recorded"
 	if columns[2] == "later" || columns[2] == "copied" {
 		latestSeal = "later"
@@ -130,6 +136,18 @@ func withFlags(f Facts, columns []string, v Verdict) Verdict {
 	case hasRecord && f.InUse && ownLatest:
 		v = Recorded
 	}
+	if v == Copied && (!f.AtStart || f.Blocked) {
+		switch {
+		case withoutSeal == Relocated && !f.OtherKept:
+			v = Relocated
+		case !f.Found.Empty:
+			v = Unfinished
+		case f.OtherKept:
+			v = Replaced
+		default:
+			v = Bare
+		}
+	}
 	if v == Outdated && f.Found.Empty {
 		return Bare
 	}
@@ -139,13 +157,17 @@ func withFlags(f Facts, columns []string, v Verdict) Verdict {
 func TestEveryVerdict(t *testing.T) {
 	for columns := range allColumns() {
 		plain := verdictInTable(t, columns)
+		withoutSeal := verdictInTable(t, append(columns[:3:3], "none"))
 		f := factsOf(columns[0], columns[1], columns[2], columns[3])
-		flags := []*bool{&f.Found.Empty, &f.Accepted, &f.Claimed, &f.InUse, &f.OtherInUse, &f.OtherKept, &f.Marked, &f.DiskLost}
+		flags := []*bool{
+			&f.Found.Empty, &f.Accepted, &f.Claimed, &f.InUse, &f.OtherInUse, &f.OtherKept, &f.Marked, &f.DiskLost,
+			&f.AtStart, &f.Blocked,
+		}
 		for bits := range 1 << len(flags) {
 			for i, flag := range flags {
 				*flag = bits>>i&1 == 1
 			}
-			want := withFlags(f, columns, plain)
+			want := withFlags(f, columns, plain, withoutSeal)
 			if got := f.Verdict(); got != want {
 				t.Fatalf("%v with %+v: the verdict is %s, want %s", columns, f, got, want)
 			}
@@ -203,6 +225,39 @@ func TestUnknownHardwareMatches(t *testing.T) {
 	unknown := ID{FileSystem: "a", Inode: "1"}
 	if !unknown.Matches(recordedID) || !recordedID.Matches(unknown) || unknown.Matches(ID{FileSystem: "b", Inode: "1"}) {
 		t.Error("only the known parts of two IDs must decide")
+	}
+}
+
+func TestRenewal(t *testing.T) {
+	r := Record{Written: int64(100 * time.Hour)}
+	for hours, want := range map[float64]bool{100: false, 100.9: false, 101: true, 99.5: false, 3: true} {
+		if got := r.IsOverdue(time.Unix(int64(hours*3600), 0)); got != want {
+			t.Errorf("at %v hours it is overdue: %v", hours, got)
+		}
+	}
+	f := factsOf("open", "recorded", "begun", "none")
+	f.Claimed, f.Overdue = true, true
+	if got := []Step{f.Step(false), f.Step(true)}; !slices.Equal(got, []Step{Renew, Keep}) {
+		t.Errorf("the steps without and with a second pod are %v", got)
+	}
+}
+
+func TestBtrfsAcrossKernels(t *testing.T) {
+	usual, mixed := ID{FileSystem: "a", Subvolume: "a"}, ID{FileSystem: "a+device", Subvolume: "a"}
+	for name, c := range map[string]struct {
+		recorded, found ID
+		want            bool
+	}{
+		"another kernel":                   {usual, mixed, true},
+		"another device number":            {mixed, ID{FileSystem: "a+other", Subvolume: "a"}, true},
+		"v0.7.0, and the same kernel":      {ID{FileSystem: "a+device"}, mixed, true},
+		"v0.7.0, and then Linux 7.2":       {ID{FileSystem: "a"}, mixed, true},
+		"a snapshot of the subvolume":      {usual, ID{FileSystem: "b", Subvolume: "b"}, false},
+		"v0.7.0, and then such a snapshot": {ID{FileSystem: "a"}, ID{FileSystem: "b+device", Subvolume: "b"}, false},
+	} {
+		if c.recorded.Matches(c.found) != c.want || c.found.Matches(c.recorded) != c.want {
+			t.Errorf("%s: want a match: %v", name, c.want)
+		}
 	}
 }
 

@@ -1,18 +1,20 @@
 // Package volumedir decides whether a directory has the last writes of a local volume. It never looks at the
-// volume's files. Three things tell directories apart:
+// volume's files. Four things tell directories apart:
 //
 //   - The record says which directory is the volume, and since when. The cluster keeps it, where no disk can hide
-//     it. It changes before a pod starts, and after the last pod has ended.
+//     it. It changes before a pod starts, every hour while pods run, and after the last pod has ended.
 //   - The stamp is the same record in an extended attribute of the directory. It is written first. A cloned disk
 //     has the directory's ID, but its stamp falls behind. A restored cluster has a record that is behind the stamp.
 //   - The seal is a modification time that the directory gets when its last pod has ended. Each use has another.
 //     cp -a, tar and rsync -a read that time before the files, and keep it. So a copy has the seal only if it
-//     began after the last write, however often it was copied since.
+//     began after the last write, however often it was copied since. The copy may still be incomplete.
+//   - The node's [Notes] have the end of the last use, which the cluster may not have learned, and a refusal.
 //
 // [Facts] has the decisions, which are pure. [Dir] reads and writes a directory.
 package volumedir
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -23,6 +25,8 @@ import (
 // ID identifies a directory across reboots. A part is empty if the system does not report it.
 type ID struct {
 	FileSystem string `json:"fileSystem,omitempty"`
+	// Subvolume is set on Btrfs, where FileSystem depends on the kernel. Earlier releases compare only that.
+	Subvolume string `json:"subvolume,omitempty"`
 	// Inode is its number with its birth time or generation, because numbers are reused.
 	Inode string `json:"inode,omitempty"`
 	// Hardware is the disk's serial number or the like. Only this part differs on a cloned disk.
@@ -31,10 +35,20 @@ type ID struct {
 
 // Matches reports whether nothing tells two directories apart.
 func (id ID) Matches(other ID) bool {
-	if id.Hardware == "" || other.Hardware == "" {
-		id.Hardware = other.Hardware
+	return id.Inode == other.Inode && id.MatchesFileSystem(other) && id.MatchesHardware(other)
+}
+
+// MatchesFileSystem compares the file systems alone.
+func (id ID) MatchesFileSystem(other ID) bool {
+	if id.FileSystem == other.FileSystem {
+		return true
 	}
-	return id == other
+	return cmp.Or(id.Subvolume, id.FileSystem) == cmp.Or(other.Subvolume, other.FileSystem)
+}
+
+// MatchesHardware compares the disks alone. An unknown disk matches each.
+func (id ID) MatchesHardware(other ID) bool {
+	return id.Hardware == "" || other.Hardware == "" || id.Hardware == other.Hardware
 }
 
 // Mount names a disk for an operator.
@@ -50,8 +64,10 @@ type Record struct {
 	ID     ID     `json:"id"`
 	// Mount is where an operator finds the directory.
 	Mount Mount `json:"mount"`
-	// Since is when the latest use began, in Unix nanoseconds. It grows with each use, whatever the clock does.
+	// Since is when the latest use began or was renewed, in Unix nanoseconds. It grows, whatever the clock does.
 	Since int64 `json:"since"`
+	// Written is the node's time when the use began or ended, in Unix nanoseconds. An earlier release drops it.
+	Written int64 `json:"written,omitempty"`
 	// Ended says that the use is over.
 	Ended bool `json:"ended,omitempty"`
 	// Stamped is false if the disk did not take the stamp, because it was full or read-only.
@@ -86,6 +102,22 @@ func (r Record) before(other Record) bool {
 		return r.Since < other.Since
 	}
 	return !r.Ended && other.Ended
+}
+
+// contradicts reports whether two directories have each ended the same use, so that one of them is a clone.
+func (r Record) contradicts(other Record) bool {
+	if r.Since != other.Since || !r.Ended || !other.Ended {
+		return false
+	}
+	return r.Written != 0 && other.Written != 0 && r.Written != other.Written
+}
+
+// renewal is how long a use may keep its record. It limits the age of a snapshot that passes for the directory.
+const renewal = time.Hour
+
+// IsOverdue reports whether a use that goes on needs a new record. A large step of the clock makes it so, once.
+func (r Record) IsOverdue(now time.Time) bool {
+	return now.Sub(time.Unix(0, r.Written)).Abs() >= renewal
 }
 
 // sealRange is about 12 days, in seconds. Two uses get the same seal once in that many times.

@@ -47,6 +47,7 @@ func TestUndoMistakes(t *testing.T) {
 	laptop.ok("sheepctl -n shop delete pod -l app=db")
 	laptop.await("sheepctl -n shop get events | grep 'FailedMount.*was replaced'")
 	b.ok(advice)
+	laptop.ok("sheepctl volume accept shop/data --yes") // the advice ends with it
 	laptop.ok(ready)
 	b.ok("cat "+file, "later")
 }

@@ -269,7 +269,7 @@ func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Re
 	if v.heir != nil {
 		place = v.heir.host.label + ":" + v.heir.volumeDir() + "/" + v.Name
 	}
-	if v.claim != "" && v.Annotations[handover.AnnotationVolumeDirectory] != "" { // the agent refuses other data
+	if v.claim != "" { // the agent does not know when a copy is complete
 		place += " and run `sheepctl volume accept " + v.claim + "`"
 	}
 	otherwise := "accept an empty volume with `sheepctl volume accept " + v.claim + "`"
