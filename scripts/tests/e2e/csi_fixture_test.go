@@ -309,7 +309,10 @@ func (c *csiCluster) powerOff(w *daemons.Host) error {
 }
 
 // powerOn boots a worker with what a disk keeps: no mounts, cgroups or run directory.
-func powerOn(w *daemons.Host) error {
+func powerOn(w *daemons.Host) error { return powerOnWith(w, "true") }
+
+// powerOnWith runs a script in the worker's directory before the agent starts, in place of an fstab.
+func powerOnWith(w *daemons.Host, script string) error {
 	m, err := w.PowerOn()
 	if err != nil {
 		return err
@@ -318,5 +321,6 @@ func powerOn(w *daemons.Host) error {
 	for _, dir := range cgroupDirs(w.Cgroup[1:] + "*") {
 		err = errors.Join(err, removeCgroupTree(dir))
 	}
-	return errors.Join(err, os.RemoveAll(filepath.Join(w.Dir, "run")), bootWorker(w))
+	mounts := exec.Command("sh", "-ec", `cd "$0"; `+script, w.Dir)
+	return errors.Join(err, os.RemoveAll(filepath.Join(w.Dir, "run")), w.Run(mounts), bootWorker(w))
 }

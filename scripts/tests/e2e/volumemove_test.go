@@ -27,72 +27,105 @@ func awaitOutput(t *testing.T, p *clientProgram, command, pattern string) (group
 	return groups
 }
 
+// volumeMachine is a worker with one pod, which has a local volume.
+type volumeMachine struct {
+	t *testing.T
+	w *daemons.Host
+	p *clientProgram
+}
+
+func newVolumeMachine(t *testing.T, c *testCluster) volumeMachine {
+	return volumeMachine{t, c.workers[0], space(t, c, "move", dataClaim+claimPod("db"))}
+}
+
+func (m volumeMachine) write(rows string) {
+	m.t.Helper()
+	m.p.run(m.t, "exec", "db", "--", "/tools", "write", "/data/file", rows)
+}
+
+func (m volumeMachine) wantRows(want string) {
+	m.t.Helper()
+	if got := awaitOutput(m.t, m.p, "exec db -- /tools show /data/file", `^\d+ rows$`)[0]; got != want {
+		m.t.Fatalf("the pod reads %s, want %s", got, want)
+	}
+}
+
+// wantWait requires a finding, and that the pod does not run. It returns the groups of the pattern.
+func (m volumeMachine) wantWait(pattern string) []string {
+	m.t.Helper()
+	groups := awaitOutput(m.t, m.p, "doctor", pattern)
+	m.t.Logf("doctor: %s", groups[0])
+	if out, code := m.p.try(m.t, "", "exec", "db", "--", "/tools", "exit", "0"); code == 0 {
+		m.t.Fatalf("the pod runs: %s", out)
+	}
+	return groups
+}
+
+// reboot cuts the power. The script runs while the machine is off, and its mounts are gone afterwards.
+func (m volumeMachine) reboot(script string) {
+	m.t.Helper()
+	noError(m.t, m.w.PowerOff())
+	whileOff := exec.Command("sh", "-ec", script)
+	whileOff.Dir, whileOff.Stderr = m.w.Dir, m.t.Output()
+	noError(m.t, whileOff.Run())
+	noError(m.t, powerOn(m.w))
+}
+
+// stopAgent waits for the agent's end. SIGPWR stands for a shutdown of the machine.
+func (m volumeMachine) stopAgent(signal syscall.Signal) {
+	m.t.Helper()
+	noError(m.t, m.w.Daemon.Signal(signal))
+	testenv.Until(m.t, "the agent's end", func() bool { return !m.w.Daemon.Running() })
+}
+
+func (m volumeMachine) cleanup() {
+	m.t.Helper()
+	cmd := exec.Command(filepath.Join(binDir, "shepherd"), append([]string{"cleanup"}, m.w.Daemon.Args[:8]...)...)
+	cmd.Stderr = m.t.Output()
+	noError(m.t, m.w.Run(cmd))
+}
+
 // TestVolumesMoveToAnotherDisk moves the data directory, and then the local volumes. Each time, a later boot
 // shows the original again.
 //
 //gate:release
 func TestVolumesMoveToAnotherDisk(t *testing.T) {
 	testenv.Program(t, "mkfs.ext4")
-	c := ownCluster(t, 1)
-	w, p := c.workers[0], space(t, c, "move", dataClaim+claimPod("db"))
-	write := func(rows string) { p.run(t, "exec", "db", "--", "/tools", "write", "/data/file", rows) }
-	wantRows := func(want string) {
-		t.Helper()
-		if got := awaitOutput(t, p, "exec db -- /tools show /data/file", `^\d+ rows$`)[0]; got != want {
-			t.Fatalf("the pod reads %s, want %s", got, want)
-		}
-	}
-	// reboot cuts the power. The script runs while the machine is off, and its mounts are gone afterwards.
-	reboot := func(script string) {
-		noError(t, w.PowerOff())
-		whileOff := exec.Command("sh", "-ec", script)
-		whileOff.Dir, whileOff.Stderr = w.Dir, t.Output()
-		noError(t, whileOff.Run())
-		noError(t, powerOn(w))
-	}
-	wantWait := func(pattern string) []string {
-		t.Helper()
-		groups := awaitOutput(t, p, "doctor", pattern)
-		t.Logf("doctor: %s", groups[0])
-		if out, code := p.try(t, "", "exec", "db", "--", "/tools", "show", "/data/file"); code == 0 {
-			t.Fatalf("the pod runs with %s", out)
-		}
-		return groups
-	}
+	m := newVolumeMachine(t, ownCluster(t, 1))
+	w, p := m.w, m.p
 
 	// The machine shuts down, and its whole data directory is copied.
-	write("1 rows")
-	noError(t, w.Daemon.Signal(syscall.SIGPWR))
-	testenv.Until(t, "the agent's end", func() bool { return !w.Daemon.Running() })
-	reboot("mv data original; mkdir -m 700 data; tar -C original -cf - . | tar -C data -xf -")
-	wantRows("1 rows")
-	write("10 rows")
+	m.write("1 rows")
+	m.stopAgent(syscall.SIGPWR)
+	m.reboot("mv data original; mkdir -m 700 data; tar -C original -cf - . | tar -C data -xf -")
+	m.wantRows("1 rows")
+	m.write("10 rows")
 
 	// The original returns, and the operator gives up the later writes.
-	reboot("rm -r data; mv original data")
-	accept := wantWait("(?s)is not the directory that pods last used.*?`sheepctl (volume accept move/data)`")[1]
+	m.reboot("rm -r data; mv original data")
+	accept := m.wantWait("(?s)is not the directory that pods last used.*?`sheepctl (volume accept move/data)`")[1]
 	if out, code := p.try(t, "", strings.Fields(accept)...); code == 0 || !strings.Contains(out, "--yes") {
 		t.Fatalf("%s: exit code %d\n%s", accept, code, out)
 	}
 	p.run(t, strings.Fields(accept+" --yes")...)
-	wantRows("1 rows")
-	write("100 rows")
+	m.wantRows("1 rows")
+	m.write("100 rows")
 
 	// The volumes move as storage.md says.
 	noError(t, w.Daemon.Kill())
-	noError(t, w.Run(exec.Command(filepath.Join(binDir, "shepherd"), append([]string{"cleanup"}, w.Daemon.Args[:8]...)...)))
+	m.cleanup()
 	onWorker(t, w, `truncate -s 64M disk.img; mkfs.ext4 -q disk.img; mkdir new; mount -o loop disk.img new
 		cp -a data/local-volumes/. new; umount new; mount -o loop disk.img data/local-volumes`)
 	noError(t, w.Daemon.Start())
-	wantRows("100 rows")
-	write("1000 rows")
+	m.wantRows("100 rows")
+	m.write("1000 rows")
 	onWorker(t, w, "sync -f data/local-volumes")
 
 	// One boot lacks the disk.
-	reboot("true")
-	missing := wantWait(`The volume's disk /dev/loop\d+ \((\S+)\) is not mounted: mount it on (\S*local-volumes)`)
+	m.reboot("true")
+	missing := m.wantWait(`The volume's disk /dev/loop\d+ \((\S+)\) is not mounted: mount it on (\S*local-volumes)`)
 	onWorker(t, w, fmt.Sprintf("mount -o loop %s %s", missing[1], missing[2]))
-	wantRows("1000 rows")
+	m.wantRows("1000 rows")
 	if out, _ := p.try(t, "", "doctor"); strings.Contains(out, "pods last used") {
 		t.Errorf("doctor still says\n%s", out)
 	}
