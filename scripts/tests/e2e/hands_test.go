@@ -2,9 +2,11 @@ package e2e
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -148,6 +150,10 @@ func BenchmarkExec(b *testing.B) {
 	}
 }
 
+// oneHandshake keeps concurrent sessions out of the server's handshake queue, which drops whoever has waited
+// for the handshake timeout. A test of many sessions would otherwise measure the machine's speed.
+var oneHandshake sync.Mutex
+
 // socket opens a WebSocket to a subresource of the pod tools.
 func (c *testCluster) socket(t testing.TB, path, protocol string) (*websocket.Conn, error) {
 	config, err := clientcmd.BuildConfigFromFlags("", c.kubeconfig())
@@ -155,9 +161,23 @@ func (c *testCluster) socket(t testing.TB, path, protocol string) (*websocket.Co
 		return nil, err
 	}
 	config.TLSClientConfig.ServerName = "localhost"
-	d := websocket.Dialer{NetDialContext: c.dialAny, Subprotocols: []string{protocol}}
-	if d.TLSClientConfig, err = rest.TLSConfigFor(config); err != nil {
+	tlsConfig, err := rest.TLSConfigFor(config)
+	if err != nil {
 		return nil, err
+	}
+	d := websocket.Dialer{Subprotocols: []string{protocol}}
+	d.NetDialTLSContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+		oneHandshake.Lock()
+		defer oneHandshake.Unlock()
+		conn, err := c.dialAny(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		secure := tls.Client(conn, tlsConfig)
+		if err := secure.HandshakeContext(ctx); err != nil {
+			return nil, errors.Join(fmt.Errorf("TLS handshake: %w", err), conn.Close())
+		}
+		return secure, nil
 	}
 	ws, resp, err := d.DialContext(t.Context(), "wss://localhost/api/v1/namespaces/default/pods/tools/"+path, nil)
 	if err != nil && resp != nil {
