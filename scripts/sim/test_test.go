@@ -54,7 +54,7 @@ func TestRareFailureOfATestReplays(t *testing.T) {
 	if out, err := simTest(t, fmt.Sprint("-seeds=", many), bubbles, "-v", "-failfast", "-run=Race"); err == nil || len(find(traces, out)) == many {
 		t.Errorf("with -failfast: got %v after %d seeds", err, len(find(traces, out)))
 	}
-	replays := find(`replay: go run ./scripts/sim test (.*)`, all)
+	replays := find(`(?m)^replay: .*go run ./scripts/sim test (.*')\)?$`, all)
 	if len(replays) != len(failed) {
 		t.Fatalf("got the replay commands %q for the seeds %v", replays, failed)
 	}

@@ -46,7 +46,7 @@ func (j Job) printReplays(path, subtests string) error {
 	return nil
 }
 
-// replayCommand keeps the job's flags, because they can change a run. The last -run counts.
+// replayCommand keeps the flags of the job and of its build, because they can change a run. The last -run counts.
 func (j Job) replayCommand(f failure, subtests string) string {
 	words := []string{"go", "run", "./scripts/sim", "test", fmt.Sprint("-first=", f.Seed), j.Dir}
 	for _, arg := range j.Args {
@@ -58,8 +58,15 @@ func (j Job) replayCommand(f failure, subtests string) string {
 	if slices.Contains(j.Args, "-race") {
 		words = slices.Insert(words, 0, "CGO_ENABLED=1")
 	}
-	return strings.Join(words, " ")
+	command := strings.Join(words, " ")
+	if strings.Contains(os.Getenv("GOFLAGS"), gateDir) {
+		return "(. " + gateDir + "goenv; " + command + ")"
+	}
+	return command
 }
+
+// gateDir has the script that sets the gates' build flags. One of those flags names the directory.
+const gateDir = "scripts/tools/tiers/"
 
 var plainWord = regexp.MustCompile(`^[\w./=,:-]+$`)
 
