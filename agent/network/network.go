@@ -129,6 +129,7 @@ type Manager struct {
 
 	proxyPorts   atomic.Pointer[[]netip.AddrPort] // as last given to SetProxyPorts
 	replicaPeers atomic.Pointer[[]netip.AddrPort] // as last given to SetReplicaPeers
+	movePeers    atomic.Pointer[[]netip.AddrPort] // as last given to SetMovePeers
 	// balancers is as last given to SetBalancers.
 	balancers atomic.Pointer[map[service.Name][]service.Front]
 

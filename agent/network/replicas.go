@@ -3,10 +3,12 @@ package network
 import (
 	"net/netip"
 	"slices"
+	"sync/atomic"
 
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/agent/internal/peerconn"
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
@@ -14,19 +16,34 @@ const setReplicaPeers = "replica-peers"
 
 // SetReplicaPeers names the peer of each replicated volume on this node, with the TCP port that both use.
 // From the next sync on, only that peer reaches the port, and host firewalls admit it.
-func (m *Manager) SetReplicaPeers(peers []netip.AddrPort) {
-	peers = slices.SortedFunc(slices.Values(peers), netip.AddrPort.Compare)
-	if !slices.Equal(peers, m.listReplicaPeers()) {
-		m.replicaPeers.Store(&peers)
+func (m *Manager) SetReplicaPeers(peers []netip.AddrPort) { m.setPeers(&m.replicaPeers, peers) }
+
+// SetMovePeers names the nodes to or from which a volume is moving. Their port gets the rules of a replica's port.
+func (m *Manager) SetMovePeers(nodes []netip.Addr) {
+	var peers []netip.AddrPort
+	for _, node := range nodes {
+		peers = append(peers, netip.AddrPortFrom(node, peerconn.Port))
+	}
+	m.setPeers(&m.movePeers, peers)
+}
+
+func (m *Manager) setPeers(list *atomic.Pointer[[]netip.AddrPort], peers []netip.AddrPort) {
+	peers = slices.Compact(slices.SortedFunc(slices.Values(peers), netip.AddrPort.Compare))
+	if !slices.Equal(peers, loadPeers(list)) {
+		list.Store(&peers)
 		m.notify()
 	}
 }
 
-func (m *Manager) listReplicaPeers() []netip.AddrPort {
-	if peers := m.replicaPeers.Load(); peers != nil {
+func loadPeers(list *atomic.Pointer[[]netip.AddrPort]) []netip.AddrPort {
+	if peers := list.Load(); peers != nil {
 		return *peers
 	}
 	return nil
+}
+
+func (m *Manager) listReplicaPeers() []netip.AddrPort {
+	return slices.Concat(loadPeers(&m.replicaPeers), loadPeers(&m.movePeers))
 }
 
 // addReplicaPorts keeps all but the peer's kernel from a volume's port. A pod on the peer's node would

@@ -45,7 +45,7 @@ type rules struct {
 	// podCIDRs are those of all nodes, and proxyPorts where this node's ingress proxy listens.
 	podCIDRs   []netip.Prefix
 	proxyPorts []netip.AddrPort
-	// replicaPeers are those of the replicated volumes on this node.
+	// replicaPeers are those of the replicated and the moving volumes on this node.
 	replicaPeers []netip.AddrPort
 	// noFirewall says that no other program filters packets.
 	noFirewall bool

@@ -33,6 +33,7 @@ var reservedPorts = map[port]string{
 	{unix.IPPROTO_TCP, 9876}: "reserved for the API",
 	{unix.IPPROTO_TCP, 9877}: "reserved for probes between nodes",
 	{unix.IPPROTO_UDP, 9877}: "reserved for WireGuard",
+	{unix.IPPROTO_TCP, 9878}: "reserved for volume moves",
 }
 
 var protocolNames = map[uint8]corev1.Protocol{unix.IPPROTO_TCP: corev1.ProtocolTCP, unix.IPPROTO_UDP: corev1.ProtocolUDP, unix.IPPROTO_SCTP: corev1.ProtocolSCTP}
