@@ -61,6 +61,20 @@ func Mount(t testing.TB, kind string, size int64) string {
 	return dir
 }
 
+// AfterPowerCut mounts what a power cut would now leave of an ext4 file system from Mount.
+func AfterPowerCut(t testing.TB, disk string) string {
+	t.Helper()
+	var st unix.Stat_t
+	Must(t, unix.Stat(disk, &st))
+	name, err := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/loop/backing_file", unix.Major(st.Dev), unix.Minor(st.Dev)))
+	Must(t, err)
+	data, err := os.ReadFile(strings.TrimSpace(string(name)))
+	image, dir := filepath.Join(t.TempDir(), "image"), t.TempDir()
+	Must(t, err, os.WriteFile(image, data, 0o600), exec.Command("mount", "-o", "loop", image, dir).Run())
+	t.Cleanup(func() { Must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	return dir
+}
+
 // Random returns n random bytes.
 func Random(n int) []byte {
 	data := make([]byte, n)
@@ -144,6 +158,9 @@ func describeXattrs(path string) (list []string, err error) {
 		return nil, err
 	}
 	for _, name := range strings.FieldsFunc(string(buffer[:size]), func(r rune) bool { return r == 0 }) {
+		if strings.HasPrefix(name, "trusted.SGI_ACL_") { // XFS lists each ACL twice
+			continue
+		}
 		size, err := unix.Lgetxattr(path, name, buffer)
 		if err != nil {
 			return nil, err

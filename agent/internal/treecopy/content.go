@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"hash/maphash"
 	"io"
 	"maps"
 	"os"
@@ -39,6 +38,14 @@ type chunk struct {
 }
 
 var zeros [maxBlockSize]byte
+
+func blockSizeFor(total int64) int64 {
+	size := int64(minBlockSize)
+	for total/size > maxBlocks && size < maxBlockSize {
+		size *= 2
+	}
+	return size
+}
 
 func (c *copier) objectPath(object int) string { return filepath.Join(c.Dir, strconv.Itoa(object)) }
 
@@ -140,7 +147,12 @@ func (p *pass) copyBlocks(ctx context.Context, from, to *os.File, size int64, ha
 		return err
 	}
 	maps.DeleteFunc(hashes, func(index int64, _ *chunk) bool { return index*chunkSize >= size })
-	if err := addChunksWithData(ctx, hashes, from, size, chunkSize); err != nil {
+	err := eachChunkWithData(ctx, from, size, chunkSize, func(index int64) {
+		if hashes[index] == nil {
+			hashes[index] = new(chunk)
+		}
+	})
+	if err != nil {
 		return err
 	}
 	chunks := slices.Sorted(maps.Keys(hashes))
@@ -177,8 +189,8 @@ func (p *pass) copyBlocks(ctx context.Context, from, to *os.File, size int64, ha
 	return g.Wait()
 }
 
-// addChunksWithData adds the chunks of a file that are not entirely holes.
-func addChunksWithData(ctx context.Context, hashes blockHashes, file *os.File, size, chunkSize int64) error {
+// eachChunkWithData reports the chunks of a file that are not entirely holes, in order.
+func eachChunkWithData(ctx context.Context, file *os.File, size, chunkSize int64, found func(index int64)) error {
 	for offset := int64(0); offset < size && ctx.Err() == nil; {
 		start, err := file.Seek(offset, unix.SEEK_DATA)
 		end := start
@@ -193,9 +205,7 @@ func addChunksWithData(ctx context.Context, hashes blockHashes, file *os.File, s
 		}
 		end = min(max(end, start+1), size)
 		for offset = start - start%chunkSize; offset < end; offset += chunkSize {
-			if hashes[offset/chunkSize] == nil {
-				hashes[offset/chunkSize] = new(chunk)
-			}
+			found(offset / chunkSize)
 		}
 	}
 	return ctx.Err()
@@ -253,7 +263,7 @@ func (c *copier) hashBlocks(data []byte) (hashes [blocksPerChunk]uint64) {
 	i := 0
 	for block := range slices.Chunk(data, int(c.blockSize)) {
 		if !bytes.Equal(block, zeros[:len(block)]) {
-			hashes[i] = max(maphash.Bytes(c.seed, block), 1)
+			hashes[i] = max(c.hash(block), 1)
 		}
 		i++
 	}

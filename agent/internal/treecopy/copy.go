@@ -16,6 +16,7 @@
 // The last pass also checks that no ctime lies within the pause, which finds writers that were not paused.
 //
 // Copy stages every file. Serve stages only those that are changing; see serve.go.
+// A Sender keeps a copy on another node up to date; see send.go.
 //
 // The trees are untrusted: no symlink is followed, no mount is entered, and only directories and
 // regular files are opened. Contents are staged by inode, and get their names after the pause.
@@ -93,7 +94,7 @@ type Result struct {
 type copier struct {
 	Request
 	sources     []*source
-	seed        maphash.Seed
+	hash        func([]byte) uint64
 	blockSize   int64
 	total       int64 // bytes, an estimate
 	canClone    bool
@@ -102,6 +103,8 @@ type copier struct {
 	lastObject  int
 	garbage     []int // objects to remove after the pass
 	result      Result
+	// listOnly says that passes stage nothing.
+	listOnly bool
 
 	// These are for Serve.
 	reader func(Result, []*View) error
@@ -116,11 +119,7 @@ func Copy(ctx context.Context, r Request) (Result, error) {
 }
 
 func (c *copier) run(ctx context.Context) (Result, error) {
-	defer func() {
-		for _, s := range c.sources {
-			s.root.Close() // read-only
-		}
-	}()
+	defer c.closeSources()
 	err := c.prepare(ctx)
 	switch {
 	case err != nil:
@@ -133,6 +132,12 @@ func (c *copier) run(ctx context.Context) (Result, error) {
 		err = fmt.Errorf("%w: %w", ErrNoSpace, err)
 	}
 	return c.result, err
+}
+
+func (c *copier) closeSources() {
+	for _, s := range c.sources {
+		s.root.Close() // read-only
+	}
 }
 
 // stage brings the list of files and the objects to a new instant.
@@ -163,10 +168,9 @@ func (c *copier) prepare(ctx context.Context) error {
 		usage, _ := tree.Measure(ctx, t.Source) // an estimate; the passes report what is wrong with the tree
 		used = used.Add(usage)
 	}
-	c.total, c.seed, c.blockSize = used.Bytes, maphash.MakeSeed(), minBlockSize
-	for used.Bytes/c.blockSize > maxBlocks && c.blockSize < maxBlockSize {
-		c.blockSize *= 2
-	}
+	seed := maphash.MakeSeed()
+	c.hash = func(data []byte) uint64 { return maphash.Bytes(seed, data) }
+	c.total, c.blockSize = used.Bytes, blockSizeFor(used.Bytes)
 	c.canClone, err = hasReflinks(c.Dir)
 	if err != nil {
 		return err

@@ -64,6 +64,7 @@ type inode struct {
 	object              int         // the staged content of a regular file; 0 for none
 	hashes              blockHashes // of the object; nil if it is small or a clone
 	seen                *pass
+	sent                *replica // has the present content on the other node; may be nil
 }
 
 type xattr struct{ name, value string }
@@ -140,10 +141,15 @@ func (p *pass) visit(ctx context.Context, s *source, dir int, e *entry, name str
 	if _, named := errors.AsType[pathError](err); named || err == nil || ctx.Err() != nil {
 		return err
 	}
+	e.inode = nil
+	return p.explain(err, name)
+}
+
+// explain names the file in an error. It returns nil if a later pass can deal with the file.
+func (p *pass) explain(err error, name string) error {
 	raced := isRace(err)
 	switch {
 	case !p.last() && (raced || errors.Is(err, unix.EWOULDBLOCK)): // the latter is a lease, which now ends
-		e.inode = nil
 		return nil
 	case raced:
 		return pathError{fmt.Errorf("%.200q %w", name, ErrChanged)}
@@ -210,13 +216,15 @@ func (p *pass) update(ctx context.Context, s *source, dir int, e *entry, name st
 // refresh reads a file that may have changed.
 func (p *pass) refresh(ctx context.Context, s *source, dir int, e *entry, st *unix.Stat_t) (err error) {
 	n := e.inode
-	n.settled, n.seen, n.target = false, nil, ""
+	n.settled, n.seen, n.sent, n.target = false, nil, nil, ""
 	n.mode, n.uid, n.gid, n.device, n.size = st.Mode, st.Uid, st.Gid, st.Rdev, st.Size
 	n.atime, n.mtime, n.ctime = st.Atim, st.Mtim, st.Ctim
 	settled := s.reliable && !p.last() && st.Ctim.Nano() < p.settled.UnixNano()
 	switch st.Mode & unix.S_IFMT {
 	case unix.S_IFREG:
-		err = p.copyFile(ctx, dir, e, st, settled)
+		if !p.listOnly {
+			err = p.copyFile(ctx, dir, e, st, settled)
+		}
 	case unix.S_IFLNK:
 		p.discard(n)
 		n.target, err = os.Readlink(pathAt(dir, e.name))
@@ -329,8 +337,18 @@ func fdPath(fd int) string { return "/proc/self/fd/" + strconv.Itoa(fd) }
 // pathAt is for system calls that take no directory descriptor. They must not follow the last component.
 func pathAt(dir int, name string) string { return fdPath(dir) + "/" + name }
 
-// readXattrs returns a file's extended attributes. It leaves out the SELinux label, which belongs to the node's
-// policy: a staged copy may not be able to take it, and a View would show the label of its FUSE mount instead.
+// belongsToNode reports whether an extended attribute is no part of the data. The stamp describes the original
+// directory. The SELinux label belongs to the node's policy: a staged copy may not be able to take it, and a View
+// would show the label of its FUSE mount instead. XFS lists each ACL a second time, in its own format.
+func belongsToNode(name string) bool {
+	switch name {
+	case volumedir.Attribute, "security.selinux", "trusted.SGI_ACL_FILE", "trusted.SGI_ACL_DEFAULT":
+		return true
+	}
+	return false
+}
+
+// readXattrs returns a file's extended attributes, except those that belong to the node.
 func readXattrs(path string) (list []xattr, err error) {
 	size, err := unix.Llistxattr(path, nil)
 	if errors.Is(err, unix.ENOTSUP) {
@@ -346,7 +364,7 @@ func readXattrs(path string) (list []xattr, err error) {
 		return nil, err
 	}
 	for name := range strings.FieldsFuncSeq(string(buffer[:size]), func(r rune) bool { return r == 0 }) {
-		if name == "security.selinux" {
+		if belongsToNode(name) {
 			continue
 		}
 		size, err := unix.Lgetxattr(path, name, buffer)
@@ -356,9 +374,7 @@ func readXattrs(path string) (list []xattr, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("attribute %q: %w", name, err)
 		}
-		if name != volumedir.Attribute { // it describes the original directory, and is no part of the data
-			list = append(list, xattr{name, string(buffer[:size])})
-		}
+		list = append(list, xattr{name, string(buffer[:size])})
 	}
 	return list, nil
 }

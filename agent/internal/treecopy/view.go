@@ -98,16 +98,15 @@ func (v *View) readObject(n node, data []byte, offset int64) error {
 
 // readSource returns the ctime that the source has after the read.
 func (v *View) readSource(n node, data []byte, offset int64) (ctime unix.Timespec, err error) {
-	st := unix.Stat_t{Dev: n.inode.id.device, Ino: n.inode.id.number, Mode: n.inode.mode}
-	fd, err := openRegular(int(v.source.root.Fd()), v.path(n), &st)
+	file, err := v.source.open(v.path(n), n.inode)
 	if isRace(err) || errors.Is(err, unix.EWOULDBLOCK) {
 		return ctime, ErrStale
 	}
 	if err != nil {
 		return ctime, err
 	}
-	file := os.NewFile(uintptr(fd), n.name)
 	defer file.Close() // read-only
+	fd := int(file.Fd())
 	_, err = file.ReadAt(data, offset)
 	if errors.Is(err, io.EOF) {
 		return ctime, ErrStale
@@ -119,6 +118,7 @@ func (v *View) readSource(n node, data []byte, offset int64) (ctime unix.Timespe
 	if _, err := unix.Seek(fd, offset, unix.SEEK_DATA); err != nil && !errors.Is(err, unix.ENXIO) {
 		return ctime, err
 	}
+	var st unix.Stat_t
 	err = unix.Fstat(fd, &st)
 	return st.Ctim, err
 }
