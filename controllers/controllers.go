@@ -36,6 +36,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/service"
 	"github.com/shepherd-project/shepherd/controllers/internal/statefulset"
 	"github.com/shepherd-project/shepherd/controllers/internal/tokensecret"
+	"github.com/shepherd-project/shepherd/controllers/internal/volumemover"
 )
 
 // controllers is the one list of the controllers. Each call returns them with new state.
@@ -53,6 +54,8 @@ func controllers(t *leaderTerm) []plan.Controller {
 		persistentvolume.Controller(c),
 		attachdetach.Controller(c, t.gatherAges),
 		replicatedvolume.Controller(c),
+		volumemover.Controller(c),
+		volumemover.TargetController(c),
 		disruption.Controller(c),
 		quota.Controller(c),
 		deployment.Controller(c),

@@ -90,6 +90,7 @@ func TestControllersAreIndependent(t *testing.T) {
 		"plantest":         {"admit", "runner"},
 		"rebalance":        {"scheduling"},
 		"replicatedvolume": {"nodelifecycle"},
+		"volumemover":      {"scheduling"},
 		"runner":           {"admit", "workqueue"},
 	}
 	files, err := filepath.Glob("internal/*/*.go")

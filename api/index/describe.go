@@ -16,6 +16,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -153,6 +154,7 @@ func (e *entry) content(obj runtime.Object) {
 		e.uses(nodes, "", resource.NodeOfVolume(o))
 		e.addIf(replica.Is(o), Replicated)
 		e.addIf(o.Annotations[replica.AnnotationConvert] != "", Converting)
+		e.addIf(o.Annotations[volumemove.AnnotationRequest] != "" || volumemove.Of(o).InFlight(), Moving)
 		e.csiReferences(&o.Spec)
 	}
 }

@@ -50,6 +50,8 @@ var (
 	FreeVolumes = term("free volumes")
 	// Replicated are the replicated PersistentVolumes, and Converting the local ones that are to become such.
 	Replicated, Converting = term("replicated volumes"), term("converting volumes")
+	// Moving are the local PersistentVolumes with a move in flight, or a request for one.
+	Moving = term("moving volumes")
 	// UnboundClaims are the PersistentVolumeClaims that are not in the phase Bound.
 	UnboundClaims = term("unbound claims")
 )

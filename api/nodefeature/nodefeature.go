@@ -36,6 +36,8 @@ const (
 	APIAtVIP = "APIAtVIP"
 	// VolumeStates means that the agent creates a local volume only once, and reports the state of its directory.
 	VolumeStates = "LocalVolumeStates"
+	// VolumeMoves means that the agent sends and receives local volumes.
+	VolumeMoves = "LocalVolumeMoves"
 )
 
 // Need is a feature and the field that asks for it.

@@ -146,7 +146,7 @@ func validatePersistentVolume(v *corev1.PersistentVolume) field.ErrorList {
 		corev1.PersistentVolumeBlock, corev1.PersistentVolumeFilesystem,
 	}, specPath.Child("volumeMode"))...)
 	errs = append(errs, validateVolumeAffinity(s.NodeAffinity, specPath.Child("nodeAffinity"))...)
-	return slices.Concat(errs, validatePersistentVolumeSource(v), validateReplicas(v))
+	return slices.Concat(errs, validatePersistentVolumeSource(v), validateReplicas(v), validateMove(v))
 }
 
 func validateVolumeAffinity(a *corev1.VolumeNodeAffinity, path *field.Path) field.ErrorList {
@@ -237,6 +237,7 @@ func validatePersistentVolumeUpdate(n, o *corev1.PersistentVolume) field.ErrorLi
 	}
 	errs = append(errs, apivalidation.ValidateImmutableField(n.Spec.VolumeMode, o.Spec.VolumeMode, specPath.Child("volumeMode"))...)
 	errs = append(errs, validateReplicasUpdate(n, o)...)
+	errs = append(errs, validateMoveUpdate(n, o)...)
 	moves := IsLocalData(o) && n.Annotations[handover.MovedFrom] == NodeOfVolume(o) || replica.Is(o)
 	if o.Spec.NodeAffinity != nil && !moves {
 		errs = append(errs, apivalidation.ValidateImmutableField(n.Spec.NodeAffinity, o.Spec.NodeAffinity, specPath.Child("nodeAffinity"))...)

@@ -169,3 +169,14 @@ func controllerScale(d *Decoder, v *fsm.View, pod *corev1.Pod) (owner types.UID,
 	}
 	return owner, replicas, found, nil
 }
+
+// Evictable reports whether a budget lets the pod go. One that is not healthy anyway may go
+// if enough others are, or if the budget says so.
+func Evictable(healthy bool, b *policyv1.PodDisruptionBudget) bool {
+	if healthy {
+		return b.Status.DisruptionsAllowed > 0
+	}
+	policy := b.Spec.UnhealthyPodEvictionPolicy
+	return policy != nil && *policy == policyv1.AlwaysAllow ||
+		b.Status.DesiredHealthy > 0 && b.Status.CurrentHealthy >= b.Status.DesiredHealthy
+}

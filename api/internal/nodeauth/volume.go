@@ -11,6 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
 const (
@@ -55,8 +56,9 @@ func (r Request) forbiddenInVolume(old runtime.Object, volume *corev1.Persistent
 	if replica.Is(before) && !onlyRunsCopy(before, volume, r.Node) {
 		return "a node may only change the state of its copy of a replicated volume"
 	}
-	if !replica.Is(before) && !onlyRemovesDataFinalizer(old, volume) && !onlyReportsState(before, volume) {
-		return "a node may only report the state of a volume's directory, or confirm that the data of a deleted volume was removed"
+	reports := onlyReportsState(before, volume) || onlyReportsOnMove(before, volume)
+	if !replica.Is(before) && !onlyRemovesDataFinalizer(old, volume) && !reports {
+		return "a node may only report the state of a volume's directory or of its move, or confirm that the data of a deleted volume was removed"
 	}
 	return ""
 }
@@ -110,4 +112,17 @@ func onlyReportsState(before, volume *corev1.PersistentVolume) bool {
 		return v
 	}
 	return apiequality.Semantic.DeepEqual(rest(before), rest(volume))
+}
+
+// onlyReportsOnMove reports whether the only change to a local volume is a report on its move in flight. So a node
+// can neither ask for a move, nor speak for the other side of one.
+func onlyReportsOnMove(before, volume *corev1.PersistentVolume) bool {
+	move := volumemove.Of(before)
+	if !move.InFlight() || move.ReportOn(volume).Move == "" {
+		return false
+	}
+	rest := before.DeepCopy()
+	rest.Annotations[volumemove.AnnotationReport] = volume.Annotations[volumemove.AnnotationReport]
+	rest.ManagedFields, rest.ResourceVersion = volume.ManagedFields, volume.ResourceVersion
+	return apiequality.Semantic.DeepEqual(rest, volume)
 }

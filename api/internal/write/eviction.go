@@ -99,7 +99,7 @@ func (w *write) spendBudgets(p *plan, pod *corev1.Pod, now metav1.Time) error {
 		if err != nil {
 			return apierrors.NewInternalError(err)
 		}
-		if !evictable(resource.Healthy(pod) && !newest.IsUnreachable(pod.Spec.NodeName), before) {
+		if !resource.Evictable(resource.Healthy(pod) && !newest.IsUnreachable(pod.Spec.NodeName), before) {
 			return overBudget(before)
 		}
 		after, err := newest.CountBudget(w.h.cfg.Decoder, b, map[types.UID]bool{pod.UID: true}, now)
@@ -114,17 +114,6 @@ func (w *write) spendBudgets(p *plan, pod *corev1.Pod, now metav1.Time) error {
 		p.ops = append(p.ops, op)
 	}
 	return nil
-}
-
-// evictable reports whether a budget lets the pod go. One that is not healthy anyway may go
-// if enough others are, or if the budget says so.
-func evictable(healthy bool, b *policyv1.PodDisruptionBudget) bool {
-	if healthy {
-		return b.Status.DisruptionsAllowed > 0
-	}
-	policy := b.Spec.UnhealthyPodEvictionPolicy
-	return policy != nil && *policy == policyv1.AlwaysAllow ||
-		b.Status.DesiredHealthy > 0 && b.Status.CurrentHealthy >= b.Status.DesiredHealthy
 }
 
 func overBudget(b *policyv1.PodDisruptionBudget) error {

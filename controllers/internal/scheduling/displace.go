@@ -181,7 +181,7 @@ func (s *volumeBinder) moveAside(victim, pod *corev1.Pod, rollouts rolloutWaits)
 		resource.MarkDisrupted(marked, corev1.PodReasonPreemptionByScheduler, eventSource+": "+why, s.Timestamp())
 		c.Delete(marked, s.Now)
 		s.RecordEvent(c, victim, plan.Event{Source: eventSource, Reason: "Displaced", Message: "Deleting the pod: " + why})
-		spendBudgets(s.World, c, []*corev1.Pod{victim})
+		SpendBudgets(s.World, c, []*corev1.Pod{victim})
 	}
 	return c
 }

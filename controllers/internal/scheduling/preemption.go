@@ -26,13 +26,13 @@ func preempt(w *plan.World, pod *corev1.Pod, candidate *scheduler.Room, why stri
 		c.Delete(marked, w.Now)
 		w.RecordEvent(c, victim, plan.Event{Source: eventSource, Reason: "Preempted", Message: fmt.Sprintf("Preempted by pod %s on node %s", pod.UID, candidate.Node.Name)})
 	}
-	spendBudgets(w, c, candidate.Victims)
+	SpendBudgets(w, c, candidate.Victims)
 	return c
 }
 
-// spendBudgets adds to the deletion of these pods the new counts of their budgets. It fails
+// SpendBudgets adds to the deletion of these pods the new counts of their budgets. It fails
 // at a budget that has changed since, by an eviction for example.
-func spendBudgets(w *plan.World, c *plan.Change, victims []*corev1.Pod) {
+func SpendBudgets(w *plan.World, c *plan.Change, victims []*corev1.Pod) {
 	gone, done := map[types.UID]bool{}, map[types.UID]bool{}
 	for _, pod := range victims {
 		gone[pod.UID] = true

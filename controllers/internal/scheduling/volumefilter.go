@@ -9,6 +9,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
 )
 
@@ -62,6 +63,8 @@ func (s *volumeBinder) preFilter(pod *corev1.Pod) string {
 			return fmt.Sprintf("persistentvolumeclaim %q bound to non-existent persistentvolume %q", c.Name, c.Spec.VolumeName)
 		case c.Status.Phase == corev1.ClaimBound && s.Volume(c.Spec.VolumeName).Annotations[replica.AnnotationConvert] != "":
 			return fmt.Sprintf("persistentvolumeclaim %q is being copied into a replicated volume", c.Name)
+		case c.Status.Phase == corev1.ClaimBound && volumemove.Of(s.Volume(c.Spec.VolumeName)).BlocksPods():
+			return fmt.Sprintf("persistentvolumeclaim %q is being moved to another node", c.Name)
 		case c.Status.Phase != corev1.ClaimBound && (!s.DelaysBinding(c) || c.Spec.VolumeName != ""):
 			return "pod has unbound immediate PersistentVolumeClaims"
 		}

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
@@ -196,6 +197,9 @@ func (s *volumeBinder) bindVolumes(binding *plan.Change, pod *corev1.Pod, node *
 		seen[name.Name] = true
 		binding.IfExists(c)
 		if c.Status.Phase == corev1.ClaimBound {
+			if v := s.Volume(c.Spec.VolumeName); volumemove.Of(v).InFlight() {
+				binding.IfUnchanged(v) // so that no pod is bound to the source after the move has stopped the others
+			}
 			continue
 		}
 		if v := s.Match(c, node, false); v != nil {

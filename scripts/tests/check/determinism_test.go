@@ -27,6 +27,7 @@ func TestNoClockAndNoChance(t *testing.T) {
 		"controllers/scheduler":     {},
 
 		"agent/internal/replicas/protocol":             {},
+		"api/volumemove":                               {},
 		"api/replica":                                  {},
 		"api/findings":                                 {},
 		"api/findings/internal/workload":               {},

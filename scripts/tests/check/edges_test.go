@@ -35,6 +35,7 @@ var allowed = map[string][]string{
 	"api/routetable":                     {},
 	"api/siteprobe":                      {"api/routetable"},
 	"api/volumebackup":                   {"api/wire"},
+	"api/volumemove":                     {},
 	"api/wire":                           {},
 	"cluster":                            {"fsm", "api/wire", "cluster/port", "cluster/storage", "cluster/seal", "cluster/internal/...", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/internal/bulk":              {},
@@ -157,7 +158,7 @@ var allowed = map[string][]string{
 }
 
 // common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last two to tests.
-var common = []string{"api/handover", "api/replica", "api/replica/drbdhost", "api/residency", "api/input", "api/atomicfile", "api/datadir", "api/backoff", "api/kubemetrics", "controllers/loop", "cluster/internal/looptest", "scripts/testenv"}
+var common = []string{"api/handover", "api/volumemove", "api/replica", "api/replica/drbdhost", "api/residency", "api/input", "api/atomicfile", "api/datadir", "api/backoff", "api/kubemetrics", "controllers/loop", "cluster/internal/looptest", "scripts/testenv"}
 
 func TestImportEdges(t *testing.T) {
 	for pkg, imports := range packages(t) {

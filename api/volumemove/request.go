@@ -1,0 +1,43 @@
+package volumemove
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+)
+
+// Request asks the leader to begin or to cancel a move.
+type Request struct {
+	// ID is the client's choice. The Move repeats it.
+	ID     string `json:"id"`
+	Node   string `json:"node,omitempty"`
+	DryRun bool   `json:"dryRun,omitempty"`
+	// Cancel ends the volume's move, unless its claims are switched already.
+	Cancel bool `json:"cancel,omitempty"`
+}
+
+// ParseRequest refuses unknown fields, so that a misspelled dry run moves nothing.
+func ParseRequest(text string) (Request, error) {
+	var r Request
+	decoder := json.NewDecoder(strings.NewReader(text))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(&r); err != nil {
+		return r, err
+	}
+	switch {
+	case !json.Valid([]byte(text)):
+		return r, errors.New("it has text after its end")
+	case len(validation.IsDNS1123Label(r.ID)) > 0:
+		return r, errors.New("its id must have 1 to 63 lower case letters, digits or hyphens")
+	case r.Cancel && (r.Node != "" || r.DryRun):
+		return r, errors.New("a cancellation has neither a node nor a dry run")
+	case !r.Cancel && len(validation.IsDNS1123Subdomain(r.Node)) > 0:
+		return r, fmt.Errorf("%.80q is not the name of a node", r.Node)
+	}
+	return r, nil
+}
+
+func (r Request) String() string { return encode(r) }

@@ -1,0 +1,167 @@
+package volumemover
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/dustin/go-humanize"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
+)
+
+// checkNodes fails unless both nodes can take part.
+func (m *move) checkNodes() error {
+	for _, name := range []string{m.To, m.From} {
+		switch node := m.Node(name); {
+		case node == nil:
+			return fmt.Errorf("node %s does not exist: see `sheepctl get nodes`", name)
+		case !nodefeature.OwnAgent(node):
+			return fmt.Errorf("node %s is not run by Shepherd's agent", name)
+		case !slices.Contains(node.Status.DeclaredFeatures, nodefeature.VolumeMoves):
+			return fmt.Errorf("the agent of node %s is too old to move volumes: run `sheepctl cluster upgrade`", name)
+		}
+	}
+	return nil
+}
+
+// checkHealth follows checkNodes.
+func (m *move) checkHealth() error {
+	for _, name := range []string{m.To, m.From} {
+		if health := wire.HealthOf(m.Node(name)); health != wire.NodeHealthy {
+			return fmt.Errorf("node %s is %s", name, health)
+		}
+	}
+	return nil
+}
+
+// checkSources fails unless each claim has its source, and that has the claim's last writes.
+func (m *move) checkSources() error {
+	for i, pair := range m.Volumes {
+		v := m.sources[i]
+		if v == nil || v.DeletionTimestamp != nil {
+			return fmt.Errorf("volume %s of claim %s was deleted", pair.Source, pair.Claim)
+		}
+		claim := m.claimOf(v)
+		switch state := handover.VolumeStateOf(v.Annotations); {
+		case claim == nil || claim != m.claims[i] || claim.DeletionTimestamp != nil:
+			return fmt.Errorf("claim %s was deleted, or has got another volume", pair.Claim)
+		case resource.NodeOfVolume(v) != m.From:
+			return fmt.Errorf("claim %s is on node %s, and the others of its pods on node %s",
+				pair.Claim, resource.NodeOfVolume(v), m.From)
+		case v.Annotations[replica.AnnotationConvert] != "":
+			return fmt.Errorf("claim %s is being copied into a replicated volume", pair.Claim)
+		case state.Blocks():
+			return fmt.Errorf("the volume of claim %s is %s, so it would move without its last writes: "+
+				"first do what `sheepctl doctor` says about it", pair.Claim, state)
+		case state != handover.VolumeCreated:
+			return fmt.Errorf("node %s has not confirmed the directory of claim %s yet: try again in a moment",
+				m.From, pair.Claim)
+		}
+	}
+	return nil
+}
+
+// checkPods fails unless each pod gets a successor, and those can run on the target.
+func (m *move) checkPods(g *group) error {
+	for _, pod := range g.placed() {
+		switch owner := plan.ControllerOf(pod); {
+		case owner == nil:
+			return fmt.Errorf("pod %s uses the volume, and no controller would replace it: delete it first", pod.Name)
+		case owner.Kind == "Job":
+			return fmt.Errorf("pod %s of Job %s uses the volume, and a stop would count as its failure: "+
+				"wait until it has ended", pod.Name, owner.Name)
+		case pod.Spec.SchedulerName != "" && pod.Spec.SchedulerName != corev1.DefaultSchedulerName:
+			return fmt.Errorf("pod %s has the scheduler %s, which would not wait for the move: "+
+				"scale its workload to 0 first", pod.Name, pod.Spec.SchedulerName)
+		}
+	}
+	for _, t := range g.templates {
+		if node := t.pod.Spec.NodeName; node != "" && node != m.To {
+			return fmt.Errorf("%s has nodeName: %s in its template: remove that first", t.name, node)
+		}
+	}
+	if active := g.active(); len(active) > 0 {
+		return m.checkFit(active)
+	}
+	for _, t := range g.templates {
+		pod := *t.pod
+		pod.Name = "of " + t.name
+		pod.Spec.Volumes = slices.DeleteFunc(slices.Clone(pod.Spec.Volumes), m.lacksClaim)
+		if err := m.checkFit([]*corev1.Pod{&pod}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// lacksClaim reports whether a template's volume names a claim that is yet to be created.
+func (m *move) lacksClaim(v corev1.Volume) bool {
+	source := v.PersistentVolumeClaim
+	return source != nil && m.Claim(types.NamespacedName{Namespace: m.Namespace, Name: source.ClaimName}) == nil
+}
+
+func (m *move) checkFit(pods []*corev1.Pod) error {
+	if len(pods) == 0 {
+		return nil
+	}
+	unfit, why, err := scheduling.TryMove(m.World, m.To, m.sourceNames(), pods)
+	if unfit != nil {
+		return fmt.Errorf("pod %s could not run on node %s: %s", unfit.Name, m.To, why)
+	}
+	return err
+}
+
+// checkBudgets says which disruption budget keeps the pods from stopping now. It fails if one would do so
+// even with all its pods healthy.
+func (m *move) checkBudgets(pods []*corev1.Pod) (waiting string, err error) {
+	gone := map[types.UID]bool{}
+	stopped := map[types.UID]int32{} // by budget
+	for _, pod := range pods {
+		if pod.Status.Phase == corev1.PodPending {
+			continue // nobody relies on it
+		}
+		budgets, err := m.Index().BudgetsOf(m.Decoder, pod)
+		if err != nil {
+			return "", err
+		}
+		for _, b := range budgets {
+			counted, err := m.Index().CountBudget(m.Decoder, b, gone, m.Timestamp())
+			if err != nil {
+				return "", err
+			}
+			stopped[b.UID]++
+			switch status := counted.Status; {
+			case resource.Evictable(resource.Healthy(pod), counted):
+			case status.ExpectedPods-stopped[b.UID] < status.DesiredHealthy:
+				return "", fmt.Errorf("the disruption budget %s needs %d of its %d pods, so pod %s may never stop: "+
+					"change the budget, or add replicas", b.Name, status.DesiredHealthy, status.ExpectedPods, pod.Name)
+			default:
+				waiting = fmt.Sprintf("the disruption budget %s does not let pod %s stop yet", b.Name, pod.Name)
+			}
+		}
+		gone[pod.UID] = true
+	}
+	return waiting, nil
+}
+
+// checkSpace compares the reports of the two agents.
+func (m *move) checkSpace() error {
+	const remedy = "free space there, or choose another node"
+	switch need, spare := m.sender, m.receiver; {
+	case need.Bytes > spare.Bytes:
+		return fmt.Errorf("the data takes %s, and node %s can spare %s: %s",
+			humanize.IBytes(uint64(max(need.Bytes, 0))), m.To, humanize.IBytes(uint64(max(spare.Bytes, 0))), remedy)
+	case need.Files > spare.Files:
+		return fmt.Errorf("the data has %d files, and node %s can spare %d inodes: %s",
+			need.Files, m.To, max(spare.Files, 0), remedy)
+	}
+	return nil
+}
