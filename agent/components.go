@@ -26,6 +26,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/nodeapi"
 	"github.com/shepherd-project/shepherd/agent/internal/nodestatus"
 	"github.com/shepherd-project/shepherd/agent/internal/objectwatch"
+	"github.com/shepherd-project/shepherd/agent/internal/peerconn"
 	"github.com/shepherd-project/shepherd/agent/internal/podresources"
 	"github.com/shepherd-project/shepherd/agent/internal/podsource"
 	"github.com/shepherd-project/shepherd/agent/internal/podstatus"
@@ -33,6 +34,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/proxysync"
 	"github.com/shepherd-project/shepherd/agent/internal/routesync"
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
+	"github.com/shepherd-project/shepherd/agent/internal/volumemover"
 	"github.com/shepherd-project/shepherd/agent/internal/volumetask"
 	"github.com/shepherd-project/shepherd/agent/upstream"
 )
@@ -57,6 +59,7 @@ type components struct {
 	podStatus    *podstatus.Reporter
 	localVolumes *localvolume.Manager
 	volumeTasks  *volumetask.Runner
+	volumeMover  *volumemover.Mover
 	selfTest     *selftest.Checker
 	recovery     *podsync.Recovery
 	deletedPods  *deletedpods.Store
@@ -127,12 +130,19 @@ func (c *components) wirePods() {
 		Copier: imagecopy.New(imagecopy.Config{Store: c.images, Transport: c.bulk, Logger: c.logger}),
 	})
 	c.podStatus = podstatus.New(podstatus.Config{Client: c.client, Latest: c.pods.Find, OnUpdate: c.pods.Updated, Starts: c.podStarts, Logger: c.logger})
+	volumesChanged := make(chan struct{}, 1)
 	c.localVolumes = localvolume.New(localvolume.Config{
 		NodeName: cfg.NodeName, Client: c.client, Volumes: c.volumes, RunReflector: c.nodes.RunReflector, Logger: c.logger,
+		Changed: volumesChanged,
 	})
 	c.volumeTasks = volumetask.New(volumetask.Config{
 		LocalDir: cfg.localVolumeDir(), Transport: c.transport, Relay: c.pool.NewRelayTransport(), Known: c.localVolumes, Volumes: c.volumes, Replicas: c.replicas,
 		Runtime: c.runtime, Pods: c.pods, Freezer: cfg.freezer(c.scope), Logger: c.logger,
+	})
+	c.volumeMover = volumemover.New(volumemover.Config{
+		NodeName: cfg.NodeName, LocalDir: cfg.localVolumeDir(), Known: c.localVolumes, Changed: volumesChanged,
+		Volumes: c.volumes, Report: c.client.Objects().ReportMove, Barrier: c.volumeTasks.Barrier,
+		Addresses: c.nodes.IPsOf, Port: peerconn.Port, SetPeers: c.network.SetMovePeers, Logger: c.logger,
 	})
 	c.selfTest = selftest.New(selftest.Config{
 		DataDir: cfg.DataDir, RunDir: cfg.RunDir, ImageDir: cfg.imageStore().Dir, Runtime: c.runtime, Network: c.network, Problems: c.problems,
@@ -263,6 +273,7 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 	}
 	c.heartbeat.Kick() // the leases of adopted pods have run on meanwhile
 	g.Go("volume tasks", c.volumeTasks.Run)
+	g.Go("volume moves", c.volumeMover.Run)
 	g.Go("eviction", c.eviction.Run)
 	g.Go("self-test", c.selfTest.Run)
 	g.Go("object watches", c.objectWatch.Run)

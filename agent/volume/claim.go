@@ -96,14 +96,20 @@ func (m *Manager) RemoveLocal(ctx context.Context, volume *corev1.PersistentVolu
 	if err := tree.SetAside(m.fillDir(volume), m.cfg.LocalDir); err != nil { // so that no fill can end later
 		return err
 	}
+	if err := m.abandonArrival(volume.Name); err != nil {
+		return err
+	}
 	stamp := volumedir.StampFile(m.cfg.LocalDir, volume.Name)
 	if err := errors.Join(m.forgetOriginal(volume.Name), removeIfPresent(stamp)); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
-		return nil // no pod has used it
+		return m.removeMovedMark(volume.Name) // no pod has used it
 	}
 	err = tree.Discard(ctx, m.cfg.Logger, path, m.cfg.LocalDir)
+	if err == nil {
+		err = m.removeMovedMark(volume.Name)
+	}
 	return errors.Join(err, m.checkLocalDir())
 }
 

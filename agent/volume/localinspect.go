@@ -40,6 +40,11 @@ func (m *Manager) inspectLocal(volume *corev1.PersistentVolume) (localState, err
 func (m *Manager) advanceLocal(volume *corev1.PersistentVolume, mount string) (localState, error) {
 	return m.withInspection(volume, func(in *inspection) (err error) {
 		starts := mount != ""
+		if starts {
+			if err := m.checkNotMovedLocked(in.volume); err != nil {
+				return err
+			}
+		}
 		record, errStamp := in.take(in.facts.Step(starts), starts || in.facts.Claimed)
 		m.warnOfStamp(in.volume, errStamp)
 		in.propose(record)
@@ -145,7 +150,7 @@ func (m *Manager) judgeLocked(in *inspection, volume *corev1.PersistentVolume) e
 	default:
 		in.state = handover.VolumeCreated
 	}
-	return nil
+	return m.judgeMovedLocked(in, volume)
 }
 
 // FindLocal is LocalPath for a volume whose directory has the last writes. If it has no directory, the error

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
 // Objects reads the objects that pods refer to. It reads the newest version unless the context
@@ -60,6 +61,20 @@ func (o Objects) SetVolumeState(
 	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"uid": v.UID, "resourceVersion": v.ResourceVersion, "annotations": annotations,
+	}})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	_, err = o.client.Volumes().Patch(ctx, v.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	return err
+}
+
+// ReportMove stores this node's report on the move of a volume.
+func (o Objects) ReportMove(ctx context.Context, v *corev1.PersistentVolume, r volumemove.Report) error {
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+		"uid": v.UID, "annotations": map[string]string{volumemove.AnnotationReport: r.String()},
 	}})
 	if err != nil {
 		return err

@@ -40,7 +40,9 @@ type Config struct {
 	Volumes  *volume.Manager
 	// RunReflector is nodewatch.Watcher.RunReflector.
 	RunReflector func(ctx context.Context, name string, r *listwatch.Reflector)
-	Logger       hclog.Logger
+	// Changed is kicked after each change of the cache. It may be nil.
+	Changed chan<- struct{}
+	Logger  hclog.Logger
 }
 
 // Manager caches and reclaims the node's local PersistentVolumes. It is safe for concurrent use.
@@ -94,6 +96,7 @@ func (l *Manager) Reflector() *listwatch.Reflector {
 			l.known = known
 			l.mu.Unlock()
 			loop.Kick(l.kick)
+			loop.Kick(l.cfg.Changed)
 			return nil
 		},
 		Apply: func(kind watch.EventType, obj runtime.Object) error {
@@ -104,6 +107,7 @@ func (l *Manager) Reflector() *listwatch.Reflector {
 				}
 				l.mu.Unlock()
 				loop.Kick(l.kick)
+				loop.Kick(l.cfg.Changed)
 			}
 			return nil
 		},

@@ -15,8 +15,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/restic"
 	"github.com/shepherd-project/shepherd/agent/internal/staging"
 	"github.com/shepherd-project/shepherd/agent/internal/treecopy"
-	"github.com/shepherd-project/shepherd/agent/runtime"
-	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
@@ -228,34 +226,6 @@ func (t *task) copy(ctx context.Context, volumes []*staged) error {
 		v.time = result.Time
 	}
 	return nil
-}
-
-// pause freezes the pods that can write to the claims now.
-func (t *task) pause(ctx context.Context, claims []volumebackup.Volume) (func() (time.Duration, error), error) {
-	pods := writers(t.pods(ctx), claims)
-	var groups []cgroup.Group
-	for _, pod := range pods {
-		more, err := t.cfg.Runtime.ContainerGroups(string(pod.UID))
-		if err != nil && !errors.Is(err, runtime.ErrNotFound) {
-			return nil, err
-		}
-		groups = append(groups, more...)
-	}
-	setPaused := func(paused bool) {
-		for _, pod := range pods {
-			t.cfg.Pods.SetPaused(string(pod.UID), paused)
-		}
-	}
-	setPaused(true)
-	resume, err := t.cfg.Freezer.Pause(ctx, groups)
-	if err != nil {
-		setPaused(false)
-		return nil, fmt.Errorf("pause the pods: %w", err)
-	}
-	return func() (time.Duration, error) {
-		defer setPaused(false)
-		return resume()
-	}, nil
 }
 
 // upload saves the view, or without one the volume's staged directory.

@@ -27,9 +27,9 @@ const (
 const defaultPauseLimit, minPauseLimit, maxPauseLimit = 10 * time.Second, 100 * time.Millisecond, 10 * time.Minute
 
 // pods returns the pods that have a sandbox, by name. Those that are being deleted may still write.
-func (t *task) pods(ctx context.Context) (pods []*corev1.Pod) {
-	for _, status := range t.cfg.Runtime.Pods(ctx) {
-		if pod := t.cfg.Pods.Find(status.UID); pod != nil && !podspec.IsTerminal(&pod.Status) {
+func (r *Runner) pods(ctx context.Context) (pods []*corev1.Pod) {
+	for _, status := range r.cfg.Runtime.Pods(ctx) {
+		if pod := r.cfg.Pods.Find(status.UID); pod != nil && !podspec.IsTerminal(&pod.Status) {
 			pods = append(pods, pod)
 		}
 	}

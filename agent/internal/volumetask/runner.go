@@ -81,6 +81,8 @@ type Runner struct {
 	logger hclog.Logger
 	slots  map[volumebackup.Kind]chan struct{}
 	disk   *diskGuard
+	// pausing has an element while pods are frozen.
+	pausing chan struct{}
 	// cleaned ends the claim on the disk of what an earlier agent has left.
 	cleaned func()
 }
@@ -88,6 +90,7 @@ type Runner struct {
 // New returns a Runner.
 func New(cfg Config) *Runner {
 	r := &Runner{cfg: cfg, logger: cfg.Logger.Named("backup"), slots: map[volumebackup.Kind]chan struct{}{}, disk: newDiskGuard(cfg.LocalDir)}
+	r.pausing = make(chan struct{}, 1)
 	for kind := range cgroupNames {
 		r.slots[kind] = make(chan struct{}, 1)
 	}

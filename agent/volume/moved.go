@@ -1,0 +1,149 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
+	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/volumemove"
+)
+
+// The source of a move gets a mark before the last pass, and no pod starts on a marked volume. The mark is on the
+// volumes' disk, because a cluster that was restored from an earlier backup does not know of the move.
+
+// movedMark is stored as the target of a symbolic link: its fields, with spaces between them. That is a stored format.
+type movedMark struct {
+	move string
+	// node and volume say where the data has gone. A full disk stores only the move.
+	node, volume string
+}
+
+func movedMarkPath(localDir, volume string) string {
+	return filepath.Join(localDir, ".moved-"+volume)
+}
+
+// readMovedMark returns nil for a volume without one.
+func readMovedMark(localDir, volume string) (*movedMark, error) {
+	text, err := os.Readlink(movedMarkPath(localDir, volume))
+	if isAbsent(err) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	mark := &movedMark{}
+	mark.move, text, _ = strings.Cut(text, " ")
+	mark.node, mark.volume, _ = strings.Cut(text, " ")
+	return mark, nil
+}
+
+// MarkMoved waits until no pod has a source of a move, and keeps all later ones off it. It returns what FindLocal does.
+func (m *Manager) MarkMoved(ctx context.Context, volume *corev1.PersistentVolume, target string) (string, error) {
+	move := volumemove.Of(volume)
+	if !move.BlocksPods() {
+		return "", fmt.Errorf("the move of volume %s is not in its last pass", volume.Name)
+	}
+	if _, err := m.FindLocal(volume); err != nil {
+		return "", err
+	}
+	for {
+		marked, err := m.markIfUnclaimed(volume.Name, movedMark{move.ID, move.To, target})
+		if err != nil {
+			return "", fmt.Errorf("mark volume %s as moved: %w", volume.Name, err)
+		}
+		if marked {
+			return m.findEnded(ctx, volume.Name)
+		}
+		if !loop.Sleep(ctx, unusedInterval/10) {
+			return "", ctx.Err()
+		}
+	}
+}
+
+// findEnded records the end of the last use first. Its stamp would otherwise change the directory during the last pass.
+func (m *Manager) findEnded(ctx context.Context, name string) (string, error) {
+	volume, err := m.cfg.Claims.Volume(ctx, name)
+	if err != nil {
+		return "", err
+	}
+	if _, err := m.settleLocal(ctx, volume, nil); err != nil {
+		return "", err
+	}
+	return m.FindUnused(ctx, volume)
+}
+
+func (m *Manager) markIfUnclaimed(volume string, mark movedMark) (bool, error) {
+	m.local.Lock()
+	defer m.local.Unlock()
+	if m.isClaimed(volume) {
+		return false, nil
+	}
+	present, err := readMovedMark(m.cfg.LocalDir, volume)
+	switch {
+	case err != nil:
+	case present == nil:
+		err = os.Symlink(mark.move+" "+mark.node+" "+mark.volume, movedMarkPath(m.cfg.LocalDir, volume))
+		if errors.Is(err, unix.ENOSPC) { // a short link needs no block
+			err = os.Symlink(mark.move, movedMarkPath(m.cfg.LocalDir, volume))
+		}
+	case present.move != mark.move:
+		err = errors.New("it has the mark of another move")
+	}
+	if err != nil {
+		return false, err
+	}
+	return true, syncPath(m.cfg.LocalDir, unix.Fsync)
+}
+
+// judgeMovedLocked refuses a usable directory if it has the mark of a move that may have finished.
+func (m *Manager) judgeMovedLocked(in *inspection, volume *corev1.PersistentVolume) error {
+	mark, err := readMovedMark(m.cfg.LocalDir, in.volume)
+	if err != nil || mark == nil || in.problem != nil {
+		return err
+	}
+	move := volumemove.Of(volume)
+	switch {
+	case move.InFlight() && move.ID == mark.move:
+		return nil // checkNotMovedLocked keeps pods off it
+	case move != nil && move.Abandoned == mark.move, in.facts.Accepted:
+		return m.removeMovedMark(in.volume)
+	}
+	place := "another node"
+	if mark.volume != "" {
+		place = fmt.Sprintf("local-volumes/%s on node %s", mark.volume, mark.node)
+	}
+	in.verdict = volumedir.Outdated
+	in.state = handover.VolumeDiverged
+	in.problem = fmt.Errorf("volume %s was moved to %s, which may have later writes", in.volume, place)
+	return nil
+}
+
+// checkNotMovedLocked must precede each start of a pod.
+func (m *Manager) checkNotMovedLocked(volume string) error {
+	mark, err := readMovedMark(m.cfg.LocalDir, volume)
+	if mark != nil {
+		return fmt.Errorf("volume %s is being moved to another node", volume)
+	}
+	return err
+}
+
+// removeMovedMark syncs, because a mark that returned after a power cut would stop the volume's pods.
+func (m *Manager) removeMovedMark(volume string) error {
+	path := movedMarkPath(m.cfg.LocalDir, volume)
+	if _, err := os.Lstat(path); isAbsent(err) {
+		return nil
+	}
+	if err := os.Remove(path); err != nil {
+		return err
+	}
+	return syncPath(m.cfg.LocalDir, unix.Fsync)
+}
