@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -118,6 +119,9 @@ func (v *verdict) nodeDisk(n *node, disk wire.DiskUsage, claims []wire.ClaimUsag
 	if large := largeClaims(disk, claims); len(large) > 0 {
 		message += "; " + few(large)
 		remedy = "delete data in those claims or other files on that file system, or enlarge it. Deleting a pod frees nothing of its claim"
+		if len(v.nodes) > 1 {
+			remedy += ". To take a claim to another node, run `" + volumemove.Command("CLAIM") + "`"
+		}
 	}
 	c.add(status, message, remedy).Effect = "writes to its local volumes fail when it is full, and its pods may be evicted or fail to start"
 }

@@ -119,4 +119,7 @@ func (v *verdict) traceWorkload(f *Finding, pod *corev1.Pod) {
 	if waits && f.CausedBy == "" {
 		v.traceWaiting(f, pod)
 	}
+	if waits && f.CausedBy == "" && wasRefused(pod) {
+		v.traceLocalClaim(f, pod)
+	}
 }

@@ -94,7 +94,7 @@ func newReplaceCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 		Use:   "replace OLD NEW",
 		Short: "Replace a server or a worker with another machine",
 		Long: "Replace a machine, whether it still runs or not. NEW is checked first, and gets the roles, settings,\n" +
-			"labels, taints and imported images of OLD. Local volumes are copied, or restored if OLD is lost.\n" +
+			"labels, taints and imported images of OLD. Local volumes are moved, or restored if OLD is lost.\n" +
 			"A healthy OLD leaves after NEW has joined, as with `sheepctl cluster remove`. Your kubeconfig is updated.\n" +
 			"It asks before anything is lost. After an interruption, run it again.\n\n" +
 			"OLD is the name of a server or node, or its machine. NEW is [USER@]HOST[:SSH-PORT]; for a machine that\n" +

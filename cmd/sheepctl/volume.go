@@ -1,12 +1,16 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"net/http"
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
@@ -36,7 +40,37 @@ func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	add(&cobra.Command{Use: "list", Short: "Show the copies of all replicated volumes", Args: cobra.NoArgs},
 		func(cmd *cobra.Command, v *volumes.Client, _ []string) error { return v.List(cmd.Context()) })
 
+	var dryRun, cancel bool
 	f := add(&cobra.Command{
+		Use: "move [NAMESPACE/]CLAIM NODE", Short: "Move a local claim and its pods to another node",
+		Long: "Copy a local claim to another node while its pods run. Then stop the pods, copy and verify the rest,\n" +
+			"and give the copy to the claim. The other local claims of those pods move with it, and disruption\n" +
+			"budgets are respected. The original data is retained. After a failure the pods get it again.\n" +
+			"An interrupted command does not stop the move: repeat it to wait again.",
+		Example: "  sheepctl volume move shop/data-db-0 c --dry-run\n  sheepctl volume move shop/data-db-0 c\n" +
+			"  sheepctl volume move shop/data-db-0 --cancel",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if cancel {
+				return exactly(1)(cmd, args)
+			}
+			return exactly(2)(cmd, args)
+		},
+	}, func(cmd *cobra.Command, v *volumes.Client, args []string) error {
+		if cancel && dryRun {
+			return errors.New("give either --cancel or --dry-run")
+		}
+		if cancel {
+			return v.CancelMove(cmd.Context(), args[0])
+		}
+		if err := c.checkServersCanMove(cmd.Context()); err != nil {
+			return err
+		}
+		return v.Move(cmd.Context(), args[0], args[1], dryRun)
+	}).Flags()
+	f.BoolVar(&dryRun, "dry-run", false, "Check the move and print its plan, but copy and stop nothing")
+	f.BoolVar(&cancel, "cancel", false, "End the claim's move, and leave it on its node")
+
+	f = add(&cobra.Command{
 		Use: "replicate [NAMESPACE/]CLAIM", Short: "Copy a local claim into a replicated volume", Args: exactly(1),
 		Long: "Copy the data of a local claim into a new replicated volume, and give that to the claim. The local volume is retained.\n" +
 			"The claim's pods are deleted, and their successors start when the copy is complete. After a failure they get the\n" +
@@ -83,4 +117,13 @@ func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 		return v.Accept(cmd.Context(), args[0], yes, status.Restores)
 	}).Flags().BoolVar(&yes, "yes", false, "Accept that the volume may be empty or outdated")
 	return root
+}
+
+// checkServersCanMove refuses servers that would store the request for a move, and ignore it.
+func (c *clients) checkServersCanMove(ctx context.Context) error {
+	var status wire.ClusterStatus
+	if c.call(ctx, http.MethodGet, wire.PathStatus, nil, &status) != nil {
+		return nil // an access grant may not read the status; an unread request is then withdrawn
+	}
+	return volumes.CheckServers(status.Members)
 }

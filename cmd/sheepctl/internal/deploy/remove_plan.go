@@ -8,6 +8,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
@@ -92,6 +93,12 @@ func planNodeRemoval(d departure, volumes []corev1.PersistentVolume, drain findi
 	} else if len(local) > 0 {
 		p.cost("the data of these volumes stays on %s, and no other node has a copy: %s. It is in %s/local-volumes. Their pods stay Pending until %[1]s returns, or until you delete the claims",
 			d.Node, some(local), d.host.services[layout.Agent].dataDir())
+		movable := slices.DeleteFunc(slices.Clone(volumes), func(v corev1.PersistentVolume) bool {
+			return !resource.IsLocalData(&v) || v.Status.Phase != corev1.VolumeBound
+		})
+		if claims := claimsOn(d.Node, movable); len(claims) > 0 && d.drains {
+			p.say("to take a claim and its pods to another node first, run `%s`", volumemove.Command(claims[0]))
+		}
 	}
 	if d.host == nil { // the rest is lost already
 		drain = findings.Drain{Unowned: drain.Unowned, Stranded: drain.Stranded}
@@ -114,7 +121,7 @@ func planNodeRemoval(d departure, volumes []corev1.PersistentVolume, drain findi
 func claimsOn(node string, volumes []corev1.PersistentVolume) (names []string) {
 	for _, v := range volumes {
 		switch ref := v.Spec.ClaimRef; {
-		case !pinnedTo(node, v):
+		case !pinnedTo(node, v), volumemove.IsOriginal(&v), volumemove.IsIncoming(&v): // no claim needs those
 		case ref != nil:
 			names = append(names, ref.Namespace+"/"+ref.Name)
 		default:

@@ -10,6 +10,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
 // departing returns the machine c, which SSH leads to. It has a server or a node if the lists have it.
@@ -76,6 +77,10 @@ func TestPlanRemoval(t *testing.T) {
 
 func TestPlanNodeRemoval(t *testing.T) {
 	local := []corev1.PersistentVolume{volumeOn("c", "data"), volumeOn("a", "other")}
+	bound := volumeOn("c", "data")
+	bound.Status.Phase = corev1.VolumeBound
+	original := *(&volumemove.Move{ID: "m", Phase: volumemove.Done, Volumes: []volumemove.Pair{{}}}).Into(&bound)
+	original.Status.Phase = corev1.VolumeReleased
 	record := replica.New("uid", 0, replica.FirstPort, 1<<30, "c", "a")
 	unsynced := []corev1.PersistentVolume{*record.Into(&corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pv"}})}
 	stranded := findings.Drain{Pods: []string{"db"}, Stranded: []string{"db"}}
@@ -97,7 +102,10 @@ func TestPlanNodeRemoval(t *testing.T) {
 		"the last node":      {nodes: "a- c", drain: stranded, want: []string{"cost: no other node takes pods, ...: db"}},
 		"a silent agent": {nodes: "a c-", drain: mixed,
 			want: []string{unowned, "cost: the data in the hostPath volumes ...: logs", "cost: ... stopped without an eviction: bare, logs"}},
-		"a lost machine": {nodes: "a c-", lost: true, drain: mixed, want: []string{unowned}},
+		"a claim can move": {nodes: "a c", volumes: []corev1.PersistentVolume{bound},
+			want: []string{"cost: the data of these volumes stays ...", "... run `sheepctl volume move n/data NODE`"}},
+		"a claim has moved": {nodes: "a c", volumes: []corev1.PersistentVolume{original}},
+		"a lost machine":    {nodes: "a c-", lost: true, drain: mixed, want: []string{unowned}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := departing("a", c.nodes)

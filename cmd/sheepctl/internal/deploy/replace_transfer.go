@@ -11,7 +11,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
-	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
@@ -83,8 +82,7 @@ func (p *replacement) announceNode(ctx context.Context) error {
 }
 
 func (p *replacement) announceVolumes(ctx context.Context) error {
-	volumes, err := p.x.volumes(ctx)
-	volumes = slices.DeleteFunc(volumes, func(v localVolume) bool { return resource.NodeOfVolume(v.PersistentVolume) != p.Node })
+	volumes, err := p.ownVolumes(ctx)
 	if err != nil || len(volumes) == 0 {
 		return err
 	}
@@ -106,6 +104,8 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 		return err
 	}
 	from, total := p.source(), int64(0)
+	var moving []string
+	var movingBytes int64
 	var unreadable []localVolume
 	for _, v := range volumes {
 		size := int64(-1)
@@ -117,18 +117,34 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 				return fmt.Errorf("%s would move without its data: first do what `sheepctl doctor` says about it", v)
 			}
 		}
-		if size < 0 {
+		switch {
+		case size < 0:
 			unreadable = append(unreadable, v)
-		} else {
+		case p.nodesCanMove(v):
+			moving, movingBytes = append(moving, v.String()), movingBytes+size
+		default:
+			if err := from.checkRecord(ctx, v); err != nil {
+				return err
+			}
 			names, total = append(names, v.String()), total+size
 		}
 	}
-	if len(names) > 0 {
-		if err := checkCopy(ctx, from, p.x.heirs[p.Node], total); err != nil {
+	if len(names)+len(moving) > 0 {
+		if err := checkCopy(ctx, from, p.x.heirs[p.Node], total+movingBytes); err != nil {
 			return err
 		}
+	}
+	if len(moving) > 0 {
+		p.cost("the pods of these volumes restart on %s, after %s was copied there while they run: %s. "+
+			"If a move fails, they are down while their data is copied through this machine",
+			p.next.label, humanize.IBytes(uint64(movingBytes)), some(moving))
+	}
+	if len(names) > 0 {
 		p.cost("the pods of these volumes are down while %s is copied to %s through this machine: %s", humanize.IBytes(uint64(total)), p.next.label, some(names))
-		if wire.HealthOf(p.node) != wire.NodeHealthy {
+		unrecorded := slices.ContainsFunc(volumes, func(v localVolume) bool {
+			return v.Annotations[handover.AnnotationVolumeDirectory] == ""
+		})
+		if unrecorded && wire.HealthOf(p.node) != wire.NodeHealthy {
 			p.cost("node %s does not report on its volumes, so they are copied as they are in %s. "+
 				"If a disk is not mounted there, mount it first", p.Node, from.volumeDir())
 		}
@@ -154,19 +170,18 @@ func (p *replacement) giveRole(ctx context.Context) error {
 	return steps(ctx, p.copyImages, p.x.repin)
 }
 
-// copyVolumes stops the agent and all its pods, so that nothing writes. Each volume moves as soon as
-// its copy is proved. The originals stay.
+// copyVolumes lets the nodes move what they can. For the rest it stops the agent and all its pods, so that nothing
+// writes. Each volume moves as soon as its copy is proved. The originals stay.
 func (p *replacement) copyVolumes(ctx context.Context) error {
 	from := p.source()
 	if from == nil || p.node == nil || p.volumesStay {
 		return nil
 	}
-	if err := p.drain(ctx); err != nil {
+	if err := steps(ctx, p.moveBetweenNodes, p.drain); err != nil {
 		return err
 	}
 	p.drains = false
-	volumes, err := p.x.volumes(ctx) // no more are made on a cordoned node
-	volumes = slices.DeleteFunc(volumes, func(v localVolume) bool { return resource.NodeOfVolume(v.PersistentVolume) != p.Node })
+	volumes, err := p.ownVolumes(ctx) // no more are made on a cordoned node
 	if err != nil || len(volumes) == 0 {
 		return err
 	}
@@ -179,6 +194,9 @@ func (p *replacement) copyVolumes(ctx context.Context) error {
 			continue
 		}
 		if err == nil {
+			err = from.checkRecord(ctx, v)
+		}
+		if err == nil {
 			err = copyVolume(ctx, from, v, size)
 		}
 		if err == nil {
@@ -187,7 +205,7 @@ func (p *replacement) copyVolumes(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("move %s: %w\nIts data is unchanged in %s:%s/%s, and its pods wait", v, err, p.host.label, from.volumeDir(), v.Name)
 		}
-		p.say("%s has moved to node %s. Delete its old data when you no longer want it: %s:%s/%s", v, v.heir.name(), p.host.label, from.volumeDir(), v.Name)
+		p.sayMoved(v)
 	}
 	return nil
 }

@@ -8,12 +8,30 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 // measure returns the bytes of a volume on a machine, or -1 if its directory is missing.
 func (s *service) measure(ctx context.Context, v localVolume) (int64, error) {
 	return query(ctx, s.host, remote.Measure, s.volumeDir()+"/"+v.Name)
+}
+
+// checkRecord fails unless a machine has the directory that the volume's pods last used.
+func (s *service) checkRecord(ctx context.Context, v localVolume) error {
+	if handover.VolumeStateOf(v.Annotations) == handover.VolumeAccepted {
+		return nil
+	}
+	problem, err := query(ctx, s.host, remote.CheckVolume, remote.Volume{
+		Dir: s.volumeDir(), Name: v.Name, Annotations: v.Annotations, UID: string(v.UID),
+	})
+	if err != nil || problem == "" {
+		return err
+	}
+	return fmt.Errorf("%s would move without its last writes: %s:%s/%s %s. "+
+		"Mount its disk, or start the agent and do what `sheepctl doctor` says. "+
+		"If the data is lost, remove that directory, and the volume is filled from its backup",
+		v, s.host.label, s.volumeDir(), v.Name, problem)
 }
 
 // checkCopy finds what would stop the copy after the pods have been stopped.

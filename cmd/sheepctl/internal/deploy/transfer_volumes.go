@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
@@ -50,7 +51,7 @@ func (v localVolume) String() string {
 
 func (s *service) volumeDir() string { return s.dataDir() + "/local-volumes" }
 
-// pickVolumes leaves out ephemeral volumes, which end with their pods.
+// pickVolumes leaves out ephemeral volumes, which end with their pods, and the originals of finished moves.
 func (x *transfer) pickVolumes(volumes []corev1.PersistentVolume, claims []corev1.PersistentVolumeClaim) (picked []localVolume) {
 	for i := range volumes {
 		v := localVolume{PersistentVolume: &volumes[i], old: resource.NodeOfVolume(&volumes[i])}
@@ -61,7 +62,8 @@ func (x *transfer) pickVolumes(volumes []corev1.PersistentVolume, claims []corev
 		if v.heir == nil {
 			v.heir, v.stays = x.keepers[v.old]
 		}
-		if (v.heir == nil && !v.stays) || !resource.IsLocalData(v.PersistentVolume) {
+		wanted := resource.IsLocalData(v.PersistentVolume) && !volumemove.IsOriginal(v.PersistentVolume)
+		if (v.heir == nil && !v.stays) || !wanted {
 			continue
 		}
 		at := slices.IndexFunc(claims, func(c corev1.PersistentVolumeClaim) bool {

@@ -168,10 +168,18 @@ type Firewall struct {
 	Cause, Remedy string
 }
 
+// Volume is a local PersistentVolume, and the directory that has all volumes of a machine.
+type Volume struct {
+	Dir, Name, UID string
+	Annotations    map[string]string
+}
+
 // Operations that copy a volume's directory to another machine. They leave sockets out.
 var (
 	// Measure returns the bytes that a directory takes, or -1 if it is missing.
 	Measure = Op[string, int64]{"measure"}
+	// CheckVolume says why a directory is not the one in its volume's record, or returns "".
+	CheckVolume = Op[Volume, string]{"check-volume"}
 	// Free returns the bytes that are free for a directory, which need not exist.
 	Free = Op[string, int64]{"free"}
 	// Pack writes a directory to the output.

@@ -87,6 +87,7 @@ func newServer() remote.Server {
 	remote.Handle(s, remote.CheckFirewall, checkFirewall)
 
 	remote.Handle(s, remote.Measure, measure)
+	remote.Handle(s, remote.CheckVolume, checkVolume)
 	remote.Handle(s, remote.Free, plain(free))
 	handle(s, remote.Pack, pack)
 	handle(s, remote.Unpack, unpack)

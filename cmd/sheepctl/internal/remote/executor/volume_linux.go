@@ -11,7 +11,11 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/agent/volume"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
@@ -35,6 +39,11 @@ func measure(c *remote.Call, dir string) (bytes int64, err error) {
 	}}
 	err = w.run(c, dir)
 	return bytes, err
+}
+
+func checkVolume(_ *remote.Call, v remote.Volume) (string, error) {
+	meta := metav1.ObjectMeta{Name: v.Name, UID: types.UID(v.UID), Annotations: v.Annotations}
+	return volume.CompareWithRecord(v.Dir, &corev1.PersistentVolume{ObjectMeta: meta})
 }
 
 func free(dir string) (int64, error) {

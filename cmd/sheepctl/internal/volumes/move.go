@@ -1,0 +1,243 @@
+package volumes
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/version"
+	"k8s.io/client-go/util/retry"
+
+	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// requestTimeout is how long a request may stay unread while the servers respond.
+const requestTimeout = 30 * time.Second
+
+// firstRelease is the first that moves volumes, with the builds that lead up to it.
+var firstRelease = version.MustParseSemantic("v0.8.0-0")
+
+// MoveError is returned for a move that the leader has refused or given up. The claim keeps its volume.
+type MoveError struct {
+	Claim string
+	Move  *volumemove.Move
+}
+
+func (e *MoveError) Error() string {
+	return fmt.Sprintf("claim %s stays on node %s: %s", e.Claim, e.Move.From, e.Move.Error)
+}
+
+// Move has the leader move a local claim to a node, together with the other local claims of its pods. It follows
+// a move to that node which is in flight already.
+func (c *Client) Move(ctx context.Context, name, node string, dryRun bool) error {
+	_, source, err := c.find(ctx, name)
+	if err != nil {
+		return err
+	}
+	claim := replica.ClaimOf(source)
+	if err := checkMovable(source); err != nil {
+		return fmt.Errorf("claim %s %w", claim, err)
+	}
+	move := volumemove.Of(source)
+	if resource.NodeOfVolume(source) == node && !move.InFlight() {
+		_, err := fmt.Fprintf(c.Out, "Claim %s is on node %s already.\n", claim, node)
+		return err
+	}
+	if !move.InFlight() {
+		move, err = c.request(ctx, source, volumemove.Request{ID: newRequestID(), Node: node, DryRun: dryRun})
+		if err != nil {
+			return err
+		}
+	}
+	if move.To != node || move.DryRun != dryRun {
+		return fmt.Errorf("claim %s has a move to node %s in flight: "+
+			"wait for it, or run `sheepctl volume move %[1]s --cancel`", claim, move.To)
+	}
+	move, err = c.followMove(ctx, source.Name, move)
+	if err != nil {
+		return err
+	}
+	switch move.Phase {
+	case volumemove.Planned:
+		fmt.Fprint(c.Out, describePlan(move))
+		return c.forgetPlan(ctx, move)
+	case volumemove.Done:
+		_, err := fmt.Fprint(c.Out, describeResult(move))
+		return err
+	}
+	return &MoveError{claim, move}
+}
+
+// CancelMove ends the move of a claim, which then keeps its volume.
+func (c *Client) CancelMove(ctx context.Context, name string) error {
+	_, source, err := c.find(ctx, name)
+	if err != nil {
+		return err
+	}
+	claim := replica.ClaimOf(source)
+	if !volumemove.Of(source).InFlight() && source.Annotations[volumemove.AnnotationRequest] == "" {
+		return fmt.Errorf("claim %s has no move in flight. It is on %s", claim, placeOf(source))
+	}
+	if err := c.annotate(ctx, source, volumemove.Request{ID: newRequestID(), Cancel: true}.String()); err != nil {
+		return err
+	}
+	err = c.await(ctx, func() (string, error) {
+		now, err := c.API.PersistentVolumes().Get(ctx, source.Name, metav1.GetOptions{})
+		if err != nil {
+			return "", err
+		}
+		source = now
+		if source.Annotations[volumemove.AnnotationRequest] != "" {
+			return "waiting for the leader", nil
+		}
+		return "", nil
+	})
+	if err != nil {
+		return err
+	}
+	if volumemove.IsOriginal(source) {
+		return fmt.Errorf("it is too late: claim %s has moved to node %s. "+
+			"To undo that, run `sheepctl volume move %[1]s %[3]s`",
+			claim, volumemove.Of(source).To, resource.NodeOfVolume(source))
+	}
+	_, err = fmt.Fprintf(c.Out, "The move is canceled. Claim %s stays on %s.\n", claim, placeOf(source))
+	return err
+}
+
+// CheckServers fails if a server is of a release without moves. As the leader it would leave stopped pods waiting.
+func CheckServers(members []wire.Member) error {
+	for _, m := range members {
+		v, err := version.ParseSemantic(m.Version)
+		if err == nil && v.LessThan(firstRelease) || m.Version == "" && m.Healthy {
+			return fmt.Errorf("server %s is too old to move volumes: run `sheepctl cluster upgrade` first", m.Name)
+		}
+	}
+	return nil
+}
+
+func newRequestID() string { return strings.ToLower(rand.Text()) }
+
+func placeOf(v *corev1.PersistentVolume) string {
+	if resource.IsLocalData(v) {
+		return "node " + resource.NodeOfVolume(v)
+	}
+	return "volume " + v.Name
+}
+
+func checkMovable(v *corev1.PersistentVolume) error {
+	switch {
+	case resource.IsLocalData(v):
+		return nil
+	case replica.Is(v):
+		return errors.New("has a replicated volume: " +
+			"move its secondary copy with `sheepctl volume rebuild CLAIM --node NODE`")
+	case v.Spec.Local != nil || v.Spec.HostPath != nil:
+		return fmt.Errorf("has the volume %s, whose path an administrator has chosen. "+
+			"Only volumes of the class local can be moved: "+
+			"copy its data into such a claim with a pod that mounts both", v.Name)
+	}
+	return fmt.Errorf("has the volume %s, which is not of the class local: "+
+		"its storage system decides where it can be used", v.Name)
+}
+
+// annotate sets a volume's request, or removes it if the value is nil.
+func (c *Client) annotate(ctx context.Context, v *corev1.PersistentVolume, request any) error {
+	return c.patchMetadata(ctx, v.Name, map[string]any{
+		"uid": v.UID, "annotations": map[string]any{volumemove.AnnotationRequest: request},
+	})
+}
+
+func (c *Client) patchMetadata(ctx context.Context, volume string, metadata map[string]any) error {
+	patch, err := json.Marshal(map[string]any{"metadata": metadata})
+	if err == nil {
+		_, err = c.API.PersistentVolumes().Patch(ctx, volume, types.MergePatchType, patch, metav1.PatchOptions{})
+	}
+	return err
+}
+
+// request returns the move that the leader makes of a request, or another client's that was first.
+func (c *Client) request(
+	ctx context.Context, source *corev1.PersistentVolume, r volumemove.Request,
+) (*volumemove.Move, error) {
+	if _, err := volumemove.ParseRequest(r.String()); err != nil {
+		return nil, err
+	}
+	if err := c.annotate(ctx, source, r.String()); err != nil {
+		return nil, err
+	}
+	var move *volumemove.Move
+	unread := time.Duration(0)
+	err := c.await(ctx, func() (string, error) {
+		v, err := c.API.PersistentVolumes().Get(ctx, source.Name, metav1.GetOptions{})
+		if err != nil {
+			return "", err
+		}
+		move = volumemove.Of(v)
+		unread += pollInterval
+		switch {
+		case move != nil && move.Request == r.ID, move.InFlight():
+			return "", nil
+		case v.Annotations[volumemove.AnnotationRequest] == "":
+			return "", fmt.Errorf("the request was canceled or dropped: see `sheepctl describe pv %s`", v.Name)
+		case unread > requestTimeout: // it must not take effect after a later upgrade
+			return "", errors.Join(errors.New("the leader does not read the request, so it is withdrawn. "+
+				"If the servers are older than sheepctl, run `sheepctl cluster upgrade`"), c.annotate(ctx, v, nil))
+		}
+		return "planning the move", nil
+	})
+	return move, err
+}
+
+// followMove prints the progress of a move, and returns its last record.
+func (c *Client) followMove(ctx context.Context, volume string, move *volumemove.Move) (*volumemove.Move, error) {
+	id := move.ID
+	announced := move.DryRun
+	err := c.await(ctx, func() (string, error) {
+		v, err := c.API.PersistentVolumes().Get(ctx, volume, metav1.GetOptions{})
+		if err != nil {
+			return "", err
+		}
+		if move = volumemove.Of(v); move == nil || move.ID != id {
+			return "", fmt.Errorf("the move has ended, and its record is gone: see `sheepctl describe pv %s`", volume)
+		}
+		if !announced && move.Phase != volumemove.Planning && move.Phase != volumemove.Failed {
+			announced = true
+			fmt.Fprint(c.Out, describePlan(move))
+			if move.InFlight() {
+				fmt.Fprintln(c.Progress, "The move continues if this command is interrupted. "+
+					"To end it, run: sheepctl volume move "+replica.ClaimOf(v)+" --cancel")
+			}
+		}
+		return describeProgress(move, move.ReportOn(v)), nil
+	})
+	return move, err
+}
+
+// forgetPlan removes the record of a dry run from its volumes, unless another move has replaced it.
+func (c *Client) forgetPlan(ctx context.Context, move *volumemove.Move) error {
+	for _, pair := range move.Volumes {
+		err := retry.RetryOnConflict(retry.DefaultBackoff, func() error {
+			v, err := c.API.PersistentVolumes().Get(ctx, pair.Source, metav1.GetOptions{})
+			if now := volumemove.Of(v); err != nil || now == nil || now.ID != move.ID {
+				return err
+			}
+			return c.patchMetadata(ctx, v.Name, map[string]any{
+				"resourceVersion": v.ResourceVersion, "annotations": map[string]any{volumemove.AnnotationMove: nil},
+			})
+		})
+		if err != nil {
+			return fmt.Errorf("remove the record of the dry run from volume %s: %w", pair.Source, err)
+		}
+	}
+	return nil
+}
