@@ -310,6 +310,14 @@ func (c *csiCluster) powerOff(w *daemons.Host) error {
 
 // powerOn boots a worker with what a disk keeps: no mounts, cgroups or run directory.
 func powerOn(w *daemons.Host) error {
+	if err := powerUp(w); err != nil {
+		return err
+	}
+	return bootWorker(w)
+}
+
+// powerUp is powerOn up to the start of the daemon.
+func powerUp(w *daemons.Host) error {
 	m, err := w.PowerOn()
 	if err != nil {
 		return err
@@ -318,5 +326,5 @@ func powerOn(w *daemons.Host) error {
 	for _, dir := range cgroupDirs(w.Cgroup[1:] + "*") {
 		err = errors.Join(err, removeCgroupTree(dir))
 	}
-	return errors.Join(err, os.RemoveAll(filepath.Join(w.Dir, "run")), bootWorker(w))
+	return errors.Join(err, os.RemoveAll(filepath.Join(w.Dir, "run")))
 }
