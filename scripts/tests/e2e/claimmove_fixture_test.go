@@ -47,11 +47,11 @@ spec:
         - |
           if [ ! -e /data/pg ]; then
             initdb -D /data/pg -X /wal/pg --wal-segsize 1 -k -A trust
-            echo "host all all all trust" >>/data/pg/pg_hba.conf
             echo "create table t (id uuid default gen_random_uuid(), pad text)" | postgres --single -D /data/pg
           fi
           busybox rm -f /data/pg/postmaster.pid
-          postgres -D /data/pg -h '*' -k /tmp -c max_wal_size=16MB -c min_wal_size=2MB &
+          echo "host all all all trust" >/tmp/hba
+          postgres -D /data/pg -h '*' -k /tmp -c hba_file=/tmp/hba -c max_wal_size=16MB -c min_wal_size=2MB &
           trap 'while [ -e /tmp/hold ]; do sleep 0.05; done; kill -INT $!; wait $!; exit' TERM
           wait
         volumeMounts: [{name: data, mountPath: /data}, {name: wal, mountPath: /wal}]
@@ -117,6 +117,14 @@ func newMoveLab(t *testing.T) *moveLab {
 		mountVolumeDisk(t, w)
 		noError(t, w.Daemon.Start())
 	}
+	t.Cleanup(func() {
+		for _, command := range []string{"get pod,pv -o wide", "events", "logs db-0 --tail=20", "logs load --tail=10"} {
+			if t.Failed() {
+				out, _ := l.p.try(t, "", strings.Fields(command)...)
+				t.Logf("sheepctl %s\n%s", command, out)
+			}
+		}
+	})
 	l.p.apply(t, fmt.Sprintf(movingDatabase, l.out))
 	l.audit(t)
 	return l
