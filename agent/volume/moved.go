@@ -12,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
-	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 )
@@ -104,7 +103,8 @@ func (m *Manager) markIfUnclaimed(volume string, mark movedMark) (bool, error) {
 	return true, syncPath(m.cfg.LocalDir, unix.Fsync)
 }
 
-// judgeMovedLocked refuses a usable directory if it has the mark of a move that may have finished.
+// judgeMovedLocked refuses a usable directory if it has the mark of a move that may have finished. It
+// leaves the verdict alone, so that the refusal ends with the mark.
 func (m *Manager) judgeMovedLocked(in *inspection, volume *corev1.PersistentVolume) error {
 	mark, err := readMovedMark(m.cfg.LocalDir, in.volume)
 	if err != nil || mark == nil || in.problem != nil {
@@ -121,7 +121,6 @@ func (m *Manager) judgeMovedLocked(in *inspection, volume *corev1.PersistentVolu
 	if mark.volume != "" {
 		place = fmt.Sprintf("local-volumes/%s on node %s", mark.volume, mark.node)
 	}
-	in.verdict = volumedir.Outdated
 	in.state = handover.VolumeDiverged
 	in.problem = fmt.Errorf("volume %s was moved to %s, which may have later writes", in.volume, place)
 	return nil

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -114,7 +113,7 @@ func newMoveLab(t *testing.T) *moveLab {
 	for _, w := range c.workers[:2] {
 		noError(t, w.Daemon.Kill())
 		onWorker(t, w, "truncate -s 600M disk.img; mkfs.ext4 -q -m 0 disk.img; mkdir -p data/local-volumes")
-		mountVolumeDisk(t, w)
+		onWorker(t, w, mountVolumeDisk)
 		noError(t, w.Daemon.Start())
 	}
 	t.Cleanup(func() {
@@ -130,9 +129,7 @@ func newMoveLab(t *testing.T) *moveLab {
 	return l
 }
 
-func mountVolumeDisk(t *testing.T, w *daemons.Host) {
-	onWorker(t, w, "mount -o loop disk.img data/local-volumes")
-}
+const mountVolumeDisk = "mount -o loop disk.img data/local-volumes"
 
 // volumeDir is a worker's directory of volumes, as its machine sees it.
 func volumeDir(w *daemons.Host) string {
@@ -170,16 +167,8 @@ func (l *moveLab) cutWorker(t *testing.T, w *daemons.Host) {
 		}
 		return err
 	})
-	noError(t, powerUp(w))
-	testenv.Eventually(t, "the release of the disk", func() error {
-		out, err := exec.Command("losetup", "-j", filepath.Join(w.Dir, "disk.img")).Output()
-		if len(out) > 0 {
-			return errors.New(string(out))
-		}
-		return err
-	})
-	mountVolumeDisk(t, w)
-	noError(t, bootWorker(w))
+	// The kernel releases the disk some time after the machine's end.
+	noError(t, powerOnWith(w, `while [ "$(losetup -j disk.img)" ]; do sleep 0.1; done; `+mountVolumeDisk))
 }
 
 func (l *moveLab) cutLeader(t *testing.T) {
