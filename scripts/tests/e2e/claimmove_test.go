@@ -200,7 +200,7 @@ func TestClaimMovesUnderLoad(t *testing.T) {
 	}
 
 	// The policy demands a label that the volumes lack, and forbids changes of claims.
-	l.p.apply(t, labelPolicy)
+	l.p.apply(t, teamPolicy)
 	awaitOutput(t, l.p, "annotate --dry-run=server pv "+volume+" a=b", "needs a team")
 	expect(1, "volume move data-db-0 "+target.Name, "needs a team")
 	expect(0, "label pv --all team=shop")
@@ -216,7 +216,7 @@ func TestClaimMovesUnderLoad(t *testing.T) {
 	l.audit(t)
 }
 
-const labelPolicy = `apiVersion: admissionregistration.k8s.io/v1
+const teamPolicy = `apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: team}
 spec:
