@@ -66,7 +66,8 @@ func AfterPowerCut(t testing.TB, disk string) string {
 	t.Helper()
 	var st unix.Stat_t
 	Must(t, unix.Stat(disk, &st))
-	name, err := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/loop/backing_file", unix.Major(st.Dev), unix.Minor(st.Dev)))
+	device := fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev))
+	name, err := os.ReadFile(device + "/loop/backing_file")
 	Must(t, err)
 	data, err := os.ReadFile(strings.TrimSpace(string(name)))
 	image, dir := filepath.Join(t.TempDir(), "image"), t.TempDir()

@@ -3,6 +3,7 @@ package treecopy
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"slices"
@@ -58,7 +59,23 @@ func (l *lister) walk(ctx context.Context, p *pass) error {
 		return err
 	}
 	for _, s := range l.sources {
+		if err := s.checkPath(); err != nil {
+			return err
+		}
 		p.tidy(&s.top)
+	}
+	return nil
+}
+
+// checkPath fails if the path has come to mean another directory. A session can last for hours, and its caller
+// judges the trees by their paths.
+func (s *source) checkPath() error {
+	var st unix.Stat_t
+	if err := unix.Stat(s.Source, &st); err != nil {
+		return &os.PathError{Op: "stat", Path: s.Source, Err: err}
+	}
+	if (inodeID{st.Dev, st.Ino}) != s.top.inode.id {
+		return fmt.Errorf("%s was replaced by another directory during the copy", s.Source)
 	}
 	return nil
 }

@@ -192,12 +192,14 @@ func TestVerification(t *testing.T) {
 		spoil func(target string) error
 		want  string
 	}{
-		"a lost file":    {func(dir string) error { return os.Remove(dir + "/sub/up") }, `"sub" has another owner`},
-		"another mode":   {func(dir string) error { return os.Chmod(dir+"/fifo", 0) }, `"fifo" has another owner, mode`},
-		"a lost ACL":     {func(dir string) error { return unix.Removexattr(dir+"/sub", "system.posix_acl_default") }, `"sub"`},
+		"a lost file":  {func(dir string) error { return os.Remove(dir + "/sub/up") }, `"sub" has another owner`},
+		"another mode": {func(dir string) error { return os.Chmod(dir+"/fifo", 0) }, `"fifo" has another owner, mode`},
+		"a lost ACL": {
+			func(dir string) error { return unix.Removexattr(dir+"/sub", "system.posix_acl_default") }, `"sub"`},
 		"a surplus file": {keepingTime("", func(dir string) error { return os.Mkdir(dir+"/z", 0) }), `it also has "z"`},
 		"another name": {
-			keepingTime("", func(dir string) error { return os.Rename(dir+"/null", dir+"/nil") }), `other names at "null"`},
+			keepingTime("", func(dir string) error { return os.Rename(dir+"/null", dir+"/nil") }),
+			`other names at "null"`},
 		"another block": {
 			keepingTime("link", func(file string) error { return disktest.WriteAt(file, disktest.Random(9), 1<<20) }),
 			`"link": the copy differs from the original after byte 1048576`},
@@ -256,6 +258,25 @@ func TestWriterDuringTheLastPass(t *testing.T) {
 	}
 }
 
+func TestDirectoryThatIsReplacedDuringASession(t *testing.T) {
+	for _, side := range []string{"source", "target"} {
+		t.Run(side, func(t *testing.T) {
+			m := newMoveInMemory(t)
+			s := m.connect(t)
+			s.ahead(t)
+			dir := map[string]string{"source": m.source, "target": m.target}[side]
+			must(t, os.Rename(dir, dir+"-old"), os.Mkdir(dir, 0o700), os.WriteFile(m.at("row"), []byte("late"), 0o600))
+			if _, err := s.Finish(t.Context()); err == nil || !strings.Contains(err.Error(), "was replaced") {
+				t.Errorf("error = %v", err)
+			}
+			if s.end() == nil {
+				t.Error("the receiver has succeeded")
+			}
+			m.finish(t, m.connect(t))
+		})
+	}
+}
+
 func TestFullTarget(t *testing.T) {
 	for name, spare := range map[string]tree.Usage{
 		"no space left on device": {Bytes: 1 << 40, Files: 1 << 40},
@@ -265,7 +286,8 @@ func TestFullTarget(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			disk := disktest.Mount(t, "tmpfs", 12<<20)
 			m := newMove(t, disktest.Mount(t, "tmpfs", 16<<20), disk)
-			must(t, os.WriteFile(m.at("db"), disktest.Random(8<<20), 0o600), os.WriteFile(disk+"/other", make([]byte, 10<<20), 0))
+			must(t, os.WriteFile(m.at("db"), disktest.Random(8<<20), 0o600))
+			must(t, os.WriteFile(disk+"/other", make([]byte, 10<<20), 0))
 			m.receive.Spare = func() (tree.Usage, error) { return spare, nil }
 			s := m.connect(t)
 			_, sent := s.CopyAhead(t.Context())

@@ -127,7 +127,8 @@ func (u *update) sendEntry(ctx context.Context, e *entry, dir, old *replica, pat
 	case n.is(unix.S_IFREG):
 		err = u.sendFile(ctx, n, r, path, isNew)
 	case isNew:
-		err = u.stream.write(kindMake, u.stream.fields().text(path).number(uint64(n.mode)).number(n.device).text(n.target))
+		shape := u.stream.fields().text(path).number(uint64(n.mode)).number(n.device).text(n.target)
+		err = u.stream.write(kindMake, shape)
 	}
 	if err != nil {
 		return nil, err

@@ -70,9 +70,11 @@ var badChanges = map[string][]byte{
 	"the mode of a link":      attributesFrame("link", inode{mode: unix.S_IFREG | 0o777}),
 	"linking to a parent":     encode(kindLink, pathField("new").text("../outside/file")),
 	"linking through a link":  encode(kindLink, pathField("new").text("up/file")),
-	"opening a FIFO":          slices.Concat(makeFrame("f", unix.S_IFIFO, 0, ""), encode(kindOpen, pathField("f").size(0))),
-	"a stamp":                 attributesFrame(".", inode{mode: unix.S_IFDIR, xattrs: []xattr{{volumedir.Attribute, "{}"}}}),
-	"a write without a file":  encode(kindWrite, fields{}.size(0).text("data")),
+	"opening a FIFO": slices.Concat(
+		makeFrame("f", unix.S_IFIFO, 0, ""), encode(kindOpen, pathField("f").size(0))),
+	"a stamp": attributesFrame(
+		".", inode{mode: unix.S_IFDIR, xattrs: []xattr{{volumedir.Attribute, "{}"}}}),
+	"a write without a file": encode(kindWrite, fields{}.size(0).text("data")),
 	"a write beyond the end": slices.Concat(
 		encode(kindCreate, pathField("f").size(2)), encode(kindWrite, fields{}.size(0).text("data"))),
 	"a check beyond the end": slices.Concat(
@@ -90,8 +92,9 @@ func confined(t *testing.T, disk string, work func()) {
 		runtime.LockOSThread() // the thread ends with the goroutine
 		err := unix.Unshare(unix.CLONE_NEWNS)
 		if err == nil {
+			readOnly := &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}
 			err = errors.Join(
-				unix.MountSetattr(unix.AT_FDCWD, "/", unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}),
+				unix.MountSetattr(unix.AT_FDCWD, "/", unix.AT_RECURSIVE, readOnly),
 				unix.MountSetattr(unix.AT_FDCWD, disk, 0, &unix.MountAttr{Attr_clr: unix.MOUNT_ATTR_RDONLY}))
 		}
 		if err == nil {
