@@ -57,26 +57,27 @@ func (c *copier) create(ctx context.Context, e *entry, path string, linked map[*
 			return err
 		}
 	}
-	if err := n.setAttributes(path); err != nil { // after the children, which would inherit an ACL and change the times
+	// This comes after the children, which would inherit an ACL and change the times.
+	if err := n.setAttributes(unix.AT_FDCWD, path); err != nil {
 		return fmt.Errorf("set the attributes of %.200q: %w", path, err)
 	}
 	return nil
 }
 
 // setAttributes begins with the owner, whose change clears setuid bits and capabilities.
-func (n *inode) setAttributes(path string) error {
-	if err := unix.Lchown(path, int(n.uid), int(n.gid)); err != nil {
+func (n *inode) setAttributes(dir int, name string) error {
+	if err := unix.Fchownat(dir, name, int(n.uid), int(n.gid), unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return err
 	}
 	if n.mode&unix.S_IFMT != unix.S_IFLNK {
-		if err := unix.Chmod(path, n.mode&^unix.S_IFMT); err != nil {
+		if err := unix.Fchmodat(dir, name, n.mode&^unix.S_IFMT, 0); err != nil {
 			return err
 		}
 	}
 	for _, x := range n.xattrs {
-		if err := unix.Lsetxattr(path, x.name, []byte(x.value), 0); err != nil {
+		if err := unix.Lsetxattr(pathAt(dir, name), x.name, []byte(x.value), 0); err != nil {
 			return fmt.Errorf("%q: %w", x.name, err)
 		}
 	}
-	return unix.UtimesNanoAt(unix.AT_FDCWD, path, []unix.Timespec{n.atime, n.mtime}, unix.AT_SYMLINK_NOFOLLOW)
+	return unix.UtimesNanoAt(dir, name, []unix.Timespec{n.atime, n.mtime}, unix.AT_SYMLINK_NOFOLLOW)
 }

@@ -335,7 +335,12 @@ func openRegular(dir int, name string, st *unix.Stat_t) (int, error) {
 func fdPath(fd int) string { return "/proc/self/fd/" + strconv.Itoa(fd) }
 
 // pathAt is for system calls that take no directory descriptor. They must not follow the last component.
-func pathAt(dir int, name string) string { return fdPath(dir) + "/" + name }
+func pathAt(dir int, name string) string {
+	if dir == unix.AT_FDCWD {
+		return name
+	}
+	return fdPath(dir) + "/" + name
+}
 
 // belongsToNode reports whether an extended attribute is no part of the data. The stamp describes the original
 // directory. The SELinux label belongs to the node's policy: a staged copy may not be able to take it, and a View

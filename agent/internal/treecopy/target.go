@@ -219,7 +219,7 @@ func (t *target) setAttributes(f *frame, dir int, base string) error {
 			return fmt.Errorf("remove the attribute %q: %w", x.name, err)
 		}
 	}
-	if err := n.setAttributes(at); err != nil {
+	if err := n.setAttributes(dir, base); err != nil {
 		return fmt.Errorf("set its attributes: %w", err)
 	}
 	return nil
@@ -254,7 +254,7 @@ func (t *target) openFile(f *frame, dir int, name string) error {
 	if st.Size == size {
 		return nil
 	}
-	return t.file.Truncate(size)
+	return t.file.Truncate(size) // before the writes: XFS would fill the holes between writes that extend a file
 }
 
 func (t *target) applyToFile(f *frame) error {
