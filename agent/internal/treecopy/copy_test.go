@@ -21,6 +21,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	runBenchmarkRole()
 	testenv.Isolated(syscall.CLONE_NEWNS)
 	os.Exit(m.Run())
 }
