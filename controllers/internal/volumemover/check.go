@@ -94,7 +94,8 @@ func (m *move) checkPods(g *group) error {
 	for _, t := range g.templates {
 		pod := *t.pod
 		pod.Name = "of " + t.name
-		pod.Spec.Volumes = slices.DeleteFunc(slices.Clone(pod.Spec.Volumes), m.lacksClaim)
+		unclaimed := func(v corev1.Volume) bool { return m.lacksClaim(t.pod, &v) }
+		pod.Spec.Volumes = slices.DeleteFunc(slices.Clone(pod.Spec.Volumes), unclaimed)
 		if err := m.checkFit([]*corev1.Pod{&pod}); err != nil {
 			return err
 		}
@@ -103,9 +104,9 @@ func (m *move) checkPods(g *group) error {
 }
 
 // lacksClaim reports whether a template's volume names a claim that is yet to be created.
-func (m *move) lacksClaim(v corev1.Volume) bool {
-	source := v.PersistentVolumeClaim
-	return source != nil && m.Claim(types.NamespacedName{Namespace: m.Namespace, Name: source.ClaimName}) == nil
+func (m *move) lacksClaim(pod *corev1.Pod, v *corev1.Volume) bool {
+	name := wire.VolumeClaim(pod, v)
+	return name != "" && m.Claim(types.NamespacedName{Namespace: m.Namespace, Name: name}) == nil
 }
 
 func (m *move) checkFit(pods []*corev1.Pod) error {

@@ -9,12 +9,16 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/util/retry"
 
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
@@ -59,13 +63,26 @@ func (p *replacement) moveBetweenNodes(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("move %s: %w", v, err)
 		}
-		// The original is retained, so its data outlasts its record.
-		if err := p.first().remove(ctx, volumesPath+"/"+v.Name); err != nil {
-			return err
+		if err := forgetOriginal(ctx, api.PersistentVolumes(), v.Name); err != nil {
+			return fmt.Errorf("%s has moved, but its old PersistentVolume stays: %w", v, err)
 		}
 		p.sayMoved(v)
 	}
 	return nil
+}
+
+// forgetOriginal deletes the PersistentVolume of an original, but only while that leaves its data on the old machine.
+func forgetOriginal(ctx context.Context, api coreclient.PersistentVolumeInterface, name string) error {
+	return unlessAbsent(retry.RetryOnConflict(retry.DefaultBackoff, func() error {
+		v, err := api.Get(ctx, name, metav1.GetOptions{})
+		if err != nil {
+			return err
+		}
+		if !volumemove.IsOriginal(v) || v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimRetain {
+			return nil
+		}
+		return api.Delete(ctx, name, *metav1.NewRVDeletionPrecondition(v.ResourceVersion))
+	}))
 }
 
 func (p *replacement) sayMoved(v localVolume) {
