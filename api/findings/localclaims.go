@@ -23,8 +23,8 @@ func (v *verdict) traceLocalClaim(f *Finding, pod *corev1.Pod) {
 		}
 		if move := volumemove.Of(bound); move.BlocksPods() {
 			f.Planned = v.clusterTime().Sub(move.Since) < maintenanceTime
-			f.Remedy = fmt.Sprintf("wait until its claim %s has moved to node %s, or run `sheepctl volume move %s --cancel`",
-				claim.Name, move.To, claim)
+			f.Remedy = fmt.Sprintf("wait until its claim %s has moved to node %s, "+
+				"or run `sheepctl volume move %s --cancel`", claim.Name, move.To, claim)
 		} else if len(v.nodes) > 1 {
 			f.Remedy += fmt.Sprintf(". Its claim %s ties it to node %s: to run it on another node, run `%s`",
 				claim.Name, resource.NodeOfVolume(bound), volumemove.Command(claim.String()))

@@ -15,12 +15,13 @@ func validateMove(v *corev1.PersistentVolume) (errs field.ErrorList) {
 		if _, err := volumemove.ParseRequest(text); err != nil {
 			errs = append(errs, field.Invalid(at, field.OmitValueType{}, err.Error()))
 		} else if !IsLocalData(v) {
-			errs = append(errs, field.Forbidden(at, "only a volume of the provisioner "+LocalProvisioner+" can be moved"))
+			errs = append(errs, field.Forbidden(at, "only a volume of the provisioner "+LocalProvisioner+" moves"))
 		}
 	}
 	if text, given := v.Annotations[volumemove.AnnotationReport]; given {
 		if _, err := volumemove.ParseReport(text); err != nil {
-			errs = append(errs, field.Invalid(annotations.Key(volumemove.AnnotationReport), field.OmitValueType{}, err.Error()))
+			at := annotations.Key(volumemove.AnnotationReport)
+			errs = append(errs, field.Invalid(at, field.OmitValueType{}, err.Error()))
 		}
 	}
 	return errs
@@ -34,5 +35,6 @@ func validateMoveUpdate(n, o *corev1.PersistentVolume) field.ErrorList {
 		return nil
 	}
 	return field.ErrorList{field.Forbidden(field.NewPath("metadata", "annotations").Key(volumemove.AnnotationMove),
-		"the cluster writes it: get the volume again, and leave it as it is. To end a move, use `sheepctl volume move --cancel`")}
+		"the cluster writes it: get the volume again, and leave it as it is. "+
+			"To end a move, use `sheepctl volume move --cancel`")}
 }

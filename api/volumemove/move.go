@@ -17,7 +17,7 @@
 // A server of an earlier release does nothing for a move, and so only delays it.
 //
 // Invariant: at most one directory of a claim admits pods. The source's mark is durable before the last pass, and
-// only Move.Abandoned or `volume accept` removes it. So it also holds in a cluster that was restored to an earlier state.
+// only Move.Abandoned or `volume accept` removes it. So it also holds after a restore of the cluster.
 package volumemove
 
 import (
@@ -36,11 +36,11 @@ import (
 // The annotations of a local PersistentVolume. Their JSON is a stored format.
 const (
 	// AnnotationRequest holds a Request.
-	AnnotationRequest = "shepherd.io/move-request"
+	AnnotationRequest = "shepherd.io/volume-move-request"
 	// AnnotationMove holds a Move. A source keeps it after the end.
-	AnnotationMove = "shepherd.io/move"
+	AnnotationMove = "shepherd.io/volume-move"
 	// AnnotationReport holds a Report.
-	AnnotationReport = "shepherd.io/move-report"
+	AnnotationReport = "shepherd.io/volume-move-report"
 )
 
 // IncomingSuffix ends the name in the claimRef of a target. No claim can have such a name, so none is bound to it.
@@ -185,7 +185,8 @@ func Command(claim string) string { return "sheepctl volume move " + claim + " N
 
 // EraseCommand returns the command line that deletes originals with their data.
 func EraseCommand(volumes ...string) string {
-	return "sheepctl patch pv " + strings.Join(volumes, " ") + ` -p '{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}'`
+	const patch = `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`
+	return fmt.Sprintf("sheepctl patch pv %s -p '%s'", strings.Join(volumes, " "), patch)
 }
 
 func encode(value any) string {

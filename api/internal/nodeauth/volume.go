@@ -58,7 +58,8 @@ func (r Request) forbiddenInVolume(old runtime.Object, volume *corev1.Persistent
 	}
 	reports := onlyReportsState(before, volume) || onlyReportsOnMove(before, volume)
 	if !replica.Is(before) && !onlyRemovesDataFinalizer(old, volume) && !reports {
-		return "a node may only report the state of a volume's directory or of its move, or confirm that the data of a deleted volume was removed"
+		return "a node may only report the state of a volume's directory or of its move, " +
+			"or confirm that the data of a deleted volume was removed"
 	}
 	return ""
 }
