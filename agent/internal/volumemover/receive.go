@@ -74,7 +74,7 @@ func (w *worker) serve(ctx context.Context, peer string) error {
 		switch {
 		case err == nil, ctx.Err() != nil, errors.Is(err, treecopy.ErrConnection):
 		case errors.Is(err, treecopy.ErrNoSpace):
-			giveUp(fmt.Errorf("%w. Free space on the disk of %s, or choose another node", err, w.cfg.LocalDir))
+			giveUp(fmt.Errorf("in %s: %w", w.cfg.LocalDir, err))
 		default:
 			w.logger.Warn("cannot receive a volume", "error", err)
 			if failures++; failures > maxFailures { // the source may have seen only broken connections
