@@ -91,11 +91,7 @@ func sendRole(ctx context.Context, args []string) error {
 
 // plainRole gets a host and a command, like ssh.
 func plainRole(_ context.Context, args []string) error {
-	program, err := exec.LookPath(args[1])
-	if err != nil {
-		return err
-	}
-	return syscall.Exec(program, args[1:], os.Environ())
+	return syscall.Exec(args[1], args[1:], os.Environ())
 }
 
 // relayRole is both ends of a remote shell.

@@ -35,9 +35,7 @@ type workload struct {
 // Each copies while the writer runs, and again when it has stopped. All times include the sync of the target.
 func BenchmarkMove(b *testing.B) {
 	testenv.Programs(b, "fstrim", "losetup", "findmnt")
-	programs := testenv.Fetched(b, "rsync")
-	b.Setenv("PATH", programs+":"+os.Getenv("PATH"))
-	b.Setenv("LD_LIBRARY_PATH", programs+"/lib")
+	b.Setenv("LD_LIBRARY_PATH", testenv.Fetched(b, "rsync")+"/lib")
 	for _, w := range []workload{
 		{"1GiB", 1, 1 << 30, 2000}, {"100000files", 100_000, 1 << 10, 100},
 		{"10GiB", 1, 10 << 30, 2000}, {"1000000files", 1_000_000, 1 << 10, 100},
@@ -65,6 +63,8 @@ func BenchmarkMove(b *testing.B) {
 		})
 	}
 }
+
+func rsyncPath(b *testing.B) string { return testenv.Fetched(b, "rsync") + "/rsync" }
 
 func benchmarkDisk(b *testing.B) string {
 	disk := disktest.Mount(b, "ext4", 24<<30)
@@ -156,7 +156,7 @@ func (w workload) measure(b *testing.B, tool, from, to string) *figures {
 	f.pause = time.Since(start)
 
 	// This also leaves the source in the page cache for the next tool.
-	differences, err := exec.Command("rsync", "-aHAXnic", "--delete", source+"/", target).CombinedOutput()
+	differences, err := exec.Command(rsyncPath(b), "-aHAXnic", "--delete", source+"/", target).CombinedOutput()
 	if err != nil || len(differences) > 0 {
 		b.Fatalf("the copy of %s differs: %v\n%.1000s", tool, err, differences)
 	}
@@ -214,8 +214,8 @@ func (f *figures) runRsync(b *testing.B, tool, source, target string, flags ...s
 	self, err := os.Executable()
 	must(b, err)
 	shell := strings.Join([]string{self, roleArgument, tool}, " ")
-	flags = append(flags, "-aHAXS", "-e", shell, source+"/", "node:"+target)
-	cmd := exec.CommandContext(b.Context(), "rsync", flags...)
+	flags = append(flags, "-aHAXS", "-e", shell, "--rsync-path", rsyncPath(b), source+"/", "node:"+target)
+	cmd := exec.CommandContext(b.Context(), rsyncPath(b), flags...)
 	cmd.Stderr = os.Stderr
 	must(b, cmd.Start())
 	f.wait(b, cmd)
