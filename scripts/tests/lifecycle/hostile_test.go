@@ -47,8 +47,12 @@ func TestHostileMachines(t *testing.T) {
 	}
 	laptop.ok(`echo 'worker-settings: {max-pods: 50}' >>cluster.yaml; `+upWithFile, "agent b is healthy with the new settings")
 	c.breakUtilities("cat")
-	b.ok("systemctl stop shepherd-agent") // so the volume is copied through the laptop
-	laptop.ok("sheepctl cluster replace b c --yes", "comparing the copy", "the old agent's data is now in", "c has replaced b")
+	// This template makes the nodes refuse the move, so the volume is copied through the laptop.
+	laptop.ok(`sheepctl create deployment pinned --image=test/web:1 --replicas=0
+		sheepctl patch deployment pinned -p '{"spec":{"template":{"spec":{"nodeName":"elsewhere",
+			"volumes":[{"name":"data","persistentVolumeClaim":{"claimName":"data"}}]}}}}'`)
+	laptop.ok("sheepctl cluster replace b c --yes", "the nodes cannot move claim default/data", "comparing the copy",
+		"the old agent's data is now in", "c has replaced b")
 	c.ok(`read -r text <"$(echo /var/lib/shepherd/local-volumes/pvc-*/file)"; echo $text`, "precious")
 	laptop.ok("sheepctl backup save plain --no-encryption; sheepctl cluster restore plain --servers a --workers c --yes", "the cluster is restored")
 	for _, h := range s.hosts {
