@@ -35,6 +35,7 @@ var allowed = map[string][]string{
 	"api/routetable":                     {},
 	"api/siteprobe":                      {"api/routetable"},
 	"api/volumebackup":                   {"api/wire"},
+	"api/volumemove":                     {},
 	"api/wire":                           {},
 	"cluster":                            {"fsm", "api/wire", "cluster/port", "cluster/storage", "cluster/seal", "cluster/internal/...", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/internal/bulk":              {},
@@ -160,7 +161,7 @@ var allowed = map[string][]string{
 // common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last row to tests.
 var common = []string{
 	"api/handover", "api/replica", "api/replica/drbdhost", "api/residency", "api/input", "api/atomicfile",
-	"api/datadir", "api/backoff", "api/kubemetrics", "controllers/loop",
+	"api/datadir", "api/backoff", "api/kubemetrics", "api/volumemove", "controllers/loop",
 	"cluster/internal/looptest", "cluster/internal/snapshottest", "scripts/testenv",
 }
 
