@@ -65,6 +65,7 @@ func holdOpens(t *testing.T, path string, onOpen func()) (stop func()) {
 //
 //gate:release
 func TestBackupPause(t *testing.T) {
+	testenv.Long(t)
 	testenv.Program(t, "restic")
 	c := ownCluster(t, 1)
 	w, target, pass := c.workers[0], filepath.Join(c.dir, "target"), filepath.Join(c.dir, "pass")

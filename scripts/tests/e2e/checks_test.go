@@ -33,6 +33,7 @@ type checkedCluster struct {
 //
 //gate:release
 func TestChecks(t *testing.T) {
+	testenv.Long(t)
 	testenv.Programs(t, "restic", "mailpit", "script")
 	c := checkedCluster{testCluster: newCluster(t, 2, usualConfig+"vip: "+checkedVIP+"\n")}
 	c.admin = c.sheepctl(t)

@@ -102,6 +102,7 @@ type moveLab struct {
 }
 
 func newMoveLab(t *testing.T) *moveLab {
+	testenv.Long(t)
 	testenv.Program(t, "mkfs.ext4")
 	image := testenv.Fetched(t, "databases.tar")
 	c := ownCluster(t, 3)

@@ -62,6 +62,7 @@ func TestDashboardOutages(t *testing.T) { visitDashboard(t, "outages.js", 2) }
 //
 //gate:release it waits for four accidents to end
 func TestDashboardIncidents(t *testing.T) {
+	testenv.Long(t)
 	testenv.Program(t, "restic")
 	visitDashboard(t, "incidents.js", 3)
 }

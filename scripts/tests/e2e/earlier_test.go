@@ -28,6 +28,7 @@ func TestMachineOfAnEarlierRelease(t *testing.T) {
 }
 
 func startEarlierMachine(t *testing.T, commit, betweenBackups string) {
+	testenv.Long(t)
 	testenv.Program(t, "restic")
 	c := loneMachine(t)
 	unpack := exec.Command("sh", "-ec", `mount --bind "$0" /mnt

@@ -72,6 +72,7 @@ func (d ledgerApp) advice(out, pattern string) string {
 //
 //gate:release
 func TestRestoreBringsWhatWasMeant(t *testing.T) {
+	testenv.Long(t)
 	bin := t.TempDir()
 	broken := filepath.Join(bin, "broken")
 	script := fmt.Sprintf("#!/bin/sh\ncase \"$*\" in *' restore '*) if [ -e %s ]; then echo permission denied >&2; exit 1; fi; esac\n"+

@@ -124,6 +124,7 @@ func (s *shop) stopDatabases() {
 //
 //gate:release
 func TestUndoADeletion(t *testing.T) {
+	testenv.Long(t)
 	testenv.Program(t, "restic")
 	c := ownCluster(t, 2)
 	target, pass := filepath.Join(c.dir, "target"), filepath.Join(c.dir, "pass")

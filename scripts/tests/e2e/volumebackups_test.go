@@ -21,6 +21,7 @@ import (
 //
 //gate:release
 func TestVolumeBackupSchedule(t *testing.T) {
+	testenv.Long(t)
 	restic, bin := testenv.Program(t, "restic"), t.TempDir()
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	c := ownCluster(t, 2)

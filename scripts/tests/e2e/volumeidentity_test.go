@@ -39,6 +39,7 @@ func TestVolumeStartsUnderAPolicy(t *testing.T) {
 //
 //gate:release
 func TestVolumeIsCopiedBackWithRsync(t *testing.T) {
+	testenv.Long(t)
 	rsync := fmt.Sprintf("LD_LIBRARY_PATH=%[1]s/lib %[1]s/rsync -a ", testenv.Fetched(t, "rsync"))
 	m := newVolumeMachine(t, ownCluster(t, 1))
 	m.write("100 rows")

@@ -136,6 +136,7 @@ func TestVolumesMoveToAnotherDisk(t *testing.T) {
 //
 //gate:release
 func TestVolumesMovedUnderAnEarlierRelease(t *testing.T) {
+	testenv.Long(t)
 	testenv.Program(t, "restic")
 	c := loneMachine(t)
 	fixtures, err := filepath.Abs("../../../cluster/backup/testdata/32fe96f0")
