@@ -103,6 +103,7 @@ var readElsewhere = map[string]string{
 	"PodSpec.PriorityClassName":                                  "UsePriority, for new pods",
 	"PodDisruptionBudgetSpec.MinAvailable":                       "CountBudget, for evictions and the scheduler",
 	"PodDisruptionBudgetSpec.MaxUnavailable":                     "CountBudget, for evictions and the scheduler",
+	"PodDisruptionBudgetSpec.UnhealthyPodEvictionPolicy":         "Evictable, for evictions and moves",
 	"LimitRangeItem.Min":                                         "UseLimits, for new pods",
 	"LimitRangeItem.Max":                                         "UseLimits, for new pods",
 	"LimitRangeItem.Default":                                     "UseLimits, for new pods",
