@@ -205,6 +205,8 @@ func TestMoveEqualsTheSourceAfterConcurrentWritersAndBrokenConnections(t *testin
 }
 
 // Each cut leaves another state on the target, among them those between the frames of one file.
+//
+//gate:slow
 func TestMoveSurvivesACutAtEveryByte(t *testing.T) {
 	m := newMoveInMemory(t)
 	must(t, os.Mkdir(m.at("d"), 0o700), os.WriteFile(m.at("d/f"), []byte("new"), 0o640), os.Link(m.at("d/f"), m.at("g")))

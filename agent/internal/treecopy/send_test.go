@@ -187,6 +187,7 @@ func TestFinishedMoveSurvivesAPowerCut(t *testing.T) {
 	disktest.Compare(t, disktest.Describe(t, after), disktest.Describe(t, m.source))
 }
 
+//gate:slow
 func TestVerification(t *testing.T) {
 	for name, c := range map[string]struct {
 		spoil func(target string) error
