@@ -59,28 +59,25 @@ func (o Objects) SetVolumeState(
 	if record := v.Annotations[handover.AnnotationVolumeDirectory]; record != "" {
 		annotations[handover.AnnotationVolumeDirectory] = record
 	}
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+	return o.patchVolumeMetadata(ctx, v.Name, map[string]any{
 		"uid": v.UID, "resourceVersion": v.ResourceVersion, "annotations": annotations,
-	}})
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, Timeout)
-	defer cancel()
-	_, err = o.client.Volumes().Patch(ctx, v.Name, types.MergePatchType, patch, metav1.PatchOptions{})
-	return err
+	})
 }
 
 // ReportMove stores this node's report on the move of a volume.
 func (o Objects) ReportMove(ctx context.Context, v *corev1.PersistentVolume, r volumemove.Report) error {
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+	return o.patchVolumeMetadata(ctx, v.Name, map[string]any{
 		"uid": v.UID, "annotations": map[string]string{volumemove.AnnotationReport: r.String()},
-	}})
+	})
+}
+
+func (o Objects) patchVolumeMetadata(ctx context.Context, name string, metadata map[string]any) error {
+	patch, err := json.Marshal(map[string]any{"metadata": metadata})
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
-	_, err = o.client.Volumes().Patch(ctx, v.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	_, err = o.client.Volumes().Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{})
 	return err
 }
