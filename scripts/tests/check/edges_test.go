@@ -36,6 +36,7 @@ var allowed = map[string][]string{
 	"api/siteprobe":                      {"api/routetable"},
 	"api/volumebackup":                   {"api/wire"},
 	"api/volumemove":                     {},
+	"api/members":                        {"api/wire"},
 	"api/wire":                           {},
 	"cluster":                            {"fsm", "api/wire", "cluster/port", "cluster/storage", "cluster/seal", "cluster/internal/...", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/internal/bulk":              {},
@@ -161,7 +162,7 @@ var allowed = map[string][]string{
 // common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last row to tests.
 var common = []string{
 	"api/handover", "api/replica", "api/replica/drbdhost", "api/residency", "api/input", "api/atomicfile",
-	"api/datadir", "api/backoff", "api/kubemetrics", "api/volumemove", "controllers/loop",
+	"api/datadir", "api/backoff", "api/kubemetrics", "api/members", "api/volumemove", "controllers/loop",
 	"cluster/internal/looptest", "cluster/internal/snapshottest", "scripts/testenv",
 }
 

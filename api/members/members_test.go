@@ -1,0 +1,157 @@
+package members
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+)
+
+func ownedBy(kind, name string) metav1.ObjectMeta {
+	meta := metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{"app": "db", "pod": name}}
+	if kind != "" {
+		meta.OwnerReferences = []metav1.OwnerReference{{Kind: kind, Name: "db", UID: "db", Controller: new(true)}}
+	}
+	return meta
+}
+
+// pods takes texts of the form "NAME CLAIM...".
+func pods(kind string, texts ...string) (list []*corev1.Pod) {
+	for _, text := range texts {
+		words := strings.Fields(text)
+		pod := &corev1.Pod{ObjectMeta: ownedBy(kind, words[0])}
+		pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+		for _, claim := range words[1:] {
+			source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
+			pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{VolumeSource: source})
+		}
+		list = append(list, pod)
+	}
+	return list
+}
+
+func claims(kind string, names ...string) (list []*corev1.PersistentVolumeClaim) {
+	for _, name := range names {
+		list = append(list, &corev1.PersistentVolumeClaim{ObjectMeta: ownedBy(kind, name)})
+	}
+	return list
+}
+
+func three() []*corev1.Pod {
+	return pods("StatefulSet", "db-2 data-db-2", "db-0 data-db-0", "db-1 data-db-1")
+}
+
+func describe(sets []*Set) (text string) {
+	for _, s := range sets {
+		text += s.String() + ":"
+		for _, m := range s.Members {
+			text += fmt.Sprint(" ", m.Name, m.Claims)
+		}
+	}
+	return text
+}
+
+func TestFind(t *testing.T) {
+	const whole = "statefulset/shop/db: db-0[data-db-0] db-1[data-db-1] db-2[data-db-2]"
+	finished := three()
+	finished[0].Status.Phase = corev1.PodSucceeded
+	for name, c := range map[string]struct {
+		Objects
+		want string
+	}{
+		"a StatefulSet":          {Objects{Pods: three()}, whole},
+		"one replica":            {Objects{Pods: three()[:1]}, ""},
+		"no claims":              {Objects{Pods: pods("StatefulSet", "db-0", "db-1")}, ""},
+		"one claim for all pods": {Objects{Pods: pods("ReplicaSet", "db-1 data", "db-2 data")}, ""},
+		"no controller":          {Objects{Pods: pods("", "db-0 a", "db-1 b")}, ""},
+		"a shared claim too": {
+			Objects{Pods: pods("StatefulSet", "db-0 a shared", "db-1 shared b b")}, "statefulset/shop/db: db-0[a] db-1[b]"},
+		"a finished pod": {Objects{Pods: finished}, "statefulset/shop/db: db-0[data-db-0] db-1[data-db-1]"},
+		"missing pods, and claims from before a scale-down": {Objects{
+			Pods:     three()[:1],
+			Claims:   claims("", "data-db-10", "data-db-3", "data-db-1", "data-db-0", "data-db-2", "data-db-01", "other-db-0"),
+			Replicas: map[types.UID]int{"db": 3},
+		}, whole},
+		"an operator's pods": {Objects{
+			Pods:   pods("Cluster", "db-1 db-1 db-1-wal", "db-2 db-2 db-2-wal"),
+			Claims: slices.Concat(claims("Cluster", "db-1", "db-4-wal", "db-4", "db-backups"), claims("", "db-5")),
+		}, "cluster/shop/db: db-1[db-1 db-1-wal] db-2[db-2 db-2-wal] db-4[db-4 db-4-wal]"},
+	} {
+		if got := describe(Find(c.Objects)); got != c.want {
+			t.Errorf("%s: %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func budget(selector map[string]string, maxUnavailable, minAvailable string) *policyv1.PodDisruptionBudget {
+	b := &policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "budget"}}
+	b.Spec.Selector = &metav1.LabelSelector{MatchLabels: selector}
+	if maxUnavailable != "" {
+		b.Spec.MaxUnavailable = new(intstr.Parse(maxUnavailable))
+	}
+	if minAvailable != "" {
+		b.Spec.MinAvailable = new(intstr.Parse(minAvailable))
+	}
+	return b
+}
+
+func TestNeeded(t *testing.T) {
+	type budgets = []*policyv1.PodDisruptionBudget
+	all := map[string]string{"app": "db"}
+	wide := budget(all, "", "5")
+	wide.Status.ExpectedPods = 6
+	foreign := budget(all, "0", "")
+	foreign.Namespace = "other"
+	for name, c := range map[string]struct {
+		budgets
+		want string
+	}{
+		"none":                  {nil, "2 "},
+		"maxUnavailable":        {budgets{budget(all, "2", "")}, "1 budget"},
+		"a percentage":          {budgets{budget(all, "", "51%")}, "2 budget"},
+		"the stricter of two":   {budgets{budget(all, "", "3"), budget(all, "1", "")}, "3 budget"},
+		"more than it has":      {budgets{budget(all, "", "9")}, "3 budget"},
+		"all may stop":          {budgets{budget(all, "100%", "")}, "1 budget"},
+		"further pods":          {budgets{wide}, "2 budget"},
+		"only the primary":      {budgets{budget(map[string]string{"pod": "db-0"}, "", "1")}, "2 "},
+		"another namespace":     {budgets{foreign}, "2 "},
+		"a budget of no number": {budgets{budget(all, "", "")}, "2 "},
+	} {
+		s := Find(Objects{Pods: three(), Budgets: c.budgets})[0]
+		if got := fmt.Sprint(s.Needed, " ", s.Budget); got != c.want {
+			t.Errorf("%s: %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestAwaited(t *testing.T) {
+	for _, c := range []struct{ unready, stopping, want string }{
+		{"", "db-0", ""},
+		{"", "db-0 db-1", ""}, // no wait helps
+		{"db-1", "db-0", "db-1"},
+		{"db-1", "db-1", ""},
+		{"db-1 db-2", "db-1", ""},
+		{"db-1", "web", ""},
+	} {
+		s := Find(Objects{Pods: three()})[0]
+		for _, m := range s.Members {
+			if strings.Contains(c.unready, m.Name) {
+				m.Pod.Status.Conditions = nil
+			}
+		}
+		stops := func(p *corev1.Pod) bool { return strings.Contains(c.stopping, p.Name) }
+		if got := strings.Join(s.Awaited(stops), " "); got != c.want {
+			t.Errorf("%+v: %q", c, got)
+		}
+		s.Budget = "budget"
+		if got := s.Awaited(stops); got != nil {
+			t.Errorf("%+v, with a budget: %q", c, got)
+		}
+	}
+}
