@@ -43,9 +43,11 @@ type Backup struct {
 	Bytes      int64  `json:"bytes"`
 	// Dump says that it holds one file, the output of a pod's dump command, instead of the volume's files.
 	Dump bool `json:"dump,omitempty"`
-	// Group is the same for the GroupSize backups that are of one instant.
+	// Group is the same for the GroupSize backups that one node has made of one instant.
 	Group     string `json:"group"`
 	GroupSize int    `json:"groupSize"`
+	// Cut is the same for the backups that several nodes have made of one instant. It is empty for all others.
+	Cut string `json:"cut,omitempty"`
 }
 
 // Newest returns the backup to restore for each "namespace/claim", from a list with the newest
@@ -154,6 +156,10 @@ type Claim struct {
 	RestoreError string `json:"restoreError,omitempty"`
 	// LastFull is set while the newest backup is almost nothing beside this earlier one; see Fuller.
 	LastFull Backup `json:"lastFull,omitzero"`
+	// Apart says why its newest backup does not show the same instant as those of the other members of Set.
+	// Both are empty if the set has opted out of that.
+	Set   string `json:"set,omitempty"`
+	Apart string `json:"apart,omitempty"`
 }
 
 // Shrinkage describes LastFull, or is "" if there is none.

@@ -56,6 +56,8 @@ type Task struct {
 	ID      string   `json:"id"`
 	Kind    Kind     `json:"kind"`
 	Volumes []Volume `json:"volumes"`
+	// Set names the set whose members the backup is of, if other nodes have members too. See cut.go.
+	Set string `json:"set,omitempty"`
 }
 
 // Volume is a local PersistentVolume and its repository, which exists already.
@@ -77,6 +79,8 @@ type Volume struct {
 type Report struct {
 	Task     string   `json:"task"`
 	Progress Progress `json:"progress,omitzero"`
+	// Position makes the response a Meeting.
+	Position *Position `json:"position,omitempty"`
 	// Done ends the task: with an Error, or else with success.
 	Done  bool   `json:"done,omitempty"`
 	Error string `json:"error,omitempty"`
@@ -90,6 +94,9 @@ type Report struct {
 	RestoreError string `json:"restoreError,omitempty"`
 	// Pause is how long the pods were frozen.
 	Pause time.Duration `json:"pauseNanos,omitempty"`
+	// Cut is the ID of the cut that the Snapshots show. Apart says why the members were saved apart.
+	Cut   string `json:"cut,omitempty"`
+	Apart string `json:"apart,omitempty"`
 }
 
 // Progress is how far a task has come.

@@ -10,7 +10,8 @@ import (
 const AnnotationRestoredFrom = "shepherd.io/restored-from"
 
 // AnnotationRestoring is on a Namespace while a restore into it is not finished. Its value is a JSON object, whose
-// field "chosen" names the backup, and whose field "only" lists the selected objects, if any.
+// field "chosen" names the backup. Its field "only" lists the selected objects, and "apart" the sets whose
+// members were saved apart.
 const AnnotationRestoring = "shepherd.io/restoring"
 
 // WithoutBinding returns the annotations of a claim that do not describe its volume.

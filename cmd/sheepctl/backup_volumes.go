@@ -220,6 +220,8 @@ func volumeState(status volumebackup.Status, c volumebackup.Claim) string {
 		return "trial restore failed"
 	case c.Shrinkage() != "":
 		return "shrunk"
+	case c.Apart != "":
+		return "saved apart"
 	case c.Newest.IsZero():
 		return "pending"
 	}
@@ -250,6 +252,10 @@ func printVolumeProblems(w io.Writer, status volumebackup.Status) {
 		}
 		if c.Warning != "" {
 			fmt.Fprintf(w, "Warning: claim %s/%s: %s\n", c.Namespace, c.Name, c.Warning)
+		}
+		if !noted[c.Set] {
+			noted[c.Set] = true
+			fmt.Fprintf(w, "Warning: the members of %s were saved apart, not at one instant: %s\n", c.Set, c.Apart)
 		}
 		if !noted[c.Note] {
 			noted[c.Note] = true

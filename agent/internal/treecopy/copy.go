@@ -72,12 +72,23 @@ type Request struct {
 	// Pause returns when all writers have stopped. They run again when ctx ends, at the latest.
 	// resume returns how long they were paused, and fails if they may have run meanwhile.
 	Pause func(ctx context.Context) (resume func() (time.Duration, error), err error)
+	// Peers, if set, aligns the last pass with those of other nodes.
+	Peers Peers
 	// PauseLimit limits each pause.
 	PauseLimit time.Duration
 	// Spare returns how much more the copy may take of its file system.
 	Spare func() (tree.Usage, error)
 	// Progress, if set, gets the bytes that the first pass has read, and an estimate of their total.
 	Progress func(done, total int64)
+}
+
+// Peers stands for the copies on other nodes that should show the same instant.
+type Peers interface {
+	// Await returns when the last pass may begin. trial is how long that will probably take.
+	// catchUp repeats the passes before it, and returns a new trial.
+	Await(ctx context.Context, trial time.Duration, catchUp func() (time.Duration, error)) error
+	// Pause replaces Request.Pause for the last pass.
+	Pause(ctx context.Context) (resume func() (time.Duration, error), err error)
 }
 
 // Result describes a consistent copy.
@@ -142,10 +153,18 @@ func (c *copier) closeSources() {
 
 // stage brings the list of files and the objects to a new instant.
 func (c *copier) stage(ctx context.Context) error {
-	if err := c.copyAhead(ctx); err != nil {
+	trial, err := c.copyAhead(ctx)
+	if err != nil {
 		return err
 	}
-	if err := c.copyPaused(ctx); err != nil {
+	pause := c.Pause
+	if c.Peers != nil {
+		pause = c.Peers.Pause
+		if err := c.Peers.Await(ctx, trial, func() (time.Duration, error) { return c.copyAhead(ctx) }); err != nil {
+			return err
+		}
+	}
+	if err := c.copyPaused(ctx, pause); err != nil {
 		return err
 	}
 	return c.collect()
@@ -202,25 +221,24 @@ func (c *copier) need(more tree.Usage) error {
 
 // copyAhead repeats passes while they get shorter. The last one is a trial of the pause, which is
 // not begun if it would only stop the writers for the whole limit, and then fail.
-func (c *copier) copyAhead(ctx context.Context) error {
-	var last time.Duration
+func (c *copier) copyAhead(ctx context.Context) (last time.Duration, err error) {
 	for n := range maxPasses {
 		p := &pass{copier: c, settled: time.Now().Add(-c.settleTime), readers: readers()}
 		if n == 0 {
 			p.readers, p.progress = 1, c.Progress // this one is long, and nobody waits for it
 		}
-		err := c.paused(ctx, func(context.Context) error { return nil })
+		err := c.paused(ctx, c.Pause, func(context.Context) error { return nil })
 		if err != nil {
-			return err
+			return 0, err
 		}
 		start := time.Now()
 		if err := p.run(ctx); err != nil {
-			return err
+			return 0, err
 		}
 		previous := last
 		last = time.Since(start)
 		if err := c.collect(); err != nil {
-			return err
+			return 0, err
 		}
 		if p.beganLargeCopy { // the pause would only read that file, so this pass was no trial
 			last = 0
@@ -234,17 +252,17 @@ func (c *copier) copyAhead(ctx context.Context) error {
 		}
 	}
 	if last > c.PauseLimit {
-		return fmt.Errorf("%w of %v: a trial took %v", ErrTooSlow, c.PauseLimit, last.Round(time.Millisecond))
+		return 0, fmt.Errorf("%w of %v: a trial took %v", ErrTooSlow, c.PauseLimit, last.Round(time.Millisecond))
 	}
-	return nil
+	return last, nil
 }
 
 func readers() int { return min(runtime.GOMAXPROCS(0), maxReaders) }
 
 // copyPaused makes the last pass.
-func (c *copier) copyPaused(ctx context.Context) (err error) {
+func (c *copier) copyPaused(ctx context.Context, pause pauseFunc) (err error) {
 	for range maxPauses {
-		err = c.paused(ctx, func(ctx context.Context) error {
+		err = c.paused(ctx, pause, func(ctx context.Context) error {
 			p := &pass{copier: c, instant: time.Now(), readers: readers()}
 			if err := awaitTick(p.instant); err != nil {
 				return err
@@ -260,11 +278,14 @@ func (c *copier) copyPaused(ctx context.Context) (err error) {
 	return err
 }
 
+// pauseFunc is the type of Request.Pause.
+type pauseFunc = func(context.Context) (resume func() (time.Duration, error), err error)
+
 // paused runs work while the writers are paused.
-func (c *copier) paused(ctx context.Context, work func(context.Context) error) error {
+func (c *copier) paused(ctx context.Context, pause pauseFunc, work func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, c.PauseLimit)
 	defer cancel()
-	resume, err := c.Pause(limited)
+	resume, err := pause(limited)
 	if err != nil {
 		return err
 	}

@@ -27,6 +27,7 @@ const (
 //
 // If the proof fails, the View returns an error and never other data. Serve then stages what has changed,
 // and calls read again for a new instant. So read should go on past such errors, and return nil for them.
+// If read itself returns ErrStale, it gets a new instant too.
 // Without an error, all that the last call has read is of Result.Time.
 func Serve(ctx context.Context, r Request, read func(Result, []*View) error) (Result, error) {
 	return (&copier{Request: r, settleTime: settleTime, reader: read}).run(ctx)

@@ -66,9 +66,15 @@ func (t *task) backup(ctx context.Context) (err error) {
 				return err
 			}
 		}
+		if t.cut != nil && t.cut.id != "" {
+			v.time = t.cut.instant // so that no time lies between the backups of a cut
+		}
 		t.result.Snapshots = append(t.result.Snapshots, volumebackup.Snapshot{
 			Volume: v.Name, ID: v.snapshot.ID, Bytes: v.snapshot.Bytes, Time: v.time, Dump: v.dump != nil,
 		})
+	}
+	if t.cut != nil {
+		t.result.Cut, t.result.Apart = t.cut.outcome()
 	}
 	// The snapshots count in any case, because another node or another restic may restore them.
 	if err := t.tryRestore(ctx, volumes[0]); err != nil {
@@ -127,10 +133,14 @@ func (t *task) fromViews(ctx context.Context, volumes []*staged) error {
 			v.time = result.Time
 			if err := t.upload(ctx, v, views[i]); err != nil && !errors.Is(err, treecopy.ErrStale) {
 				failedUpload = err
-				break
+				return err
 			}
 		}
-		return failedUpload
+		stale := slices.ContainsFunc(views, func(v *treecopy.View) bool { return v.Err() != nil })
+		if t.cut != nil && t.cut.repeats(ctx, stale) && !stale {
+			return treecopy.ErrStale
+		}
+		return nil
 	})
 	t.result.Pause = result.Pause
 	if err != nil && failedUpload == nil {
@@ -203,6 +213,10 @@ func (t *task) copyRequest(ctx context.Context, volumes []*staged) (treecopy.Req
 	}
 	r.Pause = func(ctx context.Context) (func() (time.Duration, error), error) { return t.pause(ctx, claims) }
 	r.Progress = func(done, total int64) { t.setProgress("copying", done, total) }
+	if t.Set != "" {
+		t.cut = newCut(t.meet, r.Pause)
+		r.Peers = t.cut
+	}
 	var err error
 	r.PauseLimit, err = pauseLimit(writers(t.pods(ctx), claims))
 	if err != nil {

@@ -24,6 +24,7 @@ type task struct {
 	volumebackup.Task
 	restic restic.Program
 	result volumebackup.Report
+	cut    *cut // nil unless it copies members of a set
 
 	mu       sync.Mutex
 	progress volumebackup.Progress
@@ -117,6 +118,15 @@ func (t *task) work(ctx context.Context) (err error) {
 		return explainFill(t.disk.guard(ctx, t.fill), t.cfg.LocalDir)
 	}
 	return explainBackup(t.disk.guard(ctx, t.backup), t.cfg.LocalDir)
+}
+
+// meet reports a position in a cut.
+func (t *task) meet(ctx context.Context, at volumebackup.Position) (m volumebackup.Meeting, err error) {
+	t.setProgress("waiting for the other members", 0, 0)
+	report := t.progressReport()
+	report.Position = &at
+	err = apiclient.Call(ctx, t.cfg.Relay, http.MethodPost, volumebackup.PathTasks, report, &m)
+	return m, err
 }
 
 // send returns errOver if the task has ended.

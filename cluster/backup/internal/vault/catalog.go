@@ -24,11 +24,15 @@ const (
 	stamp      = "20060102T150405Z"
 
 	namePart = `([a-z0-9][a-z0-9.-]*)`
+
+	// IDLength is the number of hexadecimal digits in the ID of a group or a cut.
+	IDLength = 12
 )
 
 var (
 	// An entry's name holds a whole Backup, so that one listing reads the catalog:
 	// CLUSTER/NAMESPACE/CLAIM/TIME_REPOSITORY_SNAPSHOT_REVISION_BYTES_GROUP_GROUPSIZE, and _dump for a dump.
+	// The ID of a cut follows GROUP without a separator, so that v0.7.0 can parse the name.
 	entryPattern = regexp.MustCompile(`^` + namePart + `/` + namePart + `/` + namePart + `/(\d{8}T\d{6}Z)_([a-z2-7]+)_([0-9a-f]{64})_(\d{1,20})_(\d{1,19})_([0-9a-f]+)_(\d{1,6})(_dump)?$`)
 	// CLUSTER/NAMESPACE/CLAIM/owner_REPOSITORY_UID names the claim of a repository. The UID is not in the
 	// entries' names, because a leader of v0.5.0 would prune the snapshots of entries that it cannot parse.
@@ -53,7 +57,7 @@ func RecordOwner(ctx context.Context, store Store, b volumebackup.Backup) error 
 }
 
 func entryName(b volumebackup.Backup) string {
-	name := fmt.Sprintf("%s_%s_%s_%d_%d_%s_%d", b.Time.UTC().Format(stamp), path.Base(b.Repository), b.Snapshot, b.Revision, b.Bytes, b.Group, b.GroupSize)
+	name := fmt.Sprintf("%s_%s_%s_%d_%d_%s_%d", b.Time.UTC().Format(stamp), path.Base(b.Repository), b.Snapshot, b.Revision, b.Bytes, b.Group+b.Cut, b.GroupSize)
 	if b.Dump {
 		name += "_dump"
 	}
@@ -66,6 +70,9 @@ func parseEntry(name string) (b volumebackup.Backup, ok bool) {
 		return b, false
 	}
 	b = volumebackup.Backup{Cluster: m[1], Namespace: m[2], Claim: m[3], Repository: path.Join(resticDir, m[2], m[3], m[5]), Snapshot: m[6], Group: m[9], Dump: m[11] != ""}
+	if len(b.Group) == 2*IDLength {
+		b.Group, b.Cut = b.Group[:IDLength], b.Group[IDLength:]
+	}
 	var errs [4]error
 	b.Time, errs[0] = time.Parse(stamp, m[4])
 	b.Revision, errs[1] = strconv.ParseUint(m[7], 10, 64)

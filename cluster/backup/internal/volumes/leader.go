@@ -48,6 +48,7 @@ func (s *Service) lead(term uint64, stopCh <-chan struct{}) {
 	defer s.mu.Unlock()
 	s.leader = nil
 	clear(s.contacts)
+	s.meetings.keep(nil)
 }
 
 func (l *leader) reconcile(ctx context.Context) (loop.Result, error) {
@@ -74,6 +75,7 @@ func (l *leader) step(ctx context.Context) (idle bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	l.meetings.keep(w.tasks)
 	c := new(change)
 	for _, t := range w.tasks {
 		if err := l.tend(c, w, t); err != nil {
@@ -97,10 +99,10 @@ func (l *leader) step(ctx context.Context) (idle bool, err error) {
 		return false, err
 	}
 	l.startMaintenance(w, claims)
-	groups, err := w.due(claims, func(c *claim) bool { return l.hasJob(maintainJob + c.name()) })
-	for _, group := range groups {
-		if l.backupsInFlight(w) < maxBackups {
-			l.spawn(startJob+group[0].node, func(ctx context.Context) error { return l.start(ctx, w, group) })
+	batches, err := w.due(claims, func(c *claim) bool { return l.hasJob(maintainJob + c.name()) })
+	for _, b := range batches {
+		if l.backupsInFlight(w) < maxBackups && !slices.ContainsFunc(b.nodes(), l.isStarting) {
+			l.spawn(startJob+strings.Join(b.nodes(), " "), func(ctx context.Context) error { return l.start(ctx, w, b) })
 		}
 	}
 	return false, err
@@ -169,7 +171,7 @@ func (l *leader) backupsInFlight(w *world) (n int) {
 	return n
 }
 
-// The names of jobs begin with these, and end with a node, a task and a claim respectively.
+// The names of jobs begin with these, and end with nodes, a task and a claim respectively.
 const startJob, recordJob, maintainJob = "start ", "record ", "maintain "
 
 // hasJob reports whether a job runs. A name that ends in a space stands for all of its kind.
@@ -178,6 +180,18 @@ func (s *Service) hasJob(name string) bool {
 	defer s.mu.Unlock()
 	for running := range s.jobs {
 		if running == name || strings.HasSuffix(name, " ") && strings.HasPrefix(running, name) {
+			return true
+		}
+	}
+	return false
+}
+
+// isStarting reports whether a job prepares a backup for the node.
+func (s *Service) isStarting(node string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for running := range s.jobs {
+		if nodes, starts := strings.CutPrefix(running, startJob); starts && slices.Contains(strings.Fields(nodes), node) {
 			return true
 		}
 	}
@@ -208,17 +222,46 @@ func (l *leader) spawn(name string, job func(context.Context) error) {
 	})
 }
 
-// start gives a node the task to back up a group of claims.
-func (l *leader) start(ctx context.Context, w *world, group []*claim) error {
-	node := group[0].node
+// start gives the nodes of a batch their tasks, in one command.
+func (l *leader) start(ctx context.Context, w *world, b *batch) error {
+	tasks := make([]*task, len(b.parts))
+	failures := make([]error, len(b.parts))
+	for i, part := range b.parts {
+		tasks[i], failures[i] = newBackup(ctx, w, part)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	now := l.cfg.Node.Now().UTC()
+	change := new(change)
+	for i, part := range b.parts {
+		for _, c := range part {
+			c.record.Unchecked = false // the next check covers it, and none may begin meanwhile
+			if failures[i] != nil {
+				c.record.Attempted = w.schedule.Revision
+				c.record.fail(now, failures[i].Error(), false)
+			}
+			change.save(c.record)
+		}
+		if failures[i] == nil {
+			tasks[i].Time = now
+			tasks[i].membership = b.membership
+			change.save(tasks[i])
+		}
+	}
+	return errors.Join(errors.Join(failures...), l.commit(ctx, l.term, change))
+}
+
+// newBackup prepares the repositories of one node's claims, and returns the task for them.
+func newBackup(ctx context.Context, w *world, part []*claim) (*task, error) {
+	node := part[0].node
 	t := &task{
 		stored: stored{key: taskKey(node, string(volumebackup.KindBackup))}, Kind: volumebackup.KindBackup, Node: node,
 		ID: rand.Text(), Password: rand.Text(), Revision: w.view.Revision(), Scope: w.scope, ScheduleRevision: w.schedule.Revision,
 	}
-	var failed error
-	for _, c := range group {
-		if failed == nil {
-			failed = loop.Recover(ctx, func() error { return prepare(ctx, w, c) }) // a panic shows in the status
+	for _, c := range part {
+		if err := loop.Recover(ctx, func() error { return prepare(ctx, w, c) }); err != nil { // a panic shows in the status
+			return nil, err
 		}
 		v := taskVolume{Name: c.volume.Name, Namespace: c.Namespace, Claim: c.Name, Repository: c.record.Repository}
 		if c.record.Newest.Repository == v.Repository.Path {
@@ -226,23 +269,7 @@ func (l *leader) start(ctx context.Context, w *world, group []*claim) error {
 		}
 		t.Volumes = append(t.Volumes, v)
 	}
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	t.Time = l.cfg.Node.Now().UTC()
-	change := new(change)
-	for _, c := range group {
-		c.record.Unchecked = false // the next check covers it, and none may begin meanwhile
-		if failed != nil {
-			c.record.Attempted = w.schedule.Revision
-			c.record.fail(t.Time, failed.Error(), false)
-		}
-		change.save(c.record)
-	}
-	if failed == nil {
-		change.save(t)
-	}
-	return errors.Join(failed, l.commit(ctx, l.term, change))
+	return t, nil
 }
 
 // prepare gives a claim's record a repository that exists.

@@ -23,7 +23,7 @@ const (
 func (l *leader) startMaintenance(w *world, claims []*claim) {
 	var next *claim
 	for _, c := range claims {
-		if w.awaitsCheck(c) && !l.hasJob(startJob+c.node) && (next == nil || c.record.Newest.Revision < next.record.Newest.Revision) {
+		if w.awaitsCheck(c) && !l.isStarting(c.node) && (next == nil || c.record.Newest.Revision < next.record.Newest.Revision) {
 			next = c
 		}
 	}

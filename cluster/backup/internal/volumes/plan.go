@@ -202,9 +202,18 @@ func (w *world) awaitsCheck(c *claim) bool {
 	return c.record.Unchecked && c.record.Scope == w.scope && w.backupOf(c) == nil
 }
 
-// due returns, for each idle node, the claims to back up next: the one that has waited longest, and
-// all that pods use together with it. busy names the claims that must be left alone.
-func (w *world) due(claims []*claim, busy func(*claim) bool) (groups [][]*claim, err error) {
+// backupOn returns a node's backup task, or nil.
+func (w *world) backupOn(node string) *task {
+	i := slices.IndexFunc(w.tasks, func(t *task) bool { return t.Kind == volumebackup.KindBackup && t.Node == node })
+	if i < 0 {
+		return nil
+	}
+	return w.tasks[i]
+}
+
+// due returns the backups to begin next. Each idle node gets the claim that has waited longest, with its batch.
+// busy names the claims that must be left alone.
+func (w *world) due(claims []*claim, busy func(*claim) bool) (batches []*batch, err error) {
 	claims = slices.DeleteFunc(slices.Clone(claims), func(c *claim) bool { return !c.included() || w.filling(c) })
 	last := func(c *claim) time.Time {
 		return slices.MaxFunc([]time.Time{c.record.Newest.Time, c.record.Failed}, time.Time.Compare)
@@ -214,19 +223,36 @@ func (w *world) due(claims []*claim, busy func(*claim) bool) (groups [][]*claim,
 		return busy(c) || w.awaitsCheck(c) && !w.elapsed(c.record.Newest.Time, w.schedule.Interval+checkWait)
 	}
 	taken := map[string]bool{}
+	isBusy := func(node string) bool { return taken[node] || w.backupOn(node) != nil }
+	batcher := newBatcher(w, claims)
 	for _, c := range claims {
-		if taken[c.node] || !w.isDue(c) || w.view.Get(taskKey(c.node, string(volumebackup.KindBackup))) != nil || w.nodeProblem(c.node) != "" {
+		if isBusy(c.node) || !w.isDue(c) || w.nodeProblem(c.node) != "" {
 			continue
 		}
-		group, err := w.groupOf(c, claims)
+		b, err := batcher.batchOf(c)
 		if err != nil {
 			return nil, err
 		}
-		if !slices.ContainsFunc(group, waits) {
-			groups, taken[c.node] = append(groups, group), true
+		nodes := b.nodes()
+		// A set keeps its idle nodes free until the others are, unless one of those is slow.
+		behindSlowNode := slices.ContainsFunc(nodes, func(node string) bool { return w.isBusyFor(node, slowBackup) })
+		if behindSlowNode || slices.ContainsFunc(b.claims(), waits) {
+			continue
+		}
+		if !slices.ContainsFunc(nodes, isBusy) {
+			batches = append(batches, b)
+		}
+		for _, node := range nodes {
+			taken[node] = true
 		}
 	}
-	return groups, nil
+	return batches, nil
+}
+
+// isBusyFor reports whether a node's present backup began at least that long ago.
+func (w *world) isBusyFor(node string, d time.Duration) bool {
+	t := w.backupOn(node)
+	return t != nil && w.elapsed(t.Time, d)
 }
 
 // groupOf returns the claims that pods connect with the first, directly or through other claims.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 )
 
 // errOver is returned for a task that the node does not have, or no longer.
@@ -28,22 +29,31 @@ func (w *world) taskOf(node, id string) (*task, error) {
 }
 
 // receive is the leader's half of a node's report.
-func (s *Service) receive(ctx context.Context, term uint64, node string, report volumebackup.Report) error {
+func (s *Service) receive(ctx context.Context, term uint64, node string, report volumebackup.Report) (volumebackup.Meeting, error) {
 	w, err := s.world()
 	if err != nil {
-		return err
+		return volumebackup.Meeting{}, err
 	}
 	t, err := w.taskOf(node, report.Task)
 	if err != nil {
-		return err
+		return volumebackup.Meeting{}, err
 	}
 	s.hear(t, report.Progress)
+	switch {
+	case report.Done:
+		return volumebackup.Meeting{}, s.finish(ctx, term, w, t, report)
+	case report.Position != nil && t.Set != "":
+		return s.meetings.attend(ctx, w, t, *report.Position), nil
+	}
+	return volumebackup.Meeting{}, nil
+}
+
+// finish takes the last report of a task.
+func (s *Service) finish(ctx context.Context, term uint64, w *world, t *task, report volumebackup.Report) (err error) {
 	c := new(change)
 	switch {
-	case !report.Done:
-		return nil
 	case report.Error != "" || report.NoRestic:
-		err = s.fail(c, w, t, fmt.Sprintf("node %s: %s", node, report.Error), report.NoRestic)
+		err = s.fail(c, w, t, fmt.Sprintf("node %s: %s", t.Node, report.Error), report.NoRestic)
 	case t.Kind == volumebackup.KindFill:
 		err = w.finishRestore(c, t)
 	default:
@@ -124,6 +134,7 @@ func (l *leader) record(ctx context.Context, w *world, t *task, report volumebac
 	backups, err := l.readBack(limited, w, t, report.Snapshots)
 	for i := 0; err == nil && i < len(backups); i++ {
 		backups[i].ClaimUID = claims[i].UID
+		backups[i].Cut = t.cutOf(report)
 		err = w.enter(limited, claims[i], backups[i])
 	}
 	c := new(change)
@@ -139,6 +150,7 @@ func (l *leader) record(ctx context.Context, w *world, t *task, report volumebac
 		r := claim.record
 		r.Newest, r.Target, r.Pause, r.Attempted, r.Unchecked = backups[i], w.schedule.Target, max(0, report.Pause), t.ScheduleRevision, true
 		r.failure = failure{Failures: r.Failures} // the check resets the backoff
+		r.Set, r.Apart = t.whyApart(report)
 		r.RestoreError = ""
 		if report.RestoreError != "" {
 			r.RestoreError = oneLine(fmt.Sprintf("node %s: %s", t.Node, report.RestoreError))
@@ -172,7 +184,7 @@ func (l *leader) readBack(ctx context.Context, w *world, t *task, snapshots []vo
 		})
 	}
 	for i := range backups {
-		backups[i].Group, backups[i].Time = restic.ID([]byte(group))[:12], instant
+		backups[i].Group, backups[i].Time = restic.ID([]byte(group))[:vault.IDLength], instant
 	}
 	return backups, nil
 }

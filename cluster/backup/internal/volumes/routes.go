@@ -129,7 +129,7 @@ func (s *Service) serveTasks(w http.ResponseWriter, r *http.Request, node string
 
 // forNode leaves out the keys.
 func (t *task) forNode() volumebackup.Task {
-	out := volumebackup.Task{ID: t.ID, Kind: t.Kind}
+	out := volumebackup.Task{ID: t.ID, Kind: t.Kind, Set: t.Set}
 	for _, v := range t.Volumes {
 		out.Volumes = append(out.Volumes, volumebackup.Volume{
 			Name: v.Name, Namespace: v.Namespace, Claim: v.Claim, Repository: volumebackup.PathRelay + t.ID + "/" + v.Name + "/",
@@ -144,10 +144,11 @@ func (s *Service) serveReport(w http.ResponseWriter, r *http.Request, node strin
 	if err := readJSON(w, r, &report); err != nil {
 		return err
 	}
-	if err := s.forward(r.Context(), volumebackup.PathTasks, node, report, new(struct{})); err != nil {
+	var meeting volumebackup.Meeting
+	if err := s.forward(r.Context(), volumebackup.PathTasks, node, report, &meeting); err != nil {
 		return err
 	}
-	respond(w, http.StatusOK, struct{}{})
+	respond(w, http.StatusOK, meeting)
 	return nil
 }
 
@@ -268,7 +269,7 @@ func (s *Service) asLeader(ctx context.Context, term uint64, req *wire.Request) 
 		if err := json.Unmarshal(req.Body, &report); err != nil {
 			return nil, err
 		}
-		return struct{}{}, s.receive(ctx, term, req.Node, report)
+		return s.receive(ctx, term, req.Node, report)
 	case volumebackup.PathRestore:
 		var src source
 		if err := json.Unmarshal(req.Body, &src); err != nil {

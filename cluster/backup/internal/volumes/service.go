@@ -7,6 +7,8 @@
 //	4  result.go    record         the leader reads the snapshots back, and writes them into the catalog
 //	5  maintain.go  maintain       it checks the repository, and only then removes old backups
 //
+// The members of a set get their tasks together (batch.go), and their nodes agree on one instant (meeting.go).
+//
 // A restore (restore.go) creates a volume and a task that fills it. The claim is bound when that is done.
 //
 // A repository belongs to one claim, target, passphrase and restore epoch. If one of them changes, a
@@ -89,6 +91,7 @@ type Service struct {
 	kick     chan struct{}
 	slots    *slots
 	byteRate *rate.Limiter
+	meetings meetings
 
 	mu     sync.Mutex // guards what follows, which only the leader has
 	leader *leader

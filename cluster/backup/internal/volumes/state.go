@@ -80,6 +80,9 @@ type record struct {
 	Newest volumebackup.Backup `json:"newest,omitzero"`
 	Target string              `json:"target,omitempty"` // that has Newest
 	Pause  time.Duration       `json:"pauseNanos,omitempty"`
+	// Apart says why Newest was saved apart from the other members of Set.
+	Set   string `json:"set,omitempty"`
+	Apart string `json:"apart,omitempty"`
 	// RestoreError is that of the node's trial restore of Newest.
 	RestoreError string `json:"restoreError,omitempty"`
 	// LastFull is set if Newest has shrunk to almost nothing.
@@ -110,12 +113,23 @@ type task struct {
 	// These are for a backup.
 	Scope            string `json:"scope,omitempty"`
 	ScheduleRevision uint64 `json:"scheduleRevision,omitempty"`
+	membership
 
 	// These are for a restore.
 	failure
 	Backup   volumebackup.Backup `json:"backup,omitzero"`
 	Retained string              `json:"retained,omitempty"`
 	Done     bool                `json:"done,omitempty"`
+}
+
+// membership says how a backup relates to those of the other members of a set.
+type membership struct {
+	// Set is empty unless other nodes have members too.
+	Set string `json:"set,omitempty"`
+	// Nodes are those whose tasks of the same Revision form a cut. Without any, the members are saved apart.
+	Nodes []string `json:"nodes,omitempty"`
+	// Apart says why. It is empty if the set has opted out.
+	Apart string `json:"apart,omitempty"`
 }
 
 type taskVolume struct {
