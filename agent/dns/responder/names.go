@@ -49,6 +49,8 @@ type Endpoint struct {
 	Address  netip.Addr
 	Hostname string // may be empty
 	Ports    []Port
+	// Avoided leaves the endpoint out of the Service's own records. Its Hostname still resolves.
+	Avoided bool
 }
 
 // Port is the data of an SRV record.
@@ -72,7 +74,7 @@ const (
 	wordEndpoint = "endpoint"
 	wordWhole    = "whole" // no other word begins like it
 
-	// noHostname stands for an empty one.
+	// noHostname stands for an empty one. Before a hostname it means Avoided, which v0.7.0 ignores.
 	noHostname = "-"
 )
 
@@ -113,8 +115,8 @@ func (w *lineWriter) service(s *Service) {
 		w.line(wordHeadless, s.Namespace, s.Name)
 		for _, e := range s.Endpoints {
 			host := e.Hostname
-			if host == "" {
-				host = noHostname
+			if host == "" || e.Avoided {
+				host = noHostname + host
 			}
 			w.line(append([]string{wordEndpoint, e.Address.String(), host}, portTexts(e.Ports)...)...)
 		}
@@ -202,6 +204,7 @@ func (n *Names) read(word, rest string) (err error) {
 		address, rest, _ := strings.Cut(rest, " ")
 		host, ports, _ := strings.Cut(rest, " ")
 		e := Endpoint{Hostname: strings.TrimPrefix(host, noHostname)}
+		e.Avoided = e.Hostname != "" && e.Hostname != host
 		if e.Address, err = netip.ParseAddr(address); err != nil {
 			return err
 		}

@@ -186,7 +186,7 @@ func (z *clusterZone) findService(name string, t dnsmessage.Type) result {
 	}
 	var found []netip.Addr
 	for i := range s.Endpoints {
-		if e := &s.Endpoints[i]; rest == "" || rest == e.hostname() {
+		if e := &s.Endpoints[i]; (rest == "" && !e.Avoided) || rest == e.hostname() {
 			found = append(found, e.Address)
 		}
 	}
@@ -264,7 +264,9 @@ func (z *clusterZone) findPort(s *Service, name string, t dnsmessage.Type) resul
 		add(s.Ports, full, s.Address, s.Secondary)
 	}
 	for i := range s.Endpoints {
-		add(s.Endpoints[i].Ports, s.Endpoints[i].hostname()+"."+full, s.Endpoints[i].Address)
+		if e := &s.Endpoints[i]; !e.Avoided {
+			add(e.Ports, e.hostname()+"."+full, e.Address)
+		}
 	}
 	for _, a := range r.answers { // as in CoreDNS, the weights share 100
 		a.Body.(*dnsmessage.SRVResource).Weight = uint16(max(100/len(r.answers), 1))

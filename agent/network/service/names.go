@@ -47,7 +47,7 @@ func (st *State) Names() *Names {
 	return names
 }
 
-// endpointNames are the ready endpoints of a headless Service, each
+// endpointNames are the ready and the avoided endpoints of a headless Service, each
 // once: slices may overlap for a moment, or have other ports of the same endpoint.
 func (st *State) endpointNames(s *Service) []responder.Endpoint {
 	var list []responder.Endpoint
@@ -60,16 +60,17 @@ func (st *State) endpointNames(s *Service) []responder.Endpoint {
 		ports := portNames(slice.Ports)
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]
-			if !e.Ready {
+			if !e.Ready && !e.Avoided {
 				continue
 			}
 			key := named{e.Addr(), e.Hostname}
 			if at, seen := indexes[key]; seen {
 				list[at].Ports = union(list[at].Ports, ports)
+				list[at].Avoided = list[at].Avoided && e.Avoided
 				continue
 			}
 			indexes[key] = len(list)
-			list = append(list, responder.Endpoint{Address: e.Addr(), Hostname: e.Hostname, Ports: ports})
+			list = append(list, responder.Endpoint{Address: e.Addr(), Hostname: e.Hostname, Ports: ports, Avoided: e.Avoided})
 		}
 	}
 	return list

@@ -133,7 +133,7 @@ func ReduceSlice(s *discoveryv1.EndpointSlice) *Slice {
 		out.Ports = append(out.Ports, Port{Name: name, Protocol: protocol, Port: uint16(*p.Port)})
 	}
 	for i := range s.Endpoints {
-		if e, reason := reduceEndpoint(family, &s.Endpoints[i]); reason == "" {
+		if e, reason := reduceEndpoint(family, &s.Endpoints[i]); reason == "" || e.Avoided && out.Headless {
 			out.Endpoints = append(out.Endpoints, e)
 		}
 	}
@@ -169,6 +169,7 @@ func reduceEndpoint(f nft.Family, e *discoveryv1.Endpoint) (end Endpoint, reason
 		end.Hostname = *e.Hostname
 	}
 	if !end.Ready && !end.Leaving {
+		end.Avoided = end.Hostname != "" && c.Serving != nil && *c.Serving
 		return end, "it is not ready"
 	}
 	return end, ""

@@ -114,6 +114,8 @@ type Endpoint struct {
 	Ready    bool
 	// Leaving marks an endpoint that is terminating but still serves. It is used if none is ready.
 	Leaving bool
+	// Avoided marks an endpoint that serves on a node which seems lost. It keeps only its Hostname.
+	Avoided bool
 	IP6     netip.Addr
 }
 

@@ -19,6 +19,9 @@ func isAvoided(node *corev1.Node) bool {
 
 // avoidUnreachable marks the endpoints on such nodes as not ready. The diagnosis may be
 // wrong, so an endpoint stays if no reachable one serves one of its ports.
+//
+// No other pod stands in for a pod's own name, such as db-0.db. Its endpoint therefore goes on serving,
+// and the node-local DNS server resolves only that name to it.
 func avoidUnreachable(service *corev1.Service, groups endpointslice.Groups, unreachable func(node string) bool) {
 	if service.Spec.PublishNotReadyAddresses || ptr.Deref(service.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal {
 		return // readiness does not matter, or each node's endpoints are the last ones of its own clients
@@ -38,9 +41,12 @@ func avoidUnreachable(service *corev1.Service, groups endpointslice.Groups, unre
 			continue
 		}
 		for i := range g.Endpoints {
-			if e := &g.Endpoints[i]; lost(e) {
-				e.Conditions.Ready, e.Conditions.Serving = ptr.To(false), ptr.To(false)
+			e := &g.Endpoints[i]
+			if !lost(e) {
+				continue
 			}
+			keepsName := *e.Conditions.Ready && e.Hostname != nil && service.Spec.ClusterIP == corev1.ClusterIPNone
+			e.Conditions.Ready, e.Conditions.Serving = ptr.To(false), ptr.To(keepsName)
 		}
 	}
 }
