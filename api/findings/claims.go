@@ -61,13 +61,24 @@ func (v *verdict) claimData(c check, claim *corev1.PersistentVolumeClaim) {
 	}
 	remedy := "mount its disk, or run `sheepctl backup restore-volume %s/%s`. " +
 		"After a complete copy of its files, or to start with an empty volume, run `sheepctl volume accept %[1]s/%[2]s`"
-	if handover.VolumeStateOf(blocked.Annotations) == handover.VolumeDiverged {
+	diverged := handover.VolumeStateOf(blocked.Annotations) == handover.VolumeDiverged
+	if diverged {
 		remedy = "do as the message says; the pods start by themselves when their last directory is back. " +
 			"To go on with the present one, without the writes that it may lack, run `sheepctl volume accept %s/%s`"
 	}
+	remedy = fmt.Sprintf(remedy, claim.Namespace, claim.Name)
+	switch set := v.setWithData(nameOf(claim)); {
+	case set == nil:
+	case diverged:
+		remedy += ". But other members of " + set.String() + " have newer data: if they replicate it, " +
+			"first empty the directory, and follow the database's steps for a lost member"
+	default:
+		remedy = "mount its disk. If that is lost, choose, because other members of " + set.String() +
+			" have their data. " + set.Choice(claim.Name)
+	}
 	// The agent writes this for people, and the remedy refers to it.
 	message := "node " + resource.NodeOfVolume(blocked) + ": " + blocked.Annotations[handover.AnnotationVolumeProblem]
-	f := c.add(Failed, message, fmt.Sprintf(remedy, claim.Namespace, claim.Name))
+	f := c.add(Failed, message, remedy)
 	f.Effect = "no pod can start on it, and it is not backed up"
 }
 

@@ -36,6 +36,7 @@ type indexes struct {
 	behindServices  map[name]bool   // by pod
 	measured        map[name]measurement
 	heldClaims      map[name]bool
+	memberships     *memberships
 	volumePlacement *nodeloss.Cluster // has only the volumes
 }
 

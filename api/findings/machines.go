@@ -17,7 +17,7 @@ import (
 )
 
 // lossKinds has the worst first.
-var lossKinds = []string{"volume", "quorum", "image", "capacity", "pinned", "replica", "address"}
+var lossKinds = []string{"volume", "quorum", "image", "capacity", "pinned", "member", "replica", "address"}
 
 // costs are the machines by name. A server and a node with one name are one machine.
 type costs map[string]*Machine
@@ -44,7 +44,9 @@ func (v *verdict) allMachines() {
 			c.add(s.Name, "quorum", "cluster", true, "the servers lose their quorum, so %s", noLeaderEffect)
 		}
 	}
-	v.costOfReplicas(c, v.costOfVolumes(c))
+	named := v.costOfVolumes(c)
+	v.costOfMembers(c, named)
+	v.costOfReplicas(c, named)
 	v.costOfSoleCopies(c)
 	v.costOfAddresses(c)
 	for node, images := range v.soleImages {
@@ -122,7 +124,7 @@ func (v *verdict) costOfVolumes(c costs) (named map[string]bool) {
 		}
 	}
 	for claim, node := range local {
-		if ephemeral[claim] && len(users[claim]) == 0 {
+		if ephemeral[claim] && len(users[claim]) == 0 || v.isSpreadMember(claim) {
 			continue
 		}
 		subject := subjectOf(claimResource, claim.Namespace, claim.Name)

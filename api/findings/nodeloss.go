@@ -111,8 +111,12 @@ func (v *verdict) checkOwner(name string, w nodeloss.Workload) check {
 }
 
 func (v *verdict) spreadOfReplicas() {
-	concentrated, spread, single := v.forecast.concentrated, v.forecast.spread, v.forecast.single
-	if len(concentrated) == 0 {
+	spread, single := v.forecast.spread, v.forecast.single
+	crowded := v.spreadOfMembers()
+	concentrated := slices.DeleteFunc(slices.Clone(v.forecast.concentrated), func(c nodeloss.Concentration) bool {
+		return crowded[c.Workload]
+	})
+	if len(concentrated)+len(crowded) == 0 {
 		text := fmt.Sprintf("no workload has all of several replicas on one node; %d are on several nodes", spread)
 		if single > 0 {
 			text += fmt.Sprintf(", and %d with one replica would be down until it is replaced", single)

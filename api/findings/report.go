@@ -110,7 +110,7 @@ type Machine struct {
 
 // Loss is one cost of losing a machine.
 type Loss struct {
-	// Kind is "volume", "quorum", "image", "capacity", "pinned", "replica" or "address".
+	// Kind is "volume", "quorum", "image", "capacity", "pinned", "member", "replica" or "address".
 	Kind    string `json:"kind"`
 	Subject string `json:"subject"`
 	Message string `json:"message"`

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -54,6 +55,7 @@ type State struct {
 	EndpointSlices []*discoveryv1.EndpointSlice
 	Claims         []*corev1.PersistentVolumeClaim
 	Volumes        []*corev1.PersistentVolume
+	Budgets        []*policyv1.PodDisruptionBudget
 	StorageClasses []*storagev1.StorageClass
 	Attachments    []*storagev1.VolumeAttachment
 	IngressClasses []*networkingv1.IngressClass

@@ -33,6 +33,7 @@ func (v *verdict) volumeBackups() {
 			saved++
 		}
 	}
+	v.backupsOfMembers()
 	c := v.check(volumeBackupCheck, "volumes")
 	if len(unscheduled) > 0 {
 		c.variant("off").add(Warning, "the data of these claims is in no backup: "+some(unscheduled),

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -80,6 +81,7 @@ func (o *objects) read(view *fsm.View, s *findings.State) {
 	s.EndpointSlices = list(r, "endpointslices", "discovery.k8s.io", "", whole[*discoveryv1.EndpointSlice])
 	s.Claims = list(r, "persistentvolumeclaims", "", "", whole[*corev1.PersistentVolumeClaim])
 	s.Volumes = list(r, "persistentvolumes", "", "", whole[*corev1.PersistentVolume])
+	s.Budgets = list(r, "poddisruptionbudgets", "policy", "", whole[*policyv1.PodDisruptionBudget])
 	s.StorageClasses = list(r, "storageclasses", "storage.k8s.io", "", whole[*storagev1.StorageClass])
 	s.Attachments = list(r, "volumeattachments", "storage.k8s.io", "", whole[*storagev1.VolumeAttachment])
 	s.IngressClasses = list(r, "ingressclasses", "networking.k8s.io", "", whole[*networkingv1.IngressClass])

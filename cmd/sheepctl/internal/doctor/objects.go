@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -107,6 +108,7 @@ func (l *lister) all(ctx context.Context) *findings.Report {
 	s.EndpointSlices = list[discoveryv1.EndpointSlice](ctx, l, "/apis/discovery.k8s.io/v1", "endpointslices", "")
 	s.Claims = list[corev1.PersistentVolumeClaim](ctx, l, core, "persistentvolumeclaims", "")
 	s.Volumes = list[corev1.PersistentVolume](ctx, l, core, "persistentvolumes", "")
+	s.Budgets = list[policyv1.PodDisruptionBudget](ctx, l, "/apis/policy/v1", "poddisruptionbudgets", "")
 	s.StorageClasses = list[storagev1.StorageClass](ctx, l, storage, "storageclasses", "")
 	s.Attachments = list[storagev1.VolumeAttachment](ctx, l, storage, "volumeattachments", "")
 	s.IngressClasses = list[networkingv1.IngressClass](ctx, l, networking, "ingressclasses", "")

@@ -1,0 +1,227 @@
+package findings
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/findings/internal/nodeloss"
+	"github.com/shepherd-project/shepherd/api/members"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volumemove"
+)
+
+// placedSet is a set with the nodes of its members.
+type placedSet struct {
+	*members.Set
+	byNode map[string][]*members.Member
+}
+
+// memberships are the sets of a cluster.
+type memberships struct {
+	sets    []placedSet
+	byClaim map[name]placedSet
+}
+
+func (v *verdict) sets() *memberships {
+	if v.memberships != nil {
+		return v.memberships
+	}
+	v.memberships = &memberships{byClaim: map[name]placedSet{}}
+	if len(v.Claims) < 2 {
+		return v.memberships
+	}
+	replicas := map[types.UID]int{}
+	for _, c := range v.Controllers {
+		if c.Kind == "StatefulSet" {
+			replicas[c.Metadata.UID] = c.Spec.Replicas
+		}
+	}
+	for _, set := range members.Find(members.Objects{Pods: v.Pods, Claims: v.Claims, Replicas: replicas, Budgets: v.Budgets}) {
+		placed := placedSet{Set: set, byNode: map[string][]*members.Member{}}
+		for _, m := range set.Members {
+			if node := v.nodeOfMember(set, m); node != "" {
+				placed.byNode[node] = append(placed.byNode[node], m)
+			}
+			for _, claim := range m.Claims {
+				v.memberships.byClaim[name{Namespace: set.Namespace, Name: claim}] = placed
+			}
+		}
+		v.memberships.sets = append(v.memberships.sets, placed)
+	}
+	return v.memberships
+}
+
+// nodeOfMember returns the node of a member's local volume, or else that of its pod, or "".
+func (v *verdict) nodeOfMember(set *members.Set, m *members.Member) string {
+	for _, claim := range m.Claims {
+		if node := v.nodesOfClaims()[name{Namespace: set.Namespace, Name: claim}]; node != "" {
+			return node
+		}
+	}
+	if m.Pod == nil {
+		return ""
+	}
+	return m.Pod.Spec.NodeName
+}
+
+// isSpread reports whether the set has members on several nodes. Otherwise it is like any other workload.
+func (s placedSet) isSpread() bool { return len(s.byNode) > 1 }
+
+func (s placedSet) workload() nodeloss.Workload {
+	return nodeloss.Workload{Kind: s.Owner.Kind, Namespace: s.Namespace, Name: s.Owner.Name}
+}
+
+// need says how many members the set needs, and why.
+func (s placedSet) need() string {
+	if s.Budget != "" {
+		return fmt.Sprintf("its budget needs %d", s.Needed)
+	}
+	return fmt.Sprintf("a majority is %d", s.Needed)
+}
+
+func (v *verdict) isSpreadMember(claim name) bool { return v.sets().byClaim[claim].isSpread() }
+
+// setWithData returns the set of a member's claim if another member has its data, or nil.
+func (v *verdict) setWithData(claim name) *members.Set {
+	set := v.sets().byClaim[claim].Set
+	if set == nil {
+		return nil
+	}
+	for _, m := range set.Members {
+		isBlocked := func(other string) bool { return v.blockedVolume(name{Namespace: set.Namespace, Name: other}) != nil }
+		if !slices.ContainsFunc(m.Claims, isBlocked) {
+			return set
+		}
+	}
+	return nil
+}
+
+// costOfMembers says what each set keeps without a node, and adds the sets to named.
+func (v *verdict) costOfMembers(c costs, named map[string]bool) {
+	for _, s := range v.sets().sets {
+		if !s.isSpread() {
+			continue
+		}
+		named[s.String()] = true
+		serving, total := map[string]int{}, 0
+		for node, own := range s.byNode {
+			for _, m := range own {
+				if n := v.nodeByName[node]; m.Ready() && n != nil && !n.down {
+					serving[node]++
+					total++
+				}
+			}
+		}
+		for node := range s.byNode {
+			kept := total - serving[node]
+			verb := "would keep"
+			if m := c[node]; m != nil && m.Down {
+				verb = "keeps"
+			}
+			keeps := fmt.Sprintf("%s %s %d of %d members", s, verb, kept, len(s.Members))
+			switch {
+			case kept < s.Needed:
+				c.add(node, "member", s.String(), true, "%s, and %s", keeps, s.need())
+			case s.Budget != "":
+				c.add(node, "member", s.String(), false, "%s, which its budget allows", keeps)
+			default:
+				c.add(node, "member", s.String(), false, "%s, which is enough if they replicate their data", keeps)
+			}
+		}
+	}
+}
+
+// spreadOfMembers reports the sets that would not survive the loss of a node, if the move of a local volume
+// helps. It returns those sets.
+func (v *verdict) spreadOfMembers() map[nodeloss.Workload]bool {
+	crowded := map[nodeloss.Workload]bool{}
+	for _, s := range v.sets().sets {
+		for _, node := range slices.Sorted(maps.Keys(s.byNode)) {
+			own := s.byNode[node]
+			if len(own) < 2 || len(s.Members)-len(own) >= s.Needed || crowded[s.workload()] {
+				continue
+			}
+			m := own[len(own)-1]
+			claim, target := v.localClaimOf(s, m), v.targetFor(s, m, len(own)-2)
+			if claim == "" || target == nil {
+				continue
+			}
+			crowded[s.workload()] = true
+			remedy := "move one: `" + strings.Replace(volumemove.Command(claim), "NODE", target.Name, 1) + "`"
+			if target.Spec.Unschedulable {
+				remedy = "run `sheepctl uncordon " + target.Name + "`, and then " + remedy
+			}
+			message := fmt.Sprintf("%d of its %d members are bound to node %s by their local volumes", len(own), len(s.Members), node)
+			v.checkOwner("spread", s.workload()).add(Warning, message, remedy).
+				Effect = fmt.Sprintf("without that node it keeps %d, and %s", len(s.Members)-len(own), s.need())
+		}
+	}
+	return crowded
+}
+
+// localClaimOf returns NAMESPACE/NAME of a member's claim that `volume move` takes, or "".
+func (v *verdict) localClaimOf(s placedSet, m *members.Member) string {
+	for _, own := range m.Claims {
+		claim := byName(&v.claims, v.Claims)[name{Namespace: s.Namespace, Name: own}]
+		if claim == nil {
+			continue
+		}
+		if bound := byName(&v.volumes, v.Volumes)[name{Name: claim.Spec.VolumeName}]; bound != nil && resource.IsLocalData(bound) {
+			return nameOf(claim).String()
+		}
+	}
+	return ""
+}
+
+// targetFor returns a node that is up, suits a member's pod, and has at most so many members. It may be cordoned.
+func (v *verdict) targetFor(s placedSet, m *members.Member, most int) (best *corev1.Node) {
+	if m.Pod == nil {
+		return nil
+	}
+	rank := func(n *corev1.Node) int {
+		if n.Spec.Unschedulable {
+			return 2*len(s.byNode[n.Name]) + 1
+		}
+		return 2 * len(s.byNode[n.Name])
+	}
+	withoutVolumes := nodeloss.New(nil, nil)
+	for _, n := range v.nodes {
+		isBetter := best == nil || rank(n.object) < rank(best)
+		if !n.down && len(s.byNode[n.object.Name]) <= most && isBetter && withoutVolumes.Suits(m.Pod, n.object) {
+			best = n.object
+		}
+	}
+	return best
+}
+
+// backupsOfMembers reports each set whose newest backups do not show one instant.
+func (v *verdict) backupsOfMembers() {
+	reported := map[*members.Set]bool{}
+	for _, claim := range v.VolumeBackups.Claims {
+		if claim.Apart == "" || claim.OptedOut || !v.VolumeBackups.Enabled {
+			continue
+		}
+		s := v.sets().byClaim[name{Namespace: claim.Namespace, Name: claim.Name}]
+		if s.Set == nil || reported[s.Set] {
+			continue
+		}
+		reported[s.Set] = true
+		c := v.checkOwner(volumeBackupCheck, s.workload()).variant("apart").because(claim.Apart)
+		for _, node := range slices.Sorted(maps.Keys(s.byNode)) {
+			if key := v.downKey(node); key != "" {
+				c = c.causedBy(key)
+			}
+		}
+		remedy := fmt.Sprintf("correct the cause, and run `sheepctl backup now`. If they need no common instant, "+
+			"run `sheepctl annotate -n %s pvc %s %s=false` first", claim.Namespace, claim.Name, volumebackup.AnnotationTogether)
+		f := c.add(Warning, "its members were saved apart, not at one instant", remedy)
+		f.Effect = "if they replicate their data, they may not work together after a restore"
+		f.Planned = v.Maintenance
+	}
+}
