@@ -1,19 +1,23 @@
 package volumemover
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
 	"github.com/dustin/go-humanize"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
 )
 
@@ -148,9 +152,38 @@ func (m *move) checkBudgets(pods []*corev1.Pod) (waiting string, err error) {
 				waiting = fmt.Sprintf("the disruption budget %s does not let pod %s stop yet", b.Name, pod.Name)
 			}
 		}
+		if len(budgets) == 0 {
+			waiting = cmp.Or(waiting, m.awaitedMembers(pod, pods))
+		}
 		gone[pod.UID] = true
 	}
 	return waiting, nil
+}
+
+// awaitedMembers is "" unless the pod is a member of a set that would lose its majority when the pods stop.
+func (m *move) awaitedMembers(pod *corev1.Pod, stopping []*corev1.Pod) string {
+	objects, err := m.memberObjects(pod.Namespace)
+	if err != nil {
+		return err.Error()
+	}
+	for _, set := range members.Find(objects) {
+		awaited := set.Awaited(func(p *corev1.Pod) bool {
+			return slices.ContainsFunc(stopping, func(other *corev1.Pod) bool { return other.UID == p.UID })
+		})
+		if len(awaited) > 0 {
+			return fmt.Sprintf("%s would lose its majority, because member %s is not Ready. "+
+				"If it needs none, give it a disruption budget", set, awaited[0])
+		}
+	}
+	return ""
+}
+
+func (m *move) memberObjects(namespace string) (members.Objects, error) {
+	pods, errPods := plan.List[*corev1.Pod](m.World, res.Pods, namespace)
+	claims, errClaims := plan.List[*corev1.PersistentVolumeClaim](m.World, res.Claims, namespace)
+	statefulSets, errSets := plan.List[*appsv1.StatefulSet](m.World, res.StatefulSets, namespace)
+	objects := members.Objects{Pods: pods, Claims: claims, Replicas: members.ReplicasOf(statefulSets)}
+	return objects, cmp.Or(errPods, errClaims, errSets)
 }
 
 // checkSpace compares the reports of the two agents.
