@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -21,6 +22,7 @@ import (
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nsrestore"
@@ -174,6 +176,9 @@ func (c *clients) restoreVolume(ctx context.Context, streams genericiooptions.IO
 			return err
 		}
 	}
+	if req.Into == req.Claim {
+		c.warnOfMember(ctx, streams.ErrOut, req)
+	}
 	var r volumebackup.Restore
 	if err := c.call(ctx, http.MethodPost, volumebackup.PathRestore, req, &r); err != nil {
 		return err
@@ -195,6 +200,21 @@ func (c *clients) restoreVolume(ctx context.Context, streams genericiooptions.IO
 	}
 	_, err = fmt.Fprintf(streams.Out, "Claim %s/%s has the data of %s/%s from %s.\n", req.Namespace, r.Into, req.Namespace, req.Claim, r.Backup.Time.Format(time.RFC3339))
 	return err
+}
+
+// warnOfMember says what it means to restore one member of a set beside others that run.
+func (c *clients) warnOfMember(ctx context.Context, w io.Writer, req volumebackup.RestoreRequest) {
+	sets, err := volumes.ListSets(req.Namespace, func(path string, into any) error {
+		return c.call(ctx, http.MethodGet, path, nil, into)
+	})
+	if err != nil {
+		fmt.Fprintln(w, "Warning: cannot tell whether the claim is that of a member of a database:", err)
+	}
+	set, own := members.Of(sets, req.Namespace, req.Claim)
+	if set != nil && slices.ContainsFunc(set.Members, func(m *members.Member) bool { return m != own && m.Ready() }) {
+		fmt.Fprintf(w, "Warning: other members of %s run on newer data. If they replicate it, member %s will have "+
+			"forgotten writes that it has acknowledged, and an empty volume is safer.\n", set, own.Name)
+	}
 }
 
 // lacksItsDirectory reports whether a claim's volume can be filled where it is, with nothing overwritten.

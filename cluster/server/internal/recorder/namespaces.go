@@ -89,14 +89,18 @@ func noteOf(view *fsm.View, op fsm.Op, e history.Event) (*history.Event, error) 
 		e.Action = history.Restore
 		e.Status = findings.Warning
 		e.Message = "a restore began, and has not finished"
-		e.Detail = describeRestore(after[marker])
+		e.Detail, _ = describeRestore(after[marker])
 	case after[marker] == "" && before[marker] != "":
 		e.Action = history.Restore
 		e.Message = "a restore into it has ended"
 		if origin := volumebackup.AnnotationRestoredFrom; after[origin] != before[origin] {
 			e.Message = "it was restored"
 		}
-		e.Detail = describeRestore(before[marker])
+		var apart bool
+		if e.Detail, apart = describeRestore(before[marker]); apart {
+			e.Status = findings.Warning
+			e.Message += ", with members that were saved apart"
+		}
 		if last.Action == history.Restore && last.Status != findings.OK { // it replaces the note of the beginning
 			e.ID = last.ID
 			e.Start = last.Start
@@ -122,20 +126,25 @@ func annotationsOf(o *fsm.Object) (map[string]string, error) {
 	return meta.GetAnnotations(), nil
 }
 
-// describeRestore takes the value of volumebackup.AnnotationRestoring.
-func describeRestore(marker string) string {
+// describeRestore takes the value of volumebackup.AnnotationRestoring. It also reports whether the members of a
+// set get data of different instants.
+func describeRestore(marker string) (text string, apart bool) {
 	var restore struct {
 		Chosen string
 		Only   []string
+		Apart  []string
 	}
 	if err := json.Unmarshal([]byte(marker), &restore); err != nil || restore.Chosen == "" {
-		return "its backup is unknown"
+		return "its backup is unknown", false
 	}
-	text := "from the backup " + path.Base(restore.Chosen) // the rest of a URL may hold a secret
+	text = "from the backup " + path.Base(restore.Chosen) // the rest of a URL may hold a secret
 	if len(restore.Only) > 0 {
 		text = "only " + strings.Join(restore.Only, ", ") + ", " + text
 	}
-	return record.Line(text)
+	if len(restore.Apart) > 0 {
+		text += "; saved apart: " + strings.Join(restore.Apart, ", ")
+	}
+	return record.Line(text), len(restore.Apart) > 0
 }
 
 // lastNote returns the zero value if a namespace has no note.

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
@@ -19,11 +20,13 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/access"
+	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/site"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
 // Objects is what the cluster had at the time of the backup, and must have again.
@@ -38,6 +41,7 @@ type Objects struct {
 	ConfigMaps []corev1.ConfigMap // of kube-system
 	Drivers    []storagev1.CSINode
 	Workloads  []succession.Workload
+	Sets       []*members.Set
 	Sites      []site.Site
 	Grants     map[string]types.UID // those that have not expired, by name
 }
@@ -76,6 +80,9 @@ func Read(b *backup.Backup) (s Objects, err error) {
 			s.Workloads = append(s.Workloads, w)
 		}
 	}
+	var statefulSets []appsv1.StatefulSet
+	errs = append(errs, readKind(b, "statefulsets.apps", "", &statefulSets))
+	s.Sets = volumes.Lists{Pods: s.Pods, Claims: s.Claims, StatefulSets: statefulSets}.Sets()
 	return s, errors.Join(errs...)
 }
 

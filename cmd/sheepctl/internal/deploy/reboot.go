@@ -20,6 +20,7 @@ import (
 // The reboot of one machine takes this path. Its progress is kept in the cluster (reboot_progress.go).
 //
 //  1. awaitTurn    the other servers must be healthy, and awaitResync that each replicated volume has another copy
+//     awaitMembers each set must keep its majority (reboot_members.go)
 //  2. drain        cordon the node and evict the pods that can run elsewhere (reboot_node.go)
 //  3. runCommand   the user's, such as a package upgrade
 //  4. restart      check the servers again, and reboot; only the shutdown stops the other pods
@@ -112,11 +113,11 @@ func (b *reboot) rebootOne(ctx context.Context, t *rebootTarget) error {
 		return err
 	}
 	list := []func(context.Context, *rebootTarget) error{
-		b.awaitTurn, b.awaitResync, b.drain, b.runCommand, b.awaitResync, b.restart,
 		b.awaitBoot, b.uncordon, b.awaitCopies, b.awaitPods,
 	}
-	if t.rebooted() {
-		list = list[6:]
+	if !t.rebooted() {
+		list = slices.Insert(list, 0,
+			b.awaitTurn, b.awaitResync, b.awaitMembers, b.drain, b.runCommand, b.awaitResync, b.awaitMembers, b.restart)
 	}
 	for _, step := range list {
 		if err := step(ctx, t); err != nil {

@@ -161,6 +161,7 @@ func (b *reboot) readNodeFacts(ctx context.Context, t *rebootTarget) nodeFacts {
 		return f
 	}
 	f.entrances = b.entrancesOf(ctx, &nodes[i])
-	f.err = f.entrances.err
+	f.weakened, f.err = b.weakenedWithout(ctx, name)
+	f.err = cmp.Or(f.entrances.err, f.err)
 	return f
 }

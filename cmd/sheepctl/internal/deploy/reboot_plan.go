@@ -15,6 +15,8 @@ type nodeFacts struct {
 	alone     bool // it is the only node
 	responds  bool // its agent
 	entrances entrances
+	// weakened are the sets that lose their majority, because other members are not Ready.
+	weakened []weakenedSet
 	// err refuses the reboot. The other fields have what was read before it.
 	err error
 }
@@ -94,6 +96,9 @@ func planDrain(t *rebootTarget) (p plan) {
 		about(f.Staying(), p.outage, "these pods need a local volume of %[2]s, or fit no other node. "+
 			"They run until it shuts down, and are down until it is back: %[1]s", t.label)
 		p = append(p, planEntrances(t.agent.name(), f.entrances)...)
+		for _, w := range f.weakened {
+			p.cost("%s during the reboot of %s", w, t.label)
+		}
 	}
 	return p
 }

@@ -155,8 +155,12 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 	if from != nil {
 		p.cost("%s lacks %d of its volumes in %s. If a disk is not mounted there, mount it first", p.host.label, len(unreadable), from.volumeDir())
 	}
+	sets, err := p.sets(ctx)
+	if err != nil {
+		return err
+	}
 	backups, unknown := p.x.catalog(ctx)
-	return p.x.announceFills(ctx, unreadable, backups, unknown)
+	return p.x.announceFills(ctx, unreadable, sets, backups, unknown)
 }
 
 // giveRole follows the successor's join.

@@ -50,7 +50,7 @@ func (t *restore) announceData(ctx context.Context) error {
 	if err := t.announceReplicas(ctx, backups); err != nil {
 		return err
 	}
-	return t.x.announceFills(ctx, volumes, backups, unknown)
+	return t.x.announceFills(ctx, volumes, t.saved.Sets, backups, unknown)
 }
 
 // announceUnsavedImages knows only the images that were imported through the API.

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
@@ -18,6 +19,7 @@ import (
 //	transfer.go           settings, labels, taints, and workloads that name a node
 //	transfer_plan.go      what the user is told first
 //	transfer_volumes.go   local volumes from their backups
+//	transfer_members.go   the volumes of a set's members
 //	transfer_copy.go      local volumes from a machine that still runs
 //	transfer_images.go    imported images
 //	transfer_sites.go     names that lead to old machines, and requests to the sites
@@ -33,8 +35,11 @@ type transfer struct {
 	refused  map[string]error               // why a volume is not being filled
 	absent   map[string]bool                // the claims that had no directory
 	unfilled map[string]bool                // the claims that will not get their data
-	missing  []string                       // what has failed
-	lost     []string                       // what was announced as a loss
+	// undecided has the claims of members for which the operator must choose, with their sets.
+	undecided map[string]*members.Set
+
+	missing []string // what has failed
+	lost    []string // what was announced as a loss
 }
 
 func newTransfer(r *run) *transfer {

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
@@ -118,12 +119,20 @@ func arrived(ctx context.Context, volumes []localVolume) (map[string]bool, error
 
 // announceFills says where the data of volumes comes from whose directories are gone. unknown is why the
 // backups could not be listed.
-func (x *transfer) announceFills(ctx context.Context, volumes []localVolume, backups []volumebackup.Backup, unknown error) error {
+func (x *transfer) announceFills(ctx context.Context, volumes []localVolume, sets []*members.Set,
+	backups []volumebackup.Backup, unknown error) error {
 	present, err := arrived(ctx, volumes)
 	if err != nil {
 		return err
 	}
-	x.show(planFills(volumes, present, backups, unknown, time.Now()))
+	undecided := findUndecided(sets, volumes, present, nil, backups)
+	x.show(planUndecided(undecided))
+	volumes = slices.DeleteFunc(slices.Clone(volumes), func(v localVolume) bool { return undecided[v.claim] != nil })
+	p := planFills(volumes, present, backups, unknown, time.Now())
+	for _, warning := range apartWarnings(sets, volumes, present, backups) {
+		p.say("warning: %s", warning)
+	}
+	x.show(p)
 	return nil
 }
 
@@ -183,10 +192,14 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 		backups, err = x.catalog(ctx)
 		return err
 	})
-	fills, err := x.fills(ctx)
-	if err != nil {
+	fills, errFills := x.fills(ctx)
+	sets, errSets := x.sets(ctx)
+	if err := errors.Join(errFills, errSets); err != nil {
 		return err
 	}
+	x.undecided = findUndecided(sets, all, present, fills, backups)
+	decided := slices.DeleteFunc(slices.Clone(volumes), func(v localVolume) bool { return x.undecided[v.claim] != nil })
+	x.lost = append(x.lost, apartWarnings(sets, decided, present, backups)...)
 	for _, v := range volumes {
 		b, saved := volumebackup.NewestOf(backups, &v.owner)
 		if saved {
@@ -196,7 +209,7 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 		x.failures[v.Name] = fills[v.Name].Failures
 		if unlisted != nil {
 			x.refused[v.Name] = fmt.Errorf("its backups cannot be listed: %w", unlisted)
-		} else if saved && !b.Dump { // an application would take a directory with a dump for an empty one
+		} else if saved && !b.Dump && x.undecided[v.claim] == nil { // an application would take a directory with a dump for an empty one
 			x.lost = append(x.lost, doubtsAbout(v, all, present, backups, time.Now())...)
 			x.say("restoring %s on node %s", v, v.node())
 			x.refused[v.Name] = x.first().request(ctx, http.MethodPost, volumebackup.PathRestore, volumebackup.RestoreRequest{
@@ -259,6 +272,10 @@ func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Re
 		return newResult(subject, failed, "is not restored, and node %s keeps trying: %s", node, fill.Error)
 	case fill.Error != "":
 		return newResult(subject, awaited, "is not restored yet on node %s: %s", node, fill.Error)
+	case x.undecided[v.claim] != nil:
+		set := x.undecided[v.claim]
+		return newResult(subject, lost, "waits for your choice, because other members of %s have newer data than its backup. %s",
+			set, set.Choice(v.owner.Name))
 	case b.Dump:
 		return newResult(subject, lost, "has only a dump (%s). Get it with `sheepctl backup restore-volume %s --at %.8s --into %s-dump`, "+
 			"accept an empty volume with `sheepctl volume accept %[2]s`, and load the dump", describeBackup(b, time.Now()), v.claim, b.Snapshot, b.Claim)

@@ -53,6 +53,9 @@ func (p *planner) planClaim(s *step) {
 	b, _ := p.backupOf(s.object)
 	flags := p.overwriteFlags(s.object)
 	facts := p.factsOf(s, b)
+	if s.beside != nil {
+		facts.source = noBackup
+	}
 	s.action = keep
 	if s.present == nil {
 		s.action = create
@@ -232,6 +235,8 @@ func (p *planner) planWithoutData(s *step, dump volumebackup.Backup) {
 func (p *planner) whyNoData(s *step, dump volumebackup.Backup) string {
 	own := p.backupsOf(s.object)
 	switch {
+	case s.beside != nil:
+		return "other members of " + s.beside.String() + " keep newer data than its backup"
 	case dump.Dump:
 		return fmt.Sprintf("its backup is a dump, which you must load yourself: get it with "+
 			"`sheepctl backup restore-volume %s/%s --at %.8s --into %[2]s-dump`", dump.Namespace, dump.Claim, dump.Snapshot)
@@ -242,6 +247,9 @@ func (p *planner) whyNoData(s *step, dump volumebackup.Backup) string {
 }
 
 func acceptAdvice(s *step) string {
+	if s.beside != nil {
+		return "Its pods wait. " + s.beside.Choice(s.GetName())
+	}
 	return fmt.Sprintf("Its pods wait. For an empty volume, run `sheepctl volume accept %s/%s`", s.GetNamespace(), s.GetName())
 }
 

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -38,6 +39,8 @@ type step struct {
 	present *unstructured.Unstructured
 	// data is nil unless the object is a claim that is to get a volume.
 	data *claimData
+	// beside is set for a member's claim that gets no backup, because other members of that set keep newer data.
+	beside *members.Set
 
 	written bool  // by this run
 	err     error // of the last attempt
@@ -88,6 +91,7 @@ func (p *planner) plan() []*step {
 			steps = append(steps, p.planObject(o))
 		}
 	}
+	p.holdLostMembers(steps)
 	// The claims that return to their nodes come first, so that the servers place the others around them.
 	rank := func(s *step) int {
 		if s.fills() && s.data.fill.Node == "" {

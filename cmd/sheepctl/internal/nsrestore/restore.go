@@ -40,6 +40,7 @@ type Restore struct {
 	standing string
 	now      *cluster
 	steps    []*step
+	apart    []string // the sets whose members get data of different instants
 	progress *progress
 	missing  []string // what does not work afterwards
 }
@@ -78,6 +79,9 @@ func (r *Restore) summary(worked bool) string {
 	switch {
 	case !worked:
 		return "Nothing was changed, because nothing of that backup is missing. --at chooses an earlier one."
+	case len(r.apart) > 0:
+		return fmt.Sprintf("The objects and the data are back in namespace %s, but the members of %s were saved apart. "+
+			"Check that they agree.", r.Namespace, strings.Join(r.apart, ", "))
 	case len(r.Only) > 0:
 		return fmt.Sprintf("Restored %s in namespace %s.", strings.Join(r.Only, ", "), r.Namespace)
 	case slices.ContainsFunc(r.steps, deviates):
@@ -118,7 +122,9 @@ func (r *Restore) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, warning := range slices.Concat(warnings, statusWarning(createdBy(r.steps))) {
+	var ofMembers []string
+	ofMembers, r.apart = p.memberWarnings(r.steps)
+	for _, warning := range slices.Concat(warnings, ofMembers, statusWarning(createdBy(r.steps))) {
 		fmt.Fprintln(r.Out, "Warning:", warning)
 	}
 	return r.checkUnused(ctx)
@@ -175,7 +181,7 @@ func (r *Restore) apply(ctx context.Context) error {
 
 // begin gives the Namespace its marker. A new one has that from the start.
 func (r *Restore) begin(ctx context.Context) error {
-	record, err := json.Marshal(marker{Request: r.Request, Chosen: r.saved.Name})
+	record, err := json.Marshal(marker{Request: r.Request, Chosen: r.saved.Name, Apart: r.apart})
 	if err != nil {
 		return err
 	}

@@ -20,7 +20,8 @@ const annotationRestoring = volumebackup.AnnotationRestoring
 
 type marker struct {
 	Request
-	Chosen string `json:"chosen"` // the backup
+	Chosen string   `json:"chosen"`          // the backup
+	Apart  []string `json:"apart,omitempty"` // sets
 }
 
 // choose sets the backup, and says whether the run continues an earlier one. annotation is the Namespace's marker.

@@ -7,6 +7,7 @@
 //	plan.go      what to do with each object; it is pure
 //	claims.go    the facts about a claim, and its step; decide.go has the table between them
 //	catalog.go   which backup of its volume
+//	members.go   the claims of a set, which must fit each other
 //	doubts.go    when the user must choose the data
 //	restore.go   the order of the steps, which are in objects.go, services.go, volumes.go and evidence.go
 //
@@ -27,6 +28,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
@@ -99,6 +101,7 @@ type Saved struct {
 	outside   []*object             // cluster-wide objects that own them, or belong to their Helm releases
 	byUID     map[types.UID]*object // all of the above
 	pods      []corev1.Pod
+	sets      []*members.Set
 	volumes   map[string]*corev1.PersistentVolume
 	only      []string
 	neededBy  map[*object]*object // the objects that come with those in only
@@ -168,6 +171,7 @@ func (s *Saved) index(namespace string, all []*object) error {
 		s.byUID[o.GetUID()] = o
 	}
 	slices.SortStableFunc(s.objects, func(a, b *object) int { return int(stageOf(a) - stageOf(b)) })
+	s.sets = s.findSets()
 	return nil
 }
 

@@ -1,0 +1,51 @@
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/members"
+)
+
+// weakenedSet is a set without a budget that needs a node, because other members are not Ready.
+type weakenedSet struct {
+	name    string
+	awaited []string // those members
+}
+
+func (w weakenedSet) String() string {
+	return fmt.Sprintf("%s has members that are not Ready (%s), so it loses its majority", w.name, some(w.awaited))
+}
+
+func findWeakened(sets []*members.Set, node string) (weakened []weakenedSet) {
+	for _, set := range sets {
+		if awaited := set.Awaited(func(p *corev1.Pod) bool { return p.Spec.NodeName == node }); len(awaited) > 0 {
+			weakened = append(weakened, weakenedSet{set.String(), awaited})
+		}
+	}
+	return weakened
+}
+
+func (r *run) weakenedWithout(ctx context.Context, node string) ([]weakenedSet, error) {
+	sets, err := r.sets(ctx)
+	return findWeakened(sets, node), err
+}
+
+// awaitMembers waits while the machine's absence would cost a set its majority, unless the plan has said so.
+func (b *reboot) awaitMembers(ctx context.Context, t *rebootTarget) error {
+	if !t.planned.drains() {
+		return nil
+	}
+	return b.await(ctx, b.Timeout, 1, func() error {
+		weakened, err := b.weakenedWithout(ctx, t.agent.name())
+		for _, w := range weakened {
+			if !slices.ContainsFunc(t.planned.weakened, func(accepted weakenedSet) bool { return accepted.name == w.name }) {
+				return fmt.Errorf("%s without %s", w, t.label)
+			}
+		}
+		return err
+	})
+}
