@@ -100,6 +100,7 @@ func defaultRoles() []*rbacv1.ClusterRole {
 			rbacv1.PolicyRule{Verbs: []string{"post"}, NonResourceURLs: []string{"/shepherd/v1/faults/*"}},
 			urlRule("/shepherd/v1/faults /shepherd/v1/status"),
 			Rule("get", "", "nodes nodes/proxy"), Rule("list", "", "nodes persistentvolumes pods"), Rule("watch", "", "pods"), Rule("list", "batch", "jobs"), Rule("get list", "apps", "replicasets"),
+			Rule("list", "policy", "poddisruptionbudgets"),
 			Rule("list", "networking.k8s.io", "ingresses"), Rule("list", "gateway.networking.k8s.io", "gateways httproutes")),
 		clusterRole("system:discovery", urlRule(health+" /api /api/* /apis /apis/* /openapi /openapi/*")),
 		clusterRole("system:public-info-viewer", urlRule(health)),

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"strings"
 	"time"
 	"unicode"
@@ -48,7 +47,7 @@ type Config struct {
 	MaxGap time.Duration
 	// MaxProbeGap limits how long a probe may get no response; 0 means MaxGap. See probeLimit.
 	MaxProbeGap time.Duration
-	// Probes are URLs that must respond throughout.
+	// Probes are URLs or TCP addresses that must respond throughout.
 	Probes []string
 	// Sites makes a Target of each published site.
 	Sites bool
@@ -113,8 +112,8 @@ func (c Config) Validate() error {
 		return fmt.Errorf("--pod-image %q is not an image name", c.PodImage)
 	}
 	for _, probe := range c.Probes {
-		if u, err := url.Parse(probe); err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" {
-			return fmt.Errorf("--probe %q is not a URL: write http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH", probe)
+		if _, err := parseProbe(probe); err != nil {
+			return err
 		}
 	}
 	return nil

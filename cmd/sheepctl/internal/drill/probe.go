@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
+	"strconv"
 	"sync"
 	"time"
 
@@ -41,6 +43,7 @@ type Probe struct {
 	Stalled int `json:"stalled,omitempty"`
 
 	target  string
+	address string // of a TCP probe
 	lane    int
 	latency time.Duration // of the first request
 
@@ -62,13 +65,29 @@ func redact(u url.URL) string {
 	return u.String()
 }
 
+// parseProbe takes the URL of a site or of a TCP address.
+func parseProbe(text string) (*url.URL, error) {
+	u, err := url.Parse(text)
+	if err == nil && u.Hostname() != "" {
+		port, invalid := strconv.ParseUint(u.Port(), 10, 16)
+		isAddress := invalid == nil && port != 0 && *u == url.URL{Scheme: "tcp", Host: u.Host}
+		if isAddress || u.Scheme == "http" || u.Scheme == "https" {
+			return u, nil
+		}
+	}
+	return nil, fmt.Errorf("--probe %q is not a URL: write http://HOST[:PORT]/PATH, https://HOST[:PORT]/PATH or tcp://HOST:PORT", text)
+}
+
 // newProbe fails if the URL does not work now.
 func newProbe(ctx context.Context, target string) (*Probe, error) {
-	u, err := url.Parse(target)
+	u, err := parseProbe(target)
 	if err != nil {
 		return nil, err
 	}
 	p := &Probe{URL: redact(*u), target: target}
+	if u.Scheme == "tcp" {
+		p.address = u.Host
+	}
 	sent := time.Now()
 	if p.RedirectsTo, err = p.get(ctx); err != nil {
 		return nil, fmt.Errorf("--probe %s fails already (%v): give a URL that works from this machine", p.URL, err)
@@ -79,11 +98,29 @@ func newProbe(ctx context.Context, target string) (*Probe, error) {
 
 // get follows redirects, because a proxy sends those without its application. It returns where they led.
 func (p *Probe) get(ctx context.Context) (redirectedTo string, err error) {
+	if p.address != "" {
+		return "", connect(ctx, p.address)
+	}
 	got := siteprobe.Get(ctx, siteprobe.Request{URL: p.target, UserAgent: "sheepctl-drill", Dial: probeDial, Strict: true})
 	if got.Err != nil && got.RedirectedTo != "" {
 		return got.RedirectedTo, fmt.Errorf("after a redirect to %s: %w", got.RedirectedTo, got.Err)
 	}
 	return got.RedirectedTo, got.Err
+}
+
+// connect opens a TCP connection, and sends nothing.
+func connect(ctx context.Context, address string) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	dial := probeDial
+	if dial == nil {
+		dial = new(net.Dialer).DialContext
+	}
+	conn, err := dial(ctx, "tcp", address)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
 }
 
 func readSuccess(resp *http.Response, err error) error {

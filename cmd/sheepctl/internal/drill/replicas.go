@@ -13,6 +13,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -23,6 +24,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
 // Replicas is how many pods of a workload could serve over time: those that are Ready, and not on
@@ -35,6 +37,21 @@ type Replicas struct {
 	// RestoredMillis is when there were as many as before again. Replaced means: without the victim.
 	RestoredMillis *int64 `json:"restoredMillis,omitempty"`
 	Replaced       bool   `json:"replaced"`
+	// Needed is set if the pods are the members of a set. It is how many must be up.
+	Needed int `json:"needed,omitempty"`
+}
+
+// shortage returns for how long fewer members than Needed could serve, and whether that lasted until the end.
+func (r *Replicas) shortage(endMillis int64) (millis int64, lasted bool) {
+	ready, since := r.Before, int64(0)
+	for _, c := range append(slices.Clone(r.Changes), ReplicaCount{Millis: endMillis}) {
+		until := min(max(c.Millis, 0), endMillis)
+		if lasted = ready < r.Needed; lasted {
+			millis += until - since
+		}
+		ready, since = c.Ready, until
+	}
+	return millis, lasted
 }
 
 // ReplicaCount is a number of serving pods from a time on.
@@ -45,7 +62,7 @@ type ReplicaCount struct {
 	time time.Time
 }
 
-// workload is a ReplicaSet, ReplicationController or StatefulSet with a Ready pod on the victim.
+// workload is a ReplicaSet, a ReplicationController, a StatefulSet or an operator's set with a Ready pod on the victim.
 type workload struct {
 	Replicas
 	ready    map[types.UID]string // the node of each Ready pod
@@ -77,13 +94,21 @@ func isMoved(pod *corev1.Pod) bool {
 	return text != "" && json.Unmarshal([]byte(text), &move) == nil && move.Pod == pod.UID && move.Failure == ""
 }
 
-func newWorkloads(node string, pods []corev1.Pod, recorder *recorder) *workloads {
+func newWorkloads(node string, pods []corev1.Pod, recorder *recorder, budgets ...policyv1.PodDisruptionBudget) *workloads {
 	ws := &workloads{node: node, recorder: recorder, byOwner: map[types.UID]*workload{}, moved: map[types.UID]bool{}}
+	needed := map[types.UID]int{}
+	for _, set := range (volumes.Lists{Pods: pods, Budgets: budgets}).Sets() {
+		needed[set.Owner.UID] = set.Needed
+	}
 	for i := range pods {
 		pod := &pods[i]
-		if owner := metav1.GetControllerOf(pod); owner != nil && pod.Spec.NodeName == node && resource.Healthy(pod) &&
-			slices.Contains([]string{"ReplicaSet", "ReplicationController", "StatefulSet"}, owner.Kind) {
-			ws.byOwner[owner.UID] = &workload{Replicas: Replicas{Kind: owner.Kind, Name: pod.Namespace + "/" + owner.Name}}
+		owner := metav1.GetControllerOf(pod)
+		if owner == nil || pod.Spec.NodeName != node || !resource.Healthy(pod) {
+			continue
+		}
+		if needed[owner.UID] > 0 || slices.Contains([]string{"ReplicaSet", "ReplicationController", "StatefulSet"}, owner.Kind) {
+			replicas := Replicas{Kind: owner.Kind, Name: pod.Namespace + "/" + owner.Name, Needed: needed[owner.UID]}
+			ws.byOwner[owner.UID] = &workload{Replicas: replicas}
 		}
 	}
 	ws.resetLocked(pods)
@@ -186,7 +211,7 @@ func (ws *workloads) surplus(pod *corev1.Pod) bool {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	w := ws.ownerLocked(pod)
-	return ws.moved[pod.UID] || w != nil && ws.wasLost && w.Kind != "StatefulSet" && w.count >= w.Before
+	return ws.moved[pod.UID] || w != nil && ws.wasLost && w.Kind != "StatefulSet" && w.Needed == 0 && w.count >= w.Before
 }
 
 func (ws *workloads) report(fault time.Time) (all []Replicas) {
@@ -228,7 +253,7 @@ func (r *run) watchWorkloads(ctx context.Context, observers *sync.WaitGroup) err
 	case err != nil:
 		return err
 	}
-	ws := newWorkloads(node, pods, &r.recorder)
+	ws := newWorkloads(node, pods, &r.recorder, r.budgets(ctx, pods)...)
 	if err := ws.discountSurplus(ctx, r.batch.RESTClient()); err != nil {
 		stream.Stop()
 		return err
@@ -246,6 +271,21 @@ func (r *run) watchWorkloads(ctx context.Context, observers *sync.WaitGroup) err
 		}
 	})
 	return nil
+}
+
+// budgets says how many members the victim's sets need. Without the budgets, each needs a majority.
+func (r *run) budgets(ctx context.Context, pods []corev1.Pod) []policyv1.PodDisruptionBudget {
+	if !r.losesMachine() || len(volumes.Lists{Pods: pods}.Sets()) == 0 {
+		return nil
+	}
+	var list policyv1.PodDisruptionBudgetList
+	err := retry(ctx, func(ctx context.Context) error {
+		return r.batch.RESTClient().Get().AbsPath("/apis/policy/v1/poddisruptionbudgets").Do(ctx).Into(&list)
+	})
+	if err != nil {
+		fmt.Fprintf(r.Progress, "warning: each set of members will count as needing its majority: %v\n", err)
+	}
+	return list.Items
 }
 
 // discountSurplus expects no more pods than a ReplicaSet wants. After an earlier fault it has more for a while.

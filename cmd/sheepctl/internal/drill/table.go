@@ -8,7 +8,10 @@ import (
 	"text/tabwriter"
 )
 
-const kindWrites = "API"
+const kindWrites, kindMember = "API", "member"
+
+// electionNote says what a drill cannot see of a database.
+const electionNote = "Its clients may also have waited for its own election"
 
 // Machine is what the loss of one machine cost.
 type Machine struct {
@@ -19,6 +22,7 @@ type Machine struct {
 }
 
 // Loss is for how long a target did not respond, a workload lacked replicas, or no server took writes.
+// A set of members has two: one for the time with too few members, and one of the kind "member" for an absence.
 type Loss struct {
 	Kind   string `json:"kind"`
 	Name   string `json:"name"`
@@ -55,13 +59,26 @@ func (r *Report) losses() (losses []Loss) {
 		losses = append(losses, loss)
 	}
 	for _, w := range r.Replicas {
-		loss := Loss{Kind: w.Kind, Name: w.Name, Millis: r.Timeline.End.Sub(r.FaultTime).Milliseconds(), Down: w.RestoredMillis == nil}
+		loss := Loss{Kind: w.Kind, Name: w.Name, Millis: r.endMillis(), Down: w.RestoredMillis == nil}
 		if w.RestoredMillis != nil {
 			loss.Millis = *w.RestoredMillis
+		}
+		if w.Needed > 0 {
+			losses = append(losses, Loss{Kind: kindMember, Name: w.Name, Millis: loss.Millis, Down: loss.Down})
+			loss.Millis, loss.Down = w.shortage(r.endMillis())
 		}
 		losses = append(losses, loss)
 	}
 	return append(losses, Loss{Kind: kindWrites, Name: "writes", Millis: r.GapMillis, Down: r.Outage != ""})
+}
+
+func (r *Report) endMillis() int64 { return r.Timeline.End.Sub(r.FaultTime).Milliseconds() }
+
+func (l Loss) label() string {
+	if l.Kind == kindMember {
+		return "(a member of " + l.Name + " away)"
+	}
+	return l.Kind + " " + l.Name
 }
 
 func (l Loss) cell() string {
@@ -91,14 +108,14 @@ func (r *Report) table() [][]string {
 			cells[subject][i] = l.cell()
 		}
 	}
-	// Workloads have no rank, and come last.
-	rank := map[string]int{kindSite: -4, "probe": -3, kindKubeconfig: -2, kindWrites: -1}
+	// Workloads have no rank.
+	rank := map[string]int{kindSite: -4, "probe": -3, kindKubeconfig: -2, kindWrites: -1, kindMember: 1}
 	slices.SortFunc(subjects, func(a, b Loss) int {
 		return cmp.Or(rank[a.Kind]-rank[b.Kind], cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind))
 	})
 	rows := [][]string{header}
 	for _, s := range subjects {
-		rows = append(rows, append([]string{s.Kind + " " + s.Name}, cells[s]...))
+		rows = append(rows, append([]string{s.label()}, cells[s]...))
 	}
 	return append(rows, results)
 }
@@ -119,6 +136,10 @@ func (r *Report) tableNotes() (lines []line) {
 	}
 	if slices.ContainsFunc(r.Rounds, func(round *Report) bool { return len(round.Replicas) > 0 }) {
 		lines = append(lines, line{"workloads", "the time until all replicas were Ready again; - means that the machine ran none"})
+	}
+	isMember := func(l Loss) bool { return l.Kind == kindMember }
+	if slices.ContainsFunc(r.Machines, func(m Machine) bool { return slices.ContainsFunc(m.Losses, isMember) }) {
+		lines = append(lines, line{"members", "a set loses only the time with too few Ready members. " + electionNote})
 	}
 	return append(lines, r.slowDiskNotes()...)
 }

@@ -211,6 +211,11 @@ func (r *Report) unplugRows() (lines []line) {
 			text += "; not replaced, back with the machine"
 		}
 		lines = append(lines, line{"replicas", text})
+		if w.Needed > 0 {
+			millis, _ := w.shortage(r.endMillis())
+			text = fmt.Sprintf("it needs %d Ready, and had fewer for %s. %s", w.Needed, humanMillis(millis), electionNote)
+			lines = append(lines, line{"  members", text})
+		}
 	}
 	return lines
 }
