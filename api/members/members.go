@@ -7,7 +7,6 @@ package members
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -59,6 +58,8 @@ type Member struct {
 	// Pod is nil while it is missing.
 	Pod    *corev1.Pod
 	Claims []string
+	// Unevictable says that a budget allows no eviction of the pod, even while all its pods are healthy.
+	Unevictable bool
 }
 
 // Find returns the sets in the order of their names.
@@ -74,21 +75,19 @@ func Find(o Objects) (sets []*Set) {
 		return nil
 	}
 	unused := unusedClaims(o)
-	budgets := map[string][]*policyv1.PodDisruptionBudget{}
-	for _, b := range o.Budgets {
-		budgets[b.Namespace] = append(budgets[b.Namespace], b)
-	}
 	for _, uid := range slices.Sorted(maps.Keys(byOwner)) {
 		pods := byOwner[uid]
-		s := &Set{Namespace: pods[0].Namespace, Owner: *metav1.GetControllerOfNoCopy(pods[0]), Members: withOwnClaims(pods)}
+		s := &Set{Namespace: pods[0].Namespace, Owner: *metav1.GetControllerOfNoCopy(pods[0])}
+		s.Members = withOwnClaims(pods)
 		s.addMissing(unused[s.Namespace], o.Replicas[uid])
 		if len(s.Members) < 2 {
 			continue
 		}
 		slices.SortFunc(s.Members, func(a, b *Member) int { return cmp.Compare(a.Name, b.Name) })
-		s.applyBudgets(budgets[s.Namespace])
+		s.Needed = len(s.Members)/2 + 1
 		sets = append(sets, s)
 	}
+	applyBudgets(sets, o.Budgets)
 	slices.SortStableFunc(sets, func(a, b *Set) int { return cmp.Compare(a.String(), b.String()) })
 	return sets
 }
@@ -157,12 +156,4 @@ func (s *Set) Awaited(stops func(*corev1.Pod) bool) (names []string) {
 		return nil
 	}
 	return names
-}
-
-// Choice tells an operator what to do for a member's claim that has lost its data, while other members have theirs.
-func (s *Set) Choice(claim string) string {
-	return fmt.Sprintf("If the members replicate their data, give it an empty volume with `sheepctl volume accept %s/%s`, "+
-		"after the database's own steps for a lost member. If they do not, give it its backup with "+
-		"`sheepctl backup restore-volume %[1]s/%[2]s`. A replica on its backup has forgotten writes that it has "+
-		"acknowledged, and may crash or lose them", s.Namespace, claim)
 }

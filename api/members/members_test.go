@@ -155,3 +155,65 @@ func TestAwaited(t *testing.T) {
 		}
 	}
 }
+
+func TestUnevictable(t *testing.T) {
+	primary := budget(map[string]string{"pod": "db-1"}, "", "1")
+	primary.Status = policyv1.PodDisruptionBudgetStatus{ExpectedPods: 1, DesiredHealthy: 1}
+	all := budget(nil, "1", "")
+	all.Status = policyv1.PodDisruptionBudgetStatus{ExpectedPods: 3, DesiredHealthy: 2}
+	none := budget(nil, "0", "")
+	none.Spec.Selector = nil
+	s := Find(Objects{Pods: three(), Budgets: []*policyv1.PodDisruptionBudget{primary, all, none}})[0]
+	for _, m := range s.Members {
+		if m.Unevictable != (m.Name == "db-1") {
+			t.Errorf("%+v", m)
+		}
+	}
+	if s.Budget == "" || s.Needed != 2 {
+		t.Errorf("it needs %d by the budget %q, want 2 by that with the empty selector", s.Needed, s.Budget)
+	}
+}
+
+// Each set has a budget and a missing member, and all are in one namespace.
+func TestFindIsLinear(t *testing.T) {
+	allocations := func(n int) float64 {
+		o := Objects{Replicas: map[types.UID]int{}}
+		for i := range n {
+			name := fmt.Sprint("db", i)
+			for _, pod := range pods("StatefulSet", name+"-0 data-"+name+"-0", name+"-1 data-"+name+"-1") {
+				pod.OwnerReferences[0].UID = types.UID(name)
+				pod.Labels["set"] = name
+				o.Pods = append(o.Pods, pod)
+			}
+			o.Claims = append(o.Claims, claims("", "data-"+name+"-2")...)
+			o.Replicas[types.UID(name)] = 3
+			o.Budgets = append(o.Budgets, budget(map[string]string{"app": "db", "set": name}, "2", ""))
+		}
+		return testing.AllocsPerRun(1, func() {
+			if sets := Find(o); len(sets) != n || len(sets[n-1].Members) != 3 || sets[n-1].Needed != 1 {
+				t.Fatalf("%d sets of %d, and the last is %+v", len(sets), n, sets[len(sets)-1])
+			}
+		})
+	}
+	if few, many := allocations(50), allocations(500); many > 20*few {
+		t.Errorf("%.0f allocations for 50 sets, and %.0f for 500", few, many)
+	}
+}
+
+func TestChoiceNamesBothCommands(t *testing.T) {
+	s := Find(Objects{Pods: three()})[0]
+	for text, want := range map[string][]string{
+		s.Choice("data-db-1", ""): {
+			"sheepctl volume accept shop/data-db-1 --yes", "sheepctl backup restore-volume shop/data-db-1",
+		},
+		s.ChoiceWithoutVolume("data-db-1", "0123456789"): {
+			"sheepctl delete pvc -n shop data-db-1 --wait=false", "sheepctl delete pod -n shop db-1 --ignore-not-found",
+			"sheepctl backup restore-volume shop/data-db-1 --at 01234567 --replace",
+		},
+	} {
+		got := slices.DeleteFunc(strings.Split(text, "`"), func(s string) bool { return !strings.HasPrefix(s, "sheepctl") })
+		if !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -12,7 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// unusedClaims returns the claims that no pod of a controller uses, by namespace.
+// unusedClaims returns the claims that no pod of a controller uses, by namespace and in the order of their names.
 func unusedClaims(o Objects) map[string][]*corev1.PersistentVolumeClaim {
 	used := map[[2]string]bool{}
 	for _, pod := range o.Pods {
@@ -28,6 +28,9 @@ func unusedClaims(o Objects) map[string][]*corev1.PersistentVolumeClaim {
 		if claim.DeletionTimestamp == nil && !used[[2]string{claim.Namespace, claim.Name}] {
 			unused[claim.Namespace] = append(unused[claim.Namespace], claim)
 		}
+	}
+	for _, claims := range unused {
+		slices.SortFunc(claims, func(a, b *corev1.PersistentVolumeClaim) int { return strings.Compare(a.Name, b.Name) })
 	}
 	return unused
 }
@@ -45,17 +48,22 @@ func (s *Set) addMissing(unused []*corev1.PersistentVolumeClaim, replicas int) {
 	stem := strings.TrimRight(model.Name, "0123456789")
 	isStatefulSet := s.Owner.Kind == "StatefulSet"
 	missing := map[int]*Member{}
-	for _, claim := range unused {
-		number, matches := model.numberIn(claim.Name, stem)
-		owner := metav1.GetControllerOfNoCopy(claim)
-		owned := owner != nil && owner.UID == s.Owner.UID
-		if !matches || !(isStatefulSet || owned) {
+	for _, own := range model.Claims {
+		at := strings.LastIndex(own, model.Name)
+		if at < 0 || stem == model.Name {
 			continue
 		}
-		if missing[number] == nil {
-			missing[number] = &Member{Name: stem + strconv.Itoa(number)}
+		for number, claim := range numbered(unused, own[:at]+stem, own[at+len(model.Name):]) {
+			owner := metav1.GetControllerOfNoCopy(claim)
+			owned := owner != nil && owner.UID == s.Owner.UID
+			if !isStatefulSet && !owned {
+				continue
+			}
+			if missing[number] == nil {
+				missing[number] = &Member{Name: stem + strconv.Itoa(number)}
+			}
+			missing[number].Claims = append(missing[number].Claims, claim.Name)
 		}
-		missing[number].Claims = append(missing[number].Claims, claim.Name)
 	}
 	for _, number := range slices.Sorted(maps.Keys(missing)) {
 		m := missing[number]
@@ -67,19 +75,22 @@ func (s *Set) addMissing(unused []*corev1.PersistentVolumeClaim, replicas int) {
 	}
 }
 
-// numberIn returns the number that a claim has in place of the member's. stem is the member's name without its number.
-func (m *Member) numberIn(claim, stem string) (int, bool) {
-	for _, own := range m.Claims {
-		at := strings.LastIndex(own, m.Name)
-		if at < 0 || stem == m.Name {
-			continue
+// numbered returns the claims whose names have only a number between a prefix and a suffix, by that number.
+func numbered(sorted []*corev1.PersistentVolumeClaim, prefix, suffix string) map[int]*corev1.PersistentVolumeClaim {
+	first, _ := slices.BinarySearchFunc(sorted, prefix, func(c *corev1.PersistentVolumeClaim, name string) int {
+		return strings.Compare(c.Name, name)
+	})
+	found := map[int]*corev1.PersistentVolumeClaim{}
+	for _, claim := range sorted[first:] {
+		rest, hasPrefix := strings.CutPrefix(claim.Name, prefix)
+		if !hasPrefix {
+			break
 		}
-		rest, hasPrefix := strings.CutPrefix(claim, own[:at]+stem)
-		digits, hasSuffix := strings.CutSuffix(rest, own[at+len(m.Name):])
+		digits, hasSuffix := strings.CutSuffix(rest, suffix)
 		number, err := strconv.Atoi(digits)
-		if hasPrefix && hasSuffix && err == nil && number >= 0 && strconv.Itoa(number) == digits {
-			return number, true
+		if hasSuffix && err == nil && number >= 0 && strconv.Itoa(number) == digits {
+			found[number] = claim
 		}
 	}
-	return 0, false
+	return found
 }
