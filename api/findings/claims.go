@@ -71,10 +71,10 @@ func (v *verdict) claimData(c check, claim *corev1.PersistentVolumeClaim) {
 	case set == nil:
 	case diverged:
 		remedy += ". But other members of " + set.String() + " have newer data: if they replicate it, " +
-			"first empty the directory, and follow the database's steps for a lost member"
+			"first move the present directory aside, and follow the database's steps for a lost member"
 	default:
 		remedy = "mount its disk. If that is lost, choose, because other members of " + set.String() +
-			" have their data. " + set.Choice(claim.Name)
+			" have their data. " + set.Choice(claim.Name, "")
 	}
 	// The agent writes this for people, and the remedy refers to it.
 	message := "node " + resource.NodeOfVolume(blocked) + ": " + blocked.Annotations[handover.AnnotationVolumeProblem]

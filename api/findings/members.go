@@ -42,7 +42,8 @@ func (v *verdict) sets() *memberships {
 			replicas[c.Metadata.UID] = c.Spec.Replicas
 		}
 	}
-	for _, set := range members.Find(members.Objects{Pods: v.Pods, Claims: v.Claims, Replicas: replicas, Budgets: v.Budgets}) {
+	objects := members.Objects{Pods: v.Pods, Claims: v.Claims, Replicas: replicas, Budgets: v.Budgets}
+	for _, set := range members.Find(objects) {
 		placed := placedSet{Set: set, byNode: map[string][]*members.Member{}}
 		for _, m := range set.Members {
 			if node := v.nodeOfMember(set, m); node != "" {
@@ -77,6 +78,15 @@ func (s placedSet) workload() nodeloss.Workload {
 	return nodeloss.Workload{Kind: s.Owner.Kind, Namespace: s.Namespace, Name: s.Owner.Name}
 }
 
+// checkSet is for findings about a whole set. No surface shows an operator's object, so those lead to a pod.
+func (v *verdict) checkSet(name string, s placedSet) check {
+	c := v.checkOwner(name, s.workload())
+	if c.of.Resource == "pods" {
+		c.of.Name = s.Members[slices.IndexFunc(s.Members, func(m *members.Member) bool { return m.Pod != nil })].Name
+	}
+	return c
+}
+
 // need says how many members the set needs, and why.
 func (s placedSet) need() string {
 	if s.Budget != "" {
@@ -90,28 +100,25 @@ func (v *verdict) isSpreadMember(claim name) bool { return v.sets().byClaim[clai
 // setWithData returns the set of a member's claim if another member has its data, or nil.
 func (v *verdict) setWithData(claim name) *members.Set {
 	set := v.sets().byClaim[claim].Set
-	if set == nil {
+	isBlocked := func(other string) bool { return v.blockedVolume(name{Namespace: claim.Namespace, Name: other}) != nil }
+	if set == nil || !set.HasData(isBlocked) {
 		return nil
 	}
-	for _, m := range set.Members {
-		isBlocked := func(other string) bool { return v.blockedVolume(name{Namespace: set.Namespace, Name: other}) != nil }
-		if !slices.ContainsFunc(m.Claims, isBlocked) {
-			return set
-		}
-	}
-	return nil
+	return set
 }
 
-// costOfMembers says what each set keeps without a node, and adds the sets to named.
+// costOfMembers says what each set keeps without a node, and adds the sets' workloads to named.
 func (v *verdict) costOfMembers(c costs, named map[string]bool) {
 	for _, s := range v.sets().sets {
 		if !s.isSpread() {
 			continue
 		}
-		named[s.String()] = true
 		serving, total := map[string]int{}, 0
 		for node, own := range s.byNode {
 			for _, m := range own {
+				if m.Pod != nil { // each pod of an operator is a workload
+					named[v.ownerOf(m.Pod)] = true
+				}
 				if n := v.nodeByName[node]; m.Ready() && n != nil && !n.down {
 					serving[node]++
 					total++
@@ -119,50 +126,92 @@ func (v *verdict) costOfMembers(c costs, named map[string]bool) {
 			}
 		}
 		for node := range s.byNode {
-			kept := total - serving[node]
-			verb := "would keep"
-			if m := c[node]; m != nil && m.Down {
-				verb = "keeps"
-			}
-			keeps := fmt.Sprintf("%s %s %d of %d members", s, verb, kept, len(s.Members))
-			switch {
-			case kept < s.Needed:
-				c.add(node, "member", s.String(), true, "%s, and %s", keeps, s.need())
-			case s.Budget != "":
-				c.add(node, "member", s.String(), false, "%s, which its budget allows", keeps)
-			default:
-				c.add(node, "member", s.String(), false, "%s, which is enough if they replicate their data", keeps)
-			}
+			v.costOfSet(c, s, node, total-serving[node])
 		}
 	}
+}
+
+// costOfSet takes the number of members that serve on the other nodes.
+func (v *verdict) costOfSet(c costs, s placedSet, node string, kept int) {
+	verb := "would keep"
+	if m := c[node]; m != nil && m.Down {
+		verb = "keeps"
+	}
+	keeps := fmt.Sprintf("%s %s %d of %d members", s, verb, kept, len(s.Members))
+	switch {
+	case kept >= s.Needed && s.Budget != "":
+		c.add(node, "member", s.String(), false, "%s, which its budget allows", keeps)
+	case kept >= s.Needed:
+		c.add(node, "member", s.String(), false, "%s, which is enough if they replicate their data", keeps)
+	case kept+v.countReplaced(s, node) >= s.Needed:
+		c.add(node, "member", s.String(), false, "%s until another node has started the rest, and %s", keeps, s.need())
+	default:
+		c.add(node, "member", s.String(), true, "%s, and %s", keeps, s.need())
+	}
+}
+
+// countReplaced counts the members of a node that would start on another one without the operator's help.
+func (v *verdict) countReplaced(s placedSet, node string) (n int) {
+	isLocal := func(claim string) bool { return v.nodesOfClaims()[name{Namespace: s.Namespace, Name: claim}] != "" }
+	for _, m := range s.byNode[node] {
+		if m.Pod == nil || slices.ContainsFunc(m.Claims, isLocal) {
+			continue
+		}
+		if resource.FenceAfter(m.Pod) > 0 || v.isReplicated(m.Pod) {
+			n++
+		}
+	}
+	return n
 }
 
 // spreadOfMembers reports the sets that would not survive the loss of a node, if the move of a local volume
 // helps. It returns those sets.
 func (v *verdict) spreadOfMembers() map[nodeloss.Workload]bool {
 	crowded := map[nodeloss.Workload]bool{}
+	if v.Missing["poddisruptionbudgets"] != nil { // a budget may allow the loss, or forbid the move
+		return crowded
+	}
 	for _, s := range v.sets().sets {
 		for _, node := range slices.Sorted(maps.Keys(s.byNode)) {
-			own := s.byNode[node]
-			if len(own) < 2 || len(s.Members)-len(own) >= s.Needed || crowded[s.workload()] {
+			own := len(s.byNode[node])
+			kept := len(s.Members) - own
+			if own < 2 || kept >= s.Needed {
 				continue
 			}
-			m := own[len(own)-1]
-			claim, target := v.localClaimOf(s, m), v.targetFor(s, m, len(own)-2)
-			if claim == "" || target == nil {
+			remedy := v.moveFrom(s, node)
+			if remedy == "" {
 				continue
 			}
+			message := fmt.Sprintf("%d of its %d members are bound to node %s by their local volumes",
+				own, len(s.Members), node)
+			f := v.checkSet("spread", s).add(Warning, message, remedy)
+			f.Effect = fmt.Sprintf("without that node it keeps %d, and %s", kept, s.need())
 			crowded[s.workload()] = true
-			remedy := "move one: `" + strings.Replace(volumemove.Command(claim), "NODE", target.Name, 1) + "`"
-			if target.Spec.Unschedulable {
-				remedy = "run `sheepctl uncordon " + target.Name + "`, and then " + remedy
-			}
-			message := fmt.Sprintf("%d of its %d members are bound to node %s by their local volumes", len(own), len(s.Members), node)
-			v.checkOwner("spread", s.workload()).add(Warning, message, remedy).
-				Effect = fmt.Sprintf("without that node it keeps %d, and %s", len(s.Members)-len(own), s.need())
+			break
 		}
 	}
 	return crowded
+}
+
+// moveFrom returns the advice that takes a member of a node to one with fewer members, or "".
+func (v *verdict) moveFrom(s placedSet, node string) string {
+	own := s.byNode[node]
+	for _, m := range slices.Backward(own) {
+		claim := v.localClaimOf(s, m)
+		if claim == "" || m.Pod == nil || m.Unevictable {
+			continue
+		}
+		target := v.targetFor(s, m, len(own)-2)
+		if target == nil {
+			return "" // the members have the same constraints
+		}
+		remedy := "move one: `" + strings.Replace(volumemove.Command(claim), "NODE", target.Name, 1) + "`"
+		if target.Spec.Unschedulable {
+			remedy = "run `sheepctl uncordon " + target.Name + "`, and then " + remedy
+		}
+		return remedy
+	}
+	return ""
 }
 
 // localClaimOf returns NAMESPACE/NAME of a member's claim that `volume move` takes, or "".
@@ -172,7 +221,8 @@ func (v *verdict) localClaimOf(s placedSet, m *members.Member) string {
 		if claim == nil {
 			continue
 		}
-		if bound := byName(&v.volumes, v.Volumes)[name{Name: claim.Spec.VolumeName}]; bound != nil && resource.IsLocalData(bound) {
+		bound := byName(&v.volumes, v.Volumes)[name{Name: claim.Spec.VolumeName}]
+		if bound != nil && resource.IsLocalData(bound) {
 			return nameOf(claim).String()
 		}
 	}
@@ -181,9 +231,6 @@ func (v *verdict) localClaimOf(s placedSet, m *members.Member) string {
 
 // targetFor returns a node that is up, suits a member's pod, and has at most so many members. It may be cordoned.
 func (v *verdict) targetFor(s placedSet, m *members.Member, most int) (best *corev1.Node) {
-	if m.Pod == nil {
-		return nil
-	}
 	rank := func(n *corev1.Node) int {
 		if n.Spec.Unschedulable {
 			return 2*len(s.byNode[n.Name]) + 1
@@ -212,14 +259,15 @@ func (v *verdict) backupsOfMembers() {
 			continue
 		}
 		reported[s.Set] = true
-		c := v.checkOwner(volumeBackupCheck, s.workload()).variant("apart").because(claim.Apart)
+		c := v.checkSet(volumeBackupCheck, s).variant("apart").because(claim.Apart)
 		for _, node := range slices.Sorted(maps.Keys(s.byNode)) {
 			if key := v.downKey(node); key != "" {
 				c = c.causedBy(key)
 			}
 		}
 		remedy := fmt.Sprintf("correct the cause, and run `sheepctl backup now`. If they need no common instant, "+
-			"run `sheepctl annotate -n %s pvc %s %s=false` first", claim.Namespace, claim.Name, volumebackup.AnnotationTogether)
+			"run `sheepctl annotate --overwrite -n %s pvc %s %s=false` first",
+			claim.Namespace, claim.Name, volumebackup.AnnotationTogether)
 		f := c.add(Warning, "its members were saved apart, not at one instant", remedy)
 		f.Effect = "if they replicate their data, they may not work together after a restore"
 		f.Planned = v.Maintenance
