@@ -22,7 +22,6 @@ import (
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
-	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nsrestore"
@@ -210,10 +209,8 @@ func (c *clients) warnOfMember(ctx context.Context, w io.Writer, req volumebacku
 	if err != nil {
 		fmt.Fprintln(w, "Warning: cannot tell whether the claim is that of a member of a database:", err)
 	}
-	set, own := members.Of(sets, req.Namespace, req.Claim)
-	if set != nil && slices.ContainsFunc(set.Members, func(m *members.Member) bool { return m != own && m.Ready() }) {
-		fmt.Fprintf(w, "Warning: other members of %s run on newer data. If they replicate it, member %s will have "+
-			"forgotten writes that it has acknowledged, and an empty volume is safer.\n", set, own.Name)
+	if warning := volumes.LiveMembersWarning(sets, req.Namespace, req.Claim); warning != "" {
+		fmt.Fprintln(w, "Warning:", warning)
 	}
 }
 

@@ -92,6 +92,28 @@ func TestNamespaceNotes(t *testing.T) {
 	})
 }
 
+func TestRestoreOfMembersSavedApartIsAWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMember(t, newServer(), "a")
+		const marker = `{"chosen":"one.backup","apart":["statefulset/shop/db"]}`
+		m.change(t, "ann", "shop", fsm.Op{Verb: fsm.Create}, map[string]string{volumebackup.AnnotationRestoring: marker})
+		time.Sleep(time.Second)
+		done := map[string]string{volumebackup.AnnotationRestoredFrom: "namespace/1"}
+		m.change(t, "ann", "shop", fsm.Op{Verb: fsm.Update}, done)
+
+		var got []string
+		admin := history.Query{Since: time.Hour, MayRead: func(findings.Finding) bool { return true }}
+		for _, e := range m.recorder.Read(t.Context(), admin).Events {
+			got = append(got, fmt.Sprintf("%s: %s (%s)", e.Status, e.Message, e.Detail))
+		}
+		want := []string{"warning: it was restored, with members that were saved apart " +
+			"(from the backup one.backup; saved apart: statefulset/shop/db)"}
+		if !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
+
 func TestNamespaceNotesAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMember(t, newServer(), "a")

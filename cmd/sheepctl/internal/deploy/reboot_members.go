@@ -30,8 +30,14 @@ func findWeakened(sets []*members.Set, node string) (weakened []weakenedSet) {
 }
 
 func (r *run) weakenedWithout(ctx context.Context, node string) ([]weakenedSet, error) {
-	sets, err := r.sets(ctx)
+	sets, err := r.listSets(ctx)
 	return findWeakened(sets, node), err
+}
+
+// isCoveredBy reports whether the plan has named all members that the set lacks.
+func (w weakenedSet) isCoveredBy(planned []weakenedSet) bool {
+	i := slices.IndexFunc(planned, func(other weakenedSet) bool { return other.name == w.name })
+	return i >= 0 && !slices.ContainsFunc(w.awaited, func(m string) bool { return !slices.Contains(planned[i].awaited, m) })
 }
 
 // awaitMembers waits while the machine's absence would cost a set its majority, unless the plan has said so.
@@ -42,7 +48,7 @@ func (b *reboot) awaitMembers(ctx context.Context, t *rebootTarget) error {
 	return b.await(ctx, b.Timeout, 1, func() error {
 		weakened, err := b.weakenedWithout(ctx, t.agent.name())
 		for _, w := range weakened {
-			if !slices.ContainsFunc(t.planned.weakened, func(accepted weakenedSet) bool { return accepted.name == w.name }) {
+			if !w.isCoveredBy(t.planned.weakened) {
 				return fmt.Errorf("%s without %s", w, t.label)
 			}
 		}

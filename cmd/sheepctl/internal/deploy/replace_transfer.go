@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/dustin/go-humanize"
 	corev1 "k8s.io/api/core/v1"
@@ -155,12 +156,17 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 	if from != nil {
 		p.cost("%s lacks %d of its volumes in %s. If a disk is not mounted there, mount it first", p.host.label, len(unreadable), from.volumeDir())
 	}
-	sets, err := p.sets(ctx)
+	present, err := arrived(ctx, unreadable)
 	if err != nil {
 		return err
 	}
+	if err := p.x.readMembers(ctx, unreadable, present); err != nil {
+		return err
+	}
 	backups, unknown := p.x.catalog(ctx)
-	return p.x.announceFills(ctx, unreadable, sets, backups, unknown)
+	p.show(p.x.members.plan(claimsOfVolumes(unreadable), backups))
+	p.show(planFills(p.x.members.withoutUndecided(unreadable, backups), present, backups, unknown, time.Now()))
+	return nil
 }
 
 // giveRole follows the successor's join.
@@ -237,6 +243,7 @@ func (p *replacement) proveWorkloads(ctx context.Context) error {
 			return pod.Spec.NodeName != p.Node || !unchangedSince(p.before, pod)
 		})
 	})
+	p.show(p.x.members.planDistances(p.x.filled))
 	for _, text := range p.x.lost {
 		p.say("warning: %s", text)
 	}

@@ -72,9 +72,11 @@ func (t *restore) lostVolumes(ctx context.Context) (all []lostVolume, err error)
 	return all, nil
 }
 
-func (t *restore) announceReplicas(ctx context.Context, backups []volumebackup.Backup) error {
+// findLostMembers precedes all fills, because a set may have both local and replicated volumes.
+func (t *restore) findLostMembers(ctx context.Context) error {
 	volumes, err := t.lostVolumes(ctx)
-	t.show(planLostReplicas(volumes, backups, time.Now()))
+	t.x.members.sets = t.saved.Sets
+	t.x.members.addReplicas(volumes)
 	return err
 }
 
@@ -85,6 +87,10 @@ func (t *restore) fillReplicas(ctx context.Context) error {
 	if err != nil || len(volumes) == 0 {
 		return err
 	}
+	return t.fillFromCatalog(ctx, volumes)
+}
+
+func (t *restore) fillFromCatalog(ctx context.Context, volumes []lostVolume) error {
 	var backups []volumebackup.Backup
 	unlisted := t.await(ctx, min(t.Timeout, 15*time.Second), 1, func() (err error) {
 		backups, err = t.x.catalog(ctx)
@@ -97,6 +103,11 @@ func (t *restore) fillReplicas(ctx context.Context) error {
 			t.x.refused[v.name] = cmp.Or(unlisted, errors.New("it has no backup of its files; see `sheepctl backup volumes`"))
 			continue
 		}
+		if set := t.x.members.undecided(&v.claim.ObjectMeta, backups); set != nil {
+			t.x.undecided[v.String()] = set
+			continue
+		}
+		t.x.filled = append(t.x.filled, b)
 		t.x.lost = append(t.x.lost, doubtsAbout(localVolume{claim: v.String(), owner: v.claim.ObjectMeta}, nil, nil, backups, time.Now())...)
 		t.x.refused[v.name] = t.fillReplica(ctx, v, b)
 	}
@@ -174,6 +185,9 @@ func (t *restore) checkReplicas(ctx context.Context) (results []result, err erro
 			return nil, err
 		}
 		r := judgeReplica(v, volume, fills[volume.Name], t.x.refused[v.name])
+		if set := t.x.undecided[v.String()]; set != nil && volume.Name == v.name {
+			r = newResult(r.subject, lost, awaitsChoice, set, set.ChoiceWithoutVolume(v.claim.Name, ""))
+		}
 		t.x.unfilled[v.String()] = volume.Name == v.name && r.verdict != proved
 		results = append(results, r)
 	}

@@ -47,10 +47,13 @@ func (t *restore) announceData(ctx context.Context) error {
 		t.announceUnsavedImages()
 	}
 	t.show(planLaterClaims(t.saved.Claims, backups, t.backup.Header.Created))
-	if err := t.announceReplicas(ctx, backups); err != nil {
+	present, errPresent := arrived(ctx, volumes)
+	replicas, errReplicas := t.lostVolumes(ctx)
+	if err := errors.Join(errPresent, errReplicas); err != nil {
 		return err
 	}
-	return t.x.announceFills(ctx, volumes, t.saved.Sets, backups, unknown)
+	t.show(planLostData(t.saved, volumes, present, replicas, backups, unknown, time.Now()))
+	return nil
 }
 
 // announceUnsavedImages knows only the images that were imported through the API.

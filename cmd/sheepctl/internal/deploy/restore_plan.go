@@ -197,6 +197,27 @@ func planLaterClaims(claims []corev1.PersistentVolumeClaim, backups []volumeback
 	return p
 }
 
+// planLostData says where the data of the local and the replicated volumes comes from. See planFills.
+func planLostData(saved backupcontent.Objects, local []localVolume, present map[string]bool, replicas []lostVolume,
+	backups []volumebackup.Backup, unknown error, now time.Time) plan {
+	d := memberData{sets: saved.Sets, lost: map[string]bool{}}
+	d.addLocal(local, present, saved.Volumes)
+	d.addReplicas(replicas)
+	claims := claimsOfVolumes(local)
+	var decided []lostVolume
+	for _, v := range replicas {
+		claims = append(claims, &v.claim.ObjectMeta)
+		if d.undecided(&v.claim.ObjectMeta, backups) == nil {
+			decided = append(decided, v)
+		}
+	}
+	return slices.Concat(
+		planLostReplicas(decided, backups, now),
+		planFills(d.withoutUndecided(local, backups), present, backups, unknown, now),
+		d.plan(claims, backups),
+	)
+}
+
 // planLostReplicas says what becomes of the replicated volumes that have lost a copy.
 func planLostReplicas(volumes []lostVolume, backups []volumebackup.Backup, now time.Time) (p plan) {
 	for _, v := range volumes {

@@ -69,7 +69,7 @@ func (t *restore) takeOver(ctx context.Context) error {
 	if err := t.x.moveVolumes(ctx, hasHeir); err != nil {
 		return err
 	}
-	if err := steps(ctx, t.askKeepers, t.x.fillVolumes); err != nil || len(t.x.heirs) == 0 {
+	if err := steps(ctx, t.askKeepers, t.findLostMembers, t.x.fillVolumes); err != nil || len(t.x.heirs) == 0 {
 		return err
 	}
 	if err := steps(ctx, t.restoreImages, t.x.repin, t.fillReplicas); err != nil {
@@ -155,6 +155,7 @@ func (t *restore) prove(ctx context.Context) error {
 		x.prove(ctx, "the VIPs", short, t.checkVIPs),
 		x.prove(ctx, "the sites", short, func(ctx context.Context) ([]result, error) { return x.checkSites(ctx, t.saved.Sites) }),
 	)
+	t.show(x.members.planDistances(x.filled))
 	if len(t.saved.Grants) > 0 {
 		t.say("%s", t.grantWarning())
 	}

@@ -35,8 +35,10 @@ type transfer struct {
 	refused  map[string]error               // why a volume is not being filled
 	absent   map[string]bool                // the claims that had no directory
 	unfilled map[string]bool                // the claims that will not get their data
-	// undecided has the claims of members for which the operator must choose, with their sets.
-	undecided map[string]*members.Set
+
+	members   memberData
+	undecided map[string]*members.Set // the sets of the claims for which the operator must choose
+	filled    []volumebackup.Backup   // those that this run has asked for
 
 	missing []string // what has failed
 	lost    []string // what was announced as a loss
@@ -44,7 +46,8 @@ type transfer struct {
 
 func newTransfer(r *run) *transfer {
 	return &transfer{run: r, heirs: map[string]*service{}, failures: map[string]int{}, refused: map[string]error{}, unfilled: map[string]bool{},
-		keepers: map[string]*service{}, absent: map[string]bool{}, backups: map[string]volumebackup.Backup{}}
+		keepers: map[string]*service{}, absent: map[string]bool{}, backups: map[string]volumebackup.Backup{},
+		members: memberData{lost: map[string]bool{}}, undecided: map[string]*members.Set{}}
 }
 
 // successors has the new name of each old node.

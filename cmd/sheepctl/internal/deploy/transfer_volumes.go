@@ -14,7 +14,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
-	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
@@ -117,25 +116,6 @@ func arrived(ctx context.Context, volumes []localVolume) (map[string]bool, error
 	return present, nil
 }
 
-// announceFills says where the data of volumes comes from whose directories are gone. unknown is why the
-// backups could not be listed.
-func (x *transfer) announceFills(ctx context.Context, volumes []localVolume, sets []*members.Set,
-	backups []volumebackup.Backup, unknown error) error {
-	present, err := arrived(ctx, volumes)
-	if err != nil {
-		return err
-	}
-	undecided := findUndecided(sets, volumes, present, nil, backups)
-	x.show(planUndecided(undecided))
-	volumes = slices.DeleteFunc(slices.Clone(volumes), func(v localVolume) bool { return undecided[v.claim] != nil })
-	p := planFills(volumes, present, backups, unknown, time.Now())
-	for _, warning := range apartWarnings(sets, volumes, present, backups) {
-		p.say("warning: %s", warning)
-	}
-	x.show(p)
-	return nil
-}
-
 // catalog is empty for a release without volume backups.
 func (x *transfer) catalog(ctx context.Context) (backups []volumebackup.Backup, err error) {
 	err = x.first().get(ctx, volumebackup.PathCatalog, &backups)
@@ -192,14 +172,10 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 		backups, err = x.catalog(ctx)
 		return err
 	})
-	fills, errFills := x.fills(ctx)
-	sets, errSets := x.sets(ctx)
-	if err := errors.Join(errFills, errSets); err != nil {
+	fills, err := x.fills(ctx)
+	if err := errors.Join(err, x.readMembers(ctx, all, present)); err != nil {
 		return err
 	}
-	x.undecided = findUndecided(sets, all, present, fills, backups)
-	decided := slices.DeleteFunc(slices.Clone(volumes), func(v localVolume) bool { return x.undecided[v.claim] != nil })
-	x.lost = append(x.lost, apartWarnings(sets, decided, present, backups)...)
 	for _, v := range volumes {
 		b, saved := volumebackup.NewestOf(backups, &v.owner)
 		if saved {
@@ -207,9 +183,15 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 		}
 		x.absent[v.claim] = true
 		x.failures[v.Name] = fills[v.Name].Failures
-		if unlisted != nil {
+		isBeingFilled := fills[v.Name].Volume != "" && !fills[v.Name].Done
+		switch set := x.members.undecided(&v.owner, backups); {
+		case unlisted != nil:
 			x.refused[v.Name] = fmt.Errorf("its backups cannot be listed: %w", unlisted)
-		} else if saved && !b.Dump && x.undecided[v.claim] == nil { // an application would take a directory with a dump for an empty one
+		case set != nil && isBeingFilled: // the operator may have chosen another backup than the newest
+		case set != nil:
+			x.undecided[v.claim] = set
+		case saved && !b.Dump: // an application would take a directory with a dump for an empty one
+			x.filled = append(x.filled, b)
 			x.lost = append(x.lost, doubtsAbout(v, all, present, backups, time.Now())...)
 			x.say("restoring %s on node %s", v, v.node())
 			x.refused[v.Name] = x.first().request(ctx, http.MethodPost, volumebackup.PathRestore, volumebackup.RestoreRequest{
@@ -274,8 +256,7 @@ func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Re
 		return newResult(subject, awaited, "is not restored yet on node %s: %s", node, fill.Error)
 	case x.undecided[v.claim] != nil:
 		set := x.undecided[v.claim]
-		return newResult(subject, lost, "waits for your choice, because other members of %s have newer data than its backup. %s",
-			set, set.Choice(v.owner.Name))
+		return newResult(subject, lost, awaitsChoice, set, set.Choice(v.owner.Name, ""))
 	case b.Dump:
 		return newResult(subject, lost, "has only a dump (%s). Get it with `sheepctl backup restore-volume %s --at %.8s --into %s-dump`, "+
 			"accept an empty volume with `sheepctl volume accept %[2]s`, and load the dump", describeBackup(b, time.Now()), v.claim, b.Snapshot, b.Claim)

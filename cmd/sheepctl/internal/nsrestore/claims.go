@@ -91,7 +91,7 @@ func (p *planner) planClaim(s *step) {
 	case holdPods:
 		p.planWithoutData(s, b)
 	case reportLost:
-		s.problem = p.whyNoData(s, b) + ". " + acceptAdvice(s)
+		s.problem = p.whyNoData(s, b) + ". " + acceptAdvice(s, b)
 		s.dataLost = true
 	case reportNoVolume:
 		s.problem = "it is bound to no volume, and " + p.whyNoData(s, b)
@@ -217,18 +217,23 @@ func (p *planner) placementOf(claim string) *corev1.PodSpec {
 }
 
 // planWithoutData gives a claim the name of a volume on which no pod can start.
-func (p *planner) planWithoutData(s *step, dump volumebackup.Backup) {
+// unused is the backup that the claim does not get, or the zero value.
+func (p *planner) planWithoutData(s *step, unused volumebackup.Backup) {
 	s.data = &claimData{volume: volumeOf(s.object)}
 	s.dataLost = true
 	old := p.savedVolume(s.object)
 	if old != nil && resource.IsLocalData(old) && p.now.nodes[resource.NodeOfVolume(old)] != nil {
 		s.data.placeholder = placeholderFor(s.object, old)
 		s.data.volume = s.data.placeholder.Name
-		s.problem = p.whyNoData(s, dump) + ". " + acceptAdvice(s)
+		s.problem = p.whyNoData(s, unused) + ". " + acceptAdvice(s, unused)
+		return
+	}
+	if s.beside != nil {
+		s.problem = p.whyNoData(s, unused) + ". Its pods wait. " + s.beside.ChoiceWithoutVolume(s.GetName(), unused.Snapshot)
 		return
 	}
 	s.problem = fmt.Sprintf("%s. Its pods wait for a PersistentVolume %s. For an empty volume, delete the claim, "+
-		"and apply your own manifest", p.whyNoData(s, dump), s.data.volume)
+		"and apply your own manifest", p.whyNoData(s, unused), s.data.volume)
 }
 
 // whyNoData takes the claim's dump, or the zero value.
@@ -246,9 +251,9 @@ func (p *planner) whyNoData(s *step, dump volumebackup.Backup) string {
 	return "its data is in no backup"
 }
 
-func acceptAdvice(s *step) string {
+func acceptAdvice(s *step, b volumebackup.Backup) string {
 	if s.beside != nil {
-		return "Its pods wait. " + s.beside.Choice(s.GetName())
+		return "Its pods wait. " + s.beside.Choice(s.GetName(), b.Snapshot)
 	}
 	return fmt.Sprintf("Its pods wait. For an empty volume, run `sheepctl volume accept %s/%s`", s.GetNamespace(), s.GetName())
 }

@@ -99,6 +99,9 @@ func (p *planner) checkDoubts(steps []*step) (warnings []string, err error) {
 			guesses = guesses || s.writes() || s.data != nil
 		}
 	}
+	ofMembers, avoidable := p.memberWarnings(steps)
+	warnings = append(warnings, ofMembers...)
+	guesses = guesses || avoidable
 	savesClaims := slices.ContainsFunc(steps, func(s *step) bool { return s.resource == claims })
 	whole := len(p.saved.only) == 0
 	for _, b := range p.unlistedClaims() {

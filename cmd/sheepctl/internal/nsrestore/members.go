@@ -76,33 +76,51 @@ func (p *planner) hasLivePeer(s *step, steps []*step) bool {
 	return false
 }
 
-// memberWarnings says where the members of a set will not have the data of one instant. It also returns the sets
-// whose backups are of different instants.
-func (p *planner) memberWarnings(steps []*step) (warnings, apart []string) {
-	for _, set := range p.saved.sets {
-		var chosen []volumebackup.Backup
-		for _, s := range steps {
-			if own, _ := p.saved.memberOf(s.object); own != set {
-				continue
-			}
-			b, _ := p.backupOf(s.object)
-			if s.fills() || p.resumes && p.lineageOf(s, b) == filled {
-				chosen = append(chosen, b)
-			}
-			if s.fills() && p.hasLivePeer(s, steps) {
-				warnings = append(warnings, s.String()+" gets its backup beside members with newer data. "+
-					"If they replicate it, that member will have forgotten writes that it has acknowledged")
-			}
+// chosenFor returns the backups that the members of a set get, or have got from an earlier run of this restore.
+func (p *planner) chosenFor(set *members.Set, steps []*step) (chosen []volumebackup.Backup) {
+	for _, s := range steps {
+		if own, _ := p.saved.memberOf(s.object); own != set {
+			continue
 		}
+		b, _ := p.backupOf(s.object)
+		if s.fills() || p.resumes && p.lineageOf(s, b) == filled {
+			chosen = append(chosen, b)
+		}
+	}
+	return chosen
+}
+
+// setsApart returns the sets whose members get data of different instants.
+func (p *planner) setsApart(steps []*step) (names []string) {
+	for _, set := range p.saved.sets {
+		if volumeclient.ApartWarning(set, p.chosenFor(set, steps)) != "" {
+			names = append(names, set.String())
+		}
+	}
+	return names
+}
+
+// memberWarnings says where the members of a set will not have the data of one instant. It also reports whether
+// an earlier time would avoid that.
+func (p *planner) memberWarnings(steps []*step) (warnings []string, avoidable bool) {
+	for _, s := range steps {
+		if s.fills() && p.hasLivePeer(s, steps) {
+			warnings = append(warnings, s.String()+" gets its backup beside members with newer data. "+
+				"If they replicate it, that member will have forgotten writes that it has acknowledged")
+		}
+	}
+	for _, set := range p.saved.sets {
+		chosen := p.chosenFor(set, steps)
 		warning := volumeclient.ApartWarning(set, chosen)
 		if warning == "" {
 			continue
 		}
-		if cut, found := volumeclient.LastCut(chosen, p.now.catalog); found {
-			warning += ". For their last common instant, give --at " + stamp(cut.Time)
+		// Another time changes nothing for the claims that an earlier run has filled.
+		if instant, found := volumeclient.LastInstant(chosen, p.now.catalog); found && !p.resumes {
+			warning += ". For their last common instant, give --at " + stamp(instant)
+			avoidable = true
 		}
 		warnings = append(warnings, warning)
-		apart = append(apart, set.String())
 	}
-	return warnings, apart
+	return warnings, avoidable
 }

@@ -122,9 +122,8 @@ func (r *Restore) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var ofMembers []string
-	ofMembers, r.apart = p.memberWarnings(r.steps)
-	for _, warning := range slices.Concat(warnings, ofMembers, statusWarning(createdBy(r.steps))) {
+	r.apart = p.setsApart(r.steps)
+	for _, warning := range slices.Concat(warnings, statusWarning(createdBy(r.steps))) {
 		fmt.Fprintln(r.Out, "Warning:", warning)
 	}
 	return r.checkUnused(ctx)

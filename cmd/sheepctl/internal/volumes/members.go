@@ -9,6 +9,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
@@ -44,7 +45,11 @@ func ListSets(namespace string, get func(path string, into any) error) ([]*membe
 		if namespace != "" {
 			prefix += "/namespaces/" + namespace
 		}
-		return get(prefix+"/"+resource, &struct{ Items any }{items})
+		err := get(prefix+"/"+resource, &struct{ Items any }{items})
+		if apierrors.IsNotFound(err) { // an earlier release lacks the kind
+			return nil
+		}
+		return err
 	}
 	err := cmp.Or(
 		list("/api/v1", "pods", &l.Pods),
@@ -58,20 +63,28 @@ func ListSets(namespace string, get func(path string, into any) error) ([]*membe
 	return l.Sets(), nil
 }
 
+// LiveMembersWarning is "" unless a claim is that of a member, and another member of its set is Ready.
+func LiveMembersWarning(sets []*members.Set, namespace, claim string) string {
+	set, own := members.Of(sets, namespace, claim)
+	if set == nil || !slices.ContainsFunc(set.Members, func(m *members.Member) bool { return m != own && m.Ready() }) {
+		return ""
+	}
+	return fmt.Sprintf("other members of %s run on newer data. If they replicate it, member %s will have "+
+		"forgotten writes that it has acknowledged, and an empty volume is safer.", set, own.Name)
+}
+
+func memberOf(set *members.Set, b volumebackup.Backup) *members.Member {
+	_, m := members.Of([]*members.Set{set}, b.Namespace, b.Claim)
+	return m
+}
+
 // ApartWarning is "" unless a restore gives the members of a set data of different instants.
 // chosen has the backups that the restore takes, also for other claims.
 func ApartWarning(set *members.Set, chosen []volumebackup.Backup) string {
-	sets := []*members.Set{set}
-	var own []volumebackup.Backup
-	restored := map[*members.Member]bool{}
-	for _, b := range chosen {
-		if _, m := members.Of(sets, b.Namespace, b.Claim); m != nil {
-			own = append(own, b)
-			restored[m] = true
-		}
-	}
+	own := slices.DeleteFunc(slices.Clone(chosen), func(b volumebackup.Backup) bool { return memberOf(set, b) == nil })
 	distance, together := volumebackup.Distance(own)
-	if together || len(restored) < 2 {
+	isOfAnother := func(b volumebackup.Backup) bool { return memberOf(set, b) != memberOf(set, own[0]) }
+	if together || !slices.ContainsFunc(own, isOfAnother) {
 		return ""
 	}
 	text := distance.Round(time.Second).String()
@@ -82,17 +95,32 @@ func ApartWarning(set *members.Set, chosen []volumebackup.Backup) string {
 		"one may fail to rejoin the others: then give that one an empty volume", set, text)
 }
 
-// LastCut returns a backup of the newest instant, up to some backups, for which the catalog has all their claims.
-func LastCut(chosen, catalog []volumebackup.Backup) (volumebackup.Backup, bool) {
+// LastInstant returns the newest time, up to some backups, at which all their claims were saved together.
+// The catalog has the newest first.
+func LastInstant(chosen, catalog []volumebackup.Backup) (instant time.Time, found bool) {
 	for _, candidate := range catalog {
-		lacks := func(b volumebackup.Backup) bool {
-			return !slices.ContainsFunc(catalog, func(other volumebackup.Backup) bool {
-				return other.Cut == candidate.Cut && other.Owner() == b.Owner() && other.Revision <= b.Revision
-			})
+		if !isUpTo(candidate, chosen[0]) {
+			continue
 		}
-		if candidate.Cut != "" && !slices.ContainsFunc(chosen, lacks) {
-			return candidate, true
+		var together []volumebackup.Backup
+		for _, b := range chosen {
+			i := slices.IndexFunc(catalog, func(other volumebackup.Backup) bool {
+				_, same := volumebackup.Distance([]volumebackup.Backup{candidate, other})
+				return same && isUpTo(other, b)
+			})
+			if i >= 0 {
+				together = append(together, catalog[i])
+			}
+		}
+		if len(together) == len(chosen) {
+			// After a change of the leader, the times of one cut may differ.
+			return slices.MaxFunc(together, func(a, b volumebackup.Backup) int { return a.Time.Compare(b.Time) }).Time, true
 		}
 	}
-	return volumebackup.Backup{}, false
+	return time.Time{}, false
+}
+
+// isUpTo reports whether a backup is of the same claim as another one, and not newer.
+func isUpTo(b, last volumebackup.Backup) bool {
+	return b.Claim == last.Claim && b.Owner() == last.Owner() && b.Revision <= last.Revision
 }
