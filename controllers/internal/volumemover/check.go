@@ -152,30 +152,32 @@ func (m *move) checkBudgets(pods []*corev1.Pod) (waiting string, err error) {
 				waiting = fmt.Sprintf("the disruption budget %s does not let pod %s stop yet", b.Name, pod.Name)
 			}
 		}
-		if len(budgets) == 0 {
-			waiting = cmp.Or(waiting, m.awaitedMembers(pod, pods))
+		if len(budgets) == 0 && waiting == "" {
+			if waiting, err = m.awaitedMembers(pods); err != nil {
+				return "", err
+			}
 		}
 		gone[pod.UID] = true
 	}
 	return waiting, nil
 }
 
-// awaitedMembers is "" unless the pod is a member of a set that would lose its majority when the pods stop.
-func (m *move) awaitedMembers(pod *corev1.Pod, stopping []*corev1.Pod) string {
-	objects, err := m.memberObjects(pod.Namespace)
+// awaitedMembers is "" unless a set would lose its majority when the pods stop.
+func (m *move) awaitedMembers(stopping []*corev1.Pod) (waiting string, err error) {
+	objects, err := m.memberObjects(m.Namespace)
 	if err != nil {
-		return err.Error()
+		return "", err
+	}
+	stops := func(p *corev1.Pod) bool {
+		return slices.ContainsFunc(stopping, func(other *corev1.Pod) bool { return other.UID == p.UID })
 	}
 	for _, set := range members.Find(objects) {
-		awaited := set.Awaited(func(p *corev1.Pod) bool {
-			return slices.ContainsFunc(stopping, func(other *corev1.Pod) bool { return other.UID == p.UID })
-		})
-		if len(awaited) > 0 {
+		if awaited := set.Awaited(stops); len(awaited) > 0 {
 			return fmt.Sprintf("%s would lose its majority, because member %s is not Ready. "+
-				"If it needs none, give it a disruption budget", set, awaited[0])
+				"If it needs none, give it a disruption budget", set, awaited[0]), nil
 		}
 	}
-	return ""
+	return "", nil
 }
 
 func (m *move) memberObjects(namespace string) (members.Objects, error) {

@@ -284,6 +284,31 @@ func TestMoveWaitsForTheBudget(t *testing.T) {
 	})
 }
 
+func TestMoveWaitsForTheMajority(t *testing.T) {
+	for name, remedy := range map[string]func(*site){
+		"the member returns": func(s *site) { s.RunAll(plantest.AnyPod) },
+		"a budget allows it": func(s *site) { s.addBudget(1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inSite(t, func(t *testing.T, s *site) {
+				plantest.Edit(s.Cluster, s.set, func(set *appsv1.StatefulSet) { set.Spec.Replicas = new(int32(3)) })
+				s.settle()
+				s.RunAll(plantest.AnyPod)
+				s.settle() // db-2 follows db-1, and does not run yet
+				r := s.moveUntil(volumemove.Copying)
+				r.catchUp()
+				const want = "statefulset/default/db would lose its majority, because member db-2 is not Ready"
+				if record := r.record(); !strings.Contains(record.Waiting, want) || s.pod().DeletionTimestamp != nil {
+					t.Fatalf("the move does not wait: %s", record)
+				}
+				remedy(s)
+				s.settle()
+				r.wantPhase(volumemove.Stopping)
+			})
+		})
+	}
+}
+
 func TestNoPodStopsForATargetThatCannotTakeIt(t *testing.T) {
 	inSite(t, func(t *testing.T, s *site) {
 		r := s.moveUntil(volumemove.Copying)
