@@ -167,3 +167,34 @@ func TestZones(t *testing.T) {
 		}
 	}
 }
+
+func TestAvoidedEndpointKeepsOnlyItsOwnName(t *testing.T) {
+	pg := []Port{{"pg", "tcp", 5432}}
+	written := &Names{Domain: "cluster.local", Services: []Service{{Namespace: "default", Name: "db", Endpoints: []Endpoint{
+		{Address: addr("10.42.0.3"), Hostname: "db-0", Ports: pg, Avoided: true},
+		{Address: addr("10.42.1.3"), Hostname: "db-1", Ports: pg},
+	}}}}
+	var file bytes.Buffer
+	if err := written.Write(&file); err != nil {
+		t.Fatal(err)
+	}
+	read, err := ReadNames(file.String())
+	if err != nil || !reflect.DeepEqual(read, written) {
+		t.Fatalf("%v, read back as %+v", err, read)
+	}
+	zone := newClusterZone(read)
+	for _, c := range []struct {
+		name string
+		kind dnsmessage.Type
+		want string
+	}{
+		{"db-0.db", dnsmessage.TypeA, "10.42.0.3"},
+		{"db", dnsmessage.TypeA, "10.42.1.3"},
+		{"db", dnsmessage.TypeSRV, "5432 db-1.db.default.svc.cluster.local."},
+		{"_pg._tcp.db", dnsmessage.TypeSRV, "5432 db-1.db.default.svc.cluster.local."},
+	} {
+		if got := show(zone.find(c.name+".default.svc.cluster.local.", c.kind)); got != c.want {
+			t.Errorf("%s %v: %q, want %q", c.name, c.kind, got, c.want)
+		}
+	}
+}

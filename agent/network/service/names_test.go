@@ -86,3 +86,34 @@ func TestNamesOfBothFamilies(t *testing.T) {
 		t.Errorf("%v", env)
 	}
 }
+
+func TestServingEndpointKeepsItsOwnName(t *testing.T) {
+	endpoint := func(ip, hostname string, ready, serving bool) discoveryv1.Endpoint {
+		conditions := discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving}
+		return discoveryv1.Endpoint{Addresses: []string{ip}, Hostname: &hostname, Conditions: conditions}
+	}
+	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, Endpoints: []discoveryv1.Endpoint{
+		endpoint("10.42.0.1", "db-0", false, true),
+		endpoint("10.42.0.2", "db-1", true, true),
+		endpoint("10.42.0.3", "db-2", false, false),
+		endpoint("10.42.0.4", "", false, true),
+	}}
+	slice.Labels = map[string]string{discoveryv1.LabelServiceName: "db"}
+	if got := ReduceSlice(slice).Endpoints; len(got) != 1 {
+		t.Errorf("a Service with a cluster IP would send connections to %+v", got)
+	}
+
+	slice.Labels[corev1.IsHeadlessService] = ""
+	db := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "db"}}
+	db.Spec.ClusterIP = corev1.ClusterIPNone
+	st := NewState()
+	st.SetService(NameOf(db), Reduce(db, false))
+	st.SetSlice(NameOf(slice), ReduceSlice(slice))
+	want := []responder.Endpoint{
+		{Address: netip.MustParseAddr("10.42.0.1"), Hostname: "db-0", Avoided: true},
+		{Address: netip.MustParseAddr("10.42.0.2"), Hostname: "db-1"},
+	}
+	if got := st.Names().Services[0].Endpoints; !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}

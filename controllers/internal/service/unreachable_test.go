@@ -53,3 +53,46 @@ func TestEndpointsAvoidUnreachableNodes(t *testing.T) {
 		want("each is the last one of its node", wire.Lost, wire.Reachable, "a", "b")
 	})
 }
+
+func TestAvoidedMemberKeepsItsOwnName(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		nodes := c.ReadyNodes("a", "b")
+		db := plantest.Service("db", intstr.FromInt32(5432))
+		db.Spec.ClusterIP = corev1.ClusterIPNone
+		db = plantest.Create(c, db)
+		for name, node := range map[string]string{"db-0": "a", "db-1": "b", "nameless": "a"} {
+			pod := plantest.Pod(name, db.Spec.Selector)
+			if name != "nameless" {
+				pod.Spec.Hostname, pod.Spec.Subdomain = name, "db"
+			}
+			pod = plantest.Create(c, pod)
+			pod.Spec.NodeName = node
+			c.RunPod(pod)
+		}
+		r := runner.New(c.Env(), Controller(&c.Config))
+		want := func(when string, ready, serving []string) {
+			t.Helper()
+			c.Drain([]*runner.Runner{r})
+			slice := c.EndpointSlices("db")[0]
+			got := map[bool][]string{} // the serving ones, by readiness
+			for _, e := range slice.Endpoints {
+				if *e.Conditions.Serving {
+					got[*e.Conditions.Ready] = append(got[*e.Conditions.Ready], e.TargetRef.Name)
+				}
+			}
+			if !slices.Equal(got[true], ready) || !slices.Equal(got[false], serving) {
+				t.Errorf("%s: %v are ready and %v only serving, want %v and %v", when, got[true], got[false], ready, serving)
+			}
+			if _, marked := slice.Labels[corev1.IsHeadlessService]; !marked {
+				t.Errorf("%s: agents keep such an endpoint only in a slice that is marked as headless", when)
+			}
+		}
+		plantest.Edit(c, nodes[0], func(n *corev1.Node) {
+			avoided := corev1.NodeCondition{Type: wire.ConditionAvoided, Status: corev1.ConditionTrue}
+			n.Status.Conditions = append(n.Status.Conditions, avoided)
+		})
+		want("its agent stands still", []string{"db-1"}, []string{"db-0"})
+		plantest.Edit(c, plantest.Pod("db-0", nil), func(p *corev1.Pod) { p.Status.Conditions = nil })
+		want("the pod is not Ready, as on a NotReady node", []string{"db-1"}, nil)
+	})
+}
