@@ -22,6 +22,9 @@ import "time"
 // AnnotationTogether with the value "false", on a member's claim or pod, has the members of that set saved apart.
 const AnnotationTogether = "shepherd.io/backup-together"
 
+// MaxCutPause is the longest last pass for which all members stop together.
+const MaxCutPause = time.Second
+
 // Step is a point in the backup of a member. Later steps have higher values.
 type Step int
 

@@ -56,7 +56,7 @@ type Task struct {
 	ID      string   `json:"id"`
 	Kind    Kind     `json:"kind"`
 	Volumes []Volume `json:"volumes"`
-	// Set names the set whose members the backup is of, if other nodes have members too. See cut.go.
+	// Set names the set whose members the backup is of, if other tasks save members too. See cut.go.
 	Set string `json:"set,omitempty"`
 }
 

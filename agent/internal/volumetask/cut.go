@@ -12,8 +12,6 @@ import (
 )
 
 const (
-	// maxCutPause is the longest last pass for which all members stop together.
-	maxCutPause = time.Second
 	// holdTimeout is how long paused pods wait for the other members' pauses.
 	holdTimeout = 500 * time.Millisecond
 	// copyTimeout limits the wait for the others' first passes and for their uploads.
@@ -75,9 +73,9 @@ func (c *cut) meet(ctx context.Context, step volumebackup.Step, timeout time.Dur
 
 // gather is meet for a step before the pause.
 func (c *cut) gather(ctx context.Context, step volumebackup.Step, trial, timeout time.Duration) {
-	if trial > maxCutPause {
+	if trial > volumebackup.MaxCutPause {
 		c.leave(fmt.Sprintf("a member's pause would take %v, and all may stop together for only %v",
-			trial.Round(time.Millisecond), maxCutPause))
+			trial.Round(time.Millisecond), volumebackup.MaxCutPause))
 	}
 	if c.isApart() {
 		return

@@ -11,6 +11,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -68,19 +69,20 @@ func (b *batcher) batchOf(first *claim) (*batch, error) {
 		return nil, err
 	}
 	whole := &batch{parts: parts}
-	optedOut := optsOut(set, whole.claims())
-	if len(parts) == 1 && !optedOut {
-		return whole, nil
-	}
-	alone.Set = set.String()
-	if optedOut {
+	if len(whole.claims()) == len(own) { // the other members are in no backup
 		return alone, nil
 	}
-	alone.Apart = b.obstacle(first, whole)
+	alone.Set = set.String()
+	if optsOut(set, whole.claims()) {
+		return alone, nil
+	}
+	alone.Apart = b.obstacle(set, first, whole)
 	if alone.Apart != "" {
 		return alone, nil
 	}
-	whole.membership = membership{Set: set.String(), Nodes: whole.nodes()}
+	if len(parts) > 1 {
+		whole.membership = membership{Set: set.String(), Nodes: whole.nodes()}
+	}
 	return whole, nil
 }
 
@@ -149,7 +151,7 @@ func optsOut(set *members.Set, claims []*claim) bool {
 }
 
 // obstacle says why the members cannot be saved together now, or is "". first is the claim that is due.
-func (w *world) obstacle(first *claim, whole *batch) string {
+func (w *world) obstacle(set *members.Set, first *claim, whole *batch) string {
 	if len(whole.parts) > maxCutNodes {
 		return fmt.Sprintf("they are on more than %d nodes", maxCutNodes)
 	}
@@ -163,9 +165,37 @@ func (w *world) obstacle(first *claim, whole *batch) string {
 			return "claim " + c.Name + " has a replicated volume, whose backup pauses no pod"
 		case problem != "":
 			return problem
+		case handover.VolumeStateOf(c.volume.Annotations).Blocks():
+			return "the node of claim " + c.Name + " refuses its volume"
 		case w.isBusyFor(c.node, max(slowBackup, min(maxNodeWait, w.schedule.Interval))):
 			return "node " + c.node + " was busy with another backup"
 		}
 	}
+	for _, part := range whole.parts {
+		if pause := sharedPause(set, part); pause > volumebackup.MaxCutPause {
+			return fmt.Sprintf("the members on node %s would stop together for %v, and the limit is %v",
+				part[0].node, pause.Round(time.Millisecond), volumebackup.MaxCutPause)
+		}
+	}
 	return ""
+}
+
+// sharedPause estimates the pause of several members on one node from their latest backups. It is 0 for one member.
+// A node pauses all pods of its task at once, so only a separate task saves such members apart.
+func sharedPause(set *members.Set, part []*claim) (sum time.Duration) {
+	present := map[*members.Member]bool{}
+	pauses := map[string]time.Duration{} // by group
+	for _, c := range part {
+		if _, m := members.Of([]*members.Set{set}, c.Namespace, c.Name); m != nil {
+			present[m] = true
+		}
+		pauses[c.record.Newest.Group] = c.record.Pause
+	}
+	if len(present) < 2 {
+		return 0
+	}
+	for _, pause := range pauses {
+		sum += pause
+	}
+	return sum
 }

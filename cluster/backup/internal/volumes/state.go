@@ -124,7 +124,7 @@ type task struct {
 
 // membership says how a backup relates to those of the other members of a set.
 type membership struct {
-	// Set is empty unless other nodes have members too.
+	// Set is empty unless other tasks save members too.
 	Set string `json:"set,omitempty"`
 	// Nodes are those whose tasks of the same Revision form a cut. Without any, the members are saved apart.
 	Nodes []string `json:"nodes,omitempty"`
