@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -99,8 +100,21 @@ func (m *heldMove) cutOffFromServers(cut bool) {
 	}
 }
 
+// stallTransfer cuts the link when the source opens a file that it sends after the database's, and before the log.
+func (m *heldMove) stallTransfer() (await func()) {
+	path := filepath.Join(volumeDir(m.source), m.volume, "zz")
+	noError(m.t, os.WriteFile(path, []byte("last"), 0o644))
+	dropped := make(chan error, 1)
+	stop := holdOpens(m.t, path, sync.OnceFunc(func() { dropped <- m.target.DropPort(movePort) }))
+	return func() {
+		testenv.Until(m.t, "the middle of the transfer", func() bool { return len(dropped) > 0 })
+		stop()
+		noError(m.t, <-dropped)
+	}
+}
+
 // The steps at which a move is held, in their order.
-var moveSteps = []string{"plan", "copy", "pod's end", "last pass", "verified", "switched"}
+var moveSteps = []string{"plan", "transfer", "copy", "pod's end", "last pass", "verified", "switched"}
 
 // reach begins a move, and takes it to a step. The command is killed, because the move must not need it.
 // release lets the move go on.
@@ -112,8 +126,18 @@ func (m *heldMove) reach(step string) (move *volumemove.Move, release func()) {
 	if step == "plan" {
 		noError(t, m.target.DropPort(movePort))
 	}
+	var awaitStall func()
+	if step == "transfer" {
+		awaitStall = m.stallTransfer()
+	}
 	command := m.p.start(t, "volume", "move", "wal-db-0", m.target.Name)
 	defer command.stop()
+	if step == "transfer" {
+		awaitStall()
+		return m.awaitMove("the copy", func(move *volumemove.Move, _ volumemove.Report) bool {
+			return move.Phase == volumemove.Copying
+		}), unfilter
+	}
 	if step == "plan" {
 		move = m.awaitMove("both keys", func(move *volumemove.Move, _ volumemove.Report) bool {
 			return move.SourceKey != "" && move.TargetKey != ""
@@ -273,7 +297,7 @@ func TestClaimMoveSurvivesFaults(t *testing.T) {
 	}
 	for _, step := range moveSteps {
 		afterCut := anyEnd
-		if step == "copy" || step == "switched" {
+		if step == "transfer" || step == "copy" || step == "switched" {
 			afterCut = wantDone
 		}
 		run(step, "source off", func(m *heldMove) { l.cutWorker(m.t, m.source) }, afterCut)
