@@ -125,6 +125,7 @@ func (y *team) restoreSnapshot() {
 	if m.database && m.snapshot.taken.After(y.lastRestore) { // otherwise the snapshot lacks today's volume
 		y.rollBack(m.snapshot.taken)
 	}
+	y.gaveUpRows = y.gaveUpRows || m.database
 	m.settings = m.snapshot.settings
 	m.snapshot = nil
 	y.powerOn(m)

@@ -64,6 +64,10 @@ func (y *team) repair() bool {
 			since = time.Now()
 			continue
 		}
+		if y.acceptSnapshot(problems) {
+			since = time.Now()
+			continue
+		}
 		for _, d := range y.damage {
 			err = errors.Join(err, fmt.Errorf("the damage %q remains, which needs the advice %q", d.about, d.advice))
 		}
@@ -78,6 +82,7 @@ func (y *team) repair() bool {
 			err = errors.Join(y.settled(), y.log.served())
 		}
 		if err == nil {
+			y.gaveUpRows = false
 			return true
 		}
 		if time.Since(since) > repairTimeout {
@@ -85,6 +90,20 @@ func (y *team) repair() bool {
 			return false
 		}
 	}
+}
+
+// acceptSnapshot goes on with the volume on a disk that the operator has taken back to a snapshot.
+// After any other accident, that command would give up rows.
+func (y *team) acceptSnapshot(problems []checktest.Finding) bool {
+	diverged := damage{about: "^claim pvc/", advice: "without the writes that it may lack, run "}
+	for _, f := range problems {
+		if _, advised := diverged.adviceIn([]checktest.Finding{f}); advised && y.gaveUpRows {
+			_, err := y.enter(strings.Split(f.Remedy, "`")[1] + " --yes")
+			y.gaveUpRows = err != nil
+			return err == nil
+		}
+	}
+	return false
 }
 
 // repairDamage reports whether it has repaired any.

@@ -26,8 +26,10 @@ type team struct {
 	routeOpen   bool
 	lastBackup  time.Time
 	lastRestore time.Time
-	revoked     map[string]string // by credential, a command that uses the former one
-	serial      int               // makes names and secrets unique
+	// gaveUpRows says that the database's disk was taken back to a snapshot since the last repair.
+	gaveUpRows bool
+	revoked    map[string]string // by credential, a command that uses the former one
+	serial     int               // makes names and secrets unique
 
 	// The current step.
 	habit       year.Habit
