@@ -39,6 +39,9 @@ func main() {
 	case "guestbook":
 		fmt.Println(guestbook(os.Args[2:]))
 		os.Exit(1)
+	case "register":
+		fmt.Println(register(os.Args[2]))
+		os.Exit(1)
 	case "show":
 		text, err := os.ReadFile(os.Args[2])
 		fmt.Print(string(text))
