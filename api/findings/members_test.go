@@ -135,7 +135,8 @@ func TestSpreadOfMembers(t *testing.T) {
 		"all on one node":  {"w0 w0 w0", func(s *State) { s.Nodes[1].Spec.Unschedulable = true }, fmt.Sprintf(move, 2)},
 		"the free node is cordoned": {"w0 w1 w0", func(s *State) { s.Nodes[2].Spec.Unschedulable = true },
 			"run `sheepctl uncordon w2`, and then " + fmt.Sprintf(move, 2)},
-		"a budget keeps one in place": {"w0 w1 w0", func(s *State) { s.addBudget(t, "pod: db-2", 1, 0) }, fmt.Sprintf(move, 0)},
+		"a budget keeps one in place": {"w0 w1 w0", func(s *State) { s.addBudget(t, "pod: db-2", 1, 0) },
+			fmt.Sprintf(move, 0)},
 		"a budget keeps all in place": {"w0 w1 w0", func(s *State) { s.addBudget(t, "app: db", 3, 0) }, ""},
 		"a budget allows the loss":    {"w0 w1 w0", func(s *State) { s.addBudget(t, "app: db", 3, 2) }, ""},
 		"the budgets are unknown": {"w0 w1 w0", func(s *State) {

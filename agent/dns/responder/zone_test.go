@@ -170,10 +170,11 @@ func TestZones(t *testing.T) {
 
 func TestAvoidedEndpointKeepsOnlyItsOwnName(t *testing.T) {
 	pg := []Port{{"pg", "tcp", 5432}}
-	written := &Names{Domain: "cluster.local", Services: []Service{{Namespace: "default", Name: "db", Endpoints: []Endpoint{
+	db := Service{Namespace: "default", Name: "db", Endpoints: []Endpoint{
 		{Address: addr("10.42.0.3"), Hostname: "db-0", Ports: pg, Avoided: true},
 		{Address: addr("10.42.1.3"), Hostname: "db-1", Ports: pg},
-	}}}}
+	}}
+	written := &Names{Domain: "cluster.local", Services: []Service{db}}
 	var file bytes.Buffer
 	if err := written.Write(&file); err != nil {
 		t.Fatal(err)

@@ -38,7 +38,8 @@ type database struct {
 }
 
 func newDatabase() *database {
-	set := appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{UID: "db"}, Spec: appsv1.StatefulSetSpec{Replicas: new(int32(3))}}
+	set := appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{UID: "db"}}
+	set.Spec.Replicas = new(int32(3))
 	d := &database{Lists: volumes.Lists{StatefulSets: []appsv1.StatefulSet{set}}, onPods: func() {}}
 	for i, node := range []string{"a", "b", "c"} {
 		name := fmt.Sprint("db-", i)
@@ -216,7 +217,8 @@ func TestPlanOfLostMembers(t *testing.T) {
 				x.heirs[node] = fleetOf("x:a")[0].services[layout.Agent]
 			}
 			saved := backupcontent.Objects{Sets: d.Sets(), Volumes: d.volumes}
-			p := planLostData(saved, x.pickVolumes(d.volumes, d.Claims), nil, d.lostReplicas(c.replicas), d.backups, nil, time.Time{})
+			own := x.pickVolumes(d.volumes, d.Claims)
+			p := planLostData(saved, own, nil, d.lostReplicas(c.replicas), d.backups, nil, time.Time{})
 			checkPlan(t, p, nil, c.want)
 		})
 	}
@@ -241,7 +243,7 @@ func TestRebootWaitsForTheMajority(t *testing.T) {
 		}, "<nil>"},
 		"a budget decides": {nil, func(d *database) {
 			budget := policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Namespace: "n", Name: "any"}}
-			budget.Spec = policyv1.PodDisruptionBudgetSpec{Selector: &metav1.LabelSelector{}, MinAvailable: new(intstr.FromInt32(1))}
+			budget.Spec.Selector, budget.Spec.MinAvailable = &metav1.LabelSelector{}, new(intstr.FromInt32(1))
 			d.Budgets = append(d.Budgets, budget)
 		}, "<nil>"},
 	} {

@@ -37,7 +37,8 @@ func (r *run) weakenedWithout(ctx context.Context, node string) ([]weakenedSet, 
 // isCoveredBy reports whether the plan has named all members that the set lacks.
 func (w weakenedSet) isCoveredBy(planned []weakenedSet) bool {
 	i := slices.IndexFunc(planned, func(other weakenedSet) bool { return other.name == w.name })
-	return i >= 0 && !slices.ContainsFunc(w.awaited, func(m string) bool { return !slices.Contains(planned[i].awaited, m) })
+	isNews := func(member string) bool { return !slices.Contains(planned[i].awaited, member) }
+	return i >= 0 && !slices.ContainsFunc(w.awaited, isNews)
 }
 
 // awaitMembers waits while the machine's absence would cost a set its majority, unless the plan has said so.

@@ -100,9 +100,12 @@ func TestTableCountsAMemberApartFromItsSet(t *testing.T) {
 		returns bool
 		want    string
 	}{
-		"a minority":      {membersOn("StatefulSet", "w1", "w2", "w3"), nil, true, "[[StatefulSet shop/db 0.0] [" + away + " 30.0]]"},
-		"an operator's":   {membersOn("Cluster", "w1", "w2", "w3"), nil, true, "[[Cluster shop/db 0.0] [" + away + " 30.0]]"},
-		"the majority":    {membersOn("StatefulSet", "w1", "w1", "w3"), nil, true, "[[StatefulSet shop/db 30.0] [" + away + " 30.0]]"},
+		"a minority": {membersOn("StatefulSet", "w1", "w2", "w3"), nil, true,
+			"[[StatefulSet shop/db 0.0] [" + away + " 30.0]]"},
+		"an operator's": {membersOn("Cluster", "w1", "w2", "w3"), nil, true,
+			"[[Cluster shop/db 0.0] [" + away + " 30.0]]"},
+		"the majority": {membersOn("StatefulSet", "w1", "w1", "w3"), nil, true,
+			"[[StatefulSet shop/db 30.0] [" + away + " 30.0]]"},
 		"a lone database": {membersOn("StatefulSet", "w1"), nil, true, "[[StatefulSet shop/db 30.0]]"},
 		"a budget needs all": {membersOn("StatefulSet", "w1", "w2", "w3"), []policyv1.PodDisruptionBudget{all}, true,
 			"[[StatefulSet shop/db 30.0] [" + away + " 30.0]]"},

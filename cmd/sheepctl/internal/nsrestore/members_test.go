@@ -51,7 +51,8 @@ func (p *planner) save(at int, distance time.Duration) {
 
 // bind gives the cluster a member's claim with a volume. origin is "" for the claim that was saved.
 func (p *planner) bind(t *testing.T, member int, origin string, state handover.VolumeState) {
-	o := parse(t, fmt.Sprintf("PersistentVolumeClaim data-db-%d spec: {volumeName: pv-%[1]d}, status: {phase: Bound}", member))
+	const claim = "PersistentVolumeClaim data-db-%d spec: {volumeName: pv-%[1]d}, status: {phase: Bound}"
+	o := parse(t, fmt.Sprintf(claim, member))
 	if origin != "" {
 		o.SetUID("new")
 		o.SetAnnotations(map[string]string{volumebackup.AnnotationRestoredFrom: origin})
