@@ -200,6 +200,19 @@ func TestFindIsLinear(t *testing.T) {
 	}
 }
 
+// A comparison allocates nothing, so TestFindIsLinear would miss a scan of the namespace.
+func TestBudgetTriesOnlyItsRarestLabel(t *testing.T) {
+	var all []placed
+	for _, pod := range pods("StatefulSet", "db-0", "db-0") {
+		all = append(all, placed{Member: &Member{Pod: pod}})
+	}
+	index := map[label][]placed{{namespace: "shop"}: all, {"shop", "app", "db"}: all, {"shop", "pod", "db-0"}: all[:1]}
+	got := selectedBy(budget(map[string]string{"app": "db", "pod": "db-0"}, "1", ""), index)
+	if !slices.Equal(got, all[:1]) {
+		t.Errorf("it has tried %d members, want only the one that the index has for the label pod", len(got))
+	}
+}
+
 func TestChoiceNamesBothCommands(t *testing.T) {
 	s := Find(Objects{Pods: three()})[0]
 	for text, want := range map[string][]string{
