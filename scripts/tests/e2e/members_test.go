@@ -82,8 +82,10 @@ func TestMembersAreSavedAtOneInstant(t *testing.T) {
 	})
 	t.Run("machine", func(t *testing.T) {
 		l.backUpWithFault(t, func(w *daemons.Host) { noError(t, w.PowerOff()) }, func(w *daemons.Host) {
-			awaitOutput(t, l.p, "backup volumes", "members of statefulset/default/db were saved apart")
+			// The others finish without the machine, which makes its backup alone when it is back.
+			awaitOutput(t, l.p, "backup volumes", `data-db-0 .* (ok|saved apart)\n.*data-db-1 .* (ok|saved apart)\n`)
 			noError(t, powerOn(w))
+			awaitOutput(t, l.p, "backup volumes", "members of statefulset/default/db were saved apart")
 		})
 	})
 
