@@ -26,7 +26,7 @@ func requirements(t *testing.T, dir string) map[string]string {
 // One other version of a basic library makes Go compile Kubernetes or gRPC a second time.
 func TestLargeModulesShareTheirDependencies(t *testing.T) {
 	ours := requirements(t, "../../..")
-	for _, dir := range []string{"benchmarks/throughput/machinery", "benchmarks/throughput/etcdload", "tests/e2e/testdata/manager", "tests/e2e/testdata/gateway", "internal/flux"} {
+	for _, dir := range []string{"benchmarks/throughput/machinery", "benchmarks/throughput/etcdload", "tests/e2e/testdata/manager", "tests/e2e/testdata/gateway", "internal/flux", "internal/writer"} {
 		theirs := requirements(t, "../../"+dir)
 		for path, version := range theirs {
 			want := ours[path]

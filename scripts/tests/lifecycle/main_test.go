@@ -46,6 +46,9 @@ var recipes = map[string]string{
 	"new":       `mkdir "$OUT"; tar -xzf "$WORK"/dist/*.tar.gz --strip-components=1 -C "$OUT"`,
 	"next":      `make build VERSION=v9.0.1 BIN="$OUT/bin"`,
 	"scope":     `go build -o "$OUT" ./agent/internal/systemd/testdata/scope`,
+	// The client of the databases with three members.
+	"writer.tar": `go build -C scripts/internal/writer -ldflags='-s -w' -o "$WORK/writer" .
+		go run ./scripts/tools/mkimage -o "$OUT" -ref test/writer:1 "$WORK/writer"`,
 	// The last release, and the same source as a later version.
 	"previous":       earlier("programs " + lastRelease + " v0.7.0"),
 	"previous-again": earlier("programs " + lastRelease + " v0.7.1"),
