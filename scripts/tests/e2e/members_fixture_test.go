@@ -57,8 +57,8 @@ type memberLab struct {
 	number       uint64
 }
 
-// newMemberLab gives the file of each member a size, and makes the first backup.
-func newMemberLab(t testing.TB, workers int, size int64) *memberLab {
+// newMemberLab gives the members' files their sizes in MiB, and makes the first backup.
+func newMemberLab(t testing.TB, workers int, sizes [memberCount]int64) *memberLab {
 	testenv.Program(t, "restic")
 	c := newCluster(t, workers, steadyConfig)
 	l := &memberLab{testCluster: c, p: c.sheepctl(t), target: filepath.Join(c.dir, "target"), pass: filepath.Join(c.dir, "pass")}
@@ -68,7 +68,7 @@ func newMemberLab(t testing.TB, workers int, size int64) *memberLab {
 	err := os.Mkdir(l.target, 0o700)
 	for i := range memberCount {
 		_, path := l.member(t, i)
-		err = errors.Join(err, appendRandom(path, size))
+		err = errors.Join(err, appendRandom(path, sizes[i]<<20))
 	}
 	if err != nil {
 		t.Fatal(err)

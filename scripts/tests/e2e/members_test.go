@@ -65,7 +65,7 @@ func (l *memberLab) backUpWithFault(t *testing.T, fault, mend func(victim *daemo
 func TestMembersAreSavedAtOneInstant(t *testing.T) {
 	testenv.Long(t)
 	earlier := lastReleaseDir(t)
-	l := newMemberLab(t, memberCount+1, 1<<20)
+	l := newMemberLab(t, memberCount+1, [...]int64{1, 1, 1})
 	l.backUpTogether(t)
 
 	t.Run("leader", func(t *testing.T) {
@@ -126,12 +126,13 @@ func BenchmarkMemberStall(b *testing.B) {
 	programs := map[string]string{"v0.7.0": lastReleaseDir(b), "now": binDir}
 	defer func() { binDir = programs["now"] }()
 	names := []string{"v0.7.0", "now"}
-	for _, mebibytes := range []int64{16, 160} {
-		b.Run(fmt.Sprint(mebibytes, "MiB"), func(b *testing.B) {
+	// The nodes share the machine's cores, which only the last case needs three times over.
+	for _, sizes := range [][memberCount]int64{{16, 16, 16}, {16, 160, 16}, {160, 160, 160}} {
+		b.Run(fmt.Sprintf("%d+%d+%dMiB", sizes[0], sizes[1], sizes[2]), func(b *testing.B) {
 			labs, stalls := map[string]*memberLab{}, map[string][]time.Duration{}
 			for _, name := range names {
 				binDir = programs[name]
-				labs[name] = newMemberLab(b, memberCount, mebibytes<<20)
+				labs[name] = newMemberLab(b, memberCount, sizes)
 			}
 			for b.Loop() {
 				for _, name := range names {
