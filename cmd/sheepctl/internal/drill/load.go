@@ -85,7 +85,7 @@ func (r *run) startLoad() *load {
 			sent := time.Now()
 			r.recorder.probed(p.lane, sent, p.try())
 		}
-		repeat(probeInterval, func(int) error {
+		repeat(p.interval(r.Interval), func(int) error {
 			if !r.losesMachine() {
 				probe()
 				return nil

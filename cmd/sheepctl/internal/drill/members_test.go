@@ -28,6 +28,9 @@ func TestProbeOfATCPAddress(t *testing.T) {
 	if err != nil || p.try() != nil || p.URL != target {
 		t.Fatal(p, err)
 	}
+	if p.interval(defaultInterval) != targetInterval || p.interval(maxInterval) != maxInterval {
+		t.Errorf("it connects every %v, or every %v with --interval", p.interval(defaultInterval), p.interval(maxInterval))
+	}
 	if err := listener.Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -96,6 +96,14 @@ func newProbe(ctx context.Context, target string) (*Probe, error) {
 	return p, nil
 }
 
+// interval returns the time between two requests. A connection costs a database much more than a web server.
+func (p *Probe) interval(ofClients time.Duration) time.Duration {
+	if p.address == "" {
+		return probeInterval
+	}
+	return max(targetInterval, ofClients)
+}
+
 // get follows redirects, because a proxy sends those without its application. It returns where they led.
 func (p *Probe) get(ctx context.Context) (redirectedTo string, err error) {
 	if p.address != "" {
