@@ -24,6 +24,22 @@ func TestEtcdMembers(t *testing.T) {
 	}
 }
 
+// TestNATSRedisAndRabbitMQMembers unplugs each machine in turn, so that each program loses its leader.
+//
+//gate:release
+func TestNATSRedisAndRabbitMQMembers(t *testing.T) {
+	l := newQuorumLab(t, "nats", "redis", "rabbitmq")
+	l.step("rolling restart", l.restartMembers)
+	l.step("cluster reboot", l.rebootMembers)
+	for _, node := range []string{"a", "b", "c"} {
+		// Redis loses writes if its primary returns during a failover, and Sentinel may need a second election.
+		l.step("unplugged "+node, func() { l.unplug(node, "30s") })
+	}
+	l.step("moved member", l.moveMembers)
+	l.step("lost disk", l.loseDisk)
+	l.stepUndoing("restore", l.restoreMembers)
+}
+
 func (l *quorumLab) restartMembers() {
 	l.each("sheepctl rollout restart -n $ns statefulset/db")
 }
@@ -45,12 +61,13 @@ func (l *quorumLab) nodeOfEtcdLeader() string {
 		sheepctl get pod -n etcd $leader -o jsonpath={.spec.nodeName}`)
 }
 
-// unplug has the drill probe each set's Service, at the node that stays.
+// unplug has the drill probe the sets' NodePorts, at the node that stays.
+// RabbitMQ has none, because 50 new connections a second fill its listen backlog on a busy machine.
 func (l *quorumLab) unplug(node, duration string) {
 	drill := "sheepctl drill --fault unplug --interval 100ms --max-probe-gap 1m --heal-timeout 3m --node " + node
 	drill += " --fault-duration " + duration
 	want := []string{"unplug on " + node}
-	for _, port := range l.each("sheepctl get -n $ns service/db-client -o jsonpath={..nodePort}") {
+	for port := range strings.FieldsSeq(l.laptop.ok("sheepctl get services -A -o jsonpath={..nodePort}")) {
 		address := "tcp://" + l.store.IP + ":" + port
 		drill += " --probe " + address
 		want = append(want, address)
