@@ -62,9 +62,10 @@ func (l *quorumLab) nodeOfEtcdLeader() string {
 }
 
 // unplug has the drill probe the sets' NodePorts, at the node that stays.
-// RabbitMQ has none, because 50 new connections a second fill its listen backlog on a busy machine.
+// RabbitMQ has none, because the probe's connections can fill its listen backlog on a busy machine.
 func (l *quorumLab) unplug(node, duration string) {
-	drill := "sheepctl drill --fault unplug --interval 100ms --max-probe-gap 1m --heal-timeout 3m --node " + node
+	// The limit outlasts the drill, because NATS can be without a leader for half a minute when a member returns.
+	drill := "sheepctl drill --fault unplug --interval 100ms --max-probe-gap 5m --heal-timeout 3m --node " + node
 	drill += " --fault-duration " + duration
 	want := []string{"unplug on " + node}
 	for port := range strings.FieldsSeq(l.laptop.ok("sheepctl get services -A -o jsonpath={..nodePort}")) {
