@@ -105,6 +105,10 @@ var differences = []difference{
 		what: "A ReplicaSet may have more pods than replicas: it [replaces the pods of a lost node](failures.md#replacements) without deleting them, and [moves pods](rebalancing.md) to restore their spread.",
 		why:  "Replicas are back in seconds, and a returned node does not stay empty.",
 	}, {
+		what: "During an [early failover](failures.md#a-lost-node), an endpoint with a hostname in a headless Service " +
+			"is `serving`, but neither `ready` nor `terminating`. Only its own DNS name resolves to it.",
+		why: "No other pod stands in for that name.",
+	}, {
 		what: "On a cordoned node, the eviction of a Deployment's last available pod gets 429 until [a replacement is available](rebalancing.md#drains).",
 		why:  "A drain should not take a single replica down.",
 	}, {
