@@ -94,7 +94,8 @@ func newDrillCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 	f.DurationVar(&o.FaultDuration, "fault-duration", 0, "When the fault ends by itself, from 1s to 10m (default: 5s; for unplug and freeze, 15s; for worker, until the node is NotReady)")
 	f.StringVar(&o.Node, "node", "", "Victim of --fault worker, unplug or freeze; for the last two, a node or a server (default: a node without fenced pods: for worker the busiest, else the leader's)")
 	f.IntVar(&o.Rounds, "rounds", o.Rounds, "Number of rounds; the drill stops at the first that fails")
-	f.StringArrayVar(&o.Probes, "probe", nil, "URL, or tcp://HOST:PORT, that must respond to this machine throughout the drill; can be repeated")
+	f.StringArrayVar(&o.Probes, "probe", nil,
+		"URL, or tcp://HOST:PORT, that must respond to this machine throughout the drill; can be repeated")
 	f.BoolVar(&o.Sites, "probe-sites", true, "Probe the hosts of all Ingresses and HTTPRoutes; with --probe, only if this flag is given")
 	f.BoolVar(&o.probeKubeconfig, "probe-kubeconfig", true, "Probe the kubeconfig's address, without failover; with --probe, only if this flag is given")
 	f.StringVar(&o.PodImage, "pod-image", "", "Image for measuring the time until a new pod runs (default: registry.k8s.io/pause, if all nodes have it)")

@@ -57,7 +57,10 @@ func RecordOwner(ctx context.Context, store Store, b volumebackup.Backup) error 
 }
 
 func entryName(b volumebackup.Backup) string {
-	name := fmt.Sprintf("%s_%s_%s_%d_%d_%s_%d", b.Time.UTC().Format(stamp), path.Base(b.Repository), b.Snapshot, b.Revision, b.Bytes, b.Group+b.Cut, b.GroupSize)
+	saved := b.Time.UTC().Format(stamp)
+	repository := path.Base(b.Repository)
+	group := b.Group + b.Cut
+	name := fmt.Sprintf("%s_%s_%s_%d_%d_%s_%d", saved, repository, b.Snapshot, b.Revision, b.Bytes, group, b.GroupSize)
 	if b.Dump {
 		name += "_dump"
 	}
