@@ -11,11 +11,8 @@ import (
 // attachTimeout is after how long an attach or detach counts as stuck.
 const attachTimeout = 2 * time.Minute
 
-// allAttachments adds nothing for a cluster without attachments.
-func (v *verdict) allAttachments() {
-	if v.lacks([]string{"volumeattachments", "nodes"}, "attachment") {
-		return
-	}
+// checkAttachments adds nothing for a cluster without attachments.
+func checkAttachments(v *view, out *results) {
 	healthy := 0
 	for _, a := range v.Attachments {
 		step, since, failure, pending := "attached to", a.CreationTimestamp, a.Status.AttachError, !a.Status.Attached
@@ -23,7 +20,7 @@ func (v *verdict) allAttachments() {
 			step, since, failure, pending = "detached from", *a.DeletionTimestamp, a.Status.DetachError, true
 		}
 		volume := ptr.Deref(a.Spec.Source.PersistentVolumeName, a.Name)
-		c, stuck := v.check("attachment", "pv/"+volume).variant(a.Spec.NodeName).causedBy(v.downKey(a.Spec.NodeName)), fmt.Sprintf("not %s node %s", step, a.Spec.NodeName)
+		c, stuck := out.about("pv/"+volume).variant(a.Spec.NodeName).causedBy(v.downKey(a.Spec.NodeName)), fmt.Sprintf("not %s node %s", step, a.Spec.NodeName)
 		remedy := fmt.Sprintf("check the controller and external-attacher of CSI driver %s with "+
 			"`sheepctl describe volumeattachment %s`", a.Spec.Attacher, a.Name)
 		switch waited := v.clusterTime().Sub(since.Time); {
@@ -40,6 +37,6 @@ func (v *verdict) allAttachments() {
 		}
 	}
 	if healthy > 0 && healthy == len(v.Attachments) {
-		v.check("attachment", "cluster").ok(fmt.Sprintf("none of %d VolumeAttachments is stuck", healthy))
+		out.about("cluster").ok(fmt.Sprintf("none of %d VolumeAttachments is stuck", healthy))
 	}
 }

@@ -17,10 +17,10 @@ const (
 	kindLocal, kindFlags = "local", "backup-dir"
 )
 
-// backupSchedule judges the cluster's schedule, and returns false if there is none. saved says that somebody has
+// judgeSchedule judges the cluster's schedule, and returns false if there is none. saved says that somebody has
 // downloaded a backup lately.
-func (v *verdict) backupSchedule(saved bool) bool {
-	r, c := v.Backups, v.check("backup", "cluster")
+func judgeSchedule(v *view, out *results, saved bool) bool {
+	r, c := v.Backups, out.about("cluster")
 	switch err := v.Missing["backups"]; {
 	case apierrors.IsForbidden(err): // roles from earlier releases do not name the path
 		c.add(Warning, "you may not read the backup schedule", "ask for the permission to get /shepherd/v1/backups")
@@ -37,13 +37,13 @@ func (v *verdict) backupSchedule(saved bool) bool {
 		if p.Failed {
 			status = Failed
 		}
-		// backups judges --backup-dir, also for earlier releases.
+		// checkBackups judges --backup-dir, also for earlier releases.
 		if p.Kind != kindFlags {
 			location, text := "", p.Message
 			if !p.Failed && p.Kind != "" { // the warning of a target begins with that
 				location, text = firstClause(text)
 			}
-			f := v.check("backup", p.Subject).variant(p.Kind).quote(status, location, text, p.Remedy)
+			f := out.about(p.Subject).variant(p.Kind).quote(status, location, text, p.Remedy)
 			if p.Failed {
 				failure = f.Key
 			}
@@ -67,7 +67,15 @@ func (v *verdict) backupSchedule(saved bool) bool {
 	return true
 }
 
-func (v *verdict) backups() {
+func checkRestore(v *view, out *results) {
+	if v.RestoreUnconfirmed {
+		out.about("restore").add(Warning, "the cluster was restored or recovered, and that is not confirmed",
+			"check the workloads, then run `sheepctl cluster confirm-restore`, unless this is a test copy").
+			Effect = "the cluster uploads no backups, sends no notifications, orders no certificates, and may give new nodes no VIPs"
+	}
+}
+
+func checkBackups(v *view, out *results) {
 	if len(v.Responses) == 0 {
 		return
 	}
@@ -78,7 +86,7 @@ func (v *verdict) backups() {
 		b := s.Server.Backup
 		reported := slices.ContainsFunc(s.Server.Inputs(), func(in wire.InputDiagnosis) bool { return in.Check == wire.InputBackup && in.Failed })
 		if b.Error != "" && !reported {
-			v.check("backup", s.subject).because(b.Error).add(Failed, "it cannot read its backups", "check that --backup-dir is mounted and readable")
+			out.about(s.subject).because(b.Error).add(Failed, "it cannot read its backups", "check that --backup-dir is mounted and readable")
 		}
 		if !s.responded() || b.Error != "" {
 			silent = append(silent, s.subject)
@@ -87,7 +95,7 @@ func (v *verdict) backups() {
 		}
 		interval, scheduled, downloaded = max(interval, b.Interval), later(scheduled, b.Scheduled), later(downloaded, b.Downloaded)
 	}
-	if v.backupSchedule(v.clusterTime().Sub(downloaded) <= manualBackupAge) && interval == 0 {
+	if judgeSchedule(v, out, v.clusterTime().Sub(downloaded) <= manualBackupAge) && interval == 0 {
 		return
 	}
 	last, limit, kind, status := downloaded, manualBackupAge, "downloaded", Warning
@@ -96,7 +104,7 @@ func (v *verdict) backups() {
 		last, limit, kind, status = scheduled, 2*interval+time.Minute, "scheduled", Failed
 		remedy = "the leader's log says why scheduled backups fail; meanwhile run `sheepctl backup save FILE`"
 	}
-	c, age := v.check("backup", "cluster"), max(v.clusterTime().Sub(last), 0)
+	c, age := out.about("cluster"), max(v.clusterTime().Sub(last), 0)
 	text := fmt.Sprintf("the last %s backup is %v old", kind, age.Round(time.Second))
 	if last.IsZero() {
 		text = "no " + kind + " backup is known"
@@ -116,7 +124,7 @@ func (v *verdict) backups() {
 		c.variant("servers").add(Warning, "no backups go to --backup-dir while one of these leads: "+some(unscheduled),
 			"replace the servers' backup settings by `sheepctl backup schedule --to DIR`, which all servers follow")
 	}
-	v.backupMounts()
+	judgeBackupMounts(v, out)
 }
 
 func later(a, b time.Time) time.Time {

@@ -13,44 +13,68 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-const vipCheck, balancerCheck = "vip", "load-balancer"
+const vipCheck = "vip"
 
-// allBalancers adds nothing for a cluster without load balancers.
-func (v *verdict) allBalancers() {
-	if v.lacks([]string{"services", "nodes"}, vipCheck) {
+func isBalancer(s *corev1.Service) bool {
+	return s.Spec.Type == corev1.ServiceTypeLoadBalancer && s.DeletionTimestamp == nil
+}
+
+// hasVIP reports whether the cluster has given a Service an address that moves between nodes.
+func hasVIP(s *corev1.Service) bool {
+	_, managed := s.Annotations[wire.AnnotationVIPOwner]
+	return isBalancer(s) && managed && !lbstatus.UsesNodeAddresses(s) && len(s.Status.LoadBalancer.Ingress) > 0
+}
+
+// checkBalancers is for those without a VIP.
+func checkBalancers(v *view, out *results) {
+	if v.missing(nodeInput) != nil { // the check vip says so
 		return
 	}
-	reports := lbstatus.VIPsOf(v.Nodes)
 	for _, s := range v.Services {
-		if s.Spec.Type != corev1.ServiceTypeLoadBalancer || s.DeletionTimestamp != nil {
+		if !isBalancer(s) {
 			continue
 		}
-		c := v.checkObject(balancerCheck, "services", s.Namespace, s.Name)
+		c := out.aboutObject("services", s.Namespace, s.Name)
 		_, managed := s.Annotations[wire.AnnotationVIPOwner]
-		before := len(v.found)
+		before := len(out.found)
 		switch {
 		case managed && lbstatus.UsesNodeAddresses(s):
 			judgeNodeAddresses(c, s, v.Nodes)
 		case len(s.Status.LoadBalancer.Ingress) == 0:
-			v.pendingBalancer(c, s)
-		case v.downKey(s.Annotations[wire.AnnotationVIPOwner]) != "": // the reports about it are old
-			v.checkObject(vipCheck, "services", s.Namespace, s.Name).variant(s.Status.LoadBalancer.Ingress[0].IP).
-				add(Warning, "the owner of its VIP, node "+s.Annotations[wire.AnnotationVIPOwner]+", is down", "bring a node back that can take the VIP")
-		case managed:
-			for _, in := range s.Status.LoadBalancer.Ingress {
-				ip, err := netip.ParseAddr(in.IP)
-				if err == nil {
-					judgeVIP(v.checkObject(vipCheck, "services", s.Namespace, s.Name).variant(in.IP), s, ip, reports, v.Nodes)
-				}
-			}
+			pendingBalancer(v, c, s)
 		}
-		for _, f := range v.found[before:] {
-			v.explainBalancer(f, s)
+		for _, f := range out.found[before:] {
+			explainBalancer(v, f, s)
 		}
 	}
 }
 
-func (v *verdict) pendingBalancer(c check, s *corev1.Service) {
+// checkVIPs adds nothing for a cluster without VIPs.
+func checkVIPs(v *view, out *results) {
+	reports := lbstatus.VIPsOf(v.Nodes)
+	for _, s := range v.Services {
+		if !hasVIP(s) {
+			continue
+		}
+		c := out.aboutObject("services", s.Namespace, s.Name)
+		before := len(out.found)
+		owner := s.Annotations[wire.AnnotationVIPOwner]
+		for _, in := range s.Status.LoadBalancer.Ingress {
+			if v.downKey(owner) != "" { // the reports about it are old
+				c.variant(in.IP).add(Warning, "the owner of its VIP, node "+owner+", is down", "bring a node back that can take the VIP")
+				break
+			}
+			if ip, err := netip.ParseAddr(in.IP); err == nil {
+				judgeVIP(c.variant(in.IP), s, ip, reports, v.Nodes)
+			}
+		}
+		for _, f := range out.found[before:] {
+			explainBalancer(v, f, s)
+		}
+	}
+}
+
+func pendingBalancer(v *view, c topic, s *corev1.Service) {
 	if v.age(s) < pendingGrace {
 		return
 	}
@@ -62,7 +86,7 @@ func (v *verdict) pendingBalancer(c check, s *corev1.Service) {
 }
 
 // explainBalancer adds the effect, and the cause if that is elsewhere.
-func (v *verdict) explainBalancer(f *Finding, s *corev1.Service) {
+func explainBalancer(v *view, f *draft, s *corev1.Service) {
 	if f.Status == OK {
 		return
 	}
@@ -71,15 +95,14 @@ func (v *verdict) explainBalancer(f *Finding, s *corev1.Service) {
 	}
 	owner := s.Annotations[wire.AnnotationVIPOwner]
 	if f.CausedBy = v.downKey(owner); f.Check == vipCheck && owner == "" {
-		outage := v.outageOf(s.Namespace, s.Name)
-		f.CausedBy, f.Planned = outage.cause, outage.planned
+		f.Planned, f.clue = v.outageOf(nameOf(s)).planned, noEndpoints{nameOf(s)}
 	}
 	if f.CausedBy == "" && f.Status == Warning && f.Check == vipCheck && owner != "" { // it moves, or its probers are down
 		f.CausedBy, f.Planned = v.firstDownNode(), v.settling
 	}
 }
 
-func judgeVIP(c check, s *corev1.Service, ip netip.Addr, reports lbstatus.VIPs, nodes []*corev1.Node) {
+func judgeVIP(c topic, s *corev1.Service, ip netip.Addr, reports lbstatus.VIPs, nodes []*corev1.Node) {
 	owner := s.Annotations[wire.AnnotationVIPOwner]
 	hasProber := slices.ContainsFunc(nodes, func(n *corev1.Node) bool {
 		return n.Name != owner && wire.InObserverRing(n) && slices.Contains(n.Status.DeclaredFeatures, nodefeature.Observer)
@@ -104,7 +127,7 @@ func judgeVIP(c check, s *corev1.Service, ip netip.Addr, reports lbstatus.VIPs, 
 	}
 }
 
-func judgeNodeAddresses(c check, s *corev1.Service, nodes []*corev1.Node) {
+func judgeNodeAddresses(c topic, s *corev1.Service, nodes []*corev1.Node) {
 	var addresses, conflicts []string
 	for _, in := range s.Status.LoadBalancer.Ingress {
 		addresses = append(addresses, in.IP)

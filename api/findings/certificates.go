@@ -30,7 +30,7 @@ type siteCertificate struct {
 }
 
 // listCertificates returns those that the issuer keeps, and those of the sites.
-func (v *verdict) listCertificates() (all []*siteCertificate) {
+func listCertificates(v *view) (all []*siteCertificate) {
 	known := map[name]*siteCertificate{}
 	entry := func(secret name) *siteCertificate {
 		if known[secret] == nil {
@@ -54,7 +54,7 @@ func (v *verdict) listCertificates() (all []*siteCertificate) {
 			}
 		}
 	}
-	for _, s := range v.sites {
+	for _, s := range v.published().sites {
 		if s.secret.Name == "" {
 			continue
 		}
@@ -67,15 +67,14 @@ func (v *verdict) listCertificates() (all []*siteCertificate) {
 	return all
 }
 
-// allCertificates adds nothing for a cluster without them.
-func (v *verdict) allCertificates() {
-	if v.routes == nil || v.Certificate == nil {
+// checkSiteCertificates adds nothing for a cluster without them.
+func checkSiteCertificates(v *view, out *results) {
+	if v.Certificate == nil {
 		return
 	}
-	before := len(v.found)
-	v.placeholders()
-	v.listeners()
-	all := v.listCertificates()
+	judgePlaceholders(v, out)
+	judgeListeners(v, out)
+	all := listCertificates(v)
 	unread := false
 	for _, c := range all {
 		leaf, err := v.Certificate(c.Namespace, c.Secret)
@@ -83,31 +82,34 @@ func (v *verdict) allCertificates() {
 			unread = true
 			continue
 		}
-		v.siteCertificate(c, leaf, err)
+		judgeSiteCertificate(v, out, c, leaf, err)
 	}
-	switch c := v.check(certificateCheck, "cluster"); {
+	switch c := out.about("cluster"); {
 	case unread:
 		c.variant("unknown").add(Unknown, "not checked: you may not read the Secrets", "run doctor again, as an administrator")
-	case len(all) > 0 && len(v.found) == before && !v.lacks([]string{"secrets"}, certificateCheck):
+	case len(all) == 0 || out.hasProblems():
+	case v.missing(issuedInput) != nil:
+		c.unknown(v.missing(issuedInput))
+	default:
 		c.ok(fmt.Sprintf("%d certificate(s) are valid for their hosts, and no renewal is late", len(all)))
 	}
 }
 
-func (v *verdict) siteCertificate(c *siteCertificate, leaf *x509.Certificate, err error) {
+func judgeSiteCertificate(v *view, out *results, c *siteCertificate, leaf *x509.Certificate, err error) {
 	err = c.fault(leaf, err)
 	status, message := c.judge(leaf, err, v.clusterTime())
-	var f *Finding
+	var f *draft
 	if status != OK {
 		// Every visitor sees a certificate, so its finding belongs to the site, not to those who may read Secrets.
-		check := v.checkObject(certificateCheck, "secrets", c.Namespace, c.Secret)
+		about := out.aboutObject("secrets", c.Namespace, c.Secret)
 		label := some(c.Hosts[:min(len(c.Hosts), 1)])
 		if len(c.sites) > 0 && c.sites[0].Namespace == c.Namespace {
-			check.of.Resource, check.of.Name, label = c.sites[0].Resource, c.sites[0].Name, c.sites[0].label()
+			about.of.Resource, about.of.Name, label = c.sites[0].Resource, c.sites[0].Name, c.sites[0].label()
 		}
 		if err != nil && !apierrors.IsNotFound(err) {
-			check = check.because(err.Error())
+			about = about.because(err.Error())
 		}
-		f = check.add(status, message, c.remedy())
+		f = about.add(status, message, c.remedy())
 		if status == Warning {
 			f.Effect = "browsers will reject " + label + " once it has expired"
 		} else if status == Failed {

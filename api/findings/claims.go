@@ -16,37 +16,32 @@ import (
 
 const claimCheck, claimResource = "claim", "persistentvolumeclaims"
 
-func (v *verdict) isPending(claim name) bool {
+func subjectOfClaim(claim name) string { return subjectOf(claimResource, claim.Namespace, claim.Name) }
+
+func (v *view) isPending(claim name) bool {
 	c := byName(&v.claims, v.Claims)[claim]
 	return c != nil && c.Status.Phase == corev1.ClaimPending
 }
 
-// allClaims finds those that stay Pending, or have lost their volume.
-func (v *verdict) allClaims() {
-	if v.lacks([]string{claimResource}, claimCheck) {
-		return
-	}
+// checkClaims finds those that stay Pending, or have lost their volume.
+func checkClaims(v *view, out *results) {
 	for _, claim := range v.Claims {
-		c := v.checkObject(claimCheck, claimResource, claim.Namespace, claim.Name)
+		c := out.aboutObject(claimResource, claim.Namespace, claim.Name)
 		switch {
-		case claim.DeletionTimestamp != nil, v.isRestoring(claim.Spec.VolumeName):
+		case claim.DeletionTimestamp != nil, isRestoring(v, claim.Spec.VolumeName):
 		case claim.Status.Phase == corev1.ClaimLost:
 			c.add(Failed, "its volume "+claim.Spec.VolumeName+" no longer exists", "create the PersistentVolume again, or restore the claim from a backup").Effect = "no pod can mount it"
 		case claim.Status.Phase == corev1.ClaimPending && v.age(claim) >= pendingGrace:
-			v.pendingClaim(c, claim)
+			pendingClaim(v, c, claim)
 		case claim.Status.Phase == corev1.ClaimBound:
-			v.claimData(c, claim)
+			claimData(v, c, claim)
 		}
 	}
 }
 
 // blockedVolume returns the local volume of a claim if its node lets no pod start on it, or nil.
-func (v *verdict) blockedVolume(claim name) *corev1.PersistentVolume {
-	c := byName(&v.claims, v.Claims)[claim]
-	if c == nil {
-		return nil
-	}
-	bound := byName(&v.volumes, v.Volumes)[name{Name: c.Spec.VolumeName}]
+func (v *view) blockedVolume(claim name) *corev1.PersistentVolume {
+	bound := v.volumeOf(claim)
 	if bound == nil || !handover.VolumeStateOf(bound.Annotations).Blocks() {
 		return nil
 	}
@@ -54,7 +49,7 @@ func (v *verdict) blockedVolume(claim name) *corev1.PersistentVolume {
 }
 
 // claimData reports a directory that is missing, or may lack the last writes.
-func (v *verdict) claimData(c check, claim *corev1.PersistentVolumeClaim) {
+func claimData(v *view, c topic, claim *corev1.PersistentVolumeClaim) {
 	blocked := v.blockedVolume(name{Namespace: claim.Namespace, Name: claim.Name})
 	if blocked == nil {
 		return
@@ -67,7 +62,7 @@ func (v *verdict) claimData(c check, claim *corev1.PersistentVolumeClaim) {
 			"To go on with the present one, without the writes that it may lack, run `sheepctl volume accept %s/%s`"
 	}
 	remedy = fmt.Sprintf(remedy, claim.Namespace, claim.Name)
-	switch set := v.setWithData(nameOf(claim)); {
+	switch set := setWithData(v, nameOf(claim)); {
 	case set == nil:
 	case diverged:
 		remedy += ". But other members of " + set.String() + " have newer data: if they replicate it, " +
@@ -82,12 +77,12 @@ func (v *verdict) claimData(c check, claim *corev1.PersistentVolumeClaim) {
 	f.Effect = "no pod can start on it, and it is not backed up"
 }
 
-func (v *verdict) pendingClaim(c check, claim *corev1.PersistentVolumeClaim) {
+func pendingClaim(v *view, c topic, claim *corev1.PersistentVolumeClaim) {
 	className, reason := ptr.Deref(claim.Spec.StorageClassName, ""), v.latestWarning(claim.UID)
 	remedy := fmt.Sprintf("check its size, access modes and StorageClass with `sheepctl describe pvc %s -n %s`", claim.Name, claim.Namespace)
 	i := slices.IndexFunc(v.StorageClasses, func(class *storagev1.StorageClass) bool { return class.Name == className })
 	impliedLocal := i < 0 && className == "local-path"
-	mayWait := impliedLocal || v.Missing["storageclasses"] != nil || i >= 0 && ptr.Deref(v.StorageClasses[i].VolumeBindingMode, "") == storagev1.VolumeBindingWaitForFirstConsumer
+	mayWait := impliedLocal || v.missing(storageClassInput) != nil || i >= 0 && ptr.Deref(v.StorageClasses[i].VolumeBindingMode, "") == storagev1.VolumeBindingWaitForFirstConsumer
 	node := claim.Annotations[volume.AnnSelectedNode]
 	switch {
 	case mayWait && node == "" && reason == "" && claim.Spec.VolumeName == "":

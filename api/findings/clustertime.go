@@ -13,7 +13,7 @@ const clusterTimeWarning = 3 * time.Second
 
 // datesFollowClocks compares the cluster time, which dates objects, with the voters' wall clocks.
 // The machines' clocks can all be right while it is not.
-func (v *verdict) datesFollowClocks() {
+func datesFollowClocks(v *view, out *results) {
 	var offsets []time.Duration
 	for _, m := range v.Status.Members {
 		if m.ClockOffset != nil && m.Role != wire.RoleNonvoter {
@@ -29,7 +29,7 @@ func (v *verdict) datesFollowClocks() {
 	if other := offsets[(len(offsets)-1)/2]; other.Abs() > offset.Abs() {
 		offset = other
 	}
-	c, text := v.check("clock", "cluster"), fmt.Sprintf("the cluster time is %v from the voters' median", -offset)
+	c, text := out.about("cluster"), fmt.Sprintf("the cluster time is %v from the voters' median", -offset)
 	const remedy = "it follows within 10 s once most voters' clocks agree: correct them, and start the voters that are down. To go back, all servers must be upgraded"
 	switch {
 	case offset.Abs() > clockFailure:

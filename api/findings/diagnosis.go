@@ -21,13 +21,17 @@ const (
 // machine is a server or a node, with its response. That is empty unless it was asked.
 type machine struct {
 	Response
-	subject string
-	asked   bool
-	down    bool
+	// diagnosis is the part of the response that servers and nodes share.
+	diagnosis wire.Diagnosis
+	subject   string
+	asked     bool
+	down      bool
+	// outdated says that the leader has kept a server's diagnosis from before its silence.
+	outdated bool
 }
 
-func (v *verdict) machine(subject string) machine {
-	if r := v.Responses[subject]; r != nil {
+func machineOf(s *State, subject string) machine {
+	if r := s.Responses[subject]; r != nil {
 		return machine{Response: *r, subject: subject, asked: true}
 	}
 	return machine{subject: subject}
@@ -36,40 +40,82 @@ func (v *verdict) machine(subject string) machine {
 // responded reports whether there is a diagnosis.
 func (m *machine) responded() bool { return m.asked && m.Err == nil }
 
-// unchecked records the checks that lack the machine's response. One that is down has its own finding.
-func (v *verdict) unchecked(m *machine, checks ...string) {
+// topic begins a finding from the machine's diagnosis.
+func (m *machine) topic(out *results) topic {
+	c := out.about(m.subject)
+	c.outdated = m.outdated
+	return c
+}
+
+// unchecked records that the check lacks the machine's response. One that is down has its own finding.
+func (m *machine) unchecked(out *results) {
 	if m.Err != nil && !m.down {
-		v.unknown(m.subject, m.Err, checks...)
+		out.unknown(m.subject, m.Err)
 	}
 }
 
-func (v *verdict) kubeconfig() {
-	if c := v.Kubeconfig; c != nil {
-		v.certificate("kubeconfig", wire.Validity{NotBefore: c.NotBefore, NotAfter: c.NotAfter}, "copy admin.kubeconfig from a server again; the servers renew only their own copy")
+// respondingServers records the check as unknown for the other servers.
+func respondingServers(v *view, out *results) (responding []*server) {
+	for _, s := range v.servers {
+		if s.responded() {
+			responding = append(responding, s)
+		} else {
+			s.unchecked(out)
+		}
 	}
+	return responding
 }
 
-// common judges what servers and nodes both report.
-func (v *verdict) common(m *machine, d wire.Diagnosis) {
-	if errors.Is(m.Err, ErrOlder) {
-		v.builds["an older version"] = append(v.builds["an older version"], m.subject)
+// respondingNodes records the check as unknown for the other nodes.
+func respondingNodes(v *view, out *results) (responding []*node) {
+	if err := v.Missing["agents"]; err != nil {
+		out.unknown("all nodes", err)
 	}
-	if !m.responded() {
-		v.unchecked(m, "clock", "certificate", "version")
-		return
+	for _, n := range v.nodes {
+		if n.responded() {
+			responding = append(responding, n)
+		} else {
+			n.unchecked(out)
+		}
 	}
-	if d.Build != "" {
-		v.builds[d.Build] = append(v.builds[d.Build], m.subject)
-	}
-	v.certificate(m.subject, d.Certificate, "look for renewal errors in its log, and check its clock and free disk space")
-	if !m.Sent.IsZero() {
-		offset, spread := m.offset(d)
-		v.clock(m.subject, offset-v.reference, spread+v.spread)
-	}
+	return responding
 }
 
-func (v *verdict) clock(subject string, offset, spread time.Duration) {
-	c, text := v.check("clock", subject), fmt.Sprintf("%v from the servers' median (±%v)", offset.Round(time.Millisecond), spread.Round(time.Millisecond))
+func respondingMachines(v *view, out *results) (responding []*machine) {
+	for _, s := range respondingServers(v, out) {
+		responding = append(responding, &s.machine)
+	}
+	for _, n := range respondingNodes(v, out) {
+		responding = append(responding, &n.machine)
+	}
+	return responding
+}
+
+// fromStatus reports whether the server's clock and version come from the status, as they do for the leader.
+func (s *server) fromStatus() bool { return s.Sent.IsZero() && s.Err == nil }
+
+func checkClocks(v *view, out *results) {
+	if v.reference.Abs()-v.spread > clockWarning {
+		message := fmt.Sprintf("%v from the servers' median", -v.reference.Round(time.Millisecond))
+		out.about("this machine").add(Warning, message,
+			"turn on time synchronization here and on the servers: `timedatectl set-ntp true`")
+	}
+	for _, m := range respondingMachines(v, out) {
+		if !m.Sent.IsZero() {
+			offset, spread := m.offset()
+			judgeClock(m.topic(out), offset-v.reference, spread+v.spread)
+		}
+	}
+	for _, s := range v.servers {
+		if s.fromStatus() && s.ClockOffset != nil {
+			judgeClock(s.topic(out), time.Duration(*s.ClockOffset)*time.Millisecond, 0)
+		}
+	}
+	datesFollowClocks(v, out)
+}
+
+func judgeClock(c topic, offset, spread time.Duration) {
+	text := fmt.Sprintf("%v from the servers' median (±%v)", offset.Round(time.Millisecond), spread.Round(time.Millisecond))
 	const remedy = "turn on time synchronization: `timedatectl set-ntp true`"
 	switch least := offset.Abs() - spread; {
 	case least > clockFailure:
@@ -84,17 +130,18 @@ func (v *verdict) clock(subject string, offset, spread time.Duration) {
 }
 
 // offset is how far the machine's clock is ahead of the client's, computed as in NTP.
-func (m *machine) offset(d wire.Diagnosis) (offset, spread time.Duration) {
+func (m *machine) offset() (offset, spread time.Duration) {
+	d := m.diagnosis
 	spread = max(m.Received.Sub(m.Sent)-d.Sent.Sub(d.Received), 0) / 2
 	return d.Received.Sub(m.Sent.Add(spread)), spread
 }
 
 // findReference takes the median, so that one wrong clock, also the client's, blames no other.
-func (v *verdict) findReference() {
+func findReference(v *view) {
 	var samples [][]time.Duration
 	for _, s := range v.servers {
 		if s.responded() && !s.Sent.IsZero() {
-			offset, spread := s.offset(s.Server.Diagnosis)
+			offset, spread := s.offset()
 			samples = append(samples, []time.Duration{offset, spread})
 		}
 	}
@@ -106,16 +153,31 @@ func (v *verdict) findReference() {
 	}
 	slices.SortFunc(samples, slices.Compare)
 	v.reference, v.spread = samples[len(samples)/2][0], samples[len(samples)/2][1]
-	if v.reference.Abs()-v.spread > clockWarning {
-		v.check("clock", "this machine").add(Warning, fmt.Sprintf("%v from the servers' median", -v.reference.Round(time.Millisecond)),
-			"turn on time synchronization here and on the servers: `timedatectl set-ntp true`")
+}
+
+func checkCertificates(v *view, out *results) {
+	now := v.clusterTime()
+	if c := v.Kubeconfig; c != nil {
+		judgeValidity(out.about("kubeconfig"), wire.Validity{NotBefore: c.NotBefore, NotAfter: c.NotAfter}, now,
+			"copy admin.kubeconfig from a server again; the servers renew only their own copy")
+	}
+	if !hasStatus(v.State) {
+		return
+	}
+	for _, m := range respondingMachines(v, out) {
+		judgeValidity(m.topic(out), m.diagnosis.Certificate, now,
+			"look for renewal errors in its log, and check its clock and free disk space")
+	}
+	for _, s := range v.servers {
+		if end := s.Server.CA.NotAfter; s.responded() && end.Sub(now) < caWarning {
+			s.topic(out).variant("ca").add(Warning, "its CA certificate expires on "+end.Format(time.DateOnly),
+				"look for CA renewal errors in its log")
+		}
 	}
 }
 
-func (v *verdict) clusterTime() time.Time { return v.Now.Add(v.reference) }
-
-func (v *verdict) certificate(subject string, life wire.Validity, remedy string) {
-	c, now, end := v.check("certificate", subject), v.clusterTime(), life.NotAfter.UTC().Format(time.RFC3339)
+func judgeValidity(c topic, life wire.Validity, now time.Time, remedy string) {
+	end := life.NotAfter.UTC().Format(time.RFC3339)
 	switch {
 	case life.NotAfter.IsZero():
 		c.add(Unknown, "it reported no certificate", remedy)
@@ -130,21 +192,48 @@ func (v *verdict) certificate(subject string, life wire.Validity, remedy string)
 	}
 }
 
-func (v *verdict) versions() {
-	const remedy = "finish the upgrade with `sheepctl cluster upgrade`, or by hand: one server at a time, then the agents"
-	c := v.check("version", "cluster")
-	var groups []string
-	for _, build := range slices.Sorted(maps.Keys(v.builds)) {
-		groups = append(groups, fmt.Sprintf("%s on %s", build, some(v.builds[build])))
+// buildsOf returns the subjects of the machines, by their builds.
+func buildsOf(v *view) map[string][]string {
+	builds := map[string][]string{}
+	note := func(m *machine, build string) {
+		if errors.Is(m.Err, ErrOlder) {
+			build = "an older version"
+		} else if m.Err != nil {
+			return
+		}
+		if build != "" && !slices.Contains(builds[build], m.subject) {
+			builds[build] = append(builds[build], m.subject)
+		}
 	}
-	text := strings.Join(groups, "; ")
+	for _, s := range v.servers {
+		note(&s.machine, s.diagnosis.Build)
+		if s.fromStatus() {
+			note(&s.machine, s.Version)
+		}
+	}
+	for _, n := range v.nodes {
+		note(&n.machine, n.diagnosis.Build)
+	}
+	return builds
+}
+
+func checkVersions(v *view, out *results) {
+	const remedy = "finish the upgrade with `sheepctl cluster upgrade`, or by hand: one server at a time, then the agents"
+	respondingMachines(v, out)
+	builds := buildsOf(v)
+	var groups []string
+	for _, build := range slices.Sorted(maps.Keys(builds)) {
+		groups = append(groups, fmt.Sprintf("%s on %s", build, some(builds[build])))
+	}
+	c, text := out.about("cluster"), strings.Join(groups, "; ")
 	switch {
 	case len(groups) > 1:
-		c.add(Warning, "versions differ: "+text, remedy).Planned = true
+		f := c.add(Warning, "versions differ: "+text, remedy)
+		f.Planned, f.clue = true, mixedVersions{}
 	case v.Status.LevelNote != "":
 		f := c.add(Warning, fmt.Sprintf("command level %d: %s", v.Status.Level, v.Status.LevelNote), remedy)
 		f.Planned, f.CausedBy = true, v.firstDownServer()
-	case len(groups) == 1 && !slices.ContainsFunc(v.found, func(f *Finding) bool { return f.Check == "version" }): // none is unknown
+	case len(groups) == 1 && !out.hasProblems():
 		c.ok(text)
 	}
 }

@@ -1,8 +1,13 @@
 // Package findings is the cluster's one judgement of itself. Judge is a pure function from a State to
-// a Report. The leader runs it on a ticker; `sheepctl doctor`, the dashboard, drills, metrics and
+// a Report. The leader runs it on a ticker; `sheepctl doctor`, the dashboard, drills, the history, metrics and
 // notifications show its result, and none of them judges for itself.
 //
-// judge.go has the list of checks, and each check has a file. A check records what it finds, and may
-// name the finding that explains it; group.go then nests and ranks them. To add a check, add its
-// input to State, and a line to that list.
+// A judgement has four steps:
+//
+//  1. A loader fills the State with the Inputs that the checks declare (inputs.go).
+//  2. Each check reads a view of the State, and records its findings (checks.go). It sees no other check's findings.
+//  3. The chain links each finding to its cause (chain.go).
+//  4. Each finding goes under the end of its chain, and the ends are ranked (group.go).
+//
+// api/README.md has the recipe for a new check.
 package findings

@@ -21,19 +21,19 @@ import (
 
 // No list of known errors has the words of this one.
 const (
-	inner = "speak shepherd-link/1: open /x: bad luck"
-	chain = "a step fails: " + inner
+	inner      = "speak shepherd-link/1: open /x: bad luck"
+	errorChain = "a step fails: " + inner
 )
 
 // spoilers put the error into each input that can have one.
 func spoilers(t *testing.T) map[string]func(*State) {
-	err := errors.New(chain)
+	err := errors.New(errorChain)
 	pod := func(status string, event ...string) func(*State) {
 		return func(s *State) {
 			s.Pods[0].UID = "pod"
-			s.Pods[0].Status = *decode[corev1.PodStatus](t, strings.ReplaceAll(status, "CHAIN", `"`+chain+`"`))[0]
+			s.Pods[0].Status = *decode[corev1.PodStatus](t, strings.ReplaceAll(status, "CHAIN", `"`+errorChain+`"`))[0]
 			for _, reason := range event {
-				s.Warnings = []*corev1.Event{{InvolvedObject: corev1.ObjectReference{UID: "pod"}, Reason: reason, Message: chain}}
+				s.Warnings = []*corev1.Event{{InvolvedObject: corev1.ObjectReference{UID: "pod"}, Reason: reason, Message: errorChain}}
 			}
 		}
 	}
@@ -43,62 +43,62 @@ func spoilers(t *testing.T) map[string]func(*State) {
 		}
 	}
 	all := map[string]func(*State){
-		"a silent server":    func(s *State) { s.Status.Members[1] = wire.Member{Name: "s1", Detail: chain} },
-		"an unsound server":  func(s *State) { s.Status.Members[1] = wire.Member{Name: "s1", MaxLevel: 1, Detail: chain} },
+		"a silent server":    func(s *State) { s.Status.Members[1] = wire.Member{Name: "s1", Detail: errorChain} },
+		"an unsound server":  func(s *State) { s.Status.Members[1] = wire.Member{Name: "s1", MaxLevel: 1, Detail: errorChain} },
 		"a server's silence": func(s *State) { s.Responses["server/s1"].Err = err },
-		"its disk":           func(s *State) { s.server(1).Disk.Error = chain },
-		"its backups":        func(s *State) { s.server(1).Backup.Error = chain },
+		"its disk":           func(s *State) { s.server(1).Disk.Error = errorChain },
+		"its backups":        func(s *State) { s.server(1).Backup.Error = errorChain },
 		"its input": func(s *State) {
-			s.server(1).Reports = &wire.ServerReports{Inputs: []wire.InputDiagnosis{{Check: "oidc", Failed: true, Message: chain}}}
+			s.server(1).Reports = &wire.ServerReports{Inputs: []wire.InputDiagnosis{{Check: "oidc", Failed: true, Message: errorChain}}}
 		},
 		"its repair": func(s *State) {
-			s.server(1).Reports = &wire.ServerReports{Repairs: []wire.Repair{{Time: now, Cause: chain}}}
+			s.server(1).Reports = &wire.ServerReports{Repairs: []wire.Repair{{Time: now, Cause: errorChain}}}
 		},
 		"a target": func(s *State) {
-			s.Backups = decode[Backups](t, `{problems: [{failed: true, message: "`+chain+`"}]}`)[0]
+			s.Backups = decode[Backups](t, `{problems: [{failed: true, message: "`+errorChain+`"}]}`)[0]
 		},
 		"a node's silence": func(s *State) { s.Responses["node/w0"].Err = err },
 		"its readiness": func(s *State) {
-			s.Nodes[0].Status.Conditions[0] = corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionFalse, Message: chain}
+			s.Nodes[0].Status.Conditions[0] = corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionFalse, Message: errorChain}
 		},
 		"its problem": func(s *State) {
-			problem := corev1.NodeCondition{Type: "X", Status: corev1.ConditionTrue, Reason: problemReason, Message: chain}
+			problem := corev1.NodeCondition{Type: "X", Status: corev1.ConditionTrue, Reason: problemReason, Message: errorChain}
 			s.Nodes[0].Status.Conditions = append(s.Nodes[0].Status.Conditions, problem)
 		},
-		"its DNS": func(s *State) { s.node(0).ClusterDNS = wire.Probe{Failed: true, Detail: chain} },
+		"its DNS": func(s *State) { s.node(0).ClusterDNS = wire.Probe{Failed: true, Detail: errorChain} },
 		"its peer": func(s *State) {
 			s.node(0).Peers[0] = wire.Probe{Target: "w1", Failed: true, Detail: "no route (" + inner + ")"}
 		},
-		"its peers": func(s *State) { s.node(0).Peers, s.node(0).PeersError = nil, chain },
+		"its peers": func(s *State) { s.node(0).Peers, s.node(0).PeersError = nil, errorChain },
 		"its usage": func(s *State) { s.Usage = map[string]Usage{"w0": {Err: err}} },
 		"its disks": func(s *State) {
-			s.Usage = map[string]Usage{"w0": {NodeUsage: &wire.NodeUsage{Disks: []wire.DiskUsage{{Space: wire.Space{Error: chain}}}}}}
+			s.Usage = map[string]Usage{"w0": {NodeUsage: &wire.NodeUsage{Disks: []wire.DiskUsage{{Space: wire.Space{Error: errorChain}}}}}}
 		},
-		"a probe":    func(s *State) { s.Probes[siteURL] = Probe{Error: chain, Reached: true} },
-		"a check":    func(s *State) { s.Probes[siteURL] = Probe{Error: chain, Unverified: true} },
-		"a redirect": func(s *State) { s.Probes[siteURL] = Probe{Error: chain, Misrouted: true} },
+		"a probe":    func(s *State) { s.Probes[siteURL] = Probe{Error: errorChain, Reached: true} },
+		"a check":    func(s *State) { s.Probes[siteURL] = Probe{Error: errorChain, Unverified: true} },
+		"a redirect": func(s *State) { s.Probes[siteURL] = Probe{Error: errorChain, Misrouted: true} },
 		"a certificate": func(s *State) {
 			s.Ingresses[0].Spec.TLS = []networkingv1.IngressTLS{{SecretName: "tls"}}
 			s.Certificate = func(string, string) (*x509.Certificate, error) { return nil, err }
 		},
 		"a load balancer": func(s *State) {
 			s.Services[0].Spec.Type = corev1.ServiceTypeLoadBalancer
-			s.Warnings = []*corev1.Event{{Message: chain}}
+			s.Warnings = []*corev1.Event{{Message: errorChain}}
 		},
 		"a claim": func(s *State) {
 			s.Claims = decode[corev1.PersistentVolumeClaim](t, `{status: {phase: Pending}}`)
-			s.Warnings = []*corev1.Event{{Message: chain}}
+			s.Warnings = []*corev1.Event{{Message: errorChain}}
 		},
 		"an attachment": func(s *State) {
-			s.Attachments = decode[storagev1.VolumeAttachment](t, `{status: {attachError: {message: "`+chain+`"}}}`)
+			s.Attachments = decode[storagev1.VolumeAttachment](t, `{status: {attachError: {message: "`+errorChain+`"}}}`)
 		},
-		"a notification":  func(s *State) { s.FailingTargets = []FailingTarget{{Error: chain}} },
-		"a volume backup": backups(volumebackup.Claim{Error: chain}),
-		"restic":          backups(volumebackup.Claim{NoRestic: true, Error: chain}),
-		"its retention":   backups(volumebackup.Claim{Warning: chain}),
-		"its trial":       backups(volumebackup.Claim{RestoreError: chain}),
+		"a notification":  func(s *State) { s.FailingTargets = []FailingTarget{{Error: errorChain}} },
+		"a volume backup": backups(volumebackup.Claim{Error: errorChain}),
+		"restic":          backups(volumebackup.Claim{NoRestic: true, Error: errorChain}),
+		"its retention":   backups(volumebackup.Claim{Warning: errorChain}),
+		"its trial":       backups(volumebackup.Claim{RestoreError: errorChain}),
 		"a volume restore": func(s *State) {
-			s.VolumeBackups = &volumebackup.Status{Restores: []volumebackup.Restore{{Error: chain}}}
+			s.VolumeBackups = &volumebackup.Status{Restores: []volumebackup.Restore{{Error: errorChain}}}
 		},
 		"a pull":        pod(`{containerStatuses: [{state: {waiting: {reason: ErrImagePull, message: CHAIN}}}]}`),
 		"a start":       pod(`{containerStatuses: [{state: {waiting: {reason: CreateContainerError, message: CHAIN}}}]}`),

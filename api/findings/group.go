@@ -13,6 +13,9 @@ const (
 	rankOther
 )
 
+// longestChain limits how many links are followed.
+const longestChain = 16
+
 var severity = map[Status]int{Warning: 1, Unknown: 2, Failed: 3}
 
 func worstFirst(a, b Finding) int {
@@ -55,7 +58,6 @@ func group(found []*Finding) (problems, passed []Finding) {
 
 // rootOf takes a finding in a circle of causes as its own.
 func rootOf(f *Finding, byKey map[string]*Finding) *Finding {
-	const longestChain = 8
 	root := f
 	for range longestChain {
 		next := byKey[root.CausedBy]

@@ -14,10 +14,16 @@ import (
 // listedImages is how many of its images a Node lists. One with a full list may have others.
 const listedImages = 50
 
-// importedImages finds those with at most one copy on the nodes that are up. No registry has them.
-func (v *verdict) importedImages() {
+// importedImage is one that has at most one copy on the nodes that are up. No registry has it.
+type importedImage struct {
+	name string
+	// up and down are the nodes with a copy.
+	up, down []string
+}
+
+func listImported(v *view) (scarce []importedImage) {
 	if len(v.nodes) < 2 {
-		return
+		return nil
 	}
 	holders := map[string][]*node{} // by short name
 	for line := range strings.FieldsSeq(v.ImportedImages) {
@@ -34,7 +40,7 @@ func (v *verdict) importedImages() {
 		}
 	}
 	if len(holders) == 0 {
-		return
+		return nil
 	}
 	unsure := map[*node]bool{}
 	for _, n := range v.nodes {
@@ -50,38 +56,53 @@ func (v *verdict) importedImages() {
 			}
 		}
 	}
-	v.soleImages = map[string][]string{}
-	for _, image := range slices.Sorted(maps.Keys(holders)) {
-		v.copiesOf(image, holders[image], unsure)
+	for _, name := range slices.Sorted(maps.Keys(holders)) {
+		if image, isScarce := copiesOf(name, holders[name], unsure); isScarce {
+			scarce = append(scarce, image)
+		}
 	}
+	return scarce
 }
 
-func (v *verdict) copiesOf(image string, holders []*node, unsure map[*node]bool) {
-	var up, down []string
+func copiesOf(name string, holders []*node, unsure map[*node]bool) (image importedImage, isScarce bool) {
+	image.name = name
 	unlisted := len(unsure)
 	for _, n := range holders {
 		if unsure[n] {
 			unlisted--
 		}
 		if n.down {
-			down = append(down, n.object.Name)
+			image.down = append(image.down, n.object.Name)
 		} else {
-			up = append(up, n.object.Name)
+			image.up = append(image.up, n.object.Name)
 		}
 	}
-	if len(holders) == 0 || len(up)+unlisted > 1 || len(up) == 0 && unlisted > 0 {
-		return
+	return image, len(holders) > 0 && unlisted == 0 && len(image.up) <= 1
+}
+
+// soleImages returns the names of the images that depend on one node, by that node.
+func soleImages(v *view) map[string][]string {
+	byNode := map[string][]string{}
+	for _, image := range v.images() {
+		node := slices.Concat(image.up, image.down)[0]
+		byNode[node] = append(byNode[node], image.name)
 	}
-	c, remedy := v.check("image", "image/"+image), "send it to every node with `sheepctl image import FILE --all-nodes`"
-	if len(down) > 0 {
-		c = c.causedBy(v.downKey(down[0]))
+	return byNode
+}
+
+func checkImages(v *view, out *results) {
+	const remedy = "send it to every node with `sheepctl image import FILE --all-nodes`"
+	for _, image := range v.images() {
+		c := out.about("image/" + image.name)
+		if len(image.down) > 0 {
+			c = c.causedBy(v.downKey(image.down[0]))
+		}
+		if len(image.up) == 0 {
+			f := c.add(Warning, "its only copies are on nodes that are down: "+some(image.down), remedy)
+			f.Effect = "no pod can start with it"
+			continue
+		}
+		f := c.add(Warning, fmt.Sprintf("node %s has its only copy", image.up[0]), remedy)
+		f.Effect, f.Planned = "if that node is lost, no pod can start with it", v.Maintenance
 	}
-	if len(up) == 0 {
-		v.soleImages[down[0]] = append(v.soleImages[down[0]], image)
-		c.add(Warning, "its only copies are on nodes that are down: "+some(down), remedy).Effect = "no pod can start with it"
-		return
-	}
-	v.soleImages[up[0]] = append(v.soleImages[up[0]], image)
-	f := c.add(Warning, fmt.Sprintf("node %s has its only copy", up[0]), remedy)
-	f.Effect, f.Planned = "if that node is lost, no pod can start with it", v.Maintenance
 }

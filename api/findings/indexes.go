@@ -50,12 +50,21 @@ func byName[T metav1.Object](index *map[name]T, objects []T) map[name]T {
 	return *index
 }
 
-func (v *verdict) pod(namespace, pod string) *corev1.Pod {
+func (v *view) pod(namespace, pod string) *corev1.Pod {
 	return byName(&v.podsByName, v.Pods)[name{Namespace: namespace, Name: pod}]
 }
 
-func (v *verdict) service(namespace, service string) *corev1.Service {
+func (v *view) service(namespace, service string) *corev1.Service {
 	return byName(&v.services, v.Services)[name{Namespace: namespace, Name: service}]
+}
+
+// volumeOf returns the volume of a claim, or nil.
+func (v *view) volumeOf(claim name) *corev1.PersistentVolume {
+	c := byName(&v.claims, v.Claims)[claim]
+	if c == nil {
+		return nil
+	}
+	return byName(&v.volumes, v.Volumes)[name{Name: c.Spec.VolumeName}]
 }
 
 // byLabel holds objects by namespace and label key, and then by value.
@@ -91,7 +100,7 @@ func (index byLabel[T]) selectedBy(s *corev1.Service, labelsOf func(T) map[strin
 	return selected
 }
 
-func (v *verdict) podsOf(s *corev1.Service) []*corev1.Pod {
+func (v *view) podsOf(s *corev1.Service) []*corev1.Pod {
 	if v.podsByLabel == nil {
 		v.podsByLabel = byLabel[*corev1.Pod]{}
 		for _, p := range v.Pods {
@@ -102,7 +111,7 @@ func (v *verdict) podsOf(s *corev1.Service) []*corev1.Pod {
 }
 
 // idleWorkloadOf returns a workload without a ready pod whose pods the Service would select, or nil.
-func (v *verdict) idleWorkloadOf(s *corev1.Service) *Workload {
+func (v *view) idleWorkloadOf(s *corev1.Service) *Workload {
 	labelsOf := func(c *Controller) map[string]string { return c.Spec.Template.Metadata.Labels }
 	if v.idleByLabel == nil {
 		v.idleByLabel = byLabel[*Controller]{}
@@ -118,7 +127,7 @@ func (v *verdict) idleWorkloadOf(s *corev1.Service) *Workload {
 	return nil
 }
 
-func (v *verdict) readyEndpoints(namespace, service string) []*discoveryv1.Endpoint {
+func (v *view) readyEndpoints(namespace, service string) []*discoveryv1.Endpoint {
 	if v.endpoints == nil {
 		v.endpoints = map[name][]*discoveryv1.Endpoint{}
 		for _, slice := range v.EndpointSlices {
@@ -135,7 +144,7 @@ func (v *verdict) readyEndpoints(namespace, service string) []*discoveryv1.Endpo
 	return v.endpoints[name{Namespace: namespace, Name: service}]
 }
 
-func (v *verdict) slicesOf(service name) []*discoveryv1.EndpointSlice {
+func (v *view) slicesOf(service name) []*discoveryv1.EndpointSlice {
 	if v.endpointSlices == nil {
 		v.endpointSlices = map[name][]*discoveryv1.EndpointSlice{}
 		for _, slice := range v.EndpointSlices {
@@ -149,7 +158,7 @@ func (v *verdict) slicesOf(service name) []*discoveryv1.EndpointSlice {
 func eventTime(e *corev1.Event) time.Time { return later(e.LastTimestamp.Time, e.EventTime.Time) }
 
 // latestWarning returns the message of the newest warning about an object, or "".
-func (v *verdict) latestWarning(uid types.UID) string {
+func (v *view) latestWarning(uid types.UID) string {
 	if v.warnings == nil {
 		v.warnings = map[types.UID]*corev1.Event{}
 		for _, e := range v.Warnings {
@@ -165,7 +174,7 @@ func (v *verdict) latestWarning(uid types.UID) string {
 }
 
 // nodesOfClaims returns the node of each claim that is bound to a local volume.
-func (v *verdict) nodesOfClaims() map[name]string {
+func (v *view) nodesOfClaims() map[name]string {
 	if v.localVolumes == nil {
 		v.localVolumes = map[name]string{}
 		hostnames := map[string]string{}

@@ -28,8 +28,8 @@ func (c costs) add(machine, kind, subject string, lasting bool, format string, a
 	}
 }
 
-// allMachines works out what the loss of each one costs. It adds no findings: most clusters accept some.
-func (v *verdict) allMachines() {
+// listMachines works out what the loss of each one costs. That is no finding: most clusters accept some.
+func listMachines(v *view) (machines []Machine) {
 	c := costs{}
 	for _, n := range v.nodes {
 		c[n.object.Name] = &Machine{Name: n.object.Name, Node: true, Down: n.down}
@@ -44,25 +44,28 @@ func (v *verdict) allMachines() {
 			c.add(s.Name, "quorum", "cluster", true, "the servers lose their quorum, so %s", noLeaderEffect)
 		}
 	}
-	named := v.costOfVolumes(c)
-	v.costOfMembers(c, named)
-	v.costOfReplicas(c, named)
-	v.costOfSoleCopies(c)
-	v.costOfAddresses(c)
-	for node, images := range v.soleImages {
+	named := costOfVolumes(v, c)
+	costOfMembers(v, c, named)
+	costOfReplicas(v, c, named)
+	costOfSoleCopies(v, c)
+	costOfAddresses(v, c)
+	for node, images := range soleImages(v) {
 		c.add(node, "image", "image/"+images[0], true, "it has the only copy of the imported image(s) %s", some(images))
 	}
-	for _, s := range v.shortages {
-		c.add(s.Node, "capacity", "node/"+s.Node, true, "%d pod(s) of %s fit on no other node", s.Pods, some(s.Workloads))
+	if forecast := v.loss.forecast; forecast != nil {
+		for _, s := range forecast.shortages {
+			c.add(s.Node, "capacity", "node/"+s.Node, true, "%d pod(s) of %s fit on no other node", s.Pods, some(s.Workloads))
+		}
 	}
 	for _, m := range c {
 		slices.SortFunc(m.Losses, compareLosses)
 		m.Losses = orEmpty(m.Losses)
-		v.machines = append(v.machines, *m)
+		machines = append(machines, *m)
 	}
-	slices.SortFunc(v.machines, func(a, b Machine) int {
+	slices.SortFunc(machines, func(a, b Machine) int {
 		return cmp.Or(weight(a.Losses)-weight(b.Losses), cmp.Compare(a.Name, b.Name))
 	})
+	return machines
 }
 
 func compareLosses(a, b Loss) int {
@@ -80,9 +83,9 @@ func weight(losses []Loss) int {
 	return len(lossKinds) + slices.Index(lossKinds, losses[0].Kind)
 }
 
-func (v *verdict) lastingLosses(machine string) (messages []string) {
-	if i := slices.IndexFunc(v.machines, func(m Machine) bool { return m.Name == machine }); i >= 0 {
-		for _, loss := range v.machines[i].Losses {
+func lastingLosses(v *view, machine string) (messages []string) {
+	if i := slices.IndexFunc(v.machines(), func(m Machine) bool { return m.Name == machine }); i >= 0 {
+		for _, loss := range v.machines()[i].Losses {
 			if loss.Lasting {
 				messages = append(messages, loss.Message)
 			}
@@ -92,7 +95,7 @@ func (v *verdict) lastingLosses(machine string) (messages []string) {
 }
 
 // ownerOf names the workload of a pod.
-func (v *verdict) ownerOf(p *corev1.Pod) string {
+func (v *view) ownerOf(p *corev1.Pod) string {
 	if w := v.workloads.Of(p); w != nil {
 		return subjectOfWorkload(w)
 	}
@@ -104,7 +107,7 @@ func (v *verdict) ownerOf(p *corev1.Pod) string {
 
 // costOfVolumes finds the data on local volumes, and returns the workloads that it has named. An ephemeral
 // volume is no loss, because it ends with its pod in any case.
-func (v *verdict) costOfVolumes(c costs) (named map[string]bool) {
+func costOfVolumes(v *view, c costs) (named map[string]bool) {
 	local, users := v.nodesOfClaims(), map[name]map[string]bool{}
 	named = map[string]bool{}
 	ephemeral := map[name]bool{}
@@ -139,7 +142,7 @@ func (v *verdict) costOfVolumes(c costs) (named map[string]bool) {
 }
 
 // costOfReplicas finds the workloads that serve from one node only.
-func (v *verdict) costOfReplicas(c costs, named map[string]bool) {
+func costOfReplicas(v *view, c costs, named map[string]bool) {
 	type placed struct {
 		pod    *corev1.Pod
 		count  int
@@ -170,12 +173,12 @@ func (v *verdict) costOfReplicas(c costs, named map[string]bool) {
 			continue
 		}
 		if subject := v.ownerOf(at.pod); !named[subject] {
-			v.costOfWorkload(c, subject, at.pod, at.count)
+			costOfWorkload(v, c, subject, at.pod, at.count)
 		}
 	}
 }
 
-func (v *verdict) costOfWorkload(c costs, subject string, p *corev1.Pod, count int) {
+func costOfWorkload(v *view, c costs, subject string, p *corev1.Pod, count int) {
 	node, owner, has := p.Spec.NodeName, metav1.GetControllerOfNoCopy(p), subject+" has its only pod here"
 	if count > 1 {
 		has = fmt.Sprintf("%s has all its %d pods here", subject, count)
@@ -185,9 +188,9 @@ func (v *verdict) costOfWorkload(c costs, subject string, p *corev1.Pod, count i
 		c.add(node, "volume", subject, true, "%s keeps its data in the hostPath %s of this machine", subject, path)
 	case owner == nil:
 		c.add(node, "pinned", subject, true, "%s has no controller that would replace it", subject)
-	case len(v.nodes) == 1 || v.placement != nil && v.placement.Pinned(p):
+	case len(v.nodes) == 1 || v.loss.placement != nil && v.loss.placement.Pinned(p):
 		c.add(node, "pinned", subject, true, "%s, and no other node may take it", has)
-	case resource.FenceAfter(p) == 0 && !v.isReplicated(p) && (owner.Kind == "StatefulSet" || v.holdsSingleNodeDisk(p)):
+	case resource.FenceAfter(p) == 0 && !v.isReplicated(p) && (owner.Kind == "StatefulSet" || holdsSingleNodeDisk(v, p)):
 		c.add(node, "replica", subject, true, "%s, and is down until the machine returns or is declared off", has)
 	default:
 		c.add(node, "replica", subject, false, "%s, and is down until another node has started one", has)
@@ -195,7 +198,7 @@ func (v *verdict) costOfWorkload(c costs, subject string, p *corev1.Pod, count i
 }
 
 // holdsSingleNodeDisk reports whether the pod has a CSI volume that stays with a lost node.
-func (v *verdict) holdsSingleNodeDisk(p *corev1.Pod) bool {
+func holdsSingleNodeDisk(v *view, p *corev1.Pod) bool {
 	return slices.ContainsFunc(wire.PersistentClaims(p), func(claimName string) bool {
 		claim := byName(&v.claims, v.Claims)[name{Namespace: p.Namespace, Name: claimName}]
 		if claim == nil {
@@ -207,7 +210,7 @@ func (v *verdict) holdsSingleNodeDisk(p *corev1.Pod) bool {
 	})
 }
 
-func (v *verdict) costOfAddresses(c costs) {
+func costOfAddresses(v *view, c costs) {
 	owners := map[string]string{}
 	for _, n := range v.Nodes {
 		for _, a := range wire.AddressesOf(n) {
@@ -228,7 +231,7 @@ func (v *verdict) costOfAddresses(c costs) {
 			shared[owners[a]] = true
 		}
 	}
-	for _, s := range v.sites {
+	for _, s := range v.published().sites {
 		publish(s.label(), s.Addresses)
 	}
 	for _, s := range v.Services {

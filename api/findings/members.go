@@ -28,7 +28,7 @@ type memberships struct {
 	byClaim map[name]placedSet
 }
 
-func (v *verdict) sets() *memberships {
+func (v *view) sets() *memberships {
 	if v.memberships != nil {
 		return v.memberships
 	}
@@ -46,7 +46,7 @@ func (v *verdict) sets() *memberships {
 	for _, set := range members.Find(objects) {
 		placed := placedSet{Set: set, byNode: map[string][]*members.Member{}}
 		for _, m := range set.Members {
-			if node := v.nodeOfMember(set, m); node != "" {
+			if node := nodeOfMember(v, set, m); node != "" {
 				placed.byNode[node] = append(placed.byNode[node], m)
 			}
 			for _, claim := range m.Claims {
@@ -59,7 +59,7 @@ func (v *verdict) sets() *memberships {
 }
 
 // nodeOfMember returns the node of a member's local volume, or else that of its pod, or "".
-func (v *verdict) nodeOfMember(set *members.Set, m *members.Member) string {
+func nodeOfMember(v *view, set *members.Set, m *members.Member) string {
 	for _, claim := range m.Claims {
 		if node := v.nodesOfClaims()[name{Namespace: set.Namespace, Name: claim}]; node != "" {
 			return node
@@ -78,9 +78,9 @@ func (s placedSet) workload() nodeloss.Workload {
 	return nodeloss.Workload{Kind: s.Owner.Kind, Namespace: s.Namespace, Name: s.Owner.Name}
 }
 
-// checkSet is for findings about a whole set. No surface shows an operator's object, so those lead to a pod.
-func (v *verdict) checkSet(name string, s placedSet) check {
-	c := v.checkOwner(name, s.workload())
+// aboutSet is for findings about a whole set. No surface shows an operator's object, so those lead to a pod.
+func (r *results) aboutSet(s placedSet) topic {
+	c := r.aboutOwner(s.workload())
 	if c.of.Resource == "pods" {
 		c.of.Name = s.Members[slices.IndexFunc(s.Members, func(m *members.Member) bool { return m.Pod != nil })].Name
 	}
@@ -95,10 +95,10 @@ func (s placedSet) need() string {
 	return fmt.Sprintf("a majority is %d", s.Needed)
 }
 
-func (v *verdict) isSpreadMember(claim name) bool { return v.sets().byClaim[claim].isSpread() }
+func (v *view) isSpreadMember(claim name) bool { return v.sets().byClaim[claim].isSpread() }
 
 // setWithData returns the set of a member's claim if another member has its data, or nil.
-func (v *verdict) setWithData(claim name) *members.Set {
+func setWithData(v *view, claim name) *members.Set {
 	set := v.sets().byClaim[claim].Set
 	isBlocked := func(other string) bool { return v.blockedVolume(name{Namespace: claim.Namespace, Name: other}) != nil }
 	if set == nil || !set.HasData(isBlocked) {
@@ -108,7 +108,7 @@ func (v *verdict) setWithData(claim name) *members.Set {
 }
 
 // costOfMembers says what each set keeps without a node, and adds the sets' workloads to named.
-func (v *verdict) costOfMembers(c costs, named map[string]bool) {
+func costOfMembers(v *view, c costs, named map[string]bool) {
 	for _, s := range v.sets().sets {
 		if !s.isSpread() {
 			continue
@@ -126,13 +126,13 @@ func (v *verdict) costOfMembers(c costs, named map[string]bool) {
 			}
 		}
 		for node := range s.byNode {
-			v.costOfSet(c, s, node, total-serving[node])
+			costOfSet(v, c, s, node, total-serving[node])
 		}
 	}
 }
 
 // costOfSet takes the number of members that serve on the other nodes.
-func (v *verdict) costOfSet(c costs, s placedSet, node string, kept int) {
+func costOfSet(v *view, c costs, s placedSet, node string, kept int) {
 	verb := "would keep"
 	if m := c[node]; m != nil && m.Down {
 		verb = "keeps"
@@ -143,7 +143,7 @@ func (v *verdict) costOfSet(c costs, s placedSet, node string, kept int) {
 		c.add(node, "member", s.String(), false, "%s, which its budget allows", keeps)
 	case kept >= s.Needed:
 		c.add(node, "member", s.String(), false, "%s, which is enough if they replicate their data", keeps)
-	case kept+v.countReplaced(s, node) >= s.Needed:
+	case kept+countReplaced(v, s, node) >= s.Needed:
 		c.add(node, "member", s.String(), false, "%s until another node has started the rest, and %s", keeps, s.need())
 	default:
 		c.add(node, "member", s.String(), true, "%s, and %s", keeps, s.need())
@@ -151,7 +151,7 @@ func (v *verdict) costOfSet(c costs, s placedSet, node string, kept int) {
 }
 
 // countReplaced counts the members of a node that would start on another one without the operator's help.
-func (v *verdict) countReplaced(s placedSet, node string) (n int) {
+func countReplaced(v *view, s placedSet, node string) (n int) {
 	isLocal := func(claim string) bool { return v.nodesOfClaims()[name{Namespace: s.Namespace, Name: claim}] != "" }
 	for _, m := range s.byNode[node] {
 		if m.Pod == nil || slices.ContainsFunc(m.Claims, isLocal) {
@@ -166,9 +166,9 @@ func (v *verdict) countReplaced(s placedSet, node string) (n int) {
 
 // spreadOfMembers reports the sets that would not survive the loss of a node, if the move of a local volume
 // helps. It returns those sets.
-func (v *verdict) spreadOfMembers() map[nodeloss.Workload]bool {
+func spreadOfMembers(v *view, out *results) map[nodeloss.Workload]bool {
 	crowded := map[nodeloss.Workload]bool{}
-	if v.Missing["poddisruptionbudgets"] != nil { // a budget may allow the loss, or forbid the move
+	if v.missing(budgetInput) != nil { // a budget may allow the loss, or forbid the move
 		return crowded
 	}
 	for _, s := range v.sets().sets {
@@ -178,13 +178,13 @@ func (v *verdict) spreadOfMembers() map[nodeloss.Workload]bool {
 			if own < 2 || kept >= s.Needed {
 				continue
 			}
-			remedy := v.moveFrom(s, node)
+			remedy := moveFrom(v, s, node)
 			if remedy == "" {
 				continue
 			}
 			message := fmt.Sprintf("%d of its %d members are bound to node %s by their local volumes",
 				own, len(s.Members), node)
-			f := v.checkSet("spread", s).add(Warning, message, remedy)
+			f := out.aboutSet(s).add(Warning, message, remedy)
 			f.Effect = fmt.Sprintf("without that node it keeps %d, and %s", kept, s.need())
 			crowded[s.workload()] = true
 			break
@@ -194,14 +194,14 @@ func (v *verdict) spreadOfMembers() map[nodeloss.Workload]bool {
 }
 
 // moveFrom returns the advice that takes a member of a node to one with fewer members, or "".
-func (v *verdict) moveFrom(s placedSet, node string) string {
+func moveFrom(v *view, s placedSet, node string) string {
 	own := s.byNode[node]
 	for _, m := range slices.Backward(own) {
-		claim := v.localClaimOf(s, m)
+		claim := localClaimOf(v, s, m)
 		if claim == "" || m.Pod == nil || m.Unevictable {
 			continue
 		}
-		target := v.targetFor(s, m, len(own)-2)
+		target := targetFor(v, s, m, len(own)-2)
 		if target == nil {
 			return "" // the members have the same constraints
 		}
@@ -215,7 +215,7 @@ func (v *verdict) moveFrom(s placedSet, node string) string {
 }
 
 // localClaimOf returns NAMESPACE/NAME of a member's claim that `volume move` takes, or "".
-func (v *verdict) localClaimOf(s placedSet, m *members.Member) string {
+func localClaimOf(v *view, s placedSet, m *members.Member) string {
 	for _, own := range m.Claims {
 		claim := byName(&v.claims, v.Claims)[name{Namespace: s.Namespace, Name: own}]
 		if claim == nil {
@@ -230,7 +230,7 @@ func (v *verdict) localClaimOf(s placedSet, m *members.Member) string {
 }
 
 // targetFor returns a node that is up, suits a member's pod, and has at most so many members. It may be cordoned.
-func (v *verdict) targetFor(s placedSet, m *members.Member, most int) (best *corev1.Node) {
+func targetFor(v *view, s placedSet, m *members.Member, most int) (best *corev1.Node) {
 	rank := func(n *corev1.Node) int {
 		if n.Spec.Unschedulable {
 			return 2*len(s.byNode[n.Name]) + 1
@@ -248,7 +248,7 @@ func (v *verdict) targetFor(s placedSet, m *members.Member, most int) (best *cor
 }
 
 // backupsOfMembers reports each set whose newest backups do not show one instant.
-func (v *verdict) backupsOfMembers() {
+func backupsOfMembers(v *view, out *results) {
 	reported := map[*members.Set]bool{}
 	for _, claim := range v.VolumeBackups.Claims {
 		if claim.Apart == "" || claim.OptedOut || !v.VolumeBackups.Enabled {
@@ -259,7 +259,7 @@ func (v *verdict) backupsOfMembers() {
 			continue
 		}
 		reported[s.Set] = true
-		c := v.checkSet(volumeBackupCheck, s).variant("apart").because(claim.Apart)
+		c := out.aboutSet(s).variant("apart").because(claim.Apart)
 		for _, node := range slices.Sorted(maps.Keys(s.byNode)) {
 			if key := v.downKey(node); key != "" {
 				c = c.causedBy(key)

@@ -13,16 +13,16 @@ import (
 	"github.com/shepherd-project/shepherd/api/routetable"
 )
 
-// namedPath returns what the owner lets a check request behind a site's guard. backend is that of its URL.
-func (v *verdict) namedPath(s *site, backend string) routetable.NamedPath {
+// namedPathOf returns what the owner lets a check request behind a site's guard. backend is that of its URL.
+func namedPathOf(v *view, s *site, routes *ingress.Result, backend string) routetable.NamedPath {
 	if s.Front == routetable.FrontNamed {
 		return routetable.NamedPath{URL: true}
 	}
-	port, known := v.routes.Backends[backend]
+	port, known := routes.Backends[backend]
 	if s.Front != routetable.FrontGuard || !known || port.Service.Namespace != s.Namespace {
 		return routetable.NamedPath{}
 	}
-	if path := v.commonReadinessPath(port); path != "" {
+	if path := commonReadinessPath(v, port); path != "" {
 		return routetable.NamedPath{Readiness: path, Backend: backend}
 	}
 	return routetable.NamedPath{}
@@ -30,7 +30,7 @@ func (v *verdict) namedPath(s *site, backend string) routetable.NamedPath {
 
 // commonReadinessPath returns the path that the readiness probes of all pods behind a Service's port request
 // at that port, or "".
-func (v *verdict) commonReadinessPath(port ingress.ServicePort) (common string) {
+func commonReadinessPath(v *view, port ingress.ServicePort) (common string) {
 	isPort := func(p discoveryv1.EndpointPort) bool { return p.Port != nil && ptr.Deref(p.Name, "") == port.PortName }
 	for _, slice := range v.slicesOf(port.Service) {
 		at := slices.IndexFunc(slice.Ports, isPort)

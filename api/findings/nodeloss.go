@@ -17,42 +17,53 @@ import (
 // maxShortages is how many nodes get a finding of their own. Each one costs a search of all the others.
 const maxShortages = 10
 
-// nodeLoss adds nothing for a single node: its owner knows what its loss costs.
-func (v *verdict) nodeLoss() {
-	if v.lacks([]string{"nodes", "pods"}, "spread", "capacity") || len(v.nodes) < 2 {
-		return
+// nodeLoss is what the loss of a node would cost. It is zero for a single node, whose owner knows that.
+type nodeLoss struct {
+	placement *nodeloss.Cluster // has no pods
+	forecast  *lossForecast
+	err       error // why there is no forecast
+}
+
+// forecastNodeLoss takes the forecast of the previous report, or nil.
+func forecastNodeLoss(v *view, cached *lossForecast) (loss nodeLoss) {
+	if v.missing(nodeInput, podInput) != nil || len(v.nodes) < 2 || len(v.downNodes) == len(v.nodes) {
+		return loss
 	}
-	var up, down []*corev1.Node
+	in := lossInput{pods: v.Pods, volumes: v.Volumes, controllers: v.Controllers}
 	for _, n := range v.nodes {
 		if n.down {
-			down = append(down, n.object)
+			in.down = append(in.down, n.object)
 		} else {
-			up = append(up, n.object)
+			in.up = append(in.up, n.object)
 		}
 	}
-	if len(up) == 0 {
-		return
+	loss.placement = in.emptyCluster()
+	if cached != nil && cached.serves(in, v.Now) {
+		loss.forecast = cached
+		return loss
 	}
-	in := lossInput{up: up, down: down, pods: v.Pods, volumes: v.Volumes, controllers: v.Controllers}
-	v.placement = in.emptyCluster()
-	v.forecast = v.cached
-	if v.forecast == nil || !v.forecast.serves(in, v.Now) {
-		var err error
-		if v.forecast, err = forecastLosses(in, v.keptByOwner()); err != nil {
-			v.unknown("cluster", err, "spread", "capacity")
+	if loss.forecast, loss.err = forecastLosses(in, keptByOwner(v)); loss.err == nil {
+		loss.forecast.made = v.Now
+	}
+	return loss
+}
+
+// fromForecast makes a check of a function that needs the forecast. A node that is down explains its findings.
+func fromForecast(judge func(*view, *results)) func(*view, *results) {
+	return func(v *view, out *results) {
+		if v.loss.err != nil {
+			out.unknown("cluster", v.loss.err)
+		}
+		if v.loss.forecast == nil {
 			return
 		}
-		v.forecast.made = v.Now
-	}
-	before := len(v.found)
-	v.spreadOfReplicas()
-	v.spareCapacity()
-	for _, f := range v.found[before:] {
-		if f.Status != OK {
-			f.CausedBy, f.Planned = v.firstDownNode(), v.settling
+		judge(v, out)
+		for _, f := range out.found {
+			if f.Status != OK {
+				f.CausedBy, f.Planned = v.firstDownNode(), v.settling
+			}
 		}
 	}
-	v.hostPaths()
 }
 
 // lossForecast is what the loss of each node would cost. It is immutable.
@@ -88,7 +99,7 @@ func forecastLosses(in lossInput, stays func(*corev1.Pod) bool) (*lossForecast, 
 }
 
 // keptByOwner returns a test for the pods that their controllers keep on their nodes.
-func (v *verdict) keptByOwner() func(*corev1.Pod) bool {
+func keptByOwner(v *view) func(*corev1.Pod) bool {
 	kept := map[nodeloss.Workload]bool{}
 	for _, c := range v.Controllers {
 		if workload.KeepsPodsInPlace(c) {
@@ -101,8 +112,8 @@ func (v *verdict) keptByOwner() func(*corev1.Pod) bool {
 	}
 }
 
-func (v *verdict) checkOwner(name string, w nodeloss.Workload) check {
-	c := v.checkObject(name, "pods", w.Namespace, w.Name)
+func (r *results) aboutOwner(w nodeloss.Workload) topic {
+	c := r.aboutObject("pods", w.Namespace, w.Name)
 	c.of.Subject = w.String()
 	if resource := workload.ResourceOf(w.Kind); resource != "" {
 		c.of.Resource = resource
@@ -110,10 +121,10 @@ func (v *verdict) checkOwner(name string, w nodeloss.Workload) check {
 	return c
 }
 
-func (v *verdict) spreadOfReplicas() {
-	spread, single := v.forecast.spread, v.forecast.single
-	crowded := v.spreadOfMembers()
-	concentrated := slices.DeleteFunc(slices.Clone(v.forecast.concentrated), func(c nodeloss.Concentration) bool {
+func checkSpread(v *view, out *results) {
+	spread, single := v.loss.forecast.spread, v.loss.forecast.single
+	crowded := spreadOfMembers(v, out)
+	concentrated := slices.DeleteFunc(slices.Clone(v.loss.forecast.concentrated), func(c nodeloss.Concentration) bool {
 		return crowded[c.Workload]
 	})
 	if len(concentrated)+len(crowded) == 0 {
@@ -121,7 +132,7 @@ func (v *verdict) spreadOfReplicas() {
 		if single > 0 {
 			text += fmt.Sprintf(", and %d with one replica would be down until it is replaced", single)
 		}
-		v.check("spread", "cluster").ok(text)
+		out.about("cluster").ok(text)
 	}
 	for _, c := range concentrated {
 		remedy := "no other node can take its pods: check its node selector, affinity and tolerations, and nodes that are down or cordoned"
@@ -132,27 +143,26 @@ func (v *verdict) spreadOfReplicas() {
 			remedy = fmt.Sprintf("move one: `sheepctl delete pod -n %s %s`. If it returns, check its volumes and affinity, or add topologySpreadConstraints for %s",
 				c.Workload.Namespace, c.Pod, corev1.LabelHostname)
 		}
-		v.checkOwner("spread", c.Workload).add(Warning, fmt.Sprintf("all %d replicas are on node %s, and would be lost with it", c.Replicas, c.Node), remedy)
+		out.aboutOwner(c.Workload).add(Warning, fmt.Sprintf("all %d replicas are on node %s, and would be lost with it", c.Replicas, c.Node), remedy)
 	}
 }
 
-func (v *verdict) spareCapacity() {
+func checkCapacity(v *view, out *results) {
 	const remedy = "add a node, or lower the requests or replicas of workloads"
-	shortages, pinned := v.forecast.shortages, v.forecast.pinned
-	v.shortages = shortages
+	shortages, pinned := v.loss.forecast.shortages, v.loss.forecast.pinned
 	if len(shortages) == 0 {
 		text := "if any one node is lost, the others have the capacity for its pods"
 		if pinned > 0 {
 			text += fmt.Sprintf("; not counting %d pod(s) that no other node is allowed to take", pinned)
 		}
-		v.check("capacity", "cluster").ok(text)
+		out.about("cluster").ok(text)
 	}
 	for _, s := range shortages[:min(len(shortages), maxShortages)] {
 		var lacking []string
 		for _, name := range slices.Sorted(maps.Keys(s.Requests)) {
 			lacking = append(lacking, fmt.Sprintf("%s=%s", name, new(s.Requests[name])))
 		}
-		c, text := v.check("capacity", "node/"+s.Node), fmt.Sprintf("if it is lost, %d pod(s) of %s would stay Pending: ", s.Pods, some(s.Workloads))
+		c, text := out.about("node/"+s.Node), fmt.Sprintf("if it is lost, %d pod(s) of %s would stay Pending: ", s.Pods, some(s.Workloads))
 		switch {
 		case len(lacking) > 0 && s.Replicated:
 			c.add(Warning, text+"they request "+strings.Join(lacking, ", ")+", which the node with their volume's other copy cannot free",
@@ -166,13 +176,16 @@ func (v *verdict) spareCapacity() {
 		}
 	}
 	if len(shortages) > maxShortages {
-		v.check("capacity", "cluster").add(Warning, "the pods of further nodes would not fit on the others either", remedy)
+		out.about("cluster").add(Warning, "the pods of further nodes would not fit on the others either", remedy)
 	}
 }
 
-func (v *verdict) hostPaths() {
-	for _, p := range v.forecast.hostPaths {
-		v.checkOwner("hostpath", p.Workload).add(Warning,
+func checkHostPaths(v *view, out *results) {
+	if v.loss.forecast == nil {
+		return
+	}
+	for _, p := range v.loss.forecast.hostPaths {
+		out.aboutOwner(p.Workload).add(Warning,
 			fmt.Sprintf("its hostPath %s stays on node %s, but after an eviction or a rollout its pod may start on another node", p.Path, p.Node),
 			fmt.Sprintf(`use a claim, or a nodeSelector for %s. If the pod needs nothing that is in that path, give its template the annotation %s: "true"`,
 				corev1.LabelHostname, wire.AnnotationRebalance))

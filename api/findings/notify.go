@@ -12,9 +12,9 @@ type FailingTarget struct {
 	Effect string
 }
 
-func (v *verdict) notificationTargets() {
+func checkNotificationTargets(v *view, out *results) {
 	for _, t := range v.FailingTargets {
-		f := v.check("notify", "target/"+t.Name).add(Warning, "notifications are not delivered",
+		f := out.about("target/"+t.Name).add(Warning, "notifications are not delivered",
 			fmt.Sprintf("repair the target, and run `sheepctl notify test %s`; or add another, and run `sheepctl notify remove %[1]s`", t.Name))
 		f.Detail = t.Error
 		f.Effect = cmp.Or(t.Effect, "this target hears of no problem until it works again")

@@ -18,15 +18,15 @@ import (
 )
 
 // routeInput takes each Secret for usable. Those are judged one by one.
-func (v *verdict) routeInput() *ingress.Input {
+func (v *view) routeInput() *ingress.Input {
 	in := &ingress.Input{IngressClasses: v.IngressClasses, Ingresses: v.Ingresses, GatewayClasses: v.GatewayClasses, Gateways: v.Gateways,
 		HTTPRoutes: v.HTTPRoutes, Records: v.IngressRecords, NamespaceLabels: v.NamespaceLabels,
 		Service: func(n ingress.Name) *corev1.Service { return v.service(n.Namespace, n.Name) }, KeyPair: func(ingress.Name) ingress.KeyPair { return ingress.KeyPair{} }}
 	builtIn := metav1.ObjectMeta{Name: wire.IngressClass}
-	if v.Missing["ingressclasses"] != nil {
+	if v.missing(ingressClassInput) != nil {
 		in.IngressClasses = []*networkingv1.IngressClass{{ObjectMeta: builtIn, Spec: networkingv1.IngressClassSpec{Controller: wire.IngressController}}}
 	}
-	if v.Missing["gatewayclasses"] != nil {
+	if v.missing(gatewayClassInput) != nil {
 		in.GatewayClasses = []*gatewayv1.GatewayClass{{ObjectMeta: builtIn, Spec: gatewayv1.GatewayClassSpec{ControllerName: wire.IngressController}}}
 	}
 	return in
@@ -50,44 +50,45 @@ func placeholderHosts(routes *ingress.Result) (hosts []string) {
 	return hosts
 }
 
-func (v *verdict) placeholders() {
+func judgePlaceholders(v *view, out *results) {
 	hosts := map[string]bool{}
-	for _, host := range placeholderHosts(v.routes) {
+	for _, host := range placeholderHosts(v.published().routes) {
 		hosts[host] = true
 	}
-	for _, s := range v.sites {
+	for _, s := range v.published().sites {
 		if s.Kind != "Ingress" || !s.ours || !s.HTTPS || !hosts[s.Host] {
 			continue
 		}
-		c := v.checkObject(certificateCheck, s.Resource, s.Namespace, s.Name)
+		c := out.aboutObject(s.Resource, s.Namespace, s.Name)
 		object := c.of.Subject
 		c.of.Subject = "host/" + cmp.Or(s.Host, "*")
 		f := c.variant(object).add(Warning, "it asks for TLS and names no Secret, so it has a placeholder certificate, which clients reject", "add the host and a secretName to spec.tls of its Ingress")
 		f.Effect = "browsers reject the certificate of " + s.label()
-		if len(v.routes.Table.TrustedProxies) == 0 { // otherwise one of them may end TLS
+		if len(v.published().routes.Table.TrustedProxies) == 0 { // otherwise one of them may end TLS
 			f.Status, f.Rank = Failed, rankSite
 		}
 		s.found = append(s.found, f)
 	}
 }
 
-// listeners reports those that are not served with the certificate that they name.
-func (v *verdict) listeners() {
-	for _, resource := range []string{"gateways", "gatewayclasses", "httproutes"} {
-		if !apierrors.IsForbidden(v.Missing[resource]) {
-			v.lacks([]string{resource}, certificateCheck)
-		} else if resource == "httproutes" {
-			v.check("ingress", "cluster").add(Warning, "HTTPRoutes are not checked, because you may not list them", "run doctor again as an administrator")
-		} else {
-			v.check(certificateCheck, "cluster").add(Warning, "Gateways are not checked, because you may not list "+resource+
-				". They may have placeholder certificates, or the certificate of a host that seems to lack one", "run doctor again as an administrator")
+// judgeListeners reports those that are not served with the certificate that they name.
+func judgeListeners(v *view, out *results) {
+	for _, in := range inputs(gatewayInput, gatewayClassInput, httpRouteInput) {
+		const remedy = "run doctor again as an administrator"
+		switch err := v.missing(in); {
+		case err == nil:
+		case !apierrors.IsForbidden(err):
+			out.unknown("cluster", err)
+		case in != httpRouteInput:
+			out.about("cluster").add(Warning, "Gateways are not checked, because you may not list "+in.Resource+
+				". They may have placeholder certificates, or the certificate of a host that seems to lack one", remedy)
 		}
 	}
 	for _, g := range v.Gateways {
 		for _, l := range g.Status.Listeners {
 			c := meta.FindStatusCondition(l.Conditions, string(gatewayv1.ListenerConditionResolvedRefs))
 			if c != nil && c.Status == metav1.ConditionFalse && c.Reason != string(gatewayv1.ListenerReasonInvalidRouteKinds) && v.isOurGateway(g) {
-				f := v.checkObject(certificateCheck, gatewayResource, g.Namespace, g.Name).variant(string(l.Name)).
+				f := out.aboutObject(gatewayResource, g.Namespace, g.Name).variant(string(l.Name)).
 					because(c.Message).add(Failed, fmt.Sprintf("listener %s has no usable certificate of its own", l.Name), "name a Secret with a valid certificate in the listener's certificateRefs")
 				f.Rank, f.Effect = rankSite, fmt.Sprintf("browsers reject the certificate of the listener %s of %s", l.Name, f.Subject)
 				f.CausedBy = secretKeyOf(g, l.Name)

@@ -23,7 +23,7 @@ func TestPlaceholderHosts(t *testing.T) {
 		if err := yaml.UnmarshalStrict([]byte("{ingressClassName: c, defaultBackend: {service: {name: web}}, "+spec+"}"), &i.Spec); err != nil {
 			t.Fatal(err)
 		}
-		v := verdict{State: &State{IngressClasses: []*networkingv1.IngressClass{class}, Ingresses: []*networkingv1.Ingress{i}}}
+		v := view{State: &State{IngressClasses: []*networkingv1.IngressClass{class}, Ingresses: []*networkingv1.Ingress{i}}}
 		if got := placeholderHosts(ingress.Build(v.routeInput())); !slices.Equal(got, want) {
 			t.Errorf("%s: hosts = %q, want %q", spec, got, want)
 		}

@@ -15,30 +15,41 @@ const (
 	repeatedRepairs = 3
 )
 
-// repairs reports the corrupt files that a server has repaired, and the writes that it has found lost.
-func (v *verdict) repairs(s *server) {
-	recent := 0
-	var last, loss wire.Repair
+// recentRepairs returns either those that have lost writes or the others.
+func recentRepairs(s *server, lostWrites bool) (recent []wire.Repair) {
 	for _, r := range s.Server.Repairs() {
-		switch {
-		case s.Server.Sent.Sub(r.Time).Abs() >= repairAge:
-		case r.LostWrites:
-			loss = r
-		default:
-			recent++
-			last = r
+		if s.Server.Sent.Sub(r.Time).Abs() < repairAge && r.LostWrites == lostWrites {
+			recent = append(recent, r)
 		}
 	}
-	if loss.LostWrites {
+	return recent
+}
+
+func checkLostWrites(v *view, out *results) {
+	for _, s := range v.servers {
+		losses := recentRepairs(s, true)
+		if len(losses) == 0 {
+			continue
+		}
+		loss := losses[len(losses)-1]
 		text := fmt.Sprintf("acknowledged writes were lost at %s: %s", loss.Time.Format(time.RFC3339), loss.Cause)
 		remedy := fmt.Sprintf("%s. To accept the loss, remove %s/repairs.json on that server", loss.Action, path.Dir(loss.File))
-		v.check("lost-writes", s.subject).add(Failed, text, remedy)
+		out.about(s.subject).add(Failed, text, remedy)
 	}
-	if recent == 0 {
-		return
+}
+
+// checkRepairs reports the corrupt files that a server has repaired.
+func checkRepairs(v *view, out *results) {
+	for _, s := range v.servers {
+		if repairs := recentRepairs(s, false); len(repairs) > 0 {
+			judgeRepairs(out.about(s.subject), repairs[len(repairs)-1], len(repairs))
+		}
 	}
+}
+
+func judgeRepairs(c topic, last wire.Repair, recent int) {
 	text := fmt.Sprintf("%s was corrupt at %s, and was repaired: %s", last.File, last.Time.Format(time.RFC3339), last.Action)
-	c := v.check("repair", s.subject).because(last.Cause)
+	c = c.because(last.Cause)
 	if recent < repeatedRepairs {
 		c.add(Warning, text, "check its disk with dmesg and smartctl. This warning ends after 7 days; "+
 			"if the cause is mended, remove repairs.json from its data directory")

@@ -36,18 +36,45 @@ type VolumeCopy struct {
 	Down    bool   `json:"down,omitempty"`
 }
 
-// replicatedVolumes adds nothing for a cluster without any.
-func (v *verdict) replicatedVolumes() {
-	if v.Missing["persistentvolumes"] != nil || v.Missing["nodes"] != nil { // other checks say so
-		return
+// replicatedVolume is a bound volume with its record.
+type replicatedVolume struct {
+	replica.Record
+	claim name
+}
+
+// boundVolumes has none if the volumes or the nodes could not be read, which other checks report.
+func boundVolumes(v *view) (bound []*corev1.PersistentVolume) {
+	if v.missing(volumeInput, nodeInput) != nil {
+		return nil
 	}
-	healthy := 0
 	for _, volume := range v.Volumes {
-		claim := volume.Spec.ClaimRef
-		if claim == nil || volume.Status.Phase != corev1.VolumeBound || volume.DeletionTimestamp != nil {
+		if volume.Spec.ClaimRef != nil && volume.Status.Phase == corev1.VolumeBound && volume.DeletionTimestamp == nil {
+			bound = append(bound, volume)
+		}
+	}
+	return bound
+}
+
+// listReplicated leaves out a volume whose record cannot be read. checkReplicas reports that.
+func listReplicated(v *view) (list []replicatedVolume) {
+	for _, volume := range boundVolumes(v) {
+		if !replica.Is(volume) {
 			continue
 		}
-		c := v.checkObject(replicaCheck, claimResource, claim.Namespace, claim.Name)
+		if r, err := replica.Of(volume); err == nil {
+			claim := volume.Spec.ClaimRef
+			list = append(list, replicatedVolume{r, name{Namespace: claim.Namespace, Name: claim.Name}})
+		}
+	}
+	return list
+}
+
+// checkReplicas adds nothing for a cluster without replicated volumes.
+func checkReplicas(v *view, out *results) {
+	healthy := 0
+	for _, volume := range boundVolumes(v) {
+		claim := volume.Spec.ClaimRef
+		c := out.aboutObject(claimResource, claim.Namespace, claim.Name)
 		if why := volume.Annotations[replica.AnnotationConvertError]; why != "" && volume.Spec.StorageClassName == replica.Class {
 			c.quote(Warning, "it was restored into a local volume, which could not be replicated", why,
 				fmt.Sprintf("correct that, and run `sheepctl volume replicate %s`", replica.ClaimOf(volume))).Effect = "it has only one copy"
@@ -60,25 +87,20 @@ func (v *verdict) replicatedVolumes() {
 			c.because(err.Error()).add(Unknown, "not checked: its record cannot be read", "finish the upgrade of the servers")
 			continue
 		}
-		before := len(v.found)
-		v.judgeCopies(c, &r, replica.ClaimOf(volume))
-		v.judgeUpkeep(c, &r, replica.ClaimOf(volume))
-		v.describeVolume(claim, &r, v.found[before:])
-		if len(v.found) == before {
+		before := len(out.found)
+		judgeCopies(v, c, &r, replica.ClaimOf(volume))
+		judgeUpkeep(v, c, &r, replica.ClaimOf(volume))
+		if len(out.found) == before {
 			healthy++
 		}
 	}
-	slices.SortStableFunc(v.replicated, func(a, b Volume) int {
-		order := []Status{Failed, Warning, OK}
-		return cmp.Or(slices.Index(order, a.Status)-slices.Index(order, b.Status), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Claim, b.Claim))
-	})
-	if healthy > 0 && healthy == len(v.replicated) {
-		v.check(replicaCheck, "cluster").ok(fmt.Sprintf("all %d replicated volume(s) have two connected, up-to-date copies", healthy))
+	if healthy > 0 && healthy == len(v.replicated()) {
+		out.about("cluster").ok(fmt.Sprintf("all %d replicated volume(s) have two connected, up-to-date copies", healthy))
 	}
 }
 
 // faultOf says why a copy is of no use whatever its state, or is "".
-func (v *verdict) faultOf(c *replica.Copy) string {
+func faultOf(v *view, c *replica.Copy) string {
 	switch n := v.nodeByName[c.Node]; {
 	case n == nil:
 		return "node " + c.Node + " was removed"
@@ -94,16 +116,16 @@ func (v *verdict) faultOf(c *replica.Copy) string {
 }
 
 // judgeCopies makes an unavailable volume no symptom of its node, because it has a remedy of its own.
-func (v *verdict) judgeCopies(c check, r *replica.Record, claim string) {
+func judgeCopies(v *view, c topic, r *replica.Record, claim string) {
 	best, other := &r.Copies[0], &r.Copies[1]
 	rank := func(c *replica.Copy) int {
-		works, current := v.faultOf(c) == "", c.State == replica.Current
+		works, current := faultOf(v, c) == "", c.State == replica.Current
 		return slices.Index([]bool{works && current, works && c.State == replica.InDoubt, current, works, true}, true)
 	}
 	if rank(other) < rank(best) || rank(other) == rank(best) && other.Node == r.Primary {
 		best, other = other, best
 	}
-	bestFault, otherFault := v.faultOf(best), v.faultOf(other)
+	bestFault, otherFault := faultOf(v, best), faultOf(v, other)
 	var details []string
 	for _, copy := range r.Copies {
 		if _, rest := firstClause(copy.Problem); rest != "" {
@@ -159,7 +181,7 @@ func connectRemedy(r *replica.Record) string {
 	return fmt.Sprintf("if this lasts, allow TCP port %d between nodes %s and %s, and read their `dmesg`", r.Port, r.Copies[0].Node, r.Copies[1].Node)
 }
 
-func (v *verdict) judgeUpkeep(c check, r *replica.Record, claim string) {
+func judgeUpkeep(v *view, c topic, r *replica.Record, claim string) {
 	if r.Differing > 0 && r.Primary != "" {
 		c.variant("differ").add(Failed, fmt.Sprintf("its copies differ in %d KiB, so a disk may have damaged one", r.Differing>>10),
 			fmt.Sprintf("check the data with the application's own tools. If it is sound, overwrite the other copy with `sheepctl volume rebuild %s`; if not, restore a backup", claim)).
@@ -170,7 +192,7 @@ func (v *verdict) judgeUpkeep(c check, r *replica.Record, claim string) {
 			c.variant(copy.Node).quote(Warning, "on node "+copy.Node+", a step fails", copy.Warning, "read that agent's log; an expansion that does not fit ends when you lower the claim's size again")
 		}
 	}
-	if i := slices.IndexFunc(r.Copies[:], func(c replica.Copy) bool { return v.hasPublicIP(c.Node) }); i >= 0 {
+	if i := slices.IndexFunc(r.Copies[:], func(c replica.Copy) bool { return hasPublicIP(v, c.Node) }); i >= 0 {
 		c.variant("public").add(Warning, fmt.Sprintf("it is replicated without encryption, over the public IP of node %s", r.Copies[i].Node),
 			"set the agents' node-ip to an address in a private network or a VPN").Effect = "whoever is on that path can read and change its data"
 	}
@@ -179,7 +201,7 @@ func (v *verdict) judgeUpkeep(c check, r *replica.Record, claim string) {
 // sharedRange is for carrier NAT, and VPNs use it too.
 var sharedRange = netip.MustParsePrefix("100.64.0.0/10")
 
-func (v *verdict) hasPublicIP(node string) bool {
+func hasPublicIP(v *view, node string) bool {
 	if n := v.nodeByName[node]; n != nil {
 		for _, a := range wire.AddressesOf(n.object) {
 			if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP {
@@ -190,38 +212,45 @@ func (v *verdict) hasPublicIP(node string) bool {
 	return false
 }
 
-func (v *verdict) describeVolume(claim *corev1.ObjectReference, r *replica.Record, found []*Finding) {
-	out := Volume{Namespace: claim.Namespace, Claim: claim.Name, Bytes: r.Usable, Status: OK, Compared: r.Compared}
-	for _, c := range r.Copies {
-		out.Copies = append(out.Copies, VolumeCopy{Node: c.Node, Primary: c.Node == r.Primary, State: string(c.State), Percent: c.Percent, Down: !v.isUp(c.Node)})
-	}
-	for _, f := range found {
-		out.Findings = append(out.Findings, *f)
-		if out.Status != Failed {
-			out.Status = f.Status
+// describeVolumes lists the replicated ones, the worst first.
+func describeVolumes(v *view, found *ledger) (volumes []Volume) {
+	problems := map[name][]Finding{}
+	for _, f := range found.all {
+		if f.Check == replicaCheck && f.Status != OK {
+			claim := name{Namespace: f.Namespace, Name: f.Name}
+			problems[claim] = append(problems[claim], f.Finding)
 		}
 	}
-	v.replicated = append(v.replicated, out)
-}
-
-// unavailableKey returns the key of the finding that no pod can use a claim's replicated volume, or "".
-func (v *verdict) unavailableKey(claim name) string {
-	key := replicaCheck + ":" + subjectOf(claimResource, claim.Namespace, claim.Name)
-	for _, volume := range v.replicated {
-		if slices.ContainsFunc(volume.Findings, func(f Finding) bool { return f.Key == key && f.Status == Failed }) {
-			return key
+	for _, r := range v.replicated() {
+		described := Volume{
+			Namespace: r.claim.Namespace, Claim: r.claim.Name, Bytes: r.Usable, Status: OK, Compared: r.Compared,
+			Findings: problems[r.claim],
 		}
+		for _, c := range r.Copies {
+			described.Copies = append(described.Copies, VolumeCopy{
+				Node: c.Node, Primary: c.Node == r.Primary, State: string(c.State), Percent: c.Percent, Down: !v.isUp(c.Node),
+			})
+		}
+		for _, f := range described.Findings {
+			if described.Status != Failed {
+				described.Status = f.Status
+			}
+		}
+		volumes = append(volumes, described)
 	}
-	return ""
+	slices.SortStableFunc(volumes, func(a, b Volume) int {
+		return cmp.Or(severity[b.Status]-severity[a.Status], cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Claim, b.Claim))
+	})
+	return volumes
 }
 
 // costOfSoleCopies names the machines without which a replicated volume is unavailable.
-func (v *verdict) costOfSoleCopies(c costs) {
-	for _, volume := range v.replicated {
-		for i, copy := range volume.Copies {
-			if peer := volume.Copies[1-i]; copy.State != string(replica.Stale) && (peer.State != string(replica.Current) || peer.Down) {
-				c.add(copy.Node, "volume", subjectOf(claimResource, volume.Namespace, volume.Claim), true,
-					"the claim %s/%s has no other up-to-date copy", volume.Namespace, volume.Claim)
+func costOfSoleCopies(v *view, c costs) {
+	for _, r := range v.replicated() {
+		for i, copy := range r.Copies {
+			peer := r.Copies[1-i]
+			if copy.State != replica.Stale && (peer.State != replica.Current || !v.isUp(peer.Node)) {
+				c.add(copy.Node, "volume", subjectOfClaim(r.claim), true, "the claim %s has no other up-to-date copy", r.claim)
 			}
 		}
 	}
@@ -229,9 +258,9 @@ func (v *verdict) costOfSoleCopies(c costs) {
 
 // isReplicated reports whether the pod has claims, and only replicated ones. Ephemeral claims count, as they do
 // when the controller releases a pod from a lost node.
-func (v *verdict) isReplicated(p *corev1.Pod) bool {
+func (v *view) isReplicated(p *corev1.Pod) bool {
 	claims := claimsOf(p)
 	return len(claims) > 0 && !slices.ContainsFunc(claims, func(claim name) bool {
-		return !slices.ContainsFunc(v.replicated, func(r Volume) bool { return r.Namespace == claim.Namespace && r.Claim == claim.Name })
+		return !slices.ContainsFunc(v.replicated(), func(r replicatedVolume) bool { return r.claim == claim })
 	})
 }

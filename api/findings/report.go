@@ -84,6 +84,10 @@ type Finding struct {
 	Occurrence string `json:"occurrence,omitempty"`
 	// Planned marks the normal course of a rollout, drain, upgrade or drill. It ends if that harms a site.
 	Planned bool `json:"planned,omitempty"`
+	// Unrelated marks an outage that the drill or the command of that time does not explain.
+	Unrelated bool `json:"unrelated,omitempty"`
+	// Release is the subject of the workload whose latest rollout the problem began with.
+	Release string `json:"release,omitempty"`
 	// CausedBy is the key of the finding that explains a symptom. That may be another symptom of the same cause.
 	CausedBy string    `json:"causedBy,omitempty"`
 	Symptoms []Finding `json:"symptoms,omitempty"`

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -13,16 +14,20 @@ import (
 )
 
 // rejectedRoutes reports the routes of the Gateway API that the proxy has not accepted. They have no site to probe.
-func (v *verdict) rejectedRoutes() {
+func rejectedRoutes(v *view, out *results) {
+	if apierrors.IsForbidden(v.missing(httpRouteInput)) {
+		out.about("cluster").add(Warning, "HTTPRoutes are not checked, because you may not list them",
+			"run doctor again as an administrator")
+	}
 	for _, route := range v.HTTPRoutes {
-		v.rejectedRoute(ingress.KindHTTPRoute, route, route.Status.Parents)
+		rejectedRoute(v, out, ingress.KindHTTPRoute, route, route.Status.Parents)
 	}
 	for _, route := range v.OtherRoutes {
-		v.rejectedRoute(route.Kind, route, route.Status.Parents)
+		rejectedRoute(v, out, route.Kind, route, route.Status.Parents)
 	}
 }
 
-func (v *verdict) rejectedRoute(kind string, route metav1.Object, parents []gatewayv1.RouteParentStatus) {
+func rejectedRoute(v *view, out *results, kind string, route metav1.Object, parents []gatewayv1.RouteParentStatus) {
 	var rejection *metav1.Condition
 	served := false
 	for _, parent := range parents {
@@ -40,7 +45,7 @@ func (v *verdict) rejectedRoute(kind string, route metav1.Object, parents []gate
 	kind = strings.ToLower(kind)
 	remedy := fmt.Sprintf("delete it, or correct it with `sheepctl edit %s %s -n %s`",
 		kind, route.GetName(), route.GetNamespace())
-	f := v.checkObject("ingress", kind+"s."+gatewayv1.GroupName, route.GetNamespace(), route.GetName()).
+	f := out.aboutObject(kind+"s."+gatewayv1.GroupName, route.GetNamespace(), route.GetName()).
 		add(Warning, rejection.Message, remedy)
 	if !served {
 		f.Status, f.Rank = Failed, rankSite

@@ -22,41 +22,61 @@ const serviceCheck = "service"
 // maxComparisons limits how many pairs of a Service without pods and a workload one namespace can cost.
 const maxComparisons = 10_000
 
-// allServices finds the Services that lead nowhere by mistake. Many have no pods on purpose: their workload is
+// checkServices finds the Services that lead nowhere by mistake. Many have no pods on purpose: their workload is
 // scaled to zero, comes later, or has no pod in that role. So a finding needs pods that were probably meant.
-func (v *verdict) allServices() {
-	if len(v.Services) == 0 || v.lacks([]string{"endpointslices", "pods"}, serviceCheck) {
+func checkServices(v *view, out *results) {
+	if len(v.Services) == 0 {
 		return
 	}
-	served := v.servedPorts()
+	if err := v.missing(endpointSliceInput, podInput); err != nil {
+		out.unknown("cluster", err)
+		return
+	}
+	served, published := servedPorts(v), publishedServices(v)
 	empty := map[string][]*corev1.Service{} // by namespace
 	sound := 0
 	for _, s := range v.Services {
-		_, explained := v.outages[nameOf(s)] // by the finding of a site or a VIP
+		ready := len(v.readyEndpoints(s.Namespace, s.Name)) > 0
+		ownerless := hasVIP(s) && s.Annotations[wire.AnnotationVIPOwner] == ""
+		explained := ownerless || (published[nameOf(s)] && !ready) // by the finding of a VIP or a site
 		selects := len(s.Spec.Selector) > 0 && s.Spec.Type != corev1.ServiceTypeExternalName
 		// Charts often declare further ports, as for metrics, that their pods do not have.
 		portless := len(s.Spec.Ports) > 0 && !served[servicePort{nameOf(s), s.Spec.Ports[0].Name}]
 		switch {
 		case !selects, s.DeletionTimestamp != nil:
-		case !portless && len(v.readyEndpoints(s.Namespace, s.Name)) > 0:
+		case !portless && ready:
 			sound++
 		case explained, v.age(s) < pendingGrace, v.idleWorkloadOf(s) != nil:
 		case len(v.podsOf(s)) == 0:
 			empty[s.Namespace] = append(empty[s.Namespace], s)
 		case portless:
-			v.unknownPort(s, s.Spec.Ports[0])
+			unknownPort(v, out, s, s.Spec.Ports[0])
 		}
 	}
-	samples := v.samplePods(empty)
+	samples := samplePods(v, empty)
 	for _, namespace := range slices.Sorted(maps.Keys(empty)) {
 		most := 1 + maxComparisons/(1+len(samples[namespace]))
 		for _, s := range empty[namespace][:min(len(empty[namespace]), most)] {
-			v.emptyService(s, samples[namespace])
+			emptyService(v, out, s, samples[namespace])
 		}
 	}
 	if sound > 0 {
-		v.check(serviceCheck, "services").ok(fmt.Sprintf("Services with a ready endpoint: %d", sound))
+		out.about("services").ok(fmt.Sprintf("Services with a ready endpoint: %d", sound))
 	}
+}
+
+// publishedServices returns those whose lack of endpoints the check site reports.
+func publishedServices(v *view) map[name]bool {
+	services := map[name]bool{}
+	for _, s := range v.published().sites {
+		if len(s.Addresses) == 0 || s.conflict != "" || s.backendsOptional {
+			continue
+		}
+		for _, service := range s.Services {
+			services[name{Namespace: s.Namespace, Name: service}] = true
+		}
+	}
+	return services
 }
 
 type servicePort struct {
@@ -64,7 +84,7 @@ type servicePort struct {
 	port    string
 }
 
-func (v *verdict) servedPorts() map[servicePort]bool {
+func servedPorts(v *view) map[servicePort]bool {
 	served := make(map[servicePort]bool, len(v.EndpointSlices))
 	for _, slice := range v.EndpointSlices {
 		service := name{Namespace: slice.Namespace, Name: slice.Labels[discoveryv1.LabelServiceName]}
@@ -76,7 +96,7 @@ func (v *verdict) servedPorts() map[servicePort]bool {
 }
 
 // samplePods returns one active pod of each workload in these namespaces.
-func (v *verdict) samplePods(namespaces map[string][]*corev1.Service) map[string][]*corev1.Pod {
+func samplePods(v *view, namespaces map[string][]*corev1.Service) map[string][]*corev1.Pod {
 	if len(namespaces) == 0 {
 		return nil
 	}
@@ -97,8 +117,8 @@ func (v *verdict) samplePods(namespaces map[string][]*corev1.Service) map[string
 	return samples
 }
 
-func (v *verdict) brokenService(s *corev1.Service, message, remedy string) *Finding {
-	f := v.checkObject(serviceCheck, "services", s.Namespace, s.Name).add(Failed, message, remedy)
+func brokenService(out *results, s *corev1.Service, message, remedy string) *draft {
+	f := out.aboutObject("services", s.Namespace, s.Name).add(Failed, message, remedy)
 	f.Rank = rankDown
 	f.Effect = "connections to " + f.Subject + " fail"
 	return f
@@ -106,7 +126,7 @@ func (v *verdict) brokenService(s *corev1.Service, message, remedy string) *Find
 
 // emptyService looks for pods whose labels are a typo away from the selector, then for a workload with
 // the name of the Service, and then for pods that have its port and no Service.
-func (v *verdict) emptyService(s *corev1.Service, samples []*corev1.Pod) {
+func emptyService(v *view, out *results, s *corev1.Service, samples []*corev1.Pod) {
 	namesake := false
 	orphan := ""
 	for _, p := range samples {
@@ -123,16 +143,16 @@ func (v *verdict) emptyService(s *corev1.Service, samples []*corev1.Pod) {
 		if corrected != nil && !(differsInShortWord(s.Spec.Selector, corrected) && v.hasService(p)) {
 			message := fmt.Sprintf("its selector %s matches no pod; %s has %s", labels.Set(s.Spec.Selector), meant, corrected)
 			command := fmt.Sprintf("sheepctl set selector service %s %s -n %s", s.Name, corrected, s.Namespace)
-			v.brokenService(s, message, "if those pods are meant, run `"+command+"`, and correct its manifest")
+			brokenService(out, s, message, "if those pods are meant, run `"+command+"`, and correct its manifest")
 			return
 		}
 	}
 	if namesake {
-		o := v.unmatched(s)
-		v.brokenService(s, o.reason, o.remedy)
+		o := unmatched(v, s)
+		brokenService(out, s, o.reason, o.remedy)
 	} else if orphan != "" {
-		o := v.unmatched(s)
-		f := v.brokenService(s, o.reason+"; "+orphan+" has its port, and no Service", o.remedy)
+		o := unmatched(v, s)
+		f := brokenService(out, s, o.reason+"; "+orphan+" has its port, and no Service", o.remedy)
 		f.Status = Warning
 		f.Rank = rankOther
 	}
@@ -147,7 +167,7 @@ func differsInShortWord(selector, corrected map[string]string) bool {
 	return false
 }
 
-func (v *verdict) hasService(p *corev1.Pod) bool {
+func (v *view) hasService(p *corev1.Pod) bool {
 	if v.behindServices == nil {
 		v.behindServices = map[name]bool{}
 		for _, slice := range v.EndpointSlices {
@@ -170,12 +190,12 @@ func hasPort(pod *corev1.Pod, target intstr.IntOrString) bool {
 }
 
 // unknownPort reports a targetPort whose name none of the selected pods has.
-func (v *verdict) unknownPort(s *corev1.Service, port corev1.ServicePort) {
+func unknownPort(v *view, out *results, s *corev1.Service, port corev1.ServicePort) {
 	has := func(p *corev1.Pod) bool { return hasPort(p, port.TargetPort) }
 	if port.TargetPort.Type != intstr.String || slices.ContainsFunc(v.podsOf(s), has) {
 		return
 	}
-	v.brokenService(s, fmt.Sprintf("its port %d leads to the port %q, which none of its pods has", port.Port, port.TargetPort.StrVal),
+	brokenService(out, s, fmt.Sprintf("its port %d leads to the port %q, which none of its pods has", port.Port, port.TargetPort.StrVal),
 		fmt.Sprintf("correct its targetPort with `sheepctl edit service %s -n %s`", s.Name, s.Namespace))
 }
 

@@ -1,11 +1,8 @@
 package findings
 
 import (
-	"errors"
 	"fmt"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -22,19 +19,21 @@ type server struct {
 	wire.Member
 }
 
-func (v *verdict) readServers() {
+func readServers(v *view) {
 	if v.Status == nil {
 		return
 	}
 	for _, m := range v.Status.Members {
-		s := &server{v.machine("server/" + m.Name), m}
+		s := &server{machineOf(v.State, "server/"+m.Name), m}
+		s.diagnosis = s.Server.Diagnosis
 		s.down = !m.Healthy && m.MaxLevel == 0 && m.LastIndex == 0 // no server has heard it
+		s.outdated = s.Outdated || (s.down && s.Sent.IsZero())
 		v.servers = append(v.servers, s)
 	}
 }
 
 // firstDownServer is the cause of what any unhealthy server explains.
-func (v *verdict) firstDownServer() string {
+func (v *view) firstDownServer() string {
 	for _, s := range v.servers {
 		if !s.Healthy {
 			return "server:" + s.subject
@@ -43,7 +42,7 @@ func (v *verdict) firstDownServer() string {
 	return ""
 }
 
-func (v *verdict) voters() (all, healthy int) {
+func (v *view) voters() (all, healthy int) {
 	for _, s := range v.servers {
 		if s.Role != wire.RoleNonvoter {
 			all++
@@ -57,20 +56,25 @@ func (v *verdict) voters() (all, healthy int) {
 
 const noLeaderEffect = "nothing can be changed, and no failed pod or machine is replaced; pods that run keep serving"
 
-func (v *verdict) noServer(err error) {
+func noServer(out *results, err error) {
 	remedy := "check that the servers run, that their port is reachable from here, and that the kubeconfig is an administrator's"
 	if wire.CauseOf(err) == wire.CauseRefused {
 		remedy = "their machines refuse connections, so check that the servers run, and that the kubeconfig has their port"
 	}
-	f := v.check("quorum", "cluster").because(err.Error()).add(Failed, "no server reported its status", remedy)
+	f := out.about("cluster").because(err.Error()).add(Failed, "no server reported its status", remedy)
 	f.Rank, f.Effect = rankDown, "this client can neither read nor change the cluster"
-	v.unknown("cluster", errors.New("no server responds"), "server-links", "fsync", "disk-space", "clock", "certificate", "version", "backup", "node", "pod-network", "dns", "dns-upstream", "spread", "capacity", workloadCheck)
 }
 
-func (v *verdict) quorum() {
+func checkQuorum(v *view, out *results) {
+	if err := v.Missing["status"]; err != nil {
+		noServer(out, err)
+	}
+	if !hasStatus(v.State) {
+		return
+	}
 	const fragile = "the next failure of a server stops all changes and failovers"
 	voters, healthy := v.voters()
-	c := v.check("quorum", "cluster")
+	c := out.about("cluster")
 	text := fmt.Sprintf("%s leads; %d of %d voters are healthy", v.Status.Leader, healthy, voters)
 	switch {
 	case v.Status.Leader == "":
@@ -86,35 +90,14 @@ func (v *verdict) quorum() {
 	}
 }
 
-func (v *verdict) allServers() {
+func checkServers(v *view, out *results) {
 	for _, s := range v.servers {
-		v.health(s)
-		v.links(s)
-		before := len(v.found)
-		v.common(&s.machine, s.Server.Diagnosis)
-		if s.Sent.IsZero() && s.Err == nil { // the leader has these from the status
-			if s.ClockOffset != nil {
-				v.clock(s.subject, time.Duration(*s.ClockOffset)*time.Millisecond, 0)
-			}
-			if s.Version != "" {
-				v.builds[s.Version] = append(v.builds[s.Version], s.subject)
-			}
-		}
-		v.inputs(s)
-		v.repairs(s)
-		v.disk(s)
-		if s.isOutdated() {
-			problems := slices.DeleteFunc(v.found[before:], func(f *Finding) bool { return f.Status == OK })
-			v.found = v.found[:before+len(problems)]
-		}
+		judgeHealth(v, out, s)
 	}
 }
 
-// isOutdated reports whether the server's diagnosis is one that the leader has kept from before its silence.
-func (s *server) isOutdated() bool { return s.Outdated || (s.down && s.Sent.IsZero()) }
-
-func (v *verdict) health(s *server) {
-	c := v.check("server", s.subject)
+func judgeHealth(v *view, out *results, s *server) {
+	c := out.about(s.subject)
 	if v.Status.Leader == "" {
 		c = c.causedBy(noLeaderKey)
 	} else if s.down {
@@ -127,15 +110,15 @@ func (v *verdict) health(s *server) {
 	case s.Healthy:
 		c.ok(fmt.Sprintf("healthy %s, applied index %d", s.Role, s.AppliedIndex))
 	default:
-		f := v.unhealthyServer(c, s)
-		f.Planned = v.Maintenance
+		f := unhealthyServer(v, c, s)
+		f.Planned, f.clue = v.mayStopServer(s), s
 		if voters, healthy := v.voters(); v.Status.Leader != "" && healthy <= voters/2+1 {
 			f.Effect = "the next failure of a server stops all changes and failovers"
 		}
 	}
 }
 
-func (v *verdict) unhealthyServer(c check, s *server) *Finding {
+func unhealthyServer(v *view, c topic, s *server) *draft {
 	const silent, links = "it does not respond to the other servers", "check its links, and " + serverLog
 	if !s.down {
 		return c.quote(Failed, "", s.Detail, links)
@@ -156,13 +139,19 @@ func (s *server) refuses() bool {
 	return s.down && wire.ServerCause(s.Cause, s.Detail) == wire.CauseRefused
 }
 
-func (v *verdict) links(s *server) {
+func checkLinks(v *view, out *results) {
+	for _, s := range v.servers {
+		judgeLinks(v, out, s)
+	}
+}
+
+func judgeLinks(v *view, out *results, s *server) {
 	if s.Reaches == nil {
-		v.unchecked(&s.machine, "server-links")
+		s.unchecked(out)
 		return
 	}
 	var reached, missed []string
-	c := v.check("server-links", s.subject)
+	c := out.about(s.subject)
 	for _, peer := range v.servers {
 		if s.Reaches[peer.Name] {
 			reached = append(reached, peer.Name)
@@ -183,15 +172,13 @@ func (v *verdict) links(s *server) {
 	}
 }
 
-func (v *verdict) disk(s *server) {
-	if !s.responded() {
-		v.unchecked(&s.machine, "fsync", "disk-space")
-		return
-	}
-	for _, f := range JudgeDisk(s.subject, s.Server.Disk) {
-		v.check(f.Check, f.Subject).because(f.Detail).add(f.Status, f.Message, f.Remedy)
-	}
-	if end := s.Server.CA.NotAfter; end.Sub(v.clusterTime()) < caWarning {
-		v.check("certificate", s.subject).variant("ca").add(Warning, "its CA certificate expires on "+end.Format(time.DateOnly), "look for CA renewal errors in its log")
+// checkDisks serves the two checks of JudgeDisk.
+func checkDisks(v *view, out *results) {
+	for _, s := range respondingServers(v, out) {
+		for _, f := range JudgeDisk(s.subject, s.Server.Disk) {
+			if f.Check == out.check {
+				s.topic(out).because(f.Detail).add(f.Status, f.Message, f.Remedy)
+			}
+		}
 	}
 }

@@ -15,42 +15,39 @@ import (
 // outage is why a Service has no ready endpoint.
 type outage struct {
 	reason, remedy string
-	cause          string // the key of a finding
 	planned        bool
 }
 
-func (v *verdict) outageOf(namespace, service string) outage {
-	at := name{Namespace: namespace, Name: service}
+func (v *view) outageOf(at name) outage {
 	if _, known := v.outages[at]; !known {
 		if v.outages == nil {
 			v.outages = map[name]outage{}
 		}
-		v.outages[at] = v.explainService(at, v.service(namespace, service))
+		v.outages[at] = explainService(v, at, v.service(at.Namespace, at.Name))
 	}
 	return v.outages[at]
 }
 
-func (v *verdict) explainService(at name, service *corev1.Service) outage {
+func explainService(v *view, at name, service *corev1.Service) outage {
 	switch {
 	case service == nil:
 		return outage{reason: "it does not exist", remedy: "create the Service, or correct its name in the route"}
 	case len(service.Spec.Selector) == 0:
 		return outage{reason: "it has no selector", remedy: "give it a selector, or an EndpointSlice"}
-	case v.Missing["pods"] != nil:
+	case v.missing(podInput) != nil:
 		return outage{remedy: "check that its selector matches ready pods"}
 	}
 	pods := v.podsOf(service)
 	if len(pods) == 0 {
-		return v.unmatched(service)
+		return unmatched(v, service)
 	}
 	o := outage{reason: "none of its pods is ready", remedy: fmt.Sprintf("look at them with `sheepctl get pods -n %s -l %s`", at.Namespace, labels.Set(service.Spec.Selector))}
 	for _, p := range pods {
 		switch w := v.workloads.Of(p); {
 		case w != nil && w.Cause != nil:
-			o.cause, o.planned, o.remedy = workloadCheck+":"+subjectOfWorkload(w), false, w.Cause.Remedy
+			o.planned = false
 			return o
 		case v.downKey(p.Spec.NodeName) != "":
-			o.cause = v.downKey(p.Spec.NodeName)
 		case w != nil && w.Health == workload.Starting && v.workloads.ExcusesOutage(p):
 			o.planned = true
 		}
@@ -58,8 +55,8 @@ func (v *verdict) explainService(at name, service *corev1.Service) outage {
 	return o
 }
 
-// hint is a clause about the first label of a selector that no pod has, or "". It follows podsOf.
-func (v *verdict) hint(service *corev1.Service) string {
+// selectorHint is a clause about the first label of a selector that no pod has, or "". It follows podsOf.
+func selectorHint(v *view, service *corev1.Service) string {
 	const mostValues = 200 // to compare
 	for _, key := range slices.Sorted(maps.Keys(service.Spec.Selector)) {
 		byValue, value := v.podsByLabel[name{Namespace: service.Namespace, Name: key}], service.Spec.Selector[key]
@@ -96,17 +93,15 @@ func nearest(typed string, values map[string][]*corev1.Pod) (best string) {
 }
 
 // unmatched explains a selector without pods: by a workload that should have some, or as a mistake.
-func (v *verdict) unmatched(service *corev1.Service) outage {
+func unmatched(v *view, service *corev1.Service) outage {
 	if w := v.idleWorkloadOf(service); w != nil {
 		o := outage{reason: subjectOfWorkload(w) + " has no pods", planned: w.Health == workload.Starting,
 			remedy: fmt.Sprintf("look at it with `sheepctl describe %s %s -n %s`", strings.ToLower(w.Kind), w.Name, w.Namespace)}
-		if w.Cause != nil {
-			o.cause, o.remedy = workloadCheck+":"+subjectOfWorkload(w), w.Cause.Remedy
-		} else if w.Health == workload.Idle {
+		if w.Health == workload.Idle {
 			o.reason, o.remedy = o.reason+", because "+w.Summary, "scale it up, or remove the site"
 		}
 		return o
 	}
-	return outage{reason: fmt.Sprintf("its selector %s matches no pod%s", labels.Set(service.Spec.Selector), v.hint(service)), planned: v.age(service) < pendingGrace,
+	return outage{reason: fmt.Sprintf("its selector %s matches no pod%s", labels.Set(service.Spec.Selector), selectorHint(v, service)), planned: v.age(service) < pendingGrace,
 		remedy: fmt.Sprintf("compare it with `sheepctl get pods -n %s --show-labels`, and correct it with `sheepctl edit service %s -n %[1]s`", service.Namespace, service.Name)}
 }

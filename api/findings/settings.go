@@ -12,15 +12,15 @@ import (
 // fixedSettings cannot change once the cluster exists.
 var fixedSettings = []string{"cluster-cidr", "service-cidr", "node-mask", "node-mask-ipv6", "dns-domain"}
 
-// settings finds servers that disagree. Those of earlier releases report no settings, or fewer.
-func (v *verdict) settings() {
+// checkSettings finds servers that disagree. Those of earlier releases report no settings, or fewer.
+func checkSettings(v *view, out *results) {
 	var compared []string
 	holders := map[string]map[string][]string{} // servers by setting and value
 	for _, s := range v.servers {
 		if s.Server.Reports == nil || len(s.Server.Reports.Settings) == 0 {
 			continue
 		}
-		if !s.isOutdated() {
+		if !s.outdated {
 			compared = append(compared, s.subject)
 		}
 		for name, value := range s.Server.Reports.Settings {
@@ -31,7 +31,7 @@ func (v *verdict) settings() {
 		}
 	}
 	maps.DeleteFunc(holders, func(_ string, byValue map[string][]string) bool { return len(byValue) == 1 })
-	c := v.check("settings", "cluster")
+	c := out.about("cluster")
 	if len(holders) == 0 && len(compared) > 1 {
 		c.ok(some(compared) + " have the same settings")
 	}
@@ -62,8 +62,8 @@ var lateFailovers = []struct {
 
 const lateReplacement = "the pods of a lost machine are replaced after minutes, instead of about 5 seconds"
 
-// earlyFailover looks at every server, because any of them may lead when a machine is lost.
-func (v *verdict) earlyFailover() {
+// checkEarlyFailover looks at every server, because any of them may lead when a machine is lost.
+func checkEarlyFailover(v *view, out *results) {
 	for _, setting := range lateFailovers {
 		for _, s := range v.servers {
 			if s.Server.Reports == nil {
@@ -77,7 +77,7 @@ func (v *verdict) earlyFailover() {
 			} else if value != "true" {
 				continue
 			}
-			v.check("failover", "cluster").variant(setting.name).add(Warning, message+", which turns early failover off",
+			out.about("cluster").variant(setting.name).add(Warning, message+", which turns early failover off",
 				"unless that is intended, delete "+setting.name+" from the cluster file and run `sheepctl cluster up -f FILE`").Effect = setting.effect
 			break
 		}

@@ -23,48 +23,54 @@ func statusText(status int) string {
 	return strings.TrimSpace(fmt.Sprint(status, " ", statusTexts[status]))
 }
 
-// allSites adds nothing for a cluster without sites.
-func (v *verdict) allSites() {
-	if v.lacks([]string{"ingresses"}, certificateCheck) {
+// checkIngresses finds the routes that the proxy does not serve as they are written.
+func checkIngresses(v *view, out *results) {
+	if v.published().routes == nil {
 		return
 	}
-	v.listSites()
-	before := len(v.found)
-	if problem := v.routes.Settings.Problem; problem != nil {
-		v.check("ingress", "ingressclass/"+wire.IngressClass).add(Warning, problem.Message, "correct it: sheepctl edit ingressclass "+wire.IngressClass)
+	if problem := v.published().routes.Settings.Problem; problem != nil {
+		out.about("ingressclass/"+wire.IngressClass).add(Warning, problem.Message, "correct it: sheepctl edit ingressclass "+wire.IngressClass)
 	}
-	for _, s := range v.sites {
+	for _, s := range v.published().sites {
 		if len(s.Addresses) == 0 && s.Kind != "HTTPRoute" {
-			v.unserved(s)
+			unserved(v, out, s)
 		}
 	}
-	if len(v.Ingresses) > 0 && len(v.found) == before {
-		v.check("ingress", "cluster").ok(fmt.Sprintf("%d Ingress(es) have an address", len(v.Ingresses)))
+	if len(v.Ingresses) > 0 && !out.hasProblems() {
+		out.about("cluster").ok(fmt.Sprintf("%d Ingress(es) have an address", len(v.Ingresses)))
 	}
-	v.annotations()
-	v.rejectedRoutes()
-	if len(v.sites) == 0 || v.lacks([]string{"services", "endpointslices"}, "site") {
+	judgeAnnotations(v, out)
+	rejectedRoutes(v, out)
+}
+
+// checkSites adds nothing for a cluster without sites.
+func checkSites(v *view, out *results) {
+	sites := v.published().sites
+	if len(sites) == 0 {
 		return
 	}
-	before = len(v.found)
+	if err := v.missing(serviceInput, endpointSliceInput); err != nil {
+		out.unknown("cluster", err)
+		return
+	}
 	responding := 0
-	for _, s := range v.sites {
+	for _, s := range sites {
 		if len(s.Addresses) > 0 {
-			v.judgeSite(s)
+			judgeSite(v, out, s)
 		}
 		if s.evidence != "" {
 			responding++
 		}
 	}
-	if len(v.found) == before && responding > 0 {
-		v.check("site", "cluster").ok(fmt.Sprintf("%d of %d site(s) have responded, and all have ready endpoints", responding, len(v.sites)))
+	if !out.hasProblems() && responding > 0 {
+		out.about("cluster").ok(fmt.Sprintf("%d of %d site(s) have responded, and all have ready endpoints", responding, len(sites)))
 	}
 }
 
 // unserved makes one finding for all the sites of an object.
-func (v *verdict) unserved(s *site) {
-	c := v.checkObject("ingress", s.Resource, s.Namespace, s.Name)
-	if v.byKey["ingress:"+c.of.Subject] != nil {
+func unserved(v *view, out *results, s *site) {
+	c := out.aboutObject(s.Resource, s.Namespace, s.Name)
+	if out.has("ingress:" + c.of.Subject) {
 		return
 	}
 	remedy := "its events say why: " + s.describeCommand()
@@ -83,14 +89,14 @@ func (v *verdict) unserved(s *site) {
 	}
 }
 
-// fail records that a site does not work. Whatever the reason, the key is the same.
-func (v *verdict) fail(s *site, status Status, message, remedy string) *Finding {
-	return v.failPart(s, "", status, message, remedy)
+// failSite records that a site does not work. Whatever the reason, the key is the same.
+func failSite(out *results, s *site, status Status, message, remedy string) *draft {
+	return failPart(out, s, "", status, message, remedy)
 }
 
 // failPart adds a suffix to the key.
-func (v *verdict) failPart(s *site, part string, status Status, message, remedy string) *Finding {
-	c := v.checkObject("site", s.Resource, s.Namespace, s.Name)
+func failPart(out *results, s *site, part string, status Status, message, remedy string) *draft {
+	c := out.aboutObject(s.Resource, s.Namespace, s.Name)
 	object := c.of.Subject
 	c.of.Subject = "host/" + cmp.Or(s.Host, "*")
 	f := c.variant(object+part).add(status, message, remedy)
@@ -102,13 +108,13 @@ func (v *verdict) failPart(s *site, part string, status Status, message, remedy 
 	return f
 }
 
-func (s *site) failsPartly(f *Finding) {
+func (s *site) failsPartly(f *draft) {
 	f.Effect = "a part of the site " + s.label() + " is down"
 	f.Occurrence = ""
 }
 
-// backends reports each Service without a ready endpoint, and returns whether any part of the site may work.
-func (v *verdict) backends(s *site) bool {
+// judgeBackends reports each Service without a ready endpoint, and returns whether any part of the site may work.
+func judgeBackends(v *view, out *results, s *site) bool {
 	if s.backendsOptional {
 		return true
 	}
@@ -123,9 +129,10 @@ func (v *verdict) backends(s *site) bool {
 		if len(s.Services) > 1 { // each may have another cause
 			part = ":" + service
 		}
-		o := v.outageOf(s.Namespace, service)
-		f := v.failPart(s, part, Failed, join("the Service "+service+" has no ready endpoint", o.reason), o.remedy)
-		f.CausedBy, f.Planned = o.cause, o.planned || v.age(s.object) < pendingGrace
+		at := name{Namespace: s.Namespace, Name: service}
+		o := v.outageOf(at)
+		f := failPart(out, s, part, Failed, join("the Service "+service+" has no ready endpoint", o.reason), o.remedy)
+		f.clue, f.Planned = noEndpoints{at}, o.planned || v.age(s.object) < pendingGrace
 		if !s.NoEndpoints {
 			s.failsPartly(f)
 		}
@@ -134,31 +141,31 @@ func (v *verdict) backends(s *site) bool {
 }
 
 // judgeSite reports at most one problem beside the Services without endpoints.
-func (v *verdict) judgeSite(s *site) {
+func judgeSite(v *view, out *results, s *site) {
 	if s.conflict != "" {
-		v.fail(s, Failed, s.conflict, "give it another host, or follow its events: "+s.describeCommand())
+		failSite(out, s, Failed, s.conflict, "give it another host, or follow its events: "+s.describeCommand())
 		return
 	}
-	if !v.backends(s) {
+	if !judgeBackends(v, out, s) {
 		return
 	}
 	p, tried := v.Probes[s.URL]
 	tried = tried && !s.explains(p.Code)
 	switch {
-	case v.judgeTraffic(s, tried && p.Failed() && p.Reached):
-	case tried && p.onlyConnected() && v.lastVisitorFailed(s):
+	case judgeTraffic(v, out, s, tried && p.Failed() && p.Reached):
+	case tried && p.onlyConnected() && lastVisitorFailed(v, s):
 		s.unprobed = "it has a guard, and its last visitor got an error"
 	case tried && !p.Failed() && !p.Unverified:
 		s.evidence = probeEvidence(s, p)
 	case tried && p.Failed():
-		v.failedProbe(s, p)
+		failedProbe(v, out, s, p)
 	case tried && p.Unconfirmed:
-		f := v.fail(s, Unknown, "one request to it has just failed", "run doctor again: a second request decides")
+		f := failSite(out, s, Unknown, "one request to it has just failed", "run doctor again: a second request decides")
 		f.Detail, f.Effect, f.Planned = p.Error, "", v.Maintenance
-	case v.servesVisitors(s):
+	case servesVisitors(v, s):
 		s.evidence = "its visitors get responses"
 	case tried:
-		f := v.fail(s, Unknown, "it is reachable, but no node has checked its application",
+		f := failSite(out, s, Unknown, "it is reachable, but no node has checked its application",
 			"start or upgrade the agents of the ingress nodes. If it has the annotation "+
 				ingress.AnnotationProbePath+", let that name a path of its own backend")
 		f.Detail, f.Effect, f.Planned = p.Error, "", v.Maintenance
@@ -186,66 +193,47 @@ func probeEvidence(s *site, p Probe) string {
 	return fmt.Sprintf("it responds with %d at %s", p.Code, p.Address)
 }
 
-func (v *verdict) failedProbe(s *site, p Probe) {
+func failedProbe(v *view, out *results, s *site, p Probe) {
 	annotation := fmt.Sprintf("set the annotation %s of the %s to", ingress.AnnotationProbePath, s.Kind)
-	var f *Finding
+	var f *draft
 	switch {
 	case p.Misrouted:
-		f = v.fail(s, Failed, s.URL+" leads to no page", "compare the application's redirects with the paths in "+
+		f = failSite(out, s, Failed, s.URL+" leads to no page", "compare the application's redirects with the paths in "+
 			s.describeCommand()+". If visitors do not use that URL, "+annotation+" another path")
 	case p.Checked && (s.Front == routetable.FrontGuard || s.Front == routetable.FrontGuardedPassthrough):
-		f = v.fail(s, Failed, "the check of its application ends with "+statusText(p.Code)+" behind its guard",
+		f = failSite(out, s, Failed, "the check of its application ends with "+statusText(p.Code)+" behind its guard",
 			"check the Service's ports, the log of its pods, and the events: "+s.describeCommand())
 	case p.Code != 0:
 		message := s.URL + " responds with " + statusText(p.Code)
 		if p.Checked {
 			message += " behind its guard"
 		}
-		f = v.fail(s, Failed, message, "check the Service's ports, the log of its pods, and the events: "+
+		f = failSite(out, s, Failed, message, "check the Service's ports, the log of its pods, and the events: "+
 			s.describeCommand()+". If that response is normal, "+annotation+" another path, or to none")
 	case p.Reached && p.NoConnection:
-		f = v.fail(s, Failed, "it has stopped accepting connections at "+p.Address,
+		f = failSite(out, s, Failed, "it has stopped accepting connections at "+p.Address,
 			"check the ingress nodes, and the firewalls before them")
 	case p.Reached:
-		f = v.fail(s, Failed, "it has stopped responding at "+p.Address,
+		f = failSite(out, s, Failed, "it has stopped responding at "+p.Address,
 			"check the log of its pods, the ingress nodes and the firewalls before them")
 	default: // a firewall may admit the visitors, and not the servers
-		f = v.fail(s, Warning, "the leader gets no response from it at "+p.Address,
+		f = failSite(out, s, Warning, "the leader gets no response from it at "+p.Address,
 			"try it from outside. If it works, let the servers reach that address, or "+annotation+" none")
 	}
 	f.Detail = p.Error
-	f.CausedBy = v.causeOfProbe(s, p)
-	var by suspects
-	onset := v.onsetOfProbe(s, p)
-	if failing := v.failingPaths(s); len(failing) > 0 {
-		by = v.suspectsOf(s, failing[0])
-		f.Detail = join(failing[0].describe(s, by), f.Detail)
-		onset = cmp.Or(failing[0].Onset, onset)
+	clue := siteErrors{site: s, probe: &p}
+	if failing := failingPaths(v, s); len(failing) > 0 {
+		clue.by = suspectsOf(v, s, failing[0])
+		f.Detail = join(failing[0].describe(s, clue.by), f.Detail)
+		clue.addOnset(v, failing[0].Onset)
 	}
-	if reachesApplication := !p.NoConnection && !p.Misrouted && by.downKey == ""; reachesApplication {
-		v.traceErrors(f, s, by, v.timesOf(onset))
-	}
-}
-
-// causeOfProbe names a cause only if the request depends on it. Any other node that is down proves nothing.
-func (v *verdict) causeOfProbe(s *site, p Probe) string {
-	refusal := "ingress:" + subjectOf(s.Resource, s.Namespace, s.Name) + ":" + refusedReason
-	if p.Code != 0 && v.byKey[refusal] != nil {
-		return refusal
-	}
-	for _, service := range s.Services {
-		if key := v.allDown(v.readyEndpoints(s.Namespace, service)); key != "" {
-			return key
-		}
-	}
-	if p.Code != 0 {
-		return ""
-	}
-	return v.downOwnerOf(p.Address)
+	clue.addOnset(v, onsetOfProbe(v, s, p))
+	clue.addOnset(v, p.Onset)
+	f.clue = clue
 }
 
 // allDown returns the key of a node's finding, if all the endpoints are on nodes that are down.
-func (v *verdict) allDown(endpoints []*discoveryv1.Endpoint) (key string) {
+func (v *view) allDown(endpoints []*discoveryv1.Endpoint) (key string) {
 	for _, e := range slices.Backward(endpoints) {
 		key = v.downKey(ptr.Deref(e.NodeName, ""))
 		if key == "" {
@@ -255,38 +243,20 @@ func (v *verdict) allDown(endpoints []*discoveryv1.Endpoint) (key string) {
 	return key
 }
 
-// downOwnerOf returns the key of a node's finding, if that node has an address of the proxy and is down.
-func (v *verdict) downOwnerOf(address string) string {
-	for _, n := range v.downNodes {
-		if slices.ContainsFunc(wire.AddressesOf(n.object), func(a corev1.NodeAddress) bool { return a.Address == address }) {
-			return v.downKey(n.object.Name)
-		}
-	}
-	if len(v.downNodes) == len(v.nodes) {
-		return v.firstDownNode()
-	}
-	proxy := v.service(wire.IngressNamespace, wire.IngressService)
-	isVIP := func(in corev1.LoadBalancerIngress) bool { return in.IP == address }
-	if proxy != nil && slices.ContainsFunc(proxy.Status.LoadBalancer.Ingress, isVIP) {
-		return v.downKey(proxy.Annotations[wire.AnnotationVIPOwner])
-	}
-	return ""
-}
-
 // describeSites gives each site its own findings, and those about its object as a whole.
-func (v *verdict) describeSites() []Site {
-	ofObject := map[[3]string][]*Finding{}
-	for _, f := range v.found {
+func describeSites(v *view, found *ledger) []Site {
+	ofObject := map[[3]string][]*draft{}
+	for _, f := range found.all {
 		if f.Status != OK && f.Namespace != "" && !strings.HasPrefix(f.Subject, "host/") && !strings.HasPrefix(f.Subject, "secret/") {
 			key := [3]string{f.Resource, f.Namespace, f.Name}
 			ofObject[key] = append(ofObject[key], f)
 		}
 	}
 	all := []Site{}
-	for _, s := range v.sites {
+	for _, s := range v.published().sites {
 		s.Status, s.Summary = OK, cmp.Or(s.evidence, "it has an address")
 		for _, f := range slices.Concat(s.found, ofObject[[3]string{s.Resource, s.Namespace, s.Name}]) {
-			s.Findings = append(s.Findings, *f)
+			s.Findings = append(s.Findings, f.Finding)
 		}
 		slices.SortFunc(s.Findings, worstFirst)
 		switch {
@@ -304,7 +274,7 @@ func (v *verdict) describeSites() []Site {
 			s.State = Unknown
 		case s.Status == Failed:
 			s.State = Failed
-		case s.evidence != "", v.servesVisitors(s) && !v.Probes[s.URL].Unconfirmed:
+		case s.evidence != "", servesVisitors(v, s) && !v.Probes[s.URL].Unconfirmed:
 			s.State = OK
 		default:
 			s.State = Unknown

@@ -20,7 +20,13 @@ const (
 	routeResource   = "httproutes." + gatewayv1.GroupName
 )
 
-// site is a Site in the making.
+// siteList has the sites, and the routing table that they come from. That is nil if the Ingresses could not be read.
+type siteList struct {
+	sites  []*site
+	routes *ingress.Result
+}
+
+// site is a Site in the making. The checks site and site-certificate complete it for the report.
 type site struct {
 	Site
 	object   metav1.Object
@@ -30,7 +36,7 @@ type site struct {
 	evidence string            // that it works
 	unprobed string            // why it has no URL
 	conflict string            // why it lacks its host
-	found    []*Finding
+	found    []*draft
 	// pastErrors is the key of its finding about errors that may have ended since, or "".
 	pastErrors string
 	// emptyServices counts those without a ready endpoint.
@@ -51,26 +57,30 @@ func (s *site) describeCommand() string {
 }
 
 // listSites takes them from the routing table. A host that a route has on several ports is one site, on the best port.
-func (v *verdict) listSites() {
+func listSites(v *view) (list siteList) {
+	if !hasObjects(v.State) || v.missing(ingressInput) != nil {
+		return list
+	}
 	in := v.routeInput()
-	v.routes = ingress.Build(in)
+	list.routes = ingress.Build(in)
 	known := map[RouteHost]*site{}
-	for _, published := range ingress.Sites(in, v.routes) {
+	for _, published := range ingress.Sites(in, list.routes) {
 		if route, ok := published.Object.(*gatewayv1.HTTPRoute); ok && !isAccepted(route) {
 			continue // see rejectedRoutes
 		}
 		s := newSite(published)
-		s.Named = v.namedPath(s, published.Backend)
+		s.Named = namedPathOf(v, s, list.routes, published.Backend)
 		if first := known[s.RouteHost()]; first == nil {
 			known[s.RouteHost()] = s
-			v.sites = append(v.sites, s)
+			list.sites = append(list.sites, s)
 		} else if s.HTTPS && !first.HTTPS {
 			*first = *s
 		}
 	}
 	for _, g := range v.Gateways {
-		v.listGateway(g)
+		list.sites = append(list.sites, listGateway(v, g)...)
 	}
+	return list
 }
 
 func newSite(from ingress.Site) *site {
@@ -98,8 +108,8 @@ func isAccepted(route *gatewayv1.HTTPRoute) bool {
 	})
 }
 
-func (v *verdict) isOurGateway(g *gatewayv1.Gateway) bool {
-	if v.Missing["gatewayclasses"] != nil {
+func (v *view) isOurGateway(g *gatewayv1.Gateway) bool {
+	if v.missing(gatewayClassInput) != nil {
 		return g.Spec.GatewayClassName == wire.IngressClass
 	}
 	return slices.ContainsFunc(v.GatewayClasses, func(c *gatewayv1.GatewayClass) bool {
@@ -107,8 +117,8 @@ func (v *verdict) isOurGateway(g *gatewayv1.Gateway) bool {
 	})
 }
 
-// listGateway adds a site for each listener, which has an address and a certificate, and no backend.
-func (v *verdict) listGateway(g *gatewayv1.Gateway) {
+// listGateway returns a site for each listener, which has an address and a certificate, and no backend.
+func listGateway(v *view, g *gatewayv1.Gateway) (sites []*site) {
 	for _, l := range g.Spec.Listeners {
 		if l.Protocol != gatewayv1.HTTPProtocolType && l.Protocol != gatewayv1.HTTPSProtocolType {
 			continue
@@ -125,8 +135,9 @@ func (v *verdict) listGateway(g *gatewayv1.Gateway) {
 				s.secret = name{Namespace: namespace, Name: string(ref.Name)}
 			}
 		}
-		v.sites = append(v.sites, s)
+		sites = append(sites, s)
 	}
+	return sites
 }
 
 func hasResolvedRefs(g *gatewayv1.Gateway, listener gatewayv1.SectionName) bool {

@@ -14,7 +14,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/utils/ptr"
 
-	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/routetable"
 )
@@ -96,7 +95,7 @@ func currentErrors(samples []RuleSample, probe Probe) map[string]map[string]erro
 	return paths
 }
 
-func (v *verdict) failingPaths(s *site) (failing []failingPath) {
+func failingPaths(v *view, s *site) (failing []failingPath) {
 	samples := v.Traffic[s.RouteHost()].Samples
 	for path, endpoints := range currentErrors(samples, v.Probes[s.URL]) {
 		if s.explains(endpoints[""].Status) {
@@ -134,7 +133,7 @@ type suspects struct {
 }
 
 // suspectsOf names only pods of the site's own namespace.
-func (v *verdict) suspectsOf(s *site, p failingPath) (found suspects) {
+func suspectsOf(v *view, s *site, p failingPath) (found suspects) {
 	failing := map[string]bool{}
 	for _, endpoint := range p.endpoints {
 		if address, err := netip.ParseAddrPort(endpoint); err == nil { // "" is the proxy itself
@@ -187,12 +186,12 @@ func (p failingPath) describe(s *site, by suspects) string {
 }
 
 // judgeTraffic reports the errors that the proxies have counted. A failed probe says more, unless some pods work.
-func (v *verdict) judgeTraffic(s *site, probeFails bool) (reported bool) {
-	failing := v.failingPaths(s)
+func judgeTraffic(v *view, out *results, s *site, probeFails bool) (reported bool) {
+	failing := failingPaths(v, s)
 	if len(failing) == 0 {
 		return false
 	}
-	first := v.suspectsOf(s, failing[0])
+	first := suspectsOf(v, s, failing[0])
 	if probeFails && !first.othersWork {
 		return false
 	}
@@ -200,11 +199,10 @@ func (v *verdict) judgeTraffic(s *site, probeFails bool) (reported bool) {
 	for _, p := range failing[1:] {
 		clauses = append(clauses, "so have requests to "+p.path)
 	}
-	f := v.fail(s, Failed, few(clauses), v.trafficRemedy(s, failing[0], first))
-	f.CausedBy = first.downKey
-	if len(first.pods) > 0 {
-		v.traceErrors(f, s, first, v.timesOf(failing[0].Onset))
-	}
+	f := failSite(out, s, Failed, few(clauses), trafficRemedy(v, s, failing[0], first))
+	clue := siteErrors{site: s, by: first}
+	clue.addOnset(v, failing[0].Onset)
+	f.clue = clue
 	s.failsPartly(f)
 	if !slices.ContainsFunc(failing, failingPath.failsNow) {
 		s.pastErrors = f.Key
@@ -217,16 +215,9 @@ func (v *verdict) judgeTraffic(s *site, probeFails bool) (reported bool) {
 	return true
 }
 
-func (v *verdict) timesOf(o routetable.Onset) workload.Errors {
-	if o == (routetable.Onset{}) {
-		return workload.Errors{}
-	}
-	return workload.Errors{Began: v.clusterTime().Add(-o.Began), Worked: v.clusterTime().Add(-o.Worked)}
-}
-
 // onsetOfProbe takes the earliest onset that the prober or a proxy knows for errors that still go on. The
 // proxies count the probes too, and a new leader has only their counts.
-func (v *verdict) onsetOfProbe(s *site, p Probe) routetable.Onset {
+func onsetOfProbe(v *view, s *site, p Probe) routetable.Onset {
 	earliest := p.Onset
 	for _, endpoints := range currentErrors(v.Traffic[s.RouteHost()].Samples, p) {
 		for _, count := range endpoints {
@@ -240,7 +231,7 @@ func (v *verdict) onsetOfProbe(s *site, p Probe) routetable.Onset {
 	return earliest
 }
 
-func (v *verdict) trafficRemedy(s *site, p failingPath, by suspects) string {
+func trafficRemedy(v *view, s *site, p failingPath, by suspects) string {
 	if len(by.pods) == 0 {
 		return "check the Service and the port that this path names, and the events: " + s.describeCommand()
 	}
@@ -258,7 +249,7 @@ func (v *verdict) trafficRemedy(s *site, p failingPath, by suspects) string {
 }
 
 // servesVisitors reports whether a backend has responded lately, and none has errors.
-func (v *verdict) servesVisitors(s *site) bool {
+func servesVisitors(v *view, s *site) bool {
 	samples := v.Traffic[s.RouteHost()].Samples
 	recent := func(r RuleSample) bool { return r.Requests > 0 && r.Age+r.Idle < recentTraffic }
 	hasErrors := func(r RuleSample) bool { return len(r.Failures) > 0 }
@@ -266,7 +257,7 @@ func (v *verdict) servesVisitors(s *site) bool {
 }
 
 // lastVisitorFailed reports whether the latest request that any proxy has seen ended with an error.
-func (v *verdict) lastVisitorFailed(s *site) bool {
+func lastVisitorFailed(v *view, s *site) bool {
 	samples := v.Traffic[s.RouteHost()].Samples
 	if len(samples) == 0 {
 		return false

@@ -78,7 +78,7 @@ func sizeText(bytes int64) string {
 func nodeDiskKey(node, path string) string { return nodeDiskCheck + ":node/" + node + ":" + path }
 
 // unmeasured keeps a finding of an earlier leader from ending for lack of evidence.
-func (v *verdict) unmeasured(c check, n *node, err error) {
+func unmeasured(v *view, c topic, n *node, err error) {
 	justReturned := !n.down && v.clusterTime().Sub(n.since) < pendingGrace
 	if errors.Is(err, ErrOlder) || justReturned { // the check version reports an older agent
 		return
@@ -87,24 +87,24 @@ func (v *verdict) unmeasured(c check, n *node, err error) {
 	c.variant("unknown").causedBy(v.downKey(n.object.Name)).because(err.Error()).add(Unknown, message, agentLog).Planned = v.Maintenance
 }
 
-// nodeDisks warns of a disk that fills, before its node evicts pods. A node that is down has its own finding.
-func (v *verdict) nodeDisks() {
+// checkNodeDisks warns of a disk that fills, before its node evicts pods. A node that is down has its own finding.
+func checkNodeDisks(v *view, out *results) {
 	for _, n := range v.nodes {
 		usage := v.Usage[n.object.Name]
 		switch {
 		case n.down:
 		case usage.Err != nil:
-			v.unmeasured(v.check(nodeDiskCheck, n.subject), n, usage.Err)
+			unmeasured(v, out.about(n.subject), n, usage.Err)
 		case usage.NodeUsage != nil:
 			for _, disk := range usage.Disks {
-				v.nodeDisk(n, disk, usage.Claims)
+				judgeNodeDisk(v, out, n, disk, usage.Claims)
 			}
 		}
 	}
 }
 
-func (v *verdict) nodeDisk(n *node, disk wire.DiskUsage, claims []wire.ClaimUsage) {
-	c := v.check(nodeDiskCheck, n.subject).variant(disk.Path)
+func judgeNodeDisk(v *view, out *results, n *node, disk wire.DiskUsage, claims []wire.ClaimUsage) {
+	c := out.about(n.subject).variant(disk.Path)
 	if disk.Error != "" {
 		c.because(disk.Error).add(Unknown, "not checked: the disk of "+disk.Path+" cannot be measured", "look for disk errors on the node: dmesg")
 		return
@@ -123,7 +123,9 @@ func (v *verdict) nodeDisk(n *node, disk wire.DiskUsage, claims []wire.ClaimUsag
 			remedy += ". To take a claim to another node, run `" + volumemove.Command("CLAIM") + "`"
 		}
 	}
-	c.add(status, message, remedy).Effect = "writes to its local volumes fail when it is full, and its pods may be evicted or fail to start"
+	f := c.add(status, message, remedy)
+	f.advice = "free space on the disk of node " + n.object.Name
+	f.Effect = "writes to its local volumes fail when it is full, and its pods may be evicted or fail to start"
 }
 
 // largeClaims describes the claims that have a twentieth of the disk or more, the largest first.
@@ -138,43 +140,43 @@ func largeClaims(disk wire.DiskUsage, claims []wire.ClaimUsage) (clauses []strin
 }
 
 // fullDiskKey is the key that a finding about the disk of a node's data directory would have, or "".
-func (v *verdict) fullDiskKey(node string) string {
+func fullDiskKey(v *view, node string) string {
 	if usage := v.Usage[node]; usage.NodeUsage != nil && len(usage.Disks) > 0 {
 		return nodeDiskKey(node, usage.Disks[0].Path)
 	}
 	return ""
 }
 
-// claimSpace warns of the claims that fill.
-func (v *verdict) claimSpace() {
+// checkClaimSpace warns of the claims that fill.
+func checkClaimSpace(v *view, out *results) {
 	sound := 0
 	for _, claim := range v.Claims {
-		c := v.checkObject(claimSpaceCheck, claimResource, claim.Namespace, claim.Name)
+		c := out.aboutObject(claimResource, claim.Namespace, claim.Name)
 		m := v.measurements()[nameOf(claim)]
 		readOnly := slices.Equal(claim.Spec.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadOnlyMany})
 		switch {
 		case readOnly:
 		case m.ClaimUsage == nil && m.err != nil:
-			v.unmeasured(c, m.node, m.err)
+			unmeasured(v, c, m.node, m.err)
 		case m.ClaimUsage == nil:
 		case m.Error != "":
 			c.variant("unknown").because(m.Error).add(Unknown, "not checked: it cannot be measured", "if this lasts, check its storage and "+m.node.subject)
-		case !v.fullClaim(c, claim, m) && m.current():
+		case !fullClaim(v, c, claim, m) && m.current():
 			sound++
 		}
 	}
 	if sound > 0 {
-		v.check(claimSpaceCheck, "volumes").ok(fmt.Sprintf("claims with enough free space: %d", sound))
+		out.about("volumes").ok(fmt.Sprintf("claims with enough free space: %d", sound))
 	}
 }
 
 // fullClaim reports whether it has added a finding.
-func (v *verdict) fullClaim(c check, claim *corev1.PersistentVolumeClaim, m measurement) bool {
+func fullClaim(v *view, c topic, claim *corev1.PersistentVolumeClaim, m measurement) bool {
 	status, text := judgeSpace(m.Space)
 	if status == OK {
 		return false
 	}
-	f := c.add(status, "it "+text, "delete data in it, or "+v.howToEnlarge(claim, m.ClaimUsage))
+	f := c.add(status, "it "+text, "delete data in it, or "+howToEnlarge(v, claim, m.ClaimUsage))
 	f.Effect = "its pods' writes fail when it is full"
 	if m.Bytes.Used > m.Bytes.Capacity {
 		f.Message = "it holds " + sizeText(m.Bytes.Used) + ", more than its size of " + sizeText(m.Bytes.Capacity)
@@ -188,7 +190,7 @@ func (v *verdict) fullClaim(c check, claim *corev1.PersistentVolumeClaim, m meas
 }
 
 // howToEnlarge offers a command only if the claim's class accepts it.
-func (v *verdict) howToEnlarge(claim *corev1.PersistentVolumeClaim, usage *wire.ClaimUsage) string {
+func howToEnlarge(v *view, claim *corev1.PersistentVolumeClaim, usage *wire.ClaimUsage) string {
 	bytes := max(usage.Bytes.Used, v.sizeOf(claim), claim.Spec.Resources.Requests.Storage().Value()) / 2 * 3
 	size := fmt.Sprint(bytes>>20+1, "Mi")
 	if bytes > 1<<30 {

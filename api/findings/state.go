@@ -25,6 +25,8 @@ type State struct {
 	Now time.Time
 	// Maintenance says that a drill or an operation on the machines may be restarting them.
 	Maintenance bool
+	// Operation is the reason for Maintenance, if that is known.
+	Operation *Operation
 	// Missing has the errors by resource, such as "pods", or for "status", "backups" or "agents".
 	Missing map[string]error
 
@@ -80,6 +82,15 @@ type State struct {
 	Kubeconfig *x509.Certificate
 	// Observed is what only that client can find, such as where its DNS leads.
 	Observed []Finding
+}
+
+// Operation is a drill or a `sheepctl cluster` command that runs now.
+type Operation struct {
+	// Command is the subcommand of `sheepctl cluster`. It is "" for a drill.
+	Command string
+	// Victims are the servers and nodes that a drill's fault hits. Without them it may hit any.
+	Victims []string
+	Since   time.Time
 }
 
 // Usage is what an agent has last said about its node's CPU, memory, disks and claims.

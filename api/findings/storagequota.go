@@ -8,8 +8,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// storage returns the leader's report, or else that of another server. Older releases make none.
-func (v *verdict) storage() (d *wire.StorageDiagnosis) {
+// storageDiagnosis returns the leader's report, or else that of another server. Older releases make none.
+func storageDiagnosis(v *view) (d *wire.StorageDiagnosis) {
 	for _, s := range v.servers {
 		if s.Server.Reports != nil && s.Server.Reports.Storage != nil && (d == nil || s.Name == v.Status.Leader) {
 			d = s.Server.Reports.Storage
@@ -19,7 +19,7 @@ func (v *verdict) storage() (d *wire.StorageDiagnosis) {
 }
 
 // voterMemory prefers a voter's own report: a leader of an older release records none.
-func (v *verdict) voterMemory(d *wire.StorageDiagnosis, name string) int64 {
+func voterMemory(v *view, d *wire.StorageDiagnosis, name string) int64 {
 	for _, s := range v.servers {
 		if s.Name == name && s.Server.Reports != nil && s.Server.Reports.Storage != nil {
 			return s.Server.Reports.Storage.VoterMemory[name]
@@ -28,9 +28,9 @@ func (v *verdict) voterMemory(d *wire.StorageDiagnosis, name string) int64 {
 	return d.VoterMemory[name]
 }
 
-// storageQuota compares the size of the state with the quota, and with the memory of each voter.
-func (v *verdict) storageQuota() {
-	d := v.storage()
+// checkStorageQuota compares the size of the state with the quota, and with the memory of each voter.
+func checkStorageQuota(v *view, out *results) {
+	d := storageDiagnosis(v)
 	if d == nil || d.QuotaBytes == 0 {
 		return
 	}
@@ -40,7 +40,7 @@ func (v *verdict) storageQuota() {
 	}
 	var small, atRisk, silent []string
 	for _, name := range slices.Sorted(maps.Keys(d.VoterMemory)) {
-		memory := v.voterMemory(d, name)
+		memory := voterMemory(v, d, name)
 		described := fmt.Sprintf("%s (%d MiB)", name, memory>>20)
 		switch {
 		case memory == 0:
@@ -51,7 +51,7 @@ func (v *verdict) storageQuota() {
 			atRisk = append(atRisk, described)
 		}
 	}
-	c, text := v.check("storage-quota", "cluster"), fmt.Sprintf("objects use %d of %d MiB", d.StateBytes>>20, d.QuotaBytes>>20)
+	c, text := out.about("cluster"), fmt.Sprintf("objects use %d of %d MiB", d.StateBytes>>20, d.QuotaBytes>>20)
 	used := float64(d.StateBytes) / float64(d.QuotaBytes)
 	switch {
 	case len(small) > 0:

@@ -7,9 +7,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 )
 
-// unmetNeeds reports what pods expect and no node has, once for each owner. The API warns of the same, but
+// checkUnmetNeeds reports what pods expect and no node has, once for each owner. The API warns of the same, but
 // nobody reads the warnings that an operator or a GitOps tool gets.
-func (v *verdict) unmetNeeds() {
+func checkUnmetNeeds(v *view, out *results) {
 	reported := map[nodeloss.Workload]bool{}
 	for _, pod := range v.Pods {
 		unmet := nodefeature.UnmetBy(&pod.ObjectMeta, &pod.Spec, nil)
@@ -27,7 +27,7 @@ func (v *verdict) unmetNeeds() {
 		}
 		reported[w] = true
 		for _, need := range unmet {
-			v.checkOwner("unsupported", w).variant(need.Field).add(Warning, need.Field+": "+need.Problem, need.Remedy)
+			out.aboutOwner(w).variant(need.Field).add(Warning, need.Field+": "+need.Problem, need.Remedy)
 		}
 	}
 }

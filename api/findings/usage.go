@@ -47,7 +47,7 @@ func (m measurement) current() bool {
 }
 
 // measurements are by claim. A node speaks only for its local volumes and the claims of its pods.
-func (v *verdict) measurements() map[name]measurement {
+func (v *view) measurements() map[name]measurement {
 	if v.measured != nil {
 		return v.measured
 	}
@@ -85,7 +85,7 @@ func (u Usage) ofClaim(claim name) *wire.ClaimUsage {
 	return nil
 }
 
-func (v *verdict) sizeOf(claim *corev1.PersistentVolumeClaim) int64 {
+func (v *view) sizeOf(claim *corev1.PersistentVolumeClaim) int64 {
 	if volume := byName(&v.volumes, v.Volumes)[name{Name: claim.Spec.VolumeName}]; volume != nil {
 		return volume.Spec.Capacity.Storage().Value()
 	}
@@ -93,21 +93,18 @@ func (v *verdict) sizeOf(claim *corev1.PersistentVolumeClaim) int64 {
 }
 
 // describeUsage lists all nodes and claims. It follows the checks.
-func (v *verdict) describeUsage() ([]Node, []Claim) {
-	if v.Base != nil {
-		return v.Base.Nodes, v.Base.Claims
-	}
+func describeUsage(v *view, found *ledger) ([]Node, []Claim) {
 	worst := map[string]Status{}
-	for _, f := range v.found {
+	for _, f := range found.all {
 		aboutItsLoss := f.Check == "capacity"
 		if !aboutItsLoss && severity[f.Status] > severity[worst[f.Subject]] {
 			worst[f.Subject] = f.Status
 		}
 	}
-	return v.describeNodes(worst), v.describeClaims(worst)
+	return describeNodes(v, worst), describeClaims(v, worst)
 }
 
-func (v *verdict) describeNodes(worst map[string]Status) (nodes []Node) {
+func describeNodes(v *view, worst map[string]Status) (nodes []Node) {
 	for _, n := range v.nodes {
 		described := Node{Name: n.object.Name, Status: cmp.Or(worst[n.subject], OK)}
 		if usage := v.Usage[n.object.Name]; usage.NodeUsage != nil && usage.Err == nil && !n.down {
@@ -118,7 +115,7 @@ func (v *verdict) describeNodes(worst map[string]Status) (nodes []Node) {
 	return nodes
 }
 
-func (v *verdict) describeClaims(worst map[string]Status) (claims []Claim) {
+func describeClaims(v *view, worst map[string]Status) (claims []Claim) {
 	backups := map[name]time.Time{}
 	if v.VolumeBackups != nil {
 		for _, c := range v.VolumeBackups.Claims {

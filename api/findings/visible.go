@@ -36,8 +36,15 @@ func (r *Report) For(namespace string, mayList func(resource, namespace string) 
 		}
 		return nodes && (mayDiagnose || strings.HasPrefix(f.Subject, "node/"))
 	}
+	hidden := map[string]string{} // the causes of the findings that are left out
+	for f := range r.All() {
+		if !visible(f) && f.Key != noLeaderKey {
+			hidden[f.Key] = f.CausedBy
+		}
+	}
 	var found []*Finding
 	for f := range r.All() {
+		f.CausedBy = nearestVisible(f.CausedBy, hidden)
 		if !visible(f) {
 			if f.Key == noLeaderKey { // everybody feels it, but the remedy names the servers
 				found = append(found, &Finding{Key: f.Key, Check: f.Check, Subject: f.Subject, Status: f.Status, Rank: rankDown,
@@ -90,4 +97,16 @@ func (r *Report) For(namespace string, mayList func(resource, namespace string) 
 		out.Nodes = r.Nodes
 	}
 	return out
+}
+
+// nearestVisible follows a chain of causes past the findings that are left out.
+func nearestVisible(key string, hidden map[string]string) string {
+	for range longestChain {
+		next, isHidden := hidden[key]
+		if !isHidden {
+			return key
+		}
+		key = next
+	}
+	return ""
 }

@@ -14,9 +14,13 @@ import (
 
 const volumeBackupCheck = "volume-backup"
 
-// volumeBackups names the data that is in no backup, and the backups and restores of volumes that fail.
-func (v *verdict) volumeBackups() {
-	if v.lacks([]string{"volume backups"}, volumeBackupCheck) || v.VolumeBackups == nil {
+// checkVolumeBackups names the data that is in no backup, and the backups and restores of volumes that fail.
+func checkVolumeBackups(v *view, out *results) {
+	if err := v.Missing["volume backups"]; err != nil {
+		out.unknown("cluster", err)
+		return
+	}
+	if v.VolumeBackups == nil {
 		return
 	}
 	status := v.VolumeBackups
@@ -29,12 +33,12 @@ func (v *verdict) volumeBackups() {
 			unsupported = append(unsupported, c.Namespace+"/"+c.Name)
 		case !status.Enabled:
 			unscheduled = append(unscheduled, c.Namespace+"/"+c.Name)
-		case v.volumeBackup(c):
+		case judgeVolumeBackup(v, out, c):
 			saved++
 		}
 	}
-	v.backupsOfMembers()
-	c := v.check(volumeBackupCheck, "volumes")
+	backupsOfMembers(v, out)
+	c := out.about("volumes")
 	if len(unscheduled) > 0 {
 		c.variant("off").add(Warning, "the data of these claims is in no backup: "+some(unscheduled),
 			"run `sheepctl backup schedule --volumes`, which needs a target (--to)"+optOut).Effect = "it is lost with its node"
@@ -47,40 +51,40 @@ func (v *verdict) volumeBackups() {
 		c.ok(fmt.Sprintf("claims with a current backup: %d", saved))
 	}
 	if !status.Enabled && v.Backups != nil && v.Backups.Schedule.Target != "" {
-		v.imagesWithoutBackup()
+		imagesWithoutBackup(v, out)
 	}
 	for _, r := range status.Restores {
 		if r.Error != "" {
-			v.checkObject(volumeBackupCheck, claimResource, r.Backup.Namespace, r.Into).variant("restore").causedBy(v.downKey(r.Node)).
+			out.aboutObject(claimResource, r.Backup.Namespace, r.Into).variant("restore").causedBy(v.downKey(r.Node)).
 				because(r.Error).add(Failed, "its restore does not succeed", "correct the cause, and it is retried; to cancel it, delete volume "+r.Volume).Effect = "no pod can use the claim"
 		}
 	}
 }
 
 // mayRestore reports whether a claim does not exist, in a cluster that backs up its claims.
-func (v *verdict) mayRestore(claim name) bool {
-	absent := v.Missing[claimResource] == nil && byName(&v.claims, v.Claims)[claim] == nil
+func (v *view) mayRestore(claim name) bool {
+	absent := v.missing(claimInput) == nil && byName(&v.claims, v.Claims)[claim] == nil
 	valid := len(validation.IsDNS1123Subdomain(claim.Name)) == 0 // a pod may name any text, and this goes into a command
 	return absent && valid && v.VolumeBackups != nil && v.VolumeBackups.Enabled
 }
 
-func (v *verdict) isRestoring(volume string) bool {
+func isRestoring(v *view, volume string) bool {
 	return v.VolumeBackups != nil && slices.ContainsFunc(v.VolumeBackups.Restores, func(r volumebackup.Restore) bool { return r.Volume == volume && !r.Done })
 }
 
-// volumeBackup reports whether a claim has a current backup.
-func (v *verdict) volumeBackup(claim volumebackup.Claim) bool {
-	c := v.checkObject(volumeBackupCheck, claimResource, claim.Namespace, claim.Name)
+// judgeVolumeBackup reports whether a claim has a current backup.
+func judgeVolumeBackup(v *view, out *results, claim volumebackup.Claim) bool {
+	c := out.aboutObject(claimResource, claim.Namespace, claim.Name)
 	effect := "its data is in no backup"
 	if !claim.Newest.IsZero() {
 		effect = "its newest backup is " + duration.HumanDuration(max(0, v.clusterTime().Sub(claim.Newest))) + " old"
 	}
-	var f *Finding
+	var f *draft
 	switch {
 	case claim.NoRestic:
-		cause := v.check(volumeBackupCheck, "node/"+claim.Node).variant("restic")
+		cause := out.about("node/" + claim.Node).variant("restic")
 		key := volumeBackupCheck + ":node/" + claim.Node + ":restic"
-		if v.byKey[key] == nil {
+		if !out.has(key) {
 			cause.because(claim.Error).add(Failed, "restic is missing or unusable", "run `sheepctl cluster up`, or install restic 0.14 or later there; then run `sheepctl backup now`").
 				Effect = "its volumes are not backed up"
 		}
@@ -116,14 +120,14 @@ func (v *verdict) volumeBackup(claim volumebackup.Claim) bool {
 }
 
 // imagesWithoutBackup is for a cluster whose backups are meant to outlive its machines.
-func (v *verdict) imagesWithoutBackup() {
+func imagesWithoutBackup(v *view, out *results) {
 	var names []string
 	for line := range strings.FieldsSeq(v.ImportedImages) {
 		name, _, _ := strings.Cut(line, "@")
 		names = append(names, name)
 	}
 	if len(names) > 0 {
-		v.check(volumeBackupCheck, "images").add(Warning, "these imported images are in no backup: "+some(names), "run `sheepctl backup schedule --volumes`").
+		out.about("images").add(Warning, "these imported images are in no backup: "+some(names), "run `sheepctl backup schedule --volumes`").
 			Effect = "no registry has them, so they are lost with the nodes"
 	}
 }

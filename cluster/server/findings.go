@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/http"
@@ -23,7 +24,8 @@ const drillAftermath = time.Minute
 func (srv *instance) findingInputs() []func(*findings.State) {
 	return []func(*findings.State){
 		func(s *findings.State) {
-			s.Maintenance = srv.faults.ActiveWithin(drillAftermath) || srv.operationRuns(s.Now)
+			s.Operation = srv.runningOperation(s.Now, drillAftermath)
+			s.Maintenance = s.Operation != nil
 		},
 		func(s *findings.State) { s.FailingTargets = srv.notify.Failing() },
 		func(s *findings.State) {
@@ -33,13 +35,32 @@ func (srv *instance) findingInputs() []func(*findings.State) {
 	}
 }
 
-// operationRuns reports whether sheepctl is upgrading, rebooting or otherwise changing the machines.
-func (srv *instance) operationRuns(now time.Time) bool {
+// runningOperation returns the drill, or the command that changes the machines, or nil. A drill counts for aftermath
+// after its fault, unless a command has begun since.
+func (srv *instance) runningOperation(now time.Time, aftermath time.Duration) *findings.Operation {
+	command := srv.runningCommand(now)
+	if command != nil {
+		aftermath = 0
+	}
+	if fault, active := srv.faults.ActiveWithin(aftermath); active {
+		return &findings.Operation{Victims: fault.Victims, Since: fault.Since}
+	}
+	return command
+}
+
+func (srv *instance) runningCommand(now time.Time) *findings.Operation {
 	lease, found, err := resource.Get[*coordinationv1.Lease](srv.decoder, srv.store.View(), "leases.coordination.k8s.io", operation.Namespace, operation.LeaseName)
 	if err != nil || !found || lease.Spec.RenewTime == nil { // in doubt, problems are reported
-		return false
+		return nil
 	}
-	return now.Sub(lease.Spec.RenewTime.Time).Abs() < time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, 0))*time.Second
+	if now.Sub(lease.Spec.RenewTime.Time).Abs() >= time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, 0))*time.Second {
+		return nil
+	}
+	command := &findings.Operation{Command: cmp.Or(lease.Annotations[operation.Annotation], "up")}
+	if lease.Spec.AcquireTime != nil {
+		command.Since = lease.Spec.AcquireTime.Time
+	}
+	return command
 }
 
 // newMonitor makes the monitor. It runs once all parts have started.

@@ -15,7 +15,7 @@ const faultAftermath = 10 * time.Second
 func (srv *instance) newNotify(own *http.ServeMux) (err error) {
 	srv.notify, err = notify.New(notify.Config{
 		Node: srv.node, Store: srv.store, ClusterID: srv.home.CA.ClusterID(), DataDir: srv.cfg.DataDir, Keys: srv.home.Keys,
-		Maintenance: func() bool { return srv.faults.ActiveWithin(faultAftermath) || srv.operationRuns(srv.node.Now()) },
+		Maintenance: func() bool { return srv.runningOperation(srv.node.Now(), faultAftermath) != nil },
 		Reports:     srv.monitor.Subscribe(), Admin: srv.isAdmin, Logger: srv.logger.Named("notify"), Registerer: srv.registry,
 	})
 	if err != nil {

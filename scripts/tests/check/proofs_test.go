@@ -53,6 +53,10 @@ func doctorChecks(t *testing.T) map[string]string {
 		}
 		for node := range ast.Preorder(file) {
 			switch node := node.(type) {
+			case *ast.KeyValueExpr:
+				if name == "api/findings/checks.go" && types.ExprString(node.Key) == "name" {
+					uses[node.Value] = name
+				}
 			case *ast.ValueSpec:
 				for i, value := range node.Values {
 					constants[path.Join(path.Dir(name), node.Names[i].Name)] = value
@@ -78,8 +82,8 @@ func doctorChecks(t *testing.T) map[string]string {
 
 // takesCheck reports whether a function's first argument is the name of a check.
 func takesCheck(file, function string) bool {
-	if file == "api/findings/disk.go" && function == "add" {
-		return true
+	if path.Dir(file) == "api/findings" { // which has a table
+		return false
 	}
 	method := path.Ext(function)
 	return path.Dir(file) != "cluster/server" && (strings.HasPrefix(method, ".check") || method == ".observe")

@@ -169,8 +169,8 @@ func (l healthLab) loseDatabase(t *testing.T) {
 		}
 		for f := range report.All() {
 			counted := strings.Contains(f.Message+f.Detail, "of the last")
-			named := f.CausedBy == "node:node/w2" && strings.Contains(f.Remedy, "deployment/default/db")
-			if f.Subject == "host/shop.test" && counted && named && report.Findings[0].Key == f.CausedBy {
+			named := f.CausedBy == "workload:deployment/default/db" && strings.Contains(f.Remedy, "deployment/default/db")
+			if f.Subject == "host/shop.test" && counted && named && report.Findings[0].Key == "node:node/w2" {
 				return nil
 			}
 		}

@@ -20,12 +20,19 @@ type details struct {
 		Schedule                string
 		TimeZone                *string
 		ConcurrencyPolicy       batchv1.ConcurrencyPolicy
-		Template                struct {
-			Spec struct{ NodeName, ServiceAccountName string }
-		}
+		ServiceName             string
+		Template                template
+		JobTemplate             struct{ Spec struct{ Template template } }
 	}
 	Status struct {
 		LastScheduleTime, LastSuccessfulTime, CompletionTime time.Time
+	}
+}
+
+type template struct {
+	Spec struct {
+		NodeName, ServiceAccountName string
+		Containers                   hosts
 	}
 }
 

@@ -39,6 +39,7 @@ type survey struct {
 	unalive     map[types.UID]time.Time // when the liveness probe of a pod last failed
 	accounts    map[types.UID]string    // the service account in the template of a controller
 	expiredJobs []*corev1.Event
+	names       *names // made at its first use
 }
 
 // tally is what is known of one workload.
@@ -368,6 +369,8 @@ func (s *survey) causeOf(t *tally) *Cause {
 func (s *survey) causeOfFailure(t *tally) *Cause {
 	if t.symptom != nil {
 		if cause := s.explain(t, t.symptom); cause != nil {
+			cause.mayDepend = t.symptom.container != "" && !t.symptom.oom
+			cause.failingSince = t.symptom.exited
 			if t.Kind == "Job" {
 				cause.Detail = strings.TrimSuffix(t.failure, ".") + "; " + cause.Detail
 			}

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -30,6 +31,14 @@ const (
 
 // lostWithMachine is the reason of a container whose end nobody saw, as after a power cut.
 const lostWithMachine = "ContainerStatusUnknown"
+
+// WasLostWithMachine reports whether the last run of one of a pod's containers has ended unseen.
+func WasLostWithMachine(p *corev1.Pod) bool {
+	return slices.ContainsFunc(p.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool {
+		last := cmp.Or(c.State.Terminated, c.LastTerminationState.Terminated)
+		return last != nil && last.Reason == lostWithMachine
+	})
+}
 
 // crashed leaves out the runs that a shutdown or a lost machine has ended.
 func crashed(exit *corev1.ContainerStateTerminated) bool {

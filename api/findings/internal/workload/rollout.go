@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -70,10 +69,8 @@ func (s *survey) suspectRelease(t *tally) {
 // began, or zero.
 func MayDepend(c *Cause) (since time.Time, may bool) { return c.failingSince, c.mayDepend }
 
-// Redirect puts other advice first, and drops that to undo a rollout.
-func Redirect(c *Cause, advice string) {
-	c.Remedy = advice + ". Otherwise " + strings.TrimSuffix(c.Remedy, c.undo)
-}
+// Undo returns the end of a cause's remedy that is about a rollout, or "".
+func Undo(c *Cause) string { return c.undo }
 
 // wayBack is the sentence to add to a Deployment's remedy if a rollout may be at fault, or "". It never offers
 // rollout undo without a revision, because the previous release may be a bad one too.

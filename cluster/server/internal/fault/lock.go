@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -20,6 +21,9 @@ type lockRecord struct {
 	Until time.Time `json:"until"` // cluster time
 	// Offset is the sum of the cluster time's steps when the lock was taken.
 	Offset time.Duration `json:"offset,omitempty"`
+	// Since and Victims are missing if a server of an earlier release has taken the lock.
+	Since   time.Time `json:"since,omitzero"`
+	Victims []string  `json:"victims,omitempty"`
 }
 
 // unlocked fails while a fault is active. It returns the expired lock, or nil.
@@ -40,14 +44,31 @@ func (in *Injector) unlocked() (*fsm.Object, error) {
 	return stored, nil
 }
 
-// ActiveWithin reports whether a fault is active, or was less than that long ago.
-func (in *Injector) ActiveWithin(d time.Duration) bool {
+// Recent describes a fault that is active, or has just ended.
+type Recent struct {
+	// Since is zero, and Victims is empty, if they are not known. Victims has servers and nodes.
+	Since   time.Time
+	Victims []string
+}
+
+// ActiveWithin returns the fault that is active, or was less than that long ago.
+func (in *Injector) ActiveWithin(d time.Duration) (_ Recent, active bool) {
 	view := in.Store.View()
 	var held lockRecord
 	if stored := view.Get(lockKey); stored == nil || json.Unmarshal(stored.Data, &held) != nil {
-		return false
+		return Recent{}, false
 	}
-	return in.Node.Now().Before(held.Until.Add(view.Steps().Offset - held.Offset + d))
+	end := held.Until.Add(view.Steps().Offset - held.Offset + d)
+	return Recent{held.Since, held.Victims}, in.Node.Now().Before(end)
+}
+
+// victims names the servers and nodes that a fault hits.
+func (in *Injector) victims(req *request) []string {
+	names := []string{req.Target, req.Server}
+	if !req.losesMachine() && req.Name != wire.FaultWorker {
+		names = append(names, in.Node.Name())
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
 }
 
 // lock replaces the previous lock by compare-and-swap, and sets the request's deadline.
@@ -57,7 +78,11 @@ func (in *Injector) lock(ctx context.Context, previous *fsm.Object, req *request
 		life += machineFaultStart
 	}
 	req.deadline = time.Now().Add(life)
-	data, err := json.Marshal(lockRecord{req.Name, user, in.Node.Now().Add(life), in.Store.View().Steps().Offset})
+	now := in.Node.Now()
+	data, err := json.Marshal(lockRecord{
+		Fault: req.Name, User: user, Until: now.Add(life), Offset: in.Store.View().Steps().Offset,
+		Since: now, Victims: in.victims(req),
+	})
 	if err != nil {
 		return err
 	}

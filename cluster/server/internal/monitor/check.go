@@ -55,9 +55,7 @@ func (m *Monitor) checkerNodes() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if time.Since(c.read) >= period {
-		// The report tells of a node that cannot be decoded.
-		once := new(objects).begin(m.cfg.Store.View(), &findings.State{})
-		c.nodes = proxyNodes(list(once, "nodes", "", "", whole[*corev1.Node]))
+		c.nodes = proxyNodes(readNodes(m.cfg.Store.View()))
 		c.read = time.Now()
 	}
 	nodes := startingAt(c.nodes, max(slices.Index(c.nodes, c.best), 0))

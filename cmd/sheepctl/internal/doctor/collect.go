@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
@@ -157,7 +156,8 @@ func (e *evidence) askObjects(ctx context.Context) []findings.Site {
 		base := &findings.Report{}
 		err := getJSON(ctx, l.api.Get().AbsPath(findings.Path).Param("fresh", "true"), base)
 		if err == nil && base.FromLeader && !base.Partial {
-			e.Base, e.Nodes = base, list[corev1.Node](ctx, l, "/api/v1", "nodes", "")
+			e.Base = base
+			l.loadAll(ctx, func(in *findings.Input) bool { return in.Resource == "nodes" })
 			return base.Sites
 		}
 	}

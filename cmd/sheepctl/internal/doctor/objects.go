@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -12,10 +13,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
-	discoveryv1 "k8s.io/api/discovery/v1"
-	networkingv1 "k8s.io/api/networking/v1"
-	policyv1 "k8s.io/api/policy/v1"
-	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
@@ -23,7 +20,6 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/findings"
-	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -56,73 +52,72 @@ type lister struct {
 	lost      error // why the server is not asked any more
 }
 
-var clusterScoped = []string{"nodes", "persistentvolumes", "storageclasses", "volumeattachments", "ingressclasses", "gatewayclasses"}
+// load adds the objects of an input to the state, or else its error. A kind that an older server lacks has none.
+func (l *lister) load(ctx context.Context, in *findings.Input) {
+	kept, err := l.list(ctx, in)
+	if err != nil && !apierrors.IsNotFound(err) {
+		if _, responded := errors.AsType[*apierrors.StatusError](err); !responded {
+			l.lost = err
+		}
+		l.state.Missing[in.Resource] = err
+		return
+	}
+	for _, object := range kept {
+		in.Add(l.state, object)
+	}
+}
 
-// list records an error in the state. A kind that an older server lacks has no objects.
-func list[T any](ctx context.Context, l *lister, prefix, resource, fields string) (all []*T) {
-	namespace := l.namespace
-	if resource == "secrets" {
-		namespace = metav1.NamespaceSystem
-	} else if slices.Contains(clusterScoped, resource) {
-		namespace = ""
+func (l *lister) list(ctx context.Context, in *findings.Input) (kept []any, _ error) {
+	if l.lost != nil {
+		return nil, l.lost
+	}
+	namespace := cmp.Or(in.Namespace, l.namespace)
+	selector := in.FieldSelector
+	if in.Object != "" {
+		selector = "metadata.name=" + in.Object
 	}
 	for position, value := "resourceVersion", "1"; value != ""; position = "continue" {
 		var page struct {
 			Metadata struct{ Continue string }
-			Items    []*T
+			Items    []json.RawMessage
 		}
-		err := l.lost
-		if err == nil {
-			request := l.api.Get().AbsPath(prefix).NamespaceIfScoped(namespace, namespace != "").Resource(resource).
-				Param("fieldSelector", fields).Param("limit", "1000").Param(position, value)
-			if position == "resourceVersion" { // with a limit, the default is exactly that revision
-				request.Param("resourceVersionMatch", string(metav1.ResourceVersionMatchNotOlderThan))
+		request := l.api.Get().AbsPath(in.APIPath()).NamespaceIfScoped(namespace, namespace != "" && !in.ClusterScoped).
+			Resource(in.Resource).Param("fieldSelector", selector).Param("limit", "1000").Param(position, value)
+		if position == "resourceVersion" { // with a limit, the default is exactly that revision
+			request.Param("resourceVersionMatch", string(metav1.ResourceVersionMatchNotOlderThan))
+		}
+		if err := getJSON(ctx, request, &page); err != nil {
+			return nil, err
+		}
+		for _, item := range page.Items {
+			object, err := in.Keep(item)
+			if err != nil {
+				return nil, err
 			}
-			err = getJSON(ctx, request, &page)
+			kept = append(kept, object)
 		}
-		if err != nil && !apierrors.IsNotFound(err) {
-			if _, responded := errors.AsType[*apierrors.StatusError](err); !responded {
-				l.lost = err
-			}
-			l.state.Missing[resource] = err
-			return nil
-		}
-		all, value = append(all, slices.DeleteFunc(page.Items, func(item *T) bool { return item == nil })...), page.Metadata.Continue
+		value = page.Metadata.Continue
 	}
-	return all
+	return kept, nil
+}
+
+// loadAll loads the inputs for which wanted is true.
+func (l *lister) loadAll(ctx context.Context, wanted func(*findings.Input) bool) {
+	for _, in := range findings.Inputs() {
+		if wanted(in) {
+			l.load(ctx, in)
+		}
+	}
 }
 
 // all completes the state, and judges it.
 func (l *lister) all(ctx context.Context) *findings.Report {
-	const core, networking, storage = "/api/v1", "/apis/networking.k8s.io/v1", "/apis/storage.k8s.io/v1"
 	s := l.state
-	for _, k := range findings.ControllerKinds() {
-		for _, c := range list[findings.Controller](ctx, l, k.APIPath(), k.Resource, "") {
-			c.Kind, s.Controllers = k.Name, append(s.Controllers, c)
-		}
-	}
-	s.Nodes = list[corev1.Node](ctx, l, core, "nodes", "")
-	s.Pods = list[corev1.Pod](ctx, l, core, "pods", "")
-	s.Warnings = list[corev1.Event](ctx, l, core, "events", "type=Warning")
-	s.Services = list[corev1.Service](ctx, l, core, "services", "")
-	s.EndpointSlices = list[discoveryv1.EndpointSlice](ctx, l, "/apis/discovery.k8s.io/v1", "endpointslices", "")
-	s.Claims = list[corev1.PersistentVolumeClaim](ctx, l, core, "persistentvolumeclaims", "")
-	s.Volumes = list[corev1.PersistentVolume](ctx, l, core, "persistentvolumes", "")
-	s.Budgets = list[policyv1.PodDisruptionBudget](ctx, l, "/apis/policy/v1", "poddisruptionbudgets", "")
-	s.StorageClasses = list[storagev1.StorageClass](ctx, l, storage, "storageclasses", "")
-	s.Attachments = list[storagev1.VolumeAttachment](ctx, l, storage, "volumeattachments", "")
-	s.IngressClasses = list[networkingv1.IngressClass](ctx, l, networking, "ingressclasses", "")
-	s.Ingresses = list[networkingv1.Ingress](ctx, l, networking, "ingresses", "")
+	l.loadAll(ctx, func(in *findings.Input) bool { return in.Group != gatewayv1.GroupName })
 	l.gateways(ctx)
-	for _, record := range list[corev1.Secret](ctx, l, core, "secrets", "type="+wire.CertificateSecretType) {
-		status := &wire.CertificateStatus{}
-		if json.Unmarshal(record.Data[wire.CertificateStatusKey], status) == nil && (l.namespace == "" || status.Namespace == l.namespace) { // the issuer rewrites a bad one
-			s.Issued = append(s.Issued, status)
-		}
-	}
-	var imports corev1.ConfigMap
-	if l.namespace == "" && l.get(ctx, "configmaps", wire.ImportRecordNamespace, wire.ImportRecordName, &imports) == nil { // most clusters have none
-		s.ImportedImages = imports.Data[wire.ImportRecordKey]
+	if l.namespace != "" { // these records are about all namespaces
+		s.ImportedImages = ""
+		s.Issued = slices.DeleteFunc(s.Issued, func(c *wire.CertificateStatus) bool { return c.Namespace != l.namespace })
 	}
 	l.certificates(ctx)
 	return findings.Judge(s)
@@ -137,16 +132,14 @@ func (l *lister) get(ctx context.Context, resource, namespace, name string, into
 
 // gateways asks discovery first: a list is forbidden also where its kind does not exist.
 func (l *lister) gateways(ctx context.Context) {
-	s, prefix := l.state, "/apis/"+gatewayv1.GroupVersion.String()
+	prefix := "/apis/" + gatewayv1.GroupVersion.String()
 	if l.lost != nil || apierrors.IsNotFound(getJSON(ctx, l.api.Get().AbsPath(prefix), &struct{}{})) {
 		return
 	}
-	if s.Gateways = list[gatewayv1.Gateway](ctx, l, prefix, "gateways", ""); len(s.Gateways) > 0 {
-		s.GatewayClasses = list[gatewayv1.GatewayClass](ctx, l, prefix, "gatewayclasses", "")
-		s.HTTPRoutes = list[gatewayv1.HTTPRoute](ctx, l, prefix, "httproutes", "")
-		for _, plural := range ingress.OtherRouteResources() {
-			s.OtherRoutes = append(s.OtherRoutes, list[ingress.OtherRoute](ctx, l, prefix, plural, "")...)
-		}
+	isGateways := func(in *findings.Input) bool { return in.Resource == "gateways" }
+	l.loadAll(ctx, isGateways)
+	if len(l.state.Gateways) > 0 {
+		l.loadAll(ctx, func(in *findings.Input) bool { return in.Group == gatewayv1.GroupName && !isGateways(in) })
 	}
 }
 

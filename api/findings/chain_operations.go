@@ -1,0 +1,300 @@
+package findings
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
+	"github.com/shepherd-project/shepherd/api/lbstatus"
+	"github.com/shepherd-project/shepherd/api/operation"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// An operation is a cause for the objects that it acts on, while it lasts. A drill names its victims. A command
+// leaves marks on its machines: a cordon, a clean shutdown, or an agent that is silent on a machine that responds.
+// A machine that vanishes without those has a fault, whatever runs at that time.
+
+// operationKey is that of the running drill or command.
+const operationKey = operationCheck + ":cluster"
+
+// statusLag is how far the dates that different machines give to one event may be apart.
+const statusLag = 5 * time.Second
+
+// mixedVersions is the clue of the finding that the machines' versions differ.
+type mixedVersions struct{}
+
+// drainingCommands cordon a node, and stop its machine or its agent.
+var drainingCommands = []string{operation.Reboot, "replace", "remove"}
+
+// hits reports whether the operation may stop a machine in any way. A restore stops all.
+func (o *Operation) hits(machine string) bool {
+	isDrill := o.Command == ""
+	return o.Command == "restore" || (isDrill && (len(o.Victims) == 0 || slices.Contains(o.Victims, machine)))
+}
+
+func (o *Operation) precedes(t time.Time) bool { return t.IsZero() || o.Since.Sub(t) <= statusLag }
+
+func (v *view) isUpgrading() bool {
+	return v.Operation != nil && (v.Operation.Command == operation.Upgrade || v.Operation.Command == "up")
+}
+
+// mayStopNode reports whether the running operation explains why a node is down, or has just returned.
+func (v *view) mayStopNode(n *node) bool {
+	o := v.Operation
+	switch {
+	case o == nil:
+		return v.Maintenance
+	case o.hits(n.object.Name):
+		return true
+	case o.Command == "":
+		return false
+	}
+	if slices.Contains(drainingCommands, o.Command) {
+		at, shutDown := n.shutdown()
+		if v.hasCordoned(n) || (shutDown && o.precedes(at)) || (!n.down && o.precedes(n.since)) {
+			return true
+		}
+	}
+	restarting := n.down && (!n.hasLostPods() || lbstatus.IsRestarting(n.object))
+	return restarting && wire.VerdictOf(n.object) == wire.Reachable && (wire.NodeReady(n.object) || o.precedes(n.since))
+}
+
+// mayStopServer reports whether the running operation explains why a server is not healthy.
+func (v *view) mayStopServer(s *server) bool {
+	o := v.Operation
+	if o == nil {
+		return v.Maintenance
+	}
+	return o.Command != "" || o.hits(s.Name) // a server that is lost with its node is a symptom of that node
+}
+
+// hasCordoned reports whether a node's cordon is that of the running command.
+func (v *view) hasCordoned(n *node) bool {
+	o := v.Operation
+	drains := o != nil && slices.Contains(drainingCommands, o.Command)
+	return drains && n.object.Spec.Unschedulable && o.precedes(n.cordonTime())
+}
+
+// cordonTime is zero until the leader has tainted the node.
+func (n *node) cordonTime() time.Time {
+	for _, taint := range n.object.Spec.Taints {
+		if taint.Key == corev1.TaintNodeUnschedulable && taint.TimeAdded != nil {
+			return taint.TimeAdded.Time
+		}
+	}
+	return time.Time{}
+}
+
+func uncordon(n *node) string { return "run `sheepctl uncordon " + n.object.Name + "`" }
+
+// operationIf returns the finding of the running drill or command, if there is one and it explains something.
+func (c *chain) operationIf(explains bool) *draft {
+	o := c.Operation
+	if known := c.found(operationKey); !explains || o == nil {
+		return nil
+	} else if known != nil {
+		return known
+	}
+	what := "a drill"
+	remedy := "wait until the drill's fault ends by itself"
+	if o.Command != "" {
+		what = fmt.Sprintf("`sheepctl cluster %.20s`", o.Command)
+		remedy = "wait until " + what + " has ended"
+	}
+	d := c.imply(operationCheck).about("cluster").add(Warning, what+" is running", remedy)
+	d.Planned = true
+	d.Occurrence = fmt.Sprint(o.Since.Unix())
+	return d
+}
+
+// describeOperation names the machines that the running operation explains, and marks the outages that it does not.
+func (c *chain) describeOperation(problems []*draft) {
+	if c.Operation == nil {
+		return
+	}
+	var machines []string
+	for _, d := range problems {
+		end := c.end(d)
+		kind, machine, _ := strings.Cut(d.Subject, "/")
+		isMachine := kind == "node" || kind == "server"
+		if isMachine && d.CausedBy == operationKey && !slices.Contains(machines, machine) {
+			machines = append(machines, machine)
+		}
+		isOutage := d.Key == nodeKey(machine) || (d.Namespace != "" && d.Rank != 0 && d.Rank <= rankDown)
+		if isOutage && end.Key != operationKey && end.Key != noLeaderKey && (!end.Planned || end.Check == operationCheck) {
+			end.Unrelated = true
+		}
+	}
+	if len(machines) > 0 {
+		slices.Sort(machines)
+		c.found(operationKey).Message += ", and interrupts " + some(machines)
+	}
+}
+
+// behindNode takes a node that is down, or has just returned.
+func (c *chain) behindNode(n *node) *draft {
+	if cause := c.operationIf(c.mayStopNode(n)); cause != nil {
+		return cause
+	}
+	at, shutDown := n.shutdown()
+	if !shutDown || !n.object.Spec.Unschedulable || n.cordonTime().Sub(at) > statusLag {
+		return nil
+	}
+	d := c.cordon(n)
+	d.Planned = d.Planned && c.since(n.since) < maintenanceTime
+	return d
+}
+
+// cordon returns the finding about a cordoned node.
+func (c *chain) cordon(n *node) *draft {
+	if known := c.found(operationCheck + ":" + n.subject); known != nil {
+		return known
+	}
+	message := "it is cordoned, as after a drain"
+	remedy := "when the work on it is done, " + uncordon(n)
+	if _, shutDown := n.shutdown(); shutDown {
+		message += ", and its machine was shut down"
+		remedy = "when the work on it is done, power its machine on, and " + uncordon(n)
+	}
+	d := c.imply(operationCheck).about(n.subject).add(Warning, message, remedy)
+	d.Planned = true
+	d.Effect = "no pod starts on it"
+	d.advice = strings.NewReplacer(" on it ", " on node "+n.object.Name+" ").Replace(remedy)
+	c.attach(d, link{cause: c.operationIf(c.hasCordoned(n))})
+	return d
+}
+
+// cordonFor returns why a pod cannot have a cordoned node. That is planned only for a while.
+func (c *chain) cordonFor(n *node, pod *corev1.Pod) *draft {
+	if n.down && n.hasLostPods() {
+		return c.found(nodeKey(n.object.Name))
+	}
+	d := c.cordon(n)
+	d.Planned = d.Planned && c.age(pod) < maintenanceTime
+	return d
+}
+
+// behindStart returns what has made a pod start, or start again, if that was a machine or an operation.
+func (c *chain) behindStart(pod *corev1.Pod) *draft {
+	for _, claim := range claimsOf(pod) {
+		if move := c.moveOf(claim, pod); move != nil {
+			return move
+		}
+	}
+	own := c.nodeByName[pod.Spec.NodeName]
+	hasReturned := own != nil && !own.down && c.since(own.since) < aftershock+recoveryTime &&
+		own.since.Sub(own.object.CreationTimestamp.Time) > aftershock/4
+	// Its status may be from before the node's return, or it has become ready since.
+	if hasReturned && own.since.Sub(readyChange(pod)) <= maintenanceTime && pod.CreationTimestamp.Time.Before(own.since) {
+		return c.returnOfNode(own, pod)
+	}
+	follows := func(t time.Time) bool {
+		return !t.IsZero() && pod.CreationTimestamp.Sub(t) >= -statusLag && pod.CreationTimestamp.Sub(t) < maintenanceTime
+	}
+	for _, n := range c.downNodes {
+		if n != own && n.hasLostPods() && follows(lossesOfNode(n)[0].noticed) && c.suits(pod, n.object) {
+			return c.found(nodeKey(n.object.Name))
+		}
+	}
+	for _, n := range c.cordonedNodes {
+		evicted := n == own && pod.DeletionTimestamp != nil
+		if evicted || (n != own && follows(n.cordonTime()) && c.suits(pod, n.object)) {
+			return c.cordon(n)
+		}
+	}
+	if hasReturned {
+		return c.returnOfNode(own, pod)
+	}
+	return nil
+}
+
+// returnOfNode has the key of the finding that the node was down, so that one outage has one cause.
+func (c *chain) returnOfNode(n *node, pod *corev1.Pod) *draft {
+	if known := c.found(nodeKey(n.object.Name)); known != nil {
+		return known
+	}
+	d := c.imply(nodeCheck).about(n.subject).add(Warning, "it has just returned, and its pods are starting", "wait for a minute")
+	d.Effect = "its pods do not serve yet"
+	d.clue, d.advice = n, "wait for a minute: node "+n.object.Name+" has just returned"
+	// A command shuts a machine down, so a container whose end nobody saw has had a power cut.
+	cut := c.Operation != nil && c.Operation.Command != "" && workload.WasLostWithMachine(pod)
+	c.attach(d, link{cause: c.operationIf(!cut && c.mayStopNode(n))})
+	return d
+}
+
+// moveOf returns the finding about the move of a claim, if that has stopped the pod or its predecessor.
+func (c *chain) moveOf(claim name, pod *corev1.Pod) *draft {
+	move := c.moves()[claim]
+	if move == nil {
+		return nil
+	}
+	justDone := move.Phase == volumemove.Done && c.since(move.Since) < aftershock+recoveryTime && !hasFailed(c.workloads.Of(pod))
+	if !move.BlocksPods() && !justDone {
+		return nil
+	}
+	if known := c.found(operationCheck + ":" + subjectOfClaim(claim)); known != nil {
+		return known
+	}
+	message := fmt.Sprintf("it moves from node %s to node %s, and its pods are stopped for that", move.From, move.To)
+	remedy := fmt.Sprintf("wait until the claim %s has moved to node %s, or run `sheepctl volume move %s --cancel`",
+		claim.Name, move.To, claim)
+	if justDone {
+		message = fmt.Sprintf("it has just moved from node %s to node %s", move.From, move.To)
+		remedy = "wait until its pods have started there"
+	}
+	d := c.imply(operationCheck).aboutObject(claimResource, claim.Namespace, claim.Name).add(Warning, message, remedy)
+	d.Planned = c.since(move.Since) < maintenanceTime
+	d.Effect = "no pod can use it meanwhile"
+	// `cluster replace` moves the volumes of the node that it has cordoned.
+	source := c.nodeByName[move.From]
+	c.attach(d, link{cause: c.operationIf(source != nil && c.hasCordoned(source))})
+	return d
+}
+
+func hasFailed(w *Workload) bool { return w != nil && w.Cause != nil }
+
+// moves has the latest move of each claim. After its end, only the original volume has the record.
+func (c *chain) moves() map[name]*volumemove.Move {
+	if c.movesByClaim != nil {
+		return c.movesByClaim
+	}
+	c.movesByClaim = map[name]*volumemove.Move{}
+	for _, volume := range c.Volumes {
+		move, ref := volumemove.Of(volume), volume.Spec.ClaimRef
+		if move == nil || ref == nil {
+			continue
+		}
+		claim := name{Namespace: ref.Namespace, Name: ref.Name}
+		if known := c.movesByClaim[claim]; known == nil || move.Since.After(known.Since) {
+			c.movesByClaim[claim] = move
+		}
+	}
+	return c.movesByClaim
+}
+
+// howToSurvive returns the sentence that a drill teaches about a workload that it has taken down, or "".
+func (c *chain) howToSurvive(d *draft) string {
+	const intro = ". To survive the loss of that machine, "
+	if d.Check != workloadCheck {
+		return ""
+	}
+	w := &Workload{Resource: d.Resource, Namespace: d.Namespace, Name: d.Name}
+	for _, p := range c.podsOfWorkload(w) {
+		for _, claim := range claimsOf(p) {
+			bound := c.volumeOf(claim)
+			if !c.serves(p) && outlives(claim, p) && bound != nil && resource.IsLocalData(bound) && !c.isSpreadMember(claim) {
+				return intro + "keep its data on two nodes with `sheepctl volume replicate " + claim.String() + "`"
+			}
+		}
+	}
+	if d.Rank != rankDown {
+		return ""
+	}
+	return intro + "it needs a ready pod on another node, or the time to start one"
+}

@@ -1,0 +1,170 @@
+package findings
+
+import (
+	"cmp"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
+	"github.com/shepherd-project/shepherd/api/routetable"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// noEndpoints is the clue of a finding about a Service that has no ready endpoint.
+type noEndpoints struct{ service name }
+
+// siteErrors is the clue of a site that has ready endpoints, and fails its requests.
+type siteErrors struct {
+	site *site
+	// probe is nil if only the visitors get errors.
+	probe *Probe
+	by    suspects
+	// onsets are those that the proxies and the prober know, the most telling first.
+	onsets []workload.Errors
+}
+
+func (e *siteErrors) addOnset(v *view, o routetable.Onset) {
+	if o != (routetable.Onset{}) {
+		now := v.clusterTime()
+		e.onsets = append(e.onsets, workload.Errors{Began: now.Add(-o.Began), Worked: now.Add(-o.Worked)})
+	}
+}
+
+// reachApplication reports whether the failed requests have got as far as a pod.
+func (e *siteErrors) reachApplication() bool {
+	if e.probe == nil {
+		return len(e.by.pods) > 0
+	}
+	return !e.probe.NoConnection && !e.probe.Misrouted
+}
+
+// behindService returns why the pods of a Service are not ready.
+func (c *chain) behindService(at name) (cause *draft) {
+	service := c.service(at.Namespace, at.Name)
+	if service == nil || len(service.Spec.Selector) == 0 {
+		return nil
+	}
+	for _, p := range c.podsOf(service) {
+		cause = cmp.Or(cause, c.found(c.downKey(p.Spec.NodeName)))
+	}
+	for _, w := range c.workloadsOf(service) {
+		if w.Cause != nil {
+			return c.found(workloadKey(w))
+		}
+		// A start is no cause, unless a machine or an operation has forced it.
+		if start := c.interruptionOf(w); cause == nil && start != nil && start.CausedBy != "" {
+			cause = start
+		}
+	}
+	return cause
+}
+
+// workloadsOf returns those whose pods a Service selects, or would select.
+func (c *chain) workloadsOf(service *corev1.Service) (list []*Workload) {
+	pods := c.podsOf(service)
+	for _, p := range pods {
+		if w := c.workloads.Of(p); w != nil && !slices.Contains(list, w) {
+			list = append(list, w)
+		}
+	}
+	if len(pods) > 0 {
+		return list
+	}
+	if w := c.idleWorkloadOf(service); w != nil {
+		return []*Workload{w}
+	}
+	return nil
+}
+
+// behindRequests names a cause only if the requests depend on it. Any other node that is down proves nothing.
+func (c *chain) behindRequests(e siteErrors) *draft {
+	s, p := e.site, e.probe
+	if p == nil {
+		return c.found(e.by.downKey)
+	}
+	refusal := c.found("ingress:" + subjectOf(s.Resource, s.Namespace, s.Name) + ":" + refusedReason)
+	if p.Code != 0 && refusal != nil {
+		return refusal
+	}
+	for _, service := range s.Services {
+		if key := c.allDown(c.readyEndpoints(s.Namespace, service)); key != "" {
+			return c.found(key)
+		}
+	}
+	if p.Code != 0 {
+		return c.found(e.by.downKey)
+	}
+	return cmp.Or(c.found(c.downOwnerOf(p.Address)), c.found(e.by.downKey))
+}
+
+// downOwnerOf returns the key of a node's finding, if that node has an address of the proxy and is down.
+func (c *chain) downOwnerOf(address string) string {
+	isAddress := func(a corev1.NodeAddress) bool { return a.Address == address }
+	for _, n := range c.downNodes {
+		if slices.ContainsFunc(wire.AddressesOf(n.object), isAddress) {
+			return nodeKey(n.object.Name)
+		}
+	}
+	if len(c.downNodes) == len(c.nodes) {
+		return c.firstDownNode()
+	}
+	proxy := c.service(wire.IngressNamespace, wire.IngressService)
+	isVIP := func(in corev1.LoadBalancerIngress) bool { return in.IP == address }
+	if proxy != nil && slices.ContainsFunc(proxy.Status.LoadBalancer.Ingress, isVIP) {
+		return c.downKey(proxy.Annotations[wire.AnnotationVIPOwner])
+	}
+	return ""
+}
+
+// servingPods returns the pods behind a site's errors. Until the proxies have counted enough, those are all its pods.
+func (c *chain) servingPods(e siteErrors) (pods []*corev1.Pod) {
+	s := e.site
+	for _, pod := range e.by.pods {
+		pods = append(pods, c.pod(s.Namespace, pod))
+	}
+	if len(pods) > 0 {
+		return pods
+	}
+	for _, name := range s.Services {
+		if service := c.service(s.Namespace, name); service != nil && len(service.Spec.Selector) > 0 {
+			pods = append(pods, c.podsOf(service)...)
+		}
+	}
+	return slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return !wire.PodReady(p) })
+}
+
+// behindErrors decides between the two things that the errors of a site's application may have begun with:
+// the loss of something that the application needs, and a release.
+func (c *chain) behindErrors(d *draft, e siteErrors) link {
+	if !e.reachApplication() {
+		return link{}
+	}
+	app := dependent{namespace: e.site.Namespace, onsets: e.onsets}
+	var undo, released string
+	for _, p := range c.servingPods(e) {
+		w := c.workloads.Of(p)
+		if w == nil {
+			continue
+		}
+		if !slices.Contains(app.workloads, w) {
+			app.workloads = append(app.workloads, w)
+		}
+		if undo == "" && len(e.onsets) > 0 {
+			first := e.onsets[0]
+			first.OthersWork = e.by.othersWork
+			undo, released = c.workloads.WayBack(p, first), subjectOfWorkload(w)
+		}
+	}
+	app.released = undo != ""
+	if !e.by.othersWork {
+		if l := c.behindDependent(app); l.cause != nil {
+			return l
+		}
+	}
+	if app.released {
+		d.Release = released
+		d.Detail = join("the errors began with the latest release of "+released, d.Detail)
+	}
+	return link{alternative: undo}
+}

@@ -1,0 +1,251 @@
+package findings
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/routetable"
+	"github.com/shepherd-project/shepherd/api/volumemove"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+const siteKey = "site:host/shop.test:ingress/shop/web"
+
+func before(d time.Duration) metav1.Time { return metav1.NewTime(now.Add(-d)) }
+
+// story is what has happened to the shop, whose database is in the namespace data. The site has failed for a minute.
+type story struct {
+	steps []func(*State)
+	// chain has the keys of the site's causes, and remedy is a part of that of the last cause.
+	chain, remedy string
+	unrelated     bool
+}
+
+func (y story) state(t *testing.T) *State {
+	s := shop(t)
+	s.Claims = decode[corev1.PersistentVolumeClaim](t,
+		`{metadata: {namespace: data, name: files}, spec: {volumeName: pv}, status: {phase: Bound}}`)
+	s.Volumes[0].Name = "pv"
+	s.Volumes[0].Spec.Local = &corev1.LocalVolumeSource{Path: "pv"}
+	s.Nodes[1].Labels = map[string]string{corev1.LabelHostname: "w1"}
+	s.Pods[1].Labels = map[string]string{"app": "db"}
+	s.Services = append(s.Services, decode[corev1.Service](t, `{metadata: {name: db, namespace: data}, spec: {selector: {app: db}}}`)...)
+	s.EndpointSlices = append(s.EndpointSlices, decode[discoveryv1.EndpointSlice](t,
+		`{metadata: {namespace: data, labels: {kubernetes.io/service-name: db}}, endpoints: [{nodeName: w1}]}`)...)
+	s.Controllers = decode[Controller](t,
+		`{kind: Deployment, metadata: {name: web, namespace: shop, uid: web}, spec: {replicas: 1}}`,
+		`{kind: StatefulSet, metadata: {name: db, namespace: data, uid: db}, spec: {replicas: 1, serviceName: db}}`)
+	s.Probes[siteURL] = Probe{Code: 500, Reached: true, Onset: routetable.Onset{Began: 55 * time.Second, Worked: 70 * time.Second}}
+	for _, step := range y.steps {
+		step(s)
+	}
+	return s
+}
+
+func steps(list ...func(*State)) []func(*State) { return list }
+
+func namesDatabase(s *State) {
+	const web = `{"kind": "Deployment", "metadata": {"name": "web", "namespace": "shop", "uid": "web"}, "spec": {"replicas": 1,
+		"template": {"spec": {"containers": [{"env": [{"value": "postgres://shop:secret@db.data:5432/shop"}]}]}}}}`
+	if err := s.Controllers[0].UnmarshalJSON([]byte(web)); err != nil {
+		panic(err)
+	}
+}
+
+func forgetsOnset(s *State) { s.Probes[siteURL] = Probe{Code: 500, Reached: true} }
+
+func cordoned(age time.Duration) func(*State) {
+	return func(s *State) {
+		s.Nodes[1].Spec.Unschedulable = true
+		s.Nodes[1].Spec.Taints = []corev1.Taint{
+			{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule, TimeAdded: new(before(age))},
+		}
+	}
+}
+
+func evicted(s *State) {
+	db := s.Pods[1]
+	db.CreationTimestamp, db.Spec.NodeName = before(50*time.Second), ""
+	db.Status = corev1.PodStatus{Phase: corev1.PodPending, Conditions: []corev1.PodCondition{
+		{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: corev1.PodReasonUnschedulable, Message: "no node"},
+	}}
+}
+
+func shutDown(s *State) {
+	s.Nodes[1].Status.Conditions = []corev1.NodeCondition{
+		{Type: corev1.NodeReady, Status: corev1.ConditionFalse, LastTransitionTime: before(time.Minute)},
+		{Type: conditionShutdown, Status: corev1.ConditionTrue, Reason: problemReason, LastTransitionTime: before(time.Minute)},
+	}
+}
+
+func powerCut(s *State) { wire.SetVerdict(s.Nodes[1], wire.Unreachable, now.Add(-time.Minute)) }
+
+// returned lets the node come back 20 s ago, and the database 3 s ago.
+func returned(lastEnd string) func(*State) {
+	return func(s *State) {
+		s.Nodes[1].Status.Conditions[0].LastTransitionTime = before(20 * time.Second)
+		ready := corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: before(3 * time.Second)}
+		end := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{Reason: lastEnd, FinishedAt: before(time.Minute)}}
+		s.Pods[1].Status = corev1.PodStatus{
+			Phase: corev1.PodRunning, Conditions: []corev1.PodCondition{ready},
+			ContainerStatuses: []corev1.ContainerStatus{{RestartCount: 1, LastTerminationState: end}},
+		}
+	}
+}
+
+func failsToPull(s *State) {
+	waiting := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff"}}
+	s.Pods[1].CreationTimestamp = before(50 * time.Second)
+	s.Pods[1].Status = corev1.PodStatus{Phase: corev1.PodPending, ContainerStatuses: []corev1.ContainerStatus{{State: waiting}}}
+}
+
+func during(command string, victims ...string) func(*State) {
+	return func(s *State) {
+		s.Maintenance = true
+		s.Operation = &Operation{Command: command, Victims: victims, Since: now.Add(-5 * time.Minute)}
+	}
+}
+
+func moves(s *State) {
+	move := volumemove.Move{ID: "m", From: "w1", To: "w0", Phase: volumemove.Stopping, Since: now.Add(-time.Minute)}
+	move.Volumes = []volumemove.Pair{{Source: "pv"}}
+	s.Volumes[0] = move.Into(s.Volumes[0])
+}
+
+func losesDirectory(s *State) {
+	s.Volumes[0].Annotations = map[string]string{handover.AnnotationVolumeState: string(handover.VolumeMissing)}
+	s.Pods[1].CreationTimestamp = before(70 * time.Second)
+	s.Pods[1].Status = corev1.PodStatus{Phase: corev1.PodPending}
+}
+
+func fillsDisk(s *State) {
+	full := wire.Space{Bytes: wire.Fill{Used: 100 << 30, Capacity: 100 << 30}}
+	s.Usage = map[string]Usage{"w1": {NodeUsage: &wire.NodeUsage{
+		Disks:  []wire.DiskUsage{{Path: "/data", Space: full}},
+		Claims: []wire.ClaimUsage{{Namespace: "data", Name: "files", Disk: "/data"}},
+	}}}
+}
+
+func deletesService(s *State) { s.Services, s.EndpointSlices = s.Services[:1], s.EndpointSlices[:1] }
+
+const (
+	ofDatabase = "workload:statefulset/data/db"
+	ofNode     = ofDatabase + " node:node/w1"
+	ofCordon   = ofDatabase + " operation:node/w1"
+	ofCommand  = ofNode + " operation:cluster"
+)
+
+var stories = map[string]story{
+	"nothing else":               {remedy: "check the Service's ports"},
+	"a cordon alone":             {steps: steps(cordoned(time.Minute)), remedy: "check the Service's ports"},
+	"a drain":                    {steps: steps(cordoned(time.Minute), evicted), chain: ofCordon, remedy: "`sheepctl uncordon w1`"},
+	"a drain after a new leader": {steps: steps(cordoned(day), evicted, namesDatabase, forgetsOnset), chain: ofCordon},
+	"a drain and a shutdown": {steps: steps(cordoned(2*time.Minute), evicted, shutDown), chain: ofNode + " operation:node/w1",
+		remedy: "power its machine on, and run `sheepctl uncordon w1`"},
+	"a drain and a power cut":  {steps: steps(cordoned(2*time.Minute), evicted, powerCut), chain: ofNode, remedy: "`sheepctl uncordon w1`"},
+	"a shutdown":               {steps: steps(shutDown), chain: ofNode, remedy: "power its machine on"},
+	"a node that has returned": {steps: steps(returned("Completed")), chain: ofNode, remedy: "wait"},
+
+	"a reboot":            {steps: steps(during("reboot"), cordoned(time.Minute), shutDown), chain: ofCommand, remedy: "`sheepctl cluster reboot`"},
+	"the end of a reboot": {steps: steps(during("reboot"), returned("Completed")), chain: ofCommand},
+	"the drain of a replacement": {steps: steps(during("replace"), cordoned(time.Minute), evicted),
+		chain: ofCordon + " operation:cluster"},
+	"a drill": {steps: steps(during("", "w1"), powerCut), chain: ofCommand, remedy: "the drill's fault ends"},
+
+	"a power cut during a reboot":         {steps: steps(during("reboot"), powerCut), chain: ofNode, unrelated: true},
+	"its end":                             {steps: steps(during("reboot"), returned("ContainerStatusUnknown")), chain: ofNode, unrelated: true},
+	"a shutdown during an upgrade":        {steps: steps(during("upgrade"), shutDown), chain: ofNode, unrelated: true},
+	"a drain during an upgrade":           {steps: steps(during("upgrade"), cordoned(time.Minute), evicted), chain: ofCordon, unrelated: true},
+	"a drain before a reboot":             {steps: steps(during("reboot"), cordoned(time.Hour), evicted), chain: ofCordon, unrelated: true},
+	"a power cut beside a drill's victim": {steps: steps(during("", "w0"), powerCut), chain: ofNode, unrelated: true},
+
+	"a move":                                 {steps: steps(moves, evicted), chain: ofDatabase + " operation:pvc/data/files", remedy: "--cancel"},
+	"a missing volume":                       {steps: steps(losesDirectory), chain: ofDatabase + " claim:pvc/data/files", remedy: "mount its disk"},
+	"a full disk":                            {steps: steps(fillsDisk, namesDatabase), chain: "node-disk:node/w1:/data", remedy: "delete files"},
+	"a full disk that the site may not need": {steps: steps(fillsDisk)},
+	"a deleted Service":                      {steps: steps(deletesService, namesDatabase), chain: "service:service/data/db", remedy: "create the Service db"},
+	"one that nobody names":                  {steps: steps(deletesService)},
+	"a bad image":                            {steps: steps(failsToPull, namesDatabase), chain: ofDatabase, remedy: "check the image name"},
+	"that of another tenant":                 {steps: steps(failsToPull)},
+}
+
+func TestChainOfCauses(t *testing.T) {
+	for name, y := range stories {
+		t.Run(name, func(t *testing.T) {
+			r := Judge(y.state(t))
+			byKey := map[string]Finding{}
+			for f := range r.All() {
+				byKey[f.Key] = f
+			}
+			var chain []string
+			end := byKey[siteKey]
+			for end.CausedBy != "" {
+				end = byKey[end.CausedBy]
+				chain = append(chain, end.Key)
+			}
+			if got := strings.Join(chain, " "); got != y.chain || r.Findings[0].Key != end.Key {
+				t.Fatalf("the causes are %q, want %q first: %s", got, y.chain, outline(r))
+			}
+			if !strings.Contains(end.Remedy, y.remedy) || end.Planned || end.Unrelated != y.unrelated {
+				t.Errorf("want %q in the remedy, and unrelated %t: %+v", y.remedy, y.unrelated, end)
+			}
+			// The site's owner may read nothing else.
+			own := r.For("", func(_, namespace string) bool { return namespace == "shop" }, false)
+			for _, secret := range []string{"w1", "data/", "files"} {
+				if text := fmt.Sprint(own); strings.Contains(text, secret) {
+					t.Errorf("the tenant learns of %s: %s", secret, text)
+				}
+			}
+		})
+	}
+}
+
+func TestImpliedCauseIsReportedOnlyWhileItExplainsSomething(t *testing.T) {
+	for _, list := range [][]func(*State){steps(returned("Completed"), during("reboot")), steps(deletesService, namesDatabase), steps(moves)} {
+		s := story{steps: list}.state(t)
+		s.Probes[siteURL] = Probe{Code: 200, Reached: true}
+		if got := outline(Judge(s)); got != "" {
+			t.Errorf("the site works, and the findings are %s", got)
+		}
+	}
+}
+
+func TestSymptomsHaveTheRemedyOfTheLastCause(t *testing.T) {
+	r := Judge(stories["a drain"].state(t))
+	const want = "run `sheepctl uncordon w1`. The claim files ties the pod db-0 to node w1"
+	if remedy := r.Workloads[0].Cause.Remedy; !strings.Contains(remedy, want) {
+		t.Errorf("the workload's remedy is %q", remedy)
+	}
+	drill := findingWithKey(t, stories["a drill"].state(t), ofDatabase)
+	if !strings.Contains(drill.Remedy, "`sheepctl volume replicate data/files`") {
+		t.Errorf("in a drill, its remedy is %q", drill.Remedy)
+	}
+}
+
+func TestChainPassesANamespaceThatIsLeftOut(t *testing.T) {
+	all := func(string, string) bool { return true }
+	r := Judge(stories["a shutdown"].state(t)).For("shop", all, true)
+	if got := outline(r); !strings.HasPrefix(got, "failed node node/w1 [site host/shop.test]") {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestWorkloadsThatNameEachOtherFormNoCircle(t *testing.T) {
+	s := story{steps: steps(namesDatabase)}.state(t)
+	s.Controllers[1] = decode[Controller](t, `{kind: StatefulSet, metadata: {name: db, namespace: data, uid: db},
+    spec: {replicas: 1, template: {spec: {containers: [{args: ["--peer=web.shop"]}]}}}}`)[0]
+	s.EndpointSlices = nil
+	for _, p := range s.Pods {
+		p.Status = *decode[corev1.PodStatus](t, `{phase: Running, containerStatuses: [{state: {terminated: {exitCode: 1}}}]}`)[0]
+	}
+	if r := Judge(s); len(r.Findings) != 1 || len(r.Findings[0].Symptoms) != 2 {
+		t.Errorf("got %s", outline(r))
+	}
+}

@@ -1,0 +1,79 @@
+package findings
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// The checks of this file judge what the nodes have tried for a client.
+
+func checkClusterDNS(v *view, out *results) {
+	for _, n := range respondingNodes(v, out) {
+		probe(out.about(n.subject), n.Node.ClusterDNS, Failed, "check that shepherd-dns is installed beside shepherd, "+
+			"and that no firewall blocks port 53 of the cluster DNS address; "+agentLog)
+	}
+}
+
+func checkUpstreamDNS(v *view, out *results) {
+	for _, n := range respondingNodes(v, out) {
+		probe(out.about(n.subject), n.Node.UpstreamDNS, Warning,
+			"pods cannot resolve external names: correct the node's /etc/resolv.conf, or set --dns-servers")
+	}
+}
+
+func checkPodNetwork(v *view, out *results) {
+	for _, n := range respondingNodes(v, out) {
+		judgePodNetwork(v, out, n)
+	}
+}
+
+func probe(c topic, p wire.Probe, failure Status, remedy string) {
+	switch {
+	case p.Passed:
+		c.ok(p.Detail)
+	case p.Failed && p.PassedBefore:
+		c.quote(Failed, "", p.Detail, "the upstream servers have responded before, so check them and the network to them. "+
+			"To use others, correct the node's /etc/resolv.conf, or set --dns-servers")
+	case p.Failed:
+		c.quote(failure, "", p.Detail, cmp.Or(p.Remedy, remedy))
+	default:
+		c.quote(Unknown, "", cmp.Or(p.Detail, "not tried"), cmp.Or(p.Remedy, remedy))
+	}
+}
+
+// judgePodNetwork wants a probe to every other Node, whatever the agent thinks its peers are.
+func judgePodNetwork(v *view, out *results, n *node) {
+	probes := map[string]wire.Probe{}
+	for _, p := range n.Node.Peers {
+		probes[p.Target] = p
+	}
+	c := out.about(n.subject)
+	passed := map[string][]string{} // by path and MTU
+	var untried []string
+	for _, peer := range v.nodes {
+		switch p, tried := probes[peer.object.Name]; {
+		case peer == n, peer.down && !p.Passed:
+		case !tried:
+			untried = append(untried, peer.object.Name)
+		case p.Passed:
+			passed[p.Detail] = append(passed[p.Detail], p.Target)
+		default:
+			status := Unknown
+			if p.Failed {
+				status = Failed
+			}
+			c.variant(p.Target).quote(status, "to "+p.Target, cmp.Or(p.Detail, "no response to probes"),
+				cmp.Or(p.Remedy, "check that the other node is up, and the firewalls between the two"))
+		}
+	}
+	for _, path := range slices.Sorted(maps.Keys(passed)) {
+		c.ok(fmt.Sprintf("full-size packets reach %s (%s)", some(passed[path]), path))
+	}
+	if len(untried) > 0 {
+		c.because(cmp.Or(n.Node.PeersError, "it has no route to their pods")).add(Unknown, "did not probe "+some(untried), agentLog)
+	}
+}
