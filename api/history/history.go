@@ -98,6 +98,8 @@ type Event struct {
 	Namespace string `json:"namespace,omitempty"`
 	Name      string `json:"name,omitempty"`
 	Planned   bool   `json:"planned,omitempty"`
+	Unrelated bool   `json:"unrelated,omitempty"`
+	Release   string `json:"release,omitempty"`
 	// CausedBy is the ID of the event that explains this one.
 	CausedBy string `json:"causedBy,omitempty"`
 

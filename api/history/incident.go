@@ -201,6 +201,9 @@ func (e *entry) isFailure() bool { return e.Status == findings.Failed && !e.Plan
 
 func (e *entry) isOperation() bool { return e.Kind == Drill || e.Kind == Command }
 
+// isRunningOperation reports whether the entry is the finding that a drill or a command runs.
+func (e *entry) isRunningOperation() bool { return e.Check == operationCheck && e.Subject == "cluster" }
+
 func (e *entry) isRoutine() bool { return e.isOperation() && e.Status == findings.OK }
 
 // isOutageDuring reports whether users have felt an event of a drill or a command. A command stops one server at a
@@ -222,7 +225,7 @@ func (e *entry) isAboutMachines() bool {
 // suffers reports whether something in a namespace was down, or a workload lacked pods.
 func (e *entry) suffers() bool {
 	down := e.Status == findings.Failed || e.Check == workloadCheck
-	return e.Kind == Finding && e.Namespace != "" && down
+	return e.Kind == Finding && e.Namespace != "" && down && e.Check != operationCheck
 }
 
 func isSite(subject string) bool { return strings.HasPrefix(subject, "host/") }

@@ -22,8 +22,8 @@ func at(second int) time.Time {
 	return origin.Add(time.Duration(second) * time.Second)
 }
 
-// event takes "ID STATUS SUBJECT", and then "planned", "cause=ID" or "check=NAME". The kind is the ID without its digits,
-// if that is one.
+// event takes "ID STATUS SUBJECT", and then "planned", "unrelated", "cause=ID", "release=SUBJECT" or "check=NAME".
+// The kind is the ID without its digits, if that is one.
 func event(from, to int, text string) Event {
 	words := strings.Fields(text)
 	e := Event{ID: words[0], Kind: Finding, Status: findings.Status(words[1]), Subject: words[2], Start: at(from), End: at(to)}
@@ -44,6 +44,10 @@ func event(from, to int, text string) Event {
 		switch key, value, _ := strings.Cut(word, "="); key {
 		case "planned":
 			e.Planned = true
+		case "unrelated":
+			e.Unrelated = true
+		case "release":
+			e.Release = value
 		case "cause":
 			e.CausedBy = value
 		case "check":
@@ -155,6 +159,39 @@ func TestIncidents(t *testing.T) {
 				event(100, 300, "n1 failed node/w planned"), event(300, ongoing, "n2 failed node/w"),
 			},
 			want: []string{"0-300 ok command [] []", "50-60 failed db [] []", "100- failed n2 [n1*] []"},
+		},
+		"a reboot is the last cause of a site's outage": {
+			events: []Event{
+				event(0, 300, "command ok cluster"), event(20, 70, "op failed cluster check=operation"),
+				event(20, 60, "n failed node/w cause=op"), event(20, 65, "db failed deployment/shop/db cause=n"),
+				event(25, 70, "a failed host/shop cause=db"),
+			},
+			want: []string{"0-300 warning command [op* n* db a] [host/shop deployment/shop/db]"},
+		},
+		"a command that was killed has sent no note": {
+			events: []Event{event(20, 70, "op failed cluster check=operation"), event(20, 60, "n failed node/w cause=op")},
+			want:   []string{"20-70 failed op [n] []"},
+		},
+		"a reboot explains no power cut and no failure of another cause": {
+			events: []Event{
+				event(0, 300, "command ok cluster"), event(20, 60, "n1 failed node/w unrelated"),
+				event(60, 70, "op warning cluster check=operation planned"), event(60, 70, "n2 warning node/w planned cause=op"),
+				event(100, 120, "a failed host/shop unrelated"),
+			},
+			want: []string{"0-300 ok command [op* n2*] []", "20-60 failed n1 [] []", "100-120 failed a [] []"},
+		},
+		"a machine does not return from its reboot": {
+			events: []Event{
+				event(0, 300, "command failed cluster"), event(20, 300, "op failed cluster check=operation"),
+				event(20, ongoing, "n failed node/w cause=op"), event(25, ongoing, "a failed host/shop cause=n"),
+			},
+			want: []string{"0-300 failed command [op] []", "20- failed n [a] [host/shop]"},
+		},
+		"a release whose pods are ready, and fail their requests": {
+			events: []Event{
+				event(0, 8, "rollout ok deployment/shop/web"), event(40, 90, "a failed host/shop release=deployment/shop/web"),
+			},
+			want: []string{"0-90 failed rollout [a] [host/shop]"},
 		},
 		"a command explains nothing that begins after it": {
 			events: []Event{event(0, 1, "command ok cluster"), event(5, 30, "s failed server/a")},

@@ -20,8 +20,9 @@ const (
 	// maxAbsence is the time within which a namespace that is created again counts as the return of a deleted one.
 	maxAbsence = time.Hour
 
-	workloadCheck = "workload"
-	serverCheck   = "server"
+	workloadCheck  = "workload"
+	serverCheck    = "server"
+	operationCheck = "operation"
 )
 
 // conditionChecks find the faults of a machine that stopping or starting it does not explain.
@@ -29,6 +30,7 @@ var conditionChecks = []string{"disk-space", "node-disk", "fsync", "repair", "lo
 
 // link gives the entries their parents. The steps with the best evidence come first.
 func (all entries) link() {
+	all.linkNotes()
 	all.linkCauses()
 	all.linkNamespaces()
 	all.linkReleases()
@@ -36,6 +38,29 @@ func (all entries) link() {
 	all.linkElections()
 	all.linkOperations()
 	all.linkFirstStarts()
+}
+
+// linkNotes puts the finding that a drill or a command runs under the note that it has sent at its end.
+func (all entries) linkNotes() {
+	notes := all.where((*entry).isOperation)
+	for _, e := range all.where((*entry).isRunningOperation) {
+		during := func(note *entry) bool { return e.beginsIn(note, time.Second, 0) }
+		after := func(note *entry) bool { return e.beginsIn(note, 0, maxPause) }
+		e.attach(cmp.Or(notes.last(during), notes.last(after)))
+	}
+}
+
+// mayJoin reports whether a finding may join the incident of another entry. If that is a drill or a command, it
+// gets no fault of a machine that it has not caused, and no failure that outlasts it.
+func (e *entry) mayJoin(other *entry) bool {
+	operation := other.root()
+	if !operation.isOperation() && !operation.isRunningOperation() {
+		return true
+	}
+	if e.Unrelated && e.isAboutMachines() {
+		return false
+	}
+	return !e.isFailure() || e.end.Sub(operation.end) <= maxPause
 }
 
 // linkCauses follows the links that the findings have proven. If a cause is not in the report, as for a tenant,
@@ -48,7 +73,7 @@ func (all entries) linkCauses() {
 	firstSymptoms := map[string]*entry{}
 	for _, e := range all.where(func(e *entry) bool { return e.CausedBy != "" }) {
 		if cause := byID[e.CausedBy]; cause != nil {
-			if cause.Start.Sub(e.Start) <= maxLead {
+			if cause.Start.Sub(e.Start) <= maxLead && e.mayJoin(cause) {
 				e.attach(cause)
 			}
 			continue
@@ -90,11 +115,14 @@ func undoes(change, previous *entry) bool {
 	return !isComplete && change.distance(previous) <= maxAbsence
 }
 
-// linkReleases puts the trouble of a workload under the rollout in which it began.
+// linkReleases puts a problem under the rollout that its finding names, or that of its workload in which it began.
 func (all entries) linkReleases() {
 	rollouts := map[string]entries{}
 	for _, e := range all.where(func(e *entry) bool { return e.Kind == Rollout }) {
 		rollouts[e.Subject] = append(rollouts[e.Subject], e)
+	}
+	for _, e := range all.where(func(e *entry) bool { return e.Release != "" }) {
+		e.attach(rollouts[e.Release].last(func(rollout *entry) bool { return !rollout.Start.After(e.Start) }))
 	}
 	for _, e := range all.where(func(e *entry) bool { return e.Check == workloadCheck }) {
 		e.attach(rollouts[e.Subject].last(func(rollout *entry) bool { return e.beginsIn(rollout, 0, 0) }))
@@ -145,7 +173,7 @@ func (run entries) joinRun() {
 			continue
 		}
 		nearest := slices.MinFunc(explained, func(a, b *entry) int { return cmp.Compare(e.distance(a), e.distance(b)) })
-		if nearest.Start.Sub(e.Start) <= maxLead {
+		if nearest.Start.Sub(e.Start) <= maxLead && e.mayJoin(nearest) {
 			e.attach(nearest)
 		}
 	}
@@ -185,7 +213,8 @@ func (all entries) linkElections() {
 	}
 }
 
-// linkOperations puts under a drill or a command the incidents that it explains.
+// linkOperations puts under a drill or a command what no chain of causes leads to: the changes of the leader, and
+// the findings of a leader that did not know the operation, as with a kill command or an earlier release.
 func (all entries) linkOperations() {
 	operations := all.where((*entry).isOperation)
 	members := all.byRoot()
@@ -198,16 +227,16 @@ func (all entries) linkOperations() {
 
 // explains decides whether an incident belongs to a drill or a command:
 //
-//  1. It must have begun during that operation.
+//  1. It must have begun during that operation, and the findings must not have ruled the operation out.
 //  2. What was not planned must have ended with it. A machine that stays down is a failure.
 //  3. A command explains no failure of a disk, a clock or a certificate.
-//  4. It must be planned or about machines. A drill also explains a site's outage, because its verdict covers that.
+//  4. It must be planned or about machines, or be the outage of a site that has no other cause.
 func explains(operation, cause *entry, members entries) bool {
 	var lag time.Duration
 	if cause.Planned {
 		lag = reportLag
 	}
-	if !cause.beginsIn(operation, 0, lag) {
+	if !cause.beginsIn(operation, 0, lag) || cause.Unrelated {
 		return false
 	}
 	for _, e := range members {
@@ -219,7 +248,7 @@ func explains(operation, cause *entry, members entries) bool {
 	if operation.Kind == Command && cause.isFailure() && slices.Contains(conditionChecks, cause.Check) {
 		return false
 	}
-	if operation.Kind == Drill && isSite(cause.Subject) {
+	if isSite(cause.Subject) {
 		return true
 	}
 	return cause.isAboutMachines() || slices.ContainsFunc(members, func(e *entry) bool { return e.Planned })

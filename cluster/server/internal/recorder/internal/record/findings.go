@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"time"
@@ -66,19 +67,33 @@ func (r *Record) followFindings(now time.Time, report *findings.Report) {
 			e = r.beginFinding(now, f, cause)
 			space.charge(e.Namespace, r.sizeOf(e))
 		}
-		if e.CausedBy == "" && cause != "" {
-			e.CausedBy = cause
+		if (e.CausedBy == "" && cause != "") || (e.Release == "" && f.Release != "") {
+			e.CausedBy = cmp.Or(e.CausedBy, cause)
+			e.Release = cmp.Or(e.Release, Line(f.Release))
 			r.save(e)
 		}
 		return e.ID
 	}
 	for _, f := range report.Findings {
-		cause := follow(f, "")
+		effects := map[string][]findings.Finding{}
 		for _, symptom := range f.Symptoms {
-			if symptom.Status != findings.Unknown { // its cause says it all
-				follow(symptom, cause)
+			cause := cmp.Or(symptom.CausedBy, f.Key)
+			effects[cause] = append(effects[cause], symptom)
+		}
+		// descend takes the ID of the nearest cause that has an event.
+		var descend func(key, cause string)
+		descend = func(key, cause string) {
+			symptoms := effects[key]
+			delete(effects, key)
+			for _, symptom := range symptoms {
+				id := ""
+				if symptom.Status != findings.Unknown { // its cause says it all
+					id = follow(symptom, cause)
+				}
+				descend(symptom.Key, cmp.Or(id, cause))
 			}
 		}
+		descend(f.Key, follow(f, ""))
 	}
 }
 
@@ -110,7 +125,7 @@ func (r *Record) beginFinding(now time.Time, f findings.Finding, cause string) *
 	e := &event{Key: f.Key, Phase: phaseOf(f), Event: history.Event{
 		Kind: history.Finding, Start: now, Check: f.Check, Status: f.Status, Planned: f.Planned,
 		Subject: f.Subject, Resource: f.Resource, Namespace: f.Namespace, Name: f.Name,
-		Message: f.Message, Detail: f.Detail,
+		Message: f.Message, Detail: f.Detail, Unrelated: f.Unrelated,
 	}}
 	switch last := r.ended[[2]string{e.Key, e.Phase}]; {
 	case last == nil:
