@@ -22,7 +22,7 @@ func observe(report *findings.Report, ages func() map[string]time.Duration) *pla
 	ages = sync.OnceValue(ages)
 	o := &plan.Observation{}
 	for f := range report.All() {
-		s := plan.Sighting{Problem: problemOf(f), Explained: f.Planned || f.CausedBy != ""}
+		s := plan.Sighting{Problem: problemOf(f), Explained: f.Planned || f.CausedBy != "", Unrelated: f.Unrelated}
 		s.Aspects = aspectsOf(f)
 		node, isNode := strings.CutPrefix(f.Subject, "node/")
 		lostNode := isNode && f.Key == "node:"+f.Subject && f.Status != findings.Unknown

@@ -58,6 +58,10 @@ func TestStories(t *testing.T) {
 		}, ""},
 		"maintenance that leaves a problem": {func(w *world) { w.in.Maintenance = true; w.run(m, a); w.in.Maintenance = false; w.run(h, a) }, "2m0s +a"},
 		"maintenance that hangs":            {func(w *world) { w.in.Maintenance = true; w.run(h, a) }, "15m5s +a"},
+		"a problem that maintenance does not explain": {func(w *world) {
+			w.in.Maintenance = true
+			w.run(h, Sighting{Problem: a.Problem, Unrelated: true})
+		}, "25s +a"},
 		"a problem right after maintenance": {func(w *world) {
 			w.in.Maintenance = true
 			w.run(m, a)

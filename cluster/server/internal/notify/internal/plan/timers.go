@@ -39,6 +39,8 @@ type Sighting struct {
 	Problem
 	// Explained problems, such as symptoms and planned work, are not announced, and do not end either.
 	Explained bool
+	// Unrelated problems are not excused by maintenance.
+	Unrelated bool
 	// Lasted is how long the problem is known to have lasted, or zero.
 	Lasted  time.Duration
 	Aspects []Aspect
@@ -123,7 +125,9 @@ func (p *Planner) Observe(l *Ledger, in Input, o Observation) {
 		}
 		t.fillAspects(s.Aspects, step, l.Records[s.Key])
 		t.fill(s, step)
-		if in.Maintenance {
+		if s.Unrelated {
+			t.excusedUntil = 0
+		} else if in.Maintenance {
 			t.excusedUntil = in.Clock + grace
 		}
 	}
