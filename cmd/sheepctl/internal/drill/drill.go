@@ -61,6 +61,7 @@ type run struct {
 	server      string // on the victim's machine
 	onVictim    bool   // sheepctl runs there
 	connections connections
+	nodeList    []corev1.Node // from before the fault
 
 	external bool      // Fault.Inject makes the fault, not the leader
 	asked    time.Time // for the fault

@@ -78,6 +78,8 @@ func (r *run) perform(ctx context.Context) (_ *Report, err error) {
 	} else if r.Node != "" {
 		observers.Go(func() { r.observeWorker(ctx) })
 	}
+	stopCauses := r.startCauses(ctx, report)
+	defer stopCauses()
 	r.endure(ctx, report)
 
 	// 4. The writers run until the new leader has been seen and has taken a write.
@@ -96,6 +98,7 @@ func (r *run) perform(ctx context.Context) (_ *Report, err error) {
 	end := time.Now()
 	r.recorder.change(func(t *Timeline) { t.End = end })
 	load.stop()
+	stopCauses()
 
 	// 5. Collect the evidence.
 	r.enter("checking the results")
@@ -157,6 +160,7 @@ func (r *run) measure(report *Report, load *load) {
 		p.GapMillis = t.laneGap(p.lane, r.asked).Milliseconds()
 	}
 	for _, target := range r.targets {
+		target.onVictim = r.Node != "" && nodeAt(r.nodeList, target.Address) == r.Node
 		target.measure(t.Start, r.asked, r.asked.Add(time.Duration(report.Fault.DurationMillis)*time.Millisecond), t.End)
 	}
 	if r.losesMachine() {

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/siteprobe"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/site"
 )
@@ -66,6 +67,8 @@ type Target struct {
 	// Down means that it did not respond at the end of the fault or of the drill, or only to a part of the requests.
 	Down  bool   `json:"down,omitempty"`
 	Error string `json:"error,omitempty"` // the last
+	// Causes is the chain that the cluster gave while the site was down, from the site's own finding to the last cause.
+	Causes []findings.Finding `json:"causes,omitempty"`
 
 	// application marks a site with a backend, of which evidence is expected.
 	application bool
@@ -73,9 +76,11 @@ type Target struct {
 	prepare func(context.Context) error
 	get     func(context.Context) siteprobe.Result
 	latency time.Duration // of the first success
-	slow    bool          // Down only because responses came late
+	// onVictim says that Address is one of the victim's own.
+	onVictim bool
+	slow     bool // Down only because responses came late
 
-	mu       sync.Mutex // guards attempts while requests are in flight
+	mu       sync.Mutex // guards attempts and Causes while requests are in flight
 	attempts []attempt
 }
 
@@ -340,10 +345,18 @@ func (t *Target) failure(fault FaultReport) error {
 			"point it at a VIP (`sheepctl cluster up --vip`), or accept that with `sheepctl drill --probe-kubeconfig=false`. "+
 			"If it is a VIP already, see `sheepctl doctor`, and raise %s on slow machines", t.URL, victim, cause, wait)
 	}
+	down := fmt.Sprintf("%s stayed down without %s (%s)", t.URL, victim, cause)
 	if t.NameProblem != "" {
-		return fmt.Errorf("%s stayed down at its published addresses without %s (%s): publish it at an address that moves, "+
-			"such as the VIP, and check that its pods run elsewhere within %s", t.URL, victim, cause, wait)
+		down = fmt.Sprintf("%s stayed down at its published addresses without %s (%s)", t.URL, victim, cause)
 	}
-	return fmt.Errorf("%s stayed down without %s (%s): its name led to %s; point it at an address that moves, such as the VIP, "+
-		"and check that its pods run elsewhere within %s", t.URL, victim, cause, t.Address, wait)
+	switch explanation := t.explanation(); {
+	case t.onVictim && t.NameProblem != "":
+		return fmt.Errorf("%s: publish it at an address that moves, such as the VIP", down)
+	case t.onVictim:
+		return fmt.Errorf("%s: its name led to %s; point it at an address that moves, such as the VIP", down, t.Address)
+	case explanation != "":
+		return fmt.Errorf("%s: %s", down, explanation)
+	}
+	return fmt.Errorf("%s: it was asked at %s, and the cluster has named no cause. See `sheepctl history`, "+
+		"and check that its pods run elsewhere within %s", down, t.Address, wait)
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"k8s.io/client-go/rest"
+
+	"github.com/shepherd-project/shepherd/api/findings"
 )
 
 func TestTargetVerdict(t *testing.T) {
@@ -61,6 +63,36 @@ func TestTargetVerdict(t *testing.T) {
 		}
 		if err := target.failure(FaultReport{Victim: "s2"}); target.Down && !strings.HasPrefix(err.Error(), " stayed "+c.stayed+" without s2") {
 			t.Errorf("%s: error %q, want one for a target that stayed %s", name, err, c.stayed)
+		}
+	}
+}
+
+func TestFailureOfASiteNamesWhatTheClusterHasFound(t *testing.T) {
+	own := findings.Finding{Key: "site", Check: "site", Namespace: "shop", Message: "it responds with 500", CausedBy: "db"}
+	database := findings.Finding{
+		Key: "db", Check: "workload", Namespace: "shop", CausedBy: "node",
+		Effect: "statefulset/shop/db is down", Remedy: "replicate\nits volume",
+	}
+	during := &findings.Report{
+		Sites:    []findings.Site{{URL: "http://shop.test/", Findings: []findings.Finding{own}}},
+		Findings: []findings.Finding{{Key: "node", Symptoms: []findings.Finding{own, database}}},
+	}
+	after := &findings.Report{Sites: during.Sites, Findings: []findings.Finding{own}}
+	for want, c := range map[string]struct {
+		reports  []*findings.Report
+		onVictim bool
+	}{
+		"statefulset/shop/db is down. Remedy: replicate its volume": {reports: []*findings.Report{during, after}},
+		"its name led to 10.0.0.2; point it at":                     {onVictim: true},
+		"the cluster has named no cause":                            {reports: []*findings.Report{after}},
+	} {
+		target := &Target{Kind: kindSite, URL: "http://shop.test/", Address: "10.0.0.2", onVictim: c.onVictim}
+		for _, report := range c.reports {
+			target.noteCauses(report)
+		}
+		got := target.failure(FaultReport{Victim: "s2"}).Error()
+		if !strings.Contains(got, want) || strings.Contains(got, "VIP") != c.onVictim {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

@@ -62,6 +62,7 @@ func (r *run) chooseMachine(ctx context.Context, status *survey.Result) (planned
 		}
 	}
 	r.Fault.Fatal = r.server != ""
+	r.nodeList = nodes
 	return planned, err
 }
 
