@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { mkdirSync } from "node:fs";
 import { after, afterEach, test } from "node:test";
-import { apply, close, control, follow, incidents, look, open, see, sheepctl, startProxy } from "./fixture.js";
+import { apply, close, control, follow, go, incidents, look, open, see, sheepctl, startProxy } from "./fixture.js";
 
 /** @typedef {Required<import("../src/data/history").History>} History */
 
@@ -135,6 +135,9 @@ test("a lost node is one incident, and a tenant sees only their part of it", asy
   const began = Date.parse(read().time);
   await control("unplug/w3");
   await inHistory(({ incidents }) => incidents.find((i) => !i.end && i.affected?.includes("host/blog.example.com")));
+  // The pods of the lost node still say that they are ready, but the overview counts what its cards count.
+  await go(page, "");
+  await see(page, /\b(\d+) of (?!\1 )\d+ pods ready/);
   await control("plug/w3");
   await awaitSite("blog");
   const aboutBlog = read(" blog.example.com").incidents.filter((i) => Date.parse(i.start) > began);

@@ -1,7 +1,7 @@
 // The colors of rows, from the status that servers print.
 import type { Row } from "./collection";
 import type { Tone } from "./types";
-import { healthTones } from "./workloads";
+import { healthTones, type Workload } from "./workloads";
 
 export const severity: Record<Tone, number> = { failed: 0, warning: 1, unknown: 2, ok: 3 };
 
@@ -19,6 +19,25 @@ export function toneOfStatus(status: string): Tone {
   )
     return "failed";
   return /Pending|Creating|Init|Scheduling/.test(status) ? "warning" : "unknown";
+}
+
+const controllers = /^(ReplicaSet|ReplicationController|StatefulSet|DaemonSet|Job)$/;
+
+/** The report lists such a pod only if it has a problem. */
+export const hasNoWorkload = ({ object }: Row) =>
+  !object.metadata.ownerReferences?.some((owner) => controllers.test(owner.kind));
+
+/** Adds up the figures of the workloads' cards. A pod's own status still says Ready when its node is lost. */
+export function countPods(workloads: Workload[], unowned: Row[]) {
+  const listed = new Set(workloads.filter((w) => w.kind === "Pod").map((w) => `${w.namespace}/${w.name}`));
+  const others = unowned.filter(
+    ({ object: { metadata }, cells }) =>
+      cells.Status !== "Completed" && !listed.has(`${metadata.namespace}/${metadata.name}`),
+  );
+  return {
+    ready: workloads.reduce((sum, w) => sum + w.ready, others.filter((pod) => toneOf(pod) === "ok").length),
+    desired: workloads.reduce((sum, w) => sum + Math.max(w.desired, w.ready), others.length),
+  };
 }
 
 export function groupBy<T, K>(items: T[], key: (item: T) => K) {

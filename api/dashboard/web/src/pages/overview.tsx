@@ -2,7 +2,7 @@ import { useMemo } from "preact/hooks";
 import { denied, proxied } from "../data/client";
 import { useCollection } from "../data/collection";
 import { count } from "../data/format";
-import { toneOf } from "../data/health";
+import { countPods, hasNoWorkload } from "../data/health";
 import { nodeKind, podKind } from "../data/kinds";
 import { usePoll } from "../data/poll";
 import { type Report, useReport } from "../data/report";
@@ -49,7 +49,7 @@ export function Overview({ namespace, stale }: { namespace: string; stale?: Erro
   const { value: report, error: reportError } = useReport();
   const chosen = report?.workloads.filter((w) => !namespace || w.namespace === namespace) ?? [];
   const sites = report?.sites.filter((s) => !namespace || s.namespace === namespace || s.status === "failed") ?? [];
-  const notReady = useMemo(() => pods.rows.filter((pod) => toneOf(pod) !== "ok"), [pods.rows]);
+  const unowned = useMemo(() => pods.rows.filter(hasNoWorkload), [pods.rows]);
   const title = () => {
     // A user who may not see the servers learns it from the error of a failed read.
     if ((!reportError && lacksLeader(report)) || stale?.message.includes("no leader"))
@@ -59,15 +59,16 @@ export function Overview({ namespace, stale }: { namespace: string; stale?: Erro
     return report ? headline(report) : "Checking the cluster…";
   };
   const failed = sites[0]?.status === "failed" || report?.findings.some((f) => f.status === "failed" && !f.planned);
-  const completed = notReady.filter((pod) => pod.cells.Status === "Completed").length;
-  const missing = chosen.reduce((sum, w) => sum + (w.missing ?? 0), 0);
   const active = chosen.filter((w) => w.health !== "Idle");
+  const down = new Set(report?.machines.filter((m) => m.node && m.down).map((m) => m.name));
+  const readyNodes = nodes.rows.filter((n) => n.cells.Status?.startsWith("Ready") && !down.has(n.object.metadata.name));
+  const figures = countPods(chosen, unowned);
   const summary = [
     status && `${status.members.filter((m) => m.healthy).length} of ${count(status.members.length, "server")} healthy`,
-    nodes.loaded &&
-      `${nodes.rows.filter((n) => n.cells.Status?.startsWith("Ready")).length} of ${count(nodes.rows.length, "worker")} ready`,
+    nodes.loaded && `${readyNodes.length} of ${count(nodes.rows.length, "worker")} ready`,
     pods.loaded &&
-      `${(pods.rows.length - notReady.length).toLocaleString("en")} of ${count(pods.rows.length - completed + missing, "pod")} ready${namespace && ` in ${namespace}`}`,
+      report &&
+      `${figures.ready.toLocaleString("en")} of ${count(figures.desired, "pod")} ready${namespace && ` in ${namespace}`}`,
   ];
   return (
     <>
