@@ -56,7 +56,7 @@ func (a *Agent) stopPods(ctx context.Context, timeout time.Duration) {
 	if a.vips.HandOver(early) { // while the pods and the proxy still serve
 		loop.Sleep(early, address.HandoverTime)
 	}
-	a.problems.Report(problem.Problem{Type: "NodeShutdown", Cause: "the node is shutting down", Remedy: "start the host and its agent again", NotReady: true})
+	a.problems.Report(problem.Shutdown())
 	reserve := min(shutdownReserve, timeout/2)
 	deadline := began.Add(timeout - reserve)
 	a.shutdownDeadline.Store(&deadline)

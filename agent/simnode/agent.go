@@ -4,6 +4,8 @@
 // Registration, clone detection, heartbeats, probes of other nodes, failover between servers, pod
 // workers, fencing, volumes with their replication, CSI, the routing table, status and events are the real
 // code. The Host replaces the runtime, the pod network, images and DNS.
+//
+// Run needs the edited runtime of scripts/sim. A Machine is the same node for an ordinary synctest bubble.
 package simnode
 
 import (
@@ -78,11 +80,30 @@ type agent struct {
 	csi       *csi.Manager
 	replicas  *replicas.Manager
 	routes    *routesync.Syncer
+	volumes   *volume.Manager
+	local     *localvolume.Manager
+	selfTest  *selftest.Checker
+	podSync   *podsync.Manager
+
+	pressure       nodestatus.Pressure
+	volumesChanged chan struct{}
+	// on is nil in scripts/sim.
+	on *Machine
 }
 
 // Run runs an agent until ctx ends. The Host keeps its pods for the next one.
 func Run(ctx context.Context, cfg Config) error {
-	a := &agent{Config: cfg, problems: problem.NewSet(), nodeStatus: make(chan struct{}, 1), nodesChanged: make(chan struct{}, 1)}
+	return newAgent(cfg).run(ctx)
+}
+
+func newAgent(cfg Config) *agent {
+	return &agent{
+		Config: cfg, problems: problem.NewSet(),
+		nodeStatus: make(chan struct{}, 1), nodesChanged: make(chan struct{}, 1), volumesChanged: make(chan struct{}, 1),
+	}
+}
+
+func (a *agent) run(ctx context.Context) error {
 	if err := a.connect(); err != nil {
 		return err
 	}
@@ -101,7 +122,9 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	a.startNetwork(g, pods)
-	if err := a.startIngress(g); err != nil {
+	if a.on != nil {
+		a.startMachineParts(g, pods)
+	} else if err := a.startIngress(g); err != nil {
 		return err
 	}
 	a.startNode(g, clones, stop)
@@ -113,6 +136,9 @@ func (a *agent) connect() (err error) {
 	up := upstream.DefaultConfig()
 	up.Seeds, up.TLS, up.Logger, up.Path = a.Servers, a.TLS, a.Logger.Named("upstream"), filepath.Join(a.DataDir, "agent", "upstream.json")
 	up.OnServerIP = func() { loop.Kick(a.nodesChanged) }
+	if a.on != nil {
+		up.Dial = a.on.cfg.DialServer
+	}
 	if a.pool, err = upstream.New(up); err != nil {
 		return err
 	}
@@ -151,11 +177,10 @@ func (a *agent) startPods(g *loop.Group, store *podsource.Store) error {
 	if a.csi, err = a.openCSI(registry); err != nil {
 		return err
 	}
-	var volumes *volume.Manager
-	if a.replicas, err = a.openReplicas(registry, func() *volume.Manager { return volumes }); err != nil {
+	if a.replicas, err = a.openReplicas(registry); err != nil {
 		return err
 	}
-	volumes, err = volume.New(volume.Config{
+	a.volumes, err = volume.New(volume.Config{
 		DataDir: filepath.Join(a.DataDir, "volumes"), RunDir: filepath.Join(a.RunDir, "volumes"), LocalDir: filepath.Join(a.DataDir, "local-volumes"),
 		KubeletDir: a.KubeletDir, CSI: a.csi, Replicas: a.replicas, Objects: c.Objects(), Claims: c.Objects(),
 		States: c.Objects(), Tokens: apiclient.NewTokenCache(c), Logger: a.Logger.Named("volume"),
@@ -164,20 +189,25 @@ func (a *agent) startPods(g *loop.Group, store *podsource.Store) error {
 		return err
 	}
 	status := podstatus.New(podstatus.Config{Client: c, Latest: registry.Find, OnUpdate: registry.Updated, Starts: podstatus.NewStartHistogram(), Logger: a.Logger})
-	manager := podsync.New(podsync.Config{
+	a.selfTest = selftest.New(selftest.Config{Problems: a.problems, OnRecovery: registry.WakeAll, Logger: a.Logger})
+	a.local = localvolume.New(localvolume.Config{
+		NodeName: a.NodeName, Client: c, Volumes: a.volumes, RunReflector: a.nodes.RunReflector,
+		Changed: a.volumesChanged, Logger: a.Logger,
+	})
+	a.podSync = podsync.New(podsync.Config{
 		NodeName: a.NodeName, ClusterDomain: "cluster.local", RunDir: a.RunDir, KubeletDir: a.KubeletDir, SyncInterval: syncInterval,
 		Registry: registry, Source: store, Revisions: a.revisions, Client: c, Reporter: status, Events: a.events, Machine: a.machine,
 		Runtime: a.Host, Network: &a.Host.network, Images: images{}, Policies: noServices{}, Services: noServices{}, DNS: noServices{},
 		Puller:   imagepull.New(imagepull.Config{Store: images{}, Objects: c.Objects(), Parallel: 1, Logger: a.Logger}),
-		SelfTest: selftest.New(selftest.Config{Problems: a.problems, OnRecovery: registry.WakeAll, Logger: a.Logger}),
-		Volumes:  volumes, CSI: a.csi, Node: a.nodes.Own, Heartbeat: a.heartbeat.SendNow, Metrics: podsync.NewMetrics(), Logger: a.Logger,
+		SelfTest: a.selfTest,
+		Volumes:  a.volumes, CSI: a.csi, Node: a.nodes.Own, Heartbeat: a.heartbeat.SendNow, Metrics: podsync.NewMetrics(), Logger: a.Logger,
 	})
 	g.Go("pod source", watcher.Run)
 	g.Go("status", status.Run)
 	g.Go("CSI", a.csi.Run)
 	g.Go("replicated volumes", a.replicas.Run)
-	g.Go("local volumes", localvolume.New(localvolume.Config{NodeName: a.NodeName, Client: c, Volumes: volumes, RunReflector: a.nodes.RunReflector, Logger: a.Logger}).Run)
-	g.Go("pods", manager.Run)
+	g.Go("local volumes", a.local.Run)
+	g.Go("pods", a.podSync.Run)
 	return nil
 }
 
@@ -204,11 +234,7 @@ func (a *agent) startIngress(g *loop.Group) error {
 	}
 	p := &proxy{nodeStatus: a.nodeStatus}
 	p.table.Store(&routetable.Table{})
-	a.routes = routesync.New(routesync.Config{
-		Client: a.client, Proxy: p, Node: a.nodes.Own, NodeChanged: a.nodes.IngressMarkChanged(), RunReflector: a.nodes.RunReflector,
-		NodeStatus: a.nodeStatus, Now: a.client.Clock().Now, Logger: a.Logger,
-	})
-	g.Go("ingress routes", a.routes.Run)
+	a.startRoutes(g, p)
 	g.Go("ingress proxy", func(ctx context.Context) {
 		context.AfterFunc(ctx, func() { listener.Close() })
 		a.Logger.Info("the ingress proxy has stopped", "reason", http.Serve(listener, p))
@@ -216,11 +242,23 @@ func (a *agent) startIngress(g *loop.Group) error {
 	return nil
 }
 
+func (a *agent) startRoutes(g *loop.Group, p routesync.Proxy) {
+	a.routes = routesync.New(routesync.Config{
+		Client: a.client, Proxy: p, Node: a.nodes.Own, NodeChanged: a.nodes.IngressMarkChanged(),
+		RunReflector: a.nodes.RunReflector, NodeStatus: a.nodeStatus, Now: a.client.Clock().Now, Logger: a.Logger,
+	})
+	g.Go("ingress routes", a.routes.Run)
+}
+
 func (a *agent) startNode(g *loop.Group, clones *nodestatus.CloneDetector, stop context.CancelCauseFunc) {
+	features := machine.Features{nodefeature.CSI: nil}
+	if a.on != nil {
+		features[nodefeature.VolumeStates], features[nodefeature.VolumeMoves] = nil, nil
+	}
 	g.Go("heartbeat", a.heartbeat.Run)
 	g.Go("node", nodestatus.New(nodestatus.Config{
 		NodeName: a.NodeName, Interval: 30 * time.Minute, Changed: a.nodeStatus, Client: a.client.Nodes(), Events: a.events, Machine: a.machine,
-		Pressure: &nodestatus.Pressure{}, Problems: a.problems, CSI: a.csi, Features: machine.Features{nodefeature.CSI: nil}, Ingress: a.routes.Condition,
+		Pressure: &a.pressure, Problems: a.problems, CSI: a.csi, Features: features, Ingress: a.routes.Condition,
 		NoReplicas: a.replicas.Unsupported, Clones: clones, Stop: stop, Logger: a.Logger,
 		NotReady: func() error { return nil }, Tunnel: func() string { return "" }, Images: func() (map[string]int64, error) { return nil, nil },
 	}).Run)

@@ -24,12 +24,14 @@ import (
 const tick, stopTime = 200 * time.Millisecond, 500 * time.Millisecond
 
 // Host is one boot of a machine's containers. A container runs until it is stopped, unless its
-// command is "sleep DURATION". It is safe for concurrent use.
+// command is "sleep DURATION" or "false". It is safe for concurrent use.
 type Host struct {
 	bootID  string
 	onStart func(Pod)
 	changed chan struct{}
 	network podNetwork
+	// isReady decides the exec probes of a pod. If it is nil, all succeed.
+	isReady func(uid string) bool
 
 	mu   sync.Mutex
 	pods map[string]*sandbox
@@ -42,6 +44,8 @@ type sandbox struct {
 	runtime.PodStatus
 	lease, until time.Duration        // until is a runtime.BootTime
 	exits        map[string]time.Time // of the containers that will end, by name
+	fails        bool                 // they end with an error
+	env          []string             // of the last container that was started
 }
 
 // NewHost returns a Host without pods. It calls onStart after the start of each container.
@@ -64,7 +68,7 @@ func (h *Host) Run(ctx context.Context) error {
 				if at, ends := p.exits[c.Name]; expired {
 					h.exit(c, 137)
 				} else if ends && !time.Now().Before(at) {
-					h.exit(c, 0)
+					h.exit(c, p.exitCode())
 				}
 			}
 			if expired {
@@ -177,10 +181,21 @@ func (h *Host) start(uid string, c runtime.ContainerConfig) (Pod, error) {
 		}
 		p.exits[c.Name] = time.Now().Add(d)
 	}
+	p.env, p.fails = c.Env, slices.Equal(c.Args, []string{"false"})
+	if p.fails {
+		p.exits[c.Name] = time.Now()
+	}
 	p.Containers = append(slices.DeleteFunc(p.Containers, func(s runtime.ContainerStatus) bool { return s.Name == c.Name }),
 		runtime.ContainerStatus{Name: c.Name, Attempt: c.Attempt, State: runtime.Running, StartedAt: time.Now().Round(0), Labels: c.Labels})
 	loop.Kick(h.changed)
 	return Pod{p.UID, p.Namespace, p.Name}, nil
+}
+
+func (p *sandbox) exitCode() int {
+	if p.fails {
+		return 1
+	}
+	return 0
 }
 
 func (p *sandbox) isRunning() bool {
@@ -221,8 +236,13 @@ func (h *Host) StopPod(_ context.Context, uid string) error {
 	return nil
 }
 
-// Exec succeeds, and so do all exec probes.
-func (*Host) Exec(context.Context, string, string, runtime.ExecConfig) (int, error) { return 0, nil }
+// Exec runs nothing. Only the probes of a Machine's pods can fail.
+func (h *Host) Exec(_ context.Context, uid, _ string, _ runtime.ExecConfig) (int, error) {
+	if h.isReady != nil && !h.isReady(uid) {
+		return 1, nil
+	}
+	return 0, nil
+}
 
 func (*Host) Logs(context.Context, string, string, runtime.LogOptions) (io.ReadCloser, error) {
 	return io.NopCloser(strings.NewReader("")), nil

@@ -8,7 +8,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podsync"
 	"github.com/shepherd-project/shepherd/agent/internal/replicas"
 	"github.com/shepherd-project/shepherd/agent/internal/replicas/drbdsim"
-	"github.com/shepherd-project/shepherd/agent/volume"
 )
 
 // DRBD is the simulated one of a machine, and DRBDNetwork that of all machines.
@@ -20,14 +19,14 @@ type (
 // DRBDTick is the time between two steps of a DRBDNetwork.
 const DRBDTick = drbdsim.Tick
 
-func (a *agent) openReplicas(pods *podsync.Registry, volumes func() *volume.Manager) (*replicas.Manager, error) {
+func (a *agent) openReplicas(pods *podsync.Registry) (*replicas.Manager, error) {
 	return replicas.New(context.Background(), replicas.Config{
 		NodeName: a.NodeName, DataDir: filepath.Join(a.DataDir, "replicated-volumes"), RunDir: filepath.Join(a.RunDir, "replicated-volumes"),
 		Kernel: a.DRBD, API: a.client.Volumes(), RunReflector: a.nodes.RunReflector, Addresses: a.nodes.IPsOf, Now: a.client.Clock().Now,
 		NodeStatus: a.nodeStatus, Logger: a.Logger.Named("replicas"),
 		UnstableInodes: true, // a simulated power cut writes the files anew
 		Pods: replicas.Pods{
-			Kill: a.Host.kill, Wake: pods.VolumeChanged, Unmount: func(uid, name string, names []string) error { return volumes().Revoke(uid, name, names) },
+			Kill: a.Host.kill, Wake: pods.VolumeChanged, Unmount: func(uid, name string, names []string) error { return a.volumes.Revoke(uid, name, names) },
 		},
 	})
 }

@@ -26,6 +26,12 @@ type streams struct {
 	onReachable func(addr string, reachable bool)
 }
 
+// ServeStreams serves the servers' requests with another handler than a Server's, until ctx ends.
+func ServeStreams(ctx context.Context, pool *upstream.Pool, handler http.Handler, logger hclog.Logger) {
+	s := &streams{pool: pool, handler: handler, logger: logger, onReachable: func(string, bool) {}}
+	s.run(ctx)
+}
+
 // run keeps a connection to each server of the list, as the list changes,
 // until ctx ends.
 func (s *streams) run(ctx context.Context) {

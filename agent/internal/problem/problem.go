@@ -86,3 +86,11 @@ func (s *Set) Changed() <-chan struct{} {
 	}
 	return s.changed
 }
+
+// Shutdown is the problem of a node whose host is shutting down.
+func Shutdown() Problem {
+	return Problem{
+		Type: "NodeShutdown", Cause: "the node is shutting down", Remedy: "start the host and its agent again",
+		NotReady: true,
+	}
+}

@@ -131,7 +131,7 @@ var allowed = map[string][]string{
 	"agent/internal/loop":                {},
 	"agent/internal/machine":             {"api/wire", "api/nodefeature", "api/vipstate", "agent/..."},
 	"agent/internal/lbsync":              {"api/wire", "api/nodefeature", "api/lbstatus", "agent/..."},
-	"agent/simnode":                      {"api/nodefeature", "api/routetable", "agent/..."},
+	"agent/simnode":                      {"api/nodefeature", "api/routetable", "api/wire", "agent/..."},
 	"agent/internal/podplan":             {"agent/runtime", "agent/internal/podspec"},
 	"agent/runtime/shim":                 {"agent/runtime/cgroup", "agent/internal/mounts"},
 	"agent/runtime/cgroup":               {},
