@@ -1,0 +1,14 @@
+// Package outages has only tests. They cause each kind of outage under each kind of application, and so know
+// what the findings and the history must say.
+//
+// A cell is a cluster in a synctest bubble, with the default timeouts: whole servers, and simnode.Machines.
+// It acts and reads only through the API, as a user does.
+//
+//	rows_test.go        what happens, and what must be named as its cause
+//	columns_test.go     what runs
+//	verdict_test.go     what must hold in every cell
+//	operations_test.go  the API requests of the commands that need SSH
+//	lab_test.go         the cluster; network_test.go has its network, and programs_test.go what its pods do
+//
+// scripts/tests has one cell of each row with real processes.
+package outages
