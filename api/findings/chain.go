@@ -30,9 +30,10 @@ type chain struct {
 	implied ledger
 	links   map[*draft]link
 
-	podsByWorkload map[string][]*corev1.Pod // by key
-	movesByClaim   map[name]*volumemove.Move
-	casualties     *casualties
+	podsByWorkload     map[string][]*corev1.Pod // by key
+	workloadsByService map[name][]*Workload
+	movesByClaim       map[name]*volumemove.Move
+	casualties         *casualties
 }
 
 // link is the result of a rule.
@@ -50,6 +51,7 @@ type link struct {
 // explain links the findings of the checks, and adds the causes that are no finding of a check.
 func explain(v *view, found *ledger) {
 	c := &chain{view: v, ledger: found, implied: ledger{byKey: map[string]*draft{}}, links: map[*draft]link{}}
+	c.workloadsByService = map[name][]*Workload{}
 	var problems []*draft
 	for _, d := range found.all {
 		if d.Status != OK {
@@ -166,14 +168,18 @@ func (c *chain) adviceOf(cause *draft, namespace string) string {
 		return cause.Remedy
 	}
 	end := c.end(cause)
-	return cmp.Or(end.advice, "have the cluster's administrator run `sheepctl doctor`")
+	if end.Check == operationCheck {
+		return end.Remedy
+	}
+	return cmp.Or(end.advice, askAdministrator)
 }
+
+const askAdministrator = "have the cluster's administrator run `sheepctl doctor`"
 
 // adviceForDependent names neither the node nor the workload to another namespace, whose users may not see them.
 func (c *chain) adviceForDependent(d *draft, l link) string {
 	if l.cause.Namespace != d.Namespace {
-		return "a workload of another namespace, which this one may need, is interrupted: " +
-			"have its owner or the cluster's administrator run `sheepctl doctor`"
+		return "something that this may need has failed outside its namespace, so " + askAdministrator
 	}
 	return fmt.Sprintf("this may need %s, so %s", l.cause.Subject, c.adviceOf(l.cause, d.Namespace))
 }
@@ -241,9 +247,10 @@ func (c *chain) behindPod(d *draft, pod *corev1.Pod) link {
 // wasDisrupted reports whether the cluster has ended a pod, and not its program.
 func wasDisrupted(pod *corev1.Pod) bool {
 	const shutdownReason = "Terminated"
-	return pod.Status.Reason == shutdownReason || slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+	isTarget := func(c corev1.PodCondition) bool {
 		return c.Type == corev1.DisruptionTarget && c.Status == corev1.ConditionTrue
-	})
+	}
+	return pod.Status.Reason == shutdownReason || slices.ContainsFunc(pod.Status.Conditions, isTarget)
 }
 
 // behindClaim reports whether one of a pod's claims decides what is wrong with the pod.
@@ -267,8 +274,8 @@ func (c *chain) behindClaim(d *draft, pod *corev1.Pod, claim name) (_ link, deci
 		l.alternative = ": the data is only there. If it is permanently lost, restore the claim from a backup"
 	case lostNode != nil: // but the pod's successor needs nothing from that node
 		l.cause = lostNode
-	case c.blockedVolume(claim) != nil, node == "" && waits && c.isPending(claim): // a claim without a finding waits for the pod
-		l.cause = ofClaim
+	case c.blockedVolume(claim) != nil, node == "" && waits && c.isPending(claim):
+		l.cause = ofClaim // a claim without a finding waits for the pod
 	default:
 		l.cause = c.moveOf(claim, pod)
 	}
@@ -280,13 +287,11 @@ func (c *chain) behindFailure(pod *corev1.Pod) *draft {
 	if cause := c.behindEviction(pod); cause != nil {
 		return cause
 	}
-	if !hasRun(pod) {
+	if pod.Status.Phase == corev1.PodPending {
 		return c.diskPressure(pod.Spec.NodeName)
 	}
 	return c.fullClaimOf(pod)
 }
-
-func hasRun(pod *corev1.Pod) bool { return pod.Status.Phase != corev1.PodPending }
 
 func (c *chain) behindEviction(pod *corev1.Pod) *draft {
 	if pod.Status.Reason != "Evicted" {

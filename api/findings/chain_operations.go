@@ -23,8 +23,12 @@ import (
 // operationKey is that of the running drill or command.
 const operationKey = operationCheck + ":cluster"
 
-// statusLag is how far the dates that different machines give to one event may be apart.
-const statusLag = 5 * time.Second
+const (
+	// statusLag is how far the dates that different machines give to one event may be apart.
+	statusLag = 5 * time.Second
+	// returnTime is how long after its end an outage of a node, or a move, explains that pods start.
+	returnTime = 3 * time.Minute
+)
 
 // mixedVersions is the clue of the finding that the machines' versions differ.
 type mixedVersions struct{}
@@ -96,9 +100,10 @@ func uncordon(n *node) string { return "run `sheepctl uncordon " + n.object.Name
 // operationIf returns the finding of the running drill or command, if there is one and it explains something.
 func (c *chain) operationIf(explains bool) *draft {
 	o := c.Operation
-	if known := c.found(operationKey); !explains || o == nil {
+	if !explains || o == nil {
 		return nil
-	} else if known != nil {
+	}
+	if known := c.found(operationKey); known != nil {
 		return known
 	}
 	what := "a drill"
@@ -148,6 +153,8 @@ func (c *chain) behindNode(n *node) *draft {
 	}
 	d := c.cordon(n)
 	d.Planned = d.Planned && c.since(n.since) < maintenanceTime
+	d.Message = "it is cordoned, as after a drain, and its machine was shut down"
+	d.Remedy = "when the work on node " + n.object.Name + " is done, power its machine on, and " + uncordon(n)
 	return d
 }
 
@@ -156,16 +163,10 @@ func (c *chain) cordon(n *node) *draft {
 	if known := c.found(operationCheck + ":" + n.subject); known != nil {
 		return known
 	}
-	message := "it is cordoned, as after a drain"
-	remedy := "when the work on it is done, " + uncordon(n)
-	if _, shutDown := n.shutdown(); shutDown {
-		message += ", and its machine was shut down"
-		remedy = "when the work on it is done, power its machine on, and " + uncordon(n)
-	}
-	d := c.imply(operationCheck).about(n.subject).add(Warning, message, remedy)
+	d := c.imply(operationCheck).about(n.subject).
+		add(Warning, "it is cordoned, as after a drain", "wait until the pods that it had have started on other nodes")
 	d.Planned = true
 	d.Effect = "no pod starts on it"
-	d.advice = strings.NewReplacer(" on it ", " on node "+n.object.Name+" ").Replace(remedy)
 	c.attach(d, link{cause: c.operationIf(c.hasCordoned(n))})
 	return d
 }
@@ -177,6 +178,7 @@ func (c *chain) cordonFor(n *node, pod *corev1.Pod) *draft {
 	}
 	d := c.cordon(n)
 	d.Planned = d.Planned && c.age(pod) < maintenanceTime
+	d.Remedy = "when the work on node " + n.object.Name + " is done, " + uncordon(n)
 	return d
 }
 
@@ -188,30 +190,41 @@ func (c *chain) behindStart(pod *corev1.Pod) *draft {
 		}
 	}
 	own := c.nodeByName[pod.Spec.NodeName]
-	hasReturned := own != nil && !own.down && c.since(own.since) < aftershock+recoveryTime &&
-		own.since.Sub(own.object.CreationTimestamp.Time) > aftershock/4
-	// Its status may be from before the node's return, or it has become ready since.
-	if hasReturned && own.since.Sub(readyChange(pod)) <= maintenanceTime && pod.CreationTimestamp.Time.Before(own.since) {
+	hasReturned := own != nil && !own.down && c.since(own.since) < returnTime && c.existedAt(pod, own.since)
+	if hasReturned && pod.CreationTimestamp.Time.Before(own.since) {
 		return c.returnOfNode(own, pod)
 	}
-	follows := func(t time.Time) bool {
-		return !t.IsZero() && pod.CreationTimestamp.Sub(t) >= -statusLag && pod.CreationTimestamp.Sub(t) < maintenanceTime
-	}
 	for _, n := range c.downNodes {
-		if n != own && n.hasLostPods() && follows(lossesOfNode(n)[0].noticed) && c.suits(pod, n.object) {
+		if n != own && n.hasLostPods() && c.mayHaveLeft(pod, n, lossesOfNode(n)[0].noticed) {
 			return c.found(nodeKey(n.object.Name))
 		}
 	}
 	for _, n := range c.cordonedNodes {
 		evicted := n == own && pod.DeletionTimestamp != nil
-		if evicted || (n != own && follows(n.cordonTime()) && c.suits(pod, n.object)) {
+		if evicted || (n != own && c.mayHaveLeft(pod, n, n.cordonTime())) {
 			return c.cordon(n)
 		}
 	}
-	if hasReturned {
+	if hasReturned { // the pod has waited for its node
 		return c.returnOfNode(own, pod)
 	}
 	return nil
+}
+
+// existedAt is false if a pod's workload is newer, so that the pod belongs to its first start.
+func (c *chain) existedAt(pod *corev1.Pod, t time.Time) bool {
+	return c.workloads.Created(pod).Before(t)
+}
+
+// mayHaveLeft reports whether a pod may have replaced one that had to leave a node after that time. A drain may
+// follow its cordon much later, but only a replicated volume narrows down where the previous pod was.
+func (c *chain) mayHaveLeft(pod *corev1.Pod, n *node, after time.Time) bool {
+	limit := aftershock
+	if c.isReplicated(pod) {
+		limit = maintenanceTime
+	}
+	delay := pod.CreationTimestamp.Sub(after)
+	return delay >= -statusLag && delay < limit && c.existedAt(pod, after) && c.suits(pod, n.object)
 }
 
 // returnOfNode has the key of the finding that the node was down, so that one outage has one cause.
@@ -219,7 +232,8 @@ func (c *chain) returnOfNode(n *node, pod *corev1.Pod) *draft {
 	if known := c.found(nodeKey(n.object.Name)); known != nil {
 		return known
 	}
-	d := c.imply(nodeCheck).about(n.subject).add(Warning, "it has just returned, and its pods are starting", "wait for a minute")
+	d := c.imply(nodeCheck).about(n.subject).
+		add(Warning, "it has just returned, and its pods are starting", "wait for a minute")
 	d.Effect = "its pods do not serve yet"
 	d.clue, d.advice = n, "wait for a minute: node "+n.object.Name+" has just returned"
 	// A command shuts a machine down, so a container whose end nobody saw has had a power cut.
@@ -234,7 +248,7 @@ func (c *chain) moveOf(claim name, pod *corev1.Pod) *draft {
 	if move == nil {
 		return nil
 	}
-	justDone := move.Phase == volumemove.Done && c.since(move.Since) < aftershock+recoveryTime && !hasFailed(c.workloads.Of(pod))
+	justDone := move.Phase == volumemove.Done && c.since(move.Since) < returnTime && !hasFailed(c.workloads.Of(pod))
 	if !move.BlocksPods() && !justDone {
 		return nil
 	}

@@ -62,19 +62,22 @@ func (c *chain) behindService(at name) (cause *draft) {
 
 // workloadsOf returns those whose pods a Service selects, or would select.
 func (c *chain) workloadsOf(service *corev1.Service) (list []*Workload) {
+	if known, cached := c.workloadsByService[nameOf(service)]; cached {
+		return known
+	}
 	pods := c.podsOf(service)
 	for _, p := range pods {
 		if w := c.workloads.Of(p); w != nil && !slices.Contains(list, w) {
 			list = append(list, w)
 		}
 	}
-	if len(pods) > 0 {
-		return list
+	if len(pods) == 0 {
+		if w := c.idleWorkloadOf(service); w != nil {
+			list = append(list, w)
+		}
 	}
-	if w := c.idleWorkloadOf(service); w != nil {
-		return []*Workload{w}
-	}
-	return nil
+	c.workloadsByService[nameOf(service)] = list
+	return list
 }
 
 // behindRequests names a cause only if the requests depend on it. Any other node that is down proves nothing.

@@ -249,3 +249,18 @@ func TestWorkloadsThatNameEachOtherFormNoCircle(t *testing.T) {
 		t.Errorf("got %s", outline(r))
 	}
 }
+
+func TestFirstStartIsNotBlamedOnACordon(t *testing.T) {
+	for created, want := range map[time.Duration]string{
+		10 * time.Second: "failed site host/shop.test planned",
+		day:              "failed operation node/w1 [site host/shop.test] [workload deployment/shop/web]",
+	} {
+		s := story{steps: steps(cordoned(time.Minute))}.state(t)
+		s.Controllers[0].Metadata.CreationTimestamp = now.Add(-created)
+		s.Pods[0].CreationTimestamp, s.Pods[0].Status = before(10*time.Second), corev1.PodStatus{}
+		s.EndpointSlices = s.EndpointSlices[1:]
+		if got, _, _ := strings.Cut(outline(Judge(s)), ", "); got != want {
+			t.Errorf("for a workload that is %v old, got %s, want %s", created, got, want)
+		}
+	}
+}

@@ -154,6 +154,14 @@ func (r Result) Named(c *Controller) *Workload {
 	return nil
 }
 
+// Created returns when the workload of a pod was created, or else the pod.
+func (r Result) Created(p *corev1.Pod) time.Time {
+	if t := r.survey.owner(p.Namespace, p.OwnerReferences); t != nil {
+		return t.created
+	}
+	return p.CreationTimestamp.Time
+}
+
 // Of returns the workload of a pod. It is nil for a pod that is well and has no known controller.
 func (r Result) Of(p *corev1.Pod) *Workload {
 	t := r.survey.owner(p.Namespace, p.OwnerReferences)
