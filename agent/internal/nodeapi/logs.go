@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
@@ -47,6 +48,9 @@ func (l *logServer) serve(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the pod name does not match its UID", http.StatusNotFound)
 		return
 	}
+	if options.Previous {
+		options.Attempt = attemptOfLastState(statusOf(pod, container))
+	}
 	logs, err := l.runtime.Logs(r.Context(), uid, container, options)
 	switch {
 	case errors.Is(err, runtime.ErrNotFound):
@@ -68,6 +72,34 @@ func (l *logServer) serve(w http.ResponseWriter, r *http.Request) {
 		l.logger.Debug("log stream interrupted", "pod", r.PathValue("pod"), "error", err)
 		panic(http.ErrAbortHandler) // the reader must see that it broke
 	}
+}
+
+// statusOf returns the status of a container, which is empty if the pod is nil or has none for it.
+func statusOf(pod *corev1.Pod, container string) corev1.ContainerStatus {
+	if pod == nil {
+		return corev1.ContainerStatus{}
+	}
+	all := &pod.Status
+	for _, s := range slices.Concat(all.InitContainerStatuses, all.ContainerStatuses, all.EphemeralContainerStatuses) {
+		if s.Name == container {
+			return s
+		}
+	}
+	return corev1.ContainerStatus{}
+}
+
+// attemptOfLastState returns the attempt whose end is in lastState, which is what "previous" means to a kubelet.
+// It returns nil if the status has no lastState.
+func attemptOfLastState(s corev1.ContainerStatus) *int {
+	last := s.LastTerminationState.Terminated
+	if last == nil {
+		return nil
+	}
+	latest := int(s.RestartCount)
+	if s.State.Waiting != nil && last.ContainerID == s.ContainerID { // its restart has not begun
+		return &latest
+	}
+	return new(latest - 1)
 }
 
 // copyLogs flushes after each read.
@@ -107,19 +139,14 @@ func logMissing(pod *corev1.Pod, name, container string, previous bool) (int, st
 	if pod == nil {
 		return http.StatusNotFound, fmt.Sprintf("pod %q is not on this node", name)
 	}
+	state := statusOf(pod, container).State
+	if end := state.Terminated; end != nil { // mostly one that failed to start
+		cause := cmp.Or(end.Message, end.Reason)
+		return http.StatusBadRequest, fmt.Sprintf("container %q in pod %q has no log: %s", container, name, cause)
+	}
 	reason := "ContainerCreating"
-	for _, list := range [][]corev1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses} {
-		for _, s := range list {
-			if s.Name != container {
-				continue
-			}
-			if end := s.State.Terminated; end != nil { // mostly one that failed to start
-				return http.StatusBadRequest, fmt.Sprintf("container %q in pod %q has no log: %s", container, name, cmp.Or(end.Message, end.Reason))
-			}
-			if s.State.Waiting != nil && s.State.Waiting.Reason != "" {
-				reason = s.State.Waiting.Reason
-			}
-		}
+	if state.Waiting != nil && state.Waiting.Reason != "" {
+		reason = state.Waiting.Reason
 	}
 	return http.StatusBadRequest, fmt.Sprintf("container %q in pod %q is waiting to start: %s", container, name, reason)
 }

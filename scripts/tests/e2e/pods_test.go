@@ -278,7 +278,7 @@ func TestPodExits(t *testing.T) {
 		t.Fatal(out)
 	}
 	p.afterwards(t, "delete", "pod", "exits", "--timeout=300s")
-	c.await(t, 30*time.Second, "a restart and a wait", func(ctx context.Context) error {
+	c.await(t, time.Minute, "a restart, a wait, and the log of the crash in lastState", func(ctx context.Context) error {
 		pod, err := c.client.CoreV1().Pods("default").Get(ctx, "exits", metav1.GetOptions{})
 		if err != nil {
 			return err
@@ -293,6 +293,12 @@ func TestPodExits(t *testing.T) {
 		last := s.LastTerminationState.Terminated
 		if s.RestartCount < 1 || s.State.Waiting == nil || s.State.Waiting.Reason != "CrashLoopBackOff" || last == nil || last.ExitCode != 1 || !strings.Contains(last.Message, "nonsense") {
 			return fmt.Errorf("status %+v", s)
+		}
+		// The message is that crash's log, which has its time. The first two crashes can be in one second.
+		options := &corev1.PodLogOptions{Container: "web", Previous: true}
+		log, err := c.client.CoreV1().Pods("default").GetLogs("exits", options).DoRaw(ctx)
+		if err != nil || string(log) != last.Message || s.RestartCount < 2 {
+			return fmt.Errorf("the previous log is %q (%v), and lastState %+v", log, err, last)
 		}
 		return nil
 	})
