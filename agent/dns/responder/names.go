@@ -33,8 +33,8 @@ type Zone struct {
 	Servers []netip.AddrPort
 }
 
-// Service holds the records of a Service: a cluster IP, an ExternalName, or the endpoints of a headless
-// one.
+// Service holds the records of a Service. Its name resolves to its ExternalName, its cluster IP, or else to all
+// its endpoints. Each endpoint also has a name of its own.
 type Service struct {
 	Namespace, Name string
 	Address         netip.Addr
@@ -44,11 +44,11 @@ type Service struct {
 	Endpoints       []Endpoint
 }
 
-// Endpoint is one address of a headless Service.
+// Endpoint is one address of a Service.
 type Endpoint struct {
 	Address  netip.Addr
 	Hostname string // may be empty
-	Ports    []Port
+	Ports    []Port // only in a headless Service
 	// Avoided leaves the endpoint out of the Service's own records. Its Hostname still resolves.
 	Avoided bool
 }
@@ -62,6 +62,9 @@ type Port struct {
 
 // The file has one entry per line, with words separated by one space. The last line is an end marker, so a
 // truncated file is detected.
+//
+// The DNS server of an earlier release reads the file during an upgrade. It rejects an unknown word, and stops at
+// the first line that begins with wordWhole. So entries that it does not know follow the line lineContinued.
 const (
 	wordDomain   = "domain"
 	wordServers  = "servers"
@@ -72,7 +75,11 @@ const (
 	wordExternal = "external"
 	wordHeadless = "headless"
 	wordEndpoint = "endpoint"
-	wordWhole    = "whole" // no other word begins like it
+	wordBehind   = "behind" // names the Service with a cluster IP to which the next endpoints belong
+	wordWhole    = "whole"
+
+	lineContinued = wordWhole + " continued\n"
+	lineEnd       = wordWhole + "\n"
 
 	// noHostname stands for an empty one. Before a hostname it means Avoided, which v0.7.0 ignores.
 	noHostname = "-"
@@ -93,7 +100,14 @@ func (n *Names) Write(to io.Writer) error {
 	for i := range n.Services {
 		w.service(&n.Services[i])
 	}
-	w.line(wordWhole)
+	w.to.WriteString(lineContinued) // Flush has its error
+	for i := range n.Services {
+		if s := &n.Services[i]; s.Address.IsValid() && len(s.Endpoints) > 0 {
+			w.line(wordBehind, s.Namespace, s.Name)
+			w.endpoints(s)
+		}
+	}
+	w.to.WriteString(lineEnd)
 	return errors.Join(w.err, w.to.Flush())
 }
 
@@ -113,13 +127,17 @@ func (w *lineWriter) service(s *Service) {
 		}
 	default:
 		w.line(wordHeadless, s.Namespace, s.Name)
-		for _, e := range s.Endpoints {
-			host := e.Hostname
-			if host == "" || e.Avoided {
-				host = noHostname + host
-			}
-			w.line(append([]string{wordEndpoint, e.Address.String(), host}, portTexts(e.Ports)...)...)
+		w.endpoints(s)
+	}
+}
+
+func (w *lineWriter) endpoints(s *Service) {
+	for _, e := range s.Endpoints {
+		host := e.Hostname
+		if host == "" || e.Avoided {
+			host = noHostname + host
 		}
+		w.line(append([]string{wordEndpoint, e.Address.String(), host}, portTexts(e.Ports)...)...)
 	}
 }
 
@@ -155,26 +173,32 @@ func portTexts(ports []Port) []string {
 
 // ReadNames parses what Write wrote. The result's strings share the memory of text.
 func ReadNames(text string) (*Names, error) {
-	n := &Names{}
-	number, whole := 0, false
+	n := &namesReader{indexes: map[serviceKey]int{}}
+	number := 0
 	for line := range strings.Lines(text) {
 		number++
-		word, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
-		if word == wordWhole {
-			whole = true
-			break
+		if line == lineEnd {
+			return &n.Names, nil
 		}
+		if line == lineContinued {
+			continue
+		}
+		word, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
 		if err := n.read(word, rest); err != nil {
 			return nil, fmt.Errorf("DNS records, line %d: %w", number, err)
 		}
 	}
-	if !whole {
-		return nil, errors.New("DNS records: the file is truncated")
-	}
-	return n, nil
+	return nil, errors.New("DNS records: the file is truncated")
 }
 
-func (n *Names) read(word, rest string) (err error) {
+// namesReader collects the entries of a records file.
+type namesReader struct {
+	Names
+	indexes map[serviceKey]int // into Services
+	current *Service           // the one that the latest entry has named
+}
+
+func (n *namesReader) read(word, rest string) (err error) {
 	switch word {
 	case wordDomain:
 		n.Domain = rest
@@ -192,15 +216,21 @@ func (n *Names) read(word, rest string) (err error) {
 	case wordAddress, wordExternal, wordHeadless:
 		return n.readService(word, rest)
 	case wordSecond:
-		if len(n.Services) == 0 || !n.Services[len(n.Services)-1].Address.IsValid() {
+		if n.current == nil || !n.current.Address.IsValid() {
 			return errors.New("a secondary address without a primary one")
 		}
-		n.Services[len(n.Services)-1].Secondary, err = netip.ParseAddr(rest)
+		n.current.Secondary, err = netip.ParseAddr(rest)
+	case wordBehind:
+		namespace, name, _ := strings.Cut(rest, " ")
+		i, ok := n.indexes[serviceKey{namespace, name}]
+		if !ok {
+			return fmt.Errorf("endpoints of the unknown Service %s/%s", namespace, name)
+		}
+		n.current = &n.Services[i]
 	case wordEndpoint:
-		if len(n.Services) == 0 {
+		if n.current == nil {
 			return errors.New("an endpoint without a service")
 		}
-		s := &n.Services[len(n.Services)-1]
 		address, rest, _ := strings.Cut(rest, " ")
 		host, ports, _ := strings.Cut(rest, " ")
 		e := Endpoint{Hostname: strings.TrimPrefix(host, noHostname)}
@@ -209,14 +239,14 @@ func (n *Names) read(word, rest string) (err error) {
 			return err
 		}
 		e.Ports, err = readPorts(ports)
-		s.Endpoints = append(s.Endpoints, e)
+		n.current.Endpoints = append(n.current.Endpoints, e)
 	default:
 		return fmt.Errorf("unknown keyword %q", word)
 	}
 	return err
 }
 
-func (n *Names) readService(word, rest string) (err error) {
+func (n *namesReader) readService(word, rest string) (err error) {
 	var s Service
 	s.Namespace, rest, _ = strings.Cut(rest, " ")
 	s.Name, rest, _ = strings.Cut(rest, " ")
@@ -230,7 +260,9 @@ func (n *Names) readService(word, rest string) (err error) {
 		}
 		s.Ports, err = readPorts(ports)
 	}
+	n.indexes[serviceKey{s.Namespace, s.Name}] = len(n.Services)
 	n.Services = append(n.Services, s)
+	n.current = &n.Services[len(n.Services)-1]
 	return err
 }
 

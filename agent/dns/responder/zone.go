@@ -23,14 +23,14 @@ type clusterZone struct {
 	services   map[serviceKey]*Service
 	namespaces map[string]bool
 	addresses  map[netip.Addr]*Service
-	endpoints  map[netip.Addr][]endpointOf
-	shared     map[*Service]bool // those with one address under several hostnames
+	endpoints  map[netip.Addr][]endpointOf // those with a PTR record
+	shared     map[*Service]bool           // those with one address under several hostnames
 	networks   []netip.Prefix
 }
 
 type serviceKey struct{ namespace, name string }
 
-// endpointOf is an endpoint of a headless Service.
+// endpointOf is an endpoint of a Service.
 type endpointOf struct {
 	service *Service
 	index   int
@@ -54,6 +54,9 @@ func newClusterZone(n *Names) *clusterZone {
 			z.addresses[s.Secondary] = s
 		}
 		for j, e := range s.Endpoints {
+			if s.Address.IsValid() && e.Hostname == "" {
+				continue // a pod that looks up its own address would get one name for each of its Services
+			}
 			others := z.endpoints[e.Address]
 			if n := len(others); n > 0 && others[n-1].service == s {
 				z.shared[s] = true
@@ -178,15 +181,13 @@ func (z *clusterZone) findService(name string, t dnsmessage.Type) result {
 		return nxDomain
 	case strings.HasPrefix(rest, "_") || rest == "" && t == dnsmessage.TypeSRV:
 		return z.findPort(s, rest, t)
-	case s.Address.IsValid():
-		if rest != "" {
-			return nxDomain
-		}
+	case s.Address.IsValid() && rest == "":
 		return addressesOf(t, s.Address, s.Secondary)
 	}
 	var found []netip.Addr
+	isNamed := matchHostname(rest)
 	for i := range s.Endpoints {
-		if e := &s.Endpoints[i]; (rest == "" && !e.Avoided) || rest == e.hostname() {
+		if e := &s.Endpoints[i]; (rest == "" && !e.Avoided) || isNamed(e) {
 			found = append(found, e.Address)
 		}
 	}
@@ -205,11 +206,32 @@ func (e *Endpoint) hostname() string {
 	if e.Hostname != "" {
 		return e.Hostname
 	}
-	name := strings.NewReplacer(".", "-", ":", "-").Replace(e.Address.String())
+	name := strings.ReplaceAll(strings.ReplaceAll(e.Address.String(), ".", "-"), ":", "-")
 	if strings.HasSuffix(name, "-") { // a label must not end with a hyphen
 		name += "0"
 	}
 	return name
+}
+
+// matchHostname returns a test for the endpoints with that hostname. The test formats no other endpoint's address,
+// because a Service can have thousands.
+func matchHostname(name string) func(*Endpoint) bool {
+	encoded := parseDashed(name)
+	return func(e *Endpoint) bool {
+		return (e.Hostname != "" || e.Address == encoded) && e.hostname() == name
+	}
+}
+
+// parseDashed parses an address with hyphens for its dots or colons. For any other label it returns the zero value.
+func parseDashed(label string) netip.Addr {
+	if strings.ContainsAny(label, ":%") {
+		return netip.Addr{}
+	}
+	a, err := netip.ParseAddr(strings.ReplaceAll(label, "-", "."))
+	if err != nil {
+		a, _ = netip.ParseAddr(strings.ReplaceAll(label, "-", ":")) // the zero value after an error
+	}
+	return a
 }
 
 func addressesOf(t dnsmessage.Type, list ...netip.Addr) result {
@@ -262,10 +284,11 @@ func (z *clusterZone) findPort(s *Service, name string, t dnsmessage.Type) resul
 	full := z.name(s)
 	if s.Address.IsValid() {
 		add(s.Ports, full, s.Address, s.Secondary)
-	}
-	for i := range s.Endpoints {
-		if e := &s.Endpoints[i]; !e.Avoided {
-			add(e.Ports, e.hostname()+"."+full, e.Address)
+	} else {
+		for i := range s.Endpoints {
+			if e := &s.Endpoints[i]; !e.Avoided {
+				add(e.Ports, e.hostname()+"."+full, e.Address)
+			}
 		}
 	}
 	for _, a := range r.answers { // as in CoreDNS, the weights share 100
@@ -285,11 +308,8 @@ func findPod(name string, t dnsmessage.Type) result {
 	if namespace == "" || rest == "" {
 		return noData
 	}
-	a, err := netip.ParseAddr(strings.ReplaceAll(rest, "-", "."))
-	if err != nil {
-		a, err = netip.ParseAddr(strings.ReplaceAll(rest, "-", ":"))
-	}
-	if err != nil || strings.ContainsAny(rest, ":%") {
+	a := parseDashed(rest)
+	if !a.IsValid() {
 		return nxDomain
 	}
 	return addressesOf(t, a)

@@ -21,7 +21,13 @@ var some = &Names{
 	Zones:    []Zone{{"corp.example", []netip.AddrPort{netip.MustParseAddrPort("10.0.0.2:53")}}},
 	Networks: []netip.Prefix{netip.MustParsePrefix("10.42.0.0/16")},
 	Services: []Service{
-		{Namespace: "default", Name: "web", Address: addr("10.43.0.2"), Ports: []Port{{"http", "tcp", 80}, {"", "udp", 81}}},
+		{Namespace: "default", Name: "web", Address: addr("10.43.0.2"), Ports: []Port{{"http", "tcp", 80}, {"", "udp", 81}},
+			Endpoints: []Endpoint{
+				{Address: addr("10.42.0.5")},
+				{Address: addr("10.42.0.6"), Hostname: "web-0"},
+				{Address: addr("10.42.0.7"), Hostname: "web-1", Avoided: true},
+				{Address: addr("2001:db8::")},
+			}},
 		{Namespace: "default", Name: "db", Endpoints: []Endpoint{
 			{Address: addr("10.42.0.3"), Hostname: "db-0", Ports: []Port{{"pg", "tcp", 5432}}},
 			{Address: addr("10.42.1.3"), Ports: []Port{{"pg", "tcp", 5432}}},
@@ -83,6 +89,13 @@ func TestDirectory(t *testing.T) {
 		{"_http._udp.web.default.svc", dnsmessage.TypeSRV, "no such name"},
 		{"_._udp.web.default.svc", dnsmessage.TypeSRV, "no such name"},
 		{"more.web.default.svc", dnsmessage.TypeA, "no such name"},
+		{"10-42-0-5.web.default.svc", dnsmessage.TypeA, "10.42.0.5"},
+		{"10-42-0-5.web.default.svc", dnsmessage.TypeAAAA, ""},
+		{"2001-db8--0.web.default.svc", dnsmessage.TypeAAAA, "2001:db8::"},
+		{"web-0.web.default.svc", dnsmessage.TypeA, "10.42.0.6"},
+		{"web-1.web.default.svc", dnsmessage.TypeA, "10.42.0.7"},
+		{"10-42-0-6.web.default.svc", dnsmessage.TypeA, "no such name"}, // it has a hostname
+		{"10-42-1-3.web.default.svc", dnsmessage.TypeA, "no such name"}, // of another Service
 		{"web.other.svc", dnsmessage.TypeA, "no such name"},
 		{"db.default.svc", dnsmessage.TypeA, "10.42.0.3 10.42.1.3"},
 		{"db.default.svc", dnsmessage.TypeAAAA, "2001:db8::3"},
@@ -119,6 +132,8 @@ func TestDirectory(t *testing.T) {
 		"2.0.43.10.in-addr.arpa.":   "web.default.svc.cluster.local.",
 		"3.0.42.10.in-addr.arpa.":   "db-0.db.default.svc.cluster.local.",
 		"3.1.42.10.in-addr.arpa.":   "10-42-1-3.db.default.svc.cluster.local.",
+		"6.0.42.10.in-addr.arpa.":   "web-0.web.default.svc.cluster.local.",
+		"5.0.42.10.in-addr.arpa.":   "no such name",
 		"4.1.42.10.in-addr.arpa.":   "no such name", // ours, but nobody's
 		"4.1.43.10.in-addr.arpa.":   "not ours",
 		"256.1.42.10.in-addr.arpa.": "not ours",
@@ -143,7 +158,7 @@ func TestNamesFile(t *testing.T) {
 		t.Errorf("%v, read back as %+v", err, got)
 	}
 	for cut := range b.Len() {
-		if _, err := ReadNames(b.String()[:cut]); err == nil && cut < b.Len()-1 {
+		if _, err := ReadNames(b.String()[:cut]); err == nil {
 			t.Fatalf("a file that was cut after %d bytes is taken for whole", cut)
 		}
 	}
@@ -151,6 +166,21 @@ func TestNamesFile(t *testing.T) {
 		if err := (&Names{Domain: "x", Services: []Service{s}}).Write(&b); err == nil || !strings.Contains(err.Error(), "invalid token") {
 			t.Errorf("%+v was written: error %v", s, err)
 		}
+	}
+}
+
+// Earlier releases read up to the first line that begins with "whole", and write nothing after it.
+func TestNamesFileOfEarlierReleases(t *testing.T) {
+	web := Service{Namespace: "default", Name: "web", Address: addr("10.43.0.2")}
+	const earlier = "domain cluster.local\nservers\naddress default web 10.43.0.2\nwhole"
+	read, err := ReadNames(earlier + "\n")
+	if err != nil || !reflect.DeepEqual(read.Services, []Service{web}) {
+		t.Fatalf("%v, read as %+v", err, read)
+	}
+	read.Services[0].Endpoints = []Endpoint{{Address: addr("10.42.0.5")}}
+	var file bytes.Buffer
+	if err := read.Write(&file); err != nil || !strings.HasPrefix(file.String(), earlier+" ") {
+		t.Errorf("%v; an earlier release would read other entries in\n%s", err, &file)
 	}
 }
 

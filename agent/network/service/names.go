@@ -32,22 +32,21 @@ func (st *State) Names() *Names {
 	}
 	for _, s := range st.inOrder() {
 		out := responder.Service{Namespace: s.Namespace, Name: s.Name.Name, External: s.Alias}
-		switch ips := s.ClusterIPs(); {
-		case s.Alias != "":
-		case len(ips) > 0:
+		if s.Alias == "" {
+			out.Endpoints = st.endpointNames(s)
+		}
+		if ips := s.ClusterIPs(); s.Alias == "" && len(ips) > 0 {
 			out.Address, out.Ports = ips[0], portNames(s.Ports)
 			if len(ips) > 1 {
 				out.Secondary = ips[1]
 			}
-		default:
-			out.Endpoints = st.endpointNames(s)
 		}
 		names.Services = append(names.Services, out)
 	}
 	return names
 }
 
-// endpointNames are the ready and the avoided endpoints of a headless Service, each
+// endpointNames are the ready and the avoided endpoints of a Service, each
 // once: slices may overlap for a moment, or have other ports of the same endpoint.
 func (st *State) endpointNames(s *Service) []responder.Endpoint {
 	var list []responder.Endpoint
@@ -56,8 +55,12 @@ func (st *State) endpointNames(s *Service) []responder.Endpoint {
 		host string
 	}
 	indexes := map[named]int{}
+	headless := len(s.ClusterIPs()) == 0
 	for _, slice := range st.slicesByService[s.Name] {
-		ports := portNames(slice.Ports)
+		var ports []responder.Port
+		if headless { // otherwise the SRV records are those of the cluster IP
+			ports = portNames(slice.Ports)
+		}
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]
 			if !e.Ready && !e.Avoided {

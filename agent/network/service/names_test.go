@@ -64,9 +64,11 @@ func TestNames(t *testing.T) {
 
 	before := st.Named()
 	slice("web-1", "kube-dns", endpoint("10.42.0.3", nil, &yes))
-	if st.Named() != before {
-		t.Error("endpoints behind an address change names")
+	behind := []responder.Endpoint{{Address: netip.MustParseAddr("10.42.0.3")}}
+	if got := st.Names().Services[1].Endpoints; st.Named() == before || !reflect.DeepEqual(got, behind) {
+		t.Errorf("the endpoints behind an address are %+v, in version %d after %d", got, st.Named(), before)
 	}
+	before = st.Named()
 	slice("db-2", "db")
 	if st.Named() == before {
 		t.Error("endpoints without an address change no names")
@@ -99,21 +101,25 @@ func TestServingEndpointKeepsItsOwnName(t *testing.T) {
 		endpoint("10.42.0.4", "", false, true),
 	}}
 	slice.Labels = map[string]string{discoveryv1.LabelServiceName: "db"}
-	if got := ReduceSlice(slice).Endpoints; len(got) != 1 {
-		t.Errorf("a Service with a cluster IP would send connections to %+v", got)
-	}
-
-	slice.Labels[corev1.IsHeadlessService] = ""
-	db := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "db"}}
-	db.Spec.ClusterIP = corev1.ClusterIPNone
-	st := NewState()
-	st.SetService(NameOf(db), Reduce(db, false))
-	st.SetSlice(NameOf(slice), ReduceSlice(slice))
-	want := []responder.Endpoint{
-		{Address: netip.MustParseAddr("10.42.0.1"), Hostname: "db-0", Avoided: true},
-		{Address: netip.MustParseAddr("10.42.0.2"), Hostname: "db-1"},
-	}
-	if got := st.Names().Services[0].Endpoints; !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, want %+v", got, want)
+	slice.Ports = []discoveryv1.EndpointPort{{Port: new(int32(5432))}}
+	for _, clusterIP := range []string{corev1.ClusterIPNone, "10.43.0.2"} {
+		db := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "db"}}
+		db.Spec.ClusterIP, db.Spec.Ports = clusterIP, []corev1.ServicePort{{Port: 5432}}
+		st := NewState()
+		st.SetService(NameOf(db), Reduce(db, false))
+		st.SetSlice(NameOf(slice), ReduceSlice(slice))
+		var ports []responder.Port
+		if clusterIP == corev1.ClusterIPNone {
+			ports = []responder.Port{{Protocol: "tcp", Number: 5432}}
+		} else if got := Make(st, &Node{}).Endpoints; len(got) != 1 {
+			t.Errorf("the cluster IP leads to %d endpoints, want only the ready one", len(got))
+		}
+		want := []responder.Endpoint{
+			{Address: netip.MustParseAddr("10.42.0.1"), Hostname: "db-0", Ports: ports, Avoided: true},
+			{Address: netip.MustParseAddr("10.42.0.2"), Hostname: "db-1", Ports: ports},
+		}
+		if got := st.Names().Services[0].Endpoints; !reflect.DeepEqual(got, want) {
+			t.Errorf("cluster IP %s: got %+v, want %+v", clusterIP, got, want)
+		}
 	}
 }

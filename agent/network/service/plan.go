@@ -300,7 +300,7 @@ func (p *planner) targets(s *Service, port *Port, local bool) []Target {
 func (p *planner) rank(slice *Slice, port uint16, local bool) {
 	for i := range slice.Endpoints {
 		e := &slice.Endpoints[i]
-		if local && e.Node != p.node.Name || !p.family.Has(e.Addr()) {
+		if e.Avoided || local && e.Node != p.node.Name || !p.family.Has(e.Addr()) {
 			continue
 		}
 		t, rank := TargetAt(e.Addr(), port), 0

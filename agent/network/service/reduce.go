@@ -133,7 +133,7 @@ func ReduceSlice(s *discoveryv1.EndpointSlice) *Slice {
 		out.Ports = append(out.Ports, Port{Name: name, Protocol: protocol, Port: uint16(*p.Port)})
 	}
 	for i := range s.Endpoints {
-		if e, reason := reduceEndpoint(family, &s.Endpoints[i]); reason == "" || e.Avoided && out.Headless {
+		if e, reason := reduceEndpoint(family, &s.Endpoints[i]); reason == "" || e.Avoided {
 			out.Endpoints = append(out.Endpoints, e)
 		}
 	}

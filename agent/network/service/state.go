@@ -185,10 +185,9 @@ func (st *State) IsReadyEndpoint(ip netip.Addr) bool {
 	return false
 }
 
-// endpointsChanged advances dnsVersion if the Service is headless, because then its endpoints are DNS
-// records.
+// endpointsChanged advances dnsVersion if the Service exists, because then its endpoints are DNS records.
 func (st *State) endpointsChanged(owner Name) {
-	if s := st.services[owner]; s != nil && len(s.ClusterIPs()) == 0 {
+	if st.services[owner] != nil {
 		st.dnsVersion++
 	}
 }

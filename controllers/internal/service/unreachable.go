@@ -45,7 +45,7 @@ func avoidUnreachable(service *corev1.Service, groups endpointslice.Groups, unre
 			if !lost(e) {
 				continue
 			}
-			keepsName := *e.Conditions.Ready && e.Hostname != nil && service.Spec.ClusterIP == corev1.ClusterIPNone
+			keepsName := *e.Conditions.Ready && e.Hostname != nil
 			e.Conditions.Ready, e.Conditions.Serving = ptr.To(false), ptr.To(keepsName)
 		}
 	}

@@ -55,10 +55,15 @@ func TestEndpointsAvoidUnreachableNodes(t *testing.T) {
 }
 
 func TestAvoidedMemberKeepsItsOwnName(t *testing.T) {
+	t.Run("headless", func(t *testing.T) { testAvoidedMember(t, corev1.ClusterIPNone) })
+	t.Run("cluster IP", func(t *testing.T) { testAvoidedMember(t, "") })
+}
+
+func testAvoidedMember(t *testing.T, clusterIP string) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		nodes := c.ReadyNodes("a", "b")
 		db := plantest.Service("db", intstr.FromInt32(5432))
-		db.Spec.ClusterIP = corev1.ClusterIPNone
+		db.Spec.ClusterIP = clusterIP
 		db = plantest.Create(c, db)
 		for name, node := range map[string]string{"db-0": "a", "db-1": "b", "nameless": "a"} {
 			pod := plantest.Pod(name, db.Spec.Selector)
@@ -82,9 +87,6 @@ func TestAvoidedMemberKeepsItsOwnName(t *testing.T) {
 			}
 			if !slices.Equal(got[true], ready) || !slices.Equal(got[false], serving) {
 				t.Errorf("%s: %v are ready and %v only serving, want %v and %v", when, got[true], got[false], ready, serving)
-			}
-			if _, marked := slice.Labels[corev1.IsHeadlessService]; !marked {
-				t.Errorf("%s: agents keep such an endpoint only in a slice that is marked as headless", when)
 			}
 		}
 		plantest.Edit(c, nodes[0], func(n *corev1.Node) {

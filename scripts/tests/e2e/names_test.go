@@ -33,6 +33,21 @@ spec:
 ---
 apiVersion: v1
 kind: Service
+metadata: {name: db}
+spec: {selector: {app: db}, ports: [{port: 8080}]}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  serviceName: db
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec: {containers: [{name: web, image: ` + webRef + `}]}
+---
+apiVersion: v1
+kind: Service
 metadata: {name: out}
 spec: {type: ExternalName, externalName: front.names.svc.cluster.local}
 `
@@ -97,6 +112,20 @@ func TestNames(t *testing.T) {
 		found(t, "host", "first.sub.names.svc.cluster.local", peer.Status.PodIP)
 		found(t, "host", "first.sub", peer.Status.PodIP)
 		found(t, "address", peer.Status.PodIP, "first.sub.names.svc.cluster.local.")
+	})
+	t.Run("endpoints behind a cluster IP", func(t *testing.T) {
+		for _, pod := range pods {
+			dashed := strings.ReplaceAll(pod.ip, ".", "-")
+			found(t, "host", dashed+".front", pod.ip)
+			found(t, "host", dashed+".db.names.svc.cluster.local.", "")
+		}
+		p.run(t, "rollout", "status", "statefulset/db", "--timeout=300s")
+		member := p.run(t, "get", "pod", "db-0", "-o", "jsonpath={.status.podIP}")
+		found(t, "host", "db-0.db", member)
+		found(t, "address", member, "db-0.db.names.svc.cluster.local.")
+		found(t, "host", "db", service(t, p.namespace, "db").Spec.ClusterIP)
+		p.run(t, "scale", "statefulset/db", "--replicas=0")
+		found(t, "host", "db-0.db.names.svc.cluster.local.", "")
 	})
 	t.Run("setHostnameAsFQDN", func(t *testing.T) {
 		p.run(t, "run", "long", "--image="+toolsRef, "--restart=Never", `--overrides={"spec":{"subdomain":"sub","setHostnameAsFQDN":true}}`,

@@ -105,7 +105,7 @@ var differences = []difference{
 		what: "A ReplicaSet may have more pods than replicas: it [replaces the pods of a lost node](failures.md#replacements) without deleting them, and [moves pods](rebalancing.md) to restore their spread.",
 		why:  "Replicas are back in seconds, and a returned node does not stay empty.",
 	}, {
-		what: "During an [early failover](failures.md#a-lost-node), an endpoint with a hostname in a headless Service " +
+		what: "During an [early failover](failures.md#a-lost-node), an endpoint with a hostname " +
 			"is `serving`, but neither `ready` nor `terminating`. Only its own DNS name resolves to it.",
 		why: "No other pod stands in for that name.",
 	}, {
