@@ -115,6 +115,7 @@ func (c *components) wireNetwork() error {
 		Client: c.client, Proxy: c.proxySync, Node: c.nodes.Own, NodeChanged: c.nodes.IngressMarkChanged(), RunReflector: c.nodes.RunReflector,
 		NodeStatus: c.nodeStatus, Now: c.client.Clock().Now, Logger: c.logger,
 	})
+	c.network.UseDNSFilter(c.dns)
 	c.dnsSync = dnssync.New(dnssync.Config{
 		Domain: c.cfg.DNS.Domain, Upstreams: upstreams, Zones: zones, Interval: c.cfg.SyncInterval, Source: c.netSync.Services(),
 		PodCIDRs: c.nodes.PodCIDRs, Keeper: c.dns, Problems: c.problems, OnChange: c.pods.WakeAll, Logger: c.logger,

@@ -23,6 +23,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -59,13 +60,14 @@ type Config struct {
 	Logger hclog.Logger
 }
 
-// Keeper is the supervisor of the node-local DNS server. It is not safe for concurrent use.
+// Keeper is the supervisor of the node-local DNS server. Only Restrict may be called concurrently.
 type Keeper struct {
 	cfg    Config
 	logger hclog.Logger
 	bootID string
 	group  cgroup.Group
 	null   *os.File
+	dirMu  sync.Mutex // keeps Restrict from filling Config.Dir while Stop removes it
 
 	adopted        bool
 	programHash    string // of the binary that should run
@@ -339,5 +341,7 @@ func (k *Keeper) Stop(ctx context.Context) error {
 	if k.group.Exists() {
 		err = errors.Join(err, k.group.Kill(ctx), k.group.Remove())
 	}
+	k.dirMu.Lock()
+	defer k.dirMu.Unlock()
 	return errors.Join(err, tree.Remove(ctx, k.cfg.Dir))
 }

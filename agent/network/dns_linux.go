@@ -105,8 +105,8 @@ func (m *Manager) DialFromPod(ctx context.Context, uid, protocol string, to neti
 // dnsLinkIs matches packets by the namespace's link, as their input or their output interface.
 func dnsLinkIs(key expr.MetaKey) nft.Rule { return linkIs(key, linkName(dnsUID)+"\x00") }
 
-// forwardDNS accepts queries and responses, so no NetworkPolicy cuts a pod off from DNS. Chain asked has
-// dropped the queries of other machines.
+// forwardDNS accepts queries and responses, so no NetworkPolicy cuts a pod off from the cluster's names.
+// Chain asked has dropped the queries of other machines.
 func (r *rules) forwardDNS() []nft.Rule {
 	if len(r.plan.Left()) == 0 {
 		return nil

@@ -142,6 +142,7 @@ type Manager struct {
 	nodesKnown    bool        // SyncRoutes was called
 	services      Services
 	policies      Policies
+	dnsFilter     DNSFilter
 	bridges       []int                    // of the machine
 	conntrackFull bool                     // the nearly full conntrack table was logged
 	nextScan      time.Time                // the earliest time for another conntrack scan

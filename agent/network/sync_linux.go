@@ -48,6 +48,19 @@ func (m *Manager) UsePolicies(p Policies) {
 	m.policies = p
 }
 
+// DNSFilter is the part of the node-local DNS server that enforces NetworkPolicies.
+type DNSFilter interface {
+	// Restrict lets exactly these clients resolve only the cluster's names. That applies when it returns.
+	Restrict(clients []netip.Addr) error
+}
+
+// UseDNSFilter has the node enforce policies on DNS queries too, from the next sync on.
+func (m *Manager) UseDNSFilter(f DNSFilter) {
+	m.tableMu.Lock()
+	defer m.tableMu.Unlock()
+	m.dnsFilter = f
+}
+
 // UseServices enables Service load balancing, from the next sync on.
 func (m *Manager) UseServices(s Services) {
 	m.tableMu.Lock()
@@ -101,7 +114,25 @@ func (m *Manager) syncLocked(ctx context.Context) (done bool, err error) {
 		synced, failed := s.syncTable()
 		done, err = done && synced, errors.Join(err, failed)
 	}
-	return done, err
+	if !done {
+		return false, err
+	}
+	if failed := m.restrictDNSLocked(stacks); failed != nil {
+		return false, errors.Join(err, failed)
+	}
+	return true, err
+}
+
+// restrictDNSLocked gives the DNS filter the pods of the policy plans that the tables have.
+func (m *Manager) restrictDNSLocked(stacks []*stack) error {
+	if m.dnsFilter == nil || m.policies == nil {
+		return nil
+	}
+	var clients []netip.Addr
+	for _, s := range stacks {
+		clients = append(clients, s.policyPlan.ClusterNamesOnly...)
+	}
+	return m.dnsFilter.Restrict(clients)
 }
 
 func (s *stack) syncTable() (done bool, err error) {

@@ -59,7 +59,7 @@ func run(dir string, ready *os.File) error {
 		return err
 	}
 	counters, mapErr := mapCounters(dir)
-	if err := confine.Process(dir, User); err != nil {
+	if err := confine.Process(dir, User, unix.SYS_FACCESSAT); err != nil {
 		return err
 	}
 	if mapErr != nil {
@@ -72,6 +72,7 @@ func run(dir string, ready *os.File) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	r := newResponder(counters)
+	r.isRestricted = isMarked
 	if err := r.load(); err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/dns/responder"
 	"github.com/shepherd-project/shepherd/agent/internal/resolvconf"
+	"github.com/shepherd-project/shepherd/agent/network/policy"
 )
 
 // resolve finds the addresses of the call's host as the pod does.
@@ -23,9 +24,9 @@ func (t *tracer) resolve() ([]netip.Addr, error) {
 		return nil, fmt.Errorf("the cluster has no DNS server (Service kube-system/kube-dns): give the address of %s instead", host)
 	}
 	r := resolvconf.ForPod(t.pod, t.Domain, []string{names.Server.String()})
-	policy := t.pod.Spec.DNSPolicy
-	if !resolvconf.UsesClusterDNS(t.pod) && policy != corev1.DNSNone || !slices.Contains(r.Servers, names.Server.String()) {
-		return nil, fmt.Errorf("pod %s/%s does not use cluster DNS (its dnsPolicy is %s): give the address of %s instead", t.pod.Namespace, t.pod.Name, policy, host)
+	dnsPolicy := t.pod.Spec.DNSPolicy
+	if !resolvconf.UsesClusterDNS(t.pod) && dnsPolicy != corev1.DNSNone || !slices.Contains(r.Servers, names.Server.String()) {
+		return nil, fmt.Errorf("pod %s/%s does not use cluster DNS (its dnsPolicy is %s): give the address of %s instead", t.pod.Namespace, t.pod.Name, dnsPolicy, host)
 	}
 	if !names.Served {
 		t.addStep("name", "pods behind Service kube-system/kube-dns replace the node-local DNS server: their responses may differ")
@@ -65,6 +66,11 @@ func (t *tracer) resolveError(known []responder.Service, tries []string) error {
 		if !s.Address.IsValid() && s.External == "" && len(s.Endpoints) == 0 && slices.Contains(tries, full) {
 			return fmt.Errorf("%s does not resolve: Service %s/%s is headless and has no ready endpoint", t.call.Host, s.Namespace, s.Name)
 		}
+	}
+	pod := &policy.Pod{Namespace: t.pod.Namespace, Labels: t.pod.Labels}
+	if !t.pod.Spec.HostNetwork && t.policies.DeniesOutsideNames(pod) {
+		return fmt.Errorf("no Service has the name %s, and the pod's NetworkPolicies deny external names: "+
+			"allow egress to port 53", t.call.Host)
 	}
 	return fmt.Errorf("no Service has the name %s (tried %s): for an external name, give its address instead", t.call.Host, strings.Join(tries, " "))
 }

@@ -213,3 +213,12 @@ func TestTraceRefuses(t *testing.T) {
 		}
 	}
 }
+
+func TestTraceNamesThePolicyThatDeniesExternalNames(t *testing.T) {
+	w := tracedWorld(t)
+	restrict(t, w, "closed", "{podSelector: {}, policyTypes: [Egress]}")
+	_, err := New(w, callOf(t, "web", "www.example.com:443"))
+	if err == nil || !strings.Contains(err.Error(), "NetworkPolicies deny external names") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -27,6 +28,9 @@ type Plan struct {
 	ProxyRules []nft.Rule
 	// NamesProxy says that the chains need SetProxies.
 	NamesProxy bool
+	// ClusterNamesOnly has the addresses of the pods for which [State.DeniesOutsideNames] holds. The node-local DNS
+	// server enforces that.
+	ClusterNamesOnly []netip.Addr
 }
 
 // direction is egress or ingress. A connection is checked against the sender's egress rules, and then
@@ -103,6 +107,11 @@ func Make(state *State, pods []Pod) *Plan {
 	}
 	if !restricted {
 		return &Plan{}
+	}
+	for i := range pods {
+		if state.DeniesOutsideNames(&pods[i]) {
+			p.plan.ClusterNamesOnly = append(p.plan.ClusterNamesOnly, pods[i].Addr())
+		}
 	}
 	p.restrictOwnProxy(policies)
 	p.addWait()

@@ -10,8 +10,8 @@
 // selector. Its rejection is delayed, because it may be allowed a moment later (see addWait). Each packet
 // of the client is checked, so a policy also stops established connections. Replies pass.
 //
-// Traffic between a pod and its own node is not filtered, so probes and DNS always work. The ingress proxy
-// is the exception: see proxy.go.
+// Traffic between a pod and its own node is not filtered, so probes and cluster DNS always work. The
+// exceptions are the ingress proxy and the DNS names outside the cluster: see proxy.go and dns.go.
 package policy
 
 import (

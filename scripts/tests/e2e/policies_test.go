@@ -4,9 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/netip"
 	"strings"
+	"sync"
 	"testing"
 	"time"
+
+	"golang.org/x/net/dns/dnsmessage"
+
+	"github.com/shepherd-project/shepherd/scripts/machines"
 )
 
 // policy is one of a namespace, with this specification.
@@ -67,7 +74,95 @@ func TestPolicies(t *testing.T) {
 	stranger.reaches(t, tcp, other, "other")
 	p.run(t, "delete", "networkpolicy", "block")
 	near.reaches(t, tcp, other, "other")
+	outsideNames(t, c, p)
 	firstPackets(t, c, p, server)
+}
+
+// serveEveryName is an upstream DNS server with one address for each name. It returns whether it was asked for a name.
+func serveEveryName(t *testing.T, m *machines.Machine, address netip.Addr) (wasAsked func(name string) bool) {
+	var conn net.PacketConn
+	inNetworkOf(t, m, func(int) (err error) { conn, err = net.ListenPacket("udp4", ":53"); return err })
+	t.Cleanup(func() { conn.Close() })
+	var asked sync.Map
+	go func() {
+		for buf := make([]byte, 1500); ; {
+			var msg dnsmessage.Message
+			n, from, err := conn.ReadFrom(buf)
+			if err != nil || msg.Unpack(buf[:n]) != nil {
+				return
+			}
+			q := msg.Questions[0]
+			asked.Store(strings.ToLower(q.Name.String()), true)
+			msg.Response, msg.RecursionAvailable = true, true
+			if q.Type == dnsmessage.TypeA {
+				header := dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class, TTL: 30}
+				msg.Answers = []dnsmessage.Resource{{Header: header, Body: &dnsmessage.AResource{A: address.As4()}}}
+			}
+			if data, err := msg.Pack(); err == nil {
+				_, _ = conn.WriteTo(data, from) // the test notices a missing response
+			}
+		}
+	}()
+	return func(name string) bool {
+		_, found := asked.Load(name)
+		return found
+	}
+}
+
+// outsideNames requires that a pod without any egress resolves the cluster's names, and sends no other name out.
+func outsideNames(t *testing.T, c *testCluster, p *clientProgram) {
+	const outside = "192.0.2.10"
+	wasAsked := serveEveryName(t, c.desk, netip.MustParseAddr(outside))
+	agent := c.workers[0]
+	restartWith(t, agent, "--dns-servers", c.desk.IP)
+	defer c.restore(t)
+	defer restartWith(t, agent)
+	resolves := func(from caller, name, want string) {
+		t.Helper()
+		c.await(t, time.Minute, name, func(ctx context.Context) error { return from.resolves(ctx, name, want) })
+	}
+	isRefused := func(ctx context.Context, from caller, name string) error {
+		got, err := from.from.Get(ctx, "http://"+from.pod+"/lookup/host/"+name)
+		if err == nil || !strings.Contains(err.Error(), "404") {
+			return fmt.Errorf("%s resolves to %q: %v", name, got, err)
+		}
+		return nil
+	}
+	allow := func(egress string) {
+		p.apply(t, policy("mute", "podSelector: {matchLabels: {role: mute}}, policyTypes: [Egress], egress: ["+egress+"]"))
+	}
+	resolves(c.caller(t, p.namespace, "near"), "www.example.com.", outside)
+
+	allow("")
+	p.apply(t, webPod("mute", "w1", "mute", `, args: [-first, "first.example.com.:80"]`)+
+		"apiVersion: v1\nkind: Service\nmetadata: {name: alias}\nspec: {type: ExternalName, externalName: a.example.com}\n")
+	p.run(t, "wait", "--for=condition=Ready", "pod/mute", "--timeout=300s")
+	mute := c.caller(t, p.namespace, "mute")
+	resolves(mute, "server", c.service(t, p.namespace, "server").Spec.ClusterIP)
+	resolves(mute, "alias", outside)
+	noError(t, isRefused(t.Context(), mute, "www.example.com.")) // also from the cache
+	noError(t, agent.Daemon.Kill())
+	noError(t, isRefused(t.Context(), mute, "dead.example.com."))
+	noError(t, agent.Daemon.Start("--dns-servers", c.desk.IP))
+	for _, name := range []string{"first.example.com.", "dead.example.com."} {
+		if wasAsked(name) {
+			t.Errorf("the query for %s has left the cluster", name)
+		}
+	}
+
+	for _, egress := range []string{
+		"{to: [{namespaceSelector: {}}], ports: [{port: 53, protocol: UDP}]}",
+		"{to: [{ipBlock: {cidr: 192.0.2.0/24}}], ports: [{port: 443}]}",
+	} {
+		allow(egress)
+		resolves(mute, "www.example.com.", outside)
+		allow("{to: [{podSelector: {}}], ports: [{port: 8080}]}")
+		c.await(t, time.Minute, "a refusal", func(ctx context.Context) error {
+			return isRefused(ctx, mute, "www.example.com.")
+		})
+	}
+	p.run(t, "delete", "networkpolicy", "mute")
+	resolves(mute, "www.example.com.", outside)
 }
 
 // staysClosed goes on asking while the agents are dead and start again.

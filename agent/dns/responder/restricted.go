@@ -1,0 +1,17 @@
+package responder
+
+import (
+	"net/netip"
+
+	"golang.org/x/sys/unix"
+)
+
+// RestrictedDir has an empty file, named after its address, for each client that may resolve only the cluster's
+// names. The process looks there at each outside query instead of loading a list, so that a NetworkPolicy applies
+// to a pod's first query.
+const RestrictedDir = "restricted"
+
+// isMarked reports whether RestrictedDir has the client. It needs no descriptor, so a flood cannot make it fail.
+func isMarked(client netip.Addr) bool {
+	return unix.Access("/"+RestrictedDir+"/"+client.String(), unix.F_OK) == nil
+}
