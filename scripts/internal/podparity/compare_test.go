@@ -120,6 +120,7 @@ func traits(c *testCase, each container) (words []string) {
 		"member-of-own-name":    slices.Contains(image.Layers, alpineAccounts),
 		"file-in-objects":       hasFileInObjects(c, each),
 		"subpath-of-dot":        slices.ContainsFunc(each.VolumeMounts, func(m corev1.VolumeMount) bool { return m.SubPathExpr == "$(DIR)" }),
+		"binary-variable":       c.Name == "binary-secret-in-a-variable",
 		"host-network":          c.Pod.Spec.HostNetwork,
 		"dots-in-workdir":       strings.Contains(each.WorkingDir, ".."),
 		"comment-in-passwd":     slices.Contains(image.Layers, linkedAccounts),

@@ -41,6 +41,10 @@ var Differences = []Difference{
 			`\w+ /srv/data\S*` + in(`member-of-own-name`) + `(none|permission denied) \| .*`,
 		},
 	}, {
+		What:  "In a variable, each byte of a Secret that is not UTF-8 becomes U+FFFD, as under runc. The kubelet 1.34.3 does not start such a container.",
+		Why:   "A password must keep the value with which its database was set up. For binary data, mount the Secret as a volume.",
+		Facts: []string{`start` + in(`binary-variable`) + `CreateContainerError \| none`},
+	}, {
 		What:  "A comment in `/etc/passwd` is skipped. runc 1.1 takes it for root, without a home.",
 		Why:   "The C library skips it too.",
 		Facts: []string{`env HOME` + in(`comment-in-passwd`) + ` \| /root`},
@@ -202,6 +206,10 @@ var Differences = []Difference{
 		What:  "A DNS response for a Service has the name in the case of the query.",
 		Why:   "Resolvers that randomize the case reject any other.",
 		Facts: []string{`dns A DB.Parity\S+` + anywhere + `.*"db.parity.* \| .*"DB.Parity.*`},
+	}, {
+		What:  "In a Service with a cluster IP, only an endpoint with a hostname has a PTR record.",
+		Why:   "A pod that looks up its own address would get one name for each of its Services, and could take any for its own.",
+		Facts: []string{`dns PTR 32.2.0.192.in-addr.arpa.` + anywhere + `RCodeSuccess .* \| RCodeNameError .*`},
 	}, {
 		What: "The cluster's DNS records have a TTL of 5 s, not 30 s.",
 		Why:  "Clients forget the addresses of deleted pods sooner.",

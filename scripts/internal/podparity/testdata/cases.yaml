@@ -110,6 +110,27 @@
       - A slow.lab.test.
       - A missing.lab.test.
   pod: {spec: {containers: [{name: web}]}}
+- name: dns-behind-a-cluster-ip
+  plans:
+    web:
+      queries:
+      - host db-0.db
+      - host 192-0-2-32.db
+      - A db-0.db.parity.svc.cluster.local.
+      - AAAA db-0.db.parity.svc.cluster.local.
+      - A db-2.db.parity.svc.cluster.local.
+      - A 192-0-2-31.db.parity.svc.cluster.local.
+      - A 192-0-2-32.db.parity.svc.cluster.local.
+      - A 192-0-2-33.db.parity.svc.cluster.local.
+      - A 192-0-2-22.db.parity.svc.cluster.local.
+      - A db.parity.svc.cluster.local.
+      - SRV _sql-port._tcp.db.parity.svc.cluster.local.
+      - PTR 31.2.0.192.in-addr.arpa.
+      - PTR 32.2.0.192.in-addr.arpa.
+  pod: {spec: {containers: [{name: web}]}}
+- name: binary-secret-in-a-variable
+  objects: [{kind: Secret, metadata: {name: binary}, data: {key: Yf9i}}] # a, the byte 0xff, b
+  pod: {spec: {containers: [{name: web, env: [{name: KEY, valueFrom: {secretKeyRef: {name: binary, key: key}}}]}]}}
 - name: dns-of-the-node
   plans: {web: {queries: [host www]}}
   pod: {spec: {dnsPolicy: Default, containers: [{name: web}]}}

@@ -21,3 +21,11 @@
   - {addresses: [192.0.2.21], hostname: a, conditions: {ready: true}}
   - {addresses: [192.0.2.22], conditions: {ready: true}}
   - {addresses: [192.0.2.23], hostname: c, conditions: {ready: false}}
+- kind: EndpointSlice
+  metadata: {name: db, labels: {kubernetes.io/service-name: db}}
+  addressType: IPv4
+  ports: [{name: sql-port, port: 5432}]
+  endpoints:
+  - {addresses: [192.0.2.31], hostname: db-0, conditions: {ready: true}}
+  - {addresses: [192.0.2.32], conditions: {ready: true}}
+  - {addresses: [192.0.2.33], hostname: db-2, conditions: {ready: false, serving: false}}
