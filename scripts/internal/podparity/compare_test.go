@@ -20,7 +20,6 @@ import (
 // mismatch is one fact that differs.
 type mismatch struct{ subject, fact, context, kubernetes, shepherd string }
 
-// String is the text that the patterns of Differences match.
 func (m mismatch) String() string {
 	return fmt.Sprintf("%s [%s]: %s | %s", m.fact, m.context, m.kubernetes, m.shepherd)
 }
@@ -39,21 +38,24 @@ func compare(c *testCase, kubernetes, shepherd facts) (all []mismatch) {
 	show := func(side facts, name string) string {
 		value, known := side[name]
 		if !known {
-			return "none"
+			return none
 		}
 		if before, options, has := strings.Cut(value, "\noptions "); has { // the kubelet takes their order from a map
 			value = before + "\noptions " + strings.Join(slices.Sorted(slices.Values(strings.Fields(options))), " ")
 		}
-		quoted := strconv.Quote(value)
-		return quoted[1 : len(quoted)-1]
+		return value
 	}
 	for _, name := range slices.Sorted(maps.Keys(both)) {
 		subject, fact, _ := strings.Cut(name, " ")
 		m := mismatch{subject: subject, fact: fact, kubernetes: show(kubernetes, name), shepherd: show(shepherd, name)}
-		if m.kubernetes != m.shepherd && !isUnobservable(fact) {
-			m.context = contextOf(c, both, subject, fact)
-			all = append(all, m)
+		sides := results{c, kubernetes, shepherd}
+		if m.kubernetes == m.shepherd || isUnobservable(fact) || sides.dependsOnTiming(m) || sides.followsFromGroups(m) {
+			continue
 		}
+		sides.reduce(&m)
+		m.kubernetes, m.shepherd = escape(m.kubernetes), escape(m.shepherd)
+		m.context = contextOf(c, both, subject, fact)
+		all = append(all, m)
 	}
 	starts := slices.DeleteFunc(slices.Clone(all), func(m mismatch) bool { return m.fact != "start" })
 	if len(starts) > 1 {
@@ -63,6 +65,14 @@ func compare(c *testCase, kubernetes, shepherd facts) (all []mismatch) {
 		return starts
 	}
 	return all
+}
+
+// none is the result of a side that lacks the fact.
+const none = "none"
+
+func escape(value string) string {
+	quoted := strconv.Quote(value)
+	return quoted[1 : len(quoted)-1]
 }
 
 // isUnobservable reports whether this machine's kernel lacks what the fact is about.
@@ -111,6 +121,7 @@ func traits(c *testCase, each container) (words []string) {
 		host := volumeOf(c, m).HostPath
 		return host != nil && strings.HasSuffix(host.Path, "/untyped") && m.SubPath+m.SubPathExpr != ""
 	}
+	setsRecursive := func(m corev1.VolumeMount) bool { return m.RecursiveReadOnly != nil }
 	for word, has := range map[string]bool{
 		"no-seccomp-profile":    own.SeccompProfile == nil && pod.SeccompProfile == nil,
 		"group-of-image":        hasGroupOfImage(each),
@@ -124,10 +135,17 @@ func traits(c *testCase, each container) (words []string) {
 		"host-network":          c.Pod.Spec.HostNetwork,
 		"dots-in-workdir":       strings.Contains(each.WorkingDir, ".."),
 		"comment-in-passwd":     slices.Contains(image.Layers, linkedAccounts),
-		"prefixed-cap":          own.Capabilities != nil && strings.Contains(fmt.Sprint(own.Capabilities.Add), "CAP_"),
+		"terminal":              each.TTY,
+
+		"no-recursive-read-only": !slices.ContainsFunc(each.VolumeMounts, setsRecursive),
 	} {
 		if has {
 			words = append(words, word)
+		}
+	}
+	if own.Capabilities != nil {
+		for _, name := range own.Capabilities.Add {
+			words = append(words, "adds-"+string(name))
 		}
 	}
 	slices.Sort(words)
@@ -163,6 +181,8 @@ func hasFileInObjects(c *testCase, each container) bool {
 	return false
 }
 
+const tokenDir = "/var/run/secrets/kubernetes.io/serviceaccount"
+
 // place names the innermost volume that has a file, and says whether the file is its root or its subPath.
 func place(c *testCase, each container, seen facts, file string) (words []string) {
 	deepest := ""
@@ -185,7 +205,7 @@ func place(c *testCase, each container, seen facts, file string) (words []string
 		}
 		consider(m.MountPath, kind)
 	}
-	consider("/var/run/secrets/kubernetes.io/serviceaccount", "objects")
+	consider(tokenDir, "objects")
 	for _, target := range []string{"/etc/hosts", "/etc/hostname", "/etc/resolv.conf", messagePath(each.Container)} {
 		consider(target, "node-file")
 	}
@@ -193,7 +213,7 @@ func place(c *testCase, each container, seen facts, file string) (words []string
 		consider(target, "image-volume")
 	}
 	if file == deepest {
-		words = append(words, "root")
+		words[0] += "-root"
 	}
 	return words
 }
@@ -217,12 +237,8 @@ func resolve(seen facts, container, file string) string {
 // compareAll reports each kind of mismatch once. After a run of the whole recording, it also reports the patterns
 // that have matched nothing: the manual would then describe a difference that is gone.
 func compareAll(t *testing.T, cases []*testCase, kubernetes, shepherd recording) {
-	var patterns []*regexp.Regexp
-	for _, d := range Differences {
-		for _, pattern := range d.Facts {
-			patterns = append(patterns, regexp.MustCompile("^(?:"+pattern+")$"))
-		}
-	}
+	patterns, err := compileAll(Differences)
+	check(t, err)
 	used, examples, compared := map[int]bool{}, map[string][]string{}, 0
 	for _, c := range cases {
 		if shepherd[c.Name] == nil {
@@ -230,11 +246,10 @@ func compareAll(t *testing.T, cases []*testCase, kubernetes, shepherd recording)
 		}
 		compared += len(kubernetes[c.Name])
 		for _, m := range compare(c, kubernetes[c.Name], shepherd[c.Name]) {
-			text := m.String()
-			if i := slices.IndexFunc(patterns, func(p *regexp.Regexp) bool { return p.MatchString(text) }); i >= 0 {
+			if i := slices.IndexFunc(patterns, func(p *pattern) bool { return p.accepts(m) }); i >= 0 {
 				used[i] = true
 			} else {
-				examples[m.kind()] = append(examples[m.kind()], fmt.Sprintf("%s %s %.400s", c.Name, m.subject, text))
+				examples[m.kind()] = append(examples[m.kind()], fmt.Sprintf("%s %s %.400s", c.Name, m.subject, m))
 			}
 		}
 	}
@@ -247,7 +262,7 @@ func compareAll(t *testing.T, cases []*testCase, kubernetes, shepherd recording)
 	}
 	for i, p := range patterns {
 		if !used[i] {
-			t.Errorf("no case shows the listed difference %s", p)
+			t.Errorf("no case shows the listed difference %q", p.Fact)
 		}
 	}
 }

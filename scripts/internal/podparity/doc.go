@@ -5,6 +5,8 @@
 // pod's status, its log, and the order of starts and stops. The pods are those of testdata/cases.yaml, and those
 // of a seeded generator that combines fields and awkward images.
 //
+// A listed difference names the result of each side, without a wildcard: see [Fact].
+//
 // By default, Shepherd runs the fixed cases and the first generated pods, and is compared with the recording in
 // testdata. The other commands need `scripts/setup kubelet` and cgroup v1, except the first:
 //
