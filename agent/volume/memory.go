@@ -35,14 +35,16 @@ func mountMedium(pod *corev1.Pod, e *corev1.EmptyDirVolumeSource, path string) (
 	return fresh, nil
 }
 
-// mountTmpfs mounts or remounts a tmpfs with noswap, so that its secrets reach no disk. Where the kernel
-// refuses that option, it does without: before Linux 6.4, and for a remount of a tmpfs that lacks it.
+// mountTmpfs mounts or remounts a tmpfs with noswap if the kernel has that, so that its secrets reach no disk.
+// The kernel refuses the option for a remount of a tmpfs that lacks it.
 func mountTmpfs(source, path string, flags uintptr, options string) error {
-	err := unix.Mount(source, path, "tmpfs", memoryFlags|flags, options+",noswap")
-	if errors.Is(err, unix.EINVAL) {
-		return unix.Mount(source, path, "tmpfs", memoryFlags|flags, options)
+	if hasNoswap() {
+		err := unix.Mount(source, path, "tmpfs", memoryFlags|flags, options+",noswap")
+		if !errors.Is(err, unix.EINVAL) {
+			return err
+		}
 	}
-	return err
+	return unix.Mount(source, path, "tmpfs", memoryFlags|flags, options)
 }
 
 // resizeTmpfs gives a tmpfs the size of limit, but not less than is used.
