@@ -13,6 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/internal/proxysync"
 	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -30,6 +31,8 @@ func (c *Config) proxy() proxysync.Config {
 func (c *components) newProxySync(onChange func()) *proxysync.Syncer {
 	pc := c.cfg.proxy()
 	pc.Scope, pc.Network, pc.Problems, pc.OnChange = c.scope, c.network, c.problems, onChange
+	pc.ForeignPorts = c.statePath("foreign-ports.json")
+	pc.Uptime, _ = runtime.BootTime() // after an error it is zero, which leaves those ports alone
 	pc.OthersWant = func(port uint16) bool {
 		pods, _ := c.podStore.Snapshot() // the proxy asks again at its next sync
 		return podWantsPort(pods, port) || c.lbSync.WantsPort(port)

@@ -2,6 +2,7 @@ package proxysync
 
 import (
 	"net"
+	"path/filepath"
 	"testing"
 	"time"
 )
@@ -27,6 +28,36 @@ func TestAnOptionalPortIsLeftToAnotherProgram(t *testing.T) {
 	if s.open(table.Listeners); len(s.sockets) != 1 {
 		t.Errorf("a port that an object asks for is not taken: %v", s.refused)
 	}
+}
+
+func TestAnOptionalPortStaysWithItsProgramAfterABoot(t *testing.T) {
+	n := newNode(t)
+	n.cfg.ForeignPorts = filepath.Join(t.TempDir(), "foreign-ports.json")
+	listeners := n.table(says("one")).Listeners
+	want := func(when string, uptime time.Duration, optional, taken bool) {
+		t.Helper()
+		n.cfg.Uptime, listeners[0].Optional = uptime, optional
+		s := New(n.cfg)
+		defer s.open(nil)
+		if s.open(listeners); (len(s.sockets) > 0) != taken {
+			t.Errorf("%s: the agent has the sockets %v, and was refused %v", when, s.sockets, s.refused)
+		}
+	}
+	meetProgram := func() {
+		other, err := net.Listen("tcp", n.address.String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer other.Close()
+		want("the program runs", time.Hour, true, false)
+	}
+	meetProgram()
+	want("after a boot, the program has not started yet", time.Second, true, false)
+	want("after the next boot", time.Second, true, false)
+	want("the program is gone, and the agent restarts", time.Hour, true, true)
+	want("after a boot without the program", time.Second, true, true)
+	meetProgram()
+	want("after a boot, an Ingress asks for TLS", time.Second, false, true)
 }
 
 func TestAnOptionalPortIsGivenUpForAPod(t *testing.T) {

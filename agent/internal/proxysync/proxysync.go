@@ -57,6 +57,10 @@ type Config struct {
 	// PortWait is how long a port must have been free after another program had it, so that the proxy
 	// does not take it during that program's restart. The default is a minute.
 	PortWait time.Duration
+	// ForeignPorts is a file that survives a reboot. It lists the optional ports that other programs have.
+	ForeignPorts string
+	// Uptime is how long ago the machine has booted.
+	Uptime time.Duration
 	// OthersWant reports whether a pod or a Service asks for a TCP port of the node. An optional listener
 	// then gives that port up. It may be nil.
 	OthersWant func(port uint16) bool
@@ -93,6 +97,7 @@ type Syncer struct {
 	admission admission
 	sockets   sockets
 	others    otherPrograms
+	foreign   []uint16         // as in Config.ForeignPorts
 	refused   map[uint16]error // why ports are not served
 	current   *process
 	draining  []*process // the oldest first
@@ -113,6 +118,7 @@ type Syncer struct {
 func New(cfg Config) *Syncer {
 	s := &Syncer{cfg: cfg, kick: make(chan struct{}, 1), sockets: sockets{}, restarts: loop.Backoff{Base: 100 * time.Millisecond, Limit: 10 * time.Second}}
 	s.others = otherPrograms{wait: cmp.Or(cfg.PortWait, time.Minute), seen: map[uint16]time.Time{}}
+	s.loadForeignPorts()
 	// Before the network's first sync, which would otherwise remove the rules of a running proxy.
 	s.cfg.Network.SetProxyPorts(s.load())
 	return s
@@ -199,6 +205,7 @@ func (s *Syncer) open(listeners []routetable.Listener) {
 	}
 	s.refused = s.sockets.open(listeners, s.cfg.Network.IsHostPort, &s.others)
 	s.cfg.Network.SetProxyPorts(s.sockets.addresses())
+	s.updateForeignPorts(listeners)
 }
 
 // cannotStart reports whether the sockets stay closed until a proxy has started.

@@ -14,7 +14,10 @@ import (
 	"github.com/shepherd-project/shepherd/api/routetable"
 )
 
-var errInUse = errors.New("in use")
+var (
+	errInUse        = errors.New("in use")
+	errOtherProgram = fmt.Errorf("%w by another program", errInUse)
+)
 
 // sockets are the descriptors of the listening sockets, by their addresses.
 type sockets map[netip.AddrPort]int
@@ -56,7 +59,7 @@ func (o *otherPrograms) listen(address netip.AddrPort) (fd int, err error) {
 	if had || time.Since(o.released) > closeDelay {
 		o.seen[port] = time.Now()
 	}
-	return -1, fmt.Errorf("TCP port %d is %w by another program, which `ss -ltnp sport = :%d` names", port, errInUse, port)
+	return -1, fmt.Errorf("TCP port %d is %w, which `ss -ltnp sport = :%d` names", port, errOtherProgram, port)
 }
 
 // open makes the sockets those of the listeners, and returns why ports cannot be served.
