@@ -32,7 +32,10 @@ func (h *host) ssh() remote.SSH {
 }
 
 func (h *host) machine() remote.Machine {
-	return remote.Machine{Pool: &h.run.executors, Address: h.user + "@" + h.key(), RunID: h.run.id, SSH: h.ssh(), Executor: h.sendExecutor}
+	return remote.Machine{
+		Pool: &h.run.executors, Address: h.user + "@" + h.key(), RunID: h.run.id, SSH: h.ssh(), Executor: h.sendExecutor,
+		Show: func(line string) { h.say("ssh: %s", line) },
+	}
 }
 
 // disconnect ends the session and the shared connection.

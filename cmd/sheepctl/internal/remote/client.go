@@ -20,6 +20,8 @@ type Machine struct {
 	SSH     SSH
 	// Executor calls send with a sheepctl for Linux on that architecture, which knows Flag.
 	Executor func(arch string, send func(program io.Reader, size int64) error) error
+	// Show gets each line that ssh prints before a login that then waits, such as a link to confirm. It may be nil.
+	Show func(line string)
 }
 
 // Pool keeps one session for each machine. Its zero value is ready, and it is safe for concurrent use.

@@ -2,7 +2,6 @@ package remote
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -98,7 +97,7 @@ type login struct {
 	cmd       *exec.Cmd
 	stdin     io.WriteCloser
 	stdout    io.Closer
-	stderr    bytes.Buffer
+	stderr    messages
 	exited    chan struct{}
 	uploading bool
 }
@@ -187,7 +186,10 @@ func (l *login) stop() *Exit {
 }
 
 func (l *login) negotiate(m Machine, prefix string) error {
-	if err := l.awaitShell(m.SSH.Prompts); err != nil {
+	l.stderr.showOn(m.Show)
+	err := l.awaitShell(m.SSH.Prompts)
+	l.stderr.showOn(nil)
+	if err != nil {
 		return err
 	}
 	script := strings.NewReplacer("\n", "; ", "@STAGE@", StagePrefix+m.RunID, "@DIR@", prefix+m.RunID).Replace(loginScript)

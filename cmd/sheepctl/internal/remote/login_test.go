@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -65,4 +66,20 @@ func TestLoginTimesOutEachStepButTheUpload(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOnlyALoginThatWaitsShowsItsMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var m messages
+		var shown []string
+		m.showOn(func(line string) { shown = append(shown, line) })
+		fmt.Fprint(&m, "confirm this link\r\n\n")
+		time.Sleep(2 * showDelay)
+		fmt.Fprintln(&m, "the banner")
+		m.showOn(nil)
+		time.Sleep(2 * showDelay)
+		if !strings.HasSuffix(m.String(), "the banner\n") || !slices.Equal(shown, []string{"confirm this link"}) {
+			t.Errorf("it has shown %q of %q", shown, m.String())
+		}
+	})
 }
