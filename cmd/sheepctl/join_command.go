@@ -78,7 +78,7 @@ func joinCommand(role layout.Role, dataDir string) (string, error) {
 	}
 	slices.Sort(servers)
 	words := []string{"--mode", string(role), "--join", strings.Join(servers, ",")}
-	for _, key := range settings.Inherited(role).Keys() {
+	for _, key := range setting.Inherited(settings, role).Keys() {
 		words = append(words, "--"+key+"="+strings.Join(settings[key], ","))
 	}
 	return fmt.Sprintf("echo %s | sudo shepherd install %s", token.Reveal(), deploy.Quote(words...)), nil

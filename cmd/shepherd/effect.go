@@ -22,7 +22,7 @@ func (s *settings) warnOfNoEffect() {
 	// The installer checks a worker's routes against the CIDRs, and takes a new worker's settings from a server's file.
 	passedOn := layout.Settings{}
 	if s.installing || s.ConfigFile == layout.Role(s.Mode).Config() {
-		passedOn = given.Inherited(layout.Agent)
+		passedOn = setting.Inherited(given, layout.Agent)
 	}
 	for _, name := range given.Keys() {
 		switch unmet := setting.Unmet(given, name); {

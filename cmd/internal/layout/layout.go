@@ -116,22 +116,6 @@ func (s Settings) YAML() string {
 	return b.String()
 }
 
-// Inherited are those of a server's settings that a new machine must share with it.
-func (s Settings) Inherited(by Role) Settings {
-	prefixes := []string{"cluster-cidr", "service-cidr", "dns-domain", "external-ip"}
-	if by == Server {
-		prefixes = append(prefixes, "node-mask", "node-port-", "vip", "api-address", "load-balancer-range", "oidc-", "tls-san", "timing-scale",
-			"allow-faults", "eviction-grace", "node-monitor-grace") // whichever server is the leader applies its own
-	}
-	shared := Settings{}
-	for key, value := range s {
-		if slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(key, p) }) {
-			shared[key] = value
-		}
-	}
-	return shared
-}
-
 // Ignored lists the keys of wanted that have another value in s, apart from those for joining.
 func (s Settings) Ignored(wanted Settings) []string {
 	return slices.DeleteFunc(wanted.Keys(), func(key string) bool { return ForJoining(key) || s.Get(key) == wanted.Get(key) })

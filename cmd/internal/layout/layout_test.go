@@ -17,10 +17,3 @@ func FuzzSettingsStayText(f *testing.F) {
 		}
 	})
 }
-
-func TestNewServerInheritsPolicy(t *testing.T) {
-	first := Settings{"allow-faults": {"false"}, "eviction-grace": {"1h"}, "advertise": {"a"}, "bootstrap": {"true"}}
-	if got := first.Inherited(Server).Keys(); !reflect.DeepEqual(got, []string{"allow-faults", "eviction-grace"}) {
-		t.Errorf("got %v", got)
-	}
-}

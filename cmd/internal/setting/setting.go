@@ -44,7 +44,7 @@ func AppliesTo(name string, role layout.Role) bool {
 
 // For returns the settings that a role uses, or passes on to new workers.
 func For(role layout.Role, all layout.Settings) layout.Settings {
-	own := all.Inherited(layout.Agent)
+	own := Inherited(all, layout.Agent)
 	for name, value := range all {
 		if AppliesTo(name, role) {
 			own[name] = value
@@ -129,13 +129,6 @@ func AddsFamily(old, next layout.Settings, name string) bool {
 
 // OfCluster reports whether a fixed setting was chosen for the cluster, not for one machine.
 func OfCluster(name string) bool { return fixed[name] == newCluster }
-
-// Shared reports whether all servers should have the same value. Clients reach any of them, and
-// whichever is the leader applies its own.
-func Shared(name string) bool {
-	own := []string{"name", "addr", "advertise", "tls-san", "data-dir", "run-dir", "supervised"}
-	return Known(name) && AppliesTo(name, layout.Server) && !layout.ForJoining(name) && !slices.Contains(own, name)
-}
 
 // IsPath reports whether a setting names a file or directory, which may differ between machines.
 func IsPath(name string) bool { return pathName.MatchString(name) }

@@ -3,13 +3,14 @@ package setting
 import (
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
 func TestRulesNameRealSettings(t *testing.T) {
-	names := slices.Collect(maps.Keys(fixed))
+	names := slices.AppendSeq(slices.Collect(maps.Keys(fixed)), maps.Keys(scopes))
 	for _, r := range requirements {
 		names = append(append(names, r.names...), r.other)
 	}
@@ -42,5 +43,28 @@ func TestMask(t *testing.T) {
 		if got := Mask(c[0], c[1]); got != c[2] {
 			t.Errorf("%s: got %s, want %s", c[0], got, c[2])
 		}
+	}
+}
+
+// `sheepctl doctor` compares the Shared settings, so a server that joins must get them.
+func TestNewServerInheritsWhatServersShare(t *testing.T) {
+	first := layout.Settings{}
+	for name := range table() {
+		first[name] = []string{"x"}
+	}
+	server := Inherited(first, layout.Server)
+	for name := range first {
+		needsFiles := strings.HasPrefix(name, "backup-") || strings.HasPrefix(name, "audit-log")
+		want := Shared(name) && !needsFiles || name == "tls-san" || name == "dns-domain"
+		if got := server[name] != nil; got != want {
+			t.Errorf("%s: inherited is %t", name, got)
+		}
+	}
+	if server["holder-grace"] == nil || server["disable-early-failover"] == nil || server["advertise"] != nil {
+		t.Errorf("a server inherits %v", server.Keys())
+	}
+	want := []string{"cluster-cidr", "dns-domain", "external-ips", "service-cidr"}
+	if got := Inherited(first, layout.Agent).Keys(); !slices.Equal(got, want) {
+		t.Errorf("a worker inherits %v, want %v", got, want)
 	}
 }

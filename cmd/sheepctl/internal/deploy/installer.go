@@ -10,6 +10,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
@@ -105,6 +106,18 @@ func (in *installer) readCluster(ctx context.Context) error {
 	})
 }
 
+// passedOn returns the settings that a new service gets from this server. Its host-settings stay its own, unless
+// the cluster was created with them.
+func (s *service) passedOn(to layout.Role) layout.Settings {
+	inherited := setting.Inherited(s.settings, to)
+	for key := range s.host.own {
+		if !setting.OfCluster(key) {
+			delete(inherited, key)
+		}
+	}
+	return inherited
+}
+
 // install sends the settings as a file and the token on standard input.
 func (in *installer) install(ctx context.Context, s *service, flag string) error {
 	h, first := s.host, in.first()
@@ -114,7 +127,7 @@ func (in *installer) install(ctx context.Context, s *service, flag string) error
 	case s == first:
 		settings["bootstrap"] = []string{"true"}
 	case first.member():
-		settings = merged(first.settings.Inherited(s.role), settings)
+		settings = merged(first.passedOn(s.role), settings)
 		for _, m := range in.cluster.Members {
 			settings["join"] = append(settings["join"], m.Address)
 		}

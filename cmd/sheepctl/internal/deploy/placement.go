@@ -44,7 +44,7 @@ func (s *Spec) misplaced(hosts []*host) (warnings []string) {
 	for _, role := range layout.Roles {
 		settings := maps.Clone(s.sections[sectionOf[role]])
 		if role == layout.Server { // workers inherit these
-			for key := range settings.Inherited(layout.Agent) {
+			for key := range setting.Inherited(settings, layout.Agent) {
 				delete(settings, key)
 			}
 		}

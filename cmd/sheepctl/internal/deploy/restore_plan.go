@@ -46,7 +46,7 @@ func firstSettings(hosts fleet, from backupcontent.Objects) (layout.Settings, er
 		known["cluster-cidr"] = []string{pods}
 	}
 	for _, s := range slices.Backward(hosts.services(func(s *service) bool { return s.member() || listed(s) })) { // servers come last, and win
-		known = merged(known, s.settings.Inherited(layout.Server))
+		known = merged(known, setting.Inherited(s.settings, layout.Server))
 	}
 	kept := merged(first.kept)
 	if !first.hasData() {

@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cmd/internal/configfile"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 )
 
@@ -266,7 +267,7 @@ func (s *Spec) addRole(hosts []*host, role layout.Role, noun string, lists []str
 }
 
 func (s *Spec) roleSettings(role layout.Role, set layout.Settings) layout.Settings {
-	return merged(s.sections["server-settings"].Inherited(layout.Agent), s.sections["settings"], s.sections[sectionOf[role]], set)
+	return merged(setting.Inherited(s.sections["server-settings"], layout.Agent), s.sections["settings"], s.sections[sectionOf[role]], set)
 }
 
 // settingsFor are those that a machine would get if it were listed for the role.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
@@ -28,7 +29,7 @@ type bequest struct {
 func (b bequest) offeredTo(s *service) layout.Settings {
 	settings := succession.Settings(b.settings, b.sameAddress)
 	if s.role == layout.Server && !b.toFirst { // it gets those of the first server
-		for key := range settings.Inherited(layout.Server) {
+		for key := range setting.Inherited(settings, layout.Server) {
 			if key != "tls-san" {
 				delete(settings, key)
 			}
