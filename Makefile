@@ -37,10 +37,11 @@ build: ## Build the static programs in bin
 dist: ## Build archives, deb, rpm and checksums in dist; TARGETS=linux/amd64 builds one platform
 	@GO=$(GO) MAKE=$(MAKE) scripts/tools/dist/run '$(DIST)' $(TARGETS)
 
-image: ## Pack a small web server into dist/web.tar, without a registry
-	@mkdir -p dist
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w' -o dist/web ./scripts/internal/webapp
-	CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) run ./scripts/tools/mkimage -o dist/web.tar -ref demo/web:1 dist/web
+image: ## Pack a small web server for x86-64 and arm64 into dist/web.tar, without a registry
+	for arch in amd64 arm64; do \
+		CGO_ENABLED=0 GOOS=linux GOARCH=$$arch $(GO) build -trimpath -ldflags '-s -w' -o '$(DIST)'/$$arch/web ./scripts/internal/webapp || exit; \
+	done
+	CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) run ./scripts/tools/mkimage -o '$(DIST)/web.tar' -ref demo/web:1 '$(DIST)/amd64/web' '$(DIST)/arm64/web'
 
 test: ## Run the short tests; they need only Go, and those that need root run only as root
 	@GO=$(GO) scripts/test $(TESTFLAGS)

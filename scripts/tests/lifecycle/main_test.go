@@ -39,8 +39,8 @@ var recipes = map[string]string{
 	"base": `chmod 755 "$WORK"; ln -s "$FETCHED" "$OUT"`,
 	"web.tar": `go build -ldflags='-s -w' -o "$WORK/web" ./scripts/internal/webapp
 		go run ./scripts/tools/mkimage -o "$OUT" -ref test/web:1 "$WORK/web"`,
-	// The image of the README's quick start. It needs web.tar.
-	"demo.tar":  `go run ./scripts/tools/mkimage -o "$OUT" -ref demo/web:1 "$WORK/web"`,
+	// The image of the README's quick start.
+	"demo.tar":  `make image DIST="$WORK/demo"; mv "$WORK/demo/web.tar" "$OUT"`,
 	"candidate": `make dist TARGETS=$TARGET VERSION=v9.0.0-rc.1 DIST="$OUT"`,
 	"dist":      `make dist TARGETS=$TARGET VERSION=v9.0.0 DIST="$OUT"; cd "$OUT"; sha256sum -c SHA256SUMS`,
 	"new":       `mkdir "$OUT"; tar -xzf "$WORK"/dist/*.tar.gz --strip-components=1 -C "$OUT"`,

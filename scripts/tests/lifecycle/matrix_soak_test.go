@@ -4,6 +4,7 @@ package lifecycle
 
 import (
 	"fmt"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -82,12 +83,16 @@ func TestMatrixRedHat(t *testing.T) {
 	m.run()
 }
 
-func init() {
-	// The release for both architectures.
-	recipes["mixed"] = `make dist TARGETS=linux/amd64,linux/arm64 VERSION=v9.0.0 DIST="$OUT"`
-	// The quick start's image for both. It needs web.tar.
-	recipes["mixed.tar"] = `GOARCH=arm64 go build -ldflags='-s -w' -o "$WORK/arm64/web" ./scripts/internal/webapp
-		go run ./scripts/tools/mkimage -o "$OUT" -ref demo/web:1 "$WORK/web" "$WORK/arm64/web"`
+// buildForArm runs the tutorial's command for a Raspberry Pi. The build "mixed" is the checkout's bin after it.
+func buildForArm(t *testing.T) {
+	page, err := os.ReadFile("../../../cmd/docs/tutorial.md")
+	must(t, err)
+	command := regexp.MustCompile("`(make dist [^`]*DIST=)bin` for a Raspberry Pi").FindSubmatch(page)
+	if command == nil {
+		t.Fatal("the tutorial has no command that builds for a Raspberry Pi")
+	}
+	recipes["mixed"] = `cp -r "$WORK/new/bin" "$OUT"; ` + string(command[1]) + `"$OUT" VERSION=v9.0.0`
+	need(t, "mixed")
 }
 
 // matrix is the tutorial's three machines: a and b are native, and c is emulated.
@@ -104,7 +109,7 @@ func newMatrix(t *testing.T, in standIn) *matrix {
 	testenv.Program(t, "dpkg-deb")
 	need(t, "demo.tar", "restic")
 	if m.isArm() {
-		need(t, "mixed", "mixed.tar")
+		buildForArm(t)
 	}
 	for _, h := range m.hosts {
 		h.ok("ln -s /builds/restic /usr/bin/")
@@ -203,11 +208,11 @@ func (m *matrix) correctClock() {
 }
 
 func (m *matrix) tutorial() {
-	image, flags := "demo.tar", " --set timing-scale=8"
+	bin, flags := "/builds/new/bin", " --set timing-scale=8"
 	if m.isArm() {
-		image, flags = "mixed.tar", flags+" --from /builds/mixed"
+		bin = "/builds/mixed"
 	}
-	m.laptop.ok("mkdir dist; ln -s /builds/new/bin .; ln -s /builds/" + image + " dist/web.tar")
+	m.laptop.ok("mkdir dist; ln -s " + bin + " bin; ln -s /builds/demo.tar dist/web.tar")
 	for _, remedy := range m.remedies {
 		m.followAdvice("sheepctl cluster up a,b,c"+flags, remedy)
 	}

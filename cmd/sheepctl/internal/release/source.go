@@ -91,7 +91,8 @@ func (s *Source) Programs(arch string) (string, error) {
 		return dir, nil
 	default:
 		if archive, err = s.File(arch, "tar.gz"); errors.Is(err, fs.ErrNotExist) {
-			err = fmt.Errorf("%w, and %w. Give --from with a release's Linux archive, or a directory of them", checkPrograms(dir, arch), err)
+			err = fmt.Errorf("%w, and %w. Give --from with a release's Linux archive, or a directory of them. "+
+				"In a checkout, run `make dist TARGETS=linux/%s DIST=bin`", checkPrograms(dir, arch), err, arch)
 		}
 	}
 	if err != nil {
