@@ -29,7 +29,8 @@ import (
 
 const (
 	eventSource = replica.Provisioner
-	// comparePeriod is how often the copies of a volume are compared. One volume of the cluster is at a time.
+	// comparePeriod is how often the copies of a volume are compared.
+	// The cluster compares the copies of only one volume at a time.
 	comparePeriod = 7 * 24 * time.Hour
 )
 

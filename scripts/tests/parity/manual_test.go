@@ -59,9 +59,10 @@ with those under runc 1.1, configured as containerd does it, on cgroup v1 and v2
 const kubeletIntroduction = `
 ## Differences from the kubelet
 
-A [test](../../scripts/internal/podparity/doc.go) runs 1,000 generated pods on Shepherd and on Kubernetes 1.34.3, with containerd 1.6
+A [test](../../scripts/internal/podparity/doc.go) runs generated pods on Shepherd and on Kubernetes 1.34.3, with containerd 1.6
 and CoreDNS. It compares what their programs can observe, their status, and the order of starts and stops. It fails on any difference
-that is not listed here. It uses one node with cgroup v1, and covers neither AppArmor, user namespaces nor CSI.
+that is not listed here. Kubernetes' results for 1,000 pods are recorded: the test gates replay 150 of them on Shepherd. The soak tests
+replay all, and run new pods on both sides. The test uses one node with cgroup v1, and covers neither AppArmor, user namespaces nor CSI.
 
 | Difference | Reason |
 |---|---|`
