@@ -269,7 +269,11 @@ var Differences = []Difference{
 		What: "A log, and a termination message from it, keep the carriage return at the end of a line, as from a terminal.",
 		Why:  "It has the bytes that the container wrote.",
 		Facts: []Fact{
-			{`log|status.(state|lastState).terminated.message`, `terminal`, `first line\\n\\n(?P<last>last line of \S+)\\n`, `first line\\r\\n\\r\\n${last}\\r\\n`},
+			{
+				`log|status.(state|lastState).terminated.message`, `terminal`,
+				`first line\\n\\n(?P<last>last line of \S+)\\n`,
+				`first line\\r\\n\\r\\n${last}\\r\\n`,
+			},
 		},
 	}, {
 		What: "An HTTP hook sends `Connection: close`, and no `Accept-Encoding`.",

@@ -69,7 +69,7 @@ func TestReadmeNamesWhatExists(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	targets := regexp.MustCompile("(?m)(?:`|^|=\\d+ )make ([a-z]+)").FindAllStringSubmatch(text, -1)
+	targets := regexp.MustCompile("(?m)(?:`|^|=\\d+ )make ([a-z-]+)").FindAllStringSubmatch(text, -1)
 	if len(targets) < 4 {
 		t.Fatalf("found %v: the test looks at too little", targets)
 	}
