@@ -90,7 +90,7 @@ var allowed = map[string][]string{
 	"api/admission/builtin":              {"fsm", "api/ingress", "api/resource", "api/index", "api/wire"},
 	"api/dashboard":                      {"api/workloads"},
 	"api/workloads":                      {"api/findings", "api/postmortem", "api/wire"}, // the last two in tests alone
-	"api/findings":                       {"api/wire", "api/ingress", "api/lbstatus", "api/nodefeature", "api/resource", "api/routetable", "api/volumebackup", "api/findings/internal/..."},
+	"api/findings":                       {"api/wire", "api/ingress", "api/lbstatus", "api/nodefeature", "api/operation", "api/resource", "api/routetable", "api/volumebackup", "api/findings/internal/..."},
 	"api/findings/internal/...":          {"api/postmortem", "api/wire", "api/resource"},
 	"cluster/server/internal/monitor":    {"fsm", "api/findings", "api/ingress", "api/resource", "api/routetable", "api/siteprobe", "api/wire"},
 	"api/internal/aggregator":            {"fsm", "api/resource", "api/internal/tunnel", "api/internal/discovery"},
