@@ -12,7 +12,7 @@ import (
 const (
 	// enoughRecoveries in a row show that a path on which nearly every request has failed works again.
 	enoughRecoveries = 2
-	// An error shows for errorLife that a path fails. After a later success, it does so only for briefErrorLife.
+	// A path counts as failing for errorLife after an error, or for briefErrorLife if a request has succeeded since.
 	errorLife      = 30 * time.Second
 	briefErrorLife = 10 * time.Second
 	// countsPeriod is the time between two readings of a proxy that has errors.

@@ -138,14 +138,13 @@ func (c *chain) fullClaimOfWorkload(w *Workload) *draft {
 }
 
 // absentService takes a name from a template, which may be any word. It makes a finding only if a workload with
-// that Service's name has pods that listen, and no Service.
+// that Service's name has pods that listen, and no Service. In another namespace, that workload must name the Service.
 func (c *chain) absentService(at name, namedBy *Workload) *draft {
-	key := serviceCheck + ":" + subjectOf("services", at.Namespace, at.Name)
-	if known := c.found(key); known != nil || c.missing(serviceInput, endpointSliceInput) != nil {
-		return known
+	if c.missing(serviceInput, endpointSliceInput) != nil {
+		return nil
 	}
 	w, governed := c.workloads.BehindService(at)
-	if w == nil || workloadKey(w) == workloadKey(namedBy) {
+	if w == nil || workloadKey(w) == workloadKey(namedBy) || (at.Namespace != namedBy.Namespace && !governed) {
 		return nil
 	}
 	unreachable := func(p *corev1.Pod) bool {
@@ -154,6 +153,9 @@ func (c *chain) absentService(at name, namedBy *Workload) *draft {
 	}
 	if !slices.ContainsFunc(c.podsOfWorkload(w), unreachable) {
 		return nil
+	}
+	if known := c.found(serviceCheck + ":" + subjectOf("services", at.Namespace, at.Name)); known != nil {
+		return known
 	}
 	message := "it does not exist, although an application names it, and " + subjectOfWorkload(w) + " has pods for it"
 	d := c.imply(serviceCheck).aboutObject("services", at.Namespace, at.Name).

@@ -33,8 +33,11 @@ const (
 // mixedVersions is the clue of the finding that the machines' versions differ.
 type mixedVersions struct{}
 
+// replaceCommand moves the local volumes of a node before it drains that node.
+const replaceCommand = "replace"
+
 // drainingCommands cordon a node, and stop its machine or its agent.
-var drainingCommands = []string{operation.Reboot, "replace", "remove"}
+var drainingCommands = []string{operation.Reboot, replaceCommand, "remove"}
 
 // hits reports whether the operation may stop a machine in any way. A restore stops all.
 func (o *Operation) hits(machine string) bool {
@@ -72,10 +75,23 @@ func (v *view) mayStopNode(n *node) bool {
 // mayStopServer reports whether the running operation explains why a server is not healthy.
 func (v *view) mayStopServer(s *server) bool {
 	o := v.Operation
-	if o == nil {
+	switch {
+	case o == nil:
 		return v.Maintenance
+	case o.hits(s.Name), o.Command == "":
+		return o.hits(s.Name)
+	case !s.hasVanished() || v.isUp(s.Name):
+		return true
 	}
-	return o.Command != "" || o.hits(s.Name) // a server that is lost with its node is a symptom of that node
+	// The command stops one machine at a time, so this one is not its own while it has cordoned another.
+	isOther := func(n *node) bool { return v.hasCordoned(n) && !n.hosts(s) }
+	return slices.Contains(drainingCommands, o.Command) && !slices.ContainsFunc(v.cordonedNodes, isOther)
+}
+
+// hosts reports whether a server is on the node's machine.
+func (n *node) hosts(s *server) bool {
+	hasAddress := func(a corev1.NodeAddress) bool { return strings.HasPrefix(s.Address, a.Address+":") }
+	return n.object.Name == s.Name || slices.ContainsFunc(wire.AddressesOf(n.object), hasAddress)
 }
 
 // hasCordoned reports whether a node's cordon is that of the running command.
@@ -128,10 +144,15 @@ func (c *chain) describeOperation(problems []*draft) {
 		end := c.end(d)
 		kind, machine, _ := strings.Cut(d.Subject, "/")
 		isMachine := kind == "node" || kind == "server"
+		if move, ok := d.clue.(*volumemove.Move); ok {
+			machine, isMachine = move.From, true
+		}
 		if isMachine && d.CausedBy == operationKey && !slices.Contains(machines, machine) {
 			machines = append(machines, machine)
 		}
-		isOutage := d.Key == nodeKey(machine) || (d.Namespace != "" && d.Rank != 0 && d.Rank <= rankDown)
+		lost, isServer := d.clue.(*server)
+		isLoss := d.Key == nodeKey(machine) || (isServer && lost.hasVanished())
+		isOutage := isLoss || (d.Namespace != "" && d.Rank != 0 && d.Rank <= rankDown)
 		if isOutage && end.Key != operationKey && end.Key != noLeaderKey && (!end.Planned || end.Check == operationCheck) {
 			end.Unrelated = true
 		}
@@ -265,9 +286,9 @@ func (c *chain) moveOf(claim name, pod *corev1.Pod) *draft {
 	d := c.imply(operationCheck).aboutObject(claimResource, claim.Namespace, claim.Name).add(Warning, message, remedy)
 	d.Planned = c.since(move.Since) < maintenanceTime
 	d.Effect = "no pod can use it meanwhile"
-	// `cluster replace` moves the volumes of the node that it has cordoned.
-	source := c.nodeByName[move.From]
-	c.attach(d, link{cause: c.operationIf(source != nil && c.hasCordoned(source))})
+	d.clue = move
+	byCommand := c.Operation != nil && c.Operation.Command == replaceCommand && c.Operation.precedes(move.Since)
+	c.attach(d, link{cause: c.operationIf(byCommand)})
 	return d
 }
 

@@ -135,6 +135,11 @@ func fillsDisk(s *State) {
 
 func deletesService(s *State) { s.Services, s.EndpointSlices = s.Services[:1], s.EndpointSlices[:1] }
 
+func expectsNoService(s *State) {
+	s.Controllers[1] = &Controller{Kind: "StatefulSet", Metadata: s.Controllers[1].Metadata, Spec: s.Controllers[1].Spec}
+	s.Pods[1].Spec.Containers = []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: 5432}}}}
+}
+
 const (
 	ofDatabase = "workload:statefulset/data/db"
 	ofNode     = ofDatabase + " node:node/w1"
@@ -157,6 +162,8 @@ var stories = map[string]story{
 	"the end of a reboot": {steps: steps(during("reboot"), returned("Completed")), chain: ofCommand},
 	"the drain of a replacement": {steps: steps(during("replace"), cordoned(time.Minute), evicted),
 		chain: ofCordon + " operation:cluster"},
+	"the move of a replacement": {steps: steps(during("replace"), moves, evicted),
+		chain: ofDatabase + " operation:pvc/data/files operation:cluster"},
 	"a drill": {steps: steps(during("", "w1"), powerCut), chain: ofCommand, remedy: "the drill's fault ends"},
 
 	"a power cut during a reboot":         {steps: steps(during("reboot"), powerCut), chain: ofNode, unrelated: true},
@@ -171,6 +178,7 @@ var stories = map[string]story{
 	"a full disk":                            {steps: steps(fillsDisk, namesDatabase), chain: "node-disk:node/w1:/data", remedy: "delete files"},
 	"a full disk that the site may not need": {steps: steps(fillsDisk)},
 	"a deleted Service":                      {steps: steps(deletesService, namesDatabase), chain: "service:service/data/db", remedy: "create the Service db"},
+	"one that only another tenant expects":   {steps: steps(deletesService, namesDatabase, expectsNoService)},
 	"one that nobody names":                  {steps: steps(deletesService)},
 	"a bad image":                            {steps: steps(failsToPull, namesDatabase), chain: ofDatabase, remedy: "check the image name"},
 	"that of another tenant":                 {steps: steps(failsToPull)},
@@ -261,6 +269,29 @@ func TestFirstStartIsNotBlamedOnACordon(t *testing.T) {
 		s.EndpointSlices = s.EndpointSlices[1:]
 		if got, _, _ := strings.Cut(outline(Judge(s)), ", "); got != want {
 			t.Errorf("for a workload that is %v old, got %s, want %s", created, got, want)
+		}
+	}
+}
+
+func TestCommandExplainsOnlyItsOwnServer(t *testing.T) {
+	const refused, silent = "dial tcp: connection refused", "dial tcp: i/o timeout"
+	for name, c := range map[string]struct {
+		steps   []func(*State)
+		detail  string
+		planned bool
+	}{
+		"an upgrade restarts it":          {steps(during("upgrade")), refused, true},
+		"a power cut during an upgrade":   {steps(during("upgrade")), silent, false},
+		"a reboot stops its machine":      {steps(during("reboot")), silent, true},
+		"a reboot is at another machine":  {steps(during("reboot"), cordoned(time.Minute)), silent, false},
+		"it is a drill's victim":          {steps(during("", "s1")), silent, true},
+		"a drill has hit another machine": {steps(during("", "s2")), silent, false},
+	} {
+		s := story{steps: c.steps}.state(t)
+		s.Status.Members[1] = wire.Member{Name: "s1", Role: wire.RoleVoter, Detail: c.detail}
+		f := findingWithKey(t, s, "server:server/s1")
+		if (f.CausedBy == operationKey) != c.planned || f.Planned != c.planned || f.Unrelated == c.planned {
+			t.Errorf("%s: %+v", name, f)
 		}
 	}
 }

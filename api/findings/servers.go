@@ -134,6 +134,9 @@ func unhealthyServer(v *view, c topic, s *server) *draft {
 	return c.add(Failed, silent, "check its machine's power; "+links+ifLostForGood(s.Name))
 }
 
+// hasVanished reports whether the server's machine gives no sign of life.
+func (s *server) hasVanished() bool { return s.down && !s.refuses() }
+
 // refuses reports whether the server's machine refuses connections to its port.
 func (s *server) refuses() bool {
 	return s.down && wire.ServerCause(s.Cause, s.Detail) == wire.CauseRefused
