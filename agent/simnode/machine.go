@@ -20,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/mounts"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	ingressproxy "github.com/shepherd-project/shepherd/agent/internal/proxy"
+	"github.com/shepherd-project/shepherd/agent/tree"
 )
 
 // heartbeatInterval and stopTimeout are those of a real agent.
@@ -177,7 +178,7 @@ func (m *Machine) PowerOff() error {
 	if err := errors.Join(mounts.Detach(m.runDir()), mounts.Detach(m.dataDir())); err != nil {
 		return err
 	}
-	return os.RemoveAll(m.runDir())
+	return tree.Remove(context.Background(), m.runDir())
 }
 
 // SetDiskFull fills or frees the disk, as far as the agent's measurements go. Its writes still succeed.

@@ -28,6 +28,7 @@ func main() {
 	first := flag.String("first", "", "host:port to call before anything else, once; the log says what came of it")
 	write := flag.String("write", "", "file to add lines to, without end; they show who else does")
 	fault := flag.String("fault", "", "fail or hang: what to do with requests for pages, from the start")
+	needs := flag.String("needs", "", "host:port to call for each page, which fails with 500 if that does")
 	flag.Parse()
 	if *write != "" {
 		go writeOn(*write)
@@ -35,12 +36,12 @@ func main() {
 	if *first != "" {
 		callFirst(*first)
 	}
-	if err := run(*addr, *fault); err != nil {
+	if err := run(*addr, *fault, *needs); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(addr, firstFault string) error {
+func run(addr, firstFault, needs string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	host, err := os.Hostname()
@@ -53,6 +54,10 @@ func run(addr, firstFault string) error {
 	fault.Store(firstFault)
 	mux.HandleFunc("POST /fault/{kind}", func(_ http.ResponseWriter, r *http.Request) { fault.Store(r.PathValue("kind")) })
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		if err := callNeeded(r.Context(), needs); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
 		switch fault.Load() {
 		case "fail":
 			w.WriteHeader(http.StatusInternalServerError)

@@ -30,6 +30,17 @@ func passOn(hear func(context.Context, *http.Request) (string, error)) http.Hand
 	}
 }
 
+// callNeeded calls the server without which no page works. name is "" if there is none.
+func callNeeded(ctx context.Context, name string) error {
+	if name == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	_, err := call(ctx, "", name)
+	return err
+}
+
 // callFirst tells the log what a call brings that is this program's first packet.
 func callFirst(name string) {
 	ctx, cancel := context.WithTimeout(context.Background(), firstPatience)
