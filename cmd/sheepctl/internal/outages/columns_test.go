@@ -21,13 +21,16 @@ type column struct {
 }
 
 var columns = []column{
-	{name: "stateless", namespace: "shop"},
 	{name: "local", members: 1, namespace: "shop"},
+	{name: "replicated-elsewhere", members: 1, namespace: "store", replicated: true},
+	{name: "members", members: 3, namespace: "shop"},
+}
+
+var moreColumns = []column{
+	{name: "stateless", namespace: "shop"},
 	{name: "local-elsewhere", members: 1, namespace: "store"},
 	{name: "local-probed", members: 1, namespace: "shop", probed: true},
 	{name: "replicated", members: 1, namespace: "shop", replicated: true},
-	{name: "replicated-elsewhere", members: 1, namespace: "store", replicated: true},
-	{name: "members", members: 3, namespace: "shop"},
 	{name: "cronjob", namespace: "shop", cron: true},
 }
 
@@ -103,6 +106,7 @@ func (c column) site() string {
 	}
 	return object("apps/v1", "Deployment", "shop", "web", fmt.Sprintf(`spec:
   replicas: %d
+  progressDeadlineSeconds: 60 # a release that never becomes Ready hurts nobody, and is reported only then
   selector: {matchLabels: {app: web}}
   template:
     metadata: {labels: {app: web}}
@@ -125,9 +129,10 @@ func ingress() string {
 }
 
 func (c column) database() string {
-	class := ""
+	class, env := "", password
 	if c.replicated {
 		class = "storageClassName: replicated,"
+		env += `, {name: PREALLOCATED, value: "true"}`
 	}
 	return object("apps/v1", "StatefulSet", c.namespace, "db", fmt.Sprintf(`spec:
   replicas: %d
@@ -145,7 +150,7 @@ func (c column) database() string {
       - {name: db, image: "db:1", command: [serve], env: [%s], volumeMounts: [{name: data, mountPath: /data}]}
   volumeClaimTemplates:
   - metadata: {name: data}
-    spec: {%s accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}`, c.members, password, class))
+    spec: {%s accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}`, c.members, env, class))
 }
 
 func (c column) databaseService() string {

@@ -10,5 +10,9 @@
 //	operations_test.go  the API requests of the commands that need SSH
 //	lab_test.go         the cluster; network_test.go has its network, and programs_test.go what its pods do
 //
-// scripts/tests has one cell of each row with real processes.
+// To run one cell, as root:
+//
+//	go test ./cmd/sheepctl/internal/outages -run '/^drain$/^local$'
+//
+// TestOutages in scripts/tests/lifecycle has one column with real processes.
 package outages

@@ -52,8 +52,11 @@ func (m *machine) countServing(namespace, service string) (count int) {
 			continue
 		}
 		for _, e := range slice.Endpoints {
-			_, host := m.reach(netip.MustParseAddr(e.Addresses[0]))
-			if ptr.Deref(e.Conditions.Ready, true) && host != nil && !host.IsDiskFull() {
+			process, host := m.reach(netip.MustParseAddr(e.Addresses[0]))
+			if !ptr.Deref(e.Conditions.Ready, true) || host == nil {
+				continue
+			}
+			if !host.IsDiskFull() || process.Env["PREALLOCATED"] != "" {
 				count++
 			}
 		}

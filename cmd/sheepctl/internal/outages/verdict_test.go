@@ -24,6 +24,17 @@ import (
 func TestEveryOutageGetsItsCause(t *testing.T) {
 	testenv.Long(t)
 	testenv.Root(t)
+	cross(t, columns)
+}
+
+//gate:release A cell takes about two CPU seconds.
+func TestEveryOutageGetsItsCauseInMoreColumns(t *testing.T) {
+	testenv.Long(t)
+	testenv.Root(t)
+	cross(t, moreColumns)
+}
+
+func cross(t *testing.T, columns []column) {
 	for _, r := range rows {
 		for _, col := range columns {
 			if r.fits != nil && !r.fits(col) {
