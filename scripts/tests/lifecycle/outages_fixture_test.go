@@ -134,7 +134,8 @@ func (o *outages) webClient() *http.Client {
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return o.laptop.Dial(ctx, network, clusterVIP+":80")
 	}
-	return &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: dial}}
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: dial}
+	return &http.Client{Timeout: 5 * time.Second, Transport: transport}
 }
 
 // awaitSite outlasts the longest backoff of a pod.
@@ -156,7 +157,8 @@ func (o *outages) problems() ([]checktest.Finding, error) {
 func describeRows(problems []checktest.Finding) string {
 	var text strings.Builder
 	for _, f := range problems {
-		fmt.Fprintf(&text, "\n%s %s (caused by %q): %s [%s]\n    %s", f.Status, f.Key, f.CausedBy, f.Message, f.Detail, f.Remedy)
+		fmt.Fprintf(&text, "\n%s %s (caused by %q): %s [%s]\n    %s",
+			f.Status, f.Key, f.CausedBy, f.Message, f.Detail, f.Remedy)
 	}
 	return text.String()
 }

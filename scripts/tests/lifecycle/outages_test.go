@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/scripts/internal/checktest"
 )
 
@@ -84,8 +85,8 @@ func (o *outages) reboot() {
 // drill wants the database in the report, and no advice about an address that is the VIP already.
 func (o *outages) drill() {
 	o.want = wanted{pattern: "drill.*" + o.victim.Name}
-	report, err := o.laptop.try("sheepctl drill --fault unplug --fault-duration 45s --interval 200ms --heal-timeout 3m " +
-		"--node " + o.victim.Name)
+	report, err := o.laptop.try("sheepctl drill --fault unplug --fault-duration 45s --interval 200ms " +
+		"--heal-timeout 3m --node " + o.victim.Name)
 	o.t.Log(report)
 	_, failure, failed := strings.Cut(report, shop+"/ stayed down")
 	failure, _, _ = strings.Cut(failure, "\n")
@@ -168,8 +169,8 @@ func (o *outages) move() {
 	o.want = wanted{pattern: "data-db-0 .*mov", mayPass: true}
 	o.laptop.ok("sheepctl volume move data-db-0 " + o.bystander().Name)
 	// The original is a finding until it is deleted.
-	o.laptop.ok(`sheepctl patch pv $(sheepctl get pv -o jsonpath='{.items[?(@.status.phase=="Released")].metadata.name}') \
-		-p '{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}'`)
+	original := o.laptop.ok(`sheepctl get pv -o jsonpath='{.items[?(@.status.phase=="Released")].metadata.name}'`)
+	o.laptop.ok(volumemove.EraseCommand(original))
 }
 
 func (o *outages) replace() {

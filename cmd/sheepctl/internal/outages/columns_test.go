@@ -16,6 +16,8 @@ type column struct {
 	replicated bool
 	// probed says that the site's pods are not Ready while they fail. Otherwise they stay Ready, and respond with 500.
 	probed bool
+	// unnamed says that the site reads the database's address from a Secret, so that its template names no Service.
+	unnamed bool
 	// cron runs a CronJob in place of a site.
 	cron bool
 }
@@ -30,6 +32,7 @@ var moreColumns = []column{
 	{name: "stateless", namespace: "shop"},
 	{name: "local-elsewhere", members: 1, namespace: "store"},
 	{name: "local-probed", members: 1, namespace: "shop", probed: true},
+	{name: "local-unnamed", members: 1, namespace: "shop", unnamed: true},
 	{name: "replicated", members: 1, namespace: "shop", replicated: true},
 	{name: "cronjob", namespace: "shop", cron: true},
 }
@@ -41,7 +44,7 @@ const (
 )
 
 func hasSite(c column) bool        { return !c.cron }
-func hasDatabase(c column) bool    { return c.members > 0 }
+func namesDatabase(c column) bool  { return c.members > 0 && !c.unnamed }
 func hasLocalVolume(c column) bool { return c.members > 0 && !c.replicated }
 
 // weakest is the prefix of the pods that the rows aim at. Those read the Secret.
@@ -77,6 +80,9 @@ func (c column) manifest() string {
 	if c.members > 0 {
 		parts = append(parts, c.database(), c.databaseService())
 	}
+	if c.unnamed {
+		parts = append(parts, object("v1", "Secret", "shop", "address", "stringData: {url: "+c.databaseURL()+"}"))
+	}
 	return strings.Join(append(parts, c.site(), siteService(), ingress()), "")
 }
 
@@ -91,15 +97,22 @@ func (c column) secret() string {
 	return object("v1", "Secret", c.namespace, secret, "stringData: {password: x}")
 }
 
+func (c column) databaseURL() string {
+	host := "db"
+	if c.namespace != "shop" {
+		host += "." + c.namespace + ".svc.cluster.local"
+	}
+	return `"postgres://shop@` + host + `:5432/shop"`
+}
+
 func (c column) site() string {
 	env, probe := password, ""
 	if c.members > 0 {
-		host := "db"
-		if c.namespace != "shop" {
-			host += "." + c.namespace + ".svc.cluster.local"
+		source := "value: " + c.databaseURL()
+		if c.unnamed {
+			source = "valueFrom: {secretKeyRef: {name: address, key: url}}"
 		}
-		const variables = `{name: DATABASE_URL, value: "postgres://shop@%s:5432/shop"}, {name: QUORUM, value: "%d"}`
-		env = fmt.Sprintf(variables, host, c.members/2+1)
+		env = fmt.Sprintf(`{name: DATABASE_URL, %s}, {name: QUORUM, value: "%d"}`, source, c.members/2+1)
 	}
 	if c.probed {
 		probe = "readinessProbe: {exec: {command: [check]}, periodSeconds: 3},"
@@ -117,7 +130,8 @@ func (c column) site() string {
 }
 
 func siteService() string {
-	return object("v1", "Service", "shop", "front", "spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}")
+	const spec = "spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}"
+	return object("v1", "Service", "shop", "front", spec)
 }
 
 func ingress() string {

@@ -52,7 +52,8 @@ func (l *lab) command(work func(), name string, args ...string) {
 	renewals.Go(func() {
 		for backoff.Sleep(renewing, 10*time.Second) {
 			patch := fmt.Appendf(nil, `{"spec":{"renewTime":%q}}`, time.Now().UTC().Format(metav1.RFC3339Micro))
-			_, _ = leases.Patch(renewing, lease.Name, types.MergePatchType, patch, metav1.PatchOptions{}) // servers restart
+			// It fails while a server restarts.
+			_, _ = leases.Patch(renewing, lease.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 		}
 	})
 	work()
@@ -75,7 +76,8 @@ func (c *cell) reboot(m *machine, whileOff func()) {
 	c.command(func() {
 		plan := c.drainOf(m.name)
 		c.cordon(m.name, manager, "true")
-		c.evict(m.name, slices.DeleteFunc(plan.Pods, func(pod string) bool { return slices.Contains(plan.Staying(), pod) }))
+		stays := func(pod string) bool { return slices.Contains(plan.Staying(), pod) }
+		c.evict(m.name, slices.DeleteFunc(plan.Pods, stays))
 		m.shutDown()
 		whileOff()
 		m.powerOn()
@@ -140,7 +142,7 @@ func (c *cell) replace(m *machine, halfway func()) {
 }
 
 func (l *lab) volumes() *volumes.Client {
-	return &volumes.Client{API: l.api.CoreV1(), Namespace: metav1.NamespaceDefault, Out: io.Discard, Progress: io.Discard}
+	return &volumes.Client{API: l.api.CoreV1(), Namespace: "default", Out: io.Discard, Progress: io.Discard}
 }
 
 func (c *cell) volumeName() string {

@@ -40,7 +40,7 @@ var rows = []row{
 	{name: "bad-release", run: badRelease},
 	{name: "deleted-secret", run: deletedSecret},
 	{name: "deleted-service", run: deletedService, fits: hasSite},
-	{name: "deleted-database-service", run: deletedDatabaseService, fits: hasDatabase},
+	{name: "deleted-database-service", run: deletedDatabaseService, fits: namesDatabase},
 	{name: "power-cut-in-upgrade", run: func(c *cell) { c.upgrade(nil, func() { powerCut(c) }) }},
 	{name: "bad-release-in-reboot", run: func(c *cell) { c.reboot(c.bystander(), func() { badRelease(c) }) }},
 }
