@@ -80,7 +80,15 @@ func (o *outages) runRow(name string, run func()) {
 	run()
 	o.awaitSite()
 	o.poll("no finding remains", o.checkNoNews)
-	o.poll("the history names the cause", o.checkHistory)
+	var incidents []history.Incident
+	o.poll("the incidents end", func() (err error) {
+		incidents, err = o.troubles()
+		if slices.ContainsFunc(incidents, func(in history.Incident) bool { return in.End.IsZero() }) {
+			return errors.New("one lasts")
+		}
+		return err
+	})
+	o.checkIncidents(incidents)
 	o.t.Logf("%s: after %v, the history has:\n%s", name, time.Since(o.began).Round(time.Second), o.timeline())
 }
 
@@ -188,8 +196,8 @@ func (o *outages) awaitOutage(remedy string) (first checktest.Finding, named boo
 		return nil
 	})
 	o.poll("the history has the outage", func() error {
-		incidents, err := o.troubles()
-		if !slices.ContainsFunc(incidents, hasOpenSite) {
+		report, err := o.history()
+		if !slices.ContainsFunc(report.Events, isOpenOutage) {
 			return errors.Join(err, errors.New(o.timeline()))
 		}
 		return nil
@@ -199,10 +207,10 @@ func (o *outages) awaitOutage(remedy string) (first checktest.Finding, named boo
 
 func isFailedSite(f checktest.Finding) bool { return f.Subject == "host/"+shop && f.Status == "failed" }
 
-func hasOpenSite(in history.Incident) bool {
-	return slices.ContainsFunc(append(in.Details, in.Cause), func(e history.Event) bool {
-		return e.Subject == "host/"+shop && e.End.IsZero()
-	})
+func isOpenOutage(e history.Event) bool { return e.Subject == "host/"+shop && e.End.IsZero() }
+
+func hasSite(in history.Incident) bool {
+	return in.Cause.Subject == "host/"+shop || slices.Contains(in.Affected, "host/"+shop)
 }
 
 func (o *outages) checkFirst(problems []checktest.Finding, remedy string) error {
@@ -252,16 +260,20 @@ func (o *outages) isBackground(check, subject, status string) bool {
 	})
 }
 
-// troubles returns the incidents of this row that have a problem.
-func (o *outages) troubles() ([]history.Incident, error) {
-	var report history.Report
+func (o *outages) history() (report history.Report, err error) {
 	out, err := o.laptop.try("sheepctl history -o json")
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &report)
 	}
+	return report, err
+}
+
+// troubles returns the incidents of this row that have a problem.
+func (o *outages) troubles() ([]history.Incident, error) {
+	report, err := o.history()
 	return slices.DeleteFunc(report.Incidents, func(in history.Incident) bool {
 		isNew := func(e history.Event) bool {
-			early := e.Start.Before(o.began.Truncate(time.Second))
+			early := e.Start.Before(o.began)
 			return !early && !o.isBackground(e.Check, e.Subject, string(e.Status))
 		}
 		return in.Status == "ok" || !slices.ContainsFunc(append(in.Details, in.Cause), isNew)
@@ -277,24 +289,19 @@ func (o *outages) timeline() string {
 	return events
 }
 
-func (o *outages) checkHistory() error {
-	incidents, err := o.troubles()
-	if err != nil {
-		return err
-	}
+func (o *outages) checkIncidents(incidents []history.Incident) {
 	for _, in := range incidents {
 		e := in.Cause
 		if !matches(o.want.pattern, e.Subject+" "+e.Message+" "+e.Detail) {
-			return fmt.Errorf("the cause of an incident does not match /%s/: %s", o.want.pattern, e.Message)
-		}
-		if in.End.IsZero() {
-			return fmt.Errorf("an incident has not ended: %s", e.Message)
+			o.wrong("the cause of an incident does not match /%s/: %s: %s", o.want.pattern, e.Subject, e.Message)
 		}
 	}
-	if len(incidents) > max(o.want.times, 1) || len(incidents) == 0 && !o.want.mayPass {
-		return fmt.Errorf("%d incidents have a problem", len(incidents))
+	if len(incidents) > max(o.want.times, 1) {
+		o.wrong("%d incidents have a problem", len(incidents))
 	}
-	return nil
+	if !o.want.mayPass && !slices.ContainsFunc(incidents, hasSite) {
+		o.wrong("no incident has the site's outage")
+	}
 }
 
 // bystander returns the worker that is not the victim.

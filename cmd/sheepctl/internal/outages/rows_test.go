@@ -28,6 +28,8 @@ var rows = []row{
 	{name: "drain", run: drain},
 	{name: "shutdown", run: func(c *cell) { shutDown(c, 1) }},
 	{name: "shutdown-twice", run: func(c *cell) { shutDown(c, 2) }},
+	{name: "shutdown-long", run: shutDownLong, fits: hasLocalVolume},
+	{name: "shutdown-after-drills", run: shutDownAfterDrills, fits: hasLocalVolume},
 	{name: "reboot", run: reboot},
 	{name: "upgrade", run: upgrade, servers: 3},
 	{name: "replace", run: replace},
@@ -72,6 +74,31 @@ func shutDown(c *cell, times int) {
 		c.followWords(c.examineLasting(), switchOn, c.victim.powerOn)
 		c.awaitNode(c.victim.name)
 	}
+}
+
+// shutDownLong looks again and again while a pod of the site is replaced, because the victim had that one too.
+func shutDownLong(c *cell) {
+	c.cause = cause{what: c.victim.name, how: `shut`}
+	c.sheepctl("scale", "deployment/web", "-n", "shop", "--replicas=3")
+	c.await("the victim has a pod of the site", func() bool { return slices.Contains(c.runningOn("web-"), c.victim) })
+	c.victim.shutDown()
+	first := c.examineLasting()
+	for range 16 {
+		time.Sleep(5 * time.Second)
+		c.examine()
+	}
+	c.followWords(first, switchOn, c.victim.powerOn)
+}
+
+// shutDownAfterDrills wants an incident of its own for a third outage, although the same findings return.
+func shutDownAfterDrills(c *cell) {
+	for range 2 {
+		unplugDrill(c)
+		c.awaitNoFinding()
+	}
+	c.began = time.Now()
+	c.downFor.Store(0)
+	shutDown(c, 1)
 }
 
 func reboot(c *cell) {

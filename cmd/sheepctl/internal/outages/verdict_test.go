@@ -291,7 +291,7 @@ func (c *cell) typeRemedy(f *findings.Finding, undo func()) {
 		c.Errorf("remedy: it has no command that changes anything: %s", f.Remedy)
 	} else if err := c.typeCommand(args); err != nil {
 		c.Errorf("remedy: its command fails: %v\n%s", err, f.Remedy)
-	} else if !c.recovers() {
+	} else if !within(recoveryTime, c.worksAsFarAsPossible) {
 		c.Errorf("remedy: the outage goes on after `sheepctl %s`: %s", strings.Join(args, " "), f.Remedy)
 	} else {
 		return
@@ -316,6 +316,12 @@ func firstChange(remedy string) []string {
 		}
 	}
 	return nil
+}
+
+// worksAsFarAsPossible excuses a missing pod while other work keeps a machine off.
+func (c *cell) worksAsFarAsPossible() bool {
+	oneIsOff := slices.ContainsFunc(c.allMachines(), func(m *machine) bool { return !m.IsOn() })
+	return !c.isDown() && (oneIsOff || !c.lacksPods())
 }
 
 func (c *cell) recovers() bool { return within(recoveryTime, func() bool { return !c.suffers() }) }
