@@ -32,6 +32,7 @@ type chain struct {
 
 	podsByWorkload     map[string][]*corev1.Pod // by key
 	workloadsByService map[name][]*Workload
+	fullDisks          map[string]*draft // by the namespace of their claims
 	movesByClaim       map[name]*volumemove.Move
 	casualties         *casualties
 }
@@ -91,6 +92,8 @@ func (c *chain) directCause(d *draft) link {
 		return c.behindWorkload(d, clue)
 	case *node:
 		return link{cause: c.behindNode(clue)}
+	case cannotStartPods:
+		return link{cause: c.fullDisk(clue.node, c.dataDisk(clue.node))}
 	case *server:
 		return link{cause: c.operationIf(c.mayStopServer(clue))}
 	case mixedVersions:

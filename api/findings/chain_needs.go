@@ -84,12 +84,15 @@ func (c *chain) behindDependent(app dependent) link {
 	var suspect *draft
 	for _, k := range slices.Concat(near[:min(len(near), maxCandidates)], all.byPlatform) {
 		switch {
-		case isOwn(k) && k.Ready == 0:
+		case isOwn(k) && (k.Ready == 0 || k.Cause == nil): // only a lost member may explain the errors of the others
 		case slices.ContainsFunc(app.onsets, func(e workload.Errors) bool { return k.beganWith(app, e) }):
 			return link{cause: k.finding, needed: true}
 		case len(app.onsets) == 0 && k.Namespace == app.namespace && k.back.IsZero() && !isOwn(k):
 			suspect = cmp.Or(suspect, k.finding)
 		}
+	}
+	if full := c.fullDiskIn(app.namespace); full != nil && !app.released {
+		return link{cause: full, needed: true}
 	}
 	if suspect != nil {
 		return link{cause: suspect, needed: true, suspect: true}
@@ -123,6 +126,35 @@ func (c *chain) behindNames(app dependent, w *Workload) *draft {
 			if full := c.fullClaimOfWorkload(needed); full != nil && !app.released {
 				return full
 			}
+		}
+	}
+	return nil
+}
+
+// fullDiskIn returns the finding about a disk that takes no more writes, and has a claim of the namespace.
+func (c *chain) fullDiskIn(namespace string) *draft {
+	if c.fullDisks == nil {
+		c.fullDisks = map[string]*draft{}
+		for _, claim := range c.Claims {
+			m := c.measurements()[nameOf(claim)]
+			if m.ClaimUsage != nil && c.fullDisks[claim.Namespace] == nil {
+				c.fullDisks[claim.Namespace] = c.fullDisk(m.node.object.Name, m.Disk)
+			}
+		}
+	}
+	return c.fullDisks[namespace]
+}
+
+// fullDisk returns the finding about a node's disk if no space is left on it, or else nil.
+func (c *chain) fullDisk(node, path string) *draft {
+	const full = 99 // percent
+	usage := c.Usage[node]
+	if usage.NodeUsage == nil {
+		return nil
+	}
+	for _, disk := range usage.Disks {
+		if disk.Path == path && max(percent(disk.Bytes), percent(disk.Inodes)) >= full {
+			return c.found(nodeDiskKey(node, path))
 		}
 	}
 	return nil

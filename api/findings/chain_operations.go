@@ -47,6 +47,12 @@ func (o *Operation) hits(machine string) bool {
 
 func (o *Operation) precedes(t time.Time) bool { return t.IsZero() || o.Since.Sub(t) <= statusLag }
 
+// mayChangeVoters reports whether the running operation may add or remove servers.
+func (v *view) mayChangeVoters() bool {
+	keepsVoters := []string{"", operation.Reboot, operation.Upgrade}
+	return v.Maintenance && (v.Operation == nil || !slices.Contains(keepsVoters, v.Operation.Command))
+}
+
 func (v *view) isUpgrading() bool {
 	return v.Operation != nil && (v.Operation.Command == operation.Upgrade || v.Operation.Command == "up")
 }
@@ -57,10 +63,12 @@ func (v *view) mayStopNode(n *node) bool {
 	switch {
 	case o == nil:
 		return v.Maintenance
+	case o.Command == "":
+		_, shutDown := n.shutdown() // which no drill does
+		lostLater := n.down && !o.Until.IsZero() && lossesOfNode(n)[0].noticed.Sub(o.Until) > statusLag
+		return o.hits(n.object.Name) && !shutDown && !lostLater
 	case o.hits(n.object.Name):
 		return true
-	case o.Command == "":
-		return false
 	}
 	if slices.Contains(drainingCommands, o.Command) {
 		at, shutDown := n.shutdown()
@@ -123,7 +131,7 @@ func (c *chain) operationIf(explains bool) *draft {
 		return known
 	}
 	what := "a drill"
-	remedy := "wait until the drill's fault ends by itself"
+	remedy := "wait, because a drill's fault ends by itself"
 	if o.Command != "" {
 		what = fmt.Sprintf("`sheepctl cluster %.20s`", o.Command)
 		remedy = "wait until " + what + " has ended"
@@ -232,9 +240,9 @@ func (c *chain) behindStart(pod *corev1.Pod) *draft {
 	return nil
 }
 
-// existedAt is false if a pod's workload is newer, so that the pod belongs to its first start.
+// existedAt is false if a pod's release is newer. Then a rollout has started the pod.
 func (c *chain) existedAt(pod *corev1.Pod, t time.Time) bool {
-	return c.workloads.Created(pod).Before(t)
+	return c.workloads.Released(pod).Before(t)
 }
 
 // mayHaveLeft reports whether a pod may have replaced one that had to leave a node after that time. A drain may

@@ -164,7 +164,7 @@ var stories = map[string]story{
 		chain: ofCordon + " operation:cluster"},
 	"the move of a replacement": {steps: steps(during("replace"), moves, evicted),
 		chain: ofDatabase + " operation:pvc/data/files operation:cluster"},
-	"a drill": {steps: steps(during("", "w1"), powerCut), chain: ofCommand, remedy: "the drill's fault ends"},
+	"a drill": {steps: steps(during("", "w1"), powerCut), chain: ofCommand, remedy: "a drill's fault ends"},
 
 	"a power cut during a reboot":         {steps: steps(during("reboot"), powerCut), chain: ofNode, unrelated: true},
 	"its end":                             {steps: steps(during("reboot"), returned("ContainerStatusUnknown")), chain: ofNode, unrelated: true},
@@ -172,6 +172,12 @@ var stories = map[string]story{
 	"a drain during an upgrade":           {steps: steps(during("upgrade"), cordoned(time.Minute), evicted), chain: ofCordon, unrelated: true},
 	"a drain before a reboot":             {steps: steps(during("reboot"), cordoned(time.Hour), evicted), chain: ofCordon, unrelated: true},
 	"a power cut beside a drill's victim": {steps: steps(during("", "w0"), powerCut), chain: ofNode, unrelated: true},
+
+	"a shutdown after a drill": {steps: steps(during("", "w1"), shutDown), chain: ofNode, unrelated: true},
+	"a power cut after a drill": {
+		steps: steps(during("", "w1"), powerCut, func(s *State) { s.Operation.Until = now.Add(-80 * time.Second) }),
+		chain: ofNode, unrelated: true,
+	},
 
 	"a move":                                 {steps: steps(moves, evicted), chain: ofDatabase + " operation:pvc/data/files", remedy: "--cancel"},
 	"a missing volume":                       {steps: steps(losesDirectory), chain: ofDatabase + " claim:pvc/data/files", remedy: "mount its disk"},

@@ -20,8 +20,12 @@ const (
 	remedySeparator = ". Remedy: "
 	// conditionShutdown is the problem with which an agent announces the shutdown of its machine. The next agent
 	// removes it.
-	conditionShutdown corev1.NodeConditionType = "NodeShutdown"
+	conditionShutdown    corev1.NodeConditionType = "NodeShutdown"
+	conditionCannotStart corev1.NodeConditionType = "CannotStartPods"
 )
+
+// cannotStartPods is the clue of the finding about conditionCannotStart.
+type cannotStartPods struct{ node string }
 
 // badConditions are the standard conditions that must not be true, with their remedies.
 var badConditions = map[corev1.NodeConditionType]string{
@@ -133,10 +137,13 @@ func judgeConditions(v *view, out *results, n *node) {
 			cause, remedy, _ := strings.Cut(condition.Message, remedySeparator)
 			causedBy := v.downKey(n.object.Name)
 			if causedBy == "" && condition.Type == corev1.NodeDiskPressure {
-				causedBy = fullDiskKey(v, n.object.Name)
+				causedBy = nodeDiskKey(n.object.Name, v.dataDisk(n.object.Name))
 			}
-			c.variant(string(condition.Type)).causedBy(causedBy).
+			f := c.variant(string(condition.Type)).causedBy(causedBy).
 				quote(Failed, string(condition.Type), cause, cmp.Or(remedy, badConditions[condition.Type], agentLog))
+			if condition.Type == conditionCannotStart {
+				f.clue = cannotStartPods{n.object.Name}
+			}
 		}
 	}
 	if len(out.found) == before {

@@ -82,7 +82,7 @@ func checkQuorum(v *view, out *results) {
 		f.Rank, f.Effect = rankDown, noLeaderEffect
 	case voters < 3:
 		f := c.variant("few").add(Warning, text+": losing one stops the cluster", "add servers until there are three, with `sheepctl cluster up`")
-		f.Effect, f.Planned = fragile, v.Maintenance
+		f.Effect, f.Planned = fragile, v.mayChangeVoters()
 	case healthy <= voters/2+1:
 		c.variant("degraded").causedBy(v.firstDownServer()).add(Warning, text+": losing another stops the cluster", "repair the unhealthy servers").Effect = fragile
 	default:

@@ -60,6 +60,8 @@ type failingPath struct {
 	path string // as the user wrote it
 	errorCount
 	endpoints []string
+	// doubted endpoints have too few errors to count, but hardly a success.
+	doubted []string
 	aftermath
 }
 
@@ -110,6 +112,8 @@ func failingPaths(v *view, s *site) (failing []failingPath) {
 			if count := endpoints[endpoint]; 5*count.Errors >= worst { // the others have only stray errors
 				p.add(count.Failure)
 				p.endpoints = append(p.endpoints, endpoint)
+			} else if count.total() {
+				p.doubted = append(p.doubted, endpoint)
 			}
 		}
 		if !p.alarming() {
@@ -132,13 +136,29 @@ type suspects struct {
 	downKey string
 }
 
+func addressesOf(endpoints []string) map[string]bool {
+	addresses := map[string]bool{}
+	for _, endpoint := range endpoints {
+		if address, err := netip.ParseAddrPort(endpoint); err == nil { // "" is the proxy itself
+			addresses[address.Addr().String()] = true
+		}
+	}
+	return addresses
+}
+
 // suspectsOf names only pods of the site's own namespace.
 func suspectsOf(v *view, s *site, p failingPath) (found suspects) {
-	failing := map[string]bool{}
-	for _, endpoint := range p.endpoints {
-		if address, err := netip.ParseAddrPort(endpoint); err == nil { // "" is the proxy itself
-			failing[address.Addr().String()] = true
+	failing, doubted := addressesOf(p.endpoints), addressesOf(p.doubted)
+	// works is false for a pod that may only have had no request yet.
+	works := func(e *discoveryv1.Endpoint) bool {
+		if !ptr.Deref(e.Conditions.Ready, true) || (len(e.Addresses) > 0 && doubted[e.Addresses[0]]) {
+			return false
 		}
+		if e.TargetRef == nil {
+			return true
+		}
+		pod := v.pod(s.Namespace, e.TargetRef.Name)
+		return pod == nil || v.since(readyChange(pod)) >= errorLife
 	}
 	var hit []*discoveryv1.Endpoint
 	for _, slice := range v.EndpointSlices {
@@ -150,7 +170,7 @@ func suspectsOf(v *view, s *site, p failingPath) (found suspects) {
 			e := &slice.Endpoints[i]
 			if len(e.Addresses) > 0 && failing[e.Addresses[0]] && e.TargetRef != nil {
 				hit = append(hit, e)
-			} else if ptr.Deref(e.Conditions.Ready, true) {
+			} else if works(e) {
 				others = true
 			}
 		}

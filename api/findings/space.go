@@ -139,10 +139,10 @@ func largeClaims(disk wire.DiskUsage, claims []wire.ClaimUsage) (clauses []strin
 	return clauses
 }
 
-// fullDiskKey is the key that a finding about the disk of a node's data directory would have, or "".
-func fullDiskKey(v *view, node string) string {
+// dataDisk returns the path of the disk that has a node's data directory, or "".
+func (v *view) dataDisk(node string) string {
 	if usage := v.Usage[node]; usage.NodeUsage != nil && len(usage.Disks) > 0 {
-		return nodeDiskKey(node, usage.Disks[0].Path)
+		return usage.Disks[0].Path
 	}
 	return ""
 }

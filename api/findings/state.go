@@ -90,7 +90,8 @@ type Operation struct {
 	Command string
 	// Victims are the servers and nodes that a drill's fault hits. Without them it may hit any.
 	Victims []string
-	Since   time.Time
+	// Since is when it began, and Until when a drill's fault ends. Both may be zero.
+	Since, Until time.Time
 }
 
 // Usage is what an agent has last said about its node's CPU, memory, disks and claims.

@@ -43,7 +43,7 @@ func (srv *instance) runningOperation(now time.Time, aftermath time.Duration) *f
 		aftermath = 0
 	}
 	if fault, active := srv.faults.ActiveWithin(aftermath); active {
-		return &findings.Operation{Victims: fault.Victims, Since: fault.Since}
+		return &findings.Operation{Victims: fault.Victims, Since: fault.Since, Until: fault.Until}
 	}
 	return command
 }

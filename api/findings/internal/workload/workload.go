@@ -154,10 +154,10 @@ func (r Result) Named(c *Controller) *Workload {
 	return nil
 }
 
-// Created returns when the workload of a pod was created, or else the pod.
-func (r Result) Created(p *corev1.Pod) time.Time {
+// Released returns when the workload of a pod got its latest revision, or else when the pod was created.
+func (r Result) Released(p *corev1.Pod) time.Time {
 	if t := r.survey.owner(p.Namespace, p.OwnerReferences); t != nil {
-		return t.created
+		return later(t.created, t.released)
 	}
 	return p.CreationTimestamp.Time
 }

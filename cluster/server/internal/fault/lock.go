@@ -47,8 +47,8 @@ func (in *Injector) unlocked() (*fsm.Object, error) {
 // Recent describes a fault that is active, or has just ended.
 type Recent struct {
 	// Since is zero, and Victims is empty, if they are not known. Victims has servers and nodes.
-	Since   time.Time
-	Victims []string
+	Since, Until time.Time
+	Victims      []string
 }
 
 // ActiveWithin returns the fault that is active, or was less than that long ago.
@@ -58,8 +58,8 @@ func (in *Injector) ActiveWithin(d time.Duration) (_ Recent, active bool) {
 	if stored := view.Get(lockKey); stored == nil || json.Unmarshal(stored.Data, &held) != nil {
 		return Recent{}, false
 	}
-	end := held.Until.Add(view.Steps().Offset - held.Offset + d)
-	return Recent{held.Since, held.Victims}, in.Node.Now().Before(end)
+	until := held.Until.Add(view.Steps().Offset - held.Offset)
+	return Recent{held.Since, until, held.Victims}, in.Node.Now().Before(until.Add(d))
 }
 
 // victims names the servers and nodes that a fault hits.

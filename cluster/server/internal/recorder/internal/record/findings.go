@@ -131,7 +131,7 @@ func (r *Record) beginFinding(now time.Time, f findings.Finding, cause string) *
 	case last == nil:
 	case !last.End.After(r.first) && now.Sub(r.first) <= warmUp:
 		e = last
-	case last.predecessors+1 >= flapEvents && r.keyOf(last.CausedBy) == r.keyOf(cause):
+	case last.predecessors+1 >= flapEvents && r.lastCause(last.CausedBy) == r.lastCause(cause):
 		e = last
 		e.Repeats++
 	default:
@@ -142,10 +142,16 @@ func (r *Record) beginFinding(now time.Time, f findings.Finding, cause string) *
 	return e
 }
 
-// keyOf returns "" if there is no event with that ID.
-func (r *Record) keyOf(id string) string {
-	if e := r.events[id]; e != nil {
-		return e.Key
+// lastCause returns the key and the phase at the end of an event's chain of causes. Both are "" if there is no
+// event with that ID.
+func (r *Record) lastCause(id string) (last [2]string) {
+	const longestChain = 16
+	for range longestChain {
+		e := r.events[id]
+		if e == nil {
+			break
+		}
+		last, id = [2]string{e.Key, e.Phase}, e.CausedBy
 	}
-	return ""
+	return last
 }
