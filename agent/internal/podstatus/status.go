@@ -193,7 +193,25 @@ func (r *Report) containerStatus(c *corev1.Container, before *corev1.ContainerSt
 		}
 		s.State.Waiting = w
 	}
+	s.State.Terminated = r.limitMessage(s.State.Terminated)
+	s.LastTerminationState.Terminated = r.limitMessage(s.LastTerminationState.Terminated)
 	return s
+}
+
+// podMessageBytes limits the termination messages of a pod. Each container gets an equal part, which shrinks when an
+// ephemeral container is added.
+const podMessageBytes = 12 << 10
+
+// limitMessage returns a copy if the message is too long. end may be nil.
+func (r *Report) limitMessage(end *corev1.ContainerStateTerminated) *corev1.ContainerStateTerminated {
+	spec := &r.Pod.Spec
+	limit := podMessageBytes / max(len(spec.InitContainers)+len(spec.Containers)+len(spec.EphemeralContainers), 1)
+	if end == nil || len(end.Message) <= limit {
+		return end
+	}
+	short := *end
+	short.Message = end.Message[:limit]
+	return &short
 }
 
 // Terminated returns the status of the container's exit.

@@ -180,3 +180,16 @@ func TestPropagatingMountIsNotRecursivelyReadOnly(t *testing.T) {
 		t.Error(*got[0].RecursiveReadOnly, *got[1].RecursiveReadOnly)
 	}
 }
+
+func TestEphemeralContainersShareTheMessageLimit(t *testing.T) {
+	pod := twoContainers(corev1.RestartPolicyAlways)
+	ended := Container{View: podplan.Container{State: runtime.Exited}, Message: strings.Repeat("x", 4096)}
+	ended.Last = ended.Terminated()
+	for _, want := range []int{4096, 3072} {
+		s := reportOf(pod, map[string]Container{"i": ended}).InitContainerStatuses[0]
+		if got, last := len(s.State.Terminated.Message), len(s.LastTerminationState.Terminated.Message); got != want || last != want {
+			t.Errorf("the messages have %d and %d bytes, want %d", got, last, want)
+		}
+		pod.Spec.EphemeralContainers = []corev1.EphemeralContainer{{}}
+	}
+}

@@ -24,19 +24,9 @@ const (
 	logTailTimeout = 5 * time.Second
 )
 
-// podMessageBytes limits the termination messages of a pod. Each container gets an equal part.
-const podMessageBytes = 12 << 10
-
-// terminationMessage returns the message for the status of a container that has exited.
-func (w *worker) terminationMessage(pod *corev1.Pod, rc *runtime.ContainerStatus) string {
-	text := w.messageOrLogTail(pod, rc)
-	containers := len(pod.Spec.InitContainers) + len(pod.Spec.Containers) + len(pod.Spec.EphemeralContainers)
-	return text[:min(len(text), podMessageBytes/max(containers, 1))]
-}
-
-// messageOrLogTail returns the container's termination message, or its log tail after a failure
+// terminationMessage returns the container's termination message, or its log tail after a failure
 // if its policy asks for that.
-func (w *worker) messageOrLogTail(pod *corev1.Pod, rc *runtime.ContainerStatus) string {
+func (w *worker) terminationMessage(pod *corev1.Pod, rc *runtime.ContainerStatus) string {
 	text := w.readTerminationLog(pod, rc)
 	if text != "" || rc.ExitCode == 0 || !fallsBackToLogs(pod, rc.Name) {
 		return text
