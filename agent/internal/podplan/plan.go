@@ -33,6 +33,12 @@ func Resumes(pod *corev1.Pod) bool {
 	return pod.Spec.RestartPolicy == corev1.RestartPolicyAlways || pod.Spec.RestartPolicy == ""
 }
 
+// RestartsUnhealthy reports whether an app container runs again after a failed probe has stopped it, whatever its
+// exit code is. A program that hangs may well exit with 0 on SIGTERM, and has not done its work.
+func RestartsUnhealthy(pod *corev1.Pod, c *corev1.Container) bool {
+	return restartPolicy(pod, c, false) != corev1.RestartPolicyNever
+}
+
 // shouldRestart applies the container's restart rules, and its restart policy if no rule matches.
 func shouldRestart(pod *corev1.Pod, c *corev1.Container, init bool, exitCode int) bool {
 	for _, rule := range c.RestartPolicyRules {

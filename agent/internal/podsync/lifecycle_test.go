@@ -70,6 +70,29 @@ func TestLivenessFailureRunsPreStop(t *testing.T) {
 	})
 }
 
+// A container that exits with 0 on SIGTERM has not completed.
+func TestUnhealthyContainerRestartsWhateverItsExitCode(t *testing.T) {
+	for policy, restarts := range map[corev1.RestartPolicy]int32{corev1.RestartPolicyOnFailure: 1, corev1.RestartPolicyNever: 0} {
+		onNode(t, func(n *node) {
+			var failures atomic.Int32
+			n.runtime.exec = func(context.Context, string, string) int {
+				if failures.Add(1) == 1 {
+					return 1
+				}
+				return 0
+			}
+			pod := agenttest.Pod("a")
+			pod.Spec.RestartPolicy, pod.Spec.Containers[0].LivenessProbe = policy, execProbe("alive")
+			pod.Spec.Containers[0].LivenessProbe.FailureThreshold = 1
+			n.run(pod)
+			got := n.after(time.Minute).Status
+			if got.ContainerStatuses[0].RestartCount != restarts || (got.Phase == corev1.PodRunning) != (restarts > 0) {
+				t.Errorf("%s: status %+v", policy, got)
+			}
+		})
+	}
+}
+
 // The pod IP is reported first, because the policies of other nodes need it.
 func TestAddressIsToldFirst(t *testing.T) {
 	onNode(t, func(n *node) {

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/podplan"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 	"github.com/shepherd-project/shepherd/agent/probe"
 	"github.com/shepherd-project/shepherd/agent/runtime"
@@ -144,6 +145,9 @@ func (w *worker) killUnhealthy(pod *corev1.Pod, spec *corev1.Container, s probe.
 	wait := podspec.GracePeriod(pod)
 	if s.Grace != nil {
 		wait = time.Duration(*s.Grace) * time.Second
+	}
+	if podplan.RestartsUnhealthy(pod, spec) {
+		w.container(spec.Name).replace = true
 	}
 	w.stopOne(pod, spec, wait, fmt.Sprintf("Container %s failed %s probe, will be restarted", spec.Name, strings.ToLower(string(s.Kind))))
 }

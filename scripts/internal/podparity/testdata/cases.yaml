@@ -180,6 +180,14 @@
 - name: failed-hook
   plans: {web: {fails: postStart}}
   pod: {spec: {restartPolicy: Never, containers: [{name: web, lifecycle: {postStart: {exec: {command: [/inspector, "@postStart"]}}}}]}}
+- name: unhealthy-and-graceful # it exits with 0 when its liveness probe has failed
+  plans: {web: {attempts: [-1, -1], fails: liveness}}
+  pod:
+    spec:
+      restartPolicy: OnFailure
+      containers:
+      - name: web
+        livenessProbe: {exec: {command: [/inspector, "@liveness"]}, periodSeconds: 2, timeoutSeconds: 120, failureThreshold: 1}
 - name: restarts
   plans: {web: {attempts: [42, 1, -1], message: "why\n"}}
   pod: {spec: {containers: [{name: web, terminationMessagePath: relative}]}}
