@@ -271,11 +271,7 @@ func (s *step) start(at time.Time, zone *time.Location) {
 		return
 	}
 	if s.current.Spec.ConcurrencyPolicy == batchv1.ReplaceConcurrent {
-		for _, old := range s.running {
-			s.delete(old)
-			s.recordFailure(old, "It still ran at the time of the next Job, which has replaced it")
-		}
-		s.running = nil
+		s.replaceRunning()
 	}
 	s.change.IfNamespaceActive(job.Namespace).Create(job)
 	s.running = append(s.running, job)
@@ -284,10 +280,32 @@ func (s *step) start(at time.Time, zone *time.Location) {
 	s.RecordEvent(s.change, s.current, plan.Event{Source: eventSource, Reason: "SuccessfulCreate", Message: "Created job " + job.Name})
 }
 
+// replaceRunning deletes the Jobs of earlier scheduled times. A Job that somebody has started by hand runs on.
+func (s *step) replaceRunning() {
+	var manual []*batchv1.Job
+	for _, job := range s.running {
+		if !isScheduled(job) {
+			manual = append(manual, job)
+			continue
+		}
+		s.delete(job)
+		s.recordFailure(job, "It still ran at the time of the next Job, which has replaced it")
+	}
+	s.running = manual
+}
+
+// isScheduled reports whether this controller has created a Job. The copy of such a Job has another name.
+func isScheduled(job *batchv1.Job) bool {
+	at, err := time.Parse(time.RFC3339, job.Annotations[batchv1.CronJobScheduledTimestampAnnotation])
+	return err == nil && job.Name == jobName(plan.ControllerOf(job).Name, at)
+}
+
+func jobName(cronJob string, at time.Time) string { return fmt.Sprintf("%s-%d", cronJob, at.Unix()/60) }
+
 func (s *step) newJob(at time.Time, zone *time.Location) *batchv1.Job {
 	template := s.current.Spec.JobTemplate.DeepCopy()
 	job := &batchv1.Job{
-		ObjectMeta: metav1.ObjectMeta{Namespace: s.current.Namespace, Name: fmt.Sprintf("%s-%d", s.current.Name, at.Unix()/60),
+		ObjectMeta: metav1.ObjectMeta{Namespace: s.current.Namespace, Name: jobName(s.current.Name, at),
 			Labels: template.Labels, Annotations: template.Annotations,
 			OwnerReferences: []metav1.OwnerReference{*metav1.NewControllerRef(s.current, batchv1.SchemeGroupVersion.WithKind("CronJob"))}},
 		Spec: template.Spec,

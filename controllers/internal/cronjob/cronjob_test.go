@@ -225,3 +225,16 @@ func TestNewScheduleHasNoMissedRuns(t *testing.T) {
 		}
 	})
 }
+
+func TestReplaceSparesManualRuns(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		cron := plantest.Create(c, plantest.CronJob(batchv1.ReplaceConcurrent))
+		manual := plantest.Job(cron.Name+"-1", plantest.JobSpec(1, 1))
+		plan.SetController(manual, cron)
+		manual = plantest.Create(c, manual)
+		minutes(c, 3)
+		if !c.Exists(manual) || c.RunningJobs() != 2 {
+			t.Errorf("the Jobs are %v; want the manual one and the last scheduled one", c.Jobs())
+		}
+	})
+}
