@@ -157,6 +157,22 @@ func TestDaemonSets(t *testing.T) {
 				t.Errorf("status after the rollout %+v", s)
 			}
 		},
+		"a surge that is stuck on a host port is turned off": func(_ *testing.T, c *plantest.Cluster, set *appsv1.DaemonSet) {
+			roll := func(image string, surge int32) {
+				plantest.Edit(c, set, func(d *appsv1.DaemonSet) {
+					rename(image)(d)
+					d.Spec.Template.Spec.Containers[0].Ports[0].HostPort = 8080
+					d.Spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateDaemonSet{
+						MaxSurge: ptr.To(intstr.FromInt32(surge)), MaxUnavailable: ptr.To(intstr.FromInt32(1 - surge))}
+				})
+				c.Work(Plan, scheduling.NewPlanner)
+			}
+			roll("v2", 0)
+			roll("v3", 1)
+			wantWhere(c, "the port is taken", ":v3 w1:v2 w2:v2 w3:v2")
+			roll("v3", 0)
+			wantWhere(c, "without a surge", "w1:v3 w2:v3 w3:v3")
+		},
 		"OnDelete": func(_ *testing.T, c *plantest.Cluster, set *appsv1.DaemonSet) {
 			plantest.Edit(c, set, func(d *appsv1.DaemonSet) {
 				d.Spec.UpdateStrategy = appsv1.DaemonSetUpdateStrategy{Type: appsv1.OnDeleteDaemonSetStrategyType}

@@ -163,6 +163,8 @@ func (s *daemonSet) syncNode(p *nodePods) {
 	case p.current != nil && p.old != nil:
 		if s.available(p.current) || !s.available(p.old) && !podutil.NodeNotReady(p.old) {
 			s.toDelete = append(s.toDelete, p.old)
+		} else if !s.allowsSurge() { // the new pod may wait for the old one's host port, so the rollout starts over here
+			s.toDelete = append(s.toDelete, p.current)
 		}
 	case len(p.running()) == 0 && len(p.failed) == 0 && !p.terminating && p.shouldRun:
 		s.toCreate = append(s.toCreate, p)
@@ -210,6 +212,12 @@ func (s *daemonSet) rollingUpdate() {
 			s.serving = append(s.serving, pods[0])
 		}
 	}
+}
+
+// allowsSurge reports whether a node may have an old and a new pod at once.
+func (s *daemonSet) allowsSurge() bool {
+	surge, _ := s.rolloutLimits(1)
+	return surge > 0 && s.set.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType
 }
 
 // rolloutLimits returns maxSurge and maxUnavailable as numbers of nodes.
