@@ -25,7 +25,7 @@ func (s *pass) planClaim(p *plan.Plan, c *corev1.PersistentVolumeClaim) {
 		s.recordDeleted(c)
 		// The scheduler gives no pod a node whose claim is being deleted, so there will be no
 		// new user.
-		if plan.HasFinalizer(c, resource.FinalizerClaimInUse) && !slices.ContainsFunc(plan.Find[*corev1.Pod](s.World, index.Uses(res.Pods, plan.KeyOf(c))), holdsVolumes) {
+		if plan.HasFinalizer(c, resource.FinalizerClaimInUse) && !s.isProtected(c) {
 			p.Add((&plan.Change{}).RemoveFinalizer(c, resource.FinalizerClaimInUse))
 		}
 	case bound && c.Spec.VolumeName != "":
@@ -33,6 +33,22 @@ func (s *pass) planClaim(p *plan.Plan, c *corev1.PersistentVolumeClaim) {
 	default:
 		s.findVolume(p, c)
 	}
+}
+
+// isProtected reports whether a pod keeps a claim from being deleted. A finished pod does, because its results may be
+// on the volume. Only a pod's own ephemeral claim goes earlier: a deletion of the pod in the foreground waits for it.
+func (s *pass) isProtected(c *corev1.PersistentVolumeClaim) bool {
+	for _, pod := range plan.Find[*corev1.Pod](s.World, index.Uses(res.Pods, plan.KeyOf(c))) {
+		goesWithPod := pod.DeletionTimestamp != nil && isOwnedBy(c, pod)
+		if holdsVolumes(pod) || pod.Spec.NodeName != "" && !goesWithPod {
+			return true
+		}
+	}
+	return false
+}
+
+func isOwnedBy(c *corev1.PersistentVolumeClaim, pod *corev1.Pod) bool {
+	return slices.ContainsFunc(c.OwnerReferences, func(ref metav1.OwnerReference) bool { return ref.UID == pod.UID })
 }
 
 // holdsVolumes includes a pod that finishes while it is being deleted: its agent unmounts the

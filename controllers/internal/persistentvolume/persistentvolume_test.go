@@ -262,6 +262,11 @@ func TestDeletedClaim(t *testing.T) {
 		if !c.Exists(claim) {
 			t.Fatal("the claim went while its pod was there")
 		}
+		c.EndPod(plantest.Read(c, pod), 0)
+		c.Settle(Plan)
+		if !c.Exists(claim) {
+			t.Fatal("the claim went while its finished pod was there")
+		}
 		if got := place(c, plantest.Create(c, plantest.PodWithClaim("late", "data"))); !strings.Contains(got, "is being deleted") {
 			t.Errorf("a pod that comes late: %q", got)
 		}
