@@ -86,12 +86,23 @@ func planEndpointsOf(w *plan.World, p *plan.Plan, service *corev1.Service) {
 		return
 	}
 	dropSlices(w, p, key, mirrored...)
+	ofPods, _ := slicesOf(w, service, sliceManager)
 	switch {
+	case !named && !selects(service) && found && !written && len(ofPods) > 0:
+		p.Add(handOver(service, e))
 	case !named && (selects(service) || len(sources) > 0 && !written):
 		p.Add(writeEndpoints(w, service, e, sources, live))
 	case found && !written:
 		p.Add((&plan.Change{}).IfLive(service).Delete(e, w.Now))
 	}
+}
+
+// handOver leaves the Endpoints of a Service that has lost its selector to the user. They keep their addresses, so
+// that clients are served until the user writes others.
+func handOver(service *corev1.Service, e *corev1.Endpoints) *plan.Change {
+	updated := e.DeepCopy()
+	delete(updated.Labels, endpointsLabel)
+	return (&plan.Change{}).IfLive(service).Update(e, updated)
 }
 
 // dropEndpoints deletes the Endpoints that this controller has written, once their
@@ -121,6 +132,9 @@ func writeEndpoints(w *plan.World, service *corev1.Service, current *corev1.Endp
 	wanted.Labels[endpointsLabel] = endpointsManager
 	if service.Spec.ClusterIP == corev1.ClusterIPNone {
 		wanted.Labels[corev1.IsHeadlessService] = ""
+	}
+	if len(service.Spec.Ports) > 0 { // Endpoints omit the pods that have none of the named ports
+		sources = slices.DeleteFunc(sources, func(s *discoveryv1.EndpointSlice) bool { return len(s.Ports) == 0 })
 	}
 	subsets, truncated := subsetsOf(sources, endpointslice.Types(service)[0])
 	wanted.Subsets = subsets

@@ -214,3 +214,35 @@ func TestSlicesTellPodsApart(t *testing.T) {
 		}
 	})
 }
+
+func TestEndpointsStayWithoutTheSelector(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		service := plantest.Create(c, plantest.Service("web", intstr.FromString("http")))
+		want := webPods(c, 1)[0].Status.PodIP + ":8080"
+		c.Settle(planEndpointsAndSlices)
+		plantest.Edit(c, service, func(s *corev1.Service) { s.Spec.Selector = nil })
+		for c.Plan(planEndpointsAndSlices) > 0 {
+			if got := shownSlices(c.EndpointSlices("web")); !strings.Contains(got, want) {
+				t.Fatalf("the slices have %q, want %s at all times", got, want)
+			}
+		}
+		plantest.Edit(c, endpointsOf("web"), func(e *corev1.Endpoints) {
+			e.Subsets[0].Addresses = []corev1.EndpointAddress{{IP: "192.0.2.5"}}
+		})
+		c.Settle(planEndpointsAndSlices)
+		if got := shownSlices(c.EndpointSlices("web")); got != "192.0.2.5:8080" {
+			t.Errorf("the slices have %q, want the user's address alone", got)
+		}
+	})
+}
+
+func TestEndpointsOmitPodsWithoutThePort(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		plantest.Create(c, plantest.Service("web", intstr.FromString("missing")))
+		webPods(c, 1)
+		c.Settle(planEndpointsAndSlices)
+		if e := plantest.Read(c, endpointsOf("web")); len(e.Subsets) > 0 {
+			t.Errorf("subsets %+v, want none", e.Subsets)
+		}
+	})
+}

@@ -59,7 +59,11 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 		planClusterIP(w, p, service)
 		ours, _ := slicesOf(w, service, sliceManager)
 		if !selects(service) {
-			dropSlices(w, p, plan.KeyOf(service), ours...)
+			// After the removal of a selector, the slices serve until those of the Endpoints replace them.
+			mirrored, _ := slicesOf(w, service, mirrorManager)
+			if len(mirrored) > 0 || service.Spec.Type == corev1.ServiceTypeExternalName {
+				dropSlices(w, p, plan.KeyOf(service), ours...)
+			}
 			continue
 		}
 		pods := plan.Selected[*corev1.Pod](w, res.Pods, service.Namespace, labels.SelectorFromValidatedSet(service.Spec.Selector))

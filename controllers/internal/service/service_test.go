@@ -81,8 +81,15 @@ func TestSlicesFollowThePods(t *testing.T) {
 		}
 		plantest.Edit(c, service, func(s *corev1.Service) { s.Spec.Selector = nil })
 		c.Settle(Plan)
+		if s := c.EndpointSlices("web"); len(s) == 0 {
+			t.Error("the slices went with the selector")
+		}
+		plantest.Edit(c, service, func(s *corev1.Service) {
+			s.Spec = corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: "web.example.org"}
+		})
+		c.Settle(Plan)
 		if s := c.EndpointSlices("web"); len(s) != 0 {
-			t.Errorf("%d slices without a selector", len(s))
+			t.Errorf("%d slices of an external name", len(s))
 		}
 	})
 }
