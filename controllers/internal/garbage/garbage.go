@@ -300,6 +300,7 @@ func (g *pass) orphanDependents(obj plan.Object) {
 		g.plan.Add((&plan.Change{}).RemoveFinalizer(obj, metav1.FinalizerOrphanDependents))
 		return
 	}
+	g.plan.RequeueAfter(plan.ConflictWait) // a released dependent is no kick
 	c := &plan.Change{}
 	for dependent := range g.dependents(obj) {
 		released := dependent.DeepCopyObject().(plan.Object)

@@ -70,6 +70,9 @@ func TestOrphaningKeepsTheDependents(t *testing.T) {
 		d := plantest.Create(c, plantest.Deployment("web", 3))
 		c.FinishRollout(deployment.Plan)
 		plantest.Remove(c, d, metav1.FinalizerOrphanDependents)
+		if p, err := Plan(c.World()); err != nil || p.After == 0 {
+			t.Errorf("the end of the deletion waits for a tick; error %v", err)
+		}
 		for range 10 {
 			c.Plan(deployment.Plan)
 			c.Plan(Plan)
