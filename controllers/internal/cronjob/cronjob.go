@@ -88,7 +88,7 @@ func (s *step) decide(owned []*batchv1.Job) []*plan.Change {
 	for _, job := range owned {
 		if resource.JobIs(job, batchv1.JobComplete) || resource.JobIs(job, batchv1.JobFailed) {
 			s.finished = append(s.finished, job)
-		} else if job.DeletionTimestamp == nil {
+		} else { // the pods of a Job that is being deleted may still run
 			s.running = append(s.running, job)
 		}
 	}
@@ -286,6 +286,9 @@ func (s *step) replaceRunning() {
 	for _, job := range s.running {
 		if !isScheduled(job) {
 			manual = append(manual, job)
+			continue
+		}
+		if job.DeletionTimestamp != nil {
 			continue
 		}
 		s.delete(job)

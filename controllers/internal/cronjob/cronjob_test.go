@@ -238,3 +238,15 @@ func TestReplaceSparesManualRuns(t *testing.T) {
 		}
 	})
 }
+
+func TestForbidWaitsForAJobThatIsBeingDeleted(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		plantest.Create(c, plantest.CronJob(batchv1.ForbidConcurrent))
+		minutes(c, 1)
+		plantest.Remove(c, plantest.All[*batchv1.Job](c, res.Jobs, "default")[0], metav1.FinalizerDeleteDependents)
+		minutes(c, 1)
+		if len(c.Jobs()) != 1 {
+			t.Errorf("the Jobs are %v, although the pod of the first one runs", c.Jobs())
+		}
+	})
+}
