@@ -124,12 +124,11 @@ func (s *step) pastBackoffLimitOnFailure() bool {
 // Complete or Failed.
 func (s *step) finish(end *batchv1.JobCondition, all bool) {
 	s.setCondition(*end)
-	for _, pod := range slices.Concat(s.active, s.surplus) {
+	for _, pod := range slices.Concat(s.active, s.surplus, s.awaited) {
 		if len(s.change.Ops) >= podcontrol.Batch {
 			return
 		}
-		s.change.Delete(pod, s.Now) // it keeps its finalizer, and is counted when it has ended
-		s.terminating++
+		s.cutOff(pod, end)
 	}
 	s.active, s.surplus = nil, nil
 	for _, index := range slices.Sorted(maps.Keys(s.retries)) {
@@ -153,4 +152,17 @@ func (s *step) finish(end *batchv1.JobCondition, all bool) {
 		s.RecordEvent(s.change, s.current, plan.Event{Source: eventSource, Reason: end.Reason, Message: message, Warning: true})
 	}
 	s.setCondition(last)
+}
+
+// cutOff stops a pod of a Job that ends. The pod counts as failed if the Job fails, whatever its exit code will be.
+func (s *step) cutOff(pod *corev1.Pod, end *batchv1.JobCondition) {
+	if end.Type == batchv1.JobFailureTarget && uncounted(pod) && s.isWanted(pod) {
+		s.updated.Status.Failed++
+	}
+	if pod.DeletionTimestamp != nil {
+		s.change.RemoveFinalizer(pod, batchv1.JobTrackingFinalizer)
+		return
+	}
+	s.change.Delete(withoutFinalizer(pod), s.Now)
+	s.terminating++
 }

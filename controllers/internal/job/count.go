@@ -47,6 +47,9 @@ func (s *step) countPod(pod *corev1.Pod) bool {
 		}
 		return true
 	}
+	if !s.isWanted(pod) {
+		return true
+	}
 	action := s.action(pod)
 	counts := action != batchv1.PodFailurePolicyActionIgnore
 	if limit := s.current.Spec.BackoffLimitPerIndex; limit != nil && index >= 0 && !s.busy[index] && !s.succeeded.Has(index) && !s.failed.Has(index) {

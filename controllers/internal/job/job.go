@@ -101,7 +101,11 @@ func managedHere(job *batchv1.Job) bool {
 
 // countsPods reports whether a Job has neither ended nor been deleted.
 func countsPods(job *batchv1.Job) bool {
-	return !resource.JobIs(job, batchv1.JobComplete) && !resource.JobIs(job, batchv1.JobFailed) && job.DeletionTimestamp == nil
+	return !hasEnded(job) && job.DeletionTimestamp == nil
+}
+
+func hasEnded(job *batchv1.Job) bool {
+	return resource.JobIs(job, batchv1.JobComplete) || resource.JobIs(job, batchv1.JobFailed)
 }
 
 // awaitsAdoption reports whether a Job is going to adopt an uncounted pod.
@@ -131,6 +135,9 @@ func (j *pass) job(job *batchv1.Job) []*plan.Change {
 	if !countsPods(job) {
 		for _, pod := range j.podsOf.By(job) {
 			j.removeFinalizer(pod)
+		}
+		if !hasEnded(job) {
+			return []*plan.Change{newStep(j, job).observe()}
 		}
 		return []*plan.Change{j.expire(job)}
 	}

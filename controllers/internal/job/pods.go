@@ -65,9 +65,7 @@ func (s *step) wanted() int {
 func (s *step) deletePods(pods []*corev1.Pod) {
 	var deleted []string
 	for _, pod := range pods[:min(len(pods), podcontrol.Batch)] {
-		released := pod.DeepCopy()
-		released.Finalizers = slices.DeleteFunc(released.Finalizers, func(f string) bool { return f == batchv1.JobTrackingFinalizer })
-		s.change.Delete(released, s.Now)
+		s.change.Delete(withoutFinalizer(pod), s.Now)
 		deleted = append(deleted, "Deleted pod: "+pod.Name)
 		s.active = slices.DeleteFunc(s.active, func(p *corev1.Pod) bool { return p == pod })
 		if pod.Spec.NodeName != "" {
@@ -75,6 +73,15 @@ func (s *step) deletePods(pods []*corev1.Pod) {
 		}
 	}
 	s.RecordEvents(s.change, s.current, plan.Event{Source: eventSource, Reason: "SuccessfulDelete"}, deleted)
+}
+
+// withoutFinalizer returns a copy of a pod that its Job does not count.
+func withoutFinalizer(pod *corev1.Pod) *corev1.Pod {
+	released := pod.DeepCopy()
+	released.Finalizers = slices.DeleteFunc(released.Finalizers, func(f string) bool {
+		return f == batchv1.JobTrackingFinalizer
+	})
+	return released
 }
 
 // createPods starts up to n pods.

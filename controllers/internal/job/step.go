@@ -28,6 +28,7 @@ type step struct {
 	active      []*corev1.Pod
 	ended       []*corev1.Pod // and not counted yet
 	terminating int           // are being deleted, and have not ended
+	awaited     []*corev1.Pod // those of them that are counted when they end
 
 	// Of an indexed Job: which indexes have succeeded and failed, which have a pod, and
 	// which are to be tried again.
@@ -87,6 +88,8 @@ func (s *step) classify(pod *corev1.Pod) {
 		s.busy[index] = true
 	case uncounted(pod) && (!terminating || !s.waitsForTermination()):
 		s.ended = append(s.ended, pod)
+	case uncounted(pod):
+		s.awaited = append(s.awaited, pod)
 	}
 }
 
@@ -114,6 +117,9 @@ func (s *step) index(pod *corev1.Pod) int {
 	return n
 }
 
+// isWanted is false for a pod whose index the Job does not have, as after it was scaled down.
+func (s *step) isWanted(pod *corev1.Pod) bool { return !s.indexed || s.index(pod) >= 0 }
+
 // decide returns the step as one command.
 func (s *step) decide() []*plan.Change {
 	if s.updated.Status.StartTime == nil && !s.suspended() {
@@ -133,6 +139,12 @@ func (s *step) decide() []*plan.Change {
 		s.change.IfLive(s.current)
 	}
 	return append([]*plan.Change{s.change}, s.extra...)
+}
+
+// observe is the step of a Job that is being deleted. Its status shows which pods are left.
+func (s *step) observe() *plan.Change {
+	s.updateStatus()
+	return s.change.UpdateIfChanged(s.current, s.updated)
 }
 
 func (s *step) suspended() bool { return ptr.Deref(s.current.Spec.Suspend, false) }
