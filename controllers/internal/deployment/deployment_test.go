@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/shepherd-project/shepherd/controllers/internal/garbage"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
@@ -461,6 +462,36 @@ func TestPodSecurityHoldsForReplicas(t *testing.T) {
 		c.Settle(Plan)
 		if n := len(c.Pods("default")); n != 2 {
 			t.Errorf("%d pods once they are allowed", n)
+		}
+	})
+}
+
+func TestSuccessorOfADeletedSetAdoptsItsOrphans(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		plantest.Create(c, plantest.Deployment("web", 2))
+		finish(c)
+		set := plantest.All[*appsv1.ReplicaSet](c, res.ReplicaSets, "default")[0]
+		plantest.Remove(c, set, metav1.FinalizerOrphanDependents)
+		c.Settle(Plan)
+		c.Settle(garbage.Plan)
+		finish(c)
+		if pods := c.Pods("default"); len(pods) != 2 || plan.ControllerOf(pods[0]) == nil {
+			t.Errorf("%d pods, of which the first has the owners %v; want the 2 adopted ones", len(pods), pods[0].OwnerReferences)
+		}
+	})
+}
+
+func TestFinishedPodKeepsNoSetBeyondTheHistoryLimit(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		d := plantest.Deployment("web", 1)
+		d.Spec.RevisionHistoryLimit = new(int32(0))
+		d = plantest.Create(c, d)
+		finish(c)
+		c.EndPod(c.Pods("default")[0], 1)
+		plantest.Edit(c, d, plantest.WithImage("v2"))
+		finish(c)
+		if sizes := c.ReplicaSetSizes(); len(sizes) != 1 {
+			t.Errorf("the ReplicaSets are %v, want only the new one", sizes)
 		}
 	})
 }

@@ -37,14 +37,19 @@ var ownAnnotations = map[string]bool{
 	appsv1.DeprecatedRollbackTo:        true,
 }
 
-// findNewSet returns the oldest ReplicaSet with the Deployment's template.
-func (ro *rollout) findNewSet() *appsv1.ReplicaSet {
+// findNewSet returns the oldest ReplicaSet with the Deployment's template, and one that is being deleted only if
+// there is no other. Its successor then waits for its name, so that it adopts the pods that were orphaned.
+func (ro *rollout) findNewSet() (deleted *appsv1.ReplicaSet) {
 	for _, set := range ro.sets {
-		if set.DeletionTimestamp == nil && podcontrol.SameTemplate(&set.Spec.Template, &ro.updated.Spec.Template) {
+		if !podcontrol.SameTemplate(&set.Spec.Template, &ro.updated.Spec.Template) {
+			continue
+		}
+		if set.DeletionTimestamp == nil {
 			return set
 		}
+		deleted = set
 	}
-	return nil
+	return deleted
 }
 
 // ensureNewSet brings the new ReplicaSet's metadata up to date, or plans its
@@ -93,7 +98,7 @@ func (ro *rollout) createNewSet(revision int64) {
 		return
 	}
 	if ro.View.Get(fsm.Key{Resource: res.ReplicaSets, Namespace: ro.updated.Namespace, Name: name}) != nil {
-		// Another template has this name, or the ReplicaSet is being deleted.
+		// The ReplicaSet with this name has another template, or another owner.
 		collisions := ptr.Deref(ro.updated.Status.CollisionCount, 0) + 1
 		ro.updated.Status.CollisionCount = &collisions
 		return
@@ -188,14 +193,14 @@ func trimHistory(history string) string {
 	return strings.Join(parts, ",")
 }
 
-// pruneHistory removes old ReplicaSets without pods beyond revisionHistoryLimit, the
+// pruneHistory removes old ReplicaSets without running pods beyond revisionHistoryLimit, the
 // lowest revisions first. The one that an automatic rollback needs stays, and does not count.
 func (ro *rollout) pruneHistory() {
 	old := slices.DeleteFunc(ro.old(), func(set *appsv1.ReplicaSet) bool { return set.DeletionTimestamp != nil || isLastGood(set) })
 	excess := len(old) - int(ptr.Deref(ro.updated.Spec.RevisionHistoryLimit, 10))
 	sort.SliceStable(old, func(i, j int) bool { return revisionOf(old[i]) < revisionOf(old[j]) })
 	for _, set := range old[:max(0, min(excess, len(old)))] {
-		if replicas(set) == 0 && set.Status.Replicas == 0 && len(ro.podsOf.By(set)) == 0 {
+		if replicas(set) == 0 && set.Status.Replicas == 0 && !ro.podsRun(set) {
 			ro.removed[set.UID] = true
 		}
 	}

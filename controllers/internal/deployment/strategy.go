@@ -1,6 +1,8 @@
 package deployment
 
 import (
+	"slices"
+
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
@@ -91,7 +93,7 @@ func (ro *rollout) recreate() {
 			stopping = true
 		}
 	}
-	if stopping || ro.oldPodsRun() {
+	if stopping || slices.ContainsFunc(ro.old(), ro.podsRun) {
 		return
 	}
 	ro.ensureNewSet(true)
@@ -100,17 +102,9 @@ func (ro *rollout) recreate() {
 	}
 }
 
-// oldPodsRun reports whether a pod of an old ReplicaSet may still run,
-// terminating ones included.
-func (ro *rollout) oldPodsRun() bool {
-	for _, set := range ro.old() {
-		for _, pod := range ro.podsOf.By(set) {
-			if !podutil.Finished(pod) {
-				return true
-			}
-		}
-	}
-	return false
+// podsRun reports whether a pod of a ReplicaSet may still run, terminating ones included.
+func (ro *rollout) podsRun(set *appsv1.ReplicaSet) bool {
+	return slices.ContainsFunc(ro.podsOf.By(set), func(pod *corev1.Pod) bool { return !podutil.Finished(pod) })
 }
 
 // progressDeadline returns spec.progressDeadlineSeconds, and whether there is a
