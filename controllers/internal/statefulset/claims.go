@@ -99,6 +99,22 @@ func (s *statefulSet) stale(claim *corev1.PersistentVolumeClaim, pod *corev1.Pod
 	})
 }
 
+// awaitsDeletedClaim reports whether a pod cannot start, because one of its claims is gone.
+func (s *statefulSet) awaitsDeletedClaim(pod *corev1.Pod) bool {
+	missing := func(template corev1.PersistentVolumeClaim) bool {
+		key := fsm.Key{Resource: res.Claims, Namespace: pod.Namespace, Name: claimName(&template, pod.Name)}
+		return s.View.Get(key) == nil
+	}
+	return pod.Status.Phase == corev1.PodPending && slices.ContainsFunc(s.set.Spec.VolumeClaimTemplates, missing)
+}
+
+// updateClaims plans what the claims of a wanted pod need, as a command of its own.
+func (s *statefulSet) updateClaims(pod *corev1.Pod) {
+	c := (&plan.Change{}).IfLive(s.set)
+	s.syncClaims(c, pod, s.claimOwner(nil))
+	s.changes = append(s.changes, c)
+}
+
 // syncClaims adds to a change what the claims of a pod need: to exist, and to have that owner. It
 // returns false while one of them is being deleted, or is about to be: the pod must not get data
 // that will be deleted.

@@ -180,7 +180,7 @@ func (s *statefulSet) status() *plan.Change {
 		if podutil.Ready(pod) {
 			status.ReadyReplicas++
 		}
-		if s.available(pod) {
+		if s.hasBeenReady(pod) {
 			status.AvailableReplicas++
 		}
 		if pod.DeletionTimestamp != nil {
@@ -207,9 +207,14 @@ func (s *statefulSet) status() *plan.Change {
 
 // available reports whether a pod has been ready for long enough, and stays.
 func (s *statefulSet) available(pod *corev1.Pod) bool {
+	return s.hasBeenReady(pod) && podutil.Active(pod)
+}
+
+// hasBeenReady reports whether a pod has been ready for minReadySeconds.
+func (s *statefulSet) hasBeenReady(pod *corev1.Pod) bool {
 	yes, left := podcontrol.Available(s.World, pod, plan.Seconds(s.set.Spec.MinReadySeconds))
 	if left > 0 {
 		s.plan.RequeueAfter(left)
 	}
-	return yes && podutil.Active(pod)
+	return yes
 }

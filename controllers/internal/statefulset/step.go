@@ -60,21 +60,23 @@ func (s *statefulSet) syncPod(pod *corev1.Pod) bool {
 			Message: fmt.Sprintf("StatefulSet %s/%s is recreating failed Pod %s", s.set.Namespace, s.set.Name, pod.Name)})
 		s.changes = append(s.changes, c)
 	case s.available(pod):
-		c := (&plan.Change{}).IfLive(s.set)
-		s.syncClaims(c, pod, s.claimOwner(nil))
-		s.changes = append(s.changes, c)
+		s.updateClaims(pod)
 		return true
 	case s.abandoned(pod):
 		s.delete(nil, pod)
+	case s.awaitsDeletedClaim(pod), s.set.Spec.PodManagementPolicy == appsv1.ParallelPodManagement:
+		s.updateClaims(pod)
 	}
 	return false
 }
 
-// abandoned reports whether a pod is from a superseded rollout. The others must not wait for it: it
-// may never become ready.
+// abandoned reports whether an unready pod is from a superseded rollout. The others must not wait for it: it
+// may never become ready. A partition protects it like any other pod.
 func (s *statefulSet) abandoned(pod *corev1.Pod) bool {
 	revision := pod.Labels[podcontrol.RevisionLabel]
-	return s.rolls() && revision != s.update.Name && revision != s.current.Name
+	superseded := revision != s.update.Name && revision != s.current.Name
+	n, _ := ordinalOf(s.set, pod)
+	return s.rolls() && superseded && n >= s.partition() && !podutil.Ready(pod)
 }
 
 // replaceBroken lets a rollout go on while OrderedReady waits for the pod with the ordinal awaited. The
