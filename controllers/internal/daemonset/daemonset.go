@@ -203,7 +203,7 @@ func (s *daemonSet) status() *plan.Change {
 	status := appsv1.DaemonSetStatus{ObservedGeneration: s.set.Generation,
 		CollisionCount: s.set.Status.CollisionCount, Conditions: s.set.Status.Conditions}
 	for _, p := range s.nodes {
-		pod := p.oldest()
+		pod := p.oldest
 		switch {
 		case !p.shouldRun && pod != nil:
 			status.NumberMisscheduled++
@@ -214,7 +214,7 @@ func (s *daemonSet) status() *plan.Change {
 			continue
 		}
 		status.CurrentNumberScheduled++
-		if pod == p.current {
+		if s.isCurrent(pod) {
 			status.UpdatedNumberScheduled++
 		}
 		if podutil.Ready(pod) {

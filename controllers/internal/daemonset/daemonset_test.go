@@ -173,6 +173,13 @@ func TestDaemonSets(t *testing.T) {
 			roll("v3", 0)
 			wantWhere(c, "without a surge", "w1:v3 w2:v3 w3:v3")
 		},
+		"a pod that stops still counts": func(t *testing.T, c *plantest.Cluster, set *appsv1.DaemonSet) {
+			plantest.Remove(c, c.ActivePods("default")[0])
+			c.Settle(Plan)
+			if s := plantest.Read(c, set).Status; s.CurrentNumberScheduled != 3 {
+				t.Errorf("status %+v", s)
+			}
+		},
 		"OnDelete": func(_ *testing.T, c *plantest.Cluster, set *appsv1.DaemonSet) {
 			plantest.Edit(c, set, func(d *appsv1.DaemonSet) {
 				d.Spec.UpdateStrategy = appsv1.DaemonSetUpdateStrategy{Type: appsv1.OnDeleteDaemonSetStrategyType}

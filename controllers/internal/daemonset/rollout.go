@@ -1,6 +1,7 @@
 package daemonset
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -28,6 +29,9 @@ type nodePods struct {
 	surplus      []*corev1.Pod // duplicates of those
 	failed       []*corev1.Pod
 	terminating  bool // a pod is being deleted
+	// oldest is the pod that counts in the status, as in Kubernetes, even while it stops. So a rollout with a
+	// surge is not complete while old pods exist.
+	oldest *corev1.Pod
 }
 
 func (p *nodePods) running() []*corev1.Pod {
@@ -38,15 +42,6 @@ func (p *nodePods) running() []*corev1.Pod {
 		}
 	}
 	return pods
-}
-
-// oldest returns the pod that counts in the status, as in Kubernetes, or nil. So a rollout with a
-// surge is not complete while new pods are unavailable: the old ones exist until then.
-func (p *nodePods) oldest() *corev1.Pod {
-	if p.old == nil || p.current != nil && p.current.CreationTimestamp.Before(&p.old.CreationTimestamp) {
-		return p.current
-	}
-	return p.old
 }
 
 // daemonTolerations are added to each pod, as in Kubernetes: it stays on an unhealthy node, and
@@ -88,7 +83,9 @@ func (s *daemonSet) groupByNode() {
 		byNode[node.Name] = p
 	}
 	pods := slices.Clone(s.podsOf.By(s.set))
-	slices.SortStableFunc(pods, func(a, b *corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
+	slices.SortStableFunc(pods, func(a, b *corev1.Pod) int {
+		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), plan.FalseFirst(s.isCurrent(a), s.isCurrent(b)))
+	})
 	for _, pod := range pods {
 		name := nodeOf(pod)
 		if name == "" {
@@ -104,10 +101,18 @@ func (s *daemonSet) groupByNode() {
 	}
 }
 
+// isCurrent reports whether a pod has the current template.
+func (s *daemonSet) isCurrent(pod *corev1.Pod) bool {
+	return pod.Labels[podcontrol.RevisionLabel] == s.revision.Labels[podcontrol.RevisionLabel]
+}
+
 // addPod adds a pod to those of its node. Call it for older pods first.
 func (s *daemonSet) addPod(p *nodePods, pod *corev1.Pod) {
+	if p.oldest == nil && (pod.DeletionTimestamp == nil || !podutil.Finished(pod)) {
+		p.oldest = pod
+	}
 	at := &p.old
-	if pod.Labels[podcontrol.RevisionLabel] == s.revision.Labels[podcontrol.RevisionLabel] {
+	if s.isCurrent(pod) {
 		at = &p.current
 	}
 	switch {
