@@ -246,3 +246,23 @@ func TestEndpointsOmitPodsWithoutThePort(t *testing.T) {
 		}
 	})
 }
+
+func TestOrphanedSlicesStayForTheNextService(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		service := plantest.Create(c, plantest.Service("web", intstr.FromString("http")))
+		webPods(c, 1)
+		c.Settle(Plan)
+		plantest.Remove(c, service, metav1.FinalizerOrphanDependents)
+		c.Settle(Plan)
+		c.Settle(garbage.Plan)
+		c.Settle(Plan)
+		if c.Exists(service) || len(c.EndpointSlices("web")) != 1 {
+			t.Fatalf("the slices are %+v, want one without its Service", c.EndpointSlices("web"))
+		}
+		plantest.Create(c, plantest.Service("web", intstr.FromString("http")))
+		c.Settle(Plan)
+		if got := c.EndpointSlices("web"); len(got) != 1 || len(got[0].OwnerReferences) != 1 {
+			t.Errorf("the slices are %+v, want one of the new Service", got)
+		}
+	})
+}

@@ -134,10 +134,20 @@ func selects(service *corev1.Service) bool {
 // dropStraySlices removes a manager's slices whose service is gone or is being deleted.
 func dropStraySlices(w *plan.World, p *plan.Plan, manager string) {
 	for slice := range plan.Each[*discoveryv1.EndpointSlice](w, p, res.EndpointSlices) {
-		if service := w.View.Get(endpointslice.ServiceOf(slice)); slice.Labels[discoveryv1.LabelManagedBy] == manager && (service == nil || service.Deleting) {
+		service := w.View.Get(endpointslice.ServiceOf(slice))
+		stray := service == nil || service.Deleting
+		if slice.Labels[discoveryv1.LabelManagedBy] == manager && stray && !isOrphaned(w, slice, service) {
 			dropSlices(w, p, endpointslice.ServiceOf(slice), slice)
 		}
 	}
+}
+
+// isOrphaned reports whether the deletion of a Service has asked to keep a slice. service is nil if it is gone.
+func isOrphaned(w *plan.World, slice *discoveryv1.EndpointSlice, service *fsm.Object) bool {
+	if deleted, ok := plan.Decode[*corev1.Service](w, service); ok {
+		return plan.HasFinalizer(deleted, metav1.FinalizerOrphanDependents)
+	}
+	return len(slice.OwnerReferences) == 0
 }
 
 // dropSlices removes slices, unless their service changes first.
