@@ -126,6 +126,8 @@ func (s *statefulSet) scaleDown(ordered bool) {
 			c := (&plan.Change{}).IfLive(s.set)
 			if s.deletesScaled() {
 				s.syncClaims(c, pod, s.claimOwner(pod))
+			} else if set := s.claimOwner(nil); set != nil && !s.awaitsDeletedClaim(pod) {
+				s.syncClaims(c, pod, set) // the pod may not have been ready since the policy was set
 			}
 			s.delete(c, pod)
 		}

@@ -74,3 +74,18 @@ func TestStoppingPodIsAvailableWhileItIsReady(t *testing.T) {
 		}
 	})
 }
+
+func TestScaleDownAppliesThePolicyToAnUnreadyPod(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		set := plantest.Create(c, setWithClaim())
+		c.Settle(Plan)
+		plantest.Edit(c, set, func(s *appsv1.StatefulSet) {
+			plantest.WithSetReplicas(0)(s)
+			s.Spec.PersistentVolumeClaimRetentionPolicy.WhenDeleted = "Delete"
+		})
+		c.Settle(Plan)
+		if owners := plantest.Read(c, plantest.Claim("data-db-0", "", "1Gi")).OwnerReferences; len(owners) != 1 {
+			t.Errorf("the claim has the owners %v, want the set", owners)
+		}
+	})
+}
