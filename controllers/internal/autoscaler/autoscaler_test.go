@@ -327,3 +327,15 @@ func TestAutoscalerUsesPodLevelRequests(t *testing.T) {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
+
+func TestRequestOfZeroIsNotMissing(t *testing.T) {
+	pod, request := plantest.Pod("p", nil), apiresource.MustParse("2")
+	pod.Spec.Containers = []corev1.Container{
+		{Name: "main", Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{"cpu": request}}},
+		{Name: "helper", Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{"cpu": apiresource.MustParse("0")}}},
+	}
+	source := resource.MetricSource{Resource: "cpu", Target: &autoscalingv2.MetricTarget{AverageUtilization: new(int32(50))}}
+	if got, _, err := podAmounts(pod, source, nil); err != nil || got.target != inUnits("cpu", request)/2 {
+		t.Errorf("%+v, %v", got, err)
+	}
+}

@@ -124,6 +124,9 @@ func (a *autoscaler) sumUsage(source resource.MetricSource) (*usageSum, error) {
 	if t.measured.pods == 0 {
 		return t, errNoUsage
 	}
+	if source.Target.AverageUtilization != nil && t.measured.requested == 0 {
+		return &usageSum{}, fmt.Errorf("missing request for %s: that of all measured pods is 0", source.Resource)
+	}
 	return t, nil
 }
 
@@ -153,10 +156,12 @@ func podAmounts(pod *corev1.Pod, source resource.MetricSource, usage *wire.Usage
 			continue
 		}
 		request, ok := c.Resources.Requests[source.Resource]
-		if !ok || request.Sign() <= 0 {
+		if !ok {
 			return one, false, fmt.Errorf("missing request for %s in container %s of Pod %s", source.Resource, c.Name, pod.Name)
 		}
-		one.requested += inUnits(source.Resource, request)
+		if request.Sign() > 0 {
+			one.requested += inUnits(source.Resource, request)
+		}
 	}
 	if !found {
 		return one, false, fmt.Errorf("container %s is not in Pod %s", source.Container, pod.Name)
