@@ -119,9 +119,6 @@ var differences = []difference{
 		why:   "A nightly job should run neither twice nor by surprise.",
 		cases: `^CronJob \S+ spec\.(schedule|timeZone) .*: 200 .*shepherd\.io/schedule-changed=`,
 	}, {
-		what: "With `OrderedReady`, a StatefulSet replaces the next pod of a rollout although it is not ready.",
-		why:  "A corrected template takes effect without a manual deletion.",
-	}, {
 		what: "A Node is created without the `not-ready` taint.",
 		why:  "The scheduler reads the `Ready` condition itself.",
 	}, {

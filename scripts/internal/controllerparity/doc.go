@@ -1,0 +1,24 @@
+// Package controllerparity is the differential test against kube-controller-manager and kube-scheduler. It takes the
+// same steps on Kubernetes and on Shepherd, and fails on each difference that [Differences] does not list.
+//
+// The sequences of steps are those of testdata/cases.txt, and those of a seeded generator. Each creates a workload,
+// disturbs it, and repairs it. The test plays the nodes and a volume provisioner, and decides what pods use. After each
+// step has settled, it compares which objects exist, and their owners, finalizers, revisions and statuses. It ignores
+// generated names, times, messages and events.
+//
+// Shepherd's API server and controllers run in a synctest bubble, once with one leader, and once with a new one for
+// each step. By default they are compared with the recording in testdata, which is that of Kubernetes 1.34.3; zstdcat
+// shows it. The last two commands need `scripts/setup kubernetes`:
+//
+//	go test ./scripts/internal/controllerparity -sequences 1000                       # the whole recording
+//	go test ./scripts/internal/controllerparity -timeout 2h -live -seed 5000          # new sequences, on both sides
+//	go test ./scripts/internal/controllerparity -timeout 2h -record -sequences 1000   # after a change of the steps
+//
+// Remove the recording first if the test observes other fields. A live run shrinks the sequences that differ, and
+// prints them in the format of cases.txt.
+//
+// Kubernetes' controllers race, so a sequence that differs runs there up to three times, and any of the results counts.
+// Time passes in two ways: nodes report old timestamps, and a CronJob gets a schedule whose time is over. So the test
+// does not compare the lengths of backoffs and stabilization windows. Nor does it compare the choice among several
+// nodes that fit, or nodes that stop responding.
+package controllerparity
