@@ -207,6 +207,19 @@ func (o *outages) awaitOutage(remedy string) (first checktest.Finding, named boo
 
 func isFailedSite(f checktest.Finding) bool { return f.Subject == "host/"+shop && f.Status == "failed" }
 
+func (o *outages) awaitQuietMinute() {
+	o.poll("the site has worked for a minute", func() error {
+		report, err := o.history()
+		isRecent := func(e history.Event) bool {
+			return isOpenOutage(e) || e.Subject == "host/"+shop && report.Time.Sub(e.End) <= time.Minute
+		}
+		if slices.ContainsFunc(report.Events, isRecent) {
+			return errors.New("it has not")
+		}
+		return err
+	})
+}
+
 func isOpenOutage(e history.Event) bool { return e.Subject == "host/"+shop && e.End.IsZero() }
 
 func hasSite(in history.Incident) bool {

@@ -152,6 +152,7 @@ func (o *outages) deletedSecret() {
 
 func (o *outages) deletedService() {
 	o.want = wanted{pattern: "service.*front"}
+	o.awaitQuietMinute() // the history joins a site's own failure to an outage of the minute before
 	o.laptop.ok("sheepctl delete service front")
 	o.awaitOutage("create")
 	o.laptop.ok("sheepctl expose deployment web --name=front --port=80 --target-port=8080")
@@ -185,7 +186,7 @@ func (o *outages) upgrade() {
 	o.want = wanted{pattern: "upgrade", mayPass: true}
 	need(o.t, "next")
 	o.laptop.ok("echo 'a long enough passphrase' >pass")
-	o.laptop.ok("sheepctl cluster upgrade --passphrase-file pass --from /builds/next", "upgraded to v9.0.1")
+	o.laptop.ok("sheepctl cluster upgrade --passphrase-file pass --from /builds/next/bin", "upgraded to v9.0.1")
 }
 
 func (o *outages) fullDisk() {
