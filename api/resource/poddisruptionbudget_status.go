@@ -173,8 +173,11 @@ func controllerScale(d *Decoder, v *fsm.View, pod *corev1.Pod) (owner types.UID,
 // Evictable reports whether a budget lets the pod go. One that is not healthy anyway may go
 // if enough others are, or if the budget says so.
 func Evictable(healthy bool, b *policyv1.PodDisruptionBudget) bool {
+	if b.Status.DisruptionsAllowed > 0 {
+		return true
+	}
 	if healthy {
-		return b.Status.DisruptionsAllowed > 0
+		return false
 	}
 	policy := b.Spec.UnhealthyPodEvictionPolicy
 	return policy != nil && *policy == policyv1.AlwaysAllow ||
