@@ -92,6 +92,8 @@ func (c *chain) directCause(d *draft) link {
 		return c.behindWorkload(d, clue)
 	case *node:
 		return link{cause: c.behindNode(clue)}
+	case disconnected:
+		return link{cause: c.behindHandover(name{Namespace: d.Namespace, Name: d.Name})}
 	case cannotStartPods:
 		return link{cause: c.fullDisk(clue.node, c.dataDisk(clue.node))}
 	case *server:

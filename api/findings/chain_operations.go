@@ -240,6 +240,21 @@ func (c *chain) behindStart(pod *corev1.Pod) *draft {
 	return nil
 }
 
+// behindHandover returns what has just sent the pod of a replicated volume to the other copy. The copies connect
+// again for that.
+func (c *chain) behindHandover(claim name) *draft {
+	for _, p := range c.Pods {
+		moves := p.Namespace == claim.Namespace && (p.DeletionTimestamp != nil || c.age(p) < recoveryTime)
+		if !moves || !slices.Contains(claimsOf(p), claim) {
+			continue
+		}
+		if cause := c.behindStart(p); cause != nil {
+			return cause
+		}
+	}
+	return nil
+}
+
 // existedAt is false if a pod's release is newer. Then a rollout has started the pod.
 func (c *chain) existedAt(pod *corev1.Pod, t time.Time) bool {
 	return c.workloads.Released(pod).Before(t)

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/routetable"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -298,6 +299,24 @@ func TestCommandExplainsOnlyItsOwnServer(t *testing.T) {
 		f := findingWithKey(t, s, "server:server/s1")
 		if (f.CausedBy == operationKey) != c.planned || f.Planned != c.planned || f.Unrelated == c.planned {
 			t.Errorf("%s: %+v", name, f)
+		}
+	}
+}
+
+func TestDrainExplainsOnlyABriefDisconnectionOfCopies(t *testing.T) {
+	for podAge, want := range map[time.Duration]string{5 * time.Second: "operation:node/w1", 2 * time.Minute: ""} {
+		s := story{steps: steps(cordoned(3 * time.Minute))}.state(t)
+		r := replica.New("uid", 0, replica.FirstPort, 1<<30, "w0", "w1")
+		r.New, r.Primary, r.Copies[1].State = false, "w0", replica.Current
+		s.Volumes[0].Spec.NodeAffinity = nil
+		s.Volumes[0] = r.Into(s.Volumes[0])
+		for _, n := range s.Nodes {
+			n.Status.DeclaredFeatures = []string{replica.Feature}
+			n.Labels = map[string]string{corev1.LabelHostname: n.Name}
+		}
+		s.Pods[1].CreationTimestamp, s.Pods[1].Spec.NodeName = before(podAge), "w0"
+		if f := findingWithKey(t, s, "replicas:pvc/data/files"); f.CausedBy != want {
+			t.Errorf("%v after the handover: %+v", podAge, f)
 		}
 	}
 }

@@ -160,9 +160,13 @@ func judgeCopies(v *view, c topic, r *replica.Record, claim string) {
 		f := c.add(Warning, fmt.Sprintf("its copy on node %s is being brought up to date (%d%%)", other.Node, best.Percent), resyncRemedy)
 		f.Effect, f.Planned = single+"node "+best.Node, true
 	case other.State != replica.Current || !best.Connected:
-		c.add(Warning, fmt.Sprintf("its copies on nodes %s and %s are not connected", best.Node, other.Node), connectRemedy(r)).Effect = single + "node " + best.Node
+		f := c.add(Warning, fmt.Sprintf("its copies on nodes %s and %s are not connected", best.Node, other.Node), connectRemedy(r))
+		f.Effect, f.clue = single+"node "+best.Node, disconnected{}
 	}
 }
+
+// disconnected is the clue of the finding that a volume's copies are not connected.
+type disconnected struct{}
 
 const resyncRemedy = "wait; `sheepctl volume list` shows the progress"
 
