@@ -207,6 +207,7 @@ func (o *outages) awaitOutage(remedy string) (first checktest.Finding, named boo
 
 func isFailedSite(f checktest.Finding) bool { return f.Subject == "host/"+shop && f.Status == "failed" }
 
+// awaitQuietMinute is for a failure that is its own cause. The history joins that to an outage of the minute before.
 func (o *outages) awaitQuietMinute() {
 	o.poll("the site has worked for a minute", func() error {
 		report, err := o.history()

@@ -145,6 +145,7 @@ func (o *outages) badRelease() {
 
 func (o *outages) deletedSecret() {
 	o.want = wanted{pattern: `secret.*credentials`}
+	o.awaitQuietMinute()
 	o.laptop.ok("sheepctl delete secret credentials; sheepctl delete pod db-0")
 	o.awaitOutage("create")
 	o.laptop.ok("sheepctl create secret generic credentials --from-literal=password=x")
@@ -152,7 +153,7 @@ func (o *outages) deletedSecret() {
 
 func (o *outages) deletedService() {
 	o.want = wanted{pattern: "service.*front"}
-	o.awaitQuietMinute() // the history joins a site's own failure to an outage of the minute before
+	o.awaitQuietMinute()
 	o.laptop.ok("sheepctl delete service front")
 	o.awaitOutage("create")
 	o.laptop.ok("sheepctl expose deployment web --name=front --port=80 --target-port=8080")
