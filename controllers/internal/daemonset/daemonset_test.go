@@ -170,6 +170,10 @@ func TestDaemonSets(t *testing.T) {
 			roll("v2", 0)
 			roll("v3", 1)
 			wantWhere(c, "the port is taken", ":v3 w1:v2 w2:v2 w3:v2")
+			plantest.Edit(c, set, func(d *appsv1.DaemonSet) { d.Spec.MinReadySeconds = 60 })
+			c.Work(Plan, scheduling.NewPlanner)
+			wantWhere(c, "the old pods are ready, but no longer available", ":v3 w1:v2 w2:v2 w3:v2")
+			plantest.Edit(c, set, func(d *appsv1.DaemonSet) { d.Spec.MinReadySeconds = 0 })
 			roll("v3", 0)
 			wantWhere(c, "without a surge", "w1:v3 w2:v3 w3:v3")
 		},

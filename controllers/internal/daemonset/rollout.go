@@ -166,7 +166,7 @@ func (s *daemonSet) syncNode(p *nodePods) {
 	}
 	switch {
 	case p.current != nil && p.old != nil:
-		if s.available(p.current) || !s.available(p.old) && !podutil.NodeNotReady(p.old) {
+		if s.available(p.current) || !podutil.Ready(p.old) && !podutil.NodeNotReady(p.old) {
 			s.toDelete = append(s.toDelete, p.old)
 		} else if !s.allowsSurge() { // the new pod may wait for the old one's host port, so the rollout starts over here
 			s.toDelete = append(s.toDelete, p.current)
