@@ -64,8 +64,8 @@ func (s *statefulSet) syncPod(pod *corev1.Pod) bool {
 		return true
 	case s.abandoned(pod):
 		s.delete(nil, pod)
-	case s.awaitsDeletedClaim(pod), s.set.Spec.PodManagementPolicy == appsv1.ParallelPodManagement:
-		s.updateClaims(pod)
+	case pod.Status.Phase == corev1.PodPending, s.set.Spec.PodManagementPolicy == appsv1.ParallelPodManagement:
+		s.updateClaims(pod) // a pending pod may wait for a claim that was deleted
 	}
 	return false
 }

@@ -32,11 +32,9 @@ func TestPendingPodGetsItsDeletedClaimAgain(t *testing.T) {
 	})
 }
 
-func TestParallelSetOwnsTheClaimsOfUnreadyPods(t *testing.T) {
+func TestSetOwnsTheClaimsOfPendingPods(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
-		set := setWithClaim()
-		set.Spec.PodManagementPolicy = appsv1.ParallelPodManagement
-		set = plantest.Create(c, set)
+		set := plantest.Create(c, setWithClaim())
 		c.Settle(Plan)
 		plantest.Edit(c, set, func(s *appsv1.StatefulSet) { s.Spec.PersistentVolumeClaimRetentionPolicy.WhenDeleted = "Delete" })
 		c.Settle(Plan)
