@@ -6,6 +6,8 @@ type Difference struct {
 	What, Why string
 	// Results are the pairs of results that it explains.
 	Results []Results
+	// ByChance is set if a race decides whether any sequence shows it.
+	ByChance bool
 }
 
 // Results are regular expressions. The first three must match their whole text.
@@ -314,7 +316,8 @@ var Differences = []Difference{
 	}, {
 		What: "A DaemonSet's pod on a node with a new `NoExecute` taint may lack the condition " +
 			"`DisruptionTarget`, or have it.",
-		Why: "In both, it depends on whether the DaemonSet or the eviction deletes the pod first.",
+		Why:      "In both, it depends on whether the DaemonSet or the eviction deletes the pod first.",
+		ByChance: true,
 		Results: []Results{{
 			Field: `Pod/web@\w+-\w DisruptionTarget`, Kubernetes: `(True/DeletionByTaintManager)?`,
 			Shepherd: `(True/DeletionByTaintManager)?`, After: `NoExecute`, Object: `deleting=true`,

@@ -172,7 +172,7 @@ func (c comparison) summarize(t *testing.T, sequences []sequence) {
 	t.Logf("compared %d of %d steps; the others follow a difference", compared, steps)
 	for i, d := range Differences {
 		t.Logf("%4d %s", used[i], d.What)
-		if used[i] == 0 && len(d.Results) > 0 && len(c.shepherd) >= recordedSeeds && !*live {
+		if used[i] == 0 && !d.ByChance && len(c.shepherd) >= recordedSeeds && !*live {
 			t.Errorf("no sequence shows this difference any more: %s", d.What)
 		}
 	}
