@@ -219,7 +219,7 @@ func (c *chain) behindStart(pod *corev1.Pod) *draft {
 		}
 	}
 	own := c.nodeByName[pod.Spec.NodeName]
-	hasReturned := own != nil && !own.down && c.since(own.since) < returnTime && c.existedAt(pod, own.since)
+	hasReturned := own != nil && c.hasReturned(own) && c.existedAt(pod, own.since)
 	if hasReturned && pod.CreationTimestamp.Time.Before(own.since) {
 		return c.returnOfNode(own, pod)
 	}
@@ -238,6 +238,12 @@ func (c *chain) behindStart(pod *corev1.Pod) *draft {
 		return c.returnOfNode(own, pod)
 	}
 	return nil
+}
+
+// hasReturned is false for a node that has only just joined.
+func (c *chain) hasReturned(n *node) bool {
+	joined := n.since.Sub(n.object.CreationTimestamp.Time) < pendingGrace
+	return !n.down && !joined && c.since(n.since) < returnTime
 }
 
 // behindHandover returns what has just sent the pod of a replicated volume to the other copy. The copies connect

@@ -155,8 +155,12 @@ var stories = map[string]story{
 	"a drain after a new leader": {steps: steps(cordoned(day), evicted, namesDatabase, forgetsOnset), chain: ofCordon},
 	"a drain and a shutdown": {steps: steps(cordoned(2*time.Minute), evicted, shutDown), chain: ofNode + " operation:node/w1",
 		remedy: "power its machine on, and run `sheepctl uncordon w1`"},
-	"a drain and a power cut":  {steps: steps(cordoned(2*time.Minute), evicted, powerCut), chain: ofNode, remedy: "`sheepctl uncordon w1`"},
-	"a shutdown":               {steps: steps(shutDown), chain: ofNode, remedy: "power its machine on"},
+	"a drain and a power cut": {steps: steps(cordoned(2*time.Minute), evicted, powerCut), chain: ofNode, remedy: "`sheepctl uncordon w1`"},
+	"a shutdown":              {steps: steps(shutDown), chain: ofNode, remedy: "power its machine on"},
+	"a node that has joined": {
+		steps: steps(returned("Completed"), namesDatabase, func(s *State) { s.Nodes[1].CreationTimestamp = before(25 * time.Second) }),
+		chain: ofDatabase,
+	},
 	"a node that has returned": {steps: steps(returned("Completed")), chain: ofNode, remedy: "wait"},
 
 	"a reboot":            {steps: steps(during("reboot"), cordoned(time.Minute), shutDown), chain: ofCommand, remedy: "`sheepctl cluster reboot`"},

@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"slices"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/history"
@@ -131,7 +134,7 @@ func (r *Record) beginFinding(now time.Time, f findings.Finding, cause string) *
 	case last == nil:
 	case !last.End.After(r.first) && now.Sub(r.first) <= warmUp:
 		e = last
-	case last.predecessors+1 >= flapEvents && r.lastCause(last.CausedBy) == r.lastCause(cause):
+	case last.predecessors+1 >= flapEvents && r.lastCause(last.CausedBy) == r.lastCause(cause) && last.describes(f):
 		e = last
 		e.Repeats++
 	default:
@@ -140,6 +143,12 @@ func (r *Record) beginFinding(now time.Time, f findings.Finding, cause string) *
 	e.End = time.Time{}
 	r.save(e)
 	return e
+}
+
+// describes reports whether an event's texts would also be true for another occurrence, apart from counts and ages.
+func (e *event) describes(f findings.Finding) bool {
+	words := func(text string) []string { return strings.FieldsFunc(text, unicode.IsDigit) }
+	return e.Release == Line(f.Release) && slices.Equal(words(e.Message), words(Line(f.Message)))
 }
 
 // lastCause returns the key and the phase at the end of an event's chain of causes. Both are "" if there is no

@@ -189,6 +189,14 @@ func TestFindings(t *testing.T) {
 		w.pass(10, failed)
 		wantEvents(t, w.read(day), "5-15 web failed", "25-35 web failed", "45-195 web failed", "505- web failed")
 	})
+	t.Run("another fault of the same object is no flapping", func(t *testing.T) {
+		w := newWorld(0, 0)
+		for _, message := range []string{"shut down", "shut down", "silent for 5s", "silent for 10s"} {
+			w.pass(10, findings.Finding{Key: "node:node/a", Subject: "node/a", Status: findings.Failed, Message: message})
+			w.pass(10)
+		}
+		wantEvents(t, w.read(day), "5-15 node/a shut down", "25-35 node/a shut down", "45-75 node/a silent for 5s")
+	})
 	t.Run("a lost machine ends none of its findings", func(t *testing.T) {
 		w := newWorld(0, 0)
 		w.pass(10, problem("", "node/a", findings.Warning))
