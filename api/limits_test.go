@@ -219,6 +219,22 @@ func TestQuotaCountsEveryVersion(t *testing.T) {
 	}
 }
 
+// A pod that replaces a deleted one leaves the counts as they are. The count from between the two must not be stored.
+func TestQuotaRefusesACountFromBeforeACharge(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.want(f.do("POST", quotas, codec.TypeJSON, `{"metadata":{"name":"q"},"spec":{"hard":{"pods":"1"}}}`), 201, "")
+	f.want(f.newPod("p-0", "", ""), 201, "")
+	for i := range 2 {
+		f.want(f.do("DELETE", fmt.Sprint(pods, "/p-", i), "", ""), 200, "")
+		between := string(f.do("GET", quotas+"/q", "", "").body)
+		f.want(f.newPod(fmt.Sprint("p-", i+1), "", ""), 201, "")
+		recounted := strings.Replace(between, `"used":{"pods":"1"}`, `"used":{"pods":"0"}`, 1)
+		f.want(f.do("PUT", quotas+"/q/status", codec.TypeJSON, recounted), 409, "")
+	}
+	f.want(f.newPod("surplus", "", ""), 403, "exceeded quota: q")
+}
+
 // TestQuotaHoldsAgainstMany: of fifty who create at the same time, as many succeed as the
 // quota allows.
 func TestQuotaHoldsAgainstMany(t *testing.T) {

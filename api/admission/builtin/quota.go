@@ -5,13 +5,19 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
+
+// annotationChargedAt changes a quota whose counts stay the same, as when a pod replaces a deleted one. An update to
+// equal bytes takes no revision, so a count from before the charge could still be written, and free that pod's share.
+const annotationChargedAt = "shepherd.io/charged-at-version"
 
 // Quota is the last step of the chain: what one command takes from the ResourceQuotas of one
 // namespace. It is used by one goroutine.
@@ -50,7 +56,10 @@ func (q Quota) Charge(kind *resource.Kind, obj, old runtime.Object) error {
 
 // Append adds the quotas' new counts to a command, on the condition that nobody has changed them.
 func (q Quota) Append(pre []fsm.Precondition, ops []fsm.Op) (_ []fsm.Precondition, _ []fsm.Op, err error) {
-	q.charges.Each(func(_, after *corev1.ResourceQuota) {
+	q.charges.Each(func(before, after *corev1.ResourceQuota) {
+		if apiequality.Semantic.DeepEqual(before.Status, after.Status) {
+			metav1.SetMetaDataAnnotation(&after.ObjectMeta, annotationChargedAt, before.ResourceVersion)
+		}
 		op, failed := resource.UpdateOp(after)
 		if failed != nil {
 			err = apierrors.NewInternalError(failed)
