@@ -149,7 +149,7 @@ func (g *generator) replicated() func() string {
 	})
 	switch g.workload {
 	case "Deployment":
-		g.may(6, "patch "+web+" {spec: {paused: true}}")
+		g.may(6, "patch "+web+" {spec: {paused: true}}", "patch "+web+" {spec: {paused: false}}")
 		g.may(4, "overdue "+web)
 		g.may(3, "delete ReplicaSet/#<0|1|2> <||Orphan|Foreground>")
 		g.may(2, "scale ReplicaSet/#<0|1|2> <0|1|4>")
