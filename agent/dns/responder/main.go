@@ -72,7 +72,7 @@ func run(dir string, ready *os.File) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	r := newResponder(counters)
-	r.isRestricted = isMarked
+	r.restricted = markedClients{}
 	if err := r.load(); err != nil {
 		return err
 	}

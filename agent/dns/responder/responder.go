@@ -18,8 +18,8 @@ type Responder struct {
 	view         atomic.Pointer[view]
 	forwarder    *forwarder
 	counters     *Counters
-	// isRestricted reports whether a client may resolve only the cluster's names.
-	isRestricted func(client netip.Addr) bool
+	// restricted has the clients that may resolve only the cluster's names. It is nil if there can be none.
+	restricted interface{ Contains(client netip.Addr) bool }
 }
 
 // view is an immutable snapshot of the configuration.
@@ -33,7 +33,6 @@ func New() *Responder { return newResponder(&Counters{}) }
 
 func newResponder(counters *Counters) *Responder {
 	r := &Responder{forwarder: newForwarder(), counters: counters}
-	r.isRestricted = func(netip.Addr) bool { return false }
 	r.forwarder.cache.published = &counters.CacheEntries
 	r.Set(&Names{})
 	return r
@@ -75,7 +74,7 @@ func (r *Responder) resolve(q *query, client netip.Addr) (reply []byte, later fu
 	if authoritative {
 		return r.followCNAME(v, q, found, client)
 	}
-	if r.isRestricted(client) {
+	if r.restricted != nil && r.restricted.Contains(client) {
 		// A resolver tries a cluster name with the node's search domains too. After REFUSED, that of musl gives up.
 		return q.errorReply(dnsmessage.RCodeNameError), nil
 	}

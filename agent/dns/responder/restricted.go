@@ -11,7 +11,10 @@ import (
 // to a pod's first query.
 const RestrictedDir = "restricted"
 
-// isMarked reports whether RestrictedDir has the client. It needs no descriptor, so a flood cannot make it fail.
-func isMarked(client netip.Addr) bool {
+// markedClients are those of RestrictedDir.
+type markedClients struct{}
+
+// Contains needs no descriptor, so a flood cannot make it fail.
+func (markedClients) Contains(client netip.Addr) bool {
 	return unix.Access("/"+RestrictedDir+"/"+client.String(), unix.F_OK) == nil
 }
