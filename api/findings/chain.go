@@ -94,6 +94,8 @@ func (c *chain) directCause(d *draft) link {
 		return link{cause: c.behindNode(clue)}
 	case disconnected:
 		return link{cause: c.behindHandover(name{Namespace: d.Namespace, Name: d.Name})}
+	case unreachablePods:
+		return link{cause: c.behindPeers(clue.node)}
 	case cannotStartPods:
 		return link{cause: c.fullDisk(clue.node, c.dataDisk(clue.node))}
 	case *server:

@@ -227,7 +227,8 @@ func (k *casualty) mayExplain(app dependent) bool {
 
 // outweighsRelease is false if the application has a new release, and has worked without the casualty.
 func (k *casualty) outweighsRelease(app dependent, e workload.Errors) bool {
-	return !app.released || (!k.keepsMajority() && e.Worked.Sub(k.lastLoss()) <= survival)
+	wasBack := !k.back.IsZero() && e.Began.After(k.back)
+	return !app.released || (!wasBack && !k.keepsMajority() && e.Worked.Sub(k.lastLoss()) <= survival)
 }
 
 // returnedBefore reports whether the application has worked since the casualty's return.

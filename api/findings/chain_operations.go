@@ -234,7 +234,7 @@ func (c *chain) behindStart(pod *corev1.Pod) *draft {
 			return c.cordon(n)
 		}
 	}
-	if hasReturned { // the pod has waited for its node
+	if hasReturned && pod.CreationTimestamp.Sub(own.since) < pendingGrace { // its predecessor has waited for the node
 		return c.returnOfNode(own, pod)
 	}
 	return nil
@@ -275,6 +275,20 @@ func (c *chain) mayHaveLeft(pod *corev1.Pod, n *node, after time.Time) bool {
 	}
 	delay := pod.CreationTimestamp.Sub(after)
 	return delay >= -statusLag && delay < limit && c.existedAt(pod, after) && c.suits(pod, n.object)
+}
+
+// behindPeers returns another node that is down or boots, and so gets no packets for its pods.
+func (c *chain) behindPeers(own string) *draft {
+	for _, n := range c.nodes {
+		switch {
+		case n.object.Name == own:
+		case n.down && c.since(n.since) < recoveryTime:
+			return c.found(nodeKey(n.object.Name))
+		case c.hasReturned(n) && c.since(n.since) < pendingGrace:
+			return c.returnOfNode(n, &corev1.Pod{})
+		}
+	}
+	return nil
 }
 
 // returnOfNode has the key of the finding that the node was down, so that one outage has one cause.

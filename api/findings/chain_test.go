@@ -324,3 +324,14 @@ func TestDrainExplainsOnlyABriefDisconnectionOfCopies(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeThatBootsExplainsLostPodPackets(t *testing.T) {
+	for want, list := range map[string][]func(*State){"node:node/w1": steps(returned("Completed")), "": nil} {
+		s := story{steps: list}.state(t)
+		lost := corev1.NodeCondition{Type: conditionPodNetwork, Status: corev1.ConditionTrue, Reason: problemReason}
+		s.Nodes[0].Status.Conditions = append(s.Nodes[0].Status.Conditions, lost)
+		if f := findingWithKey(t, s, "node:node/w0:PodNetworkUnreachable"); f.CausedBy != want {
+			t.Errorf("want the cause %q: %+v", want, f)
+		}
+	}
+}

@@ -22,10 +22,14 @@ const (
 	// removes it.
 	conditionShutdown    corev1.NodeConditionType = "NodeShutdown"
 	conditionCannotStart corev1.NodeConditionType = "CannotStartPods"
+	conditionPodNetwork  corev1.NodeConditionType = "PodNetworkUnreachable"
 )
 
-// cannotStartPods is the clue of the finding about conditionCannotStart.
-type cannotStartPods struct{ node string }
+// These are the clues of the findings about conditionCannotStart and conditionPodNetwork.
+type (
+	cannotStartPods struct{ node string }
+	unreachablePods struct{ node string }
+)
 
 // badConditions are the standard conditions that must not be true, with their remedies.
 var badConditions = map[corev1.NodeConditionType]string{
@@ -141,8 +145,11 @@ func judgeConditions(v *view, out *results, n *node) {
 			}
 			f := c.variant(string(condition.Type)).causedBy(causedBy).
 				quote(Failed, string(condition.Type), cause, cmp.Or(remedy, badConditions[condition.Type], agentLog))
-			if condition.Type == conditionCannotStart {
+			switch condition.Type {
+			case conditionCannotStart:
 				f.clue = cannotStartPods{n.object.Name}
+			case conditionPodNetwork:
+				f.clue = unreachablePods{n.object.Name}
 			}
 		}
 	}

@@ -75,6 +75,7 @@ func newOutages(t *testing.T) *outages {
 
 func (o *outages) runRow(name string, run func()) {
 	node := o.laptop.ok("sheepctl get pod db-0 -o jsonpath={.spec.nodeName}")
+	o.awaitQuietMinute()
 	o.row, o.began, o.victim = name, time.Now(), o.hosts[node]
 	o.t.Logf("%s: the database is on %s", name, node)
 	run()
@@ -207,7 +208,7 @@ func (o *outages) awaitOutage(remedy string) (first checktest.Finding, named boo
 
 func isFailedSite(f checktest.Finding) bool { return f.Subject == "host/"+shop && f.Status == "failed" }
 
-// awaitQuietMinute is for a failure that is its own cause. The history joins that to an outage of the minute before.
+// awaitQuietMinute keeps the rows apart. The history may join an outage to one of the minute before.
 func (o *outages) awaitQuietMinute() {
 	o.poll("the site has worked for a minute", func() error {
 		report, err := o.history()

@@ -145,7 +145,6 @@ func (o *outages) badRelease() {
 
 func (o *outages) deletedSecret() {
 	o.want = wanted{pattern: `secret.*credentials`}
-	o.awaitQuietMinute()
 	o.laptop.ok("sheepctl delete secret credentials; sheepctl delete pod db-0")
 	o.awaitOutage("create")
 	o.laptop.ok("sheepctl create secret generic credentials --from-literal=password=x")
@@ -153,7 +152,6 @@ func (o *outages) deletedSecret() {
 
 func (o *outages) deletedService() {
 	o.want = wanted{pattern: "service.*front"}
-	o.awaitQuietMinute()
 	o.laptop.ok("sheepctl delete service front")
 	o.awaitOutage("create")
 	o.laptop.ok("sheepctl expose deployment web --name=front --port=80 --target-port=8080")

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -147,20 +146,23 @@ func (r *Record) beginFinding(now time.Time, f findings.Finding, cause string) *
 
 // describes reports whether an event's texts would also be true for another occurrence, apart from counts and ages.
 func (e *event) describes(f findings.Finding) bool {
-	words := func(text string) []string { return strings.FieldsFunc(text, unicode.IsDigit) }
-	return e.Release == Line(f.Release) && slices.Equal(words(e.Message), words(Line(f.Message)))
+	return e.Release == Line(f.Release) && withoutNumbers(e.Message) == withoutNumbers(Line(f.Message))
 }
 
-// lastCause returns the key and the phase at the end of an event's chain of causes. Both are "" if there is no
-// event with that ID.
-func (r *Record) lastCause(id string) (last [2]string) {
+func withoutNumbers(text string) string {
+	return strings.Join(strings.FieldsFunc(text, unicode.IsDigit), "")
+}
+
+// lastCause returns the key, the phase and the words at the end of an event's chain of causes. All are "" if
+// there is no event with that ID.
+func (r *Record) lastCause(id string) (last [3]string) {
 	const longestChain = 16
 	for range longestChain {
 		e := r.events[id]
 		if e == nil {
 			break
 		}
-		last, id = [2]string{e.Key, e.Phase}, e.CausedBy
+		last, id = [3]string{e.Key, e.Phase, withoutNumbers(e.Message)}, e.CausedBy
 	}
 	return last
 }
