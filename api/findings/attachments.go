@@ -20,7 +20,8 @@ func checkAttachments(v *view, out *results) {
 			step, since, failure, pending = "detached from", *a.DeletionTimestamp, a.Status.DetachError, true
 		}
 		volume := ptr.Deref(a.Spec.Source.PersistentVolumeName, a.Name)
-		c, stuck := out.about("pv/"+volume).variant(a.Spec.NodeName).causedBy(v.downKey(a.Spec.NodeName)), fmt.Sprintf("not %s node %s", step, a.Spec.NodeName)
+		c := out.about("pv/" + volume).variant(a.Spec.NodeName).causedBy(v.downKey(a.Spec.NodeName))
+		stuck := fmt.Sprintf("not %s node %s", step, a.Spec.NodeName)
 		remedy := fmt.Sprintf("check the controller and external-attacher of CSI driver %s with "+
 			"`sheepctl describe volumeattachment %s`", a.Spec.Attacher, a.Name)
 		switch waited := v.clusterTime().Sub(since.Time); {

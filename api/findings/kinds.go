@@ -6,7 +6,7 @@ type Kind struct {
 	Group          string // "" for the core group
 }
 
-// ControllerKinds returns the kinds that belong into State.Controllers, for every loader of a State.
+// ControllerKinds returns the kinds that belong into State.Controllers. A loader gets them from Inputs.
 func ControllerKinds() []Kind {
 	return []Kind{
 		{"Deployment", "deployments", "apps"},

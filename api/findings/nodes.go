@@ -121,7 +121,8 @@ func (v *view) firstDownNode() string {
 
 func checkNodes(v *view, out *results) {
 	if len(v.nodes) == 0 && v.Status != nil {
-		out.about("cluster").add(Warning, "there are no nodes: pods cannot run, and there is no pod network or DNS to check", "start an agent: shepherd --mode agent --join")
+		out.about("cluster").add(Warning, "there are no nodes: pods cannot run, and there is no pod network or DNS to check",
+			"start an agent: shepherd --mode agent --join")
 	}
 	for _, n := range v.nodes {
 		judgeConditions(v, out, n)

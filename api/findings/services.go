@@ -102,6 +102,7 @@ func unmatched(v *view, service *corev1.Service) outage {
 		}
 		return o
 	}
-	return outage{reason: fmt.Sprintf("its selector %s matches no pod%s", labels.Set(service.Spec.Selector), selectorHint(v, service)), planned: v.age(service) < pendingGrace,
+	reason := fmt.Sprintf("its selector %s matches no pod%s", labels.Set(service.Spec.Selector), selectorHint(v, service))
+	return outage{reason: reason, planned: v.age(service) < pendingGrace,
 		remedy: fmt.Sprintf("compare it with `sheepctl get pods -n %s --show-labels`, and correct it with `sheepctl edit service %s -n %[1]s`", service.Namespace, service.Name)}
 }
