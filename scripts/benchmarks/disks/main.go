@@ -1,6 +1,7 @@
 // Command disks measures how a write and a failover depend on the time of a sync and on the round trip
 // between the servers. It gives the same client to Shepherd, to etcd as shipped, and to etcd with short
-// timeouts. With -wear it measures the bytes that a write costs a disk instead.
+// timeouts. With -wear it measures the bytes that a write costs a disk instead, and with -hang the
+// failover from a hung leader and the needless elections under CPU load.
 // cmd/docs/benchmarks.md describes the method.
 package main
 
@@ -24,8 +25,8 @@ type options struct {
 	bin, etcd, dir    string
 	syncs, roundTrips []time.Duration
 	kills             int
-	limit, renewFor   time.Duration
-	wear              bool
+	limit, period     time.Duration
+	wear, hang        bool
 }
 
 func main() {
@@ -52,7 +53,8 @@ func parse(args []string) (o options, err error) {
 	f.IntVar(&o.kills, "n", 15, "leader kills for each system and each delay")
 	f.DurationVar(&o.limit, "limit", 5*time.Second, "timeout of one write or failover")
 	f.BoolVar(&o.wear, "wear", false, "measure the bytes that a write costs a disk; needs root")
-	f.DurationVar(&o.renewFor, "for", time.Minute, "how long -wear renews its Leases")
+	f.BoolVar(&o.hang, "hang", false, "measure the failover from a hung leader, and the elections under CPU load")
+	f.DurationVar(&o.period, "for", time.Minute, "how long -wear renews its Leases, or -hang counts the elections under each load")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -69,7 +71,9 @@ func parse(args []string) (o options, err error) {
 		return o, errors.New("-syncs needs at least one delay, such as 10ms")
 	case o.kills < 1 || o.limit <= 0:
 		return o, errors.New("-n and -limit must be positive")
-	case o.renewFor < renewInterval:
+	case o.wear && o.hang:
+		return o, errors.New("-wear and -hang are separate measurements: give one of them")
+	case o.period < renewInterval:
 		return o, fmt.Errorf("-for must be at least %v, the interval of a Lease's renewals", renewInterval)
 	}
 	return o, nil
@@ -93,7 +97,7 @@ func run(ctx context.Context, o options) (err error) {
 	if os.Geteuid() != 0 && o.wear {
 		return errors.New("-wear needs root, to mount a file system for each server")
 	}
-	if os.Geteuid() != 0 && len(o.roundTrips) > 0 {
+	if os.Geteuid() != 0 && len(o.roundTrips) > 0 && !o.hang {
 		log.Print("the round trips need root, and are left out")
 		o.roundTrips = nil
 	}
@@ -122,6 +126,9 @@ func run(ctx context.Context, o options) (err error) {
 	defer func() { err = errors.Join(err, os.RemoveAll(o.dir)) }()
 	if o.wear {
 		return compareWear(ctx, o)
+	}
+	if o.hang {
+		return compareHangs(ctx, o)
 	}
 	return compareLatency(ctx, o)
 }

@@ -19,9 +19,10 @@ func TestBadOptions(t *testing.T) {
 		"-round-trips=-1ms": `-round-trips: "-1ms" is not a delay`,
 		"-n=0":              "must be positive",
 		"-for=1s":           "-for must be at least 2s",
+		"-wear -hang":       "give one of them",
 		"5":                 "unexpected argument",
 	} {
-		if _, err := parse([]string{args}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := parse(strings.Fields(args)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got the error %v, want %q", args, err, want)
 		}
 	}
@@ -76,5 +77,12 @@ func TestTableShowsFailures(t *testing.T) {
 		if !strings.Contains(results.String(), want) {
 			t.Errorf("%q is not in:\n%s", want, results)
 		}
+	}
+}
+
+func TestRowOfHangsShowsWhatWasNotMeasured(t *testing.T) {
+	got := hangs{failovers: []time.Duration{90 * time.Millisecond, never, 70 * time.Millisecond}, elections: []uint64{0, 7}}
+	if row, want := got.row("etcd"), "| etcd | 90 / failed | 0 | 7 | - |"; row != want {
+		t.Errorf("got %q, want %q", row, want)
 	}
 }

@@ -55,7 +55,7 @@ func (r *rounds) run(ctx context.Context, count int) error {
 
 // round times some writes, and then a failover. Syncs are not delayed while the victim comes back.
 func (r *rounds) round(ctx context.Context) error {
-	leader, err := r.system.awaitLeader(ctx)
+	leader, _, err := r.system.awaitLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (r *rounds) round(ctx context.Context) error {
 
 	// Short timeouts on slow disks cause elections, so there may be another leader now, or none.
 	search, cancel := context.WithTimeout(ctx, r.limit)
-	leader, err = r.system.awaitLeader(search)
+	leader, _, err = r.system.awaitLeader(search)
 	cancel()
 	took := never
 	if err != nil {
@@ -155,7 +155,7 @@ func (r *rounds) untilAcknowledged(ctx context.Context, victim int, since time.T
 		case took := <-first:
 			return took
 		case <-ctx.Done():
-			log.Printf("%s has taken no write after the kill: %v", r.system, ctx.Err())
+			log.Printf("%s has taken no write after the fault: %v", r.system, ctx.Err())
 			return never
 		case <-tick.C:
 		}

@@ -34,8 +34,8 @@ type system interface {
 	// start may leave processes running after an error.
 	start(context.Context, site) error
 	processes() []*daemons.Daemon
-	// awaitLeader waits until all members are healthy.
-	awaitLeader(context.Context) (member int, err error)
+	// awaitLeader waits until all members are healthy, and returns the leader with its Raft term.
+	awaitLeader(context.Context) (member int, term uint64, err error)
 	// write stores a new, small object.
 	write(ctx context.Context, member int, name string) error
 }
@@ -76,9 +76,8 @@ func (s *shepherd) start(ctx context.Context, at site) error {
 	return nil
 }
 
-func (s *shepherd) awaitLeader(ctx context.Context) (int, error) {
-	leader, _, err := s.cluster.AwaitHealthy(ctx)
-	return leader, err
+func (s *shepherd) awaitLeader(ctx context.Context) (int, uint64, error) {
+	return s.cluster.AwaitHealthy(ctx)
 }
 
 func (s *shepherd) write(ctx context.Context, member int, name string) error {
@@ -112,12 +111,14 @@ func (e *etcd) start(ctx context.Context, at site) (err error) {
 	e.client.HTTP = &http.Client{Transport: &http.Transport{DialContext: at.desk.Dial}}
 	e.all, e.client.URLs, err = harness.StartEtcdAt(at.places, at.change, e.program, at.logDir, "http", e.args...)
 	if err == nil {
-		_, err = e.awaitLeader(ctx)
+		_, _, err = e.awaitLeader(ctx)
 	}
 	return err
 }
 
-func (e *etcd) awaitLeader(ctx context.Context) (int, error) { return e.client.AwaitLeader(ctx) }
+func (e *etcd) awaitLeader(ctx context.Context) (int, uint64, error) {
+	return e.client.AwaitLeader(ctx)
+}
 
 func (e *etcd) write(ctx context.Context, member int, name string) error {
 	return e.client.Put(ctx, member, name, []byte(name))

@@ -54,7 +54,7 @@ func compareWear(ctx context.Context, o options) (err error) {
 			return err
 		}
 	}
-	return w.measure(ctx, o.renewFor)
+	return w.measure(ctx, o.period)
 }
 
 func (w *wear) systems() []system {

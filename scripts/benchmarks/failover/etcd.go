@@ -31,7 +31,7 @@ func startPeer(ctx context.Context, program, dir string) (*peer, error) {
 		return nil, err
 	}
 	p := &peer{members: members, client: harness.EtcdClient{HTTP: http.DefaultClient, URLs: urls}}
-	_, err = p.client.AwaitLeader(ctx)
+	_, _, err = p.client.AwaitLeader(ctx)
 	return p, err
 }
 
@@ -59,7 +59,7 @@ func (p *peer) write(ctx context.Context, writer int, pace time.Duration) {
 // lose kills the leader under writes and returns the longest time without an
 // acknowledgement after that.
 func (p *peer) lose(ctx context.Context, pace, after time.Duration) (time.Duration, error) {
-	leader, err := p.client.AwaitLeader(ctx)
+	leader, _, err := p.client.AwaitLeader(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -80,8 +80,8 @@ func (c EtcdClient) Put(ctx context.Context, member int, key string, value []byt
 	return c.post(ctx, c.URLs[member]+"/v3/kv/put", map[string][]byte{"key": []byte(key), "value": value}, &struct{}{})
 }
 
-// AwaitLeader waits until every member responds and names the same leader, and returns the leader's index.
-func (c EtcdClient) AwaitLeader(ctx context.Context) (leader int, err error) {
+// AwaitLeader waits until every member responds and names the same leader, and returns the leader's index and the Raft term.
+func (c EtcdClient) AwaitLeader(ctx context.Context) (leader int, term uint64, err error) {
 	err = daemons.Poll(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
@@ -91,12 +91,14 @@ func (c EtcdClient) AwaitLeader(ctx context.Context) (leader int, err error) {
 				Header struct {
 					Member string `json:"member_id"`
 				}
-				Leader string
+				Leader   string
+				RaftTerm uint64 `json:",string"`
 			}
 			if err := c.post(ctx, url+"/v3/maintenance/status", struct{}{}, &status); err != nil {
 				return err
 			}
 			ids, leaders = append(ids, status.Header.Member), append(leaders, status.Leader)
+			term = max(term, status.RaftTerm)
 		}
 		leader = slices.Index(ids, leaders[0])
 		if leader < 0 || len(slices.Compact(slices.Clone(leaders))) > 1 {
@@ -104,7 +106,7 @@ func (c EtcdClient) AwaitLeader(ctx context.Context) (leader int, err error) {
 		}
 		return nil
 	})
-	return leader, err
+	return leader, term, err
 }
 
 func (c EtcdClient) post(ctx context.Context, url string, in, out any) error {
