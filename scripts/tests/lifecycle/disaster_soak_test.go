@@ -28,8 +28,13 @@ func TestRestoreListsWhatIsMissing(t *testing.T) {
 	b.fails("ls /var/lib/shepherd/local-volumes/pvc-*")
 
 	b.ok("mkdir -p /var/lib/shepherd/local-volumes; mv saved/pvc-* /var/lib/shepherd/local-volumes")
+	const accept = "sheepctl volume accept default/data"
+	laptop.await("sheepctl get events | grep 'is a copy that may lack files'")
+	laptop.fails(accept, "is a copy that may lack files", "--yes")
+	laptop.ok(accept + " --yes")
 	laptop.ok("sheepctl image import --nodes x /builds/demo.tar")
 	laptop.ok(restore+" --confirm", "continuing the restore", "the restore is confirmed", "claim default/data has its directory on node b", "statefulset default/db has 1 of 1", "responds at its api-address", "1 server(s) and 2 node(s)")
+	b.ok("cat /var/lib/shepherd/local-volumes/pvc-*/file", "precious")
 }
 
 // TestReplaceAMachineByItself wants the machine to keep its role and its volume.
