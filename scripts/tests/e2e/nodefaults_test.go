@@ -18,6 +18,15 @@ import (
 // nodeFault keeps a worker from starting pods. Its scripts run in the worker's directory.
 type nodeFault struct{ name, cause, inject, repair string }
 
+var nodeFaults = []nodeFault{
+	{"full disk", "out of space", "! cat /dev/zero >data/filler", "rm data/filler"},
+	{"broken network", "the network of a test pod failed", "mount -t tmpfs -o ro none run/netns", "umount run/netns"},
+	{"no inodes", "out of inodes", "mkdir data/filler; ! seq -f data/filler/%g 2000 | xargs touch 2>/dev/null", "rm -r data/filler"},
+	{"read-only disk", "read-only file system",
+		"mount --bind data/containers data/containers; mount -o remount,bind,ro data/containers", "umount data/containers"},
+	{"broken runtime", "a test pod failed", "mount -t tmpfs -o ro none run/pods", "umount run/pods"},
+}
+
 // badPod fails to start on every node.
 const badPod = `apiVersion: v1
 kind: Pod
@@ -27,21 +36,16 @@ spec:
   containers: [{name: bad, image: ` + webRef + `, command: [/missing]}]
 `
 
-//gate:release
-func TestNodeThatCannotStartPods(t *testing.T) {
-	testNodeFaults(t,
-		nodeFault{"full disk", "out of space", "! cat /dev/zero >data/filler", "rm data/filler"},
-		nodeFault{"broken network", "the network of a test pod failed", "mount -t tmpfs -o ro none run/netns", "umount run/netns"})
-}
-
 func onWorker(t *testing.T, w *daemons.Host, script string) {
 	t.Helper()
 	noError(t, w.Run(exec.Command("sh", "-ec", `cd "$0"; `+script, w.Dir)))
 }
 
-// testNodeFaults breaks w1, which has a small disk, just before a Deployment grows. All along, w2
+// TestNodeThatCannotStartPods breaks w1, which has a small disk, just before a Deployment grows. All along, w2
 // has a pod that cannot start, and must stay in service.
-func testNodeFaults(t *testing.T, faults ...nodeFault) {
+//
+//gate:release
+func TestNodeThatCannotStartPods(t *testing.T) {
 	c := ownCluster(t, 2)
 	w, p := c.workers[0], c.sheepctl(t)
 	noError(t, w.Daemon.Kill())
@@ -84,7 +88,7 @@ func testNodeFaults(t *testing.T, faults ...nodeFault) {
 			return nil
 		})
 	}
-	for _, f := range faults {
+	for _, f := range nodeFaults {
 		t.Run(f.name, func(t *testing.T) {
 			scale(t, 2, func(n int) bool { return n == 1 })
 			onWorker(t, w, f.inject)
