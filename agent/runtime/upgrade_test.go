@@ -85,7 +85,7 @@ func TestUpgrade(t *testing.T) {
 // TestUpgradeFromOlderReleases takes over the pods of each older release, and of the last version that had
 // another way into containers. Those pods go on, and whatever enters them from now on comes by the new way.
 //
-//gate:release It builds seven earlier agents.
+//gate:release operations: it builds seven earlier agents
 func TestUpgradeFromOlderReleases(t *testing.T) {
 	t.Run("released shims", upgradeReleasedShims)
 	t.Run("late output", upgradeShimsThatDropLateOutput)

@@ -122,7 +122,7 @@ func (c *clockCluster) wantTime(what string, offset time.Duration, servers ...*t
 	check(t, err)
 }
 
-//gate:release
+//gate:release operations
 func TestWrongClocksAtBoot(t *testing.T) {
 	c, ctl := newClockCluster(t), sheepctl(t)
 	all, a := c.servers, c.servers[0]
@@ -159,7 +159,7 @@ func TestWrongClocksAtBoot(t *testing.T) {
 	c.stop(a)
 }
 
-//gate:release
+//gate:release operations
 func TestWrongClocksAreCorrectedLive(t *testing.T) {
 	c, ctl := newClockCluster(t), sheepctl(t)
 	ctx, all, a := t.Context(), c.servers, c.servers[0]

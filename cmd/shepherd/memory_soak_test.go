@@ -43,7 +43,7 @@ func (s *limitedServer) await(c call) {
 // TestMemoryLimitOfThreeServers lists 500 custom objects of 150 KB with sheepctl. The clients are on
 // another machine, so responses are compressed.
 //
-//gate:release
+//gate:release operations
 func TestMemoryLimitOfThreeServers(t *testing.T) {
 	const objects = 500
 	l, ctl := newLab(t), sheepctl(t)
@@ -83,7 +83,7 @@ func TestMemoryLimitOfThreeServers(t *testing.T) {
 	a.awaitVoters(3)
 }
 
-//gate:release
+//gate:release operations
 func TestMemoryLimitOfConversionWebhooks(t *testing.T) {
 	hook := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var review struct {
@@ -121,7 +121,7 @@ func TestMemoryLimitOfConversionWebhooks(t *testing.T) {
 
 // TestMemoryLimitOfDefaults sends bodies of 3 KB that the schema's defaults turn into 2 MB of JSON.
 //
-//gate:release
+//gate:release operations
 func TestMemoryLimitOfDefaults(t *testing.T) {
 	s := newLimitedServer(t)
 	s.await(call{method: "POST", path: crdsPath, media: mediaJSON, body: thingsCRD("example.com",
@@ -134,7 +134,7 @@ func TestMemoryLimitOfDefaults(t *testing.T) {
 // TestMemoryLimitOfLogsAndProxies has clients open streams of 4 MB from a real pod. They read
 // nothing until all have a response.
 //
-//gate:release
+//gate:release operations
 func TestMemoryLimitOfLogsAndProxies(t *testing.T) {
 	const size, clients = 4 << 20, 600
 	l, ctl := newLab(t), sheepctl(t)

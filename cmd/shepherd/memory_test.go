@@ -202,7 +202,7 @@ func (s *limitedServer) withoutRole() *limitedServer {
 	return nobody
 }
 
-//gate:release
+//gate:release operations
 func TestMemoryLimitOfCustomObjects(t *testing.T) {
 	s := newLimitedServer(t)
 	const things, objects, whole = "/apis/example.com/v1/things", 500, 500 * 150_000
@@ -253,7 +253,7 @@ func TestMemoryLimitOfDocuments(t *testing.T) {
 	s.all(64, call{path: "/apis", media: mediaYAML, least: 1000})
 }
 
-//gate:release
+//gate:release operations
 func TestMemoryLimitOfWatchesAndBodies(t *testing.T) {
 	s := newLimitedServer(t)
 	const configMaps, size = "/api/v1/namespaces/default/configmaps", 900_000

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-//gate:release
+//gate:release operations
 func TestMemoryLimitOfSmallFollowers(t *testing.T) {
 	a := limitedTo(t, 16<<30, newServer(t, "a"), "--bootstrap")
 	b, c := a.joinLimited("b", 512<<20), a.joinLimited("c", 512<<20)
@@ -22,7 +22,7 @@ func TestMemoryLimitOfSmallFollowers(t *testing.T) {
 	}
 }
 
-//gate:release
+//gate:release operations
 func TestMemoryLimitOfSmallJoiners(t *testing.T) {
 	a := limitedTo(t, 16<<30, newServer(t, "a"), "--bootstrap")
 	stored := a.fill(70)
@@ -46,7 +46,7 @@ func TestMemoryLimitOfSmallJoiners(t *testing.T) {
 
 // TestMemoryLimitOfControllers asks for 3 GB of pods, which a new leader finds all at once.
 //
-//gate:release
+//gate:release operations
 func TestMemoryLimitOfControllers(t *testing.T) {
 	t.Run("long values", func(t *testing.T) { scaleLargeTemplates(t, 200, 100, 290) })
 	t.Run("many values", func(t *testing.T) { scaleLargeTemplates(t, 16, 2500, 1) })

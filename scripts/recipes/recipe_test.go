@@ -19,7 +19,7 @@ const environment = ". scripts/tools/tiers/goenv\nGOFLAGS+=' -buildvcs=false -ve
 // Each recipe is followed to its last line, in a copy of the repository. Copies are not shared:
 // after a new kind, the other recipes would compile nearly everything again.
 //
-//gate:release
+//gate:release code
 func TestRecipesWork(t *testing.T) {
 	testenv.Long(t)
 	all, err := Read(top)

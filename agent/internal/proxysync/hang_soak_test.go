@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-//gate:release
+//gate:release operations
 func TestHungProxyIsReplaced(t *testing.T) {
 	n := newNode(t)
 	s, _ := n.run("v1")

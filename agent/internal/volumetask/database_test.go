@@ -136,7 +136,7 @@ func (n *node) startSQLite() {
 	testenv.Until(n.t, "SQLite runs", func() bool { return query(n.t, bank, "select n > 0 from transfers") == "1" })
 }
 
-//gate:release
+//gate:release data
 func TestBusyDatabases(t *testing.T) {
 	for disk, restic := range map[string]string{"ext4": "restic", "xfs": "restic-recent"} {
 		t.Run(disk, func(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 
 // Shepherd's half of the benchmark at its smallest, with real pods. No time is judged.
 //
-//gate:release it links four programs, and starts two machines
+//gate:release operations: it links four programs, and starts two machines
 func TestShepherdIsMeasured(t *testing.T) {
 	testenv.Root(t)
 	testenv.Long(t)

@@ -11,7 +11,7 @@ import (
 
 // TestStuckAttachment follows the manual for a driver that has been uninstalled after a failed detach.
 //
-//gate:release
+//gate:release data
 func TestStuckAttachment(t *testing.T) {
 	c := ownCluster(t, 2)
 	user := c.sheepctl(t)

@@ -63,7 +63,7 @@ func holdOpens(t *testing.T, path string, onOpen func()) (stop func()) {
 // TestBackupPause: a pause that reaches its limit, or whose agent is killed, harms no pod and saves
 // nothing wrong. A dump command runs in its container.
 //
-//gate:release
+//gate:release data
 func TestBackupPause(t *testing.T) {
 	testenv.Long(t)
 	testenv.Program(t, "restic")

@@ -26,7 +26,7 @@ type checkedServer struct {
 
 // TestChecksOfOneServer proves the checks of doctor that need no other machine.
 //
-//gate:release
+//gate:release outages
 func TestChecksOfOneServer(t *testing.T) {
 	c := loneMachine(t)
 	h, err := c.addHost("s1", 2, "--mode", "server", "--name", "s1", "--bootstrap")

@@ -31,7 +31,7 @@ type checkedCluster struct {
 
 // TestChecks proves the checks of doctor that need several machines. Each subtest also runs alone.
 //
-//gate:release
+//gate:release outages
 func TestChecks(t *testing.T) {
 	testenv.Long(t)
 	testenv.Programs(t, "restic", "mailpit", "script")

@@ -262,7 +262,7 @@ spec: {policyName: team, validationActions: [Deny]}
 // TestClaimMoveSurvivesFaults has each fault at each step of a move of PostgreSQL under load. The move may finish
 // or fail, but the pod must end up on one directory for each claim, with every commit.
 //
-//gate:release
+//gate:release data
 func TestClaimMoveSurvivesFaults(t *testing.T) {
 	l := newMoveLab(t)
 	run := func(step, fault string, cause func(*heldMove), check func(*heldMove, *volumemove.Move)) {

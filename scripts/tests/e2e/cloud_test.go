@@ -11,7 +11,7 @@ import (
 // TestCloudController does what a cloud controller does: it replaces the addresses of the Nodes,
 // initializes a new one, and probes the health port.
 //
-//gate:release
+//gate:release operations
 func TestCloudController(t *testing.T) {
 	c := ownCluster(t, 1)
 	w2, err := c.addHost("w2", 12, "--mode", "agent", "--node-name", "w2", "--heartbeat-interval", "1s", "--node-status-interval", "1s", keepImages,

@@ -24,7 +24,7 @@ var allCSIFaults = flag.Bool("csi.all", false, "in TestCSI, also kill before eac
 
 // TestCSI runs all tests of CSI volumes on one cluster, and stops at the first that fails.
 //
-//gate:release
+//gate:release data
 func TestCSI(t *testing.T) {
 	c := newCSICluster(t, quickConfig)
 	for _, test := range []struct {

@@ -14,7 +14,7 @@ import (
 // that only marks attachments, then with attachRequired: false. The cloud reports a volume that is
 // staged on two nodes, or deleted while it is staged.
 //
-//gate:release
+//gate:release data
 func TestCSIWithoutControllerPublish(t *testing.T) {
 	c := newCSICluster(t, quickConfig, `args: [`, `args: [-publish=false, `)
 	if !t.Run("attached", func(t *testing.T) { c.checked(t, func() { c.testFencingIsNotEnough(t) }) }) {

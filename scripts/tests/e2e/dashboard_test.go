@@ -49,18 +49,18 @@ func (c *testCluster) runAtDesk(t testing.TB, cmd *exec.Cmd, env ...string) {
 	}
 }
 
-//gate:release
+//gate:release outages
 func TestDashboard(t *testing.T) { visitDashboard(t, "dashboard.js", 3) }
 
 // TestDashboardOutages breaks workloads in every way, and asks the page and doctor for the causes.
 //
-//gate:release
+//gate:release outages
 func TestDashboardOutages(t *testing.T) { visitDashboard(t, "outages.js", 2) }
 
 // TestDashboardIncidents follows the commands of the Backups page, and reads the history of several accidents.
 // With SCREENSHOTS it takes the manual's pictures.
 //
-//gate:release it waits for four accidents to end
+//gate:release outages: it waits for four accidents to end
 func TestDashboardIncidents(t *testing.T) {
 	testenv.Long(t)
 	testenv.Program(t, "restic")

@@ -61,7 +61,7 @@ type deviceCluster struct {
 
 // TestDevicePlugin follows devices from the plugin's registration to a reboot.
 //
-//gate:release
+//gate:release operations
 func TestDevicePlugin(t *testing.T) {
 	needLab(t)
 	program := filepath.Join(binDir, "deviceplugin")

@@ -130,7 +130,7 @@ func (c *testCluster) drillUser(t *testing.T, name string, roles ...string) *cli
 	return p
 }
 
-//gate:release
+//gate:release outages
 func TestDrillFaults(t *testing.T) {
 	c := newCluster(t, 2, usualConfig+"node-period: 500ms\nnode-monitor-grace: 8s\n")
 	admin, driller := c.sheepctl(t), c.drillUser(t, "driller", "edit", "shepherd:drill")

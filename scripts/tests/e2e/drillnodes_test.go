@@ -13,7 +13,7 @@ import (
 
 // A fault that also takes a worker leaves its pods Running in the API. That is no proof.
 //
-//gate:release
+//gate:release outages
 func TestDrillDoubtsPodsOfALostNode(t *testing.T) {
 	c := newCluster(t, 1, usualConfig)
 	p := c.sheepctl(t)

@@ -102,7 +102,7 @@ func (c *testCluster) awaitFrozen(t *testing.T, victim *daemons.Host) {
 	})
 }
 
-//gate:release
+//gate:release outages
 func TestDrillOfSites(t *testing.T) {
 	c, admin := shopCluster(t)
 	driller := c.drillUser(t, "driller", "edit", "shepherd:drill")

@@ -16,7 +16,7 @@ import (
 // TestMachineOfAnEarlierRelease starts a server and an agent on all that a release has stored, as after
 // an upgrade with a reboot. cluster/backup/testdata/README.md describes the data.
 //
-//gate:release
+//gate:release data
 func TestMachineOfAnEarlierRelease(t *testing.T) {
 	for commit, betweenBackups := range map[string]string{
 		"32fe96f0": "2026-12-31T19:26:02Z",

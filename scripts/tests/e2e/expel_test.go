@@ -21,7 +21,7 @@ import (
 // TestExpelledWorker follows the manual: with a valid token the agent returns by itself, after a
 // rotation only with a new token, and its former certificates stay invalid.
 //
-//gate:release
+//gate:release operations
 func TestExpelledWorker(t *testing.T) {
 	c := ownCluster(t, 1)
 	w := c.workers[0]

@@ -110,7 +110,7 @@ spec:
 
 // TestAPIService follows a metrics adapter through a leader kill, its own death and its return.
 //
-//gate:release
+//gate:release operations
 func TestAPIService(t *testing.T) {
 	const apiService, whoami = "apiservice/v1beta1.external.metrics.k8s.io", "get --raw /apis/external.metrics.k8s.io/v1beta1/whoami"
 	c := newCluster(t, 1, usualConfig+"autoscaler-period: 500ms\n")

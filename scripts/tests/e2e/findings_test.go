@@ -53,7 +53,7 @@ func causes(r *findings.Report) (text string) {
 
 // TestFindings breaks a cluster with default settings, and compares what the servers and doctor say.
 //
-//gate:release
+//gate:release outages
 func TestFindings(t *testing.T) {
 	c := newCluster(t, 3, usualConfig)
 	admin, shop, data := c.sheepctl(t), c.sheepctl(t), c.sheepctl(t)

@@ -21,7 +21,7 @@ var frozenRelease = flag.String("frozen.release", "",
 
 // The victim owns no VIP, and sends its heartbeats at the default interval.
 //
-//gate:release
+//gate:release outages
 func TestFrozenNodeLeavesItsServices(t *testing.T) {
 	c := newCluster(t, 3, usualConfig)
 	victim := c.workers[0]

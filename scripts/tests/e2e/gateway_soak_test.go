@@ -36,7 +36,7 @@ func inGatewayModule(t *testing.T, args ...string) string {
 // TestGatewayConformance installs the CRDs in a cluster that serves an Ingress already, and runs
 // Gateway API's tests of all features that the GatewayClass lists.
 //
-//gate:release
+//gate:release operations
 func TestGatewayConformance(t *testing.T) {
 	dir := t.TempDir()
 	inGatewayModule(t, "test", "-c", "-vet=off", "-o", dir+"/conformance", ".")

@@ -17,7 +17,7 @@ import (
 // TestPodNetworkOnRealHosts: agents repair what administrators and clouds do to their network, or
 // the Node and `network trace` say what is wrong.
 //
-//gate:release
+//gate:release operations
 func TestPodNetworkOnRealHosts(t *testing.T) {
 	t.Parallel()
 	testenv.Programs(t, "ip", "nft", "iptables-nft", "iptables-nft-restore")

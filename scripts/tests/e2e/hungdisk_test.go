@@ -55,7 +55,7 @@ func freezeDisk(t *testing.T, w *daemons.Host) (thaw func()) {
 
 // TestHungDisk freezes the disk of the VIP's owner just before a deploy, and then that of the other node too.
 //
-//gate:release
+//gate:release outages
 func TestHungDisk(t *testing.T) {
 	testenv.Program(t, "fsfreeze")
 	testenv.Program(t, "mkfs.ext4")

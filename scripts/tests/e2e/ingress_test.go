@@ -107,7 +107,7 @@ stringData: {host: v%[2]d.example}
 // TestIngressController: a controller like those that people install, with no right more than
 // its chart gives it, hears of each change and writes what it has to, whichever server dies.
 //
-//gate:release
+//gate:release operations
 func TestIngressController(t *testing.T) {
 	c := sharedCluster(t)
 	c.importProgram(t, ingressOrGiven(t), "e2e/ingress:1")

@@ -23,7 +23,7 @@ import (
 // TestLeaseOutlivesUnpluggedServer: a controller with client-go's default leader election keeps
 // its Lease, and its watches deliver, when the server behind its connection loses its cable.
 //
-//gate:release
+//gate:release outages
 func TestLeaseOutlivesUnpluggedServer(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, usualConfig)

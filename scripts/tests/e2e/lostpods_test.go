@@ -45,7 +45,7 @@ spec: {ingressClassName: shepherd, defaultBackend: {service: {name: db, port: {n
 
 // TestFailoverWithoutICMP closes ICMP on a running cluster, and then unplugs a node with open connections.
 //
-//gate:release
+//gate:release outages
 func TestFailoverWithoutICMP(t *testing.T) {
 	c := newClusterOn(t, machines.DualStack, 3, dualStackConfig)
 	p := c.sheepctl(t)

@@ -17,7 +17,7 @@ import (
 
 // TestAdviceForMembers follows each printed command as it is.
 //
-//gate:release
+//gate:release data
 func TestAdviceForMembers(t *testing.T) {
 	testenv.Long(t)
 	testenv.Program(t, "restic")

@@ -61,7 +61,7 @@ func (l *memberLab) backUpWithFault(t *testing.T, fault, mend func(victim *daemo
 
 // TestMembersAreSavedAtOneInstant loses the leader, an agent and a machine during the pause, and moves a member.
 //
-//gate:release
+//gate:release data
 func TestMembersAreSavedAtOneInstant(t *testing.T) {
 	testenv.Long(t)
 	earlier := lastReleaseDir(t)

@@ -241,7 +241,7 @@ func podVersion(pod string) string { return pod[:max(strings.LastIndex(pod, "-")
 // TestMixedFaults loses one machine after another in different ways, while the site is deployed and
 // scaled, and judges as a visitor does. The seed fixes the choices, but not the timing.
 //
-//gate:release
+//gate:release outages
 func TestMixedFaults(t *testing.T) {
 	c, admin := shopCluster(t)
 	m := &mixedRun{testCluster: c, admin: admin, replicas: 3, audience: startAudience(t, c)}

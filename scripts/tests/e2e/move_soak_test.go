@@ -10,7 +10,7 @@ import (
 // TestSurplusGoesWithoutAFailedRequest unplugs a worker until its pods have replacements, and plugs
 // it in again. All settings are the defaults.
 //
-//gate:release
+//gate:release operations
 func TestSurplusGoesWithoutAFailedRequest(t *testing.T) {
 	c := newCluster(t, 3, usualConfig)
 	c.sheepctl(t).apply(t, manifest("web", 6))

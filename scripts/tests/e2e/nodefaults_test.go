@@ -44,7 +44,7 @@ func onWorker(t *testing.T, w *daemons.Host, script string) {
 // TestNodeThatCannotStartPods breaks w1, which has a small disk, just before a Deployment grows. All along, w2
 // has a pod that cannot start, and must stay in service.
 //
-//gate:release
+//gate:release outages
 func TestNodeThatCannotStartPods(t *testing.T) {
 	c := ownCluster(t, 2)
 	w, p := c.workers[0], c.sheepctl(t)

@@ -88,7 +88,7 @@ func (b *inbox) read() (problems []string, heartbeats int) {
 
 // TestNotifications runs with the default timing, and so waits for about three minutes.
 //
-//gate:release
+//gate:release outages
 func TestNotifications(t *testing.T) {
 	c := newCluster(t, 2, usualConfig)
 	p, box := c.sheepctl(t), newInbox(t, c)

@@ -20,7 +20,7 @@ func oldWidget(metadata, spec string) string {
 // TestOperator runs an operator on controller-runtime in pods, and kills the leader in the middle
 // of webhook calls. Each write commits once, and the operator reconciles it.
 //
-//gate:release
+//gate:release operations
 func TestOperator(t *testing.T) {
 	c := newCluster(t, 1, usualConfig)
 	p := c.installExtension(t, "testdata/manager/operator")

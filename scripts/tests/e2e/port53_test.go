@@ -86,7 +86,7 @@ func TestPort53OfANode(t *testing.T) {
 // TestDNSBesideDnsmasq has pods of v0.6.0 resolve names through an upgrade and a rollback. In
 // between, dnsmasq has all addresses of their node, and a wrong address for every name.
 //
-//gate:release it builds that release
+//gate:release operations: it builds that release
 func TestDNSBesideDnsmasq(t *testing.T) {
 	const release = "d52e2aa6" // the last one that takes port 53 of the node
 	testenv.History(t, release)

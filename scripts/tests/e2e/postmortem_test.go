@@ -28,7 +28,7 @@ spec:
 
 // TestPostmortem follows the advice of a rollback's and a failed Job's events.
 //
-//gate:release
+//gate:release outages
 func TestPostmortem(t *testing.T) {
 	c := ownCluster(t, 2)
 	p, w1 := c.sheepctl(t), c.workers[0]

@@ -57,7 +57,7 @@ func (c *testCluster) awaitNodeEvent(t *testing.T, node, reason, text string) {
 // TestRollbackOfAllServers rolls back twice: under a running agent, and while the agent is away
 // until the revision has overtaken its own. The second copy holds the first confirmation.
 //
-//gate:release
+//gate:release data
 func TestRollbackOfAllServers(t *testing.T) {
 	c := ownCluster(t, 1)
 	p, w := c.sheepctl(t), c.workers[0]

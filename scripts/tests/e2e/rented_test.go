@@ -36,7 +36,7 @@ type rentedCluster struct {
 	moves []string // the requests to the provider, as "NODE IP"
 }
 
-//gate:release
+//gate:release operations
 func TestRentedMachines(t *testing.T) {
 	c := &rentedCluster{testCluster: newCluster(t, 2, "load-balancer-range: ["+subnetVIP+", "+floatingIP+"]\n")}
 	c.ctl = c.sheepctl(t)

@@ -70,7 +70,7 @@ func (d ledgerApp) advice(out, pattern string) string {
 
 // TestRestoreBringsWhatWasMeant has the cases in which a restore could succeed with other data than the user wants.
 //
-//gate:release
+//gate:release data
 func TestRestoreBringsWhatWasMeant(t *testing.T) {
 	testenv.Long(t)
 	bin := t.TempDir()

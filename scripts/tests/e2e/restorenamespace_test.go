@@ -122,7 +122,7 @@ func (s *shop) stopDatabases() {
 
 // TestUndoADeletion gets a Helm release back after each kind of mistake.
 //
-//gate:release
+//gate:release data
 func TestUndoADeletion(t *testing.T) {
 	testenv.Long(t)
 	testenv.Program(t, "restic")

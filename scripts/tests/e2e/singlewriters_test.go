@@ -16,7 +16,7 @@ import (
 // StatefulSet, a fenced Deployment, and one whose volume a storage operator takes away. The events show
 // that none has waited for the node to be NotReady.
 //
-//gate:release
+//gate:release data
 func TestSingleWritersLeaveALostNode(t *testing.T) {
 	c := newCSICluster(t, usualConfig)
 	c.checked(t, func() {

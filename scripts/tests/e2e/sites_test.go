@@ -94,7 +94,7 @@ func (l healthLab) awaitSites(t *testing.T, what string, good func(findings.Site
 
 // TestSiteHealth breaks sites in ways that the proxy's own responses would hide. It has the default timing.
 //
-//gate:release
+//gate:release outages
 func TestSiteHealth(t *testing.T) {
 	c := newCluster(t, 2, "api-address: 10.99.0.60\n")
 	l := healthLab{c, c.sheepctl(t)}

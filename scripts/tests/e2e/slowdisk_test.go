@@ -15,7 +15,7 @@ import (
 // TestSlowDisksAreNamed delays the syncs of real servers. Neither doctor nor a drill fails for that, and
 // both name the disks. On a busy machine, they are only one cause of the gap.
 //
-//gate:release it needs a cluster of its own
+//gate:release outages: it needs a cluster of its own
 func TestSlowDisksAreNamed(t *testing.T) {
 	needLab(t)
 	disk, err := delay.NewDisk()

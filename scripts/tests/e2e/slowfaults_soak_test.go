@@ -52,7 +52,7 @@ type slowFaults struct {
 // TestFaultsThatNeedTime proves the checks of disks, Jobs, restarts, Services and rollouts, across a change
 // of the leader, and beside harmless events.
 //
-//gate:release
+//gate:release outages
 func TestFaultsThatNeedTime(t *testing.T) {
 	c := &slowFaults{testCluster: newCluster(t, 2, usualConfig)}
 	c.p = c.sheepctl(t)

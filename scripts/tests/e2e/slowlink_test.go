@@ -27,7 +27,7 @@ func readyz(ctx context.Context, client kubernetes.Interface) error {
 // TestCatchUpBehindSlowLink shapes the leader's interface with tc. The simulation asserts the
 // times; here they are logged.
 //
-//gate:release
+//gate:release operations
 func TestCatchUpBehindSlowLink(t *testing.T) {
 	testenv.Program(t, "tc")
 	c := newCluster(t, 0, usualConfig)
@@ -72,7 +72,7 @@ func TestCatchUpBehindSlowLink(t *testing.T) {
 
 // TestUnreachableAdvertisedAddress: the first server advertises an address that only it has.
 //
-//gate:release
+//gate:release operations
 func TestUnreachableAdvertisedAddress(t *testing.T) {
 	const wrong = "127.0.0.2:9877"
 	c := newCluster(t, 0, usualConfig)

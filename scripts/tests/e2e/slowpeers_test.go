@@ -35,7 +35,7 @@ spec: {selector: {role: late}, ports: [{port: 80, targetPort: 8080}]}
 
 // TestSlowPeers has pods use an upstream DNS server that takes 1.3 s, and a Service that takes 75 s.
 //
-//gate:release it waits for the timeouts of conntrack and of the DNS cache
+//gate:release operations: it waits for the timeouts of conntrack and of the DNS cache
 func TestSlowPeers(t *testing.T) {
 	musl := buildWithMusl(t, "testdata/musl/lookup.c")
 	c := ownCluster(t, 1)

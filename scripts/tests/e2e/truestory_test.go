@@ -20,7 +20,7 @@ import (
 
 // TestOneIncidentHasOneStory needs the default timing. All pods but the database's are on w1.
 //
-//gate:release it waits for errors to last, and loses a node
+//gate:release outages: it waits for errors to last, and loses a node
 func TestOneIncidentHasOneStory(t *testing.T) {
 	c := newCluster(t, 2, usualConfig)
 	l := healthLab{c, c.sheepctl(t)}

@@ -43,7 +43,7 @@ func stopAgent(t *testing.T, w *daemons.Host) {
 
 // Each case starts with all VIPs on one node, and takes that node's ability to serve them.
 //
-//gate:release
+//gate:release operations
 func TestVIPFollowsWhoCanServe(t *testing.T) {
 	l := newVIPLab(t, newClusterOn(t, machines.DualStack, 3, dualStackVIPs))
 	anyOwner := func(string) bool { return true }
@@ -168,7 +168,7 @@ func TestVIPFollowsWhoCanServe(t *testing.T) {
 
 // A single node has no successor, so its VIPs stay through the upgrade of its agent.
 //
-//gate:release
+//gate:release operations
 func TestVIPThroughAnUpgrade(t *testing.T) {
 	l := newVIPLab(t, newCluster(t, 1, usualConfig))
 	l.upgradeAgents(t)

@@ -19,7 +19,7 @@ import (
 // damaged repository, the loss of its node, the loss of its data, and its deletion.
 // The target is a directory that all servers see.
 //
-//gate:release
+//gate:release data
 func TestVolumeBackupSchedule(t *testing.T) {
 	testenv.Long(t)
 	restic, bin := testenv.Program(t, "restic"), t.TempDir()

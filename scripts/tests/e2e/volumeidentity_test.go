@@ -37,7 +37,7 @@ func TestVolumeStartsUnderAPolicy(t *testing.T) {
 
 // TestVolumeIsCopiedBackWithRsync replaces the volumes' disk by an empty one, and fills that under a running agent.
 //
-//gate:release
+//gate:release data
 func TestVolumeIsCopiedBackWithRsync(t *testing.T) {
 	testenv.Long(t)
 	rsync := fmt.Sprintf("LD_LIBRARY_PATH=%[1]s/lib %[1]s/rsync -a ", testenv.Fetched(t, "rsync"))
@@ -57,7 +57,7 @@ func TestVolumeIsCopiedBackWithRsync(t *testing.T) {
 
 // TestDiskOfAMachineReturnsToASnapshot has the whole data directory on one disk, so the node's notes go back too.
 //
-//gate:release
+//gate:release data
 func TestDiskOfAMachineReturnsToASnapshot(t *testing.T) {
 	testenv.Programs(t, "mkfs.ext4", "fsfreeze")
 	c := ownCluster(t, 1)
@@ -107,7 +107,7 @@ func TestDiskOfAMachineReturnsToASnapshot(t *testing.T) {
 
 // TestVolumeThroughRollbacksAndUpgrades lets today's agent and that of v0.7.0 take a volume from each other.
 //
-//gate:release it builds that release
+//gate:release data: it builds that release
 func TestVolumeThroughRollbacksAndUpgrades(t *testing.T) {
 	const release = "64c1f127"
 	testenv.History(t, release)

@@ -88,7 +88,7 @@ func (m volumeMachine) cleanup() {
 // TestVolumesMoveToAnotherDisk moves the data directory, and then the local volumes. Each time, a later boot
 // shows the original again.
 //
-//gate:release
+//gate:release data
 func TestVolumesMoveToAnotherDisk(t *testing.T) {
 	testenv.Program(t, "mkfs.ext4")
 	m := newVolumeMachine(t, ownCluster(t, 1))
@@ -134,7 +134,7 @@ func TestVolumesMoveToAnotherDisk(t *testing.T) {
 // TestVolumesMovedUnderAnEarlierRelease boots a machine of v0.5.0 whose volumes hide their originals. Since
 // their move, an application has emptied one of them.
 //
-//gate:release
+//gate:release data
 func TestVolumesMovedUnderAnEarlierRelease(t *testing.T) {
 	testenv.Long(t)
 	testenv.Program(t, "restic")

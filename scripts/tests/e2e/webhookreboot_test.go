@@ -51,7 +51,7 @@ webhooks:
 // TestWebhookSurvivesItsOnlyWorker reboots the worker of a webhook that must allow every write, and
 // then deletes the webhook's pod.
 //
-//gate:release
+//gate:release operations
 func TestWebhookSurvivesItsOnlyWorker(t *testing.T) {
 	c := newCluster(t, 1, usualConfig)
 	build := exec.Command("go", "build", "-o", binDir+"/", "./testdata/webhook")

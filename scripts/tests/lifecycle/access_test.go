@@ -11,7 +11,7 @@ import (
 // TestAccessAndVolumeData starts with an early release, which has neither grants nor the kubelet's
 // pod directories, and upgrades it under running pods.
 //
-//gate:release
+//gate:release data
 func TestAccessAndVolumeData(t *testing.T) {
 	testenv.History(t, "0960cd4")
 	s := newSite(t, "a", "b", "c")

@@ -7,7 +7,7 @@ import "testing"
 // TestUpNamesAdvertise: the first server advertises an address that the second cannot reach. The
 // remedy in the message must work.
 //
-//gate:release
+//gate:release operations
 func TestUpNamesAdvertise(t *testing.T) {
 	s := newSite(t, "a", "b")
 	laptop, a, b := s.laptop, s.hosts["a"], s.hosts["b"]

@@ -10,7 +10,7 @@ import (
 // TestCommandsStartFromTheDescription has a dedicated server of an earlier release. Only aliases log in,
 // and sshd forwards nothing.
 //
-//gate:release
+//gate:release operations
 func TestCommandsStartFromTheDescription(t *testing.T) {
 	testenv.History(t, "0960cd4")
 	s := newSite(t, "a", "b", "c", "d")

@@ -23,7 +23,7 @@ func (s *site) backUpToS3() string {
 
 // TestBackupPages runs the servers in their systemd sandbox, with SeaweedFS on the laptop.
 //
-//gate:release
+//gate:release data
 func TestBackupPages(t *testing.T) {
 	s := newSite(t, "a")
 	need(t, "restic")

@@ -10,7 +10,7 @@ import (
 
 // TestRestoreFromACopiedBucket leaves nothing of the target that the backup names: neither its objects nor its key.
 //
-//gate:release
+//gate:release data
 func TestRestoreFromACopiedBucket(t *testing.T) {
 	s := newSite(t, "a", "x", "store")
 	laptop, bucket := s.laptop, s.withBucket()

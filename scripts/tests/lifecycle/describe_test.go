@@ -12,7 +12,7 @@ echo 'deb [trusted=yes] file:/srv ./' >/etc/apt/sources.list`
 
 // TestDescribeAndReboot has two administrators with their own copies of the cluster file.
 //
-//gate:release
+//gate:release operations
 func TestDescribeAndReboot(t *testing.T) {
 	s := newSite(t, "a", "b", "c", "d")
 	laptop, a, b, c, d := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["c"], s.hosts["d"]

@@ -6,7 +6,7 @@ import "testing"
 
 // TestRestoreListsWhatIsMissing has a backup without volumes. One new machine has the old one's name.
 //
-//gate:release
+//gate:release data
 func TestRestoreListsWhatIsMissing(t *testing.T) {
 	s := newSite(t, "a", "b", "x")
 	laptop, a, b, x := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["x"]
@@ -39,7 +39,7 @@ func TestRestoreListsWhatIsMissing(t *testing.T) {
 
 // TestReplaceAMachineByItself wants the machine to keep its role and its volume.
 //
-//gate:release
+//gate:release data
 func TestReplaceAMachineByItself(t *testing.T) {
 	s := newSite(t, "a", "x")
 	laptop, x := s.laptop, s.hosts["x"]
@@ -50,7 +50,7 @@ func TestReplaceAMachineByItself(t *testing.T) {
 	x.ok("cat /var/lib/shepherd/local-volumes/pvc-*/file", "precious")
 }
 
-//gate:release
+//gate:release data
 func TestRestoreWithAnEarlierRelease(t *testing.T) {
 	s := newSite(t, "a", "b")
 	need(t, "candidate")

@@ -82,7 +82,7 @@ func (h *host) countRows(atLeast databases) (rows databases) {
 
 // TestRestoreFromTheBucketAlone loses every machine and the laptop's files, and then moves a running database.
 //
-//gate:release
+//gate:release data
 func TestRestoreFromTheBucketAlone(t *testing.T) {
 	s := newSite(t, "a", "b", "c", "x", "y", "z", "w", "store")
 	need(t, "databases.tar")

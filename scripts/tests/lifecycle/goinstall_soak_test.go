@@ -6,7 +6,7 @@ import "testing"
 
 // TestGoInstall compiles every package again, because the module's version is part of their paths.
 //
-//gate:release
+//gate:release operations
 func TestGoInstall(t *testing.T) {
 	s := newSite(t, "a")
 	a := s.hosts["a"]

@@ -25,7 +25,7 @@ func (h *host) breakUtilities(names string) {
 
 // TestHostileMachines takes a cluster through its life on machines whose shells and utilities are of no use.
 //
-//gate:release
+//gate:release operations
 func TestHostileMachines(t *testing.T) {
 	s := newSite(t, "a", "b", "c")
 	laptop, a, b, c := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["c"]
@@ -83,7 +83,7 @@ func (h *host) installIptables() {
 
 // TestUpBehindIptables follows the advice for a firewall that admits only SSH.
 //
-//gate:release
+//gate:release operations
 func TestUpBehindIptables(t *testing.T) {
 	s := newSite(t, "a", "b")
 	need(t, "network")

@@ -10,7 +10,7 @@ import (
 
 // TestUpOnIPv6OnlyMachines installs without any setting, and loses the leader and a whole machine.
 //
-//gate:release
+//gate:release operations
 func TestUpOnIPv6OnlyMachines(t *testing.T) {
 	s := newSiteOn(t, machines.IPv6Only, "a", "b", "c")
 	laptop := s.laptop

@@ -4,7 +4,7 @@ package lifecycle
 
 import "testing"
 
-//gate:release
+//gate:release operations
 func TestMachinesLeaveAndReturn(t *testing.T) {
 	s := newSite(t, "a", "b", "c", "d", "e")
 	laptop, a, b, d := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["d"]
@@ -44,7 +44,7 @@ func TestMachinesLeaveAndReturn(t *testing.T) {
 	laptop.ok("sheepctl cluster up --servers b,c", "its data will be set aside", "3 server(s)")
 }
 
-//gate:release
+//gate:release data
 func TestRestoreOntoBlankMachines(t *testing.T) {
 	s := newSite(t, "a", "b", "c", "d", "e")
 	laptop, a, d, e := s.laptop, s.hosts["a"], s.hosts["d"], s.hosts["e"]
@@ -68,7 +68,7 @@ func TestRestoreOntoBlankMachines(t *testing.T) {
 	laptop.await("sheepctl --server " + atVIP + " get nodes")
 }
 
-//gate:release
+//gate:release data
 func TestUpAfterRestoreByHand(t *testing.T) {
 	s := newSite(t, "a", "b", "c")
 	laptop, a, b, c := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["c"]

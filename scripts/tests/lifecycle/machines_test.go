@@ -33,7 +33,7 @@ sheepctl rollout status statefulset/db --timeout=3m`, node.Name))
 	return node.unchanged("cat /var/lib/shepherd/local-volumes/pvc-*/file")
 }
 
-//gate:release
+//gate:release data
 func TestRemoveReplaceRestore(t *testing.T) {
 	s := newSite(t, "a", "b", "c", "d", "e")
 	laptop, a, c, d := s.laptop, s.hosts["a"], s.hosts["c"], s.hosts["d"]

@@ -51,7 +51,7 @@ func TestTutorialAndRoutineTasks(t *testing.T) {
 	b.fails(installedFiles + " | grep .")
 }
 
-//gate:release
+//gate:release operations
 func TestInstallAndUpgradeOverSSH(t *testing.T) {
 	s := newSite(t, "a", "b", "c")
 	need(t, "candidate")
@@ -62,7 +62,7 @@ func TestInstallAndUpgradeOverSSH(t *testing.T) {
 	s.laptop.ok("new/bin/sheepctl --server https://10.99.0.50:9876 cluster status", "v9.0.0+", "v9.0.0+", "v9.0.0+")
 }
 
-//gate:release
+//gate:release operations
 func TestInstallAndUpgradeWithoutSSH(t *testing.T) {
 	s := newSite(t, "a", "b")
 	need(t, "candidate")

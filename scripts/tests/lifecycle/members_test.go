@@ -26,7 +26,7 @@ func TestEtcdMembers(t *testing.T) {
 
 // TestNATSRedisAndRabbitMQMembers unplugs each machine in turn, so that each program loses its leader.
 //
-//gate:release
+//gate:release databases
 func TestNATSRedisAndRabbitMQMembers(t *testing.T) {
 	l := newQuorumLab(t, "nats", "redis", "rabbitmq")
 	l.step("rolling restart", l.restartMembers)

@@ -7,7 +7,7 @@ import (
 
 // TestUndoMistakes loses the volume of the Deployment shop/db on worker b in several ways.
 //
-//gate:release
+//gate:release data
 func TestUndoMistakes(t *testing.T) {
 	s := newSite(t, "a", "b", "store")
 	laptop, b, bucket := s.laptop, s.hosts["b"], s.withBucket()

@@ -4,7 +4,7 @@ import "testing"
 
 // TestMoveFromK3s gives each cluster of the page a namespace. Its commands use only Kubernetes' API.
 //
-//gate:release
+//gate:release data
 func TestMoveFromK3s(t *testing.T) {
 	s := newSite(t, "b")
 	need(t, "kubectl", "databases.tar")

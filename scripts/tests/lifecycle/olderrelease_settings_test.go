@@ -8,7 +8,7 @@ import (
 
 // TestChangeSettingsOfAnOlderRelease has a machine whose own sheepctl is no executor, so the timer needs a copy.
 //
-//gate:release
+//gate:release operations
 func TestChangeSettingsOfAnOlderRelease(t *testing.T) {
 	testenv.History(t, beforeExecutor)
 	s := newSite(t, "a")

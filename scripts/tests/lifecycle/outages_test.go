@@ -19,7 +19,7 @@ var outageRows = flag.String("lifecycle.outages", "", "run only the rows of Test
 // TestOutages causes each kind of outage on one cluster, under a site with a database on a local volume. It wants
 // the cause in doctor's first finding and in one incident. cmd/sheepctl/internal/outages has the other applications.
 //
-//gate:release
+//gate:release outages
 func TestOutages(t *testing.T) {
 	o := newOutages(t)
 	for _, row := range []struct {

@@ -48,7 +48,7 @@ func (h *host) checkNotices(dir string) {
 	done`, "github.com/hashicorp/raft@")
 }
 
-//gate:release
+//gate:release operations
 func TestPackages(t *testing.T) {
 	t.Parallel()
 	for format, commands := range map[string][2]string{"deb": {"dpkg --refuse-downgrade -i", "dpkg -r"}, "rpm": {"rpm -U", "rpm -e"}} {

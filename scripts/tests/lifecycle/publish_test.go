@@ -110,7 +110,7 @@ func get(client *http.Client, url string) (string, *x509.Certificate, error) {
 	return string(body), resp.TLS.PeerCertificates[0], nil
 }
 
-//gate:release
+//gate:release operations
 func TestPublish(t *testing.T) {
 	s := newWebSite(t, "dist", 90*24*time.Hour)
 	laptop := s.laptop

@@ -156,7 +156,7 @@ func (s *site) rebootAll() {
 
 // The API, the lease and the progress are all away during the reboot.
 //
-//gate:release
+//gate:release operations
 func TestRebootOnlyMachine(t *testing.T) {
 	s := newSite(t, "a")
 	laptop, a := s.laptop, s.hosts["a"]

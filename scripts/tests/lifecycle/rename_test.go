@@ -30,7 +30,7 @@ func (h *host) runs(version string) {
 	h.ok("systemctl is-enabled shepherd-server; systemctl is-enabled shepherd-agent; ! ls /etc/systemd/system/shepherd-*")
 }
 
-//gate:release
+//gate:release operations
 func TestPackageRenameWithApt(t *testing.T) {
 	_, a, pod := formerSite(t, "dpkg -i /builds/former/*.deb")
 	a.ok(gnuRepository+"; apt-get --simulate upgrade", "Inst shepherd [0.1.0~", "1.0.3-1")
@@ -47,7 +47,7 @@ func TestPackageRenameWithApt(t *testing.T) {
 	pod()
 }
 
-//gate:release
+//gate:release operations
 func TestPackageRenameAfterGNUShepherd(t *testing.T) {
 	_, a, pod := formerSite(t, "dpkg -i /builds/former/*.deb")
 	a.ok(gnuRepository+"; apt-get -y upgrade; echo is $(shepherd)", "is GNU")
@@ -58,7 +58,7 @@ func TestPackageRenameAfterGNUShepherd(t *testing.T) {
 
 // The earlier release's sheepctl runs this upgrade, and goes on working afterwards.
 //
-//gate:release
+//gate:release operations
 func TestPackageRenameOverSSH(t *testing.T) {
 	t.Parallel()
 	for format, commands := range map[string][3]string{"deb": {"dpkg -i", "dpkg --status", "dpkg -r"}, "rpm": {"rpm -U", "rpm -q", "rpm -e"}} {

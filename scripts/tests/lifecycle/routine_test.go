@@ -9,7 +9,7 @@ import (
 
 // TestRoutineWork installs on hosts as operators have them, and then restarts their agents in each usual way.
 //
-//gate:release
+//gate:release operations
 func TestRoutineWork(t *testing.T) {
 	s := newSite(t, "a", "b", "c", "d")
 	need(t, "candidate", "databases.tar")

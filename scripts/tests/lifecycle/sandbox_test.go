@@ -2,7 +2,7 @@ package lifecycle
 
 import "testing"
 
-//gate:release
+//gate:release operations
 func TestPathsThatTheUnitHides(t *testing.T) {
 	s := newSite(t, "a")
 	a := s.hosts["a"]

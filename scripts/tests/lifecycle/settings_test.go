@@ -27,7 +27,7 @@ func (s *site) unchangedOnAll(script string) func() {
 	}
 }
 
-//gate:release
+//gate:release operations
 func TestChangeSettings(t *testing.T) {
 	s := newSite(t, "a", "b", "c")
 	laptop, b, c := s.laptop, s.hosts["b"], s.hosts["c"]

@@ -16,7 +16,7 @@ host-settings:
     node-labels: {rack: 010}
 `
 
-//gate:release
+//gate:release operations
 func TestUp(t *testing.T) {
 	s := newSite(t, "a", "b", "c", "d", "e")
 	laptop, a, b, e := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["e"]

@@ -18,7 +18,7 @@ import (
 
 // TestUpgrade starts with a released version that was installed by hand.
 //
-//gate:release
+//gate:release operations
 func TestUpgrade(t *testing.T) {
 	testenv.History(t, "1904a6e")
 	s := newSite(t, "a", "b", "c", "d", "e")

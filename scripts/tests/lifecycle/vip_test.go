@@ -21,7 +21,7 @@ const (
 
 // TestAddVIP gives a running cluster a VIP, and uses the API there while the owner's server fails.
 //
-//gate:release
+//gate:release operations
 func TestAddVIP(t *testing.T) {
 	s := newSite(t, "a", "b", "c", "d")
 	need(t, "kubectl")

@@ -5,7 +5,7 @@ import "testing"
 // TestClaimChangesMachines moves a claim by hand, then with a replacement whose old agent runs, and last with one
 // whose old agent is stopped.
 //
-//gate:release
+//gate:release data
 func TestClaimChangesMachines(t *testing.T) {
 	s := newSite(t, "a", "b", "c", "d", "e")
 	laptop, b, c, d := s.laptop, s.hosts["b"], s.hosts["c"], s.hosts["d"]

@@ -33,7 +33,7 @@ type action struct {
 // TestYear operates one cluster with every feature on, through a drawn sequence of routine tasks and accidents.
 // internal/year/README.md describes it.
 //
-//gate:release
+//gate:release outages
 func TestYear(t *testing.T) {
 	actions := slices.Concat(routines, accidents)
 	var kinds []year.Kind

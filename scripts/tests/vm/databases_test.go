@@ -26,7 +26,7 @@ type databases struct {
 // TestReplicatedVolumeFailsOver cuts the power of a database's machine on real DRBD. The other copy
 // must have every acknowledged commit, and the first must catch up when its machine returns.
 //
-//gate:alone
+//gate:release databases
 func TestReplicatedVolumeFailsOver(t *testing.T) {
 	testenv.Long(t)
 	c := newCluster(t, testenv.Fetched(t, "databases.tar"))

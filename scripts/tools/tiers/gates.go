@@ -23,7 +23,7 @@ var gates = map[string]gate{
 	"all":     {tiers: everything, strict: true, rerun: true},
 	"release": {tiers: release, strict: true, rerun: true, release: true},
 	// This one blocks nothing. scripts/soak calls it.
-	"soak": {tiers: scenarios(markSoak, alone)},
+	"soak": {tiers: scenarios(markSoak, alone, install, kernels, servers, pods)},
 }
 
 // oneCluster keeps a tier from starting several clusters on its one core.
@@ -111,8 +111,7 @@ var everything = []tier{
 		packages: "./agent/... ./scripts/machines/..."},
 	{name: "install and upgrade", lane: clusters, flags: oneCluster, packages: "./scripts/tests/lifecycle/..."},
 	{name: "server processes", lane: clusters, flags: oneCluster, packages: "./cmd/shepherd/... ./cmd/internal/..."},
-	{name: "another kernel", lane: clusters, flags: oneCluster, except: markAlone,
-		packages: "./scripts/tests/vm/... ./scripts/containers"},
+	{name: "another kernel", lane: clusters, flags: oneCluster, packages: "./scripts/tests/vm/... ./scripts/containers"},
 	{name: "slow tests of the agent", lane: clusters, only: markSlow,
 		packages: "./agent/...", without: unracedAgent + " " + drbdModel},
 	{name: "agent without the race detector", lane: clusters, packages: unracedAgent},
@@ -123,30 +122,35 @@ var everything = []tier{
 }
 
 // release is `make release-check`. It adds what a release needs, and a change does not.
-var release = slices.Concat(everything, except(scenarios(markRelease, clusters), markAlone), []tier{
-	{name: "simulations under the race detector", flags: "-race -sim.seeds=2", packages: "./cluster"},
-	{name: "slow tests under the race detector", lane: clusters, flags: "-race", only: markSlow,
-		packages: consensus.packages + " ./agent/... " + concurrentControllers},
-	{name: "recipes", only: markRelease, packages: "./scripts/recipes"},
-	{name: "short tests without root, git or downloads", lane: clusters, flags: "-short", fresh: true, packages: "./..."},
-	{name: "real DRBD", lane: alone, only: markAlone, packages: "./scripts/tests/vm/..."},
-	{name: "matrix of machines", lane: alone, flags: scenarioFlags, only: markAlone, packages: "./scripts/tests/lifecycle"},
-})
+var release = slices.Concat(
+	inPart("test-all", everything...),
+	inPart("code",
+		tier{name: "simulations under the race detector", flags: "-race -sim.seeds=2", packages: "./cluster"},
+		tier{name: "slow tests under the race detector", lane: clusters, flags: "-race", only: markSlow,
+			packages: consensus.packages + " ./agent/... " + concurrentControllers},
+		tier{name: "recipes", only: markRelease, packages: "./scripts/recipes"},
+		tier{name: "short tests without root, git or downloads", lane: clusters, flags: "-short", fresh: true, packages: "./..."}),
+	inPart("data", scenarios(markRelease, clusters, pods, install, servers)...),
+	inPart("outages", scenarios(markRelease, clusters, pods, install, servers)...),
+	inPart("operations", scenarios(markRelease, clusters, install, pods, kernels, servers)...),
+	inPart("databases", scenarios(markRelease, alone, kernels, install)...),
+	inPart("matrix", scenarios(markRelease, alone, install)...),
+)
 
-const scenarioFlags = "-tags=grpcnotrace,soak " + oneCluster
+// These are the packages that have scenarios.
+var (
+	install = tier{name: "scenarios: install", packages: "./scripts/tests/lifecycle"}
+	kernels = tier{name: "scenarios: kernels", packages: "./scripts/tests/vm"}
+	servers = tier{name: "scenarios: servers", packages: "./api/... ./cluster/... ./cmd/... ./controllers/..."}
+	pods    = tier{name: "scenarios: pods", packages: "./agent/... ./scripts/tests/e2e ./scripts/containers ./scripts/benchmarks/node"}
+)
 
-// scenarios are the tests that have a mark. They are compiled with the build tag soak.
-func scenarios(only mark, l lane) []tier {
-	tiers := []tier{
-		{name: "scenarios: install", packages: "./scripts/tests/lifecycle"},
-		{name: "scenarios: kernels", packages: "./scripts/tests/vm"},
-		{name: "scenarios: servers", packages: "./api/... ./cluster/... ./cmd/... ./controllers/..."},
-		{name: "scenarios: pods", packages: "./agent/... ./scripts/tests/e2e ./scripts/containers ./scripts/benchmarks/node"},
-	}
+// scenarios returns tiers of the tests that have a mark. They are compiled with the build tag soak.
+func scenarios(only mark, l lane, tiers ...tier) []tier {
 	for i := range tiers {
 		tiers[i].lane = l
 		tiers[i].only = only
-		tiers[i].flags = scenarioFlags
+		tiers[i].flags = "-tags=grpcnotrace,soak " + oneCluster
 	}
 	return tiers
 }

@@ -44,7 +44,6 @@ func runs(tiers []tier, fn *test) bool {
 
 func (p *project) checkMembership(t *testing.T) {
 	long := func(tiers []tier) []tier { return slices.DeleteFunc(slices.Clone(tiers), tier.short) }
-	solitary := slices.DeleteFunc(long(release), func(t tier) bool { return t.lane != alone })
 	unraced := slices.DeleteFunc(slices.Clone(ci), func(t tier) bool { return t.races() || t.only != "" })
 	raced := slices.DeleteFunc(slices.Clone(release), func(t tier) bool { return !t.races() })
 	isRaced := func(dir string) bool { return slices.ContainsFunc(raced, func(t tier) bool { return t.has(dir) }) }
@@ -56,16 +55,18 @@ func (p *project) checkMembership(t *testing.T) {
 				}
 			}
 			has := fn.marks.has
-			later := has(markSoak) || has(markRelease) || has(markAlone)
+			later := has(markSoak) || has(markRelease)
 			require(fn.compiledWith() && !has(markSlow) && !tooling.has(pkg.dir), "make test", quick)
 			require(fn.compiledWith() || has(markSlow), "the short tests of .ci/run", unraced)
 			require(has(markCI), ".ci/run", long(ci))
 			require(!later || has(markProves) || has(markCI), "make test-all", long(everything))
 			require(!has(markSoak) || has(markRelease), "make release-check", long(release))
 			require(has(markSlow) && !has(markNoRace) && fn.compiledWith("race") && isRaced(pkg.dir), "the race detector", raced)
-			require(has(markAlone), "the last lane", solitary)
 			require(has(markSoak), "make soak", gates["soak"].tiers)
 
+			if parts := gates["release"].parts(); has(markRelease) && !slices.Contains(parts, fn.marks.part()) {
+				t.Errorf("%s of %s names no part: write one of %q after %s", fn.name, fn.file, parts, markRelease)
+			}
 			if has(markSlow) && runs(quick, fn) {
 				t.Errorf("make test runs %s of %s despite its mark", fn.name, fn.file)
 			}
@@ -89,7 +90,7 @@ func (p *project) checkRepeats(t *testing.T) {
 				if g.release {
 					what = u.result.Test
 				}
-				tiersOf[what] = slices.Compact(append(tiersOf[what], tier.name))
+				tiersOf[what] = slices.Compact(append(tiersOf[what], tier.title()))
 			}
 		}
 		for what, tiers := range tiersOf {

@@ -76,7 +76,7 @@ func programs() (states []string) {
 }
 
 // writtenByTests matches the paths in the cache directory that scripts/setup has not fetched.
-var writtenByTests = regexp.MustCompile(`^(built|earlier|path|year-pairs|` + recordFile + `)\b|lock$`)
+var writtenByTests = regexp.MustCompile(`^(built|earlier|path|year-pairs|` + recordFile + `|` + verdictFile + `)\b|lock$`)
 
 // downloads describes two levels of the cache directory. That reaches the file "complete" of each large download.
 func downloads() (states []string) {

@@ -1,11 +1,13 @@
 // Command tiers runs the tests of a gate: `tiers [-gate quick|ci|all|release] [WORD...]`. Words select
-// tiers, packages or tests. It fails unless each test has passed with its present inputs, now or earlier.
+// parts, tiers, packages or tests. It fails unless each test has passed with its present inputs, now or earlier.
 //
 // A run has four steps:
 //  1. source.go finds the tests and their marks, and inputs.go hashes the project and the machine.
 //  2. plan.go leaves out those that record.go has as passed.
 //  3. run.go runs the others in the lanes of lanes.go. No test is ended for being slow, only for silence.
 //  4. report.go prints failures, flaky tests, skips and times.
+//
+// The release gate takes steps 3 and 4 for each of its parts, and parts.go records their results for the commit.
 //
 // With -repeat, repeat.go searches the gate for tests that pass by luck instead.
 package main

@@ -18,11 +18,10 @@ const (
 	// markCI is for a slow test that has caught a fault, or proves the product's promise. It joins .ci/run.
 	markCI mark = "//gate:ci"
 	// markRelease moves a test from make test-all to the release gate, or adds one with the build tag soak to it.
+	// The name of a part of that gate follows.
 	markRelease mark = "//gate:release"
 	// markNoRace keeps a test from the race detector, which makes it five to ten times slower.
 	markNoRace mark = "//gate:norace"
-	// markAlone is for a test that needs all cores.
-	markAlone mark = "//gate:alone"
 	// markOptional lets a strict gate skip the test. The reason follows.
 	markOptional mark = "//gate:optional"
 	// markProves is followed by names of guarantees in cluster/guarantees.md.
@@ -32,7 +31,7 @@ const (
 	markSoak mark = "soak"
 )
 
-var testMarks = []mark{markSlow, markCI, markRelease, markNoRace, markAlone, markOptional, markProves}
+var testMarks = []mark{markSlow, markCI, markRelease, markNoRace, markOptional, markProves}
 
 // marks has the words that follow each mark.
 type marks map[mark][]string
@@ -40,6 +39,14 @@ type marks map[mark][]string
 func (m marks) has(name mark) bool {
 	_, ok := m[name]
 	return ok
+}
+
+// part returns the part of the release gate that the marks name, or "".
+func (m marks) part() string {
+	if words := m[markRelease]; len(words) > 0 {
+		return strings.TrimSuffix(words[0], ":")
+	}
+	return ""
 }
 
 // read adds the marks of a comment. If m is nil, the comment belongs to no test, and may have none.

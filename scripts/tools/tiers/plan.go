@@ -59,7 +59,7 @@ func (g gate) plan(p *project, words []string) ([]*job, error) {
 	var names []string
 	used := map[string]bool{}
 	for _, t := range g.tiers {
-		names = append(names, t.name)
+		names = append(names, t.title())
 		j := p.newJob(t)
 		if len(j.units) == 0 {
 			return nil, fmt.Errorf("tier %s has no test: correct it in %sgates.go", t.name, runnerDir)
@@ -67,8 +67,7 @@ func (g gate) plan(p *project, words []string) ([]*job, error) {
 		j.units = slices.DeleteFunc(j.units, func(u *unit) bool {
 			wanted := len(words) == 0
 			for _, word := range words {
-				isPackage := strings.HasPrefix(word, "./") && matches(strings.TrimSuffix(word, "/"), u.pkg)
-				if isPackage || word == u.test || strings.Contains(t.name, word) {
+				if g.wordSelects(word, t, u) {
 					used[word] = true
 					wanted = true
 				}
@@ -82,10 +81,19 @@ func (g gate) plan(p *project, words []string) ([]*job, error) {
 	for _, word := range words {
 		if !used[word] {
 			return nil, fmt.Errorf("%q selects nothing in this gate. After the flags, give a test's name, "+
-				"a package such as ./fsm, or a part of a tier's name:\n  %s", word, strings.Join(names, "\n  "))
+				"a package such as ./fsm, or a word from this list:\n  %s", word, strings.Join(names, "\n  "))
 		}
 	}
 	return jobs, nil
+}
+
+// wordSelects says whether a word of the command line names a unit. The name of a part selects only that part.
+func (g gate) wordSelects(word string, t tier, u *unit) bool {
+	if word != "" && slices.Contains(g.parts(), word) {
+		return t.part == word
+	}
+	isPackage := strings.HasPrefix(word, "./") && matches(strings.TrimSuffix(word, "/"), u.pkg)
+	return isPackage || word == u.test || strings.Contains(t.name, word)
 }
 
 // resume takes over the results of earlier runs.

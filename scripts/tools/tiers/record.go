@@ -72,14 +72,17 @@ func openRecord() (record, map[string]result, error) {
 	return record(path), results, nil
 }
 
-func (r record) add(results []result) error {
+func (r record) add(results []result) error { return appendJSON(string(r), results...) }
+
+// appendJSON adds a line for each value to a file, in one write.
+func appendJSON[T any](path string, values ...T) error {
 	text := bytes.NewBufferString("\n") // ends a half line
-	for _, result := range results {
-		if err := json.NewEncoder(text).Encode(result); err != nil {
+	for _, value := range values {
+		if err := json.NewEncoder(text).Encode(value); err != nil {
 			return err
 		}
 	}
-	file, err := os.OpenFile(string(r), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	if err != nil {
 		return err
 	}

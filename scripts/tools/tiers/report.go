@@ -11,10 +11,10 @@ import (
 )
 
 func printPlan(w io.Writer, jobs []*job) {
-	const row = "%-48s %6v %7v\n"
+	const row = "%-56s %6v %7v\n"
 	fmt.Fprintf(w, row, "tier", "tests", "to run")
 	for _, j := range jobs {
-		fmt.Fprintf(w, row, j.name, len(j.units), len(j.pending()))
+		fmt.Fprintf(w, row, j.title(), len(j.units), len(j.pending()))
 	}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,7 +30,6 @@ var (
 
 // run runs what has not passed with its present inputs, and reports.
 func (g gate) run(ctx context.Context, opts options, out io.Writer) error {
-	start := time.Now()
 	if g.release && !opts.list {
 		if err := checkCommitted(); err != nil {
 			return err
@@ -54,22 +54,63 @@ func (g gate) run(ctx context.Context, opts options, out io.Writer) error {
 			g.resume(j, earlier)
 		}
 	}
+	r := &runner{out: out, recorder: &recorder{files: p.files, record: file, out: out}}
+	if g.release {
+		return g.runParts(ctx, opts, r, jobs)
+	}
 	printPlan(out, jobs)
 	if opts.list {
 		return nil
 	}
-	r := &runner{out: out, recorder: &recorder{files: p.files, record: file, out: out}}
+	return g.runAndReport(ctx, r, jobs)
+}
+
+func (g gate) runAndReport(ctx context.Context, r *runner, jobs []*job) error {
+	start := time.Now()
 	if err := r.runJobs(ctx, jobs, g.rerun); err != nil && ctx.Err() == nil {
 		return err
 	}
-	err = g.report(out, jobs, time.Since(start))
-	switch {
-	case ctx.Err() != nil:
+	err := g.report(r.out, jobs, time.Since(start))
+	if ctx.Err() != nil {
 		return errInterrupted
-	case g.release && r.recorder.edited != "":
-		return fmt.Errorf("%s has changed during the release check: run it again", r.recorder.edited)
 	}
 	return err
+}
+
+// runParts runs one part after the other, and records each verdict for the commit. A failure does not stop the later parts.
+func (g gate) runParts(ctx context.Context, opts options, r *runner, jobs []*job) error {
+	verdicts, err := openLedger()
+	if err != nil {
+		return err
+	}
+	defer verdicts.print(r.out, g.parts())
+	whole := func(part string) bool { return len(opts.words) == 0 || slices.Contains(opts.words, part) }
+	jobs = slices.DeleteFunc(jobs, func(j *job) bool { return whole(j.part) && verdicts.passed(j.part) && !opts.again })
+	printPlan(r.out, jobs)
+	var failure error
+	for _, part := range g.parts() {
+		own := slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return j.part != part })
+		if opts.list || len(own) == 0 {
+			continue
+		}
+		fmt.Fprintf(r.out, "=== part %s\n", part)
+		start := time.Now()
+		err := g.runAndReport(ctx, r, own)
+		if r.recorder.edited != "" {
+			return fmt.Errorf("%s has changed during the release check: run it again", r.recorder.edited)
+		}
+		if errors.Is(err, errInterrupted) {
+			return err
+		}
+		// Some of a part's tests cannot give it a pass, but one failure takes its pass away.
+		if whole(part) || err != nil {
+			if err := verdicts.add(part, err == nil, time.Since(start)); err != nil {
+				return fmt.Errorf("record the result of part %s: %w", part, err)
+			}
+		}
+		failure = cmp.Or(failure, err)
+	}
+	return failure
 }
 
 func checkCommitted() error {

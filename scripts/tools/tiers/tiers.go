@@ -9,6 +9,7 @@ import (
 type tier struct {
 	name string
 	lane lane
+	part string // of the release gate
 
 	packages     string // patterns of the go command, separated by spaces
 	without      string // patterns of packages to leave out, likewise
@@ -17,6 +18,14 @@ type tier struct {
 	fresh        bool   // runs them as on a new contributor's machine, where any test may be skipped
 
 	script string
+}
+
+// title is the tier's name with its part.
+func (t tier) title() string {
+	if t.part == "" {
+		return t.name
+	}
+	return t.part + ": " + t.name
 }
 
 // seeded says whether the tier tests only a package of simulations. `sim test` runs those on the deterministic
@@ -63,6 +72,9 @@ func (t tier) compiles(fn *test) bool {
 func (t tier) selects(fn *test) bool {
 	if fn.marks.has(t.except) || (t.races() && fn.marks.has(markNoRace)) {
 		return false
+	}
+	if t.only == markRelease {
+		return fn.marks.part() == t.part
 	}
 	if t.only != "" {
 		return fn.marks.has(t.only)

@@ -27,7 +27,7 @@ func TestEveryOutageGetsItsCause(t *testing.T) {
 	cross(t, columns)
 }
 
-//gate:release A cell takes about two CPU seconds.
+//gate:release outages: a cell takes about two CPU seconds
 func TestEveryOutageGetsItsCauseInMoreColumns(t *testing.T) {
 	testenv.Long(t)
 	testenv.Root(t)
