@@ -28,7 +28,7 @@ type standIn struct {
 
 // TestMatrixDebian has Debian 13 as it is installed.
 //
-//gate:release matrix: a starved emulator counts as a lost machine
+//gate:release matrix
 func TestMatrixDebian(t *testing.T) {
 	m := newMatrix(t, standIn{kind: "debian", facts: `
 		test "$(stat -fc %T /sys/fs/cgroup /tmp | xargs)" = 'cgroup2fs tmpfs'
@@ -39,7 +39,7 @@ func TestMatrixDebian(t *testing.T) {
 
 // TestMatrixUbuntu has Ubuntu's parts, and Docker.
 //
-//gate:release matrix: a starved emulator counts as a lost machine
+//gate:release matrix
 func TestMatrixUbuntu(t *testing.T) {
 	m := newMatrix(t, standIn{kind: "ubuntu", facts: `
 		for unit in systemd-networkd systemd-resolved docker; do systemctl is-active $unit; done
@@ -55,7 +55,7 @@ func TestMatrixUbuntu(t *testing.T) {
 
 // TestMatrixArm64 joins a machine like a Raspberry Pi 5 to two of x86-64.
 //
-//gate:release matrix: a starved emulator counts as a lost machine
+//gate:release matrix
 func TestMatrixArm64(t *testing.T) {
 	m := newMatrix(t, standIn{kind: "arm64", facts: `
 		test "$(uname -m) $(getconf PAGESIZE)" = 'aarch64 16384'
@@ -68,7 +68,7 @@ func TestMatrixArm64(t *testing.T) {
 
 // TestMatrixRedHat has Red Hat's parts, but Debian's SELinux policy.
 //
-//gate:release matrix: a starved emulator counts as a lost machine
+//gate:release matrix
 func TestMatrixRedHat(t *testing.T) {
 	m := newMatrix(t, standIn{kind: "redhat", facts: `
 		test "$(getenforce) $(stat -fc %T /)" = 'Enforcing xfs'

@@ -12,7 +12,7 @@ import (
 
 // TestViewWithVersion2 compares a container's view with that under runc, on cgroup v2.
 //
-//gate:release operations
+//gate:release kernels
 func TestViewWithVersion2(t *testing.T) {
 	m := newContainersMachine(t, "-test.run=TestView/^(default|privileged)$") // soak runs all cases
 	m.build(t, "containers.test", "./scripts/containers")

@@ -21,7 +21,7 @@ const released = "1904a6e"
 // TestDebian boots a Debian with systemd three times from one disk. The checks are the scripts
 // boot1 to boot3 in testdata/debian. The machine has no network device.
 //
-//gate:release operations
+//gate:release kernels
 func TestDebian(t *testing.T) {
 	testenv.Root(t)
 	testenv.History(t, released)

@@ -9,7 +9,7 @@ import (
 // TestConfinement boots a machine with AppArmor and cgroup v2. It runs the runtime's tests of user
 // namespaces, seccomp and groups, and pods with AppArmor profiles through the API.
 //
-//gate:release operations
+//gate:release kernels
 func TestConfinement(t *testing.T) {
 	m := newMachine(t, "testdata/security")
 	m.copyProgram(t, testenv.Fetched(t, "apparmor_parser"), "bin")

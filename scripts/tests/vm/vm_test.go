@@ -47,7 +47,7 @@ func TestControlGroupsOfVersion2(t *testing.T) {
 
 // TestNodesBehindRouters boots a machine whose kernel has WireGuard.
 //
-//gate:release operations
+//gate:release kernels
 func TestNodesBehindRouters(t *testing.T) {
 	m := newMachine(t, "testdata/wireguard")
 	m.build(t, "network.test", "./agent/network")
@@ -57,7 +57,7 @@ func TestNodesBehindRouters(t *testing.T) {
 // TestVolumes boots a machine whose kernel has project quotas, and both sides of NFS. It has only
 // cgroup v2, so the pause of a backup is tested there too.
 //
-//gate:release operations
+//gate:release kernels
 func TestVolumes(t *testing.T) {
 	m := newMachine(t, "testdata/volumes")
 	m.build(t, "volume.test", "./agent/volume")

@@ -132,7 +132,9 @@ var release = slices.Concat(
 		tier{name: "short tests without root, git or downloads", lane: clusters, flags: "-short", fresh: true, packages: "./..."}),
 	inPart("data", scenarios(markRelease, clusters, pods, install, servers)...),
 	inPart("outages", scenarios(markRelease, clusters, pods, install, servers)...),
-	inPart("operations", scenarios(markRelease, clusters, install, pods, kernels, servers)...),
+	inPart("operations", scenarios(markRelease, clusters, install, pods, servers)...),
+	// In a starved emulator, a pod needs minutes to start, and a machine counts as lost.
+	inPart("kernels", scenarios(markRelease, alone, kernels)...),
 	inPart("databases", scenarios(markRelease, alone, kernels, install)...),
 	inPart("matrix", scenarios(markRelease, alone, install)...),
 )
