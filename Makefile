@@ -49,7 +49,7 @@ test: ## Run the short tests; they need only Go, and those that need root run on
 test-all: ## Run the slow tests too, as root; continues an interrupted or failed run
 	@GO=$(GO) scripts/test -all $(TESTFLAGS)
 
-release-check: ## Run test-all, old upgrades and the long scenarios on a clean work tree, as root
+release-check: ## Run test-all and the long scenarios on a clean work tree, as root; TESTFLAGS=-list shows the parts
 	@GO=$(GO) scripts/test -release $(TESTFLAGS)
 
 demo: ## Show a cluster of five machines that loses its leader and its power
