@@ -27,7 +27,7 @@ const (
 )
 
 // burnersPerCore has the CPU loads under which elections are counted, in busy loops for each core.
-var burnersPerCore = []int{0, 4, 16}
+var burnersPerCore = []int{4, 16, 64}
 
 // hangs is what short timeouts gain and cost in one system.
 type hangs struct {
@@ -135,7 +135,11 @@ func (r *rounds) countElections(ctx context.Context, burners int, period time.Du
 		return 0, err
 	}
 	_, last, err := r.system.awaitLeader(ctx)
-	return last - first, err
+	if err != nil {
+		return 0, err
+	}
+	log.Printf("%s has gone from term %d to term %d", r.system, first, last)
+	return last - first, nil
 }
 
 // keepWriting starts the busy writers, which go from member to member. They are only load, so their failures do not count.
