@@ -121,7 +121,7 @@ func generateImage(d dice) (r recipe) {
 	launcher := pick(d, launchers[:pick(d, 3, len(launchers))]...)
 	r.Config, r.Layers = launcher.Config, append(r.Layers, launcher.Layers...)
 	r.Config.User = pick(d, users...)
-	r.Config.WorkingDir = pick(d, "", "", "/", "/work/dir", "/data", "/var/run/app")
+	r.Config.WorkingDir = pick(d, "", "", "/", "/project/dir", "/data", "/var/run/app")
 	r.Config.StopSignal = pick(d, "", "", "", "", "SIGQUIT", "SIGRTMIN+3", "2", "USR1")
 	r.Config.Env = some(d, 3, "PATH=/usr/local/bin:/usr/bin", "PLAIN=from the image", "HOME=/image", "HOSTNAME=builder", "TERM=dumb",
 		"EMPTY=", "OPTS=-Da=b $(PLAIN)", "PLAIN=again", "DB_PORT=5432")
