@@ -15,6 +15,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -73,10 +74,29 @@ func parse(args []string) (o options, err error) {
 		return o, errors.New("-n and -limit must be positive")
 	case o.wear && o.hang:
 		return o, errors.New("-wear and -hang are separate measurements: give one of them")
-	case o.period < renewInterval:
+	case o.wear && o.period < renewInterval:
 		return o, fmt.Errorf("-for must be at least %v, the interval of a Lease's renewals", renewInterval)
+	case o.period <= 0:
+		return o, errors.New("-for must be positive")
 	}
-	return o, nil
+	return o, refuseUnused(f, o)
+}
+
+// refuseUnused fails if a flag was given that the chosen measurement does not read.
+func refuseUnused(f *flag.FlagSet, o options) (err error) {
+	measurement, unused := "a run without -wear or -hang", []string{"for"}
+	switch {
+	case o.wear:
+		measurement, unused = "-wear", []string{"syncs", "round-trips", "n", "limit"}
+	case o.hang:
+		measurement, unused = "-hang", []string{"syncs", "round-trips"}
+	}
+	f.Visit(func(given *flag.Flag) {
+		if slices.Contains(unused, given.Name) {
+			err = fmt.Errorf("%s does not use -%s: leave that flag out", measurement, given.Name)
+		}
+	})
+	return err
 }
 
 func parseDurations(list string) (all []time.Duration, err error) {

@@ -18,7 +18,11 @@ func TestBadOptions(t *testing.T) {
 		"-syncs=":           "at least one delay",
 		"-round-trips=-1ms": `-round-trips: "-1ms" is not a delay`,
 		"-n=0":              "must be positive",
-		"-for=1s":           "-for must be at least 2s",
+		"-wear -for=1s":     "-for must be at least 2s",
+		"-hang -for=0":      "-for must be positive",
+		"-for=1m":           "without -wear or -hang does not use -for",
+		"-hang -syncs=1ms":  "-hang does not use -syncs",
+		"-wear -n=3":        "-wear does not use -n",
 		"-wear -hang":       "give one of them",
 		"5":                 "unexpected argument",
 	} {
