@@ -127,7 +127,9 @@ func (l *ledger) describe(part string) string {
 	switch {
 	case !found:
 		return "not run"
-	case since > 0:
+	case since == 1:
+		return fmt.Sprintf("not run; it %s on %.8s, the previous commit", outcome, v.Commit)
+	case since > 1:
 		return fmt.Sprintf("not run; it %s on %.8s, %d commits ago", outcome, v.Commit, since)
 	}
 	return fmt.Sprintf("%s in %.0f min", outcome, v.Seconds/60)

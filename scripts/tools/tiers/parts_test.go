@@ -47,7 +47,7 @@ func TestPartsAreRecordedForTheirCommit(t *testing.T) {
 	for name, steps := range map[string][]step{
 		"one by one":      {{words: "first", ran: "A", says: "1 of 2 parts"}, {ran: "BC", says: "2 of 2 parts"}},
 		"another machine": {{ran: "ABC"}, {before: newMachine, says: "2 of 2 parts"}, {words: "TestB", ran: "B"}},
-		"another commit":  {{ran: "ABC"}, {before: newCommit, words: "first", ran: "A", says: "1 commits ago\n1 of 2 parts"}},
+		"another commit":  {{ran: "ABC"}, {before: newCommit, words: "first", ran: "A", says: "the previous commit\n1 of 2 parts"}},
 		"some tests":      {{words: "TestB TestC", ran: "BC", says: "0 of 2 parts"}, {words: "second", says: "1 of 2 parts"}},
 		"failure":         {{fault: "A=always", ran: "ABC", says: "1 of 2 parts", err: errFailed}},
 		"interrupt":       {{fault: "B=hang", ran: "AB", says: "1 of 2 parts", err: errInterrupted}, {ran: "BC", says: "2 of 2 parts"}},
