@@ -264,7 +264,20 @@ func TestRollouts(t *testing.T) {
 	deploy("old", "4") // as when it is scaled
 	round(stuck, 3)
 
+	deploy("good", "5") // two releases and a rollback between two rounds
+	deploy("worse", "6")
+	deploy("good", "7")
+	round(complete, 3, "unknown revision 6 deploys worse; replaced by revision 7", "ok revision 7 goes back to good; completed")
+
+	deploy("later", "9") // a restore creates them in any order, and then their workload
+	deploy("earlier", "8")
+	remove := fsm.Op{Verb: fsm.Delete, Key: fsm.Key{Resource: "deployments.apps", Namespace: "shop", Name: "web"}, UID: "web"}
+	if result, err := s.Propose(t.Context(), fsm.Command{Ops: []fsm.Op{remove}}); err != nil || result.Code != fsm.OK {
+		t.Fatal(result, err)
+	}
+	round(complete, 5, "unknown revision 8 deploys earlier; replaced by revision 9", "ok revision 9 deploys later; completed")
+
 	template := runtime.RawExtension{Raw: []byte(`{"spec":{"template":{"spec":{"containers":[{"image":"db"}]}}}}`)}
-	put("controllerrevisions.apps", "db", &appsv1.ControllerRevision{ObjectMeta: owned("StatefulSet"), Revision: 5, Data: template})
-	round(complete, 3, "ok revision 5 deploys db; the workload was deleted")
+	put("controllerrevisions.apps", "db", &appsv1.ControllerRevision{ObjectMeta: owned("StatefulSet"), Revision: 10, Data: template})
+	round(complete, 7, "ok revision 10 deploys db; the workload was deleted")
 }

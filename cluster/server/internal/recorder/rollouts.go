@@ -1,6 +1,7 @@
 package recorder
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -52,6 +53,7 @@ func (s *rollouts) follow(now time.Time, view *fsm.View, rec *record.Record) err
 // scan returns the revisions that are new since the store's revision scanned.
 func (s *rollouts) scan(now time.Time, view *fsm.View, scanned uint64) (begun []record.Revision, errs error) {
 	numbers := make(map[string]int64, len(s.numbers))
+	var fresh []freshRevision
 	for _, kind := range []string{"replicasets.apps", "controllerrevisions.apps"} {
 		for o := range view.List(kind, "") {
 			before, known := s.numbers[o.UID]
@@ -71,12 +73,44 @@ func (s *rollouts) scan(now time.Time, view *fsm.View, scanned uint64) (begun []
 				revision.Start = now
 				revision.Reused = true
 				revision.Unsure = !known
+			case workloadPrecedes(view, revision.Workload, o):
+				fresh = append(fresh, freshRevision{Revision: revision, created: o.Created})
+				continue
 			}
 			begun = append(begun, revision)
 		}
 	}
 	s.numbers = numbers
-	return begun, errs
+	return append(begun, markRollbacks(now, fresh)...), errs
+}
+
+// freshRevision is a revision whose object a controller has created since the last scan.
+type freshRevision struct {
+	record.Revision
+	created uint64 // the store's revision at that creation
+}
+
+// workloadPrecedes is false for an object that its workload has adopted, as after a restore.
+func workloadPrecedes(view *fsm.View, w record.Workload, o *fsm.Object) bool {
+	owner := view.Get(fsm.Key{Resource: w.Resource, Namespace: w.Namespace, Name: w.Name})
+	return owner != nil && owner.Created < o.Created
+}
+
+// markRollbacks finds the templates that were deployed, replaced and deployed again between two scans.
+// Controllers create objects in the order of their numbers, so an object that is older than one with a lower
+// number has got a new number since.
+func markRollbacks(now time.Time, fresh []freshRevision) (revisions []record.Revision) {
+	slices.SortStableFunc(fresh, func(a, b freshRevision) int { return cmp.Compare(a.Number, b.Number) })
+	newest := map[string]uint64{} // by the workload's UID, the last creation among the lower numbers
+	for _, f := range fresh {
+		if f.created < newest[f.UID] {
+			f.Start = now
+			f.Reused = true
+		}
+		newest[f.UID] = max(newest[f.UID], f.created)
+		revisions = append(revisions, f.Revision)
+	}
+	return revisions
 }
 
 // revisionOf returns the number 0 for an object that is no revision of a built-in workload.
