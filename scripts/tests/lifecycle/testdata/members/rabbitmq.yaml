@@ -76,7 +76,8 @@ spec:
         - {name: RABBITMQ_LOGS, value: "-"}
         # Members give up a silent peer after 15 s instead of 60. The test's machines share their cores,
         # so each member has one scheduler, which is not bound to a core.
-        - {name: ERL_FLAGS, value: -kernel net_ticktime 15 +S 1:1 +SDcpu 1:1 +fnu}
+        # Without retries, a member hangs at its start if a peer is still connecting to the member's previous IP.
+        - {name: ERL_FLAGS, value: -kernel net_ticktime 15 -kernel global_connect_retries 5 +S 1:1 +SDcpu 1:1 +fnu}
         - {name: RABBITMQ_SCHEDULER_BIND_TYPE, value: u}
         command:
         - sh
