@@ -1,6 +1,9 @@
 package fsm
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // Cursor reads the events of a store in order. It is pulled, so a slow reader
 // holds nothing up and is told when it was left behind. It is for one
@@ -33,6 +36,18 @@ func (s *Store) Cursor(after uint64) (*Cursor, error) {
 		return nil, err
 	}
 	return &Cursor{store: s, position: after, generation: s.generation}, nil
+}
+
+// TimeAt returns the cluster time of the entry that has made a revision. It is the same on every
+// replica, however late that applies the entry. It reports false unless a cursor could read the event.
+func (s *Store) TimeAt(rev uint64) (_ time.Time, known bool) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	r := &s.ring
+	if rev <= r.base.revision || rev > r.last() {
+		return time.Time{}, false
+	}
+	return time.Unix(0, r.slots[r.head+int(rev-r.base.revision)-1].time).UTC(), true
 }
 
 // Position is the revision up to which every event was returned, or was one that

@@ -86,3 +86,23 @@ func TestCursorSleepsThroughOtherResources(t *testing.T) {
 		t.Fatal("it waits for a store that has halted")
 	}
 }
+
+func TestTimeAtIsThatOfTheEntry(t *testing.T) {
+	m := newMachine(t, DefaultConfig())
+	first := m.store.View().Revision() + 1
+	create := func(name string) Op {
+		return Op{Verb: Create, Key: Key{Resource: "nodes", Name: name}, UID: name, Data: []byte("x")}
+	}
+	m.must(Command{Time: 100, Ops: []Op{create("a"), create("b")}})
+	m.must(Command{Time: 200, Ops: []Op{create("c")}})
+	for i, want := range []int64{100, 100, 200} {
+		if at, known := m.store.TimeAt(first + uint64(i)); !known || at.UnixNano() != want {
+			t.Errorf("event %d has the time %d, want %d", i, at.UnixNano(), want)
+		}
+	}
+	for _, revision := range []uint64{first - 1, first + 3} {
+		if _, known := m.store.TimeAt(revision); known {
+			t.Errorf("revision %d has no event, but a time", revision)
+		}
+	}
+}

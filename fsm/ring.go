@@ -30,6 +30,7 @@ type ring struct {
 type slot struct {
 	event Event
 	root  *View
+	time  int64 // of its entry
 }
 
 func newRing(max int, base *View) ring { return ring{max: max, base: base.past()} }
@@ -66,7 +67,7 @@ func (r *ring) append(events []Event, root *View) {
 		return
 	}
 	for i, e := range events {
-		s := slot{event: e}
+		s := slot{event: e, time: root.time}
 		if i == len(events)-1 {
 			s.root = root
 		}
