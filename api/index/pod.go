@@ -65,6 +65,9 @@ func (e *entry) affinity(a *corev1.Affinity) {
 	var preferred []corev1.WeightedPodAffinityTerm // they count only in the pod's own namespace
 	if a.PodAffinity != nil {
 		preferred = a.PodAffinity.PreferredDuringSchedulingIgnoredDuringExecution
+		for _, t := range a.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution {
+			e.selects(t.LabelSelector) // for the pods that it selects, the term is a preference
+		}
 	}
 	if anti := a.PodAntiAffinity; anti != nil {
 		preferred = slices.Concat(preferred, anti.PreferredDuringSchedulingIgnoredDuringExecution)

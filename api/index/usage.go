@@ -54,6 +54,13 @@ func (w *writer) shapeOf(e *entry, obj runtime.Object) *shape {
 			s.requests = append(s.requests, counter{class: string(name), n: int64(min(n, maxRequest))})
 		}
 	}
+	cpu, memory := resource.AssumedUse(pod)
+	if cpu > 0 {
+		s.requests = append(s.requests, counter{class: string(resource.AssumedCPU), n: int64(min(cpu, maxRequest))})
+	}
+	if memory > 0 {
+		s.requests = append(s.requests, counter{class: string(resource.AssumedMemory), n: int64(min(memory, maxRequest))})
+	}
 	return s
 }
 
@@ -81,6 +88,15 @@ func (w *writer) countShape(e *entry, sign int64) {
 // Requested calls do with the sum of each resource that the unfinished pods on a node request,
 // in resource.Units. Each pod requests one of corev1.ResourcePods.
 func (s *Snapshot) Requested(node string, do func(corev1.ResourceName, float64)) {
+	s.RequestedAndAssumed(node, func(name corev1.ResourceName, sum float64) {
+		if name != resource.AssumedCPU && name != resource.AssumedMemory {
+			do(name, sum)
+		}
+	})
+}
+
+// RequestedAndAssumed is Requested with the sums of resource.AssumedUse.
+func (s *Snapshot) RequestedAndAssumed(node string, do func(corev1.ResourceName, float64)) {
 	for c := range s.group(OnNode(node)) {
 		do(corev1.ResourceName(c.class), float64(c.n))
 	}

@@ -15,15 +15,25 @@ import (
 // affinityTerm is a pod affinity or anti-affinity term, with the counts of its matching pods.
 type affinityTerm struct {
 	*podCounts
-	// matchesSelf is set if the pod matches its own term. The first such pod may go to any domain.
-	matchesSelf bool
-	weight      int64 // of a preferred term; negative for anti-affinity
+	weight int64 // of a preferred term; negative for anti-affinity
 }
 
-// satisfiesAffinity reports whether the node's domain has a matching pod, or needs none.
-func (c *affinityTerm) satisfiesAffinity(n *node) bool {
-	count, ok := c.at(n)
-	return ok && (count > 0 || c.matchesSelf && c.total == 0)
+// weightOfRequired marks the required affinity of existing pods, which attracts the pods that it selects a little.
+const weightOfRequired = 0
+
+// satisfiesAffinity reports whether each of the node's domains has a matching pod. The first pod of a group that
+// matches its own terms may go to any domain.
+func (t *affinityTerms) satisfiesAffinity(n *node) bool {
+	isNear, isFirst := true, t.matchesSelf
+	for i := range t.affinity {
+		count, ok := t.affinity[i].at(n)
+		if !ok {
+			return false
+		}
+		isNear = isNear && count > 0
+		isFirst = isFirst && t.affinity[i].total == 0
+	}
+	return isNear || isFirst
 }
 
 // satisfiesAntiAffinity reports whether the node's domain has no matching pod.
@@ -35,6 +45,7 @@ func (c *affinityTerm) satisfiesAntiAffinity(n *node) bool {
 // affinityTerms holds a pod's own terms, and the terms of existing pods that select it.
 type affinityTerms struct {
 	affinity             []affinityTerm
+	matchesSelf          bool // the pod matches all terms of affinity
 	antiAffinity         []affinityTerm
 	preferred            []affinityTerm
 	existingAntiAffinity []*podCounts // of pods whose required anti-affinity selects this one
@@ -74,7 +85,8 @@ func (s *State) affinityTermsOf(pod *corev1.Pod) (out affinityTerms, err error) 
 		}
 	}
 	if a := affinity.PodAffinity; a != nil {
-		out.affinity = required(a.RequiredDuringSchedulingIgnoredDuringExecution)
+		out.affinity, err = s.requiredAffinityOf(pod, a.RequiredDuringSchedulingIgnoredDuringExecution)
+		out.matchesSelf = len(out.affinity) > 0 && out.affinity[0].selects(pod)
 		prefer(a.PreferredDuringSchedulingIgnoredDuringExecution, 1)
 	}
 	if a := affinity.PodAntiAffinity; a != nil {
@@ -93,11 +105,34 @@ func (s *State) affinityTermOf(pod *corev1.Pod, term *corev1.PodAffinityTerm, ea
 	if err != nil {
 		return affinityTerm{}, err
 	}
-	c, isNew := s.matching.getOrCreate(pods, s.topology(term.TopologyKey), term.TopologyKey, "")
+	return s.countedTerm(pods, term.TopologyKey), nil
+}
+
+// requiredAffinityOf counts only the pods that match all terms, as kube-scheduler does.
+func (s *State) requiredAffinityOf(pod *corev1.Pod, terms []corev1.PodAffinityTerm) (list []affinityTerm, _ error) {
+	var common podSelector
+	for i := range terms {
+		pods, err := s.podSelectorOf(pod, &terms[i])
+		if err != nil {
+			return nil, err
+		}
+		if i > 0 {
+			pods = pods.intersect(common)
+		}
+		common = pods
+	}
+	for i := range terms {
+		list = append(list, s.countedTerm(common, terms[i].TopologyKey))
+	}
+	return list, nil
+}
+
+func (s *State) countedTerm(pods podSelector, topologyKey string) affinityTerm {
+	c, isNew := s.matching.getOrCreate(pods, s.topology(topologyKey), topologyKey, "")
 	if isNew {
 		s.countExisting(c)
 	}
-	return affinityTerm{podCounts: c, matchesSelf: c.selects(pod)}, nil
+	return affinityTerm{podCounts: c}
 }
 
 // antiAffinityCountsOf returns, for each required anti-affinity term of the pod, the counts of the pods
@@ -118,34 +153,44 @@ func (s *State) antiAffinityCountsOf(pod *corev1.Pod) (counts []*podCounts) {
 	return counts
 }
 
-// preferenceCountsOf returns, for each preferred term of the pod, the counts of the pods that have this
-// term. Such a term does not affect pods of other namespaces, because their owners could neither see nor
-// forbid it.
+// preferenceCountsOf returns, for each preferred term and each required affinity of the pod, the counts of the pods
+// that have this term. Such a term does not affect pods of other namespaces, because their owners could neither see
+// nor forbid it.
 func (s *State) preferenceCountsOf(pod *corev1.Pod) (counts []*podCounts) {
-	add := func(terms []corev1.WeightedPodAffinityTerm, sign int64) {
-		for i := range terms {
-			term, weight := &terms[i].PodAffinityTerm, sign*int64(terms[i].Weight)
-			pods, err := s.podSelectorOf(pod, term)
-			if err != nil || !slices.Contains(pods.namespaces, pod.Namespace) {
-				continue
-			}
-			pods.namespaces = []string{pod.Namespace}
-			c, _ := s.preferences.getOrCreate(pods, s.topology(term.TopologyKey), term.TopologyKey, strconv.FormatInt(weight, 10))
-			c.weight = weight
-			counts = append(counts, c)
+	if pod.Spec.Affinity == nil {
+		return nil
+	}
+	add := func(term corev1.PodAffinityTerm, weight int64) {
+		pods, err := s.podSelectorOf(pod, &term)
+		if err != nil || !slices.Contains(pods.namespaces, pod.Namespace) {
+			return
+		}
+		pods.namespaces = []string{pod.Namespace}
+		c, _ := s.preferences.getOrCreate(pods, s.topology(term.TopologyKey), term.TopologyKey, strconv.FormatInt(weight, 10))
+		c.weight = weight
+		counts = append(counts, c)
+	}
+	if a := pod.Spec.Affinity.PodAffinity; a != nil {
+		for _, term := range a.RequiredDuringSchedulingIgnoredDuringExecution {
+			add(term, weightOfRequired)
+		}
+		for _, term := range a.PreferredDuringSchedulingIgnoredDuringExecution {
+			add(term.PodAffinityTerm, int64(term.Weight))
 		}
 	}
-	if affinity := pod.Spec.Affinity; affinity != nil && affinity.PodAffinity != nil {
-		add(affinity.PodAffinity.PreferredDuringSchedulingIgnoredDuringExecution, 1)
-	}
-	if affinity := pod.Spec.Affinity; affinity != nil && affinity.PodAntiAffinity != nil {
-		add(affinity.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution, -1)
+	if a := pod.Spec.Affinity.PodAntiAffinity; a != nil {
+		for _, term := range a.PreferredDuringSchedulingIgnoredDuringExecution {
+			add(term.PodAffinityTerm, -int64(term.Weight))
+		}
 	}
 	return counts
 }
 
 // podSelectorOf resolves the namespaces and the label selector of a term.
 func (s *State) podSelectorOf(pod *corev1.Pod, term *corev1.PodAffinityTerm) (podSelector, error) {
+	if term.LabelSelector == nil {
+		return noPods, nil
+	}
 	selector, err := selectorOf(pod, term.LabelSelector, term.MatchLabelKeys, term.MismatchLabelKeys)
 	if err != nil {
 		return podSelector{}, fmt.Errorf("label selector of pod affinity: %w", err)

@@ -89,10 +89,8 @@ func (r *request) topologyConflict(n *node) string {
 			return tooSkewed
 		}
 	}
-	for i := range r.affinity {
-		if !r.affinity[i].satisfiesAffinity(n) {
-			return affinityMismatch
-		}
+	if !r.satisfiesAffinity(n) {
+		return affinityMismatch
 	}
 	for i := range r.antiAffinity {
 		if !r.antiAffinity[i].satisfiesAntiAffinity(n) {

@@ -7,32 +7,36 @@ import (
 )
 
 const (
-	// smallImage is the size up to which image locality is ignored, because a pull takes only seconds.
-	smallImage = 100 << 20
-	largeImage = 1 << 30
-	// maxImageScore limits what image locality adds to a node's free share. With more, a full node would
+	// A node gets no points for images up to smallImage, and 100 for largeImage in each container.
+	smallImage = 23 << 20
+	largeImage = 1000 << 20
+	// maxImagePoints limits what images add to a node's points. With more, a full node would
 	// get the next pod too, and a node that lies about its images would get them all.
-	maxImageScore = 0.25
+	maxImagePoints = 25
 	// maxImagesPerNode is how many images of a node count; agents report no more.
 	maxImagesPerNode = 50
 )
 
 // imageLocality scores the nodes for one image.
 type imageLocality struct {
-	score []float64 // by node; 0 without the image
+	// bytes is by node, and 0 without the image. It is scaled by the share of the nodes that have the image,
+	// so that the first of them does not draw all pods.
+	bytes []float64
 }
 
 // imageNode is a node that has an image.
 type imageNode struct {
 	node  int
-	score float64
+	bytes float64
 }
 
 // imagesOf returns those images of the pod that some nodes have.
 func (s *State) imagesOf(pod *corev1.Pod) (images []*imageLocality) {
-	for i := range pod.Spec.Containers {
-		if image := s.findImage(pod.Spec.Containers[i].Image); image != nil {
-			images = append(images, image)
+	for _, containers := range [...][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
+		for i := range containers {
+			if image := s.findImage(containers[i].Image); image != nil {
+				images = append(images, image)
+			}
 		}
 	}
 	return images
@@ -48,9 +52,9 @@ func (s *State) findImage(name string) *imageLocality {
 	}
 	var image *imageLocality
 	if imageNodes := s.imageNodes[wire.ShortImageName(name)]; len(imageNodes) > 0 {
-		image = &imageLocality{score: make([]float64, len(s.nodes))}
+		image = &imageLocality{bytes: make([]float64, len(s.nodes))}
 		for _, h := range imageNodes {
-			image.score[h.node] = h.score
+			image.bytes[h.node] = h.bytes * float64(len(imageNodes)) / float64(len(s.nodes))
 		}
 	}
 	s.images[name] = image
@@ -65,21 +69,23 @@ func indexImages(nodes []*node) map[string][]imageNode {
 			if images[i].SizeBytes <= smallImage {
 				continue
 			}
-			bonus := maxImageScore * min(float64(images[i].SizeBytes)/largeImage, 1)
 			for _, name := range images[i].Names {
 				name = wire.ShortImageName(name)
-				imageNodes[name] = append(imageNodes[name], imageNode{n.index, bonus})
+				imageNodes[name] = append(imageNodes[name], imageNode{n.index, float64(images[i].SizeBytes)})
 			}
 		}
 	}
 	return imageNodes
 }
 
-// imageScore is the node's image locality score for the pod.
-func (r *request) imageScore(n *node) float64 {
-	bonus := 0.0
+// imagePoints rates a node by the pod's images that it has. Points beyond the limit only break ties.
+func (r *request) imagePoints(n *node) float64 {
+	bytes := 0.0
 	for _, image := range r.images {
-		bonus += image.score[n.index]
+		bytes += image.bytes[n.index]
 	}
-	return min(bonus, maxImageScore)
+	most := largeImage * float64(len(r.pod.Spec.InitContainers)+len(r.pod.Spec.Containers))
+	bytes = min(max(bytes, smallImage), most)
+	points := int(100 * (bytes - smallImage) / (most - smallImage))
+	return float64(min(points, maxImagePoints)) + float64(max(points-maxImagePoints, 0))/100
 }

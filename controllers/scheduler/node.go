@@ -1,6 +1,8 @@
 package scheduler
 
 import (
+	"math"
+
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -47,6 +49,7 @@ func newNode(index int, object *corev1.Node, r *resources) *node {
 		}
 		n.capacity[i] = resource.Units(name, quantity)
 	}
+	n.capacity[assumedCPU], n.capacity[assumedMemory] = math.Inf(1), math.Inf(1)
 	copy(n.size[:], n.capacity)
 	n.used = make([]float64, len(n.capacity))
 	return n

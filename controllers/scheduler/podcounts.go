@@ -44,6 +44,19 @@ type podSelector struct {
 	selector   labels.Selector
 }
 
+// noPods has no namespace. Its label selector alone would not do: that prints like the one for all pods.
+var noPods = podSelector{selector: labels.Nothing()}
+
+// intersect returns a selector of the pods that both select.
+func (c *podSelector) intersect(other podSelector) podSelector {
+	isMissing := func(namespace string) bool {
+		_, found := slices.BinarySearch(other.namespaces, namespace)
+		return !found
+	}
+	requirements, _ := other.selector.Requirements()
+	return podSelector{slices.DeleteFunc(slices.Clone(c.namespaces), isMissing), c.selector.Add(requirements...)}
+}
+
 func (c *podSelector) selects(pod *corev1.Pod) bool {
 	_, in := slices.BinarySearch(c.namespaces, pod.Namespace)
 	return in && c.selector.Matches(labels.Set(pod.Labels))

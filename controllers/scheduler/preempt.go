@@ -114,6 +114,9 @@ func (s *State) candidate(r *request, n *node, evictable func(*placedPod) bool) 
 	removed := map[*placedPod]bool{}
 	move := func(p *placedPod, delta int) {
 		s.count(p, delta)
+		if r.volumes != nil && s.source != nil && s.source.CountVolumes != nil {
+			s.source.CountVolumes(p.pod, n.object, delta)
+		}
 		removed[p] = delta < 0
 		for i := range r.spreads {
 			r.spreads[i].updateMinCount()
@@ -183,7 +186,7 @@ func lessImportant(a, b *placedPod) int {
 func (r *request) coverage(p *placedPod) (sum float64) {
 	for _, wanted := range r.amounts {
 		for _, a := range p.amounts {
-			if a.resource == wanted.resource {
+			if a.resource == wanted.resource && a.resource != assumedCPU && a.resource != assumedMemory {
 				sum += min(1, a.quantity/wanted.quantity)
 			}
 		}

@@ -30,8 +30,7 @@ func (s *State) Relocate(pod *corev1.Pod, random *rand.Rand, accept func(*corev1
 		}
 	}
 	if to, _ := s.choose(r, random); to != nil { // the only error is that no node fits
-		here, there := r.score(from, 0), r.score(to, 0)
-		here.free, there.free = 0, 0
+		here, there := r.score(from, 0).aboveSiblings(), r.score(to, 0).aboveSiblings()
 		if !here.better(&there) && accept(to.object) {
 			s.addPod(replacement, to)
 			return to.object, nil

@@ -10,14 +10,16 @@ import (
 type request struct {
 	pod      *corev1.Pod
 	amounts  []amount
-	scored   sizes // those of amounts that count in the score
+	scored   [len(scored)]float64 // those of amounts that count in the score
 	ports    []hostPort
 	nodeFits *nodeFits
 	affinityTerms
 	spreads     []spread // that must hold
 	softSpreads []spread
-	resources   *resources
-	images      []*imageLocality
+	// spreadWeights has one for each of softSpreads, or is nil; see weighSpreads.
+	spreadWeights []float64
+	resources     *resources
+	images        []*imageLocality
 	// volumes says why the pod cannot have its volumes on a node, or ""; nil if any node has
 	// them.
 	volumes func(*corev1.Node) string

@@ -8,13 +8,20 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
-// scored are the resources whose free shares make the score. The pod slots keep
-// pods without requests from piling up on one machine. They are the first ones of
-// resources.
-var scored = [...]corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourcePods}
+// scored are the resources that count in the score. They are the first ones of resources.
+var scored = [...]corev1.ResourceName{
+	cpu: corev1.ResourceCPU, memory: corev1.ResourceMemory, podSlots: corev1.ResourcePods,
+	assumedCPU: resource.AssumedCPU, assumedMemory: resource.AssumedMemory,
+}
 
-// podSlots is the index of corev1.ResourcePods in scored.
-const podSlots = 2
+// These are the indexes in scored. A node has no limit for the last two.
+const (
+	cpu = iota
+	memory
+	podSlots
+	assumedCPU
+	assumedMemory
+)
 
 // resources numbers the names of resources, so that what nodes have and pods ask
 // for can be compared without looking up names.
@@ -47,9 +54,15 @@ type amount struct {
 }
 
 // amounts returns what a pod claims of a node: the sum of its containers or the
-// largest init container, whichever is more, plus overhead, and a slot.
+// largest init container, whichever is more, plus overhead, a slot, and its assumed use.
 func (r *resources) amounts(pod *corev1.Pod) []amount {
-	out := []amount{{podSlots, 1}}
+	out := append(make([]amount, 0, 3), amount{podSlots, 1})
+	moreCPU, moreMemory := resource.AssumedUse(pod)
+	for _, a := range [...]amount{{assumedCPU, moreCPU}, {assumedMemory, moreMemory}} {
+		if a.quantity > 0 {
+			out = append(out, a)
+		}
+	}
 	for name, quantity := range resource.PodRequests(pod) {
 		if wanted := resource.Units(name, quantity); wanted > 0 && name != corev1.ResourcePods {
 			out = append(out, amount{r.indexOf(name), wanted})

@@ -123,23 +123,14 @@ func (e *FitError) Error() string {
 	return fmt.Sprintf("0/%d nodes are available: %s.", e.Nodes, strings.Join(parts, ", "))
 }
 
-// Place picks the best node for the pod and adds the pod there. The error is
+// Place adds the pod to its nominated node if it fits there, and otherwise to the best node. The error is
 // a *FitError when no node can take it.
 func (s *State) Place(pod *corev1.Pod, random *rand.Rand) (*corev1.Node, error) {
-	r, err := s.newRequest(pod)
-	if err != nil {
-		return nil, err
-	}
-	best, err := s.choose(r, random)
-	if err != nil {
-		return nil, err
-	}
-	s.addPod(pod, best)
-	return best.object, nil
+	return s.PlaceChecked(pod, random, func(*corev1.Node) bool { return true })
 }
 
 // PlaceChecked is Place with a last check that costs too much to make for every node.
-// Cluster.Volumes must refuse a node that has failed it. The pod's nominated node is tried first.
+// Cluster.Volumes must refuse a node that has failed it.
 func (s *State) PlaceChecked(pod *corev1.Pod, random *rand.Rand, check func(*corev1.Node) bool) (*corev1.Node, error) {
 	r, err := s.newRequest(pod)
 	if err != nil {

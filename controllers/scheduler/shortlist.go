@@ -14,6 +14,9 @@ const shortlistSize = 64
 // Invariant: the cache never yields a worse node than a full search. It is reused only while placements
 // can only lower a node's score (see request.same). So no omitted node beats its zone's limit, and a
 // listed node that reaches all limits is the best. If there is none, the search is repeated.
+//
+// The points for resources are the one exception. Another owner's pod can even out an omitted node's CPU and memory,
+// and the list misses that gain until the next search.
 type shortlist struct {
 	request *request
 	// zones are the best nodes of each zone: with every pod of the owner there, all nodes of a
@@ -44,6 +47,7 @@ func (s *State) search(r *request, random *rand.Rand) *shortlist {
 	if len(s.nodes) == 0 {
 		return l
 	}
+	r.weighSpreads(s.nodes)
 	most := max(shortlistSize/max(len(l.zones)-1, 1), 1)
 	first := random.IntN(len(s.nodes))
 	for i := range s.nodes {
@@ -125,7 +129,7 @@ func (l *shortlist) best(siblings *siblings, random *rand.Rand) *node {
 // same reports whether two pods see every node alike, and whether pods that were placed in
 // between can only have made nodes worse for them.
 func (r *request) same(o *request) bool {
-	attracted := len(r.affinity) > 0 || slices.ContainsFunc(r.preferred, func(c affinityTerm) bool { return c.weight > 0 })
+	attracted := len(r.affinity) > 0 || slices.ContainsFunc(r.preferred, func(c affinityTerm) bool { return c.weight >= 0 })
 	return !attracted && r.volumes == nil && o.volumes == nil && r.nodeFits == o.nodeFits && slices.Equal(r.amounts, o.amounts) && slices.Equal(r.ports, o.ports) && slices.Equal(r.images, o.images) &&
 		len(o.affinity) == 0 && slices.Equal(r.antiAffinity, o.antiAffinity) && slices.Equal(r.preferred, o.preferred) && slices.Equal(r.existingAntiAffinity, o.existingAntiAffinity) &&
 		slices.Equal(r.spreads, o.spreads) && slices.Equal(r.softSpreads, o.softSpreads)

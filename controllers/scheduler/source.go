@@ -10,7 +10,8 @@ import (
 // whole cluster. A function may leave out pods that one of them has returned before. Selected
 // may return more pods of the namespace than match.
 type Source struct {
-	// Requested calls do with the sum of each resource that the pods on a node request.
+	// Requested calls do with the sum of each resource that the pods on a node request, and with the
+	// sums of their resource.AssumedUse.
 	Requested func(node string, do func(corev1.ResourceName, float64))
 	// LowestPriority is that of all pods with a node.
 	LowestPriority int32
@@ -23,6 +24,12 @@ type Source struct {
 
 	Namespaces func() map[string]labels.Set
 	Budgets    func() []Budget
+
+	// ServiceLabels returns the pod's labels by which Services select it. It may be nil.
+	ServiceLabels func(pod *corev1.Pod) map[string]string
+	// CountVolumes tells the volume filter that preemption tries a node without a pod (-1), or with it again (1).
+	// It may be nil.
+	CountVolumes func(pod *corev1.Pod, node *corev1.Node, delta int)
 }
 
 // NewFromSource builds a state that decides like New's, but reads pods only as it needs them.

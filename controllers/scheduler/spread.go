@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
 )
 
 // spread is a topology spread constraint, with the counts of its matching pods on eligible nodes.
@@ -16,6 +17,7 @@ type spread struct {
 	minDomains   int
 	minCount     int // the global minimum; see updateMinCount
 	honorsTaints bool
+	isDefault    bool // see serviceSpreadsOf
 }
 
 // updateMinCount finds the lowest count of an eligible domain. Call it after the counts change.
@@ -43,6 +45,10 @@ func (c *spread) skew(n *node) (skew int, ok bool) {
 // spreadsOf returns the DoNotSchedule and the ScheduleAnyway constraints.
 func (s *State) spreadsOf(pod *corev1.Pod, fits *nodeFits) (hard, soft []spread, err error) {
 	constraints := pod.Spec.TopologySpreadConstraints
+	if len(constraints) == 0 {
+		soft, err = s.serviceSpreadsOf(pod, fits)
+		return nil, soft, err
+	}
 	for i := range constraints {
 		c, err := s.spreadOf(pod, fits, constraints, &constraints[i])
 		if err != nil {
@@ -71,6 +77,9 @@ func (s *State) spreadOf(pod *corev1.Pod, fits *nodeFits, all []corev1.TopologyS
 		}
 	}
 	pods := podSelector{namespaces: []string{pod.Namespace}, selector: selector}
+	if constraint.LabelSelector == nil || selector.Empty() { // kube-scheduler counts no pod for an empty selector
+		pods = noPods
+	}
 	variant := fmt.Sprint("spread", anyNode, taints, strings.Join(keys, ","), "\x00", fits.key)
 	c, isNew := s.matching.getOrCreate(pods, s.topology(constraint.TopologyKey), constraint.TopologyKey, variant)
 	if isNew {
@@ -83,7 +92,7 @@ func (s *State) spreadOf(pod *corev1.Pod, fits *nodeFits, all []corev1.TopologyS
 	if constraint.MinDomains != nil {
 		out.minDomains = int(*constraint.MinDomains)
 	}
-	if c.selects(pod) {
+	if selector.Matches(labels.Set(pod.Labels)) {
 		out.selfMatch = 1
 	}
 	out.updateMinCount()

@@ -39,10 +39,11 @@ func schedulerSource(w *plan.World) *scheduler.Source {
 		return unseen(x.Find(t))
 	}
 	return &scheduler.Source{
-		Requested: x.Requested, LowestPriority: x.LowestPriority(),
-		Namespaces: func() map[string]labels.Set { return namespaceLabels(w) },
-		Budgets:    func() []scheduler.Budget { return budgets(w) },
-		OnNode:     func(node string) []*corev1.Pod { return once(index.OnNode(node)) },
+		Requested: x.RequestedAndAssumed, LowestPriority: x.LowestPriority(),
+		Namespaces:    func() map[string]labels.Set { return namespaceLabels(w) },
+		Budgets:       func() []scheduler.Budget { return budgets(w) },
+		ServiceLabels: func(pod *corev1.Pod) map[string]string { return serviceLabels(w, pod) },
+		OnNode:        func(node string) []*corev1.Pod { return once(index.OnNode(node)) },
 		Selected: func(namespace string, s labels.Selector) []*corev1.Pod {
 			return unseen(x.Select(res.Pods, namespace, s))
 		},
@@ -57,6 +58,17 @@ func schedulerSource(w *plan.World) *scheduler.Source {
 			return pods
 		},
 	}
+}
+
+// serviceLabels merges the selectors of the Services that select a pod.
+func serviceLabels(w *plan.World, pod *corev1.Pod) (merged labels.Set) {
+	stored := w.Index().Selecting(res.Services, pod.Namespace, pod.Labels)
+	for _, service := range plan.DecodeAll[*corev1.Service](w, slices.Values(stored)) {
+		if labels.ValidatedSetSelector(service.Spec.Selector).Matches(labels.Set(pod.Labels)) {
+			merged = labels.Merge(merged, service.Spec.Selector)
+		}
+	}
+	return merged
 }
 
 // namespaceLabels returns the labels of each namespace.
