@@ -100,6 +100,7 @@ func (s *pass) findVolume(p *plan.Plan, c *corev1.PersistentVolumeClaim) {
 			return
 		case v.Spec.ClaimRef != nil && !volumeutil.RefersTo(v, c) || s.Taken[name]:
 			why = fmt.Sprintf("volume %q already bound to a different claim.", name)
+		case volumeutil.IsReservedByName(v, c) && v.DeletionTimestamp == nil: // each names the other
 		default:
 			why = volumeutil.Mismatch(v, c)
 		}
@@ -138,28 +139,7 @@ func (s *pass) bind(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim)
 	if v.DeletionTimestamp != nil {
 		return &plan.Change{} // the claim is lost as soon as the volume is gone
 	}
-	s.Taken[v.Name] = true
-	claim := boundClaim(c, v)
-	volume := v.DeepCopy()
-	if volume.Spec.ClaimRef == nil {
-		metav1.SetMetaDataAnnotation(&volume.ObjectMeta, volumeutil.AnnotationBoundByController, "yes")
-	}
-	volume.Spec.ClaimRef, volume.Status.Phase, volume.Status.Reason, volume.Status.Message = volumeutil.ClaimRef(c), corev1.VolumeBound, "", ""
-	return (&plan.Change{}).IfLive(v).IfLive(c).Update(v, volume).Update(c, claim)
-}
-
-// boundClaim is the claim as it is when it has the volume.
-func boundClaim(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
-	claim := c.DeepCopy()
-	if c.Spec.VolumeName == "" {
-		metav1.SetMetaDataAnnotation(&claim.ObjectMeta, volumeutil.AnnotationBoundByController, "yes")
-	}
-	metav1.SetMetaDataAnnotation(&claim.ObjectMeta, volumeutil.AnnotationBindCompleted, "yes")
-	claim.Spec.VolumeName = v.Name
-	delete(claim.Annotations, volumeutil.AnnotationTriedNodes)
-	if c.Status.Phase != corev1.ClaimBound { // from then on, a resizer owns these
-		claim.Status.Capacity, claim.Status.CurrentVolumeAttributesClassName = usableCapacity(v), v.Spec.VolumeAttributesClassName
-	}
-	claim.Status.Phase, claim.Status.AccessModes = corev1.ClaimBound, v.Spec.AccessModes
-	return claim
+	change := &plan.Change{}
+	s.Bind(change, v, c)
+	return change
 }

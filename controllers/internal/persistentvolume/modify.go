@@ -5,7 +5,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
@@ -13,18 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
-	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
 )
-
-// usableCapacity is the capacity that a claim gets when it is bound. If that is less than it
-// requests, the driver's external-resizer completes the expansion. That resizer also modifies bound
-// volumes, and owns that part of a claim's status.
-func usableCapacity(v *corev1.PersistentVolume) corev1.ResourceList {
-	if size, err := apiresource.ParseQuantity(v.Annotations[volumeutil.AnnotationPreResizeCapacity]); err == nil {
-		return corev1.ResourceList{corev1.ResourceStorage: size}
-	}
-	return v.Spec.Capacity.DeepCopy()
-}
 
 // reportModification says who has to act on a bound claim's new size or attributes class.
 func (s *pass) reportModification(p *plan.Plan, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {

@@ -99,7 +99,7 @@ func (s *pass) provisionLocal(c *corev1.PersistentVolumeClaim, nodeName string) 
 	}
 	s.PrepareForCreate(v)
 	v.Status.Phase = corev1.VolumeBound
-	provisioning := (&plan.Change{}).IfLive(c).IfExists(node).Create(v).Update(c, boundClaim(c, v))
+	provisioning := (&plan.Change{}).IfLive(c).IfExists(node).Create(v).Update(c, volumeutil.BoundClaim(c, v))
 	s.RecordEvent(provisioning, c, plan.Event{Source: resource.LocalProvisioner, Reason: "ProvisioningSucceeded",
 		Message: fmt.Sprintf("Successfully provisioned volume %s on node %s", name, node.Name)})
 	return provisioning

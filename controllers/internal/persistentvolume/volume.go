@@ -31,6 +31,12 @@ func (s *pass) planVolume(p *plan.Plan, v *corev1.PersistentVolume) {
 		return
 	}
 	c := s.Claim(types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name})
+	if isSecondDisk(v, c) {
+		s.setPhase(p, v, corev1.VolumeFailed, resource.ReasonSplitClaim, fmt.Sprintf(
+			"Pods of claim %s/%s may have written to this volume, although the claim got another one. "+
+				"Save its files, and delete the PersistentVolume; the directory stays", ref.Namespace, ref.Name))
+		return
+	}
 	// A provisioner may finish after the claim has got another volume.
 	surplus := c != nil && c.Status.Phase == corev1.ClaimBound && c.Spec.VolumeName != v.Name &&
 		v.Annotations[volumeutil.AnnotationProvisionedBy] != "" && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
@@ -40,7 +46,7 @@ func (s *pass) planVolume(p *plan.Plan, v *corev1.PersistentVolume) {
 		}
 		return // otherwise it is reserved for the claim, which will be bound next
 	}
-	if _, reserved := v.Annotations[volumeutil.AnnotationBoundByController]; reserved && v.Status.Phase == corev1.VolumeAvailable {
+	if isOldReservation(v) {
 		free := v.DeepCopy() // the claim was deleted before it got the volume
 		free.Spec.ClaimRef = nil
 		delete(free.Annotations, volumeutil.AnnotationBoundByController)
@@ -54,6 +60,23 @@ func (s *pass) planVolume(p *plan.Plan, v *corev1.PersistentVolume) {
 		return
 	}
 	s.reclaim(p, v)
+}
+
+// isOldReservation reports whether the scheduler of v0.8.0 or earlier has reserved the volume without binding it.
+func isOldReservation(v *corev1.PersistentVolume) bool {
+	_, byController := v.Annotations[volumeutil.AnnotationBoundByController]
+	return byController && v.Status.Phase == corev1.VolumeAvailable
+}
+
+// isSecondDisk reports whether such a scheduler has sent a pod to this directory, while its claim got another volume.
+// The status keeps that verdict after the claim is gone. c may be nil.
+func isSecondDisk(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
+	if v.Status.Reason == resource.ReasonSplitClaim {
+		return true
+	}
+	isDirectory := (v.Spec.Local != nil || v.Spec.HostPath != nil) && !isOwnData(v)
+	hasAnother := c != nil && volumeutil.RefersTo(v, c) && c.Status.Phase == corev1.ClaimBound && c.Spec.VolumeName != v.Name
+	return isDirectory && hasAnother && isOldReservation(v)
 }
 
 // reclaim frees a volume whose claim is gone. Claims are known by their UID, so this one never

@@ -6,7 +6,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
@@ -17,14 +16,17 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
 )
 
-// volumeSet has the names of CSI volumes, by driver.
-type volumeSet map[string]sets.Set[string]
+// volumeSet counts the users of CSI volumes, by driver and name. A volume without users has no entry.
+type volumeSet map[string]map[string]int
 
-func (v volumeSet) add(driver, name string) {
+func (v volumeSet) add(driver, name string, delta int) {
 	if v[driver] == nil {
-		v[driver] = sets.New[string]()
+		v[driver] = map[string]int{}
 	}
-	v[driver].Insert(name)
+	v[driver][name] += delta
+	if v[driver][name] == 0 {
+		delete(v[driver], name)
+	}
 }
 
 // attachCounts has the volumes that count against the nodes' attach limits. Counting a node reads
@@ -36,10 +38,12 @@ type attachCounts struct {
 
 // csiVolumeOf returns the CSI volume that a claim has, or would get on a node; "" if there is none.
 // One that does not exist yet is named by the claim's UID.
-func (s *volumeBinder) csiVolumeOf(c *corev1.PersistentVolumeClaim, node *corev1.Node) (driver, name string) {
+func (s *volumeBinder) csiVolumeOf(
+	pod *corev1.Pod, c *corev1.PersistentVolumeClaim, node *corev1.Node,
+) (driver, name string) {
 	v := s.Volume(c.Spec.VolumeName)
 	if c.Spec.VolumeName == "" {
-		v = s.Match(c, node, false)
+		v = s.matchVolumes(pod, node)[c.Name]
 	}
 	if v == nil {
 		if class := s.Class(resource.ClassOfClaim(c)); class != nil && s.IsCSI(class.Provisioner) {
@@ -51,11 +55,11 @@ func (s *volumeBinder) csiVolumeOf(c *corev1.PersistentVolumeClaim, node *corev1
 	return "", ""
 }
 
-func (s *volumeBinder) addCSIVolumes(to volumeSet, pod *corev1.Pod, node *corev1.Node) {
+func (s *volumeBinder) addCSIVolumes(to volumeSet, pod *corev1.Pod, node *corev1.Node, delta int) {
 	for _, claim := range volumeutil.ClaimsOf(pod) {
 		if c := s.Claim(claim); c != nil {
-			if driver, name := s.csiVolumeOf(c, node); driver != "" {
-				to.add(driver, name)
+			if driver, name := s.csiVolumeOf(pod, c, node); driver != "" {
+				to.add(driver, name, delta)
 			}
 		}
 	}
@@ -68,11 +72,11 @@ func (s *volumeBinder) counted(node *corev1.Node) volumeSet {
 	}
 	all := volumeSet{}
 	for _, pod := range plan.Find[*corev1.Pod](s.World, index.ClaimingOn(node.Name)) {
-		s.addCSIVolumes(all, pod, node)
+		s.addCSIVolumes(all, pod, node, 1)
 	}
 	for _, a := range plan.Find[*storagev1.VolumeAttachment](s.World, index.Uses(res.Attachments, plan.KeyOf(node))) {
 		if name := volumeutil.AttachedVolume(s.World, a); name != "" {
-			all.add(a.Spec.Attacher, name)
+			all.add(a.Spec.Attacher, name, 1)
 		}
 	}
 	s.counts.byNode[node.Name] = all
@@ -85,6 +89,11 @@ func (s *volumeBinder) hasAttachLimit(node *corev1.Node) bool {
 	return n != nil && slices.ContainsFunc(n.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Allocatable != nil })
 }
 
+// hasAttachLimitFor reports whether the pod's claims may count against a limit of the node.
+func (s *volumeBinder) hasAttachLimitFor(pod *corev1.Pod, node *corev1.Node) bool {
+	return len(volumeutil.ClaimsOf(pod)) > 0 && s.hasAttachLimit(node)
+}
+
 // overAttachLimit reports whether the pod's volumes are too many for a node that is counted.
 func (s *volumeBinder) overAttachLimit(pod *corev1.Pod, node *corev1.Node) bool {
 	if !s.counts.all && s.counts.byNode[node.Name] == nil || !s.hasAttachLimit(node) {
@@ -95,13 +104,18 @@ func (s *volumeBinder) overAttachLimit(pod *corev1.Pod, node *corev1.Node) bool 
 			return false
 		}
 		have := s.counted(node)[d.Name]
-		if have.Len()+len(pod.Spec.Volumes) <= int(*d.Allocatable.Count) {
+		if len(have)+len(pod.Spec.Volumes) <= int(*d.Allocatable.Count) {
 			return false
 		}
 		wanted := volumeSet{}
-		s.addCSIVolumes(wanted, pod, node)
-		more := wanted[d.Name].Difference(have).Len()
-		return more > 0 && have.Len()+more > int(*d.Allocatable.Count)
+		s.addCSIVolumes(wanted, pod, node, 1)
+		more := 0
+		for name := range wanted[d.Name] {
+			if have[name] == 0 {
+				more++
+			}
+		}
+		return more > 0 && len(have)+more > int(*d.Allocatable.Count)
 	})
 }
 

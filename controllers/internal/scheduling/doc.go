@@ -10,7 +10,8 @@
 // status reports.
 //
 // A pod and its new claim get their node in one command, so no other pod can take the capacity in
-// between. The agent waits for the volume; external provisioners read the usual selected-node
+// between. That command also binds the claim to an existing volume. Other pods of the claim follow in
+// the next pass. The agent waits for a new volume; external provisioners read the usual selected-node
 // annotation. With a CSI provisioner, the node is only nominated until the volume exists, because the
 // driver may reject it and a binding is final. Such pods are booked again in each pass that places others.
 package scheduling

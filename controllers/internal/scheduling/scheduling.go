@@ -71,7 +71,9 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 		return short, w.Err
 	}
 	volumes, nodes := newVolumeBinder(w), w.AllNodes()
-	state := scheduler.NewFromSource(nodes, volumes.filter, schedulerSource(w))
+	source := schedulerSource(w)
+	source.CountVolumes = volumes.count
+	state := scheduler.NewFromSource(nodes, volumes.filter, source)
 	replicas := newReplicaCounts(w)
 	for pod := range fairShare(w, p, waiting) {
 		if key := plan.KeyOf(pod); w.Partial && w.InScope(key) {
@@ -101,6 +103,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 			var reserved reservation
 			if candidate != nil {
 				reserved.node = candidate.Node.Name
+				volumes.assume(pod, candidate.Node)
 			} else if reserved, err = volumes.displace(p, state, pod); err != nil {
 				return nil, err
 			}

@@ -28,7 +28,7 @@ func (s *volumeBinder) filter(pod *corev1.Pod, node *corev1.Node) string {
 		if why := s.checkVolume(pod, c, node); why != "" {
 			return why
 		}
-		driver, _ := s.csiVolumeOf(c, node)
+		driver, _ := s.csiVolumeOf(pod, c, node)
 		if why := s.lacksDriver(driver, node); why != "" {
 			return why
 		}
@@ -42,6 +42,17 @@ func (s *volumeBinder) filter(pod *corev1.Pod, node *corev1.Node) string {
 	}
 	if s.overAttachLimit(pod, node) {
 		return "node(s) exceed max volume count"
+	}
+	return s.checkExclusive(pod)
+}
+
+// checkExclusive says that another pod uses one of the pod's ReadWriteOncePod claims, or returns "".
+func (s *volumeBinder) checkExclusive(pod *corev1.Pod) string {
+	for _, name := range volumeutil.ClaimsOf(pod) {
+		c := s.Claim(name)
+		if c != nil && slices.Contains(c.Spec.AccessModes, corev1.ReadWriteOncePod) && len(s.users(name)) > 0 {
+			return "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
+		}
 	}
 	return ""
 }
@@ -57,8 +68,6 @@ func (s *volumeBinder) preFilter(pod *corev1.Pod) string {
 			return fmt.Sprintf("persistentvolumeclaim %q is being deleted", name.Name)
 		case s.ForeignEphemeral(pod, c):
 			return fmt.Sprintf("persistentvolumeclaim %q was not created for the pod", name.Name)
-		case slices.Contains(c.Spec.AccessModes, corev1.ReadWriteOncePod) && len(s.users(name)) > 0:
-			return "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
 		case c.Status.Phase == corev1.ClaimLost, c.Status.Phase == corev1.ClaimBound && s.Volume(c.Spec.VolumeName) == nil:
 			return fmt.Sprintf("persistentvolumeclaim %q bound to non-existent persistentvolume %q", c.Name, c.Spec.VolumeName)
 		case c.Status.Phase == corev1.ClaimBound && s.Volume(c.Spec.VolumeName).Annotations[replica.AnnotationConvert] != "":
@@ -81,13 +90,22 @@ func (s *volumeBinder) checkVolume(pod *corev1.Pod, c *corev1.PersistentVolumeCl
 		if !s.NodeMatcher(s.Volume(c.Spec.VolumeName))(node) {
 			return conflict
 		}
+		if !isInZoneOf(s.Volume(c.Spec.VolumeName), node) {
+			return "node(s) had no available volume zone"
+		}
 		if r := s.Replicas(s.Volume(c.Spec.VolumeName)); r != nil && !r.IsCurrent(node.Name) {
 			return "node(s) had no up-to-date copy of the pod's replicated volume"
 		}
 	case selected != "" && selected != node.Name:
 		return conflict
-	case s.Match(c, node, false) == nil:
-		return s.checkProvisioning(pod, c, node)
+	default:
+		v := s.matchVolumes(pod, node)[c.Name]
+		if v == nil {
+			return s.checkProvisioning(pod, c, node)
+		}
+		if !s.NodeMatcher(v)(node) { // it is reserved for the claim
+			return conflict
+		}
 	}
 	return ""
 }

@@ -2,15 +2,12 @@ package scheduling
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
@@ -28,19 +25,30 @@ type volumeBinder struct {
 	// placed are the pods that got a node in this pass, by claim; placedOn has their nodes.
 	placed   map[types.NamespacedName][]*corev1.Pod
 	placedOn map[types.UID]string
+	// absent are the pods without which preemption tries a node.
+	absent map[types.UID]bool
+	// decided are the claims that this pass has given a volume or a node, as they will be. Claim returns those.
+	decided   map[types.NamespacedName]*corev1.PersistentVolumeClaim
+	lastMatch match
 	// only is the one node that filter allows, or ""; see place.
 	only string
 }
 
 func newVolumeBinder(w *plan.World) *volumeBinder {
-	return &volumeBinder{
+	s := &volumeBinder{
 		Cache: volumeutil.NewCache(w), placed: map[types.NamespacedName][]*corev1.Pod{}, placedOn: map[types.UID]string{},
 		csiNode: plan.Memoize(func(name string) *storagev1.CSINode {
 			return plan.Lookup[*storagev1.CSINode](w, res.CSINodes, "", name)
 		}),
 		largest: plan.Memoize(func(class string) func(*corev1.Node) int64 { return largestVolumes(w, class) }),
 		counts:  attachCounts{byNode: map[string]volumeSet{}},
+		absent:  map[types.UID]bool{}, decided: map[types.NamespacedName]*corev1.PersistentVolumeClaim{},
 	}
+	stored := s.Claim
+	s.Claim = func(name types.NamespacedName) *corev1.PersistentVolumeClaim {
+		return cmp.Or(s.decided[name], stored(name))
+	}
+	return s
 }
 
 const (
@@ -84,7 +92,7 @@ func (s *volumeBinder) place(state *scheduler.State, nodes int, pod *corev1.Pod)
 	if len(volumeutil.ClaimsOf(pod)) == 0 {
 		return state.Place(pod, s.Rand)
 	}
-	if why := s.preFilter(pod); why != "" {
+	if why := cmp.Or(s.preFilter(pod), s.checkExclusive(pod)); why != "" {
 		return nil, &scheduler.FitError{Nodes: nodes, Reasons: map[string]int{why: nodes}, Cause: wire.CauseVolume}
 	}
 	if s.only = s.mountingNode(pod); s.only != "" {
@@ -157,81 +165,27 @@ func (s *volumeBinder) findVictims(p *plan.Plan, state *scheduler.State, pod *co
 	return state.Preempt(pod, s.Rand)
 }
 
-// assign binds a pod to its node. A binding is final, and a CSI driver may fail to create a volume
-// for that node: until the volume exists, the node is only nominated, which reserves its capacity.
-func (s *volumeBinder) assign(pod *corev1.Pod, node *corev1.Node) *plan.Change {
+// assume records that this pass has given the pod a node, or has reserved one.
+func (s *volumeBinder) assume(pod *corev1.Pod, node *corev1.Node) {
+	if s.hasAttachLimitFor(pod, node) {
+		s.addCSIVolumes(s.counted(node), pod, node, 1)
+	}
 	for _, name := range volumeutil.ClaimsOf(pod) {
-		claim := s.Claim(name)
-		driver, volume := s.csiVolumeOf(claim, node)
-		if volume != string(claim.UID) {
-			continue
-		}
-		c := (&plan.Change{}).IfLive(pod).IfExists(node)
-		why := fmt.Sprintf("waiting for CSI driver %s to provision persistentvolumeclaim %q for node %s; see the claim's events", driver, claim.Name, node.Name)
-		if condition := podutil.Condition(pod, corev1.PodScheduled); condition == nil || condition.Message != why || pod.Status.NominatedNodeName != node.Name {
-			waiting := pod.DeepCopy()
-			reservation{node: node.Name}.writeTo(waiting)
-			podutil.SetCondition(waiting, notScheduled(reasonProvisioning, why), s.Timestamp())
-			s.RecordEvent(c.Update(pod, waiting), pod, plan.Event{Source: eventSource, Reason: reasonProvisioning, Message: why})
-		}
-		s.bindVolumes(c, pod, node)
-		return c
+		s.placed[name] = append(s.placed[name], pod)
 	}
-	c := bind(s.World, pod, node)
-	s.bindVolumes(c, pod, node)
-	return c
-}
-
-// bindVolumes adds what a pod's claims need to the command that binds it. They must not be deleted
-// meanwhile. An unbound claim gets a matching volume on that node, or the selected-node annotation.
-func (s *volumeBinder) bindVolumes(binding *plan.Change, pod *corev1.Pod, node *corev1.Node) {
-	if counted := s.counts.byNode[node.Name]; counted != nil {
-		s.addCSIVolumes(counted, pod, node)
-	}
-	seen := map[string]bool{}
-	for _, name := range volumeutil.ClaimsOf(pod) {
-		c := s.Claim(name)
-		if seen[name.Name] {
-			continue
-		}
-		seen[name.Name] = true
-		binding.IfExists(c)
-		if c.Status.Phase == corev1.ClaimBound {
-			if v := s.Volume(c.Spec.VolumeName); volumemove.Of(v).InFlight() {
-				binding.IfUnchanged(v) // so that no pod is bound to the source after the move has stopped the others
-			}
-			continue
-		}
-		if v := s.Match(c, node, false); v != nil {
-			s.Taken[v.Name] = true
-			if v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID == c.UID {
-				binding.IfExists(v)
-				continue
-			}
-			reserved := v.DeepCopy()
-			if reserved.Spec.ClaimRef == nil {
-				metav1.SetMetaDataAnnotation(&reserved.ObjectMeta, volumeutil.AnnotationBoundByController, "yes")
-			}
-			reserved.Spec.ClaimRef = volumeutil.ClaimRef(c)
-			binding.IfLive(v).IfUnchanged(c).Update(v, reserved)
-			continue
-		}
-		if c.Annotations[volumeutil.AnnotationSelectedNode] != node.Name {
-			binding.Update(c, volumeutil.SelectNode(s.World, c, node.Name))
-		}
-	}
-	s.assume(pod)
 	s.placedOn[pod.UID] = node.Name
 }
 
-// assume records that this pass has given the pod a node.
-func (s *volumeBinder) assume(pod *corev1.Pod) {
-	for _, name := range volumeutil.ClaimsOf(pod) {
-		s.placed[name] = append(s.placed[name], pod)
+// count is scheduler.Source.CountVolumes.
+func (s *volumeBinder) count(pod *corev1.Pod, node *corev1.Node, delta int) {
+	s.absent[pod.UID] = delta < 0
+	if s.hasAttachLimitFor(pod, node) {
+		s.addCSIVolumes(s.counted(node), pod, node, delta)
 	}
 }
 
 // users are the pods that have a node and use the claim.
 func (s *volumeBinder) users(name types.NamespacedName) []*corev1.Pod {
-	return slices.Concat(s.RunningPods(name), s.placed[name])
+	all := slices.Concat(s.RunningPods(name), s.placed[name])
+	return slices.DeleteFunc(all, func(pod *corev1.Pod) bool { return s.absent[pod.UID] })
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
@@ -39,7 +40,7 @@ type Cache struct {
 	Replicas func(*corev1.PersistentVolume) *replica.Record
 	// copied is the bytes of replicated volumes by node; see allocated.
 	copied map[string]int64
-	// Taken are the volumes that this pass has bound or reserved.
+	// Taken are the volumes that this pass has bound.
 	Taken map[string]bool
 }
 
@@ -59,7 +60,7 @@ func NewCache(w *plan.World) *Cache {
 			return plan.Lookup[*storagev1.CSIDriver](w, res.CSIDrivers, "", name)
 		}),
 		Replicas:    plan.Memoize(recordOf),
-		NodeMatcher: plan.Memoize(nodeMatcher),
+		NodeMatcher: plan.Memoize(resource.VolumeReach),
 		Volumes:     plan.Memoize(func(t index.Term) []*corev1.PersistentVolume { return plan.Find[*corev1.PersistentVolume](w, t) }),
 		IsCSI:       plan.Memoize(func(provisioner string) bool { return isCSIDriver(w, provisioner) }),
 		withClaimRef: plan.Memoize(func(c *corev1.PersistentVolumeClaim) []*corev1.PersistentVolume {

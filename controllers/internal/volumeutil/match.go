@@ -8,7 +8,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/index"
@@ -32,12 +31,15 @@ func WaitsForConsumer(class *storagev1.StorageClass) bool {
 	return class != nil && ptr.Deref(class.VolumeBindingMode, storagev1.VolumeBindingImmediate) == storagev1.VolumeBindingWaitForFirstConsumer
 }
 
-// Match returns the volume that is reserved for the claim; otherwise, unless only that one is
-// asked for, the smallest one that fits. With a node, the volume can be used there.
+// IsReservedByName reports whether an administrator has reserved the volume for a claim of this name.
+func IsReservedByName(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
+	return RefersTo(v, c) && v.Spec.ClaimRef.UID == ""
+}
+
+// Match returns the volume that is reserved for the claim, wherever that is. Otherwise, unless only that one is
+// asked for, it returns the free volume that fits best. With a node, a free volume can be used there.
 func (s *Cache) Match(c *corev1.PersistentVolumeClaim, node *corev1.Node, reserved bool) *corev1.PersistentVolume {
-	usable := func(v *corev1.PersistentVolume) bool {
-		return !s.Taken[v.Name] && Mismatch(v, c) == "" && (node == nil || s.NodeMatcher(v)(node))
-	}
+	usable := func(v *corev1.PersistentVolume) bool { return !s.Taken[v.Name] && Mismatch(v, c) == "" }
 	for _, v := range s.withClaimRef(c) {
 		if RefersTo(v, c) && usable(v) {
 			return v
@@ -50,11 +52,22 @@ func (s *Cache) Match(c *corev1.PersistentVolumeClaim, node *corev1.Node, reserv
 	var best *corev1.PersistentVolume
 	for _, v := range s.Volumes(index.FreeVolumes) {
 		available := v.Status.Phase == corev1.VolumeAvailable || v.Status.Phase == corev1.VolumePending
-		if available && usable(v) && selectorMatches(c, v) && (best == nil || v.Spec.Capacity.Storage().Cmp(*best.Spec.Capacity.Storage()) < 0) {
+		if !available || node != nil && !s.NodeMatcher(v)(node) || !usable(v) || !selectorMatches(c, v) {
+			continue
+		}
+		if best == nil || wastesLess(v, best, node == nil) {
 			best = v
 		}
 	}
 	return best
+}
+
+// wastesLess prefers the smaller volume. A binding without a node first prefers fewer access modes, as in Kubernetes.
+func wastesLess(a, b *corev1.PersistentVolume, modesFirst bool) bool {
+	if modesFirst && len(a.Spec.AccessModes) != len(b.Spec.AccessModes) {
+		return len(a.Spec.AccessModes) < len(b.Spec.AccessModes)
+	}
+	return a.Spec.Capacity.Storage().Cmp(*b.Spec.Capacity.Storage()) < 0
 }
 
 // HasDataSource reports whether the claim asks for a volume with initial data.
@@ -79,7 +92,7 @@ func Mismatch(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) strin
 		problem = "it is being deleted"
 	case v.Spec.Capacity.Storage().Cmp(wanted) < 0:
 		problem = "requested PV is too small"
-	case v.Spec.StorageClassName != resource.ClassOfClaim(c):
+	case v.Spec.StorageClassName != resource.ClassOfClaim(c) && !IsReservedByName(v, c):
 		problem = "storageClassName does not match"
 	case ptr.Deref(v.Spec.VolumeMode, corev1.PersistentVolumeFilesystem) != ptr.Deref(c.Spec.VolumeMode, corev1.PersistentVolumeFilesystem):
 		problem = "incompatible volumeMode"
@@ -100,15 +113,6 @@ func selectorMatches(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume
 	}
 	selector, err := metav1.LabelSelectorAsSelector(c.Spec.Selector)
 	return err == nil && selector.Matches(labels.Set(v.Labels)) // validation has rejected those with an error
-}
-
-// nodeMatcher returns a function that says whether pods on a node can use the volume.
-func nodeMatcher(v *corev1.PersistentVolume) func(*corev1.Node) bool {
-	if v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required == nil {
-		return func(*corev1.Node) bool { return true }
-	}
-	selector, err := nodeaffinity.NewNodeSelector(v.Spec.NodeAffinity.Required)
-	return func(node *corev1.Node) bool { return err == nil && selector.Match(node) }
 }
 
 // ClaimRef returns the reference from a volume to its claim.
