@@ -65,6 +65,9 @@ func (m *Manager) mounted(ctx context.Context, pod *corev1.Pod, v *corev1.Volume
 		if r.persistent, err = m.volumeOf(ctx, pod, v); err != nil {
 			return err
 		}
+		if err := checkNode(r); err != nil {
+			return err
+		}
 		source = r.persistent.Spec.PersistentVolumeSource
 		m.metrics.resolved(pod, v, pluginOf(v, source))
 	}

@@ -140,6 +140,8 @@ type Info struct {
 	Deleted bool
 	// Running says that the pod has a live sandbox, whose mounts must stay.
 	Running bool
+	// Node returns this node, or nil while it is unknown. Without the function, no node affinity is checked.
+	Node func() *corev1.Node
 	// Lease is that of a fenced pod.
 	Lease time.Duration
 	// Notice tells the pod's owner of something about a volume. It may be nil.

@@ -95,7 +95,7 @@ func (e volumeError) Unwrap() error { return e.error }
 func (v *volumeSyncer) setup(ctx context.Context, pod *corev1.Pod, deleted bool) error {
 	st := v.sandboxStatus(ctx)
 	info := volume.Info{
-		Deleted: deleted, Running: st != nil && st.Alive, Lease: fenceLease(pod),
+		Deleted: deleted, Running: st != nil && st.Alive, Lease: fenceLease(pod), Node: v.cfg.Node,
 		PodIP: podspec.Primary(v.ips(pod).Pod), HostIP: v.cfg.Machine.IP().String(),
 		Resource: func(pod *corev1.Pod, container string, ref *corev1.ResourceFieldSelector) (string, error) {
 			return podspec.ResourceField(pod, container, ref, v.cfg.Machine.Allocatable())
