@@ -121,6 +121,10 @@ func (n *pass) evictionTime(pod *corev1.Pod, node *corev1.Node, g *grace) (at ti
 		if taint.TimeAdded != nil {
 			since = n.AdjustTime(taint.TimeAdded.Time)
 		}
+		arrived := n.AdjustTime(arrivalOf(pod))
+		if arrived.After(since) && !arrived.After(n.Now) { // a later date is from a wrong clock
+			since = arrived.Add(time.Second) // the stored time is rounded down
+		}
 		stay, forever := n.tolerationTime(pod, taint)
 		if forever {
 			continue
@@ -147,7 +151,16 @@ func (n *pass) evictionTime(pod *corev1.Pod, node *corev1.Node, g *grace) (at ti
 	return at, leaves
 }
 
-// tolerationTime is how long a pod may stay after a taint was added. For nodes that are not
+// arrivalOf returns when the pod got its node.
+func arrivalOf(pod *corev1.Pod) time.Time {
+	scheduled := podutil.Condition(pod, corev1.PodScheduled)
+	if scheduled != nil && scheduled.LastTransitionTime.After(pod.CreationTimestamp.Time) {
+		return scheduled.LastTransitionTime.Time
+	}
+	return pod.CreationTimestamp.Time
+}
+
+// tolerationTime is how long a pod may stay under a taint. For nodes that are not
 // ready or not reachable, a pod without a toleration may stay for the eviction grace.
 func (n *pass) tolerationTime(pod *corev1.Pod, taint *corev1.Taint) (stay time.Duration, forever bool) {
 	tolerated, limited := false, false
