@@ -62,7 +62,13 @@ var checks = []check{
 		effect: "the workload runs without doing its job",
 	},
 	{name: replicaCheck, run: checkReplicas, when: hasObjects, uses: inputs(volumeInput, nodeInput)},
-	{name: claimCheck, run: checkClaims, when: hasObjects, needs: inputs(claimInput), uses: memberInputs},
+	{
+		name: claimCheck, when: hasObjects, needs: inputs(claimInput), uses: memberInputs,
+		run: func(v *view, out *results) {
+			checkClaims(v, out)
+			checkSplitClaims(v, out)
+		},
+	},
 	{
 		name: claimSpaceCheck, run: checkClaimSpace, when: hasObjects,
 		uses: slices.Concat(storageInputs, inputs(podInput, nodeInput)),
