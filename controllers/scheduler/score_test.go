@@ -11,8 +11,8 @@ import (
 
 // placeMany places copies of a pod on three equal nodes, and counts them by node.
 func placeMany(t *testing.T, existing []*corev1.Pod, pod *corev1.Pod, copies int) map[string]int {
-	roomy := func(n *corev1.Node) { n.Status.Allocatable[corev1.ResourcePods] = resource.MustParse("110") }
-	nodes := []*corev1.Node{testNode("a", roomy), testNode("b", roomy), testNode("c", roomy)}
+	withSlots := func(n *corev1.Node) { n.Status.Allocatable[corev1.ResourcePods] = resource.MustParse("110") }
+	nodes := []*corev1.Node{testNode("a", withSlots), testNode("b", withSlots), testNode("c", withSlots)}
 	s, random := New(Cluster{Nodes: nodes, Pods: existing}), rand.New(rand.NewPCG(1, 1))
 	counts := map[string]int{}
 	for range copies {
