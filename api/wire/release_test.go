@@ -42,6 +42,8 @@ func TestLaterBuildsSortHigher(t *testing.T) {
 		"v0.6.0",
 		"v0.7.0-0.20270102093317+64c1f12", // and those of v0.7.0
 		"v0.7.0",
+		"v0.8.0-0.20270103142620+9d53dce", // and those of v0.8.0
+		"v0.8.0",
 		releaseOf("", "").String(),
 		releaseOf("v0.0.0-20261226000000-abcdef012345", "").String(),
 		releaseOf("v0.3.1-0.20261227000000-abcdef012345+dirty", "").String(),

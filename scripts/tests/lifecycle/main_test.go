@@ -50,8 +50,8 @@ var recipes = map[string]string{
 	"writer.tar": `go build -C scripts/internal/writer -ldflags='-s -w' -o "$WORK/writer" .
 		go run ./scripts/tools/mkimage -o "$OUT" -ref test/writer:1 "$WORK/writer"`,
 	// The last release, and the same source as a later version.
-	"previous":       earlier("programs " + lastRelease + " v0.7.0"),
-	"previous-again": earlier("programs " + lastRelease + " v0.7.1"),
+	"previous":       earlier("programs " + lastRelease + " v0.8.0"),
+	"previous-again": earlier("programs " + lastRelease + " v0.8.1"),
 	"released":       earlier("programs 1904a6e"),
 	"no-executor":    earlier("programs " + beforeExecutor + " v0.6.0"),
 	// The last release that was packaged as "shepherd", with the version that git gives it.
@@ -59,7 +59,7 @@ var recipes = map[string]string{
 }
 
 // lastRelease is the commit of the build "previous".
-const lastRelease = "64c1f127"
+const lastRelease = "9d53dcef"
 
 // beforeExecutor is the commit of the last release whose sheepctl does no work for another one.
 const beforeExecutor = "d52e2aa6"

@@ -106,7 +106,7 @@ func TestGoInstallFindsEverything(t *testing.T) {
 	m, err := lab.Add("laptop", 100)
 	must(t, err)
 	commit, plan := goInstall(t, m, "-n")
-	for _, want := range []string{"/gobin/shepherd\n", "/gobin/sheepctl\n", "/gobin/shepherd-shim\n", "/gobin/shepherd-dns\n", "v0.8.1-0.20260101000000-" + commit} {
+	for _, want := range []string{"/gobin/shepherd\n", "/gobin/sheepctl\n", "/gobin/shepherd-shim\n", "/gobin/shepherd-dns\n", "v0.99.1-0.20260101000000-" + commit} {
 		if !strings.Contains(plan, want) {
 			t.Errorf("the plan of go install lacks %q", want)
 		}
