@@ -46,6 +46,23 @@ func TestTargetOfAnEarlierBuild(t *testing.T) {
 			"shop/data at 208: 11 bytes, group of 2, dump false",
 			"shop/wal at 208: 10 bytes, group of 2, dump false",
 		},
+		"9d53dcef": {
+			"shop/dumped at 496: 7 bytes, group of 1, dump true",
+			"shop/data at 487: 12 bytes, group of 2, dump false",
+			"shop/wal at 487: 11 bytes, group of 2, dump false",
+			"shop/v-waiting-0 at 483: 18 bytes, group of 1, dump false",
+			"shop/v-returned-0 at 475: 19 bytes, group of 1, dump false",
+			"shop/v-member-0 at 466: 17 bytes, group of 2, dump false, cut c61eda85f59f",
+			"shop/v-member-1 at 466: 17 bytes, group of 1, dump false, cut c61eda85f59f",
+			"shop/v-member-2 at 466: 17 bytes, group of 2, dump false, cut c61eda85f59f",
+			"shop/v-kept-0 at 461: 15 bytes, group of 1, dump false",
+			"shop/v-erased-0 at 457: 17 bytes, group of 1, dump false",
+			"shop/reused at 447: 14 bytes, group of 1, dump false",
+			"shop/reused at 220: 13 bytes, group of 1, dump false",
+			"shop/dumped at 216: 7 bytes, group of 1, dump true",
+			"shop/data at 210: 11 bytes, group of 2, dump false",
+			"shop/wal at 210: 10 bytes, group of 2, dump false",
+		},
 	} {
 		t.Run(commit, func(t *testing.T) { checkTarget(t, commit, want) })
 	}
@@ -62,8 +79,12 @@ func checkTarget(t *testing.T, commit string, want []string) {
 	var got []string
 	repositories := map[string]*vault.Repository{}
 	for _, b := range catalog {
-		got = append(got, fmt.Sprintf("%s/%s at %d: %d bytes, group of %d, dump %v",
-			b.Namespace, b.Claim, b.Revision, b.Bytes, b.GroupSize, b.Dump))
+		line := fmt.Sprintf("%s/%s at %d: %d bytes, group of %d, dump %v",
+			b.Namespace, b.Claim, b.Revision, b.Bytes, b.GroupSize, b.Dump)
+		if b.Cut != "" {
+			line += ", cut " + b.Cut
+		}
+		got = append(got, line)
 		if repositories[b.Repository] == nil {
 			repositories[b.Repository], err = vault.Open(t.Context(), target, b.Repository, passphrase)
 			if err != nil {

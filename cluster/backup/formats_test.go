@@ -44,6 +44,7 @@ func eachBuild(t *testing.T, test func(*testing.T, build)) {
 		"32fe96f0": {"testdata/32fe96f0", time.Date(2026, 12, 31, 19, 30, 0, 0, time.UTC)},
 		"d52e2aa6": {"testdata/d52e2aa6", time.Date(2027, 1, 1, 18, 45, 0, 0, time.UTC)},
 		"64c1f127": {"testdata/64c1f127", time.Date(2027, 1, 2, 16, 40, 0, 0, time.UTC)},
+		"9d53dcef": {"testdata/9d53dcef", time.Date(2027, 1, 3, 18, 20, 0, 0, time.UTC)},
 	} {
 		t.Run(commit, func(t *testing.T) { test(t, b) })
 	}

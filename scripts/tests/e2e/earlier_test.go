@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/shepherd-project/shepherd/scripts/daemons"
+	"github.com/shepherd-project/shepherd/scripts/machines"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
@@ -22,6 +23,7 @@ func TestMachineOfAnEarlierRelease(t *testing.T) {
 		"32fe96f0": "2026-12-31T19:26:02Z",
 		"d52e2aa6": "2027-01-01T18:41:52Z",
 		"64c1f127": "2027-01-02T16:32:45Z",
+		"9d53dcef": "2027-01-03T18:11:40Z",
 	} {
 		t.Run(commit, func(t *testing.T) { startEarlierMachine(t, commit, betweenBackups) })
 	}
@@ -42,18 +44,8 @@ func startEarlierMachine(t *testing.T, commit, betweenBackups string) {
 	unpack.Stderr = t.Output()
 	noError(t, c.desk.Run(unpack))
 
-	start := func(mode string, args ...string) {
-		d := &daemons.Daemon{Path: filepath.Join(binDir, "shepherd"), Machine: c.desk, Log: filepath.Join(c.dir, mode+".log")}
-		noError(t, d.Start(append(args, "--mode", mode)...))
-		t.Cleanup(func() {
-			noError(t, d.Kill())
-			if t.Failed() {
-				t.Logf("the %s's log ends with\n%s", mode, d.Tail(30))
-			}
-		})
-	}
-	start("server", "--data-dir", "/mnt/one", "--addr", "10.99.0.1:19876")
-	start("agent", "--data-dir", "/mnt/node", "--node-name", "node", "--cgroup-root", "/"+c.name+"/node", keepImages)
+	c.startEarlier(t, c.desk, "one", "--mode", "server", "--addr", "10.99.0.1:19876")
+	c.startEarlierAgent(t, c.desk, "node")
 
 	p := &clientProgram{machine: c.desk, path: filepath.Join(binDir, "sheepctl"),
 		kubeconfig: "/mnt/one/admin.kubeconfig", namespace: "shop", home: t.TempDir()}
@@ -103,6 +95,58 @@ func startEarlierMachine(t *testing.T, commit, betweenBackups string) {
 		inode := awaitOutput(t, p, "get pv "+volume+" -o yaml", `(?s)(\d+)\s+born\s+([\d.]+).*volume-state: Created`)
 		if !strings.Contains(string(stored), inode[1]+" born "+inode[2]) {
 			t.Errorf("claim %s has another directory now: %s", claim, inode[0])
+		}
+	}
+	if _, err := os.Stat(filepath.Join(fixtures, "other-directory.tar.gz")); errors.Is(err, fs.ErrNotExist) {
+		return // the release moves no volumes
+	}
+	c.continueEarlierMoves(t, p)
+}
+
+// startEarlier starts a daemon on the unpacked directory of that name.
+func (c *testCluster) startEarlier(t *testing.T, m *machines.Machine, name string, args ...string) {
+	d := &daemons.Daemon{Path: filepath.Join(binDir, "shepherd"), Machine: m, Log: filepath.Join(c.dir, name+".log")}
+	noError(t, d.Start(append(args, "--data-dir", "/mnt/"+name)...))
+	t.Cleanup(func() {
+		noError(t, d.Kill())
+		if t.Failed() {
+			t.Logf("the log of %s ends with\n%s", name, d.Tail(30))
+		}
+	})
+}
+
+func (c *testCluster) startEarlierAgent(t *testing.T, m *machines.Machine, name string) {
+	c.startEarlier(t, m, name, "--mode", "agent", "--node-name", name, "--cgroup-root", "/"+c.name+"/"+name, keepImages)
+}
+
+// continueEarlierMoves starts the second node. Each moved claim must have its last write, also the one whose move
+// was in flight.
+func (c *testCluster) continueEarlierMoves(t *testing.T, p *clientProgram) {
+	other, err := c.lab.Add("other", 2)
+	noError(t, err)
+	mount := exec.Command("sh", "-ec", `mount --bind "$0" /mnt
+		for dir in /run /var/lib /var/log; do mount -t tmpfs tmpfs $dir; done
+		mount -o loop /mnt/other.img /mnt/other/local-volumes`, c.dir)
+	mount.Stderr = t.Output()
+	noError(t, other.Run(mount))
+	c.startEarlierAgent(t, other, "other")
+	awaitOutput(t, p, "exec kept-0 -- /idle dump", "a dump")
+	p.run(t, "delete", "poddisruptionbudget/waiting")
+	p.run(t, "volume", "move", "v-waiting-0", "other") // it waits for the move, or repeats one that has timed out
+
+	nodes := map[string]*machines.Machine{"node": c.desk, "other": other}
+	for _, want := range []struct{ pod, node, word string }{
+		{"kept-0", "other", "second"},
+		{"erased-0", "other", "second"},
+		{"returned-0", "node", "third"},
+		{"waiting-0", "other", "first"},
+	} {
+		awaitOutput(t, p, "exec "+want.pod+" -- /idle dump", "a dump")
+		claim := "v-" + want.pod
+		volume := p.run(t, "get", "pvc", claim, "-o", "jsonpath={.spec.volumeName}")
+		grep := exec.Command("grep", "-x", want.word+" "+claim, "/mnt/"+want.node+"/local-volumes/"+volume+"/file")
+		if err := nodes[want.node].Run(grep); err != nil {
+			t.Errorf("claim %s lacks its %s write on %s: %v", claim, want.word, want.node, err)
 		}
 	}
 }

@@ -49,6 +49,39 @@ func TestHistoryOfAnEarlierRelease(t *testing.T) {
 			"site web.example.com: 0 s up, 100 s down",
 			"node node: measured true",
 		},
+		"9d53dcef": {
+			"18:10:50 leader ok became the leader in term 2: the history begins here",
+			"18:10:52 finding warning the backups are only on the disk of the only server",
+			"18:10:52 finding warning one leads; 1 of 1 voters are healthy: losing one stops the cluster",
+			"18:10:54 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"18:10:57 finding failed no proxy serves it",
+			"18:10:57 finding failed no proxy serves it",
+			"18:11:02 finding warning the data of these claims is in no backup: shop/data, shop/dumped, " +
+				"shop/reused, shop/wal",
+			"18:11:27 finding failed no proxy serves it",
+			"18:11:27 finding failed no proxy serves it",
+			"18:11:29 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"18:11:31 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"18:11:32 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"18:11:34 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"18:11:40 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"18:11:42 finding warning all 2 replicas are on node node, and would be lost with it",
+			"18:12:56 drill ok a drill",
+			"18:12:57 finding failed its pod is not ready. Cannot be scheduled: 0/2 nodes are available: 2 " +
+				"node(s) didn't match Pod's node affinity/selector.",
+			"18:13:02 command failed a command",
+			"18:13:06 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"18:13:06 namespace ok it was deleted",
+			"18:13:32 finding failed silent: its agent has sent no heartbeat for 16s",
+			"18:13:32 finding warning if it is lost, 5 pod(s) of deployment/default/web, statefulset/shop/erased, " +
+				"statefulset/shop/kept, statefulset/shop/member would stay Pending: no other node is available to " +
+				"them",
+			"18:13:32 finding warning all 2 replicas are on node other, and would be lost with it",
+			"site gone.example.com: 0 s up, 100 s down",
+			"site web.example.com: 0 s up, 130 s down",
+			"node node: measured true",
+			"node other: measured true",
+		},
 	} {
 		t.Run(commit, func(t *testing.T) {
 			saved, err := backup.Open("../../../backup/testdata/"+commit+"/saved.backup", []byte("the passphrase of "+commit))
