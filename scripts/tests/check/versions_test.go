@@ -47,11 +47,12 @@ func TestUpgradeNotesAreSortedByRelease(t *testing.T) {
 	want, _ := releases(t)
 	slices.Reverse(want)
 	var got []string
-	for _, m := range regexp.MustCompile(`(?m)^## From (.*)`).FindAllStringSubmatch(manualPage(t, "upgrade.md"), -1) {
+	notes := manualPage(t, "upgrade-notes.md")
+	for _, m := range regexp.MustCompile(`(?m)^## From (.*)`).FindAllStringSubmatch(notes, -1) {
 		got = append(got, m[1])
 	}
 	if !slices.Equal(got, want) {
-		t.Errorf(`upgrade.md has the sections "## From" %v, want one for each release, the newest first: %v`, got, want)
+		t.Errorf(`upgrade-notes.md has the sections "## From" %v, want one for each release, the newest first: %v`, got, want)
 	}
 }
 
@@ -82,13 +83,13 @@ func TestReleaseNumbersAreFound(t *testing.T) {
 	}
 }
 
-// The pages describe today's product. Only two of them say what an earlier release did.
+// The pages describe today's product. Only three of them say what an earlier release did.
 func TestReleaseNumbersStayInTheirPages(t *testing.T) {
 	made, next := releases(t)
 	numbers := append(made, next)
 	pages := []string{"README.md", "cluster/guarantees.md"}
 	for _, page := range manualPages(t) {
-		if page != "upgrade.md" && page != "releases.md" {
+		if page != "upgrade.md" && page != "upgrade-notes.md" && page != "releases.md" {
 			pages = append(pages, path.Join("cmd/docs", page))
 		}
 	}
@@ -101,7 +102,7 @@ func TestReleaseNumbersStayInTheirPages(t *testing.T) {
 			t.Fatal(err)
 		}
 		if found := releaseNumbersIn(string(text), numbers); len(found) > 0 {
-			t.Errorf("%s names the releases %v: describe today's product, and move the rest to cmd/docs/upgrade.md", page, found)
+			t.Errorf("%s names the releases %v: describe today's product, and move the rest to cmd/docs/upgrade-notes.md", page, found)
 		}
 	}
 }
