@@ -59,6 +59,7 @@ func (r *pass) deployment(d *appsv1.Deployment) (*plan.Change, map[types.UID]boo
 	}
 	var rolledBack *plan.Event
 	if d.DeletionTimestamp != nil {
+		ro.ensureNewSet(false)
 		ro.syncStatus(false)
 	} else {
 		rolledBack = ro.syncWithRollback()

@@ -31,7 +31,9 @@ const (
 // syncWithRollback is sync with automatic rollback. It returns the event of a rollback, or nil.
 func (ro *rollout) syncWithRollback() *plan.Event {
 	clearMarks(ro.updated.Annotations) // rollout undo copies them from a ReplicaSet
-	if ro.updated.Annotations[wire.AnnotationAutoRollback] != "true" {
+	delete(ro.updated.Annotations, furthestAnnotation)
+	defer ro.forgetProgress()
+	if !ro.rollsBack() {
 		ro.markGood(ro.lastReplaced(), markReplaced)
 		ro.sync()
 		return nil

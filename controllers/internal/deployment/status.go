@@ -97,7 +97,7 @@ func (ro *rollout) syncProgress() {
 	case ro.complete(status):
 		ro.setCondition(appsv1.DeploymentProgressing, corev1.ConditionTrue, reasonSetAvailable,
 			name+" has successfully progressed.")
-	case progressed(&ro.current.Status, status):
+	case ro.advance():
 		ro.recordProgress(name + " is progressing.")
 	case ro.timedOut(current):
 		ro.setCondition(appsv1.DeploymentProgressing, corev1.ConditionFalse, reasonTimedOut,
@@ -119,13 +119,6 @@ func (ro *rollout) recordProgress(message string) {
 	deploymentCondition(status, appsv1.DeploymentProgressing).LastTransitionTime = since
 }
 
-// progressed reports whether the rollout has moved on between two statuses.
-func progressed(before, after *appsv1.DeploymentStatus) bool {
-	return after.UpdatedReplicas > before.UpdatedReplicas ||
-		after.Replicas-after.UpdatedReplicas < before.Replicas-before.UpdatedReplicas ||
-		after.ReadyReplicas > before.ReadyReplicas || after.AvailableReplicas > before.AvailableReplicas
-}
-
 // timedOut reports whether the deadline has passed without progress.
 func (ro *rollout) timedOut(current *appsv1.DeploymentCondition) bool {
 	limit, _ := progressDeadline(ro.updated)
@@ -135,11 +128,12 @@ func (ro *rollout) timedOut(current *appsv1.DeploymentCondition) bool {
 	case current.Reason == reasonTimedOut:
 		return true
 	}
-	left := ro.AdjustTime(current.LastUpdateTime.Time).Add(plan.Seconds(limit)).Sub(ro.Now)
+	deadline := ro.AdjustTime(current.LastUpdateTime.Time).Add(plan.Seconds(limit))
+	left := deadline.Sub(ro.Now)
 	if left >= 0 {
 		ro.plan.RequeueAfter(left + 1e9)
 	}
-	return left < 0
+	return left < 0 && !ro.awaitsMinReady(deadline)
 }
 
 func deploymentCondition(status *appsv1.DeploymentStatus, kind appsv1.DeploymentConditionType) *appsv1.DeploymentCondition {

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -48,4 +49,27 @@ func TestAutomaticRollback(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestRollbackOfAPodThatIsReadyBetweenCrashes has no readiness probe. Its restarts must not renew the deadline.
+func TestRollbackOfAPodThatIsReadyBetweenCrashes(t *testing.T) {
+	c := sharedCluster(t)
+	p := emptySpace(t, c, "rollback-crashes")
+	release := func(deadline int, args string) {
+		text := fmt.Sprintf(reporter, deadline, toolsRef, args)
+		p.apply(t, strings.Replace(text, "minReadySeconds: 3", "minReadySeconds: 8", 1))
+	}
+	release(600, "sleep")
+	p.run(t, "rollout", "status", "deployment/reporter", "--timeout=300s")
+	release(600, "nap, 1s")
+	const pods = "get pods -o jsonpath={..restartCount}"
+	const progress = `jsonpath={.status.conditions[?(@.type=="Progressing")].lastUpdateTime}`
+	awaitOutput(t, p, pods, "[1-9]")
+	first := p.run(t, "get", "deployment/reporter", "-o", progress)
+	awaitOutput(t, p, pods, "[3-9]")
+	if later := p.run(t, "get", "deployment/reporter", "-o", progress); later != first {
+		t.Errorf("the restarts have moved the last progress from %s to %s", first, later)
+	}
+	release(9, "nap, 1s")
+	awaitOutput(t, p, "events --for deployment/reporter", "rolled back to revision 1")
 }
