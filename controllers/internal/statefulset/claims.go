@@ -37,11 +37,9 @@ func (s *statefulSet) claimOwner(condemned *corev1.Pod) *metav1.OwnerReference {
 	policy := s.set.Spec.PersistentVolumeClaimRetentionPolicy
 	switch {
 	case condemned != nil:
-		ref := plan.OwnerReference(condemned)
-		return &ref
+		return metav1.NewControllerRef(condemned, corev1.SchemeGroupVersion.WithKind("Pod"))
 	case policy != nil && policy.WhenDeleted == appsv1.DeletePersistentVolumeClaimRetentionPolicyType:
-		ref := plan.OwnerReference(s.set)
-		return &ref
+		return metav1.NewControllerRef(s.set, appsv1.SchemeGroupVersion.WithKind("StatefulSet"))
 	}
 	return nil
 }
@@ -61,7 +59,7 @@ func (s *statefulSet) retainClaims() (changes []*plan.Change) {
 	}
 	release := func(owner plan.Object) {
 		for stored := range s.Index().Find(index.OwnedBy(string(owner.GetUID()))) {
-			if stored.Deleting || !s.isOwnClaim(stored.Key) {
+			if !s.isOwnClaim(stored.Key) {
 				continue
 			}
 			if claim, ok := plan.Decode[*corev1.PersistentVolumeClaim](s.World, stored); ok && s.Denied(claim) == nil {
@@ -116,8 +114,7 @@ func (s *statefulSet) updateClaims(pod *corev1.Pod) {
 }
 
 // syncClaims adds to a change what the claims of a pod need: to exist, and to have that owner. It
-// returns false while one of them is being deleted, or is about to be: the pod must not get data
-// that will be deleted.
+// returns false if a new pod must wait, because one of them is being deleted, or is about to be.
 func (s *statefulSet) syncClaims(c *plan.Change, pod *corev1.Pod, owner *metav1.OwnerReference) bool {
 	for i := range s.set.Spec.VolumeClaimTemplates {
 		template := &s.set.Spec.VolumeClaimTemplates[i]
@@ -133,15 +130,15 @@ func (s *statefulSet) syncClaims(c *plan.Change, pod *corev1.Pod, owner *metav1.
 				c.Fail(err)
 			}
 			c.IfNamespaceActive(claim.Namespace).Create(claim)
-		case claim.DeletionTimestamp != nil || s.stale(claim, pod):
+		case claim.DeletionTimestamp != nil && pod.ResourceVersion == "", s.stale(claim, pod):
 			return false
 		default:
 			updated := claim.DeepCopy()
 			updated.OwnerReferences = s.claimOwners(claim, pod.Name, owner)
-			if apiequality.Semantic.DeepEqual(claim, updated) {
-				c.IfExists(claim)
-			} else {
+			if !apiequality.Semantic.DeepEqual(claim, updated) {
 				c.Update(claim, updated)
+			} else if claim.DeletionTimestamp == nil {
+				c.IfExists(claim)
 			}
 		}
 	}
@@ -161,12 +158,14 @@ func (s *statefulSet) newClaim(template *corev1.PersistentVolumeClaim, pod strin
 	return claim
 }
 
-// claimOwners are the claim's owners with this one in place of the set and of the pod.
+// claimOwners are the claim's owners with this one in place of the set and of the pod. The policy does not
+// apply to a claim that has another controller.
 func (s *statefulSet) claimOwners(claim *corev1.PersistentVolumeClaim, pod string, owner *metav1.OwnerReference) []metav1.OwnerReference {
 	owners := slices.DeleteFunc(slices.Clone(claim.OwnerReferences), func(ref metav1.OwnerReference) bool {
 		return ref.Kind == "StatefulSet" && ref.Name == s.set.Name || ref.Kind == "Pod" && ref.Name == pod
 	})
-	if owner != nil {
+	controls := func(ref metav1.OwnerReference) bool { return ref.Controller != nil && *ref.Controller }
+	if owner != nil && !slices.ContainsFunc(owners, controls) {
 		owners = append(owners, *owner)
 	}
 	return owners

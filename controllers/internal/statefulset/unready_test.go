@@ -87,3 +87,26 @@ func TestScaleDownAppliesThePolicyToAnUnreadyPod(t *testing.T) {
 		}
 	})
 }
+
+func TestPolicyLeavesTheClaimOfAnotherController(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		set := plantest.Create(c, setWithClaim())
+		plantest.Edit(c, set, func(s *appsv1.StatefulSet) {
+			s.Spec.PersistentVolumeClaimRetentionPolicy.WhenDeleted = "Delete"
+		})
+		c.Settle(Plan)
+		claim := plantest.Read(c, plantest.Claim("data-db-0", "", "1Gi"))
+		if !metav1.IsControlledBy(claim, set) {
+			t.Errorf("the claim has the owners %v, want the set as its controller", claim.OwnerReferences)
+		}
+		operator := plantest.Create(c, plantest.Deployment("operator", 1))
+		plantest.Edit(c, claim, func(claim *corev1.PersistentVolumeClaim) {
+			claim.OwnerReferences = []metav1.OwnerReference{plan.OwnerReference(set)} // as v0.8.0 wrote it
+			plan.SetController(claim, operator)
+		})
+		c.Settle(Plan)
+		if owners := plantest.Read(c, claim).OwnerReferences; len(owners) != 1 || owners[0].UID != operator.UID {
+			t.Errorf("the claim has the owners %v, want only the operator", owners)
+		}
+	})
+}
