@@ -91,6 +91,7 @@ type statefulSet struct {
 	pods        map[int]*corev1.Pod // by ordinal
 	condemned   []int               // ordinals of pods that are not wanted, highest first
 	changes     []*plan.Change
+	warned      bool // this pass has said that the rollout waits
 }
 
 func (all *pass) statefulSet(set *appsv1.StatefulSet) []*plan.Change {

@@ -255,6 +255,7 @@ func TestRolloutOfParallelSet(t *testing.T) {
 				c.SetReady(pod, corev1.ConditionFalse)
 			}
 			plantest.Edit(c, set, plantest.WithSetImage("v2"))
+			time.Sleep(startTimeout)
 			c.Settle(Plan)
 			if n := len(c.ActivePods("default")); n != 0 {
 				t.Errorf("%d pods stay, which may need each other's new version to become ready", n)

@@ -70,17 +70,17 @@ func (s *statefulSet) syncPod(pod *corev1.Pod) bool {
 	return false
 }
 
-// abandoned reports whether an unready pod is from a superseded rollout. The others must not wait for it: it
+// abandoned reports whether a stuck pod is from a superseded rollout. The others must not wait for it: it
 // may never become ready. A partition protects it like any other pod.
 func (s *statefulSet) abandoned(pod *corev1.Pod) bool {
 	revision := pod.Labels[podcontrol.RevisionLabel]
 	superseded := revision != s.update.Name && revision != s.current.Name
 	n, _ := ordinalOf(s.set, pod)
-	return s.rolls() && superseded && n >= s.partition() && !podutil.Ready(pod)
+	return s.rolls() && superseded && n >= s.partition() && s.stuck(pod)
 }
 
 // replaceBroken lets a rollout go on while OrderedReady waits for the pod with the ordinal awaited. The
-// pod that is next in turn is replaced if it is that one: its template may be the cause. A higher pod
+// pod that is next in turn is replaced if it is that one, and stuck: its template may be the cause. A higher pod
 // comes back only after that one, so it goes only if it has crashed and all between them have too.
 func (s *statefulSet) replaceBroken(awaited int) {
 	if !s.rolls() {
@@ -94,7 +94,7 @@ func (s *statefulSet) replaceBroken(awaited int) {
 		}
 		if n >= s.partition() && !updated && podutil.Active(pod) && !podutil.Ready(pod) && !s.abandoned(pod) && // syncPod deletes those
 			(n == awaited || s.allCrashed(awaited, n)) {
-			s.delete(nil, pod)
+			s.replaceIfStuck(pod)
 		}
 		return
 	}
@@ -151,7 +151,7 @@ func (s *statefulSet) partition() int {
 }
 
 // rollingUpdate replaces pods of earlier templates, the highest ordinal first, as many at once as
-// the strategy allows. Those that are not ready do not count, unless another one is being
+// the strategy allows. Those that are stuck do not count, unless another one is being
 // replaced: then they may only miss that one, as members of a quorum do.
 func (s *statefulSet) rollingUpdate() {
 	if !s.rolls() {
@@ -179,7 +179,7 @@ func (s *statefulSet) rollingUpdate() {
 	}
 	if !replacing {
 		for _, pod := range unhealthy {
-			s.delete(nil, pod)
+			s.replaceIfStuck(pod)
 		}
 	}
 	wanted := s.last - s.first
