@@ -208,11 +208,18 @@ func finalizersFor(old []string, policy *metav1.DeletionPropagation) []string {
 	return kept
 }
 
-// removal returns the operations that delete a stored object and its reservations.
-func (w *write) removal(v *fsm.View, live *fsm.Object) ([]fsm.Op, error) {
+// removal plans the deletion of a stored object, with its reservations and a Service's Endpoints.
+func (w *write) removal(v *fsm.View, live *fsm.Object) (*plan, error) {
 	obj, err := w.h.cfg.Decoder.Decode(live)
 	if err != nil {
 		return nil, apierrors.NewInternalError(err)
 	}
-	return append([]fsm.Op{resource.DeleteOp(live)}, releaseOps(v, resource.Reservations(obj), live.UID)...), nil
+	endpoints, err := resource.DeleteEndpointsWith(w.h.cfg.Decoder, v, live.Key, w.h.now())
+	if err != nil {
+		return nil, apierrors.NewInternalError(err)
+	}
+	p := &plan{live: live, pre: []fsm.Precondition{unchanged(live)}, ops: []fsm.Op{resource.DeleteOp(live)}}
+	p.ops = append(p.ops, releaseOps(v, resource.Reservations(obj), live.UID)...)
+	p.pre, p.ops = append(p.pre, endpoints.Pre...), append(p.ops, endpoints.Ops...)
+	return p, nil
 }

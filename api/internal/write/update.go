@@ -161,12 +161,10 @@ func (w *write) validateUpdate(obj, old runtime.Object) field.ErrorList {
 // commit plans the storing of obj over live. obj has passed validation. When
 // nothing holds a deleted object any more, it is removed.
 func (w *write) commit(v *fsm.View, live *fsm.Object, obj runtime.Object, more []fsm.Op) (*plan, error) {
-	p := &plan{live: live, pre: []fsm.Precondition{unchanged(live)}}
 	if isFinalized(obj) { // nothing is stored, so no size limit or conversion applies
-		var err error
-		p.ops, err = w.removal(v, live)
-		return p, err
+		return w.removal(v, live)
 	}
+	p := &plan{live: live, pre: []fsm.Precondition{unchanged(live)}}
 	if err := w.keepManagedFields(live, obj); err != nil {
 		return nil, apierrors.NewInternalError(err)
 	}

@@ -233,8 +233,20 @@ func (g *pass) checkOwners(obj plan.Object) {
 	case count[ownerWaiting] > 0 && g.Index().Count(index.OwnedBy(string(obj.GetUID())), 1) > 0:
 		g.deleteForeground(obj)
 	default:
-		g.plan.Add(g.ifOwnersUnchanged(obj).Delete(obj, g.Now))
+		g.addDeletion(g.ifOwnersUnchanged(obj).Delete(obj, g.Now))
 	}
+}
+
+// addDeletion plans a change that may remove its one object. If that is a Service, its Endpoints go too.
+func (g *pass) addDeletion(c *plan.Change) {
+	if len(c.Ops) > 0 && c.Ops[0].Verb == fsm.Delete {
+		endpoints, err := resource.DeleteEndpointsWith(g.Decoder, g.View, c.Ops[0].Key, g.Now)
+		if err != nil {
+			c.Fail(err)
+		}
+		c.Pre, c.Ops = append(c.Pre, endpoints.Pre...), append(c.Ops, endpoints.Ops...)
+	}
+	g.plan.Add(c)
 }
 
 // ifOwnersUnchanged begins the deletion of a dependent. An owner that waits for it can still be told
@@ -290,14 +302,14 @@ func (g *pass) finishForeground(obj plan.Object) {
 			}
 		}
 	}
-	g.plan.Add((&plan.Change{}).RemoveFinalizer(obj, metav1.FinalizerDeleteDependents))
+	g.addDeletion((&plan.Change{}).RemoveFinalizer(obj, metav1.FinalizerDeleteDependents))
 }
 
 // orphanDependents removes the references of an object's dependents to it. When there are none
 // left, it finishes the deletion of the object.
 func (g *pass) orphanDependents(obj plan.Object) {
 	if g.Index().Count(index.OwnedBy(string(obj.GetUID())), 1) == 0 {
-		g.plan.Add((&plan.Change{}).RemoveFinalizer(obj, metav1.FinalizerOrphanDependents))
+		g.addDeletion((&plan.Change{}).RemoveFinalizer(obj, metav1.FinalizerOrphanDependents))
 		return
 	}
 	g.plan.RequeueAfter(plan.ConflictWait) // a released dependent is no kick

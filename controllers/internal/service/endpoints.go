@@ -105,9 +105,8 @@ func handOver(service *corev1.Service, e *corev1.Endpoints) *plan.Change {
 	return (&plan.Change{}).IfLive(service).Update(e, updated)
 }
 
-// dropEndpoints deletes the Endpoints that this controller has written, once their
-// service is gone. Others stay: some programs use Endpoints without a service to elect
-// a leader.
+// dropEndpoints deletes this controller's own Endpoints if they have no Service. Those of others go only with the
+// removal of a Service, by resource.DeleteEndpointsWith: some programs use Endpoints without one to elect a leader.
 func dropEndpoints(w *plan.World, p *plan.Plan) {
 	for key := range w.Keys(p, res.Endpoints) {
 		service := endpointslice.ServiceKey(key.Namespace, key.Name)
