@@ -3,6 +3,7 @@ package resource
 import (
 	"fmt"
 	"iter"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -75,37 +76,38 @@ func CountBudgetAmong(d *Decoder, v *fsm.View, candidates func(labels.Selector) 
 	if err != nil {
 		return nil, fmt.Errorf("selector of PodDisruptionBudget %s: %w", b.Name, err)
 	}
-	count, healthy := int32(0), int32(0)
-	owners := map[types.UID]int32{}
+	counted := b.DeepCopy()
+	s := &counted.Status
+	s.ObservedGeneration, s.DisruptedPods = b.Generation, nil
+	pods := budgetPods{replicas: map[types.UID]int32{}}
 	for stored := range candidates(selector) {
 		pod, err := decodeAs[*corev1.Pod](d, stored)
 		if err != nil {
 			return nil, err
 		}
-		if !selector.Matches(labels.Set(pod.Labels)) || wire.PodFinished(pod) {
+		if !selector.Matches(labels.Set(pod.Labels)) {
 			continue
 		}
-		count++
-		if Healthy(pod) && !gone[pod.UID] {
-			healthy++
+		disrupted := awaitsDeletion(b, pod, now)
+		if disrupted {
+			if s.DisruptedPods == nil {
+				s.DisruptedPods = map[string]metav1.Time{}
+			}
+			s.DisruptedPods[pod.Name] = b.Status.DisruptedPods[pod.Name]
 		}
-		if uid, replicas, found, err := controllerScale(d, v, pod); err != nil {
+		if err := pods.add(d, v, pod, Healthy(pod) && !gone[pod.UID] && !disrupted); err != nil {
 			return nil, err
-		} else if found {
-			owners[uid] = replicas
 		}
 	}
-	wanted := int32(0)
-	for _, replicas := range owners {
-		wanted += replicas
-	}
-	counted := b.DeepCopy()
-	s := &counted.Status
-	s.ObservedGeneration, s.CurrentHealthy, s.DisruptedPods = b.Generation, healthy, nil
-	if s.ExpectedPods, s.DesiredHealthy, err = expectedAndDesiredPods(&b.Spec, count, wanted); err != nil {
+	if s.ExpectedPods, s.DesiredHealthy, err = expectedAndDesiredPods(&b.Spec, pods.count, pods.wanted()); err != nil {
 		return nil, fmt.Errorf("PodDisruptionBudget %s: %w", b.Name, err)
 	}
-	s.DisruptionsAllowed = max(healthy-s.DesiredHealthy, 0)
+	byReplicas := b.Spec.MaxUnavailable != nil || b.Spec.MinAvailable != nil && b.Spec.MinAvailable.Type != intstr.Int
+	s.CurrentHealthy = pods.healthy
+	if byReplicas && len(pods.replicas) > 0 {
+		s.CurrentHealthy -= pods.healthyUnscaled // they are not expected, so they must not stand in for a replica
+	}
+	s.DisruptionsAllowed = max(s.CurrentHealthy-s.DesiredHealthy, 0)
 	if s.ExpectedPods <= 0 {
 		s.DisruptionsAllowed = 0
 	}
@@ -114,8 +116,62 @@ func CountBudgetAmong(d *Decoder, v *fsm.View, candidates func(labels.Selector) 
 	if s.DisruptionsAllowed == 0 {
 		condition.Status, condition.Reason = metav1.ConditionFalse, policyv1.InsufficientPodsReason
 	}
+	if byReplicas && len(pods.replicas) == 0 && pods.unscaled != nil {
+		condition.Reason = policyv1.SyncFailedReason
+		condition.Message = fmt.Sprintf("%s %s has no number of replicas: set minAvailable to a number of pods",
+			pods.unscaled.Kind, pods.unscaled.Name)
+	}
 	meta.SetStatusCondition(&s.Conditions, condition)
 	return counted, nil
+}
+
+// DisruptionTimeout is how long an entry of a budget's status.disruptedPods lasts, as in Kubernetes.
+const DisruptionTimeout = 2 * time.Minute
+
+// awaitsDeletion reports whether a client has announced in status.disruptedPods that it will delete the pod.
+// Evictions need no such entry, because they delete the pod in the same command.
+func awaitsDeletion(b *policyv1.PodDisruptionBudget, pod *corev1.Pod, now metav1.Time) bool {
+	since, listed := b.Status.DisruptedPods[pod.Name]
+	return listed && pod.DeletionTimestamp == nil && now.Sub(since.Time) < DisruptionTimeout
+}
+
+// budgetPods sums up the pods that a budget selects.
+type budgetPods struct {
+	count, healthy int32
+	replicas       map[types.UID]int32 // by controller
+	// unscaled is one of the controllers that have no number of replicas, such as a Job.
+	unscaled        *metav1.OwnerReference
+	healthyUnscaled int32
+}
+
+func (p *budgetPods) add(d *Decoder, v *fsm.View, pod *corev1.Pod, healthy bool) error {
+	uid, replicas, scaled, err := controllerScale(d, v, pod)
+	if err != nil {
+		return err
+	}
+	if !wire.PodFinished(pod) {
+		p.count++
+	}
+	if healthy {
+		p.healthy++
+	}
+	if scaled {
+		p.replicas[uid] = replicas
+	} else if owner := metav1.GetControllerOfNoCopy(pod); owner != nil {
+		p.unscaled = owner
+		if healthy {
+			p.healthyUnscaled++
+		}
+	}
+	return nil
+}
+
+// wanted is the sum of their controllers' replicas.
+func (p *budgetPods) wanted() (sum int32) {
+	for _, replicas := range p.replicas {
+		sum += replicas
+	}
+	return sum
 }
 
 // expectedAndDesiredPods computes status.expectedPods and status.desiredHealthy. count is the number

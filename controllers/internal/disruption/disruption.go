@@ -7,6 +7,7 @@ import (
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -36,6 +37,9 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 		if err != nil {
 			p.AddProblem(plan.ObjectError(b, err))
 			continue
+		}
+		for _, since := range counted.Status.DisruptedPods {
+			p.RequeueAfter(min(since.Sub(w.Timestamp().Time), 0) + resource.DisruptionTimeout)
 		}
 		if !apiequality.Semantic.DeepEqual(b.Status, counted.Status) {
 			p.Add((&plan.Change{}).Update(b, counted))
