@@ -85,6 +85,10 @@ const (
 	// back to it, followed by ",held" while the Deployment has that template but must not run it.
 	AnnotationFailedTemplate = "shepherd.io/failed-template"
 
+	// AnnotationKeptNames on an EndpointSlice lists, with commas, the addresses of the endpoints that an early
+	// failover has withdrawn, and whose hostnames still resolve. The controller writes it.
+	AnnotationKeptNames = "shepherd.io/kept-names"
+
 	// AnnotationFailedRun on a CronJob is "JOB: REASON" for its latest run that has failed, until a run
 	// succeeds. The controller writes it, because a TTL or a history limit may remove the Job.
 	AnnotationFailedRun = "shepherd.io/failed-run"

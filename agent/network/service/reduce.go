@@ -2,6 +2,7 @@ package service
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"unique"
 
@@ -133,11 +134,21 @@ func ReduceSlice(s *discoveryv1.EndpointSlice) *Slice {
 		out.Ports = append(out.Ports, Port{Name: name, Protocol: protocol, Port: uint16(*p.Port)})
 	}
 	for i := range s.Endpoints {
-		if e, reason := reduceEndpoint(family, &s.Endpoints[i]); reason == "" || e.Avoided {
+		e, reason := reduceEndpoint(family, &s.Endpoints[i])
+		e.Avoided = reason != "" && e.Hostname != "" && keepsName(s, &s.Endpoints[i])
+		if reason == "" || e.Avoided {
 			out.Endpoints = append(out.Endpoints, e)
 		}
 	}
 	return out
+}
+
+// keepsName reports whether the hostname of an endpoint that gets no connections still resolves.
+func keepsName(s *discoveryv1.EndpointSlice, e *discoveryv1.Endpoint) bool {
+	if e.Conditions.Serving != nil && *e.Conditions.Serving {
+		return true // a leader of v0.8.0 says it this way
+	}
+	return slices.Contains(strings.Split(s.Annotations[wire.AnnotationKeptNames], ","), e.Addresses[0])
 }
 
 // FamilyOfSlice returns the family of a slice's addresses. It reports false if they are DNS names.
@@ -169,7 +180,6 @@ func reduceEndpoint(f nft.Family, e *discoveryv1.Endpoint) (end Endpoint, reason
 		end.Hostname = *e.Hostname
 	}
 	if !end.Ready && !end.Leaving {
-		end.Avoided = end.Hostname != "" && c.Serving != nil && *c.Serving
 		return end, "it is not ready"
 	}
 	return end, ""

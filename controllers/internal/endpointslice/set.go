@@ -40,6 +40,8 @@ type Set struct {
 	Preconditions func(*plan.Change) *plan.Change
 	// ID returns the same text for the same endpoint.
 	ID func(*discoveryv1.Endpoint) string
+	// Annotate, if set, updates the annotations that describe a slice's endpoints.
+	Annotate func(*discoveryv1.EndpointSlice)
 }
 
 // Reconcile plans the writes that give the slices the endpoints of the groups. An endpoint stays in
@@ -161,6 +163,9 @@ func (f *Set) create(w *plan.World, name string, group *PortGroup, endpoints []d
 		Endpoints:   endpoints,
 		Ports:       group.Ports,
 	}
+	if f.Annotate != nil {
+		f.Annotate(slice)
+	}
 	w.PrepareForCreate(slice)
 	return f.Preconditions((&plan.Change{}).IfNamespaceActive(f.Namespace)).Create(slice)
 }
@@ -170,6 +175,9 @@ func (f *Set) create(w *plan.World, name string, group *PortGroup, endpoints []d
 func (f *Set) update(slice *discoveryv1.EndpointSlice, endpoints []discoveryv1.Endpoint) *plan.Change {
 	updated := slice.DeepCopy()
 	updated.Endpoints, updated.Labels, updated.OwnerReferences = endpoints, f.Labels, f.Owners
+	if f.Annotate != nil {
+		f.Annotate(updated)
+	}
 	c := &plan.Change{}
 	if !plan.SameBytes(slice, updated) {
 		plan.BumpGeneration(updated)

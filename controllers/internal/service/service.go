@@ -67,13 +67,15 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 			continue
 		}
 		pods := plan.Selected[*corev1.Pod](w, res.Pods, service.Namespace, labels.SelectorFromValidatedSet(service.Spec.Selector))
-		groups := endpointslice.Groups{}
+		groups, kept := endpointslice.Groups{}, keptNames{}
 		for _, family := range endpointslice.Types(service) {
 			ofFamily := groupEndpoints(service, family, pods, zone)
-			avoidUnreachable(service, ofFamily, unreachable)
+			avoidUnreachable(service, ofFamily, unreachable, kept)
 			maps.Copy(groups, ofFamily)
 		}
-		p.Add(podSlices(service).Reconcile(w, groups, ours, w.NamespaceActive(service.Namespace))...)
+		set := podSlices(service)
+		set.Annotate = kept.annotate
+		p.Add(set.Reconcile(w, groups, ours, w.NamespaceActive(service.Namespace))...)
 	}
 	dropStraySlices(w, p, sliceManager)
 	return p, w.Err

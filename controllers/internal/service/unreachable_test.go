@@ -75,26 +75,29 @@ func testAvoidedMember(t *testing.T, clusterIP string) {
 			c.RunPod(pod)
 		}
 		r := runner.New(c.Env(), Controller(&c.Config))
-		want := func(when string, ready, serving []string) {
+		want := func(when string, ready []string, kept string) {
 			t.Helper()
 			c.Drain([]*runner.Runner{r})
 			slice := c.EndpointSlices("db")[0]
-			got := map[bool][]string{} // the serving ones, by readiness
 			for _, e := range slice.Endpoints {
-				if *e.Conditions.Serving {
-					got[*e.Conditions.Ready] = append(got[*e.Conditions.Ready], e.TargetRef.Name)
+				name := e.TargetRef.Name
+				if *e.Conditions.Ready != slices.Contains(ready, name) || *e.Conditions.Serving != (name == "db-1") {
+					t.Errorf("%s: %s has %v", when, name, &e.Conditions)
 				}
 			}
-			if !slices.Equal(got[true], ready) || !slices.Equal(got[false], serving) {
-				t.Errorf("%s: %v are ready and %v only serving, want %v and %v", when, got[true], got[false], ready, serving)
+			if got := slice.Annotations[wire.AnnotationKeptNames]; got != kept {
+				t.Errorf("%s: the names of %q are kept, want %q", when, got, kept)
 			}
 		}
 		plantest.Edit(c, nodes[0], func(n *corev1.Node) {
 			avoided := corev1.NodeCondition{Type: wire.ConditionAvoided, Status: corev1.ConditionTrue}
 			n.Status.Conditions = append(n.Status.Conditions, avoided)
 		})
-		want("its agent stands still", []string{"db-1"}, []string{"db-0"})
+		want("its agent stands still", []string{"db-1"}, plantest.Read(c, plantest.Pod("db-0", nil)).Status.PodIP)
+		plantest.Edit(c, db, func(s *corev1.Service) { s.Spec.PublishNotReadyAddresses = true })
+		want("unready addresses are published", []string{"db-0", "db-1", "nameless"}, "")
+		plantest.Edit(c, db, func(s *corev1.Service) { s.Spec.PublishNotReadyAddresses = false })
 		plantest.Edit(c, plantest.Pod("db-0", nil), func(p *corev1.Pod) { p.Status.Conditions = nil })
-		want("the pod is not Ready, as on a NotReady node", []string{"db-1"}, nil)
+		want("the pod is not Ready, as on a NotReady node", []string{"db-1"}, "")
 	})
 }
