@@ -171,7 +171,8 @@ func (s *daemonSet) syncNode(p *nodePods) {
 		} else if !s.allowsSurge() { // the new pod may wait for the old one's host port, so the rollout starts over here
 			s.toDelete = append(s.toDelete, p.current)
 		}
-	case len(p.running()) == 0 && len(p.failed) == 0 && !p.terminating && p.shouldRun:
+	case p.terminating && !s.allowsSurge(): // the successor waits until that pod has stopped
+	case len(p.running()) == 0 && len(p.failed) == 0 && p.shouldRun:
 		s.toCreate = append(s.toCreate, p)
 	}
 }
@@ -196,7 +197,11 @@ func (s *daemonSet) rollingUpdate() {
 		case p.old != nil && serves:
 			waiting = append(waiting, p)
 		case p.old != nil && !podutil.Ready(p.old) && !podutil.NodeNotReady(p.old):
-			s.toDelete = append(s.toDelete, p.old)
+			if s.allowsSurge() {
+				s.toCreate = append(s.toCreate, p) // syncNode deletes the old pod once the new one exists
+			} else {
+				s.toDelete = append(s.toDelete, p.old)
+			}
 		}
 		if !serves {
 			unavailable++
