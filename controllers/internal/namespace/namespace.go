@@ -181,6 +181,11 @@ func reportRemaining(w *plan.World, ns *corev1.Namespace, left remaining) *plan.
 	set := func(kind corev1.NamespaceConditionType, status corev1.ConditionStatus, reason, message string) {
 		setNamespaceCondition(updated, corev1.NamespaceCondition{Type: kind, Status: status, Reason: reason, Message: message}, w.Timestamp())
 	}
+	// A server knows its kinds without discovery. An extension that does not respond counts as remaining content.
+	set(corev1.NamespaceDeletionDiscoveryFailure, corev1.ConditionFalse, "ResourcesDiscovered",
+		"All resources successfully discovered")
+	set(corev1.NamespaceDeletionGVParsingFailure, corev1.ConditionFalse, "ParsedGroupVersions",
+		"All legacy kube types successfully parsed")
 	if len(left.denied) > 0 {
 		text := fmt.Sprintf("Failed to delete all resource types, %d remaining: %s", len(left.denied), strings.Join(left.denied, ", "))
 		set(corev1.NamespaceDeletionContentFailure, corev1.ConditionTrue, "ContentDeletionFailed", strings.ToValidUTF8(text[:min(len(text), maxMessage)], ""))
