@@ -3,19 +3,17 @@ package controllerparity
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 )
 
-// mismatch is a field that has two values.
+// mismatch is a field that has two values. The field "exists" is "true" or empty.
 type mismatch struct {
-	field, kubernetes, shepherd string
+	key, field, kubernetes, shepherd string
 }
 
 func (m mismatch) String() string {
-	return fmt.Sprintf("%s: Kubernetes %q, Shepherd %q", m.field, m.kubernetes, m.shepherd)
+	return fmt.Sprintf("%s %s: Kubernetes %q, Shepherd %q", m.key, m.field, m.kubernetes, m.shepherd)
 }
 
 func mismatches(kubernetes, shepherd state) (found []mismatch) {
@@ -23,12 +21,12 @@ func mismatches(kubernetes, shepherd state) (found []mismatch) {
 	for _, key := range keysOfBoth(kubernetes, shepherd) {
 		k, s := kubernetes[key], shepherd[key]
 		if k == nil || s == nil {
-			found = append(found, mismatch{key + " exists", exists[k != nil], exists[s != nil]})
+			found = append(found, mismatch{key, "exists", exists[k != nil], exists[s != nil]})
 			continue
 		}
 		for _, name := range keysOfBoth(k, s) {
 			if k[name] != s[name] {
-				found = append(found, mismatch{key + " " + name, k[name], s[name]})
+				found = append(found, mismatch{key, name, k[name], s[name]})
 			}
 		}
 	}
@@ -48,27 +46,32 @@ type verdict struct {
 	// steps is how many were compared. The last one has the unexplained mismatches, if there are any.
 	steps       int
 	unexplained []mismatch
-	// used has the indexes in Differences that explain the others.
-	used map[int]bool
+	// used has the names of the differences that explain the others.
+	used map[string]bool
 }
 
+// compare requires an explanation for each mismatch of a step, also if another one ends the comparison.
 func compare(s sequence, kubernetes, shepherd trace) verdict {
-	v := verdict{used: map[int]bool{}}
-	for i := range s.steps {
+	v := verdict{used: map[string]bool{}}
+	c := &scene{specs: map[string]object{}, reported: map[string]string{}}
+	for i, step := range s.steps {
 		v.steps++
-		history := strings.Join(s.steps[:i+1], "\n")
+		c.advance(step, kubernetes[i], shepherd[i])
 		diverged := false
-		for _, m := range mismatches(kubernetes[i], shepherd[i]) {
-			index, results := explain(m, history, kubernetes[i], shepherd[i])
-			if results == nil {
-				v.unexplained = append(v.unexplained, m)
+		var others []mismatch
+		for _, m := range mismatches(c.kubernetes, c.shepherd) {
+			at := slices.IndexFunc(excuses, func(e excuse) bool { return e.accepts(c, m) })
+			if at < 0 {
+				others = append(others, m)
 				continue
 			}
-			v.used[index] = true
-			diverged = diverged || results.Diverges
+			v.used[excuses[at].difference] = true
+			diverged = diverged || excuses[at].diverges
 		}
-		if diverged {
-			v.unexplained = nil
+		for _, m := range others {
+			if !diverged || !c.isConsequence(m) {
+				v.unexplained = append(v.unexplained, m)
+			}
 		}
 		if diverged || v.unexplained != nil {
 			break
@@ -89,42 +92,6 @@ func compareAny(s sequence, kubernetes []trace, shepherd trace) (best verdict, c
 		}
 	}
 	return best, closest
-}
-
-// explain returns the index of the difference that accepts a mismatch, and its results. They are nil if there is none.
-func explain(m mismatch, history string, kubernetes, shepherd state) (int, *Results) {
-	for i, d := range Differences {
-		for _, r := range d.Results {
-			if r.match(m, history, kubernetes, shepherd) {
-				return i, &r
-			}
-		}
-	}
-	return 0, nil
-}
-
-func (r Results) match(m mismatch, history string, kubernetes, shepherd state) bool {
-	whole := func(pattern, text string) bool { return compiled("^(?:" + pattern + ")$").MatchString(text) }
-	part := func(pattern, text string) bool { return compiled("(?m)" + pattern).MatchString(text) }
-	if !whole(r.Field, m.field) || !whole(r.Kubernetes, m.kubernetes) || !whole(r.Shepherd, m.shepherd) {
-		return false
-	}
-	if !maps.Equal(kubernetes[r.Same], shepherd[r.Same]) {
-		return false
-	}
-	key, _, _ := strings.Cut(m.field, " ")
-	return part(r.After, history) && part(r.Object, kubernetes[key].String()) && part(r.While, kubernetes.String())
-}
-
-var patterns sync.Map
-
-func compiled(pattern string) *regexp.Regexp {
-	re, ok := patterns.Load(pattern)
-	if !ok {
-		re = regexp.MustCompile(pattern)
-		patterns.Store(pattern, re)
-	}
-	return re.(*regexp.Regexp)
 }
 
 // report describes the first step after which the clusters differ.

@@ -6,6 +6,10 @@
 // step has settled, it compares which objects exist, and their owners, finalizers, revisions and statuses. It ignores
 // generated names, times, messages and events.
 //
+// Each mismatch needs its own explanation. Either a predicate of a listed difference accepts its object and values, or
+// it follows from other objects that differ, like a status that counts other pods. The comparison of a sequence ends
+// with the step that leaves other objects, and the test fails if that skips too many steps.
+//
 // Shepherd's API server and controllers run in a synctest bubble, once with one leader, and once with a new one for
 // each step. By default they are compared with the recording in testdata, which is that of Kubernetes 1.34.3; zstdcat
 // shows it. The last two commands need `scripts/setup kubernetes`:

@@ -16,7 +16,7 @@ const longAgo = 2 * time.Hour
 type podState struct {
 	phase    string
 	ready    bool
-	recent   bool   // it has just become ready
+	recent   bool   // it has just started
 	waiting  string // why the container does not run
 	restarts int
 	exitCode int
@@ -24,16 +24,17 @@ type podState struct {
 }
 
 var podStates = map[string]podState{
-	"ok":      {phase: "Running", ready: true},
-	"fresh":   {phase: "Running", ready: true, recent: true},
-	"unready": {phase: "Running"},
-	"crash":   {phase: "Running", waiting: "CrashLoopBackOff", restarts: 2},
-	"pull":    {phase: "Pending", waiting: "ImagePullBackOff"},
-	"done":    {phase: "Succeeded"},
-	"fail":    {phase: "Failed", exitCode: 1},
-	"special": {phase: "Failed", exitCode: 42},
-	"killed":  {phase: "Failed", exitCode: 143},
-	"evicted": {phase: "Failed", exitCode: 137, evicted: true},
+	"ok":       {phase: "Running", ready: true},
+	"fresh":    {phase: "Running", ready: true, recent: true},
+	"unready":  {phase: "Running"},
+	"starting": {phase: "Running", recent: true},
+	"crash":    {phase: "Running", waiting: "CrashLoopBackOff", restarts: 2},
+	"pull":     {phase: "Pending", waiting: "ImagePullBackOff"},
+	"done":     {phase: "Succeeded"},
+	"fail":     {phase: "Failed", exitCode: 1},
+	"special":  {phase: "Failed", exitCode: 42},
+	"killed":   {phase: "Failed", exitCode: 143},
+	"evicted":  {phase: "Failed", exitCode: 137, evicted: true},
 }
 
 // nodeAction does the next thing that a node or a volume provisioner would do, if there is any.

@@ -3,6 +3,7 @@ package controllerparity
 import (
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -157,22 +158,30 @@ func (c comparison) keepOnly(sequences []sequence) {
 }
 
 func (c comparison) summarize(t *testing.T, sequences []sequence) {
-	used := make([]int, len(Differences))
-	compared, steps := 0, 0
+	used, covered := map[string]int{}, coverage{}
 	for _, s := range sequences {
 		if c.shepherd[s.text()] == nil {
 			continue
 		}
-		v, _ := compareAny(s, c.kubernetes[s.text()], c.shepherd[s.text()][0])
-		compared, steps = compared+v.steps, steps+len(s.steps)
-		for i := range v.used {
-			used[i]++
+		compared := len(s.steps)
+		for _, states := range c.shepherd[s.text()] {
+			v, _ := compareAny(s, c.kubernetes[s.text()], states)
+			compared = min(compared, v.steps)
+			for name := range v.used {
+				used[name]++
+			}
 		}
+		covered.add(s, compared)
 	}
-	t.Logf("compared %d of %d steps; the others follow a difference", compared, steps)
-	for i, d := range Differences {
-		t.Logf("%4d %s", used[i], d.What)
-		if used[i] == 0 && !d.ByChance && len(c.shepherd) >= recordedSeeds && !*live {
+	for _, kind := range slices.Sorted(maps.Keys(covered)) {
+		t.Logf("%s: compared %d of %d steps", kind, covered[kind].compared, covered[kind].steps)
+	}
+	if err := covered.check(); err != nil {
+		t.Error(err)
+	}
+	for _, d := range Differences {
+		t.Logf("%4d runs show %s", used[d.Name], d.Name)
+		if used[d.Name] == 0 && !d.ByChance && len(c.shepherd) >= recordedSeeds && !*live {
 			t.Errorf("no sequence shows this difference any more: %s", d.What)
 		}
 	}

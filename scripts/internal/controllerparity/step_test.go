@@ -23,6 +23,7 @@ const repository = "example.com/app:"
 //	scale OBJECT N
 //	delete OBJECT [HOW]       Orphan, Foreground, or Now for a grace period of 0
 //	evict POD
+//	announce POD              a client lists it in status.disruptedPods of the budget web
 //	report POD STATE          the node reports one of podStates
 //	overdue DEPLOYMENT        its progress deadline passes
 //	tick CRONJOB              its next scheduled time passes
@@ -70,6 +71,9 @@ func (r *run) act(verb, target, argument string) error {
 	case "evict":
 		eviction := object{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": object{"name": o.name()}}
 		return r.send("POST", path+"/eviction", eviction)
+	case "announce":
+		status := object{"status": object{"disruptedPods": object{o.name(): r.ago(0)}}}
+		return r.send("MERGE", kinds["PodDisruptionBudget"].path(r.namespace)+"/web/status", status)
 	case "report":
 		if o.get("status.startTime") == nil || o.finished() {
 			return errNoObject

@@ -106,8 +106,12 @@ var differences = []difference{
 		why:  "Replicas are back in seconds, and a returned node does not stay empty.",
 	}, {
 		what: "During an [early failover](failures.md#a-lost-node), an endpoint with a hostname " +
-			"is `serving`, but neither `ready` nor `terminating`. Only its own DNS name resolves to it.",
-		why: "No other pod stands in for that name.",
+			"is neither `ready` nor `serving`, but its own DNS name still resolves. " +
+			"The slice's annotation `shepherd.io/kept-names` lists such addresses.",
+		why: "Proxies such as Traefik must drop the pod, and no other pod stands in for that name.",
+	}, {
+		what: "Endpoints that never had a Service stay. Kubernetes deletes most of them when its controllers start.",
+		why:  "Programs such as Patroni keep their state there.",
 	}, {
 		what: "On a cordoned node, the eviction of a Deployment's last available pod gets 429 until [a replacement is available](rebalancing.md#drains).",
 		why:  "A drain should not take a single replica down.",
