@@ -4,6 +4,7 @@
 // later gates fail on them. No function here downloads or installs anything.
 //
 // Importing the package restricts the PATH of a test binary to the basic programs. See [Program].
+// It also makes -short the default of a go test that names no test, and leaves out the slow tests there.
 package testenv
 
 import (
@@ -25,7 +26,7 @@ func Root(t testing.TB) {
 func Long(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("too long for -short")
+		t.Skip("too long for -short, which is the default: " + howToRun)
 	}
 }
 

@@ -167,7 +167,7 @@ func (g gate) allowsSkip(t tier, m marks, reason string) bool {
 	switch {
 	case !g.strict, t.fresh, m.has(markOptional):
 		return true
-	case reason == tooLong:
+	case strings.HasPrefix(reason, tooLong):
 		return t.short()
 	}
 	return strings.HasPrefix(reason, otherVersion) && !g.release
