@@ -21,6 +21,8 @@ LDFLAGS  = -s -w -X $(WIRE).linkedVersion=$(VERSION) -X $(WIRE).linkedCheckout=$
 TAGS     = grpcnotrace
 # The linker drops debug information. client-go's generated code rarely runs, and compiles a third faster without inlining.
 GCFLAGS  = -gcflags=all=-dwarf=false $(foreach p,applyconfigurations informers kubernetes listers,'-gcflags=k8s.io/client-go/$p/...=-dwarf=false -l')
+# A build with other flags would compile every package again.
+COMPILE  = -trimpath -tags $(TAGS) $(GCFLAGS)
 # Installing into DESTDIR needs no root. sudo clears the environment, so variables come after it.
 SUDO     = $(if $(DESTDIR),,$(shell [ "$$(id -u)" = 0 ] || echo sudo))
 
@@ -32,16 +34,16 @@ help: ## List the targets
 build: ## Build the static programs in bin
 	@echo '$(VERSION)' | grep -Eqx '(v[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.]+)?)?' || { echo 'VERSION must look like v1.2.3 or v1.2.3-rc.1' >&2; exit 2; }
 	@mkdir -p $(BIN)
-	CGO_ENABLED=0 GOGC=$${GOGC:-400} $(GO) build -trimpath $(VCS) -tags $(TAGS) $(GCFLAGS) -ldflags '$(LDFLAGS)' -o $(BIN)/ $(addprefix ./cmd/,$(PROGRAMS))
+	CGO_ENABLED=0 GOGC=$${GOGC:-400} $(GO) build $(COMPILE) $(VCS) -ldflags '$(LDFLAGS)' -o $(BIN)/ $(addprefix ./cmd/,$(PROGRAMS))
 
 dist: ## Build archives, deb, rpm and checksums in dist; TARGETS=linux/amd64 builds one platform
 	@GO=$(GO) MAKE=$(MAKE) scripts/tools/dist/run '$(DIST)' $(TARGETS)
 
 image: ## Pack a small web server for x86-64 and arm64 into dist/web.tar, without a registry
 	for arch in amd64 arm64; do \
-		CGO_ENABLED=0 GOOS=linux GOARCH=$$arch $(GO) build -trimpath -ldflags '-s -w' -o '$(DIST)'/$$arch/web ./scripts/internal/webapp || exit; \
+		CGO_ENABLED=0 GOOS=linux GOARCH=$$arch $(GO) build $(COMPILE) -ldflags '-s -w' -o '$(DIST)'/$$arch/web ./scripts/internal/webapp || exit; \
 	done
-	CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) run ./scripts/tools/mkimage -o '$(DIST)/web.tar' -ref demo/web:1 '$(DIST)/amd64/web' '$(DIST)/arm64/web'
+	CGO_ENABLED=0 $(GO) run $(COMPILE) ./scripts/tools/mkimage -o '$(DIST)/web.tar' -ref demo/web:1 '$(DIST)/amd64/web' '$(DIST)/arm64/web'
 
 test: ## Run the short tests; they need only Go, and those that need root run only as root
 	@GO=$(GO) scripts/test $(TESTFLAGS)

@@ -18,12 +18,16 @@ if [ ${#missing[@]} -gt 0 ]; then
 	exit 1
 fi
 
-${MAKE:-make} --no-print-directory build image
+${MAKE:-make} --no-print-directory build
 . scripts/tools/tiers/goenv
 $GO build -o dist/demo ./scripts/demo
+# `make image` would also compile for another CPU. Its dist/web.tar must keep both, so this archive has another name.
+web=dist/$($GO env GOARCH)/web
+$GO build -o "$web" ./scripts/internal/webapp
+$GO run ./scripts/tools/mkimage -o dist/demo.tar -ref demo/web:1 "$web"
 
 kubectl=${KUBECTL:-${XDG_CACHE_HOME:-$HOME/.cache}/shepherd/kubectl}
 [ -x "$kubectl" ] || kubectl=$(command -v kubectl || true)
-run=(dist/demo -bin bin -image dist/web.tar -manifest scripts/demo/web.yaml -kubectl "$kubectl" "$@")
+run=(dist/demo -bin bin -image dist/demo.tar -manifest scripts/demo/web.yaml -kubectl "$kubectl" "$@")
 [ "$(id -u)" = 0 ] || run=(sudo "${run[@]}")
 exec "${run[@]}"

@@ -24,4 +24,7 @@ func TestTestsCompileAsTheBuildDoes(t *testing.T) {
 	if len(build) == 0 || !slices.Equal(build, tests) {
 		t.Errorf("the Makefile has\n%q\nand scripts/tools/tiers/goenv has\n%q", build, tests)
 	}
+	if image := flagsOf("make -n image"); !slices.Equal(image, slices.Repeat(build, 2)) {
+		t.Errorf("the two go commands of `make image` have\n%q\nand `make build` has\n%q", image, build)
+	}
 }
