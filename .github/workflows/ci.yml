@@ -1,0 +1,31 @@
+name: CI
+
+on: [push, pull_request]
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    # The gate needs root, and scripts/setup fetches packages of Debian 12. This image of it has gcc, git and npm.
+    container:
+      image: node:22-bookworm
+      # The tests make namespaces, cgroups and overlays. An overlay cannot write to the container's own overlay.
+      options: --privileged --init --cgroupns=host --volume /tmp
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the tests build earlier releases
+          persist-credentials: false
+      - uses: actions/setup-go@v6 # it keeps the module cache and the build cache
+        with:
+          go-version: 1.26.8 # with another version, the simulation skips its tests
+          cache-dependency-path: "**/go.sum"
+      - run: git config --system --add safe.directory "$PWD"
+      - run: .ci/run
