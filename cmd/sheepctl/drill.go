@@ -55,9 +55,9 @@ func newDrillCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 			"  sheepctl drill --fault hang --rounds 5 --max-gap 1s --probe http://shop.example.com/healthz -o json\n" +
 			"  sheepctl drill --fault unplug --probe http://shop.example.com/healthz --max-probe-gap 2s\n" +
 			"  sheepctl drill --kill-command 'ssh \"$LEADER\" systemctl kill -s KILL shepherd-server'",
-		Args: func(cmd *cobra.Command, args []string) error {
-			if err := cobra.NoArgs(cmd, args); err != nil {
-				return o.refuse(err, streams.Out)
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return o.refuse(explainDrillArgument(args[0]), streams.Out)
 			}
 			return nil
 		},
@@ -112,6 +112,14 @@ func newDrillCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 	f.StringVarP(&o.output, "output", "o", "", "Output format: json, or empty for text")
 	f.VisitAll(shareDurationParser)
 	return cmd
+}
+
+// explainDrillArgument returns the error for an argument, which is most likely meant as the fault.
+func explainDrillArgument(arg string) error {
+	if _, err := drill.ParseFault(arg); err != nil {
+		return fmt.Errorf("drill takes no arguments, and --fault chooses the fault; %w", err)
+	}
+	return fmt.Errorf("drill takes no arguments: write `--fault %s` in place of %[1]q", arg)
 }
 
 // checkGap refuses a limit that the clients' own pauses could exceed. A limit of 0 is none.

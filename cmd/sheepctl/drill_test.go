@@ -20,6 +20,8 @@ func TestDrillBadInput(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for args, want := range map[string]string{
 		"--fault melt --report a.html":     "use one of transfer, kill",
+		"kill":                             "write `--fault kill`",
+		"melt":                             `--fault chooses the fault; unknown fault "melt"`,
 		"--fault=":                         "unknown fault",
 		"--fault kill --kill-command true": "exclude each other",
 		"--rounds 0":                       "--rounds must be",
