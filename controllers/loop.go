@@ -34,9 +34,8 @@ type Loop struct {
 	stopTimeout time.Duration
 	fatal       func(error)
 	onFirstSync func() // called after the first complete reconcile without an error; may be nil
-	// lastOK is set if the last reconcile succeeded. Only the first success, and the first one
-	// after a failure, are logged at level Info.
-	lastOK  bool
+	// failed is set if the last reconcile has failed. Only the success that follows is logged at level Info.
+	failed  bool
 	metrics *metrics
 	runner  *loop.Runner
 	logger  hclog.Logger
@@ -58,16 +57,16 @@ func (l *Loop) Run(stopCh <-chan struct{}) {
 
 // reconcileOnce runs one reconcile, and reports its success. Package loop reports failures.
 func (l *Loop) reconcileOnce(ctx context.Context) (loop.Result, error) {
-	level := hclog.Info
-	if l.lastOK {
-		level = hclog.Debug // the metrics show the amount of work
+	level := hclog.Debug // the metrics show the amount of work
+	if l.failed {
+		level = hclog.Info
 	}
-	l.lastOK = false // also if the reconcile panics
+	l.failed = true // also if the reconcile panics
 	start := time.Now()
 	out, err := l.reconcile(ctx)
 	l.metrics.changes.WithLabelValues(l.name).Add(float64(out.Changes))
 	if err == nil {
-		l.lastOK = true
+		l.failed = false
 		l.logger.Log(level, "reconciled", "name", l.name, "changes", out.Changes, "duration", time.Since(start))
 		if l.onFirstSync != nil && !out.Incomplete && ctx.Err() == nil {
 			l.onFirstSync()

@@ -92,7 +92,7 @@ func TestLoopKeepsItsPeriodWhileThereIsWork(t *testing.T) {
 	})
 }
 
-// TestLoopTellsOperatorsWhatIsNew: the start, the first reconcile and the first
+// TestLoopTellsOperatorsWhatIsNew: the start and the first reconcile
 // after a failure are at INFO, everyday work is not, however much it changes.
 func TestLoopTellsOperatorsWhatIsNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -114,7 +114,7 @@ func TestLoopTellsOperatorsWhatIsNew(t *testing.T) {
 			text, _, _ := strings.Cut(line, ", duration=")
 			got = append(got, text)
 		}
-		want := []string{"started: name=test", "reconciled: name=test changes=1", "reconcile failed", "reconciled: name=test changes=6", "stopped: name=test"}
+		want := []string{"started: name=test", "reconcile failed", "reconciled: name=test changes=6", "stopped: name=test"}
 		if len(got) != len(want) {
 			t.Fatalf("log:\n%s", log.String())
 		}

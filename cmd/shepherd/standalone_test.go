@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -31,13 +32,19 @@ func TestStandalone(t *testing.T) {
 	}
 	p := start(t, isolated, append([]string{"--mode", "standalone"}, args...)...)
 	eventually(t, 20*time.Second, "standalone", func() error {
-		for _, want := range []string{"agent started", "controller started: name=scheduler", "reconciled: name=scheduler", "reconciled: name=replication", "reconciled: name=node"} {
+		for _, want := range []string{"agent started", "every controller has reconciled once"} {
 			if !strings.Contains(p.out.String(), want) {
 				return &unexpected{"no " + want}
 			}
 		}
 		return nil
 	})
+	for _, name := range []string{"scheduler", "replication", "node"} {
+		lines := regexp.MustCompile(`(started|reconciled): name=`+name+`\s`).FindAllString(p.out.String(), -1)
+		if len(lines) != 1 {
+			t.Errorf("the log has %q, want one line for the controller %s", lines, name)
+		}
+	}
 	// Some machines withhold the right to it even from root.
 	var mine unix.CapUserData
 	if err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_1}, &mine); err != nil {
