@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -150,6 +151,10 @@ func (s *settings) checkRoot() error {
 
 // exit ends the process without asking any part of it.
 func exit(reason error) {
-	fmt.Fprintf(os.Stderr, "shepherd: fatal server error: %v\n", reason)
+	var stderr io.Writer = os.Stderr
+	if isJournal(stderr, os.Environ()) {
+		stderr = journalWriter{stderr}
+	}
+	fmt.Fprintf(stderr, "shepherd: fatal server error: %v\n", reason)
 	os.Exit(1)
 }

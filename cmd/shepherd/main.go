@@ -82,6 +82,13 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 		fmt.Fprintf(stderr, "shepherd: there is no command %q; %s\n", pki.HideTokens(command), explainCommand(command))
 		return 2
 	}
+	output := &logWriter{out: stderr}
+	defer output.flush(time.Second)
+	var log io.Writer = output
+	if isJournal(stderr, environ) {
+		log = journalWriter{output}
+		stderr = journalWriter{stderr}
+	}
 	if command != "run" {
 		// They work on directories, whatever mode the file says.
 		s.cleanup, s.configOptional = true, command == "cleanup"
@@ -101,9 +108,8 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 		fmt.Fprintln(stderr, "shepherd:", strings.ReplaceAll(err.Error(), "\n", "\nshepherd: "))
 		return 2
 	}
-	output := &logWriter{out: stderr}
-	defer output.flush(time.Second)
-	logger := hclog.New(&hclog.LoggerOptions{Name: "shepherd", Level: hclog.LevelFromString(s.LogLevel), Output: output, JSONFormat: s.LogJSON})
+	level := hclog.LevelFromString(s.LogLevel)
+	logger := hclog.New(&hclog.LoggerOptions{Name: "shepherd", Level: level, Output: log, JSONFormat: s.LogJSON})
 	output.onDrop = func(lines int) { logger.Warn("the log was blocked, and lines were dropped", "lines", lines) }
 	if command == "run" {
 		if err := s.checkFiles(logger); err != nil {
