@@ -24,6 +24,10 @@ func TestTutorialAndRoutineTasks(t *testing.T) {
 	laptop.trust(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.root}))
 
 	s.follow("tutorial.md", settledDrill)
+	// The drills have caused warnings, and the journal knows them as such.
+	a.ok(`journalctl -u 'shepherd-*' -o cat -p warning >warnings; grep -q '^[0-9].*\[WARN\]' warnings`)
+	a.fails(`grep -F '[INFO]' warnings`)
+	a.fails(`journalctl -u 'shepherd-*' -o cat -p info..info | grep -E '^[^ ]+ \[(WARN|ERROR)\]'`)
 	s.follow("how-to/import-an-image.md")
 	s.follow("how-to/use-a-private-registry.md", replace("$PASSWORD", password))
 	s.follow("how-to/publish-a-site.md", replace("nginxinc/nginx-unprivileged", "demo/web:1"), replace(" --accept-terms", " --accept-terms"+s.acme),
@@ -57,7 +61,7 @@ func TestInstallAndUpgradeOverSSH(t *testing.T) {
 	need(t, "candidate")
 	s.laptop.ok("rm /usr/bin/sheepctl; cp /builds/candidate/*.tar.gz .")
 	s.follow("how-to/install-over-ssh.md")
-	s.laptop.ok("rm *.tar.gz; cp /builds/dist/*.tar.gz .; echo 'a long enough passphrase' >passphrase")
+	s.laptop.ok("rm *.tar.gz; cp /builds/dist/*.tar.gz .; echo 'a long enough passphrase' >upgrade.pass")
 	s.follow("how-to/upgrade.md")
 	s.laptop.ok("new/bin/sheepctl --server https://10.99.0.50:9876 cluster status", "v9.0.0+", "v9.0.0+", "v9.0.0+")
 }
@@ -71,7 +75,7 @@ func TestInstallAndUpgradeWithoutSSH(t *testing.T) {
 		h.ok("ln -s /builds/candidate/*.deb .")
 	}
 	s.follow("how-to/install-without-ssh.md", hook{"PASTED-COMMAND", func(string) string { return a.ok("sheepctl cluster join-command both") }})
-	a.ok("echo 'a long enough passphrase' >passphrase")
+	a.ok("echo 'a long enough passphrase' >upgrade.pass")
 	b.ok("rm *.deb; ln -s /builds/dist/*.deb .")
 	s.follow("how-to/upgrade-without-ssh.md")
 	a.await("sheepctl cluster status | grep '^b .*v9.0.0+' && sheepctl get node b -o wide | grep -F shepherd://9.0.0+")

@@ -214,6 +214,7 @@ func (m *matrix) tutorial() {
 	}
 	// The drill's full load is several times what the emulated server can take.
 	m.follow("tutorial.md", replace("cluster up a,b,c", "cluster up a,b,c"+flags),
+		replace("drill --fault kill", "drill --fault kill --interval 1s --heal-timeout 5m"),
 		replace("drill --all", "drill --all --interval 1s --fault-duration 30s --heal-timeout 5m"), settledDrill)
 }
 
