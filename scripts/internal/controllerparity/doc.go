@@ -14,15 +14,22 @@
 // each step. By default they are compared with the recording in testdata, which is that of Kubernetes 1.34.3; zstdcat
 // shows it. The last two commands need `scripts/setup kubernetes`:
 //
-//	go test ./scripts/internal/controllerparity -sequences 1000                       # the whole recording
-//	go test ./scripts/internal/controllerparity -timeout 2h -live -seed 5000          # new sequences, on both sides
-//	go test ./scripts/internal/controllerparity -timeout 2h -record -sequences 1000   # after a change of the steps
+//	go test ./scripts/internal/controllerparity -run Sequences -sequences 1000                       # the whole recording
+//	go test ./scripts/internal/controllerparity -run Sequences -timeout 2h -live -seed 5000          # on both sides
+//	go test ./scripts/internal/controllerparity -run Sequences -timeout 2h -record -sequences 1000   # after new steps
 //
 // Remove the recording first if the test observes other fields. A live run shrinks the sequences that differ, and
 // prints them in the format of cases.txt.
 //
 // Kubernetes' controllers race, so a sequence that differs runs there up to three times, and any of the results counts.
 // Time passes in two ways: nodes report old timestamps, and a CronJob gets a schedule whose time is over. So the test
-// does not compare the lengths of backoffs and stabilization windows. Nor does it compare the choice among several
-// nodes that fit, or nodes that stop responding.
+// does not compare the lengths of backoffs and stabilization windows. Nor does it compare nodes that stop responding.
+//
+// TestPlacements compares the choice of nodes and volumes. A generated case has nodes, pods and volumes, and then gets
+// new pods. kube-scheduler's log tells which nodes fit, and how each preference rates them. On Shepherd, the test
+// nominates each node in turn. cmd/docs/scheduling.md says what must agree, and what the generator leaves out:
+//
+//	go test ./scripts/internal/controllerparity -run Placements -placements 1000
+//	go test ./scripts/internal/controllerparity -run Placements -live -seed 5000
+//	go test ./scripts/internal/controllerparity -run Placements -timeout 1h -record -placements 1000
 package controllerparity

@@ -54,7 +54,7 @@ const controllersIntroduction = `
 A [test](../../scripts/internal/controllerparity/doc.go) takes generated sequences of actions on Shepherd and on Kubernetes 1.34.3.
 Each creates a workload, disturbs it and repairs it. After each step, the test compares which objects exist, and their owners, revisions and
 statuses. It also changes Shepherd's leader between the steps. It fails on any difference that is not listed here.
-It does not compare events, the lengths of backoffs, the scheduler's choice among nodes that fit, or [lost nodes](failures.md).
+It does not compare events, the lengths of backoffs, or [lost nodes](failures.md). [Scheduling](scheduling.md#differences-from-kubernetes) has its own comparison.
 
 | Difference | Reason |
 |---|---|`
