@@ -78,8 +78,20 @@ func openSource(t Tree) (*source, error) {
 	if err := unix.Fstatfs(int(root.Fd()), &fs); err != nil {
 		return nil, errors.Join(fmt.Errorf("file system of %s: %w", t.Source, err), root.Close())
 	}
-	reliable := fs.Type == unix.EXT4_SUPER_MAGIC || fs.Type == unix.XFS_SUPER_MAGIC || fs.Type == unix.BTRFS_SUPER_MAGIC
-	return &source{Tree: t, root: root, reliable: reliable, inodes: map[inodeID]*inode{}}, nil
+	return &source{Tree: t, root: root, reliable: hasReliableTimes(&fs), inodes: map[inodeID]*inode{}}, nil
+}
+
+func hasReliableTimes(fs *unix.Statfs_t) bool {
+	return fs.Type == unix.EXT4_SUPER_MAGIC || fs.Type == unix.XFS_SUPER_MAGIC || fs.Type == unix.BTRFS_SUPER_MAGIC
+}
+
+// Rereads reports whether the last pass reads all of a tree again, because its ctimes may miss a write.
+func Rereads(path string) (bool, error) {
+	var fs unix.Statfs_t
+	if err := unix.Statfs(path, &fs); err != nil {
+		return false, fmt.Errorf("file system of %s: %w", path, err)
+	}
+	return !hasReliableTimes(&fs), nil
 }
 
 // pass is one walk over all sources.
@@ -345,12 +357,14 @@ func pathAt(dir int, name string) string {
 // belongsToNode reports whether an extended attribute is no part of the data. The stamp describes the original
 // directory. The SELinux label belongs to the node's policy: a staged copy may not be able to take it, and a View
 // would show the label of its FUSE mount instead. XFS lists each ACL a second time, in its own format.
+// Btrfs and bcachefs show their settings, such as compression, as attributes that no other file system takes.
 func belongsToNode(name string) bool {
 	switch name {
 	case volumedir.Attribute, "security.selinux", "trusted.SGI_ACL_FILE", "trusted.SGI_ACL_DEFAULT":
 		return true
 	}
-	return false
+	namespace, _, _ := strings.Cut(name, ".")
+	return namespace == "btrfs" || namespace == "bcachefs" || namespace == "bcachefs_effective"
 }
 
 // readXattrs returns a file's extended attributes, except those that belong to the node.

@@ -17,3 +17,17 @@ func TestStampOfAVolumeIsNotCopied(t *testing.T) {
 		t.Errorf("the copy gets %v, %v", list, err)
 	}
 }
+
+func TestSettingsOfAFileSystemAreNotCopied(t *testing.T) {
+	for name, want := range map[string]bool{"btrfs.compression": true, "user.btrfs.compression": false} {
+		if belongsToNode(name) != want {
+			t.Errorf("%s is left out: %v, want %v", name, !want, want)
+		}
+	}
+}
+
+func TestUnknownFileSystemIsReread(t *testing.T) {
+	if rereads, err := Rereads(disktest.Mount(t, "tmpfs", 1<<20)); !rereads || err != nil {
+		t.Errorf("got %v, %v", rereads, err)
+	}
+}
