@@ -38,6 +38,11 @@ const (
 	VolumeStates = "LocalVolumeStates"
 	// VolumeMoves means that the agent sends and receives local volumes.
 	VolumeMoves = "LocalVolumeMoves"
+	// VolumeLabels means that the agent notes the claim of each local volume, and that a pod which a restored
+	// cluster does not know gives up its volume.
+	VolumeLabels = "LocalVolumeLabels"
+	// MoveImages means that the target of a move gets the pods' images ahead.
+	MoveImages = "VolumeMoveImages"
 )
 
 // Need is a feature and the field that asks for it.

@@ -11,6 +11,9 @@ const (
 	Annotation = "shepherd.io/operation"
 )
 
+// Remove takes a machine out of the cluster.
+const Remove = "remove"
+
 // These operations restart every machine.
 const (
 	Upgrade = "upgrade"

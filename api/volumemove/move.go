@@ -10,7 +10,7 @@
 // These are the phases. Each that has not ended can end in Failed, and the claims then keep their volumes.
 //
 //	Planning  the agents measure the data and the free space, and connect; a dry run then ends in Planned
-//	Copying   the source sends while the pods run, until the disruption budgets let them stop
+//	Copying   the source sends while the pods run, until the target has their images and the budgets let them stop
 //	Stopping  the pods end, and no other starts; the source marks its directories, and sends the rest
 //	Done      one command has given the new volumes to the claims, and released the originals
 //
@@ -91,6 +91,10 @@ type Move struct {
 	Bytes      int64 `json:"bytes,omitempty"`
 	Files      int64 `json:"files,omitempty"`
 	SpareBytes int64 `json:"spareBytes,omitempty"`
+	// Images are those of the running pods.
+	Images []Image `json:"images,omitempty"`
+	// Warnings say why the pause may be long.
+	Warnings []string `json:"warnings,omitempty"`
 
 	Phase Phase `json:"phase"`
 	// Since is when the phase began.
@@ -99,6 +103,8 @@ type Move struct {
 	PauseLimitSeconds int64 `json:"pauseLimitSeconds,omitempty"`
 	// Canceled says that an operator has ended it.
 	Canceled bool `json:"canceled,omitempty"`
+	// NoImage says that it has failed because the target cannot get an image.
+	NoImage bool `json:"noImage,omitempty"`
 	// Waiting says what keeps the pods from stopping, and Error why the move has failed.
 	Waiting string `json:"waiting,omitempty"`
 	Error   string `json:"error,omitempty"`

@@ -51,6 +51,11 @@ type Report struct {
 	// Done and Total are the bytes of the present pass.
 	Done  int64 `json:"done,omitempty"`
 	Total int64 `json:"total,omitempty"`
+	// Rereads says that the source's file system makes the last pass read all data.
+	Rereads bool `json:"rereads,omitempty"`
+	// Images is the Move.ImageSum of those that the target has. NoImage says that Problem is about one.
+	Images  string `json:"images,omitempty"`
+	NoImage bool   `json:"noImage,omitempty"`
 	// Problem is the latest error. The agent tries again, unless Fatal is set.
 	Problem string `json:"problem,omitempty"`
 	Fatal   bool   `json:"fatal,omitempty"`

@@ -4,16 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/internal/imagecopy"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
 const (
@@ -42,13 +40,7 @@ func (e *CopyError) Error() string {
 func (e *CopyError) Unwrap() []error { return []error{e.Pull, e.Copy} }
 
 // Workload is the same for pods of one controller and template, with the same volumes.
-func Workload(pod *corev1.Pod) string {
-	owner := metav1.GetControllerOfNoCopy(pod)
-	if owner == nil {
-		return string(pod.UID)
-	}
-	return strings.Join([]string{string(owner.UID), pod.Labels[appsv1.ControllerRevisionHashLabelKey], pod.Labels[appsv1.StatefulSetPodNameLabel]}, "/")
-}
+func Workload(pod *corev1.Pod) string { return volumemove.WorkloadOf(pod) }
 
 // Start starts or joins a pull, and calls notify when it has succeeded or failed. If the registry
 // fails or stays silent, other nodes are asked, and the first image to arrive wins. Other pods may

@@ -131,7 +131,7 @@ var allowed = map[string][]string{
 	"agent/internal/loop":                {},
 	"agent/internal/machine":             {"api/wire", "api/nodefeature", "api/vipstate", "agent/..."},
 	"agent/internal/lbsync":              {"api/wire", "api/nodefeature", "api/lbstatus", "agent/..."},
-	"agent/simnode":                      {"api/nodefeature", "api/routetable", "api/wire", "agent/..."},
+	"agent/simnode":                      {"api/nodefeature", "api/routetable", "api/volumebackup", "api/wire", "agent/..."},
 	"agent/internal/podplan":             {"agent/runtime", "agent/internal/podspec"},
 	"agent/runtime/shim":                 {"agent/runtime/cgroup", "agent/internal/mounts"},
 	"agent/runtime/cgroup":               {},
@@ -162,7 +162,7 @@ var allowed = map[string][]string{
 // common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last row to tests.
 var common = []string{
 	"api/handover", "api/replica", "api/replica/drbdhost", "api/residency", "api/input", "api/atomicfile",
-	"api/datadir", "api/backoff", "api/kubemetrics", "api/members", "api/volumemove", "controllers/loop",
+	"api/datadir", "api/backoff", "api/kubemetrics", "api/members", "api/volumemove", "api/operation", "controllers/loop",
 	"cluster/internal/looptest", "cluster/internal/snapshottest", "scripts/testenv",
 }
 
