@@ -91,6 +91,9 @@ func (w *write) spendBudgets(p *plan, pod *corev1.Pod, now metav1.Time) error {
 	if err != nil {
 		return apierrors.NewInternalError(err)
 	}
+	if len(budgets) == 0 {
+		return w.keepMajority(p, newest, pod, now.Time)
+	}
 	if n := len(budgets); n > resource.MaxBudgets {
 		return apierrors.NewForbidden(w.info.GroupResource(), pod.Name, fmt.Errorf("%d PodDisruptionBudgets select this pod, limit is %d", n, resource.MaxBudgets))
 	}
@@ -106,7 +109,7 @@ func (w *write) spendBudgets(p *plan, pod *corev1.Pod, now metav1.Time) error {
 		if err != nil {
 			return apierrors.NewInternalError(err)
 		}
-		op, err := resource.UpdateOp(after)
+		op, err := resource.UpdateOp(resource.SpendBudget(b, after, pod, now))
 		if err != nil {
 			return apierrors.NewInternalError(err)
 		}

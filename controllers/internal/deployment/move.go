@@ -140,7 +140,7 @@ func (r *pass) spendBudgets(c *plan.Change, pod *corev1.Pod) bool {
 		if after.Status.CurrentHealthy < after.Status.DesiredHealthy {
 			return false
 		}
-		c.Update(b, after)
+		c.Update(b, resource.SpendBudget(b, after, pod, r.Timestamp()))
 	}
 	return true
 }

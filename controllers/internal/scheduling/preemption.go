@@ -53,7 +53,7 @@ func SpendBudgets(w *plan.World, c *plan.Change, victims []*corev1.Pod) {
 				c.Fail(err)
 				return
 			}
-			c.Update(b, counted)
+			c.Update(b, resource.SpendBudget(b, counted, pod, w.Timestamp()))
 		}
 	}
 }
