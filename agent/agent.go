@@ -276,6 +276,7 @@ func (a *Agent) openVolumes() (err error) {
 	}
 	vc := a.cfg.volumes(c)
 	vc.CSI, vc.Replicas, vc.Held = a.csi, a.replicas, a.dir
+	vc.NodeName = a.cfg.NodeName
 	a.volumes, err = volume.New(vc)
 	return err
 }

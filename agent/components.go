@@ -144,6 +144,7 @@ func (c *components) wirePods() {
 		NodeName: cfg.NodeName, LocalDir: cfg.localVolumeDir(), Known: c.localVolumes, Changed: volumesChanged,
 		Volumes: c.volumes, Report: c.client.Objects().ReportMove, Barrier: c.volumeTasks.Barrier,
 		Addresses: c.nodes.IPsOf, Port: peerconn.Port, SetPeers: c.network.SetMovePeers, Logger: c.logger,
+		Puller: c.puller,
 	})
 	c.selfTest = selftest.New(selftest.Config{
 		DataDir: cfg.DataDir, RunDir: cfg.RunDir, ImageDir: cfg.imageStore().Dir, Runtime: c.runtime, Network: c.network, Problems: c.problems,
@@ -210,7 +211,7 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 		NodeName: cfg.NodeName, Version: cfg.Version, ClusterDomain: cfg.DNS.Domain, KubeletPort: cfg.KubeletPort, TLS: cfg.TLS, Process: cfg.Process, Freezer: cfg.freezer(c.scope),
 		Pool: c.pool, Runtime: c.runtime, Network: c.network, Problems: c.problems, Metrics: c.metrics, Importer: importer, ImageSender: imagecopy.NewSender(c.images, c.logger),
 		NodeIPs: c.machine.IPs, FindPod: c.pods.Find, Deleted: c.deletedPods, DNSServers: c.dnsSync.Servers, OnReachable: services.SetServerReachable, Logger: c.logger,
-		Proxy: c.proxySync,
+		Proxy: c.proxySync, Directories: c.volumes.ServeDirectories,
 	})
 }
 

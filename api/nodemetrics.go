@@ -18,13 +18,17 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
 	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
 // maxNodeMetrics limits what an agent may send, in bytes.
 const maxNodeMetrics = 16 << 20
 
 // nodePaths are the kubelet paths that agents serve.
-var nodePaths = []string{"metrics", "metrics/cadvisor", "metrics/resource", "metrics/probes", "metrics/slis", "healthz", "diagnosis", "network", summaryPath}
+var nodePaths = []string{
+	"metrics", "metrics/cadvisor", "metrics/resource", "metrics/probes", "metrics/slis", "healthz", "diagnosis",
+	"network", summaryPath, volumemove.PathDirectories[1:],
+}
 
 const summaryPath = "stats/summary"
 

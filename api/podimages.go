@@ -7,6 +7,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/authn"
 	"github.com/shepherd-project/shepherd/api/internal/authz"
 	"github.com/shepherd-project/shepherd/api/internal/imagecopy"
+	"github.com/shepherd-project/shepherd/api/internal/nodeauth"
 	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -23,8 +24,18 @@ func (s *Server) copyImage(w http.ResponseWriter, r *http.Request, info request.
 	if err != nil {
 		return err
 	}
-	if id := authn.FromContext(r.Context()); id.Node == "" || id.Node != pod.Spec.NodeName {
+	id := authn.FromContext(r.Context())
+	asking := nodeauth.Request{Decoder: s.decoder, Index: s.cfg.Index, Node: id.Node, Info: info}
+	allowed, err := asking.MayCopyImages(pod)
+	if err != nil {
+		return err
+	}
+	if !allowed {
 		return authz.Forbidden(id, info, "only the pod's node may copy its images")
+	}
+	if pod.Spec.NodeName != id.Node { // the target of a move asks for the pod's successor
+		pod = pod.DeepCopy()
+		pod.Spec.NodeName = id.Node
 	}
 	ctx, cancel := s.whileOpen(r)
 	defer cancel()

@@ -99,3 +99,22 @@ func TestAgentReportsOnMoves(t *testing.T) {
 	})
 	f.want(f.as("node:n1", "PATCH", persistentVolumes+"here", merge, verified), http.StatusOK, "Verified")
 }
+
+func TestTargetOfAMoveReadsPullSecrets(t *testing.T) {
+	t.Parallel()
+	for phase, code := range map[volumemove.Phase]int{
+		volumemove.Planning: http.StatusForbidden, volumemove.Copying: http.StatusOK, volumemove.Failed: http.StatusForbidden,
+	} {
+		f := newFixture(t)
+		move := volumemove.Move{ID: "m1", Phase: phase, To: "n2", Namespace: "default"}
+		move.Volumes = []volumemove.Pair{{Target: "new"}}
+		move.Images = []volumemove.Image{{Pod: "db", Secrets: []string{"pull"}}}
+		f.put(move.Into(&corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "new"}}))
+		f.put(&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "pull"}})
+		const namespaces = "/api/v1/namespaces/"
+		f.want(f.as("node:n2", "GET", namespaces+"default/secrets/pull", "", ""), code, "")
+		f.want(f.as("node:n3", "GET", namespaces+"default/secrets/pull", "", ""), http.StatusForbidden, "")
+		f.want(f.as("node:n2", "GET", namespaces+"default/secrets/other", "", ""), http.StatusForbidden, "")
+		f.want(f.as("node:n2", "GET", namespaces+"kube-system/secrets/pull", "", ""), http.StatusForbidden, "")
+	}
+}

@@ -25,28 +25,31 @@ var ErrUnbound = errors.New("the PersistentVolumeClaim is not bound yet")
 // ClaimName is the claim that a volume of a pod stands for, or "".
 func ClaimName(pod *corev1.Pod, v *corev1.Volume) string { return wire.VolumeClaim(pod, v) }
 
-// volumeOf returns the volume that is bound to the claim of a pod.
-func (m *Manager) volumeOf(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) (*corev1.PersistentVolume, error) {
+// volumeOf returns the claim of a pod, and the volume that is bound to it.
+func (m *Manager) volumeOf(
+	ctx context.Context, pod *corev1.Pod, v *corev1.Volume,
+) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume, error) {
 	name := ClaimName(pod, v)
 	claim, err := m.cfg.Claims.Claim(ctx, pod.Namespace, name)
 	switch {
 	case apierrors.IsNotFound(err):
-		return nil, fmt.Errorf("persistentvolumeclaim %q %w", name, ErrMissing)
+		return nil, nil, fmt.Errorf("persistentvolumeclaim %q %w", name, ErrMissing)
 	case err != nil:
-		return nil, err
+		return nil, nil, err
 	case v.Ephemeral != nil && !metav1.IsControlledBy(claim, pod):
-		return nil, fmt.Errorf("%w: persistentvolumeclaim %q was not created for the pod", ErrInvalid, name)
+		return nil, nil, fmt.Errorf("%w: persistentvolumeclaim %q was not created for the pod", ErrInvalid, name)
 	case claim.Status.Phase != corev1.ClaimBound:
-		return nil, fmt.Errorf("persistentvolumeclaim %q is %s: %w", name, claim.Status.Phase, ErrUnbound)
+		return nil, nil, fmt.Errorf("persistentvolumeclaim %q is %s: %w", name, claim.Status.Phase, ErrUnbound)
 	}
 	volume, err := m.cfg.Claims.Volume(ctx, claim.Spec.VolumeName)
 	if err != nil {
-		return nil, fmt.Errorf("volume of persistentvolumeclaim %q: %w", name, err)
+		return nil, nil, fmt.Errorf("volume of persistentvolumeclaim %q: %w", name, err)
 	}
 	if ref := volume.Spec.ClaimRef; ref == nil || ref.UID != claim.UID {
-		return nil, fmt.Errorf("%w: persistentvolume %s belongs to another claim than %q", ErrInvalid, volume.Name, name)
+		return nil, nil, fmt.Errorf("%w: persistentvolume %s belongs to another claim than %q",
+			ErrInvalid, volume.Name, name)
 	}
-	return volume, nil
+	return claim, volume, nil
 }
 
 // bind shows source at path, without what is mounted below source: what is unmounted here
@@ -97,6 +100,9 @@ func (m *Manager) RemoveLocal(ctx context.Context, volume *corev1.PersistentVolu
 		return err
 	}
 	if err := m.abandonArrival(volume.Name); err != nil {
+		return err
+	}
+	if err := m.retireLabel(volume); err != nil {
 		return err
 	}
 	notes := m.notesOf(volume.Name)

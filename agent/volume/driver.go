@@ -25,7 +25,8 @@ type driver interface {
 type request struct {
 	pod        *corev1.Pod
 	volume     *corev1.Volume
-	persistent *corev1.PersistentVolume // nil for an inline volume
+	persistent *corev1.PersistentVolume      // nil for an inline volume
+	claim      *corev1.PersistentVolumeClaim // likewise
 	path       string
 	info       Info
 }
@@ -62,7 +63,7 @@ func (m *Manager) mounted(ctx context.Context, pod *corev1.Pod, v *corev1.Volume
 	r := &request{pod: pod, volume: v, path: path, info: info}
 	var source corev1.PersistentVolumeSource
 	if ClaimName(pod, v) != "" {
-		if r.persistent, err = m.volumeOf(ctx, pod, v); err != nil {
+		if r.claim, r.persistent, err = m.volumeOf(ctx, pod, v); err != nil {
 			return err
 		}
 		if err := checkNode(r); err != nil {

@@ -126,6 +126,7 @@ func (m *Manager) withInspection(volume *corev1.PersistentVolume, usable func(*i
 	if err := errors.Join(m.forgetOriginal(in.volume), m.checkLocalDirLocked(true)); err != nil {
 		return localState{}, err
 	}
+	m.labelBoundLocked(volume)
 	err = usable(in)
 	return in.localState, err
 }
@@ -164,7 +165,11 @@ func (m *Manager) judgeLocked(in *inspection, volume *corev1.PersistentVolume) e
 	default:
 		in.state = handover.VolumeCreated
 	}
-	return m.judgeMovedLocked(in, volume)
+	if err := m.judgeMovedLocked(in, volume); err != nil || errLocalDir != nil {
+		return err
+	}
+	m.labelLeftLocked(volume)
+	return m.judgeLeftLocked(in, volume)
 }
 
 // FindLocal is LocalPath for a volume whose directory has the last writes. If it has no directory, the error

@@ -69,6 +69,9 @@ func (m *Manager) mountLocal(ctx context.Context, r *request) error {
 	if found.problem != nil {
 		return fmt.Errorf("%w. `sheepctl doctor` says how to go on", found.problem)
 	}
+	if r.claim != nil {
+		m.labelOrigin(volume.Name, r.claim)
+	}
 	m.limitLocal(r, path)
 	if err := m.bindDirectory(ctx, r, path); err != nil {
 		return err

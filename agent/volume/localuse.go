@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -69,6 +70,25 @@ func (m *Manager) usesOf(volume string) []localUse {
 // isClaimed reports whether a pod has a mount of the volume, or is about to get one.
 func (m *Manager) isClaimed(volume string) bool {
 	return slices.ContainsFunc(m.localLinks("*"), func(u localUse) bool { return u.volume == volume })
+}
+
+// SharesLocal reports whether a pod needs a local volume that another pod has mounted.
+func (m *Manager) SharesLocal(ctx context.Context, pod *corev1.Pod, otherUID string) (bool, error) {
+	uses := m.localUses(otherUID)
+	for i := range pod.Spec.Volumes {
+		v := &pod.Spec.Volumes[i]
+		if len(uses) == 0 || v.PersistentVolumeClaim == nil {
+			continue
+		}
+		_, needed, err := m.volumeOf(ctx, pod, v)
+		if err != nil {
+			return false, err
+		}
+		if slices.ContainsFunc(uses, func(use localUse) bool { return use.volume == needed.Name }) {
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
 // adoptUses checks the pods that run already. Those of v0.5.0 have no links, but the mount table names

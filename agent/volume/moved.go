@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
@@ -19,7 +18,7 @@ import (
 // The source of a move gets a mark before the last pass, and no pod starts on a marked volume. The mark is on the
 // volumes' disk, because a cluster that was restored from an earlier backup does not know of the move.
 
-// movedMark is stored as the target of a symbolic link: its fields, with spaces between them. That is a stored format.
+// movedMark is stored as volumemove.MarkPrefix describes.
 type movedMark struct {
 	move string
 	// node and volume say where the data has gone. A full disk stores only the move.
@@ -27,7 +26,7 @@ type movedMark struct {
 }
 
 func movedMarkPath(localDir, volume string) string {
-	return filepath.Join(localDir, ".moved-"+volume)
+	return filepath.Join(localDir, volumemove.MarkPrefix+volume)
 }
 
 // readMovedMark returns nil for a volume without one.
@@ -39,10 +38,8 @@ func readMovedMark(localDir, volume string) (*movedMark, error) {
 	if err != nil {
 		return nil, err
 	}
-	mark := &movedMark{}
-	mark.move, text, _ = strings.Cut(text, " ")
-	mark.node, mark.volume, _ = strings.Cut(text, " ")
-	return mark, nil
+	move, to := volumemove.ParseMark(text)
+	return &movedMark{move, to.Node, to.Volume}, nil
 }
 
 // MarkMoved waits until no pod has a source of a move, and keeps all later ones off it. It returns what FindLocal does.
@@ -117,10 +114,7 @@ func (m *Manager) judgeMovedLocked(in *inspection, volume *corev1.PersistentVolu
 	case move != nil && move.Abandoned == mark.move, in.facts.Accepted:
 		return m.removeMovedMark(in.volume)
 	}
-	place := "another node"
-	if mark.volume != "" {
-		place = fmt.Sprintf("local-volumes/%s on node %s", mark.volume, mark.node)
-	}
+	place := volumemove.Place{Node: mark.node, Volume: mark.volume}
 	in.state = handover.VolumeDiverged
 	in.problem = fmt.Errorf("volume %s was moved to %s, which may have later writes", in.volume, place)
 	return nil

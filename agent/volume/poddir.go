@@ -102,7 +102,7 @@ func (m *Manager) exposeVolume(ctx context.Context, pod *corev1.Pod, v *corev1.V
 	case ClaimName(pod, v) == "":
 		return nil
 	}
-	persistent, err := m.volumeOf(ctx, pod, v)
+	_, persistent, err := m.volumeOf(ctx, pod, v)
 	if err != nil {
 		return err
 	}

@@ -67,6 +67,8 @@ type Tokens interface {
 
 // Config says where volumes live.
 type Config struct {
+	// NodeName is for the advice about local volumes.
+	NodeName string
 	// DataDir holds volumes on disk, RunDir those that must not touch one.
 	DataDir, RunDir string
 	// LocalDir holds the data of persistent volumes. It outlives pods.

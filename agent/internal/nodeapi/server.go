@@ -24,6 +24,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/remote"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/upstream"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -51,6 +52,8 @@ type Config struct {
 	ImageSender *imagecopy.Sender
 	// Proxy serves the ingress proxy's counts and checks.
 	Proxy interface{ Register(*http.ServeMux) }
+	// Directories lists the local volumes for a restore.
+	Directories http.HandlerFunc
 	// FindPod returns a pod by its UID, or nil.
 	FindPod func(uid string) *corev1.Pod
 	// DNSServers is dnssync.Syncer.Servers.
@@ -92,6 +95,7 @@ func (s *Server) handler() http.Handler {
 	mux.Handle("POST "+wire.PathImages, s.cfg.Importer)
 	s.cfg.ImageSender.Register(mux)
 	s.cfg.Proxy.Register(mux)
+	mux.Handle("GET "+volumemove.PathDirectories, s.cfg.Directories)
 	mux.HandleFunc("GET /network", s.serveNetwork)
 	if s.cfg.KubeletPort != 0 {
 		s.cfg.Metrics.Register(mux, s.certificate)

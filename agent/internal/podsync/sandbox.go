@@ -70,6 +70,9 @@ func (w *worker) createSandbox(ctx context.Context, pod *corev1.Pod) time.Durati
 }
 
 func (w *worker) tryCreateSandbox(ctx context.Context, pod *corev1.Pod) error {
+	if err := w.m.displaceUnknown(ctx, pod); err != nil {
+		return volumeError{err}
+	}
 	if err := w.fence.checkPredecessor(ctx, pod); err != nil {
 		return volumeError{err}
 	}

@@ -44,8 +44,9 @@ type worker struct {
 	placed    bool               // this agent has admitted the pod
 	reserved  reservation        // empty until this agent admits or resizes it
 
-	removed atomic.Bool // nothing of the pod is left on this node
-	paused  pauseState
+	removed   atomic.Bool // nothing of the pod is left on this node
+	displaced atomic.Bool // see Manager.displaceUnknown
+	paused    pauseState
 
 	// The rest belongs to the worker's goroutine.
 	containers     map[string]*containerState
@@ -217,7 +218,7 @@ func (w *worker) sync(ctx context.Context) (next time.Duration, done bool) {
 // confirmAbsent checks with a linearizable read whether the pod exists, and returns nil if it does
 // not. It makes no request for nameless leftovers.
 func (w *worker) confirmAbsent(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, error) {
-	if err := w.m.mayKill(); err != nil {
+	if err := w.m.mayKill(); err != nil && !w.displaced.Load() {
 		return nil, err
 	}
 	w.mu.Lock()

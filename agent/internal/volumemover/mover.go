@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/agent/volume"
@@ -45,6 +46,7 @@ type Config struct {
 	SetPeers func([]netip.Addr)
 	// Barrier is volumetask.Runner.Barrier.
 	Barrier func(ctx context.Context, namespace string, claims []string) error
+	Puller  *imagepull.Puller
 	Logger  hclog.Logger
 }
 

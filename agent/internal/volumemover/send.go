@@ -136,6 +136,11 @@ func (s *sender) measure(ctx context.Context) error {
 			return err
 		}
 		total = total.Add(used)
+		rereads, err := treecopy.Rereads(t.Path)
+		if err != nil {
+			return err
+		}
+		s.note(func(r *volumemove.Report) { r.Rereads = r.Rereads || rereads })
 	}
 	s.note(func(r *volumemove.Report) { r.Bytes, r.Files = total.Bytes, total.Files })
 	return nil

@@ -36,7 +36,7 @@ type worker struct {
 	report  volumemove.Report
 }
 
-func (m *Mover) startWorker(ctx context.Context, move *volumemove.Move) *worker {
+func (m *Mover) startWorker(life context.Context, move *volumemove.Move) *worker {
 	w := &worker{
 		cfg:     &m.cfg,
 		logger:  m.logger.With("claim", move.Namespace+"/"+move.Volumes[0].Claim, "from", move.From, "to", move.To),
@@ -50,10 +50,13 @@ func (m *Mover) startWorker(ctx context.Context, move *volumemove.Move) *worker 
 	if move.From == m.cfg.NodeName {
 		side = w.send
 	}
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(life)
 	var running sync.WaitGroup
 	running.Go(func() { w.run(ctx, side) })
 	running.Go(func() { loop.Guard(w.logger, "move reports", func() { w.sendReports(ctx) }) })
+	if move.To == m.cfg.NodeName {
+		running.Go(func() { loop.Guard(w.logger, "images of a move", func() { w.pullImages(ctx, life) }) })
+	}
 	w.stop = func() {
 		cancel()
 		running.Wait()
@@ -164,7 +167,9 @@ func (w *worker) tell(change func(*volumemove.Report)) {
 func (w *worker) note(change func(*volumemove.Report)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	change(&w.report)
+	if !w.report.Fatal { // the first cause stays
+		change(&w.report)
+	}
 }
 
 // reach reports a finished step.

@@ -41,6 +41,9 @@ func (r Request) checkSecret() (bool, string, error) {
 	if allowed || err != nil || r.Info.Subresource != "" || !request.IsRead(r.Info.Verb) {
 		return allowed, reason, err
 	}
+	if pulls, err := r.isPullSecretOfMove(); pulls || err != nil {
+		return pulls, "", err
+	}
 	if served, err := r.isServedSecret(); served || err != nil {
 		return served, "", err
 	}

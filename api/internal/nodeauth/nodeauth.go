@@ -108,6 +108,10 @@ func (r Request) checkPods() (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
+	if found && r.Info.Subresource == "images" {
+		allowed, err := r.MayCopyImages(pod)
+		return allowed, reasonOtherNode, err
+	}
 	// An absent pod gets 404, which an agent that cleans up must see.
 	return !found || pod.Spec.NodeName == r.Node, reasonOtherNode, nil
 }

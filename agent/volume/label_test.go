@@ -1,0 +1,55 @@
+package volume
+
+import (
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/volumemove"
+)
+
+func TestRestoredClaimDoesNotGetAVolumeThatItHasLeft(t *testing.T) {
+	for _, erases := range []bool{false, true} {
+		m := newMachine(t)
+		m.volume.ResourceVersion = "7"
+		m.volume.Status.Phase = corev1.VolumeBound
+		m.startAgent()
+		m.wantRows()
+		m.stop()
+
+		next := volumemove.Place{Node: "b", Volume: "pvc-2"}
+		released := m.volume.DeepCopy()
+		volumemove.Switch{To: next, ReleasedAs: "nobody"}.Release(released)
+		allSucceed(t, m.SyncLocal(t.Context(), m.volume))
+		state := handover.VolumeDiverged
+		if erases {
+			allSucceed(t, m.RemoveLocal(t.Context(), released))
+			state, m.rows = handover.VolumeMissing, ""
+		} else {
+			_, err := m.inspectLocal(released)
+			allSucceed(t, err)
+		}
+		all, err := m.directories()
+		if err != nil || len(all) != 1 || all[0].Revision != 7 || all[0].Left.To != next || all[0].Erased != erases {
+			t.Fatalf("the node lists %+v, %v", all, err)
+		}
+		m.wantWait(state, volumemove.AdoptCommand("pvc-1", next))
+		m.accept()
+		m.wantRows()
+		m.stop()
+		m.wantRows()
+	}
+}
+
+func TestSharesLocal(t *testing.T) {
+	m := newMachine(t)
+	m.startAgent()
+	m.wantRows()
+	m.objects.bound("log", "pvc-2", corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: "pvc-2"}})
+	for claim, want := range map[string]bool{"data": true, "log": false} {
+		if got, err := m.SharesLocal(t.Context(), podWith(claimVolume(claim)), string(m.pod.UID)); got != want || err != nil {
+			t.Errorf("a pod with the claim %s: %v, %v", claim, got, err)
+		}
+	}
+}
