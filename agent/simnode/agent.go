@@ -183,7 +183,7 @@ func (a *agent) startPods(g *loop.Group, store *podsource.Store) error {
 	a.volumes, err = volume.New(volume.Config{
 		DataDir: filepath.Join(a.DataDir, "volumes"), RunDir: filepath.Join(a.RunDir, "volumes"), LocalDir: filepath.Join(a.DataDir, "local-volumes"),
 		KubeletDir: a.KubeletDir, CSI: a.csi, Replicas: a.replicas, Objects: c.Objects(), Claims: c.Objects(),
-		States: c.Objects(), Tokens: apiclient.NewTokenCache(c), Logger: a.Logger.Named("volume"),
+		States: c.Objects(), NodeName: a.NodeName, Tokens: apiclient.NewTokenCache(c), Logger: a.Logger.Named("volume"),
 	})
 	if err != nil {
 		return err

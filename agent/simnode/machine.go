@@ -64,6 +64,7 @@ type Machine struct {
 	cfg      MachineConfig
 	drbd     *DRBD
 	diskFull atomic.Bool
+	storage  atomic.Pointer[Storage]
 	boot     atomic.Pointer[boot] // nil while the machine is off
 
 	agent     *agent

@@ -14,6 +14,7 @@ import (
 	ingressproxy "github.com/shepherd-project/shepherd/agent/internal/proxy"
 	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/routetable"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -27,6 +28,7 @@ func (a *agent) startMachineParts(g *loop.Group, pods *podsource.Store) {
 	handler := a.nodeAPI(routes.to)
 	g.Go("node API", func(ctx context.Context) { nodeapi.ServeStreams(ctx, a.pool, handler, a.Logger) })
 	g.Go("volume moves", a.moveVolumes)
+	g.Go("volume tasks", a.runVolumeTasks)
 	g.Go("eviction", eviction.New(eviction.Config{
 		NodeName: a.NodeName, DataDir: a.DataDir,
 		DiskSpace:  func() (eviction.DiskSpace, error) { return a.diskSpace(), nil },
@@ -90,6 +92,7 @@ func (a *agent) nodeAPI(p *ingressproxy.Embedded) http.Handler {
 	serve("GET "+wire.PathNodeUsage, func(*http.Request) any { return a.usage() })
 	serve("GET "+routetable.PathTraffic, func(*http.Request) any { return p.Traffic() })
 	serve("POST "+wire.PathUnplug, func(r *http.Request) any { return a.unplug(r) })
+	mux.HandleFunc("GET "+volumemove.PathDirectories, a.volumes.ServeDirectories)
 	return mux
 }
 

@@ -16,7 +16,7 @@ import (
 const lastPass = 50 * time.Second
 
 // moveVolumes stands in for volumemover, which needs sockets. It takes the same steps on the disk and sends the
-// same reports, but copies no data. A move may have only one volume.
+// same reports, but copies data only with a Storage. A move may have only one volume.
 func (a *agent) moveVolumes(ctx context.Context) {
 	key, err := peerconn.NewKey()
 	if err != nil {
@@ -63,7 +63,12 @@ func (a *agent) send(ctx context.Context, v *corev1.PersistentVolume, m *volumem
 func (a *agent) receive(_ context.Context, v *corev1.PersistentVolume, m *volumemove.Move, r *volumemove.Report) error {
 	free := a.diskSpace().Free
 	r.Bytes, r.Files, r.Step = free.Bytes, free.Files, volumemove.Listening
-	if !m.BlocksPods() || time.Since(m.Since) < lastPass {
+	r.Images = m.ImageSum()
+	storage, duration := a.on.storage.Load(), lastPass
+	if storage != nil {
+		duration = transferTime
+	}
+	if !m.BlocksPods() || time.Since(m.Since) < duration {
 		return nil
 	}
 	r.Step = volumemove.Verified
@@ -76,6 +81,11 @@ func (a *agent) receive(_ context.Context, v *corev1.PersistentVolume, m *volume
 	}
 	if err := os.Mkdir(path, 0o777); err != nil {
 		return err
+	}
+	if storage != nil {
+		if err := (*storage).Copy(volumemove.Place{Node: m.From, Volume: m.Volumes[0].Source}, path); err != nil {
+			return err
+		}
 	}
 	if err := a.volumes.MarkVerified(v); err != nil {
 		return err

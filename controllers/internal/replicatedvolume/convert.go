@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
@@ -100,7 +101,8 @@ func (p *pass) finishConversion(source, filled *corev1.PersistentVolume, claim *
 	delete(volume.Annotations, annotationSourceVersion)
 	volume.Spec.ClaimRef, volume.Spec.PersistentVolumeReclaimPolicy, volume.Status.Phase = volumeutil.ClaimRef(claim), source.Spec.PersistentVolumeReclaimPolicy, corev1.VolumeBound
 	delete(old.Annotations, replica.AnnotationConvert)
-	old.Spec.ClaimRef.UID, old.Spec.PersistentVolumeReclaimPolicy = resource.NewUID(p.Rand), corev1.PersistentVolumeReclaimRetain // the UID of no claim
+	to := volumemove.Place{Volume: volume.Name}
+	volumemove.Switch{To: to, Copied: true, Time: p.Timestamp().Time, ReleasedAs: resource.NewUID(p.Rand)}.Release(old)
 	if class := p.Class(source.Spec.StorageClassName); class != nil && class.Provisioner == replica.Provisioner {
 		volume.Spec.StorageClassName, old.Spec.PersistentVolumeReclaimPolicy = class.Name, corev1.PersistentVolumeReclaimDelete
 	}

@@ -35,6 +35,9 @@ func (p *pass) begin(v *corev1.PersistentVolume) *plan.Change {
 		Namespace: claim.Namespace,
 		Volumes:   []volumemove.Pair{{Claim: claim.Name, Source: v.Name, SourceUID: v.UID}},
 	}
+	if request.Adopt != "" {
+		return p.load(record).adopt(request.Adopt)
+	}
 	m, err := p.propose(*record, claim)
 	if err != nil {
 		return p.load(record).fail(err)

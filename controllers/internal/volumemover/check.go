@@ -4,17 +4,22 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/dustin/go-humanize"
 	appsv1 "k8s.io/api/apps/v1"
+	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/api/operation"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -86,6 +91,9 @@ func (m *move) checkPods(g *group) error {
 			return fmt.Errorf("pod %s has the scheduler %s, which would not wait for the move: "+
 				"scale its workload to 0 first", pod.Name, pod.Spec.SchedulerName)
 		}
+		if err := m.checkHostPath("pod "+pod.Name, pod); err != nil {
+			return err
+		}
 	}
 	for _, t := range g.templates {
 		if node := t.pod.Spec.NodeName; node != "" && node != m.To {
@@ -96,6 +104,9 @@ func (m *move) checkPods(g *group) error {
 		return m.checkFit(active)
 	}
 	for _, t := range g.templates {
+		if err := m.checkHostPath(t.name, t.pod); err != nil {
+			return err
+		}
 		pod := *t.pod
 		pod.Name = "of " + t.name
 		unclaimed := func(v corev1.Volume) bool { return m.lacksClaim(t.pod, &v) }
@@ -103,6 +114,38 @@ func (m *move) checkPods(g *group) error {
 		if err := m.checkFit([]*corev1.Pod{&pod}); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+func (m *move) isForReplacement() bool {
+	return strings.HasPrefix(m.Request, volumemove.ReplacementPrefix)
+}
+
+// checkHostPath fails if a pod would start without files that it has now.
+func (m *move) checkHostPath(name string, pod *corev1.Pod) error {
+	ties, err := resource.TiesOf(m.Decoder, m.View, pod)
+	if err != nil || ties.HostPath == "" || m.isForReplacement() {
+		return err
+	}
+	return fmt.Errorf("%s has the hostPath %s, whose data would stay on node %s: put that data into a claim. "+
+		"If node %s has what the pod needs there, give the pod or its template the annotation %s=true",
+		name, ties.HostPath, m.From, m.To, wire.AnnotationRebalance)
+}
+
+// checkOperation fails while a command stops or removes machines, because its plan knows nothing of the move.
+// A replacement is exempt, since it waits for moves.
+func (m *move) checkOperation() error {
+	lease := plan.Lookup[*coordinationv1.Lease](m.World, res.Leases, operation.Namespace, operation.LeaseName)
+	if lease == nil || lease.Spec.RenewTime == nil || lease.Spec.LeaseDurationSeconds == nil {
+		return nil
+	}
+	if m.Elapsed(lease.Spec.RenewTime.Time).Abs() > time.Duration(*lease.Spec.LeaseDurationSeconds)*time.Second {
+		return nil
+	}
+	switch name := lease.Annotations[operation.Annotation]; name {
+	case operation.Reboot, operation.Upgrade, operation.Remove:
+		return fmt.Errorf("`sheepctl cluster %s` is running", name)
 	}
 	return nil
 }
@@ -117,11 +160,27 @@ func (m *move) checkFit(pods []*corev1.Pod) error {
 	if len(pods) == 0 {
 		return nil
 	}
+	if m.isForReplacement() {
+		pods = withoutNodeSelection(pods)
+	}
 	unfit, why, err := scheduling.TryMove(m.World, m.To, m.sourceNames(), pods)
 	if unfit != nil {
 		return fmt.Errorf("pod %s could not run on node %s: %s", unfit.Name, m.To, why)
 	}
 	return err
+}
+
+// withoutNodeSelection is for a node's successor, which has its labels, and gets its place in all selectors.
+func withoutNodeSelection(pods []*corev1.Pod) (free []*corev1.Pod) {
+	for _, pod := range pods {
+		pod = pod.DeepCopy()
+		delete(pod.Spec.NodeSelector, corev1.LabelHostname)
+		if pod.Spec.Affinity != nil {
+			pod.Spec.Affinity.NodeAffinity = nil
+		}
+		free = append(free, pod)
+	}
+	return free
 }
 
 // checkBudgets says which disruption budget keeps the pods from stopping now. It fails if one would do so
@@ -178,6 +237,29 @@ func (m *move) awaitedMembers(stopping []*corev1.Pod) (waiting string, err error
 		}
 	}
 	return "", nil
+}
+
+// requireMembers makes the stop of some pods depend on the other members of their sets. A set without a budget has no
+// object that each evictor writes, and two moves of one pass see the same state.
+func (m *move) requireMembers(c *plan.Change, stopping []*corev1.Pod) {
+	objects, err := m.memberObjects(m.Namespace)
+	if err != nil {
+		c.Fail(err)
+		return
+	}
+	stops := func(member *members.Member) bool {
+		return slices.ContainsFunc(stopping, func(pod *corev1.Pod) bool { return pod.Name == member.Name })
+	}
+	for _, set := range members.Find(objects) {
+		if !slices.ContainsFunc(set.Members, stops) {
+			continue
+		}
+		for _, member := range set.Members {
+			if member.Ready() && !stops(member) {
+				c.IfExists(member.Pod)
+			}
+		}
+	}
 }
 
 func (m *move) memberObjects(namespace string) (members.Objects, error) {

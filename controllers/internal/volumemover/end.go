@@ -26,19 +26,32 @@ func (m *move) finish() *plan.Change {
 		m.setPhase(bound, corev1.VolumeBound)
 
 		original := m.recorded(source)
-		m.release(original)
+		m.leave(original, volumemove.Switch{To: volumemove.Place{Node: m.To, Volume: target.Name}, Copied: true})
 
-		moved := claim.DeepCopy()
-		moved.Spec.VolumeName = target.Name
-		if moved.Annotations[volumeutil.AnnotationSelectedNode] != "" {
-			moved.Annotations[volumeutil.AnnotationSelectedNode] = m.To
-		}
-		c.Update(target, bound).Update(source, original).Update(claim, moved)
+		c.Update(target, bound).Update(source, original).Update(claim, m.withVolume(claim, target.Name))
 		m.RecordEvent(c, claim, plan.Event{Source: eventSource, Reason: "Moved", Message: fmt.Sprintf(
 			"The data is now in volume %s on node %s. Volume %s on node %s is retained",
 			target.Name, m.To, source.Name, m.From)})
 	}
 	return c
+}
+
+// withVolume returns a copy of a claim that has a volume on the target node.
+func (m *move) withVolume(claim *corev1.PersistentVolumeClaim, volume string) *corev1.PersistentVolumeClaim {
+	moved := claim.DeepCopy()
+	moved.Spec.VolumeName = volume
+	if moved.Annotations[volumeutil.AnnotationSelectedNode] != "" {
+		moved.Annotations[volumeutil.AnnotationSelectedNode] = m.To
+	}
+	return moved
+}
+
+// leave releases a volume whose claim gets another one.
+func (m *move) leave(v *corev1.PersistentVolume, s volumemove.Switch) {
+	s.Time = m.Timestamp().Time
+	s.ReleasedAs = resource.NewUID(m.Rand)
+	s.Release(v)
+	m.setPhase(v, corev1.VolumeReleased)
 }
 
 // fail lets the pods start on the sources again. The targets were never used, so they are deleted.
@@ -47,6 +60,7 @@ func (m *move) fail(cause error) *plan.Change {
 		m.Abandoned = m.ID
 	}
 	m.Canceled = errors.Is(cause, errCanceled)
+	m.NoImage = m.receiver.NoImage
 	return m.failWith(cause, m.discard)
 }
 
@@ -117,5 +131,7 @@ func withoutMove(v *corev1.PersistentVolume) *corev1.PersistentVolume {
 	delete(v.Annotations, volumemove.AnnotationRequest)
 	delete(v.Annotations, volumemove.AnnotationMove)
 	delete(v.Annotations, volumemove.AnnotationReport)
+	delete(v.Annotations, volumemove.AnnotationSwitch)
+	delete(v.Annotations, volumemove.AnnotationLaterData)
 	return v
 }

@@ -1,6 +1,7 @@
 package volumemover
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -122,6 +124,8 @@ func (m *move) awaitPlan() *plan.Change {
 	m.Bytes = m.sender.Bytes
 	m.Files = m.sender.Files
 	m.SpareBytes = m.receiver.Bytes
+	m.Images = m.neededImages()
+	m.Warnings = m.warnings()
 	if err := m.checkSpace(); err != nil {
 		return m.fail(err)
 	}
@@ -142,10 +146,27 @@ func (m *move) awaitPlan() *plan.Change {
 	return c
 }
 
+// warnings say what makes the pause longer than usual.
+func (m *move) warnings() (all []string) {
+	if len(m.Pods) == 0 {
+		return nil
+	}
+	if m.sender.Rereads {
+		all = append(all, fmt.Sprintf("the pods are down while node %s reads all the data again, "+
+			"because its file system is not ext4, XFS or Btrfs", m.From))
+	}
+	if !m.targetHas(nodefeature.MoveImages) {
+		all = append(all, fmt.Sprintf("the pods are down until node %s has their images, "+
+			"because its agent is too old to get them ahead", m.To))
+	}
+	return all
+}
+
 // awaitCopy repeats the checks of the plan before it stops a pod. It waits for what may pass, because the pods
 // run meanwhile.
 func (m *move) awaitCopy() *plan.Change {
 	m.Waiting = ""
+	m.Images = m.neededImages()
 	if err := m.checkHealth(); err != nil {
 		m.Waiting = err.Error()
 		return m.save()
@@ -163,7 +184,7 @@ func (m *move) awaitCopy() *plan.Change {
 		}
 	}
 	g.pods = m.podsOf(m.claims) // the group may have come apart
-	if err = m.checkPods(g); err == nil {
+	if err = cmp.Or(m.checkPods(g), m.checkImages(), m.checkOperation()); err == nil {
 		m.Waiting, err = m.checkBudgets(g.placed())
 	}
 	if err != nil {
@@ -199,6 +220,7 @@ func (m *move) stop(g *group) *plan.Change {
 		m.RecordEvent(c, pod, plan.Event{Source: eventSource, Reason: "Evicted", Message: "Stopping the pod: " + why})
 	}
 	scheduling.SpendBudgets(m.World, c, g.placed())
+	m.requireMembers(c, g.placed())
 	return c
 }
 
