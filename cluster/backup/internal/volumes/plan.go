@@ -181,7 +181,10 @@ func (w *world) filling(c *claim) bool {
 
 // requested reports whether the schedule has changed since the claim's last attempt.
 func (w *world) requested(c *claim) bool {
-	return w.schedule.Revision > max(c.record.Attempted, c.created)
+	if c.record.Attempted > 0 { // the request outlasts a move, which gives the claim a new volume
+		return w.schedule.Revision > c.record.Attempted
+	}
+	return w.schedule.Revision > c.created
 }
 
 func (w *world) isDue(c *claim) bool {

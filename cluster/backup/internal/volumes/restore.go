@@ -20,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -235,6 +236,10 @@ func (w *world) beginRestore(c *change, src *source, pvc *corev1.PersistentVolum
 	if err != nil {
 		return nil, err
 	}
+	if move := volumemove.Of(old); move.InFlight() {
+		return nil, refusef("claim %s/%s is being moved to node %s: wait for that, "+
+			"or run `sheepctl volume move %[1]s/%[2]s --cancel`", pvc.Namespace, pvc.Name, move.To)
+	}
 	node, err := w.chooseNode(src, old)
 	if err != nil {
 		return nil, err
@@ -246,7 +251,7 @@ func (w *world) beginRestore(c *change, src *source, pvc *corev1.PersistentVolum
 	c.saveObject(w.view, volumeResource, volume)
 	t := w.newFill(src, node, volume.Name)
 	if exists {
-		t.Retained = w.release(c, old, pvc)
+		t.Retained = w.release(c, old, pvc, volumemove.Place{Node: node, Volume: volume.Name})
 		pvc = pvc.DeepCopy()
 		pvc.Spec.VolumeName, pvc.Status = volume.Name, corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimPending}
 		pvc.Annotations = volumebackup.WithoutBinding(pvc.Annotations)
@@ -300,7 +305,9 @@ func (w *world) newVolume(src *source, pvc *corev1.PersistentVolumeClaim, old *c
 
 // release takes its volume from a claim, and returns the volume's name if it is kept. Data is never
 // removed: only a volume whose node is gone, or whose restore is not complete, is deleted.
-func (w *world) release(c *change, old *corev1.PersistentVolume, pvc *corev1.PersistentVolumeClaim) (retained string) {
+func (w *world) release(
+	c *change, old *corev1.PersistentVolume, pvc *corev1.PersistentVolumeClaim, next volumemove.Place,
+) (retained string) {
 	if old == nil || old.Spec.ClaimRef == nil || old.Spec.ClaimRef.Namespace != pvc.Namespace {
 		return ""
 	}
@@ -314,11 +321,16 @@ func (w *world) release(c *change, old *corev1.PersistentVolume, pvc *corev1.Per
 		c.remove(w.view.Get(fsm.Key{Resource: volumeResource, Name: old.Name}))
 		return ""
 	default:
-		ref.UID = uuid.NewUUID() // that of no claim, so the volume is Released, and no other claim gets it
-		old.Spec.PersistentVolumeReclaimPolicy, retained = corev1.PersistentVolumeReclaimRetain, old.Name
+		volumemove.Switch{To: next, Time: w.now, ReleasedAs: uuid.NewUUID()}.Release(old)
+		retained = old.Name
 	}
 	c.saveObject(w.view, volumeResource, old)
 	return retained
+}
+
+func awaitsData(v *corev1.PersistentVolume) bool {
+	isMissing := handover.VolumeStateOf(v.Annotations) == handover.VolumeMissing
+	return isMissing || v.Annotations[volumemove.AnnotationLaterData] != ""
 }
 
 // finishRestore offers the filled volume to its claim.
@@ -331,11 +343,12 @@ func (w *world) finishRestore(c *change, t *task) error {
 		volume = volume.DeepCopy()
 		volume.Spec.ClaimRef.Name = t.Volumes[0].Claim
 		c.saveObject(w.view, volumeResource, volume)
-	} else if handover.VolumeStateOf(volume.Annotations) == handover.VolumeMissing {
+	} else if awaitsData(volume) {
 		// The agent's next report may be seconds away, and until then findings would advise another restore.
 		volume = volume.DeepCopy()
 		volume.Annotations[handover.AnnotationVolumeState] = string(handover.VolumeUnchecked)
 		delete(volume.Annotations, handover.AnnotationVolumeProblem)
+		delete(volume.Annotations, volumemove.AnnotationLaterData)
 		c.saveObject(w.view, volumeResource, volume)
 	}
 	t.ID, t.Password, t.Done, t.Time, t.failure = "", "", true, w.now.UTC(), failure{}
