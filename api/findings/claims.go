@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
 const claimCheck, claimResource = "claim", "persistentvolumeclaims"
@@ -73,6 +74,9 @@ func claimData(v *view, c topic, claim *corev1.PersistentVolumeClaim) {
 	}
 	// The agent writes this for people, and the remedy refers to it.
 	message := "node " + resource.NodeOfVolume(blocked) + ": " + blocked.Annotations[handover.AnnotationVolumeProblem]
+	if later := blocked.Annotations[volumemove.AnnotationLaterData]; later != "" { // a restore has seen all nodes
+		message, remedy = later, "choose as the message says"
+	}
 	f := c.add(Failed, message, remedy)
 	f.Effect = "no pod can start on it, and it is not backed up"
 }

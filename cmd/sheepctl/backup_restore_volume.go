@@ -24,6 +24,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nsrestore"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
@@ -68,6 +69,9 @@ func newBackupRestoreVolume(c *clients, streams genericiooptions.IOStreams) *cob
 					return fmt.Errorf("%w, and for the newest --at %.8s", err, chosen.Snapshot)
 				}
 				fmt.Fprintln(streams.ErrOut, "Warning:", err)
+			}
+			if at == "" && !req.Replace && cmp.Or(req.Into, req.Claim) == req.Claim {
+				c.warnOfRetained(cmd.Context(), streams.ErrOut, chosen)
 			}
 			req.Snapshot = chosen.Snapshot
 			return c.restoreVolume(cmd.Context(), streams, req, chosen.Dump)
@@ -199,6 +203,17 @@ func (c *clients) restoreVolume(ctx context.Context, streams genericiooptions.IO
 	}
 	_, err = fmt.Fprintf(streams.Out, "Claim %s/%s has the data of %s/%s from %s.\n", req.Namespace, r.Into, req.Namespace, req.Claim, r.Backup.Time.Format(time.RFC3339))
 	return err
+}
+
+// warnOfRetained names the volumes that have newer data than a backup.
+func (c *clients) warnOfRetained(ctx context.Context, w io.Writer, b volumebackup.Backup) {
+	var list corev1.PersistentVolumeList
+	if err := c.call(ctx, http.MethodGet, "/api/v1/persistentvolumes", nil, &list); err != nil {
+		fmt.Fprintln(w, "Warning: cannot tell whether a retained volume has newer data:", err)
+	}
+	for _, name := range claimdata.RetainedSince(b, list.Items) {
+		fmt.Fprintf(w, "Warning: the retained volume %s may have newer data than the backup, and keeps it.\n", name)
+	}
 }
 
 // warnOfMember says what it means to restore one member of a set beside others that run.

@@ -46,11 +46,16 @@ func (b *reboot) awaitMembers(ctx context.Context, t *rebootTarget) error {
 	if !t.planned.drains() {
 		return nil
 	}
-	return b.await(ctx, b.Timeout, 1, func() error {
-		weakened, err := b.weakenedWithout(ctx, t.agent.name())
+	return b.awaitMajorities(ctx, t.agent.name(), t.label, t.planned.weakened)
+}
+
+// awaitMajorities waits until a node's absence weakens no other sets than the planned ones.
+func (r *run) awaitMajorities(ctx context.Context, node, label string, planned []weakenedSet) error {
+	return r.await(ctx, r.Timeout, 1, func() error {
+		weakened, err := r.weakenedWithout(ctx, node)
 		for _, w := range weakened {
-			if !w.isCoveredBy(t.planned.weakened) {
-				return fmt.Errorf("%s without %s", w, t.label)
+			if !w.isCoveredBy(planned) {
+				return fmt.Errorf("%s without %s", w, label)
 			}
 		}
 		return err

@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
+	volumeclient "github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
 // RemoveOptions add to Options, for Remove and Replace.
@@ -31,7 +32,8 @@ type removal struct {
 	*run
 	RemoveOptions
 	departure
-	found *host // where SSH leads for it, unless that is another member
+	weakened []weakenedSet // as the plan has said
+	found    *host         // where SSH leads for it, unless that is another member
 }
 
 // departure is what is known of a machine that is to leave.
@@ -83,10 +85,19 @@ func (m *removal) plan(ctx context.Context, added int) error {
 	if err != nil {
 		return err
 	}
+	if err := volumeclient.CheckDeparture(m.Node, m.replacing, volumes); err != nil && m.drains {
+		return err
+	}
 	drain, err := m.drainOf(ctx, m.Node)
 	m.show(planNodeRemoval(m.departure, volumes, drain))
 	if err != nil || !m.drains {
 		return err
+	}
+	if m.weakened, err = m.weakenedWithout(ctx, m.Node); err != nil {
+		return err
+	}
+	for _, w := range m.weakened {
+		m.cost("%s without %s", w, m.Node)
 	}
 	e := m.entrancesOf(ctx, m.node)
 	m.show(planEntrances(m.Node, e))
@@ -153,6 +164,9 @@ func (m *removal) agentResponds(ctx context.Context) bool {
 func (m *removal) drain(ctx context.Context) error {
 	if m.host == nil || !m.drains {
 		return nil
+	}
+	if err := m.awaitMajorities(ctx, m.Node, m.Node, m.weakened); err != nil {
+		return err
 	}
 	m.say("draining node %s", m.Node)
 	errCordon := m.cordon(ctx, m.Node, "sheepctl", true)

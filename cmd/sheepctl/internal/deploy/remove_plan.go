@@ -121,7 +121,7 @@ func planNodeRemoval(d departure, volumes []corev1.PersistentVolume, drain findi
 func claimsOn(node string, volumes []corev1.PersistentVolume) (names []string) {
 	for _, v := range volumes {
 		switch ref := v.Spec.ClaimRef; {
-		case !pinnedTo(node, v), volumemove.IsOriginal(&v), volumemove.IsIncoming(&v): // no claim needs those
+		case !pinnedTo(node, v), isOriginal(&v), volumemove.IsIncoming(&v): // no claim needs those
 		case ref != nil:
 			names = append(names, ref.Namespace+"/"+ref.Name)
 		default:

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
@@ -38,37 +41,90 @@ func (p *replacement) ownVolumes(ctx context.Context) ([]localVolume, error) {
 	return slices.DeleteFunc(all, elsewhere), err
 }
 
+// volumeClient runs `sheepctl volume` through the first server.
+func (r *run) volumeClient(progress io.Writer) (*volumes.Client, error) {
+	config := &rest.Config{Host: "https://" + anyServer, UserAgent: "sheepctl"}
+	api, err := coreclient.NewForConfigAndClient(config, &http.Client{Transport: r.first().host.transport})
+	return &volumes.Client{API: api, Out: progress, Progress: progress, Timeout: r.Timeout}, err
+}
+
 // moveBetweenNodes runs `volume move` for each claim. One whose move fails stays for the copy through this machine.
 func (p *replacement) moveBetweenNodes(ctx context.Context) error {
-	own, err := p.ownVolumes(ctx)
-	if err != nil {
+	own, errVolumes := p.ownVolumes(ctx)
+	pods, errPods := p.pods(ctx)
+	if err := errors.Join(errVolumes, errPods); err != nil {
 		return err
 	}
-	config := &rest.Config{Host: "https://" + anyServer, UserAgent: "sheepctl"}
-	api, err := coreclient.NewForConfigAndClient(config, &http.Client{Transport: p.first().host.transport})
-	if err != nil {
-		return err
-	}
-	client := &volumes.Client{API: api, Out: io.Discard}
 	for _, v := range slices.DeleteFunc(own, func(v localVolume) bool { return !p.nodesCanMove(v) }) {
-		if err := p.lease.check(); err != nil {
+		if err := p.moveOne(ctx, v, usersOf(v, pods)); err != nil {
 			return err
 		}
-		client.Progress = lineSayer{p.run, v.String()}
-		err := client.Move(ctx, v.claim, v.heir.name(), false) // it may have moved with another claim of its pod
-		if failure, ended := errors.AsType[*volumes.MoveError](err); ended && !failure.Move.Canceled {
-			p.say("warning: the nodes cannot move %s, so it is copied through this machine: %s", v, failure.Move.Error)
-			continue
-		}
-		if err != nil {
-			return fmt.Errorf("move %s: %w", v, err)
-		}
-		if err := forgetOriginal(ctx, api.PersistentVolumes(), v.Name); err != nil {
-			return fmt.Errorf("%s has moved, but its old PersistentVolume stays: %w", v, err)
-		}
-		p.sayMoved(v)
 	}
 	return nil
+}
+
+func (p *replacement) moveOne(ctx context.Context, v localVolume, users []corev1.Pod) error {
+	client, err := p.volumeClient(lineSayer{p.run, v.String()})
+	if err := cmp.Or(err, p.lease.check()); err != nil {
+		return err
+	}
+	err = client.MoveToSuccessor(ctx, v.claim, v.heir.name()) // it may have moved with another claim of its pod
+	failure, failed := errors.AsType[*volumes.MoveError](err)
+	if err != nil && (!failed || failure.Move.Canceled || failure.Move.NoImage) { // no other copy would help
+		return fmt.Errorf("move %s: %w", v, err)
+	}
+	if failed {
+		p.say("warning: the nodes cannot move %s, so it is copied through this machine: %s", v, failure.Move.Error)
+		return nil
+	}
+	uses := func(w *succession.Workload) bool { return slices.ContainsFunc(users, w.Owns) }
+	if err := p.x.repinSome(ctx, p.x.successors(), uses); err != nil {
+		return err
+	}
+	if err := forgetOriginal(ctx, client.API.PersistentVolumes(), v.Name); err != nil {
+		return fmt.Errorf("%s has moved, but its old PersistentVolume stays: %w", v, err)
+	}
+	p.sayMoved(v)
+	return nil
+}
+
+// repinUnmoved leaves out the workloads whose volumes the nodes will move. A new template would stop their pods for
+// the whole copy.
+func (p *replacement) repinUnmoved(ctx context.Context) error {
+	own, errVolumes := p.ownVolumes(ctx)
+	pods, errPods := p.pods(ctx)
+	if err := errors.Join(errVolumes, errPods); err != nil {
+		return err
+	}
+	var moving []corev1.Pod
+	for _, v := range own {
+		if p.node != nil && p.nodesCanMove(v) {
+			moving = append(moving, usersOf(v, pods)...)
+		}
+	}
+	return p.x.repinSome(ctx, p.x.successors(), func(w *succession.Workload) bool {
+		return !slices.ContainsFunc(moving, w.Owns)
+	})
+}
+
+// planLongPauses names the pinned workloads whose pods cannot run during the copy. A move refuses a nodeName. And a
+// StatefulSet has one template, so the switch of its first member restarts the others.
+func planLongPauses(
+	workloads []succession.Workload, pods []corev1.Pod, node string, successors map[string]string,
+) (p plan) {
+	names := collect(workloads, func(w succession.Workload) (string, bool) {
+		claimLists := map[string]bool{}
+		for _, pod := range pods {
+			if own := wire.PersistentClaims(&pod); w.Owns(pod) && pod.Spec.NodeName == node && len(own) > 0 {
+				claimLists[strings.Join(own, " ")] = true
+			}
+		}
+		hasNodeName := w.Spec.Template.Spec.NodeName != "" && len(claimLists) > 0
+		return w.Name(), w.Repin(successors) != nil && (hasNodeName || len(claimLists) > 1)
+	})
+	about(names, p.cost, "these workloads have a nodeName, or pin several members to %[2]s, so pods are down while "+
+		"their local volumes are copied: %[1]s. To avoid that, let them select a label that the new node inherits", node)
+	return p
 }
 
 // forgetOriginal deletes the PersistentVolume of an original, but only while that leaves its data on the old machine.
@@ -90,13 +146,15 @@ func (p *replacement) sayMoved(v localVolume) {
 		v, v.heir.name(), p.host.label, p.source().volumeDir(), v.Name)
 }
 
-// lineSayer prints each write as a line of the command's progress.
+// lineSayer prints each line as one of the command's progress.
 type lineSayer struct {
 	run     *run
 	subject string
 }
 
-func (l lineSayer) Write(line []byte) (int, error) {
-	l.run.say("%s: %s", l.subject, strings.TrimSpace(string(line)))
-	return len(line), nil
+func (l lineSayer) Write(text []byte) (int, error) {
+	for line := range strings.Lines(string(text)) {
+		l.run.say("%s: %s", l.subject, strings.TrimSpace(line))
+	}
+	return len(text), nil
 }

@@ -78,6 +78,9 @@ func (p *replacement) announceNode(ctx context.Context) error {
 	p.Role = new(succession.RoleOf(p.node, drivers))
 	p.show(planRole(p.Node, p.x.heirs[p.Node], *p.Role))
 	p.show(planPins(workloads, p.x.heirs))
+	if p.drains {
+		p.show(planLongPauses(workloads, pods, p.Node, p.x.successors()))
+	}
 	p.before = podsToAwait(p.node, pods, volumes)
 	return nil
 }
@@ -137,6 +140,7 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 	}
 	if len(moving) > 0 {
 		p.cost("the pods of these volumes restart on %s, after %s was copied there while they run: %s. "+
+			"From another file system than ext4, XFS or Btrfs, the restart waits until all data is read again. "+
 			"If a move fails, they are down while their data is copied through this machine",
 			p.next.label, humanize.IBytes(uint64(movingBytes)), some(moving))
 	}
@@ -164,6 +168,16 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 		return err
 	}
 	backups, unknown := p.x.catalog(ctx)
+	if err := p.x.findLater(ctx, unreadable, backups); err != nil {
+		return err
+	}
+	waits := func(v localVolume) bool { return p.x.later[v.claim] != "" && !present[v.Name] }
+	for _, v := range unreadable {
+		if waits(v) {
+			p.cost("the pods of %s will wait for your choice, because %s", v, p.x.later[v.claim])
+		}
+	}
+	unreadable = slices.DeleteFunc(unreadable, waits)
 	p.show(p.x.members.plan(claimsOfVolumes(unreadable), backups))
 	p.show(planFills(p.x.members.withoutUndecided(unreadable, backups), present, backups, unknown, time.Now()))
 	return nil
@@ -177,7 +191,7 @@ func (p *replacement) giveRole(ctx context.Context) error {
 	if err := p.x.giveRole(ctx, p.Node, *p.Role); err != nil {
 		return err
 	}
-	return steps(ctx, p.copyImages, p.x.repin)
+	return steps(ctx, p.copyImages, p.repinUnmoved)
 }
 
 // copyVolumes lets the nodes move what they can. For the rest it stops the agent and all its pods, so that nothing
@@ -189,6 +203,11 @@ func (p *replacement) copyVolumes(ctx context.Context) error {
 	}
 	if err := steps(ctx, p.moveBetweenNodes, p.drain); err != nil {
 		return err
+	}
+	if !p.inPlace { // for the volumes whose moves have failed
+		if err := p.x.repin(ctx); err != nil {
+			return err
+		}
 	}
 	p.drains = false
 	volumes, err := p.ownVolumes(ctx) // no more are made on a cordoned node

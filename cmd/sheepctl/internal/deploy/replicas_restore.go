@@ -91,11 +91,7 @@ func (t *restore) fillReplicas(ctx context.Context) error {
 }
 
 func (t *restore) fillFromCatalog(ctx context.Context, volumes []lostVolume) error {
-	var backups []volumebackup.Backup
-	unlisted := t.await(ctx, min(t.Timeout, 15*time.Second), 1, func() (err error) {
-		backups, err = t.x.catalog(ctx)
-		return err
-	})
+	backups, unlisted := t.x.awaitCatalog(ctx)
 	for _, v := range volumes {
 		t.x.absent[v.String()] = true
 		b, saved := volumebackup.NewestOf(backups, &v.claim.ObjectMeta)

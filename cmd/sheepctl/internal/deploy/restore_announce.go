@@ -27,8 +27,12 @@ func (t *restore) announce(ctx context.Context) error {
 // announceData covers volumes and imported images.
 func (t *restore) announceData(ctx context.Context) error {
 	deleted, err := t.deletedVolumes(ctx)
-	if err != nil || len(t.x.heirs)+len(deleted) == 0 {
+	if err := errors.Join(err, t.readDisks(ctx)); err != nil {
 		return err
+	}
+	changed := slices.DeleteFunc(localClaims(t.saved.Volumes, t.saved.Claims), t.x.disks.isUnchanged)
+	if len(t.x.heirs)+len(deleted)+len(changed) == 0 {
+		return nil
 	}
 	t.show(planForeignVolumes(t.saved.Volumes, t.x.heirs, t.Confirm))
 	h := t.first().host
@@ -47,6 +51,9 @@ func (t *restore) announceData(ctx context.Context) error {
 		t.announceUnsavedImages()
 	}
 	t.show(planLaterClaims(t.saved.Claims, backups, t.backup.Header.Created))
+	later, decided := t.x.disks.plan(backups)
+	t.show(later)
+	volumes = slices.DeleteFunc(volumes, func(v localVolume) bool { return slices.Contains(decided, v.Name) })
 	present, errPresent := arrived(ctx, volumes)
 	replicas, errReplicas := t.lostVolumes(ctx)
 	if err := errors.Join(errPresent, errReplicas); err != nil {

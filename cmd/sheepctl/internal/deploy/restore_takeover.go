@@ -66,6 +66,9 @@ func (t *restore) takeOver(ctx context.Context) error {
 	if err := t.allowVIPs(ctx, epoch); err != nil {
 		return err
 	}
+	if err := t.followSwitches(ctx); err != nil {
+		return err
+	}
 	if err := t.x.moveVolumes(ctx, hasHeir); err != nil {
 		return err
 	}

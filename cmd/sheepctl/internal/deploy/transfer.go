@@ -4,7 +4,12 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
@@ -36,6 +41,9 @@ type transfer struct {
 	absent   map[string]bool                // the claims that had no directory
 	unfilled map[string]bool                // the claims that will not get their data
 
+	disks *disks            // nil unless the cluster is being restored
+	later map[string]string // the advice for each claim that may have newer data than its backup
+
 	members   memberData
 	undecided map[string]*members.Set // the sets of the claims for which the operator must choose
 	filled    []volumebackup.Backup   // those that this run has asked for
@@ -47,7 +55,8 @@ type transfer struct {
 func newTransfer(r *run) *transfer {
 	return &transfer{run: r, heirs: map[string]*service{}, failures: map[string]int{}, refused: map[string]error{}, unfilled: map[string]bool{},
 		keepers: map[string]*service{}, absent: map[string]bool{}, backups: map[string]volumebackup.Backup{},
-		members: memberData{lost: map[string]bool{}}, undecided: map[string]*members.Set{}}
+		members: memberData{lost: map[string]bool{}}, undecided: map[string]*members.Set{},
+		later: map[string]string{}}
 }
 
 // successors has the new name of each old node.
@@ -104,13 +113,19 @@ func (x *transfer) workloads(ctx context.Context) (all []succession.Workload, er
 
 // repin changes the pod templates that name an old node.
 func (x *transfer) repin(ctx context.Context) error {
+	return x.repinSome(ctx, x.successors(), func(*succession.Workload) bool { return true })
+}
+
+func (x *transfer) repinSome(
+	ctx context.Context, successors map[string]string, which func(*succession.Workload) bool,
+) error {
 	workloads, err := x.workloads(ctx)
 	if err != nil {
 		return err
 	}
 	for _, w := range workloads {
-		patch := w.Repin(x.successors())
-		if patch == nil {
+		patch := w.Repin(successors)
+		if patch == nil || !which(&w) {
 			continue
 		}
 		path := fmt.Sprintf("/apis/%s/namespaces/%s/%ss/%s", succession.Kinds[w.Kind], w.Metadata.Namespace, w.Kind, w.Metadata.Name)
@@ -119,6 +134,26 @@ func (x *transfer) repin(ctx context.Context) error {
 			continue
 		}
 		x.say("%s now names the new node", w.Name())
+		if err := x.dropWaitingPods(ctx, &w, successors); err != nil {
+			return err
+		}
 	}
 	return ctx.Err()
+}
+
+// dropWaitingPods deletes a workload's pods that wait for an old node. A StatefulSet would not replace them.
+func (x *transfer) dropWaitingPods(ctx context.Context, w *succession.Workload, successors map[string]string) error {
+	path := podsIn(w.Metadata.Namespace)
+	pods, err := listOf[corev1.Pod](ctx, x.first(), path)
+	for _, pod := range pods {
+		if pod.Spec.NodeName != "" || !w.Owns(pod) || !succession.NamesOldNode(&pod.Spec, successors) {
+			continue
+		}
+		options := metav1.NewPreconditionDeleteOptions(string(pod.UID))
+		err := x.first().call(ctx, http.MethodDelete, path+"/"+pod.Name, options, nil)
+		if unlessAbsent(err) != nil && !apierrors.IsConflict(err) {
+			return err
+		}
+	}
+	return err
 }

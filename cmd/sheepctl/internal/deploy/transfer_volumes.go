@@ -18,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
@@ -51,6 +52,11 @@ func (v localVolume) String() string {
 
 func (s *service) volumeDir() string { return s.dataDir() + "/local-volumes" }
 
+// isOriginal includes the original of a move that a restore has repeated. Its node refuses it, or has erased it.
+func isOriginal(v *corev1.PersistentVolume) bool {
+	return volumemove.IsOriginal(v) || volumemove.SwitchOf(v) != nil && handover.VolumeStateOf(v.Annotations).Blocks()
+}
+
 // pickVolumes leaves out ephemeral volumes, which end with their pods, and the originals of finished moves.
 func (x *transfer) pickVolumes(volumes []corev1.PersistentVolume, claims []corev1.PersistentVolumeClaim) (picked []localVolume) {
 	for i := range volumes {
@@ -62,7 +68,7 @@ func (x *transfer) pickVolumes(volumes []corev1.PersistentVolume, claims []corev
 		if v.heir == nil {
 			v.heir, v.stays = x.keepers[v.old]
 		}
-		wanted := resource.IsLocalData(v.PersistentVolume) && !volumemove.IsOriginal(v.PersistentVolume)
+		wanted := resource.IsLocalData(v.PersistentVolume) && !isOriginal(v.PersistentVolume)
 		if (v.heir == nil && !v.stays) || !wanted {
 			continue
 		}
@@ -122,6 +128,15 @@ func (x *transfer) catalog(ctx context.Context) (backups []volumebackup.Backup, 
 	return backups, unlessAbsent(err)
 }
 
+// awaitCatalog gives the servers a moment to reach the target.
+func (x *transfer) awaitCatalog(ctx context.Context) (backups []volumebackup.Backup, err error) {
+	err = x.await(ctx, min(x.Timeout, 15*time.Second), 1, func() (err error) {
+		backups, err = x.catalog(ctx)
+		return err
+	})
+	return backups, err
+}
+
 // move pins a volume to a node. With a query it can be a dry run.
 func (x *transfer) move(ctx context.Context, v localVolume, node, query string) error {
 	return x.first().patch(ctx, volumesPath+"/"+v.Name+query, map[string]any{
@@ -167,13 +182,9 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 	if err != nil || len(volumes) == 0 {
 		return err
 	}
-	var backups []volumebackup.Backup
-	unlisted := x.await(ctx, min(x.Timeout, 15*time.Second), 1, func() (err error) {
-		backups, err = x.catalog(ctx)
-		return err
-	})
+	backups, unlisted := x.awaitCatalog(ctx)
 	fills, err := x.fills(ctx)
-	if err := errors.Join(err, x.readMembers(ctx, all, present)); err != nil {
+	if err := errors.Join(err, x.readMembers(ctx, all, present), x.findLater(ctx, volumes, backups)); err != nil {
 		return err
 	}
 	for _, v := range volumes {
@@ -183,8 +194,9 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 		}
 		x.absent[v.claim] = true
 		x.failures[v.Name] = fills[v.Name].Failures
-		isBeingFilled := fills[v.Name].Volume != "" && !fills[v.Name].Done
+		isBeingFilled := isFilling(fills[v.Name])
 		switch set := x.members.undecided(&v.owner, backups); {
+		case x.later[v.claim] != "" && !isBeingFilled: // checkVolumes reports it
 		case unlisted != nil:
 			x.refused[v.Name] = fmt.Errorf("its backups cannot be listed: %w", unlisted)
 		case set != nil && isBeingFilled: // the operator may have chosen another backup than the newest
@@ -201,6 +213,32 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 	}
 	return ctx.Err()
 }
+
+// findLater notes the lost volumes of which another node has an original that is newer than the backup.
+func (x *transfer) findLater(ctx context.Context, lacking []localVolume, backups []volumebackup.Backup) error {
+	all, errVolumes := listOf[corev1.PersistentVolume](ctx, x.first(), volumesPath)
+	nodes, errNodes := x.nodes(ctx)
+	if err := errors.Join(errVolumes, errNodes); err != nil {
+		return err
+	}
+	e := claimdata.Evidence{Backups: backups}
+	for i := range all {
+		d := claimdata.DirectoryOf(&all[i])
+		stays := slices.ContainsFunc(nodes, func(n corev1.Node) bool { return n.Name == d.Node && x.heirs[n.Name] == nil })
+		if d.Left != nil && stays && (x.disks == nil || !x.disks.lacks(d.Place)) {
+			e.Directories = append(e.Directories, d)
+		}
+	}
+	for _, v := range lacking {
+		l := e.Locate(claimdata.Claim{Object: &v.owner, Place: claimdata.PlaceOf(v.PersistentVolume)})
+		if v.claim != "" && x.later[v.claim] == "" && len(l.Candidates) > 0 {
+			x.later[v.claim] = l.Advice(v.claim, v.Name)
+		}
+	}
+	return nil
+}
+
+func isFilling(r volumebackup.Restore) bool { return r.Volume != "" && !r.Done }
 
 // fills are by the name of the volume.
 func (x *transfer) fills(ctx context.Context) (map[string]volumebackup.Restore, error) {
@@ -228,6 +266,12 @@ func (x *transfer) checkVolumes(ctx context.Context) (results []result, err erro
 	}
 	for _, v := range volumes {
 		r := x.judgeVolume(v, present[v.Name], fills[v.Name])
+		if advice := x.later[v.claim]; advice != "" && r.verdict != proved && !isFilling(fills[v.Name]) {
+			r = newResult(r.subject, lost, "waits for your choice, because %s", advice)
+			if err := x.first().annotate(ctx, volumesPath+"/"+v.Name, volumemove.AnnotationLaterData, advice); err != nil {
+				return nil, err
+			}
+		}
 		x.unfilled[v.claim] = r.verdict != proved
 		results = append(results, r)
 	}

@@ -60,11 +60,15 @@ func (p *planner) planClaim(s *step) {
 	if s.present == nil {
 		s.action = create
 	}
-	switch decide(facts) {
+	decided := decide(facts)
+	if p.planChoice(s, decided) {
+		return
+	}
+	switch decided {
 	case fillNew:
 		p.planFill(s, b)
 		if facts.volume == retained {
-			s.note += "; its later data stays in the retained volume " + volumeOf(s.object)
+			s.note += "; its later data stays in the retained volume " + p.retainedName(s.object)
 		}
 	case fillInPlace:
 		p.planFill(s, b)
@@ -82,7 +86,7 @@ func (p *planner) planClaim(s *step) {
 		s.data = &claimData{volume: text(s.present, "spec", "volumeName")}
 		s.note = "it is getting " + describe(b)
 	case rebind:
-		s.data = &claimData{volume: volumeOf(s.object), retained: p.retainedVolume(s.object)}
+		s.data = &claimData{volume: p.retainedName(s.object), retained: p.retainedVolume(s.object)}
 		s.note = "with the present data of its volume " + s.data.volume + ", which was retained"
 	case keepData:
 		p.planKeep(s, b, facts)
@@ -260,24 +264,6 @@ func acceptAdvice(s *step, b volumebackup.Backup) string {
 
 func (p *planner) savedVolume(claim *object) *corev1.PersistentVolume {
 	return p.saved.volumes[volumeOf(claim)]
-}
-
-// retainedVolume returns the claim's old volume if that still has its data and no other claim, or nil.
-func (p *planner) retainedVolume(claim *object) *corev1.PersistentVolume {
-	v := p.now.volumes[volumeOf(claim)]
-	if v == nil || v.DeletionTimestamp != nil || handover.VolumeStateOf(v.Annotations).Blocks() {
-		return nil
-	}
-	if resource.IsLocalData(v) && p.now.nodes[resource.NodeOfVolume(v)] == nil {
-		return nil
-	}
-	ref := v.Spec.ClaimRef
-	free := ref == nil || (ref.UID == "" && ref.Namespace == claim.GetNamespace() && ref.Name == claim.GetName())
-	kept := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain || v.Status.Phase == corev1.VolumeFailed
-	if free || (kept && ref.UID == claim.GetUID()) {
-		return v
-	}
-	return nil
 }
 
 // placeholderFor returns an empty local volume for a claim whose data is lost, so that its pods wait.

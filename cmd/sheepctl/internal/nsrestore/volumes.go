@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	volumeclient "github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
@@ -95,6 +96,12 @@ func (r *Restore) writeClaim(ctx context.Context, s *step) error {
 		if err := unstructured.SetNestedField(manifest.Object, d.volume, "spec", "volumeName"); err != nil {
 			return err
 		}
+		if replica.Is(d.retained) { // a conversion since the backup has changed the class
+			class := d.retained.Spec.StorageClassName
+			if err := unstructured.SetNestedField(manifest.Object, class, "spec", "storageClassName"); err != nil {
+				return err
+			}
+		}
 		if err := r.write(ctx, s, manifest); err != nil {
 			return err
 		}
@@ -106,12 +113,22 @@ func (r *Restore) writeClaim(ctx context.Context, s *step) error {
 			return err
 		}
 	case d.retained != nil && d.retained.Spec.ClaimRef != nil && d.retained.Spec.ClaimRef.UID != "":
-		patch := fmt.Appendf(nil,
-			`[{"op":"test","path":"/spec/claimRef/uid","value":%q},{"op":"remove","path":"/spec/claimRef/uid"}]`, s.GetUID())
-		_, err := r.Core.PersistentVolumes().Patch(ctx, d.volume, types.JSONPatchType, patch, metav1.PatchOptions{})
-		return err
+		return r.freeVolume(ctx, d.retained, origin)
 	}
 	return nil
+}
+
+// freeVolume lets the new claim have a retained volume. The annotation finds it for another restore of that backup.
+func (r *Restore) freeVolume(ctx context.Context, v *corev1.PersistentVolume, origin string) error {
+	volumes := r.Core.PersistentVolumes()
+	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, volumebackup.AnnotationRestoredFrom, origin)
+	if _, err := volumes.Patch(ctx, v.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		return err
+	}
+	const free = `[{"op":"test","path":"/spec/claimRef/uid","value":%q},{"op":"remove","path":"/spec/claimRef/uid"}]`
+	patch = fmt.Appendf(nil, free, v.Spec.ClaimRef.UID)
+	_, err := volumes.Patch(ctx, v.Name, types.JSONPatchType, patch, metav1.PatchOptions{})
+	return err
 }
 
 // awaitVolumes precedes the workloads, whose rollouts have deadlines. A claim that fails gets a problem.

@@ -53,6 +53,14 @@ func (w *Workload) Repin(successors map[string]string) map[string]any {
 	return patch
 }
 
+// Owns reports whether a pod is one of the workload's that are not meant to end.
+func (w *Workload) Owns(pod corev1.Pod) bool { return workloadOf(&pod) == w.Name() }
+
+// NamesOldNode reports whether a pod names a node that has a successor.
+func NamesOldNode(spec *corev1.PodSpec, successors map[string]string) bool {
+	return len(repin(spec.DeepCopy(), successors)) > 0
+}
+
 // repin changes the spec, and returns the fields that it has changed.
 func repin(spec *corev1.PodSpec, successors map[string]string) map[string]any {
 	changed := map[string]any{}

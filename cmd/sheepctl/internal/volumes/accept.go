@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
 // Accept lets pods use a local volume as it is on its node, or an empty one if its directory is missing.
@@ -40,6 +41,7 @@ func (c *Client) Accept(ctx context.Context, name string, yes bool, fills []volu
 		delete(volume.Annotations, handover.AnnotationVolumeState)
 		delete(volume.Annotations, handover.MovedFrom)
 	}
+	delete(volume.Annotations, volumemove.AnnotationLaterData)
 	if _, err := c.API.PersistentVolumes().Update(ctx, volume, metav1.UpdateOptions{}); err != nil {
 		return err
 	}
@@ -75,6 +77,9 @@ func checkAcceptance(volume *corev1.PersistentVolume, yes bool) error {
 		return fmt.Errorf("node %s reports no problem with its volume, so there is nothing to accept", node)
 	case yes:
 		return nil
+	case volume.Annotations[volumemove.AnnotationLaterData] != "":
+		return fmt.Errorf("%s. To go on with the volume as it is on node %s, even if it is empty, give --yes",
+			volume.Annotations[volumemove.AnnotationLaterData], node)
 	case state == handover.VolumeDiverged:
 		return fmt.Errorf("its pods will go on without the writes that the present directory lacks. Node %s reports: %s. "+
 			"To go on, give --yes", node, volume.Annotations[handover.AnnotationVolumeProblem])

@@ -5,6 +5,7 @@ package volumes
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -26,12 +27,17 @@ import (
 
 const pollInterval = 500 * time.Millisecond
 
+// ErrStalled is returned when Client.Timeout has passed.
+var ErrStalled = errors.New("nothing has advanced")
+
 // Client runs one command.
 type Client struct {
 	API coreclient.CoreV1Interface
 	// Namespace is for a claim that names none.
 	Namespace     string
 	Out, Progress io.Writer
+	// Timeout ends a wait in which nothing advances. Zero means no limit.
+	Timeout time.Duration
 }
 
 // find returns a bound claim and its volume.
@@ -81,6 +87,7 @@ func (c *Client) change(ctx context.Context, name string, decide func(*replica.R
 // await polls until check has nothing more to wait for. It prints each new reason.
 func (c *Client) await(ctx context.Context, check func() (waiting string, err error)) error {
 	said := ""
+	seen, advanced := map[string]bool{}, time.Now()
 	return wait.PollUntilContextCancel(ctx, pollInterval, true, func(context.Context) (bool, error) {
 		waiting, err := check()
 		if apierrors.IsServiceUnavailable(err) || apierrors.IsTimeout(err) {
@@ -92,6 +99,12 @@ func (c *Client) await(ctx context.Context, check func() (waiting string, err er
 		if waiting != said {
 			said = waiting
 			fmt.Fprintln(c.Progress, waiting)
+		}
+		if !seen[waiting] { // reasons that take turns are no progress
+			seen[waiting], advanced = true, time.Now()
+		}
+		if c.Timeout > 0 && time.Since(advanced) > c.Timeout {
+			return true, fmt.Errorf("%w for %v: %s", ErrStalled, c.Timeout, waiting)
 		}
 		return false, nil
 	})

@@ -19,6 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
 )
 
 // requestTimeout is how long a request may stay unread while the servers respond.
@@ -37,45 +38,117 @@ func (e *MoveError) Error() string {
 	return fmt.Sprintf("claim %s stays on node %s: %s", e.Claim, e.Move.From, e.Move.Error)
 }
 
-// Move has the leader move a local claim to a node, together with the other local claims of its pods. It follows
-// a move to that node which is in flight already.
+// Move has the leader move a local claim to a node, together with the other local claims of its pods, and waits for
+// the pods' start. It follows a move to that node which is in flight already.
 func (c *Client) Move(ctx context.Context, name, node string, dryRun bool) error {
-	_, source, err := c.find(ctx, name)
+	claim, _, err := c.find(ctx, name)
 	if err != nil {
 		return err
+	}
+	move, err := c.move(ctx, name, volumemove.Request{ID: newRequestID(), Node: node, DryRun: dryRun})
+	switch {
+	case err != nil:
+		return err
+	case move == nil:
+		fmt.Fprintf(c.Out, "Claim %s/%s is on node %s already.\n", claim.Namespace, claim.Name, node)
+		if dryRun {
+			return nil
+		}
+		move = &volumemove.Move{To: node, Namespace: claim.Namespace, Volumes: []volumemove.Pair{{Claim: claim.Name}}}
+	case dryRun:
+		fmt.Fprint(c.Out, describePlan(move))
+		return c.forgetPlan(ctx, move)
+	default:
+		fmt.Fprint(c.Out, describeResult(move))
+	}
+	return c.awaitPods(ctx, move)
+}
+
+// MoveToSuccessor is Move for `cluster replace`; see volumemove.ReplacementPrefix. It does not wait for the pods.
+// It cancels a move that stalls, which would otherwise stop pods after the command's end.
+func (c *Client) MoveToSuccessor(ctx context.Context, name, node string) error {
+	_, err := c.move(ctx, name, volumemove.Request{ID: volumemove.ReplacementPrefix + newRequestID(), Node: node})
+	if !errors.Is(err, ErrStalled) {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if errCancel := c.CancelMove(limited, name); errCancel != nil {
+		return fmt.Errorf("%w. The move is not canceled: %w", err, errCancel)
+	}
+	return fmt.Errorf("%w. The move is canceled", err)
+}
+
+// move returns the record of a move that has succeeded, or nil if the claim is on the node already.
+func (c *Client) move(ctx context.Context, name string, r volumemove.Request) (*volumemove.Move, error) {
+	_, source, err := c.find(ctx, name)
+	if err != nil {
+		return nil, err
 	}
 	claim := replica.ClaimOf(source)
 	if err := checkMovable(source); err != nil {
-		return fmt.Errorf("claim %s %w", claim, err)
+		return nil, fmt.Errorf("claim %s %w", claim, err)
 	}
 	move := volumemove.Of(source)
-	if resource.NodeOfVolume(source) == node && !move.InFlight() {
-		_, err := fmt.Fprintf(c.Out, "Claim %s is on node %s already.\n", claim, node)
-		return err
-	}
 	if !move.InFlight() {
-		move, err = c.request(ctx, source, volumemove.Request{ID: newRequestID(), Node: node, DryRun: dryRun})
-		if err != nil {
-			return err
+		if resource.NodeOfVolume(source) == r.Node {
+			return nil, nil
+		}
+		if move, err = c.request(ctx, source, r); err != nil {
+			return nil, err
 		}
 	}
-	if move.To != node || move.DryRun != dryRun {
-		return fmt.Errorf("claim %s has a move to node %s in flight: "+
-			"wait for it, or run `sheepctl volume move %[1]s --cancel`", claim, move.To)
+	if move.To != r.Node || move.DryRun != r.DryRun {
+		return nil, inFlightError(move)
 	}
 	move, err = c.followMove(ctx, source.Name, move)
-	if err != nil {
+	if err == nil && move.Phase == volumemove.Failed {
+		return nil, &MoveError{claim, move}
+	}
+	return move, err
+}
+
+// inFlightError refuses an operation that must not overlap with a move.
+func inFlightError(move *volumemove.Move) error {
+	return fmt.Errorf("claim %s/%s has a move to node %s in flight: "+
+		"wait for it, or run `sheepctl volume move %[1]s/%[2]s --cancel`", move.Namespace, move.Volumes[0].Claim, move.To)
+}
+
+// CheckDeparture refuses to take a node out of a move or a conversion, which would change what the plan has said
+// about its data. A replacement continues the moves from its node.
+func CheckDeparture(node string, replacing bool, all []corev1.PersistentVolume) error {
+	for i := range all {
+		v := &all[i]
+		switch move := volumemove.Of(v); {
+		case resource.NodeOfVolume(v) != node:
+		case move.InFlight() && (move.To == node || !replacing):
+			return inFlightError(move)
+		case v.Annotations[replica.AnnotationConvert] != "":
+			return fmt.Errorf("claim %s is being copied into a replicated volume: wait for that", replica.ClaimOf(v))
+		}
+	}
+	return nil
+}
+
+// Adopt has the leader give a directory to the claim of a volume. Nothing is copied or erased.
+func (c *Client) Adopt(ctx context.Context, source *corev1.PersistentVolume, directory volumemove.Place) error {
+	r := volumemove.Request{ID: newRequestID(), Node: directory.Node, Adopt: directory.Volume}
+	if err := c.annotate(ctx, source, r.String()); err != nil {
 		return err
 	}
-	switch move.Phase {
-	case volumemove.Planned:
-		fmt.Fprint(c.Out, describePlan(move))
-		return c.forgetPlan(ctx, move)
-	case volumemove.Done:
-		_, err := fmt.Fprint(c.Out, describeResult(move))
-		return err
-	}
-	return &MoveError{claim, move}
+	claim := replica.ClaimOf(source)
+	return c.await(ctx, func() (string, error) {
+		_, v, err := c.find(ctx, claim)
+		switch move := volumemove.Of(v); {
+		case err != nil || claimdata.PlaceOf(v) == directory:
+			return "", err
+		case move != nil && move.Request == r.ID:
+			return "", &MoveError{claim, move}
+		case v.Annotations[volumemove.AnnotationRequest] == "" && volumemove.SwitchOf(v) == nil:
+			return "", fmt.Errorf("the request was dropped: see `sheepctl describe pv %s`", v.Name)
+		}
+		return "waiting for the leader", nil
+	})
 }
 
 // CancelMove ends the move of a claim, which then keeps its volume.

@@ -15,6 +15,14 @@ import (
 
 func bytesText(n int64) string { return humanize.IBytes(uint64(max(n, 0))) }
 
+// preciseBytes changes often enough to show that a large copy advances.
+func preciseBytes(n int64) string {
+	if n < 1<<30 {
+		return bytesText(n)
+	}
+	return fmt.Sprintf("%.2f GiB", float64(n)/(1<<30))
+}
+
 // describePlan is the same for a move and for its dry run.
 func describePlan(move *volumemove.Move) string {
 	var b strings.Builder
@@ -24,6 +32,13 @@ func describePlan(move *volumemove.Move) string {
 	}
 	fmt.Fprintf(&b, "  copy %s in %d files; node %s can spare %s\n",
 		bytesText(move.Bytes), move.Files, move.To, bytesText(move.SpareBytes))
+	var images []string
+	for _, image := range move.Images {
+		images = append(images, image.Ref)
+	}
+	if slices.Sort(images); len(images) > 0 {
+		fmt.Fprintf(&b, "  get on node %s first: image %s\n", move.To, strings.Join(slices.Compact(images), ", "))
+	}
 	if len(move.Pods) == 0 {
 		b.WriteString("  no pod has to stop\n")
 	} else {
@@ -34,6 +49,9 @@ func describePlan(move *volumemove.Move) string {
 		fmt.Fprintf(&b, "  wait before that: %s\n", move.Waiting)
 	}
 	fmt.Fprintf(&b, "  keep the original data on node %s\n", move.From)
+	for _, warning := range move.Warnings {
+		fmt.Fprintf(&b, "Warning: %s.\n", warning)
+	}
 	if move.DryRun {
 		b.WriteString("This was a dry run: nothing was copied or stopped.\n")
 	}
@@ -44,7 +62,7 @@ func describePlan(move *volumemove.Move) string {
 func describeProgress(move *volumemove.Move, report volumemove.Report) string {
 	pass := ""
 	if report.Total > 0 {
-		pass = fmt.Sprintf(": %s of %s", bytesText(report.Done), bytesText(report.Total))
+		pass = fmt.Sprintf(": %s of %s", preciseBytes(report.Done), bytesText(report.Total))
 	}
 	switch {
 	case !move.InFlight():

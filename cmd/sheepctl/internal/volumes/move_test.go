@@ -55,3 +55,25 @@ func TestUnreadRequestIsWithdrawn(t *testing.T) {
 		}
 	})
 }
+
+func TestMoveEndsWhenItsPodsHaveStarted(t *testing.T) {
+	move := &volumemove.Move{Volumes: []volumemove.Pair{{Claim: "data"}}, Pods: []string{"db-0"}}
+	check := func(state corev1.ContainerState) (string, error) {
+		pod := corev1.Pod{Status: corev1.PodStatus{Phase: corev1.PodRunning}}
+		pod.Status.ContainerStatuses = []corev1.ContainerStatus{{State: state}}
+		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}
+		pod.Spec.Volumes = []corev1.Volume{{VolumeSource: source}}
+		return checkStarted(move, []corev1.Pod{pod})
+	}
+	if waiting, err := checkStarted(move, nil); waiting == "" || err != nil {
+		t.Errorf("without a successor: %q, %v", waiting, err)
+	}
+	noImage := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff"}}
+	if _, err := check(noImage); err == nil {
+		t.Error("a pod without its image is no failure")
+	}
+	running := corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
+	if waiting, err := check(running); waiting != "" || err != nil {
+		t.Errorf("a running pod: %q, %v", waiting, err)
+	}
+}

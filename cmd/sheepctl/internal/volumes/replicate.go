@@ -8,16 +8,18 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// Replicate has the leader convert a local claim. size may be empty. stops allows it to delete the claim's pods.
+// Replicate has the leader convert a local claim. size may be empty. stops allows it to evict the claim's pods.
 func (c *Client) Replicate(ctx context.Context, name, size string, stops bool) error {
 	claim, source, err := c.find(ctx, name)
 	if err != nil {
@@ -50,6 +52,9 @@ func (c *Client) beginConversion(ctx context.Context, claim *corev1.PersistentVo
 	if !resource.IsLocalData(source) {
 		return fmt.Errorf("claim %s has no volume of the class local: copy its data with a pod that mounts both claims", replica.ClaimOf(source))
 	}
+	if move := volumemove.Of(source); move.InFlight() {
+		return inFlightError(move)
+	}
 	if _, err := replica.ParseSize(size); err != nil {
 		return fmt.Errorf("--size %q: %w", size, err)
 	}
@@ -67,11 +72,56 @@ func (c *Client) beginConversion(ctx context.Context, claim *corev1.PersistentVo
 			return fmt.Errorf("pod %s uses the claim, and is down while the data is copied: repeat this with --yes", pod.Name)
 		}
 	}
+	if err := c.checkMayStop(ctx, claim.Namespace, pods); err != nil {
+		return err
+	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"uid": source.UID, "annotations": map[string]any{replica.AnnotationConvert: size, replica.AnnotationConvertError: nil},
 	}})
 	if err == nil {
 		_, err = c.API.PersistentVolumes().Patch(ctx, source.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	}
+	return err
+}
+
+// checkMayStop fails if a disruption budget, or the majority of a set, needs one of the pods now.
+func (c *Client) checkMayStop(ctx context.Context, namespace string, pods []corev1.Pod) error {
+	if len(pods) == 0 {
+		return nil
+	}
+	for _, pod := range pods {
+		if err := c.evict(ctx, &pod, metav1.DryRunAll); err != nil {
+			return fmt.Errorf("pod %s may not stop now, so nothing was changed. "+
+				"Try again later, or scale its workload to 0: %w", pod.Name, err)
+		}
+	}
+	sets, err := ListSets(namespace, func(path string, into any) error {
+		text, err := c.API.RESTClient().Get().AbsPath(path).SetHeader("Accept", "application/json").DoRaw(ctx)
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal(text, into)
+	})
+	stops := func(p *corev1.Pod) bool {
+		return slices.ContainsFunc(pods, func(other corev1.Pod) bool { return other.UID == p.UID })
+	}
+	for _, set := range sets {
+		if awaited := set.Awaited(stops); len(awaited) > 0 {
+			return fmt.Errorf("%s would lose its majority, because member %s is not Ready: try again when it is",
+				set, awaited[0])
+		}
+	}
+	return err
+}
+
+// evict returns nil also for a pod that is gone.
+func (c *Client) evict(ctx context.Context, pod *corev1.Pod, dryRun ...string) error {
+	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name}}
+	eviction.DeleteOptions = metav1.NewPreconditionDeleteOptions(string(pod.UID))
+	eviction.DeleteOptions.DryRun = dryRun
+	err := c.API.Pods(pod.Namespace).EvictV1(ctx, eviction)
+	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
+		return nil
 	}
 	return err
 }
@@ -119,8 +169,11 @@ func (c *Client) followConversion(ctx context.Context, name string, stops bool) 
 		if _, now, err := c.find(ctx, name); err != nil || now.Annotations[replica.AnnotationConvert] == "" {
 			return "copying the data", err
 		}
-		err := c.API.Pods(pod.Namespace).Delete(ctx, pod.Name, *metav1.NewPreconditionDeleteOptions(string(pod.UID)))
-		if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
+		err := c.evict(ctx, &pod)
+		if apierrors.IsTooManyRequests(err) {
+			return fmt.Sprintf("pod %s may not stop yet: %v", pod.Name, err), nil
+		}
+		if err != nil {
 			return "", err
 		}
 	}
