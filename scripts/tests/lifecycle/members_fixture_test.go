@@ -18,6 +18,8 @@ type quorumLab struct {
 	store  *host
 	bucket *bucket
 	sets   []*memberSet
+	// limitsGaps is set by a step in which the writers must keep to memberSet.gapLimit.
+	limitsGaps bool
 }
 
 // memberSet is the StatefulSet db of testdata/members, with its writer from scripts/internal/writer.
@@ -139,6 +141,7 @@ func (l *quorumLab) stepUndoing(name string, operation func() (from, to []int)) 
 	l.t.Helper()
 	began := time.Now()
 	since := l.acknowledged()
+	l.limitsGaps = false
 	from, to := operation()
 	l.each(awaitRollout)
 	for i, set := range l.sets {
@@ -161,6 +164,9 @@ func (l *quorumLab) stepUndoing(name string, operation func() (from, to []int)) 
 		l.t.Logf("%s, %s: %d writes acknowledged, %d lost, %d newer than the backup; longest gap %v; took %v",
 			set.program, name, report.Acknowledged, len(lost), len(set.undone)-undoneBefore,
 			report.LongestGap.Round(time.Millisecond), time.Since(began).Round(time.Second))
+		if l.limitsGaps && report.LongestGap > set.gapLimit() {
+			l.t.Errorf("%s has taken no write for %v; the limit is %v", set.program, report.LongestGap, set.gapLimit())
+		}
 		// After a power cut of all members, one replica of NATS 2.9 sometimes skips the first new write.
 		// That also happens to three bare servers after kill -9, and concerns no write that a backup has.
 		restored := to[i] > 0

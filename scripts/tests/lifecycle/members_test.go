@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 )
@@ -63,9 +64,9 @@ func (l *quorumLab) nodeOfEtcdLeader() string {
 
 // unplug has the drill probe the sets' NodePorts, at the node that stays.
 // RabbitMQ has none, because the probe's connections can fill its listen backlog on a busy machine.
+// NATS has none, because a drill has one limit for all probes: see memberSet.gapLimit.
 func (l *quorumLab) unplug(node, duration string) {
-	// The limit outlasts the drill, because NATS can be without a leader for half a minute when a member returns.
-	drill := "sheepctl drill --fault unplug --interval 100ms --max-probe-gap 5m --heal-timeout 3m --node " + node
+	drill := "sheepctl drill --fault unplug --interval 100ms --max-probe-gap 1m --heal-timeout 3m --node " + node
 	drill += " --fault-duration " + duration
 	want := []string{"unplug on " + node}
 	for port := range strings.FieldsSeq(l.laptop.ok("sheepctl get services -A -o jsonpath={..nodePort}")) {
@@ -73,6 +74,7 @@ func (l *quorumLab) unplug(node, duration string) {
 		drill += " --probe " + address
 		want = append(want, address)
 	}
+	l.limitsGaps = true
 	out, err := l.laptop.runStep(step{command: settledDrill.adapt(drill)}, "/run/drill")
 	l.t.Logf("%s\n%s", drill, out)
 	must(l.t, err)
@@ -80,6 +82,14 @@ func (l *quorumLab) unplug(node, duration string) {
 	if counted := strings.Count(out, "it needs 2 Ready"); counted != len(l.sets) {
 		l.t.Errorf("the drill has counted the members of %d sets, want %d", counted, len(l.sets))
 	}
+}
+
+// gapLimit is long for NATS, which can be without a leader for half a minute when a member returns.
+func (s *memberSet) gapLimit() time.Duration {
+	if s.program == "nats" {
+		return 5 * time.Minute
+	}
+	return time.Minute
 }
 
 func (l *quorumLab) moveMembers() {

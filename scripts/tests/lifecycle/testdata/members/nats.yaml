@@ -11,7 +11,6 @@ apiVersion: v1
 kind: Service
 metadata: {name: db-client}
 spec:
-  type: NodePort # for the drill's probe
   selector: {app: db}
   ports: [{port: 4222}]
 ---
