@@ -46,12 +46,16 @@ var recipes = map[string]string{
 	"new":       `mkdir "$OUT"; tar -xzf "$WORK"/dist/*.tar.gz --strip-components=1 -C "$OUT"`,
 	"next":      `make build VERSION=v9.0.1 BIN="$OUT/bin"`,
 	"scope":     `go build -o "$OUT" ./agent/internal/systemd/testdata/scope`,
+	"rows.tar": `go build -ldflags='-s -w' -o "$WORK/rows" ./scripts/tests/lifecycle/testdata/rows
+		go run ./scripts/tools/mkimage -o "$OUT" -ref test/rows:1 "$WORK/rows"`,
+	"rows2.tar": `go run ./scripts/tools/mkimage -o "$OUT" -ref test/rows:2 "$WORK/rows"`, // after rows.tar
 	// The client of the databases with three members.
 	"writer.tar": `go build -C scripts/internal/writer -ldflags='-s -w' -o "$WORK/writer" .
 		go run ./scripts/tools/mkimage -o "$OUT" -ref test/writer:1 "$WORK/writer"`,
 	// The last release, and the same source as a later version.
 	"previous":       earlier("programs " + lastRelease + " v0.8.0"),
 	"previous-again": earlier("programs " + lastRelease + " v0.8.1"),
+	"first-moves":    earlier("programs " + firstMoves + " v0.8.0"),
 	"released":       earlier("programs 1904a6e"),
 	"no-executor":    earlier("programs " + beforeExecutor + " v0.6.0"),
 	// The last release that was packaged as "shepherd", with the version that git gives it.
@@ -60,6 +64,9 @@ var recipes = map[string]string{
 
 // lastRelease is the commit of the build "previous".
 const lastRelease = "9d53dcef"
+
+// firstMoves is the commit of the release whose moves left no labels.
+const firstMoves = "9d53dcef"
 
 // beforeExecutor is the commit of the last release whose sheepctl does no work for another one.
 const beforeExecutor = "d52e2aa6"

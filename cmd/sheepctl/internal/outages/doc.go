@@ -15,4 +15,6 @@
 //	go test ./cmd/sheepctl/internal/outages -run '/^drain$/^local$'
 //
 // TestOutages in scripts/tests/lifecycle has one column with real processes.
+//
+// The files pairs*_test.go use the same lab for the table of operations on data.
 package outages

@@ -1,0 +1,291 @@
+//go:build linux
+
+package outages
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/shepherd-project/shepherd/api/findings"
+	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
+)
+
+// dataOperation is something that an operator does to a claim, or to the node that has it.
+type dataOperation struct {
+	name string
+	// run returns a refusal or a failure. It checks itself what a success promises.
+	run func(*operator) error
+	// needsBackups makes the cell begin with a schedule and a backup.
+	needsBackups bool
+	// stopsPod says that it counts as in flight once the claim's pod is down. Any other does after a moment.
+	stopsPod bool
+	// stopsAll says that the operator stops pods without regard to a majority.
+	stopsAll bool
+	// erases may destroy acknowledged rows. givesUp chooses older data or none, even if newer data exists.
+	erases, givesUp bool
+	// keepsMajority says that it needs no disruption budget for that.
+	keepsMajority bool
+}
+
+var dataOperations = []dataOperation{
+	{name: "scheduled backup", run: (*operator).awaitSchedule, needsBackups: true},
+	{name: "backup now", run: (*operator).backUp, needsBackups: true},
+	{name: "restore-volume", run: (*operator).restoreVolume, needsBackups: true, stopsAll: true, givesUp: true},
+	{name: "restore-namespace", run: (*operator).restoreNamespace, needsBackups: true, stopsAll: true, erases: true},
+	{name: "cluster restore", run: (*operator).restoreCluster, needsBackups: true, stopsAll: true},
+	{name: "volume move", run: (*operator).move, stopsPod: true, keepsMajority: true},
+	{name: "volume replicate", run: (*operator).replicate, stopsPod: true, keepsMajority: true},
+	{name: "volume accept", run: (*operator).acceptCopy, stopsAll: true},
+	{name: "cluster replace", run: (*operator).replace, stopsPod: true, keepsMajority: true},
+	{name: "cluster remove", run: (*operator).remove, stopsPod: true, erases: true},
+	{name: "cluster reboot", run: (*operator).reboot, stopsPod: true},
+	{name: "cluster upgrade", run: (*operator).upgrade},
+	{name: "drain", run: (*operator).drain, stopsPod: true},
+	{name: "delete claim", run: (*operator).deleteClaim, stopsAll: true, givesUp: true},
+	{name: "delete namespace", run: (*operator).deleteNamespace, stopsAll: true, erases: true},
+}
+
+// TestEveryPairOfDataOperations runs each operation after and during each, for a lone database and for three members.
+// For members, the second operation acts on another one. In each cell:
+//
+//  1. a pod has the newest data that exists, unless the operator has given that up, or it waits with a finding;
+//  2. an operation that succeeds has done what it says;
+//  3. a majority of the members runs, no pod runs twice, and each operation ends.
+//
+//gate:release data
+func TestEveryPairOfDataOperations(t *testing.T) {
+	testenv.Long(t)
+	testenv.Root(t)
+	for _, first := range dataOperations {
+		for _, second := range dataOperations {
+			for _, when := range []string{"after", "during"} {
+				for _, replicas := range []int{1, 3} {
+					t.Run(fmt.Sprintf("%s/%s/%s/%d", second.name, when, first.name, replicas), func(t *testing.T) {
+						emptyPools()
+						synctest.Test(t, func(t *testing.T) {
+							l, stop := newLab(t)
+							defer stop()
+							p := &dataPair{lab: l, first: first, second: second, replicas: replicas}
+							p.run(when == "during")
+						})
+					})
+				}
+			}
+		}
+	}
+}
+
+const (
+	dataNamespace = "data"
+	// operationTimeout is --timeout. An operation that takes hangTime has none.
+	operationTimeout = 40 * time.Second
+	hangTime         = 6 * time.Minute
+)
+
+// dataPair is one cell.
+type dataPair struct {
+	*lab
+	first, second dataOperation
+	replicas      int
+	rows          *rowStore
+	// changesMachines stands in for the exclusion by the cluster's lease.
+	changesMachines atomic.Bool
+	// givenUp has the time in milliseconds up to which the operator has given up each pod's rows.
+	givenUp [3]atomic.Int64
+	// complained keeps a lasting fault from being reported at each write.
+	complained sync.Once
+}
+
+func (p *dataPair) run(overlaps bool) {
+	p.install()
+	var running sync.WaitGroup
+	var firstErr error
+	running.Go(func() { firstErr = p.operate(p.first, 0) })
+	switch {
+	case !overlaps:
+		running.Wait()
+		if firstErr != nil {
+			p.Errorf("%s fails by itself: %v", p.first.name, firstErr)
+		}
+		time.Sleep(5 * time.Second)
+	case p.first.stopsPod:
+		for i := 0; i < 400 && len(p.runningOn("db-0")) > 0; i++ {
+			time.Sleep(50 * time.Millisecond)
+		}
+	default:
+		time.Sleep(2500 * time.Millisecond)
+	}
+	_ = p.operate(p.second, min(1, p.replicas-1)) // a refusal is a good result
+	running.Wait()
+	p.judge()
+}
+
+func (p *dataPair) operate(what dataOperation, member int) error {
+	ctx, cancel := context.WithTimeout(p.running, hangTime)
+	defer cancel()
+	err := what.run(&operator{dataPair: p, ctx: ctx, member: member})
+	p.Logf("%s of db-%d: %v", what.name, member, err)
+	if ctx.Err() != nil {
+		p.Errorf("%s does not end", what.name)
+	}
+	if what.givesUp {
+		p.givenUp[member].Store(time.Now().UnixMilli())
+	}
+	return err
+}
+
+// install gives the members the reclaim policy Retain, and the lone database Delete.
+func (p *dataPair) install() {
+	p.start(1)
+	p.rows = newRowStore(p.lab)
+	for _, m := range p.allMachines() {
+		m.SetStorage(p.rows)
+	}
+	o := &operator{dataPair: p, ctx: p.Context()}
+	post := func(path, manifest string) {
+		text, err := yaml.YAMLToJSON([]byte(manifest))
+		p.must(err)
+		p.must(o.call(http.MethodPost, path, json.RawMessage(text), nil))
+	}
+	time.Sleep(time.Second) // the members spread once all nodes are there
+	post("/api/v1/namespaces", "metadata: {name: data}")
+	post("/apis/apps/v1/namespaces/data/statefulsets", fmt.Sprintf(rowsDatabase, p.replicas))
+	if p.replicas > 1 && !p.first.keepsMajority {
+		post("/apis/policy/v1/namespaces/data/poddisruptionbudgets",
+			"{metadata: {name: db}, spec: {maxUnavailable: 1, selector: {matchLabels: {app: db}}}}")
+	}
+	p.await("the database runs", func() bool { return len(p.runningOn("db-")) == p.replicas })
+	if p.replicas > 1 {
+		for _, v := range p.persistentVolumes() {
+			p.must(o.patch("/api/v1/persistentvolumes/"+v.Name, `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`))
+		}
+	}
+	p.every(499*time.Millisecond, p.write)
+	if p.first.needsBackups || p.second.needsBackups {
+		p.must(o.beginBackups())
+	}
+	time.Sleep(2 * time.Second)
+}
+
+const rowsDatabase = `metadata: {name: db}
+spec:
+  replicas: %d
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec:
+      automountServiceAccountToken: false
+      containers: [{name: db, image: "db:1", command: [serve], volumeMounts: [{name: data, mountPath: /data}]}]
+  volumeClaimTemplates:
+  - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}}`
+
+// stateOf reads the server's store, so it also works while that restarts. Each result may be nil.
+func (p *dataPair) stateOf(pod string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
+	view, decoder := p.server("s1").Store().View(), resource.NewDecoder(0)
+	claim, found, err := resource.Get[*corev1.PersistentVolumeClaim](
+		decoder, view, "persistentvolumeclaims", dataNamespace, "data-"+pod)
+	if p.check(err); !found {
+		return nil, nil
+	}
+	volume, _, err := resource.Get[*corev1.PersistentVolume](decoder, view, "persistentvolumes", "", claim.Spec.VolumeName)
+	p.check(err)
+	return claim, volume
+}
+
+func (p *dataPair) write() {
+	synctest.Wait() // no pod is halfway through its start or its end
+	writers, mounts := map[string]bool{}, map[string]bool{}
+	for _, m := range p.allMachines() {
+		for _, process := range m.Processes() {
+			_, volume := p.stateOf(process.Name)
+			p.rows.write(m, process, volume)
+			writers[process.Name] = true
+			mount, err := os.Readlink(filepath.Join(p.dir, m.name, "run/volumes", process.UID, ".local/data"))
+			if err == nil && mounts[mount] {
+				p.complained.Do(func() { p.Errorf("%s runs twice on its volume", process.Name) })
+			}
+			mounts[mount] = true
+		}
+	}
+	if p.replicas > 1 && len(writers) < 2 && !p.first.stopsAll && !p.second.stopsAll {
+		p.complained.Do(func() { p.Errorf("the majority is lost: only %v runs", writers) })
+	}
+}
+
+func (p *dataPair) judge() {
+	time.Sleep(3 * time.Second)
+	for member := range p.replicas {
+		pod := fmt.Sprint("db-", member)
+		runs := func() bool { return len(p.runningOn(pod)) == 1 }
+		if !within(3*time.Minute, func() bool { return runs() || p.isExplained(pod) }) {
+			objects := p.sheepctl("get", "pods,pvc,pv", "-A", "-owide")
+			p.Fatalf("%s waits, and no finding says why\n%s%s", pod, objects, describeFindings(p.findings()))
+		}
+		if time.Sleep(time.Second); runs() {
+			p.checkRows(member)
+		}
+	}
+}
+
+// isExplained reports whether a pod is deleted, waits for an earlier member, or has a finding about its data.
+func (p *dataPair) isExplained(pod string) bool {
+	sets, err := p.api.AppsV1().StatefulSets(dataNamespace).List(p.Context(), metav1.ListOptions{})
+	if err != nil {
+		return false
+	}
+	_, err = p.api.CoreV1().Pods(dataNamespace).Get(p.Context(), pod, metav1.GetOptions{})
+	if len(sets.Items) == 0 || apierrors.IsNotFound(err) && pod != "db-0" && len(p.runningOn("db-")) < 2 {
+		return true
+	}
+	_, volume := p.stateOf(pod)
+	if volume == nil {
+		return false
+	}
+	if m := p.machine(resource.NodeOfVolume(volume)); m != nil && !m.IsOn() {
+		return p.first.erases || p.second.erases // the operator has removed it with its data
+	}
+	return handover.VolumeStateOf(volume.Annotations).Blocks() &&
+		slices.ContainsFunc(p.findings(), func(f findings.Finding) bool {
+			return f.Check == "claim" && strings.HasSuffix(f.Subject, pod) && strings.Contains(f.Message, "pvc-")
+		})
+}
+
+func (p *dataPair) checkRows(member int) {
+	pod := fmt.Sprint("db-", member)
+	wanted := p.rows.existing()
+	p.rows.mu.Lock()
+	defer p.rows.mu.Unlock()
+	if !p.first.erases && !p.second.erases {
+		wanted = p.rows.acknowledged
+	}
+	lost := map[string]bool{}
+	for _, row := range wanted {
+		at, isOwn := strings.CutPrefix(row, pod+"@")
+		millis, err := strconv.ParseInt(at, 10, 64)
+		if isOwn && err == nil && millis > p.givenUp[member].Load() && !strings.Contains(p.rows.seen[pod], row) {
+			lost[row] = true
+		}
+	}
+	if len(lost) > 0 {
+		p.Errorf("%s runs with %d rows, and lacks %d", pod, strings.Count(p.rows.seen[pod], "\n"), len(lost))
+	}
+}
