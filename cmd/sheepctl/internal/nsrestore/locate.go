@@ -29,6 +29,12 @@ func (p *planner) locate(claim *object) claimdata.Location {
 		d.Volume = name
 		nodeIsGone := resource.IsLocalData(v) && p.now.nodes[d.Node] == nil
 		d.Erased = d.Erased || nodeIsGone || d.Left == nil && !awaits(v, claim)
+		if !d.Erased && d.Left == nil && handover.VolumeStateOf(v.Annotations).Blocks() { // it needs an operator's consent
+			d.Erased = true
+			if v.Spec.ClaimRef != nil {
+				c.Suspects = append(c.Suspects, d.Place)
+			}
+		}
 		e.Directories = append(e.Directories, d)
 		if name == c.Place.Volume {
 			c.Place = d.Place
@@ -37,11 +43,8 @@ func (p *planner) locate(claim *object) claimdata.Location {
 	return e.Locate(c)
 }
 
-// awaits reports whether a volume still has its data, and no other claim.
+// awaits reports whether a volume is kept, and has no other claim.
 func awaits(v *corev1.PersistentVolume, claim *object) bool {
-	if handover.VolumeStateOf(v.Annotations).Blocks() {
-		return false
-	}
 	ref := v.Spec.ClaimRef
 	if ref == nil || ref.UID == "" && ref.Namespace == claim.GetNamespace() && ref.Name == claim.GetName() {
 		return true
@@ -65,7 +68,7 @@ func (p *planner) retainedVolume(claim *object) *corev1.PersistentVolume {
 	return p.now.volumes[p.retainedName(claim)]
 }
 
-// planChoice lets a claim wait if the original of a move is newer than its backup, and reports whether it does.
+// planChoice lets a claim wait if a retained volume may be newer than its backup, and reports whether it does.
 // A time or a backup in the request is the choice of the backup.
 func (p *planner) planChoice(s *step, v verdict) bool {
 	lacksData := v == fillNew || v == fillInPlace || v == holdPods || v == reportLost

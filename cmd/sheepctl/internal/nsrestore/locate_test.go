@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
@@ -35,6 +36,10 @@ func TestPlanOfAMovedClaim(t *testing.T) {
 			delete(p.now.volumes, "new")
 			p.now.catalog[0].Time = hour(8)
 		}, "create six"},
+		"its node refuses the only one": {func(p *planner) {
+			delete(p.now.volumes, "old")
+			p.now.volumes["new"].Annotations = map[string]string{handover.AnnotationVolumeState: "Diverged"}
+		}, "create pvc-data-restored fails"},
 		"restored and deleted again": {func(p *planner) {
 			p.now.volumes["new"] = local("new", "b", "second")
 			p.now.volumes["new"].Annotations = map[string]string{volumebackup.AnnotationRestoredFrom: "claim/data"}

@@ -4,7 +4,6 @@ package outages
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -163,7 +162,7 @@ func (o *operator) acceptCopy() error {
 		}
 		dir := o.home().VolumeDir(v.Name)
 		rows := o.rows.rowsIn(dir)
-		o.check(errors.Join(os.Rename(dir, dir+"."+rand.Text()), os.Mkdir(dir, 0o777), putRows(dir, rows)))
+		o.check(errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o777), putRows(dir, rows)))
 		return o.retry(func() error { return o.client().Accept(o.ctx, o.claim(), true, nil) })
 	})
 }
