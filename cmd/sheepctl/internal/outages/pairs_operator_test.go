@@ -163,7 +163,12 @@ func (o *operator) acceptCopy() error {
 		dir := o.home().VolumeDir(v.Name)
 		rows := o.rows.rowsIn(dir)
 		o.check(errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o777), putRows(dir, rows)))
-		return o.retry(func() error { return o.client().Accept(o.ctx, o.claim(), true, nil) })
+		return o.retry(func() error {
+			if _, now := o.stateOf(o.pod()); now == nil || now.Name != v.Name { // consent to that would give up the data
+				return errors.New("the claim no longer has the copy")
+			}
+			return o.client().Accept(o.ctx, o.claim(), true, nil)
+		})
 	})
 }
 
