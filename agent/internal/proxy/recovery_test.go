@@ -38,11 +38,13 @@ func TestOnlyAPodThatHasFailedRecovers(t *testing.T) {
 func TestErrorsKeepTheirOnsetWhenPodsAreReplaced(t *testing.T) {
 	// The ages are those of the last pod's errors.
 	for story, wanted := range map[string]routetable.Onset{
-		"sEE":   {Began: time.Second, Worked: 2 * time.Second},
-		"seeEE": {Began: 3 * time.Second, Worked: 4 * time.Second},
-		"snnEE": {Began: time.Second, Worked: 4 * time.Second},
-		"esEE":  {Began: time.Second, Worked: 2 * time.Second},
-		"EE":    {Began: time.Second, Worked: 2 * time.Second},
+		"sEE":        {Began: time.Second, Worked: 2 * time.Second},
+		"seeEE":      {Began: 3 * time.Second, Worked: 4 * time.Second},
+		"snnEE":      {Began: time.Second, Worked: 4 * time.Second},
+		"esEE":       {Began: time.Second, Worked: 2 * time.Second},
+		"EEESE":      {Began: 4 * time.Second, Worked: 5 * time.Second},
+		"EEESSSSSEE": {Began: time.Second, Worked: 2 * time.Second},
+		"EE":         {Began: time.Second, Worked: 2 * time.Second},
 	} {
 		failures := tell(story).Failures
 		if got := failures[len(failures)-1].Onset; got != wanted {

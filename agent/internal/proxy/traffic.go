@@ -120,8 +120,12 @@ func (t *traffic) addErrorLocked(o outcome, now time.Time) {
 	s := t.series[o.endpoint]
 	if s == nil || s.ended(now) {
 		t.pruneLocked(now)
-		s = &series{began: cmp.Or(t.failingSince, now), worked: cmp.Or(t.lastSuccess, t.since)}
+		s = &series{}
 		t.series[o.endpoint] = s
+	}
+	// An endpoint that mostly failed, and has worked for some seconds since, has a new outage.
+	if s.Errors == 0 || (s.successes > 0 && 2*s.Errors > s.Requests && now.Sub(s.lastError) >= failurePeriod) {
+		s.began, s.worked = cmp.Or(t.failingSince, now), cmp.Or(t.lastSuccess, t.since)
 	}
 	s.Requests += s.successes + 1
 	s.Errors++
