@@ -29,8 +29,11 @@ func (s *Server) serveFindings(w http.ResponseWriter, r *http.Request, info requ
 		return
 	}
 	entries := len(report.Passed) + len(report.Sites) + len(report.Workloads) + len(report.Nodes) + len(report.Claims)
-	for range report.All() {
+	for f := range report.All() {
 		entries++
+		if f.Leads != nil {
+			entries += 2
+		}
 	}
 	for _, m := range report.Machines {
 		entries += len(m.Losses)

@@ -18,7 +18,8 @@ import (
 func releasedShop(t *testing.T, age time.Duration) *State {
 	const set = `{kind: ReplicaSet, metadata: {namespace: shop, uid: set-%d, ownerReferences: [{uid: web, controller: true}],
     creationTimestamp: %q, annotations: {deployment.kubernetes.io/revision: "%[1]d", %[3]s: replaced}}}`
-	const deployment = `{kind: Deployment, metadata: {name: web, namespace: shop, uid: web}, spec: {replicas: 1},
+	const deployment = `{kind: Deployment, metadata: {name: web, namespace: shop, uid: web},
+    spec: {replicas: 1, template: {spec: {containers: [{args: ["db.shop:5432", "db.data:5432"]}]}}},
     status: {conditions: [{type: Progressing, reason: NewReplicaSetAvailable, lastUpdateTime: %q}]}}`
 	ago := func(d time.Duration) string { return now.Add(-d).Format(time.RFC3339) }
 	s := shop(t)
@@ -35,7 +36,10 @@ func (s *State) loseDatabase(namespace string, age time.Duration) {
 	wire.SetVerdict(s.Nodes[1], wire.Unreachable, now.Add(-age))
 	s.node(0).Peers = nil
 	s.Controllers[0].Metadata.Namespace = namespace
-	s.Pods[1].Namespace = namespace
+	s.Pods[1].Namespace, s.Pods[1].Labels = namespace, map[string]string{"app": "db"}
+	s.Services = append(s.Services, &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "db"}, Spec: corev1.ServiceSpec{Selector: s.Pods[1].Labels},
+	})
 	s.Volumes[0].Spec.ClaimRef.Namespace = namespace
 }
 
@@ -64,7 +68,7 @@ func TestErrorsAreBlamedOnWhatTheyBeganWith(t *testing.T) {
 		"a release, then the node":  {10 * minute, 2 * minute, 10 * minute, 10 * minute, "shop", site + ", rollout undo"},
 		"the node, then a release":  {minute, 2 * minute, minute, minute, "shop", site + ", rollout undo"},
 		"long after the node":       {30 * minute, 20 * minute, minute, minute, "shop", site},
-		"a proxy without an onset":  {10 * minute, 2 * minute, 0, 0, "shop", site + ", node w1 back"},
+		"a proxy without an onset":  {10 * minute, 2 * minute, 0, 0, "shop", "node/w1, node w1 back"},
 		"a release":                 {10 * minute, 0, 10 * minute, 10 * minute, "", site + ", rollout undo"},
 		"a release of a quiet site": {10 * minute, 0, 20 * minute, 5 * minute, "", site + ", rollout undo"},
 		"a release that has worked": {10 * minute, 0, 9 * minute, 9 * minute, "", site},
@@ -120,7 +124,7 @@ func TestAProgramThatHasWorkedKeepsItsRelease(t *testing.T) {
 		"unready since the loss":       {unready(2 * time.Minute), true, "node/w1, node w1 back"},
 		"crashes since its release":    {crashed(6), false, web + ", rollout undo"},
 		"crashes later":                {crashed(2), false, web},
-		"crashes without its database": {crashed(6), true, web + ", node w1 back"},
+		"crashes without its database": {crashed(6), true, "node/w1, node w1 back"},
 	} {
 		s := releasedShop(t, 10*time.Minute)
 		s.Pods[0].Status = *decode[corev1.PodStatus](t, c.status)[0]

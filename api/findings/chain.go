@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -21,6 +20,9 @@ import (
 //	claim      its node, its disk, or its move                                          (here)
 //	node       its cordon, or a drill or a command                                      (chain_operations.go)
 //
+// A link needs a reference between objects, and a cause that began before its effect and still holds. Whatever
+// lacks one of those is at most a suspect (suspects.go). The rules return values, and advice.go has the words.
+//
 // Some causes are no problem by themselves, such as a cordon or a database that starts. The chain makes their
 // findings, and the report has those only while they explain a finding of a check.
 type chain struct {
@@ -32,42 +34,54 @@ type chain struct {
 
 	podsByWorkload     map[string][]*corev1.Pod // by key
 	workloadsByService map[name][]*Workload
-	fullDisks          map[string]*draft // by the namespace of their claims
 	movesByClaim       map[name]*volumemove.Move
-	casualties         *casualties
+	casualties         map[string]*casualty   // by key
+	candidates         map[string][]*casualty // by namespace
+}
+
+// A clue is what a check knows about a finding's cause.
+type clue interface {
+	follow(*chain, *draft) link
 }
 
 // link is the result of a rule.
 type link struct {
-	// cause is nil if the rule has found none.
+	// cause is nil if the rule has proven none.
 	cause *draft
 	// alternative continues the remedy with another way out for this finding.
 	alternative string
-	// needed is set if the cause is a workload or a Service that the finding's application needs.
-	needed bool
-	// suspect says that the cause is not proven. It only goes into the remedy.
-	suspect bool
+	// app is set if the fault lies in an application, or in what that needs.
+	app *application
 }
 
 // explain links the findings of the checks, and adds the causes that are no finding of a check.
 func explain(v *view, found *ledger) {
 	c := &chain{view: v, ledger: found, implied: ledger{byKey: map[string]*draft{}}, links: map[*draft]link{}}
 	c.workloadsByService = map[name][]*Workload{}
+	c.casualties = map[string]*casualty{}
 	var problems []*draft
 	for _, d := range found.all {
 		if d.Status != OK {
 			problems = append(problems, d)
 		}
 	}
+	c.date(problems)
 	for _, d := range problems {
-		if c.found(d.CausedBy) == nil {
-			c.attach(d, c.directCause(d))
+		if d.clue != nil && c.found(d.CausedBy) == nil {
+			c.attach(d, d.clue.follow(c, d))
 		}
 	}
-	// Nothing but the names and the times shows what an application needs, so those links come last.
+	// Only the ends of those links show when a cause began.
 	for _, d := range problems {
-		if c.found(d.CausedBy) == nil {
-			c.attach(d, c.neededCause(d))
+		tooLate := d.onset != nil && d.Since.Before(c.end(d).began.notBefore)
+		if d.Check == siteCheck && tooLate && d.provenBy != d.CausedBy {
+			d.CausedBy = ""
+			c.links[d] = link{app: c.links[d].app}
+		}
+	}
+	for _, d := range problems {
+		if l := c.links[d]; l.cause == nil && l.app != nil {
+			c.attach(d, link{cause: c.behindApplication(l.app), app: l.app})
 		}
 	}
 	for i := 0; i < len(problems); i++ {
@@ -78,32 +92,15 @@ func explain(v *view, found *ledger) {
 	}
 	c.describeOperation(problems)
 	for _, d := range problems {
+		c.investigate(d)
+	}
+	for _, d := range problems {
 		c.advise(d)
 	}
 }
 
-func (c *chain) directCause(d *draft) link {
-	switch clue := d.clue.(type) {
-	case siteErrors:
-		return link{cause: c.behindRequests(clue)}
-	case noEndpoints:
-		return link{cause: c.behindService(clue.service)}
-	case *Workload:
-		return c.behindWorkload(d, clue)
-	case *node:
-		return link{cause: c.behindNode(clue)}
-	case disconnected:
-		return link{cause: c.behindHandover(name{Namespace: d.Namespace, Name: d.Name})}
-	case unreachablePods:
-		return link{cause: c.behindPeers(clue.node)}
-	case cannotStartPods:
-		return link{cause: c.fullDisk(clue.node, c.dataDisk(clue.node))}
-	case *server:
-		return link{cause: c.operationIf(c.mayStopServer(clue))}
-	case mixedVersions:
-		return link{cause: c.operationIf(c.isUpgrading())}
-	}
-	return link{}
+func (p cannotStartPods) follow(c *chain, _ *draft) link {
+	return link{cause: c.fullDisk(p.node, c.dataDisk(p.node))}
 }
 
 // found returns the finding with a key, or nil.
@@ -126,7 +123,7 @@ func (c *chain) attach(d *draft, l link) {
 		return
 	}
 	c.links[d] = l
-	if l.cause != nil && !l.suspect {
+	if l.cause != nil {
 		d.CausedBy = l.cause.Key
 	}
 }
@@ -141,62 +138,6 @@ func (c *chain) end(d *draft) *draft {
 		d = next
 	}
 	return d
-}
-
-// advise gives a finding the remedy of its chain's end. The report's workloads show that remedy too.
-func (c *chain) advise(d *draft) {
-	l, linked := c.links[d]
-	if !linked || d.Namespace == "" || d.Check == vipCheck {
-		return
-	}
-	delete(c.links, d) // a cause is advised before its symptoms, and only once
-	switch {
-	case l.cause == nil:
-		d.Remedy += l.alternative
-	case l.needed:
-		d.Remedy = c.adviceForDependent(d, l) + ". Otherwise " + withoutUndo(d)
-	default:
-		d.Remedy = c.adviceOf(l.cause, d.Namespace)
-		if c.end(d).Key != operationKey {
-			d.Remedy += l.alternative
-		} else if c.Operation.Command == "" {
-			d.Remedy += c.howToSurvive(d)
-		}
-	}
-	if w, ok := d.clue.(*Workload); ok {
-		w.Cause.Remedy = d.Remedy
-	}
-}
-
-// adviceOf returns the remedy that a cause has for its symptoms in a namespace.
-func (c *chain) adviceOf(cause *draft, namespace string) string {
-	c.advise(cause)
-	if cause.Namespace == namespace {
-		return cause.Remedy
-	}
-	end := c.end(cause)
-	if end.Check == operationCheck {
-		return end.Remedy
-	}
-	return cmp.Or(end.advice, askAdministrator)
-}
-
-const askAdministrator = "have the cluster's administrator run `sheepctl doctor`"
-
-// adviceForDependent names neither the node nor the workload to another namespace, whose users may not see them.
-func (c *chain) adviceForDependent(d *draft, l link) string {
-	if l.cause.Namespace != d.Namespace {
-		return "something that this may need has failed outside its namespace, so " + askAdministrator
-	}
-	return fmt.Sprintf("this may need %s, so %s", l.cause.Subject, c.adviceOf(l.cause, d.Namespace))
-}
-
-// withoutUndo returns a finding's own remedy, without the advice to undo a rollout.
-func withoutUndo(d *draft) string {
-	if w, ok := d.clue.(*Workload); ok {
-		return strings.TrimSuffix(d.Remedy, workload.Undo(w.Cause))
-	}
-	return d.Remedy
 }
 
 // podsOfWorkload includes those that have ended.
@@ -218,24 +159,32 @@ func (c *chain) podsOfWorkload(w *Workload) []*corev1.Pod {
 	return c.podsByWorkload[workloadKey(w)]
 }
 
-// behindWorkload follows the pod that shows the problem. Evictions have no such pod.
-func (c *chain) behindWorkload(d *draft, w *Workload) link {
+// failingWorkload is the clue of a workload that has a Cause.
+type failingWorkload struct{ *Workload }
+
+// follow takes the pod that shows the problem. Evictions have no such pod.
+func (w failingWorkload) follow(c *chain, d *draft) (l link) {
+	evidence := workload.EvidenceOf(w.Cause)
+	pod := c.pod(w.Namespace, w.Cause.Pod)
 	if w.Cause.Pod != "" {
-		return c.behindPod(d, c.pod(w.Namespace, w.Cause.Pod))
-	}
-	for _, p := range c.podsOfWorkload(w) {
-		if cause := c.behindEviction(p); cause != nil {
-			return link{cause: cause}
+		l = c.behindPod(d, pod)
+	} else if evidence.Nature == workload.Evictions {
+		for _, p := range c.podsOfWorkload(w.Workload) {
+			l.cause = cmp.Or(l.cause, c.behindEviction(p))
 		}
 	}
-	return link{}
+	if l.cause == nil && evidence.Nature == workload.Program {
+		l.app = c.applicationOf(d, []*corev1.Pod{pod})
+		l.app.othersWork = evidence.Rolling && w.Ready > 0
+	}
+	return l
 }
 
 // behindPod takes a pod that is not well, and the finding of its workload.
 func (c *chain) behindPod(d *draft, pod *corev1.Pod) link {
 	lostNode := c.found(c.downKey(pod.Spec.NodeName))
 	if pod.Status.Phase == corev1.PodFailed && !wasDisrupted(pod) {
-		return link{cause: c.behindFailure(pod)}
+		return link{cause: c.behindEviction(pod)}
 	}
 	for _, claim := range claimsOf(pod) {
 		if l, decided := c.behindClaim(d, pod, claim); decided {
@@ -247,8 +196,18 @@ func (c *chain) behindPod(d *draft, pod *corev1.Pod) link {
 		return link{cause: lostNode, alternative: ", or wait until its pods are replaced on other nodes"}
 	case pod.Spec.NodeName == "":
 		return c.behindWaiting(pod)
+	case pod.Status.Phase == corev1.PodPending && d.nature() != workload.Evident:
+		return link{cause: c.diskPressure(pod.Spec.NodeName)}
 	}
-	return link{cause: c.behindFailure(pod)}
+	return link{cause: c.behindEviction(pod)}
+}
+
+// nature is Stalled for a workload that only starts.
+func (d *draft) nature() workload.Nature {
+	if d.workload == nil {
+		return workload.Stalled
+	}
+	return workload.EvidenceOf(d.workload.Cause).Nature
 }
 
 // wasDisrupted reports whether the cluster has ended a pod, and not its program.
@@ -289,17 +248,6 @@ func (c *chain) behindClaim(d *draft, pod *corev1.Pod, claim name) (_ link, deci
 	return l, l.cause != nil
 }
 
-// behindFailure returns the full disk behind a pod that is evicted, or whose program fails.
-func (c *chain) behindFailure(pod *corev1.Pod) *draft {
-	if cause := c.behindEviction(pod); cause != nil {
-		return cause
-	}
-	if pod.Status.Phase == corev1.PodPending {
-		return c.diskPressure(pod.Spec.NodeName)
-	}
-	return c.fullClaimOf(pod)
-}
-
 func (c *chain) behindEviction(pod *corev1.Pod) *draft {
 	if pod.Status.Reason != "Evicted" {
 		return nil
@@ -309,19 +257,4 @@ func (c *chain) behindEviction(pod *corev1.Pod) *draft {
 
 func (c *chain) diskPressure(node string) *draft {
 	return c.found(nodeKey(node) + ":" + string(corev1.NodeDiskPressure))
-}
-
-// fullClaimOf returns the failed finding about the space of one of a pod's claims, or nil.
-func (c *chain) fullClaimOf(pod *corev1.Pod) *draft {
-	for _, claim := range claimsOf(pod) {
-		m := c.measurements()[claim]
-		if m.ClaimUsage == nil {
-			continue
-		}
-		disk := c.failure(nodeDiskKey(m.node.object.Name, m.Disk))
-		if full := cmp.Or(disk, c.failure(claimSpaceCheck+":"+subjectOfClaim(claim))); full != nil {
-			return full
-		}
-	}
-	return nil
 }

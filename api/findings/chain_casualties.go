@@ -6,20 +6,34 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// casualty is a workload that others may need, and that is interrupted or has just returned.
+const (
+	// A machine may have been dead for verdictDelay before its verdict, and for notReadyDelay before it was NotReady.
+	verdictDelay  = 10 * time.Second
+	notReadyDelay = 90 * time.Second
+	// aftershock is how long after a loss an application may take to fail, or to be asked.
+	aftershock = 2 * time.Minute
+	// survival is how long after a loss a success shows that the application has outlived it.
+	survival = 10 * time.Second
+	// recoveryTime is how long after a workload's return the errors of its dependents may still be reported.
+	recoveryTime = time.Minute
+)
+
+// casualty is something that others may need, and that is interrupted or has just returned.
 type casualty struct {
-	*Workload
 	finding *draft
-	// losses are the times at which it may have stopped to serve.
+	// losses are the times at which it may have stopped to serve. It is empty if nothing shows that.
 	losses []loss
 	// back is when it returned, or zero.
 	back time.Time
+	// partial says that most of its members still serve.
+	partial bool
 }
 
 // loss has happened after notBefore, and noticed is when the cluster recorded it.
@@ -27,68 +41,67 @@ type loss struct{ notBefore, noticed time.Time }
 
 func lossAt(noticed time.Time, delay time.Duration) loss { return loss{noticed.Add(-delay), noticed} }
 
-// casualties are all those of the cluster.
-type casualties struct {
-	byKey       map[string]*casualty
-	byNamespace map[string][]*casualty // those that count by time in their own namespace
-	byPlatform  []*casualty            // those that count by time everywhere
-}
-
-// allCasualties needs the direct links of all findings.
-func (c *chain) allCasualties() *casualties {
-	if c.casualties != nil {
-		return c.casualties
-	}
-	all := &casualties{byKey: map[string]*casualty{}, byNamespace: map[string][]*casualty{}}
-	c.casualties = all
-	for i := range c.workloads.Workloads {
-		k := c.casualtyOf(&c.workloads.Workloads[i])
-		if k == nil {
-			continue
-		}
-		all.byKey[k.finding.Key] = k
-		end := c.end(k.finding)
-		byVolume := end.Resource == claimResource && end.Status == Failed
-		byPlatform := end.Namespace == "" || end.Check == operationCheck || byVolume
-		if byPlatform && len(all.byPlatform) < maxCandidates {
-			all.byPlatform = append(all.byPlatform, k)
-		}
-		if byPlatform || slices.ContainsFunc(c.podsOfWorkload(k.Workload), keepsData) {
-			all.byNamespace[k.Namespace] = append(all.byNamespace[k.Namespace], k)
-		}
-	}
-	return all
-}
-
 func keepsData(p *corev1.Pod) bool { return len(wire.PersistentClaims(p)) > 0 }
+
+// changedCasualty dates a finding by the last change of its object. It returns nil for nil.
+func (c *chain) changedCasualty(d *draft) *casualty {
+	if d == nil {
+		return nil
+	}
+	k := &casualty{finding: d}
+	if last := c.lastChangeOf(d); last != nil {
+		k.losses = []loss{lossAt(last.Time, dateError)}
+	}
+	return k
+}
 
 // casualtyOf returns nil for a workload whose trouble no other one would feel.
 func (c *chain) casualtyOf(w *Workload) *casualty {
-	if w.Kind == "DaemonSet" || w.Kind == "Job" || w.Kind == "CronJob" {
-		return nil
+	key := workloadKey(w)
+	if known, cached := c.casualties[key]; cached || w.Kind == "DaemonSet" || w.Kind == "Job" || w.Kind == "CronJob" {
+		return known
 	}
-	k := &casualty{Workload: w}
+	c.casualties[key] = nil
+	k := &casualty{}
 	switch {
+	case w.Desired == 0:
+		c.casualties[key] = c.changedCasualty(c.scaledToZero(w))
 	case w.Cause == nil:
-		k.finding = c.interruptionOf(w)
-		k.back = c.returnOf(w)
+		k.finding, k.back = c.interruptionOf(w), c.returnOf(w)
 	case w.Health == workload.Down, w.Kind == "StatefulSet": // whose pods do not stand in for each other
-		k.finding = c.found(workloadKey(w))
+		k.finding, k.partial = c.found(key), 2*w.Ready > w.Desired
+		k.losses = []loss{lossAt(k.finding.Since, verdictDelay)}
 	}
 	if k.finding == nil {
-		return nil
+		return c.casualties[key]
 	}
 	for _, p := range c.podsOfWorkload(w) {
-		if c.isInterrupted(p) {
+		if c.isInterrupted(p) && c.downKey(p.Spec.NodeName) == "" {
 			k.losses = append(k.losses, lossesOfPod(p)...)
 		}
 	}
-	for cause, n := k.finding, 0; cause != nil && n < longestChain; cause, n = c.found(cause.CausedBy), n+1 {
-		if lost, isNode := cause.clue.(*node); isNode {
-			k.losses = append(k.losses, lossesOfNode(lost)...)
+	var first time.Time // no loss is older than the last of its causes
+	for cause, i := k.finding, 0; cause != nil && i < longestChain; cause, i = c.found(cause.CausedBy), i+1 {
+		if cause.began != (loss{}) {
+			k.losses, first = append(k.losses, cause.began), cause.began.notBefore
 		}
 	}
+	for i := range k.losses {
+		k.losses[i].notBefore = later(k.losses[i].notBefore, first)
+	}
+	c.casualties[key] = k
 	return k
+}
+
+func (c *chain) scaledToZero(w *Workload) *draft {
+	scale := "sheepctl scale " + strings.ToLower(w.Kind) + " " + w.Name + " -n " + w.Namespace + " --replicas=1"
+	d := c.imply(workloadCheck).aboutObject(w.Resource, w.Namespace, w.Name).
+		add(Warning, w.Summary, "give it its pods again, as with `"+scale+"`")
+	d.Effect, d.onset = d.Subject+" is down", &workload.Onset{Began: c.clusterTime()}
+	if last := c.lastChangeOf(d); last != nil {
+		d.onset.Began = last.Time
+	}
+	return d
 }
 
 // isInterrupted reports whether a pod does not serve, or has only just begun to.
@@ -178,32 +191,40 @@ func wasRestarted(p *corev1.Pod) bool {
 // lossesOfPod includes the end of its previous run, because the errors of one outage may last into the next.
 func lossesOfPod(p *corev1.Pod) []loss {
 	grace := time.Duration(ptr.Deref(p.Spec.TerminationGracePeriodSeconds, 30)) * time.Second
-	losses := []loss{lossAt(p.CreationTimestamp.Time, grace+probeDelay)} // that of its predecessor
+	created := p.CreationTimestamp.Time
+	predecessor := lossAt(created, statusLag)
+	if owner := metav1.GetControllerOfNoCopy(p); keepsData(p) || (owner != nil && owner.Kind == "StatefulSet") {
+		predecessor = lossAt(created, grace+statusLag) // that one had to end first
+	}
+	losses := []loss{predecessor}
+	add := func(noticed time.Time, delay time.Duration) {
+		losses = append(losses, loss{later(noticed.Add(-delay), created), noticed})
+	}
 	if !wire.PodReady(p) {
-		losses = append(losses, lossAt(readyChange(p), probeDelay))
+		add(readyChange(p), workload.ProbeDelay)
 	}
 	if p.DeletionTimestamp != nil {
 		given := time.Duration(ptr.Deref(p.DeletionGracePeriodSeconds, 0)) * time.Second
-		losses = append(losses, lossAt(p.DeletionTimestamp.Add(-given), probeDelay))
+		add(p.DeletionTimestamp.Add(-given), statusLag)
 	}
 	for _, s := range p.Status.ContainerStatuses {
 		for _, end := range []*corev1.ContainerStateTerminated{s.State.Terminated, s.LastTerminationState.Terminated} {
 			if end != nil {
-				losses = append(losses, lossAt(end.FinishedAt.Time, grace+probeDelay))
+				add(end.FinishedAt.Time, grace)
 			}
 		}
 	}
 	return losses
 }
 
-func lossesOfNode(n *node) []loss {
+func lossOfNode(n *node) loss {
 	switch at, clean := n.shutdown(); {
 	case clean:
-		return []loss{lossAt(at, survival)}
+		return lossAt(at, statusLag)
 	case wire.VerdictOf(n.object) != wire.Reachable:
-		return []loss{lossAt(wire.NodeCondition(n.object, wire.ConditionUnreachable).LastTransitionTime.Time, verdictDelay)}
+		return lossAt(wire.NodeCondition(n.object, wire.ConditionUnreachable).LastTransitionTime.Time, verdictDelay)
 	case n.down:
-		return []loss{lossAt(n.ready.LastTransitionTime.Time, notReadyDelay)}
+		return lossAt(n.ready.LastTransitionTime.Time, notReadyDelay)
 	}
-	return []loss{lossAt(n.since, maintenanceTime)} // it has returned, and nothing says when it was lost
+	return lossAt(n.since, maintenanceTime) // it has returned, and nothing says when it was lost
 }

@@ -11,172 +11,163 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// No object says which application needs which database. There are two kinds of evidence:
-//
-//   - The application's template names the database's Service, and the application has not outlived its loss.
-//   - The application began to fail when the database was lost. That counts in the same namespace if the database
-//     has a claim, and in every namespace if a machine, a volume or an operation has caused the loss. So no tenant
-//     can hide the failures of another one behind its own.
-
-const (
-	// A machine may have been dead for verdictDelay before its verdict, and for notReadyDelay before it was NotReady.
-	verdictDelay  = 30 * time.Second
-	notReadyDelay = 90 * time.Second
-	// probeDelay is how long a pod may have failed before its status shows that.
-	probeDelay = 30 * time.Second
-	// aftershock is how long after the loss an application may take to fail, or to be asked.
-	aftershock = 2 * time.Minute
-	// survival is how long after the loss a success shows that the application has outlived it.
-	survival = 10 * time.Second
-	// recoveryTime is how long after a workload's return the errors of its dependents may still be reported.
-	recoveryTime = time.Minute
-	// maxCandidates limits the workloads that one failure is compared with by time.
-	maxCandidates = 100
-)
-
-// dependent is an application that fails on a sound node.
-type dependent struct {
-	namespace string
+// application is a program that fails on a sound node.
+type application struct {
+	finding *draft
+	// site is nil if the finding is about a workload.
+	site      *site
+	pods      []*corev1.Pod
 	workloads []*Workload
-	// onsets is empty if the beginning of the failure is not known.
-	onsets []workload.Errors
-	// released says that a release could explain the failure too.
-	released bool
+	// needs are the Services that its templates, ConfigMaps and Secrets may name. Most do not exist, and one that
+	// does not may be a part of a Secret.
+	needs []name
+	// othersWork says that pods with the same needs have no errors.
+	othersWork bool
+	// explained says that something that it needs is the cause.
+	explained bool
+	// casualties are those that it refers to.
+	casualties []*casualty
 }
 
-func (c *chain) neededCause(d *draft) link {
-	switch clue := d.clue.(type) {
-	case siteErrors:
-		return c.behindErrors(d, clue)
-	case *Workload:
-		return c.behindProgram(d, clue)
-	}
-	return link{}
-}
-
-// behindProgram is for a workload whose program crashes, is not ready, or has failed its run.
-func (c *chain) behindProgram(d *draft, w *Workload) (l link) {
-	if since, may := workload.MayDepend(w.Cause); may {
-		app := dependent{namespace: w.Namespace, workloads: []*Workload{w}}
-		if !since.IsZero() {
-			app.onsets = []workload.Errors{{Began: since, Worked: since}}
-		}
-		l = c.behindDependent(app)
-	}
-	if l.cause == nil && workload.Undo(w.Cause) != "" {
-		d.Release = d.Subject
-	}
-	return l
-}
-
-// behindDependent tries the names before the times.
-func (c *chain) behindDependent(app dependent) link {
-	for _, w := range app.workloads {
-		if cause := c.behindNames(app, w); cause != nil {
-			return link{cause: cause, needed: true}
-		}
-	}
-	isOwn := func(k *casualty) bool {
-		return slices.ContainsFunc(app.workloads, func(w *Workload) bool { return workloadKey(w) == k.finding.Key })
-	}
-	all := c.allCasualties()
-	near := all.byNamespace[app.namespace]
-	var suspect *draft
-	for _, k := range slices.Concat(near[:min(len(near), maxCandidates)], all.byPlatform) {
-		switch {
-		case isOwn(k) && (k.Ready == 0 || k.Cause == nil): // only a lost member may explain the errors of the others
-		case slices.ContainsFunc(app.onsets, func(e workload.Errors) bool { return k.beganWith(app, e) }):
-			return link{cause: k.finding, needed: true}
-		case len(app.onsets) == 0 && k.Namespace == app.namespace && k.back.IsZero() && !isOwn(k):
-			suspect = cmp.Or(suspect, k.finding)
-		}
-	}
-	if full := c.fullDiskIn(app.namespace); full != nil && !app.released {
-		return link{cause: full, needed: true}
-	}
-	if suspect != nil {
-		return link{cause: suspect, needed: true, suspect: true}
-	}
-	return link{}
-}
-
-// behindNames returns the trouble of a workload's own claims, or of a Service that its template names.
-func (c *chain) behindNames(app dependent, w *Workload) *draft {
-	if full := c.fullClaimOfWorkload(w); full != nil && !app.released {
-		return full
-	}
-	for _, at := range c.workloads.Needs(w) {
-		service := c.service(at.Namespace, at.Name)
-		if service == nil || len(service.Spec.Selector) == 0 {
-			if absent := c.absentService(at, w); service == nil && absent != nil && !app.released {
-				return absent
-			}
+func (c *chain) applicationOf(d *draft, pods []*corev1.Pod) *application {
+	app := &application{finding: d, pods: pods}
+	read := func(s workload.Source) map[string]string { return c.Values(s.Resource, d.Namespace, s.Name) }
+	for _, p := range pods {
+		w := c.workloads.Of(p)
+		if w == nil || slices.Contains(app.workloads, w) {
 			continue
 		}
-		if mistyped := c.failure(serviceCheck + ":" + subjectOf("services", at.Namespace, at.Name)); mistyped != nil {
-			return mistyped
+		app.workloads = append(app.workloads, w)
+		app.needs = append(app.needs, c.workloads.Needs(w)...)
+		if c.Values != nil {
+			app.needs = append(app.needs, c.workloads.ConfiguredNeeds(w, read)...)
 		}
-		for _, needed := range c.workloadsOf(service) {
-			if workloadKey(needed) == workloadKey(w) {
-				continue
+	}
+	return app
+}
+
+// behindApplication returns the trouble of something that an application refers to, if that is proven to be its cause.
+// Of two independent troubles that both fit, neither is proven.
+func (c *chain) behindApplication(app *application) (cause *draft) {
+	isNone := func(k *casualty) bool { return k == nil || c.end(k.finding) == app.finding }
+	app.casualties = slices.DeleteFunc(c.referredBy(app), isNone)
+	for _, k := range app.casualties {
+		if app.othersWork || !c.proves(k, app) {
+			continue
+		}
+		if cause != nil && c.end(cause) != c.end(k.finding) {
+			return nil
+		}
+		cause = cmp.Or(cause, k.finding)
+	}
+	app.explained = cause != nil
+	return cause
+}
+
+// referredBy returns the casualties among an application's claims, members and Services. Some entries are nil.
+func (c *chain) referredBy(app *application) (all []*casualty) {
+	all = append(all, c.fullClaimOf(app.pods))
+	for _, w := range app.workloads {
+		if w.Kind == "StatefulSet" && w.Cause != nil {
+			all = append(all, c.casualtyOf(w))
+		}
+	}
+	for _, at := range app.needs {
+		service := c.service(at.Namespace, at.Name)
+		broken := c.ledger.byKey[serviceCheck+":"+subjectOf("services", at.Namespace, at.Name)]
+		switch {
+		case service == nil:
+			all = append(all, c.changedCasualty(c.absentService(at, app)))
+		case broken != nil && broken.Status == Failed:
+			all = append(all, c.changedCasualty(broken))
+		default:
+			for _, w := range c.workloadsOf(service) {
+				if !slices.Contains(app.workloads, w) {
+					all = append(all, c.casualtyOf(w), c.fullClaimOf(c.podsOfWorkload(w)))
+				}
 			}
-			if k := c.allCasualties().byKey[workloadKey(needed)]; k != nil && k.mayExplain(app) {
-				return k.finding
-			}
-			if full := c.fullClaimOfWorkload(needed); full != nil && !app.released {
-				return full
+		}
+	}
+	return all
+}
+
+// proves decides on a casualty that the application refers to. An application may work without something that it
+// names, so one of the losses must fit the errors:
+//
+//  1. It was not after the first error.
+//  2. The application has not outlived it.
+//  3. No change could explain the errors too. For a total loss, it is enough that the application has outlived that.
+func (c *chain) proves(k *casualty, app *application) bool {
+	e := *app.finding.onset
+	outlived := func(t time.Time) bool { return !t.IsZero() && e.Worked.Sub(t) > survival }
+	hasRecovered := !k.back.IsZero() && e.Worked.Sub(k.back) > dateError
+	if hasRecovered || (!k.partial && outlived(k.finding.Since)) {
+		return false
+	}
+	if app.finding.provenBy == k.finding.Key && k.back.IsZero() { // the evidence of its first loss may be gone
+		return true
+	}
+	rival := c.lastRival(app, k)
+	unrivalled := rival.Before(earliestTrigger(e))
+	if len(k.losses) == 0 {
+		return unrivalled || outlived(rival)
+	}
+	return slices.ContainsFunc(k.losses, func(l loss) bool {
+		if e.Began.Before(l.notBefore) || e.Worked.Sub(l.noticed) > survival || rival.After(l.noticed) {
+			return false
+		}
+		return unrivalled || (outlived(rival) && !k.partial && l.noticed.Sub(e.Began) <= statusLag)
+	})
+}
+
+// earliestTrigger is the time before which a change is too old to have begun a problem.
+func earliestTrigger(e workload.Onset) time.Time {
+	if e.Worked.IsZero() {
+		return e.Began.Add(-aftershock)
+	}
+	return e.Worked.Add(-workload.ProbeDelay)
+}
+
+// fullClaimOf returns a claim of the pods that takes no more writes, or nil. Nothing shows since when it is full.
+func (c *chain) fullClaimOf(pods []*corev1.Pod) *casualty {
+	for _, p := range pods {
+		for _, claim := range claimsOf(p) {
+			if full := c.fullClaim(claim); full != nil {
+				return &casualty{finding: full}
 			}
 		}
 	}
 	return nil
 }
 
-// fullDiskIn returns the finding about a disk that takes no more writes, and has a claim of the namespace.
-func (c *chain) fullDiskIn(namespace string) *draft {
-	if c.fullDisks == nil {
-		c.fullDisks = map[string]*draft{}
-		for _, claim := range c.Claims {
-			m := c.measurements()[nameOf(claim)]
-			if m.ClaimUsage != nil && c.fullDisks[claim.Namespace] == nil {
-				c.fullDisks[claim.Namespace] = c.fullDisk(m.node.object.Name, m.Disk)
-			}
-		}
+func (c *chain) fullClaim(claim name) (full *draft) {
+	m := c.measurements()[claim]
+	if m.ClaimUsage == nil {
+		return nil
 	}
-	return c.fullDisks[namespace]
+	if isFull(m.Space) {
+		full = c.failure(claimSpaceCheck + ":" + subjectOfClaim(claim))
+	}
+	return cmp.Or(c.fullDisk(m.node.object.Name, m.Disk), full)
 }
 
 // fullDisk returns the finding about a node's disk if no space is left on it, or else nil.
 func (c *chain) fullDisk(node, path string) *draft {
-	const full = 99 // percent
-	usage := c.Usage[node]
-	if usage.NodeUsage == nil {
-		return nil
-	}
-	for _, disk := range usage.Disks {
-		if disk.Path == path && max(percent(disk.Bytes), percent(disk.Inodes)) >= full {
-			return c.found(nodeDiskKey(node, path))
-		}
-	}
-	return nil
-}
-
-func (c *chain) fullClaimOfWorkload(w *Workload) *draft {
-	for _, p := range c.podsOfWorkload(w) {
-		if full := c.fullClaimOf(p); full != nil {
-			return full
-		}
+	isIt := func(disk wire.DiskUsage) bool { return disk.Path == path && isFull(disk.Space) }
+	if usage := c.Usage[node]; usage.NodeUsage != nil && slices.ContainsFunc(usage.Disks, isIt) {
+		return c.found(nodeDiskKey(node, path))
 	}
 	return nil
 }
 
 // absentService takes a name from a template, which may be any word. It makes a finding only if a workload with
 // that Service's name has pods that listen, and no Service. In another namespace, that workload must name the Service.
-func (c *chain) absentService(at name, namedBy *Workload) *draft {
+func (c *chain) absentService(at name, namedBy *application) *draft {
 	if c.missing(serviceInput, endpointSliceInput) != nil {
 		return nil
 	}
 	w, governed := c.workloads.BehindService(at)
-	if w == nil || workloadKey(w) == workloadKey(namedBy) || (at.Namespace != namedBy.Namespace && !governed) {
+	if w == nil || slices.Contains(namedBy.workloads, w) || (at.Namespace != namedBy.finding.Namespace && !governed) {
 		return nil
 	}
 	unreachable := func(p *corev1.Pod) bool {
@@ -193,54 +184,6 @@ func (c *chain) absentService(at name, namedBy *Workload) *draft {
 	d := c.imply(serviceCheck).aboutObject("services", at.Namespace, at.Name).
 		add(Failed, message, "create the Service "+at.Name+" again from its manifest, or correct the name in that application")
 	d.Rank, d.Effect = rankDown, "connections to "+d.Subject+" fail"
+	d.onset = namedBy.finding.onset
 	return d
-}
-
-// beganWith reports whether errors began with one of the losses. In the casualty's own namespace it is enough
-// that no request has succeeded since.
-func (k *casualty) beganWith(app dependent, e workload.Errors) bool {
-	late := e.Began
-	if app.namespace == k.Namespace {
-		late = e.Worked
-	}
-	return k.outweighsRelease(app, e) && !k.returnedBefore(e) && slices.ContainsFunc(k.losses, func(l loss) bool {
-		return !e.Began.Before(l.notBefore) && late.Sub(l.noticed) <= aftershock
-	})
-}
-
-// mayExplain is for a casualty that the application names. Then only evidence against the link counts.
-func (k *casualty) mayExplain(app dependent) bool {
-	if len(app.onsets) == 0 {
-		return !k.keepsMajority()
-	}
-	return slices.ContainsFunc(app.onsets, func(e workload.Errors) bool {
-		if app.released || k.keepsMajority() {
-			near := app
-			near.namespace = k.Namespace
-			return k.beganWith(near, e)
-		}
-		longBefore := !k.back.IsZero() && k.back.Sub(e.Began) > maintenanceTime && !k.beganWith(app, e)
-		outlived := e.Worked.Sub(k.lastLoss()) > aftershock
-		return !longBefore && !outlived && !k.returnedBefore(e)
-	})
-}
-
-// outweighsRelease is false if the application has a new release, and has worked without the casualty.
-func (k *casualty) outweighsRelease(app dependent, e workload.Errors) bool {
-	wasBack := !k.back.IsZero() && e.Began.After(k.back)
-	return !app.released || (!wasBack && !k.keepsMajority() && e.Worked.Sub(k.lastLoss()) <= survival)
-}
-
-// returnedBefore reports whether the application has worked since the casualty's return.
-func (k *casualty) returnedBefore(e workload.Errors) bool {
-	return !k.back.IsZero() && e.Worked.Sub(k.back) > survival
-}
-
-func (k *casualty) keepsMajority() bool { return k.back.IsZero() && 2*k.Ready > k.Desired }
-
-func (k *casualty) lastLoss() (last time.Time) {
-	for _, l := range k.losses {
-		last = later(last, l.noticed)
-	}
-	return last
 }

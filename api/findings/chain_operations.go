@@ -7,11 +7,11 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 	"github.com/shepherd-project/shepherd/api/lbstatus"
 	"github.com/shepherd-project/shepherd/api/operation"
-	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -33,29 +33,49 @@ const (
 // mixedVersions is the clue of the finding that the machines' versions differ.
 type mixedVersions struct{}
 
-// replaceCommand moves the local volumes of a node before it drains that node.
-const replaceCommand = "replace"
+func (mixedVersions) follow(c *chain, _ *draft) link {
+	return link{cause: c.operationIf(c.Operation.does(upgrades))}
+}
 
-// drainingCommands cordon a node, and stop its machine or its agent.
-var drainingCommands = []string{operation.Reboot, replaceCommand, "remove"}
+func (s *server) follow(c *chain, _ *draft) link {
+	return link{cause: c.operationIf(c.mayStopServer(s))}
+}
 
-// hits reports whether the operation may stop a machine in any way. A restore stops all.
+// An act is something that an operation may do. Every command may also restart agents and servers.
+type act int
+
+const (
+	injectsFault act = iota // it is a drill
+	drains                  // it cordons a node, and stops its machine or its agent
+	movesVolumes
+	upgrades
+	keepsVoters
+	stopsAll
+)
+
+// acts are by Operation.Command.
+var acts = map[string][]act{
+	"":                {injectsFault, keepsVoters},
+	operation.Reboot:  {drains, keepsVoters},
+	operation.Upgrade: {upgrades, keepsVoters},
+	"up":              {upgrades},
+	"replace":         {drains, movesVolumes},
+	"remove":          {drains},
+	"restore":         {stopsAll},
+}
+
+// does is false if o is nil.
+func (o *Operation) does(a act) bool { return o != nil && slices.Contains(acts[o.Command], a) }
+
+// hits reports whether a drill's fault may stop a machine.
 func (o *Operation) hits(machine string) bool {
-	isDrill := o.Command == ""
-	return o.Command == "restore" || (isDrill && (len(o.Victims) == 0 || slices.Contains(o.Victims, machine)))
+	return len(o.Victims) == 0 || slices.Contains(o.Victims, machine)
 }
 
 func (o *Operation) precedes(t time.Time) bool { return t.IsZero() || o.Since.Sub(t) <= statusLag }
 
 // mayChangeVoters reports whether the running operation may add or remove servers.
-func (v *view) mayChangeVoters() bool {
-	keepsVoters := []string{"", operation.Reboot, operation.Upgrade}
-	return v.Maintenance && (v.Operation == nil || !slices.Contains(keepsVoters, v.Operation.Command))
-}
-
-func (v *view) isUpgrading() bool {
-	return v.Operation != nil && (v.Operation.Command == operation.Upgrade || v.Operation.Command == "up")
-}
+func (v *view) mayChangeVoters() bool { return v.Maintenance && !v.Operation.does(keepsVoters) }
 
 // mayStopNode reports whether the running operation explains why a node is down, or has just returned.
 func (v *view) mayStopNode(n *node) bool {
@@ -63,14 +83,15 @@ func (v *view) mayStopNode(n *node) bool {
 	switch {
 	case o == nil:
 		return v.Maintenance
-	case o.Command == "":
+	case o.does(injectsFault):
 		_, shutDown := n.shutdown() // which no drill does
-		lostLater := n.down && !o.Until.IsZero() && lossesOfNode(n)[0].noticed.Sub(o.Until) > statusLag
-		return o.hits(n.object.Name) && !shutDown && !lostLater
-	case o.hits(n.object.Name):
+		lostLater := n.down && !o.Until.IsZero() && lossOfNode(n).noticed.Sub(o.Until) > statusLag
+		earlier := (!n.down || n.hasLostPods()) && !o.precedes(n.since)
+		return o.hits(n.object.Name) && !shutDown && !lostLater && !earlier
+	case o.does(stopsAll):
 		return true
 	}
-	if slices.Contains(drainingCommands, o.Command) {
+	if o.does(drains) {
 		at, shutDown := n.shutdown()
 		if v.hasCordoned(n) || (shutDown && o.precedes(at)) || (!n.down && o.precedes(n.since)) {
 			return true
@@ -86,14 +107,14 @@ func (v *view) mayStopServer(s *server) bool {
 	switch {
 	case o == nil:
 		return v.Maintenance
-	case o.hits(s.Name), o.Command == "":
+	case o.does(injectsFault):
 		return o.hits(s.Name)
-	case !s.hasVanished() || v.isUp(s.Name):
+	case o.does(stopsAll), !s.hasVanished(), v.isUp(s.Name):
 		return true
 	}
 	// The command stops one machine at a time, so this one is not its own while it has cordoned another.
 	isOther := func(n *node) bool { return v.hasCordoned(n) && !n.hosts(s) }
-	return slices.Contains(drainingCommands, o.Command) && !slices.ContainsFunc(v.cordonedNodes, isOther)
+	return o.does(drains) && !slices.ContainsFunc(v.cordonedNodes, isOther)
 }
 
 // hosts reports whether a server is on the node's machine.
@@ -104,9 +125,7 @@ func (n *node) hosts(s *server) bool {
 
 // hasCordoned reports whether a node's cordon is that of the running command.
 func (v *view) hasCordoned(n *node) bool {
-	o := v.Operation
-	drains := o != nil && slices.Contains(drainingCommands, o.Command)
-	return drains && n.object.Spec.Unschedulable && o.precedes(n.cordonTime())
+	return v.Operation.does(drains) && n.object.Spec.Unschedulable && v.Operation.precedes(n.cordonTime())
 }
 
 // cordonTime is zero until the leader has tainted the node.
@@ -132,7 +151,7 @@ func (c *chain) operationIf(explains bool) *draft {
 	}
 	what := "a drill"
 	remedy := "wait, because a drill's fault ends by itself"
-	if o.Command != "" {
+	if !o.does(injectsFault) {
 		what = fmt.Sprintf("`sheepctl cluster %.20s`", o.Command)
 		remedy = "wait until " + what + " has ended"
 	}
@@ -150,17 +169,10 @@ func (c *chain) describeOperation(problems []*draft) {
 	var machines []string
 	for _, d := range problems {
 		end := c.end(d)
-		kind, machine, _ := strings.Cut(d.Subject, "/")
-		isMachine := kind == "node" || kind == "server"
-		if move, ok := d.clue.(*volumemove.Move); ok {
-			machine, isMachine = move.From, true
+		if d.machine != "" && d.CausedBy == operationKey && !slices.Contains(machines, d.machine) {
+			machines = append(machines, d.machine)
 		}
-		if isMachine && d.CausedBy == operationKey && !slices.Contains(machines, machine) {
-			machines = append(machines, machine)
-		}
-		lost, isServer := d.clue.(*server)
-		isLoss := d.Key == nodeKey(machine) || (isServer && lost.hasVanished())
-		isOutage := isLoss || (d.Namespace != "" && d.Rank != 0 && d.Rank <= rankDown)
+		isOutage := d.lost || (d.Namespace != "" && d.Rank != 0 && d.Rank <= rankDown)
 		if isOutage && end.Key != operationKey && end.Key != noLeaderKey && (!end.Planned || end.Check == operationCheck) {
 			end.Unrelated = true
 		}
@@ -170,6 +182,8 @@ func (c *chain) describeOperation(problems []*draft) {
 		c.found(operationKey).Message += ", and interrupts " + some(machines)
 	}
 }
+
+func (n *node) follow(c *chain, _ *draft) link { return link{cause: c.behindNode(n)} }
 
 // behindNode takes a node that is down, or has just returned.
 func (c *chain) behindNode(n *node) *draft {
@@ -194,7 +208,7 @@ func (c *chain) cordon(n *node) *draft {
 	}
 	d := c.imply(operationCheck).about(n.subject).
 		add(Warning, "it is cordoned, as after a drain", "wait until the pods that it had have started on other nodes")
-	d.Planned = true
+	d.Planned, d.machine, d.began = true, n.object.Name, lossAt(n.cordonTime(), statusLag)
 	d.Effect = "no pod starts on it"
 	c.attach(d, link{cause: c.operationIf(c.hasCordoned(n))})
 	return d
@@ -224,13 +238,13 @@ func (c *chain) behindStart(pod *corev1.Pod) *draft {
 		return c.returnOfNode(own, pod)
 	}
 	for _, n := range c.downNodes {
-		if n != own && n.hasLostPods() && c.mayHaveLeft(pod, n, lossesOfNode(n)[0].noticed) {
+		if n != own && n.hasLostPods() && c.hasLeft(pod, n, lossOfNode(n).noticed) {
 			return c.found(nodeKey(n.object.Name))
 		}
 	}
 	for _, n := range c.cordonedNodes {
 		evicted := n == own && pod.DeletionTimestamp != nil
-		if evicted || (n != own && c.mayHaveLeft(pod, n, n.cordonTime())) {
+		if evicted || (n != own && c.hasLeft(pod, n, n.cordonTime())) {
 			return c.cordon(n)
 		}
 	}
@@ -246,19 +260,20 @@ func (c *chain) hasReturned(n *node) bool {
 	return !n.down && !joined && c.since(n.since) < returnTime
 }
 
-// behindHandover returns what has just sent the pod of a replicated volume to the other copy. The copies connect
+// follow finds what has just sent the pod of a replicated volume to the other copy. The copies connect
 // again for that.
-func (c *chain) behindHandover(claim name) *draft {
+func (disconnected) follow(c *chain, d *draft) link {
+	claim := name{Namespace: d.Namespace, Name: d.Name}
 	for _, p := range c.Pods {
 		moves := p.Namespace == claim.Namespace && (p.DeletionTimestamp != nil || c.age(p) < recoveryTime)
 		if !moves || !slices.Contains(claimsOf(p), claim) {
 			continue
 		}
 		if cause := c.behindStart(p); cause != nil {
-			return cause
+			return link{cause: cause}
 		}
 	}
-	return nil
+	return link{}
 }
 
 // existedAt is false if a pod's release is newer. Then a rollout has started the pod.
@@ -266,16 +281,25 @@ func (c *chain) existedAt(pod *corev1.Pod, t time.Time) bool {
 	return c.workloads.Released(pod).Before(t)
 }
 
-// mayHaveLeft reports whether a pod may have replaced one that had to leave a node after that time. A drain may
-// follow its cordon much later, but only a replicated volume narrows down where the previous pod was.
-func (c *chain) mayHaveLeft(pod *corev1.Pod, n *node, after time.Time) bool {
-	limit := aftershock
-	if c.isReplicated(pod) {
-		limit = maintenanceTime
+// hasLeft reports whether a pod has replaced one that had to leave a node after that time. The evidence is that
+// pod, its removal, or a copy of their replicated volume.
+func (c *chain) hasLeft(pod *corev1.Pod, n *node, after time.Time) bool {
+	created, owner := pod.CreationTimestamp.Time, metav1.GetControllerOfNoCopy(pod)
+	if owner == nil || after.Sub(created) > statusLag || !c.existedAt(pod, after) {
+		return false
 	}
-	delay := pod.CreationTimestamp.Sub(after)
-	return delay >= -statusLag && delay < limit && c.existedAt(pod, after) && c.suits(pod, n.object)
+	if c.isReplicated(pod) && created.Sub(after) < maintenanceTime && c.suits(pod, n.object) {
+		return true
+	}
+	if c.Journal != nil && c.Journal.Departure(owner.UID, n.object.Name).Sub(created).Abs() < recoveryTime {
+		return true
+	}
+	isLeaving := func(p *corev1.Pod) bool { return p.Spec.NodeName == n.object.Name && !c.serves(p) }
+	w := c.workloads.Of(pod)
+	return w != nil && created.Sub(after) < aftershock && slices.ContainsFunc(c.podsOfWorkload(w), isLeaving)
 }
+
+func (u unreachablePods) follow(c *chain, _ *draft) link { return link{cause: c.behindPeers(u.node)} }
 
 // behindPeers returns another node that is down or boots, and so gets no packets for its pods.
 func (c *chain) behindPeers(own string) *draft {
@@ -299,9 +323,10 @@ func (c *chain) returnOfNode(n *node, pod *corev1.Pod) *draft {
 	d := c.imply(nodeCheck).about(n.subject).
 		add(Warning, "it has just returned, and its pods are starting", "wait for a minute")
 	d.Effect = "its pods do not serve yet"
-	d.clue, d.advice = n, "wait for a minute: node "+n.object.Name+" has just returned"
+	d.machine, d.lost, d.began = n.object.Name, true, lossOfNode(n)
+	d.advice = "wait for a minute: node " + n.object.Name + " has just returned"
 	// A command shuts a machine down, so a container whose end nobody saw has had a power cut.
-	cut := c.Operation != nil && c.Operation.Command != "" && workload.WasLostWithMachine(pod)
+	cut := !c.Operation.does(injectsFault) && workload.WasLostWithMachine(pod)
 	c.attach(d, link{cause: c.operationIf(!cut && c.mayStopNode(n))})
 	return d
 }
@@ -329,8 +354,8 @@ func (c *chain) moveOf(claim name, pod *corev1.Pod) *draft {
 	d := c.imply(operationCheck).aboutObject(claimResource, claim.Namespace, claim.Name).add(Warning, message, remedy)
 	d.Planned = c.since(move.Since) < maintenanceTime
 	d.Effect = "no pod can use it meanwhile"
-	d.clue = move
-	byCommand := c.Operation != nil && c.Operation.Command == replaceCommand && c.Operation.precedes(move.Since)
+	d.machine = move.From
+	byCommand := c.Operation.does(movesVolumes) && c.Operation.precedes(move.Since)
 	c.attach(d, link{cause: c.operationIf(byCommand)})
 	return d
 }
@@ -354,25 +379,4 @@ func (c *chain) moves() map[name]*volumemove.Move {
 		}
 	}
 	return c.movesByClaim
-}
-
-// howToSurvive returns the sentence that a drill teaches about a workload that it has taken down, or "".
-func (c *chain) howToSurvive(d *draft) string {
-	const intro = ". To survive the loss of that machine, "
-	if d.Check != workloadCheck {
-		return ""
-	}
-	w := &Workload{Resource: d.Resource, Namespace: d.Namespace, Name: d.Name}
-	for _, p := range c.podsOfWorkload(w) {
-		for _, claim := range claimsOf(p) {
-			bound := c.volumeOf(claim)
-			if !c.serves(p) && outlives(claim, p) && bound != nil && resource.IsLocalData(bound) && !c.isSpreadMember(claim) {
-				return intro + "keep its data on two nodes with `sheepctl volume replicate " + claim.String() + "`"
-			}
-		}
-	}
-	if d.Rank != rankDown {
-		return ""
-	}
-	return intro + "it needs a ready pod on another node, or the time to start one"
 }

@@ -6,8 +6,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
-	"github.com/shepherd-project/shepherd/api/routetable"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -20,44 +18,37 @@ type siteErrors struct {
 	// probe is nil if only the visitors get errors.
 	probe *Probe
 	by    suspects
-	// onsets are those that the proxies and the prober know, the most telling first.
-	onsets []workload.Errors
-}
-
-func (e *siteErrors) addOnset(v *view, o routetable.Onset) {
-	if o != (routetable.Onset{}) {
-		now := v.clusterTime()
-		e.onsets = append(e.onsets, workload.Errors{Began: now.Add(-o.Began), Worked: now.Add(-o.Worked)})
-	}
 }
 
 // reachApplication reports whether the failed requests have got as far as a pod.
-func (e *siteErrors) reachApplication() bool {
+func (e siteErrors) reachApplication() bool {
 	if e.probe == nil {
 		return len(e.by.pods) > 0
 	}
 	return !e.probe.NoConnection && !e.probe.Misrouted
 }
 
-// behindService returns why the pods of a Service are not ready.
-func (c *chain) behindService(at name) (cause *draft) {
-	service := c.service(at.Namespace, at.Name)
-	if service == nil || len(service.Spec.Selector) == 0 {
-		return nil
+// follow finds out why the pods of the Service are not ready.
+func (e noEndpoints) follow(c *chain, _ *draft) (l link) {
+	service := c.service(e.service.Namespace, e.service.Name)
+	if service == nil || len(service.Spec.Selector) == 0 || slices.ContainsFunc(c.podsOf(service), c.serves) {
+		return l
 	}
 	for _, p := range c.podsOf(service) {
-		cause = cmp.Or(cause, c.found(c.downKey(p.Spec.NodeName)))
+		if c.workloads.Of(p) == nil {
+			l.cause = cmp.Or(l.cause, c.found(c.downKey(p.Spec.NodeName)))
+		}
 	}
 	for _, w := range c.workloadsOf(service) {
 		if w.Cause != nil {
-			return c.found(workloadKey(w))
+			return link{cause: c.found(workloadKey(w))}
 		}
 		// A start is no cause, unless a machine or an operation has forced it.
-		if start := c.interruptionOf(w); cause == nil && start != nil && start.CausedBy != "" {
-			cause = start
+		if start := c.interruptionOf(w); start != nil && start.CausedBy != "" {
+			l.cause = start
 		}
 	}
-	return cause
+	return l
 }
 
 // workloadsOf returns those whose pods a Service selects, or would select.
@@ -137,37 +128,16 @@ func (c *chain) servingPods(e siteErrors) (pods []*corev1.Pod) {
 	return slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return !wire.PodReady(p) })
 }
 
-// behindErrors decides between the two things that the errors of a site's application may have begun with:
-// the loss of something that the application needs, and a release.
-func (c *chain) behindErrors(d *draft, e siteErrors) link {
-	if !e.reachApplication() {
-		return link{}
+func (e siteErrors) follow(c *chain, d *draft) link {
+	l := link{cause: c.behindRequests(e)}
+	if d.onset == nil {
+		return l
 	}
-	app := dependent{namespace: e.site.Namespace, onsets: e.onsets}
-	var undo, released string
-	for _, p := range c.servingPods(e) {
-		w := c.workloads.Of(p)
-		if w == nil {
-			continue
-		}
-		if !slices.Contains(app.workloads, w) {
-			app.workloads = append(app.workloads, w)
-		}
-		if undo == "" && len(e.onsets) > 0 {
-			first := e.onsets[0]
-			first.OthersWork = e.by.othersWork
-			undo, released = c.workloads.WayBack(p, first), subjectOfWorkload(w)
-		}
+	var pods []*corev1.Pod
+	if e.reachApplication() {
+		pods = c.servingPods(e)
 	}
-	app.released = undo != ""
-	if !e.by.othersWork {
-		if l := c.behindDependent(app); l.cause != nil {
-			return l
-		}
-	}
-	if app.released {
-		d.Release = released
-		d.Detail = join("the errors began with the latest release of "+released, d.Detail)
-	}
-	return link{alternative: undo}
+	l.app = c.applicationOf(d, pods)
+	l.app.site, l.app.othersWork = e.site, e.by.othersWork
+	return l
 }

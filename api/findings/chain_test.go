@@ -44,6 +44,7 @@ func (y story) state(t *testing.T) *State {
 		`{kind: Deployment, metadata: {name: web, namespace: shop, uid: web}, spec: {replicas: 1}}`,
 		`{kind: StatefulSet, metadata: {name: db, namespace: data, uid: db}, spec: {replicas: 1, serviceName: db}}`)
 	s.Probes[siteURL] = Probe{Code: 500, Reached: true, Onset: routetable.Onset{Began: 55 * time.Second, Worked: 70 * time.Second}}
+	namesDatabase(s)
 	for _, step := range y.steps {
 		step(s)
 	}
@@ -58,6 +59,10 @@ func namesDatabase(s *State) {
 	if err := s.Controllers[0].UnmarshalJSON([]byte(web)); err != nil {
 		panic(err)
 	}
+}
+
+func namesNothing(s *State) {
+	s.Controllers[0] = &Controller{Kind: "Deployment", Metadata: s.Controllers[0].Metadata, Spec: s.Controllers[0].Spec}
 }
 
 func forgetsOnset(s *State) { s.Probes[siteURL] = Probe{Code: 500, Reached: true} }
@@ -152,13 +157,13 @@ var stories = map[string]story{
 	"nothing else":               {remedy: "check the Service's ports"},
 	"a cordon alone":             {steps: steps(cordoned(time.Minute)), remedy: "check the Service's ports"},
 	"a drain":                    {steps: steps(cordoned(time.Minute), evicted), chain: ofCordon, remedy: "`sheepctl uncordon w1`"},
-	"a drain after a new leader": {steps: steps(cordoned(day), evicted, namesDatabase, forgetsOnset), chain: ofCordon},
+	"a drain after a new leader": {steps: steps(cordoned(day), evicted, forgetsOnset), chain: ofCordon},
 	"a drain and a shutdown": {steps: steps(cordoned(2*time.Minute), evicted, shutDown), chain: ofNode + " operation:node/w1",
 		remedy: "power its machine on, and run `sheepctl uncordon w1`"},
 	"a drain and a power cut": {steps: steps(cordoned(2*time.Minute), evicted, powerCut), chain: ofNode, remedy: "`sheepctl uncordon w1`"},
 	"a shutdown":              {steps: steps(shutDown), chain: ofNode, remedy: "power its machine on"},
 	"a node that has joined": {
-		steps: steps(returned("Completed"), namesDatabase, func(s *State) { s.Nodes[1].CreationTimestamp = before(25 * time.Second) }),
+		steps: steps(returned("Completed"), func(s *State) { s.Nodes[1].CreationTimestamp = before(25 * time.Second) }),
 		chain: ofDatabase,
 	},
 	"a node that has returned": {steps: steps(returned("Completed")), chain: ofNode, remedy: "wait"},
@@ -186,13 +191,13 @@ var stories = map[string]story{
 
 	"a move":                                 {steps: steps(moves, evicted), chain: ofDatabase + " operation:pvc/data/files", remedy: "--cancel"},
 	"a missing volume":                       {steps: steps(losesDirectory), chain: ofDatabase + " claim:pvc/data/files", remedy: "mount its disk"},
-	"a full disk":                            {steps: steps(fillsDisk, namesDatabase), chain: "node-disk:node/w1:/data", remedy: "delete files"},
-	"a full disk that the site may not need": {steps: steps(fillsDisk)},
-	"a deleted Service":                      {steps: steps(deletesService, namesDatabase), chain: "service:service/data/db", remedy: "create the Service db"},
-	"one that only another tenant expects":   {steps: steps(deletesService, namesDatabase, expectsNoService)},
-	"one that nobody names":                  {steps: steps(deletesService)},
-	"a bad image":                            {steps: steps(failsToPull, namesDatabase), chain: ofDatabase, remedy: "check the image name"},
-	"that of another tenant":                 {steps: steps(failsToPull)},
+	"a full disk":                            {steps: steps(fillsDisk), chain: "node-disk:node/w1:/data", remedy: "delete files"},
+	"a full disk that the site may not need": {steps: steps(fillsDisk, namesNothing)},
+	"a deleted Service":                      {steps: steps(deletesService), chain: "service:service/data/db", remedy: "create the Service db"},
+	"one that only another tenant expects":   {steps: steps(deletesService, expectsNoService)},
+	"one that nobody names":                  {steps: steps(deletesService, namesNothing)},
+	"a bad image":                            {steps: steps(failsToPull), chain: ofDatabase, remedy: "check the image name"},
+	"that of another tenant":                 {steps: steps(failsToPull, namesNothing)},
 }
 
 func TestChainOfCauses(t *testing.T) {
@@ -227,7 +232,7 @@ func TestChainOfCauses(t *testing.T) {
 }
 
 func TestImpliedCauseIsReportedOnlyWhileItExplainsSomething(t *testing.T) {
-	for _, list := range [][]func(*State){steps(returned("Completed"), during("reboot")), steps(deletesService, namesDatabase), steps(moves)} {
+	for _, list := range [][]func(*State){steps(returned("Completed"), during("reboot")), steps(deletesService), steps(moves)} {
 		s := story{steps: list}.state(t)
 		s.Probes[siteURL] = Probe{Code: 200, Reached: true}
 		if got := outline(Judge(s)); got != "" {
@@ -257,7 +262,7 @@ func TestChainPassesANamespaceThatIsLeftOut(t *testing.T) {
 }
 
 func TestWorkloadsThatNameEachOtherFormNoCircle(t *testing.T) {
-	s := story{steps: steps(namesDatabase)}.state(t)
+	s := story{}.state(t)
 	s.Controllers[1] = decode[Controller](t, `{kind: StatefulSet, metadata: {name: db, namespace: data, uid: db},
     spec: {replicas: 1, template: {spec: {containers: [{args: ["--peer=web.shop"]}]}}}}`)[0]
 	s.EndpointSlices = nil
@@ -275,6 +280,7 @@ func TestFirstStartIsNotBlamedOnACordon(t *testing.T) {
 		day:              "failed operation node/w1 [site host/shop.test] [workload deployment/shop/web]",
 	} {
 		s := story{steps: steps(cordoned(time.Minute))}.state(t)
+		s.Journal = fixedJournal{left: now.Add(-10 * time.Second)}
 		s.Controllers[0].Metadata.CreationTimestamp = now.Add(-created)
 		s.Pods[0].CreationTimestamp, s.Pods[0].Status = before(10*time.Second), corev1.PodStatus{}
 		s.EndpointSlices = s.EndpointSlices[1:]

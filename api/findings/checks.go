@@ -81,6 +81,10 @@ var checks = []check{
 		name: volumeBackupCheck, run: checkVolumeBackups, when: hasObjects,
 		uses: slices.Concat(memberInputs, inputs(importInput)),
 	},
+	{
+		name: "webhook", run: checkWebhooks, when: hasObjects, uses: slices.Concat(serviceInputs, webhookInputs),
+		effect: "every request that the webhook selects is refused",
+	},
 
 	// What the loss of a node would cost.
 	{

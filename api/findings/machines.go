@@ -34,13 +34,12 @@ func listMachines(v *view) (machines []Machine) {
 	for _, n := range v.nodes {
 		c[n.object.Name] = &Machine{Name: n.object.Name, Node: true, Down: n.down}
 	}
-	voters, healthy := v.voters()
 	for _, s := range v.servers {
 		if c[s.Name] == nil {
 			c[s.Name] = &Machine{Name: s.Name, Down: s.down}
 		}
 		c[s.Name].Server = true
-		if s.Healthy && s.Role != wire.RoleNonvoter && healthy-1 <= voters/2 {
+		if v.quorumNeeds(s) {
 			c.add(s.Name, "quorum", "cluster", true, "the servers lose their quorum, so %s", noLeaderEffect)
 		}
 	}
@@ -66,6 +65,21 @@ func listMachines(v *view) (machines []Machine) {
 		return cmp.Or(weight(a.Losses)-weight(b.Losses), cmp.Compare(a.Name, b.Name))
 	})
 	return machines
+}
+
+func (v *view) quorumNeeds(s *server) bool {
+	voters, healthy := v.voters()
+	return s.Healthy && s.Role != wire.RoleNonvoter && healthy-1 <= voters/2
+}
+
+// failsOver reports whether there would be a leader after the loss of a node's machine. Nothing moves without one.
+func (v *view) failsOver(node string) bool {
+	n := v.nodeByName[node]
+	if n == nil || v.Status == nil {
+		return true
+	}
+	isLast := func(s *server) bool { return v.quorumNeeds(s) && n.hosts(s) }
+	return v.Status.Leader != "" && !slices.ContainsFunc(v.servers, isLast)
 }
 
 func compareLosses(a, b Loss) int {
@@ -192,6 +206,8 @@ func costOfWorkload(v *view, c costs, subject string, p *corev1.Pod, count int) 
 		c.add(node, "pinned", subject, true, "%s, and no other node may take it", has)
 	case resource.FenceAfter(p) == 0 && !v.isReplicated(p) && (owner.Kind == "StatefulSet" || holdsSingleNodeDisk(v, p)):
 		c.add(node, "replica", subject, true, "%s, and is down until the machine returns or is declared off", has)
+	case !v.failsOver(node):
+		c.add(node, "replica", subject, true, "%s, and is down until the servers have a quorum again", has)
 	default:
 		c.add(node, "replica", subject, false, "%s, and is down until another node has started one", has)
 	}
@@ -243,12 +259,16 @@ func costOfAddresses(v *view, c costs) {
 			continue
 		}
 		subject := subjectOf("services", s.Namespace, s.Name)
-		if lbstatus.UsesNodeAddresses(s) {
+		vip := "the VIP " + some(addresses) + " of " + subject
+		switch owner := s.Annotations[wire.AnnotationVIPOwner]; {
+		case lbstatus.UsesNodeAddresses(s):
 			publish(subject, addresses)
-		} else if len(v.nodes)-len(v.downNodes) > 1 {
-			c.add(s.Annotations[wire.AnnotationVIPOwner], "address", subject, false, "the VIP %s of %s moves to another node, and its connections break", some(addresses), subject)
-		} else {
-			c.add(s.Annotations[wire.AnnotationVIPOwner], "address", subject, true, "no other node can take the VIP %s of %s", some(addresses), subject)
+		case len(v.nodes)-len(v.downNodes) <= 1:
+			c.add(owner, "address", subject, true, "no other node can take %s", vip)
+		case !v.failsOver(owner):
+			c.add(owner, "address", subject, true, "%s is down, because it cannot move without a quorum", vip)
+		default:
+			c.add(owner, "address", subject, false, "%s moves to another node, and its connections break", vip)
 		}
 	}
 	for node, names := range sole {

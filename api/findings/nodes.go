@@ -166,6 +166,10 @@ func lostNode(v *view, c topic, n *node) {
 	drained := n.object.Spec.Unschedulable && (wire.HealthOf(n.object) != wire.NodeDown || v.since(n.since) < maintenanceTime)
 	joining := v.age(n.object) < pendingGrace && n.ready.Status != corev1.ConditionTrue
 	f.Planned = v.mayStopNode(n) || drained || joining
+	f.machine, f.lost, f.began = n.object.Name, true, lossOfNode(n)
+	if n.object.Spec.Unschedulable && n.cordonTime().Before(f.began.notBefore) { // a drain may have taken its pods
+		f.began.notBefore = n.cordonTime()
+	}
 	f.clue, f.advice = n, "bring node "+n.object.Name+" back"
 	if n.object.Spec.Unschedulable {
 		f.Remedy += ". It is cordoned, so when it is back, " + uncordon(n)

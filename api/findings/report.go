@@ -67,6 +67,7 @@ type Finding struct {
 	Check   string `json:"check"`
 	Subject string `json:"subject"` // such as "cluster", "node/a" or "deployment/shop/web"
 	// Resource, as kubectl takes it, Namespace and Name are set if the subject is in a namespace.
+	// Resource and Name are also set for a cluster-wide policy.
 	Resource  string `json:"resource,omitempty"`
 	Namespace string `json:"namespace,omitempty"`
 	Name      string `json:"name,omitempty"`
@@ -86,8 +87,12 @@ type Finding struct {
 	Planned bool `json:"planned,omitempty"`
 	// Unrelated marks an outage that the drill or the command of that time does not explain.
 	Unrelated bool `json:"unrelated,omitempty"`
-	// Release is the subject of the workload whose latest rollout the problem began with.
+	// Release is the subject of the workload whose latest rollout the problem began with, if nothing else has changed.
 	Release string `json:"release,omitempty"`
+	// Since is the time of the first error of a site, a workload or a Service, as far as that is known.
+	Since time.Time `json:"since,omitzero"`
+	// Leads is nil if a machine or an operation is the proven cause, and for most checks of the cluster itself.
+	Leads *Leads `json:"leads,omitempty"`
 	// CausedBy is the key of the finding that explains a symptom. That may be another symptom of the same cause.
 	CausedBy string    `json:"causedBy,omitempty"`
 	Symptoms []Finding `json:"symptoms,omitempty"`

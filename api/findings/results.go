@@ -8,15 +8,31 @@ import (
 	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 )
 
 // draft is a finding in the making.
 type draft struct {
 	Finding
-	// clue is what the chain needs to look for the cause, or nil. chain.directCause lists its types.
-	clue any
+	// clue is what the chain needs to look for the cause, or nil.
+	clue clue
+	// workload is set if the subject is one.
+	workload *Workload
+	// machine is the name of the node or server that the finding interrupts, and lost says that it is or was gone.
+	machine string
+	lost    bool
+	// began is set for the loss or the cordon of a node.
+	began loss
+	// onset is set for the failure of an application, which gets Since and Leads.
+	onset *workload.Onset
+	// provenBy is its CausedBy in the previous report, if nothing has worked since.
+	provenBy string
 	// advice is the remedy that the finding's symptoms get, if that is not Remedy. Tenants may read it.
 	advice string
+	// undo is the way back from a release that is a suspect, or "".
+	undo    string
+	advised bool
 }
 
 // ledger has the findings of all checks.

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -119,7 +120,7 @@ func samplePods(v *view, namespaces map[string][]*corev1.Service) map[string][]*
 
 func brokenService(out *results, s *corev1.Service, message, remedy string) *draft {
 	f := out.aboutObject("services", s.Namespace, s.Name).add(Failed, message, remedy)
-	f.Rank = rankDown
+	f.Rank, f.onset = rankDown, &workload.Onset{}
 	f.Effect = "connections to " + f.Subject + " fail"
 	return f
 }

@@ -112,6 +112,7 @@ func judgeHealth(v *view, out *results, s *server) {
 	default:
 		f := unhealthyServer(v, c, s)
 		f.Planned, f.clue = v.mayStopServer(s), s
+		f.machine, f.lost = s.Name, s.hasVanished()
 		if voters, healthy := v.voters(); v.Status.Leader != "" && healthy <= voters/2+1 {
 			f.Effect = "the next failure of a server stops all changes and failovers"
 		}

@@ -11,6 +11,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/routetable"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -45,6 +46,7 @@ func checkIngresses(v *view, out *results) {
 
 // checkSites adds nothing for a cluster without sites.
 func checkSites(v *view, out *results) {
+	defer unpublishedSites(v, out) // which say nothing against the others
 	sites := v.published().sites
 	if len(sites) == 0 {
 		return
@@ -84,6 +86,7 @@ func unserved(v *view, out *results, s *site) {
 	}
 	f := c.add(Failed, "no proxy serves it", remedy)
 	f.Rank, f.Effect, f.Planned = rankSite, "the site "+s.label()+" is down", v.age(s.object) < pendingGrace
+	f.onset = &workload.Onset{}
 	if s.ours && len(v.downNodes) == len(v.nodes) {
 		f.CausedBy = v.firstDownNode()
 	}
@@ -103,6 +106,7 @@ func failPart(out *results, s *site, part string, status Status, message, remedy
 	if f.Effect = "the site " + s.label() + " may be unreachable"; status == Failed {
 		f.Rank, f.Effect = rankSite, "the site "+s.label()+" is down"
 		f.Occurrence = "down" // that is news after a part was down
+		f.onset = &workload.Onset{}
 	}
 	s.found = append(s.found, f)
 	return f
@@ -133,7 +137,9 @@ func judgeBackends(v *view, out *results, s *site) bool {
 		o := v.outageOf(at)
 		f := failPart(out, s, part, Failed, join("the Service "+service+" has no ready endpoint", o.reason), o.remedy)
 		f.clue, f.Planned = noEndpoints{at}, o.planned || v.age(s.object) < pendingGrace
-		if !s.NoEndpoints {
+		if s.NoEndpoints {
+			*f.onset = onsetOfOutage(v, s)
+		} else {
 			s.failsPartly(f)
 		}
 	}
@@ -195,6 +201,7 @@ func probeEvidence(s *site, p Probe) string {
 
 func failedProbe(v *view, out *results, s *site, p Probe) {
 	annotation := fmt.Sprintf("set the annotation %s of the %s to", ingress.AnnotationProbePath, s.Kind)
+	ports := "check the Service's ports and the events with " + s.describeCommand()
 	var f *draft
 	switch {
 	case p.Misrouted:
@@ -202,33 +209,35 @@ func failedProbe(v *view, out *results, s *site, p Probe) {
 			s.describeCommand()+". If visitors do not use that URL, "+annotation+" another path")
 	case p.Checked && (s.Front == routetable.FrontGuard || s.Front == routetable.FrontGuardedPassthrough):
 		f = failSite(out, s, Failed, "the check of its application ends with "+statusText(p.Code)+" behind its guard",
-			"check the Service's ports, the log of its pods, and the events: "+s.describeCommand())
+			ports)
 	case p.Code != 0:
 		message := s.URL + " responds with " + statusText(p.Code)
 		if p.Checked {
 			message += " behind its guard"
 		}
-		f = failSite(out, s, Failed, message, "check the Service's ports, the log of its pods, and the events: "+
-			s.describeCommand()+". If that response is normal, "+annotation+" another path, or to none")
+		f = failSite(out, s, Failed, message, ports)
+		if hasWorked := p.Onset != (routetable.Onset{}); !hasWorked {
+			f.Remedy += ". If that response is normal, " + annotation + " another path, or to none"
+		}
 	case p.Reached && p.NoConnection:
 		f = failSite(out, s, Failed, "it has stopped accepting connections at "+p.Address,
 			"check the ingress nodes, and the firewalls before them")
 	case p.Reached:
 		f = failSite(out, s, Failed, "it has stopped responding at "+p.Address,
-			"check the log of its pods, the ingress nodes and the firewalls before them")
+			"check the ingress nodes, and the firewalls before them")
 	default: // a firewall may admit the visitors, and not the servers
 		f = failSite(out, s, Warning, "the leader gets no response from it at "+p.Address,
 			"try it from outside. If it works, let the servers reach that address, or "+annotation+" none")
 	}
 	f.Detail = p.Error
+	if f.Status == Failed {
+		*f.onset = onsetOfOutage(v, s)
+	}
 	clue := siteErrors{site: s, probe: &p}
 	if failing := failingPaths(v, s); len(failing) > 0 {
 		clue.by = suspectsOf(v, s, failing[0])
 		f.Detail = join(failing[0].describe(s, clue.by), f.Detail)
-		clue.addOnset(v, failing[0].Onset)
 	}
-	clue.addOnset(v, onsetOfProbe(v, s, p))
-	clue.addOnset(v, p.Onset)
 	f.clue = clue
 }
 

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/routetable"
 )
@@ -88,6 +89,9 @@ func currentErrors(samples []RuleSample, probe Probe) map[string]map[string]erro
 			if f.Onset != (routetable.Onset{}) {
 				f.Onset.Began += r.Age
 				f.Onset.Worked += r.Age
+			}
+			if probe.GoodFor > 0 && f.Onset.Began > probe.GoodFor+countsPeriod {
+				f.Onset = routetable.Onset{} // it is that of an earlier outage, whose end this proxy has not seen
 			}
 			count := paths[r.Path][f.Endpoint]
 			count.add(f)
@@ -220,9 +224,8 @@ func judgeTraffic(v *view, out *results, s *site, probeFails bool) (reported boo
 		clauses = append(clauses, "so have requests to "+p.path)
 	}
 	f := failSite(out, s, Failed, few(clauses), trafficRemedy(v, s, failing[0], first))
-	clue := siteErrors{site: s, by: first}
-	clue.addOnset(v, failing[0].Onset)
-	f.clue = clue
+	f.clue = siteErrors{site: s, by: first}
+	f.onset = new(v.dated(failing[0].Onset, v.Probes[s.URL].GoodFor))
 	s.failsPartly(f)
 	if !slices.ContainsFunc(failing, failingPath.failsNow) {
 		s.pastErrors = f.Key
@@ -235,20 +238,34 @@ func judgeTraffic(v *view, out *results, s *site, probeFails bool) (reported boo
 	return true
 }
 
-// onsetOfProbe takes the earliest onset that the prober or a proxy knows for errors that still go on. The
+// onsetOfOutage takes the first error that the prober or a proxy has seen since the prober's last success. The
 // proxies count the probes too, and a new leader has only their counts.
-func onsetOfProbe(v *view, s *site, p Probe) routetable.Onset {
-	earliest := p.Onset
-	for _, endpoints := range currentErrors(v.Traffic[s.RouteHost()].Samples, p) {
-		for _, count := range endpoints {
-			o := count.Onset
-			earlier := cmp.Or(cmp.Compare(o.Began, earliest.Began), cmp.Compare(o.Worked, earliest.Worked)) > 0
-			if earlier && count.Age < errorLife {
-				earliest = o
+func onsetOfOutage(v *view, s *site) workload.Onset {
+	p := v.Probes[s.URL]
+	first, worked := p.Onset, cmp.Or(p.Onset.Worked, p.GoodFor)
+	for _, r := range v.Traffic[s.RouteHost()].Samples {
+		for _, f := range r.Failures {
+			o := routetable.Onset{Began: r.Age + f.Onset.Began, Worked: r.Age + f.Onset.Worked}
+			overtaken := worked > 0 && o.Began > worked
+			earlier := cmp.Or(cmp.Compare(o.Began, first.Began), cmp.Compare(first.Worked, o.Worked)) > 0
+			if f.Onset != (routetable.Onset{}) && f.Age < errorLife && earlier && !overtaken {
+				first = o
 			}
 		}
 	}
-	return earliest
+	return v.dated(first, worked)
+}
+
+// dated turns ages into times. worked is the age of a success of the prober before the errors, or 0.
+func (v *view) dated(o routetable.Onset, worked time.Duration) (dated workload.Onset) {
+	now := v.clusterTime()
+	if o != (routetable.Onset{}) {
+		dated = workload.Onset{Began: now.Add(-o.Began), Worked: now.Add(-o.Worked)}
+	}
+	if worked > o.Began {
+		dated.Worked = later(dated.Worked, now.Add(-worked))
+	}
+	return dated
 }
 
 func trafficRemedy(v *view, s *site, p failingPath, by suspects) string {
@@ -256,16 +273,15 @@ func trafficRemedy(v *view, s *site, p failingPath, by suspects) string {
 		return "check the Service and the port that this path names, and the events: " + s.describeCommand()
 	}
 	pod := by.pods[0] + " -n " + s.Namespace
-	logs := "read `sheepctl logs " + pod + "`"
 	object := v.pod(s.Namespace, by.pods[0])
 	replaceable := metav1.GetControllerOf(object) != nil && resource.OwnTies(object).Keep == ""
 	switch {
 	case by.othersWork && replaceable:
-		return "its other pods work, so " + logs + ", and replace the pod with `sheepctl delete pod " + pod + "`"
+		return "its other pods work, so replace the pod with `sheepctl delete pod " + pod + "`"
 	case p.Status == 502:
-		return "check that the pods listen on the targetPort of their Service, and " + logs
+		return "check that the pods listen on the targetPort of their Service"
 	}
-	return logs + ", and repair the application or what it needs. Successful requests to that path end this finding"
+	return "repair the application or what it needs. Successful requests to that path end this finding"
 }
 
 // servesVisitors reports whether a backend has responded lately, and none has errors.

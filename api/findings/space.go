@@ -213,3 +213,6 @@ func howToEnlarge(v *view, claim *corev1.PersistentVolumeClaim, usage *wire.Clai
 	patch := fmt.Sprintf(`{"spec":{"resources":{"requests":{"storage":%q}}}}`, size)
 	return fmt.Sprintf("expand it with `sheepctl patch pvc %s -n %s -p '%s'`", claim.Name, claim.Namespace, patch)
 }
+
+// isFull reports whether writes fail.
+func isFull(s wire.Space) bool { return max(percent(s.Bytes), percent(s.Inodes)) >= 99 }

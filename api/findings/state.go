@@ -10,6 +10,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/types"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
@@ -75,6 +76,16 @@ type State struct {
 	ImportedImages     string
 	RestoreUnconfirmed bool
 	FailingTargets     []FailingTarget
+	Webhooks           []*WebhookConfiguration
+	// WebhookErrors says why the leader cannot connect to a webhook, by KIND/CONFIGURATION/NAME.
+	WebhookErrors map[string]error
+	// Values returns the data of one of the "configmaps" or "secrets", or nil. No finding quotes them.
+	Values func(resource, namespace, name string) map[string]string
+
+	// Journal is nil for a client.
+	Journal Journal
+	// Previous is the last report, which says since when its problems last.
+	Previous *Report
 
 	// Base is the leader's report. It replaces the checks of objects, so only Nodes is needed with it.
 	Base *Report
@@ -82,6 +93,14 @@ type State struct {
 	Kubeconfig *x509.Certificate
 	// Observed is what only that client can find, such as where its DNS leads.
 	Observed []Finding
+}
+
+// Journal is a server's memory of the last changes. It must stay the same during a judgement.
+type Journal interface {
+	// Changes returns those of a namespace, or of cluster-wide policy for "". It knows none before since.
+	Changes(namespace string) (changes []Lead, since time.Time)
+	// Departure returns when a pod of that controller was last removed from a node, or zero.
+	Departure(controller types.UID, node string) time.Time
 }
 
 // Operation is a drill or a `sheepctl cluster` command that runs now.

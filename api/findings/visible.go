@@ -34,7 +34,14 @@ func (r *Report) For(namespace string, mayList func(resource, namespace string) 
 		if f.Namespace != "" {
 			return shows(f.Resource, f.Namespace)
 		}
+		if f.Resource != "" {
+			return may(f.Resource, "")
+		}
 		return nodes && (mayDiagnose || strings.HasPrefix(f.Subject, "node/"))
+	}
+	mayRead := func(lead Finding) bool { // a hidden lead marks only its own list as partial
+		defer func(partial bool) { out.Partial = partial }(out.Partial)
+		return visible(lead)
 	}
 	hidden := map[string]string{} // the causes of the findings that are left out
 	for f := range r.All() {
@@ -57,6 +64,7 @@ func (r *Report) For(namespace string, mayList func(resource, namespace string) 
 				f.Effect = "" // it may quote that symptom
 			}
 		}
+		f.Leads = f.Leads.For(mayRead)
 		f.Symptoms, found = nil, append(found, &f)
 	}
 	for _, f := range r.Passed {
@@ -69,10 +77,13 @@ func (r *Report) For(namespace string, mayList func(resource, namespace string) 
 		if !shows(s.Resource, s.Namespace) {
 			continue
 		}
-		if !nodes {
-			s.Findings = slices.Clone(s.Findings)
-			for i := range s.Findings {
-				s.Findings[i].CausedBy = "" // it may name a node
+		s.Findings = slices.Clone(s.Findings)
+		for i := range s.Findings {
+			f := &s.Findings[i]
+			f.CausedBy = nearestVisible(f.CausedBy, hidden)
+			f.Leads = f.Leads.For(mayRead)
+			if !nodes {
+				f.CausedBy = "" // it may name a node
 			}
 		}
 		out.Sites = append(out.Sites, s)

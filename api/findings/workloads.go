@@ -3,7 +3,9 @@ package findings
 import (
 	"fmt"
 	"slices"
+	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
@@ -18,14 +20,21 @@ func workloadKey(w *Workload) string { return workloadCheck + ":" + subjectOfWor
 
 func judgeWorkloads(v *view) workload.Result {
 	if v.missing(podInput) != nil {
-		return workload.Judge(v.clusterTime(), nil, nil, nil, nil)
+		return workload.Judge(v.clusterTime(), nil, nil, nil, workload.Nodes{})
 	}
-	lost := map[string]bool{}
-	for _, n := range v.downNodes {
-		lost[n.object.Name] = n.hasLostPods()
+	nodes := workload.Nodes{Down: map[string]bool{}, Returned: make(map[string]time.Time, len(v.nodes))}
+	for _, n := range v.nodes {
+		if n.down {
+			nodes.Down[n.object.Name] = n.hasLostPods()
+		} else {
+			nodes.Returned[n.object.Name] = n.ready.LastTransitionTime.Time
+		}
 	}
-	return workload.Judge(v.clusterTime(), v.Controllers, v.Pods, v.Warnings, lost)
+	return workload.Judge(v.clusterTime(), v.Controllers, v.Pods, v.Warnings, nodes)
 }
+
+// CrashLoops reports whether a container crashes again and again, as far as its status shows.
+func CrashLoops(c *corev1.ContainerStatus, now time.Time) bool { return workload.CrashLoops(c, now) }
 
 // checkWorkloads adds nothing for a cluster without workloads.
 func checkWorkloads(v *view, out *results) {
@@ -64,7 +73,11 @@ func troubledWorkload(v *view, out *results, w *Workload) {
 	}
 	c := out.aboutObject(w.Resource, w.Namespace, w.Name).because(detail)
 	f := c.add(Warning, fmt.Sprintf("%s. %s: %s", w.Summary, w.Cause.Reason, text), w.Cause.Remedy)
-	f.clue = w
+	evidence := workload.EvidenceOf(w.Cause)
+	f.clue, f.workload, f.onset = failingWorkload{w}, w, &evidence.Onset
+	if evidence.Nature == workload.DeadWebhook { // no pod that it loses can be replaced
+		f.Status = Failed
+	}
 	switch w.Health {
 	case workload.Down:
 		f.Status, f.Rank, f.Effect = Failed, rankDown, f.Subject+" is down"

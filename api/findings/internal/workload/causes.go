@@ -92,6 +92,8 @@ type symptom struct {
 	memoryLimit int64 // of the container that was killed for memory
 	// wellUntil is a time until which the pod is known to have worked, or zero.
 	wellUntil time.Time
+	// lastRun is when one of its containers has last started, of those that have ended.
+	lastRun time.Time
 }
 
 // evident reports whether the pod itself has a problem, whatever the events say.
@@ -131,7 +133,7 @@ func (s *survey) symptomOf(p *corev1.Pod) *symptom {
 	case m.DeletionTimestamp != nil:
 		y.stage, y.overdue = terminating, s.unreachable[y.node] || s.now.Sub(m.DeletionTimestamp.Time) > startGrace
 	case status.Phase == corev1.PodFailed:
-		y.readContainers(status, s.now, s.unalive[y.uid])
+		y.readContainers(status, s.circumstancesOf(y))
 		if y.stage, y.ended, y.overdue = ended, true, true; status.Reason != "" || y.detail == "" {
 			y.detail = join(status.Reason, status.Message, "the pod has failed")
 		}
@@ -145,7 +147,7 @@ func (s *survey) symptomOf(p *corev1.Pod) *symptom {
 		y.detail = ready.Message
 		y.ready = wire.PodReady(p)
 		y.readStart(p)
-		y.readContainers(status, s.now, s.unalive[y.uid])
+		y.readContainers(status, s.circumstancesOf(y))
 		y.readStopped(p, s.now)
 		if y.ready && y.stage == probing {
 			return nil
@@ -215,28 +217,25 @@ func grace(p *corev1.Pod) time.Duration {
 }
 
 // readContainers raises the stage to that of the worst container.
-func (y *symptom) readContainers(status *corev1.PodStatus, now, unalive time.Time) {
+func (y *symptom) readContainers(status *corev1.PodStatus, around circumstances) {
 	for _, c := range slices.Concat(status.InitContainerStatuses, status.ContainerStatuses) {
 		var waiting corev1.ContainerStateWaiting
 		if c.State.Waiting != nil {
 			waiting = *c.State.Waiting
 		}
-		exit, previous := c.State.Terminated, false
-		if exit == nil {
-			exit, previous = c.LastTerminationState.Terminated, true
+		exit := lastExit(&c)
+		if exit != nil {
+			y.lastRun = later(y.lastRun, exit.StartedAt.Time)
 		}
-		unstable := c.State.Running != nil && c.RestartCount >= crashRestarts && now.Sub(c.State.Running.StartedAt.Time) < stableAfter
-		recovering := previous && exit != nil && !exit.StartedAt.IsZero() && exit.FinishedAt.Sub(exit.StartedAt.Time) > longRun
-		interrupted := previous && exit != nil && exit.Reason == lostWithMachine
 		found, detail := terminating, join(waiting.Message, "", waiting.Reason)
 		switch {
 		case slices.Contains(pullReasons, waiting.Reason):
 			found = pulling
 		case slices.Contains(configReasons, waiting.Reason):
 			found = misconfigured
-		case exit != nil && (waiting.Reason == "CrashLoopBackOff" || !recovering && !interrupted && (unstable || c.State.Running == nil && exit.ExitCode != 0)):
+		case exit != nil && around.crashes(&c):
 			found, detail = crashing, describeExit(&c, exit)
-		case diesRepeatedly(&c, exit, now, unalive):
+		case around.diesRepeatedly(&c):
 			found = crashing
 			detail = describeExit(&c, exit) + "; that run lasted " + duration.HumanDuration(exit.FinishedAt.Sub(exit.StartedAt.Time))
 		}
@@ -265,23 +264,28 @@ func describeExit(c *corev1.ContainerStatus, exit *corev1.ContainerStateTerminat
 // explain combines a symptom with the warnings about its pod and claims. It returns nil for a normal start.
 func (s *survey) explain(t *tally, y *symptom) *Cause {
 	namespace := t.Namespace
+	setup, failure := s.latest(string(y.uid), setupReasons...)
+	if failure.at.Before(y.lastRun) { // the pod has been set up since
+		setup, failure = "", warning{}
+	}
 	cause := func(reason, detail, remedy string) *Cause {
 		// The scheduler's reasons come after a colon, and are sentences.
 		quotes := y.stage != unscheduled
-		return &Cause{Reason: reason, Detail: detail, Remedy: remedy, Pod: y.pod, quotes: quotes}
+		evidence := Evidence{Nature: y.nature(failure), Onset: y.onset()}
+		return &Cause{Reason: reason, Detail: detail, Remedy: remedy, Pod: y.pod, quotes: quotes, evidence: evidence}
 	}
 	events := "read the pod's events with `" + command("events --for", namespace, "pod/"+y.pod) + "`"
 	output := readOutput(namespace, y.pod)
 	const configRemedy = "create the ConfigMap, Secret or key that the message names, or correct the pod's settings"
 	volumeRemedy := "check the volume, its claim and the StorageClass with `" + command("describe pvc", namespace, "") + "`"
 	_, probe := s.latest(string(y.uid), probeFailed)
-	setup, failure := s.latest(string(y.uid), setupReasons...)
 	killedByProbe := s.now.Sub(probe.at) < crashInterval && y.exited.Sub(probe.at) < eventLife && probe.cause != wire.CauseReadinessProbe
 	settled := s.now.Sub(y.created) >= placementGrace
 
 	switch {
 	case y.stage == pulling:
-		return cause("Image pull fails", y.detail, "check the image name and pull secret, or import the image with `sheepctl image import FILE`")
+		return cause("Image pull fails", y.detail,
+			"check the image name and pull secret, or import the image with `sheepctl image import FILE --all-nodes`")
 	case y.stage == misconfigured:
 		return cause("Configuration error", y.detail, configRemedy)
 	case y.stopped:
@@ -322,6 +326,39 @@ func (s *survey) explain(t *tally, y *symptom) *Cause {
 		return cause("Not ready", probe.message, "check the probe, and "+output)
 	}
 	return cause("Not ready", join(y.detail, "", "the pod runs, but is not ready"), events)
+}
+
+// nature takes the latest warning about the pod's setup, which may be empty.
+func (y *symptom) nature(setup warning) Nature {
+	switch {
+	case y.oom, y.stopped:
+		return Evident
+	case y.stage == crashing, y.stage == probing, y.stage == initializing, y.stage == ended && y.container != "":
+		return Program
+	case y.stage == creating && setup == warning{}:
+		return Stalled
+	case y.stage == pulling, y.stage == creating && setup.cause != wire.CauseConfiguration:
+		return Setup
+	}
+	return Evident
+}
+
+// ProbeDelay is how long a pod may have failed before its status shows that.
+const ProbeDelay = 30 * time.Second
+
+func (y *symptom) onset() (o Onset) {
+	switch y.stage {
+	case crashing, ended:
+		o.Began = y.exited
+	case probing:
+		o.Began = later(y.since, y.wellUntil)
+	case unscheduled:
+		o.Began = y.created
+	}
+	if worked := y.wellUntil.Add(-ProbeDelay); worked.After(y.created) {
+		o.Worked = worked
+	}
+	return o
 }
 
 // lacksVolume reports whether a pod has no node because of its volumes.
@@ -376,7 +413,9 @@ func denialCause(t *tally, w warning) *Cause {
 	case wire.CauseServiceAccount:
 		return cause("ServiceAccount is missing", "create it with `"+command("create serviceaccount", t.Namespace, w.account)+"`, or correct serviceAccountName")
 	case wire.CauseWebhookFailure:
-		return cause("Webhook fails", "repair the webhook's Service and pods, or remove its configuration")
+		dead := cause("Webhook fails", "repair the webhook's Service and pods, or remove its configuration")
+		dead.evidence.Nature = DeadWebhook
+		return dead
 	case wire.CauseWebhookDenial:
 		return cause("Denied by a webhook", "change the pod template as the webhook demands, or change the webhook's rules")
 	case wire.CauseQuota:

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"encoding/json"
+	"hash/crc32"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -30,10 +31,55 @@ type details struct {
 }
 
 type template struct {
-	Spec struct {
+	Metadata struct{ Annotations digest }
+	Spec     podSpec
+}
+
+// restarts reports whether a template has other annotations than an earlier one, and the same spec.
+func (t *template) restarts(earlier *template) bool {
+	return t.Spec.digest == earlier.Spec.digest && t.Metadata.Annotations != earlier.Metadata.Annotations
+}
+
+// digest stands for a JSON value that is only compared.
+type digest uint32
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (d *digest) UnmarshalJSON(text []byte) error {
+	*d = digest(crc32.ChecksumIEEE(text))
+	return nil
+}
+
+// podSpec is what is kept of the spec in a template.
+type podSpec struct {
+	NodeName, ServiceAccountName string
+	digest                       digest
+	hosts                        hosts
+	sources                      []Source
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (s *podSpec) UnmarshalJSON(text []byte) error {
+	var spec struct {
 		NodeName, ServiceAccountName string
-		Containers                   hosts
+		Containers, InitContainers   []container
+		Volumes                      []volume
 	}
+	if err := json.Unmarshal(text, &spec); err != nil {
+		return err
+	}
+	*s = podSpec{NodeName: spec.NodeName, ServiceAccountName: spec.ServiceAccountName}
+	for _, c := range append(spec.Containers, spec.InitContainers...) {
+		s.readContainer(c)
+	}
+	for _, v := range spec.Volumes {
+		s.addSource(configMaps, v.ConfigMap)
+		s.addSource(secrets, reference{Name: v.Secret.SecretName})
+		for _, part := range v.Projected.Sources {
+			s.addSource(configMaps, part.ConfigMap)
+			s.addSource(secrets, part.Secret)
+		}
+	}
+	return s.digest.UnmarshalJSON(text)
 }
 
 // UnmarshalJSON implements json.Unmarshaler.

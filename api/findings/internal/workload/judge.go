@@ -35,6 +35,7 @@ type survey struct {
 	byUID       map[types.UID]*tally    // a Deployment's ReplicaSets lead to the Deployment
 	single      map[types.UID]*tally    // pods without a known controller that are not well
 	unreachable map[string]bool         // by node
+	returned    map[string]time.Time    // by node
 	warnings    map[string]warnings     // by the UID of a tally or pod, or by claimKey
 	unalive     map[types.UID]time.Time // when the liveness probe of a pod last failed
 	accounts    map[types.UID]string    // the service account in the template of a controller
@@ -49,6 +50,7 @@ type tally struct {
 	created time.Time
 	changed time.Time // when it last had a reason to create pods
 	pods    int       // that have not ended and are not being deleted
+	leaving int       // pods that are being deleted
 	symptom *symptom  // of its most telling pod
 	denial  string    // why its pods cannot be created, by its condition
 	denied  warning   // the latest event that states why, also of a Deployment's ReplicaSets
@@ -181,6 +183,9 @@ func (s *survey) addPod(p *corev1.Pod) {
 	}
 	t.changed = later(t.changed, lastChange(p))
 	s.countEviction(t, p)
+	if p.DeletionTimestamp != nil {
+		t.leaving++
+	}
 	if wire.PodActive(p) {
 		t.somePod = p.Name
 		if t.pods++; found == nil || found.ready {
@@ -293,7 +298,8 @@ func (s *survey) judge() []Workload {
 func (s *survey) judgeReplicas(t *tally) {
 	t.Cause, t.Missing = s.causeOf(t), max(t.Desired-t.pods, 0)
 	if t.Cause != nil {
-		s.suspectRelease(t)
+		t.Cause.evidence.Rolling = t.rolling
+		t.Cause.evidence.Undo = s.wayBack(t)
 	}
 	t.Summary = fmt.Sprintf("%d of %d pods are ready", t.Ready, t.Desired)
 	if t.Desired == 1 && t.Ready == 0 {
@@ -350,8 +356,7 @@ func (s *survey) causeOf(t *tally) *Cause {
 	if t.denial != "" {
 		return denialCause(t, unstated(failedCreate, t.denial))
 	}
-	// An event outlives its problem. A pod that started after it shows that the problem has passed.
-	if _, denied := s.latest(string(t.uid), failedCreate); s.now.Sub(denied.at) < eventLife && (t.Ready == t.pods || !denied.at.Before(t.changed)) {
+	if _, denied := s.latest(string(t.uid), failedCreate); s.stillRefuses(t, denied) {
 		return denialCause(t, denied)
 	}
 	switch {
@@ -359,18 +364,33 @@ func (s *survey) causeOf(t *tally) *Cause {
 		ofPod != nil && t.symptom.stage == terminating && t.pods < t.Desired:
 		return ofPod
 	case t.failure != "":
-		return &Cause{Reason: "Rollout timed out", Detail: t.failure, Remedy: t.describe()}
+		return t.stalled("Rollout timed out", t.failure)
 	case t.Ready < t.Desired && t.Ready == t.pods && s.now.Sub(t.changed) > startGrace:
-		return &Cause{Reason: "Pods are missing", Detail: "its controller has not created them, and has reported no error", Remedy: t.describe()}
+		return t.stalled("Pods are missing", "its controller has not created them, and has reported no error")
 	}
 	return t.repeatedEviction()
+}
+
+// stillRefuses reports whether the refusal in an event still holds. An event outlives its problem.
+func (s *survey) stillRefuses(t *tally, denied warning) bool {
+	switch {
+	case s.now.Sub(denied.at) >= eventLife:
+		return false
+	case !denied.at.Before(t.changed):
+		return true
+	case t.pods+t.leaving >= t.Desired: // all its pods were admitted
+		return false
+	}
+	return t.Ready == t.pods // otherwise the controller may only wait for a pod
+}
+
+func (t *tally) stalled(reason, detail string) *Cause {
+	return &Cause{Reason: reason, Detail: detail, Remedy: t.describe(), evidence: Evidence{Nature: Stalled}}
 }
 
 func (s *survey) causeOfFailure(t *tally) *Cause {
 	if t.symptom != nil {
 		if cause := s.explain(t, t.symptom); cause != nil {
-			cause.mayDepend = t.symptom.container != "" && !t.symptom.oom
-			cause.failingSince = t.symptom.exited
 			if t.Kind == "Job" {
 				cause.Detail = strings.TrimSuffix(t.failure, ".") + "; " + cause.Detail
 			}

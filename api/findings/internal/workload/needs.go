@@ -1,7 +1,7 @@
 package workload
 
 import (
-	"encoding/json"
+	"maps"
 	"slices"
 	"strings"
 
@@ -16,24 +16,50 @@ const maxHosts = 32
 // arguments is not kept.
 type hosts []string
 
-// UnmarshalJSON takes a list of containers.
-func (h *hosts) UnmarshalJSON(text []byte) error {
-	var containers []struct {
+// Source is a ConfigMap or a Secret that a template reads. Key is "" if it reads all keys.
+type Source struct{ Resource, Name, Key string }
+
+const configMaps, secrets = "configmaps", "secrets"
+
+// These are the parts of a pod's spec that may have an address.
+type (
+	reference struct{ Name, Key string }
+	container struct {
 		Command, Args []string
-		Env           []struct{ Value string }
-	}
-	if err := json.Unmarshal(text, &containers); err != nil {
-		return err
-	}
-	for _, c := range containers {
-		for _, variable := range c.Env {
-			h.scan(variable.Value, true)
+		Env           []struct {
+			Value     string
+			ValueFrom struct{ ConfigMapKeyRef, SecretKeyRef reference }
 		}
-		for _, argument := range slices.Concat(c.Command, c.Args) {
-			h.scan(argument, false)
+		EnvFrom []struct{ ConfigMapRef, SecretRef reference }
+	}
+	volume struct {
+		ConfigMap reference
+		Secret    struct{ SecretName string }
+		Projected struct {
+			Sources []struct{ ConfigMap, Secret reference }
 		}
 	}
-	return nil
+)
+
+func (s *podSpec) readContainer(c container) {
+	for _, variable := range c.Env {
+		s.hosts.scan(variable.Value, true)
+		s.addSource(configMaps, variable.ValueFrom.ConfigMapKeyRef)
+		s.addSource(secrets, variable.ValueFrom.SecretKeyRef)
+	}
+	for _, all := range c.EnvFrom {
+		s.addSource(configMaps, all.ConfigMapRef)
+		s.addSource(secrets, all.SecretRef)
+	}
+	for _, argument := range slices.Concat(c.Command, c.Args) {
+		s.hosts.scan(argument, false)
+	}
+}
+
+func (s *podSpec) addSource(resource string, to reference) {
+	if to.Name != "" && len(s.sources) < maxHosts {
+		s.sources = append(s.sources, Source{resource, to.Name, to.Key})
+	}
 }
 
 // scan keeps the words that stand where an address has its host: after //, @ or =, or before a port. In a
@@ -107,17 +133,53 @@ func (s *survey) byName() *names {
 	return s.names
 }
 
+func (r Result) tallyOf(w *Workload) *tally {
+	return r.survey.byName().byID[workloadID{w.Kind, w.Namespace, w.Name}]
+}
+
+func (r Result) specOf(w *Workload) *podSpec {
+	switch t := r.tallyOf(w); {
+	case t == nil:
+		return &podSpec{}
+	case t.Kind == "CronJob":
+		return &t.details.Spec.JobTemplate.Spec.Template.Spec
+	default:
+		return &t.details.Spec.Template.Spec
+	}
+}
+
+// Sources returns those of a workload's template.
+func (r Result) Sources(w *Workload) []Source { return r.specOf(w).sources }
+
 // Needs returns the Services that a workload's template may name. Most of them do not exist.
-func (r Result) Needs(w *Workload) (services []types.NamespacedName) {
-	t := r.survey.byName().byID[workloadID{w.Kind, w.Namespace, w.Name}]
-	if t == nil {
-		return nil
+func (r Result) Needs(w *Workload) []types.NamespacedName {
+	return r.specOf(w).hosts.services(w.Namespace)
+}
+
+// maxScanned limits the bytes that are read of a workload's sources.
+const maxScanned = 32 << 10
+
+// ConfiguredNeeds is Needs for the values of the workload's sources. The result may hold parts of a Secret.
+func (r Result) ConfiguredNeeds(w *Workload, read func(Source) map[string]string) []types.NamespacedName {
+	var found hosts
+	budget := maxScanned
+	for _, source := range r.Sources(w) {
+		values := read(source)
+		for _, key := range slices.Sorted(maps.Keys(values)) {
+			if value := values[key]; (source.Key == "" || source.Key == key) && len(value) <= budget {
+				budget -= len(value)
+				found.scan(value, true)
+			}
+		}
 	}
-	spec := &t.details.Spec
-	for _, host := range slices.Concat(spec.Template.Spec.Containers, spec.JobTemplate.Spec.Template.Spec.Containers) {
-		services = append(services, servicesOf(host, w.Namespace)...)
+	return found.services(w.Namespace)
+}
+
+func (h hosts) services(namespace string) (all []types.NamespacedName) {
+	for _, host := range h {
+		all = append(all, servicesOf(host, namespace)...)
 	}
-	return services
+	return all
 }
 
 // BehindService returns the workload that has a Service's name, or nil. governed says that it is a StatefulSet

@@ -37,11 +37,12 @@ func TestServicesThatAValueNames(t *testing.T) {
 }
 
 func TestAnArgumentAloneIsNoHost(t *testing.T) {
-	var found hosts
-	if err := found.UnmarshalJSON([]byte(`[{"command": ["worker"], "args": ["db", "--queue=jobs"]}]`)); err != nil {
+	const text = `{"containers": [{"command": ["worker"], "args": ["db", "--queue=jobs"]}]}`
+	var spec podSpec
+	if err := spec.UnmarshalJSON([]byte(text)); err != nil {
 		t.Fatal(err)
 	}
-	if got := fmt.Sprint(found); got != "[jobs]" {
+	if got := fmt.Sprint(spec.hosts); got != "[jobs]" {
 		t.Errorf("got %s", got)
 	}
 }

@@ -35,7 +35,7 @@ const lostWithMachine = "ContainerStatusUnknown"
 // WasLostWithMachine reports whether the last run of one of a pod's containers has ended unseen.
 func WasLostWithMachine(p *corev1.Pod) bool {
 	return slices.ContainsFunc(p.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool {
-		last := cmp.Or(c.State.Terminated, c.LastTerminationState.Terminated)
+		last := lastExit(&c)
 		return last != nil && last.Reason == lostWithMachine
 	})
 }
@@ -61,23 +61,79 @@ func earliestCrash(restarts int32, last *corev1.ContainerStateTerminated) time.T
 	return at
 }
 
+// lastExit is nil during a container's first run.
+func lastExit(c *corev1.ContainerStatus) *corev1.ContainerStateTerminated {
+	return cmp.Or(c.State.Terminated, c.LastTerminationState.Terminated)
+}
+
+// circumstances tell a crash from other ends of a run.
+type circumstances struct {
+	now time.Time
+	// unalive is when the pod's liveness probe last failed, and returned when its node came back. Both may be zero.
+	unalive, returned time.Time
+}
+
+func (s *survey) circumstancesOf(y *symptom) circumstances {
+	return circumstances{now: s.now, unalive: s.unalive[y.uid], returned: s.returned[y.node]}
+}
+
+// CrashLoops judges a container by its status alone.
+func CrashLoops(c *corev1.ContainerStatus, now time.Time) bool {
+	around := circumstances{now: now}
+	failedOnce := c.State.Terminated != nil && c.RestartCount == 0
+	return !failedOnce && (around.crashes(c) || around.diesRepeatedly(c))
+}
+
+// endedWithMachine is true whatever the exit code is, because programs end in many ways at a shutdown.
+func (a circumstances) endedWithMachine(exit *corev1.ContainerStateTerminated) bool {
+	return exit.Reason == lostWithMachine || (exit.Reason != oomKilled && a.returned.After(exit.FinishedAt.Time))
+}
+
+// killedByProbe is true whatever the exit code is.
+func (a circumstances) killedByProbe(exit *corev1.ContainerStateTerminated) bool {
+	return exit.FinishedAt.Sub(a.unalive) < eventLife
+}
+
+// crashes reports whether a container is down after a crash, or has only just started after one of several.
+func (a circumstances) crashes(c *corev1.ContainerStatus) bool {
+	exit := lastExit(c)
+	switch {
+	case c.State.Waiting != nil && c.State.Waiting.Reason == "CrashLoopBackOff":
+		return true
+	case exit == nil:
+		return false
+	case c.State.Terminated != nil:
+		restartsAfterBoot := a.endedWithMachine(exit) && a.now.Sub(a.returned) < startGrace
+		return exit.ExitCode != 0 && !restartsAfterBoot
+	}
+	lived := exit.FinishedAt.Sub(exit.StartedAt.Time)
+	switch {
+	case a.endedWithMachine(exit), !exit.StartedAt.IsZero() && lived > longRun:
+		return false
+	case c.State.Running == nil:
+		return exit.ExitCode != 0
+	}
+	unstable := c.RestartCount >= crashRestarts && a.now.Sub(c.State.Running.StartedAt.Time) < stableAfter
+	return unstable && (crashed(exit) || a.killedByProbe(exit) || lived < stableAfter)
+}
+
 // diesRepeatedly reports whether a container that may look well between its deaths has yet to outlive them.
 // The pod's status is all the history that this needs, so every leader comes to the same result: from the
 // second restart on, the length of the last run is the time between two deaths.
-func diesRepeatedly(c *corev1.ContainerStatus, exit *corev1.ContainerStateTerminated, now, unalive time.Time) bool {
+func (a circumstances) diesRepeatedly(c *corev1.ContainerStatus) bool {
+	exit := lastExit(c)
 	succeeded := c.State.Terminated != nil && c.State.Terminated.ExitCode == 0
-	if exit == nil || exit.StartedAt.IsZero() || succeeded {
+	if exit == nil || exit.StartedAt.IsZero() || succeeded || a.endedWithMachine(exit) {
 		return false
 	}
 	lived := exit.FinishedAt.Sub(exit.StartedAt.Time)
-	survived := now.Sub(exit.FinishedAt.Time)
+	survived := a.now.Sub(exit.FinishedAt.Time)
 	if exit.Reason == oomKilled {
 		return c.RestartCount >= crashRestarts && lived < oomInterval && survived < max(3*lived, oomRecovery)
 	}
 	// A program that ignores SIGTERM is killed at each reboot, and then stays down for longer than a restart takes.
 	rebooted := c.State.Running != nil && lived > longRun && c.State.Running.StartedAt.Sub(exit.FinishedAt.Time) > startGrace/4
-	killedByProbe := exit.FinishedAt.Sub(unalive) < eventLife // it may exit with any code then
-	died := killedByProbe || (crashed(exit) && !rebooted)
+	died := a.killedByProbe(exit) || (crashed(exit) && !rebooted)
 	return died && c.RestartCount > crashRestarts && lived < crashInterval && survived < 3*lived
 }
 
@@ -141,7 +197,8 @@ func (t *tally) repeatedEviction() *Cause {
 	}
 	return &Cause{
 		Reason: evictedRepeatedly, Detail: fmt.Sprintf("%d pods in an hour: %s", len(t.evicted), clip(last.Status.Message)),
-		Remedy: "raise its request and its limit of that resource, or make the program use less",
+		Remedy:   "raise its request and its limit of that resource, or make the program use less",
+		evidence: Evidence{Nature: Evictions},
 	}
 }
 

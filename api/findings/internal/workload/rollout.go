@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -21,17 +22,19 @@ const (
 
 // revisions is what a Deployment and its ReplicaSets show of its rollouts.
 type revisions struct {
-	current, good revision
-	rolling       bool
-	// released is when the current revision was made, and rolledOut when its rollout last made progress.
-	released, rolledOut time.Time
-	neverAvailable      bool
+	current, previous, good revision
+	rolling                 bool
+	// rolledOut is when the rollout of the current revision last made progress.
+	rolledOut      time.Time
+	neverAvailable bool
 }
 
 // revision is a ReplicaSet.
 type revision struct {
-	number int
-	uid    types.UID
+	number   int
+	uid      types.UID
+	created  time.Time
+	template *template
 }
 
 func (r *revisions) addReplicaSet(set *Controller) {
@@ -40,37 +43,27 @@ func (r *revisions) addReplicaSet(set *Controller) {
 	if err != nil { // it was adopted, and rollout undo cannot name it
 		return
 	}
+	added := revision{number, set.Metadata.UID, set.Metadata.CreationTimestamp, &set.details.Spec.Template}
 	if number > r.current.number {
-		r.current = revision{number, set.Metadata.UID}
-		r.released = set.Metadata.CreationTimestamp
+		r.current, r.previous = added, r.current
+	} else if number > r.previous.number {
+		r.previous = added
 	}
 	if annotations[wire.AnnotationLastGood] != "" {
-		r.good = revision{number, set.Metadata.UID}
+		r.good = added
 	}
+}
+
+// hasRelease is false for a first revision, and for a restart, whose undo would start the same pods again.
+func (r *revisions) hasRelease() bool {
+	earlier := cmp.Or(r.good, r.previous)
+	return r.current.number >= 2 && (earlier.template == nil || !r.current.template.restarts(earlier.template))
 }
 
 // programFails reports whether the cause is a program that runs, and then crashes or is not ready.
 func (t *tally) programFails() bool {
 	return t.Cause.Pod != "" && (t.symptom.stage == crashing || t.symptom.stage == probing)
 }
-
-// suspectRelease completes a cause with what may be behind it: a rollout, or another workload.
-func (s *survey) suspectRelease(t *tally) {
-	c, y := t.Cause, t.symptom
-	c.undo = s.wayBack(t)
-	c.Remedy += c.undo
-	c.mayDepend = t.programFails() && !t.rolling && !y.oom && !y.stopped
-	if c.mayDepend && y.stage == probing {
-		c.failingSince = y.wellUntil
-	}
-}
-
-// MayDepend reports whether the loss of another workload could be behind a cause. since is when the problem
-// began, or zero.
-func MayDepend(c *Cause) (since time.Time, may bool) { return c.failingSince, c.mayDepend }
-
-// Undo returns the end of a cause's remedy that is about a rollout, or "".
-func Undo(c *Cause) string { return c.undo }
 
 // wayBack is the sentence to add to a Deployment's remedy if a rollout may be at fault, or "". It never offers
 // rollout undo without a revision, because the previous release may be a bad one too.
@@ -82,7 +75,7 @@ func (s *survey) wayBack(t *tally) string {
 		worked := t.symptom.wellUntil.Sub(later(t.symptom.created, t.rolledOut)) > startGrace
 		suspect = !worked && s.now.Sub(t.rolledOut) < recentRollout
 	}
-	if t.current.number < 2 || t.good == t.current || !suspect {
+	if !t.hasRelease() || t.good == t.current || !suspect {
 		return ""
 	}
 	if y := t.symptom; t.Cause.Pod != "" && (y.outdated || y.stage == onLostNode || y.stage == terminating) {
@@ -91,22 +84,14 @@ func (s *survey) wayBack(t *tally) string {
 	return t.undoAdvice()
 }
 
-// Errors are those of the requests to a pod.
-type Errors struct {
-	// Began is the time of the first one, and Worked that of the last success before it. Both may be zero.
-	Began, Worked time.Time
-	// OthersWork says that other pods of the Service have none.
-	OthersWork bool
-}
-
 // WayBack is the sentence to add to the remedy for a pod that is ready and fails its requests. It is "" unless
-// the errors began with the pod's release.
-func (r Result) WayBack(p *corev1.Pod, e Errors) string {
+// the errors began with the pod's release. othersWork says that other pods of the Service have none.
+func (r Result) WayBack(p *corev1.Pod, e Onset, othersWork bool) string {
 	t := r.survey.owner(p.Namespace, p.OwnerReferences)
-	if t == nil || t.current.number < 2 || ownerOf(p.OwnerReferences) != t.current.uid {
+	if t == nil || !t.hasRelease() || ownerOf(p.OwnerReferences) != t.current.uid {
 		return ""
 	}
-	if e.Began.IsZero() || e.Began.Before(t.released.Add(-statusDelay)) {
+	if e.Began.IsZero() || e.Began.Before(t.current.created.Add(-statusDelay)) {
 		return ""
 	}
 	if t.rolling { // the earlier pods still have successes, so the pod's own start counts
@@ -115,11 +100,19 @@ func (r Result) WayBack(p *corev1.Pod, e Errors) string {
 		}
 		return t.undoAdvice()
 	}
-	hasWorked := e.OthersWork || e.Worked.Sub(t.rolledOut) > handoverTime
+	hasWorked := othersWork || e.Worked.Sub(t.rolledOut) > handoverTime
 	if hasWorked || r.survey.now.Sub(t.rolledOut) >= recentRollout {
 		return ""
 	}
 	return t.undoAdvice()
+}
+
+// PreviousRelease returns when a Deployment got the revision before its current one, or else when it was created.
+func (r Result) PreviousRelease(w *Workload) time.Time {
+	if t := r.tallyOf(w); t != nil {
+		return later(t.created, t.previous.created)
+	}
+	return time.Time{}
 }
 
 func (t *tally) undoAdvice() string {

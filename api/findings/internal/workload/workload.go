@@ -3,6 +3,8 @@
 package workload
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -52,13 +54,43 @@ type Cause struct {
 	Pod string `json:"pod,omitempty"`
 
 	// quotes says that Detail may have the error of another program after its first clause.
-	quotes bool
-	// undo is the end of Remedy that is about a rollout.
-	undo string
-	// mayDepend says that a program fails which may need another workload. failingSince is zero if it is not known.
-	mayDepend    bool
-	failingSince time.Time
+	quotes   bool
+	evidence Evidence
 }
+
+// Nature says how much a Cause explains.
+type Nature int
+
+const (
+	// Evident causes are complete, such as a missing Secret.
+	Evident Nature = iota
+	// Program is a program that crashes or is not ready. Only its log says why.
+	Program
+	// Stalled is a start or a rollout that does not end, and shows no error.
+	Stalled
+	// Setup is a failure of the node to prepare a pod.
+	Setup
+	// Evictions keep ending its pods.
+	Evictions
+	// DeadWebhook is a webhook that gives no verdict on new pods.
+	DeadWebhook
+)
+
+// Onset is when a problem began: after Worked, and at Began or before. Either is zero if it is not known.
+type Onset struct{ Worked, Began time.Time }
+
+// Evidence is what the search for a deeper cause needs.
+type Evidence struct {
+	Nature Nature
+	Onset  Onset
+	// Rolling says that a rollout has not ended.
+	Rolling bool
+	// Undo is a sentence about the way back if the latest release is a suspect, or else "".
+	Undo string
+}
+
+// EvidenceOf is no method, because Cause is released.
+func EvidenceOf(c *Cause) Evidence { return c.evidence }
 
 // Quotes reports whether only the first clause of a cause's Detail is written for people.
 func Quotes(c *Cause) bool { return c.quotes }
@@ -114,6 +146,11 @@ var resources = map[string]string{
 // ResourceOf returns the resource of a kind of workload, as kubectl takes it, or "".
 func ResourceOf(kind string) string { return resources[kind] }
 
+// IsResource reports whether ResourceOf returns a resource for some kind.
+func IsResource(resource string) bool {
+	return slices.Contains(slices.Collect(maps.Values(resources)), resource)
+}
+
 // Result is the judgement of all workloads.
 type Result struct {
 	// Workloads has the worst first. Single pods are listed only if they have a Cause.
@@ -121,9 +158,17 @@ type Result struct {
 	survey    *survey
 }
 
-// Judge takes the warning events, and the names of the nodes that are down.
-func Judge(now time.Time, controllers []*Controller, pods []*corev1.Pod, events []*corev1.Event, down map[string]bool) Result {
-	s := &survey{now: now, byUID: make(map[types.UID]*tally, len(controllers)), single: map[types.UID]*tally{}, unreachable: down, warnings: map[string]warnings{}}
+// Nodes is what matters of the nodes, by name.
+type Nodes struct {
+	Down map[string]bool
+	// Returned is when a node that is up has last become Ready.
+	Returned map[string]time.Time
+}
+
+// Judge takes the warning events.
+func Judge(now time.Time, controllers []*Controller, pods []*corev1.Pod, events []*corev1.Event, nodes Nodes) Result {
+	s := &survey{now: now, byUID: make(map[types.UID]*tally, len(controllers)), single: map[types.UID]*tally{}, warnings: map[string]warnings{}}
+	s.unreachable, s.returned = nodes.Down, nodes.Returned
 	s.accounts = map[types.UID]string{}
 	for _, owned := range []bool{false, true} { // owners come before what they own
 		for _, c := range controllers {
@@ -157,7 +202,7 @@ func (r Result) Named(c *Controller) *Workload {
 // Released returns when the workload of a pod got its latest revision, or else when the pod was created.
 func (r Result) Released(p *corev1.Pod) time.Time {
 	if t := r.survey.owner(p.Namespace, p.OwnerReferences); t != nil {
-		return later(t.created, t.released)
+		return later(t.created, t.current.created)
 	}
 	return p.CreationTimestamp.Time
 }

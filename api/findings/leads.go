@@ -1,0 +1,101 @@
+package findings
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// Leads say where to look for the cause of a problem. None of them is proven.
+type Leads struct {
+	// CauseUnknown is false if the finding's message is a cause, such as a missing Secret.
+	CauseUnknown bool `json:"causeUnknown,omitempty"`
+	// Suspects are what the timing suggests.
+	Suspects []Lead `json:"suspects,omitempty"`
+	// Changes came before the problem, and LaterChanges since. Both have the newest first.
+	Changes      []Lead `json:"changes,omitempty"`
+	LaterChanges []Lead `json:"laterChanges,omitempty"`
+	// SeenSince is set if Changes may be incomplete, because the server knows none before that time.
+	SeenSince time.Time `json:"seenSince,omitzero"`
+	// Partial says that entries are left out for this reader.
+	Partial bool `json:"partial,omitempty"`
+}
+
+// Lead is a suspect or a change. It has the names of fields, and never their values.
+type Lead struct {
+	// Subject, Resource and Namespace are as in a finding, and decide who may see the lead.
+	Subject   string    `json:"subject"`
+	Resource  string    `json:"resource,omitempty"`
+	Namespace string    `json:"namespace,omitempty"`
+	Time      time.Time `json:"time,omitzero"`
+	// Action is set for a change, and Fields for an edit.
+	Action Action   `json:"action,omitempty"`
+	Fields []string `json:"fields,omitempty"`
+	// Message says why the subject is a suspect.
+	Message string `json:"message,omitempty"`
+}
+
+// Action is what a change has done to its object.
+type Action string
+
+// The actions.
+const (
+	Created Action = "created"
+	Edited  Action = "edited"
+	Deleted Action = "deleted"
+)
+
+// For returns the leads that a user may read. It returns nil for nil.
+func (l *Leads) For(mayRead func(Finding) bool) *Leads {
+	if l == nil {
+		return nil
+	}
+	out := *l
+	for _, list := range []*[]Lead{&out.Suspects, &out.Changes, &out.LaterChanges} {
+		*list = slices.DeleteFunc(slices.Clone(*list), func(lead Lead) bool {
+			hidden := !mayRead(Finding{Subject: lead.Subject, Resource: lead.Resource, Namespace: lead.Namespace})
+			out.Partial = out.Partial || hidden
+			return hidden
+		})
+	}
+	return &out
+}
+
+// LastChange returns the time of the newest change before the problem, or zero. l may be nil.
+func (l *Leads) LastChange() time.Time {
+	if l == nil || len(l.Changes) == 0 {
+		return time.Time{}
+	}
+	return l.Changes[0].Time
+}
+
+// Lines returns the leads as text, which may quote tenants. l may be nil.
+func (l *Leads) Lines(zone *time.Location) (lines []string) {
+	if l == nil {
+		return nil
+	}
+	date := func(t time.Time) string { return t.In(zone).Format("Jan 02 15:04:05 MST") }
+	addChanges := func(label string, changes []Lead) {
+		for _, c := range changes {
+			what := join(c.Subject+" was "+string(c.Action), strings.Join(c.Fields, ", "))
+			lines = append(lines, label+": "+date(c.Time)+" "+what)
+		}
+	}
+	if l.CauseUnknown {
+		lines = append(lines, "Cause: unknown")
+	}
+	for _, s := range l.Suspects {
+		lines = append(lines, "Suspect: "+s.Subject+": "+s.Message)
+	}
+	addChanges("Changed before", l.Changes)
+	if !l.SeenSince.IsZero() {
+		lines = append(lines, "Changed before: the server can see back only to "+date(l.SeenSince))
+	} else if len(l.Changes) == 0 && !l.Partial {
+		lines = append(lines, "Changed before: nothing for a day")
+	}
+	addChanges("Changed since", l.LaterChanges)
+	if l.Partial {
+		lines = append(lines, "Not shown: suspects or changes outside your role or namespace")
+	}
+	return lines
+}
