@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -179,6 +180,11 @@ func (s *Server) Close() { s.closeOnce.Do(func() { close(s.closed) }) }
 
 // Streams are the agents' sessions that this replica holds.
 func (s *Server) Streams() *Streams { return s.streams }
+
+// DialExtension connects to a webhook as admission does. It reaches a Service as NAME.NAMESPACE.svc:PORT.
+func (s *Server) DialExtension(ctx context.Context, address string) (net.Conn, error) {
+	return s.tunnel.DialContext(ctx, "tcp", address)
+}
 
 // OIDC returns the provider that authenticates users, or nil if there is none.
 func (s *Server) OIDC() *token.Provider { return s.provider }

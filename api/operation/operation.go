@@ -19,3 +19,6 @@ const (
 	Upgrade = "upgrade"
 	Reboot  = "reboot"
 )
+
+// LabelDrill is on the objects that a drill makes, and has the ID of its run.
+const LabelDrill = "drill.shepherd-project.github.io/run"

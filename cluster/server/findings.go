@@ -68,6 +68,9 @@ func (srv *instance) newMonitor() (err error) {
 	srv.monitor, err = monitor.New(monitor.Config{
 		Cluster: srv.node, Store: srv.store, Inputs: srv.findingInputs(), Dial: srv.cfg.Dial,
 		DialNode: func(ctx context.Context, node string) (net.Conn, error) { return srv.api.Streams().Dial(ctx, node) },
+		DialWebhook: func(ctx context.Context, address string) (net.Conn, error) {
+			return srv.api.DialExtension(ctx, address)
+		},
 		Diagnose: func() wire.ServerDiagnosis { return srv.describe(false) },
 		Backups:  func(ctx context.Context) any { return srv.backupService.Summary(ctx) },
 		Logger:   srv.logger.Named("findings"), Registerer: srv.registry,

@@ -138,6 +138,7 @@ func begin(ctx context.Context, cfg Config) (_ *instance, err error) {
 	srv.loops.Go(func() { srv.index.Run(srv.stopCh) })
 	srv.startLeaderWork()
 	srv.loops.Go(func() { srv.recorder.Follow(srv.asking.Done()) })
+	srv.loops.Go(func() { srv.monitor.FollowChanges(srv.asking) })
 	srv.loops.Go(srv.watchNode)
 	srv.loops.Go(srv.watchSupersession)
 	srv.loops.Go(srv.upkeep)

@@ -92,7 +92,6 @@ var allowed = map[string][]string{
 	"api/workloads":                      {"api/findings", "api/postmortem", "api/wire"}, // the last two in tests alone
 	"api/findings":                       {"api/wire", "api/ingress", "api/lbstatus", "api/nodefeature", "api/operation", "api/resource", "api/routetable", "api/volumebackup", "api/findings/internal/..."},
 	"api/findings/internal/...":          {"api/postmortem", "api/wire", "api/resource"},
-	"cluster/server/internal/monitor":    {"fsm", "api/findings", "api/ingress", "api/resource", "api/routetable", "api/siteprobe", "api/wire"},
 	"api/internal/aggregator":            {"fsm", "api/resource", "api/internal/tunnel", "api/internal/discovery"},
 	"api/internal/apistatus":             {},
 	"api/internal/authn":                 {"api/rbac"},
@@ -148,6 +147,12 @@ var allowed = map[string][]string{
 
 	"cluster/server/internal/notify/internal/plan":   {},
 	"cluster/server/internal/notify/internal/target": {"cluster/server/internal/notify/internal/plan"},
+
+	"cluster/server/internal/monitor": {
+		"fsm", "api/findings", "api/ingress", "api/resource", "api/routetable", "api/siteprobe", "api/wire",
+		"cluster/server/internal/monitor/internal/journal",
+	},
+	"cluster/server/internal/monitor/internal/journal": {"fsm", "api/findings", "api/operation", "api/resource"},
 
 	"cluster/server/internal/recorder": {
 		"fsm", "api/findings", "api/history", "api/resource", "api/volumebackup", "api/wire",

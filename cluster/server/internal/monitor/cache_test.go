@@ -106,7 +106,7 @@ func TestCachedReportEqualsUncached(t *testing.T) {
 			for step := range 200 {
 				c.change()
 				got := c.judgeState()
-				want := (&Monitor{cfg: c.cfg}).judgeState()
+				want := (&Monitor{cfg: c.cfg, journal: c.journal}).judgeState()
 				if !reflect.DeepEqual(got, want) {
 					t.Fatalf("seed %d, step %d: the report is\n%+v\nwant\n%+v", seed, step, got, want)
 				}

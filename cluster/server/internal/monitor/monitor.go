@@ -22,6 +22,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/monitor/internal/journal"
 	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -67,6 +68,8 @@ type Config struct {
 	Inputs []func(*findings.State)
 	// DialNode opens a stream to a node's agent.
 	DialNode func(ctx context.Context, node string) (net.Conn, error)
+	// DialWebhook connects as admission does.
+	DialWebhook func(ctx context.Context, address string) (net.Conn, error)
 	// Dial connects to sites. It may be nil.
 	Dial       func(ctx context.Context, network, address string) (net.Conn, error)
 	Logger     hclog.Logger
@@ -79,6 +82,7 @@ type Monitor struct {
 	metrics *metrics
 	runner  *loop.Runner
 	kick    chan struct{}
+	journal *journal.Journal
 
 	checkers checkers
 	// dropCache makes the next report begin with an empty cache, whoever asks for that report.
@@ -90,6 +94,7 @@ type Monitor struct {
 	servers     serverEvidence
 	sites       map[string]*siteProbe // by URL
 	traffic     trafficCounts
+	webhooks    map[string]error // as State.WebhookErrors; it is replaced, never changed
 
 	judging chan struct{} // a lock that can be given up; it guards what follows
 	objects objects
@@ -110,10 +115,13 @@ func New(cfg Config) (*Monitor, error) {
 	}
 	metrics, err := newMetrics(cfg.Registerer)
 	return &Monitor{
-		cfg: cfg, metrics: metrics, runner: runner,
+		cfg: cfg, metrics: metrics, runner: runner, journal: journal.New(cfg.Store, cfg.Logger),
 		kick: make(chan struct{}, 1), judging: make(chan struct{}, 1),
 	}, err
 }
+
+// FollowChanges runs on every server, until ctx ends.
+func (m *Monitor) FollowChanges(ctx context.Context) { m.journal.Follow(ctx) }
 
 // Subscribe returns a channel with the leader's newest report. A report comes only after the first
 // probes of its term, so a finding that it lacks has ended.
@@ -196,8 +204,9 @@ func (m *Monitor) judgeState() *findings.Report {
 	if m.dropCache.Swap(false) {
 		m.cache = findings.Cache{}
 	}
-	s := &findings.State{Now: m.cfg.Cluster.Now()}
+	s := &findings.State{Now: m.cfg.Cluster.Now(), Previous: m.last}
 	m.objects.read(m.cfg.Store.View(), s)
+	s.Journal = m.journal.Snapshot()
 	m.readProbes(s)
 	for _, input := range m.cfg.Inputs {
 		input(s)
@@ -245,10 +254,13 @@ func (m *Monitor) asLeader(ctx context.Context, fresh bool) (*findings.Report, e
 	if !fresh {
 		return m.cached(ctx, time.Now().Add(-reuse), m.judge)
 	}
-	probed := make(chan struct{})
+	probed, deadline := make(chan struct{}), time.Now().Add(freshTimeout)
 	loop.Go(ctx, func() {
 		defer close(probed)
 		m.probeMembers(ctx)
+		ctx, cancel := context.WithDeadline(ctx, deadline)
+		defer cancel()
+		m.probeWebhooks(ctx)
 	})
 	m.probeSites(ctx, true)
 	m.refreshTraffic(ctx) // it has the errors of those probes too

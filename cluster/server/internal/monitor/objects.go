@@ -67,6 +67,7 @@ func (o *objects) read(view *fsm.View, s *findings.State) {
 	r := o.begin(view, s)
 	s.RestoreUnconfirmed = view.RestoreUnconfirmed()
 	s.Certificate = r.certificate
+	s.Values = r.values
 	s.NamespaceLabels = r.namespaceLabels
 	for _, in := range inputs {
 		r.load(in)
@@ -169,6 +170,30 @@ func (r reading) namespaceLabels(name string) map[string]string {
 		}
 	}
 	return nil
+}
+
+// values returns none for an object that cannot be read, which then proves no cause.
+func (r reading) values(resource, namespace, name string) map[string]string {
+	stored := r.view.Get(fsm.Key{Resource: resource, Namespace: namespace, Name: name})
+	if stored == nil {
+		return nil
+	}
+	values, err := derive(r, stored, false, func(obj any) (*map[string]string, error) {
+		values := map[string]string{}
+		switch o := obj.(type) {
+		case *corev1.ConfigMap:
+			values = o.Data
+		case *corev1.Secret:
+			for key, value := range o.Data {
+				values[key] = string(value)
+			}
+		}
+		return &values, nil
+	})
+	if err != nil {
+		return nil
+	}
+	return *values
 }
 
 func (r reading) certificate(namespace, name string) (*x509.Certificate, error) {

@@ -24,7 +24,7 @@ type serverEvidence struct {
 func (m *Monitor) forgetProbes() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.usage = nil
+	m.usage, m.webhooks = nil, nil
 	m.servers, m.sites = serverEvidence{}, nil
 	m.traffic = trafficCounts{}
 }
@@ -33,6 +33,7 @@ func (m *Monitor) readProbes(s *findings.State) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s.Usage = m.usageLocked()
+	s.WebhookErrors = m.webhooks
 	s.Status = m.servers.status
 	s.Responses = m.servers.responses
 	s.Backups = m.servers.backups

@@ -45,6 +45,7 @@ type siteProbe struct {
 	named      routetable.NamedPath
 	addresses  []string
 	doubted    bool // it has an endpoint on a lost node, so its last success may be outdated
+	paused     bool // it cannot work, and is not probed
 	probed     time.Time
 	result     findings.Probe
 	failures   int // in a row
@@ -75,13 +76,17 @@ func (m *Monitor) aim(sites []findings.Site, s *findings.State) {
 	next := map[string]*siteProbe{}
 	for _, site := range sites {
 		addresses := slices.DeleteFunc(slices.Clone(site.Addresses), func(a string) bool { return !own[a] })
-		if site.URL == "" || site.NoEndpoints || len(addresses) == 0 {
+		if site.URL == "" || len(addresses) == 0 {
 			continue
 		}
 		p := m.sites[site.URL]
 		if p == nil {
 			p = &siteProbe{url: site.URL}
 		}
+		if site.NoEndpoints { // only its last success is kept, which dates the next errors
+			*p = siteProbe{url: p.url, worked: p.worked}
+		}
+		p.paused = site.NoEndpoints
 		p.route = site.RouteHost().Route
 		p.front, p.named = site.Front, site.Named
 		doubted := slices.ContainsFunc(site.Services, func(name string) bool { return lost[site.Namespace+"/"+name] })
@@ -126,6 +131,7 @@ func (m *Monitor) dueSites(maxAge time.Duration, most int) (due []siteProbe) {
 	var working, failing []siteProbe
 	for _, p := range m.sites {
 		switch {
+		case p.paused:
 		case p.probed.IsZero():
 			due = append(due, *p)
 		case !works(p.result), p.doubted:
@@ -177,7 +183,7 @@ func (m *Monitor) recordSite(url string, result findings.Probe) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p := m.sites[url]
-	if p == nil {
+	if p == nil || p.paused {
 		return
 	}
 	switch {

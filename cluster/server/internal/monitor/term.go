@@ -20,6 +20,7 @@ type term struct {
 	*Monitor
 	started  time.Time
 	unprobed atomic.Int32 // probes that have not run yet
+	greeted  time.Time    // the webhooks; only their loop uses it
 }
 
 // Run judges while this server leads, until stopCh is closed.
@@ -33,6 +34,7 @@ func (m *Monitor) lead(_ uint64, stopCh <-chan struct{}) {
 		t.probeLoop("usage probes", period, m.probeUsage),
 		t.probeLoop("member probes", memberPeriod, m.probeMembers),
 		t.probeLoop("server probes", diagnosePeriod, m.probeServers),
+		t.probeLoop("webhook probes", period, t.probeDueWebhooks),
 		t.probeLoop("site probes", period, t.afterReport(func(ctx context.Context) { m.probeSites(ctx, false) })),
 		t.probeLoop("site traffic", period, t.afterReport(m.readTraffic)),
 	)

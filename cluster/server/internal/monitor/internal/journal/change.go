@@ -1,0 +1,148 @@
+package journal
+
+import (
+	"bytes"
+	"path"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/shepherd-project/shepherd/api/findings"
+	"github.com/shepherd-project/shepherd/api/operation"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+const namespaces, claims = "namespaces", "persistentvolumeclaims"
+
+var (
+	// policies are the cluster-wide resources that can break an application.
+	policies = []string{
+		"mutatingwebhookconfigurations.admissionregistration.k8s.io",
+		"validatingwebhookconfigurations.admissionregistration.k8s.io",
+		"mutatingadmissionpolicies.admissionregistration.k8s.io",
+		"mutatingadmissionpolicybindings.admissionregistration.k8s.io",
+		"validatingadmissionpolicies.admissionregistration.k8s.io",
+		"validatingadmissionpolicybindings.admissionregistration.k8s.io",
+		"clusterroles.rbac.authorization.k8s.io", "clusterrolebindings.rbac.authorization.k8s.io",
+		"ingressclasses.networking.k8s.io", "gatewayclasses.gateway.networking.k8s.io",
+		"storageclasses.storage.k8s.io", "priorityclasses.scheduling.k8s.io", "runtimeclasses.node.k8s.io",
+	}
+	// noise configures nothing.
+	noise = []string{
+		"events", "leases.coordination.k8s.io", "controllerrevisions.apps", "csistoragecapacities.storage.k8s.io",
+	}
+	// derived objects follow their owner, if they have one. A Secret that an operator renews is news, and is not here.
+	derived = []string{"pods", "replicasets.apps", "jobs.batch", "endpointslices.discovery.k8s.io", claims}
+)
+
+// pageOf returns the namespace whose applications may feel an object, or "" for all.
+func pageOf(key fsm.Key) (namespace string, matters bool) {
+	switch {
+	case key.Resource == namespaces:
+		return key.Name, true
+	case key.Namespace == "":
+		return "", slices.Contains(policies, key.Resource)
+	}
+	return key.Namespace, !key.Internal() && !slices.Contains(noise, key.Resource)
+}
+
+type object interface {
+	runtime.Object
+	metav1.Object
+}
+
+func decode(stored *fsm.Object) (object, error) {
+	decoded, err := resource.Decode(stored)
+	if err != nil {
+		return nil, err
+	}
+	return decoded.(object), nil
+}
+
+// changeOf returns nil for a status, and for the work of a controller.
+func changeOf(e fsm.Event) (*findings.Lead, error) {
+	key := e.Object.Key
+	if e.Prev != nil && e.Prev.Deleting { // its deletion is listed from its beginning
+		return nil, nil
+	}
+	if slices.Contains(derived, key.Resource) {
+		if owned, err := resource.HasOwners(e.Object); owned || err != nil {
+			return nil, err
+		}
+	}
+	now, err := decode(e.Object)
+	if err != nil || isBookkeeping(now) {
+		return nil, err
+	}
+	kind, _, err := resource.Open(e.Object.Data)
+	if err != nil {
+		return nil, err
+	}
+	if key.Resource == claims {
+		kind.Kind = "pvc" // as in findings
+	}
+	subject := path.Join(strings.ToLower(kind.Kind), key.Namespace, key.Name)
+	change := &findings.Lead{Subject: subject, Resource: key.Resource, Namespace: key.Namespace}
+	switch {
+	case e.Deleted, e.Object.Deleting:
+		change.Action = findings.Deleted
+	case e.Prev == nil && !isManaged(now, ""):
+		return nil, nil
+	case e.Prev == nil:
+		change.Action = findings.Created
+	default:
+		before, err := decode(e.Prev)
+		if err != nil {
+			return nil, err
+		}
+		change.Action = findings.Edited
+		if change.Fields, err = changedFields(before, now); len(change.Fields) == 0 {
+			return nil, err
+		}
+	}
+	return change, nil
+}
+
+// isBookkeeping recognizes what controllers, Helm and drills write.
+func isBookkeeping(o object) bool {
+	switch o := o.(type) {
+	case *corev1.Secret:
+		return o.Type == "helm.sh/release.v1"
+	case *discoveryv1.EndpointSlice:
+		return !isManaged(o, "")
+	}
+	labels := o.GetLabels()
+	return labels["endpoints.kubernetes.io/managed-by"] != "" || labels[operation.LabelDrill] != ""
+}
+
+// isManaged reports whether a client of the API has set a field with that name, or any field for "".
+func isManaged(o object, field string) bool {
+	return slices.ContainsFunc(o.GetManagedFields(), func(e metav1.ManagedFieldsEntry) bool {
+		if e.Manager == resource.ControllerManager || e.Subresource == "status" || e.FieldsV1 == nil {
+			return false
+		}
+		return field == "" || bytes.Contains(e.FieldsV1.GetRawBytes(), []byte(`"f:`+field+`"`))
+	})
+}
+
+// departureOf is zero unless the event removes a controller's pod from its node.
+func departureOf(e fsm.Event) (departure, error) {
+	if !e.Deleted || e.Object.Key.Resource != "pods" {
+		return departure{}, nil
+	}
+	decoded, err := decode(e.Object)
+	pod, isPod := decoded.(*corev1.Pod)
+	if !isPod {
+		return departure{}, err
+	}
+	owner := metav1.GetControllerOfNoCopy(pod)
+	if owner == nil || owner.Kind == "Job" {
+		return departure{}, nil
+	}
+	return departure{owner.UID, pod.Spec.NodeName}, nil
+}
