@@ -92,14 +92,15 @@ type Event struct {
 	Detail  string          `json:"detail,omitempty"`
 
 	// These are as in a finding.
-	Subject   string `json:"subject"`
-	Check     string `json:"check,omitempty"`
-	Resource  string `json:"resource,omitempty"`
-	Namespace string `json:"namespace,omitempty"`
-	Name      string `json:"name,omitempty"`
-	Planned   bool   `json:"planned,omitempty"`
-	Unrelated bool   `json:"unrelated,omitempty"`
-	Release   string `json:"release,omitempty"`
+	Subject   string          `json:"subject"`
+	Check     string          `json:"check,omitempty"`
+	Resource  string          `json:"resource,omitempty"`
+	Namespace string          `json:"namespace,omitempty"`
+	Name      string          `json:"name,omitempty"`
+	Planned   bool            `json:"planned,omitempty"`
+	Unrelated bool            `json:"unrelated,omitempty"`
+	Release   string          `json:"release,omitempty"`
+	Leads     *findings.Leads `json:"leads,omitempty"`
 	// CausedBy is the ID of the event that explains this one.
 	CausedBy string `json:"causedBy,omitempty"`
 

@@ -111,6 +111,8 @@ type entry struct {
 	// end is End, or the time of the report while the event lasts.
 	end    time.Time
 	parent *entry
+	// notBefore is the start of the drill or the command during which the entry began, or zero.
+	notBefore time.Time
 }
 
 // entries are in the order of their starts.
@@ -171,9 +173,15 @@ func (e *entry) root() *entry {
 
 // attach gives an entry its parent, which may be nil. The first parent stays, so no event joins two incidents.
 func (e *entry) attach(parent *entry) {
-	if parent != nil && e.parent == nil && parent.root() != e {
+	if parent != nil && e.parent == nil && parent.root() != e && !e.predates(parent) {
 		e.parent = parent
 	}
+}
+
+// predates reports whether the entry began before the operation during which another began. So a drill cannot
+// make an earlier crash a part of its plan. Unknown time begins at the last report before its cause.
+func (e *entry) predates(other *entry) bool {
+	return e.Kind != Unknown && (e.Start.Before(other.notBefore) || e.Start.Before(other.root().notBefore))
 }
 
 // beginsIn reports whether the entry begins during another, which is widened by two margins.

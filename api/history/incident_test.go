@@ -46,6 +46,8 @@ func event(from, to int, text string) Event {
 			e.Planned = true
 		case "unrelated":
 			e.Unrelated = true
+		case "changed":
+			e.Leads = &findings.Leads{Changes: []findings.Lead{{Time: e.Start}}}
 		case "release":
 			e.Release = value
 		case "cause":
@@ -200,6 +202,20 @@ func TestIncidents(t *testing.T) {
 		"a drain": {
 			events: []Event{event(0, 200, "db failed deployment/shop/db planned cause=n"), event(30, 190, "n failed node/w planned")},
 			want:   []string{"0-200 ok n [db*] [deployment/shop/db]"},
+		},
+		"a drill does not adopt an earlier crash": {
+			events: []Event{
+				event(0, 1, "leader1 warning server/b"), event(3, 20, "s1 failed server/a"), event(25, 70, "drill ok cluster"),
+				event(28, 40, "op failed cluster check=operation planned"), event(28, 40, "s2 failed server/a planned cause=op"),
+			},
+			want: []string{"3-20 failed s1 [leader1] []", "25-70 ok drill [op* s2*] []"},
+		},
+		"an outage after a change does not get the cause of the one before": {
+			events: []Event{
+				event(0, 50, "n failed node/w"), event(0, 50, "a failed host/shop cause=n"),
+				event(60, 90, "b failed host/shop changed"),
+			},
+			want: []string{"0-50 failed n [a] [host/shop]", "60-90 failed b [] []"},
 		},
 		"drills": {
 			events: []Event{

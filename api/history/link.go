@@ -31,6 +31,7 @@ var conditionChecks = []string{"disk-space", "node-disk", "fsync", "repair", "lo
 // link gives the entries their parents. The steps with the best evidence come first.
 func (all entries) link() {
 	all.linkNotes()
+	all.markOperations()
 	all.linkCauses()
 	all.linkNamespaces()
 	all.linkReleases()
@@ -47,6 +48,23 @@ func (all entries) linkNotes() {
 		during := func(note *entry) bool { return e.beginsIn(note, time.Second, 0) }
 		after := func(note *entry) bool { return e.beginsIn(note, 0, maxPause) }
 		e.attach(cmp.Or(notes.last(during), notes.last(after)))
+	}
+}
+
+// markOperations sets notBefore. An operation without a note began some time before its finding.
+func (all entries) markOperations() {
+	for _, operation := range all {
+		start := operation.Start.Add(-time.Second)
+		if operation.isRunningOperation() && operation.parent == nil {
+			start = operation.Start.Add(-reportLag)
+		} else if !operation.isOperation() {
+			continue
+		}
+		for _, e := range all {
+			if e == operation || (e.Kind == Finding && !e.Unrelated && e.beginsIn(operation, 0, 0)) {
+				e.notBefore = start
+			}
+		}
 	}
 }
 
@@ -115,16 +133,26 @@ func undoes(change, previous *entry) bool {
 	return !isComplete && change.distance(previous) <= maxAbsence
 }
 
-// linkReleases puts a problem under the rollout that its finding names, or that of its workload in which it began.
+// linkReleases puts a problem under the rollout that its finding names. A finding without leads, as of an earlier
+// release, goes under the rollout of its workload in which it began.
 func (all entries) linkReleases() {
 	rollouts := map[string]entries{}
 	for _, e := range all.where(func(e *entry) bool { return e.Kind == Rollout }) {
 		rollouts[e.Subject] = append(rollouts[e.Subject], e)
 	}
 	for _, e := range all.where(func(e *entry) bool { return e.Release != "" }) {
-		e.attach(rollouts[e.Release].last(func(rollout *entry) bool { return !rollout.Start.After(e.Start) }))
+		// A rollout that goes back to a revision is dated when it is noticed, which may be after its first error.
+		precedes := func(rollout *entry) bool { return !rollout.Start.After(e.Start) }
+		matches := func(rollout *entry) bool {
+			delay := rollout.Start.Sub(e.Leads.LastChange())
+			return delay >= -time.Second && delay <= reportLag
+		}
+		if i := slices.IndexFunc(rollouts[e.Release], matches); i >= 0 {
+			e.attach(rollouts[e.Release][i])
+		}
+		e.attach(rollouts[e.Release].last(precedes))
 	}
-	for _, e := range all.where(func(e *entry) bool { return e.Check == workloadCheck }) {
+	for _, e := range all.where(func(e *entry) bool { return e.Check == workloadCheck && e.Leads == nil }) {
 		e.attach(rollouts[e.Subject].last(func(rollout *entry) bool { return e.beginsIn(rollout, 0, 0) }))
 	}
 }
@@ -154,7 +182,7 @@ func (all entries) linkRepetitions() {
 func continuedRun(runs []*entries, e *entry) *entries {
 	precedes := func(other *entry) bool {
 		follows := !other.End.IsZero() && e.Start.Sub(other.End).Abs() <= maxPause
-		return follows || e.Start.Sub(other.Start) <= reportLag
+		return (follows || e.Start.Sub(other.Start) <= reportLag) && !e.isApartFrom(other)
 	}
 	for _, run := range slices.Backward(runs) {
 		if run.last(precedes) != nil {
@@ -162,6 +190,13 @@ func continuedRun(runs []*entries, e *entry) *entries {
 		}
 	}
 	return nil
+}
+
+// isApartFrom reports whether the object has recovered between two findings, and those followed different changes.
+// Being close in time then does not give one the cause of the other.
+func (e *entry) isApartFrom(earlier *entry) bool {
+	hasRecovered := e.Start.After(earlier.end)
+	return hasRecovered && !e.Leads.LastChange().Equal(earlier.Leads.LastChange())
 }
 
 // joinRun gives each finding without a cause that of its nearest neighbour. The rest go under the worst of them.
@@ -204,7 +239,7 @@ func (all entries) linkElections() {
 			e.attach(operations.last(func(operation *entry) bool { return e.beginsIn(operation, time.Second, 0) }))
 		}
 		e.attach(lostServers.last(func(server *entry) bool {
-			return server.Subject != e.Subject && server.beginsIn(e, reportLag, settleTime)
+			return server.Subject != e.Subject && !e.predates(server) && server.beginsIn(e, reportLag, settleTime)
 		}))
 	}
 	for _, e := range all.where(func(e *entry) bool { return e.Kind == Unknown }) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -74,6 +75,8 @@ func (r *Record) followFindings(now time.Time, report *findings.Report) {
 			e.Release = cmp.Or(e.Release, Line(f.Release))
 			r.save(e)
 		}
+		r.followOnset(now, e, f)
+		r.followLeads(now, e, f)
 		return e.ID
 	}
 	for _, f := range report.Findings {
@@ -125,9 +128,9 @@ func (r *Record) endFindings(now time.Time, report *findings.Report) {
 // A finding that returns for another cause does not flap: it belongs to another incident.
 func (r *Record) beginFinding(now time.Time, f findings.Finding, cause string) *event {
 	e := &event{Key: f.Key, Phase: phaseOf(f), Event: history.Event{
-		Kind: history.Finding, Start: now, Check: f.Check, Status: f.Status, Planned: f.Planned,
+		Kind: history.Finding, Start: r.startOf(now, f), Check: f.Check, Status: f.Status, Planned: f.Planned,
 		Subject: f.Subject, Resource: f.Resource, Namespace: f.Namespace, Name: f.Name,
-		Message: f.Message, Detail: f.Detail, Unrelated: f.Unrelated,
+		Message: f.Message, Detail: f.Detail, Unrelated: f.Unrelated, Leads: leadsOf(f),
 	}}
 	switch last := r.ended[[2]string{e.Key, e.Phase}]; {
 	case last == nil:
@@ -144,9 +147,73 @@ func (r *Record) beginFinding(now time.Time, f findings.Finding, cause string) *
 	return e
 }
 
+// startOf dates the failure of a site from its first error, but not into the finding's previous event.
+func (r *Record) startOf(now time.Time, f findings.Finding) time.Time {
+	if f.Check != "site" || f.Since.IsZero() {
+		return now
+	}
+	var ended time.Time
+	for _, e := range r.events {
+		if e.Key == f.Key {
+			ended = later(ended, e.End)
+		}
+	}
+	return resumption(f.Since, ended, now)
+}
+
+// followOnset corrects the start of a new event, because the proxies' counts may come after the first failed probe.
+func (r *Record) followOnset(now time.Time, e *event, f findings.Finding) {
+	if now.Sub(e.Start) > warmUp || e.Start.Sub(f.Since) <= time.Second {
+		return
+	}
+	if start := r.startOf(e.Start, f); start.Before(e.Start) {
+		e.Start = start
+		r.save(e)
+	}
+}
+
+// resumption returns from when an outage is new that began at since, if it is recorded until ended. After a longer
+// pause, nothing shows that it has lasted.
+func resumption(since, ended, now time.Time) time.Time {
+	if since.Before(ended) && now.Sub(ended) > maxPause {
+		return now
+	}
+	return earlier(later(since, ended), now)
+}
+
+// leadsOf leaves out the later changes, which are the attempts at a repair, and would cost a write each.
+func leadsOf(f findings.Finding) *findings.Leads {
+	if isStart := f.Planned && f.Status == findings.Failed; f.Leads == nil || isStart {
+		return nil
+	}
+	leads := *f.Leads
+	leads.LaterChanges = nil
+	return &leads
+}
+
+// followLeads takes the evidence that comes soon after a finding, such as a suspect or the proof of a cause.
+// Later on it keeps the leads, because the servers forget changes.
+func (r *Record) followLeads(now time.Time, e *event, f findings.Finding) {
+	leads := leadsOf(f)
+	switch {
+	case e.Leads == nil:
+		return
+	case leads == nil && e.CausedBy != "":
+	case leads == nil, now.Sub(e.Start) > warmUp, leads.SeenSince.After(e.Start):
+		return
+	case len(leads.Suspects) < len(e.Leads.Suspects) && leads.CauseUnknown: // one has recovered first
+		return
+	case slices.Equal(leads.Lines(time.UTC), e.Leads.Lines(time.UTC)):
+		return
+	}
+	e.Leads = leads
+	r.save(e)
+}
+
 // describes reports whether an event's texts would also be true for another occurrence, apart from counts and ages.
 func (e *event) describes(f findings.Finding) bool {
-	return e.Release == Line(f.Release) && withoutNumbers(e.Message) == withoutNumbers(Line(f.Message))
+	sameChange := e.Leads.LastChange().Equal(f.Leads.LastChange())
+	return sameChange && e.Release == Line(f.Release) && withoutNumbers(e.Message) == withoutNumbers(Line(f.Message))
 }
 
 func withoutNumbers(text string) string {

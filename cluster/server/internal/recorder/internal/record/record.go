@@ -64,6 +64,7 @@ type Record struct {
 	// These are about this term alone.
 	first, previous time.Time                   // observations
 	traffic         map[string]findings.Traffic // at the previous observation, by key
+	credited        map[string]credit           // by the key of a site
 	ended           map[[2]string]*event        // the findings that have just ended, by key and phase
 }
 

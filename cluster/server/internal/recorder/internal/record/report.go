@@ -95,6 +95,7 @@ func (rd reading) listEvents(all []history.Event) {
 			}
 			e.Detail = "" // everybody feels it, but the detail names the servers
 		}
+		e.Leads = e.Leads.For(rd.query.MayRead)
 		events = append(events, e)
 	}
 	slices.SortFunc(events, func(a, b history.Event) int {
@@ -106,11 +107,15 @@ func (rd reading) listEvents(all []history.Event) {
 	rd.out.Events = events
 }
 
-// hideFormerOwners clears the users and the backups from the notes of a namespace whose name was used again.
-// The new namespace may be another tenant's. The events must be in the order of their starts.
+// hideFormerOwners clears the users and the backups from the notes of a namespace whose name was used again,
+// and the leads from its findings. The new namespace may be another tenant's.
+// The events must be in the order of their starts.
 func hideFormerOwners(events []history.Event) {
 	reused := map[string]bool{}
 	for i, e := range slices.Backward(events) {
+		if reused[e.Namespace] {
+			events[i].Leads = nil
+		}
 		if e.Kind != history.Namespace {
 			continue
 		}

@@ -16,11 +16,12 @@ const maxPause = 30 * time.Second
 func (r *Record) sample(now time.Time, report *findings.Report) {
 	if pause := now.Sub(r.previous); pause < 0 || pause > maxPause {
 		r.trackAll(now, now, report)
-		r.traffic = nil
+		r.traffic, r.credited = nil, nil
 		r.siteRows(report, 0) // only notes the counters
 		return
 	}
 	r.trackAll(r.previous, now, report)
+	r.backdateOutages(now, report)
 	from := r.previous.Unix()
 	for from < now.Unix() {
 		to := min(now.Unix(), slots.startOf(from)+slots.seconds)
