@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxText limits each text of a record, in bytes.
-	maxText = 500
+	// These limit the texts of a record, in bytes. A remedy may have several commands.
+	maxText, maxRemedy, maxLead = 500, 800, 200
 	// silentAfter is an age of the last heartbeat that no working node has.
 	silentAfter = 30 * time.Second
 )
@@ -56,8 +56,13 @@ func problemOf(f findings.Finding) plan.Problem {
 	line := func(text string) string { return target.Line(text, maxText) }
 	p := plan.Problem{
 		Key: strings.ToValidUTF8(f.Key, "?"), Check: f.Check, Subject: line(f.Subject), Namespace: f.Namespace,
-		Cause: line(f.Message), Detail: line(f.Detail), Effect: line(f.Effect), Remedy: line(f.Remedy),
+		Cause: line(f.Message), Detail: line(f.Detail), Effect: line(f.Effect), Remedy: target.Line(f.Remedy, maxRemedy),
 	}
+	leads := f.Leads.Lines(time.UTC)
+	for i := range leads {
+		leads[i] = target.Line(leads[i], maxLead)
+	}
+	p.Leads = strings.Join(leads, "\n")
 	switch {
 	case f.Status == findings.Failed && f.Rank == 1:
 		p.Severity = plan.Outage

@@ -31,6 +31,8 @@ type Problem struct {
 	Detail   string   `json:"detail,omitempty"`
 	Effect   string   `json:"effect,omitempty"`
 	Remedy   string   `json:"remedy,omitempty"`
+	// Leads has a line for each suspect and each recent change.
+	Leads string `json:"leads,omitempty"`
 	// Namespace is only for silences, which apply before a problem is stored.
 	Namespace string `json:"-"`
 }

@@ -41,6 +41,10 @@ func (w webhook) postAlerts(ctx context.Context, m Message) error {
 // alertsOf resolves no alert while its problem lasts, because Alertmanager passes every resolved alert on.
 // The severity is a part of an alert's identity, so a warning keeps firing beside the failure that it became.
 func alertsOf(m Message, r plan.Record) []alert {
+	annotations := map[string]string{"summary": r.Cause, "description": r.Effect, "remedy": r.Remedy, "detail": r.Detail}
+	if r.Leads != "" {
+		annotations["leads"] = r.Leads
+	}
 	newAlert := func(severity string, end time.Time) alert {
 		start := r.Started
 		if start.After(end) { // Alertmanager would refuse it
@@ -48,7 +52,7 @@ func alertsOf(m Message, r plan.Record) []alert {
 		}
 		return alert{
 			Labels:      map[string]string{"alertname": "ShepherdFinding", "cluster": m.Cluster, "check": r.Check, "subject": r.Subject, "key": r.Key, "severity": severity},
-			Annotations: map[string]string{"summary": r.Cause, "description": r.Effect, "remedy": r.Remedy, "detail": r.Detail},
+			Annotations: annotations,
 			StartsAt:    start, EndsAt: end,
 		}
 	}

@@ -111,6 +111,9 @@ func paragraph(r plan.Record) string {
 	if r.Flaps > 0 {
 		add("Flapping", "it has come back, so its end is announced only after a longer calm")
 	}
+	if r.Leads != "" { // last, where a short message loses the oldest changes
+		text += r.Leads + "\n"
+	}
 	return text
 }
 

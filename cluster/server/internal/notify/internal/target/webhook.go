@@ -142,6 +142,7 @@ type jsonProblem struct {
 	Detail  string    `json:"detail,omitempty"`
 	Effect  string    `json:"effect,omitempty"`
 	Remedy  string    `json:"remedy,omitempty"`
+	Leads   []string  `json:"leads,omitempty"`
 	Started time.Time `json:"started"`
 	Ended   time.Time `json:"ended,omitzero"`
 }
@@ -159,5 +160,6 @@ func newJSONProblem(r plan.Record) jsonProblem {
 	return jsonProblem{
 		Key: r.Key, Status: strings.ToLower(label(r)), Check: r.Check, Subject: r.Subject, Message: r.Cause,
 		Detail: r.Detail, Effect: r.Effect, Remedy: r.Remedy, Started: r.Started, Ended: r.Ended,
+		Leads: strings.FieldsFunc(r.Leads, func(c rune) bool { return c == '\n' }),
 	}
 }
