@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
@@ -42,7 +43,7 @@ func existingImages(dataDir string) (*image.Store, error) {
 func importHere(cmd *cobra.Command, dataDir, name string, in io.Reader, streams genericiooptions.IOStreams) error {
 	store, err := openImages(dataDir)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w; to send the image to a cluster, add --all-nodes", err)
 	}
 	images, err := store.Import(cmd.Context(), in)
 	if err != nil {
@@ -60,10 +61,27 @@ func importHere(cmd *cobra.Command, dataDir, name string, in io.Reader, streams 
 			}
 		}
 	}
+	if !agentRuns(dataDir) {
+		const warning = "Warning: no agent runs on this machine with the data directory %s, so no node has got the image. " +
+			"To send it to a cluster, run `sheepctl image import %s --all-nodes`\n"
+		if _, err := fmt.Fprintf(streams.ErrOut, warning, dataDir, name); err != nil {
+			return err
+		}
+	}
 	if err := recordHere(cmd.Context(), dataDir, digests); err != nil {
 		return warnUnrecorded(streams.ErrOut, err)
 	}
 	return nil
+}
+
+// agentRuns tests the lock that an agent holds on its identity. An agent that starts just then waits for it.
+func agentRuns(dataDir string) bool {
+	lock, err := os.Open(filepath.Join(dataDir, "agent", "lock"))
+	if err != nil {
+		return false
+	}
+	defer lock.Close()
+	return errors.Is(syscall.Flock(int(lock.Fd()), syscall.LOCK_SH|syscall.LOCK_NB), syscall.EWOULDBLOCK)
 }
 
 // recordHere records an import if this machine is also a server. Any other kubeconfig may be that
