@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
+	"time"
 	"unicode"
 
 	"github.com/shepherd-project/shepherd/api/findings"
@@ -33,10 +34,12 @@ type Finding struct {
 	Message string `json:"message"`
 	Remedy  string `json:"remedy,omitempty"`
 	// The rest is as in package findings, and only in doctor's report.
-	Key      string `json:"key,omitempty"`
-	Detail   string `json:"detail,omitempty"`
-	Effect   string `json:"effect,omitempty"`
-	CausedBy string `json:"causedBy,omitempty"`
+	Key      string          `json:"key,omitempty"`
+	Detail   string          `json:"detail,omitempty"`
+	Effect   string          `json:"effect,omitempty"`
+	CausedBy string          `json:"causedBy,omitempty"`
+	Since    time.Time       `json:"since,omitzero"`
+	Leads    *findings.Leads `json:"leads,omitempty"`
 }
 
 // Report collects findings. It is not safe for concurrent use.
@@ -121,12 +124,12 @@ func (r *Report) Print(w io.Writer, asJSON bool) error {
 	}
 	symptoms := 0
 	for _, f := range sorted {
-		indent, notes := "", [][2]string{{"Detail", f.Detail}, {"Effect", f.Effect}, {"Remedy", f.Remedy}}
+		indent := ""
 		symptoms++
 		if f.CausedBy == "" {
 			symptoms = 0
 		} else {
-			indent, notes = "  ", notes[:1]
+			indent = "  "
 		}
 		if symptoms == maxSymptoms+1 {
 			fmt.Fprintln(t, "\t\t\t-o json lists the other symptoms")
@@ -135,14 +138,32 @@ func (r *Report) Print(w io.Writer, asJSON bool) error {
 			continue
 		}
 		fmt.Fprintf(t, "%s%s\t%s\t%s\t%s\n", indent, f.Status, f.Check, oneLine(f.Subject), oneLine(f.Message))
-		for _, note := range notes {
-			if note[1] != "" {
-				fmt.Fprintf(t, "\t\t\t%s: %s\n", note[0], oneLine(note[1]))
-			}
+		for _, note := range f.notes() {
+			fmt.Fprintf(t, "\t\t\t%s\n", oneLine(note))
 		}
 	}
 	fmt.Fprintf(t, "\nok: %d, warning: %d, unknown: %d, failed: %d\n", n[OK], n[Warning], n[Unknown], n[Failed])
 	return t.Flush()
+}
+
+// notes are the lines below a finding. A symptom has only its detail.
+func (f Finding) notes() (lines []string) {
+	add := func(label, text string) {
+		if text != "" {
+			lines = append(lines, label+": "+text)
+		}
+	}
+	add("Detail", f.Detail)
+	if f.CausedBy != "" {
+		return lines
+	}
+	add("Effect", f.Effect)
+	if f.Leads != nil && !f.Since.IsZero() {
+		add("Since", f.Since.Local().Format("Jan 02 15:04:05 MST"))
+	}
+	lines = append(lines, f.Leads.Lines(time.Local)...)
+	add("Remedy", f.Remedy)
+	return lines
 }
 
 // oneLine keeps text from other machines from forging rows or controlling the terminal.

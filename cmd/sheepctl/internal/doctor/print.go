@@ -15,7 +15,7 @@ func Rows(r *findings.Report) *finding.Report {
 	rows := &finding.Report{Ranked: true}
 	add := func(f findings.Finding) {
 		rows.Findings = append(rows.Findings, finding.Finding{Check: f.Check, Subject: f.Subject, Status: f.Status, Message: f.Message, Remedy: f.Remedy,
-			Key: f.Key, Detail: f.Detail, Effect: f.Effect, CausedBy: f.CausedBy})
+			Key: f.Key, Detail: f.Detail, Effect: f.Effect, CausedBy: f.CausedBy, Since: f.Since, Leads: f.Leads})
 	}
 	for _, f := range r.Passed {
 		add(f)

@@ -106,7 +106,8 @@ func (t *Target) noteCauses(judged *findings.Report) {
 			for f, found := byKey[own.Key]; found && len(chain) < len(byKey); f, found = byKey[f.CausedBy] {
 				chain = append(chain, f)
 			}
-			if own.Check == "site" && len(chain) > len(t.Causes) {
+			saysMore := cmp.Or(len(chain)-len(t.Causes), len(suspectsOf(chain))-len(suspectsOf(t.Causes))) > 0
+			if own.Check == "site" && saysMore {
 				t.Causes = chain
 			}
 		}
@@ -123,7 +124,17 @@ func (t *Target) explanation() string {
 	if len(t.Causes) > 1 {
 		return oneLine(fmt.Sprintf("%s, because of %s: %s", t.Causes[0].Message, t.Causes[1].Subject, t.Causes[1].Message))
 	}
+	if suspects := suspectsOf(t.Causes); len(suspects) > 0 {
+		return oneLine("the cause is unknown, and a suspect is " + suspects[0].Subject)
+	}
 	return ""
+}
+
+func suspectsOf(chain []findings.Finding) []findings.Lead {
+	if len(chain) != 1 || chain[0].Leads == nil {
+		return nil
+	}
+	return chain[0].Leads.Suspects
 }
 
 // oneLine is for the texts of findings, which may quote a tenant.

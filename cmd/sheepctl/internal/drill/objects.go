@@ -10,10 +10,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/operation"
 )
 
 const (
-	runLabel    = "drill.shepherd-project.github.io/run"
+	runLabel    = operation.LabelDrill
 	numberLabel = "drill.shepherd-project.github.io/number"
 	deleteBatch = 1000
 )

@@ -9,12 +9,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/podtask"
 )
-
-// stableRun is how long a container must run before its restart backoff is reset.
-const stableRun = 10 * time.Minute
 
 const reasonDeleted = "was deleted"
 
@@ -70,7 +68,7 @@ func change(was, is *corev1.Pod, activeJobs map[types.UID]bool, fault time.Time)
 		dismissed := wire.PodFinished(is) && was.Status.Phase == corev1.PodRunning && i < len(was.Status.InitContainerStatuses)
 		exited := mayExit && c.State.Terminated != nil && (!signaled(c.State.Terminated.ExitCode) || dismissed || is.Status.Phase == corev1.PodSucceeded)
 		switch {
-		case crashLooping(old, fault):
+		case findings.CrashLoops(&old, fault):
 			what = "was crash-looping before the fault"
 		case old.State.Running == nil:
 			if c.RestartCount != old.RestartCount {
@@ -90,23 +88,6 @@ func change(was, is *corev1.Pod, activeJobs map[types.UID]bool, fault time.Time)
 
 // signaled reports whether an exit code is 128 plus one of Linux's 64 signals.
 func signaled(code int32) bool { return code > 128 && code <= 128+64 }
-
-// crashLooping also recognizes a loop between two crashes: the previous run was short, and
-// this one has not clearly outlived it. A single restart after a longer run is no loop.
-func crashLooping(c corev1.ContainerStatus, now time.Time) bool {
-	last := c.LastTerminationState.Terminated
-	switch {
-	case c.State.Waiting != nil:
-		return c.State.Waiting.Reason == "CrashLoopBackOff"
-	case last == nil:
-		return false
-	case c.State.Running == nil:
-		return c.State.Terminated != nil && c.State.Terminated.ExitCode != 0
-	}
-	ran := last.FinishedAt.Sub(last.StartedAt.Time)
-	short := ran < time.Minute || c.RestartCount > 1 && ran < stableRun
-	return short && now.Sub(c.State.Running.StartedAt.Time) < 2*ran+5*time.Second
-}
 
 func containers(p *corev1.Pod) []corev1.ContainerStatus {
 	return slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+	"unicode"
 
 	"k8s.io/apimachinery/pkg/util/duration"
 
@@ -58,6 +59,9 @@ func printIncidents(w io.Writer, r *history.Report, zone *time.Location) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s%s\n", start.Format(dateAndTime), endAndLength(start, in.End, r.Time),
 			in.Cause.Kind, status, describe(in.Cause, subjects), describeAffected(in.Affected))
+		for _, lead := range leadsOf(in).Lines(zone) {
+			fmt.Fprintf(w, "\t\t\t\t\t  %s\n", strings.Join(strings.FieldsFunc(lead, unicode.IsControl), " "))
+		}
 		details := mostImportant(in.Details)
 		for _, e := range details {
 			fmt.Fprintf(w, "  %s\t%s\t%s\t%s\t  %s\n", timeAfter(start, e.Start), endAndLength(e.Start.In(zone), e.End, r.Time),
@@ -70,6 +74,17 @@ func printIncidents(w io.Writer, r *history.Report, zone *time.Location) {
 	if len(r.Events) == 0 {
 		fmt.Fprintf(w, "No events found since %s.\n", r.From.In(zone).Format(dateAndTime+" MST"))
 	}
+}
+
+// leadsOf returns those of an incident's first finding if the incident begins with a rollout, or else of its cause.
+func leadsOf(in history.Incident) *findings.Leads {
+	leads := in.Cause.Leads
+	if in.Cause.Kind == history.Rollout {
+		for _, e := range in.Details {
+			leads = cmp.Or(leads, e.Leads)
+		}
+	}
+	return leads
 }
 
 // mostImportant returns at most maxDetails, in their order. It prefers what users did, and then failures.

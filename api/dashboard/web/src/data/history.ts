@@ -1,5 +1,7 @@
 // The cluster's record of its last 30 days. Package history describes the fields.
+
 import { usePoll } from "./poll";
+import type { Leads } from "./report";
 import type { Tone } from "./types";
 
 export interface Span {
@@ -19,6 +21,7 @@ export interface HistoryEvent extends Span {
   name?: string;
   planned?: boolean;
   causedBy?: string;
+  leads?: Leads;
   repeats?: number;
   user?: string;
   lostSeconds?: number;

@@ -19,7 +19,25 @@ export interface Finding {
   remedy?: string;
   planned?: boolean;
   causedBy?: string;
+  leads?: Leads;
   symptoms?: Finding[];
+}
+
+/** Where to look for a cause. None of it is proven. */
+export interface Leads {
+  causeUnknown?: boolean;
+  suspects?: { subject: string; message: string }[];
+  changes?: Change[];
+  laterChanges?: Change[];
+  seenSince?: string;
+  partial?: boolean;
+}
+
+export interface Change {
+  subject: string;
+  time: string;
+  action: string;
+  fields?: string[];
 }
 
 export interface Site {

@@ -6,6 +6,7 @@ import { href, objectHref, type Route } from "../data/route";
 import { Facts, Notice, Search } from "../parts/basics";
 import { Remedy, Title } from "../parts/findings";
 import { availabilityOf, Bars, downtimeOf } from "../parts/lanes";
+import { LeadList } from "../parts/leads";
 import { TrafficPlots } from "../parts/plots";
 import { SiteState, siteKey, siteName } from "../parts/sites";
 
@@ -82,6 +83,7 @@ function SiteCard({ site, causes, history }: { site: Site; causes: Finding[]; hi
                 Cause: <Title finding={cause} />
               </p>
             )}
+            <LeadList leads={f.leads} />
             <Remedy text={cause?.remedy ?? f.remedy} />
           </div>
         );

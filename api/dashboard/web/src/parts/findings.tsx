@@ -1,6 +1,7 @@
 import { count, sentence } from "../data/format";
 import { type Finding, findingHref } from "../data/report";
 import { Badge, Folded } from "./basics";
+import { LeadList } from "./leads";
 
 /** Commands stand between backquotes. */
 export function Remedy({ text }: { text?: string }) {
@@ -48,6 +49,7 @@ export function Findings({ findings }: { findings: Finding[] }) {
             </p>
             <Detail finding={f} />
             {f.effect && <p class="muted">Effect: {f.effect}</p>}
+            <LeadList leads={f.leads} />
             <Remedy text={f.remedy} />
             {!!f.symptoms?.length && (
               <details class="symptoms">

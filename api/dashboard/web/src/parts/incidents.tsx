@@ -13,6 +13,7 @@ import {
 import { findingHref } from "../data/report";
 import { Badge, Folded } from "./basics";
 import type { Period } from "./lanes";
+import { LeadList } from "./leads";
 
 /** The incidents of a period, the newest first. */
 export function Incidents({ history, period }: { history: History; period?: Period }) {
@@ -65,6 +66,7 @@ function IncidentRow({ incident, history }: { incident: Incident; history: Histo
             {toggle}
           </p>
         )}
+        <LeadList leads={cause.kind === "rollout" ? details.find((e) => e.leads)?.leads : cause.leads} />
       </div>
       <Length span={incident} history={history} />
       {open && (
