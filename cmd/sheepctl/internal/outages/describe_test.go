@@ -19,6 +19,10 @@ func describeFindings(all []findings.Finding) string {
 	}
 	for _, f := range all {
 		describe("", f)
+		if f.Leads != nil {
+			lines := strings.Join(f.Leads.Lines(time.UTC), "\n    ")
+			fmt.Fprintf(&text, "    since %s\n    %s\n", f.Since.Format(time.TimeOnly), lines)
+		}
 		for _, symptom := range f.Symptoms {
 			describe("  - ", symptom)
 		}

@@ -70,6 +70,8 @@ type lab struct {
 	cluster survey.Cluster
 	// addresses are those of the servers.
 	addresses []string
+	// obstacles is nil unless the pods also depend on ports, policies and settings.
+	obstacles *obstacles
 
 	background sync.WaitGroup
 	running    context.Context // ends with the lab

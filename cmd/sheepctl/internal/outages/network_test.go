@@ -155,12 +155,12 @@ func (m *machine) dialPod(ctx context.Context, _, to string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, host := m.reach(address.Addr()); host == nil {
+	if p, host := m.reach(address.Addr()); host == nil || m.lab.obstacles.block(p, address.Port()) {
 		return nil, unreachable(ctx)
 	}
 	return pipeTo(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		process, host := m.reach(address.Addr())
-		if host == nil {
+		if host == nil || m.lab.obstacles.block(process, address.Port()) {
 			panic(http.ErrAbortHandler)
 		}
 		w.WriteHeader(host.respond(process))

@@ -22,7 +22,7 @@ const siteHost = "shop.example.com"
 
 // respond is the program of the site's pods. It fails after a bad release, and without its database.
 func (m *machine) respond(p simnode.Process) int {
-	if p.Env["MODE"] == "broken" {
+	if p.Env["MODE"] == "broken" || m.lab.obstacles.stop(p) {
 		return http.StatusInternalServerError
 	}
 	_, address, needsDatabase := strings.Cut(p.Env["DATABASE_URL"], "@")
@@ -33,8 +33,7 @@ func (m *machine) respond(p simnode.Process) int {
 	service, rest, _ := strings.Cut(host, ".")
 	namespace, _, _ := strings.Cut(rest, ".")
 	quorum, err := strconv.Atoi(p.Env["QUORUM"])
-	m.lab.check(err)
-	if m.countServing(cmp.Or(namespace, p.Namespace), service) < quorum {
+	if err != nil || m.countServing(cmp.Or(namespace, p.Namespace), service) < quorum {
 		return http.StatusInternalServerError
 	}
 	return http.StatusOK

@@ -309,7 +309,7 @@ func (c *cell) typeCommand(args []string) error {
 
 // firstChange returns the arguments of a command between backquotes, or nil.
 func firstChange(remedy string) []string {
-	const readOnly = `^sheepctl (get|describe|logs|top|events|doctor|history|postmortem|rollout (status|history))\b`
+	const readOnly = `^sheepctl (get|describe|logs|top|events|doctor|history|postmortem|network|rollout (status|history))\b`
 	for i, part := range strings.Split(remedy, "`") {
 		if i%2 == 1 && strings.HasPrefix(part, "sheepctl ") && !matches(readOnly, part) {
 			return strings.Fields(part)[1:]
