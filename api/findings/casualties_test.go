@@ -27,6 +27,9 @@ func releasedShop(t *testing.T, age time.Duration) *State {
 		fmt.Sprintf(set, 1, ago(day), wire.AnnotationLastGood), fmt.Sprintf(set, 2, ago(age+10*time.Second), "other"))...)
 	s.Pods[0].OwnerReferences[0].UID = "set-2"
 	s.Pods[0].CreationTimestamp = metav1.NewTime(now.Add(-age - 10*time.Second))
+	s.Pods[0].Status.Conditions = []corev1.PodCondition{
+		{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: before(age)},
+	}
 	s.EndpointSlices[0].Endpoints[0] = *decode[discoveryv1.Endpoint](t, `{addresses: [10.42.0.1], targetRef: {name: web-1}}`)[0]
 	return s
 }

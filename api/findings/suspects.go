@@ -35,11 +35,12 @@ func (c *chain) investigate(d *draft) {
 	if app != nil && len(app.pods) > 0 {
 		leads.Suspects = c.suspectsOf(app, leads.LastChange())
 	}
-	if w := c.suspectRelease(d, app); w != nil {
+	// A set is meant to survive the loss of a minority.
+	onlyMembers := app != nil && len(app.casualties) == 1 && app.casualties[0].partial
+	contested := len(leads.Suspects) > 0 && !onlyMembers
+	if w := c.suspectRelease(d, app, contested); w != nil {
 		subject := subjectOfWorkload(w)
-		// A set is meant to survive the loss of a minority.
-		onlyMembers := app != nil && len(app.casualties) == 1 && app.casualties[0].partial
-		if (len(leads.Suspects) == 0 || onlyMembers) && !c.hasRival(d, w, leads.Changes) {
+		if !contested && !c.hasRival(d, w, leads.Changes) {
 			d.Release = subject
 		}
 		if leads.CauseUnknown {
@@ -120,7 +121,8 @@ func (c *chain) candidatesIn(namespace string) []*casualty {
 }
 
 // suspectRelease returns the workload whose latest release a failure began with, or nil. It notes the way back.
-func (c *chain) suspectRelease(d *draft, app *application) *Workload {
+// If there is another suspect, a single success since a pod became ready clears its release.
+func (c *chain) suspectRelease(d *draft, app *application, contested bool) *Workload {
 	if w := d.workload; w != nil {
 		d.undo = workload.EvidenceOf(w.Cause).Undo
 		last := c.lastChangeOf(d)
@@ -134,6 +136,9 @@ func (c *chain) suspectRelease(d *draft, app *application) *Workload {
 		return nil
 	}
 	for _, p := range app.pods {
+		if contested && d.onset.Worked.After(readyChange(p)) {
+			continue
+		}
 		if d.undo = c.workloads.WayBack(p, *d.onset, app.othersWork); d.undo != "" {
 			return c.workloads.Of(p)
 		}

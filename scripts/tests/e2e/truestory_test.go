@@ -151,12 +151,13 @@ func serveCacheableRecords(conn net.PacketConn) {
 	}
 }
 
+// loseDatabase wants a suspect and no cause, because no object says that the site needs the database.
 func (l healthLab) loseDatabase(t *testing.T) {
 	l.admin.run(t, "set", "env", "deployment/web", "RELEASE=2")
 	l.admin.run(t, "rollout", "status", "deployment/web", "--timeout=300s")
 	l.awaitSite(t, "shop.test", findings.OK, "")
 	noError(t, l.workers[1].Unplug())
-	l.await(t, 2*time.Minute, "the node as the cause of the site's errors", func(ctx context.Context) error {
+	l.await(t, 2*time.Minute, "the database as the suspect of the site's errors", func(ctx context.Context) error {
 		l.visit(ctx, "GET", "http://shop.test/call/db")
 		report, err := l.freshReport(ctx)
 		if err != nil {
@@ -169,8 +170,10 @@ func (l healthLab) loseDatabase(t *testing.T) {
 		}
 		for f := range report.All() {
 			counted := strings.Contains(f.Message+f.Detail, "of the last")
-			named := f.CausedBy == "workload:deployment/default/db" && strings.Contains(f.Remedy, "deployment/default/db")
-			if f.Subject == "host/shop.test" && counted && named && report.Findings[0].Key == "node:node/w2" {
+			leads := strings.Join(f.Leads.Lines(time.UTC), "; ")
+			named := strings.HasPrefix(leads, "Cause: unknown; Suspect: deployment/default/db")
+			isNode := func(f findings.Finding) bool { return f.Key == "node:node/w2" }
+			if f.Subject == "host/shop.test" && counted && named && slices.ContainsFunc(report.Findings, isNode) {
 				return nil
 			}
 		}
