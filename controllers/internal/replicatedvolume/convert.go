@@ -42,6 +42,8 @@ func (p *pass) planConversion(source *corev1.PersistentVolume) {
 	switch r := p.Replicas(p.volumes[i]); {
 	case r.Primary != "":
 		p.finishConversion(source, p.volumes[i], claim)
+	case p.Node(r.Copies[0].Node) == nil:
+		p.failConversion(source, claim, fmt.Errorf("node %s was removed during the copy", r.Copies[0].Node))
 	case r.Copies[0].Problem != "":
 		p.failConversion(source, claim, errors.New(r.Copies[0].Problem))
 	}

@@ -91,13 +91,24 @@ func (d *disks) suspects(node string) (places []volumemove.Place) {
 	return places
 }
 
+// namesakes returns the directories that a claim does not get, because they are those of a later claim with its name.
+func (d *disks) namesakes(v localVolume, l claimdata.Location) []string {
+	return collect(d.all(), func(dir volumemove.Directory) (string, bool) {
+		isOwn := slices.Contains(dir.UIDs, v.owner.UID) || l.Newest != nil && l.Newest.Place == dir.Place
+		isLater := dir.Claim == v.claim && dir.Revision > d.revision && dir.Left == nil && !dir.Erased
+		return dir.Place.String(), isLater && !isOwn
+	})
+}
+
 // plan says which claims get another directory than the backup names, and which will wait. It also returns their
 // volumes' names.
 func (d *disks) plan(backups []volumebackup.Backup) (p plan, decided []string) {
 	var unfound []string
 	for _, v := range localClaims(d.saved.Volumes, d.saved.Claims) {
 		place := claimdata.PlaceOf(v.PersistentVolume)
-		switch l := d.locate(v, backups); {
+		l := d.locate(v, backups)
+		about(d.namesakes(v, l), p.say, "warning: a later claim had the name of %[2]s. Its data stays in %[1]s", v)
+		switch {
 		case l.Newest != nil && l.Newest.Place == place:
 		case l.Newest != nil:
 			p.say("%s has changed its volume since the backup, and will get its newest data: %s. Its pods restart",

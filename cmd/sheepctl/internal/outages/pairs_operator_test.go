@@ -285,8 +285,12 @@ func (o *operator) remove() error {
 // replace ends where the command would go on with a copy over SSH.
 func (o *operator) replace() error {
 	m := o.home()
-	moveAll := func() error {
-		successor, err := o.addNode()
+	var successor string
+	join := func() (err error) {
+		successor, err = o.addNode()
+		return err
+	}
+	moveAll := func() (err error) {
 		client := o.client()
 		client.Timeout = operationTimeout
 		for _, v := range o.persistentVolumes() {
@@ -298,7 +302,7 @@ func (o *operator) replace() error {
 	}
 	return o.withLease("replace",
 		func() error { return volumes.CheckDeparture(m.name, true, o.persistentVolumes()) },
-		moveAll,
+		join, moveAll, moveAll, // the command also takes the volumes that were created meanwhile
 		func() error { return o.takeOut(m) })
 }
 

@@ -150,6 +150,11 @@ func (o *operator) restoreCluster() error {
 		return err
 	}
 	var restored *backup.Restored
+	if claim, _ := o.stateOf("db-0"); claim != nil && claim.CreationTimestamp.After(b.Header.Created) &&
+		claim.Annotations[volumebackup.AnnotationRestoredFrom] == "" {
+		// The restore undoes the creation of this namesake, whose rows are not those of the restored claim.
+		defer func() { o.givenUp[0].Store(time.Now().Add(10 * time.Second).UnixMilli()) }()
+	}
 	replaceServer := func() (err error) {
 		dir := filepath.Join(o.dir, "s1")
 		o.check(errors.Join(o.server("s1").Stop(), os.RemoveAll(dir)))

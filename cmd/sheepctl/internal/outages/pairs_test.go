@@ -98,7 +98,7 @@ const (
 	dataNamespace = "data"
 	// operationTimeout is --timeout. An operation that takes hangTime has none.
 	operationTimeout = 40 * time.Second
-	hangTime         = 6 * time.Minute
+	hangTime         = 12 * time.Minute
 )
 
 // dataPair is one cell.

@@ -25,6 +25,10 @@ import (
 // requestTimeout is how long a request may stay unread while the servers respond.
 const requestTimeout = 30 * time.Second
 
+// stallTimeout is how long `volume move` follows a move that does not advance. It outlasts the move's own timeouts
+// for the plan and for a lost target.
+const stallTimeout = 11 * time.Minute
+
 // firstRelease is the first that moves volumes, with the builds that lead up to it.
 var firstRelease = version.MustParseSemantic("v0.8.0-0")
 
@@ -45,8 +49,13 @@ func (c *Client) Move(ctx context.Context, name, node string, dryRun bool) error
 	if err != nil {
 		return err
 	}
-	move, err := c.move(ctx, name, volumemove.Request{ID: newRequestID(), Node: node, DryRun: dryRun})
+	limited := *c
+	limited.Timeout = stallTimeout
+	move, err := limited.move(ctx, name, volumemove.Request{ID: newRequestID(), Node: node, DryRun: dryRun})
 	switch {
+	case errors.Is(err, ErrStalled):
+		return fmt.Errorf("%w. The move continues: repeat the command to wait again, "+
+			"or run `sheepctl volume move %s/%s --cancel`", err, claim.Namespace, claim.Name)
 	case err != nil:
 		return err
 	case move == nil:
