@@ -163,7 +163,8 @@ func (a *attempt) send(template *http.Request) (*http.Response, error) {
 func (a *attempt) trace(transport *http.Transport) *httptrace.ClientTrace {
 	trace := &httptrace.ClientTrace{
 		GetConn: func(string) { a.connected.Store(a.final.Load()) },
-		GotConn: func(httptrace.GotConnInfo) {
+		GotConn: func(info httptrace.GotConnInfo) {
+			a.x.backendConn.Store(tcpBelow(info.Conn))
 			a.connected.Store(true)
 			a.streamed.Store(true)
 			if a.final.Load() {

@@ -74,6 +74,8 @@ type exchange struct {
 	reading, writing atomic.Int64
 	// progress is when the attempt began, or the backend last took a part of the body.
 	progress atomic.Int64
+	// backendConn is the socket of the last attempt.
+	backendConn atomic.Pointer[net.TCPConn]
 
 	mu       sync.Mutex
 	watchdog *time.Timer
@@ -183,6 +185,9 @@ func (x *exchange) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		x.status, x.hijacked = http.StatusSwitchingProtocols, true
 		x.count()
 	}
+	if backend := x.backendConn.Load(); err == nil && backend != nil {
+		c = upgradedConn{c, tunnelEnd{c, backend}}
+	}
 	return c, buffered, err
 }
 
@@ -221,6 +226,9 @@ func (x *exchange) finish() {
 	}
 	if aborted != nil {
 		x.failure = cmp.Or(x.failure, "the response was cut off")
+		if !x.request.ProtoAtLeast(1, 1) {
+			resetConn(x.conn.tcp)
+		}
 	}
 	x.record(time.Since(x.began))
 	if aborted != nil {

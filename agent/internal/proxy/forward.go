@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log"
 	"net/http"
 	"net/http/httputil"
@@ -116,6 +117,9 @@ func (x *exchange) changeResponse(response *http.Response, from *endpoint) {
 		x.nameServer(h)
 		x.addAuthCookies(h, response.StatusCode)
 		respellWebSocket(h, x.Header())
+		if backend, ok := response.Body.(io.ReadWriteCloser); ok {
+			response.Body = tunnelEnd{backend, x.conn.tcp}
+		}
 	}
 }
 

@@ -99,15 +99,15 @@ func dialBackend(b *backend) (_ *net.TCPConn, last *endpoint, err error) {
 }
 
 // relay copies in both directions until the backend's side ends, and returns what the client got.
-// An error is the end of one side, and nobody is left to tell.
 func relay(client *conn, backend *net.TCPConn) int64 {
 	defer backend.Close()
-	// The wrappers keep io.Copy from splice(2), which the seccomp filter refuses.
+	// The wrappers also keep io.Copy from splice(2), which the seccomp filter refuses.
+	clientEnd, backendEnd := tunnelEnd{client, backend}, tunnelEnd{backend, client.tcp}
 	go func() {
-		if _, err := io.Copy(struct{ io.Writer }{backend}, client); err != nil || backend.CloseWrite() != nil {
+		if _, err := io.Copy(backendEnd, clientEnd); err != nil || backend.CloseWrite() != nil {
 			_ = backend.Close()
 		}
 	}()
-	written, _ := io.Copy(client, struct{ io.Reader }{backend})
+	written, _ := io.Copy(clientEnd, backendEnd)
 	return written
 }
