@@ -59,6 +59,7 @@ func controllers(t *leaderTerm) []plan.Controller {
 		disruption.Controller(c),
 		quota.Controller(c),
 		deployment.Controller(c),
+		deployment.LostClientsController(c),
 		rebalance.Controller(c),
 		daemonset.Controller(c),
 		statefulset.Controller(c),

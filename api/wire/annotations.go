@@ -54,6 +54,10 @@ const (
 	// when the cluster has a node on another network.
 	AnnotationTunnel = "shepherd.io/wireguard"
 
+	// AnnotationAwaitedClients on a Node that is Lost or sends no heartbeats is a JSON array with the IPs of its pods
+	// that the cluster has not given up. The leader writes it. Other nodes keep the connections from these IPs.
+	AnnotationAwaitedClients = "shepherd.io/awaited-clients"
+
 	// AnnotationVIPOwner on a Service names the node that owns its load balancer's addresses.
 	// The leader writes it, and it stays when a client leaves it out.
 	AnnotationVIPOwner = "shepherd.io/address-holder"
