@@ -40,7 +40,13 @@ func Moved(old, now *Plan) []Front {
 			out = append(out, now.frontOf(&a[0]))
 		}
 	}
-	return out
+	for f, targets := range old.draining {
+		if slices.ContainsFunc(targets, func(t Target) bool { return !slices.Contains(now.draining[f], t) }) {
+			out = append(out, f)
+		}
+	}
+	slices.SortFunc(out, Front.compare)
+	return slices.Compact(out)
 }
 
 // compareFronts orders lists by the frontend that they begin with, an empty one last.
@@ -92,8 +98,12 @@ func (p *Plan) Has(f Front) bool {
 	return known
 }
 
-// Strays reports whether a conntrack entry is stale: its target is no longer a backend of its frontend.
+// Strays reports whether a conntrack entry is stale: its target is no longer a backend of its frontend, and
+// does not drain.
 func (p *Plan) Strays(f Front, to Target) bool {
+	if slices.Contains(p.draining[f], to) {
+		return false
+	}
 	at, known := find(p.Fronts, f)
 	return known && p.Fronts[at].Data != nft.Chained(chainPassthrough) && !hasTarget(p.endpoints(f), f.key().With(to.data()))
 }

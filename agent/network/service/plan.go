@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
@@ -58,10 +60,15 @@ type Plan struct {
 
 	affinity    affinity
 	sessionSets []nft.Set
+	// draining has the endpoints of each UDP frontend that are terminating but still serve. They keep their flows.
+	draining map[Front][]Target
 }
 
 // insideSlots is the number of a frontend's first endpoint that is for Inside.
 const insideSlots = 1 << 16
+
+// rankLeaving is the rank of the reachable endpoints that are terminating but still serve.
+const rankLeaving = 1
 
 // planner works on one plan.
 type planner struct {
@@ -179,6 +186,7 @@ func (p *planner) internal(s *Service, port *Port) {
 	}
 	targets := p.targets(s, port, s.InternalLocal)
 	p.add(&p.out.Fronts, f, targets, s, 0)
+	p.keepDraining(f)
 	if s.Name == (Name{"default", "kubernetes"}) && port == &s.Ports[0] {
 		p.out.API, p.out.Servers = f, targets
 	}
@@ -205,6 +213,21 @@ func (p *planner) external(s *Service, port *Port, fronts []Front) {
 			}
 		}
 	}
+	for _, f := range fronts {
+		p.keepDraining(f)
+	}
+}
+
+// keepDraining records the draining endpoints that the last call of targets has found.
+func (p *planner) keepDraining(f Front) {
+	draining := p.ranked[rankLeaving]
+	if f.Protocol != unix.IPPROTO_UDP || len(draining) == 0 {
+		return
+	}
+	if p.out.draining == nil {
+		p.out.draining = map[Front][]Target{}
+	}
+	p.out.draining[f] = slices.SortedFunc(slices.Values(draining), Target.Compare)
 }
 
 // restrictSources enforces loadBalancerSourceRanges. The VIP's owner uses the VIP as its source address,
@@ -305,7 +328,7 @@ func (p *planner) rank(slice *Slice, port uint16, local bool) {
 		}
 		t, rank := TargetAt(e.Addr(), port), 0
 		if e.Leaving {
-			rank = 1
+			rank = rankLeaving
 		}
 		if p.node.Lost[e.Node] && e.Node != p.node.Name || p.node.Dead[t] || p.node.Silent[t.Addr()] {
 			rank += 2
