@@ -20,7 +20,7 @@ func (m *Manager) AddPodIn(ctx context.Context, uid, source string, ports ...Hos
 		if ours, err := os.Stat(path); err == nil && os.SameFile(ours, theirs) {
 			return nil
 		}
-		if err := m.deleteLink(linkName(uid)); err != nil {
+		if err := m.disconnect(ctx, uid); err != nil {
 			return err
 		}
 		if err := removeNetNS(path); err != nil {

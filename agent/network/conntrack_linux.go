@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
@@ -22,8 +23,9 @@ const (
 
 	flowOriginal, flowReply, flowStatus, flowProtocolInfo, flowID, flowFilter = 1, 2, 3, 4, 12, 25
 
-	infoTCP, infoTCPState        = 1, 1
-	tcpSYNReceived, tcpCloseWait = 2, 5 // ESTABLISHED and FIN_WAIT are between them
+	infoTCP, infoTCPState  = 1, 1
+	tcpSYNSent, tcpLastACK = 1, 6 // the states of an established connection are between them
+	tcpSimultaneousOpen    = 9
 
 	tupleIP, tupleProtocol                = 1, 2
 	ipSource, ipDestination               = 1, 2
@@ -184,18 +186,23 @@ func listFlows(c *netlink.Conn, family uint8, filter []byte, visit func([]byte))
 	})
 }
 
-// receive visits netlink messages until visit reports that it is done.
+type receiveBuffer [64 << 10]byte
+
+var receiveBuffers = sync.Pool{New: func() any { return new(receiveBuffer) }}
+
+// receive visits netlink messages until visit reports that it is done. visit must not keep their data.
 func receive(c *netlink.Conn, visit func(kind uint16, sequence uint32, data []byte) (done bool, err error)) error {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return err
 	}
-	buffer := make([]byte, 64<<10)
+	buffer := receiveBuffers.Get().(*receiveBuffer)
+	defer receiveBuffers.Put(buffer)
 	for {
 		var n int
 		var failed error
 		err := raw.Read(func(fd uintptr) bool {
-			n, _, failed = unix.Recvfrom(int(fd), buffer, 0)
+			n, _, failed = unix.Recvfrom(int(fd), buffer[:], 0)
 			return !errors.Is(failed, unix.EAGAIN)
 		})
 		if err := errors.Join(err, failed); err != nil {
@@ -231,10 +238,40 @@ type flow struct {
 	client    service.Target
 	front     service.Front  // the original destination
 	target    service.Target // the source of replies
+	replyTo   service.Target // their destination, which is the client after SNAT
 	replied   bool
 	id        uint32 // as nftables loads it
 	tcpState  uint8  // 0 for other protocols
-	deleteKey []byte // the payload of a request to delete it
+	deleteKey []byte // the payload of a request to read or delete it
+}
+
+// isConnecting reports whether it is a TCP connection whose client waits for the SYN-ACK.
+func (f *flow) isConnecting() bool {
+	return f.tcpState == tcpSYNSent || f.tcpState == tcpSimultaneousOpen
+}
+
+// isOpen reports whether it is a TCP connection on which an end may wait.
+func (f *flow) isOpen() bool {
+	return f.isConnecting() || f.tcpState > tcpSYNSent && f.tcpState <= tcpLastACK
+}
+
+// reread returns the entry as it is now. Another connection with the same addresses and ports does not count.
+func (f *flow) reread(c *netlink.Conn) (current flow, found bool, err error) {
+	_, err = c.Send(netlink.Message{Header: netlink.Header{Type: flowGet, Flags: netlink.Request}, Data: f.deleteKey})
+	if err != nil {
+		return current, false, err
+	}
+	err = receive(c, func(kind uint16, _ uint32, data []byte) (done bool, err error) {
+		if kind == unix.NLMSG_ERROR || len(data) < 4 {
+			return true, netlinkError(data)
+		}
+		current, found = parseFlow(data[4:])
+		return true, nil
+	})
+	if errors.Is(err, unix.ENOENT) {
+		return current, false, nil
+	}
+	return current, found && current.id == f.id, err
 }
 
 func parseFlow(data []byte) (f flow, ok bool) {
@@ -255,7 +292,8 @@ func parseFlow(data []byte) (f flow, ok bool) {
 		case flowProtocolInfo:
 			f.tcpState = parseTCPState(value)
 		case flowReply:
-			f.target = parseTuple(value).source
+			t := parseTuple(value)
+			f.target, f.replyTo = t.source, t.destination
 		case flowStatus:
 			f.replied = len(value) == 4 && binary.BigEndian.Uint32(value)&seenReply != 0
 		}

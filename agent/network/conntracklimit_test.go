@@ -25,7 +25,7 @@ const (
 
 // fillFlows has a node's kernel keep that many connections more, which an address has begun
 // and nobody uses.
-func fillFlows(t *testing.T, ns netns.NsHandle, from netip.Addr, count int) {
+func fillFlows(t testing.TB, ns netns.NsHandle, from netip.Addr, count int) {
 	t.Helper()
 	c, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: int(ns)})
 	if err != nil {

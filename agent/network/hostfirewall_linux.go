@@ -68,9 +68,7 @@ func (r *rules) addMarks(t *nft.Table) {
 		fromHost       = linkIs(expr.MetaKeyIIFNAME, "lo\x00")
 		icmp           = protocolIs(r.family.ICMP())
 		reply          = nft.Rule{&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 8}, equals(1)}
-		established    = nft.Rule{&expr.Ct{Key: expr.CtKeySTATE, Register: 8},
-			&expr.Bitwise{SourceRegister: 8, DestRegister: 8, Len: 4, Mask: nft.Native(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED), Xor: make([]byte, 4)},
-			&expr.Cmp{Op: expr.CmpOpNeq, Register: 8, Data: make([]byte, 4)}}
+		established    = stateIs(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED)
 	)
 	forward := []nft.Rule{fromPod, and(established, in(destinationAt, policy.SetPods)), and(established, fromAnyPod),
 		and(toPod, fromAnyPod), and(toPod, in(sourceAt, setNodes))}

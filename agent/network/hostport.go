@@ -75,6 +75,20 @@ func checkPorts(stacks []*stack, ports []HostPort) error {
 	return nil
 }
 
+// withLocalhost opens each wildcard port at 127.0.0.1 too, unless a program of the node listens there: a pod must
+// not take over a local resolver, or the agent's API proxy. The caller is in the node's namespace.
+func withLocalhost(ports []HostPort) []HostPort {
+	all := slices.Clone(ports)
+	for _, p := range ports {
+		wildcard := !p.IP.IsValid() || p.IP == netip.IPv4Unspecified()
+		if wildcard && tryPort(p.Protocol, netip.AddrPortFrom(localhost, p.Port).String()) == nil {
+			p.IP = localhost
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
 func tryPort(protocol uint8, address string) error {
 	switch protocol {
 	case unix.IPPROTO_TCP:

@@ -228,3 +228,23 @@ func dial(t *testing.T, ns netns.NsHandle, to string) net.Conn {
 	t.Cleanup(func() { c.Close() })
 	return c
 }
+
+func TestWildcardHostPortIsAtLocalhostIfFree(t *testing.T) {
+	p := newPair(t)
+	serveAt(t, p.nsA, "127.0.0.1:9093", "the node")
+	_, _, err := p.a.AddPod(t.Context(), "web",
+		HostPort{Protocol: unix.IPPROTO_TCP, Port: 9091, PodPort: 8080},
+		HostPort{IP: netip.IPv4Unspecified(), Protocol: unix.IPPROTO_TCP, Port: 9092, PodPort: 8080},
+		HostPort{Protocol: unix.IPPROTO_TCP, Port: 9093, PodPort: 8080})
+	check(t, err)
+	pod, _ := addPod(t, p.a, "web")
+	serveAt(t, pod, ":8080", "the pod")
+	p.sync(t)
+	for at, want := range map[string]string{
+		"127.0.0.1:9091": "the pod", "127.0.0.1:9092": "the pod", "127.0.0.1:9093": "the node", "192.0.2.1:9093": "the pod",
+	} {
+		if got, err := ask(t, p.nsA, at); err != nil || got != want {
+			t.Errorf("%s: %q, want %q: %v", at, got, want, err)
+		}
+	}
+}

@@ -61,6 +61,9 @@ func openIPAM(dir string) (*ipam, error) {
 			}
 			continue
 		}
+		if e.Name() == epochsFile {
+			continue
+		}
 		if !strings.HasSuffix(e.Name(), ".json") {
 			// A record that was never completed: nothing was made for it.
 			if err := os.Remove(path); err != nil {

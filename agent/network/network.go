@@ -222,7 +222,12 @@ func (m *Manager) addPod(ctx context.Context, uid string, ports []HostPort, ensu
 	defer unlock()
 	path, old := m.netnsPath(uid), m.PodIPs(uid)
 	if len(old) == 0 {
-		if err := m.inNode(func() error { return checkPorts(m.configured(), ports) }); err != nil {
+		err := m.inNode(func() error {
+			err := checkPorts(m.configured(), ports)
+			ports = withLocalhost(ports)
+			return err
+		})
+		if err != nil {
 			return "", netip.Addr{}, err
 		}
 	}
@@ -321,14 +326,14 @@ func (m *Manager) Pods() []string {
 	return slices.Compact(uids)
 }
 
-// RemovePod undoes AddPod. It is idempotent.
+// RemovePod undoes AddPod, and resets the connections that the pod leaves unfinished. It is idempotent.
 func (m *Manager) RemovePod(ctx context.Context, uid string) error {
 	unlock, err := m.lock(ctx, uid)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if err := m.deleteLink(linkName(uid)); err != nil {
+	if err := m.disconnect(ctx, uid); err != nil {
 		return fmt.Errorf("remove link of pod %s: %w", uid, err)
 	}
 	if err := removeNetNS(m.netnsPath(uid)); err != nil {
@@ -365,7 +370,7 @@ func (m *Manager) Cleanup(ctx context.Context) error {
 	_, err = m.syncFirewall(ctx, false)
 	errs = append(errs, err, m.removeStrayLinks(), m.deleteLink(tunnelLink), m.setGatewayRoute(false), m.SetLocal(netip.Addr{}))
 	for _, s := range m.stacks() {
-		errs = append(errs, s.removeRules(), s.removeRoutes(), s.ipam.clearCooldown())
+		errs = append(errs, s.removeRules(), s.removeRoutes(), s.ipam.clearCooldown(), s.removeEpochs())
 	}
 	return errors.Join(errs...)
 }

@@ -28,6 +28,13 @@ type NodeRoute struct {
 	Probes, Down bool
 	// Lost resets the open connections to its pods.
 	Lost bool
+	// AwaitedClients is its wire.AnnotationAwaitedClients. While it is Lost, the open connections from all its
+	// other addresses are reset too.
+	AwaitedClients string
+	// Silent says that it does not respond to this node. Epoch changes when it may have rebooted, or either node
+	// was cut off. After either, the connections with it are checked, and those that lack an end are reset.
+	Silent bool
+	Epoch  string
 }
 
 // SyncRoutes reconciles the routes to other nodes' pods. An on-link node gets a direct route. WireGuard is
@@ -96,6 +103,9 @@ func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 		}
 	}
 	m.tableMu.Lock()
+	if !slices.Equal(m.nodes, want) {
+		m.notify() // resets must not wait for the repairs
+	}
 	m.nodes, m.nodesKnown = want, true
 	m.tableMu.Unlock()
 	errs = append(errs, m.findMTU(node, paths), m.repair(ctx, node, have))

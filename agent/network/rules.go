@@ -32,10 +32,8 @@ type rules struct {
 	services netip.Prefix
 	plan     *service.Plan
 	policies *policy.Plan
-	// servers are the API servers that keep their connections.
-	servers []service.Target
-	// lostFlows are the connections to reset; see lostPods.
-	lostFlows []nft.Element
+	// resetFlows and hostTargets are the elements of setGone and setHostTargets.
+	resetFlows, hostTargets []nft.Element
 	// nodes are the addresses of the other nodes.
 	nodes []service.Span
 	// usesRoutedAddress is set if the node itself uses the second address of podCIDR; see ensureSource.

@@ -32,7 +32,9 @@ type stack struct {
 	ports         []service.HostPort
 	routed        netip.Prefix // the service CIDR that has a route
 	api           apiServers
-	lost          lostPods
+	noticed       nodeHistory
+	resets        resets
+	hostTargets   []nft.Element // of the plan
 }
 
 // recordDirs hold the pods' address records, by family. Agents without IPv6 read only the first.

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -156,17 +155,16 @@ func (s *stack) syncTable() (done bool, err error) {
 		}
 		if plan != nil {
 			s.plan, s.version = plan, version
+			s.hostTargets = hostTargetsOf(plan, r.pods)
 		}
 		r.services, r.plan = s.serviceRange(), s.plan
-		r.servers = s.api.update(time.Now(), s.plan.Servers, s.plan.Silent)
 	}
 	if s.policies != nil {
 		if r.policies = s.policies.Plan(s.ipam.pods()); r.policies == nil {
 			return false, nil
 		}
 	}
-	trackErr := s.trackLostPods(own)
-	r.lostFlows = s.lost.elements
+	r.resetFlows, r.hostTargets = s.resets.named, s.hostTargets
 	_, err = s.writer().Sync(r.table())
 	if errors.Is(err, unix.ENOENT) && !s.noFIB {
 		r.noFIB = true
@@ -179,14 +177,13 @@ func (s *stack) syncTable() (done bool, err error) {
 		return false, fmt.Errorf("pods cannot reach Services or external addresses: %w", err)
 	}
 	s.policyPlan = r.policies
-	resetErr := errors.Join(trackErr, s.wakeLostPodClients(time.Now()))
 	if !s.gatewayRouted && len(r.loopbackPorts()) > 0 {
 		if err := s.setGatewayRoute(true); err != nil {
 			return true, err
 		}
 		s.gatewayRouted = true
 	}
-	return true, errors.Join(resetErr, s.routeServices(r.services), s.pruneSessions(), s.syncConntrack(), s.wakeAPIClients(r.plan, r.servers))
+	return true, errors.Join(s.routeServices(r.services), s.pruneSessions(), s.syncConntrack(), s.syncResets(&r))
 }
 
 // syncConntrack deletes the conntrack entries that the current plan makes stale. The first call checks all

@@ -54,8 +54,7 @@ func (r *rules) table() *nft.Table {
 	r.addLoopback(t)
 	r.addUntracked(t)
 	r.addBlocked(t)
-	r.addAPIReset(t)
-	r.addLostPodReset(t)
+	r.addResets(t)
 	r.addProxyPolicies(t)
 	r.addReplicaPorts(t)
 	r.addMarks(t)
@@ -130,7 +129,7 @@ func (r *rules) policyFilter() []nft.Rule {
 		return nil
 	}
 	itself := append(r.isHairpin(), &expr.Verdict{Kind: expr.VerdictAccept})
-	return append([]nft.Rule{itself}, r.policies.Rules...)
+	return slices.Concat([]nft.Rule{itself}, r.admitResets(), r.policies.Rules)
 }
 
 // notBridged excludes bridged packets, whose input and output interface are the same bridge.

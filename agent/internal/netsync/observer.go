@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/pulse"
@@ -45,7 +46,8 @@ type observer struct {
 	servers   Servers
 	heartbeat Heartbeat
 	steering  steering
-	isolate   func(bool) // is told whether this node seems to be cut off
+	isolate   func(bool)      // is told whether this node seems to be cut off
+	routes    chan<- struct{} // is kicked when isSilent changes; may be nil
 	watch     *pulse.Watch
 
 	mu            sync.Mutex
@@ -59,6 +61,7 @@ type observer struct {
 
 func newObserver(cfg *Config, steering steering, isolate func(bool)) *observer {
 	o := &observer{node: cfg.NodeName, servers: cfg.Servers, heartbeat: cfg.Heartbeat, steering: steering, isolate: isolate}
+	o.routes = cfg.Routes
 	o.watch = pulse.NewWatch(o.setSilent)
 	return o
 }
@@ -119,6 +122,7 @@ func (o *observer) setSilent(silent map[netip.Addr]pulse.Silence) {
 	if failed := pulse.Failed(silent); !maps.Equal(failed, o.failed) {
 		o.failed = failed
 		o.steering.setUnreachable(failed)
+		loop.Kick(o.routes)
 	}
 	servers := map[netip.Addr]bool{}
 	for _, ip := range o.serverIPs {
@@ -138,6 +142,13 @@ func (o *observer) isLost(node *corev1.Node) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return wire.VerdictOf(node) == wire.Lost || o.failed[node.Name] && !wire.NodeReady(node)
+}
+
+// isSilent reports whether this node's own probes of another one have failed.
+func (o *observer) isSilent(node string) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.failed[node]
 }
 
 // stopped reports whether a peer that used to respond does not.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"hash/fnv"
 	"net/netip"
 	"slices"
 	"time"
@@ -45,10 +46,13 @@ func (w *routeSyncer) sync(ctx context.Context) {
 	if i := slices.IndexFunc(nodes, func(n *corev1.Node) bool { return n.Name == w.cfg.NodeName }); i >= 0 {
 		own = nodes[i]
 	}
+	ownEpoch := epochOf(own)
 	for _, node := range nodes {
 		if to := RoutesTo(own, node); node != own && len(to) > 0 {
 			for i := range to {
-				to[i].Lost = w.observer.isLost(node)
+				to[i].Lost, to[i].Silent = w.observer.isLost(node), w.observer.isSilent(node.Name)
+				to[i].AwaitedClients = node.Annotations[wire.AnnotationAwaitedClients]
+				to[i].Epoch = epochOf(node) + ownEpoch
 			}
 			routes = append(routes, to...)
 			others[to[0].NodeIP] = node.Name
@@ -65,6 +69,20 @@ func (w *routeSyncer) sync(ctx context.Context) {
 	if fresh {
 		w.cfg.OnPodCIDR()
 	}
+}
+
+// epochOf changes at each step of a node's return from a reboot or an outage. The boot ID alone would come too
+// early: a new boot writes it before it has any rules, with a condition that is Unknown until its agent runs.
+func epochOf(node *corev1.Node) string {
+	hash := fnv.New64a()
+	fmt.Fprint(hash, node.Status.NodeInfo.BootID)
+	for _, kind := range []corev1.NodeConditionType{corev1.NodeReady, wire.ConditionUnreachable} {
+		c := wire.NodeCondition(node, kind)
+		fmt.Fprint(hash, c.Status, c.LastTransitionTime.Unix())
+	}
+	isUnknown := func(c corev1.NodeCondition) bool { return c.Status == corev1.ConditionUnknown }
+	fmt.Fprint(hash, slices.ContainsFunc(node.Status.Conditions, isUnknown))
+	return fmt.Sprintf("%016x", hash.Sum64())
 }
 
 // CompareAge sorts Nodes by age. If two claim the same address, the older one gets it.

@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 func TestNextHopsOfDualStackNodes(t *testing.T) {
@@ -29,6 +32,29 @@ func TestNextHopsOfDualStackNodes(t *testing.T) {
 		}
 		if got := fmt.Sprint(hops); got != c.want {
 			t.Errorf("from %s to %s: %s, want %s", c.from, c.to, got, c.want)
+		}
+	}
+}
+
+func TestEpochChangesAtEachStepOfAReturn(t *testing.T) {
+	node := &corev1.Node{}
+	status := &node.Status
+	status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
+	claim := corev1.NodeCondition{Type: "Copied", Status: corev1.ConditionUnknown}
+	for _, step := range []struct {
+		name    string
+		do      func()
+		changes bool
+	}{
+		{"a report", func() { status.Conditions[0].LastHeartbeatTime.Time = time.Unix(1, 0) }, false},
+		{"a new boot", func() { status.NodeInfo.BootID, status.Conditions = "next", append(status.Conditions, claim) }, true},
+		{"the start of its agent", func() { status.Conditions = status.Conditions[:1] }, true},
+		{"a verdict that came and went", func() { wire.SetVerdict(node, wire.Reachable, time.Unix(2, 0)) }, true},
+	} {
+		before := epochOf(node)
+		step.do()
+		if changed := epochOf(node) != before; changed != step.changes {
+			t.Errorf("after %s, a change of the epoch is %v", step.name, changed)
 		}
 	}
 }

@@ -81,6 +81,13 @@ func (r Rules) Translated(inside bool) nft.Rule {
 		&expr.Lookup{SourceRegister: regKey, IsDestRegSet: true, DestRegister: r.regTarget(), SetName: setEndpoints})
 }
 
+// ToEndpoints matches packets to a frontend that has endpoints.
+func (r Rules) ToEndpoints() nft.Rule {
+	return append(r.Load(nft.Destination),
+		&expr.Immediate{Register: r.regLast(), Data: nft.Native(0)},
+		&expr.Lookup{SourceRegister: regKey, IsDestRegSet: true, DestRegister: r.regTarget(), SetName: setEndpoints})
+}
+
 // translate changes the destination to the target whose number pick loads.
 func (r Rules) translate(pick []expr.Any) nft.Rule {
 	return slices.Concat(r.Load(nft.Destination), pick, r.translateBy(setEndpoints))
