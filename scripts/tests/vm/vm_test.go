@@ -54,6 +54,15 @@ func TestNodesBehindRouters(t *testing.T) {
 	m.boot(t, `network 0, 4 passed`, `down after`)
 }
 
+// TestResetsOnAnOlderKernel boots a machine with Debian's kernel, and resets connections there.
+//
+//gate:release kernels
+func TestResetsOnAnOlderKernel(t *testing.T) {
+	m := newMachine(t, "testdata/resets")
+	m.build(t, "network.test", "./agent/network")
+	m.boot(t, `network 0, 6 passed`, `down after`)
+}
+
 // TestVolumes boots a machine whose kernel has project quotas, and both sides of NFS. It has only
 // cgroup v2, so the pause of a backup is tested there too.
 //
