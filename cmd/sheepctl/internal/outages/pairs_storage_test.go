@@ -86,11 +86,9 @@ func (s *rowStore) write(m *machine, p simnode.Process, volume *corev1.Persisten
 	s.acknowledged = append(s.acknowledged, row)
 }
 
-// existing returns the rows of all backups, and of all volumes on machines that are on.
-func (s *rowStore) existing() []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	copies := slices.Collect(maps.Values(s.snapshots))
+// volumesLocked returns the rows of all volumes on machines that are on.
+func (s *rowStore) volumesLocked() map[string]string {
+	rows := map[string]string{}
 	for _, m := range s.lab.allMachines() {
 		if !m.IsOn() {
 			continue
@@ -98,10 +96,36 @@ func (s *rowStore) existing() []string {
 		dirs, err := filepath.Glob(m.VolumeDir("../*-volumes/pvc-*"))
 		s.lab.check(err)
 		for _, dir := range dirs {
-			copies = append(copies, s.rowsIn(dir), s.replicated[filepath.Base(dir)])
+			rows[filepath.Base(dir)] = s.rowsIn(dir) + s.replicated[filepath.Base(dir)]
 		}
 	}
+	return rows
+}
+
+// existing returns the rows of all backups and volumes.
+func (s *rowStore) existing() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	copies := slices.AppendSeq(slices.Collect(maps.Values(s.snapshots)), maps.Values(s.volumesLocked()))
 	return strings.Fields(strings.Join(copies, ""))
+}
+
+// newestVolumes returns those that have the last existing row of a pod.
+func (s *rowStore) newestVolumes(pod string) (names []string) {
+	last := pod + "@"
+	for _, row := range s.existing() {
+		if strings.HasPrefix(row, pod) {
+			last = max(last, row) // all times have the same length
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, rows := range s.volumesLocked() {
+		if strings.Contains(rows, last) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 func (s *rowStore) Copy(from volumemove.Place, dir string) error {

@@ -263,9 +263,14 @@ func (p *dataPair) isExplained(pod string) bool {
 	if m := p.machine(resource.NodeOfVolume(volume)); m != nil && !m.IsOn() {
 		return p.first.erases || p.second.erases // the operator has removed it with its data
 	}
+	newest := p.rows.newestVolumes(pod)
+	if len(newest) == 0 || p.first.givesUp || p.second.givesUp {
+		newest = []string{volume.Name}
+	}
 	return handover.VolumeStateOf(volume.Annotations).Blocks() &&
 		slices.ContainsFunc(p.findings(), func(f findings.Finding) bool {
-			return f.Check == "claim" && strings.HasSuffix(f.Subject, pod) && strings.Contains(f.Message, "pvc-")
+			isNamed := func(volume string) bool { return matches(volume+"[^-]", f.Message) }
+			return f.Check == "claim" && strings.HasSuffix(f.Subject, pod) && slices.ContainsFunc(newest, isNamed)
 		})
 }
 
