@@ -11,12 +11,16 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/harness"
 	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/stats"
 	"github.com/shepherd-project/shepherd/scripts/daemons"
+	"github.com/shepherd-project/shepherd/scripts/machines"
 )
 
 const (
@@ -24,42 +28,91 @@ const (
 	busyWriters = 4
 	// busyTimeout keeps a hung member from holding a busy writer.
 	busyTimeout = 250 * time.Millisecond
+	// outage is how long a victim stays silent. One that returned at once would only have paused, and Shepherd gives
+	// more time to leaders after a pause.
+	outage = time.Second
+
+	fillWriters, maxFillFailures = 16, 1000
+
+	faultStop, faultCut = "stop", "cut"
 )
 
 // burnersPerCore has the CPU loads under which elections are counted, in busy loops for each core.
 var burnersPerCore = []int{4, 16, 64}
 
+// silence is a way in which a leader falls silent, and the size of the store at the first round.
+type silence struct {
+	fault   string // faultStop or faultCut
+	objects int
+}
+
+func (c silence) String() string {
+	fault := map[string]string{faultStop: "SIGSTOP", faultCut: "packets dropped"}[c.fault]
+	return fmt.Sprintf("%s, %d objects", fault, c.objects)
+}
+
+func (o options) silences() (all []silence) {
+	for _, fault := range o.faults {
+		for _, objects := range o.objects {
+			all = append(all, silence{fault, objects})
+		}
+	}
+	return all
+}
+
 // hangs is what short timeouts gain and cost in one system.
 type hangs struct {
-	failovers []time.Duration
-	elections []uint64 // for each of burnersPerCore
+	failovers [][]time.Duration // for each silence
+	elections []uint64          // for each of burnersPerCore
 }
 
 // compareHangs measures one cluster at a time. It prints what was measured, also after a failure.
 func compareHangs(ctx context.Context, o options) error {
 	var errs []error
-	var rows []string
-	for _, s := range o.systems() {
-		if ctx.Err() != nil {
-			break
+	results := make([]hangs, len(o.systems()))
+	for _, c := range o.silences() {
+		for i, s := range o.systems() {
+			var took []time.Duration
+			errs = append(errs, withCluster(ctx, o, s, c, func(r *rounds) (err error) {
+				took, err = r.timeHangs(ctx, c.fault, o.kills)
+				return err
+			}))
+			log.Printf("%s, %s: failovers, ms: %s", s, c, formatAll(took))
+			results[i].failovers = append(results[i].failovers, took)
 		}
-		got, err := measureHangs(ctx, o, s)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", s, err))
-		}
-		log.Printf("%s: failovers, ms: %s", s, formatAll(got.failovers))
-		rows = append(rows, got.row(s.String()))
 	}
-	fmt.Print("\n| | SIGSTOP to the next write, p50 / max, ms |")
-	for _, burners := range burnersPerCore {
-		fmt.Printf(" elections in %v with %d busy loops a core |", o.period, burners)
+	// A new cluster has seen no delay yet, and the largest store has the longest pauses.
+	largest := silence{faultStop, slices.Max(o.objects)}
+	for i, s := range o.systems() {
+		errs = append(errs, withCluster(ctx, o, s, largest, func(r *rounds) (err error) {
+			results[i].elections, err = r.countUnderEachLoad(ctx, o.period)
+			return err
+		}))
 	}
-	fmt.Printf("\n|---|---|%s\n%s\n", strings.Repeat("---|", len(burnersPerCore)), strings.Join(rows, "\n"))
+	printHangs(o, results)
 	return errors.Join(append(errs, ctx.Err())...)
 }
 
+func printHangs(o options, results []hangs) {
+	fmt.Print("\n| to the next write, p50 / p95 / max, ms |")
+	for _, c := range o.silences() {
+		fmt.Printf(" %s |", c)
+	}
+	for _, burners := range burnersPerCore {
+		fmt.Printf(" elections in %v with %d busy loops a core |", o.period, burners)
+	}
+	fmt.Printf("\n|---|%s\n", strings.Repeat("---|", len(o.silences())+len(burnersPerCore)))
+	for i, s := range o.systems() {
+		fmt.Println(results[i].row(s.String()))
+	}
+}
+
 func (h hangs) row(system string) string {
-	cells := []string{system, format(stats.Median(h.failovers)) + " / " + format(stats.Percentile(h.failovers, 100))}
+	cells := []string{system}
+	for _, took := range h.failovers {
+		times := []string{format(stats.Median(took)), format(stats.Percentile(took, 95)), format(stats.Percentile(took, 100))}
+		cells = append(cells, strings.Join(times, " / "))
+	}
 	for i := range burnersPerCore {
 		cell := "-"
 		if i < len(h.elections) {
@@ -70,37 +123,77 @@ func (h hangs) row(system string) string {
 	return "| " + strings.Join(cells, " | ") + " |"
 }
 
-// measureHangs starts a new cluster, stops its leader in each round, and then counts its elections without a fault.
-func measureHangs(ctx context.Context, o options, s system) (got hangs, err error) {
+// withCluster starts and fills a new cluster for a measurement. It does nothing after an interrupt.
+func withCluster(ctx context.Context, o options, s system, c silence, measure func(*rounds) error) (err error) {
+	if ctx.Err() != nil {
+		return nil
+	}
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("%s, %s: %w", s, c, err)
+		}
+	}()
 	dir, err := os.MkdirTemp(o.dir, "")
 	if err != nil {
-		return got, err
+		return err
 	}
-	defer func() { err = errors.Join(stop(s, err), os.RemoveAll(dir)) }()
-	if err := s.start(ctx, site{places: slices.Repeat([]harness.Place{{Dir: dir}}, members), logDir: dir}); err != nil {
-		return got, err
-	}
-	r := rounds{system: s, limit: o.limit}
-	for i := range o.kills {
-		took, err := r.timeHang(ctx)
-		if err != nil {
-			return got, fmt.Errorf("round %d: %w", i+1, err)
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	at := site{places: slices.Repeat([]harness.Place{{Dir: dir}}, members), logDir: dir}
+	if c.fault == faultCut {
+		var lab *machines.Lab
+		if lab, err = at.separate(); err != nil {
+			return err
 		}
-		got.failovers = append(got.failovers, took)
+		defer func() { err = errors.Join(err, lab.Close()) }()
 	}
-	for _, burners := range burnersPerCore {
-		log.Printf("%s: counting elections for %v with %d busy loops a core", s, o.period, burners)
-		count, err := r.countElections(ctx, burners*runtime.NumCPU(), o.period)
-		if err != nil {
-			return got, err
-		}
-		got.elections = append(got.elections, count)
+	defer func() { err = stop(s, err) }()
+	if err := s.start(ctx, at); err != nil {
+		return err
 	}
-	return got, nil
+	r := &rounds{system: s, limit: o.limit}
+	if err := r.fill(ctx, c.objects); err != nil {
+		return err
+	}
+	return measure(r)
 }
 
-// timeHang stops the leader under busy writers, returns the time until the next write, and lets the victim continue.
-func (r *rounds) timeHang(ctx context.Context) (time.Duration, error) {
+// fill stores so many objects. Short timeouts cause elections under that load, so it allows some failures.
+func (r *rounds) fill(ctx context.Context, objects int) error {
+	var failures atomic.Int64
+	writers, ctx := errgroup.WithContext(ctx)
+	writers.SetLimit(fillWriters)
+	for n := 0; n < objects && ctx.Err() == nil; n++ {
+		writers.Go(func() error {
+			for attempt := 0; ; attempt++ {
+				limited, cancel := context.WithTimeout(ctx, r.limit)
+				err := r.system.write(limited, n%members, fmt.Sprint("stored-", n, "-", attempt))
+				cancel()
+				if err == nil {
+					return nil
+				}
+				if ctx.Err() != nil || failures.Add(1) > maxFillFailures {
+					return fmt.Errorf("fill the store: %w", err)
+				}
+			}
+		})
+	}
+	return writers.Wait()
+}
+
+// timeHangs returns the samples of the rounds that have ended.
+func (r *rounds) timeHangs(ctx context.Context, fault string, count int) (all []time.Duration, _ error) {
+	for i := range count {
+		took, err := r.timeHang(ctx, fault)
+		if err != nil {
+			return all, fmt.Errorf("round %d: %w", i+1, err)
+		}
+		all = append(all, took)
+	}
+	return all, nil
+}
+
+// timeHang silences the leader under busy writers, returns the time until the next write, and brings the victim back.
+func (r *rounds) timeHang(ctx context.Context, fault string) (time.Duration, error) {
 	if _, _, err := r.system.awaitLeader(ctx); err != nil {
 		return 0, err
 	}
@@ -111,12 +204,31 @@ func (r *rounds) timeHang(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	victim := r.system.processes()[leader]
-	stopped := time.Now()
-	if err := victim.Signal(syscall.SIGSTOP); err != nil {
+	take := func() error { return victim.Signal(syscall.SIGSTOP) }
+	bring := func() error { return victim.Signal(syscall.SIGCONT) }
+	if fault == faultCut {
+		take, bring = victim.Machine.Unplug, victim.Machine.Plug
+	}
+	began := time.Now()
+	if err := take(); err != nil {
 		return 0, err
 	}
-	took := r.untilAcknowledged(ctx, leader, stopped)
-	return took, errors.Join(victim.Signal(syscall.SIGCONT), ctx.Err())
+	took := r.untilAcknowledged(ctx, leader, began)
+	harness.Sleep(ctx, outage-time.Since(began))
+	return took, errors.Join(bring(), ctx.Err())
+}
+
+// countUnderEachLoad returns the counts of the loads that have ended.
+func (r *rounds) countUnderEachLoad(ctx context.Context, period time.Duration) (counts []uint64, _ error) {
+	for _, burners := range burnersPerCore {
+		log.Printf("%s: counting elections for %v with %d busy loops a core", r.system, period, burners)
+		count, err := r.countElections(ctx, burners*runtime.NumCPU(), period)
+		if err != nil {
+			return counts, err
+		}
+		counts = append(counts, count)
+	}
+	return counts, nil
 }
 
 // countElections returns how many Raft terms pass under busy writers and busy loops. No member fails meanwhile.

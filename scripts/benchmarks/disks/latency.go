@@ -89,8 +89,8 @@ func measure(ctx context.Context, o options, s system, c condition) (_ samples, 
 	return r.samples, err
 }
 
-// spread gives each member a machine, a round trip away from the others. The client is close to all of them.
-func (at *site) spread(roundTrip time.Duration) (remove func() error, err error) {
+// separate gives each member a machine, and the client another one. The caller closes the lab.
+func (at *site) separate() (*machines.Lab, error) {
 	lab, err := machines.New()
 	if err != nil {
 		return nil, err
@@ -98,12 +98,23 @@ func (at *site) spread(roundTrip time.Duration) (remove func() error, err error)
 	if at.desk, err = lab.Add("desk", 100); err != nil {
 		return nil, errors.Join(err, lab.Close())
 	}
-	var distant []*machines.Machine
 	for i := range at.places {
 		if at.places[i].Machine, err = lab.Add(fmt.Sprint("m", i), byte(i+1)); err != nil {
 			return nil, errors.Join(err, lab.Close())
 		}
-		distant = append(distant, at.places[i].Machine)
+	}
+	return lab, nil
+}
+
+// spread gives each member a machine, a round trip away from the others. The client is close to all of them.
+func (at *site) spread(roundTrip time.Duration) (remove func() error, err error) {
+	lab, err := at.separate()
+	if err != nil {
+		return nil, err
+	}
+	var distant []*machines.Machine
+	for _, place := range at.places {
+		distant = append(distant, place.Machine)
 	}
 	network, err := delay.NewNetwork(roundTrip, distant...)
 	if err != nil {

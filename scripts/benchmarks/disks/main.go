@@ -16,6 +16,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -25,6 +26,8 @@ import (
 type options struct {
 	bin, etcd, dir    string
 	syncs, roundTrips []time.Duration
+	faults            []string
+	objects           []int
 	kills             int
 	limit, period     time.Duration
 	wear, hang        bool
@@ -55,6 +58,8 @@ func parse(args []string) (o options, err error) {
 	f.DurationVar(&o.limit, "limit", 5*time.Second, "timeout of one write or failover")
 	f.BoolVar(&o.wear, "wear", false, "measure the bytes that a write costs a disk; needs root")
 	f.BoolVar(&o.hang, "hang", false, "measure the failover from a hung leader, and the elections under CPU load")
+	faults := f.String("faults", "stop,cut", "how -hang silences the leader: stop (SIGSTOP), or cut (packets dropped; needs root)")
+	objects := f.String("objects", "0,50000", "how many objects -hang stores before its first round")
 	f.DurationVar(&o.period, "for", time.Minute, "how long -wear renews its Leases, or -hang counts the elections under each load")
 	if err := f.Parse(args); err != nil {
 		return o, err
@@ -65,7 +70,13 @@ func parse(args []string) (o options, err error) {
 	if o.roundTrips, err = parseDurations(*roundTrips); err != nil {
 		return o, fmt.Errorf("-round-trips: %w", err)
 	}
+	if o.objects, err = parseCounts(*objects); err != nil {
+		return o, fmt.Errorf("-objects: %w", err)
+	}
+	o.faults = strings.Split(*faults, ",")
 	switch {
+	case slices.ContainsFunc(o.faults, func(fault string) bool { return fault != faultStop && fault != faultCut }):
+		return o, fmt.Errorf("-faults is %q: give stop, cut or both", *faults)
 	case f.NArg() > 0:
 		return o, fmt.Errorf("unexpected argument %q; see -help", f.Arg(0))
 	case len(o.syncs) == 0:
@@ -84,10 +95,10 @@ func parse(args []string) (o options, err error) {
 
 // refuseUnused fails if a flag was given that the chosen measurement does not read.
 func refuseUnused(f *flag.FlagSet, o options) (err error) {
-	measurement, unused := "a run without -wear or -hang", []string{"for"}
+	measurement, unused := "a run without -wear or -hang", []string{"for", "faults", "objects"}
 	switch {
 	case o.wear:
-		measurement, unused = "-wear", []string{"syncs", "round-trips", "n", "limit"}
+		measurement, unused = "-wear", []string{"syncs", "round-trips", "n", "limit", "faults", "objects"}
 	case o.hang:
 		measurement, unused = "-hang", []string{"syncs", "round-trips"}
 	}
@@ -113,6 +124,17 @@ func parseDurations(list string) (all []time.Duration, err error) {
 	return all, nil
 }
 
+func parseCounts(list string) (all []int, err error) {
+	for word := range strings.SplitSeq(list, ",") {
+		n, err := strconv.Atoi(strings.TrimSpace(word))
+		if err != nil || n < 0 {
+			return nil, fmt.Errorf("%q is not a number such as 50000", word)
+		}
+		all = append(all, n)
+	}
+	return all, nil
+}
+
 func run(ctx context.Context, o options) (err error) {
 	if os.Geteuid() != 0 && o.wear {
 		return errors.New("-wear needs root, to mount a file system for each server")
@@ -120,6 +142,10 @@ func run(ctx context.Context, o options) (err error) {
 	if os.Geteuid() != 0 && len(o.roundTrips) > 0 && !o.hang {
 		log.Print("the round trips need root, and are left out")
 		o.roundTrips = nil
+	}
+	if os.Geteuid() != 0 && o.hang && slices.Contains(o.faults, faultCut) {
+		log.Print("dropping packets needs root, and is left out")
+		o.faults = slices.DeleteFunc(o.faults, func(fault string) bool { return fault == faultCut })
 	}
 	// A lab's machines start their programs in another directory.
 	for _, path := range []*string{&o.bin, &o.etcd, &o.dir} {

@@ -22,6 +22,9 @@ func TestBadOptions(t *testing.T) {
 		"-hang -for=0":      "-for must be positive",
 		"-for=1m":           "without -wear or -hang does not use -for",
 		"-hang -syncs=1ms":  "-hang does not use -syncs",
+		"-hang -faults=":    "give stop, cut or both",
+		"-hang -objects=-1": `-objects: "-1" is not a number`,
+		"-objects=1":        "does not use -objects",
 		"-wear -n=3":        "-wear does not use -n",
 		"-wear -hang":       "give one of them",
 		"5":                 "unexpected argument",
@@ -85,8 +88,9 @@ func TestTableShowsFailures(t *testing.T) {
 }
 
 func TestRowOfHangsShowsWhatWasNotMeasured(t *testing.T) {
-	got := hangs{failovers: []time.Duration{90 * time.Millisecond, never, 70 * time.Millisecond}, elections: []uint64{0, 7}}
-	if row, want := got.row("etcd"), "| etcd | 90 / failed | 0 | 7 | - |"; row != want {
+	rounds := []time.Duration{90 * time.Millisecond, never, 70 * time.Millisecond}
+	got := hangs{failovers: [][]time.Duration{rounds, nil}, elections: []uint64{0, 7}}
+	if row, want := got.row("etcd"), "| etcd | 90 / failed / failed | - / - / - | 0 | 7 | - |"; row != want {
 		t.Errorf("got %q, want %q", row, want)
 	}
 }
