@@ -182,6 +182,28 @@ func TestShortDelaysWarnOfALongerPause(t *testing.T) {
 	})
 }
 
+// TestSingleShortDelaysDoNotSlowAFailover: a healthy leader under load has those all the time.
+func TestSingleShortDelaysDoNotSlowAFailover(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newStarvedCluster(t, 1)
+		defer w.stop()
+		defer w.net.heal()
+		for range 3 {
+			time.Sleep(5 * time.Second)
+			w.stallLeader(35 * time.Millisecond)
+		}
+		time.Sleep(time.Second)
+		old, others := w.split()
+		w.net.isolate(old.addr, w.addrs(), true)
+		begun := time.Now()
+		w.mustWrite(others)
+		if took := time.Since(begun); took > 150*time.Millisecond {
+			t.Errorf("the write took %v", took)
+		}
+	})
+}
+
 // TestTimeoutHoldsInFullWherePausesAreExpected: the leader's first pause is almost as long as the configured timeout.
 func TestTimeoutHoldsInFullWherePausesAreExpected(t *testing.T) {
 	for _, c := range []struct {

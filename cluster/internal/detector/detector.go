@@ -117,6 +117,7 @@ type monitor struct {
 	late        bool          // that ping has taken longer than usual
 	excused     time.Duration // how long this process has been late since QuietSince
 	jitter      peak          // of round trips, and of this process's delays
+	recent      recentDelays  // the same
 
 	pingArrivedAt time.Time // of the peer's last ping
 	quickPings    int       // how many of those in a row have come at short intervals

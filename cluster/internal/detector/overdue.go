@@ -2,6 +2,7 @@ package detector
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -9,22 +10,27 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// A leader that has always responded promptly is given less time than Config.Timeout. It is overdue
-// if a ping has had no response for Config.Overdue, and neither Raft nor the detector has heard
-// from it meanwhile. Each observed delay lengthens that limit, up to the whole timeout: a quiet
-// LAN needs 75 ms, and a busy machine 300 ms.
+// A leader that has always responded promptly is given less time than Config.Timeout. It is overdue if a ping has had
+// no response for a limit, and neither Raft nor the detector has heard from it meanwhile. The limit is the largest of
+// these, so a quiet LAN needs 75 ms, and an overloaded machine the whole timeout:
+//
+//   - Config.Overdue.
+//   - A large multiple of the delays that recur. On an overloaded machine, many responses that are 20 ms late are often
+//     the only warning of a pause of more than 100 ms.
+//   - A small multiple of the longest delay. A healthy server under load has such delays too, but only single ones.
 
 const (
-	// jitterMargin is how many times longer than a peer's recent round trips the limit is. On a busy
-	// machine, delays of 20 ms are often the only warning of a pause of more than 100 ms.
-	jitterMargin, jitterHalfLife = 12, 10 * time.Second
+	// recurringMargin is that large multiple. A delay recurs if recurrences of the last recentCount are as long.
+	recurringMargin, recurrences, recentCount = 12, 3, 16
+	// peakMargin is that small multiple.
+	peakMargin = 2.5
+	// The longest delay with each peer fades quickly. Pauses may also be minutes apart, and each would cost an
+	// election. So the longest of all servers fades slowly.
+	jitterHalfLife, stallHalfLife = 10 * time.Second, 30 * time.Minute
+	// warmup is the age of a connection from which its delays are remembered for long. A server that starts is busy.
+	warmup = 5 * time.Second
 	// promptMargin is how many times shorter than the timeout the round trips of a prompt peer are.
 	promptMargin = 4
-	// A stall is a delay that would have made a leader overdue. Stalls may be minutes apart, and each
-	// would cost an election. So they are remembered for long, whichever server had them.
-	stallMargin, stallHalfLife = 2, 30 * time.Minute
-	// warmup is the age of a connection from which its stalls count. A server that starts is busy.
-	warmup = 5 * time.Second
 )
 
 // peak is the longest of some delays, which fades with time.
@@ -43,14 +49,33 @@ func (p *peak) add(length time.Duration, now time.Time, halfLife time.Duration) 
 	}
 }
 
+// recentDelays is a ring of the last delays.
+type recentDelays struct {
+	lengths [recentCount]time.Duration
+	next    int
+}
+
+func (r *recentDelays) add(length time.Duration) {
+	r.lengths[r.next] = length
+	r.next = (r.next + 1) % recentCount
+}
+
+// recurring returns the longest delay that recurs.
+func (r *recentDelays) recurring() time.Duration {
+	sorted := r.lengths
+	slices.Sort(sorted[:])
+	return sorted[recentCount-recurrences]
+}
+
 // recordDelayLocked records a round trip, or that this process ran late. A delay beyond the timeout
 // is a failure, and predicts no other.
 func (d *Detector) recordDelayLocked(p *monitor, delay time.Duration, now time.Time) {
 	if delay >= d.cfg.Timeout {
 		return
 	}
+	p.recent.add(delay)
 	p.jitter.add(delay, now, jitterHalfLife)
-	if delay >= d.cfg.Overdue() && now.Sub(p.connectedAt) >= warmup {
+	if now.Sub(p.connectedAt) >= warmup {
 		d.stalls.add(delay, now, stallHalfLife)
 	}
 }
@@ -73,7 +98,9 @@ func (d *Detector) overdueAtLocked(p *monitor, raftContact, now time.Time) time.
 			since = t
 		}
 	}
-	return since.Add(max(d.cfg.Overdue(), jitterMargin*p.jitter.faded(now, jitterHalfLife), stallMargin*d.stalls.faded(now, stallHalfLife)))
+	longest := max(p.jitter.faded(now, jitterHalfLife), d.stalls.faded(now, stallHalfLife))
+	limit := max(d.cfg.Overdue(), recurringMargin*p.recent.recurring(), time.Duration(peakMargin*float64(longest)))
+	return since.Add(limit)
 }
 
 // checkResponse marks a peer whose response is late, and a leader that is overdue.
