@@ -217,6 +217,13 @@ func TestIncidents(t *testing.T) {
 			},
 			want: []string{"0-50 failed n [a] [host/shop]", "60-90 failed b [] []"},
 		},
+		"a rollout does not explain an outage that began before it": {
+			events: []Event{
+				event(0, 22, "a failed host/shop changed"), event(22, 42, "rollout ok deployment/shop/db"),
+				event(22, 42, "b failed host/shop cause=db"), event(27, 42, "db failed deployment/shop/db"),
+			},
+			want: []string{"0-22 failed a [] []", "22-42 failed rollout [b db] [host/shop]"},
+		},
 		"drills": {
 			events: []Event{
 				event(0, 40, "drill1 ok cluster"), event(5, 20, "n failed node/w"), event(10, 15, "a failed host/shop"),

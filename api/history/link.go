@@ -208,7 +208,7 @@ func (run entries) joinRun() {
 			continue
 		}
 		nearest := slices.MinFunc(explained, func(a, b *entry) int { return cmp.Compare(e.distance(a), e.distance(b)) })
-		if nearest.Start.Sub(e.Start) <= maxLead && e.mayJoin(nearest) {
+		if !e.isOlderThanCauseOf(nearest) && e.mayJoin(nearest) {
 			e.attach(nearest)
 		}
 	}
@@ -222,6 +222,15 @@ func (run entries) joinRun() {
 	for _, e := range rest {
 		e.attach(worst)
 	}
+}
+
+// isOlderThanCauseOf reports whether a finding began too early to share the cause of another. A fault may be found
+// long after its first symptom, but a rollout has its true date.
+func (e *entry) isOlderThanCauseOf(other *entry) bool {
+	if cause := other.root(); cause.Kind == Rollout && cause.Start.Sub(e.Start) > reportLag {
+		return true
+	}
+	return other.Start.Sub(e.Start) > maxLead
 }
 
 // linkElections puts a new leader under the lost quorum or the lost server, and unknown time under either.
