@@ -4,6 +4,7 @@ package outages
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -34,7 +35,8 @@ func (o *operator) savedState() string { return filepath.Join(o.dir, "saved") }
 func (o *operator) beginBackups() error {
 	target := filepath.Join(o.dir, "shared")
 	o.check(os.Mkdir(target, 0o700))
-	change := backup.Change{Target: &target, Volumes: new(true), Passphrase: "the passphrase of the lab"}
+	// A passphrase of the generated form is not stretched. Any other would take most of the test's time.
+	change := backup.Change{Target: &target, Volumes: new(true), Passphrase: "shepherd-" + rand.Text()}
 	if err := o.changeSchedule(change); err != nil {
 		return err
 	}
