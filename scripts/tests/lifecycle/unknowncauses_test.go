@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/shepherd-project/shepherd/scripts/internal/checktest"
 )
@@ -28,6 +29,9 @@ func TestChangesBehindOutages(t *testing.T) {
 		sheepctl set env deployment/web --from=secret/mode
 		sheepctl set env deployment/web --from=configmap/address
 		sheepctl rollout status deployment/web`)
+	// That release is rightly a suspect until a request succeeds more than 5 s after its rollout.
+	<-time.After(8 * time.Second)
+	o.awaitSite()
 	mode := func(to string) string {
 		return `sheepctl patch secret mode -p '{"stringData": {"FAULT": "` + to + `"}}'` + restart
 	}
