@@ -1,6 +1,8 @@
 package record
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -36,5 +38,34 @@ func TestOutageIsKeptFromItsFirstErrorWithItsLeads(t *testing.T) {
 		if e := got.Events[0]; !e.Start.Equal(at(290)) || len(e.Leads.Changes) != 1 || !e.Leads.Partial {
 			t.Errorf("the event begins at %v, and has the leads %+v", e.Start, e.Leads)
 		}
+	}
+}
+
+// The finding lasts from second 200 to 300. But the site has worked in between, and fails again at 252.
+func TestOutageThatBeginsAgainAfterAChangeIsAnotherIncident(t *testing.T) {
+	at := func(second int) time.Time { return time.Date(2030, 1, 1, 0, 0, second, 0, time.UTC) }
+	r := Load(Objects{}, nil)
+	for second := 0; second <= 400; second += 5 {
+		since := at(200)
+		if second >= 260 {
+			since = at(252)
+		}
+		report := &findings.Report{Time: at(second)}
+		if second >= 200 && second < 300 {
+			report.Findings = []findings.Finding{{
+				Key: "site:shop", Check: "site", Subject: "host/shop", Namespace: "shop", Status: findings.Failed,
+				Since: since, Leads: &findings.Leads{CauseUnknown: true, Changes: []findings.Lead{{Time: since}}},
+			}}
+		}
+		r.Observe(report)
+	}
+	query := history.Query{Since: 5 * time.Minute, MayRead: func(findings.Finding) bool { return true }}
+	got := r.Report(at(400), query, nil)
+	var outages []string
+	for _, in := range history.Incidents(got) {
+		outages = append(outages, fmt.Sprint(in.Start.Sub(at(0)), in.End.Sub(at(0)), in.Cause.Leads.LastChange().Sub(at(0))))
+	}
+	if want := []string{"3m20s 4m12s 3m20s", "4m12s 5m0s 4m12s"}; !slices.Equal(outages, want) {
+		t.Errorf("got the starts, ends and changes %q, want %q", outages, want)
 	}
 }

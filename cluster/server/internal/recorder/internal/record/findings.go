@@ -102,26 +102,36 @@ func (r *Record) followFindings(now time.Time, report *findings.Report) {
 	}
 }
 
-// endFindings ends those that have changed their phase, and those that were checked and are gone.
+// endFindings ends those that have changed their phase or begun again, and those that were checked and are gone.
 func (r *Record) endFindings(now time.Time, report *findings.Report) {
-	phases := map[string]string{}
+	current := map[string]findings.Finding{}
 	for f := range report.All() {
-		phases[f.Key] = phaseOf(f)
+		current[f.Key] = f
 	}
 	maps.DeleteFunc(r.ended, func(_ [2]string, e *event) bool {
 		return r.events[e.ID] == nil || now.Sub(e.End).Abs() > flapPause
 	})
 	unchecked := report.Unchecked()
 	for key, e := range r.lasting(history.Finding) {
-		phase, present := phases[key]
-		lasts := present && phase == e.Phase
-		mayLast := !present && unchecked(e.Check, e.Subject)
-		if !lasts && !mayLast {
+		f, present := current[key]
+		switch {
+		case present && r.hasBegunAgain(e, f):
+			e.End = earlier(f.Since, now)
+		case present && phaseOf(f) == e.Phase, !present && unchecked(e.Check, e.Subject):
+			continue
+		default:
 			e.End = now
-			r.save(e)
-			r.ended[[2]string{key, e.Phase}] = e
 		}
+		r.save(e)
+		r.ended[[2]string{key, e.Phase}] = e
 	}
+}
+
+// hasBegunAgain reports whether a site has worked during its event, and has failed after another change.
+// A finding outlasts a short recovery, and only its date shows that. A new leader may not know the earlier date.
+func (r *Record) hasBegunAgain(e *event, f findings.Finding) bool {
+	isNewer := f.Since.After(e.Start) && f.Leads.LastChange().Sub(e.Start) > time.Second
+	return f.Check == "site" && isNewer && f.Since.Sub(r.first) > warmUp
 }
 
 // beginFinding continues the last event of a finding that flaps, or that a new leader had not found yet.
