@@ -217,12 +217,12 @@ func TestIncidents(t *testing.T) {
 			},
 			want: []string{"0-50 failed n [a] [host/shop]", "60-90 failed b [] []"},
 		},
-		"an outage after a change does not get the cause of a finding that has outlasted its recovery": {
+		"the errors that are still counted after a repair belong to the outage": {
 			events: []Event{
 				event(0, 50, "n failed node/w"), event(0, 57, "a failed host/shop cause=n"),
 				event(57, 90, "b failed host/shop changed"),
 			},
-			want: []string{"0-57 failed n [a] [host/shop]", "57-90 failed b [] []"},
+			want: []string{"0-90 failed n [a b] [host/shop]"},
 		},
 		"a rollout does not explain an outage that began before it": {
 			events: []Event{

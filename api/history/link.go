@@ -195,9 +195,7 @@ func continuedRun(runs []*entries, e *entry) *entries {
 // isApartFrom reports whether the object has recovered between two findings, and those followed different changes.
 // Being close in time then does not give one the cause of the other.
 func (e *entry) isApartFrom(earlier *entry) bool {
-	// The changes of a finding precede its first error. So a site has also worked if one came during the earlier finding.
-	beganAgain := isSite(e.Subject) && e.Leads.LastChange().Sub(earlier.Start) > time.Second
-	hasRecovered := beganAgain || e.Start.After(earlier.end)
+	hasRecovered := e.Start.After(earlier.end)
 	return hasRecovered && !e.Leads.LastChange().Equal(earlier.Leads.LastChange())
 }
 

@@ -65,7 +65,7 @@ func TestOutageThatBeginsAgainAfterAChangeIsAnotherIncident(t *testing.T) {
 	for _, in := range history.Incidents(got) {
 		outages = append(outages, fmt.Sprint(in.Start.Sub(at(0)), in.End.Sub(at(0)), in.Cause.Leads.LastChange().Sub(at(0))))
 	}
-	if want := []string{"3m20s 4m12s 3m20s", "4m12s 5m0s 4m12s"}; !slices.Equal(outages, want) {
+	if want := []string{"3m20s 4m11s 3m20s", "4m12s 5m0s 4m12s"}; !slices.Equal(outages, want) {
 		t.Errorf("got the starts, ends and changes %q, want %q", outages, want)
 	}
 }

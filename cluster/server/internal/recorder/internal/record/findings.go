@@ -114,10 +114,12 @@ func (r *Record) endFindings(now time.Time, report *findings.Report) {
 	unchecked := report.Unchecked()
 	for key, e := range r.lasting(history.Finding) {
 		f, present := current[key]
+		lasts := present && phaseOf(f) == e.Phase
+		mayLast := !present && unchecked(e.Check, e.Subject)
 		switch {
-		case present && r.hasBegunAgain(e, f):
-			e.End = earlier(f.Since, now)
-		case present && phaseOf(f) == e.Phase, !present && unchecked(e.Check, e.Subject):
+		case lasts && r.hasBegunAgain(e, f): // the gap tells the two outages apart
+			e.End = later(e.Start, earlier(f.Since, now).Add(-time.Second))
+		case lasts, mayLast:
 			continue
 		default:
 			e.End = now
