@@ -113,6 +113,8 @@ type entry struct {
 	parent *entry
 	// notBefore is the start of the drill or the command during which the entry began, or zero.
 	notBefore time.Time
+	// lastChange is the time of the last change before a finding, or zero.
+	lastChange time.Time
 }
 
 // entries are in the order of their starts.

@@ -217,6 +217,14 @@ func TestIncidents(t *testing.T) {
 			},
 			want: []string{"0-50 failed n [a] [host/shop]", "60-90 failed b [] []"},
 		},
+		"a start after another change does not continue the start that has ended an outage": {
+			events: []Event{
+				event(0, 30, "w failed deployment/shop/web"), event(0, 30, "a failed host/shop changed cause=w"),
+				event(30, 35, "b failed host/shop planned"), event(55, 60, "c failed host/shop planned"),
+				event(60, 90, "d failed host/shop changed"),
+			},
+			want: []string{"0-35 failed w [a b*] [host/shop]", "55-90 failed d [c*] []"},
+		},
 		"the errors that are still counted after a repair belong to the outage": {
 			events: []Event{
 				event(0, 50, "n failed node/w"), event(0, 57, "a failed host/shop cause=n"),

@@ -160,10 +160,17 @@ func (all entries) linkReleases() {
 // linkRepetitions joins the findings of one check and object that follow each other closely.
 func (all entries) linkRepetitions() {
 	type object struct{ check, resource, namespace, name string }
+	objectOf := func(e *entry) object { return object{e.Check, e.Resource, e.Namespace, cmp.Or(e.Name, e.Subject)} }
+	found := all.where(func(e *entry) bool { return e.Kind == Finding })
+	previous := map[object]*entry{}
+	for _, e := range found {
+		e.takeLastChange(previous[objectOf(e)])
+		previous[objectOf(e)] = e
+	}
 	var runs []*entries
 	runsOf := map[object][]*entries{}
-	for _, e := range all.where(func(e *entry) bool { return e.Kind == Finding }) {
-		key := object{e.Check, e.Resource, e.Namespace, cmp.Or(e.Name, e.Subject)}
+	for _, e := range found {
+		key := objectOf(e)
 		run := continuedRun(runsOf[key], e)
 		if run == nil {
 			run = new(entries)
@@ -174,6 +181,20 @@ func (all entries) linkRepetitions() {
 	}
 	for _, run := range runs {
 		run.joinRun()
+	}
+}
+
+// takeLastChange sets lastChange. A pod's start has no leads, so it shares those of a finding that it touches.
+// previous is the object's finding before e, or nil.
+func (e *entry) takeLastChange(previous *entry) {
+	e.lastChange = e.Leads.LastChange()
+	if previous == nil || e.Start.After(previous.end) {
+		return
+	}
+	if e.Leads == nil {
+		e.lastChange = previous.lastChange
+	} else if previous.Leads == nil && previous.lastChange.IsZero() {
+		previous.lastChange = e.lastChange
 	}
 }
 
@@ -196,7 +217,7 @@ func continuedRun(runs []*entries, e *entry) *entries {
 // Being close in time then does not give one the cause of the other.
 func (e *entry) isApartFrom(earlier *entry) bool {
 	hasRecovered := e.Start.After(earlier.end)
-	return hasRecovered && !e.Leads.LastChange().Equal(earlier.Leads.LastChange())
+	return hasRecovered && !e.lastChange.Equal(earlier.lastChange)
 }
 
 // joinRun gives each finding without a cause that of its nearest neighbour. The rest go under the worst of them.
