@@ -92,6 +92,9 @@ func unserved(v *view, out *results, s *site) {
 	}
 }
 
+// SiteDown is the Occurrence of a finding that a whole site is down.
+const SiteDown = "down"
+
 // failSite records that a site does not work. Whatever the reason, the key is the same.
 func failSite(out *results, s *site, status Status, message, remedy string) *draft {
 	return failPart(out, s, "", status, message, remedy)
@@ -105,7 +108,7 @@ func failPart(out *results, s *site, part string, status Status, message, remedy
 	f := c.variant(object+part).add(status, message, remedy)
 	if f.Effect = "the site " + s.label() + " may be unreachable"; status == Failed {
 		f.Rank, f.Effect = rankSite, "the site "+s.label()+" is down"
-		f.Occurrence = "down" // that is news after a part was down
+		f.Occurrence = SiteDown // that is news after a part was down
 		f.onset = &workload.Onset{}
 	}
 	s.found = append(s.found, f)

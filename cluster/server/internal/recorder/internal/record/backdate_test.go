@@ -43,18 +43,24 @@ func TestOutageIsKeptFromItsFirstErrorWithItsLeads(t *testing.T) {
 
 // The finding lasts from second 200 to 300. But the site has worked in between, and fails again at 252.
 func TestOutageThatBeginsAgainAfterAChangeIsAnotherIncident(t *testing.T) {
+	t.Run("while errors are still counted", func(t *testing.T) { testOutageThatBeginsAgain(t, "/") })
+	t.Run("in the same phase", func(t *testing.T) { testOutageThatBeginsAgain(t, findings.SiteDown) })
+}
+
+func testOutageThatBeginsAgain(t *testing.T, firstOccurrence string) {
 	at := func(second int) time.Time { return time.Date(2030, 1, 1, 0, 0, second, 0, time.UTC) }
 	r := Load(Objects{}, nil)
 	for second := 0; second <= 400; second += 5 {
-		since := at(200)
+		since, occurrence := at(200), firstOccurrence
 		if second >= 260 {
-			since = at(252)
+			since, occurrence = at(252), findings.SiteDown
 		}
 		report := &findings.Report{Time: at(second)}
 		if second >= 200 && second < 300 {
 			report.Findings = []findings.Finding{{
 				Key: "site:shop", Check: "site", Subject: "host/shop", Namespace: "shop", Status: findings.Failed,
-				Since: since, Leads: &findings.Leads{CauseUnknown: true, Changes: []findings.Lead{{Time: since}}},
+				Occurrence: occurrence, Since: since,
+				Leads: &findings.Leads{CauseUnknown: true, Changes: []findings.Lead{{Time: since}}},
 			}}
 		}
 		r.Observe(report)

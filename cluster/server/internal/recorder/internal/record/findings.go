@@ -116,8 +116,10 @@ func (r *Record) endFindings(now time.Time, report *findings.Report) {
 		f, present := current[key]
 		lasts := present && phaseOf(f) == e.Phase
 		mayLast := !present && unchecked(e.Check, e.Subject)
+		// The counts of errors that are left after a repair have another phase and a new date too, but are no outage.
+		mayBeginAgain := lasts || f.Occurrence == findings.SiteDown
 		switch {
-		case lasts && r.hasBegunAgain(e, f): // the gap tells the two outages apart
+		case mayBeginAgain && r.hasBegunAgain(e, f): // the gap tells the two outages apart
 			e.End = later(e.Start, earlier(f.Since, now).Add(-time.Second))
 		case lasts, mayLast:
 			continue
