@@ -151,6 +151,24 @@ func TestRestartIsNoRelease(t *testing.T) {
 	}
 }
 
+// A proxy without visitors has seen the probes of an earlier outage, but not the success that ended it.
+func TestSiteWithoutEndpointsIsNotDatedBeforeItsLastSuccess(t *testing.T) {
+	s := shop(t)
+	s.EndpointSlices = nil
+	delete(s.Probes, siteURL)
+	s.Successes = map[string]time.Duration{siteURL: 20 * time.Second}
+	var samples []RuleSample
+	for _, age := range []time.Duration{5 * time.Minute, 8 * time.Second} {
+		failure := routetable.Failure{Errors: 20, Requests: 20, Periods: 2, Status: 503}
+		failure.Onset = routetable.Onset{Began: age, Worked: age + time.Second}
+		samples = append(samples, RuleSample{RuleTraffic: routetable.RuleTraffic{Failures: []routetable.Failure{failure}}})
+	}
+	s.Traffic = map[RouteHost]SiteTraffic{{"Ingress/shop/web", "shop.test"}: {Samples: samples}}
+	if f := findingWithKey(t, s, siteKey); now.Sub(f.Since) != 8*time.Second {
+		t.Errorf("the outage began %v ago: %+v", now.Sub(f.Since), f)
+	}
+}
+
 func TestRefusalOfAPodThatWasAdmittedLaterIsNoCause(t *testing.T) {
 	s := story{steps: steps(powerCut)}.state(t)
 	s.Pods[1].CreationTimestamp, s.Pods[1].DeletionTimestamp = before(3*time.Minute), new(before(time.Second))

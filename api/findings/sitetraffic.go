@@ -242,7 +242,7 @@ func judgeTraffic(v *view, out *results, s *site, probeFails bool) (reported boo
 // proxies count the probes too, and a new leader has only their counts.
 func onsetOfOutage(v *view, s *site) workload.Onset {
 	p := v.Probes[s.URL]
-	first, worked := p.Onset, cmp.Or(p.Onset.Worked, p.GoodFor)
+	first, worked := p.Onset, cmp.Or(p.Onset.Worked, v.Successes[s.URL])
 	for _, r := range v.Traffic[s.RouteHost()].Samples {
 		for _, f := range r.Failures {
 			o := routetable.Onset{Began: r.Age + f.Onset.Began, Worked: r.Age + f.Onset.Worked}

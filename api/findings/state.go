@@ -43,8 +43,10 @@ type State struct {
 	// Usage has the last response of each node's agent, by node.
 	Usage map[string]Usage
 	// Probes are by Site.URL.
-	Probes  map[string]Probe
-	Traffic map[RouteHost]SiteTraffic
+	Probes map[string]Probe
+	// Successes has the age of each URL's last successful probe. A site without endpoints has that too, but no Probe.
+	Successes map[string]time.Duration
+	Traffic   map[RouteHost]SiteTraffic
 	// IngressRecords say which namespace has a host. Without them, that of the oldest object has.
 	IngressRecords []*corev1.ConfigMap
 	// NamespaceLabels is as in ingress.Input.

@@ -50,6 +50,24 @@ func TestAFreshReportKeepsNoSuccessOfASiteThatHangs(t *testing.T) {
 	})
 }
 
+func TestASiteWithoutEndpointsKeepsItsLastSuccess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		site := findings.Site{URL: "http://shop.test/", Addresses: []string{"10.0.0.1"}}
+		s := &findings.State{Nodes: []*corev1.Node{readyNode("w1", "10.0.0.1")}}
+		f.aim([]findings.Site{site}, s)
+		f.cfg.Dial = func(context.Context, string, string) (net.Conn, error) { return respond(""), nil }
+		f.probeSites(t.Context(), true)
+		time.Sleep(time.Minute)
+		site.NoEndpoints = true
+		f.aim([]findings.Site{site}, s)
+		f.readProbes(s)
+		if len(s.Probes) > 0 || s.Successes[site.URL] != time.Minute {
+			t.Errorf("got the probes %+v and the successes %v", s.Probes, s.Successes)
+		}
+	})
+}
+
 func TestAFreshReportReadsTheProxies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, asked := newFixture(t), make(chan string, 2)

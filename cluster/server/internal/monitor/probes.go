@@ -45,9 +45,13 @@ func (m *Monitor) readProbes(s *findings.State) {
 	}
 	s.Traffic = m.traffic.evidence()
 	s.Probes = map[string]findings.Probe{}
+	s.Successes = map[string]time.Duration{}
 	for url, site := range m.sites {
 		if !site.probed.IsZero() {
 			s.Probes[url] = site.evidence()
+		}
+		if !site.worked.IsZero() {
+			s.Successes[url] = max(time.Since(site.worked), time.Nanosecond) // zero would mean never
 		}
 	}
 }
