@@ -24,6 +24,8 @@ const (
 	recentTraffic = time.Minute
 	// settleTime is how long counts must be newer than a probe's recovery, to show that visitors have recovered too.
 	settleTime = 2 * time.Second
+	// countsWait is how long such counts are awaited. A proxy that has left with its machine sends none.
+	countsWait = 2 * countsPeriod
 )
 
 // errorCount adds up the series of errors of one path.
@@ -79,8 +81,9 @@ func currentErrors(samples []RuleSample, probe Probe) map[string]map[string]erro
 		if idle, known := served[r.Path]; known && r.Idle > idle+recentTraffic {
 			continue // the visitors have moved to that node
 		}
+		isSettled := probe.GoodFor >= min(r.Age, countsWait)+settleTime
 		for _, f := range r.Failures {
-			if probe.GoodFor >= r.Age+settleTime && r.Age+f.Age > probe.GoodFor {
+			if isSettled && r.Age+f.Age > probe.GoodFor {
 				continue // the whole site was down, and is back
 			}
 			if paths[r.Path] == nil {

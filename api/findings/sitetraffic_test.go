@@ -18,6 +18,8 @@ func TestErrorsOfVisitors(t *testing.T) {
 		return RuleSample{RuleTraffic: routetable.RuleTraffic{RuleKey: key, Idle: age, Failures: []routetable.Failure{f}}}
 	}
 	served := RuleSample{RuleTraffic: routetable.RuleTraffic{RuleKey: routetable.RuleKey{Path: "/api/"}}}
+	unread := sample(20, 20, 4, 0)
+	unread.Age = 20 * time.Second
 	for name, c := range map[string]struct {
 		samples []RuleSample
 		goodFor time.Duration
@@ -34,6 +36,8 @@ func TestErrorsOfVisitors(t *testing.T) {
 		"the VIP has moved":      {samples: []RuleSample{sample(20, 20, 4, 2*time.Minute), served}},
 		"one node fails":         {samples: []RuleSample{sample(20, 20, 4, 0), served}, want: "20 of"},
 		"an outage that is over": {samples: []RuleSample{sample(20, 20, 4, time.Minute)}, goodFor: 30 * time.Second},
+		"counts before its end":  {samples: []RuleSample{unread}, goodFor: 5 * time.Second, want: "20 of"},
+		"a proxy that is gone":   {samples: []RuleSample{unread}, goodFor: 15 * time.Second},
 		"errors after an outage": {samples: []RuleSample{sample(20, 20, 4, 0)}, goodFor: 30 * time.Second, want: "20 of"},
 	} {
 		s := shop(t)
