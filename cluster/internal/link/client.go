@@ -66,11 +66,16 @@ type Client struct {
 	wg      sync.WaitGroup       // dials and streams
 }
 
-// peerLink is the connection to one peer, under Client.mu.
+// peerLink is one dial to a peer. Its result never changes, because a caller may read it after the next dial has begun.
 type peerLink struct {
-	conn    *http.ClientConn // nil if there is none
-	dialing chan struct{}    // closed when the running dial has ended; nil if none runs
-	err     error            // of the last dial
+	dialed chan struct{}    // closed under Client.mu when conn or err is set
+	conn   *http.ClientConn // nil while the dial runs, and if it has failed
+	err    error
+}
+
+// broken says whether the dial has failed, or its connection has ended. The caller holds Client.mu.
+func (p *peerLink) broken() bool {
+	return p.err != nil || (p.conn != nil && p.conn.Err() != nil)
 }
 
 // NewClient returns a client that opens connections with dial, within the timeout.
@@ -98,37 +103,27 @@ func NewClient(dial func(context.Context, string) (net.Conn, error), timeout tim
 // goes on when a caller gives up.
 func (c *Client) get(ctx context.Context, address string) (*http.ClientConn, error) {
 	c.mu.Lock()
-	p := c.peers[address]
-	if p == nil {
-		p = &peerLink{}
-		c.peers[address] = p
-	}
 	if c.closed {
 		c.mu.Unlock()
 		return nil, task.ErrStopped
 	}
-	if p.conn != nil && p.conn.Err() == nil {
-		conn := p.conn
-		c.mu.Unlock()
-		return conn, nil
-	}
-	if p.dialing == nil {
-		p.conn, p.dialing = nil, make(chan struct{})
+	p := c.peers[address]
+	if p == nil || p.broken() {
+		p = &peerLink{dialed: make(chan struct{})}
+		c.peers[address] = p
 		c.wg.Go(func() { c.connect(p, address) })
 	}
-	dialing := p.dialing
+	conn := p.conn
 	c.mu.Unlock()
+	if conn != nil {
+		return conn, nil
+	}
 	select {
-	case <-dialing:
+	case <-p.dialed:
+		return p.conn, p.err
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if p.conn == nil {
-		return nil, p.err
-	}
-	return p.conn, nil
 }
 
 func (c *Client) connect(p *peerLink, address string) {
@@ -143,8 +138,7 @@ func (c *Client) connect(p *peerLink, address string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p.conn, p.err = conn, err
-	close(p.dialing)
-	p.dialing = nil
+	close(p.dialed)
 }
 
 // Connections counts the HTTP/2 connections that were ever opened. While it stays the same, all responses from an
