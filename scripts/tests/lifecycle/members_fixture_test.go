@@ -167,13 +167,6 @@ func (l *quorumLab) stepUndoing(name string, operation func() (from, to []int)) 
 		if l.limitsGaps && report.LongestGap > set.gapLimit() {
 			l.t.Errorf("%s has taken no write for %v; the limit is %v", set.program, report.LongestGap, set.gapLimit())
 		}
-		// After a power cut of all members, one replica of NATS 2.9 sometimes skips the first new write.
-		// That also happens to three bare servers after kill -9, and concerns no write that a backup has.
-		restored := to[i] > 0
-		if set.program == "nats" && restored && len(lost) == 1 && lost[0] >= to[i] {
-			l.t.Logf("nats has skipped new write %d after the restore", lost[0]-to[i]+1)
-			continue
-		}
 		if len(lost) > 0 {
 			l.t.Errorf("after %s, %s has lost the acknowledged writes %v; only those from %d to before %d may be undone",
 				name, set.program, lost, from[i], to[i])
