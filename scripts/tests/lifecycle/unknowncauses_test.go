@@ -23,7 +23,8 @@ func denying(app string) string {
 //gate:release outages
 func TestChangesBehindOutages(t *testing.T) {
 	o := newOutages(t)
-	const restart = "; sheepctl rollout restart deployment/web; sheepctl rollout status deployment/web"
+	// A restart writes the time in whole seconds, so the command refuses two within one second.
+	const restart = "; sleep 1; sheepctl rollout restart deployment/web; sheepctl rollout status deployment/web"
 	o.laptop.ok(`sheepctl create secret generic mode --from-literal=FAULT=none
 		sheepctl create configmap address --from-literal=DATABASE=db:8080
 		sheepctl set env deployment/web --from=secret/mode
