@@ -31,7 +31,8 @@ func TestChangesBehindOutages(t *testing.T) {
 		sheepctl set env deployment/web --from=configmap/address
 		sheepctl rollout status deployment/web`)
 	// That release is rightly a suspect until a request succeeds more than 5 s after its rollout.
-	<-time.After(8 * time.Second)
+	// And in a leader's first two minutes, the history does not tell two outages apart by their dates.
+	<-time.After(2 * time.Minute)
 	o.awaitSite()
 	mode := func(to string) string {
 		return `sheepctl patch secret mode -p '{"stringData": {"FAULT": "` + to + `"}}'` + restart
