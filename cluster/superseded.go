@@ -18,8 +18,8 @@ var epochStart = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 const epochStep = 10 * time.Second
 
 // NextEpoch is the restore epoch that follows the current one. It is made from the
-// time, so that two restores of the same backup get different epochs, and the later one
-// the higher. If the clock has gone back, it is the current epoch plus one. Revisions
+// time, so that a restore of the same backup in a later step of 10 seconds gets a higher
+// epoch. If the clock has gone back, it is the current epoch plus one. Revisions
 // have space for such epochs until 2068.
 func NextEpoch(current uint64, now time.Time) uint64 {
 	next := current + 1

@@ -208,7 +208,7 @@ func newBackupRestore(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	f.StringVar(&cfg.Name, "name", cfg.Name, "The server's name")
 	f.StringVar(&cfg.Address, "advertise", cfg.Address, "Advertised HOST:PORT of the server; it is updated when the server starts")
 	f.StringSliceVar(&releaseNodes, "release-nodes", nil, "Nodes whose names blank machines may take; the Nodes and their pods stay")
-	f.Uint64Var(&cfg.Epoch, "epoch", 0, "The new restore epoch, above that of the backup (default: derived from the clock, so that no two restores share one)")
+	f.Uint64Var(&cfg.Epoch, "epoch", 0, "The new restore epoch, above that of the backup (default: derived from the clock, in steps of 10 seconds)")
 	return cmd
 }
 

@@ -2,7 +2,13 @@
 
 package lifecycle
 
-import "testing"
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/shepherd-project/shepherd/cluster"
+)
 
 //gate:release operations
 func TestMachinesLeaveAndReturn(t *testing.T) {
@@ -94,6 +100,31 @@ func TestUpAfterRestoreByHand(t *testing.T) {
 		h.ok("cd /var/lib/shepherd; rm backups; mv kept backups")
 	}
 	laptop.ok("sheepctl cluster restore "+name+" a,b,c --yes", "reading /var/lib/shepherd/backups/", "3 server(s) and 3 node(s)")
+}
+
+// TestRestoreBeforeTheClockPassesTheEpoch restores a cluster twice. The clock is still behind the first restore's
+// epoch, as it may be within seconds of that restore, or after one on a machine with a fast clock.
+//
+//gate:release data
+func TestRestoreBeforeTheClockPassesTheEpoch(t *testing.T) {
+	s := newSite(t, "a", "b")
+	laptop, a, b := s.laptop, s.hosts["a"], s.hosts["b"]
+	laptop.ok("sheepctl cluster up --servers a --workers b")
+	bystander := laptop.runPod("idle", b)
+	a.ok("sheepctl backup save plain --no-encryption")
+	laptop.ok("sheepctl backup save plain --no-encryption")
+
+	ahead := cluster.NextEpoch(0, time.Now().Add(time.Hour))
+	a.ok("systemctl stop shepherd-server; mkdir old; cd /var/lib/shepherd; mv raft.db snapshots server.json pki data.keys ~/old")
+	a.ok(fmt.Sprintf("sheepctl backup restore plain --epoch %d; systemctl start shepherd-server", ahead))
+	laptop.await("sheepctl cluster confirm-restore")
+	laptop.runPod("first", b) // the agent acts in that epoch
+
+	laptop.ok("sheepctl cluster restore plain --yes --confirm --servers a")
+	laptop.ok("sheepctl cluster confirm-restore", fmt.Sprintf("node/b confirmed in restore epoch %d", ahead+1))
+	b.await("! pgrep -f 'web first$'")
+	laptop.runPod("second", b)
+	bystander()
 }
 
 // killAt runs a command, and kills it when it prints the text.

@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcontent"
@@ -50,6 +52,7 @@ type restore struct {
 	kept                []string // the lost nodes that cannot be removed yet
 
 	old      []*service // the servers whose data is set aside
+	oldEpoch uint64     // their restore epoch; 0 if none of them responds
 	address  string     // at which the first server was a member
 	former   []string   // the endpoints of all old servers
 	released []string   // the nodes whose machines have another key than in the backup
@@ -238,6 +241,12 @@ func (t *restore) restoreFirst(ctx context.Context) error {
 		"--advertise", cmp.Or(first.settings.Get("advertise"), t.address, net.JoinHostPort(h.address, "9876"))}
 	if len(t.released) > 0 {
 		args = append(args, "--release-nodes", strings.Join(t.released, ","))
+	}
+	// The default epoch exceeds only that of the backup. If the clock has not passed the epoch of the
+	// old servers, the agents would see a rollback instead of a restore.
+	if t.oldEpoch > t.backup.Header.Epoch {
+		epoch := cluster.NextEpoch(t.oldEpoch, h.login.Load().now())
+		args = append(args, "--epoch", strconv.FormatUint(epoch, 10))
 	}
 	restore := remote.Marked{
 		Program: remote.Program{Args: args, Dir: h.stage, Input: t.Passphrase.Text(), Stdout: "/dev/null"},

@@ -176,7 +176,7 @@ func (t *restore) planPrograms(ctx context.Context, h *host) error {
 	return nil
 }
 
-// checkUnlisted refuses to create a second cluster beside old servers that still run.
+// checkUnlisted refuses to create a second cluster beside old servers that still run. It also notes their restore epoch.
 func (t *restore) checkUnlisted(ctx context.Context) error {
 	servers := slices.Clone(t.backup.Servers)
 	for _, s := range t.services((*service).serves) {
@@ -184,6 +184,7 @@ func (t *restore) checkUnlisted(ctx context.Context) error {
 		if s.get(ctx, wire.PathStatus, &status) == nil { // a broken server knows no more than the backup
 			for _, m := range status.Members {
 				servers = append(servers, wire.Server{Name: m.Name, Address: m.Address})
+				t.oldEpoch = max(t.oldEpoch, m.Epoch)
 			}
 			break
 		}
