@@ -25,6 +25,8 @@ type outages struct {
 	*site
 	// before has the healthy cluster's problems, such as that it has no backup.
 	before []checktest.Finding
+	// installed is when the site first worked.
+	installed time.Time
 
 	// These belong to the present row.
 	row    string
@@ -62,6 +64,7 @@ func newOutages(t *testing.T) *outages {
 	laptop.ok("sheepctl apply -f - <<'EOF'\n" + string(manifest) + "EOF")
 	o.keepVisiting()
 	o.awaitSite()
+	o.installed = time.Now()
 	await(t, func() error {
 		problems, err := o.problems()
 		o.before = problems
@@ -209,13 +212,14 @@ func (o *outages) awaitOutage(remedy string) (first checktest.Finding, named boo
 func isFailedSite(f checktest.Finding) bool { return f.Subject == "host/"+shop && f.Status == "failed" }
 
 // awaitQuietMinute keeps the rows apart. The history may join an outage to one of the minute before.
+// It also keeps the first row from the site's installation, which could explain an outage seconds later as well.
 func (o *outages) awaitQuietMinute() {
 	o.poll("the site has worked for a minute", func() error {
 		report, err := o.history()
 		isRecent := func(e history.Event) bool {
 			return isOpenOutage(e) || e.Subject == "host/"+shop && report.Time.Sub(e.End) <= time.Minute
 		}
-		if slices.ContainsFunc(report.Events, isRecent) {
+		if time.Since(o.installed) <= time.Minute || slices.ContainsFunc(report.Events, isRecent) {
 			return errors.New("it has not")
 		}
 		return err
