@@ -108,6 +108,8 @@ func TestSiteHealth(t *testing.T) {
 		testDomainIngress("pair", "", "/", "pair")+
 		testDomainIngress("scanned", "", "/", "home"))
 	l.admin.run(t, "wait", "--for=condition=Available", "deployment", "--all", "--timeout=300s")
+	// A pod without errors counts as working only after 30 s of readiness. Before that, it may have had no request.
+	trusted := time.After(30 * time.Second)
 	for args, want := range map[string]string{
 		"allow.test --allow 192.0.2.0/24":  "accepts connections, and the application responds behind that guard with 200 OK",
 		"password.test --basic-auth alice": "accepts the password, and the application responds behind that guard with 200 OK",
@@ -118,6 +120,7 @@ func TestSiteHealth(t *testing.T) {
 		}
 	}
 	l.awaitSites(t, "evidence of each site", func(s findings.Site) bool { return s.State == findings.OK })
+	<-trusted
 
 	t.Run("findings", l.proveFindings)
 	t.Run("permissions of a check", l.checkPermissions)
