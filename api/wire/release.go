@@ -15,7 +15,7 @@ import (
 )
 
 // nextRelease is the release that this tree leads up to. Raise it in the first commit after a release.
-const nextRelease = "v0.9.0"
+const nextRelease = "v0.10.0"
 
 // archived becomes the commit's time and hash when `git archive` exports the tree: see .gitattributes.
 const archived = "$Format:%ct %H$"
@@ -26,8 +26,8 @@ var linkedVersion, linkedCheckout string
 
 // Release identifies the source that a program was built from.
 type Release struct {
-	// Version is a tag such as v0.9.0. An earlier commit without a tag has v0.9.0-0.TIME, which
-	// sorts below that release and above all earlier builds. Source without a commit has v0.9.0-0.
+	// Version is a tag such as v0.10.0. An earlier commit without a tag has v0.10.0-0.TIME, which
+	// sorts below that release and above all earlier builds. Source without a commit has v0.10.0-0.
 	Version string
 	// Commit is empty if Go recorded none, as after `go install` of a tag.
 	Commit string
@@ -75,7 +75,7 @@ func releaseOf(module, commit string) Release {
 		return r
 	}
 	r.Version, r.Commit = nextRelease+"-0."+m[2], cmp.Or(commit, m[3])
-	// Go derives its pseudo-version from the latest tag. That counts if it is higher, as after v0.9.0-rc.1.
+	// Go derives its pseudo-version from the latest tag. That counts if it is higher, as after v0.10.0-rc.1.
 	if tagged, err := semver.ParseSemantic(m[1]); err == nil && tagged.GreaterThan(semver.MustParseSemantic(r.Version)) {
 		r.Version = m[1]
 	}

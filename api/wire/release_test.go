@@ -44,6 +44,8 @@ func TestLaterBuildsSortHigher(t *testing.T) {
 		"v0.7.0",
 		"v0.8.0-0.20270103142620+9d53dce", // and those of v0.8.0
 		"v0.8.0",
+		"v0.9.0-0.20270104175050+61c4a64", // and those of v0.9.0
+		"v0.9.0",
 		releaseOf("", "").String(),
 		releaseOf("v0.0.0-20261226000000-abcdef012345", "").String(),
 		releaseOf("v0.3.1-0.20261227000000-abcdef012345+dirty", "").String(),

@@ -53,8 +53,8 @@ var recipes = map[string]string{
 	"writer.tar": `go build -C scripts/internal/writer -ldflags='-s -w' -o "$WORK/writer" .
 		go run ./scripts/tools/mkimage -o "$OUT" -ref test/writer:1 "$WORK/writer"`,
 	// The last release, and the same source as a later version.
-	"previous":       earlier("programs " + lastRelease + " v0.8.0"),
-	"previous-again": earlier("programs " + lastRelease + " v0.8.1"),
+	"previous":       earlier("programs " + lastRelease + " v0.9.0"),
+	"previous-again": earlier("programs " + lastRelease + " v0.9.1"),
 	"first-moves":    earlier("programs " + firstMoves + " v0.8.0"),
 	"released":       earlier("programs 1904a6e"),
 	"no-executor":    earlier("programs " + beforeExecutor + " v0.6.0"),
@@ -63,7 +63,7 @@ var recipes = map[string]string{
 }
 
 // lastRelease is the commit of the build "previous".
-const lastRelease = "9d53dcef"
+const lastRelease = "61c4a640"
 
 // firstMoves is the commit of the release whose moves left no labels.
 const firstMoves = "9d53dcef"
