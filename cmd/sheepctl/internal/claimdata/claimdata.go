@@ -109,13 +109,16 @@ func (e Evidence) lineOf(c Claim) (line []volumemove.Directory) {
 			}
 		}
 	}
-	follow(e.at(c.Place))
+	own := e.at(c.Place)
+	follow(own)
+	isIntact := !own.Erased && own.Left == nil
 	byRevision := func(a, b volumemove.Directory) int { return cmp.Compare(a.Revision, b.Revision) }
 	uids := []types.UID{c.GetUID()}
 	for _, d := range slices.SortedStableFunc(slices.Values(e.Directories), byRevision) {
 		served := slices.ContainsFunc(d.UIDs, func(uid types.UID) bool { return slices.Contains(uids, uid) })
 		inherited := isRestoredNamesake(d, c) && slices.Contains(uids, e.predecessorOf(d))
-		if d.Revision > c.Revision && (served || inherited) {
+		isFork := isIntact && d.Volume == own.Volume // a rehearsal has filled it, and has the higher revisions
+		if d.Revision > c.Revision && (served || inherited) && !isFork {
 			uids = append(uids, d.UIDs...)
 			follow(d)
 		}

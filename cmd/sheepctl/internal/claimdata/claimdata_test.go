@@ -75,7 +75,7 @@ func TestLocate(t *testing.T) {
 		"an original after the backup": {[]dir{of("u", "c/0", 5).moved("a/1", hour(7))}, "c/0?"},
 		"an original before it":        {[]dir{of("u", "c/0", 5).moved("a/1", hour(5))}, ""},
 		"an old copy over SSH":         {[]dir{of("u", "c/1", 5)}, ""},
-		"a new copy over SSH":          {[]dir{saved, of("u", "c/1", 110)}, "c/1"},
+		"a rehearsal's copy":           {[]dir{saved, of("u", "c/1", 110)}, "a/1"},
 		"older data was chosen":        {[]dir{saved.replaced("a/2"), of("u", "a/2", 110)}, "a/2"},
 		"and then deleted":             {[]dir{saved.replaced("a/2")}, "a/1?"},
 		"an abandoned volume":          {[]dir{of("u", "b/2", 110).replaced("b/3")}, ""},

@@ -110,6 +110,10 @@ func (d *disks) plan(backups []volumebackup.Backup) (p plan, decided []string) {
 		about(d.namesakes(v, l), p.say, "warning: a later claim had the name of %[2]s. Its data stays in %[1]s", v)
 		switch {
 		case l.Newest != nil && l.Newest.Place == place:
+			forks := collect(d.all(), func(dir volumemove.Directory) (string, bool) {
+				return dir.Place.String(), dir.Volume == v.Name && dir.Place != place && !dir.Erased
+			})
+			about(forks, p.say, "warning: %[2]s keeps its volume. Another copy stays unused: %[1]s", v)
 		case l.Newest != nil:
 			p.say("%s has changed its volume since the backup, and will get its newest data: %s. Its pods restart",
 				v, l.Newest.Place)
