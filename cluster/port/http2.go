@@ -1,179 +1,229 @@
 package port
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
-	"fmt"
 	"net"
 	"net/http"
-	"runtime"
+	"slices"
 	"sync"
 	"time"
 
 	"golang.org/x/net/http2"
 )
 
+// These limits apply to the HTTP/2 connection of a client without a certificate.
+const (
+	anonymousStreams     = 8
+	anonymousWindow      = 64 << 10 // of the connection, and of each stream
+	anonymousFrameSize   = 16 << 10
+	anonymousIdleTimeout = 10 * time.Second
+)
+
+// prefaceTimeout is how long a client may take to send the first bytes of HTTP/2.
+const prefaceTimeout = 10 * time.Second
+
 // ServeHTTP2 makes an HTTP server serve HTTP/2 on the port's connections. Responses that are
 // ready at about the same time are sent together. Otherwise the header and the body of each
 // response are sent one by one: two TLS records and two system calls for a few bytes, and the
 // client wakes up twice.
 //
-// A client without a certificate gets few streams and small buffers.
+// A client without a certificate gets few streams and small buffers. All other clients get the limits and
+// timeouts of cfg. The order of frames is that of net/http, so cfg.NewWriteScheduler has no effect.
+//
+// Call ServeHTTP2 after setting srv.Handler, and instead of http2.ConfigureServer. The server's BaseContext
+// and ConnContext are called once more for each HTTP/2 connection.
 func ServeHTTP2(srv *http.Server, cfg *http2.Server) error {
-	anonymous := &http2.Server{MaxConcurrentStreams: 8, MaxUploadBufferPerConnection: 64 << 10, MaxUploadBufferPerStream: 64 << 10, MaxReadFrameSize: 16 << 10, IdleTimeout: 10 * time.Second}
-	for _, c := range []*http2.Server{cfg, anonymous} {
-		if err := http2.ConfigureServer(srv, c); err != nil {
-			return fmt.Errorf("configure HTTP/2: %w", err)
+	if cfg == nil {
+		cfg = new(http2.Server)
+	}
+	if srv.TLSConfig == nil {
+		srv.TLSConfig = new(tls.Config)
+	}
+	for _, protocol := range []string{http2.NextProtoTLS, "http/1.1"} {
+		if !slices.Contains(srv.TLSConfig.NextProtos, protocol) {
+			srv.TLSConfig.NextProtos = append(srv.TLSConfig.NextProtos, protocol)
 		}
 	}
-	srv.TLSNextProto[http2.NextProtoTLS] = func(hs *http.Server, conn *tls.Conn, h http.Handler) {
-		ctx := context.Background()
-		if base, ok := h.(interface{ BaseContext() context.Context }); ok { // net/http's own way to pass it on
-			ctx = base.BaseContext()
-		}
-		serve := cfg
-		if tc := trackedConnOf(conn); tc != nil && tc.identity == nil {
-			serve = anonymous
-		}
-		pausable := &pausableConn{secureConn: conn}
-		serve.ServeConn(NewCoalescingConn(pausable), &http2.ServeConnOpts{Context: context.WithValue(ctx, pausableKey{}, pausable), BaseConfig: hs, Handler: h})
+	if srv.TLSNextProto == nil {
+		srv.TLSNextProto = map[string]func(*http.Server, *tls.Conn, http.Handler){}
 	}
+	// The caller may still change srv and cfg until srv begins to serve.
+	servers := sync.OnceValue(func() *http2Servers { return newHTTP2Servers(srv, cfg) })
+	srv.TLSNextProto[http2.NextProtoTLS] = func(_ *http.Server, conn *tls.Conn, handler http.Handler) {
+		servers().serve(conn, handler)
+	}
+	srv.RegisterOnShutdown(func() { servers().sendGoAway() })
+	srv.Handler = refuseUnlimited(cmp.Or[http.Handler](srv.Handler, http.DefaultServeMux))
 	return nil
 }
 
-const (
-	// maxBuffered is how many bytes may wait to be sent on one connection. A Write
-	// beyond that has to wait, and a larger one is not copied.
-	maxBuffered = 16 << 10
-	// flushTimeout is how long Close may take to send the buffered bytes.
-	flushTimeout = time.Second
-)
-
-// CoalescingConn is a connection whose Write returns before the bytes are sent, so that
-// several writes go out together. If sending fails, the next Write returns the error.
-// While there is nothing to send, it needs neither a goroutine nor a buffer. It is safe
-// for concurrent use.
-type CoalescingConn struct {
-	secureConn
-	drained sync.Cond // on mu; signals that send has ended, or that fewer bytes wait
-
-	mu       sync.Mutex
-	buffered *[]byte // not yet sent; nil: nothing
-	sending  bool    // a goroutine is in send
-	err      error   // of sending, or net.ErrClosed
-}
-
-// secureConn is what HTTP/2 wants of a *tls.Conn.
-type secureConn interface {
-	net.Conn
-	ConnectionState() tls.ConnectionState
-}
-
-// writeBuffers are of at most twice maxBuffered bytes.
-var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
-
-// NewCoalescingConn takes over the connection. Close the CoalescingConn, not conn.
-func NewCoalescingConn(conn secureConn) *CoalescingConn {
-	c := &CoalescingConn{secureConn: conn}
-	c.drained.L = &c.mu
-	return c
-}
-
-// Write takes all of p, or fails.
-func (c *CoalescingConn) Write(p []byte) (int, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if len(p) > maxBuffered {
-		return c.writeThroughLocked(p)
-	}
-	for c.err == nil && c.buffered != nil && len(*c.buffered) >= maxBuffered {
-		c.drained.Wait()
-	}
-	if c.err != nil {
-		return 0, c.err
-	}
-	if c.buffered == nil {
-		c.buffered = writeBuffers.Get().(*[]byte)
-	}
-	*c.buffered = append(*c.buffered, p...)
-	if !c.sending {
-		c.sending = true
-		go c.send()
-	}
-	return len(p), nil
-}
-
-// writeThroughLocked sends p itself, after what was written before. It unlocks meanwhile.
-func (c *CoalescingConn) writeThroughLocked(p []byte) (int, error) {
-	for c.err == nil && c.sending {
-		c.drained.Wait()
-	}
-	if c.err != nil {
-		return 0, c.err
-	}
-	c.sending = true
-	c.mu.Unlock()
-	n, err := c.secureConn.Write(p)
-	if err != nil {
-		c.fail(err)
-	}
-	c.mu.Lock()
-	if c.sending = c.buffered != nil; c.sending {
-		go c.send()
-	}
-	c.drained.Broadcast()
-	return n, err
-}
-
-// send sends until nothing waits.
-func (c *CoalescingConn) send() {
-	for {
-		// Let others write first, so that more is sent together.
-		runtime.Gosched()
-		c.mu.Lock()
-		out := c.buffered
-		c.buffered = nil
-		c.sending = out != nil
-		c.drained.Broadcast()
-		c.mu.Unlock()
-		if out == nil {
+// refuseUnlimited refuses HTTP/2 requests that net/http has served past ServeHTTP2.
+// Their connections have no limits, and nothing else would show that.
+func refuseUnlimited(next http.Handler) http.Handler {
+	const message = "this server's HTTP/2 connections lack their limits, because net/http has bypassed port.ServeHTTP2; " +
+		"build the server with a version of Go that its README names"
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		negotiated := r.TLS != nil && r.TLS.NegotiatedProtocol == http2.NextProtoTLS
+		if negotiated && r.Context().Value(pausableKey{}) == nil {
+			w.Header().Set("Connection", "close")
+			http.Error(w, message, http.StatusInternalServerError)
 			return
 		}
-		_, err := c.secureConn.Write(*out)
-		*out = (*out)[:0]
-		writeBuffers.Put(out)
-		if err != nil {
-			c.fail(err)
-		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// http2Servers serve the HTTP/2 connections of an outer server. They are safe for concurrent use.
+//
+// An http.Server has one set of limits, and takes only an unwrapped *tls.Conn for TLS. So the outer server hands each
+// connection over through TLSNextProto, and an inner server with the client's limits serves the decrypted bytes as
+// unencrypted HTTP/2. The outer server still owns the connection: its Shutdown waits for it, and its Close closes it.
+type http2Servers struct {
+	certified, anonymous *http.Server
+}
+
+func newHTTP2Servers(outer *http.Server, cfg *http2.Server) *http2Servers {
+	anonymous := &http.HTTP2Config{
+		MaxConcurrentStreams:          anonymousStreams,
+		MaxReceiveBufferPerConnection: anonymousWindow,
+		MaxReceiveBufferPerStream:     anonymousWindow,
+		MaxReadFrameSize:              anonymousFrameSize,
+	}
+	return &http2Servers{
+		certified: newInnerServer(outer, mergeConfig(outer.HTTP2, cfg), cmp.Or(cfg.IdleTimeout, outer.IdleTimeout)),
+		anonymous: newInnerServer(outer, anonymous, anonymousIdleTimeout),
 	}
 }
 
-// fail makes all that follows fail.
-func (c *CoalescingConn) fail(err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.err == nil {
-		c.err = err
+// mergeConfig returns a copy of own, whose unset fields have the values of cfg. own may be nil.
+func mergeConfig(own *http.HTTP2Config, cfg *http2.Server) *http.HTTP2Config {
+	var c http.HTTP2Config
+	if own != nil {
+		c = *own
 	}
-	c.buffered = nil
-	c.drained.Broadcast()
+	c.MaxConcurrentStreams = cmp.Or(c.MaxConcurrentStreams, int(cfg.MaxConcurrentStreams))
+	c.MaxDecoderHeaderTableSize = cmp.Or(c.MaxDecoderHeaderTableSize, int(cfg.MaxDecoderHeaderTableSize))
+	c.MaxEncoderHeaderTableSize = cmp.Or(c.MaxEncoderHeaderTableSize, int(cfg.MaxEncoderHeaderTableSize))
+	c.MaxReadFrameSize = cmp.Or(c.MaxReadFrameSize, int(cfg.MaxReadFrameSize))
+	c.MaxReceiveBufferPerConnection = cmp.Or(c.MaxReceiveBufferPerConnection, int(cfg.MaxUploadBufferPerConnection))
+	c.MaxReceiveBufferPerStream = cmp.Or(c.MaxReceiveBufferPerStream, int(cfg.MaxUploadBufferPerStream))
+	c.SendPingTimeout = cmp.Or(c.SendPingTimeout, cfg.ReadIdleTimeout)
+	c.PingTimeout = cmp.Or(c.PingTimeout, cfg.PingTimeout)
+	c.WriteByteTimeout = cmp.Or(c.WriteByteTimeout, cfg.WriteByteTimeout)
+	if c.CountError == nil {
+		c.CountError = cfg.CountError
+	}
+	return &c
 }
 
-// Close sends what was written before, if the other side takes it soon, and
-// closes the connection.
-func (c *CoalescingConn) Close() error {
-	c.mu.Lock()
-	if c.err == nil {
-		c.err = net.ErrClosed
+// newInnerServer returns a server for *http2Conn, with the timeouts and hooks of outer.
+func newInnerServer(outer *http.Server, limits *http.HTTP2Config, idleTimeout time.Duration) *http.Server {
+	inner := &http.Server{
+		Handler:                      http.HandlerFunc(serveDecrypted),
+		DisableGeneralOptionsHandler: true, // outer decides
+		Protocols:                    new(http.Protocols),
+		HTTP2:                        limits,
+		IdleTimeout:                  idleTimeout,
+		ReadHeaderTimeout:            prefaceTimeout,
+		ReadTimeout:                  outer.ReadTimeout,
+		WriteTimeout:                 outer.WriteTimeout,
+		MaxHeaderBytes:               outer.MaxHeaderBytes,
+		ErrorLog:                     outer.ErrorLog,
+		BaseContext:                  outer.BaseContext,
 	}
-	if c.sending {
-		if err := c.SetWriteDeadline(time.Now().Add(flushTimeout)); err != nil {
-			c.buffered = nil // it is closed already
+	inner.Protocols.SetUnencryptedHTTP2(true)
+	inner.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
+		c := conn.(*http2Conn)
+		if outer.ConnContext != nil {
+			ctx = outer.ConnContext(ctx, c.secure)
+		}
+		ctx = context.WithValue(ctx, pausableKey{}, c.pausable)
+		return context.WithValue(ctx, http2ConnKey{}, c)
+	}
+	inner.ConnState = func(conn net.Conn, state http.ConnState) {
+		c := conn.(*http2Conn)
+		switch state {
+		case http.StateClosed:
+			close(c.ended)
+		case http.StateActive, http.StateIdle: // outer reports the other states itself
+			if outer.ConnState != nil {
+				outer.ConnState(c.secure, state)
+			}
 		}
 	}
-	for c.sending {
-		c.drained.Wait()
-	}
-	c.mu.Unlock()
-	return c.secureConn.Close()
+	return inner
 }
+
+// serve returns when the connection has ended.
+func (s *http2Servers) serve(conn *tls.Conn, handler http.Handler) {
+	inner := s.certified
+	if tracked := trackedConnOf(conn); tracked != nil && tracked.identity == nil {
+		inner = s.anonymous
+	}
+	pausable := &pausableConn{secureConn: conn}
+	c := &http2Conn{
+		Conn:     NewCoalescingConn(pausable),
+		secure:   conn,
+		state:    conn.ConnectionState(),
+		pausable: pausable,
+		handler:  handler,
+		ended:    make(chan struct{}),
+	}
+	listener := &singleListener{conn: c}
+	_ = inner.Serve(listener) // it says that the listener has no second connection, or that the server stops
+	if listener.accepted {
+		<-c.ended
+	}
+}
+
+// sendGoAway tells all clients to leave, and does not wait for them.
+func (s *http2Servers) sendGoAway() {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	_ = s.certified.Shutdown(ctx) // it says that connections are left, and the outer server waits for those
+	_ = s.anonymous.Shutdown(ctx)
+}
+
+// http2Conn is the decrypted side of an HTTP/2 connection. It has no method ConnectionState,
+// because net/http would then expect to find the protocol by ALPN.
+type http2Conn struct {
+	net.Conn
+	secure   *tls.Conn
+	state    tls.ConnectionState
+	pausable *pausableConn
+	handler  http.Handler  // of the outer server
+	ended    chan struct{} // closed when the inner server has closed the connection
+}
+
+type http2ConnKey struct{}
+
+// serveDecrypted passes a request of an inner server to the outer server's handler.
+func serveDecrypted(w http.ResponseWriter, r *http.Request) {
+	c := r.Context().Value(http2ConnKey{}).(*http2Conn)
+	r.TLS = &c.state
+	c.handler.ServeHTTP(w, r)
+}
+
+// singleListener gives one connection to http.Server.Serve, which then returns. So no goroutine outlives
+// the connections. Only one goroutine may call Accept.
+type singleListener struct {
+	conn     net.Conn
+	accepted bool
+}
+
+// Accept returns the connection once.
+func (l *singleListener) Accept() (net.Conn, error) {
+	if l.accepted {
+		return nil, net.ErrClosed
+	}
+	l.accepted = true
+	return l.conn, nil
+}
+
+// Close leaves the connection open.
+func (l *singleListener) Close() error { return nil }
+
+// Addr is the connection's local address.
+func (l *singleListener) Addr() net.Addr { return l.conn.LocalAddr() }

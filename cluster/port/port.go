@@ -158,7 +158,7 @@ func New(cfg Config) (*Port, error) {
 }
 
 // API is the listener of the HTTP server. Its connections are *tls.Conn with
-// a finished handshake, so that net/http serves HTTP/2 on them.
+// a finished handshake, which HTTP/2 needs. See ServeHTTP2.
 func (p *Port) API() net.Listener { return p.api }
 
 // Raft is the listener of Raft's transport. Its connections are *Conn.
