@@ -82,7 +82,7 @@ func (r *Runtime) findLogDir(podUID string) (string, error) {
 }
 
 func pickAttempt(dir string, o LogOptions) (int, error) {
-	attempts, err := numbers(dir, ".log")
+	attempts, err := loggedAttempts(dir)
 	if err != nil {
 		return 0, err
 	}

@@ -69,6 +69,39 @@ func TestLogTornByACrash(t *testing.T) {
 	}
 }
 
+// The shim renames a full log before it creates the next file. It may also die between those steps.
+func TestLogsInTheMiddleOfARotation(t *testing.T) {
+	r := newRuntime(t)
+	for attempt := range 2 {
+		c := guest("a", "lines", fmt.Sprint(attempt+1))
+		c.Attempt = attempt
+		start(t, r, c)
+		waitExit(t, r, "a")
+	}
+	dir, err := r.findLogDir("uid-1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"1.log", "0.log"} {
+		path := filepath.Join(dir, "a", name)
+		if err := os.Rename(path, path+".1"); err != nil {
+			t.Fatal(err)
+		}
+		current := strings.Count(readLog(t, r, "a", LogOptions{}), "\n")
+		previous := strings.Count(readLog(t, r, "a", LogOptions{Previous: true}), "\n")
+		if current != 2 || previous != 1 {
+			t.Errorf("without %s, the current run has %d lines and the previous one %d, want 2 and 1", name, current, previous)
+		}
+	}
+	third := guest("a", "lines", "3")
+	third.Attempt = 2
+	start(t, r, third)
+	waitExit(t, r, "a")
+	if _, err := os.Stat(filepath.Join(dir, "a", "0.log.1")); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the log of the oldest run is left: %v", err)
+	}
+}
+
 func TestLogRotation(t *testing.T) {
 	c := testConfig(t)
 	c.LogMaxBytes, c.LogMaxFiles = 64<<10, 3

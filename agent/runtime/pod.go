@@ -243,7 +243,7 @@ func (p *pod) readStates() map[string]*containerState {
 		p.r.log.Error("read records", "pod", p.uid(), "error", err)
 	}
 	for _, n := range names {
-		attempts, err := numbers(filepath.Join(root, n.Name()), "")
+		attempts, err := numbers(filepath.Join(root, n.Name()))
 		if err != nil {
 			p.r.log.Error("read records", "pod", p.uid(), "error", err)
 			continue

@@ -381,7 +381,7 @@ func (p *pod) discardAttempt(c *ContainerConfig) error {
 // nothing older.
 func (p *pod) pruneAttempts(ctx context.Context, name string, attempt int) error {
 	logs := filepath.Join(p.r.logDir(&p.record.Config), name)
-	old, err := numbers(logs, ".log")
+	old, err := loggedAttempts(logs)
 	if err != nil {
 		return err
 	}
@@ -392,7 +392,7 @@ func (p *pod) pruneAttempts(ctx context.Context, name string, attempt int) error
 		}
 	}
 	records := filepath.Join(p.dir(), "containers", name)
-	if old, err = numbers(records, ""); err != nil {
+	if old, err = numbers(records); err != nil {
 		return err
 	}
 	old = slices.DeleteFunc(old, func(n int) bool { return n >= attempt })
