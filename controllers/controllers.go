@@ -93,6 +93,7 @@ func newLoops(t leaderTerm) []*Loop {
 			name: c.Name, period: c.Period, reconcile: r.Reconcile,
 			store: t.Store, isKick: r.IsKick, external: c.Poll, beside: c.Background, kick: r.Reviews.Wake,
 			stopTimeout: t.Config.StopTimeout, fatal: t.Fatal, metrics: t.metrics, runner: t.runner, logger: t.Logger,
+			log: reconcileLog{showWork: t.Config.LogReconciles},
 		})
 	}
 	return loops

@@ -34,11 +34,10 @@ type Loop struct {
 	stopTimeout time.Duration
 	fatal       func(error)
 	onFirstSync func() // called after the first complete reconcile without an error; may be nil
-	// failed is set if the last reconcile has failed. Only the success that follows is logged at level Info.
-	failed  bool
-	metrics *metrics
-	runner  *loop.Runner
-	logger  hclog.Logger
+	log         reconcileLog
+	metrics     *metrics
+	runner      *loop.Runner
+	logger      hclog.Logger
 }
 
 // Run reconciles until stopCh is closed. It returns only when its last
@@ -57,17 +56,13 @@ func (l *Loop) Run(stopCh <-chan struct{}) {
 
 // reconcileOnce runs one reconcile, and reports its success. Package loop reports failures.
 func (l *Loop) reconcileOnce(ctx context.Context) (loop.Result, error) {
-	level := hclog.Debug // the metrics show the amount of work
-	if l.failed {
-		level = hclog.Info
-	}
-	l.failed = true // also if the reconcile panics
+	l.log.begin()
 	start := time.Now()
 	out, err := l.reconcile(ctx)
 	l.metrics.changes.WithLabelValues(l.name).Add(float64(out.Changes))
 	if err == nil {
-		l.failed = false
-		l.logger.Log(level, "reconciled", "name", l.name, "changes", out.Changes, "duration", time.Since(start))
+		level, changes := l.log.succeed(time.Now(), out.Changes)
+		l.logger.Log(level, "reconciled", "name", l.name, "changes", changes, "duration", time.Since(start))
 		if l.onFirstSync != nil && !out.Incomplete && ctx.Err() == nil {
 			l.onFirstSync()
 			l.onFirstSync = nil

@@ -126,6 +126,35 @@ func TestLoopTellsOperatorsWhatIsNew(t *testing.T) {
 	})
 }
 
+// With Config.LogReconciles, the log has the first reconcile, and all later changes in at most one line per second.
+func TestLoopShowsItsWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		l := testLoop(t, func(context.Context) (runner.Result, error) {
+			result := runner.Result{After: 100 * time.Millisecond}
+			if age := time.Since(start); age >= 5*time.Second && age < 7500*time.Millisecond {
+				result.Changes = 1
+			}
+			return result, nil
+		})
+		l.log.showWork = true
+		var log bytes.Buffer
+		l.logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Info, Output: &log, DisableTime: true})
+		stop := startLoop(l)
+		time.Sleep(20 * time.Second)
+		stop()
+		var changes []string
+		for line := range strings.Lines(log.String()) {
+			if _, rest, found := strings.Cut(line, "reconciled: name=test changes="); found {
+				changes = append(changes, strings.Fields(rest)[0])
+			}
+		}
+		if want := []string{"0", "1", "10", "10", "4"}; !slices.Equal(changes, want) {
+			t.Errorf("the lines have the changes %v, want %v:\n%s", changes, want, &log)
+		}
+	})
+}
+
 func TestLoopKeepsADeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32

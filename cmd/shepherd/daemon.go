@@ -109,6 +109,7 @@ func (s *settings) serverConfig(logger hclog.Logger) (server.Config, error) {
 		Port: s.port, Store: s.store, Cluster: s.cluster, Backups: s.backups, API: s.api, Controllers: s.controllers, Audit: s.audit,
 		Settings: s.sharedValues(), Logger: logger,
 	}
+	cfg.Controllers.LogReconciles = s.Mode == modeStandalone
 	cfg.DefaultStorageQuota = s.memory.givenQuota == 0
 	cfg.DefaultBackups = !s.isSet("backup-interval") || s.backups.Interval > 0
 	if !s.isSet("max-clients") {

@@ -40,9 +40,10 @@ func TestStandalone(t *testing.T) {
 		return nil
 	})
 	for _, name := range []string{"scheduler", "replication", "node"} {
-		lines := regexp.MustCompile(`(started|reconciled): name=`+name+`\s`).FindAllString(p.out.String(), -1)
-		if len(lines) != 1 {
-			t.Errorf("the log has %q, want one line for the controller %s", lines, name)
+		for _, want := range []string{"controller started: name=", "reconciled: name="} {
+			if !regexp.MustCompile(want + name + `\s`).MatchString(p.out.String()) {
+				t.Errorf("the log lacks %q", want+name)
+			}
 		}
 	}
 	// Some machines withhold the right to it even from root.

@@ -62,6 +62,10 @@ type Config struct {
 	// HolderGrace is the heartbeat age at which a node's VIPs fail over.
 	HolderGrace time.Duration
 
+	// LogReconciles shows the controllers' work at level Info: the first reconcile of each,
+	// and later ones that change something. A controller logs at most one such line per second.
+	LogReconciles bool
+
 	// EventTTL is how long events are kept, in cluster time.
 	EventTTL time.Duration
 	// FinishedPods is how many pods without a controller are kept after they
