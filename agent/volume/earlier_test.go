@@ -23,7 +23,7 @@ func TestMovesOfAnEarlierRelease(t *testing.T) {
 		"v-returned-0 from other to node: Done, original true, marked true",
 		"v-waiting-0 from node to other: Copying, original false, marked false",
 	}
-	for _, commit := range []string{"9d53dcef"} {
+	for _, commit := range []string{"9d53dcef", "61c4a640"} {
 		fixtures, root := "../../cluster/backup/testdata/"+commit, t.TempDir()
 		for _, archive := range []string{"/agent-directory.tar.gz", "/other-directory.tar.gz"} {
 			unpack := exec.Command("tar", "-xzf", fixtures+archive, "-C", root, "--wildcards", "*/local-volumes/*")
@@ -43,6 +43,32 @@ func TestMovesOfAnEarlierRelease(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Errorf("%s has the moves\n%q\nwant\n%q", commit, got, want)
 		}
+	}
+}
+
+// TestLabelsOfAnEarlierRelease reads which claim each moved directory has served, and where that claim has gone.
+func TestLabelsOfAnEarlierRelease(t *testing.T) {
+	root := t.TempDir()
+	archive := "../../cluster/backup/testdata/61c4a640/agent-directory.tar.gz"
+	allSucceed(t, exec.Command("tar", "-xzf", archive, "-C", root, "--wildcards", "*/local-volumes/*").Run())
+	labels, err := filepath.Glob(filepath.Join(root, "node/local-volumes", volumemove.LabelDir, "*"))
+	allSucceed(t, err)
+	var got []string
+	for _, file := range labels {
+		text, err := os.ReadFile(file)
+		allSucceed(t, err)
+		label := volumemove.ParseLabel(string(text))
+		if len(label.UIDs) != 1 {
+			t.Errorf("the label %s was read as %+v", text, label)
+		}
+		if label.Left != nil {
+			got = append(got, label.Claim+" went to "+label.Left.To.Node)
+		}
+	}
+	slices.Sort(got)
+	want := []string{"shop/v-erased-0 went to other", "shop/v-kept-0 went to other", "shop/v-returned-0 went to other"}
+	if !slices.Equal(got, want) {
+		t.Errorf("the labels say\n%q\nwant\n%q", got, want)
 	}
 }
 

@@ -63,6 +63,23 @@ func TestTargetOfAnEarlierBuild(t *testing.T) {
 			"shop/data at 210: 11 bytes, group of 2, dump false",
 			"shop/wal at 210: 10 bytes, group of 2, dump false",
 		},
+		"61c4a640": {
+			"shop/dumped at 491: 7 bytes, group of 1, dump true",
+			"shop/data at 486: 12 bytes, group of 2, dump false",
+			"shop/wal at 486: 11 bytes, group of 2, dump false",
+			"shop/v-waiting-0 at 481: 18 bytes, group of 1, dump false",
+			"shop/v-returned-0 at 463: 19 bytes, group of 1, dump false",
+			"shop/v-member-0 at 455: 17 bytes, group of 2, dump false, cut 743e25ca7094",
+			"shop/v-member-1 at 455: 17 bytes, group of 1, dump false, cut 743e25ca7094",
+			"shop/v-member-2 at 455: 17 bytes, group of 2, dump false, cut 743e25ca7094",
+			"shop/v-kept-0 at 450: 15 bytes, group of 1, dump false",
+			"shop/v-erased-0 at 436: 17 bytes, group of 1, dump false",
+			"shop/reused at 432: 14 bytes, group of 1, dump false",
+			"shop/reused at 219: 13 bytes, group of 1, dump false",
+			"shop/dumped at 205: 7 bytes, group of 1, dump true",
+			"shop/data at 198: 11 bytes, group of 2, dump false",
+			"shop/wal at 198: 10 bytes, group of 2, dump false",
+		},
 	} {
 		t.Run(commit, func(t *testing.T) { checkTarget(t, commit, want) })
 	}

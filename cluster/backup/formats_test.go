@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,6 +46,7 @@ func eachBuild(t *testing.T, test func(*testing.T, build)) {
 		"d52e2aa6": {"testdata/d52e2aa6", time.Date(2027, 1, 1, 18, 45, 0, 0, time.UTC)},
 		"64c1f127": {"testdata/64c1f127", time.Date(2027, 1, 2, 16, 40, 0, 0, time.UTC)},
 		"9d53dcef": {"testdata/9d53dcef", time.Date(2027, 1, 3, 18, 20, 0, 0, time.UTC)},
+		"61c4a640": {"testdata/61c4a640", time.Date(2027, 1, 4, 20, 50, 0, 0, time.UTC)},
 	} {
 		t.Run(commit, func(t *testing.T) { test(t, b) })
 	}
@@ -141,8 +143,10 @@ func checkDataDirectory(t *testing.T, from build) {
 		checkSecret(t, view, "before", "written-before-the-snapshot")
 		checkSecret(t, view, "after", "written-after-the-snapshot")
 		pods := 0
-		for range view.List("pods", "default") {
-			pods++
+		for object := range view.List("pods", "default") {
+			if strings.HasPrefix(object.Key.Name, "web-") {
+				pods++
+			}
 		}
 		if pods != 2 {
 			t.Errorf("%d pods", pods)

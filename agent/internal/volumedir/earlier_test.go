@@ -20,7 +20,7 @@ func TestVolumesOfAnEarlierRelease(t *testing.T) {
 	// The verdicts are for the directory itself, and for a copy of it without the stamp.
 	inUse, ended := [2]Verdict{Recorded, Outdated}, [2]Verdict{Recorded, Copied}
 	want := map[string][2]Verdict{"data": inUse, "wal": inUse, "dumped": inUse, "reused": inUse, "sealed": ended}
-	for _, commit := range []string{"64c1f127", "9d53dcef"} {
+	for _, commit := range []string{"64c1f127", "9d53dcef", "61c4a640"} {
 		fixtures := "../../../cluster/backup/testdata/" + commit
 		directories := archivedVolumes(t, fixtures+"/agent-directory.tar.gz")
 		got := map[string][2]Verdict{}

@@ -24,6 +24,7 @@ func TestMachineOfAnEarlierRelease(t *testing.T) {
 		"d52e2aa6": "2027-01-01T18:41:52Z",
 		"64c1f127": "2027-01-02T16:32:45Z",
 		"9d53dcef": "2027-01-03T18:11:40Z",
+		"61c4a640": "2027-01-04T20:42:36Z",
 	} {
 		t.Run(commit, func(t *testing.T) { startEarlierMachine(t, commit, betweenBackups) })
 	}

@@ -82,24 +82,85 @@ func TestHistoryOfAnEarlierRelease(t *testing.T) {
 			"node node: measured true",
 			"node other: measured true",
 		},
+		"61c4a640": {
+			"20:42:14 leader ok became the leader in term 2: the history begins here",
+			"20:42:16 finding warning the backups are only on the disk of the only server",
+			"20:42:16 finding warning one leads; 1 of 1 voters are healthy: losing one stops the cluster",
+			"20:42:17 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"20:42:21 finding failed no proxy serves it",
+			"20:42:21 finding failed no proxy serves it",
+			"20:42:21 finding warning the data of these claims is in no backup: shop/data, shop/dumped, shop/reused, " +
+				"shop/wal",
+			"20:42:35 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"20:42:36 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"20:42:36 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"20:42:37 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"20:42:40 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"20:42:41 finding warning all 2 replicas are on node node, and would be lost with it",
+			"20:42:51 finding failed no proxy serves it",
+			"20:42:51 finding failed no proxy serves it",
+			"20:43:11 finding failed unreachable: its machine responds neither to other nodes nor to the servers",
+			"20:43:11 finding warning if it is lost, 7 pod(s) of deployment/default/web, statefulset/shop/erased, " +
+				"statefulset/shop/kept, statefulset/shop/member, statefulset/shop/returned and 1 more would stay Pending: " +
+				"no other node is available to them",
+			"20:43:11 finding warning all 2 replicas are on node node, and would be lost with it",
+			"20:43:11 finding warning 1 of 3 pods are ready. Node is down: its node other is not ready",
+			"20:43:21 finding warning all 2 replicas are on node node, and would be lost with it",
+			"20:43:28 drill ok a drill",
+			"20:43:31 rollout unknown revision 1 deploys 127.0.0.1:1/idle:1",
+			"20:43:31 rollout ok revision 2 deploys 127.0.0.1:1/idle:1",
+			"20:43:34 command failed a command",
+			"20:43:36 finding failed its pod is not ready. Cannot be scheduled: 0/2 nodes are available: 2 node(s) " +
+				"didn't match Pod's node affinity/selector.",
+			"20:43:36 finding warning its pod is ready, but its rollout is stuck. Cannot be scheduled: 0/2 nodes are " +
+				"available: 2 node(s) didn't match Pod's node affinity/selector.",
+			"20:43:37 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"20:43:37 namespace ok it was deleted",
+			"site gone.example.com: 0 s up, 50 s down",
+			"site web.example.com: 0 s up, 60 s down",
+			"node node: measured true",
+			"node other: measured true",
+		},
 	} {
 		t.Run(commit, func(t *testing.T) {
-			saved, err := backup.Open("../../../backup/testdata/"+commit+"/saved.backup", []byte("the passphrase of "+commit))
-			if err != nil {
-				t.Fatal(err)
-			}
-			view := saved.Store.View()
-			notes, err := readNotes(view)
-			if err != nil {
-				t.Fatal(err)
-			}
-			all := history.Query{Since: time.Hour, MayRead: func(findings.Finding) bool { return true }}
-			report := draft{}.open(view).Report(saved.Header.Created, all, notes)
-			if got := outline(report); !slices.Equal(got, want) {
+			if got := outline(earlierReport(t, commit)); !slices.Equal(got, want) {
 				t.Errorf("the history has\n%q\nwant\n%q", got, want)
 			}
 		})
 	}
+}
+
+func TestLeadsOfAnEarlierRelease(t *testing.T) {
+	var got []string
+	for _, e := range earlierReport(t, "61c4a640").Events {
+		if e.Leads != nil {
+			got = append(got, fmt.Sprintf("%s: cause unknown %t, %d suspects, %d changes",
+				e.Start.Format(time.TimeOnly), e.Leads.CauseUnknown, len(e.Leads.Suspects), len(e.Leads.Changes)))
+		}
+	}
+	want := []string{
+		"20:42:51: cause unknown false, 0 suspects, 5 changes",
+		"20:42:51: cause unknown false, 0 suspects, 5 changes",
+		"20:43:36: cause unknown false, 0 suspects, 5 changes",
+		"20:43:36: cause unknown false, 0 suspects, 5 changes",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the leads are\n%q\nwant\n%q", got, want)
+	}
+}
+
+func earlierReport(t *testing.T, commit string) *history.Report {
+	saved, err := backup.Open("../../../backup/testdata/"+commit+"/saved.backup", []byte("the passphrase of "+commit))
+	if err != nil {
+		t.Fatal(err)
+	}
+	view := saved.Store.View()
+	notes, err := readNotes(view)
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := history.Query{Since: time.Hour, MayRead: func(findings.Finding) bool { return true }}
+	return draft{}.open(view).Report(saved.Header.Created, all, notes)
 }
 
 // outline has a line for each warning, event, site and node.
