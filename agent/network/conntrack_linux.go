@@ -25,6 +25,7 @@ const (
 
 	infoTCP, infoTCPState  = 1, 1
 	tcpSYNSent, tcpLastACK = 1, 6 // the states of an established connection are between them
+	tcpSYNReceived         = 2
 	tcpSimultaneousOpen    = 9
 
 	tupleIP, tupleProtocol                = 1, 2
@@ -249,6 +250,9 @@ type flow struct {
 func (f *flow) isConnecting() bool {
 	return f.tcpState == tcpSYNSent || f.tcpState == tcpSimultaneousOpen
 }
+
+// isInHandshake reports whether it is a TCP connection that is not established yet.
+func (f *flow) isInHandshake() bool { return f.isConnecting() || f.tcpState == tcpSYNReceived }
 
 // isOpen reports whether it is a TCP connection on which an end may wait.
 func (f *flow) isOpen() bool {

@@ -39,6 +39,9 @@ func TestNftPrintsTheTable(t *testing.T) {
 			Peers: []policy.Peer{{Selected: "a"}, {Block: []service.Span{{First: service.IP{10}, Last: service.IP{11}}}}}}}},
 		Out: &policy.Side{Rules: []policy.Rule{{Ports: []policy.Ports{{Protocol: unix.IPPROTO_TCP, Name: "web"}}, All: "all"}}}})
 	p.sync(t)
+	parrot(t, p.podB, netip.AddrPortFrom(p.ipB, 5432).String())
+	dial(t, p.nsA, netip.AddrPortFrom(p.ipB, 5432).String())
+	tell(t, p.a, func(r *NodeRoute) { r.Epoch = "next" })
 	var out []byte
 	err := inNetNS(p.nsA, func() (err error) {
 		out, err = exec.Command("nft", "list", "table", "ip", tableName).CombinedOutput()
@@ -46,5 +49,8 @@ func TestNftPrintsTheTable(t *testing.T) {
 	})
 	if err != nil || !strings.Contains(string(out), "198.51.100.7") || !strings.Contains(string(out), "chain postrouting") || !strings.Contains(string(out), "map policy-out") {
 		t.Errorf("%v\n%s", err, out)
+	}
+	if !strings.Contains(string(out), "chain keepalive {") {
+		t.Errorf("the rules for keepalives are missing:\n%s", out)
 	}
 }

@@ -21,8 +21,8 @@ import (
 //  2. If it is certain, a rule responds to what they send towards the gone end with a reset (resetrules.go).
 //  3. Each surviving end is woken, so that it sends an ACK (wakeup_linux.go).
 //
-// Without step 2 the ACK travels on, as a keepalive would. A live end ignores it, and the node of a gone one
-// responds with a reset. So evidence that is not certain harms no live connection.
+// Without step 2 the ACK travels on, as a keepalive (keepalive.go). A live end acknowledges it, and the node of a
+// gone one responds with a reset. So evidence that is not certain leaves no trace in a live connection.
 //
 // Invariant: the rule names single connections, which were open at the time of the evidence. So new ones work if
 // a verdict is wrong or an address is reused, even if no agent runs here to remove the rule.
@@ -85,8 +85,10 @@ type evidence struct {
 type resets struct {
 	evidence []*evidence
 	// named are the connections of the certain evidence, as the rule's set has them.
-	named    []nft.Element
-	outdated bool // the evidence has changed since named was computed
+	named []nft.Element
+	// keepalives says that some evidence is not certain.
+	keepalives bool
+	outdated   bool // the evidence has changed since both were computed
 }
 
 func (r *resets) add(e *evidence) { r.evidence = append(r.evidence, e) }
@@ -97,14 +99,16 @@ func (r *resets) forget(ended func(*evidence) bool) {
 	r.outdated = r.outdated || len(r.evidence) < before
 }
 
-// rename brings named up to date, and reports whether it has changed.
+// rename brings named and keepalives up to date, and reports whether either has changed.
 func (r *resets) rename() bool {
 	if !r.outdated {
 		return false
 	}
 	var named []nft.Element
+	keepalives := false
 	for _, e := range r.evidence {
 		if !e.certain {
+			keepalives = true
 			continue
 		}
 		for i := range e.connections {
@@ -112,9 +116,10 @@ func (r *resets) rename() bool {
 			named = append(named, nft.At(gone.Addr()).Port(gone.Port).Number(e.connections[i].id).Element())
 		}
 	}
-	before := r.named
-	r.named, r.outdated = nft.Sort(named), false
-	return !slices.Equal(before, r.named)
+	named = nft.Sort(named)
+	changed := keepalives != r.keepalives || !slices.Equal(named, r.named)
+	r.named, r.keepalives, r.outdated = named, keepalives, false
+	return changed
 }
 
 // syncResets takes the steps that are due. The table of r must be in place, so that no Service leads a new
@@ -128,8 +133,11 @@ func (s *stack) syncResets(r *rules) error {
 		return finished || e.listed && len(e.connections) == 0
 	})
 	if s.resets.rename() {
-		r.resetFlows = s.resets.named
+		r.resetFlows, r.keepalives = s.resets.named, s.resets.keepalives
 		if _, failed := s.writer().Sync(r.table()); failed != nil {
+			// A kernel that refuses the rules for keepalives must not block all later changes of the table.
+			s.resets.forget(func(e *evidence) bool { return !e.certain })
+			s.resets.rename()
 			return errors.Join(err, failed)
 		}
 	}
@@ -175,7 +183,7 @@ func (s *stack) listHalfOpen() error {
 // continueRound wakes the next batch of connections, and asks for the sync that goes on.
 func (s *stack) continueRound(e *evidence) error {
 	batch := e.connections[e.woken:min(e.woken+wakeBatch, len(e.connections))]
-	err := s.wake(batch)
+	err := s.wake(batch, e.certain)
 	if err != nil { // the next round tries again
 		err = fmt.Errorf("wake the connections to reset (%s): %w", e.cause, err)
 	}

@@ -130,12 +130,15 @@ func vanish(t *testing.T, c *net.TCPConn) {
 }
 
 // tellA changes what node a knows of node b.
-func (l *resetLab) tellA(t *testing.T, change func(*NodeRoute)) {
-	routes := slices.Clone(l.a.nodes)
+func (l *resetLab) tellA(t *testing.T, change func(*NodeRoute)) { tell(t, l.a, change) }
+
+// tell changes what a node knows of the other one.
+func tell(t *testing.T, m *Manager, change func(*NodeRoute)) {
+	routes := slices.Clone(m.nodes)
 	for i := range routes {
 		change(&routes[i])
 	}
-	check(t, l.a.SyncRoutes(t.Context(), routes), l.a.SyncRules(t.Context()))
+	check(t, m.SyncRoutes(t.Context(), routes), m.SyncRules(t.Context()))
 }
 
 func TestUnsentDataEndsInAReset(t *testing.T) {
@@ -328,15 +331,22 @@ func sendOutOfWindow(t *testing.T, ns netns.NsHandle, c *net.TCPConn) {
 	}
 }
 
+//gate:slow it stays idle for seconds
 func TestSegmentOutsideTheWindowResetsNothing(t *testing.T) {
 	inBothFamilies(t, func(t *testing.T, l *resetLab) {
+		l.shortenTimeouts(t)
+		all := map[string]socketPair{}
 		for ip, ns := range map[string]netns.NsHandle{l.ipB.String(): l.podB, l.nodeB: l.nsB} {
 			for who, s := range l.connectAll(t, ns, ip) {
 				s.wantAlive(t, who)
 				sendOutOfWindow(t, s.serverNS, s.server)
 				sendOutOfWindow(t, s.clientNS, s.client)
-				s.wantAlive(t, who+" to "+ip)
+				all[who+" to "+ip] = s
 			}
+		}
+		l.stayIdle(t)
+		for who, s := range all {
+			s.wantAlive(t, who)
 		}
 	})
 }

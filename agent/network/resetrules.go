@@ -21,6 +21,8 @@ const (
 	setHostTargets = "host-targets"
 	// ctID is NFT_CT_ID, the ID of a packet's conntrack entry.
 	ctID expr.CtKey = 23
+	// dynsetDelete is NFT_DYNSET_OP_DELETE.
+	dynsetDelete = 2
 )
 
 var (
@@ -29,10 +31,6 @@ var (
 )
 
 // addResets adds the rules that reset the connections with a gone end, and those that prevent wrong resets.
-//
-// Conntrack calls a segment far outside the window invalid, and does not translate it. It would reach an address
-// that has no such connection, and the reset from there has the right sequence number. So invalid segments are
-// dropped wherever they may lack a translation. Resets pass, because one for an unknown connection is invalid too.
 func (r *rules) addResets(t *nft.Table) {
 	var named []nft.Rule
 	if len(r.resetFlows) > 0 {
@@ -42,19 +40,10 @@ func (r *rules) addResets(t *nft.Table) {
 	}
 	t.Sets = append(t.Sets, nft.Set{Name: setHostTargets, Key: r.fronts().FrontKey(), Elements: r.hostTargets})
 
-	invalid := slices.Concat(stateIs(expr.CtStateBitINVALID), lacksFlags(flagRST))
-	toProxy := nft.Rule{r.family.Load(destinationAt, 8), equals(lastAddr(r.podCIDR).AsSlice()...)}
-	t.Chains = append(t.Chains, nft.Chain{Name: "invalid", Rules: slices.Concat(
-		[]nft.Rule{slices.Concat(toProxy, dropPacket)}, // no pod has that address
-		r.refuseUnused(),
-		[]nft.Rule{
-			slices.Concat(r.in(sourceAt, policy.SetPods), dropPacket),
-			slices.Concat(r.fronts().From(setHostTargets), dropPacket),
-			slices.Concat(r.fronts().ToEndpoints(), dropPacket),
-		},
-	)})
+	invalid := slices.Concat(stateIs(expr.CtStateBitINVALID), lacksFlags(flagRST|flagFIN))
+	t.Chains = append(t.Chains, nft.Chain{Name: "invalid", Rules: r.dropUntranslatable()})
 
-	checkInvalid := slices.Concat(invalid, nft.Rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: "invalid"}})
+	checkInvalid := slices.Concat(invalid, goTo("invalid"))
 	incoming := slices.Concat(named, []nft.Rule{checkInvalid}, r.refuseUnused())
 	outgoing := append(named, slices.Concat(invalid, r.in(destinationAt, policy.SetPods), dropPacket))
 	if len(r.policies.Rules) > 0 { // see admitResets
@@ -65,6 +54,41 @@ func (r *rules) addResets(t *nft.Table) {
 	t.Chains = append(t.Chains,
 		nft.Chain{Name: "reset-incoming", Hook: hook(unix.NF_INET_PRE_ROUTING), Rules: incoming},
 		nft.Chain{Name: "reset-outgoing", Hook: hook(unix.NF_INET_LOCAL_OUT), Rules: outgoing})
+	r.addKeepalives(t)
+}
+
+// dropUntranslatable drops the invalid segments that may lack a translation by this node.
+//
+// Conntrack calls a segment far outside the window invalid, and does not translate it. It would reach an address
+// that has no such connection, and the reset from there has the right sequence number.
+//
+// Two other kinds of segments are invalid too, and must pass:
+//
+//   - A reset or a FIN whose entry is gone. It is the last chance to end the session, so it does not come here.
+//   - The traffic of other nodes, if only one of its directions is routed through this node. Each reply that this
+//     node translates is from one of its pods, or is addressed to one of them or to the node itself.
+func (r *rules) dropUntranslatable() []nft.Rule {
+	toProxy := nft.Rule{r.family.Load(destinationAt, 8), equals(lastAddr(r.podCIDR).AsSlice()...)}
+	list := slices.Concat([]nft.Rule{slices.Concat(toProxy, dropPacket)}, r.refuseUnused()) // no pod has that address
+	list = append(list,
+		slices.Concat(r.fronts().ToEndpoints(), dropPacket),
+		slices.Concat(addressIn(sourceAt, r.podCIDR), dropPacket))
+
+	toClients := []nft.Rule{addressIn(destinationAt, r.podCIDR)}
+	if !r.noFIB {
+		addressType := &expr.Fib{Register: 8, FlagDADDR: true, ResultADDRTYPE: true}
+		toClients = append(toClients, nft.Rule{addressType, equals(nft.Native(unix.RTN_LOCAL)...)})
+	}
+	for _, fromEndpoint := range []nft.Rule{r.in(sourceAt, policy.SetPods), r.fronts().From(setHostTargets)} {
+		for _, toClient := range toClients {
+			list = append(list, slices.Concat(fromEndpoint, toClient, dropPacket))
+		}
+	}
+	return list
+}
+
+func goTo(chain string) nft.Rule {
+	return nft.Rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}}
 }
 
 // resetNamed responds to what a survivor sends to the gone end. Its resets pass, because that end may still run.
@@ -108,16 +132,31 @@ func (r *rules) loadWoken(client nft.Side) nft.Rule {
 	return nft.Rule{r.family.Load(client, 8), &expr.Ct{Key: ctID, Register: 8 + r.family.Registers()}}
 }
 
-// recordWakeup adds to wokenClients. Unlike a real SYN-ACK, a wakeup has zero as both of its numbers.
-func (r *rules) recordWakeup() nft.Rule {
-	const numbersAt, numbersSize = 4, 8
-	noNumbers := nft.Rule{
-		&expr.Payload{DestRegister: 8, Base: expr.PayloadBaseTransportHeader, Offset: numbersAt, Len: numbersSize},
-		equals(make([]byte, numbersSize)...),
-	}
-	add := &expr.Dynset{SrcRegKey: 8, SetName: r.wokenClients().Name, Operation: unix.NFT_DYNSET_OP_UPDATE}
-	return slices.Concat(hasAnyFlag(flagSYN), noNumbers, r.loadWoken(destinationAt), nft.Rule{add})
+// isWoken matches the packets from an end that is in a set with those keys.
+func (r *rules) isWoken(set string) nft.Rule {
+	return append(r.loadWoken(sourceAt), &expr.Lookup{SourceRegister: 8, SetName: set})
 }
+
+// changeWoken adds one end of a packet to such a set, or deletes it.
+func (r *rules) changeWoken(set string, end nft.Side, operation uint32) nft.Rule {
+	return append(r.loadWoken(end), &expr.Dynset{SrcRegKey: 8, SetName: set, Operation: operation})
+}
+
+// isWakeup matches wakeups. Unlike a real SYN-ACK, a wakeup has zero as both of its numbers.
+func isWakeup() nft.Rule {
+	const numbersSize = 8
+	return append(hasAnyFlag(flagSYN),
+		&expr.Payload{DestRegister: 8, Base: expr.PayloadBaseTransportHeader, Offset: tcpSequenceAt, Len: numbersSize},
+		equals(make([]byte, numbersSize)...))
+}
+
+// recordWakeup adds to wokenClients.
+func (r *rules) recordWakeup() nft.Rule {
+	return slices.Concat(isWakeup(), r.changeWoken(r.wokenClients().Name, destinationAt, unix.NFT_DYNSET_OP_UPDATE))
+}
+
+// ipHeaderSize is that of a header without options.
+func (r *rules) ipHeaderSize() uint32 { return r.family.Offset(destinationAt) + r.family.Size() }
 
 // admitResets lets the steps of a reset pass the NetworkPolicies, to which a gone pod is no allowed peer any more.
 // They are a server's wakeup and reset, and one ACK of a client for each wakeup. Replies pass anyway.
@@ -125,17 +164,14 @@ func (r *rules) recordWakeup() nft.Rule {
 // Invariant: this opens no connection, and keeps no denied stream going. It admits only segments of established
 // connections to pods, which are no longer than a TCP header can be.
 func (r *rules) admitResets() []nft.Rule {
-	const maxHeaderSize, dynsetDelete = 60, 2
-	longest := r.family.Offset(destinationAt) + r.family.Size() + maxHeaderSize
+	longest := r.ipHeaderSize() + maxTCPHeaderSize
 	isShort := nft.Rule{
 		&expr.Meta{Key: expr.MetaKeyLEN, Register: 8},
 		&expr.Byteorder{SourceRegister: 8, DestRegister: 8, Op: expr.ByteorderHton, Len: 4, Size: 4},
 		&expr.Cmp{Op: expr.CmpOpLte, Register: 8, Data: binary.BigEndian.AppendUint32(nil, longest)},
 	}
 	woken := r.wokenClients().Name
-	wasWoken := slices.Concat(
-		r.loadWoken(sourceAt), nft.Rule{&expr.Lookup{SourceRegister: 8, SetName: woken}},
-		r.loadWoken(sourceAt), nft.Rule{&expr.Dynset{SrcRegKey: 8, SetName: woken, Operation: dynsetDelete}})
+	wasWoken := slices.Concat(r.isWoken(woken), r.changeWoken(woken, sourceAt, dynsetDelete))
 	admit := slices.Concat(stateIs(expr.CtStateBitESTABLISHED), r.in(destinationAt, policy.SetPods),
 		nft.Rule{&expr.Verdict{Kind: expr.VerdictAccept}})
 	return []nft.Rule{

@@ -34,6 +34,8 @@ type rules struct {
 	policies *policy.Plan
 	// resetFlows and hostTargets are the elements of setGone and setHostTargets.
 	resetFlows, hostTargets []nft.Element
+	// keepalives turns the responses to wakeups into keepalives.
+	keepalives bool
 	// nodes are the addresses of the other nodes.
 	nodes []service.Span
 	// usesRoutedAddress is set if the node itself uses the second address of podCIDR; see ensureSource.

@@ -164,7 +164,7 @@ func (s *stack) syncTable() (done bool, err error) {
 			return false, nil
 		}
 	}
-	r.resetFlows, r.hostTargets = s.resets.named, s.hostTargets
+	r.resetFlows, r.keepalives, r.hostTargets = s.resets.named, s.resets.keepalives, s.hostTargets
 	_, err = s.writer().Sync(r.table())
 	if errors.Is(err, unix.ENOENT) && !s.noFIB {
 		r.noFIB = true

@@ -16,14 +16,17 @@ import (
 // A wakeup repeats the gone end's part of the handshake, to which TCP responds with a challenge ACK (RFC 5961,
 // section 4). Conntrack checks no sequence number of such a segment, so each node on the way translates it.
 
-// The size of a TCP header without options, the offset of its flags, and some flags.
+// The sizes of a TCP header without and with options, the offsets of its fields, and its flags.
 const (
-	tcpHeaderSize, tcpFlagsAt          = 20, 13
-	flagSYN, flagRST, flagPSH, flagACK = 0x02, 0x04, 0x08, 0x10
+	tcpHeaderSize, maxTCPHeaderSize = 20, 60
+
+	tcpSequenceAt, tcpLengthAt, tcpFlagsAt, tcpWindowAt, tcpChecksumAt = 4, 12, 13, 14, 16
+
+	flagFIN, flagSYN, flagRST, flagPSH, flagACK = 0x01, 0x02, 0x04, 0x08, 0x10
 )
 
 // wake sends a wakeup to the surviving end of each connection that conntrack still has.
-func (s *stack) wake(connections []halfOpen) error {
+func (s *stack) wake(connections []halfOpen, certain bool) error {
 	fd := -1
 	err := s.inNode(func() (err error) {
 		const kind = unix.SOCK_RAW | unix.SOCK_CLOEXEC | unix.SOCK_NONBLOCK
@@ -43,6 +46,10 @@ func (s *stack) wake(connections []halfOpen) error {
 	err = s.revisit(connections, func(h *halfOpen) {
 		// The reset of a closed connection may have been lost. But a server would take its wakeup for a new one.
 		if !h.isOpen() && h.gone == clientEnd {
+			return
+		}
+		// A wakeup could disturb a live handshake. A broken one repeats its segments anyway.
+		if h.isInHandshake() && !certain {
 			return
 		}
 		_, survivor := h.ends()
@@ -122,15 +129,16 @@ func socketAddress(ip netip.Addr) unix.Sockaddr {
 	return &unix.SockaddrInet6{Addr: ip.As16()}
 }
 
-// bareSegment builds an IP packet with a TCP header that has only ports and flags.
+// bareSegment builds an IP packet with a TCP header that has only ports, flags and a window. Conntrack
+// remembers the window, and shortens the timeout of an entry whose last window is zero.
 func bareSegment(from, to service.Target, flags byte) []byte {
-	return tcpPacket(from, to, [tcpHeaderSize]byte{tcpFlagsAt: flags})
+	return tcpPacket(from, to, [tcpHeaderSize]byte{tcpFlagsAt: flags, tcpWindowAt: 1})
 }
 
 // tcpPacket completes a TCP header, and puts an IP header before it. For IPv4, the kernel fills in that header's
 // length and checksum.
 func tcpPacket(from, to service.Target, tcpHeader [tcpHeaderSize]byte) []byte {
-	const hops, lengthAt, checksumAt = 64, 12, 16
+	const hops = 64
 	header := []byte{0: 0x45, 8: hops, 9: unix.IPPROTO_TCP, 11: 0}
 	if nft.IPv6.Has(from.Addr()) {
 		header = []byte{0: 0x60, 5: tcpHeaderSize, 6: unix.IPPROTO_TCP, 7: hops}
@@ -139,7 +147,7 @@ func tcpPacket(from, to service.Target, tcpHeader [tcpHeaderSize]byte) []byte {
 	tcp := p[len(p)-tcpHeaderSize:]
 	binary.BigEndian.PutUint16(tcp[sourcePortAt:], from.Port)
 	binary.BigEndian.PutUint16(tcp[destinationPortAt:], to.Port)
-	tcp[lengthAt] = tcpHeaderSize / 4 << 4
+	tcp[tcpLengthAt] = tcpHeaderSize / 4 << 4
 	sum := uint32(unix.IPPROTO_TCP + len(tcp))
 	for word := range slices.Chunk(p[len(header):], 2) {
 		sum += uint32(binary.BigEndian.Uint16(word))
@@ -147,6 +155,6 @@ func tcpPacket(from, to service.Target, tcpHeader [tcpHeaderSize]byte) []byte {
 	for sum > 0xffff {
 		sum = sum>>16 + sum&0xffff
 	}
-	binary.BigEndian.PutUint16(tcp[checksumAt:], ^uint16(sum))
+	binary.BigEndian.PutUint16(tcp[tcpChecksumAt:], ^uint16(sum))
 	return p
 }
