@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -647,6 +648,21 @@ func TestKubeconfig(t *testing.T) {
 	}
 	if string(k.Users[0].User.Key) != "KEY" || string(k.Clusters[0].Cluster.CA) != string(c.CA.CertPEM()) {
 		t.Errorf("credentials are not inline: %s", text)
+	}
+}
+
+// Java's fabric8 takes a PRIVATE KEY for RSA.
+func TestKubeconfigNamesTheTypeOfItsKey(t *testing.T) {
+	key, errNew := pki.NewKey()
+	stored, errEncode := pki.EncodeKey(key)
+	text, errWrite := Kubeconfig(pkitest.New(t).CA, wire.Server{Name: "a"}, nil, []byte("CERT"), stored)
+	var k kubeconfig
+	if err := errors.Join(errNew, errEncode, errWrite, yaml.Unmarshal(text, &k)); err != nil {
+		t.Fatal(err)
+	}
+	block, _ := pem.Decode(k.Users[0].User.Key)
+	if got, err := x509.ParseECPrivateKey(block.Bytes); err != nil || block.Type != "EC PRIVATE KEY" || !got.Equal(key) {
+		t.Errorf("the kubeconfig has another %s: %v", block.Type, err)
 	}
 }
 

@@ -3,6 +3,7 @@ package join
 import (
 	"fmt"
 
+	"k8s.io/client-go/util/keyutil"
 	"sigs.k8s.io/yaml"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -48,7 +49,7 @@ type kubeContext struct {
 // first and is the current context; it is there even if servers lacks it.
 func Kubeconfig(ca *pki.CA, current wire.Server, servers []wire.Server, certPEM, keyPEM []byte) ([]byte, error) {
 	user := kubeUser{Name: pki.AdminUser + "@" + ca.ClusterID()}
-	user.User.Certificate, user.User.Key = certPEM, keyPEM
+	user.User.Certificate, user.User.Key = certPEM, namingItsType(keyPEM)
 	out := kubeconfig{APIVersion: "v1", Kind: "Config", Users: []kubeUser{user}, CurrentContext: current.Name}
 	add := func(s wire.Server) {
 		c := kubeCluster{Name: s.Name}
@@ -69,4 +70,18 @@ func Kubeconfig(ca *pki.CA, current wire.Server, servers []wire.Server, certPEM,
 		return nil, fmt.Errorf("write a kubeconfig: %w", err)
 	}
 	return text, nil
+}
+
+// namingItsType returns a key as EC PRIVATE KEY. Java's fabric8 takes any PRIVATE KEY for RSA. A key
+// that has no such form stays as it is.
+func namingItsType(keyPEM []byte) []byte {
+	key, err := keyutil.ParsePrivateKeyPEM(keyPEM)
+	if err != nil {
+		return keyPEM
+	}
+	named, err := keyutil.MarshalPrivateKeyToPEM(key)
+	if err != nil {
+		return keyPEM
+	}
+	return named
 }

@@ -14,6 +14,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/rest"
 	certutil "k8s.io/client-go/util/cert"
+	"k8s.io/client-go/util/keyutil"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/join"
@@ -124,7 +125,7 @@ func (r *adminRotation) issue(ctx context.Context) (certPEM, keyPEM []byte, _ er
 	if err := r.post(ctx, join.PathAdminCertificate, wire.RenewRequest{CSR: string(csr)}, &issued); err != nil {
 		return nil, nil, err
 	}
-	keyPEM, err = pki.EncodeKey(key)
+	keyPEM, err = keyutil.MarshalPrivateKeyToPEM(key) // as EC PRIVATE KEY, which all clients read
 	return []byte(issued.Certificate), keyPEM, err
 }
 
