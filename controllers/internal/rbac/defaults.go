@@ -117,7 +117,33 @@ func defaultRoles() []*rbacv1.ClusterRole {
 			Rule(ReadVerbs, "storage.k8s.io", "storageclasses"),
 			Rule("watch", "", "events"),
 			Rule("create patch update", "", "events")),
+		schedulerRole(),
+		clusterRole("system:volume-scheduler",
+			Rule("patch update "+ReadVerbs, "", "persistentvolumeclaims persistentvolumes"),
+			Rule(ReadVerbs, "storage.k8s.io", "storageclasses")),
 	}
+}
+
+// schedulerRole is for a second scheduler. Nothing is bound to it, because the built-in one needs no role.
+func schedulerRole() *rbacv1.ClusterRole {
+	const coordination = "coordination.k8s.io"
+	ownLease := Rule("update "+ReadVerbs, coordination, "leases")
+	ownLease.ResourceNames = []string{"kube-scheduler"}
+	return clusterRole("system:kube-scheduler",
+		Rule("create patch update", "", "events"),
+		Rule("create patch update", "events.k8s.io", "events"),
+		Rule("create", coordination, "leases"),
+		ownLease,
+		Rule(ReadVerbs, "", "namespaces nodes persistentvolumeclaims persistentvolumes replicationcontrollers services"),
+		Rule("delete "+ReadVerbs, "", "pods"),
+		Rule("create", "", "bindings pods/binding"),
+		Rule("patch update", "", "pods/status"),
+		Rule("update", "", "pods/finalizers"),
+		Rule(ReadVerbs, "apps", "replicasets statefulsets"),
+		Rule(ReadVerbs, "policy", "poddisruptionbudgets"),
+		Rule(ReadVerbs, "storage.k8s.io", "csidrivers csinodes csistoragecapacities volumeattachments"),
+		Rule("create", "authentication.k8s.io", "tokenreviews"),
+		Rule("create", "authorization.k8s.io", "subjectaccessreviews"))
 }
 
 // defaultBindings returns new objects, which the caller may change.
