@@ -1,6 +1,7 @@
 package controllers
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -77,4 +78,27 @@ func TestTemplatesAreReportedBeforeAPodIsLost(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestDefaultLimitBelowTheRequestMakesNoPod(t *testing.T) {
+	memory := func(amount string) corev1.ResourceList {
+		return corev1.ResourceList{corev1.ResourceMemory: apiresource.MustParse(amount)}
+	}
+	live(t, func(t *testing.T, c *plantest.Cluster, _ map[string]chan struct{}) {
+		limits := plantest.Create(c, &corev1.LimitRange{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "small"},
+			Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{{Type: corev1.LimitTypeContainer, Default: memory("64Mi")}}}})
+		d := plantest.Deployment("web", 1)
+		d.Spec.Template.Spec.Containers[0].Resources = corev1.ResourceRequirements{Requests: memory("128Mi")}
+		d = plantest.Create(c, d)
+		until(c, time.Minute, "the refusal", func() bool {
+			return slices.ContainsFunc(plantest.All[*corev1.Event](c, res.Events, "default"), func(e *corev1.Event) bool {
+				return e.Reason == "FailedCreate" && strings.Contains(e.Message, "memory limit of 64Mi")
+			})
+		})
+		if pods := c.ActivePods("default"); len(pods) > 0 {
+			t.Fatalf("a pod has %v", pods[0].Spec.Containers[0].Resources)
+		}
+		plantest.Edit(c, limits, func(l *corev1.LimitRange) { l.Spec.Limits[0].Default = memory("128Mi") })
+		until(c, time.Minute, "the pod", available(c, d, 1))
+	})
 }

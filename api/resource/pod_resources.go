@@ -23,10 +23,11 @@ func PodRequests(pod *corev1.Pod) corev1.ResourceList { return podusage.Requests
 func RequestsChanged(a, b *corev1.Pod) bool { return podusage.RequestsChanged(a, b) }
 
 // CompletePodResources defaults and validates spec.resources. The defaults depend on the containers,
-// so it runs after LimitRanges and webhooks have changed those.
+// so it runs after LimitRanges and webhooks have changed those. It also finds a container whose
+// request is above the limit that they gave it.
 func CompletePodResources(pod *corev1.Pod) field.ErrorList {
 	podspec.DefaultResources(&pod.Spec)
-	return podspec.ValidateResources(&pod.Spec, specPath)
+	return append(podspec.ValidateResources(&pod.Spec, specPath), podspec.ValidateRequestsFit(&pod.Spec, specPath)...)
 }
 
 // LastingContainers returns the regular containers and the sidecars, which run as long as their pod.

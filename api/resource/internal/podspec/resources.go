@@ -94,6 +94,28 @@ func ValidateResources(s *corev1.PodSpec, spec *field.Path) field.ErrorList {
 	return errs
 }
 
+// ValidateRequestsFit checks that no container requests more than its limit. A valid template can break
+// that rule through a LimitRange. The other rules are left out, because a stored template may be older than they.
+func ValidateRequestsFit(s *corev1.PodSpec, spec *field.Path) (errs field.ErrorList) {
+	check := func(list string, containers []corev1.Container) {
+		for i := range containers {
+			r := &containers[i].Resources
+			for name, limit := range r.Limits {
+				if request := r.Requests[name]; request.Cmp(limit) > 0 {
+					at := spec.Child(list).Index(i).Child("resources", "requests").Key(string(name))
+					errs = append(errs, field.Invalid(at, request.String(), fmt.Sprintf(
+						"must be less than or equal to %s limit of %s; set a limit in the template, or raise the default of the namespace's LimitRange", name, limit.String())))
+				}
+			}
+		}
+	}
+	check("initContainers", s.InitContainers)
+	check("containers", s.Containers)
+	// The text goes into the owner's status, which must not change with the order of a map.
+	slices.SortFunc(errs, func(a, b *field.Error) int { return strings.Compare(a.Field, b.Field) })
+	return errs
+}
+
 // validateRequirements checks a container's requests and limits.
 func validateRequirements(r *corev1.ResourceRequirements, path *field.Path) field.ErrorList {
 	errs := validateHugePages(r, path)
