@@ -3,9 +3,7 @@ package remote
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"slices"
@@ -22,7 +20,7 @@ const maxPorts = 16
 
 // channelUpgrader is for clients that know no SPDY, such as those in JavaScript and Python.
 var channelUpgrader = websocket.Upgrader{
-	Subprotocols: []string{remotecommand.StreamProtocolV4Name},
+	Subprotocols: []string{remotecommand.StreamProtocolV4Name, protocolV4Base64},
 	CheckOrigin:  upgrader.CheckOrigin,
 }
 
@@ -103,21 +101,15 @@ func (session *wsSession) readPorts(inputs []*inputBuffer) {
 		}
 	})
 	for {
-		_, message, err := session.ws.NextReader()
+		id, message, err := session.nextMessage()
 		if err != nil {
 			return
 		}
-		var id [1]byte
-		switch _, err := io.ReadFull(message, id[:]); {
-		case errors.Is(err, io.EOF): // an empty message keeps a connection alive
-			continue
-		case err != nil:
-			return
-		case id[0]%2 != 0 || int(id[0]/2) >= len(inputs):
-			session.reject(fmt.Sprintf("channel %d takes no input", id[0]))
+		if id%2 != 0 || int(id/2) >= len(inputs) {
+			session.reject(fmt.Sprintf("channel %d takes no input", id))
 			return
 		}
-		if !inputs[id[0]/2].readMessage(message) {
+		if !inputs[id/2].readMessage(message) {
 			return
 		}
 	}

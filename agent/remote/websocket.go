@@ -2,6 +2,7 @@ package remote
 
 import (
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -23,7 +24,7 @@ import (
 //
 // The server has already checked the Origin header.
 var upgrader = websocket.Upgrader{
-	Subprotocols: []string{remotecommand.StreamProtocolV5Name, remotecommand.StreamProtocolV4Name, remotecommand.StreamProtocolV1Name},
+	Subprotocols: []string{remotecommand.StreamProtocolV5Name, remotecommand.StreamProtocolV4Name, protocolV4Base64, remotecommand.StreamProtocolV1Name, protocolV1Base64},
 	CheckOrigin:  func(*http.Request) bool { return true },
 }
 
@@ -172,18 +173,11 @@ func (session *wsSession) read(c *client) {
 	}
 	defer session.endReading(c.options.stdin && !c.options.tty, closeInput)
 	for {
-		_, message, err := session.ws.NextReader()
+		id, message, err := session.nextMessage()
 		if err != nil {
 			return
 		}
-		var id [1]byte
-		switch _, err := io.ReadFull(message, id[:]); {
-		case err == io.EOF: // an empty message keeps a connection alive
-			continue
-		case err != nil:
-			return
-		}
-		switch id[0] {
+		switch id {
 		case remotecommand.StreamStdIn:
 			if !open {
 				session.reject("input needs stdin=true in the URL, and must not follow the close of stdin")
@@ -200,16 +194,37 @@ func (session *wsSession) read(c *client) {
 			}
 			c.resize(size)
 		case remotecommand.StreamClose:
-			if _, err := io.ReadFull(message, id[:]); err != nil || session.ws.Subprotocol() != remotecommand.StreamProtocolV5Name {
+			var closed [1]byte
+			if _, err := io.ReadFull(message, closed[:]); err != nil || session.ws.Subprotocol() != remotecommand.StreamProtocolV5Name {
 				session.reject("closing a channel needs its number, and the subprotocol " + remotecommand.StreamProtocolV5Name)
 				return
 			}
-			if id[0] == remotecommand.StreamStdIn {
+			if closed[0] == remotecommand.StreamStdIn {
 				closeInput()
 			}
 		default:
-			session.reject(fmt.Sprintf("channel %d takes no input", id[0]))
+			session.reject(fmt.Sprintf("channel %d takes no input", id))
 			return
+		}
+	}
+}
+
+// nextMessage returns the channel and the data of the client's next message.
+func (session *wsSession) nextMessage() (id byte, data io.Reader, err error) {
+	for {
+		_, message, err := session.ws.NextReader()
+		if err != nil {
+			return 0, nil, err
+		}
+		var first [1]byte
+		switch _, err := io.ReadFull(message, first[:]); {
+		case err == io.EOF: // an empty message keeps a connection alive
+		case err != nil:
+			return 0, nil, err
+		case session.usesBase64():
+			return first[0] - '0', base64Input{session, base64.NewDecoder(base64.StdEncoding, message)}, nil
+		default:
+			return first[0], message, nil
 		}
 	}
 }
@@ -226,7 +241,8 @@ func (session *wsSession) writeStatus(status *metav1.Status) error {
 	if err != nil {
 		return err
 	}
-	if session.ws.Subprotocol() == "" || session.ws.Subprotocol() == remotecommand.StreamProtocolV1Name {
+	switch session.ws.Subprotocol() {
+	case "", remotecommand.StreamProtocolV1Name, protocolV1Base64:
 		text = []byte(status.Message)
 	}
 	_, err = channel{session, remotecommand.StreamErr}.Write(text)
@@ -254,12 +270,16 @@ type channel struct {
 func (c channel) Write(p []byte) (int, error) {
 	c.session.wmu.Lock()
 	defer c.session.wmu.Unlock()
-	w, err := c.session.ws.NextWriter(websocket.BinaryMessage)
+	kind, id, data := websocket.BinaryMessage, c.id, p
+	if c.session.usesBase64() {
+		kind, id, data = websocket.TextMessage, '0'+c.id, base64.StdEncoding.AppendEncode(nil, p)
+	}
+	w, err := c.session.ws.NextWriter(kind)
 	if err == nil {
-		_, err = w.Write([]byte{c.id})
+		_, err = w.Write([]byte{id})
 	}
 	if err == nil {
-		_, err = w.Write(p)
+		_, err = w.Write(data)
 	}
 	if err == nil {
 		err = w.Close()
