@@ -19,15 +19,22 @@ var errNoCredentials = errors.New("the request has no credentials")
 // discovery paths, which external verifiers of tokens need; RBAC for system:unauthenticated then
 // decides.
 func (s *Server) authenticate(r *http.Request) (id Identity, until time.Time, refused error) {
+	malformed := authn.NormalizeProtocols(r.Header)
 	if id, known := s.cfg.Authenticate(r); known {
 		s.metrics.requests.ObserveCertificate(r, s.now)
 		return id, time.Time{}, nil
+	}
+	if malformed != nil {
+		return Identity{}, time.Time{}, malformed
 	}
 	if r.Header.Get("Authorization") == "" && isIssuerPath(strings.TrimSuffix(r.URL.Path, "/")) {
 		return Identity{User: authn.UserAnonymous, Groups: []string{authn.GroupUnauthenticated}}, time.Time{}, nil
 	}
 	return s.byToken(r)
 }
+
+// HasToken reports whether a request has a bearer token, in its header or in a WebSocket's subprotocol.
+func (s *Server) HasToken(r *http.Request) bool { return authn.BearerToken(r.Header) != "" }
 
 // ByToken authenticates a request by its bearer token, and returns the token's expiry.
 func (s *Server) ByToken(r *http.Request) (id Identity, until time.Time, known bool) {
@@ -36,11 +43,11 @@ func (s *Server) ByToken(r *http.Request) (id Identity, until time.Time, known b
 }
 
 func (s *Server) byToken(r *http.Request) (id Identity, until time.Time, refused error) {
-	scheme, text, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	if !strings.EqualFold(scheme, "Bearer") || text == "" {
+	text := authn.BearerToken(r.Header)
+	if text == "" {
 		return Identity{}, time.Time{}, errNoCredentials
 	}
-	id, until, _, err := s.verifyToken(r.Context(), strings.TrimSpace(text), []string{token.Issuer})
+	id, until, _, err := s.verifyToken(r.Context(), text, []string{token.Issuer})
 	if err != nil {
 		s.logger.Debug("token refused", "remote", r.RemoteAddr, "reason", err)
 		return Identity{}, time.Time{}, err

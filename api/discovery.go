@@ -51,7 +51,7 @@ func (s *Server) serveDiscovery(w http.ResponseWriter, r *http.Request, path str
 		}
 	}
 	w.Header().Set("Vary", "Accept")
-	contentType, doc, err := findDocument(s.discovery, s.decoder.Kinds(s.cfg.Store.View()), path, r.Header.Get("Accept"))
+	contentType, doc, err := findDocument(s.discovery, s.decoder.Kinds(s.cfg.Store.View()), path, r.Header.Get("Accept"), request.WantsPretty(r.Header, r.URL.Query()))
 	if err != nil {
 		s.writeError(w, r, err)
 		return
@@ -116,7 +116,7 @@ func (s *Server) holdDocument(r *http.Request, body *discovery.Body) (*budget.Gr
 }
 
 // findDocument negotiates the document at a path.
-func findDocument(c *discovery.Catalog, kinds *resource.Registry, path, accept string) (contentType string, doc discovery.Spec, err error) {
+func findDocument(c *discovery.Catalog, kinds *resource.Registry, path, accept string, pretty bool) (contentType string, doc discovery.Spec, err error) {
 	switch name, isV3 := strings.CutPrefix(path, "/openapi/v3/"); {
 	case path == "/openapi/v2":
 		for entry := range strings.SplitSeq(accept, ",") {
@@ -150,11 +150,15 @@ func findDocument(c *discovery.Catalog, kinds *resource.Registry, path, accept s
 		return "", doc, apistatus.PathNotFound("get", schema.GroupResource{}, "")
 	case !acceptable:
 		return "", doc, apistatus.NotAcceptable(codec.AcceptedTypes)
-	case media.Format == codec.JSON:
+	case media.Format == codec.JSON && !pretty:
 		return codec.TypeJSON, discovery.Static(plain.Hash, plain.JSON), nil
 	}
 	body, err := docs.Encoded(path, media.Format.ContentType(), func(obj runtime.Object) ([]byte, error) {
-		return codec.EncodeObject(media.Format, obj.GetObjectKind().GroupVersionKind(), obj)
+		data, err := codec.EncodeObject(media.Format, obj.GetObjectKind().GroupVersionKind(), obj)
+		if err == nil && media.Format == codec.JSON {
+			data = codec.Indent(data)
+		}
+		return data, err
 	})
 	return media.Format.ContentType(), discovery.Static("", body), err
 }

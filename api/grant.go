@@ -119,11 +119,14 @@ func (s *Server) whileGranted(r *http.Request) (_ *http.Request, end func()) {
 	return r.WithContext(ctx), func() { cancel(nil) }
 }
 
-// authenticationError is the response to a refused credential. Only a grant's holder learns why.
+// authenticationError is the response to a refused credential. It says why only to a grant's holder,
+// and to a client whose token is not well-formed.
 func authenticationError(reason error) error {
 	switch {
 	case errors.Is(reason, token.ErrUnconfirmed): // no 401, so that the client tries another server
 		return apistatus.Unavailable("", reason)
+	case errors.Is(reason, authn.ErrSocketToken):
+		return apierrors.NewUnauthorized(reason.Error())
 	case errors.Is(reason, token.ErrGrantEnded):
 		return apierrors.NewUnauthorized(strings.TrimPrefix(reason.Error(), token.ErrInvalid.Error()+": "))
 	}

@@ -63,8 +63,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer inFlight.Release()
-	if err := new(http.CrossOriginProtection).Check(r); err != nil {
-		s.writeError(w, r, connect.CrossOriginError(r))
+	if err := connect.CheckOrigin(r); err != nil {
+		s.writeError(w, r, err)
 		return
 	}
 	if err := s.confirmGrant(r); err != nil {
@@ -155,6 +155,8 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, info request.I
 		s.serveNonResource(w, r, info)
 	case info.IsUsage():
 		s.serveUsage(w, r, info)
+	case info.IsComponentStatus():
+		s.serveComponentStatus(w, r, info)
 	case info.IsTokenRequest():
 		s.serveTokenRequest(w, r, info)
 	case info.Verb == "get":

@@ -116,8 +116,12 @@ func TestTypedWatch(t *testing.T) {
 		t.Fatalf("got %v", e)
 	}
 	f.overflow()
-	_, err = client.CoreV1().ConfigMaps("default").Watch(ctx, metav1.ListOptions{ResourceVersion: "1"})
-	if !apierrors.IsResourceExpired(err) {
-		t.Fatalf("got %v, want expired", err)
+	late, err := client.CoreV1().ConfigMaps("default").Watch(ctx, metav1.ListOptions{ResourceVersion: "1"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer late.Stop()
+	if e := <-late.ResultChan(); e.Type != watch.Error || !apierrors.IsResourceExpired(apierrors.FromObject(e.Object)) {
+		t.Fatalf("got %v, want expired", e)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/gorilla/websocket"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -20,13 +19,6 @@ import (
 func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request, info request.Info) {
 	ctx, cancel := s.whileOpen(r)
 	defer cancel()
-	socket := websocket.IsWebSocketUpgrade(r)
-	if socket {
-		if err := connect.CheckUpgrade(r); err != nil {
-			s.writeError(w, r, err)
-			return
-		}
-	}
 	pod, err := s.authorizedPod(r, info)
 	if err != nil {
 		s.writeError(w, r, err)
@@ -44,7 +36,7 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request, info request.
 		return
 	}
 	defer resp.Body.Close()
-	if socket {
+	if connect.IsWebSocket(r) {
 		s.sendLogOverWebSocket(ctx, w, r, resp.Body)
 		return
 	}

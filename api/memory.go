@@ -8,6 +8,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/connect"
 	"github.com/shepherd-project/shepherd/api/internal/fairqueue"
 	"github.com/shepherd-project/shepherd/api/internal/request"
+	"github.com/shepherd-project/shepherd/api/internal/response"
 )
 
 // Estimates, in bytes.
@@ -29,6 +30,9 @@ func inFlightBytes(r *http.Request) int64 {
 		for _, value := range values {
 			bytes += int64(headerEntry + len(name) + len(value))
 		}
+	}
+	if connect.IsWebSocket(r) {
+		bytes += response.SocketBytes
 	}
 	body := r.ContentLength
 	if body < 0 {

@@ -47,9 +47,6 @@ func (s *Server) servePodStream(w http.ResponseWriter, r *http.Request, info req
 	}
 	defer client.Close()
 	defer context.AfterFunc(ctx, func() { client.Close(); agent.Close() })()
-	if rec, ok := w.(*recorder); ok {
-		rec.setStatus(http.StatusSwitchingProtocols)
-	}
 	if err := connect.SwitchProtocols(client, header); err == nil {
 		connect.Splice(client, buffered.Reader, agent)
 	}

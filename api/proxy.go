@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/gorilla/websocket"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/internal/authn"
@@ -27,12 +26,6 @@ const maxProxiedHeader = 128 << 10
 // serveProxy proxies a request to a pod, or to an endpoint of a Service. The pod's agent dials it, so
 // a server needs no route into the pod network.
 func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request.Info) {
-	if websocket.IsWebSocketUpgrade(r) {
-		if err := connect.CheckUpgrade(r); err != nil {
-			s.writeError(w, r, err)
-			return
-		}
-	}
 	ctx, cancel := s.whileOpen(r)
 	defer cancel()
 	view, err := s.readView(ctx, 0)
@@ -82,7 +75,7 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 			p.SetXForwarded()
 		},
 		ModifyResponse: func(resp *http.Response) error {
-			guardProxied(w, resp)
+			guardProxied(resp)
 			if to, err := resp.Location(); err == nil && to.Host == resp.Request.URL.Host {
 				path := to.EscapedPath()
 				to.Scheme, to.Host, to.Path, to.RawPath = "", "", "", ""
@@ -110,10 +103,7 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 }
 
 // guardProxied prepares a response that comes from a pod.
-func guardProxied(w http.ResponseWriter, resp *http.Response) {
-	if rec, ok := w.(*recorder); ok && resp.StatusCode == http.StatusSwitchingProtocols { // the proxy sends it past w
-		rec.setStatus(resp.StatusCode)
-	}
+func guardProxied(resp *http.Response) {
 	resp.Header.Add("Content-Security-Policy", sandboxPolicy)
 }
 

@@ -1,7 +1,9 @@
 package api
 
 import (
+	"bufio"
 	"maps"
+	"net"
 	"net/http"
 	"sync/atomic"
 )
@@ -50,6 +52,15 @@ func (r *recorder) Write(p []byte) (int, error) {
 	return r.ResponseWriter.Write(p)
 }
 
+// Hijack records an upgrade, whose 101 the caller writes to the connection.
+func (r *recorder) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, buffered, err := http.NewResponseController(r.ResponseWriter).Hijack()
+	if err == nil {
+		r.setStatus(http.StatusSwitchingProtocols)
+	}
+	return conn, buffered, err
+}
+
 // Unwrap gives http.ResponseController the connection's own writer, for
-// flushes, deadlines and hijacking.
+// flushes and deadlines.
 func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }

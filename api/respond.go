@@ -140,6 +140,6 @@ func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) {
 	if _, ok := errors.AsType[apistatus.NotApplied](err); ok {
 		w.Header().Set(wire.HeaderUnavailable, "true")
 	}
-	contentType, body := codec.EncodeStatus(r.Header.Get("Accept"), status)
+	contentType, body := codec.EncodeStatus(r.Header.Get("Accept"), request.WantsPretty(r.Header, r.URL.Query()), status)
 	s.writeBody(w, r, int(status.Code), contentType, body)
 }

@@ -75,7 +75,7 @@ func (s *Server) renderUsage(r *http.Request, info request.Info, revision uint64
 	objs, err := s.measure(r.Context(), wanted)
 	switch {
 	case info.Name == "":
-		return s.renderUsageList(r.Header.Get("Accept"), info, revision, objs)
+		return s.renderUnstoredList(r.Header.Get("Accept"), info, revision, objs)
 	case len(objs) == 1:
 		return codec.Render(r.Header.Get("Accept"), info, objs[0], s.now)
 	case err == nil:
@@ -84,7 +84,8 @@ func (s *Server) renderUsage(r *http.Request, info request.Info, revision uint64
 	return "", nil, err
 }
 
-func (s *Server) renderUsageList(accept string, info request.Info, revision uint64, objs []runtime.Object) (contentType string, body []byte, err error) {
+// renderUnstoredList encodes a list of objects that are computed for the request.
+func (s *Server) renderUnstoredList(accept string, info request.Info, revision uint64, objs []runtime.Object) (contentType string, body []byte, err error) {
 	media, ok := codec.Negotiate(accept, codec.ListShapes)
 	if !ok {
 		return "", nil, apistatus.NotAcceptable(codec.AcceptedTypes)

@@ -8,11 +8,13 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/gorilla/websocket"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/internal/apistatus"
 	"github.com/shepherd-project/shepherd/api/internal/authn"
 	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/connect"
 	"github.com/shepherd-project/shepherd/api/internal/nodeauth"
 	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/internal/response"
@@ -21,7 +23,8 @@ import (
 )
 
 // serveWatch streams the changes of a collection until the client goes away,
-// its time is up, it falls behind, or the server closes or cannot serve.
+// its time is up, it falls behind, or the server closes or cannot serve. A watch over a WebSocket
+// differs only in its framing.
 func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request.Info) {
 	media, ok := codec.Negotiate(r.Header.Get("Accept"), codec.ObjectShapes)
 	if !ok || media.Format == codec.YAML {
@@ -75,7 +78,13 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request
 			return s.authz.Authorize(s.cfg.Store.View(), id, info)
 		}
 	}
-	stream := watcher.New(&s.watch, w, rd, opts)
+	var socket *response.Socket
+	out := w
+	if connect.IsWebSocket(r) {
+		socket = response.NewSocket(w, media.Format == codec.JSON)
+		out = socket
+	}
+	stream := watcher.New(&s.watch, out, rd, opts)
 	defer stream.Release()
 	if start.initial != nil {
 		if err := stream.CollectInitial(start.initial); err != nil {
@@ -87,15 +96,29 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request
 	ctx, cancel := context.WithTimeout(r.Context(), s.watchDuration(options))
 	defer cancel()
 	w.Header().Set("Content-Type", media.Format.StreamType())
-	w.WriteHeader(http.StatusOK)
-	err = stream.Run(ctx)
+	if socket == nil {
+		w.WriteHeader(http.StatusOK)
+	} else if err := socket.Open(r, connect.WatchProtocol(r), cancel); err != nil {
+		s.logger.Debug("watch over a WebSocket", "path", r.URL.Path, "error", err)
+		return
+	} else {
+		defer socket.Close()
+	}
+	if start.expired {
+		err = stream.Expire(options.Revision)
+	} else {
+		err = stream.Run(ctx)
+	}
 	switch {
 	case errors.Is(err, response.ErrSlowWatcher): // it also ends the request's context
 		s.metrics.slow.Inc()
 		s.logger.Debug("closed a watch whose client did not read", "path", r.URL.Path, "user", authn.FromContext(r.Context()).User)
 		panic(http.ErrAbortHandler)
-	case err != nil && r.Context().Err() == nil:
+	case err != nil && !errors.Is(ctx.Err(), context.Canceled):
 		s.logger.Debug("watch ended", "path", r.URL.Path, "error", err)
+	}
+	if socket != nil {
+		socket.End(websocket.CloseNormalClosure, "", s.cfg.WatchWriteTimeout)
 	}
 }
 
@@ -114,6 +137,8 @@ type watchStart struct {
 	initial *fsm.View
 	// markInitialEnd: the end of the initial state is marked by a bookmark.
 	markInitialEnd bool
+	// expired: the requested revision is compacted, and there is no cursor.
+	expired bool
 }
 
 // startWatch finds the beginning of a watch: a revision to go on from, or the
@@ -126,6 +151,9 @@ func (s *Server) startWatch(ctx context.Context, o request.ListOptions) (watchSt
 			return watchStart{}, err
 		}
 		cursor, err := s.cfg.Store.Cursor(o.Revision)
+		if errors.Is(err, fsm.ErrCompacted) {
+			return watchStart{expired: true}, nil
+		}
 		if err != nil {
 			return watchStart{}, s.storeError(err, o.Revision)
 		}

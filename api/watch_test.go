@@ -263,10 +263,15 @@ func TestWatchTooOld(t *testing.T) {
 	old := f.revision()
 	w := f.rawWatch("/api/v1/configmaps"+query("watch", "1", "resourceVersion", old), "")
 	f.overflow()
-	resp, body := f.get("admin", "/api/v1/configmaps"+query("watch", "1", "resourceVersion", old), "")
-	if resp.StatusCode != http.StatusGone || !strings.Contains(string(body), `"reason":"Expired"`) {
-		t.Fatalf("got %d %s", resp.StatusCode, body)
+	expired := "/api/v1/configmaps" + query("watch", "1", "resourceVersion", old)
+	late := f.rawWatch(expired, "")
+	if e := late.want("ERROR"); e.Object["reason"] != "Expired" || e.Object["code"] != float64(http.StatusGone) {
+		t.Fatalf("got %v", e.Object)
 	}
+	if e, ok := late.next(); ok {
+		t.Fatalf("got %v after the error", e)
+	}
+	f.want(f.as("user:nobody", "GET", expired, "", ""), http.StatusForbidden, "cannot watch")
 	// The open watch has seen everything, or was told in the stream.
 	for {
 		e, ok := w.next()

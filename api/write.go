@@ -88,6 +88,9 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 		Body:   body,
 		User:   caller.User, UID: caller.UID, Groups: caller.Groups, Extra: caller.Extra, Node: caller.Node, Payer: caller.Payer(),
 	}
+	if request.IsPretty(info.Query) { // the leader goes by the query alone
+		req.RawQuery = info.Query.Encode()
+	}
 	for _, name := range forwardedHeaders {
 		if values := r.Header.Values(name); len(values) > 0 {
 			req.Header[name] = values

@@ -91,7 +91,7 @@ func init() {
 }
 
 // virtualKinds are served but not stored.
-var virtualKinds = []*Kind{defineNodeMetrics(metricsV1), definePodMetrics(metricsV1), NodeMetrics, PodMetrics}
+var virtualKinds = []*Kind{componentStatusKind, defineNodeMetrics(metricsV1), definePodMetrics(metricsV1), NodeMetrics, PodMetrics}
 
 // All returns every kind that is stored, core first. The slice must not be changed.
 func All() []*Kind { return kinds }

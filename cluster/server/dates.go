@@ -86,7 +86,7 @@ func (srv *instance) checkAgain(r *http.Request) (*http.Request, error) {
 // reliesOnToken reports whether only a token of the API can authenticate a request. A join token
 // is not one, and a public path needs none.
 func (srv *instance) reliesOnToken(r *http.Request) bool {
-	if r.Header.Get("Authorization") == "" || r.URL.Path == wire.PathJoin || srv.api.IsPublic(r.URL.Path) {
+	if !srv.api.HasToken(r) || r.URL.Path == wire.PathJoin || srv.api.IsPublic(r.URL.Path) {
 		return false
 	}
 	_, byCertificate := srv.identify(r)

@@ -166,9 +166,16 @@ func checkWatchHistory(t *testing.T, s *testServer) {
 		revisions = append(revisions, m.ResourceVersion)
 	}
 	admin := readAdmin(t, s.dir)
-	const watchFrom = "GET /api/v1/configmaps?watch=true&resourceVersion="
-	admin.want(http.StatusOK, s, watchFrom+revisions[6])   // 256 KiB ago
-	admin.want(http.StatusGone, s, watchFrom+revisions[0]) // 1.75 MiB ago
+	firstEvent := func(revision string) string {
+		var event struct{ Type string }
+		stream := admin.want(http.StatusOK, s, "GET /api/v1/configmaps?watch=true&resourceVersion="+revision)
+		check(t, json.NewDecoder(stream).Decode(&event))
+		return event.Type
+	}
+	recent, old := firstEvent(revisions[6]), firstEvent(revisions[0]) // 256 KiB and 1.75 MiB ago
+	if recent != "ADDED" || old != "ERROR" {
+		t.Errorf("the watch from a recent revision begins with %s, and that from an old one with %s", recent, old)
+	}
 }
 
 func checkLeaseDuration(t *testing.T, s *testServer) {

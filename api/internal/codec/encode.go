@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"net/url"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -50,7 +49,7 @@ func Render(accept string, info request.Info, obj runtime.Object, now func() tim
 	if err != nil {
 		return "", nil, err
 	}
-	if media.Format == JSON && IsPretty(info.Query) {
+	if media.Format == JSON && request.IsPretty(info.Query) {
 		body = Indent(body)
 	}
 	return media.Format.ContentType(), body, nil
@@ -155,17 +154,12 @@ func PartialMetadata(obj runtime.Object) (*metav1.PartialObjectMetadata, error) 
 	return partial, nil
 }
 
-// IsPretty reports whether the query asks for indented JSON.
-func IsPretty(query url.Values) bool {
-	return query.Has("pretty") && request.QueryBool(query, "pretty")
-}
-
 // Indent returns body, which is valid JSON, indented for people to read.
 func Indent(body []byte) []byte { return jsontext.Indent(body, "") }
 
 // EncodeStatus encodes a Status in the first accepted format, or else as JSON: an error must always
 // reach the client.
-func EncodeStatus(accept string, status *metav1.Status) (contentType string, body []byte) {
+func EncodeStatus(accept string, pretty bool, status *metav1.Status) (contentType string, body []byte) {
 	media, ok := Negotiate(accept, AllShapes)
 	if !ok {
 		media = MediaType{Format: JSON}
@@ -174,6 +168,9 @@ func EncodeStatus(accept string, status *metav1.Status) (contentType string, bod
 	if err != nil { // protobuf of a Status cannot fail; JSON is the form of last resort
 		media.Format = JSON
 		body = []byte(`{"kind":"Status","apiVersion":"v1","status":"Failure","code":500}`)
+	}
+	if pretty && media.Format == JSON {
+		body = Indent(body)
 	}
 	return media.Format.ContentType(), body
 }

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
 
@@ -27,7 +28,7 @@ type Encoding struct {
 
 // NewEncoding reads the query. The error is the client's.
 func NewEncoding(media MediaType, query url.Values) (e Encoding, err error) {
-	e = Encoding{Media: media, Pretty: media.Format == JSON && IsPretty(query)}
+	e = Encoding{Media: media, Pretty: media.Format == JSON && request.IsPretty(query)}
 	if media.Shape == ShapeTable {
 		e.include, err = includeObject(query)
 	}

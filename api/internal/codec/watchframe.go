@@ -14,6 +14,9 @@ const (
 	fieldExtensionRaw = 1
 )
 
+// EventLengthBytes is the size of the length that precedes an event in protobuf.
+const EventLengthBytes = 4
+
 var jsonEventEnd = []byte("}\n")
 
 // WatchFrame returns the bytes before and after an encoded object of that size in a watch. JSON has

@@ -2,38 +2,52 @@ package connect
 
 import (
 	"bufio"
-	"cmp"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"net/url"
 	"strings"
 	"time"
 
+	"github.com/gorilla/websocket"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/shepherd-project/shepherd/api/internal/response"
 )
 
-// CrossOriginError is the 403 for a cross-origin request. A browser adds its user's certificate to the
-// requests of any page.
-func CrossOriginError(r *http.Request) error {
-	return apierrors.NewForbidden(schema.GroupResource{}, "", fmt.Errorf("cross-origin request from %s is forbidden", cmp.Or(r.Header.Get("Origin"), "another server")))
-}
-
-// CheckUpgrade rejects a request that is not an HTTP/1.1 upgrade, or is cross-origin. A browser opens
-// a WebSocket with a GET, which passes the usual cross-origin check. The origin localhost is allowed,
-// because Go's older WebSocket client always sends it.
+// CheckUpgrade rejects a request that is not an HTTP/1.1 upgrade.
 func CheckUpgrade(r *http.Request) error {
 	if r.ProtoMajor != 1 || !strings.Contains(strings.ToLower(r.Header.Get("Connection")), "upgrade") {
 		return apierrors.NewBadRequest("Upgrade request required: this path needs a SPDY or WebSocket client, such as kubectl exec")
 	}
-	if origin := r.Header.Get("Origin"); origin != "" {
-		if u, err := url.Parse(origin); err != nil || !strings.EqualFold(u.Host, r.Host) && u.Hostname() != "localhost" {
-			return CrossOriginError(r)
+	return nil
+}
+
+// IsWebSocket reports whether a request opens a WebSocket.
+func IsWebSocket(r *http.Request) bool { return r.ProtoMajor == 1 && websocket.IsWebSocketUpgrade(r) }
+
+// WatchProtocol selects the subprotocol of a watch. It changes nothing, so it is the client's first.
+func WatchProtocol(r *http.Request) string {
+	if offered := websocket.Subprotocols(r); len(offered) > 0 {
+		return offered[0]
+	}
+	return ""
+}
+
+// The subprotocols of a log. Without one, messages are binary.
+const (
+	LogProtocolBinary = "binary.k8s.io"
+	LogProtocolBase64 = "base64.binary.k8s.io"
+)
+
+// LogProtocol selects the subprotocol of a log. It is empty if the client offers none of the two.
+func LogProtocol(r *http.Request) string {
+	for _, protocol := range websocket.Subprotocols(r) {
+		if protocol == LogProtocolBinary || protocol == LogProtocolBase64 {
+			return protocol
 		}
 	}
-	return nil
+	return ""
 }
 
 // UpgradeHeader returns the headers by which a client negotiates a stream protocol.
@@ -58,24 +72,13 @@ func SwitchProtocols(client net.Conn, header http.Header) error {
 	return out.Flush()
 }
 
-// hangUpTimeout is how long a client may take to disconnect after the end of its output.
-const hangUpTimeout = time.Hour
+// HangUpTimeout is how long a client may take to disconnect after the end of its output.
+const HangUpTimeout = time.Hour
 
 // EndOutput tells a client that nothing follows, and limits the wait for it to disconnect. Closing the
 // connection before that could reset it, and discard what the client has yet to read.
 func EndOutput(client net.Conn) {
-	told := false
-	for conn := client; conn != nil; {
-		if c, ok := conn.(interface{ CloseWrite() error }); ok && c.CloseWrite() == nil {
-			told = true
-		}
-		wrapper, ok := conn.(interface{ NetConn() net.Conn })
-		if !ok {
-			break
-		}
-		conn = wrapper.NetConn()
-	}
-	if !told || client.SetReadDeadline(time.Now().Add(hangUpTimeout)) != nil {
+	if !response.CloseWrite(client) || client.SetReadDeadline(time.Now().Add(HangUpTimeout)) != nil {
 		client.Close()
 	}
 }

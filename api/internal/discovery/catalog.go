@@ -61,7 +61,7 @@ type Documents struct {
 	encoded *memo.Cache[[2]string, *Body] // by path and media type
 }
 
-// Encoded returns a plain document in another media type than JSON. It is encoded once.
+// Encoded returns a plain document in another form than compact JSON. It is encoded once.
 func (d *Documents) Encoded(path, mediaType string, encode func(runtime.Object) ([]byte, error)) (*Body, error) {
 	return d.encoded.Build([2]string{path, mediaType}, func() (*Body, int, error) {
 		data, err := encode(d.Plain[path].Object)

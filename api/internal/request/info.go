@@ -121,6 +121,11 @@ func (i Info) IsUsage() bool {
 	return i.Kind != nil && i.Kind.Definition == nil && resource.IsMetricsAPI(i.Kind.GVK.GroupVersion())
 }
 
+// IsComponentStatus reports whether the request is for the health of the control plane, which is not stored.
+func (i Info) IsComponentStatus() bool {
+	return i.IsResource() && i.GVR.Group == "" && i.Kind.Resource == "componentstatuses"
+}
+
 // RenewsNodeLease reports whether a write renews a node's Lease, and so counts as a heartbeat. Agents
 // have their own heartbeats, but other node programs, such as a virtual kubelet, use the Lease.
 func (i Info) RenewsNodeLease() bool {

@@ -22,6 +22,9 @@ func Parse(r *http.Request) (Info, *apierrors.StatusError) {
 	if err != nil {
 		return Info{}, apierrors.NewBadRequest("malformed query: " + err.Error())
 	}
+	if WantsPretty(r.Header, query) {
+		query.Set("pretty", "true")
+	}
 	return ParsePath(r.Method, r.URL.Path, query)
 }
 

@@ -22,13 +22,15 @@ type WatchWriter struct {
 	timeout time.Duration
 	slot    *fairqueue.Slot // released before each write
 	batch   *BatchWriter
-	dirty   bool // something was added that is not flushed
+	socket  *Socket // nil unless w is one
+	dirty   bool    // something was added that is not flushed
 }
 
 // NewWatchWriter returns a writer that releases the slot whenever it writes to the client.
 func NewWatchWriter(w http.ResponseWriter, timeout time.Duration, slot *fairqueue.Slot, spare *budget.Pool, payer string) *WatchWriter {
 	out := &WatchWriter{w: w, control: http.NewResponseController(w), timeout: timeout, slot: slot, dirty: true}
 	out.batch = NewBatchWriter(out, spare, payer)
+	out.socket, _ = w.(*Socket)
 	return out
 }
 
@@ -38,7 +40,26 @@ func (w *WatchWriter) Release() { w.batch.Discard() }
 // Add writes the parts of a frame, which may stay in a buffer until Flush.
 func (w *WatchWriter) Add(parts ...[]byte) error {
 	w.dirty = true
+	if w.socket != nil {
+		return w.addMessage(parts)
+	}
 	return WriteAll(w.batch, parts...)
+}
+
+// HasMessages reports whether each frame is a WebSocket message, which has its own length.
+func (w *WatchWriter) HasMessages() bool { return w.socket != nil }
+
+func (w *WatchWriter) addMessage(parts [][]byte) error {
+	size := 0
+	for _, part := range parts {
+		size += len(part)
+	}
+	err := w.withTimeout(func() error { return w.socket.beginMessage(size) })
+	defer w.socket.endMessage()
+	if err != nil {
+		return err
+	}
+	return WriteAll(w, parts...)
 }
 
 // Flush sends everything out.
@@ -53,7 +74,7 @@ func (w *WatchWriter) Flush() error {
 	return w.withTimeout(w.control.Flush)
 }
 
-// Write sends p unbuffered. Only the BatchWriter calls it.
+// Write sends p past the batch. Callers use Add.
 func (w *WatchWriter) Write(p []byte) (written int, err error) {
 	for chunk := range slices.Chunk(p, ChunkBytes) {
 		err = w.withTimeout(func() error {

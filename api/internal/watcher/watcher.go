@@ -5,14 +5,12 @@ package watcher
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 
@@ -51,9 +49,9 @@ type Config struct {
 type Options struct {
 	Selector  request.Selector
 	Encoding  codec.Encoding
-	Cursor    *fsm.Cursor
-	Bookmarks bool // the client wants them
-	Broadcast bool // see IsBroadcast
+	Cursor    *fsm.Cursor // nil for a watch that only calls Expire
+	Bookmarks bool        // the client wants them
+	Broadcast bool        // see IsBroadcast
 	// MarkInitialEnd asks for a bookmark after the initial state.
 	MarkInitialEnd bool
 	// Authorize is called before events and bookmarks. It is nil if permissions cannot change.
@@ -340,7 +338,11 @@ func (w *Watcher) send(event watch.EventType, v read.ObjectVersion) error {
 
 // add writes the frame around an encoded object, which other watches may share.
 func (w *Watcher) add(event watch.EventType, body []byte) error {
-	head, tail := w.events.encoding.Media.Format.WatchFrame(event, len(body))
+	format := w.events.encoding.Media.Format
+	head, tail := format.WatchFrame(event, len(body))
+	if format == codec.Protobuf && w.out.HasMessages() {
+		head = head[codec.EventLengthBytes:]
+	}
 	return w.out.Add(head, body, tail)
 }
 
@@ -364,26 +366,36 @@ func (w *Watcher) sendBookmark(revision uint64, initial bool) error {
 	return w.out.Flush()
 }
 
-// fail ends the watch with an ERROR event, which is a 410 if its events were compacted.
+// Expire ends a watch whose events after the revision are compacted. It sends the 410 as an ERROR
+// event, also before any other event: several clients list again only then, and not after an HTTP 410.
+func (w *Watcher) Expire(revision uint64) error {
+	w.cfg.Expired.Inc()
+	return w.sendError(apistatus.Expired(revision))
+}
+
+// fail ends the watch with an ERROR event.
 func (w *Watcher) fail(err error) error {
-	wire := err
 	if errors.Is(err, fsm.ErrCompacted) {
-		w.cfg.Expired.Inc()
-		wire = apierrors.NewResourceExpired(fmt.Sprintf("too old resource version: %d", w.changes.Position()))
-	} else if apistatus.FromError(err).Code >= http.StatusInternalServerError { // a lost permission is not logged
+		return errors.Join(err, w.Expire(w.changes.Position()))
+	}
+	if apistatus.FromError(err).Code >= http.StatusInternalServerError { // a lost permission is not logged
 		w.cfg.Logger.Warn("watch failed", "resource", w.opts.Selector.Kind.GroupResource(), "error", err)
 	}
-	body, encodeErr := w.events.failure(apistatus.FromError(wire))
-	if encodeErr != nil {
-		return errors.Join(err, encodeErr)
-	}
-	if sendErr := w.add(watch.Error, body); sendErr != nil {
-		return sendErr
-	}
-	if sendErr := w.out.Flush(); sendErr != nil {
-		return sendErr
+	if sendErr := w.sendError(err); sendErr != nil {
+		return errors.Join(err, sendErr)
 	}
 	return err
+}
+
+func (w *Watcher) sendError(status error) error {
+	body, err := w.events.failure(apistatus.FromError(status))
+	if err != nil {
+		return err
+	}
+	if err := w.add(watch.Error, body); err != nil {
+		return err
+	}
+	return w.out.Flush()
 }
 
 // atRevision returns prev with the revision of an event. A watch shows it for an object that has left

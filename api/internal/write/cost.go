@@ -86,7 +86,7 @@ func mayMove(contentType string, body []byte) bool {
 
 func isFormatted(accept string, query url.Values) bool {
 	media, _ := codec.Negotiate(accept, codec.AllShapes)
-	return media.Format == codec.YAML || codec.IsPretty(query)
+	return media.Format == codec.YAML || request.IsPretty(query)
 }
 
 // payer returns the client whose limits the write counts against.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -14,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/api/internal/apistatus"
 	"github.com/shepherd-project/shepherd/api/internal/codec"
+	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -188,7 +190,8 @@ func (h *Handler) errorResponse(req *wire.Request, err error) *wire.Response {
 func statusResponse(req *wire.Request, status *metav1.Status) *wire.Response {
 	header := http.Header{}
 	apistatus.SetErrorHeaders(header, status)
-	contentType, body := codec.EncodeStatus(headerOf(req, "Accept"), status)
+	query, _ := url.ParseQuery(req.RawQuery) // a malformed one may be the error
+	contentType, body := codec.EncodeStatus(headerOf(req, "Accept"), request.IsPretty(query), status)
 	header.Set("Content-Type", contentType)
 	return &wire.Response{Status: int(status.Code), Header: header, Body: body}
 }

@@ -97,7 +97,7 @@ var allowed = map[string][]string{
 	"api/internal/authn":                 {"api/rbac"},
 	"api/internal/authz":                 {"fsm", "api/access", "api/index", "api/rbac", "api/resource", "api/internal/authn", "api/internal/nodeauth", "api/internal/request"},
 	"api/internal/codec":                 {"fsm", "api/resource", "api/internal/apistatus", "api/internal/crd", "api/internal/jsontext", "api/internal/request", "api/internal/response"},
-	"api/internal/connect":               {"api/wire", "api/internal/request", "api/internal/tunnel"},
+	"api/internal/connect":               {"api/wire", "api/internal/authn", "api/internal/request", "api/internal/response", "api/internal/tunnel"},
 	"api/internal/fairqueue":             {"api/internal/authn"},
 	"api/internal/fieldmanager":          {"api/openapi", "api/resource", "api/internal/codec", "api/internal/memo"},
 	"api/internal/flowcontrol":           {"fsm", "api/rbac", "api/resource", "api/internal/authn", "api/internal/fairqueue", "api/internal/request"},
