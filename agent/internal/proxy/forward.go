@@ -51,7 +51,10 @@ func (x *exchange) forward() {
 			return
 		}
 	}
-	x.server.reverse.ServeHTTP(x, x.request.WithContext(ctx))
+	in := x.request.WithContext(ctx)
+	// Each attempt opens the body itself. httputil may close this one, which would wait for the client without a timeout.
+	in.Body = http.NoBody
+	x.server.reverse.ServeHTTP(x, in)
 }
 
 // rewrite turns a copy of the client's request into the backend's.
