@@ -25,7 +25,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6 # it keeps the module cache and the build cache
         with:
-          go-version: 1.26.8 # with another version, the simulation skips its tests
+          go-version: stable # the simulation and earlier releases select their own version
           cache-dependency-path: "**/go.sum"
       - run: git config --system --add safe.directory "$PWD"
       - run: .ci/run

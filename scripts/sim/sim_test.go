@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shepherd-project/shepherd/scripts/sim/internal/overlay"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/plan"
 	"github.com/shepherd-project/shepherd/scripts/sim/internal/runner"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 var repeats = flag.Int("repeats", 0, "how many more times each seed is replayed")
@@ -32,7 +32,7 @@ const (
 //gate:ci
 //gate:proves planning-term
 func TestSimulation(t *testing.T) {
-	overlay.Require(t)
+	testenv.Long(t)
 	r, err := runner.Build(t.Context(), t.TempDir(), t.Output())
 	if err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shepherd-project/shepherd/scripts/sim/internal/overlay"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 const bubbles = "./testdata/bubbles"
@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 
 func simTest(t *testing.T, args ...string) (string, error) {
 	t.Helper()
-	overlay.Require(t)
+	testenv.Long(t)
 	var out bytes.Buffer
 	err := execute(t.Context(), append([]string{"test"}, args...), &out)
 	return out.String(), err

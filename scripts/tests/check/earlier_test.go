@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/shepherd-project/shepherd/scripts/internal/goversion"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
@@ -29,6 +30,7 @@ func newHistory(t *testing.T) history {
 	testenv.Program(t, "git")
 	h := history{dir: t.TempDir(), cache: filepath.Join(t.TempDir(), "my cache")}
 	create := exec.Command("sh", "-ec", `cp --parents scripts/earlier scripts/*install scripts/tools/tiers/goenv cmd/systemd/*.service "$0"
+		cp --parents scripts/internal/goversion/pinned "$0"
 		cd "$0"; printf %s "$1" >Makefile; git init -q
 		for text in first second; do
 			printf $text >source; git add .; git -c user.name=test -c user.email=test@example.com commit -qm $text
@@ -87,6 +89,13 @@ func TestEarlierBuildsEachCommitOnce(t *testing.T) {
 	h.wantProgram(t, "HEAD^", "v1.0.1", "first")
 	h.wantProgram(t, "HEAD", "v1.0.0", "second")
 	h.wantBuilds(t, 3)
+}
+
+func TestEarlierBuildsWithThePinnedGo(t *testing.T) {
+	check := `test "$GOTOOLCHAIN" = ` + goversion.Pinned()
+	if out, err := newHistory(t).earlier(check, "programs", "HEAD").CombinedOutput(); err != nil {
+		t.Errorf("%v: %s", err, out)
+	}
 }
 
 func TestEarlierKeepsNoFailedBuild(t *testing.T) {

@@ -13,7 +13,7 @@ type gate struct {
 	strict bool
 	// rerun gates run what has failed once more, when the machine is idle. What passes then is flaky.
 	rerun bool
-	// release gates need a clean work tree, no flaky test, and the simulation's version of Go.
+	// release gates need a clean work tree, and no flaky test.
 	release bool
 }
 
@@ -54,7 +54,30 @@ func except(tiers []tier, m mark) []tier {
 	return tiers
 }
 
+// onNewestGo returns tiers that run with the newest version of Go, whichever version is installed.
+func onNewestGo(tiers ...tier) []tier {
+	tiers = slices.Clone(tiers)
+	for i := range tiers {
+		tiers[i].name += " on the newest Go"
+		tiers[i].newestGo = true
+	}
+	return tiers
+}
+
+// These are the packages that set up an HTTP server or transport, or take a connection over from net/http.
+const (
+	serverHTTP = `./api ./api/dashboard ./api/siteprobe ./api/internal/aggregator ./api/internal/tunnel
+		./cluster ./cluster/port ./cluster/join ./cluster/server/... ./cluster/internal/link ./cluster/internal/detector
+		./cluster/backup ./cluster/backup/internal/bucket ./cluster/backup/internal/restic
+		./controllers/internal/issuer/internal/task ./cmd/sheepctl/internal/deploy ./cmd/sheepctl/internal/failover
+		./cmd/sheepctl/internal/ui`
+	agentHTTP = `./agent/image ./agent/probe ./agent/remote ./agent/upstream ./agent/internal/imagecopy
+		./agent/internal/kubeletport ./agent/internal/netsync ./agent/internal/nodeapi ./agent/internal/proxy
+		./agent/internal/proxysync ./agent/internal/restic`
+)
+
 var (
+	demo      = tier{name: "demo", lane: alone, script: "scripts/demo.sh"}
 	lint      = tier{name: "lint", script: "scripts/lint"}
 	compat    = tier{name: "released names", script: "scripts/compat/run"}
 	consensus = tier{name: "consensus under the race detector", flags: "-race", except: markSlow,
@@ -75,7 +98,11 @@ var ci = slices.Concat(short, []tier{
 	{name: "core tests with real pods", lane: clusters, flags: oneCluster, only: markCI, packages: "./scripts/tests/..."},
 	{name: "core tests with real servers", lane: clusters, flags: oneCluster, only: markCI, packages: "./cmd/..."},
 	{name: "core tests of the agent", lane: clusters, only: markCI, packages: "./agent/..."},
-})
+}, onNewestGo(
+	tier{name: "HTTP of servers and sheepctl", flags: "-short", except: markSlow, packages: serverHTTP},
+	tier{name: "HTTP of the agent", lane: clusters, flags: "-short", except: markSlow, packages: agentHTTP},
+	demo,
+))
 
 // unracedAgent is the agent's packages with tests that the race detector cannot run.
 const unracedAgent = "./agent/internal/confine ./agent/internal/proxysync"
@@ -86,7 +113,7 @@ const concurrentControllers = `./controllers ./controllers/internal/autoscaler .
 	./controllers/internal/runner ./controllers/internal/nodefailure ./controllers/loop ./controllers/internal/loadbalancer`
 
 // everything is `make test-all`. It has every test of the earlier gates.
-var everything = []tier{
+var everything = slices.Concat([]tier{
 	lint,
 	compat,
 	{name: "state machine, storage and sheepctl",
@@ -117,9 +144,7 @@ var everything = []tier{
 	{name: "agent without the race detector", lane: clusters, packages: unracedAgent},
 	{name: "benchmark drivers and fixtures", lane: clusters, flags: oneCluster,
 		packages: "./scripts/benchmarks/... ./scripts/daemons ./scripts/internal/..."},
-
-	{name: "demo", lane: alone, script: "scripts/demo.sh"},
-}
+}, onNewestGo(quick...), onNewestGo(demo), []tier{demo})
 
 // release is `make release-check`. It adds what a release needs, and a change does not.
 var release = slices.Concat(
@@ -157,11 +182,8 @@ func scenarios(only mark, l lane, tiers ...tier) []tier {
 	return tiers
 }
 
-// These reasons for a skip begin as testenv.Long and overlay.ErrVersion do.
-const (
-	tooLong      = "too long for -short"
-	otherVersion = "the deterministic runtime needs go"
-)
+// tooLong is how the reason of testenv.Long for a skip begins.
+const tooLong = "too long for -short"
 
 func (g gate) allowsSkip(t tier, m marks, reason string) bool {
 	switch {
@@ -170,5 +192,5 @@ func (g gate) allowsSkip(t tier, m marks, reason string) bool {
 	case strings.HasPrefix(reason, tooLong):
 		return t.short()
 	}
-	return strings.HasPrefix(reason, otherVersion) && !g.release
+	return false
 }

@@ -41,7 +41,7 @@ func readProject() (*project, error) {
 
 // key is the name under which a result is recorded. Tiers with the same flags share results.
 func (p *project) key(t tier, pkg, test string) string {
-	return hash(p.files.sum, p.machine, t.flags, t.fresh, t.seeded(), pkg, test)
+	return hash(p.files.sum, p.machine, t.flags, t.variant().env(), t.fresh, t.seeded(), pkg, test)
 }
 
 func hash(values ...any) string {

@@ -22,14 +22,13 @@ const silence = 10 * time.Minute
 // rareGC trades memory for CPU time. Servers that tests start run without it, as they are shipped.
 const rareGC = "GOGC=400"
 
-// compile has packages compiled once, before several tiers need them, with
-// or without the race detector.
-func compile(ctx context.Context, packages []string, race bool, w io.Writer) error {
-	args, what := []string{"list", "-export", "-test"}, "the tests"
-	env := append(os.Environ(), rareGC)
-	if race {
-		args, what, env = append(args, "-race"), "the tests with the race detector", append(env, "CGO_ENABLED=1")
+// compile has packages compiled once, before several tiers need them.
+func compile(ctx context.Context, packages []string, what variant, w io.Writer) error {
+	args := []string{"list", "-export", "-test"}
+	if what.race {
+		args = append(args, "-race")
 	}
+	env := slices.Concat(os.Environ(), what.env(), []string{rareGC})
 	if len(packages) == 0 {
 		return nil
 	}
@@ -37,7 +36,7 @@ func compile(ctx context.Context, packages []string, race bool, w io.Writer) err
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Env, cmd.Stderr = env, w
 	fmt.Fprintf(w, "compiling %s; cached packages are skipped\n", what)
-	if err := startSession(cmd, race, w); err != nil {
+	if err := startSession(cmd, what != variant{}, w); err != nil {
 		return fmt.Errorf("compile %s: %w", what, err)
 	}
 	start, done := time.Now(), make(chan struct{})
@@ -66,12 +65,9 @@ func compile(ctx context.Context, packages []string, race bool, w io.Writer) err
 func (t tier) execute(ctx context.Context, command []string, events *reader, w io.Writer) (time.Duration, error) {
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Stderr = w
-	cmd.Env = os.Environ()
+	cmd.Env = append(os.Environ(), t.variant().env()...)
 	if t.lane == computing {
 		cmd.Env = append(cmd.Env, rareGC)
-	}
-	if t.races() {
-		cmd.Env = append(cmd.Env, "CGO_ENABLED=1")
 	}
 	out, err := cmd.StdoutPipe()
 	if err != nil {

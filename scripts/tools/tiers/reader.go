@@ -44,8 +44,6 @@ type reader struct {
 	end      endFunc
 	packages map[string]*packageState
 	failed   bool
-	// deterministic says whether simulations run on the deterministic runtime.
-	deterministic bool
 }
 
 // packageState is what a running test binary has said so far.
@@ -59,7 +57,7 @@ type packageState struct {
 }
 
 func newReader(t tier, w io.Writer, end endFunc) *reader {
-	return &reader{tier: t, w: w, end: end, packages: map[string]*packageState{}, deterministic: t.seeded()}
+	return &reader{tier: t, w: w, end: end, packages: map[string]*packageState{}}
 }
 
 // read takes events, and prints all other lines.
@@ -71,9 +69,6 @@ func (r *reader) read(from io.Reader) error {
 		switch err := json.Unmarshal(lines.Bytes(), &e); {
 		case err != nil || e.Action == "":
 			fmt.Fprintln(r.w, lines.Text())
-			if strings.HasPrefix(lines.Text(), otherVersion) {
-				r.deterministic = false
-			}
 		case e.Action == "build-output":
 			fmt.Fprint(r.w, e.Output)
 		default:
@@ -124,7 +119,7 @@ func (r *reader) endTest(pkg string, e event) {
 		}
 		state.skips[top][name] = skipReason(state.output[e.Test])
 	case "fail":
-		f := r.fail(name, state.output[e.Test], r.tier.again(pkg, e.Test, r.deterministic))
+		f := r.fail(name, state.output[e.Test], r.tier.again(pkg, e.Test))
 		state.failures[top] = append(state.failures[top], f)
 	}
 	// Go credits a crash to the test that has printed last, even if that one has passed.
@@ -184,7 +179,7 @@ func (r *reader) endPackage(pkg string, e event) {
 			continue
 		}
 		name := pkg + "." + test + ", which was running when its package ended"
-		f := r.fail(name, append(state.output[test], outside...), r.tier.again(pkg, test, r.deterministic))
+		f := r.fail(name, append(state.output[test], outside...), r.tier.again(pkg, test))
 		outside = nil
 		state.failures[top] = append(state.failures[top], f)
 	}
@@ -195,7 +190,7 @@ func (r *reader) endPackage(pkg string, e event) {
 	}
 	crashed := crashReport.Match(outside) && !state.panicked
 	if len(state.failures) == 0 || crashed || strings.Contains(string(outside), finalCheckFailed) {
-		f := r.fail(pkg, outside, r.tier.again(pkg, "", r.deterministic))
+		f := r.fail(pkg, outside, r.tier.again(pkg, ""))
 		r.end(pkg, "", outcome{failures: []failure{f}})
 		return
 	}

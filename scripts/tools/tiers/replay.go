@@ -10,9 +10,8 @@ import (
 )
 
 // again returns the lines that tell how to run a failed test, or all of a package, as the tier did.
-// deterministic says whether its simulations ran on the deterministic runtime.
-func (t tier) again(pkg, test string, deterministic bool) string {
-	if deterministic {
+func (t tier) again(pkg, test string) string {
+	if t.seeded() {
 		test, _, _ = strings.Cut(test, "/") // a subtest replays only after those before it
 	}
 	flags := []string{"-count=1"}
@@ -20,7 +19,7 @@ func (t tier) again(pkg, test string, deterministic bool) string {
 		flags = append(flags, runFlag(test))
 	}
 	text := "    alone: " + t.shellCommand(t.command([]string{"./" + pkg}, flags...)) + "\n"
-	if !deterministic {
+	if !t.seeded() {
 		text += seedSearch(t, pkg, test)
 	}
 	return text
@@ -48,9 +47,6 @@ func runFlag(test string) string {
 
 // shellCommand returns a line that runs the words in the tier's environment.
 func (t tier) shellCommand(words []string) string {
-	cgo := "CGO_ENABLED=0 "
-	if t.races() {
-		cgo = "CGO_ENABLED=1 "
-	}
-	return "(. " + runnerDir + "goenv; " + cgo + strings.Join(words, " ") + ")"
+	words = slices.Concat(t.variant().env(), words)
+	return "(. " + runnerDir + "goenv; " + strings.Join(words, " ") + ")"
 }

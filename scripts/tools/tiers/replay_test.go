@@ -19,17 +19,16 @@ func TestRerunReplaysOrSaysThatItCannot(t *testing.T) {
 	)
 	ordinary, seeded := tier{packages: "./...", flags: "-short"}, tier{packages: "./cluster", flags: "-short"}
 	for name, c := range map[string]struct {
-		tier               tier
-		notice, test, says string
-		replays            bool
+		tier       tier
+		test, says string
+		replays    bool
 	}{
 		"ordinary runtime":      {tier: ordinary, test: "TestFaults/1", says: search},
 		"deterministic runtime": {tier: seeded, test: "TestFaults/1", says: replay, replays: true},
-		"another Go":            {tier: seeded, notice: otherVersion + "1.2\n", test: "TestFaults/1", says: search},
 		"no simulation":         {tier: ordinary, test: "TestPlain/it's_(1)", says: `/^it'\''s_\(1\)$'`, replays: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			events := c.notice
+			events := ""
 			for _, test := range []string{c.test, strings.Split(c.test, "/")[0]} {
 				events += fmt.Sprintf(`{"Action":"fail","Package":"%scluster","Test":%q}`+"\n", module, test)
 			}

@@ -131,19 +131,22 @@ type runner struct {
 }
 
 func (r *runner) runJobs(ctx context.Context, jobs []*job, rerun bool) error {
-	if err := compile(ctx, sharedBuild(jobs, false), false, r.out); err != nil {
+	if err := compile(ctx, sharedBuild(jobs, variant{}), variant{}, r.out); err != nil {
 		return err
 	}
-	// Compiling for the race detector fills the time in which the first tiers wait.
-	raced := sharedBuild(jobs, true)
-	compileForRaces := sync.OnceFunc(func() {
-		if err := compile(ctx, raced, true, r.out); err != nil {
-			fmt.Fprintln(r.out, err) // the tiers that need the package fail too
-		}
-	})
+	// Compiling the other variants fills the time in which the first tiers wait.
+	compileLater := map[variant]func(){}
+	for _, b := range []variant{{race: true}, {newestGo: true}} {
+		packages := sharedBuild(jobs, b)
+		compileLater[b] = sync.OnceFunc(func() {
+			if err := compile(ctx, packages, b, r.out); err != nil {
+				fmt.Fprintln(r.out, err) // the tiers that need the package fail too
+			}
+		})
+	}
 	schedule(jobs, runtime.GOMAXPROCS(0), func(j *job) {
-		if j.races() && ctx.Err() == nil {
-			compileForRaces()
+		if compileOnce := compileLater[j.variant()]; compileOnce != nil && ctx.Err() == nil {
+			compileOnce()
 		}
 		r.runJob(ctx, j, "tier")
 	})
@@ -158,9 +161,9 @@ func (r *runner) runJobs(ctx context.Context, jobs []*job, rerun bool) error {
 }
 
 // sharedBuild returns the packages with pending tests, except those of tiers with a build of their own.
-func sharedBuild(jobs []*job, race bool) (packages []string) {
+func sharedBuild(jobs []*job, b variant) (packages []string) {
 	for _, j := range jobs {
-		if j.races() == race && j.script == "" && j.tags() == nil && !j.seeded() {
+		if j.variant() == b && j.script == "" && j.tags() == nil && !j.seeded() {
 			for _, u := range j.pending() {
 				packages = append(packages, "./"+u.pkg)
 			}

@@ -7,12 +7,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/scripts/internal/goversion"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // TestSeedDecidesEverything runs a program that races goroutines, timers and maps with pointer keys,
 // at addresses that differ from run to run.
 func TestSeedDecidesEverything(t *testing.T) {
-	Require(t)
+	testenv.Long(t)
 	dir := t.TempDir()
 	probe, err := Build(t.Context(), "./testdata/probe", dir, t.Output())
 	if err != nil {
@@ -35,16 +38,26 @@ func TestSeedDecidesEverything(t *testing.T) {
 	}
 }
 
+// A go command may lack the network, or ignore GOTOOLCHAIN.
 func TestAnotherVersionOfGoIsNamed(t *testing.T) {
-	bin := t.TempDir()
-	if err := os.WriteFile(filepath.Join(bin, "go"), []byte("#!/bin/sh\necho go1.99.0"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	t.Setenv("PATH", bin)
-	_, err := NewTool(t.Context(), t.TempDir())
-	want := "the deterministic runtime needs " + version + ", and this is go1.99.0: set GOTOOLCHAIN=" + version
-	if !errors.Is(err, ErrVersion) || err.Error() != want {
-		t.Errorf("got %v, want %s", err, want)
+	for script, cause := range map[string]string{
+		`echo '{"GOVERSION": "go1.99.0"}'`:         "it is go1.99.0",
+		"echo toolchain not available >&2; exit 1": "toolchain not available",
+	} {
+		bin := t.TempDir()
+		if err := os.WriteFile(filepath.Join(bin, "go"), []byte("#!/bin/sh\n"+script), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		t.Setenv("PATH", bin)
+		_, err := NewTool(t.Context(), t.TempDir())
+		if !errors.Is(err, ErrVersion) {
+			t.Fatalf("got %v, want %v", err, ErrVersion)
+		}
+		for _, want := range []string{cause, "install " + goversion.Pinned()} {
+			if !strings.Contains(err.Error(), want) {
+				t.Errorf("%q lacks %q", err, want)
+			}
+		}
 	}
 }
 

@@ -1,8 +1,10 @@
 package overlay
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -10,40 +12,39 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"testing"
 	"time"
 
-	"github.com/shepherd-project/shepherd/scripts/testenv"
+	"github.com/shepherd-project/shepherd/scripts/internal/goversion"
 )
 
-// version is the Go release whose source the edits match. A seed gives the same run only with the same runtime.
-const version = "go1.26.8"
+// ErrVersion is returned if the go command cannot switch to the pinned version. The edits match only the source
+// of that version, and a seed gives the same run only with the same runtime.
+var ErrVersion = errors.New("the deterministic runtime needs " + goversion.Pinned())
 
-// ErrVersion is returned if the go command has another version.
-var ErrVersion = errors.New("the deterministic runtime needs " + version)
-
-// checkVersion returns [ErrVersion] unless the go command has the pinned version.
-func checkVersion(ctx context.Context) error {
-	out, err := exec.CommandContext(ctx, "go", "env", "GOVERSION").Output()
+// findToolchain returns the directory of the pinned version, and that of the module cache.
+// The go command downloads the version if it has another one.
+func findToolchain(ctx context.Context) (goroot, modules string, err error) {
+	cmd := exec.CommandContext(ctx, "go", "env", "-json", "GOVERSION", "GOROOT", "GOMODCACHE")
+	cmd.Env = append(os.Environ(), "GOTOOLCHAIN="+goversion.Pinned())
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
 	if err != nil {
-		return fmt.Errorf("go env: %w", err)
+		return "", "", versionError(cmp.Or(strings.TrimSpace(stderr.String()), err.Error()))
 	}
-	if have := strings.TrimSpace(string(out)); have != version {
-		return fmt.Errorf("%w, and this is %s: set GOTOOLCHAIN=%s", ErrVersion, have, version)
+	var env struct{ GOVERSION, GOROOT, GOMODCACHE string }
+	if err := json.Unmarshal(out, &env); err != nil {
+		return "", "", fmt.Errorf("read the output of go env: %w", err)
 	}
-	return nil
+	if env.GOVERSION != goversion.Pinned() {
+		return "", "", versionError("it is " + env.GOVERSION)
+	}
+	return env.GOROOT, env.GOMODCACHE, nil
 }
 
-// Require skips a test that compiles the deterministic runtime, under -short or with another version of Go.
-func Require(t testing.TB) {
-	t.Helper()
-	testenv.Long(t)
-	switch err := checkVersion(t.Context()); {
-	case errors.Is(err, ErrVersion):
-		t.Skip(err)
-	case err != nil:
-		t.Fatal(err)
-	}
+func versionError(cause string) error {
+	return fmt.Errorf("%w, and the go command cannot switch to that version (%s): let it reach a module proxy, "+
+		"or install %s from https://go.dev/dl and put it first in PATH", ErrVersion, cause, goversion.Pinned())
 }
 
 // Tool is the go command. The zero value uses the ordinary runtime.
@@ -54,26 +55,24 @@ type Tool struct {
 
 // NewTool returns the go command with the deterministic runtime. It keeps its files in dir.
 func NewTool(ctx context.Context, dir string) (Tool, error) {
-	if err := checkVersion(ctx); err != nil {
+	goroot, modules, err := findToolchain(ctx)
+	if err != nil {
 		return Tool{}, err
 	}
-	out, err := exec.CommandContext(ctx, "go", "env", "GOROOT", "GOMODCACHE").Output()
-	if err != nil {
-		return Tool{}, fmt.Errorf("go env: %w", err)
-	}
-	var tool Tool
-	goroot, modules, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
 	// A downloaded toolchain is in the module cache, where Go refuses overlays. A link gives it another path.
 	if modules != "" && strings.HasPrefix(goroot, modules+string(filepath.Separator)) {
 		link := filepath.Join(dir, "goroot")
 		if err := os.Symlink(goroot, link); err != nil {
 			return Tool{}, err
 		}
-		goroot, tool.path, tool.env = link, filepath.Join(link, "bin", "go"), []string{"GOROOT=" + link, "GOTOOLCHAIN=local"}
+		goroot = link
 	}
 	overlay, err := write(goroot, dir)
-	tool.flags = []string{"-overlay=" + overlay}
-	return tool, err
+	return Tool{
+		path:  filepath.Join(goroot, "bin", "go"),
+		flags: []string{"-overlay=" + overlay},
+		env:   []string{"GOROOT=" + goroot, "GOTOOLCHAIN=local"},
+	}, err
 }
 
 // Command returns a subcommand that compiles. It has the flags of all other builds, so they share the build cache.

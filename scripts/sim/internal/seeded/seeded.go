@@ -60,10 +60,6 @@ func (j Job) runBubbles(ctx context.Context, tmp string, tests []string, subtest
 		return nil
 	}
 	tool, err := overlay.NewTool(ctx, tmp)
-	if errors.Is(err, overlay.ErrVersion) {
-		fmt.Fprintf(j.Output, "%v\nThe tests run once on the ordinary runtime, so a failure may not replay.\n", err)
-		return j.goTest(ctx, overlay.Tool{}, tests, subtests)
-	}
 	if err != nil {
 		return err
 	}
