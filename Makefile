@@ -67,7 +67,7 @@ bench: ## Run the benchmarks, compared with other systems
 	@GO=$(GO) scripts/bench
 
 fmt: ## Format the code
-	gofmt -w $$(git ls-files -co --exclude-standard '*.go')
+	@GO=$(GO) scripts/format -w
 
 install: build ## Install programs and systemd units under PREFIX (default /usr/local)
 	@$(SUDO) env DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' scripts/install

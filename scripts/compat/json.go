@@ -94,6 +94,9 @@ func jsonType(t types.Type, outer []types.Type) string {
 		if named, ok := t.(*types.Named); ok && wellKnown[named.Obj().Name()] != "" {
 			return wellKnown[named.Obj().Name()]
 		}
+		if t.String() == "encoding/json/jsontext.Value" { // since Go 1.27, RawMessage is an alias of it
+			return wellKnown["RawMessage"]
+		}
 		return "custom"
 	case methods.Lookup(nil, "MarshalText") != nil:
 		return "string"
