@@ -26,7 +26,7 @@ func TestLostNodeOfAnEarlierRelease(t *testing.T) {
 		}
 		route := NodeRoute{PodCIDR: netip.MustParsePrefix(node.Spec.PodCIDR), Lost: true}
 		route.AwaitedClients = node.Annotations["shepherd.io/awaited-clients"]
-		givenUp := route.givenUp(ownNode{})
+		givenUp := route.givenUp()
 		for client, want := range map[string]bool{"10.42.1.2": false, "10.42.1.3": false, "10.42.1.4": true} {
 			if got := givenUp(&flow{client: service.TargetAt(netip.MustParseAddr(client), 1)}); got != want {
 				t.Errorf("%s: the client %s is given up: %t", commit, client, got)

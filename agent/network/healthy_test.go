@@ -189,8 +189,7 @@ func TestAsymmetricRoute(t *testing.T) {
 		l.shortenTimeouts(t)
 		at, front := net.JoinHostPort(database, "5432"), net.JoinHostPort(l.clusterIP, "80")
 		connect := listenAt(t, l.street, at)
-		db := service.Service{Name: service.Name{Name: "db"}, ClusterIP: service.IP{10, 43, 0, 7}, ClusterIP6: ipOf("fd43::7")}
-		l.set(db, map[string]string{at: ""})
+		l.set(dbService(), map[string]string{at: ""})
 
 		all := map[string]socketPair{}
 		connectBoth := func(way string) {

@@ -70,7 +70,7 @@ func (s *stack) byPodCIDR(routes []NodeRoute) map[netip.Prefix]NodeRoute {
 
 // lossOf is the evidence against a lost node that its previous state did not give.
 func lossOf(node, was NodeRoute, own ownNode) *evidence {
-	isGivenUp, wasGivenUp := node.givenUp(own), was.givenUp(own)
+	isGivenUp, wasGivenUp := node.givenUp(), was.givenUp()
 	return &evidence{cause: "node " + node.Name + " is lost", certain: true, lostNode: node.PodCIDR,
 		goneEnd: func(f *flow) flowEnd {
 			end := f.endOn(&node, own)
@@ -83,17 +83,19 @@ func lossOf(node, was NodeRoute, own ownNode) *evidence {
 
 // givenUp returns the test for the connections from the node whose client the cluster has given up. Without a
 // valid list, as with a leader of an earlier release, there are none.
-func (r *NodeRoute) givenUp(own ownNode) func(*flow) bool {
+//
+// Nothing replaces a program of the host, so the node's own addresses are never given up. That also keeps the
+// sessions of hostNetwork pods and of masqueraded clients, which look the same.
+func (r *NodeRoute) givenUp() func(*flow) bool {
 	var awaited []netip.Addr
 	known := r.Lost && json.Unmarshal([]byte(r.AwaitedClients), &awaited) == nil && awaited != nil
 	return func(f *flow) bool {
 		if !known {
 			return false
 		}
-		if f.client.Addr() == r.NodeIP && !own.podCIDR.Contains(f.front.Addr()) {
-			return len(awaited) == 0 // any of its pods is masqueraded on the way to this node's address
-		}
-		return !slices.Contains(awaited, f.client.Addr())
+		client := f.client.Addr()
+		isHost := client == r.NodeIP || client == routedAddress(r.PodCIDR)
+		return !isHost && !slices.Contains(awaited, client)
 	}
 }
 

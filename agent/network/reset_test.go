@@ -58,15 +58,20 @@ func listenAt(t *testing.T, ns netns.NsHandle, at string) func(from netns.NsHand
 	}
 }
 
+// dbService is the Service of a resetLab.
+func dbService() service.Service {
+	return service.Service{
+		Name: service.Name{Name: "db"}, ClusterIP: service.IP{10, 43, 0, 7}, ClusterIP6: ipOf("fd43::7"),
+		Balancers: []service.IP{{198, 51, 100, 1}}, Balancers6: []netip.Addr{ipOf("2001:db8:9::1")},
+		Ports: []service.Port{{Name: "db", Protocol: unix.IPPROTO_TCP, Port: 80, NodePort: 30080}},
+	}
+}
+
 // connectAll makes an address on node b the Service's endpoint, and connects by each path.
 func (l *resetLab) connectAll(t *testing.T, ns netns.NsHandle, ip string) map[string]socketPair {
 	at := net.JoinHostPort
 	connect := listenAt(t, ns, at(ip, "5432"))
-	l.set(service.Service{
-		Name: service.Name{Name: "db"}, ClusterIP: service.IP{10, 43, 0, 7}, ClusterIP6: ipOf("fd43::7"),
-		Balancers: []service.IP{{198, 51, 100, 1}}, Balancers6: []netip.Addr{ipOf("2001:db8:9::1")},
-		Ports: []service.Port{{Name: "db", Protocol: unix.IPPROTO_TCP, Port: 80, NodePort: 30080}},
-	}, map[string]string{at(ip, "5432"): "b"})
+	l.set(dbService(), map[string]string{at(ip, "5432"): "b"})
 	neighbour, _ := addPod(t, l.b, "neighbour")
 	l.sync(t)
 	all := map[string]socketPair{
@@ -276,12 +281,20 @@ func TestReturnOfANodeResetsOnlyWhatItForgot(t *testing.T) {
 	}
 }
 
+//gate:slow it stays idle for seconds
 func TestSessionsLastUntilTheirClientIsGivenUp(t *testing.T) {
 	inBothFamilies(t, func(t *testing.T, l *resetLab) {
 		at := netip.AddrPortFrom(l.ipA, 5432).String()
 		connect := listenAt(t, l.podA, at)
 		other, otherIP := addPod(t, l.b, "other")
+		l.shortenTimeouts(t)
 		replaced, awaited := connect(l.podB, at), connect(other, at)
+		l.set(dbService(), map[string]string{at: "a"})
+		l.sync(t)
+		ofTheHost := map[string]socketPair{}
+		for _, to := range []string{at, net.JoinHostPort(l.clusterIP, "80"), net.JoinHostPort(l.nodeA, "30080")} {
+			ofTheHost[to] = connect(l.nsB, to)
+		}
 		l.tellA(t, func(r *NodeRoute) { r.AwaitedClients = "[]" })
 		replaced.wantAlive(t, "while the node is not lost")
 		for _, list := range []string{"", "null", `["pod"]`, fmt.Sprintf("[%q,%q]", l.ipB, otherIP)} {
@@ -290,11 +303,20 @@ func TestSessionsLastUntilTheirClientIsGivenUp(t *testing.T) {
 		}
 		l.tellA(t, func(r *NodeRoute) { r.AwaitedClients = fmt.Sprintf("[%q]", otherIP) })
 		l.wantReset(t, "the server of the replaced pod", replaced.server)
+		l.stayIdle(t)
 		awaited.wantAlive(t, "the awaited pod")
 		connect(l.podB, at).wantAlive(t, "a connection after the verdict")
 
+		l.tellA(t, func(r *NodeRoute) { r.AwaitedClients = "[]" })
+		l.wantReset(t, "the server of the last pod", awaited.server)
+		for to, s := range ofTheHost {
+			s.wantAlive(t, "a program of the host, at "+to)
+		}
+
 		check(t, l.a.SyncRoutes(t.Context(), nil))
-		l.wantReset(t, "the server, after the node's deletion", awaited.server)
+		for to, s := range ofTheHost {
+			l.wantReset(t, "the server at "+to+", after the node's deletion", s.server)
+		}
 	})
 }
 

@@ -29,7 +29,7 @@ type NodeRoute struct {
 	// Lost resets the open connections to its pods.
 	Lost bool
 	// AwaitedClients is its wire.AnnotationAwaitedClients. While it is Lost, the open connections from all its
-	// other addresses are reset too.
+	// other pods are reset too.
 	AwaitedClients string
 	// Silent says that it does not respond to this node. Epoch changes when it may have rebooted, or either node
 	// was cut off. After either, the connections with it are checked, and those that lack an end are reset.
