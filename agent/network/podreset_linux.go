@@ -17,6 +17,7 @@ import (
 
 // When a pod's processes end, its kernel closes their connections. A connection stays unfinished if data is
 // still unsent, or if the FIN does not arrive. Its peer would never hear of it again once the link is deleted.
+// The caller has given the data its time; see Unsent.
 
 // closeTimeout is how long a pod's last data and FINs may take to be acknowledged. Linux delays an ACK by 40 ms.
 const closeTimeout = 60 * time.Millisecond

@@ -67,6 +67,8 @@ func (n *podNetwork) PodIPs(uid string) []netip.Addr {
 	return nil
 }
 
+func (*podNetwork) Unsent(string) (int64, error) { return 0, nil }
+
 func (n *podNetwork) RemovePod(_ context.Context, uid string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -47,6 +47,7 @@ type Report struct {
 	Rejected    bool // by node admission
 	HasSandbox  bool // the pod's namespaces and network exist
 	Terminated  bool // all its containers were stopped for its deletion
+	MaySend     bool // its sockets may still have unsent data
 
 	SandboxLabels map[string]string
 }
@@ -102,7 +103,7 @@ func (r *Report) Apply() *corev1.Pod {
 }
 
 // phase follows from the containers. A terminal phase stays. No phase is terminal while a container
-// runs, because a finished pod may be replaced at once.
+// runs, because a finished pod may be replaced at once, nor while the pod may send.
 func (r *Report) phase(old *corev1.PodStatus) (corev1.PodPhase, string, string) {
 	running := false
 	for _, c := range r.Containers {
@@ -111,7 +112,7 @@ func (r *Report) phase(old *corev1.PodStatus) (corev1.PodPhase, string, string) 
 	switch {
 	case podspec.IsTerminal(old):
 		return old.Phase, old.Reason, old.Message
-	case running:
+	case running || r.MaySend:
 	case r.FailReason != "":
 		return corev1.PodFailed, r.FailReason, r.FailMessage
 	case r.Plan.Done && r.Plan.Failed:
@@ -128,6 +129,7 @@ func (r *Report) phase(old *corev1.PodStatus) (corev1.PodPhase, string, string) 
 		failed = failed || !c.View.Exited() || c.View.ExitCode != 0
 	}
 	switch {
+	case r.MaySend:
 	case r.Terminated && failed:
 		return corev1.PodFailed, "", ""
 	case r.Terminated:

@@ -176,6 +176,7 @@ type fakeNetwork struct {
 	mu      sync.Mutex
 	calls   []string
 	removed []string
+	unsent  func() int64 // nil: nothing
 }
 
 func (f *fakeNetwork) record(call string) {
@@ -199,6 +200,15 @@ func (f *fakeNetwork) RemovePod(_ context.Context, uid string) error {
 	defer f.mu.Unlock()
 	f.removed = append(f.removed, uid)
 	return nil
+}
+
+func (f *fakeNetwork) Unsent(string) (int64, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.unsent == nil {
+		return 0, nil
+	}
+	return f.unsent(), nil
 }
 
 func (*fakeNetwork) PodIPs(string) []netip.Addr { return []netip.Addr{netip.MustParseAddr("10.0.0.2")} }

@@ -71,6 +71,7 @@ type Network interface {
 	AddPodIn(ctx context.Context, uid, source string, ports ...network.HostPort) (netns string, ip netip.Addr, err error)
 	Rest(known []netip.Addr) error
 	PodIPs(uid string) []netip.Addr
+	Unsent(uid string) (bytes int64, err error)
 	RemovePod(ctx context.Context, uid string) error
 	Pods() []string
 }

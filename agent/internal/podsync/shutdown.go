@@ -1,6 +1,7 @@
 package podsync
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"path/filepath"
@@ -105,6 +106,8 @@ func (w *worker) shutDown(ctx context.Context, s *nodeShutdown) {
 	if err := w.cfg.Volumes.Release(w.uid, func() bool { return !w.anyRunning() }); err != nil {
 		w.logger.Warn("cannot release the CSI volumes of a stopped pod", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 	}
+	stoppedAt := cmp.Or(w.stoppingSince, time.Now())
+	w.awaitDelivery(ctx, pod, min(podspec.GracePeriod(pod), deadline.Sub(stoppedAt)))
 	if pod = w.m.Find(w.uid); pod.DeletionTimestamp == nil {
 		w.reportFinal(ctx, w.report(ctx, pod))
 		return

@@ -59,6 +59,10 @@ func (w *worker) terminate(ctx context.Context, pod *corev1.Pod) (next time.Dura
 		}
 		w.stopProbes()
 		w.observe(ctx, pod)
+		w.awaitDelivery(ctx, pod, grace)
+		if ctx.Err() != nil {
+			return time.Millisecond, false
+		}
 		last := w.report(ctx, pod)
 		last.Terminated = true
 		// The status does not wait for the volumes. A CSI driver can take forever, and

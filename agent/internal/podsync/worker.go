@@ -53,6 +53,7 @@ type worker struct {
 	seeded         bool
 	startTime      time.Time // as the status shows it
 	activeSince    time.Time // startTime on the monotonic clock
+	delivered      bool      // it has ended, and no longer waits for its unsent data
 	released       bool      // the server has its terminal phase, and its sandbox and IP are gone
 	captured       bool      // its output was handed to the store of deleted pods
 	recoveries     int64     // see selftest.Checker.Recoveries
@@ -260,7 +261,11 @@ func (w *worker) syncRunning(ctx context.Context, pod *corev1.Pod) time.Duration
 	}
 	w.observe(ctx, pod)
 	w.syncProbes(pod)
-	w.cfg.Reporter.Set(w.report(ctx, pod))
+	report := w.report(ctx, pod)
+	w.cfg.Reporter.Set(report)
+	if report.Plan.Done && !p.Done {
+		return time.Millisecond // it has ended during this sync, and its phase waits for finish
+	}
 	if d := pod.Spec.ActiveDeadlineSeconds; d != nil && !p.Done && !finished {
 		left := max(time.Until(w.activeSince.Add(time.Duration(*d)*time.Second)), time.Millisecond)
 		if next == 0 || left < next {
@@ -311,7 +316,8 @@ func (w *worker) finish(ctx context.Context, pod *corev1.Pod) {
 	if err := w.cfg.Devices.Release(w.uid); err != nil { // before the scheduler learns that they are free
 		w.logger.Warn("cannot release the devices of a finished pod, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
 	}
-	if podspec.IsTerminal(&pod.Status) && !w.released {
+	w.awaitDelivery(ctx, pod, wait)
+	if podspec.IsTerminal(&pod.Status) && w.delivered && !w.released {
 		w.release(ctx, pod)
 	}
 	w.volumes.removeFinished(ctx, pod)
@@ -339,6 +345,7 @@ func (w *worker) report(ctx context.Context, pod *corev1.Pod) *podstatus.Report 
 		Pod: pod, Containers: map[string]podstatus.Container{}, Plan: podplan.Make(pod, w.views()),
 		IPs: w.ips(pod), StartTime: w.startTime, ActiveSince: w.activeSince, Now: w.cfg.Client.Clock().Timestamp(), Size: w.resizer.size,
 		FailReason: w.failReason, FailMessage: w.failMessage, Rejected: w.rejection.Reason != "", HasSandbox: st != nil && st.Alive,
+		MaySend: !w.delivered,
 	}
 	for name, c := range w.containers {
 		report := c.report()

@@ -60,7 +60,7 @@ func TestNodesBehindRouters(t *testing.T) {
 func TestResetsOnAnOlderKernel(t *testing.T) {
 	m := newMachine(t, "testdata/resets")
 	m.build(t, "network.test", "./agent/network")
-	m.boot(t, `network 0, 10 passed`, `down after`)
+	m.boot(t, `network 0, 12 passed`, `down after`)
 }
 
 // TestVolumes boots a machine whose kernel has project quotas, and both sides of NFS. It has only

@@ -1,0 +1,70 @@
+package podsync
+
+import (
+	"context"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
+)
+
+// A program may exit as soon as its kernel has taken its last write, which can be megabytes ahead of the reader.
+// So a pod's link stays while that data shrinks.
+//
+// Invariant: the pod gets no terminal phase before. With one, it would leave the peers of NetworkPolicies, and could
+// be deleted without a grace period.
+
+const (
+	// stallTimeout is how long a pod waits for readers that take nothing.
+	stallTimeout = 5 * time.Second
+	// The pause between two checks is a quarter of the time waited, within these limits.
+	minUnsentPoll, maxUnsentPoll = 3 * time.Millisecond, 200 * time.Millisecond
+	// unsentReportDelay spares a status update if only a delayed ACK is missing.
+	unsentReportDelay = 100 * time.Millisecond
+)
+
+// awaitDelivery waits for the unsent data of a pod whose containers have stopped, until its grace period ends.
+// If ctx ends first, the next call continues.
+func (w *worker) awaitDelivery(ctx context.Context, pod *corev1.Pod, grace time.Duration) {
+	if w.delivered {
+		return
+	}
+	if w.stoppingSince.IsZero() {
+		w.stoppingSince = time.Now()
+	}
+	began, deadline := time.Now(), w.stoppingSince.Add(grace)
+	unsent, progressAt, reported := w.unsent(pod), began, false
+	for unsent > 0 {
+		left := min(time.Until(deadline), stallTimeout-time.Since(progressAt))
+		if left <= 0 {
+			w.logger.Info("a pod ends with unsent data, so its readers get a reset",
+				"pod", pod.Namespace+"/"+pod.Name, "bytes", unsent, "waited", time.Since(began).Round(time.Millisecond))
+			break
+		}
+		if !reported && time.Since(began) >= unsentReportDelay { // Services must learn that it no longer serves
+			r := w.report(ctx, pod)
+			r.Terminated, reported = pod.DeletionTimestamp != nil, true
+			w.cfg.Reporter.Set(r)
+		}
+		pause := min(max(time.Since(began)/4, minUnsentPoll), maxUnsentPoll, left)
+		if !loop.Sleep(ctx, pause) {
+			return
+		}
+		before := unsent
+		if unsent = w.unsent(pod); unsent < before {
+			progressAt = time.Now()
+		}
+	}
+	w.delivered = true
+}
+
+// unsent is zero after an error, because the pod must still end.
+func (w *worker) unsent(pod *corev1.Pod) int64 {
+	bytes, err := w.cfg.Network.Unsent(w.uid)
+	if err != nil {
+		w.logger.Warn("a pod ends without waiting for its unsent data", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+		return 0
+	}
+	return bytes
+}

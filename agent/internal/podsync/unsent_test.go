@@ -1,0 +1,113 @@
+package podsync
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
+	"github.com/shepherd-project/shepherd/agent/internal/podspec"
+)
+
+// setReader gives the pod unsent data for a reader that needs this time, and that stops after readsFor.
+func (n *node) setReader(needs, readsFor time.Duration) {
+	network, began := n.cfg.Network.(*fakeNetwork), time.Now()
+	network.mu.Lock()
+	defer network.mu.Unlock()
+	network.unsent = func() int64 { return max(0, needs-min(time.Since(began), readsFor)).Milliseconds() }
+}
+
+func (n *node) hasLink() bool {
+	network := n.cfg.Network.(*fakeNetwork)
+	network.mu.Lock()
+	defer network.mu.Unlock()
+	return len(network.removed) == 0
+}
+
+func TestLinkStaysWhileUnsentDataShrinks(t *testing.T) {
+	const grace, late = 30 * time.Second, 2 * maxUnsentPoll
+	ends := map[string]func(*node){
+		"exit":     func(n *node) { n.runtime.exit(string(n.cluster.Pod().UID), "a", 0) },
+		"deletion": func(n *node) { n.cluster.Delete(30) },
+	}
+	for reader, c := range map[string]struct{ needs, readsFor, want time.Duration }{
+		"nothing to read": {0, 0, 0},
+		"slow":            {20 * time.Second, time.Hour, 20 * time.Second},
+		"too slow":        {time.Minute, time.Hour, grace},
+		"stalled":         {time.Minute, 0, stallTimeout},
+		"stalls later":    {time.Minute, 10 * time.Second, 10*time.Second + stallTimeout},
+	} {
+		for name, end := range ends {
+			t.Run(name+"/"+reader, func(t *testing.T) {
+				onNode(t, func(n *node) {
+					pod := agenttest.Pod("a")
+					pod.Spec.RestartPolicy = corev1.RestartPolicyNever
+					n.run(pod)
+					n.after(time.Minute)
+					n.setReader(c.needs, c.readsFor)
+					end(n)
+					if c.want > 0 {
+						got := n.after(c.want - time.Millisecond)
+						if !n.hasLink() || got == nil || got.Status.Phase != corev1.PodRunning {
+							t.Fatalf("the pod has ended too early: %v", got)
+						}
+						ready := agenttest.Condition(got.Status, corev1.PodReady).Status
+						if ready != corev1.ConditionFalse || got.Status.ContainerStatuses[0].State.Terminated == nil {
+							t.Errorf("the status hides that the container has ended: %v", got.Status)
+						}
+					}
+					got := n.after(min(late, c.want))
+					if n.hasLink() || (got != nil && got.Status.Phase != corev1.PodSucceeded) {
+						t.Errorf("the pod has not ended: %v", got)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestForcedDeletionWaitsForNoReader(t *testing.T) {
+	for name, before := range map[string]func(*node){
+		"a running pod":     func(*node) {},
+		"a terminating pod": func(n *node) { n.cluster.Delete(30) },
+		"a finished pod":    func(n *node) { n.runtime.exit(string(n.cluster.Pod().UID), "a", 0) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			onNode(t, func(n *node) {
+				pod := agenttest.Pod("a")
+				pod.Spec.RestartPolicy = corev1.RestartPolicyNever
+				n.run(pod)
+				n.after(time.Minute)
+				n.setReader(time.Hour, time.Hour)
+				before(n)
+				n.after(time.Second)
+				n.cluster.Delete(0)
+				if n.after(time.Millisecond); n.hasLink() {
+					t.Error("the link is still there")
+				}
+			})
+		})
+	}
+}
+
+func TestShutdownWaitsForUnsentData(t *testing.T) {
+	for limit, want := range map[time.Duration]time.Duration{time.Hour: 20 * time.Second, 10 * time.Second: 10 * time.Second} {
+		onNode(t, func(n *node) {
+			pod := agenttest.Pod("a")
+			pod.Spec.RestartPolicy = corev1.RestartPolicyNever
+			n.run(pod)
+			n.after(time.Minute)
+			n.setReader(20*time.Second, time.Hour)
+			began := time.Now()
+			n.ShutDown(context.Background(), began.Add(limit))
+			if took := time.Since(began); took < want || took > want+maxUnsentPoll {
+				t.Errorf("a shutdown within %v took %v, want %v", limit, took, want)
+			}
+			if got := n.after(0); !podspec.IsTerminal(&got.Status) {
+				t.Errorf("the phase is %s", got.Status.Phase)
+			}
+		})
+	}
+}

@@ -1,0 +1,73 @@
+package network
+
+import (
+	"io"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
+)
+
+func (l *resetLab) unsent(t *testing.T) int64 {
+	bytes, err := l.b.Unsent("pod-b")
+	check(t, err)
+	return bytes
+}
+
+func TestSlowReadersGetAllData(t *testing.T) {
+	const size, buffer = 200 << 10, 32 << 10
+	inBothFamilies(t, func(t *testing.T, l *resetLab) {
+		all := l.connectAll(t, l.podB, l.ipB.String())
+		if got := l.unsent(t); got != 0 {
+			t.Errorf("idle connections have %d unsent bytes", got)
+		}
+		for _, s := range all {
+			check(t, s.server.SetWriteBuffer(1<<20), s.client.SetReadBuffer(buffer))
+			_, err := s.server.Write(make([]byte, size))
+			check(t, err, s.server.Close(), s.client.SetReadDeadline(time.Now().Add(patience)))
+		}
+		for who, s := range all {
+			before := l.unsent(t)
+			if before == 0 {
+				t.Fatalf("nothing is unsent before %s reads", who)
+			}
+			_, err := io.CopyN(io.Discard, s.client, size-1)
+			check(t, err)
+			testenv.Until(t, "less unsent data", func() bool { return l.unsent(t) < before })
+		}
+		testenv.Until(t, "the last ACK", func() bool { return l.unsent(t) == 0 })
+		check(t, l.b.RemovePod(t.Context(), "pod-b"))
+		l.sync(t)
+		for who, s := range all {
+			if rest, err := io.ReadAll(s.client); len(rest) != 1 || err != nil {
+				t.Errorf("%s reads %d more bytes and %v, want the last byte and a normal close", who, len(rest), err)
+			}
+		}
+		if got := l.unsent(t); got != 0 {
+			t.Errorf("a removed pod has %d unsent bytes", got)
+		}
+	})
+}
+
+func TestFINToADeadPeerIsNoUnsentData(t *testing.T) {
+	inBothFamilies(t, func(t *testing.T, l *resetLab) {
+		at := netip.AddrPortFrom(l.ipB, 5432).String()
+		s := listenAt(t, l.podB, at)(l.podA, at)
+		shell(t, l.podA, "ip link set eth0 down")
+		check(t, s.server.Close())
+		if got := l.unsent(t); got != 0 {
+			t.Errorf("%d unsent bytes", got)
+		}
+	})
+}
+
+func FuzzSumUnsent(f *testing.F) {
+	f.Add("  sl  local_address\n   0: 0100007F:1538 0100007F:9C40 04 00001001:00000000 04:00000014 00000000\n")
+	f.Add("heading\nshort\n")
+	f.Fuzz(func(t *testing.T, listing string) {
+		if total, err := sumUnsent(listing); total < 0 || (err != nil && total != 0) {
+			t.Errorf("%d, %v", total, err)
+		}
+	})
+}
