@@ -68,7 +68,8 @@ type exchange struct {
 	length     int64 // of the backend's response, if it is known
 	closeAfter bool
 	hijacked   bool
-	failure    string // for the access log
+	backendEnd *tunnelEnd // after the backend has agreed to an upgrade
+	failure    string     // for the access log
 
 	// The times since which a read from the client or a write to it blocks, or zero.
 	reading, writing atomic.Int64
@@ -185,8 +186,10 @@ func (x *exchange) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 		x.status, x.hijacked = http.StatusSwitchingProtocols, true
 		x.count()
 	}
-	if backend := x.backendConn.Load(); err == nil && backend != nil {
-		c = upgradedConn{c, tunnelEnd{c, backend}}
+	if err == nil && x.backendEnd != nil {
+		clientEnd := &tunnelEnd{ReadWriteCloser: c, tcp: x.conn.tcp}
+		joinEnds(clientEnd, x.backendEnd, x.routes.limits.StallTimeout)
+		c = upgradedConn{c, clientEnd}
 	}
 	return c, buffered, err
 }

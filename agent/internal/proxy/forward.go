@@ -120,8 +120,10 @@ func (x *exchange) changeResponse(response *http.Response, from *endpoint) {
 		x.nameServer(h)
 		x.addAuthCookies(h, response.StatusCode)
 		respellWebSocket(h, x.Header())
-		if backend, ok := response.Body.(io.ReadWriteCloser); ok {
-			response.Body = tunnelEnd{backend, x.conn.tcp}
+		stream, ok := response.Body.(io.ReadWriteCloser)
+		if tcp := x.backendConn.Load(); ok && tcp != nil {
+			x.backendEnd = &tunnelEnd{ReadWriteCloser: stream, tcp: tcp}
+			response.Body = x.backendEnd
 		}
 	}
 }

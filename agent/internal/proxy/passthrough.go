@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/routetable"
@@ -43,7 +44,7 @@ func (s *Server) passThrough(c *conn, r *routes, l *listener) bool {
 		if err != nil {
 			s.log.error("TLS passthrough of " + to.Route + ": " + err.Error())
 		} else {
-			written = relay(c, backend)
+			written = relay(c, backend, r.limits.StallTimeout)
 		}
 	}
 	r.counters[to.Route].add(status, written, time.Since(began))
@@ -98,16 +99,27 @@ func dialBackend(b *backend) (_ *net.TCPConn, last *endpoint, err error) {
 	return nil, last, err
 }
 
-// relay copies in both directions until the backend's side ends, and returns what the client got.
-func relay(client *conn, backend *net.TCPConn) int64 {
+// relay copies in both directions until both have ended, and returns what the client got.
+func relay(client *conn, backend *net.TCPConn, stallTimeout time.Duration) int64 {
 	defer backend.Close()
 	// The wrappers also keep io.Copy from splice(2), which the seccomp filter refuses.
-	clientEnd, backendEnd := tunnelEnd{client, backend}, tunnelEnd{backend, client.tcp}
-	go func() {
-		if _, err := io.Copy(backendEnd, clientEnd); err != nil || backend.CloseWrite() != nil {
-			_ = backend.Close()
-		}
-	}()
-	written, _ := io.Copy(clientEnd, backendEnd)
+	clientEnd := &tunnelEnd{ReadWriteCloser: client, tcp: client.tcp}
+	backendEnd := &tunnelEnd{ReadWriteCloser: backend, tcp: backend}
+	joinEnds(clientEnd, backendEnd, stallTimeout)
+	var upload sync.WaitGroup
+	upload.Go(func() { copyToEnd(backendEnd, clientEnd) })
+	written := copyToEnd(clientEnd, backendEnd)
+	neverCloses := time.AfterFunc(stallTimeout, clientEnd.resetAfterDelivery)
+	defer neverCloses.Stop()
+	upload.Wait()
+	return written
+}
+
+// copyToEnd copies one direction of a tunnel. After an error, the ends have reset both sides.
+func copyToEnd(to, from *tunnelEnd) int64 {
+	written, err := io.Copy(to, from)
+	if err == nil {
+		_ = to.CloseWrite()
+	}
 	return written
 }
