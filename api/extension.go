@@ -74,5 +74,5 @@ func (s *Server) serveExtension(w http.ResponseWriter, r *http.Request, info req
 	}
 	user := aggregator.User{Name: id.User, UID: id.UID, Groups: id.Groups, Extra: id.Extra}
 	backend := r.Context().Value(extensionKey{}).(*aggregator.Backend)
-	return backend.Proxy(s.withWriteTimeout(w), r.WithContext(ctx), user, guardProxied)
+	return backend.Proxy(s.withWriteTimeout(w), forProxy(ctx, r), user, guardProxied)
 }

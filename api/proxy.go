@@ -99,7 +99,7 @@ func (s *Server) serveProxy(w http.ResponseWriter, r *http.Request, info request
 			s.writeError(w, r, err)
 		},
 	}
-	proxy.ServeHTTP(w, r.WithContext(ctx))
+	proxy.ServeHTTP(w, forProxy(ctx, r))
 }
 
 // guardProxied prepares a response that comes from a pod.
