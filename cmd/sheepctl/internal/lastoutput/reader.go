@@ -41,7 +41,7 @@ func (r *Reader) Read(ctx context.Context) (*postmortem.List, error) {
 	}
 	list := &postmortem.List{}
 	err = r.get(ctx, list, "workload", r.Workload)
-	if apierrors.IsNotFound(err) && !strings.HasPrefix(err.Error(), "namespaces ") {
+	if apierrors.IsNotFound(err) && !isAboutANamespace(err) {
 		return nil, errors.New("the server has an earlier version, which keeps nothing of deleted pods: upgrade the cluster")
 	}
 	if err != nil {
@@ -96,6 +96,11 @@ func (r *Reader) existing(ctx context.Context) ([]postmortem.Pod, error) {
 	}
 	slices.SortStableFunc(found, func(a, b postmortem.Pod) int { return b.Created.Compare(a.Created) })
 	return found, nil
+}
+
+func isAboutANamespace(err error) bool {
+	status, ok := errors.AsType[*apierrors.StatusError](err)
+	return ok && status.ErrStatus.Details != nil && status.ErrStatus.Details.Kind == "namespaces"
 }
 
 // get takes the query as names and values.
