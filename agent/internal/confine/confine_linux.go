@@ -64,7 +64,12 @@ const newNamespaces = unix.CLONE_NEWNS | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC |
 
 // filterCalls refuses all other system calls, to every thread.
 func filterCalls(more ...uint32) error {
-	allow, refuse := bpf.RetConstant{Val: unix.SECCOMP_RET_ALLOW}, bpf.RetConstant{Val: unix.SECCOMP_RET_ERRNO | uint32(unix.EPERM)}
+	return installFilter(unix.SECCOMP_RET_ERRNO|uint32(unix.EPERM), more...)
+}
+
+// installFilter is filterCalls with a seccomp action for the calls that it refuses.
+func installFilter(refusal uint32, more ...uint32) error {
+	allow, refuse := bpf.RetConstant{Val: unix.SECCOMP_RET_ALLOW}, bpf.RetConstant{Val: refusal}
 	program := []bpf.Instruction{
 		bpf.LoadAbsolute{Off: dataArch, Size: 4},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: auditArch, SkipTrue: 1},
