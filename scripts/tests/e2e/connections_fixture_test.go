@@ -79,6 +79,7 @@ type peerLab struct {
 	*testCluster
 	p             *clientProgram
 	entry, victim *daemons.Host
+	states        []string // those that connect gives to its connections
 
 	subjects    []*tcpPeer
 	connections []*peerConnection
@@ -110,6 +111,7 @@ type udpFlow struct {
 func newPeerLab(t *testing.T) *peerLab {
 	c := newClusterOn(t, machines.DualStack, 3, dualStackConfig)
 	l := &peerLab{testCluster: c, p: c.sheepctl(t), entry: c.workers[0], victim: c.workers[2]}
+	l.states = []string{"idle", "sending", "receiving", "unsent"}
 	program := filepath.Join(binDir, "peer")
 	build := exec.Command("go", "build", "-o", program, "./testdata/peer")
 	build.Env, build.Stderr = append(os.Environ(), "CGO_ENABLED=0"), t.Output()
@@ -220,9 +222,10 @@ func (l *peerLab) connectPair(t *testing.T, client, server *tcpPeer) {
 	// These are the modes of the client and the server. With unsent data, the subject's peer does not read.
 	modes := map[string][2]string{
 		"idle": {"read", "read"}, "sending": {"write", "read"}, "receiving": {"read", "write"}, "unsent": {"", "fill"},
+		"farewell": {"slow", "farewell"},
 	}
 	if client.role == "subject" {
-		modes["unsent"] = [2]string{"fill", ""}
+		modes["unsent"], modes["farewell"] = [2]string{"fill", ""}, [2]string{"farewell", "slow"}
 	}
 	entry := l.entry
 	if client.node == server.node {
@@ -233,7 +236,8 @@ func (l *peerLab) connectPair(t *testing.T, client, server *tcpPeer) {
 			if client.role == "desk" && (path == "pod IP" || path == "cluster IP") {
 				continue
 			}
-			for state, mode := range modes {
+			for _, state := range l.states {
+				mode := modes[state]
 				if path == "proxy" && state == "unsent" {
 					continue // the proxy takes the data
 				}
@@ -355,5 +359,64 @@ func (l *peerLab) awaitData(t *testing.T) {
 			}
 		}
 		return nil
+	})
+}
+
+// shortTimeout replaces the timeouts that conntrack gives to an entry that it doubts.
+const shortTimeout = 4 * time.Second
+
+// shortenTimeouts makes a trace in a worker's conntrack end that entry within shortTimeout. Only idle connections
+// survive that: the pauses between retransmissions and between window probes are longer.
+func (l *peerLab) shortenTimeouts(t *testing.T) {
+	const script = `for name in max_retrans unacknowledged close fin_wait last_ack time_wait; do
+		echo "$0" >/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_$name
+	done`
+	eachHost(t, l.workers, func(w *daemons.Host) error {
+		return w.Machine.Run(exec.Command("sh", "-ec", script, fmt.Sprint(shortTimeout.Seconds())))
+	})
+}
+
+// sendAfterIdling outlasts the wakeups and shortTimeout, and then sends a byte in both directions of each connection.
+func (l *peerLab) sendAfterIdling(t *testing.T) {
+	t.Helper()
+	const lastWakeup = 9 * time.Second
+	<-time.After(lastWakeup + shortTimeout + time.Second)
+	before := socketStates{}
+	for _, c := range l.connections {
+		for _, end := range []*tcpPeer{c.server, c.client} {
+			_, err := before.of(t.Context(), c, end)
+			noError(t, err)
+		}
+	}
+	for peer := range before {
+		_, err := peer.get(t.Context(), "/poke")
+		noError(t, err)
+	}
+	l.awaitEnds(t, "a byte on each connection", func(c *peerConnection, end *tcpPeer, got socketState) bool {
+		return got.State == "open" && got.Received > before[end][c.name].Received
+	}, func(*tcpPeer) bool { return true })
+}
+
+// awaitEnds waits until the sockets of the selected peers are as wanted.
+func (l *peerLab) awaitEnds(t *testing.T, what string, ok func(*peerConnection, *tcpPeer, socketState) bool, selected func(*tcpPeer) bool) {
+	t.Helper()
+	l.await(t, 20*time.Second, what, func(ctx context.Context) error {
+		var wrong []error
+		states := socketStates{}
+		for _, c := range l.connections {
+			for _, end := range []*tcpPeer{c.server, c.client} {
+				if !selected(end) {
+					continue
+				}
+				got, err := states.of(ctx, c, end)
+				if err != nil {
+					return err
+				}
+				if !ok(c, end, got) {
+					wrong = append(wrong, fmt.Errorf("%s: %+v at %s", c.name, got, end.name))
+				}
+			}
+		}
+		return errors.Join(wrong...)
 	})
 }

@@ -73,6 +73,53 @@ func TestConnectionsEndWithTheirPods(t *testing.T) {
 	})
 }
 
+// TestSlowReadersGetAllData has pods that write a megabyte to each of their connections, close them, and exit.
+//
+//gate:release outages
+func TestSlowReadersGetAllData(t *testing.T) {
+	l := newPeerLab(t)
+	l.states = []string{"farewell"}
+	awaitAllData := func(t *testing.T) {
+		l.connections = slices.DeleteFunc(l.connections, func(c *peerConnection) bool {
+			return c.client.role != "subject" && c.server.role != "subject"
+		})
+		l.awaitRemoval(t)
+		l.awaitEnds(t, "all data and a normal close", func(_ *peerConnection, _ *tcpPeer, got socketState) bool {
+			return got.State == "closed" && got.Received > 1<<20
+		}, func(end *tcpPeer) bool { return end.role != "subject" })
+	}
+	t.Run("rollout", func(t *testing.T) {
+		l.connect(t)
+		l.p.run(t, "rollout", "restart", "deployment/plain-subject", "deployment/guarded-subject")
+		awaitAllData(t)
+	})
+	t.Run("Job", func(t *testing.T) {
+		l.p.run(t, "delete", "deployment", "-l", "role=subject")
+		for _, group := range peerGroups {
+			l.p.apply(t, strings.ReplaceAll(peerJob, "GROUP", group))
+		}
+		l.connect(t)
+		for _, subject := range l.subjects {
+			_, err := subject.get(t.Context(), "/exit")
+			noError(t, err)
+		}
+		awaitAllData(t)
+		l.p.run(t, "wait", "--for=condition=Complete", "job/plain-subject", "job/guarded-subject")
+	})
+}
+
+const peerJob = `apiVersion: batch/v1
+kind: Job
+metadata: {name: GROUP-subject}
+spec:
+  template:
+    metadata: {labels: {app: GROUP-subject, role: subject, group: GROUP}}
+    spec:
+      restartPolicy: Never
+      nodeSelector: {kubernetes.io/hostname: w3}
+      containers: [{name: peer, image: "e2e/peer:1"}]
+`
+
 func (l *peerLab) awaitRemoval(t *testing.T) {
 	for _, subject := range l.subjects {
 		testenv.Until(t, "the removal of "+subject.name, func() bool {
@@ -103,10 +150,9 @@ func (l *peerLab) expectRefusals(t *testing.T) {
 //gate:release outages
 func TestConnectionsEndWithTheirNodes(t *testing.T) {
 	l := newPeerLab(t)
-	// A client at another node's address is masqueraded, so it may be the awaited pod.
-	isGivenUp := func(c *peerConnection) bool {
-		return c.client.role == "subject" && c.path != "node port" && c.path != "proxy"
-	}
+	// A client at another node's address is masqueraded, so it may be a program of the host.
+	isMasqueraded := func(c *peerConnection) bool { return c.path == "node port" || c.path == "proxy" }
+	isGivenUp := func(c *peerConnection) bool { return c.client.role == "subject" && !isMasqueraded(c) }
 	healed := func(c *peerConnection, _, _ *tcpPeer) []string {
 		if c.client.node != c.server.node && (c.server.node == l.victim || isGivenUp(c)) {
 			return getsReset
@@ -180,14 +226,16 @@ func TestConnectionsEndWithTheirNodes(t *testing.T) {
 		l.connect(t)
 		lose(t, l.victim.PowerOff)
 		l.p.run(t, "delete", "pod", "-l", "role=near", "--force", "--grace-period=0")
-		l.expect(t, "the deletion of the awaited pods", func(_ *peerConnection, end, _ *tcpPeer) []string {
-			if end.node == l.victim {
+		l.expect(t, "the deletion of the awaited pods", func(c *peerConnection, end, _ *tcpPeer) []string {
+			switch {
+			case end.node == l.victim:
 				return nil
+			case c.client.node == l.victim && isMasqueraded(c):
+				return staysOpen
 			}
 			return getsReset
 		})
-		noError(t, powerOn(l.victim))
-		l.awaitFlows(t)
+		boot(t, getsReset)
 	})
 }
 
@@ -219,7 +267,8 @@ func programsBeforeResets(t testing.TB) string {
 	return filepath.Join(strings.TrimSpace(string(dir)), "bin")
 }
 
-// TestConnectionsSurviveLessThanAVerdict has the controls of those tables.
+// TestConnectionsSurviveLessThanAVerdict has the controls of those tables. Busy connections go through all of them,
+// and then idle ones, whose conntrack entries end soon if a control leaves a trace in them.
 //
 //gate:release outages
 func TestConnectionsSurviveLessThanAVerdict(t *testing.T) {
@@ -235,9 +284,18 @@ func TestConnectionsSurviveLessThanAVerdict(t *testing.T) {
 	}
 	signal := func(t *testing.T, s syscall.Signal) { noError(t, l.victim.Daemon.Signal(s)) }
 	const longerThanAVerdict = 6 * time.Second
-	restart(t, earlier)
-	l.connect(t)
-	for _, control := range []struct {
+	// The frozen agent misses the failure, so only the other node wakes its ends.
+	failUnnoticedBy := func(t *testing.T, frozen, other *daemons.Host) {
+		for range 3 {
+			noError(t, errors.Join(frozen.Daemon.Signal(syscall.SIGSTOP), other.Drop(frozen.IP, true)))
+			<-time.After(1500 * time.Millisecond)
+			noError(t, other.Drop(frozen.IP, false))
+			<-time.After(500 * time.Millisecond)
+			noError(t, frozen.Daemon.Signal(syscall.SIGCONT))
+			<-time.After(time.Second)
+		}
+	}
+	controls := []struct {
 		name string
 		do   func(*testing.T)
 	}{
@@ -268,13 +326,27 @@ func TestConnectionsSurviveLessThanAVerdict(t *testing.T) {
 			<-time.After(1500 * time.Millisecond)
 			noError(t, l.victim.Plug())
 		}},
-	} {
-		control.do(t)
-		l.await(t, time.Minute, "healthy nodes", l.nodesInService)
-		l.awaitData(t)
-		l.expect(t, "the "+control.name, func(*peerConnection, *tcpPeer, *tcpPeer) []string { return staysOpen })
-		l.awaitFlows(t)
+		{"link failures that the entry notices", func(t *testing.T) { failUnnoticedBy(t, l.victim, l.entry) }},
+		{"link failures that the victim notices", func(t *testing.T) { failUnnoticedBy(t, l.entry, l.victim) }},
 	}
+	run := func(t *testing.T, send func(*testing.T)) {
+		restart(t, earlier)
+		l.connect(t)
+		for _, control := range controls {
+			control.do(t)
+			l.await(t, time.Minute, "healthy nodes", l.nodesInService)
+			t.Logf("sending after the %s", control.name)
+			send(t)
+			l.expect(t, "the "+control.name, func(*peerConnection, *tcpPeer, *tcpPeer) []string { return staysOpen })
+			l.awaitFlows(t)
+		}
+	}
+	t.Run("busy", func(t *testing.T) { run(t, l.awaitData) })
+	t.Run("idle", func(t *testing.T) {
+		l.states = []string{"idle"}
+		l.shortenTimeouts(t)
+		run(t, l.sendAfterIdling)
+	})
 }
 
 const rowLockObjects = `apiVersion: v1

@@ -1,5 +1,6 @@
 // Command peer holds TCP connections to other peers, and reports what its kernel says of each. It sends no
-// keepalives and closes nothing. Each connection begins as an HTTP upgrade, so it also passes the ingress proxy.
+// keepalives, and closes only after a farewell. Each connection begins as an HTTP upgrade, so it also passes the
+// ingress proxy.
 package main
 
 import (
@@ -23,12 +24,20 @@ import (
 // held has each *net.TCPConn by its name.
 var held sync.Map
 
+// stopping is closed when the peer is to exit, which it does after its farewells.
+var (
+	stopping  = make(chan struct{})
+	farewells sync.WaitGroup
+)
+
 func main() {
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, unix.SIGTERM)
 	http.HandleFunc("/open", reporting(open))
 	http.HandleFunc("/accept", reporting(accept))
 	http.HandleFunc("/states", reporting(states))
+	http.HandleFunc("/poke", func(http.ResponseWriter, *http.Request) { poke() })
+	http.HandleFunc("/exit", func(http.ResponseWriter, *http.Request) { time.AfterFunc(100*time.Millisecond, exit) })
 	http.HandleFunc("/forget", func(http.ResponseWriter, *http.Request) { forget() })
 	http.HandleFunc("/crash", func(http.ResponseWriter, *http.Request) { time.AfterFunc(100*time.Millisecond, crash) })
 	l, err := (&net.ListenConfig{KeepAlive: -1}).Listen(context.Background(), "tcp", ":8080")
@@ -38,6 +47,40 @@ func main() {
 	go func() { log.Fatal(http.Serve(l, nil)) }()
 	go func() { log.Fatal(replyToDatagrams()) }()
 	<-stop
+	exit()
+}
+
+func exit() {
+	close(stopping)
+	farewells.Wait()
+	os.Exit(0)
+}
+
+// poke sends a byte on each connection. Errors show in its state.
+func poke() {
+	for _, c := range held.Range {
+		_, _ = c.(net.Conn).Write([]byte{0})
+	}
+}
+
+// farewell writes a megabyte just before the exit, and leaves as much as it can to the kernel.
+func farewell(c *net.TCPConn) {
+	<-stopping
+	err := c.SetWriteBuffer(1 << 20)
+	if err == nil {
+		_, err = c.Write(make([]byte, 1<<20))
+	}
+	if err := errors.Join(err, c.Close()); err != nil {
+		log.Print(err)
+	}
+}
+
+// readSlowly takes about 500 kB a second.
+func readSlowly(c *net.TCPConn) {
+	const chunk = 50_000
+	for err := c.SetReadBuffer(chunk); err == nil; time.Sleep(100 * time.Millisecond) {
+		_, err = io.CopyN(io.Discard, c, chunk)
+	}
 }
 
 func crash() { os.Exit(1) }
@@ -80,11 +123,17 @@ func accept(w http.ResponseWriter, r *http.Request) error {
 	return err
 }
 
-// hold keeps a connection in a mode: read, write, fill, or any other for none of them. Errors show in its state.
+// hold keeps a connection in a mode: read, slow, write, fill, farewell, or any other for none of them. Errors show
+// in its state.
 func hold(c net.Conn, name, mode string) {
 	held.Store(name, c)
+	if mode == "farewell" {
+		farewells.Go(func() { farewell(c.(*net.TCPConn)) })
+	}
 	go func() {
 		switch mode {
+		case "slow":
+			readSlowly(c.(*net.TCPConn))
 		case "read":
 			_, _ = io.Copy(io.Discard, c)
 		case "fill": // more than a peer takes without reading
