@@ -74,6 +74,8 @@ const (
 	agentHTTP = `./agent/image ./agent/probe ./agent/remote ./agent/upstream ./agent/internal/imagecopy
 		./agent/internal/kubeletport ./agent/internal/netsync ./agent/internal/nodeapi ./agent/internal/proxy
 		./agent/internal/proxysync ./agent/internal/restic`
+	// These depend on the system calls of the runtime.
+	agentRuntime = " ./agent/internal/confine ./agent/runtime/shim"
 )
 
 var (
@@ -100,7 +102,7 @@ var ci = slices.Concat(short, []tier{
 	{name: "core tests of the agent", lane: clusters, only: markCI, packages: "./agent/..."},
 }, onNewestGo(
 	tier{name: "HTTP of servers and sheepctl", flags: "-short", except: markSlow, packages: serverHTTP},
-	tier{name: "HTTP of the agent", lane: clusters, flags: "-short", except: markSlow, packages: agentHTTP},
+	tier{name: "HTTP of the agent", lane: clusters, flags: "-short", except: markSlow, packages: agentHTTP + agentRuntime},
 	demo,
 ))
 
