@@ -3,11 +3,14 @@ package api
 import (
 	"context"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
@@ -33,7 +36,7 @@ const typeAggregated = codec.TypeJSON + ";g=apidiscovery.k8s.io;v=v2;as=APIGroup
 const discoveryWait = 2 * time.Second
 
 func newCatalog() *discovery.Catalog {
-	var virtual []*resource.Kind
+	virtual := []*resource.Kind{{GVK: codec.BindingGVK, Resource: "bindings", Singular: "binding", Namespaced: true, Verbs: []string{"create"}}}
 	for _, v := range request.VirtualResources {
 		virtual = append(virtual, &resource.Kind{GVK: v.GVK(), Resource: v.GVR.Resource, Singular: v.Singular, Namespaced: v.Namespaced, Verbs: []string{"create"}})
 	}
@@ -99,6 +102,19 @@ func (s *Server) serveDiscovery(w http.ResponseWriter, r *http.Request, path str
 	}
 }
 
+// serveRoot lists the paths that can be discovered. Java's fabric8 reads it to learn the API groups.
+func (s *Server) serveRoot(w http.ResponseWriter, r *http.Request) {
+	docs, err := s.discovery.Discovery(s.decoder.Kinds(s.cfg.Store.View()))
+	if err != nil {
+		s.writeError(w, r, err)
+		return
+	}
+	paths := []string{"/healthz", "/livez", "/metrics", "/metrics/slis", "/openapi/v2", "/openapi/v3", "/readyz", "/version", pathIssuer, pathKeys}
+	paths = slices.AppendSeq(paths, maps.Keys(docs.Plain))
+	slices.Sort(paths)
+	s.writeJSON(w, r, codec.TypeJSON, metav1.RootPaths{Paths: paths})
+}
+
 // holdDocument charges a client once for a document, however many of its requests send it.
 func (s *Server) holdDocument(r *http.Request, body *discovery.Body) (*budget.Grant, error) {
 	payer, size := authn.FromContext(r.Context()).Payer(), int64(body.Memory())
@@ -129,6 +145,9 @@ func findDocument(c *discovery.Catalog, kinds *resource.Registry, path, accept s
 		}
 		return "", doc, apistatus.NotAcceptable(codec.TypeJSON + ", " + openapi.AcceptV2Proto)
 	case isV3:
+		if strings.Contains(accept, "protobuf") && !strings.Contains(accept, codec.TypeJSON) && !strings.Contains(accept, "*/*") {
+			return "", doc, apistatus.NotAcceptable(codec.TypeJSON)
+		}
 		if doc, ok := c.V3(kinds, name); ok {
 			return codec.TypeJSON, doc, nil
 		}

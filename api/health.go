@@ -34,9 +34,9 @@ func (s *Server) IsPublic(path string) bool { return s.publicHandler(path) != ni
 
 func (s *Server) publicHandler(path string) http.HandlerFunc {
 	switch path {
-	case "/livez", "/healthz", "/livez/ping", "/healthz/ping":
+	case "/livez", "/healthz", "/livez/ping", "/healthz/ping", "/livez/etcd":
 		return s.serveLive
-	case "/readyz", "/readyz/ping":
+	case "/readyz", "/readyz/ping", "/readyz/etcd", "/healthz/etcd": // monitors ask for the store by that name
 		return s.serveReady
 	case "/version", "/version/":
 		return s.serveVersion
@@ -163,6 +163,8 @@ func (s *Server) serveNonResource(w http.ResponseWriter, r *http.Request, info r
 	switch {
 	case handler != nil:
 		handler(w, r, authn.FromContext(r.Context()).User)
+	case path == "":
+		s.serveRoot(w, r)
 	case path == "/metrics":
 		s.serveReserved(w, r, payer, metricsBytes, promhttp.HandlerFor(s.cfg.Registry, promhttp.HandlerOpts{}))
 	case path == "/metrics/slis":

@@ -114,9 +114,10 @@ func Forbidden(id authn.Identity, info request.Info, reason string) *apierrors.S
 	if info.GVR.Resource == "" {
 		message = fmt.Sprintf("User %q cannot %s path %q", id.User, info.Verb, info.Path)
 	} else {
-		name := info.GVR.Resource
-		if info.Subresource != "" {
-			name += "/" + info.Subresource
+		_, asked := info.RBACAttributes()
+		name := asked.Resource
+		if asked.Subresource != "" {
+			name += "/" + asked.Subresource
 		}
 		message = fmt.Sprintf("User %q cannot %s resource %q in API group %q ", id.User, info.Verb, name, info.GVR.Group)
 		if info.Namespace != "" {

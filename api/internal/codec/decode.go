@@ -210,7 +210,7 @@ func CheckKind(obj runtime.Object, want schema.GroupVersionKind) error {
 // query has set. The body may be empty or lack its kind; its apiVersion is
 // that of any group, as clients send it.
 func DecodeDeleteOptions(contentType string, data []byte, opts *metav1.DeleteOptions) error {
-	if len(bytes.TrimSpace(data)) == 0 {
+	if text := bytes.TrimSpace(data); len(text) == 0 || string(text) == "null" { // some libraries encode absent options
 		return nil
 	}
 	media, refused := BodyMediaType(contentType)

@@ -4,6 +4,7 @@
 package codec
 
 import (
+	"strconv"
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -87,20 +88,36 @@ var shapeKinds = map[Shape]string{
 // AcceptedTypes lists the supported types in a 406 or 415.
 const AcceptedTypes = TypeJSON + ", " + TypeYAML + ", " + TypeProtobuf
 
-// Negotiate takes the first entry of an Accept header that can be served with
-// one of the allowed shapes. Entries are in order of preference; q-values are
-// not looked at, as the clients of this API do not send them. No header means
-// JSON.
-func Negotiate(accept string, allowed Shape) (MediaType, bool) {
+// Negotiate takes the best entry of an Accept header that can be served with one of the allowed
+// shapes: that with the highest weight, then one without a wildcard, then the first. No header means JSON.
+func Negotiate(accept string, allowed Shape) (best MediaType, found bool) {
 	if strings.TrimSpace(accept) == "" {
 		return MediaType{Format: JSON, Shape: ShapeObject}, true
 	}
+	bestWeight, bestIsWildcard := 0.0, false
 	for entry := range strings.SplitSeq(accept, ",") {
-		if m, ok := ParseAccept(entry); ok && m.Shape&allowed != 0 {
-			return m, true
+		m, ok := ParseAccept(entry)
+		if !ok || m.Shape&allowed == 0 {
+			continue
+		}
+		weight, wildcard := weightOf(entry), strings.Contains(entry, "*")
+		moreSpecific := weight == bestWeight && bestIsWildcard && !wildcard
+		if !found || weight > bestWeight || moreSpecific {
+			best, found, bestWeight, bestIsWildcard = m, true, weight, wildcard
 		}
 	}
-	return MediaType{}, false
+	return best, found
+}
+
+// weightOf returns the q of an entry. A malformed one counts as 0.
+func weightOf(entry string) float64 {
+	for param := range strings.SplitSeq(entry, ";") {
+		if text, ok := strings.CutPrefix(strings.TrimSpace(param), "q="); ok {
+			weight, _ := strconv.ParseFloat(text, 64)
+			return weight
+		}
+	}
+	return 1
 }
 
 // ParseAccept parses one entry of an Accept header. ok is false if its format or shape is not

@@ -28,6 +28,9 @@ func TestNegotiate(t *testing.T) {
 		{"application/vnd.kubernetes.protobuf" + partial, ObjectShapes, MediaType{Protobuf, shapeMetadata, false}, true},
 		{"application/json" + list, ObjectShapes, MediaType{}, false},
 		{"application/json" + table, ShapeObject, MediaType{}, false},
+		{"application/json;q=0.5, application/yaml", AllShapes, MediaType{YAML, ShapeObject, false}, true},
+		{"*/*, application/yaml", AllShapes, MediaType{YAML, ShapeObject, false}, true},
+		{"*/*, application/yaml; q=.9", AllShapes, MediaType{JSON, ShapeObject, false}, true},
 		{"text/html", AllShapes, MediaType{}, false},
 	}
 	for _, tt := range tests {

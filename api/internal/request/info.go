@@ -31,6 +31,8 @@ type Info struct {
 	Extension bool
 	// ExtensionLong marks a long-running request among those.
 	ExtensionLong bool
+
+	viaBindings bool // see bindings
 }
 
 // IsRead reports whether a verb only reads.
@@ -41,6 +43,9 @@ func IsRead(verb string) bool { return verb == "get" || verb == "list" || verb =
 func (i Info) RBACAttributes() (namespace string, r rbac.Request) {
 	if i.GVR.Resource == "" {
 		return "", rbac.Request{Verb: i.Verb, Path: i.Path}
+	}
+	if i.viaBindings {
+		return i.Namespace, rbac.Request{Verb: i.Verb, Resource: bindings.Resource}
 	}
 	r = rbac.Request{Verb: i.Verb, Group: i.GVR.Group, Resource: i.GVR.Resource, Subresource: i.Subresource, Name: i.Name}
 	if r.Name == "" && (i.Verb == "list" || i.Verb == "watch") && i.Query.Get("fieldSelector") != "" {

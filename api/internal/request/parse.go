@@ -62,7 +62,8 @@ func ParsePathWith(kindOf func(schema.GroupVersionResource) *resource.Kind, meth
 	}
 	namespaced := false
 	if parts[0] == "namespaces" && len(parts) > 2 && !(len(parts) == 3 && isNamespaceSubresource(parts[2])) {
-		info.Namespace, parts, namespaced = parts[1], parts[2:], true
+		info.Namespace, parts = parts[1], parts[2:]
+		namespaced = info.Namespace != "" // some libraries list all namespaces with an empty one
 	}
 	info.GVR.Resource = parts[0]
 	if len(parts) > 1 {
@@ -75,7 +76,7 @@ func ParsePathWith(kindOf func(schema.GroupVersionResource) *resource.Kind, meth
 		parts = parts[:3] // the rest is the backend's path
 	}
 	info.Verb = verbFor(method, info, oldWatch)
-	if len(parts) > 3 || slices.Contains(parts, "") || namespaced && info.Namespace == "" {
+	if len(parts) > 3 || slices.Contains(parts, "") {
 		return info, info.pathNotFound()
 	}
 	if namespaced && len(parts) == 1 && !oldWatch && info.GVR == (schema.GroupVersionResource{Version: "v1", Resource: postmortem.Resource}) {
@@ -83,6 +84,12 @@ func ParsePathWith(kindOf func(schema.GroupVersionResource) *resource.Kind, meth
 		if info.Verb == "list" {
 			info.Verb = "get"
 		}
+	}
+	if namespaced && len(parts) == 1 && info.GVR == bindings {
+		if info.Verb != "create" {
+			return info, apistatus.MethodNotAllowed(info.GroupResource(), info.Verb)
+		}
+		info.GVR.Resource, info.Subresource, info.viaBindings = "pods", "binding", true
 	}
 	if IsVirtual(info.GVR) {
 		return info, nil
@@ -97,6 +104,9 @@ func ParsePathWith(kindOf func(schema.GroupVersionResource) *resource.Kind, meth
 	}
 	return info, info.validate(method, namespaced)
 }
+
+// bindings is the older path of pods/NAME/binding, which schedulers in Python use. Its body names the pod.
+var bindings = schema.GroupVersionResource{Version: "v1", Resource: "bindings"}
 
 // pathNotFound is the 404 for an unknown path. It gives the reason if Kubernetes serves that path.
 func (i *Info) pathNotFound() *apierrors.StatusError {

@@ -132,7 +132,7 @@ func Unreachable(node string, err error) error {
 // agentError is an agent's refusal as an answer of this API.
 func agentError(code int, text string) error {
 	switch {
-	case code == http.StatusBadRequest:
+	case code == http.StatusBadRequest, code == http.StatusForbidden: // 403 is SPDY's refusal of all offered protocols
 		return apierrors.NewBadRequest(text)
 	case code == http.StatusNotFound:
 		err := apierrors.NewNotFound(schema.GroupResource{Resource: "pods/log"}, "")

@@ -1,6 +1,7 @@
 package write
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"time"
@@ -28,6 +29,9 @@ func (bindingAction) decide(w *write, v *fsm.View) (*plan, error) {
 		return nil, err
 	}
 	w.warn(warnings...)
+	if w.info.Name = cmp.Or(w.info.Name, binding.Name); w.info.Name == "" { // the path /bindings has no name
+		return nil, apierrors.NewBadRequest("the Binding needs its pod's name in metadata.name")
+	}
 	if err := w.fillNames(binding); err != nil {
 		return nil, err
 	}

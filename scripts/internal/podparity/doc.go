@@ -15,6 +15,7 @@
 //	go test ./scripts/internal/podparity -timeout 1h -live -templates DIR        # the pod templates of manifests
 //	go test ./scripts/internal/podparity -timeout 1h -record -only '^NAME$'      # after a change of a fixed case
 //	go test ./scripts/internal/podparity -timeout 2h -record -pods 1000          # of the generator or the inspector
+//	go test ./scripts/internal/podparity -run TestStreams -record                # of the streams' subprotocols
 //
 // The recording is that of Kubernetes 1.34.3, containerd 1.6.20, runc 1.1.5 and CoreDNS 1.8.4; zstdcat shows it.
 // That node cannot run AppArmor, user namespaces, image volumes or supplementalGroupsPolicy.

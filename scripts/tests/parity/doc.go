@@ -11,6 +11,9 @@
 //	!path         it left alone a field that it changes in the sample
 //	warn(subject) it sent a warning
 //
+// The requests of testdata/transport.txt compare how responses travel instead: their headers, their
+// format, and the events of watches. Their recorded responses are words that exchange_test.go makes.
+//
 // The last sections of cmd/docs/kubernetes.md are written in testdata/manual-end.txt.
 //
 // To record the responses again, and to regenerate cmd/docs/kubernetes.md:

@@ -3,7 +3,10 @@ package parity
 import (
 	"bytes"
 	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
 	crand "crypto/rand"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -24,10 +27,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/transport"
 	"k8s.io/client-go/util/keyutil"
 
 	"github.com/shepherd-project/shepherd/api"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/token"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 	"github.com/shepherd-project/shepherd/scripts/daemons"
@@ -38,6 +43,9 @@ type server struct {
 	url        string
 	client     *http.Client
 	kubernetes bool
+	// token is the administrator's. It and tls are for clients other than client.
+	token string
+	tls   *tls.Config
 }
 
 var patchTypes = map[string]types.PatchType{
@@ -142,11 +150,15 @@ func startKubernetes(t *testing.T, bin string) *server {
 		"--default-not-ready-toleration-seconds=60", "--default-unreachable-toleration-seconds=60",
 		"--disable-admission-plugins=TaintNodesByCondition")
 
-	s := &server{url: "https://" + address, kubernetes: true}
+	s := &server{url: "https://" + address, kubernetes: true, token: token}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	if err := daemons.Poll(ctx, func() (err error) {
-		if s.client, err = rest.HTTPClientFor(&rest.Config{BearerToken: token, TLSClientConfig: rest.TLSClientConfig{CAFile: file("apiserver.crt")}}); err != nil {
+		config := &rest.Config{BearerToken: token, TLSClientConfig: rest.TLSClientConfig{CAFile: file("apiserver.crt")}}
+		if s.tls, err = rest.TLSConfigFor(config); err != nil {
+			return err
+		}
+		if s.client, err = rest.HTTPClientFor(config); err != nil {
 			return err
 		}
 		if r, err := s.do("GET", "/readyz", nil); r.code != http.StatusOK { // the body is no JSON
@@ -159,14 +171,23 @@ func startKubernetes(t *testing.T, bin string) *server {
 	return s
 }
 
+// ringBytes is how much of Shepherd's history a watch can resume from.
+const ringBytes = 1 << 20
+
 func startShepherd(t *testing.T) *server {
-	c := &single{store: fsm.New(fsm.DefaultConfig())}
+	const admin = "admin"
+	store := fsm.DefaultConfig()
+	store.RingBytes = ringBytes
+	c := &single{store: fsm.New(store)}
 	cfg := api.DefaultConfig()
 	cfg.Store, cfg.Consensus, cfg.Logger = c.store, c, hclog.NewNullLogger()
 	cfg.Write.Rand = rand.New(rand.NewPCG(1, 2)) // a random port or address could be one that a later case asks for
-	cfg.Authenticate = func(*http.Request) (api.Identity, bool) {
-		return api.Identity{User: "admin", UID: "admin", Groups: []string{"system:masters", "system:authenticated"}}, true
+	cfg.Authenticate = func(r *http.Request) (api.Identity, bool) {
+		id := api.Identity{User: "admin", UID: "admin", Groups: []string{"system:masters", "system:authenticated"}}
+		return id, r.Header.Get("Authorization") == "Bearer "+admin
 	}
+	cfg.Tokens = must(token.New(token.Config{Store: c.store, Now: c.Now, CatchUp: c.ReadIndex,
+		Key: func(int64) (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), crand.Reader) }}))
 	c.api = must(api.New(cfg))
 	must(c.Propose(t.Context(), fsm.Command{Term: 1, Ops: []fsm.Op{
 		{Verb: fsm.Create, Key: resource.PodTokensKey, UID: "given", Data: []byte("given")},
@@ -177,7 +198,8 @@ func startShepherd(t *testing.T) *server {
 		c.api.Close()
 		listener.Close()
 	})
-	return &server{url: listener.URL, client: listener.Client()}
+	client := &http.Client{Transport: transport.NewBearerAuthRoundTripper(admin, listener.Client().Transport)}
+	return &server{url: listener.URL, client: client, token: admin}
 }
 
 // single is a consensus of one replica: it applies each proposal at once.
