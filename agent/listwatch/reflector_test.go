@@ -25,6 +25,9 @@ func scripted(script string) (watch.Interface, error) {
 	switch script {
 	case "expired":
 		return nil, apierrors.NewResourceExpired("too old")
+	case "expiredEvent":
+		w.Error(&apierrors.NewResourceExpired("too old").ErrStatus)
+		return w, nil
 	case "down":
 		return nil, errors.New("connection refused")
 	case "silent":
@@ -46,17 +49,18 @@ func scripted(script string) (watch.Interface, error) {
 
 func TestReflectorResumesOnlyWithProof(t *testing.T) {
 	for name, c := range map[string]struct{ watches, want string }{
-		"same history":          {"1#x 2=a 3#y|3#y 3#y 4=a", "list from1 a2 from3 a4"},
-		"stale versions":        {"3#y|3#y 4=a 5=b 6=a 6#z|6#z", "list from1 from3 b5 a6 from6"},
-		"cut while catching up": {"3#y|3#y 4=a|3#y 4=a 5=a 5#z", "list from1 from3 from3 a5"},
-		"cut after an event":    {"3#y 4=a|", "list from1 a4 list from1"},
-		"server down":           {"3#y|down|3#y", "list from1 from3 from3"},
-		"rolled back":           {"3#y|3#other 4=a 4#z|", "list from1 from3 list from1"},
-		"compacted":             {"3#y|expired|", "list from1 from3 list from1"},
-		"from an old server":    {"2=a 3#|", "list from1 a2 list from1"},
-		"to a busy old server":  {"3#y|4=a|", "list from1 from3 list from1"},
-		"to a quiet old server": {"3#y|silent|", "list from1 from3 list from1"},
-		"always list":           {"3#y|", "list from1 list from1"},
+		"same history":           {"1#x 2=a 3#y|3#y 3#y 4=a", "list from1 a2 from3 a4"},
+		"stale versions":         {"3#y|3#y 4=a 5=b 6=a 6#z|6#z", "list from1 from3 b5 a6 from6"},
+		"cut while catching up":  {"3#y|3#y 4=a|3#y 4=a 5=a 5#z", "list from1 from3 from3 a5"},
+		"cut after an event":     {"3#y 4=a|", "list from1 a4 list from1"},
+		"server down":            {"3#y|down|3#y", "list from1 from3 from3"},
+		"rolled back":            {"3#y|3#other 4=a 4#z|", "list from1 from3 list from1"},
+		"compacted":              {"3#y|expired|", "list from1 from3 list from1"},
+		"compacted, as an event": {"3#y|expiredEvent|", "list from1 from3 list from1"},
+		"from an old server":     {"2=a 3#|", "list from1 a2 list from1"},
+		"to a busy old server":   {"3#y|4=a|", "list from1 from3 list from1"},
+		"to a quiet old server":  {"3#y|silent|", "list from1 from3 list from1"},
+		"always list":            {"3#y|", "list from1 list from1"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			watches := strings.Split(c.watches, "|")

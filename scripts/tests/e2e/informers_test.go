@@ -125,7 +125,8 @@ func (f *followed) whileKilled(server *daemons.Host, change func()) {
 	f.t.Helper()
 	noError(f.t, server.Daemon.Kill())
 	change()
-	f.c.restore(f.t)
+	noError(f.t, server.Daemon.Start())
+	noError(f.t, f.c.serversHealthy())
 }
 
 func (f *followed) signal(s syscall.Signal) {

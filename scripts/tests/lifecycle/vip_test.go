@@ -62,7 +62,7 @@ func (s *site) useVIPThroughFaults() {
 	laptop.ok("sheepctl label node d node-role.kubernetes.io/ingress=")
 	laptop.await("sheepctl get service shepherd-ingress -n kube-system -o jsonpath='" + ownerPath + "' | grep -x d")
 	laptop.await("kubectl get nodes && curl -ksSf https://web.internal")
-	laptop.ok("curl -ks "+atVIP+"/api/v1/nodes/d", `"code":401`) // the owner lends no identity
+	laptop.ok("curl -ks "+atVIP+"/api/v1/nodes/d", `"code": 401`) // the owner lends no identity
 	s.loseServers(s.hosts["a"])
 
 	for _, name := range []string{"a", "b", "c"} {

@@ -123,6 +123,10 @@ var differences = []difference{
 		why:   "A nightly job should run neither twice nor by surprise.",
 		cases: `^CronJob \S+ spec\.(schedule|timeZone) .*: 200 .*shepherd\.io/schedule-changed=`,
 	}, {
+		what:  "A pod that gets defaults from a LimitRange has no annotation `kubernetes.io/limit-ranger`.",
+		why:   "It is only a note. `kubectl describe limitrange` shows the defaults.",
+		cases: `^limits request below it is: 201 metadata.annotations.kubernetes.io/limit-ranger="[^|]*" \| 201$`,
+	}, {
 		what: "A Node is created without the `not-ready` taint.",
 		why:  "The scheduler reads the `Ready` condition itself.",
 	}, {
