@@ -336,6 +336,24 @@ func TestLogInBase64(t *testing.T) {
 	w.wantEnd()
 }
 
+func TestLogThatItsClientClosesEndsNormally(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.put(testPod("default", "web", "n1"))
+	f.startAgent("n1", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
+	}))
+	w := f.socketWatch("/api/v1/namespaces/default/pods/web/log?follow=1", bearer("admin"))
+	if _, first, err := w.ReadMessage(); err != nil || len(first) > 0 {
+		t.Fatalf("the first message is %q: %v", first, err)
+	}
+	if err := w.WriteMessage(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, "")); err != nil {
+		t.Fatal(err)
+	}
+	w.wantEnd()
+}
+
 func TestWebSocketWatchOfSecretsIsAudited(t *testing.T) {
 	t.Parallel()
 	log := &auditLog{}

@@ -62,8 +62,8 @@ func (s *Socket) Open(r *http.Request, protocol string, onHangUp func()) error {
 	ws.SetPingHandler(func(data string) error { return s.sendControl(websocket.PongMessage, []byte(data)) })
 	ws.SetCloseHandler(func(int, string) error { return nil }) // End replies
 	go func() {
-		defer close(s.hungUp)
 		defer onHangUp()
+		defer close(s.hungUp)
 		for { // the client's messages mean nothing
 			if _, _, err := ws.NextReader(); err != nil {
 				return
@@ -126,6 +126,11 @@ func (s *Socket) SetWriteDeadline(at time.Time) error { return s.conn.SetWriteDe
 func (s *Socket) End(code int, reason string, timeout time.Duration) {
 	limit := time.AfterFunc(timeout, s.Close)
 	defer limit.Stop()
+	select {
+	case <-s.hungUp: // the client has closed, so what followed from that is no error
+		code, reason = websocket.CloseNormalClosure, ""
+	default:
+	}
 	if s.sendControl(websocket.CloseMessage, websocket.FormatCloseMessage(code, reason)) != nil {
 		return // the client has gone
 	}
