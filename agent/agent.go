@@ -14,7 +14,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -125,6 +124,7 @@ func New(cfg Config) (_ *Agent, err error) {
 	up.Seeds, up.TLS, up.Logger = cfg.Servers, cfg.TLS, a.logger.Named("upstream")
 	up.Path = a.statePath("upstream.json")
 	up.HeaderTimeout, up.Unauthorized, up.Metrics = cfg.HeartbeatTimeout, cfg.Unauthorized, a.requests
+	up.VIPMark = network.MarkDirect
 	up.OnServerIP = func() { loop.Kick(a.routes) }
 	if a.pool, err = upstream.New(up); err != nil {
 		return nil, err
@@ -281,18 +281,29 @@ func (a *Agent) openVolumes() (err error) {
 	return err
 }
 
-// Servers returns the known server addresses: the last server list, then the configured ones.
-func (a *Agent) Servers() []string {
-	servers, _ := a.pool.Servers()
-	for _, s := range a.cfg.Servers {
-		if !slices.Contains(servers, s) {
-			servers = append(servers, s)
-		}
+// Servers returns the addresses at which a server may be, the most likely one first: the last server list,
+// this machine, the cluster's VIP, and the configured ones.
+func (a *Agent) Servers() []string { return a.pool.SearchOrder(a.localServers()) }
+
+// localServers returns where a server of this machine would be.
+func (a *Agent) localServers() []string {
+	if a.cfg.LocalServers == nil {
+		return nil
 	}
-	if at := slices.Index(servers, a.pool.Current()); at > 0 { // it is the most likely to respond
-		servers[0], servers[at] = servers[at], servers[0]
+	known, _ := a.pool.Servers()
+	return a.cfg.LocalServers(known)
+}
+
+// watchServers follows the server list until the returned function is called.
+func (a *Agent) watchServers(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	g := loop.NewGroup(ctx, a.logger)
+	watch := &apiclient.ServerWatch{Pool: a.pool, Transport: a.transport, Local: a.localServers, Nodes: a.nodes.Count, Logger: a.logger}
+	g.Go("server list", watch.Run)
+	return func() {
+		cancel()
+		g.Wait()
 	}
-	return servers
 }
 
 // Run runs the agent until stopCh is closed and returns when all its loops
@@ -317,6 +328,7 @@ func (a *Agent) Run(stopCh <-chan struct{}) (err error) {
 	defer func() { err = errors.Join(err, a.finishShutdown(), a.runtime.Close(), a.dns.Close()) }()
 	defer a.transport.CloseIdleConnections()
 	defer a.heartbeatTransport.CloseIdleConnections()
+	defer a.watchServers(ctx)() // first, because all that follows needs a server
 
 	m, err := a.awaitMachine(ctx)
 	if err != nil || ctx.Err() != nil {
@@ -363,7 +375,7 @@ func (a *Agent) awaitMachine(ctx context.Context) (*machine.Machine, error) {
 		known, _ := a.pool.Servers()
 		return append(known, a.cfg.Servers...)
 	}
-	host, err := machine.Inspect(ctx, machine.InspectOptions{NodeIP: a.cfg.NodeIP, Servers: servers(), Version: a.cfg.Version,
+	host, err := machine.Inspect(ctx, machine.InspectOptions{NodeIP: a.cfg.NodeIP, Servers: servers, Version: a.cfg.Version,
 		MaxPods: a.cfg.MaxPods, DataDir: a.cfg.DataDir, HugePages: a.runtime.HugePages(), Logger: a.logger})
 	if err != nil {
 		return nil, err

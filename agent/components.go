@@ -8,7 +8,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
 	"github.com/shepherd-project/shepherd/agent/internal/diskusage"
 	"github.com/shepherd-project/shepherd/agent/internal/dnssync"
@@ -241,7 +240,6 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 	g.Go("reservation", func(ctx context.Context) {
 		c.reserve.Run(ctx, func() int64 { return eviction.GrantedMemory(c.podStore.Snapshot()) })
 	})
-	g.Go("server list", func(ctx context.Context) { apiclient.PollServers(ctx, c.pool, c.transport, c.logger) })
 	g.Go("node watch", c.nodes.Run)
 	g.Go("network", c.netSync.Run)
 	g.Go("load balancers", c.lbSync.Run)

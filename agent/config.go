@@ -47,6 +47,9 @@ type Config struct {
 	// Servers are the HOST:PORT addresses to begin with. The agent learns the
 	// others and keeps them in DataDir.
 	Servers []string
+	// LocalServers returns the addresses at which a server of this machine would be, given those of the
+	// known servers. The agent tries them if none of those responds. It may be nil.
+	LocalServers func(known []string) []string
 	// TLS returns the client configuration for connections to servers: the
 	// certificate of this node, the cluster's CA, and the verification of the
 	// server's role. It is called at every dial, so that a renewed certificate

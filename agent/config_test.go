@@ -72,7 +72,7 @@ func TestRenewalAsksTheCurrentServerFirst(t *testing.T) {
 		if err := a.pool.Update([]string{fmt.Sprintf("a%d:1", i), fmt.Sprintf("b%d:1", i), fmt.Sprintf("c%d:1", i)}); err != nil {
 			t.Fatal(err)
 		}
-		if got := a.Servers(); len(got) != 3 || got[0] != a.pool.Current() {
+		if got := a.Servers(); len(got) != 4 || got[0] != a.pool.Current() || got[3] != "127.0.0.1:1" {
 			t.Fatalf("servers %v; the current one is %s", got, a.pool.Current())
 		}
 	}

@@ -97,6 +97,14 @@ func isAddressProbe() nft.Rule {
 // sendProbes exempts this node's probes from DNAT.
 func sendProbes() nft.Rule { return append(isAddressProbe(), &expr.Verdict{Kind: expr.VerdictAccept}) }
 
+// MarkDirect is the packet mark of the node's own connections that skip its Service rules. With it, an
+// agent whose rules lead only to servers that are gone reaches the owner of the cluster's VIP.
+const MarkDirect = 0x20000000
+
+func sendDirect() nft.Rule {
+	return nft.Rule{&expr.Meta{Key: expr.MetaKeyMARK, Register: 8}, equals(nft.Native(MarkDirect)...), &expr.Verdict{Kind: expr.VerdictAccept}}
+}
+
 // resetProbes responds to other nodes' probes of this node's addresses.
 func (r *rules) resetProbes() []nft.Rule {
 	if r.noFIB {

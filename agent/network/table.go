@@ -72,7 +72,7 @@ func (r *rules) prerouting() []nft.Rule {
 }
 
 func (r *rules) output() []nft.Rule {
-	return slices.Concat([]nft.Rule{sendProbes()}, r.sourceRangeFilter(), []nft.Rule{r.fronts().Lead(service.SetInside), r.fronts().Lead(service.SetFronts)}, r.rejectUnknownServices())
+	return slices.Concat([]nft.Rule{sendProbes(), sendDirect()}, r.sourceRangeFilter(), []nft.Rule{r.fronts().Lead(service.SetInside), r.fronts().Lead(service.SetFronts)}, r.rejectUnknownServices())
 }
 
 // sourceRangeFilter enforces loadBalancerSourceRanges.

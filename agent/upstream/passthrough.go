@@ -11,7 +11,8 @@ import (
 )
 
 // Passthrough copies TCP connections between a local address and any live
-// server, byte for byte: TLS and credentials are the client's own.
+// server, byte for byte: TLS and credentials are the client's own. A connection
+// ends when its server hangs.
 type Passthrough struct {
 	pool *Pool
 	ln   net.Listener
@@ -35,6 +36,9 @@ func (t *Passthrough) Run(ctx context.Context) error {
 	defer stop()
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	probing, endProbes := context.WithCancel(ctx)
+	defer endProbes()
+	wg.Go(func() { t.pool.probeLeft(probing) })
 	for {
 		conn, err := t.ln.Accept()
 		if ctx.Err() != nil {
@@ -60,14 +64,21 @@ func (t *Passthrough) Run(ctx context.Context) error {
 
 func (t *Passthrough) serve(ctx context.Context, client net.Conn) {
 	defer client.Close()
-	server, err := t.pool.DialAny(ctx)
+	server, addr, err := t.pool.dialAny(ctx)
 	if err != nil {
 		t.pool.logger.Warn("local API proxy", "error", err)
 		return
 	}
 	defer server.Close()
-	stop := context.AfterFunc(ctx, func() { client.Close(); server.Close() })
-	defer stop()
+	end := func() {
+		client.Close()
+		server.Close()
+	}
+	defer context.AfterFunc(ctx, end)()
+	defer t.pool.local.add(addr, end)()
+	if addr != t.pool.Current() {
+		t.pool.noteLeft()
+	}
 	var wg sync.WaitGroup
 	wg.Go(func() { copyHalf(server, client) })
 	wg.Go(func() { copyHalf(client, server) })

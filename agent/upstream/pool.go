@@ -6,14 +6,10 @@ package upstream
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"io/fs"
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"sync"
 	"syscall"
@@ -22,7 +18,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
-	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/kubemetrics"
 )
@@ -53,6 +48,9 @@ type Config struct {
 	HeaderTimeout time.Duration
 	// Dial opens a connection. Nil: TCP, with the kernel's probes.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// VIPMark, if set, is the packet mark of connections that look for servers at the cluster's VIP. It must
+	// exempt them from the node's own rules, which lead the VIP to the servers that the node knows already.
+	VIPMark int
 	// Unauthorized, if set, is called for each response with the status 401.
 	Unauthorized func()
 	// OnServerIP, if set, is called when Pool.ServerIPs has changed. It must not block.
@@ -97,12 +95,16 @@ type Pool struct {
 
 	sessions tls.ClientSessionCache // see sessionSlot
 	slowness slowness
+	local    localConns
+	left     chan struct{} // wakes probeLeft
 
 	// updateMu orders the writes of the list. No request waits for it, because the disk may hang.
 	updateMu sync.Mutex
+	stored   serverFile
 
 	mu      sync.Mutex
 	learned []string
+	vip     string
 	order   []string                // learned servers shuffled, then the other seeds
 	current string                  // the server that requests go to
 	down    map[string]time.Time    // server -> not to be tried before
@@ -111,12 +113,6 @@ type Pool struct {
 	ips     map[string]netip.Addr   // by server
 	conns   map[net.Conn]netip.Addr // of the Transports
 	avoided map[netip.Addr]avoidance
-}
-
-// serverFile is what Path holds.
-type serverFile struct {
-	Version int      `json:"version"`
-	Servers []string `json:"servers"`
 }
 
 // New makes a pool from the seeds and the list kept on disk.
@@ -129,43 +125,36 @@ func New(cfg Config) (*Pool, error) {
 	}
 	p := &Pool{cfg: cfg, logger: cfg.Logger, down: map[string]time.Time{}, strikes: map[string]int{}, changed: make(chan struct{}),
 		ips: map[string]netip.Addr{}, conns: map[net.Conn]netip.Addr{}, avoided: map[netip.Addr]avoidance{},
-		sessions: tls.NewLRUClientSessionCache(maxSessions)}
+		sessions: tls.NewLRUClientSessionCache(maxSessions), left: make(chan struct{}, 1)}
 	p.dialer = net.Dialer{
 		Timeout:         cfg.DialTimeout,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: cfg.ProbeInterval, Interval: time.Second, Count: 3},
 		Control:         p.control,
 	}
 	if cfg.Dial == nil {
-		p.cfg.Dial = p.dialer.DialContext
+		p.cfg.Dial = p.dialTCP
 	}
 	if cfg.Path != "" {
-		learned, err := readServers(cfg.Path)
+		stored, err := readServers(cfg.Path)
 		if err != nil {
 			// The seeds are as good a start; the file is written anew.
 			p.logger.Warn("server list cannot be read", "path", cfg.Path, "error", err)
 		}
-		p.learned = learned
+		p.stored, p.learned, p.vip = stored, stored.Servers, stored.VIP
 	}
 	p.reorderLocked()
 	return p, nil
 }
 
-func readServers(path string) ([]string, error) {
-	data, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
+// dialTCP is the default of Config.Dial.
+func (p *Pool) dialTCP(ctx context.Context, network, addr string) (net.Conn, error) {
+	dialer := p.dialer
+	if p.cfg.VIPMark != 0 && p.isSearchedVIP(addr) {
+		dialer.Control = func(network, addr string, c syscall.RawConn) error {
+			return errors.Join(p.control(network, addr, c), setOption(c, unix.SOL_SOCKET, unix.SO_MARK, p.cfg.VIPMark))
+		}
 	}
-	if err != nil {
-		return nil, err
-	}
-	var f serverFile
-	if err := json.Unmarshal(data, &f); err != nil {
-		return nil, err
-	}
-	if f.Version != 1 {
-		return nil, fmt.Errorf("version %d, want 1", f.Version)
-	}
-	return f.Servers, nil
+	return dialer.DialContext(ctx, network, addr)
 }
 
 // control bounds how long sent data and probes may stay unacknowledged by the
@@ -173,84 +162,16 @@ func readServers(path string) ([]string, error) {
 // TCP_USER_TIMEOUT; it is looked at when a probe is due, so the time is rounded
 // up to the next).
 func (p *Pool) control(_, _ string, c syscall.RawConn) error {
-	var err error
 	ms := int((p.cfg.ProbeInterval + p.cfg.ProbeTimeout) / time.Millisecond)
-	if e := c.Control(func(fd uintptr) {
-		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, ms)
-	}); e != nil {
+	return setOption(c, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, ms)
+}
+
+func setOption(c syscall.RawConn, level, option, value int) error {
+	var err error
+	if e := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), level, option, value) }); e != nil {
 		return e
 	}
 	return err
-}
-
-// reorderLocked shuffles, so that many agents spread over the servers.
-func (p *Pool) reorderLocked() {
-	p.order = slices.Clone(p.learned)
-	rand.Shuffle(len(p.order), func(i, j int) { p.order[i], p.order[j] = p.order[j], p.order[i] })
-	for _, s := range p.cfg.Seeds {
-		if !slices.Contains(p.order, s) {
-			p.order = append(p.order, s)
-		}
-	}
-	if !slices.Contains(p.order, p.current) {
-		p.current = p.order[0]
-	}
-}
-
-// Update replaces the learned list and keeps it on disk. An empty list is
-// ignored: it cannot be what the cluster means.
-func (p *Pool) Update(servers []string) error {
-	servers = slices.Compact(slices.Sorted(slices.Values(servers)))
-	if len(servers) == 0 {
-		return nil
-	}
-	p.updateMu.Lock()
-	defer p.updateMu.Unlock()
-	changed := p.learn(servers)
-	if !changed || p.cfg.Path == "" {
-		return nil
-	}
-	return writeServers(p.cfg.Path, servers)
-}
-
-// learn replaces the list in memory, and reports whether it has changed.
-func (p *Pool) learn(servers []string) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if slices.Equal(servers, p.learned) {
-		return false
-	}
-	if len(p.learned) == 0 {
-		p.current = "" // all agents may have begun with the same seed
-	}
-	p.learned = servers
-	p.reorderLocked()
-	close(p.changed)
-	p.changed = make(chan struct{})
-	p.logger.Info("server list changed", "servers", servers)
-	return true
-}
-
-func writeServers(path string, servers []string) error {
-	data, err := json.Marshal(serverFile{Version: 1, Servers: servers})
-	if err != nil {
-		return err
-	}
-	if err := atomicfile.Save(path, data, 0o600); err != nil {
-		return fmt.Errorf("save server list: %w", err)
-	}
-	return nil
-}
-
-// Servers returns the cluster's servers as learned, or the seeds while nothing
-// was learned, and a channel that is closed at the next change.
-func (p *Pool) Servers() ([]string, <-chan struct{}) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.learned) == 0 {
-		return slices.Clone(p.cfg.Seeds), p.changed
-	}
-	return slices.Clone(p.learned), p.changed
 }
 
 // Current returns the server that requests go to now.
@@ -262,12 +183,12 @@ func (p *Pool) Current() string {
 
 // candidates returns every server once: the current one first if it is not
 // known to be down, then those that are not, then the rest, longest down first.
+// The list comes before the seeds, which may be long gone.
 func (p *Pool) candidates() []string {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	at := max(slices.Index(p.order, p.current), 0)
-	list := slices.Concat(p.order[at:], p.order[:at])
+	list := p.fromCurrentLocked()
 	slices.SortStableFunc(list, func(a, b string) int {
 		downA, downB := p.down[a], p.down[b]
 		if !downA.After(now) {
@@ -281,6 +202,16 @@ func (p *Pool) candidates() []string {
 	return list
 }
 
+// fromCurrentLocked returns the current server, the rest of the list in its cyclic order, and the other seeds.
+func (p *Pool) fromCurrentLocked() []string {
+	listed := p.listedLocked()
+	at := slices.Index(p.order, p.current)
+	if at >= len(listed) {
+		return slices.Concat(p.order[at:at+1], p.order[:at], p.order[at+1:])
+	}
+	return slices.Concat(listed[at:], listed[:at], p.order[len(listed):])
+}
+
 // succeed makes the server that answered the current one.
 func (p *Pool) succeed(addr string) {
 	p.mu.Lock()
@@ -290,6 +221,7 @@ func (p *Pool) succeed(addr string) {
 	if p.current != addr && slices.Contains(p.order, addr) {
 		p.logger.Info("switched to another server", "server", addr, "before", p.current)
 		p.current = addr
+		p.noteLeft()
 	}
 }
 
@@ -303,25 +235,31 @@ func (p *Pool) fail(addr string, err error) {
 	if p.strikes[addr] == 1 {
 		p.logger.Warn("server does not respond", "server", addr, "error", err)
 	}
-	if p.current == addr { // the next in order; requests correct it
-		at := slices.Index(p.order, addr)
-		p.current = p.order[(at+1)%len(p.order)]
+	if p.current == addr && len(p.order) > 1 { // the next in order; requests correct it
+		p.current = p.fromCurrentLocked()[1]
+		p.noteLeft()
 	}
 }
 
 // DialAny opens a plain TCP connection to any live server.
 func (p *Pool) DialAny(ctx context.Context) (net.Conn, error) {
+	conn, _, err := p.dialAny(ctx)
+	return conn, err
+}
+
+// dialAny also returns the server's address.
+func (p *Pool) dialAny(ctx context.Context) (net.Conn, string, error) {
 	errs := []error{ErrNoServer}
 	for _, addr := range p.candidates() {
 		conn, err := p.cfg.Dial(ctx, "tcp", addr)
 		if err == nil {
-			return conn, nil
+			return conn, addr, nil
 		}
 		if ctx.Err() != nil {
-			return nil, ctx.Err()
+			return nil, "", ctx.Err()
 		}
 		p.fail(addr, err)
 		errs = append(errs, err)
 	}
-	return nil, errors.Join(errs...)
+	return nil, "", errors.Join(errs...)
 }

@@ -91,6 +91,7 @@ func (c *pingedConn) Read(b []byte) (int, error) {
 	began := time.Now()
 	if n, err = c.readWithin(b, c.pool.widen(c.pool.cfg.PingTimeout)); errors.Is(err, os.ErrDeadlineExceeded) {
 		c.pool.timedOut(c.addr, began)
+		c.pool.endLocal(c.addr)
 		err = errNoPong
 	}
 	return n, err

@@ -94,7 +94,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	marked, _ := req.Context().Value(retryKey{}).(bool)
 	safe := marked || req.Method == http.MethodGet || req.Method == http.MethodHead
 	errs := []error{ErrNoServer}
-	candidates, lost := t.pool.candidates(), 0
+	candidates, lost := t.pool.candidatesFor(req.Context()), 0
 	for i, addr := range candidates {
 		resp, err := t.attempt(req, addr, body, safe)
 		last := i == len(candidates)-1

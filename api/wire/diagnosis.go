@@ -79,6 +79,8 @@ type ServerReports struct {
 	// Settings are the values in effect, by flag name, of the settings on which servers should agree.
 	Settings map[string]string `json:"settings,omitempty"`
 	Storage  *StorageDiagnosis `json:"storage,omitempty"`
+	// Agents is nil for servers of earlier releases.
+	Agents *AgentLinks `json:"agents,omitempty"`
 }
 
 // StorageDiagnosis compares the stored objects with the storage quota and the servers' memory.

@@ -45,7 +45,8 @@ const (
 	PathStatus = "/shepherd/v1/status"
 	// PathTransfer takes a TransferRequest and moves leadership.
 	PathTransfer = "/shepherd/v1/transfer"
-	// PathRemove takes a MemberRequest and removes that server for good.
+	// PathRemove takes a MemberRequest and removes that server for good. The status 425 Too Early says that
+	// a node knows no other server yet, and that the request should be repeated.
 	PathRemove = "/shepherd/v1/remove"
 	// PathPromote takes a MemberRequest and gives that server a vote.
 	PathPromote = "/shepherd/v1/promote"
@@ -123,6 +124,8 @@ type Server struct {
 // ServerList is the answer on PathServers.
 type ServerList struct {
 	Servers []Server `json:"servers"`
+	// VIP is the HOST:PORT that all servers share, if they have one. Only agents are told.
+	VIP string `json:"vip,omitempty"`
 }
 
 // JoinRequest asks for a certificate, and for a place in the cluster. The
@@ -205,12 +208,16 @@ type TransferResponse struct {
 // MemberRequest names the server, by name or ID, that is to be changed.
 type MemberRequest struct {
 	Name string `json:"name"`
+	// LeavingNode is removed together with the server, so it need not know another one.
+	LeavingNode string `json:"leavingNode,omitempty"`
 }
 
 // MemberResponse says whether the server was changed, and what it is now.
 type MemberResponse struct {
 	Changed bool   `json:"changed"`
 	Message string `json:"message"`
+	// Warning names the nodes that may know none of the remaining servers. Message ends with it too.
+	Warning string `json:"warning,omitempty"`
 }
 
 // RotateKeyResponse says which data key the servers seal with now.

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"sync"
@@ -72,6 +73,7 @@ func agentConfig(s *settings, home *join.AgentHome, logger hclog.Logger) agent.C
 	cfg := s.agent
 	cfg.NodeName, cfg.DataDir, cfg.RunDir, cfg.CgroupRoot = home.Node(), s.DataDir, s.RunDir, s.CgroupRoot
 	cfg.Servers = agentServers(s, home)
+	cfg.LocalServers = func(known []string) []string { return localServers(s.DataDir, known) }
 	verifier, source := pki.NewVerifier(home.CA, nil), home.Source // no dates: a wrong clock must not cut the node off
 	cfg.TLS = func() (*tls.Config, error) { return verifier.ClientConfig(source), nil }
 	cfg.RenewalFailures = home.RenewalFailures
@@ -137,6 +139,20 @@ func agentServers(s *settings, home *join.AgentHome) []string {
 		}
 	}
 	return servers
+}
+
+// localServers returns where a server of this machine would be: at the address that it has recorded in a shared
+// data directory, or on loopback at a port that the cluster uses.
+func localServers(dataDir string, known []string) (addresses []string) {
+	if _, address := join.PeekServer(dataDir); address != "" {
+		addresses = append(addresses, address)
+	}
+	for _, address := range known {
+		if _, port, err := net.SplitHostPort(address); err == nil {
+			addresses = append(addresses, net.JoinHostPort("127.0.0.1", port))
+		}
+	}
+	return addresses
 }
 
 // joinAgent gets a certificate if there is none. The running agent renews one that has expired.

@@ -36,16 +36,21 @@ func Call(ctx context.Context, transport http.RoundTripper, method, path string,
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	if resp.StatusCode != http.StatusOK {
-		var e wire.Error
-		if json.Unmarshal(data, &e) != nil || e.Message == "" {
-			e.Message = resp.Status
-		}
-		return fmt.Errorf("%s: %w", path, errors.New(e.Message))
+		return refusal(path, resp, data)
 	}
 	if err := json.Unmarshal(data, out); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	return nil
+}
+
+// refusal is the error for a response with another status than 200.
+func refusal(path string, resp *http.Response, body []byte) error {
+	var e wire.Error
+	if json.Unmarshal(body, &e) != nil || e.Message == "" {
+		e.Message = resp.Status
+	}
+	return fmt.Errorf("%s: %w", path, errors.New(e.Message))
 }
 
 func newRequest(ctx context.Context, method, path string, in any) (*http.Request, error) {

@@ -40,7 +40,7 @@ type Host struct {
 type InspectOptions struct {
 	// NodeIP may be zero. Then it is the source address of the route to the first of Servers that has one.
 	NodeIP    netip.Addr
-	Servers   []string
+	Servers   func() []string
 	Version   string
 	MaxPods   int
 	DataDir   string
@@ -69,7 +69,7 @@ func inspect(o *InspectOptions) (h Host, err error) {
 		return h, fmt.Errorf("host name: %w", err)
 	}
 	if h.InitialIP = o.NodeIP; !h.InitialIP.IsValid() {
-		if h.InitialIP, err = sourceAddress(o.Servers); err != nil {
+		if h.InitialIP, err = sourceAddress(o.Servers()); err != nil {
 			return h, err
 		}
 	}

@@ -78,10 +78,10 @@ func (w *Watcher) RunReflector(ctx context.Context, name string, r *listwatch.Re
 	loop.Retry(ctx, w.cfg.Logger, name, relistLimit, func(ctx context.Context) error {
 		for {
 			if err := r.Run(ctx); !errors.Is(err, listwatch.ErrEnded) {
-				loop.Sleep(ctx, upstream.Spread(w.count()))
+				loop.Sleep(ctx, upstream.Spread(w.Count()))
 				return err
 			}
-			loop.Sleep(ctx, upstream.Rewatch(w.count()))
+			loop.Sleep(ctx, upstream.Rewatch(w.Count()))
 		}
 	})
 }
@@ -120,8 +120,8 @@ func (w *Watcher) List() (nodes []*corev1.Node, synced bool) {
 	return slices.Collect(maps.Values(w.nodes)), w.synced
 }
 
-// count is how many nodes the cluster has, as far as is known.
-func (w *Watcher) count() int {
+// Count is how many nodes the cluster has, as far as is known.
+func (w *Watcher) Count() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.nodes)

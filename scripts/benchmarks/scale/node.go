@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -30,7 +31,8 @@ type node struct {
 	name      string
 	client    kubernetes.Interface
 	heartbeat func(context.Context) error
-	pool      *upstream.Pool // nil with Kubernetes
+	pool      *upstream.Pool    // nil with Kubernetes
+	transport http.RoundTripper // of client, through the pool
 	address   string
 	starting  chan struct{} // four pods at a time, as many as an agent reports at once
 	moved     chan struct{} // a pod has come or gone

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/agent/simnode"
 	"github.com/shepherd-project/shepherd/agent/upstream"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/scripts/benchmarks/internal/harness"
@@ -23,9 +24,7 @@ func (n *node) startRest() {
 		n.follow(n.drain(path, ""))
 	}
 	n.follow(n.drain("/api/v1/persistentvolumes", "spec.nodeName="+n.name))
-	n.every(time.Minute, func(ctx context.Context) error {
-		return n.client.CoreV1().RESTClient().Get().AbsPath(wire.PathServers).Do(ctx).Error()
-	})
+	n.wg.Go(func() { simnode.WatchServers(n.ctx, n.pool, n.transport, func() int { return int(n.nodes.Load()) }) })
 	n.wg.Go(n.writeCheckpoints)
 	servers, _ := n.pool.Servers()
 	for _, address := range servers {

@@ -62,7 +62,7 @@ func (s *shepherd) connect(n *node) error {
 	if err != nil {
 		return err
 	}
-	n.pool, n.heartbeat = agent.Pool, agent.Heartbeat
+	n.pool, n.transport, n.heartbeat = agent.Pool, agent.API, agent.Heartbeat
 	n.client, err = newClient(&rest.Config{Host: "https://" + upstream.Host, Transport: agent.API})
 	return err
 }

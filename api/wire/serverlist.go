@@ -1,0 +1,29 @@
+package wire
+
+// An agent follows the server list with a GET of PathServers:
+//
+//	agent                                       server
+//	?watch&stored=A&stored=B  ---------------->  completes a read index
+//	                          <----------------  HeaderServersWatched, and the ServerList
+//	stores the list; if that is new to it,
+//	asks again, to say so                        records what the agent has stored
+//	                          <----------------  ends the response when the list changes
+//
+// One agent's requests follow each other, and each is linearizable, so the list needs no version.
+// A server of an earlier release ignores the query, and sends no such header.
+const (
+	// ParamWatchServers asks to keep the response open while its list is current.
+	ParamWatchServers = "watch"
+	// ParamStoredServer is repeated for each address that the agent has on its disk.
+	ParamStoredServer = "stored"
+	// HeaderServersWatched is "true" on a response that stays open.
+	HeaderServersWatched = "Shepherd-Watched"
+)
+
+// AgentLinks says which agents lack a connection to one server. All other nodes have had one for some seconds.
+type AgentLinks struct {
+	// Missing are the nodes that know the server, and have had no connection for some seconds.
+	Missing []string `json:"missing,omitempty"`
+	// Unsettled are those whose connection has just begun or ended, or is not due yet.
+	Unsettled []string `json:"unsettled,omitempty"`
+}
