@@ -71,6 +71,9 @@ type Config struct {
 	// Ready is nil while this replica may serve; its error is shown by /readyz.
 	// A nil function means always ready.
 	Ready func() error
+	// CaughtUp reports whether this replica has completed a read index since its start. Until then it says
+	// nothing about the state. Nil: it has.
+	CaughtUp func() bool
 	// Serving returns a context that ends when this replica's state may be stale. Watches
 	// end with it, and new ones need a read index. Nil: it never ends.
 	Serving func() context.Context

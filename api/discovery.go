@@ -32,7 +32,7 @@ import (
 const typeAggregated = codec.TypeJSON + ";g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 
 // discoveryWait is how long discovery waits for a read index. Without a leader it is served from
-// the local state.
+// the local state, if that has caught up once.
 const discoveryWait = 2 * time.Second
 
 func newCatalog() *discovery.Catalog {
@@ -41,6 +41,12 @@ func newCatalog() *discovery.Catalog {
 		virtual = append(virtual, &resource.Kind{GVK: v.GVK(), Resource: v.GVR.Resource, Singular: v.Singular, Namespaced: v.Namespaced, Verbs: []string{"create"}})
 	}
 	return discovery.New(virtual)
+}
+
+// isDiscoveryPath reports whether a path that names no resource is one of discovery or OpenAPI.
+func isDiscoveryPath(path string) bool {
+	first, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
+	return first == "api" || first == "apis" || first == "openapi"
 }
 
 // serveDiscovery serves discovery and OpenAPI, and 404 for other paths. Clients may cache a

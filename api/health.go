@@ -155,6 +155,12 @@ func (s *Server) serveNonResource(w http.ResponseWriter, r *http.Request, info r
 		s.writeError(w, r, apistatus.MethodNotAllowed(schema.GroupResource{}, strings.ToLower(r.Method)))
 		return
 	}
+	if isDiscoveryPath(info.Path) || isIssuerPath(strings.TrimSuffix(info.Path, "/")) {
+		if err := s.catchUpOnce(r.Context()); err != nil {
+			s.writeError(w, r, err)
+			return
+		}
+	}
 	if err := s.authz.Authorize(s.cfg.Store.View(), authn.FromContext(r.Context()), info); err != nil { // without the read index: it needs a leader
 		s.writeError(w, r, err)
 		return

@@ -44,10 +44,30 @@ func (s *Server) readIndex(ctx context.Context) error {
 	}
 }
 
+// catchUpOnce fails unless this replica has completed a read index since its start, or does so now. After a
+// restart its state is that of its last snapshot, which may lack any CRD or RBAC rule.
+func (s *Server) catchUpOnce(ctx context.Context) error {
+	if s.cfg.CaughtUp == nil || s.cfg.CaughtUp() {
+		return nil
+	}
+	bounded, cancel := context.WithTimeout(ctx, s.cfg.RevisionWait)
+	defer cancel()
+	err := s.readIndex(bounded)
+	if err != nil && bounded.Err() != nil && ctx.Err() == nil {
+		return apistatus.Unavailable("", errNotCaughtUp)
+	}
+	return err
+}
+
+var errNotCaughtUp = errors.New("this server has not caught up with a leader since its start: start the other servers, or try one of them")
+
 // waitRevision waits, for a bounded time, until this replica has reached rev.
 func (s *Server) waitRevision(ctx context.Context, rev uint64) error {
 	if err := s.cfg.Store.Err(); err != nil {
 		return apistatus.Unavailable("read: ", err)
+	}
+	if err := s.catchUpOnce(ctx); err != nil {
+		return err
 	}
 	if s.cfg.Store.View().Revision() >= rev {
 		return nil

@@ -23,6 +23,10 @@ type readiness struct {
 // and it is not stopping. Otherwise it returns the reason. See also CanServe.
 func (n *Node) Ready() error { return n.readiness.ready() }
 
+// CaughtUp reports whether this server has completed a read index since its start. Until then its state may be
+// that of an old snapshot, or empty.
+func (n *Node) CaughtUp() bool { return n.health.caughtUp.Load() }
+
 func (r *readiness) ready() error {
 	switch {
 	case r.store.Err() != nil:
