@@ -35,6 +35,10 @@ func (n *Node) Members() []wire.Member {
 // Servers lists the servers as agents and clients need to know them.
 func (n *Node) Servers() []wire.Server { return wireServers(n.servers()) }
 
+// MembersChanged returns a channel that is closed when the next configuration is applied from the log.
+// A snapshot changes the members without that.
+func (n *Node) MembersChanged() <-chan struct{} { return *n.membersChanged.Load() }
+
 func wireServers(servers []raft.Server) (list []wire.Server) {
 	for _, s := range servers {
 		list = append(list, wire.Server{ID: string(s.ID), Name: ServerName(string(s.ID)), Address: string(s.Address)})

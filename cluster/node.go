@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -28,6 +29,8 @@ type Node struct {
 	replica
 	machine    *machine // the store, as Raft sees it
 	linkServer *link.Server
+	// membersChanged is closed and replaced when a configuration is applied.
+	membersChanged atomic.Pointer[chan struct{}]
 
 	// The components. Each needs only the replica and components above it.
 	health        *healthMonitor
@@ -133,7 +136,11 @@ func (n *Node) wire() {
 	r := &n.replica
 	n.health = newHealthMonitor(r)
 	n.detector = n.newDetector()
-	n.machine.onConfiguration = n.detector.Notify // the elector then watches a new member at once
+	n.membersChanged.Store(new(make(chan struct{})))
+	n.machine.onConfiguration = func() {
+		n.detector.Notify() // the elector then watches a new member at once
+		close(*n.membersChanged.Swap(new(make(chan struct{}))))
+	}
 	n.peers = &peers{replica: r, links: link.NewClient(n.cfg.DialLink, n.timing.Transport), view: n.detector.View, awaitResponse: n.detector.AwaitLeader}
 	n.outsiders = newOutsiders(r, n.peers)
 	n.witness = &witness{replica: r, health: n.health, peers: n.peers, outsiders: n.outsiders}

@@ -150,7 +150,7 @@ var checks = []check{
 		effect: "the cluster has less reserve for the next failure",
 	},
 	{
-		name: "server-links", run: checkLinks, when: hasStatus, basic: true,
+		name: "server-links", run: checkLinks, when: hasStatus, basic: true, uses: inputs(nodeInput),
 		effect: "these servers cannot replicate to each other",
 	},
 	{

@@ -171,6 +171,7 @@ func lostNode(v *view, c topic, n *node) {
 		f.began.notBefore = n.cordonTime()
 	}
 	f.clue, f.advice = n, "bring node "+n.object.Name+" back"
+	explainStranded(v, n, f)
 	if n.object.Spec.Unschedulable {
 		f.Remedy += ". It is cordoned, so when it is back, " + uncordon(n)
 	}

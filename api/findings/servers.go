@@ -147,6 +147,7 @@ func checkLinks(v *view, out *results) {
 	for _, s := range v.servers {
 		judgeLinks(v, out, s)
 	}
+	checkAgentLinks(v, out)
 }
 
 func judgeLinks(v *view, out *results, s *server) {

@@ -40,6 +40,8 @@ type State struct {
 	// Silent has the time since the last heartbeat of the nodes that are silent by wire.HealthOf.
 	// Any other node in it counts as silent too.
 	Silent map[string]time.Duration
+	// StoredServers returns the addresses of the servers that a node is known to have stored, or nil.
+	StoredServers func(node string) []string
 	// Usage has the last response of each node's agent, by node.
 	Usage map[string]Usage
 	// Probes are by Site.URL.

@@ -43,12 +43,33 @@ func (g *Gate) remove(ctx context.Context, req wire.MemberRequest) (any, error) 
 	}
 	for _, s := range g.cfg.Cluster.Servers() {
 		if s.ID == req.Name || cluster.ServerName(s.ID) == req.Name {
-			answer, err := g.askFor(ctx, pathRemove, memberChange{req, s.ID})
-			return json.RawMessage(answer), err
+			return g.removeFollowed(ctx, req, s)
 		}
 	}
 	message, err := g.describeAbsent(req.Name)
 	return wire.MemberResponse{Message: message}, err
+}
+
+// removeFollowed removes a member once the nodes can do without it.
+func (g *Gate) removeFollowed(ctx context.Context, req wire.MemberRequest, s wire.Server) (res wire.MemberResponse, err error) {
+	var warning string
+	if g.cfg.Agents != nil {
+		if warning, err = g.cfg.Agents.BeforeRemoval(ctx, s, req.LeavingNode); err != nil {
+			return res, refuse(http.StatusTooEarly, "remove server %s: %v", s.Name, err)
+		}
+	}
+	answer, err := g.askFor(ctx, pathRemove, memberChange{req, s.ID})
+	if err != nil {
+		return res, err
+	}
+	if err := json.Unmarshal(answer, &res); err != nil {
+		return res, fmt.Errorf("read the leader's response: %w", err)
+	}
+	if warning != "" {
+		res.Warning = warning
+		res.Message += "\nwarning: " + warning
+	}
+	return res, nil
 }
 
 func (g *Gate) promote(ctx context.Context, req wire.MemberRequest) (any, error) {

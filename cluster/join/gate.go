@@ -67,6 +67,13 @@ type Membership interface {
 	PromoteServer(ctx context.Context, name string) (promoted bool, err error)
 }
 
+// Agents are the cluster's nodes, which must not lose their last server.
+type Agents interface {
+	// BeforeRemoval returns an error while a node that responds knows no other server, except for leavingNode.
+	// Its warning names the other such nodes.
+	BeforeRemoval(ctx context.Context, gone wire.Server, leavingNode string) (warning string, err error)
+}
+
 // GateConfig is what a Gate needs.
 type GateConfig struct {
 	CA *pki.CA
@@ -74,6 +81,8 @@ type GateConfig struct {
 	Keys    *seal.Ring
 	Store   *fsm.Store
 	Cluster Membership
+	// Agents delay the removal of a server. Nil: nothing does.
+	Agents Agents
 	// Name is the server's, and DataDir holds its token files.
 	Name, DataDir string
 	// CertificateTTL and TokenTTL are the lives of what the gate gives out.

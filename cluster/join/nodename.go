@@ -62,6 +62,11 @@ func nodeReservation(node string) fsm.Key {
 	return fsm.Key{Resource: fsm.ReservationResource, Name: nodeNamePrefix + node}
 }
 
+// StoredServersKey is the key of the record of which servers a node has stored. It is deleted with the Node.
+func StoredServersKey(node string) fsm.Key {
+	return fsm.Key{Resource: fsm.ReservationResource, Name: "storedservers/" + node}
+}
+
 // ReservedNode returns the node whose name a key reserves, if it is such a key.
 func ReservedNode(key fsm.Key) (node string, ok bool) {
 	node, ok = strings.CutPrefix(key.Name, nodeNamePrefix)
@@ -132,6 +137,9 @@ func RevokeDeletedNodes(view *fsm.View, cmd fsm.Command) (fsm.Command, error) {
 		c, err := writeHolder(op.Key.Name, o, nodeHolder{Version: 1, KeyHash: noKey, Revoked: h.Revoked[max(0, len(h.Revoked)-maxRevoked):]})
 		if err != nil {
 			return cmd, err
+		}
+		if stored := view.Get(StoredServersKey(op.Key.Name)); stored != nil {
+			c.ops = append(c.ops, fsm.Op{Verb: fsm.Delete, Key: stored.Key, UID: stored.UID})
 		}
 		cmd.Pre, cmd.Ops = slices.Concat(cmd.Pre, c.pre), slices.Concat(cmd.Ops, c.ops)
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/server/internal/notify"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/recorder"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/repair"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/serverlist"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -38,6 +39,8 @@ func (srv *instance) handleForwarded(ctx context.Context, req *wire.Request) *wi
 		return &wire.Response{NotLeader: true} // still starting
 	case srv.fromRevokedAdmin(req):
 		return adminRefusal()
+	case req.Path == serverlist.PathRecord:
+		return srv.serverList.HandleForwarded(ctx, req)
 	case f.gate.Handles(req):
 		return f.gate.HandleForwarded(ctx, req)
 	case srv.backupService.Handles(req):
@@ -56,19 +59,20 @@ func (srv *instance) handleForwarded(ctx context.Context, req *wire.Request) *wi
 
 func (srv *instance) startAPI() (err error) {
 	own, cfg := http.NewServeMux(), srv.cfg.API
+	srv.serverList = srv.newServerList()
 	srv.gate, err = join.NewGate(join.GateConfig{
 		CA: srv.home.CA, Keys: srv.home.Keys, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), DataDir: srv.cfg.DataDir,
-		CertificateTTL: srv.cfg.CertificateTTL, TokenTTL: srv.cfg.TokenTTL, Logger: srv.logger,
+		CertificateTTL: srv.cfg.CertificateTTL, TokenTTL: srv.cfg.TokenTTL, Agents: srv.serverList, Logger: srv.logger,
 	})
 	if err != nil {
 		return err
 	}
 	cfg.Store, cfg.Consensus, cfg.Registry, cfg.Logger = srv.store, consensus{srv.node, srv}, srv.registry, srv.logger.Named("api")
 	cfg.Authenticate, cfg.Ready, cfg.Serving = srv.authenticate, srv.isReady, srv.node.Serving
-	cfg.CheckNode = join.CheckNodeKey
+	cfg.CheckNode, cfg.CaughtUp = join.CheckNodeKey, srv.node.CaughtUp
 	srv.decoder = resource.NewDecoder(cfg.DecoderBytes)
 	cfg.Write.EvictionGrace = srv.cfg.Controllers.EvictionGrace
-	cfg.Index, cfg.Decoder, cfg.Streams = srv.index, srv.decoder, api.NewStreams(cfg.Logger)
+	cfg.Index, cfg.Decoder, cfg.Streams = srv.index, srv.decoder, srv.streams
 	if srv.cfg.Audit.File != "" {
 		if srv.audit, err = audit.Start(srv.cfg.Audit, srv.logger.Named("audit"), srv.registry); err != nil {
 			return err
@@ -105,7 +109,9 @@ func (srv *instance) startAPI() (err error) {
 		return err
 	}
 	srv.forwards.Store(&forwards{node: srv.node, gate: srv.gate, api: srv.api})
-	own.Handle("/", srv.node.Handler())
+	members := srv.node.Handler()
+	own.Handle("/", members)
+	own.HandleFunc("GET "+wire.PathServers, srv.serveServers(members))
 	srv.gate.Register(own)
 	own.Handle("GET "+repair.Path, srv.repairSource())
 	srv.backupService.Register(own)
@@ -132,6 +138,7 @@ func (srv *instance) startAPI() (err error) {
 	srv.loops.Go(srv.closeRevoked)
 	srv.loops.Go(srv.announceSteps)
 	srv.loops.Go(srv.expireDecoded)
+	srv.loops.Go(func() { srv.serverList.Run(srv.asking) })
 	srv.loops.Go(srv.serveHTTP)
 	srv.loops.Go(srv.serveAgents)
 	srv.loops.Go(func() { srv.api.Aggregator.Run(srv.stopCh) })

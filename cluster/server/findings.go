@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/monitor"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/serverlist"
 )
 
 // drillAftermath is how long after a drill's fault its victim may still be coming back.
@@ -26,6 +27,10 @@ func (srv *instance) findingInputs() []func(*findings.State) {
 		func(s *findings.State) {
 			s.Operation = srv.runningOperation(s.Now, drillAftermath)
 			s.Maintenance = s.Operation != nil
+		},
+		func(s *findings.State) {
+			view := srv.store.View()
+			s.StoredServers = func(node string) []string { return serverlist.Stored(view, node) }
 		},
 		func(s *findings.State) { s.FailingTargets = srv.notify.Failing() },
 		func(s *findings.State) {

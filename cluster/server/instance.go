@@ -29,10 +29,12 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/port"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/agentrelay"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/fault"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/monitor"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/notify"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/recorder"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/serverlist"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/storagequota"
 	"github.com/shepherd-project/shepherd/controllers"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -59,6 +61,10 @@ type instance struct {
 	frontProxy *pki.FrontProxy
 	audit      *audit.Log // nil without one
 	http       *http.Server
+
+	streams    *api.Streams
+	relay      *agentrelay.Relay
+	serverList *serverlist.Keeper
 
 	backups       *backup.Source
 	backupService *backup.Service
@@ -211,7 +217,9 @@ func (srv *instance) startNode() error {
 	}
 	cfg.Agent, cfg.Admin = srv.agentOf, srv.isAdmin
 	cfg.GiveUp = srv.giveUp
+	srv.newStreams(cfg.DialLink)
 	links := http.NewServeMux()
+	links.Handle("GET "+agentrelay.Path, srv.relay)
 	links.Handle("POST "+wire.PathUnplug, srv.faultMachine())
 	links.Handle("POST "+wire.PathFreeze, srv.faultMachine())
 	links.HandleFunc("GET "+backup.PathReport, srv.serveBackupLink)

@@ -72,6 +72,9 @@ func (srv *instance) stop() error {
 	if srv.api != nil {
 		errs = append(errs, srv.api.Streams().Close())
 	}
+	if srv.relay != nil {
+		srv.relay.Close()
+	}
 	errs = append(errs, wait(ctx, &srv.loops, "a loop"))
 	if srv.audit != nil {
 		errs = append(errs, srv.audit.Close())

@@ -13,9 +13,7 @@ import (
 // process exists, but does not run. This server's kernel is the witness, so a server that is late itself blames
 // nobody. Neither result is true for an agent that has exited, or behind a broken link.
 func (s *Streams) Ping(ctx context.Context, node string) (responded, ignored bool) {
-	s.mu.Lock()
-	session := s.sessions[node]
-	s.mu.Unlock()
+	session := s.session(node)
 	if session == nil {
 		return false, false
 	}
@@ -58,6 +56,7 @@ const kernelTick = 10 * time.Millisecond
 // socketActivity is what the kernel knows of the data on an established TCP connection.
 type socketActivity struct {
 	sinceSent, sinceReceived time.Duration
+	sinceAcknowledged        time.Duration
 	allAcknowledged          bool
 	// peerIsFull says that the peer has stopped reading, which a running agent never does.
 	peerIsFull bool

@@ -30,9 +30,10 @@ func activityOf(conn net.Conn) (socketActivity, bool) {
 		return socketActivity{}, false
 	}
 	return socketActivity{
-		sinceSent:       time.Duration(info.Last_data_sent) * time.Millisecond,
-		sinceReceived:   time.Duration(info.Last_data_recv) * time.Millisecond,
-		allAcknowledged: info.Unacked == 0 && info.Notsent_bytes == 0,
-		peerIsFull:      info.Unacked == 0 && info.Notsent_bytes > 0 && info.Snd_wnd == 0,
+		sinceSent:         time.Duration(info.Last_data_sent) * time.Millisecond,
+		sinceReceived:     time.Duration(info.Last_data_recv) * time.Millisecond,
+		sinceAcknowledged: time.Duration(info.Last_ack_recv) * time.Millisecond,
+		allAcknowledged:   info.Unacked == 0 && info.Notsent_bytes == 0,
+		peerIsFull:        info.Unacked == 0 && info.Notsent_bytes > 0 && info.Snd_wnd == 0,
 	}, true
 }

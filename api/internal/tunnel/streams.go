@@ -20,10 +20,13 @@ import (
 // session the server is yamux's client, the agent its server, which serves
 // HTTP/1.1 on the streams. It is safe for concurrent use.
 type Streams struct {
-	logger hclog.Logger
+	logger  hclog.Logger
+	relay   DialFunc // nil without other servers
+	created time.Time
 
 	mu       sync.Mutex
 	sessions map[string]*agentSession // by node, guarded by mu
+	since    map[string]time.Time     // when each node's session began or ended, guarded by mu
 	changed  chan struct{}            // closed when sessions has changed, guarded by mu
 	closed   bool                     // guarded by mu
 }
@@ -41,7 +44,9 @@ func NewStreams(logger hclog.Logger) *Streams {
 	if logger == nil {
 		logger = hclog.NewNullLogger()
 	}
-	return &Streams{logger: logger, sessions: map[string]*agentSession{}, changed: make(chan struct{})}
+	return &Streams{
+		logger: logger, created: time.Now(), sessions: map[string]*agentSession{}, since: map[string]time.Time{}, changed: make(chan struct{}),
+	}
 }
 
 // Serve holds the session of a node's agent on conn until it ends, and closes
@@ -53,7 +58,11 @@ func (s *Streams) Serve(conn net.Conn, node string) error {
 	config.ConnectionWriteTimeout = 10 * time.Second
 	config.StreamCloseTimeout = 10 * time.Second                                                                     // so that a blocked agent learns that the client is gone
 	config.LogOutput = s.logger.Named("yamux").StandardWriter(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}) // an agent can cause these messages
-	client, err := yamux.Client(conn, config)
+	carrier := conn
+	if s.relay != nil {
+		carrier = &watchedConn{Conn: conn, streams: s, node: node}
+	}
+	client, err := yamux.Client(carrier, config)
 	if err != nil {
 		return errors.Join(fmt.Errorf("session of node %s: %w", node, err), conn.Close())
 	}
@@ -96,7 +105,7 @@ func (s *Streams) put(node string, session *agentSession) (old *agentSession, ok
 		return nil, false
 	}
 	old = s.sessions[node]
-	s.sessions[node] = session
+	s.sessions[node], s.since[node] = session, time.Now()
 	s.wakeLocked()
 	return old, true
 }
@@ -106,6 +115,7 @@ func (s *Streams) remove(node string, session *agentSession) {
 	defer s.mu.Unlock()
 	if s.sessions[node] == session {
 		delete(s.sessions, node)
+		s.since[node] = time.Now()
 		s.wakeLocked()
 	}
 }
@@ -115,10 +125,16 @@ func (s *Streams) wakeLocked() {
 	s.changed = make(chan struct{})
 }
 
-// Dial opens a stream to the node's agent after a ping, because a disconnected agent keeps its session
-// until that is noticed. Without a live session it waits for one until ctx is done, and then returns
-// ErrNoStream: agents reconnect within seconds after a server restart.
-func (s *Streams) Dial(ctx context.Context, node string) (net.Conn, error) {
+// session is nil if the node's agent has none.
+func (s *Streams) session(node string) *agentSession {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.sessions[node]
+}
+
+// dialOwn opens a stream to the node's agent after a ping, because a disconnected agent keeps its session
+// until that is noticed. Without a live session it waits for one until ctx is done, and then returns ErrNoStream.
+func (s *Streams) dialOwn(ctx context.Context, node string) (net.Conn, error) {
 	for {
 		s.mu.Lock()
 		session, changed, closed := s.sessions[node], s.changed, s.closed

@@ -148,6 +148,9 @@ var allowed = map[string][]string{
 	"cluster/server/internal/notify/internal/plan":   {},
 	"cluster/server/internal/notify/internal/target": {"cluster/server/internal/notify/internal/plan"},
 
+	"cluster/server/internal/agentrelay": {"api/wire", "cluster/internal/link"},
+	"cluster/server/internal/serverlist": {"fsm", "api/wire", "cluster/internal/task", "cluster/join", "cluster/port"},
+
 	"cluster/server/internal/monitor": {
 		"fsm", "api/findings", "api/ingress", "api/resource", "api/routetable", "api/siteprobe", "api/wire",
 		"cluster/server/internal/monitor/internal/journal",

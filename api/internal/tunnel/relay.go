@@ -1,0 +1,154 @@
+package tunnel
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+const (
+	// relayDelay is how long an agent may take to respond on its own session before other servers are asked too.
+	relayDelay = 200 * time.Millisecond
+	// relayRetry is the pause before they are asked again.
+	relayRetry = 500 * time.Millisecond
+	// stallTime is how long a node's kernel may acknowledge nothing before its link counts as cut.
+	// An agent gives up its end after about that time too.
+	stallTime = 3 * time.Second
+	// settleTime outlasts an agent's pause between two attempts to connect, and one attempt.
+	settleTime = 10 * time.Second
+)
+
+// DialFunc opens a stream to a node's agent. Once it has returned, ctx no longer affects the stream.
+type DialFunc = func(ctx context.Context, node string) (net.Conn, error)
+
+// SetRelay gives Dial a way through the other servers. It must be called before any other method.
+func (s *Streams) SetRelay(relay DialFunc) { s.relay = relay }
+
+// Dial opens a stream to the node's agent: on its session, or through another server if that is faster.
+// It waits for either until ctx is done, and then returns ErrNoStream: agents reconnect within seconds
+// after a server restart.
+func (s *Streams) Dial(ctx context.Context, node string) (net.Conn, error) {
+	if s.relay == nil {
+		return s.dialOwn(ctx, node)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	delay := relayDelay
+	if s.session(node) == nil {
+		delay = 0
+	}
+	result := make(chan net.Conn, 1)
+	hedge := time.AfterFunc(delay, func() {
+		result <- s.dialRelayed(ctx, node)
+		cancel()
+	})
+	own, err := s.dialOwn(ctx, node)
+	if hedge.Stop() {
+		return own, err
+	}
+	cancel()
+	relayed := <-result
+	if relayed == nil {
+		return own, err
+	}
+	if err == nil {
+		_ = own.Close() // nothing was sent on it
+	}
+	return relayed, nil
+}
+
+// dialRelayed returns nil if ctx ends first.
+func (s *Streams) dialRelayed(ctx context.Context, node string) net.Conn {
+	for {
+		if conn, err := s.relay(ctx, node); err == nil {
+			return conn
+		}
+		if !backoff.Sleep(ctx, relayRetry) {
+			return nil
+		}
+	}
+}
+
+// DialDirect opens a stream on the session that the node's agent has now. Without one it returns ErrNoStream.
+func (s *Streams) DialDirect(ctx context.Context, node string) (net.Conn, error) {
+	session := s.session(node)
+	if session == nil {
+		return nil, ErrNoStream
+	}
+	return openStream(ctx, session)
+}
+
+// watchedConn closes a session whose link is cut while other servers reach the agent. Its streams would
+// otherwise hang for a minute, and with them the pooled connections to a webhook.
+//
+// It closes no session of an agent that nobody reaches: the leader takes a closed session for an agent that has
+// exited, whose pods still serve.
+type watchedConn struct {
+	net.Conn
+	streams *Streams
+	node    string
+	armed   atomic.Bool // a check is due
+}
+
+// Write has the delivery checked later.
+func (c *watchedConn) Write(p []byte) (int, error) {
+	c.arm(stallTime)
+	return c.Conn.Write(p)
+}
+
+func (c *watchedConn) arm(after time.Duration) {
+	if !c.armed.Swap(true) {
+		time.AfterFunc(after, c.check)
+	}
+}
+
+func (c *watchedConn) check() {
+	c.armed.Store(false)
+	socket, open := activityOf(innermost(c.Conn))
+	if !open || socket.allAcknowledged || socket.peerIsFull {
+		return
+	}
+	if socket.sinceAcknowledged >= stallTime && c.othersReach() {
+		c.streams.logger.Warn("the link to a node is cut; its requests go through other servers", "node", c.node)
+		_ = c.SetDeadline(time.Now()) // ends the session, and does not wait for the node as Close would
+		return
+	}
+	c.arm(stallTime / 3)
+}
+
+func (c *watchedConn) othersReach() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), stallTime)
+	defer cancel()
+	conn, err := c.streams.relay(ctx, c.node)
+	if err == nil {
+		_ = conn.Close() // nothing was sent on it
+	}
+	return err == nil
+}
+
+// Links says which of the cluster's nodes lack a session. It forgets the others.
+func (s *Streams) Links(nodes []string) (links wire.AgentLinks) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	since := make(map[string]time.Time, len(nodes))
+	for _, node := range nodes {
+		changed, known := s.since[node]
+		if known {
+			since[node] = changed
+		} else {
+			changed = s.created
+		}
+		switch {
+		case time.Since(changed) < settleTime:
+			links.Unsettled = append(links.Unsettled, node)
+		case s.sessions[node] == nil:
+			links.Missing = append(links.Missing, node)
+		}
+	}
+	s.since = since
+	return links
+}
