@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -208,7 +209,7 @@ func (c *clients) removeServer(ctx context.Context, streams genericiooptions.IOS
 			return true, err
 		}
 	}
-	if err := c.call(ctx, http.MethodPost, wire.PathRemove, wire.MemberRequest{Name: name}, &response); err != nil {
+	if err := c.requestRemoval(ctx, streams.ErrOut, name, &response); err != nil {
 		return false, err
 	}
 	if i < 0 {
@@ -231,6 +232,21 @@ func (c *clients) removeServer(ctx context.Context, streams genericiooptions.IOS
 		fmt.Fprintln(streams.ErrOut, "Warning:", err)
 	}
 	return true, nil
+}
+
+// requestRemoval repeats its request while the server waits for nodes. Each attempt waits there for some seconds.
+func (c *clients) requestRemoval(ctx context.Context, progress io.Writer, name string, response *wire.MemberResponse) error {
+	deadline := time.Now().Add(deploy.FollowTimeout)
+	for attempt := 0; ; attempt++ {
+		err := c.call(ctx, http.MethodPost, wire.PathRemove, wire.MemberRequest{Name: name}, response)
+		refusal, refused := errors.AsType[*responseError](err)
+		if !refused || refusal.status != http.StatusTooEarly || time.Now().After(deadline) {
+			return err
+		}
+		if attempt == 0 {
+			fmt.Fprintln(progress, "waiting until the nodes have learned of a server that stays")
+		}
+	}
 }
 
 // neverMember tells an unknown name from a server that was removed. Released servers say that only in words.

@@ -135,6 +135,12 @@ func (u *up) applyChanges(ctx context.Context) error {
 		}
 		u.leases.use(u.runningServers())
 		done = append(done, string(c.role)+" "+c.name())
+		lastServer := c.role == layout.Server && (len(pending) == 1 || pending[1].role != layout.Server)
+		if lastServer { // the only server may have moved, or the cluster has had no leader until now
+			if err := u.reconnectStranded(ctx); err != nil {
+				return err
+			}
+		}
 	}
 	if len(u.restarting()) == 0 || len(u.services(missing)) == 0 {
 		return nil

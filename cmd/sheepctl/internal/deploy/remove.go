@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
@@ -203,12 +205,34 @@ func (m *removal) removeServer(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return first.post(ctx, wire.PathRemove, wire.MemberRequest{Name: m.ServerID})
+		return m.requestRemoval(ctx)
 	})
 	if err == nil {
 		m.member = nil
 	}
 	return err
+}
+
+// FollowTimeout is how long a removal waits for the nodes to learn of a server that stays. The agents of earlier
+// releases ask once a minute.
+const FollowTimeout = 90 * time.Second
+
+// requestRemoval repeats its request while the server waits for nodes, and returns any other refusal.
+func (m *removal) requestRemoval(ctx context.Context) (refusal error) {
+	var response wire.MemberResponse
+	request := wire.MemberRequest{Name: m.ServerID, LeavingNode: m.Node}
+	err := m.await(ctx, min(m.Timeout, FollowTimeout), 1, func() error {
+		refusal = m.first().call(ctx, http.MethodPost, wire.PathRemove, request, &response)
+		if status, ok := errors.AsType[*apierrors.StatusError](refusal); ok && status.ErrStatus.Code == http.StatusTooEarly {
+			m.sayOnce("waiting until the nodes have learned of a server that stays")
+			return refusal
+		}
+		return nil
+	})
+	if response.Warning != "" {
+		m.say("warning: %s", printable(response.Warning))
+	}
+	return cmp.Or(err, refusal)
 }
 
 func (m *removal) stopServices(ctx context.Context) error {

@@ -25,6 +25,7 @@ func Up(ctx context.Context, o Options, path string) error {
 			u.ensureRestic(ctx)
 			u.ensureDRBD(ctx)
 			u.say("the kubeconfig would go to %s", path)
+			return u.reconnectStranded(ctx)
 		}
 		return nil
 	}
@@ -32,7 +33,7 @@ func Up(ctx context.Context, o Options, path string) error {
 		choose: []step{u.selectListed, u.keepRoles},
 		resume: []step{u.endTrials},
 		plan:   []step{u.prepare, preview},
-		act:    []step{u.applyChanges, u.installer.apply},
+		act:    []step{u.reconnectStranded, u.applyChanges, u.installer.apply},
 		verify: []step{verify, u.installer.finishUp},
 	})
 }
