@@ -119,7 +119,8 @@ func showLogsOnFailure(t testing.TB, c *testCluster) {
 
 func (c *testCluster) hosts() []*daemons.Host { return slices.Concat(c.servers, c.workers) }
 
-func startCluster(families machines.Families, workers int, serverConfig string) (_ *testCluster, err error) {
+// startLab makes a cluster that has only its desk.
+func startLab(families machines.Families) (_ *testCluster, err error) {
 	c := &testCluster{name: fmt.Sprintf("%s%d-%06x", prefix, os.Getpid(), rand.Uint32N(1<<24))}
 	c.dir = filepath.Join(workDir, c.name)
 	if c.lab, err = machines.NewWith(families); err != nil {
@@ -135,7 +136,13 @@ func startCluster(families machines.Families, workers int, serverConfig string) 
 	if err := os.Mkdir(c.dir, 0o700); err != nil {
 		return nil, err
 	}
-	if c.desk, err = c.lab.Add("desk", 100); err != nil {
+	c.desk, err = c.lab.Add("desk", 100)
+	return c, err
+}
+
+func startCluster(families machines.Families, workers int, serverConfig string) (*testCluster, error) {
+	c, err := startLab(families)
+	if err != nil {
 		return nil, err
 	}
 	if err := c.startServers(serverConfig); err != nil {
