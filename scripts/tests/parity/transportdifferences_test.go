@@ -33,16 +33,16 @@ var transportDifferences = []difference{
 		cases: `^(methods, head .*|negotiation, any application|queries, export|routes, (two slashes first|empty group)|sockets, (without an origin|two subprotocols)): 4.*\| (200|101)|` +
 			`^sockets, log as text: 406 .*\| 404 `,
 	}, {
-		what: "Every error is a `Status`, also where Kubernetes sends plain text or a 500. A request with several faults may be refused for another one of them. " +
+		what: "An unknown path or a malformed request gets a `Status`, also where Kubernetes sends plain text or a 500. A request with several faults may be refused for another one of them. " +
 			"For example, an unknown resource gets 404 before it is authorized.",
 		why: "Clients can show the reason. The request fails on both.",
 		cases: `^routes, .*: 404 Content-Type=text\S+ \| 404 \S+ Status\(NotFound\)$|` +
 			`^(credentials, (forbidden unknown path|group without a user)|routes, (escaped percent|deletion with an empty namespace)|` +
 			`negotiation, html for an error|bodies, null|watches, malformed version): [45].*\| 4`,
 	}, {
-		what: "The response to a page's script is not indented, although the browser's own is. Errors about `Accept` and tables follow the same rule as other responses, " +
-			"and the issuer's document is always indented.",
-		why:   "Compact lists are cached, and half as large. Add `?pretty=true` to get indentation.",
+		what: "A browser gets compact JSON if a script makes the request. Kubernetes also indents some errors for every client, " +
+			"and Shepherd the issuer's document.",
+		why:   "Compact lists are cached, and smaller. Add `?pretty=true` to get indentation.",
 		cases: `^negotiation, (script of a page: 200 indented \| 200|.*: 40[06] indented \| 40[06])$|^routes, issuer: 200 \| 200 indented$`,
 	}, {
 		what:  "A response to a client on loopback is not compressed.",
