@@ -7,6 +7,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/volumes"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -25,7 +26,12 @@ func (s *Service) newVolumes() *volumes.Service {
 }
 
 // RunVolumes schedules the backups and restores of volumes while this server leads, until stopCh is closed.
-func (s *Service) RunVolumes(stopCh <-chan struct{}) { s.volumes.Run(stopCh) }
+func (s *Service) RunVolumes(stopCh <-chan struct{}) {
+	if err := restic.RemoveLeftCaches(); err != nil {
+		s.cfg.Source.Logger.Warn("cannot remove a cache that an earlier run of restic has left", "error", err)
+	}
+	s.volumes.Run(stopCh)
+}
 
 // VolumeStatus describes the backups of all claims, as far as this server knows. It does no I/O.
 func (s *Service) VolumeStatus() (volumebackup.Status, error) { return s.volumes.Status() }

@@ -6,10 +6,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 )
 
 const (
+	cachePrefix = "shepherd-restic-"
 	// maxCache holds the indexes and directories of several million files.
 	maxCache = 512 << 20
 	// cacheInterval is how often the size of the cache is checked.
@@ -21,10 +23,15 @@ var errCacheFull = errors.New("restic's cache is full")
 // cached runs restic with a temporary cache. A node decides how large that gets, and it may share
 // a disk with the Raft log. So a run that exceeds the limit begins again without a cache.
 func (r Run) cached(ctx context.Context, limit int64) error {
-	dir, err := os.MkdirTemp("", "shepherd-restic-")
+	dir, err := os.MkdirTemp("", cachePrefix)
 	if err != nil {
 		return r.run(ctx, "--no-cache") // it is only slower
 	}
+	unlock, err := lockCache(dir)
+	if err != nil { // the start of another server has taken it for a leftover
+		return errors.Join(os.RemoveAll(dir), r.run(ctx, "--no-cache"))
+	}
+	defer unlock()
 	limited, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
@@ -43,6 +50,25 @@ func (r Run) cached(ctx context.Context, limit int64) error {
 	}
 	if err != nil && errors.Is(context.Cause(limited), errCacheFull) {
 		return r.run(ctx, "--no-cache")
+	}
+	return err
+}
+
+// RemoveLeftCaches removes the caches of servers that were killed. A run locks its own, so those in use stay.
+func RemoveLeftCaches() error {
+	entries, err := os.ReadDir(os.TempDir())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, entry := range entries {
+		if !entry.IsDir() || !strings.HasPrefix(entry.Name(), cachePrefix) {
+			continue
+		}
+		dir := filepath.Join(os.TempDir(), entry.Name())
+		if unlock, busy := lockCache(dir); busy == nil {
+			err = errors.Join(err, os.RemoveAll(dir))
+			unlock()
+		}
 	}
 	return err
 }

@@ -57,3 +57,20 @@ func cacheLimit() int64 {
 	}
 	return min(maxCache, int64(disk.Bavail)*int64(disk.Bsize)/8)
 }
+
+// lockCache fails for a directory that is in use, or is another user's. The lock ends with the process.
+func lockCache(path string) (unlock func(), err error) {
+	dir, err := os.OpenFile(path, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return nil, err
+	}
+	var stat unix.Stat_t
+	err = errors.Join(unix.Fstat(int(dir.Fd()), &stat), unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB))
+	if err == nil && int(stat.Uid) != os.Geteuid() {
+		err = os.ErrPermission
+	}
+	if err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	return func() { _ = dir.Close() }, nil // it is read-only
+}

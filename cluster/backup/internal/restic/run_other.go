@@ -8,3 +8,5 @@ import "os/exec"
 func runLimited(cmd *exec.Cmd) error { return cmd.Run() }
 
 func cacheLimit() int64 { return maxCache }
+
+func lockCache(string) (unlock func(), err error) { return func() {}, nil }
