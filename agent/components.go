@@ -210,7 +210,7 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 		NodeName: cfg.NodeName, Version: cfg.Version, ClusterDomain: cfg.DNS.Domain, KubeletPort: cfg.KubeletPort, TLS: cfg.TLS, Process: cfg.Process, Freezer: cfg.freezer(c.scope),
 		Pool: c.pool, Runtime: c.runtime, Network: c.network, Problems: c.problems, Metrics: c.metrics, Importer: importer, ImageSender: imagecopy.NewSender(c.images, c.logger),
 		NodeIPs: c.machine.IPs, FindPod: c.pods.Find, Deleted: c.deletedPods, DNSServers: c.dnsSync.Servers, OnReachable: services.SetServerReachable, Logger: c.logger,
-		Proxy: c.proxySync, Directories: c.volumes.ServeDirectories,
+		Proxy: c.proxySync, Directories: c.volumes.ServeDirectories, Copies: c.volumes.ServeCopies,
 	})
 }
 

@@ -27,7 +27,7 @@ const maxNodeMetrics = 16 << 20
 // nodePaths are the kubelet paths that agents serve.
 var nodePaths = []string{
 	"metrics", "metrics/cadvisor", "metrics/resource", "metrics/probes", "metrics/slis", "healthz", "diagnosis",
-	"network", summaryPath, volumemove.PathDirectories[1:],
+	"network", summaryPath, volumemove.PathDirectories[1:], volumemove.PathCopies[1:],
 }
 
 const summaryPath = "stats/summary"
@@ -59,6 +59,9 @@ func (s *Server) serveNodeMetrics(w http.ResponseWriter, r *http.Request, info r
 		return
 	}
 	target := &url.URL{Scheme: "http", Host: info.Name, Path: "/" + path}
+	if target.Path == volumemove.PathCopies {
+		target.RawQuery = url.Values{"measure": {r.FormValue("measure")}}.Encode()
+	}
 	resp, err := s.tunnel.Get(ctx, target)
 	if err != nil {
 		s.writeError(w, r, err)

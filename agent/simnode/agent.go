@@ -41,6 +41,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
 	"github.com/shepherd-project/shepherd/agent/upstream"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/datadir"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/routetable"
 )
@@ -89,6 +90,8 @@ type agent struct {
 	volumesChanged chan struct{}
 	// on is nil in scripts/sim.
 	on *Machine
+	// held is the data directory of a Machine, or nil.
+	held *datadir.Dir
 }
 
 // Run runs an agent until ctx ends. The Host keeps its pods for the next one.
@@ -181,6 +184,7 @@ func (a *agent) startPods(g *loop.Group, store *podsource.Store) error {
 		return err
 	}
 	a.volumes, err = volume.New(volume.Config{
+		Held:    a.held,
 		DataDir: filepath.Join(a.DataDir, "volumes"), RunDir: filepath.Join(a.RunDir, "volumes"), LocalDir: filepath.Join(a.DataDir, "local-volumes"),
 		KubeletDir: a.KubeletDir, CSI: a.csi, Replicas: a.replicas, Objects: c.Objects(), Claims: c.Objects(),
 		States: c.Objects(), NodeName: a.NodeName, Tokens: apiclient.NewTokenCache(c), Logger: a.Logger.Named("volume"),
@@ -254,6 +258,7 @@ func (a *agent) startNode(g *loop.Group, clones *nodestatus.CloneDetector, stop 
 	features := machine.Features{nodefeature.CSI: nil}
 	if a.on != nil {
 		features[nodefeature.VolumeStates], features[nodefeature.VolumeMoves] = nil, nil
+		features[nodefeature.VolumeLabels], features[nodefeature.VolumeCopies] = nil, nil
 	}
 	g.Go("heartbeat", a.heartbeat.Run)
 	g.Go("node", nodestatus.New(nodestatus.Config{

@@ -21,6 +21,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	ingressproxy "github.com/shepherd-project/shepherd/agent/internal/proxy"
 	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/api/datadir"
 )
 
 // heartbeatInterval and stopTimeout are those of a real agent.
@@ -74,6 +75,7 @@ type Machine struct {
 // boot is what outlives an agent, but not the power.
 type boot struct {
 	host  *Host
+	held  *datadir.Dir
 	proxy *ingressproxy.Embedded
 	stop  func()
 }
@@ -96,13 +98,25 @@ func (m *Machine) VolumeDir(volume string) string {
 // IsOn reports whether the machine has power.
 func (m *Machine) IsOn() bool { return m.boot.Load() != nil }
 
+// BootID is "" while the machine is off.
+func (m *Machine) BootID() string {
+	if b := m.boot.Load(); b != nil {
+		return b.host.bootID
+	}
+	return ""
+}
+
 // PowerOn boots the machine, and starts its agent.
 func (m *Machine) PowerOn() error {
 	err := errors.Join(os.MkdirAll(filepath.Join(m.dataDir(), "agent"), 0o700), os.MkdirAll(m.runDir(), 0o700))
 	if err != nil {
 		return err
 	}
-	b := &boot{proxy: ingressproxy.NewEmbedded(m.runDir(), m.cfg.DialPod)}
+	held, err := datadir.Hold(m.dataDir())
+	if err != nil {
+		return err
+	}
+	b := &boot{held: held, proxy: ingressproxy.NewEmbedded(m.runDir(), m.cfg.DialPod)}
 	b.host = NewHost(rand.Text(), func(pod Pod) { m.addWriter(b.host, pod) })
 	b.host.isReady = func(uid string) bool {
 		process, runs := b.host.process(uid)
@@ -137,6 +151,7 @@ func (m *Machine) StartAgent() {
 		HeartbeatInterval: heartbeatInterval, Host: m.boot.Load().host, DRBD: m.drbd, Logger: m.cfg.Logger,
 	})
 	m.agent.on = m
+	m.agent.held = m.boot.Load().held
 	m.stopAgent = m.start(m.agent.run)
 }
 
@@ -176,7 +191,7 @@ func (m *Machine) PowerOff() error {
 	m.StopAgent()
 	b.stop()
 	m.drbd.PowerCut()
-	if err := errors.Join(mounts.Detach(m.runDir()), mounts.Detach(m.dataDir())); err != nil {
+	if err := errors.Join(b.held.Close(), mounts.Detach(m.runDir()), mounts.Detach(m.dataDir())); err != nil {
 		return err
 	}
 	return tree.Remove(context.Background(), m.runDir())

@@ -93,6 +93,7 @@ func (a *agent) nodeAPI(p *ingressproxy.Embedded) http.Handler {
 	serve("GET "+routetable.PathTraffic, func(*http.Request) any { return p.Traffic() })
 	serve("POST "+wire.PathUnplug, func(r *http.Request) any { return a.unplug(r) })
 	mux.HandleFunc("GET "+volumemove.PathDirectories, a.volumes.ServeDirectories)
+	mux.HandleFunc("GET "+volumemove.PathCopies, a.volumes.ServeCopies)
 	return mux
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"strings"
 
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/podsync"
@@ -25,7 +26,7 @@ const DRBDTick = drbdsim.Tick
 func (a *agent) openReplicas(pods *podsync.Registry) (*replicas.Manager, error) {
 	return replicas.New(context.Background(), replicas.Config{
 		NodeName: a.NodeName, DataDir: filepath.Join(a.DataDir, "replicated-volumes"), RunDir: filepath.Join(a.RunDir, "replicated-volumes"),
-		Kernel: filelessKernel{a.DRBD}, LocalPath: a.findSource,
+		Kernel: filelessKernel{a.DRBD, a.on}, LocalPath: a.findSource,
 		API: a.client.Volumes(), RunReflector: a.nodes.RunReflector, Addresses: a.nodes.IPsOf, Now: a.client.Clock().Now,
 		NodeStatus: a.nodeStatus, Logger: a.Logger.Named("replicas"),
 		UnstableInodes: true, // a simulated power cut writes the files anew
@@ -35,8 +36,16 @@ func (a *agent) openReplicas(pods *podsync.Registry) (*replicas.Manager, error) 
 	})
 }
 
-// errNoFiles ends a conversion's copy, because the simulated DRBD keeps no files.
-var errNoFiles = errors.New("the files are not simulated")
+// noFilesError ends a conversion's copy, because the simulated DRBD keeps no files.
+type noFilesError struct{ source string }
+
+func (noFilesError) Error() string { return "the files are not simulated" }
+
+// Replicator is a Storage that keeps the files of replicated volumes.
+type Replicator interface {
+	// Replicate gives a replicated volume the files in a directory.
+	Replicate(dir, volume string)
+}
 
 // findSource has the checks and the duration of a conversion's copy.
 func (a *agent) findSource(ctx context.Context, name string) (string, error) {
@@ -44,26 +53,43 @@ func (a *agent) findSource(ctx context.Context, name string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if _, err := a.volumes.FindUnused(ctx, source); err != nil {
+	dir, err := a.volumes.FindUnused(ctx, source)
+	if err != nil {
 		return "", err
 	}
 	loop.Sleep(ctx, transferTime)
-	return "", cmp.Or(ctx.Err(), errNoFiles)
+	return "", cmp.Or[error](ctx.Err(), noFilesError{dir})
 }
 
-// filelessKernel takes errNoFiles for success.
-type filelessKernel struct{ *DRBD }
+// filelessKernel takes a noFilesError for success. on may be nil.
+type filelessKernel struct {
+	*DRBD
+	on *Machine
+}
 
 func (k filelessKernel) CreateCopy(ctx context.Context, port uint16, dir string, c drbd.Content) error {
 	if fill := c.Fill; fill != nil {
 		c.Fill = func(root string) error {
-			if err := fill(root); !errors.Is(err, errNoFiles) {
+			err := fill(root)
+			skipped, isSkipped := errors.AsType[noFilesError](err)
+			if !isSkipped {
 				return err
+			}
+			if replicator := k.replicator(); replicator != nil {
+				replicator.Replicate(skipped.source, strings.TrimPrefix(filepath.Base(dir), ".partial-"))
 			}
 			return nil
 		}
 	}
 	return k.DRBD.CreateCopy(ctx, port, dir, c)
+}
+
+func (k filelessKernel) replicator() Replicator {
+	if k.on == nil || k.on.storage.Load() == nil {
+		return nil
+	}
+	replicator, _ := (*k.on.storage.Load()).(Replicator)
+	return replicator
 }
 
 // kill is runtime.Runtime.KillPod.

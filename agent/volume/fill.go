@@ -102,7 +102,7 @@ func (m *Manager) FillLocal(ctx context.Context, volume *corev1.PersistentVolume
 	if err := m.stampFilled(volume, filled); err != nil {
 		return err
 	}
-	if err := removeIfPresent(m.labelPath(volume.Name)); err != nil { // it describes an earlier directory
+	if err := removeIfPresent(m.labels().Path(volume.Name)); err != nil { // it describes an earlier directory
 		return err
 	}
 	if err := os.Rename(filled, path); err != nil { // it refuses to replace a directory

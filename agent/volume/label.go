@@ -5,90 +5,23 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/internal/claimlabel"
 	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
-	"github.com/shepherd-project/shepherd/api/atomicfile"
+	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/handover"
-	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
-// Each local volume has a label beside it, which says whose data it has: see volumemove.Directory. The label of a
-// volume whose claim has gone on to another outlives the directory, because an older backup still names that volume.
-
-// maxLabelUIDs limits how many restores of a namespace a label remembers.
-const maxLabelUIDs = 16
-
-func (m *Manager) labelPath(volume string) string {
-	return filepath.Join(m.cfg.LocalDir, volumemove.LabelDir, volume)
-}
-
-// readLabel returns the zero value for a volume without one.
-func (m *Manager) readLabel(volume string) (volumemove.Directory, error) {
-	text, err := atomicfile.Read(m.labelPath(volume))
-	if isAbsent(err) {
-		return volumemove.Directory{}, nil
-	}
-	return volumemove.ParseLabel(text), err
-}
-
-// editLabelLocked only logs a failure, so that a full disk stops no pod. The volume's next check tries again.
-func (m *Manager) editLabelLocked(volume string, edit func(*volumemove.Directory) (changed bool)) {
-	label, err := m.readLabel(volume)
-	if err == nil && edit(&label) {
-		text, _ := json.Marshal(label) // strings, numbers and the cluster's times always encode
-		err = atomicfile.Save(m.labelPath(volume), text, 0o600)
-	}
-	if err != nil {
-		m.cfg.Logger.Warn("cannot note a volume's claim, so a restore of the cluster may not find its data",
-			"volume", volume, "error", err)
-	}
-}
-
-// labelBoundLocked is for a directory that pods may use. The volume may come from a cache.
-func (m *Manager) labelBoundLocked(volume *corev1.PersistentVolume) {
-	ref := volume.Spec.ClaimRef
-	revision, err := strconv.ParseUint(volume.ResourceVersion, 10, 64)
-	if err != nil || ref == nil || ref.UID == "" {
-		return
-	}
-	if volume.Status.Phase != corev1.VolumeBound || volumemove.SwitchOf(volume) != nil {
-		return
-	}
-	accepted := handover.VolumeStateOf(volume.Annotations) == handover.VolumeAccepted
-	m.editLabelLocked(volume.Name, func(label *volumemove.Directory) bool {
-		isCurrent := len(label.UIDs) > 0 && label.UIDs[len(label.UIDs)-1] == ref.UID && !accepted
-		if label.Left == nil && (isCurrent || revision <= label.Revision) {
-			return false
-		}
-		next := volumemove.Directory{Claim: replica.ClaimOf(volume), Revision: revision}
-		if label.Claim == next.Claim {
-			next.UIDs = label.UIDs[max(0, len(label.UIDs)+1-maxLabelUIDs):]
-		}
-		next.UIDs = slices.Compact(append(next.UIDs, ref.UID))
-		*label = next
-		return true
-	})
-}
-
-// labelLeftLocked notes that the claim has gone on to another volume, if it has.
-func (m *Manager) labelLeftLocked(volume *corev1.PersistentVolume) {
-	left := volumemove.SwitchOf(volume)
-	if left == nil {
-		return
-	}
-	m.editLabelLocked(volume.Name, func(label *volumemove.Directory) bool {
-		isNew := label.Left == nil
-		label.Left = left
-		return isNew
-	})
+// labels are those of the local volumes. A change needs the lock local.
+func (m *Manager) labels() claimlabel.Labels {
+	return claimlabel.Labels{Dir: m.cfg.LocalDir, Logger: m.cfg.Logger}
 }
 
 // labelOrigin links the directory of a restored claim to that claim's predecessor.
@@ -97,14 +30,9 @@ func (m *Manager) labelOrigin(volume string, claim *corev1.PersistentVolumeClaim
 	if origin == "" {
 		return
 	}
-	origin = fmt.Sprintf("%.100s", origin) // a tenant can write it
 	m.local.Lock()
 	defer m.local.Unlock()
-	m.editLabelLocked(volume, func(label *volumemove.Directory) bool {
-		changed := label.RestoredFrom != origin
-		label.RestoredFrom = origin
-		return changed
-	})
+	m.labels().NoteRestoredFrom(volume, origin)
 }
 
 // retireLabel precedes the removal of a volume's directory.
@@ -112,24 +40,75 @@ func (m *Manager) retireLabel(volume *corev1.PersistentVolume) error {
 	m.local.Lock()
 	defer m.local.Unlock()
 	if volumemove.SwitchOf(volume) == nil {
-		return removeIfPresent(m.labelPath(volume.Name))
+		return removeIfPresent(m.labels().Path(volume.Name))
 	}
-	m.labelLeftLocked(volume)
+	m.labels().NoteLeft(volume)
 	return nil
+}
+
+// NoteUses renews the uses in the labels of local volumes, including those that the cluster does not know.
+func (m *Manager) NoteUses() error {
+	volumes, err := m.labels().Volumes()
+	used := m.usedVolumes()
+	for _, volume := range volumes {
+		m.noteUse(volume, used[volume])
+	}
+	return err
+}
+
+func (m *Manager) usedVolumes() map[string]bool {
+	used := map[string]bool{}
+	for _, use := range m.localLinks("*") {
+		used[use.volume] = true
+	}
+	return used
+}
+
+// noteUse is told whether the volume was in use a moment ago.
+func (m *Manager) noteUse(volume string, wasUsed bool) {
+	m.local.Lock()
+	defer m.local.Unlock()
+	m.labels().Edit(volume, func(label *volumemove.Directory) bool {
+		if len(label.Uses) > 0 || !label.Origin.Filled.IsZero() {
+			return false
+		}
+		label.Uses = m.stampedUses(volume) // the label is that of an earlier release
+		label.InUse = len(label.Uses) > 0 && label.Uses[0].Open
+		return len(label.Uses) > 0
+	})
+	if label, err := m.labels().Read(volume); err == nil && label.InUse != wasUsed {
+		wasUsed = m.isClaimed(volume)
+	}
+	m.labels().NoteCheck(volume, wasUsed)
+}
+
+// stampedUses returns the use that a directory's stamp describes, if it has one.
+func (m *Manager) stampedUses(volume string) []volumemove.Use {
+	dir, err := volumedir.Open(filepath.Join(m.cfg.LocalDir, volume), m.cfg.LocalDir, volume)
+	if err != nil {
+		return nil // the use stays unknown, and a restore then asks
+	}
+	defer dir.Close() // read-only
+	if dir.Stamp == nil {
+		return nil
+	}
+	use := volumemove.Use{From: time.Unix(0, dir.Stamp.Since).UTC(), Open: !dir.Stamp.Ended}
+	use.To = time.Unix(0, max(dir.Stamp.Since, dir.Stamp.Written)).UTC()
+	return []volumemove.Use{use}
 }
 
 // judgeLeftLocked refuses a volume to a claim that has left it. Only a restored cluster binds them again.
 func (m *Manager) judgeLeftLocked(in *inspection, volume *corev1.PersistentVolume) error {
-	label, err := m.readLabel(in.volume)
-	ref := volume.Spec.ClaimRef
-	if err != nil || label.Left == nil || ref == nil {
+	label, err := m.labels().Read(in.volume)
+	if err != nil || !claimlabel.HasLeft(label, volume) {
 		return err
 	}
-	if label.Left.Claim != ref.UID && !slices.Contains(label.UIDs, ref.UID) {
-		return nil
-	}
 	if in.facts.Accepted {
-		return removeIfPresent(m.labelPath(in.volume)) // a full disk would not take the new label
+		label.Left = nil
+		if m.labels().Save(in.volume, label) == nil {
+			return nil
+		}
+		return removeIfPresent(m.labels().Path(in.volume)) // a full disk takes no new label
 	}
 	advice, err := m.adviseOnLater(volume, label)
 	if err != nil {
@@ -151,14 +130,13 @@ func (m *Manager) adviseOnLater(volume *corev1.PersistentVolume, latest volumemo
 	if err != nil {
 		return "", err
 	}
-	for _, d := range all {
-		if slices.Contains(d.UIDs, volume.Spec.ClaimRef.UID) && d.Revision > latest.Revision {
-			latest = d
+	place := latest.Left.To
+	for range all { // the switches may form a circle
+		i := slices.IndexFunc(all, func(d volumemove.Directory) bool { return d.Place == place })
+		if i < 0 || all[i].Left == nil {
+			break
 		}
-	}
-	place := latest.Place
-	if latest.Left != nil {
-		place = latest.Left.To
+		place = all[i].Left.To
 	}
 	advice := fmt.Sprintf("the claim of volume %s was moved to %s, which may have later writes", volume.Name, place)
 	if place.Node != "" {
@@ -168,19 +146,31 @@ func (m *Manager) adviseOnLater(volume *corev1.PersistentVolume, latest volumemo
 }
 
 func (m *Manager) directories() ([]volumemove.Directory, error) {
-	list := func(name string) (names []string, err error) {
-		entries, err := os.ReadDir(filepath.Join(m.cfg.LocalDir, name))
-		if isAbsent(err) {
-			return nil, nil
-		}
-		for _, entry := range entries {
-			names = append(names, entry.Name())
-		}
-		return names, err
+	used := m.usedVolumes()
+	return m.labels().List(m.cfg.NodeName, func(volume string) bool { return used[volume] })
+}
+
+// ServeCopies is the handler of volumemove.PathCopies.
+func (m *Manager) ServeCopies(w http.ResponseWriter, r *http.Request) {
+	local, errLocal := m.directories()
+	replicated, errReplicated := m.cfg.Replicas.Copies()
+	errDisk := m.checkLocalDir()
+	if errDisk != nil { // a disk that is not mounted looks empty, or shows what it has hidden
+		local = nil
 	}
-	read := func(name string) (string, error) { return atomicfile.Read(filepath.Join(m.cfg.LocalDir, name)) }
-	readLink := func(name string) (string, error) { return os.Readlink(filepath.Join(m.cfg.LocalDir, name)) }
-	return volumemove.ListDirectories(m.cfg.NodeName, list, read, readLink)
+	for i, d := range local {
+		if d.Volume == r.FormValue("measure") && !d.Erased {
+			used, _ := tree.Measure(r.Context(), filepath.Join(m.cfg.LocalDir, d.Volume)) // a partial result counts
+			local[i].Bytes = used.Bytes
+		}
+	}
+	copies := volumemove.Copies{Directories: slices.Concat(local, replicated)}
+	if err := errors.Join(errDisk, errLocal, errReplicated); err != nil {
+		copies.Problem = err.Error()
+	}
+	if err := json.NewEncoder(w).Encode(copies); err != nil {
+		m.cfg.Logger.Debug("list of the volumes' copies not sent", "error", err)
+	}
 }
 
 // ServeDirectories is the handler of volumemove.PathDirectories.

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"os"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -40,6 +41,27 @@ func TestRestoredClaimDoesNotGetAVolumeThatItHasLeft(t *testing.T) {
 		m.stop()
 		m.wantRows()
 	}
+}
+
+func TestLabelHasTheUses(t *testing.T) {
+	m := newMachine(t)
+	m.volume.ResourceVersion = "7"
+	m.volume.Status.Phase = corev1.VolumeBound
+	m.startAgent()
+	m.wantRows()
+	want := func(when string, inUse bool) {
+		t.Helper()
+		allSucceed(t, m.NoteUses())
+		all, err := m.directories()
+		if err != nil || len(all) != 1 || len(all[0].Uses) != 1 || all[0].InUse != inUse || all[0].Uses[0].Open != inUse {
+			t.Errorf("%s, the node lists %+v, %v", when, all, err)
+		}
+	}
+	want("while the pod runs", true)
+	m.stop()
+	want("after its end", false)
+	allSucceed(t, os.WriteFile(m.labels().Path("pvc-1"), []byte(`{"claim":"shop/data","uids":["u"],"revision":7}`), 0o600))
+	want("with a label of v0.9.0", false)
 }
 
 func TestSharesLocal(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/volumedir"
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
 // inspection is a local volume's directory at one moment. Package volumedir has the rules.
@@ -45,6 +46,7 @@ func (m *Manager) advanceLocal(volume *corev1.PersistentVolume, mount string) (l
 			if err := m.checkNotMovedLocked(in.volume); err != nil {
 				return err
 			}
+			m.labels().NoteCheck(in.volume, in.facts.Claimed) // a power cut may have ended the last use
 		}
 		record, errStamp := in.take(in.facts.Step(starts), starts || in.facts.Claimed)
 		m.warnOfStamp(in.volume, errStamp)
@@ -61,6 +63,7 @@ func (m *Manager) advanceLocal(volume *corev1.PersistentVolume, mount string) (l
 		if in.info, err = in.dir.Stat(); err != nil {
 			return err
 		}
+		m.labels().NoteUse(in.volume, true)
 		return localUse{in.volume, mount}.record() // from now on, nobody seals the directory
 	})
 }
@@ -126,7 +129,7 @@ func (m *Manager) withInspection(volume *corev1.PersistentVolume, usable func(*i
 	if err := errors.Join(m.forgetOriginal(in.volume), m.checkLocalDirLocked(true)); err != nil {
 		return localState{}, err
 	}
-	m.labelBoundLocked(volume)
+	m.labels().NoteBound(volume, volumemove.Place{Node: m.cfg.NodeName, Volume: volume.Name})
 	err = usable(in)
 	return in.localState, err
 }
@@ -168,7 +171,7 @@ func (m *Manager) judgeLocked(in *inspection, volume *corev1.PersistentVolume) e
 	if err := m.judgeMovedLocked(in, volume); err != nil || errLocalDir != nil {
 		return err
 	}
-	m.labelLeftLocked(volume)
+	m.labels().NoteLeft(volume)
 	return m.judgeLeftLocked(in, volume)
 }
 

@@ -30,6 +30,7 @@ func (m *Manager) endUse(use localUse) error {
 		return err
 	}
 	if !m.isClaimed(use.volume) {
+		m.labels().NoteUse(use.volume, false)
 		m.sealLocked(use.mount, use.volume)
 	}
 	return nil
@@ -44,6 +45,7 @@ func (m *Manager) SealLocal() error {
 	m.local.Lock()
 	defer m.local.Unlock()
 	for _, use := range m.localUses("*") {
+		m.labels().NoteUse(use.volume, false)
 		m.sealLocked(use.mount, use.volume)
 	}
 	entries, err := os.ReadDir(m.cfg.LocalDir) // after a power cut, no mount leads to the volumes

@@ -72,19 +72,22 @@ func (m *Manager) isClaimed(volume string) bool {
 	return slices.ContainsFunc(m.localLinks("*"), func(u localUse) bool { return u.volume == volume })
 }
 
-// SharesLocal reports whether a pod needs a local volume that another pod has mounted.
+// SharesLocal reports whether a pod needs a local or a replicated volume that another pod has mounted.
 func (m *Manager) SharesLocal(ctx context.Context, pod *corev1.Pod, otherUID string) (bool, error) {
-	uses := m.localUses(otherUID)
+	used := m.cfg.Replicas.UsedBy(otherUID)
+	for _, use := range m.localUses(otherUID) {
+		used = append(used, use.volume)
+	}
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
-		if len(uses) == 0 || v.PersistentVolumeClaim == nil {
+		if len(used) == 0 || v.PersistentVolumeClaim == nil {
 			continue
 		}
 		_, needed, err := m.volumeOf(ctx, pod, v)
 		if err != nil {
 			return false, err
 		}
-		if slices.ContainsFunc(uses, func(use localUse) bool { return use.volume == needed.Name }) {
+		if slices.Contains(used, needed.Name) {
 			return true, nil
 		}
 	}

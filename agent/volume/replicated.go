@@ -22,6 +22,9 @@ func (d replicatedDriver) mount(ctx context.Context, r *request) error {
 		if errors.Is(err, replicas.ErrPending) {
 			return csi.ErrPending
 		}
+		if err == nil && r.claim != nil {
+			d.cfg.Replicas.NoteClaim(r.persistent.Name, r.claim)
+		}
 		return err
 	})
 }

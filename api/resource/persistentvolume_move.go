@@ -1,9 +1,12 @@
 package resource
 
 import (
+	"time"
+
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
@@ -12,9 +15,9 @@ func validateMove(v *corev1.PersistentVolume) (errs field.ErrorList) {
 	annotations := field.NewPath("metadata", "annotations")
 	if text, given := v.Annotations[volumemove.AnnotationRequest]; given {
 		at := annotations.Key(volumemove.AnnotationRequest)
-		if _, err := volumemove.ParseRequest(text); err != nil {
+		if request, err := volumemove.ParseRequest(text); err != nil {
 			errs = append(errs, field.Invalid(at, field.OmitValueType{}, err.Error()))
-		} else if !IsLocalData(v) {
+		} else if adopts := request.Adopt != "" && replica.Is(v); !adopts && !IsLocalData(v) {
 			errs = append(errs, field.Forbidden(at, "only a volume of the provisioner "+LocalProvisioner+" moves"))
 		}
 	}
@@ -24,7 +27,32 @@ func validateMove(v *corev1.PersistentVolume) (errs field.ErrorList) {
 			errs = append(errs, field.Invalid(at, field.OmitValueType{}, err.Error()))
 		}
 	}
+	if text, given := v.Annotations[volumemove.AnnotationChosen]; given && volumemove.ChosenAt(v).IsZero() {
+		at := annotations.Key(volumemove.AnnotationChosen)
+		errs = append(errs, field.Invalid(at, text, "must be a time such as 2026-05-01T06:00:00Z"))
+	}
 	return errs
+}
+
+// PlaceOf returns where a volume's data is.
+func PlaceOf(v *corev1.PersistentVolume) volumemove.Place {
+	if !IsLocalData(v) {
+		return volumemove.Place{Volume: v.Name}
+	}
+	return volumemove.Place{Node: NodeOfVolume(v), Volume: v.Name}
+}
+
+// OriginOf returns how a volume has got its data.
+func OriginOf(v *corev1.PersistentVolume) volumemove.Origin {
+	return volumemove.OriginOf(v, PlaceOf(v))
+}
+
+// RecordCopy notes on a volume that its data is what another one had just now.
+func RecordCopy(v, source *corev1.PersistentVolume, now time.Time) {
+	origin := volumemove.Origin{At: PlaceOf(v), Filled: now.UTC(), State: now.UTC()}
+	origin.Snapshot = OriginOf(source).Snapshot
+	origin.Following(OriginOf(source), now).Record(v)
+	volumemove.Choose(v, volumemove.ChosenAt(source))
 }
 
 // validateMoveUpdate refuses an outdated record, as in a manifest that is applied again. It could let a pod start

@@ -82,6 +82,8 @@ type RestoreRequest struct {
 	Replace bool `json:"replace,omitempty"`
 	// InPlace makes no new volume: the node of Into's present one fills it if its directory is missing.
 	InPlace bool `json:"inPlace,omitempty"`
+	// Chosen says that an operator wants this backup, even if newer data exists.
+	Chosen bool `json:"chosen,omitempty"`
 	// Node gets the volume, and may join later. Empty means the node that had it if that is ready, or else another.
 	Node string `json:"node,omitempty"`
 	// Placement has the node selector, affinity and tolerations of a pod that will use the claim and does not exist yet.

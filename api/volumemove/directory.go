@@ -5,13 +5,14 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
 // A restored cluster has forgotten the switches since its backup. So the evidence lies beside the data, in these
-// files of a node's local-volumes. They are stored formats.
+// files of a node's local-volumes and replicated-volumes. They are stored formats.
 const (
 	// LabelDir has a file with the JSON of a Directory for each volume.
 	LabelDir = ".claims"
@@ -31,8 +32,18 @@ type Directory struct {
 	UIDs  []types.UID `json:"uids,omitempty"`
 	// RestoredFrom is that annotation of the latest claim.
 	RestoredFrom string `json:"restoredFrom,omitempty"`
-	// Revision is one at which the latest claim had the volume. It orders a claim's directories, also across restores.
+	// Revision is one at which the latest claim had the volume. It says nothing about a revision of another restore.
 	Revision uint64 `json:"revision,omitempty"`
+	// Origin and Chosen repeat the annotations of the volume. Agents up to v0.9.0 write neither these, nor Uses.
+	Origin Origin    `json:"origin,omitzero"`
+	Chosen time.Time `json:"chosen,omitzero"`
+	// Uses are in their order. InUse says that the last one goes on; in a label's file that may be outdated.
+	Uses  []Use `json:"uses,omitempty"`
+	InUse bool  `json:"inUse,omitempty"`
+	// Replica is set for a copy of a replicated volume, whose Place has no node.
+	Replica *Replica `json:"replica,omitempty"`
+	// Bytes is 0 unless it was measured.
+	Bytes int64 `json:"bytes,omitempty"`
 	// Left is nil unless the claim has left it.
 	Left *Switch `json:"left,omitempty"`
 	// Erased says that only the label or the mark is there.

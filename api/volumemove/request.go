@@ -13,6 +13,14 @@ import (
 // and makes the workloads that select the old node select the new one. A leader of v0.8.0 would refuse a field.
 const ReplacementPrefix = "replace-"
 
+// These begin the IDs of the adoptions that `cluster restore` asks for. Any other adoption is an operator's choice.
+const (
+	// RestorePrefix is for the directory that recorded switches lead to.
+	RestorePrefix = "restore-"
+	// WaitPrefix is for a name without a directory, on which the pods wait for a choice. That records no switch.
+	WaitPrefix = "wait-"
+)
+
 // Request asks the leader to begin or to cancel a move.
 type Request struct {
 	// ID is the client's choice. The Move repeats it.
@@ -23,6 +31,11 @@ type Request struct {
 	Cancel bool `json:"cancel,omitempty"`
 	// Adopt names a directory that Node has already. The claim gets it at once, and nothing is copied.
 	Adopt string `json:"adopt,omitempty"`
+	// Peer makes that directory a copy of a replicated volume, whose other copy is on this node. Port and Size are
+	// as in Replica.
+	Peer string `json:"peer,omitempty"`
+	Port uint16 `json:"port,omitempty"`
+	Size int64  `json:"size,omitempty"`
 }
 
 // ParseRequest refuses unknown fields, so that a misspelled dry run moves nothing.
@@ -44,6 +57,12 @@ func ParseRequest(text string) (Request, error) {
 		return r, errors.New("an adoption has neither a cancellation nor a dry run")
 	case r.Adopt != "" && len(validation.IsDNS1123Subdomain(r.Adopt)) > 0:
 		return r, fmt.Errorf("%.80q is not the name of a volume", r.Adopt)
+	case r.Peer == "" && (r.Port != 0 || r.Size != 0):
+		return r, errors.New("only the adoption of a replicated volume, which names a peer, has a port and a size")
+	case r.Peer != "" && (r.Adopt == "" || r.Size <= 0):
+		return r, errors.New("a request with a peer adopts a replicated volume, and needs its name and size")
+	case r.Peer != "" && (r.Peer == r.Node || len(validation.IsDNS1123Subdomain(r.Peer)) > 0):
+		return r, fmt.Errorf("%.80q is not the name of another node", r.Peer)
 	case !r.Cancel && len(validation.IsDNS1123Subdomain(r.Node)) > 0:
 		return r, fmt.Errorf("%.80q is not the name of a node", r.Node)
 	}

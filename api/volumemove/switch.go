@@ -37,14 +37,19 @@ func (p Place) String() string {
 // Switch says that a claim has left a volume for another one.
 type Switch struct {
 	To Place `json:"to"`
-	// Copied says that the other volume began as a copy of this one. Otherwise an operator has chosen other data.
+	// Copied says that the other volume began as a copy of this one. Otherwise the claim has got other data.
 	Copied bool `json:"copied,omitempty"`
+	// Automatic says that a restore has chosen that data, and no operator.
+	Automatic bool `json:"automatic,omitempty"`
 	// Claim and Time are zero if they are unknown.
 	Claim types.UID `json:"claim,omitempty"`
 	Time  time.Time `json:"time,omitzero"`
 	// ReleasedAs is the UID in the volume's claimRef, which is that of no claim. A new binding voids the annotation.
 	ReleasedAs types.UID `json:"releasedAs,omitempty"`
 }
+
+// IsChoice reports whether an operator has given up the volume's data. It is false for nil.
+func (s *Switch) IsChoice() bool { return s != nil && !s.Copied && !s.Automatic }
 
 // Release takes a volume from its claim, retains it, and records the switch. It changes v, and sets Claim itself.
 func (s Switch) Release(v *corev1.PersistentVolume) {
@@ -82,6 +87,9 @@ func SwitchOf(v *corev1.PersistentVolume) *Switch {
 
 // AdoptCommand returns the command line that gives a directory to the claim of a volume.
 func AdoptCommand(volume string, directory Place) string {
-	r := Request{ID: "adopt", Node: directory.Node, Adopt: directory.Volume}
+	return requestCommand(volume, Request{ID: "adopt", Node: directory.Node, Adopt: directory.Volume})
+}
+
+func requestCommand(volume string, r Request) string {
 	return fmt.Sprintf("sheepctl annotate pv %s '%s=%s'", volume, AnnotationRequest, r)
 }

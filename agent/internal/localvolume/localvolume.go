@@ -71,6 +71,9 @@ func (l *Manager) Run(ctx context.Context) {
 	g.Every("local volumes", checkInterval, l.kick, func(ctx context.Context) {
 		l.syncStates(ctx, l.cfg.Volumes.SyncLocal)
 		l.Reclaim(ctx)
+		if err := l.cfg.Volumes.NoteUses(); err != nil {
+			l.logger.Warn("cannot note which local volumes are in use", "error", err)
+		}
 	})
 }
 

@@ -72,7 +72,8 @@ func checkCSI(kubeletDir string) error {
 // Declared is the Node's status.declaredFeatures.
 func (f Features) Declared() []string {
 	names := []string{featureFence, FeatureProbes, FeatureTCPProbes, featureTokens, featureVolumes, nodefeature.Observer, nodefeature.APIAtVIP, vipstate.Feature,
-		nodefeature.VolumeStates, nodefeature.VolumeMoves, nodefeature.VolumeLabels, nodefeature.MoveImages}
+		nodefeature.VolumeStates, nodefeature.VolumeMoves, nodefeature.VolumeLabels, nodefeature.MoveImages,
+		nodefeature.VolumeCopies}
 	for name, err := range f {
 		if err == nil {
 			names = append(names, name)

@@ -52,8 +52,8 @@ type Config struct {
 	ImageSender *imagecopy.Sender
 	// Proxy serves the ingress proxy's counts and checks.
 	Proxy interface{ Register(*http.ServeMux) }
-	// Directories lists the local volumes for a restore.
-	Directories http.HandlerFunc
+	// Directories lists the local volumes for a restore, and Copies the replicated ones too.
+	Directories, Copies http.HandlerFunc
 	// FindPod returns a pod by its UID, or nil.
 	FindPod func(uid string) *corev1.Pod
 	// DNSServers is dnssync.Syncer.Servers.
@@ -96,6 +96,7 @@ func (s *Server) handler() http.Handler {
 	s.cfg.ImageSender.Register(mux)
 	s.cfg.Proxy.Register(mux)
 	mux.Handle("GET "+volumemove.PathDirectories, s.cfg.Directories)
+	mux.Handle("GET "+volumemove.PathCopies, s.cfg.Copies)
 	mux.HandleFunc("GET /network", s.serveNetwork)
 	if s.cfg.KubeletPort != 0 {
 		s.cfg.Metrics.Register(mux, s.certificate)

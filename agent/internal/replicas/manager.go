@@ -113,6 +113,8 @@ type Manager struct {
 	cfg         Config
 	unsupported atomic.Pointer[error]
 	changed     chan struct{} // a worker has been added
+	relabel     chan struct{} // a volume has changed
+	labelling   sync.Mutex    // held while a label is changed; locked before mu
 
 	mu      sync.Mutex // locked before a worker's
 	volumes map[string]*corev1.PersistentVolume
@@ -123,6 +125,7 @@ type Manager struct {
 // New finds the attachments of the previous agent, and changes nothing in the kernel.
 func New(ctx context.Context, cfg Config) (*Manager, error) {
 	m := &Manager{cfg: cfg, changed: make(chan struct{}, 1), workers: map[string]*worker{}}
+	m.relabel = make(chan struct{}, 1)
 	m.unsupported.Store(new(cfg.Kernel.Check(ctx)))
 	entries, err := os.ReadDir(cfg.RunDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -155,6 +158,7 @@ func (m *Manager) Run(ctx context.Context) {
 	g := loop.NewGroup(ctx, m.cfg.Logger)
 	defer g.Wait()
 	g.Go("replicated volume watch", func(ctx context.Context) { m.cfg.RunReflector(ctx, "replicated volume watch", m.reflector()) })
+	g.Every("labels of replicated volumes", labelInterval, m.relabel, func(context.Context) { m.labelCopies() })
 	var running sync.WaitGroup
 	var hook sync.Once
 	defer running.Wait()
@@ -304,6 +308,7 @@ func (m *Manager) notice(v *corev1.PersistentVolume) {
 		w.interruptCreate()
 	}
 	loop.Kick(w.kick)
+	loop.Kick(m.relabel)
 }
 
 // forget removes a worker that has nothing left to do, unless its volume has changed meanwhile.

@@ -33,11 +33,18 @@ func (m *Manager) Mount(uid, name string, v *corev1.PersistentVolume, bind func(
 	if w == nil {
 		return m.explainAbsence(v)
 	}
+	if w.attached().Users[uid] == nil {
+		if err := m.checkNotLeft(v); err != nil {
+			return err
+		}
+	}
+	wasInUse := m.isInUse(v.Name)
 	port, err := w.addUser(uid, name)
 	if err != nil {
 		return err
 	}
 	defer loop.Kick(w.kick)
+	m.noteUse(v.Name, wasInUse)
 	return m.cfg.Kernel.Mounted(port, func(root string) error { return bind(filepath.Join(root, DataDir)) })
 }
 
@@ -98,6 +105,7 @@ func (m *Manager) Release(uid string) error {
 		return nil
 	}
 	var errs []error
+	used := m.UsedBy(uid)
 	for _, w := range m.list() {
 		w.mu.Lock()
 		delete(w.waiting, uid)
@@ -106,6 +114,9 @@ func (m *Manager) Release(uid string) error {
 			loop.Kick(w.kick)
 		}
 		w.mu.Unlock()
+	}
+	for _, name := range used {
+		m.noteUse(name, true)
 	}
 	return errors.Join(errs...)
 }

@@ -102,6 +102,7 @@ func (p *pass) finishConversion(source, filled *corev1.PersistentVolume, claim *
 	volume, old, moved := r.Into(filled), source.DeepCopy(), claim.DeepCopy()
 	delete(volume.Annotations, annotationSourceVersion)
 	volume.Spec.ClaimRef, volume.Spec.PersistentVolumeReclaimPolicy, volume.Status.Phase = volumeutil.ClaimRef(claim), source.Spec.PersistentVolumeReclaimPolicy, corev1.VolumeBound
+	resource.RecordCopy(volume, source, p.Now)
 	delete(old.Annotations, replica.AnnotationConvert)
 	to := volumemove.Place{Volume: volume.Name}
 	volumemove.Switch{To: to, Copied: true, Time: p.Timestamp().Time, ReleasedAs: resource.NewUID(p.Rand)}.Release(old)

@@ -3,11 +3,14 @@ package volumemover
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	quantity "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -16,74 +19,220 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
 )
 
+// adoption is the request for a directory, in a pass.
+type adoption struct {
+	*move
+	request volumemove.Request
+	source  *corev1.PersistentVolume
+	claim   *corev1.PersistentVolumeClaim
+	// known is the volume that has the directory's name, or nil.
+	known *corev1.PersistentVolume
+}
+
+func (a *adoption) waits() bool { return strings.HasPrefix(a.request.ID, volumemove.WaitPrefix) }
+
+func (a *adoption) isAutomatic() bool {
+	return a.waits() || strings.HasPrefix(a.request.ID, volumemove.RestorePrefix)
+}
+
 // adopt gives the claim a directory that the target node has already. That repeats a switch which a restored cluster
 // has forgotten. The present volume is retained, and the agent creates no directory, so a wrong name costs no data.
-func (m *move) adopt(name string) *plan.Change {
-	source, claim := m.sources[0], m.claims[0]
-	known := m.Volume(name)
-	if err := m.checkAdoption(known); err != nil {
+func (m *move) adopt(request volumemove.Request) *plan.Change {
+	a := &adoption{move: m, request: request, source: m.sources[0], claim: m.claims[0], known: m.Volume(request.Adopt)}
+	if err := a.check(); err != nil {
 		return m.fail(err)
 	}
-	place := volumemove.Place{Node: m.To, Volume: name}
+	v, err := a.volume()
+	if err != nil {
+		return m.fail(err)
+	}
+	a.bind(v)
 	c := (&plan.Change{}).IfExists(m.Node(m.To))
-	if known == nil {
-		m.Volumes[0].Target = name
-		c.Create(m.adopted(m.newTarget(0)))
+	if a.known == nil {
+		c.Create(v)
 	} else {
-		c.Update(known, m.adopted(known))
+		c.Update(a.known, v)
 	}
-	if name != source.Name {
-		left := withoutMove(source)
-		m.leave(left, volumemove.Switch{To: place})
-		c.Update(source, left)
+	if v.Name != a.source.Name {
+		c.Update(a.source, a.released(resource.PlaceOf(v)))
 	}
-	c.Update(claim, m.withVolume(claim, name))
+	bound := m.withVolume(a.claim, v.Name)
+	if class := v.Spec.StorageClassName; class != a.source.Spec.StorageClassName {
+		bound.Spec.StorageClassName = &class
+		delete(bound.Annotations, corev1.BetaStorageClassAnnotation)
+	}
+	c.Update(a.claim, bound)
 	for _, pod := range (&group{pods: m.podsOf(m.claims)}).placed() {
 		c.Delete(pod, m.Now)
 	}
-	m.announce(c, plan.Event{Reason: "Adopted", Message: fmt.Sprintf(
-		"The claim now has %s. Volume %s on node %s is retained", place, source.Name, m.From)})
+	message := fmt.Sprintf("The claim now has %s. Volume %s on node %s is retained", resource.PlaceOf(v), a.source.Name, m.From)
+	if a.waits() {
+		message = fmt.Sprintf("The pods wait for a choice of their data. Volume %s is retained", a.source.Name)
+	}
+	m.announce(c, plan.Event{Reason: "Adopted", Message: message})
 	return c
 }
 
-// checkAdoption takes the volume that has the directory's name, or nil.
-func (m *move) checkAdoption(known *corev1.PersistentVolume) error {
-	source, node := m.sources[0], m.Node(m.To)
+func (a *adoption) check() error {
+	known, isReplicated := a.known, a.request.Peer != ""
+	mayBeInUse := a.View.RestoreUnconfirmed() && !a.waits()
 	switch {
-	case node == nil:
-		return fmt.Errorf("node %s does not exist: see `sheepctl get nodes`", m.To)
-	case m.View.RestoreUnconfirmed() && !m.targetHas(nodefeature.VolumeLabels):
+	case a.Node(a.To) == nil:
+		return fmt.Errorf("node %s does not exist: see `sheepctl get nodes`", a.To)
+	case mayBeInUse && !a.stopsUnknownPods():
 		return fmt.Errorf("a pod from before the restore may still use the directory, and the agent of node %s is "+
-			"too old to stop it: first run `sheepctl cluster confirm-restore`, and let that pod end", m.To)
-	case source.DeletionTimestamp != nil || m.claims[0].DeletionTimestamp != nil:
+			"too old to stop it: first run `sheepctl cluster confirm-restore`, and let that pod end", a.To)
+	case a.source.DeletionTimestamp != nil || a.claim.DeletionTimestamp != nil:
 		return errors.New("the claim or its volume is being deleted")
-	case source.Annotations[replica.AnnotationConvert] != "":
+	case a.source.Annotations[replica.AnnotationConvert] != "":
 		return errors.New("the claim is being copied into a replicated volume")
 	case known == nil:
 		return nil
-	case known.Name == source.Name && m.From == m.To:
+	case replica.Is(known) != isReplicated:
+		return fmt.Errorf("volume %s is of another class: see `sheepctl describe pv %[1]s`", known.Name)
+	case known.Name == a.source.Name && a.isInPlace():
 		return errors.New("the claim has that directory already")
-	case known.Name == source.Name:
+	case known.Name == a.source.Name:
 		return nil
-	case !resource.IsLocalData(known) || resource.NodeOfVolume(known) != m.To:
-		return fmt.Errorf("volume %s is no local volume of node %s: see `sheepctl describe pv %[1]s`", known.Name, m.To)
+	case !isReplicated && !resource.IsLocalData(known):
+		return fmt.Errorf("volume %s is no local volume of node %s: see `sheepctl describe pv %[1]s`", known.Name, a.To)
+	case !isReplicated && resource.NodeOfVolume(known) != a.To && !isNamesake(known, a.claim):
+		return fmt.Errorf("volume %s is no local volume of node %s: see `sheepctl describe pv %[1]s`", known.Name, a.To)
 	case known.DeletionTimestamp != nil || known.Status.Phase != corev1.VolumeReleased:
 		return fmt.Errorf("volume %s is in use, or is being deleted: see `sheepctl describe pv %[1]s`", known.Name)
 	}
 	return nil
 }
 
-// adopted returns a copy of a volume that is bound to the claim, and that its node has yet to check.
-func (m *move) adopted(v *corev1.PersistentVolume) *corev1.PersistentVolume {
+// isInPlace reports whether the known volume has the nodes of the request.
+func (a *adoption) isInPlace() bool {
+	if r := a.Replicas(a.known); r != nil {
+		return r.On(a.To) != nil && r.On(a.request.Peer) != nil
+	}
+	return resource.NodeOfVolume(a.known) == a.To
+}
+
+// isNamesake reports whether a volume has served a claim of this name. A restore may have filled it on another node.
+func isNamesake(v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) bool {
+	ref := v.Spec.ClaimRef
+	return ref != nil && ref.Namespace == claim.Namespace && ref.Name == claim.Name
+}
+
+// stopsUnknownPods reports whether the target's agent lets no pod start beside one that the cluster does not know.
+func (a *adoption) stopsUnknownPods() bool {
+	if a.request.Peer == "" {
+		return a.targetHas(nodefeature.VolumeLabels)
+	}
+	return a.known != nil || a.targetHas(nodefeature.VolumeCopies)
+}
+
+// volume returns the directory's volume, which its nodes have yet to check.
+func (a *adoption) volume() (*corev1.PersistentVolume, error) {
+	if a.request.Peer != "" {
+		return a.replicatedVolume()
+	}
+	v := a.known
+	if v == nil {
+		a.Volumes[0].Target = a.request.Adopt
+		v = a.newTarget(0)
+	}
 	v = withoutMove(v)
 	metav1.SetMetaDataAnnotation(&v.ObjectMeta, handover.AnnotationVolumeState, string(handover.VolumeUnchecked))
 	delete(v.Annotations, handover.AnnotationVolumeProblem)
-	if resource.NodeOfVolume(v) != m.To { // a copy over SSH has kept the volume's name
-		v.Spec.NodeAffinity = resource.OnNode(m.To)
+	if resource.NodeOfVolume(v) != a.To { // a fill or a copy over SSH has kept the volume's name
+		v.Spec.NodeAffinity = resource.OnNode(a.To)
 		delete(v.Annotations, handover.AnnotationVolumeDirectory)
 	}
-	v.Spec.ClaimRef = volumeutil.ClaimRef(m.claims[0])
-	v.Spec.PersistentVolumeReclaimPolicy = m.sources[0].Spec.PersistentVolumeReclaimPolicy
-	m.setPhase(v, corev1.VolumeBound)
-	return v
+	if a.known == nil && a.hasReplicatedClass() && !a.waits() { // a restore's volume had not been converted yet
+		v.Annotations[replica.AnnotationConvert] = v.Spec.Capacity.Storage().String()
+	}
+	return v, nil
+}
+
+func (a *adoption) hasReplicatedClass() bool {
+	class := a.Class(a.source.Spec.StorageClassName)
+	return replica.Is(a.source) || (class != nil && class.Provisioner == replica.Provisioner)
+}
+
+// replicatedVolume has a record like one from a backup, so the nodes compare their files and create none.
+func (a *adoption) replicatedVolume() (*corev1.PersistentVolume, error) {
+	if a.known != nil && a.isInPlace() {
+		return withoutMove(a.known), nil
+	}
+	if a.known != nil { // a rebuild has moved a copy since the backup
+		r, err := replica.Of(a.known)
+		r.Copies[0].Node, r.Copies[1].Node, r.Wanted = a.To, a.request.Peer, ""
+		return r.Restored(a.View.Epoch(), 0).Into(withoutMove(a.known)), err
+	}
+	port, err := a.port()
+	if err != nil {
+		return nil, err
+	}
+	v := &corev1.PersistentVolume{}
+	v.Name = a.request.Adopt
+	v.Finalizers = []string{replica.Finalizer}
+	v.Annotations = map[string]string{volumeutil.AnnotationProvisionedBy: replica.Provisioner}
+	v.Spec.AccessModes = a.source.Spec.AccessModes
+	v.Spec.VolumeMode = a.source.Spec.VolumeMode
+	v.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: *quantity.NewQuantity(a.request.Size, quantity.BinarySI)}
+	v.Spec.StorageClassName = replica.Class
+	if a.hasReplicatedClass() {
+		v.Spec.StorageClassName = a.source.Spec.StorageClassName
+	}
+	a.PrepareForCreate(v)
+	history := a.View.Epoch()
+	r := replica.New(v.UID, history, port, a.request.Size, a.To, a.request.Peer).Restored(history, 0)
+	v.Spec.Local = &corev1.LocalVolumeSource{Path: r.Device()}
+	v = r.Into(v)
+	_, err = replica.Of(v)
+	return v, err
+}
+
+// port returns that of the request, or else a free one.
+func (a *adoption) port() (uint16, error) {
+	owners := map[uint16]string{}
+	for _, v := range a.pass.Volumes(index.Replicated) {
+		if r := a.Replicas(v); r != nil {
+			owners[r.Port] = v.Name
+		}
+	}
+	if port := a.request.Port; owners[port] != "" {
+		return 0, fmt.Errorf("volume %s has the port %d: run `sheepctl cluster confirm-restore`, let the pod from "+
+			"before the restore end, and repeat the request without a port", owners[port], port)
+	} else if port != 0 {
+		return port, nil
+	}
+	for port := uint16(replica.FirstPort); port < replica.FirstPort+replica.MaxVolumes; port++ {
+		if owners[port] == "" {
+			return port, nil
+		}
+	}
+	return 0, fmt.Errorf("the cluster has %d replicated volumes, which is the limit", replica.MaxVolumes)
+}
+
+// bind gives a volume to the claim, and records the switch on it.
+func (a *adoption) bind(v *corev1.PersistentVolume) {
+	now := a.Now
+	v.Spec.ClaimRef = volumeutil.ClaimRef(a.claim)
+	v.Spec.PersistentVolumeReclaimPolicy = a.source.Spec.PersistentVolumeReclaimPolicy
+	a.setPhase(v, corev1.VolumeBound)
+	if a.waits() {
+		v.Annotations[volumemove.AnnotationLaterData] = a.source.Annotations[volumemove.AnnotationLaterData]
+		return
+	}
+	resource.OriginOf(v).Following(resource.OriginOf(a.source), now).Record(v)
+	if !a.isAutomatic() {
+		volumemove.Choose(v, now)
+	}
+}
+
+// released returns the source without its claim.
+func (a *adoption) released(next volumemove.Place) *corev1.PersistentVolume {
+	left := withoutMove(a.source)
+	if a.waits() {
+		a.release(left)
+	} else {
+		a.leave(left, volumemove.Switch{To: next, Automatic: a.isAutomatic()})
+	}
+	return left
 }

@@ -35,8 +35,11 @@ func (p *pass) begin(v *corev1.PersistentVolume) *plan.Change {
 		Namespace: claim.Namespace,
 		Volumes:   []volumemove.Pair{{Claim: claim.Name, Source: v.Name, SourceUID: v.UID}},
 	}
+	if r := p.Replicas(v); r != nil { // only an adoption takes a claim from such a volume
+		record.From = r.Copies[0].Node
+	}
 	if request.Adopt != "" {
-		return p.load(record).adopt(request.Adopt)
+		return p.load(record).adopt(request)
 	}
 	m, err := p.propose(*record, claim)
 	if err != nil {

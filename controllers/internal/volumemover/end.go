@@ -24,6 +24,7 @@ func (m *move) finish() *plan.Change {
 		bound.Spec.PersistentVolumeReclaimPolicy = source.Spec.PersistentVolumeReclaimPolicy
 		bound.Spec.Capacity = source.Spec.Capacity
 		m.setPhase(bound, corev1.VolumeBound)
+		resource.RecordCopy(bound, source, m.Now)
 
 		original := m.recorded(source)
 		m.leave(original, volumemove.Switch{To: volumemove.Place{Node: m.To, Volume: target.Name}, Copied: true})

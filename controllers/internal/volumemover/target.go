@@ -64,6 +64,7 @@ func (m *move) newTarget(i int) *corev1.PersistentVolume {
 	for _, key := range []string{
 		handover.AnnotationVolumeState, handover.AnnotationVolumeProblem, handover.AnnotationVolumeDirectory,
 		handover.MovedFrom, replica.AnnotationConvertError, corev1.LastAppliedConfigAnnotation,
+		volumemove.AnnotationOrigin, replica.Annotation,
 	} {
 		delete(v.Annotations, key)
 	}

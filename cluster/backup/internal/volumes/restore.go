@@ -162,6 +162,7 @@ func (w *world) planInPlace(c *change, src *source) (volumebackup.Restore, error
 			return w.describeRestore(earlier), nil
 		}
 	}
+	w.recordFillInPlace(c, src, target.volume)
 	c.save(t)
 	return w.describeRestore(t), nil
 }
@@ -246,6 +247,9 @@ func (w *world) beginRestore(c *change, src *source, pvc *corev1.PersistentVolum
 	}
 	volume, err := w.newVolume(src, pvc, old, node)
 	if err != nil {
+		return nil, err
+	}
+	if err := w.recordFill(c, src, volume, old); err != nil {
 		return nil, err
 	}
 	c.saveObject(w.view, volumeResource, volume)
