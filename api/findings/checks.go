@@ -67,6 +67,7 @@ var checks = []check{
 		run: func(v *view, out *results) {
 			checkClaims(v, out)
 			checkSplitClaims(v, out)
+			checkUnusedCopies(v, out)
 		},
 	},
 	{

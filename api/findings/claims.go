@@ -29,7 +29,9 @@ func checkClaims(v *view, out *results) {
 	for _, claim := range v.Claims {
 		c := out.aboutObject(claimResource, claim.Namespace, claim.Name)
 		switch {
-		case claim.DeletionTimestamp != nil, isRestoring(v, claim.Spec.VolumeName):
+		case claim.DeletionTimestamp != nil:
+			deletedClaim(v, c, claim)
+		case isRestoring(v, claim.Spec.VolumeName):
 		case claim.Status.Phase == corev1.ClaimLost:
 			c.add(Failed, "its volume "+claim.Spec.VolumeName+" no longer exists", "create the PersistentVolume again, or restore the claim from a backup").Effect = "no pod can mount it"
 		case claim.Status.Phase == corev1.ClaimPending && v.age(claim) >= pendingGrace:
@@ -38,6 +40,20 @@ func checkClaims(v *view, out *results) {
 			claimData(v, c, claim)
 		}
 	}
+}
+
+// deletedClaim reports one that lasts only as long as a running pod.
+func deletedClaim(v *view, c topic, claim *corev1.PersistentVolumeClaim) {
+	bound := v.volumeOf(nameOf(claim))
+	i := slices.IndexFunc(v.Pods, func(p *corev1.Pod) bool {
+		return p.Namespace == claim.Namespace && resource.HoldsDeletedClaim(p, claim.Name)
+	})
+	if bound == nil || i < 0 {
+		return
+	}
+	message := "it was deleted, and lasts only while pod " + v.Pods[i].Name + " uses it"
+	f := c.variant("deleted").add(Failed, message, resource.RescueOfDeletedClaim(bound))
+	f.Effect = "when that pod ends or is replaced, " + resource.FateOfDeletedClaim(bound)
 }
 
 // blockedVolume returns the local volume of a claim if its node lets no pod start on it, or nil.
@@ -76,6 +92,9 @@ func claimData(v *view, c topic, claim *corev1.PersistentVolumeClaim) {
 	message := "node " + resource.NodeOfVolume(blocked) + ": " + blocked.Annotations[handover.AnnotationVolumeProblem]
 	if later := blocked.Annotations[volumemove.AnnotationLaterData]; later != "" { // a restore has seen all nodes
 		message, remedy = later, "choose as the message says"
+		if len(later) > maxText { // a message would be cut
+			message, remedy = "its pods wait for your choice of their data", later
+		}
 	}
 	f := c.add(Failed, message, remedy)
 	f.Effect = "no pod can start on it, and it is not backed up"

@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 	"github.com/shepherd-project/shepherd/api/ingress"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -44,6 +45,8 @@ type State struct {
 	StoredServers func(node string) []string
 	// Usage has the last response of each node's agent, by node.
 	Usage map[string]Usage
+	// Copies has the volumes on each node's disks, as far as the node has last listed them.
+	Copies map[string][]volumemove.Directory
 	// Probes are by Site.URL.
 	Probes map[string]Probe
 	// Successes has the age of each URL's last successful probe. A site without endpoints has that too, but no Probe.

@@ -33,6 +33,7 @@ func (m *Monitor) readProbes(s *findings.State) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s.Usage = m.usageLocked()
+	s.Copies = m.copiesLocked()
 	s.WebhookErrors = m.webhooks
 	s.Status = m.servers.status
 	s.Responses = m.servers.responses

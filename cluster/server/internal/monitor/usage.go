@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/findings"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/loop"
 )
@@ -25,6 +26,7 @@ const (
 // nodeUsage is what one agent has responded in this term.
 type nodeUsage struct {
 	findings.Usage
+	copies       []volumemove.Directory
 	next         time.Time
 	failingSince time.Time
 }
@@ -47,9 +49,44 @@ func (m *Monitor) probeUsage(ctx context.Context) {
 			if ctx.Err() == nil {
 				m.recordUsage(node, usage, err)
 			}
+			if err == nil {
+				m.probeCopies(limited, node)
+			}
 		})
 	}
 	requests.Wait()
+}
+
+// probeCopies keeps a node's last list if it gives no new one. An earlier release has none.
+func (m *Monitor) probeCopies(ctx context.Context, node string) {
+	if !m.hasVolumes() {
+		return
+	}
+	var copies volumemove.Copies
+	if loop.Recover(ctx, func() error { return m.askNode(ctx, node, volumemove.PathCopies, &copies) }) != nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if known, exists := m.usage[node]; exists {
+		known.copies = copies.Of(node).Directories
+		m.usage[node] = known
+	}
+}
+
+func (m *Monitor) hasVolumes() bool {
+	for range m.cfg.Store.View().List("persistentvolumes", "") {
+		return true
+	}
+	return false
+}
+
+func (m *Monitor) copiesLocked() map[string][]volumemove.Directory {
+	all := make(map[string][]volumemove.Directory, len(m.usage))
+	for node, known := range m.usage {
+		all[node] = known.copies
+	}
+	return all
 }
 
 // usageDue also forgets the nodes that were deleted.
@@ -74,7 +111,7 @@ func (m *Monitor) recordUsage(node string, usage *wire.NodeUsage, err error) {
 	next := time.Now().Add(usagePeriod - period/2)
 	switch {
 	case err == nil:
-		known = nodeUsage{Usage: findings.Usage{NodeUsage: usage}, next: next}
+		known = nodeUsage{Usage: findings.Usage{NodeUsage: usage}, copies: known.copies, next: next}
 	case errors.Is(err, findings.ErrOlder):
 		known = nodeUsage{Usage: findings.Usage{Err: err}, next: next}
 	case known.failingSince.IsZero():

@@ -1,0 +1,66 @@
+package findings
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/volumemove"
+)
+
+// The claim has pvc-1 on node a, which was created at hour 0.
+func TestUnusedCopies(t *testing.T) {
+	hour := func(n int) time.Time { return time.Date(2026, 5, 1, n, 0, 0, 0, time.UTC) }
+	copyOn := func(node string, hours ...int) volumemove.Directory {
+		d := volumemove.Directory{Place: volumemove.Place{Node: node, Volume: "pvc-1"}, Claim: "shop/data"}
+		for i := 0; i < len(hours); i += 2 {
+			d.Uses = append(d.Uses, volumemove.Use{From: hour(hours[i]), To: hour(hours[i+1])})
+		}
+		return d
+	}
+	with := func(d volumemove.Directory, change func(*volumemove.Directory)) volumemove.Directory {
+		change(&d)
+		return d
+	}
+	filled := with(copyOn("a", 8, 12), func(d *volumemove.Directory) { d.Origin.State = hour(5) })
+	left := func(s volumemove.Switch) volumemove.Directory {
+		s.To = filled.Place
+		return with(copyOn("b", 1, 7), func(d *volumemove.Directory) { d.Left = &s })
+	}
+	for name, c := range map[string]struct {
+		own, other volumemove.Directory
+		fails      bool
+	}{
+		"used after the backup":    {filled, copyOn("b", 1, 7), true},
+		"used only before it":      {filled, copyOn("b", 1, 4), false},
+		"used in a pause":          {copyOn("a", 1, 4, 10, 12), copyOn("b", 6, 7), true},
+		"a rehearsal":              {copyOn("a", 1, 12), copyOn("b", 6, 7), false},
+		"one that a restore chose": {copyOn("a", 6, 12), copyOn("b", 1, 9), true},
+		"the original of a move":   {filled, left(volumemove.Switch{Copied: true}), false},
+		"left by a restore":        {filled, left(volumemove.Switch{Automatic: true}), true},
+		"left by an operator":      {filled, left(volumemove.Switch{}), false},
+		"declined":                 {with(filled, func(d *volumemove.Directory) { d.Chosen = hour(8) }), copyOn("b", 1, 7), false},
+		"used since the choice":    {with(filled, func(d *volumemove.Directory) { d.Chosen = hour(8) }), copyOn("b", 1, 7, 9, 10), true},
+		"erased":                   {filled, with(copyOn("b", 1, 7), func(d *volumemove.Directory) { d.Erased = true }), false},
+		"of another name":          {filled, with(copyOn("b", 1, 7), func(d *volumemove.Directory) { d.Claim = "shop/log" }), false},
+	} {
+		s := healthy()
+		s.Claims = decode[corev1.PersistentVolumeClaim](t,
+			`{metadata: {namespace: shop, name: data}, spec: {volumeName: pvc-1}, status: {phase: Bound}}`)
+		s.Volumes = decode[corev1.PersistentVolume](t, `{metadata: {name: pvc-1, creationTimestamp: "2026-05-01T00:00:00Z"}, `+
+			`spec: {local: {path: pvc-1}, nodeAffinity: {required: {nodeSelectorTerms: `+
+			`[{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [a]}]}]}}}}`)
+		s.Copies = map[string][]volumemove.Directory{"a": {c.own}, "b": {c.other}}
+		remedy := ""
+		for _, f := range everything(s) {
+			if f.Check == claimCheck && f.Status == Failed {
+				remedy = f.Remedy
+			}
+		}
+		if strings.Contains(remedy, volumemove.AdoptCommand("pvc-1", c.other.Place)) != c.fails {
+			t.Errorf("%s: the remedy is %q, and the check should fail: %v", name, remedy, c.fails)
+		}
+	}
+}
