@@ -74,6 +74,7 @@ func newBackupRestoreVolume(c *clients, streams genericiooptions.IOStreams) *cob
 				c.warnOfRetained(cmd.Context(), streams.ErrOut, chosen)
 			}
 			req.Snapshot = chosen.Snapshot
+			req.Chosen = at != "" || req.Replace
 			return c.restoreVolume(cmd.Context(), streams, req, chosen.Dump)
 		},
 	}

@@ -2,8 +2,11 @@ package claimdata
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+
+	"github.com/dustin/go-humanize"
 
 	"github.com/shepherd-project/shepherd/api/volumemove"
 )
@@ -11,35 +14,97 @@ import (
 // maxNamed limits the candidates in a message.
 const maxNamed = 20
 
-// Advice names the candidates, and says how to choose. claim is NAMESPACE/NAME, and volume the one on which it waits.
-func (l Location) Advice(claim, volume string) string {
-	var choices []string
-	for _, d := range l.Candidates[:min(len(l.Candidates), maxNamed)] {
-		choices = append(choices, describe(d, claim, volume))
-	}
-	if more := len(l.Candidates) - len(choices); more > 0 {
-		choices = append(choices, fmt.Sprintf("%d more directories", more))
-	}
-	restore := "run `sheepctl backup restore-volume " + claim + "`"
-	isOwn := func(d volumemove.Directory) bool { return d.Volume == volume && d.Left != nil }
-	if slices.ContainsFunc(l.Candidates, isOwn) { // so the volume cannot be filled in place
-		restore = "scale its workload to 0, and run `sheepctl backup restore-volume " + claim + " --replace`"
-	}
-	return "newer data than its backup may be in " + strings.Join(choices, ", or in ") + ". For the backup, " + restore
+// Waiting is a claim whose pods wait.
+type Waiting struct {
+	// Claim is NAMESPACE/NAME, and On the volume that it has meanwhile.
+	Claim string
+	On    volumemove.Place
+	// Replicated says that its class is that.
+	Replicated bool
+	// Measure returns the bytes in a local volume, or 0 if they are unknown. It may be nil.
+	Measure func(volumemove.Place) int64
 }
 
-func describe(d volumemove.Directory, claim, volume string) string {
-	accept := "`sheepctl volume accept " + claim + " --yes`"
+// Summary names the candidates for a plan. The commands depend on the volume on which the pods will wait.
+func (l Location) Summary(measure func(volumemove.Place) int64) string {
+	return l.list(Waiting{Measure: measure})
+}
+
+func (l Location) list(w Waiting) string {
+	var choices []string
+	for _, node := range slices.Sorted(maps.Keys(l.Unmounted)) {
+		choices = append(choices, fmt.Sprintf("a disk that node %s lacks (%s; then repeat the restore)", node, l.Unmounted[node]))
+	}
+	for _, d := range l.Candidates[:min(len(l.Candidates), maxNamed)] {
+		if l.Unmounted[d.Node] == "" {
+			choices = append(choices, w.describe(d))
+		}
+	}
+	if more := len(l.Candidates) - maxNamed; more > 0 {
+		choices = append(choices, fmt.Sprintf("%d more directories", more))
+	}
+	if len(choices) == 0 {
+		return "an earlier restore has found other data, which cannot be seen now"
+	}
+	return "newer data than its backup may be in " + strings.Join(choices, ", or in ")
+}
+
+// Advice names the candidates, and says how to choose.
+func (l Location) Advice(w Waiting) string {
+	restore := "run `sheepctl backup restore-volume " + w.Claim + "`"
+	isOwn := func(d volumemove.Directory) bool { return d.Place == w.On && !d.Erased }
+	if w.Replicated || slices.ContainsFunc(l.Candidates, isOwn) { // so the volume cannot be filled in place
+		restore = "scale its workload to 0, and run `sheepctl backup restore-volume " + w.Claim + " --replace`"
+	}
+	return l.list(w) + ". For the backup, " + restore
+}
+
+func (w Waiting) describe(d volumemove.Directory) string {
 	switch {
 	case d.Volume == "":
 		return "local-volumes on node " + d.Node + " (list that machine too, and repeat the restore)"
-	case d.Node == "":
-		return fmt.Sprintf("%s (copy its files into local-volumes/%s, and run %s)", d.Place, volume, accept)
-	case d.Left != nil && d.Volume == volume:
-		return fmt.Sprintf("%s, which the claim has left (to take it, run %s)", d.Place, accept)
-	case d.Left != nil:
-		return fmt.Sprintf("%s, which the claim has left (to take it, run `%s`, and then %s)",
-			d.Place, volumemove.AdoptCommand(volume, d.Place), accept)
+	case d.Erased && d.Node == "":
+		return fmt.Sprintf("%s, which cannot be seen (list its machines too, and repeat the restore)", d.Place)
+	case d.Erased && w.Claim == "":
+		return fmt.Sprintf("%s, which cannot be seen", d.Place)
+	case d.Erased:
+		return fmt.Sprintf("%s, which cannot be seen (to take it when that node is back, run `%s`)",
+			d.Place, volumemove.AdoptCommand(w.On.Volume, d.Place))
 	}
-	return fmt.Sprintf("%s (to take it, run `%s`)", d.Place, volumemove.AdoptCommand(volume, d.Place))
+	facts := w.describeSize(d) + ", " + d.DescribeUse()
+	if d.Left != nil {
+		facts += ", which the claim has left"
+	}
+	if w.Claim == "" {
+		return fmt.Sprintf("%s (%s)", d.Where(), facts)
+	}
+	taking := d.DescribeTaking(w.Claim, w.On.Volume, d.Place == w.On)
+	if d.InUse && d.Claim == "" { // an agent that writes no label would start a second pod on it
+		taking = "run `sheepctl cluster confirm-restore`, wait until its pod has ended, and " + taking
+	}
+	return fmt.Sprintf("%s (%s; to take it, %s)", d.Where(), facts, taking)
+}
+
+func (w Waiting) describeSize(d volumemove.Directory) string {
+	if d.Replica != nil && d.Replica.Size > 0 {
+		return "a volume of " + humanize.IBytes(uint64(d.Replica.Size))
+	}
+	if d.Node != "" && w.Measure != nil {
+		if bytes := w.Measure(d.Place); bytes > 0 {
+			return humanize.IBytes(uint64(bytes))
+		}
+	}
+	return "empty or not measured"
+}
+
+// DescribeUnused returns a warning that names the copies which stay unused, or "".
+func (l Location) DescribeUnused(claim string) string {
+	var places []string
+	for _, d := range l.Unused[:min(len(l.Unused), maxNamed)] {
+		places = append(places, d.Where()+" ("+d.DescribeUse()+")")
+	}
+	if len(places) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("other data with the name of claim %s stays unused in %s", claim, strings.Join(places, ", and in "))
 }

@@ -1,157 +1,192 @@
 // Package claimdata decides where a claim's newest data is. It is pure, and every restore and replacement asks it.
 //
 // A claim changes its volume in a move, a conversion and a restore, so a volume's name in a backup proves nothing.
-// The evidence is in volumemove.Directory: it comes from the nodes' disks, or from the PersistentVolumes of a cluster
-// that has forgotten nothing.
+// The evidence is in volumemove.Directory: it comes from the nodes' disks, and from the PersistentVolumes.
+//
+// Only a recorded switch orders two copies. The switches from the claim's volume form its chain (chain.go), and any
+// other copy is a fork. A clock can make a fork a reason to ask, but never makes it the answer.
 package claimdata
 
 import (
-	"cmp"
+	"maps"
 	"slices"
-	"strings"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
 // Evidence is all that is known about the directories and the backups.
 type Evidence struct {
+	// Directories has each place once.
 	Directories []volumemove.Directory
 	Backups     []volumebackup.Backup
+	// Epoch is the restore epoch of the cluster that asks.
+	Epoch uint64
 	// Unseen reports whether a node may have more directories. "" stands for the replicated volumes. It may be nil.
 	Unseen func(node string) bool
+	// Unmounted says what to do for each node that lacks a disk. Any claim may have data on that disk.
+	Unmounted map[string]string
+	// MayHideForks says that such a disk has volumes which the cluster does not know there.
+	MayHideForks bool
 }
 
 // Claim is a claim as a backup or the cluster has it.
 type Claim struct {
 	metav1.Object
-	// Place is that of its volume at Revision.
+	// Place is that of its volume at Time. Revision is the cluster's at that time.
 	Place    volumemove.Place
+	Time     time.Time
 	Revision uint64
+	// Chosen is when an operator had last chosen its data.
+	Chosen time.Time
 	// Bound says that it has that volume now, so the backup could not be filled in without erasing what is there.
 	Bound bool
 	// Suspects may have its data, although no evidence links them to it. One without a volume is a whole node.
 	Suspects []volumemove.Place
 }
 
-// Location is the result of Locate. If it is empty, the claim's newest backup has the newest data that exists.
+// Location is one of three answers: Newest is set, or Waits is true, or else the claim's newest backup has its data.
 type Location struct {
-	// Newest is the directory that pods last used, if it exists.
+	// Newest is the last copy of the claim's chain.
 	Newest *volumemove.Directory
-	// Candidates may be newer than the backup, if Newest is nil. Only an operator can choose among them.
+	// Candidates are those among which an operator must choose. One that is Erased cannot be seen.
 	Candidates []volumemove.Directory
+	// Unmounted is the part of Evidence.Unmounted that matters.
+	Unmounted map[string]string
+	// Contested says that the pods must not start on the claim's own volume, even if its node has that.
+	Contested bool
+	// Unused are the other forks, and the copies of other claims with its name.
+	Unused []volumemove.Directory
 }
 
-// Locate ranks a claim's directories and its backup.
+// Waits reports whether the pods must wait for an operator.
+func (l Location) Waits() bool { return len(l.Candidates)+len(l.Unmounted) > 0 }
+
+// Locate finds a claim's data.
 func (e Evidence) Locate(c Claim) Location {
-	line := e.lineOf(c)
-	last := line[0]
-	if last.Left == nil && !last.Erased {
-		return Location{Newest: &last}
+	ch := e.chainOf(c)
+	ends := ch.ends()
+	if len(ends) == 1 && !ends[0].Erased {
+		return ch.defend(ends[0])
 	}
-	var l Location
-	if last.Left == nil && last.Place != c.Place && e.Unseen != nil && e.Unseen(last.Node) {
-		l.add(last)
-	}
-	backup, _ := volumebackup.NewestOf(e.Backups, c)
-	for _, d := range line {
-		inTheWay := c.Bound && d.Place == c.Place
-		if !d.Erased && (inTheWay || d.Left == nil || d.Left.Time.IsZero() || isNewer(d, backup)) {
-			l.add(d)
+	return ch.search(ends)
+}
+
+// defend takes the chain's last copy, unless a fork or a backup may be later.
+func (ch *chain) defend(last *volumemove.Directory) (l Location) {
+	for _, d := range ch.others() {
+		if ch.isRelated(d) && ch.mayBeLater(d) {
+			l.add(*d)
+			l.addUnseenSuccessor(ch, d)
+		} else if !d.Erased && !ch.precedes(d) {
+			l.Unused = append(l.Unused, *d)
 		}
 	}
-	for _, d := range e.Directories {
-		isOriginal := d.Left != nil && (d.Left.To.Volume == c.Place.Volume || d.Left.Claim == c.GetUID())
-		mayBeHeir := d.Left == nil && isRestoredNamesake(d, c)
-		if !d.Erased && (isOriginal && isNewer(d, backup) || mayBeHeir) {
-			l.add(d)
-		}
+	// A copy without a label may be in use, and its record would be a guess.
+	isUnrecorded := last.Replica != nil && last.Replica.Port == 0 && last.Place != ch.claim.Place
+	if ch.MayHideForks && !last.InUse {
+		l.Unmounted = maps.Clone(ch.Unmounted)
 	}
-	for _, place := range c.Suspects {
-		l.add(volumemove.Directory{Place: place})
+	if !l.Waits() && !ch.hasLaterBackup(last) && !isUnrecorded {
+		l.Newest = last
+		return l
 	}
+	l.Candidates = slices.Insert(l.Candidates, 0, *last)
+	l.Contested = true
 	return l
 }
 
-// isNewer is for a directory that its claim has left. It is false if an operator has chosen other data in its place.
-func isNewer(d volumemove.Directory, b volumebackup.Backup) bool {
-	return d.Left.Copied && d.Left.Time.After(b.Time)
+// mayBeLater reports whether a fork may have writes that the chain should have.
+func (ch *chain) mayBeLater(d *volumemove.Directory) bool {
+	switch last := d.LastUse(); {
+	case ch.isDeclined(d), ch.precedes(d):
+		return false
+	case last.IsZero():
+		return true
+	case last.Before(ch.claim.Time): // the cluster has gone on without it
+		return false
+	case len(d.Uses) == 0:
+		return true
+	}
+	// A rehearsal runs beside the chain, from its beginning to its end.
+	first, last := d.Uses[0].From, d.Uses[len(d.Uses)-1].To
+	beganBeforeBackup := first.Before(ch.claim.Time)
+	if d.InUse {
+		return !beganBeforeBackup || !ch.isInUse()
+	}
+	beganBeside := beganBeforeBackup || ch.wasInUse(first)
+	return !beganBeside || !ch.wasInUse(last)
 }
 
+// hasLaterBackup reports whether another restore has made a backup of the claim while this copy lay unused. That
+// backup is then of a fork, which may be gone.
+func (ch *chain) hasLaterBackup(last *volumemove.Directory) bool {
+	known := []uint64{ch.Epoch, replica.HistoryOf(ch.claim.Revision), replica.HistoryOf(last.Revision)}
+	b := ch.backup
+	if b.Snapshot == "" || slices.Contains(known, replica.HistoryOf(b.Revision)) || len(last.Uses) == 0 {
+		return false
+	}
+	isLater := b.Time.After(ch.claim.Time) && b.Time.After(last.Origin.State) && b.Time.After(ch.chosen())
+	mayBeOwn := ch.wasInUse(b.Time) || ch.wasCutOffBefore(b.Time)
+	return isLater && !mayBeOwn
+}
+
+// search is for a chain without one last copy. It looks for anything that may be newer than the backup.
+func (ch *chain) search(ends []*volumemove.Directory) (l Location) {
+	for _, d := range ends {
+		isTrace := d.Place != ch.claim.Place && ch.isUnseen(d.Node)
+		if !d.Erased || isTrace {
+			l.Candidates = append(l.Candidates, *d)
+		}
+	}
+	l.Contested = len(l.Candidates) > 0 || len(ends) == 0
+	for _, d := range slices.Concat(ch.members, ch.others()) {
+		isOwn := d.Place == ch.claim.Place
+		isInTheWay := isOwn && ch.claim.Bound && !d.Erased
+		isNewer := d.LastUse().IsZero() || d.LastUse().After(ch.backup.Time)
+		switch {
+		case isInTheWay:
+			l.add(*d)
+			l.Contested = true
+		case ch.isRelated(d) && (isNewer || len(ends) == 0) && !ch.isDeclined(d):
+			l.add(*d)
+			l.addUnseenSuccessor(ch, d)
+			l.Contested = l.Contested || (!d.Erased && ch.mayBeLater(d))
+		case !d.Erased && !ch.precedes(d) && !slices.Contains(ends, d):
+			l.Unused = append(l.Unused, *d)
+		}
+	}
+	for _, place := range ch.claim.Suspects {
+		l.addTrace(*ch.at(place))
+	}
+	l.Unmounted = maps.Clone(ch.Unmounted)
+	return l
+}
+
+// add leaves out a directory that does not exist.
 func (l *Location) add(d volumemove.Directory) {
+	if !d.Erased {
+		l.addTrace(d)
+	}
+}
+
+func (l *Location) addTrace(d volumemove.Directory) {
 	if !slices.ContainsFunc(l.Candidates, func(other volumemove.Directory) bool { return other.Place == d.Place }) {
 		l.Candidates = append(l.Candidates, d)
 	}
 }
 
-// lineOf returns the directories that a claim has had since its revision, the last one first. It is never empty.
-// A directory ranks by its revision, and above the one that was left for it.
-func (e Evidence) lineOf(c Claim) (line []volumemove.Directory) {
-	ranks := map[volumemove.Place]uint64{}
-	follow := func(d volumemove.Directory) {
-		seen := map[volumemove.Place]bool{}
-		for rank := c.Revision; !seen[d.Place]; rank++ {
-			seen[d.Place] = true
-			if _, known := ranks[d.Place]; !known {
-				line = append(line, d)
-			}
-			rank = max(rank, d.Revision, ranks[d.Place])
-			ranks[d.Place] = rank
-			if d.Left == nil || d.Left.To.Volume == "" {
-				return
-			}
-			d = e.at(d.Left.To)
-			if d.Claim != "" && d.Claim != nameOf(c) { // another claim has got it since
-				return
-			}
-		}
+// addUnseenSuccessor follows a fork that has gone on to a node which does not respond.
+func (l *Location) addUnseenSuccessor(ch *chain, d *volumemove.Directory) {
+	if d.Left == nil || d.Left.To.Volume == "" {
+		return
 	}
-	own := e.at(c.Place)
-	follow(own)
-	isIntact := !own.Erased && own.Left == nil
-	byRevision := func(a, b volumemove.Directory) int { return cmp.Compare(a.Revision, b.Revision) }
-	uids := []types.UID{c.GetUID()}
-	for _, d := range slices.SortedStableFunc(slices.Values(e.Directories), byRevision) {
-		served := slices.ContainsFunc(d.UIDs, func(uid types.UID) bool { return slices.Contains(uids, uid) })
-		inherited := isRestoredNamesake(d, c) && slices.Contains(uids, e.predecessorOf(d))
-		isFork := isIntact && d.Volume == own.Volume // a rehearsal has filled it, and has the higher revisions
-		if d.Revision > c.Revision && (served || inherited) && !isFork {
-			uids = append(uids, d.UIDs...)
-			follow(d)
-		}
+	next := ch.at(d.Left.To)
+	if next.Erased && next.Left == nil && !ch.has(next.Place) && ch.isUnseen(next.Node) {
+		l.addTrace(*next)
 	}
-	slices.SortStableFunc(line, func(a, b volumemove.Directory) int { return cmp.Compare(ranks[b.Place], ranks[a.Place]) })
-	return line
-}
-
-// at returns an erased directory for a place of which nothing is known.
-func (e Evidence) at(place volumemove.Place) volumemove.Directory {
-	for _, d := range e.Directories {
-		if d.Place == place {
-			return d
-		}
-	}
-	return volumemove.Directory{Place: place, Erased: true}
-}
-
-func nameOf(c Claim) string { return c.GetNamespace() + "/" + c.GetName() }
-
-func isRestoredNamesake(d volumemove.Directory, c Claim) bool {
-	return d.Claim == nameOf(c) && d.RestoredFrom != "" && d.Revision > c.Revision
-}
-
-// predecessorOf returns the claim from which a directory's claim was restored, or "" if that is unknown.
-func (e Evidence) predecessorOf(d volumemove.Directory) types.UID {
-	if uid, named := strings.CutPrefix(d.RestoredFrom, "claim/"); named {
-		return types.UID(uid)
-	}
-	for _, b := range e.Backups {
-		if b.Snapshot == d.RestoredFrom {
-			return b.ClaimUID
-		}
-	}
-	return ""
 }

@@ -26,8 +26,28 @@ type dir volumemove.Directory
 
 func unlabelled(at string) dir { return dir{Place: place(at)} }
 
-func of(uid types.UID, at string, revision uint64) dir {
-	return dir{Place: place(at), Claim: "shop/data", UIDs: []types.UID{uid}, Revision: revision}
+// of returns a directory as v0.9.0 labels it.
+func of(uid types.UID, at string) dir {
+	return dir{Place: place(at), Claim: "shop/data", UIDs: []types.UID{uid}}
+}
+
+// running is the end of a use that goes on.
+const running = 20
+
+func (d dir) used(from, to int) dir {
+	d.Uses = append(slices.Clone(d.Uses), volumemove.Use{From: hour(from), To: hour(to), Open: to == running})
+	d.InUse = to == running
+	return d
+}
+
+func (d dir) after(previous string, until int) dir {
+	d.Origin.After = append(slices.Clone(d.Origin.After), volumemove.Earlier{Place: place(previous), Until: hour(until)})
+	return d
+}
+
+func (d dir) lost() dir {
+	d.Origin.After[len(d.Origin.After)-1].Lost = true
+	return d
 }
 
 func (d dir) moved(to string, at time.Time) dir {
@@ -37,6 +57,11 @@ func (d dir) moved(to string, at time.Time) dir {
 
 func (d dir) replaced(by string) dir {
 	d.Left = &volumemove.Switch{To: place(by), Time: hour(7)}
+	return d
+}
+
+func (d dir) chosen(at int) dir {
+	d.Chosen = hour(at)
 	return d
 }
 
@@ -50,62 +75,135 @@ func (d dir) restoredFrom(origin string) dir {
 	return d
 }
 
-// The claim had a/1 at revision 100, and its backup is of hour 6. Node z does not respond.
+func (d dir) replicated(port uint16) dir {
+	d.Replica = &volumemove.Replica{Node: "a", Peer: "b", Port: port, Size: 1 << 30}
+	return d
+}
+
+func describe(l Location) string {
+	var words []string
+	if l.Newest != nil {
+		words = append(words, l.Newest.Node+"/"+l.Newest.Volume)
+	}
+	for _, d := range l.Candidates {
+		words = append(words, d.Node+"/"+d.Volume+"?")
+	}
+	for _, d := range l.Unused {
+		words = append(words, "("+d.Node+"/"+d.Volume+")")
+	}
+	slices.Sort(words)
+	return strings.Join(words, " ")
+}
+
+func savedClaim() Claim {
+	return Claim{Object: &metav1.ObjectMeta{Namespace: "shop", Name: "data", UID: "u"}, Place: place("a/1"), Time: hour(6), Bound: true}
+}
+
+func evidenceOf(dirs ...dir) Evidence {
+	e := Evidence{Unseen: func(node string) bool { return node == "z" || node == "" }}
+	e.Backups = []volumebackup.Backup{{Namespace: "shop", Claim: "data", ClaimUID: "u", Snapshot: "six", Time: hour(6)}}
+	for _, d := range dirs {
+		e.Directories = append(e.Directories, volumemove.Directory(d))
+	}
+	return e
+}
+
+// The claim had a/1 in the backups of hour 6. Node z does not respond.
 func TestLocate(t *testing.T) {
-	saved, unknown := of("u", "a/1", 10), time.Time{}
-	original := saved.moved("b/2", hour(7))
+	own, unknown := of("u", "a/1"), time.Time{}
+	saved := own.used(1, 7)
+	original, target := saved.moved("b/2", hour(7)), of("u", "b/2").after("a/1", 7).used(7, 8)
+	spare := of("u", "s/1")
 	for name, c := range map[string]struct {
 		dirs []dir
-		want string // a place, candidates with question marks, or nothing for the backup
+		want string // a place, candidates with question marks, unused copies in brackets; or nothing for the backup
 	}{
 		"unchanged":              {[]dir{saved}, "a/1"},
 		"deleted":                {nil, ""},
-		"moved":                  {[]dir{original, of("u", "b/2", 110)}, "b/2"},
-		"moved from a lost node": {[]dir{of("u", "b/2", 110)}, "b/2"},
+		"moved":                  {[]dir{original, target}, "b/2"},
+		"moved from a lost node": {[]dir{target}, "b/2"},
+		"the same by v0.9.0":     {[]dir{of("u", "b/2")}, "b/2?"},
 		"no label yet":           {[]dir{original, unlabelled("b/2")}, "b/2"},
-		"there and back":         {[]dir{original, of("u", "b/2", 110).moved("a/3", hour(8)), of("u", "a/3", 120)}, "a/3"},
-		"back from a lost node":  {[]dir{original, of("u", "a/3", 120)}, "a/3"},
+		"there and back":         {[]dir{original, target.moved("a/3", hour(8)), of("u", "a/3")}, "a/3"},
+		"back from a lost node":  {[]dir{original, of("u", "a/3").after("a/1", 7).after("b/2", 8)}, "a/3"},
 		"there and back by v0.8.0": {
 			[]dir{unlabelled("a/1").moved("b/2", unknown), unlabelled("b/2").moved("a/3", unknown), unlabelled("a/3")}, "a/3",
 		},
 		"moved to a lost node":         {[]dir{original}, "a/1?"},
 		"moved, erased and deleted":    {[]dir{original.erased()}, ""},
 		"moved to a silent node":       {[]dir{saved.moved("z/2", hour(7)).erased()}, "z/2?"},
-		"replicated":                   {[]dir{saved.moved("/2", hour(7))}, "/2? a/1?"},
-		"an original after the backup": {[]dir{of("u", "c/0", 5).moved("a/1", hour(7))}, "c/0?"},
-		"an original before it":        {[]dir{of("u", "c/0", 5).moved("a/1", hour(5))}, ""},
-		"an old copy over SSH":         {[]dir{of("u", "c/1", 5)}, ""},
-		"a rehearsal's copy":           {[]dir{saved, of("u", "c/1", 110)}, "a/1"},
-		"older data was chosen":        {[]dir{saved.replaced("a/2"), of("u", "a/2", 110)}, "a/2"},
+		"replicated":                   {[]dir{saved.moved("/2", hour(7)), of("u", "/2").replicated(29000)}, "/2"},
+		"replicated by v0.9.0":         {[]dir{saved.moved("/2", hour(7)), unlabelled("/2").replicated(0)}, "/2?"},
+		"replicated on silent nodes":   {[]dir{saved.moved("/2", hour(7))}, "/2? a/1?"},
+		"an original after the backup": {[]dir{of("u", "c/0").moved("a/1", hour(7))}, "c/0?"},
+		"an original before it":        {[]dir{of("u", "c/0").moved("a/1", hour(5))}, ""},
+		"an old copy over SSH":         {[]dir{of("u", "c/1").used(1, 2)}, "(c/1)"},
+		"a new copy over SSH":          {[]dir{saved, of("u", "c/1").after("a/1", 7)}, "c/1"},
+		"older data was chosen":        {[]dir{saved.replaced("a/2"), of("u", "a/2")}, "a/2"},
 		"and then deleted":             {[]dir{saved.replaced("a/2")}, "a/1?"},
-		"an abandoned volume":          {[]dir{of("u", "b/2", 110).replaced("b/3")}, ""},
-		"a namesake":                   {[]dir{of("v", "a/2", 110)}, ""},
-		"a restored claim":             {[]dir{of("v", "a/2", 110).restoredFrom("six")}, "a/2"},
-		"restored from whatever":       {[]dir{of("v", "a/2", 110).restoredFrom("other")}, "a/2?"},
-		"marks in a circle":            {[]dir{original, unlabelled("b/2").moved("a/1", unknown)}, "b/2? a/1?"},
+		"an abandoned volume":          {[]dir{of("u", "b/2").replaced("b/3")}, "(b/2)"},
+		"a namesake":                   {[]dir{of("v", "a/2")}, "(a/2)"},
+		"a restored claim":             {[]dir{of("v", "a/2").restoredFrom("six")}, "a/2"},
+		"beside the retained volume":   {[]dir{saved, of("v", "a/2").restoredFrom("six").used(8, 9)}, "a/1? a/2?"},
+		"restored from whatever":       {[]dir{of("v", "a/2").restoredFrom("other")}, "a/2?"},
+		"marks in a circle":            {[]dir{original, unlabelled("b/2").moved("a/1", unknown)}, "a/1? b/2?"},
+		"two branches":                 {[]dir{original, target, of("u", "c/3").after("a/1", 9).used(9, 10)}, "a/1? b/2? c/3?"},
+		"one of them was chosen":       {[]dir{original, target, of("u", "c/3").after("a/1", 9).chosen(9)}, "c/3"},
+
+		"a rehearsal":                    {[]dir{saved, spare.used(3, 4)}, "(s/1) a/1"},
+		"one that still runs":            {[]dir{own.used(1, running), spare.used(3, running)}, "(s/1) a/1"},
+		"one that has outlived it":       {[]dir{saved, spare.used(3, running)}, "a/1? s/1?"},
+		"one since the backup":           {[]dir{own.used(1, running), spare.used(8, 9)}, "(s/1) a/1"},
+		"one by v0.9.0":                  {[]dir{own, spare}, "a/1? s/1?"},
+		"one beside a lost node":         {[]dir{spare.used(8, 9)}, "s/1?"},
+		"one that was confirmed":         {[]dir{spare.after("a/1", 3).used(3, 4)}, "(s/1)"},
+		"an heir, while the node ran on": {[]dir{own.used(1, running), spare.after("a/1", 7).used(7, running)}, "a/1? s/1?"},
+		"an heir":                        {[]dir{spare.after("a/1", 8).lost().used(8, 9)}, "s/1"},
+		"and its lost node is back":      {[]dir{saved, spare.after("a/1", 8).lost().used(8, 9)}, "a/1? s/1?"},
+		"but was declined":               {[]dir{saved, spare.after("a/1", 8).lost().chosen(9)}, "s/1"},
+		"a fork during a pause":          {[]dir{saved.used(10, running), spare.used(8, 9)}, "a/1? s/1?"},
+		"a fork that was declined":       {[]dir{saved.chosen(10), spare.used(8, 9)}, "(s/1) a/1"},
+		"a fork that has gone on":        {[]dir{saved, spare.used(8, 9).moved("z/2", hour(9)).erased()}, "a/1? z/2?"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e := Evidence{Unseen: func(node string) bool { return node == "z" || node == "" }}
-			e.Backups = []volumebackup.Backup{{Namespace: "shop", Claim: "data", ClaimUID: "u", Snapshot: "six", Time: hour(6)}}
-			for _, d := range c.dirs {
-				e.Directories = append(e.Directories, volumemove.Directory(d))
-			}
-			claim := &metav1.ObjectMeta{Namespace: "shop", Name: "data", UID: "u"}
-			for range 2 {
-				l := e.Locate(Claim{Object: claim, Place: place("a/1"), Revision: 100, Bound: true})
-				var got []string
-				if l.Newest != nil {
-					got = append(got, l.Newest.Node+"/"+l.Newest.Volume)
-				}
-				for _, d := range l.Candidates {
-					got = append(got, d.Node+"/"+d.Volume+"?")
-				}
-				if strings.Join(got, " ") != c.want {
-					t.Errorf("got %q, want %q", got, c.want)
+			e := evidenceOf(c.dirs...)
+			for i := range 2 { // neither the order nor a revision decides
+				for j := range e.Directories {
+					e.Directories[j].Revision = uint64(i+j) << 40
 				}
 				slices.Reverse(e.Directories)
+				if got := describe(e.Locate(savedClaim())); got != c.want {
+					t.Errorf("got %q, want %q", got, c.want)
+				}
 			}
 		})
+	}
+}
+
+func TestBackupOfAForkIsADoubt(t *testing.T) {
+	e := evidenceOf(of("u", "a/1").used(1, 7))
+	e.Backups[0].Time = hour(9)
+	if got := describe(e.Locate(savedClaim())); got != "a/1" {
+		t.Errorf("with a backup of the idle volume, got %q", got)
+	}
+	e.Backups[0].Revision = 1 << 50
+	if got := describe(e.Locate(savedClaim())); got != "a/1?" {
+		t.Errorf("with a backup by another restore, got %q", got)
+	}
+}
+
+func TestAdvice(t *testing.T) {
+	e := evidenceOf(of("u", "s/1").used(8, 9))
+	e.Unmounted = map[string]string{"b": "mount /dev/sdb on /data"}
+	w := Waiting{Claim: "shop/data", On: place("a/1"), Measure: func(volumemove.Place) int64 { return 3 << 20 }}
+	advice := e.Locate(savedClaim()).Advice(w)
+	for _, want := range []string{
+		"node b lacks (mount /dev/sdb on /data", "local-volumes/1 on node s (3.0 MiB, last used 2026-05-01T09:00:00Z",
+		volumemove.AdoptCommand("1", place("s/1")), "`sheepctl backup restore-volume shop/data`",
+	} {
+		if !strings.Contains(advice, want) {
+			t.Errorf("%q lacks %q", advice, want)
+		}
 	}
 }
 
@@ -122,7 +220,7 @@ func TestRetainedSince(t *testing.T) {
 			volumemove.Switch{To: to, Copied: true, Time: hour(9 - 2*i), ReleasedAs: "nobody"}.Release(v)
 		}
 	}
-	for i, want := range []string{"last", "newer", ""} {
+	for i, want := range []string{"last newer", "newer", ""} {
 		if got := strings.Join(RetainedSince(b, volumes[i:]), " "); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}

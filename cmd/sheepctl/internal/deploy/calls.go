@@ -18,7 +18,7 @@ func stream[In, Out any](ctx context.Context, h *host, op remote.Op[In, Out], in
 	if err := h.run.lease.check(); err != nil {
 		return out, permanent{err}
 	}
-	out, err = op.Do(ctx, h.machine(), in, input, read)
+	out, err = perform(ctx, h, op, in, input, read)
 	if exit, ok := errors.AsType[*remote.Exit](err); ok {
 		message, away := exit.Explain()
 		return out, exitError{error: h.labelled(message), code: exit.Code, away: away}

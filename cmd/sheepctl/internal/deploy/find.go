@@ -96,7 +96,7 @@ func (r *run) sshAddress(ctx context.Context, name, address string) string {
 	}
 	t, err := parseTarget(name, "")
 	h := &host{target: t, run: r}
-	if err == nil && (address == "" || h.ssh().Hostname(ctx) != t.host || h.isAt(ctx, address)) {
+	if err == nil && (address == "" || h.sshHostname(ctx) != t.host || h.isAt(ctx, address)) {
 		return name
 	}
 	return address
@@ -145,7 +145,7 @@ func (r *run) connect(ctx context.Context, hosts ...*host) error {
 	return each(hosts, func(h *host) error {
 		reach := func() error {
 			// While ssh may ask, nothing else can be printed. A jump host's ssh cannot be kept from asking.
-			if !r.Interactive || !h.ssh().UsesProxy(ctx) {
+			if !r.Interactive || r.Simulation != nil || !h.ssh().UsesProxy(ctx) {
 				err := h.inspect(ctx)
 				if exit := exitOf(err); !r.Interactive || exit.code != 255 || exit.away {
 					return err

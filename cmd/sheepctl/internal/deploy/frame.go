@@ -58,7 +58,7 @@ func (r *run) execute(ctx context.Context, c command) (err error) {
 	if err := r.validate(); err != nil {
 		return err
 	}
-	if runtime.GOOS != "windows" {
+	if runtime.GOOS != "windows" && r.Simulation == nil {
 		if r.sockets, err = os.MkdirTemp("/tmp", "sheepctl-"); err != nil { // TMPDIR can be too long for a socket
 			return err
 		}

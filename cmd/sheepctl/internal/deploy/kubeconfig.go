@@ -3,6 +3,7 @@ package deploy
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"net"
 	"net/url"
 	"time"
@@ -68,17 +69,30 @@ func (r *run) chooseAddress(ctx context.Context, name string, cluster *clientcmd
 	}
 	addresses := []string{own.Host}
 	for _, s := range r.services(func(s *service) bool { return s.role == layout.Server && s.joined.Name == name }) {
-		if host := s.host.ssh().Hostname(ctx); host != own.Hostname() {
+		if host := s.host.sshHostname(ctx); host != own.Hostname() {
 			addresses = append(addresses, net.JoinHostPort(host, own.Port()))
 		}
 	}
-	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: 5 * time.Second}, Config: trusting(cluster.CertificateAuthorityData)}
+	config := trusting(cluster.CertificateAuthorityData)
 	for _, address := range addresses {
-		var conn net.Conn
-		if conn, err = dialer.DialContext(ctx, "tcp", address); err == nil {
-			cluster.Server, cluster.TLSServerName = "https://"+address, dialer.Config.ServerName
-			return conn.Close()
+		if err = r.shakeHands(ctx, address, config); err == nil {
+			cluster.Server, cluster.TLSServerName = "https://"+address, config.ServerName
+			return nil
 		}
 	}
 	return err
+}
+
+func (r *run) shakeHands(ctx context.Context, address string, config *tls.Config) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	plain, err := r.dialFromHere(ctx, address)
+	if err != nil {
+		return err
+	}
+	conn := tls.Client(plain, config)
+	if err := conn.HandshakeContext(ctx); err != nil {
+		return errors.Join(err, plain.Close())
+	}
+	return conn.Close()
 }

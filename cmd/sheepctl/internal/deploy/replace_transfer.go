@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -229,7 +230,7 @@ func (p *replacement) copyVolumes(ctx context.Context) error {
 			err = copyVolume(ctx, from, v, size)
 		}
 		if err == nil {
-			err = p.x.move(ctx, v, v.heir.name(), "")
+			err = p.x.moveCopied(ctx, v)
 		}
 		if err != nil {
 			return fmt.Errorf("move %s: %w\nIts data is unchanged in %s:%s/%s, and its pods wait", v, err, p.host.label, from.volumeDir(), v.Name)
@@ -265,6 +266,11 @@ func (p *replacement) proveWorkloads(ctx context.Context) error {
 	p.show(p.x.members.planDistances(p.x.filled))
 	for _, text := range p.x.lost {
 		p.say("warning: %s", text)
+	}
+	for _, claim := range slices.Sorted(maps.Keys(p.x.later)) {
+		if p.x.unfilled[claim] {
+			p.x.missing = append(p.x.missing, fmt.Sprintf("claim %s waits for your choice, because %s", claim, p.x.later[claim]))
+		}
 	}
 	return errors.Join(err, listMissing("the machine is replaced, but these have not come back; see `sheepctl doctor`:", p.x.missing))
 }

@@ -49,6 +49,9 @@ func (t *restore) lostVolumes(ctx context.Context) (all []lostVolume, err error)
 			continue
 		}
 		v := lostVolume{name: volume.Name, claim: &t.saved.Claims[at]}
+		if t.x.switched[v.String()] {
+			continue
+		}
 		primary := cmp.Or(r.Primary, r.Copies[0].Node)
 		for _, node := range []string{primary, r.Peer(primary).Node} {
 			heir := t.x.heirs[node]
@@ -188,6 +191,25 @@ func (t *restore) checkReplicas(ctx context.Context) (results []result, err erro
 		results = append(results, r)
 	}
 	return results, nil
+}
+
+// checkCopies wants an up-to-date copy of each replicated volume that checkReplicas has not given up. Until then its
+// pods cannot write, whatever their status says.
+func (t *restore) checkCopies(ctx context.Context) (results []result, err error) {
+	volumes, err := listOf[corev1.PersistentVolume](ctx, t.first(), volumesPath)
+	for i := range volumes {
+		r, invalid := replica.Of(&volumes[i])
+		claim := replica.ClaimOf(&volumes[i])
+		if invalid != nil || volumes[i].Status.Phase != corev1.VolumeBound || t.x.unfilled[claim] {
+			continue
+		}
+		a, b := r.Copies[0].Node, r.Copies[1].Node
+		if !r.IsCurrent(a) && !r.IsCurrent(b) {
+			results = append(results, newResult("claim "+claim, awaited,
+				"waits until its copies on nodes %s and %s have been compared; see `sheepctl doctor`", a, b))
+		}
+	}
+	return results, err
 }
 
 func judgeReplica(v lostVolume, now *corev1.PersistentVolume, fill volumebackup.Restore, refused error) result {

@@ -91,8 +91,8 @@ func Restore(ctx context.Context, o Options, options RestoreOptions) (err error)
 	return t.execute(ctx, command{
 		choose: choose,
 		plan:   []step{t.planOrContinue},
-		act: []step{t.replaceState, t.installer.startFirst, t.useSource, t.holdVolumes, t.installer.addServers,
-			t.reconnectAgents, t.join, saveKubeconfig, t.takeOver, t.prove, t.conclude},
+		act: []step{t.replaceState, t.installer.startFirst, t.useSource, t.holdVolumes, t.holdContested,
+			t.installer.addServers, t.reconnectAgents, t.join, saveKubeconfig, t.takeOver, t.prove, t.conclude},
 		verify: []step{t.installer.finishUp},
 	})
 }

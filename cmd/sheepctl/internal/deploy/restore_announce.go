@@ -30,7 +30,10 @@ func (t *restore) announceData(ctx context.Context) error {
 	if err := errors.Join(err, t.readDisks(ctx)); err != nil {
 		return err
 	}
-	changed := slices.DeleteFunc(localClaims(t.saved.Volumes, t.saved.Claims), t.x.disks.isUnchanged)
+	changed := slices.DeleteFunc(boundClaims(t.saved.Volumes, t.saved.Claims), func(v localVolume) bool {
+		l := t.x.disks.locate(v)
+		return keeps(v, l) && len(l.Unused) == 0 && l.Newest.InUse
+	})
 	if len(t.x.heirs)+len(deleted)+len(changed) == 0 {
 		return nil
 	}
@@ -51,7 +54,8 @@ func (t *restore) announceData(ctx context.Context) error {
 		t.announceUnsavedImages()
 	}
 	t.show(planLaterClaims(t.saved.Claims, backups, t.backup.Header.Created))
-	later, decided := t.x.disks.plan(backups)
+	t.x.disks.backups = backups
+	later, decided := t.x.disks.plan(t.measurer(ctx, false))
 	t.show(later)
 	volumes = slices.DeleteFunc(volumes, func(v localVolume) bool { return slices.Contains(decided, v.Name) })
 	present, errPresent := arrived(ctx, volumes)
@@ -59,6 +63,7 @@ func (t *restore) announceData(ctx context.Context) error {
 	if err := errors.Join(errPresent, errReplicas); err != nil {
 		return err
 	}
+	replicas = slices.DeleteFunc(replicas, func(v lostVolume) bool { return slices.Contains(decided, v.name) })
 	t.show(planLostData(t.saved, volumes, present, replicas, backups, unknown, time.Now()))
 	return nil
 }

@@ -8,72 +8,148 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcontent"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
 )
 
-// disks is what a restore has seen of the nodes' local volumes. Its methods do no I/O.
+// disks is what a restore has seen of the nodes' volumes. Its methods do no I/O.
 type disks struct {
-	byNode   map[string][]volumemove.Directory
-	saved    backupcontent.Objects
-	revision uint64 // of the backup
+	byNode map[string]volumemove.Copies
+	// lacksReplicas says that an agent has listed only its local volumes.
+	lacksReplicas bool
+	backups       []volumebackup.Backup // nil if they cannot be listed
+	saved         backupcontent.Objects
+	header        backup.Header
+	epoch         uint64 // of the restored cluster, or 0 before that runs
 }
 
-// add takes an agent's list, which may speak only for its own node.
-func (d *disks) add(node string, list []volumemove.Directory) {
-	d.byNode[node] = slices.DeleteFunc(list, func(dir volumemove.Directory) bool { return dir.Node != node })
+func newDisks(saved backupcontent.Objects, header backup.Header) *disks {
+	return &disks{byNode: map[string]volumemove.Copies{}, saved: saved, header: header}
 }
 
+func (d *disks) add(node string, copies volumemove.Copies, complete bool) {
+	d.byNode[node] = copies
+	d.lacksReplicas = d.lacksReplicas || !complete
+}
+
+func (d *disks) hasAsked(node string) bool {
+	_, asked := d.byNode[node]
+	return asked
+}
+
+// isUnseen is claimdata.Evidence.Unseen.
 func (d *disks) isUnseen(node string) bool {
-	_, seen := d.byNode[node]
-	return !seen
+	if node != "" {
+		return !d.hasAsked(node) || d.byNode[node].Problem != ""
+	}
+	return d.lacksReplicas || slices.ContainsFunc(d.saved.Nodes, func(n corev1.Node) bool { return !d.hasAsked(n.Name) })
 }
 
 // unseenNodes returns those of the backup that could receive a volume.
 func (d *disks) unseenNodes() []string {
 	return collect(d.saved.Nodes, func(n corev1.Node) (string, bool) {
-		return n.Name, d.isUnseen(n.Name) && slices.Contains(n.Status.DeclaredFeatures, nodefeature.VolumeMoves)
+		return n.Name, !d.hasAsked(n.Name) && slices.Contains(n.Status.DeclaredFeatures, nodefeature.VolumeMoves)
 	})
+}
+
+// find returns nil unless the directory is known to exist.
+func (d *disks) find(place volumemove.Place) *volumemove.Directory {
+	all := d.all()
+	if i := slices.IndexFunc(all, func(dir volumemove.Directory) bool { return dir.Place == place && !dir.Erased }); i >= 0 {
+		return &all[i]
+	}
+	return nil
+}
+
+// hasCopy reports whether a node has the files of a volume.
+func (d *disks) hasCopy(node string, place volumemove.Place) bool {
+	return slices.ContainsFunc(d.byNode[node].Directories, func(dir volumemove.Directory) bool { return dir.Place == place && !dir.Erased })
 }
 
 // lacks reports whether a directory is known not to exist.
 func (d *disks) lacks(place volumemove.Place) bool {
-	exists := func(dir volumemove.Directory) bool { return dir.Place == place && !dir.Erased }
-	return !d.isUnseen(place.Node) && !slices.ContainsFunc(d.byNode[place.Node], exists)
+	return !d.isUnseen(place.Node) && d.find(place) == nil
 }
 
-func (d *disks) all() (all []volumemove.Directory) {
+func (d *disks) all() []volumemove.Directory {
+	var all []volumemove.Directory
 	for _, node := range slices.Sorted(maps.Keys(d.byNode)) {
-		all = append(all, d.byNode[node]...)
+		all = append(all, d.byNode[node].Directories...)
 	}
-	return all
+	return volumemove.Joined(all)
 }
 
-// isUnchanged reports whether a claim keeps its directory, whatever the backups of its volume say.
-func (d *disks) isUnchanged(v localVolume) bool {
-	place := claimdata.PlaceOf(v.PersistentVolume)
-	newest := d.locate(v, nil).Newest
-	isRival := func(dir volumemove.Directory) bool {
-		return dir.Claim == v.claim && dir.Place != place && dir.Revision > d.revision
+// boundClaims returns the volumes of all claims of the classes local and replicated, on whatever node.
+func boundClaims(volumes []corev1.PersistentVolume, claims []corev1.PersistentVolumeClaim) (bound []localVolume) {
+	for _, claim := range claims {
+		i := slices.IndexFunc(volumes, func(v corev1.PersistentVolume) bool {
+			return v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID == claim.UID
+		})
+		if i < 0 || wire.ClaimEphemeral(&claim) {
+			continue
+		}
+		if v := &volumes[i]; resource.IsLocalData(v) || replica.Is(v) {
+			name := claim.Namespace + "/" + claim.Name
+			bound = append(bound, localVolume{PersistentVolume: v, old: resource.NodeOfVolume(v), stays: true, claim: name, owner: claim.ObjectMeta})
+		}
 	}
-	return newest != nil && newest.Place == place && !slices.ContainsFunc(d.all(), isRival)
+	return bound
 }
 
-func (d *disks) locate(v localVolume, backups []volumebackup.Backup) claimdata.Location {
-	e := claimdata.Evidence{Directories: d.all(), Backups: backups, Unseen: d.isUnseen}
-	c := claimdata.Claim{Object: &v.owner, Place: claimdata.PlaceOf(v.PersistentVolume), Revision: d.revision, Bound: true}
-	c.Suspects = d.suspects(c.Place.Node)
+// savedVolume returns the one that a claim has in the backup, or nil.
+func (d *disks) savedVolume(v localVolume) *corev1.PersistentVolume {
+	i := slices.IndexFunc(d.saved.Volumes, func(saved corev1.PersistentVolume) bool {
+		return saved.Spec.ClaimRef != nil && saved.Spec.ClaimRef.UID == v.owner.UID
+	})
+	if i < 0 {
+		return nil
+	}
+	return &d.saved.Volumes[i]
+}
+
+// isSettled reports whether an operator has chosen a claim's data since the restore began.
+func (d *disks) isSettled(v localVolume) bool {
+	saved := d.savedVolume(v)
+	return saved != nil && !v.waits() && volumemove.ChosenAt(v.PersistentVolume).After(volumemove.ChosenAt(saved))
+}
+
+// locate takes a claim of the backup or of the restored cluster. For one that waits, it begins at the backup's volume.
+func (d *disks) locate(v localVolume) claimdata.Location {
+	e := claimdata.Evidence{Directories: d.all(), Backups: d.backups, Unseen: d.isUnseen, Unmounted: map[string]string{}}
+	e.Epoch = d.epoch
+	for node, copies := range d.byNode {
+		if copies.Problem != "" {
+			e.Unmounted[node] = copies.Problem
+			e.MayHideForks = e.MayHideForks || slices.ContainsFunc(copies.Hidden, func(volume string) bool {
+				return !d.isSavedAt(volumemove.Place{Node: node, Volume: volume})
+			})
+		}
+	}
+	volume := v.PersistentVolume
+	if saved := d.savedVolume(v); saved != nil && v.waits() {
+		volume = saved
+	}
+	c := claimdata.Claim{
+		Object: &v.owner, Place: resource.PlaceOf(volume), Bound: true,
+		Time: d.header.Created, Revision: d.header.Revision, Chosen: volumemove.ChosenAt(volume),
+	}
+	c.Suspects = d.suspects(volume)
 	return e.Locate(c)
 }
 
-// suspects returns where v0.8.0 may have moved a volume of a node. Once the original is erased, no trace leads there.
-func (d *disks) suspects(node string) (places []volumemove.Place) {
+// suspects returns where v0.8.0 may have moved a local volume. Once the original is erased, no trace leads there.
+func (d *disks) suspects(volume *corev1.PersistentVolume) (places []volumemove.Place) {
+	node := resource.NodeOfVolume(volume)
 	hadLabels := slices.ContainsFunc(d.saved.Nodes, func(n corev1.Node) bool {
 		return n.Name == node && slices.Contains(n.Status.DeclaredFeatures, nodefeature.VolumeLabels)
 	})
-	if hadLabels {
+	if hadLabels || replica.Is(volume) {
 		return nil
 	}
 	for _, dir := range d.all() {
@@ -91,37 +167,54 @@ func (d *disks) suspects(node string) (places []volumemove.Place) {
 	return places
 }
 
-// namesakes returns the directories that a claim does not get, because they are those of a later claim with its name.
-func (d *disks) namesakes(v localVolume, l claimdata.Location) []string {
-	return collect(d.all(), func(dir volumemove.Directory) (string, bool) {
-		isOwn := slices.Contains(dir.UIDs, v.owner.UID) || l.Newest != nil && l.Newest.Place == dir.Place
-		isLater := dir.Claim == v.claim && dir.Revision > d.revision && dir.Left == nil && !dir.Erased
-		return dir.Place.String(), isLater && !isOwn
-	})
+func (d *disks) isSavedAt(place volumemove.Place) bool {
+	return slices.ContainsFunc(d.saved.Volumes, func(v corev1.PersistentVolume) bool { return resource.PlaceOf(&v) == place })
+}
+
+// keeps reports whether a claim goes on with its volume, on the same nodes.
+func keeps(v localVolume, l claimdata.Location) bool {
+	if l.Newest == nil || l.Newest.Place != v.place() {
+		return false
+	}
+	r, nodes := l.Newest.Replica, holdersOf(v.PersistentVolume)
+	return r == nil || r.Epoch == 0 || r.IsOn(nodes[0], nodes[len(nodes)-1])
+}
+
+// mustHold reports whether pods could start on a claim's volume although that is not decided. A node refuses a local
+// directory that is missing, or that the claim has left.
+func (d *disks) mustHold(v localVolume, l claimdata.Location) bool {
+	if keeps(v, l) || v.waits() || (l.Newest == nil && !l.Waits()) {
+		return false
+	}
+	own := d.find(v.place())
+	switch {
+	case replica.Is(v.PersistentVolume): // only a local volume can wait for any choice
+		return own != nil || l.Contested || (!d.isUnseen("") && l.Waits())
+	case own != nil:
+		return own.Left == nil
+	}
+	return l.Contested && !d.hasAsked(v.old)
 }
 
 // plan says which claims get another directory than the backup names, and which will wait. It also returns their
 // volumes' names.
-func (d *disks) plan(backups []volumebackup.Backup) (p plan, decided []string) {
+func (d *disks) plan(measure func(volumemove.Place) int64) (p plan, decided []string) {
 	var unfound []string
-	for _, v := range localClaims(d.saved.Volumes, d.saved.Claims) {
-		place := claimdata.PlaceOf(v.PersistentVolume)
-		l := d.locate(v, backups)
-		about(d.namesakes(v, l), p.say, "warning: a later claim had the name of %[2]s. Its data stays in %[1]s", v)
+	for _, v := range boundClaims(d.saved.Volumes, d.saved.Claims) {
+		l := d.locate(v)
+		if unused := l.DescribeUnused(v.claim); unused != "" {
+			p.say("warning: %s", unused)
+		}
 		switch {
-		case l.Newest != nil && l.Newest.Place == place:
-			forks := collect(d.all(), func(dir volumemove.Directory) (string, bool) {
-				return dir.Place.String(), dir.Volume == v.Name && dir.Place != place && !dir.Erased
-			})
-			about(forks, p.say, "warning: %[2]s keeps its volume. Another copy stays unused: %[1]s", v)
+		case keeps(v, l):
 		case l.Newest != nil:
 			p.say("%s has changed its volume since the backup, and will get its newest data: %s. Its pods restart",
-				v, l.Newest.Place)
+				v, l.Newest.Where())
 			decided = append(decided, v.Name)
-		case len(l.Candidates) > 0 && !d.isUnseen(place.Node):
-			p.cost("the pods of %s may have to wait for your choice, because %s", v, l.Advice(v.claim, v.Name))
+		case l.Waits() && (l.Contested || len(l.Unmounted) > 0 || d.hasAsked(v.old) || !d.isUnseen(v.old)):
+			p.cost("the pods of %s may have to wait for your choice, because %s", v, l.Summary(measure))
 			decided = append(decided, v.Name)
-		default:
+		case v.old != "":
 			unfound = append(unfound, v.String())
 		}
 	}

@@ -1,156 +1,269 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/uuid"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
+	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
-// A claim may have got another volume since the backup. The nodes' disks have the evidence, and package claimdata
-// ranks it. The claim gets its newest directory back, or waits if that is in doubt.
+// A claim may have got another volume since the backup. The nodes' disks have the evidence (restore_copies.go), and
+// package claimdata judges it. The claim gets its newest directory back, or waits if that is in doubt.
+//
+//  1. contestedAgents  are stopped, so that they start no pod on a volume that is in doubt
+//  2. holdContested    gives those claims a volume without a directory; then the agents start
+//  3. followSwitches   asks all nodes, and decides
 
-// directories reads an agent's disk over SSH, so the agent may be stopped or of an earlier release.
-func (s *service) directories(ctx context.Context) ([]volumemove.Directory, error) {
-	h, dir := s.host, s.volumeDir()+"/"
-	return volumemove.ListDirectories(s.name(),
-		func(name string) ([]string, error) { return query(ctx, h, remote.List, dir+name) },
-		func(name string) (string, error) { return h.read(ctx, dir+name) },
-		func(name string) (string, error) {
-			target, err := h.output(ctx, "readlink", dir+name)
-			return strings.TrimSpace(target), err
-		})
+// contestedAgents returns the listed agents that have a directory on which no pod may start yet.
+func (t *restore) contestedAgents() (agents []*service) {
+	d := t.x.disks
+	for _, v := range boundClaims(t.saved.Volumes, t.saved.Claims) {
+		if !d.mustHold(v, d.locate(v)) {
+			continue
+		}
+		for _, s := range t.agents() {
+			if s.member() && d.hasCopy(s.name(), v.place()) {
+				agents = append(agents, s)
+			}
+		}
+	}
+	return agents
 }
 
-// readDisks covers the listed machines. A lost node has no directories.
-func (t *restore) readDisks(ctx context.Context) (err error) {
-	t.x.disks = &disks{byNode: map[string][]volumemove.Directory{}, saved: t.saved, revision: t.backup.Header.Revision}
-	for old := range t.x.heirs {
-		t.x.disks.byNode[old] = nil
+// openClaims returns those of the restored cluster, unless an operator has chosen their data meanwhile.
+func (t *restore) openClaims(ctx context.Context) ([]localVolume, error) {
+	all, errVolumes := listOf[corev1.PersistentVolume](ctx, t.first(), volumesPath)
+	claims, errClaims := listOf[corev1.PersistentVolumeClaim](ctx, t.first(), "/api/v1/persistentvolumeclaims")
+	bound := boundClaims(all, claims)
+	for _, v := range bound {
+		saved := t.x.disks.savedVolume(v)
+		t.x.switched[v.claim] = t.x.switched[v.claim] || (saved != nil && saved.Name != v.Name && v.waits())
 	}
-	for _, s := range t.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) }) {
-		if t.x.disks.byNode[s.name()], err = s.directories(ctx); err != nil {
+	return slices.DeleteFunc(bound, t.x.disks.isSettled), errors.Join(errVolumes, errClaims)
+}
+
+// holdContested precedes the agents' start. It leaves a claim whose node is not listed to followSwitches.
+func (t *restore) holdContested(ctx context.Context) error {
+	if t.x.disks == nil {
+		if err := t.readDisks(ctx); err != nil {
+			return err
+		}
+	}
+	d := t.x.disks
+	claims, err := t.openClaims(ctx)
+	for _, v := range claims {
+		if l := d.locate(v); err == nil && d.find(v.place()) != nil && d.mustHold(v, l) {
+			err = t.hold(ctx, v, l)
+		}
+	}
+	return err
+}
+
+// followSwitches precedes all fills.
+func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
+	claims, err := t.openClaims(ctx)
+	if err != nil || len(claims) == 0 {
+		return err
+	}
+	if err := t.readDisks(ctx); err != nil {
+		return err
+	}
+	if err := t.askAgents(ctx, claims); err != nil {
+		return err
+	}
+	d := t.x.disks
+	d.epoch = epoch
+	d.backups, err = t.x.catalog(ctx)
+	if err != nil && slices.ContainsFunc(claims, func(v localVolume) bool { return !keeps(v, d.locate(v)) }) {
+		d.backups, _ = t.x.awaitCatalog(ctx) // without it, more directories count as newer; fillVolumes reports the error
+	}
+	for _, v := range claims {
+		if err := t.decide(ctx, v, d.locate(v)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// askAgents covers the other nodes. It waits for them only while a claim's directory is not found.
-func (t *restore) askAgents(ctx context.Context, claims []localVolume) error {
-	d := t.x.disks
-	// After the timeout, a node stays unseen, and the result says so.
-	_ = t.await(ctx, min(t.Timeout, keeperTimeout), 1, func() error {
-		nodes, silent := t.nodes(ctx)
-		for _, node := range nodes {
-			if !d.isUnseen(node.Name) {
-				continue
-			}
-			var list []volumemove.Directory
-			if t.ping(ctx, node.Name) != nil {
-				silent = fmt.Errorf("node %s has not listed its volumes", node.Name)
-			} else if t.first().get(ctx, nodesPath+"/"+node.Name+"/proxy"+volumemove.PathDirectories, &list) == nil {
-				d.add(node.Name, list)
-			}
-		}
-		if slices.ContainsFunc(claims, func(v localVolume) bool { return d.locate(v, nil).Newest == nil }) {
-			return silent
-		}
+func (t *restore) decide(ctx context.Context, v localVolume, l claimdata.Location) error {
+	if unused := l.DescribeUnused(v.claim); unused != "" {
+		t.sayOnce("warning: %s", unused)
+	}
+	switch {
+	case keeps(v, l) && v.waits(): // its disk is back
+		return t.first().annotate(ctx, volumesPath+"/"+v.Name, volumemove.AnnotationLaterData, nil)
+	case keeps(v, l):
 		return nil
-	})
-	return ctx.Err()
-}
-
-// localClaims returns the volumes of all claims of the local class, on whatever node.
-func localClaims(volumes []corev1.PersistentVolume, claims []corev1.PersistentVolumeClaim) []localVolume {
-	everywhere := &transfer{keepers: map[string]*service{}}
-	for i := range volumes {
-		everywhere.keepers[resource.NodeOfVolume(&volumes[i])] = nil
+	case l.Newest != nil:
+		return t.adopt(ctx, v, l)
+	case t.x.disks.mustHold(v, l):
+		if err := t.hold(ctx, v, l); err != nil {
+			return err
+		}
+	case v.waits(), l.Waits() && !replica.Is(v.PersistentVolume):
+		t.holdBack(ctx, v, l)
 	}
-	return everywhere.pickVolumes(volumes, claims)
-}
-
-// followSwitches precedes all fills.
-func (t *restore) followSwitches(ctx context.Context) error {
-	all, errVolumes := listOf[corev1.PersistentVolume](ctx, t.first(), volumesPath)
-	claims, errClaims := listOf[corev1.PersistentVolumeClaim](ctx, t.first(), "/api/v1/persistentvolumeclaims")
-	local := localClaims(all, claims)
-	if err := errors.Join(errVolumes, errClaims); err != nil || len(local) == 0 {
-		return err
-	}
-	if err := t.readDisks(ctx); err != nil {
-		return err
-	}
-	if err := t.askAgents(ctx, local); err != nil {
-		return err
-	}
-	local = slices.DeleteFunc(local, t.x.disks.isUnchanged)
-	if len(local) == 0 {
+	if !t.x.switched[v.claim] || t.x.later[v.claim] == "" {
 		return nil
 	}
-	backups, _ := t.x.awaitCatalog(ctx) // without it, more directories count as newer; fillVolumes reports the error
-	for _, v := range local {
-		l := t.x.disks.locate(v, backups)
-		if l.Newest != nil && l.Newest.Place != claimdata.PlaceOf(v.PersistentVolume) {
-			if err := t.adopt(ctx, v, *l.Newest); err != nil {
-				return err
-			}
-		} else if len(l.Candidates) > 0 {
-			t.holdBack(v, l)
-		}
+	t.x.absent[v.claim] = true
+	return t.restartUsers(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: v.owner})
+}
+
+func (t *restore) advise(ctx context.Context, v localVolume, on volumemove.Place, l claimdata.Location) string {
+	isReplicated := replica.Is(t.x.disks.savedVolume(v))
+	return l.Advice(claimdata.Waiting{Claim: v.claim, On: on, Replicated: isReplicated, Measure: t.measurer(ctx, true)})
+}
+
+// withNewest makes the newest directory a candidate, for a claim that has not got it.
+func withNewest(l claimdata.Location) claimdata.Location {
+	if l.Newest != nil {
+		l.Candidates = []volumemove.Directory{*l.Newest}
 	}
+	return l
+}
+
+// hold takes a claim from a volume on which its pods could start.
+func (t *restore) hold(ctx context.Context, v localVolume, l claimdata.Location) error {
+	client, errClient := t.volumeClient(io.Discard)
+	nodes, errNodes := t.nodes(ctx)
+	if err := errors.Join(errClient, errNodes); err != nil {
+		return err
+	}
+	on := volumemove.Place{Node: t.nodeToWaitOn(v, nodes), Volume: "pvc-" + string(uuid.NewUUID())}
+	advice := t.advise(ctx, v, on, withNewest(l))
+	if err := client.Hold(ctx, v.PersistentVolume, on, advice); err != nil {
+		return fmt.Errorf("keep the pods of %s from starting on data that may be outdated: %w. %s", v, err,
+			withNewest(l).Summary(t.measurer(ctx, true)))
+	}
+	t.x.later[v.claim] = advice
+	t.x.switched[v.claim] = true
 	return nil
 }
 
+// holdersOf returns the node of a local volume, or those of a replicated one.
+func holdersOf(v *corev1.PersistentVolume) []string {
+	if r, err := replica.Of(v); err == nil {
+		return []string{r.Copies[0].Node, r.Copies[1].Node}
+	}
+	return []string{resource.NodeOfVolume(v)}
+}
+
+// nodeToWaitOn prefers one that has had the claim, and that can be filled from the backup now.
+func (t *restore) nodeToWaitOn(v localVolume, nodes []corev1.Node) string {
+	own := holdersOf(v.PersistentVolume)
+	existing := collect(nodes, func(n corev1.Node) (string, bool) { return n.Name, true })
+	for _, node := range slices.Concat(own, existing) {
+		isLost := t.x.heirs[node] != nil && t.x.heirs[node].name() != node
+		if slices.Contains(existing, node) && !t.x.disks.isUnseen(node) && !isLost {
+			return node
+		}
+	}
+	return own[0]
+}
+
 // holdBack keeps a claim from getting its backup, if its node lacks the directory or refuses it.
-func (t *restore) holdBack(v localVolume, l claimdata.Location) {
-	t.x.later[v.claim] = l.Advice(v.claim, v.Name)
+func (t *restore) holdBack(ctx context.Context, v localVolume, l claimdata.Location) {
+	on := v.place()
+	if heir := t.x.heirs[v.old]; heir != nil {
+		on.Node = heir.name()
+	}
+	t.x.later[v.claim] = t.advise(ctx, v, on, withNewest(l))
+	if len(l.Unmounted) > 0 && !t.x.disks.hasAsked(v.old) { // checkVolumes covers only the nodes that respond
+		t.x.missing = append(t.x.missing, fmt.Sprintf("%s is on no node that responds, and %s", v, t.x.later[v.claim]))
+	}
 	for _, d := range l.Candidates {
-		if d.Place == claimdata.PlaceOf(v.PersistentVolume) {
+		if d.Place == v.place() {
 			t.x.absent[v.claim] = true // the backup's pods have stopped, whatever their status says
 		}
-		if d.Volume != "" && t.x.disks.isUnseen(v.old) {
+		if d.Volume != "" && !t.x.disks.hasAsked(v.old) {
 			t.sayOnce("warning: unless node %s has the data of %s, %s", v.old, v, t.x.later[v.claim])
 		}
 	}
 }
 
-// adopt gives a claim its newest directory. If the servers refuse, the claim waits.
-func (t *restore) adopt(ctx context.Context, v localVolume, newest volumemove.Directory) error {
+// adopt gives a claim its newest directory. If that fails, the claim waits.
+func (t *restore) adopt(ctx context.Context, v localVolume, l claimdata.Location) error {
+	newest := *l.Newest
 	client, err := t.volumeClient(io.Discard)
 	if err != nil {
 		return err
 	}
-	if err := t.repinUsers(ctx, v, newest.Node); err != nil {
+	if err := t.repinUsers(ctx, v, newest.Holder()); err != nil {
 		return err
 	}
-	if err := client.Adopt(ctx, v.PersistentVolume, newest.Place); err != nil {
+	err = t.awaitEarlierPod(ctx, newest)
+	if err == nil {
+		err = client.Adopt(ctx, v.PersistentVolume, newest)
+	}
+	if err != nil {
 		t.x.missing = append(t.x.missing, fmt.Sprintf("%s has not got its newest data in %s: %v", v, newest.Place, err))
-		t.x.later[v.claim] = claimdata.Location{Candidates: []volumemove.Directory{newest}}.Advice(v.claim, v.Name)
+		if ctx.Err() == nil && t.x.disks.mustHold(v, l) {
+			return t.hold(ctx, v, l)
+		}
+		t.holdBack(ctx, v, l)
 		return ctx.Err()
 	}
-	t.say("%s has got %s again, where its pods have last written", v, newest.Place)
+	t.say("%s has got %s again, where its pods have last written", v, newest.Where())
 	t.x.absent[v.claim] = true
-	if newest.Volume != v.Name && t.x.disks.lacks(claimdata.PlaceOf(v.PersistentVolume)) {
+	t.x.switched[v.claim] = true
+	delete(t.x.later, v.claim)
+	if r := newest.Replica; r != nil && !t.x.disks.hasCopy(r.Peer, newest.Place) {
+		left := lostVolume{claim: &corev1.PersistentVolumeClaim{ObjectMeta: v.owner}, survivor: r.Node}
+		t.say("warning: unless node %s returns, %s %s", r.Peer, v, left.choice())
+	}
+	if newest.Volume != v.Name && t.x.disks.lacks(v.place()) {
 		// It is retained by now, so this erases no files.
 		if err := t.first().remove(ctx, volumesPath+"/"+v.Name); err != nil {
 			return err
 		}
 	}
 	return t.restartUsers(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: v.owner})
+}
+
+// awaitEarlierPod waits for a pod that the confirmation stops, because an agent of v0.8.0 would start a second one on
+// its directory. Before the confirmation, the servers refuse the adoption.
+func (t *restore) awaitEarlierPod(ctx context.Context, d volumemove.Directory) error {
+	s := t.agentOf(d.Holder())
+	if s == nil || !t.confirmed {
+		return nil
+	}
+	node, err := t.readNode(ctx, s.name())
+	if err != nil || slices.Contains(node.Status.DeclaredFeatures, nodefeature.VolumeLabels) {
+		return err
+	}
+	return t.await(ctx, max(t.Timeout, longestGrace(t.saved.Pods)), 1, func() error {
+		mountinfo, err := s.host.readExisting(ctx, "/proc/self/mountinfo")
+		if err == nil && parseMounts(mountinfo).hasUserOf(&d) {
+			return fmt.Errorf("a pod from before the restore still uses %s", d.Place)
+		}
+		return err
+	})
+}
+
+// longestGrace leaves a minute for the agent to learn of the confirmation.
+func longestGrace(pods []corev1.Pod) (longest time.Duration) {
+	for _, pod := range pods {
+		if seconds := pod.Spec.TerminationGracePeriodSeconds; seconds != nil && len(wire.PersistentClaims(&pod)) > 0 {
+			longest = max(longest, time.Duration(*seconds)*time.Second)
+		}
+	}
+	return longest + time.Minute
 }
 
 // repinUsers lets the backup's workloads follow a claim to a node that they do not select.
@@ -163,7 +276,11 @@ func (t *restore) repinUsers(ctx context.Context, v localVolume, to string) erro
 		matches, invalid := nodeaffinity.GetRequiredNodeAffinity(&pod).Match(node)
 		return matches && invalid == nil
 	})
-	return t.x.repinSome(ctx, map[string]string{v.old: to}, func(w *succession.Workload) bool {
+	successors := map[string]string{}
+	for _, old := range holdersOf(cmp.Or(t.x.disks.savedVolume(v), v.PersistentVolume)) {
+		successors[old] = to
+	}
+	return t.x.repinSome(ctx, successors, func(w *succession.Workload) bool {
 		return slices.ContainsFunc(excluded, w.Owns)
 	})
 }

@@ -45,6 +45,7 @@ func (t *restore) takeOver(ctx context.Context) error {
 	t.confirmed = t.Confirm || slices.ContainsFunc(nodes.Items, func(n corev1.Node) bool {
 		return n.Annotations[wire.AnnotationRestoreEpoch] == strconv.FormatUint(epoch, 10)
 	})
+	t.x.tentative = !t.confirmed
 	var dead []*corev1.Node
 	for _, old := range slices.Sorted(maps.Keys(t.x.heirs)) {
 		i := slices.IndexFunc(nodes.Items, func(n corev1.Node) bool { return n.Name == old })
@@ -66,7 +67,7 @@ func (t *restore) takeOver(ctx context.Context) error {
 	if err := t.allowVIPs(ctx, epoch); err != nil {
 		return err
 	}
-	if err := t.followSwitches(ctx); err != nil {
+	if err := t.followSwitches(ctx, epoch); err != nil {
 		return err
 	}
 	if err := t.x.moveVolumes(ctx, hasHeir); err != nil {
@@ -151,6 +152,7 @@ func (t *restore) prove(ctx context.Context) error {
 	err := errors.Join(
 		x.prove(ctx, "the volumes", t.Timeout, x.checkVolumes),
 		x.prove(ctx, "the replicated volumes", t.Timeout, t.checkReplicas),
+		x.prove(ctx, "the copies of replicated volumes", long, t.checkCopies),
 		x.prove(ctx, "the workloads", long, func(ctx context.Context) ([]result, error) {
 			return x.checkWorkloads(ctx, t.saved.Pods, t.believer(ctx))
 		}),

@@ -31,17 +31,21 @@ func (t *restore) deletedVolumes(ctx context.Context) ([]localVolume, error) {
 }
 
 // stopEarlierAgents stops those that would create a deleted volume as soon as they reach the restored server,
-// as an agent of v0.5.0 does. Their pods keep running, and reconnectAgents starts them after holdVolumes.
+// as an agent of v0.5.0 does, and those that would start a pod on a volume that is in doubt. Their pods keep
+// running, and reconnectAgents starts them after holdVolumes.
 func (t *restore) stopEarlierAgents(ctx context.Context) error {
 	deleted, err := t.deletedVolumes(ctx)
 	if err != nil {
 		return err
 	}
+	agents := t.contestedAgents()
 	for _, v := range deleted {
-		if handover.VolumeStateOf(v.Annotations) == handover.VolumeCreated || !v.heir.member() {
-			continue
+		if handover.VolumeStateOf(v.Annotations) != handover.VolumeCreated && v.heir.member() {
+			agents = append(agents, v.heir)
 		}
-		if _, err := v.heir.systemctl(ctx, "stop"); err != nil {
+	}
+	for _, s := range agents {
+		if _, err := s.systemctl(ctx, "stop"); err != nil {
 			return err
 		}
 	}

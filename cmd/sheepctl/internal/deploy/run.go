@@ -43,6 +43,8 @@ type Options struct {
 	AddRemoved        bool      // removed machines that the cluster file lists join again
 	// Ask finds the kubeconfig's cluster, if the user has listed no servers.
 	Ask func(context.Context) (Known, error)
+	// Simulation is nil outside tests.
+	Simulation Simulation
 }
 
 // run is one operation.
@@ -97,7 +99,7 @@ func (r *run) validate() (err error) {
 	if r.Timeout <= 0 {
 		return errors.New("--timeout must be positive, such as 5m")
 	}
-	if _, err := exec.LookPath("ssh"); err != nil {
+	if _, err := exec.LookPath("ssh"); err != nil && r.Simulation == nil {
 		return fmt.Errorf("%w; install the OpenSSH client", err)
 	}
 	return nil

@@ -152,8 +152,8 @@ func (h *host) addresses(ctx context.Context) []string {
 		return []string{h.key()}
 	}
 	if h.resolved == nil {
-		name := h.ssh().Hostname(ctx)
-		ips, _ := net.DefaultResolver.LookupHost(ctx, name) // a lost machine may have lost its DNS name too
+		name := h.sshHostname(ctx)
+		ips := h.run.lookUpHost(ctx, name) // a lost machine may have lost its DNS name too
 		h.resolved = slices.DeleteFunc(append(ips, name), func(ip string) bool { return net.ParseIP(ip).IsLoopback() })
 	}
 	return append([]string{h.key()}, h.resolved...)

@@ -43,6 +43,10 @@ type transfer struct {
 
 	disks *disks            // nil unless the cluster is being restored
 	later map[string]string // the advice for each claim that may have newer data than its backup
+	// switched has the claims that a restore has taken from the backup's volumes.
+	switched map[string]bool
+	// tentative says that the cluster may be a rehearsal, whose nodes succeed no others.
+	tentative bool
 
 	members   memberData
 	undecided map[string]*members.Set // the sets of the claims for which the operator must choose
@@ -56,7 +60,7 @@ func newTransfer(r *run) *transfer {
 	return &transfer{run: r, heirs: map[string]*service{}, failures: map[string]int{}, refused: map[string]error{}, unfilled: map[string]bool{},
 		keepers: map[string]*service{}, absent: map[string]bool{}, backups: map[string]volumebackup.Backup{},
 		members: memberData{lost: map[string]bool{}}, undecided: map[string]*members.Set{},
-		later: map[string]string{}}
+		later: map[string]string{}, switched: map[string]bool{}}
 }
 
 // successors has the new name of each old node.

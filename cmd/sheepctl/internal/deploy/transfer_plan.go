@@ -147,6 +147,13 @@ func doubtsAbout(v localVolume, all []localVolume, present map[string]bool, back
 			describeBackup(later[0], now), v, v.claim, later[0].Snapshot))
 	}
 	b, _ := volumebackup.NewestOf(backups, &v.owner)
+	for _, list := range volumebackup.ByOwner(backups, v.owner.Namespace, v.owner.Name) {
+		later := list[0] // a restore of the namespace gives the claim a new UID
+		if later.ClaimUID != "" && later.ClaimUID != v.owner.UID && later.Time.After(b.Time) && later.Time.After(v.owner.CreationTimestamp.Time) {
+			doubts = append(doubts, fmt.Sprintf("a later claim with the name of %s has a newer backup (%s). "+
+				"For that, run `sheepctl backup restore-volume %s --replace --at %.8s`", v, describeBackup(later, now), v.claim, later.Snapshot))
+		}
+	}
 	for _, other := range all {
 		if !other.stays || !present[other.Name] {
 			continue

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -49,6 +50,11 @@ func (v localVolume) String() string {
 	}
 	return "claim " + v.claim
 }
+
+func (v localVolume) place() volumemove.Place { return resource.PlaceOf(v.PersistentVolume) }
+
+// waits reports whether a restore has left the choice of its data to an operator.
+func (v localVolume) waits() bool { return v.Annotations[volumemove.AnnotationLaterData] != "" }
 
 func (s *service) volumeDir() string { return s.dataDir() + "/local-volumes" }
 
@@ -139,8 +145,30 @@ func (x *transfer) awaitCatalog(ctx context.Context) (backups []volumebackup.Bac
 
 // move pins a volume to a node. With a query it can be a dry run.
 func (x *transfer) move(ctx context.Context, v localVolume, node, query string) error {
+	return x.pin(ctx, v, volumemove.Origin{At: volumemove.Place{Node: node, Volume: v.Name}}, query)
+}
+
+// moveCopied pins a volume to its heir, which has a copy of it.
+func (x *transfer) moveCopied(ctx context.Context, v localVolume) error {
+	now := x.first().host.login.Load().now().UTC()
+	place := volumemove.Place{Node: v.heir.name(), Volume: v.Name}
+	return x.pin(ctx, v, volumemove.Origin{At: place, Filled: now, State: now}, "")
+}
+
+// pin also records the switch to another node.
+func (x *transfer) pin(ctx context.Context, v localVolume, origin volumemove.Origin, query string) error {
+	node := origin.At.Node
+	annotations := map[string]string{handover.MovedFrom: v.old}
+	if origin.At != v.place() && !x.tentative {
+		follow := origin.Following
+		if origin.Filled.IsZero() {
+			follow = origin.Replacing
+		}
+		origin = follow(resource.OriginOf(v.PersistentVolume), x.first().host.login.Load().now())
+		annotations[volumemove.AnnotationOrigin] = origin.String()
+	}
 	return x.first().patch(ctx, volumesPath+"/"+v.Name+query, map[string]any{
-		"metadata": map[string]any{"uid": v.UID, "annotations": map[string]string{handover.MovedFrom: v.old}},
+		"metadata": map[string]any{"uid": v.UID, "annotations": annotations},
 		"spec":     map[string]any{"nodeAffinity": resource.OnNode(node)},
 	})
 }
@@ -196,6 +224,7 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 		x.failures[v.Name] = fills[v.Name].Failures
 		isBeingFilled := isFilling(fills[v.Name])
 		switch set := x.members.undecided(&v.owner, backups); {
+		case isBeingFilled && v.waits(): // an operator has chosen the backup
 		case x.later[v.claim] != "" && !isBeingFilled: // checkVolumes reports it
 		case unlisted != nil:
 			x.refused[v.Name] = fmt.Errorf("its backups cannot be listed: %w", unlisted)
@@ -214,25 +243,40 @@ func (x *transfer) fillVolumes(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// findLater notes the lost volumes of which another node has an original that is newer than the backup.
+// findLater notes the lost volumes of which another node has a copy that may be newer than the backup. A restore has
+// asked the nodes already. It also keeps the wait of an earlier command, because only a choice ends that.
 func (x *transfer) findLater(ctx context.Context, lacking []localVolume, backups []volumebackup.Backup) error {
 	all, errVolumes := listOf[corev1.PersistentVolume](ctx, x.first(), volumesPath)
 	nodes, errNodes := x.nodes(ctx)
 	if err := errors.Join(errVolumes, errNodes); err != nil {
 		return err
 	}
-	e := claimdata.Evidence{Backups: backups}
+	nodes = slices.DeleteFunc(nodes, func(n corev1.Node) bool { return x.heirs[n.Name] != nil })
+	var known, listed []volumemove.Directory
 	for i := range all {
 		d := claimdata.DirectoryOf(&all[i])
-		stays := slices.ContainsFunc(nodes, func(n corev1.Node) bool { return n.Name == d.Node && x.heirs[n.Name] == nil })
-		if d.Left != nil && stays && (x.disks == nil || !x.disks.lacks(d.Place)) {
-			e.Directories = append(e.Directories, d)
+		stays := slices.ContainsFunc(nodes, func(n corev1.Node) bool { return n.Name == d.Node })
+		if d.Left != nil && stays && (x.disks == nil || !x.disks.hasAsked(d.Node)) {
+			known = append(known, d)
 		}
 	}
+	if x.disks == nil {
+		copies := x.agentAPI().CopiesOnAll(ctx, nodes)
+		for _, node := range slices.Sorted(maps.Keys(copies)) {
+			listed = append(listed, copies[node].Directories...)
+		}
+	}
+	e := claimdata.Evidence{Directories: claimdata.Merge(known, listed), Backups: backups}
 	for _, v := range lacking {
-		l := e.Locate(claimdata.Claim{Object: &v.owner, Place: claimdata.PlaceOf(v.PersistentVolume)})
-		if v.claim != "" && x.later[v.claim] == "" && len(l.Candidates) > 0 {
-			x.later[v.claim] = l.Advice(v.claim, v.Name)
+		if v.claim == "" || x.later[v.claim] != "" {
+			continue
+		}
+		on := volumemove.Place{Node: v.node(), Volume: v.Name}
+		l := e.Locate(claimdata.Claim{Object: &v.owner, Place: v.place(), Chosen: volumemove.ChosenAt(v.PersistentVolume)})
+		if l = withNewest(l); l.Waits() {
+			x.later[v.claim] = l.Advice(claimdata.Waiting{Claim: v.claim, On: on, Measure: x.measurer(ctx, true)})
+		} else if v.waits() {
+			x.later[v.claim] = v.Annotations[volumemove.AnnotationLaterData]
 		}
 	}
 	return nil

@@ -88,6 +88,9 @@ func (p *planner) planClaim(s *step) {
 	case rebind:
 		s.data = &claimData{volume: p.retainedName(s.object), retained: p.retainedVolume(s.object)}
 		s.note = "with the present data of its volume " + s.data.volume + ", which was retained"
+		if unused := p.locate(s.object).DescribeUnused(s.GetName()); unused != "" {
+			s.note += "; " + unused
+		}
 	case keepData:
 		p.planKeep(s, b, facts)
 	case keepRestored:
@@ -206,6 +209,7 @@ func (p *planner) planFill(s *step, b volumebackup.Backup) {
 		fill.Node = resource.NodeOfVolume(old) // its pods' affinities were met there
 	}
 	fill.Placement = p.placementOf(s.GetName())
+	fill.Chosen = !p.wantsNewestData() || p.overwrites(s.object)
 	s.data = &claimData{fill: fill, backup: b}
 	s.note = "with " + describe(b)
 }

@@ -1,58 +1,104 @@
 package nsrestore
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
 )
 
-// locate finds the newest data of a saved claim among the cluster's volumes.
+// locate finds the newest data of a saved claim among the cluster's volumes, and on the disks of its nodes.
 func (p *planner) locate(claim *object) claimdata.Location {
-	var e claimdata.Evidence
-	if b, saved := p.backupOf(claim); saved {
-		e.Backups = []volumebackup.Backup{b}
-	}
-	c := claimdata.Claim{Object: claim, Place: volumemove.Place{Volume: volumeOf(claim)}}
+	e := claimdata.Evidence{Epoch: p.now.epoch, Unmounted: map[string]string{}}
+	chosen, _ := p.backupOf(claim)
+	e.Backups = slices.DeleteFunc(slices.Clone(p.now.catalog), func(b volumebackup.Backup) bool {
+		return b.Owner() == chosen.Owner() && b.Revision > chosen.Revision // the claim would not get it
+	})
+	c := claimdata.Claim{Object: claim, Place: p.placeOf(claim), Time: p.saved.header.Created, Revision: p.saved.header.Revision}
+	var known, listed []volumemove.Directory
 	for _, name := range slices.Sorted(maps.Keys(p.now.volumes)) {
 		v := p.now.volumes[name]
-		if ref := v.Spec.ClaimRef; name != c.Place.Volume && ref != nil && ref.Name != claim.GetName() {
-			continue
-		}
 		d := claimdata.DirectoryOf(v)
 		d.Volume = name
 		nodeIsGone := resource.IsLocalData(v) && p.now.nodes[d.Node] == nil
-		d.Erased = d.Erased || nodeIsGone || d.Left == nil && !awaits(v, claim)
-		if !d.Erased && d.Left == nil && handover.VolumeStateOf(v.Annotations).Blocks() { // it needs an operator's consent
-			d.Erased = true
-			if v.Spec.ClaimRef != nil {
-				c.Suspects = append(c.Suspects, d.Place)
-			}
-		}
-		e.Directories = append(e.Directories, d)
-		if name == c.Place.Volume {
-			c.Place = d.Place
+		d.Erased = d.Erased || nodeIsGone || (d.Left == nil && !awaits(v, claim))
+		known = append(known, d)
+	}
+	for _, node := range slices.Sorted(maps.Keys(p.now.copies)) {
+		listed = append(listed, p.now.copies[node].Directories...)
+		if problem := p.now.copies[node].Problem; problem != "" {
+			e.Unmounted[node] = problem
 		}
 	}
-	return e.Locate(c)
+	e.Unseen = func(node string) bool {
+		_, hasListed := p.now.copies[node]
+		return p.now.nodes[node] != nil && !hasListed && p.now.copies != nil && !p.knowsVolumeOn(node, claim)
+	}
+	e.Directories = claimdata.Merge(known, listed)
+	l := e.Locate(c)
+	if l.Newest != nil && !p.canBind(l.Newest) {
+		l.Candidates, l.Newest = []volumemove.Directory{*l.Newest}, nil
+	}
+	return l
 }
 
-// awaits reports whether a volume is kept, and has no other claim.
+// placeOf returns the last volume that the claim is known to have had. Only that one keeps the claim's UID.
+func (p *planner) placeOf(claim *object) volumemove.Place {
+	name := volumeOf(claim)
+	place := volumemove.Place{Volume: name}
+	if v := cmp.Or(p.now.volumes[name], p.savedVolume(claim)); v != nil {
+		place.Node = resource.PlaceOf(v).Node
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.now.volumes)) {
+		v := p.now.volumes[name]
+		if v.Spec.ClaimRef == nil || volumemove.SwitchOf(v) != nil {
+			continue
+		}
+		if v.Spec.ClaimRef.UID == claim.GetUID() || v.Annotations[volumebackup.AnnotationRestoredFrom] == originOf(claim) {
+			return volumemove.Place{Node: resource.PlaceOf(v).Node, Volume: name}
+		}
+	}
+	return place
+}
+
+// knowsVolumeOn reports whether a PersistentVolume says what a node has of a claim with this name.
+func (p *planner) knowsVolumeOn(node string, claim *object) bool {
+	for _, v := range p.now.volumes {
+		ref := v.Spec.ClaimRef
+		if ref != nil && ref.Namespace == claim.GetNamespace() && ref.Name == claim.GetName() && resource.NodeOfVolume(v) == node {
+			return true
+		}
+	}
+	return false
+}
+
+// canBind is false for a directory that needs an adoption, or an operator's consent.
+func (p *planner) canBind(d *volumemove.Directory) bool {
+	v := p.now.volumes[d.Volume]
+	return v != nil && resource.PlaceOf(v).Node == d.Node && !handover.VolumeStateOf(v.Annotations).Blocks()
+}
+
+// awaits reports whether a volume is kept, and has no claim of another name.
 func awaits(v *corev1.PersistentVolume, claim *object) bool {
 	ref := v.Spec.ClaimRef
-	if ref == nil || ref.UID == "" && ref.Namespace == claim.GetNamespace() && ref.Name == claim.GetName() {
+	if ref == nil {
 		return true
 	}
+	if ref.UID != claim.GetUID() && (ref.Namespace != claim.GetNamespace() || ref.Name != claim.GetName()) {
+		return false
+	}
 	retains := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
-	wasRebound := v.Annotations[volumebackup.AnnotationRestoredFrom] == originOf(claim) &&
-		v.Status.Phase == corev1.VolumeReleased && ref.Namespace == claim.GetNamespace() && ref.Name == claim.GetName()
-	return (retains || v.Status.Phase == corev1.VolumeFailed) && (ref.UID == claim.GetUID() || wasRebound)
+	isFree := v.Status.Phase == corev1.VolumeReleased || ref.UID == claim.GetUID()
+	return ref.UID == "" || v.Status.Phase == corev1.VolumeFailed || (retains && isFree)
 }
 
 // retainedName returns the claim's last volume if the claim can get that again, or "".
@@ -68,32 +114,91 @@ func (p *planner) retainedVolume(claim *object) *corev1.PersistentVolume {
 	return p.now.volumes[p.retainedName(claim)]
 }
 
-// planChoice lets a claim wait if a retained volume may be newer than its backup, and reports whether it does.
+// planChoice lets a claim wait if other data may be newer than its backup, and reports whether it does.
 // A time or a backup in the request is the choice of the backup.
 func (p *planner) planChoice(s *step, v verdict) bool {
-	lacksData := v == fillNew || v == fillInPlace || v == holdPods || v == reportLost
-	if !lacksData || !p.wantsNewestData() {
+	if !p.wantsNewestData() {
 		return false
 	}
+	switch v {
+	case fillInPlace, reportLost:
+		return p.planWaitInPlace(s)
+	case keepData, keepRestored: // its node may not have reported yet
+		present := p.now.volumes[text(s.present, "spec", "volumeName")]
+		return handover.VolumeStateOf(present.Annotations) != handover.VolumeCreated &&
+			present.Annotations[volumemove.AnnotationLaterData] != "" && p.planWaitInPlace(s)
+	case fillNew, holdPods:
+		return p.planPlaceholder(s)
+	}
+	return false
+}
+
+// planWaitInPlace keeps an earlier command's wait, because only a choice ends that.
+func (p *planner) planWaitInPlace(s *step) bool {
+	present := p.now.volumes[text(s.present, "spec", "volumeName")]
+	advice := present.Annotations[volumemove.AnnotationLaterData]
+	if l := p.locate(s.object); advice == "" && l.Waits() {
+		advice = l.Advice(p.waiting(s, present))
+	}
+	if advice != "" {
+		s.dataLost = true
+		s.problem = "its pods wait, because " + advice
+	}
+	return advice != ""
+}
+
+func (p *planner) planPlaceholder(s *step) bool {
 	l := p.locate(s.object)
-	l.Candidates = slices.DeleteFunc(l.Candidates, func(d volumemove.Directory) bool { return d.Node == "" })
-	if len(l.Candidates) == 0 {
+	node := p.nodeToWaitOn(l)
+	if node == "" {
 		return false
 	}
-	claim := s.GetNamespace() + "/" + s.GetName()
-	s.dataLost = true
-	if v == fillInPlace || v == reportLost {
-		s.problem = "its pods wait, because " + l.Advice(claim, text(s.present, "spec", "volumeName"))
+	model := &corev1.PersistentVolume{}
+	if saved := p.savedVolume(s.object); saved != nil {
+		model = saved.DeepCopy()
+	} else if err := p.describeVolume(model, s.object); err != nil {
+		s.problem = "its newest data is in doubt, and its size cannot be read: " + err.Error()
 		return true
 	}
-	placeholder := placeholderFor(s.object, p.now.volumes[l.Candidates[0].Volume])
-	placeholder.Spec.StorageClassName = text(s.Unstructured, "spec", "storageClassName")
-	if saved := p.savedVolume(s.object); saved != nil { // an original is always retained
-		placeholder.Spec.PersistentVolumeReclaimPolicy = saved.Spec.PersistentVolumeReclaimPolicy
-	}
-	advice := l.Advice(claim, placeholder.Name)
+	model.Spec.PersistentVolumeSource = corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{}}
+	model.Spec.NodeAffinity = resource.OnNode(node)
+	model.Spec.StorageClassName = text(s.Unstructured, "spec", "storageClassName")
+	placeholder := placeholderFor(s.object, model)
+	advice := l.Advice(p.waiting(s, placeholder))
 	placeholder.Annotations[volumemove.AnnotationLaterData] = advice
 	s.data = &claimData{volume: placeholder.Name, placeholder: placeholder}
+	s.dataLost = true
 	s.problem = "its pods wait, because " + advice
 	return true
+}
+
+// describeVolume is for a claim that was bound after the backup.
+func (p *planner) describeVolume(v *corev1.PersistentVolume, o *object) error {
+	var claim corev1.PersistentVolumeClaim
+	err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &claim)
+	v.Spec.Capacity = claim.Spec.Resources.Requests
+	v.Spec.AccessModes = claim.Spec.AccessModes
+	v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+	return err
+}
+
+// nodeToWaitOn returns "" unless the claim waits for data on a node. A CSI volume is not among the candidates.
+func (p *planner) nodeToWaitOn(l claimdata.Location) string {
+	nodes := slices.Sorted(maps.Keys(l.Unmounted))
+	for _, d := range l.Candidates {
+		nodes = append(nodes, d.Holder())
+	}
+	for _, node := range nodes {
+		if p.now.nodes[node] != nil {
+			return node
+		}
+	}
+	return ""
+}
+
+func (p *planner) waiting(s *step, on *corev1.PersistentVolume) claimdata.Waiting {
+	return claimdata.Waiting{
+		Claim: s.GetNamespace() + "/" + s.GetName(), On: resource.PlaceOf(on),
+		Replicated: replica.Is(p.savedVolume(s.object)), Measure: p.measure,
+	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -59,6 +60,8 @@ type cluster struct {
 	volumes   map[string]*corev1.PersistentVolume
 	nodes     map[string]*corev1.Node
 	catalog   []volumebackup.Backup
+	epoch     uint64                       // of the last restore of the cluster
+	copies    map[string]volumemove.Copies // of the nodes that have responded
 }
 
 type planner struct {
@@ -67,6 +70,8 @@ type planner struct {
 	req       Request
 	overwrite bool
 	resumes   bool
+	// measure is as in claimdata.Waiting.
+	measure func(volumemove.Place) int64
 }
 
 // overwrites reports whether --overwrite holds for an object. It does not for one that only comes with another.

@@ -19,6 +19,7 @@ import (
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
 // Restore is one run of the command.
@@ -105,6 +106,7 @@ func (r *Restore) prepare(ctx context.Context) error {
 		return err
 	}
 	p := planner{saved: r.saved, now: r.now, req: r.Request, overwrite: r.Overwrite, resumes: r.resumes}
+	p.measure = func(place volumemove.Place) int64 { return r.agents().Measure(ctx, place) }
 	r.steps = p.plan()
 	if r.resumes && namesNoBackup {
 		if err := r.checkSuperseded(ctx, &p, annotation); err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 	volumeclient "github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
@@ -56,12 +57,20 @@ func (r *Restore) readVolumes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if r.now.epoch, err = pending.Epoch(nodes); err != nil {
+		return err
+	}
 	r.now.nodes = map[string]*corev1.Node{}
 	for _, node := range nodes.Items {
 		r.now.nodes[node.Name] = &node
 	}
+	if slices.ContainsFunc(r.saved.objects, func(o *object) bool { return o.resource == claims }) {
+		r.now.copies = r.agents().CopiesOnAll(ctx, nodes.Items)
+	}
 	return nil
 }
+
+func (r *Restore) agents() volumeclient.Agents { return (&volumeclient.Client{API: r.Core}).Agents() }
 
 // checkUnused fails if a pod uses a claim that is to get another volume.
 func (r *Restore) checkUnused(ctx context.Context) error {
@@ -133,15 +142,15 @@ func (r *Restore) freeVolume(ctx context.Context, v *corev1.PersistentVolume, or
 
 // awaitVolumes precedes the workloads, whose rollouts have deadlines. A claim that fails gets a problem.
 func (r *Restore) awaitVolumes(ctx context.Context) error {
-	pending := slices.DeleteFunc(slices.Clone(r.steps), func(s *step) bool {
+	open := slices.DeleteFunc(slices.Clone(r.steps), func(s *step) bool {
 		return s.data == nil || s.data.arrived || !s.written || s.problem != ""
 	})
-	if len(pending) == 0 {
+	if len(open) == 0 {
 		return nil
 	}
 	return r.await(ctx, r.Timeout, func() (waiting []string, _ error) {
 		status, err := r.Volumes.Status(ctx)
-		pending = slices.DeleteFunc(pending, func(s *step) bool {
+		open = slices.DeleteFunc(open, func(s *step) bool {
 			final := false
 			if err != nil {
 				s.problem = "its state is unknown: " + err.Error()

@@ -3,6 +3,7 @@ package volumes
 import (
 	"context"
 	"fmt"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -42,6 +43,7 @@ func (c *Client) Accept(ctx context.Context, name string, yes bool, fills []volu
 		delete(volume.Annotations, handover.MovedFrom)
 	}
 	delete(volume.Annotations, volumemove.AnnotationLaterData)
+	volumemove.Choose(volume, time.Now())
 	if _, err := c.API.PersistentVolumes().Update(ctx, volume, metav1.UpdateOptions{}); err != nil {
 		return err
 	}

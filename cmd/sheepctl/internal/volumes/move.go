@@ -17,9 +17,9 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
 )
 
 // requestTimeout is how long a request may stay unread while the servers respond.
@@ -123,7 +123,7 @@ func inFlightError(move *volumemove.Move) error {
 		"wait for it, or run `sheepctl volume move %[1]s/%[2]s --cancel`", move.Namespace, move.Volumes[0].Claim, move.To)
 }
 
-// CheckDeparture refuses to take a node out of a move or a conversion, which would change what the plan has said
+// CheckDeparture refuses to take a node out of a move, a restore or a conversion, which would change what the plan has said
 // about its data. A replacement continues the moves from its node.
 func CheckDeparture(node string, replacing bool, all []corev1.PersistentVolume) error {
 	for i := range all {
@@ -132,6 +132,8 @@ func CheckDeparture(node string, replacing bool, all []corev1.PersistentVolume) 
 		case resource.NodeOfVolume(v) != node:
 		case move.InFlight() && (move.To == node || !replacing):
 			return inFlightError(move)
+		case v.Spec.ClaimRef != nil && strings.HasSuffix(v.Spec.ClaimRef.Name, volumebackup.RestoringSuffix):
+			return fmt.Errorf("node %s is filling volume %s from a backup: wait for that, or run `sheepctl delete pv %[2]s`", node, v.Name)
 		case v.Annotations[replica.AnnotationConvert] != "":
 			return fmt.Errorf("claim %s is being copied into a replicated volume: wait for that", replica.ClaimOf(v))
 		}
@@ -139,21 +141,37 @@ func CheckDeparture(node string, replacing bool, all []corev1.PersistentVolume) 
 	return nil
 }
 
-// Adopt has the leader give a directory to the claim of a volume. Nothing is copied or erased.
-func (c *Client) Adopt(ctx context.Context, source *corev1.PersistentVolume, directory volumemove.Place) error {
-	r := volumemove.Request{ID: newRequestID(), Node: directory.Node, Adopt: directory.Volume}
+// Adopt has the leader give a directory to the claim of a volume, for a restore. Nothing is copied or erased.
+func (c *Client) Adopt(ctx context.Context, source *corev1.PersistentVolume, d volumemove.Directory) error {
+	r := d.Adoption(volumemove.RestorePrefix + newRequestID())
 	if err := c.annotate(ctx, source, r.String()); err != nil {
 		return err
 	}
+	return c.awaitAdoption(ctx, source, r, d.Place)
+}
+
+// Hold has the leader take a claim from its volume, and give it one without a directory, on which its pods wait.
+func (c *Client) Hold(ctx context.Context, source *corev1.PersistentVolume, on volumemove.Place, advice string) error {
+	r := volumemove.Request{ID: volumemove.WaitPrefix + newRequestID(), Node: on.Node, Adopt: on.Volume}
+	annotations := map[string]any{volumemove.AnnotationRequest: r.String(), volumemove.AnnotationLaterData: advice}
+	if err := c.patchMetadata(ctx, source.Name, map[string]any{"uid": source.UID, "annotations": annotations}); err != nil {
+		return err
+	}
+	return c.awaitAdoption(ctx, source, r, on)
+}
+
+func (c *Client) awaitAdoption(
+	ctx context.Context, source *corev1.PersistentVolume, r volumemove.Request, directory volumemove.Place,
+) error {
 	claim := replica.ClaimOf(source)
 	return c.await(ctx, func() (string, error) {
 		_, v, err := c.find(ctx, claim)
 		switch move := volumemove.Of(v); {
-		case err != nil || claimdata.PlaceOf(v) == directory:
+		case err != nil || resource.PlaceOf(v) == directory:
 			return "", err
 		case move != nil && move.Request == r.ID:
 			return "", &MoveError{claim, move}
-		case v.Annotations[volumemove.AnnotationRequest] == "" && volumemove.SwitchOf(v) == nil:
+		case v.Annotations[volumemove.AnnotationRequest] == "" && v.Status.Phase == corev1.VolumeBound:
 			return "", fmt.Errorf("the request was dropped: see `sheepctl describe pv %s`", v.Name)
 		}
 		return "waiting for the leader", nil

@@ -1,0 +1,192 @@
+package deploy
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/replica/drbdhost"
+	"github.com/shepherd-project/shepherd/api/volumemove"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
+)
+
+// A restore reads the disks of the listed machines over SSH, so an agent may be stopped or of an earlier release.
+
+// localDirFile is where an agent records which disk has its local volumes, and their names.
+const localDirFile = "/agent/local-volumes.json"
+
+// mountTable has the lines of a machine's mountinfo.
+type mountTable []mount
+
+type mount struct{ root, point, source string }
+
+func parseMounts(text string) (table mountTable) {
+	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+	for line := range strings.Lines(text) {
+		fields := strings.Fields(line)
+		separator := slices.Index(fields, "-")
+		if separator >= 5 && separator+2 < len(fields) {
+			table = append(table, mount{unescape.Replace(fields[3]), unescape.Replace(fields[4]), fields[separator+2]})
+		}
+	}
+	return table
+}
+
+// hasUserOf reports whether a pod has a copy mounted.
+func (t mountTable) hasUserOf(d *volumemove.Directory) bool {
+	return slices.ContainsFunc(t, func(m mount) bool {
+		if !strings.Contains(m.point, "/volumes/") {
+			return false
+		}
+		if d.Replica == nil {
+			return strings.HasSuffix(m.root, "/"+d.Volume)
+		}
+		return m.source == (&replica.Record{Port: d.Replica.Port}).Device()
+	})
+}
+
+// copies returns what the agent itself would list.
+func (s *service) copies(ctx context.Context) (volumemove.Copies, error) {
+	local, errLocal := s.directoriesIn(ctx, s.volumeDir())
+	replicated, errReplicated := s.replicatedCopies(ctx)
+	mountinfo, errMounts := s.host.read(ctx, "/proc/self/mountinfo")
+	record, errRecord := s.host.read(ctx, s.dataDir()+localDirFile)
+	if err := errors.Join(errLocal, errReplicated, errMounts, errRecord); err != nil {
+		return volumemove.Copies{}, err
+	}
+	table := parseMounts(mountinfo)
+	problem, hidden := missingDisk(record, s.dataDir(), local, table)
+	if problem != "" { // a mount point may hide old directories
+		local = nil
+	}
+	all := slices.Concat(local, replicated)
+	for i := range all {
+		all[i].Observe(table.hasUserOf(&all[i]), s.host.login.Load().now())
+	}
+	return volumemove.Copies{Directories: all, Problem: problem, Hidden: hidden}.Of(s.name()), nil
+}
+
+// missingDisk compares the local volumes with the agent's record of them. It says what to mount, or returns "".
+func missingDisk(text, dataDir string, found []volumemove.Directory, table mountTable) (problem string, hidden []string) {
+	var record struct {
+		Volumes []string
+		Mount   struct{ Source, Point string }
+	}
+	if json.Unmarshal([]byte(text), &record) != nil || len(record.Volumes) == 0 {
+		return "", nil // the agent also starts anew without a record
+	}
+	isFound := func(volume string) bool {
+		return slices.ContainsFunc(found, func(d volumemove.Directory) bool { return d.Volume == volume })
+	}
+	isMounted := slices.ContainsFunc(table, func(m mount) bool { return m.point == record.Mount.Point })
+	otherwise := ", or remove " + dataDir + localDirFile + " there if the volumes are lost"
+	switch {
+	case record.Mount.Point != "" && !isMounted && len(table) > 0:
+		return fmt.Sprintf("mount %s on %s", record.Mount.Source, record.Mount.Point) + otherwise, record.Volumes
+	case !slices.ContainsFunc(record.Volumes, isFound):
+		return "mount the disk of " + dataDir + "/local-volumes" + otherwise, record.Volumes
+	}
+	return "", nil
+}
+
+func (s *service) directoriesIn(ctx context.Context, dir string) ([]volumemove.Directory, error) {
+	h := s.host
+	return volumemove.ListDirectories(s.name(),
+		func(name string) ([]string, error) { return query(ctx, h, remote.List, dir+"/"+name) },
+		func(name string) (string, error) { return h.read(ctx, dir+"/"+name) },
+		func(name string) (string, error) { return h.output(ctx, "readlink", dir+"/"+name) })
+}
+
+// replicatedCopies takes the size of a copy without a label from its file.
+func (s *service) replicatedCopies(ctx context.Context) ([]volumemove.Directory, error) {
+	dir := s.dataDir() + "/" + drbdhost.Dir
+	all, err := s.directoriesIn(ctx, dir)
+	for _, d := range volumemove.AsReplicas(all) {
+		if d.Erased || d.Replica.Size > 0 {
+			continue
+		}
+		size, errSize := s.host.output(ctx, "stat", "--format=%s", dir+"/"+d.Volume+"/data")
+		if errSize != nil && !failedThere(errSize) {
+			return nil, errSize
+		}
+		d.Replica.Size, _ = strconv.ParseInt(size, 10, 64) // without a size, no command is offered for it
+	}
+	return all, err
+}
+
+// readDisks covers the listed machines. A lost node has no directories.
+func (t *restore) readDisks(ctx context.Context) error {
+	t.x.disks = newDisks(t.saved, t.backup.Header)
+	for old := range t.x.heirs {
+		t.x.disks.add(old, volumemove.Copies{}, true)
+	}
+	for _, s := range t.agents() {
+		copies, err := s.copies(ctx)
+		if err != nil {
+			return err
+		}
+		t.x.disks.add(s.name(), copies, true)
+	}
+	return nil
+}
+
+// agents returns those on the listed machines.
+func (r *run) agents() []*service {
+	return r.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) })
+}
+
+// agentOf returns nil unless a node's machine is listed.
+func (r *run) agentOf(node string) *service {
+	all := r.agents()
+	if i := slices.IndexFunc(all, func(s *service) bool { return s.name() == node && s.host.err == nil }); i >= 0 {
+		return all[i]
+	}
+	return nil
+}
+
+func (r *run) agentAPI() volumes.Agents { return volumes.Agents{Get: r.first().get} }
+
+// measurer returns a claimdata.Waiting.Measure. It asks an agent only if the cluster runs.
+func (r *run) measurer(ctx context.Context, hasCluster bool) func(volumemove.Place) int64 {
+	return func(place volumemove.Place) int64 {
+		if s := r.agentOf(place.Node); s != nil {
+			bytes, _ := query(ctx, s.host, remote.Measure, s.volumeDir()+"/"+place.Volume) // 0 stands for unknown
+			return bytes
+		}
+		if hasCluster {
+			return r.agentAPI().Measure(ctx, place)
+		}
+		return 0
+	}
+}
+
+// askAgents covers the other nodes. It waits for them only while a claim's directory is not found.
+func (t *restore) askAgents(ctx context.Context, claims []localVolume) error {
+	d := t.x.disks
+	// After the timeout, a node stays unseen, and the result says so.
+	_ = t.await(ctx, min(t.Timeout, keeperTimeout), 1, func() error {
+		nodes, silent := t.nodes(ctx)
+		for _, node := range nodes {
+			if d.hasAsked(node.Name) {
+				continue
+			}
+			if t.ping(ctx, node.Name) != nil {
+				silent = fmt.Errorf("node %s has not listed its volumes", node.Name)
+			} else if copies, complete, err := t.agentAPI().Copies(ctx, node.Name); err == nil {
+				d.add(node.Name, copies, complete)
+			}
+		}
+		if slices.ContainsFunc(claims, func(v localVolume) bool { return d.locate(v).Newest == nil }) {
+			return silent
+		}
+		return nil
+	})
+	return ctx.Err()
+}
