@@ -17,5 +17,8 @@
 //
 // TestOutages in scripts/tests/lifecycle has one column with real processes.
 //
-// The files pairs*_test.go use the same lab for the table of operations on data.
+// The files pairs*_test.go use the same lab for the table of operations on data, and sequences*_test.go for
+// generated sequences of them. Both run the code of `sheepctl cluster` against simulated executors. To search:
+//
+//	go test ./cmd/sheepctl/internal/outages -v -timeout 1h -run Sequences -sequences 1000
 package outages

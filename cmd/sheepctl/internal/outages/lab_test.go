@@ -17,8 +17,10 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -73,23 +75,34 @@ type lab struct {
 	// obstacles is nil unless the pods also depend on ports, policies and settings.
 	obstacles *obstacles
 
-	background sync.WaitGroup
-	running    context.Context // ends with the lab
+	// hasPromoted says that an operator has accepted a copy which may be stale.
+	hasPromoted atomic.Bool
+	lastIP      atomic.Int32
+	background  sync.WaitGroup
+	running     context.Context // ends with the lab
+
+	// storage is nil unless the machines copy and save data. Each then has a disk for its local volumes.
+	storage simnode.Storage
 
 	mu       sync.Mutex // guards what follows
+	current  string     // the server that clients use
 	servers  map[string]*server.Server
 	machines map[string]*machine
 }
 
 // newLab needs a bubble. The caller must call stop in it.
 func newLab(t *testing.T) (_ *lab, stop func()) {
-	l := &lab{T: t, net: simnet.New(1)}
+	l := &lab{T: t, net: simnet.New(1), current: "s1"}
 	var err error
 	l.dir, err = os.MkdirTemp("", "lab") // findings quote paths, so those must not have the row's name
 	l.must(err)
 	l.servers, l.machines = map[string]*server.Server{}, map[string]*machine{}
 	l.must(unix.Mount("outages", l.dir, "tmpfs", 0, "mode=0700,size=64g"))
-	l.drbd = &simnode.DRBDNetwork{Reachable: l.areLinked, OnLoss: func(err error) { t.Error(err) }}
+	l.drbd = &simnode.DRBDNetwork{Reachable: l.areLinked, OnLoss: func(err error) {
+		if !l.hasPromoted.Load() {
+			t.Error(err)
+		}
+	}}
 	var cancel context.CancelFunc
 	l.running, cancel = context.WithCancel(context.Background())
 	return l, func() {
@@ -116,15 +129,29 @@ func (l *lab) start(servers int) {
 		l.addresses = append(l.addresses, name+":1")
 		time.Sleep(2 * time.Second)
 	}
+	l.useServer("s1")
+	for _, name := range nodeNames {
+		l.addMachine(name)
+	}
+	l.every(simnode.DRBDTick, l.drbd.Step)
+}
+
+// useServer directs the clients to a server, such as a restored one.
+func (l *lab) useServer(name string) {
+	l.mu.Lock()
+	l.current = name
+	l.mu.Unlock()
 	config, err := clientcmd.BuildConfigFromFlags("", l.kubeconfig())
 	l.must(err)
 	l.cluster = survey.Cluster{Config: l.connect(config), URLs: []string{config.Host}}
 	l.api, err = kubernetes.NewForConfig(config)
 	l.must(err)
-	for _, name := range nodeNames {
-		l.addMachine(name)
-	}
-	l.every(simnode.DRBDTick, l.drbd.Step)
+}
+
+func (l *lab) firstServer() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.current
 }
 
 func (l *lab) must(err error) {
@@ -176,7 +203,7 @@ func (l *lab) logger(name string) hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{Name: name, Level: hclog.LevelFromString(level), Output: l.Output()})
 }
 
-func (l *lab) kubeconfig() string { return filepath.Join(l.dir, "s1", "admin.kubeconfig") }
+func (l *lab) kubeconfig() string { return filepath.Join(l.dir, l.firstServer(), "admin.kubeconfig") }
 
 // connect puts a client on the lab's network.
 func (l *lab) connect(config *rest.Config) *rest.Config {
@@ -189,7 +216,8 @@ func (l *lab) startServer(name string) {
 	cfg := server.DefaultConfig()
 	cfg.DataDir, cfg.Name, cfg.Advertise = filepath.Join(l.dir, name), name, name+":1"
 	cfg.Dial, cfg.Process, cfg.Logger = l.dialer(cfg.Advertise), serverProcess{name}, l.logger(name)
-	if cfg.Bootstrap = name == "s1"; !cfg.Bootstrap {
+	_, isBlank := os.Stat(cfg.DataDir)
+	if cfg.Bootstrap = name == "s1"; !cfg.Bootstrap && isBlank != nil {
 		cfg.Join, cfg.TokenFile = []string{"s1:1"}, join.TokenPath(filepath.Join(l.dir, "s1"), pki.RoleServer)
 	}
 	cfg.Listen = func(context.Context) (net.Listener, error) {
@@ -221,17 +249,26 @@ func (serverProcess) Hang(time.Duration) error            { return errors.ErrUns
 func (serverProcess) Unplug(time.Duration) error          { return errors.ErrUnsupported }
 
 func (l *lab) addMachine(name string) {
-	m := &machine{lab: l, name: name, ip: netip.AddrFrom4([4]byte{10, 0, 1, byte(len(l.allMachines()) + 1)})}
+	token, err := pki.ReadToken(join.TokenPath(filepath.Join(l.dir, l.firstServer()), pki.RoleAgent))
+	l.must(err)
+	l.must(l.joinMachine(name, slices.Clone(l.addresses), token))
+}
+
+func (l *lab) joinMachine(name string, servers []string, token pki.Token) error {
+	m := &machine{lab: l, name: name, servers: servers, ip: netip.AddrFrom4([4]byte{10, 0, 1, byte(l.lastIP.Add(1))})}
 	dir := filepath.Join(l.dir, name)
 	home, err := join.OpenAgentHome(filepath.Join(dir, "identity"))
-	l.must(err)
-	token, err := pki.ReadToken(join.TokenPath(filepath.Join(l.dir, "s1"), pki.RoleAgent))
-	l.must(err)
-	gate := &join.Client{Servers: l.addresses, DialContext: l.dialer(name), Logger: l.logger(name)}
-	l.must(home.Join(l.Context(), gate, token, name, api.Version.GitVersion))
+	if err != nil {
+		return err
+	}
+	defer home.Close() // it only holds a lock
+	gate := &join.Client{Servers: servers, DialContext: l.dialer(name), Logger: l.logger(name)}
+	if err := home.Join(l.Context(), gate, token, name, api.Version.GitVersion); err != nil {
+		return err
+	}
 	verifier := pki.NewVerifier(home.CA, nil)
 	m.Machine = simnode.NewMachine(simnode.MachineConfig{
-		Name: name, IP: m.ip, Dir: dir, Servers: l.addresses, DRBD: l.drbd, Logger: l.logger(name),
+		Name: name, IP: m.ip, Dir: dir, Servers: servers, DRBD: l.drbd, Logger: l.logger(name),
 		TLS:        func() (*tls.Config, error) { return verifier.ClientConfig(home.Source), nil },
 		DialServer: l.dialer(name), DialPod: m.dialPod,
 		Ping:    func(to netip.Addr) (time.Duration, bool) { return time.Millisecond, l.areLinked(m.ip, to) },
@@ -239,10 +276,14 @@ func (l *lab) addMachine(name string) {
 		Unplug:  m.unplugFor,
 		OnError: func(err error) { l.Errorf("lab: machine %s: %v", name, err) },
 	})
+	if l.storage != nil {
+		m.SetStorage(l.storage)
+	}
 	l.mu.Lock()
 	l.machines[name] = m
 	l.mu.Unlock()
 	m.powerOn()
+	return nil
 }
 
 // trySheepctl runs one of the commands that sheepctl has from kubectl.

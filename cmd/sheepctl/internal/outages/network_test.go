@@ -4,11 +4,13 @@ package outages
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net"
 	"net/http"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -31,6 +33,10 @@ type machine struct {
 	name      string
 	ip        netip.Addr
 	unplugged atomic.Bool
+	// servers are those of its configuration. The agent reads them when it starts.
+	servers []string
+	// lacksDisk makes it boot without the disk of its local volumes.
+	lacksDisk atomic.Bool
 }
 
 func (l *lab) machine(name string) *machine {
@@ -63,7 +69,7 @@ func (l *lab) areLinked(a, b netip.Addr) bool { return l.machineAt(a) != nil && 
 func (m *machine) isUp() bool { return m.IsOn() && !m.unplugged.Load() }
 
 // silenceAgent drops or passes the packets between the agent and the servers.
-func (m *machine) silenceAgent(silent bool) { m.lab.net.Isolate(m.name, m.lab.addresses, silent) }
+func (m *machine) silenceAgent(silent bool) { m.lab.net.Isolate(m.name, m.servers, silent) }
 
 // resetConnections ends those of an agent that is gone, as its kernel would.
 func (m *machine) resetConnections() {
@@ -74,8 +80,15 @@ func (m *machine) resetConnections() {
 
 func (m *machine) powerOn() {
 	m.resetConnections()
+	if m.lab.storage != nil && !m.lacksDisk.Load() {
+		m.lab.must(errors.Join(os.MkdirAll(m.disk(), 0o700), os.MkdirAll(m.VolumeDir(""), 0o700)))
+		m.lab.must(syscall.Mount(m.disk(), m.VolumeDir(""), "", syscall.MS_BIND, ""))
+	}
 	m.lab.must(m.PowerOn())
 }
+
+// disk has the local volumes, whether it is mounted or not.
+func (m *machine) disk() string { return filepath.Join(m.lab.dir, m.name, "disk") }
 
 func (m *machine) cutPower() {
 	m.silenceAgent(true)

@@ -4,17 +4,18 @@ package outages
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
-	coordinationv1 "k8s.io/api/coordination/v1"
-	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -24,16 +25,19 @@ import (
 	"github.com/shepherd-project/shepherd/api/operation"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
-	"github.com/shepherd-project/shepherd/api/volumemove"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
-// operator runs one operation on one member. The commands of `sheepctl volume` are the real code. For those that need
-// SSH, it sends what package deploy sends, and acts on the simulated machines.
+// operator runs one operation on one member. The commands of `sheepctl volume` and `sheepctl cluster`, and
+// `restore-namespace`, are the real code.
 type operator struct {
 	*dataPair
 	ctx    context.Context
 	member int
+	// printed is the output of its commands.
+	printed lockedBuffer
 }
 
 func (o *operator) pod() string   { return fmt.Sprint("db-", o.member) }
@@ -76,15 +80,6 @@ func (o *operator) until(what string, holds func() bool) error {
 	return nil
 }
 
-func inTurn(steps ...func() error) error {
-	for _, step := range steps {
-		if err := step(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 func (o *operator) client() *volumes.Client {
 	return &volumes.Client{API: o.api.CoreV1(), Namespace: dataNamespace, Out: io.Discard, Progress: io.Discard}
 }
@@ -109,9 +104,11 @@ func (o *operator) addNode() (name string, err error) {
 	if err := o.call(http.MethodGet, "/api/v1/nodes", nil, nil); err != nil {
 		return "", err
 	}
-	name = fmt.Sprint("new", len(o.allMachines()))
+	h := o.site.addHost("", layout.Agent)
+	name = h.name
 	o.addMachine(name)
-	o.machine(name).SetStorage(o.rows)
+	h.configure(layout.Settings{"join": o.addresses})
+	h.running.Store(true)
 	return name, o.ping(name)
 }
 
@@ -189,8 +186,7 @@ func (o *operator) setCordon(m *machine, value string) error {
 	return o.patch("/api/v1/nodes/"+m.name, `{"spec":{"unschedulable":`+value+`}}`)
 }
 
-// evictAll only asks with metav1.DryRunAll.
-func (o *operator) evictAll(m *machine, dryRun ...string) error {
+func (o *operator) evictAll(m *machine) error {
 	return o.retry(func() error {
 		pods := o.api.CoreV1().Pods(dataNamespace)
 		list, err := pods.List(o.ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + m.name})
@@ -199,10 +195,9 @@ func (o *operator) evictAll(m *machine, dryRun ...string) error {
 		}
 		for _, pod := range list.Items {
 			eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: dataNamespace, Name: pod.Name}}
-			eviction.DeleteOptions = &metav1.DeleteOptions{DryRun: dryRun}
 			err = errors.Join(err, pods.EvictV1(o.ctx, eviction))
 		}
-		if err == nil && len(dryRun) == 0 && len(list.Items) > 0 {
+		if err == nil && len(list.Items) > 0 {
 			return errors.New("pods are stopping")
 		}
 		return err
@@ -219,120 +214,64 @@ func (o *operator) drain() error {
 	return errors.Join(err, o.retry(func() error { return o.setCordon(m, "null") }))
 }
 
-// withLease runs a command of `sheepctl cluster`.
-func (o *operator) withLease(name string, steps ...func() error) error {
-	if o.changesMachines.Swap(true) {
-		return errors.New("another command holds the cluster's lease")
+// workers returns those that are installed and respond.
+func (o *operator) workers() (names []string) {
+	for _, m := range o.allMachines() {
+		h := o.site.host(m.name)
+		if h == nil || h.away.Load() || h.isolated.Load() {
+			continue
+		}
+		if _, err := h.read(layout.Agent.Config()); err == nil {
+			names = append(names, m.name)
+		}
 	}
-	defer o.changesMachines.Store(false)
-	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: operation.LeaseName}}
-	lease.Annotations = map[string]string{operation.Annotation: name}
-	lease.Spec.RenewTime = &metav1.MicroTime{Time: time.Now()}
-	lease.Spec.LeaseDurationSeconds = new(int32(hangTime / time.Second))
-	leases := o.api.CoordinationV1().Leases(operation.Namespace)
-	if _, err := leases.Create(o.ctx, lease, metav1.CreateOptions{}); err != nil {
-		return err
-	}
-	err := inTurn(steps...)
-	if errRelease := leases.Delete(o.ctx, lease.Name, metav1.DeleteOptions{}); !apierrors.IsNotFound(errRelease) {
-		o.check(errRelease)
-	}
-	return err
+	return names
 }
 
-// prepareAbsence waits until the sets and the replicated volumes can do without a machine, and cordons it.
-func (o *operator) prepareAbsence(m *machine) error {
-	err := o.retry(func() error {
-		sets, err := volumes.ListSets("", func(path string, into any) error {
-			return o.call(http.MethodGet, path, nil, into)
-		})
-		for _, set := range sets {
-			if awaited := set.Awaited(func(p *corev1.Pod) bool { return p.Spec.NodeName == m.name }); len(awaited) > 0 {
-				return fmt.Errorf("%s waits for %v", set, awaited)
-			}
-		}
-		for _, v := range o.persistentVolumes() {
-			if record, invalid := replica.Of(&v); invalid == nil && record.Needs(m.name) {
-				return fmt.Errorf("volume %s has no other copy", v.Name)
-			}
-		}
-		return err
-	})
-	if err != nil {
-		return err
+// options are those of a command that lists all machines, on a terminal.
+func (o *operator) options(name string) deploy.Options {
+	spec := deploy.Spec{Servers: []string{o.firstServer()}, Workers: o.workers(), From: o.site.release()}
+	out := io.MultiWriter(&o.printed, o.Output())
+	return deploy.Options{
+		Spec: spec, Operation: name, Timeout: operationTimeout, Out: out, In: replies{&o.printed}, Interactive: true, Simulation: o.site,
 	}
-	return o.setCordon(m, "true")
 }
 
-func (o *operator) takeOut(m *machine) error {
-	if err := o.prepareAbsence(m); err != nil {
-		return err
+// replies accept all warnings but the loss of a majority.
+type replies struct{ printed *lockedBuffer }
+
+func (r replies) Read(reply []byte) (int, error) {
+	if strings.Contains(r.printed.String(), "loses its majority") {
+		return copy(reply, "n\n"), nil
 	}
-	if err := o.evictAll(m); err != nil {
-		return errors.Join(err, o.setCordon(m, "null"))
-	}
-	m.StopAgent()
-	return errors.Join(m.PowerOff(), o.api.CoreV1().Nodes().Delete(o.ctx, m.name, metav1.DeleteOptions{}))
+	return copy(reply, "y\n"), nil
+}
+
+func (o *operator) ownKubeconfig() string { return filepath.Join(o.dir, "laptop", "config") }
+
+func (o *operator) departure(name string) deploy.RemoveOptions {
+	return deploy.RemoveOptions{Name: name, Kubeconfigs: []string{o.ownKubeconfig()}}
 }
 
 func (o *operator) remove() error {
-	m := o.home()
-	return o.withLease(operation.Remove,
-		func() error { return volumes.CheckDeparture(m.name, false, o.persistentVolumes()) },
-		func() error { return o.takeOut(m) })
+	return deploy.Remove(o.ctx, o.options(operation.Remove), o.departure(o.home().name))
 }
 
-// replace ends where the command would go on with a copy over SSH.
-func (o *operator) replace() error {
-	m := o.home()
-	var successor string
-	join := func() (err error) {
-		successor, err = o.addNode()
-		return err
-	}
-	moveAll := func() (err error) {
-		client := o.client()
-		client.Timeout = operationTimeout
-		for _, v := range o.persistentVolumes() {
-			if err == nil && resource.NodeOfVolume(&v) == m.name && volumemove.SwitchOf(&v) == nil {
-				err = client.MoveToSuccessor(o.ctx, v.Spec.ClaimRef.Name, successor)
-			}
-		}
-		return err
-	}
-	return o.withLease("replace",
-		func() error { return volumes.CheckDeparture(m.name, true, o.persistentVolumes()) },
-		join, moveAll, moveAll, // the command also takes the volumes that were created meanwhile
-		func() error { return o.takeOut(m) })
+func (o *operator) replace() error { return o.replaceNode(o.home().name) }
+
+func (o *operator) replaceNode(name string) error {
+	return deploy.Replace(o.ctx, o.options("replace"), o.departure(name), o.site.addHost("", layout.Agent).name)
 }
 
 func (o *operator) reboot() error {
-	m := o.home()
-	restart := func() error {
-		err := o.evictAll(m, metav1.DryRunAll) // the pods cannot move, so only the shutdown stops them
-		if err == nil && m.IsOn() {
-			m.shutDown()
-			time.Sleep(10 * time.Second)
-			m.powerOn()
-			err = o.ping(m.name)
-		}
-		defer time.Sleep(5 * time.Second)
-		return errors.Join(err, o.setCordon(m, "null"))
-	}
-	return o.withLease(operation.Reboot, func() error { return o.prepareAbsence(m) }, restart)
+	options := o.options(operation.Reboot)
+	options.Timeout = 3 * time.Minute // a shutdown waits for the other copies of replicated volumes
+	return deploy.Reboot(o.ctx, options, deploy.RebootOptions{Names: []string{o.home().name}})
 }
 
-// upgrade restarts the agents, and then the server.
 func (o *operator) upgrade() error {
-	return o.withLease(operation.Upgrade, func() error {
-		for _, m := range o.allMachines() {
-			if m.IsOn() {
-				m.restartAgent()
-				time.Sleep(2 * time.Second)
-			}
-		}
-		o.check(o.server("s1").Stop())
-		o.startServer("s1")
-		return o.retry(func() error { return o.call(http.MethodGet, "/api/v1/nodes", nil, nil) })
-	})
+	o.site.isUpgrading.Store(true)
+	defer o.site.isUpgrading.Store(false)
+	file := filepath.Join(o.dir, "before-upgrade-"+rand.Text())
+	return deploy.Upgrade(o.ctx, o.options(operation.Upgrade), deploy.UpgradeOptions{Backup: file})
 }

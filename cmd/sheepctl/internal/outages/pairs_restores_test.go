@@ -18,18 +18,28 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/dynamic"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
-	"github.com/shepherd-project/shepherd/api/volumemove"
-	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nsrestore"
 )
 
 // backupInterval is short enough for a cell to wait for the schedule.
 const backupInterval = 30 * time.Second
 
-func (o *operator) savedState() string { return filepath.Join(o.dir, "saved") }
+// savedState is the backup of the objects that restores take.
+func (o *operator) savedState() string {
+	return filepath.Join(o.dir, fmt.Sprint("saved-", o.chosenState))
+}
+
+// saveState makes a backup of the objects, and chooses it.
+func (o *operator) saveState() error {
+	state, err := o.api.CoreV1().RESTClient().Get().AbsPath(backup.Path).DoRaw(o.ctx)
+	o.chosenState = len(o.savedAt)
+	o.savedAt = append(o.savedAt, time.Now())
+	return errors.Join(err, os.WriteFile(o.savedState(), state, 0o600))
+}
 
 // beginBackups makes the backup of the objects that all restores of a cell take.
 func (o *operator) beginBackups() error {
@@ -40,8 +50,7 @@ func (o *operator) beginBackups() error {
 	if err := o.changeSchedule(change); err != nil {
 		return err
 	}
-	state, err := o.api.CoreV1().RESTClient().Get().AbsPath(backup.Path).DoRaw(o.ctx)
-	return errors.Join(err, os.WriteFile(o.savedState(), state, 0o600))
+	return o.saveState()
 }
 
 // changeSchedule waits for the backups that any change begins.
@@ -114,19 +123,27 @@ func (o *operator) Read(_ context.Context, name, namespace string) (*nsrestore.S
 	return nsrestore.Read(b, name, namespace)
 }
 
-func (o *operator) restoreVolume() error {
+func (o *operator) restoreVolume() error { return o.replaceVolume("") }
+
+// replaceVolume takes a snapshot, or "" for the newest. The pod must then get exactly its rows.
+func (o *operator) replaceVolume(snapshot string) error {
 	return o.whileStopped(func() error {
-		begun, err := o.Restore(o.ctx, volumebackup.RestoreRequest{Namespace: dataNamespace, Claim: o.claim(), Replace: true})
+		request := volumebackup.RestoreRequest{Namespace: dataNamespace, Claim: o.claim(), Snapshot: snapshot, Replace: true, Chosen: true}
+		begun, err := o.Restore(o.ctx, request)
 		if err == nil && begun.Manifest != nil {
 			err = o.call(http.MethodPost, "/api/v1/namespaces/data/persistentvolumeclaims", json.RawMessage(begun.Manifest), nil)
 		}
 		if err != nil {
 			return err
 		}
-		return o.until("the claim is bound", func() bool {
+		err = o.until("the claim is bound", func() bool {
 			claim, _ := o.stateOf(o.pod())
 			return claim != nil && claim.Status.Phase == corev1.ClaimBound
 		})
+		if _, v := o.stateOf(o.pod()); err == nil && v != nil && v.Name == begun.Volume {
+			o.rows.wantSnapshot(resource.PlaceOf(v), begun.Backup.Snapshot)
+		}
+		return err
 	})
 }
 
@@ -135,9 +152,13 @@ func (o *operator) restoreNamespace() error {
 	if err := o.deleteNamespace(); err != nil {
 		return err
 	}
+	return o.restoreNamespaceAt(time.Time{})
+}
+
+func (o *operator) restoreNamespaceAt(at time.Time) error {
 	r := &nsrestore.Restore{
-		Request: nsrestore.Request{Namespace: dataNamespace}, Timeout: operationTimeout, Backups: o, Volumes: o,
-		Core: o.api.CoreV1(), Dynamic: dynamic.NewForConfigOrDie(o.cluster.Config), Out: o.Output(), Progress: io.Discard,
+		Request: nsrestore.Request{Namespace: dataNamespace, At: at}, Timeout: operationTimeout, Backups: o, Volumes: o,
+		Core: o.api.CoreV1(), Dynamic: dynamic.NewForConfigOrDie(o.cluster.Config), Out: io.MultiWriter(&o.printed, o.Output()), Progress: io.Discard,
 	}
 	err := r.Run(o.ctx)
 	if claim, _ := o.stateOf(o.pod()); err == nil && claim == nil {
@@ -151,70 +172,14 @@ func (o *operator) restoreCluster() error {
 	if err != nil {
 		return err
 	}
-	var restored *backup.Restored
 	if claim, _ := o.stateOf("db-0"); claim != nil && claim.CreationTimestamp.After(b.Header.Created) &&
 		claim.Annotations[volumebackup.AnnotationRestoredFrom] == "" {
 		// The restore undoes the creation of this namesake, whose rows are not those of the restored claim.
 		defer func() { o.givenUp[0].Store(time.Now().Add(10 * time.Second).UnixMilli()) }()
 	}
-	replaceServer := func() (err error) {
-		dir := filepath.Join(o.dir, "s1")
-		o.check(errors.Join(o.server("s1").Stop(), os.RemoveAll(dir)))
-		restored, err = b.Restore(backup.RestoreConfig{DataDir: dir, Name: "s1", Address: "s1:1", Now: time.Now()})
-		o.check(err)
-		o.startServer("s1")
-		return nil
-	}
-	confirm := func() (err error) {
-		patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:"%d"}}}`, wire.AnnotationRestoreEpoch, restored.Epoch)
-		for _, m := range o.allMachines() {
-			if m.IsOn() {
-				err = errors.Join(err, o.patch("/api/v1/nodes/"+m.name, patch))
-			}
-		}
-		return err
-	}
-	return o.withLease("restore", replaceServer, func() error { return o.findData(b.Header.Revision) }, confirm)
+	return o.restoreOnto(o.options("restore"), o.savedState(), true)
 }
 
-// findData gives each claim what package claimdata finds on the nodes.
-func (o *operator) findData(revision uint64) (err error) {
-	e := claimdata.Evidence{Unseen: func(node string) bool { return node == "" }}
-	for _, m := range o.allMachines() {
-		var list []volumemove.Directory
-		path := "/api/v1/nodes/" + m.name
-		err := o.retry(func() error {
-			if !m.IsOn() {
-				return o.call(http.MethodDelete, path, nil, nil)
-			}
-			return o.call(http.MethodGet, path+"/proxy"+volumemove.PathDirectories, nil, &list)
-		})
-		if err != nil {
-			return err
-		}
-		e.Directories = append(e.Directories, list...)
-	}
-	if e.Backups, err = o.Catalog(o.ctx); err != nil {
-		return err
-	}
-	for member := range o.replicas {
-		claim, v := o.stateOf(fmt.Sprint("db-", member))
-		if v == nil {
-			continue
-		}
-		place := claimdata.PlaceOf(v)
-		switch l := e.Locate(claimdata.Claim{Object: claim, Place: place, Revision: revision, Bound: true}); {
-		case len(l.Candidates) > 0 || place.Node == "": // the pod waits, or the claim is replicated by now
-		case l.Newest == nil:
-			b, _ := volumebackup.NewestOf(e.Backups, claim)
-			fill := volumebackup.RestoreRequest{Namespace: b.Namespace, Claim: b.Claim, Snapshot: b.Snapshot, InPlace: true}
-			_, err = o.Restore(o.ctx, fill)
-		case l.Newest.Place != place:
-			err = o.client().Adopt(o.ctx, v, l.Newest.Place)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+func (o *operator) restoreOnto(options deploy.Options, file string, confirm bool) error {
+	return deploy.Restore(o.ctx, options, deploy.RestoreOptions{File: file, Origin: file, Kubeconfig: o.ownKubeconfig(), Confirm: confirm})
 }

@@ -4,7 +4,6 @@ package outages
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/aes"
 	"crypto/cipher"
@@ -24,10 +23,8 @@ import (
 	"time"
 
 	"golang.org/x/crypto/scrypt"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/simnode"
-	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 )
@@ -41,17 +38,14 @@ type rowStore struct {
 	acknowledged []string
 	snapshots    map[string]string // by ID
 	replicated   map[string]string // by volume
-	// latest has the rows that each pod's claim has last had in a local volume, from which a conversion copies.
-	latest map[string]string
-	// seen has the rows that each pod has had after its last write.
+	// seen has the rows that each pod of the cluster has had after its last write.
 	seen map[string]string
+	// dropped has what a pod had before it first went on with other rows. A test resets it.
+	dropped string
 }
 
 func newRowStore(l *lab) *rowStore {
-	return &rowStore{
-		lab: l, snapshots: map[string]string{}, replicated: map[string]string{},
-		latest: map[string]string{}, seen: map[string]string{},
-	}
+	return &rowStore{lab: l, snapshots: map[string]string{}, replicated: map[string]string{}, seen: map[string]string{}}
 }
 
 // rowsIn is "" for a directory without rows.
@@ -67,36 +61,108 @@ func putRows(dir, rows string) error {
 	return os.WriteFile(filepath.Join(dir, "rows"), []byte(rows), 0o600)
 }
 
-// write adds a row through a pod's own mount. volume is the one that its claim has now.
-func (s *rowStore) write(m *machine, p simnode.Process, volume *corev1.PersistentVolume) {
+// standing says for whom a pod writes.
+type standing int
+
+const (
+	served    standing = iota
+	forgotten          // the cluster no longer has the pod, so no client reaches it
+	rehearsed          // it belongs to a test copy of the cluster
+)
+
+// rehearsalRow begins the rows of a rehearsal.
+const rehearsalRow = "rehearsal-"
+
+// placeOf returns the volume that a pod really has mounted.
+func (s *rowStore) placeOf(m *machine, p simnode.Process) (_ volumemove.Place, isMounted bool) {
+	run := filepath.Join(s.lab.dir, m.name, "run")
+	if volume, err := os.Readlink(filepath.Join(run, "volumes", p.UID, ".local", "data")); err == nil {
+		return volumemove.Place{Node: m.name, Volume: volume}, true
+	}
+	attachments, err := filepath.Glob(filepath.Join(run, "replicated-volumes", "*", "attachment.json"))
+	s.lab.check(err)
+	for _, file := range attachments {
+		if text, err := os.ReadFile(file); err == nil && bytes.Contains(text, []byte(p.UID)) {
+			return volumemove.Place{Volume: filepath.Base(filepath.Dir(file))}, true
+		}
+	}
+	return volumemove.Place{}, false
+}
+
+func (s *rowStore) dirOf(place volumemove.Place) string {
+	return filepath.Join(s.lab.machine(place.Node).disk(), place.Volume)
+}
+
+func (s *rowStore) rowsAtLocked(place volumemove.Place) string {
+	if place.Node == "" {
+		return s.replicated[place.Volume]
+	}
+	return s.rowsIn(s.dirOf(place))
+}
+
+// write adds a row.
+func (s *rowStore) write(pod string, place volumemove.Place, as standing) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	row := fmt.Sprint(p.Name, "@", time.Now().UnixMilli())
-	mounts := filepath.Join(s.lab.dir, m.name, "run", "volumes", p.UID)
-	if _, err := os.Lstat(filepath.Join(mounts, ".local", "data")); err == nil {
-		s.seen[p.Name] = s.rowsIn(mounts+"/data") + row + "\n"
-		s.latest[p.Name] = s.seen[p.Name]
-		s.lab.check(putRows(mounts+"/data", s.seen[p.Name]))
-	} else if replica.Is(volume) {
-		s.seen[p.Name] = cmp.Or(s.replicated[volume.Name], s.latest[p.Name]) + row + "\n"
-		s.replicated[volume.Name] = s.seen[p.Name]
-	} else {
-		return // a restored cluster has forgotten its replicated volume
+	row := fmt.Sprint(pod, "@", time.Now().UnixMilli())
+	switch as {
+	case forgotten:
+		return
+	case rehearsed:
+		row = rehearsalRow + row
 	}
-	s.acknowledged = append(s.acknowledged, row)
+	rows := s.rowsAtLocked(place) + row + "\n"
+	if place.Node == "" {
+		s.replicated[place.Volume] = rows
+	} else {
+		s.lab.check(putRows(s.dirOf(place), rows))
+	}
+	if as == served {
+		if s.dropped == "" && !strings.HasPrefix(rows, s.seen[pod]) {
+			s.dropped = s.seen[pod]
+		}
+		s.seen[pod] = rows
+		s.acknowledged = append(s.acknowledged, row)
+	}
+}
+
+// wantSnapshot fails the test unless a volume has just the rows of a backup.
+func (s *rowStore) wantSnapshot(place volumemove.Place, snapshot string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if got, want := s.rowsAtLocked(place), s.snapshots[snapshot]; got != want {
+		s.lab.Errorf("%s has %d rows, but its backup has %d", place, strings.Count(got, "\n"), strings.Count(want, "\n"))
+	}
+}
+
+// dataCopy is a volume on one machine.
+type dataCopy struct {
+	place volumemove.Place
+	on    *machine
+	rows  string
+}
+
+// copiesLocked includes those on machines that are off, and on disks that are not mounted.
+func (s *rowStore) copiesLocked() (all []dataCopy) {
+	for _, m := range s.lab.allMachines() {
+		for node, dir := range map[string]string{m.name: m.disk(), "": m.VolumeDir("../replicated-volumes")} {
+			dirs, err := filepath.Glob(dir + "/pvc-*")
+			s.lab.check(err)
+			for _, dir := range dirs {
+				place := volumemove.Place{Node: node, Volume: filepath.Base(dir)}
+				all = append(all, dataCopy{place, m, s.rowsAtLocked(place)})
+			}
+		}
+	}
+	return all
 }
 
 // volumesLocked returns the rows of all volumes on machines that are on.
 func (s *rowStore) volumesLocked() map[string]string {
 	rows := map[string]string{}
-	for _, m := range s.lab.allMachines() {
-		if !m.IsOn() {
-			continue
-		}
-		dirs, err := filepath.Glob(m.VolumeDir("../*-volumes/pvc-*"))
-		s.lab.check(err)
-		for _, dir := range dirs {
-			rows[filepath.Base(dir)] = s.rowsIn(dir) + s.replicated[filepath.Base(dir)]
+	for _, c := range s.copiesLocked() {
+		if c.on.IsOn() {
+			rows[c.place.Volume] += c.rows
 		}
 	}
 	return rows
@@ -129,13 +195,18 @@ func (s *rowStore) newestVolumes(pod string) (names []string) {
 }
 
 func (s *rowStore) Copy(from volumemove.Place, dir string) error {
-	return putRows(dir, s.rowsIn(s.lab.machine(from.Node).VolumeDir(from.Volume)))
+	return putRows(dir, s.rowsIn(s.dirOf(from)))
+}
+
+func (s *rowStore) Replicate(dir, volume string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.replicated[volume] = s.rowsIn(dir)
 }
 
 func (s *rowStore) Fill(v volumebackup.Volume, dir string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.latest[strings.TrimPrefix(v.Claim, "data-")] = s.snapshots[v.Snapshot]
 	return putRows(dir, s.snapshots[v.Snapshot])
 }
 
@@ -181,7 +252,7 @@ func (s *rowStore) Save(
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if dir == "" {
-		s.snapshots[snapshot.ID] = cmp.Or(s.replicated[v.Name], s.latest[strings.TrimPrefix(v.Claim, "data-")])
+		s.snapshots[snapshot.ID] = s.replicated[v.Name]
 	} else {
 		s.snapshots[snapshot.ID] = s.rowsIn(dir)
 	}

@@ -7,8 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,9 +21,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/shepherd-project/shepherd/agent/simnode"
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
+	"github.com/shepherd-project/shepherd/fsm"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
@@ -44,6 +46,8 @@ type dataOperation struct {
 	erases, givesUp bool
 	// keepsMajority says that it needs no disruption budget for that.
 	keepsMajority bool
+	// needsLocal says that it refuses a replicated claim.
+	needsLocal bool
 }
 
 var dataOperations = []dataOperation{
@@ -52,9 +56,9 @@ var dataOperations = []dataOperation{
 	{name: "restore-volume", run: (*operator).restoreVolume, needsBackups: true, stopsAll: true, givesUp: true},
 	{name: "restore-namespace", run: (*operator).restoreNamespace, needsBackups: true, stopsAll: true, erases: true},
 	{name: "cluster restore", run: (*operator).restoreCluster, needsBackups: true, stopsAll: true},
-	{name: "volume move", run: (*operator).move, stopsPod: true, keepsMajority: true},
-	{name: "volume replicate", run: (*operator).replicate, stopsPod: true, keepsMajority: true},
-	{name: "volume accept", run: (*operator).acceptCopy, stopsAll: true},
+	{name: "volume move", run: (*operator).move, stopsPod: true, keepsMajority: true, needsLocal: true},
+	{name: "volume replicate", run: (*operator).replicate, stopsPod: true, keepsMajority: true, needsLocal: true},
+	{name: "volume accept", run: (*operator).acceptCopy, stopsAll: true, needsLocal: true},
 	{name: "cluster replace", run: (*operator).replace, stopsPod: true, keepsMajority: true},
 	{name: "cluster remove", run: (*operator).remove, stopsPod: true, erases: true},
 	{name: "cluster reboot", run: (*operator).reboot, stopsPod: true},
@@ -78,13 +82,13 @@ func TestEveryPairOfDataOperations(t *testing.T) {
 	for _, first := range dataOperations {
 		for _, second := range dataOperations {
 			for _, when := range []string{"after", "during"} {
-				for _, replicas := range []int{1, 3} {
-					t.Run(fmt.Sprintf("%s/%s/%s/%d", second.name, when, first.name, replicas), func(t *testing.T) {
-						emptyPools()
-						synctest.Test(t, func(t *testing.T) {
-							l, stop := newLab(t)
-							defer stop()
-							p := &dataPair{lab: l, first: first, second: second, replicas: replicas}
+				for _, app := range applicationsOf(first, second, when) {
+					t.Run(fmt.Sprintf("%s/%s/%s/%s", second.name, when, first.name, app), func(t *testing.T) {
+						inLab(t, func(l *lab) {
+							p := &dataPair{lab: l, first: first, second: second, replicas: 1, class: app}
+							if app == members {
+								p.replicas, p.class, p.retains = 3, "local", true
+							}
 							p.run(when == "during")
 						})
 					})
@@ -92,6 +96,27 @@ func TestEveryPairOfDataOperations(t *testing.T) {
 			}
 		}
 	}
+}
+
+// members is the application with three local claims. Each other one is a lone database, and is named after its class.
+const members = "members"
+
+// applicationsOf leaves one operation after another on a lone local claim to TestSequencesOfDataOperations, and gives
+// those cells to a replicated claim.
+func applicationsOf(first, second dataOperation, when string) []string {
+	if when == "after" && !first.needsLocal && !second.needsLocal {
+		return []string{replica.Class, members}
+	}
+	return []string{"local", members}
+}
+
+func inLab(t *testing.T, test func(*lab)) {
+	emptyPools()
+	synctest.Test(t, func(t *testing.T) {
+		l, stop := newLab(t)
+		defer stop()
+		test(l)
+	})
 }
 
 const (
@@ -107,8 +132,13 @@ type dataPair struct {
 	first, second dataOperation
 	replicas      int
 	rows          *rowStore
-	// changesMachines stands in for the exclusion by the cluster's lease.
-	changesMachines atomic.Bool
+	site          *site
+	// class is that of the claims, and retains gives their first volumes that reclaim policy.
+	class   string
+	retains bool
+	// savedAt has the times of the backups of the objects, and chosenState the one that restores take.
+	savedAt     []time.Time
+	chosenState int
 	// givenUp has the time in milliseconds up to which the operator has given up each pod's rows.
 	givenUp [3]atomic.Int64
 	// complained keeps a lasting fault from being reported at each write.
@@ -153,13 +183,11 @@ func (p *dataPair) operate(what dataOperation, member int) error {
 	return err
 }
 
-// install gives the members the reclaim policy Retain, and the lone database Delete.
 func (p *dataPair) install() {
-	p.start(1)
 	p.rows = newRowStore(p.lab)
-	for _, m := range p.allMachines() {
-		m.SetStorage(p.rows)
-	}
+	p.storage = p.rows
+	p.start(1)
+	p.site = newSite(p.lab)
 	o := &operator{dataPair: p, ctx: p.Context()}
 	post := func(path, manifest string) {
 		text, err := yaml.YAMLToJSON([]byte(manifest))
@@ -168,13 +196,13 @@ func (p *dataPair) install() {
 	}
 	time.Sleep(time.Second) // the members spread once all nodes are there
 	post("/api/v1/namespaces", "metadata: {name: data}")
-	post("/apis/apps/v1/namespaces/data/statefulsets", fmt.Sprintf(rowsDatabase, p.replicas))
+	post("/apis/apps/v1/namespaces/data/statefulsets", fmt.Sprintf(rowsDatabase, p.replicas, p.class))
 	if p.replicas > 1 && !p.first.keepsMajority {
 		post("/apis/policy/v1/namespaces/data/poddisruptionbudgets",
 			"{metadata: {name: db}, spec: {maxUnavailable: 1, selector: {matchLabels: {app: db}}}}")
 	}
 	p.await("the database runs", func() bool { return len(p.runningOn("db-")) == p.replicas })
-	if p.replicas > 1 {
+	if p.retains {
 		for _, v := range p.persistentVolumes() {
 			p.must(o.patch("/api/v1/persistentvolumes/"+v.Name, `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`))
 		}
@@ -196,11 +224,11 @@ spec:
       automountServiceAccountToken: false
       containers: [{name: db, image: "db:1", command: [serve], volumeMounts: [{name: data, mountPath: /data}]}]
   volumeClaimTemplates:
-  - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}}`
+  - {metadata: {name: data}, spec: {storageClassName: %s, accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}}`
 
 // stateOf reads the server's store, so it also works while that restarts. Each result may be nil.
 func (p *dataPair) stateOf(pod string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
-	view, decoder := p.server("s1").Store().View(), resource.NewDecoder(0)
+	view, decoder := p.server(p.firstServer()).Store().View(), resource.NewDecoder(0)
 	claim, found, err := resource.Get[*corev1.PersistentVolumeClaim](
 		decoder, view, "persistentvolumeclaims", dataNamespace, "data-"+pod)
 	if p.check(err); !found {
@@ -213,22 +241,36 @@ func (p *dataPair) stateOf(pod string) (*corev1.PersistentVolumeClaim, *corev1.P
 
 func (p *dataPair) write() {
 	synctest.Wait() // no pod is halfway through its start or its end
-	writers, mounts := map[string]bool{}, map[string]bool{}
+	writers, mounts := map[string]bool{}, map[volumemove.Place]bool{}
 	for _, m := range p.allMachines() {
 		for _, process := range m.Processes() {
-			_, volume := p.stateOf(process.Name)
-			p.rows.write(m, process, volume)
+			place, isMounted := p.rows.placeOf(m, process)
+			if !isMounted {
+				continue
+			}
+			p.rows.write(process.Name, place, p.standingOf(m, process))
 			writers[process.Name] = true
-			mount, err := os.Readlink(filepath.Join(p.dir, m.name, "run/volumes", process.UID, ".local/data"))
-			if err == nil && mounts[mount] {
+			if mounts[place] {
 				p.complained.Do(func() { p.Errorf("%s runs twice on its volume", process.Name) })
 			}
-			mounts[mount] = true
+			mounts[place] = true
 		}
 	}
 	if p.replicas > 1 && len(writers) < 2 && !p.first.stopsAll && !p.second.stopsAll {
 		p.complained.Do(func() { p.Errorf("the majority is lost: only %v runs", writers) })
 	}
+}
+
+// standingOf says whose rows a process writes.
+func (p *dataPair) standingOf(m *machine, process simnode.Process) standing {
+	if h := p.site.host(m.name); h != nil && h.isolated.Load() {
+		return rehearsed
+	}
+	known := p.server(p.firstServer()).Store().View().Get(fsm.Key{Resource: "pods", Namespace: dataNamespace, Name: process.Name})
+	if known == nil || known.UID != process.UID {
+		return forgotten
+	}
+	return served
 }
 
 func (p *dataPair) judge() {
@@ -269,7 +311,7 @@ func (p *dataPair) isExplained(pod string) bool {
 	}
 	return handover.VolumeStateOf(volume.Annotations).Blocks() &&
 		slices.ContainsFunc(p.findings(), func(f findings.Finding) bool {
-			isNamed := func(volume string) bool { return matches(volume+"[^-]", f.Message) }
+			isNamed := func(volume string) bool { return matches(volume+"[^-]", f.Message+f.Detail+f.Remedy) }
 			return f.Check == "claim" && strings.HasSuffix(f.Subject, pod) && slices.ContainsFunc(newest, isNamed)
 		})
 }

@@ -1,0 +1,356 @@
+//go:build linux
+
+package outages
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/findings"
+	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volumemove"
+)
+
+// sharedRows counts the rows with which two copies begin alike.
+func sharedRows(a, b string) (count int) {
+	for i := 0; i < min(len(a), len(b)) && a[i] == b[i]; i++ {
+		if a[i] == '\n' {
+			count++
+		}
+	}
+	return count
+}
+
+// inventory says how many of the rows that the pod last had exist where.
+type inventory struct {
+	rows string
+	// best has most of them, among the copies that are not away. It may be zero.
+	best dataCopy
+	// saved is the most that a backup has.
+	saved int
+	// away are the copies on machines that are off.
+	away []dataCopy
+}
+
+func (i inventory) of(c dataCopy) int { return sharedRows(i.rows, c.rows) }
+
+// isListed reports whether the cluster's operator can log in to a machine.
+func (s *sequence) isListed(m *machine) bool { return slices.Contains(s.workers(), m.name) }
+
+func (s *sequence) takeInventory() inventory {
+	s.rows.mu.Lock()
+	defer s.rows.mu.Unlock()
+	i := inventory{rows: cmp.Or(s.rows.dropped, s.rows.seen[s.pod()])}
+	for _, c := range s.rows.copiesLocked() {
+		isBetter := i.of(c) > i.of(i.best) || (i.of(c) == i.of(i.best) && len(c.rows) < len(i.best.rows))
+		switch {
+		case s.site.host(c.on.name).away.Load():
+			i.away = append(i.away, c)
+		case s.isListed(c.on) && isBetter:
+			i.best = c
+		}
+	}
+	for _, saved := range s.rows.snapshots {
+		i.saved = max(i.saved, sharedRows(i.rows, saved))
+	}
+	return i
+}
+
+func (s *sequence) seen() string {
+	s.rows.mu.Lock()
+	defer s.rows.mu.Unlock()
+	return s.rows.seen[s.pod()]
+}
+
+// writes reports whether the cluster's own pod runs on a volume.
+func (s *sequence) writes(limit time.Duration) bool {
+	before := s.seen()
+	return within(limit, func() bool { return s.seen() != before })
+}
+
+func (s *sequence) fail(format string, args ...any) {
+	s.Helper()
+	objects, _ := s.trySheepctl("get", "pods,pvc,pv,nodes", "-A", "-owide")
+	s.Errorf("%s\n%s%s", fmt.Sprintf(format, args...), objects, describeFindings(s.findings()))
+}
+
+func (s *sequence) take(step sequenceStep) {
+	s.Logf("=== %s", step.name)
+	s.rows.mu.Lock()
+	s.rows.dropped = ""
+	s.rows.mu.Unlock()
+	rows := s.seen()
+	err := step.run(s)
+	s.Logf("=== %s: %v", step.name, err)
+	switch {
+	case step.restores:
+		s.restores++
+		s.judgeRestore(err)
+	case step.chooses:
+		s.judgeChoice(err)
+	case err != nil:
+		s.fail("%s has failed: %v", step.name, err)
+	case !s.writes(time.Minute) || !strings.HasPrefix(s.seen(), rows):
+		s.fail("after %s, the pod does not run with its rows", step.name)
+	}
+	if !s.Failed() {
+		s.judgeFindings()
+	}
+}
+
+func (s *sequence) judgeChoice(err error) {
+	if err != nil || !s.writes(time.Minute) {
+		s.fail("the pod does not run on the older data: %v", err)
+	}
+	s.hidden = nil
+	if f, found := s.newerCopy(); found {
+		s.fail("a finding doubts the operator's choice: %s", f.Detail)
+	}
+}
+
+var confirmingTime = regexp.MustCompile(`--at (\d{4}-\S+Z)`)
+
+func (s *sequence) judgeRestore(err error) {
+	if times := confirmingTime.FindAllStringSubmatch(fmt.Sprint(err), -1); times != nil && s.claimIsGone() {
+		at, errTime := time.Parse(time.RFC3339, times[len(times)-1][1])
+		s.check(errTime)
+		err = s.restoreNamespaceAt(at) // it doubts the backup, and no copy
+	}
+	hasAsked := false
+	for range 4 {
+		if s.writes(time.Minute) {
+			break
+		}
+		if err == nil {
+			s.fail("the command has succeeded, but the pod does not run")
+			return
+		}
+		hasAsked = s.followAdvice(s.takeInventory(), err, hasAsked) || hasAsked
+		if s.Failed() {
+			return
+		}
+		if s.isRestoring() {
+			err = s.repeatRestore()
+			s.Logf("=== the repeated restore: %v", err)
+		}
+	}
+	s.judgeRows(err)
+	if s.mountDisks() && !s.writes(time.Minute) {
+		s.fail("the pod does not run once all disks are mounted")
+	}
+	if !s.Failed() && s.isRestoring() {
+		s.finishRestore()
+	}
+}
+
+func (s *sequence) claimIsGone() bool {
+	claim, _ := s.stateOf(s.pod())
+	return claim == nil
+}
+
+func (s *sequence) isRestoring() bool {
+	_, err := s.site.host(s.firstServer()).read(dataDir + "/restore-in-progress")
+	return err == nil
+}
+
+// finishRestore removes the marker of a restore that has failed for something else than the claim.
+func (s *sequence) finishRestore() {
+	s.check(os.Remove(s.site.host(s.firstServer()).path(dataDir + "/restore-in-progress")))
+}
+
+func (s *sequence) judgeRows(err error) {
+	runs := s.writes(time.Minute)
+	i := s.takeInventory()
+	now := s.seen()
+	got := sharedRows(i.rows, now)
+	isWarned := strings.Contains(fmt.Sprint(err)+s.printed.String(), "a later claim")
+	switch {
+	case !runs:
+		s.fail("the pod does not run, although the advice was followed: %v", err)
+	case strings.Contains(now, rehearsalRow) && !strings.Contains(i.rows, rehearsalRow) && got < i.saved:
+		s.fail("the pod runs on the data of a rehearsal")
+	case got < i.of(i.best):
+		s.fail("the pod has %d rows, but %s has %d", got, i.best.place, i.of(i.best))
+	case got < i.saved && !isWarned:
+		s.fail("the pod has %d rows, but a backup has %d", got, i.saved)
+	}
+	for _, c := range i.away {
+		if i.of(c) > got && !s.isChosen() {
+			s.hidden = append(s.hidden, c)
+		}
+	}
+}
+
+func (s *sequence) isChosen() bool {
+	_, v := s.stateOf(s.pod())
+	return v != nil && !volumemove.ChosenAt(v).IsZero()
+}
+
+// mountDisks reboots the machines that lack theirs, and reports whether there were any.
+func (s *sequence) mountDisks() (mounted bool) {
+	for _, m := range s.allMachines() {
+		if h := s.site.host(m.name); m.lacksDisk.Swap(false) {
+			h.cutPower()
+			h.boot()
+			mounted = true
+		}
+	}
+	return mounted
+}
+
+var quoted = regexp.MustCompile("`(sheepctl [^`]*)`")
+
+// followAdvice does what leads to most rows. It reports whether the command has asked for a choice of data.
+func (s *sequence) followAdvice(i inventory, failure error, hasAsked bool) (asks bool) {
+	text := failure.Error()
+	asks = strings.Contains(text, "your choice, because") || strings.Contains(text, "its pods wait, because")
+	if asks && !hasAsked {
+		s.asked++
+	}
+	lacksDisk := slices.ContainsFunc(s.allMachines(), func(m *machine) bool { return m.lacksDisk.Load() })
+	switch {
+	case lacksDisk:
+		if !strings.Contains(strings.ToLower(text), "mount ") && !s.isReplicated() && !asks {
+			s.fail("the command does not say what to mount")
+		}
+		s.mountDisks()
+		return asks
+	case !asks && s.promoteSurvivor():
+		return false
+	case !asks, strings.Contains(text, "cannot be seen") && !hasAsked:
+		s.bringBackNodes() // the pod may wait for its machine
+		return asks
+	}
+	if !slices.ContainsFunc(s.findings(), func(f findings.Finding) bool { return f.Check == "claim" && f.Status == findings.Failed }) {
+		s.fail("the pod waits for a choice, and no finding says so")
+	}
+	s.choose(i, text, hasAsked)
+	return true
+}
+
+// promoteSurvivor follows the finding about a replicated volume that has one copy left, and reports whether there is one.
+func (s *sequence) promoteSurvivor() bool {
+	for _, f := range s.findings() {
+		command := quoted.FindStringSubmatch(f.Remedy)
+		if f.Check != "replicas" || command == nil || !strings.Contains(command[1], "promote") {
+			continue
+		}
+		if m := s.machine(valueOf(strings.Fields(command[1]), "--node")); m != nil && s.isListed(m) {
+			return s.typeCommand(command[1]) == nil
+		}
+	}
+	return false
+}
+
+// choose types the commands for the best copy, or for the backup.
+func (s *sequence) choose(i inventory, advice string, hasAsked bool) {
+	_, advice, _ = strings.Cut(advice, ", because ")
+	list, commands, _ := strings.Cut(advice, ". For the backup, ")
+	commands, _, _ = strings.Cut(commands, "\n")
+	hasAll := i.of(i.best) == strings.Count(i.rows, "\n")
+	if i.of(i.best) > i.saved || hasAll {
+		candidates := strings.Split(list, ", or in ")
+		at := slices.IndexFunc(candidates, func(c string) bool {
+			name, _, _ := strings.Cut(c, " (")
+			return strings.Contains(name+" ", i.best.place.String()+" ")
+		})
+		if at < 0 || !strings.Contains(candidates[at], " use") {
+			s.fail("the advice does not offer %s with its last use", i.best.place)
+			return
+		}
+		commands, _, _ = strings.Cut(candidates[at], "\n")
+	}
+	if !hasAsked && (hasAll && len(list) > 0 && !strings.Contains(list, ", or in ") || i.of(i.best) <= i.saved) {
+		s.needless++
+	}
+	for _, command := range quoted.FindAllStringSubmatch(commands, -1) {
+		if err := s.typeCommand(command[1]); err != nil {
+			s.fail("%s: %v", command[1], err)
+		}
+		time.Sleep(3 * time.Second)
+	}
+	s.hidden = nil
+}
+
+// typeCommand runs a command line from a message.
+func (s *sequence) typeCommand(line string) error {
+	s.Logf("$ %s", line)
+	words := strings.Fields(strings.ReplaceAll(line, "'", ""))[1:]
+	switch command := strings.Join(words[:2], " "); {
+	case command == "volume accept":
+		return s.client().Accept(s.ctx, words[2], true, nil)
+	case command == "volume promote":
+		s.hasPromoted.Store(true)
+		return s.client().Promote(s.ctx, words[2], valueOf(words, "--node"), true)
+	case command == "backup restore-volume":
+		return s.restoreNewest(slices.Contains(words, "--replace"))
+	}
+	_, err := s.trySheepctl(words...)
+	return err
+}
+
+// restoreNewest is `backup restore-volume`, whose own code is in package main.
+func (s *sequence) restoreNewest(replaces bool) error {
+	catalog, err := s.Catalog(s.ctx)
+	if err != nil || len(catalog) == 0 {
+		return cmp.Or(err, errors.New("there is no backup"))
+	}
+	if replaces {
+		return s.replaceVolume(catalog[0].Snapshot)
+	}
+	request := volumebackup.RestoreRequest{Namespace: dataNamespace, Claim: s.claim(), Snapshot: catalog[0].Snapshot, InPlace: true}
+	_, err = s.Restore(s.ctx, request)
+	return err
+}
+
+// newerCopy returns the finding of the standing check, once the leader has asked all nodes.
+func (s *sequence) newerCopy() (findings.Finding, bool) {
+	time.Sleep(20 * time.Second)
+	all := s.findings()
+	i := slices.IndexFunc(all, func(f findings.Finding) bool { return strings.HasSuffix(f.Key, ":newer-copy") })
+	if i < 0 {
+		return findings.Finding{}, false
+	}
+	return all[i], true
+}
+
+// judgeFindings wants each hidden copy named when its node is back. The operator then keeps the present data.
+func (s *sequence) judgeFindings() {
+	f, found := s.newerCopy()
+	_, v := s.stateOf(s.pod())
+	s.hidden = slices.DeleteFunc(s.hidden, func(c dataCopy) bool {
+		if !c.on.IsOn() || s.call(http.MethodGet, "/api/v1/nodes/"+c.on.name+"/proxy/healthz", nil, nil) != nil {
+			return false
+		}
+		isInUse := c.place == resource.PlaceOf(v) || (replica.Is(v) && c.place.Volume == v.Name)
+		if !isInUse && !strings.Contains(f.Detail, c.place.Volume) && s.exists(c) {
+			s.fail("no finding names the newer rows in %s", c.place)
+		}
+		return true
+	})
+	if !found {
+		return
+	}
+	s.Logf("the finding: %s: %s. %s", f.Message, f.Detail, f.Remedy)
+	commands := quoted.FindAllStringSubmatch(f.Remedy, -1)
+	s.check(s.typeCommand(commands[len(commands)-1][1]))
+	if f, found := s.newerCopy(); found {
+		s.fail("the finding stays after its remedy: %s", f.Detail)
+	}
+	s.hidden = nil
+}
+
+func (s *sequence) exists(c dataCopy) bool {
+	s.rows.mu.Lock()
+	defer s.rows.mu.Unlock()
+	return slices.ContainsFunc(s.rows.copiesLocked(), func(other dataCopy) bool { return other.place == c.place && other.on == c.on })
+}

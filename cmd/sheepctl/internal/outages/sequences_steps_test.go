@@ -1,0 +1,275 @@
+//go:build linux
+
+package outages
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volumemove"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+)
+
+// sequenceStep is an operation, with the fault that it responds to.
+type sequenceStep struct {
+	name string
+	run  func(*sequence) error
+	// restores may cost rows, or ask. chooses takes older data on purpose.
+	restores, chooses bool
+}
+
+var sequenceSteps = []sequenceStep{
+	{name: "back up", run: (*sequence).backUpAll},
+	{name: "move", run: (*sequence).moveAway},
+	{name: "move and erase", run: (*sequence).moveAndErase},
+	{name: "replicate", run: (*sequence).replicateLocal},
+	{name: "replace", run: (*sequence).replace},
+	{name: "rehearse", run: (*sequence).rehearse},
+	{name: "rehearse and stop", run: (*sequence).rehearseAndStop},
+	{name: "return", run: (*sequence).bringBack},
+	{name: "restore older data", run: (*sequence).restoreOlderData, chooses: true},
+	{name: "restore an earlier namespace", run: (*sequence).restoreEarlierNamespace, chooses: true},
+	{name: "restore the namespace", run: (*sequence).restoreLastNamespace, restores: true},
+	{name: "restore", run: (*sequence).restoreServer, restores: true},
+	{name: "restore onto the spare", run: (*sequence).restoreOntoSpare, restores: true},
+	{name: "restore without a disk", run: (*sequence).restoreWithoutDisk, restores: true},
+	{name: "restore without a machine", run: (*sequence).restoreWithoutMachine, restores: true},
+	{name: "lose a machine and replace it", run: (*sequence).loseAndReplace, restores: true},
+	{name: "lose a machine and restore", run: (*sequence).loseAndRestore, restores: true},
+	{name: "lose all machines", run: (*sequence).loseAll, restores: true},
+}
+
+// lastSteps end a sequence, so that it tests a decision.
+var lastSteps = []string{
+	"restore", "restore", "restore onto the spare", "restore onto the spare", "restore the namespace",
+	"restore without a disk", "lose a machine and restore",
+}
+
+func (s *sequence) backUpAll() error { return errors.Join(s.backUp(), s.saveState()) }
+
+func (s *sequence) isReplicated() bool {
+	_, v := s.stateOf(s.pod())
+	return replica.Is(v)
+}
+
+func (s *sequence) moveAway() error {
+	if s.isReplicated() {
+		return nil
+	}
+	others := slices.DeleteFunc(s.workers(), func(name string) bool {
+		return name == s.home().name || s.call("GET", "/api/v1/nodes/"+name+"/proxy/healthz", nil, nil) != nil
+	})
+	if len(others) == 0 {
+		return s.move()
+	}
+	return s.client().Move(s.ctx, s.claim(), others[s.random.IntN(len(others))], false)
+}
+
+func (s *sequence) moveAndErase() error {
+	_, original := s.stateOf(s.pod())
+	if err := s.moveAway(); err != nil || replica.Is(original) {
+		return err
+	}
+	defer time.Sleep(3 * time.Second)
+	return s.typeCommand(volumemove.EraseCommand(original.Name))
+}
+
+func (s *sequence) replicateLocal() error {
+	if s.isReplicated() {
+		return nil
+	}
+	return s.replicate()
+}
+
+// rehearse restores onto isolated machines, and leaves them running. A replicated claim needs two workers.
+func (s *sequence) rehearse() error {
+	s.stopSpare()
+	s.spare = []*host{s.site.addHost("", layout.Server), s.site.addHost("", layout.Agent)}
+	if s.isReplicated() || s.class == replica.Class {
+		s.spare = append(s.spare, s.site.addHost("", layout.Agent))
+	}
+	options := s.options("restore")
+	options.Servers, options.Workers = []string{s.spare[0].name}, nil
+	for _, h := range s.spare {
+		h.isolated.Store(true)
+		if h.role == layout.Agent {
+			options.Workers = append(options.Workers, h.name)
+		}
+	}
+	s.Logf("the rehearsal: %v", s.restoreOnto(options, s.savedState(), false))
+	time.Sleep(3 * time.Second)
+	return nil
+}
+
+func (s *sequence) rehearseAndStop() error {
+	defer s.stopSpare()
+	return s.rehearse()
+}
+
+func (s *sequence) stopSpare() {
+	for _, h := range s.spare {
+		if h.role == layout.Server {
+			h.stop()
+		} else {
+			h.shutDown()
+		}
+	}
+}
+
+// bringBack boots the workers that were lost.
+func (s *sequence) bringBack() error {
+	for _, m := range s.allMachines() {
+		if h := s.site.host(m.name); h.away.Load() {
+			h.boot()
+		}
+	}
+	time.Sleep(5 * time.Second)
+	return nil
+}
+
+// bringBackNodes leaves those off that a command has removed.
+func (s *sequence) bringBackNodes() {
+	for _, m := range s.allMachines() {
+		if h := s.site.host(m.name); h.away.Load() && s.call("GET", "/api/v1/nodes/"+m.name, nil, nil) == nil {
+			h.boot()
+		}
+	}
+	time.Sleep(5 * time.Second)
+}
+
+func (s *sequence) restoreOlderData() error {
+	claim, _ := s.stateOf(s.pod())
+	catalog, err := s.Catalog(s.ctx)
+	if err != nil {
+		return err
+	}
+	own := volumebackup.OfClaim(catalog, claim)
+	if len(own) == 0 {
+		own = catalog
+	}
+	return s.replaceVolume(own[s.random.IntN(len(own))].Snapshot)
+}
+
+func (s *sequence) restoreEarlierNamespace() error {
+	s.chosenState = 0
+	defer func() { s.chosenState = len(s.savedAt) - 1 }()
+	if err := s.deleteAndSettle(); err != nil {
+		return err
+	}
+	return s.restoreNamespaceAt(s.savedAt[0])
+}
+
+func (s *sequence) deleteAndSettle() error {
+	defer time.Sleep(5 * time.Second)
+	return s.deleteNamespace()
+}
+
+func (s *sequence) restoreLastNamespace() error {
+	s.chosenState = len(s.savedAt) - 1
+	if err := s.deleteAndSettle(); err != nil {
+		return err
+	}
+	return s.restoreNamespaceAt(time.Time{})
+}
+
+// restoreSpacing is needed because an agent takes itself for a clone if its Node names its previous boot twice within
+// a minute. It then exits, and no systemd would start it again here.
+const restoreSpacing = 65 * time.Second
+
+// loseServer leaves a blank machine with its name.
+func (s *sequence) loseServer() {
+	time.Sleep(time.Until(s.restoredAt.Add(restoreSpacing)))
+	h := s.site.host(s.firstServer())
+	h.stop()
+	s.check(errors.Join(os.RemoveAll(h.path(dataDir)), os.RemoveAll(filepath.Join(s.dir, "roots", h.name))))
+	time.Sleep(2 * time.Second)
+}
+
+// restoreState mostly takes the newest backup of the objects.
+func (s *sequence) restoreState(blank ...string) error {
+	s.chosenState = len(s.savedAt) - 1
+	if s.random.IntN(3) == 0 {
+		s.chosenState = s.random.IntN(len(s.savedAt))
+	}
+	return s.repeatRestore(blank...)
+}
+
+func (s *sequence) repeatRestore(blank ...string) error {
+	options := s.options("restore")
+	options.Workers = append(options.Workers, blank...)
+	err := s.restoreOnto(options, s.savedState(), true)
+	s.restoredAt = time.Now()
+	s.addresses = []string{s.firstServer() + ":1"}
+	s.useServer(s.firstServer())
+	return err
+}
+
+func (s *sequence) restoreServer() error {
+	s.loseServer()
+	return s.restoreState()
+}
+
+func (s *sequence) restoreOntoSpare() error {
+	if s.spare == nil {
+		return s.restoreServer()
+	}
+	time.Sleep(time.Until(s.restoredAt.Add(restoreSpacing)))
+	s.site.host(s.firstServer()).cutPower()
+	s.mu.Lock()
+	s.current = s.spare[0].name
+	s.mu.Unlock()
+	for _, h := range s.spare {
+		h.isolated.Store(false)
+	}
+	s.spare = nil
+	return s.restoreState()
+}
+
+func (s *sequence) restoreWithoutDisk() error {
+	m := s.home()
+	s.loseServer()
+	h := s.site.host(m.name)
+	h.cutPower()
+	m.lacksDisk.Store(true)
+	h.boot()
+	return s.restoreState()
+}
+
+// restoreWithoutMachine lists no successor for the machine with the data, which is only switched off.
+func (s *sequence) restoreWithoutMachine() error {
+	h := s.site.host(s.home().name)
+	s.loseServer()
+	h.cutPower()
+	return s.restoreState()
+}
+
+func (s *sequence) loseAndReplace() error {
+	name := s.home().name
+	s.site.host(name).cutPower()
+	time.Sleep(10 * time.Second)
+	return s.replaceNode(name)
+}
+
+func (s *sequence) loseAndRestore() error {
+	h := s.site.host(s.home().name)
+	s.loseServer()
+	h.cutPower()
+	return s.restoreState(s.site.addHost("", layout.Agent).name)
+}
+
+func (s *sequence) loseAll() error {
+	s.loseServer()
+	var blank []string
+	for _, name := range s.workers() {
+		s.site.host(name).cutPower()
+	}
+	for range nodeNames {
+		blank = append(blank, s.site.addHost("", layout.Agent).name)
+	}
+	return s.restoreState(blank...)
+}
