@@ -2,9 +2,11 @@ package lbstatus
 
 import (
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -25,7 +27,29 @@ const (
 	VIPMoveFailed = "move failed"
 	// VIPNotHeld means that the owner cannot take the address. Whoever responds there is another machine.
 	VIPNotHeld = "not held"
+	// VIPConflict means that another device responds for the address. A report has it as ConflictWith.
+	VIPConflict = "conflict"
 )
+
+// ConflictDelay is how long another device has responded, at least, before the owner reports a conflict.
+const ConflictDelay = 5 * time.Second
+
+const conflictPrefix = VIPConflict + " with "
+
+// ConflictWith is the state of a VIP for which the device with that MAC address responds.
+func ConflictWith(mac string) string { return conflictPrefix + mac }
+
+// conflictIn returns the MAC address in a subject's states, or nil.
+func conflictIn(reporters map[string][]string) net.HardwareAddr {
+	for state := range reporters {
+		if text, isConflict := strings.CutPrefix(state, conflictPrefix); isConflict {
+			if mac, err := net.ParseMAC(text); err == nil {
+				return mac
+			}
+		}
+	}
+	return nil
+}
 
 // VIPSubject names a VIP with its owner in a report. A result does not count for the next owner.
 func VIPSubject(ip netip.Addr, owner string) string { return ip.String() + " on " + owner }
@@ -69,7 +93,11 @@ func (v Verdict) Failed() bool { return v.Remedy != "" }
 func (all VIPs) Judge(ip netip.Addr, owner string) Verdict {
 	reporters := all[VIPSubject(ip, owner)]
 	names := func(state string) string { return strings.Join(slices.Sorted(slices.Values(reporters[state])), ", ") }
-	switch {
+	switch mac := conflictIn(reporters); {
+	case mac != nil: // a probe does not show who has responded
+		return Verdict{VIPConflict, fmt.Sprintf("another device on the network, with the MAC address %s, has the VIP %s too", mac, ip),
+			fmt.Sprintf("find %s in the MAC table of your switch or among the leases of your DHCP server, and give that device "+
+				"another address. Keep %s out of the DHCP range", mac, ip)}
 	case reporters[VIPNotHeld] != nil:
 		return Verdict{VIPNotHeld, fmt.Sprintf("node %s cannot take the VIP %s", owner, ip),
 			"the Service's event AddressNotTaken says why; use a free address of the nodes' subnet, or on rented machines set --floating-ip-program on the agents"}

@@ -35,6 +35,7 @@ type Services interface {
 	Exposed() (exposed []*service.Service, synced bool)
 	ExposedChanged() <-chan struct{}
 	HeldVIPs() []netip.Addr
+	VIPConflict(netip.Addr) (mac string)
 }
 
 // Config configures a Syncer.
@@ -140,6 +141,11 @@ func (s *Syncer) sync(ctx context.Context) {
 		maps.Copy(vips, s.mover.sync(ctx, owned, lbstatus.VIPsOf(nodes)))
 	}
 	maps.Copy(vips, s.notHeld(owned))
+	for ip := range owned {
+		if mac := s.cfg.Services.VIPConflict(ip); mac != "" {
+			vips[lbstatus.VIPSubject(ip, s.cfg.NodeName)] = lbstatus.ConflictWith(mac)
+		}
+	}
 	s.publish(own, lbstatus.NodeVIPs, vips)
 	report, known := s.ports.sync(ctx, own, services)
 	if known {

@@ -19,3 +19,6 @@ func (w *Services) ExposedChanged() <-chan struct{} { return w.exposedChanged }
 
 // HeldVIPs returns the VIPs that are on the node's interfaces.
 func (w *Services) HeldVIPs() []netip.Addr { return w.cfg.VIPs.keeper.Held() }
+
+// VIPConflict returns the MAC address of another device that responds for one of the node's VIPs, or "".
+func (w *Services) VIPConflict(ip netip.Addr) string { return w.cfg.VIPs.keeper.Conflict(ip) }

@@ -73,6 +73,9 @@ type claim struct {
 	// frozen, and then its kernel keeps replying.
 	forced    bool
 	rivalSeen time.Time // when it last did
+
+	rival     rival
+	nextCheck time.Time // when the owner next asks for a rival
 }
 
 // set records the desired state.
@@ -182,9 +185,11 @@ func (c *claim) offer(now time.Time) action {
 
 // receive handles a packet from another machine.
 func (c *claim) receive(now time.Time, p packet) action {
-	switch {
-	case p.from == c.mac || c.idle():
+	if p.from == c.mac || c.idle() {
 		return 0
+	}
+	c.noteRival(now, p)
+	switch {
 	case c.held:
 		return c.receiveAsOwner(now, p)
 	case p.isProbe() && p.target == c.addr:

@@ -173,3 +173,50 @@ func TestSuccessorOutbidsAFrozenOwner(t *testing.T) {
 		t.Errorf("after a client's request, the next announcement is due in %v, want %v", wait, rivalDelay)
 	}
 }
+
+// A host that was given the address by hand only replies. One that announces it makes the owner let go.
+func TestOwnerFindsAnotherHostWithItsAddress(t *testing.T) {
+	for _, announces := range []bool{false, true} {
+		c, stranger := &claim{addr: shared, mac: macAddr{1}}, macAddr{7}
+		now := time.Unix(0, 0)
+		c.set(now, Claim{Mine: true})
+		run := func(d time.Duration, replies bool) {
+			for end := now.Add(d); now.Before(end); now = now.Add(10 * time.Millisecond) {
+				if asked := c.watchRivals(now) | c.tick(now); replies && asked&(check|probe) != 0 {
+					c.receive(now, packet{from: stranger, sender: shared, target: netip.MustParseAddr("192.0.2.1")})
+				}
+			}
+		}
+		run(10*time.Minute, false)
+		run(checkInterval+time.Second, !announces)
+		run(conflictEnd+checkInterval, false)
+		if c.rival != (rival{}) || !c.held {
+			t.Fatalf("a brief reply has left %+v", c)
+		}
+		if announces {
+			c.receive(now, packet{from: stranger, sender: shared, target: shared})
+		}
+		run(12*time.Second, true)
+		if !c.rival.isConflict() || c.rival.mac != stranger || c.held == announces {
+			t.Errorf("it announces the address: %t; got %+v", announces, c)
+		}
+		run(time.Minute, true)
+		run(maxProbeBackoff+conflictEnd+time.Second, false)
+		if c.rival.isConflict() || !c.held {
+			t.Errorf("it announces the address: %t; after its end, got %+v", announces, c)
+		}
+	}
+}
+
+func TestFrozenPredecessorIsNoConflict(t *testing.T) {
+	now, frozen := time.Unix(0, 0), macAddr{2}
+	c := &claim{addr: shared, mac: macAddr{1}, conflictMAC: frozen}
+	c.set(now, Claim{Mine: true})
+	c.takeOver(now, false)
+	for i := range 60 {
+		c.receive(now.Add(time.Duration(i)*time.Second), packet{from: frozen, sender: shared})
+	}
+	if c.rival.isConflict() {
+		t.Errorf("got %+v", c.rival)
+	}
+}

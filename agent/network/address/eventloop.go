@@ -103,7 +103,7 @@ func (loop *eventLoop) tick(now time.Time) time.Time {
 		if v.iface == nil || !v.iface.up {
 			continue
 		}
-		loop.perform(now, v, v.tick(now))
+		loop.perform(now, v, v.watchRivals(now)|v.tick(now))
 		if !v.idle() && v.next.Before(next) {
 			next = v.next
 		}
@@ -273,7 +273,9 @@ func (loop *eventLoop) perform(now time.Time, v *vipState, actions action) {
 		loop.publish()
 	}
 	err := errors.Join(errs...)
-	if err == nil && v.Mine && !v.held && v.conflicts > 2*probeCount {
+	if err == nil && v.Mine && v.held && v.rival.isConflict() {
+		err = fmt.Errorf("address conflict: another machine (%s) replies to %s for it too", v.rival.mac, protocols[v.iface.family])
+	} else if err == nil && v.Mine && !v.held && v.conflicts > 2*probeCount {
 		err = fmt.Errorf("address conflict: another machine (%s) replies to %s for it", v.conflictMAC, protocols[v.iface.family])
 	}
 	loop.report(v, &v.claimErr, err)
@@ -324,14 +326,18 @@ func (loop *eventLoop) report(v *vipState, logged *string, err error) {
 
 func (loop *eventLoop) publish() {
 	var held []netip.Addr
+	conflicts := map[netip.Addr]string{}
 	for addr, v := range loop.claims {
+		if v.Mine && v.rival.isConflict() {
+			conflicts[addr] = v.rival.mac.String()
+		}
 		if v.held {
 			held = append(held, addr)
 		}
 	}
 	slices.SortFunc(held, netip.Addr.Compare)
 	loop.mu.Lock()
-	loop.held = held
+	loop.held, loop.conflicts = held, conflicts
 	loop.mu.Unlock()
 }
 

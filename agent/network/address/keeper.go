@@ -7,7 +7,7 @@
 //
 // Invariant: a VIP is never taken from a foreign host that responds. A successor first runs address
 // conflict detection (RFC 5227). If a machine was configured with the address by hand, it keeps the
-// address, and the log names it.
+// address, and the log names it. The owner repeats that detection, and reports a host that has come later (rival.go).
 //
 // Invariant: a VIP has an owner throughout a planned move. The old owner keeps serving, and signals its
 // consent by sending a probe for the VIP. The successor then announces the VIP, and the old owner releases
@@ -89,11 +89,12 @@ type Keeper struct {
 	// shows that. The open connections have HandoverTime left. It must not block.
 	HandedOver func(addr netip.Addr)
 
-	mu       sync.Mutex
-	want     map[netip.Addr]Claim
-	held     []netip.Addr
-	isolated bool
-	kick     chan struct{}
+	mu        sync.Mutex
+	want      map[netip.Addr]Claim
+	held      []netip.Addr
+	conflicts map[netip.Addr]string
+	isolated  bool
+	kick      chan struct{}
 }
 
 // New opens the records of an earlier process. What it held is kept until Set says
@@ -153,6 +154,13 @@ func (k *Keeper) Held() []netip.Addr {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.Clone(k.held)
+}
+
+// Conflict returns the MAC address of another machine that keeps responding for a VIP that this one is to have, or "".
+func (k *Keeper) Conflict(addr netip.Addr) string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.conflicts[addr]
 }
 
 // Cleanup removes the VIPs of this and earlier processes. Run must have returned.

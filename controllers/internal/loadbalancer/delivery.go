@@ -20,6 +20,8 @@ const (
 	maxOwnersTried = 3
 	// avoidTime is how long a VIP that works avoids an owner at which it did not.
 	avoidTime = 10 * time.Minute
+	// reasonConflict is that of the condition while another device has the VIP.
+	reasonConflict = "VIPConflict"
 )
 
 // avoidUnreachable keeps VIPs off the owners at which other nodes do not reach them.
@@ -77,6 +79,9 @@ func (b *balancer) failedOwners(w *plan.World, before map[string]time.Time, work
 // mayWorkElsewhere reports whether the fault of an unreachable VIP may be its owner's: the VIP has worked
 // before, the owner's floating IP program has failed, or only other nodes have VIPs that work.
 func (b *balancer) mayWorkElsewhere(workingOwners map[string]bool) bool {
+	if b.verdict.State == lbstatus.VIPConflict { // every owner would meet that device
+		return false
+	}
 	last := lbstatus.ConditionOf(b.service, b.ip)
 	return last != nil && last.Status == metav1.ConditionTrue || b.verdict.State == lbstatus.VIPMoveFailed ||
 		b.verdict.State == lbstatus.VIPUnreachable && len(workingOwners) > 0 && !workingOwners[b.service.Annotations[resource.AnnotationHolder]]
@@ -112,8 +117,14 @@ func recordVerdicts(w *plan.World, all []*balancer) {
 			c.Status, c.Reason, c.Message = metav1.ConditionTrue, "VIPReachable", "Another node has reached the VIP "+b.ip.String()
 		case b.verdict.Failed() && b.owner == b.service.Annotations[resource.AnnotationHolder]:
 			c.Status, c.Reason, c.Message = metav1.ConditionFalse, "VIPUnreachable", b.verdict.Message+". Remedy: "+b.verdict.Remedy
+			if b.verdict.State == lbstatus.VIPConflict {
+				c.Reason = reasonConflict
+			}
 		default:
 			c = lbstatus.ConditionOf(b.service, b.ip)
+			if c != nil && c.Reason == reasonConflict { // it ends with the owner's report, also where no other node probes
+				c = nil
+			}
 		}
 		b.condition = c
 	}

@@ -101,6 +101,12 @@ func TestUnreachableVIP(t *testing.T) {
 			{"w1", "w1", lbstatus.VIPNotHeld, "w1 VIPUnreachable"},
 			{"w4", "w1", lbstatus.VIPReachable, "w1 VIPUnreachable"},
 		},
+		"a conflict moves nothing, and ends without a prober": {
+			{"w4", "w1", lbstatus.VIPReachable, "w1 VIPReachable"},
+			{"w1", "w1", lbstatus.ConflictWith("02:00:00:00:00:07"), "w1 VIPConflict"},
+			{"w4", "w2", lbstatus.VIPReachable, "w1 VIPConflict"},
+			{"w1", "w2", lbstatus.VIPReachable, "w1"},
+		},
 		"a node speaks for itself only": {
 			{"w1", "w1", lbstatus.VIPReachable, "w1"},
 			{"w4", "w1", lbstatus.VIPMoveFailed, "w1"},
