@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
 	"github.com/shepherd-project/shepherd/agent/internal/diskusage"
@@ -36,6 +37,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/volumemover"
 	"github.com/shepherd-project/shepherd/agent/internal/volumetask"
 	"github.com/shepherd-project/shepherd/agent/upstream"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // components are the parts that exist only while this machine acts as the node. They are listed in
@@ -185,7 +187,7 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 		KubeletPort: cfg.KubeletPort, Interval: cfg.NodeStatusInterval, Changed: c.nodeStatus,
 		Client: c.client.Nodes(), Events: c.events, Machine: c.machine, Features: c.features, Pressure: c.pressure, Problems: c.problems, CSI: c.csi, Devices: c.devices,
 		NoReplicas: c.replicas.Unsupported, NotReady: c.recovery.Err, DNSChecked: c.dnsSync.Checked(), Images: c.images.Sizes, ImageDigests: c.images.Digests, Tunnel: c.network.TunnelOffer,
-		Conditions: c.lbSync.Conditions, ExternalIPs: cfg.nodeExternalIPs(),
+		Conditions: c.networkConditions, ExternalIPs: cfg.nodeExternalIPs(),
 		Ingress: c.routeSync.Condition, Clones: clones, Stop: stop, Logger: c.logger,
 	})
 	c.housekeeping = housekeeping.New(housekeeping.Config{
@@ -278,4 +280,11 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 	g.Go("self-test", c.selfTest.Run)
 	g.Go("object watches", c.objectWatch.Run)
 	g.Go("pods", c.podSync.Run)
+}
+
+// networkConditions returns the Node's reports about load balancers, and about the paths to other nodes.
+func (c *components) networkConditions() map[corev1.NodeConditionType]*corev1.NodeCondition {
+	conditions := c.lbSync.Conditions()
+	conditions[wire.ConditionPodPaths] = c.netSync.PathCondition()
+	return conditions
 }

@@ -150,7 +150,8 @@ func (s *peers) record(now time.Time, to netip.Prefix, result PeerProbe) (rerout
 		p.directFails++
 	}
 	p.fails++
-	if cause, _ := result.Problem(); cause == "" || p.Down {
+	// A node that is down explains its silence. But a wrong MTU may be why it is down.
+	if cause, _ := result.Problem(); cause == "" || (p.Down && !result.Small) {
 		p.fails = 0
 	}
 	if p.fails == 0 || p.fails >= reportAfter {

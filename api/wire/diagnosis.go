@@ -156,4 +156,6 @@ type Probe struct {
 	Remedy string `json:"remedy,omitempty"`
 	// PassedBefore says that the same agent has seen it pass, so that a failure is no choice of the operator.
 	PassedBefore bool `json:"passedBefore,omitempty"`
+	// Path is set if a probe to another node's pods has failed. Earlier releases leave it out.
+	Path PathState `json:"path,omitempty"`
 }

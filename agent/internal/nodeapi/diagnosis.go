@@ -56,6 +56,7 @@ func (s *Server) diagnosePeers(ctx context.Context) (list []wire.Probe, err erro
 			p.Passed, p.Detail = true, fmt.Sprintf("direct, MTU %d", peer.MTU)
 		default:
 			p.Failed, p.Detail, p.Remedy = true, cause, remedy
+			p.Path = wire.FailedPath(peer.Small)
 		}
 		list = append(list, p)
 	}

@@ -1,0 +1,23 @@
+package netsync
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/lbstatus"
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// maxPaths limits the condition, because every agent receives every Node.
+const maxPaths = 16
+
+// PathCondition returns wire.ConditionPodPaths, or nil if no path fails. It has the values behind the words of the
+// problem PodNetworkUnreachable, so that the findings can tell which node the failing paths share.
+func (s *Syncer) PathCondition() *corev1.NodeCondition {
+	report := lbstatus.Report{}
+	for _, p := range s.cfg.Network.PeerProblems() {
+		if len(report) < maxPaths && report[p.Node] != string(wire.PathLosesAllPackets) { // it may have two families
+			report[p.Node] = string(wire.FailedPath(p.Small))
+		}
+	}
+	return report.Condition(wire.ConditionPodPaths)
+}
