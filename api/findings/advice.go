@@ -28,8 +28,6 @@ func (c *chain) advise(d *draft) {
 		}
 		d.Remedy = c.ownAdvice(d, l)
 		return
-	case l.app != nil && l.app.explained:
-		d.Remedy = c.adviceForDependent(d, l.cause)
 	default:
 		d.Remedy = c.adviceOf(l.cause, d.Namespace)
 		if c.end(d).Key != operationKey {
@@ -56,50 +54,55 @@ func (c *chain) adviceOf(cause *draft, namespace string) string {
 	return cmp.Or(end.advice, askAdministrator)
 }
 
-// adviceForDependent names neither the node nor the workload to another namespace, whose users may not see them.
-func (c *chain) adviceForDependent(d, cause *draft) string {
-	if cause.Namespace != d.Namespace {
-		return "something that this needs has failed outside its namespace, so " + askAdministrator
-	}
-	return fmt.Sprintf("this needs %s, so %s", cause.Subject, c.adviceOf(cause, d.Namespace))
-}
-
-// ownAdvice is for a finding without a proven cause.
+// ownAdvice is for a finding without a proven cause. It also gives the leads the parts of that remedy.
 func (c *chain) ownAdvice(d *draft, l link) string {
-	switch look := c.howToLookInto(l.app); {
-	case look == "":
+	commands := c.howToLookInto(l.app)
+	if commands == nil {
 		return d.Remedy + l.alternative + d.undo
-	case l.app.site == nil:
-		return d.Remedy + d.undo + ". The cause is unknown, so also " + look
-	case d.undo != "":
-		return "the cause is unknown, and the latest release is a suspect" + d.undo + ". Otherwise " + look
-	default:
-		return "the cause is unknown, so " + look + ". If that shows nothing: " + d.Remedy
 	}
+	look := "read `" + commands[0] + "`"
+	if len(commands) > 1 {
+		look += ", and run `" + strings.Join(commands[1:], "` and `") + "`"
+	}
+	var remedy, rest string
+	switch {
+	case d.contested:
+		rest = "look at the suspects first. If they are not at fault, " + d.Remedy + d.undo
+		remedy = "the cause is unknown, so " + rest + ". Also " + look
+	case l.app.site == nil:
+		rest = d.Remedy + d.undo
+		remedy = rest + ". The cause is unknown, so also " + look
+	case d.undo != "":
+		rest = "the latest release is a suspect" + d.undo
+		remedy = "the cause is unknown, and " + rest + ". Otherwise " + look
+	default:
+		rest = "if that shows nothing, " + d.Remedy
+		remedy = "the cause is unknown, so " + look + ". If that shows nothing: " + d.Remedy
+	}
+	if d.Leads != nil {
+		d.Leads.Commands, d.Leads.Advice = commands, rest
+	}
+	return remedy
 }
 
-// howToLookInto returns commands, or "" if no pod of the application runs. app may be nil.
-func (c *chain) howToLookInto(app *application) string {
+// howToLookInto returns commands, or nil if no pod of the application runs. app may be nil.
+func (c *chain) howToLookInto(app *application) []string {
 	if app == nil || len(app.pods) == 0 {
-		return ""
+		return nil
 	}
 	pod := app.pods[max(slices.IndexFunc(app.pods, c.serves), 0)]
 	if pod.Status.Phase != corev1.PodRunning {
-		return ""
+		return nil
 	}
-	look := fmt.Sprintf("read `sheepctl logs %s -n %s`", pod.Name, pod.Namespace)
-	var traces []string
+	commands := []string{fmt.Sprintf("sheepctl logs %s -n %s", pod.Name, pod.Namespace)}
 	for _, s := range c.servicesToTrace(app) {
-		const trace = "`sheepctl network trace %s %s.%s:%d -n %s`"
-		traces = append(traces, fmt.Sprintf(trace, pod.Name, s.Name, s.Namespace, s.Spec.Ports[0].Port, pod.Namespace))
+		const trace = "sheepctl network trace %s %s.%s:%d -n %s"
+		commands = append(commands, fmt.Sprintf(trace, pod.Name, s.Name, s.Namespace, s.Spec.Ports[0].Port, pod.Namespace))
 	}
-	if len(traces) > 0 {
-		look += ", and run " + strings.Join(traces, " and ")
-	}
-	return look
+	return commands
 }
 
-// servicesToTrace returns the first Services that an application needs, and that of its site. A name from a ConfigMap
+// servicesToTrace returns the first Services that an application names, and that of its site. A name from a ConfigMap
 // or a Secret is left out, unless the names of the namespace's pods show it to the reader anyway.
 func (c *chain) servicesToTrace(app *application) (list []*corev1.Service) {
 	const mostNeeds = 2
@@ -108,7 +111,7 @@ func (c *chain) servicesToTrace(app *application) (list []*corev1.Service) {
 			list = append(list, s)
 		}
 	}
-	for _, at := range app.needs {
+	for _, at := range app.names {
 		s := c.service(at.Namespace, at.Name)
 		if s == nil || len(list) == mostNeeds {
 			continue

@@ -74,6 +74,26 @@ func checkVIPs(v *view, out *results) {
 	}
 }
 
+// stolenProxyVIP returns a VIP of the ingress proxy for which another device responds, and the key of that finding.
+func stolenProxyVIP(v *view) (vip, key string) {
+	proxy := v.service(wire.IngressNamespace, wire.IngressService)
+	if proxy == nil || !hasVIP(proxy) {
+		return "", ""
+	}
+	owner := proxy.Annotations[wire.AnnotationVIPOwner]
+	n := v.nodeByName[owner]
+	if n == nil || n.down {
+		return "", ""
+	}
+	reports := lbstatus.VIPsOf([]*corev1.Node{n.object}) // only the owner reports that
+	for _, in := range proxy.Status.LoadBalancer.Ingress {
+		if ip, err := netip.ParseAddr(in.IP); err == nil && reports.Judge(ip, owner).State == lbstatus.VIPConflict {
+			return in.IP, vipCheck + ":" + subjectOf("services", proxy.Namespace, proxy.Name) + ":" + in.IP
+		}
+	}
+	return "", ""
+}
+
 func pendingBalancer(v *view, c topic, s *corev1.Service) {
 	if v.age(s) < pendingGrace {
 		return

@@ -13,17 +13,19 @@ import (
 
 // chain links each finding to its cause. Each link is one rule, whatever lies further down:
 //
-//	site       its Service, the node that has its address, or a workload that it needs  (chain_sites.go)
-//	Service    the workload of its pods                                                 (chain_sites.go)
-//	workload   its pod, or a workload that it needs                                     (chain_needs.go)
-//	pod        its claim, its node, or the node that it waits for                       (here, chain_waiting.go)
-//	claim      its node, its disk, or its move                                          (here)
-//	node       its cordon, or a drill or a command                                      (chain_operations.go)
+//	site       its Service, its VIP, or the node that has its address    (chain_sites.go)
+//	Service    the workload of its pods                                  (chain_sites.go)
+//	workload   its pod                                                   (here)
+//	pod        its claim, its node, or the node that it waits for        (here, chain_waiting.go)
+//	program    its full volume, or the node of its set's other members   (chain_pods.go)
+//	claim      its node, its disk, or its move                           (here)
+//	node       its network, its cordon, or a drill or a command          (chain_operations.go)
 //
 // A link needs a reference between objects, and a cause that began before its effect and still holds. Whatever
-// lacks one of those is at most a suspect (suspects.go). The rules return values, and advice.go has the words.
+// lacks one of those is at most a suspect (suspects.go). So no link leads from one application to another: a name
+// in a variable does not prove that it is needed. The rules return values, and advice.go has the words.
 //
-// Some causes are no problem by themselves, such as a cordon or a database that starts. The chain makes their
+// Some causes are no problem by themselves, such as a cordon or a workload that starts. The chain makes their
 // findings, and the report has those only while they explain a finding of a check.
 type chain struct {
 	*view
@@ -35,8 +37,8 @@ type chain struct {
 	podsByWorkload     map[string][]*corev1.Pod // by key
 	workloadsByService map[name][]*Workload
 	movesByClaim       map[name]*volumemove.Move
-	casualties         map[string]*casualty   // by key
-	candidates         map[string][]*casualty // by namespace
+	troubles           map[string]*trouble   // by the key of a workload
+	candidates         map[string][]*trouble // by namespace
 }
 
 // A clue is what a check knows about a finding's cause.
@@ -50,7 +52,7 @@ type link struct {
 	cause *draft
 	// alternative continues the remedy with another way out for this finding.
 	alternative string
-	// app is set if the fault lies in an application, or in what that needs.
+	// app is set if the fault lies in an application, or in something that it may need.
 	app *application
 }
 
@@ -58,7 +60,7 @@ type link struct {
 func explain(v *view, found *ledger) {
 	c := &chain{view: v, ledger: found, implied: ledger{byKey: map[string]*draft{}}, links: map[*draft]link{}}
 	c.workloadsByService = map[name][]*Workload{}
-	c.casualties = map[string]*casualty{}
+	c.troubles = map[string]*trouble{}
 	var problems []*draft
 	for _, d := range found.all {
 		if d.Status != OK {
@@ -79,24 +81,21 @@ func explain(v *view, found *ledger) {
 			c.links[d] = link{app: c.links[d].app}
 		}
 	}
-	for _, d := range problems {
-		if l := c.links[d]; l.cause == nil && l.app != nil {
-			c.attach(d, link{cause: c.behindApplication(l.app), app: l.app})
-		}
-	}
 	for i := 0; i < len(problems); i++ {
 		if cause := c.found(problems[i].CausedBy); cause != nil && found.byKey[cause.Key] == nil {
 			found.record(cause)
 			problems = append(problems, cause)
 		}
 	}
-	c.describeOperation(problems)
+	c.gatherUnchecked(problems)
 	for _, d := range problems {
 		c.investigate(d)
 	}
+	c.describeOperation(problems)
 	for _, d := range problems {
 		c.advise(d)
 	}
+	c.markFailingRequests(problems)
 }
 
 func (p cannotStartPods) follow(c *chain, _ *draft) link {
@@ -173,7 +172,10 @@ func (w failingWorkload) follow(c *chain, d *draft) (l link) {
 			l.cause = cmp.Or(l.cause, c.behindEviction(p))
 		}
 	}
-	if l.cause == nil && evidence.Nature == workload.Program {
+	if l.cause != nil || evidence.Nature != workload.Program {
+		return l
+	}
+	if l.cause = c.behindProgram(d, pod); l.cause == nil {
 		l.app = c.applicationOf(d, []*corev1.Pod{pod})
 		l.app.othersWork = evidence.Rolling && w.Ready > 0
 	}

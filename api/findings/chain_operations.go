@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 	"github.com/shepherd-project/shepherd/api/lbstatus"
@@ -28,6 +29,8 @@ const (
 	statusLag = 5 * time.Second
 	// returnTime is how long after its end an outage of a node, or a move, explains that pods start.
 	returnTime = 3 * time.Minute
+	// recoveryTime is how long pods and their connections may take to follow a change of the nodes.
+	recoveryTime = time.Minute
 )
 
 // mixedVersions is the clue of the finding that the machines' versions differ.
@@ -38,6 +41,10 @@ func (mixedVersions) follow(c *chain, _ *draft) link {
 }
 
 func (s *server) follow(c *chain, _ *draft) link {
+	n := c.pathFault().narrowNode()
+	if n != nil && n.hosts(s) && !s.refuses() {
+		return link{cause: c.found(c.pathFault().key)}
+	}
 	return link{cause: c.operationIf(c.mayStopServer(s))}
 }
 
@@ -173,7 +180,10 @@ func (c *chain) describeOperation(problems []*draft) {
 			machines = append(machines, d.machine)
 		}
 		isOutage := d.lost || (d.Namespace != "" && d.Rank != 0 && d.Rank <= rankDown)
-		if isOutage && end.Key != operationKey && end.Key != noLeaderKey && (!end.Planned || end.Check == operationCheck) {
+		isItsWork := func(t trouble) bool { return t.end != nil && t.end.Key == operationKey }
+		suspected := end.contested && slices.ContainsFunc(end.troubles, isItsWork)
+		mayBeItsWork := end.Key == operationKey || end.Key == noLeaderKey || suspected
+		if isOutage && !mayBeItsWork && (!end.Planned || end.Check == operationCheck) {
 			end.Unrelated = true
 		}
 	}
@@ -183,7 +193,13 @@ func (c *chain) describeOperation(problems []*draft) {
 	}
 }
 
-func (n *node) follow(c *chain, _ *draft) link { return link{cause: c.behindNode(n)} }
+func (n *node) follow(c *chain, _ *draft) link {
+	_, shutDown := n.shutdown()
+	if c.pathFault().narrowNode() == n && !shutDown { // its agent's connections lose their large packets too
+		return link{cause: c.found(c.pathFault().key)}
+	}
+	return link{cause: c.behindNode(n)}
+}
 
 // behindNode takes a node that is down, or has just returned.
 func (c *chain) behindNode(n *node) *draft {
@@ -233,7 +249,7 @@ func (c *chain) behindStart(pod *corev1.Pod) *draft {
 		}
 	}
 	own := c.nodeByName[pod.Spec.NodeName]
-	hasReturned := own != nil && c.hasReturned(own) && c.existedAt(pod, own.since)
+	hasReturned := own != nil && c.hasReturned(own) && c.existedAt(pod, own.since) && !wasDeletedAfter(pod, own.since)
 	if hasReturned && pod.CreationTimestamp.Time.Before(own.since) {
 		return c.returnOfNode(own, pod)
 	}
@@ -252,6 +268,16 @@ func (c *chain) behindStart(pod *corev1.Pod) *draft {
 		return c.returnOfNode(own, pod)
 	}
 	return nil
+}
+
+// wasDeletedAfter reports whether a pod was told to end after a time. A rollout with the strategy Recreate does that
+// before its release exists.
+func wasDeletedAfter(pod *corev1.Pod, t time.Time) bool {
+	if pod.DeletionTimestamp == nil {
+		return false
+	}
+	grace := time.Duration(ptr.Deref(pod.DeletionGracePeriodSeconds, 0)) * time.Second
+	return pod.DeletionTimestamp.Add(-grace).After(t)
 }
 
 // hasReturned is false for a node that has only just joined.

@@ -12,6 +12,11 @@ import (
 // noEndpoints is the clue of a finding about a Service that has no ready endpoint.
 type noEndpoints struct{ service name }
 
+// stolenVIP is the clue of a site whose address another device has. It is the key of the VIP's finding.
+type stolenVIP string
+
+func (key stolenVIP) follow(c *chain, _ *draft) link { return link{cause: c.found(string(key))} }
+
 // siteErrors is the clue of a site that has ready endpoints, and fails its requests.
 type siteErrors struct {
 	site *site
@@ -44,7 +49,7 @@ func (e noEndpoints) follow(c *chain, _ *draft) (l link) {
 			return link{cause: c.found(workloadKey(w))}
 		}
 		// A start is no cause, unless a machine or an operation has forced it.
-		if start := c.interruptionOf(w); start != nil && start.CausedBy != "" {
+		if start := c.startOf(w); start != nil && start.CausedBy != "" {
 			l.cause = start
 		}
 	}

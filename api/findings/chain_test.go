@@ -24,7 +24,8 @@ func before(d time.Duration) metav1.Time { return metav1.NewTime(now.Add(-d)) }
 // story is what has happened to the shop, whose database is in the namespace data. The site has failed for a minute.
 type story struct {
 	steps []func(*State)
-	// chain has the keys of the site's causes, and remedy is a part of that of the last cause.
+	// chain has the keys of the site's first suspect and of its causes, and remedy is a part of that of the last one.
+	// A suspect that is no finding has its subject there, and that of its last cause.
 	chain, remedy string
 	unrelated     bool
 }
@@ -148,6 +149,7 @@ func expectsNoService(s *State) {
 
 const (
 	ofDatabase = "workload:statefulset/data/db"
+	restarted  = "statefulset/data/db"
 	ofNode     = ofDatabase + " node:node/w1"
 	ofCordon   = ofDatabase + " operation:node/w1"
 	ofCommand  = ofNode + " operation:cluster"
@@ -164,12 +166,12 @@ var stories = map[string]story{
 	"a shutdown":              {steps: steps(shutDown), chain: ofNode, remedy: "power its machine on"},
 	"a node that has joined": {
 		steps: steps(returned("Completed"), func(s *State) { s.Nodes[1].CreationTimestamp = before(25 * time.Second) }),
-		chain: ofDatabase,
+		chain: restarted,
 	},
-	"a node that has returned": {steps: steps(returned("Completed")), chain: ofNode, remedy: "wait"},
+	"a node that has returned": {steps: steps(returned("Completed")), chain: restarted + " node/w1"},
 
 	"a reboot":            {steps: steps(during("reboot"), cordoned(time.Minute), shutDown), chain: ofCommand, remedy: "`sheepctl cluster reboot`"},
-	"the end of a reboot": {steps: steps(during("reboot"), returned("Completed")), chain: ofCommand},
+	"the end of a reboot": {steps: steps(during("reboot"), returned("Completed")), chain: restarted + " cluster"},
 	"the drain of a replacement": {steps: steps(during("replace"), cordoned(time.Minute), evicted),
 		chain: ofCordon + " operation:cluster"},
 	"the move of a replacement": {steps: steps(during("replace"), moves, evicted),
@@ -177,7 +179,7 @@ var stories = map[string]story{
 	"a drill": {steps: steps(during("", "w1"), powerCut), chain: ofCommand, remedy: "a drill's fault ends"},
 
 	"a power cut during a reboot":         {steps: steps(during("reboot"), powerCut), chain: ofNode, unrelated: true},
-	"its end":                             {steps: steps(during("reboot"), returned("ContainerStatusUnknown")), chain: ofNode, unrelated: true},
+	"its end":                             {steps: steps(during("reboot"), returned("ContainerStatusUnknown")), chain: restarted + " node/w1", unrelated: true},
 	"a shutdown during an upgrade":        {steps: steps(during("upgrade"), shutDown), chain: ofNode, unrelated: true},
 	"a drain during an upgrade":           {steps: steps(during("upgrade"), cordoned(time.Minute), evicted), chain: ofCordon, unrelated: true},
 	"a drain before a reboot":             {steps: steps(during("reboot"), cordoned(time.Hour), evicted), chain: ofCordon, unrelated: true},
@@ -193,32 +195,53 @@ var stories = map[string]story{
 	"a missing volume":                       {steps: steps(losesDirectory), chain: ofDatabase + " claim:pvc/data/files", remedy: "mount its disk"},
 	"a full disk":                            {steps: steps(fillsDisk), chain: "node-disk:node/w1:/data", remedy: "delete files"},
 	"a full disk that the site may not need": {steps: steps(fillsDisk, namesNothing)},
-	"a deleted Service":                      {steps: steps(deletesService), chain: "service:service/data/db", remedy: "create the Service db"},
+	"a deleted Service":                      {steps: steps(deletesService), chain: "service/data/db"},
 	"one that only another tenant expects":   {steps: steps(deletesService, expectsNoService)},
 	"one that nobody names":                  {steps: steps(deletesService, namesNothing)},
 	"a bad image":                            {steps: steps(failsToPull), chain: ofDatabase, remedy: "check the image name"},
 	"that of another tenant":                 {steps: steps(failsToPull, namesNothing)},
 }
 
+// chainOfSuspect returns the site itself if the suspect is no finding.
+func chainOfSuspect(r *Report, site Finding) (chain []string, end Finding) {
+	if len(site.Leads.Suspects) == 0 {
+		return nil, site
+	}
+	suspect := site.Leads.Suspects[0]
+	byKey := map[string]Finding{}
+	for f := range r.All() {
+		byKey[f.Key] = f
+		if f.Subject == suspect.Subject {
+			end = f
+		}
+	}
+	if end.Key == "" {
+		chain = []string{suspect.Subject}
+		if suspect.CausedBy != nil {
+			chain = append(chain, suspect.CausedBy.Subject)
+		}
+		return chain, site
+	}
+	for chain = []string{end.Key}; end.CausedBy != ""; chain = append(chain, end.Key) {
+		end = byKey[end.CausedBy]
+	}
+	return chain, end
+}
+
 func TestChainOfCauses(t *testing.T) {
 	for name, y := range stories {
 		t.Run(name, func(t *testing.T) {
 			r := Judge(y.state(t))
-			byKey := map[string]Finding{}
-			for f := range r.All() {
-				byKey[f.Key] = f
+			site := r.Findings[0]
+			if site.Key != siteKey || !site.Leads.CauseUnknown {
+				t.Fatalf("no object proves that the site needs the database, but: %s", outline(r))
 			}
-			var chain []string
-			end := byKey[siteKey]
-			for end.CausedBy != "" {
-				end = byKey[end.CausedBy]
-				chain = append(chain, end.Key)
+			chain, end := chainOfSuspect(r, site)
+			if got := strings.Join(chain, " "); got != y.chain {
+				t.Fatalf("the suspect is %q, want %q: %s", got, y.chain, outline(r))
 			}
-			if got := strings.Join(chain, " "); got != y.chain || r.Findings[0].Key != end.Key {
-				t.Fatalf("the causes are %q, want %q first: %s", got, y.chain, outline(r))
-			}
-			if !strings.Contains(end.Remedy, y.remedy) || end.Planned || end.Unrelated != y.unrelated {
-				t.Errorf("want %q in the remedy, and unrelated %t: %+v", y.remedy, y.unrelated, end)
+			if !strings.Contains(end.Remedy, y.remedy) || site.Planned || site.Unrelated != y.unrelated {
+				t.Errorf("want %q in the remedy, and unrelated %t: %+v\n%+v", y.remedy, y.unrelated, end, site)
 			}
 			// The site's owner may read nothing else.
 			own := r.For("", func(_, namespace string) bool { return namespace == "shop" }, false)
@@ -253,15 +276,18 @@ func TestSymptomsHaveTheRemedyOfTheLastCause(t *testing.T) {
 	}
 }
 
-func TestChainPassesANamespaceThatIsLeftOut(t *testing.T) {
-	all := func(string, string) bool { return true }
-	r := Judge(stories["a shutdown"].state(t)).For("shop", all, true)
+func TestChainPassesAFindingThatIsLeftOut(t *testing.T) {
+	s := stories["a shutdown"].state(t)
+	s.Services[0].Spec.Selector = s.Pods[1].Labels
+	s.Pods[0].Labels, s.EndpointSlices = s.Pods[1].Labels, nil
+	s.Pods[0].Spec.NodeName = "w1"
+	r := Judge(s).For("shop", func(resource, _ string) bool { return resource != "deployments.apps" }, true)
 	if got := outline(r); !strings.HasPrefix(got, "failed node node/w1 [site host/shop.test]") {
 		t.Errorf("got %s", got)
 	}
 }
 
-func TestWorkloadsThatNameEachOtherFormNoCircle(t *testing.T) {
+func TestWorkloadsThatNameEachOtherAreOnlySuspects(t *testing.T) {
 	s := story{}.state(t)
 	s.Controllers[1] = decode[Controller](t, `{kind: StatefulSet, metadata: {name: db, namespace: data, uid: db},
     spec: {replicas: 1, template: {spec: {containers: [{args: ["--peer=web.shop"]}]}}}}`)[0]
@@ -269,7 +295,7 @@ func TestWorkloadsThatNameEachOtherFormNoCircle(t *testing.T) {
 	for _, p := range s.Pods {
 		p.Status = *decode[corev1.PodStatus](t, `{phase: Running, containerStatuses: [{state: {terminated: {exitCode: 1}}}]}`)[0]
 	}
-	if r := Judge(s); len(r.Findings) != 1 || len(r.Findings[0].Symptoms) != 2 {
+	if r := Judge(s); len(r.Findings) != 2 || verdictOn(r.Findings[0]) != "[statefulset/data/db] [] []" {
 		t.Errorf("got %s", outline(r))
 	}
 }

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 )
 
@@ -15,6 +13,8 @@ const (
 	// A finding lists so many changes from the day before it began, and so many since.
 	maxChanges, maxLaterChanges = 5, 3
 	maxFields                   = 3
+	// maxConcerning of the changes before it may be older than the others.
+	maxConcerning = 3
 )
 
 // date gives the failures of applications their Since. That is never later than in the previous report, unless the
@@ -43,78 +43,39 @@ func (v *view) date(problems []*draft) {
 	}
 }
 
-// changesAround returns the changes of cluster-wide policy, of a finding's namespace, and of the namespaces of the
-// Services that its application needs. The newest is first. app may be nil.
-func (v *view) changesAround(d *draft, app *application) (all []Lead, since time.Time) {
+// changesIn returns the changes of some namespaces and of cluster-wide policy. The newest is first.
+func (v *view) changesIn(namespaces ...string) (all []Lead, since time.Time) {
 	if v.Journal == nil {
 		return nil, v.clusterTime()
 	}
-	namespaces := []string{"", d.Namespace}
-	if app != nil {
-		for _, at := range app.needs {
-			if v.service(at.Namespace, at.Name) != nil {
-				namespaces = append(namespaces, at.Namespace)
-			}
-		}
-		for _, k := range app.casualties {
-			namespaces = append(namespaces, k.finding.Namespace)
-		}
-	}
+	namespaces = append([]string{""}, namespaces...)
 	slices.Sort(namespaces)
 	for _, namespace := range slices.Compact(namespaces) {
 		changes, from := v.Journal.Changes(namespace)
 		all, since = append(all, changes...), later(since, from)
 	}
-	slices.SortStableFunc(all, func(a, b Lead) int { return b.Time.Compare(a.Time) })
+	slices.SortStableFunc(all, newestFirst)
 	return all, since
 }
+
+func newestFirst(a, b Lead) int { return b.Time.Compare(a.Time) }
 
 // follows allows for an onset that has lost its fraction of a second.
 func (d *draft) follows(change Lead) bool { return change.Time.Sub(d.onset.Began) <= time.Second }
 
-// lastChangeOf returns that of a finding's object, or nil.
-func (v *view) lastChangeOf(d *draft) *Lead {
-	changes, _ := v.changesAround(d, nil)
-	if i := slices.IndexFunc(changes, func(c Lead) bool { return c.Subject == d.Subject }); i >= 0 {
+// lastChangeOf returns that of an object, or nil.
+func (v *view) lastChangeOf(namespace, subject string) *Lead {
+	changes, _ := v.changesIn(namespace)
+	if i := slices.IndexFunc(changes, func(c Lead) bool { return c.Subject == subject }); i >= 0 {
 		return &changes[i]
 	}
 	return nil
 }
 
-// lastRival returns the time of the last change that could explain an application's errors without a casualty, or zero.
-func (c *chain) lastRival(app *application, k *casualty) time.Time {
-	changes, _ := c.changesAround(app.finding, app)
-	for _, change := range changes {
-		// After its return, errors may go on because of a change that was made meanwhile.
-		inTime := app.finding.follows(change) || !k.back.IsZero()
-		if inTime && change.Subject != k.finding.Subject && c.mayFeel(app, change) {
-			return change.Time
-		}
-	}
-	return time.Time{}
-}
-
-// mayFeel is false for a change of a workload, a ConfigMap or a Secret that an application does not refer to.
-func (c *chain) mayFeel(app *application, change Lead) bool {
-	isIt := func(w *Workload) bool { return subjectOfWorkload(w) == change.Subject }
-	hasWorkedWithIt := func(p *corev1.Pod) bool {
-		return change.Time.Sub(p.CreationTimestamp.Time) <= dateError && app.finding.onset.Worked.After(readyChange(p))
-	}
-	switch {
-	case change.Action == Created && slices.ContainsFunc(app.pods, hasWorkedWithIt): // as at its installation
-		return false
-	case change.Resource == "configmaps", change.Resource == "secrets":
-		return slices.ContainsFunc(app.workloads, func(w *Workload) bool { return c.reads(w, change) })
-	case !workload.IsResource(change.Resource):
-		return true
-	case slices.ContainsFunc(app.workloads, isIt): // its pods fail, whatever their number is
-		return !slices.Equal(change.Fields, []string{"spec.replicas"})
-	}
-	return slices.ContainsFunc(app.needs, func(at name) bool {
-		service := c.service(at.Namespace, at.Name)
-		// A Service that selects nothing may have lost that workload.
-		return service != nil && (len(c.workloadsOf(service)) == 0 || slices.ContainsFunc(c.workloadsOf(service), isIt))
-	})
+// followsChange reports whether something in a finding's namespace has changed just before its onset.
+func (v *view) followsChange(d *draft) bool {
+	changes, _ := v.changesIn(d.Namespace)
+	return slices.ContainsFunc(changes, func(c Lead) bool { return d.follows(c) && c.Time.After(earliestTrigger(*d.onset)) })
 }
 
 // reads reports whether a workload's template reads the object of a change.
@@ -123,20 +84,39 @@ func (v *view) reads(w *Workload, change Lead) bool {
 	return slices.ContainsFunc(v.workloads.Sources(w), isIt)
 }
 
-// listChanges has each object once on either side of the finding's onset.
-func (v *view) listChanges(d *draft, app *application) *Leads {
-	l := &Leads{}
-	changes, since := v.changesAround(d, app)
-	oldest := d.onset.Began.Add(-day)
-	for _, change := range changes {
-		if !d.follows(change) {
-			l.LaterChanges = addChange(l.LaterChanges, change, maxLaterChanges)
-		} else if change.Time.After(oldest) {
-			l.Changes = addChange(l.Changes, change, maxChanges)
+// listChanges has each object once on either side of the finding's onset. The changes that concern its pods get their
+// places first, however old they are, because a pod feels most of those only at its next start.
+func (c *chain) listChanges(d *draft) *Leads {
+	namespaces := []string{d.Namespace, NodeChanges}
+	if app := c.links[d].app; app != nil {
+		for _, at := range app.names {
+			if c.service(at.Namespace, at.Name) != nil || c.lacksService(at, app) {
+				namespaces = append(namespaces, at.Namespace)
+			}
 		}
 	}
+	changes, since := c.changesIn(namespaces...)
+	concerns := c.concernsOf(d)
+	l := &Leads{}
+	for _, change := range changes {
+		if d.follows(change) && concerns.include(change) {
+			l.Changes = addChange(l.Changes, change, maxConcerning)
+		}
+	}
+	oldest := d.onset.Began.Add(-day)
+	reached := oldest
+	for _, change := range changes {
+		switch {
+		case change.Resource == "nodes" && !concerns.include(change):
+		case !d.follows(change):
+			l.LaterChanges = addChange(l.LaterChanges, change, maxLaterChanges)
+		case change.Time.After(oldest) && len(l.Changes) < maxChanges:
+			l.Changes, reached = addChange(l.Changes, change, maxChanges), change.Time
+		}
+	}
+	slices.SortStableFunc(l.Changes, newestFirst)
 	if len(l.Changes) == maxChanges {
-		oldest = l.Changes[maxChanges-1].Time
+		oldest = reached
 	}
 	if since.After(oldest) {
 		l.SeenSince = since
@@ -145,12 +125,19 @@ func (v *view) listChanges(d *draft, app *application) *Leads {
 }
 
 // addChange appends an older change. An edit shortly before another of the same object only adds its fields.
+// A deletion has an entry of its own, because the object that was created afterwards is another one.
 func addChange(list []Lead, older Lead, most int) []Lead {
-	i := slices.IndexFunc(list, func(c Lead) bool { return c.Subject == older.Subject })
+	const oneEdit = 10 * time.Second
+	i := slices.IndexFunc(list, func(c Lead) bool {
+		return c.Subject == older.Subject && (c.Action == Deleted) == (older.Action == Deleted)
+	})
+	isGone := slices.ContainsFunc(list, func(c Lead) bool {
+		return c.Subject == older.Subject && c.Action == Deleted && c.Time.After(older.Time)
+	})
 	switch {
-	case i < 0 && len(list) < most:
+	case i < 0 && !isGone && len(list) < most:
 		return append(list, older)
-	case i >= 0 && list[i].Action == Edited && list[i].Time.Sub(older.Time) < survival:
+	case i >= 0 && list[i].Action == Edited && list[i].Time.Sub(older.Time).Abs() < oneEdit:
 		for _, field := range older.Fields {
 			if fields := list[i].Fields; len(fields) < maxFields && !slices.Contains(fields, field) {
 				list[i].Fields = append(slices.Clip(fields), field)

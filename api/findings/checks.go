@@ -30,9 +30,10 @@ func always(*State) bool { return true }
 
 // The names that several files use.
 const (
-	operationCheck = "operation"
-	nodeCheck      = "node"
-	siteCheck      = "site"
+	operationCheck  = "operation"
+	nodeCheck       = "node"
+	siteCheck       = "site"
+	podNetworkCheck = "pod-network"
 )
 
 func inputs(list ...*Input) []*Input { return list }
@@ -140,7 +141,7 @@ var checks = []check{
 		effect: "the node's pods cannot resolve external names",
 	},
 	{
-		name: "pod-network", run: checkPodNetwork, when: hasStatus, basic: true, uses: inputs(nodeInput),
+		name: podNetworkCheck, run: checkPodNetwork, when: hasStatus, basic: true, uses: inputs(nodeInput),
 		effect: "connections between the pods of these nodes fail",
 	},
 

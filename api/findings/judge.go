@@ -30,6 +30,7 @@ func (c *Cache) Judge(s *State) *Report {
 	switch base := s.Base; {
 	case base != nil:
 		found.adopt(base)
+		found.suspectOwnFindings()
 		r.Server, r.FromLeader = base.Server, base.FromLeader
 		r.Workloads, r.Machines, r.Volumes = base.Workloads, base.Machines, base.Volumes
 		r.Nodes, r.Claims = base.Nodes, base.Claims
@@ -63,7 +64,9 @@ func (l *ledger) adopt(base *Report) {
 			own.CausedBy = operationKey
 		case own == nil && !(repeated[f.Check] && aboutServers(&f)):
 			f.Symptoms = nil
-			l.all = append(l.all, &draft{Finding: f})
+			adopted := &draft{Finding: f}
+			l.all = append(l.all, adopted)
+			l.byKey[f.Key] = adopted
 		}
 	}
 	for f := range base.All() {

@@ -10,13 +10,18 @@ import (
 type Leads struct {
 	// CauseUnknown is false if the finding's message is a cause, such as a missing Secret.
 	CauseUnknown bool `json:"causeUnknown,omitempty"`
-	// Suspects are what the timing suggests.
+	// Suspects are what a name, a node or the timing suggests.
 	Suspects []Lead `json:"suspects,omitempty"`
 	// Changes came before the problem, and LaterChanges since. Both have the newest first.
 	Changes      []Lead `json:"changes,omitempty"`
 	LaterChanges []Lead `json:"laterChanges,omitempty"`
 	// SeenSince is set if Changes may be incomplete, because the server knows none before that time.
 	SeenSince time.Time `json:"seenSince,omitzero"`
+	// Nodes have the pods of the application, and of the workloads that it names.
+	Nodes []string `json:"nodes,omitempty"`
+	// Commands look into the application, and Advice is the rest of the finding's Remedy. Both may be empty.
+	Commands []string `json:"commands,omitempty"`
+	Advice   string   `json:"advice,omitempty"`
 	// Partial says that entries are left out for this reader.
 	Partial bool `json:"partial,omitempty"`
 }
@@ -33,6 +38,10 @@ type Lead struct {
 	Fields []string `json:"fields,omitempty"`
 	// Message says why the subject is a suspect.
 	Message string `json:"message,omitempty"`
+	// CausedBy is the proven cause of a suspect's own trouble, or nil.
+	CausedBy *Lead `json:"causedBy,omitempty"`
+	// By is the field manager that has made a change, such as "helm". It is "" if the object does not show it.
+	By string `json:"by,omitempty"`
 }
 
 // Action is what a change has done to its object.
@@ -51,12 +60,21 @@ func (l *Leads) For(mayRead func(Finding) bool) *Leads {
 		return nil
 	}
 	out := *l
+	isHidden := func(lead Lead) bool {
+		hidden := !mayRead(Finding{Subject: lead.Subject, Resource: lead.Resource, Namespace: lead.Namespace})
+		out.Partial = out.Partial || hidden
+		return hidden
+	}
 	for _, list := range []*[]Lead{&out.Suspects, &out.Changes, &out.LaterChanges} {
-		*list = slices.DeleteFunc(slices.Clone(*list), func(lead Lead) bool {
-			hidden := !mayRead(Finding{Subject: lead.Subject, Resource: lead.Resource, Namespace: lead.Namespace})
-			out.Partial = out.Partial || hidden
-			return hidden
-		})
+		*list = slices.DeleteFunc(slices.Clone(*list), isHidden)
+	}
+	for i, s := range out.Suspects {
+		if s.CausedBy != nil && isHidden(*s.CausedBy) {
+			out.Suspects[i].CausedBy = nil
+		}
+	}
+	if len(out.Nodes) > 0 && !mayRead(Finding{Subject: "node/" + out.Nodes[0]}) {
+		out.Nodes = nil
 	}
 	return &out
 }
@@ -69,7 +87,7 @@ func (l *Leads) LastChange() time.Time {
 	return l.Changes[0].Time
 }
 
-// Lines returns the leads as text, which may quote tenants. l may be nil.
+// Lines returns the leads for programs, each with a label. They may quote tenants. l may be nil.
 func (l *Leads) Lines(zone *time.Location) (lines []string) {
 	if l == nil {
 		return nil
@@ -85,7 +103,11 @@ func (l *Leads) Lines(zone *time.Location) (lines []string) {
 		lines = append(lines, "Cause: unknown")
 	}
 	for _, s := range l.Suspects {
-		lines = append(lines, "Suspect: "+s.Subject+": "+s.Message)
+		line := "Suspect: " + s.Subject + ": " + s.Message
+		if s.CausedBy != nil {
+			line += ", because of " + s.CausedBy.Subject + ": " + s.CausedBy.Message
+		}
+		lines = append(lines, line)
 	}
 	addChanges("Changed before", l.Changes)
 	if !l.SeenSince.IsZero() {

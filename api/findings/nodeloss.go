@@ -137,6 +137,8 @@ func checkSpread(v *view, out *results) {
 	for _, c := range concentrated {
 		remedy := "no other node can take its pods: check its node selector, affinity and tolerations, and nodes that are down or cordoned"
 		switch {
+		case c.Movable && c.OnlyScratch:
+			remedy = howToSpread(c)
 		case c.Movable && c.Keep != "":
 			remedy = fmt.Sprintf("add a replica, which another node can take. Pod %s is not moved, because %s", c.Pod, c.Keep)
 		case c.Movable:
@@ -145,6 +147,18 @@ func checkSpread(v *view, out *results) {
 		}
 		out.aboutOwner(c.Workload).add(Warning, fmt.Sprintf("all %d replicas are on node %s, and would be lost with it", c.Replicas, c.Node), remedy)
 	}
+}
+
+// howToSpread is for replicas that stay together only for the sake of their scratch data.
+func howToSpread(c nodeloss.Concentration) string {
+	w := c.Workload
+	remedy := fmt.Sprintf("pod %s is not moved unasked, because %s. If it can lose that data, as in every rollout, "+
+		"move it with `sheepctl delete pod -n %s %[1]s`", c.Pod, c.Keep, w.Namespace)
+	if w.Kind == "Deployment" {
+		remedy += fmt.Sprintf(". To allow such moves from now on, run `sheepctl annotate deployment %s -n %s %s=true`",
+			w.Name, w.Namespace, wire.AnnotationRebalance)
+	}
+	return remedy
 }
 
 func checkCapacity(v *view, out *results) {

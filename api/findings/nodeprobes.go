@@ -29,6 +29,7 @@ func checkPodNetwork(v *view, out *results) {
 	for _, n := range respondingNodes(v, out) {
 		judgePodNetwork(v, out, n)
 	}
+	v.pathFault().report(out)
 }
 
 func probe(c topic, p wire.Probe, failure Status, remedy string) {
@@ -62,11 +63,11 @@ func judgePodNetwork(v *view, out *results, n *node) {
 		case p.Passed:
 			passed[p.Detail] = append(passed[p.Detail], p.Target)
 		default:
-			status := Unknown
+			status, cause := Unknown, ""
 			if p.Failed {
-				status = Failed
+				status, cause = Failed, v.pathFault().causeFor(n, probeKey(n, p.Target))
 			}
-			c.variant(p.Target).quote(status, "to "+p.Target, cmp.Or(p.Detail, "no response to probes"),
+			c.variant(p.Target).causedBy(cause).quote(status, "to "+p.Target, cmp.Or(p.Detail, "no response to probes"),
 				cmp.Or(p.Remedy, "check that the other node is up, and the firewalls between the two"))
 		}
 	}

@@ -144,6 +144,9 @@ func judgeConditions(v *view, out *results, n *node) {
 			if causedBy == "" && condition.Type == corev1.NodeDiskPressure {
 				causedBy = nodeDiskKey(n.object.Name, v.dataDisk(n.object.Name))
 			}
+			if causedBy == "" && condition.Type == conditionPodNetwork {
+				causedBy = v.pathFault().causeFor(n, nodeKey(n.object.Name)+":"+string(condition.Type))
+			}
 			f := c.variant(string(condition.Type)).causedBy(causedBy).
 				quote(Failed, string(condition.Type), cause, cmp.Or(remedy, badConditions[condition.Type], agentLog))
 			switch condition.Type {

@@ -28,6 +28,10 @@ type draft struct {
 	onset *workload.Onset
 	// provenBy is its CausedBy in the previous report, if nothing has worked since.
 	provenBy string
+	// troubles are behind its first suspects.
+	troubles []trouble
+	// contested says that a suspect other than a release fits its onset.
+	contested bool
 	// advice is the remedy that the finding's symptoms get, if that is not Remedy. Tenants may read it.
 	advice string
 	// undo is the way back from a release that is a suspect, or "".
@@ -39,6 +43,8 @@ type draft struct {
 type ledger struct {
 	all   []*draft
 	byKey map[string]*draft
+	// failedByNode has the failed findings about nodes, by the nodes' names.
+	failedByNode map[string][]*draft
 }
 
 // record makes the key unique.
@@ -49,6 +55,12 @@ func (l *ledger) record(d *draft) {
 	}
 	l.all = append(l.all, d)
 	l.byKey[d.Key] = d
+	if node, isNode := strings.CutPrefix(d.Subject, "node/"); isNode && d.Status == Failed {
+		if l.failedByNode == nil {
+			l.failedByNode = map[string][]*draft{}
+		}
+		l.failedByNode[node] = append(l.failedByNode[node], d)
+	}
 }
 
 func (l *ledger) findings() []*Finding {

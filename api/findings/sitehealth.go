@@ -13,6 +13,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 	"github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/lbstatus"
 	"github.com/shepherd-project/shepherd/api/routetable"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -156,6 +157,12 @@ func judgeSite(v *view, out *results, s *site) {
 		return
 	}
 	if !judgeBackends(v, out, s) {
+		return
+	}
+	// The leader's own requests prove nothing then, because its machine may still know the way to the owner.
+	if vip, key := stolenProxyVIP(v); vip != "" && s.ours {
+		f := failSite(out, s, Failed, "another device on the network gets its visitors at "+vip, askAdministrator)
+		f.clue, f.onset.Began = stolenVIP(key), v.clusterTime().Add(-lbstatus.ConflictDelay)
 		return
 	}
 	p, tried := v.Probes[s.URL]

@@ -102,6 +102,9 @@ type State struct {
 	Observed []Finding
 }
 
+// NodeChanges stands for a namespace in Journal.Changes, which then returns the changes of nodes.
+const NodeChanges = "/nodes"
+
 // Journal is a server's memory of the last changes. It must stay the same during a judgement.
 type Journal interface {
 	// Changes returns those of a namespace, or of cluster-wide policy for "". It knows none before since.

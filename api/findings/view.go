@@ -31,6 +31,7 @@ type view struct {
 	replicated func() []replicatedVolume
 	images     func() []importedImage
 	machines   func() []Machine
+	pathFault  func() pathFault
 	indexes
 }
 
@@ -48,6 +49,7 @@ func newView(s *State, cached *lossForecast) *view {
 	v.replicated = sync.OnceValue(func() []replicatedVolume { return listReplicated(v) })
 	v.images = sync.OnceValue(func() []importedImage { return listImported(v) })
 	v.machines = sync.OnceValue(func() []Machine { return listMachines(v) })
+	v.pathFault = sync.OnceValue(func() pathFault { return findPathFault(v) })
 	return v
 }
 

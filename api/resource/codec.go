@@ -3,6 +3,7 @@ package resource
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"strconv"
 
@@ -27,6 +28,7 @@ var ErrEnvelope = envelope.ErrMalformed
 const (
 	objectMetadata          = 1
 	metadataResourceVersion = 6
+	metadataLabels          = 11
 	metadataOwnerReferences = 13
 )
 
@@ -147,6 +149,39 @@ func HasOwners(o *fsm.Object) (bool, error) {
 		return false, fmt.Errorf("%s: %w", o.Key, err)
 	}
 	return metadata != nil, nil
+}
+
+// SameLabels reports whether two stored objects have equal labels. It does not decode them.
+func SameLabels(a, b *fsm.Object) (bool, error) {
+	labelsOfA, err := encodedLabels(a)
+	if err != nil {
+		return false, err
+	}
+	labelsOfB, err := encodedLabels(b)
+	return maps.Equal(labelsOfA, labelsOfB), err
+}
+
+// encodedLabels returns the entries of the map, whose order in the message is not defined.
+func encodedLabels(o *fsm.Object) (map[string]bool, error) {
+	_, raw, err := Open(o.Data)
+	if err == nil {
+		raw, err = envelope.Field(raw, objectMetadata)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", o.Key, err)
+	}
+	entries := map[string]bool{}
+	for len(raw) > 0 {
+		number, _, length := protowire.ConsumeField(raw)
+		if length < 0 {
+			return nil, fmt.Errorf("%s: %w", o.Key, protowire.ParseError(length))
+		}
+		if number == metadataLabels {
+			entries[string(raw[:length])] = true
+		}
+		raw = raw[length:]
+	}
+	return entries, nil
 }
 
 // AppendItem appends the protobuf message of a stored object, with its

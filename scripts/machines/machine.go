@@ -99,6 +99,23 @@ func (m *Machine) Unplug() error { return m.setPort(false) }
 // Plug is the reverse of Unplug.
 func (m *Machine) Plug() error { return errors.Join(m.setPort(true), m.lab.restoreRoutes(m)) }
 
+// SetPortMTU makes the machine's port of the switch drop larger frames in both directions. No machine is told.
+func (m *Machine) SetPortMTU(mtu int) error {
+	return m.lab.sw.links(func(h *netlink.Handle) error {
+		port, err := h.LinkByName(m.port)
+		if err != nil {
+			return fmt.Errorf("machine %s: %w", m.Name, err)
+		}
+		// A bridge would follow its smallest port, unless its MTU was set by hand.
+		bridge, err := h.LinkByIndex(port.Attrs().MasterIndex)
+		if err != nil {
+			return fmt.Errorf("machine %s: %w", m.Name, err)
+		}
+		own := bridge.Attrs().MTU
+		return errors.Join(h.LinkSetMTU(port, mtu), h.LinkSetMTU(bridge, own))
+	})
+}
+
 func (m *Machine) setPort(up bool) error {
 	return m.lab.sw.links(func(h *netlink.Handle) error {
 		port, err := h.LinkByName(m.port)

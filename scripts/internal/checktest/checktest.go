@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/findings"
 )
 
 // defaultTimeout limits each wait, unless a Case has a longer one.
@@ -43,6 +45,7 @@ func FixedByAnother(*testing.T, Finding) {}
 // Finding is a row of `sheepctl doctor -o json`.
 type Finding struct {
 	Check, Subject, Status, Message, Detail, Effect, Remedy, Key, CausedBy string
+	Leads                                                                  *findings.Leads
 
 	shell Shell
 }

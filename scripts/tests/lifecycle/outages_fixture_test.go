@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/history"
 	"github.com/shepherd-project/shepherd/scripts/internal/checktest"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
@@ -191,7 +193,7 @@ func (o *outages) awaitOutage(remedy string) (first checktest.Finding, named boo
 		if err != nil || !slices.ContainsFunc(problems, isFailedSite) {
 			return errors.Join(err, errors.New("the site is not reported"+describeRows(problems)))
 		}
-		first = problems[0]
+		first = followSuspect(problems)
 		if err := o.checkFirst(problems, remedy); err != nil {
 			logOnce.Do(func() { o.t.Logf("%s: at first, %v", o.row, err) }) // the evidence for the cause may come later
 			return err
@@ -207,6 +209,29 @@ func (o *outages) awaitOutage(remedy string) (first checktest.Finding, named boo
 		return nil
 	})
 	return first, named
+}
+
+// databaseAsSuspect returns the first suspect if that is the database, or nil. No object proves that the site needs it.
+func databaseAsSuspect(leads *findings.Leads) *findings.Lead {
+	if leads == nil || len(leads.Suspects) == 0 || leads.Suspects[0].Subject != "statefulset/default/db" {
+		return nil
+	}
+	return &leads.Suspects[0]
+}
+
+// followSuspect returns the first finding, or the one under which doctor lists the database that it suspects.
+func followSuspect(problems []checktest.Finding) checktest.Finding {
+	suspect := databaseAsSuspect(problems[0].Leads)
+	var cause checktest.Finding
+	for _, f := range problems {
+		if f.CausedBy == "" {
+			cause = f
+		}
+		if suspect != nil && f.Subject == suspect.Subject {
+			return cause
+		}
+	}
+	return problems[0]
 }
 
 func isFailedSite(f checktest.Finding) bool { return f.Subject == "host/"+shop && f.Status == "failed" }
@@ -233,7 +258,7 @@ func hasSite(in history.Incident) bool {
 }
 
 func (o *outages) checkFirst(problems []checktest.Finding, remedy string) error {
-	first := problems[0]
+	first := followSuspect(problems)
 	pattern, text := o.want.pattern, first.Subject+" "+first.Message+" "+first.Detail
 	if o.want.finding != "" {
 		pattern, text = o.want.finding, text+" "+first.Remedy
@@ -244,7 +269,7 @@ func (o *outages) checkFirst(problems []checktest.Finding, remedy string) error 
 		return fmt.Errorf("the first finding does not match /%s/%s", pattern, describeRows(problems))
 	case !strings.Contains(first.Remedy, remedy):
 		return fmt.Errorf("the first remedy lacks %q%s", remedy, describeRows(problems))
-	case site.CausedBy == "" && !isFailedSite(first):
+	case site.CausedBy == "" && !isFailedSite(problems[0]):
 		return fmt.Errorf("the site is reported apart from its cause%s", describeRows(problems))
 	}
 	return nil
@@ -309,13 +334,19 @@ func (o *outages) timeline() string {
 }
 
 func (o *outages) checkIncidents(incidents []history.Incident) {
+	ofSite := 0 // those in which the database is only a suspect
 	for _, in := range incidents {
-		e := in.Cause
-		if !matches(o.want.pattern, e.Subject+" "+e.Message+" "+e.Detail) {
-			o.wrong("the cause of an incident does not match /%s/: %s: %s", o.want.pattern, e.Subject, e.Message)
+		statement := in.Cause.Subject + " " + in.Cause.Message + " " + in.Cause.Detail
+		if s := databaseAsSuspect(in.Cause.Leads); s != nil && in.Cause.Check == "site" {
+			ofSite++
+			s = cmp.Or(s.CausedBy, s)
+			statement = s.Subject + " " + s.Message
+		}
+		if !matches(o.want.pattern, statement) {
+			o.wrong("the cause of an incident does not match /%s/: %s", o.want.pattern, statement)
 		}
 	}
-	if len(incidents) > max(o.want.times, 1) {
+	if max(ofSite, len(incidents)-ofSite) > max(o.want.times, 1) {
 		o.wrong("%d incidents have a problem", len(incidents))
 	}
 	if !o.want.mayPass && !slices.ContainsFunc(incidents, hasSite) {

@@ -78,6 +78,9 @@ func TestChangesBehindOutages(t *testing.T) {
 	}
 }
 
+// byTool is the field manager in the line of a change.
+var byTool = regexp.MustCompile(`(was \w+) by [\w-]+`)
+
 // awaitChange also types the commands that look into the application.
 func (o *outages) awaitChange(change string) {
 	o.poll("the site fails", func() error {
@@ -89,7 +92,8 @@ func (o *outages) awaitChange(change string) {
 	shows := func(command string) (out string) {
 		o.poll(command+" shows the change", func() error {
 			out = o.laptop.ok(command + " || true")
-			if !matches("Changed before: .*"+change, out) {
+			// Only the lines below that heading begin with a distance.
+			if !matches(`changed before:\n(\s+\d+ \w+  .*\n)*\s+\d+ \w+  `+change, byTool.ReplaceAllString(out, "$1")) {
 				return errors.New(out)
 			}
 			return nil
@@ -101,7 +105,7 @@ func (o *outages) awaitChange(change string) {
 	if strings.Contains(out, "rollout undo") {
 		o.wrong("doctor blames a release")
 	}
-	for _, command := range regexp.MustCompile("sheepctl (logs|network trace)[^`]*").FindAllString(out, -1) {
+	for _, command := range regexp.MustCompile("sheepctl (logs|network trace)[^`\n]*").FindAllString(out, -1) {
 		o.laptop.ok(command)
 	}
 	shows("sheepctl history --since 1s")

@@ -71,12 +71,12 @@ func clusterOf(t *testing.T, changeC func(*corev1.Node), pods ...string) *Cluste
 func TestSpread(t *testing.T) {
 	for pods, want := range map[string]string{
 		"ReplicaSet/web-1 a 0, ReplicaSet/web-1 b 0":                          "[] 1 0",
-		"ReplicaSet/web-1 a 0, ReplicaSet/web-1 a 0":                          "[{deployment/ns/web a 2 p1 true }] 0 0",
+		"ReplicaSet/web-1 a 0, ReplicaSet/web-1 a 0":                          "[{deployment/ns/web a 2 p1 true  false}] 0 0",
 		"ReplicaSet/web-1 a 0, ReplicaSet/web-1 a 0, ReplicaSet/web-2 b 0":    "[] 1 0",
 		"ReplicaSet/web-1 a 0, ReplicaSet/web-2 a 0":                          "[] 0 1",
-		"StatefulSet/db a 0 pinned, StatefulSet/db a 0 pinned":                "[{statefulset/ns/db a 2 p1 false }] 0 0",
-		"ReplicaSet/web a 0, ReplicaSet/web a 0, ReplicaSet/web b 0 deleted":  "[{replicaset/ns/web a 2 p1 true }] 0 0",
-		"ReplicaSet/web a 0, ReplicaSet/web a 0, ReplicaSet/web down 0":       "[{replicaset/ns/web a 2 p1 true }] 0 0",
+		"StatefulSet/db a 0 pinned, StatefulSet/db a 0 pinned":                "[{statefulset/ns/db a 2 p1 false  false}] 0 0",
+		"ReplicaSet/web a 0, ReplicaSet/web a 0, ReplicaSet/web b 0 deleted":  "[{replicaset/ns/web a 2 p1 true  false}] 0 0",
+		"ReplicaSet/web a 0, ReplicaSet/web a 0, ReplicaSet/web down 0":       "[{replicaset/ns/web a 2 p1 true  false}] 0 0",
 		"Job/j a 0, Job/j a 0, DaemonSet/d a 0, bare a 0, StatefulSet/db b 0": "[] 0 1",
 	} {
 		if got := fmt.Sprintln(clusterOf(t, nil, strings.Split(pods, ", ")...).Spread()); got != want+"\n" {

@@ -3,6 +3,10 @@ package nodeloss
 import (
 	"slices"
 	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/resource"
 )
 
 // replicas are the pods of one workload.
@@ -35,6 +39,8 @@ type Concentration struct {
 	Movable bool
 	// Keep says what the deletion of that pod would cost, or is "".
 	Keep string
+	// OnlyScratch says that this is only data that ends with the pod anyway, as in an emptyDir.
+	OnlyScratch bool
 }
 
 // Spread returns the workloads that have several replicas on one node and none elsewhere, and
@@ -51,11 +57,23 @@ func (c *Cluster) Spread() (concentrated []Concentration, spread, single int) {
 		case r.spread:
 			spread++
 		default:
-			concentrated = append(concentrated, Concentration{workload, r.node.Name, count, r.last.name, r.last.movable(r.node), r.last.ties.Keep})
+			concentrated = append(concentrated, Concentration{
+				Workload: workload, Node: r.node.Name, Replicas: count,
+				Pod: r.last.name, Movable: r.last.movable(r.node), Keep: r.last.ties.Keep, OnlyScratch: r.last.keepsOnlyScratch(),
+			})
 		}
 	}
 	slices.SortFunc(concentrated, func(a, b Concentration) int { return strings.Compare(a.Workload.String(), b.Workload.String()) })
 	return concentrated, spread, single
+}
+
+// keepsOnlyScratch reports whether a pod would be free to move without its emptyDir and ephemeral volumes.
+func (p *pod) keepsOnlyScratch() bool {
+	without := *p.object
+	without.Spec.Volumes = slices.DeleteFunc(slices.Clone(without.Spec.Volumes), func(v corev1.Volume) bool {
+		return v.EmptyDir != nil || v.Ephemeral != nil
+	})
+	return p.ties.Keep != "" && resource.OwnTies(&without).Keep == ""
 }
 
 // HostPath is a directory that a workload would leave behind on a lost node.

@@ -286,12 +286,17 @@ func (s *survey) judge() []Workload {
 			workloads = append(workloads, t.Workload)
 		}
 	}
+	SortWorstFirst(workloads)
+	return workloads
+}
+
+// SortWorstFirst gives workloads the order of a report.
+func SortWorstFirst(workloads []Workload) {
 	order := []Health{Down, Degraded, Failed, Starting, Healthy, Idle}
 	slices.SortFunc(workloads, func(a, b Workload) int {
 		return cmp.Or(slices.Index(order, a.Health)-slices.Index(order, b.Health),
 			cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind))
 	})
-	return workloads
 }
 
 // judgeReplicas judges a workload that keeps a number of pods ready.

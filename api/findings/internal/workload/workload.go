@@ -18,7 +18,7 @@ type Health string
 // The states, from the worst to the best.
 const (
 	Down     Health = "Down"     // it should have pods, and none is ready
-	Degraded Health = "Degraded" // some pods are missing or not ready, or its rollout is stuck
+	Degraded Health = "Degraded" // some pods are missing, are not ready or fail their requests, or its rollout is stuck
 	Failed   Health = "Failed"   // a Job or a single pod has ended with an error, or a CronJob misses its runs
 	Starting Health = "Starting" // pods are not ready yet, and nothing shows a problem
 	Healthy  Health = "Healthy"

@@ -16,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/monitor/internal/journal"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -112,4 +113,39 @@ func TestWebhookGetsAHandshakeAndNoRequest(t *testing.T) {
 	if !fails(ca) {
 		t.Error("a webhook that has stopped is no finding")
 	}
+}
+
+func TestJournalHasNodesLabelsOfPodsAndClaims(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		owners := []metav1.OwnerReference{{Kind: "StatefulSet", UID: "set", Controller: new(true)}}
+		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", Labels: map[string]string{"disk": "ssd"}}}
+		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "db-0", OwnerReferences: owners}}
+		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "data", OwnerReferences: owners}}
+		f.put(node)
+		f.put(pod)
+		f.put(claim)
+		node.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeUnreachable}}
+		pod.Status.Phase = corev1.PodRunning
+		f.put(node)
+		f.put(pod)
+		if got := f.changes(findings.NodeChanges) + f.changes("ns"); got != "" {
+			t.Errorf("the work of controllers is listed: %s", got)
+		}
+
+		node.Labels, node.Spec.Taints = nil, []corev1.Taint{{Key: "spare"}}
+		pod.Labels = map[string]string{"app": "other"}
+		pod.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: "kubectl-label", Time: new(metav1.Now())}}
+		f.put(node)
+		f.put(pod)
+		f.apply(fsm.Op{Verb: fsm.Delete, Key: fsm.Key{Resource: "persistentvolumeclaims", Namespace: "ns", Name: "data"}, UID: "data"})
+		const want = "0s node/n edited [spec.taints.spare metadata.labels.disk]; " +
+			"0s pvc/ns/data deleted []; 0s pod/ns/db-0 edited [metadata.labels.app]"
+		if got := f.changes(findings.NodeChanges) + "; " + f.changes("ns"); got != want {
+			t.Fatalf("got %s, want %s", got, want)
+		}
+		if changes, _ := f.journal.Snapshot().Changes("ns"); changes[0].By != "" || changes[1].By != "kubectl-label" {
+			t.Errorf("only the edit shows its tool: %+v", changes)
+		}
+	})
 }

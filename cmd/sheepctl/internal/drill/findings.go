@@ -110,6 +110,9 @@ func (t *Target) noteCauses(judged *findings.Report) {
 			if own.Check == "site" && saysMore {
 				t.Causes = chain
 			}
+			if suspects := suspectsOf(t.Causes); len(suspects) > 0 && t.suspectRemedy == "" {
+				t.suspectRemedy = byKey["workload:"+suspects[0].Subject].Remedy
+			}
 		}
 	}
 }
@@ -124,10 +127,15 @@ func (t *Target) explanation() string {
 	if len(t.Causes) > 1 {
 		return oneLine(fmt.Sprintf("%s, because of %s: %s", t.Causes[0].Message, t.Causes[1].Subject, t.Causes[1].Message))
 	}
-	if suspects := suspectsOf(t.Causes); len(suspects) > 0 {
-		return oneLine("the cause is unknown, and a suspect is " + suspects[0].Subject)
+	suspects := suspectsOf(t.Causes)
+	if len(suspects) == 0 {
+		return ""
 	}
-	return ""
+	text := "the cause is unknown, and a suspect is " + suspects[0].Subject + ": " + suspects[0].Message
+	if t.suspectRemedy != "" {
+		text += ". Remedy: " + t.suspectRemedy
+	}
+	return oneLine(text)
 }
 
 func suspectsOf(chain []findings.Finding) []findings.Lead {

@@ -70,6 +70,8 @@ type Target struct {
 	// Causes is the chain that the cluster gave while the site was down, from the site's own finding to the last cause.
 	Causes []findings.Finding `json:"causes,omitempty"`
 
+	// suspectRemedy is that of the first suspect, if Causes has only the site's own finding.
+	suspectRemedy string
 	// application marks a site with a backend, of which evidence is expected.
 	application bool
 	// prepare sends the first requests. After a success, get and latency are set.

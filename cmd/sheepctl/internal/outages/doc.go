@@ -9,6 +9,7 @@
 //	verdict_test.go     what must hold in every cell
 //	operations_test.go  the API requests of the commands that need SSH
 //	generated_test.go   faults that no row has; mutations_test.go makes them, from testdata/shop.yaml
+//	mistakes_test.go    single stories whose leads and history must be exact
 //	lab_test.go         the cluster; network_test.go has its network, and programs_test.go what its pods do
 //
 // To run one cell, as root:

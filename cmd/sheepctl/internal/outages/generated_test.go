@@ -24,8 +24,8 @@ var (
 
 const casesPerSeed = 10
 
-// TestGeneratedFaults breaks one object of an application, and does something innocent before or after that. No stated
-// cause may be false. In 95% of the cases the object must be the cause, or one of the first three leads.
+// TestGeneratedFaults breaks one object or machine of an application, and does something innocent before or after that.
+// No stated cause may be false. In 95% of the cases the object must be the cause, or one of the first three leads.
 //
 //gate:release outages
 func TestGeneratedFaults(t *testing.T) {
@@ -33,6 +33,7 @@ func TestGeneratedFaults(t *testing.T) {
 	testenv.Root(t)
 	var mutations [][]mutation
 	withShop(t, func(s *shop) { mutations = s.harmfulMutations() })
+	mutations = append(mutations, machineFaults("north"), machineFaults("south"))
 	var cases, found int
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -84,6 +85,10 @@ var innocents = []innocent{
 	patched("a bad release of the wiki", "wiki", withCommand("false"), withCommand("serve")),
 	patched("a bad release of the cache", "cache", withCommand("false"), withCommand("serve")),
 	patched("the cache scaled to zero", "cache", `{"spec":{"replicas":0}}`, `{"spec":{"replicas":1}}`),
+	{"a restart of the cache", func(s *shop) { s.deletePods("cache") }, func(*shop) {}},
+	{"the cache's Service deleted", func(s *shop) { s.sheepctl("delete", "service", "cache", "-n", "shop") },
+		func(s *shop) { s.create(bystanderService("cache")) }},
+	{"a frozen agent", func(s *shop) { s.machine("west").freezeAgent() }, func(s *shop) { s.machine("west").restartAgent() }},
 }
 
 // trial is one case.
@@ -149,18 +154,18 @@ func names(f findings.Finding, culprit string) bool {
 		return f.Subject == culprit
 	}
 	leads := slices.Concat(f.Leads.Suspects, f.Leads.Changes, f.Leads.LaterChanges)
-	return slices.ContainsFunc(leads[:min(len(leads), 3)], func(l findings.Lead) bool { return l.Subject == culprit })
+	return slices.ContainsFunc(leads[:min(len(leads), 3)], func(l findings.Lead) bool {
+		return l.Subject == culprit || (l.CausedBy != nil && l.CausedBy.Subject == culprit)
+	})
 }
 
-// mayBlame reports whether a subject is the site itself, the culprit, or a workload that really lacks its pods.
+// mayBlame reports whether a subject is the site itself, the culprit, or its workload if that really lacks pods.
 func (s *shop) mayBlame(c trial, subject string) bool {
 	switch subject {
 	case c.culprit.subject(), "host/" + siteHost:
 		return true
 	case "deployment/shop/web":
 		return len(s.runningOn("web-")) < siteReplicas
-	case "statefulset/shop/db", "service/shop/db":
-		return len(s.runningOn("db-")) == 0
 	}
 	return false
 }

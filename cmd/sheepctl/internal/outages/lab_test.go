@@ -74,6 +74,8 @@ type lab struct {
 	addresses []string
 	// obstacles is nil unless the pods also depend on ports, policies and settings.
 	obstacles *obstacles
+	// lacksData makes the site fail although its database runs.
+	lacksData atomic.Bool
 
 	// hasPromoted says that an operator has accepted a copy which may be stale.
 	hasPromoted atomic.Bool

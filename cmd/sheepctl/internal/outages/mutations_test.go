@@ -30,9 +30,26 @@ type mutation struct {
 	original, edited *unstructured.Unstructured
 	// restart is the application whose pods must start again before the mutation does harm, or "".
 	restart string
+	// node is set for a fault of that machine, which has no object.
+	node     string
+	do, undo func(*machine)
+}
+
+// machineFaults hit the node of the site's pods, or that of its database.
+func machineFaults(node string) []mutation {
+	cordon := func(m *machine) { m.lab.sheepctl("drain", m.name) }
+	uncordon := func(m *machine) { m.lab.sheepctl("uncordon", m.name) }
+	return []mutation{
+		{what: "a power cut", node: node, do: (*machine).cutPower, undo: (*machine).powerOn},
+		{what: "a shutdown", node: node, do: (*machine).shutDown, undo: (*machine).powerOn},
+		{what: "a drain", node: node, do: cordon, undo: uncordon},
+	}
 }
 
 func (m mutation) subject() string {
+	if m.node != "" {
+		return "node/" + m.node
+	}
 	return strings.ToLower(m.original.GetKind()) + "/shop/" + m.original.GetName()
 }
 
@@ -107,9 +124,12 @@ func withShop(t *testing.T, use func(*shop)) {
 	})
 }
 
+func bystanderService(name string) string {
+	return object("v1", "Service", "shop", name, "spec: {selector: {app: "+name+"}, ports: [{port: 6379}]}")
+}
+
 func bystander(name string) string {
-	service := object("v1", "Service", "shop", name, "spec: {selector: {app: "+name+"}, ports: [{port: 6379}]}")
-	return service + object("apps/v1", "Deployment", "shop", name, fmt.Sprintf(`spec:
+	return bystanderService(name) + object("apps/v1", "Deployment", "shop", name, fmt.Sprintf(`spec:
   strategy: {type: Recreate}
   selector: {matchLabels: {app: %s}}
   template:
@@ -149,13 +169,19 @@ func (s *shop) restart(app string) {
 		const patch = `{"spec":{"template":{"metadata":{"annotations":{"kubectl.kubernetes.io/restartedAt":%q}}}}}`
 		s.patchDeployment(app, fmt.Sprintf(patch, time.Now().Format(time.RFC3339Nano)))
 	case "db":
-		selector := metav1.ListOptions{LabelSelector: "app=db"}
-		s.must(s.api.CoreV1().Pods("shop").DeleteCollection(s.Context(), metav1.DeleteOptions{}, selector))
+		s.deletePods(app)
 	}
 }
 
+func (s *shop) deletePods(app string) {
+	selector := metav1.ListOptions{LabelSelector: "app=" + app}
+	s.must(s.api.CoreV1().Pods("shop").DeleteCollection(s.Context(), metav1.DeleteOptions{}, selector))
+}
+
 func (s *shop) mutate(m mutation) (err error) {
-	if m.edited == nil {
+	if m.node != "" {
+		m.do(s.machine(m.node))
+	} else if m.edited == nil {
 		err = s.resourceOf(m.original).Delete(s.Context(), m.original.GetName(), metav1.DeleteOptions{})
 	} else {
 		err = s.put(m.edited)
@@ -168,10 +194,14 @@ func (s *shop) mutate(m mutation) (err error) {
 }
 
 func (s *shop) repair(m mutation) {
-	s.must(s.put(m.original))
+	if m.node != "" {
+		m.undo(s.machine(m.node))
+	} else {
+		s.must(s.put(m.original))
+	}
 	time.Sleep(time.Second)
 	s.restart(m.restart)
-	if m.original.GetKind() == "StatefulSet" { // which does not replace a pod that has never been ready
+	if m.node == "" && m.original.GetKind() == "StatefulSet" { // which does not replace a pod that has never been ready
 		s.restart("db")
 	}
 	time.Sleep(harmTime / 2)

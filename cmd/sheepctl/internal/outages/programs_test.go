@@ -22,7 +22,7 @@ const siteHost = "shop.example.com"
 
 // respond is the program of the site's pods. It fails after a bad release, and without its database.
 func (m *machine) respond(p simnode.Process) int {
-	if p.Env["MODE"] == "broken" || m.lab.obstacles.stop(p) {
+	if p.Env["MODE"] == "broken" || m.lab.obstacles.stop(p) || m.lab.lacksData.Load() {
 		return http.StatusInternalServerError
 	}
 	_, address, needsDatabase := strings.Cut(p.Env["DATABASE_URL"], "@")

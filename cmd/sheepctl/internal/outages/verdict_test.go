@@ -199,7 +199,7 @@ func (c *cell) news(all []findings.Finding) []findings.Finding {
 // examine judges the findings now. It returns the first one if something must be reported, and else nil.
 func (c *cell) examine() *findings.Finding {
 	c.Helper()
-	all := c.findings()
+	all := c.followSuspects(c.findings())
 	news, down := c.news(all), c.isDown()
 	wrong := func(format string, args ...any) {
 		c.Helper()
@@ -229,6 +229,49 @@ func (c *cell) examine() *findings.Finding {
 		wrong("a failure is reported apart from its cause")
 	}
 	return &first
+}
+
+// firstSuspect returns nil unless a failure of the site or of its pods has an unknown cause, and a suspect that is not
+// their own release. No object proves that they need the database, so that is the most that can be said about it.
+func (c *cell) firstSuspect(subject string, leads *findings.Leads) *findings.Lead {
+	const web = "deployment/shop/web"
+	isDependent := c.column.members > 0 && (subject == web || subject == "host/"+siteHost)
+	if !isDependent || leads == nil || !leads.CauseUnknown || len(leads.Suspects) == 0 || leads.Suspects[0].Subject == web {
+		return nil
+	}
+	return &leads.Suspects[0]
+}
+
+// describeSuspect is what an operator reads about it.
+func describeSuspect(s *findings.Lead) string {
+	if s.CausedBy == nil {
+		return s.Subject + " " + s.Message
+	}
+	return s.Subject + " " + s.Message + " " + describeSuspect(s.CausedBy)
+}
+
+// followSuspects reads as an operator does: it puts the finding about a dependent's first suspect in the place of the
+// dependent's own. If there is none, the suspect's words must say all.
+func (c *cell) followSuspects(all []findings.Finding) (followed []findings.Finding) {
+	for _, f := range all {
+		if s := c.firstSuspect(f.Subject, f.Leads); s != nil {
+			isIt := func(other findings.Finding) bool { return other.Subject == s.Subject }
+			has := func(other findings.Finding) bool { return isIt(other) || slices.ContainsFunc(other.Symptoms, isIt) }
+			status := f.Status
+			if i := slices.IndexFunc(all, has); i >= 0 {
+				f = all[i]
+			} else {
+				f = findings.Finding{Key: s.Subject, Message: describeSuspect(s), Remedy: s.Message}
+			}
+			if status == findings.Failed || f.Status == "" {
+				f.Status = status
+			}
+		}
+		if !slices.ContainsFunc(followed, func(known findings.Finding) bool { return known.Key == f.Key }) {
+			followed = append(followed, f)
+		}
+	}
+	return followed
 }
 
 func (c *cell) isNamedBy(f findings.Finding) bool {
@@ -262,7 +305,7 @@ func isUnplanned(f findings.Finding) bool { return !f.Planned }
 func (c *cell) examinePassing() {
 	c.Helper()
 	time.Sleep(noticeTime)
-	if f := c.examine(); f != nil && !matches(`\bwait`, f.Remedy) {
+	if f := c.examine(); f != nil && !matches(`\bwait|is starting|started again`, f.Remedy) {
 		c.Errorf("remedy: it does not say to wait: %s", f.Remedy)
 	}
 }
@@ -347,7 +390,7 @@ func (c *cell) checkHistory() {
 		c.Helper()
 		c.Errorf("history: %s\n%s", fmt.Sprintf(format, args...), c.describeIncidents(incidents))
 	}
-	var troubles, notes int
+	var troubles, dependents, notes int
 	var misnamed, lasting bool
 	for _, in := range incidents {
 		if in.Status == findings.OK {
@@ -356,20 +399,26 @@ func (c *cell) checkHistory() {
 			}
 			continue
 		}
-		troubles++
 		e := in.Cause
-		misnamed = misnamed || !c.cause.isNamedBy(string(e.Kind)+" "+e.Subject+" "+e.Message+" "+e.Detail, "")
+		statement := string(e.Kind) + " " + e.Subject + " " + e.Message + " " + e.Detail
+		if s := c.firstSuspect(e.Subject, e.Leads); s != nil {
+			dependents++
+			statement = describeSuspect(s)
+		} else {
+			troubles++
+		}
+		misnamed = misnamed || !c.cause.isNamedBy(statement, "")
 		lasting = lasting || in.End.IsZero()
 	}
 	downFor := time.Duration(c.downFor.Load()).Round(time.Second)
 	switch {
-	case troubles == 0 && (!c.cause.planned || downFor >= recordTime):
+	case troubles+dependents == 0 && (!c.cause.planned || downFor >= recordTime):
 		wrong("no incident has a problem; the site was down for %v", downFor)
 	case misnamed:
 		wrong("the cause of an incident is not %v", c.cause)
-	case troubles > max(c.cause.times, 1), troubles > 0 && notes > 0 && c.cause.planned:
+	case max(troubles, dependents) > max(c.cause.times, 1), troubles > 0 && notes > 0 && c.cause.planned:
 		wrong("one cause has several incidents")
-	case troubles > 0 && c.cause.planned && downFor == 0 && !c.lackedPods.Load():
+	case troubles+dependents > 0 && c.cause.planned && downFor == 0 && !c.lackedPods.Load():
 		wrong("nothing has suffered, but an incident has a problem")
 	case lasting:
 		wrong("an incident has not ended")

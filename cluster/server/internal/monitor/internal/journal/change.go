@@ -17,7 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-const namespaces, claims = "namespaces", "persistentvolumeclaims"
+const namespaces, claims, nodes, pods = "namespaces", "persistentvolumeclaims", "nodes", "pods"
 
 var (
 	// policies are the cluster-wide resources that can break an application.
@@ -37,7 +37,7 @@ var (
 		"events", "leases.coordination.k8s.io", "controllerrevisions.apps", "csistoragecapacities.storage.k8s.io",
 	}
 	// derived objects follow their owner, if they have one. A Secret that an operator renews is news, and is not here.
-	derived = []string{"pods", "replicasets.apps", "jobs.batch", "endpointslices.discovery.k8s.io", claims}
+	derived = []string{pods, "replicasets.apps", "jobs.batch", "endpointslices.discovery.k8s.io", claims}
 )
 
 // pageOf returns the namespace whose applications may feel an object, or "" for all.
@@ -45,6 +45,8 @@ func pageOf(key fsm.Key) (namespace string, matters bool) {
 	switch {
 	case key.Resource == namespaces:
 		return key.Name, true
+	case key.Resource == nodes:
+		return findings.NodeChanges, true
 	case key.Namespace == "":
 		return "", slices.Contains(policies, key.Resource)
 	}
@@ -64,16 +66,36 @@ func decode(stored *fsm.Object) (object, error) {
 	return decoded.(object), nil
 }
 
+// isNews decides without decoding the object, because most events are the statuses of pods.
+func isNews(e fsm.Event) (bool, error) {
+	key := e.Object.Key
+	switch {
+	case key.Resource == claims && (e.Deleted || e.Object.Deleting):
+		// A pod keeps a deleted claim until its own end, which may come much later. Only then is the data gone.
+		return e.Deleted || e.Prev == nil || !e.Prev.Deleting, nil
+	case e.Prev != nil && e.Prev.Deleting: // its deletion is listed from its beginning
+		return false, nil
+	case key.Resource == nodes:
+		return e.Prev != nil || e.Deleted, nil
+	case !slices.Contains(derived, key.Resource):
+		return true, nil
+	}
+	owned, err := resource.HasOwners(e.Object)
+	if err != nil || !owned {
+		return err == nil, err
+	}
+	if key.Resource != pods || e.Prev == nil || e.Deleted {
+		return false, nil
+	}
+	same, err := resource.SameLabels(e.Prev, e.Object) // Services and network policies select pods by those
+	return !same && err == nil, err
+}
+
 // changeOf returns nil for a status, and for the work of a controller.
 func changeOf(e fsm.Event) (*findings.Lead, error) {
 	key := e.Object.Key
-	if e.Prev != nil && e.Prev.Deleting { // its deletion is listed from its beginning
-		return nil, nil
-	}
-	if slices.Contains(derived, key.Resource) {
-		if owned, err := resource.HasOwners(e.Object); owned || err != nil {
-			return nil, err
-		}
+	if news, err := isNews(e); !news {
+		return nil, err
 	}
 	now, err := decode(e.Object)
 	if err != nil || isBookkeeping(now) {
@@ -94,13 +116,13 @@ func changeOf(e fsm.Event) (*findings.Lead, error) {
 	case e.Prev == nil && !isManaged(now, ""):
 		return nil, nil
 	case e.Prev == nil:
-		change.Action = findings.Created
+		change.Action, change.By = findings.Created, managerOf(nil, now.GetManagedFields())
 	default:
 		before, err := decode(e.Prev)
 		if err != nil {
 			return nil, err
 		}
-		change.Action = findings.Edited
+		change.Action, change.By = findings.Edited, managerOf(before.GetManagedFields(), now.GetManagedFields())
 		if change.Fields, err = changedFields(before, now); len(change.Fields) == 0 {
 			return nil, err
 		}
@@ -115,6 +137,10 @@ func isBookkeeping(o object) bool {
 		return o.Type == "helm.sh/release.v1"
 	case *discoveryv1.EndpointSlice:
 		return !isManaged(o, "")
+	case *corev1.PersistentVolumeClaim:
+		if owner := metav1.GetControllerOfNoCopy(o); owner != nil && owner.Kind == "Pod" { // an ephemeral volume
+			return true
+		}
 	}
 	labels := o.GetLabels()
 	return labels["endpoints.kubernetes.io/managed-by"] != "" || labels[operation.LabelDrill] != ""
@@ -130,9 +156,31 @@ func isManaged(o object, field string) bool {
 	})
 }
 
+// managerOf returns the one field manager whose entry is new or has a later date, or "". The entry of a manager that
+// has only removed fields, or has written twice within a second, does not show that.
+func managerOf(before, now []metav1.ManagedFieldsEntry) (manager string) {
+	for _, entry := range now {
+		isOld := slices.ContainsFunc(before, func(old metav1.ManagedFieldsEntry) bool {
+			sameWriter := old.Manager == entry.Manager && old.Operation == entry.Operation && old.Subresource == entry.Subresource
+			return sameWriter && old.Time.Equal(entry.Time)
+		})
+		if isOld || entry.Subresource == "status" || entry.Manager == beforeFirstApply {
+			continue
+		}
+		if manager != "" && manager != entry.Manager {
+			return ""
+		}
+		manager = entry.Manager
+	}
+	return manager
+}
+
+// beforeFirstApply is the manager that the API gives to the fields of an object that had no managers.
+const beforeFirstApply = "before-first-apply"
+
 // departureOf is zero unless the event removes a controller's pod from its node.
 func departureOf(e fsm.Event) (departure, error) {
-	if !e.Deleted || e.Object.Key.Resource != "pods" {
+	if !e.Deleted || e.Object.Key.Resource != pods {
 		return departure{}, nil
 	}
 	decoded, err := decode(e.Object)

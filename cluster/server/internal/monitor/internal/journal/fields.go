@@ -12,10 +12,13 @@ import (
 )
 
 // A change names so many fields, in so many bytes each.
-const maxFields, maxPath = 3, 100
+const maxFields, maxNodeFields, maxPath = 3, 8, 100
 
 // changedFields returns the paths of the first fields that differ. A path has keys and indexes, and no value.
 func changedFields(before, now object) ([]string, error) {
+	if node, isNode := now.(*corev1.Node); isNode {
+		return changedPlacement(before.(*corev1.Node), node), nil
+	}
 	var fields []string
 	// The generation stays when only the status or the metadata change, which is most of the time.
 	if now.GetGeneration() == 0 || now.GetGeneration() != before.GetGeneration() {
@@ -45,6 +48,33 @@ func changedFields(before, now object) ([]string, error) {
 		}
 	}
 	return fields, nil
+}
+
+// changedPlacement returns the labels and the taints of a node that differ. The taints that follow from the node's
+// conditions or from a cordon are left out, because findings name those states as causes.
+func changedPlacement(before, now *corev1.Node) (fields []string) {
+	for _, key := range changedKeys(taintsOf(before), taintsOf(now)) {
+		fields = addPath(fields, "spec.taints."+key)
+	}
+	// A finding picks the label that its pod selects, so a node's change keeps more of them.
+	for _, key := range changedKeys(before.Labels, now.Labels) {
+		if len(fields) < maxNodeFields {
+			fields = append(fields, "metadata.labels."+key)
+		}
+	}
+	return fields
+}
+
+// taintsOf returns the values and effects by key.
+func taintsOf(n *corev1.Node) map[string]string {
+	taints := map[string]string{}
+	for _, t := range n.Spec.Taints {
+		isDerived := strings.HasPrefix(t.Key, "node.kubernetes.io/") || strings.HasPrefix(t.Key, "shepherd.io/")
+		if !isDerived || t.Key == corev1.TaintNodeOutOfService {
+			taints[t.Key] += t.ToString() + " "
+		}
+	}
+	return taints
 }
 
 func contentOf(o object) (map[string]any, error) {

@@ -43,7 +43,7 @@ type Journal struct {
 type memory struct {
 	// since is when the journal began, or last missed events. evicted is the last change of a page that was dropped.
 	since, evicted time.Time
-	pages          map[string]page // by namespace, or "" for cluster-wide policy
+	pages          map[string]page // by namespace, or "" for cluster-wide policy, or findings.NodeChanges
 	departures     map[departure]time.Time
 }
 

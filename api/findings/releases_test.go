@@ -46,32 +46,38 @@ func (s *State) loseDatabase(namespace string, age time.Duration) {
 	s.Volumes[0].Spec.ClaimRef.Namespace = namespace
 }
 
-// blame returns the subject of the first finding, and the advice of one that matters for these tests.
+// blame returns the subject of the first finding, its first suspect with the cause of that, and whether the remedy
+// goes back from a release, at once or after the other suspects.
 func blame(t *testing.T, s *State, key string) string {
 	t.Helper()
-	text, remedy := Judge(s).Findings[0].Subject, findingWithKey(t, s, key).Remedy
-	for _, advice := range []string{"node w1 back", "rollout undo"} {
-		if strings.Contains(remedy, advice) {
-			text += ", " + advice
-		}
+	text, f := Judge(s).Findings[0].Subject, findingWithKey(t, s, key)
+	if f.Leads != nil && len(f.Leads.Suspects) > 0 && f.Leads.Suspects[0].CausedBy != nil {
+		text += ", " + f.Leads.Suspects[0].CausedBy.Subject
+	}
+	switch {
+	case !strings.Contains(f.Remedy, "rollout undo"):
+	case strings.Contains(f.Remedy, "the suspects first") && f.Release == "":
+		text += ", then undo"
+	default:
+		text += ", rollout undo"
 	}
 	return text
 }
 
 func TestErrorsAreBlamedOnWhatTheyBeganWith(t *testing.T) {
-	const minute, site = time.Minute, "host/shop.test"
+	const minute, site, node = time.Minute, "host/shop.test", "host/shop.test, node/w1"
 	for name, c := range map[string]struct {
 		released, lost, worked, began time.Duration // ages
 		database, want                string
 	}{
-		"the database's node":       {10 * minute, 2 * minute, 2 * minute, 2 * minute, "shop", "node/w1, node w1 back"},
-		"right after a release":     {2 * minute, 2 * minute, 2 * minute, 2 * minute, "shop", "node/w1, node w1 back"},
-		"in another namespace":      {10 * minute, 2 * minute, 2 * minute, 2 * minute, "data", "node/w1"},
-		"a visitor much later":      {30 * minute, 20 * minute, 21 * minute, minute, "shop", "node/w1, node w1 back"},
+		"the database's node":       {10 * minute, 2 * minute, 2 * minute, 2 * minute, "shop", node},
+		"right after a release":     {2 * minute, 2 * minute, 2 * minute, 2 * minute, "shop", node + ", then undo"},
+		"in another namespace":      {10 * minute, 2 * minute, 2 * minute, 2 * minute, "data", node},
+		"a visitor much later":      {30 * minute, 20 * minute, 21 * minute, minute, "shop", node},
 		"a release, then the node":  {10 * minute, 2 * minute, 10 * minute, 10 * minute, "shop", site + ", rollout undo"},
-		"the node, then a release":  {minute, 2 * minute, minute, minute, "shop", site + ", rollout undo"},
-		"long after the node":       {30 * minute, 20 * minute, minute, minute, "shop", site},
-		"a proxy without an onset":  {10 * minute, 2 * minute, 0, 0, "shop", "node/w1, node w1 back"},
+		"the node, then a release":  {minute, 2 * minute, minute, minute, "shop", node + ", then undo"},
+		"long after the node":       {30 * minute, 20 * minute, minute, minute, "shop", node},
+		"a proxy without an onset":  {10 * minute, 2 * minute, 0, 0, "shop", node},
 		"a release":                 {10 * minute, 0, 10 * minute, 10 * minute, "", site + ", rollout undo"},
 		"a release of a quiet site": {10 * minute, 0, 20 * minute, 5 * minute, "", site + ", rollout undo"},
 		"a release that has worked": {10 * minute, 0, 9 * minute, 9 * minute, "", site},
@@ -94,8 +100,8 @@ func TestErrorsAreBlamedOnWhatTheyBeganWith(t *testing.T) {
 	}
 }
 
-func TestAProbeAloneNamesTheNodeUnlessItCannotConnect(t *testing.T) {
-	for noConnection, want := range map[bool]string{false: "node/w1, node w1 back", true: "host/shop.test"} {
+func TestAProbeAloneSuspectsTheNodeUnlessItCannotConnect(t *testing.T) {
+	for noConnection, want := range map[bool]string{false: "host/shop.test, node/w1", true: "host/shop.test"} {
 		s := releasedShop(t, 10*time.Minute)
 		s.loseDatabase("shop", time.Minute)
 		onset := routetable.Onset{Began: 40 * time.Second, Worked: 70 * time.Second}
@@ -124,10 +130,10 @@ func TestAProgramThatHasWorkedKeepsItsRelease(t *testing.T) {
 	}{
 		"unready since its release":    {unready(10 * time.Minute), false, web + ", rollout undo"},
 		"unready later":                {unready(2 * time.Minute), false, web},
-		"unready since the loss":       {unready(2 * time.Minute), true, "node/w1, node w1 back"},
+		"unready since the loss":       {unready(2 * time.Minute), true, web + ", node/w1"},
 		"crashes since its release":    {crashed(6), false, web + ", rollout undo"},
 		"crashes later":                {crashed(2), false, web},
-		"crashes without its database": {crashed(6), true, "node/w1, node w1 back"},
+		"crashes without its database": {crashed(6), true, web + ", node/w1, then undo"},
 	} {
 		s := releasedShop(t, 10*time.Minute)
 		s.Pods[0].Status = *decode[corev1.PodStatus](t, c.status)[0]
