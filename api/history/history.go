@@ -32,6 +32,8 @@ type Query struct {
 type Report struct {
 	From time.Time `json:"from"`
 	Time time.Time `json:"time"`
+	// Began is when the history has first observed the cluster. It is zero once its beginning has expired.
+	Began time.Time `json:"began,omitzero"`
 	// Events are in the order of their starts, which may be before From.
 	Events []Event `json:"events"`
 	// Incidents group Events and Unknown. A search keeps the cause of each event that it finds, and all details of

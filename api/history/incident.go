@@ -28,7 +28,7 @@ type Incident struct {
 // incident. It reads nothing but the report, so an incident reveals no event that the user may not see.
 func Incidents(r *Report) []Incident {
 	all := entriesOf(r)
-	all.link()
+	all.link(r.Began)
 	members := all.byRoot()
 	incidents := []Incident{}
 	for _, e := range all {
@@ -122,6 +122,9 @@ type entries []*entry
 
 func entriesOf(r *Report) (all entries) {
 	for _, s := range r.Unknown {
+		if !s.End.After(r.Began) { // there was no history yet
+			continue
+		}
 		all = append(all, &entry{end: s.End, Event: Event{
 			ID: "unknown-" + s.Start.Format(time.RFC3339), Kind: Unknown, Status: findings.Unknown,
 			Start: s.Start, End: s.End, Subject: "cluster", Message: "nobody observed this time",
@@ -208,6 +211,11 @@ func (e *entry) severity() int {
 }
 
 func (e *entry) isFailure() bool { return e.Status == findings.Failed && !e.Planned }
+
+// installs reports whether the history began during the entry, or with the first report after it.
+func (e *entry) installs(began time.Time) bool {
+	return began.After(e.Start) && began.Sub(e.end) <= reportLag
+}
 
 func (e *entry) isOperation() bool { return e.Kind == Drill || e.Kind == Command }
 

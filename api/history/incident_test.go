@@ -311,3 +311,31 @@ func TestEachEventIsInOneIncident(t *testing.T) {
 		}
 	}
 }
+
+func TestRolloutIsNotBlamedForWhatItRepairs(t *testing.T) {
+	for end, want := range map[int]findings.Status{130: findings.OK, 400: findings.Failed} {
+		r := &Report{Time: at(500), Events: []Event{
+			event(0, 105, "a failed deployment/shop/web changed"),
+			event(100, 120, "rollout ok deployment/shop/web"),
+			event(105, end, "b failed deployment/shop/web release=deployment/shop/web"),
+		}}
+		incidents := Incidents(r)
+		i := slices.IndexFunc(incidents, func(in Incident) bool { return in.Cause.Kind == Rollout })
+		if incidents[i].Status != want {
+			t.Errorf("if the failure ends at %d, got %s", end, outline(incidents[i]))
+		}
+	}
+}
+
+func TestWarningsOfTheInstallationBelongToIt(t *testing.T) {
+	r := &Report{Began: at(20), Time: at(500), Events: []Event{
+		event(0, 30, "command ok cluster"),
+		event(20, 25, "few warning cluster check=quorum"),
+		event(20, 35, "empty warning cluster check=node"),
+		event(20, ongoing, "lasting warning cluster check=backup"),
+	}}
+	incidents := Incidents(r)
+	if len(incidents) != 2 || incidents[0].Status != findings.OK || incidents[1].Cause.ID != "lasting" {
+		t.Errorf("got %+v", incidents)
+	}
+}

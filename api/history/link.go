@@ -29,7 +29,7 @@ const (
 var conditionChecks = []string{"disk-space", "node-disk", "fsync", "repair", "lost-writes", "clock", "certificate"}
 
 // link gives the entries their parents. The steps with the best evidence come first.
-func (all entries) link() {
+func (all entries) link(began time.Time) {
 	all.linkNotes()
 	all.markOperations()
 	all.linkCauses()
@@ -37,6 +37,7 @@ func (all entries) link() {
 	all.linkReleases()
 	all.linkRepetitions()
 	all.linkElections()
+	all.linkInstallation(began)
 	all.linkOperations()
 	all.linkFirstStarts()
 }
@@ -140,6 +141,16 @@ func (all entries) linkReleases() {
 	for _, e := range all.where(func(e *entry) bool { return e.Kind == Rollout }) {
 		rollouts[e.Subject] = append(rollouts[e.Subject], e)
 	}
+	problems := map[[2]string]entries{}
+	for _, e := range all.where(func(e *entry) bool { return e.Kind == Finding }) {
+		key := [2]string{e.Check, e.Subject}
+		problems[key] = append(problems[key], e)
+	}
+	blame := func(rollout, e *entry) {
+		if rollout != nil && !mayRepair(rollout, e, problems[[2]string{e.Check, e.Subject}]) {
+			e.attach(rollout)
+		}
+	}
 	for _, e := range all.where(func(e *entry) bool { return e.Release != "" }) {
 		// A rollout that goes back to a revision is dated when it is noticed, which may be after its first error.
 		precedes := func(rollout *entry) bool { return !rollout.Start.After(e.Start) }
@@ -147,14 +158,28 @@ func (all entries) linkReleases() {
 			delay := rollout.Start.Sub(e.Leads.LastChange())
 			return delay >= -time.Second && delay <= reportLag
 		}
+		rollout := rollouts[e.Release].last(precedes)
 		if i := slices.IndexFunc(rollouts[e.Release], matches); i >= 0 {
-			e.attach(rollouts[e.Release][i])
+			rollout = rollouts[e.Release][i]
 		}
-		e.attach(rollouts[e.Release].last(precedes))
+		blame(rollout, e)
 	}
 	for _, e := range all.where(func(e *entry) bool { return e.Check == workloadCheck && e.Leads == nil }) {
-		e.attach(rollouts[e.Subject].last(func(rollout *entry) bool { return e.beginsIn(rollout, 0, 0) }))
+		blame(rollouts[e.Subject].last(func(rollout *entry) bool { return e.beginsIn(rollout, 0, 0) }), e)
 	}
+}
+
+// mayRepair reports whether a finding is only the rest of a problem that a rollout has met, and may be ending.
+// earlier has the findings of the same check and subject.
+func mayRepair(rollout, e *entry, earlier entries) bool {
+	wasFailing := earlier.last(func(other *entry) bool {
+		return !other.Planned && rollout.Start.Sub(other.Start) > time.Second && !other.end.Before(rollout.Start)
+	}) != nil
+	done := rollout.Start
+	if !rollout.End.IsZero() {
+		done = rollout.End
+	}
+	return wasFailing && rollout.Status == findings.OK && e.end.Sub(done) <= maxPause
 }
 
 // linkRepetitions joins the findings of one check and object that follow each other closely.
@@ -317,6 +342,22 @@ func explains(operation, cause *entry, members entries) bool {
 		return true
 	}
 	return cause.isAboutMachines() || slices.ContainsFunc(members, func(e *entry) bool { return e.Planned })
+}
+
+// linkInstallation puts the warnings of an unfinished cluster under the command during which the history began.
+// A warning that outlasts that command is true of the finished cluster.
+func (all entries) linkInstallation(began time.Time) {
+	installation := all.last(func(e *entry) bool { return e.Kind == Command && e.installs(began) })
+	if installation == nil {
+		return
+	}
+	for _, e := range all {
+		hasPassed := e.beginsIn(installation, 0, reportLag) && e.end.Sub(installation.end) <= maxPause
+		if e.Kind == Finding && e.Status != findings.Failed && hasPassed && e.parent == nil {
+			e.attach(installation)
+			e.Planned = true
+		}
+	}
 }
 
 // linkFirstStarts puts a site that waits for its first pods under a rollout in its namespace.

@@ -31,6 +31,8 @@ type event struct {
 	Hour uint64 `json:"hour"`
 
 	predecessors int // how many events of the same finding came in quick succession before it
+	// doubtedSince is since when the failure has outlasted its cause or a suspect, or zero.
+	doubtedSince time.Time
 }
 
 // Line makes a text one short line that is safe for a terminal.

@@ -59,6 +59,12 @@ func (r *Record) followFindings(now time.Time, report *findings.Report) {
 	for _, e := range open {
 		space.charge(e.Namespace, r.sizeOf(e))
 	}
+	pastErrors := map[string]bool{} // the findings of sites that may have recovered, by key
+	for _, site := range report.Sites {
+		for _, f := range site.Findings {
+			pastErrors[f.Key] = site.State != findings.Failed
+		}
+	}
 	// follow returns the ID of the finding's event, or "".
 	follow := func(f findings.Finding, cause string) string {
 		e := open[f.Key]
@@ -77,6 +83,7 @@ func (r *Record) followFindings(now time.Time, report *findings.Report) {
 		}
 		r.followOnset(now, e, f)
 		r.followLeads(now, e, f)
+		r.takeBack(now, e, f, cause, f.Status == findings.Failed && !pastErrors[f.Key])
 		return e.ID
 	}
 	for _, f := range report.Findings {
@@ -195,13 +202,14 @@ func resumption(since, ended, now time.Time) time.Time {
 	return earlier(later(since, ended), now)
 }
 
-// leadsOf leaves out the later changes, which are the attempts at a repair, and would cost a write each.
+// leadsOf leaves out the later changes, which are the attempts at a repair, and would cost a write each. The pods
+// of its commands will be gone.
 func leadsOf(f findings.Finding) *findings.Leads {
 	if isStart := f.Planned && f.Status == findings.Failed; f.Leads == nil || isStart {
 		return nil
 	}
 	leads := *f.Leads
-	leads.LaterChanges = nil
+	leads.LaterChanges, leads.Nodes, leads.Commands, leads.Advice = nil, nil, nil, ""
 	return &leads
 }
 
@@ -215,9 +223,10 @@ func (r *Record) followLeads(now time.Time, e *event, f findings.Finding) {
 	case leads == nil && e.CausedBy != "":
 	case leads == nil, now.Sub(e.Start) > warmUp, leads.SeenSince.After(e.Start):
 		return
-	case len(leads.Suspects) < len(e.Leads.Suspects) && leads.CauseUnknown: // one has recovered first
-		return
-	case slices.Equal(leads.Lines(time.UTC), e.Leads.Lines(time.UTC)):
+	case leads.CauseUnknown:
+		leads.Suspects = withEarlierSuspects(leads.Suspects, e.Leads.Suspects)
+	}
+	if slices.Equal(leads.Lines(time.UTC), e.Leads.Lines(time.UTC)) {
 		return
 	}
 	e.Leads = leads

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/history"
@@ -41,8 +42,44 @@ func TestAnotherCauseIsNoFlapping(t *testing.T) {
 		w.pass(100)
 	}
 	var affected [][]string
-	for _, in := range w.read(day).Incidents[1:] { // the first is the time before the record
+	for _, in := range w.read(day).Incidents {
 		affected = append(affected, in.Affected)
 	}
 	wantJSON(t, `[[["host/shop"],["host/shop"],["host/shop"],["host/shop"]]]`, affected)
+}
+
+func TestTimeBeforeTheHistoryIsNoIncident(t *testing.T) {
+	w := newWorld(0, 0)
+	w.pass(60)
+	w.state.Time = w.state.Time.Add(time.Hour)
+	w.pass(60)
+	for _, since := range []time.Duration{history.Retention, 30 * time.Minute} {
+		report := w.read(since)
+		if len(report.Incidents) != 1 || report.Incidents[0].Start.Before(at(60)) || !report.Began.Equal(origin) {
+			t.Errorf("since %v, want only the hour without reports: %+v", since, report.Incidents)
+		}
+	}
+}
+
+func TestRefutedCauseIsTakenBack(t *testing.T) {
+	for name, c := range map[string]struct {
+		message  string
+		lastsFor int
+		caused   bool
+	}{
+		"it fails as before":      {"failed", 60, false},
+		"it recovers soon":        {"failed", 15, true},
+		"it is in its next stage": {"it replays its log", 60, true},
+	} {
+		w := newWorld(0, 0)
+		cause := lostNode("w", "shop")
+		w.pass(60, cause)
+		alone := cause.Symptoms[0]
+		alone.Message, alone.Leads = c.message, &findings.Leads{CauseUnknown: true}
+		w.pass(c.lastsFor, alone)
+		w.pass(10)
+		if e := w.read(day).Events[1]; (e.CausedBy != "") != c.caused || (e.Leads == nil) != c.caused {
+			t.Errorf("%s: %+v", name, e)
+		}
+	}
 }

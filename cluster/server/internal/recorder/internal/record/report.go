@@ -42,6 +42,7 @@ func (r *Record) Report(now time.Time, query history.Query, more []history.Event
 	now = now.UTC()
 	rd := reading{r, query, &history.Report{From: now.Add(-query.Since), Time: now}}
 	rd.out.Partial = !query.MayRead(findings.Finding{Subject: "cluster"})
+	rd.out.Began = r.began(now)
 	rd.listEvents(more)
 	rd.listSeries()
 	rd.out.Incidents = history.Incidents(rd.out)
@@ -57,6 +58,22 @@ func (r *Record) Report(now time.Time, query history.Query, more []history.Event
 		rd.warn("%s", Line(err.Error()))
 	}
 	return rd.out
+}
+
+// began returns the first observed time, or zero if its frame has expired. Before any observation it is now.
+func (r *Record) began(now time.Time) time.Time {
+	names := r.names(hours.prefix)
+	if uint64(len(names)) != r.head.Hours {
+		return time.Time{}
+	}
+	if len(names) == 0 {
+		return now
+	}
+	first, err := decodeFrame(r.objects[names[0]])
+	if err != nil || len(first.observed) == 0 { // the reading of the frames reports the error
+		return time.Time{}
+	}
+	return dateOf(first.observed[0].from)
 }
 
 func (rd reading) warn(format string, args ...any) {
