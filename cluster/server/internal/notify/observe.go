@@ -23,6 +23,7 @@ func observe(report *findings.Report, ages func() map[string]time.Duration) *pla
 	o := &plan.Observation{}
 	for f := range report.All() {
 		s := plan.Sighting{Problem: problemOf(f), Explained: f.Planned || f.CausedBy != "", Unrelated: f.Unrelated}
+		s.Planned = f.Planned
 		s.Aspects = aspectsOf(f)
 		node, isNode := strings.CutPrefix(f.Subject, "node/")
 		lostNode := isNode && f.Key == "node:"+f.Subject && f.Status != findings.Unknown
@@ -63,6 +64,15 @@ func problemOf(f findings.Finding) plan.Problem {
 		leads[i] = target.Line(leads[i], maxLead)
 	}
 	p.Leads = strings.Join(leads, "\n")
+	notes := f.Leads.Text(f.Since, time.UTC)
+	for i, note := range notes {
+		text := strings.TrimLeft(note, " ")
+		notes[i] = note[:len(note)-len(text)] + target.Line(text, maxText)
+	}
+	p.Notes = strings.Join(notes, "\n")
+	if f.Leads != nil {
+		p.Advice = target.Line(f.Leads.Advice, maxRemedy)
+	}
 	switch {
 	case f.Status == findings.Failed && f.Rank == 1:
 		p.Severity = plan.Outage

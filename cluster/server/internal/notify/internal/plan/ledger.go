@@ -33,8 +33,11 @@ type Problem struct {
 	Remedy   string   `json:"remedy,omitempty"`
 	// Leads has a line for each suspect and each recent change.
 	Leads string `json:"leads,omitempty"`
-	// Namespace is only for silences, which apply before a problem is stored.
-	Namespace string `json:"-"`
+	// Notes has the same for people, with the commands. Advice then replaces Remedy in a message's text.
+	Notes  string `json:"notes,omitempty"`
+	Advice string `json:"advice,omitempty"`
+	// Namespace is for silences, and for the outages that hold back its end. Earlier releases have not stored it.
+	Namespace string `json:"namespace,omitempty"`
 }
 
 // Record is the stored state of an announced problem.

@@ -73,6 +73,7 @@ type Planner struct {
 	observed time.Duration
 	present  map[string]*presence
 	absent   map[string]time.Duration // of open records
+	outages  map[string]outage        // by key
 	outboxes map[string]*outbox       // by target ID
 }
 
@@ -137,7 +138,7 @@ func (p *Planner) cursors(l *Ledger, in Input) map[string]Cursor {
 func (p *Planner) transitions(l *Ledger, in Input, early time.Duration) []Record {
 	var ends []Record
 	for key, absent := range p.absent {
-		if r, known := l.Records[key]; known && r.Open() && absent+early >= endHold(r.Flaps) {
+		if r, known := l.Records[key]; known && r.Open() && absent+early >= endHold(r.Flaps) && !p.holdsEnd(r, absent) {
 			r.Ended, r.EndSeq = in.Now.Add(-absent), l.Head.Seq+1
 			ends = append(ends, r)
 		}

@@ -207,3 +207,19 @@ func TestWithheldHeartbeatsResumeAtOnce(t *testing.T) {
 	w.want("chat", "25s +a")
 	w.want("beat", "1h0m5s")
 }
+
+func TestNoEndArrivesDuringANewOutage(t *testing.T) {
+	site := withSeverity("site", Outage)
+	w := newWorld(t)
+	w.run(time.Minute, failure("node"))
+	w.run(20 * time.Second)
+	w.run(5*time.Minute, site)
+	w.run(time.Minute)
+	w.want("chat", "25s +node; 1m45s +site; 6m25s -node; 6m55s -site")
+
+	w = newWorld(t) // an old outage is another matter
+	w.run(5*time.Minute, site)
+	w.run(time.Minute, site, failure("node"))
+	w.run(time.Minute, site)
+	w.want("chat", "25s +site; 5m25s +node; 6m35s -node")
+}

@@ -39,6 +39,8 @@ type Sighting struct {
 	Problem
 	// Explained problems, such as symptoms and planned work, are not announced, and do not end either.
 	Explained bool
+	// Planned problems are the normal course of some work.
+	Planned bool
 	// Unrelated problems are not excused by maintenance.
 	Unrelated bool
 	// Lasted is how long the problem is known to have lasted, or zero.
@@ -111,6 +113,7 @@ func (t *presence) due(clock, early time.Duration) (Severity, bool) {
 func (p *Planner) Observe(l *Ledger, in Input, o Observation) {
 	step := min(in.Clock-p.observed, maxStep)
 	p.observed = in.Clock
+	p.observeOutages(in, o)
 	seen, visible := map[string]bool{}, map[string]bool{}
 	for _, s := range o.Sightings {
 		seen[s.Key] = true

@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -103,7 +104,9 @@ func paragraph(r plan.Record) string {
 		return text
 	}
 	add("Effect", r.Effect)
-	add("Remedy", r.Remedy)
+	if r.Advice == "" {
+		add("Remedy", r.Remedy)
+	}
 	add("Detail", r.Detail)
 	if !r.Event {
 		add("Since", r.Started.UTC().Format(layout))
@@ -111,9 +114,10 @@ func paragraph(r plan.Record) string {
 	if r.Flaps > 0 {
 		add("Flapping", "it has come back, so its end is announced only after a longer calm")
 	}
-	if r.Leads != "" { // last, where a short message loses the oldest changes
-		text += r.Leads + "\n"
+	if leads := cmp.Or(r.Notes, r.Leads); leads != "" { // an earlier release has stored no notes
+		text += leads + "\n"
 	}
+	add("Remedy", r.Advice)
 	return text
 }
 
