@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
-	"k8s.io/cli-runtime/pkg/printers"
 
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/doctor"
 )
 
@@ -21,7 +21,7 @@ func newDoctorCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			"full MTU, DNS, clocks, fsync latency, disk space, certificates, version skew, the age of the\n" +
 			"last backup, workloads that are down or degraded and why, and what the loss of one node would cost.\n" +
 			"Problems are grouped by their cause, with the worst for visitors first. It creates no objects and needs no image.\n" +
-			"A terminal gets only the problems; a pipe, a file and JSON also get the checks that have passed.\n" +
+			"A terminal gets only the problems. A pipe and a file get a table, which like JSON has the passed checks too.\n" +
 			"The exit code is 1 if a check failed or could not be made; warnings leave it at 0.",
 		Example: "  sheepctl doctor\n  sheepctl doctor -o json",
 		Args:    cobra.NoArgs,
@@ -38,7 +38,8 @@ func newDoctorCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 				progress = io.Discard
 			}
 			report := doctor.Rows(doctor.Examine(cmd.Context(), cluster, progress))
-			report.Brief = !all && output != "json" && printers.IsTerminal(streams.Out)
+			report.Width = screen.Width(streams.Out)
+			report.Brief = !all && output != "json" && report.Width > 0
 			if err := report.Print(streams.Out, output == "json"); err != nil {
 				return err
 			}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/history"
 	"github.com/shepherd-project/shepherd/api/input"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/timeline"
 )
 
@@ -54,7 +55,7 @@ func newHistoryCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 			if output != "" {
 				return printJSON(streams.Out, report)
 			}
-			return timeline.Print(streams.Out, report, time.Local)
+			return timeline.Print(streams.Out, report, time.Local, screen.Width(streams.Out))
 		},
 	}
 	f := cmd.Flags()

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/finding"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 	"github.com/shepherd-project/shepherd/cmd/shepherd/internal/hostcheck"
 )
@@ -46,6 +47,7 @@ func checkHost(s *settings, args, environ []string, stdout, stderr io.Writer) in
 		message, remedy, _ := strings.Cut(message, "; ")
 		report.Check("setting", source).Add(finding.Warning, message, cmp.Or(remedy, "change or remove it"))
 	}
+	report.Width = screen.Width(stdout)
 	if err := errors.Join(report.Print(stdout, asJSON), report.Err()); err != nil {
 		fmt.Fprintln(stderr, "shepherd:", err)
 		return 1

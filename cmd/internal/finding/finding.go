@@ -7,10 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
-	"text/tabwriter"
 	"time"
-	"unicode"
 
 	"github.com/shepherd-project/shepherd/api/findings"
 )
@@ -49,6 +46,10 @@ type Report struct {
 	Ranked bool
 	// Brief leaves the checks that have passed out of the text. Its last line still counts them.
 	Brief bool
+	// Width is that of a terminal, which gets paragraphs. With 0, the text is a table.
+	Width int
+	// Time is when the cluster was judged, by its own clock. It may be zero.
+	Time time.Time
 }
 
 // Check records findings about one subject.
@@ -96,9 +97,6 @@ func (r *Report) Err() error {
 	return nil
 }
 
-// maxSymptoms is how many of one cause the text shows.
-const maxSymptoms = 10
-
 // Print writes the report with the problems last, where a terminal shows them.
 func (r *Report) Print(w io.Writer, asJSON bool) error {
 	order, n := []Status{OK, Warning, Unknown, Failed}, r.count()
@@ -113,60 +111,5 @@ func (r *Report) Print(w io.Writer, asJSON bool) error {
 		enc.SetIndent("", "  ")
 		return enc.Encode(map[string]any{"passed": r.Err() == nil, "summary": n, "findings": sorted})
 	}
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	if r.Brief {
-		sorted = slices.DeleteFunc(sorted, func(f Finding) bool { return f.Status == OK })
-	}
-	if r.Brief && len(sorted) == 0 {
-		fmt.Fprintln(t, "All checks have passed.")
-	} else {
-		fmt.Fprintln(t, "STATUS\tCHECK\tSUBJECT\tFINDING")
-	}
-	symptoms := 0
-	for _, f := range sorted {
-		indent := ""
-		symptoms++
-		if f.CausedBy == "" {
-			symptoms = 0
-		} else {
-			indent = "  "
-		}
-		if symptoms == maxSymptoms+1 {
-			fmt.Fprintln(t, "\t\t\t-o json lists the other symptoms")
-		}
-		if symptoms > maxSymptoms {
-			continue
-		}
-		fmt.Fprintf(t, "%s%s\t%s\t%s\t%s\n", indent, f.Status, f.Check, oneLine(f.Subject), oneLine(f.Message))
-		for _, note := range f.notes() {
-			fmt.Fprintf(t, "\t\t\t%s\n", oneLine(note))
-		}
-	}
-	fmt.Fprintf(t, "\nok: %d, warning: %d, unknown: %d, failed: %d\n", n[OK], n[Warning], n[Unknown], n[Failed])
-	return t.Flush()
-}
-
-// notes are the lines below a finding. A symptom has only its detail.
-func (f Finding) notes() (lines []string) {
-	add := func(label, text string) {
-		if text != "" {
-			lines = append(lines, label+": "+text)
-		}
-	}
-	add("Detail", f.Detail)
-	if f.CausedBy != "" {
-		return lines
-	}
-	add("Effect", f.Effect)
-	if f.Leads != nil && !f.Since.IsZero() {
-		add("Since", f.Since.Local().Format("Jan 02 15:04:05 MST"))
-	}
-	lines = append(lines, f.Leads.Lines(time.Local)...)
-	add("Remedy", f.Remedy)
-	return lines
-}
-
-// oneLine keeps text from other machines from forging rows or controlling the terminal.
-func oneLine(text string) string {
-	return strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
+	return r.printText(w, sorted)
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/shepherd-project/shepherd/api/findings"
 )
@@ -43,5 +44,47 @@ func TestBriefTextHasOnlyProblems(t *testing.T) {
 		if got := strings.Join(strings.Fields(text.String()), " "); err != nil || got != want {
 			t.Errorf("text = %q, %v; want %q", got, err, want)
 		}
+	}
+}
+
+func TestUnknownCauseFitsATerminal(t *testing.T) {
+	since := time.Date(2030, 1, 2, 18, 32, 10, 0, time.Local)
+	site := findings.Finding{
+		Check: "site", Subject: "host/shop.internal", Status: findings.Failed, Since: since,
+		Message: "http://shop.internal/ responds with 500", Effect: "the site shop.internal is down", Remedy: "all in one line",
+		Leads: &findings.Leads{
+			CauseUnknown: true,
+			Changes: []findings.Lead{
+				{Subject: "rolebinding/shop/read-flags", Action: findings.Deleted, Time: since},
+				{Subject: "ingress/shop/shop.internal", Action: findings.Created, Time: since.Add(-13 * time.Second), By: "helm"},
+			},
+			Commands: []string{"sheepctl logs shop-76759b8996-77sfr -n shop"},
+			Advice:   "if that shows nothing, check the Service's ports and the events with `sheepctl describe ingress shop -n shop`",
+		},
+	}
+	quorum := findings.Finding{Check: "quorum", Subject: "cluster", Status: findings.Failed, Message: "there is no leader"}
+	for _, check := range []string{"dns", "clock", "dns"} {
+		quorum.Symptoms = append(quorum.Symptoms, findings.Finding{Check: check, Status: findings.Unknown, CausedBy: "quorum"})
+	}
+	rows := Rows(&findings.Report{Time: since.Add(2 * time.Minute), Findings: []findings.Finding{site, quorum}})
+	rows.Width = 80
+	const want = `failed  site  http://shop.internal/ responds with 500, since 18:32:10 (2 min)
+  The cause is unknown. These objects changed before:
+     0 s  rolebinding/shop/read-flags was deleted
+    13 s  ingress/shop/shop.internal was created by helm
+  Look at:
+    sheepctl logs shop-76759b8996-77sfr -n shop
+  Remedy: if that shows nothing, check the Service's ports and the events with
+    sheepctl describe ingress shop -n shop
+
+failed  quorum  there is no leader
+  This also explains:
+    not checked: clock, dns
+
+ok: 0, warning: 0, unknown: 0, failed: 2
+`
+	var text strings.Builder
+	if err := rows.Print(&text, false); err != nil || text.String() != want {
+		t.Errorf("got %v and\n%s", err, &text)
 	}
 }

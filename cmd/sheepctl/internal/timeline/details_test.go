@@ -15,7 +15,7 @@ func TestALargeIncidentFitsAScreen(t *testing.T) {
 	}
 	in.Details = append(in.Details, history.Event{Kind: history.Namespace, Message: "it was restored"})
 	var got strings.Builder
-	if err := Print(&got, &history.Report{Incidents: []history.Incident{in}}, time.UTC); err != nil {
+	if err := Print(&got, &history.Report{Incidents: []history.Incident{in}}, time.UTC, 0); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"affected a, b, c and 2 more", "it was restored", "and 31 more"} {

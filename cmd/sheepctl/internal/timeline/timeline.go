@@ -9,12 +9,12 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/history"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 )
 
 const (
@@ -24,10 +24,18 @@ const (
 	maxAffected = 3
 )
 
-// Print puts the newest incidents and the summaries last, where a terminal shows them.
-func Print(w io.Writer, r *history.Report, zone *time.Location) error {
+// Print puts the newest incidents and the summaries last, where a terminal shows them. A terminal of that width gets
+// a paragraph for each incident. With a width of 0, they are a table.
+func Print(w io.Writer, r *history.Report, zone *time.Location, width int) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	printIncidents(table, r, zone)
+	if width > 0 {
+		printParagraphs(table, r, zone, width)
+	} else {
+		printIncidents(table, r, zone)
+	}
+	if len(r.Events) == 0 {
+		fmt.Fprintf(table, "No events found since %s.\n", beginning(r).In(zone).Format(dateAndTime+" MST"))
+	}
 	printSites(table, r, zone)
 	printNodes(table, r, zone)
 	if r.Partial {
@@ -44,24 +52,15 @@ func printIncidents(w io.Writer, r *history.Report, zone *time.Location) {
 	if len(r.Incidents) > 0 {
 		fmt.Fprintf(w, "START (%s)\tEND\tLASTED\tKIND\tSTATUS\tEVENT\n", r.Time.In(zone).Format("MST"))
 	}
-	subjects := map[string]string{}
-	for _, in := range r.Incidents {
-		subjects[in.Cause.ID] = in.Cause.Subject
-		for _, e := range in.Details {
-			subjects[e.ID] = e.Subject
-		}
-	}
+	subjects := subjectsByID(r)
 	for _, in := range r.Incidents {
 		start := in.Start.In(zone)
-		status := string(in.Status)
-		if in.Status == findings.OK {
-			status = statusOf(in.Cause)
-		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s%s\n", start.Format(dateAndTime), endAndLength(start, in.End, r.Time),
-			in.Cause.Kind, status, describe(in.Cause, subjects), describeAffected(in.Affected))
-		for _, lead := range leadsOf(in).Lines(zone) {
-			fmt.Fprintf(w, "\t\t\t\t\t  %s\n", strings.Join(strings.FieldsFunc(lead, unicode.IsControl), " "))
+			in.Cause.Kind, statusOfIncident(in), describe(in.Cause, subjects), describeAffected(in.Affected))
+		for _, lead := range leadsOf(in, zone) {
+			fmt.Fprintf(w, "\t\t\t\t\t  %s\n", screen.OneLine(lead))
 		}
+		in.Details = detailsOf(in, r)
 		details := mostImportant(in.Details)
 		for _, e := range details {
 			fmt.Fprintf(w, "  %s\t%s\t%s\t%s\t  %s\n", timeAfter(start, e.Start), endAndLength(e.Start.In(zone), e.End, r.Time),
@@ -71,20 +70,50 @@ func printIncidents(w io.Writer, r *history.Report, zone *time.Location) {
 			fmt.Fprintf(w, "\t\t\t\t\t  and %d more: search for a subject, or use -o json\n", more)
 		}
 	}
-	if len(r.Events) == 0 {
-		fmt.Fprintf(w, "No events found since %s.\n", r.From.In(zone).Format(dateAndTime+" MST"))
+}
+
+// beginning is that of the report's range, or of a history that is younger.
+func beginning(r *history.Report) time.Time {
+	if r.Began.After(r.From) {
+		return r.Began
 	}
+	return r.From
+}
+
+func subjectsByID(r *history.Report) map[string]string {
+	subjects := map[string]string{}
+	for _, in := range r.Incidents {
+		subjects[in.Cause.ID] = in.Cause.Subject
+		for _, e := range in.Details {
+			subjects[e.ID] = e.Subject
+		}
+	}
+	return subjects
+}
+
+func statusOfIncident(in history.Incident) string {
+	if in.Status == findings.OK {
+		return statusOf(in.Cause)
+	}
+	return string(in.Status)
 }
 
 // leadsOf returns those of an incident's first finding if the incident begins with a rollout, or else of its cause.
-func leadsOf(in history.Incident) *findings.Leads {
-	leads := in.Cause.Leads
-	if in.Cause.Kind == history.Rollout {
-		for _, e := range in.Details {
-			leads = cmp.Or(leads, e.Leads)
-		}
+func leadsOf(in history.Incident, zone *time.Location) []string {
+	e := in.Cause
+	hasLeads := func(e history.Event) bool { return e.Leads != nil }
+	if i := slices.IndexFunc(in.Details, hasLeads); i >= 0 && e.Kind == history.Rollout {
+		e = in.Details[i]
 	}
-	return leads
+	return e.Leads.Text(e.Start, zone)
+}
+
+// detailsOf leaves out the planned warnings of the command that has installed the cluster.
+func detailsOf(in history.Incident, r *history.Report) []history.Event {
+	if in.Cause.Kind != history.Command || !in.Start.Before(r.Began) {
+		return in.Details
+	}
+	return slices.DeleteFunc(slices.Clone(in.Details), func(e history.Event) bool { return e.Planned })
 }
 
 // mostImportant returns at most maxDetails, in their order. It prefers what users did, and then failures.

@@ -51,7 +51,7 @@ Warning: it is old
 `
 	report.Incidents = history.Incidents(report)
 	var got strings.Builder
-	if err := Print(&got, report, time.FixedZone("CET", 3600)); err != nil || got.String() != want {
+	if err := Print(&got, report, time.FixedZone("CET", 3600), 0); err != nil || got.String() != want {
 		t.Errorf("error %v, and:\n%s", err, &got)
 	}
 }
