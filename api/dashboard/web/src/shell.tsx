@@ -1,5 +1,6 @@
 import { useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { asError, codeOf, proxied } from "./data/client";
+import { second } from "./data/format";
 import { type Freshness, useFreshness } from "./data/freshness";
 import { discover } from "./data/kinds";
 import { usePoll } from "./data/poll";
@@ -52,7 +53,7 @@ export function Shell({ session }: { session: Session }) {
 function StaleBanner({ confirmed, error }: Freshness) {
   return (
     <p class="notice warning banner" role="alert" title={error?.message}>
-      <strong>Stale data.</strong> {confirmed && `Last confirmed at ${confirmed.toLocaleTimeString()}. `}
+      <strong>Stale data.</strong> {confirmed && `Last confirmed at ${second(confirmed)}. `}
       The cluster has no leader or cannot be reached.{" "}
       {proxied ? "Check the servers, and that sheepctl ui still runs." : "Try another server."} The page reconnects by
       itself.

@@ -23,7 +23,9 @@ export const until = (timestamp: string) =>
   since(timestamp) < 0 ? `in ${duration(-since(timestamp))}` : ago(timestamp);
 export const date = (timestamp: string) => new Date(timestamp).toLocaleDateString("en", { dateStyle: "medium" });
 
-export const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+/** A first word that is a URL, a host or an object's name stays as it is. */
+export const sentence = (text: string) =>
+  /^[a-z]+[,:;]?( |$)/.test(text) ? text.charAt(0).toUpperCase() + text.slice(1) : text;
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: terminal colors begin with ESC
 export const withoutColors = (log: string) => log.replace(/\x1b\[[\d;]*m/g, "");
@@ -64,4 +66,5 @@ export const day = new Intl.DateTimeFormat("en", { month: "short", day: "numeric
 export const minute = new Intl.DateTimeFormat("en", { timeStyle: "short", hourCycle: "h23" }).format;
 export const second = new Intl.DateTimeFormat("en", { timeStyle: "medium", hourCycle: "h23" }).format;
 export const dayAndMinute = (ms: number) => `${day(ms)}, ${minute(ms)}`;
+export const dayAndSecond = (time: string | number) => `${day(new Date(time))}, ${second(new Date(time))}`;
 export const compact = new Intl.NumberFormat("en", { notation: "compact" }).format;

@@ -19,6 +19,7 @@ export interface Finding {
   remedy?: string;
   planned?: boolean;
   causedBy?: string;
+  since?: string;
   leads?: Leads;
   symptoms?: Finding[];
 }
@@ -26,16 +27,30 @@ export interface Finding {
 /** Where to look for a cause. None of it is proven. */
 export interface Leads {
   causeUnknown?: boolean;
-  suspects?: { subject: string; message: string }[];
+  suspects?: Suspect[];
   changes?: Change[];
   laterChanges?: Change[];
   seenSince?: string;
+  /** With commands, advice is the rest of the finding's remedy. */
+  commands?: string[];
+  advice?: string;
   partial?: boolean;
 }
 
-export interface Change {
+export interface Lead {
   subject: string;
+  resource?: string;
+  namespace?: string;
+}
+
+export interface Suspect extends Lead {
+  message: string;
+  causedBy?: Suspect;
+}
+
+export interface Change extends Lead {
   time: string;
+  by?: string;
   action: string;
   fields?: string[];
 }
@@ -159,3 +174,6 @@ export const findingsAbout = (report: Report, resource: string, namespace: strin
       .map(objectOf)
       .some((o) => o?.resource === resource && o.namespace === namespace && o.name === name),
   );
+
+/** The remedy without the commands that the leads show. */
+export const adviceOf = ({ leads, remedy }: Finding) => (leads?.commands ? leads.advice : remedy);

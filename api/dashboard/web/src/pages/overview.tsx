@@ -1,7 +1,7 @@
 import { useMemo } from "preact/hooks";
 import { denied, proxied } from "../data/client";
 import { useCollection } from "../data/collection";
-import { count } from "../data/format";
+import { count, second } from "../data/format";
 import { countPods, hasNoWorkload } from "../data/health";
 import { nodeKind, podKind } from "../data/kinds";
 import { usePoll } from "../data/poll";
@@ -99,7 +99,7 @@ export function Overview({ namespace, stale }: { namespace: string; stale?: Erro
       {report && (
         <Section
           title="Findings"
-          aside={`${count(report.passed.length, "check")} passed at ${new Date(report.time).toLocaleTimeString()}${report.partial ? " · Your role shows only a part of the cluster" : ""}`}
+          aside={`${count(report.passed.length, "check")} passed at ${second(Date.parse(report.time))}${report.partial ? " · Your role shows only a part of the cluster" : ""}`}
         >
           <Findings findings={report.findings} />
           {report.findings.length === 0 && !stale && !reportError && (

@@ -1,10 +1,10 @@
 import { useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { count, date, sentence, until } from "../data/format";
 import { type History, useHistory } from "../data/history";
-import { type Finding, type Site, useReport } from "../data/report";
+import { adviceOf, type Finding, type Site, useReport } from "../data/report";
 import { href, objectHref, type Route } from "../data/route";
 import { Facts, Notice, Search } from "../parts/basics";
-import { Remedy, Title } from "../parts/findings";
+import { Remedy, Title, WithPods } from "../parts/findings";
 import { availabilityOf, Bars, downtimeOf } from "../parts/lanes";
 import { LeadList } from "../parts/leads";
 import { TrafficPlots } from "../parts/plots";
@@ -76,15 +76,21 @@ function SiteCard({ site, causes, history }: { site: Site; causes: Finding[]; hi
         const cause = causes.find((c) => c.key === f.causedBy);
         return (
           <div key={f.key} class={`finding ${f.status}`}>
-            <p class="title">{sentence(f.message)}</p>
-            {f.detail && <p class="message muted">{f.detail}</p>}
+            <p class="title">
+              <WithPods text={sentence(f.message)} namespace={f.namespace} />
+            </p>
+            {f.detail && (
+              <p class="message muted">
+                <WithPods text={f.detail} namespace={f.namespace} />
+              </p>
+            )}
             {cause && (
               <p>
                 Cause: <Title finding={cause} />
               </p>
             )}
-            <LeadList leads={f.leads} />
-            <Remedy text={cause?.remedy ?? f.remedy} />
+            <LeadList leads={f.leads} began={f.since} />
+            <Remedy text={adviceOf(cause ?? f)} />
           </div>
         );
       })}

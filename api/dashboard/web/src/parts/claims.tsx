@@ -1,4 +1,4 @@
-import { ago, bytes, sentence } from "../data/format";
+import { ago, bytes, dayAndSecond, sentence } from "../data/format";
 import type { Claim, Report } from "../data/report";
 import { objectHref } from "../data/route";
 import { Folded } from "./basics";
@@ -21,7 +21,7 @@ export function Claims({ claims, report }: { claims: Claim[]; report: Report }) 
             <small class="muted">{[claim.class, claim.node && `on ${claim.node}`].filter(Boolean).join(" ")}</small>
           </div>
           <Fullness {...claim} />
-          <p title={claim.lastBackup && new Date(claim.lastBackup).toLocaleString()}>
+          <p title={claim.lastBackup && dayAndSecond(claim.lastBackup)}>
             {claim.lastBackup ? `Backed up ${ago(claim.lastBackup)}` : <span class="muted">No backup</span>}
           </p>
           {findings

@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
 import { type DeletedPod, type Run, useDeletedPods, useOutput, workloadOf } from "../data/deleted";
-import { ago, count, withoutColors } from "../data/format";
+import { ago, count, dayAndSecond, withoutColors } from "../data/format";
 import { groupBy } from "../data/health";
 import { Badge, Notice, Section } from "./basics";
 import { describeExit } from "./containers";
@@ -63,7 +63,7 @@ function Pod({ pod, opened }: { pod: DeletedPod; opened: boolean }) {
         <span class="grow">
           <Badge tone={pod.failed ? "failed" : "unknown"}>{lastState(pod)}</Badge>
         </span>
-        <span class="muted" title={new Date(pod.deleted).toLocaleString()}>
+        <span class="muted" title={dayAndSecond(pod.deleted)}>
           deleted {ago(pod.deleted)} on {pod.node}
         </span>
       </summary>

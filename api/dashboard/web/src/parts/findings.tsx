@@ -1,5 +1,6 @@
-import { count, sentence } from "../data/format";
-import { type Finding, findingHref } from "../data/report";
+import { ago, count, dayAndSecond, sentence } from "../data/format";
+import { adviceOf, type Finding, findingHref } from "../data/report";
+import { objectHref } from "../data/route";
 import { Badge, Folded } from "./basics";
 import { LeadList } from "./leads";
 
@@ -25,8 +26,32 @@ function split({ message, detail }: Finding) {
 
 function Detail({ finding }: { finding: Finding }) {
   const { detail } = split(finding);
-  return detail ? <p class="message">{detail}</p> : null;
+  return detail ? (
+    <p class="message">
+      <WithPods text={detail} namespace={finding.namespace} />
+    </p>
+  ) : null;
 }
+
+/** Links the pods of a message about a site's errors. */
+export function WithPods({ text, namespace }: { text: string; namespace?: string }) {
+  const [, before, pods, after] = /^(.* that went to the pods? )([a-z0-9.-]+(?:, [a-z0-9.-]+)*)(.*)$/.exec(text) ?? [];
+  if (!pods || !namespace) return text;
+  return (
+    <>
+      {before}
+      {pods.split(", ").map((name, i) => (
+        <span key={name}>
+          {i > 0 && ", "}
+          <a href={objectHref("pods", { namespace, name })}>{name}</a>
+        </span>
+      ))}
+      {after}
+    </>
+  );
+}
+
+const Since = ({ time }: { time?: string }) => (time ? `, since ${dayAndSecond(time)} (${ago(time)})` : null);
 
 export function Title({ finding: f }: { finding: Finding }) {
   const { head } = split(f);
@@ -48,9 +73,14 @@ export function Findings({ findings }: { findings: Finding[] }) {
               <Title finding={f} />
             </p>
             <Detail finding={f} />
-            {f.effect && <p class="muted">Effect: {f.effect}</p>}
-            <LeadList leads={f.leads} />
-            <Remedy text={f.remedy} />
+            {f.effect && (
+              <p class="muted">
+                Effect: {f.effect}
+                <Since time={f.since} />
+              </p>
+            )}
+            <LeadList leads={f.leads} began={f.since} />
+            <Remedy text={adviceOf(f)} />
             {!!f.symptoms?.length && (
               <details class="symptoms">
                 <summary>{count(f.symptoms.length, "symptom")}</summary>

@@ -44,6 +44,7 @@ function IncidentRow({ incident, history }: { incident: Incident; history: Histo
   const summary = { kind: cause.kind, status, planned: cause.planned && status === "ok" };
   const subjectOf = (id?: string) => [cause, ...details].find((e) => e.id === id)?.subject;
   const [start] = endsOf(incident, history);
+  const withLeads = cause.kind === "rollout" ? details.find((e) => e.leads) : cause;
   const toggle = details.length > 0 && (
     <span class="muted">
       {" · "}
@@ -66,7 +67,7 @@ function IncidentRow({ incident, history }: { incident: Incident; history: Histo
             {toggle}
           </p>
         )}
-        <LeadList leads={cause.kind === "rollout" ? details.find((e) => e.leads)?.leads : cause.leads} />
+        <LeadList leads={withLeads?.leads} began={withLeads?.start} />
       </div>
       <Length span={incident} history={history} />
       {open && (
