@@ -20,6 +20,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 func newBackupCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
@@ -67,7 +68,7 @@ func newBackupSave(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 			if b.Newer != nil {
 				fmt.Fprintln(streams.ErrOut, "Note: the servers are newer than this sheepctl. Restore this backup with the sheepctl of their release.")
 			}
-			objects := fmt.Sprintf("%d objects", b.Store.View().Len())
+			objects := fmt.Sprintf("%d objects", countObjects(b.Store.View()))
 			if b.Store.Err() != nil {
 				objects = "checksum and keys verified, objects not read"
 			}
@@ -131,7 +132,7 @@ func printBackup(w io.Writer, h backup.Header, b *backup.Backup) error {
 		fmt.Fprintln(t, "Objects:\tnot read: their format is newer\nChecked:\tthe file's checksum, the keys")
 		return t.Flush()
 	}
-	fmt.Fprintf(t, "Objects:\t%d\nChecked:\tthe file's checksum, the keys, the state's checksum and hash\n", b.Store.View().Len())
+	fmt.Fprintf(t, "Objects:\t%d\nChecked:\tthe file's checksum, the keys, the state's checksum and hash\n", countObjects(b.Store.View()))
 	if err := t.Flush(); err != nil { // a long kind must not move the columns above
 		return err
 	}
@@ -189,7 +190,7 @@ func newBackupRestore(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			if err := f.setOrigin(cmd.Context(), b, streams.ErrOut); err != nil {
 				fmt.Fprintln(streams.ErrOut, "Warning: volumes cannot be restored yet:", err)
 			}
-			objects := b.Store.View().Len()
+			objects := countObjects(b.Store.View())
 			cfg.Address, cfg.Now = address, time.Now()
 			done, err := b.RestoreReleasing(cfg, releaseNodes)
 			if err != nil {
@@ -247,4 +248,14 @@ func streamFrom(ctx context.Context, config *rest.Config, path string, read func
 		return answerError(req.Method, path, resp)
 	}
 	return read(resp.Body)
+}
+
+// countObjects leaves out the cluster's internal records, as `backup verify` does.
+func countObjects(view *fsm.View) (count int) {
+	for o := range view.All() {
+		if !o.Key.Internal() {
+			count++
+		}
+	}
+	return count
 }

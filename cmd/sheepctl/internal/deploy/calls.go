@@ -46,7 +46,11 @@ func do[In any](ctx context.Context, h *host, op remote.Op[In, remote.None], in 
 func (h *host) showLines(r io.Reader) error {
 	lines := bufio.NewScanner(r)
 	for lines.Scan() {
-		h.run.sayOnce("%s: %s", h.label, lines.Text()) // the checks run twice
+		if line := lines.Text(); strings.HasPrefix(line, "warning: ") {
+			h.note(line)
+		} else {
+			h.run.sayOnce("%s: %s", h.label, line) // the checks run twice
+		}
 	}
 	return lines.Err()
 }

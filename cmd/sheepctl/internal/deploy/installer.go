@@ -31,6 +31,7 @@ func (in *installer) checkNew(ctx context.Context, services []*service) error {
 	if err := in.checkPorts(ctx, services); err != nil {
 		return err
 	}
+	defer in.gatherNotes()()
 	return each(hostsOf(services), func(h *host) error {
 		if err := h.upload(ctx); err != nil {
 			return err
@@ -246,13 +247,14 @@ func (in *installer) verify(ctx context.Context) error {
 // ensureRestic installs the distribution's restic on the listed machines. A cluster works without it,
 // so a failure is only a note.
 func (r *run) ensureRestic(ctx context.Context) {
+	defer r.gatherNotes()()
 	_ = each(hostsOf(r.services(listed)), func(h *host) error {
 		switch note, err := query(ctx, h, remote.EnsureRestic, r.DryRun); {
 		case ctx.Err() != nil:
 		case err != nil:
-			h.say("note: volume backups need restic, and whether it is installed is unknown: %v", err)
+			h.note("note: volume backups need restic, and whether it is installed is unknown: " + err.Error())
 		case note != "":
-			h.say("note: %s", note)
+			h.note("note: " + note)
 		}
 		return nil
 	})

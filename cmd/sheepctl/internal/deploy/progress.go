@@ -23,7 +23,10 @@ type console struct {
 	lastLine time.Time
 	phase    string   // what the command does; empty while the user is asked something
 	awaited  string   // why it waits, if it does
-	said     []string // by sayOnce
+	said     []string // by sayOnce and note
+	// gathered are the notes that are held back while gathering is set.
+	gathered  []sharedNote
+	gathering bool
 }
 
 func (r *run) say(format string, args ...any) {

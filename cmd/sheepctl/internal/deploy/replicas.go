@@ -36,9 +36,10 @@ func (r *run) ensureDRBD(ctx context.Context) {
 	if len(r.hosts) < 2 { // a single new agent may join others
 		return
 	}
+	defer r.gatherNotes()()
 	_ = each(hostsOf(agents), func(h *host) error {
 		if problem := h.ensureDRBD(ctx); problem != "" && ctx.Err() == nil {
-			h.say("note: this node cannot hold replicated volumes, because %s; all else works without them", problem)
+			h.note("note: this node cannot hold replicated volumes, because " + problem + "; all else works without them")
 		}
 		return nil
 	})

@@ -1,9 +1,11 @@
 package drill
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -40,6 +42,7 @@ type load struct {
 type history struct {
 	acks        []time.Time
 	lastFailure time.Time
+	failed      FailedWrites
 }
 
 // startLoad starts writers, readers and probes. It sends each number once, so one that is stored twice was applied twice.
@@ -109,15 +112,26 @@ func (l *load) record(server, number string, sent time.Time, err error) {
 	defer l.mu.Unlock()
 	h := l.servers[server]
 	if err != nil {
-		l.servers[server] = history{h.acks, time.Now()}
+		l.servers[server] = history{h.acks, time.Now(), FailedWrites{server, h.failed.Count + 1, err.Error()}}
 		l.failed, l.lastErr = l.failed+1, err
 		return
 	}
-	l.servers[server] = history{append(h.acks, time.Now()), h.lastFailure}
+	l.servers[server] = history{append(h.acks, time.Now()), h.lastFailure, h.failed}
 	l.acked, l.times = append(l.acked, number), append(l.times, time.Now())
 	if sent.After(l.lastSent) {
 		l.lastSent = sent
 	}
+}
+
+// failedWrites has the server with the most first.
+func (l *load) failedWrites() (all []FailedWrites) {
+	for _, h := range l.servers {
+		if h.failed.Count > 0 {
+			all = append(all, h.failed)
+		}
+	}
+	slices.SortFunc(all, func(a, b FailedWrites) int { return cmp.Or(b.Count-a.Count, cmp.Compare(a.Server, b.Server)) })
+	return all
 }
 
 // awaitAck waits for the acknowledgement of a write that is sent after the call.

@@ -152,6 +152,7 @@ func (r *run) endure(ctx context.Context, report *Report) {
 func (r *run) measure(report *Report, load *load) {
 	t := r.recorder.snapshot()
 	report.Timeline, report.Acknowledged, report.Unacknowledged = t, len(load.acked), load.failed
+	report.FailedWrites = load.failedWrites()
 	report.backdate(r.asked)
 	report.UnplannedElections = report.unplannedElections()
 	report.GapMillis = gap(load.times, r.asked, t.End).Milliseconds()

@@ -16,19 +16,21 @@ const killCommand = "kill-command"
 
 // Report is the evidence of a drill and its verdict. Of several rounds, it describes the worst.
 type Report struct {
-	Run            string     `json:"run"`
-	Passed         bool       `json:"passed"`
-	Failures       []Failure  `json:"failures,omitempty"`
-	FaultTime      time.Time  `json:"faultTime"`
-	FaultMissed    bool       `json:"faultMissed,omitempty"` // nothing shows that the fault hit its victim
-	Before         Leader     `json:"leaderBefore"`
-	After          Leader     `json:"leaderAfter"`
-	Acknowledged   int        `json:"acknowledged"`
-	Unacknowledged int        `json:"unacknowledged"`
-	GapMillis      int64      `json:"gapMillis"`
-	Outage         string     `json:"outage,omitempty"` // why writes had not resumed at the end
-	Servers        []ReadBack `json:"servers,omitempty"`
-	Pods           Pods       `json:"pods"`
+	Run            string    `json:"run"`
+	Passed         bool      `json:"passed"`
+	Failures       []Failure `json:"failures,omitempty"`
+	FaultTime      time.Time `json:"faultTime"`
+	FaultMissed    bool      `json:"faultMissed,omitempty"` // nothing shows that the fault hit its victim
+	Before         Leader    `json:"leaderBefore"`
+	After          Leader    `json:"leaderAfter"`
+	Acknowledged   int       `json:"acknowledged"`
+	Unacknowledged int       `json:"unacknowledged"`
+	// FailedWrites has the Unacknowledged by server.
+	FailedWrites []FailedWrites `json:"failedWrites,omitempty"`
+	GapMillis    int64          `json:"gapMillis"`
+	Outage       string         `json:"outage,omitempty"` // why writes had not resumed at the end
+	Servers      []ReadBack     `json:"servers,omitempty"`
+	Pods         Pods           `json:"pods"`
 
 	Fault         FaultReport `json:"fault"`
 	ReadGapMillis int64       `json:"readGapMillis"`
@@ -98,6 +100,13 @@ func (f FaultReport) Nature() string {
 		return "injected inside the process"
 	}
 	return "real"
+}
+
+// FailedWrites are those that one server has refused, or has not responded to.
+type FailedWrites struct {
+	Server string `json:"server"`
+	Count  int    `json:"count"`
+	Error  string `json:"error"` // the last
 }
 
 // Version is the build of a program that took part.

@@ -94,6 +94,9 @@ func (r *Report) rows() (lines []line) {
 	}
 	row("elections", "%s", r.describeElections())
 	row("acknowledged", "%d writes (%d more failed or got no response)", r.Acknowledged, r.Unacknowledged)
+	for _, f := range r.FailedWrites {
+		row("  failed at "+f.Server, "%s", r.explainFailedWrites(f))
+	}
 	row("gap", "%d ms without an acknowledgement", r.GapMillis)
 	row("read gap", "%d ms without a successful read", r.ReadGapMillis)
 	lines = append(lines, r.diskRows()...)
@@ -221,3 +224,11 @@ func (r *Report) unplugRows() (lines []line) {
 }
 
 func humanMillis(n int64) string { return human(time.Duration(n) * time.Millisecond) }
+
+// explainFailedWrites says why writes may fail in a drill that passes.
+func (r *Report) explainFailedWrites(f FailedWrites) string {
+	if f.Server == cmp.Or(r.Fault.Server, r.Fault.Victim) {
+		return fmt.Sprintf("%d, as expected: the drill's writers keep sending to the victim, and do not retry elsewhere", f.Count)
+	}
+	return fmt.Sprintf("%d, which the drill does not retry; the last error was: %s", f.Count, oneLine(f.Error))
+}
