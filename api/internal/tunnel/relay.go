@@ -3,6 +3,7 @@ package tunnel
 import (
 	"context"
 	"net"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,9 +16,11 @@ const (
 	relayDelay = 200 * time.Millisecond
 	// relayRetry is the pause before they are asked again.
 	relayRetry = 500 * time.Millisecond
-	// stallTime is how long a node's kernel may acknowledge nothing before its link counts as cut.
-	// An agent gives up its end after about that time too.
-	stallTime = 3 * time.Second
+	// deliveryCheck is the time from a write to the check of its delivery, and between further checks.
+	deliveryCheck = time.Second
+	// stallTime is how long after the first such check a node's kernel may acknowledge nothing before its link
+	// counts as cut. An agent gives up its end after about that time too.
+	stallTime = 2 * time.Second
 	// settleTime outlasts an agent's pause between two attempts to connect, and one attempt.
 	settleTime = 10 * time.Second
 )
@@ -92,32 +95,54 @@ type watchedConn struct {
 	streams *Streams
 	node    string
 	armed   atomic.Bool // a check is due
+
+	mu    sync.Mutex // held during a check
+	stall stall
 }
 
 // Write has the delivery checked later.
 func (c *watchedConn) Write(p []byte) (int, error) {
-	c.arm(stallTime)
+	c.arm()
 	return c.Conn.Write(p)
 }
 
-func (c *watchedConn) arm(after time.Duration) {
+func (c *watchedConn) arm() {
 	if !c.armed.Swap(true) {
-		time.AfterFunc(after, c.check)
+		time.AfterFunc(deliveryCheck, c.check)
 	}
 }
 
 func (c *watchedConn) check() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.armed.Store(false)
 	socket, open := activityOf(innermost(c.Conn))
-	if !open || socket.allAcknowledged || socket.peerIsFull {
+	if !open {
 		return
 	}
-	if socket.sinceAcknowledged >= stallTime && c.othersReach() {
+	lasted, waiting := c.stall.observe(socket, time.Now())
+	if lasted >= stallTime && c.othersReach() {
 		c.streams.logger.Warn("the link to a node is cut; its requests go through other servers", "node", c.node)
 		_ = c.SetDeadline(time.Now()) // ends the session, and does not wait for the node as Close would
-		return
+	} else if waiting {
+		c.arm()
 	}
-	c.arm(stallTime / 3)
+}
+
+// stall measures how long data has been in flight without any acknowledgement. The age of the last
+// acknowledgement alone would not do: on an idle connection that is old when new data has just left.
+type stall struct{ since time.Time }
+
+// observe also reports whether data is in flight.
+func (s *stall) observe(socket socketActivity, now time.Time) (lasted time.Duration, waiting bool) {
+	if socket.allAcknowledged || socket.peerIsFull {
+		s.since = time.Time{}
+		return 0, false
+	}
+	if s.since.IsZero() || socket.sinceAcknowledged+kernelTick < now.Sub(s.since) {
+		s.since = now
+	}
+	return now.Sub(s.since), true
 }
 
 func (c *watchedConn) othersReach() bool {
