@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -47,7 +48,9 @@ func (c *Client) Accept(ctx context.Context, name string, yes bool, fills []volu
 	if _, err := c.API.PersistentVolumes().Update(ctx, volume, metav1.UpdateOptions{}); err != nil {
 		return err
 	}
-	err = c.await(ctx, func() (string, error) {
+	limited := *c
+	limited.Timeout = stallTimeout
+	err = limited.await(ctx, func() (string, error) {
 		_, volume, err := c.find(ctx, name)
 		if err != nil {
 			return "", err
@@ -63,6 +66,9 @@ func (c *Client) Accept(ctx context.Context, name string, yes bool, fills []volu
 		}
 		return "", nil
 	})
+	if errors.Is(err, ErrStalled) {
+		return fmt.Errorf("%w. Your consent is recorded, and takes effect when its agent is back", err)
+	}
 	if err != nil {
 		return err
 	}
