@@ -64,7 +64,7 @@ func (w Waiting) describe(d volumemove.Directory) string {
 	case d.Volume == "":
 		return "local-volumes on node " + d.Node + " (list that machine too, and repeat the restore)"
 	case d.Erased && d.Node == "":
-		return fmt.Sprintf("%s, which cannot be seen (list its machines too, and repeat the restore)", d.Place)
+		return fmt.Sprintf("%s, which cannot be seen (list its machines, mount their disks, and repeat the restore)", d.Place)
 	case d.Erased && w.Claim == "":
 		return fmt.Sprintf("%s, which cannot be seen", d.Place)
 	case d.Erased:

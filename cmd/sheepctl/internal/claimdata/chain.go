@@ -199,12 +199,6 @@ func (ch *chain) wasInUse(at time.Time) bool {
 	return slices.ContainsFunc(ch.members, func(d *volumemove.Directory) bool { return d.WasInUse(at) })
 }
 
-// wasCutOffBefore reports whether a use may have lasted until a time, because a power cut has hidden its end.
-func (ch *chain) wasCutOffBefore(at time.Time) bool {
-	mayCover := func(u volumemove.Use) bool { return u.Open && at.After(u.From) && at.Sub(u.To) < volumemove.UseRenewal }
-	return slices.ContainsFunc(ch.members, func(d *volumemove.Directory) bool { return slices.ContainsFunc(d.Uses, mayCover) })
-}
-
 func (ch *chain) has(place volumemove.Place) bool {
 	return slices.ContainsFunc(ch.members, func(d *volumemove.Directory) bool { return d.Place == place })
 }

@@ -131,8 +131,7 @@ func (ch *chain) hasLaterBackup(last *volumemove.Directory) bool {
 		return false
 	}
 	isLater := b.Time.After(ch.claim.Time) && b.Time.After(last.Origin.State) && b.Time.After(ch.chosen())
-	mayBeOwn := ch.wasInUse(b.Time) || ch.wasCutOffBefore(b.Time)
-	return isLater && !mayBeOwn
+	return isLater && !ch.wasInUse(b.Time)
 }
 
 // search is for a chain without one last copy. It looks for anything that may be newer than the backup.

@@ -62,7 +62,10 @@ func (s *service) copies(ctx context.Context) (volumemove.Copies, error) {
 		return volumemove.Copies{}, err
 	}
 	table := parseMounts(mountinfo)
-	problem, hidden := missingDisk(record, s.dataDir(), local, table)
+	problem, hidden := missingDisk(record, s.dataDir(), local, table, func() string {
+		inode, _ := s.host.output(ctx, "stat", "--dereference", "--format=%i", s.volumeDir()) // it may be missing
+		return inode
+	})
 	if problem != "" { // a mount point may hide old directories
 		local = nil
 	}
@@ -74,10 +77,13 @@ func (s *service) copies(ctx context.Context) (volumemove.Copies, error) {
 }
 
 // missingDisk compares the local volumes with the agent's record of them. It says what to mount, or returns "".
-func missingDisk(text, dataDir string, found []volumemove.Directory, table mountTable) (problem string, hidden []string) {
+func missingDisk(
+	text, dataDir string, found []volumemove.Directory, table mountTable, inode func() string,
+) (problem string, hidden []string) {
 	var record struct {
-		Volumes []string
-		Mount   struct{ Source, Point string }
+		Identity string // it ends with the directory's inode
+		Volumes  []string
+		Mount    struct{ Source, Point string }
 	}
 	if json.Unmarshal([]byte(text), &record) != nil || len(record.Volumes) == 0 {
 		return "", nil // the agent also starts anew without a record
@@ -87,8 +93,9 @@ func missingDisk(text, dataDir string, found []volumemove.Directory, table mount
 	}
 	isMounted := slices.ContainsFunc(table, func(m mount) bool { return m.point == record.Mount.Point })
 	otherwise := ", or remove " + dataDir + localDirFile + " there if the volumes are lost"
+	hasLostMount := record.Mount.Point != "" && !isMounted && len(table) > 0
 	switch {
-	case record.Mount.Point != "" && !isMounted && len(table) > 0:
+	case hasLostMount && !strings.HasSuffix(record.Identity, " "+inode()): // the disk may have another mount point now
 		return fmt.Sprintf("mount %s on %s", record.Mount.Source, record.Mount.Point) + otherwise, record.Volumes
 	case !slices.ContainsFunc(record.Volumes, isFound):
 		return "mount the disk of " + dataDir + "/local-volumes" + otherwise, record.Volumes

@@ -43,7 +43,7 @@ func (d *disks) hasAsked(node string) bool {
 	return asked
 }
 
-// isUnseen is claimdata.Evidence.Unseen.
+// isUnseen reports whether a node may have more directories. "" stands for the replicated volumes.
 func (d *disks) isUnseen(node string) bool {
 	if node != "" {
 		return !d.hasAsked(node) || d.byNode[node].Problem != ""
@@ -121,7 +121,8 @@ func (d *disks) isSettled(v localVolume) bool {
 
 // locate takes a claim of the backup or of the restored cluster. For one that waits, it begins at the backup's volume.
 func (d *disks) locate(v localVolume) claimdata.Location {
-	e := claimdata.Evidence{Directories: d.all(), Backups: d.backups, Unseen: d.isUnseen, Unmounted: map[string]string{}}
+	e := claimdata.Evidence{Directories: d.all(), Backups: d.backups, Unmounted: map[string]string{}}
+	e.Unseen = func(node string) bool { return node == "" || d.isUnseen(node) } // no record shows a missing disk of replicas
 	e.Epoch = d.epoch
 	for node, copies := range d.byNode {
 		if copies.Problem != "" {

@@ -71,7 +71,7 @@ func TestMountsOfPods(t *testing.T) {
 }
 
 func TestMissingDisk(t *testing.T) {
-	const record = `{"volumes":["pvc-1"],"mount":{"source":"/dev/sdb","point":"/my data"}}`
+	const record = `{"identity":"[1 2] 128","volumes":["pvc-1"],"mount":{"source":"/dev/sdb","point":"/my data"}}`
 	const root = "20 1 8:1 / / rw shared:1 - ext4 /dev/sda1 rw\n"
 	const disk = `21 20 8:16 / /my\040data rw - xfs /dev/sdb rw`
 	own := []volumemove.Directory{{Place: volumemove.Place{Volume: "pvc-1"}}}
@@ -84,9 +84,11 @@ func TestMissingDisk(t *testing.T) {
 		"not mounted":       {record, root, nil, "mount /dev/sdb on /my data"},
 		"a hidden original": {record, root, own, "mount /dev/sdb on /my data"},
 		"another disk":      {record, root + disk, nil, "mount the disk of /d/local-volumes"},
+		"mounted elsewhere": {record, root, own, ""},
 		"no record":         {"", root, nil, ""},
 	} {
-		problem, _ := missingDisk(c.record, "/d", c.found, parseMounts(c.mounts))
+		inode := func() string { return map[bool]string{true: "128", false: "77"}[name == "mounted elsewhere"] }
+		problem, _ := missingDisk(c.record, "/d", c.found, parseMounts(c.mounts), inode)
 		if got, _, _ := strings.Cut(problem, ","); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}

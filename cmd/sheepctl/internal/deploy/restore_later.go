@@ -52,7 +52,14 @@ func (t *restore) openClaims(ctx context.Context) ([]localVolume, error) {
 	bound := boundClaims(all, claims)
 	for _, v := range bound {
 		saved := t.x.disks.savedVolume(v)
-		t.x.switched[v.claim] = t.x.switched[v.claim] || (saved != nil && saved.Name != v.Name && v.waits())
+		if saved == nil {
+			continue
+		}
+		isHeld := saved.Name != v.Name && v.waits()
+		hasOtherNodes := saved.Name == v.Name && replica.Is(saved) && !slices.Equal(holdersOf(saved), holdersOf(v.PersistentVolume))
+		if isHeld || hasOtherNodes { // an earlier run has done that
+			t.x.switched[v.claim] = true
+		}
 	}
 	return slices.DeleteFunc(bound, t.x.disks.isSettled), errors.Join(errVolumes, errClaims)
 }
@@ -148,8 +155,10 @@ func (t *restore) hold(ctx context.Context, v localVolume, l claimdata.Location)
 	on := volumemove.Place{Node: t.nodeToWaitOn(v, nodes), Volume: "pvc-" + string(uuid.NewUUID())}
 	advice := t.advise(ctx, v, on, withNewest(l))
 	if err := client.Hold(ctx, v.PersistentVolume, on, advice); err != nil {
-		return fmt.Errorf("keep the pods of %s from starting on data that may be outdated: %w. %s", v, err,
-			withNewest(l).Summary(t.measurer(ctx, true)))
+		// The servers may be of an earlier release. All other workloads must still come back.
+		t.x.missing = append(t.x.missing, fmt.Sprintf("the pods of %s cannot be made to wait (%v). Stop them, because %s",
+			v, err, withNewest(l).Summary(t.measurer(ctx, true))))
+		return ctx.Err()
 	}
 	t.x.later[v.claim] = advice
 	t.x.switched[v.claim] = true

@@ -2,6 +2,7 @@ package nsrestore
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -164,6 +165,10 @@ func (p *planner) planPlaceholder(s *step) bool {
 	model.Spec.NodeAffinity = resource.OnNode(node)
 	model.Spec.StorageClassName = text(s.Unstructured, "spec", "storageClassName")
 	placeholder := placeholderFor(s.object, model)
+	for n, first := 2, placeholder.Name; s.present == nil && p.now.volumes[placeholder.Name] != nil; n++ {
+		placeholder.Name = fmt.Sprint(first, "-", n) // an earlier restore has left its own
+		placeholder.Spec.Local.Path = placeholder.Name
+	}
 	advice := l.Advice(p.waiting(s, placeholder))
 	placeholder.Annotations[volumemove.AnnotationLaterData] = advice
 	s.data = &claimData{volume: placeholder.Name, placeholder: placeholder}
