@@ -80,11 +80,22 @@ func (m *machine) resetConnections() {
 
 func (m *machine) powerOn() {
 	m.resetConnections()
-	if m.lab.storage != nil && !m.lacksDisk.Load() {
-		m.lab.must(errors.Join(os.MkdirAll(m.disk(), 0o700), os.MkdirAll(m.VolumeDir(""), 0o700)))
-		m.lab.must(syscall.Mount(m.disk(), m.VolumeDir(""), "", syscall.MS_BIND, ""))
-	}
+	m.mountDisk()
 	m.lab.must(m.PowerOn())
+}
+
+// mountDisk does nothing if that is mounted or absent.
+func (m *machine) mountDisk() {
+	if m.lab.storage == nil || m.lacksDisk.Load() {
+		return
+	}
+	m.lab.check(errors.Join(os.MkdirAll(m.disk(), 0o700), os.MkdirAll(m.VolumeDir(""), 0o700)))
+	disk, errDisk := os.Stat(m.disk())
+	point, errPoint := os.Stat(m.VolumeDir(""))
+	m.lab.check(errors.Join(errDisk, errPoint))
+	if !os.SameFile(disk, point) {
+		m.lab.check(syscall.Mount(m.disk(), m.VolumeDir(""), "", syscall.MS_BIND, ""))
+	}
 }
 
 // disk has the local volumes, whether it is mounted or not.

@@ -213,6 +213,7 @@ func (h *host) shutDown() {
 		h.running.Store(false)
 		if m := h.machine(h.name); m != nil && m.IsOn() {
 			m.shutDown()
+			m.mountDisk() // ssh still leads there
 		}
 	})
 }

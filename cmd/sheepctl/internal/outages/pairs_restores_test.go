@@ -129,6 +129,7 @@ func (o *operator) restoreVolume() error { return o.replaceVolume("") }
 func (o *operator) replaceVolume(snapshot string) error {
 	return o.whileStopped(func() error {
 		request := volumebackup.RestoreRequest{Namespace: dataNamespace, Claim: o.claim(), Snapshot: snapshot, Replace: true, Chosen: true}
+		began := time.Now()
 		begun, err := o.Restore(o.ctx, request)
 		if err == nil && begun.Manifest != nil {
 			err = o.call(http.MethodPost, "/api/v1/namespaces/data/persistentvolumeclaims", json.RawMessage(begun.Manifest), nil)
@@ -141,7 +142,7 @@ func (o *operator) replaceVolume(snapshot string) error {
 			return claim != nil && claim.Status.Phase == corev1.ClaimBound
 		})
 		if _, v := o.stateOf(o.pod()); err == nil && v != nil && v.Name == begun.Volume {
-			o.rows.wantSnapshot(resource.PlaceOf(v), begun.Backup.Snapshot)
+			o.rows.wantSnapshot(resource.PlaceOf(v), begun.Backup.Snapshot, began)
 		}
 		return err
 	})

@@ -126,11 +126,14 @@ func (s *rowStore) write(pod string, place volumemove.Place, as standing) {
 	}
 }
 
-// wantSnapshot fails the test unless a volume has just the rows of a backup.
-func (s *rowStore) wantSnapshot(place volumemove.Place, snapshot string) {
+// wantSnapshot fails the test unless a volume has just the rows of a backup, and those written since a time.
+func (s *rowStore) wantSnapshot(place volumemove.Place, snapshot string, since time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if got, want := s.rowsAtLocked(place), s.snapshots[snapshot]; got != want {
+	got, want := s.rowsAtLocked(place), s.snapshots[snapshot]
+	later, hasAll := strings.CutPrefix(got, want)
+	_, firstLater, _ := strings.Cut(later, "@")
+	if !hasAll || (later != "" && firstLater < fmt.Sprint(since.UnixMilli())) { // all times have the same length
 		s.lab.Errorf("%s has %d rows, but its backup has %d", place, strings.Count(got, "\n"), strings.Count(want, "\n"))
 	}
 }

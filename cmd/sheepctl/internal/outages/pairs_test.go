@@ -101,13 +101,18 @@ func TestEveryPairOfDataOperations(t *testing.T) {
 // members is the application with three local claims. Each other one is a lone database, and is named after its class.
 const members = "members"
 
-// applicationsOf leaves one operation after another on a lone local claim to TestSequencesOfDataOperations, and gives
-// those cells to a replicated claim.
+// applicationsOf leaves most cells of a lone database, with one operation after another, to
+// TestSequencesOfDataOperations. Backups and restores keep theirs for a replicated claim.
 func applicationsOf(first, second dataOperation, when string) []string {
-	if when == "after" && !first.needsLocal && !second.needsLocal {
+	has := func(name string) bool { return first.name == name || second.name == name }
+	switch {
+	case when == "during", has("volume accept"):
+		return []string{"local", members}
+	case first.needsLocal, second.needsLocal, has("scheduled backup"):
+	case first.needsBackups, second.needsBackups:
 		return []string{replica.Class, members}
 	}
-	return []string{"local", members}
+	return []string{members}
 }
 
 func inLab(t *testing.T, test func(*lab)) {
@@ -303,7 +308,14 @@ func (p *dataPair) isExplained(pod string) bool {
 		return false
 	}
 	if m := p.machine(resource.NodeOfVolume(volume)); m != nil && !m.IsOn() {
-		return p.first.erases || p.second.erases // the operator has removed it with its data
+		isDown := func(f findings.Finding) bool { return f.Subject == "node/"+m.name && f.Status == findings.Failed }
+		isUnfinished := slices.ContainsFunc(p.findings(), isDown) // a replacement has stopped it, and has then refused
+		return isUnfinished || p.first.erases || p.second.erases  // or the operator has removed it with its data
+	}
+	if replica.Is(volume) { // it may wait only if its files are gone
+		isAbout := func(f findings.Finding) bool { return f.Check == "replicas" && strings.HasSuffix(f.Subject, pod) }
+		isGone := len(p.rows.newestVolumes(pod)) == 0 || p.first.givesUp || p.second.givesUp
+		return isGone && slices.ContainsFunc(p.findings(), isAbout)
 	}
 	newest := p.rows.newestVolumes(pod)
 	if len(newest) == 0 || p.first.givesUp || p.second.givesUp {
