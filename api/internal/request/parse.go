@@ -62,8 +62,7 @@ func ParsePathWith(kindOf func(schema.GroupVersionResource) *resource.Kind, meth
 	}
 	namespaced := false
 	if parts[0] == "namespaces" && len(parts) > 2 && !(len(parts) == 3 && isNamespaceSubresource(parts[2])) {
-		info.Namespace, parts = parts[1], parts[2:]
-		namespaced = info.Namespace != "" // some libraries list all namespaces with an empty one
+		info.Namespace, parts, namespaced = parts[1], parts[2:], true
 	}
 	info.GVR.Resource = parts[0]
 	if len(parts) > 1 {
@@ -76,10 +75,12 @@ func ParsePathWith(kindOf func(schema.GroupVersionResource) *resource.Kind, meth
 		parts = parts[:3] // the rest is the backend's path
 	}
 	info.Verb = verbFor(method, info, oldWatch)
-	if len(parts) > 3 || slices.Contains(parts, "") {
+	// Some libraries read all namespaces with an empty one. In any other request it is a script's unset variable.
+	readsCollection := len(parts) == 1 && IsRead(info.Verb)
+	if len(parts) > 3 || slices.Contains(parts, "") || namespaced && info.Namespace == "" && !readsCollection {
 		return info, info.pathNotFound()
 	}
-	if namespaced && len(parts) == 1 && !oldWatch && info.GVR == (schema.GroupVersionResource{Version: "v1", Resource: postmortem.Resource}) {
+	if info.Namespace != "" && len(parts) == 1 && !oldWatch && info.GVR == (schema.GroupVersionResource{Version: "v1", Resource: postmortem.Resource}) {
 		info.GVR.Resource, info.Subresource = "pods", "log"
 		if info.Verb == "list" {
 			info.Verb = "get"

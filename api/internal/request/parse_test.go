@@ -5,6 +5,8 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/api/postmortem"
 )
 
 func TestParsePath(t *testing.T) {
@@ -19,6 +21,8 @@ func TestParsePath(t *testing.T) {
 		{"GET", "/api/v1/pods/", "list pods / ", 0},
 		{"GET", "/api/v1/pods?watch=true", "watch pods / ", 0},
 		{"GET", "/api/v1/pods?watch=0", "list pods / ", 0},
+		{"GET", "/api/v1/namespaces//pods", "list pods / ", 0},
+		{"GET", "/api/v1/namespaces//pods?watch=1", "watch pods / ", 0},
 		{"GET", "/api/v1/watch/pods", "watch pods / ", 0},
 		{"GET", "/api/v1/watch/namespaces/ns/pods/p", "watch pods ns/ ", 0},
 		{"GET", "/api/v1/namespaces/ns/pods", "list pods ns/ ", 0},
@@ -49,6 +53,14 @@ func TestParsePath(t *testing.T) {
 		{"GET", "/api/v1/namespaces/ns/pods/p/nothing", "", http.StatusNotFound},
 		{"GET", "/api/v1/namespaces/ns/pods/p/log/more", "", http.StatusNotFound},
 		{"GET", "/api/v1/namespaces//pods/p", "", http.StatusNotFound},
+		{"GET", "/api/v1/namespaces//nodes", "", http.StatusNotFound},
+		{"GET", "/api/v1/namespaces//" + postmortem.Resource, "", http.StatusNotFound},
+		{"POST", "/api/v1/namespaces//pods", "", http.StatusNotFound},
+		{"POST", "/api/v1/namespaces//bindings", "", http.StatusNotFound},
+		{"DELETE", "/api/v1/namespaces//pods", "", http.StatusNotFound},
+		{"DELETE", "/api/v1/namespaces//persistentvolumes", "", http.StatusNotFound},
+		{"DELETE", "/api/v1/namespaces//nodes/n", "", http.StatusNotFound},
+		{"DELETE", "/api/v1/namespaces//namespaces/ns", "", http.StatusNotFound},
 		{"POST", "/api/v1/pods", "", http.StatusMethodNotAllowed},
 		{"POST", "/api/v1/namespaces/ns/pods/p", "", http.StatusMethodNotAllowed},
 		{"PUT", "/api/v1/namespaces/ns/pods", "", http.StatusMethodNotAllowed},
