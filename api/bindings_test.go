@@ -22,3 +22,16 @@ func TestEachPathOfABindingHasItsOwnPermission(t *testing.T) {
 	f.want(f.do("GET", namespace+"/pods/web", "", ""), http.StatusOK, `"nodeName":"n1"`)
 	f.want(f.as("user:old", "POST", namespace+"/bindings", codec.TypeJSON, binding), http.StatusConflict, "n1")
 }
+
+func TestAuditNamesThePodOfABinding(t *testing.T) {
+	t.Parallel()
+	log := &auditLog{}
+	f := newFixture(t, func(c *Config) { c.Audit = log })
+	f.put(readyNode("n1", nil))
+	f.put(testPod("default", "web", ""))
+	const binding = `{"metadata":{"name":"web"},"target":{"name":"n1"}}`
+	f.want(f.do("POST", "/api/v1/namespaces/default/bindings", codec.TypeJSON, binding), http.StatusCreated, "Success")
+	if ref := log.take(t).ObjectRef; ref.Resource != "pods" || ref.Subresource != "binding" || ref.Name != "web" {
+		t.Errorf("the event is about %+v", ref)
+	}
+}

@@ -38,7 +38,8 @@ func (w *write) respond(o outcome, committed bool) *wire.Response {
 	}
 	header := http.Header{"Content-Type": {contentType}}
 	addAdmissionHeaders(header, w.warnings, w.annotations)
-	if w.info.Verb == "create" && w.info.Name == "" && len(o.objects) > 0 && o.objects[0] != nil {
+	namedInBody := w.info.Name == "" || w.info.Subresource == "binding" // the path /bindings has no name
+	if w.info.Verb == "create" && namedInBody && len(o.objects) > 0 && o.objects[0] != nil {
 		header.Set(HeaderCreated, o.objects[0].Key.Name)
 	}
 	return &wire.Response{Status: status, Header: header, Body: body, Committed: committed}
