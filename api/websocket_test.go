@@ -307,6 +307,13 @@ func TestOriginMattersOnlyWithACertificate(t *testing.T) {
 			t.Errorf("%.5s, a write: %s", token, resp.Status)
 		}
 	}
+	both := bearer("admin")
+	both.Set("Origin", "https://dashboard.example")
+	for _, token := range []string{f.mustToken(authenticationv1.TokenRequestSpec{}), "guess"} {
+		if _, resp := f.dial(watchConfigMaps, both, tokenProtocol(token), "binary.k8s.io"); resp.StatusCode != http.StatusForbidden {
+			t.Errorf("a certificate and the token %.5s: %s", token, resp.Status)
+		}
+	}
 	own := bearer("admin")
 	own.Set("Host", "10.43.0.1")
 	own.Set("Origin", "https://10.43.0.1:443")

@@ -8,8 +8,8 @@ var transportDifferences = []difference{
 		why:   "A binding for `system:anonymous` cannot open the cluster by mistake.",
 		cases: `^(credentials, (none|none for discovery|basic|token in the query)|sockets, token without a socket): 403 Status\(Forbidden\) \| 401 Status\(Unauthorized\)$`,
 	}, {
-		what: "With a client certificate, a write or a WebSocket from another `Origin` gets 403. With a bearer token it is served, whatever cookies it has.",
-		why:  "A browser adds its user's certificate to the requests of any page. Give a dashboard a token.",
+		what: "With a client certificate, a write or a WebSocket from another `Origin` gets 403, except for a WebSocket from `localhost`. With a bearer token it is served, whatever cookies it has.",
+		why:  "A browser adds its user's certificate to the requests of any page. Give a dashboard a token. Older Go clients always send `localhost`.",
 	}, {
 		what:  "Health checks ignore an invalid token.",
 		why:   "An expired token must not take all servers out of a load balancer.",
