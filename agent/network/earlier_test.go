@@ -7,8 +7,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
 // TestLostNodeOfAnEarlierRelease reads a release's awaited clients and epochs.
@@ -28,7 +26,7 @@ func TestLostNodeOfAnEarlierRelease(t *testing.T) {
 		route.AwaitedClients = node.Annotations["shepherd.io/awaited-clients"]
 		givenUp := route.givenUp()
 		for client, want := range map[string]bool{"10.42.1.2": false, "10.42.1.3": false, "10.42.1.4": true} {
-			if got := givenUp(&flow{client: service.TargetAt(netip.MustParseAddr(client), 1)}); got != want {
+			if got := givenUp(netip.MustParseAddr(client)); got != want {
 				t.Errorf("%s: the client %s is given up: %t", commit, client, got)
 			}
 		}

@@ -203,13 +203,24 @@ func TestAsymmetricRoute(t *testing.T) {
 		for who, s := range all {
 			s.wantAlive(t, who)
 		}
-		tell(t, l.a, func(r *NodeRoute) { r.Epoch = "next" })
+		// Node a knows the connections only from the replies, so it takes the database for their client.
+		tell(t, l.a, func(r *NodeRoute) { r.Lost, r.AwaitedClients = true, fmt.Sprintf("[%q]", l.ipB) })
+		for who, s := range all {
+			s.wantAlive(t, who+", while the pod is awaited")
+		}
+		tell(t, l.a, func(r *NodeRoute) { r.Lost, r.Epoch = false, "next" })
 		l.stayIdle(t)
 		for who, s := range all {
 			s.wantAlive(t, who+", after a while")
 			check(t, s.server.Close())
 			wantEnd(t, who, s.client, io.EOF)
 		}
+
+		givenUp := connect(l.podB, at)
+		givenUp.wantAlive(t, "before the verdict")
+		tell(t, l.a, func(r *NodeRoute) { r.Lost, r.AwaitedClients = true, "[]" })
+		l.wantReset(t, "the database of a pod that is given up", givenUp.server)
+		tell(t, l.a, func(r *NodeRoute) { r.Lost = false })
 
 		clear(all)
 		shell(t, l.nsB, fmt.Sprintf("ip route replace %s via %s", exempt[0], l.nodeA))

@@ -74,26 +74,36 @@ func lossOf(node, was NodeRoute, own ownNode) *evidence {
 	return &evidence{cause: "node " + node.Name + " is lost", certain: true, lostNode: node.PodCIDR,
 		goneEnd: func(f *flow) flowEnd {
 			end := f.endOn(&node, own)
-			if end == serverEnd && !was.Lost || end == clientEnd && isGivenUp(f) && !wasGivenUp(f) {
-				return end
+			there, _ := (&halfOpen{*f, end}).ends()
+			isNews := !was.Lost
+			if end == clientEnd || f.isOneWay(&node, own) {
+				isNews = isGivenUp(there.Addr()) && !wasGivenUp(there.Addr())
 			}
-			return neitherEnd
+			if !isNews {
+				return neitherEnd
+			}
+			return end
 		}}
 }
 
-// givenUp returns the test for the connections from the node whose client the cluster has given up. Without a
-// valid list, as with a leader of an earlier release, there are none.
+// isOneWay reports whether this node routes only one direction of an established connection. Conntrack then takes
+// the sender for the client, although the real client may be the other end.
+func (f *flow) isOneWay(node *NodeRoute, own ownNode) bool {
+	return !f.replied && !f.isConnecting() && !own.serves(f, node.NodeIP)
+}
+
+// givenUp returns the test for the clients on the node that the cluster has given up. Without a valid list, as with
+// a leader of an earlier release, there are none.
 //
 // Nothing replaces a program of the host, so the node's own addresses are never given up. That also keeps the
 // sessions of hostNetwork pods and of masqueraded clients, which look the same.
-func (r *NodeRoute) givenUp() func(*flow) bool {
+func (r *NodeRoute) givenUp() func(netip.Addr) bool {
 	var awaited []netip.Addr
 	known := r.Lost && json.Unmarshal([]byte(r.AwaitedClients), &awaited) == nil && awaited != nil
-	return func(f *flow) bool {
+	return func(client netip.Addr) bool {
 		if !known {
 			return false
 		}
-		client := f.client.Addr()
 		isHost := client == r.NodeIP || client == routedAddress(r.PodCIDR)
 		return !isHost && !slices.Contains(awaited, client)
 	}
