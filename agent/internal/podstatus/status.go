@@ -129,6 +129,8 @@ func (r *Report) phase(old *corev1.PodStatus) (corev1.PodPhase, string, string) 
 		failed = failed || !c.View.Exited() || c.View.ExitCode != 0
 	}
 	switch {
+	case r.MaySend && !running: // the next agent needs the reason
+		return phase, r.FailReason, r.FailMessage
 	case r.MaySend:
 	case r.Terminated && failed:
 		return corev1.PodFailed, "", ""

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
 	"github.com/shepherd-project/shepherd/agent/internal/podplan"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
@@ -199,10 +200,20 @@ func (w *worker) observeContainer(pod *corev1.Pod, rc *runtime.ContainerStatus) 
 // there, but absent here, was lost in a reboot.
 func (w *worker) seed(pod *corev1.Pod, alive bool) {
 	w.seedStartTime(pod)
+	w.seedFailure(pod)
 	for _, list := range [][]corev1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses} {
 		for i := range list {
 			w.seedContainer(&list[i], alive)
 		}
+	}
+}
+
+// seedFailure continues with a pod that has failed, but still waits for its unsent data. Its containers may have
+// exited with 0 on their stop signal.
+func (w *worker) seedFailure(pod *corev1.Pod) {
+	switch pod.Status.Reason {
+	case reasonDeadline, eviction.Reason, podstatus.ShutdownReason:
+		w.failReason, w.failMessage = pod.Status.Reason, pod.Status.Message
 	}
 }
 

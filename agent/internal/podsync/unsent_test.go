@@ -6,8 +6,10 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
+	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
 )
 
@@ -108,6 +110,32 @@ func TestShutdownWaitsForUnsentData(t *testing.T) {
 			if got := n.after(0); !podspec.IsTerminal(&got.Status) {
 				t.Errorf("the phase is %s", got.Status.Phase)
 			}
+		})
+	}
+}
+
+// The container exits with 0 on its stop signal, so only the reason tells that its work is not done.
+func TestFailureOutlastsAnAgentThatWaitsForReaders(t *testing.T) {
+	for reason, fail := range map[string]func(*node){
+		reasonDeadline:  func(n *node) { n.after(time.Minute) },
+		eviction.Reason: func(n *node) { n.Evict(n.cluster.Pod(), "The node is low on memory.") },
+	} {
+		t.Run(reason, func(t *testing.T) {
+			onNode(t, func(n *node) {
+				pod := agenttest.Pod("a")
+				pod.Spec.RestartPolicy, pod.Spec.ActiveDeadlineSeconds = corev1.RestartPolicyNever, ptr.To[int64](120)
+				n.run(pod)
+				n.after(time.Minute)
+				n.setReader(time.Hour, time.Hour)
+				fail(n)
+				if got := n.after(2 * unsentReportDelay).Status; got.Phase != corev1.PodRunning {
+					t.Errorf("the phase is %s during the wait", got.Phase)
+				}
+				n.restartAgent(func() {})
+				if got := n.after(time.Minute).Status; got.Phase != corev1.PodFailed || got.Reason != reason {
+					t.Errorf("the pod is %s, with the reason %q", got.Phase, got.Reason)
+				}
+			})
 		})
 	}
 }

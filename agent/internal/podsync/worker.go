@@ -244,7 +244,7 @@ func (w *worker) syncRunning(ctx context.Context, pod *corev1.Pod) time.Duration
 	w.retryAfterRecovery()
 	pod = w.resizer.allocate(pod, w)
 	p := podplan.Make(pod, w.views())
-	if !p.Done && (w.expired(pod) || w.isEvicted() || w.isRejected(ctx, pod)) {
+	if !p.Done && (w.failReason != "" || w.expired(pod) || w.isEvicted() || w.isRejected(ctx, pod)) {
 		p.Done, p.Failed = true, true
 	}
 	finished := podspec.IsTerminal(&pod.Status)
@@ -275,13 +275,16 @@ func (w *worker) syncRunning(ctx context.Context, pod *corev1.Pod) time.Duration
 	return next
 }
 
+// reasonDeadline is the status reason of a pod that has expired.
+const reasonDeadline = "DeadlineExceeded"
+
 // expired reports whether the pod has exceeded activeDeadlineSeconds.
 func (w *worker) expired(pod *corev1.Pod) bool {
 	d := pod.Spec.ActiveDeadlineSeconds
 	if d == nil || time.Since(w.activeSince) < time.Duration(*d)*time.Second {
 		return false
 	}
-	w.failReason, w.failMessage = "DeadlineExceeded", "Pod was active on the node longer than the specified deadline"
+	w.failReason, w.failMessage = reasonDeadline, "Pod was active on the node longer than the specified deadline"
 	return true
 }
 
