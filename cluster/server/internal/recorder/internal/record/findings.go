@@ -236,7 +236,20 @@ func (r *Record) followLeads(now time.Time, e *event, f findings.Finding) {
 // describes reports whether an event's texts would also be true for another occurrence, apart from counts and ages.
 func (e *event) describes(f findings.Finding) bool {
 	sameChange := e.Leads.LastChange().Equal(f.Leads.LastChange())
-	return sameChange && e.Release == Line(f.Release) && withoutNumbers(e.Message) == withoutNumbers(Line(f.Message))
+	sameBlame := e.Release == Line(f.Release) && firstSuspect(e.Leads) == firstSuspect(f.Leads)
+	return sameChange && sameBlame && withoutNumbers(e.Message) == withoutNumbers(Line(f.Message))
+}
+
+// firstSuspect returns its subject, and the subject and the words of its cause. leads may be nil.
+func firstSuspect(leads *findings.Leads) (words [3]string) {
+	if leads == nil || len(leads.Suspects) == 0 {
+		return words
+	}
+	s := leads.Suspects[0]
+	if s.CausedBy == nil {
+		return [3]string{s.Subject}
+	}
+	return [3]string{s.Subject, s.CausedBy.Subject, withoutNumbers(s.CausedBy.Message)}
 }
 
 func withoutNumbers(text string) string {

@@ -83,3 +83,19 @@ func TestRefutedCauseIsTakenBack(t *testing.T) {
 		}
 	}
 }
+
+func TestAnotherSuspectIsNoFlapping(t *testing.T) {
+	for want, causes := range map[int]string{4: "drain reboot drill power", 3: "power power power power"} {
+		w := newWorld(0, 0)
+		for cause := range strings.FieldsSeq(causes) {
+			site := problem("shop", "host/shop", findings.Failed)
+			database := findings.Lead{Subject: "db", CausedBy: &findings.Lead{Subject: "node/a", Message: cause}}
+			site.Leads = &findings.Leads{CauseUnknown: true, Suspects: []findings.Lead{database}}
+			w.pass(10, site)
+			w.pass(100)
+		}
+		if got := len(w.read(day).Events); got != want {
+			t.Errorf("%s: got %d events, want %d", causes, got, want)
+		}
+	}
+}
