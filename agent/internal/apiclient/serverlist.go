@@ -115,6 +115,7 @@ func (w *ServerWatch) request(ctx context.Context, stored []string) (*http.Respo
 	w.connected.Store(false)
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { w.connected.Store(true) }})
 	query := url.Values{wire.ParamWatchServers: {"true"}, wire.ParamStoredServer: stored}
+	ctx = upstream.WithRetry(ctx) // or two silent servers of the list would end each search
 	req, err := newRequest(upstream.WithSearch(ctx, w.local()), http.MethodGet, wire.PathServers+"?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
