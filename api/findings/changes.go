@@ -72,10 +72,13 @@ func (v *view) lastChangeOf(namespace, subject string) *Lead {
 	return nil
 }
 
-// followsChange reports whether something in a finding's namespace has changed just before its onset.
+// followsChange reports whether a finding's workload, or what its template reads, has changed just before its onset.
 func (v *view) followsChange(d *draft) bool {
 	changes, _ := v.changesIn(d.Namespace)
-	return slices.ContainsFunc(changes, func(c Lead) bool { return d.follows(c) && c.Time.After(earliestTrigger(*d.onset)) })
+	return slices.ContainsFunc(changes, func(c Lead) bool {
+		isOwn := c.Subject == d.Subject || v.reads(d.workload, c)
+		return isOwn && d.follows(c) && c.Time.After(earliestTrigger(*d.onset))
+	})
 }
 
 // reads reports whether a workload's template reads the object of a change.

@@ -106,10 +106,12 @@ func TestLostMajorityExplainsTheOtherMembers(t *testing.T) {
 	}
 }
 
-func TestFullVolumeExplainsACrashUnlessSomethingHasChanged(t *testing.T) {
+func TestFullVolumeExplainsACrashUnlessItsWorkloadHasChanged(t *testing.T) {
+	release := edit("statefulsets.apps", "data", "db", 20)
+	release.Fields = []string{"spec.template.spec.containers[0].image"}
 	for want, changes := range map[string][]Lead{
-		"node-disk:node/w1:/data":          nil,
-		"[node/w1] [secret/data/login] []": {edit("secrets", "data", "login", 20)},
+		"node-disk:node/w1:/data":                                {edit("secrets", "data", "of-another", 20)},
+		"[node/w1 statefulset/data/db] [statefulset/data/db] []": {release},
 	} {
 		s := story{steps: steps(fillsDisk, changed(changes...))}.state(t)
 		s.Pods[1].Status = *decode[corev1.PodStatus](t, `{phase: Running, containerStatuses: [{state: {terminated: {exitCode: 1}}}]}`)[0]
