@@ -3,8 +3,6 @@
 package workload
 
 import (
-	"maps"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -145,11 +143,6 @@ var resources = map[string]string{
 
 // ResourceOf returns the resource of a kind of workload, as kubectl takes it, or "".
 func ResourceOf(kind string) string { return resources[kind] }
-
-// IsResource reports whether ResourceOf returns a resource for some kind.
-func IsResource(resource string) bool {
-	return slices.Contains(slices.Collect(maps.Values(resources)), resource)
-}
 
 // Result is the judgement of all workloads.
 type Result struct {
