@@ -107,7 +107,7 @@ func (u *dataInUse) lacks(d *volumemove.Directory) bool {
 	if d.Erased || len(d.Uses) == 0 || u.has(d.Place) {
 		return false
 	}
-	if d.Left.IsChoice() || !d.LastStart().After(u.chosen) {
+	if d.Left.IsChoice() || d.IsDeclinedAt(u.chosen) {
 		return false // an operator has declined it
 	}
 	first, last := d.Uses[0].From, d.Uses[len(d.Uses)-1].To
@@ -115,7 +115,8 @@ func (u *dataInUse) lacks(d *volumemove.Directory) bool {
 		return false
 	}
 	ranBeside := u.wasInUse(first) && u.wasInUse(last) // as a rehearsal does
-	return !ranBeside
+	wasHeir := slices.ContainsFunc(d.Origin.After, func(e volumemove.Earlier) bool { return e.Lost && u.has(e.Place) })
+	return !ranBeside || wasHeir
 }
 
 func reportNewer(c topic, claim name, volume *corev1.PersistentVolume, newer []volumemove.Directory) {
@@ -125,8 +126,12 @@ func reportNewer(c topic, claim name, volume *corev1.PersistentVolume, newer []v
 		places = append(places, d.Where()+", "+d.DescribeUse())
 		takings = append(takings, fmt.Sprintf("To take %s, %s", d.Where(), d.DescribeTaking(claim.String(), volume.Name, false)))
 	}
+	var declining []time.Time
+	for _, d := range newer {
+		declining = append(declining, d.LastStart(), d.Chosen)
+	}
 	remedy := fmt.Sprintf("choose; the other data is kept. %s. To go on with the present data, run `%s`",
-		strings.Join(takings, ". "), volumemove.ChooseCommand(volume.Name, newer[0].LastStart()))
+		strings.Join(takings, ". "), volumemove.ChooseCommand(volume.Name, slices.MaxFunc(declining, time.Time.Compare)))
 	message := fmt.Sprintf("an unused copy is newer than the data from which its volume %s began", volume.Name)
 	f := c.variant("newer-copy").because(strings.Join(places, "; ")).add(Failed, message, remedy)
 	f.Effect = "its pods run without the writes in that copy"

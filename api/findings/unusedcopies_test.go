@@ -29,6 +29,10 @@ func TestUnusedCopies(t *testing.T) {
 		s.To = filled.Place
 		return with(copyOn("b", 1, 7), func(d *volumemove.Directory) { d.Left = &s })
 	}
+	chosen := func(d *volumemove.Directory) { d.Chosen = hour(2) }
+	heir := func(d *volumemove.Directory) {
+		d.Origin.After = []volumemove.Earlier{{Place: filled.Place, Until: hour(6), Lost: true}}
+	}
 	for name, c := range map[string]struct {
 		own, other volumemove.Directory
 		fails      bool
@@ -43,6 +47,8 @@ func TestUnusedCopies(t *testing.T) {
 		"left by an operator":      {filled, left(volumemove.Switch{}), false},
 		"declined":                 {with(filled, func(d *volumemove.Directory) { d.Chosen = hour(8) }), copyOn("b", 1, 7), false},
 		"used since the choice":    {with(filled, func(d *volumemove.Directory) { d.Chosen = hour(8) }), copyOn("b", 1, 7, 9, 10), true},
+		"with the same choice":     {with(filled, chosen), with(copyOn("b", 1, 7), chosen), true},
+		"an heir that ran beside":  {copyOn("a", 1, 12), with(copyOn("b", 6, 7), heir), true},
 		"erased":                   {filled, with(copyOn("b", 1, 7), func(d *volumemove.Directory) { d.Erased = true }), false},
 		"of another name":          {filled, with(copyOn("b", 1, 7), func(d *volumemove.Directory) { d.Claim = "shop/log" }), false},
 	} {
@@ -61,6 +67,10 @@ func TestUnusedCopies(t *testing.T) {
 		}
 		if strings.Contains(remedy, volumemove.AdoptCommand("pvc-1", c.other.Place)) != c.fails {
 			t.Errorf("%s: the remedy is %q, and the check should fail: %v", name, remedy, c.fails)
+		}
+		keeping := volumemove.ChooseCommand("pvc-1", c.other.Chosen)
+		if c.fails && !c.other.Chosen.IsZero() && !strings.Contains(remedy, keeping) {
+			t.Errorf("%s: the remedy %q names no choice after the other copy's", name, remedy)
 		}
 	}
 }

@@ -85,6 +85,12 @@ func (d *Directory) LastStart() time.Time {
 	return d.LastUse()
 }
 
+// IsDeclinedAt reports whether the choice of other data at a time has declined it. A volume keeps its time when it is
+// filled again, so a choice that the directory shares was for this directory.
+func (d *Directory) IsDeclinedAt(chosen time.Time) bool {
+	return chosen.After(d.Chosen) && !d.LastStart().After(chosen)
+}
+
 // WasInUse reports whether pods certainly had it at a time.
 func (d *Directory) WasInUse(at time.Time) bool {
 	for i, u := range d.Uses {

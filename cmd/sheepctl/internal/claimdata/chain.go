@@ -64,7 +64,7 @@ func (ch *chain) succeeds(next, d *volumemove.Directory) bool {
 		return false
 	}
 	hasReturned := next.Origin.After[i].Lost && !d.Erased && d.Left == nil
-	if hasReturned && (next.Chosen.IsZero() || d.LastStart().After(next.Chosen)) {
+	if hasReturned && !d.IsDeclinedAt(next.Chosen) {
 		return false
 	}
 	if len(d.Uses) == 0 {
@@ -172,12 +172,14 @@ func (ch *chain) precedes(d *volumemove.Directory) bool {
 
 // isDeclined reports whether an operator has chosen other data since a directory's latest use began.
 func (ch *chain) isDeclined(d *volumemove.Directory) bool {
-	if d.Left.IsChoice() {
-		return true
-	}
-	chosen := ch.chosen()
-	isInherited := !chosen.After(d.Chosen)
-	return !isInherited && !d.LastStart().IsZero() && !d.LastStart().After(chosen)
+	return d.Left.IsChoice() || (!d.LastStart().IsZero() && d.IsDeclinedAt(ch.chosen()))
+}
+
+// hasTakenOver reports whether a fork has recorded a switch from the chain since the claim's time. A rehearsal records none.
+func (ch *chain) hasTakenOver(d *volumemove.Directory) bool {
+	return slices.ContainsFunc(d.Origin.After, func(e volumemove.Earlier) bool {
+		return ch.has(e.Place) && !e.Until.Before(ch.claim.Time)
+	})
 }
 
 // chosen returns when an operator has last chosen a member.

@@ -81,9 +81,14 @@ func (ch *chain) defend(last *volumemove.Directory) (l Location) {
 	for _, d := range ch.others() {
 		if ch.isRelated(d) && ch.mayBeLater(d) {
 			l.add(*d)
-			l.addUnseenSuccessor(ch, d)
+			l.addSuccessor(ch, d)
 		} else if !d.Erased && !ch.precedes(d) {
 			l.Unused = append(l.Unused, *d)
+		}
+	}
+	for _, place := range ch.claim.Suspects {
+		if ch.mayHaveReplaced(place, last) {
+			l.add(*ch.at(place))
 		}
 	}
 	// A copy without a label may be in use, and its record would be a guess.
@@ -100,6 +105,15 @@ func (ch *chain) defend(last *volumemove.Directory) (l Location) {
 	return l
 }
 
+// mayHaveReplaced reports whether v0.8.0 may have filled a suspect in place of the claim's volume. That leaves no trace.
+func (ch *chain) mayHaveReplaced(suspect volumemove.Place, last *volumemove.Directory) bool {
+	isUnproven := last.Place == ch.claim.Place && last.Claim == "" && !last.InUse
+	isMoveTarget := slices.ContainsFunc(ch.Directories, func(d volumemove.Directory) bool {
+		return d.Left != nil && d.Left.To == suspect
+	})
+	return isUnproven && suspect.Node == last.Node && !isMoveTarget
+}
+
 // mayBeLater reports whether a fork may have writes that the chain should have.
 func (ch *chain) mayBeLater(d *volumemove.Directory) bool {
 	switch last := d.LastUse(); {
@@ -109,7 +123,7 @@ func (ch *chain) mayBeLater(d *volumemove.Directory) bool {
 		return true
 	case last.Before(ch.claim.Time): // the cluster has gone on without it
 		return false
-	case len(d.Uses) == 0:
+	case len(d.Uses) == 0, ch.hasTakenOver(d):
 		return true
 	}
 	// A rehearsal runs beside the chain, from its beginning to its end.
@@ -153,7 +167,7 @@ func (ch *chain) search(ends []*volumemove.Directory) (l Location) {
 			l.Contested = true
 		case ch.isRelated(d) && (isNewer || len(ends) == 0) && !ch.isDeclined(d):
 			l.add(*d)
-			l.addUnseenSuccessor(ch, d)
+			l.addSuccessor(ch, d)
 			l.Contested = l.Contested || (!d.Erased && ch.mayBeLater(d))
 		case !d.Erased && !ch.precedes(d) && !slices.Contains(ends, d):
 			l.Unused = append(l.Unused, *d)
@@ -179,13 +193,15 @@ func (l *Location) addTrace(d volumemove.Directory) {
 	}
 }
 
-// addUnseenSuccessor follows a fork that has gone on to a node which does not respond.
-func (l *Location) addUnseenSuccessor(ch *chain, d *volumemove.Directory) {
+// addSuccessor follows a fork that has gone on to a node which does not respond, or to a copy without a label.
+func (l *Location) addSuccessor(ch *chain, d *volumemove.Directory) {
 	if d.Left == nil || d.Left.To.Volume == "" {
 		return
 	}
 	next := ch.at(d.Left.To)
-	if next.Erased && next.Left == nil && !ch.has(next.Place) && ch.isUnseen(next.Node) {
+	isUnseen := next.Erased && next.Left == nil && ch.isUnseen(next.Node)
+	isUnlabelled := !next.Erased && next.Claim == ""
+	if (isUnseen || isUnlabelled) && !ch.has(next.Place) {
 		l.addTrace(*next)
 	}
 }

@@ -144,13 +144,13 @@ func (d *disks) locate(v localVolume) claimdata.Location {
 	return e.Locate(c)
 }
 
-// suspects returns where v0.8.0 may have moved a local volume. Once the original is erased, no trace leads there.
+// suspects returns where v0.8.0 may have moved or restored a volume. No trace leads there, except from a move's original.
 func (d *disks) suspects(volume *corev1.PersistentVolume) (places []volumemove.Place) {
-	node := resource.NodeOfVolume(volume)
+	node := holdersOf(volume)[0]
 	hadLabels := slices.ContainsFunc(d.saved.Nodes, func(n corev1.Node) bool {
 		return n.Name == node && slices.Contains(n.Status.DeclaredFeatures, nodefeature.VolumeLabels)
 	})
-	if hadLabels || replica.Is(volume) {
+	if hadLabels {
 		return nil
 	}
 	for _, dir := range d.all() {
@@ -161,6 +161,9 @@ func (d *disks) suspects(volume *corev1.PersistentVolume) (places []volumemove.P
 		if isProvisioned && dir.Claim == "" && dir.Left == nil && !dir.Erased && !isSaved {
 			places = append(places, dir.Place)
 		}
+	}
+	if replica.Is(volume) {
+		return slices.DeleteFunc(places, func(place volumemove.Place) bool { return place.Node != "" })
 	}
 	for _, name := range d.unseenNodes() {
 		places = append(places, volumemove.Place{Node: name})
