@@ -14,6 +14,12 @@ import (
 // maxNamed limits the candidates in a message.
 const maxNamed = 20
 
+// diskPrefix begins the mention of a disk that is not mounted.
+const diskPrefix = "a disk that node "
+
+// AwaitsDisk reports whether an advice says to mount a disk, and to repeat the restore.
+func AwaitsDisk(advice string) bool { return strings.Contains(advice, diskPrefix) }
+
 // Waiting is a claim whose pods wait.
 type Waiting struct {
 	// Claim is NAMESPACE/NAME, and On the volume that it has meanwhile.
@@ -33,7 +39,7 @@ func (l Location) Summary(measure func(volumemove.Place) int64) string {
 func (l Location) list(w Waiting) string {
 	var choices []string
 	for _, node := range slices.Sorted(maps.Keys(l.Unmounted)) {
-		choices = append(choices, fmt.Sprintf("a disk that node %s lacks (%s; then repeat the restore)", node, l.Unmounted[node]))
+		choices = append(choices, diskPrefix+fmt.Sprintf("%s lacks (%s; then repeat the restore)", node, l.Unmounted[node]))
 	}
 	for _, d := range l.Candidates[:min(len(l.Candidates), maxNamed)] {
 		if l.Unmounted[d.Node] == "" {
@@ -44,7 +50,7 @@ func (l Location) list(w Waiting) string {
 		choices = append(choices, fmt.Sprintf("%d more directories", more))
 	}
 	if len(choices) == 0 {
-		return "an earlier restore has found other data, which cannot be seen now"
+		return "an earlier restore has doubted its backup, although no other data can be seen now"
 	}
 	return "newer data than its backup may be in " + strings.Join(choices, ", or in ")
 }

@@ -31,12 +31,14 @@ func (p *planner) locate(claim *object) claimdata.Location {
 		d := claimdata.DirectoryOf(v)
 		d.Volume = name
 		nodeIsGone := resource.IsLocalData(v) && p.now.nodes[d.Node] == nil
-		d.Erased = d.Erased || nodeIsGone || (d.Left == nil && !awaits(v, claim))
+		d.Erased = (d.Erased && !p.isBack(v)) || nodeIsGone || (d.Left == nil && !awaits(v, claim))
 		known = append(known, d)
 	}
+	saved := p.savedVolume(claim)
+	mayBeOnNode := saved == nil || saved.Spec.Local != nil
 	for _, node := range slices.Sorted(maps.Keys(p.now.copies)) {
 		listed = append(listed, p.now.copies[node].Directories...)
-		if problem := p.now.copies[node].Problem; problem != "" {
+		if problem := p.now.copies[node].Problem; problem != "" && mayBeOnNode {
 			e.Unmounted[node] = problem
 		}
 	}
@@ -50,6 +52,13 @@ func (p *planner) locate(claim *object) claimdata.Location {
 		l.Candidates, l.Newest = []volumemove.Directory{*l.Newest}, nil
 	}
 	return l
+}
+
+// isBack reports whether a node lists a directory that its volume still reports as missing, as just after a mount.
+func (p *planner) isBack(v *corev1.PersistentVolume) bool {
+	place := resource.PlaceOf(v)
+	isListed := func(d volumemove.Directory) bool { return d.Place == place && !d.Erased }
+	return v.DeletionTimestamp == nil && slices.ContainsFunc(p.now.copies[place.Node].Directories, isListed)
 }
 
 // placeOf returns the last volume that the claim is known to have had. Only that one keeps the claim's UID.
@@ -138,7 +147,13 @@ func (p *planner) planChoice(s *step, v verdict) bool {
 func (p *planner) planWaitInPlace(s *step) bool {
 	present := p.now.volumes[text(s.present, "spec", "volumeName")]
 	advice := present.Annotations[volumemove.AnnotationLaterData]
-	if l := p.locate(s.object); advice == "" && l.Waits() {
+	switch l := p.locate(s.object); {
+	case claimdata.AwaitsDisk(advice): // that disk may be mounted by now
+		if l.Newest != nil {
+			l.Candidates = []volumemove.Directory{*l.Newest}
+		}
+		advice = l.Advice(p.waiting(s, present))
+	case advice == "" && l.Waits():
 		advice = l.Advice(p.waiting(s, present))
 	}
 	if advice != "" {
