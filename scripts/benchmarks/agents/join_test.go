@@ -20,8 +20,6 @@ import (
 
 // TestManyNodesLearnOfANewServer adds a fourth server while 200 nodes run the agent's loops for the server list
 // and the streams. All must connect to it, and the term must stay.
-//
-//gate:release operations
 func TestManyNodesLearnOfANewServer(t *testing.T) {
 	testenv.Long(t)
 	must := func(err error) {
