@@ -81,3 +81,21 @@ func (h *host) moveToSubnet(prefix string) {
 	})
 	h.IP = ip
 }
+
+// TestStrandedNodeGetsNewSettings lets one `cluster up` bring a node back, and change its settings.
+//
+//gate:release operations
+func TestStrandedNodeGetsNewSettings(t *testing.T) {
+	s := newSite(t, "a", "b", "away")
+	laptop, away := s.laptop, s.hosts["away"]
+	laptop.ok("sheepctl cluster up --servers a --workers away")
+	kept := laptop.runPod("one", away)
+	must(t, away.Unplug())
+	laptop.ok("sheepctl cluster replace a b --yes")
+	must(t, away.Plug())
+
+	laptop.ok(`sheepctl cluster describe >cluster.yaml; echo 'worker-settings: {node-labels: rack=2}' >>cluster.yaml`)
+	laptop.ok("sheepctl cluster up -f cluster.yaml", "agent away knows no live server", "agent away is healthy with the new settings")
+	away.ok("cat /etc/shepherd/agent.yaml", s.hosts["b"].IP+":9876", "rack=2")
+	kept()
+}
