@@ -159,3 +159,19 @@ func TestAdoption(t *testing.T) {
 		s.wantPodOn("a")
 	})
 }
+
+// A choice declines all other copies, so that no finding names their newer data.
+func TestAdoptionByARestoreIsNoChoice(t *testing.T) {
+	const ofEarlierSheepctl = "k3zq7w2mfx5hd6tb4ycn2rvjla"
+	for id, want := range map[string]bool{"adopt": true, volumemove.RestorePrefix + "1": false, ofEarlierSheepctl: false} {
+		inSite(t, func(t *testing.T, s *site) {
+			r := volumemove.Request{ID: id, Node: "b", Adopt: "later"}
+			s.annotate(s.volumeOf(dataClaim), volumemove.AnnotationRequest, r.String())
+			s.settle()
+			v := s.volumeOf(dataClaim)
+			if isChosen := !volumemove.ChosenAt(v).IsZero(); v.Name != "later" || isChosen != want {
+				t.Errorf("request %s: the claim has volume %s, which is chosen: %v", id, v.Name, isChosen)
+			}
+		})
+	}
+}
