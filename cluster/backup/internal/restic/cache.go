@@ -6,12 +6,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 )
 
 const (
 	cachePrefix = "shepherd-restic-"
+	cacheFlag   = "--cache-dir="
 	// maxCache holds the indexes and directories of several million files.
 	maxCache = 512 << 20
 	// cacheInterval is how often the size of the cache is checked.
@@ -44,7 +46,7 @@ func (r Run) cached(ctx context.Context, limit int64) error {
 		}
 		cancel(errCacheFull)
 	}()
-	err = r.run(limited, "--cache-dir="+dir)
+	err = r.run(limited, cacheFlag+dir)
 	if left := os.RemoveAll(dir); left != nil {
 		return errors.Join(err, left)
 	}
@@ -65,12 +67,24 @@ func RemoveLeftCaches() error {
 			continue
 		}
 		dir := filepath.Join(os.TempDir(), entry.Name())
+		if isNamedByProcess(dir) {
+			continue
+		}
 		if unlock, busy := lockCache(dir); busy == nil {
 			err = errors.Join(err, os.RemoveAll(dir))
 			unlock()
 		}
 	}
 	return err
+}
+
+// isNamedByProcess reports whether a restic runs with a cache. A server of v0.9.0 does not lock its own.
+func isNamedByProcess(dir string) bool {
+	files, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
+	return slices.ContainsFunc(files, func(file string) bool {
+		args, err := os.ReadFile(file) // the process may have ended
+		return err == nil && slices.Contains(strings.Split(string(args), "\x00"), cacheFlag+dir)
+	})
 }
 
 // sizeOf skips the files that restic renames or removes meanwhile.
