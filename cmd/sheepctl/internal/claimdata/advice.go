@@ -17,6 +17,13 @@ const maxNamed = 20
 // diskPrefix begins the mention of a disk that is not mounted.
 const diskPrefix = "a disk that node "
 
+// These divide an advice. A waiting volume stores it, and a repeated restore reads its choices again.
+const (
+	listPrefix    = "newer data than its backup may be in "
+	listSeparator = ", or in "
+	backupPrefix  = ". For the backup, "
+)
+
 // AwaitsDisk reports whether an advice says to mount a disk, and to repeat the restore.
 func AwaitsDisk(advice string) bool { return strings.Contains(advice, diskPrefix) }
 
@@ -37,7 +44,14 @@ func (l Location) Summary(measure func(volumemove.Place) int64) string {
 }
 
 func (l Location) list(w Waiting) string {
-	var choices []string
+	choices := slices.Concat(l.choices(w), l.Vanished)
+	if len(choices) == 0 {
+		return "an earlier restore has doubted its backup, although no other data can be seen now"
+	}
+	return listPrefix + strings.Join(choices, listSeparator)
+}
+
+func (l Location) choices(w Waiting) (choices []string) {
 	for _, node := range slices.Sorted(maps.Keys(l.Unmounted)) {
 		choices = append(choices, diskPrefix+fmt.Sprintf("%s lacks (%s; then repeat the restore)", node, l.Unmounted[node]))
 	}
@@ -49,10 +63,7 @@ func (l Location) list(w Waiting) string {
 	if more := len(l.Candidates) - maxNamed; more > 0 {
 		choices = append(choices, fmt.Sprintf("%d more directories", more))
 	}
-	if len(choices) == 0 {
-		return "an earlier restore has doubted its backup, although no other data can be seen now"
-	}
-	return "newer data than its backup may be in " + strings.Join(choices, ", or in ")
+	return choices
 }
 
 // Advice names the candidates, and says how to choose.
@@ -62,7 +73,7 @@ func (l Location) Advice(w Waiting) string {
 	if w.Replicated || slices.ContainsFunc(l.Candidates, isOwn) { // so the volume cannot be filled in place
 		restore = "scale its workload to 0, and run `sheepctl backup restore-volume " + w.Claim + " --replace`"
 	}
-	return l.list(w) + ". For the backup, " + restore
+	return l.list(w) + backupPrefix + restore
 }
 
 func (w Waiting) describe(d volumemove.Directory) string {
@@ -93,7 +104,7 @@ func (w Waiting) describe(d volumemove.Directory) string {
 
 func (w Waiting) describeSize(d volumemove.Directory) string {
 	if d.Replica != nil && d.Replica.Size > 0 {
-		return "a volume of " + humanize.IBytes(uint64(d.Replica.Size))
+		return "a capacity of " + humanize.IBytes(uint64(d.Replica.Size))
 	}
 	if d.Node != "" && w.Measure != nil {
 		if bytes := w.Measure(d.Place); bytes > 0 {

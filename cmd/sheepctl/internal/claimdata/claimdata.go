@@ -57,6 +57,8 @@ type Location struct {
 	Candidates []volumemove.Directory
 	// Unmounted is the part of Evidence.Unmounted that matters.
 	Unmounted map[string]string
+	// Vanished are the choices in the advice of an earlier restore that this one has not seen.
+	Vanished []string
 	// Contested says that the pods must not start on the claim's own volume, even if its node has that.
 	Contested bool
 	// Unused are the other forks, and the copies of other claims with its name.
@@ -64,7 +66,7 @@ type Location struct {
 }
 
 // Waits reports whether the pods must wait for an operator.
-func (l Location) Waits() bool { return len(l.Candidates)+len(l.Unmounted) > 0 }
+func (l Location) Waits() bool { return len(l.Candidates)+len(l.Unmounted)+len(l.Vanished) > 0 }
 
 // Locate finds a claim's data.
 func (e Evidence) Locate(c Claim) Location {

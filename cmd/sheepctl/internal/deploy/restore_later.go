@@ -108,6 +108,10 @@ func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
 }
 
 func (t *restore) decide(ctx context.Context, v localVolume, l claimdata.Location) error {
+	if v.waits() && !keeps(v, l) {
+		seen := claimdata.Evidence{Directories: t.x.disks.all(), Unseen: t.x.disks.isUnseen}
+		l = seen.Resume(l, v.Annotations[volumemove.AnnotationLaterData])
+	}
 	if unused := l.DescribeUnused(v.claim); unused != "" {
 		t.sayOnce("warning: %s", unused)
 	}
