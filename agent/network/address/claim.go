@@ -75,6 +75,7 @@ type claim struct {
 	rivalSeen time.Time // when it last did
 
 	rival     rival
+	router    macAddr   // replies for the VIP without having it, or is zero
 	nextCheck time.Time // when the owner next asks for a rival
 }
 

@@ -222,7 +222,9 @@ func (loop *eventLoop) receive(now time.Time, p linkEvent) {
 			iface := *v.iface
 			iface.up, v.iface = false, &iface
 		default:
-			loop.perform(now, v, v.receive(now, p.packet))
+			actions := v.receive(now, p.packet)
+			loop.dismissRouter(v)
+			loop.perform(now, v, actions)
 		}
 	}
 }

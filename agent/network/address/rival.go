@@ -20,6 +20,7 @@ const (
 type rival struct {
 	mac         macAddr
 	first, last time.Time
+	isHost      bool // it is known to be no router; see dismissRouter
 }
 
 func (r *rival) hear(now time.Time, from macAddr) {
@@ -38,7 +39,8 @@ func (r *rival) isConflict() bool { return r.last.Sub(r.first) >= lbstatus.Confl
 // noteRival takes any packet from another machine. A frozen predecessor is no rival: its VIP is about to expire.
 func (c *claim) noteRival(now time.Time, p packet) {
 	isPredecessor := c.held && c.forced && p.from == c.conflictMAC
-	if !c.Mine || p.sender != c.addr || isPredecessor {
+	isProxyReply := p.from == c.router && !p.isAnnouncement()
+	if !c.Mine || p.sender != c.addr || isPredecessor || isProxyReply {
 		return
 	}
 	c.rival.hear(now, p.from)
