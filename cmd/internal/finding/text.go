@@ -64,7 +64,7 @@ func (r *Report) printTable(w io.Writer, entries []entry) {
 	rows := []row{{cells: [4]string{"STATUS", "CHECK", "SUBJECT", "FINDING"}}}
 	for _, e := range entries {
 		rows = append(rows, rowOf("", e.Finding, r.notes(e.Finding)))
-		shown, rest := e.shownSymptoms()
+		shown, rest := firstSymptoms(e.symptoms)
 		for _, f := range shown {
 			rows = append(rows, rowOf("  ", f, labelled("Detail", f.Detail)))
 		}
@@ -155,24 +155,40 @@ func (r *Report) since(t time.Time) string {
 	return fmt.Sprintf(", since %s (%s)", t.Local().Format(layout), findings.Duration(age))
 }
 
-// shownSymptoms also returns the lines that stand for the others. The checks that could not be made take one.
+// firstSymptoms also returns the line that stands for the others, if there are any.
+func firstSymptoms(all []Finding) (shown []Finding, rest []string) {
+	if len(all) > maxSymptoms {
+		return all[:maxSymptoms], []string{"-o json lists the other symptoms"}
+	}
+	return all, nil
+}
+
+// shownSymptoms is firstSymptoms for a terminal, where the checks that could not be made take one line.
 func (e entry) shownSymptoms() (shown []Finding, rest []string) {
-	var unchecked []string
+	var checks, subjects []string
 	for _, f := range e.symptoms {
-		if f.Status == Unknown {
-			unchecked = append(unchecked, f.Check)
-		} else {
+		if f.Status != Unknown {
 			shown = append(shown, f)
+			continue
+		}
+		checks = append(checks, f.Check)
+		if f.Subject != "" && f.Subject != "cluster" && f.Subject != e.Subject {
+			subjects = append(subjects, f.Subject)
 		}
 	}
-	if len(shown) > maxSymptoms {
-		shown, rest = shown[:maxSymptoms], []string{"-o json lists the other symptoms"}
+	shown, rest = firstSymptoms(shown)
+	if len(checks) == 0 {
+		return shown, rest
 	}
-	if len(unchecked) > 0 {
-		slices.Sort(unchecked)
-		rest = append(rest, "not checked: "+strings.Join(slices.Compact(unchecked), ", "))
+	line := "not checked: " + strings.Join(slices.Compact(slices.Sorted(slices.Values(checks))), ", ")
+	subjects = slices.Compact(slices.Sorted(slices.Values(subjects)))
+	if more := len(subjects) - maxSymptoms; more > 0 {
+		subjects = append(subjects[:maxSymptoms], fmt.Sprintf("and %d more", more))
 	}
-	return shown, rest
+	if len(subjects) > 0 {
+		line += " (of " + strings.Join(subjects, ", ") + ")"
+	}
+	return shown, append(rest, line)
 }
 
 // notes are the lines below a finding that is no symptom.

@@ -88,3 +88,17 @@ ok: 0, warning: 0, unknown: 0, failed: 2
 		t.Errorf("got %v and\n%s", err, &text)
 	}
 }
+
+func TestTextNamesEachSubjectThatIsNotChecked(t *testing.T) {
+	first := findings.Finding{Check: "dns", Subject: "node/a", Status: findings.Unknown, Message: "not checked"}
+	first.Symptoms = []findings.Finding{{Check: "dns", Subject: "node/b", Status: findings.Unknown, Message: "not checked", CausedBy: "a"}}
+	for width, want := range map[int]string{0: "unknown dns node/b not checked", 80: "not checked: dns (of node/b)"} {
+		rows := Rows(&findings.Report{Findings: []findings.Finding{first}})
+		rows.Width = width
+		var text strings.Builder
+		err := rows.Print(&text, false)
+		if got := strings.Join(strings.Fields(text.String()), " "); err != nil || !strings.Contains(got, want) {
+			t.Errorf("width %d: text = %q, %v; want %q in it", width, got, err, want)
+		}
+	}
+}
