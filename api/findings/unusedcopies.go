@@ -102,6 +102,17 @@ func (u *dataInUse) wasInUse(at time.Time) bool {
 	return slices.ContainsFunc(u.line, func(d volumemove.Directory) bool { return d.WasInUse(at) })
 }
 
+// beganFor goes back to the backup that has stood in for a lost copy. The directory that it filled may have been
+// moved since, from a machine that is gone.
+func (u *dataInUse) beganFor(other volumemove.Place) time.Time {
+	origin := u.line[0].Origin
+	wasLost := slices.ContainsFunc(origin.After, func(e volumemove.Earlier) bool { return e.Place == other && e.Lost })
+	if wasLost && !origin.Saved.IsZero() && origin.Saved.Before(u.began) {
+		return origin.Saved
+	}
+	return u.began
+}
+
 // lacks reports whether another copy has writes that the data in use should have.
 func (u *dataInUse) lacks(d *volumemove.Directory) bool {
 	if d.Erased || len(d.Uses) == 0 || u.has(d.Place) {
@@ -110,10 +121,10 @@ func (u *dataInUse) lacks(d *volumemove.Directory) bool {
 	if d.Left.IsChoice() || d.IsDeclinedAt(u.chosen) {
 		return false // an operator has declined it
 	}
-	first, last := d.Uses[0].From, d.Uses[len(d.Uses)-1].To
-	if !last.After(u.began) {
+	if !d.LastUse().After(u.beganFor(d.Place)) {
 		return false
 	}
+	first, last := d.Uses[0].From, d.Uses[len(d.Uses)-1].To
 	ranBeside := u.wasInUse(first) && u.wasInUse(last) // as a rehearsal does
 	wasHeir := slices.ContainsFunc(d.Origin.After, func(e volumemove.Earlier) bool { return e.Lost && u.has(e.Place) })
 	return !ranBeside || wasHeir

@@ -49,9 +49,8 @@ func OriginOf(v *corev1.PersistentVolume) volumemove.Origin {
 
 // RecordCopy notes on a volume that its data is what another one had just now.
 func RecordCopy(v, source *corev1.PersistentVolume, now time.Time) {
-	origin := volumemove.Origin{At: PlaceOf(v), Filled: now.UTC(), State: now.UTC()}
-	origin.Snapshot = OriginOf(source).Snapshot
-	origin.Following(OriginOf(source), now).Record(v)
+	original := OriginOf(source)
+	original.CopiedTo(PlaceOf(v), now).Following(original, now).Record(v)
 	volumemove.Choose(v, volumemove.ChosenAt(source))
 }
 

@@ -29,8 +29,9 @@ type Origin struct {
 	// or if that is unknown.
 	Filled time.Time `json:"filled,omitzero"`
 	State  time.Time `json:"state,omitzero"`
-	// Snapshot is the backup that has filled it or its original, or "".
-	Snapshot string `json:"snapshot,omitempty"`
+	// Snapshot is the backup that has filled it or its original, or "". Saved is the time of that backup.
+	Snapshot string    `json:"snapshot,omitempty"`
+	Saved    time.Time `json:"saved,omitzero"`
 	// After has the recorded switches that lead here, the oldest first.
 	After []Earlier `json:"after,omitempty"`
 }
@@ -52,6 +53,11 @@ func OriginOf(v *corev1.PersistentVolume, at Place) Origin {
 	return o
 }
 
+// CopiedTo returns the origin of a copy that was made just now, without the switch to it.
+func (o Origin) CopiedTo(place Place, now time.Time) Origin {
+	return Origin{At: place, Filled: now.UTC(), State: now.UTC(), Snapshot: o.Snapshot, Saved: o.Saved}
+}
+
 // Following returns the origin with a switch from another directory, and with the switches that have led there.
 func (o Origin) Following(previous Origin, now time.Time) Origin {
 	return o.after(previous, Earlier{Place: previous.At, Until: now.UTC()})
@@ -69,7 +75,8 @@ func (o Origin) after(previous Origin, last Earlier) Origin {
 // Merged returns the origin with what another record of the same directory adds.
 func (o Origin) Merged(other Origin) Origin {
 	if other.Filled.After(o.Filled) {
-		o.Filled, o.State, o.Snapshot = other.Filled, other.State, other.Snapshot
+		o.Filled, o.State = other.Filled, other.State
+		o.Snapshot, o.Saved = other.Snapshot, other.Saved
 	}
 	all := slices.Concat(o.After, other.After)
 	slices.SortStableFunc(all, func(a, b Earlier) int { return a.Until.Compare(b.Until) })

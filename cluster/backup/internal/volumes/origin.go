@@ -14,7 +14,8 @@ import (
 // switches, and a check compares the backup's time with the other copies.
 
 func (w *world) originOfFill(src *source, volume *corev1.PersistentVolume) volumemove.Origin {
-	return volumemove.Origin{At: resource.PlaceOf(volume), Filled: w.now.UTC(), State: src.Backup.Time.UTC(), Snapshot: src.Backup.Snapshot}
+	saved := src.Backup.Time.UTC()
+	return volumemove.Origin{At: resource.PlaceOf(volume), Filled: w.now.UTC(), State: saved, Snapshot: src.Backup.Snapshot, Saved: saved}
 }
 
 // recordChoice counts each fill of a claim that waits for a choice, because no restore asks for one by itself.

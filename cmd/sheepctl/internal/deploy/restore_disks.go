@@ -127,9 +127,7 @@ func (d *disks) locate(v localVolume) claimdata.Location {
 	for node, copies := range d.byNode {
 		if copies.Problem != "" {
 			e.Unmounted[node] = copies.Problem
-			e.MayHideForks = e.MayHideForks || slices.ContainsFunc(copies.Hidden, func(volume string) bool {
-				return !d.isSavedAt(volumemove.Place{Node: node, Volume: volume})
-			})
+			e.MayHideForks = e.MayHideForks || d.mayHideForks(node)
 		}
 	}
 	volume := v.PersistentVolume
@@ -171,8 +169,12 @@ func (d *disks) suspects(volume *corev1.PersistentVolume) (places []volumemove.P
 	return places
 }
 
-func (d *disks) isSavedAt(place volumemove.Place) bool {
-	return slices.ContainsFunc(d.saved.Volumes, func(v corev1.PersistentVolume) bool { return resource.PlaceOf(&v) == place })
+// mayHideForks reports whether a node lacks a disk with a volume that the backup does not have there.
+func (d *disks) mayHideForks(node string) bool {
+	return slices.ContainsFunc(d.byNode[node].Hidden, func(volume string) bool {
+		place := volumemove.Place{Node: node, Volume: volume}
+		return !slices.ContainsFunc(d.saved.Volumes, func(v corev1.PersistentVolume) bool { return resource.PlaceOf(&v) == place })
+	})
 }
 
 // keeps reports whether a claim goes on with its volume, on the same nodes.
@@ -187,7 +189,7 @@ func keeps(v localVolume, l claimdata.Location) bool {
 // mustHold reports whether pods could start on a claim's volume although that is not decided. A node refuses a local
 // directory that is missing, or that the claim has left.
 func (d *disks) mustHold(v localVolume, l claimdata.Location) bool {
-	if keeps(v, l) || v.waits() || (l.Newest == nil && !l.Waits()) {
+	if keeps(v, l) || (l.Newest == nil && !l.Waits()) {
 		return false
 	}
 	own := d.find(v.place())
@@ -196,6 +198,10 @@ func (d *disks) mustHold(v localVolume, l claimdata.Location) bool {
 		return own != nil || l.Contested || (!d.isUnseen("") && l.Waits())
 	case own != nil:
 		return own.Left == nil
+	case v.waits():
+		return false
+	case d.mayHideForks(v.old): // its pods would start as soon as the disk is mounted
+		return slices.Contains(d.byNode[v.old].Hidden, v.Name)
 	}
 	return l.Contested && !d.hasAsked(v.old)
 }

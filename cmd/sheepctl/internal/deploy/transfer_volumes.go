@@ -152,7 +152,7 @@ func (x *transfer) move(ctx context.Context, v localVolume, node, query string) 
 func (x *transfer) moveCopied(ctx context.Context, v localVolume) error {
 	now := x.first().host.login.Load().now().UTC()
 	place := volumemove.Place{Node: v.heir.name(), Volume: v.Name}
-	return x.pin(ctx, v, volumemove.Origin{At: place, Filled: now, State: now}, "")
+	return x.pin(ctx, v, resource.OriginOf(v.PersistentVolume).CopiedTo(place, now), "")
 }
 
 // pin also records the switch to another node.
