@@ -134,6 +134,11 @@ func (s *sequence) judgeRestore(err error) {
 			s.fail("the command has succeeded, but the pod does not run")
 			return
 		}
+		if node := s.removedHome(); node != "" && !asksForChoice(err) { // its finding advises this
+			s.finishRestore()
+			err = s.replaceNode(node)
+			continue
+		}
 		hasAsked = s.followAdvice(s.takeInventory(), err, hasAsked) || hasAsked
 		if s.Failed() {
 			return
@@ -152,19 +157,38 @@ func (s *sequence) judgeRestore(err error) {
 	}
 }
 
+func asksForChoice(err error) bool {
+	return strings.Contains(err.Error(), "your choice, because") || strings.Contains(err.Error(), "its pods wait, because")
+}
+
+// removedHome returns the node of the claim's volume, if a command has removed that since the restored backup.
+func (s *sequence) removedHome() string {
+	_, v := s.stateOf(s.pod())
+	if v == nil || replica.Is(v) || slices.ContainsFunc(s.allMachines(), func(m *machine) bool { return m.lacksDisk.Load() }) {
+		return ""
+	}
+	h := s.site.host(resource.NodeOfVolume(v))
+	if h.away.Load() || slices.Contains(s.workers(), h.name) {
+		return ""
+	}
+	return h.name
+}
+
 func (s *sequence) claimIsGone() bool {
 	claim, _ := s.stateOf(s.pod())
 	return claim == nil
 }
 
+const restoreMarker = dataDir + "/restore-in-progress"
+
 func (s *sequence) isRestoring() bool {
-	_, err := s.site.host(s.firstServer()).read(dataDir + "/restore-in-progress")
+	_, err := s.site.host(s.firstServer()).read(restoreMarker)
 	return err == nil
 }
 
 // finishRestore removes the marker of a restore that has failed for something else than the claim.
 func (s *sequence) finishRestore() {
-	s.check(os.Remove(s.site.host(s.firstServer()).path(dataDir + "/restore-in-progress")))
+	s.check(os.RemoveAll(s.site.host(s.firstServer()).path(restoreMarker)))
 }
 
 func (s *sequence) judgeRows(err error) {
@@ -212,7 +236,7 @@ var quoted = regexp.MustCompile("`(sheepctl [^`]*)`")
 // followAdvice does what leads to most rows. It reports whether the command has asked for a choice of data.
 func (s *sequence) followAdvice(i inventory, failure error, hasAsked bool) (asks bool) {
 	text := failure.Error()
-	asks = strings.Contains(text, "your choice, because") || strings.Contains(text, "its pods wait, because")
+	asks = asksForChoice(failure)
 	if asks && !hasAsked {
 		s.asked++
 	}
@@ -226,6 +250,9 @@ func (s *sequence) followAdvice(i inventory, failure error, hasAsked bool) (asks
 		return asks
 	case !asks && s.promoteSurvivor():
 		return false
+	case !asks && s.hasLostAllCopies():
+		s.check(s.restoreNewest(true))
+		return false
 	case !asks, strings.Contains(text, "cannot be seen") && !hasAsked:
 		s.bringBackNodes() // the pod may wait for its machine
 		return asks
@@ -235,6 +262,13 @@ func (s *sequence) followAdvice(i inventory, failure error, hasAsked bool) (asks
 	}
 	s.choose(i, text, hasAsked)
 	return true
+}
+
+// hasLostAllCopies reports whether a command has removed the node with the only usable copy of a replicated volume.
+func (s *sequence) hasLostAllCopies() bool {
+	return slices.ContainsFunc(s.findings(), func(f findings.Finding) bool {
+		return f.Check == "replicas" && strings.Contains(f.Message, "only up-to-date copy") && strings.Contains(f.Message, "was removed")
+	})
 }
 
 // promoteSurvivor follows the finding about a replicated volume that has one copy left, and reports whether there is one.

@@ -28,7 +28,7 @@ var sequenceSteps = []sequenceStep{
 	{name: "move", run: (*sequence).moveAway},
 	{name: "move and erase", run: (*sequence).moveAndErase},
 	{name: "replicate", run: (*sequence).replicateLocal},
-	{name: "replace", run: (*sequence).replace},
+	{name: "replace", run: (*sequence).replaceHome},
 	{name: "rehearse", run: (*sequence).rehearse},
 	{name: "rehearse and stop", run: (*sequence).rehearseAndStop},
 	{name: "return", run: (*sequence).bringBack},
@@ -86,6 +86,15 @@ func (s *sequence) replicateLocal() error {
 	return s.replicate()
 }
 
+// replaceHome leaves alone the only up-to-date copy of a replicated volume, which the command would refuse to drain.
+func (s *sequence) replaceHome() error {
+	_, v := s.stateOf(s.pod())
+	if r, err := replica.Of(v); err == nil && !r.Redundant() {
+		return nil
+	}
+	return s.replace()
+}
+
 // rehearse restores onto isolated machines, and leaves them running. A replicated claim needs two workers.
 func (s *sequence) rehearse() error {
 	s.stopSpare()
@@ -103,7 +112,7 @@ func (s *sequence) rehearse() error {
 	}
 	s.Logf("the rehearsal: %v", s.restoreOnto(options, s.savedState(), false))
 	time.Sleep(3 * time.Second)
-	return nil
+	return os.RemoveAll(s.spare[0].path(restoreMarker)) // or a real restore of that backup would continue a failed rehearsal
 }
 
 func (s *sequence) rehearseAndStop() error {

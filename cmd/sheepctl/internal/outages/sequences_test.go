@@ -68,6 +68,8 @@ func TestRestoresThatMustNotGuess(t *testing.T) {
 		{"local", false, "move and erase, restore without a disk", 1},
 		{"local", false, "lose a machine and restore, return, restore", 1},
 		{"local", false, "move, restore the namespace", 1},
+		{"local", false, "lose a machine and replace it, back up, replace, return, restore", 0},
+		{"local", false, "lose a machine and restore, restore without a machine, restore without a disk", 2},
 
 		// The everyday restores.
 		{"local", false, "lose a machine and replace it", 0},
