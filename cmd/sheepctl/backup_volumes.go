@@ -13,11 +13,11 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
 func newBackupVolumes(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
@@ -184,7 +184,7 @@ func volumeRows(status volumebackup.Status, backups []volumebackup.Backup) (rows
 			i = len(rows)
 			rows = append(rows, &volumeRow{claim: name, node: r.Node})
 		}
-		rows[i].state = "restoring" + describeProgress(r.Progress)
+		rows[i].state = "restoring" + volumes.DescribeProgress(r.Progress)
 	}
 	for _, b := range backups {
 		id := identity{b.Namespace + "/" + b.Claim, b.Owner()}
@@ -211,7 +211,7 @@ func volumeState(status volumebackup.Status, c volumebackup.Claim) string {
 	case status.Paused:
 		return "paused until confirm-restore"
 	case c.Running:
-		return "running" + describeProgress(c.Progress)
+		return "running" + volumes.DescribeProgress(c.Progress)
 	case c.Error != "":
 		return "failing"
 	case c.Overdue:
@@ -226,16 +226,6 @@ func volumeState(status volumebackup.Status, c volumebackup.Claim) string {
 		return "pending"
 	}
 	return "ok"
-}
-
-func describeProgress(p volumebackup.Progress) (text string) {
-	if p.Step != "" {
-		text = ": " + p.Step
-	}
-	if p.Total > 0 {
-		text += fmt.Sprintf(", %s of %s", humanize.IBytes(uint64(p.Bytes)), humanize.IBytes(uint64(p.Total)))
-	}
-	return text
 }
 
 func printVolumeProblems(w io.Writer, status volumebackup.Status) {
@@ -275,13 +265,13 @@ func (c *clients) awaitVolumes(ctx context.Context, out, progress io.Writer, rep
 	if !report.Schedule.Volumes || report.Schedule.Interval == 0 {
 		return nil
 	}
-	status, err := c.pollVolumes(ctx, progress, func(status volumebackup.Status) (waitingFor string, err error) {
+	status, err := volumes.PollBackups(ctx, c.volumeStatus, progress, func(status volumebackup.Status) (waitingFor string, err error) {
 		pending := slices.DeleteFunc(slices.Clone(status.Claims), func(c volumebackup.Claim) bool { return !c.Pending })
 		if len(pending) == 0 {
 			return "", nil
 		}
 		next := pending[max(0, slices.IndexFunc(pending, func(c volumebackup.Claim) bool { return c.Running }))]
-		return fmt.Sprintf("volumes left: %d; claim %s/%s%s", len(pending), next.Namespace, next.Name, describeProgress(next.Progress)), nil
+		return fmt.Sprintf("volumes left: %d; claim %s/%s%s", len(pending), next.Namespace, next.Name, volumes.DescribeProgress(next.Progress)), nil
 	})
 	if err != nil {
 		return fmt.Errorf("the nodes are backing up their volumes, and `sheepctl backup volumes` shows their state: %w", err)
@@ -302,30 +292,4 @@ func (c *clients) awaitVolumes(ctx context.Context, out, progress io.Writer, rep
 		return errors.New("no backup was saved of claim " + strings.Join(failed, ", "))
 	}
 	return nil
-}
-
-// pollVolumes asks for the status until check waits for nothing, or fails. It outlasts an election.
-func (c *clients) pollVolumes(ctx context.Context, progress io.Writer, check func(volumebackup.Status) (waitingFor string, err error)) (volumebackup.Status, error) {
-	var status volumebackup.Status
-	said, heard := time.Now(), time.Now()
-	err := wait.PollUntilContextCancel(ctx, 500*time.Millisecond, true, func(ctx context.Context) (_ bool, err error) {
-		status, err = c.volumeStatus(ctx)
-		if err != nil && (time.Since(heard) > time.Minute || ctx.Err() != nil) {
-			return false, err
-		}
-		if err != nil {
-			return false, nil
-		}
-		heard = time.Now()
-		waitingFor, err := check(status)
-		if waitingFor == "" || err != nil {
-			return true, err
-		}
-		if time.Since(said) >= progressEvery {
-			said = time.Now()
-			fmt.Fprintln(progress, waitingFor)
-		}
-		return false, nil
-	})
-	return status, err
 }

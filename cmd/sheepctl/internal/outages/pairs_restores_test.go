@@ -3,9 +3,9 @@
 package outages
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,16 +13,18 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/dynamic"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nsrestore"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumerestore"
 )
 
 // backupInterval is short enough for a cell to wait for the schedule.
@@ -127,25 +129,48 @@ func (o *operator) restoreVolume() error { return o.replaceVolume("") }
 
 // replaceVolume takes a snapshot, or "" for the newest. The pod must then get exactly its rows.
 func (o *operator) replaceVolume(snapshot string) error {
-	return o.whileStopped(func() error {
-		request := volumebackup.RestoreRequest{Namespace: dataNamespace, Claim: o.claim(), Snapshot: snapshot, Replace: true, Chosen: true}
-		began := time.Now()
-		begun, err := o.Restore(o.ctx, request)
-		if err == nil && begun.Manifest != nil {
-			err = o.call(http.MethodPost, "/api/v1/namespaces/data/persistentvolumeclaims", json.RawMessage(begun.Manifest), nil)
-		}
-		if err != nil {
-			return err
-		}
-		err = o.until("the claim is bound", func() bool {
-			claim, _ := o.stateOf(o.pod())
-			return claim != nil && claim.Status.Phase == corev1.ClaimBound
-		})
-		if _, v := o.stateOf(o.pod()); err == nil && v != nil && v.Name == begun.Volume {
-			o.rows.wantSnapshot(resource.PlaceOf(v), begun.Backup.Snapshot, began)
-		}
-		return err
+	return o.whileStopped(func() error { return o.runRestoreVolume(snapshot, true) })
+}
+
+// runRestoreVolume is `backup restore-volume`. If that asks which backup is meant, the operator names the newest.
+func (o *operator) runRestoreVolume(at string, replaces bool) error {
+	all, err := o.Catalog(o.ctx)
+	named := slices.DeleteFunc(slices.Clone(all), func(b volumebackup.Backup) bool {
+		return b.Namespace != dataNamespace || b.Claim != o.claim()
 	})
+	if err != nil || len(named) == 0 {
+		return cmp.Or(err, errors.New("the claim has no backup"))
+	}
+	routes := &watchedRoutes{Volumes: o}
+	r := volumerestore.Restore{
+		Request: volumebackup.RestoreRequest{Replace: replaces}, At: at,
+		Core: o.api.CoreV1(), Volumes: routes, Out: o.Output(), ErrOut: o.Output(),
+		Get: func(path string, into any) error { return o.call(http.MethodGet, path, nil, into) },
+	}
+	began := time.Now()
+	err = r.Run(o.ctx, all, named)
+	if at == "" && err != nil && strings.Contains(err.Error(), " --at") {
+		r.At = named[0].Snapshot
+		err = r.Run(o.ctx, all, named)
+	}
+	if _, v := o.stateOf(o.pod()); err == nil && v != nil && v.Name == routes.begun.Volume {
+		o.rows.wantSnapshot(resource.PlaceOf(v), routes.begun.Backup.Snapshot, began)
+		if replaces && volumemove.ChosenAt(v).IsZero() {
+			o.Errorf("volume %s does not record the operator's choice", v.Name)
+		}
+	}
+	return err
+}
+
+// watchedRoutes remember the restore that a command has begun.
+type watchedRoutes struct {
+	nsrestore.Volumes
+	begun volumebackup.Restore
+}
+
+func (w *watchedRoutes) Restore(ctx context.Context, r volumebackup.RestoreRequest) (_ volumebackup.Restore, err error) {
+	w.begun, err = w.Volumes.Restore(ctx, r)
+	return w.begun, err
 }
 
 // restoreNamespace follows a deletion.
