@@ -4,7 +4,6 @@ package outages
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -16,7 +15,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
-	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
@@ -251,7 +249,7 @@ func (s *sequence) followAdvice(i inventory, failure error, hasAsked bool) (asks
 	case !asks && s.promoteSurvivor():
 		return false
 	case !asks && s.hasLostAllCopies():
-		s.check(s.restoreNewest(true))
+		s.check(s.restoreVolume())
 		return false
 	case !asks, strings.Contains(text, "cannot be seen") && !hasAsked:
 		s.bringBackNodes() // the pod may wait for its machine
@@ -325,24 +323,12 @@ func (s *sequence) typeCommand(line string) error {
 	case command == "volume promote":
 		s.hasPromoted.Store(true)
 		return s.client().Promote(s.ctx, words[2], valueOf(words, "--node"), true)
+	case command == "backup restore-volume" && slices.Contains(words, "--replace"):
+		return s.restoreVolume()
 	case command == "backup restore-volume":
-		return s.restoreNewest(slices.Contains(words, "--replace"))
+		return s.runRestoreVolume("", false)
 	}
 	_, err := s.trySheepctl(words...)
-	return err
-}
-
-// restoreNewest is `backup restore-volume`, whose own code is in package main.
-func (s *sequence) restoreNewest(replaces bool) error {
-	catalog, err := s.Catalog(s.ctx)
-	if err != nil || len(catalog) == 0 {
-		return cmp.Or(err, errors.New("there is no backup"))
-	}
-	if replaces {
-		return s.replaceVolume(catalog[0].Snapshot)
-	}
-	request := volumebackup.RestoreRequest{Namespace: dataNamespace, Claim: s.claim(), Snapshot: catalog[0].Snapshot, InPlace: true}
-	_, err = s.Restore(s.ctx, request)
 	return err
 }
 
