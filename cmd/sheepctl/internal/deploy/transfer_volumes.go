@@ -260,13 +260,17 @@ func (x *transfer) findLater(ctx context.Context, lacking []localVolume, backups
 			known = append(known, d)
 		}
 	}
+	unmounted := map[string]string{}
 	if x.disks == nil {
 		copies := x.agentAPI().CopiesOnAll(ctx, nodes)
 		for _, node := range slices.Sorted(maps.Keys(copies)) {
 			listed = append(listed, copies[node].Directories...)
+			if problem := copies[node].Problem; problem != "" {
+				unmounted[node] = problem
+			}
 		}
 	}
-	e := claimdata.Evidence{Directories: claimdata.Merge(known, listed), Backups: backups}
+	e := claimdata.Evidence{Directories: claimdata.Merge(known, listed), Backups: backups, Unmounted: unmounted}
 	for _, v := range lacking {
 		if v.claim == "" || x.later[v.claim] != "" {
 			continue
