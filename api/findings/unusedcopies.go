@@ -43,8 +43,11 @@ func checkUnusedCopies(v *view, out *results) {
 			continue
 		}
 		used, known := v.dataIn(volume, copies)
+		if !known {
+			continue
+		}
 		newer := slices.DeleteFunc(slices.Clone(copies), func(d volumemove.Directory) bool { return !used.lacks(&d) })
-		if known && len(newer) > 0 {
+		if len(newer) > 0 {
 			reportNewer(out.aboutObject(claimResource, claim.Namespace, claim.Name), nameOf(claim), volume, newer)
 		}
 	}
