@@ -25,7 +25,8 @@ func commands(text string) (list [][]string) {
 	quoted := regexp.MustCompile(`'[^']*'`)
 	for _, line := range lines {
 		line, _, _ = strings.Cut(line, " #")
-		words := strings.Fields(quoted.ReplaceAllString(strings.TrimPrefix(line, "sudo "), "TEXT"))
+		line, _, _ = strings.Cut(quoted.ReplaceAllString(line, "TEXT"), " | ")
+		words := strings.Fields(strings.TrimPrefix(line, "sudo "))
 		if len(words) == 0 {
 			continue
 		}

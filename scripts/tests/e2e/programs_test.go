@@ -132,7 +132,8 @@ func (l *programLab) configureVault(t *testing.T) {
 
 // logInByPublishedKeys follows security.md. Vault then verifies a token without any credential for the cluster.
 func (l *programLab) logInByPublishedKeys(t *testing.T, root string) {
-	publish := exec.Command("sh", "-ec", `cd "$HOME"; `+codeBlock(t, "security.md", "token-keys")+"cat ca.crt >&2")
+	const publishKeys = "token-keys --clusterrole=system:service-account-issuer-discovery --group=system:unauthenticated"
+	publish := exec.Command("sh", "-ec", `cd "$HOME"; `+codeBlock(t, "security.md", publishKeys)+"cat ca.crt >&2")
 	publish.Env = []string{"HOME=" + l.admin.home, "KUBECONFIG=" + l.admin.kubeconfig, "PATH=" + binDir + ":" + os.Getenv("PATH")}
 	var ca strings.Builder
 	publish.Stderr = &ca
