@@ -70,7 +70,7 @@ func (m *Manager) noteUse(volume string, wasUsed bool) {
 	defer m.local.Unlock()
 	m.labels().Edit(volume, func(label *volumemove.Directory) bool {
 		if len(label.Uses) > 0 || !label.Origin.Filled.IsZero() {
-			return false
+			return !wasUsed && addMissedUse(label, m.stampedUses(volume))
 		}
 		label.Uses = m.stampedUses(volume) // the label is that of an earlier release
 		label.InUse = len(label.Uses) > 0 && label.Uses[0].Open
@@ -82,6 +82,27 @@ func (m *Manager) noteUse(volume string, wasUsed bool) {
 	m.labels().NoteCheck(volume, wasUsed)
 }
 
+// addMissedUse adds a stamped use that began after the label's last one. An agent up to v0.9.0 stamps a directory,
+// and leaves its label alone. Without that use, a restore would take the directory for older than it is.
+func addMissedUse(label *volumemove.Directory, stamped []volumemove.Use) (changed bool) {
+	if len(stamped) == 0 {
+		return false
+	}
+	use := stamped[0]
+	known := label.LastUse()
+	if label.Origin.Filled.After(known) {
+		known = label.Origin.Filled
+	}
+	if use.From.Sub(known) <= volumemove.UseRenewal {
+		return false
+	}
+	label.InUse = false
+	label.NoteUse(true, use.From)
+	label.InUse = false
+	label.Uses[len(label.Uses)-1] = use
+	return true
+}
+
 // stampedUses returns the use that a directory's stamp describes, if it has one.
 func (m *Manager) stampedUses(volume string) []volumemove.Use {
 	dir, err := volumedir.Open(filepath.Join(m.cfg.LocalDir, volume), m.cfg.LocalDir, volume)
@@ -91,6 +112,9 @@ func (m *Manager) stampedUses(volume string) []volumemove.Use {
 	defer dir.Close() // read-only
 	if dir.Stamp == nil {
 		return nil
+	}
+	if dir.Stamp.Superseded {
+		return nil // the stamp describes the copy that has replaced this directory
 	}
 	use := volumemove.Use{From: time.Unix(0, dir.Stamp.Since).UTC(), Open: !dir.Stamp.Ended}
 	use.To = time.Unix(0, max(dir.Stamp.Since, dir.Stamp.Written)).UTC()

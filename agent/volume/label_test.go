@@ -3,6 +3,7 @@ package volume
 import (
 	"os"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -62,6 +63,29 @@ func TestLabelHasTheUses(t *testing.T) {
 	want("after its end", false)
 	allSucceed(t, os.WriteFile(m.labels().Path("pvc-1"), []byte(`{"claim":"shop/data","uids":["u"],"revision":7}`), 0o600))
 	want("with a label of v0.9.0", false)
+}
+
+// An agent that was downgraded to v0.9.0 for a while has left the label as it was.
+func TestLabelGetsAUseThatItHasMissed(t *testing.T) {
+	m := newMachine(t)
+	m.volume.ResourceVersion = "7"
+	m.volume.Status.Phase = corev1.VolumeBound
+	m.startAgent()
+	m.wantRows()
+	m.stop()
+	dayBefore := time.Now().Add(-24 * time.Hour).UTC()
+	m.labels().Edit("pvc-1", func(label *volumemove.Directory) bool {
+		label.Uses = []volumemove.Use{{From: dayBefore, To: dayBefore}}
+		label.InUse = false
+		return true
+	})
+	for range 2 {
+		allSucceed(t, m.NoteUses())
+		all, err := m.directories()
+		if err != nil || len(all) != 1 || len(all[0].Uses) != 2 || all[0].LastUse().Sub(dayBefore) < 23*time.Hour {
+			t.Fatalf("the node lists %+v, %v", all, err)
+		}
+	}
 }
 
 func TestSharesLocal(t *testing.T) {
