@@ -77,7 +77,9 @@ func ParsePathWith(kindOf func(schema.GroupVersionResource) *resource.Kind, meth
 	info.Verb = verbFor(method, info, oldWatch)
 	// Some libraries read all namespaces with an empty one. In any other request it is a script's unset variable.
 	readsCollection := len(parts) == 1 && IsRead(info.Verb)
-	if len(parts) > 3 || slices.Contains(parts, "") || namespaced && info.Namespace == "" && !readsCollection {
+	malformed := len(parts) > 3 || slices.Contains(parts, "")
+	lacksNamespace := namespaced && info.Namespace == "" && !readsCollection
+	if malformed || lacksNamespace {
 		return info, info.pathNotFound()
 	}
 	if info.Namespace != "" && len(parts) == 1 && !oldWatch && info.GVR == (schema.GroupVersionResource{Version: "v1", Resource: postmortem.Resource}) {

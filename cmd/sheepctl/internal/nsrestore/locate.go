@@ -31,7 +31,9 @@ func (p *planner) locate(claim *object) claimdata.Location {
 		d := claimdata.DirectoryOf(v)
 		d.Volume = name
 		nodeIsGone := resource.IsLocalData(v) && p.now.nodes[d.Node] == nil
-		d.Erased = (d.Erased && !p.isBack(v)) || nodeIsGone || (d.Left == nil && !awaits(v, claim))
+		stillMissing := d.Erased && !p.isBack(v)
+		notForThisClaim := d.Left == nil && !awaits(v, claim)
+		d.Erased = stillMissing || nodeIsGone || notForThisClaim
 		known = append(known, d)
 	}
 	saved := p.savedVolume(claim)
