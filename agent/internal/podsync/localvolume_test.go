@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -81,6 +82,7 @@ func TestVolumeFillsTheDisk(t *testing.T) {
 	testenv.Root(t)
 	for claim, want := range map[string]corev1.PodPhase{"data": corev1.PodFailed, "other": corev1.PodPending} {
 		onNode(t, func(n *node) {
+			synctest.Wait() // a first check that saw the full disk without the pod would take its files for growth
 			_, dir := n.onDisk("pvc-1", 7<<20)
 			n.runtime.mu.Lock()
 			n.space = eviction.DiskSpace{Total: tree.Usage{Bytes: 100 << 20, Files: 1000}, Free: tree.Usage{Bytes: 1 << 20, Files: 500}}
