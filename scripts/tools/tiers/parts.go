@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -37,14 +38,45 @@ type verdict struct {
 	Part   string `json:"part"`
 	Commit string `json:"commit"`
 	Passed bool   `json:"passed"`
-	// Seconds is how long the run took. It leaves out tests that had passed earlier.
+	// Seconds is how long the run of the whole part took. It leaves out tests that had passed earlier.
 	Seconds float64 `json:"seconds"`
+	// Failed has the tests that keep the part from passing.
+	Failed []unitName `json:"failed,omitempty"`
+	// Base is the commit on which the whole part ran, if only some tests ran on Commit.
+	Base string `json:"base,omitempty"`
+}
+
+// unitName identifies a unit on any commit.
+type unitName struct {
+	Tier string `json:"tier"`
+	Test string `json:"test"`
+}
+
+// base returns the commit on which the whole part ran.
+func (v verdict) base() string { return cmp.Or(v.Base, v.Commit) }
+
+// results returns the units that count for a release, and those that failed, were flaky, were skipped or did not run.
+func (g gate) results(jobs []*job) (passed, failed []unitName) {
+	for _, j := range jobs {
+		for _, u := range j.units {
+			name := unitName{u.result.Tier, u.result.Test}
+			flaky := u.result.Failure != ""
+			skipped := len(g.forbiddenSkips(j.tier, u)) > 0
+			if u.result.Passed && !flaky && !skipped {
+				passed = append(passed, name)
+			} else {
+				failed = append(failed, name)
+			}
+		}
+	}
+	return passed, failed
 }
 
 // verdictFile is append-only, with one JSON object per line. The last line of a part and a commit counts.
 const verdictFile = "release-parts.jsonl"
 
-// ledger has the verdicts of the release gate. A pass holds for its commit, also if the machine has changed since.
+// ledger has the verdicts of the release gate. A pass holds also if the machine has changed since.
+// A fix voids no pass: the tests that run on a later commit amend the part's last verdict.
 type ledger struct {
 	path     string
 	history  []string // the commit of the work tree, and then its ancestors
@@ -75,9 +107,28 @@ func openLedger() (*ledger, error) {
 	return l, nil
 }
 
-// add records a verdict on the commit of the work tree.
-func (l *ledger) add(part string, passed bool, took time.Duration) error {
-	v := verdict{Part: part, Commit: l.history[0], Passed: passed, Seconds: took.Round(time.Second).Seconds()}
+// add records a run of a whole part on the commit of the work tree.
+func (l *ledger) add(part string, failed []unitName, took time.Duration) error {
+	return l.record(verdict{Part: part, Failed: failed, Seconds: took.Round(time.Second).Seconds()})
+}
+
+// amend records a run of some of a part's tests. Such a run cannot give a pass to a part that has never run whole.
+func (l *ledger) amend(part string, passed, failed []unitName) error {
+	v, _, found := l.latest(part)
+	failedUnnamed := !v.Passed && len(v.Failed) == 0 // an older ledger names no tests
+	if !found || failedUnnamed {
+		return nil
+	}
+	ranAgain := slices.Concat(passed, failed)
+	stillFailed := slices.DeleteFunc(slices.Clone(v.Failed), func(name unitName) bool { return slices.Contains(ranAgain, name) })
+	v.Failed = append(stillFailed, failed...)
+	v.Base = v.base()
+	return l.record(v)
+}
+
+func (l *ledger) record(v verdict) error {
+	v.Commit = l.history[0]
+	v.Passed = len(v.Failed) == 0
 	l.verdicts = append(l.verdicts, v)
 	return appendJSON(l.path, v)
 }
@@ -98,39 +149,56 @@ func (l *ledger) latest(part string) (v verdict, since int, found bool) {
 	return verdict{}, 0, false
 }
 
-// passed says whether the part has passed on the commit of the work tree.
+// passed says whether the whole part has run on the commit of the work tree, and has passed.
 func (l *ledger) passed(part string) bool {
-	v, since, _ := l.latest(part)
-	return v.Passed && since == 0
+	v, _, _ := l.latest(part)
+	return v.Passed && v.base() == l.history[0]
 }
 
 // print shows how far the commit of the work tree is from a release.
 func (l *ledger) print(w io.Writer, parts []string) {
 	const row = "%-12s %s\n"
 	fmt.Fprintf(w, "\n"+row, "part", "result")
-	passes := 0
+	here, earlier := 0, 0
 	for _, part := range parts {
 		fmt.Fprintf(w, row, part, l.describe(part))
+		v, _, _ := l.latest(part)
 		if l.passed(part) {
-			passes++
+			here++
+		} else if v.Passed {
+			earlier++
 		}
 	}
-	fmt.Fprintf(w, "%d of %d parts have passed on commit %.8s\n", passes, len(parts), l.history[0])
+	fmt.Fprintf(w, "%d of %d parts have passed on commit %.8s, and %d more on earlier commits\n", here, len(parts), l.history[0], earlier)
 }
 
 func (l *ledger) describe(part string) string {
-	v, since, found := l.latest(part)
-	outcome := "failed"
-	if v.Passed {
-		outcome = "passed"
-	}
-	switch {
-	case !found:
+	v, _, found := l.latest(part)
+	if !found {
 		return "not run"
-	case since == 1:
-		return fmt.Sprintf("not run; it %s on %.8s, the previous commit", outcome, v.Commit)
-	case since > 1:
-		return fmt.Sprintf("not run; it %s on %.8s, %d commits ago", outcome, v.Commit, since)
 	}
-	return fmt.Sprintf("%s in %.0f min", outcome, v.Seconds/60)
+	text := "failed"
+	if v.Passed {
+		text = "passed"
+	}
+	text += fmt.Sprintf(" in %.0f min", v.Seconds/60)
+	switch since := slices.Index(l.history, v.base()); {
+	case since == 1:
+		text += fmt.Sprintf(" on %.8s, the previous commit", v.base())
+	case since > 1:
+		text += fmt.Sprintf(" on %.8s, %d commits ago", v.base(), since)
+	}
+	if v.base() != v.Commit {
+		text += fmt.Sprintf("; some tests ran again on %.8s", v.Commit)
+	}
+	for _, name := range v.Failed[:min(len(v.Failed), shownFailures)] {
+		text += "\n  to run again: " + name.Test
+	}
+	if more := len(v.Failed) - shownFailures; more > 0 {
+		text += fmt.Sprintf("\n  and %d more", more)
+	}
+	return text
 }
+
+// shownFailures limits the list of a part that could not be compiled.
+const shownFailures = 20

@@ -48,14 +48,27 @@ func TestPartsAreRecordedForTheirCommit(t *testing.T) {
 		"one by one":      {{words: "first", ran: "A", says: "1 of 2 parts"}, {ran: "BC", says: "2 of 2 parts"}},
 		"another machine": {{ran: "ABC"}, {before: newMachine, says: "2 of 2 parts"}, {words: "TestB", ran: "B"}},
 		"another commit":  {{ran: "ABC"}, {before: newCommit, words: "first", ran: "A", says: "the previous commit\n1 of 2 parts"}},
-		"some tests":      {{words: "TestB TestC", ran: "BC", says: "0 of 2 parts"}, {words: "second", says: "1 of 2 parts"}},
-		"failure":         {{fault: "A=always", ran: "ABC", says: "1 of 2 parts", err: errFailed}},
-		"interrupt":       {{fault: "B=hang", ran: "AB", says: "1 of 2 parts", err: errInterrupted}, {ran: "BC", says: "2 of 2 parts"}},
+		"a fix voids no pass": {
+			{ran: "ABC"},
+			{before: newCommit, words: "TestB", ran: "B", says: "and 2 more on earlier commits"},
+			{words: "second", ran: "C", says: "1 of 2 parts"},
+		},
+		"a fix completes a part": {
+			{fault: "B=always", ran: "ABC", says: "to run again: a.TestB", err: errFailed},
+			{before: newCommit, words: "TestC", ran: "C", says: "and 1 more on earlier commits"},
+			{words: "TestB", fault: "B=", ran: "B", says: "and 2 more on earlier commits"},
+		},
+		"a fix breaks a part": {
+			{ran: "ABC"},
+			{before: newCommit, words: "TestC", fault: "C=always", ran: "C", says: "and 1 more on earlier commits", err: errFailed},
+		},
+		"some tests": {{words: "TestB TestC", ran: "BC", says: "0 of 2 parts"}, {words: "second", says: "1 of 2 parts"}},
+		"failure":    {{fault: "A=always", ran: "ABC", says: "1 of 2 parts", err: errFailed}},
+		"interrupt":  {{fault: "B=hang", ran: "AB", says: "1 of 2 parts", err: errInterrupted}, {ran: "BC", says: "2 of 2 parts"}},
 		"flaky": {
 			{fault: "B=fail", ran: "ABC", err: errFailed},
 			{ran: "B", says: "1 of 2 parts", err: errFlaky},
-			{words: "TestB", again: true, ran: "B", says: "1 of 2 parts"},
-			{says: "2 of 2 parts"},
+			{words: "TestB", again: true, ran: "B", says: "2 of 2 parts"},
 		},
 		"failure after a pass": {
 			{ran: "ABC"},

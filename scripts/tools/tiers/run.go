@@ -102,13 +102,16 @@ func (g gate) runParts(ctx context.Context, opts options, r *runner, jobs []*job
 		if errors.Is(err, errInterrupted) {
 			return err
 		}
-		// Some of a part's tests cannot give it a pass, but one failure takes its pass away.
-		if whole(part) || err != nil {
-			if err := verdicts.add(part, err == nil, time.Since(start)); err != nil {
-				return fmt.Errorf("record the result of part %s: %w", part, err)
-			}
-		}
 		failure = cmp.Or(failure, err)
+		passed, failed := g.results(own)
+		if whole(part) {
+			err = verdicts.add(part, failed, time.Since(start))
+		} else {
+			err = verdicts.amend(part, passed, failed)
+		}
+		if err != nil {
+			return fmt.Errorf("record the result of part %s: %w", part, err)
+		}
 	}
 	return failure
 }
