@@ -102,7 +102,7 @@ var differences = []difference{
 		what: "The default `not-ready` and `unreachable` tolerations last for `--eviction-grace`, not 300 seconds.",
 		why:  "Pods of a lost node are replaced sooner.",
 	}, {
-		what: "A ReplicaSet may have more pods than replicas: it [replaces the pods of a lost node](failures.md#replacements) without deleting them, and [moves pods](rebalancing.md) to restore their spread.",
+		what: "A ReplicaSet may have more pods than replicas: it [replaces the pods of a lost node](failures.md#replacements) without deleting them, and [moves pods](scheduling.md#rebalancing) to restore their spread.",
 		why:  "Replicas are back in seconds, and a returned node does not stay empty.",
 	}, {
 		what: "During an [early failover](failures.md#a-lost-node), an endpoint with a hostname " +
@@ -113,7 +113,7 @@ var differences = []difference{
 		what: "Endpoints that never had a Service stay. Kubernetes deletes most of them when its controllers start.",
 		why:  "Programs such as Patroni keep their state there.",
 	}, {
-		what: "On a cordoned node, the eviction of a Deployment's last available pod gets 429 until [a replacement is available](rebalancing.md#drains).",
+		what: "On a cordoned node, the eviction of a Deployment's last available pod gets 429 until [a replacement is available](scheduling.md#drains).",
 		why:  "A drain should not take a single replica down.",
 	}, {
 		what: "If a pull fails, the node [copies the image](images.md#copies-from-other-nodes) from another node or uses its cache, also with `Always`. With `Never` it copies imported images.",

@@ -42,8 +42,8 @@ Look here when a manifest is rejected or gets a warning. This page lists the [ki
 A [test](../../scripts/tests/parity/doc.go) sends valid and broken objects of every writable kind, and compares the responses
 with those of kube-apiserver 1.34.3. It fails on any difference that is not listed here. It does not compare error
 messages. Further differences are listed under
-[custom resources](custom-resources.md#differences-from-kubernetes), [admission](admission.md#differences-from-kubernetes)
-and [aggregation](aggregation.md#differences-from-kubernetes).
+[custom resources](extensions.md#how-custom-resources-differ-from-kubernetes), [admission](extensions.md#how-admission-differs-from-kubernetes)
+and [aggregation](extensions.md#how-aggregated-apis-differ-from-kubernetes).
 
 When a release adds a validation rule, stored objects that break it can still be updated.
 `
