@@ -16,6 +16,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/grant"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
 func newAccessCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
@@ -56,7 +58,7 @@ func newGrantCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 			"If the role can create pods, the namespace gets the Pod Security level baseline, unless it has a level,\n" +
 			"its workloads need more, or it is kube-system. Warnings say what the holder can reach beyond the role.",
 		Example: "  sheepctl access grant support\n  sheepctl access grant developer --role edit --namespace shop --expires 90d",
-		Args:    exactly(1),
+		Args:    usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.Name, r.Namespace, r.File = args[0], *c.flags.Namespace, cmp.Or(r.File, args[0]+".kubeconfig")
 			if r.Namespace == "" && cmd.Flags().Changed("namespace") { // as from a variable that is not set
@@ -119,7 +121,7 @@ func newListGrantsCommand(c *clients, streams genericiooptions.IOStreams) *cobra
 			for _, g := range grants {
 				names = append(names, g.Name)
 			}
-			return printList(streams.Out, output, grants, names, func(w io.Writer, wide bool) { printGrants(w, grants, wide) })
+			return printing.List(streams.Out, output, grants, names, func(w io.Writer, wide bool) { printGrants(w, grants, wide) })
 		},
 	}
 	cmd.Flags().StringVarP(&output, "output", "o", "", "Output format: json, yaml, name or wide")
@@ -151,7 +153,7 @@ func newRevokeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			"is granted again. What its user has created stays, service accounts and their tokens included.\n" +
 			"A server that is cut off from the others refuses it too, except for status, diagnosis and drills.\n" +
 			"Restoring an older backup brings the access back until it expires: revoke it again.",
-		Args: atLeastOne,
+		Args: usage.AtLeastOne,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if cmd.Flags().Changed("namespace") {
 				return errors.New("a revocation ends the access to all namespaces: leave --namespace out")

@@ -20,6 +20,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -48,7 +49,7 @@ func newBackupSave(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 			"read from --passphrase-file, or asked for on a terminal. The file is verified before it is\n" +
 			"renamed to FILE, so an interrupted save leaves FILE unchanged.",
 		Example: "  sheepctl backup save cluster.backup --passphrase-file pass\n  sheepctl backup save cluster.backup --no-encryption",
-		Args:    exactly(1),
+		Args:    usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			secret, err := pass.read(streams, true)
 			if err != nil {
@@ -89,7 +90,7 @@ func newBackupInspect(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 		Long: "Verify every checksum of a backup and summarize it. Without the passphrase of an encrypted one\n" +
 			"only its outer checksum and its header are checked." + backupRefHelp,
 		Example: "  sheepctl backup inspect cluster.backup --passphrase-file pass",
-		Args:    exactly(1),
+		Args:    usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			f, err := source.fetchFile(cmd.Context(), c, streams, args[0])
 			if err != nil {
@@ -172,7 +173,7 @@ func newBackupRestore(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			"kubeconfigs stay valid. Each restore begins a new restore epoch, in which every resourceVersion\n" +
 			"exceeds all earlier ones. A corrupt backup or a wrong passphrase changes nothing." + backupRefHelp,
 		Example: "  sheepctl backup restore cluster.backup --passphrase-file pass --data-dir /var/lib/shepherd --name s1",
-		Args:    exactly(1),
+		Args:    usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			f, err := source.fetch(cmd.Context(), c, streams, args[0])
 			if err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
 func newBackupForgetVolume(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
@@ -27,7 +28,7 @@ func newBackupForgetVolume(c *clients, streams genericiooptions.IOStreams) *cobr
 			"A claim that has the name now keeps its own backups. Without --yes, the command only shows what it\n" +
 			"would remove. After an interruption, run it again.",
 		Example: "  sheepctl backup forget-volume shop/data --yes",
-		Args:    exactly(1),
+		Args:    usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("uid") && uid == "" {
 				return errors.New("--uid is empty: give a value, or leave it out")

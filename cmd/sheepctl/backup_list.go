@@ -12,6 +12,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
 
 func newBackupList(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
@@ -34,7 +35,7 @@ func newBackupList(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 			for _, e := range report.Backups {
 				names = append(names, e.Name)
 			}
-			err = printList(streams.Out, output, report.Backups, names, func(w io.Writer, wide bool) {
+			err = printing.List(streams.Out, output, report.Backups, names, func(w io.Writer, wide bool) {
 				columns := "NAME\tAGE\tSIZE\tLOCATION"
 				if wide {
 					columns += "\tCREATED\tREVISION"

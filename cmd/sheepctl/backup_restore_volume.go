@@ -10,6 +10,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumerestore"
 )
 
@@ -25,7 +26,7 @@ func newBackupRestoreVolume(c *clients, streams genericiooptions.IOStreams) *cob
 			"the new volume to CLAIM and retains its old one. No pod can use the claim before all its data is there.\n" +
 			"An interrupted command does not stop the restore: repeat it to wait again.",
 		Example: "  sheepctl backup restore-volume shop/data --into data-yesterday --at 2026-05-01T06:00:00Z\n  sheepctl backup restore-volume shop/data --replace",
-		Args:    exactly(1),
+		Args:    usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for _, name := range []string{"at", "into", "node", "uid"} {
 				if flag := cmd.Flags().Lookup(name); flag.Changed && flag.Value.String() == "" {

@@ -20,6 +20,8 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
 // backupWait is how long commands wait for the backups that they cause.
@@ -50,7 +52,7 @@ func newBackupSchedule(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 			"  sheepctl backup schedule --to s3://backups/prod --s3-endpoint https://s3.example.com --s3-credentials-file keys --passphrase-file pass",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := textOrJSON(output); err != nil {
+			if err := printing.CheckTextOrJSON(output); err != nil {
 				return err
 			}
 			change, err := s.change(cmd, streams)
@@ -71,7 +73,7 @@ func newBackupSchedule(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 				return err
 			}
 			if output == "json" {
-				return errors.Join(printJSON(streams.Out, report), failure)
+				return errors.Join(printing.JSON(streams.Out, report), failure)
 			}
 			return errors.Join(printSchedule(streams.Out, report), failure)
 		},
@@ -283,7 +285,7 @@ func newBackupPassphrase(c *clients, streams genericiooptions.IOStreams) *cobra.
 		Long: "Save the passphrase of the scheduled backups into a new file, or print it if FILE is -. Keep it where it\n" +
 			"outlives the servers: nothing else opens the backups. The file also opens backups with earlier passphrases.",
 		Example: "  sheepctl backup passphrase backup.pass",
-		Args:    exactly(1),
+		Args:    usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := c.backupPassphrase(cmd.Context())
 			if err != nil {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
@@ -106,7 +107,7 @@ func printVolumeBackups(w io.Writer, output string, backups []volumebackup.Backu
 		reused = reused || owners[name] != b.Owner()
 		names = append(names, b.Snapshot)
 	}
-	return printList(w, output, backups, names, func(w io.Writer, wide bool) {
+	return printing.List(w, output, backups, names, func(w io.Writer, wide bool) {
 		columns := "CLAIM\tTIME\tAGE\tSIZE\tSNAPSHOT"
 		if wide {
 			columns += "\tREPOSITORY\tCLUSTER"
@@ -139,7 +140,7 @@ func (c *clients) showVolumes(ctx context.Context, streams genericiooptions.IOSt
 	for _, row := range rows {
 		names = append(names, row.claim)
 	}
-	err = printList(streams.Out, output, status, slices.Compact(names), func(w io.Writer, _ bool) {
+	err = printing.List(streams.Out, output, status, slices.Compact(names), func(w io.Writer, _ bool) {
 		fmt.Fprintln(w, "CLAIM\tNODE\tBACKUPS\tNEWEST\tSIZE\tSTATE")
 		for _, row := range rows {
 			saved := "0\tnone\t-"

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/doctor"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
 
 func newDoctorCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
@@ -26,7 +27,7 @@ func newDoctorCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 		Example: "  sheepctl doctor\n  sheepctl doctor -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := textOrJSON(output); err != nil {
+			if err := printing.CheckTextOrJSON(output); err != nil {
 				return err
 			}
 			cluster, err := c.cluster()

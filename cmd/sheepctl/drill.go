@@ -18,6 +18,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/drill"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
 
 const drillHelp = `Cause a fault under load, and prove that nothing was lost.
@@ -170,7 +171,7 @@ func (o *drillOptions) complete(f *pflag.FlagSet, streams genericiooptions.IOStr
 	if o.Progress = streams.Out; o.output != "" {
 		o.Progress = streams.ErrOut
 	}
-	if err := cmp.Or(err, textOrJSON(o.output), o.Validate()); err != nil || o.report == "" {
+	if err := cmp.Or(err, printing.CheckTextOrJSON(o.output), o.Validate()); err != nil || o.report == "" {
 		return err
 	}
 	return saveDrillReport(o.report, nil)
@@ -202,7 +203,7 @@ func (o *drillOptions) run(ctx context.Context, c *clients, streams genericioopt
 		err = errors.Join(err, failed)
 	}
 	if o.output != "" {
-		err = errors.Join(err, printJSON(streams.Out, report))
+		err = errors.Join(err, printing.JSON(streams.Out, report))
 	}
 	if o.report != "" {
 		if failed := saveDrillReport(o.report, report); failed != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/drill"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
 
 // saveDrillReport replaces the file atomically. Without a report it only checks that it could.
@@ -54,7 +55,7 @@ func (o *drillOptions) refuse(cause error, out io.Writer) error {
 	report := drill.Refused(o.fault, cause)
 	var printed, saved error
 	if o.output == "json" {
-		printed = printJSON(out, report)
+		printed = printing.JSON(out, report)
 	}
 	if isDrillReport(o.report) {
 		saved = saveDrillReport(o.report, report)

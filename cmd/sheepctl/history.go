@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/history"
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cmd/internal/screen"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/timeline"
 )
 
@@ -37,7 +38,7 @@ func newHistoryCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 			"  sheepctl history rollout -n shop -o json",
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := textOrJSON(output); err != nil {
+			if err := printing.CheckTextOrJSON(output); err != nil {
 				return err
 			}
 			period, err := input.Duration(since)
@@ -53,7 +54,7 @@ func newHistoryCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 				return err
 			}
 			if output != "" {
-				return printJSON(streams.Out, report)
+				return printing.JSON(streams.Out, report)
 			}
 			return timeline.Print(streams.Out, report, time.Local, screen.Width(streams.Out))
 		},

@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
 // imagePrefix begins the names that -o name prints.
@@ -39,7 +41,7 @@ func newImageImportCommand(clients *clients, dataDir *string, streams genericioo
 			"instead. That needs the RBAC permission create on nodes/images.",
 		Example: "  sheepctl image import web.tar\n  sheepctl image import --data-dir /srv/shepherd web.tar\n" +
 			"  sheepctl image import --all-nodes web.tar.xz\n  docker save web:1 | sheepctl image import --nodes w1,w2 -",
-		Args: exactly(1),
+		Args: usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			in := io.Reader(streams.In)
 			if args[0] != "-" {

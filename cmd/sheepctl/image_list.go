@@ -14,6 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
 
 type imageList struct {
@@ -78,7 +79,7 @@ func printImages(w io.Writer, output string, images []*image.Image, uses []runti
 		list.Items = append(list.Items, imageItem{img.Ref, img.Digest, img.ID, img.Size, podsOf(img, uses)})
 		names = append(names, imagePrefix+img.Ref)
 	}
-	return printList(w, output, list, names, func(t io.Writer, wide bool) {
+	return printing.List(w, output, list, names, func(t io.Writer, wide bool) {
 		header := "NAME\tSIZE\tPODS\tDIGEST"
 		if wide {
 			header += "\tUSED BY"

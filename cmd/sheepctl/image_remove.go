@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
 func newImageRemoveCommand(dataDir *string, streams genericiooptions.IOStreams) *cobra.Command {
@@ -23,7 +24,7 @@ func newImageRemoveCommand(dataDir *string, streams genericiooptions.IOStreams) 
 			"machine uses one of the named images, none is removed. A pod that needs the image later\n" +
 			"pulls it again, if its imagePullPolicy allows it.",
 		Example: "  sheepctl image rm web:1\n  sheepctl image list -o name | xargs sheepctl image rm",
-		Args:    atLeastOne,
+		Args:    usage.AtLeastOne,
 		RunE: func(_ *cobra.Command, args []string) error {
 			store, err := existingImages(*dataDir)
 			if err != nil {

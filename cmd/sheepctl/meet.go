@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
 func newMeetCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
@@ -24,7 +25,7 @@ func newMeetCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comma
 			"a quorum needs no command. Servers of another cluster and removed servers are rejected.\n" +
 			"The command is idempotent. The exit code is 1 if no member was found at one of the addresses.",
 		Example: "  # on one of the servers, which all run with their new --advertise\n  sheepctl cluster meet 10.1.0.2:9876 10.1.0.3:9876",
-		Args:    atLeastOne,
+		Args:    usage.AtLeastOne,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			addresses, err := input.List(strings.Join(args, ","))
 			if err != nil {

@@ -13,7 +13,9 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
 // memberPrefix begins what -o name prints, and may stand before a name.
@@ -79,7 +81,7 @@ func printMembers(w io.Writer, output string, status *survey.Result) error {
 	for _, m := range list.Items {
 		names = append(names, memberPrefix+m.Name)
 	}
-	return printList(w, output, list, names, func(t io.Writer, _ bool) { printMemberTable(t, list.Items) })
+	return printing.List(w, output, list, names, func(t io.Writer, _ bool) { printMemberTable(t, list.Items) })
 }
 
 func printMemberTable(t io.Writer, members []memberItem) {
@@ -109,7 +111,7 @@ func newPromoteCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 		Long: "Promote the server with this name or ID to voter. The leader does this automatically once the\n" +
 			"server has caught up; this command shows how far it lags. Promoting a voter is not an error.",
 		Example: "  sheepctl cluster promote s4",
-		Args:    exactly(1),
+		Args:    usage.Exactly(1),
 		RunE:    changeMember(c, streams, wire.PathPromote),
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/shepherd-project/shepherd/agent"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
 func newNetworkCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
@@ -52,7 +53,7 @@ func newTraceCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 			"the connection would be refused, and 1 if the pod, name or port does not exist.",
 		Example: "  sheepctl network trace web-0 db:5432\n  sheepctl network trace -n shop web-0 10.43.0.7:80 -o json\n" +
 			"  sheepctl network trace web-0 kube-dns.kube-system:53 --protocol udp",
-		Args: exactly(2),
+		Args: usage.Exactly(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if output != "" && output != "json" {
 				return fmt.Errorf("unknown output format %q: use json, or leave -o out for text", output)

@@ -15,6 +15,8 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/notification"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
 const notifyAddHelp = `Send a test message to a URL, and add it as a target if the message is accepted.
@@ -84,7 +86,7 @@ func newNotifyAdd(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 		Example: "  sheepctl notify add https://ntfy.sh/my-secret-topic\n" +
 			"  sheepctl notify add 'smtp://ops%40example.com:PASSWORD@mail.example.com?to=me@example.com'\n" +
 			"  sheepctl notify add --type slack --name chat - < webhook.txt",
-		Args: exactly(1),
+		Args: usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			for _, name := range []string{"name", "type", "ca-file"} {
 				if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
@@ -144,9 +146,9 @@ func newNotifyList(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "Show the targets without their secrets, and whether messages arrive",
-		Args:  exactly(0),
+		Args:  usage.Exactly(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := textOrJSON(output); err != nil {
+			if err := printing.CheckTextOrJSON(output); err != nil {
 				return err
 			}
 			status, err := c.notify(cmd.Context(), notification.Path, notification.Request{})
@@ -154,7 +156,7 @@ func newNotifyList(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 				return err
 			}
 			if output == "json" {
-				return printJSON(streams.Out, status)
+				return printing.JSON(streams.Out, status)
 			}
 			err = printNotifyTargets(streams.Out, status.Targets)
 			printNotifyHolds(streams.Out, status)
@@ -210,7 +212,7 @@ func newNotifyTest(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 		Long:  "Send a test message to one target, or to all, also during a silence. The exit code is 1 if one of them fails.",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 || len(args) == 1 && args[0] == "" {
-				return usageError(cmd)
+				return usage.Error(cmd)
 			}
 			return nil
 		},
@@ -237,7 +239,7 @@ func newNotifyRemove(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 	return &cobra.Command{
 		Use:   "remove NAME",
 		Short: "Remove a target",
-		Args:  exactly(1),
+		Args:  usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if _, err := c.notify(cmd.Context(), notification.PathRemove, notification.Request{Name: args[0]}); err != nil {
 				return err
@@ -257,7 +259,7 @@ func newNotifySilence(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			"  sheepctl notify silence 0 namespace/staging\n  sheepctl notify silence 0",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || len(args) > 2 {
-				return usageError(cmd)
+				return usage.Error(cmd)
 			}
 			if len(args) == 2 && args[1] == "" {
 				return errors.New("the pattern is empty: give one, or leave it out to silence all findings")

@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/lastoutput"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
 
 func newPostmortemCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
@@ -26,7 +27,7 @@ func newPostmortemCommand(c *clients, streams genericiooptions.IOStreams) *cobra
 		Example: "  sheepctl postmortem\n  sheepctl postmortem deployment/web\n  sheepctl postmortem job/migrate -n shop\n  sheepctl postmortem web-5d4f8c-x7k2p",
 		Args:    cobra.MaximumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if err := textOrJSON(output); err != nil {
+			if err := printing.CheckTextOrJSON(output); err != nil {
 				return err
 			}
 			if reader.Limit < 1 {
@@ -53,7 +54,7 @@ func newPostmortemCommand(c *clients, streams genericiooptions.IOStreams) *cobra
 				return err
 			}
 			if output == "json" {
-				return printJSON(streams.Out, list)
+				return printing.JSON(streams.Out, list)
 			}
 			return reader.Print(streams.Out, list)
 		},

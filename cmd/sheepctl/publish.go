@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/publish"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
 func newPublishCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
@@ -31,7 +32,7 @@ func newPublishCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 		Example: "  sheepctl publish web shop.example.com --accept-terms --email ops@example.com\n" +
 			"  sheepctl publish wiki wiki.internal\n  sheepctl publish web shop.example.com --tls-secret shop\n" +
 			"  sheepctl publish admin admin.example.com --allow 192.0.2.0/24 --basic-auth alice",
-		Args: exactly(2),
+		Args: usage.Exactly(2),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			p.Service, p.Host = args[0], args[1]
 			if trustFile != "" {

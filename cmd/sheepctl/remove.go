@@ -28,6 +28,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
 func newRemoveCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
@@ -48,7 +49,7 @@ func newRemoveCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			"  sheepctl cluster remove c --machine          # a server, and its node if it has one\n" +
 			"  sheepctl cluster remove c --server-only      # the node c stays\n" +
 			"  sheepctl cluster remove d -f cluster.yaml --dry-run",
-		Args: exactly(1),
+		Args: usage.Exactly(1),
 	}
 	var names []string
 	o := c.overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {
@@ -104,7 +105,7 @@ func newReplaceCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 		Example: "  sheepctl cluster replace c e\n" +
 			"  sheepctl cluster replace c admin@e -f cluster.yaml --dry-run\n" +
 			"  sheepctl cluster replace c c       # after a new disk",
-		Args: exactly(2),
+		Args: usage.Exactly(2),
 	}
 	var names []string
 	o := c.overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {

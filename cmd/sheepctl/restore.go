@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
 func newRestoreCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
@@ -29,7 +30,7 @@ func newRestoreCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 			"Without MACHINES, it takes the machines that the backup describes, unless servers run there.",
 		Example: "  sheepctl cluster restore cluster.backup a,b,c --passphrase-file pass\n" +
 			"  sheepctl cluster restore cluster.backup -f cluster.yaml --passphrase-file pass --dry-run",
-		Args: atLeastOne,
+		Args: usage.AtLeastOne,
 	}
 	var source backupSource
 	var names []string

@@ -12,6 +12,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
 
@@ -29,7 +30,7 @@ func newStatusCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 		Example: "  sheepctl cluster status\n  sheepctl cluster status --server https://10.0.0.1:9876 -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := textOrJSON(output); err != nil {
+			if err := printing.CheckTextOrJSON(output); err != nil {
 				return err
 			}
 			cluster, err := c.cluster()
@@ -49,7 +50,7 @@ func newStatusCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 				status.Warnings = append(status.Warnings, "the state of the backups is unknown: "+err.Error())
 			}
 			if output == "json" {
-				err = printJSON(streams.Out, status)
+				err = printing.JSON(streams.Out, status)
 			} else {
 				err = printStatus(streams.Out, status)
 			}

@@ -11,6 +11,7 @@ import (
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
@@ -51,9 +52,9 @@ func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			"  sheepctl volume move shop/data-db-0 --cancel",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if cancel {
-				return exactly(1)(cmd, args)
+				return usage.Exactly(1)(cmd, args)
 			}
-			return exactly(2)(cmd, args)
+			return usage.Exactly(2)(cmd, args)
 		},
 	}, func(cmd *cobra.Command, v *volumes.Client, args []string) error {
 		if cancel && dryRun {
@@ -71,7 +72,7 @@ func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	f.BoolVar(&cancel, "cancel", false, "End the claim's move, and leave it on its node")
 
 	f = add(&cobra.Command{
-		Use: "replicate [NAMESPACE/]CLAIM", Short: "Copy a local claim into a replicated volume", Args: exactly(1),
+		Use: "replicate [NAMESPACE/]CLAIM", Short: "Copy a local claim into a replicated volume", Args: usage.Exactly(1),
 		Long: "Copy the data of a local claim into a new replicated volume, and give that to the claim. The local volume is retained.\n" +
 			"The claim's pods are deleted, and their successors start when the copy is complete. After a failure they get the\n" +
 			"local volume again. An interrupted command does not stop the copy: repeat it to wait again.",
@@ -83,19 +84,19 @@ func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	f.BoolVar(&yes, "yes", false, "Delete the pods that use the claim")
 
 	add(&cobra.Command{
-		Use: "rebuild [NAMESPACE/]CLAIM", Short: "Replace the secondary copy with a new one", Args: exactly(1),
+		Use: "rebuild [NAMESPACE/]CLAIM", Short: "Replace the secondary copy with a new one", Args: usage.Exactly(1),
 		Long: "Discard the secondary copy, and build a new one from the primary. The volume has one copy until that is done.",
 	}, func(cmd *cobra.Command, v *volumes.Client, args []string) error {
 		return v.Rebuild(cmd.Context(), args[0], node)
 	}).Flags().StringVar(&node, "node", "", "Node for the new copy (default: that of the old one)")
 
-	add(&cobra.Command{Use: "compare [NAMESPACE/]CLAIM", Short: "Compare the two copies now, and wait for the result", Args: exactly(1)},
+	add(&cobra.Command{Use: "compare [NAMESPACE/]CLAIM", Short: "Compare the two copies now, and wait for the result", Args: usage.Exactly(1)},
 		func(cmd *cobra.Command, v *volumes.Client, args []string) error {
 			return v.Compare(cmd.Context(), args[0])
 		})
 
 	f = add(&cobra.Command{
-		Use: "promote [NAMESPACE/]CLAIM --node NODE", Short: "Serve a volume from a copy that may lack writes", Args: exactly(1),
+		Use: "promote [NAMESPACE/]CLAIM --node NODE", Short: "Serve a volume from a copy that may lack writes", Args: usage.Exactly(1),
 		Long: "Declare the files on one node to be the volume, when the other copy is permanently lost. Writes that only the other\n" +
 			"copy has are lost, and that copy is overwritten if it returns. Switch its machine off first, if it cannot be reached.",
 	}, func(cmd *cobra.Command, v *volumes.Client, args []string) error {
@@ -105,7 +106,7 @@ func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	f.BoolVar(&yes, "yes", false, "Accept the loss of the other copy's writes")
 
 	add(&cobra.Command{
-		Use: "accept [NAMESPACE/]CLAIM", Short: "Use a local volume whose directory is missing or was replaced", Args: exactly(1),
+		Use: "accept [NAMESPACE/]CLAIM", Short: "Use a local volume whose directory is missing or was replaced", Args: usage.Exactly(1),
 		Long: "Let pods start on a local volume as it is now on its node. A missing directory is created empty.\n" +
 			"No data is removed. To get the data from a backup instead, run `sheepctl backup restore-volume`.",
 		Example: "  sheepctl volume accept shop/cache --yes",

@@ -1,4 +1,4 @@
-package main
+package printing
 
 import (
 	"encoding/json"
@@ -9,23 +9,23 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// textOrJSON checks the -o of a command that prints a report.
-func textOrJSON(output string) error {
+// CheckTextOrJSON checks the -o of a command that prints a report.
+func CheckTextOrJSON(output string) error {
 	if output != "" && output != "json" {
 		return fmt.Errorf("unknown output format %q: use json, or leave -o out for text", output)
 	}
 	return nil
 }
 
-func printJSON(w io.Writer, v any) error {
+func JSON(w io.Writer, v any) error {
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")
 	return enc.Encode(v)
 }
 
-// printList prints a list the way kubectl does: as a table, with more columns
+// List prints a list the way kubectl does: as a table, with more columns
 // if wide, as names, or whole.
-func printList(w io.Writer, output string, list any, names []string, table func(w io.Writer, wide bool)) error {
+func List(w io.Writer, output string, list any, names []string, table func(w io.Writer, wide bool)) error {
 	switch output {
 	case "", "wide":
 		t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
