@@ -1,22 +1,18 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"os/signal"
 	"sort"
-	"strings"
 	"syscall"
 	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
-	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cluster/backup"
@@ -212,43 +208,6 @@ func newBackupRestore(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	f.StringSliceVar(&releaseNodes, "release-nodes", nil, "Nodes whose names blank machines may take; the Nodes and their pods stay")
 	f.Uint64Var(&cfg.Epoch, "epoch", 0, "The new restore epoch, above that of the backup (default: derived from the clock, in steps of 10 seconds)")
 	return cmd
-}
-
-// stream sends a GET on one of Shepherd's own paths and reads the answer.
-func (c *clients) stream(ctx context.Context, path string, read func(io.Reader) error) error {
-	config, err := c.flags.ToRESTConfig()
-	if err != nil {
-		return err
-	}
-	return streamFrom(ctx, config, path, read)
-}
-
-// streamFrom is stream for one configuration. The path may have a query.
-func streamFrom(ctx context.Context, config *rest.Config, path string, read func(io.Reader) error) error {
-	client, err := rest.HTTPClientFor(config)
-	if err != nil {
-		return err
-	}
-	base, _, err := rest.DefaultServerUrlFor(config)
-	if err != nil {
-		return err
-	}
-	path, query, _ := strings.Cut(path, "?")
-	target := base.JoinPath(path)
-	target.RawQuery = query
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target.String(), nil)
-	if err != nil {
-		return err
-	}
-	resp, err := client.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return answerError(req.Method, path, resp)
-	}
-	return read(resp.Body)
 }
 
 // countObjects leaves out the cluster's internal records, as `backup verify` does.

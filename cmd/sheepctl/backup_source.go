@@ -235,15 +235,6 @@ func chooseBackup(r *backup.Report, ref string) (backup.Entry, error) {
 	return backup.Entry{}, errors.New(text)
 }
 
-// configured reports whether a kubeconfig or --server names a cluster.
-func (c *clients) configured() bool {
-	if c == nil {
-		return false
-	}
-	raw, err := c.flags.ToRawKubeConfigLoader().RawConfig()
-	return c.pinned() || err != nil || len(raw.Clusters) > 0 // the first request reports an error
-}
-
 func (c *clients) backupReport(ctx context.Context, backups bool) (*backup.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()

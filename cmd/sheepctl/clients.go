@@ -3,11 +3,9 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/url"
 	"os"
-	"path/filepath"
 	"slices"
 	"sort"
 	"strings"
@@ -15,7 +13,6 @@ import (
 
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
@@ -27,42 +24,6 @@ import (
 // that may talk to any of them checks this one: only the cluster's own CA can
 // have issued it.
 const anyServerName = "localhost"
-
-// machineKubeconfig is where a server on this machine keeps its kubeconfig.
-func machineKubeconfig() string {
-	dir := os.Getenv("SHEPHERD_DATA_DIR")
-	if dir == "" {
-		dir = "/var/lib/shepherd"
-	}
-	return filepath.Join(dir, "admin.kubeconfig")
-}
-
-// useMachineKubeconfig points KUBECONFIG at this machine's kubeconfig when the
-// user has named none and has none of their own. It returns why there is none.
-func useMachineKubeconfig(args []string) error {
-	for _, a := range args {
-		if a == "--kubeconfig" || strings.HasPrefix(a, "--kubeconfig=") {
-			return nil
-		}
-	}
-	if os.Getenv(clientcmd.RecommendedConfigPathEnvVar) != "" {
-		return nil
-	}
-	if _, err := os.Stat(clientcmd.RecommendedHomeFile); err == nil {
-		return nil
-	}
-	path := machineKubeconfig()
-	f, err := os.Open(path)
-	switch {
-	case err == nil:
-		_ = f.Close()
-		return os.Setenv(clientcmd.RecommendedConfigPathEnvVar, path)
-	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("you may not read %s, the kubeconfig of this machine's server: use sudo, or have an administrator copy it to %s for you", path, clientcmd.RecommendedHomeFile)
-	default:
-		return fmt.Errorf("there is no kubeconfig: copy %s of any server to %s, or name one with --kubeconfig", filepath.Base(path), clientcmd.RecommendedHomeFile)
-	}
-}
 
 // noServer is what client-go asks when no kubeconfig names a server.
 const noServer = "http://localhost:8080"
@@ -118,6 +79,15 @@ func shortenHealthChecks() (err error) {
 }
 
 func (c *clients) pinned() bool { return c.flags.APIServer != nil && *c.flags.APIServer != "" }
+
+// configured reports whether a kubeconfig or --server names a cluster.
+func (c *clients) configured() bool {
+	if c == nil {
+		return false
+	}
+	raw, err := c.flags.ToRawKubeConfigLoader().RawConfig()
+	return c.pinned() || err != nil || len(raw.Clusters) > 0 // the first request reports an error
+}
 
 // alternatives returns the servers that config may use, its own first, and makes it accept
 // their certificates. It returns nil if there is no choice.
