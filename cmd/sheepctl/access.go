@@ -31,7 +31,7 @@ func newAccessCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	return root
 }
 
-func (c *clients) grants(warnings io.Writer) (*grant.Manager, error) {
+func newGrantManager(c *clients, warnings io.Writer) (*grant.Manager, error) {
 	config, err := c.flags.ToRESTConfig()
 	if err != nil {
 		return nil, err
@@ -64,7 +64,7 @@ func newGrantCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 			if r.Namespace == "" && cmd.Flags().Changed("namespace") { // as from a variable that is not set
 				return errors.New("--namespace is empty: name one, or leave the flag out to grant the role in the whole cluster")
 			}
-			m, err := c.grants(streams.ErrOut)
+			m, err := newGrantManager(c, streams.ErrOut)
 			if err != nil {
 				return err
 			}
@@ -100,7 +100,7 @@ func newListGrantsCommand(c *clients, streams genericiooptions.IOStreams) *cobra
 			"there. Users with a client certificate, OIDC users and service accounts are not listed.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			m, err := c.grants(streams.ErrOut)
+			m, err := newGrantManager(c, streams.ErrOut)
 			if err != nil {
 				return err
 			}
@@ -158,7 +158,7 @@ func newRevokeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			if cmd.Flags().Changed("namespace") {
 				return errors.New("a revocation ends the access to all namespaces: leave --namespace out")
 			}
-			m, err := c.grants(streams.ErrOut)
+			m, err := newGrantManager(c, streams.ErrOut)
 			if err != nil {
 				return err
 			}

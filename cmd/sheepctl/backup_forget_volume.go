@@ -14,7 +14,6 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
-	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
@@ -33,15 +32,15 @@ func newBackupForgetVolume(c *clients, streams genericiooptions.IOStreams) *cobr
 			if cmd.Flags().Changed("uid") && uid == "" {
 				return errors.New("--uid is empty: give a value, or leave it out")
 			}
-			all, err := backup.VolumeReader{Get: c.getVolumePath}.Catalog(cmd.Context())
+			all, err := clusterVolumes(c).Catalog(cmd.Context())
 			if err != nil {
 				return err
 			}
-			named, err := c.backupsOfClaim(all, args[0])
+			named, err := backupsOfClaim(c, all, args[0])
 			if err != nil {
 				return err
 			}
-			status, err := c.volumeStatus(cmd.Context())
+			status, err := volumeStatus(cmd.Context(), c)
 			if err != nil {
 				return err
 			}
@@ -49,7 +48,7 @@ func newBackupForgetVolume(c *clients, streams genericiooptions.IOStreams) *cobr
 			if err != nil {
 				return err
 			}
-			return c.forgetVolume(cmd.Context(), streams, doomed, yes)
+			return forgetVolume(cmd.Context(), c, streams, doomed, yes)
 		},
 	}
 	cmd.Flags().StringVar(&uid, "uid", "", "UID of the claim, or its beginning, if several claims have had the name")
@@ -94,8 +93,8 @@ func describeForgettable(own []volumebackup.Backup) string {
 		newest.Owner(), len(own), newest.Time.Format(time.RFC3339), humanize.IBytes(uint64(largest)))
 }
 
-func (c *clients) forgetVolume(
-	ctx context.Context, streams genericiooptions.IOStreams, own []volumebackup.Backup, yes bool,
+func forgetVolume(
+	ctx context.Context, c *clients, streams genericiooptions.IOStreams, own []volumebackup.Backup, yes bool,
 ) error {
 	b := own[0]
 	req := volumebackup.ForgetRequest{Namespace: b.Namespace, Claim: b.Claim, Owner: b.Owner(), DryRun: true}

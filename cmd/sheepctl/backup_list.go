@@ -66,7 +66,7 @@ func listBackups(ctx context.Context, c *clients, s3 *s3Flags, args []string) (*
 		if s3.given() {
 			return nil, errors.New("the --s3 flags need an argument of the form s3://BUCKET/PREFIX")
 		}
-		report, err := c.backupReport(ctx, true)
+		report, err := fetchReport(ctx, c, true)
 		report.Summary = "Schedule: " + report.Summary
 		return report, err
 	}

@@ -49,7 +49,7 @@ func newBackupRestoreNamespace(c *clients, streams genericiooptions.IOStreams) *
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
 			if !cmd.Flags().Changed("output") {
-				return c.restoreNamespace(ctx, r)
+				return restoreNamespace(ctx, c, r)
 			}
 			if !slices.Contains([]string{"yaml", "json", "name"}, output) {
 				return fmt.Errorf("-o %q: give yaml, json or name", output)
@@ -109,7 +109,7 @@ func parseNamespaceRequest(cmd *cobra.Command, req *nsrestore.Request, args []st
 	return nil
 }
 
-func (c *clients) restoreNamespace(ctx context.Context, r *nsrestore.Restore) error {
+func restoreNamespace(ctx context.Context, c *clients, r *nsrestore.Restore) error {
 	if r.Timeout <= 0 {
 		return errors.New("--timeout must be positive")
 	}
@@ -186,11 +186,11 @@ func (o *objectBackups) Read(ctx context.Context, name, namespace string) (*nsre
 type volumeRoutes struct{ c *clients }
 
 func (v volumeRoutes) Catalog(ctx context.Context) ([]volumebackup.Backup, error) {
-	return backup.VolumeReader{Get: v.c.getVolumePath}.Catalog(ctx)
+	return clusterVolumes(v.c).Catalog(ctx)
 }
 
 func (v volumeRoutes) Status(ctx context.Context) (volumebackup.Status, error) {
-	return v.c.volumeStatus(ctx)
+	return volumeStatus(ctx, v.c)
 }
 
 func (v volumeRoutes) Restore(ctx context.Context, req volumebackup.RestoreRequest) (r volumebackup.Restore, err error) {

@@ -9,7 +9,6 @@ import (
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
-	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumerestore"
 )
@@ -33,11 +32,11 @@ func newBackupRestoreVolume(c *clients, streams genericiooptions.IOStreams) *cob
 					return fmt.Errorf("--%s is empty: give a value, or leave it out", name)
 				}
 			}
-			all, err := backup.VolumeReader{Get: c.getVolumePath}.Catalog(cmd.Context())
+			all, err := clusterVolumes(c).Catalog(cmd.Context())
 			if err != nil {
 				return err
 			}
-			backups, err := c.backupsOfClaim(all, args[0])
+			backups, err := backupsOfClaim(c, all, args[0])
 			if err != nil {
 				return err
 			}

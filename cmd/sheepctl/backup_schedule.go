@@ -62,9 +62,9 @@ func newBackupSchedule(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 			var report *backup.Report
 			var failure error
 			if change == (backup.Change{}) {
-				report, err = c.backupReport(cmd.Context(), false)
-			} else if report, err = c.changeSchedule(cmd.Context(), streams.ErrOut, change); err == nil {
-				failure = errors.Join(backupFailure(report), c.awaitVolumes(cmd.Context(), streams.ErrOut, streams.ErrOut, report))
+				report, err = fetchReport(cmd.Context(), c, false)
+			} else if report, err = changeSchedule(cmd.Context(), c, streams.ErrOut, change); err == nil {
+				failure = errors.Join(backupFailure(report), awaitVolumes(cmd.Context(), c, streams.ErrOut, streams.ErrOut, report))
 				if failure != nil {
 					failure = fmt.Errorf("the schedule was changed, but %w", failure)
 				}
@@ -135,7 +135,7 @@ func (s *scheduleFlags) change(cmd *cobra.Command, streams genericiooptions.IOSt
 }
 
 // changeSchedule waits for the backups that a change causes.
-func (c *clients) changeSchedule(ctx context.Context, progress io.Writer, change backup.Change) (*backup.Report, error) {
+func changeSchedule(ctx context.Context, c *clients, progress io.Writer, change backup.Change) (*backup.Report, error) {
 	if change.S3 != nil || change.Target != nil && *change.Target != "" {
 		fmt.Fprintln(progress, "testing the target")
 	}
@@ -150,7 +150,7 @@ func (c *clients) changeSchedule(ctx context.Context, progress io.Writer, change
 	said := start
 	var report *backup.Report
 	err := wait.PollUntilContextCancel(ctx, 200*time.Millisecond, true, func(ctx context.Context) (_ bool, err error) {
-		if report, err = c.backupReport(ctx, false); err != nil {
+		if report, err = fetchReport(ctx, c, false); err != nil {
 			return false, err
 		}
 		if report.Schedule.Revision >= info.Revision && !report.Pending {
@@ -261,7 +261,7 @@ func newBackupNow(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 			"the number that is kept. The exit code is 1 if one of them fails.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			report, err := c.changeSchedule(cmd.Context(), streams.ErrOut, change)
+			report, err := changeSchedule(cmd.Context(), c, streams.ErrOut, change)
 			if err != nil {
 				return err
 			}
@@ -271,7 +271,7 @@ func newBackupNow(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 				}
 			}
 			printBackupProblems(streams.ErrOut, backupProblems(report))
-			return errors.Join(backupFailure(report), c.awaitVolumes(cmd.Context(), streams.Out, streams.ErrOut, report))
+			return errors.Join(backupFailure(report), awaitVolumes(cmd.Context(), c, streams.Out, streams.ErrOut, report))
 		},
 	}
 	cmd.Flags().BoolVar(&change.Full, "full", false, "Upload all data of the volumes again, into new repositories; use it when stored data is damaged")
@@ -287,7 +287,7 @@ func newBackupPassphrase(c *clients, streams genericiooptions.IOStreams) *cobra.
 		Example: "  sheepctl backup passphrase backup.pass",
 		Args:    usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := c.backupPassphrase(cmd.Context())
+			p, err := fetchPassphrase(cmd.Context(), c)
 			if err != nil {
 				return err
 			}

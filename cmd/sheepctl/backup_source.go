@@ -108,7 +108,7 @@ func (s *backupSource) fetch(ctx context.Context, c *clients, streams genericioo
 
 func (s *backupSource) readPassphrase(ctx context.Context, c *clients, streams genericiooptions.IOStreams, f *fetchedBackup) (err error) {
 	if f.clusterKnows && s.pass.file == "" {
-		f.passphrase, err = c.backupPassphrase(ctx)
+		f.passphrase, err = fetchPassphrase(ctx, c)
 	} else {
 		f.passphrase, err = s.pass.readFor(f.header, streams)
 	}
@@ -174,7 +174,7 @@ func (f *fetchedBackup) fromCluster(ctx context.Context, c *clients, ref string,
 	if !c.configured() {
 		return errors.New("there is no kubeconfig; " + without)
 	}
-	report, err := c.backupReport(ctx, true)
+	report, err := fetchReport(ctx, c, true)
 	if err != nil {
 		return fmt.Errorf("%w; %s", err, without)
 	}
@@ -235,7 +235,7 @@ func chooseBackup(r *backup.Report, ref string) (backup.Entry, error) {
 	return backup.Entry{}, errors.New(text)
 }
 
-func (c *clients) backupReport(ctx context.Context, backups bool) (*backup.Report, error) {
+func fetchReport(ctx context.Context, c *clients, backups bool) (*backup.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	report := new(backup.Report)
@@ -243,7 +243,7 @@ func (c *clients) backupReport(ctx context.Context, backups bool) (*backup.Repor
 	return report, explainEarlierRelease(err)
 }
 
-func (c *clients) backupPassphrase(ctx context.Context) (backup.Passphrase, error) {
+func fetchPassphrase(ctx context.Context, c *clients) (backup.Passphrase, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	var text bytes.Buffer

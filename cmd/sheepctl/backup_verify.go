@@ -56,7 +56,7 @@ func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOSt
 	if err != nil {
 		return err
 	}
-	differences, notCompared := c.compareBackup(ctx, streams.ErrOut, b)
+	differences, notCompared := compareBackup(ctx, c, streams.ErrOut, b)
 	if errors.Is(notCompared, backup.ErrIncomplete) {
 		return notCompared
 	}
@@ -107,14 +107,14 @@ func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOSt
 	return err
 }
 
-func (c *clients) compareBackup(ctx context.Context, progress io.Writer, b *backup.Backup) (differences []backup.Difference, err error) {
+func compareBackup(ctx context.Context, c *clients, progress io.Writer, b *backup.Backup) (differences []backup.Difference, err error) {
 	if !c.configured() {
 		return nil, errors.New("there is no kubeconfig")
 	}
 	fmt.Fprintln(progress, "comparing with the cluster")
 	// This small request fails soon if the cluster is lost. It also fails for an earlier release,
 	// which would take the comparison for a backup that was saved.
-	report, err := c.backupReport(ctx, false)
+	report, err := fetchReport(ctx, c, false)
 	if err != nil {
 		return nil, err
 	}

@@ -60,7 +60,7 @@ func (v *volumeVerifier) open(
 	if v.reader, err = b.VolumeReader(); err != nil {
 		return err
 	}
-	if v.reader.S3 != nil && (notCompared != nil || !c.readsLikeRestore(ctx, f)) {
+	if v.reader.S3 != nil && (notCompared != nil || !readsLikeRestore(ctx, c, f)) {
 		v.backups, _, err = b.VolumeBackups(ctx)
 		if err != nil && f.s3 == nil {
 			return fmt.Errorf("a restore would use the target and the key that are stored in the backup: %w", err)
@@ -70,25 +70,25 @@ func (v *volumeVerifier) open(
 	if notCompared != nil {
 		return notCompared
 	}
-	v.reader = backup.VolumeReader{Get: c.getVolumePath}
+	v.reader = clusterVolumes(c)
 	v.backups, err = v.reader.Catalog(ctx)
 	return err
 }
 
 // readsLikeRestore reports whether the running cluster still has the target and the key that a restore
 // would use. It is then asked, because this machine may not reach the bucket.
-func (c *clients) readsLikeRestore(ctx context.Context, f *fetchedBackup) bool {
+func readsLikeRestore(ctx context.Context, c *clients, f *fetchedBackup) bool {
 	if f.s3 != nil {
 		return false
 	}
-	report, err := c.backupReport(ctx, false)
+	report, err := fetchReport(ctx, c, false)
 	return err == nil && report.Schedule.Revision <= f.header.Revision
 }
 
 // updateTrials takes the results of the nodes' trial restores from the running cluster. Those in the backup are
 // of earlier backups of the volumes.
 func (v *volumeVerifier) updateTrials(ctx context.Context, c *clients) error {
-	now, err := c.volumeStatus(ctx)
+	now, err := volumeStatus(ctx, c)
 	if err != nil {
 		return fmt.Errorf("ask for the nodes' trial restores: %w", err)
 	}

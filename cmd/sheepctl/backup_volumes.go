@@ -34,7 +34,7 @@ func newBackupVolumes(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			"  sheepctl backup volumes s3://backups/prod --s3-endpoint https://s3.example.com --s3-credentials-file keys -o wide",
 		Args: cobra.MaximumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			reader := backup.VolumeReader{Get: c.getVolumePath}
+			reader := clusterVolumes(c)
 			switch {
 			case len(args) > 0 && backup.IsS3(args[0]):
 				access, err := s3.access(args[0])
@@ -45,11 +45,11 @@ func newBackupVolumes(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			case s3.given() || len(args) > 1:
 				return errors.New("the --s3 flags, and a second argument, need a first argument of the form s3://BUCKET/PREFIX")
 			case len(args) == 0:
-				return c.showVolumes(cmd.Context(), streams, output)
+				return showVolumes(cmd.Context(), c, streams, output)
 			}
 			backups, err := reader.Catalog(cmd.Context())
 			if err == nil && len(args) > 0 {
-				backups, err = c.backupsOfClaim(backups, args[0])
+				backups, err = backupsOfClaim(c, backups, args[0])
 			}
 			if err != nil {
 				return err
@@ -65,23 +65,27 @@ func newBackupVolumes(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 // errNoVolumeBackups is returned by servers that do not know the paths of volume backups.
 var errNoVolumeBackups = errors.New("the server runs an earlier release, which has no volume backups: upgrade it")
 
-func (c *clients) getVolumePath(ctx context.Context, path string, read func(io.Reader) error) error {
-	err := c.stream(ctx, path, read)
-	if isUnknownPath(err) {
-		return errNoVolumeBackups
+// clusterVolumes returns a reader that asks the running cluster.
+func clusterVolumes(c *clients) backup.VolumeReader {
+	get := func(ctx context.Context, path string, read func(io.Reader) error) error {
+		err := c.stream(ctx, path, read)
+		if isUnknownPath(err) {
+			return errNoVolumeBackups
+		}
+		return err
 	}
-	return err
+	return backup.VolumeReader{Get: get}
 }
 
-func (c *clients) volumeStatus(ctx context.Context) (status volumebackup.Status, err error) {
+func volumeStatus(ctx context.Context, c *clients) (status volumebackup.Status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	err = c.getVolumePath(ctx, volumebackup.PathStatus, func(r io.Reader) error { return json.NewDecoder(r).Decode(&status) })
+	err = clusterVolumes(c).Get(ctx, volumebackup.PathStatus, func(r io.Reader) error { return json.NewDecoder(r).Decode(&status) })
 	return status, err
 }
 
 // backupsOfClaim takes a name with a namespace, or one in the kubeconfig's. It fails if there is no backup.
-func (c *clients) backupsOfClaim(all []volumebackup.Backup, ref string) ([]volumebackup.Backup, error) {
+func backupsOfClaim(c *clients, all []volumebackup.Backup, ref string) ([]volumebackup.Backup, error) {
 	namespace, name, qualified := strings.Cut(ref, "/")
 	if !qualified || slices.Contains([]string{"pvc", "persistentvolumeclaim"}, namespace) &&
 		!slices.ContainsFunc(all, func(b volumebackup.Backup) bool { return b.Namespace == namespace }) {
@@ -129,12 +133,12 @@ func printVolumeBackups(w io.Writer, output string, backups []volumebackup.Backu
 	})
 }
 
-func (c *clients) showVolumes(ctx context.Context, streams genericiooptions.IOStreams, output string) error {
-	status, err := c.volumeStatus(ctx)
+func showVolumes(ctx context.Context, c *clients, streams genericiooptions.IOStreams, output string) error {
+	status, err := volumeStatus(ctx, c)
 	if err != nil {
 		return err
 	}
-	backups, unlisted := backup.VolumeReader{Get: c.getVolumePath}.Catalog(ctx)
+	backups, unlisted := clusterVolumes(c).Catalog(ctx)
 	rows := volumeRows(status, backups)
 	var names []string
 	for _, row := range rows {
@@ -262,11 +266,12 @@ func printVolumeProblems(w io.Writer, status volumebackup.Status) {
 
 // awaitVolumes waits for the volume backups that a change of the schedule has caused, and says how
 // they went. They take as long as their data needs; the servers end one whose node falls silent.
-func (c *clients) awaitVolumes(ctx context.Context, out, progress io.Writer, report *backup.Report) error {
+func awaitVolumes(ctx context.Context, c *clients, out, progress io.Writer, report *backup.Report) error {
 	if !report.Schedule.Volumes || report.Schedule.Interval == 0 {
 		return nil
 	}
-	status, err := volumes.PollBackups(ctx, c.volumeStatus, progress, func(status volumebackup.Status) (waitingFor string, err error) {
+	fetch := func(ctx context.Context) (volumebackup.Status, error) { return volumeStatus(ctx, c) }
+	status, err := volumes.PollBackups(ctx, fetch, progress, func(status volumebackup.Status) (waitingFor string, err error) {
 		pending := slices.DeleteFunc(slices.Clone(status.Claims), func(c volumebackup.Claim) bool { return !c.Pending })
 		if len(pending) == 0 {
 			return "", nil

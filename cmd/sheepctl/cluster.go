@@ -23,7 +23,7 @@ func newClusterCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 		newRotateKeyCommand(c, streams), newRotateTokenCommand(c, streams), newRotateAdminCommand(c, streams))
 	root.AddCommand(newUpCommand(c, streams), newUpgradeCommand(c, streams), newReplaceCommand(c, streams), newRestoreCommand(c, streams), newJoinCommand(streams))
 	root.AddCommand(newDescribeCommand(c, streams), newRebootCommand(c, streams))
-	c.recordCommands(root, streams.ErrOut)
+	recordCommands(c, root, streams.ErrOut)
 	return root
 }
 

@@ -30,10 +30,10 @@ func newDescribeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.C
 		Example: "  sheepctl cluster describe >cluster.yaml\n" +
 			"  sheepctl cluster describe a,b,c          # read the machines first",
 	}
-	o := c.overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) (err error) {
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) (err error) {
 		var d *description.Description
 		if len(o.Machines)+len(o.Servers)+len(o.Workers) == 0 {
-			if d, err = c.description(ctx); err == nil && d == nil {
+			if d, err = fetchDescription(ctx, c); err == nil && d == nil {
 				fmt.Fprintln(streams.ErrOut, "The cluster has no description yet, so its machines are read over SSH.")
 			}
 		}
@@ -53,8 +53,8 @@ func newDescribeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.C
 	return cmd
 }
 
-// description returns that of the kubeconfig's cluster with its present members, or nil if it has none.
-func (c *clients) description(ctx context.Context) (*description.Description, error) {
+// fetchDescription returns that of the kubeconfig's cluster with its present members, or nil if it has none.
+func fetchDescription(ctx context.Context, c *clients) (*description.Description, error) {
 	if c.absent != nil {
 		return nil, c.absent
 	}
@@ -70,7 +70,7 @@ func (c *clients) description(ctx context.Context) (*description.Description, er
 	if err != nil || stored == nil {
 		return nil, err
 	}
-	status, err := c.survey(ctx)
+	status, err := surveyCluster(ctx, c)
 	if err != nil {
 		return nil, err
 	}

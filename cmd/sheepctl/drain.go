@@ -17,7 +17,7 @@ import (
 const drainNoteTimeout = 5 * time.Second
 
 // noteVolumesBeforeDrain makes kubectl's drain say which claims keep their pods from other nodes.
-func (c *clients) noteVolumesBeforeDrain(root *cobra.Command, notes io.Writer) {
+func noteVolumesBeforeDrain(c *clients, root *cobra.Command, notes io.Writer) {
 	drain, _, err := root.Find([]string{"drain"})
 	if err != nil {
 		return // kubectl has it
@@ -26,7 +26,7 @@ func (c *clients) noteVolumesBeforeDrain(root *cobra.Command, notes io.Writer) {
 	drain.Run = func(cmd *cobra.Command, args []string) {
 		ctx, cancel := context.WithTimeout(context.Background(), drainNoteTimeout)
 		// The drain reports a cluster that does not respond, and needs no permission to list volumes.
-		if note, err := c.drainNote(ctx, args, cmd.Flag("selector").Value.String()); err == nil {
+		if note, err := drainNote(ctx, c, args, cmd.Flag("selector").Value.String()); err == nil {
 			fmt.Fprint(notes, note)
 		}
 		cancel()
@@ -34,7 +34,7 @@ func (c *clients) noteVolumesBeforeDrain(root *cobra.Command, notes io.Writer) {
 	}
 }
 
-func (c *clients) drainNote(ctx context.Context, nodes []string, selector string) (note string, err error) {
+func drainNote(ctx context.Context, c *clients, nodes []string, selector string) (note string, err error) {
 	config, err := c.flags.ToRESTConfig()
 	if err != nil {
 		return "", err

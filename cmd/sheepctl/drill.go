@@ -189,7 +189,7 @@ func (o *drillOptions) run(ctx context.Context, c *clients, streams genericioopt
 			return o.refuse(err, streams.Out)
 		}
 	}
-	endQuiet := c.quietForDrill(ctx, streams.ErrOut)
+	endQuiet := quietForDrill(ctx, c, streams.ErrOut)
 	report, err := drill.RunAndRecord(ctx, o.Config, streams.ErrOut)
 	if report != nil && ctx.Err() == nil {
 		endQuiet(report.Err())

@@ -49,7 +49,7 @@ func newHistoryCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 			if !allNamespaces {
 				query.Namespace = *c.flags.Namespace
 			}
-			report, err := c.history(cmd.Context(), query)
+			report, err := fetchHistory(cmd.Context(), c, query)
 			if err != nil {
 				return err
 			}
@@ -66,7 +66,7 @@ func newHistoryCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 	return cmd
 }
 
-func (c *clients) history(ctx context.Context, query history.Query) (*history.Report, error) {
+func fetchHistory(ctx context.Context, c *clients, query history.Query) (*history.Report, error) {
 	config, err := c.flags.ToRESTConfig()
 	if err != nil {
 		return nil, err

@@ -23,7 +23,7 @@ var readOnlyCommands = []string{"status", "members", "describe", "join-command"}
 
 // recordCommands adds each subcommand that has changed the kubeconfig's cluster to the history. Those that use SSH
 // may mean another cluster, and rotate-admin has new credentials, so they send their notes themselves.
-func (c *clients) recordCommands(parent *cobra.Command, warnings io.Writer) {
+func recordCommands(c *clients, parent *cobra.Command, warnings io.Writer) {
 	for _, cmd := range parent.Commands() {
 		ownNote := cmd.Flags().Lookup("ssh-user") != nil || cmd.Name() == "rotate-admin"
 		if ownNote || slices.Contains(readOnlyCommands, cmd.Name()) {
@@ -32,13 +32,13 @@ func (c *clients) recordCommands(parent *cobra.Command, warnings io.Writer) {
 		run := cmd.RunE
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			note := beginNote(cmd)
-			return c.record(cmd, note, run(cmd, args), warnings)
+			return record(c, cmd, note, run(cmd, args), warnings)
 		}
 	}
 }
 
 // record returns the command's result. It leaves out a command that was refused, or has reached no server.
-func (c *clients) record(cmd *cobra.Command, note func(error) history.Note, result error, warnings io.Writer) error {
+func record(c *clients, cmd *cobra.Command, note func(error) history.Note, result error, warnings io.Writer) error {
 	response, responded := errors.AsType[*responseError](result)
 	failedMidway := responded && response.status >= http.StatusInternalServerError
 	if result != nil && !failedMidway {

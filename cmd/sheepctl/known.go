@@ -20,20 +20,20 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 )
 
-// overSSH is for a command that works on the kubeconfig's cluster, unless the user lists servers.
-func (c *clients) overSSH(cmd *cobra.Command, streams genericiooptions.IOStreams,
+// overSSHToKnown is for a command that works on the kubeconfig's cluster, unless the user lists servers.
+func overSSHToKnown(c *clients, cmd *cobra.Command, streams genericiooptions.IOStreams,
 	run func(context.Context, deploy.Options) error) *deploy.Options {
 	return overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {
 		if err := refuseClusterFlags(cmd); err != nil && (len(o.Machines)+len(o.Servers) > 0 || cmd.Name() == "up") {
 			return err
 		}
-		o.Ask = c.known
+		o.Ask = func(ctx context.Context) (deploy.Known, error) { return findKnown(ctx, c) }
 		return run(ctx, o)
 	})
 }
 
-// known finds the servers of the kubeconfig's cluster, even if its API is down or only SSH is reachable.
-func (c *clients) known(ctx context.Context) (known deploy.Known, err error) {
+// findKnown finds the servers of the kubeconfig's cluster, even if its API is down or only SSH is reachable.
+func findKnown(ctx context.Context, c *clients) (known deploy.Known, err error) {
 	if c.absent != nil {
 		return known, c.absent
 	}
@@ -41,8 +41,8 @@ func (c *clients) known(ctx context.Context) (known deploy.Known, err error) {
 	if err != nil {
 		return known, err
 	}
-	known = c.knownToKubeconfig(config.CAData)
-	status, err := c.survey(ctx)
+	known = knownToKubeconfig(c, config.CAData)
+	status, err := surveyCluster(ctx, c)
 	if err != nil {
 		if len(known.Members) > 0 && !c.pinned() {
 			return known, ctx.Err()
@@ -60,7 +60,7 @@ func (c *clients) known(ctx context.Context) (known deploy.Known, err error) {
 
 // knownToKubeconfig relies on the names that `cluster up` and servers give to their entries. It is empty
 // for a kubeconfig of another origin.
-func (c *clients) knownToKubeconfig(authority []byte) (known deploy.Known) {
+func knownToKubeconfig(c *clients, authority []byte) (known deploy.Known) {
 	ca, errCA := pki.ParseCA(authority, nil)
 	raw, errRaw := c.flags.ToRawKubeConfigLoader().RawConfig()
 	if errCA != nil || errRaw != nil {

@@ -46,7 +46,7 @@ func newCommand(absent error, args ...string) *cobra.Command {
 	root := cmd.NewKubectlCommand(cmd.KubectlOptions{ConfigFlags: flags, IOStreams: streams, Arguments: args})
 	manifest.CheckBefore(root, streams.ErrOut)
 	envfile.CheckBefore(root, streams.ErrOut)
-	clients.noteVolumesBeforeDrain(root, streams.ErrOut)
+	noteVolumesBeforeDrain(clients, root, streams.ErrOut)
 	root.Use = "sheepctl"
 	root.Version = version.Get().GitVersion
 	root.Short = "sheepctl controls a Shepherd cluster"

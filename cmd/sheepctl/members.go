@@ -54,7 +54,7 @@ func newMembersCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 		Example: "  sheepctl cluster members\n  sheepctl cluster members -o yaml",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			status, err := c.survey(cmd.Context())
+			status, err := surveyCluster(cmd.Context(), c)
 			if err != nil {
 				return err
 			}

@@ -64,7 +64,7 @@ func newNotifyCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	return cmd
 }
 
-func (c *clients) notify(ctx context.Context, path string, req notification.Request) (status notification.Status, err error) {
+func callNotify(ctx context.Context, c *clients, path string, req notification.Request) (status notification.Status, err error) {
 	if path == notification.Path {
 		err = c.call(ctx, http.MethodGet, path, nil, &status)
 	} else {
@@ -106,7 +106,7 @@ func newNotifyAdd(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 				}
 			}
 			fmt.Fprintln(streams.ErrOut, "sending a test message")
-			status, err := c.notify(cmd.Context(), notification.PathAdd, req)
+			status, err := callNotify(cmd.Context(), c, notification.PathAdd, req)
 			if err != nil {
 				return err
 			}
@@ -151,7 +151,7 @@ func newNotifyList(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 			if err := printing.CheckTextOrJSON(output); err != nil {
 				return err
 			}
-			status, err := c.notify(cmd.Context(), notification.Path, notification.Request{})
+			status, err := callNotify(cmd.Context(), c, notification.Path, notification.Request{})
 			if err != nil {
 				return err
 			}
@@ -217,7 +217,7 @@ func newNotifyTest(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			status, err := c.notify(cmd.Context(), notification.PathTest, notification.Request{Name: strings.Join(args, "")})
+			status, err := callNotify(cmd.Context(), c, notification.PathTest, notification.Request{Name: strings.Join(args, "")})
 			if err != nil {
 				return err
 			}
@@ -241,7 +241,7 @@ func newNotifyRemove(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 		Short: "Remove a target",
 		Args:  usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if _, err := c.notify(cmd.Context(), notification.PathRemove, notification.Request{Name: args[0]}); err != nil {
+			if _, err := callNotify(cmd.Context(), c, notification.PathRemove, notification.Request{Name: args[0]}); err != nil {
 				return err
 			}
 			_, err := fmt.Fprintln(streams.Out, "removed target", args[0])
@@ -275,7 +275,7 @@ func newNotifySilence(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 				fmt.Fprintln(streams.ErrOut, "Warning: --namespace does not limit a silence; the pattern namespace/NAME does.")
 			}
 			req := notification.Request{Duration: d, Match: strings.Join(args[1:], "")}
-			status, err := c.notify(cmd.Context(), notification.PathSilence, req)
+			status, err := callNotify(cmd.Context(), c, notification.PathSilence, req)
 			if err != nil {
 				return err
 			}

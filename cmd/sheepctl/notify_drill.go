@@ -20,11 +20,11 @@ const (
 // quietForDrill keeps a drill's problems from being announced until end is called, which announces
 // the drill's failure instead, if it has one. Without an administrator's certificate it does nothing, and
 // the servers stay quiet only around each fault.
-func (c *clients) quietForDrill(ctx context.Context, warnings io.Writer) (end func(failure error)) {
+func quietForDrill(ctx context.Context, c *clients, warnings io.Writer) (end func(failure error)) {
 	call := func(ctx context.Context, path string, req notification.Request) (notification.Status, error) {
 		ctx, cancel := context.WithTimeout(ctx, drillNotifyTimeout)
 		defer cancel()
-		return c.notify(ctx, path, req)
+		return callNotify(ctx, c, path, req)
 	}
 	status, err := call(ctx, notification.PathDrill, notification.Request{Duration: drillQuiet})
 	if err != nil || len(status.Targets) == 0 {

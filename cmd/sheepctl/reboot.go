@@ -30,7 +30,7 @@ func newRebootCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			"  sheepctl cluster reboot c,d\n" +
 			"  sheepctl cluster reboot -f cluster.yaml --dry-run",
 	}
-	o := c.overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) error {
 		return deploy.Reboot(ctx, o, options)
 	})
 	askFirst(cmd, o)

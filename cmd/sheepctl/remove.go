@@ -52,8 +52,8 @@ func newRemoveCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 		Args: usage.Exactly(1),
 	}
 	var names []string
-	o := c.overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {
-		return deploy.Remove(ctx, o, c.removeOptions(names[0]))
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) error {
+		return deploy.Remove(ctx, o, removeOptions(c, names[0]))
 	})
 	askFirst(cmd, o)
 	cmd.Flags().Bool("machine", false, "Remove the whole machine over SSH, also if NAME is a server")
@@ -78,9 +78,9 @@ func newRemoveCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 		if *serverOnly || (machineFlag == "" && !strings.Contains(args[0], "@")) {
 			o.Interactive = term.IsTerminal(int(os.Stdin.Fd()))
 			note := beginNote(cmd)
-			done, err := c.removeServer(cmd.Context(), streams, args[0], serverRemoval{*o, *serverOnly})
+			done, err := removeServer(cmd.Context(), c, streams, args[0], serverRemoval{*o, *serverOnly})
 			if done && !o.DryRun {
-				return c.record(cmd, note, err, streams.ErrOut)
+				return record(c, cmd, note, err, streams.ErrOut)
 			}
 			if done || err != nil {
 				return err
@@ -108,8 +108,8 @@ func newReplaceCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 		Args: usage.Exactly(2),
 	}
 	var names []string
-	o := c.overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {
-		return deploy.Replace(ctx, o, c.removeOptions(names[0]), names[1])
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) error {
+		return deploy.Replace(ctx, o, removeOptions(c, names[0]), names[1])
 	})
 	askFirst(cmd, o)
 	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for the new machine; can be repeated")
@@ -132,14 +132,14 @@ func afterArguments(cmd *cobra.Command, n int, own *[]string) func(*cobra.Comman
 	}
 }
 
-func (c *clients) removeOptions(name string) deploy.RemoveOptions {
+func removeOptions(c *clients, name string) deploy.RemoveOptions {
 	name = strings.TrimPrefix(strings.TrimPrefix(name, memberPrefix), "node/")
-	return deploy.RemoveOptions{Name: name, Kubeconfigs: c.kubeconfigs()}
+	return deploy.RemoveOptions{Name: name, Kubeconfigs: kubeconfigs(c)}
 }
 
 // kubeconfigs are the user's files, beginning with the one that gets new entries.
-func (c *clients) kubeconfigs() []string {
-	paths := []string{c.ownKubeconfig()}
+func kubeconfigs(c *clients) []string {
+	paths := []string{ownKubeconfig(c)}
 	if *c.flags.KubeConfig != "" {
 		return paths
 	}
@@ -182,7 +182,7 @@ func (r serverRemoval) plan(ctx context.Context, out io.Writer, gone wire.Member
 }
 
 // removeServer removes a server through the API. It is not done if the name is a worker's.
-func (c *clients) removeServer(ctx context.Context, streams genericiooptions.IOStreams, name string, r serverRemoval) (done bool, err error) {
+func removeServer(ctx context.Context, c *clients, streams genericiooptions.IOStreams, name string, r serverRemoval) (done bool, err error) {
 	name = strings.TrimPrefix(name, memberPrefix)
 	var before wire.ClusterStatus
 	var response wire.MemberResponse
@@ -210,7 +210,7 @@ func (c *clients) removeServer(ctx context.Context, streams genericiooptions.IOS
 			return true, err
 		}
 	}
-	if err := c.requestRemoval(ctx, streams.ErrOut, name, &response); err != nil {
+	if err := requestRemoval(ctx, c, streams.ErrOut, name, &response); err != nil {
 		return false, err
 	}
 	if i < 0 {
@@ -229,14 +229,14 @@ func (c *clients) removeServer(ctx context.Context, streams genericiooptions.IOS
 		return true, err
 	}
 	gone, rest := before.Members[i], slices.Delete(slices.Clone(before.Members), i, i+1)
-	if err := c.afterRemoval(ctx, streams, config, gone, rest); err != nil {
+	if err := afterRemoval(ctx, c, streams, config, gone, rest); err != nil {
 		fmt.Fprintln(streams.ErrOut, "Warning:", err)
 	}
 	return true, nil
 }
 
 // requestRemoval repeats its request while the server waits for nodes. Each attempt waits there for some seconds.
-func (c *clients) requestRemoval(ctx context.Context, progress io.Writer, name string, response *wire.MemberResponse) error {
+func requestRemoval(ctx context.Context, c *clients, progress io.Writer, name string, response *wire.MemberResponse) error {
 	deadline := time.Now().Add(deploy.FollowTimeout)
 	for attempt := 0; ; attempt++ {
 		err := c.call(ctx, http.MethodPost, wire.PathRemove, wire.MemberRequest{Name: name}, response)
@@ -278,11 +278,11 @@ func isMachine(ctx context.Context, client coreclient.CoreV1Interface, name stri
 }
 
 // afterRemoval updates the kubeconfig, and records the removal for `cluster up`.
-func (c *clients) afterRemoval(ctx context.Context, streams genericiooptions.IOStreams, config *rest.Config, gone wire.Member, members []wire.Member) error {
+func afterRemoval(ctx context.Context, c *clients, streams genericiooptions.IOStreams, config *rest.Config, gone wire.Member, members []wire.Member) error {
 	say := func(format string, args ...any) { fmt.Fprintf(streams.Out, format+"\n", args...) }
 	var errs []error
 	if ca, err := pki.ParseCA(config.CAData, nil); err == nil { // else the kubeconfig is not one that Shepherd wrote
-		own := slices.DeleteFunc(c.kubeconfigs(), func(path string) bool { return path == machineKubeconfig() })
+		own := slices.DeleteFunc(kubeconfigs(c), func(path string) bool { return path == machineKubeconfig() })
 		errs = append(errs, kubeconfig.ForgetServers(own, ca.ClusterID(), members, gone.Address, say))
 	}
 	if strings.HasSuffix(config.Host, "//"+gone.Address) { // that server serves no more

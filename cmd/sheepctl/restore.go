@@ -35,7 +35,7 @@ func newRestoreCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 	var source backupSource
 	var names []string
 	var options deploy.RestoreOptions
-	o := c.overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) error {
 		return deploy.Restore(ctx, o, options)
 	})
 	askFirst(cmd, o)
@@ -53,7 +53,7 @@ func newRestoreCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 		if err := refuseStrayMachine(args, *afterList, cmd.Flag("file").Value.String()); err != nil {
 			return err
 		}
-		options.Kubeconfig, options.Origin = c.ownKubeconfig(), args[0]
+		options.Kubeconfig, options.Origin = ownKubeconfig(c), args[0]
 		if _, err := os.Lstat(args[0]); err != nil && backup.IsName(args[0]) {
 			if options.Name = args[0]; source.pass.file != "" {
 				if options.Passphrase, err = backup.LoadPassphrase(source.pass.file); err != nil {

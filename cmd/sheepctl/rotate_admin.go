@@ -68,7 +68,7 @@ func (r *adminRotation) prepare(ctx context.Context, c *clients) (err error) {
 	if r.cluster, err = c.cluster(); err != nil {
 		return err
 	}
-	files, err := c.adminUsers(r.cluster.Config)
+	files, err := adminUsers(c, r.cluster.Config)
 	if err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func (r *adminRotation) confirm(ctx context.Context) error {
 }
 
 // adminUsers returns the file of each kubeconfig user that is an administrator of config's cluster.
-func (c *clients) adminUsers(config *rest.Config) (map[string]string, error) {
+func adminUsers(c *clients, config *rest.Config) (map[string]string, error) {
 	raw, err := c.flags.ToRawKubeConfigLoader().RawConfig()
 	if err != nil {
 		return nil, err

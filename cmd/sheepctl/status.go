@@ -67,7 +67,7 @@ func newStatusCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	return cmd
 }
 
-func (c *clients) survey(ctx context.Context) (*survey.Result, error) {
+func surveyCluster(ctx context.Context, c *clients) (*survey.Result, error) {
 	cluster, err := c.cluster()
 	if err != nil {
 		return nil, err

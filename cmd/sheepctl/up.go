@@ -44,8 +44,8 @@ func newUpCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 			"  sheepctl cluster up --workers admin@f                 # add a worker, with the settings of the others\n" +
 			"  sheepctl cluster up -f cluster.yaml --dry-run         # show what would change",
 	}
-	o := c.overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {
-		return deploy.Up(ctx, o, c.ownKubeconfig())
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) error {
+		return deploy.Up(ctx, o, ownKubeconfig(c))
 	})
 	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for all new machines, or in place of the value in a cluster file; can be repeated")
 	cmd.Flags().BoolVar(&o.AddRemoved, "add-removed", false, addRemovedHelp)
@@ -81,7 +81,7 @@ func addVIPFlag(cmd *cobra.Command, o *deploy.Options) {
 const addRemovedHelp = "Add the machines of the cluster file that were removed from the cluster; without it they are left out"
 
 // ownKubeconfig is the file that gets a cluster's entries.
-func (c *clients) ownKubeconfig() string {
+func ownKubeconfig(c *clients) string {
 	path := clientcmd.NewDefaultPathOptions().GetDefaultFilename()
 	if path == machineKubeconfig() { // which its server rewrites
 		path = clientcmd.RecommendedHomeFile

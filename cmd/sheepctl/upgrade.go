@@ -30,7 +30,7 @@ func newUpgradeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 			"  sheepctl cluster upgrade -f cluster.yaml --from downloads --passphrase-file pass\n" +
 			"  sheepctl cluster upgrade --ssh-user admin --dry-run",
 	}
-	o := c.overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) error {
 		return deploy.Upgrade(ctx, o, u)
 	})
 	cmd.PreRunE = func(*cobra.Command, []string) (err error) { // while Ctrl-C still ends a prompt

@@ -63,7 +63,7 @@ func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 		if cancel {
 			return v.CancelMove(cmd.Context(), args[0])
 		}
-		if err := c.checkServersCanMove(cmd.Context()); err != nil {
+		if err := checkServersCanMove(cmd.Context(), c); err != nil {
 			return err
 		}
 		return v.Move(cmd.Context(), args[0], args[1], dryRun)
@@ -111,7 +111,7 @@ func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			"No data is removed. To get the data from a backup instead, run `sheepctl backup restore-volume`.",
 		Example: "  sheepctl volume accept shop/cache --yes",
 	}, func(cmd *cobra.Command, v *volumes.Client, args []string) error {
-		status, err := c.volumeStatus(cmd.Context())
+		status, err := volumeStatus(cmd.Context(), c)
 		if err != nil { // an access grant may change volumes, but cannot see backups
 			fmt.Fprintln(streams.ErrOut, "Warning: cannot check whether the claim is being restored:", err)
 		}
@@ -121,7 +121,7 @@ func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 }
 
 // checkServersCanMove refuses servers that would store the request for a move, and ignore it.
-func (c *clients) checkServersCanMove(ctx context.Context) error {
+func checkServersCanMove(ctx context.Context, c *clients) error {
 	var status wire.ClusterStatus
 	if c.call(ctx, http.MethodGet, wire.PathStatus, nil, &status) != nil {
 		return nil // an access grant may not read the status; an unread request is then withdrawn
