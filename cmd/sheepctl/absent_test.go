@@ -48,7 +48,7 @@ func TestWithoutKubeconfig(t *testing.T) {
 		return // the file below could be read by its owner
 	}
 	path := filepath.Join(dir, "admin.kubeconfig")
-	if err := os.WriteFile(path, []byte(testKubeconfig), 0o600); err != nil {
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan struct{})

@@ -15,12 +15,13 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/grant"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
-func newAccessCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newAccessCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "access",
 		Short: "Give a colleague a kubeconfig with a role and an expiry, list and revoke them",
@@ -31,8 +32,8 @@ func newAccessCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	return root
 }
 
-func newGrantManager(c *clients, warnings io.Writer) (*grant.Manager, error) {
-	config, err := c.flags.ToRESTConfig()
+func newGrantManager(c *apiclient.Client, warnings io.Writer) (*grant.Manager, error) {
+	config, err := c.Flags.ToRESTConfig()
 	if err != nil {
 		return nil, err
 	}
@@ -41,11 +42,11 @@ func newGrantManager(c *clients, warnings io.Writer) (*grant.Manager, error) {
 	if m.Client, err = kubernetes.NewForConfig(config); err != nil {
 		return nil, err
 	}
-	m.Cluster, err = c.cluster()
+	m.Cluster, err = c.Cluster()
 	return m, err
 }
 
-func newGrantCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newGrantCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var r grant.Request
 	cmd := &cobra.Command{
 		Use:   "grant NAME",
@@ -60,7 +61,7 @@ func newGrantCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 		Example: "  sheepctl access grant support\n  sheepctl access grant developer --role edit --namespace shop --expires 90d",
 		Args:    usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r.Name, r.Namespace, r.File = args[0], *c.flags.Namespace, cmp.Or(r.File, args[0]+".kubeconfig")
+			r.Name, r.Namespace, r.File = args[0], *c.Flags.Namespace, cmp.Or(r.File, args[0]+".kubeconfig")
 			if r.Namespace == "" && cmd.Flags().Changed("namespace") { // as from a variable that is not set
 				return errors.New("--namespace is empty: name one, or leave the flag out to grant the role in the whole cluster")
 			}
@@ -90,7 +91,7 @@ func newGrantCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 	return cmd
 }
 
-func newListGrantsCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newListGrantsCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var output string
 	cmd := &cobra.Command{
 		Use:     "list",
@@ -108,7 +109,7 @@ func newListGrantsCommand(c *clients, streams genericiooptions.IOStreams) *cobra
 			if err != nil {
 				return err
 			}
-			if namespace := *c.flags.Namespace; namespace != "" {
+			if namespace := *c.Flags.Namespace; namespace != "" {
 				grants = slices.DeleteFunc(grants, func(g grant.Grant) bool {
 					return !slices.ContainsFunc(g.Roles, func(r grant.Role) bool { return r.Namespace == "" || r.Namespace == namespace })
 				})
@@ -145,7 +146,7 @@ func printGrants(w io.Writer, grants []grant.Grant, wide bool) {
 	}
 }
 
-func newRevokeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newRevokeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke NAME...",
 		Short: "Revoke a kubeconfig on all servers, and close its watches and sessions",

@@ -16,11 +16,12 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-func newBackupCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newBackupCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "backup",
 		Short: "Schedule, save, verify and restore backups of the whole cluster",
@@ -36,7 +37,7 @@ func newBackupCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	return root
 }
 
-func newBackupSave(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newBackupSave(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var pass passphrase
 	cmd := &cobra.Command{
 		Use:   "save FILE",
@@ -54,7 +55,7 @@ func newBackupSave(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
 			b, err := backup.Save(args[0], secret, func(w io.Writer) error {
-				return c.stream(ctx, backup.Path, func(r io.Reader) error { return backup.Copy(w, r, secret) })
+				return c.Stream(ctx, backup.Path, func(r io.Reader) error { return backup.Copy(w, r, secret) })
 			})
 			if err != nil {
 				return fmt.Errorf("no backup was saved: %w", err)
@@ -78,7 +79,7 @@ func newBackupSave(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 	return cmd
 }
 
-func newBackupInspect(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newBackupInspect(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var source backupSource
 	cmd := &cobra.Command{
 		Use:   "inspect BACKUP",
@@ -145,7 +146,7 @@ func printBackup(w io.Writer, h backup.Header, b *backup.Backup) error {
 	return t.Flush()
 }
 
-func newBackupRestore(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newBackupRestore(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var source backupSource
 	var releaseNodes []string
 	cfg := backup.RestoreConfig{DataDir: os.Getenv("SHEPHERD_DATA_DIR"), Address: "127.0.0.1:9876"}

@@ -14,10 +14,11 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
-func newBackupForgetVolume(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newBackupForgetVolume(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var uid string
 	var yes bool
 	cmd := &cobra.Command{
@@ -94,12 +95,12 @@ func describeForgettable(own []volumebackup.Backup) string {
 }
 
 func forgetVolume(
-	ctx context.Context, c *clients, streams genericiooptions.IOStreams, own []volumebackup.Backup, yes bool,
+	ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, own []volumebackup.Backup, yes bool,
 ) error {
 	b := own[0]
 	req := volumebackup.ForgetRequest{Namespace: b.Namespace, Claim: b.Claim, Owner: b.Owner(), DryRun: true}
 	var step volumebackup.Forgotten
-	if err := c.call(ctx, http.MethodPost, volumebackup.PathForget, req, &step); err != nil {
+	if err := c.Call(ctx, http.MethodPost, volumebackup.PathForget, req, &step); err != nil {
 		return fmt.Errorf("nothing was removed: %w", err)
 	}
 	fmt.Fprintf(streams.Out, "Deleted claim %s/%s: %s\n", b.Namespace, b.Claim, describeForgettable(own))
@@ -108,7 +109,7 @@ func forgetVolume(
 	}
 	req.DryRun = false
 	for files := 0; ; {
-		if err := c.call(ctx, http.MethodPost, volumebackup.PathForget, req, &step); err != nil {
+		if err := c.Call(ctx, http.MethodPost, volumebackup.PathForget, req, &step); err != nil {
 			return fmt.Errorf("%w\nCorrect this and run the command again; it continues where it stopped", err)
 		}
 		if step.Done {

@@ -12,10 +12,11 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
 
-func newBackupList(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newBackupList(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var s3 s3Flags
 	var output string
 	cmd := &cobra.Command{
@@ -61,7 +62,7 @@ func newBackupList(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 	return cmd
 }
 
-func listBackups(ctx context.Context, c *clients, s3 *s3Flags, args []string) (*backup.Report, error) {
+func listBackups(ctx context.Context, c *apiclient.Client, s3 *s3Flags, args []string) (*backup.Report, error) {
 	if len(args) == 0 {
 		if s3.given() {
 			return nil, errors.New("the --s3 flags need an argument of the form s3://BUCKET/PREFIX")

@@ -24,10 +24,11 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nsrestore"
 )
 
-func newBackupRestoreNamespace(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newBackupRestoreNamespace(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	backups := &objectBackups{c: c, streams: streams}
 	r := &nsrestore.Restore{Backups: backups, Volumes: volumeRoutes{c}, Out: streams.Out, Progress: streams.ErrOut}
 	var at, output string
@@ -109,11 +110,11 @@ func parseNamespaceRequest(cmd *cobra.Command, req *nsrestore.Request, args []st
 	return nil
 }
 
-func restoreNamespace(ctx context.Context, c *clients, r *nsrestore.Restore) error {
+func restoreNamespace(ctx context.Context, c *apiclient.Client, r *nsrestore.Restore) error {
 	if r.Timeout <= 0 {
 		return errors.New("--timeout must be positive")
 	}
-	config, err := c.flags.ToRESTConfig()
+	config, err := c.Flags.ToRESTConfig()
 	if err != nil {
 		return err
 	}
@@ -149,7 +150,7 @@ func printManifests(w io.Writer, output string, manifests []*unstructured.Unstru
 
 // objectBackups implements nsrestore.Backups.
 type objectBackups struct {
-	c       *clients
+	c       *apiclient.Client
 	streams genericiooptions.IOStreams
 	source  backupSource
 }
@@ -183,7 +184,7 @@ func (o *objectBackups) Read(ctx context.Context, name, namespace string) (*nsre
 }
 
 // volumeRoutes implements nsrestore.Volumes.
-type volumeRoutes struct{ c *clients }
+type volumeRoutes struct{ c *apiclient.Client }
 
 func (v volumeRoutes) Catalog(ctx context.Context) ([]volumebackup.Backup, error) {
 	return clusterVolumes(v.c).Catalog(ctx)
@@ -194,6 +195,6 @@ func (v volumeRoutes) Status(ctx context.Context) (volumebackup.Status, error) {
 }
 
 func (v volumeRoutes) Restore(ctx context.Context, req volumebackup.RestoreRequest) (r volumebackup.Restore, err error) {
-	err = v.c.call(ctx, http.MethodPost, volumebackup.PathRestore, req, &r)
+	err = v.c.Call(ctx, http.MethodPost, volumebackup.PathRestore, req, &r)
 	return r, err
 }

@@ -9,11 +9,12 @@ import (
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumerestore"
 )
 
-func newBackupRestoreVolume(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newBackupRestoreVolume(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var req volumebackup.RestoreRequest
 	var at, uid string
 	cmd := &cobra.Command{
@@ -40,7 +41,7 @@ func newBackupRestoreVolume(c *clients, streams genericiooptions.IOStreams) *cob
 			if err != nil {
 				return err
 			}
-			config, err := c.flags.ToRESTConfig()
+			config, err := c.Flags.ToRESTConfig()
 			if err != nil {
 				return err
 			}
@@ -50,7 +51,7 @@ func newBackupRestoreVolume(c *clients, streams genericiooptions.IOStreams) *cob
 			}
 			r := volumerestore.Restore{
 				Request: req, At: at, UID: uid, Core: core, Volumes: volumeRoutes{c}, Out: streams.Out, ErrOut: streams.ErrOut,
-				Get: func(path string, into any) error { return c.call(cmd.Context(), http.MethodGet, path, nil, into) },
+				Get: func(path string, into any) error { return c.Call(cmd.Context(), http.MethodGet, path, nil, into) },
 			}
 			return r.Run(cmd.Context(), all, backups)
 		},

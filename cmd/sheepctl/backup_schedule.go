@@ -20,6 +20,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/atomicfile"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
@@ -37,7 +38,7 @@ type scheduleFlags struct {
 	s3             s3Flags
 }
 
-func newBackupSchedule(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newBackupSchedule(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var s scheduleFlags
 	var output string
 	cmd := &cobra.Command{
@@ -135,12 +136,12 @@ func (s *scheduleFlags) change(cmd *cobra.Command, streams genericiooptions.IOSt
 }
 
 // changeSchedule waits for the backups that a change causes.
-func changeSchedule(ctx context.Context, c *clients, progress io.Writer, change backup.Change) (*backup.Report, error) {
+func changeSchedule(ctx context.Context, c *apiclient.Client, progress io.Writer, change backup.Change) (*backup.Report, error) {
 	if change.S3 != nil || change.Target != nil && *change.Target != "" {
 		fmt.Fprintln(progress, "testing the target")
 	}
 	var info backup.ScheduleInfo
-	if err := c.call(ctx, http.MethodPost, backup.PathSchedule, change, &info); err != nil {
+	if err := c.Call(ctx, http.MethodPost, backup.PathSchedule, change, &info); err != nil {
 		if strings.Contains(err.Error(), `unknown field "volumes"`) || strings.Contains(err.Error(), `unknown field "full"`) {
 			return nil, errNoVolumeBackups
 		}
@@ -252,7 +253,7 @@ func printBackupProblems(w io.Writer, problems []backup.Problem) {
 	}
 }
 
-func newBackupNow(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newBackupNow(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var change backup.Change
 	cmd := &cobra.Command{
 		Use:   "now",
@@ -278,7 +279,7 @@ func newBackupNow(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 	return cmd
 }
 
-func newBackupPassphrase(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newBackupPassphrase(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "passphrase FILE",
 		Short: "Save the passphrase of the scheduled backups into a new file",

@@ -19,6 +19,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -94,7 +95,7 @@ func (f *fetchedBackup) named(err error) error {
 }
 
 // fetch returns the backup with its passphrase. c may be nil.
-func (s *backupSource) fetch(ctx context.Context, c *clients, streams genericiooptions.IOStreams, ref string) (*fetchedBackup, error) {
+func (s *backupSource) fetch(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, ref string) (*fetchedBackup, error) {
 	f, err := s.fetchFile(ctx, c, streams, ref)
 	if err != nil {
 		return nil, err
@@ -106,7 +107,7 @@ func (s *backupSource) fetch(ctx context.Context, c *clients, streams genericioo
 	return f, nil
 }
 
-func (s *backupSource) readPassphrase(ctx context.Context, c *clients, streams genericiooptions.IOStreams, f *fetchedBackup) (err error) {
+func (s *backupSource) readPassphrase(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, f *fetchedBackup) (err error) {
 	if f.clusterKnows && s.pass.file == "" {
 		f.passphrase, err = fetchPassphrase(ctx, c)
 	} else {
@@ -116,13 +117,13 @@ func (s *backupSource) readPassphrase(ctx context.Context, c *clients, streams g
 }
 
 // fetchFile is fetch without the passphrase.
-func (s *backupSource) fetchFile(ctx context.Context, c *clients, streams genericiooptions.IOStreams, ref string) (_ *fetchedBackup, err error) {
+func (s *backupSource) fetchFile(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, ref string) (_ *fetchedBackup, err error) {
 	f := &fetchedBackup{path: ref, origin: ref}
 	_, statErr := os.Stat(ref)
 	switch {
 	case s.s3.given() && !backup.IsS3(ref):
 		err = errors.New("the --s3 flags need a backup of the form s3://BUCKET/PREFIX")
-	case backup.IsS3(ref) && (s.s3.given() || !c.configured()):
+	case backup.IsS3(ref) && (s.s3.given() || !c.Configured()):
 		err = f.download(streams, func(w io.Writer) error {
 			access, err := s.s3.access(ref)
 			if err == nil {
@@ -169,9 +170,9 @@ func (p *downloadProgress) Write(data []byte) (int, error) {
 	return p.w.Write(data)
 }
 
-func (f *fetchedBackup) fromCluster(ctx context.Context, c *clients, ref string, w io.Writer) error {
+func (f *fetchedBackup) fromCluster(ctx context.Context, c *apiclient.Client, ref string, w io.Writer) error {
 	const without = "without a cluster, name a file, such as one in /var/lib/shepherd/" + backup.LocalDir + " on a server, or give an s3:// URL with --s3-endpoint"
-	if !c.configured() {
+	if !c.Configured() {
 		return errors.New("there is no kubeconfig; " + without)
 	}
 	report, err := fetchReport(ctx, c, true)
@@ -183,13 +184,13 @@ func (f *fetchedBackup) fromCluster(ctx context.Context, c *clients, ref string,
 		return err
 	}
 	f.origin, f.clusterKnows = e.Location+"/"+e.Name, e.Kind != backup.KindFlags
-	cluster, err := c.cluster()
+	cluster, err := c.Cluster()
 	if err != nil {
 		return err
 	}
 	config := cluster.Config
 	if e.Server == "" {
-		config, err = c.flags.ToRESTConfig()
+		config, err = c.Flags.ToRESTConfig()
 	} else if status, askErr := cluster.Ask(ctx); askErr != nil {
 		err = askErr
 	} else if i := slices.IndexFunc(status.Servers, func(s survey.Server) bool { return s.Name == e.Server }); i >= 0 {
@@ -198,7 +199,7 @@ func (f *fetchedBackup) fromCluster(ctx context.Context, c *clients, ref string,
 	if err != nil {
 		return err
 	}
-	return streamFrom(ctx, config, backup.PathFile+"?"+url.Values{"name": {e.Name}, "kind": {e.Kind}}.Encode(), func(r io.Reader) error {
+	return apiclient.StreamFrom(ctx, config, backup.PathFile+"?"+url.Values{"name": {e.Name}, "kind": {e.Kind}}.Encode(), func(r io.Reader) error {
 		_, err := io.Copy(w, r)
 		return err
 	})
@@ -235,19 +236,19 @@ func chooseBackup(r *backup.Report, ref string) (backup.Entry, error) {
 	return backup.Entry{}, errors.New(text)
 }
 
-func fetchReport(ctx context.Context, c *clients, backups bool) (*backup.Report, error) {
+func fetchReport(ctx context.Context, c *apiclient.Client, backups bool) (*backup.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	report := new(backup.Report)
-	err := c.stream(ctx, fmt.Sprintf("%s?summary=%t", backup.PathReport, !backups), func(r io.Reader) error { return json.NewDecoder(r).Decode(report) })
+	err := c.Stream(ctx, fmt.Sprintf("%s?summary=%t", backup.PathReport, !backups), func(r io.Reader) error { return json.NewDecoder(r).Decode(report) })
 	return report, explainEarlierRelease(err)
 }
 
-func fetchPassphrase(ctx context.Context, c *clients) (backup.Passphrase, error) {
+func fetchPassphrase(ctx context.Context, c *apiclient.Client) (backup.Passphrase, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	var text bytes.Buffer
-	err := c.stream(ctx, backup.PathPassphrase, func(r io.Reader) error {
+	err := c.Stream(ctx, backup.PathPassphrase, func(r io.Reader) error {
 		_, err := text.ReadFrom(r)
 		return err
 	})
@@ -256,7 +257,7 @@ func fetchPassphrase(ctx context.Context, c *clients) (backup.Passphrase, error)
 
 // explainEarlierRelease is for the paths of the backup schedule, which respond with 404 only where they are unknown.
 func explainEarlierRelease(err error) error {
-	if isUnknownPath(err) {
+	if apiclient.IsUnknownPath(err) {
 		return errors.New("the server runs an earlier release, which has no backup schedule of the cluster: upgrade it, or run `sheepctl backup save FILE`")
 	}
 	return err

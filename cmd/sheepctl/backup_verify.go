@@ -16,9 +16,10 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 )
 
-func newBackupVerify(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newBackupVerify(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var source backupSource
 	var volumes bool
 	cmd := &cobra.Command{
@@ -49,7 +50,7 @@ func newBackupVerify(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 	return cmd
 }
 
-func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOStreams, f *fetchedBackup, volumes bool) error {
+func verifyBackup(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, f *fetchedBackup, volumes bool) error {
 	h := f.header
 	fmt.Fprintf(streams.Out, "Backup:    %s\nSaved:     %s, at revision %d of cluster %s\n", f.origin, h.Created.Format(time.RFC3339), h.Revision, h.ClusterID)
 	b, err := f.open()
@@ -107,8 +108,8 @@ func verifyBackup(ctx context.Context, c *clients, streams genericiooptions.IOSt
 	return err
 }
 
-func compareBackup(ctx context.Context, c *clients, progress io.Writer, b *backup.Backup) (differences []backup.Difference, err error) {
-	if !c.configured() {
+func compareBackup(ctx context.Context, c *apiclient.Client, progress io.Writer, b *backup.Backup) (differences []backup.Difference, err error) {
+	if !c.Configured() {
 		return nil, errors.New("there is no kubeconfig")
 	}
 	fmt.Fprintln(progress, "comparing with the cluster")
@@ -121,7 +122,7 @@ func compareBackup(ctx context.Context, c *clients, progress io.Writer, b *backu
 	if report.ClusterID != b.Header.ClusterID {
 		return nil, fmt.Errorf("the kubeconfig names another cluster, %s", report.ClusterID)
 	}
-	err = c.stream(ctx, backup.Path+"?"+backup.QueryCompare, func(r io.Reader) (err error) {
+	err = c.Stream(ctx, backup.Path+"?"+backup.QueryCompare, func(r io.Reader) (err error) {
 		differences, err = b.Compare(r)
 		return err
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 )
 
 // volumeVerifier reads the volume backups that a restore of a cluster backup would use.
@@ -52,7 +53,7 @@ func newVolumeVerifier(
 // open reads the catalog with the target and the key that a restore of the same source would use.
 // notCompared says why the backup's cluster cannot be asked.
 func (v *volumeVerifier) open(
-	ctx context.Context, c *clients, f *fetchedBackup, b *backup.Backup, notCompared error,
+	ctx context.Context, c *apiclient.Client, f *fetchedBackup, b *backup.Backup, notCompared error,
 ) (err error) {
 	if err := f.setOrigin(ctx, b, v.streams.ErrOut); err != nil {
 		return err
@@ -77,7 +78,7 @@ func (v *volumeVerifier) open(
 
 // readsLikeRestore reports whether the running cluster still has the target and the key that a restore
 // would use. It is then asked, because this machine may not reach the bucket.
-func readsLikeRestore(ctx context.Context, c *clients, f *fetchedBackup) bool {
+func readsLikeRestore(ctx context.Context, c *apiclient.Client, f *fetchedBackup) bool {
 	if f.s3 != nil {
 		return false
 	}
@@ -87,7 +88,7 @@ func readsLikeRestore(ctx context.Context, c *clients, f *fetchedBackup) bool {
 
 // updateTrials takes the results of the nodes' trial restores from the running cluster. Those in the backup are
 // of earlier backups of the volumes.
-func (v *volumeVerifier) updateTrials(ctx context.Context, c *clients) error {
+func (v *volumeVerifier) updateTrials(ctx context.Context, c *apiclient.Client) error {
 	now, err := volumeStatus(ctx, c)
 	if err != nil {
 		return fmt.Errorf("ask for the nodes' trial restores: %w", err)

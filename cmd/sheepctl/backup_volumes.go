@@ -17,11 +17,12 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
-func newBackupVolumes(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newBackupVolumes(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var s3 s3Flags
 	var output string
 	cmd := &cobra.Command{
@@ -66,10 +67,10 @@ func newBackupVolumes(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 var errNoVolumeBackups = errors.New("the server runs an earlier release, which has no volume backups: upgrade it")
 
 // clusterVolumes returns a reader that asks the running cluster.
-func clusterVolumes(c *clients) backup.VolumeReader {
+func clusterVolumes(c *apiclient.Client) backup.VolumeReader {
 	get := func(ctx context.Context, path string, read func(io.Reader) error) error {
-		err := c.stream(ctx, path, read)
-		if isUnknownPath(err) {
+		err := c.Stream(ctx, path, read)
+		if apiclient.IsUnknownPath(err) {
 			return errNoVolumeBackups
 		}
 		return err
@@ -77,7 +78,7 @@ func clusterVolumes(c *clients) backup.VolumeReader {
 	return backup.VolumeReader{Get: get}
 }
 
-func volumeStatus(ctx context.Context, c *clients) (status volumebackup.Status, err error) {
+func volumeStatus(ctx context.Context, c *apiclient.Client) (status volumebackup.Status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	err = clusterVolumes(c).Get(ctx, volumebackup.PathStatus, func(r io.Reader) error { return json.NewDecoder(r).Decode(&status) })
@@ -85,12 +86,12 @@ func volumeStatus(ctx context.Context, c *clients) (status volumebackup.Status, 
 }
 
 // backupsOfClaim takes a name with a namespace, or one in the kubeconfig's. It fails if there is no backup.
-func backupsOfClaim(c *clients, all []volumebackup.Backup, ref string) ([]volumebackup.Backup, error) {
+func backupsOfClaim(c *apiclient.Client, all []volumebackup.Backup, ref string) ([]volumebackup.Backup, error) {
 	namespace, name, qualified := strings.Cut(ref, "/")
 	if !qualified || slices.Contains([]string{"pvc", "persistentvolumeclaim"}, namespace) &&
 		!slices.ContainsFunc(all, func(b volumebackup.Backup) bool { return b.Namespace == namespace }) {
 		name, namespace = strings.TrimPrefix(ref, namespace+"/"), "default"
-		if configured, _, err := c.flags.ToRawKubeConfigLoader().Namespace(); err == nil { // a URL needs no kubeconfig
+		if configured, _, err := c.Flags.ToRawKubeConfigLoader().Namespace(); err == nil { // a URL needs no kubeconfig
 			namespace = configured
 		}
 	}
@@ -133,7 +134,7 @@ func printVolumeBackups(w io.Writer, output string, backups []volumebackup.Backu
 	})
 }
 
-func showVolumes(ctx context.Context, c *clients, streams genericiooptions.IOStreams, output string) error {
+func showVolumes(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, output string) error {
 	status, err := volumeStatus(ctx, c)
 	if err != nil {
 		return err
@@ -266,7 +267,7 @@ func printVolumeProblems(w io.Writer, status volumebackup.Status) {
 
 // awaitVolumes waits for the volume backups that a change of the schedule has caused, and says how
 // they went. They take as long as their data needs; the servers end one whose node falls silent.
-func awaitVolumes(ctx context.Context, c *clients, out, progress io.Writer, report *backup.Report) error {
+func awaitVolumes(ctx context.Context, c *apiclient.Client, out, progress io.Writer, report *backup.Report) error {
 	if !report.Schedule.Volumes || report.Schedule.Interval == 0 {
 		return nil
 	}

@@ -9,9 +9,10 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 )
 
-func newClusterCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newClusterCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "cluster",
 		Short: "Create, upgrade and restore a cluster, inspect and manage its machines, rotate keys, credentials and join tokens",
@@ -27,7 +28,7 @@ func newClusterCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 	return root
 }
 
-func newTransferCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newTransferCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer [NAME]",
 		Short: "Transfer leadership to the named server, or to the most up-to-date one",
@@ -39,7 +40,7 @@ func newTransferCommand(c *clients, streams genericiooptions.IOStreams) *cobra.C
 			}
 			start := time.Now()
 			var done wire.TransferResponse
-			if err := c.call(cmd.Context(), http.MethodPost, wire.PathTransfer, req, &done); err != nil {
+			if err := c.Call(cmd.Context(), http.MethodPost, wire.PathTransfer, req, &done); err != nil {
 				return err
 			}
 			_, err := fmt.Fprintf(streams.Out, "%s leads in term %d (%d ms)\n", done.Leader, done.Term, time.Since(start).Milliseconds())

@@ -13,10 +13,11 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
-func newConfirmRestoreCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newConfirmRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "confirm-restore [NODE...]",
 		Short: "After a restore, a recovery or a rollback, let agents kill pods that the cluster does not know",
@@ -29,7 +30,7 @@ func newConfirmRestoreCommand(c *clients, streams genericiooptions.IOStreams) *c
 			"and also start no new pods. This command makes them follow the older state.",
 		Example: "  sheepctl cluster confirm-restore\n  sheepctl cluster confirm-restore worker-1 worker-2",
 		RunE: func(cmd *cobra.Command, names []string) error {
-			config, err := c.flags.ToRESTConfig()
+			config, err := c.Flags.ToRESTConfig()
 			if err != nil {
 				return err
 			}

@@ -14,11 +14,12 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 )
 
-func newDescribeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newDescribeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "describe [MACHINES | FILE]",
 		Short: "Print the cluster's machines, roles and settings as a cluster file",
@@ -54,11 +55,11 @@ func newDescribeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.C
 }
 
 // fetchDescription returns that of the kubeconfig's cluster with its present members, or nil if it has none.
-func fetchDescription(ctx context.Context, c *clients) (*description.Description, error) {
-	if c.absent != nil {
-		return nil, c.absent
+func fetchDescription(ctx context.Context, c *apiclient.Client) (*description.Description, error) {
+	if c.Absent != nil {
+		return nil, c.Absent
 	}
-	config, err := c.flags.ToRESTConfig()
+	config, err := c.Flags.ToRESTConfig()
 	if err != nil {
 		return nil, err
 	}

@@ -8,11 +8,12 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/screen"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/doctor"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
 
-func newDoctorCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newDoctorCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var output string
 	var all bool
 	cmd := &cobra.Command{
@@ -30,7 +31,7 @@ func newDoctorCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			if err := printing.CheckTextOrJSON(output); err != nil {
 				return err
 			}
-			cluster, err := c.cluster()
+			cluster, err := c.Cluster()
 			if err != nil {
 				return err
 			}

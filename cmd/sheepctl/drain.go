@@ -11,13 +11,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
 const drainNoteTimeout = 5 * time.Second
 
 // noteVolumesBeforeDrain makes kubectl's drain say which claims keep their pods from other nodes.
-func noteVolumesBeforeDrain(c *clients, root *cobra.Command, notes io.Writer) {
+func noteVolumesBeforeDrain(c *apiclient.Client, root *cobra.Command, notes io.Writer) {
 	drain, _, err := root.Find([]string{"drain"})
 	if err != nil {
 		return // kubectl has it
@@ -34,8 +35,8 @@ func noteVolumesBeforeDrain(c *clients, root *cobra.Command, notes io.Writer) {
 	}
 }
 
-func drainNote(ctx context.Context, c *clients, nodes []string, selector string) (note string, err error) {
-	config, err := c.flags.ToRESTConfig()
+func drainNote(ctx context.Context, c *apiclient.Client, nodes []string, selector string) (note string, err error) {
+	config, err := c.Flags.ToRESTConfig()
 	if err != nil {
 		return "", err
 	}

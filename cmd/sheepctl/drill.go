@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/drill"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
@@ -45,7 +46,7 @@ type drillOptions struct {
 	probeKubeconfig             bool
 }
 
-func newDrillCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newDrillCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	o := &drillOptions{Config: drill.DefaultConfig()}
 	cmd := &cobra.Command{
 		Use:   "drill",
@@ -65,13 +66,13 @@ func newDrillCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			err := o.complete(cmd.Flags(), streams)
 			if err == nil {
-				o.Cluster, err = c.cluster()
+				o.Cluster, err = c.Cluster()
 			}
 			if err == nil && o.probeKubeconfig {
-				o.Kubeconfig, err = c.flags.ToRawKubeConfigLoader().ClientConfig()
+				o.Kubeconfig, err = c.Flags.ToRawKubeConfigLoader().ClientConfig()
 			}
 			if err == nil {
-				o.Namespace, _, err = c.flags.ToRawKubeConfigLoader().Namespace()
+				o.Namespace, _, err = c.Flags.ToRawKubeConfigLoader().Namespace()
 			}
 			if err != nil {
 				return o.refuse(err, streams.Out)
@@ -177,7 +178,7 @@ func (o *drillOptions) complete(f *pflag.FlagSet, streams genericiooptions.IOStr
 	return saveDrillReport(o.report, nil)
 }
 
-func (o *drillOptions) run(ctx context.Context, c *clients, streams genericiooptions.IOStreams) error {
+func (o *drillOptions) run(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 	// A second Ctrl-C ends the process. `timeout` and `sudo` can deliver the first one twice.

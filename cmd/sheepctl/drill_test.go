@@ -12,6 +12,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/drill"
 )
 
@@ -72,7 +73,7 @@ func TestRefusedDrillReplacesItsReport(t *testing.T) {
 		flags := genericclioptions.NewConfigFlags(false)
 		server := httptest.NewTLSServer(http.NotFoundHandler())
 		*flags.APIServer, *flags.Insecure, *flags.BearerToken, *flags.KubeConfig = server.URL, true, "none", os.DevNull
-		cmd := newDrillCommand(&clients{flags: flags}, streams)
+		cmd := newDrillCommand(&apiclient.Client{Flags: flags}, streams)
 		os.Args = strings.Fields("sheepctl " + args + " -o json --report a.html")
 		cmd.SetArgs(os.Args[1:])
 		cmd.SetOut(io.Discard)

@@ -16,13 +16,14 @@ import (
 	"github.com/shepherd-project/shepherd/api/history"
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cmd/internal/screen"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/timeline"
 )
 
 const historyTimeout = time.Minute
 
-func newHistoryCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newHistoryCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var since, output string
 	var allNamespaces bool
 	cmd := &cobra.Command{
@@ -47,7 +48,7 @@ func newHistoryCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 			}
 			query := history.Query{Since: period, Search: strings.Join(args, "")}
 			if !allNamespaces {
-				query.Namespace = *c.flags.Namespace
+				query.Namespace = *c.Flags.Namespace
 			}
 			report, err := fetchHistory(cmd.Context(), c, query)
 			if err != nil {
@@ -66,8 +67,8 @@ func newHistoryCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 	return cmd
 }
 
-func fetchHistory(ctx context.Context, c *clients, query history.Query) (*history.Report, error) {
-	config, err := c.flags.ToRESTConfig()
+func fetchHistory(ctx context.Context, c *apiclient.Client, query history.Query) (*history.Report, error) {
+	config, err := c.Flags.ToRESTConfig()
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/shepherd-project/shepherd/api/history"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 )
 
@@ -23,7 +24,7 @@ var readOnlyCommands = []string{"status", "members", "describe", "join-command"}
 
 // recordCommands adds each subcommand that has changed the kubeconfig's cluster to the history. Those that use SSH
 // may mean another cluster, and rotate-admin has new credentials, so they send their notes themselves.
-func recordCommands(c *clients, parent *cobra.Command, warnings io.Writer) {
+func recordCommands(c *apiclient.Client, parent *cobra.Command, warnings io.Writer) {
 	for _, cmd := range parent.Commands() {
 		ownNote := cmd.Flags().Lookup("ssh-user") != nil || cmd.Name() == "rotate-admin"
 		if ownNote || slices.Contains(readOnlyCommands, cmd.Name()) {
@@ -38,13 +39,13 @@ func recordCommands(c *clients, parent *cobra.Command, warnings io.Writer) {
 }
 
 // record returns the command's result. It leaves out a command that was refused, or has reached no server.
-func record(c *clients, cmd *cobra.Command, note func(error) history.Note, result error, warnings io.Writer) error {
-	response, responded := errors.AsType[*responseError](result)
-	failedMidway := responded && response.status >= http.StatusInternalServerError
+func record(c *apiclient.Client, cmd *cobra.Command, note func(error) history.Note, result error, warnings io.Writer) error {
+	response, responded := errors.AsType[*apiclient.ResponseError](result)
+	failedMidway := responded && response.Status >= http.StatusInternalServerError
 	if result != nil && !failedMidway {
 		return result
 	}
-	cluster, err := c.cluster()
+	cluster, err := c.Cluster()
 	if err != nil {
 		return errors.Join(result, err)
 	}

@@ -8,13 +8,14 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
 // imagePrefix begins the names that -o name prints.
 const imagePrefix = "image/"
 
-func newImageCommand(clients *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newImageCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	dataDir := filepath.Dir(machineKubeconfig())
 	root := &cobra.Command{
 		Use:   "image",
@@ -22,14 +23,14 @@ func newImageCommand(clients *clients, streams genericiooptions.IOStreams) *cobr
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	root.AddCommand(newImageImportCommand(clients, &dataDir, streams), newImageListCommand(&dataDir, streams), newImageRemoveCommand(&dataDir, streams))
+	root.AddCommand(newImageImportCommand(c, &dataDir, streams), newImageListCommand(&dataDir, streams), newImageRemoveCommand(&dataDir, streams))
 	for _, cmd := range root.Commands() { // help shows a command's own flags
 		cmd.Flags().StringVar(&dataDir, "data-dir", dataDir, "The agent's data directory")
 	}
 	return root
 }
 
-func newImageImportCommand(clients *clients, dataDir *string, streams genericiooptions.IOStreams) *cobra.Command {
+func newImageImportCommand(c *apiclient.Client, dataDir *string, streams genericiooptions.IOStreams) *cobra.Command {
 	var targets importTargets
 	cmd := &cobra.Command{
 		Use:   "import FILE",
@@ -53,7 +54,7 @@ func newImageImportCommand(clients *clients, dataDir *string, streams genericioo
 				in = f
 			}
 			if targets.remote(cmd) {
-				return targets.send(cmd, clients, in, streams)
+				return targets.send(cmd, c, in, streams)
 			}
 			return importHere(cmd, *dataDir, args[0], in, streams)
 		},

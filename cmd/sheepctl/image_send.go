@@ -18,6 +18,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/imagesend"
 )
 
@@ -69,11 +70,11 @@ func (t *importTargets) nodes(ctx context.Context, config *rest.Config) ([]strin
 	return slices.Compact(names), nil
 }
 
-func (t *importTargets) send(cmd *cobra.Command, clients *clients, in io.Reader, streams genericiooptions.IOStreams) error {
+func (t *importTargets) send(cmd *cobra.Command, c *apiclient.Client, in io.Reader, streams genericiooptions.IOStreams) error {
 	if cmd.Flags().Changed("data-dir") {
 		return errors.New("--data-dir is for an import on this machine: leave it out to send the archive to nodes")
 	}
-	config, err := clients.flags.ToRESTConfig()
+	config, err := c.Flags.ToRESTConfig()
 	if err != nil {
 		return err
 	}

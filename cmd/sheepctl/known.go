@@ -16,12 +16,13 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 )
 
 // overSSHToKnown is for a command that works on the kubeconfig's cluster, unless the user lists servers.
-func overSSHToKnown(c *clients, cmd *cobra.Command, streams genericiooptions.IOStreams,
+func overSSHToKnown(c *apiclient.Client, cmd *cobra.Command, streams genericiooptions.IOStreams,
 	run func(context.Context, deploy.Options) error) *deploy.Options {
 	return overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {
 		if err := refuseClusterFlags(cmd); err != nil && (len(o.Machines)+len(o.Servers) > 0 || cmd.Name() == "up") {
@@ -33,18 +34,18 @@ func overSSHToKnown(c *clients, cmd *cobra.Command, streams genericiooptions.IOS
 }
 
 // findKnown finds the servers of the kubeconfig's cluster, even if its API is down or only SSH is reachable.
-func findKnown(ctx context.Context, c *clients) (known deploy.Known, err error) {
-	if c.absent != nil {
-		return known, c.absent
+func findKnown(ctx context.Context, c *apiclient.Client) (known deploy.Known, err error) {
+	if c.Absent != nil {
+		return known, c.Absent
 	}
-	config, err := c.flags.ToRESTConfig()
+	config, err := c.Flags.ToRESTConfig()
 	if err != nil {
 		return known, err
 	}
 	known = knownToKubeconfig(c, config.CAData)
 	status, err := surveyCluster(ctx, c)
 	if err != nil {
-		if len(known.Members) > 0 && !c.pinned() {
+		if len(known.Members) > 0 && !c.Pinned() {
 			return known, ctx.Err()
 		}
 		return known, err
@@ -60,9 +61,9 @@ func findKnown(ctx context.Context, c *clients) (known deploy.Known, err error) 
 
 // knownToKubeconfig relies on the names that `cluster up` and servers give to their entries. It is empty
 // for a kubeconfig of another origin.
-func knownToKubeconfig(c *clients, authority []byte) (known deploy.Known) {
+func knownToKubeconfig(c *apiclient.Client, authority []byte) (known deploy.Known) {
 	ca, errCA := pki.ParseCA(authority, nil)
-	raw, errRaw := c.flags.ToRawKubeConfigLoader().RawConfig()
+	raw, errRaw := c.Flags.ToRawKubeConfigLoader().RawConfig()
 	if errCA != nil || errRaw != nil {
 		return known
 	}

@@ -14,6 +14,7 @@ import (
 	"k8s.io/kubectl/pkg/cmd"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/envfile"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/manifest"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
@@ -38,15 +39,14 @@ func newCommand(absent error, args ...string) *cobra.Command {
 	streams := genericiooptions.IOStreams{In: os.Stdin, Out: os.Stdout, ErrOut: os.Stderr}
 	flags := genericclioptions.NewConfigFlags(true).
 		WithDiscoveryBurst(300).WithDiscoveryQPS(50).WithWarningPrinter(streams)
-	clients := &clients{flags: flags, absent: absent}
-	flags.WithWrapConfigFn(clients.configure)
+	c := apiclient.New(flags, absent)
 
 	// Without kubectl's plug-ins: they are looked for before our own commands
 	// are known.
 	root := cmd.NewKubectlCommand(cmd.KubectlOptions{ConfigFlags: flags, IOStreams: streams, Arguments: args})
 	manifest.CheckBefore(root, streams.ErrOut)
 	envfile.CheckBefore(root, streams.ErrOut)
-	noteVolumesBeforeDrain(clients, root, streams.ErrOut)
+	noteVolumesBeforeDrain(c, root, streams.ErrOut)
 	root.Use = "sheepctl"
 	root.Version = version.Get().GitVersion
 	root.Short = "sheepctl controls a Shepherd cluster"
@@ -54,11 +54,11 @@ func newCommand(absent error, args ...string) *cobra.Command {
 		"tried in turn, and with commands of its own, which are listed first.\n\n" +
 		"Without --kubeconfig, KUBECONFIG and ~/.kube/config it uses the kubeconfig of this\n" +
 		"machine's server, " + machineKubeconfig() + "."
-	root.AddCommand(newClusterCommand(clients, streams), newDrillCommand(clients, streams), newImageCommand(clients, streams), newBackupCommand(clients, streams),
-		newNetworkCommand(clients, streams), newDoctorCommand(clients, streams), newUICommand(clients, streams), newPublishCommand(clients, streams),
-		newAccessCommand(clients, streams))
-	root.AddCommand(newPostmortemCommand(clients, streams), newNotifyCommand(clients, streams), newVolumeCommand(clients, streams))
-	root.AddCommand(newHistoryCommand(clients, streams))
+	root.AddCommand(newClusterCommand(c, streams), newDrillCommand(c, streams), newImageCommand(c, streams), newBackupCommand(c, streams),
+		newNetworkCommand(c, streams), newDoctorCommand(c, streams), newUICommand(c, streams), newPublishCommand(c, streams),
+		newAccessCommand(c, streams))
+	root.AddCommand(newPostmortemCommand(c, streams), newNotifyCommand(c, streams), newVolumeCommand(c, streams))
+	root.AddCommand(newHistoryCommand(c, streams))
 	if absent != nil {
 		versionWithoutServer(root, absent)
 	}

@@ -12,10 +12,11 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
-func newMeetCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newMeetCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "meet ADDRESS...",
 		Short: "Reconnect servers whose addresses changed while there was no leader",
@@ -37,7 +38,7 @@ func newMeetCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comma
 				}
 			}
 			var done wire.MeetResponse
-			if err := c.call(cmd.Context(), http.MethodPost, wire.PathMeet, wire.MeetRequest{Addresses: addresses}, &done); err != nil {
+			if err := c.Call(cmd.Context(), http.MethodPost, wire.PathMeet, wire.MeetRequest{Addresses: addresses}, &done); err != nil {
 				return err
 			}
 			t := tabwriter.NewWriter(streams.Out, 0, 0, 3, ' ', 0)

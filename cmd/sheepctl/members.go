@@ -13,6 +13,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
@@ -43,7 +44,7 @@ type memberItem struct {
 	Reaches map[string]bool `json:"reaches,omitempty"`
 }
 
-func newMembersCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newMembersCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var output string
 	cmd := &cobra.Command{
 		Use:     "members",
@@ -104,7 +105,7 @@ func (m memberItem) peers() string {
 	return orDash(strings.Join(names, ","))
 }
 
-func newPromoteCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newPromoteCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "promote NAME",
 		Short: "Promote a new server to voter now, or show why it is not ready",
@@ -116,11 +117,11 @@ func newPromoteCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 	}
 }
 
-func changeMember(c *clients, streams genericiooptions.IOStreams, path string) func(*cobra.Command, []string) error {
+func changeMember(c *apiclient.Client, streams genericiooptions.IOStreams, path string) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		var done wire.MemberResponse
 		req := wire.MemberRequest{Name: strings.TrimPrefix(args[0], memberPrefix)}
-		if err := c.call(cmd.Context(), http.MethodPost, path, req, &done); err != nil {
+		if err := c.Call(cmd.Context(), http.MethodPost, path, req, &done); err != nil {
 			return err
 		}
 		_, err := fmt.Fprintln(streams.Out, done.Message)

@@ -22,10 +22,11 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/shepherd-project/shepherd/agent"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
-func newNetworkCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newNetworkCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "network",
 		Short: "Inspect the pod network",
@@ -39,7 +40,7 @@ func newNetworkCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 	return root
 }
 
-func newTraceCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newTraceCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var output, protocol string
 	domain := "cluster.local"
 	cmd := &cobra.Command{
@@ -62,10 +63,10 @@ func newTraceCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 			if err != nil {
 				return err
 			}
-			if call.Namespace, _, err = c.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
+			if call.Namespace, _, err = c.Flags.ToRawKubeConfigLoader().Namespace(); err != nil {
 				return err
 			}
-			config, err := c.flags.ToRESTConfig()
+			config, err := c.Flags.ToRESTConfig()
 			if err != nil {
 				return err
 			}

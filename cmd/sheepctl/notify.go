@@ -15,6 +15,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/notification"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
@@ -46,7 +47,7 @@ silences. Problems that outlast a silence are announced then. Heartbeats go on.`
 // maxNotifyInput limits a URL on standard input. The server's own limit is lower.
 const maxNotifyInput = 16 << 10
 
-func newNotifyCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newNotifyCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "notify",
 		Short: "Have the cluster tell you of problems by mail, chat, ntfy, Alertmanager or webhook",
@@ -64,19 +65,19 @@ func newNotifyCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	return cmd
 }
 
-func callNotify(ctx context.Context, c *clients, path string, req notification.Request) (status notification.Status, err error) {
+func callNotify(ctx context.Context, c *apiclient.Client, path string, req notification.Request) (status notification.Status, err error) {
 	if path == notification.Path {
-		err = c.call(ctx, http.MethodGet, path, nil, &status)
+		err = c.Call(ctx, http.MethodGet, path, nil, &status)
 	} else {
-		err = c.call(ctx, http.MethodPost, path, req, &status)
+		err = c.Call(ctx, http.MethodPost, path, req, &status)
 	}
-	if isUnknownPath(err) {
+	if apiclient.IsUnknownPath(err) {
 		err = errors.New("the server runs an earlier release, which sends no notifications: upgrade it")
 	}
 	return status, err
 }
 
-func newNotifyAdd(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newNotifyAdd(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var req notification.Request
 	var caFile string
 	cmd := &cobra.Command{
@@ -141,7 +142,7 @@ func readTargetURL(arg string, stdin io.Reader) (string, error) {
 	return input.Trim(string(text)), nil
 }
 
-func newNotifyList(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newNotifyList(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var output string
 	cmd := &cobra.Command{
 		Use:   "list",
@@ -205,7 +206,7 @@ func printNotifyHolds(w io.Writer, status notification.Status) {
 	}
 }
 
-func newNotifyTest(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newNotifyTest(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "test [NAME]",
 		Short: "Send a test message to one target, or to all",
@@ -235,7 +236,7 @@ func newNotifyTest(c *clients, streams genericiooptions.IOStreams) *cobra.Comman
 	}
 }
 
-func newNotifyRemove(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newNotifyRemove(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "remove NAME",
 		Short: "Remove a target",
@@ -250,7 +251,7 @@ func newNotifyRemove(c *clients, streams genericiooptions.IOStreams) *cobra.Comm
 	}
 }
 
-func newNotifySilence(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newNotifySilence(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "silence DURATION [PATTERN]",
 		Short: "Send no messages for a time, about some findings or all",

@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
+
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 )
 
 // linuxOnly takes the place of a command that runs the agent's code.
@@ -22,7 +24,7 @@ func linuxOnly(name string) *cobra.Command {
 	}
 }
 
-func newNetworkCommand(*clients, genericiooptions.IOStreams) *cobra.Command {
+func newNetworkCommand(*apiclient.Client, genericiooptions.IOStreams) *cobra.Command {
 	return linuxOnly("network")
 }
 

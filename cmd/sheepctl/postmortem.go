@@ -10,11 +10,12 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/lastoutput"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
 
-func newPostmortemCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newPostmortemCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	reader := &lastoutput.Reader{Notes: streams.ErrOut}
 	var output string
 	cmd := &cobra.Command{
@@ -33,13 +34,13 @@ func newPostmortemCommand(c *clients, streams genericiooptions.IOStreams) *cobra
 			if reader.Limit < 1 {
 				return errors.New("--pods must be at least 1")
 			}
-			if reader.Namespace, _, err = c.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
+			if reader.Namespace, _, err = c.Flags.ToRawKubeConfigLoader().Namespace(); err != nil {
 				return err
 			}
 			if reader.Workload, err = workloadOf(c, strings.Join(args, "/")); err != nil {
 				return err
 			}
-			config, err := c.flags.ToRESTConfig()
+			config, err := c.Flags.ToRESTConfig()
 			if err != nil {
 				return err
 			}
@@ -65,7 +66,7 @@ func newPostmortemCommand(c *clients, streams genericiooptions.IOStreams) *cobra
 }
 
 // workloadOf turns an argument such as deploy/web into deployment/web.
-func workloadOf(c *clients, arg string) (string, error) {
+func workloadOf(c *apiclient.Client, arg string) (string, error) {
 	resource, name, typed := strings.Cut(arg, "/")
 	switch {
 	case arg == "":
@@ -75,7 +76,7 @@ func workloadOf(c *clients, arg string) (string, error) {
 	case resource == "" || name == "" || strings.Contains(name, "/"):
 		return "", fmt.Errorf("%q is neither a pod's name nor TYPE/NAME, such as deployment/web", arg)
 	}
-	mapper, err := c.flags.ToRESTMapper()
+	mapper, err := c.Flags.ToRESTMapper()
 	if err != nil {
 		return "", err
 	}

@@ -14,11 +14,12 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/publish"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
-func newPublishCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newPublishCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	p := &publish.Publisher{Progress: streams.ErrOut}
 	var trustFile string
 	cmd := &cobra.Command{
@@ -40,10 +41,10 @@ func newPublishCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Co
 					return fmt.Errorf("--acme-ca: %w", err)
 				}
 			}
-			if p.Namespace, _, err = c.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
+			if p.Namespace, _, err = c.Flags.ToRawKubeConfigLoader().Namespace(); err != nil {
 				return err
 			}
-			config, err := c.flags.ToRESTConfig()
+			config, err := c.Flags.ToRESTConfig()
 			if err != nil {
 				return err
 			}

@@ -10,10 +10,11 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/input"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
 )
 
-func newRebootCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newRebootCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var options deploy.RebootOptions
 	cmd := &cobra.Command{
 		Use:   "reboot [NAMES | FILE]",

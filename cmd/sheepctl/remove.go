@@ -24,6 +24,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
@@ -31,7 +32,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
-func newRemoveCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newRemoveCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "remove NAME",
 		Short: "Permanently remove a worker or a server from the cluster",
@@ -91,7 +92,7 @@ func newRemoveCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	return cmd
 }
 
-func newReplaceCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newReplaceCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "replace OLD NEW",
 		Short: "Replace a server or a worker with another machine",
@@ -132,15 +133,15 @@ func afterArguments(cmd *cobra.Command, n int, own *[]string) func(*cobra.Comman
 	}
 }
 
-func removeOptions(c *clients, name string) deploy.RemoveOptions {
+func removeOptions(c *apiclient.Client, name string) deploy.RemoveOptions {
 	name = strings.TrimPrefix(strings.TrimPrefix(name, memberPrefix), "node/")
 	return deploy.RemoveOptions{Name: name, Kubeconfigs: kubeconfigs(c)}
 }
 
 // kubeconfigs are the user's files, beginning with the one that gets new entries.
-func kubeconfigs(c *clients) []string {
+func kubeconfigs(c *apiclient.Client) []string {
 	paths := []string{ownKubeconfig(c)}
-	if *c.flags.KubeConfig != "" {
+	if *c.Flags.KubeConfig != "" {
 		return paths
 	}
 	return append(paths, slices.DeleteFunc(clientcmd.NewDefaultPathOptions().GetEnvVarFiles(), func(path string) bool {
@@ -182,14 +183,14 @@ func (r serverRemoval) plan(ctx context.Context, out io.Writer, gone wire.Member
 }
 
 // removeServer removes a server through the API. It is not done if the name is a worker's.
-func removeServer(ctx context.Context, c *clients, streams genericiooptions.IOStreams, name string, r serverRemoval) (done bool, err error) {
+func removeServer(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, name string, r serverRemoval) (done bool, err error) {
 	name = strings.TrimPrefix(name, memberPrefix)
 	var before wire.ClusterStatus
 	var response wire.MemberResponse
-	if err := c.call(ctx, http.MethodGet, wire.PathStatus, nil, &before); err != nil {
+	if err := c.Call(ctx, http.MethodGet, wire.PathStatus, nil, &before); err != nil {
 		return false, err
 	}
-	config, err := c.flags.ToRESTConfig()
+	config, err := c.Flags.ToRESTConfig()
 	if err != nil {
 		return false, err
 	}
@@ -236,12 +237,12 @@ func removeServer(ctx context.Context, c *clients, streams genericiooptions.IOSt
 }
 
 // requestRemoval repeats its request while the server waits for nodes. Each attempt waits there for some seconds.
-func requestRemoval(ctx context.Context, c *clients, progress io.Writer, name string, response *wire.MemberResponse) error {
+func requestRemoval(ctx context.Context, c *apiclient.Client, progress io.Writer, name string, response *wire.MemberResponse) error {
 	deadline := time.Now().Add(deploy.FollowTimeout)
 	for attempt := 0; ; attempt++ {
-		err := c.call(ctx, http.MethodPost, wire.PathRemove, wire.MemberRequest{Name: name}, response)
-		refusal, refused := errors.AsType[*responseError](err)
-		if !refused || refusal.status != http.StatusTooEarly || time.Now().After(deadline) {
+		err := c.Call(ctx, http.MethodPost, wire.PathRemove, wire.MemberRequest{Name: name}, response)
+		refusal, refused := errors.AsType[*apiclient.ResponseError](err)
+		if !refused || refusal.Status != http.StatusTooEarly || time.Now().After(deadline) {
 			return err
 		}
 		if attempt == 0 {
@@ -278,7 +279,7 @@ func isMachine(ctx context.Context, client coreclient.CoreV1Interface, name stri
 }
 
 // afterRemoval updates the kubeconfig, and records the removal for `cluster up`.
-func afterRemoval(ctx context.Context, c *clients, streams genericiooptions.IOStreams, config *rest.Config, gone wire.Member, members []wire.Member) error {
+func afterRemoval(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, config *rest.Config, gone wire.Member, members []wire.Member) error {
 	say := func(format string, args ...any) { fmt.Fprintf(streams.Out, format+"\n", args...) }
 	var errs []error
 	if ca, err := pki.ParseCA(config.CAData, nil); err == nil { // else the kubeconfig is not one that Shepherd wrote

@@ -11,11 +11,12 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
-func newRestoreCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore BACKUP [MACHINES | FILE]",
 		Short: "Restore a cluster from a backup over SSH, onto its old machines or blank ones",

@@ -19,6 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -30,7 +31,7 @@ const notRotated = "Access grants, other users' certificates, service account to
 	"So does the CA key, which every server and backup has: if it has leaked, create a new cluster.\n" +
 	"Restoring an older backup brings the old credentials back, so take a new backup."
 
-func newRotateAdminCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newRotateAdminCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rotate-admin",
 		Short: "Revoke all copies of admin.kubeconfig, and renew yours and the servers'",
@@ -64,8 +65,8 @@ type adminRotation struct {
 }
 
 // prepare gets new credentials, saves them, and uses them from then on.
-func (r *adminRotation) prepare(ctx context.Context, c *clients) (err error) {
-	if r.cluster, err = c.cluster(); err != nil {
+func (r *adminRotation) prepare(ctx context.Context, c *apiclient.Client) (err error) {
+	if r.cluster, err = c.Cluster(); err != nil {
 		return err
 	}
 	files, err := adminUsers(c, r.cluster.Config)
@@ -136,7 +137,7 @@ func (r *adminRotation) post(ctx context.Context, path string, in, out any) erro
 		if s.Error != "" || s.Leader == "" {
 			continue
 		}
-		err := callServer(ctx, r.cluster.ConfigFor(s.URL), http.MethodPost, path, in, out)
+		err := apiclient.CallServer(ctx, r.cluster.ConfigFor(s.URL), http.MethodPost, path, in, out)
 		if err == nil {
 			return nil
 		}
@@ -154,7 +155,7 @@ func (r *adminRotation) confirm(ctx context.Context) error {
 			fmt.Fprintf(r.ErrOut, "Warning: server %s does not respond, and will renew its %s by itself. %s\n", s.Name, join.KubeconfigFile, meanwhile)
 			continue
 		}
-		if err := callServer(ctx, r.cluster.ConfigFor(s.URL), http.MethodGet, join.PathRotateAdmin, nil, &struct{}{}); err != nil {
+		if err := apiclient.CallServer(ctx, r.cluster.ConfigFor(s.URL), http.MethodGet, join.PathRotateAdmin, nil, &struct{}{}); err != nil {
 			errs = append(errs, fmt.Errorf("server %s has not confirmed the rotation: %w. %s: reconnect it, or stop it", s.Name, err, meanwhile))
 			continue
 		}
@@ -164,8 +165,8 @@ func (r *adminRotation) confirm(ctx context.Context) error {
 }
 
 // adminUsers returns the file of each kubeconfig user that is an administrator of config's cluster.
-func adminUsers(c *clients, config *rest.Config) (map[string]string, error) {
-	raw, err := c.flags.ToRawKubeConfigLoader().RawConfig()
+func adminUsers(c *apiclient.Client, config *rest.Config) (map[string]string, error) {
+	raw, err := c.Flags.ToRawKubeConfigLoader().RawConfig()
 	if err != nil {
 		return nil, err
 	}

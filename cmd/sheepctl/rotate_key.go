@@ -9,9 +9,10 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/seal"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 )
 
-func newRotateKeyCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newRotateKeyCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rotate-key",
 		Short: "Rotate the data key that encrypts the Raft log and snapshots",
@@ -24,7 +25,7 @@ func newRotateKeyCommand(c *clients, streams genericiooptions.IOStreams) *cobra.
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var done wire.RotateKeyResponse
-			if err := c.call(cmd.Context(), http.MethodPost, wire.PathRotateKey, struct{}{}, &done); err != nil {
+			if err := c.Call(cmd.Context(), http.MethodPost, wire.PathRotateKey, struct{}{}, &done); err != nil {
 				return err
 			}
 			_, err := fmt.Fprintf(streams.Out, "data key %d is in use (before: %d)\n", done.Key, done.Previous)

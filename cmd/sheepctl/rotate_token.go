@@ -9,9 +9,10 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 )
 
-func newRotateTokenCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newRotateTokenCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rotate-token [agent|server]",
 		Short: "Revoke the join tokens and create new ones",
@@ -24,7 +25,7 @@ func newRotateTokenCommand(c *clients, streams genericiooptions.IOStreams) *cobr
 		Args:      cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var done wire.RotateTokenResponse
-			if err := c.call(cmd.Context(), http.MethodPost, wire.PathRotateToken, wire.RotateTokenRequest{Role: strings.Join(args, "")}, &done); err != nil {
+			if err := c.Call(cmd.Context(), http.MethodPost, wire.PathRotateToken, wire.RotateTokenRequest{Role: strings.Join(args, "")}, &done); err != nil {
 				return err
 			}
 			for _, file := range done.Files {

@@ -30,7 +30,7 @@ func TestMachineKubeconfigIsFound(t *testing.T) {
 	if got := os.Getenv("KUBECONFIG"); got != "" {
 		t.Fatalf("a missing file was used: %q", got)
 	}
-	if err := os.WriteFile(path, []byte(testKubeconfig), 0o600); err != nil {
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	useMachineKubeconfig([]string{"get", "--kubeconfig=x"})

@@ -12,11 +12,12 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
 
-func newStatusCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newStatusCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var output string
 	cmd := &cobra.Command{
 		Use:   "status",
@@ -33,7 +34,7 @@ func newStatusCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			if err := printing.CheckTextOrJSON(output); err != nil {
 				return err
 			}
-			cluster, err := c.cluster()
+			cluster, err := c.Cluster()
 			if err != nil {
 				return err
 			}
@@ -67,8 +68,8 @@ func newStatusCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 	return cmd
 }
 
-func surveyCluster(ctx context.Context, c *clients) (*survey.Result, error) {
-	cluster, err := c.cluster()
+func surveyCluster(ctx context.Context, c *apiclient.Client) (*survey.Result, error) {
+	cluster, err := c.Cluster()
 	if err != nil {
 		return nil, err
 	}

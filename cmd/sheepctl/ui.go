@@ -11,10 +11,11 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/ui"
 )
 
-func newUICommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newUICommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	cfg := ui.Config{Out: streams.Out}
 	cmd := &cobra.Command{
 		Use:   "ui",
@@ -26,21 +27,21 @@ func newUICommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command
 		Example: "  sheepctl ui\n  sheepctl ui --no-browser --port 8001   # behind ssh -L 8001:127.0.0.1:8001",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if cfg.Cluster, err = c.cluster(); err != nil {
+			if cfg.Cluster, err = c.Cluster(); err != nil {
 				return err
 			}
-			if cfg.API, err = c.flags.ToRESTConfig(); err != nil {
+			if cfg.API, err = c.Flags.ToRESTConfig(); err != nil {
 				return err
 			}
-			namespace, explicit, err := c.flags.ToRawKubeConfigLoader().Namespace()
+			namespace, explicit, err := c.Flags.ToRawKubeConfigLoader().Namespace()
 			if err != nil {
 				return err
 			}
-			raw, err := c.flags.ToRawKubeConfigLoader().RawConfig()
+			raw, err := c.Flags.ToRawKubeConfigLoader().RawConfig()
 			if err != nil {
 				return err
 			}
-			current := raw.Contexts[cmp.Or(*c.flags.Context, raw.CurrentContext)]
+			current := raw.Contexts[cmp.Or(*c.Flags.Context, raw.CurrentContext)]
 			if explicit || namespace != "default" || current != nil && current.Namespace != "" { // the user may have no other
 				cfg.Namespace = namespace
 			}

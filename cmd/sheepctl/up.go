@@ -19,10 +19,11 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
 )
 
-func newUpCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newUpCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "up [MACHINES | FILE]",
 		Short: "Create a cluster over SSH, add machines to it, or change its settings",
@@ -81,12 +82,12 @@ func addVIPFlag(cmd *cobra.Command, o *deploy.Options) {
 const addRemovedHelp = "Add the machines of the cluster file that were removed from the cluster; without it they are left out"
 
 // ownKubeconfig is the file that gets a cluster's entries.
-func ownKubeconfig(c *clients) string {
+func ownKubeconfig(c *apiclient.Client) string {
 	path := clientcmd.NewDefaultPathOptions().GetDefaultFilename()
 	if path == machineKubeconfig() { // which its server rewrites
 		path = clientcmd.RecommendedHomeFile
 	}
-	return cmp.Or(*c.flags.KubeConfig, path)
+	return cmp.Or(*c.Flags.KubeConfig, path)
 }
 
 // refuseClusterFlags catches kubectl's flags that look like ours and would be ignored.

@@ -10,10 +10,11 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
 )
 
-func newUpgradeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newUpgradeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var pass passphrase
 	var u deploy.UpgradeOptions
 	cmd := &cobra.Command{

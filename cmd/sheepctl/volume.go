@@ -11,15 +11,16 @@ import (
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
-func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Command {
+func newVolumeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	root := &cobra.Command{Use: "volume", Short: "Manage local and replicated volumes", Args: cobra.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }}
 	add := func(cmd *cobra.Command, run func(*cobra.Command, *volumes.Client, []string) error) *cobra.Command {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			config, err := c.flags.ToRESTConfig()
+			config, err := c.Flags.ToRESTConfig()
 			if err != nil {
 				return err
 			}
@@ -27,7 +28,7 @@ func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 			if client.API, err = coreclient.NewForConfig(config); err != nil {
 				return err
 			}
-			if client.Namespace, _, err = c.flags.ToRawKubeConfigLoader().Namespace(); err != nil {
+			if client.Namespace, _, err = c.Flags.ToRawKubeConfigLoader().Namespace(); err != nil {
 				return err
 			}
 			return run(cmd, client, args)
@@ -121,9 +122,9 @@ func newVolumeCommand(c *clients, streams genericiooptions.IOStreams) *cobra.Com
 }
 
 // checkServersCanMove refuses servers that would store the request for a move, and ignore it.
-func checkServersCanMove(ctx context.Context, c *clients) error {
+func checkServersCanMove(ctx context.Context, c *apiclient.Client) error {
 	var status wire.ClusterStatus
-	if c.call(ctx, http.MethodGet, wire.PathStatus, nil, &status) != nil {
+	if c.Call(ctx, http.MethodGet, wire.PathStatus, nil, &status) != nil {
 		return nil // an access grant may not read the status; an unread request is then withdrawn
 	}
 	return volumes.CheckServers(status.Members)

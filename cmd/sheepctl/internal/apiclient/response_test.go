@@ -1,4 +1,4 @@
-package main
+package apiclient
 
 import (
 	"bytes"
@@ -28,8 +28,8 @@ func TestOnlyAnUnknownPathMeansAnEarlierRelease(t *testing.T) {
 			w.Body = bytes.NewBuffer(wire.Refusal(c.status, c.refusal).Body)
 		}
 		err := fmt.Errorf("list: %w", answerError(http.MethodGet, "/path", w.Result()))
-		if got := isUnknownPath(err); got != c.want {
-			t.Errorf("%s: isUnknownPath(%v) = %v, want %v", name, err, got, c.want)
+		if got := IsUnknownPath(err); got != c.want {
+			t.Errorf("%s: IsUnknownPath(%v) = %v, want %v", name, err, got, c.want)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package apiclient
 
 import (
 	"bytes"
@@ -15,17 +15,17 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// call sends a request on one of Shepherd's own paths and decodes the answer.
-func (c *clients) call(ctx context.Context, method, path string, in, out any) error {
-	config, err := c.flags.ToRESTConfig()
+// Call sends a request on one of Shepherd's own paths and decodes the answer.
+func (c *Client) Call(ctx context.Context, method, path string, in, out any) error {
+	config, err := c.Flags.ToRESTConfig()
 	if err != nil {
 		return err
 	}
-	return callServer(ctx, config, method, path, in, out)
+	return CallServer(ctx, config, method, path, in, out)
 }
 
-// callServer is call with a configuration of the caller's.
-func callServer(ctx context.Context, config *rest.Config, method, path string, in, out any) error {
+// CallServer is Call with a configuration of the caller's.
+func CallServer(ctx context.Context, config *rest.Config, method, path string, in, out any) error {
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {
 		return err
@@ -65,17 +65,17 @@ func callServer(ctx context.Context, config *rest.Config, method, path string, i
 	return nil
 }
 
-// stream sends a GET on one of Shepherd's own paths and reads the answer.
-func (c *clients) stream(ctx context.Context, path string, read func(io.Reader) error) error {
-	config, err := c.flags.ToRESTConfig()
+// Stream sends a GET on one of Shepherd's own paths and reads the answer.
+func (c *Client) Stream(ctx context.Context, path string, read func(io.Reader) error) error {
+	config, err := c.Flags.ToRESTConfig()
 	if err != nil {
 		return err
 	}
-	return streamFrom(ctx, config, path, read)
+	return StreamFrom(ctx, config, path, read)
 }
 
-// streamFrom is stream for one configuration. The path may have a query.
-func streamFrom(ctx context.Context, config *rest.Config, path string, read func(io.Reader) error) error {
+// StreamFrom is Stream for one configuration. The path may have a query.
+func StreamFrom(ctx context.Context, config *rest.Config, path string, read func(io.Reader) error) error {
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {
 		return err

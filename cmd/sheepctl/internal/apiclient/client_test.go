@@ -1,4 +1,4 @@
-package main
+package apiclient
 
 import (
 	"os"
@@ -27,7 +27,7 @@ users:
 - {name: admin, user: {token: x}}
 `
 
-func testClients(t *testing.T, content string) *clients {
+func testClient(t *testing.T, content string) *Client {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "kubeconfig")
 	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
@@ -35,7 +35,7 @@ func testClients(t *testing.T, content string) *clients {
 	}
 	flags := genericclioptions.NewConfigFlags(true)
 	flags.KubeConfig = &path
-	c := &clients{flags: flags}
+	c := &Client{Flags: flags}
 	flags.WithWrapConfigFn(c.tryEveryServer)
 	return c
 }
@@ -43,7 +43,7 @@ func testClients(t *testing.T, content string) *clients {
 // The servers are those of the current cluster, the current one first, and a
 // configuration can reach all of them.
 func TestServersOfTheKubeconfig(t *testing.T) {
-	c := testClients(t, testKubeconfig)
+	c := testClient(t, testKubeconfig)
 	servers, err := c.servers()
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func TestServersOfTheKubeconfig(t *testing.T) {
 	if want := []string{"s2", "s1", "s3"}; !slices.Equal(names, want) {
 		t.Fatalf("servers %v, want %v", names, want)
 	}
-	config, err := c.flags.ToRESTConfig()
+	config, err := c.Flags.ToRESTConfig()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,10 +66,10 @@ func TestServersOfTheKubeconfig(t *testing.T) {
 
 // Whoever names a server gets that server and no other.
 func TestServerFlagIsObeyed(t *testing.T) {
-	c := testClients(t, testKubeconfig)
+	c := testClient(t, testKubeconfig)
 	one := "https://10.0.0.3:9876"
-	c.flags.APIServer = &one
-	config, err := c.flags.ToRESTConfig()
+	c.Flags.APIServer = &one
+	config, err := c.Flags.ToRESTConfig()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func TestServerFlagIsObeyed(t *testing.T) {
 }
 
 func TestMissingContextIsNamed(t *testing.T) {
-	c := testClients(t, strings.Replace(testKubeconfig, "current-context: s2", "current-context: gone", 1))
+	c := testClient(t, strings.Replace(testKubeconfig, "current-context: s2", "current-context: gone", 1))
 	if _, err := c.servers(); err == nil || !strings.Contains(err.Error(), `"gone"`) {
 		t.Fatalf("error does not name the context: %v", err)
 	}
@@ -101,7 +101,7 @@ func TestServersNeedTheSameCA(t *testing.T) {
 		{"certificate-authority: " + dir + "/ours", "certificate-authority: " + dir + "/theirs", 3},
 	} {
 		text := strings.NewReplacer("certificate-authority-data: Y2E=", tt.ours, "certificate-authority-data: b3RoZXI=", tt.theirs).Replace(testKubeconfig)
-		if servers, err := testClients(t, text).servers(); err != nil || len(servers) != tt.want {
+		if servers, err := testClient(t, text).servers(); err != nil || len(servers) != tt.want {
 			t.Errorf("%s: %v, %v; want %d servers", tt.ours, servers, err, tt.want)
 		}
 	}

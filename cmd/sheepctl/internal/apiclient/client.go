@@ -1,4 +1,4 @@
-package main
+package apiclient
 
 import (
 	"errors"
@@ -28,20 +28,27 @@ const anyServerName = "localhost"
 // noServer is what client-go asks when no kubeconfig names a server.
 const noServer = "http://localhost:8080"
 
-// clients makes the client configurations of one run.
-type clients struct {
-	flags *genericclioptions.ConfigFlags
-	// absent is why there is no kubeconfig; nil if there may be one.
-	absent error
+// Client makes the client configurations of one run.
+type Client struct {
+	Flags *genericclioptions.ConfigFlags
+	// Absent is why there is no kubeconfig; nil if there may be one.
+	Absent error
 
 	once  sync.Once
 	pool  *failover.Pool // nil if there is no other server to use
 	guard failover.Guard // used then
 }
 
+// New returns the client for the flags, whose configurations it gives their failover.
+func New(flags *genericclioptions.ConfigFlags, absent error) *Client {
+	c := &Client{Flags: flags, Absent: absent}
+	flags.WithWrapConfigFn(c.configure)
+	return c
+}
+
 // configure gives a configuration its failover. One with a single address gets only the guard
 // against reads that crash servers: that address may be a VIP or a load balancer.
-func (c *clients) configure(config *rest.Config) *rest.Config {
+func (c *Client) configure(config *rest.Config) *rest.Config {
 	if config = c.tryEveryServer(config); config.WrapTransport == nil {
 		config.Wrap(c.guard.Wrap)
 	}
@@ -50,7 +57,7 @@ func (c *clients) configure(config *rest.Config) *rest.Config {
 
 // tryEveryServer lets a configuration reach any server of its cluster that the
 // kubeconfig names, unless the user asked for one with --server.
-func (c *clients) tryEveryServer(config *rest.Config) *rest.Config {
+func (c *Client) tryEveryServer(config *rest.Config) *rest.Config {
 	servers := c.alternatives(config)
 	if servers == nil {
 		return config
@@ -78,25 +85,25 @@ func shortenHealthChecks() (err error) {
 	return err
 }
 
-func (c *clients) pinned() bool { return c.flags.APIServer != nil && *c.flags.APIServer != "" }
+func (c *Client) Pinned() bool { return c.Flags.APIServer != nil && *c.Flags.APIServer != "" }
 
-// configured reports whether a kubeconfig or --server names a cluster.
-func (c *clients) configured() bool {
+// Configured reports whether a kubeconfig or --server names a cluster.
+func (c *Client) Configured() bool {
 	if c == nil {
 		return false
 	}
-	raw, err := c.flags.ToRawKubeConfigLoader().RawConfig()
-	return c.pinned() || err != nil || len(raw.Clusters) > 0 // the first request reports an error
+	raw, err := c.Flags.ToRawKubeConfigLoader().RawConfig()
+	return c.Pinned() || err != nil || len(raw.Clusters) > 0 // the first request reports an error
 }
 
 // alternatives returns the servers that config may use, its own first, and makes it accept
 // their certificates. It returns nil if there is no choice.
-func (c *clients) alternatives(config *rest.Config) []server {
-	if c.pinned() {
+func (c *Client) alternatives(config *rest.Config) []server {
+	if c.Pinned() {
 		return nil
 	}
-	if c.absent != nil && config.Host == noServer {
-		cmdutil.CheckErr(c.absent) // ends the program: nobody would answer there
+	if c.Absent != nil && config.Host == noServer {
+		cmdutil.CheckErr(c.Absent) // ends the program: nobody would answer there
 	}
 	servers, err := c.servers()
 	i := slices.IndexFunc(servers, func(s server) bool { return s.url == config.Host })
@@ -109,9 +116,9 @@ func (c *clients) alternatives(config *rest.Config) []server {
 	return slices.Concat(servers[i:], servers[:i])
 }
 
-// cluster is for commands that talk to each server separately.
-func (c *clients) cluster() (survey.Cluster, error) {
-	config, err := c.flags.ToRawKubeConfigLoader().ClientConfig()
+// Cluster is for commands that talk to each server separately.
+func (c *Client) Cluster() (survey.Cluster, error) {
+	config, err := c.Flags.ToRawKubeConfigLoader().ClientConfig()
 	if err != nil {
 		return survey.Cluster{}, err
 	}
@@ -119,7 +126,7 @@ func (c *clients) cluster() (survey.Cluster, error) {
 	if err != nil {
 		return survey.Cluster{}, err
 	}
-	cluster := survey.Cluster{Config: config, URLs: []string{first.String()}, Pinned: c.pinned()}
+	cluster := survey.Cluster{Config: config, URLs: []string{first.String()}, Pinned: c.Pinned()}
 	for _, s := range c.alternatives(config) {
 		cluster.URLs = append(cluster.URLs, s.url)
 	}
@@ -135,14 +142,14 @@ type server struct {
 
 // servers lists the servers of the current context's cluster: those that the
 // kubeconfig trusts by the same CA. The current one is first.
-func (c *clients) servers() ([]server, error) {
-	raw, err := c.flags.ToRawKubeConfigLoader().RawConfig()
+func (c *Client) servers() ([]server, error) {
+	raw, err := c.Flags.ToRawKubeConfigLoader().RawConfig()
 	if err != nil {
 		return nil, err
 	}
 	name := raw.CurrentContext
-	if c.flags.Context != nil && *c.flags.Context != "" {
-		name = *c.flags.Context
+	if c.Flags.Context != nil && *c.Flags.Context != "" {
+		name = *c.Flags.Context
 	}
 	current, err := contextServer(&raw, name)
 	if err != nil {

@@ -1,0 +1,42 @@
+package apiclient
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+// ResponseError is a server's response that is no success.
+type ResponseError struct {
+	Status  int
+	message string
+	// explained is set if the message is a handler's own, which shows that the server knows the path.
+	explained bool
+}
+
+func (e *ResponseError) Error() string { return e.message }
+
+// answerError reads a response that is no success, and returns it as a *ResponseError.
+func answerError(method, path string, resp *http.Response) error {
+	body, err := io.ReadAll(io.LimitReader(resp.Body, wire.MaxSmall))
+	if err != nil {
+		return fmt.Errorf("%s %s: %s: %w", method, path, resp.Status, err)
+	}
+	var refusal wire.Error
+	if json.Unmarshal(body, &refusal) == nil && refusal.Message != "" {
+		return &ResponseError{Status: resp.StatusCode, message: refusal.Message, explained: true}
+	}
+	message := fmt.Sprintf("%s %s: %s: %s", method, path, resp.Status, bytes.TrimSpace(body))
+	return &ResponseError{Status: resp.StatusCode, message: message}
+}
+
+// IsUnknownPath reports whether the server has no handler for the request, as in an earlier release.
+func IsUnknownPath(err error) bool {
+	response, ok := errors.AsType[*ResponseError](err)
+	return ok && response.Status == http.StatusNotFound && !response.explained
+}
