@@ -15,6 +15,7 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcmd"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/envfile"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/manifest"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
@@ -54,7 +55,7 @@ func newCommand(absent error, args ...string) *cobra.Command {
 		"tried in turn, and with commands of its own, which are listed first.\n\n" +
 		"Without --kubeconfig, KUBECONFIG and ~/.kube/config it uses the kubeconfig of this\n" +
 		"machine's server, " + machineKubeconfig() + "."
-	root.AddCommand(newClusterCommand(c, streams), newDrillCommand(c, streams), newImageCommand(c, streams), newBackupCommand(c, streams),
+	root.AddCommand(newClusterCommand(c, streams), newDrillCommand(c, streams), newImageCommand(c, streams), backupcmd.New(c, streams),
 		newNetworkCommand(c, streams), newDoctorCommand(c, streams), newUICommand(c, streams), newPublishCommand(c, streams),
 		newAccessCommand(c, streams))
 	root.AddCommand(newPostmortemCommand(c, streams), newNotifyCommand(c, streams), newVolumeCommand(c, streams))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcmd"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
@@ -33,14 +34,14 @@ func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 			"  sheepctl cluster restore cluster.backup -f cluster.yaml --passphrase-file pass --dry-run",
 		Args: usage.AtLeastOne,
 	}
-	var source backupSource
+	var source backupcmd.Source
 	var names []string
 	var options deploy.RestoreOptions
 	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) error {
 		return deploy.Restore(ctx, o, options)
 	})
 	askFirst(cmd, o)
-	source.flags(cmd)
+	source.AddFlags(cmd)
 	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for the servers and all blank machines; can be repeated")
 	cmd.Flags().BoolVar(&o.AddRemoved, "add-removed", false, addRemovedHelp)
 	cmd.Flags().BoolVar(&options.Confirm, "confirm", false, "Confirm the restore too, as confirm-restore does, so that CSI volumes and floating IPs move; never for a test copy")
@@ -56,21 +57,21 @@ func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 		}
 		options.Kubeconfig, options.Origin = ownKubeconfig(c), args[0]
 		if _, err := os.Lstat(args[0]); err != nil && backup.IsName(args[0]) {
-			if options.Name = args[0]; source.pass.file != "" {
-				if options.Passphrase, err = backup.LoadPassphrase(source.pass.file); err != nil {
+			if options.Name = args[0]; source.Passphrase.File != "" {
+				if options.Passphrase, err = backup.LoadPassphrase(source.Passphrase.File); err != nil {
 					return err
 				}
 			}
 			return restore(cmd, args)
 		}
-		got, err := source.fetch(cmd.Context(), nil, streams, args[0])
+		got, err := source.Fetch(cmd.Context(), nil, streams, args[0])
 		if err != nil {
 			return err
 		}
-		defer got.remove()
-		options.File, options.Passphrase, options.Origin = got.path, got.passphrase, got.origin
-		options.S3 = got.s3
-		return got.named(restore(cmd, args))
+		defer got.Remove()
+		options.File, options.Passphrase, options.Origin = got.Path, got.Passphrase, got.Origin
+		options.S3 = got.S3
+		return got.Named(restore(cmd, args))
 	}
 	return cmd
 }

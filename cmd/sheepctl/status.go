@@ -13,6 +13,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcmd"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
@@ -92,7 +93,7 @@ func printStatus(w io.Writer, s *survey.Result) error {
 	}
 	if s.Backups != nil {
 		fmt.Fprintln(w, "Backups:", s.Backups.Summary)
-		printBackupProblems(w, s.Backups.Problems)
+		backupcmd.PrintProblems(w, s.Backups.Problems)
 	}
 	if s.Message != "" {
 		fmt.Fprintln(w, s.Message)

@@ -11,11 +11,12 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcmd"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
 )
 
 func newUpgradeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
-	var pass passphrase
+	var pass backupcmd.PassphraseFlags
 	var u deploy.UpgradeOptions
 	cmd := &cobra.Command{
 		Use:   "upgrade [MACHINES | FILE]",
@@ -39,14 +40,14 @@ func newUpgradeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 		if _, err := os.Lstat(u.Backup); err == nil {
 			return fmt.Errorf("%s exists, and may be the only backup of the old version: give --backup another file name", u.Backup)
 		}
-		if !o.DryRun || pass.file != "" {
-			u.Passphrase, err = pass.read(streams, true)
+		if !o.DryRun || pass.File != "" {
+			u.Passphrase, err = pass.Read(streams, true)
 		}
 		return err
 	}
-	pass.flags(cmd)
+	pass.AddFlags(cmd)
 	f := cmd.Flags()
-	f.BoolVar(&pass.none, "no-encryption", false, "Do not encrypt the backup, which holds the cluster's keys and Secrets")
+	f.BoolVar(&pass.None, "no-encryption", false, "Do not encrypt the backup, which holds the cluster's keys and Secrets")
 	f.StringVar(&u.Backup, "backup", "", "New file for the backup (default: shepherd-DATE-TIME.backup in the current directory)")
 	f.BoolVar(&u.AllowDowngrade, "allow-downgrade", false, "Install an older version, unless it lacks the cluster's command level")
 	return cmd

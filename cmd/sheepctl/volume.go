@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcmd"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
@@ -112,7 +113,7 @@ func newVolumeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 			"No data is removed. To get the data from a backup instead, run `sheepctl backup restore-volume`.",
 		Example: "  sheepctl volume accept shop/cache --yes",
 	}, func(cmd *cobra.Command, v *volumes.Client, args []string) error {
-		status, err := volumeStatus(cmd.Context(), c)
+		status, err := backupcmd.VolumeStatus(cmd.Context(), c)
 		if err != nil { // an access grant may change volumes, but cannot see backups
 			fmt.Fprintln(streams.ErrOut, "Warning: cannot check whether the claim is being restored:", err)
 		}

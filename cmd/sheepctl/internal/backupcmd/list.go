@@ -1,4 +1,4 @@
-package main
+package backupcmd
 
 import (
 	"context"
@@ -16,7 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
 
-func newBackupList(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
+func newListCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var s3 s3Flags
 	var output string
 	cmd := &cobra.Command{
@@ -53,7 +53,7 @@ func newBackupList(c *apiclient.Client, streams genericiooptions.IOStreams) *cob
 			if len(report.Backups) == 0 {
 				fmt.Fprintln(streams.ErrOut, "No backups were found.", report.Summary)
 			}
-			printBackupProblems(streams.ErrOut, backupProblems(report))
+			PrintProblems(streams.ErrOut, backupProblems(report))
 			return err
 		},
 	}

@@ -1,4 +1,4 @@
-package main
+package backupcmd
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
-func newBackupForgetVolume(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
+func newForgetVolumeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var uid string
 	var yes bool
 	cmd := &cobra.Command{
@@ -41,7 +41,7 @@ func newBackupForgetVolume(c *apiclient.Client, streams genericiooptions.IOStrea
 			if err != nil {
 				return err
 			}
-			status, err := volumeStatus(cmd.Context(), c)
+			status, err := VolumeStatus(cmd.Context(), c)
 			if err != nil {
 				return err
 			}

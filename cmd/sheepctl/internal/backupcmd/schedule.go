@@ -1,4 +1,4 @@
-package main
+package backupcmd
 
 import (
 	"bytes"
@@ -38,7 +38,7 @@ type scheduleFlags struct {
 	s3             s3Flags
 }
 
-func newBackupSchedule(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
+func newScheduleCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var s scheduleFlags
 	var output string
 	cmd := &cobra.Command{
@@ -112,7 +112,7 @@ func (s *scheduleFlags) change(cmd *cobra.Command, streams genericiooptions.IOSt
 		change.Target = &s.to
 	}
 	if s.passphraseFile != "" {
-		secret, err := (&passphrase{file: s.passphraseFile}).read(streams, false)
+		secret, err := (&PassphraseFlags{File: s.passphraseFile}).Read(streams, false)
 		if err != nil {
 			return change, err
 		}
@@ -232,7 +232,7 @@ func printSchedule(w io.Writer, r *backup.Report) error {
 			fmt.Fprintf(w, "Note: %s: %s\n", target.Location, target.Note)
 		}
 	}
-	printBackupProblems(w, backupProblems(r))
+	PrintProblems(w, backupProblems(r))
 	return nil
 }
 
@@ -247,13 +247,13 @@ func backupProblems(r *backup.Report) []backup.Problem {
 	return problems
 }
 
-func printBackupProblems(w io.Writer, problems []backup.Problem) {
+func PrintProblems(w io.Writer, problems []backup.Problem) {
 	for _, p := range problems {
 		fmt.Fprintf(w, "Warning: %s\n  Remedy: %s\n", p.Message, p.Remedy)
 	}
 }
 
-func newBackupNow(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
+func newNowCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var change backup.Change
 	cmd := &cobra.Command{
 		Use:   "now",
@@ -271,7 +271,7 @@ func newBackupNow(c *apiclient.Client, streams genericiooptions.IOStreams) *cobr
 					fmt.Fprintln(streams.Out, "saved on", t.Location)
 				}
 			}
-			printBackupProblems(streams.ErrOut, backupProblems(report))
+			PrintProblems(streams.ErrOut, backupProblems(report))
 			return errors.Join(backupFailure(report), awaitVolumes(cmd.Context(), c, streams.Out, streams.ErrOut, report))
 		},
 	}
@@ -279,7 +279,7 @@ func newBackupNow(c *apiclient.Client, streams genericiooptions.IOStreams) *cobr
 	return cmd
 }
 
-func newBackupPassphrase(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
+func newPassphraseCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	return &cobra.Command{
 		Use:   "passphrase FILE",
 		Short: "Save the passphrase of the scheduled backups into a new file",

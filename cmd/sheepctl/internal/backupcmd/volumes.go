@@ -1,4 +1,4 @@
-package main
+package backupcmd
 
 import (
 	"cmp"
@@ -22,7 +22,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
-func newBackupVolumes(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
+func newVolumesCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var s3 s3Flags
 	var output string
 	cmd := &cobra.Command{
@@ -78,7 +78,7 @@ func clusterVolumes(c *apiclient.Client) backup.VolumeReader {
 	return backup.VolumeReader{Get: get}
 }
 
-func volumeStatus(ctx context.Context, c *apiclient.Client) (status volumebackup.Status, err error) {
+func VolumeStatus(ctx context.Context, c *apiclient.Client) (status volumebackup.Status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	err = clusterVolumes(c).Get(ctx, volumebackup.PathStatus, func(r io.Reader) error { return json.NewDecoder(r).Decode(&status) })
@@ -135,7 +135,7 @@ func printVolumeBackups(w io.Writer, output string, backups []volumebackup.Backu
 }
 
 func showVolumes(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, output string) error {
-	status, err := volumeStatus(ctx, c)
+	status, err := VolumeStatus(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -271,7 +271,7 @@ func awaitVolumes(ctx context.Context, c *apiclient.Client, out, progress io.Wri
 	if !report.Schedule.Volumes || report.Schedule.Interval == 0 {
 		return nil
 	}
-	fetch := func(ctx context.Context) (volumebackup.Status, error) { return volumeStatus(ctx, c) }
+	fetch := func(ctx context.Context) (volumebackup.Status, error) { return VolumeStatus(ctx, c) }
 	status, err := volumes.PollBackups(ctx, fetch, progress, func(status volumebackup.Status) (waitingFor string, err error) {
 		pending := slices.DeleteFunc(slices.Clone(status.Claims), func(c volumebackup.Claim) bool { return !c.Pending })
 		if len(pending) == 0 {

@@ -1,4 +1,4 @@
-package main
+package backupcmd
 
 import (
 	"context"
@@ -19,8 +19,8 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 )
 
-func newBackupVerify(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
-	var source backupSource
+func newVerifyCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
+	var source Source
 	var volumes bool
 	cmd := &cobra.Command{
 		Use:   "verify [BACKUP]",
@@ -35,24 +35,24 @@ func newBackupVerify(c *apiclient.Client, streams genericiooptions.IOStreams) *c
 		Example: "  sheepctl backup verify\n  sheepctl backup verify cluster.backup --passphrase-file pass",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			f, err := source.fetch(cmd.Context(), c, streams, append(args, newestBackup)[0])
+			f, err := source.Fetch(cmd.Context(), c, streams, append(args, newestBackup)[0])
 			if err != nil {
 				return err
 			}
-			defer f.remove()
+			defer f.Remove()
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM) // the scratch directory holds keys
 			defer stop()
 			return verifyBackup(ctx, c, streams, f, volumes)
 		},
 	}
-	source.flags(cmd)
+	source.AddFlags(cmd)
 	cmd.Flags().BoolVar(&volumes, "volumes", true, "Read the data of the volumes too")
 	return cmd
 }
 
-func verifyBackup(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, f *fetchedBackup, volumes bool) error {
+func verifyBackup(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, f *Fetched, volumes bool) error {
 	h := f.header
-	fmt.Fprintf(streams.Out, "Backup:    %s\nSaved:     %s, at revision %d of cluster %s\n", f.origin, h.Created.Format(time.RFC3339), h.Revision, h.ClusterID)
+	fmt.Fprintf(streams.Out, "Backup:    %s\nSaved:     %s, at revision %d of cluster %s\n", f.Origin, h.Created.Format(time.RFC3339), h.Revision, h.ClusterID)
 	b, err := f.open()
 	if err != nil {
 		return err

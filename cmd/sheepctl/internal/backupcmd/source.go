@@ -1,4 +1,4 @@
-package main
+package backupcmd
 
 import (
 	"bytes"
@@ -35,90 +35,90 @@ const newestBackup = "\x00"
 // progressEvery is the time between two lines about work that takes long.
 const progressEvery = 5 * time.Second
 
-// backupSource finds the backup that a user names, and its passphrase.
-type backupSource struct {
-	pass passphrase
-	s3   s3Flags
+// Source finds the backup that a user names, and its passphrase.
+type Source struct {
+	Passphrase PassphraseFlags
+	s3         s3Flags
 }
 
-func (s *backupSource) flags(cmd *cobra.Command) {
-	s.pass.flags(cmd)
+func (s *Source) AddFlags(cmd *cobra.Command) {
+	s.Passphrase.AddFlags(cmd)
 	s.s3.flags(cmd)
 }
 
-// fetchedBackup is a backup in a local file, whose checksum is right.
-type fetchedBackup struct {
-	path       string
-	origin     string // for people
+// Fetched is a backup in a local file, whose checksum is right.
+type Fetched struct {
+	Path       string
+	Origin     string // for people
 	header     backup.Header
-	passphrase backup.Passphrase
+	Passphrase backup.Passphrase
 	temporary  bool
-	// s3 is the prefix from which it was fetched without a cluster, or nil.
-	s3 *backup.S3
+	// S3 is the prefix from which it was fetched without a cluster, or nil.
+	S3 *backup.S3
 	// clusterKnows says that the cluster has the passphrase.
 	clusterKnows bool
 }
 
-// remove deletes the file if it was downloaded.
-func (f *fetchedBackup) remove() {
+// Remove deletes the file if it was downloaded.
+func (f *Fetched) Remove() {
 	if f.temporary {
-		if err := os.Remove(f.path); err != nil {
+		if err := os.Remove(f.Path); err != nil {
 			fmt.Fprintln(os.Stderr, "Warning:", err)
 		}
 	}
 }
 
 // open checks the whole backup.
-func (f *fetchedBackup) open() (*backup.Backup, error) {
-	b, err := f.passphrase.Open(f.path)
-	return b, f.named(err)
+func (f *Fetched) open() (*backup.Backup, error) {
+	b, err := f.Passphrase.Open(f.Path)
+	return b, f.Named(err)
 }
 
 // setOrigin makes a restore of the opened backup read its volumes from where the backup came.
-func (f *fetchedBackup) setOrigin(ctx context.Context, b *backup.Backup, notes io.Writer) error {
-	if f.s3 == nil {
+func (f *Fetched) setOrigin(ctx context.Context, b *backup.Backup, notes io.Writer) error {
+	if f.S3 == nil {
 		return nil
 	}
-	change, err := b.SetOrigin(ctx, *f.s3)
+	change, err := b.SetOrigin(ctx, *f.S3)
 	if change != nil {
-		fmt.Fprintf(notes, "Note: a restore gives the backup schedule the target %s, with the given key.\n", f.s3.URL)
+		fmt.Fprintf(notes, "Note: a restore gives the backup schedule the target %s, with the given key.\n", f.S3.URL)
 	}
 	return err
 }
 
-// named replaces the temporary file in an error by what the user knows.
-func (f *fetchedBackup) named(err error) error {
+// Named replaces the temporary file in an error by what the user knows.
+func (f *Fetched) Named(err error) error {
 	if err == nil || !f.temporary {
 		return err
 	}
-	return errors.New(strings.ReplaceAll(err.Error(), f.path, f.origin))
+	return errors.New(strings.ReplaceAll(err.Error(), f.Path, f.Origin))
 }
 
-// fetch returns the backup with its passphrase. c may be nil.
-func (s *backupSource) fetch(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, ref string) (*fetchedBackup, error) {
+// Fetch returns the backup with its passphrase. c may be nil.
+func (s *Source) Fetch(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, ref string) (*Fetched, error) {
 	f, err := s.fetchFile(ctx, c, streams, ref)
 	if err != nil {
 		return nil, err
 	}
 	if err := s.readPassphrase(ctx, c, streams, f); err != nil {
-		f.remove()
+		f.Remove()
 		return nil, err
 	}
 	return f, nil
 }
 
-func (s *backupSource) readPassphrase(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, f *fetchedBackup) (err error) {
-	if f.clusterKnows && s.pass.file == "" {
-		f.passphrase, err = fetchPassphrase(ctx, c)
+func (s *Source) readPassphrase(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, f *Fetched) (err error) {
+	if f.clusterKnows && s.Passphrase.File == "" {
+		f.Passphrase, err = fetchPassphrase(ctx, c)
 	} else {
-		f.passphrase, err = s.pass.readFor(f.header, streams)
+		f.Passphrase, err = s.Passphrase.readFor(f.header, streams)
 	}
 	return err
 }
 
-// fetchFile is fetch without the passphrase.
-func (s *backupSource) fetchFile(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, ref string) (_ *fetchedBackup, err error) {
-	f := &fetchedBackup{path: ref, origin: ref}
+// fetchFile is Fetch without the passphrase.
+func (s *Source) fetchFile(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, ref string) (_ *Fetched, err error) {
+	f := &Fetched{Path: ref, Origin: ref}
 	_, statErr := os.Stat(ref)
 	switch {
 	case s.s3.given() && !backup.IsS3(ref):
@@ -127,31 +127,31 @@ func (s *backupSource) fetchFile(ctx context.Context, c *apiclient.Client, strea
 		err = f.download(streams, func(w io.Writer) error {
 			access, err := s.s3.access(ref)
 			if err == nil {
-				f.origin, err = access.Fetch(ctx, w)
+				f.Origin, err = access.Fetch(ctx, w)
 			}
-			access.URL = strings.TrimSuffix(f.origin, "/"+path.Base(f.origin))
-			f.s3 = &access
+			access.URL = strings.TrimSuffix(f.Origin, "/"+path.Base(f.Origin))
+			f.S3 = &access
 			return err
 		})
 	case ref == newestBackup || backup.IsS3(ref) || statErr != nil && backup.IsName(ref):
 		err = f.download(streams, func(w io.Writer) error { return f.fromCluster(ctx, c, ref, w) })
 	}
 	if err == nil {
-		f.header, err = backup.ReadHeader(f.path)
+		f.header, err = backup.ReadHeader(f.Path)
 	}
 	if err != nil {
-		f.remove()
-		return nil, f.named(err)
+		f.Remove()
+		return nil, f.Named(err)
 	}
 	return f, nil
 }
 
-func (f *fetchedBackup) download(streams genericiooptions.IOStreams, write func(io.Writer) error) error {
+func (f *Fetched) download(streams genericiooptions.IOStreams, write func(io.Writer) error) error {
 	file, err := os.CreateTemp("", "shepherd-*.backup")
 	if err != nil {
 		return err
 	}
-	f.path, f.temporary = file.Name(), true
+	f.Path, f.temporary = file.Name(), true
 	err = write(&downloadProgress{w: file, out: streams.ErrOut, said: time.Now()})
 	return errors.Join(err, file.Close())
 }
@@ -170,7 +170,7 @@ func (p *downloadProgress) Write(data []byte) (int, error) {
 	return p.w.Write(data)
 }
 
-func (f *fetchedBackup) fromCluster(ctx context.Context, c *apiclient.Client, ref string, w io.Writer) error {
+func (f *Fetched) fromCluster(ctx context.Context, c *apiclient.Client, ref string, w io.Writer) error {
 	const without = "without a cluster, name a file, such as one in /var/lib/shepherd/" + backup.LocalDir + " on a server, or give an s3:// URL with --s3-endpoint"
 	if !c.Configured() {
 		return errors.New("there is no kubeconfig; " + without)
@@ -183,7 +183,7 @@ func (f *fetchedBackup) fromCluster(ctx context.Context, c *apiclient.Client, re
 	if err != nil {
 		return err
 	}
-	f.origin, f.clusterKnows = e.Location+"/"+e.Name, e.Kind != backup.KindFlags
+	f.Origin, f.clusterKnows = e.Location+"/"+e.Name, e.Kind != backup.KindFlags
 	cluster, err := c.Cluster()
 	if err != nil {
 		return err

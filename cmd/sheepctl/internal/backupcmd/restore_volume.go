@@ -1,4 +1,4 @@
-package main
+package backupcmd
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumerestore"
 )
 
-func newBackupRestoreVolume(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
+func newRestoreVolumeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var req volumebackup.RestoreRequest
 	var at, uid string
 	cmd := &cobra.Command{

@@ -1,4 +1,4 @@
-package main
+package backupcmd
 
 import (
 	"context"
@@ -34,9 +34,9 @@ type volumeVerifier struct {
 }
 
 func newVolumeVerifier(
-	streams genericiooptions.IOStreams, f *fetchedBackup, b *backup.Backup,
+	streams genericiooptions.IOStreams, f *Fetched, b *backup.Backup,
 ) (*volumeVerifier, error) {
-	v := &volumeVerifier{streams: streams, cluster: b.Header.ClusterID, passphrase: f.passphrase}
+	v := &volumeVerifier{streams: streams, cluster: b.Header.ClusterID, passphrase: f.Passphrase}
 	objects, err := resource.List[*corev1.PersistentVolumeClaim](
 		resource.NewDecoder(1<<20), b.Store.View(), "persistentvolumeclaims", "")
 	if err != nil {
@@ -53,7 +53,7 @@ func newVolumeVerifier(
 // open reads the catalog with the target and the key that a restore of the same source would use.
 // notCompared says why the backup's cluster cannot be asked.
 func (v *volumeVerifier) open(
-	ctx context.Context, c *apiclient.Client, f *fetchedBackup, b *backup.Backup, notCompared error,
+	ctx context.Context, c *apiclient.Client, f *Fetched, b *backup.Backup, notCompared error,
 ) (err error) {
 	if err := f.setOrigin(ctx, b, v.streams.ErrOut); err != nil {
 		return err
@@ -63,7 +63,7 @@ func (v *volumeVerifier) open(
 	}
 	if v.reader.S3 != nil && (notCompared != nil || !readsLikeRestore(ctx, c, f)) {
 		v.backups, _, err = b.VolumeBackups(ctx)
-		if err != nil && f.s3 == nil {
+		if err != nil && f.S3 == nil {
 			return fmt.Errorf("a restore would use the target and the key that are stored in the backup: %w", err)
 		}
 		return err
@@ -78,8 +78,8 @@ func (v *volumeVerifier) open(
 
 // readsLikeRestore reports whether the running cluster still has the target and the key that a restore
 // would use. It is then asked, because this machine may not reach the bucket.
-func readsLikeRestore(ctx context.Context, c *apiclient.Client, f *fetchedBackup) bool {
-	if f.s3 != nil {
+func readsLikeRestore(ctx context.Context, c *apiclient.Client, f *Fetched) bool {
+	if f.S3 != nil {
 		return false
 	}
 	report, err := fetchReport(ctx, c, false)
@@ -89,7 +89,7 @@ func readsLikeRestore(ctx context.Context, c *apiclient.Client, f *fetchedBackup
 // updateTrials takes the results of the nodes' trial restores from the running cluster. Those in the backup are
 // of earlier backups of the volumes.
 func (v *volumeVerifier) updateTrials(ctx context.Context, c *apiclient.Client) error {
-	now, err := volumeStatus(ctx, c)
+	now, err := VolumeStatus(ctx, c)
 	if err != nil {
 		return fmt.Errorf("ask for the nodes' trial restores: %w", err)
 	}

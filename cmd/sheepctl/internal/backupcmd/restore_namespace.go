@@ -1,4 +1,4 @@
-package main
+package backupcmd
 
 import (
 	"cmp"
@@ -28,7 +28,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nsrestore"
 )
 
-func newBackupRestoreNamespace(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
+func newRestoreNamespaceCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	backups := &objectBackups{c: c, streams: streams}
 	r := &nsrestore.Restore{Backups: backups, Volumes: volumeRoutes{c}, Out: streams.Out, Progress: streams.ErrOut}
 	var at, output string
@@ -69,7 +69,7 @@ func newBackupRestoreNamespace(c *apiclient.Client, streams genericiooptions.IOS
 			return printManifests(streams.Out, output, saved.Manifests())
 		},
 	}
-	backups.source.flags(cmd)
+	backups.source.AddFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&at, "at", "", "Use the last backups up to a time such as 2026-05-01T06:00:00Z (default: the newest)")
 	f.StringSliceVar(&r.Only, "only", nil,
@@ -152,7 +152,7 @@ func printManifests(w io.Writer, output string, manifests []*unstructured.Unstru
 type objectBackups struct {
 	c       *apiclient.Client
 	streams genericiooptions.IOStreams
-	source  backupSource
+	source  Source
 }
 
 func (o *objectBackups) List(ctx context.Context) ([]backup.Entry, error) {
@@ -160,7 +160,7 @@ func (o *objectBackups) List(ctx context.Context) ([]backup.Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	printBackupProblems(o.streams.ErrOut, backupProblems(report)) // a newer backup may be out of reach
+	PrintProblems(o.streams.ErrOut, backupProblems(report)) // a newer backup may be out of reach
 	entries := slices.DeleteFunc(report.Backups, func(e backup.Entry) bool {
 		otherPassphrase := e.Kind == backup.KindFlags && report.Schedule.Revision != 0
 		return e.Cluster != report.ClusterID || otherPassphrase
@@ -171,11 +171,11 @@ func (o *objectBackups) List(ctx context.Context) ([]backup.Entry, error) {
 }
 
 func (o *objectBackups) Read(ctx context.Context, name, namespace string) (*nsrestore.Saved, error) {
-	f, err := o.source.fetch(ctx, o.c, o.streams, name)
+	f, err := o.source.Fetch(ctx, o.c, o.streams, name)
 	if err != nil {
 		return nil, err
 	}
-	defer f.remove()
+	defer f.Remove()
 	b, err := f.open()
 	if err != nil {
 		return nil, err
@@ -191,7 +191,7 @@ func (v volumeRoutes) Catalog(ctx context.Context) ([]volumebackup.Backup, error
 }
 
 func (v volumeRoutes) Status(ctx context.Context) (volumebackup.Status, error) {
-	return volumeStatus(ctx, v.c)
+	return VolumeStatus(ctx, v.c)
 }
 
 func (v volumeRoutes) Restore(ctx context.Context, req volumebackup.RestoreRequest) (r volumebackup.Restore, err error) {

@@ -1,4 +1,4 @@
-package main
+package backupcmd
 
 import (
 	"bytes"
@@ -16,24 +16,24 @@ import (
 // errNoPassphrase is returned when one is needed and there is nobody to ask.
 var errNoPassphrase = errors.New("the backup is encrypted: give --passphrase-file, or run this on a terminal")
 
-// passphrase is where a backup's passphrase comes from.
-type passphrase struct {
-	file string
-	none bool
+// PassphraseFlags say where a backup's passphrase comes from.
+type PassphraseFlags struct {
+	File string
+	None bool
 }
 
-func (p *passphrase) flags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&p.file, "passphrase-file", "", "File with the passphrase: its first line that is not blank or a comment (default: ask on the terminal)")
+func (p *PassphraseFlags) AddFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&p.File, "passphrase-file", "", "File with the passphrase: its first line that is not blank or a comment (default: ask on the terminal)")
 }
 
-// read returns the passphrase for a new backup, or nil where none is wanted.
-func (p *passphrase) read(streams genericiooptions.IOStreams, twice bool) ([]byte, error) {
+// Read returns the passphrase for a new backup, or nil where none is wanted.
+func (p *PassphraseFlags) Read(streams genericiooptions.IOStreams, twice bool) ([]byte, error) {
 	switch {
-	case p.none && p.file != "":
+	case p.None && p.File != "":
 		return nil, errors.New("--no-encryption cannot be combined with --passphrase-file")
-	case p.none:
+	case p.None:
 		return nil, nil
-	case p.file == "" && !term.IsTerminal(int(os.Stdin.Fd())):
+	case p.File == "" && !term.IsTerminal(int(os.Stdin.Fd())):
 		return nil, errors.New("a backup holds the cluster's keys and Secrets: give --passphrase-file to encrypt it, or --no-encryption to save it unencrypted")
 	}
 	given, err := p.get(streams, twice)
@@ -47,19 +47,19 @@ func (p *passphrase) read(streams genericiooptions.IOStreams, twice bool) ([]byt
 }
 
 // readFor returns the passphrase of a backup that exists, none for a plain one.
-func (p *passphrase) readFor(h backup.Header, streams genericiooptions.IOStreams) (backup.Passphrase, error) {
+func (p *PassphraseFlags) readFor(h backup.Header, streams genericiooptions.IOStreams) (backup.Passphrase, error) {
 	switch {
 	case h.Encryption == nil:
 		return backup.Passphrase{}, nil
-	case p.file == "" && !term.IsTerminal(int(os.Stdin.Fd())):
+	case p.File == "" && !term.IsTerminal(int(os.Stdin.Fd())):
 		return backup.Passphrase{}, errNoPassphrase
 	}
 	return p.get(streams, false)
 }
 
-func (p *passphrase) get(streams genericiooptions.IOStreams, twice bool) (backup.Passphrase, error) {
-	if p.file != "" {
-		return backup.LoadPassphrase(p.file)
+func (p *PassphraseFlags) get(streams genericiooptions.IOStreams, twice bool) (backup.Passphrase, error) {
+	if p.File != "" {
+		return backup.LoadPassphrase(p.File)
 	}
 	typed, err := ask(streams, twice)
 	return backup.ParsePassphrase(typed), err

@@ -1,4 +1,4 @@
-package main
+package backupcmd
 
 import (
 	"errors"
@@ -21,7 +21,8 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-func newBackupCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
+// New returns the command `sheepctl backup`.
+func New(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "backup",
 		Short: "Schedule, save, verify and restore backups of the whole cluster",
@@ -31,14 +32,14 @@ func newBackupCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	root.AddCommand(newBackupSchedule(c, streams), newBackupNow(c, streams), newBackupPassphrase(c, streams), newBackupList(c, streams),
-		newBackupSave(c, streams), newBackupVerify(c, streams), newBackupInspect(c, streams), newBackupRestore(c, streams),
-		newBackupVolumes(c, streams), newBackupRestoreVolume(c, streams), newBackupRestoreNamespace(c, streams), newBackupForgetVolume(c, streams))
+	root.AddCommand(newScheduleCommand(c, streams), newNowCommand(c, streams), newPassphraseCommand(c, streams), newListCommand(c, streams),
+		newSaveCommand(c, streams), newVerifyCommand(c, streams), newInspectCommand(c, streams), newRestoreCommand(c, streams),
+		newVolumesCommand(c, streams), newRestoreVolumeCommand(c, streams), newRestoreNamespaceCommand(c, streams), newForgetVolumeCommand(c, streams))
 	return root
 }
 
-func newBackupSave(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
-	var pass passphrase
+func newSaveCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
+	var pass PassphraseFlags
 	cmd := &cobra.Command{
 		Use:   "save FILE",
 		Short: "Save the cluster into a file, encrypted with a passphrase",
@@ -48,7 +49,7 @@ func newBackupSave(c *apiclient.Client, streams genericiooptions.IOStreams) *cob
 		Example: "  sheepctl backup save cluster.backup --passphrase-file pass\n  sheepctl backup save cluster.backup --no-encryption",
 		Args:    usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			secret, err := pass.read(streams, true)
+			secret, err := pass.Read(streams, true)
 			if err != nil {
 				return err
 			}
@@ -74,13 +75,13 @@ func newBackupSave(c *apiclient.Client, streams genericiooptions.IOStreams) *cob
 			return err
 		},
 	}
-	pass.flags(cmd)
-	cmd.Flags().BoolVar(&pass.none, "no-encryption", false, "Save an unencrypted file; anyone who can read it gets the cluster's keys and Secrets")
+	pass.AddFlags(cmd)
+	cmd.Flags().BoolVar(&pass.None, "no-encryption", false, "Save an unencrypted file; anyone who can read it gets the cluster's keys and Secrets")
 	return cmd
 }
 
-func newBackupInspect(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
-	var source backupSource
+func newInspectCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
+	var source Source
 	cmd := &cobra.Command{
 		Use:   "inspect BACKUP",
 		Short: "Check the checksums of a backup and show its contents",
@@ -93,7 +94,7 @@ func newBackupInspect(c *apiclient.Client, streams genericiooptions.IOStreams) *
 			if err != nil {
 				return err
 			}
-			defer f.remove()
+			defer f.Remove()
 			var b *backup.Backup
 			switch err := source.readPassphrase(cmd.Context(), c, streams, f); {
 			case errors.Is(err, errNoPassphrase): // the header is worth showing
@@ -107,7 +108,7 @@ func newBackupInspect(c *apiclient.Client, streams genericiooptions.IOStreams) *
 			return printBackup(streams.Out, f.header, b)
 		},
 	}
-	source.flags(cmd)
+	source.AddFlags(cmd)
 	return cmd
 }
 
@@ -146,8 +147,8 @@ func printBackup(w io.Writer, h backup.Header, b *backup.Backup) error {
 	return t.Flush()
 }
 
-func newBackupRestore(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
-	var source backupSource
+func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
+	var source Source
 	var releaseNodes []string
 	cfg := backup.RestoreConfig{DataDir: os.Getenv("SHEPHERD_DATA_DIR"), Address: "127.0.0.1:9876"}
 	if cfg.DataDir == "" {
@@ -172,11 +173,11 @@ func newBackupRestore(c *apiclient.Client, streams genericiooptions.IOStreams) *
 		Example: "  sheepctl backup restore cluster.backup --passphrase-file pass --data-dir /var/lib/shepherd --name s1",
 		Args:    usage.Exactly(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			f, err := source.fetch(cmd.Context(), c, streams, args[0])
+			f, err := source.Fetch(cmd.Context(), c, streams, args[0])
 			if err != nil {
 				return err
 			}
-			defer f.remove()
+			defer f.Remove()
 			b, err := f.open()
 			if err != nil {
 				return err
@@ -201,7 +202,7 @@ func newBackupRestore(c *apiclient.Client, streams genericiooptions.IOStreams) *
 			return err
 		},
 	}
-	source.flags(cmd)
+	source.AddFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&cfg.DataDir, "data-dir", cfg.DataDir, "The server's data directory, which must hold no server yet")
 	f.StringVar(&cfg.Name, "name", cfg.Name, "The server's name")
