@@ -1,3 +1,8 @@
+// Package apiclient connects sheepctl's commands to the cluster that the kubeconfig names.
+//
+//	client.go    finds the cluster's servers, and gives each configuration its failover
+//	request.go   sends requests on Shepherd's own paths
+//	response.go  turns a failed response into an error
 package apiclient
 
 import (
@@ -30,6 +35,7 @@ const noServer = "http://localhost:8080"
 
 // Client makes the client configurations of one run.
 type Client struct {
+	// Flags are kubectl's global flags.
 	Flags *genericclioptions.ConfigFlags
 	// Absent is why there is no kubeconfig; nil if there may be one.
 	Absent error
@@ -39,7 +45,7 @@ type Client struct {
 	guard failover.Guard // used then
 }
 
-// New returns the client for the flags, whose configurations it gives their failover.
+// New returns the client for the flags, and adds failover to every configuration that they make.
 func New(flags *genericclioptions.ConfigFlags, absent error) *Client {
 	c := &Client{Flags: flags, Absent: absent}
 	flags.WithWrapConfigFn(c.configure)
@@ -85,9 +91,10 @@ func shortenHealthChecks() (err error) {
 	return err
 }
 
+// Pinned reports whether the user has named one server with --server.
 func (c *Client) Pinned() bool { return c.Flags.APIServer != nil && *c.Flags.APIServer != "" }
 
-// Configured reports whether a kubeconfig or --server names a cluster.
+// Configured reports whether a kubeconfig or --server names a cluster. c may be nil.
 func (c *Client) Configured() bool {
 	if c == nil {
 		return false

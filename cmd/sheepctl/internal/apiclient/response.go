@@ -13,6 +13,7 @@ import (
 
 // ResponseError is a server's response that is no success.
 type ResponseError struct {
+	// Status is the HTTP status code.
 	Status  int
 	message string
 	// explained is set if the message is a handler's own, which shows that the server knows the path.

@@ -1,3 +1,17 @@
+// Package backupcmd is `sheepctl backup`. Only package main imports it: for the command, and for the
+// flags that name a backup or its passphrase in `cluster restore` and `cluster upgrade`.
+//
+//	backup.go             the command tree; save, inspect and restore
+//	schedule.go           schedule, now and passphrase
+//	list.go               list
+//	verify.go             verify; verify_volumes.go reads the data of the volumes
+//	volumes.go            volumes, and the requests for volume backups
+//	restore_volume.go     restore-volume; package volumerestore does the work
+//	restore_namespace.go  restore-namespace; package nsrestore does the work
+//	forget_volume.go      forget-volume
+//	source.go             finds and downloads the backup that an argument names
+//	passphrase.go         reads a passphrase from a file or the terminal
+//	s3.go                 the flags and credentials of an S3 server
 package backupcmd
 
 import (

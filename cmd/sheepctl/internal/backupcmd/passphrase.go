@@ -18,10 +18,13 @@ var errNoPassphrase = errors.New("the backup is encrypted: give --passphrase-fil
 
 // PassphraseFlags say where a backup's passphrase comes from.
 type PassphraseFlags struct {
+	// File is --passphrase-file.
 	File string
+	// None is --no-encryption, which a command that saves a backup adds itself.
 	None bool
 }
 
+// AddFlags adds --passphrase-file.
 func (p *PassphraseFlags) AddFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&p.File, "passphrase-file", "", "File with the passphrase: its first line that is not blank or a comment (default: ask on the terminal)")
 }

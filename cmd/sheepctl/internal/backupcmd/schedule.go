@@ -247,6 +247,7 @@ func backupProblems(r *backup.Report) []backup.Problem {
 	return problems
 }
 
+// PrintProblems prints each problem of the backups as a warning with its remedy.
 func PrintProblems(w io.Writer, problems []backup.Problem) {
 	for _, p := range problems {
 		fmt.Fprintf(w, "Warning: %s\n  Remedy: %s\n", p.Message, p.Remedy)

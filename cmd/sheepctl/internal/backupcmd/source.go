@@ -41,6 +41,7 @@ type Source struct {
 	s3         s3Flags
 }
 
+// AddFlags adds --passphrase-file and the --s3 flags.
 func (s *Source) AddFlags(cmd *cobra.Command) {
 	s.Passphrase.AddFlags(cmd)
 	s.s3.flags(cmd)

@@ -78,6 +78,7 @@ func clusterVolumes(c *apiclient.Client) backup.VolumeReader {
 	return backup.VolumeReader{Get: get}
 }
 
+// VolumeStatus asks the cluster for the state of its volume backups and restores.
 func VolumeStatus(ctx context.Context, c *apiclient.Client) (status volumebackup.Status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()

@@ -1,3 +1,4 @@
+// Package printing writes a command's result in the format that -o names.
 package printing
 
 import (
@@ -17,6 +18,7 @@ func CheckTextOrJSON(output string) error {
 	return nil
 }
 
+// JSON prints a report with indentation.
 func JSON(w io.Writer, v any) error {
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")

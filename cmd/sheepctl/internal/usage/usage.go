@@ -1,3 +1,4 @@
+// Package usage checks the number of a command's arguments. Its errors show how the command is written.
 package usage
 
 import (
@@ -24,6 +25,7 @@ func AtLeastOne(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
+// Error shows how the command is written.
 func Error(cmd *cobra.Command) error {
 	return fmt.Errorf("usage: %s", cmd.UseLine())
 }
