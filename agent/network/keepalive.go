@@ -19,6 +19,13 @@ import (
 //
 // A keepalive is the same segment with a sequence number that is one lower. A live end acknowledges it, which clears
 // the count on every machine between the two, whatever it runs. The reset for a gone end is the same for both.
+//
+// After a node's return, each of its connections gets wakeRounds keepalives. As after any keepalive, conntrack still
+// forgets a connection that then stays idle for five minutes, in two cases:
+//
+//   - An outside client is offline just then, and responds to none.
+//   - One end's receive window is zero, and the other end has nothing more to send. A sender with waiting data keeps
+//     the connection, because it probes the window.
 
 const (
 	// setProbed has the address and the conntrack ID of each end whose next ACK becomes a keepalive.

@@ -20,6 +20,10 @@ import (
 // An operation is a cause for the objects that it acts on, while it lasts. A drill names its victims. A command
 // leaves marks on its machines: a cordon, a clean shutdown, or an agent that is silent on a machine that responds.
 // A machine that vanishes without those has a fault, whatever runs at that time.
+//
+// So a command explains the nodes that it has cordoned or shut down, the volumes that it moves, and the agents and
+// servers that it restarts. A server without an agent leaves no marks. If it loses power during cluster reboot, it
+// counts as rebooted, unless the command has cordoned another machine.
 
 // operationKey is that of the running drill or command.
 const operationKey = operationCheck + ":cluster"

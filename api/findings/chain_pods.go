@@ -70,6 +70,8 @@ func (c *chain) startOf(w *Workload) *draft {
 }
 
 // behindProgram takes a pod whose program crashes or is not ready, and the finding of its workload.
+// The cause is the node with whose loss half or more of its set's members are gone. Otherwise it is its full
+// volume, unless its template or its settings have just changed.
 func (c *chain) behindProgram(d *draft, pod *corev1.Pod) *draft {
 	if lostNode := c.lostMajority(d, pod); lostNode != nil {
 		return lostNode

@@ -15,7 +15,7 @@ import (
 )
 
 // behindWaiting returns the node whose state keeps a pod waiting. That hides the pod's finding, so the node must
-// suit the pod.
+// suit the pod by its selectors, taints, size and volumes.
 func (c *chain) behindWaiting(pod *corev1.Pod) link {
 	fitsNoNode := func(claim name) bool { return fitsNoNode(c.view, claim) }
 	if len(pod.Spec.SchedulingGates) > 0 || slices.ContainsFunc(claimsOf(pod), fitsNoNode) {

@@ -7,6 +7,14 @@ import (
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 )
 
+// The changes of a finding are those of the last day in the application's namespace, in the namespaces of the
+// Services that it names, and in cluster-wide policy: webhooks, admission policies, cluster roles and classes.
+//
+// Up to maxConcerning of them may be older, because a pod feels these only at its next start:
+//
+//   - the deletion or an edit of the pods' claims, and an edit of the pods' labels;
+//   - for a pod that has no node, a change of a node's taints, or of a label that the pod selects.
+
 const (
 	// dateError covers that objects have their dates in whole seconds.
 	dateError = 2 * time.Second

@@ -10,7 +10,8 @@ import (
 )
 
 // pathFault is what the failing paths between the nodes' pods have in common. Both ends of each path report it, so
-// one bad switch port would otherwise be a finding of every node.
+// one bad switch port would otherwise be a finding of every node. Each node probes the pods of the others with small
+// packets, and with the full MTU.
 type pathFault struct {
 	// key is that of the finding that explains the others, or "" if no path fails.
 	key string

@@ -137,7 +137,8 @@ func failingPaths(v *view, s *site) (failing []failingPath) {
 // suspects are the pods behind the errors of a path.
 type suspects struct {
 	pods []string
-	// othersWork says that their Service has ready pods without these errors.
+	// othersWork says that their Service has a pod that has been ready for errorLife, without these errors. Only then
+	// does the remedy advise to replace a failing pod.
 	othersWork bool
 	// downKey is set if all are on nodes that are down.
 	downKey string

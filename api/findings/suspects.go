@@ -16,6 +16,16 @@ import (
 
 // A suspect is what only a name, a node or the timing suggests. It hides no finding, and gives no other finding its
 // remedy. So a wrong one costs little, and the rules of this file need no exceptions.
+//
+// The suspects of an application are:
+//
+//   - a workload that it names, if that is down, starts or is scaled to zero, or if one of that workload's pods
+//     started again when the errors began;
+//   - a Service that it names, if that is missing or mistyped;
+//   - a full claim or disk to which it, or a workload that it names, writes;
+//   - a node of Leads.Nodes that has a failed finding;
+//   - any other workload or claim whose trouble fits the time of the first error, if none of the above does;
+//   - its latest release, if the errors began with that (releases.go).
 
 const (
 	// A finding lists so many suspects of each kind.

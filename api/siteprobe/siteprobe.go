@@ -6,6 +6,16 @@
 // A request behind a guard may start a deployment, so a probe sends one only to a path that the owner has named.
 // Otherwise it only connects. A server then asks a node's proxy about the backend, over the agent's authenticated
 // stream; see routetable.Check. No header, token or address opens a guard, so there is none to steal.
+//
+// For a route with a regular expression, a probe takes a path that matches: /api(/|$)(.*) gives /api/. On a host with
+// a guard, it follows no redirect to another path, and a node's proxy follows none to a guarded path.
+//
+// The header Shepherd-Probe only makes the proxy say whether a guard or the application has responded. With
+// Shepherd-Probe-Stop too, a request that the guards admit gets 202 and is not forwarded. sheepctl publish tries a
+// new password in that way.
+//
+// A server gets only a status from a node. If that takes over 250 ms, the server asks up to two more nodes. It starts
+// at most 11 checks a second for a site.
 package siteprobe
 
 import (

@@ -1,5 +1,23 @@
 // Package workload judges the health of workloads, and finds the cause where pods are missing or
 // not ready. It is pure.
+//
+// A container that ends with its machine has not crashed, whatever its exit code is. A pod without an owner is no
+// finding if it was interactive and has ended, or if it exited with 130.
+//
+// Some faults show only over time. Their evidence is in the objects, so a new leader reports them too:
+//
+//   - OOM kills repeat if a container is killed within 24 hours of a restart (restarts.go).
+//   - Crashes repeat if a container crashes, or fails its liveness probe, within an hour of its second or a later
+//     restart.
+//   - Evictions repeat if the replacement of an evicted pod is evicted within an hour, and both are still listed.
+//   - A CronJob fails if its Job fails, or is replaced under the policy Replace (jobs.go). The CronJob's annotation
+//     shepherd.io/failed-run outlives the Job.
+//   - A CronJob hangs if its Job has taken twice as long as recent ones, and the next run has been due for a minute
+//     under the policy Forbid, or else for an hour. It also hangs if the Job has taken ten times as long, and over an
+//     hour. The kept Jobs and the annotation shepherd.io/run-duration show the recent durations.
+//
+// A remedy offers the last revision whose pods were ready and stable when it was replaced (rollout.go). It offers
+// none if the pods have worked for over a minute since the rollout, or if the rollout only restarted them.
 package workload
 
 import (

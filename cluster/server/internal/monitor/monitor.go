@@ -2,6 +2,17 @@
 //
 // The loop only reads the store and the latest results of the probes, which run beside it (probes.go,
 // sites.go, traffic.go). So a dead peer or a slow site delays no report. Nothing here writes to the cluster.
+//
+// The probes have these periods:
+//
+//   - A site is requested every 30 s, or every 5 s while it fails or has its last pods on an unreachable node. A fresh
+//     report, as for doctor, requests up to 50 working sites again, and reads the proxies' counts. If it has no time
+//     to confirm a new failure by a second request, that site is unknown.
+//   - A busy proxy is read every 5 s, and an idle one every 15 s. A proxy reports about 3,000 paths at most, the
+//     failing and the busiest first. It forgets a pod's errors after a day without one, or after an hour if the pod
+//     had fewer than 10.
+//   - A webhook gets a TLS handshake every 30 s, or every 5 s after a failure.
+//   - An agent is asked every 15 s for the usage of its disks, its local volumes and its mounted claims.
 package monitor
 
 import (

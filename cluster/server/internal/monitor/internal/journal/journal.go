@@ -1,5 +1,9 @@
 // Package journal remembers the last changes that users have made to the objects. Every server reads them from its
 // own store, so a new leader has them at once, and nothing is written. A change has no value of any field.
+//
+// The journal has the last 32 changes of each of 500 namespaces. It leaves out statuses, events, Leases, what
+// controllers derive, and the deletion of a controller's pod. A change names its field manager if the object shows
+// one, which a deletion never does.
 package journal
 
 import (

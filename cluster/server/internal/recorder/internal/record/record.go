@@ -8,6 +8,15 @@
 //
 // A quiet round changes only the head and two frames, however long the history is. Objects expire after a number
 // of observed frames, never by their dates, so a wrong clock deletes nothing.
+//
+// A finding gets a new event when its status changes, or when another path or another release fails. If it keeps
+// returning within 5 minutes, then from the third time on, one event counts all its occurrences with the same cause
+// and message. In a leader's first two minutes, a site that fails again within seconds may stay in its first event,
+// without the later changes.
+//
+// An outage is dated back to its first error by at most 2 minutes (backdate.go). A rollout's event lasts until the
+// rollout is complete or replaced. If a template is deployed twice within 10 s, only its second revision may be
+// recorded.
 package record
 
 import (
