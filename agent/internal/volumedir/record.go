@@ -1,16 +1,3 @@
-// Package volumedir decides whether a directory has the last writes of a local volume. It never looks at the
-// volume's files. Four things tell directories apart:
-//
-//   - The record says which directory is the volume, and since when. The cluster keeps it, where no disk can hide
-//     it. It changes before a pod starts, every hour while pods run, and after the last pod has ended.
-//   - The stamp is the same record in an extended attribute of the directory. It is written first. A cloned disk
-//     has the directory's ID, but its stamp falls behind. A restored cluster has a record that is behind the stamp.
-//   - The seal is a modification time that the directory gets when its last pod has ended. Each use has another.
-//     cp -a, tar and rsync -a read that time before the files, and keep it. So a copy has the seal only if it
-//     began after the last write, however often it was copied since. The copy may still be incomplete.
-//   - The node's [Notes] have the end of the last use, which the cluster may not have learned, and a refusal.
-//
-// [Facts] has the decisions, which are pure. [Dir] reads and writes a directory.
 package volumedir
 
 import (

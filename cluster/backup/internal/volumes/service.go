@@ -1,18 +1,3 @@
-// Package volumes is the servers' part in volume backups. The leader gives nodes tasks, records their
-// results and removes old backups; every server relays between restic on the nodes and the target.
-//
-//	1  plan.go      due            the leader finds claims that are due, and groups those that pods share
-//	2  leader.go    start          it creates their repositories, and commits a task with a one-time password
-//	3  relay.go     serveRelay     the node's restic appends to those repositories through any server
-//	4  result.go    record         the leader reads the snapshots back, and writes them into the catalog
-//	5  maintain.go  maintain       it checks the repository, and only then removes old backups
-//
-// The members of a set get their tasks together (batch.go), and their nodes agree on one instant (meeting.go).
-//
-// A restore (restore.go) creates a volume and a task that fills it. The claim is bound when that is done.
-//
-// A repository belongs to one claim, target, passphrase and restore epoch. If one of them changes, a
-// new repository begins, and the old one goes with its last backup.
 package volumes
 
 import (

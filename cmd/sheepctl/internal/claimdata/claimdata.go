@@ -1,10 +1,3 @@
-// Package claimdata decides where a claim's newest data is. It is pure, and every restore and replacement asks it.
-//
-// A claim changes its volume in a move, a conversion and a restore, so a volume's name in a backup proves nothing.
-// The evidence is in volumemove.Directory: it comes from the nodes' disks, and from the PersistentVolumes.
-//
-// Only a recorded switch orders two copies. The switches from the claim's volume form its chain (chain.go), and any
-// other copy is a fork. A clock can make a fork a reason to ask, but never makes it the answer.
 package claimdata
 
 import (

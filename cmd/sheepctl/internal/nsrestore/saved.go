@@ -1,17 +1,3 @@
-// Package nsrestore is `sheepctl backup restore-namespace`. It creates the objects of a backup through the API,
-// so admission applies, and has the servers fill new volumes for the claims.
-//
-//	choose.go    which backup, and resume.go whether that of an unfinished restore
-//	saved.go     its objects, and needs.go those that come with --only
-//	manifest.go  which of them come back, and in what form; tasks.go finds those that would run again
-//	plan.go      what to do with each object; it is pure
-//	claims.go    the facts about a claim, and its step; decide.go has the table between them
-//	catalog.go   which backup of its volume
-//	members.go   the claims of a set, which must fit each other
-//	doubts.go    when the user must choose the data
-//	restore.go   the order of the steps, which are in objects.go, services.go, volumes.go and evidence.go
-//
-// A plan holds only what the cluster lacks, so a repeated command continues an interrupted one.
 package nsrestore
 
 import (
