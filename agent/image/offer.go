@@ -85,7 +85,11 @@ func (s *Store) SendBlob(w io.Writer, ref, digest, blob string) error {
 		return err
 	}
 	for _, rec := range records {
-		if !rec.hasDigest(digest) || !slices.Contains(rec.Layers, blob) && !slices.Contains(rec.blobs(), blob) {
+		if !rec.hasDigest(digest) {
+			continue
+		}
+		partOfImage := slices.Contains(rec.Layers, blob) || slices.Contains(rec.blobs(), blob)
+		if !partOfImage {
 			continue
 		}
 		s.touch(rec.Manifest)

@@ -94,7 +94,9 @@ var numericHost = regexp.MustCompile(`(?i)(^|\.)(0x[0-9a-f]*|\d+)\.?$`)
 func (t *registryTransport) checkTarget(u *url.URL) error {
 	host, port := u.Hostname(), cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
 	ip, err := netip.ParseAddr(host)
-	if t.trusts(host, port) || err != nil && !numericHost.MatchString(host) || ip.IsGlobalUnicast() && !ip.IsPrivate() {
+	isName := err != nil && !numericHost.MatchString(host)
+	isPublic := ip.IsGlobalUnicast() && !ip.IsPrivate()
+	if t.trusts(host, port) || isName || isPublic {
 		return nil
 	}
 	return fmt.Errorf("the registry refers to the private address %s: %s", u.Host, allowHint)
@@ -181,7 +183,8 @@ func (t *registryTransport) RoundTrip(req *http.Request) (*http.Response, error)
 func (t *registryTransport) mayBePlain(address string) bool {
 	host, _ := splitPort(address)
 	ip, err := netip.ParseAddr(host)
-	return slices.Contains(t.plain, address) || host == "localhost" || err == nil && ip.IsLoopback()
+	loopback := err == nil && ip.IsLoopback()
+	return slices.Contains(t.plain, address) || host == "localhost" || loopback
 }
 
 // limitKey is the context key of the longest answer that is wanted.

@@ -18,7 +18,14 @@ import (
 // host's cgroups, where they would take the root for their own group.
 func (p *pod) usesHostCgroupNS(c *ContainerConfig) bool {
 	mountsCgroups := func(m Mount) bool { return m.Type == "bind" && mounts.Within(m.Source, "/sys/fs/cgroup") }
-	return p.record.FirstID == 0 && (c.Privileged || p.root.Unified == "" && slices.ContainsFunc(c.Mounts, mountsCgroups))
+	hasUserNamespace := p.record.FirstID != 0
+	if hasUserNamespace {
+		return false
+	}
+	if c.Privileged {
+		return true
+	}
+	return p.root.Unified == "" && slices.ContainsFunc(c.Mounts, mountsCgroups)
 }
 
 // completeCgroup limits the devices of the container's new cgroup, and adds the controllers that

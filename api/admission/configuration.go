@@ -159,7 +159,9 @@ func (s selection) empty() bool { return len(s.policies) == 0 && s.webhooks == n
 func (p *phase) covering(r *Request) (s selection) {
 	// No extension can prevent its own removal, or a node's heartbeat.
 	own := r.Kind.GVK.Group == registration.GroupName
-	if own && strings.Contains(r.Kind.GVK.Kind, "Policy") || r.Kind.GVK.Kind == "Lease" && r.Namespace == corev1.NamespaceNodeLease {
+	isPolicy := own && strings.Contains(r.Kind.GVK.Kind, "Policy")
+	isHeartbeat := r.Kind.GVK.Kind == "Lease" && r.Namespace == corev1.NamespaceNodeLease
+	if isPolicy || isHeartbeat {
 		return s
 	}
 	var forms []kube.Attributes

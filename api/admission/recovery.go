@@ -43,7 +43,12 @@ func fromNode(r *Request) bool {
 func detectsClone(r *Request) bool {
 	node, _ := r.Object.(*corev1.Node)
 	old, _ := r.Old.(*corev1.Node)
-	if node == nil || old == nil || r.Subresource != "status" || !fromNode(r) || node.Status.NodeInfo.BootID == old.Status.NodeInfo.BootID {
+	if node == nil || old == nil {
+		return false
+	}
+	reportsStatus := r.Subresource == "status" && fromNode(r)
+	sameBoot := node.Status.NodeInfo.BootID == old.Status.NodeInfo.BootID
+	if !reportsStatus || sameBoot {
 		return false
 	}
 	rest := func(n *corev1.Node) *corev1.Node {
@@ -75,14 +80,18 @@ func (k *call) failOpenScope() (string, error) {
 	}
 	kind := r.Kind.GroupResource()
 	pod, _ := target.(*corev1.Pod)
+	writesEndpoints := kind == "endpoints" || kind == "endpointslices.discovery.k8s.io"
+	updatesService := kind == "services" && r.Operation == Update
 	switch {
 	case fromNode(r):
 		// Joining is a decision, and so is deleting a pod that nobody else has deleted.
-		if kind == "nodes" && r.Operation == Create || pod != nil && r.Operation == Delete && pod.DeletionTimestamp == nil {
+		joins := kind == "nodes" && r.Operation == Create
+		deletesLivePod := pod != nil && r.Operation == Delete && pod.DeletionTimestamp == nil
+		if joins || deletesLivePod {
 			return "", nil
 		}
 		return allWebhooks, nil
-	case r.Controller && (r.Subresource == "status" || kind == "endpoints" || kind == "endpointslices.discovery.k8s.io" || kind == "services" && r.Operation == Update):
+	case r.Controller && (r.Subresource == "status" || writesEndpoints || updatesService):
 		// Not only of the webhook's own Service: its pods may need a database to become ready.
 		return allWebhooks, nil
 	case r.Controller && pod != nil:
@@ -141,7 +150,8 @@ func (w *webhooks) failingOpen(scope string) *webhooks {
 		return known.(*webhooks)
 	}
 	relax := func(client registration.WebhookClientConfig, policy **registration.FailurePolicyType, seconds **int32) {
-		if scope == allWebhooks || client.Service != nil && client.Service.Namespace == scope {
+		runsInScope := client.Service != nil && client.Service.Namespace == scope
+		if scope == allWebhooks || runsInScope {
 			*policy, *seconds = ptr.To(registration.Ignore), ptr.To(min(ptr.Deref(*seconds, recoveryCallSeconds), recoveryCallSeconds))
 		}
 	}

@@ -56,7 +56,8 @@ func RemoveLeftovers(path string) error {
 	for _, e := range entries {
 		number, ok := strings.CutPrefix(e.Name(), "."+name)
 		// The number has 63 random bits. A short one is part of a name that somebody chose.
-		if ok && len(number) >= 10 && strings.Trim(number, "0123456789") == "" || e.Name() == name+unsyncedSuffix {
+		temporary := ok && len(number) >= 10 && strings.Trim(number, "0123456789") == ""
+		if temporary || e.Name() == name+unsyncedSuffix {
 			err = errors.Join(err, os.Remove(filepath.Join(dir, e.Name())))
 		}
 	}

@@ -57,7 +57,11 @@ func (b binding) has(namespace string) bool { return slices.Contains(b.namespace
 
 // admits reports whether a site may use its name. The Gateway of a namespace with a wildcard hands out names.
 func (b binding) admits(s *site) bool {
-	return b.domain == "" || b.has(s.owner) || s.delegated && isWildcard(b.domain) && b.has(s.gateway)
+	if b.domain == "" || b.has(s.owner) {
+		return true
+	}
+	delegatesWildcard := s.delegated && isWildcard(b.domain)
+	return delegatesWildcard && b.has(s.gateway)
 }
 
 // prefers reports whether a namespace overrides the claims of another.

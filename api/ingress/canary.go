@@ -128,8 +128,11 @@ func (o *options) protectsAs(other *options) bool {
 			return false
 		}
 	}
-	return (len(b.Allow) == 0 || slices.Equal(a.Allow, b.Allow)) && (len(b.Deny) == 0 || slices.Equal(a.Deny, b.Deny)) &&
-		(b.Basic == nil || o.passwords == other.passwords) && (other.authURL == nil || o.authURL != nil && o.authURL.text == other.authURL.text)
+	keepsAllow := len(b.Allow) == 0 || slices.Equal(a.Allow, b.Allow)
+	keepsDeny := len(b.Deny) == 0 || slices.Equal(a.Deny, b.Deny)
+	keepsPasswords := b.Basic == nil || o.passwords == other.passwords
+	keepsAuthURL := other.authURL == nil || (o.authURL != nil && o.authURL.text == other.authURL.text)
+	return keepsAllow && keepsDeny && keepsPasswords && keepsAuthURL
 }
 
 // canaryFor returns that of a primary's path, or nil. A canary that is refused, or that asks for

@@ -84,6 +84,14 @@ func healthiest(b routetable.Backend, n int) routetable.Backend {
 	return b
 }
 
+// mayReach reports whether the proxy may send requests to an address of a slice. A hand-written one needs a grant.
+func (p ServicePort) mayReach(s *Slice, ip netip.Addr, granted map[string]bool) bool {
+	if s.HandWritten {
+		return granted[ip.String()]
+	}
+	return p.Family == "" || p.Family == wire.FamilyOf(ip)
+}
+
 func (p ServicePort) backend(all []*Slice, granted map[string]bool) routetable.Backend {
 	var endpoints []routetable.Endpoint
 	for _, s := range all {
@@ -92,7 +100,7 @@ func (p ServicePort) backend(all []*Slice, granted map[string]bool) routetable.B
 			continue
 		}
 		for _, e := range s.Endpoints {
-			if ip := e.Address.Addr(); s.HandWritten && granted[ip.String()] || !s.HandWritten && (p.Family == "" || p.Family == wire.FamilyOf(ip)) {
+			if ip := e.Address.Addr(); p.mayReach(s, ip, granted) {
 				e.Address = netip.AddrPortFrom(ip, number)
 				endpoints = append(endpoints, e)
 			}

@@ -196,7 +196,9 @@ func (t *ingressTranslator) publishedBackend(u *authURL, host hostName) (string,
 func longestPath(paths []sharedPath, request string) (*entry, *networkingv1.HTTPIngressPath) {
 	var longest sharedPath
 	for _, p := range paths {
-		matches := p.Path == request || pathTypeOf(p.HTTPIngressPath) != networkingv1.PathTypeExact && strings.HasPrefix(request+"/", strings.TrimRight(p.Path, "/")+"/")
+		byPrefix := pathTypeOf(p.HTTPIngressPath) != networkingv1.PathTypeExact
+		below := byPrefix && strings.HasPrefix(request+"/", strings.TrimRight(p.Path, "/")+"/")
+		matches := p.Path == request || below
 		if matches && (longest.entry == nil || len(p.Path) > len(longest.Path)) {
 			longest = p
 		}

@@ -70,7 +70,10 @@ func protects(key, value string, controllersOnly bool) bool {
 	case strings.HasSuffix(strings.ToLower(key), "pomerium.io/"+name):
 		return true // it authenticates every request
 	}
-	return hasWord(name, protectiveWords) || ofController && hasWord(name, protectiveControllerWords)
+	if hasWord(name, protectiveWords) {
+		return true
+	}
+	return ofController && hasWord(name, protectiveControllerWords)
 }
 
 var hexDigest = regexp.MustCompile(`^[0-9a-f]{32,128}$`)

@@ -114,12 +114,13 @@ func (b *builder) newGateway(g *gatewayv1.Gateway, class *GatewayClassReport) *G
 	}
 	tooMany := b.charge(g.Namespace, cost)
 	r.Rejected = cmp.Or(r.Rejected, tooMany)
-	protected := class.Rejected != nil || findProtection("this Gateway", g.Annotations, false) != nil ||
-		g.Spec.Infrastructure != nil && g.Spec.Infrastructure.ParametersRef != nil
+	hasParameters := g.Spec.Infrastructure != nil && g.Spec.Infrastructure.ParametersRef != nil
+	protected := class.Rejected != nil || findProtection("this Gateway", g.Annotations, false) != nil || hasParameters
 	verifiesClients := g.Spec.TLS != nil && g.Spec.TLS.Frontend != nil
 	for i := range g.Spec.Listeners {
 		l := b.newListener(r, &g.Spec.Listeners[i])
-		l.refused = l.refused || protected || verifiesClients && l.wantsTLS()
+		needsClientCertificates := verifiesClients && l.wantsTLS()
+		l.refused = l.refused || protected || needsClientCertificates
 		r.Listeners = append(r.Listeners, l)
 		if l.host.name != anyHost && l.TakesHTTPRoutes && tooMany == nil {
 			b.claimHost(l)
@@ -210,7 +211,10 @@ func (b *builder) admits(l *ListenerReport, namespace string) bool {
 	if allowed := l.Spec.AllowedRoutes; allowed != nil && allowed.Namespaces != nil {
 		from = ptr.Deref(allowed.Namespaces.From, from)
 	}
-	return from == gatewayv1.NamespacesFromAll || from == gatewayv1.NamespacesFromSame && namespace == l.gateway.Object.Namespace
+	if from == gatewayv1.NamespacesFromSame {
+		return namespace == l.gateway.Object.Namespace
+	}
+	return from == gatewayv1.NamespacesFromAll
 }
 
 func (b *builder) readListenerTLS(l *ListenerReport) {

@@ -89,7 +89,11 @@ func previousOwners(recorded map[string]Grants) map[string]string {
 func (o ownership) inherits(s *site) bool {
 	previous, known := o.previous[s.host.name]
 	namespace := s.object.GetNamespace()
-	return known && (previous == namespace || previous == s.gateway && o.recorded[namespace][sharedHosts][s.host.name])
+	if !known {
+		return false
+	}
+	sharedByGateway := previous == s.gateway && o.recorded[namespace][sharedHosts][s.host.name]
+	return previous == namespace || sharedByGateway
 }
 
 func (b *builder) assign(o ownership, s *site) {
@@ -133,7 +137,8 @@ func (o ownership) check(s *site, recorded bool) *Problem {
 func (o ownership) checkWildcards(s *site, bound binding) *Problem {
 	for wildcard := range s.host.wider() {
 		previous, released := o.released[wildcard.name]
-		if isTooWide(wildcard.name) || !released && o.entitled[wildcard] == nil {
+		unclaimed := !released && o.entitled[wildcard] == nil
+		if isTooWide(wildcard.name) || unclaimed {
 			continue
 		}
 		owner := cmp.Or(o.byName[wildcard.name], previous)

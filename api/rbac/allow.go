@@ -64,13 +64,19 @@ func hasResource(list []string, resource string) bool {
 
 // hasName: a rule with names is about objects that are named.
 func hasName(list []string, name string) bool {
-	return len(list) == 0 || name != "" && slices.Contains(list, name)
+	if len(list) == 0 {
+		return true // the rule is for all names
+	}
+	return name != "" && slices.Contains(list, name)
 }
 
 // hasPath: a path may end in a "*", which stands for anything.
 func hasPath(list []string, path string) bool {
 	return slices.ContainsFunc(list, func(allowed string) bool {
-		return allowed == path ||
-			strings.HasSuffix(allowed, "*") && strings.HasPrefix(path, strings.TrimRight(allowed, "*"))
+		if allowed == path {
+			return true
+		}
+		isPrefix := strings.HasSuffix(allowed, "*")
+		return isPrefix && strings.HasPrefix(path, strings.TrimRight(allowed, "*"))
 	})
 }

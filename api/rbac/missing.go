@@ -63,9 +63,18 @@ func (x *Index) covers(u User, wanted *rbacv1.PolicyRule, left *int) bool {
 }
 
 func covers(own, wanted *rbacv1.PolicyRule) bool {
-	return all(wanted.Verbs, own.Verbs, hasOrAll) && all(wanted.APIGroups, own.APIGroups, hasOrAll) &&
-		all(wanted.Resources, own.Resources, hasResource) && all(wanted.NonResourceURLs, own.NonResourceURLs, hasPath) &&
-		(len(own.ResourceNames) == 0 || len(wanted.ResourceNames) > 0 && all(wanted.ResourceNames, own.ResourceNames, hasName))
+	if !all(wanted.Verbs, own.Verbs, hasOrAll) {
+		return false
+	}
+	coversResources := all(wanted.APIGroups, own.APIGroups, hasOrAll) && all(wanted.Resources, own.Resources, hasResource)
+	if !coversResources || !all(wanted.NonResourceURLs, own.NonResourceURLs, hasPath) {
+		return false
+	}
+	ownsAllNames, wantsAllNames := len(own.ResourceNames) == 0, len(wanted.ResourceNames) == 0
+	if ownsAllNames {
+		return true
+	}
+	return !wantsAllNames && all(wanted.ResourceNames, own.ResourceNames, hasName)
 }
 
 func all(wanted, own []string, has func([]string, string) bool) bool {

@@ -238,7 +238,8 @@ func validatePersistentVolumeUpdate(n, o *corev1.PersistentVolume) field.ErrorLi
 	errs = append(errs, apivalidation.ValidateImmutableField(n.Spec.VolumeMode, o.Spec.VolumeMode, specPath.Child("volumeMode"))...)
 	errs = append(errs, validateReplicasUpdate(n, o)...)
 	errs = append(errs, validateMoveUpdate(n, o)...)
-	moves := IsLocalData(o) && n.Annotations[handover.MovedFrom] == NodeOfVolume(o) || replica.Is(o)
+	handedOver := IsLocalData(o) && n.Annotations[handover.MovedFrom] == NodeOfVolume(o)
+	moves := handedOver || replica.Is(o)
 	if o.Spec.NodeAffinity != nil && !moves {
 		errs = append(errs, apivalidation.ValidateImmutableField(n.Spec.NodeAffinity, o.Spec.NodeAffinity, specPath.Child("nodeAffinity"))...)
 	}

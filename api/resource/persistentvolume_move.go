@@ -58,7 +58,11 @@ func RecordCopy(v, source *corev1.PersistentVolume, now time.Time) {
 // on the source after the last pass. The record of a move that has ended may be removed.
 func validateMoveUpdate(n, o *corev1.PersistentVolume) field.ErrorList {
 	text := n.Annotations[volumemove.AnnotationMove]
-	if text == o.Annotations[volumemove.AnnotationMove] || text == "" && !volumemove.Of(o).InFlight() {
+	if text == o.Annotations[volumemove.AnnotationMove] {
+		return nil
+	}
+	removesEndedMove := text == "" && !volumemove.Of(o).InFlight()
+	if removesEndedMove {
 		return nil
 	}
 	return field.ErrorList{field.Forbidden(field.NewPath("metadata", "annotations").Key(volumemove.AnnotationMove),

@@ -38,7 +38,7 @@ func validateReplicasUpdate(n, o *corev1.PersistentVolume) field.ErrorList {
 	}
 	now, errNow := replica.Of(n)
 	before, errBefore := replica.Of(o)
-	if errNow != nil || errBefore != nil || now.Epoch < before.Epoch || now.Epoch == before.Epoch && !now.Redundant() && !sameStates(&now, &before) {
+	if errNow != nil || errBefore != nil || setsBack(&now, &before) {
 		return field.ErrorList{field.Forbidden(field.NewPath("metadata", "annotations").Key(replica.Annotation),
 			"the cluster writes it, and it cannot be added, removed or set back: get the volume again, and leave it as it is")}
 	}
@@ -47,4 +47,13 @@ func validateReplicasUpdate(n, o *corev1.PersistentVolume) field.ErrorList {
 
 func sameStates(a, b *replica.Record) bool {
 	return a.Primary == b.Primary && a.Copies[0].State == b.Copies[0].State && a.Copies[1].State == b.Copies[1].State
+}
+
+// setsBack reports whether a record has an earlier epoch, or has changed a copy's state without a new epoch. Only a
+// record with two current copies needs none.
+func setsBack(now, before *replica.Record) bool {
+	if now.Epoch != before.Epoch {
+		return now.Epoch < before.Epoch
+	}
+	return !now.Redundant() && !sameStates(now, before)
 }

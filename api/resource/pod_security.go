@@ -103,10 +103,18 @@ func MakesPods(obj runtime.Object) bool {
 func SameForPodSecurity(a, b runtime.Object) bool {
 	_, x := podspec.Of(a)
 	_, y := podspec.Of(b)
-	return x != nil && y != nil && apiequality.Semantic.DeepEqual(x.InitContainers, y.InitContainers) &&
-		apiequality.Semantic.DeepEqual(x.Containers, y.Containers) && apiequality.Semantic.DeepEqual(x.EphemeralContainers, y.EphemeralContainers) &&
-		apiequality.Semantic.DeepEqual(x.Volumes, y.Volumes) && apiequality.Semantic.DeepEqual(x.SecurityContext, y.SecurityContext) &&
-		x.HostNetwork == y.HostNetwork && x.HostPID == y.HostPID && x.HostIPC == y.HostIPC && apiequality.Semantic.DeepEqual(x.HostUsers, y.HostUsers)
+	if x == nil || y == nil {
+		return false
+	}
+	equal := apiequality.Semantic.DeepEqual
+	sameContainers := equal(x.InitContainers, y.InitContainers) && equal(x.Containers, y.Containers) &&
+		equal(x.EphemeralContainers, y.EphemeralContainers)
+	if !sameContainers {
+		return false
+	}
+	sameNamespaces := x.HostNetwork == y.HostNetwork && x.HostPID == y.HostPID && x.HostIPC == y.HostIPC &&
+		equal(x.HostUsers, y.HostUsers)
+	return sameNamespaces && equal(x.Volumes, y.Volumes) && equal(x.SecurityContext, y.SecurityContext)
 }
 
 // maxPodsChecked limits the existing pods that are checked against a new level.

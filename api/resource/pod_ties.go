@@ -85,7 +85,9 @@ func ownTies(pod *corev1.Pod, waived bool) (t Ties) {
 	for i := range pod.Spec.Volumes {
 		s := &pod.Spec.Volumes[i]
 		writableCSI := s.CSI != nil && !ptr.Deref(s.CSI.ReadOnly, false)
-		if writableCSI || s.Ephemeral != nil && s.Ephemeral.VolumeClaimTemplate != nil && singleWriter(s.Ephemeral.VolumeClaimTemplate.Spec.AccessModes) {
+		hasOwnClaim := s.Ephemeral != nil && s.Ephemeral.VolumeClaimTemplate != nil
+		exclusiveClaim := hasOwnClaim && singleWriter(s.Ephemeral.VolumeClaimTemplate.Spec.AccessModes)
+		if writableCSI || exclusiveClaim {
 			t.NoCopy = "its volume " + s.Name + " allows a single writer"
 		}
 		switch {

@@ -236,6 +236,7 @@ func Evictable(healthy bool, b *policyv1.PodDisruptionBudget) bool {
 		return false
 	}
 	policy := b.Spec.UnhealthyPodEvictionPolicy
-	return policy != nil && *policy == policyv1.AlwaysAllow ||
-		b.Status.DesiredHealthy > 0 && b.Status.CurrentHealthy >= b.Status.DesiredHealthy
+	alwaysAllowed := policy != nil && *policy == policyv1.AlwaysAllow
+	budgetIsMet := b.Status.DesiredHealthy > 0 && b.Status.CurrentHealthy >= b.Status.DesiredHealthy
+	return alwaysAllowed || budgetIsMet
 }

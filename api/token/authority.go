@@ -201,7 +201,10 @@ func (a *Authority) open(token string) (*Claims, error) {
 		return nil, err
 	}
 	lasts := keys[0].KeyID == endless.KeyID && own.Subject.Grant == nil
-	if standard.Issuer != Issuer || standard.Subject != own.Subject.User() || (standard.Expiry == nil) != lasts || lasts && own.Subject.Secret == nil {
+	claimsAgree := standard.Issuer == Issuer && standard.Subject == own.Subject.User()
+	expiryFitsKey := (standard.Expiry == nil) == lasts
+	irrevocable := lasts && own.Subject.Secret == nil
+	if !claimsAgree || !expiryFitsKey || irrevocable {
 		return nil, fmt.Errorf("%w: not a service account token", ErrInvalid)
 	}
 	c := &Claims{Subject: own.Subject, ID: standard.ID, Audiences: standard.Audience}

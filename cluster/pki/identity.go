@@ -159,7 +159,9 @@ func FromCertificate(cert *x509.Certificate) (Identity, error) {
 		name, ok = cert.Subject.CommonName, !ok
 	}
 	id := Identity{Role: Role(role), Name: name, ClusterID: found.Host}
-	if !ok || found.RawQuery != "" || found.Fragment != "" || found.User != nil || found.RawPath != "" {
+	hasOtherParts := found.RawQuery != "" || found.Fragment != "" || found.User != nil
+	escaped := found.RawPath != ""
+	if !ok || hasOtherParts || escaped {
 		return Identity{}, fmt.Errorf("%w: %q is malformed", ErrNoIdentity, found)
 	}
 	if err := id.validate(); err != nil {

@@ -197,8 +197,17 @@ func (d *snapshotDir) scrub(verify func(io.Reader) error) (sound []*raft.Snapsho
 // reaped reports whether err comes from the store's removal of an old snapshot. What a crash
 // has left of one is taken for that too, and is removed once it is surplus: a newer one has been verified.
 func (d *snapshotDir) reaped(names []*raft.SnapshotMeta, m *raft.SnapshotMeta, err error, surplus bool) bool {
-	return errors.Is(err, fs.ErrNotExist) && len(names) > 0 && names[0].ID != m.ID && names[0].Index >= m.Index &&
-		(!surplus || os.RemoveAll(filepath.Join(d.path, m.ID)) == nil)
+	if !errors.Is(err, fs.ErrNotExist) {
+		return false
+	}
+	superseded := len(names) > 0 && names[0].ID != m.ID && names[0].Index >= m.Index
+	if !superseded {
+		return false
+	}
+	if !surplus {
+		return true
+	}
+	return os.RemoveAll(filepath.Join(d.path, m.ID)) == nil
 }
 
 // remove removes the snapshots that the damaged files belong to.

@@ -61,7 +61,9 @@ func (c *candidate) better(o *candidate) bool {
 // this pass takes the capacity. Terminating pods of lower priority count as freed, and the nominated node
 // is tried first, so the next pass evicts no more for the same pod.
 func (s *State) Preempt(pod *corev1.Pod, random *rand.Rand) (*Room, error) {
-	if len(s.nodes) == 0 || s.lowestPriority >= Priority(pod) || pod.Spec.PreemptionPolicy != nil && *pod.Spec.PreemptionPolicy == corev1.PreemptNever {
+	noVictims := len(s.nodes) == 0 || s.lowestPriority >= Priority(pod)
+	neverPreempts := pod.Spec.PreemptionPolicy != nil && *pod.Spec.PreemptionPolicy == corev1.PreemptNever
+	if noVictims || neverPreempts {
 		return nil, nil
 	}
 	r, err := s.newRequest(pod)

@@ -218,7 +218,8 @@ func (d *diskMonitor) largest(uids []string, parts map[string]int64) string {
 	most := slices.MaxFunc(uids, func(a, b string) int { return cmp.Compare(parts[a], parts[b]) })
 	u := d.usage[most].all
 	negligible := u.Bytes < 1<<20 && u.Files < 100 && parts[most] < reservePerMille // on a small disk, any pod has 1%
-	if negligible || parts[most] < reservePerMille/5 && sum < 2*reservePerMille {
+	littleToGain := parts[most] < reservePerMille/5 && sum < 2*reservePerMille
+	if negligible || littleToGain {
 		return ""
 	}
 	return most

@@ -232,7 +232,10 @@ func (w *worker) loadProfiles(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		if err == nil {
 			return nil
 		}
-		if ctx.Err() != nil || required && !w.ranUnderOldAgent(ctx, pod, c) {
+		if ctx.Err() != nil {
+			return profileError{err}
+		}
+		if required && !w.ranUnderOldAgent(ctx, pod, c) {
 			return profileError{err}
 		}
 		w.cfg.Events.Pod(pod, c.Name, corev1.EventTypeWarning, "ProfileNotApplied", "Container %s starts without its profile: %v", c.Name, err)
@@ -251,7 +254,9 @@ func (w *worker) loadProfiles(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		}
 		return nil
 	}
-	if !required && (name == "" || name == apparmor.Default && out.Privileged) {
+	privilegedByDefault := name == apparmor.Default && out.Privileged
+	unconfined := name == "" || privilegedByDefault
+	if !required && unconfined {
 		return nil
 	}
 	if err := apparmor.Ensure(ctx, name); err != nil {

@@ -69,8 +69,14 @@ func (x *accessCheck) checkClient(a *routetable.Access) (denied denial) {
 	if !listed {
 		denied = x.deny(http.StatusForbidden, "Your address may not use this route.")
 	}
-	if !listed && !a.Any || prefixes(a.Deny).contain(x.client.ip) || listed && a.Any && len(a.Allow) > 0 {
+	banned := prefixes(a.Deny).contain(x.client.ip)
+	mustBeListed := !a.Any
+	if banned || (mustBeListed && !listed) {
 		return denied
+	}
+	admittedByAddress := listed && a.Any && len(a.Allow) > 0
+	if admittedByAddress {
+		return nil
 	}
 	if a.Basic != nil {
 		denied = x.checkPassword(a.Basic)

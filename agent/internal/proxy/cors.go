@@ -21,6 +21,23 @@ func (x *exchange) isPreflight() bool {
 	return allowedOrigin(c, r.Header.Get("Origin")) != ""
 }
 
+// matchesWildcard reports whether the * of a pattern stands for labels of the origin's host. Only in the Gateway API
+// may it stand for several.
+func matchesWildcard(c *routetable.CORS, pattern, origin string) bool {
+	before, after, wildcard := strings.Cut(pattern, "*")
+	if !wildcard {
+		return false
+	}
+	rest, begins := strings.CutPrefix(origin, before)
+	labels, ends := strings.CutSuffix(rest, after)
+	if !begins || !ends {
+		return false
+	}
+	withinHost := labels != "" && !strings.ContainsAny(labels, "/:@")
+	oneLabel := !strings.Contains(labels, ".")
+	return withinHost && (oneLabel || c.Gateway)
+}
+
 // allowedOrigin returns the value of Access-Control-Allow-Origin, or "".
 func allowedOrigin(c *routetable.CORS, origin string) string {
 	lower := strings.ToLower(origin)
@@ -28,10 +45,7 @@ func allowedOrigin(c *routetable.CORS, origin string) string {
 		if pattern == "*" && !c.Gateway {
 			return "*"
 		}
-		before, after, wildcard := strings.Cut(pattern, "*")
-		rest, begins := strings.CutPrefix(lower, before)
-		labels, ends := strings.CutSuffix(rest, after)
-		if pattern == "*" || pattern == lower || wildcard && begins && ends && labels != "" && !strings.ContainsAny(labels, "/:@") && (c.Gateway || !strings.Contains(labels, ".")) {
+		if pattern == "*" || pattern == lower || matchesWildcard(c, pattern, lower) {
 			return origin
 		}
 	}

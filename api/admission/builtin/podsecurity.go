@@ -16,7 +16,8 @@ const AnnotationViolations = "pod-security.kubernetes.io/audit-violations"
 // that make such pods, and of a new level that existing pods violate.
 func (s *Steps) checkPodSecurity(r *Request) error {
 	pod, isPod := r.Object.(*corev1.Pod)
-	if r.Object == nil || r.Controller && !isPod {
+	controllersOtherObject := r.Controller && !isPod
+	if r.Object == nil || controllersOtherObject {
 		return nil
 	}
 	if before, ok := r.Old.(*corev1.Namespace); ok {
@@ -24,7 +25,11 @@ func (s *Steps) checkPodSecurity(r *Request) error {
 		r.Warnings = append(r.Warnings, warnings...)
 		return err
 	}
-	if !resource.MakesPods(r.Object) || r.Subresource == "status" || r.Subresource == "resize" || r.Old != nil && resource.SameForPodSecurity(r.Old, r.Object) {
+	keepsSecurityFields := r.Subresource == "status" || r.Subresource == "resize"
+	if !resource.MakesPods(r.Object) || keepsSecurityFields {
+		return nil
+	}
+	if r.Old != nil && resource.SameForPodSecurity(r.Old, r.Object) {
 		return nil
 	}
 	security, err := resource.PodSecurityIn(s.Decoder, r.View, r.Namespace)

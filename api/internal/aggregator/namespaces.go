@@ -51,7 +51,9 @@ func (b *Backend) emptyNamespace(name string, uid types.UID) (waiting string) {
 	s, c := &b.state, b.cleanups[uid]
 	down := s.probed && !s.available()
 	if c == nil {
-		if s.resources != nil && !slices.ContainsFunc(s.resources, isDeletable) || down && len(b.cleanups) >= maxDeferred {
+		nothingToDelete := s.resources != nil && !slices.ContainsFunc(s.resources, isDeletable)
+		cannotDefer := down && len(b.cleanups) >= maxDeferred
+		if nothingToDelete || cannotDefer {
 			return ""
 		}
 		if down {

@@ -42,7 +42,8 @@ func (a *Authorizer) checkGrant(view *fsm.View, id authn.Identity, info request.
 			return nil
 		}
 		info.Name = o.Name
-		if o.AggregationRule != nil || ok && before.AggregationRule != nil { // it can aggregate any rule later
+		aggregated := ok && before.AggregationRule != nil
+		if o.AggregationRule != nil || aggregated { // it can aggregate any rule later
 			if a.checkEscalation(id, info, clusterAdminRules) != nil {
 				return apierrors.NewForbidden(info.GroupResource(), o.Name, errors.New("must have cluster-admin privileges to use the aggregationRule"))
 			}

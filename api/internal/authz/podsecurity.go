@@ -20,7 +20,8 @@ func (a *Authorizer) checkPodSecurityLock(id authn.Identity, info request.Info, 
 		return metav1.HasAnnotation(n.ObjectMeta, access.AnnotationPodSecurityLock)
 	}
 	kept := func(label string) bool { return old.Labels[label] == next.Labels[label] }
-	if !locked(old) || locked(next) && kept(podsecurity.EnforceLevelLabel) && kept(podsecurity.EnforceVersionLabel) {
+	keepsLockAndLevel := locked(next) && kept(podsecurity.EnforceLevelLabel) && kept(podsecurity.EnforceVersionLabel)
+	if !locked(old) || keepsLockAndLevel {
 		return nil
 	}
 	clusterWide, err := a.rbac.In("")

@@ -60,8 +60,12 @@ func (r Request) checkSecret() (bool, string, error) {
 		}
 		for _, claim := range claimKeys(obj.(*corev1.Pod)) {
 			for candidate := range snapshot.Find(index.Uses("persistentvolumes", claim), withSecret) {
-				if volume, err := boundVolume(r.Decoder, snapshot.View(), claim); err != nil || volume != nil && volume.Name == candidate.Key.Name {
-					return err == nil, "", err
+				volume, err := boundVolume(r.Decoder, snapshot.View(), claim)
+				if err != nil {
+					return false, "", err
+				}
+				if volume != nil && volume.Name == candidate.Key.Name {
+					return true, "", nil
 				}
 			}
 		}
@@ -152,7 +156,8 @@ func topologyLabels(d *resource.Decoder, v *fsm.View, node string) (keys []strin
 		for _, key := range driver.TopologyKeys {
 			domain, name, _ := strings.Cut(key, "/")
 			location := strings.Contains(key, "topology") || slices.Contains(locationNames, cmp.Or(name, key))
-			if !wire.IsReservedLabel(key) && (location || installed && vendorOf(domain) == vendorOf(driver.Name)) {
+			ofVendor := installed && vendorOf(domain) == vendorOf(driver.Name)
+			if !wire.IsReservedLabel(key) && (location || ofVendor) {
 				keys = append(keys, key)
 			}
 		}

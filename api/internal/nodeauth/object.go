@@ -126,7 +126,8 @@ var nodeIPKeys = []string{wire.AnnotationNodeIP, wire.AnnotationSecondaryNodeIP}
 func (r Request) forbiddenIP(before, node *corev1.Node) (string, error) {
 	for _, key := range nodeIPKeys {
 		text := node.Annotations[key]
-		if text == "" || before != nil && before.Annotations[key] == text {
+		unchanged := before != nil && before.Annotations[key] == text
+		if text == "" || unchanged {
 			continue
 		}
 		if ip, err := netip.ParseAddr(text); err != nil || ip.WithZone("").Unmap().String() != text {
@@ -159,7 +160,11 @@ func forbiddenMetadata(old runtime.Object, obj metav1.Object, node string) strin
 		return ref.APIVersion != "v1" || ref.Kind != "Node" || ref.Name != node || ptr.Deref(ref.BlockOwnerDeletion, false)
 	}
 	refs := obj.GetOwnerReferences()
-	if !apiequality.Semantic.DeepEqual(before.GetOwnerReferences(), refs) && (!lease && !csiNode || slices.ContainsFunc(refs, binds)) {
+	if apiequality.Semantic.DeepEqual(before.GetOwnerReferences(), refs) {
+		return ""
+	}
+	mayBelongToNode := lease || csiNode
+	if !mayBelongToNode || slices.ContainsFunc(refs, binds) {
 		return "a node may not change its own ownerReferences or set another owner on objects that it writes"
 	}
 	return ""
@@ -202,7 +207,8 @@ func forbiddenLabel(before map[string]string, node *corev1.Node, created bool, t
 // the subject must be its node, one of its pods or their claims, or a Service whose VIP it owns.
 func (r Request) forbiddenInEvent(event *corev1.Event) (string, error) {
 	about := event.InvolvedObject
-	if event.Source.Host != r.Node || event.ReportingInstance != "" && event.ReportingInstance != r.Node {
+	namesOtherReporter := event.ReportingInstance != "" && event.ReportingInstance != r.Node
+	if event.Source.Host != r.Node || namesOtherReporter {
 		return "source.host of a node's event must be that node", nil
 	}
 	switch {
@@ -210,8 +216,12 @@ func (r Request) forbiddenInEvent(event *corev1.Event) (string, error) {
 		return "", nil
 	case about.Kind == "Service":
 		service, found, err := resource.Get[*corev1.Service](r.Decoder, r.View, "services", event.Namespace, about.Name)
-		if err != nil || found && service.UID == about.UID && service.Annotations[resource.AnnotationHolder] == r.Node {
+		if err != nil {
 			return "", err
+		}
+		ownsVIP := found && service.UID == about.UID && service.Annotations[resource.AnnotationHolder] == r.Node
+		if ownsVIP {
+			return "", nil
 		}
 		return "the Service's VIP belongs to another node", nil
 	case about.Kind == "PersistentVolumeClaim" && r.Index.NodeUses(r.Node, claimKey(event.Namespace, about.Name)):

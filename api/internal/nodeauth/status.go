@@ -90,7 +90,10 @@ func (r Request) limitPod(old runtime.Object, pod *corev1.Pod, warn func(...stri
 		return err
 	}
 	foreign := func(address string) bool {
-		if address == "" || node != nil && hasAddress(node, address) {
+		if address == "" {
+			return false
+		}
+		if node != nil && hasAddress(node, address) {
 			return false
 		}
 		warn(fmt.Sprintf("pod %s/%s: ignoring IP %s: it does not belong to node %s", pod.Namespace, pod.Name, address, r.Node))

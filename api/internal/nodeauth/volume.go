@@ -22,7 +22,8 @@ const (
 // checkVolume lets an agent read a PersistentVolume that is on its node, or whose claim a pod
 // there uses, and all replicated ones. It may write only one whose data it has; see forbiddenInVolume.
 func (r Request) checkVolume() (bool, string, error) {
-	if r.Info.Subresource != "" || !request.IsRead(r.Info.Verb) && r.Info.Verb != "patch" {
+	readsOrPatches := request.IsRead(r.Info.Verb) || r.Info.Verb == "patch"
+	if r.Info.Subresource != "" || !readsOrPatches {
 		return false, "", nil
 	}
 	lists, name := r.Info.Verb == "list" || r.Info.Verb == "watch", r.objectName()
@@ -81,7 +82,12 @@ func onlyRunsCopy(before, volume *corev1.PersistentVolume, node string) bool {
 	rest := before.DeepCopy()
 	rest.Annotations[replica.Annotation] = volume.Annotations[replica.Annotation]
 	rest.ManagedFields, rest.ResourceVersion = volume.ManagedFields, volume.ResourceVersion
-	return fixed(was) == fixed(is) && (is.Move == "" || is.Move == was.Move) && (was.New || !is.New) && apiequality.Semantic.DeepEqual(rest, volume)
+	startsMove := is.Move != "" && is.Move != was.Move
+	becomesNew := is.New && !was.New
+	if fixed(was) != fixed(is) || startsMove || becomesNew {
+		return false
+	}
+	return apiequality.Semantic.DeepEqual(rest, volume)
 }
 
 // onlyRemovesDataFinalizer reports whether the only change to a PersistentVolume is the removal of the

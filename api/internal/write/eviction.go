@@ -39,7 +39,8 @@ func (evictionAction) decide(w *write, v *fsm.View) (*plan, error) {
 	if err := w.fillNames(eviction); err != nil {
 		return nil, err
 	}
-	w.options.DryRun = w.options.DryRun || eviction.DeleteOptions != nil && request.IsDryRun(eviction.DeleteOptions.DryRun)
+	dryRunInBody := eviction.DeleteOptions != nil && request.IsDryRun(eviction.DeleteOptions.DryRun)
+	w.options.DryRun = w.options.DryRun || dryRunInBody
 	if err := w.admit(v, nil, eviction); err != nil {
 		return nil, err
 	}

@@ -250,7 +250,12 @@ func (v *csiVolume) unknownUser() string {
 			continue
 		}
 		running := slices.ContainsFunc(v.usersOn[node.Name], func(u volumeUser) bool { return podutil.HasRunningContainer(u.pod) })
-		if nodeutil.ReadyStatus(node) == corev1.ConditionTrue && len(v.activeOn(node.Name)) == 0 && (running || !v.attachRequired() || len(fencedUsers(node, v.name)) == 0) {
+		readyWithoutPods := nodeutil.ReadyStatus(node) == corev1.ConditionTrue && len(v.activeOn(node.Name)) == 0
+		if !readyWithoutPods {
+			continue
+		}
+		endsByFence := !running && v.attachRequired() && len(fencedUsers(node, v.name)) > 0
+		if !endsByFence {
 			return fmt.Sprintf("node %s still has it mounted for a deleted pod. Check the CSI driver there; after a restore, run sheepctl cluster confirm-restore", node.Name)
 		}
 	}

@@ -96,7 +96,9 @@ func (v *csiVolume) writersOn(a nodeAccess) (w writers) {
 	}
 	for pod := range v.Index().Find(index.ClaimingOn(name)) { // its claim may have been removed by force
 		_, listed := leases[pod.UID]
-		w.active = w.active || listed && !pod.Deleting
+		if listed && !pod.Deleting {
+			w.active = true
+		}
 	}
 	return w
 }

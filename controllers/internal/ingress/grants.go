@@ -131,17 +131,26 @@ func (p *pass) verify(namespace string, ip netip.Addr) string {
 	pods := slices.DeleteFunc(plan.Find[*corev1.Pod](p.World, index.Address(res.Pods, ip.String())), func(pod *corev1.Pod) bool {
 		return pod.Spec.HostNetwork || podutil.Finished(pod)
 	})
-	c, cidrs := p.Config, p.CIDRs()
+	cidrs := p.CIDRs()
 	switch {
 	case len(pods) > 0 && !slices.ContainsFunc(pods, func(pod *corev1.Pod) bool { return pod.Namespace != namespace }):
 		return ""
 	case len(pods) > 0 || slices.ContainsFunc(slices.Concat(cidrs.Pods, cidrs.Services), func(n netip.Prefix) bool { return n.Contains(ip) }):
 		return "it is in the cluster's network, and no pod of this namespace has it"
-	case p.Index().Count(index.Address(res.Nodes, ip.String()), 1) > 0 || slices.Contains(c.Reserved, ip) || ip == c.VIP.Addr() || slices.Contains(metadataAddresses, ip) ||
-		slices.ContainsFunc(c.LoadBalancerRange, func(r config.AddressRange) bool { return !ip.Less(r.First) && !r.Last.Less(ip) }):
+	case p.isInfrastructure(ip):
 		return "it belongs to a node, a VIP or a metadata service"
 	case !slices.ContainsFunc(p.result.Settings.ExternalBackends, func(n netip.Prefix) bool { return n.Contains(ip) }):
 		return fmt.Sprintf("it is outside the cluster. An administrator can allow its network: sheepctl annotate ingressclass %s %s=CIDR", wire.IngressClass, wire.AnnotationExternalBackends)
 	}
 	return ""
+}
+
+// isInfrastructure reports whether an address belongs to a node, a VIP or a metadata service.
+func (p *pass) isInfrastructure(ip netip.Addr) bool {
+	c := p.Config
+	ofNode := p.Index().Count(index.Address(res.Nodes, ip.String()), 1) > 0
+	reserved := slices.Contains(c.Reserved, ip) || slices.Contains(metadataAddresses, ip)
+	contains := func(r config.AddressRange) bool { return !ip.Less(r.First) && !r.Last.Less(ip) }
+	isVIP := ip == c.VIP.Addr() || slices.ContainsFunc(c.LoadBalancerRange, contains)
+	return ofNode || reserved || isVIP
 }

@@ -186,8 +186,10 @@ func (p *pass) putRecord(c *plan.Change, name string, r record) {
 func (p *pass) planUnused(r record) {
 	c := &plan.Change{}
 	atCA := len(r.Issued) > 0 || r.Rejections > 0 || r.LimitOrigin != "" || slices.Contains([]phase{placing, advancing, storing}, r.Phase)
+	countsAtCA := r.Issuer == wire.IssuerACME && atCA
+	expired := countsAtCA && !r.UnusedSince.IsZero() && !p.waits(delay{r.UnusedSince, duplicateWindow})
 	switch {
-	case r.Issuer != wire.IssuerACME || !atCA || !r.UnusedSince.IsZero() && !p.waits(delay{r.UnusedSince, duplicateWindow}):
+	case !countsAtCA, expired:
 		c.Delete(r.stored, p.w.Now)
 	case r.UnusedSince.IsZero():
 		r.UnusedSince = p.w.Timestamp().Time

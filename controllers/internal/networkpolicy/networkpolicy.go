@@ -184,7 +184,11 @@ func (n *pass) findPeers(selector fsm.Key) *peers {
 			}
 		})
 	}
-	if peer == nil || peer.NamespaceSelector != nil && n.excess(peer.Namespace).hashes[peer.Hash] {
+	if peer == nil {
+		return nil
+	}
+	overLimit := peer.NamespaceSelector != nil && n.excess(peer.Namespace).hashes[peer.Hash]
+	if overLimit {
 		return nil
 	}
 	set, err := newPeers(peer, ports)

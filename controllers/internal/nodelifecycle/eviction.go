@@ -34,7 +34,11 @@ func (n *pass) evict(node *corev1.Node, g *grace, changed map[types.UID]bool) {
 	if !unreachable && !off && !slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Effect == corev1.TaintEffectNoExecute }) {
 		return // without reading its pods
 	}
-	if unreachable && (n.Ages == nil || n.alive(node) && !off) {
+	if unreachable && n.Ages == nil {
+		return // nothing is known of its heartbeats
+	}
+	hasReturned := unreachable && n.alive(node) && !off
+	if hasReturned {
 		return
 	}
 	n.explainDelay(node, g)

@@ -36,8 +36,12 @@ func (n *pass) moveStuckPods(node *corev1.Node) {
 	others := n.otherNodes(node.Name)
 	for _, pod := range n.podsOn(node.Name) {
 		owner := plan.ControllerOf(pod)
-		if owner == nil || pod.DeletionTimestamp != nil || !awaitsStart(pod) || toleratesTaint(pod, &node.Spec.Taints[at]) ||
-			pinnedByOwner(n.World, pod, owner) || !hasAlternative(volumes, pod, others) {
+		replaceable := owner != nil && pod.DeletionTimestamp == nil && awaitsStart(pod)
+		if !replaceable {
+			continue
+		}
+		belongsHere := toleratesTaint(pod, &node.Spec.Taints[at]) || pinnedByOwner(n.World, pod, owner)
+		if belongsHere || !hasAlternative(volumes, pod, others) {
 			continue
 		}
 		if n.staysWithData(pod) {

@@ -40,7 +40,8 @@ func (s *pass) planClaim(p *plan.Plan, c *corev1.PersistentVolumeClaim) {
 func (s *pass) isProtected(c *corev1.PersistentVolumeClaim) bool {
 	for _, pod := range plan.Find[*corev1.Pod](s.World, index.Uses(res.Pods, plan.KeyOf(c))) {
 		goesWithPod := pod.DeletionTimestamp != nil && isOwnedBy(c, pod)
-		if holdsVolumes(pod) || pod.Spec.NodeName != "" && !goesWithPod {
+		needsClaim := pod.Spec.NodeName != "" && !goesWithPod
+		if holdsVolumes(pod) || needsClaim {
 			return true
 		}
 	}
@@ -64,7 +65,7 @@ func (s *pass) checkBound(p *plan.Plan, c *corev1.PersistentVolumeClaim) {
 	switch {
 	case v == nil:
 		lost.Reason, lost.Message = "ClaimLost", "Bound claim has lost its PersistentVolume. Data on the volume is lost!"
-	case v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID == "" && volumeutil.RefersTo(v, c):
+	case v.Spec.ClaimRef == nil, volumeutil.IsReservedByName(v, c):
 		p.Add(s.bind(v, c))
 		return
 	case !volumeutil.RefersTo(v, c):
@@ -98,7 +99,7 @@ func (s *pass) findVolume(p *plan.Plan, c *corev1.PersistentVolumeClaim) {
 		case v.Spec.ClaimRef != nil && v.Spec.ClaimRef.Namespace == c.Namespace && v.Spec.ClaimRef.Name == c.Name+volumebackup.RestoringSuffix:
 			p.Add(s.ReportBlocked(c, plan.Event{Source: eventSource, Reason: "Restoring", Message: fmt.Sprintf("waiting for volume %s to be filled from a backup", name)}))
 			return
-		case v.Spec.ClaimRef != nil && !volumeutil.RefersTo(v, c) || s.Taken[name]:
+		case isOfAnotherClaim(v, c), s.Taken[name]:
 			why = fmt.Sprintf("volume %q already bound to a different claim.", name)
 		case volumeutil.IsReservedByName(v, c) && v.DeletionTimestamp == nil: // each names the other
 		default:
@@ -142,4 +143,8 @@ func (s *pass) bind(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim)
 	change := &plan.Change{}
 	s.Bind(change, v, c)
 	return change
+}
+
+func isOfAnotherClaim(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
+	return v.Spec.ClaimRef != nil && !volumeutil.RefersTo(v, c)
 }

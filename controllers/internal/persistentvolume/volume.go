@@ -38,8 +38,10 @@ func (s *pass) planVolume(p *plan.Plan, v *corev1.PersistentVolume) {
 		return
 	}
 	// A provisioner may finish after the claim has got another volume.
-	surplus := c != nil && c.Status.Phase == corev1.ClaimBound && c.Spec.VolumeName != v.Name &&
-		v.Annotations[volumeutil.AnnotationProvisionedBy] != "" && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
+	boundElsewhere := c != nil && c.Status.Phase == corev1.ClaimBound && c.Spec.VolumeName != v.Name
+	provisioned := v.Annotations[volumeutil.AnnotationProvisionedBy] != ""
+	deletable := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
+	surplus := boundElsewhere && provisioned && deletable
 	if c != nil && c.UID == ref.UID && !surplus {
 		if c.Spec.VolumeName == v.Name {
 			s.setPhase(p, v, corev1.VolumeBound, "", "")

@@ -23,8 +23,12 @@ func retiredMetricsReader() *rbacv1.ClusterRole {
 func planRetiredRole(w *plan.World, p *plan.Plan) error {
 	ours := retiredMetricsReader()
 	role, found, err := plan.Get[*rbacv1.ClusterRole](w, res.ClusterRoles, "", ours.Name)
-	if !found || !AutoUpdates(role) || w.View.Level() < fsm.LevelExtensions || !maps.Equal(role.Labels, ours.Labels) ||
-		!maps.Equal(role.Annotations, ours.Annotations) || !apiequality.Semantic.DeepEqual(role.Rules, ours.Rules) {
+	if !found || !AutoUpdates(role) || w.View.Level() < fsm.LevelExtensions {
+		return err
+	}
+	sameMetadata := maps.Equal(role.Labels, ours.Labels) && maps.Equal(role.Annotations, ours.Annotations)
+	unedited := sameMetadata && apiequality.Semantic.DeepEqual(role.Rules, ours.Rules)
+	if !unedited {
 		return err
 	}
 	global, err := plan.List[*rbacv1.ClusterRoleBinding](w, res.ClusterRoleBindings, "")

@@ -119,9 +119,13 @@ func (r *pass) departing(pod *corev1.Pod) bool {
 // settled reports whether the Deployment has exactly its replicas, all up to date and available.
 func settled(d *appsv1.Deployment, pods []*corev1.Pod) bool {
 	n, s := ptr.Deref(d.Spec.Replicas, 1), &d.Status
-	return d.DeletionTimestamp == nil && !d.Spec.Paused && s.ObservedGeneration == d.Generation &&
-		s.Replicas == n && s.UpdatedReplicas == n && s.AvailableReplicas == n &&
-		len(pods) == int(n) && !slices.ContainsFunc(pods, func(pod *corev1.Pod) bool { return !resource.Healthy(pod) })
+	active := d.DeletionTimestamp == nil && !d.Spec.Paused
+	observed := s.ObservedGeneration == d.Generation
+	rolledOut := s.Replicas == n && s.UpdatedReplicas == n && s.AvailableReplicas == n
+	if !active || !observed || !rolledOut {
+		return false
+	}
+	return len(pods) == int(n) && !slices.ContainsFunc(pods, func(pod *corev1.Pod) bool { return !resource.Healthy(pod) })
 }
 
 // begin marks a pod of one of the most crowded nodes, if the scheduler has a better node for it.

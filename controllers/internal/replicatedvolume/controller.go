@@ -194,7 +194,8 @@ func (p *pass) claimOf(v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim
 func (p *pass) podsOf(c *corev1.PersistentVolumeClaim) []*corev1.Pod {
 	return slices.DeleteFunc(plan.Find[*corev1.Pod](p.World, index.Uses(res.Pods, plan.KeyOf(c))), func(pod *corev1.Pod) bool {
 		unmounting := pod.DeletionGracePeriodSeconds != nil && *pod.DeletionGracePeriodSeconds > 0
-		return pod.Spec.NodeName == "" || podutil.Finished(pod) && !unmounting
+		hasLetGo := podutil.Finished(pod) && !unmounting
+		return pod.Spec.NodeName == "" || hasLetGo
 	})
 }
 
@@ -212,7 +213,8 @@ func (p *pass) isLost(name string) bool {
 
 // canServe reports whether a copy can be the primary now.
 func (p *pass) canServe(c *replica.Copy) bool {
-	return c != nil && c.State == replica.Current && c.Problem == "" && !p.isDown(c.Node) && replica.Supports(p.Node(c.Node))
+	sound := c != nil && c.State == replica.Current && c.Problem == ""
+	return sound && !p.isDown(c.Node) && replica.Supports(p.Node(c.Node))
 }
 
 // finishDeletion lets the volume go when no node has data to erase.

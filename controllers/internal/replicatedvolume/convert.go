@@ -54,7 +54,11 @@ func (p *pass) planConversion(source *corev1.PersistentVolume) {
 const annotationSourceVersion = "shepherd.io/source-version"
 
 func isCopyOf(r *replica.Record, v, source *corev1.PersistentVolume) bool {
-	return r != nil && source != nil && v.DeletionTimestamp == nil && r.Source == source.Name && v.Annotations[annotationSourceVersion] == source.ResourceVersion
+	if r == nil || source == nil || v.DeletionTimestamp != nil {
+		return false
+	}
+	sourceUnchanged := v.Annotations[annotationSourceVersion] == source.ResourceVersion
+	return r.Source == source.Name && sourceUnchanged
 }
 
 // isAbandonedCopy reports whether the volume was being filled for a conversion that has ended without it.

@@ -65,7 +65,9 @@ func (p *pass) mayLeave(pod *corev1.Pod, target string) bool {
 	}
 	for _, name := range volumeutil.ClaimsOf(pod) {
 		r := p.Replicas(p.VolumeOf(name))
-		if r == nil && p.isDown(node) || r != nil && !p.canServe(r.On(target)) {
+		unreplicatedOnLostNode := r == nil && p.isDown(node)
+		unusableOnTarget := r != nil && !p.canServe(r.On(target))
+		if unreplicatedOnLostNode || unusableOnTarget {
 			return false
 		}
 	}
@@ -79,7 +81,8 @@ func (p *pass) mayLeave(pod *corev1.Pod, target string) bool {
 func (v *volume) releasePods() {
 	for _, pod := range v.pods {
 		node := pod.Spec.NodeName
-		if v.Primary == "" || node == v.Primary || v.IsCurrent(node) || v.released[pod.UID] || !v.mayLeave(pod, v.Primary) {
+		misplaced := v.Primary != "" && node != v.Primary && !v.IsCurrent(node)
+		if !misplaced || v.released[pod.UID] || !v.mayLeave(pod, v.Primary) {
 			continue
 		}
 		c := &plan.Change{}

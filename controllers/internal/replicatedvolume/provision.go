@@ -22,8 +22,16 @@ func (p *pass) provision(c *corev1.PersistentVolumeClaim) {
 	if p.View.Epoch() > 0 { // the claim may have got a volume after the backup, whose files a new one would replace
 		name += fmt.Sprint("-", p.View.Epoch())
 	}
-	if class == nil || class.Provisioner != replica.Provisioner || c.DeletionTimestamp != nil || c.Spec.VolumeName != "" || c.Spec.Selector != nil ||
-		p.Index().Count(index.Uses(res.Volumes, plan.KeyOf(c)), 1) > 0 && p.Match(c, nil, true) != nil || p.Volume(name) != nil {
+	isReplicated := class != nil && class.Provisioner == replica.Provisioner
+	if !isReplicated || c.DeletionTimestamp != nil {
+		return
+	}
+	wantsExistingVolume := c.Spec.VolumeName != "" || c.Spec.Selector != nil
+	if wantsExistingVolume {
+		return
+	}
+	hasReservedVolume := p.Index().Count(index.Uses(res.Volumes, plan.KeyOf(c)), 1) > 0 && p.Match(c, nil, true) != nil
+	if hasReservedVolume || p.Volume(name) != nil {
 		return
 	}
 	pods, node := p.podsOf(c), c.Annotations[volumeutil.AnnotationSelectedNode]

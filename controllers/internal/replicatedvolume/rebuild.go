@@ -17,7 +17,9 @@ const (
 // retryElsewhere starts a new volume on its second node, if the first cannot create it.
 func (v *volume) retryElsewhere() {
 	first, second := &v.Copies[0], &v.Copies[1]
-	if v.New && v.Source == "" && (first.Problem != "" || v.isDown(first.Node)) && second.Problem == "" && !v.isDown(second.Node) {
+	neverHadData := v.New && v.Source == ""
+	fails := func(c *replica.Copy) bool { return c.Problem != "" || v.isDown(c.Node) }
+	if neverHadData && fails(first) && !fails(second) {
 		v.Epoch++
 		v.Copies = [2]replica.Copy{
 			{Node: second.Node, State: replica.Current, Since: v.Epoch},
@@ -32,7 +34,9 @@ func (v *volume) rebuild() {
 		return
 	}
 	primary, second := v.On(v.Primary), v.Peer(v.Primary)
-	if v.Move == v.Primary || v.Move != "" && !replica.Supports(v.Node(v.Move)) {
+	arrived := v.Move == v.Primary
+	targetUnfit := !arrived && v.Move != "" && !replica.Supports(v.Node(v.Move))
+	if arrived || targetUnfit {
 		v.Move = ""
 	}
 	switch {

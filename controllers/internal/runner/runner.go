@@ -67,12 +67,22 @@ func New(env *Env, c plan.Controller) *Runner {
 	}}
 }
 
+// needsReconcile is the decision of IsKick.
+func (r *Runner) needsReconcile(e fsm.Event) bool {
+	kind := e.Object.Key.Resource
+	watchedChange := r.Watches(kind) && (r.Kicks == nil || r.Kicks(e))
+	if watchedChange {
+		return true
+	}
+	mayAdmitRetry := r.RetryOnAdmissionChange && slices.Contains(admissionKinds, kind)
+	changesAdmission := !r.SkipAdmission && configuresAdmission(kind)
+	tooManyUnread := r.Affects != nil && e.Revision-r.lastKick >= maxUnread
+	return mayAdmitRetry || changesAdmission || tooManyUnread
+}
+
 // IsKick reports whether a change should start a reconcile.
 func (r *Runner) IsKick(e fsm.Event) bool {
-	kind := e.Object.Key.Resource
-	kick := r.Watches(kind) && (r.Kicks == nil || r.Kicks(e)) || r.RetryOnAdmissionChange && slices.Contains(admissionKinds, kind) ||
-		!r.SkipAdmission && configuresAdmission(kind) ||
-		r.Affects != nil && e.Revision-r.lastKick >= maxUnread
+	kick := r.needsReconcile(e)
 	if kick {
 		r.lastKick = e.Revision
 		r.kickedAt.CompareAndSwap(0, int64(r.uptime()))

@@ -73,7 +73,8 @@ func (s *statefulSet) retainClaims() (changes []*plan.Change) {
 		release(s.set)
 	}
 	for _, n := range slices.Sorted(maps.Keys(s.pods)) {
-		if n >= s.first && n < s.last || !s.deletesScaled() {
+		wanted := n >= s.first && n < s.last
+		if wanted || !s.deletesScaled() {
 			release(s.pods[n])
 		}
 	}
@@ -162,7 +163,9 @@ func (s *statefulSet) newClaim(template *corev1.PersistentVolumeClaim, pod strin
 // apply to a claim that has another controller.
 func (s *statefulSet) claimOwners(claim *corev1.PersistentVolumeClaim, pod string, owner *metav1.OwnerReference) []metav1.OwnerReference {
 	owners := slices.DeleteFunc(slices.Clone(claim.OwnerReferences), func(ref metav1.OwnerReference) bool {
-		return ref.Kind == "StatefulSet" && ref.Name == s.set.Name || ref.Kind == "Pod" && ref.Name == pod
+		isSet := ref.Kind == "StatefulSet" && ref.Name == s.set.Name
+		isPod := ref.Kind == "Pod" && ref.Name == pod
+		return isSet || isPod
 	})
 	controls := func(ref metav1.OwnerReference) bool { return ref.Controller != nil && *ref.Controller }
 	if owner != nil && !slices.ContainsFunc(owners, controls) {

@@ -89,11 +89,16 @@ func (s *statefulSet) replaceBroken(awaited int) {
 	for _, n := range slices.Backward(slices.Sorted(maps.Keys(s.pods))) {
 		pod := s.pods[n]
 		updated := pod.Labels[podcontrol.RevisionLabel] == s.update.Name
-		if n >= s.last || updated && s.available(pod) {
+		surplus := n >= s.last
+		if surplus || (updated && s.available(pod)) {
 			continue
 		}
-		if n >= s.partition() && !updated && podutil.Active(pod) && !podutil.Ready(pod) && !s.abandoned(pod) && // syncPod deletes those
-			(n == awaited || s.allCrashed(awaited, n)) {
+		outdated := n >= s.partition() && !updated
+		unready := podutil.Active(pod) && !podutil.Ready(pod)
+		if !outdated || !unready || s.abandoned(pod) { // syncPod deletes an abandoned one
+			return
+		}
+		if n == awaited || s.allCrashed(awaited, n) {
 			s.replaceIfStuck(pod)
 		}
 		return

@@ -46,13 +46,18 @@ func (s *Cache) Match(c *corev1.PersistentVolumeClaim, node *corev1.Node, reserv
 		}
 	}
 	// A free volume lacks the data of a source. And one that a provisioner is creating would be left over.
-	if reserved || HasDataSource(c) && c.Spec.Selector == nil || s.Provisioning(c) {
+	needsSourceData := HasDataSource(c) && c.Spec.Selector == nil
+	if reserved || needsSourceData || s.Provisioning(c) {
 		return nil
 	}
 	var best *corev1.PersistentVolume
 	for _, v := range s.Volumes(index.FreeVolumes) {
 		available := v.Status.Phase == corev1.VolumeAvailable || v.Status.Phase == corev1.VolumePending
-		if !available || node != nil && !s.NodeMatcher(v)(node) || !usable(v) || !selectorMatches(c, v) {
+		if !available {
+			continue
+		}
+		reachable := node == nil || s.NodeMatcher(v)(node)
+		if !reachable || !usable(v) || !selectorMatches(c, v) {
 			continue
 		}
 		if best == nil || wastesLess(v, best, node == nil) {

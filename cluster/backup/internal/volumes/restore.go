@@ -273,7 +273,11 @@ func (w *world) newVolume(src *source, pvc *corev1.PersistentVolumeClaim, old *c
 		return nil, err
 	}
 	replicated := replica.Is(old) || found && class.Provisioner == replica.Provisioner
-	if !replicated && (found && class.Provisioner != resource.LocalProvisioner || old != nil && !resource.IsLocalData(old)) || pvc.Spec.VolumeMode != nil && *pvc.Spec.VolumeMode == corev1.PersistentVolumeBlock {
+	foreignClass := found && class.Provisioner != resource.LocalProvisioner
+	foreignVolume := old != nil && !resource.IsLocalData(old)
+	supported := replicated || (!foreignClass && !foreignVolume)
+	isBlock := pvc.Spec.VolumeMode != nil && *pvc.Spec.VolumeMode == corev1.PersistentVolumeBlock
+	if !supported || isBlock {
 		return nil, refusef("claim %s/%s is not one for a local volume: restore into a new claim with --into", pvc.Namespace, pvc.Name)
 	}
 	policy := corev1.PersistentVolumeReclaimDelete

@@ -80,7 +80,9 @@ func sameOriginOnly(next http.Handler) http.Handler {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
 		origin, site := r.Header.Get("Origin"), r.Header.Get("Sec-Fetch-Site")
-		if origin != "" && origin != "http://"+r.Host || site != "" && site != "same-origin" && site != "none" {
+		otherOrigin := origin != "" && origin != "http://"+r.Host
+		otherSite := site != "" && site != "same-origin" && site != "none"
+		if otherOrigin || otherSite {
 			http.Error(w, "cross-origin request refused", http.StatusForbidden)
 			return
 		}
