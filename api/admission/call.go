@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"unicode"
 
 	registration "k8s.io/api/admissionregistration/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
@@ -20,6 +19,7 @@ import (
 	"k8s.io/apiserver/pkg/apis/audit"
 	"k8s.io/apiserver/pkg/warning"
 
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -210,7 +210,7 @@ func (k *call) validate(ctx context.Context) error {
 
 // AddWarning implements warning.Recorder. The text goes into an HTTP header.
 func (k *call) AddWarning(_, text string) {
-	text = strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text[:min(len(text), maxWarningBytes)], ""), unicode.IsControl), " ")
+	text = input.OneLine(strings.ToValidUTF8(text[:min(len(text), maxWarningBytes)], ""))
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if text != "" && len(k.request.Warnings) < maxWarnings {

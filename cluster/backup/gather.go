@@ -86,7 +86,7 @@ func (s *Service) list(ctx context.Context, wanted func(*Keeper) bool) (p part) 
 			mu.Lock()
 			defer mu.Unlock()
 			if p.Backups = append(p.Backups, entries...); err != nil {
-				p.Problems = append(p.Problems, Problem{Subject: "server/" + s.cfg.Source.Name, Message: "the list lacks " + k.location() + ": " + oneLine(err), Remedy: remedies[k.kind]})
+				p.Problems = append(p.Problems, Problem{Subject: "server/" + s.cfg.Source.Name, Message: "the list lacks " + k.location() + ": " + displayed(err), Remedy: remedies[k.kind]})
 			}
 		})
 	}

@@ -148,7 +148,7 @@ func (s *imageSaver) save(ctx context.Context, round imageRound) (imageRound, er
 	})
 	wait := s.policy.Interval
 	if round.saved = now; err != nil {
-		round.saved, round.failures, round.failure = last.saved, last.failures+1, oneLine(err)
+		round.saved, round.failures, round.failure = last.saved, last.failures+1, displayed(err)
 		wait = min(backoff.Exponential{Base: firstRetry, Limit: lookAfter}.Delay(last.failures), wait)
 		if ctx.Err() == nil {
 			s.cfg.Source.Logger.Error("the backup of imported images failed", "error", err, "again-in", wait)
@@ -196,7 +196,7 @@ func (s *Service) serveImageCopy(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err := k.Copy(r.Context(), c); err != nil {
-		s.fail(w, http.StatusUnprocessableEntity, fmt.Sprintf("image %.200q was not copied: %s", c.Name, oneLine(err)))
+		s.fail(w, http.StatusUnprocessableEntity, fmt.Sprintf("image %.200q was not copied: %s", c.Name, displayed(err)))
 		return
 	}
 	s.cfg.Source.Logger.Info("imported image copied", "image", c.Name, "digest", c.Digest, "to", c.To)
@@ -209,7 +209,7 @@ func (s *Service) currentImageKeeper(w http.ResponseWriter, r *http.Request) (k 
 		k, err = s.imageKeeper()
 	}
 	if err != nil {
-		s.fail(w, http.StatusServiceUnavailable, "the cluster is unavailable: "+oneLine(err))
+		s.fail(w, http.StatusServiceUnavailable, "the cluster is unavailable: "+displayed(err))
 	}
 	return k, err == nil
 }

@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -170,7 +169,7 @@ func (k *Keeper) keep(ctx context.Context) (loop.Result, error) {
 		k.update(func(s *keeperState) { s.failures, s.failure = 0, "" })
 		return loop.Result{After: max(wait, time.Nanosecond)}, nil // 0 would mean a whole period
 	}
-	state := k.update(func(s *keeperState) { s.failures, s.failure = s.failures+1, oneLine(err) })
+	state := k.update(func(s *keeperState) { s.failures, s.failure = s.failures+1, displayed(err) })
 	wait = min(backoff.Exponential{Base: firstRetry, Limit: retryAfter}.Delay(state.failures-1), k.cfg.Interval)
 	k.results.WithLabelValues("failed").Inc()
 	k.cfg.Logger.Error("scheduled backup failed; fix the cause, or save one manually with sheepctl backup save",
@@ -178,7 +177,8 @@ func (k *Keeper) keep(ctx context.Context) (loop.Result, error) {
 	return loop.Result{After: wait}, err
 }
 
-func oneLine(err error) string { return strings.ReplaceAll(datadir.Display(err.Error()), "\n", "; ") }
+// displayed returns an error as an operator is shown it.
+func displayed(err error) string { return input.ErrorLine(datadir.DisplayError(err)) }
 
 // attempt is once, but does not wait for a file system that hangs.
 func (k *Keeper) attempt(ctx context.Context) (time.Duration, error) {

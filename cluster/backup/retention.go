@@ -138,7 +138,7 @@ func (k *Keeper) prune(ctx context.Context, latest savedBackup, finished, begun 
 	}
 	if errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil }); len(errs) > 0 && ctx.Err() == nil {
 		k.results.WithLabelValues("unpruned").Inc()
-		k.update(func(s *keeperState) { s.warning = "old backups could not be removed: " + oneLine(errs[0]) })
+		k.update(func(s *keeperState) { s.warning = "old backups could not be removed: " + displayed(errs[0]) })
 		k.cfg.Logger.Error("old backups could not be removed and take up space; remove them manually or correct the permissions", "target", k.target.String(), "error", errors.Join(errs...))
 	}
 	return finished

@@ -84,9 +84,9 @@ func (s *Service) serveChange(w http.ResponseWriter, r *http.Request) {
 	}
 	switch info, err := s.change(r.Context(), c); {
 	case errors.Is(err, errRefused):
-		s.fail(w, http.StatusUnprocessableEntity, oneLine(err))
+		s.fail(w, http.StatusUnprocessableEntity, displayed(err))
 	case err != nil:
-		s.fail(w, http.StatusServiceUnavailable, oneLine(err))
+		s.fail(w, http.StatusServiceUnavailable, displayed(err))
 	default:
 		respond(w, s.cfg.Source.Logger, http.StatusOK, info)
 	}

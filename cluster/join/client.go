@@ -12,11 +12,11 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/pki"
@@ -139,7 +139,7 @@ func (j *Client) ask(ctx context.Context, cfg *tls.Config, path, token string, q
 			if self, entering := question.(wire.Server); entering { // the leader calls back
 				advice = fmt.Sprintf("if the servers run but cannot reach it at %s, set --advertise to an address that they reach, or open that port", self.Address)
 			}
-			j.Logger.Warn("cannot join the cluster yet; retrying: "+advice, "error", strings.ReplaceAll(logged, "\n", "; "))
+			j.Logger.Warn("cannot join the cluster yet; retrying: "+advice, "error", input.ErrorLine(all))
 		}
 		select {
 		case <-ctx.Done():

@@ -10,6 +10,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/replicas/drbd"
 	"github.com/shepherd-project/shepherd/agent/internal/replicas/protocol"
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/replica"
 )
 
@@ -155,5 +156,5 @@ func (w *worker) planReport(v view, s status, problem error) []task {
 func percentOf(done, total int64) int { return int(min(max(done, 0)*10/max(total, 1), 9)) * 10 }
 
 func shorten(text string) string {
-	return strings.ToValidUTF8(strings.Join(strings.Fields(text[:min(len(text), maxMessage)]), " "), "")
+	return input.OneLine(strings.ToValidUTF8(text[:min(len(text), maxMessage)], ""))
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/staging"
 	"github.com/shepherd-project/shepherd/agent/internal/treecopy"
 	"github.com/shepherd-project/shepherd/agent/tree"
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 )
@@ -78,7 +79,7 @@ func (t *task) backup(ctx context.Context) (err error) {
 	}
 	// The snapshots count in any case, because another node or another restic may restore them.
 	if err := t.tryRestore(ctx, volumes[0]); err != nil {
-		t.result.RestoreError = oneLine(err)
+		t.result.RestoreError = input.ErrorLine(err)
 		t.logger.Warn("the trial restore of a backup failed", "claims", t.claims(), "error", t.result.RestoreError)
 	}
 	return nil

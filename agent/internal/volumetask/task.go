@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/restic"
 	"github.com/shepherd-project/shepherd/agent/upstream"
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 )
 
@@ -74,7 +74,7 @@ func (t *task) run(ctx context.Context) {
 		logger.Info("volume task stopped", "cause", context.Cause(ctx))
 	case err != nil:
 		t.result.Snapshots, t.result.NoRestic = nil, errors.Is(err, restic.ErrUnavailable)
-		t.result.Error = oneLine(err)
+		t.result.Error = input.ErrorLine(err)
 		logger.Warn("volume task failed", "error", t.result.Error)
 	default:
 		logger.Info("volume task done", "pause", t.result.Pause, "restic", t.restic.Version)
@@ -86,10 +86,6 @@ func (t *task) run(ctx context.Context) {
 		}
 		logger.Log(retry.Level(), "cannot report the result of a volume task, retrying", "error", err)
 	}
-}
-
-func oneLine(err error) string {
-	return strings.ReplaceAll(strings.ToValidUTF8(err.Error(), "?"), "\n", "; ")
 }
 
 func (t *task) claims() (names []string) {

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"unicode"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -18,6 +17,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -170,6 +170,6 @@ func listGatewayAPI[T any](r *routeReader, name string) (all []*T) {
 // warn adds warnings that quote the user's text. A header cannot have control characters.
 func (r *Request) warn(warnings []string) {
 	for _, warning := range warnings {
-		r.Warnings = append(r.Warnings, strings.Join(strings.FieldsFunc(strings.ToValidUTF8(warning, ""), unicode.IsControl), " "))
+		r.Warnings = append(r.Warnings, input.OneLine(strings.ToValidUTF8(warning, "")))
 	}
 }

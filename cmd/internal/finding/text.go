@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shepherd-project/shepherd/api/findings"
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 )
 
@@ -59,7 +60,7 @@ func (r *Report) printTable(w io.Writer, entries []entry) {
 		notes []string
 	}
 	rowOf := func(indent string, f Finding, notes []string) row {
-		return row{[4]string{indent + string(f.Status), f.Check, screen.OneLine(f.Subject), screen.OneLine(f.Message)}, notes}
+		return row{[4]string{indent + string(f.Status), f.Check, input.OneLine(f.Subject), input.OneLine(f.Message)}, notes}
 	}
 	rows := []row{{cells: [4]string{"STATUS", "CHECK", "SUBJECT", "FINDING"}}}
 	for _, e := range entries {

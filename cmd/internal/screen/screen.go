@@ -6,10 +6,11 @@ import (
 	"io"
 	"regexp"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 
 	"golang.org/x/term"
+
+	"github.com/shepherd-project/shepherd/api/input"
 )
 
 // Longer lines than maxWidth are hard to read. A terminal that tells no size has defaultWidth.
@@ -28,11 +29,6 @@ func Width(w io.Writer) int {
 	return min(max(columns, minWidth), maxWidth)
 }
 
-// OneLine keeps text from other machines from forging rows or controlling the terminal.
-func OneLine(text string) string {
-	return strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
-}
-
 var (
 	// margin is the indentation of a line, and its first cell if that is a length of time.
 	margin = regexp.MustCompile(`^ *(\d+ [a-z]+  )?`)
@@ -43,7 +39,7 @@ var (
 // Wrap writes a line in several, which are indented below it. It never breaks a command, because that must be copied
 // whole. A width of 0 breaks nothing.
 func Wrap(w io.Writer, width int, line string) {
-	line = OneLine(line)
+	line = input.OneLine(line)
 	current := margin.FindString(line)
 	rest := line[len(current):]
 	if width == 0 || strings.HasPrefix(rest, "sheepctl ") {

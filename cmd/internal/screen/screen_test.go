@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/api/input"
 )
 
 func TestWrap(t *testing.T) {
@@ -41,7 +43,7 @@ func FuzzWrapKeepsTheWords(f *testing.F) {
 	f.Fuzz(func(t *testing.T, line string, width int) {
 		var got strings.Builder
 		Wrap(&got, width, line)
-		if want := strings.Fields(OneLine(line)); !slices.Equal(strings.Fields(got.String()), want) {
+		if want := strings.Fields(input.OneLine(line)); !slices.Equal(strings.Fields(got.String()), want) {
 			t.Errorf("%q became %q", line, got.String())
 		}
 	})

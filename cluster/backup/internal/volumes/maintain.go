@@ -52,7 +52,7 @@ func (l *leader) maintain(ctx context.Context, w *world, c *claim) error {
 		r.failure = failure{}
 		r.Warning = fmt.Sprintf("backups are not checked, and old ones are not removed, because restic is not installed on server %s: install it, or run `sheepctl cluster up`", l.cfg.Name)
 	case err != nil:
-		r.failure, r.Warning = failure{}, oneLine("the newest backup was not checked, so old ones were not removed: "+err.Error())
+		r.failure, r.Warning = failure{}, storedMessage("the newest backup was not checked, so old ones were not removed: "+err.Error())
 	default:
 		r.failure = failure{}
 		if w.restoring(c) {
@@ -62,7 +62,7 @@ func (l *leader) maintain(ctx context.Context, w *world, c *claim) error {
 		if errors.Is(err, bucket.ErrDenied) {
 			r.Note, err = "the key may not delete, so all volume backups stay", nil
 		} else if err != nil {
-			r.Warning = oneLine("old backups could not be removed: " + err.Error())
+			r.Warning = storedMessage("old backups could not be removed: " + err.Error())
 		}
 	}
 	if ctx.Err() != nil {

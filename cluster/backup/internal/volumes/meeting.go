@@ -84,7 +84,7 @@ func (m *meetings) arrive(id string, at volumebackup.Position, now time.Time) ar
 	at.Round = min(max(at.Round, 1), maxRounds)
 	at.Pause = at.Pause[:min(len(at.Pause), maxID)]
 	at.Cut = at.Cut[:min(len(at.Cut), maxID)]
-	at.Apart = oneLine(at.Apart)
+	at.Apart = storedMessage(at.Apart)
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -204,7 +204,7 @@ func (t *task) whyApart(report volumebackup.Report) (set, cause string) {
 	case t.Nodes == nil:
 		cause = t.Apart
 	case report.Apart != "":
-		cause = oneLine(report.Apart)
+		cause = storedMessage(report.Apart)
 	case t.cutOf(report) == "":
 		cause = "the agent of node " + t.Node + " runs an earlier release"
 	}

@@ -73,13 +73,13 @@ func (s *Service) hear(t *task, p volumebackup.Progress) {
 		c.began = time.Now()
 	}
 	c.heard, c.reported = time.Now(), true
-	c.progress = volumebackup.Progress{Step: oneLine(p.Step[:min(len(p.Step), 40)]), Bytes: max(0, p.Bytes), Total: max(0, p.Total)}
+	c.progress = volumebackup.Progress{Step: storedMessage(p.Step[:min(len(p.Step), 40)]), Bytes: max(0, p.Bytes), Total: max(0, p.Total)}
 	s.contacts[t.ID] = c
 }
 
 // fail ends a backup, or an attempt of a restore.
 func (s *Service) fail(c *change, w *world, t *task, message string, noRestic bool) error {
-	s.cfg.Logger.Error("a volume backup or restore failed, and will be retried", "task", t.Kind, "claim", t.Volumes[0].claimName(), "error", oneLine(message))
+	s.cfg.Logger.Error("a volume backup or restore failed, and will be retried", "task", t.Kind, "claim", t.Volumes[0].claimName(), "error", storedMessage(message))
 	if t.Kind == volumebackup.KindFill {
 		t.ID, t.Password = "", ""
 		t.fail(w.now, message, noRestic)
@@ -153,7 +153,7 @@ func (l *leader) record(ctx context.Context, w *world, t *task, report volumebac
 		r.Set, r.Apart = t.whyApart(report)
 		r.RestoreError = ""
 		if report.RestoreError != "" {
-			r.RestoreError = oneLine(fmt.Sprintf("node %s: %s", t.Node, report.RestoreError))
+			r.RestoreError = storedMessage(fmt.Sprintf("node %s: %s", t.Node, report.RestoreError))
 		}
 		c.save(r)
 		l.cfg.Logger.Info("volume backup saved", "claim", claim.name(), "snapshot", r.Newest.Snapshot[:8], "bytes", r.Newest.Bytes, "pause", r.Pause)

@@ -53,7 +53,7 @@ func statusOf(err error) int {
 func (s *Service) handle(serve func(http.ResponseWriter, *http.Request) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := serve(w, r); err != nil {
-			respond(w, statusOf(err), wire.Error{Message: oneLine(err.Error())})
+			respond(w, statusOf(err), wire.Error{Message: storedMessage(err.Error())})
 		}
 	}
 }

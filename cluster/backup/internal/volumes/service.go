@@ -14,6 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/shepherd-project/shepherd/api/datadir"
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -134,16 +135,11 @@ func (s *Service) commit(ctx context.Context, term uint64, c *change) error {
 // maxMessage limits an error that is stored.
 const maxMessage = 700
 
-// oneLine makes a text, which may be a node's, fit to be stored and shown.
-func oneLine(text string) string {
-	text = strings.ReplaceAll(datadir.Display(strings.TrimSpace(text)), "\n", "; ")
+// storedMessage makes a text, which may be a node's error, fit to be stored and shown.
+func storedMessage(text string) string {
+	text = input.ErrorLine(datadir.DisplayError(errors.New(text)))
 	if len(text) > maxMessage {
-		text = text[:maxMessage] + "..."
+		return strings.ToValidUTF8(text[:maxMessage], "") + "..."
 	}
-	return strings.Map(func(r rune) rune {
-		if r < ' ' || r >= 0x7f && r < 0xa0 {
-			return ' '
-		}
-		return r
-	}, strings.ToValidUTF8(text, ""))
+	return text
 }

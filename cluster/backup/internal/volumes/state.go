@@ -63,7 +63,7 @@ type failure struct {
 }
 
 func (f *failure) fail(now time.Time, message string, noRestic bool) {
-	*f = failure{Error: oneLine(message), NoRestic: noRestic, Failures: f.Failures + 1, Failed: now.UTC()}
+	*f = failure{Error: storedMessage(message), NoRestic: noRestic, Failures: f.Failures + 1, Failed: now.UTC()}
 }
 
 // record is the state of one claim's backups.

@@ -5,7 +5,6 @@ package optional
 
 import (
 	"context"
-	"strings"
 	"sync"
 	"time"
 
@@ -113,7 +112,7 @@ func (in *Input) try() wire.InputDiagnosis {
 }
 
 func (in *Input) failure(err error) wire.InputDiagnosis {
-	return wire.InputDiagnosis{Check: in.cfg.Check, Failed: true, Message: strings.ReplaceAll(err.Error(), "\n", "; "), Remedy: in.cfg.Remedy}
+	return wire.InputDiagnosis{Check: in.cfg.Check, Failed: true, Message: input.ErrorLine(err), Remedy: in.cfg.Remedy}
 }
 
 // record logs changes of state.

@@ -22,7 +22,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -30,6 +29,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/datadir"
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/internal/repairlog"
 	"github.com/shepherd-project/shepherd/cluster/join"
@@ -160,7 +160,7 @@ func (r *repairer) until(ctx context.Context, damage []*storage.Damage, attempt 
 		if time.Since(logged) >= logAgain && ctx.Err() == nil {
 			logged = time.Now()
 			r.Logger.Warn("the repair waits for a server with a sound copy; start the other servers. If they are lost, stop this one, and run "+
-				"`shepherd recover` on a sound server or restore a backup", "file", damage[0].Path, "reason", strings.ReplaceAll(err.Error(), "\n", "; "))
+				"`shepherd recover` on a sound server or restore a backup", "file", damage[0].Path, "reason", input.ErrorLine(err))
 		}
 	}
 }

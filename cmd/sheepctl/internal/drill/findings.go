@@ -6,16 +6,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
-	"unicode"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/findings"
+	"github.com/shepherd-project/shepherd/api/input"
 )
 
 const (
@@ -121,11 +120,11 @@ func (t *Target) noteCauses(judged *findings.Report) {
 func (t *Target) explanation() string {
 	for _, f := range slices.Backward(t.Causes) {
 		if f.Namespace != "" && f.Check != "site" {
-			return oneLine(fmt.Sprintf("%s. Remedy: %s", f.Effect, f.Remedy))
+			return input.OneLine(fmt.Sprintf("%s. Remedy: %s", f.Effect, f.Remedy))
 		}
 	}
 	if len(t.Causes) > 1 {
-		return oneLine(fmt.Sprintf("%s, because of %s: %s", t.Causes[0].Message, t.Causes[1].Subject, t.Causes[1].Message))
+		return input.OneLine(fmt.Sprintf("%s, because of %s: %s", t.Causes[0].Message, t.Causes[1].Subject, t.Causes[1].Message))
 	}
 	suspects := suspectsOf(t.Causes)
 	if len(suspects) == 0 {
@@ -135,7 +134,7 @@ func (t *Target) explanation() string {
 	if t.suspectRemedy != "" {
 		text += ". Remedy: " + t.suspectRemedy
 	}
-	return oneLine(text)
+	return input.OneLine(text)
 }
 
 func suspectsOf(chain []findings.Finding) []findings.Lead {
@@ -143,11 +142,6 @@ func suspectsOf(chain []findings.Finding) []findings.Lead {
 		return nil
 	}
 	return chain[0].Leads.Suspects
-}
-
-// oneLine is for the texts of findings, which may quote a tenant.
-func oneLine(text string) string {
-	return strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
 }
 
 func (r *Report) findingRows() (lines []line) {
@@ -159,7 +153,7 @@ func (r *Report) findingRows() (lines []line) {
 		if f.Detail != "" {
 			text += ": " + f.Detail
 		}
-		lines = append(lines, line{"finding", oneLine(text)})
+		lines = append(lines, line{"finding", input.OneLine(text)})
 	}
 	if more := len(r.Findings) - shownFindings; more > 0 {
 		lines = append(lines, line{"finding", fmt.Sprintf("`sheepctl doctor` has %d more", more)})

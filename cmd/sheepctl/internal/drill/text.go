@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/shepherd-project/shepherd/api/input"
 )
 
 // line is one row of evidence, in the text and in the HTML report.
@@ -230,5 +232,5 @@ func (r *Report) explainFailedWrites(f FailedWrites) string {
 	if f.Server == cmp.Or(r.Fault.Server, r.Fault.Victim) {
 		return fmt.Sprintf("%d, as expected: the drill's writers keep sending to the victim, and do not retry elsewhere", f.Count)
 	}
-	return fmt.Sprintf("%d, which the drill does not retry; the last error was: %s", f.Count, oneLine(f.Error))
+	return fmt.Sprintf("%d, which the drill does not retry; the last error was: %s", f.Count, input.OneLine(f.Error))
 }

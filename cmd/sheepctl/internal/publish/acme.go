@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/util/cert"
 
 	"github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -98,7 +99,7 @@ func (p *Publisher) configureACME(ctx context.Context, in *networkingv1.Ingress)
 	absent := apierrors.IsNotFound(err)
 	switch {
 	case absent && name != wire.ACMEConfigMap && p.ACME.Directory == "":
-		return errors.New(oneLine(fmt.Sprintf("the site's CA has no ConfigMap %s/%s: choose one with --acme-directory", metav1.NamespaceSystem, name)))
+		return errors.New(input.OneLine(fmt.Sprintf("the site's CA has no ConfigMap %s/%s: choose one with --acme-directory", metav1.NamespaceSystem, name)))
 	case absent:
 		old = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}
 	case apierrors.IsForbidden(err) && !p.ACME.given():
@@ -112,8 +113,8 @@ func (p *Publisher) configureACME(ctx context.Context, in *networkingv1.Ingress)
 		if directoryOf(data) == wire.DefaultACMEDirectory {
 			terms = "the Let's Encrypt Subscriber Agreement (https://letsencrypt.org/repository/)"
 		}
-		if p.Confirm == nil || !p.Confirm(oneLine("Do you accept "+terms+", for this cluster?")) {
-			return errors.New(oneLine("a certificate needs your acceptance of " + terms + ", once for the cluster: repeat with --accept-terms, " +
+		if p.Confirm == nil || !p.Confirm(input.OneLine("Do you accept "+terms+", for this cluster?")) {
+			return errors.New(input.OneLine("a certificate needs your acceptance of " + terms + ", once for the cluster: repeat with --accept-terms, " +
 				"or use --issuer private, --tls-secret or --no-tls. Nothing was changed"))
 		}
 		p.ACME.AcceptTerms = true

@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
 	published "github.com/shepherd-project/shepherd/cmd/sheepctl/internal/site"
 )
@@ -65,7 +66,7 @@ func (p *Publisher) await(ctx context.Context, in *networkingv1.Ingress) (string
 	if w.warning != "" {
 		waiting += "; the last warning was " + w.warning
 	}
-	return "", fmt.Errorf("%s does not work after %v: %s\n%s", p.Host, p.Timeout, oneLine(cmp.Or(waiting, "no response yet")), stays)
+	return "", fmt.Errorf("%s does not work after %v: %s\n%s", p.Host, p.Timeout, input.OneLine(cmp.Or(waiting, "no response yet")), stays)
 }
 
 func (w *waiter) sayOnce(text string) {
@@ -165,7 +166,7 @@ func (w *waiter) showEvents(ctx context.Context) error {
 	}
 	slices.SortFunc(list.Items, func(a, b corev1.Event) int { return cmp.Compare(revision(&a), revision(&b)) })
 	for _, e := range list.Items {
-		text := oneLine(e.Reason + ": " + e.Message)
+		text := input.OneLine(e.Reason + ": " + e.Message)
 		if w.said[text] {
 			continue
 		}

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -42,7 +43,7 @@ func (p *Publisher) chooseCA(ctx context.Context, in *networkingv1.Ingress) erro
 		sum := sha256.Sum256([]byte(p.ACME.Directory))
 		metav1.SetMetaDataAnnotation(&in.ObjectMeta, ingress.AnnotationACME, fmt.Sprintf("%x", sum[:4]))
 		p.say("only %s gets its certificate from this CA; --all-sites would change the cluster's", p.Host)
-	case p.Confirm != nil && !p.Confirm(oneLine(fmt.Sprintf("Replace the certificates of up to %d other sites (%s) too?", len(others), strings.Join(others[:min(len(others), 5)], ", ")))):
+	case p.Confirm != nil && !p.Confirm(input.OneLine(fmt.Sprintf("Replace the certificates of up to %d other sites (%s) too?", len(others), strings.Join(others[:min(len(others), 5)], ", ")))):
 		return errors.New("nothing was changed; leave out --all-sites to change only this site")
 	}
 	return nil

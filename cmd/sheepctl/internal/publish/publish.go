@@ -11,7 +11,6 @@ import (
 	"net/netip"
 	"strings"
 	"time"
-	"unicode"
 
 	"golang.org/x/net/idna"
 	corev1 "k8s.io/api/core/v1"
@@ -23,6 +22,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/retry"
 
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -79,11 +79,7 @@ func (p *Publisher) Run(ctx context.Context) (string, error) {
 
 // say prints one line of progress. Text from the cluster cannot control the terminal.
 func (p *Publisher) say(format string, args ...any) {
-	fmt.Fprintln(p.Progress, oneLine(fmt.Sprintf(format, args...)))
-}
-
-func oneLine(text string) string {
-	return strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
+	fmt.Fprintln(p.Progress, input.OneLine(fmt.Sprintf(format, args...)))
 }
 
 // normalize checks the options, and brings the names into the form of the API.

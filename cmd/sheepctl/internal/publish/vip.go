@@ -7,6 +7,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/lbstatus"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -26,7 +27,7 @@ func (w *waiter) doubtedVIPs(ctx context.Context) map[string]string {
 		ip, err := netip.ParseAddr(in.IP)
 		if why := lbstatus.Unreachable(service, in.IP); why != "" {
 			doubted[in.IP] = why
-			w.sayOnce("warning: " + oneLine(why))
+			w.sayOnce("warning: " + input.OneLine(why))
 		} else if err == nil && lbstatus.ConditionOf(service, ip) == nil && time.Since(w.began) < min(verdictTimeout, w.Timeout/2) {
 			doubted[in.IP] = "no other node has reached it yet"
 		}

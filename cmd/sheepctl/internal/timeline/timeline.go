@@ -14,7 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/history"
-	"github.com/shepherd-project/shepherd/cmd/internal/screen"
+	"github.com/shepherd-project/shepherd/api/input"
 )
 
 const (
@@ -58,7 +58,7 @@ func printIncidents(w io.Writer, r *history.Report, zone *time.Location) {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s%s\n", start.Format(dateAndTime), endAndLength(start, in.End, r.Time),
 			in.Cause.Kind, statusOfIncident(in), describe(in.Cause, subjects), describeAffected(in.Affected))
 		for _, lead := range leadsOf(in, zone) {
-			fmt.Fprintf(w, "\t\t\t\t\t  %s\n", screen.OneLine(lead))
+			fmt.Fprintf(w, "\t\t\t\t\t  %s\n", input.OneLine(lead))
 		}
 		in.Details = detailsOf(in, r)
 		details := mostImportant(in.Details)
