@@ -37,6 +37,7 @@ func TestNodeMetrics(t *testing.T) {
 		{"admin", "GET", "none/proxy/metrics", 404, "not found"},
 		{"admin", "GET", "away/proxy/metrics", 503, "away cannot be reached"},
 		{"admin", "GET", "older/proxy/metrics", 503, "older has an earlier version"},
+		{"admin", "GET", "older/proxy/metrics", 503, `"reason":"Unsupported"`},
 		{"admin", "GET", "big/proxy/metrics", 503, "exceeds"},
 		{"node:n1", "GET", "n1/proxy/metrics", 403, "require administrator permissions"},
 	} {

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/dns/responder"
+	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 	"github.com/shepherd-project/shepherd/agent/runtime/shim"
 )
@@ -47,7 +48,7 @@ type process struct {
 func hashProgram(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return "", fmt.Errorf("%w; install it beside shepherd, or set its path with --dns", err)
+		return "", &problem.RemedyError{Err: err, Remedy: "install it beside shepherd, or set its path with --dns"}
 	}
 	defer f.Close()
 	h := sha256.New()

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -137,7 +136,7 @@ func judgeVIP(c topic, s *corev1.Service, ip netip.Addr, reports lbstatus.VIPs, 
 	case verdict.State == lbstatus.VIPMoving:
 		c.add(Warning, verdict.Message, "run doctor again")
 	case last != "":
-		cause, remedy, _ := strings.Cut(last, remedySeparator)
+		cause, remedy := wire.CutRemedy(last)
 		c.add(Failed, "at its last test, "+cause, remedy)
 	case hasProber:
 		c.add(Warning, fmt.Sprintf("not tested: no other node has reached %s, or its owner %s at the same ports", ip, owner),

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -15,9 +14,8 @@ import (
 
 const (
 	agentLog = "on the node: systemctl status shepherd-agent; journalctl -u shepherd-agent"
-	// Agents publish problems as conditions with this reason, and a remedy in the message.
-	problemReason   = "AgentFoundProblem"
-	remedySeparator = ". Remedy: "
+	// Agents publish problems as conditions with this reason, and a message of wire.JoinRemedy.
+	problemReason = "AgentFoundProblem"
 	// conditionShutdown is the problem with which an agent announces the shutdown of its machine. The next agent
 	// removes it.
 	conditionShutdown    corev1.NodeConditionType = "NodeShutdown"
@@ -139,7 +137,7 @@ func judgeConditions(v *view, out *results, n *node) {
 			continue // a restart is a fault only if the agent stays away
 		}
 		if condition.Type != corev1.NodeReady && condition.Status == corev1.ConditionTrue && (condition.Reason == problemReason || badConditions[condition.Type] != "") {
-			cause, remedy, _ := strings.Cut(condition.Message, remedySeparator)
+			cause, remedy := wire.CutRemedy(condition.Message)
 			causedBy := v.downKey(n.object.Name)
 			if causedBy == "" && condition.Type == corev1.NodeDiskPressure {
 				causedBy = nodeDiskKey(n.object.Name, v.dataDisk(n.object.Name))

@@ -56,6 +56,8 @@ type Image struct {
 type List struct {
 	Images   []Image  `json:"images"`
 	Problems []string `json:"problems,omitempty"`
+	// NodeProblems are those of Problems that say that a node gave no list. Releases up to 0.9 do not tell them apart.
+	NodeProblems []string `json:"nodeProblems,omitempty"`
 }
 
 // Copy asks for an image to be put on a node: from another that has it, or else from the backup.

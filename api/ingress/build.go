@@ -101,7 +101,11 @@ type Result struct {
 func (r *Result) InUse() bool { return len(r.Ingresses)+len(r.Gateways) > 0 }
 
 // A Problem is the reason and the message of a condition or an event.
-type Problem struct{ Reason, Message string }
+type Problem struct {
+	Reason, Message string
+	// absentService says that a Service does not exist. Gateway API has the same Reason for a missing port.
+	absentService bool
+}
 
 func problemf[R ~string](reason R, format string, args ...any) *Problem {
 	return &Problem{Reason: string(reason), Message: fmt.Sprintf(format, args...)}

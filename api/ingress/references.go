@@ -80,14 +80,10 @@ func (b *builder) backend(name Name, port networkingv1.ServiceBackendPort, proto
 	return key, nil
 }
 
-const absentSuffix = " does not exist"
-
 func absentService(name Name) *Problem {
-	return problemf(gatewayv1.RouteReasonBackendNotFound, "Service %s%s", name, absentSuffix)
-}
-
-func (p *Problem) isAbsentService() bool {
-	return p.Reason == string(gatewayv1.RouteReasonBackendNotFound) && strings.HasSuffix(p.Message, absentSuffix)
+	p := problemf(gatewayv1.RouteReasonBackendNotFound, "Service %s does not exist", name)
+	p.absentService = true
+	return p
 }
 
 func backendProtocol(appProtocol string) routetable.Protocol {

@@ -59,7 +59,7 @@ func remarksOf(in *Input, namespace string) (all []remark) {
 	seen := map[remark]bool{}
 	add := func(kind string, object metav1.Object, intro string, problems ...*Problem) {
 		for _, p := range problems {
-			if p == nil || p.isAbsentService() || object.GetNamespace() != namespace {
+			if p == nil || p.absentService || object.GetNamespace() != namespace {
 				continue
 			}
 			if r := (remark{kind, object, intro + p.Message}); !seen[r] {

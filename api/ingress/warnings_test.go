@@ -153,3 +153,12 @@ func BenchmarkWarnings(b *testing.B) {
 		WarningsFor(c.Input, c.Ingresses[0])
 	}
 }
+
+// A Service may be applied after its Ingress, so only a missing port is worth a warning.
+func TestWarningsTellAnAbsentServiceByValue(t *testing.T) {
+	c := newCluster(t)
+	c.expectWarning(c.ingress("a/early", "early.org/=missing"), "")
+	i := c.ingress("a/port", "port.org/=web")
+	i.Spec.Rules[0].HTTP.Paths[0].Backend.Service.Port = networkingv1.ServiceBackendPort{Name: "x does not exist"}
+	c.expectWarning(i, "has no TCP port x does not exist")
+}

@@ -46,6 +46,13 @@ const (
 	CauseRefused   Cause = "Refused"   // its machine refuses connections to its port, and so has power and a network
 )
 
+// Why a request has had no effect.
+const (
+	CauseUnsupported   Cause = "Unsupported"   // the release of the server or the agent lacks what was asked for
+	CauseRevoked       Cause = "Revoked"       // the administrator's certificate is of an earlier generation
+	CauseUnknownServer Cause = "UnknownServer" // no member has the name, and none had it
+)
+
 type causedError struct {
 	error
 	cause Cause
@@ -82,4 +89,17 @@ func ServerCause(stated Cause, message string) Cause {
 		return CauseRefused
 	}
 	return CauseOther
+}
+
+// remedyField begins the second field of a condition's message. It is part of a stored format, and no prose: agents,
+// controllers and findings of all releases write and read it.
+const remedyField = ". Remedy: "
+
+// JoinRemedy encodes a problem and its remedy as the message of a condition, which has no other field for text.
+func JoinRemedy(problem, remedy string) string { return problem + remedyField + remedy }
+
+// CutRemedy decodes the result of JoinRemedy. Any other message is a problem without a remedy.
+func CutRemedy(message string) (problem, remedy string) {
+	problem, remedy, _ = strings.Cut(message, remedyField)
+	return problem, remedy
 }

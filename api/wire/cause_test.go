@@ -31,3 +31,14 @@ func TestServerCauseReadsWordsOnlyIfNoneIsStated(t *testing.T) {
 		}
 	}
 }
+
+func TestRemedyKeepsItsReleasedFormat(t *testing.T) {
+	const stored = "the disk is full. Remedy: free space; then wait"
+	problem, remedy := CutRemedy(stored)
+	if problem != "the disk is full" || remedy != "free space; then wait" || JoinRemedy(problem, remedy) != stored {
+		t.Errorf("got %q and %q", problem, remedy)
+	}
+	if problem, remedy := CutRemedy("no remedy. None"); problem != "no remedy. None" || remedy != "" {
+		t.Errorf("got %q and %q", problem, remedy)
+	}
+}

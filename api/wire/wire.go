@@ -218,6 +218,8 @@ type MemberResponse struct {
 	Message string `json:"message"`
 	// Warning names the nodes that may know none of the remaining servers. Message ends with it too.
 	Warning string `json:"warning,omitempty"`
+	// Cause says why a removal has changed nothing. Releases up to 0.9 state none.
+	Cause Cause `json:"cause,omitempty"`
 }
 
 // RotateKeyResponse says which data key the servers seal with now.
@@ -316,6 +318,8 @@ type Met struct {
 // Error is the JSON body of every failed request on Shepherd's own paths.
 type Error struct {
 	Message string `json:"message"`
+	// Cause is stated where a client decides on the kind of the failure. Releases up to 0.9 state none.
+	Cause Cause `json:"cause,omitempty"`
 }
 
 // ServerStatus is one server's own view, exchanged over links.

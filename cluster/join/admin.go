@@ -46,8 +46,7 @@ func (g *Gate) remove(ctx context.Context, req wire.MemberRequest) (any, error) 
 			return g.removeFollowed(ctx, req, s)
 		}
 	}
-	message, err := g.describeAbsent(req.Name)
-	return wire.MemberResponse{Message: message}, err
+	return g.describeAbsent(req.Name)
 }
 
 // removeFollowed removes a member once the nodes can do without it.
@@ -83,41 +82,44 @@ func (g *Gate) isMember(id string) bool {
 
 // removeMember takes a server out of the cluster for good.
 func (g *Gate) removeMember(ctx context.Context, body []byte) *wire.Response {
-	return g.changeMember(body, func(req memberChange) (bool, string, error) {
+	return g.changeMember(body, func(req memberChange) (wire.MemberResponse, error) {
 		removed, err := g.cfg.Cluster.RemoveServer(ctx, cmp.Or(req.ID, req.Name))
 		if err != nil || removed {
-			return removed, fmt.Sprintf("server %s was removed; its data directory cannot be reused", req.Name), err
+			message := fmt.Sprintf("server %s was removed; its data directory cannot be reused", req.Name)
+			return wire.MemberResponse{Changed: removed, Message: message}, err
 		}
-		message, err := g.describeAbsent(req.Name)
-		return false, message, err
+		return g.describeAbsent(req.Name)
 	})
 }
 
-func (g *Gate) describeAbsent(name string) (string, error) {
+func (g *Gate) describeAbsent(name string) (wire.MemberResponse, error) {
 	r, found, err := cluster.LastRetired(g.cfg.Store.View(), name)
 	if !found {
-		return fmt.Sprintf("there is no server %s; nothing was changed", name), err
+		// The sheepctl of releases up to 0.9 decides on the first four words.
+		message := fmt.Sprintf("there is no server %s; nothing was changed", name)
+		return wire.MemberResponse{Message: message, Cause: wire.CauseUnknownServer}, err
 	}
-	return fmt.Sprintf("server %s is no longer a member: %s was removed at %s; nothing was changed", name, r.ID, r.Time.Format(time.RFC3339)), err
+	message := fmt.Sprintf("server %s is no longer a member: %s was removed at %s; nothing was changed", name, r.ID, r.Time.Format(time.RFC3339))
+	return wire.MemberResponse{Message: message, Cause: wire.CauseOther}, err
 }
 
 // promoteMember gives a server a vote.
 func (g *Gate) promoteMember(ctx context.Context, body []byte) *wire.Response {
-	return g.changeMember(body, func(req memberChange) (bool, string, error) {
+	return g.changeMember(body, func(req memberChange) (wire.MemberResponse, error) {
 		promoted, err := g.cfg.Cluster.PromoteServer(ctx, req.Name)
 		if err != nil || promoted {
-			return promoted, fmt.Sprintf("server %s is now a voter", req.Name), err
+			return wire.MemberResponse{Changed: promoted, Message: fmt.Sprintf("server %s is now a voter", req.Name)}, err
 		}
-		return false, fmt.Sprintf("server %s is already a voter; nothing was changed", req.Name), nil
+		return wire.MemberResponse{Message: fmt.Sprintf("server %s is already a voter; nothing was changed", req.Name)}, nil
 	})
 }
 
-func (g *Gate) changeMember(body []byte, change func(memberChange) (bool, string, error)) *wire.Response {
+func (g *Gate) changeMember(body []byte, change func(memberChange) (wire.MemberResponse, error)) *wire.Response {
 	var req memberChange
 	if err := json.Unmarshal(body, &req); err != nil || req.Name == "" {
 		return wire.Refusal(http.StatusBadRequest, "malformed request: the name of a server is needed")
 	}
-	changed, message, err := change(req)
+	res, err := change(req)
 	if err != nil {
 		status := http.StatusServiceUnavailable
 		switch {
@@ -131,9 +133,9 @@ func (g *Gate) changeMember(body []byte, change func(memberChange) (bool, string
 		}
 		return wire.Refusal(status, err.Error())
 	}
-	answer, err := json.Marshal(wire.MemberResponse{Changed: changed, Message: message})
+	answer, err := json.Marshal(res)
 	if err != nil {
 		return g.failure(err)
 	}
-	return &wire.Response{Status: http.StatusOK, Committed: changed, Body: answer}
+	return &wire.Response{Status: http.StatusOK, Committed: res.Changed, Body: answer}
 }

@@ -210,7 +210,7 @@ func parseSignedCA(text []byte) (*pki.CA, error) {
 func (in *Inspection) readSource(name string) (*pki.Source, error) {
 	path := filepath.Join(in.pki(), name+".crt")
 	s, err := pki.OpenSource(in.pki(), name)
-	if err != nil && (strings.Contains(err.Error(), name+".key") || strings.Contains(err.Error(), "private key")) {
+	if errors.Is(err, pki.ErrKey) {
 		path = filepath.Join(in.pki(), name+".key")
 	}
 	if err == nil && s.Leaf() != nil {

@@ -4,6 +4,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"os"
@@ -27,6 +28,15 @@ type Source struct {
 	cert *tls.Certificate // nil until there is one
 }
 
+// ErrKey is in an error of OpenSource if the key's file is at fault: it cannot be read or written, or it has another
+// key than the certificate. Any other error is about the certificate's file.
+var ErrKey = errors.New("the private key is unusable")
+
+// keyError marks an error with ErrKey, and keeps its text.
+type keyError struct{ error }
+
+func (e keyError) Unwrap() []error { return []error{ErrKey, e.error} }
+
 // OpenSource reads DIR/NAME.key and DIR/NAME.crt. A missing key is drawn and
 // written; a missing certificate leaves the source empty until Install.
 func OpenSource(dir, name string) (*Source, error) {
@@ -35,13 +45,13 @@ func OpenSource(dir, name string) (*Source, error) {
 	switch {
 	case errors.Is(err, os.ErrNotExist):
 		if err := s.drawKey(); err != nil {
-			return nil, err
+			return nil, keyError{err}
 		}
 	case err != nil:
-		return nil, fmt.Errorf("read the key of %s: %w", name, err)
+		return nil, keyError{fmt.Errorf("read the key of %s: %w", name, err)}
 	default:
 		if s.key, err = parseKey(keyPEM); err != nil {
-			return nil, fmt.Errorf("read the key %s: %w", s.keyPath(), err)
+			return nil, keyError{fmt.Errorf("read the key %s: %w", s.keyPath(), err)}
 		}
 	}
 	certPEM, err := os.ReadFile(s.certPath())
@@ -52,9 +62,28 @@ func OpenSource(dir, name string) (*Source, error) {
 		return nil, fmt.Errorf("read the certificate of %s: %w", name, err)
 	}
 	if s.cert, err = s.parse(certPEM); err != nil {
+		if s.certifiesOtherKey(certPEM) {
+			err = keyError{err}
+		}
 		return nil, fmt.Errorf("read the certificate %s: %w", s.certPath(), err)
 	}
 	return s, nil
+}
+
+// certifiesOtherKey reports whether the first certificate is well-formed, and not for the source's key.
+func (s *Source) certifiesOtherKey(certPEM []byte) bool {
+	block, rest := pem.Decode(certPEM)
+	for block != nil && block.Type != "CERTIFICATE" {
+		block, rest = pem.Decode(rest)
+	}
+	if block == nil {
+		return false
+	}
+	leaf, err := x509.ParseCertificate(block.Bytes)
+	if err != nil || leaf.PublicKey == nil {
+		return false
+	}
+	return !s.key.PublicKey.Equal(leaf.PublicKey)
 }
 
 func (s *Source) keyPath() string  { return filepath.Join(s.dir, s.name+".key") }

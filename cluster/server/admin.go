@@ -90,8 +90,9 @@ func (srv *instance) refuseRevokedAdmins(next http.Handler) http.Handler {
 
 func adminRefusal() *wire.Response {
 	return &wire.Response{
-		Status: http.StatusUnauthorized, Header: http.Header{"Content-Type": {"application/json"}},
-		Body: wire.FailureStatus(http.StatusUnauthorized, "Unauthorized", join.ErrAdminRevoked.Error()),
+		Status: http.StatusUnauthorized,
+		Header: http.Header{"Content-Type": {"application/json"}, wire.HeaderCause: {string(wire.CauseRevoked)}},
+		Body:   wire.FailureStatus(http.StatusUnauthorized, "Unauthorized", join.ErrAdminRevoked.Error()),
 	}
 }
 

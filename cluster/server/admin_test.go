@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -36,5 +37,14 @@ func TestRotationOvertakesARequest(t *testing.T) {
 	}
 	if got := srv.handleForwarded(t.Context(), write).Status; got != http.StatusUnauthorized {
 		t.Errorf("a write: status %d, want 401", got)
+	}
+}
+
+// The doctor of releases up to 0.9 decides on the whole text.
+func TestRevocationHasACauseAndItsReleasedWords(t *testing.T) {
+	const released = "this kubeconfig was revoked by `sheepctl cluster rotate-admin`, or by restoring a backup: copy admin.kubeconfig from a server again"
+	refusal := adminRefusal()
+	if cause := http.Header(refusal.Header).Get(wire.HeaderCause); cause != string(wire.CauseRevoked) || !strings.Contains(string(refusal.Body), released) {
+		t.Errorf("got the cause %q, and %s", cause, refusal.Body)
 	}
 }

@@ -251,9 +251,17 @@ func requestRemoval(ctx context.Context, c *apiclient.Client, progress io.Writer
 	}
 }
 
-// neverMember tells an unknown name from a server that was removed. Released servers say that only in words.
+// neverMember tells an unknown name from a server that was removed.
 func neverMember(response wire.MemberResponse) bool {
-	return strings.HasPrefix(response.Message, "there is no server")
+	if response.Cause == "" {
+		return releasedServerSaysUnknown(response.Message)
+	}
+	return response.Cause == wire.CauseUnknownServer
+}
+
+// releasedServerSaysUnknown knows the words of the releases up to 0.9, which state no cause.
+func releasedServerSaysUnknown(message string) bool {
+	return strings.HasPrefix(message, "there is no server")
 }
 
 // isMachine reports whether a name that is no server's stands for a whole machine. A repeated

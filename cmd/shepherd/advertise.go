@@ -50,7 +50,8 @@ func (s *settings) advertisedHost(memberAt string) (string, error) {
 		return "127.0.0.1", nil // nobody else can come
 	}
 	if i := slices.IndexFunc(own, func(a netlink.Addr) bool { return a.IP.IsPrivate() }); i >= 0 && err == nil && !net.ParseIP(fallback).IsPrivate() {
-		s.warn("advertise", "using %s, the public address of the default route; if the other machines use a private network, give this one's address there, such as --advertise %s", fallback, own[i].IP)
+		s.advise("advertise", fmt.Sprintf("using %s, the public address of the default route", fallback),
+			fmt.Sprintf("if the other machines use a private network, give this one's address there, such as --advertise %s", own[i].IP))
 	}
 	return fallback, err
 }

@@ -43,9 +43,8 @@ func checkHost(s *settings, args, environ []string, stdout, stderr io.Writer) in
 	host := s.hostCheck()
 	report := host.Examine(context.Background())
 	for _, warning := range s.warnings {
-		source, message, _ := strings.Cut(strings.TrimPrefix(warning, s.ConfigFile+": "), ": ")
-		message, remedy, _ := strings.Cut(message, "; ")
-		report.Check("setting", source).Add(finding.Warning, message, cmp.Or(remedy, "change or remove it"))
+		subject := strings.TrimPrefix(warning.source, s.ConfigFile+": ")
+		report.Check("setting", subject).Add(finding.Warning, warning.problem, cmp.Or(warning.remedy, "change or remove it"))
 	}
 	report.Width = screen.Width(stdout)
 	if err := errors.Join(report.Print(stdout, asJSON), report.Err()); err != nil {

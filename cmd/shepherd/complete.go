@@ -136,7 +136,7 @@ func (s *settings) completeNames(bad complain) {
 	joined := map[string]string{"name": server, "node-name": join.PeekAgent(s.agentDir())}
 	for name, value := range map[string]*string{"name": &s.Name, "node-name": &s.NodeName} {
 		if old := joined[name]; old != "" && old == s.misread[name] {
-			s.warn(name, "an earlier release read %s as %s, and this machine keeps that name; write %q", *value, old, old)
+			s.advise(name, fmt.Sprintf("an earlier release read %s as %s, and this machine keeps that name", *value, old), fmt.Sprintf("write %q", old))
 			*value = old
 		}
 		given := *value != ""

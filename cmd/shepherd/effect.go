@@ -28,11 +28,11 @@ func (s *settings) warnOfNoEffect() {
 		switch unmet := setting.Unmet(given, name); {
 		case passedOn[name] != nil:
 		case !s.applies(name) && s.isServer():
-			s.warn(name, "has no effect on a server; give it to the agents%s", otherPlace(name, layout.Agent, "worker-settings"))
+			s.advise(name, "has no effect on a server", "give it to the agents"+otherPlace(name, layout.Agent, "worker-settings"))
 		case !s.applies(name):
-			s.warn(name, "has no effect on an agent; give it to the servers%s", otherPlace(name, layout.Server, "server-settings"))
+			s.advise(name, "has no effect on an agent", "give it to the servers"+otherPlace(name, layout.Server, "server-settings"))
 		case name == "token-file" && s.Mode == modeStandalone:
-			s.warn(name, "has no effect in standalone mode; to join a cluster, use --mode server or --mode agent, with --join")
+			s.advise(name, "has no effect in standalone mode", "to join a cluster, use --mode server or --mode agent, with --join")
 		case unmet != "":
 			s.warn(name, "%s", unmet)
 		}
@@ -59,7 +59,9 @@ func (s *settings) warnOfMistypedVariables(values map[string]string) {
 		}
 		// Any short word is near some setting.
 		if meant := s.nearest(name); meant != "" && envName(meant) != variable && (meant == name || len(name) > 4) {
-			s.warnings = append(s.warnings, variable+": has no effect, because there is no such setting; did you mean "+envName(meant)+"?")
+			s.warnings = append(s.warnings, settingWarning{
+				source: variable, problem: "has no effect, because there is no such setting", remedy: "did you mean " + envName(meant) + "?",
+			})
 		}
 	}
 }

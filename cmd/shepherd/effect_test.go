@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -26,7 +27,7 @@ func TestSettingsWithoutEffect(t *testing.T) {
 		if err := s.load(append([]string{"--mode", "server", "--config", configFile(t, c.file)}, strings.Fields(c.args)...), strings.Fields(c.env)); err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Join(s.warnings, "\n"); !strings.Contains(got, c.want) || len(s.warnings) != min(len(c.want), 1) {
+		if got := fmt.Sprint(s.warnings); !strings.Contains(got, c.want) || len(s.warnings) != min(len(c.want), 1) {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}
@@ -48,5 +49,16 @@ func TestSharedValuesLeaveOutWhatBelongsToAMachine(t *testing.T) {
 	}
 	if a["eviction-grace"] != "1m0s" || a["max-state-bytes"] != "0" {
 		t.Errorf("defaults: %v", a)
+	}
+}
+
+// The check shows the parts of a warning apart, whatever separators their texts have.
+func TestWarningsKeepTheirParts(t *testing.T) {
+	s := newSettings()
+	s.advise("name", "a: b; c", "d; e")
+	s.warn("addr", "%s; g", "f")
+	want := []settingWarning{{"--name", "a: b; c", "d; e"}, {"--addr", "f; g", ""}}
+	if !slices.Equal(s.warnings, want) || fmt.Sprint(s.warnings) != "[--name: a: b; c; d; e --addr: f; g]" {
+		t.Errorf("got %#v", s.warnings)
 	}
 }

@@ -121,7 +121,7 @@ func TestInputOfAnExistingServerStillStartsIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, err := loadInput(t, "name: 010\nnode-name: 010\ntls-san: [10.0.0.0/24, a]", []string{"--data-dir", dir}, nil)
-	if err != nil || s.Name != "8" || s.NodeName != "010" || len(s.TLSSAN) != 1 || len(s.warnings) != 3 || !strings.Contains(s.warnings[2], "node-name: has no effect on a server") {
+	if err != nil || s.Name != "8" || s.NodeName != "010" || len(s.TLSSAN) != 1 || len(s.warnings) != 3 || !strings.Contains(s.warnings[2].String(), "node-name: has no effect on a server") {
 		t.Errorf("%q, %q, %q, warnings %q, %v", s.Name, s.NodeName, s.TLSSAN, s.warnings, err)
 	}
 	s = newSettings()

@@ -87,12 +87,13 @@ func (s *settings) completeCIDRs(bad complain) {
 	if !s.isServer() || s.cleanup || !advertised.IsGlobalUnicast() || !c.ServiceCIDR.IsValid() || advertised.Is6() == c.ServiceCIDR.Addr().Is6() {
 		return
 	}
-	problem := fmt.Sprintf("pods cannot reach this server through the Service kubernetes, because %s and the first service CIDR, %s, are of different IP families; "+
-		"give an address of that family, or list the other family's CIDRs first", advertised, c.ServiceCIDR)
+	problem := fmt.Sprintf("pods cannot reach this server through the Service kubernetes, because %s and the first service CIDR, %s, are of different IP families",
+		advertised, c.ServiceCIDR)
+	const remedy = "give an address of that family, or list the other family's CIDRs first"
 	// A member must start, and so must what earlier releases accepted.
 	if member, _ := join.PeekServer(s.DataDir); member == "" && (s.prefersIPv6() || c.SecondaryServiceCIDR.IsValid()) {
-		bad("advertise", "%s", problem)
+		bad("advertise", "%s; %s", problem, remedy)
 	} else {
-		s.warn("advertise", "%s", problem)
+		s.advise("advertise", problem, remedy)
 	}
 }

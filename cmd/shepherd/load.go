@@ -80,9 +80,30 @@ func (s *settings) source(name string) string {
 	return "--" + name
 }
 
+// settingWarning is about a setting that does not prevent a start.
+type settingWarning struct {
+	source  string // where the setting was given
+	problem string
+	remedy  string // may be empty
+}
+
+func (w settingWarning) String() string {
+	if w.remedy == "" {
+		return w.source + ": " + w.problem
+	}
+	return w.source + ": " + w.problem + "; " + w.remedy
+}
+
 // warn keeps a warning about a setting until there is a log.
 func (s *settings) warn(name, format string, args ...any) {
-	s.warnings = append(s.warnings, pki.HideTokens(s.source(name)+": "+fmt.Errorf(format, args...).Error()))
+	s.advise(name, fmt.Errorf(format, args...).Error(), "")
+}
+
+// advise is warn with a remedy.
+func (s *settings) advise(name, problem, remedy string) {
+	s.warnings = append(s.warnings, settingWarning{
+		source: pki.HideTokens(s.source(name)), problem: pki.HideTokens(problem), remedy: pki.HideTokens(remedy),
+	})
 }
 
 func envName(flag string) string {

@@ -123,7 +123,7 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	}
 	s.tellOld(logger)
 	for _, warning := range s.warnings {
-		logger.Warn(warning)
+		logger.Warn(warning.String())
 	}
 	ctx, stop := stopOnSignal(logger)
 	defer stop()

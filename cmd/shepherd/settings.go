@@ -78,7 +78,7 @@ type settings struct {
 	roles            map[string][]layout.Role // setting -> the roles on which it has an effect
 	set              map[string]string        // setting -> where its value came from, unless default
 	misread          map[string]string        // setting -> what earlier releases made of its YAML, such as 8 of 010
-	warnings         []string
+	warnings         []settingWarning
 	mayBeZero        []string // settings for which 0 means something, though it is not their default
 }
 

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"net/netip"
-	"strings"
 	"sync"
 	"time"
 
@@ -164,8 +163,7 @@ func (n *Syncer) report(err error) {
 	case err == nil:
 		n.cfg.Problems.Clear(kind)
 	case errors.Is(err, dns.ErrProgram):
-		cause, _, _ := strings.Cut(err.Error(), "; install")
-		n.cfg.Problems.Report(problem.Problem{Type: kind, Cause: cause, NotReady: !n.cfg.Keeper.Running(),
+		n.cfg.Problems.Report(problem.Problem{Type: kind, Cause: programFault(err), NotReady: !n.cfg.Keeper.Running(),
 			Remedy: "install the shepherd-dns that was built with this shepherd beside it, or name it with --dns"})
 	case n.last.Served && n.cfg.Keeper.Down():
 		n.cfg.Problems.Report(problem.Problem{Type: kind, Cause: "the node-local DNS server cannot start: " + err.Error(), NotReady: true,
@@ -174,4 +172,12 @@ func (n *Syncer) report(err error) {
 		n.cfg.Problems.Report(problem.Problem{Type: kind, Cause: "the node-local DNS server is not up to date: " + err.Error(),
 			Remedy: "check /etc/resolv.conf and the free space in the run directory; the agent retries"})
 	}
+}
+
+// programFault returns the text of a dns.ErrProgram without its remedy.
+func programFault(err error) string {
+	if advised, ok := errors.AsType[*problem.RemedyError](err); ok {
+		return dns.ErrProgram.Error() + ": " + advised.Err.Error()
+	}
+	return err.Error()
 }

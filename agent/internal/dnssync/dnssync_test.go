@@ -2,6 +2,7 @@ package dnssync
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -35,6 +36,16 @@ func TestDNSServerThatCannotStartMakesTheNodeNotReady(t *testing.T) {
 		}
 		if err := keeper.Close(); err != nil {
 			t.Error(err)
+		}
+	}
+}
+
+func TestProgramFaultDropsTheRemedyByItsType(t *testing.T) {
+	fault := errors.New("open /a; install/b: no such file")
+	want := dns.ErrProgram.Error() + ": " + fault.Error()
+	for _, err := range []error{fault, &problem.RemedyError{Err: fault, Remedy: "reworded"}} {
+		if got := programFault(fmt.Errorf("%w: %w", dns.ErrProgram, err)); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

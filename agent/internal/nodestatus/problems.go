@@ -9,6 +9,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // problemPublisher publishes a problem.Set on the Node. Only the Reporter's goroutine uses it.
@@ -22,11 +23,11 @@ type problemPublisher struct {
 // problemMessage fits into an event. A long cause is cut, so that the remedy stays.
 func problemMessage(p problem.Problem) string {
 	cause := strings.TrimSuffix(strings.ToValidUTF8(p.Cause, "?"), ".")
-	remedy := ". Remedy: " + strings.ToValidUTF8(p.Remedy, "?")
-	if limit := max(events.MaxMessage-len(remedy), events.MaxMessage/4); len(cause) > limit {
+	remedy := strings.ToValidUTF8(p.Remedy, "?")
+	if limit := max(events.MaxMessage-len(wire.JoinRemedy("", remedy)), events.MaxMessage/4); len(cause) > limit {
 		cause = strings.ToValidUTF8(cause[:limit-2], "") + ".."
 	}
-	return cause + remedy
+	return wire.JoinRemedy(cause, remedy)
 }
 
 func hasProblem(problems []problem.Problem, problemType string) bool {

@@ -118,9 +118,19 @@ func (t *Tunnel) Send(req *http.Request) (*http.Response, error) {
 		return nil, Unreachable(node, err)
 	}
 	if resp.StatusCode == http.StatusNotFound && strings.TrimSpace(string(text)) == unknownPath {
-		return nil, apierrors.NewServiceUnavailable(fmt.Sprintf("the agent of node %s has an earlier version, which cannot do this: upgrade it", node))
+		return nil, unsupported(node)
 	}
 	return nil, agentError(resp.StatusCode, strings.TrimSpace(string(text)))
+}
+
+// unsupported is the 503 for a path that a node's agent lacks. The doctor of releases up to 0.9 decides on the words
+// "has an earlier version".
+func unsupported(node string) error {
+	err := apierrors.NewServiceUnavailable(fmt.Sprintf("the agent of node %s has an earlier version, which cannot do this: upgrade it", node))
+	err.ErrStatus.Details = &metav1.StatusDetails{Causes: []metav1.StatusCause{{
+		Type: metav1.CauseType(wire.CauseUnsupported), Message: "the agent lacks this path",
+	}}}
+	return err
 }
 
 // Unreachable is the 503 for a node that does not respond. It has no Retry-After: clients would

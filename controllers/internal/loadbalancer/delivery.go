@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/lbstatus"
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
 
@@ -116,7 +117,7 @@ func recordVerdicts(w *plan.World, all []*balancer) {
 		case b.verdict.State == lbstatus.VIPReachable:
 			c.Status, c.Reason, c.Message = metav1.ConditionTrue, "VIPReachable", "Another node has reached the VIP "+b.ip.String()
 		case b.verdict.Failed() && b.owner == b.service.Annotations[resource.AnnotationHolder]:
-			c.Status, c.Reason, c.Message = metav1.ConditionFalse, "VIPUnreachable", b.verdict.Message+". Remedy: "+b.verdict.Remedy
+			c.Status, c.Reason, c.Message = metav1.ConditionFalse, "VIPUnreachable", wire.JoinRemedy(b.verdict.Message, b.verdict.Remedy)
 			if b.verdict.State == lbstatus.VIPConflict {
 				c.Reason = reasonConflict
 			}

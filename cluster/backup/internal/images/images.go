@@ -136,7 +136,7 @@ func (k Keeper) open(ctx context.Context) (*repository, error) {
 // List returns the images of the nodes and of the backup.
 func (k Keeper) List(ctx context.Context) imported.List {
 	s := k.survey(ctx)
-	list := imported.List{Images: []imported.Image{}, Problems: s.problems}
+	list := imported.List{Images: []imported.Image{}, Problems: slices.Clone(s.problems), NodeProblems: s.problems}
 	r, err := k.open(ctx)
 	if err != nil {
 		list.Problems = append(list.Problems, "the images in the backup are unknown: "+err.Error())

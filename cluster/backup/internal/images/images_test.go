@@ -99,6 +99,9 @@ func TestImagesComeBackFromTheTargetAlone(t *testing.T) {
 	if want := []string{"the images of node c are unknown: it is down"}; err != nil || !slices.Equal(warnings, want) {
 		t.Fatalf("Save = %q, %v; want %q", warnings, err, want)
 	}
+	if list := old.List(ctx); !slices.Equal(list.Problems, warnings) || !slices.Equal(list.NodeProblems, warnings) {
+		t.Errorf("list = %+v, want only the problem of node c", list)
+	}
 	var want bytes.Buffer
 	must(t, imported.Pack(&want, bytes.NewReader(web.blobs), web.id))
 

@@ -74,6 +74,7 @@ func (k Keeper) survey(ctx context.Context) survey {
 				s.silent[node.Name] = true
 			}
 			if err != nil && node.Ready { // other findings name a node that is down
+				// The sheepctl of releases up to 0.9 decides on the first four words.
 				s.problems = append(s.problems, fmt.Sprintf("the images of node %s are unknown: %v", node.Name, err))
 			}
 			return nil

@@ -7,6 +7,7 @@
 package fault
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -142,7 +143,7 @@ func (in *Injector) Serve(w http.ResponseWriter, r *http.Request, user string) {
 	}
 	req, err := parse(r.URL, in.NodeTimeout)
 	if err != nil {
-		respond(http.StatusBadRequest, wire.Error{Message: err.Error()})
+		respond(http.StatusBadRequest, wire.Error{Message: err.Error(), Cause: cmp.Or(wire.CauseOf(err), wire.CauseOther)})
 		return
 	}
 	if err := in.start(r.Context(), req, user); err != nil {

@@ -26,7 +26,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
-	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
@@ -61,7 +60,7 @@ func Examine(ctx context.Context, cluster survey.Cluster, progress io.Writer) *f
 	fmt.Fprintln(progress, "examining the servers")
 	var err error
 	if e.status, err = cluster.Ask(ctx); err != nil {
-		if strings.Contains(err.Error(), join.ErrAdminRevoked.Error()) {
+		if isRevoked(err) {
 			e.Kubeconfig = nil
 			e.observe("certificate", "kubeconfig", findings.Failed, "revoked", "copy admin.kubeconfig from a server again")
 		}
@@ -221,7 +220,7 @@ func (e *evidence) askPending(ctx context.Context, via *server) {
 func fetch(ctx context.Context, r *findings.Response, req *rest.Request, into any) {
 	err := getJSON(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { r.Sent = time.Now() }}), req, into)
 	r.Received, r.Err = time.Now(), err
-	if apierrors.IsNotFound(err) || err != nil && strings.Contains(err.Error(), "has an earlier version") { // a server's 503 for an agent's 404
+	if lacksDiagnosis(err) {
 		r.Err = findings.ErrOlder
 	}
 }

@@ -69,12 +69,25 @@ func (r *run) request(ctx context.Context, status *survey.Result, dryRun bool) (
 		return granted, fmt.Errorf("server %s: %s; %w", leader.name, cmp.Or(refused.Message, err.Error()), errUncertain)
 	case code == http.StatusNotFound:
 		return granted, fmt.Errorf("server %s %w", leader.name, errTooOld)
-	case strings.HasPrefix(refused.Message, "unknown fault"):
+	case lacksFault(refused):
 		return granted, fmt.Errorf("server %s is too old for the fault %s: upgrade it", leader.name, r.Fault.Name)
 	case code == http.StatusForbidden:
 		return granted, fmt.Errorf("%s: ask an administrator for the ClusterRole shepherd:drill", refused.Message)
 	}
 	return granted, errors.New(cmp.Or(refused.Message, err.Error()))
+}
+
+// lacksFault reports whether a server's release does not have the fault.
+func lacksFault(refused wire.Error) bool {
+	if refused.Cause == "" {
+		return releasedServerSaysUnknownFault(refused.Message)
+	}
+	return refused.Cause == wire.CauseUnsupported
+}
+
+// releasedServerSaysUnknownFault knows the words of the releases up to 0.9, which state no cause.
+func releasedServerSaysUnknownFault(message string) bool {
+	return strings.HasPrefix(message, "unknown fault")
 }
 
 func statusCode(err error) int32 {

@@ -225,3 +225,16 @@ func TestUnplugCandidates(t *testing.T) {
 		}
 	}
 }
+
+func TestLacksFaultReadsWordsOnlyOfReleasedServers(t *testing.T) {
+	for refused, want := range map[wire.Error]bool{
+		{Message: "reworded", Cause: wire.CauseUnsupported}: true,
+		{Message: "unknown fault", Cause: wire.CauseOther}:  false,
+		{Message: `unknown fault "unplug"`}:                 true,
+		{Message: "not a duration"}:                         false,
+	} {
+		if got := lacksFault(refused); got != want {
+			t.Errorf("%+v: got %v", refused, got)
+		}
+	}
+}

@@ -115,7 +115,7 @@ func (m *Manager) try(ctx context.Context, token string, servers []survey.Server
 		}
 		wg.Go(func() {
 			err := m.signIn(ctx, s.URL, token)
-			if apierrors.IsUnauthorized(err) && err.Error() == "Unauthorized" { // a newer server gives a reason
+			if releasedServerLacksGrants(err) {
 				errs[i] = fmt.Errorf("server %s refuses the kubeconfig until it is upgraded", s.Name)
 			} else if err != nil {
 				errs[i] = fmt.Errorf("server %s did not accept the kubeconfig: %w", s.Name, err)
@@ -143,4 +143,9 @@ func (m *Manager) signIn(ctx context.Context, server, token string) error {
 		_, err = client.AuthenticationV1().SelfSubjectReviews().Create(ctx, &authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})
 	}
 	return err
+}
+
+// releasedServerLacksGrants knows the bare 401 of a release without grants. A later one gives a reason.
+func releasedServerLacksGrants(err error) bool {
+	return apierrors.IsUnauthorized(err) && err.Error() == "Unauthorized"
 }

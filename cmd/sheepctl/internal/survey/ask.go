@@ -66,6 +66,7 @@ func (c Cluster) Ask(ctx context.Context) (*Result, error) {
 	}
 	var failures []string
 	cause := wire.CauseRefused // while that is true of all
+	revoked := false
 	for _, v := range views {
 		if v.status != nil {
 			return merge(views, c.Pinned), nil
@@ -74,9 +75,13 @@ func (c Cluster) Ask(ctx context.Context) (*Result, error) {
 		if !errors.Is(v.err, syscall.ECONNREFUSED) {
 			cause = ""
 		}
+		revoked = revoked || wire.CauseOf(v.err) == wire.CauseRevoked
 		if c.Pinned {
 			break
 		}
+	}
+	if revoked {
+		cause = wire.CauseRevoked
 	}
 	return nil, wire.WithCause(fmt.Errorf("no server reported its status: %s", strings.Join(failures, "; ")), cause)
 }
