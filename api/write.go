@@ -32,56 +32,99 @@ const headerStarved = "Shepherd-Starved"
 // request to the leader. After a failover it is resent under the same ID, so a client sees one effect
 // and one response.
 func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request.Info) {
-	authorize := func() error { return s.authorizeEarly(r.Context(), info) }
-	body, release, err := s.receiveBody(w, r, info)
-	defer release()
-	if err == nil && info.Kind.Codec != nil { // the estimate of the response compiles the schema
-		err = authorize()
-	}
-	if err != nil {
+	if err := s.forwardWrite(w, r, info); err != nil {
 		s.writeError(w, r, err)
-		return
 	}
-	if info.Kind.CheckLevel(s.cfg.Store.View()) != nil { // an older leader would only say 404
-		if err := cmp.Or(s.readIndex(r.Context()), info.Kind.CheckLevel(s.cfg.Store.View())); err != nil {
-			s.writeError(w, r, apistatus.Unavailable("", err))
-			return
-		}
+}
+
+// forwardWrite has the steps of a write, and holds its resources. If it returns an error, it has sent no response.
+func (s *Server) forwardWrite(w http.ResponseWriter, r *http.Request, info request.Info) error {
+	received, release, err := s.receiveBody(w, r, info)
+	defer release()
+	if err != nil {
+		return err
+	}
+	if err := s.checkKind(r.Context(), info); err != nil {
+		return err
 	}
 	done, err := s.admitWrite(r)
 	if err != nil {
-		s.writeError(w, r, err)
-		return
+		return err
 	}
 	defer done()
-	received := len(body)
 	obj, gvk := codec.NewBody(info)
-	contentType, body, warnings, err := s.checkedBody(r, info, body, obj, gvk)
+	contentType, body, warnings, err := s.checkedBody(r, info, received, obj, gvk)
 	if err != nil {
-		s.writeError(w, r, err)
-		return
+		return err
 	}
-	caller := authn.FromContext(r.Context())
-	if grown := int64(len(body) - received); grown > firstBufferBytes { // YAML with aliases
-		g, err := s.memory.Requests.Charge(caller.Payer(), 2*grown)
-		if err != nil {
-			s.writeError(w, r, err)
-			return
-		}
-		defer g.Release()
+	growth, err := s.chargeGrowth(r.Context(), len(body)-len(received))
+	if err != nil {
+		return err
 	}
-	var reserved *budget.Grant // before the change is made, while a 429 is still true
+	defer growth.Release()
+	reserved, err := s.reserveResponse(r, info, contentType, body)
+	if err != nil {
+		return err
+	}
 	defer func() { reserved.Release() }()
-	if size := s.writes.ResponseBytes(info, r.Header.Get("Accept"), contentType, body); size >= read.LargeResponseBytes {
-		if err = authorize(); err == nil {
-			reserved, err = s.memory.Responses.Wait(r.Context(), caller.Payer(), size)
-		}
-		if err != nil {
-			s.writeError(w, r, err)
-			return
+
+	resp, err := s.forwardQueued(r.Context(), leaderRequest(r, info, contentType, body))
+	done()
+	if err := forwardFailure(r, info, resp, err); err != nil {
+		return err
+	}
+	s.recordLeaseRenewal(r.Context(), info, resp.Status)
+	responseType := s.relayHeaders(w, resp)
+	apistatus.AddWarnings(w.Header(), warnings)
+	handedOver := reserved
+	reserved = nil // writeReserved releases it
+	s.writeReserved(w, r, resp.Status, responseType, resp.Body, handedOver)
+	return nil
+}
+
+// checkKind refuses a write that must not go further for its kind.
+func (s *Server) checkKind(ctx context.Context, info request.Info) error {
+	if info.Kind.Codec != nil { // the estimate of the response compiles the schema
+		if err := s.authorizeEarly(ctx, info); err != nil {
+			return err
 		}
 	}
+	if info.Kind.CheckLevel(s.cfg.Store.View()) == nil {
+		return nil
+	}
+	// An older leader would only say 404. This replica may lag, so look again after a read index.
+	if err := cmp.Or(s.readIndex(ctx), info.Kind.CheckLevel(s.cfg.Store.View())); err != nil {
+		return apistatus.Unavailable("", err)
+	}
+	return nil
+}
 
+// chargeGrowth charges the bytes that a body has gained in its conversion, as YAML with aliases does. The grant is
+// nil for a few.
+func (s *Server) chargeGrowth(ctx context.Context, grown int) (*budget.Grant, error) {
+	if grown <= firstBufferBytes {
+		return nil, nil
+	}
+	return s.memory.Requests.Charge(authn.FromContext(ctx).Payer(), 2*int64(grown))
+}
+
+// reserveResponse reserves memory for a large response before the change is made, while a 429 is still true. The
+// grant is nil for a small one.
+func (s *Server) reserveResponse(r *http.Request, info request.Info, contentType string, body []byte) (*budget.Grant, error) {
+	size := s.writes.ResponseBytes(info, r.Header.Get("Accept"), contentType, body)
+	if size < read.LargeResponseBytes {
+		return nil, nil
+	}
+	ctx := r.Context()
+	if err := s.authorizeEarly(ctx, info); err != nil {
+		return nil, err
+	}
+	return s.memory.Responses.Wait(ctx, authn.FromContext(ctx).Payer(), size)
+}
+
+// leaderRequest returns what the leader gets of a request.
+func leaderRequest(r *http.Request, info request.Info, contentType string, body []byte) *wire.Request {
+	caller := authn.FromContext(r.Context())
 	req := &wire.Request{
 		Method: r.Method, Path: r.URL.Path, RawQuery: r.URL.RawQuery,
 		Header: make(map[string][]string, len(forwardedHeaders)),
@@ -99,29 +142,39 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 	if contentType != "" {
 		req.Header["Content-Type"] = []string{contentType}
 	}
-	resp, err := s.forwardQueued(r.Context(), req)
-	done()
+	return req
+}
+
+// forwardFailure returns the client's error for the result of forwardQueued, or nil if the leader has responded.
+func forwardFailure(r *http.Request, info request.Info, resp *wire.Response, err error) error {
+	ended := r.Context().Err()
 	switch {
-	case errors.Is(err, errWriteQueueTimeout):
-	case err != nil && errors.Is(r.Context().Err(), context.Canceled):
-		err = r.Context().Err() // the client has gone; there is nobody to tell
-	case err != nil && (errors.Is(err, wire.ErrAmbiguous) || r.Context().Err() != nil):
+	case err == nil && resp.NotLeader:
+		return apistatus.Unavailable("", errors.New("there is no leader at the moment"))
+	case err == nil, errors.Is(err, errWriteQueueTimeout):
+		return err
+	case errors.Is(ended, context.Canceled):
+		return ended // the client has gone; there is nobody to tell
+	case errors.Is(err, wire.ErrAmbiguous), ended != nil:
 		// No Retry-After: client-go would send it again, as a new request.
-		err = apierrors.NewTimeoutError(fmt.Sprintf("%s %s: the change may or may not have been made: %v", info.Verb, r.URL.Path, err), 0)
-	case err != nil:
-		err = apistatus.Unavailable(fmt.Sprintf("%s %s: ", info.Verb, r.URL.Path), err)
-	case resp.NotLeader:
-		err = apistatus.Unavailable("", errors.New("there is no leader at the moment"))
+		return apierrors.NewTimeoutError(fmt.Sprintf("%s %s: the change may or may not have been made: %v", info.Verb, r.URL.Path, err), 0)
 	}
-	if err != nil {
-		s.writeError(w, r, err)
+	return apistatus.Unavailable(fmt.Sprintf("%s %s: ", info.Verb, r.URL.Path), err)
+}
+
+// recordLeaseRenewal counts the renewal of a node's Lease as a heartbeat.
+func (s *Server) recordLeaseRenewal(ctx context.Context, info request.Info, status int) {
+	if status >= http.StatusMultipleChoices || !info.RenewsNodeLease() {
 		return
 	}
-	if resp.Status < http.StatusMultipleChoices && info.RenewsNodeLease() {
-		if _, err := s.cfg.Consensus.Heartbeat(r.Context(), info.Name); err != nil {
-			s.logger.Warn("cannot record a Lease renewal as a heartbeat", "node", info.Name, "error", err)
-		}
+	if _, err := s.cfg.Consensus.Heartbeat(ctx, info.Name); err != nil {
+		s.logger.Warn("cannot record a Lease renewal as a heartbeat", "node", info.Name, "error", err)
 	}
+}
+
+// relayHeaders takes the leader's headers that are for this server, and passes the others on. It returns the type of
+// the response's body.
+func (s *Server) relayHeaders(w http.ResponseWriter, resp *wire.Response) (contentType string) {
 	if resp.Header[headerStarved] != nil {
 		delete(resp.Header, headerStarved)
 		s.leaderStarved.Record()
@@ -140,10 +193,7 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, info request
 		}
 		header[http.CanonicalHeaderKey(name)] = values
 	}
-	apistatus.AddWarnings(header, warnings)
-	g := reserved
-	reserved = nil
-	s.writeReserved(w, r, resp.Status, contentType, resp.Body, g)
+	return contentType
 }
 
 // errWriteQueueTimeout is the response to a write that was never forwarded.
