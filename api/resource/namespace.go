@@ -15,6 +15,11 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 )
 
+// SystemNamespaces returns the namespaces that every cluster has. They cannot be deleted.
+func SystemNamespaces() []string {
+	return []string{metav1.NamespaceDefault, metav1.NamespaceSystem, metav1.NamespacePublic, corev1.NamespaceNodeLease}
+}
+
 var namespaceKind = define(
 	Kind{
 		GVK: corev1.SchemeGroupVersion.WithKind("Namespace"), Resource: "namespaces", Singular: "namespace",

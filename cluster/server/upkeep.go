@@ -205,6 +205,12 @@ func (srv *instance) upkeepOnce(ctx context.Context, begun time.Time) error {
 		if err := srv.beginBackupSchedule(ctx); err != nil {
 			return err
 		}
+		err := awaitSystemNamespaces(ctx, srv.store)
+		if errors.Is(err, context.DeadlineExceeded) {
+			srv.logger.Warn("a system namespace is missing, and this server starts without it; look for errors in the leader's log", "reason", err)
+		} else if err != nil {
+			return err
+		}
 	}
 	if srv.gate.TokensGood() {
 		return nil

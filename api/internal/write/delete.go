@@ -23,9 +23,6 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// protectedNamespaces cannot be deleted.
-var protectedNamespaces = []string{"default", "kube-system", "kube-public", request.NodeLeaseNamespace}
-
 // deleteAction removes an object, or marks it as being deleted while a grace
 // period, finalizers or a namespace's content hold it.
 type deleteAction struct {
@@ -96,7 +93,7 @@ func (w *write) deleteOptions() (*metav1.DeleteOptions, error) {
 // remove plans the deletion of the object that the route names. mark, if set, records the reason in
 // the object.
 func (w *write) remove(v *fsm.View, opts *metav1.DeleteOptions, mark func(runtime.Object)) (*plan, error) {
-	if w.info.Kind.GroupResource() == "namespaces" && slices.Contains(protectedNamespaces, w.info.Name) {
+	if w.info.Kind.GroupResource() == "namespaces" && slices.Contains(resource.SystemNamespaces(), w.info.Name) {
 		return nil, apierrors.NewForbidden(w.info.GroupResource(), w.info.Name, fmt.Errorf("this namespace may not be deleted"))
 	}
 	live, old, err := w.liveObject(v)

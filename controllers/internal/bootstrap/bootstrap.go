@@ -75,7 +75,7 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 		return nil, err
 	}
 	p.Begin(endpointslice.ServiceKey(metav1.NamespaceDefault, kubernetesService)) // every pass plans the rest
-	for _, name := range res.SystemNamespaces {
+	for _, name := range resource.SystemNamespaces() {
 		if w.View.Get(fsm.Key{Resource: res.Namespaces, Name: name}) != nil {
 			continue
 		}

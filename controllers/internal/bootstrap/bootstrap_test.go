@@ -23,7 +23,7 @@ func TestBootstrap(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		planner := plantest.Gathering(serverInfo{servers: []string{"192.0.2.1:9876", "192.0.2.2:9876"}}, Plan)
 		c.Settle(planner)
-		for _, name := range res.SystemNamespaces {
+		for _, name := range resource.SystemNamespaces() {
 			if !c.Exists(plantest.Namespace(name)) {
 				t.Errorf("namespace %s is missing", name)
 			}

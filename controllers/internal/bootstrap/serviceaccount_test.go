@@ -31,7 +31,7 @@ func TestRootCA(t *testing.T) {
 			plantest.Remove(c, at("kube-system"))
 			for _, pem := range []string{"old", "renewed"} {
 				c.Settle(withRootCA(pem))
-				for _, namespace := range append(res.SystemNamespaces, "shop") {
+				for _, namespace := range append(resource.SystemNamespaces(), "shop") {
 					if got := plantest.Read(c, at(namespace)).Data; len(got) != 1 || got["ca.crt"] != pem {
 						t.Errorf("namespace %s has %v, want %q", namespace, got, pem)
 					}

@@ -226,7 +226,7 @@ func (g *pass) checkOwners(obj plan.Object) {
 	_, isNamespace := obj.(*corev1.Namespace)
 	switch {
 	case count[ownerExists] == len(refs):
-	case count[ownerExists] > 0, isNamespace && slices.Contains(res.SystemNamespaces, obj.GetName()):
+	case count[ownerExists] > 0, isNamespace && slices.Contains(resource.SystemNamespaces(), obj.GetName()):
 		updated := obj.DeepCopyObject().(plan.Object)
 		updated.SetOwnerReferences(keep)
 		g.plan.Add((&plan.Change{}).IfLive(obj).Update(obj, updated))

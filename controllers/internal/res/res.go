@@ -78,6 +78,3 @@ func Custom(v *fsm.View) (names []string) {
 	}
 	return names
 }
-
-// SystemNamespaces exist in every cluster.
-var SystemNamespaces = []string{"default", "kube-system", "kube-public", "kube-node-lease"}
