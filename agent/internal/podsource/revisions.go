@@ -37,6 +37,8 @@ type Revisions struct {
 	mu    sync.Mutex
 	acted uint64 // highest revision acted on
 	epoch uint64 // restore epoch in which kills are allowed
+	// confirmed is the epoch that the Node names. The Node has its own watch, which may reach an epoch before the pods' watch.
+	confirmed uint64
 }
 
 // OpenRevisions reads the file of the previous run. It holds the revision and the confirmed restore
@@ -87,6 +89,7 @@ func (r *Revisions) observe(revision string, list bool) error {
 		r.epoch = rev >> epochBits
 	}
 	r.acted = rev
+	r.applyConfirmationLocked()
 	return nil
 }
 
@@ -115,12 +118,17 @@ func (r *Revisions) MayKill() error {
 	return nil
 }
 
-// Confirm allows kills in the given restore epoch.
+// Confirm allows kills in the given restore epoch, as soon as the agent acts in that epoch.
 func (r *Revisions) Confirm(epoch uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if epoch == r.acted>>epochBits {
-		r.epoch = epoch
+	r.confirmed = epoch
+	r.applyConfirmationLocked()
+}
+
+func (r *Revisions) applyConfirmationLocked() {
+	if r.confirmed == r.acted>>epochBits {
+		r.epoch = r.confirmed
 	}
 }
 

@@ -84,3 +84,21 @@ func TestRevisionsOverRestarts(t *testing.T) {
 		t.Errorf("a version that is no number was taken: error %v", err)
 	}
 }
+
+// The watch of the Node can deliver the confirmation before the watch of the pods has reached the restored cluster.
+func TestConfirmationThatArrivesEarlyCounts(t *testing.T) {
+	inEpoch := func(epoch uint64) string { return strconv.FormatUint(100+epoch<<epochBits, 10) }
+	r := &Revisions{}
+	if err := r.observe(inEpoch(0), true); err != nil {
+		t.Fatal(err)
+	}
+	r.Confirm(2)
+	for epoch, want := range []error{nil, ErrRestored, nil, ErrRestored} {
+		if err := r.observe(inEpoch(uint64(epoch)), true); err != nil {
+			t.Fatal(err)
+		}
+		if err := r.MayKill(); !errors.Is(err, want) {
+			t.Errorf("epoch %d: error %v, want %v", epoch, err, want)
+		}
+	}
+}
