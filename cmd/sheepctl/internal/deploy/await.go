@@ -9,8 +9,12 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 )
 
-// permanent is a failure that waiting does not cure.
-type permanent struct{ error }
+type permanentError struct{ error }
+
+// permanent marks a failure that waiting does not cure.
+func permanent(err error) error { return permanentError{err} }
+
+func isPermanent(err error) bool { return errors.As(err, &permanentError{}) }
 
 // poll calls check at once, and again until it is done or fails, or the context ends. The pause follows
 // each call, however long that took, so that two checks never see the same moment.
@@ -21,9 +25,9 @@ func poll(ctx context.Context, pause time.Duration, check wait.ConditionWithCont
 
 // await polls until check has passed that many times in a row. The timeout cuts off neither a check
 // nor a series of passes.
-func (r *run) await(ctx context.Context, timeout time.Duration, times int, check func() error) error {
+func (c *console) await(ctx context.Context, timeout time.Duration, times int, check func() error) error {
 	deadline := time.Now().Add(timeout)
-	defer r.waitFor("")
+	defer c.waitFor("")
 	passed := 0
 	return poll(ctx, time.Second, func(context.Context) (bool, error) {
 		err := check()
@@ -32,9 +36,9 @@ func (r *run) await(ctx context.Context, timeout time.Duration, times int, check
 			return passed == times, nil
 		}
 		passed = 0
-		r.waitFor(err.Error())
+		c.waitFor(err.Error())
 		switch {
-		case errors.As(err, &permanent{}):
+		case isPermanent(err):
 			return false, err
 		case time.Now().After(deadline):
 			return false, fmt.Errorf("after %v: %w", timeout, err)

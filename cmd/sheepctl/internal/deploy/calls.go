@@ -15,8 +15,8 @@ import (
 
 // stream runs an operation on the machine. input may be nil.
 func stream[In, Out any](ctx context.Context, h *host, op remote.Op[In, Out], in In, input io.Reader, read func(io.Reader) error) (out Out, err error) {
-	if err := h.run.lease.check(); err != nil {
-		return out, permanent{err}
+	if err := h.link.checkLease(); err != nil {
+		return out, permanent(err)
 	}
 	out, err = perform(ctx, h, op, in, input, read)
 	if exit, ok := errors.AsType[*remote.Exit](err); ok {
@@ -49,7 +49,7 @@ func (h *host) showLines(r io.Reader) error {
 		if line := lines.Text(); strings.HasPrefix(line, "warning: ") {
 			h.note(line)
 		} else {
-			h.run.sayOnce("%s: %s", h.label, line) // the checks run twice
+			h.link.sayOnce("%s: %s", h.label, line) // the checks run twice
 		}
 	}
 	return lines.Err()
@@ -130,7 +130,7 @@ var errNoServer = errors.New("no server responds")
 // The connection ends with the run at the latest.
 func (h *host) dial(ctx context.Context, _, address string) (net.Conn, error) {
 	near, far := net.Pipe()
-	relay, end := context.WithCancel(h.run.sessions)
+	relay, end := context.WithCancel(h.link.sessions)
 	context.AfterFunc(relay, func() { _ = far.Close() }) // a pipe's Close cannot fail
 	defer context.AfterFunc(ctx, end)()
 	connected := make(chan error, 2)

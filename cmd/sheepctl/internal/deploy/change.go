@@ -19,7 +19,7 @@ import (
 
 // planChanges shows how the services that have joined differ from the cluster file.
 func (u *up) planChanges() error {
-	p, err := planSettings(u.hosts, u.hasFile())
+	p, err := planSettings(u.hosts, &u.Spec, u.described, u.hasFile())
 	u.show(p.plan)
 	u.changes, u.keepsSettings = p.changes, p.keepsSettings
 	return err
@@ -133,7 +133,7 @@ func (u *up) applyChanges(ctx context.Context) error {
 		} else if err != nil {
 			return fmt.Errorf("%w\nThese have the new settings: %s. The others were not changed. To go back everywhere, undo your edit of the cluster file", err, strings.Join(done, ", "))
 		}
-		u.leases.use(u.runningServers())
+		u.updateLeaseServers()
 		done = append(done, string(c.role)+" "+c.name())
 		lastServer := c.role == layout.Server && (len(pending) == 1 || pending[1].role != layout.Server)
 		if lastServer { // the only server may have moved, or the cluster has had no leader until now

@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 )
 
 // change brings the configuration file of a service that has joined in line with the cluster file.
@@ -64,8 +65,8 @@ func differs(a, b layout.Settings, key string) bool {
 
 // declared are the wanted settings without those that only --set gives. Those are for new machines,
 // and stay there like settings that were added by hand.
-func (s *service) declared() layout.Settings {
-	spec, declared := &s.host.run.Spec, merged(s.host.wanted[s.role])
+func (spec *Spec) declared(s *service) layout.Settings {
+	declared := merged(s.host.wanted[s.role])
 	inFile := merged(spec.sections["settings"], spec.sections[sectionOf[s.role]], s.host.own)
 	for key := range spec.set {
 		if _, overridden := inFile[key]; !overridden {
@@ -75,15 +76,15 @@ func (s *service) declared() layout.Settings {
 	return declared
 }
 
-// planChange is a three-way merge of the machine's file, its record and the cluster file.
-func planChange(s *service) (c *change, err error) {
+// planChange is a three-way merge of the machine's file, its record and the cluster file, which gives the wanted settings.
+func planChange(s *service, wanted layout.Settings, described *description.Description) (c *change, err error) {
 	c = &change{service: s, oldText: s.config, old: s.settings}
 	decoded, err := input.Text([]byte(s.config))
 	if err != nil {
 		return nil, err
 	}
 	text := string(decoded)
-	wanted := s.declared()
+
 	was, now := recordLine.FindStringSubmatch(text), recordLine.FindStringSubmatch(record(wanted, s.role))
 	c.next = merged(c.old)
 	if was != nil {
@@ -107,7 +108,7 @@ func planChange(s *service) (c *change, err error) {
 			c.kept = append(c.kept, key)
 		}
 	}
-	c.edited = len(c.keys) == 0 && was != nil && was[1] != now[1] && !s.isDescribed()
+	c.edited = len(c.keys) == 0 && was != nil && was[1] != now[1] && !isDescribed(s, described)
 	c.newText, err = layout.Edit([]byte(recordLine.ReplaceAllString(text, "")), c.next)
 	if c.newText += now[0]; was != nil && was[0] == now[0] && !c.restarts() {
 		c.newText = c.oldText

@@ -24,7 +24,7 @@ func planned(t *testing.T, clusterFile string, files map[string]string) (*up, st
 func plannedWith(t *testing.T, flags Spec, clusterFile string, files map[string]string) (*up, string) {
 	t.Helper()
 	var out strings.Builder
-	u := &up{run: &run{Options: Options{Spec: flags, Out: &out}}}
+	u := &up{run: Options{Spec: flags, Out: &out}.begin()}
 	var err error
 	if clusterFile != "" {
 		err = u.parse(clusterFile, "")
@@ -36,7 +36,7 @@ func plannedWith(t *testing.T, flags Spec, clusterFile string, files map[string]
 		return u, errors.Join(u.doubt, err).Error()
 	}
 	for _, h := range u.hosts {
-		h.run, h.services = u.run, map[layout.Role]*service{}
+		h.link, h.services = u.link, map[layout.Role]*service{}
 		for _, role := range layout.Roles {
 			s := &service{host: h, role: role}
 			text, joined := files[h.label+"/"+string(role)]

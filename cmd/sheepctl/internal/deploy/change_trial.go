@@ -102,7 +102,7 @@ func (u *up) awaitBriefly(ctx context.Context, times int, check func() error) er
 			return nil
 		}
 		if failures++; failures > stablePolls && time.Since(began) > leaderTimeout {
-			return permanent{err}
+			return permanent(err)
 		}
 		return err
 	})

@@ -101,13 +101,13 @@ func send(ctx context.Context, method string, req *rest.Request) ([]byte, error)
 func (s *service) request(ctx context.Context, method, path string, in, out any) error {
 	req, err := s.host.newRequest(method, path, in)
 	if err != nil {
-		return permanent{err}
+		return permanent(err)
 	}
 	var body []byte
 	attempts := 0
 	_ = poll(ctx, time.Second, func(ctx context.Context) (bool, error) { // the last failure says more than a timeout
-		if lost := s.host.run.lease.check(); lost != nil {
-			err = permanent{lost}
+		if lost := s.host.link.checkLease(); lost != nil {
+			err = permanent(lost)
 			return true, nil
 		}
 		attempts++

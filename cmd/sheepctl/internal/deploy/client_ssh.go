@@ -34,6 +34,11 @@ func (h *host) newTransport() *http.Transport {
 	return &http.Transport{DialTLSContext: h.dialAPI, ForceAttemptHTTP2: true, HTTP2: health, MaxConnsPerHost: 1}
 }
 
+func (h *host) closeIdleConnections() { (&http.Client{Transport: h.transport}).CloseIdleConnections() }
+
+// now is the machine's time, by its last inspection.
+func (h *host) now() time.Time { return h.login.Load().now() }
+
 // adminKubeconfig reads the server's file. It returns the entry of the current context too.
 func (h *host) adminKubeconfig(ctx context.Context) (*clientcmdapi.Config, *clientcmdapi.Context, error) {
 	path := h.login.Load().kubeconfig
@@ -77,7 +82,7 @@ func (h *host) dialAPI(ctx context.Context, _, address string) (net.Conn, error)
 	}
 	own := cmp.Or(admin.Clusters[login.server], admin.Clusters[current.Cluster])
 	conn, err := h.dialTLS(ctx, strings.TrimPrefix(own.Server, "https://"), config)
-	if err == nil || h.run.restoring { // any other address may lead to the original cluster
+	if err == nil || h.link.options.OnlyOwnServer { // any other address may lead to the original cluster
 		return conn, err
 	}
 	for name, other := range admin.Clusters {

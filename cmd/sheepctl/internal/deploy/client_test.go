@@ -22,7 +22,7 @@ type roundTripper func(*http.Request) (*http.Response, error)
 func (f roundTripper) RoundTrip(req *http.Request) (*http.Response, error) { return f(req) }
 
 func serverBehind(transport roundTripper) *service {
-	return &service{host: &host{label: "a", run: &run{}, transport: transport}, role: layout.Server}
+	return &service{host: &host{label: "a", link: newLink(nil), transport: transport}, role: layout.Server}
 }
 
 func responding(code int, retryAfter, body string) roundTripper {
@@ -124,14 +124,15 @@ func TestFailedRequests(t *testing.T) {
 
 func TestNoRequestFollowsTheLossOfTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, attempts := &lease{}, 0
+		var lost error
+		attempts := 0
 		s := serverBehind(func(req *http.Request) (*http.Response, error) {
 			attempts++
-			l.lost.Store(new(errors.New("lost")))
+			lost = errors.New("lost")
 			return responding(http.StatusServiceUnavailable, "1", "")(req)
 		})
-		s.host.run.lease = l
-		if err := s.post(t.Context(), "/x", 1); !errors.As(err, &permanent{}) || attempts != 1 {
+		s.host.link.checkLease = func() error { return lost }
+		if err := s.post(t.Context(), "/x", 1); !isPermanent(err) || attempts != 1 {
 			t.Errorf("got %v after %d attempts, want a permanent error after one", err, attempts)
 		}
 	})

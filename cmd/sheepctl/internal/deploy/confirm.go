@@ -8,18 +8,6 @@ import (
 	"strings"
 )
 
-// cost notes a loss that needs the user's consent.
-func (r *run) cost(format string, args ...any) {
-	r.costs++
-	r.say("warning: "+format, args...)
-}
-
-// outage notes downtime that the request implies. It does not stop a script.
-func (r *run) outage(format string, args ...any) {
-	r.outages++
-	r.say("warning: "+format, args...)
-}
-
 // about gives the warning unless there are no names. They are its first argument.
 func about(names []string, warn func(string, ...any), text string, args ...any) {
 	if len(names) > 0 {
@@ -31,10 +19,10 @@ func about(names []string, warn func(string, ...any), text string, args ...any) 
 func (r *run) confirm(ctx context.Context) error {
 	switch {
 	case r.Yes || r.DryRun:
-	case r.Interactive && r.costs+r.outages > 0:
+	case r.Interactive && r.hasWarnings():
 		defer r.enter(r.enter(""))
 		return r.AskUser(ctx, "Accept these warnings and continue?")
-	case r.costs > 0:
+	case r.hasCosts():
 		return errors.New("read the warnings above; to accept them, run the command again with --yes")
 	}
 	return nil

@@ -47,11 +47,15 @@ func (r *run) runningServers() []*service {
 	})
 }
 
+// updateLeaseServers lets the lease go through the servers that run now.
+func (r *run) updateLeaseServers() { r.leases.use(r.runningServers()) }
+
 // exclusively does the work under the cluster's lease, and then updates the description.
 func (r *run) exclusively(ctx context.Context, work func() error) error {
-	r.leases.use(r.runningServers())
+	r.updateLeaseServers()
 	if !r.DryRun {
-		r.lease = &lease{store: &r.leases, holder: fmt.Sprintf("%s (run %s)", description.Author(), r.id), operation: r.Operation}
+		r.lease = &lease{store: &r.leases, holder: fmt.Sprintf("%s (run %s)", description.Author(), r.link.id), operation: r.Operation}
+		r.link.checkLease = r.lease.check
 	}
 	reachable := len(r.runningServers()) > 0
 	if reachable && !r.DryRun {
@@ -73,12 +77,12 @@ func (r *run) exclusively(ctx context.Context, work func() error) error {
 	}
 	release := r.lease.keep(ctx)
 	defer func() {
-		r.leases.use(r.runningServers())
+		r.updateLeaseServers()
 		if err := release(); err != nil {
 			r.say("warning: the cluster's lease stays, so the next command waits %v for it: %v", leaseDuration, err)
 		}
 	}()
-	stage := remote.StagePrefix + r.id
+	stage := remote.StagePrefix + r.link.id
 	// This removes what a killed run left, and stops a concurrent one that has no lease.
 	if err := each(r.reachable(), func(h *host) error { return do(ctx, h, remote.RemoveOtherStages, stage) }); err != nil {
 		return unchanged(orInterrupt(ctx, err))
@@ -105,7 +109,7 @@ func (r *run) readDescription(ctx context.Context) error {
 	}
 	r.described = d
 	if !r.describedRead {
-		r.fileCurrent = d != nil && r.revision == d.Revision && len(r.services((*service).hasDrifted)) == 0
+		r.fileCurrent = d != nil && r.revision == d.Revision && len(r.services(r.hasDrifted)) == 0
 	}
 	r.describedRead = true
 	return nil

@@ -36,7 +36,7 @@ func TestPrintedFileChangesNothing(t *testing.T) {
 	}
 	for n := range all {
 		d := &description.Description{Revision: 7, SSHUser: "ops", Machines: all[:n+1]}
-		r := &run{described: d}
+		r := Options{}.begin()
 		err := r.parse(d.File(), ".")
 		if err == nil {
 			r.hosts, err = r.Spec.hosts()
@@ -45,7 +45,7 @@ func TestPrintedFileChangesNothing(t *testing.T) {
 			t.Fatalf("%v, revision %d, user %q and %d hosts from:\n%s", err, r.revision, r.SSHUser, len(r.hosts), d.File())
 		}
 		for _, h := range r.hosts {
-			r.adopt(h)
+			r.link.adopt(h)
 			m := all[slices.IndexFunc(all, func(m description.Machine) bool { return m.SSH == h.label })]
 			for role, s := range h.services {
 				has, ok := m.Services[role]
@@ -56,7 +56,7 @@ func TestPrintedFileChangesNothing(t *testing.T) {
 					continue
 				}
 				s.joined.Name, s.settings, s.config = has.Name, has.Settings, has.Settings.YAML()+record(shared, role)
-				if c, err := planChange(s); err != nil || c.restarts() {
+				if c, err := planChange(s, r.declared(s), d); err != nil || c.restarts() {
 					t.Errorf("%s: the %s changes (%v): %q with:\n%s", h.label, role, err, c.describe(), d.File())
 				}
 			}

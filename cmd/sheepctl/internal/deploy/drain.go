@@ -98,7 +98,7 @@ func (r *run) checkBudgets(ctx context.Context, names []string) error {
 		}
 		err = fmt.Errorf("the PodDisruptionBudget %s/%s does not let these pods stop: %s", b.Namespace, b.Name, some(stopping))
 		if len(stopping) > int(b.Status.ExpectedPods-b.Status.DesiredHealthy) {
-			return permanent{fmt.Errorf("%w. They cannot move, so relax the budget, or add replicas on other nodes", err)}
+			return permanent(fmt.Errorf("%w. They cannot move, so relax the budget, or add replicas on other nodes", err))
 		}
 	}
 	return err

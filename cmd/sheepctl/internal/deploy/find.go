@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -26,7 +25,7 @@ type Known struct {
 // findMachines connects to the machines of a command, and changes nothing. It can be repeated.
 func (r *run) findMachines(ctx context.Context, c command) (err error) {
 	for _, h := range r.hosts {
-		(&http.Client{Transport: h.transport}).CloseIdleConnections()
+		h.closeIdleConnections()
 	}
 	spec := r.Spec
 	var known Known
@@ -48,7 +47,7 @@ func (r *run) findMachines(ctx context.Context, c command) (err error) {
 	r.set = spec.set
 	r.described = nil // from here on, only the servers tell it
 	for i, h := range r.hosts {
-		r.adopt(h)
+		r.link.adopt(h)
 		if i < len(known.Members) {
 			h.fallback = target{user: r.SSHUser, host: hostOf(known.Members[i].Address)}
 		}
@@ -95,7 +94,7 @@ func (r *run) sshAddress(ctx context.Context, name, address string) string {
 		}
 	}
 	t, err := parseTarget(name, "")
-	h := &host{target: t, run: r}
+	h := &host{target: t, link: r.link}
 	if err == nil && (address == "" || h.sshHostname(ctx) != t.host || h.isAt(ctx, address)) {
 		return name
 	}
@@ -132,7 +131,7 @@ func (r *run) hostAt(label, address string) (*host, error) {
 	}
 	h := &host{target: t, label: label, wanted: map[layout.Role]layout.Settings{}}
 	h.fallback, _ = parseTarget(cmp.Or(address, label), r.SSHUser) // a bad address gives none
-	r.adopt(h)
+	r.link.adopt(h)
 	r.hosts = append(r.hosts, h)
 	return h, nil
 }

@@ -3,11 +3,8 @@ package deploy
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"os"
-	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -15,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/release"
 )
 
 type step = func(context.Context) error
@@ -51,25 +47,30 @@ type command struct {
 	installs  bool
 }
 
-func (o Options) begin() *run { return &run{Options: o, id: rand.Text()[:8], began: time.Now()} }
+func (o Options) begin() *run {
+	c := newConsole(o.Out)
+	return &run{Options: o, console: c, link: newLink(c)}
+}
 
 // execute cleans up even after an interrupt.
 func (r *run) execute(ctx context.Context, c command) (err error) {
 	if err := r.validate(); err != nil {
 		return err
 	}
-	if runtime.GOOS != "windows" && r.Simulation == nil {
-		if r.sockets, err = os.MkdirTemp("/tmp", "sheepctl-"); err != nil { // TMPDIR can be too long for a socket
-			return err
-		}
-	}
-	r.source = release.NewSource(r.From)
 	sessions, endSessions := context.WithCancel(context.WithoutCancel(ctx))
-	r.sessions = sessions
+	options := linkOptions{
+		SSHConfig: r.SSHConfig, SSHKey: r.SSHKey, AcceptNewHostKeys: r.AcceptNewHostKeys, From: r.From,
+		DryRun: r.DryRun, Simulation: r.Simulation,
+		OnlyOwnServer: r.restoring,
+	}
+	if err := r.link.open(sessions, options); err != nil {
+		endSessions()
+		return err
+	}
 	var reporter sync.WaitGroup
 	reporter.Go(func() { r.breakSilence(sessions) })
 	defer func() {
-		err = errors.Join(err, r.close())
+		err = errors.Join(err, r.link.close(slices.Concat(r.hosts, r.aliases)))
 		endSessions()
 		reporter.Wait()
 	}()
@@ -77,7 +78,7 @@ func (r *run) execute(ctx context.Context, c command) (err error) {
 	err = r.await(ctx, r.Timeout, 1, func() error {
 		err := r.findMachines(ctx, c)
 		if err != nil && (c.mayAppear == nil || !c.mayAppear(ctx)) {
-			return permanent{err}
+			return permanent(err)
 		}
 		return err
 	})
@@ -102,7 +103,7 @@ func (r *run) planAndAct(ctx context.Context, c command) error {
 		return untouched{fmt.Errorf("%w\nNothing was %s", err, changed)}
 	case err != nil:
 		return unchanged(err)
-	case r.DryRun && r.costs+r.outages > 0:
+	case r.DryRun && r.hasWarnings():
 		r.say("dry run: nothing was %s. The warnings above say what the command would cost", changed)
 		return nil
 	case r.DryRun:
@@ -147,7 +148,7 @@ func (r *run) unfinished(ctx context.Context, c command, err error) error {
 }
 
 func (r *run) stillDown() string {
-	ctx, cancel := context.WithTimeout(r.sessions, 10*time.Second)
+	ctx, cancel := context.WithTimeout(r.link.sessions, 10*time.Second)
 	defer cancel()
 	status, errStatus := r.first().status(ctx)
 	nodes, errNodes := r.nodes(ctx)

@@ -21,7 +21,7 @@ type host struct {
 	wanted  map[layout.Role]layout.Settings // the roles for which it is listed
 	own     layout.Settings                 // its host-settings
 	anyRole bool                            // it is listed as a machine, so its roles follow from the cluster
-	run     *run
+	link    *link
 	// fallback is tried if the description's SSH address fails, which may be an alias on another laptop.
 	fallback target
 	prompts  bool // ssh may ask on the terminal
@@ -79,12 +79,12 @@ func (s *service) name() string {
 func (h *host) defaultName() string { return strings.ToLower(h.hostname) }
 
 func (h *host) say(format string, args ...any) {
-	h.run.say("%s: %s", h.label, fmt.Sprintf(format, args...))
+	h.link.say("%s: %s", h.label, fmt.Sprintf(format, args...))
 }
 
 // inspect computes the checksums of the running programs only if they are needed, because that takes long.
 func (h *host) inspect(ctx context.Context) error {
-	facts, err := query(ctx, h, remote.Inspect, h.run.checksums)
+	facts, err := query(ctx, h, remote.Inspect, h.link.checksums)
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (h *host) inspect(ctx context.Context) error {
 	h.hostname, h.address, h.arch = printable(facts.Hostname), printable(facts.Address), printable(facts.Arch)
 	h.bin, h.packager = printable(facts.Bin), printable(facts.Packager)
 	h.state, h.onlyIPv6 = facts.State, facts.OnlyIPv6
-	if facts.Uploaded && !h.run.DryRun {
+	if facts.Uploaded && !h.link.options.DryRun {
 		_ = h.makeStage(ctx) // it saves an upload after a reboot or an interrupt, and a full disk must not stop the command
 	}
 	for _, role := range layout.Roles {
@@ -132,3 +132,5 @@ func (s *service) readRecord(ctx context.Context) error {
 	}
 	return s.damaged
 }
+
+func (h *host) note(text string) { h.link.noteOf(h.label, text) }

@@ -47,7 +47,7 @@ func (in *installer) checkNew(ctx context.Context, services []*service) error {
 				continue
 			}
 			if in.hasFile() {
-				s.record = record(s.declared(), s.role)
+				s.record = record(in.declared(s), s.role)
 			}
 			if err := in.checkInstall(ctx, s); err != nil {
 				return err
@@ -93,7 +93,7 @@ func (in *installer) planMissing(s *service) {
 // readCluster gets the members and the join tokens from the first server.
 func (in *installer) readCluster(ctx context.Context) error {
 	first := in.first()
-	in.leases.use(in.runningServers())
+	in.updateLeaseServers()
 	return in.await(ctx, in.Timeout, 1, func() (err error) {
 		if in.cluster, err = first.status(ctx); err != nil {
 			return err

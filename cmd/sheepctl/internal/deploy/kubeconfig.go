@@ -86,7 +86,7 @@ func (r *run) chooseAddress(ctx context.Context, name string, cluster *clientcmd
 func (r *run) shakeHands(ctx context.Context, address string, config *tls.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	plain, err := r.dialFromHere(ctx, address)
+	plain, err := r.link.dialFromHere(ctx, address)
 	if err != nil {
 		return err
 	}

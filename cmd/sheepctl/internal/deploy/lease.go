@@ -213,7 +213,7 @@ func (s *serverLeases) read(ctx context.Context) (current *coordinationv1.Lease,
 		err = unlessAbsent(s.via.get(limited, leasesPath+"/"+operation.LeaseName, &current))
 		cancel()
 		if err == nil {
-			return current, s.via.host.login.Load().now(), nil
+			return current, s.via.host.now(), nil
 		}
 	}
 	return nil, now, err

@@ -127,7 +127,7 @@ func TestAListKeepsRoles(t *testing.T) {
 		_, err := u.Spec.hosts()
 		u.hosts = inspected(t, u.Spec, c.servers, c.agents)
 		for _, h := range u.hosts {
-			h.run = u.run
+			h.link = u.link
 			if h.label == c.interrupted {
 				h.services[layout.Agent].config = layout.Header
 			}

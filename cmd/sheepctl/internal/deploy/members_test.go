@@ -102,7 +102,7 @@ func (d *database) RoundTrip(req *http.Request) (*http.Response, error) {
 
 func (d *database) begin() *run {
 	r := Options{Out: io.Discard, Timeout: time.Minute}.begin()
-	h := &host{label: "a", hostname: "a", run: r, transport: d}
+	h := &host{label: "a", hostname: "a", link: r.link, transport: d}
 	r.hosts, h.services = []*host{h}, map[layout.Role]*service{layout.Server: {host: h, role: layout.Server}}
 	return r
 }
@@ -175,7 +175,7 @@ func TestReplicatedMemberWaitsBesideLiveMembers(t *testing.T) {
 		"lost lost lost": {"db-0", "db-1", "db-2"},
 	} {
 		d := newDatabase()
-		r := &restore{run: d.begin()}
+		r := &restore{run: d.begin(), switched: map[string]bool{}}
 		r.x = newTransfer(r.run)
 		r.x.members.sets = d.Sets()
 		replicas := d.lostReplicas(words)

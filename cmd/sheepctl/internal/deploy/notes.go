@@ -13,37 +13,36 @@ type sharedNote struct {
 
 // gatherNotes holds back the machines' notes until the caller calls flush. That prints each note once, with all its
 // machines, because alike machines lack the same things.
-func (r *run) gatherNotes() (flush func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.gathering = true
+func (c *console) gatherNotes() (flush func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.gathering = true
 	return func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		for _, note := range r.gathered {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		for _, note := range c.gathered {
 			slices.Sort(note.labels)
-			r.sayLocked(strings.Join(note.labels, ", ") + ": " + note.text)
+			c.sayLocked(strings.Join(note.labels, ", ") + ": " + note.text)
 		}
-		r.gathering, r.gathered = false, nil
+		c.gathering, c.gathered = false, nil
 	}
 }
 
-// note says something about a machine once, although the checks run twice.
-func (h *host) note(text string) {
-	r := h.run
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	line := h.label + ": " + text
-	if slices.Contains(r.said, line) {
+// noteOf says something about a machine once, although the checks run twice.
+func (c *console) noteOf(label, text string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	line := label + ": " + text
+	if slices.Contains(c.said, line) {
 		return
 	}
-	r.said = append(r.said, line)
-	switch i := slices.IndexFunc(r.gathered, func(n sharedNote) bool { return n.text == text }); {
-	case !r.gathering:
-		r.sayLocked(line)
+	c.said = append(c.said, line)
+	switch i := slices.IndexFunc(c.gathered, func(n sharedNote) bool { return n.text == text }); {
+	case !c.gathering:
+		c.sayLocked(line)
 	case i < 0:
-		r.gathered = append(r.gathered, sharedNote{text, []string{h.label}})
+		c.gathered = append(c.gathered, sharedNote{text, []string{label}})
 	default:
-		r.gathered[i].labels = append(r.gathered[i].labels, h.label)
+		c.gathered[i].labels = append(c.gathered[i].labels, label)
 	}
 }

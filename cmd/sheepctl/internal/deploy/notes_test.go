@@ -8,15 +8,14 @@ import (
 
 func TestNoteOfSeveralMachinesIsPrintedOnce(t *testing.T) {
 	var out strings.Builder
-	r := &run{Options: Options{Out: &out}}
-	a, b := &host{label: "a", run: r}, &host{label: "b", run: r}
+	r := newConsole(&out)
 	flush := r.gatherNotes()
-	b.note("warning: no clock")
-	a.note("warning: no clock")
-	b.note("note: no restic")
+	r.noteOf("b", "warning: no clock")
+	r.noteOf("a", "warning: no clock")
+	r.noteOf("b", "note: no restic")
 	flush()
-	a.note("warning: no clock")
-	a.note("note: no module")
+	r.noteOf("a", "warning: no clock")
+	r.noteOf("a", "note: no module")
 	const want = "a, b: warning: no clock\nb: note: no restic\na: note: no module\n"
 	if got := regexp.MustCompile(`\[.*s\] `).ReplaceAllString(out.String(), ""); got != want {
 		t.Errorf("got %q, want %q", got, want)

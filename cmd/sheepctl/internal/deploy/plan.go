@@ -27,8 +27,8 @@ func (p *plan) say(format string, args ...any) {
 }
 
 // sayOf adds a line about one machine.
-func (p *plan) sayOf(h *host, format string, args ...any) {
-	p.say("%s: %s", h.label, fmt.Sprintf(format, args...))
+func (p *plan) sayOf(label, format string, args ...any) {
+	p.say("%s: %s", label, fmt.Sprintf(format, args...))
 }
 
 func (p *plan) outage(format string, args ...any) {
@@ -40,15 +40,33 @@ func (p *plan) cost(format string, args ...any) {
 }
 
 // show prints a plan, and counts its warnings for confirm.
-func (r *run) show(p plan) {
+func (c *console) show(p plan) {
 	for _, line := range p {
 		switch line.kind {
 		case plainLine:
-			r.say("%s", line.text)
+			c.say("%s", line.text)
 		case outageLine:
-			r.outage("%s", line.text)
+			c.outage("%s", line.text)
 		case costLine:
-			r.cost("%s", line.text)
+			c.cost("%s", line.text)
 		}
 	}
 }
+
+// cost notes a loss that needs the user's consent.
+func (c *console) cost(format string, args ...any) {
+	c.costs++
+	c.say("warning: "+format, args...)
+}
+
+// outage notes downtime that the request implies. It does not stop a script.
+func (c *console) outage(format string, args ...any) {
+	c.outages++
+	c.say("warning: "+format, args...)
+}
+
+// hasCosts reports whether a warning needs consent, also in a script.
+func (c *console) hasCosts() bool { return c.costs > 0 }
+
+// hasWarnings reports whether a warning needs consent on a terminal.
+func (c *console) hasWarnings() bool { return c.costs+c.outages > 0 }

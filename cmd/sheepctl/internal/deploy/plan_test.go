@@ -17,10 +17,10 @@ import (
 // fleetOf returns inspected machines, from words such as "a:SA b:a". A capital letter is a running server or
 // agent, and a small one is listed but missing. The machines have no output and no SSH, so a plan cannot use them.
 func fleetOf(words string) (hosts fleet) {
-	r := &run{}
+
 	for i, word := range strings.Fields(words) {
 		name, roles, _ := strings.Cut(word, ":")
-		h := &host{label: name, hostname: name, address: fmt.Sprint("10.0.0.", i+1), arch: "amd64", run: r}
+		h := &host{label: name, hostname: name, address: fmt.Sprint("10.0.0.", i+1), arch: "amd64"}
 		h.wanted, h.services = map[layout.Role]layout.Settings{}, map[layout.Role]*service{}
 		for role, letter := range map[layout.Role]string{layout.Server: "S", layout.Agent: "A"} {
 			s := &service{host: h, role: role}

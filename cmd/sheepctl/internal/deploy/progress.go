@@ -17,8 +17,13 @@ import (
 // maxSilence is how long a command may print nothing.
 const maxSilence = 4 * time.Second
 
-// console is the state of a run's output.
+// console prints a command's progress and warnings. It is safe for concurrent use, except for the warnings that it counts.
 type console struct {
+	out     io.Writer
+	began   time.Time
+	costs   int // warnings that need consent
+	outages int // warnings that need consent only on a terminal
+
 	mu       sync.Mutex
 	lastLine time.Time
 	phase    string   // what the command does; empty while the user is asked something
@@ -29,53 +34,55 @@ type console struct {
 	gathering bool
 }
 
-func (r *run) say(format string, args ...any) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.sayLocked(fmt.Sprintf(format, args...))
+func newConsole(out io.Writer) *console { return &console{out: out, began: time.Now()} }
+
+func (c *console) say(format string, args ...any) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sayLocked(fmt.Sprintf(format, args...))
 }
 
-func (r *run) sayLocked(text string) {
-	r.lastLine = time.Now()
-	fmt.Fprintf(r.Out, "[%3.0fs] %s\n", time.Since(r.began).Seconds(), printable(text))
+func (c *console) sayLocked(text string) {
+	c.lastLine = time.Now()
+	fmt.Fprintf(c.out, "[%3.0fs] %s\n", time.Since(c.began).Seconds(), printable(text))
 }
 
 // sayOnce is for steps that may be repeated.
-func (r *run) sayOnce(format string, args ...any) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if text := fmt.Sprintf(format, args...); !slices.Contains(r.said, text) {
-		r.said = append(r.said, text)
-		r.sayLocked(text)
+func (c *console) sayOnce(format string, args ...any) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if text := fmt.Sprintf(format, args...); !slices.Contains(c.said, text) {
+		c.said = append(c.said, text)
+		c.sayLocked(text)
 	}
 }
 
 // enter names the present phase, and returns the one before.
-func (r *run) enter(phase string) (before string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	before, r.phase = r.phase, phase
+func (c *console) enter(phase string) (before string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	before, c.phase = c.phase, phase
 	return before
 }
 
-func (r *run) waitFor(reason string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.awaited, _, _ = strings.Cut(reason, "\n")
+func (c *console) waitFor(reason string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.awaited, _, _ = strings.Cut(reason, "\n")
 }
 
 // breakSilence says what the command is doing whenever no step has done so.
-func (r *run) breakSilence(ctx context.Context) {
+func (c *console) breakSilence(ctx context.Context) {
 	for backoff.Sleep(ctx, maxSilence/8) {
-		r.mu.Lock()
+		c.mu.Lock()
 		switch {
-		case r.phase == "" || time.Since(cmp.Or(r.lastLine, r.began)) < maxSilence:
-		case r.awaited != "":
-			r.sayLocked("waiting: " + r.awaited)
+		case c.phase == "" || time.Since(cmp.Or(c.lastLine, c.began)) < maxSilence:
+		case c.awaited != "":
+			c.sayLocked("waiting: " + c.awaited)
 		default:
-			r.sayLocked("still " + r.phase)
+			c.sayLocked("still " + c.phase)
 		}
-		r.mu.Unlock()
+		c.mu.Unlock()
 	}
 }
 
@@ -92,6 +99,6 @@ func (p *progressReader) Read(b []byte) (int, error) {
 	n, err := p.Reader.Read(b)
 	p.done += int64(n)
 	p.ended.Store(err != nil)
-	p.host.run.waitFor(fmt.Sprintf("%s has %d of %d MB of %s", p.host.label, p.done/1e6, p.total/1e6, p.name))
+	p.host.link.waitFor(fmt.Sprintf("%s has %d of %d MB of %s", p.host.label, p.done/1e6, p.total/1e6, p.name))
 	return n, err
 }

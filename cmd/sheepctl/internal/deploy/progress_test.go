@@ -10,7 +10,7 @@ import (
 func TestOnlyAQuestionIsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder
-		r := Options{Out: &out}.begin()
+		r := newConsole(&out)
 		go r.breakSilence(t.Context())
 		r.enter("checking")
 		time.Sleep(5 * time.Second)

@@ -177,7 +177,7 @@ func (h *host) briefly(ctx context.Context, limit time.Duration, call func(conte
 	defer cancel()
 	out, err := call(limited)
 	// A login has its own timeouts, and a later call uses it. A machine that boots may need over 30 s for each one.
-	if limited.Err() != nil && ctx.Err() == nil && !h.run.executors.IsStarting(h.machine().Address) {
+	if limited.Err() != nil && ctx.Err() == nil && !h.isLoggingIn() {
 		h.disconnect()
 	}
 	return strings.TrimSpace(out), err

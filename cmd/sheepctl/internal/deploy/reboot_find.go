@@ -156,7 +156,7 @@ func (b *reboot) readNodeFacts(ctx context.Context, t *rebootTarget) nodeFacts {
 	if !f.drains() {
 		return f
 	}
-	if err := b.checkBudgets(ctx, d.Staying()); errors.As(err, &permanent{}) { // else restart waits
+	if err := b.checkBudgets(ctx, d.Staying()); isPermanent(err) { // else restart waits
 		f.err = err
 		return f
 	}

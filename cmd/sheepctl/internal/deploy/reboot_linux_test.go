@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	_ "github.com/shepherd-project/shepherd/scripts/testenv" // hides the programs that a test has not declared
+	_ "github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // A machine that boots can take longer for every login than a call may wait.
@@ -19,20 +19,20 @@ func TestSlowLoginOutlastsItsCall(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", dir)
-	h := &host{label: "slow", run: &run{}}
-	defer h.run.executors.Close()
+	h := &host{label: "slow", link: newLink(nil)}
+	defer h.link.executors.Close()
 
 	_, err := h.briefly(t.Context(), 100*time.Millisecond, func(ctx context.Context) (string, error) {
-		return h.readExisting(ctx, bootIDFile)
+		return h.readExisting(ctx, "/etc/hostname")
 	})
 	if err == nil || !strings.Contains(err.Error(), "ssh gets no response") {
 		t.Fatalf("the call returned %v", err)
 	}
-	if !h.run.executors.IsStarting(h.machine().Address) {
+	if !h.isLoggingIn() {
 		t.Error("the login has ended with its call")
 	}
 	h.disconnect()
-	if h.run.executors.IsStarting(h.machine().Address) {
+	if h.isLoggingIn() {
 		t.Error("the login goes on after a disconnect")
 	}
 }

@@ -56,13 +56,13 @@ func planReboot(targets []*rebootTarget, servers int, asks bool) (p plan, err er
 	for _, t := range targets {
 		switch {
 		case t.Done:
-			p.sayOf(t.host, "was rebooted by the interrupted run, and is skipped")
+			p.sayOf(t.host.label, "was rebooted by the interrupted run, and is skipped")
 			continue
 		case t.rebooted():
-			p.sayOf(t.host, "was rebooted by the interrupted run; its health will be checked")
+			p.sayOf(t.host.label, "was rebooted by the interrupted run; its health will be checked")
 			continue
 		case t.isLocal:
-			p.sayOf(t.host, "warning: this command runs there, so it goes last. After its reboot, run the command again to finish")
+			p.sayOf(t.host.label, "warning: this command runs there, so it goes last. After its reboot, run the command again to finish")
 		}
 		if t.agent != nil {
 			p = append(p, planDrain(t)...)

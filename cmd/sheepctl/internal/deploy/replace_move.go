@@ -42,10 +42,10 @@ func (p *replacement) ownVolumes(ctx context.Context) ([]localVolume, error) {
 }
 
 // volumeClient runs `sheepctl volume` through the first server.
-func (r *run) volumeClient(progress io.Writer) (*volumes.Client, error) {
+func (x *transfer) volumeClient(progress io.Writer) (*volumes.Client, error) {
 	config := &rest.Config{Host: "https://" + anyServer, UserAgent: "sheepctl"}
-	api, err := coreclient.NewForConfigAndClient(config, &http.Client{Transport: r.first().host.transport})
-	return &volumes.Client{API: api, Out: progress, Progress: progress, Timeout: r.Timeout}, err
+	api, err := coreclient.NewForConfigAndClient(config, &http.Client{Transport: x.first().host.transport})
+	return &volumes.Client{API: api, Out: progress, Progress: progress, Timeout: x.Timeout}, err
 }
 
 // moveBetweenNodes runs `volume move` for each claim. One whose move fails stays for the copy through this machine.
@@ -64,8 +64,8 @@ func (p *replacement) moveBetweenNodes(ctx context.Context) error {
 }
 
 func (p *replacement) moveOne(ctx context.Context, v localVolume, users []corev1.Pod) error {
-	client, err := p.volumeClient(lineSayer{p.run, v.String()})
-	if err := cmp.Or(err, p.lease.check()); err != nil {
+	client, err := p.x.volumeClient(lineSayer{p.run, v.String()})
+	if err := cmp.Or(err, p.link.checkLease()); err != nil {
 		return err
 	}
 	err = client.MoveToSuccessor(ctx, v.claim, v.heir.name()) // it may have moved with another claim of its pod

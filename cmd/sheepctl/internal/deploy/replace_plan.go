@@ -105,7 +105,7 @@ func planImages(old departure, heir *service, list imported.List, inPlace bool) 
 		images = append(images, image)
 	}
 	if len(names) > 0 {
-		p.sayOf(heir.host, "will get the imported images %s", some(names))
+		p.sayOf(heir.host.label, "will get the imported images %s", some(names))
 	}
 	if len(last) > 0 {
 		p.cost("only %s has these imported images, and it cannot send them to %s: %s. Import them again with `sheepctl image import --all-nodes`", old.Node, heir.host.label, some(last))

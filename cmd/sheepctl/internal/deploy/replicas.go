@@ -38,18 +38,18 @@ func (r *run) ensureDRBD(ctx context.Context) {
 	}
 	defer r.gatherNotes()()
 	_ = each(hostsOf(agents), func(h *host) error {
-		if problem := h.ensureDRBD(ctx); problem != "" && ctx.Err() == nil {
+		if problem := installDRBD(ctx, h, r.DryRun); problem != "" && ctx.Err() == nil {
 			h.note("note: this node cannot hold replicated volumes, because " + problem + "; all else works without them")
 		}
 		return nil
 	})
 }
 
-func (h *host) ensureDRBD(ctx context.Context) (problem string) {
+func installDRBD(ctx context.Context, h *host, dryRun bool) (problem string) {
 	switch found := h.checkDRBD(ctx); {
 	case !found.OnlyPackages:
 		return found.Problem
-	case h.run.DryRun:
+	case dryRun:
 		h.say("will install drbd-utils and dmsetup, for replicated volumes")
 		return ""
 	}
@@ -130,7 +130,7 @@ func (r *run) awaitReplicaFeature(ctx context.Context, agent *service) error {
 			return err
 		}
 		if found := agent.host.checkDRBD(ctx); found.Problem != "" {
-			return permanent{errors.New(found.Problem)}
+			return permanent(errors.New(found.Problem))
 		}
 		return fmt.Errorf("agent %s does not offer them; its log says why", node.Name)
 	})

@@ -40,8 +40,8 @@ func TestRebootWaitsWhileAResyncAdvances(t *testing.T) {
 			}
 			bodies = append(bodies, text)
 		}
-		r := &run{}
-		h := &host{label: "a", hostname: "a", run: r, transport: &bodies}
+		r := Options{}.begin()
+		h := &host{label: "a", hostname: "a", link: r.link, transport: &bodies}
 		r.hosts, h.services = []*host{h}, map[layout.Role]*service{layout.Server: {host: h, role: layout.Server}}
 		b := &reboot{run: r}
 		if err := b.awaitResync(t.Context(), &rebootTarget{host: h, agent: &service{host: h, role: layout.Agent}}); !strings.Contains(fmt.Sprint(err), want) {

@@ -49,7 +49,7 @@ func (t *restore) lostVolumes(ctx context.Context) (all []lostVolume, err error)
 			continue
 		}
 		v := lostVolume{name: volume.Name, claim: &t.saved.Claims[at]}
-		if t.x.switched[v.String()] {
+		if t.switched[v.String()] {
 			continue
 		}
 		primary := cmp.Or(r.Primary, r.Copies[0].Node)

@@ -74,7 +74,7 @@ func (u *upgrade) restart(ctx context.Context, services ...*service) (err error)
 		}
 		s.running = "unknown"
 	}
-	u.leases.use(u.runningServers())
+	u.updateLeaseServers()
 	for _, s := range services {
 		if err := u.awaitRestarted(ctx, s, started[s]); err != nil {
 			return err
@@ -114,7 +114,7 @@ func (r *run) awaitRestarted(ctx context.Context, s *service, started string) er
 		case err != nil:
 			return err
 		case pid != started || pid == "0":
-			return permanent{errors.New("it exited")}
+			return permanent(errors.New("it exited"))
 		}
 		return r.checkService(ctx, s)
 	})

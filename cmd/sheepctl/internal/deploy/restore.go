@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,6 +47,9 @@ type restore struct {
 	retarget  *backup.Change // for its schedule, or nil
 	saved     backupcontent.Objects
 	x         *transfer
+	disks     *disks          // nil until they are read
+	switched  map[string]bool // the claims that the restore has taken from the backup's volumes
+	scratch   string          // directory of a downloaded backup
 
 	continued           bool // an interrupted run has restored the first server
 	confirmed, vipWorks bool
@@ -65,7 +69,8 @@ const restoreMarker = "restore-in-progress"
 
 // Restore rebuilds a cluster from a backup, on its old machines or on blank ones.
 func Restore(ctx context.Context, o Options, options RestoreOptions) (err error) {
-	t := &restore{run: o.begin(), RestoreOptions: options}
+	t := &restore{run: o.begin(), RestoreOptions: options, switched: map[string]bool{}}
+	defer func() { err = errors.Join(err, os.RemoveAll(t.scratch)) }()
 	t.restoring = true
 	t.installer = newInstaller(t.run)
 	t.x = newTransfer(t.run)
@@ -245,7 +250,7 @@ func (t *restore) restoreFirst(ctx context.Context) error {
 	// The default epoch exceeds only that of the backup. If the clock has not passed the epoch of the
 	// old servers, the agents would see a rollback instead of a restore.
 	if t.oldEpoch > t.backup.Header.Epoch {
-		epoch := cluster.NextEpoch(t.oldEpoch, h.login.Load().now())
+		epoch := cluster.NextEpoch(t.oldEpoch, h.now())
 		args = append(args, "--epoch", strconv.FormatUint(epoch, 10))
 	}
 	restore := remote.Marked{

@@ -31,7 +31,7 @@ func (t *restore) announceData(ctx context.Context) error {
 		return err
 	}
 	changed := slices.DeleteFunc(boundClaims(t.saved.Volumes, t.saved.Claims), func(v localVolume) bool {
-		l := t.x.disks.locate(v)
+		l := t.disks.locate(v)
 		return keeps(v, l) && len(l.Unused) == 0 && l.Newest.InUse
 	})
 	if len(t.x.heirs)+len(deleted)+len(changed) == 0 {
@@ -54,8 +54,8 @@ func (t *restore) announceData(ctx context.Context) error {
 		t.announceUnsavedImages()
 	}
 	t.show(planLaterClaims(t.saved.Claims, backups, t.backup.Header.Created))
-	t.x.disks.backups = backups
-	later, decided := t.x.disks.plan(t.measurer(ctx, false))
+	t.disks.backups = backups
+	later, decided := t.disks.plan(t.x.measurer(ctx, false))
 	t.show(later)
 	volumes = slices.DeleteFunc(volumes, func(v localVolume) bool { return slices.Contains(decided, v.Name) })
 	present, errPresent := arrived(ctx, volumes)

@@ -71,7 +71,7 @@ func (s *service) copies(ctx context.Context) (volumemove.Copies, error) {
 	}
 	all := slices.Concat(local, replicated)
 	for i := range all {
-		all[i].Observe(table.hasUserOf(&all[i]), s.host.login.Load().now())
+		all[i].Observe(table.hasUserOf(&all[i]), s.host.now())
 	}
 	return volumemove.Copies{Directories: all, Problem: problem, Hidden: hidden}.Of(s.name()), nil
 }
@@ -130,45 +130,46 @@ func (s *service) replicatedCopies(ctx context.Context) ([]volumemove.Directory,
 
 // readDisks covers the listed machines. A lost node has no directories.
 func (t *restore) readDisks(ctx context.Context) error {
-	t.x.disks = newDisks(t.saved, t.backup.Header)
+	t.disks = newDisks(t.saved, t.backup.Header)
+	t.x.hasAsked = t.disks.hasAsked
 	for old := range t.x.heirs {
-		t.x.disks.add(old, volumemove.Copies{}, true)
+		t.disks.add(old, volumemove.Copies{}, true)
 	}
-	for _, s := range t.agents() {
+	for _, s := range t.hosts.agents() {
 		copies, err := s.copies(ctx)
 		if err != nil {
 			return err
 		}
-		t.x.disks.add(s.name(), copies, true)
+		t.disks.add(s.name(), copies, true)
 	}
 	return nil
 }
 
 // agents returns those on the listed machines.
-func (r *run) agents() []*service {
-	return r.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) })
+func (f fleet) agents() []*service {
+	return f.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) })
 }
 
 // agentOf returns nil unless a node's machine is listed.
-func (r *run) agentOf(node string) *service {
-	all := r.agents()
+func (f fleet) agentOf(node string) *service {
+	all := f.agents()
 	if i := slices.IndexFunc(all, func(s *service) bool { return s.name() == node && s.host.err == nil }); i >= 0 {
 		return all[i]
 	}
 	return nil
 }
 
-func (r *run) agentAPI() volumes.Agents { return volumes.Agents{Get: r.first().get} }
+func (x *transfer) agentAPI() volumes.Agents { return volumes.Agents{Get: x.first().get} }
 
 // measurer returns a claimdata.Waiting.Measure. It asks an agent only if the cluster runs.
-func (r *run) measurer(ctx context.Context, hasCluster bool) func(volumemove.Place) int64 {
+func (x *transfer) measurer(ctx context.Context, hasCluster bool) func(volumemove.Place) int64 {
 	return func(place volumemove.Place) int64 {
-		if s := r.agentOf(place.Node); s != nil {
+		if s := x.hosts.agentOf(place.Node); s != nil {
 			bytes, _ := query(ctx, s.host, remote.Measure, s.volumeDir()+"/"+place.Volume) // 0 stands for unknown
 			return bytes
 		}
 		if hasCluster {
-			return r.agentAPI().Measure(ctx, place)
+			return x.agentAPI().Measure(ctx, place)
 		}
 		return 0
 	}
@@ -176,7 +177,7 @@ func (r *run) measurer(ctx context.Context, hasCluster bool) func(volumemove.Pla
 
 // askAgents covers the other nodes. It waits for them only while a claim's directory is not found.
 func (t *restore) askAgents(ctx context.Context, claims []localVolume) error {
-	d := t.x.disks
+	d := t.disks
 	// After the timeout, a node stays unseen, and the result says so.
 	_ = t.await(ctx, min(t.Timeout, keeperTimeout), 1, func() error {
 		nodes, silent := t.nodes(ctx)
@@ -186,7 +187,7 @@ func (t *restore) askAgents(ctx context.Context, claims []localVolume) error {
 			}
 			if t.ping(ctx, node.Name) != nil {
 				silent = fmt.Errorf("node %s has not listed its volumes", node.Name)
-			} else if copies, complete, err := t.agentAPI().Copies(ctx, node.Name); err == nil {
+			} else if copies, complete, err := t.x.agentAPI().Copies(ctx, node.Name); err == nil {
 				d.add(node.Name, copies, complete)
 			}
 		}

@@ -31,12 +31,12 @@ import (
 
 // contestedAgents returns the listed agents that have a directory on which no pod may start yet.
 func (t *restore) contestedAgents() (agents []*service) {
-	d := t.x.disks
+	d := t.disks
 	for _, v := range boundClaims(t.saved.Volumes, t.saved.Claims) {
 		if !d.mustHold(v, d.locate(v)) {
 			continue
 		}
-		for _, s := range t.agents() {
+		for _, s := range t.hosts.agents() {
 			if s.member() && d.hasCopy(s.name(), v.place()) {
 				agents = append(agents, s)
 			}
@@ -51,27 +51,27 @@ func (t *restore) openClaims(ctx context.Context) ([]localVolume, error) {
 	claims, errClaims := listOf[corev1.PersistentVolumeClaim](ctx, t.first(), "/api/v1/persistentvolumeclaims")
 	bound := boundClaims(all, claims)
 	for _, v := range bound {
-		saved := t.x.disks.savedVolume(v)
+		saved := t.disks.savedVolume(v)
 		if saved == nil {
 			continue
 		}
 		isHeld := saved.Name != v.Name && v.waits()
 		hasOtherNodes := saved.Name == v.Name && replica.Is(saved) && !slices.Equal(holdersOf(saved), holdersOf(v.PersistentVolume))
 		if isHeld || hasOtherNodes { // an earlier run has done that
-			t.x.switched[v.claim] = true
+			t.switched[v.claim] = true
 		}
 	}
-	return slices.DeleteFunc(bound, t.x.disks.isSettled), errors.Join(errVolumes, errClaims)
+	return slices.DeleteFunc(bound, t.disks.isSettled), errors.Join(errVolumes, errClaims)
 }
 
 // holdContested precedes the agents' start. It leaves a claim whose node is not listed to followSwitches.
 func (t *restore) holdContested(ctx context.Context) error {
-	if t.x.disks == nil {
+	if t.disks == nil {
 		if err := t.readDisks(ctx); err != nil {
 			return err
 		}
 	}
-	d := t.x.disks
+	d := t.disks
 	claims, err := t.openClaims(ctx)
 	for _, v := range claims {
 		if l := d.locate(v); err == nil && d.find(v.place()) != nil && d.mustHold(v, l) {
@@ -93,7 +93,7 @@ func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
 	if err := t.askAgents(ctx, claims); err != nil {
 		return err
 	}
-	d := t.x.disks
+	d := t.disks
 	d.epoch = epoch
 	d.backups, err = t.x.catalog(ctx)
 	if err != nil && slices.ContainsFunc(claims, func(v localVolume) bool { return !keeps(v, d.locate(v)) }) {
@@ -109,7 +109,7 @@ func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
 
 func (t *restore) decide(ctx context.Context, v localVolume, l claimdata.Location) error {
 	if v.waits() && !keeps(v, l) {
-		seen := claimdata.Evidence{Directories: t.x.disks.all(), Unseen: t.x.disks.isUnseen}
+		seen := claimdata.Evidence{Directories: t.disks.all(), Unseen: t.disks.isUnseen}
 		l = seen.Resume(l, v.Annotations[volumemove.AnnotationLaterData])
 	}
 	if unused := l.DescribeUnused(v.claim); unused != "" {
@@ -122,14 +122,14 @@ func (t *restore) decide(ctx context.Context, v localVolume, l claimdata.Locatio
 		return nil
 	case l.Newest != nil:
 		return t.adopt(ctx, v, l)
-	case t.x.disks.mustHold(v, l):
+	case t.disks.mustHold(v, l):
 		if err := t.hold(ctx, v, l); err != nil {
 			return err
 		}
 	case v.waits(), l.Waits() && !replica.Is(v.PersistentVolume):
 		t.holdBack(ctx, v, l)
 	}
-	if !t.x.switched[v.claim] || t.x.later[v.claim] == "" {
+	if !t.switched[v.claim] || t.x.later[v.claim] == "" {
 		return nil
 	}
 	t.x.absent[v.claim] = true
@@ -137,8 +137,8 @@ func (t *restore) decide(ctx context.Context, v localVolume, l claimdata.Locatio
 }
 
 func (t *restore) advise(ctx context.Context, v localVolume, on volumemove.Place, l claimdata.Location) string {
-	isReplicated := replica.Is(t.x.disks.savedVolume(v))
-	return l.Advice(claimdata.Waiting{Claim: v.claim, On: on, Replicated: isReplicated, Measure: t.measurer(ctx, true)})
+	isReplicated := replica.Is(t.disks.savedVolume(v))
+	return l.Advice(claimdata.Waiting{Claim: v.claim, On: on, Replicated: isReplicated, Measure: t.x.measurer(ctx, true)})
 }
 
 // withNewest makes the newest directory a candidate, for a claim that has not got it.
@@ -151,7 +151,7 @@ func withNewest(l claimdata.Location) claimdata.Location {
 
 // hold takes a claim from a volume on which its pods could start.
 func (t *restore) hold(ctx context.Context, v localVolume, l claimdata.Location) error {
-	client, errClient := t.volumeClient(io.Discard)
+	client, errClient := t.x.volumeClient(io.Discard)
 	nodes, errNodes := t.nodes(ctx)
 	if err := errors.Join(errClient, errNodes); err != nil {
 		return err
@@ -161,11 +161,11 @@ func (t *restore) hold(ctx context.Context, v localVolume, l claimdata.Location)
 	if err := client.Hold(ctx, v.PersistentVolume, on, advice); err != nil {
 		// The servers may be of an earlier release. All other workloads must still come back.
 		t.x.missing = append(t.x.missing, fmt.Sprintf("the pods of %s cannot be made to wait (%v). Stop them, because %s",
-			v, err, withNewest(l).Summary(t.measurer(ctx, true))))
+			v, err, withNewest(l).Summary(t.x.measurer(ctx, true))))
 		return ctx.Err()
 	}
 	t.x.later[v.claim] = advice
-	t.x.switched[v.claim] = true
+	t.switched[v.claim] = true
 	return nil
 }
 
@@ -183,7 +183,7 @@ func (t *restore) nodeToWaitOn(v localVolume, nodes []corev1.Node) string {
 	existing := collect(nodes, func(n corev1.Node) (string, bool) { return n.Name, true })
 	for _, node := range slices.Concat(own, existing) {
 		isLost := t.x.heirs[node] != nil && t.x.heirs[node].name() != node
-		if slices.Contains(existing, node) && !t.x.disks.isUnseen(node) && !isLost {
+		if slices.Contains(existing, node) && !t.disks.isUnseen(node) && !isLost {
 			return node
 		}
 	}
@@ -197,14 +197,14 @@ func (t *restore) holdBack(ctx context.Context, v localVolume, l claimdata.Locat
 		on.Node = heir.name()
 	}
 	t.x.later[v.claim] = t.advise(ctx, v, on, withNewest(l))
-	if len(l.Unmounted) > 0 && !t.x.disks.hasAsked(v.old) { // checkVolumes covers only the nodes that respond
+	if len(l.Unmounted) > 0 && !t.disks.hasAsked(v.old) { // checkVolumes covers only the nodes that respond
 		t.x.missing = append(t.x.missing, fmt.Sprintf("%s is on no node that responds, and %s", v, t.x.later[v.claim]))
 	}
 	for _, d := range l.Candidates {
 		if d.Place == v.place() {
 			t.x.absent[v.claim] = true // the backup's pods have stopped, whatever their status says
 		}
-		if d.Volume != "" && !t.x.disks.hasAsked(v.old) {
+		if d.Volume != "" && !t.disks.hasAsked(v.old) {
 			t.sayOnce("warning: unless node %s has the data of %s, %s", v.old, v, t.x.later[v.claim])
 		}
 	}
@@ -213,7 +213,7 @@ func (t *restore) holdBack(ctx context.Context, v localVolume, l claimdata.Locat
 // adopt gives a claim its newest directory. If that fails, the claim waits.
 func (t *restore) adopt(ctx context.Context, v localVolume, l claimdata.Location) error {
 	newest := *l.Newest
-	client, err := t.volumeClient(io.Discard)
+	client, err := t.x.volumeClient(io.Discard)
 	if err != nil {
 		return err
 	}
@@ -226,7 +226,7 @@ func (t *restore) adopt(ctx context.Context, v localVolume, l claimdata.Location
 	}
 	if err != nil {
 		t.x.missing = append(t.x.missing, fmt.Sprintf("%s has not got its newest data in %s: %v", v, newest.Place, err))
-		if ctx.Err() == nil && t.x.disks.mustHold(v, l) {
+		if ctx.Err() == nil && t.disks.mustHold(v, l) {
 			return t.hold(ctx, v, l)
 		}
 		t.holdBack(ctx, v, l)
@@ -234,13 +234,13 @@ func (t *restore) adopt(ctx context.Context, v localVolume, l claimdata.Location
 	}
 	t.say("%s has got %s again, where its pods have last written", v, newest.Where())
 	t.x.absent[v.claim] = true
-	t.x.switched[v.claim] = true
+	t.switched[v.claim] = true
 	delete(t.x.later, v.claim)
-	if r := newest.Replica; r != nil && !t.x.disks.hasCopy(r.Peer, newest.Place) {
+	if r := newest.Replica; r != nil && !t.disks.hasCopy(r.Peer, newest.Place) {
 		left := lostVolume{claim: &corev1.PersistentVolumeClaim{ObjectMeta: v.owner}, survivor: r.Node}
 		t.say("warning: unless node %s returns, %s %s", r.Peer, v, left.choice())
 	}
-	if newest.Volume != v.Name && t.x.disks.lacks(v.place()) {
+	if newest.Volume != v.Name && t.disks.lacks(v.place()) {
 		// It is retained by now, so this erases no files.
 		if err := t.first().remove(ctx, volumesPath+"/"+v.Name); err != nil {
 			return err
@@ -252,7 +252,7 @@ func (t *restore) adopt(ctx context.Context, v localVolume, l claimdata.Location
 // awaitEarlierPod waits for a pod that the confirmation stops, because an agent of v0.8.0 would start a second one on
 // its directory. Before the confirmation, the servers refuse the adoption.
 func (t *restore) awaitEarlierPod(ctx context.Context, d volumemove.Directory) error {
-	s := t.agentOf(d.Holder())
+	s := t.hosts.agentOf(d.Holder())
 	if s == nil || !t.confirmed {
 		return nil
 	}
@@ -290,7 +290,7 @@ func (t *restore) repinUsers(ctx context.Context, v localVolume, to string) erro
 		return matches && invalid == nil
 	})
 	successors := map[string]string{}
-	for _, old := range holdersOf(cmp.Or(t.x.disks.savedVolume(v), v.PersistentVolume)) {
+	for _, old := range holdersOf(cmp.Or(t.disks.savedVolume(v), v.PersistentVolume)) {
 		successors[old] = to
 	}
 	return t.x.repinSome(ctx, successors, func(w *succession.Workload) bool {

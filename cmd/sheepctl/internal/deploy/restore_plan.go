@@ -106,7 +106,7 @@ func planRelease(h *host, installed string) (p plan, err error) {
 	case older(h.version, installed):
 		p.cost("%s goes back from %s to the older %s", h.label, installed, h.version)
 	default:
-		p.sayOf(h, "will get %s in place of %s", h.version, installed)
+		p.sayOf(h.label, "will get %s in place of %s", h.version, installed)
 	}
 	return p, nil
 }
@@ -117,7 +117,7 @@ func planSuccession(l lineage, hosts fleet, heirs map[string]*service, from back
 	addresses = map[string]string{}
 	for _, h := range hosts {
 		if m := l.predecessor(h); m != nil {
-			p.sayOf(h, "takes the place of %s", m.Name)
+			p.sayOf(h.label, "takes the place of %s", m.Name)
 			for _, address := range m.Addresses {
 				addresses[address] = m.Name
 			}

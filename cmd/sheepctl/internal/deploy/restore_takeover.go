@@ -100,8 +100,7 @@ func (t *restore) allowVIPs(ctx context.Context, epoch uint64) error {
 
 // removeNode keeps a node whose CSI volumes cannot be detached yet: only its Node can release them.
 func (t *restore) removeNode(ctx context.Context, node *corev1.Node) error {
-	m := &removal{run: t.run, departure: departure{Removal: pending.Removal{Node: node.Name}, node: node}}
-	held, err := m.heldVolumes(ctx)
+	held, err := heldVolumes(ctx, t.run, node.Name)
 	switch {
 	case err != nil:
 		return err
@@ -110,9 +109,11 @@ func (t *restore) removeNode(ctx context.Context, node *corev1.Node) error {
 		t.kept = append(t.kept, node.Name)
 		return t.cordon(ctx, node.Name, "sheepctl", true)
 	case len(held) > 0:
-		return steps(ctx, m.releaseVolumes, m.deleteNode)
+		if err := releaseVolumes(ctx, t.run, node.Name); err != nil {
+			return err
+		}
 	}
-	return m.deleteNode(ctx)
+	return deleteNode(ctx, t.run, node)
 }
 
 // replacePods does not wait for the cluster to notice that the pods have no node.

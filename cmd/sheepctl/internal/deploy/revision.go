@@ -100,16 +100,16 @@ func (r *run) updateFileRevision() {
 
 // hasDrifted reports whether the service's file has changed without a new revision: by hand, or by an
 // earlier release of sheepctl.
-func (s *service) hasDrifted() bool {
-	m := s.host.run.described.Find(s.role, s.name())
+func (r *run) hasDrifted(s *service) bool {
+	m := r.described.Find(s.role, s.name())
 	if !s.member() || m == nil || m.Services[s.role].Unread {
 		return false
 	}
-	return !s.isDescribed() || !slices.Equal(m.Services[s.role].Declared, s.recordedKeys())
+	return !isDescribed(s, r.described) || !slices.Equal(m.Services[s.role].Declared, s.recordedKeys())
 }
 
 // isDescribed reports whether an earlier command has seen the service with these settings.
-func (s *service) isDescribed() bool {
-	m := s.host.run.described.Find(s.role, s.name())
+func isDescribed(s *service, described *description.Description) bool {
+	m := described.Find(s.role, s.name())
 	return m != nil && !m.Services[s.role].Unread && description.SameValues(m.Services[s.role].Settings, s.settings)
 }

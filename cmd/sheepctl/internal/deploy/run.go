@@ -9,19 +9,14 @@ import (
 	"os"
 	"os/exec"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shepherd-project/shepherd/api/history"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/release"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 const parallelHosts = 8 // below sshd's MaxStartups, for jump hosts
@@ -50,26 +45,13 @@ type Options struct {
 // run is one operation.
 type run struct {
 	Options
-	console
-	id      string
+	*console
+	link    *link
 	hosts   fleet
 	aliases []*host // further addresses of hosts, and machines that are left out
-	source  *release.Source
-	sockets string // directory of ssh's shared connections
-	began   time.Time
-	// sessions ends the connections through SSH. It outlasts an interrupt, which is followed by requests.
-	sessions  context.Context
-	executors remote.Pool
-	staged    sync.Map    // target -> *host, for each machine that has the run's directory
-	closing   atomic.Bool // no executor is uploaded any more
 
 	cluster    wire.ClusterStatus // as it was last read; zero until the cluster exists
 	discovered bool               // the user has not listed the servers
-	checksums  bool               // inspections compare programs
-
-	scratch string // directory of a downloaded backup
-	costs   int    // warnings that need consent
-	outages int    // warnings that need consent only on a terminal
 
 	formerVIP netip.Addr // which this run replaces or removes
 	restoring bool       // new nodes own no VIP until the restore is confirmed
@@ -105,39 +87,8 @@ func (r *run) validate() (err error) {
 	return nil
 }
 
-func (r *run) adopt(h *host) {
-	h.run, h.services = r, map[layout.Role]*service{}
-	h.transport = h.newTransport()
-	h.login.Store(&login{})
-	for _, role := range layout.Roles {
-		h.services[role] = &service{host: h, role: role}
-	}
-}
-
 func (r *run) reachable() []*host {
 	return slices.DeleteFunc(slices.Clone(r.hosts), func(h *host) bool { return h.err != nil })
-}
-
-func (r *run) close() error {
-	r.closing.Store(true)
-	var staged []*host
-	for _, h := range r.staged.Range {
-		staged = append(staged, h.(*host))
-	}
-	leftover := each(staged, func(h *host) error {
-		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-		defer cancel()
-		return do(ctx, h, remote.Remove, h.stage)
-	})
-	if leftover != nil {
-		r.say("warning: cannot remove %s: %v", remote.StagePrefix+r.id, leftover)
-	}
-	r.executors.Close()
-	_ = each(slices.Concat(r.hosts, r.aliases), func(h *host) error {
-		h.disconnect()
-		return nil
-	})
-	return errors.Join(os.RemoveAll(r.sockets), os.RemoveAll(r.scratch), r.source.Close())
 }
 
 // checkIdentities refuses machines of another cluster, and duplicate names.

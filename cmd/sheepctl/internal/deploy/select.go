@@ -112,7 +112,7 @@ func (r *run) explainRemoval(gone pending.Removal) string {
 
 // isOther reports whether the machine is a member that has only taken over the address.
 func (h *host) isOther(gone pending.Removal) bool {
-	joined := h.run.services(func(s *service) bool { return s.host == h && s.member() })
+	joined := fleet{h}.services((*service).member)
 	return len(joined) > 0 && !slices.ContainsFunc(joined, func(s *service) bool { return slices.Contains(gone.Addresses, s.name()) })
 }
 
@@ -153,7 +153,7 @@ func (h *host) addresses(ctx context.Context) []string {
 	}
 	if h.resolved == nil {
 		name := h.sshHostname(ctx)
-		ips := h.run.lookUpHost(ctx, name) // a lost machine may have lost its DNS name too
+		ips := h.link.lookUpHost(ctx, name) // a lost machine may have lost its DNS name too
 		h.resolved = slices.DeleteFunc(append(ips, name), func(ip string) bool { return net.ParseIP(ip).IsLoopback() })
 	}
 	return append([]string{h.key()}, h.resolved...)

@@ -19,10 +19,10 @@ type Simulation interface {
 func perform[In, Out any](
 	ctx context.Context, h *host, op remote.Op[In, Out], in In, input io.Reader, read func(io.Reader) error,
 ) (out Out, err error) {
-	if h.run.Simulation == nil {
+	if h.link.options.Simulation == nil {
 		return op.Do(ctx, h.machine(), in, input, read)
 	}
-	executor := h.run.Simulation.Executor(h.host)
+	executor := h.link.options.Simulation.Executor(h.host)
 	if executor == nil {
 		return out, &remote.Exit{Code: 255, Stderr: "no route to host"}
 	}
@@ -31,15 +31,15 @@ func perform[In, Out any](
 
 // sshHostname returns the name or address to which ssh connects.
 func (h *host) sshHostname(ctx context.Context) string {
-	if h.run.Simulation != nil {
+	if h.link.options.Simulation != nil {
 		return h.host
 	}
 	return h.ssh().Hostname(ctx)
 }
 
 // lookUpHost returns nothing for a name that does not resolve.
-func (r *run) lookUpHost(ctx context.Context, name string) []string {
-	if r.Simulation != nil {
+func (l *link) lookUpHost(ctx context.Context, name string) []string {
+	if l.options.Simulation != nil {
 		return nil
 	}
 	addresses, _ := net.DefaultResolver.LookupHost(ctx, name)
@@ -47,9 +47,9 @@ func (r *run) lookUpHost(ctx context.Context, name string) []string {
 }
 
 // dialFromHere connects from this computer.
-func (r *run) dialFromHere(ctx context.Context, address string) (net.Conn, error) {
-	if r.Simulation != nil {
-		return r.Simulation.DialContext(ctx, "tcp", address)
+func (l *link) dialFromHere(ctx context.Context, address string) (net.Conn, error) {
+	if l.options.Simulation != nil {
+		return l.options.Simulation.DialContext(ctx, "tcp", address)
 	}
 	return (&net.Dialer{}).DialContext(ctx, "tcp", address)
 }

@@ -27,20 +27,22 @@ func Quote(words ...string) string {
 func (h *host) ssh() remote.SSH {
 	return remote.SSH{
 		User: h.user, Host: h.host, Port: h.port, Prompts: h.prompts,
-		Config: h.run.SSHConfig, Key: h.run.SSHKey, AcceptNewHostKeys: h.run.AcceptNewHostKeys, Sockets: h.run.sockets,
+		Config: h.link.options.SSHConfig, Key: h.link.options.SSHKey, AcceptNewHostKeys: h.link.options.AcceptNewHostKeys, Sockets: h.link.sockets,
 	}
 }
 
 func (h *host) machine() remote.Machine {
 	return remote.Machine{
-		Pool: &h.run.executors, Address: h.user + "@" + h.key(), RunID: h.run.id, SSH: h.ssh(), Executor: h.sendExecutor,
+		Pool: &h.link.executors, Address: h.user + "@" + h.key(), RunID: h.link.id, SSH: h.ssh(), Executor: h.sendExecutor,
 		Show: func(line string) { h.say("ssh: %s", line) },
 	}
 }
 
+func (h *host) isLoggingIn() bool { return h.link.executors.IsStarting(h.machine().Address) }
+
 // disconnect ends the session and the shared connection.
 func (h *host) disconnect() {
-	h.run.executors.End(h.machine().Address)
+	h.link.executors.End(h.machine().Address)
 	h.ssh().Disconnect()
 }
 

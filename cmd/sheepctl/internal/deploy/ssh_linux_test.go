@@ -20,9 +20,8 @@ func TestLoginLinkIsShownWhileSSHWaits(t *testing.T) {
 	}
 	t.Setenv("PATH", dir)
 	terminal, out := io.Pipe()
-	h := &host{label: "a", run: &run{}}
-	h.run.Out = out
-	defer h.run.executors.Close()
+	h := &host{label: "a", link: newLink(newConsole(out))}
+	defer h.link.executors.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go func() { out.CloseWithError(h.inspect(ctx)) }()

@@ -41,10 +41,9 @@ type transfer struct {
 	absent   map[string]bool                // the claims that had no directory
 	unfilled map[string]bool                // the claims that will not get their data
 
-	disks *disks            // nil unless the cluster is being restored
-	later map[string]string // the advice for each claim that may have newer data than its backup
-	// switched has the claims that a restore has taken from the backup's volumes.
-	switched map[string]bool
+	// hasAsked reports whether a restore has read a node's disks. It is nil in other commands.
+	hasAsked func(node string) bool
+	later    map[string]string // the advice for each claim that may have newer data than its backup
 	// tentative says that the cluster may be a rehearsal, whose nodes succeed no others.
 	tentative bool
 
@@ -60,7 +59,7 @@ func newTransfer(r *run) *transfer {
 	return &transfer{run: r, heirs: map[string]*service{}, failures: map[string]int{}, refused: map[string]error{}, unfilled: map[string]bool{},
 		keepers: map[string]*service{}, absent: map[string]bool{}, backups: map[string]volumebackup.Backup{},
 		members: memberData{lost: map[string]bool{}}, undecided: map[string]*members.Set{},
-		later: map[string]string{}, switched: map[string]bool{}}
+		later: map[string]string{}}
 }
 
 // successors has the new name of each old node.

@@ -55,7 +55,7 @@ func copyVolume(ctx context.Context, from *service, v localVolume, bytes int64) 
 	var errUnpack error
 	_, errPack := stream(sending, from.host, remote.Pack, original, nil, func(r io.Reader) error {
 		body := &progressReader{Reader: r, host: to.host, name: v.String(), total: bytes}
-		defer to.host.run.waitFor("")
+		defer to.host.link.waitFor("")
 		_, errUnpack = stream(ctx, to.host, remote.Unpack, partial, body, to.host.showLines)
 		if errUnpack != nil && !body.ended.Load() { // else the cause may be a failure to read
 			stop()

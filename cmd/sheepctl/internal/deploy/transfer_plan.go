@@ -56,7 +56,7 @@ func planBequest(s *service, b bequest, absent []string) (p plan, settings layou
 		p.cost("%s does not get the external address %s of %s. If you move that address to it, give it the setting %s", h.label, address, b.from, succession.ExternalIP)
 	}
 	if keys := slices.DeleteFunc(settings.Keys(), func(key string) bool { return given[key] != nil }); len(keys) > 0 {
-		p.sayOf(h, "its %s gets these settings of %s: %s", s.role, b.from, strings.Join(keys, ", "))
+		p.sayOf(h.label, "its %s gets these settings of %s: %s", s.role, b.from, strings.Join(keys, ", "))
 	}
 	return p, settings
 }
@@ -64,7 +64,7 @@ func planBequest(s *service, b bequest, absent []string) (p plan, settings layou
 // planRole says what giveRole will do.
 func planRole(old string, heir *service, role succession.Role) (p plan) {
 	if parts := role.Parts(); len(parts) > 0 {
-		p.sayOf(heir.host, "will take over from node %s: %s", old, some(parts))
+		p.sayOf(heir.host.label, "will take over from node %s: %s", old, some(parts))
 	}
 	return p
 }
@@ -111,7 +111,7 @@ func planFills(volumes []localVolume, present map[string]bool, backups []volumeb
 		switch b, saved := volumebackup.NewestOf(backups, &v.owner); {
 		case present[v.Name] && v.stays:
 		case present[v.Name]:
-			p.sayOf(v.heir.host, "has the data of %s already", v)
+			p.sayOf(v.heir.host.label, "has the data of %s already", v)
 		case b.Dump:
 			p.cost("the backup of %s is a dump (%s), which you must load yourself. Its pods will wait until then", v, describeBackup(b, now))
 		case saved:

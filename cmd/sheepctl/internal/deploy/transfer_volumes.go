@@ -150,7 +150,7 @@ func (x *transfer) move(ctx context.Context, v localVolume, node, query string) 
 
 // moveCopied pins a volume to its heir, which has a copy of it.
 func (x *transfer) moveCopied(ctx context.Context, v localVolume) error {
-	now := x.first().host.login.Load().now().UTC()
+	now := x.first().host.now().UTC()
 	place := volumemove.Place{Node: v.heir.name(), Volume: v.Name}
 	return x.pin(ctx, v, resource.OriginOf(v.PersistentVolume).CopiedTo(place, now), "")
 }
@@ -164,7 +164,7 @@ func (x *transfer) pin(ctx context.Context, v localVolume, origin volumemove.Ori
 		if origin.Filled.IsZero() {
 			follow = origin.Replacing
 		}
-		origin = follow(resource.OriginOf(v.PersistentVolume), x.first().host.login.Load().now())
+		origin = follow(resource.OriginOf(v.PersistentVolume), x.first().host.now())
 		annotations[volumemove.AnnotationOrigin] = origin.String()
 	}
 	return x.first().patch(ctx, volumesPath+"/"+v.Name+query, map[string]any{
@@ -256,12 +256,12 @@ func (x *transfer) findLater(ctx context.Context, lacking []localVolume, backups
 	for i := range all {
 		d := claimdata.DirectoryOf(&all[i])
 		stays := slices.ContainsFunc(nodes, func(n corev1.Node) bool { return n.Name == d.Node })
-		if d.Left != nil && stays && (x.disks == nil || !x.disks.hasAsked(d.Node)) {
+		if d.Left != nil && stays && (x.hasAsked == nil || !x.hasAsked(d.Node)) {
 			known = append(known, d)
 		}
 	}
 	unmounted := map[string]string{}
-	if x.disks == nil {
+	if x.hasAsked == nil {
 		copies := x.agentAPI().CopiesOnAll(ctx, nodes)
 		for _, node := range slices.Sorted(maps.Keys(copies)) {
 			listed = append(listed, copies[node].Directories...)

@@ -23,19 +23,19 @@ type settingsPlan struct {
 }
 
 // planSettings compares each machine's file with the cluster file. Without one, only the VIP can change.
-func planSettings(hosts fleet, hasFile bool) (p settingsPlan, err error) {
-	compare := planChange
+func planSettings(hosts fleet, spec *Spec, described *description.Description, hasFile bool) (p settingsPlan, err error) {
+	compare := func(s *service) (*change, error) { return planChange(s, spec.declared(s), described) }
 	if !hasFile {
 		compare = planVIPChange
 	}
 	var all []*change
 	for _, s := range hosts.services(func(s *service) bool { return listed(s) && s.member() }) {
-		wanted, declared := s.host.wanted[s.role], s.declared()
+		wanted, declared := s.host.wanted[s.role], spec.declared(s)
 		if keys := slices.DeleteFunc(wanted.Keys(), func(key string) bool {
 			_, inFile := declared[key]
 			return inFile || key == vipKey || !differs(s.settings, wanted, key)
 		}); len(keys) > 0 {
-			p.sayOf(s.host, "warning: not applied: %s; --set is for new machines. To change a setting, put it into a cluster file and give -f FILE", strings.Join(keys, ", "))
+			p.sayOf(s.host.label, "warning: not applied: %s; --set is for new machines. To change a setting, put it into a cluster file and give -f FILE", strings.Join(keys, ", "))
 		}
 		c, err := compare(s)
 		if err != nil {
@@ -45,7 +45,7 @@ func planSettings(hosts fleet, hasFile bool) (p settingsPlan, err error) {
 			continue
 		}
 		for _, line := range c.describe() {
-			p.sayOf(s.host, "%s", line)
+			p.sayOf(s.host.label, "%s", line)
 		}
 		all = append(all, c)
 		p.keepsSettings = p.keepsSettings || len(c.kept) > 0
@@ -137,7 +137,7 @@ func planNewVIP(first *service, changes []*change) (p plan, next, former netip.A
 func planNewCluster(first *service) (p plan, guess layout.Settings) {
 	guess = first.sshAdvertise()
 	advertise := merged(first.kept, guess, first.host.wanted[first.role]).Get("advertise")
-	p.sayOf(first.host, "will create a new cluster as server %s", strings.TrimSuffix(first.name()+" at "+advertise, " at "))
+	p.sayOf(first.host.label, "will create a new cluster as server %s", strings.TrimSuffix(first.name()+" at "+advertise, " at "))
 	return p, guess
 }
 

@@ -32,9 +32,9 @@ func TestPlanSettings(t *testing.T) {
 			hosts := fleetOf("a:S b:s")
 			s := hosts.first()
 			s.settings, s.config = c.has, c.has.YAML()
-			s.host.run.set = c.set
+
 			s.host.wanted[layout.Server] = merged(c.wanted, c.set)
-			p, err := planSettings(hosts, c.hasFile)
+			p, err := planSettings(hosts, &Spec{set: c.set}, nil, c.hasFile)
 			checkPlan(t, p.plan, err, c.want)
 			if len(p.changes) != c.changes {
 				t.Errorf("%d changes, want %d", len(p.changes), c.changes)

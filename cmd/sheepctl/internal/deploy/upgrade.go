@@ -30,7 +30,7 @@ type UpgradeOptions struct {
 // at a time. It skips services that run them already.
 func Upgrade(ctx context.Context, o Options, options UpgradeOptions) error {
 	u := &upgrade{run: o.begin(), UpgradeOptions: options, replaced: map[*host]bool{}}
-	u.checksums = true
+	u.link.checksums = true
 	u.Yes = true // it has no such flag, and loses nothing
 	return u.execute(ctx, command{everyMachine: true, stoppedAt: u.stoppedAt,
 		choose: []step{u.selectListed},
@@ -95,7 +95,7 @@ func (u *upgrade) isStoppedServer(s *service) bool {
 }
 
 func (u *upgrade) findPending(ctx context.Context) error {
-	u.checksums = false
+	u.link.checksums = false
 	keepJoinedRoles(u.hosts)
 	for _, s := range u.services(func(s *service) bool { return listed(s) || s.member() }) {
 		h := s.host
@@ -106,11 +106,11 @@ func (u *upgrade) findPending(ctx context.Context) error {
 		if err := checkUpgradable(s, u.leftBehind(s)); err != nil {
 			return err
 		}
-		dir, err := u.source.Programs(h.arch)
+		dir, err := u.link.source.Programs(h.arch)
 		if err != nil {
 			return fmt.Errorf("%s: %w", h.label, err)
 		}
-		sum, errSum := u.source.Sum(filepath.Join(dir, "shepherd"))
+		sum, errSum := u.link.source.Sum(filepath.Join(dir, "shepherd"))
 		version, errVersion := h.installed(ctx)
 		if err := errors.Join(errSum, errVersion); err != nil {
 			return err
@@ -137,7 +137,7 @@ func (u *upgrade) findPending(ctx context.Context) error {
 // checkUnlisted compares the cluster with the listed machines.
 func (u *upgrade) checkUnlisted(ctx context.Context) error {
 	if err := checkServersListed(u.hosts, u.cluster.Members); err != nil {
-		return permanent{err}
+		return permanent(err)
 	}
 	nodes, err := u.nodes(ctx)
 	vips := map[string][]string{}
@@ -217,7 +217,7 @@ func (u *upgrade) stage(ctx context.Context, h *host) error {
 		return err
 	}
 	if h.packager != "" {
-		file, err := u.source.File(h.arch, h.packager)
+		file, err := u.link.source.File(h.arch, h.packager)
 		if err != nil {
 			return fmt.Errorf("%s was installed from a package, so --from needs the release's %s beside its archive: %w", h.label, h.packager, err)
 		}

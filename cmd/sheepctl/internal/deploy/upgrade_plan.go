@@ -30,11 +30,11 @@ func planKeptSettings(s *service, installed string) (p plan, guessed bool) {
 	if s.role == layout.Server && older(installed, followsAddress) {
 		guessed = s.hasStoredGuess()
 		if old := s.settings.Get("advertise"); old != "" && !guessed {
-			p.sayOf(s.host, "note: keeps advertise: %s. Without that line in %s, the server follows its machine's address", old, s.role.Config())
+			p.sayOf(s.host.label, "note: keeps advertise: %s. Without that line in %s, the server follows its machine's address", old, s.role.Config())
 		}
 	}
 	if keys := s.settings.Ignored(s.host.wanted[s.role]); len(keys) > 0 {
-		p.sayOf(s.host, "warning: an upgrade changes no settings; %s differs in %v, which `sheepctl cluster up -f` applies", s.role.Config(), keys)
+		p.sayOf(s.host.label, "warning: an upgrade changes no settings; %s differs in %v, which `sheepctl cluster up -f` applies", s.role.Config(), keys)
 	}
 	return p, guessed
 }
@@ -75,9 +75,9 @@ func planNodeUpgrades(hosts fleet, nodes []corev1.Node, vips map[string][]string
 // planUpgrade lists the restarts. The machines have their new programs by now.
 func planUpgrade(pending []*service, status wire.ClusterStatus, servers int, backupFile string) (p plan) {
 	for _, s := range pending {
-		p.sayOf(s.host, "will upgrade %s to %s", s.title(status), s.host.version)
+		p.sayOf(s.host.label, "will upgrade %s to %s", s.title(status), s.host.version)
 		if s.guessed && !older(s.host.version, followsAddress) {
-			p.sayOf(s.host, "will remove advertise, which `cluster up` has guessed; the server keeps %s while the machine has it", s.host.address)
+			p.sayOf(s.host.label, "will remove advertise, which `cluster up` has guessed; the server keeps %s while the machine has it", s.host.address)
 		}
 	}
 	if servers < defaultServers {

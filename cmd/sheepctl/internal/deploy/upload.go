@@ -19,10 +19,10 @@ var errNoExecutor = errors.New("it responds, but has no matching sheepctl")
 
 // sendExecutor is for a machine that has no Shepherd, or a release with another protocol.
 func (h *host) sendExecutor(arch string, send func(io.Reader, int64) error) error {
-	if h.run.closing.Load() {
+	if h.link.closing.Load() {
 		return errors.New("its session has ended")
 	}
-	path, err := h.run.source.Executor(arch)
+	path, err := h.link.source.Executor(arch)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoExecutor, err)
 	}
@@ -40,19 +40,19 @@ func (h *host) withProgress(path, name string, send func(io.Reader, int64) error
 	if err != nil {
 		return err
 	}
-	defer h.run.waitFor("")
+	defer h.link.waitFor("")
 	return send(&progressReader{Reader: f, host: h, name: name, total: info.Size()}, info.Size())
 }
 
 // makeStage creates the run's directory, which only root can use.
 // It asks the machine each time, because the previous holder of the lease may have removed the directory.
 func (h *host) makeStage(ctx context.Context) error {
-	stage := remote.StagePrefix + h.run.id
+	stage := remote.StagePrefix + h.link.id
 	if err := do(context.WithoutCancel(ctx), h, remote.MakeStage, stage); err != nil { // or it could follow the cleanup
 		return err
 	}
 	h.stage = stage
-	h.run.staged.Store(h.target, h)
+	h.link.staged.Store(h.target, h)
 	return nil
 }
 
@@ -61,7 +61,7 @@ func (h *host) upload(ctx context.Context) error {
 	if h.version != "" {
 		return nil
 	}
-	dir, err := h.run.source.Programs(h.arch)
+	dir, err := h.link.source.Programs(h.arch)
 	if err != nil {
 		return fmt.Errorf("%s: %w", h.label, err)
 	}
@@ -87,7 +87,7 @@ func (h *host) upload(ctx context.Context) error {
 // sendProgram skips one that the machine has, as its executor or among its installed programs.
 func (h *host) sendProgram(ctx context.Context, path, name string) error {
 	info, errStat := os.Stat(path)
-	sum, errSum := h.run.source.Sum(path)
+	sum, errSum := h.link.source.Sum(path)
 	if err := errors.Join(errStat, errSum); err != nil {
 		return err
 	}

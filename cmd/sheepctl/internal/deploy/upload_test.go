@@ -15,7 +15,7 @@ func TestMachineWithoutExecutorIsNotLost(t *testing.T) {
 	if runtime.GOARCH == otherArch {
 		otherArch = "amd64"
 	}
-	h := &host{run: &run{source: release.NewSource(t.TempDir())}}
+	h := &host{link: &link{source: release.NewSource(t.TempDir())}}
 	h.err = h.sendExecutor(otherArch, func(io.Reader, int64) error {
 		t.Error("a program was uploaded")
 		return nil

@@ -26,8 +26,9 @@ import (
 //  3. awaitVIP       the API must respond there
 //  4. keepUsableVIP  the kubeconfig leads there, through kubeconfig.Add
 
+const vipKey = "vip"
+
 const (
-	vipKey = "vip"
 	// vipTimeout limits the wait for the VIP once all machines are healthy.
 	vipTimeout = time.Minute
 	// verdictTimeout limits the wait for the nodes' first test of the VIP. A firewall may prevent any result.
