@@ -60,3 +60,10 @@ func (s *service) dataDir() string {
 }
 
 func (s *service) hasData() bool { return s.member() || s.damaged != nil }
+
+// restoreMarker, in the first server's data directory, names the backup until the restore is complete.
+// Its second line has the decisions.
+const restoreMarker = "restore-in-progress"
+
+// existed also holds for a service that has only its configuration left, as after an interrupted restore.
+func (s *service) existed() bool { return s.hasData() || len(s.settings) > 0 }

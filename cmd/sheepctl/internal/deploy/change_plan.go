@@ -2,10 +2,8 @@ package deploy
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -31,50 +29,6 @@ type change struct {
 }
 
 func (c *change) restarts() bool { return len(c.keys) > 0 || c.edited }
-
-// A record is a comment in a machine's file. It names the keys that the cluster file has set, so that
-// a key that leaves the cluster file is removed and one that was added by hand is not. As a part of
-// the file, it changes and goes back together with the settings.
-var recordLine = regexp.MustCompile(`(?m)^# Set by the cluster file \(([0-9a-f]+)\):(.*)\n?`)
-
-// record has a checksum of the values that can change and differ from their defaults.
-func record(wanted layout.Settings, role layout.Role) string {
-	sum, keys := sha256.New(), ""
-	for _, key := range wanted.Keys() {
-		if !setting.AppliesTo(key, role) {
-			continue
-		}
-		if keys += " " + key; differs(wanted, nil, key) && setting.Fixed(key) == "" {
-			fmt.Fprintf(sum, "%s=%q", key, setting.Value(wanted, key))
-		}
-	}
-	return fmt.Sprintf("# Set by the cluster file (%.4x):%s\n", sum.Sum(nil), keys)
-}
-
-// recordedKeys are those that the record in the service's file names.
-func (s *service) recordedKeys() []string {
-	if was := recordLine.FindStringSubmatch(s.config); was != nil {
-		return slices.Sorted(strings.FieldsSeq(was[2]))
-	}
-	return nil
-}
-
-func differs(a, b layout.Settings, key string) bool {
-	return setting.Value(a, key) != setting.Value(b, key)
-}
-
-// declared are the wanted settings without those that only --set gives. Those are for new machines,
-// and stay there like settings that were added by hand.
-func (spec *Spec) declared(s *service) layout.Settings {
-	declared := merged(s.host.wanted[s.role])
-	inFile := merged(spec.sections["settings"], spec.sections[sectionOf[s.role]], s.host.own)
-	for key := range spec.set {
-		if _, overridden := inFile[key]; !overridden {
-			delete(declared, key)
-		}
-	}
-	return declared
-}
 
 // planChange is a three-way merge of the machine's file, its record and the cluster file, which gives the wanted settings.
 func planChange(s *service, wanted layout.Settings, described *description.Description) (c *change, err error) {

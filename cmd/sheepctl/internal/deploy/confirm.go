@@ -8,13 +8,6 @@ import (
 	"strings"
 )
 
-// about gives the warning unless there are no names. They are its first argument.
-func about(names []string, warn func(string, ...any), text string, args ...any) {
-	if len(names) > 0 {
-		warn(text, append([]any{some(names)}, args...)...)
-	}
-}
-
 // confirm comes between the checks and the first change.
 func (r *run) confirm(ctx context.Context) error {
 	switch {
@@ -45,23 +38,4 @@ func (o Options) AskUser(ctx context.Context, question string) error {
 		}
 		return nil
 	}
-}
-
-// some lists the first few names.
-func some(names []string) string {
-	const most = 8
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
-}
-
-// collect returns the names of the items that count.
-func collect[T any](items []T, name func(T) (name string, counts bool)) (names []string) {
-	for _, item := range items {
-		if text, counts := name(item); counts {
-			names = append(names, text)
-		}
-	}
-	return names
 }

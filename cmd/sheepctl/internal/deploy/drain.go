@@ -18,14 +18,6 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/site"
 )
 
-// pods lists those that have not finished.
-func (r *run) pods(ctx context.Context) ([]corev1.Pod, error) {
-	pods, err := listOf[corev1.Pod](ctx, r.first(), podsPath)
-	return slices.DeleteFunc(pods, func(p corev1.Pod) bool { return wire.PodFinished(&p) }), err
-}
-
-func nameOf(p *corev1.Pod) string { return p.Namespace + "/" + p.Name }
-
 // drainOf asks the findings what a drain of the node would cost now.
 func (r *run) drainOf(ctx context.Context, node string) (findings.Drain, error) {
 	nodes, errNodes := r.nodes(ctx)

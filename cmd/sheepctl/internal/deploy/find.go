@@ -171,10 +171,6 @@ func (r *run) connect(ctx context.Context, hosts ...*host) error {
 	})
 }
 
-func labels(hosts []*host) []string {
-	return collect(hosts, func(h *host) (string, bool) { return h.label, true })
-}
-
 // chooseFirst lets a member with a leader speak for the cluster, if possible one on another machine than avoided.
 // It reads the status and the description.
 func (r *run) chooseFirst(ctx context.Context, avoided *host) error {
@@ -217,4 +213,25 @@ func (r *run) failedLogins() (err error) {
 		err = errors.Join(err, h.err)
 	}
 	return err
+}
+
+// warnOfPlacement can be repeated once the roles of machines are known. It says nothing twice.
+func (r *run) warnOfPlacement() {
+	for _, warning := range r.misplaced(r.hosts) {
+		r.sayOnce("warning: %s", warning)
+	}
+}
+
+// listedAs finds the listed machine that has the SSH address, or a service of that name.
+func (r *run) listedAs(name string) *host {
+	named, _ := parseTarget(name, "") // no machine has a bad address
+	for _, h := range r.hosts {
+		if h.same(named) || h.label == name {
+			return h
+		}
+	}
+	if found := r.services(func(s *service) bool { return s.member() && s.name() == named.key() }); len(found) > 0 {
+		return found[0].host
+	}
+	return nil
 }

@@ -21,13 +21,6 @@ func dropUnused(wanted layout.Settings, role layout.Role) {
 	maps.Copy(wanted, used)
 }
 
-// warnOfPlacement can be repeated once the roles of machines are known. It says nothing twice.
-func (r *run) warnOfPlacement() {
-	for _, warning := range r.misplaced(r.hosts) {
-		r.sayOnce("warning: %s", warning)
-	}
-}
-
 // misplaced names the settings that have no effect where they stand, and the right place.
 func (s *Spec) misplaced(hosts []*host) (warnings []string) {
 	examine := func(place string, settings layout.Settings, hosts []*host, roles ...layout.Role) {

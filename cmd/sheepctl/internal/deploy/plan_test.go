@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
@@ -84,23 +85,42 @@ func checkPlan(t *testing.T, p plan, err error, want []string) {
 	}
 }
 
-func TestOnlyACostStopsAScript(t *testing.T) {
-	for name, c := range map[string]struct {
-		add   func(*plan, string, ...any)
-		want  string
-		stops bool
-	}{
-		"plain":  {(*plan).say, "] 5% of a\n", false},
-		"outage": {(*plan).outage, "] warning: 5% of a\n", false},
-		"cost":   {(*plan).cost, "] warning: 5% of a\n", true},
-	} {
-		var p plan
-		c.add(&p, "%s of a", "5%")
-		var out strings.Builder
-		r := Options{Out: &out}.begin()
-		r.show(p)
-		if err := r.confirm(t.Context()); (err != nil) != c.stops || !strings.HasSuffix(out.String(), c.want) {
-			t.Errorf("%s: got %q and %v", name, &out, err)
+// volumeOn returns a volume of the local class, whose claim is in the namespace n.
+func volumeOn(node, claim string) corev1.PersistentVolume {
+	v := corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pv-" + claim}}
+	v.Spec.NodeAffinity = resource.OnNode(node)
+	v.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "n", Name: claim}
+	v.Spec.Local = &corev1.LocalVolumeSource{Path: v.Name}
+	return v
+}
+
+// inspected returns the machines of a spec. servers and agents name those that have joined, a letter each.
+func inspected(t *testing.T, s Spec, servers, agents string) []*host {
+	t.Helper()
+	hosts, err := s.hosts()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, h := range hosts {
+		h.services = map[layout.Role]*service{}
+		for role, joined := range map[layout.Role]string{layout.Server: servers, layout.Agent: agents} {
+			s := &service{host: h, role: role}
+			if letter := h.host[:1]; strings.Contains(joined, letter) {
+				s.joined.ClusterID, s.joined.ID = "cluster", letter
+			}
+			h.services[role] = s
 		}
 	}
+	return hosts
+}
+
+// roles prints the servers, a slash, and the workers.
+func roles(hosts []*host) string {
+	names := map[layout.Role]string{}
+	for _, h := range hosts {
+		for role := range h.wanted {
+			names[role] += h.host
+		}
+	}
+	return names[layout.Server] + "/" + names[layout.Agent]
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/backoff"
@@ -84,21 +83,4 @@ func (c *console) breakSilence(ctx context.Context) {
 		}
 		c.mu.Unlock()
 	}
-}
-
-// progressReader counts what is sent to a machine.
-type progressReader struct {
-	io.Reader
-	host        *host
-	name        string
-	done, total int64
-	ended       atomic.Bool
-}
-
-func (p *progressReader) Read(b []byte) (int, error) {
-	n, err := p.Reader.Read(b)
-	p.done += int64(n)
-	p.ended.Store(err != nil)
-	p.host.link.waitFor(fmt.Sprintf("%s has %d of %d MB of %s", p.host.label, p.done/1e6, p.total/1e6, p.name))
-	return n, err
 }

@@ -4,11 +4,9 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -170,18 +168,6 @@ func (b *reboot) runCommand(ctx context.Context, t *rebootTarget) error {
 
 // briefTimeout is the limit of a call to a machine that may be rebooting.
 const briefTimeout = 30 * time.Second
-
-// briefly limits a call to a machine that may have gone without closing its connections.
-func (h *host) briefly(ctx context.Context, limit time.Duration, call func(context.Context) (string, error)) (string, error) {
-	limited, cancel := context.WithTimeoutCause(ctx, limit, errors.New("ssh gets no response"))
-	defer cancel()
-	out, err := call(limited)
-	// A login has its own timeouts, and a later call uses it. A machine that boots may need over 30 s for each one.
-	if limited.Err() != nil && ctx.Err() == nil && !h.isLoggingIn() {
-		h.disconnect()
-	}
-	return strings.TrimSpace(out), err
-}
 
 const bootIDFile = "/proc/sys/kernel/random/boot_id"
 

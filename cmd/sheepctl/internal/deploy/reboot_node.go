@@ -10,7 +10,6 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -118,18 +117,6 @@ func (b *reboot) awaitPods(ctx context.Context, t *rebootTarget) error {
 	}
 	t.Done = true // the cause may be another, so the user decides
 	return errors.Join(fmt.Errorf("%w\nSee `sheepctl doctor`. The next run does not wait for them again", err), b.saveProgress(ctx, t))
-}
-
-// ownerOf is "" for a pod that is meant to end.
-func ownerOf(p *corev1.Pod) string {
-	owner := metav1.GetControllerOf(p)
-	if owner == nil {
-		return "Pod " + nameOf(p)
-	}
-	if owner.Kind == "Job" {
-		return ""
-	}
-	return owner.Kind + " " + p.Namespace + "/" + owner.Name
 }
 
 func countUnready(pods []corev1.Pod) map[string]int {

@@ -17,11 +17,6 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
-func hostOf(address string) string {
-	host, _, _ := net.SplitHostPort(address) // members have valid addresses
-	return host
-}
-
 // find finds the machine and a server that stays. Other machines need not respond.
 func (m *removal) find(ctx context.Context) error {
 	label := m.RemoveOptions.Name
@@ -79,20 +74,6 @@ func (m *removal) readState(ctx context.Context) (err error) {
 	// Without a successor, a Node of that name is the same machine, which has joined again.
 	if i := slices.IndexFunc(m.allNodes, func(n corev1.Node) bool { return n.Name == m.Node && (string(n.UID) == m.NodeUID || m.Successor == "") }); i >= 0 {
 		m.node, m.NodeUID = &m.allNodes[i], string(m.allNodes[i].UID)
-	}
-	return nil
-}
-
-// listedAs finds the listed machine that has the SSH address, or a service of that name.
-func (r *run) listedAs(name string) *host {
-	named, _ := parseTarget(name, "") // no machine has a bad address
-	for _, h := range r.hosts {
-		if h.same(named) || h.label == name {
-			return h
-		}
-	}
-	if found := r.services(func(s *service) bool { return s.member() && s.name() == named.key() }); len(found) > 0 {
-		return found[0].host
 	}
 	return nil
 }
@@ -216,13 +197,4 @@ func findMachine(members []wire.Member, nodes []corev1.Node, known []string) (fo
 		found.Addresses = slices.DeleteFunc(append(found.Addresses, n.Name, internalIP(n)), func(a string) bool { return a == "" })
 	}
 	return found
-}
-
-func internalIP(n corev1.Node) string {
-	for _, a := range n.Status.Addresses {
-		if a.Type == corev1.NodeInternalIP {
-			return a.Address
-		}
-	}
-	return ""
 }

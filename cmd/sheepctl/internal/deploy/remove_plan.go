@@ -116,26 +116,3 @@ func planNodeRemoval(d departure, volumes []corev1.PersistentVolume, drain findi
 	}
 	return p
 }
-
-// claimsOn names the claims whose volumes exist only on the node, or the volumes that have none.
-func claimsOn(node string, volumes []corev1.PersistentVolume) (names []string) {
-	for _, v := range volumes {
-		switch ref := v.Spec.ClaimRef; {
-		case !pinnedTo(node, v), isOriginal(&v), volumemove.IsIncoming(&v): // no claim needs those
-		case ref != nil:
-			names = append(names, ref.Namespace+"/"+ref.Name)
-		default:
-			names = append(names, v.Name)
-		}
-	}
-	return names
-}
-
-// pinnedTo accepts any key, because node-local CSI drivers have topology keys of their own.
-func pinnedTo(node string, v corev1.PersistentVolume) bool {
-	a := v.Spec.NodeAffinity
-	return a != nil && a.Required != nil && len(a.Required.NodeSelectorTerms) == 1 &&
-		slices.ContainsFunc(a.Required.NodeSelectorTerms[0].MatchExpressions, func(r corev1.NodeSelectorRequirement) bool {
-			return r.Operator == corev1.NodeSelectorOpIn && slices.Equal(r.Values, []string{node})
-		})
-}

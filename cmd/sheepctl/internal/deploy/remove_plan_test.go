@@ -9,7 +9,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/replica"
-	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
@@ -29,15 +28,6 @@ func departing(members, nodes string) departure {
 		}
 	}
 	return d
-}
-
-// volumeOn returns a volume of the local class, whose claim is in the namespace n.
-func volumeOn(node, claim string) corev1.PersistentVolume {
-	v := corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pv-" + claim}}
-	v.Spec.NodeAffinity = resource.OnNode(node)
-	v.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "n", Name: claim}
-	v.Spec.Local = &corev1.LocalVolumeSource{Path: v.Name}
-	return v
 }
 
 func TestPlanRemoval(t *testing.T) {

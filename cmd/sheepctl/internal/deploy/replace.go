@@ -3,7 +3,6 @@ package deploy
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -141,10 +140,4 @@ func (p *replacement) join(ctx context.Context) error {
 		}
 	}
 	return steps(ctx, p.installer.readCluster, p.installer.apply)
-}
-
-func withoutJoining(settings layout.Settings) layout.Settings {
-	rest := merged(settings)
-	maps.DeleteFunc(rest, func(key string, _ []string) bool { return layout.ForJoining(key) })
-	return rest
 }

@@ -5,15 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
-	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/retry"
 
 	"github.com/shepherd-project/shepherd/api/handover"
@@ -39,13 +36,6 @@ func (p *replacement) ownVolumes(ctx context.Context) ([]localVolume, error) {
 	all, err := p.x.volumes(ctx)
 	elsewhere := func(v localVolume) bool { return resource.NodeOfVolume(v.PersistentVolume) != p.Node }
 	return slices.DeleteFunc(all, elsewhere), err
-}
-
-// volumeClient runs `sheepctl volume` through the first server.
-func (x *transfer) volumeClient(progress io.Writer) (*volumes.Client, error) {
-	config := &rest.Config{Host: "https://" + anyServer, UserAgent: "sheepctl"}
-	api, err := coreclient.NewForConfigAndClient(config, &http.Client{Transport: x.first().host.transport})
-	return &volumes.Client{API: api, Out: progress, Progress: progress, Timeout: x.Timeout}, err
 }
 
 // moveBetweenNodes runs `volume move` for each claim. One whose move fails stays for the copy through this machine.

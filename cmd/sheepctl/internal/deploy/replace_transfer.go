@@ -274,3 +274,16 @@ func (p *replacement) proveWorkloads(ctx context.Context) error {
 	}
 	return errors.Join(err, listMissing("the machine is replaced, but these have not come back; see `sheepctl doctor`:", p.x.missing))
 }
+
+// planCopies says before a replacement that the successor cannot take the old node's copies.
+func (p *replacement) planCopies(ctx context.Context) error {
+	claims, err := p.claimsWithCopyOn(ctx, p.Node)
+	if len(claims) == 0 {
+		return err
+	}
+	if found := p.next.checkDRBD(ctx); found.Problem != "" && !found.OnlyPackages {
+		p.cost("%s cannot hold replicated volumes, because %v. Unless another node can, these keep one copy: %s",
+			p.next.label, found.Problem, some(claims))
+	}
+	return nil
+}

@@ -74,52 +74,10 @@ func isSoleCopy(r *replica.Record, node string) bool {
 	return r.Needs(node) && r.On(node).State != replica.Stale
 }
 
-// awaitResync waits until no volume needs the machine.
-func (b *reboot) awaitResync(ctx context.Context, t *rebootTarget) error {
-	if t.agent == nil {
-		return nil
-	}
-	return b.awaitReplicas(ctx, t.label+" has the only up-to-date copy of", func(r *replica.Record) bool {
-		return isSoleCopy(r, t.agent.name())
-	})
-}
-
-// awaitCopies keeps a kernel that lacks the module from reaching the next machine.
-func (b *reboot) awaitCopies(ctx context.Context, t *rebootTarget) error {
-	if t.agent == nil {
-		return nil
-	}
-	claims, err := b.claimsWithCopyOn(ctx, t.agent.name())
-	if err != nil || (!t.Replicas && len(claims) == 0) {
-		return err
-	}
-	if err := b.awaitReplicaFeature(ctx, t.agent); err != nil {
-		return fmt.Errorf("%s can no longer hold replicated volumes, because %w. Repair that, or boot its previous kernel. "+
-			"To go on without them, name only the other machines", t.label, err)
-	}
-	return b.awaitReplicas(ctx, t.label+" has no up-to-date copy yet of", func(r *replica.Record) bool {
-		own := r.On(t.agent.name())
-		return own != nil && (own.State != replica.Current || own.Problem != "")
-	})
-}
-
 func (r *run) claimsWithCopyOn(ctx context.Context, node string) ([]string, error) {
 	volumes, err := listOf[corev1.PersistentVolume](ctx, r.first(), "/api/v1/persistentvolumes")
 	claims, _ := replicatedClaims(volumes, func(r *replica.Record) bool { return r.On(node) != nil })
 	return claims, err
-}
-
-// planCopies says before a replacement that the successor cannot take the old node's copies.
-func (p *replacement) planCopies(ctx context.Context) error {
-	claims, err := p.claimsWithCopyOn(ctx, p.Node)
-	if len(claims) == 0 {
-		return err
-	}
-	if found := p.next.checkDRBD(ctx); found.Problem != "" && !found.OnlyPackages {
-		p.cost("%s cannot hold replicated volumes, because %v. Unless another node can, these keep one copy: %s",
-			p.next.label, found.Problem, some(claims))
-	}
-	return nil
 }
 
 // awaitReplicaFeature fails at once if the machine cannot hold copies. An agent needs a moment to notice that it can.
@@ -134,24 +92,6 @@ func (r *run) awaitReplicaFeature(ctx context.Context, agent *service) error {
 		}
 		return fmt.Errorf("agent %s does not offer them; its log says why", node.Name)
 	})
-}
-
-// awaitRebuilds keeps the next replacement from taking a volume's last copy.
-func (x *transfer) awaitRebuilds(ctx context.Context) error {
-	for old, heir := range x.heirs {
-		err := x.awaitReplicas(ctx, "no node has a second copy yet of", func(r *replica.Record) bool {
-			namesOldNode := old != heir.name() && r.On(old) != nil
-			if namesOldNode {
-				return !r.Needs(old) // otherwise its loss was announced
-			}
-			rebuilding := r.On(heir.name()) != nil || r.Degraded.IsZero()
-			return r.Primary != "" && !r.Redundant() && rebuilding
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // awaitReplicas waits until no replicated volume is pending. It has no timeout while a resync makes progress,

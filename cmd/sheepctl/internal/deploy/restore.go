@@ -63,10 +63,6 @@ type restore struct {
 	outdated []*host    // the machines whose programs are replaced
 }
 
-// restoreMarker, in the first server's data directory, names the backup until the restore is complete.
-// Its second line has the decisions.
-const restoreMarker = "restore-in-progress"
-
 // Restore rebuilds a cluster from a backup, on its old machines or on blank ones.
 func Restore(ctx context.Context, o Options, options RestoreOptions) (err error) {
 	t := &restore{run: o.begin(), RestoreOptions: options, switched: map[string]bool{}}

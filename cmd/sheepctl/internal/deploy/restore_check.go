@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"regexp"
 	"slices"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 // selectHosts needs the machines that become servers. Workers may be lost.
@@ -53,9 +51,6 @@ func (t *restore) selectHosts(ctx context.Context) (err error) {
 	}
 	return t.checkNames()
 }
-
-// existed also holds for a service that has only its configuration left, as after an interrupted restore.
-func (s *service) existed() bool { return s.hasData() || len(s.settings) > 0 }
 
 // chooseRoles narrows a list of machines to three servers, of which the old ones stay. A service
 // without data keeps the settings that it finds.
@@ -126,24 +121,6 @@ func (t *restore) sendBackup(ctx context.Context) error {
 		return err
 	}
 	return h.readBackup(ctx, t.Passphrase.Text())
-}
-
-// errTooOld is returned if the uploaded release lacks the command level or the format of a backup.
-var errTooOld = errors.New("the backup needs a newer release")
-
-var needsNewer = regexp.MustCompile(`(?m)^Restore: *needs a newer`)
-
-// readBackup lets the uploaded release inspect the file "backup" beside it.
-func (h *host) readBackup(ctx context.Context, passphrase []byte) error {
-	inspect := remote.Program{Args: []string{h.stage + "/sheepctl", "backup", "inspect", "backup"}, Dir: h.stage, Input: passphrase}
-	if len(passphrase) > 0 {
-		inspect.Args = append(inspect.Args, "--passphrase-file=/dev/stdin")
-	}
-	summary, err := h.capture(ctx, inspect)
-	if err == nil && needsNewer.MatchString(summary) {
-		return fmt.Errorf("%w than %s: check --from", errTooOld, h.version)
-	}
-	return err
 }
 
 // planPrograms gives a machine that has Shepherd already the release that is uploaded.

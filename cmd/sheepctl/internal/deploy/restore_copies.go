@@ -12,9 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/replica/drbdhost"
 	"github.com/shepherd-project/shepherd/api/volumemove"
-	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
 // A restore reads the disks of the listed machines over SSH, so an agent may be stopped or of an earlier release.
@@ -143,36 +141,6 @@ func (t *restore) readDisks(ctx context.Context) error {
 		t.disks.add(s.name(), copies, true)
 	}
 	return nil
-}
-
-// agents returns those on the listed machines.
-func (f fleet) agents() []*service {
-	return f.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) })
-}
-
-// agentOf returns nil unless a node's machine is listed.
-func (f fleet) agentOf(node string) *service {
-	all := f.agents()
-	if i := slices.IndexFunc(all, func(s *service) bool { return s.name() == node && s.host.err == nil }); i >= 0 {
-		return all[i]
-	}
-	return nil
-}
-
-func (x *transfer) agentAPI() volumes.Agents { return volumes.Agents{Get: x.first().get} }
-
-// measurer returns a claimdata.Waiting.Measure. It asks an agent only if the cluster runs.
-func (x *transfer) measurer(ctx context.Context, hasCluster bool) func(volumemove.Place) int64 {
-	return func(place volumemove.Place) int64 {
-		if s := x.hosts.agentOf(place.Node); s != nil {
-			bytes, _ := query(ctx, s.host, remote.Measure, s.volumeDir()+"/"+place.Volume) // 0 stands for unknown
-			return bytes
-		}
-		if hasCluster {
-			return x.agentAPI().Measure(ctx, place)
-		}
-		return 0
-	}
 }
 
 // askAgents covers the other nodes. It waits for them only while a claim's directory is not found.

@@ -141,14 +141,6 @@ func (t *restore) advise(ctx context.Context, v localVolume, on volumemove.Place
 	return l.Advice(claimdata.Waiting{Claim: v.claim, On: on, Replicated: isReplicated, Measure: t.x.measurer(ctx, true)})
 }
 
-// withNewest makes the newest directory a candidate, for a claim that has not got it.
-func withNewest(l claimdata.Location) claimdata.Location {
-	if l.Newest != nil {
-		l.Candidates = []volumemove.Directory{*l.Newest}
-	}
-	return l
-}
-
 // hold takes a claim from a volume on which its pods could start.
 func (t *restore) hold(ctx context.Context, v localVolume, l claimdata.Location) error {
 	client, errClient := t.x.volumeClient(io.Discard)
@@ -295,12 +287,5 @@ func (t *restore) repinUsers(ctx context.Context, v localVolume, to string) erro
 	}
 	return t.x.repinSome(ctx, successors, func(w *succession.Workload) bool {
 		return slices.ContainsFunc(excluded, w.Owns)
-	})
-}
-
-// usersOf returns the pods that need a volume's claim.
-func usersOf(v localVolume, pods []corev1.Pod) []corev1.Pod {
-	return slices.DeleteFunc(slices.Clone(pods), func(pod corev1.Pod) bool {
-		return !wire.PodActive(&pod) || !claims(pod, *v.PersistentVolume)
 	})
 }

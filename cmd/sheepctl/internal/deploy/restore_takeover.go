@@ -189,21 +189,6 @@ func (t *restore) believer(ctx context.Context) func(*corev1.Pod) bool {
 	}
 }
 
-// unchangedSince reports whether the pod is among the earlier ones, and has started no container since.
-func unchangedSince(earlier []corev1.Pod, pod *corev1.Pod) bool {
-	starts := func(p *corev1.Pod) (times []int64) {
-		for _, s := range p.Status.ContainerStatuses {
-			if s.State.Running != nil {
-				times = append(times, s.State.Running.StartedAt.Unix())
-			}
-		}
-		return times
-	}
-	return slices.ContainsFunc(earlier, func(old corev1.Pod) bool {
-		return old.UID == pod.UID && slices.Equal(starts(&old), starts(pod))
-	})
-}
-
 // checkVIPs wants a living owner for each VIP that had one, and the API at the cluster's.
 func (t *restore) checkVIPs(ctx context.Context) (results []result, err error) {
 	if !slices.ContainsFunc(t.saved.Services, func(s corev1.Service) bool { return s.Annotations[wire.AnnotationVIPOwner] != "" }) && !vipOf(t.first().settings).IsValid() {

@@ -11,15 +11,11 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/shepherd-project/shepherd/api/history"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
-
-const parallelHosts = 8 // below sshd's MaxStartups, for jump hosts
 
 // Options are what all operations share.
 type Options struct {
@@ -122,25 +118,6 @@ func (r *run) checkNames() error {
 	return errors.Join(errs...)
 }
 
-func hostsOf(services []*service) (hosts []*host) {
-	for _, s := range services {
-		if !slices.Contains(hosts, s.host) {
-			hosts = append(hosts, s.host)
-		}
-	}
-	return hosts
-}
+func (r *run) first() *service { return r.hosts.first() }
 
-// each works in parallel and reports all failures, so that one run shows everything to repair.
-func each[T any](items []T, work func(T) error) error {
-	errs := make([]error, len(items))
-	var group errgroup.Group
-	group.SetLimit(parallelHosts)
-	for i, item := range items {
-		group.Go(func() error {
-			errs[i] = work(item)
-			return nil
-		})
-	}
-	return errors.Join(group.Wait(), errors.Join(errs...))
-}
+func (r *run) services(match func(*service) bool) []*service { return r.hosts.services(match) }

@@ -3,7 +3,6 @@ package deploy
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -95,17 +94,17 @@ func FuzzTargetsArePlainWords(f *testing.F) {
 		}
 		hosts, _ := s.hosts() // none after an error
 		for _, h := range hosts {
-			if !plainWord.MatchString(h.user+h.host+h.port) || h.host[0] == '-' {
+			word := h.user + h.host + h.port
+			if Quote(word) != word || h.host[0] == '-' {
 				t.Errorf("%q names %q", text, h.target)
 			}
 		}
 	})
 }
 
-func TestQuote(t *testing.T) {
-	words := []string{"", "a b", `it's "$HOME"`, "*", "~", "one\ntwo", "line\n", `\`, "#", "größe"}
-	out, err := exec.Command("sh", "-c", "printf '%s|' "+Quote(words...)).Output()
-	if err != nil || string(out) != strings.Join(words, "|")+"|" {
-		t.Errorf("got %q: %v", out, err)
+func TestMachinesInClusterFile(t *testing.T) {
+	got := read(t, "machines: [a]\nserver-settings: {x: 1}\nworker-settings: {y: 2}")
+	if want := "{ a } map[agent:map[y:[2]] server:map[x:[1]]]\n"; got != want {
+		t.Errorf("got %s", got)
 	}
 }

@@ -1,11 +1,12 @@
 package deploy
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"regexp"
 	"strings"
-	"unicode"
+	"time"
 
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
@@ -66,12 +67,14 @@ func exitOf(err error) exitError {
 // failedThere reports whether SSH works, and the operation has failed.
 func failedThere(err error) bool { return exitOf(err).failure.Message != "" }
 
-// printable keeps text from other machines from controlling the terminal.
-func printable(text string) string {
-	return strings.TrimSpace(strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) && r != '\n' {
-			return -1
-		}
-		return r
-	}, text))
+// briefly limits a call to a machine that may have gone without closing its connections.
+func (h *host) briefly(ctx context.Context, limit time.Duration, call func(context.Context) (string, error)) (string, error) {
+	limited, cancel := context.WithTimeoutCause(ctx, limit, errors.New("ssh gets no response"))
+	defer cancel()
+	out, err := call(limited)
+	// A login has its own timeouts, and a later call uses it. A machine that boots may need over 30 s for each one.
+	if limited.Err() != nil && ctx.Err() == nil && !h.isLoggingIn() {
+		h.disconnect()
+	}
+	return strings.TrimSpace(out), err
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -29,5 +30,13 @@ func TestLoginLinkIsShownWhileSSHWaits(t *testing.T) {
 	line, err := bufio.NewReader(terminal).ReadString('\n')
 	if !strings.HasSuffix(line, "a: ssh: "+link+"\n") {
 		t.Errorf("the user has seen %q before the login ended with %v", line, err)
+	}
+}
+
+func TestQuote(t *testing.T) {
+	words := []string{"", "a b", `it's "$HOME"`, "*", "~", "one\ntwo", "line\n", `\`, "#", "größe"}
+	out, err := exec.Command("sh", "-c", "printf '%s|' "+Quote(words...)).Output()
+	if err != nil || string(out) != strings.Join(words, "|")+"|" {
+		t.Errorf("got %q: %v", out, err)
 	}
 }

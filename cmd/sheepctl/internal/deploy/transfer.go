@@ -13,9 +13,11 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
 // transfer gives what old nodes had to the agents that follow them, for Restore and Replace. Each step
@@ -159,4 +161,20 @@ func (x *transfer) dropWaitingPods(ctx context.Context, w *succession.Workload, 
 		}
 	}
 	return err
+}
+
+func (x *transfer) agentAPI() volumes.Agents { return volumes.Agents{Get: x.first().get} }
+
+// measurer returns a claimdata.Waiting.Measure. It asks an agent only if the cluster runs.
+func (x *transfer) measurer(ctx context.Context, hasCluster bool) func(volumemove.Place) int64 {
+	return func(place volumemove.Place) int64 {
+		if s := x.hosts.agentOf(place.Node); s != nil {
+			bytes, _ := query(ctx, s.host, remote.Measure, s.volumeDir()+"/"+place.Volume) // 0 stands for unknown
+			return bytes
+		}
+		if hasCluster {
+			return x.agentAPI().Measure(ctx, place)
+		}
+		return 0
+	}
 }

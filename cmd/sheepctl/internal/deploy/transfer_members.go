@@ -16,11 +16,6 @@ import (
 // awaitsChoice takes a set, and the advice for its member.
 const awaitsChoice = "waits for your choice, because other members of %s have newer data than its backup. %s"
 
-// listSets returns the sets of all namespaces.
-func (r *run) listSets(ctx context.Context) ([]*members.Set, error) {
-	return volumes.ListSets("", func(path string, list any) error { return r.first().get(ctx, path, list) })
-}
-
 // memberData says which members have their data. An old copy has forgotten what it has acknowledged, so only the
 // operator may put it beside those.
 type memberData struct {

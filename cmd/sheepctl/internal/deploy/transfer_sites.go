@@ -12,51 +12,13 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/siteprobe"
-	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/site"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
-
-func (r *run) sites(ctx context.Context) ([]site.Site, error) {
-	ingresses, err := listOf[networkingv1.Ingress](ctx, r.first(), "/apis/networking.k8s.io/v1/ingresses")
-	if err != nil {
-		return nil, err
-	}
-	prefix := "/apis/" + gatewayv1.GroupVersion.String()
-	routes, err := listOf[gatewayv1.HTTPRoute](ctx, r.first(), prefix+"/httproutes")
-	var gateways []gatewayv1.Gateway
-	if len(routes) > 0 {
-		gateways, err = listOf[gatewayv1.Gateway](ctx, r.first(), prefix+"/gateways")
-	}
-	if apierrors.IsNotFound(err) { // the Gateway API is not installed
-		err = nil
-	}
-	return site.Find(ingresses, routes, gateways), err
-}
-
-// lookUp is empty for a name that this machine cannot resolve.
-func lookUp(ctx context.Context, name string) []string {
-	ctx, cancel := context.WithTimeout(ctx, siteprobe.Timeout)
-	defer cancel()
-	addresses, _ := net.DefaultResolver.LookupHost(ctx, name)
-	return addresses
-}
-
-func addressesOf(node *corev1.Node) (addresses []string) {
-	for _, a := range wire.AddressesOf(node) {
-		if a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeExternalIP {
-			addresses = append(addresses, a.Address)
-		}
-	}
-	return addresses
-}
 
 // announceAddresses names what leads to an address that the cluster gives up. Only a VIP can move.
 // old has the machine of each such address.

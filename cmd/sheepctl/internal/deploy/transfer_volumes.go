@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"slices"
@@ -13,14 +14,18 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
 // A volume keeps its name and its claim. Its pods wait on its node until the directory appears, because an
@@ -57,11 +62,6 @@ func (v localVolume) place() volumemove.Place { return resource.PlaceOf(v.Persis
 func (v localVolume) waits() bool { return v.Annotations[volumemove.AnnotationLaterData] != "" }
 
 func (s *service) volumeDir() string { return s.dataDir() + "/local-volumes" }
-
-// isOriginal includes the original of a move that a restore has repeated. Its node refuses it, or has erased it.
-func isOriginal(v *corev1.PersistentVolume) bool {
-	return volumemove.IsOriginal(v) || volumemove.SwitchOf(v) != nil && handover.VolumeStateOf(v.Annotations).Blocks()
-}
 
 // pickVolumes leaves out ephemeral volumes, which end with their pods, and the originals of finished moves.
 func (x *transfer) pickVolumes(volumes []corev1.PersistentVolume, claims []corev1.PersistentVolumeClaim) (picked []localVolume) {
@@ -172,9 +172,6 @@ func (x *transfer) pin(ctx context.Context, v localVolume, origin volumemove.Ori
 		"spec":     map[string]any{"nodeAffinity": resource.OnNode(node)},
 	})
 }
-
-// isImmutable reports whether a move failed because the servers are of an earlier release.
-func isImmutable(err error) bool { return apierrors.IsInvalid(err) }
 
 // moveVolumes must precede the start of an agent that takes an old node's name. One of v0.5.0 would
 // otherwise create the missing directories.
@@ -369,4 +366,44 @@ func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Re
 		otherwise = "delete the PersistentVolume"
 	}
 	return newResult(subject, lost, "has no backup. Put its data into %s, or %s", place, otherwise)
+}
+
+// awaitRebuilds keeps the next replacement from taking a volume's last copy.
+func (x *transfer) awaitRebuilds(ctx context.Context) error {
+	for old, heir := range x.heirs {
+		err := x.awaitReplicas(ctx, "no node has a second copy yet of", func(r *replica.Record) bool {
+			namesOldNode := old != heir.name() && r.On(old) != nil
+			if namesOldNode {
+				return !r.Needs(old) // otherwise its loss was announced
+			}
+			rebuilding := r.On(heir.name()) != nil || r.Degraded.IsZero()
+			return r.Primary != "" && !r.Redundant() && rebuilding
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// volumeClient runs `sheepctl volume` through the first server.
+func (x *transfer) volumeClient(progress io.Writer) (*volumes.Client, error) {
+	config := &rest.Config{Host: "https://" + anyServer, UserAgent: "sheepctl"}
+	api, err := coreclient.NewForConfigAndClient(config, &http.Client{Transport: x.first().host.transport})
+	return &volumes.Client{API: api, Out: progress, Progress: progress, Timeout: x.Timeout}, err
+}
+
+// usersOf returns the pods that need a volume's claim.
+func usersOf(v localVolume, pods []corev1.Pod) []corev1.Pod {
+	return slices.DeleteFunc(slices.Clone(pods), func(pod corev1.Pod) bool {
+		return !wire.PodActive(&pod) || !claims(pod, *v.PersistentVolume)
+	})
+}
+
+// withNewest makes the newest directory a candidate, for a claim that has not got it.
+func withNewest(l claimdata.Location) claimdata.Location {
+	if l.Newest != nil {
+		l.Candidates = []volumemove.Directory{*l.Newest}
+	}
+	return l
 }

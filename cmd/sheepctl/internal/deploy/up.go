@@ -48,9 +48,6 @@ type up struct {
 
 func newUp(r *run) *up { return &up{run: r, installer: newInstaller(r)} }
 
-func listed(s *service) bool  { return s.host.wanted[s.role] != nil }
-func missing(s *service) bool { return listed(s) && !s.member() }
-
 // prepare prints the plan, and checks every machine before any is installed.
 func (u *up) prepare(ctx context.Context) error {
 	for _, s := range u.services(func(s *service) bool { return listed(s) && s.member() }) {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
-	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 )
 
@@ -131,31 +130,4 @@ func planNewVIP(first *service, changes []*change) (p plan, next, former netip.A
 		p.say("warning: kubeconfigs that name %s will stop working. The sites keep that address until you run `sheepctl delete service %s -n %s`", former, wire.IngressService, wire.IngressNamespace)
 	}
 	return p, next, former
-}
-
-// planNewCluster also returns the settings that are guessed for the first server, or nil.
-func planNewCluster(first *service) (p plan, guess layout.Settings) {
-	guess = first.sshAdvertise()
-	advertise := merged(first.kept, guess, first.host.wanted[first.role]).Get("advertise")
-	p.sayOf(first.host.label, "will create a new cluster as server %s", strings.TrimSuffix(first.name()+" at "+advertise, " at "))
-	return p, guess
-}
-
-// sshAdvertise is the default address of a first server. On a machine with several networks, the
-// user's choice for SSH is the best guess.
-func (s *service) sshAdvertise() layout.Settings {
-	wanted := merged(s.kept, s.host.wanted[s.role])
-	listensOnAll := wanted.Get("addr") == "" || strings.HasPrefix(wanted.Get("addr"), ":")
-	given := cmp.Or(wanted.Get("cluster-cidr"), wanted.Get("service-cidr"))
-	primary, _, _ := strings.Cut(given, ",")
-	ipv6 := strings.Contains(primary, ":") || given == "" && s.host.onlyIPv6
-	ip, err := netip.ParseAddr(s.host.address)
-	if err != nil || ip.Is6() != ipv6 || !ip.IsGlobalUnicast() || !listensOnAll || wanted.Get("advertise") != "" {
-		return nil
-	}
-	chosen := layout.Settings{"advertise": {s.host.address}}
-	if ipv6 && given == "" { // written down, so that other machines inherit them and a change is seen as one
-		chosen["cluster-cidr"], chosen["service-cidr"] = []string{setting.DefaultCIDR("cluster-cidr", true)}, []string{setting.DefaultCIDR("service-cidr", true)}
-	}
-	return chosen
 }

@@ -11,8 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"k8s.io/apimachinery/pkg/util/version"
-
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
@@ -50,8 +48,6 @@ type upgrade struct {
 	// leaderless says that stopped servers must get the new programs before the cluster can be asked anything.
 	leaderless bool
 }
-
-func orEarlier(version string) string { return cmp.Or(version, "an earlier release") }
 
 // plan checks every machine before any is changed.
 func (u *upgrade) plan(ctx context.Context) error {
@@ -226,13 +222,6 @@ func (u *upgrade) stage(ctx context.Context, h *host) error {
 		}
 	}
 	return do(ctx, h, remote.Run, remote.Program{Args: []string{h.stage + "/shepherd", "install", "--dry-run"}})
-}
-
-// older is false if a version is unknown.
-func older(a, b string) bool {
-	va, errA := version.ParseSemantic(a)
-	vb, errB := version.ParseSemantic(b)
-	return errA == nil && errB == nil && va.LessThan(vb)
 }
 
 func (u *upgrade) saveBackup(ctx context.Context) error {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
@@ -122,4 +123,21 @@ func versionIn(out string) string {
 		return ""
 	}
 	return words[1]
+}
+
+// progressReader counts what is sent to a machine.
+type progressReader struct {
+	io.Reader
+	host        *host
+	name        string
+	done, total int64
+	ended       atomic.Bool
+}
+
+func (p *progressReader) Read(b []byte) (int, error) {
+	n, err := p.Reader.Read(b)
+	p.done += int64(n)
+	p.ended.Store(err != nil)
+	p.host.link.waitFor(fmt.Sprintf("%s has %d of %d MB of %s", p.host.label, p.done/1e6, p.total/1e6, p.name))
+	return n, err
 }

@@ -26,8 +26,6 @@ import (
 //  3. awaitVIP       the API must respond there
 //  4. keepUsableVIP  the kubeconfig leads there, through kubeconfig.Add
 
-const vipKey = "vip"
-
 const (
 	// vipTimeout limits the wait for the VIP once all machines are healthy.
 	vipTimeout = time.Minute
@@ -39,21 +37,6 @@ const (
 func vipOf(s layout.Settings) netip.Addr {
 	ip, _ := setting.ParseVIP(s.Get(vipKey))
 	return ip
-}
-
-// planVIPChange returns the change that gives a server the VIP of the command line, or nil.
-func planVIPChange(s *service) (c *change, err error) {
-	wanted := s.host.wanted[s.role]
-	if wanted[vipKey] == nil || !differs(s.settings, wanted, vipKey) {
-		return nil, nil
-	}
-	c = &change{service: s, oldText: s.config, old: s.settings, keys: []string{vipKey}, next: merged(s.settings, layout.Settings{vipKey: wanted[vipKey]})}
-	c.newText, err = layout.Edit([]byte(s.config), c.next)
-	return c, err
-}
-
-func (r *run) serviceList(ctx context.Context) ([]corev1.Service, error) {
-	return listOf[corev1.Service](ctx, r.first(), "/api/v1/services")
 }
 
 // ingressService is nil if there is none.

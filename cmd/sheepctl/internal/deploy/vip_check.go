@@ -3,7 +3,6 @@ package deploy
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -12,65 +11,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 )
-
-// checkVIPText refuses a bad value before any machine is contacted. An empty one removes the VIP.
-func checkVIPText(hosts []*host) error {
-	first := hosts[0].wanted[layout.Server]
-	for _, h := range hosts {
-		wanted := h.wanted[layout.Server]
-		if text := wanted.Get(vipKey); text != "" {
-			if _, err := setting.ParseVIP(text); err != nil {
-				return fmt.Errorf("vip: %w", err)
-			}
-		}
-		if wanted != nil && differs(wanted, first, vipKey) {
-			return errors.New("host-settings: vip must be the same on all servers; give it once, at the top of the cluster file")
-		}
-	}
-	return nil
-}
-
-// checkVIP finds every reason not to give the cluster a new VIP. Each server's own check has
-// compared it with the CIDRs and api-address.
-func (u *up) checkVIP(ctx context.Context) error {
-	first := u.first()
-	p, ip, former := planNewVIP(first, u.changes)
-	u.show(p)
-	u.formerVIP = former
-	if !ip.IsValid() {
-		return nil
-	}
-	var services []corev1.Service
-	nodes := &corev1.NodeList{}
-	if first.member() && first.running != "" {
-		var errServices, errNodes error
-		services, errServices = u.serviceList(ctx)
-		nodes, errNodes = u.nodeList(ctx)
-		if err := errors.Join(errServices, errNodes); err != nil {
-			return fmt.Errorf("check the VIP: %w", err)
-		}
-	}
-	if len(nodes.Items) == 0 && len(u.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) })) == 0 {
-		return fmt.Errorf("the VIP %s needs a machine that runs pods, as its owner: add --workers. For servers alone, use the setting api-address", ip)
-	}
-	current, err := sitesVIP(ip, services)
-	if err != nil {
-		return err
-	}
-	if current != ip { // else the cluster itself responds there
-		if err := u.checkAddress(ctx, ip, false); err != nil {
-			return err
-		}
-	}
-	if current.IsValid() && current != ip {
-		u.cost("the sites move from %s to %s, and are down until their DNS records follow. To keep the address, give --vip %[1]s", current, ip)
-	}
-	return nil
-}
 
 // sitesVIP returns the ingress Service's address in the family of ip. It fails if another Service has ip.
 func sitesVIP(ip netip.Addr, services []corev1.Service) (current netip.Addr, err error) {
@@ -187,34 +130,4 @@ func judgeAddress(ip netip.Addr, views []vipView, floating bool) (outside []stri
 		return nil, fmt.Errorf("the VIP %s is not in the subnet of the machines (%s): choose an unused address there. For a cloud's floating IP, give the workers a floating-ip-program", ip, some(subnets))
 	}
 	return outside, nil
-}
-
-// planVIP checks the VIP of the restored servers. Unless the user names one, it is that of the backup,
-// if it can be used here. If the original cluster still responds there, no kubeconfig of the copy may lead to it.
-func (t *restore) planVIP(ctx context.Context) error {
-	first := t.first()
-	services := t.saved.Services
-	saved := wire.ClusterVIP(ingressService(services)).Addr()
-	given := first.host.wanted[layout.Server]
-	ip := vipOf(merged(first.settings, first.kept, given))
-	carried := !ip.IsValid() && given[vipKey] == nil && !first.hasData()
-	if carried {
-		ip = saved
-	}
-	if !ip.IsValid() || ip == vipOf(first.settings) {
-		return nil
-	}
-	if _, err := sitesVIP(ip, services); err != nil {
-		return err
-	}
-	switch err := t.checkAddress(ctx, ip, ip == saved); {
-	case err != nil && given[vipKey] == nil && ctx.Err() == nil:
-		delete(first.kept, vipKey)
-		t.say("warning: the servers get no VIP: %v. Add one later with `sheepctl cluster up --vip`", err)
-	case err != nil:
-		return err
-	case carried:
-		first.kept[vipKey] = []string{ip.String()}
-	}
-	return nil
 }

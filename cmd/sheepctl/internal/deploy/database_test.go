@@ -1,0 +1,101 @@
+package deploy
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
+)
+
+// database is an API with the StatefulSet n/db, whose members are on the nodes a, b and c. They were saved 4 s apart.
+type database struct {
+	volumes.Lists
+	volumes []corev1.PersistentVolume
+	backups []volumebackup.Backup
+	// restored has the claims for which a backup was requested.
+	restored []string
+	// onPods runs before each list of the pods.
+	onPods func()
+}
+
+func newDatabase() *database {
+	set := appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{UID: "db"}}
+	set.Spec.Replicas = new(int32(3))
+	d := &database{Lists: volumes.Lists{StatefulSets: []appsv1.StatefulSet{set}}, onPods: func() {}}
+	for i, node := range []string{"a", "b", "c"} {
+		name := fmt.Sprint("db-", i)
+		pod := corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "n", Name: name}, Spec: corev1.PodSpec{NodeName: node}}
+		pod.OwnerReferences = []metav1.OwnerReference{{Kind: "StatefulSet", Name: "db", UID: "db", Controller: new(true)}}
+		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}}
+		pod.Spec.Volumes = []corev1.Volume{{VolumeSource: source}}
+		v := volumeOn(node, name)
+		v.Spec.ClaimRef.UID, v.Status.Phase = types.UID(name), corev1.VolumeBound
+		claim := corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "n", Name: name, UID: types.UID(name)}}
+		claim.Spec.VolumeName = v.Name
+		d.Pods, d.Claims, d.volumes = append(d.Pods, pod), append(d.Claims, claim), append(d.volumes, v)
+		d.backups = append(d.backups, volumebackup.Backup{
+			Namespace: "n", Claim: name, ClaimUID: claim.UID, Snapshot: name, Group: name, Time: time.Unix(int64(4*i), 0),
+		})
+		d.setReady(i, true)
+		d.setState(i, handover.VolumeCreated)
+	}
+	return d
+}
+
+func (d *database) setReady(member int, ready bool) {
+	d.Pods[member].Status.Conditions = nil
+	if ready {
+		d.Pods[member].Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+	}
+}
+
+func (d *database) setState(member int, state handover.VolumeState) {
+	d.volumes[member].Annotations = map[string]string{handover.AnnotationVolumeState: string(state)}
+}
+
+func (d *database) RoundTrip(req *http.Request) (*http.Response, error) {
+	switch req.URL.Path {
+	case podsPath:
+		d.onPods()
+	case volumebackup.PathRestore:
+		var r volumebackup.RestoreRequest
+		if err := json.NewDecoder(req.Body).Decode(&r); err != nil {
+			return nil, err
+		}
+		d.restored = append(d.restored, r.Into)
+	}
+	list := func(items any) any { return map[string]any{"items": items} }
+	bodies := map[string]any{
+		podsPath:                               list(d.Pods),
+		volumesPath:                            list(d.volumes),
+		"/api/v1/persistentvolumeclaims":       list(d.Claims),
+		"/apis/apps/v1/statefulsets":           list(d.StatefulSets),
+		"/apis/policy/v1/poddisruptionbudgets": list(d.Budgets),
+		volumebackup.PathCatalog:               d.backups,
+	}
+	for i, claim := range d.Claims {
+		bodies["/api/v1/namespaces/n/persistentvolumeclaims/"+claim.Name] = claim
+		bodies[volumesPath+"/"+claim.Spec.VolumeName] = d.volumes[i]
+	}
+	body, err := json.Marshal(bodies[req.URL.Path])
+	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(body))}, err
+}
+
+func (d *database) begin() *run {
+	r := Options{Out: io.Discard, Timeout: time.Minute}.begin()
+	h := &host{label: "a", hostname: "a", link: r.link, transport: d}
+	r.hosts, h.services = []*host{h}, map[layout.Role]*service{layout.Server: {host: h, role: layout.Server}}
+	return r
+}

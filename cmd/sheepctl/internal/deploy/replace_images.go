@@ -1,0 +1,45 @@
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/shepherd-project/shepherd/api/imported"
+)
+
+// isLastCopy reports whether an image is lost with the node.
+func isLastCopy(image imported.Image, node string) bool {
+	return image.Saved.IsZero() && slices.Equal(image.Nodes, []string{node})
+}
+
+// announceImages lists them while the old node is there. A successor with its name joins only after it has left.
+func (p *replacement) announceImages(ctx context.Context) error {
+	if p.host == p.next { // they stay in its store
+		return nil
+	}
+	list, known, err := p.x.importedImages(ctx)
+	if err != nil {
+		return err
+	}
+	if !known {
+		p.say("warning: the servers' release cannot hand over imported images. If %s has any, import them on %s too", p.Node, p.next.label)
+	}
+	var lines plan
+	lines, p.images = planImages(p.departure, p.x.heirs[p.Node], list, p.inPlace)
+	p.show(lines)
+	return nil
+}
+
+// copyImages fails only if the old node is about to take the last copy with it.
+func (p *replacement) copyImages(ctx context.Context) error {
+	for _, image := range p.images {
+		err := p.x.copyImage(ctx, image, p.x.heirs[p.Node])
+		if err != nil && isLastCopy(image, p.Node) {
+			return fmt.Errorf("%w\nOnly %s has it. Import it on %s, or remove it from %[2]s with `sheepctl image remove`", err, p.Node, p.next.label)
+		} else if err != nil {
+			p.say("warning: %v", err)
+		}
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,60 @@
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+)
+
+func (t *restore) lostNodes() (nodes []*corev1.Node) {
+	for old := range t.x.heirs {
+		nodes = append(nodes, t.machine(old).node)
+	}
+	return nodes
+}
+
+// restoreImages gives each heir the images of its old node, from other nodes or from the backup. It
+// checks them itself, because no pod may need one now, as for a CronJob.
+func (t *restore) restoreImages(ctx context.Context) error {
+	x := t.x
+	list, known, err := x.importedImages(ctx)
+	if err != nil {
+		x.missing = append(x.missing, fmt.Sprintf("the imported images cannot be listed: %v", err))
+	}
+	if err != nil || !known {
+		return ctx.Err()
+	}
+	for _, problem := range list.Problems {
+		if !strings.HasPrefix(problem, "the images of node ") { // a lost node counts as Ready at first
+			x.missing = append(x.missing, problem)
+		}
+	}
+	handled := map[string]bool{}
+	for _, image := range list.Images {
+		if len(image.Nodes) > 0 {
+			handled[wire.ShortImageName(image.Name)] = true
+		}
+	}
+	for _, old := range slices.Sorted(maps.Keys(x.heirs)) {
+		for _, image := range imagesFor(list.Images, old, x.heirs[old].name()) {
+			handled[wire.ShortImageName(image.Name)] = true
+			if err := x.copyImage(ctx, image, x.heirs[old]); err != nil {
+				x.missing = append(x.missing, err.Error())
+			}
+		}
+	}
+	record, err := listOf[corev1.ConfigMap](ctx, t.first(), configMapsPath+"?fieldSelector=metadata.name%3D"+wire.ImportRecordName)
+	for _, name := range recordedImages(record, t.lostNodes()) {
+		if !handled[name] {
+			x.lost = append(x.lost, fmt.Sprintf("the imported image %s is on no node. Import it with `sheepctl image import --all-nodes`, or delete its line from the ConfigMap %s/%s",
+				name, wire.ImportRecordNamespace, wire.ImportRecordName))
+		}
+	}
+	return err
+}
