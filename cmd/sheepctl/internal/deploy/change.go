@@ -66,8 +66,8 @@ func (u *up) awaitTurn(ctx context.Context, timeout time.Duration, pending []*ch
 		if u.cluster, err = u.first().status(ctx); err != nil {
 			return fmt.Errorf("the cluster must have a leader before a setting changes: %w", err)
 		}
-		slices.SortStableFunc(pending, func(a, b *change) int { return a.turn(u.cluster) - b.turn(u.cluster) })
-		return pending[0].mayRestart(u.cluster)
+		slices.SortStableFunc(pending, func(a, b *change) int { return turnOf(a.service, u.cluster) - turnOf(b.service, u.cluster) })
+		return mayRestart(pending[0].service, u.cluster)
 	})
 }
 

@@ -140,8 +140,8 @@ func TestNoRestartCostsTheQuorum(t *testing.T) {
 			status.Members = append(status.Members, wire.Member{ID: fmt.Sprint(i), Healthy: state == '+'})
 		}
 		s := &service{host: &host{}, role: layout.Server}
-		if s.joined.ID = "0"; (s.mayRestart(status) == nil) != allowed {
-			t.Errorf("%s: %v", servers, s.mayRestart(status))
+		if s.joined.ID = "0"; (mayRestart(s, status) == nil) != allowed {
+			t.Errorf("%s: %v", servers, mayRestart(s, status))
 		}
 	}
 }

@@ -21,15 +21,15 @@ const (
 	timerMargin = 2 * time.Minute
 )
 
-// trial describes a step in the change of the service's file.
-func (s *service) trial() remote.Trial { return remote.Trial{Role: s.role, Stage: s.host.stage} }
+// trialOf describes a step in the change of the service's file.
+func trialOf(s *service) remote.Trial { return remote.Trial{Role: s.role, Stage: s.host.stage} }
 
 // replaceFile needs no trial: either no value changes, or the service cannot start with its old file.
 func (c *change) replaceFile(ctx context.Context) error {
 	if c.broken {
 		c.host.say("replacing %s, with which %s %s does not start", c.role.Config(), c.role, c.name())
 	}
-	trial := c.trial()
+	trial := trialOf(c.service)
 	trial.Old, trial.New, trial.Broken = c.oldText, c.newText, c.broken
 	c.settings = c.next
 	return do(ctx, c.host, remote.ReplaceConfig, trial)
@@ -38,11 +38,11 @@ func (c *change) replaceFile(ctx context.Context) error {
 // try restarts a service with its new file, and goes back unless it works.
 func (u *up) try(ctx context.Context, c *change) (failure error) {
 	h, writes := c.host, c.role == layout.Server && u.writesWork(ctx)
-	trial := c.trial()
+	trial := trialOf(c.service)
 	trial.Old, trial.New, trial.Timeout = c.oldText, c.newText, u.Timeout+timerMargin
 	started, err := query(ctx, h, remote.BeginTrial, trial)
 	if err == nil {
-		err = u.awaitRestarted(ctx, c.service, started)
+		err = awaitRestarted(ctx, u.run, c.service, started)
 	}
 	if err == nil && c.role == layout.Server {
 		err = u.tryAsLeader(ctx, c, writes)
@@ -67,7 +67,7 @@ func (u *up) try(ctx context.Context, c *change) (failure error) {
 
 // tryAsLeader finds the values that harm only the leader, while the other servers can still take over.
 func (u *up) tryAsLeader(ctx context.Context, c *change, writes bool) error {
-	trial := c.trial()
+	trial := trialOf(c.service)
 	trial.Timeout = timerMargin
 	err := u.awaitBriefly(ctx, stablePolls, func() error {
 		if err := do(ctx, c.host, remote.ExtendTrial, trial); err != nil { // a bad leader must not stay for long
@@ -85,7 +85,7 @@ func (u *up) tryAsLeader(ctx context.Context, c *change, writes bool) error {
 		if err != nil || !writes {
 			return err
 		}
-		return c.write(ctx, m.Address)
+		return writeSettings(ctx, c.service, m.Address)
 	})
 	if err != nil {
 		return fmt.Errorf("%s: server %s does not work as the leader with the new settings: %w", c.host.label, c.name(), err)
@@ -108,8 +108,8 @@ func (u *up) awaitBriefly(ctx context.Context, times int, check func() error) er
 	})
 }
 
-// write creates and deletes an object of a usual size, through the server at the address.
-func (s *service) write(ctx context.Context, address string) error {
+// writeSettings creates and deletes an object of a usual size, through the server at the address.
+func writeSettings(ctx context.Context, s *service, address string) error {
 	collection := address + "/api/v1/namespaces/default/configmaps"
 	probe := &corev1.ConfigMap{Data: map[string]string{"padding": strings.Repeat(" ", 16<<10)}}
 	probe.Name = "shepherd-write-probe"
@@ -118,7 +118,7 @@ func (s *service) write(ctx context.Context, address string) error {
 
 // writesWork is false if the change may be the remedy for refused writes, as for a full storage quota.
 func (u *up) writesWork(ctx context.Context) bool {
-	err := u.awaitBriefly(ctx, 1, func() error { return u.first().write(ctx, anyServer) })
+	err := u.awaitBriefly(ctx, 1, func() error { return writeSettings(ctx, u.first(), anyServer) })
 	if err != nil && ctx.Err() == nil {
 		u.say("warning: writes fail before the change, so they are not tested after it: %v", err)
 	}
@@ -131,11 +131,11 @@ func (u *up) goBack(ctx context.Context, s *service) error {
 	h.say("going back to the earlier settings of %s %s", s.role, s.name())
 	step, cancel := context.WithTimeout(context.WithoutCancel(ctx), timerMargin)
 	defer cancel()
-	started, err := query(step, h, remote.RejectTrial, s.trial())
+	started, err := query(step, h, remote.RejectTrial, trialOf(s))
 	if err != nil {
 		return fmt.Errorf("%w\nIf its file has changed, %s goes back by itself within %v, unless it reboots; the next `cluster up` checks that", err, h.label, u.Timeout+timerMargin)
 	}
-	if err := u.awaitRestarted(ctx, s, started); err != nil {
+	if err := awaitRestarted(ctx, u.run, s, started); err != nil {
 		return fmt.Errorf("with its earlier settings, too: %w", err)
 	}
 	h.say("%s %s is healthy with its earlier settings", s.role, s.name())
@@ -154,7 +154,7 @@ func (u *up) endTrials(ctx context.Context) error {
 			if err != nil {
 				return nil // there is no quorum to lose, and going back may be the repair
 			}
-			return s.mayRestart(status)
+			return mayRestart(s, status)
 		})
 		if err != nil {
 			return err

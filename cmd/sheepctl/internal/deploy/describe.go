@@ -43,7 +43,7 @@ func (r *run) selectReachable(context.Context) error {
 // runningServers are those of the first server's cluster.
 func (r *run) runningServers() []*service {
 	return r.services(func(s *service) bool {
-		return s.serves() && s.joined.ClusterID == r.first().joined.ClusterID && !r.wasRemoved(s)
+		return serves(s) && s.joined.ClusterID == r.first().joined.ClusterID && !r.wasRemoved(s)
 	})
 }
 
@@ -154,7 +154,7 @@ func (r *run) saveDescription(ctx context.Context) error {
 		h.err = h.inspect(ctx)
 		return nil
 	})
-	if servers := r.runningServers(); len(servers) > 0 && !r.first().serves() {
+	if servers := r.runningServers(); len(servers) > 0 && !serves(r.first()) {
 		r.putFirst(servers[0].host)
 	}
 	return r.storeDescription(ctx)

@@ -19,7 +19,7 @@ import (
 )
 
 // drainOf asks the findings what a drain of the node would cost now.
-func (r *run) drainOf(ctx context.Context, node string) (findings.Drain, error) {
+func drainOf(ctx context.Context, r *run, node string) (findings.Drain, error) {
 	nodes, errNodes := r.nodes(ctx)
 	pods, errPods := r.pods(ctx)
 	volumes, errVolumes := listOf[corev1.PersistentVolume](ctx, r.first(), volumesPath)
@@ -39,13 +39,13 @@ func planEvictions(node string, d findings.Drain) (p plan) {
 }
 
 // cordon names a field manager, which tells whose cordon it is.
-func (r *run) cordon(ctx context.Context, node, manager string, on bool) error {
+func cordon(ctx context.Context, r *run, node, manager string, on bool) error {
 	patch := map[string]any{"spec": map[string]any{"unschedulable": map[bool]any{true: true, false: nil}[on]}}
 	return r.first().patch(ctx, nodesPath+"/"+node+"?fieldManager="+manager, patch)
 }
 
 // evict respects PodDisruptionBudgets, and waits until the pods are gone.
-func (r *run) evict(ctx context.Context, node string, names []string) error {
+func evict(ctx context.Context, r *run, node string, names []string) error {
 	original := map[string]types.UID{} // a StatefulSet gives the name to the next pod
 	return r.await(ctx, r.Timeout, 1, func() error {
 		pods, left := listOf[corev1.Pod](ctx, r.first(), podsPath+"?fieldSelector=spec.nodeName%3D"+node)
@@ -72,7 +72,7 @@ func (r *run) evict(ctx context.Context, node string, names []string) error {
 }
 
 // checkBudgets fails unless the pods may stop together. The failure is permanent if they never may.
-func (r *run) checkBudgets(ctx context.Context, names []string) error {
+func checkBudgets(ctx context.Context, r *run, names []string) error {
 	pods, errPods := r.pods(ctx)
 	budgets, err := listOf[policyv1.PodDisruptionBudget](ctx, r.first(), "/apis/policy/v1/poddisruptionbudgets")
 	err = cmp.Or(err, errPods)
@@ -103,9 +103,9 @@ type entrances struct {
 	err   error    // why the lists may be incomplete
 }
 
-func (r *run) entrancesOf(ctx context.Context, node *corev1.Node) entrances {
-	vips, errVIPs := r.vipsOf(ctx, node.Name)
-	sites, errSites := r.sites(ctx)
+func entrancesOf(ctx context.Context, r *run, node *corev1.Node) entrances {
+	vips, errVIPs := vipsOf(ctx, r, node.Name)
+	sites, errSites := listSites(ctx, r)
 	names := collect(sites, func(s site.Site) (string, bool) {
 		return s.Name(), slices.ContainsFunc(lookUp(ctx, s.Name()), func(a string) bool { return slices.Contains(addressesOf(node), a) })
 	})
@@ -120,7 +120,7 @@ func planEntrances(node string, e entrances) (p plan) {
 	return p
 }
 
-func (r *run) vipsOf(ctx context.Context, node string) ([]string, error) {
+func vipsOf(ctx context.Context, r *run, node string) ([]string, error) {
 	services, err := r.serviceList(ctx)
 	return collect(services, func(s corev1.Service) (string, bool) {
 		return s.Namespace + "/" + s.Name, s.Annotations[wire.AnnotationVIPOwner] == node

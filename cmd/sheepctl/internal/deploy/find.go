@@ -175,8 +175,8 @@ func (r *run) connect(ctx context.Context, hosts ...*host) error {
 // It reads the status and the description.
 func (r *run) chooseFirst(ctx context.Context, avoided *host) error {
 	servers := slices.Concat(
-		r.services(func(s *service) bool { return s.serves() && s.host != avoided }),
-		r.services(func(s *service) bool { return s.serves() && s.host == avoided }))
+		r.services(func(s *service) bool { return serves(s) && s.host != avoided }),
+		r.services(func(s *service) bool { return serves(s) && s.host == avoided }))
 	if len(servers) == 0 {
 		return errors.Join(r.failedLogins(), errors.New("ssh leads to no running server: name one with --servers or --file"))
 	}

@@ -66,11 +66,11 @@ func (in *installer) checkInstall(ctx context.Context, s *service) error {
 	if err := s.host.write(ctx, file, merged(s.kept, s.host.wanted[s.role]).YAML()); err != nil {
 		return err
 	}
-	return s.checkSettings(ctx, file)
+	return checkSettings(ctx, s, file)
 }
 
 // checkSettings lets the uploaded release read a file. Its exit code 1 is about the machine, and not about the file.
-func (s *service) checkSettings(ctx context.Context, file string) error {
+func checkSettings(ctx context.Context, s *service, file string) error {
 	_, err := s.host.output(ctx, s.host.stage+"/shepherd", "check", "--mode", string(s.role), "--config", file)
 	if exitOf(err).failure.Code == 1 {
 		return nil
@@ -107,9 +107,9 @@ func (in *installer) readCluster(ctx context.Context) error {
 	})
 }
 
-// passedOn returns the settings that a new service gets from this server. Its host-settings stay its own, unless
+// passedOnBy returns the settings that a new service gets from this server. Its host-settings stay its own, unless
 // the cluster was created with them.
-func (s *service) passedOn(to layout.Role) layout.Settings {
+func passedOnBy(s *service, to layout.Role) layout.Settings {
 	inherited := setting.Inherited(s.settings, to)
 	for key := range s.host.own {
 		if !setting.OfCluster(key) {
@@ -128,7 +128,7 @@ func (in *installer) install(ctx context.Context, s *service, flag string) error
 	case s == first:
 		settings["bootstrap"] = []string{"true"}
 	case first.member():
-		settings = merged(first.passedOn(s.role), settings)
+		settings = merged(passedOnBy(first, s.role), settings)
 		for _, m := range in.cluster.Members {
 			settings["join"] = append(settings["join"], m.Address)
 		}
@@ -149,7 +149,7 @@ func (in *installer) install(ctx context.Context, s *service, flag string) error
 	if err != nil || flag == "--dry-run" {
 		return err
 	}
-	if err := s.forgetGuess(ctx); err != nil || s.record == "" {
+	if err := forgetGuess(ctx, s); err != nil || s.record == "" {
 		return err
 	}
 	return s.editConfig(ctx, func(text string) string { return text + s.record })
@@ -169,7 +169,7 @@ const followsAddress = "v0.6.0-0"
 var guessedLine = regexp.MustCompile(`(?m)^advertise: ".*\n?`)
 
 // forgetGuess lets a server follow a new address of its machine. Until then it keeps the one that it has joined with.
-func (s *service) forgetGuess(ctx context.Context) error {
+func forgetGuess(ctx context.Context, s *service) error {
 	if !s.guessed || older(s.host.version, followsAddress) {
 		return nil
 	}
@@ -203,8 +203,8 @@ func (in *installer) apply(ctx context.Context) error {
 	if err := each(in.services(missing), func(s *service) error { return in.install(ctx, s, timeout) }); err != nil {
 		return err
 	}
-	in.ensureRestic(ctx)
-	in.ensureDRBD(ctx)
+	ensureRestic(ctx, in.run)
+	ensureDRBD(ctx, in.run)
 	return in.await(ctx, in.Timeout, 1, func() error { return in.verify(ctx) })
 }
 
@@ -246,7 +246,7 @@ func (in *installer) verify(ctx context.Context) error {
 
 // ensureRestic installs the distribution's restic on the listed machines. A cluster works without it,
 // so a failure is only a note.
-func (r *run) ensureRestic(ctx context.Context) {
+func ensureRestic(ctx context.Context, r *run) {
 	defer r.gatherNotes()()
 	_ = each(hostsOf(r.services(listed)), func(h *host) error {
 		switch note, err := query(ctx, h, remote.EnsureRestic, r.DryRun); {

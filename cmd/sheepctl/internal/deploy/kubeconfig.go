@@ -16,19 +16,19 @@ import (
 )
 
 // saveKubeconfig adds the servers, and removes those that have left and those at the former endpoints.
-func (r *run) saveKubeconfig(ctx context.Context, path string, former ...string) error {
-	admin, members, err := r.fetchKubeconfig(ctx)
+func saveKubeconfig(ctx context.Context, r *run, path string, former ...string) error {
+	admin, members, err := fetchKubeconfig(ctx, r)
 	if err != nil {
 		return err
 	}
 	for name, cluster := range admin.Clusters {
 		ip := kubeconfig.EntryAddress(name)
 		unowned := r.restoring && ip.IsValid() && ip == vipOf(r.first().settings) // the restore checks it later
-		if err := r.chooseAddress(ctx, name, cluster); err != nil && !unowned {
+		if err := chooseAddress(ctx, r, name, cluster); err != nil && !unowned {
 			r.say("warning: %s is not reachable from here: %v; open that port, or use sheepctl on a server", cluster.Server, err)
 		}
 	}
-	hasVIP := r.keepUsableVIP(admin)
+	hasVIP := keepUsableVIP(r, admin)
 	logins := map[string]kubeconfig.Login{}
 	for _, s := range r.hosts.members(layout.Server) {
 		logins[s.name()] = kubeconfig.Login{User: s.host.user, Host: s.host.host, Port: s.host.port}
@@ -44,7 +44,7 @@ func (r *run) saveKubeconfig(ctx context.Context, path string, former ...string)
 }
 
 // fetchKubeconfig adds the newest members, which the server's file may not have yet.
-func (r *run) fetchKubeconfig(ctx context.Context) (*clientcmdapi.Config, []wire.Member, error) {
+func fetchKubeconfig(ctx context.Context, r *run) (*clientcmdapi.Config, []wire.Member, error) {
 	first := r.first()
 	admin, current, err := first.host.adminKubeconfig(ctx)
 	if err != nil {
@@ -62,7 +62,7 @@ func (r *run) fetchKubeconfig(ctx context.Context) (*clientcmdapi.Config, []wire
 
 // chooseAddress tries a server's own address, then the one that ssh uses: in a cloud, the first
 // is private. It sets TLSServerName if one responds with a certificate of the cluster.
-func (r *run) chooseAddress(ctx context.Context, name string, cluster *clientcmdapi.Cluster) error {
+func chooseAddress(ctx context.Context, r *run, name string, cluster *clientcmdapi.Cluster) error {
 	own, err := url.Parse(cluster.Server)
 	if err != nil {
 		return err
@@ -75,7 +75,7 @@ func (r *run) chooseAddress(ctx context.Context, name string, cluster *clientcmd
 	}
 	config := trusting(cluster.CertificateAuthorityData)
 	for _, address := range addresses {
-		if err = r.shakeHands(ctx, address, config); err == nil {
+		if err = shakeHands(ctx, r, address, config); err == nil {
 			cluster.Server, cluster.TLSServerName = "https://"+address, config.ServerName
 			return nil
 		}
@@ -83,7 +83,7 @@ func (r *run) chooseAddress(ctx context.Context, name string, cluster *clientcmd
 	return err
 }
 
-func (r *run) shakeHands(ctx context.Context, address string, config *tls.Config) error {
+func shakeHands(ctx context.Context, r *run, address string, config *tls.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	plain, err := r.link.dialFromHere(ctx, address)

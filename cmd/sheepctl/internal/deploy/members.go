@@ -29,7 +29,7 @@ func findWeakened(sets []*members.Set, node string) (weakened []weakenedSet) {
 	return weakened
 }
 
-func (r *run) weakenedWithout(ctx context.Context, node string) ([]weakenedSet, error) {
+func weakenedWithout(ctx context.Context, r *run, node string) ([]weakenedSet, error) {
 	sets, err := r.listSets(ctx)
 	return findWeakened(sets, node), err
 }
@@ -42,9 +42,9 @@ func (w weakenedSet) isCoveredBy(planned []weakenedSet) bool {
 }
 
 // awaitMajorities waits until a node's absence weakens no other sets than the planned ones.
-func (r *run) awaitMajorities(ctx context.Context, node, label string, planned []weakenedSet) error {
+func awaitMajorities(ctx context.Context, r *run, node, label string, planned []weakenedSet) error {
 	return r.await(ctx, r.Timeout, 1, func() error {
-		weakened, err := r.weakenedWithout(ctx, node)
+		weakened, err := weakenedWithout(ctx, r, node)
 		for _, w := range weakened {
 			if !w.isCoveredBy(planned) {
 				return fmt.Errorf("%s without %s", w, label)

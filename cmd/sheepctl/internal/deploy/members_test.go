@@ -63,7 +63,7 @@ func TestOnlyTheOperatorPutsABackupBesideLiveMembers(t *testing.T) {
 }
 
 // lostReplicas takes a word for each member: "lost" without both copies, "one" with a copy left, or "-".
-func (d *database) lostReplicas(words string) (all []lostVolume) {
+func lostReplicas(d *database, words string) (all []lostVolume) {
 	for i, word := range strings.Fields(words) {
 		if survivor, isLost := map[string]string{"lost": "", "one": "b"}[word]; isLost {
 			all = append(all, lostVolume{name: d.volumes[i].Name, claim: &d.Claims[i], survivor: survivor})
@@ -82,7 +82,7 @@ func TestReplicatedMemberWaitsBesideLiveMembers(t *testing.T) {
 		r := &restore{run: d.begin(), switched: map[string]bool{}}
 		r.x = newTransfer(r.run)
 		r.x.members.sets = d.Sets()
-		replicas := d.lostReplicas(words)
+		replicas := lostReplicas(d, words)
 		r.x.members.addReplicas(replicas)
 		replicas = slices.DeleteFunc(replicas, func(v lostVolume) bool { return v.survivor != "" })
 		if err := r.fillFromCatalog(t.Context(), replicas); err != nil || !slices.Equal(d.restored, want) {
@@ -122,7 +122,7 @@ func TestPlanOfLostMembers(t *testing.T) {
 			}
 			saved := backupcontent.Objects{Sets: d.Sets(), Volumes: d.volumes}
 			own := x.pickVolumes(d.volumes, d.Claims)
-			p := planLostData(saved, own, nil, d.lostReplicas(c.replicas), d.backups, nil, time.Time{})
+			p := planLostData(saved, own, nil, lostReplicas(d, c.replicas), d.backups, nil, time.Time{})
 			checkPlan(t, p, nil, c.want)
 		})
 	}

@@ -16,7 +16,7 @@ const (
 	turnAgent
 )
 
-func (s *service) turn(status wire.ClusterStatus) int {
+func turnOf(s *service, status wire.ClusterStatus) int {
 	switch m, _ := s.in(status); { // mayRestart refuses a server that is no member
 	case s.role == layout.Agent:
 		return turnAgent
@@ -29,7 +29,7 @@ func (s *service) turn(status wire.ClusterStatus) int {
 }
 
 // mayRestart fails if the restart of a server could cost the quorum.
-func (s *service) mayRestart(status wire.ClusterStatus) error {
+func mayRestart(s *service, status wire.ClusterStatus) error {
 	if s.role != layout.Server {
 		return nil
 	}

@@ -36,8 +36,8 @@ func (in *installer) checkPorts(ctx context.Context, fresh []*service) error {
 	})
 }
 
-// endpoint is where a server listens, and the address that it advertises or is told to. That may be empty.
-func (s *service) endpoint() (listen, advertised string) {
+// endpointOf is where a server listens, and the address that it advertises or is told to. That may be empty.
+func endpointOf(s *service) (listen, advertised string) {
 	settings := merged(s.kept, s.host.wanted[s.role])
 	if s.member() {
 		return setting.Value(s.settings, "addr"), s.joined.Address
@@ -60,8 +60,8 @@ func atPortOf(address, host string) string {
 // checkPort fails only if a client reaches the server at none of its addresses. A wrong advertise is found later.
 func (in *installer) checkPort(ctx context.Context, s *service, clients []*host) error {
 	h, first := s.host, in.first()
-	listen, address := s.endpoint()
-	if _, hub := first.endpoint(); address == "" && hub != "" { // it will advertise its IP on the route to the first
+	listen, address := endpointOf(s)
+	if _, hub := endpointOf(first); address == "" && hub != "" { // it will advertise its IP on the route to the first
 		ip, err := query(ctx, h, remote.Source, hub)
 		if err != nil || ip == "" {
 			return err
@@ -84,7 +84,7 @@ func (in *installer) checkPort(ctx context.Context, s *service, clients []*host)
 	if net.ParseIP(h.address).IsGlobalUnicast() {
 		addresses = append(addresses, atPortOf(listen, h.address))
 	}
-	cutOff, err := s.unreachedBy(ctx, clients, listen, addresses)
+	cutOff, err := unreachedBy(ctx, s, clients, listen, addresses)
 	if err != nil || len(cutOff) == 0 {
 		return err
 	}
@@ -100,7 +100,7 @@ func (in *installer) checkPort(ctx context.Context, s *service, clients []*host)
 }
 
 // unreachedBy names the clients that cannot connect. It names none if the port of a new server is not free.
-func (s *service) unreachedBy(ctx context.Context, clients []*host, listen string, addresses []string) (cutOff []string, err error) {
+func unreachedBy(ctx context.Context, s *service, clients []*host, listen string, addresses []string) (cutOff []string, err error) {
 	if len(clients) == 0 {
 		return nil, nil
 	}
@@ -117,13 +117,13 @@ func (s *service) unreachedBy(ctx context.Context, clients []*host, listen strin
 	if s.member() {
 		err = connect()
 	} else {
-		err = s.host.whileListening(ctx, listen, connect)
+		err = whileListening(ctx, s.host, listen, connect)
 	}
 	return slices.DeleteFunc(missed, func(label string) bool { return label == "" }), err
 }
 
 // whileListening skips the work if the machine cannot listen there, which its own check explains.
-func (h *host) whileListening(ctx context.Context, address string, work func() error) error {
+func whileListening(ctx context.Context, h *host, address string, work func() error) error {
 	hold, release := io.Pipe()
 	var errWork error
 	_, err := stream(ctx, h, remote.Listen, address, hold, func(r io.Reader) error {

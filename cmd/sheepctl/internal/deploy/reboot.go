@@ -135,7 +135,7 @@ func (b *reboot) awaitTurn(ctx context.Context, t *rebootTarget) error {
 		if b.cluster, err = b.first().status(ctx); err != nil || t.server == nil {
 			return err
 		}
-		return t.server.mayRestart(b.cluster)
+		return mayRestart(t.server, b.cluster)
 	})
 }
 
@@ -171,19 +171,19 @@ const briefTimeout = 30 * time.Second
 
 const bootIDFile = "/proc/sys/kernel/random/boot_id"
 
-func (h *host) readBootID(ctx context.Context) (string, error) {
+func readBootID(ctx context.Context, h *host) (string, error) {
 	return h.briefly(ctx, briefTimeout, func(ctx context.Context) (string, error) { return h.readExisting(ctx, bootIDFile) })
 }
 
 func (b *reboot) restart(ctx context.Context, t *rebootTarget) (err error) {
-	if t.BootID, err = t.readBootID(ctx); err != nil {
+	if t.BootID, err = readBootID(ctx, t.host); err != nil {
 		return err
 	}
 	if err := b.saveProgress(ctx, t); err != nil {
 		return err
 	}
 	if t.planned.drains() { // a shutdown respects no PodDisruptionBudget
-		err = b.await(ctx, b.Timeout, 1, func() error { return b.checkBudgets(ctx, t.staying) })
+		err = b.await(ctx, b.Timeout, 1, func() error { return checkBudgets(ctx, b.run, t.staying) })
 	}
 	if err := cmp.Or(err, b.awaitTurn(ctx, t)); err != nil {
 		return err
@@ -204,7 +204,7 @@ func (b *reboot) restart(ctx context.Context, t *rebootTarget) (err error) {
 func (b *reboot) awaitBoot(ctx context.Context, t *rebootTarget) error {
 	var bootID string
 	err := b.await(ctx, b.Timeout, 1, func() (err error) {
-		if bootID, err = t.readBootID(ctx); err != nil {
+		if bootID, err = readBootID(ctx, t.host); err != nil {
 			return fmt.Errorf("the machine is not back: %w", err)
 		}
 		if bootID == t.BootID {

@@ -12,7 +12,7 @@ func (b *reboot) awaitResync(ctx context.Context, t *rebootTarget) error {
 	if t.agent == nil {
 		return nil
 	}
-	return b.awaitReplicas(ctx, t.label+" has the only up-to-date copy of", func(r *replica.Record) bool {
+	return awaitReplicas(ctx, b.run, t.label+" has the only up-to-date copy of", func(r *replica.Record) bool {
 		return isSoleCopy(r, t.agent.name())
 	})
 }
@@ -22,15 +22,15 @@ func (b *reboot) awaitCopies(ctx context.Context, t *rebootTarget) error {
 	if t.agent == nil {
 		return nil
 	}
-	claims, err := b.claimsWithCopyOn(ctx, t.agent.name())
+	claims, err := claimsWithCopyOn(ctx, b.run, t.agent.name())
 	if err != nil || (!t.Replicas && len(claims) == 0) {
 		return err
 	}
-	if err := b.awaitReplicaFeature(ctx, t.agent); err != nil {
+	if err := awaitReplicaFeature(ctx, b.run, t.agent); err != nil {
 		return fmt.Errorf("%s can no longer hold replicated volumes, because %w. Repair that, or boot its previous kernel. "+
 			"To go on without them, name only the other machines", t.label, err)
 	}
-	return b.awaitReplicas(ctx, t.label+" has no up-to-date copy yet of", func(r *replica.Record) bool {
+	return awaitReplicas(ctx, b.run, t.label+" has no up-to-date copy yet of", func(r *replica.Record) bool {
 		own := r.On(t.agent.name())
 		return own != nil && (own.State != replica.Current || own.Problem != "")
 	})

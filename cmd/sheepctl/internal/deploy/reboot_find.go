@@ -49,7 +49,7 @@ func (b *reboot) isBooting(ctx context.Context) bool {
 	if b.DryRun || len(b.hosts) == 0 {
 		return false
 	}
-	if !b.first().serves() || b.readProgress(ctx) != nil { // the progress is away with the quorum
+	if !serves(b.first()) || b.readProgress(ctx) != nil { // the progress is away with the quorum
 		if slices.ContainsFunc(b.hosts, func(h *host) bool { return exitOf(h.err).away || h.state == "starting" || h.state == "stopping" }) {
 			b.sayOnce("the cluster does not respond; waiting up to %v, in case a server is booting", b.Timeout)
 			b.lastAway = time.Now()
@@ -57,7 +57,7 @@ func (b *reboot) isBooting(ctx context.Context) bool {
 		return time.Since(b.lastAway) < time.Minute // sshd starts before the server
 	}
 	for id, p := range b.progress {
-		back := b.services(func(s *service) bool { return s.host.err == nil && s.progressID() == id })
+		back := b.services(func(s *service) bool { return s.host.err == nil && progressIDOf(s) == id })
 		if p.BootID != "" && !p.Done && len(back) == 0 {
 			b.sayOnce("an interrupted run has rebooted %s; waiting up to %v for its machine", id, b.Timeout)
 			return true
@@ -97,7 +97,7 @@ func (t *rebootTarget) examine(ctx context.Context) (err error) {
 	if t.server == nil && t.agent == nil {
 		return fmt.Errorf("%s is not a machine of the cluster: leave it out", t.label)
 	}
-	t.bootID, err = t.readBootID(ctx)
+	t.bootID, err = readBootID(ctx, t.host)
 	ownID, _ := os.ReadFile(bootIDFile) // only Linux has it
 	ownName, _ := os.Hostname()         // containers share the boot ID
 	t.isLocal = strings.TrimSpace(string(ownID)) == t.bootID && ownName == t.hostname
@@ -140,7 +140,7 @@ func (b *reboot) plan(ctx context.Context) error {
 func (b *reboot) readNodeFacts(ctx context.Context, t *rebootTarget) nodeFacts {
 	name := t.agent.name()
 	nodes, errNodes := b.nodes(ctx)
-	d, errDrain := b.drainOf(ctx, name)
+	d, errDrain := drainOf(ctx, b.run, name)
 	if err := cmp.Or(errNodes, errDrain); err != nil {
 		return nodeFacts{err: err}
 	}
@@ -156,12 +156,12 @@ func (b *reboot) readNodeFacts(ctx context.Context, t *rebootTarget) nodeFacts {
 	if !f.drains() {
 		return f
 	}
-	if err := b.checkBudgets(ctx, d.Staying()); isPermanent(err) { // else restart waits
+	if err := checkBudgets(ctx, b.run, d.Staying()); isPermanent(err) { // else restart waits
 		f.err = err
 		return f
 	}
-	f.entrances = b.entrancesOf(ctx, &nodes[i])
-	f.weakened, f.err = b.weakenedWithout(ctx, name)
+	f.entrances = entrancesOf(ctx, b.run, &nodes[i])
+	f.weakened, f.err = weakenedWithout(ctx, b.run, name)
 	f.err = cmp.Or(f.entrances.err, f.err)
 	return f
 }

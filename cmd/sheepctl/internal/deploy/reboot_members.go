@@ -7,5 +7,5 @@ func (b *reboot) awaitMembers(ctx context.Context, t *rebootTarget) error {
 	if !t.planned.drains() {
 		return nil
 	}
-	return b.awaitMajorities(ctx, t.agent.name(), t.label, t.planned.weakened)
+	return awaitMajorities(ctx, b.run, t.agent.name(), t.label, t.planned.weakened)
 }

@@ -15,7 +15,9 @@ import (
 
 func TestRebootWaitsForTheMajority(t *testing.T) {
 	const refusal = "statefulset/n/db has members that are not Ready (db-1), so it loses its majority without a"
-	planned := func(member string) []weakenedSet { return []weakenedSet{{name: "statefulset/n/db", awaited: []string{member}}} }
+	planned := func(member string) []weakenedSet {
+		return []weakenedSet{{name: "statefulset/n/db", awaited: []string{member}}}
+	}
 	for name, c := range map[string]struct {
 		planned []weakenedSet
 		change  func(*database)

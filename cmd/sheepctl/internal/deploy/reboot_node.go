@@ -37,7 +37,7 @@ func (b *reboot) drain(ctx context.Context, t *rebootTarget) error {
 	}
 	pods, errPods := b.pods(ctx)
 	node, errNode := b.readNode(ctx, t.agent.name())
-	d, errDrain := b.drainOf(ctx, t.agent.name())
+	d, errDrain := drainOf(ctx, b.run, t.agent.name())
 	if err := cmp.Or(errPods, errNode, errDrain); err != nil {
 		return err
 	}
@@ -55,13 +55,13 @@ func (b *reboot) drain(ctx context.Context, t *rebootTarget) error {
 		return err
 	}
 	if !node.Spec.Unschedulable {
-		if err := b.cordon(ctx, node.Name, cordonManager, true); err != nil {
+		if err := cordon(ctx, b.run, node.Name, cordonManager, true); err != nil {
 			return err
 		}
 	}
 	t.say("draining node %s", node.Name)
 	t.staying = d.Staying()
-	return b.evict(ctx, node.Name, slices.DeleteFunc(d.Pods, func(pod string) bool { return slices.Contains(t.staying, pod) }))
+	return evict(ctx, b.run, node.Name, slices.DeleteFunc(d.Pods, func(pod string) bool { return slices.Contains(t.staying, pod) }))
 }
 
 func (b *reboot) uncordon(ctx context.Context, t *rebootTarget) error {
@@ -84,7 +84,7 @@ func (b *reboot) uncordon(ctx context.Context, t *rebootTarget) error {
 		return nil
 	}
 	t.say("uncordoning node %s", node.Name)
-	if err := b.cordon(ctx, node.Name, cordonManager, false); err != nil {
+	if err := cordon(ctx, b.run, node.Name, cordonManager, false); err != nil {
 		return err
 	}
 	t.Cordoned = false

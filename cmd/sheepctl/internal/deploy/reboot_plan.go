@@ -34,7 +34,7 @@ func orderReboots(targets []*rebootTarget, status wire.ClusterStatus) ([]*reboot
 		if t.rebooted() { // it may still be starting
 			return ordered, nil
 		}
-		return ordered, t.server.mayRestart(status)
+		return ordered, mayRestart(t.server, status)
 	}
 	return ordered, nil
 }
@@ -42,7 +42,7 @@ func orderReboots(targets []*rebootTarget, status wire.ClusterStatus) ([]*reboot
 // rank puts first what an interrupted run has begun, and a server whose reboot may be its repair. Workers
 // then show a bad update before it reaches a server, and the leader hands over only once.
 func (t *rebootTarget) rank(status wire.ClusterStatus) int {
-	turn := cmp.Or(t.server, t.agent).turn(status)
+	turn := turnOf(cmp.Or(t.server, t.agent), status)
 	order := []bool{t.Done, t.rebooted(), turn == turnUnhealthy, !t.At.IsZero(), turn == turnAgent, turn == turnFollower, true}
 	if t.isLocal && !t.Done && !t.rebooted() {
 		return len(order)

@@ -49,10 +49,10 @@ func (p *rebootProgress) resumed(command string, now time.Time) *rebootProgress 
 	return p
 }
 
-// progressID is the same on every laptop.
-func (s *service) progressID() string { return string(s.role) + "/" + s.name() }
+// progressIDOf is the same on every laptop.
+func progressIDOf(s *service) string { return string(s.role) + "/" + s.name() }
 
-func (t *rebootTarget) progressID() string { return cmp.Or(t.server, t.agent).progressID() }
+func (t *rebootTarget) progressID() string { return progressIDOf(cmp.Or(t.server, t.agent)) }
 
 func (b *reboot) readProgress(ctx context.Context) error {
 	b.progress = map[string]*rebootProgress{}

@@ -11,7 +11,7 @@ import (
 // leftBehind reports whether a server seems to hold the data of a member that was removed, or that
 // a restore or recovery has superseded. Started as it is, it could form a second cluster. One
 // that runs and was superseded joins again by itself.
-func (r *run) leftBehind(s *service) bool {
+func leftBehind(r *run, s *service) bool {
 	return s.role == layout.Server && s.member() && s != r.first() &&
 		(r.wasRemoved(s) || s.running == "" && slices.Contains(r.first().joined.LeftBehind, s.joined.ID))
 }
@@ -26,7 +26,7 @@ func (in *installer) startFirst(ctx context.Context) error {
 }
 
 // renew makes a server count as missing. It keeps its name and settings.
-func (s *service) renew() {
+func renew(s *service) {
 	s.kept = merged(s.kept, withoutJoining(s.settings))
 	if s.member() && s.name() != s.host.defaultName() {
 		s.kept["name"] = []string{s.name()}
@@ -42,7 +42,7 @@ func (in *installer) prepareRejoins(ctx context.Context) error {
 		if s.role == layout.Agent {
 			err = in.sendToken(ctx, s)
 		} else if err = s.stop(ctx); err == nil {
-			err = s.reset(ctx)
+			err = reset(ctx, s)
 		}
 		if err != nil {
 			return err
@@ -53,7 +53,7 @@ func (in *installer) prepareRejoins(ctx context.Context) error {
 		if !gone.Finished && gone.Node != "" { // the removal may have cordoned it
 			in.say("the removal of %s is given up; if its node is still cordoned, run `sheepctl uncordon %s`", gone.Name, gone.Node)
 		}
-		if err := in.dropRemoval(ctx, gone); err != nil {
+		if err := dropRemoval(ctx, in.run, gone); err != nil {
 			return err
 		}
 	}
@@ -63,7 +63,7 @@ func (in *installer) prepareRejoins(ctx context.Context) error {
 
 // reset sets a stopped server's data aside. It leaves a configuration that neither joins nor
 // creates a cluster, and that `shepherd install` may replace.
-func (s *service) reset(ctx context.Context) error {
+func reset(ctx context.Context, s *service) error {
 	if err := s.setAside(ctx, true); err != nil {
 		return err
 	}
@@ -80,6 +80,6 @@ func (in *installer) sendToken(ctx context.Context, s *service) error {
 	return s.host.write(ctx, path, in.tokens[layout.Agent])
 }
 
-func (r *run) dropRemoval(ctx context.Context, gone pending.Removal) error {
+func dropRemoval(ctx context.Context, r *run, gone pending.Removal) error {
 	return r.first().remove(ctx, configMapsPath+"/"+gone.ConfigMap().Name)
 }

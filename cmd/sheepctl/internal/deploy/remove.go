@@ -88,18 +88,18 @@ func (m *removal) plan(ctx context.Context, added int) error {
 	if err := volumeclient.CheckDeparture(m.Node, m.replacing, volumes); err != nil && m.drains {
 		return err
 	}
-	drain, err := m.drainOf(ctx, m.Node)
+	drain, err := drainOf(ctx, m.run, m.Node)
 	m.show(planNodeRemoval(m.departure, volumes, drain))
 	if err != nil || !m.drains {
 		return err
 	}
-	if m.weakened, err = m.weakenedWithout(ctx, m.Node); err != nil {
+	if m.weakened, err = weakenedWithout(ctx, m.run, m.Node); err != nil {
 		return err
 	}
 	for _, w := range m.weakened {
 		m.cost("%s without %s", w, m.Node)
 	}
-	e := m.entrancesOf(ctx, m.node)
+	e := entrancesOf(ctx, m.run, m.node)
 	m.show(planEntrances(m.Node, e))
 	return e.err
 }
@@ -165,16 +165,16 @@ func (m *removal) drain(ctx context.Context) error {
 	if m.host == nil || !m.drains {
 		return nil
 	}
-	if err := m.awaitMajorities(ctx, m.Node, m.Node, m.weakened); err != nil {
+	if err := awaitMajorities(ctx, m.run, m.Node, m.Node, m.weakened); err != nil {
 		return err
 	}
 	m.say("draining node %s", m.Node)
-	errCordon := m.cordon(ctx, m.Node, "sheepctl", true)
-	d, err := m.drainOf(ctx, m.Node)
+	errCordon := cordon(ctx, m.run, m.Node, "sheepctl", true)
+	d, err := drainOf(ctx, m.run, m.Node)
 	if err := cmp.Or(errCordon, err); err != nil {
 		return err
 	}
-	if err := m.evict(ctx, m.Node, d.Pods); err != nil {
+	if err := evict(ctx, m.run, m.Node, d.Pods); err != nil {
 		return fmt.Errorf("the drain did not finish: %w", err)
 	}
 	// CSI volumes are unstaged after their pods are gone. Those of DaemonSets stay, for releaseVolumes.
@@ -272,7 +272,7 @@ func (m *removal) setAside(ctx context.Context) error {
 	for _, s := range m.leaving() {
 		var err error
 		if m.Successor != "" && listed(s) { // the machine is its own successor
-			err = s.reset(ctx)
+			err = reset(ctx, s)
 		} else {
 			err = s.setAside(ctx, false)
 		}

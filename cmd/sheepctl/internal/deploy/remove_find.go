@@ -79,17 +79,17 @@ func (m *removal) readState(ctx context.Context) (err error) {
 }
 
 // addHost connects to a machine that is not listed. It may turn out to be a listed one.
-func (r *run) addHost(ctx context.Context, label, address string) (*host, error) {
-	h, err := r.hostAt(label, address)
+func (m *removal) addHost(ctx context.Context, label, address string) (*host, error) {
+	h, err := m.hostAt(label, address)
 	if err != nil {
 		return nil, err
 	}
-	if err := r.connect(ctx, h); err != nil {
+	if err := m.connect(ctx, h); err != nil {
 		return nil, err
 	}
-	for _, s := range r.services(func(s *service) bool { return s.host != h && s.member() }) {
+	for _, s := range m.services(func(s *service) bool { return s.host != h && s.member() }) {
 		if own := h.services[s.role]; own.joined.ClusterID == s.joined.ClusterID && own.joined.ID == s.joined.ID && own.name() == s.name() {
-			r.leaveOut(h)
+			m.leaveOut(h)
 			return s.host, nil
 		}
 	}

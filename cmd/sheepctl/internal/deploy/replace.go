@@ -116,7 +116,7 @@ func (p *replacement) apply(ctx context.Context) error {
 		}
 	}
 	if p.ServerID != "" {
-		if err := p.saveKubeconfig(ctx, p.Kubeconfigs[0], p.Endpoint); err != nil {
+		if err := saveKubeconfig(ctx, p.removal.run, p.Kubeconfigs[0], p.Endpoint); err != nil {
 			return err
 		}
 	}
@@ -125,7 +125,7 @@ func (p *replacement) apply(ctx context.Context) error {
 	}
 	p.say("%s has replaced %s; the cluster has %d server(s) and %d node(s)", p.Successor, p.Removal.Name, len(p.cluster.Members), len(p.allNodes))
 	if p.next.isAt(ctx, p.Addresses...) { // a cluster file that lists it is still right
-		return p.dropRemoval(ctx, p.Removal)
+		return dropRemoval(ctx, p.removal.run, p.Removal)
 	}
 	if p.file != "" {
 		p.say("write %s in place of %s in %s; until then, `sheepctl cluster up` leaves both out", p.Successor, p.Removal.Name, p.file)

@@ -133,7 +133,7 @@ func forgetOriginal(ctx context.Context, api coreclient.PersistentVolumeInterfac
 
 func (p *replacement) sayMoved(v localVolume) {
 	p.say("%s has moved to node %s. Delete its old data when you no longer want it: %s:%s/%s",
-		v, v.heir.name(), p.host.label, p.source().volumeDir(), v.Name)
+		v, v.heir.name(), p.host.label, volumeDirOn(p.source()), v.Name)
 }
 
 // lineSayer prints each line as one of the command's progress.

@@ -31,7 +31,7 @@ func (p *replacement) inheritSettings(ctx context.Context, s *service) error {
 	if old == nil && !p.hasFile() {
 		p.say("note: the settings of the old %s are unknown, so %s gets only the cluster-wide ones. Give others with --set or in a cluster file", s.role, p.next.label)
 	}
-	return p.installer.inherit(ctx, s, p.Removal.Name, old, slices.Contains(p.Addresses, p.next.address))
+	return inherit(ctx, p.installer, s, p.Removal.Name, old, slices.Contains(p.Addresses, p.next.address))
 }
 
 // source is the old agent, if its volumes can be read and must be copied.
@@ -59,7 +59,7 @@ func (p *replacement) announce(ctx context.Context) error {
 			return err
 		}
 	}
-	sites, errSites := p.sites(ctx)
+	sites, errSites := listSites(ctx, p.removal.run)
 	services, errServices := p.serviceList(ctx)
 	if err := errors.Join(errSites, errServices); err != nil {
 		return err
@@ -115,7 +115,7 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 	for _, v := range volumes {
 		size := int64(-1)
 		if from != nil {
-			if size, err = from.measure(ctx, v); err != nil {
+			if size, err = measureOn(ctx, from, v); err != nil {
 				return err
 			}
 			if size >= 0 && handover.VolumeStateOf(v.Annotations) == handover.VolumeMissing { // such as a bare mount point
@@ -128,7 +128,7 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 		case p.nodesCanMove(v):
 			moving, movingBytes = append(moving, v.String()), movingBytes+size
 		default:
-			if err := from.checkRecord(ctx, v); err != nil {
+			if err := checkRecord(ctx, from, v); err != nil {
 				return err
 			}
 			names, total = append(names, v.String()), total+size
@@ -152,14 +152,14 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 		})
 		if unrecorded && wire.HealthOf(p.node) != wire.NodeHealthy {
 			p.cost("node %s does not report on its volumes, so they are copied as they are in %s. "+
-				"If a disk is not mounted there, mount it first", p.Node, from.volumeDir())
+				"If a disk is not mounted there, mount it first", p.Node, volumeDirOn(from))
 		}
 	}
 	if len(unreadable) == 0 {
 		return nil
 	}
 	if from != nil {
-		p.cost("%s lacks %d of its volumes in %s. If a disk is not mounted there, mount it first", p.host.label, len(unreadable), from.volumeDir())
+		p.cost("%s lacks %d of its volumes in %s. If a disk is not mounted there, mount it first", p.host.label, len(unreadable), volumeDirOn(from))
 	}
 	present, err := arrived(ctx, unreadable)
 	if err != nil {
@@ -219,12 +219,12 @@ func (p *replacement) copyVolumes(ctx context.Context) error {
 		return err
 	}
 	for _, v := range volumes {
-		size, err := from.measure(ctx, v)
+		size, err := measureOn(ctx, from, v)
 		if err == nil && size < 0 {
 			continue
 		}
 		if err == nil {
-			err = from.checkRecord(ctx, v)
+			err = checkRecord(ctx, from, v)
 		}
 		if err == nil {
 			err = copyVolume(ctx, from, v, size)
@@ -233,7 +233,7 @@ func (p *replacement) copyVolumes(ctx context.Context) error {
 			err = p.x.moveCopied(ctx, v)
 		}
 		if err != nil {
-			return fmt.Errorf("move %s: %w\nIts data is unchanged in %s:%s/%s, and its pods wait", v, err, p.host.label, from.volumeDir(), v.Name)
+			return fmt.Errorf("move %s: %w\nIts data is unchanged in %s:%s/%s, and its pods wait", v, err, p.host.label, volumeDirOn(from), v.Name)
 		}
 		p.sayMoved(v)
 	}
@@ -277,11 +277,11 @@ func (p *replacement) proveWorkloads(ctx context.Context) error {
 
 // planCopies says before a replacement that the successor cannot take the old node's copies.
 func (p *replacement) planCopies(ctx context.Context) error {
-	claims, err := p.claimsWithCopyOn(ctx, p.Node)
+	claims, err := claimsWithCopyOn(ctx, p.removal.run, p.Node)
 	if len(claims) == 0 {
 		return err
 	}
-	if found := p.next.checkDRBD(ctx); found.Problem != "" && !found.OnlyPackages {
+	if found := checkDRBD(ctx, p.next); found.Problem != "" && !found.OnlyPackages {
 		p.cost("%s cannot hold replicated volumes, because %v. Unless another node can, these keep one copy: %s",
 			p.next.label, found.Problem, some(claims))
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 // checkDRBD is the agent's own check. A failure to ask the machine is a problem too.
-func (h *host) checkDRBD(ctx context.Context) remote.DRBD {
+func checkDRBD(ctx context.Context, h *host) remote.DRBD {
 	agent := h.services[layout.Agent]
 	settings := merged(merged(agent.kept, agent.settings), h.wanted[layout.Agent])
 	found, err := query(ctx, h, remote.CheckDRBD, path.Join(settings.DataDir(), drbdhost.Dir))
@@ -31,7 +31,7 @@ func (h *host) checkDRBD(ctx context.Context) remote.DRBD {
 
 // ensureDRBD installs the programs for replicated volumes on the listed nodes that lack nothing else.
 // A cluster works without them, so a failure is only a note.
-func (r *run) ensureDRBD(ctx context.Context) {
+func ensureDRBD(ctx context.Context, r *run) {
 	agents := slices.DeleteFunc(r.services(listed), func(s *service) bool { return s.role != layout.Agent })
 	if len(r.hosts) < 2 { // a single new agent may join others
 		return
@@ -46,7 +46,7 @@ func (r *run) ensureDRBD(ctx context.Context) {
 }
 
 func installDRBD(ctx context.Context, h *host, dryRun bool) (problem string) {
-	switch found := h.checkDRBD(ctx); {
+	switch found := checkDRBD(ctx, h); {
 	case !found.OnlyPackages:
 		return found.Problem
 	case dryRun:
@@ -58,7 +58,7 @@ func installDRBD(ctx context.Context, h *host, dryRun bool) (problem string) {
 	if err != nil {
 		return err.Error()
 	}
-	if found := h.checkDRBD(ctx); found.Problem != "" {
+	if found := checkDRBD(ctx, h); found.Problem != "" {
 		return fmt.Sprintf("%s (%s)", found.Problem, lastWords)
 	}
 	return ""
@@ -74,20 +74,20 @@ func isSoleCopy(r *replica.Record, node string) bool {
 	return r.Needs(node) && r.On(node).State != replica.Stale
 }
 
-func (r *run) claimsWithCopyOn(ctx context.Context, node string) ([]string, error) {
+func claimsWithCopyOn(ctx context.Context, r *run, node string) ([]string, error) {
 	volumes, err := listOf[corev1.PersistentVolume](ctx, r.first(), "/api/v1/persistentvolumes")
 	claims, _ := replicatedClaims(volumes, func(r *replica.Record) bool { return r.On(node) != nil })
 	return claims, err
 }
 
 // awaitReplicaFeature fails at once if the machine cannot hold copies. An agent needs a moment to notice that it can.
-func (r *run) awaitReplicaFeature(ctx context.Context, agent *service) error {
+func awaitReplicaFeature(ctx context.Context, r *run, agent *service) error {
 	return r.await(ctx, min(r.Timeout, time.Minute), 1, func() error {
 		var node corev1.Node
 		if err := r.first().get(ctx, nodesPath+"/"+agent.name(), &node); err != nil || replica.Supports(&node) {
 			return err
 		}
-		if found := agent.host.checkDRBD(ctx); found.Problem != "" {
+		if found := checkDRBD(ctx, agent.host); found.Problem != "" {
 			return permanent(errors.New(found.Problem))
 		}
 		return fmt.Errorf("agent %s does not offer them; its log says why", node.Name)
@@ -96,7 +96,7 @@ func (r *run) awaitReplicaFeature(ctx context.Context, agent *service) error {
 
 // awaitReplicas waits until no replicated volume is pending. It has no timeout while a resync makes progress,
 // because a large volume takes hours.
-func (r *run) awaitReplicas(ctx context.Context, problem string, pending func(*replica.Record) bool) error {
+func awaitReplicas(ctx context.Context, r *run, problem string, pending func(*replica.Record) bool) error {
 	for before := ""; ; {
 		progress := ""
 		err := r.await(ctx, r.Timeout, 1, func() error {

@@ -105,7 +105,7 @@ func (t *restore) fillReplica(ctx context.Context, v lostVolume, b volumebackup.
 			Namespace: b.Namespace, Claim: b.Claim, Snapshot: b.Snapshot, Into: v.claim.Name, Replace: true,
 		}
 		for _, heir := range v.heirs {
-			if t.awaitReplicaFeature(ctx, heir) == nil { // if neither has it, the servers choose
+			if awaitReplicaFeature(ctx, t.run, heir) == nil { // if neither has it, the servers choose
 				request.Node = cmp.Or(request.Node, heir.name())
 			}
 		}

@@ -10,7 +10,7 @@ import (
 const stablePolls = 3
 
 // reload restarts the service with its present unit and program, and returns its process ID.
-func (s *service) reload(ctx context.Context) (string, error) {
+func reload(ctx context.Context, s *service) (string, error) {
 	if _, err := s.host.output(ctx, "systemctl", "daemon-reload"); err != nil {
 		return "", err
 	}
@@ -21,7 +21,7 @@ func (s *service) reload(ctx context.Context) (string, error) {
 }
 
 // awaitRestarted waits until the process that was started is steadily healthy.
-func (r *run) awaitRestarted(ctx context.Context, s *service, started string) error {
+func awaitRestarted(ctx context.Context, r *run, s *service, started string) error {
 	err := r.await(ctx, r.Timeout, stablePolls, func() error {
 		switch pid, err := s.mainPID(ctx); {
 		case err != nil:
@@ -32,13 +32,13 @@ func (r *run) awaitRestarted(ctx context.Context, s *service, started string) er
 		return r.checkService(ctx, s)
 	})
 	if err != nil {
-		return s.unhealthy(ctx, err)
+		return unhealthyError(ctx, s, err)
 	}
 	return nil
 }
 
-// unhealthy adds the end of the service's log to the cause.
-func (s *service) unhealthy(ctx context.Context, cause error) error {
+// unhealthyError adds the end of the service's log to the cause.
+func unhealthyError(ctx context.Context, s *service, cause error) error {
 	log, err := s.host.output(ctx, "journalctl", "--unit", s.role.Unit(), "--lines=10", "--output=cat", "--no-pager")
 	return errors.Join(fmt.Errorf("%s: %s %s is not healthy after its restart: %w. Its log ends with:\n%s", s.host.label, s.role, s.name(), cause, printable(log)), err)
 }

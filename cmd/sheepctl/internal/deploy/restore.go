@@ -88,7 +88,7 @@ func Restore(ctx context.Context, o Options, options RestoreOptions) (err error)
 		t.SSHUser = cmp.Or(t.SSHUser, t.saved.Described.SSHUser)
 		choose = append(choose, t.refuseRunning)
 	}
-	saveKubeconfig := func(ctx context.Context) error { return t.saveKubeconfig(ctx, t.Kubeconfig, t.former...) }
+	saveKubeconfig := func(ctx context.Context) error { return saveKubeconfig(ctx, t.run, t.Kubeconfig, t.former...) }
 	return t.execute(ctx, command{
 		choose: choose,
 		plan:   []step{t.planOrContinue},
@@ -100,7 +100,7 @@ func Restore(ctx context.Context, o Options, options RestoreOptions) (err error)
 
 // refuseRunning keeps an empty shell variable from turning a rehearsal into the rollback of the original.
 func (t *restore) refuseRunning(context.Context) error {
-	if len(t.services((*service).serves)) == 0 {
+	if len(t.services(serves)) == 0 {
 		t.cost("no machines are listed, so the restore goes onto those of the backup: %s", some(labels(t.hosts)))
 		return nil
 	}
@@ -210,7 +210,7 @@ func (t *restore) retire(ctx context.Context) error {
 		if !listed(s) {
 			return s.setAside(ctx, false)
 		}
-		return s.reset(ctx)
+		return reset(ctx, s)
 	})
 }
 
@@ -285,12 +285,12 @@ func (t *restore) reconnectAgents(ctx context.Context) error {
 		if !listed(s) && s.running == "" {
 			return nil
 		}
-		return s.runInstalled(ctx)
+		return runInstalled(ctx, s)
 	})
 }
 
 // runInstalled enables and starts an agent. One that runs another program than the installed one restarts.
-func (s *service) runInstalled(ctx context.Context) error {
+func runInstalled(ctx context.Context, s *service) error {
 	h := s.host
 	pid, err := s.mainPID(ctx)
 	if err != nil {
@@ -303,7 +303,7 @@ func (s *service) runInstalled(ctx context.Context) error {
 	}
 	if running != "" && running != installed {
 		h.say("restarting the agent with the servers' release")
-		if _, err := s.reload(ctx); err != nil {
+		if _, err := reload(ctx, s); err != nil {
 			return err
 		}
 	}

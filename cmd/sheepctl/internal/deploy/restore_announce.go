@@ -42,7 +42,7 @@ func (t *restore) announceData(ctx context.Context) error {
 	volumes := t.x.pickVolumes(t.saved.Volumes, t.saved.Claims)
 	if older(h.version, "v0.5.0-0") {
 		for _, v := range append(slices.DeleteFunc(volumes, func(v localVolume) bool { return v.stays }), deleted...) {
-			t.cost("%s can neither move nor restore volumes. On a node with its old name, %s starts empty unless %s has it; otherwise its pods stay Pending", h.version, v, v.heir.volumeDir())
+			t.cost("%s can neither move nor restore volumes. On a node with its old name, %s starts empty unless %s has it; otherwise its pods stay Pending", h.version, v, volumeDirOn(v.heir))
 		}
 		t.announceUnsavedImages()
 		return nil
@@ -82,12 +82,12 @@ func (t *restore) planOwnership(ctx context.Context) error {
 		return nil
 	}
 	var why error
-	if t.hasFloatingIP() {
+	if hasFloatingIP(t.run) {
 		why = errors.New("a floating IP would be taken from the old cluster, if that still runs")
 	}
 	for _, ip := range vips {
 		if why == nil {
-			why = t.checkAddress(ctx, ip, true)
+			why = checkAddress(ctx, t.run, ip, true)
 		}
 	}
 	if t.decided.MayOwnVIPs = why == nil; why != nil && ctx.Err() == nil {

@@ -15,7 +15,7 @@ const apiAddressKey = "api-address"
 // checkSharedAddresses finds an original whose servers are out of reach, but not its api-address or
 // VIP. The copy's kubeconfigs would lead there, and the original would accept them.
 func (t *restore) checkSharedAddresses(ctx context.Context) error {
-	if len(t.services((*service).serves)) > 0 || len(t.backup.Servers) == 0 {
+	if len(t.services(serves)) > 0 || len(t.backup.Servers) == 0 {
 		return nil
 	}
 	first := t.first()
@@ -49,7 +49,7 @@ func (t *restore) planAPIAddress(ctx context.Context) error {
 	if err != nil || first.existed() || first.host.wanted[layout.Server][apiAddressKey] != nil {
 		return nil
 	}
-	report, err := first.host.probeVIP(ctx, ip)
+	report, err := probeVIP(ctx, first.host, ip)
 	if err != nil {
 		t.say("warning: the %s %s is not checked: %v", apiAddressKey, ip, err)
 		return ctx.Err()

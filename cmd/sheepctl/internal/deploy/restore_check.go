@@ -90,7 +90,7 @@ func (t *restore) plan(ctx context.Context) error {
 	t.show(planRollback(t.old, t.backup.Header.Created))
 	for _, s := range t.old {
 		if listed(s) {
-			s.renew()
+			renew(s)
 		}
 	}
 	if t.address == "" {
@@ -137,7 +137,7 @@ func (t *restore) planPrograms(ctx context.Context, h *host) error {
 		return err
 	}
 	if agent := h.services[layout.Agent]; agent.member() {
-		if err := agent.checkSettings(ctx, agent.role.Config()); err != nil {
+		if err := checkSettings(ctx, agent, agent.role.Config()); err != nil {
 			return fmt.Errorf("%w\n%s cannot read %s there: remove the settings that it lacks", err, h.version, agent.role.Config())
 		}
 	}
@@ -156,7 +156,7 @@ func (t *restore) planPrograms(ctx context.Context, h *host) error {
 // checkUnlisted refuses to create a second cluster beside old servers that still run. It also notes their restore epoch.
 func (t *restore) checkUnlisted(ctx context.Context) error {
 	servers := slices.Clone(t.backup.Servers)
-	for _, s := range t.services((*service).serves) {
+	for _, s := range t.services(serves) {
 		var status wire.ClusterStatus
 		if s.get(ctx, wire.PathStatus, &status) == nil { // a broken server knows no more than the backup
 			for _, m := range status.Members {

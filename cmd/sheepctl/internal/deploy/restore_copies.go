@@ -50,10 +50,10 @@ func (t mountTable) hasUserOf(d *volumemove.Directory) bool {
 	})
 }
 
-// copies returns what the agent itself would list.
-func (s *service) copies(ctx context.Context) (volumemove.Copies, error) {
-	local, errLocal := s.directoriesIn(ctx, s.volumeDir())
-	replicated, errReplicated := s.replicatedCopies(ctx)
+// copiesOn returns what the agent itself would list.
+func copiesOn(ctx context.Context, s *service) (volumemove.Copies, error) {
+	local, errLocal := directoriesIn(ctx, s, volumeDirOn(s))
+	replicated, errReplicated := replicatedCopies(ctx, s)
 	mountinfo, errMounts := s.host.read(ctx, "/proc/self/mountinfo")
 	record, errRecord := s.host.read(ctx, s.dataDir()+localDirFile)
 	if err := errors.Join(errLocal, errReplicated, errMounts, errRecord); err != nil {
@@ -61,7 +61,7 @@ func (s *service) copies(ctx context.Context) (volumemove.Copies, error) {
 	}
 	table := parseMounts(mountinfo)
 	problem, hidden := missingDisk(record, s.dataDir(), local, table, func() string {
-		inode, _ := s.host.output(ctx, "stat", "--dereference", "--format=%i", s.volumeDir()) // it may be missing
+		inode, _ := s.host.output(ctx, "stat", "--dereference", "--format=%i", volumeDirOn(s)) // it may be missing
 		return inode
 	})
 	if problem != "" { // a mount point may hide old directories
@@ -101,7 +101,7 @@ func missingDisk(
 	return "", nil
 }
 
-func (s *service) directoriesIn(ctx context.Context, dir string) ([]volumemove.Directory, error) {
+func directoriesIn(ctx context.Context, s *service, dir string) ([]volumemove.Directory, error) {
 	h := s.host
 	return volumemove.ListDirectories(s.name(),
 		func(name string) ([]string, error) { return query(ctx, h, remote.List, dir+"/"+name) },
@@ -110,9 +110,9 @@ func (s *service) directoriesIn(ctx context.Context, dir string) ([]volumemove.D
 }
 
 // replicatedCopies takes the size of a copy without a label from its file.
-func (s *service) replicatedCopies(ctx context.Context) ([]volumemove.Directory, error) {
+func replicatedCopies(ctx context.Context, s *service) ([]volumemove.Directory, error) {
 	dir := s.dataDir() + "/" + drbdhost.Dir
-	all, err := s.directoriesIn(ctx, dir)
+	all, err := directoriesIn(ctx, s, dir)
 	for _, d := range volumemove.AsReplicas(all) {
 		if d.Erased || d.Replica.Size > 0 {
 			continue
@@ -134,7 +134,7 @@ func (t *restore) readDisks(ctx context.Context) error {
 		t.disks.add(old, volumemove.Copies{}, true)
 	}
 	for _, s := range t.hosts.agents() {
-		copies, err := s.copies(ctx)
+		copies, err := copiesOn(ctx, s)
 		if err != nil {
 			return err
 		}

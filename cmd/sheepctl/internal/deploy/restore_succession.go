@@ -94,7 +94,7 @@ func (t *restore) follow(ctx context.Context) error {
 		}
 		switch {
 		case m != nil && m.settings[s.role] != nil:
-			if err := t.installer.inherit(ctx, s, m.Name, m.settings[s.role], sameAddress); err != nil {
+			if err := inherit(ctx, t.installer, s, m.Name, m.settings[s.role], sameAddress); err != nil {
 				return err
 			}
 		case (m != nil && m.Worker || s == t.first()) && !t.hasFile():

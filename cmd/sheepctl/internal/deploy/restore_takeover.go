@@ -107,7 +107,7 @@ func (t *restore) removeNode(ctx context.Context, node *corev1.Node) error {
 	case len(held) > 0 && !t.confirmed:
 		t.x.missing = append(t.x.missing, fmt.Sprintf("node %s stays, because its CSI volumes cannot move before the restore is confirmed: %s", node.Name, some(held)))
 		t.kept = append(t.kept, node.Name)
-		return t.cordon(ctx, node.Name, "sheepctl", true)
+		return cordon(ctx, t.run, node.Name, "sheepctl", true)
 	case len(held) > 0:
 		if err := releaseVolumes(ctx, t.run, node.Name); err != nil {
 			return err
@@ -218,7 +218,7 @@ func (t *restore) checkVIPs(ctx context.Context) (results []result, err error) {
 		}
 	}
 	if ip := vipOf(t.first().settings); ip.IsValid() && !t.vipWorks {
-		err := t.verifyVIP(ctx, ip) // which prints the evidence
+		err := verifyVIP(ctx, t.run, ip) // which prints the evidence
 		if t.vipWorks = err == nil; err != nil {
 			results = append(results, newResult("the API", awaited, "does not respond at the VIP %s: %v%s", ip, err, hint))
 		}

@@ -25,7 +25,7 @@ func (t *restore) planVIP(ctx context.Context) error {
 	if _, err := sitesVIP(ip, services); err != nil {
 		return err
 	}
-	switch err := t.checkAddress(ctx, ip, ip == saved); {
+	switch err := checkAddress(ctx, t.run, ip, ip == saved); {
 	case err != nil && given[vipKey] == nil && ctx.Err() == nil:
 		delete(first.kept, vipKey)
 		t.say("warning: the servers get no VIP: %v. Add one later with `sheepctl cluster up --vip`", err)

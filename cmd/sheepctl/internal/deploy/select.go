@@ -17,7 +17,7 @@ func (r *run) selectListed(ctx context.Context) error {
 	if restored := r.services(r.leavesBehind); len(restored) > 0 {
 		r.putFirst(restored[0].host)
 	}
-	for _, s := range r.services(func(s *service) bool { return s.serves() }) {
+	for _, s := range r.services(func(s *service) bool { return serves(s) }) {
 		if r.readRemovals(ctx, s) == nil { // else another server may respond
 			if err := r.leaveOutRemoved(ctx); err != nil {
 				return err
@@ -36,7 +36,7 @@ func (r *run) selectListed(ctx context.Context) error {
 }
 
 // serves reports whether this is a running server, which can make API requests.
-func (s *service) serves() bool {
+func serves(s *service) bool {
 	return s.role == layout.Server && s.host.err == nil && s.member() && s.running != ""
 }
 
@@ -70,13 +70,13 @@ func (r *run) readRemovals(ctx context.Context, via *service) (err error) {
 // on the command line is meant to come back.
 func (r *run) leaveOutRemoved(ctx context.Context) error {
 	for _, h := range slices.Clone(r.hosts) {
-		i := slices.IndexFunc(r.removals, func(gone pending.Removal) bool { return h.isAt(ctx, gone.Addresses...) && !h.isOther(gone) })
+		i := slices.IndexFunc(r.removals, func(gone pending.Removal) bool { return h.isAt(ctx, gone.Addresses...) && !isOther(h, gone) })
 		if i < 0 {
 			continue
 		}
 		switch gone := r.removals[i]; {
 		case gone.ServerOnly && h.wanted[layout.Server] == nil:
-		case r.file == "" || r.AddRemoved || gone.Finished && h.rejoined(gone):
+		case r.file == "" || r.AddRemoved || gone.Finished && rejoined(h, gone):
 			r.returning = append(r.returning, gone)
 		case gone.ServerOnly && h.wanted[layout.Agent] != nil && h.err == nil:
 			h.say("warning: its server was removed from the cluster, so it stays a worker. List it under workers in %s, or give --add-removed", r.file)
@@ -109,13 +109,13 @@ func (r *run) explainRemoval(gone pending.Removal) string {
 }
 
 // isOther reports whether the machine is a member that has only taken over the address.
-func (h *host) isOther(gone pending.Removal) bool {
+func isOther(h *host, gone pending.Removal) bool {
 	joined := fleet{h}.services((*service).member)
 	return len(joined) > 0 && !slices.ContainsFunc(joined, func(s *service) bool { return slices.Contains(gone.Addresses, s.name()) })
 }
 
 // rejoined reports whether a removed machine has been added again by other means.
-func (h *host) rejoined(gone pending.Removal) bool {
+func rejoined(h *host, gone pending.Removal) bool {
 	server, agent := h.services[layout.Server], h.services[layout.Agent]
 	if gone.ServerID != "" {
 		return server.member() && server.joined.ID != gone.ServerID

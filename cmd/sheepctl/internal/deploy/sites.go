@@ -12,7 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/site"
 )
 
-func (r *run) sites(ctx context.Context) ([]site.Site, error) {
+func listSites(ctx context.Context, r *run) ([]site.Site, error) {
 	ingresses, err := listOf[networkingv1.Ingress](ctx, r.first(), "/apis/networking.k8s.io/v1/ingresses")
 	if err != nil {
 		return nil, err

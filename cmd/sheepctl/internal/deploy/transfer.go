@@ -76,7 +76,7 @@ func successorsOf(heirs map[string]*service) map[string]string {
 }
 
 // inherit gives a new service the settings of an old one, unless the user gives others.
-func (in *installer) inherit(ctx context.Context, s *service, from string, old layout.Settings, sameAddress bool) error {
+func inherit(ctx context.Context, in *installer, s *service, from string, old layout.Settings, sameAddress bool) error {
 	b := bequest{from: from, settings: old, sameAddress: sameAddress, toFirst: s == in.first()}
 	offered, given := b.offeredTo(s), merged(s.kept, s.host.wanted[s.role])
 	var absent []string
@@ -169,7 +169,7 @@ func (x *transfer) agentAPI() volumes.Agents { return volumes.Agents{Get: x.firs
 func (x *transfer) measurer(ctx context.Context, hasCluster bool) func(volumemove.Place) int64 {
 	return func(place volumemove.Place) int64 {
 		if s := x.hosts.agentOf(place.Node); s != nil {
-			bytes, _ := query(ctx, s.host, remote.Measure, s.volumeDir()+"/"+place.Volume) // 0 stands for unknown
+			bytes, _ := query(ctx, s.host, remote.Measure, volumeDirOn(s)+"/"+place.Volume) // 0 stands for unknown
 			return bytes
 		}
 		if hasCluster {

@@ -12,18 +12,18 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// measure returns the bytes of a volume on a machine, or -1 if its directory is missing.
-func (s *service) measure(ctx context.Context, v localVolume) (int64, error) {
-	return query(ctx, s.host, remote.Measure, s.volumeDir()+"/"+v.Name)
+// measureOn returns the bytes of a volume on a machine, or -1 if its directory is missing.
+func measureOn(ctx context.Context, s *service, v localVolume) (int64, error) {
+	return query(ctx, s.host, remote.Measure, volumeDirOn(s)+"/"+v.Name)
 }
 
 // checkRecord fails unless a machine has the directory that the volume's pods last used.
-func (s *service) checkRecord(ctx context.Context, v localVolume) error {
+func checkRecord(ctx context.Context, s *service, v localVolume) error {
 	if handover.VolumeStateOf(v.Annotations) == handover.VolumeAccepted {
 		return nil
 	}
 	problem, err := query(ctx, s.host, remote.CheckVolume, remote.Volume{
-		Dir: s.volumeDir(), Name: v.Name, Annotations: v.Annotations, UID: string(v.UID),
+		Dir: volumeDirOn(s), Name: v.Name, Annotations: v.Annotations, UID: string(v.UID),
 	})
 	if err != nil || problem == "" {
 		return err
@@ -31,15 +31,15 @@ func (s *service) checkRecord(ctx context.Context, v localVolume) error {
 	return fmt.Errorf("%s would move without its last writes: %s:%s/%s %s. "+
 		"Mount its disk, or start the agent and do what `sheepctl doctor` says. "+
 		"If the data is lost, remove that directory, and the volume is filled from its backup",
-		v, s.host.label, s.volumeDir(), v.Name, problem)
+		v, s.host.label, volumeDirOn(s), v.Name, problem)
 }
 
 // checkCopy finds what would stop the copy after the pods have been stopped.
 func checkCopy(ctx context.Context, from, to *service, bytes int64) error {
-	free, err := query(ctx, to.host, remote.Free, to.volumeDir())
+	free, err := query(ctx, to.host, remote.Free, volumeDirOn(to))
 	if err == nil && free < bytes+bytes/10 {
 		return fmt.Errorf("the volumes of %s take %s, but %s has only %s free for %s: give it a larger disk",
-			from.host.label, humanize.IBytes(uint64(bytes)), to.host.label, humanize.IBytes(uint64(free)), to.volumeDir())
+			from.host.label, humanize.IBytes(uint64(bytes)), to.host.label, humanize.IBytes(uint64(free)), volumeDirOn(to))
 	}
 	return err
 }
@@ -48,7 +48,7 @@ func checkCopy(ctx context.Context, from, to *service, bytes int64) error {
 // only if it equals the original, which is only read.
 func copyVolume(ctx context.Context, from *service, v localVolume, bytes int64) error {
 	to := v.heir
-	original, partial := from.volumeDir()+"/"+v.Name, to.volumeDir()+"/.incoming-"+v.Name
+	original, partial := volumeDirOn(from)+"/"+v.Name, volumeDirOn(to)+"/.incoming-"+v.Name
 	from.host.say("copying %s (%s) to %s", v, humanize.IBytes(uint64(bytes)), to.host.label)
 	sending, stop := context.WithCancel(ctx)
 	defer stop()
@@ -84,5 +84,5 @@ func copyVolume(ctx context.Context, from *service, v localVolume, bytes int64) 
 	if sides[0].digest != sides[1].digest {
 		return fmt.Errorf("the copy in %s:%s differs from the original. Make sure that no program outside Shepherd writes to it", to.host.label, partial)
 	}
-	return do(ctx, to.host, remote.Switch, remote.Rename{From: partial, To: to.volumeDir() + "/" + v.Name})
+	return do(ctx, to.host, remote.Switch, remote.Rename{From: partial, To: volumeDirOn(to) + "/" + v.Name})
 }

@@ -55,7 +55,7 @@ func (x *transfer) checkSites(ctx context.Context, before []site.Site) ([]result
 	if len(before) == 0 {
 		return nil, nil
 	}
-	sites, err := x.sites(ctx)
+	sites, err := listSites(ctx, x.run)
 	if err != nil {
 		return nil, err
 	}

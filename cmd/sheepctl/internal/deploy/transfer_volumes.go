@@ -61,7 +61,7 @@ func (v localVolume) place() volumemove.Place { return resource.PlaceOf(v.Persis
 // waits reports whether a restore has left the choice of its data to an operator.
 func (v localVolume) waits() bool { return v.Annotations[volumemove.AnnotationLaterData] != "" }
 
-func (s *service) volumeDir() string { return s.dataDir() + "/local-volumes" }
+func volumeDirOn(s *service) string { return s.dataDir() + "/local-volumes" }
 
 // pickVolumes leaves out ephemeral volumes, which end with their pods, and the originals of finished moves.
 func (x *transfer) pickVolumes(volumes []corev1.PersistentVolume, claims []corev1.PersistentVolumeClaim) (picked []localVolume) {
@@ -117,7 +117,7 @@ func arrived(ctx context.Context, volumes []localVolume) (map[string]bool, error
 			continue
 		}
 		if _, asked := listings[v.heir]; !asked {
-			names, err := query(ctx, v.heir.host, remote.List, v.heir.volumeDir())
+			names, err := query(ctx, v.heir.host, remote.List, volumeDirOn(v.heir))
 			if err != nil {
 				return nil, err
 			}
@@ -356,7 +356,7 @@ func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Re
 	}
 	place := "local-volumes/" + v.Name + " on node " + node
 	if v.heir != nil {
-		place = v.heir.host.label + ":" + v.heir.volumeDir() + "/" + v.Name
+		place = v.heir.host.label + ":" + volumeDirOn(v.heir) + "/" + v.Name
 	}
 	if v.claim != "" { // the agent does not know when a copy is complete
 		place += " and run `sheepctl volume accept " + v.claim + "`"
@@ -371,7 +371,7 @@ func (x *transfer) judgeVolume(v localVolume, present bool, fill volumebackup.Re
 // awaitRebuilds keeps the next replacement from taking a volume's last copy.
 func (x *transfer) awaitRebuilds(ctx context.Context) error {
 	for old, heir := range x.heirs {
-		err := x.awaitReplicas(ctx, "no node has a second copy yet of", func(r *replica.Record) bool {
+		err := awaitReplicas(ctx, x.run, "no node has a second copy yet of", func(r *replica.Record) bool {
 			namesOldNode := old != heir.name() && r.On(old) != nil
 			if namesOldNode {
 				return !r.Needs(old) // otherwise its loss was announced

@@ -17,13 +17,13 @@ func Up(ctx context.Context, o Options, path string) error {
 	u := newUp(o.begin())
 	verify := func(ctx context.Context) error {
 		u.adoptFile()
-		unreachable := u.awaitVIP(ctx) // the kubeconfig is needed to find the cause
-		return errors.Join(unreachable, u.saveKubeconfig(ctx, path))
+		unreachable := awaitVIP(ctx, u.run) // the kubeconfig is needed to find the cause
+		return errors.Join(unreachable, saveKubeconfig(ctx, u.run, path))
 	}
 	preview := func(ctx context.Context) error {
 		if u.DryRun {
-			u.ensureRestic(ctx)
-			u.ensureDRBD(ctx)
+			ensureRestic(ctx, u.run)
+			ensureDRBD(ctx, u.run)
 			u.say("the kubeconfig would go to %s", path)
 			return u.reconnectStranded(ctx)
 		}
@@ -95,7 +95,7 @@ func (u *up) inheritSection(ctx context.Context, s *service) error {
 	if u.described.Sections == nil {
 		about(declared.Keys(), u.outage, "%[2]s gets settings that may have been host-settings: %[1]s. If so, add it with -f", s.host.label)
 	}
-	err := u.installer.inherit(ctx, s, "the other "+nounOf[s.role]+"s", settings, false)
+	err := inherit(ctx, u.installer, s, "the other "+nounOf[s.role]+"s", settings, false)
 	s.record = record(declared, s.role)
 	return err
 }
@@ -107,7 +107,7 @@ func (u *up) planJoined(ctx context.Context, s *service) error {
 	if s.settings.Get("bootstrap") == "true" {
 		h.say("warning: remove bootstrap from %s: if the data directory is lost, it creates a second cluster", s.role.Config())
 	}
-	if u.leftBehind(s) { // planRejoins decides
+	if leftBehind(u.run, s) { // planRejoins decides
 		return nil
 	}
 	return u.start(ctx, s)

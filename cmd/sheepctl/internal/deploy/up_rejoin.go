@@ -29,7 +29,7 @@ func (u *up) startRestored(ctx context.Context) error {
 // planRejoins makes the servers that the cluster has left behind count as missing.
 func (u *up) planRejoins(ctx context.Context) error {
 	unread := !u.removalsRead && u.hasFile() && len(u.services(missing)) > 0 // no server was running at first
-	if !u.first().member() || u.DryRun && u.first().running == "" || !unread && len(u.returning)+len(u.services(u.leftBehind)) == 0 {
+	if !u.first().member() || u.DryRun && u.first().running == "" || !unread && len(u.returning)+len(u.services(func(s *service) bool { return leftBehind(u.run, s) })) == 0 {
 		return nil
 	}
 	if err := u.installer.readCluster(ctx); err != nil {
@@ -43,10 +43,10 @@ func (u *up) planRejoins(ctx context.Context) error {
 			return err
 		}
 	}
-	for _, s := range u.services(func(s *service) bool { return listed(s) && u.leftBehind(s) }) {
+	for _, s := range u.services(func(s *service) bool { return listed(s) && leftBehind(u.run, s) }) {
 		if _, err := s.in(u.cluster); err != nil {
 			s.host.say("the cluster went on without server %s; its data will be set aside", s.name())
-			s.renew()
+			renew(s)
 			u.installer.rejoining = append(u.installer.rejoining, s)
 		} else if err := u.start(ctx, s); err != nil { // the removal or recovery did not happen
 			return err

@@ -38,7 +38,7 @@ func (u *up) checkVIP(ctx context.Context) error {
 		return err
 	}
 	if current != ip { // else the cluster itself responds there
-		if err := u.checkAddress(ctx, ip, false); err != nil {
+		if err := checkAddress(ctx, u.run, ip, false); err != nil {
 			return err
 		}
 	}

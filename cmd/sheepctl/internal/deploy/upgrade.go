@@ -99,7 +99,7 @@ func (u *upgrade) findPending(ctx context.Context) error {
 			h.services[s.role] = &service{host: h, role: s.role}
 			continue
 		}
-		if err := checkUpgradable(s, u.leftBehind(s)); err != nil {
+		if err := checkUpgradable(s, leftBehind(u.run, s)); err != nil {
 			return err
 		}
 		dir, err := u.link.source.Programs(h.arch)
@@ -140,7 +140,7 @@ func (u *upgrade) checkUnlisted(ctx context.Context) error {
 	for _, node := range nodes {
 		if len(u.pending) > 0 && u.hosts.hasAgent(node.Name) && releasesVIPs(node) {
 			var errVIPs error
-			vips[node.Name], errVIPs = u.vipsOf(ctx, node.Name)
+			vips[node.Name], errVIPs = vipsOf(ctx, u.run, node.Name)
 			err = cmp.Or(err, errVIPs)
 		}
 	}
@@ -154,7 +154,7 @@ func (u *upgrade) checkHealth(ctx context.Context) (err error) {
 	if u.cluster, err = u.first().status(ctx); err != nil {
 		return err
 	}
-	slices.SortStableFunc(u.pending, func(a, b *service) int { return a.turn(u.cluster) - b.turn(u.cluster) })
+	slices.SortStableFunc(u.pending, func(a, b *service) int { return turnOf(a, u.cluster) - turnOf(b, u.cluster) })
 	for _, s := range u.hosts.members(layout.Server) {
 		m, gone := s.in(u.cluster)
 		if gone != nil || !u.isStoppedServer(s) {

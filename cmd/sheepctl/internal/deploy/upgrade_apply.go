@@ -58,21 +58,21 @@ func (u *upgrade) restart(ctx context.Context, services ...*service) (err error)
 	started := map[*service]string{}
 	for i, s := range services {
 		h := s.host
-		h.say("upgrading %s (%d of %d)", s.title(u.cluster), u.done+i+1, u.done+len(u.pending))
+		h.say("upgrading %s (%d of %d)", titleOf(s, u.cluster), u.done+i+1, u.done+len(u.pending))
 		if !u.replaced[h] {
 			if err := do(ctx, h, remote.ReplacePrograms, remote.Release{Stage: h.stage, Packager: h.packager}); err != nil {
 				return err
 			}
 			u.replaced[h] = true
 		}
-		if started[s], err = s.reload(ctx); err != nil {
-			return s.unhealthy(ctx, err)
+		if started[s], err = reload(ctx, s); err != nil {
+			return unhealthyError(ctx, s, err)
 		}
 		s.running = "unknown"
 	}
 	u.updateLeaseServers()
 	for _, s := range services {
-		if err := u.awaitRestarted(ctx, s, started[s]); err != nil {
+		if err := awaitRestarted(ctx, u.run, s, started[s]); err != nil {
 			return err
 		}
 		running, err := s.host.output(ctx, "/proc/"+started[s]+"/exe", "version")
@@ -82,7 +82,7 @@ func (u *upgrade) restart(ctx context.Context, services ...*service) (err error)
 		if versionIn(running) != s.host.version {
 			return fmt.Errorf("%s: %s does not run %s; see systemctl cat %[2]s", s.host.label, s.role.Unit(), s.host.version)
 		}
-		if err := s.forgetGuess(ctx); err != nil {
+		if err := forgetGuess(ctx, s); err != nil {
 			return err
 		}
 		s.host.say("%s %s is healthy", s.role, s.name())

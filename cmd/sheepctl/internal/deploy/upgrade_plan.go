@@ -28,7 +28,7 @@ func checkUpgradable(s *service, leftBehind bool) error {
 // that the installed release has stored an advertise that the user did not give.
 func planKeptSettings(s *service, installed string) (p plan, guessed bool) {
 	if s.role == layout.Server && older(installed, followsAddress) {
-		guessed = s.hasStoredGuess()
+		guessed = hasStoredGuess(s)
 		if old := s.settings.Get("advertise"); old != "" && !guessed {
 			p.sayOf(s.host.label, "note: keeps advertise: %s. Without that line in %s, the server follows its machine's address", old, s.role.Config())
 		}
@@ -40,7 +40,7 @@ func planKeptSettings(s *service, installed string) (p plan, guessed bool) {
 }
 
 // hasStoredGuess recognizes the advertise that releases up to v0.5.0 have left on the first server.
-func (s *service) hasStoredGuess() bool {
+func hasStoredGuess(s *service) bool {
 	guess := layout.Settings{"advertise": {s.host.address}}.YAML()
 	declared := s.host.wanted[s.role]["advertise"] != nil || slices.Contains(s.recordedKeys(), "advertise")
 	return strings.Contains(s.config, "\n"+guess) && s.settings["join"] == nil && !declared
@@ -75,7 +75,7 @@ func planNodeUpgrades(hosts fleet, nodes []corev1.Node, vips map[string][]string
 // planUpgrade lists the restarts. The machines have their new programs by now.
 func planUpgrade(pending []*service, status wire.ClusterStatus, servers int, backupFile string) (p plan) {
 	for _, s := range pending {
-		p.sayOf(s.host.label, "will upgrade %s to %s", s.title(status), s.host.version)
+		p.sayOf(s.host.label, "will upgrade %s to %s", titleOf(s, status), s.host.version)
 		if s.guessed && !older(s.host.version, followsAddress) {
 			p.sayOf(s.host.label, "will remove advertise, which `cluster up` has guessed; the server keeps %s while the machine has it", s.host.address)
 		}
@@ -87,11 +87,11 @@ func planUpgrade(pending []*service, status wire.ClusterStatus, servers int, bac
 	return p
 }
 
-// title names a service by its part in the cluster.
-func (s *service) title(status wire.ClusterStatus) string {
+// titleOf names a service by its part in the cluster.
+func titleOf(s *service, status wire.ClusterStatus) string {
 	if s.running == "" {
 		return fmt.Sprintf("stopped %s %s", s.role, s.name())
 	}
 	parts := map[int]string{turnUnhealthy: "server", turnFollower: "follower", turnLeader: "leader", turnAgent: "agent"}
-	return parts[s.turn(status)] + " " + s.name()
+	return parts[turnOf(s, status)] + " " + s.name()
 }

@@ -51,15 +51,15 @@ func ingressService(services []corev1.Service) *corev1.Service {
 }
 
 // awaitVIP passes at once for a cluster without a VIP.
-func (r *run) awaitVIP(ctx context.Context) error {
+func awaitVIP(ctx context.Context, r *run) error {
 	ip := vipOf(r.first().settings)
 	if !ip.IsValid() {
 		return nil
 	}
-	if err := r.await(ctx, min(r.Timeout, verdictTimeout), 1, func() error { return r.checkVIPTested(ctx, ip) }); err != nil && ctx.Err() == nil {
+	if err := r.await(ctx, min(r.Timeout, verdictTimeout), 1, func() error { return checkVIPTested(ctx, r, ip) }); err != nil && ctx.Err() == nil {
 		r.say("warning: %v; `sheepctl doctor` shows their result", err)
 	}
-	err := r.await(ctx, min(r.Timeout, vipTimeout), 1, func() error { return r.verifyVIP(ctx, ip) })
+	err := r.await(ctx, min(r.Timeout, vipTimeout), 1, func() error { return verifyVIP(ctx, r, ip) })
 	if err != nil {
 		return fmt.Errorf("the machines are healthy, but the API does not respond at the VIP %s: %w\n"+
 			"See `sheepctl describe service %s -n %s`. A cloud's network delivers no VIP unless the workers have a floating-ip-program. "+
@@ -70,7 +70,7 @@ func (r *run) awaitVIP(ctx context.Context) error {
 
 // checkVIPTested passes once other nodes have tested the VIP, or if there are none. If this machine is a
 // node, its own requests do not cross the network.
-func (r *run) checkVIPTested(ctx context.Context, ip netip.Addr) error {
+func checkVIPTested(ctx context.Context, r *run, ip netip.Addr) error {
 	nodes, err := r.nodeList(ctx)
 	if err != nil || len(slices.DeleteFunc(nodes.Items, func(n corev1.Node) bool { return !isReady(n) })) < 2 {
 		return err
@@ -85,7 +85,7 @@ func (r *run) checkVIPTested(ctx context.Context, ip netip.Addr) error {
 	return nil
 }
 
-func (r *run) verifyVIP(ctx context.Context, ip netip.Addr) error {
+func verifyVIP(ctx context.Context, r *run, ip netip.Addr) error {
 	services, err := r.serviceList(ctx)
 	if err != nil {
 		return err
@@ -102,7 +102,7 @@ func (r *run) verifyVIP(ctx context.Context, ip netip.Addr) error {
 	if why := lbstatus.Unreachable(service, ip.String()); why != "" { // even if this machine is a node, and forwards its own requests
 		return errors.New(why)
 	}
-	admin, members, err := r.fetchKubeconfig(ctx)
+	admin, members, err := fetchKubeconfig(ctx, r)
 	if err != nil {
 		return err
 	}
@@ -118,11 +118,11 @@ func (r *run) verifyVIP(ctx context.Context, ip netip.Addr) error {
 	// This machine is outside the servers' network. A node forwards its own requests to the VIP even
 	// if nobody has the address, so that is checked separately.
 	first := r.first()
-	report, err := first.host.probeVIP(ctx, ip)
+	report, err := probeVIP(ctx, first.host, ip)
 	if err != nil {
 		return err
 	}
-	if !report.Has(ip) && report.Neighbour == "" && !r.hasFloatingIP() {
+	if !report.Has(ip) && report.Neighbour == "" && !hasFloatingIP(r) {
 		return fmt.Errorf("node %s does not announce the VIP to %s", owner, first.host.label)
 	}
 	if err := first.get(ctx, address.String()+"/readyz", nil); err != nil {
@@ -154,7 +154,7 @@ func askReady(ctx context.Context, address string, ca []byte) error {
 
 // keepUsableVIP reports whether a server's kubeconfig leads to the VIP. It takes the VIP out if that
 // would replace an address that works from here by one that does not. chooseAddress has tried them all.
-func (r *run) keepUsableVIP(admin *clientcmdapi.Config) bool {
+func keepUsableVIP(r *run, admin *clientcmdapi.Config) bool {
 	vip := admin.CurrentContext
 	if ip := vipOf(r.first().settings); !ip.IsValid() || kubeconfig.EntryAddress(vip) != ip {
 		return false

@@ -33,14 +33,14 @@ func sitesVIP(ip netip.Addr, services []corev1.Service) (current netip.Addr, err
 }
 
 // hasFloatingIP reports whether a program moves the VIP, which then needs neither a subnet nor ARP.
-func (r *run) hasFloatingIP() bool {
+func hasFloatingIP(r *run) bool {
 	return slices.ContainsFunc(r.hosts, func(h *host) bool {
 		return merged(h.services[layout.Agent].settings, h.services[layout.Agent].kept, h.wanted[layout.Agent]).Get("floating-ip-program") != ""
 	})
 }
 
 // probeVIP runs the uploaded program, or else the installed one.
-func (h *host) probeVIP(ctx context.Context, ip netip.Addr) (report setting.VIPReport, err error) {
+func probeVIP(ctx context.Context, h *host, ip netip.Addr) (report setting.VIPReport, err error) {
 	dir := h.bin
 	if h.version != "" {
 		dir = h.stage
@@ -63,7 +63,7 @@ type vipView struct {
 }
 
 // checkAddress lets all machines look for the address. With formerOwner, one of them may still hold it as a VIP.
-func (r *run) checkAddress(ctx context.Context, ip netip.Addr, formerOwner bool) error {
+func checkAddress(ctx context.Context, r *run, ip netip.Addr, formerOwner bool) error {
 	r.say("checking that %s is free to be the VIP", ip)
 	var mu sync.Mutex
 	var views []vipView
@@ -71,7 +71,7 @@ func (r *run) checkAddress(ctx context.Context, ip netip.Addr, formerOwner bool)
 		if h.version == "" && h.bin == "" {
 			return nil
 		}
-		report, err := h.probeVIP(ctx, ip)
+		report, err := probeVIP(ctx, h, ip)
 		agent := h.services[layout.Agent]
 		mu.Lock()
 		defer mu.Unlock()
@@ -85,7 +85,7 @@ func (r *run) checkAddress(ctx context.Context, ip netip.Addr, formerOwner bool)
 		return nil
 	}
 	slices.SortFunc(views, func(a, b vipView) int { return strings.Compare(a.label, b.label) })
-	outside, err := judgeAddress(ip, views, r.hasFloatingIP())
+	outside, err := judgeAddress(ip, views, hasFloatingIP(r))
 	if err == nil && len(outside) > 0 {
 		r.say("warning: %s cannot announce the VIP, which is in another subnet. Keep it away with `sheepctl label node NAME %s=`", some(outside), corev1.LabelNodeExcludeBalancers)
 	}
