@@ -13,68 +13,68 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-func (s *service) get(ctx context.Context, path string, out any) error {
-	return s.call(ctx, http.MethodGet, path, nil, out)
+func (s *Service) Get(ctx context.Context, path string, out any) error {
+	return s.Call(ctx, http.MethodGet, path, nil, out)
 }
 
-func listOf[T any](ctx context.Context, via *service, path string) ([]T, error) {
+func ListOf[T any](ctx context.Context, via *Service, path string) ([]T, error) {
 	var list struct{ Items []T }
-	err := via.get(ctx, path, &list)
+	err := via.Get(ctx, path, &list)
 	return list.Items, err
 }
 
-func (s *service) post(ctx context.Context, path string, in any) error {
-	return s.call(ctx, http.MethodPost, path, in, nil)
+func (s *Service) Post(ctx context.Context, path string, in any) error {
+	return s.Call(ctx, http.MethodPost, path, in, nil)
 }
 
-func (s *service) patch(ctx context.Context, path string, mergePatch any) error {
-	return s.call(ctx, http.MethodPatch, path, mergePatch, nil)
+func (s *Service) Patch(ctx context.Context, path string, mergePatch any) error {
+	return s.Call(ctx, http.MethodPatch, path, mergePatch, nil)
 }
 
-func (s *service) annotate(ctx context.Context, path, key string, value any) error {
-	return s.patch(ctx, path, map[string]any{"metadata": map[string]any{"annotations": map[string]any{key: value}}})
+func (s *Service) Annotate(ctx context.Context, path, key string, value any) error {
+	return s.Patch(ctx, path, map[string]any{"metadata": map[string]any{"annotations": map[string]any{key: value}}})
 }
 
-func (s *service) remove(ctx context.Context, path string) error {
-	return unlessAbsent(s.call(ctx, http.MethodDelete, path, nil, nil))
+func (s *Service) Remove(ctx context.Context, path string) error {
+	return UnlessAbsent(s.Call(ctx, http.MethodDelete, path, nil, nil))
 }
 
-// put creates an object, or updates it if it has a resourceVersion. It fails if another write has come first.
-func (s *service) put(ctx context.Context, collection string, o metav1.Object) error {
+// Put creates an object, or updates it if it has a resourceVersion. It fails if another write has come first.
+func (s *Service) Put(ctx context.Context, collection string, o metav1.Object) error {
 	if o.GetResourceVersion() == "" {
-		return s.post(ctx, collection, o)
+		return s.Post(ctx, collection, o)
 	}
-	return s.call(ctx, http.MethodPut, collection+"/"+o.GetName(), o, nil)
+	return s.Call(ctx, http.MethodPut, collection+"/"+o.GetName(), o, nil)
 }
 
-// overwrite stores an object, whether it exists or not.
-func (s *service) overwrite(ctx context.Context, collection string, o metav1.Object) error {
-	if err := s.call(ctx, http.MethodPut, collection+"/"+o.GetName(), o, nil); !apierrors.IsNotFound(err) {
+// Overwrite stores an object, whether it exists or not.
+func (s *Service) Overwrite(ctx context.Context, collection string, o metav1.Object) error {
+	if err := s.Call(ctx, http.MethodPut, collection+"/"+o.GetName(), o, nil); !apierrors.IsNotFound(err) {
 		return err
 	}
-	return s.post(ctx, collection, o)
+	return s.Post(ctx, collection, o)
 }
 
-// sheepctl is a command line for the server's machine, for work that is more than a request.
-func (s *service) sheepctl(args ...string) []string {
-	kubeconfig := s.host.login.Load().kubeconfig
-	return append([]string{s.host.bin + "/sheepctl", "--kubeconfig", kubeconfig, "--context", s.name()}, args...)
+// Sheepctl is a command line for the server's machine, for work that is more than a request.
+func (s *Service) Sheepctl(args ...string) []string {
+	kubeconfig := s.Host.login.Load().kubeconfig
+	return append([]string{s.Host.Bin + "/sheepctl", "--kubeconfig", kubeconfig, "--context", s.Name()}, args...)
 }
 
-// status fails if there is no leader.
-func (s *service) status(ctx context.Context) (status wire.ClusterStatus, err error) {
-	if err = s.get(ctx, wire.PathStatus, &status); err == nil && status.Leader == "" {
+// Status fails if there is no leader.
+func (s *Service) Status(ctx context.Context) (status wire.ClusterStatus, err error) {
+	if err = s.Get(ctx, wire.PathStatus, &status); err == nil && status.Leader == "" {
 		err = errors.New(status.Message)
 	}
 	return status, err
 }
 
-// in finds a server among the members.
-func (s *service) in(status wire.ClusterStatus) (wire.Member, error) {
-	i := slices.IndexFunc(status.Members, func(m wire.Member) bool { return m.ID == s.joined.ID })
+// In finds a server among the members.
+func (s *Service) In(status wire.ClusterStatus) (wire.Member, error) {
+	i := slices.IndexFunc(status.Members, func(m wire.Member) bool { return m.ID == s.Joined.ID })
 	if i < 0 {
 		return wire.Member{}, fmt.Errorf("server %s on %s is not a member: it was removed, or the cluster was restored without it. "+
-			"Leave it out, or let it join anew with `sheepctl cluster replace %[2]s %[2]s`, which sets its data aside", s.name(), s.host.label)
+			"Leave it out, or let it join anew with `sheepctl cluster replace %[2]s %[2]s`, which sets its data aside", s.Name(), s.Host.Label)
 	}
 	return status.Members[i], nil
 }

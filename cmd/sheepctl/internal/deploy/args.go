@@ -35,7 +35,7 @@ func looksLikePath(arg string) bool {
 
 // addMachines lists each machine for both roles. chooseServers or keepJoinedRoles narrows that
 // once the machines are inspected.
-func (s *Spec) addMachines(set layout.Settings) (hosts []*host, err error) {
+func (s *Spec) addMachines(set layout.Settings) (hosts []*Host, err error) {
 	if hosts, err = s.addRole(nil, layout.Server, "machine", s.Machines, set); err != nil || len(hosts) == 0 {
 		return nil, err
 	}
@@ -43,10 +43,10 @@ func (s *Spec) addMachines(set layout.Settings) (hosts []*host, err error) {
 		return nil, errors.New("both machines and servers are listed: give either machines, of which the first three become servers, or --servers and --workers")
 	}
 	for _, h := range hosts {
-		h.anyRole = true
+		h.AnyRole = true
 	}
 	return s.addRole(hosts, layout.Agent, "machine", s.Machines, set)
 }
 
-// defaultServers is how many servers a list of machines gives a cluster.
-const defaultServers = 3
+// DefaultServers is how many servers a list of machines gives a cluster.
+const DefaultServers = 3

@@ -8,24 +8,24 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// stop ends a service for good. An agent's pods end too.
-func (s *service) stop(ctx context.Context) error {
-	h := s.host
-	if h.bin == "" { // it has no units
+// Stop ends a service for good. An agent's pods end too.
+func (s *Service) Stop(ctx context.Context) error {
+	h := s.Host
+	if h.Bin == "" { // it has no units
 		return nil
 	}
-	if s.running != "" {
-		h.say("stopping %s %s", s.role, s.name())
+	if s.Running != "" {
+		h.Say("stopping %s %s", s.Role, s.Name())
 	}
-	if _, err := s.systemctl(ctx, "--quiet", "disable", "--now"); err != nil {
+	if _, err := s.Systemctl(ctx, "--quiet", "disable", "--now"); err != nil {
 		return err
 	}
-	if s.running = ""; s.role == layout.Server {
+	if s.Running = ""; s.Role == layout.Server {
 		return nil
 	}
-	config, err := query(ctx, h, remote.Stat, s.role.Config())
+	config, err := Query(ctx, h, remote.Stat, s.Role.Config())
 	if config.Exists {
-		_, err = h.output(ctx, h.bin+"/shepherd", "cleanup", "--config", s.role.Config())
+		_, err = h.Output(ctx, h.Bin+"/shepherd", "cleanup", "--config", s.Role.Config())
 	}
 	return err
 }
@@ -33,37 +33,37 @@ func (s *service) stop(ctx context.Context) error {
 // identityFiles make a data directory that of a server or an agent. The one that says so is last,
 // so a machine counts as joined until all are moved. Volumes, images and backups are not among them.
 var identityFiles = map[layout.Role]string{
-	layout.Server: "raft.db snapshots data.keys pki token admin.kubeconfig repairs.json used-at.json last-backup backup-target.json new-cluster notifications " + restoreMarker + " server.json",
+	layout.Server: "raft.db snapshots data.keys pki token admin.kubeconfig repairs.json used-at.json last-backup backup-target.json new-cluster notifications " + RestoreMarker + " server.json",
 	layout.Agent:  "agent",
 }
 
-// setAside makes a stopped service blank, and deletes nothing. Its configuration is copied too,
+// SetAside makes a stopped service blank, and deletes nothing. Its configuration is copied too,
 // and stays in force only with keepConfig.
-func (s *service) setAside(ctx context.Context, keepConfig bool) error {
-	aside := remote.Aside{Role: s.role, DataDir: s.dataDir(), Names: strings.Fields(identityFiles[s.role]), KeepConfig: keepConfig}
-	if err := do(ctx, s.host, remote.SetAside, aside); err != nil {
+func (s *Service) SetAside(ctx context.Context, keepConfig bool) error {
+	aside := remote.Aside{Role: s.Role, DataDir: s.DataDir(), Names: strings.Fields(identityFiles[s.Role]), KeepConfig: keepConfig}
+	if err := Do(ctx, s.Host, remote.SetAside, aside); err != nil {
 		return err
 	}
-	s.joined, s.damaged = membership{}, nil
+	s.Joined, s.Damaged = Membership{}, nil
 	if !keepConfig {
-		s.settings = layout.Settings{}
+		s.Settings = layout.Settings{}
 	}
 	return nil
 }
 
-// dataDir is where the service has its data, or will have it.
-func (s *service) dataDir() string {
-	if len(s.settings) > 0 && s.hasData() {
-		return s.settings.DataDir()
+// DataDir is where the service has its data, or will have it.
+func (s *Service) DataDir() string {
+	if len(s.Settings) > 0 && s.HasData() {
+		return s.Settings.DataDir()
 	}
-	return merged(s.settings, s.kept, s.host.wanted[s.role]).DataDir()
+	return Merged(s.Settings, s.Kept, s.Host.Wanted[s.Role]).DataDir()
 }
 
-func (s *service) hasData() bool { return s.member() || s.damaged != nil }
+func (s *Service) HasData() bool { return s.Member() || s.Damaged != nil }
 
-// restoreMarker, in the first server's data directory, names the backup until the restore is complete.
+// RestoreMarker, in the first server's data directory, names the backup until the restore is complete.
 // Its second line has the decisions.
-const restoreMarker = "restore-in-progress"
+const RestoreMarker = "restore-in-progress"
 
-// existed also holds for a service that has only its configuration left, as after an interrupted restore.
-func (s *service) existed() bool { return s.hasData() || len(s.settings) > 0 }
+// Existed also holds for a service that has only its configuration left, as after an interrupted restore.
+func (s *Service) Existed() bool { return s.HasData() || len(s.Settings) > 0 }

@@ -30,9 +30,9 @@ func TestAwait(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			defer time.AfterFunc(cmp.Or(c.interrupt, time.Hour), cancel).Stop()
-			outcomes := map[byte]error{'f': errors.New("down"), 'g': permanent(errors.New("gone"))}
+			outcomes := map[byte]error{'f': errors.New("down"), 'g': Permanent(errors.New("gone"))}
 			began, checks := time.Now(), 0
-			err := new(console).await(ctx, 5*time.Second, c.times, func() error {
+			err := new(Console).Await(ctx, 5*time.Second, c.times, func() error {
 				time.Sleep(c.takes)
 				checks++
 				return outcomes[c.results[min(checks, len(c.results))-1]]

@@ -18,8 +18,8 @@ import (
 
 // planChanges shows how the services that have joined differ from the cluster file.
 func (u *up) planChanges() error {
-	p, err := planSettings(u.hosts, &u.Spec, u.described, u.hasFile())
-	u.show(p.plan)
+	p, err := planSettings(u.Hosts, &u.Spec, u.Described, u.HasFile())
+	u.Show(p.Plan)
 	u.changes, u.keepsSettings = p.changes, p.keepsSettings
 	return err
 }
@@ -30,9 +30,9 @@ func (u *up) restarting() []*change {
 
 // checkChanges finds every reason not to begin.
 func (u *up) checkChanges(ctx context.Context) error {
-	err := each(u.hosts, func(h *host) error {
+	err := Each(u.Hosts, func(h *Host) error {
 		for _, c := range u.changes {
-			if c.host == h {
+			if c.Host == h {
 				if err := c.check(ctx); err != nil {
 					return err
 				}
@@ -44,30 +44,30 @@ func (u *up) checkChanges(ctx context.Context) error {
 	if err != nil || len(pending) == 0 {
 		return err
 	}
-	if !slices.ContainsFunc(pending, func(c *change) bool { return c.broken }) && (!u.DryRun || u.first().running != "") {
+	if !slices.ContainsFunc(pending, func(c *change) bool { return c.broken }) && (!u.DryRun || u.First().Running != "") {
 		if err := u.awaitTurn(ctx, min(u.Timeout, 30*time.Second), pending); err != nil {
 			return err
 		}
-		if pending[0].role == layout.Server {
-			p, err := planServerRestarts(u.hosts, u.cluster.Members, u.hasFile())
+		if pending[0].Role == layout.Server {
+			p, err := planServerRestarts(u.Hosts, u.Cluster.Members, u.HasFile())
 			if err != nil {
 				return err
 			}
-			u.show(p)
+			u.Show(p)
 		}
 	}
-	u.say("%d service(s) will restart, one at a time; pods keep running", len(pending))
+	u.Say("%d service(s) will restart, one at a time; pods keep running", len(pending))
 	return nil
 }
 
 // awaitTurn moves the change that is to come next to the front, and waits until it is safe.
 func (u *up) awaitTurn(ctx context.Context, timeout time.Duration, pending []*change) error {
-	return u.await(ctx, timeout, 1, func() (err error) {
-		if u.cluster, err = u.first().status(ctx); err != nil {
+	return u.Await(ctx, timeout, 1, func() (err error) {
+		if u.Cluster, err = u.First().Status(ctx); err != nil {
 			return fmt.Errorf("the cluster must have a leader before a setting changes: %w", err)
 		}
-		slices.SortStableFunc(pending, func(a, b *change) int { return turnOf(a.service, u.cluster) - turnOf(b.service, u.cluster) })
-		return mayRestart(pending[0].service, u.cluster)
+		slices.SortStableFunc(pending, func(a, b *change) int { return TurnOf(a.Service, u.Cluster) - TurnOf(b.Service, u.Cluster) })
+		return MayRestart(pending[0].Service, u.Cluster)
 	})
 }
 
@@ -86,7 +86,7 @@ func (u *up) applyChanges(ctx context.Context) error {
 		err := u.awaitTurn(ctx, u.Timeout, pending)
 		c := pending[0]
 		if err == nil {
-			c.host.say("restarting %s %s with the new settings (%d of %d)", c.role, c.name(), len(done)+1, total)
+			c.Host.Say("restarting %s %s with the new settings (%d of %d)", c.Role, c.Name(), len(done)+1, total)
 			err = u.try(ctx, c)
 		}
 		if err != nil && len(done) == 0 {
@@ -94,17 +94,17 @@ func (u *up) applyChanges(ctx context.Context) error {
 		} else if err != nil {
 			return fmt.Errorf("%w\nThese have the new settings: %s. The others were not changed. To go back everywhere, undo your edit of the cluster file", err, strings.Join(done, ", "))
 		}
-		u.updateLeaseServers()
-		done = append(done, string(c.role)+" "+c.name())
-		lastServer := c.role == layout.Server && (len(pending) == 1 || pending[1].role != layout.Server)
+		u.UpdateLeaseServers()
+		done = append(done, string(c.Role)+" "+c.Name())
+		lastServer := c.Role == layout.Server && (len(pending) == 1 || pending[1].Role != layout.Server)
 		if lastServer { // the only server may have moved, or the cluster has had no leader until now
 			if err := u.reconnectStranded(ctx); err != nil {
 				return err
 			}
 		}
 	}
-	if len(u.restarting()) == 0 || len(u.services(missing)) == 0 {
+	if len(u.restarting()) == 0 || len(u.Services(Missing)) == 0 {
 		return nil
 	}
-	return u.installer.readCluster(ctx) // new machines join at the servers' present addresses
+	return u.installer.ReadCluster(ctx) // new machines join at the servers' present addresses
 }

@@ -14,15 +14,15 @@ import (
 )
 
 // staged is where the new file waits.
-func (c *change) staged() string { return c.host.stage + "/" + string(c.role) + ".yaml" }
+func (c *change) staged() string { return c.Host.Stage + "/" + string(c.Role) + ".yaml" }
 
 // check copies the new file to the machine, and lets the installed program judge it.
 func (c *change) check(ctx context.Context) error {
-	h := c.host
-	if err := h.makeStage(ctx); err != nil {
+	h := c.Host
+	if err := h.MakeStage(ctx); err != nil {
 		return err
 	}
-	err := h.write(context.WithoutCancel(ctx), c.staged(), c.newText) // or it could follow the cleanup
+	err := h.Write(context.WithoutCancel(ctx), c.staged(), c.newText) // or it could follow the cleanup
 	if err != nil || !c.restarts() {
 		return err
 	}
@@ -33,20 +33,20 @@ func (c *change) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	before, err := c.examine(ctx, c.role.Config())
+	before, err := c.examine(ctx, c.Role.Config())
 	if invalid := errors.As(err, &invalidFile{}); err != nil && !invalid {
 		return err
 	}
-	c.broken = err != nil && c.running == ""
+	c.broken = err != nil && c.Running == ""
 	var errs []error
 	for _, f := range after {
 		text := setting.Mask("", fmt.Sprintf("%s (%s): %s; %s", f.Check, f.Subject, f.Message, f.Remedy))
 		switch {
 		case !c.causes(f, before):
 		case f.Status == finding.Failed:
-			errs = append(errs, fmt.Errorf("%s: failed: %s", h.label, printable(text)))
+			errs = append(errs, fmt.Errorf("%s: failed: %s", h.Label, Printable(text)))
 		case f.Status == finding.Warning && f.Check != "setting": // warnOfPlacement has named those
-			h.say("warning: %s", text)
+			h.Say("warning: %s", text)
 		}
 	}
 	return errors.Join(errs...)
@@ -68,9 +68,9 @@ type invalidFile struct{ error }
 
 // examine runs `shepherd check`, which exits with 1 after a report and with 2 for invalid settings.
 func (c *change) examine(ctx context.Context, file string) ([]finding.Finding, error) {
-	h := c.host
-	out, err := h.output(ctx, h.bin+"/shepherd", "check", "--mode", string(c.role), "--config", file, "-o", "json")
-	failure := exitOf(err).failure
+	h := c.Host
+	out, err := h.Output(ctx, h.Bin+"/shepherd", "check", "--mode", string(c.Role), "--config", file, "-o", "json")
+	failure := ExitOf(err).Failure
 	if err != nil && failure.Code != 1 && failure.Code != 2 {
 		return nil, err
 	}
@@ -78,21 +78,21 @@ func (c *change) examine(ctx context.Context, file string) ([]finding.Finding, e
 	if json.Unmarshal([]byte(out), &report) == nil {
 		return report.Findings, nil
 	}
-	if version, err := h.installed(ctx); err == nil && version == "" {
-		return nil, fmt.Errorf("%s: its release cannot check settings: run `sheepctl cluster upgrade` first", h.label)
+	if version, err := h.Installed(ctx); err == nil && version == "" {
+		return nil, fmt.Errorf("%s: its release cannot check settings: run `sheepctl cluster upgrade` first", h.Label)
 	}
-	out = strings.NewReplacer("shepherd: ", "", file+": ", "", "\n", "\n  ").Replace(printable(failure.Message))
-	return nil, invalidFile{fmt.Errorf("%s: the %s would not start: %s", h.label, c.role, setting.Mask("", out))}
+	out = strings.NewReplacer("shepherd: ", "", file+": ", "", "\n", "\n  ").Replace(Printable(failure.Message))
+	return nil, invalidFile{fmt.Errorf("%s: the %s would not start: %s", h.Label, c.Role, setting.Mask("", out))}
 }
 
 // checkUnit refuses a change that the service would ignore, because flags and variables override its file.
 func (c *change) checkUnit(ctx context.Context) error {
-	out, errUnit := c.systemctl(ctx, "show", "--value", "-p", "ExecStart", "-p", "Environment", "-p", "UnitFileState")
-	pid, errPID := c.mainPID(ctx)
+	out, errUnit := c.Systemctl(ctx, "show", "--value", "-p", "ExecStart", "-p", "Environment", "-p", "UnitFileState")
+	pid, errPID := c.MainPID(ctx)
 	if err := cmp.Or(errUnit, errPID); err != nil {
 		return err
 	}
-	environ, err := c.host.read(ctx, "/proc/"+pid+"/environ")
+	environ, err := c.Host.Read(ctx, "/proc/"+pid+"/environ")
 	if err != nil {
 		return err
 	}
@@ -101,16 +101,16 @@ func (c *change) checkUnit(ctx context.Context) error {
 		name, _, _ := strings.Cut(variable, "=")
 		words = append(words, name)
 	}
-	if c.running == "" && slices.Contains(words, "disabled") {
-		return fmt.Errorf("%s: %s is stopped and disabled, so its new settings cannot be tested: start it, or leave the machine out", c.host.label, c.role.Unit())
+	if c.Running == "" && slices.Contains(words, "disabled") {
+		return fmt.Errorf("%s: %s is stopped and disabled, so its new settings cannot be tested: start it, or leave the machine out", c.Host.Label, c.Role.Unit())
 	}
-	if !slices.Contains(words, c.role.Config()) {
-		return fmt.Errorf("%s: %s does not read %s; see `systemctl cat %[2]s` there", c.host.label, c.role.Unit(), c.role.Config())
+	if !slices.Contains(words, c.Role.Config()) {
+		return fmt.Errorf("%s: %s does not read %s; see `systemctl cat %[2]s` there", c.Host.Label, c.Role.Unit(), c.Role.Config())
 	}
 	for _, key := range c.keys {
 		for _, override := range []string{"--" + key, "SHEPHERD_" + strings.ToUpper(strings.ReplaceAll(key, "-", "_"))} {
 			if slices.Contains(words, override) {
-				return fmt.Errorf("%s: %s would have no effect, because %s sets %s; remove that with `systemctl edit %[3]s` there, and restart it", c.host.label, key, c.role.Unit(), override)
+				return fmt.Errorf("%s: %s would have no effect, because %s sets %s; remove that with `systemctl edit %[3]s` there, and restart it", c.Host.Label, key, c.Role.Unit(), override)
 			}
 		}
 	}

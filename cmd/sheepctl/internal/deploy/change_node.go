@@ -16,7 +16,7 @@ import (
 // updateNode does what an agent may do only when it joins: it sets labels and taints, and raises the
 // number of pods.
 func (u *up) updateNode(ctx context.Context, name string, from, to layout.Settings) error {
-	return u.patchNode(ctx, name, func(node *corev1.Node) map[string]any { return nodePatch(node, from, to) })
+	return u.PatchNode(ctx, name, func(node *corev1.Node) map[string]any { return nodePatch(node, from, to) })
 }
 
 // nodePatch leaves alone the labels and taints that are the same in both settings, or in neither.
@@ -32,7 +32,7 @@ func nodePatch(node *corev1.Node, from, to layout.Settings) map[string]any {
 	for _, changed := range append(onlyIn(from, to, "node-taints"), added...) {
 		taints = slices.DeleteFunc(taints, func(t corev1.Taint) bool { return t.MatchTaint(&changed) })
 	}
-	if differs(from, to, "max-pods") {
+	if Differs(from, to, "max-pods") {
 		annotations[wire.AnnotationAcceptedCapacity] = "pods=" + setting.Value(to, "max-pods")
 	}
 	return map[string]any{

@@ -15,7 +15,7 @@ import (
 
 // change brings the configuration file of a service that has joined in line with the cluster file.
 type change struct {
-	*service
+	*Service
 	oldText, newText string
 	old, next        layout.Settings
 	keys             []string // whose value changes
@@ -31,16 +31,16 @@ type change struct {
 func (c *change) restarts() bool { return len(c.keys) > 0 || c.edited }
 
 // planChange is a three-way merge of the machine's file, its record and the cluster file, which gives the wanted settings.
-func planChange(s *service, wanted layout.Settings, described *description.Description) (c *change, err error) {
-	c = &change{service: s, oldText: s.config, old: s.settings}
-	decoded, err := input.Text([]byte(s.config))
+func planChange(s *Service, wanted layout.Settings, described *description.Description) (c *change, err error) {
+	c = &change{Service: s, oldText: s.Config, old: s.Settings}
+	decoded, err := input.Text([]byte(s.Config))
 	if err != nil {
 		return nil, err
 	}
 	text := string(decoded)
 
-	was, now := recordLine.FindStringSubmatch(text), recordLine.FindStringSubmatch(record(wanted, s.role))
-	c.next = merged(c.old)
+	was, now := RecordLine.FindStringSubmatch(text), RecordLine.FindStringSubmatch(RecordOf(wanted, s.Role))
+	c.next = Merged(c.old)
 	if was != nil {
 		for key := range strings.FieldsSeq(was[2]) {
 			delete(c.next, key)
@@ -49,21 +49,21 @@ func planChange(s *service, wanted layout.Settings, described *description.Descr
 	for key := range strings.FieldsSeq(now[2]) {
 		c.next[key] = wanted[key]
 	}
-	if vip := s.host.wanted[s.role][vipKey]; vip != nil { // that of --vip is in no record, so it stays without the flag
-		c.next[vipKey] = vip
+	if vip := s.Host.Wanted[s.Role][VIPKey]; vip != nil { // that of --vip is in no record, so it stays without the flag
+		c.next[VIPKey] = vip
 	}
-	for _, key := range merged(c.old, c.next).Keys() {
+	for _, key := range Merged(c.old, c.next).Keys() {
 		_, declared := wanted[key]
 		switch isName := key == "name" || key == "node-name"; {
-		case isName && cmp.Or(c.next.Get(key), s.name()) == s.name(): // a service keeps the name with which it joined
-		case differs(c.old, c.next, key), !setting.Known(key) && declared != (c.old[key] != nil):
+		case isName && cmp.Or(c.next.Get(key), s.Name()) == s.Name(): // a service keeps the name with which it joined
+		case Differs(c.old, c.next, key), !setting.Known(key) && declared != (c.old[key] != nil):
 			c.keys = append(c.keys, key)
-		case !declared && c.next[key] != nil && setting.AppliesTo(key, s.role) && !layout.ForJoining(key) && key != "advertise":
+		case !declared && c.next[key] != nil && setting.AppliesTo(key, s.Role) && !layout.ForJoining(key) && key != "advertise":
 			c.kept = append(c.kept, key)
 		}
 	}
-	c.edited = len(c.keys) == 0 && was != nil && was[1] != now[1] && !isDescribed(s, described)
-	c.newText, err = layout.Edit([]byte(recordLine.ReplaceAllString(text, "")), c.next)
+	c.edited = len(c.keys) == 0 && was != nil && was[1] != now[1] && !IsDescribed(s, described)
+	c.newText, err = layout.Edit([]byte(RecordLine.ReplaceAllString(text, "")), c.next)
 	if c.newText += now[0]; was != nil && was[0] == now[0] && !c.restarts() {
 		c.newText = c.oldText
 	}
@@ -73,16 +73,16 @@ func planChange(s *service, wanted layout.Settings, described *description.Descr
 // describe returns a line for each difference.
 func (c *change) describe() (lines []string) {
 	for _, key := range c.keys {
-		lines = append(lines, fmt.Sprintf("%s setting %s: %s -> %s", c.role, key, shown(c.old, key), shown(c.next, key)))
+		lines = append(lines, fmt.Sprintf("%s setting %s: %s -> %s", c.Role, key, shown(c.old, key), shown(c.next, key)))
 	}
 	if slices.Contains(c.keys, "node-taints") && strings.Contains(c.next.Get("node-taints"), "NoExecute") {
 		lines = append(lines, "warning: a NoExecute taint evicts the pods that do not tolerate it")
 	}
 	if c.edited {
-		lines = append(lines, fmt.Sprintf("%s has the new settings already; the %s restarts so that they are in effect", c.role.Config(), c.role))
+		lines = append(lines, fmt.Sprintf("%s has the new settings already; the %s restarts so that they are in effect", c.Role.Config(), c.Role))
 	}
 	for _, key := range c.kept {
-		lines = append(lines, fmt.Sprintf("keeps %s: %s, which only %s sets; add it to the cluster file to change or remove it from there", key, shown(c.old, key), c.role.Config()))
+		lines = append(lines, fmt.Sprintf("keeps %s: %s, which only %s sets; add it to the cluster file to change or remove it from there", key, shown(c.old, key), c.Role.Config()))
 	}
 	return lines
 }
@@ -103,7 +103,7 @@ func (c *change) refusals(all []*change) error {
 	var errs []error
 	for _, key := range c.keys {
 		if why := c.refusal(key, all); why != "" {
-			errs = append(errs, fmt.Errorf("%s: %s: %s", c.host.label, key, why))
+			errs = append(errs, fmt.Errorf("%s: %s: %s", c.Host.Label, key, why))
 		}
 	}
 	return errors.Join(errs...)
@@ -112,24 +112,24 @@ func (c *change) refusals(all []*change) error {
 func (c *change) refusal(key string, all []*change) string {
 	value, peers, agreeing := setting.Value(c.next, key), 0, 0
 	for _, other := range all {
-		if other.role == layout.Agent && c.role == layout.Server && key == "node-monitor-grace" {
+		if other.Role == layout.Agent && c.Role == layout.Server && key == "node-monitor-grace" {
 			if why := setting.HeartbeatsTooRare(c.next, other.next); why != "" {
 				return why
 			}
 		}
-		if other.role == layout.Server && c.role == layout.Agent && key == "heartbeat-interval" {
+		if other.Role == layout.Server && c.Role == layout.Agent && key == "heartbeat-interval" {
 			if why := setting.HeartbeatsTooRare(other.next, c.next); why != "" {
 				return why
 			}
 		}
-		if other.role != c.role {
+		if other.Role != c.Role {
 			continue
 		}
-		if peers++; !differs(other.old, c.next, key) {
+		if peers++; !Differs(other.old, c.next, key) {
 			agreeing++
 		}
-		if other != c && value != "" && slices.Contains([]string{"advertise", "node-ip", "node-external-ip"}, key) && !differs(other.next, c.next, key) {
-			return fmt.Sprintf("%s would have the same address; give each machine its own under host-settings", other.host.label)
+		if other != c && value != "" && slices.Contains([]string{"advertise", "node-ip", "node-external-ip"}, key) && !Differs(other.next, c.next, key) {
+			return fmt.Sprintf("%s would have the same address; give each machine its own under host-settings", other.Host.Label)
 		}
 	}
 	switch remedy := setting.Fixed(key); {

@@ -24,31 +24,31 @@ func planned(t *testing.T, clusterFile string, files map[string]string) (*up, st
 func plannedWith(t *testing.T, flags Spec, clusterFile string, files map[string]string) (*up, string) {
 	t.Helper()
 	var out strings.Builder
-	u := &up{run: Options{Spec: flags, Out: &out}.begin()}
+	u := &up{Session: Options{Spec: flags, Out: &out}.Begin()}
 	var err error
 	if clusterFile != "" {
-		err = u.parse(clusterFile, "")
+		err = u.Parse(clusterFile, "")
 	}
 	if err == nil {
-		u.hosts, err = u.Spec.hosts()
+		u.Hosts, err = u.Spec.ListedHosts()
 	}
 	if err != nil {
-		return u, errors.Join(u.doubt, err).Error()
+		return u, errors.Join(u.Doubt, err).Error()
 	}
-	for _, h := range u.hosts {
-		h.link, h.services = u.link, map[layout.Role]*service{}
+	for _, h := range u.Hosts {
+		h.Link, h.Services = u.Link, map[layout.Role]*Service{}
 		for _, role := range layout.Roles {
-			s := &service{host: h, role: role}
-			text, joined := files[h.label+"/"+string(role)]
-			if h.services[role] = s; joined {
-				s.config, s.joined.ClusterID, s.joined.Name = text, "id", h.label
-				if s.settings, err = layout.ParseSettings([]byte(text)); err != nil {
+			s := &Service{Host: h, Role: role}
+			text, joined := files[h.Label+"/"+string(role)]
+			if h.Services[role] = s; joined {
+				s.Config, s.Joined.ClusterID, s.Joined.Name = text, "id", h.Label
+				if s.Settings, err = layout.ParseSettings([]byte(text)); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
 	}
-	u.warnOfPlacement()
+	u.WarnOfPlacement()
 	if err := u.planChanges(); err != nil {
 		fmt.Fprintln(&out, "error:", err)
 	}
@@ -86,7 +86,7 @@ func TestPlannedChanges(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return text + "\n" + record(s, layout.Server)
+		return text + "\n" + RecordOf(s, layout.Server)
 	}
 	for name, c := range map[string]struct {
 		file, settings, want string
@@ -110,12 +110,12 @@ func TestPlannedChanges(t *testing.T) {
 	} {
 		u, got := planned(t, "servers: a\nworkers: b\nsettings: {"+c.settings+"}", map[string]string{"a/server": c.file, "b/agent": "max-pods: 3\n"})
 		got = strings.Join(strings.FieldsFunc(got, func(r rune) bool { return r == '\n' }), "|")
-		restarts := len(u.restarting()) > 0 && u.restarting()[0].role == layout.Server
+		restarts := len(u.restarting()) > 0 && u.restarting()[0].Role == layout.Server
 		if !strings.Contains(got, c.want) || c.want == "" && strings.Contains(got, "] a: ") || restarts != c.restarts || strings.Contains(got, "horse") {
 			t.Errorf("%s: restarts %v, output %q", name, restarts, got)
 		}
 		for _, first := range u.changes {
-			files := map[string]string{first.host.label + "/" + string(first.role): first.newText}
+			files := map[string]string{first.Host.Label + "/" + string(first.Role): first.newText}
 			if again, _ := planned(t, "servers: a\nworkers: b\nsettings: {"+c.settings+"}", files); len(again.changes) > 0 {
 				t.Errorf("%s: a second run changes %q again", name, first.newText)
 			}
@@ -139,9 +139,9 @@ func TestNoRestartCostsTheQuorum(t *testing.T) {
 		for i, state := range servers {
 			status.Members = append(status.Members, wire.Member{ID: fmt.Sprint(i), Healthy: state == '+'})
 		}
-		s := &service{host: &host{}, role: layout.Server}
-		if s.joined.ID = "0"; (mayRestart(s, status) == nil) != allowed {
-			t.Errorf("%s: %v", servers, mayRestart(s, status))
+		s := &Service{Host: &Host{}, Role: layout.Server}
+		if s.Joined.ID = "0"; (MayRestart(s, status) == nil) != allowed {
+			t.Errorf("%s: %v", servers, MayRestart(s, status))
 		}
 	}
 }

@@ -21,14 +21,14 @@ import (
 // drop the text of a response that is no Status, and cannot name Shepherd's own routes.
 
 const (
-	// anyServer is the host of a request that another server may get, if the machine's own does not respond.
-	anyServer      = "any-server:443"
+	// AnyServer is the host of a request that another server may get, if the machine's own does not respond.
+	AnyServer      = "any-server:443"
 	requestTimeout = 30 * time.Second
 	maxAttempts    = 5
 )
 
-// unlessAbsent is for an object that may be gone, and for a route that earlier releases lack.
-func unlessAbsent(err error) error {
+// UnlessAbsent is for an object that may be gone, and for a route that earlier releases lack.
+func UnlessAbsent(err error) error {
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
@@ -36,16 +36,16 @@ func unlessAbsent(err error) error {
 }
 
 // newRequest returns a request for any server. A path that begins with HOST:PORT is for that server alone.
-func (h *host) newRequest(method, path string, in any) (*rest.Request, error) {
+func (h *Host) newRequest(method, path string, in any) (*rest.Request, error) {
 	if strings.HasPrefix(path, "/") {
-		path = anyServer + path
+		path = AnyServer + path
 	}
 	target, err := url.Parse("https://" + path)
 	if err != nil {
 		return nil, err
 	}
 	client := &http.Client{
-		Transport:     h.transport,
+		Transport:     h.Transport,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	server := &url.URL{Scheme: target.Scheme, Host: target.Host}
@@ -71,7 +71,7 @@ func mayRepeat(method string, err error) bool {
 		_, invited := apierrors.SuggestsClientDelay(err)
 		return invited
 	}
-	connected := !errors.Is(err, errNoServer) && !errors.As(err, &exitError{})
+	connected := !errors.Is(err, ErrNoServer) && !errors.As(err, &exitError{})
 	return connected && method == http.MethodGet
 }
 
@@ -82,7 +82,7 @@ func refusalText(method, path string, code int, body []byte) string {
 	if code == http.StatusTooManyRequests && status.Details != nil && len(status.Details.Causes) > 0 {
 		status.Message += " " + status.Details.Causes[0].Message // it names the disruption budget
 	}
-	return printable(status.Message)
+	return Printable(status.Message)
 }
 
 // send returns the body of a successful response. Any other response is an *apierrors.StatusError.
@@ -97,17 +97,17 @@ func send(ctx context.Context, method string, req *rest.Request) ([]byte, error)
 	return body, err
 }
 
-// request waits as long as the server works on it. in and out may be nil.
-func (s *service) request(ctx context.Context, method, path string, in, out any) error {
-	req, err := s.host.newRequest(method, path, in)
+// Request waits as long as the server works on it. in and out may be nil.
+func (s *Service) Request(ctx context.Context, method, path string, in, out any) error {
+	req, err := s.Host.newRequest(method, path, in)
 	if err != nil {
-		return permanent(err)
+		return Permanent(err)
 	}
 	var body []byte
 	attempts := 0
-	_ = poll(ctx, time.Second, func(ctx context.Context) (bool, error) { // the last failure says more than a timeout
-		if lost := s.host.link.checkLease(); lost != nil {
-			err = permanent(lost)
+	_ = Poll(ctx, time.Second, func(ctx context.Context) (bool, error) { // the last failure says more than a timeout
+		if lost := s.Host.Link.CheckLease(); lost != nil {
+			err = Permanent(lost)
 			return true, nil
 		}
 		attempts++
@@ -120,12 +120,12 @@ func (s *service) request(ctx context.Context, method, path string, in, out any)
 	return json.Unmarshal(body, out)
 }
 
-// call is request with a timeout.
-func (s *service) call(ctx context.Context, method, path string, in, out any) error {
+// Call is request with a timeout.
+func (s *Service) Call(ctx context.Context, method, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if err := s.request(ctx, method, path, in, out); err != nil {
-		return fmt.Errorf("the API at %s: %w", s.host.label, err)
+	if err := s.Request(ctx, method, path, in, out); err != nil {
+		return fmt.Errorf("the API at %s: %w", s.Host.Label, err)
 	}
 	return nil
 }

@@ -21,8 +21,8 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(req *http.Request) (*http.Response, error) { return f(req) }
 
-func serverBehind(transport roundTripper) *service {
-	return &service{host: &host{label: "a", link: newLink(nil), transport: transport}, role: layout.Server}
+func serverBehind(transport roundTripper) *Service {
+	return &Service{Host: &Host{Label: "a", Link: NewLink(nil), Transport: transport}, Role: layout.Server}
 }
 
 func responding(code int, retryAfter, body string) roundTripper {
@@ -57,14 +57,14 @@ func TestRequestsOnTheWire(t *testing.T) {
 		in           any
 		want         string
 	}{
-		{http.MethodGet, podsPath + "?fieldSelector=spec.nodeName%3Db", nil,
+		{http.MethodGet, PodsPath + "?fieldSelector=spec.nodeName%3Db", nil,
 			"GET https://any-server:443/api/v1/pods?fieldSelector=spec.nodeName%3Db by sheepctl as application/json: "},
 		{http.MethodPost, "[fd00::1]:9876/x", []int{1}, "POST https://[fd00::1]:9876/x by sheepctl as application/json: [1]"},
 		{http.MethodPatch, "/x?dryRun=All", map[string]any{"a": nil},
 			`PATCH https://any-server:443/x?dryRun=All by sheepctl as application/merge-patch+json: {"a":null}`},
 	} {
 		var out struct{ Name string }
-		if err := s.call(t.Context(), c.method, c.path, c.in, &out); err != nil || got != c.want || out.Name != "b" {
+		if err := s.Call(t.Context(), c.method, c.path, c.in, &out); err != nil || got != c.want || out.Name != "b" {
 			t.Errorf("got %q, %v and %v, want %q", got, out, err, c.want)
 		}
 	}
@@ -102,8 +102,8 @@ func TestFailedRequests(t *testing.T) {
 		"a write loses its session": {post, failing(io.ErrClosedPipe), 1, 0, io.ErrClosedPipe.Error()},
 		"a read is cut off":         {get, cutOff, 5, 4 * time.Second, "unexpected EOF"},
 		"a write is cut off":        {post, cutOff, 1, 0, "unexpected EOF"},
-		"no server":                 {get, failing(errNoServer), 1, 0, "no server responds"},
-		"no login":                  {get, failing(exitError{error: errors.New("denied"), code: 255}), 1, 0, "denied"},
+		"no server":                 {get, failing(ErrNoServer), 1, 0, "no server responds"},
+		"no login":                  {get, failing(exitError{error: errors.New("denied"), Code: 255}), 1, 0, "denied"},
 		"no response":               {get, silent, 1, requestTimeout, "context deadline exceeded"},
 		"a timeout between two":     {get, slowlyBusy, 1, requestTimeout, "busy"},
 	} {
@@ -113,7 +113,7 @@ func TestFailedRequests(t *testing.T) {
 				attempts++
 				return c.transport(req)
 			})
-			err := s.call(t.Context(), c.method, "/x", nil, nil)
+			err := s.Call(t.Context(), c.method, "/x", nil, nil)
 			if fmt.Sprint(err) != "the API at a: "+c.want || attempts != c.attempts || time.Since(began) != c.takes {
 				t.Errorf("%s: got %q after %d attempts in %v, want %q after %d in %v",
 					name, err, attempts, time.Since(began), c.want, c.attempts, c.takes)
@@ -131,8 +131,8 @@ func TestNoRequestFollowsTheLossOfTheLease(t *testing.T) {
 			lost = errors.New("lost")
 			return responding(http.StatusServiceUnavailable, "1", "")(req)
 		})
-		s.host.link.checkLease = func() error { return lost }
-		if err := s.post(t.Context(), "/x", 1); !isPermanent(err) || attempts != 1 {
+		s.Host.Link.CheckLease = func() error { return lost }
+		if err := s.Post(t.Context(), "/x", 1); !IsPermanent(err) || attempts != 1 {
 			t.Errorf("got %v after %d attempts, want a permanent error after one", err, attempts)
 		}
 	})
@@ -147,10 +147,10 @@ func TestKindsOfRefusals(t *testing.T) {
 		{http.MethodGet, http.StatusNotFound, apierrors.IsNotFound},
 		{http.MethodPost, http.StatusConflict, apierrors.IsAlreadyExists},
 		{http.MethodDelete, http.StatusConflict, apierrors.IsConflict},
-		{http.MethodPatch, http.StatusUnprocessableEntity, isImmutable},
+		{http.MethodPatch, http.StatusUnprocessableEntity, IsImmutable},
 	} {
 		s := serverBehind(responding(c.code, "", "no Status"))
-		if err := s.call(t.Context(), c.method, "/x", nil, nil); !c.is(err) {
+		if err := s.Call(t.Context(), c.method, "/x", nil, nil); !c.is(err) {
 			t.Errorf("%s with %d is not recognized: %v", c.method, c.code, err)
 		}
 	}

@@ -15,72 +15,72 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
-func (r *run) nodes(ctx context.Context) ([]corev1.Node, error) {
-	return listOf[corev1.Node](ctx, r.first(), nodesPath)
+func (r *Session) Nodes(ctx context.Context) ([]corev1.Node, error) {
+	return ListOf[corev1.Node](ctx, r.First(), NodesPath)
 }
 
-func (r *run) readNode(ctx context.Context, name string) (*corev1.Node, error) {
+func (r *Session) ReadNode(ctx context.Context, name string) (*corev1.Node, error) {
 	var node corev1.Node
-	return &node, r.first().get(ctx, nodesPath+"/"+name, &node)
+	return &node, r.First().Get(ctx, NodesPath+"/"+name, &node)
 }
 
-// patchNode tries again if the Node has changed meanwhile.
-func (r *run) patchNode(ctx context.Context, name string, patch func(*corev1.Node) map[string]any) error {
-	return r.await(ctx, min(r.Timeout, 30*time.Second), 1, func() error {
-		node, err := r.readNode(ctx, name)
+// PatchNode tries again if the Node has changed meanwhile.
+func (r *Session) PatchNode(ctx context.Context, name string, patch func(*corev1.Node) map[string]any) error {
+	return r.Await(ctx, min(r.Timeout, 30*time.Second), 1, func() error {
+		node, err := r.ReadNode(ctx, name)
 		if err != nil {
 			return err
 		}
-		return r.first().patch(ctx, nodesPath+"/"+name, patch(node))
+		return r.First().Patch(ctx, NodesPath+"/"+name, patch(node))
 	})
 }
 
-func (r *run) nodeList(ctx context.Context) (*corev1.NodeList, error) {
+func (r *Session) NodeList(ctx context.Context) (*corev1.NodeList, error) {
 	var list corev1.NodeList
-	return &list, r.first().get(ctx, nodesPath, &list)
+	return &list, r.First().Get(ctx, NodesPath, &list)
 }
 
-// pods lists those that have not finished.
-func (r *run) pods(ctx context.Context) ([]corev1.Pod, error) {
-	pods, err := listOf[corev1.Pod](ctx, r.first(), podsPath)
+// Pods lists those that have not finished.
+func (r *Session) Pods(ctx context.Context) ([]corev1.Pod, error) {
+	pods, err := ListOf[corev1.Pod](ctx, r.First(), PodsPath)
 	return slices.DeleteFunc(pods, func(p corev1.Pod) bool { return wire.PodFinished(&p) }), err
 }
 
-// ping needs a response from the agent's process: a Node stays Ready for a while without one.
-func (r *run) ping(ctx context.Context, node string) error {
-	return r.first().get(ctx, nodesPath+"/"+node+"/proxy/healthz", nil)
+// Ping needs a response from the agent's process: a Node stays Ready for a while without one.
+func (r *Session) Ping(ctx context.Context, node string) error {
+	return r.First().Get(ctx, NodesPath+"/"+node+"/proxy/healthz", nil)
 }
 
-// checkService is what all commands mean by healthy. It needs responses from the process itself.
-func (r *run) checkService(ctx context.Context, s *service) error {
-	if s.role == layout.Agent {
-		node, err := r.readNode(ctx, s.name())
-		if err != nil || !isReady(*node) {
-			return errors.Join(fmt.Errorf("node %s is not Ready; see `sheepctl describe node %[1]s`", s.name()), err)
+// CheckService is what all commands mean by healthy. It needs responses from the process itself.
+func (r *Session) CheckService(ctx context.Context, s *Service) error {
+	if s.Role == layout.Agent {
+		node, err := r.ReadNode(ctx, s.Name())
+		if err != nil || !IsReady(*node) {
+			return errors.Join(fmt.Errorf("node %s is not Ready; see `sheepctl describe node %[1]s`", s.Name()), err)
 		}
-		if err := r.ping(ctx, s.name()); err != nil {
-			return fmt.Errorf("the agent of node %s does not respond: %w", s.name(), err)
+		if err := r.Ping(ctx, s.Name()); err != nil {
+			return fmt.Errorf("the agent of node %s does not respond: %w", s.Name(), err)
 		}
 		return nil
 	}
-	status, err := s.status(ctx)
+	status, err := s.Status(ctx)
 	if err != nil {
 		return err
 	}
-	r.cluster = status
-	m, err := s.in(status)
+	r.Cluster = status
+	m, err := s.In(status)
 	if err != nil {
 		return err
 	}
 	// A linearizable read succeeds only once the server has applied all that is committed.
-	return errors.Join(healthyVoters(m), s.get(ctx, m.Address+"/api/v1/namespaces/default", nil))
+	return errors.Join(HealthyVoters(m), s.Get(ctx, m.Address+"/api/v1/namespaces/default", nil))
 }
 
-func (r *run) serviceList(ctx context.Context) ([]corev1.Service, error) {
-	return listOf[corev1.Service](ctx, r.first(), "/api/v1/services")
+func (r *Session) ServiceList(ctx context.Context) ([]corev1.Service, error) {
+	return ListOf[corev1.Service](ctx, r.First(), "/api/v1/services")
 }
 
-// listSets returns the sets of all namespaces.
-func (r *run) listSets(ctx context.Context) ([]*members.Set, error) {
-	return volumes.ListSets("", func(path string, list any) error { return r.first().get(ctx, path, list) })
+// ListSets returns the sets of all namespaces.
+func (r *Session) ListSets(ctx context.Context) ([]*members.Set, error) {
+	return volumes.ListSets("", func(path string, list any) error { return r.First().Get(ctx, path, list) })
 }

@@ -9,13 +9,13 @@ import (
 )
 
 // confirm comes between the checks and the first change.
-func (r *run) confirm(ctx context.Context) error {
+func (r *Session) confirm(ctx context.Context) error {
 	switch {
 	case r.Yes || r.DryRun:
-	case r.Interactive && r.hasWarnings():
-		defer r.enter(r.enter(""))
+	case r.Interactive && r.HasWarnings():
+		defer r.Enter(r.Enter(""))
 		return r.AskUser(ctx, "Accept these warnings and continue?")
-	case r.hasCosts():
+	case r.HasCosts():
 		return errors.New("read the warnings above; to accept them, run the command again with --yes")
 	}
 	return nil

@@ -18,58 +18,58 @@ import (
 
 // Describe reads the machines that respond, and returns the cluster's description, updated with them.
 func Describe(ctx context.Context, o Options) (*description.Description, error) {
-	r := o.begin()
+	r := o.Begin()
 	observe := func(ctx context.Context) (err error) {
-		_, r.described, err = r.observe(ctx)
+		_, r.Described, err = r.observe(ctx)
 		return err
 	}
-	err := r.execute(ctx, command{everyMachine: true, needsLeader: true,
-		choose: []step{r.selectReachable}, plan: []step{observe}, verify: []step{r.storeDescription}})
-	return r.described, err
+	err := r.Execute(ctx, Command{EveryMachine: true, NeedsLeader: true,
+		Choose: []Step{r.SelectReachable}, Plan: []Step{observe}, Verify: []Step{r.StoreDescription}})
+	return r.Described, err
 }
 
-// selectReachable leaves out the machines that do not respond.
-func (r *run) selectReachable(context.Context) error {
-	for _, h := range slices.Clone(r.hosts) {
-		if h.err != nil {
-			r.sayOnce("warning: %v", h.err)
-			r.leaveOut(h)
+// SelectReachable leaves out the machines that do not respond.
+func (r *Session) SelectReachable(context.Context) error {
+	for _, h := range slices.Clone(r.Hosts) {
+		if h.Err != nil {
+			r.SayOnce("warning: %v", h.Err)
+			r.LeaveOut(h)
 		}
 	}
-	keepJoinedRoles(r.hosts)
+	KeepJoinedRoles(r.Hosts)
 	return r.checkIdentities()
 }
 
 // runningServers are those of the first server's cluster.
-func (r *run) runningServers() []*service {
-	return r.services(func(s *service) bool {
-		return serves(s) && s.joined.ClusterID == r.first().joined.ClusterID && !r.wasRemoved(s)
+func (r *Session) runningServers() []*Service {
+	return r.Services(func(s *Service) bool {
+		return Serves(s) && s.Joined.ClusterID == r.First().Joined.ClusterID && !r.WasRemoved(s)
 	})
 }
 
-// updateLeaseServers lets the lease go through the servers that run now.
-func (r *run) updateLeaseServers() { r.leases.use(r.runningServers()) }
+// UpdateLeaseServers lets the lease go through the servers that run now.
+func (r *Session) UpdateLeaseServers() { r.leases.use(r.runningServers()) }
 
 // exclusively does the work under the cluster's lease, and then updates the description.
-func (r *run) exclusively(ctx context.Context, work func() error) error {
-	r.updateLeaseServers()
+func (r *Session) exclusively(ctx context.Context, work func() error) error {
+	r.UpdateLeaseServers()
 	if !r.DryRun {
-		r.lease = &lease{store: &r.leases, holder: fmt.Sprintf("%s (run %s)", description.Author(), r.link.id), operation: r.Operation}
-		r.link.checkLease = r.lease.check
+		r.lease = &lease{store: &r.leases, holder: fmt.Sprintf("%s (run %s)", description.Author(), r.Link.ID), operation: r.Operation}
+		r.Link.CheckLease = r.lease.check
 	}
 	reachable := len(r.runningServers()) > 0
 	if reachable && !r.DryRun {
-		err := r.lease.acquire(ctx, r.say)
+		err := r.lease.acquire(ctx, r.Say)
 		if errors.As(err, &heldError{}) || ctx.Err() != nil {
-			return unchanged(orInterrupt(ctx, cmp.Or(err, ctx.Err())))
+			return Unchanged(orInterrupt(ctx, cmp.Or(err, ctx.Err())))
 		}
 		if err != nil {
-			r.say("warning: the cluster's lease cannot be taken now, so make sure that nobody else changes its machines: %v", err)
+			r.Say("warning: the cluster's lease cannot be taken now, so make sure that nobody else changes its machines: %v", err)
 		}
 	}
 	if reachable {
-		if err := r.readDescription(ctx); err != nil && ctx.Err() == nil {
-			r.say("warning: the cluster's description cannot be read now: %v", err)
+		if err := r.ReadDescription(ctx); err != nil && ctx.Err() == nil {
+			r.Say("warning: the cluster's description cannot be read now: %v", err)
 		}
 	}
 	if r.DryRun {
@@ -77,69 +77,69 @@ func (r *run) exclusively(ctx context.Context, work func() error) error {
 	}
 	release := r.lease.keep(ctx)
 	defer func() {
-		r.updateLeaseServers()
+		r.UpdateLeaseServers()
 		if err := release(); err != nil {
-			r.say("warning: the cluster's lease stays, so the next command waits %v for it: %v", leaseDuration, err)
+			r.Say("warning: the cluster's lease stays, so the next command waits %v for it: %v", leaseDuration, err)
 		}
 	}()
-	stage := remote.StagePrefix + r.link.id
+	stage := remote.StagePrefix + r.Link.ID
 	// This removes what a killed run left, and stops a concurrent one that has no lease.
-	if err := each(r.reachable(), func(h *host) error { return do(ctx, h, remote.RemoveOtherStages, stage) }); err != nil {
-		return unchanged(orInterrupt(ctx, err))
+	if err := Each(r.Reachable(), func(h *Host) error { return Do(ctx, h, remote.RemoveOtherStages, stage) }); err != nil {
+		return Unchanged(orInterrupt(ctx, err))
 	}
 	err := work()
 	r.addToHistory(ctx, err)
-	if ctx.Err() != nil || r.lease.check() != nil || errors.As(err, &untouched{}) || !r.first().member() {
+	if ctx.Err() != nil || r.lease.check() != nil || errors.As(err, &untouched{}) || !r.First().Member() {
 		return err
 	}
-	if r.restoring && err == nil {
-		r.fileCurrent = r.hasFile()
+	if r.Restoring && err == nil {
+		r.FileCurrent = r.HasFile()
 	}
 	if err := r.saveDescription(ctx); err != nil {
-		r.say("warning: the cluster's description is not updated; the next `sheepctl cluster up` does that: %v", err)
+		r.Say("warning: the cluster's description is not updated; the next `sheepctl cluster up` does that: %v", err)
 	}
 	return err
 }
 
-// readDescription sets r.described, which stays nil if the cluster has none yet.
-func (r *run) readDescription(ctx context.Context) error {
+// ReadDescription sets r.described, which stays nil if the cluster has none yet.
+func (r *Session) ReadDescription(ctx context.Context) error {
 	d, err := r.storedDescription(ctx)
 	if err != nil {
 		return err
 	}
-	r.described = d
-	if !r.describedRead {
-		r.fileCurrent = d != nil && r.revision == d.Revision && len(r.services(r.hasDrifted)) == 0
+	r.Described = d
+	if !r.DescribedRead {
+		r.FileCurrent = d != nil && r.Revision == d.Revision && len(r.Services(r.hasDrifted)) == 0
 	}
-	r.describedRead = true
+	r.DescribedRead = true
 	return nil
 }
 
-func (r *run) storedDescription(ctx context.Context) (*description.Description, error) {
+func (r *Session) storedDescription(ctx context.Context) (*description.Description, error) {
 	var secret corev1.Secret
-	if err := r.first().get(ctx, secretsPath+"/"+description.SecretName, &secret); err != nil {
-		return nil, unlessAbsent(err)
+	if err := r.First().Get(ctx, SecretsPath+"/"+description.SecretName, &secret); err != nil {
+		return nil, UnlessAbsent(err)
 	}
 	return description.From([]corev1.Secret{secret})
 }
 
 // observe returns the stored description, and that of the cluster as it is now.
-func (r *run) observe(ctx context.Context) (stored, now *description.Description, err error) {
-	first := r.first()
-	status, errStatus := first.status(ctx)
-	nodes, errNodes := r.nodes(ctx)
+func (r *Session) observe(ctx context.Context) (stored, now *description.Description, err error) {
+	first := r.First()
+	status, errStatus := first.Status(ctx)
+	nodes, errNodes := r.Nodes(ctx)
 	if err := cmp.Or(errStatus, errNodes); err != nil {
 		return nil, nil, err
 	}
-	o := description.Observation{Members: status.Members, Nodes: nodes, SSHUser: r.SSHUser, Notes: r.notes,
-		Named: r.fileCurrent || (r.Operation == "up" && !r.discovered),
+	o := description.Observation{Members: status.Members, Nodes: nodes, SSHUser: r.SSHUser, Notes: r.Notes,
+		Named: r.FileCurrent || (r.Operation == "up" && !r.Discovered),
 		By:    fmt.Sprintf("%s with `sheepctl cluster %s`", description.Author(), r.Operation), At: time.Now()}
-	for _, h := range r.reachable() {
-		m := description.Machine{SSH: h.label, Services: map[layout.Role]description.Service{}}
-		for role, s := range h.services {
-			_, gone := s.in(status)
-			if s.joined.ClusterID == first.joined.ClusterID && !s.onTrial && (role == layout.Agent || gone == nil) {
-				m.Services[role] = description.Service{Name: s.name(), Settings: withoutJoining(s.settings), Declared: s.recordedKeys()}
+	for _, h := range r.Reachable() {
+		m := description.Machine{SSH: h.Label, Services: map[layout.Role]description.Service{}}
+		for role, s := range h.Services {
+			_, gone := s.In(status)
+			if s.Joined.ClusterID == first.Joined.ClusterID && !s.OnTrial && (role == layout.Agent || gone == nil) {
+				m.Services[role] = description.Service{Name: s.Name(), Settings: WithoutJoining(s.Settings), Declared: s.RecordedKeys()}
 			}
 		}
 		o.Machines = append(o.Machines, m)
@@ -149,35 +149,35 @@ func (r *run) observe(ctx context.Context) (stored, now *description.Description
 }
 
 // saveDescription inspects the machines again and records what they have, whatever became of the command.
-func (r *run) saveDescription(ctx context.Context) error {
-	_ = each(r.reachable(), func(h *host) error { // one that does not respond keeps its entry
-		h.err = h.inspect(ctx)
+func (r *Session) saveDescription(ctx context.Context) error {
+	_ = Each(r.Reachable(), func(h *Host) error { // one that does not respond keeps its entry
+		h.Err = h.Inspect(ctx)
 		return nil
 	})
-	if servers := r.runningServers(); len(servers) > 0 && !serves(r.first()) {
-		r.putFirst(servers[0].host)
+	if servers := r.runningServers(); len(servers) > 0 && !Serves(r.First()) {
+		r.PutFirst(servers[0].Host)
 	}
-	return r.storeDescription(ctx)
+	return r.StoreDescription(ctx)
 }
 
-func (r *run) storeDescription(ctx context.Context) error {
+func (r *Session) StoreDescription(ctx context.Context) error {
 	stored, now, err := r.observe(ctx)
 	if err != nil {
 		return err
 	}
-	if r.fileCurrent { // it may be of the time before a restore, and a revision must not be used twice
-		now.Revision = max(now.Revision, r.revision)
+	if r.FileCurrent { // it may be of the time before a restore, and a revision must not be used twice
+		now.Revision = max(now.Revision, r.Revision)
 	}
 	if !reflect.DeepEqual(stored, now) {
 		secret, err := now.Secret()
 		if err == nil {
-			err = r.first().put(ctx, secretsPath, secret)
+			err = r.First().Put(ctx, SecretsPath, secret)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	r.described = now
+	r.Described = now
 	r.updateFileRevision()
 	return nil
 }

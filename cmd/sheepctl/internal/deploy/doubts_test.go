@@ -11,17 +11,17 @@ import (
 )
 
 func TestRestoreOffersANewerRepository(t *testing.T) {
-	v := localVolume{claim: "shop/data", owner: metav1.ObjectMeta{Namespace: "shop", Name: "data", UID: "own"}}
+	v := LocalVolume{Claim: "shop/data", Owner: metav1.ObjectMeta{Namespace: "shop", Name: "data", UID: "own"}}
 	backups := []volumebackup.Backup{
 		{Namespace: "shop", Claim: "data", Repository: "second", Snapshot: "22222222"},
 		{Namespace: "shop", Claim: "data", Repository: "first", Snapshot: "11111111", ClaimUID: "own"},
 	}
-	doubts := doubtsAbout(v, nil, nil, backups, time.Time{})
+	doubts := DoubtsAbout(v, nil, nil, backups, time.Time{})
 	if len(doubts) != 1 || !strings.Contains(doubts[0], "restore-volume shop/data --replace --at 22222222") {
 		t.Errorf("doubts = %q, want the offer of the newer backup", doubts)
 	}
 	backups[0].ClaimUID = "own"
-	if doubts := doubtsAbout(v, nil, nil, backups, time.Time{}); len(doubts) > 0 {
+	if doubts := DoubtsAbout(v, nil, nil, backups, time.Time{}); len(doubts) > 0 {
 		t.Errorf("with a UID: %q", doubts)
 	}
 }

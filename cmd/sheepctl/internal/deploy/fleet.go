@@ -9,17 +9,17 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
-// fleet is the machines of a command, as they were inspected.
-type fleet []*host
+// Fleet is the machines of a command, as they were inspected.
+type Fleet []*Host
 
-// first is the server that creates the cluster, or says which cluster is meant.
-func (f fleet) first() *service { return f[0].services[layout.Server] }
+// First is the server that creates the cluster, or says which cluster is meant.
+func (f Fleet) First() *Service { return f[0].Services[layout.Server] }
 
-// services lists those that match, servers first.
-func (f fleet) services(match func(*service) bool) (list []*service) {
+// Services lists those that match, servers first.
+func (f Fleet) Services(match func(*Service) bool) (list []*Service) {
 	for _, role := range layout.Roles {
 		for _, h := range f {
-			if s := h.services[role]; match(s) {
+			if s := h.Services[role]; match(s) {
 				list = append(list, s)
 			}
 		}
@@ -27,37 +27,37 @@ func (f fleet) services(match func(*service) bool) (list []*service) {
 	return list
 }
 
-// members lists the services of a role that have joined.
-func (f fleet) members(role layout.Role) []*service {
-	return f.services(func(s *service) bool { return s.role == role && s.member() })
+// Members lists the services of a role that have joined.
+func (f Fleet) Members(role layout.Role) []*Service {
+	return f.Services(func(s *Service) bool { return s.Role == role && s.Member() })
 }
 
-// hasAgent reports whether the agent of a node is on one of the machines.
-func (f fleet) hasAgent(node string) bool {
-	return slices.ContainsFunc(f.members(layout.Agent), func(s *service) bool { return s.name() == node })
+// HasAgent reports whether the agent of a node is on one of the machines.
+func (f Fleet) HasAgent(node string) bool {
+	return slices.ContainsFunc(f.Members(layout.Agent), func(s *Service) bool { return s.Name() == node })
 }
 
-func listed(s *service) bool { return s.host.wanted[s.role] != nil }
+func Listed(s *Service) bool { return s.Host.Wanted[s.Role] != nil }
 
-func missing(s *service) bool { return listed(s) && !s.member() }
+func Missing(s *Service) bool { return Listed(s) && !s.Member() }
 
-func hostsOf(services []*service) (hosts []*host) {
+func HostsOf(services []*Service) (hosts []*Host) {
 	for _, s := range services {
-		if !slices.Contains(hosts, s.host) {
-			hosts = append(hosts, s.host)
+		if !slices.Contains(hosts, s.Host) {
+			hosts = append(hosts, s.Host)
 		}
 	}
 	return hosts
 }
 
-func labels(hosts []*host) []string {
-	return collect(hosts, func(h *host) (string, bool) { return h.label, true })
+func Labels(hosts []*Host) []string {
+	return Collect(hosts, func(h *Host) (string, bool) { return h.Label, true })
 }
 
 const parallelHosts = 8 // below sshd's MaxStartups, for jump hosts
 
-// each works in parallel and reports all failures, so that one run shows everything to repair.
-func each[T any](items []T, work func(T) error) error {
+// Each works in parallel and reports all failures, so that one run shows everything to repair.
+func Each[T any](items []T, work func(T) error) error {
 	errs := make([]error, len(items))
 	var group errgroup.Group
 	group.SetLimit(parallelHosts)
@@ -70,15 +70,15 @@ func each[T any](items []T, work func(T) error) error {
 	return errors.Join(group.Wait(), errors.Join(errs...))
 }
 
-// agents returns those on the listed machines.
-func (f fleet) agents() []*service {
-	return f.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) })
+// Agents returns those on the listed machines.
+func (f Fleet) Agents() []*Service {
+	return f.Services(func(s *Service) bool { return s.Role == layout.Agent && (Listed(s) || s.Member()) })
 }
 
-// agentOf returns nil unless a node's machine is listed.
-func (f fleet) agentOf(node string) *service {
-	all := f.agents()
-	if i := slices.IndexFunc(all, func(s *service) bool { return s.name() == node && s.host.err == nil }); i >= 0 {
+// AgentOf returns nil unless a node's machine is listed.
+func (f Fleet) AgentOf(node string) *Service {
+	all := f.Agents()
+	if i := slices.IndexFunc(all, func(s *Service) bool { return s.Name() == node && s.Host.Err == nil }); i >= 0 {
 		return all[i]
 	}
 	return nil

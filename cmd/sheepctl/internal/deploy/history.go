@@ -8,7 +8,7 @@ import (
 )
 
 // addToHistory tells the cluster that the command has changed, which need not be the kubeconfig's.
-func (r *run) addToHistory(ctx context.Context, result error) {
+func (r *Session) addToHistory(ctx context.Context, result error) {
 	if r.Note == nil || errors.As(result, &untouched{}) {
 		return
 	}
@@ -17,11 +17,11 @@ func (r *run) addToHistory(ctx context.Context, result error) {
 	note := r.Note(result)
 	var err error
 	for _, server := range r.runningServers() {
-		if err = server.post(ctx, history.PathNotes, note); err == nil {
+		if err = server.Post(ctx, history.PathNotes, note); err == nil {
 			return
 		}
 	}
-	if unlessAbsent(err) != nil {
-		r.say("warning: `sheepctl history` may lack this command: %v", err)
+	if UnlessAbsent(err) != nil {
+		r.Say("warning: `sheepctl history` may lack this command: %v", err)
 	}
 }

@@ -14,123 +14,123 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// host is one machine. One goroutine at a time works on it.
-type host struct {
-	target
-	label   string                          // as the user wrote it
-	wanted  map[layout.Role]layout.Settings // the roles for which it is listed
-	own     layout.Settings                 // its host-settings
-	anyRole bool                            // it is listed as a machine, so its roles follow from the cluster
-	link    *link
-	// fallback is tried if the description's SSH address fails, which may be an alias on another laptop.
-	fallback target
-	prompts  bool // ssh may ask on the terminal
+// Host is one machine. One goroutine at a time works on it.
+type Host struct {
+	Target
+	Label   string                          // as the user wrote it
+	Wanted  map[layout.Role]layout.Settings // the roles for which it is listed
+	Own     layout.Settings                 // its host-settings
+	AnyRole bool                            // it is listed as a machine, so its roles follow from the cluster
+	Link    *Link
+	// Fallback is tried if the description's SSH address fails, which may be an alias on another laptop.
+	Fallback Target
+	Prompts  bool // ssh may ask on the terminal
 
-	transport http.RoundTripper // for API requests
+	Transport http.RoundTripper // for API requests
 	login     atomic.Pointer[login]
 
-	err      error    // why it could not be inspected
+	Err      error    // why it could not be inspected
 	resolved []string // its addresses according to ssh and DNS, in that case
 
-	hostname, arch string
-	state          string // of its systemd
-	address        string // its end of the SSH connection
-	onlyIPv6       bool   // it has no IPv4 route
-	bin            string // the directory of its programs, if it has units
-	packager       string // deb or rpm, if they belong to a package
-	services       map[layout.Role]*service
+	Hostname, Arch string
+	State          string // of its systemd
+	Address        string // its end of the SSH connection
+	OnlyIPv6       bool   // it has no IPv4 route
+	Bin            string // the directory of its programs, if it has units
+	Packager       string // deb or rpm, if they belong to a package
+	Services       map[layout.Role]*Service
 
-	stage   string // the run's directory there, once it is made
-	version string // of the programs in it; empty before the upload
+	Stage   string // the run's directory there, once it is made
+	Version string // of the programs in it; empty before the upload
 }
 
-// service is the state of one role of a machine.
-type service struct {
-	host     *host
-	role     layout.Role
-	settings layout.Settings
-	config   string // the text of its configuration file
-	onTrial  bool   // a change of that file is unconfirmed
-	record   string // for the file of a new service
-	running  string // SHA-256 of the running program, or "unknown"; empty unless it runs
-	// joined is the record in the data directory; zero before the join.
-	joined  membership
-	damaged error // why a server's record cannot be read
+// Service is the state of one role of a machine.
+type Service struct {
+	Host      *Host
+	Role      layout.Role
+	Settings  layout.Settings
+	Config    string // the text of its configuration file
+	OnTrial   bool   // a change of that file is unconfirmed
+	NewRecord string // for the file of a new service
+	Running   string // SHA-256 of the running program, or "unknown"; empty unless it runs
+	// Joined is the record in the data directory; zero before the join.
+	Joined  Membership
+	Damaged error // why a server's record cannot be read
 
-	kept    layout.Settings // what a new service gets unless the user says otherwise, such as its predecessor's settings
-	guessed bool            // its advertise is not the user's, and only for its first start
-	renewed bool            // the machine still has its predecessor's files
+	Kept    layout.Settings // what a new service gets unless the user says otherwise, such as its predecessor's settings
+	Guessed bool            // its advertise is not the user's, and only for its first start
+	Renewed bool            // the machine still has its predecessor's files
 }
 
-// membership is a part of server.json or agent.json.
-type membership struct {
+// Membership is a part of server.json or agent.json.
+type Membership struct {
 	ClusterID, Name, Node, ID, Address string
 	LeftBehind                         []string // the IDs of the servers before a restore or recovery
 }
 
-func (s *service) member() bool { return s.joined.ClusterID != "" }
+func (s *Service) Member() bool { return s.Joined.ClusterID != "" }
 
-// name is the name that the service has or will get.
-func (s *service) name() string {
-	key := map[layout.Role]string{layout.Server: "name", layout.Agent: "node-name"}[s.role]
-	return cmp.Or(s.joined.Name, s.joined.Node, s.host.wanted[s.role].Get(key), s.kept.Get(key), s.host.defaultName())
+// Name is the name that the service has or will get.
+func (s *Service) Name() string {
+	key := map[layout.Role]string{layout.Server: "name", layout.Agent: "node-name"}[s.Role]
+	return cmp.Or(s.Joined.Name, s.Joined.Node, s.Host.Wanted[s.Role].Get(key), s.Kept.Get(key), s.Host.DefaultName())
 }
 
-func (h *host) defaultName() string { return strings.ToLower(h.hostname) }
+func (h *Host) DefaultName() string { return strings.ToLower(h.Hostname) }
 
-func (h *host) say(format string, args ...any) {
-	h.link.say("%s: %s", h.label, fmt.Sprintf(format, args...))
+func (h *Host) Say(format string, args ...any) {
+	h.Link.Say("%s: %s", h.Label, fmt.Sprintf(format, args...))
 }
 
-// inspect computes the checksums of the running programs only if they are needed, because that takes long.
-func (h *host) inspect(ctx context.Context) error {
-	facts, err := query(ctx, h, remote.Inspect, h.link.checksums)
+// Inspect computes the checksums of the running programs only if they are needed, because that takes long.
+func (h *Host) Inspect(ctx context.Context) error {
+	facts, err := Query(ctx, h, remote.Inspect, h.Link.Checksums)
 	if err != nil {
 		return err
 	}
 	clockOffset := time.Until(facts.Time.Add(time.Second)) // its certificates may be newer than the response
-	h.hostname, h.address, h.arch = printable(facts.Hostname), printable(facts.Address), printable(facts.Arch)
-	h.bin, h.packager = printable(facts.Bin), printable(facts.Packager)
-	h.state, h.onlyIPv6 = facts.State, facts.OnlyIPv6
-	if facts.Uploaded && !h.link.options.DryRun {
-		_ = h.makeStage(ctx) // it saves an upload after a reboot or an interrupt, and a full disk must not stop the command
+	h.Hostname, h.Address, h.Arch = Printable(facts.Hostname), Printable(facts.Address), Printable(facts.Arch)
+	h.Bin, h.Packager = Printable(facts.Bin), Printable(facts.Packager)
+	h.State, h.OnlyIPv6 = facts.State, facts.OnlyIPv6
+	if facts.Uploaded && !h.Link.options.DryRun {
+		_ = h.MakeStage(ctx) // it saves an upload after a reboot or an interrupt, and a full disk must not stop the command
 	}
 	for _, role := range layout.Roles {
-		s, found := h.services[role], facts.Services[role]
-		s.config, s.onTrial, s.running = found.Config, found.OnTrial, found.Running
-		if s.settings, err = layout.ParseSettings([]byte(s.config)); err != nil {
-			return fmt.Errorf("%s: %s: %w", h.label, role.Config(), err)
+		s, found := h.Services[role], facts.Services[role]
+		s.Config, s.OnTrial, s.Running = found.Config, found.OnTrial, found.Running
+		if s.Settings, err = layout.ParseSettings([]byte(s.Config)); err != nil {
+			return fmt.Errorf("%s: %s: %w", h.Label, role.Config(), err)
 		}
-		if err := s.readRecord(ctx); err != nil {
+		if err := s.ReadRecord(ctx); err != nil {
 			return err
 		}
 	}
-	server := h.services[layout.Server]
-	h.login.Store(&login{server.settings.DataDir() + "/admin.kubeconfig", server.name(), clockOffset})
+	server := h.Services[layout.Server]
+	h.login.Store(&login{server.Settings.DataDir() + "/admin.kubeconfig", server.Name(), clockOffset})
 	return nil
 }
 
-// readRecord looks in the configured data directory, then in the one that the user asks for.
-func (s *service) readRecord(ctx context.Context) error {
-	file := map[layout.Role]string{layout.Server: "/server.json", layout.Agent: "/agent/agent.json"}[s.role]
-	out, found, err := s.host.lookUpFile(ctx, s.settings.DataDir()+file)
-	if wanted := merged(s.settings, s.host.wanted[s.role]).DataDir(); err == nil && !found && wanted != s.settings.DataDir() {
-		out, found, err = s.host.lookUpFile(ctx, wanted+file)
+// ReadRecord looks in the configured data directory, then in the one that the user asks for.
+func (s *Service) ReadRecord(ctx context.Context) error {
+	file := map[layout.Role]string{layout.Server: "/server.json", layout.Agent: "/agent/agent.json"}[s.Role]
+	out, found, err := s.Host.lookUpFile(ctx, s.Settings.DataDir()+file)
+	if wanted := Merged(s.Settings, s.Host.Wanted[s.Role]).DataDir(); err == nil && !found && wanted != s.Settings.DataDir() {
+		out, found, err = s.Host.lookUpFile(ctx, wanted+file)
 	}
 	if err != nil {
 		return err
 	}
-	s.joined, s.damaged = membership{}, nil
+	s.Joined, s.Damaged = Membership{}, nil
 	if !found {
 		return nil
 	}
-	if err := json.Unmarshal([]byte(out), &s.joined); err != nil {
-		s.damaged = fmt.Errorf("%s: %s in its data directory is damaged, so its cluster is unknown: %w", s.host.label, file[1:], err)
+	if err := json.Unmarshal([]byte(out), &s.Joined); err != nil {
+		s.Damaged = fmt.Errorf("%s: %s in its data directory is damaged, so its cluster is unknown: %w", s.Host.Label, file[1:], err)
 	}
-	if s.role == layout.Server { // a restore or a replacement can go on
+	if s.Role == layout.Server { // a restore or a replacement can go on
 		return nil
 	}
-	return s.damaged
+	return s.Damaged
 }
 
-func (h *host) note(text string) { h.link.noteOf(h.label, text) }
+func (h *Host) Note(text string) { h.Link.NoteOf(h.Label, text) }

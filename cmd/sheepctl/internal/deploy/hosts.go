@@ -12,8 +12,8 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 )
 
-// hosts validates the spec and returns its machines, servers first.
-func (s *Spec) hosts() (hosts []*host, err error) {
+// ListedHosts validates the spec and returns its machines, servers first.
+func (s *Spec) ListedHosts() (hosts []*Host, err error) {
 	set := layout.Settings{}
 	for _, pair := range s.Set {
 		key, value, ok := strings.Cut(pair, "=")
@@ -25,7 +25,7 @@ func (s *Spec) hosts() (hosts []*host, err error) {
 		}
 		set[key] = append(set[key], value)
 	}
-	s.set = set
+	s.Overrides = set
 	if hosts, err = s.addMachines(set); err != nil {
 		return nil, err
 	}
@@ -39,25 +39,25 @@ func (s *Spec) hosts() (hosts []*host, err error) {
 		return nil, err
 	}
 	for name, settings := range s.byHost {
-		t, err := parseTarget(name, "")
-		i := slices.IndexFunc(hosts, func(h *host) bool { return h.same(t) })
+		t, err := ParseTarget(name, "")
+		i := slices.IndexFunc(hosts, func(h *Host) bool { return h.Same(t) })
 		if err != nil || i < 0 {
 			return nil, fmt.Errorf("host-settings: %q is not among the machines, servers and workers; write it as it is written there", name)
 		}
-		for _, wanted := range hosts[i].wanted {
+		for _, wanted := range hosts[i].Wanted {
 			maps.Copy(wanted, settings)
 		}
-		hosts[i].own = settings
+		hosts[i].Own = settings
 	}
 	for _, h := range hosts {
-		for role, wanted := range h.wanted {
+		for role, wanted := range h.Wanted {
 			dropUnused(wanted, role)
 		}
 	}
 	return hosts, checkVIPText(hosts)
 }
 
-func (s *Spec) addRole(hosts []*host, role layout.Role, noun string, lists []string, set layout.Settings) ([]*host, error) {
+func (s *Spec) addRole(hosts []*Host, role layout.Role, noun string, lists []string, set layout.Settings) ([]*Host, error) {
 	items, err := input.List(strings.Join(lists, ","))
 	if err != nil {
 		return nil, fmt.Errorf("%ss: %w", noun, err)
@@ -66,31 +66,31 @@ func (s *Spec) addRole(hosts []*host, role layout.Role, noun string, lists []str
 		if len(strings.Fields(item)) > 1 || strings.Contains(item, ";") {
 			return nil, fmt.Errorf("%ss: %q: separate machines with commas", noun, item)
 		}
-		t, err := parseTarget(item, s.SSHUser)
+		t, err := ParseTarget(item, s.SSHUser)
 		if err != nil {
 			return nil, fmt.Errorf("%ss: %q: %w", noun, item, err)
 		}
-		i := slices.IndexFunc(hosts, func(h *host) bool { return h.same(t) })
+		i := slices.IndexFunc(hosts, func(h *Host) bool { return h.Same(t) })
 		if i < 0 {
-			i, hosts = len(hosts), append(hosts, &host{target: t, label: item, wanted: map[layout.Role]layout.Settings{}})
+			i, hosts = len(hosts), append(hosts, &Host{Target: t, Label: item, Wanted: map[layout.Role]layout.Settings{}})
 		}
-		if hosts[i].wanted[role] != nil {
+		if hosts[i].Wanted[role] != nil {
 			return nil, fmt.Errorf("%ss: %s is listed twice: list it once", noun, item)
 		}
-		hosts[i].wanted[role] = s.roleSettings(role, set)
+		hosts[i].Wanted[role] = s.RoleSettings(role, set)
 	}
 	return hosts, nil
 }
 
-func (s *Spec) roleSettings(role layout.Role, set layout.Settings) layout.Settings {
-	return merged(setting.Inherited(s.sections["server-settings"], layout.Agent), s.sections["settings"], s.sections[sectionOf[role]], set)
+func (s *Spec) RoleSettings(role layout.Role, set layout.Settings) layout.Settings {
+	return Merged(setting.Inherited(s.sections["server-settings"], layout.Agent), s.sections["settings"], s.sections[sectionOf[role]], set)
 }
 
-// settingsFor are those that a machine would get if it were listed for the role.
-func (s *Spec) settingsFor(t target, role layout.Role) layout.Settings {
-	wanted := s.roleSettings(role, s.set)
+// SettingsFor are those that a machine would get if it were listed for the role.
+func (s *Spec) SettingsFor(t Target, role layout.Role) layout.Settings {
+	wanted := s.RoleSettings(role, s.Overrides)
 	for name, own := range s.byHost {
-		if other, err := parseTarget(name, ""); err == nil && t.same(other) { // hosts has refused invalid names
+		if other, err := ParseTarget(name, ""); err == nil && t.Same(other) { // hosts has refused invalid names
 			maps.Copy(wanted, own)
 		}
 	}
@@ -98,12 +98,12 @@ func (s *Spec) settingsFor(t target, role layout.Role) layout.Settings {
 	return wanted
 }
 
-// declared are the wanted settings without those that only --set gives. Those are for new machines,
+// Declared are the wanted settings without those that only --set gives. Those are for new machines,
 // and stay there like settings that were added by hand.
-func (spec *Spec) declared(s *service) layout.Settings {
-	declared := merged(s.host.wanted[s.role])
-	inFile := merged(spec.sections["settings"], spec.sections[sectionOf[s.role]], s.host.own)
-	for key := range spec.set {
+func (spec *Spec) Declared(s *Service) layout.Settings {
+	declared := Merged(s.Host.Wanted[s.Role])
+	inFile := Merged(spec.sections["settings"], spec.sections[sectionOf[s.Role]], s.Host.Own)
+	for key := range spec.Overrides {
 		if _, overridden := inFile[key]; !overridden {
 			delete(declared, key)
 		}
@@ -112,16 +112,16 @@ func (spec *Spec) declared(s *service) layout.Settings {
 }
 
 // checkVIPText refuses a bad value before any machine is contacted. An empty one removes the VIP.
-func checkVIPText(hosts []*host) error {
-	first := hosts[0].wanted[layout.Server]
+func checkVIPText(hosts []*Host) error {
+	first := hosts[0].Wanted[layout.Server]
 	for _, h := range hosts {
-		wanted := h.wanted[layout.Server]
-		if text := wanted.Get(vipKey); text != "" {
+		wanted := h.Wanted[layout.Server]
+		if text := wanted.Get(VIPKey); text != "" {
 			if _, err := setting.ParseVIP(text); err != nil {
 				return fmt.Errorf("vip: %w", err)
 			}
 		}
-		if wanted != nil && differs(wanted, first, vipKey) {
+		if wanted != nil && Differs(wanted, first, VIPKey) {
 			return errors.New("host-settings: vip must be the same on all servers; give it once, at the top of the cluster file")
 		}
 	}

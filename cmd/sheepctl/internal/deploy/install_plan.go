@@ -7,9 +7,9 @@ import (
 )
 
 // planNewCluster also returns the settings that are guessed for the first server, or nil.
-func planNewCluster(first *service) (p plan, guess layout.Settings) {
-	guess = first.sshAdvertise()
-	advertise := merged(first.kept, guess, first.host.wanted[first.role]).Get("advertise")
-	p.sayOf(first.host.label, "will create a new cluster as server %s", strings.TrimSuffix(first.name()+" at "+advertise, " at "))
+func planNewCluster(first *Service) (p Plan, guess layout.Settings) {
+	guess = first.SSHAdvertise()
+	advertise := Merged(first.Kept, guess, first.Host.Wanted[first.Role]).Get("advertise")
+	p.SayOf(first.Host.Label, "will create a new cluster as server %s", strings.TrimSuffix(first.Name()+" at "+advertise, " at "))
 	return p, guess
 }

@@ -21,11 +21,11 @@ func TestPlanNewCluster(t *testing.T) {
 		"only IPv6":          {"fd00::1", nil, " at fd00::1", "advertise cluster-cidr service-cidr"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			first := fleetOf("a:s").first()
-			first.host.address, first.host.onlyIPv6 = c.address, strings.Contains(c.address, ":")
-			first.host.wanted[layout.Server] = c.wanted
+			first := FleetOf("a:s").First()
+			first.Host.Address, first.Host.OnlyIPv6 = c.address, strings.Contains(c.address, ":")
+			first.Host.Wanted[layout.Server] = c.wanted
 			p, guess := planNewCluster(first)
-			checkPlan(t, p, nil, []string{"a: will create a new cluster as server a" + c.at})
+			CheckPlan(t, p, nil, []string{"a: will create a new cluster as server a" + c.at})
 			if got := strings.Join(guess.Keys(), " "); got != c.guessed {
 				t.Errorf("it guesses %q, want %q", got, c.guessed)
 			}

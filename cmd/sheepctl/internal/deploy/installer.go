@@ -15,39 +15,41 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// installer checks, installs and joins the services that are missing, for Up, Replace and Restore.
-type installer struct {
-	*run
+// Installer checks, installs and joins the services that are missing, for Up, Replace and Restore.
+type Installer struct {
+	*Session
 	tokens map[layout.Role]string
-	// rejoining are the services whose data or credentials the cluster no longer accepts.
-	rejoining []*service
-	interim   bool // a machine leaves afterwards, so the numbers of servers and nodes are not final
+	// Rejoining are the services whose data or credentials the cluster no longer accepts.
+	Rejoining []*Service
+	Interim   bool // a machine leaves afterwards, so the numbers of servers and nodes are not final
 }
 
-func newInstaller(r *run) *installer { return &installer{run: r, tokens: map[layout.Role]string{}} }
+func NewInstaller(r *Session) *Installer {
+	return &Installer{Session: r, tokens: map[layout.Role]string{}}
+}
 
-// checkNew tries the servers' ports, uploads the programs, and lets each machine check the services that it is to get.
-func (in *installer) checkNew(ctx context.Context, services []*service) error {
+// CheckNew tries the servers' ports, uploads the programs, and lets each machine check the services that it is to get.
+func (in *Installer) CheckNew(ctx context.Context, services []*Service) error {
 	if err := in.checkPorts(ctx, services); err != nil {
 		return err
 	}
-	defer in.gatherNotes()()
-	return each(hostsOf(services), func(h *host) error {
-		if err := h.upload(ctx); err != nil {
+	defer in.GatherNotes()()
+	return Each(HostsOf(services), func(h *Host) error {
+		if err := h.Upload(ctx); err != nil {
 			return err
 		}
-		for _, m := range in.cluster.Members {
-			if m.Healthy && m.Version != h.version {
+		for _, m := range in.Cluster.Members {
+			if m.Healthy && m.Version != h.Version {
 				return fmt.Errorf("%s would get %s, but server %s runs %s: run `sheepctl cluster upgrade` first, or give --from with the cluster's release",
-					h.label, h.version, m.Name, orEarlier(m.Version))
+					h.Label, h.Version, m.Name, OrEarlier(m.Version))
 			}
 		}
 		for _, s := range services {
-			if s.host != h {
+			if s.Host != h {
 				continue
 			}
-			if in.hasFile() {
-				s.record = record(in.declared(s), s.role)
+			if in.HasFile() {
+				s.NewRecord = RecordOf(in.Declared(s), s.Role)
 			}
 			if err := in.checkInstall(ctx, s); err != nil {
 				return err
@@ -58,48 +60,48 @@ func (in *installer) checkNew(ctx context.Context, services []*service) error {
 }
 
 // checkInstall checks only the settings of a service whose predecessor still holds its ports and files.
-func (in *installer) checkInstall(ctx context.Context, s *service) error {
-	if !s.renewed {
+func (in *Installer) checkInstall(ctx context.Context, s *Service) error {
+	if !s.Renewed {
 		return in.install(ctx, s, "--dry-run")
 	}
-	file := s.host.stage + "/settings"
-	if err := s.host.write(ctx, file, merged(s.kept, s.host.wanted[s.role]).YAML()); err != nil {
+	file := s.Host.Stage + "/settings"
+	if err := s.Host.Write(ctx, file, Merged(s.Kept, s.Host.Wanted[s.Role]).YAML()); err != nil {
 		return err
 	}
-	return checkSettings(ctx, s, file)
+	return CheckSettings(ctx, s, file)
 }
 
-// checkSettings lets the uploaded release read a file. Its exit code 1 is about the machine, and not about the file.
-func checkSettings(ctx context.Context, s *service, file string) error {
-	_, err := s.host.output(ctx, s.host.stage+"/shepherd", "check", "--mode", string(s.role), "--config", file)
-	if exitOf(err).failure.Code == 1 {
+// CheckSettings lets the uploaded release read a file. Its exit code 1 is about the machine, and not about the file.
+func CheckSettings(ctx context.Context, s *Service, file string) error {
+	_, err := s.Host.Output(ctx, s.Host.Stage+"/shepherd", "check", "--mode", string(s.Role), "--config", file)
+	if ExitOf(err).Failure.Code == 1 {
 		return nil
 	}
 	return err
 }
 
-// planMissing says what becomes of a new service.
-func (in *installer) planMissing(s *service) {
-	if s != in.first() {
-		s.host.say("will join as %s %s", s.role, s.name())
+// PlanMissing says what becomes of a new service.
+func (in *Installer) PlanMissing(s *Service) {
+	if s != in.First() {
+		s.Host.Say("will join as %s %s", s.Role, s.Name())
 		return
 	}
 	p, guess := planNewCluster(s)
-	in.show(p)
-	s.kept = merged(s.kept, guess)
-	s.guessed = guess != nil
+	in.Show(p)
+	s.Kept = Merged(s.Kept, guess)
+	s.Guessed = guess != nil
 }
 
-// readCluster gets the members and the join tokens from the first server.
-func (in *installer) readCluster(ctx context.Context) error {
-	first := in.first()
-	in.updateLeaseServers()
-	return in.await(ctx, in.Timeout, 1, func() (err error) {
-		if in.cluster, err = first.status(ctx); err != nil {
+// ReadCluster gets the members and the join tokens from the first server.
+func (in *Installer) ReadCluster(ctx context.Context) error {
+	first := in.First()
+	in.UpdateLeaseServers()
+	return in.Await(ctx, in.Timeout, 1, func() (err error) {
+		if in.Cluster, err = first.Status(ctx); err != nil {
 			return err
 		}
 		for _, role := range layout.Roles {
-			if in.tokens[role], err = first.host.readExisting(ctx, first.settings.DataDir()+"/token/"+string(role)); err != nil {
+			if in.tokens[role], err = first.Host.ReadExisting(ctx, first.Settings.DataDir()+"/token/"+string(role)); err != nil {
 				return err
 			}
 		}
@@ -109,9 +111,9 @@ func (in *installer) readCluster(ctx context.Context) error {
 
 // passedOnBy returns the settings that a new service gets from this server. Its host-settings stay its own, unless
 // the cluster was created with them.
-func passedOnBy(s *service, to layout.Role) layout.Settings {
-	inherited := setting.Inherited(s.settings, to)
-	for key := range s.host.own {
+func passedOnBy(s *Service, to layout.Role) layout.Settings {
+	inherited := setting.Inherited(s.Settings, to)
+	for key := range s.Host.Own {
 		if !setting.OfCluster(key) {
 			delete(inherited, key)
 		}
@@ -120,162 +122,162 @@ func passedOnBy(s *service, to layout.Role) layout.Settings {
 }
 
 // install sends the settings as a file and the token on standard input.
-func (in *installer) install(ctx context.Context, s *service, flag string) error {
-	h, first := s.host, in.first()
-	settings := merged(s.kept, h.wanted[s.role])
-	switch advertise := merged(first.kept, first.host.wanted[layout.Server])["advertise"]; {
-	case s == first && flag == "--dry-run" && h.services[layout.Agent].member(): // a restore, which will give the machine its server
+func (in *Installer) install(ctx context.Context, s *Service, flag string) error {
+	h, first := s.Host, in.First()
+	settings := Merged(s.Kept, h.Wanted[s.Role])
+	switch advertise := Merged(first.Kept, first.Host.Wanted[layout.Server])["advertise"]; {
+	case s == first && flag == "--dry-run" && h.Services[layout.Agent].Member(): // a restore, which will give the machine its server
 	case s == first:
 		settings["bootstrap"] = []string{"true"}
-	case first.member():
-		settings = merged(passedOnBy(first, s.role), settings)
-		for _, m := range in.cluster.Members {
+	case first.Member():
+		settings = Merged(passedOnBy(first, s.Role), settings)
+		for _, m := range in.Cluster.Members {
 			settings["join"] = append(settings["join"], m.Address)
 		}
 	default: // only a check, for which the route to the first server matters
 		settings["join"] = advertise
 	}
-	if err := h.write(ctx, h.stage+"/settings", settings.YAML()); err != nil {
+	if err := h.Write(ctx, h.Stage+"/settings", settings.YAML()); err != nil {
 		return err
 	}
-	args := []string{h.stage + "/shepherd", "install", "--config", "settings", "--mode", string(s.role), flag}
-	err := do(ctx, h, remote.Run, remote.Program{Args: args, Dir: h.stage, Input: []byte(in.tokens[s.role])})
+	args := []string{h.Stage + "/shepherd", "install", "--config", "settings", "--mode", string(s.Role), flag}
+	err := Do(ctx, h, remote.Run, remote.Program{Args: args, Dir: h.Stage, Input: []byte(in.tokens[s.Role])})
 	if err != nil && s != first && in.missesServer(ctx, h) {
-		advertised := collect(in.cluster.Members, func(m wire.Member) (string, bool) { return m.Name + " at " + m.Address, true })
+		advertised := Collect(in.Cluster.Members, func(m wire.Member) (string, bool) { return m.Name + " at " + m.Address, true })
 		return fmt.Errorf("%w\n%s must reach each server at its --advertise address: %s. Open that port in firewalls and security groups; "+
 			"`shepherd check` on a server prints the command for its own. If an address is wrong, set advertise in %s on that server and restart %s",
-			err, h.label, some(advertised), layout.Server.Config(), layout.Server.Unit())
+			err, h.Label, Some(advertised), layout.Server.Config(), layout.Server.Unit())
 	}
 	if err != nil || flag == "--dry-run" {
 		return err
 	}
-	if err := forgetGuess(ctx, s); err != nil || s.record == "" {
+	if err := ForgetGuess(ctx, s); err != nil || s.NewRecord == "" {
 		return err
 	}
-	return s.editConfig(ctx, func(text string) string { return text + s.record })
+	return s.EditConfig(ctx, func(text string) string { return text + s.NewRecord })
 }
 
 // missesServer reports whether the machine cannot connect to a server that is healthy.
-func (in *installer) missesServer(ctx context.Context, h *host) bool {
-	return slices.ContainsFunc(in.cluster.Members, func(m wire.Member) bool {
-		reached, err := h.reaches(ctx, m.Address)
+func (in *Installer) missesServer(ctx context.Context, h *Host) bool {
+	return slices.ContainsFunc(in.Cluster.Members, func(m wire.Member) bool {
+		reached, err := h.Reaches(ctx, m.Address)
 		return m.Healthy && err == nil && !reached
 	})
 }
 
-// followsAddress is the first release whose server stays in its network without advertise or join.
-const followsAddress = "v0.6.0-0"
+// FollowsAddress is the first release whose server stays in its network without advertise or join.
+const FollowsAddress = "v0.6.0-0"
 
 var guessedLine = regexp.MustCompile(`(?m)^advertise: ".*\n?`)
 
-// forgetGuess lets a server follow a new address of its machine. Until then it keeps the one that it has joined with.
-func forgetGuess(ctx context.Context, s *service) error {
-	if !s.guessed || older(s.host.version, followsAddress) {
+// ForgetGuess lets a server follow a new address of its machine. Until then it keeps the one that it has joined with.
+func ForgetGuess(ctx context.Context, s *Service) error {
+	if !s.Guessed || Older(s.Host.Version, FollowsAddress) {
 		return nil
 	}
-	return s.editConfig(ctx, func(text string) string { return guessedLine.ReplaceAllString(text, "") })
+	return s.EditConfig(ctx, func(text string) string { return guessedLine.ReplaceAllString(text, "") })
 }
 
-// addServers adds them one at a time.
-func (in *installer) addServers(ctx context.Context) error {
-	for _, s := range in.services(func(s *service) bool { return missing(s) && s.role == layout.Server }) {
-		if agent := s.host.services[layout.Agent]; missing(agent) && !agent.existed() { // see keepRoles
-			if err := s.host.write(ctx, agent.role.Config(), layout.Header); err != nil {
+// AddServers adds them one at a time.
+func (in *Installer) AddServers(ctx context.Context) error {
+	for _, s := range in.Services(func(s *Service) bool { return Missing(s) && s.Role == layout.Server }) {
+		if agent := s.Host.Services[layout.Agent]; Missing(agent) && !agent.Existed() { // see keepRoles
+			if err := s.Host.Write(ctx, agent.Role.Config(), layout.Header); err != nil {
 				return err
 			}
 		}
 		if err := in.install(ctx, s, "--timeout="+in.Timeout.String()); err != nil {
 			return err
 		}
-		if err := steps(ctx, s.host.inspect, in.readCluster); err != nil {
+		if err := Steps(ctx, s.Host.Inspect, in.ReadCluster); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// apply adds the servers, then the agents in parallel.
-func (in *installer) apply(ctx context.Context) error {
-	if err := steps(ctx, in.prepareRejoins, in.addServers); err != nil {
+// Apply adds the servers, then the agents in parallel.
+func (in *Installer) Apply(ctx context.Context) error {
+	if err := Steps(ctx, in.prepareRejoins, in.AddServers); err != nil {
 		return err
 	}
 	timeout := "--timeout=" + in.Timeout.String()
-	if err := each(in.services(missing), func(s *service) error { return in.install(ctx, s, timeout) }); err != nil {
+	if err := Each(in.Services(Missing), func(s *Service) error { return in.install(ctx, s, timeout) }); err != nil {
 		return err
 	}
-	ensureRestic(ctx, in.run)
-	ensureDRBD(ctx, in.run)
-	return in.await(ctx, in.Timeout, 1, func() error { return in.verify(ctx) })
+	EnsureRestic(ctx, in.Session)
+	EnsureDRBD(ctx, in.Session)
+	return in.Await(ctx, in.Timeout, 1, func() error { return in.Verify(ctx) })
 }
 
-func (in *installer) verify(ctx context.Context) error {
-	status, err := in.first().status(ctx)
+func (in *Installer) Verify(ctx context.Context) error {
+	status, err := in.First().Status(ctx)
 	if err != nil {
 		return err
 	}
-	for _, s := range in.services(listed) {
-		m, err := s.in(status)
+	for _, s := range in.Services(Listed) {
+		m, err := s.In(status)
 		switch {
-		case s.role == layout.Agent:
-			err = in.checkService(ctx, s)
+		case s.Role == layout.Agent:
+			err = in.CheckService(ctx, s)
 		case err != nil:
-			err = cmp.Or(s.readRecord(ctx), err) // after a restore, a server takes a new ID by itself
+			err = cmp.Or(s.ReadRecord(ctx), err) // after a restore, a server takes a new ID by itself
 		default:
-			err = healthyVoters(m)
+			err = HealthyVoters(m)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	nodes, err := in.nodes(ctx)
-	if err != nil || in.interim {
+	nodes, err := in.Nodes(ctx)
+	if err != nil || in.Interim {
 		return err
 	}
-	in.say("all listed machines are healthy; the cluster has %d server(s) and %d node(s), and its leader is %s", len(status.Members), len(nodes), status.Leader)
+	in.Say("all listed machines are healthy; the cluster has %d server(s) and %d node(s), and its leader is %s", len(status.Members), len(nodes), status.Leader)
 	if len(nodes) == 0 {
-		in.say("warning: no machine runs pods yet. Add --workers; a server may be listed there too")
+		in.Say("warning: no machine runs pods yet. Add --workers; a server may be listed there too")
 	}
-	if len(status.Members) == 1 && in.first().host.anyRole {
-		in.say("warning: the API stops if %s fails. With three machines, a cluster survives the loss of any one", in.first().host.label)
+	if len(status.Members) == 1 && in.First().Host.AnyRole {
+		in.Say("warning: the API stops if %s fails. With three machines, a cluster survives the loss of any one", in.First().Host.Label)
 	}
 	if n := len(status.Members); n%2 == 0 {
-		in.say("warning: %d servers survive no more failures than %d; use an odd number", n, n-1)
+		in.Say("warning: %d servers survive no more failures than %d; use an odd number", n, n-1)
 	}
 	return nil
 }
 
-// ensureRestic installs the distribution's restic on the listed machines. A cluster works without it,
+// EnsureRestic installs the distribution's restic on the listed machines. A cluster works without it,
 // so a failure is only a note.
-func ensureRestic(ctx context.Context, r *run) {
-	defer r.gatherNotes()()
-	_ = each(hostsOf(r.services(listed)), func(h *host) error {
-		switch note, err := query(ctx, h, remote.EnsureRestic, r.DryRun); {
+func EnsureRestic(ctx context.Context, r *Session) {
+	defer r.GatherNotes()()
+	_ = Each(HostsOf(r.Services(Listed)), func(h *Host) error {
+		switch note, err := Query(ctx, h, remote.EnsureRestic, r.DryRun); {
 		case ctx.Err() != nil:
 		case err != nil:
-			h.note("note: volume backups need restic, and whether it is installed is unknown: " + err.Error())
+			h.Note("note: volume backups need restic, and whether it is installed is unknown: " + err.Error())
 		case note != "":
-			h.note("note: " + note)
+			h.Note("note: " + note)
 		}
 		return nil
 	})
 }
 
-// finishUp ends an Up or a Restore whose machines are all healthy.
-func (in *installer) finishUp(ctx context.Context) error {
-	first := in.first()
-	if err := do(ctx, first.host, remote.Remove, first.dataDir()+"/"+restoreMarker); err != nil {
+// FinishUp ends an Up or a Restore whose machines are all healthy.
+func (in *Installer) FinishUp(ctx context.Context) error {
+	first := in.First()
+	if err := Do(ctx, first.Host, remote.Remove, first.DataDir()+"/"+RestoreMarker); err != nil {
 		return err
 	}
-	nodes, err := in.nodeList(ctx)
+	nodes, err := in.NodeList(ctx)
 	if err != nil {
 		return err
 	}
 	epoch, err := pending.Epoch(nodes)
-	if err = errors.Join(err, in.readRemovals(ctx, first)); err != nil {
+	if err = errors.Join(err, in.ReadRemovals(ctx, first)); err != nil {
 		return err
 	}
-	for _, task := range pending.Find(epoch, nodes.Items, in.removals) {
-		in.say("pending: %s. Next, %s", task.Message, task.Remedy)
+	for _, task := range pending.Find(epoch, nodes.Items, in.Removals) {
+		in.Say("pending: %s. Next, %s", task.Message, task.Remedy)
 	}
 	return nil
 }

@@ -15,43 +15,43 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 )
 
-// saveKubeconfig adds the servers, and removes those that have left and those at the former endpoints.
-func saveKubeconfig(ctx context.Context, r *run, path string, former ...string) error {
+// SaveKubeconfig adds the servers, and removes those that have left and those at the former endpoints.
+func SaveKubeconfig(ctx context.Context, r *Session, path string, former ...string) error {
 	admin, members, err := fetchKubeconfig(ctx, r)
 	if err != nil {
 		return err
 	}
 	for name, cluster := range admin.Clusters {
 		ip := kubeconfig.EntryAddress(name)
-		unowned := r.restoring && ip.IsValid() && ip == vipOf(r.first().settings) // the restore checks it later
+		unowned := r.Restoring && ip.IsValid() && ip == VIPOf(r.First().Settings) // the restore checks it later
 		if err := chooseAddress(ctx, r, name, cluster); err != nil && !unowned {
-			r.say("warning: %s is not reachable from here: %v; open that port, or use sheepctl on a server", cluster.Server, err)
+			r.Say("warning: %s is not reachable from here: %v; open that port, or use sheepctl on a server", cluster.Server, err)
 		}
 	}
 	hasVIP := keepUsableVIP(r, admin)
 	logins := map[string]kubeconfig.Login{}
-	for _, s := range r.hosts.members(layout.Server) {
-		logins[s.name()] = kubeconfig.Login{User: s.host.user, Host: s.host.host, Port: s.host.port}
+	for _, s := range r.Hosts.Members(layout.Server) {
+		logins[s.Name()] = kubeconfig.Login{User: s.Host.User, Host: s.Host.Destination, Port: s.Host.Port}
 	}
 	current, switchTo, err := kubeconfig.Add(path, kubeconfig.Cluster{
-		ID: r.first().joined.ClusterID, Admin: admin, HasVIP: hasVIP, Members: members, Logins: logins,
-		FormerVIP: r.formerVIP, FormerEndpoints: former,
-	}, r.say)
+		ID: r.First().Joined.ClusterID, Admin: admin, HasVIP: hasVIP, Members: members, Logins: logins,
+		FormerVIP: r.FormerVIP, FormerEndpoints: former,
+	}, r.Say)
 	if switchTo != "" {
-		r.say("its current context is still %s. To switch: %s", current, Quote("sheepctl", "--kubeconfig", path, "config", "use-context", switchTo))
+		r.Say("its current context is still %s. To switch: %s", current, Quote("sheepctl", "--kubeconfig", path, "config", "use-context", switchTo))
 	}
 	return err
 }
 
 // fetchKubeconfig adds the newest members, which the server's file may not have yet.
-func fetchKubeconfig(ctx context.Context, r *run) (*clientcmdapi.Config, []wire.Member, error) {
-	first := r.first()
-	admin, current, err := first.host.adminKubeconfig(ctx)
+func fetchKubeconfig(ctx context.Context, r *Session) (*clientcmdapi.Config, []wire.Member, error) {
+	first := r.First()
+	admin, current, err := first.Host.AdminKubeconfig(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	admin.Clusters = map[string]*clientcmdapi.Cluster{current.Cluster: admin.Clusters[current.Cluster]}
-	status, err := first.status(ctx)
+	status, err := first.Status(ctx)
 	ca := admin.Clusters[current.Cluster].CertificateAuthorityData
 	for _, m := range status.Members {
 		admin.Clusters[m.Name] = &clientcmdapi.Cluster{Server: "https://" + m.Address, CertificateAuthorityData: ca}
@@ -62,18 +62,18 @@ func fetchKubeconfig(ctx context.Context, r *run) (*clientcmdapi.Config, []wire.
 
 // chooseAddress tries a server's own address, then the one that ssh uses: in a cloud, the first
 // is private. It sets TLSServerName if one responds with a certificate of the cluster.
-func chooseAddress(ctx context.Context, r *run, name string, cluster *clientcmdapi.Cluster) error {
+func chooseAddress(ctx context.Context, r *Session, name string, cluster *clientcmdapi.Cluster) error {
 	own, err := url.Parse(cluster.Server)
 	if err != nil {
 		return err
 	}
 	addresses := []string{own.Host}
-	for _, s := range r.services(func(s *service) bool { return s.role == layout.Server && s.joined.Name == name }) {
-		if host := s.host.sshHostname(ctx); host != own.Hostname() {
+	for _, s := range r.Services(func(s *Service) bool { return s.Role == layout.Server && s.Joined.Name == name }) {
+		if host := s.Host.SSHHostname(ctx); host != own.Hostname() {
 			addresses = append(addresses, net.JoinHostPort(host, own.Port()))
 		}
 	}
-	config := trusting(cluster.CertificateAuthorityData)
+	config := Trusting(cluster.CertificateAuthorityData)
 	for _, address := range addresses {
 		if err = shakeHands(ctx, r, address, config); err == nil {
 			cluster.Server, cluster.TLSServerName = "https://"+address, config.ServerName
@@ -83,10 +83,10 @@ func chooseAddress(ctx context.Context, r *run, name string, cluster *clientcmda
 	return err
 }
 
-func shakeHands(ctx context.Context, r *run, address string, config *tls.Config) error {
+func shakeHands(ctx context.Context, r *Session, address string, config *tls.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	plain, err := r.link.dialFromHere(ctx, address)
+	plain, err := r.Link.DialFromHere(ctx, address)
 	if err != nil {
 		return err
 	}

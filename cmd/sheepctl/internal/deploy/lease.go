@@ -76,7 +76,7 @@ func describeLease(l *coordinationv1.Lease) string {
 	if l.Spec.AcquireTime != nil {
 		text += ", since " + l.Spec.AcquireTime.UTC().Format("15:04:05 MST")
 	}
-	return printable(text)
+	return Printable(text)
 }
 
 // errLeaseWatched says that another's Lease has been neither renewed nor seen to expire.
@@ -134,7 +134,7 @@ func (l *lease) judge(current *coordinationv1.Lease) error {
 // acquire returns a heldError if another command is at work, and another error if the Lease cannot be reached.
 func (l *lease) acquire(ctx context.Context, say func(string, ...any)) error {
 	failures, said := 0, false
-	return poll(ctx, 2*time.Second, func(ctx context.Context) (bool, error) {
+	return Poll(ctx, 2*time.Second, func(ctx context.Context) (bool, error) {
 		err := l.step(ctx)
 		switch {
 		case err == nil, errors.As(err, &heldError{}):
@@ -198,11 +198,11 @@ const leasesPath = "/apis/coordination.k8s.io/v1/namespaces/" + operation.Namesp
 
 // serverLeases is a leaseStore that asks the server which responded last. use may be called concurrently.
 type serverLeases struct {
-	servers atomic.Pointer[[]*service]
-	via     *service
+	servers atomic.Pointer[[]*Service]
+	via     *Service
 }
 
-func (s *serverLeases) use(servers []*service) { s.servers.Store(&servers) }
+func (s *serverLeases) use(servers []*Service) { s.servers.Store(&servers) }
 
 func (s *serverLeases) read(ctx context.Context) (current *coordinationv1.Lease, now time.Time, err error) {
 	err = errors.New("no listed server runs")
@@ -210,10 +210,10 @@ func (s *serverLeases) read(ctx context.Context) (current *coordinationv1.Lease,
 	last := max(0, slices.Index(servers, s.via))
 	for _, s.via = range slices.Concat(servers[last:], servers[:last]) {
 		limited, cancel := context.WithTimeout(ctx, leaseRenewal)
-		err = unlessAbsent(s.via.get(limited, leasesPath+"/"+operation.LeaseName, &current))
+		err = UnlessAbsent(s.via.Get(limited, leasesPath+"/"+operation.LeaseName, &current))
 		cancel()
 		if err == nil {
-			return current, s.via.host.now(), nil
+			return current, s.via.Host.Now(), nil
 		}
 	}
 	return nil, now, err
@@ -222,10 +222,10 @@ func (s *serverLeases) read(ctx context.Context) (current *coordinationv1.Lease,
 func (s *serverLeases) write(ctx context.Context, l *coordinationv1.Lease) error {
 	ctx, cancel := context.WithTimeout(ctx, leaseRenewal)
 	defer cancel()
-	return s.via.put(ctx, leasesPath, l)
+	return s.via.Put(ctx, leasesPath, l)
 }
 
 func (s *serverLeases) remove(ctx context.Context, l *coordinationv1.Lease) error {
 	options := metav1.NewRVDeletionPrecondition(l.ResourceVersion)
-	return s.via.call(ctx, http.MethodDelete, leasesPath+"/"+l.Name, options, nil)
+	return s.via.Call(ctx, http.MethodDelete, leasesPath+"/"+l.Name, options, nil)
 }

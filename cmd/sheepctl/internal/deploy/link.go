@@ -15,8 +15,8 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// linkOptions say how the machines are reached.
-type linkOptions struct {
+// LinkOptions say how the machines are reached.
+type LinkOptions struct {
 	SSHConfig, SSHKey string
 	AcceptNewHostKeys bool
 	From              string // where the programs are
@@ -26,70 +26,70 @@ type linkOptions struct {
 	Simulation    Simulation // nil outside tests
 }
 
-// link is what all machines of one command share: the SSH sessions, the programs to upload, and the console.
-type link struct {
-	*console
-	id        string // of the run
-	source    *release.Source
-	checksums bool // inspections compare programs
-	// checkLease fails once the command may no longer change anything. Each operation and request calls it first.
-	checkLease func() error
-	// sessions ends the connections through SSH. It outlasts an interrupt, which is followed by requests.
-	sessions context.Context
+// Link is what all machines of one command share: the SSH sessions, the programs to upload, and the console.
+type Link struct {
+	*Console
+	ID        string // of the run
+	Source    *release.Source
+	Checksums bool // inspections compare programs
+	// CheckLease fails once the command may no longer change anything. Each operation and request calls it first.
+	CheckLease func() error
+	// Sessions ends the connections through SSH. It outlasts an interrupt, which is followed by requests.
+	Sessions context.Context
 
-	options   linkOptions
+	options   LinkOptions
 	sockets   string // directory of ssh's shared connections
 	executors remote.Pool
 	staged    sync.Map    // target -> *host, for each machine that has the run's directory
 	closing   atomic.Bool // no executor is uploaded any more
 }
 
-func newLink(c *console) *link {
-	return &link{console: c, id: rand.Text()[:8], checkLease: func() error { return nil }}
+func NewLink(c *Console) *Link {
+	return &Link{Console: c, ID: rand.Text()[:8], CheckLease: func() error { return nil }}
 }
 
-// open precedes the first operation. The sessions last until the context ends.
-func (l *link) open(sessions context.Context, options linkOptions) (err error) {
+// Open precedes the first operation. The sessions last until the context ends.
+func (l *Link) Open(sessions context.Context, options LinkOptions) (err error) {
 	if runtime.GOOS != "windows" && options.Simulation == nil {
 		if l.sockets, err = os.MkdirTemp("/tmp", "sheepctl-"); err != nil { // TMPDIR can be too long for a socket
 			return err
 		}
 	}
-	l.sessions = sessions
+	l.Sessions = sessions
 	l.options = options
-	l.source = release.NewSource(options.From)
+	l.Source = release.NewSource(options.From)
 	return nil
 }
 
-// adopt prepares a machine for its first inspection.
-func (l *link) adopt(h *host) {
-	h.link, h.services = l, map[layout.Role]*service{}
-	h.transport = h.newTransport()
+// Adopt prepares a machine for its first inspection.
+func (l *Link) Adopt(h *Host) {
+	h.Link, h.Services = l, map[layout.Role]*Service{}
+	h.Transport = h.newTransport()
 	h.login.Store(&login{})
 	for _, role := range layout.Roles {
-		h.services[role] = &service{host: h, role: role}
+		h.Services[role] = &Service{Host: h, Role: role}
 	}
 }
 
-// close removes the run's directories, and disconnects from the machines.
-func (l *link) close(hosts []*host) error {
+// Close removes the run's directories, and disconnects from the machines.
+func (l *Link) Close(hosts []*Host) error {
 	l.closing.Store(true)
-	var staged []*host
+	var staged []*Host
 	for _, h := range l.staged.Range {
-		staged = append(staged, h.(*host))
+		staged = append(staged, h.(*Host))
 	}
-	leftover := each(staged, func(h *host) error {
+	leftover := Each(staged, func(h *Host) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		defer cancel()
-		return do(ctx, h, remote.Remove, h.stage)
+		return Do(ctx, h, remote.Remove, h.Stage)
 	})
 	if leftover != nil {
-		l.say("warning: cannot remove %s: %v", remote.StagePrefix+l.id, leftover)
+		l.Say("warning: cannot remove %s: %v", remote.StagePrefix+l.ID, leftover)
 	}
 	l.executors.Close()
-	_ = each(hosts, func(h *host) error {
-		h.disconnect()
+	_ = Each(hosts, func(h *Host) error {
+		h.Disconnect()
 		return nil
 	})
-	return errors.Join(os.RemoveAll(l.sockets), l.source.Close())
+	return errors.Join(os.RemoveAll(l.sockets), l.Source.Close())
 }

@@ -20,23 +20,23 @@ func TestMachinesBecomeThreeServers(t *testing.T) {
 		{"a,d,b,c", "", "abc", 0, "abc/adbc"}, // a dry run with stopped servers
 		{"a,b,c,d,e", "", "abcde", 5, "abcde/abcde"},
 	} {
-		hosts := inspected(t, Spec{Machines: []string{c.machines}, Workers: []string{c.workers}}, c.joined, "")
-		chooseServers(hosts, c.members)
-		if roles(hosts) != c.want {
-			t.Errorf("%+v: got %s", c, roles(hosts))
+		hosts := Inspected(t, Spec{Machines: []string{c.machines}, Workers: []string{c.workers}}, c.joined, "")
+		ChooseServers(hosts, c.members)
+		if Roles(hosts) != c.want {
+			t.Errorf("%+v: got %s", c, Roles(hosts))
 		}
 	}
-	hosts := inspected(t, Spec{Servers: []string{"a,b,c,d"}, Workers: []string{"a,e"}}, "", "")
-	chooseServers(hosts, 0)
-	if roles(hosts) != "abcd/ae" {
-		t.Errorf("--servers and --workers: got %s", roles(hosts))
+	hosts := Inspected(t, Spec{Servers: []string{"a,b,c,d"}, Workers: []string{"a,e"}}, "", "")
+	ChooseServers(hosts, 0)
+	if Roles(hosts) != "abcd/ae" {
+		t.Errorf("--servers and --workers: got %s", Roles(hosts))
 	}
 }
 
 func TestUpgradeTakesRolesFromMachines(t *testing.T) {
-	hosts := inspected(t, Spec{Machines: []string{"a", "b", "c", "d"}}, "ab", "ac")
-	keepJoinedRoles(hosts)
-	if roles(hosts) != "abd/acd" {
-		t.Errorf("got %s", roles(hosts))
+	hosts := Inspected(t, Spec{Machines: []string{"a", "b", "c", "d"}}, "ab", "ac")
+	KeepJoinedRoles(hosts)
+	if Roles(hosts) != "abd/acd" {
+		t.Errorf("got %s", Roles(hosts))
 	}
 }

@@ -16,46 +16,46 @@ func TestOnlyTheOperatorPutsABackupBesideLiveMembers(t *testing.T) {
 	for name, c := range map[string]struct {
 		nodes   string // whose volumes the command fills
 		missing []int
-		change  func(*database, *transfer)
+		change  func(*Database, *Transfer)
 		want    []string
 	}{
 		"one member":                  {"c", []int{2}, nil, nil},
 		"two members":                 {"b c", []int{1, 2}, nil, nil},
 		"all members":                 {"a b c", []int{0, 1, 2}, nil, []string{"db-0", "db-1", "db-2"}},
 		"the others are lost already": {"c", []int{0, 1, 2}, nil, []string{"db-2"}},
-		"its pod is gone":             {"c", []int{2}, func(d *database, _ *transfer) { d.Pods = d.Pods[:2] }, nil},
-		"all pods have gone since the plan": {"c", []int{2}, func(d *database, x *transfer) {
-			x.members.sets = d.Sets()
+		"its pod is gone":             {"c", []int{2}, func(d *Database, _ *Transfer) { d.Pods = d.Pods[:2] }, nil},
+		"all pods have gone since the plan": {"c", []int{2}, func(d *Database, x *Transfer) {
+			x.Members.Sets = d.Sets()
 			d.Pods = nil
 		}, nil},
-		"a lone database": {"c", []int{2}, func(d *database, _ *transfer) {
+		"a lone database": {"c", []int{2}, func(d *Database, _ *Transfer) {
 			d.Pods, d.StatefulSets[0].Spec.Replicas = d.Pods[2:], new(int32(1))
 		}, []string{"db-2"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := newDatabase()
-			x := newTransfer(d.begin())
+			d := NewDatabase()
+			x := NewTransfer(d.Begin())
 			for node := range strings.FieldsSeq(c.nodes) {
-				x.keepers[node] = nil // such a node reports its directories through the API
+				x.Keepers[node] = nil // such a node reports its directories through the API
 			}
 			for _, member := range c.missing {
-				d.setState(member, handover.VolumeMissing)
+				d.SetState(member, handover.VolumeMissing)
 			}
 			if c.change != nil {
 				c.change(d, x)
 			}
-			if err := x.fillVolumes(t.Context()); err != nil || !slices.Equal(d.restored, c.want) {
-				t.Fatalf("%v has restored %q, want %q", err, d.restored, c.want)
+			if err := x.FillVolumes(t.Context()); err != nil || !slices.Equal(d.Restored, c.want) {
+				t.Fatalf("%v has restored %q, want %q", err, d.Restored, c.want)
 			}
-			if len(x.lost) > 0 {
-				t.Errorf("the command would fail with %q", x.lost)
+			if len(x.Lost) > 0 {
+				t.Errorf("the command would fail with %q", x.Lost)
 			}
-			results, err := x.checkVolumes(t.Context())
+			results, err := x.CheckVolumes(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
 			last := results[len(results)-1]
-			if waits := last.verdict == lost && strings.Contains(last.text, choice); waits != (c.want == nil) {
+			if waits := last.Verdict == VerdictLost && strings.Contains(last.Text, choice); waits != (c.want == nil) {
 				t.Errorf("the result is %+v", last)
 			}
 		})
@@ -63,10 +63,10 @@ func TestOnlyTheOperatorPutsABackupBesideLiveMembers(t *testing.T) {
 }
 
 // lostReplicas takes a word for each member: "lost" without both copies, "one" with a copy left, or "-".
-func lostReplicas(d *database, words string) (all []lostVolume) {
+func lostReplicas(d *Database, words string) (all []LostVolume) {
 	for i, word := range strings.Fields(words) {
 		if survivor, isLost := map[string]string{"lost": "", "one": "b"}[word]; isLost {
-			all = append(all, lostVolume{name: d.volumes[i].Name, claim: &d.Claims[i], survivor: survivor})
+			all = append(all, LostVolume{Name: d.Volumes[i].Name, Claim: &d.Claims[i], Survivor: survivor})
 		}
 	}
 	return all
@@ -78,17 +78,17 @@ func TestReplicatedMemberWaitsBesideLiveMembers(t *testing.T) {
 		"lost lost one":  nil,
 		"lost lost lost": {"db-0", "db-1", "db-2"},
 	} {
-		d := newDatabase()
-		r := &restore{run: d.begin(), switched: map[string]bool{}}
-		r.x = newTransfer(r.run)
-		r.x.members.sets = d.Sets()
+		d := NewDatabase()
+		r := &restore{Session: d.Begin(), switched: map[string]bool{}}
+		r.x = NewTransfer(r.Session)
+		r.x.Members.Sets = d.Sets()
 		replicas := lostReplicas(d, words)
-		r.x.members.addReplicas(replicas)
-		replicas = slices.DeleteFunc(replicas, func(v lostVolume) bool { return v.survivor != "" })
-		if err := r.fillFromCatalog(t.Context(), replicas); err != nil || !slices.Equal(d.restored, want) {
-			t.Errorf("%s: %v has restored %q, want %q", words, err, d.restored, want)
+		r.x.Members.AddReplicas(replicas)
+		replicas = slices.DeleteFunc(replicas, func(v LostVolume) bool { return v.Survivor != "" })
+		if err := r.fillFromCatalog(t.Context(), replicas); err != nil || !slices.Equal(d.Restored, want) {
+			t.Errorf("%s: %v has restored %q, want %q", words, err, d.Restored, want)
 		}
-		if waits := r.x.undecided["n/db-0"] != nil; waits != (want == nil) {
+		if waits := r.x.Undecided["n/db-0"] != nil; waits != (want == nil) {
 			t.Errorf("%s: db-0 waits for a choice: %t", words, waits)
 		}
 	}
@@ -113,17 +113,17 @@ func TestPlanOfLostMembers(t *testing.T) {
 		"all, of both classes": {"b c", "lost", "", []string{replicated, local, local, apart}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d, x := newDatabase(), newTransfer(nil)
-			for i := range d.backups {
-				d.backups[i].Cut = c.cut
+			d, x := NewDatabase(), NewTransfer(nil)
+			for i := range d.Backups {
+				d.Backups[i].Cut = c.cut
 			}
 			for node := range strings.FieldsSeq(c.nodes) {
-				x.heirs[node] = fleetOf("x:a")[0].services[layout.Agent]
+				x.Heirs[node] = FleetOf("x:a")[0].Services[layout.Agent]
 			}
-			saved := backupcontent.Objects{Sets: d.Sets(), Volumes: d.volumes}
-			own := x.pickVolumes(d.volumes, d.Claims)
-			p := planLostData(saved, own, nil, lostReplicas(d, c.replicas), d.backups, nil, time.Time{})
-			checkPlan(t, p, nil, c.want)
+			saved := backupcontent.Objects{Sets: d.Sets(), Volumes: d.Volumes}
+			own := x.PickVolumes(d.Volumes, d.Claims)
+			p := planLostData(saved, own, nil, lostReplicas(d, c.replicas), d.Backups, nil, time.Time{})
+			CheckPlan(t, p, nil, c.want)
 		})
 	}
 }

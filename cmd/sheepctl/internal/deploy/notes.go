@@ -11,9 +11,9 @@ type sharedNote struct {
 	labels []string
 }
 
-// gatherNotes holds back the machines' notes until the caller calls flush. That prints each note once, with all its
+// GatherNotes holds back the machines' notes until the caller calls flush. That prints each note once, with all its
 // machines, because alike machines lack the same things.
-func (c *console) gatherNotes() (flush func()) {
+func (c *Console) GatherNotes() (flush func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.gathering = true
@@ -28,8 +28,8 @@ func (c *console) gatherNotes() (flush func()) {
 	}
 }
 
-// noteOf says something about a machine once, although the checks run twice.
-func (c *console) noteOf(label, text string) {
+// NoteOf says something about a machine once, although the checks run twice.
+func (c *Console) NoteOf(label, text string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	line := label + ": " + text

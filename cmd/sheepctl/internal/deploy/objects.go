@@ -15,22 +15,22 @@ import (
 )
 
 const (
-	nodesPath      = "/api/v1/nodes"
-	podsPath       = "/api/v1/pods"
-	volumesPath    = "/api/v1/persistentvolumes"
-	secretsPath    = "/api/v1/namespaces/kube-system/secrets"
-	configMapsPath = "/api/v1/namespaces/kube-system/configmaps"
+	NodesPath      = "/api/v1/nodes"
+	PodsPath       = "/api/v1/pods"
+	VolumesPath    = "/api/v1/persistentvolumes"
+	SecretsPath    = "/api/v1/namespaces/kube-system/secrets"
+	ConfigMapsPath = "/api/v1/namespaces/kube-system/configmaps"
 )
 
-func podsIn(namespace string) string { return "/api/v1/namespaces/" + namespace + "/pods" }
+func PodsIn(namespace string) string { return "/api/v1/namespaces/" + namespace + "/pods" }
 
-func nameOf(p *corev1.Pod) string { return p.Namespace + "/" + p.Name }
+func NameOf(p *corev1.Pod) string { return p.Namespace + "/" + p.Name }
 
-func isReady(node corev1.Node) bool {
+func IsReady(node corev1.Node) bool {
 	return wire.HealthOf(&node) != wire.NodeDown
 }
 
-func healthyVoters(members ...wire.Member) error {
+func HealthyVoters(members ...wire.Member) error {
 	for _, m := range members {
 		if !m.Healthy {
 			return fmt.Errorf("server %s is not healthy: %s", m.Name, m.Detail)
@@ -42,7 +42,7 @@ func healthyVoters(members ...wire.Member) error {
 	return nil
 }
 
-func internalIP(n corev1.Node) string {
+func InternalIP(n corev1.Node) string {
 	for _, a := range n.Status.Addresses {
 		if a.Type == corev1.NodeInternalIP {
 			return a.Address
@@ -51,7 +51,7 @@ func internalIP(n corev1.Node) string {
 	return ""
 }
 
-func addressesOf(node *corev1.Node) (addresses []string) {
+func AddressesOf(node *corev1.Node) (addresses []string) {
 	for _, a := range wire.AddressesOf(node) {
 		if a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeExternalIP {
 			addresses = append(addresses, a.Address)
@@ -60,16 +60,16 @@ func addressesOf(node *corev1.Node) (addresses []string) {
 	return addresses
 }
 
-func claims(pod corev1.Pod, v corev1.PersistentVolume) bool {
+func Claims(pod corev1.Pod, v corev1.PersistentVolume) bool {
 	ref := v.Spec.ClaimRef
 	return ref != nil && ref.Namespace == pod.Namespace && slices.Contains(wire.PersistentClaims(&pod), ref.Name)
 }
 
-// claimsOn names the claims whose volumes exist only on the node, or the volumes that have none.
-func claimsOn(node string, volumes []corev1.PersistentVolume) (names []string) {
+// ClaimsOn names the claims whose volumes exist only on the node, or the volumes that have none.
+func ClaimsOn(node string, volumes []corev1.PersistentVolume) (names []string) {
 	for _, v := range volumes {
 		switch ref := v.Spec.ClaimRef; {
-		case !pinnedTo(node, v), isOriginal(&v), volumemove.IsIncoming(&v): // no claim needs those
+		case !pinnedTo(node, v), IsOriginal(&v), volumemove.IsIncoming(&v): // no claim needs those
 		case ref != nil:
 			names = append(names, ref.Namespace+"/"+ref.Name)
 		default:
@@ -79,11 +79,11 @@ func claimsOn(node string, volumes []corev1.PersistentVolume) (names []string) {
 	return names
 }
 
-// ownerOf is "" for a pod that is meant to end.
-func ownerOf(p *corev1.Pod) string {
+// OwnerOf is "" for a pod that is meant to end.
+func OwnerOf(p *corev1.Pod) string {
 	owner := metav1.GetControllerOf(p)
 	if owner == nil {
-		return "Pod " + nameOf(p)
+		return "Pod " + NameOf(p)
 	}
 	if owner.Kind == "Job" {
 		return ""
@@ -91,7 +91,7 @@ func ownerOf(p *corev1.Pod) string {
 	return owner.Kind + " " + p.Namespace + "/" + owner.Name
 }
 
-func hostOf(address string) string {
+func HostOf(address string) string {
 	host, _, _ := net.SplitHostPort(address) // members have valid addresses
 	return host
 }
@@ -105,13 +105,13 @@ func pinnedTo(node string, v corev1.PersistentVolume) bool {
 		})
 }
 
-// isOriginal includes the original of a move that a restore has repeated. Its node refuses it, or has erased it.
-func isOriginal(v *corev1.PersistentVolume) bool {
+// IsOriginal includes the original of a move that a restore has repeated. Its node refuses it, or has erased it.
+func IsOriginal(v *corev1.PersistentVolume) bool {
 	return volumemove.IsOriginal(v) || volumemove.SwitchOf(v) != nil && handover.VolumeStateOf(v.Annotations).Blocks()
 }
 
-// unchangedSince reports whether the pod is among the earlier ones, and has started no container since.
-func unchangedSince(earlier []corev1.Pod, pod *corev1.Pod) bool {
+// UnchangedSince reports whether the pod is among the earlier ones, and has started no container since.
+func UnchangedSince(earlier []corev1.Pod, pod *corev1.Pod) bool {
 	starts := func(p *corev1.Pod) (times []int64) {
 		for _, s := range p.Status.ContainerStatuses {
 			if s.State.Running != nil {
@@ -125,5 +125,5 @@ func unchangedSince(earlier []corev1.Pod, pod *corev1.Pod) bool {
 	})
 }
 
-// isImmutable reports whether a move failed because the servers are of an earlier release.
-func isImmutable(err error) bool { return apierrors.IsInvalid(err) }
+// IsImmutable reports whether a move failed because the servers are of an earlier release.
+func IsImmutable(err error) bool { return apierrors.IsInvalid(err) }

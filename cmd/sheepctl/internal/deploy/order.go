@@ -10,38 +10,38 @@ import (
 
 // The order of restarts. An unhealthy server comes first, because the restart may be its repair.
 const (
-	turnUnhealthy = iota
-	turnFollower
-	turnLeader
-	turnAgent
+	TurnUnhealthy = iota
+	TurnFollower
+	TurnLeader
+	TurnAgent
 )
 
-func turnOf(s *service, status wire.ClusterStatus) int {
-	switch m, _ := s.in(status); { // mayRestart refuses a server that is no member
-	case s.role == layout.Agent:
-		return turnAgent
+func TurnOf(s *Service, status wire.ClusterStatus) int {
+	switch m, _ := s.In(status); { // mayRestart refuses a server that is no member
+	case s.Role == layout.Agent:
+		return TurnAgent
 	case !m.Healthy:
-		return turnUnhealthy
+		return TurnUnhealthy
 	case m.Name != status.Leader:
-		return turnFollower
+		return TurnFollower
 	}
-	return turnLeader
+	return TurnLeader
 }
 
-// mayRestart fails if the restart of a server could cost the quorum.
-func mayRestart(s *service, status wire.ClusterStatus) error {
-	if s.role != layout.Server {
+// MayRestart fails if the restart of a server could cost the quorum.
+func MayRestart(s *Service, status wire.ClusterStatus) error {
+	if s.Role != layout.Server {
 		return nil
 	}
-	m, err := s.in(status)
+	m, err := s.In(status)
 	if err != nil {
 		return err
 	}
 	// An unhealthy server may still vote. The change may be its repair, so a majority without it is enough.
 	others := slices.DeleteFunc(slices.Clone(status.Members), func(other wire.Member) bool { return other.ID == m.ID })
-	sound := slices.DeleteFunc(slices.Clone(others), func(other wire.Member) bool { return healthyVoters(other) != nil })
-	if err := healthyVoters(others...); err != nil && (m.Healthy || len(sound) <= len(status.Members)/2) {
-		return fmt.Errorf("server %s restarts only while all others are healthy, but %w", s.name(), err)
+	sound := slices.DeleteFunc(slices.Clone(others), func(other wire.Member) bool { return HealthyVoters(other) != nil })
+	if err := HealthyVoters(others...); err != nil && (m.Healthy || len(sound) <= len(status.Members)/2) {
+		return fmt.Errorf("server %s restarts only while all others are healthy, but %w", s.Name(), err)
 	}
 	return nil
 }

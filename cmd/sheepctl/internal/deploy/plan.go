@@ -2,71 +2,71 @@ package deploy
 
 import "fmt"
 
-// plan is what a command tells the user before it changes anything.
+// Plan is what a command tells the user before it changes anything.
 //
 // The functions that return a plan are pure: they get what was read from the machines and the cluster, and
 // neither read, print nor change anything. Where a decision says what to read next, a command has several.
 // One that fails also returns the lines that precede its error.
-type plan []planLine
+type Plan []planLine
 
 type planLine struct {
-	kind lineKind
-	text string
+	Kind LineKind
+	Text string
 }
 
-type lineKind int
+type LineKind int
 
 const (
-	plainLine  lineKind = iota
-	outageLine          // downtime that the request implies; only a terminal is asked about it
-	costLine            // a loss that needs the user's consent
+	plainLine  LineKind = iota
+	OutageLine          // downtime that the request implies; only a terminal is asked about it
+	CostLine            // a loss that needs the user's consent
 )
 
-func (p *plan) say(format string, args ...any) {
+func (p *Plan) Say(format string, args ...any) {
 	*p = append(*p, planLine{plainLine, fmt.Sprintf(format, args...)})
 }
 
-// sayOf adds a line about one machine.
-func (p *plan) sayOf(label, format string, args ...any) {
-	p.say("%s: %s", label, fmt.Sprintf(format, args...))
+// SayOf adds a line about one machine.
+func (p *Plan) SayOf(label, format string, args ...any) {
+	p.Say("%s: %s", label, fmt.Sprintf(format, args...))
 }
 
-func (p *plan) outage(format string, args ...any) {
-	*p = append(*p, planLine{outageLine, fmt.Sprintf(format, args...)})
+func (p *Plan) Outage(format string, args ...any) {
+	*p = append(*p, planLine{OutageLine, fmt.Sprintf(format, args...)})
 }
 
-func (p *plan) cost(format string, args ...any) {
-	*p = append(*p, planLine{costLine, fmt.Sprintf(format, args...)})
+func (p *Plan) Cost(format string, args ...any) {
+	*p = append(*p, planLine{CostLine, fmt.Sprintf(format, args...)})
 }
 
-// show prints a plan, and counts its warnings for confirm.
-func (c *console) show(p plan) {
+// Show prints a plan, and counts its warnings for confirm.
+func (c *Console) Show(p Plan) {
 	for _, line := range p {
-		switch line.kind {
+		switch line.Kind {
 		case plainLine:
-			c.say("%s", line.text)
-		case outageLine:
-			c.outage("%s", line.text)
-		case costLine:
-			c.cost("%s", line.text)
+			c.Say("%s", line.Text)
+		case OutageLine:
+			c.Outage("%s", line.Text)
+		case CostLine:
+			c.Cost("%s", line.Text)
 		}
 	}
 }
 
-// cost notes a loss that needs the user's consent.
-func (c *console) cost(format string, args ...any) {
+// Cost notes a loss that needs the user's consent.
+func (c *Console) Cost(format string, args ...any) {
 	c.costs++
-	c.say("warning: "+format, args...)
+	c.Say("warning: "+format, args...)
 }
 
-// outage notes downtime that the request implies. It does not stop a script.
-func (c *console) outage(format string, args ...any) {
+// Outage notes downtime that the request implies. It does not stop a script.
+func (c *Console) Outage(format string, args ...any) {
 	c.outages++
-	c.say("warning: "+format, args...)
+	c.Say("warning: "+format, args...)
 }
 
-// hasCosts reports whether a warning needs consent, also in a script.
-func (c *console) hasCosts() bool { return c.costs > 0 }
+// HasCosts reports whether a warning needs consent, also in a script.
+func (c *Console) HasCosts() bool { return c.costs > 0 }
 
-// hasWarnings reports whether a warning needs consent on a terminal.
-func (c *console) hasWarnings() bool { return c.costs+c.outages > 0 }
+// HasWarnings reports whether a warning needs consent on a terminal.
+func (c *Console) HasWarnings() bool { return c.costs+c.outages > 0 }

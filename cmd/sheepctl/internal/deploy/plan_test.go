@@ -15,23 +15,23 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
-// fleetOf returns inspected machines, from words such as "a:SA b:a". A capital letter is a running server or
+// FleetOf returns inspected machines, from words such as "a:SA b:a". A capital letter is a running server or
 // agent, and a small one is listed but missing. The machines have no output and no SSH, so a plan cannot use them.
-func fleetOf(words string) (hosts fleet) {
+func FleetOf(words string) (hosts Fleet) {
 
 	for i, word := range strings.Fields(words) {
 		name, roles, _ := strings.Cut(word, ":")
-		h := &host{label: name, hostname: name, address: fmt.Sprint("10.0.0.", i+1), arch: "amd64"}
-		h.wanted, h.services = map[layout.Role]layout.Settings{}, map[layout.Role]*service{}
+		h := &Host{Label: name, Hostname: name, Address: fmt.Sprint("10.0.0.", i+1), Arch: "amd64"}
+		h.Wanted, h.Services = map[layout.Role]layout.Settings{}, map[layout.Role]*Service{}
 		for role, letter := range map[layout.Role]string{layout.Server: "S", layout.Agent: "A"} {
-			s := &service{host: h, role: role}
-			h.services[role] = s
+			s := &Service{Host: h, Role: role}
+			h.Services[role] = s
 			if strings.Contains(strings.ToUpper(roles), letter) {
-				h.wanted[role] = layout.Settings{}
+				h.Wanted[role] = layout.Settings{}
 			}
 			if strings.Contains(roles, letter) {
-				s.running = "sum"
-				s.joined = membership{ClusterID: "cluster", ID: name}
+				s.Running = "sum"
+				s.Joined = Membership{ClusterID: "cluster", ID: name}
 			}
 		}
 		hosts = append(hosts, h)
@@ -39,8 +39,8 @@ func fleetOf(words string) (hosts fleet) {
 	return hosts
 }
 
-// statusOf returns a cluster's status, from words such as "a* b c-". The star leads, and the minus is down.
-func statusOf(words string) (status wire.ClusterStatus) {
+// StatusOf returns a cluster's status, from words such as "a* b c-". The star leads, and the minus is down.
+func StatusOf(words string) (status wire.ClusterStatus) {
 	for word := range strings.FieldsSeq(words) {
 		name := strings.TrimRight(word, "*-")
 		m := wire.Member{Name: name, ID: name, Address: name + ":9876", Healthy: !strings.HasSuffix(word, "-")}
@@ -52,9 +52,9 @@ func statusOf(words string) (status wire.ClusterStatus) {
 	return status
 }
 
-// nodesOf returns nodes, from words such as "a b-". The minus is down.
-func nodesOf(words string) (nodes []corev1.Node) {
-	for _, m := range statusOf(words).Members {
+// NodesOf returns nodes, from words such as "a b-". The minus is down.
+func NodesOf(words string) (nodes []corev1.Node) {
+	for _, m := range StatusOf(words).Members {
 		ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionUnknown}
 		if m.Healthy {
 			ready.Status = corev1.ConditionTrue
@@ -67,12 +67,12 @@ func nodesOf(words string) (nodes []corev1.Node) {
 	return nodes
 }
 
-// checkPlan compares each line, and then the error, with a pattern in which "..." is any text.
-func checkPlan(t *testing.T, p plan, err error, want []string) {
+// CheckPlan compares each line, and then the error, with a pattern in which "..." is any text.
+func CheckPlan(t *testing.T, p Plan, err error, want []string) {
 	t.Helper()
 	var got []string
 	for _, line := range p {
-		got = append(got, map[lineKind]string{outageLine: "outage: ", costLine: "cost: "}[line.kind]+line.text)
+		got = append(got, map[LineKind]string{OutageLine: "outage: ", CostLine: "cost: "}[line.Kind]+line.Text)
 	}
 	if err != nil {
 		got = append(got, "error: "+err.Error())
@@ -85,8 +85,8 @@ func checkPlan(t *testing.T, p plan, err error, want []string) {
 	}
 }
 
-// volumeOn returns a volume of the local class, whose claim is in the namespace n.
-func volumeOn(node, claim string) corev1.PersistentVolume {
+// VolumeOn returns a volume of the local class, whose claim is in the namespace n.
+func VolumeOn(node, claim string) corev1.PersistentVolume {
 	v := corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pv-" + claim}}
 	v.Spec.NodeAffinity = resource.OnNode(node)
 	v.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "n", Name: claim}
@@ -94,32 +94,32 @@ func volumeOn(node, claim string) corev1.PersistentVolume {
 	return v
 }
 
-// inspected returns the machines of a spec. servers and agents name those that have joined, a letter each.
-func inspected(t *testing.T, s Spec, servers, agents string) []*host {
+// Inspected returns the machines of a spec. servers and agents name those that have joined, a letter each.
+func Inspected(t *testing.T, s Spec, servers, agents string) []*Host {
 	t.Helper()
-	hosts, err := s.hosts()
+	hosts, err := s.ListedHosts()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, h := range hosts {
-		h.services = map[layout.Role]*service{}
+		h.Services = map[layout.Role]*Service{}
 		for role, joined := range map[layout.Role]string{layout.Server: servers, layout.Agent: agents} {
-			s := &service{host: h, role: role}
-			if letter := h.host[:1]; strings.Contains(joined, letter) {
-				s.joined.ClusterID, s.joined.ID = "cluster", letter
+			s := &Service{Host: h, Role: role}
+			if letter := h.Destination[:1]; strings.Contains(joined, letter) {
+				s.Joined.ClusterID, s.Joined.ID = "cluster", letter
 			}
-			h.services[role] = s
+			h.Services[role] = s
 		}
 	}
 	return hosts
 }
 
-// roles prints the servers, a slash, and the workers.
-func roles(hosts []*host) string {
+// Roles prints the servers, a slash, and the workers.
+func Roles(hosts []*Host) string {
 	names := map[layout.Role]string{}
 	for _, h := range hosts {
-		for role := range h.wanted {
-			names[role] += h.host
+		for role := range h.Wanted {
+			names[role] += h.Destination
 		}
 	}
 	return names[layout.Server] + "/" + names[layout.Agent]

@@ -15,20 +15,20 @@ import (
 
 // checkPorts finds a firewall in front of a server before anything is installed. The machines of the new services
 // connect to each server's port, on which the executor listens in place of a new server.
-func (in *installer) checkPorts(ctx context.Context, fresh []*service) error {
-	servers := in.services(func(s *service) bool {
-		if s.role != layout.Server || s.host.err != nil || s.renewed {
+func (in *Installer) checkPorts(ctx context.Context, fresh []*Service) error {
+	servers := in.Services(func(s *Service) bool {
+		if s.Role != layout.Server || s.Host.Err != nil || s.Renewed {
 			return false
 		}
-		m, err := s.in(in.cluster)
+		m, err := s.In(in.Cluster)
 		return slices.Contains(fresh, s) || (err == nil && m.Healthy)
 	})
-	return each(servers, func(s *service) error {
-		clients := hostsOf(fresh)
-		if first := in.first().host; !s.member() && !slices.Contains(clients, first) {
+	return Each(servers, func(s *Service) error {
+		clients := HostsOf(fresh)
+		if first := in.First().Host; !s.Member() && !slices.Contains(clients, first) {
 			clients = append(clients, first)
 		}
-		clients = slices.DeleteFunc(clients, func(h *host) bool { return h == s.host })
+		clients = slices.DeleteFunc(clients, func(h *Host) bool { return h == s.Host })
 		if len(clients) == 0 {
 			return nil
 		}
@@ -37,10 +37,10 @@ func (in *installer) checkPorts(ctx context.Context, fresh []*service) error {
 }
 
 // endpointOf is where a server listens, and the address that it advertises or is told to. That may be empty.
-func endpointOf(s *service) (listen, advertised string) {
-	settings := merged(s.kept, s.host.wanted[s.role])
-	if s.member() {
-		return setting.Value(s.settings, "addr"), s.joined.Address
+func endpointOf(s *Service) (listen, advertised string) {
+	settings := Merged(s.Kept, s.Host.Wanted[s.Role])
+	if s.Member() {
+		return setting.Value(s.Settings, "addr"), s.Joined.Address
 	}
 	listen, advertised = setting.Value(settings, "addr"), settings.Get("advertise")
 	if _, _, err := net.SplitHostPort(advertised); err != nil && advertised != "" {
@@ -58,11 +58,11 @@ func atPortOf(address, host string) string {
 }
 
 // checkPort fails only if a client reaches the server at none of its addresses. A wrong advertise is found later.
-func (in *installer) checkPort(ctx context.Context, s *service, clients []*host) error {
-	h, first := s.host, in.first()
+func (in *Installer) checkPort(ctx context.Context, s *Service, clients []*Host) error {
+	h, first := s.Host, in.First()
 	listen, address := endpointOf(s)
 	if _, hub := endpointOf(first); address == "" && hub != "" { // it will advertise its IP on the route to the first
-		ip, err := query(ctx, h, remote.Source, hub)
+		ip, err := Query(ctx, h, remote.Source, hub)
 		if err != nil || ip == "" {
 			return err
 		}
@@ -72,67 +72,67 @@ func (in *installer) checkPort(ctx context.Context, s *service, clients []*host)
 		return nil
 	}
 	ip, _, _ := net.SplitHostPort(address)
-	firewall, err := query(ctx, h, remote.CheckFirewall, atPortOf(listen, ip))
-	if err != nil && !failedThere(err) { // else the machine's own check reports it
+	firewall, err := Query(ctx, h, remote.CheckFirewall, atPortOf(listen, ip))
+	if err != nil && !FailedThere(err) { // else the machine's own check reports it
 		return err
 	}
-	if firewall.Cause == "" && (s.member() || s != first) {
+	if firewall.Cause == "" && (s.Member() || s != first) {
 		// Without evidence on the machine, only the paths count that a join cannot do without.
-		clients = slices.DeleteFunc(clients, func(h *host) bool { return h != first.host })
+		clients = slices.DeleteFunc(clients, func(h *Host) bool { return h != first.Host })
 	}
 	addresses := []string{address}
-	if net.ParseIP(h.address).IsGlobalUnicast() {
-		addresses = append(addresses, atPortOf(listen, h.address))
+	if net.ParseIP(h.Address).IsGlobalUnicast() {
+		addresses = append(addresses, atPortOf(listen, h.Address))
 	}
 	cutOff, err := unreachedBy(ctx, s, clients, listen, addresses)
 	if err != nil || len(cutOff) == 0 {
 		return err
 	}
-	problem := fmt.Sprintf("%s cannot connect to %s at %s", some(cutOff), h.label, address)
+	problem := fmt.Sprintf("%s cannot connect to %s at %s", Some(cutOff), h.Label, address)
 	const elsewhere = "open that TCP port in the security groups or routers between them, and check the address"
-	switch cause, remedy := printable(firewall.Cause), printable(firewall.Remedy); {
+	switch cause, remedy := Printable(firewall.Cause), Printable(firewall.Remedy); {
 	case firewall.Closed:
-		return fmt.Errorf("%s: %s. On %s, %s", problem, cause, h.label, remedy)
+		return fmt.Errorf("%s: %s. On %s, %s", problem, cause, h.Label, remedy)
 	case cause != "":
-		return fmt.Errorf("%s: %s. If that is not the cause, %s. Otherwise, on %s, %s", problem, cause, elsewhere, h.label, remedy)
+		return fmt.Errorf("%s: %s. If that is not the cause, %s. Otherwise, on %s, %s", problem, cause, elsewhere, h.Label, remedy)
 	}
-	return fmt.Errorf("%s, and no firewall on %s blocks that: %s", problem, h.label, elsewhere)
+	return fmt.Errorf("%s, and no firewall on %s blocks that: %s", problem, h.Label, elsewhere)
 }
 
 // unreachedBy names the clients that cannot connect. It names none if the port of a new server is not free.
-func unreachedBy(ctx context.Context, s *service, clients []*host, listen string, addresses []string) (cutOff []string, err error) {
+func unreachedBy(ctx context.Context, s *Service, clients []*Host, listen string, addresses []string) (cutOff []string, err error) {
 	if len(clients) == 0 {
 		return nil, nil
 	}
 	missed := make([]string, len(clients))
 	connect := func() error {
-		return each(clients, func(h *host) error {
-			reached, err := h.reaches(ctx, addresses...)
+		return Each(clients, func(h *Host) error {
+			reached, err := h.Reaches(ctx, addresses...)
 			if err == nil && !reached {
-				missed[slices.Index(clients, h)] = h.label
+				missed[slices.Index(clients, h)] = h.Label
 			}
 			return err
 		})
 	}
-	if s.member() {
+	if s.Member() {
 		err = connect()
 	} else {
-		err = whileListening(ctx, s.host, listen, connect)
+		err = whileListening(ctx, s.Host, listen, connect)
 	}
 	return slices.DeleteFunc(missed, func(label string) bool { return label == "" }), err
 }
 
 // whileListening skips the work if the machine cannot listen there, which its own check explains.
-func whileListening(ctx context.Context, h *host, address string, work func() error) error {
+func whileListening(ctx context.Context, h *Host, address string, work func() error) error {
 	hold, release := io.Pipe()
 	var errWork error
-	_, err := stream(ctx, h, remote.Listen, address, hold, func(r io.Reader) error {
+	_, err := Stream(ctx, h, remote.Listen, address, hold, func(r io.Reader) error {
 		if _, err := io.CopyN(io.Discard, r, 1); err == nil {
 			errWork = work()
 		}
 		return release.Close()
 	})
-	if failedThere(err) {
+	if FailedThere(err) {
 		return errWork
 	}
 	return cmp.Or(errWork, err)

@@ -16,8 +16,8 @@ import (
 // maxSilence is how long a command may print nothing.
 const maxSilence = 4 * time.Second
 
-// console prints a command's progress and warnings. It is safe for concurrent use, except for the warnings that it counts.
-type console struct {
+// Console prints a command's progress and warnings. It is safe for concurrent use, except for the warnings that it counts.
+type Console struct {
 	out     io.Writer
 	began   time.Time
 	costs   int // warnings that need consent
@@ -33,21 +33,21 @@ type console struct {
 	gathering bool
 }
 
-func newConsole(out io.Writer) *console { return &console{out: out, began: time.Now()} }
+func NewConsole(out io.Writer) *Console { return &Console{out: out, began: time.Now()} }
 
-func (c *console) say(format string, args ...any) {
+func (c *Console) Say(format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.sayLocked(fmt.Sprintf(format, args...))
 }
 
-func (c *console) sayLocked(text string) {
+func (c *Console) sayLocked(text string) {
 	c.lastLine = time.Now()
-	fmt.Fprintf(c.out, "[%3.0fs] %s\n", time.Since(c.began).Seconds(), printable(text))
+	fmt.Fprintf(c.out, "[%3.0fs] %s\n", time.Since(c.began).Seconds(), Printable(text))
 }
 
-// sayOnce is for steps that may be repeated.
-func (c *console) sayOnce(format string, args ...any) {
+// SayOnce is for steps that may be repeated.
+func (c *Console) SayOnce(format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if text := fmt.Sprintf(format, args...); !slices.Contains(c.said, text) {
@@ -56,22 +56,22 @@ func (c *console) sayOnce(format string, args ...any) {
 	}
 }
 
-// enter names the present phase, and returns the one before.
-func (c *console) enter(phase string) (before string) {
+// Enter names the present phase, and returns the one before.
+func (c *Console) Enter(phase string) (before string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	before, c.phase = c.phase, phase
 	return before
 }
 
-func (c *console) waitFor(reason string) {
+func (c *Console) WaitFor(reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.awaited, _, _ = strings.Cut(reason, "\n")
 }
 
-// breakSilence says what the command is doing whenever no step has done so.
-func (c *console) breakSilence(ctx context.Context) {
+// BreakSilence says what the command is doing whenever no step has done so.
+func (c *Console) BreakSilence(ctx context.Context) {
 	for backoff.Sleep(ctx, maxSilence/8) {
 		c.mu.Lock()
 		switch {

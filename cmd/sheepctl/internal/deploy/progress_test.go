@@ -10,13 +10,13 @@ import (
 func TestOnlyAQuestionIsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder
-		r := newConsole(&out)
-		go r.breakSilence(t.Context())
-		r.enter("checking")
+		r := NewConsole(&out)
+		go r.BreakSilence(t.Context())
+		r.Enter("checking")
 		time.Sleep(5 * time.Second)
-		r.waitFor("a is away\nadvice")
+		r.WaitFor("a is away\nadvice")
 		time.Sleep(5 * time.Second)
-		r.enter("")
+		r.Enter("")
 		time.Sleep(time.Minute)
 		if want := "[  4s] still checking\n[  8s] waiting: a is away\n"; out.String() != want {
 			t.Errorf("got %q, want %q", &out, want)

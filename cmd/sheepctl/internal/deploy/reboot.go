@@ -35,7 +35,7 @@ type RebootOptions struct {
 }
 
 type reboot struct {
-	*run
+	*Session
 	RebootOptions
 	targets  []*rebootTarget // in their order
 	progress map[string]*rebootProgress
@@ -47,9 +47,9 @@ type reboot struct {
 
 // rebootTarget is a machine that is to be rebooted.
 type rebootTarget struct {
-	*host
+	*Host
 	*rebootProgress
-	server, agent     *service     // nil for a role that it does not have
+	server, agent     *Service     // nil for a role that it does not have
 	bootID            string       // at the start of this run
 	isLocal           bool         // this command runs on it
 	planned           nodeFacts    // what the user was told
@@ -60,11 +60,11 @@ type rebootTarget struct {
 
 // Reboot restarts machines one at a time, and continues an interrupted run.
 func Reboot(ctx context.Context, o Options, options RebootOptions) error {
-	b := &reboot{run: o.begin(), RebootOptions: options}
-	return b.execute(ctx, command{everyMachine: true, needsLeader: true, mayAppear: b.isBooting, stoppedAt: b.stoppedAt,
-		choose: []step{b.selectTargets},
-		plan:   []step{b.plan},
-		act:    []step{b.rebootAll},
+	b := &reboot{Session: o.Begin(), RebootOptions: options}
+	return b.Execute(ctx, Command{EveryMachine: true, NeedsLeader: true, MayAppear: b.isBooting, StoppedAt: b.stoppedAt,
+		Choose: []Step{b.selectTargets},
+		Plan:   []Step{b.plan},
+		Act:    []Step{b.rebootAll},
 	})
 }
 
@@ -74,7 +74,7 @@ func (b *reboot) rebootAll(ctx context.Context) error {
 		if t.Done {
 			continue
 		}
-		t.say("beginning (%d of %d)", i+1, len(b.targets))
+		t.Say("beginning (%d of %d)", i+1, len(b.targets))
 		if err := b.rebootOne(ctx, t); err != nil {
 			return err
 		}
@@ -82,32 +82,32 @@ func (b *reboot) rebootAll(ctx context.Context) error {
 	for _, t := range b.targets { // an interrupted run of other machines can still be continued
 		delete(b.progress, t.progressID())
 	}
-	b.say("%d machine(s) are rebooted and healthy", len(b.targets))
+	b.Say("%d machine(s) are rebooted and healthy", len(b.targets))
 	return b.writeProgress(ctx)
 }
 
 func (b *reboot) stoppedAt() string {
 	t := b.current
-	text := fmt.Sprintf("The reboot stopped at %s, after %d of %d machines", t.label, slices.Index(b.targets, t), len(b.targets))
+	text := fmt.Sprintf("The reboot stopped at %s, after %d of %d machines", t.Label, slices.Index(b.targets, t), len(b.targets))
 	if t.commandRuns {
 		text += ". Your command may still run there, and is not cut off"
 	}
 	switch {
 	case t.away && len(t.staying) > 0:
-		text += ". It is rebooting, and these pods are down until it is back: " + some(t.staying)
+		text += ". It is rebooting, and these pods are down until it is back: " + Some(t.staying)
 	case t.away:
 		text += ". It is rebooting"
 	case t.BootID == "" && len(t.staying) > 0:
-		text += ". These pods were not stopped: " + some(t.staying)
+		text += ". These pods were not stopped: " + Some(t.staying)
 	}
 	if t.Cordoned {
-		text += fmt.Sprintf(". Node %s is cordoned; to go back, run `sheepctl uncordon %[1]s`", t.agent.name())
+		text += fmt.Sprintf(". Node %s is cordoned; to go back, run `sheepctl uncordon %[1]s`", t.agent.Name())
 	}
 	return text
 }
 
 func (b *reboot) rebootOne(ctx context.Context, t *rebootTarget) error {
-	if err := b.chooseFirst(ctx, t.host); err != nil {
+	if err := b.ChooseFirst(ctx, t.Host); err != nil {
 		return err
 	}
 	list := []func(context.Context, *rebootTarget) error{
@@ -131,11 +131,11 @@ func (t *rebootTarget) rebooted() bool { return t.BootID != "" && t.BootID != t.
 
 // awaitTurn waits while the machine's absence could cost the quorum.
 func (b *reboot) awaitTurn(ctx context.Context, t *rebootTarget) error {
-	return b.await(ctx, b.Timeout, 1, func() (err error) {
-		if b.cluster, err = b.first().status(ctx); err != nil || t.server == nil {
+	return b.Await(ctx, b.Timeout, 1, func() (err error) {
+		if b.Cluster, err = b.First().Status(ctx); err != nil || t.server == nil {
 			return err
 		}
-		return mayRestart(t.server, b.cluster)
+		return MayRestart(t.server, b.Cluster)
 	})
 }
 
@@ -147,13 +147,13 @@ func (b *reboot) runCommand(ctx context.Context, t *rebootTarget) error {
 	if err := b.awaitTurn(ctx, t); err != nil { // it may restart services
 		return err
 	}
-	t.say("running the command")
-	defer b.enter(b.enter("running the command on " + t.label))
-	_, err := stream(ctx, t.host, remote.RunCommand, b.Command, nil, func(r io.Reader) error {
+	t.Say("running the command")
+	defer b.Enter(b.Enter("running the command on " + t.Label))
+	_, err := Stream(ctx, t.Host, remote.RunCommand, b.Command, nil, func(r io.Reader) error {
 		for lines := bufio.NewReader(r); ; {
 			line, err := lines.ReadString('\n')
-			if line = printable(line); line != "" {
-				t.say("| %s", line)
+			if line = Printable(line); line != "" {
+				t.Say("| %s", line)
 			}
 			if err == io.EOF {
 				return nil
@@ -162,7 +162,7 @@ func (b *reboot) runCommand(ctx context.Context, t *rebootTarget) error {
 			}
 		}
 	})
-	t.commandRuns = err != nil && !failedThere(err)
+	t.commandRuns = err != nil && !FailedThere(err)
 	return err
 }
 
@@ -171,77 +171,77 @@ const briefTimeout = 30 * time.Second
 
 const bootIDFile = "/proc/sys/kernel/random/boot_id"
 
-func readBootID(ctx context.Context, h *host) (string, error) {
-	return h.briefly(ctx, briefTimeout, func(ctx context.Context) (string, error) { return h.readExisting(ctx, bootIDFile) })
+func readBootID(ctx context.Context, h *Host) (string, error) {
+	return h.Briefly(ctx, briefTimeout, func(ctx context.Context) (string, error) { return h.ReadExisting(ctx, bootIDFile) })
 }
 
 func (b *reboot) restart(ctx context.Context, t *rebootTarget) (err error) {
-	if t.BootID, err = readBootID(ctx, t.host); err != nil {
+	if t.BootID, err = readBootID(ctx, t.Host); err != nil {
 		return err
 	}
 	if err := b.saveProgress(ctx, t); err != nil {
 		return err
 	}
 	if t.planned.drains() { // a shutdown respects no PodDisruptionBudget
-		err = b.await(ctx, b.Timeout, 1, func() error { return checkBudgets(ctx, b.run, t.staying) })
+		err = b.Await(ctx, b.Timeout, 1, func() error { return CheckBudgets(ctx, b.Session, t.staying) })
 	}
 	if err := cmp.Or(err, b.awaitTurn(ctx, t)); err != nil {
 		return err
 	}
-	t.say("rebooting")
+	t.Say("rebooting")
 	// The shutdown may end the connection first, so only a refusal by a machine that keeps running counts.
-	refusal, _ := t.briefly(ctx, briefTimeout, func(ctx context.Context) (string, error) {
-		return query(ctx, t.host, remote.Reboot, remote.None{})
+	refusal, _ := t.Briefly(ctx, briefTimeout, func(ctx context.Context) (string, error) {
+		return Query(ctx, t.Host, remote.Reboot, remote.None{})
 	})
 	if refusal != "" {
-		return fmt.Errorf("%s: the reboot was refused: %s", t.label, printable(refusal))
+		return fmt.Errorf("%s: the reboot was refused: %s", t.Label, Printable(refusal))
 	}
 	t.away = true
-	t.disconnect()
+	t.Disconnect()
 	return ctx.Err()
 }
 
 func (b *reboot) awaitBoot(ctx context.Context, t *rebootTarget) error {
 	var bootID string
-	err := b.await(ctx, b.Timeout, 1, func() (err error) {
-		if bootID, err = readBootID(ctx, t.host); err != nil {
+	err := b.Await(ctx, b.Timeout, 1, func() (err error) {
+		if bootID, err = readBootID(ctx, t.Host); err != nil {
 			return fmt.Errorf("the machine is not back: %w", err)
 		}
 		if bootID == t.BootID {
-			return fmt.Errorf("%s still has its old boot ID, so it has not rebooted", t.label)
+			return fmt.Errorf("%s still has its old boot ID, so it has not rebooted", t.Label)
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	t.say("is back with the new boot ID %s", bootID)
-	err = b.await(ctx, b.Timeout, stablePolls, func() error { return b.checkBooted(ctx, t, bootID) })
+	t.Say("is back with the new boot ID %s", bootID)
+	err = b.Await(ctx, b.Timeout, StablePolls, func() error { return b.checkBooted(ctx, t, bootID) })
 	if err != nil {
-		return fmt.Errorf("%s is not healthy after its reboot: %w; see `journalctl -b -u 'shepherd-*'` there", t.label, err)
+		return fmt.Errorf("%s is not healthy after its reboot: %w; see `journalctl -b -u 'shepherd-*'` there", t.Label, err)
 	}
 	t.away = false
-	t.say("is healthy")
+	t.Say("is healthy")
 	return nil
 }
 
 // checkBooted accepts only what the services have said since the boot.
 func (b *reboot) checkBooted(ctx context.Context, t *rebootTarget, bootID string) error {
-	for _, s := range []*service{t.server, t.agent} {
+	for _, s := range []*Service{t.server, t.agent} {
 		if s == nil {
 			continue
 		}
-		if err := b.checkService(ctx, s); err != nil {
+		if err := b.CheckService(ctx, s); err != nil {
 			return err
 		}
-		if s.role != layout.Agent {
+		if s.Role != layout.Agent {
 			continue
 		}
-		node, err := b.readNode(ctx, s.name())
+		node, err := b.ReadNode(ctx, s.Name())
 		if err != nil {
 			return err
 		}
-		if node.Status.NodeInfo.BootID != bootID || !isReady(*node) {
+		if node.Status.NodeInfo.BootID != bootID || !IsReady(*node) {
 			return fmt.Errorf("node %s has not reported Ready since the boot", node.Name)
 		}
 	}

@@ -12,8 +12,8 @@ func (b *reboot) awaitResync(ctx context.Context, t *rebootTarget) error {
 	if t.agent == nil {
 		return nil
 	}
-	return awaitReplicas(ctx, b.run, t.label+" has the only up-to-date copy of", func(r *replica.Record) bool {
-		return isSoleCopy(r, t.agent.name())
+	return AwaitReplicas(ctx, b.Session, t.Label+" has the only up-to-date copy of", func(r *replica.Record) bool {
+		return IsSoleCopy(r, t.agent.Name())
 	})
 }
 
@@ -22,16 +22,16 @@ func (b *reboot) awaitCopies(ctx context.Context, t *rebootTarget) error {
 	if t.agent == nil {
 		return nil
 	}
-	claims, err := claimsWithCopyOn(ctx, b.run, t.agent.name())
+	claims, err := ClaimsWithCopyOn(ctx, b.Session, t.agent.Name())
 	if err != nil || (!t.Replicas && len(claims) == 0) {
 		return err
 	}
-	if err := awaitReplicaFeature(ctx, b.run, t.agent); err != nil {
+	if err := AwaitReplicaFeature(ctx, b.Session, t.agent); err != nil {
 		return fmt.Errorf("%s can no longer hold replicated volumes, because %w. Repair that, or boot its previous kernel. "+
-			"To go on without them, name only the other machines", t.label, err)
+			"To go on without them, name only the other machines", t.Label, err)
 	}
-	return awaitReplicas(ctx, b.run, t.label+" has no up-to-date copy yet of", func(r *replica.Record) bool {
-		own := r.On(t.agent.name())
+	return AwaitReplicas(ctx, b.Session, t.Label+" has no up-to-date copy yet of", func(r *replica.Record) bool {
+		own := r.On(t.agent.Name())
 		return own != nil && (own.State != replica.Current || own.Problem != "")
 	})
 }

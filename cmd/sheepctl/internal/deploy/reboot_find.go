@@ -18,48 +18,48 @@ import (
 // selectTargets needs the machines that are to be rebooted, and one server.
 func (b *reboot) selectTargets(ctx context.Context) error {
 	b.targets = nil
-	var hosts []*host
+	var hosts []*Host
 	if len(b.Names) == 0 {
-		if err := b.selectListed(ctx); err != nil {
+		if err := b.SelectListed(ctx); err != nil {
 			return fmt.Errorf("%w\nTo reboot only some machines, name them", err)
 		}
-		hosts = b.hosts
+		hosts = b.Hosts
 	}
 	for _, name := range b.Names {
-		h := b.listedAs(name)
+		h := b.ListedAs(name)
 		if h == nil {
-			return errors.Join(fmt.Errorf("%s is none of the machines %s", name, some(labels(b.hosts))), b.failedLogins())
+			return errors.Join(fmt.Errorf("%s is none of the machines %s", name, Some(Labels(b.Hosts))), b.FailedLogins())
 		}
 		if !slices.Contains(hosts, h) {
 			hosts = append(hosts, h)
 		}
 	}
-	keepJoinedRoles(b.hosts)
+	KeepJoinedRoles(b.Hosts)
 	for _, h := range hosts {
-		b.targets = append(b.targets, &rebootTarget{host: h})
+		b.targets = append(b.targets, &rebootTarget{Host: h})
 	}
-	if err := each(b.targets, func(t *rebootTarget) error { return t.examine(ctx) }); err != nil {
+	if err := Each(b.targets, func(t *rebootTarget) error { return t.examine(ctx) }); err != nil {
 		return err
 	}
-	return b.selectReachable(ctx)
+	return b.SelectReachable(ctx)
 }
 
 // isBooting reports whether an interrupted run may have left a machine in its reboot.
 func (b *reboot) isBooting(ctx context.Context) bool {
-	if b.DryRun || len(b.hosts) == 0 {
+	if b.DryRun || len(b.Hosts) == 0 {
 		return false
 	}
-	if !serves(b.first()) || b.readProgress(ctx) != nil { // the progress is away with the quorum
-		if slices.ContainsFunc(b.hosts, func(h *host) bool { return exitOf(h.err).away || h.state == "starting" || h.state == "stopping" }) {
-			b.sayOnce("the cluster does not respond; waiting up to %v, in case a server is booting", b.Timeout)
+	if !Serves(b.First()) || b.readProgress(ctx) != nil { // the progress is away with the quorum
+		if slices.ContainsFunc(b.Hosts, func(h *Host) bool { return ExitOf(h.Err).Away || h.State == "starting" || h.State == "stopping" }) {
+			b.SayOnce("the cluster does not respond; waiting up to %v, in case a server is booting", b.Timeout)
 			b.lastAway = time.Now()
 		}
 		return time.Since(b.lastAway) < time.Minute // sshd starts before the server
 	}
 	for id, p := range b.progress {
-		back := b.services(func(s *service) bool { return s.host.err == nil && progressIDOf(s) == id })
+		back := b.Services(func(s *Service) bool { return s.Host.Err == nil && progressIDOf(s) == id })
 		if p.BootID != "" && !p.Done && len(back) == 0 {
-			b.sayOnce("an interrupted run has rebooted %s; waiting up to %v for its machine", id, b.Timeout)
+			b.SayOnce("an interrupted run has rebooted %s; waiting up to %v for its machine", id, b.Timeout)
 			return true
 		}
 	}
@@ -68,39 +68,39 @@ func (b *reboot) isBooting(ctx context.Context) bool {
 
 // examine refuses a machine whose services would not come back as they are.
 func (t *rebootTarget) examine(ctx context.Context) (err error) {
-	if t.state == "stopping" {
-		t.err = fmt.Errorf("%s is shutting down", t.label)
+	if t.State == "stopping" {
+		t.Err = fmt.Errorf("%s is shutting down", t.Label)
 	}
-	if t.err != nil {
-		return t.err
+	if t.Err != nil {
+		return t.Err
 	}
-	for role, own := range map[layout.Role]**service{layout.Server: &t.server, layout.Agent: &t.agent} {
-		s := t.services[role]
-		if s.damaged != nil {
-			return s.damaged
+	for role, own := range map[layout.Role]**Service{layout.Server: &t.server, layout.Agent: &t.agent} {
+		s := t.Services[role]
+		if s.Damaged != nil {
+			return s.Damaged
 		}
-		if !s.member() || s.running == "" && !listed(s) { // a role that it had earlier
+		if !s.Member() || s.Running == "" && !Listed(s) { // a role that it had earlier
 			continue
 		}
-		if s.onTrial {
-			return fmt.Errorf("%s: a change of settings was interrupted: finish it with `sheepctl cluster up` first", t.label)
+		if s.OnTrial {
+			return fmt.Errorf("%s: a change of settings was interrupted: finish it with `sheepctl cluster up` first", t.Label)
 		}
-		state, err := s.systemctl(ctx, "is-enabled")
-		if err != nil && !failedThere(err) {
+		state, err := s.Systemctl(ctx, "is-enabled")
+		if err != nil && !FailedThere(err) {
 			return err
 		}
 		if state != "enabled" {
-			return fmt.Errorf("%s: %s would not start after a reboot: run systemctl enable %[2]s there", t.label, role.Unit())
+			return fmt.Errorf("%s: %s would not start after a reboot: run systemctl enable %[2]s there", t.Label, role.Unit())
 		}
 		*own = s
 	}
 	if t.server == nil && t.agent == nil {
-		return fmt.Errorf("%s is not a machine of the cluster: leave it out", t.label)
+		return fmt.Errorf("%s is not a machine of the cluster: leave it out", t.Label)
 	}
-	t.bootID, err = readBootID(ctx, t.host)
+	t.bootID, err = readBootID(ctx, t.Host)
 	ownID, _ := os.ReadFile(bootIDFile) // only Linux has it
 	ownName, _ := os.Hostname()         // containers share the boot ID
-	t.isLocal = strings.TrimSpace(string(ownID)) == t.bootID && ownName == t.hostname
+	t.isLocal = strings.TrimSpace(string(ownID)) == t.bootID && ownName == t.Hostname
 	return err
 }
 
@@ -112,11 +112,11 @@ func (b *reboot) plan(ctx context.Context) error {
 	for _, t := range b.targets {
 		t.rebootProgress = b.progress[t.progressID()].resumed(b.Command, time.Now())
 	}
-	err := b.await(ctx, min(b.Timeout, 30*time.Second), 1, func() (err error) {
-		if err := b.chooseFirst(ctx, nil); err != nil {
+	err := b.Await(ctx, min(b.Timeout, 30*time.Second), 1, func() (err error) {
+		if err := b.ChooseFirst(ctx, nil); err != nil {
 			return err
 		}
-		b.targets, err = orderReboots(b.targets, b.cluster)
+		b.targets, err = orderReboots(b.targets, b.Cluster)
 		return err
 	})
 	if err != nil {
@@ -132,36 +132,36 @@ func (b *reboot) plan(ctx context.Context) error {
 		}
 		b.dropsScratch = b.dropsScratch || t.planned.drains() && len(t.planned.EmptyDir) > 0
 	}
-	p, err := planReboot(b.targets, len(b.cluster.Members), b.Interactive && !b.Yes && !b.DryRun)
-	b.show(p)
+	p, err := planReboot(b.targets, len(b.Cluster.Members), b.Interactive && !b.Yes && !b.DryRun)
+	b.Show(p)
 	return err
 }
 
 func (b *reboot) readNodeFacts(ctx context.Context, t *rebootTarget) nodeFacts {
-	name := t.agent.name()
-	nodes, errNodes := b.nodes(ctx)
-	d, errDrain := drainOf(ctx, b.run, name)
+	name := t.agent.Name()
+	nodes, errNodes := b.Nodes(ctx)
+	d, errDrain := DrainOf(ctx, b.Session, name)
 	if err := cmp.Or(errNodes, errDrain); err != nil {
 		return nodeFacts{err: err}
 	}
 	i := slices.IndexFunc(nodes, func(n corev1.Node) bool { return n.Name == name })
 	if i < 0 {
-		return nodeFacts{err: fmt.Errorf("the cluster has no node %s: leave %s out", name, t.label)}
+		return nodeFacts{err: fmt.Errorf("the cluster has no node %s: leave %s out", name, t.Label)}
 	}
 	if len(nodes) == 1 {
 		return nodeFacts{Drain: d, alone: true}
 	}
 	f := nodeFacts{Drain: d}
-	f.responds = t.agent.running != "" && (isReady(nodes[i]) || b.ping(ctx, name) == nil)
+	f.responds = t.agent.Running != "" && (IsReady(nodes[i]) || b.Ping(ctx, name) == nil)
 	if !f.drains() {
 		return f
 	}
-	if err := checkBudgets(ctx, b.run, d.Staying()); isPermanent(err) { // else restart waits
+	if err := CheckBudgets(ctx, b.Session, d.Staying()); IsPermanent(err) { // else restart waits
 		f.err = err
 		return f
 	}
-	f.entrances = entrancesOf(ctx, b.run, &nodes[i])
-	f.weakened, f.err = weakenedWithout(ctx, b.run, name)
-	f.err = cmp.Or(f.entrances.err, f.err)
+	f.entrances = EntrancesOf(ctx, b.Session, &nodes[i])
+	f.weakened, f.err = WeakenedWithout(ctx, b.Session, name)
+	f.err = cmp.Or(f.entrances.Err, f.err)
 	return f
 }

@@ -19,11 +19,11 @@ func TestSlowLoginOutlastsItsCall(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", dir)
-	h := &host{label: "slow", link: newLink(nil)}
-	defer h.link.executors.Close()
+	h := &Host{Label: "slow", Link: NewLink(nil)}
+	defer h.Link.executors.Close()
 
-	_, err := h.briefly(t.Context(), 100*time.Millisecond, func(ctx context.Context) (string, error) {
-		return h.readExisting(ctx, "/etc/hostname")
+	_, err := h.Briefly(t.Context(), 100*time.Millisecond, func(ctx context.Context) (string, error) {
+		return h.ReadExisting(ctx, "/etc/hostname")
 	})
 	if err == nil || !strings.Contains(err.Error(), "ssh gets no response") {
 		t.Fatalf("the call returned %v", err)
@@ -31,7 +31,7 @@ func TestSlowLoginOutlastsItsCall(t *testing.T) {
 	if !h.isLoggingIn() {
 		t.Error("the login has ended with its call")
 	}
-	h.disconnect()
+	h.Disconnect()
 	if h.isLoggingIn() {
 		t.Error("the login goes on after a disconnect")
 	}

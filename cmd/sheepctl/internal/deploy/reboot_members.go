@@ -7,5 +7,5 @@ func (b *reboot) awaitMembers(ctx context.Context, t *rebootTarget) error {
 	if !t.planned.drains() {
 		return nil
 	}
-	return awaitMajorities(ctx, b.run, t.agent.name(), t.label, t.planned.weakened)
+	return AwaitMajorities(ctx, b.Session, t.agent.Name(), t.Label, t.planned.weakened)
 }

@@ -15,24 +15,24 @@ import (
 
 func TestRebootWaitsForTheMajority(t *testing.T) {
 	const refusal = "statefulset/n/db has members that are not Ready (db-1), so it loses its majority without a"
-	planned := func(member string) []weakenedSet {
-		return []weakenedSet{{name: "statefulset/n/db", awaited: []string{member}}}
+	planned := func(member string) []WeakenedSet {
+		return []WeakenedSet{{Name: "statefulset/n/db", Awaited: []string{member}}}
 	}
 	for name, c := range map[string]struct {
-		planned []weakenedSet
-		change  func(*database)
+		planned []WeakenedSet
+		change  func(*Database)
 		want    string
 	}{
-		"the member stays away":           {nil, func(*database) {}, refusal},
-		"its pod is missing":              {nil, func(d *database) { d.Pods = slices.Delete(d.Pods, 1, 2) }, refusal},
-		"the plan has said so":            {planned("db-1"), func(*database) {}, "<nil>"},
-		"the plan has named another one":  {planned("db-2"), func(*database) {}, refusal},
-		"the node's own one is not Ready": {nil, func(d *database) { d.setReady(0, false) }, "<nil>"},
-		"the member returns": {nil, func(d *database) {
+		"the member stays away":           {nil, func(*Database) {}, refusal},
+		"its pod is missing":              {nil, func(d *Database) { d.Pods = slices.Delete(d.Pods, 1, 2) }, refusal},
+		"the plan has said so":            {planned("db-1"), func(*Database) {}, "<nil>"},
+		"the plan has named another one":  {planned("db-2"), func(*Database) {}, refusal},
+		"the node's own one is not Ready": {nil, func(d *Database) { d.SetReady(0, false) }, "<nil>"},
+		"the member returns": {nil, func(d *Database) {
 			back := time.Now().Add(30 * time.Second)
-			d.onPods = func() { d.setReady(1, time.Now().After(back)) }
+			d.OnPods = func() { d.SetReady(1, time.Now().After(back)) }
 		}, "<nil>"},
-		"a budget decides": {nil, func(d *database) {
+		"a budget decides": {nil, func(d *Database) {
 			budget := policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Namespace: "n", Name: "any"}}
 			budget.Spec.Selector, budget.Spec.MinAvailable = &metav1.LabelSelector{}, new(intstr.FromInt32(1))
 			d.Budgets = append(d.Budgets, budget)
@@ -40,11 +40,11 @@ func TestRebootWaitsForTheMajority(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d := newDatabase()
-				d.setReady(1, false)
+				d := NewDatabase()
+				d.SetReady(1, false)
 				c.change(d)
 				target := targetsOf("a:A", func(t *rebootTarget) { t.planned.weakened = c.planned })[0]
-				err := (&reboot{run: d.begin()}).awaitMembers(t.Context(), target)
+				err := (&reboot{Session: d.Begin()}).awaitMembers(t.Context(), target)
 				if !strings.HasSuffix(fmt.Sprint(err), c.want) {
 					t.Errorf("got %v, want %s", err, c.want)
 				}
@@ -54,8 +54,8 @@ func TestRebootWaitsForTheMajority(t *testing.T) {
 }
 
 func TestLostMajorityNeedsConsent(t *testing.T) {
-	d := newDatabase()
-	d.setReady(1, false)
-	target := targetsOf("a:A", func(t *rebootTarget) { t.planned.weakened = findWeakened(d.Sets(), "a") })[0]
-	checkPlan(t, planDrain(target), nil, []string{"cost: statefulset/n/db ... (db-1), ... during the reboot of a"})
+	d := NewDatabase()
+	d.SetReady(1, false)
+	target := targetsOf("a:A", func(t *rebootTarget) { t.planned.weakened = FindWeakened(d.Sets(), "a") })[0]
+	CheckPlan(t, planDrain(target), nil, []string{"cost: statefulset/n/db ... (db-1), ... during the reboot of a"})
 }

@@ -35,9 +35,9 @@ func (b *reboot) drain(ctx context.Context, t *rebootTarget) error {
 	if t.agent == nil {
 		return b.saveProgress(ctx, t)
 	}
-	pods, errPods := b.pods(ctx)
-	node, errNode := b.readNode(ctx, t.agent.name())
-	d, errDrain := drainOf(ctx, b.run, t.agent.name())
+	pods, errPods := b.Pods(ctx)
+	node, errNode := b.ReadNode(ctx, t.agent.Name())
+	d, errDrain := DrainOf(ctx, b.Session, t.agent.Name())
 	if err := cmp.Or(errPods, errNode, errDrain); err != nil {
 		return err
 	}
@@ -55,20 +55,20 @@ func (b *reboot) drain(ctx context.Context, t *rebootTarget) error {
 		return err
 	}
 	if !node.Spec.Unschedulable {
-		if err := cordon(ctx, b.run, node.Name, cordonManager, true); err != nil {
+		if err := Cordon(ctx, b.Session, node.Name, cordonManager, true); err != nil {
 			return err
 		}
 	}
-	t.say("draining node %s", node.Name)
+	t.Say("draining node %s", node.Name)
 	t.staying = d.Staying()
-	return evict(ctx, b.run, node.Name, slices.DeleteFunc(d.Pods, func(pod string) bool { return slices.Contains(t.staying, pod) }))
+	return Evict(ctx, b.Session, node.Name, slices.DeleteFunc(d.Pods, func(pod string) bool { return slices.Contains(t.staying, pod) }))
 }
 
 func (b *reboot) uncordon(ctx context.Context, t *rebootTarget) error {
 	if t.agent == nil {
 		return nil
 	}
-	node, err := b.readNode(ctx, t.agent.name())
+	node, err := b.ReadNode(ctx, t.agent.Name())
 	switch {
 	case err != nil:
 		return err
@@ -76,15 +76,15 @@ func (b *reboot) uncordon(ctx context.Context, t *rebootTarget) error {
 		t.Cordoned = false
 		return nil
 	case !t.ownsCordon(node):
-		t.say("node %s stays cordoned, because somebody else has cordoned it", node.Name)
+		t.Say("node %s stays cordoned, because somebody else has cordoned it", node.Name)
 		t.Cordoned = false
 		if len(t.staying) == 0 { // an earlier run may have evicted pods that cannot return
 			t.Unready = nil
 		}
 		return nil
 	}
-	t.say("uncordoning node %s", node.Name)
-	if err := cordon(ctx, b.run, node.Name, cordonManager, false); err != nil {
+	t.Say("uncordoning node %s", node.Name)
+	if err := Cordon(ctx, b.Session, node.Name, cordonManager, false); err != nil {
 		return err
 	}
 	t.Cordoned = false
@@ -97,18 +97,18 @@ func (b *reboot) awaitPods(ctx context.Context, t *rebootTarget) error {
 		return nil
 	}
 	var late []string
-	err := b.await(ctx, b.Timeout, stablePolls, func() error {
-		pods, err := b.pods(ctx)
+	err := b.Await(ctx, b.Timeout, StablePolls, func() error {
+		pods, err := b.Pods(ctx)
 		if late = nil; err != nil {
 			return err
 		}
 		for i, p := range pods {
-			if p.Spec.NodeName == t.agent.name() && unchangedSince(t.before, &p) { // the status is from before the boot
+			if p.Spec.NodeName == t.agent.Name() && UnchangedSince(t.before, &p) { // the status is from before the boot
 				pods[i].Status.Conditions = nil
 			}
 		}
 		if late = lessReady(pods, t.Unready); len(late) > 0 {
-			return fmt.Errorf("these have fewer ready pods than before the drain of %s: %s", t.label, some(late))
+			return fmt.Errorf("these have fewer ready pods than before the drain of %s: %s", t.Label, Some(late))
 		}
 		return nil
 	})
@@ -123,7 +123,7 @@ func countUnready(pods []corev1.Pod) map[string]int {
 	counts := map[string]int{}
 	for _, p := range pods {
 		if !wire.PodReady(&p) && p.DeletionTimestamp == nil {
-			counts[ownerOf(&p)]++
+			counts[OwnerOf(&p)]++
 		}
 	}
 	return counts
@@ -133,7 +133,7 @@ func countUnready(pods []corev1.Pod) map[string]int {
 func unreadyByOwner(pods []corev1.Pod, node string) map[string]int {
 	all, own := countUnready(pods), map[string]int{}
 	for _, p := range pods {
-		if owner := ownerOf(&p); owner != "" && p.Spec.NodeName == node {
+		if owner := OwnerOf(&p); owner != "" && p.Spec.NodeName == node {
 			own[owner] = all[owner]
 		}
 	}

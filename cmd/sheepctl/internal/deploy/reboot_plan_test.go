@@ -13,12 +13,12 @@ import (
 
 // targetsOf returns the machines of a reboot. change gets the last one, and may be nil.
 func targetsOf(words string, change func(*rebootTarget)) (targets []*rebootTarget) {
-	for _, h := range fleetOf(words) {
-		t := &rebootTarget{host: h, rebootProgress: &rebootProgress{}, bootID: "new", planned: nodeFacts{responds: true}}
-		if s := h.services[layout.Server]; s.member() {
+	for _, h := range FleetOf(words) {
+		t := &rebootTarget{Host: h, rebootProgress: &rebootProgress{}, bootID: "new", planned: nodeFacts{responds: true}}
+		if s := h.Services[layout.Server]; s.Member() {
 			t.server = s
 		}
-		if s := h.services[layout.Agent]; s.member() {
+		if s := h.Services[layout.Agent]; s.Member() {
 			t.agent = s
 		}
 		targets = append(targets, t)
@@ -45,8 +45,8 @@ func TestOrderReboots(t *testing.T) {
 		"a server that is booting":       {"a:S c:S", "a* b- c-", func(t *rebootTarget) { t.BootID = "old" }, "c a", false},
 		"a finished server is no excuse": {"a:S c:S", "a* b- c", func(t *rebootTarget) { t.Done = true }, "c a", true},
 	} {
-		ordered, err := orderReboots(targetsOf(c.hosts, c.last), statusOf(c.members))
-		got := strings.Join(collect(ordered, func(t *rebootTarget) (string, bool) { return t.label, true }), " ")
+		ordered, err := orderReboots(targetsOf(c.hosts, c.last), StatusOf(c.members))
+		got := strings.Join(Collect(ordered, func(t *rebootTarget) (string, bool) { return t.Label, true }), " ")
 		if got != c.want || (err != nil) != c.refused {
 			t.Errorf("%s: got %q and %v, want %q", name, got, err, c.want)
 		}
@@ -70,7 +70,7 @@ func TestPlanReboot(t *testing.T) {
 		"done":            {3, false, func(t *rebootTarget) { t.Done = true }, []string{"b: ... is skipped", onlyA}},
 		"rebooted":        {3, false, func(t *rebootTarget) { t.BootID = "old" }, []string{"b: ... its health will be checked", onlyA}},
 		"this machine":    {3, false, func(t *rebootTarget) { t.isLocal = true }, []string{"b: warning: this command runs there, ...", all}},
-		"a drain": {3, false, with(nodeFacts{Drain: pods, responds: true, entrances: entrances{vips: []string{"lb"}, sites: []string{"shop"}}}),
+		"a drain": {3, false, with(nodeFacts{Drain: pods, responds: true, entrances: Entrances{VIPs: []string{"lb"}, Sites: []string{"shop"}}}),
 			slices.Concat(drained, []string{"outage: the VIPs ...: lb", "outage: the names of these sites ...: shop. ...", all})},
 		"the only node": {3, false, with(nodeFacts{Drain: pods, responds: true, alone: true}),
 			[]string{"cost: b is not drained, because it is the only node. ...: bare, db, web", all}},
@@ -82,7 +82,7 @@ func TestPlanReboot(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, err := planReboot(targetsOf("a:S b:A", c.b), c.servers, c.asks)
-			checkPlan(t, p, err, c.want)
+			CheckPlan(t, p, err, c.want)
 		})
 	}
 }

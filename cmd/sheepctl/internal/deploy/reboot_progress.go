@@ -50,18 +50,18 @@ func (p *rebootProgress) resumed(command string, now time.Time) *rebootProgress 
 }
 
 // progressIDOf is the same on every laptop.
-func progressIDOf(s *service) string { return string(s.role) + "/" + s.name() }
+func progressIDOf(s *Service) string { return string(s.Role) + "/" + s.Name() }
 
 func (t *rebootTarget) progressID() string { return progressIDOf(cmp.Or(t.server, t.agent)) }
 
 func (b *reboot) readProgress(ctx context.Context) error {
 	b.progress = map[string]*rebootProgress{}
 	var secret corev1.Secret
-	if err := b.first().get(ctx, secretsPath+"/"+progressName, &secret); err != nil {
-		return unlessAbsent(err)
+	if err := b.First().Get(ctx, SecretsPath+"/"+progressName, &secret); err != nil {
+		return UnlessAbsent(err)
 	}
 	if err := json.Unmarshal(secret.Data[progressKey], &b.progress); err != nil {
-		b.say("warning: the Secret kube-system/%s is damaged, so no interrupted run is continued: %v", progressName, err)
+		b.Say("warning: the Secret kube-system/%s is damaged, so no interrupted run is continued: %v", progressName, err)
 	}
 	maps.DeleteFunc(b.progress, func(_ string, p *rebootProgress) bool { return p == nil || time.Since(p.At) > progressLifetime })
 	return nil
@@ -83,7 +83,7 @@ func (b *reboot) writeProgress(ctx context.Context) error {
 		Data:       map[string][]byte{progressKey: text},
 	}
 	if len(b.progress) == 0 {
-		return b.first().remove(ctx, secretsPath+"/"+progressName)
+		return b.First().Remove(ctx, SecretsPath+"/"+progressName)
 	}
-	return b.first().overwrite(ctx, secretsPath, secret)
+	return b.First().Overwrite(ctx, SecretsPath, secret)
 }

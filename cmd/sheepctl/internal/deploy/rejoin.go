@@ -8,78 +8,78 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
-// leftBehind reports whether a server seems to hold the data of a member that was removed, or that
+// LeftBehind reports whether a server seems to hold the data of a member that was removed, or that
 // a restore or recovery has superseded. Started as it is, it could form a second cluster. One
 // that runs and was superseded joins again by itself.
-func leftBehind(r *run, s *service) bool {
-	return s.role == layout.Server && s.member() && s != r.first() &&
-		(r.wasRemoved(s) || s.running == "" && slices.Contains(r.first().joined.LeftBehind, s.joined.ID))
+func LeftBehind(r *Session, s *Service) bool {
+	return s.Role == layout.Server && s.Member() && s != r.First() &&
+		(r.WasRemoved(s) || s.Running == "" && slices.Contains(r.First().Joined.LeftBehind, s.Joined.ID))
 }
 
-// startFirst starts a first server that has its data, and installs what it lacks.
-func (in *installer) startFirst(ctx context.Context) error {
-	first := in.first()
+// StartFirst starts a first server that has its data, and installs what it lacks.
+func (in *Installer) StartFirst(ctx context.Context) error {
+	first := in.First()
 	if err := in.install(ctx, first, "--timeout="+in.Timeout.String()); err != nil {
 		return err
 	}
-	return steps(ctx, first.host.inspect, in.readCluster)
+	return Steps(ctx, first.Host.Inspect, in.ReadCluster)
 }
 
-// renew makes a server count as missing. It keeps its name and settings.
-func renew(s *service) {
-	s.kept = merged(s.kept, withoutJoining(s.settings))
-	if s.member() && s.name() != s.host.defaultName() {
-		s.kept["name"] = []string{s.name()}
+// Renew makes a server count as missing. It keeps its name and settings.
+func Renew(s *Service) {
+	s.Kept = Merged(s.Kept, WithoutJoining(s.Settings))
+	if s.Member() && s.Name() != s.Host.DefaultName() {
+		s.Kept["name"] = []string{s.Name()}
 	}
-	s.renewed = s.existed()
-	s.joined, s.damaged = membership{}, nil
+	s.Renewed = s.Existed()
+	s.Joined, s.Damaged = Membership{}, nil
 }
 
 // prepareRejoins clears the way for the services that planRejoins has found.
-func (in *installer) prepareRejoins(ctx context.Context) error {
-	for _, s := range in.rejoining {
+func (in *Installer) prepareRejoins(ctx context.Context) error {
+	for _, s := range in.Rejoining {
 		var err error
-		if s.role == layout.Agent {
-			err = in.sendToken(ctx, s)
-		} else if err = s.stop(ctx); err == nil {
-			err = reset(ctx, s)
+		if s.Role == layout.Agent {
+			err = in.SendToken(ctx, s)
+		} else if err = s.Stop(ctx); err == nil {
+			err = Reset(ctx, s)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	in.rejoining = nil
-	for _, gone := range in.returning {
+	in.Rejoining = nil
+	for _, gone := range in.Returning {
 		if !gone.Finished && gone.Node != "" { // the removal may have cordoned it
-			in.say("the removal of %s is given up; if its node is still cordoned, run `sheepctl uncordon %s`", gone.Name, gone.Node)
+			in.Say("the removal of %s is given up; if its node is still cordoned, run `sheepctl uncordon %s`", gone.Name, gone.Node)
 		}
-		if err := dropRemoval(ctx, in.run, gone); err != nil {
+		if err := DropRemoval(ctx, in.Session, gone); err != nil {
 			return err
 		}
 	}
-	in.returning = nil
+	in.Returning = nil
 	return nil
 }
 
-// reset sets a stopped server's data aside. It leaves a configuration that neither joins nor
+// Reset sets a stopped server's data aside. It leaves a configuration that neither joins nor
 // creates a cluster, and that `shepherd install` may replace.
-func reset(ctx context.Context, s *service) error {
-	if err := s.setAside(ctx, true); err != nil {
+func Reset(ctx context.Context, s *Service) error {
+	if err := s.SetAside(ctx, true); err != nil {
 		return err
 	}
-	s.settings = merged(s.kept, s.host.wanted[s.role])
-	return s.host.write(ctx, s.role.Config(), layout.Header+s.settings.YAML())
+	s.Settings = Merged(s.Kept, s.Host.Wanted[s.Role])
+	return s.Host.Write(ctx, s.Role.Config(), layout.Header+s.Settings.YAML())
 }
 
-// sendToken gives an agent a valid token. It reads the file whenever it must join again.
-func (in *installer) sendToken(ctx context.Context, s *service) error {
-	path := s.settings.Get("token-file")
+// SendToken gives an agent a valid token. It reads the file whenever it must join again.
+func (in *Installer) SendToken(ctx context.Context, s *Service) error {
+	path := s.Settings.Get("token-file")
 	if path == "" {
 		return nil
 	}
-	return s.host.write(ctx, path, in.tokens[layout.Agent])
+	return s.Host.Write(ctx, path, in.tokens[layout.Agent])
 }
 
-func dropRemoval(ctx context.Context, r *run, gone pending.Removal) error {
-	return r.first().remove(ctx, configMapsPath+"/"+gone.ConfigMap().Name)
+func DropRemoval(ctx context.Context, r *Session, gone pending.Removal) error {
+	return r.First().Remove(ctx, ConfigMapsPath+"/"+gone.ConfigMap().Name)
 }

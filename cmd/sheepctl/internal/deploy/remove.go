@@ -29,11 +29,11 @@ type RemoveOptions struct {
 
 // removal is one machine on its way out.
 type removal struct {
-	*run
+	*Session
 	RemoveOptions
 	departure
-	weakened []weakenedSet // as the plan has said
-	found    *host         // where SSH leads for it, unless that is another member
+	weakened []WeakenedSet // as the plan has said
+	found    *Host         // where SSH leads for it, unless that is another member
 }
 
 // departure is what is known of a machine that is to leave.
@@ -41,7 +41,7 @@ type departure struct {
 	pending.Removal
 	replacing bool
 
-	host     *host        // nil if SSH does not lead to it, or if it has been reinstalled
+	host     *Host        // nil if SSH does not lead to it, or if it has been reinstalled
 	whyNot   error        // why host is nil
 	member   *wire.Member // nil if it has no server, or not any more
 	node     *corev1.Node // likewise
@@ -51,22 +51,22 @@ type departure struct {
 
 // Remove takes a machine out of the cluster, whether it still responds or not.
 func Remove(ctx context.Context, o Options, options RemoveOptions) error {
-	m := &removal{run: o.begin(), RemoveOptions: options}
+	m := &removal{Session: o.Begin(), RemoveOptions: options}
 	plan := func(ctx context.Context) error {
-		if m.first().host == m.host {
+		if m.First().Host == m.host {
 			return fmt.Errorf("%s is the only server that responds to SSH, and another must stay: list one that does. "+
-				"To move a cluster to another machine, use `sheepctl cluster replace`", m.host.label)
+				"To move a cluster to another machine, use `sheepctl cluster replace`", m.host.Label)
 		}
 		m.Successor = ""
 		if m.Interactive && !m.Yes && !m.DryRun {
-			m.outage("this removes the whole machine %s", m.Removal.Name)
+			m.Outage("this removes the whole machine %s", m.Removal.Name)
 		}
 		return m.plan(ctx, 0)
 	}
-	return m.execute(ctx, command{needsLeader: true, stoppedAt: m.stoppedAt,
-		choose: []step{m.find},
-		plan:   []step{plan},
-		act:    []step{m.save, m.takeOut, m.finish, m.report},
+	return m.Execute(ctx, Command{NeedsLeader: true, StoppedAt: m.stoppedAt,
+		Choose: []Step{m.find},
+		Plan:   []Step{plan},
+		Act:    []Step{m.save, m.takeOut, m.finish, m.report},
 	})
 }
 
@@ -76,41 +76,41 @@ func (m *removal) plan(ctx context.Context, added int) error {
 	if m.node != nil || m.member != nil { // else the record of an earlier run stands
 		m.Offline = m.host == nil
 	}
-	p, err := planRemoval(m.departure, m.cluster.Members, added)
-	m.show(p)
+	p, err := planRemoval(m.departure, m.Cluster.Members, added)
+	m.Show(p)
 	if err != nil || m.node == nil {
 		return err
 	}
-	volumes, err := listOf[corev1.PersistentVolume](ctx, m.first(), volumesPath)
+	volumes, err := ListOf[corev1.PersistentVolume](ctx, m.First(), VolumesPath)
 	if err != nil {
 		return err
 	}
 	if err := volumeclient.CheckDeparture(m.Node, m.replacing, volumes); err != nil && m.drains {
 		return err
 	}
-	drain, err := drainOf(ctx, m.run, m.Node)
-	m.show(planNodeRemoval(m.departure, volumes, drain))
+	drain, err := DrainOf(ctx, m.Session, m.Node)
+	m.Show(planNodeRemoval(m.departure, volumes, drain))
 	if err != nil || !m.drains {
 		return err
 	}
-	if m.weakened, err = weakenedWithout(ctx, m.run, m.Node); err != nil {
+	if m.weakened, err = WeakenedWithout(ctx, m.Session, m.Node); err != nil {
 		return err
 	}
 	for _, w := range m.weakened {
-		m.cost("%s without %s", w, m.Node)
+		m.Cost("%s without %s", w, m.Node)
 	}
-	e := entrancesOf(ctx, m.run, m.node)
-	m.show(planEntrances(m.Node, e))
-	return e.err
+	e := EntrancesOf(ctx, m.Session, m.node)
+	m.Show(PlanEntrances(m.Node, e))
+	return e.Err
 }
 
 func (m *removal) report(context.Context) error {
-	m.say("%s is removed; the cluster has %d server(s) and %d node(s)", m.Removal.Name, len(m.cluster.Members), len(m.allNodes))
-	if n := len(m.cluster.Members); n%2 == 0 && m.ServerID != "" {
-		m.say("warning: %d servers survive no more failures than %d; add one with `sheepctl cluster up`", n, n-1)
+	m.Say("%s is removed; the cluster has %d server(s) and %d node(s)", m.Removal.Name, len(m.Cluster.Members), len(m.allNodes))
+	if n := len(m.Cluster.Members); n%2 == 0 && m.ServerID != "" {
+		m.Say("warning: %d servers survive no more failures than %d; add one with `sheepctl cluster up`", n, n-1)
 	}
-	if m.file != "" {
-		m.say("delete %s from %s; until then, `sheepctl cluster up` leaves it out", m.Removal.Name, m.file)
+	if m.FileName != "" {
+		m.Say("delete %s from %s; until then, `sheepctl cluster up` leaves it out", m.Removal.Name, m.FileName)
 	}
 	return nil
 }
@@ -123,25 +123,25 @@ func (m *removal) stoppedAt() string {
 // takeOut does what is left of the removal. The machine keeps its data until the cluster has let
 // it go, because a repeated run recognizes it by that.
 func (m *removal) takeOut(ctx context.Context) error {
-	return steps(ctx, m.drain, m.removeServer, m.stopServices, m.releaseVolumes, m.deleteNode, m.setAside)
+	return Steps(ctx, m.drain, m.removeServer, m.stopServices, m.releaseVolumes, m.deleteNode, m.setAside)
 }
 
 // leaving lists the services of the machine that are to go.
-func (m *removal) leaving() (list []*service) {
+func (m *removal) leaving() (list []*Service) {
 	if m.host == nil {
 		return nil
 	}
-	if s := m.host.services[layout.Agent]; s.member() && s.name() == m.Node && (m.node != nil || !m.hasNode(m.Node)) {
+	if s := m.host.Services[layout.Agent]; s.Member() && s.Name() == m.Node && (m.node != nil || !m.hasNode(m.Node)) {
 		list = append(list, s)
 	}
-	if s := m.host.services[layout.Server]; s.damaged != nil || s.member() && (s.joined.ID == m.ServerID || !m.hasMember(s.joined.ID)) {
+	if s := m.host.Services[layout.Server]; s.Damaged != nil || s.Member() && (s.Joined.ID == m.ServerID || !m.hasMember(s.Joined.ID)) {
 		list = append(list, s)
 	}
 	return list
 }
 
 func (m *removal) hasMember(id string) bool {
-	return slices.ContainsFunc(m.cluster.Members, func(s wire.Member) bool { return s.ID == id })
+	return slices.ContainsFunc(m.Cluster.Members, func(s wire.Member) bool { return s.ID == id })
 }
 
 func (d *departure) hasNode(name string) bool {
@@ -150,14 +150,14 @@ func (d *departure) hasNode(name string) bool {
 
 // agentResponds reports whether the node can stop its pods in order.
 func (m *removal) agentResponds(ctx context.Context) bool {
-	if m.node == nil || m.host != nil && m.host.services[layout.Agent].running == "" {
+	if m.node == nil || m.host != nil && m.host.Services[layout.Agent].Running == "" {
 		return false
 	}
-	ping := func() error { return m.ping(ctx, m.Node) }
+	ping := func() error { return m.Ping(ctx, m.Node) }
 	if m.host == nil {
 		return wire.VerdictOf(m.node) == wire.Reachable && ping() == nil
 	}
-	return m.await(ctx, min(m.Timeout, 30*time.Second), 1, ping) == nil
+	return m.Await(ctx, min(m.Timeout, 30*time.Second), 1, ping) == nil
 }
 
 // drain evicts the pods, which respects PodDisruptionBudgets.
@@ -165,21 +165,21 @@ func (m *removal) drain(ctx context.Context) error {
 	if m.host == nil || !m.drains {
 		return nil
 	}
-	if err := awaitMajorities(ctx, m.run, m.Node, m.Node, m.weakened); err != nil {
+	if err := AwaitMajorities(ctx, m.Session, m.Node, m.Node, m.weakened); err != nil {
 		return err
 	}
-	m.say("draining node %s", m.Node)
-	errCordon := cordon(ctx, m.run, m.Node, "sheepctl", true)
-	d, err := drainOf(ctx, m.run, m.Node)
+	m.Say("draining node %s", m.Node)
+	errCordon := Cordon(ctx, m.Session, m.Node, "sheepctl", true)
+	d, err := DrainOf(ctx, m.Session, m.Node)
 	if err := cmp.Or(errCordon, err); err != nil {
 		return err
 	}
-	if err := evict(ctx, m.run, m.Node, d.Pods); err != nil {
+	if err := Evict(ctx, m.Session, m.Node, d.Pods); err != nil {
 		return fmt.Errorf("the drain did not finish: %w", err)
 	}
 	// CSI volumes are unstaged after their pods are gone. Those of DaemonSets stay, for releaseVolumes.
-	_ = m.await(ctx, min(m.Timeout, 30*time.Second), 1, func() error {
-		node, err := m.readNode(ctx, m.Node)
+	_ = m.Await(ctx, min(m.Timeout, 30*time.Second), 1, func() error {
+		node, err := m.ReadNode(ctx, m.Node)
 		if err != nil || len(node.Status.VolumesInUse) == 0 {
 			return err
 		}
@@ -193,12 +193,12 @@ func (m *removal) removeServer(ctx context.Context) error {
 	if m.member == nil {
 		return nil
 	}
-	m.say("removing server %s", m.member.Name)
-	first := m.first()
-	err := m.await(ctx, min(m.Timeout, time.Minute), 1, func() error {
-		status, err := first.status(ctx)
+	m.Say("removing server %s", m.member.Name)
+	first := m.First()
+	err := m.Await(ctx, min(m.Timeout, time.Minute), 1, func() error {
+		status, err := first.Status(ctx)
 		if err == nil && status.Leader == m.member.Name {
-			err = first.post(ctx, wire.PathTransfer, wire.TransferRequest{})
+			err = first.Post(ctx, wire.PathTransfer, wire.TransferRequest{})
 		}
 		if err != nil {
 			return err
@@ -219,23 +219,23 @@ const FollowTimeout = 90 * time.Second
 func (m *removal) requestRemoval(ctx context.Context) (refusal error) {
 	var response wire.MemberResponse
 	request := wire.MemberRequest{Name: m.ServerID, LeavingNode: m.Node}
-	err := m.await(ctx, min(m.Timeout, FollowTimeout), 1, func() error {
-		refusal = m.first().call(ctx, http.MethodPost, wire.PathRemove, request, &response)
+	err := m.Await(ctx, min(m.Timeout, FollowTimeout), 1, func() error {
+		refusal = m.First().Call(ctx, http.MethodPost, wire.PathRemove, request, &response)
 		if status, ok := errors.AsType[*apierrors.StatusError](refusal); ok && status.ErrStatus.Code == http.StatusTooEarly {
-			m.sayOnce("waiting until the nodes have learned of a server that stays")
+			m.SayOnce("waiting until the nodes have learned of a server that stays")
 			return refusal
 		}
 		return nil
 	})
 	if response.Warning != "" {
-		m.say("warning: %s", printable(response.Warning))
+		m.Say("warning: %s", Printable(response.Warning))
 	}
 	return cmp.Or(err, refusal)
 }
 
 func (m *removal) stopServices(ctx context.Context) error {
 	for _, s := range m.leaving() {
-		if err := s.stop(ctx); err != nil {
+		if err := s.Stop(ctx); err != nil {
 			return err
 		}
 	}
@@ -246,7 +246,7 @@ func (m *removal) releaseVolumes(ctx context.Context) error {
 	if m.node == nil {
 		return nil
 	}
-	return releaseVolumes(ctx, m.run, m.Node)
+	return ReleaseVolumes(ctx, m.Session, m.Node)
 }
 
 // deleteNode revokes the node's key. A machine that could not be stopped would then join again
@@ -255,26 +255,26 @@ func (m *removal) deleteNode(ctx context.Context) error {
 	if m.node == nil {
 		return nil
 	}
-	first := m.first()
+	first := m.First()
 	if m.Offline {
-		self, err := first.in(m.cluster)
+		self, err := first.In(m.Cluster)
 		if err == nil { // the server that is asked replaces its token file at once
-			err = first.post(ctx, self.Address+wire.PathRotateToken, wire.RotateTokenRequest{Role: "agent"})
+			err = first.Post(ctx, self.Address+wire.PathRotateToken, wire.RotateTokenRequest{Role: "agent"})
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return deleteNode(ctx, m.run, m.node)
+	return DeleteNode(ctx, m.Session, m.node)
 }
 
 func (m *removal) setAside(ctx context.Context) error {
 	for _, s := range m.leaving() {
 		var err error
-		if m.Successor != "" && listed(s) { // the machine is its own successor
-			err = reset(ctx, s)
+		if m.Successor != "" && Listed(s) { // the machine is its own successor
+			err = Reset(ctx, s)
 		} else {
-			err = s.setAside(ctx, false)
+			err = s.SetAside(ctx, false)
 		}
 		if err != nil {
 			return err
@@ -284,18 +284,18 @@ func (m *removal) setAside(ctx context.Context) error {
 }
 
 func (m *removal) save(ctx context.Context) error {
-	return m.first().overwrite(ctx, configMapsPath, m.ConfigMap())
+	return m.First().Overwrite(ctx, ConfigMapsPath, m.ConfigMap())
 }
 
 // finish checks the result, and updates the kubeconfig and the record.
 func (m *removal) finish(ctx context.Context) error {
-	if err := m.await(ctx, m.Timeout, 1, func() error { return m.readState(ctx) }); err != nil {
+	if err := m.Await(ctx, m.Timeout, 1, func() error { return m.readState(ctx) }); err != nil {
 		return err
 	}
 	if m.member != nil || m.node != nil {
 		return fmt.Errorf("%s is in the cluster again: stop Shepherd on that machine", m.Removal.Name)
 	}
-	if err := kubeconfig.ForgetServers(m.Kubeconfigs, m.first().joined.ClusterID, m.cluster.Members, m.Endpoint, m.say); err != nil {
+	if err := kubeconfig.ForgetServers(m.Kubeconfigs, m.First().Joined.ClusterID, m.Cluster.Members, m.Endpoint, m.Say); err != nil {
 		return err
 	}
 	m.Finished = true

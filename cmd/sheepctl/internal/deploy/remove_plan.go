@@ -14,26 +14,26 @@ import (
 )
 
 // planRemoval says what leaves, and what that costs the servers. added is the number of servers that join first.
-func planRemoval(d departure, members []wire.Member, added int) (p plan, err error) {
+func planRemoval(d departure, members []wire.Member, added int) (p Plan, err error) {
 	switch {
 	case d.node != nil && d.member != nil:
-		p.say("will remove node %s and server %s", d.Node, d.member.Name)
+		p.Say("will remove node %s and server %s", d.Node, d.member.Name)
 	case d.node != nil:
-		p.say("will remove node %s", d.Node)
+		p.Say("will remove node %s", d.Node)
 	case d.member != nil:
-		p.say("will remove server %s", d.member.Name)
+		p.Say("will remove server %s", d.member.Name)
 	default:
-		p.say("%s has left the cluster already", d.Name)
+		p.Say("%s has left the cluster already", d.Name)
 		return p, nil
 	}
 	if d.host == nil && (d.drains || d.member != nil && d.member.Healthy) {
 		return p, fmt.Errorf("%w\n%s still works in the cluster, but cannot be stopped over SSH. Repair the access, name it as USER@HOST, or switch the machine off", d.whyNot, d.Name)
 	}
 	if d.host == nil {
-		p.say("%v", d.whyNot)
-		p.cost("%s will be removed as permanently lost. Make sure that its old system is off, or its pods may run twice", d.Name)
+		p.Say("%v", d.whyNot)
+		p.Cost("%s will be removed as permanently lost. Make sure that its old system is off, or its pods may run twice", d.Name)
 		if d.node != nil {
-			p.cost("the agent join tokens will be revoked, so that %s cannot come back by itself. Other nodes are not affected", d.Name)
+			p.Cost("the agent join tokens will be revoked, so that %s cannot come back by itself. Other nodes are not affected", d.Name)
 		}
 	}
 	if d.member != nil {
@@ -42,9 +42,9 @@ func planRemoval(d departure, members []wire.Member, added int) (p plan, err err
 		case err != nil:
 			return p, err
 		case warning != "" && d.Successor != "":
-			p.cost("until its successor has joined, %s", warning)
+			p.Cost("until its successor has joined, %s", warning)
 		case warning != "":
-			p.cost("%s. To avoid that, use `sheepctl cluster replace`", warning)
+			p.Cost("%s. To avoid that, use `sheepctl cluster replace`", warning)
 		}
 	}
 	return p, nil
@@ -58,7 +58,7 @@ func QuorumWithout(gone wire.Member, members []wire.Member, added int) (warning 
 	case len(rest)+added == 0:
 		return "", fmt.Errorf("%s is the only server, and holds the cluster's state: replace it with another machine, or add servers first", gone.Name)
 	case after < 0:
-		return "", fmt.Errorf("without %s the cluster would lose its quorum: %w. Repair or remove that one first", gone.Name, healthyVoters(rest...))
+		return "", fmt.Errorf("without %s the cluster would lose its quorum: %w. Repair or remove that one first", gone.Name, HealthyVoters(rest...))
 	case after >= before:
 		return "", nil
 	case after == 0:
@@ -81,38 +81,38 @@ func tolerance(members []wire.Member, added int) int {
 }
 
 // planNodeRemoval says what the removal of a node costs its volumes and pods.
-func planNodeRemoval(d departure, volumes []corev1.PersistentVolume, drain findings.Drain) (p plan) {
-	if claims := soleCopies(d.Node, volumes); len(claims) > 0 {
-		p.cost("%s has the only up-to-date copy of these replicated volumes: %s. To keep their data, wait until `sheepctl volume list` shows two", d.Node, some(claims))
+func planNodeRemoval(d departure, volumes []corev1.PersistentVolume, drain findings.Drain) (p Plan) {
+	if claims := SoleCopies(d.Node, volumes); len(claims) > 0 {
+		p.Cost("%s has the only up-to-date copy of these replicated volumes: %s. To keep their data, wait until `sheepctl volume list` shows two", d.Node, Some(claims))
 	}
 	if d.replacing { // the successor gets those of the local class
 		volumes = slices.DeleteFunc(slices.Clone(volumes), func(v corev1.PersistentVolume) bool { return resource.IsLocalData(&v) })
 	}
-	if local := claimsOn(d.Node, volumes); len(local) > 0 && d.host == nil {
-		p.cost("the data of these volumes is lost with %s: %s. Their pods stay Pending until you delete the claims", d.Node, some(local))
+	if local := ClaimsOn(d.Node, volumes); len(local) > 0 && d.host == nil {
+		p.Cost("the data of these volumes is lost with %s: %s. Their pods stay Pending until you delete the claims", d.Node, Some(local))
 	} else if len(local) > 0 {
-		p.cost("the data of these volumes stays on %s, and no other node has a copy: %s. It is in %s/local-volumes. Their pods stay Pending until %[1]s returns, or until you delete the claims",
-			d.Node, some(local), d.host.services[layout.Agent].dataDir())
+		p.Cost("the data of these volumes stays on %s, and no other node has a copy: %s. It is in %s/local-volumes. Their pods stay Pending until %[1]s returns, or until you delete the claims",
+			d.Node, Some(local), d.host.Services[layout.Agent].DataDir())
 		movable := slices.DeleteFunc(slices.Clone(volumes), func(v corev1.PersistentVolume) bool {
 			return !resource.IsLocalData(&v) || v.Status.Phase != corev1.VolumeBound
 		})
-		if claims := claimsOn(d.Node, movable); len(claims) > 0 && d.drains {
-			p.say("to take a claim and its pods to another node first, run `%s`", volumemove.Command(claims[0]))
+		if claims := ClaimsOn(d.Node, movable); len(claims) > 0 && d.drains {
+			p.Say("to take a claim and its pods to another node first, run `%s`", volumemove.Command(claims[0]))
 		}
 	}
 	if d.host == nil { // the rest is lost already
 		drain = findings.Drain{Unowned: drain.Unowned, Stranded: drain.Stranded}
 	}
-	p = append(p, planEvictions(d.Node, drain)...)
-	about(drain.HostPath, p.cost, "the data in the hostPath volumes of these pods stays on %[2]s: %[1]s", d.Node)
+	p = append(p, PlanEvictions(d.Node, drain)...)
+	About(drain.HostPath, p.Cost, "the data in the hostPath volumes of these pods stays on %[2]s: %[1]s", d.Node)
 	if !d.drains {
-		about(drain.Pods, p.cost, "the agent of %[2]s does not respond, so these pods will be stopped without an eviction: %[1]s", d.Node)
+		About(drain.Pods, p.Cost, "the agent of %[2]s does not respond, so these pods will be stopped without an eviction: %[1]s", d.Node)
 	}
-	takesPods := func(n corev1.Node) bool { return n.Name != d.Node && !n.Spec.Unschedulable && isReady(n) }
+	takesPods := func(n corev1.Node) bool { return n.Name != d.Node && !n.Spec.Unschedulable && IsReady(n) }
 	if d.Successor == "" && slices.ContainsFunc(d.allNodes, takesPods) {
-		about(drain.Stranded, p.outage, "no other node can take these pods, so they stay Pending: %s")
+		About(drain.Stranded, p.Outage, "no other node can take these pods, so they stay Pending: %s")
 	} else if d.Successor == "" {
-		about(drain.Stranded, p.cost, "no other node takes pods, so these stop until you add one: %s")
+		About(drain.Stranded, p.Cost, "no other node takes pods, so these stop until you add one: %s")
 	}
 	return p
 }

@@ -14,17 +14,17 @@ import (
 
 // departing returns the machine c, which SSH leads to. It has a server or a node if the lists have it.
 func departing(members, nodes string) departure {
-	d := departure{host: fleetOf("c:SA")[0], allNodes: nodesOf(nodes)}
-	d.Removal = findMachine(statusOf(members).Members, d.allNodes, []string{"c"})
+	d := departure{host: FleetOf("c:SA")[0], allNodes: NodesOf(nodes)}
+	d.Removal = findMachine(StatusOf(members).Members, d.allNodes, []string{"c"})
 	d.Name = "c"
-	for _, m := range statusOf(members).Members {
+	for _, m := range StatusOf(members).Members {
 		if m.Name == "c" {
 			d.member = &m
 		}
 	}
 	for _, n := range d.allNodes {
 		if n.Name == "c" {
-			d.node, d.drains = &n, isReady(n)
+			d.node, d.drains = &n, IsReady(n)
 		}
 	}
 	return d
@@ -59,15 +59,15 @@ func TestPlanRemoval(t *testing.T) {
 			if c.unreachable {
 				d.host, d.whyNot = nil, errors.New("no route")
 			}
-			p, err := planRemoval(d, statusOf(c.members).Members, c.added)
-			checkPlan(t, p, err, c.want)
+			p, err := planRemoval(d, StatusOf(c.members).Members, c.added)
+			CheckPlan(t, p, err, c.want)
 		})
 	}
 }
 
 func TestPlanNodeRemoval(t *testing.T) {
-	local := []corev1.PersistentVolume{volumeOn("c", "data"), volumeOn("a", "other")}
-	bound := volumeOn("c", "data")
+	local := []corev1.PersistentVolume{VolumeOn("c", "data"), VolumeOn("a", "other")}
+	bound := VolumeOn("c", "data")
 	bound.Status.Phase = corev1.VolumeBound
 	original := *(&volumemove.Move{ID: "m", Phase: volumemove.Done, Volumes: []volumemove.Pair{{}}}).Into(&bound)
 	original.Status.Phase = corev1.VolumeReleased
@@ -105,7 +105,7 @@ func TestPlanNodeRemoval(t *testing.T) {
 			if c.lost {
 				d.host = nil
 			}
-			checkPlan(t, planNodeRemoval(d, c.volumes, c.drain), nil, c.want)
+			CheckPlan(t, planNodeRemoval(d, c.volumes, c.drain), nil, c.want)
 		})
 	}
 }

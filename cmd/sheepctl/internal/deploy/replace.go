@@ -14,12 +14,12 @@ import (
 // replacement is a removal with a successor, which gets the roles of the old machine.
 type replacement struct {
 	*removal
-	installer *installer
-	next      *host
+	installer *Installer
+	next      *Host
 	// inPlace says that the successor needs the old machine's name or address, so it joins last.
 	inPlace bool
 
-	x           *transfer
+	x           *Transfer
 	before      []corev1.Pod // of the workloads that have a pod on the old node
 	images      []imported.Image
 	volumesStay bool // the servers' release cannot move them
@@ -27,22 +27,22 @@ type replacement struct {
 
 // Replace adds a machine with the roles of another, and removes that one.
 func Replace(ctx context.Context, o Options, options RemoveOptions, successor string) error {
-	r := o.begin()
-	p := &replacement{removal: &removal{run: r, RemoveOptions: options}, installer: newInstaller(r), x: newTransfer(r)}
+	r := o.Begin()
+	p := &replacement{removal: &removal{Session: r, RemoveOptions: options}, installer: NewInstaller(r), x: NewTransfer(r)}
 	p.replacing = true
 	findSuccessor := func(ctx context.Context) error { return p.findSuccessor(ctx, successor) }
-	return p.execute(ctx, command{needsLeader: true, stoppedAt: p.stoppedAt,
-		choose: []step{p.find},
-		plan:   []step{findSuccessor, p.prepare, p.announce},
-		act:    []step{p.apply},
-		verify: []step{p.proveWorkloads},
+	return p.Execute(ctx, Command{NeedsLeader: true, StoppedAt: p.stoppedAt,
+		Choose: []Step{p.find},
+		Plan:   []Step{findSuccessor, p.prepare, p.announce},
+		Act:    []Step{p.apply},
+		Verify: []Step{p.proveWorkloads},
 	})
 }
 
 // findSuccessor lists the new machine for the roles of the old one, and no other machine for any.
 func (p *replacement) findSuccessor(ctx context.Context, label string) (err error) {
-	p.next = p.listedAs(label)
-	if p.next == nil && label == p.RemoveOptions.Name && p.found != nil && p.found.err == nil { // it was reinstalled
+	p.next = p.ListedAs(label)
+	if p.next == nil && label == p.RemoveOptions.Name && p.found != nil && p.found.Err == nil { // it was reinstalled
 		p.next = p.found
 	} else if p.next == nil {
 		if p.next, err = p.addHost(ctx, label, ""); err != nil {
@@ -50,63 +50,63 @@ func (p *replacement) findSuccessor(ctx context.Context, label string) (err erro
 		}
 	}
 	next := p.next
-	if next.err != nil {
-		return next.err
+	if next.Err != nil {
+		return next.Err
 	}
-	for _, h := range slices.Clone(p.hosts) {
-		if h.err != nil {
-			p.leaveOut(h)
+	for _, h := range slices.Clone(p.Hosts) {
+		if h.Err != nil {
+			p.LeaveOut(h)
 		}
-		clear(h.wanted)
+		clear(h.Wanted)
 	}
 	continued := p.Successor != ""
 	p.Successor, p.Finished = label, false
 	for role, had := range map[layout.Role]bool{layout.Server: p.ServerID != "", layout.Agent: p.Node != ""} {
 		if had {
-			next.wanted[role] = p.settingsFor(next.target, role)
+			next.Wanted[role] = p.SettingsFor(next.Target, role)
 		}
 	}
-	p.inPlace = next == p.host || next.isAt(ctx, p.Addresses...) ||
-		len(p.services(func(s *service) bool { return missing(s) && slices.Contains(p.Addresses, s.name()) })) > 0
-	return checkSuccessor(p.departure, next, p.hosts, p.cluster.Members, continued)
+	p.inPlace = next == p.host || next.IsAt(ctx, p.Addresses...) ||
+		len(p.Services(func(s *Service) bool { return Missing(s) && slices.Contains(p.Addresses, s.Name()) })) > 0
+	return checkSuccessor(p.departure, next, p.Hosts, p.Cluster.Members, continued)
 }
 
 // prepare checks the successor before the old machine is touched.
 func (p *replacement) prepare(ctx context.Context) error {
-	if err := p.refuseOlderFile(); err != nil && len(p.services(missing)) > 0 {
+	if err := p.RefuseOlderFile(); err != nil && len(p.Services(Missing)) > 0 {
 		return err
 	}
 	added := 1
-	if p.inPlace || p.next.services[layout.Server].member() {
+	if p.inPlace || p.next.Services[layout.Server].Member() {
 		added = 0
 	}
-	if err := steps(ctx, func(ctx context.Context) error { return p.plan(ctx, added) }, p.installer.readCluster); err != nil {
+	if err := Steps(ctx, func(ctx context.Context) error { return p.plan(ctx, added) }, p.installer.ReadCluster); err != nil {
 		return err
 	}
-	if p.first().host == p.host && (p.inPlace || p.member == nil || !p.member.Healthy) {
-		return fmt.Errorf("%s is the only server that responds to SSH, and another must stay: list one that does", p.host.label)
+	if p.First().Host == p.host && (p.inPlace || p.member == nil || !p.member.Healthy) {
+		return fmt.Errorf("%s is the only server that responds to SSH, and another must stay: list one that does", p.host.Label)
 	}
-	p.installer.interim = true
-	fresh := p.services(func(s *service) bool { return missing(s) || listed(s) && slices.Contains(p.leaving(), s) })
+	p.installer.Interim = true
+	fresh := p.Services(func(s *Service) bool { return Missing(s) || Listed(s) && slices.Contains(p.leaving(), s) })
 	for _, s := range fresh {
 		if p.inPlace { // the same machine keeps its settings
-			s.kept, s.renewed = withoutJoining(s.settings), s.hasData()
+			s.Kept, s.Renewed = WithoutJoining(s.Settings), s.HasData()
 		}
-		if !s.hasData() {
+		if !s.HasData() {
 			if err := p.inheritSettings(ctx, s); err != nil {
 				return err
 			}
 		}
-		p.installer.planMissing(s)
+		p.installer.PlanMissing(s)
 	}
 	if err := p.planCopies(ctx); err != nil {
 		return err
 	}
-	return p.installer.checkNew(ctx, fresh)
+	return p.installer.CheckNew(ctx, fresh)
 }
 
 func (p *replacement) apply(ctx context.Context) error {
-	work := map[replaceStep]step{
+	work := map[replaceStep]Step{
 		saveRecord: p.save, removeLostServer: p.removeServer, joinSuccessor: p.join, switchServer: p.avoidHost,
 		handOverRole: p.giveRole, copyData: p.copyVolumes, moveVolumes: p.moveVolumes, removeOld: p.takeOut, restoreData: p.fillVolumes,
 	}
@@ -116,28 +116,28 @@ func (p *replacement) apply(ctx context.Context) error {
 		}
 	}
 	if p.ServerID != "" {
-		if err := saveKubeconfig(ctx, p.removal.run, p.Kubeconfigs[0], p.Endpoint); err != nil {
+		if err := SaveKubeconfig(ctx, p.removal.Session, p.Kubeconfigs[0], p.Endpoint); err != nil {
 			return err
 		}
 	}
-	if err := steps(ctx, p.x.awaitRebuilds, p.finish); err != nil {
+	if err := Steps(ctx, p.x.AwaitRebuilds, p.finish); err != nil {
 		return err
 	}
-	p.say("%s has replaced %s; the cluster has %d server(s) and %d node(s)", p.Successor, p.Removal.Name, len(p.cluster.Members), len(p.allNodes))
-	if p.next.isAt(ctx, p.Addresses...) { // a cluster file that lists it is still right
-		return dropRemoval(ctx, p.removal.run, p.Removal)
+	p.Say("%s has replaced %s; the cluster has %d server(s) and %d node(s)", p.Successor, p.Removal.Name, len(p.Cluster.Members), len(p.allNodes))
+	if p.next.IsAt(ctx, p.Addresses...) { // a cluster file that lists it is still right
+		return DropRemoval(ctx, p.removal.Session, p.Removal)
 	}
-	if p.file != "" {
-		p.say("write %s in place of %s in %s; until then, `sheepctl cluster up` leaves both out", p.Successor, p.Removal.Name, p.file)
+	if p.FileName != "" {
+		p.Say("write %s in place of %s in %s; until then, `sheepctl cluster up` leaves both out", p.Successor, p.Removal.Name, p.FileName)
 	}
 	return nil
 }
 
 func (p *replacement) join(ctx context.Context) error {
-	for _, gone := range p.removals {
-		if gone.Name != p.Removal.Name && p.next.isAt(ctx, gone.Addresses...) {
-			p.returning = append(p.returning, gone)
+	for _, gone := range p.Removals {
+		if gone.Name != p.Removal.Name && p.next.IsAt(ctx, gone.Addresses...) {
+			p.Returning = append(p.Returning, gone)
 		}
 	}
-	return steps(ctx, p.installer.readCluster, p.installer.apply)
+	return Steps(ctx, p.installer.ReadCluster, p.installer.Apply)
 }

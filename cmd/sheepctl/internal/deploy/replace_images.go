@@ -18,27 +18,27 @@ func (p *replacement) announceImages(ctx context.Context) error {
 	if p.host == p.next { // they stay in its store
 		return nil
 	}
-	list, known, err := p.x.importedImages(ctx)
+	list, known, err := p.x.ImportedImages(ctx)
 	if err != nil {
 		return err
 	}
 	if !known {
-		p.say("warning: the servers' release cannot hand over imported images. If %s has any, import them on %s too", p.Node, p.next.label)
+		p.Say("warning: the servers' release cannot hand over imported images. If %s has any, import them on %s too", p.Node, p.next.Label)
 	}
-	var lines plan
-	lines, p.images = planImages(p.departure, p.x.heirs[p.Node], list, p.inPlace)
-	p.show(lines)
+	var lines Plan
+	lines, p.images = planImages(p.departure, p.x.Heirs[p.Node], list, p.inPlace)
+	p.Show(lines)
 	return nil
 }
 
 // copyImages fails only if the old node is about to take the last copy with it.
 func (p *replacement) copyImages(ctx context.Context) error {
 	for _, image := range p.images {
-		err := p.x.copyImage(ctx, image, p.x.heirs[p.Node])
+		err := p.x.CopyImage(ctx, image, p.x.Heirs[p.Node])
 		if err != nil && isLastCopy(image, p.Node) {
-			return fmt.Errorf("%w\nOnly %s has it. Import it on %s, or remove it from %[2]s with `sheepctl image remove`", err, p.Node, p.next.label)
+			return fmt.Errorf("%w\nOnly %s has it. Import it on %s, or remove it from %[2]s with `sheepctl image remove`", err, p.Node, p.next.Label)
 		} else if err != nil {
-			p.say("warning: %v", err)
+			p.Say("warning: %v", err)
 		}
 	}
 	return ctx.Err()

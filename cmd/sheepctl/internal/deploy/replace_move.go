@@ -23,52 +23,52 @@ import (
 )
 
 // nodesCanMove reports whether the old node can send a volume to its successor while the pods run.
-func (p *replacement) nodesCanMove(v localVolume) bool {
-	if p.inPlace || !p.drains || p.source() == nil || volumes.CheckServers(p.cluster.Members) != nil {
+func (p *replacement) nodesCanMove(v LocalVolume) bool {
+	if p.inPlace || !p.drains || p.source() == nil || volumes.CheckServers(p.Cluster.Members) != nil {
 		return false
 	}
 	sends := slices.Contains(p.node.Status.DeclaredFeatures, nodefeature.VolumeMoves)
-	return sends && v.claim != "" && handover.VolumeStateOf(v.Annotations) == handover.VolumeCreated
+	return sends && v.Claim != "" && handover.VolumeStateOf(v.Annotations) == handover.VolumeCreated
 }
 
 // ownVolumes returns the volumes that are still on the old node.
-func (p *replacement) ownVolumes(ctx context.Context) ([]localVolume, error) {
-	all, err := p.x.volumes(ctx)
-	elsewhere := func(v localVolume) bool { return resource.NodeOfVolume(v.PersistentVolume) != p.Node }
+func (p *replacement) ownVolumes(ctx context.Context) ([]LocalVolume, error) {
+	all, err := p.x.Volumes(ctx)
+	elsewhere := func(v LocalVolume) bool { return resource.NodeOfVolume(v.PersistentVolume) != p.Node }
 	return slices.DeleteFunc(all, elsewhere), err
 }
 
 // moveBetweenNodes runs `volume move` for each claim. One whose move fails stays for the copy through this machine.
 func (p *replacement) moveBetweenNodes(ctx context.Context) error {
 	own, errVolumes := p.ownVolumes(ctx)
-	pods, errPods := p.pods(ctx)
+	pods, errPods := p.Pods(ctx)
 	if err := errors.Join(errVolumes, errPods); err != nil {
 		return err
 	}
-	for _, v := range slices.DeleteFunc(own, func(v localVolume) bool { return !p.nodesCanMove(v) }) {
-		if err := p.moveOne(ctx, v, usersOf(v, pods)); err != nil {
+	for _, v := range slices.DeleteFunc(own, func(v LocalVolume) bool { return !p.nodesCanMove(v) }) {
+		if err := p.moveOne(ctx, v, UsersOf(v, pods)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (p *replacement) moveOne(ctx context.Context, v localVolume, users []corev1.Pod) error {
-	client, err := p.x.volumeClient(lineSayer{p.run, v.String()})
-	if err := cmp.Or(err, p.link.checkLease()); err != nil {
+func (p *replacement) moveOne(ctx context.Context, v LocalVolume, users []corev1.Pod) error {
+	client, err := p.x.VolumeClient(lineSayer{p.Session, v.String()})
+	if err := cmp.Or(err, p.Link.CheckLease()); err != nil {
 		return err
 	}
-	err = client.MoveToSuccessor(ctx, v.claim, v.heir.name()) // it may have moved with another claim of its pod
+	err = client.MoveToSuccessor(ctx, v.Claim, v.Heir.Name()) // it may have moved with another claim of its pod
 	failure, failed := errors.AsType[*volumes.MoveError](err)
 	if err != nil && (!failed || failure.Move.Canceled || failure.Move.NoImage) { // no other copy would help
 		return fmt.Errorf("move %s: %w", v, err)
 	}
 	if failed {
-		p.say("warning: the nodes cannot move %s, so it is copied through this machine: %s", v, failure.Move.Error)
+		p.Say("warning: the nodes cannot move %s, so it is copied through this machine: %s", v, failure.Move.Error)
 		return nil
 	}
 	uses := func(w *succession.Workload) bool { return slices.ContainsFunc(users, w.Owns) }
-	if err := p.x.repinSome(ctx, p.x.successors(), uses); err != nil {
+	if err := p.x.RepinSome(ctx, p.x.Successors(), uses); err != nil {
 		return err
 	}
 	if err := forgetOriginal(ctx, client.API.PersistentVolumes(), v.Name); err != nil {
@@ -82,17 +82,17 @@ func (p *replacement) moveOne(ctx context.Context, v localVolume, users []corev1
 // the whole copy.
 func (p *replacement) repinUnmoved(ctx context.Context) error {
 	own, errVolumes := p.ownVolumes(ctx)
-	pods, errPods := p.pods(ctx)
+	pods, errPods := p.Pods(ctx)
 	if err := errors.Join(errVolumes, errPods); err != nil {
 		return err
 	}
 	var moving []corev1.Pod
 	for _, v := range own {
 		if p.node != nil && p.nodesCanMove(v) {
-			moving = append(moving, usersOf(v, pods)...)
+			moving = append(moving, UsersOf(v, pods)...)
 		}
 	}
-	return p.x.repinSome(ctx, p.x.successors(), func(w *succession.Workload) bool {
+	return p.x.RepinSome(ctx, p.x.Successors(), func(w *succession.Workload) bool {
 		return !slices.ContainsFunc(moving, w.Owns)
 	})
 }
@@ -101,8 +101,8 @@ func (p *replacement) repinUnmoved(ctx context.Context) error {
 // StatefulSet has one template, so the switch of its first member restarts the others.
 func planLongPauses(
 	workloads []succession.Workload, pods []corev1.Pod, node string, successors map[string]string,
-) (p plan) {
-	names := collect(workloads, func(w succession.Workload) (string, bool) {
+) (p Plan) {
+	names := Collect(workloads, func(w succession.Workload) (string, bool) {
 		claimLists := map[string]bool{}
 		for _, pod := range pods {
 			if own := wire.PersistentClaims(&pod); w.Owns(pod) && pod.Spec.NodeName == node && len(own) > 0 {
@@ -112,14 +112,14 @@ func planLongPauses(
 		hasNodeName := w.Spec.Template.Spec.NodeName != "" && len(claimLists) > 0
 		return w.Name(), w.Repin(successors) != nil && (hasNodeName || len(claimLists) > 1)
 	})
-	about(names, p.cost, "these workloads have a nodeName, or pin several members to %[2]s, so pods are down while "+
+	About(names, p.Cost, "these workloads have a nodeName, or pin several members to %[2]s, so pods are down while "+
 		"their local volumes are copied: %[1]s. To avoid that, let them select a label that the new node inherits", node)
 	return p
 }
 
 // forgetOriginal deletes the PersistentVolume of an original, but only while that leaves its data on the old machine.
 func forgetOriginal(ctx context.Context, api coreclient.PersistentVolumeInterface, name string) error {
-	return unlessAbsent(retry.RetryOnConflict(retry.DefaultBackoff, func() error {
+	return UnlessAbsent(retry.RetryOnConflict(retry.DefaultBackoff, func() error {
 		v, err := api.Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
 			return err
@@ -131,20 +131,20 @@ func forgetOriginal(ctx context.Context, api coreclient.PersistentVolumeInterfac
 	}))
 }
 
-func (p *replacement) sayMoved(v localVolume) {
-	p.say("%s has moved to node %s. Delete its old data when you no longer want it: %s:%s/%s",
-		v, v.heir.name(), p.host.label, volumeDirOn(p.source()), v.Name)
+func (p *replacement) sayMoved(v LocalVolume) {
+	p.Say("%s has moved to node %s. Delete its old data when you no longer want it: %s:%s/%s",
+		v, v.Heir.Name(), p.host.Label, VolumeDirOn(p.source()), v.Name)
 }
 
 // lineSayer prints each line as one of the command's progress.
 type lineSayer struct {
-	run     *run
+	run     *Session
 	subject string
 }
 
 func (l lineSayer) Write(text []byte) (int, error) {
 	for line := range strings.Lines(string(text)) {
-		l.run.say("%s: %s", l.subject, strings.TrimSpace(line))
+		l.run.Say("%s: %s", l.subject, strings.TrimSpace(line))
 	}
 	return len(text), nil
 }

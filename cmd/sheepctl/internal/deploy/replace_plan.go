@@ -15,25 +15,25 @@ import (
 
 // checkSuccessor refuses a machine that cannot take the place of the old one. continued says that an
 // interrupted run may have let it join.
-func checkSuccessor(old departure, next *host, hosts fleet, members []wire.Member, continued bool) error {
-	if old.member != nil && next.services[layout.Server].member() && next != old.host && !continued {
+func checkSuccessor(old departure, next *Host, hosts Fleet, members []wire.Member, continued bool) error {
+	if old.member != nil && next.Services[layout.Server].Member() && next != old.host && !continued {
 		return fmt.Errorf("%s is a server already: name a machine that is not, or use `sheepctl cluster remove %s`", old.Successor, old.Name)
 	}
-	for _, s := range hosts.services(func(s *service) bool { return s.host == next && s.hasData() }) {
-		if s.member() && s.joined.ClusterID != hosts.first().joined.ClusterID {
-			return fmt.Errorf("%s is %s %s of another cluster (%s): name another machine", old.Successor, s.role, s.name(), s.joined.ClusterID)
+	for _, s := range hosts.Services(func(s *Service) bool { return s.Host == next && s.HasData() }) {
+		if s.Member() && s.Joined.ClusterID != hosts.First().Joined.ClusterID {
+			return fmt.Errorf("%s is %s %s of another cluster (%s): name another machine", old.Successor, s.Role, s.Name(), s.Joined.ClusterID)
 		}
-		if s.damaged != nil && next != old.host {
-			return s.damaged
+		if s.Damaged != nil && next != old.host {
+			return s.Damaged
 		}
 	}
-	for _, s := range hosts.services(missing) {
-		taken := old.hasNode(s.name())
-		if s.role == layout.Server {
-			taken = slices.ContainsFunc(members, func(m wire.Member) bool { return m.Name == s.name() })
+	for _, s := range hosts.Services(Missing) {
+		taken := old.hasNode(s.Name())
+		if s.Role == layout.Server {
+			taken = slices.ContainsFunc(members, func(m wire.Member) bool { return m.Name == s.Name() })
 		}
-		if taken && !slices.Contains(old.Addresses, s.name()) {
-			return fmt.Errorf("%s would get the %s name %q, which another machine has: give it its own host name (hostnamectl set-hostname)", s.host.label, s.role, s.name())
+		if taken && !slices.Contains(old.Addresses, s.Name()) {
+			return fmt.Errorf("%s would get the %s name %q, which another machine has: give it its own host name (hostnamectl set-hostname)", s.Host.Label, s.Role, s.Name())
 		}
 	}
 	return nil
@@ -79,24 +79,24 @@ func podsToAwait(node *corev1.Node, pods []corev1.Pod, volumes []corev1.Persiste
 			pod.DeletionTimestamp = nil
 			pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 		}
-		if (stranded || pod.Spec.NodeName == node.Name) && metav1.GetControllerOf(pod) != nil && ownerOf(pod) != "" {
-			moving[ownerOf(pod)] = true
+		if (stranded || pod.Spec.NodeName == node.Name) && metav1.GetControllerOf(pod) != nil && OwnerOf(pod) != "" {
+			moving[OwnerOf(pod)] = true
 		}
 	}
-	return slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return !moving[ownerOf(&pod)] })
+	return slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return !moving[OwnerOf(&pod)] })
 }
 
 // planImages also returns the imported images that the heir can get.
-func planImages(old departure, heir *service, list imported.List, inPlace bool) (p plan, images []imported.Image) {
+func planImages(old departure, heir *Service, list imported.List, inPlace bool) (p Plan, images []imported.Image) {
 	for _, problem := range list.Problems {
-		p.say("note: imported images: %s", problem)
+		p.Say("note: imported images: %s", problem)
 	}
-	holder := heir.name()
+	holder := heir.Name()
 	if holder == old.Node { // what that name has now is on the old machine
 		holder = ""
 	}
 	var names, last []string
-	for _, image := range imagesFor(list.Images, old.Node, holder) {
+	for _, image := range ImagesFor(list.Images, old.Node, holder) {
 		if isLastCopy(image, old.Node) && (inPlace || !old.drains) {
 			last = append(last, wire.ShortImageName(image.Name))
 			continue
@@ -105,10 +105,10 @@ func planImages(old departure, heir *service, list imported.List, inPlace bool) 
 		images = append(images, image)
 	}
 	if len(names) > 0 {
-		p.sayOf(heir.host.label, "will get the imported images %s", some(names))
+		p.SayOf(heir.Host.Label, "will get the imported images %s", Some(names))
 	}
 	if len(last) > 0 {
-		p.cost("only %s has these imported images, and it cannot send them to %s: %s. Import them again with `sheepctl image import --all-nodes`", old.Node, heir.host.label, some(last))
+		p.Cost("only %s has these imported images, and it cannot send them to %s: %s. Import them again with `sheepctl image import --all-nodes`", old.Node, heir.Host.Label, Some(last))
 	}
 	return p, images
 }

@@ -14,10 +14,10 @@ import (
 )
 
 func TestCheckSuccessor(t *testing.T) {
-	damage := func(s *service) { s.damaged = errors.New("damaged") }
+	damage := func(s *Service) { s.Damaged = errors.New("damaged") }
 	for name, c := range map[string]struct {
 		next              string
-		server            func(*service)
+		server            func(*Service)
 		itself, continued bool
 		want              []string
 	}{
@@ -31,20 +31,20 @@ func TestCheckSuccessor(t *testing.T) {
 		"its own damage":      {next: "c:s", server: damage, itself: true},
 		"the name of a node":  {next: "d:sa", want: []string{`error: d would get the agent name "d", ...`}},
 		"another server name": {next: "b:s", want: []string{`error: b would get the server name "b", ...`}},
-		"another cluster": {next: "x:S", continued: true, server: func(s *service) { s.joined.ClusterID = "other" },
+		"another cluster": {next: "x:S", continued: true, server: func(s *Service) { s.Joined.ClusterID = "other" },
 			want: []string{"error: x is server x of another cluster (other): ..."}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			hosts, old := fleetOf("a:S "+c.next), departing("a b c", "c d")
+			hosts, old := FleetOf("a:S "+c.next), departing("a b c", "c d")
 			next := hosts[1]
-			old.Successor = next.label
+			old.Successor = next.Label
 			if c.itself {
 				old.host = next
 			}
 			if c.server != nil {
-				c.server(next.services[layout.Server])
+				c.server(next.Services[layout.Server])
 			}
-			checkPlan(t, nil, checkSuccessor(old, next, hosts, statusOf("a b c").Members, c.continued), c.want)
+			CheckPlan(t, nil, checkSuccessor(old, next, hosts, StatusOf("a b c").Members, c.continued), c.want)
 		})
 	}
 }
@@ -79,8 +79,8 @@ func TestPodsToAwait(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}
 	pods[0].Spec.Volumes = []corev1.Volume{{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: claim}}}
 	for node, want := range map[string]string{"c": "[web-1=false web-2=false]", "c-": "[db=true web-1=false web-2=false]"} {
-		awaited := podsToAwait(&nodesOf(node)[0], pods, []corev1.PersistentVolume{volumeOn("c", "data")})
-		got := fmt.Sprint(collect(awaited, func(p corev1.Pod) (string, bool) { return fmt.Sprintf("%s=%v", p.Name, wire.PodReady(&p)), true }))
+		awaited := podsToAwait(&NodesOf(node)[0], pods, []corev1.PersistentVolume{VolumeOn("c", "data")})
+		got := fmt.Sprint(Collect(awaited, func(p corev1.Pod) (string, bool) { return fmt.Sprintf("%s=%v", p.Name, wire.PodReady(&p)), true }))
 		if got != want || wire.PodReady(&pods[0]) {
 			t.Errorf("node %s: got %s, want %s and an unchanged input", node, got, want)
 		}
@@ -102,8 +102,8 @@ func TestPlanImages(t *testing.T) {
 		"an heir that has one": {"c", "a", false, 1, []string{"a: will get the imported images only:latest"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p, images := planImages(departing("a", c.node), fleetOf(c.heir + ":a")[0].services[layout.Agent], list, c.inPlace)
-			checkPlan(t, p, nil, c.want)
+			p, images := planImages(departing("a", c.node), FleetOf(c.heir + ":a")[0].Services[layout.Agent], list, c.inPlace)
+			CheckPlan(t, p, nil, c.want)
 			if len(images) != c.copies {
 				t.Errorf("it copies %v", images)
 			}

@@ -19,68 +19,68 @@ import (
 )
 
 // inheritSettings reads the old machine, or else the cluster's description.
-func (p *replacement) inheritSettings(ctx context.Context, s *service) error {
-	name := map[layout.Role]string{layout.Server: p.Removal.Name, layout.Agent: p.Node}[s.role]
+func (p *replacement) inheritSettings(ctx context.Context, s *Service) error {
+	name := map[layout.Role]string{layout.Server: p.Removal.Name, layout.Agent: p.Node}[s.Role]
 	var old layout.Settings
-	if m := p.described.Find(s.role, name); m != nil && !m.Services[s.role].Unread {
-		old = merged(m.Services[s.role].Settings)
+	if m := p.Described.Find(s.Role, name); m != nil && !m.Services[s.Role].Unread {
+		old = Merged(m.Services[s.Role].Settings)
 	}
-	if p.host != nil && p.host.services[s.role].hasData() {
-		old = merged(p.host.services[s.role].settings)
+	if p.host != nil && p.host.Services[s.Role].HasData() {
+		old = Merged(p.host.Services[s.Role].Settings)
 	}
-	if old == nil && !p.hasFile() {
-		p.say("note: the settings of the old %s are unknown, so %s gets only the cluster-wide ones. Give others with --set or in a cluster file", s.role, p.next.label)
+	if old == nil && !p.HasFile() {
+		p.Say("note: the settings of the old %s are unknown, so %s gets only the cluster-wide ones. Give others with --set or in a cluster file", s.Role, p.next.Label)
 	}
-	return inherit(ctx, p.installer, s, p.Removal.Name, old, slices.Contains(p.Addresses, p.next.address))
+	return Inherit(ctx, p.installer, s, p.Removal.Name, old, slices.Contains(p.Addresses, p.next.Address))
 }
 
 // source is the old agent, if its volumes can be read and must be copied.
-func (p *replacement) source() *service {
-	if p.host == nil || p.host == p.next || !p.host.services[layout.Agent].member() {
+func (p *replacement) source() *Service {
+	if p.host == nil || p.host == p.next || !p.host.Services[layout.Agent].Member() {
 		return nil
 	}
-	return p.host.services[layout.Agent]
+	return p.host.Services[layout.Agent]
 }
 
 // announce says what the successor takes over, and what it cannot.
 func (p *replacement) announce(ctx context.Context) error {
 	addresses := map[string]string{}
 	if p.member != nil {
-		addresses[hostOf(p.member.Address)] = p.Removal.Name
+		addresses[HostOf(p.member.Address)] = p.Removal.Name
 	}
 	if p.Node != "" {
-		p.x.heirs[p.Node] = p.next.services[layout.Agent]
+		p.x.Heirs[p.Node] = p.next.Services[layout.Agent]
 	}
 	if p.node != nil {
-		for _, address := range addressesOf(p.node) {
+		for _, address := range AddressesOf(p.node) {
 			addresses[address] = p.Removal.Name
 		}
-		if err := steps(ctx, p.announceNode, p.announceVolumes, p.announceImages); err != nil {
+		if err := Steps(ctx, p.announceNode, p.announceVolumes, p.announceImages); err != nil {
 			return err
 		}
 	}
-	sites, errSites := listSites(ctx, p.removal.run)
-	services, errServices := p.serviceList(ctx)
+	sites, errSites := ListSites(ctx, p.removal.Session)
+	services, errServices := p.ServiceList(ctx)
 	if err := errors.Join(errSites, errServices); err != nil {
 		return err
 	}
-	return p.x.announceAddresses(ctx, addresses, sites, services)
+	return p.x.AnnounceAddresses(ctx, addresses, sites, services)
 }
 
 // announceNode puts the node's role into the record of the removal, which outlives the Node.
 func (p *replacement) announceNode(ctx context.Context) error {
-	drivers, errDrivers := listOf[storagev1.CSINode](ctx, p.first(), "/apis/storage.k8s.io/v1/csinodes")
-	pods, errPods := listOf[corev1.Pod](ctx, p.first(), podsPath)
-	workloads, errWorkloads := p.x.workloads(ctx)
-	volumes, errVolumes := listOf[corev1.PersistentVolume](ctx, p.first(), volumesPath)
+	drivers, errDrivers := ListOf[storagev1.CSINode](ctx, p.First(), "/apis/storage.k8s.io/v1/csinodes")
+	pods, errPods := ListOf[corev1.Pod](ctx, p.First(), PodsPath)
+	workloads, errWorkloads := p.x.Workloads(ctx)
+	volumes, errVolumes := ListOf[corev1.PersistentVolume](ctx, p.First(), VolumesPath)
 	if err := errors.Join(errDrivers, errPods, errWorkloads, errVolumes); err != nil {
 		return err
 	}
 	p.Role = new(succession.RoleOf(p.node, drivers))
-	p.show(planRole(p.Node, p.x.heirs[p.Node], *p.Role))
-	p.show(planPins(workloads, p.x.heirs))
+	p.Show(PlanRole(p.Node, p.x.Heirs[p.Node], *p.Role))
+	p.Show(PlanPins(workloads, p.x.Heirs))
 	if p.drains {
-		p.show(planLongPauses(workloads, pods, p.Node, p.x.successors()))
+		p.Show(planLongPauses(workloads, pods, p.Node, p.x.Successors()))
 	}
 	p.before = podsToAwait(p.node, pods, volumes)
 	return nil
@@ -97,12 +97,12 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 		}
 	}
 	var names []string
-	if err := p.x.move(ctx, volumes[0], "dry-run."+p.Node, "?dryRun=All"); isImmutable(err) {
+	if err := p.x.Move(ctx, volumes[0], "dry-run."+p.Node, "?dryRun=All"); IsImmutable(err) {
 		for _, v := range volumes {
 			names = append(names, v.String())
 		}
 		if p.volumesStay = true; p.host != p.next {
-			p.cost("the servers' release cannot move volumes, so these stay behind on %s: %s. Their pods stay Pending, or start empty if the new node has the same name. To move them, run `sheepctl cluster upgrade` first", p.Node, some(names))
+			p.Cost("the servers' release cannot move volumes, so these stay behind on %s: %s. Their pods stay Pending, or start empty if the new node has the same name. To move them, run `sheepctl cluster upgrade` first", p.Node, Some(names))
 		}
 		return nil
 	} else if err != nil {
@@ -111,11 +111,11 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 	from, total := p.source(), int64(0)
 	var moving []string
 	var movingBytes int64
-	var unreadable []localVolume
+	var unreadable []LocalVolume
 	for _, v := range volumes {
 		size := int64(-1)
 		if from != nil {
-			if size, err = measureOn(ctx, from, v); err != nil {
+			if size, err = MeasureOn(ctx, from, v); err != nil {
 				return err
 			}
 			if size >= 0 && handover.VolumeStateOf(v.Annotations) == handover.VolumeMissing { // such as a bare mount point
@@ -128,59 +128,59 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 		case p.nodesCanMove(v):
 			moving, movingBytes = append(moving, v.String()), movingBytes+size
 		default:
-			if err := checkRecord(ctx, from, v); err != nil {
+			if err := CheckRecord(ctx, from, v); err != nil {
 				return err
 			}
 			names, total = append(names, v.String()), total+size
 		}
 	}
 	if len(names)+len(moving) > 0 {
-		if err := checkCopy(ctx, from, p.x.heirs[p.Node], total+movingBytes); err != nil {
+		if err := CheckCopy(ctx, from, p.x.Heirs[p.Node], total+movingBytes); err != nil {
 			return err
 		}
 	}
 	if len(moving) > 0 {
-		p.cost("the pods of these volumes restart on %s, after %s was copied there while they run: %s. "+
+		p.Cost("the pods of these volumes restart on %s, after %s was copied there while they run: %s. "+
 			"From another file system than ext4, XFS or Btrfs, the restart waits until all data is read again. "+
 			"If a move fails, they are down while their data is copied through this machine",
-			p.next.label, humanize.IBytes(uint64(movingBytes)), some(moving))
+			p.next.Label, humanize.IBytes(uint64(movingBytes)), Some(moving))
 	}
 	if len(names) > 0 {
-		p.cost("the pods of these volumes are down while %s is copied to %s through this machine: %s", humanize.IBytes(uint64(total)), p.next.label, some(names))
-		unrecorded := slices.ContainsFunc(volumes, func(v localVolume) bool {
+		p.Cost("the pods of these volumes are down while %s is copied to %s through this machine: %s", humanize.IBytes(uint64(total)), p.next.Label, Some(names))
+		unrecorded := slices.ContainsFunc(volumes, func(v LocalVolume) bool {
 			return v.Annotations[handover.AnnotationVolumeDirectory] == ""
 		})
 		if unrecorded && wire.HealthOf(p.node) != wire.NodeHealthy {
-			p.cost("node %s does not report on its volumes, so they are copied as they are in %s. "+
-				"If a disk is not mounted there, mount it first", p.Node, volumeDirOn(from))
+			p.Cost("node %s does not report on its volumes, so they are copied as they are in %s. "+
+				"If a disk is not mounted there, mount it first", p.Node, VolumeDirOn(from))
 		}
 	}
 	if len(unreadable) == 0 {
 		return nil
 	}
 	if from != nil {
-		p.cost("%s lacks %d of its volumes in %s. If a disk is not mounted there, mount it first", p.host.label, len(unreadable), volumeDirOn(from))
+		p.Cost("%s lacks %d of its volumes in %s. If a disk is not mounted there, mount it first", p.host.Label, len(unreadable), VolumeDirOn(from))
 	}
-	present, err := arrived(ctx, unreadable)
+	present, err := Arrived(ctx, unreadable)
 	if err != nil {
 		return err
 	}
-	if err := p.x.readMembers(ctx, unreadable, present); err != nil {
+	if err := p.x.ReadMembers(ctx, unreadable, present); err != nil {
 		return err
 	}
-	backups, unknown := p.x.catalog(ctx)
-	if err := p.x.findLater(ctx, unreadable, backups); err != nil {
+	backups, unknown := p.x.Catalog(ctx)
+	if err := p.x.FindLater(ctx, unreadable, backups); err != nil {
 		return err
 	}
-	waits := func(v localVolume) bool { return p.x.later[v.claim] != "" && !present[v.Name] }
+	waits := func(v LocalVolume) bool { return p.x.Later[v.Claim] != "" && !present[v.Name] }
 	for _, v := range unreadable {
 		if waits(v) {
-			p.cost("the pods of %s will wait for your choice, because %s", v, p.x.later[v.claim])
+			p.Cost("the pods of %s will wait for your choice, because %s", v, p.x.Later[v.Claim])
 		}
 	}
 	unreadable = slices.DeleteFunc(unreadable, waits)
-	p.show(p.x.members.plan(claimsOfVolumes(unreadable), backups))
-	p.show(planFills(p.x.members.withoutUndecided(unreadable, backups), present, backups, unknown, time.Now()))
+	p.Show(p.x.Members.Plan(ClaimsOfVolumes(unreadable), backups))
+	p.Show(PlanFills(p.x.Members.WithoutUndecided(unreadable, backups), present, backups, unknown, time.Now()))
 	return nil
 }
 
@@ -189,10 +189,10 @@ func (p *replacement) giveRole(ctx context.Context) error {
 	if p.Role == nil {
 		return nil
 	}
-	if err := p.x.giveRole(ctx, p.Node, *p.Role); err != nil {
+	if err := p.x.GiveRole(ctx, p.Node, *p.Role); err != nil {
 		return err
 	}
-	return steps(ctx, p.copyImages, p.repinUnmoved)
+	return Steps(ctx, p.copyImages, p.repinUnmoved)
 }
 
 // copyVolumes lets the nodes move what they can. For the rest it stops the agent and all its pods, so that nothing
@@ -202,11 +202,11 @@ func (p *replacement) copyVolumes(ctx context.Context) error {
 	if from == nil || p.node == nil || p.volumesStay {
 		return nil
 	}
-	if err := steps(ctx, p.moveBetweenNodes, p.drain); err != nil {
+	if err := Steps(ctx, p.moveBetweenNodes, p.drain); err != nil {
 		return err
 	}
 	if !p.inPlace { // for the volumes whose moves have failed
-		if err := p.x.repin(ctx); err != nil {
+		if err := p.x.Repin(ctx); err != nil {
 			return err
 		}
 	}
@@ -215,25 +215,25 @@ func (p *replacement) copyVolumes(ctx context.Context) error {
 	if err != nil || len(volumes) == 0 {
 		return err
 	}
-	if err := from.stop(ctx); err != nil {
+	if err := from.Stop(ctx); err != nil {
 		return err
 	}
 	for _, v := range volumes {
-		size, err := measureOn(ctx, from, v)
+		size, err := MeasureOn(ctx, from, v)
 		if err == nil && size < 0 {
 			continue
 		}
 		if err == nil {
-			err = checkRecord(ctx, from, v)
+			err = CheckRecord(ctx, from, v)
 		}
 		if err == nil {
-			err = copyVolume(ctx, from, v, size)
+			err = CopyVolume(ctx, from, v, size)
 		}
 		if err == nil {
-			err = p.x.moveCopied(ctx, v)
+			err = p.x.MoveCopied(ctx, v)
 		}
 		if err != nil {
-			return fmt.Errorf("move %s: %w\nIts data is unchanged in %s:%s/%s, and its pods wait", v, err, p.host.label, volumeDirOn(from), v.Name)
+			return fmt.Errorf("move %s: %w\nIts data is unchanged in %s:%s/%s, and its pods wait", v, err, p.host.Label, VolumeDirOn(from), v.Name)
 		}
 		p.sayMoved(v)
 	}
@@ -242,48 +242,48 @@ func (p *replacement) copyVolumes(ctx context.Context) error {
 
 // moveVolumes moves those that were not copied.
 func (p *replacement) moveVolumes(ctx context.Context) error {
-	return p.x.moveVolumes(ctx, hasHeir)
+	return p.x.MoveVolumes(ctx, HasHeir)
 }
 
 // fillVolumes fails if a volume that has a backup does not get it.
 func (p *replacement) fillVolumes(ctx context.Context) error {
-	if err := p.x.fillVolumes(ctx); err != nil {
+	if err := p.x.FillVolumes(ctx); err != nil {
 		return err
 	}
-	if err := p.x.prove(ctx, "the volumes", p.Timeout, p.x.checkVolumes); err != nil {
+	if err := p.x.Prove(ctx, "the volumes", p.Timeout, p.x.CheckVolumes); err != nil {
 		return err
 	}
-	return listMissing(p.next.label+" has joined, but this is missing:", p.x.missing)
+	return ListMissing(p.next.Label+" has joined, but this is missing:", p.x.Missing)
 }
 
 // proveWorkloads waits for the pods that have left the old node.
 func (p *replacement) proveWorkloads(ctx context.Context) error {
-	err := p.x.prove(ctx, "the workloads", p.Timeout, func(ctx context.Context) ([]result, error) {
-		return p.x.checkWorkloads(ctx, p.before, func(pod *corev1.Pod) bool {
-			return pod.Spec.NodeName != p.Node || !unchangedSince(p.before, pod)
+	err := p.x.Prove(ctx, "the workloads", p.Timeout, func(ctx context.Context) ([]Result, error) {
+		return p.x.CheckWorkloads(ctx, p.before, func(pod *corev1.Pod) bool {
+			return pod.Spec.NodeName != p.Node || !UnchangedSince(p.before, pod)
 		})
 	})
-	p.show(p.x.members.planDistances(p.x.filled))
-	for _, text := range p.x.lost {
-		p.say("warning: %s", text)
+	p.Show(p.x.Members.PlanDistances(p.x.Filled))
+	for _, text := range p.x.Lost {
+		p.Say("warning: %s", text)
 	}
-	for _, claim := range slices.Sorted(maps.Keys(p.x.later)) {
-		if p.x.unfilled[claim] {
-			p.x.missing = append(p.x.missing, fmt.Sprintf("claim %s waits for your choice, because %s", claim, p.x.later[claim]))
+	for _, claim := range slices.Sorted(maps.Keys(p.x.Later)) {
+		if p.x.Unfilled[claim] {
+			p.x.Missing = append(p.x.Missing, fmt.Sprintf("claim %s waits for your choice, because %s", claim, p.x.Later[claim]))
 		}
 	}
-	return errors.Join(err, listMissing("the machine is replaced, but these have not come back; see `sheepctl doctor`:", p.x.missing))
+	return errors.Join(err, ListMissing("the machine is replaced, but these have not come back; see `sheepctl doctor`:", p.x.Missing))
 }
 
 // planCopies says before a replacement that the successor cannot take the old node's copies.
 func (p *replacement) planCopies(ctx context.Context) error {
-	claims, err := claimsWithCopyOn(ctx, p.removal.run, p.Node)
+	claims, err := ClaimsWithCopyOn(ctx, p.removal.Session, p.Node)
 	if len(claims) == 0 {
 		return err
 	}
-	if found := checkDRBD(ctx, p.next); found.Problem != "" && !found.OnlyPackages {
-		p.cost("%s cannot hold replicated volumes, because %v. Unless another node can, these keep one copy: %s",
-			p.next.label, found.Problem, some(claims))
+	if found := CheckDRBD(ctx, p.next); found.Problem != "" && !found.OnlyPackages {
+		p.Cost("%s cannot hold replicated volumes, because %v. Unless another node can, these keep one copy: %s",
+			p.next.Label, found.Problem, Some(claims))
 	}
 	return nil
 }

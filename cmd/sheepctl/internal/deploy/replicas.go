@@ -17,96 +17,96 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// checkDRBD is the agent's own check. A failure to ask the machine is a problem too.
-func checkDRBD(ctx context.Context, h *host) remote.DRBD {
-	agent := h.services[layout.Agent]
-	settings := merged(merged(agent.kept, agent.settings), h.wanted[layout.Agent])
-	found, err := query(ctx, h, remote.CheckDRBD, path.Join(settings.DataDir(), drbdhost.Dir))
+// CheckDRBD is the agent's own check. A failure to ask the machine is a problem too.
+func CheckDRBD(ctx context.Context, h *Host) remote.DRBD {
+	agent := h.Services[layout.Agent]
+	settings := Merged(Merged(agent.Kept, agent.Settings), h.Wanted[layout.Agent])
+	found, err := Query(ctx, h, remote.CheckDRBD, path.Join(settings.DataDir(), drbdhost.Dir))
 	if err != nil {
 		found.Problem = err.Error()
 	}
-	found.Problem = printable(found.Problem)
+	found.Problem = Printable(found.Problem)
 	return found
 }
 
-// ensureDRBD installs the programs for replicated volumes on the listed nodes that lack nothing else.
+// EnsureDRBD installs the programs for replicated volumes on the listed nodes that lack nothing else.
 // A cluster works without them, so a failure is only a note.
-func ensureDRBD(ctx context.Context, r *run) {
-	agents := slices.DeleteFunc(r.services(listed), func(s *service) bool { return s.role != layout.Agent })
-	if len(r.hosts) < 2 { // a single new agent may join others
+func EnsureDRBD(ctx context.Context, r *Session) {
+	agents := slices.DeleteFunc(r.Services(Listed), func(s *Service) bool { return s.Role != layout.Agent })
+	if len(r.Hosts) < 2 { // a single new agent may join others
 		return
 	}
-	defer r.gatherNotes()()
-	_ = each(hostsOf(agents), func(h *host) error {
+	defer r.GatherNotes()()
+	_ = Each(HostsOf(agents), func(h *Host) error {
 		if problem := installDRBD(ctx, h, r.DryRun); problem != "" && ctx.Err() == nil {
-			h.note("note: this node cannot hold replicated volumes, because " + problem + "; all else works without them")
+			h.Note("note: this node cannot hold replicated volumes, because " + problem + "; all else works without them")
 		}
 		return nil
 	})
 }
 
-func installDRBD(ctx context.Context, h *host, dryRun bool) (problem string) {
-	switch found := checkDRBD(ctx, h); {
+func installDRBD(ctx context.Context, h *Host, dryRun bool) (problem string) {
+	switch found := CheckDRBD(ctx, h); {
 	case !found.OnlyPackages:
 		return found.Problem
 	case dryRun:
-		h.say("will install drbd-utils and dmsetup, for replicated volumes")
+		h.Say("will install drbd-utils and dmsetup, for replicated volumes")
 		return ""
 	}
-	h.say("installing drbd-utils and dmsetup, for replicated volumes")
-	lastWords, err := query(ctx, h, remote.InstallDRBD, remote.None{})
+	h.Say("installing drbd-utils and dmsetup, for replicated volumes")
+	lastWords, err := Query(ctx, h, remote.InstallDRBD, remote.None{})
 	if err != nil {
 		return err.Error()
 	}
-	if found := checkDRBD(ctx, h); found.Problem != "" {
+	if found := CheckDRBD(ctx, h); found.Problem != "" {
 		return fmt.Sprintf("%s (%s)", found.Problem, lastWords)
 	}
 	return ""
 }
 
-// soleCopies names the claims that would be unavailable without the node.
-func soleCopies(node string, volumes []corev1.PersistentVolume) []string {
-	claims, _ := replicatedClaims(volumes, func(r *replica.Record) bool { return isSoleCopy(r, node) })
+// SoleCopies names the claims that would be unavailable without the node.
+func SoleCopies(node string, volumes []corev1.PersistentVolume) []string {
+	claims, _ := replicatedClaims(volumes, func(r *replica.Record) bool { return IsSoleCopy(r, node) })
 	return claims
 }
 
-func isSoleCopy(r *replica.Record, node string) bool {
+func IsSoleCopy(r *replica.Record, node string) bool {
 	return r.Needs(node) && r.On(node).State != replica.Stale
 }
 
-func claimsWithCopyOn(ctx context.Context, r *run, node string) ([]string, error) {
-	volumes, err := listOf[corev1.PersistentVolume](ctx, r.first(), "/api/v1/persistentvolumes")
+func ClaimsWithCopyOn(ctx context.Context, r *Session, node string) ([]string, error) {
+	volumes, err := ListOf[corev1.PersistentVolume](ctx, r.First(), "/api/v1/persistentvolumes")
 	claims, _ := replicatedClaims(volumes, func(r *replica.Record) bool { return r.On(node) != nil })
 	return claims, err
 }
 
-// awaitReplicaFeature fails at once if the machine cannot hold copies. An agent needs a moment to notice that it can.
-func awaitReplicaFeature(ctx context.Context, r *run, agent *service) error {
-	return r.await(ctx, min(r.Timeout, time.Minute), 1, func() error {
+// AwaitReplicaFeature fails at once if the machine cannot hold copies. An agent needs a moment to notice that it can.
+func AwaitReplicaFeature(ctx context.Context, r *Session, agent *Service) error {
+	return r.Await(ctx, min(r.Timeout, time.Minute), 1, func() error {
 		var node corev1.Node
-		if err := r.first().get(ctx, nodesPath+"/"+agent.name(), &node); err != nil || replica.Supports(&node) {
+		if err := r.First().Get(ctx, NodesPath+"/"+agent.Name(), &node); err != nil || replica.Supports(&node) {
 			return err
 		}
-		if found := checkDRBD(ctx, agent.host); found.Problem != "" {
-			return permanent(errors.New(found.Problem))
+		if found := CheckDRBD(ctx, agent.Host); found.Problem != "" {
+			return Permanent(errors.New(found.Problem))
 		}
 		return fmt.Errorf("agent %s does not offer them; its log says why", node.Name)
 	})
 }
 
-// awaitReplicas waits until no replicated volume is pending. It has no timeout while a resync makes progress,
+// AwaitReplicas waits until no replicated volume is pending. It has no timeout while a resync makes progress,
 // because a large volume takes hours.
-func awaitReplicas(ctx context.Context, r *run, problem string, pending func(*replica.Record) bool) error {
+func AwaitReplicas(ctx context.Context, r *Session, problem string, pending func(*replica.Record) bool) error {
 	for before := ""; ; {
 		progress := ""
-		err := r.await(ctx, r.Timeout, 1, func() error {
+		err := r.Await(ctx, r.Timeout, 1, func() error {
 			var list corev1.PersistentVolumeList
-			if err := r.first().get(ctx, "/api/v1/persistentvolumes", &list); err != nil {
+			if err := r.First().Get(ctx, "/api/v1/persistentvolumes", &list); err != nil {
 				return err
 			}
 			var claims []string
 			if claims, progress = replicatedClaims(list.Items, pending); len(claims) > 0 {
-				return fmt.Errorf("%s %s%s; see `sheepctl volume list`", problem, some(claims), progress)
+				return fmt.Errorf("%s %s%s; see `sheepctl volume list`", problem, Some(claims), progress)
 			}
 			return nil
 		})

@@ -40,11 +40,11 @@ func TestRebootWaitsWhileAResyncAdvances(t *testing.T) {
 			}
 			bodies = append(bodies, text)
 		}
-		r := Options{}.begin()
-		h := &host{label: "a", hostname: "a", link: r.link, transport: &bodies}
-		r.hosts, h.services = []*host{h}, map[layout.Role]*service{layout.Server: {host: h, role: layout.Server}}
-		b := &reboot{run: r}
-		if err := b.awaitResync(t.Context(), &rebootTarget{host: h, agent: &service{host: h, role: layout.Agent}}); !strings.Contains(fmt.Sprint(err), want) {
+		r := Options{}.Begin()
+		h := &Host{Label: "a", Hostname: "a", Link: r.Link, Transport: &bodies}
+		r.Hosts, h.Services = []*Host{h}, map[layout.Role]*Service{layout.Server: {Host: h, Role: layout.Server}}
+		b := &reboot{Session: r}
+		if err := b.awaitResync(t.Context(), &rebootTarget{Host: h, agent: &Service{Host: h, Role: layout.Agent}}); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("with %v: got %v, want %s", percents, err, want)
 		}
 	}

@@ -6,39 +6,39 @@ import (
 	"fmt"
 )
 
-// stablePolls is how many health checks in a row a restarted service must pass, a second apart.
-const stablePolls = 3
+// StablePolls is how many health checks in a row a restarted service must pass, a second apart.
+const StablePolls = 3
 
-// reload restarts the service with its present unit and program, and returns its process ID.
-func reload(ctx context.Context, s *service) (string, error) {
-	if _, err := s.host.output(ctx, "systemctl", "daemon-reload"); err != nil {
+// Reload restarts the service with its present unit and program, and returns its process ID.
+func Reload(ctx context.Context, s *Service) (string, error) {
+	if _, err := s.Host.Output(ctx, "systemctl", "daemon-reload"); err != nil {
 		return "", err
 	}
-	if _, err := s.systemctl(ctx, "restart"); err != nil {
+	if _, err := s.Systemctl(ctx, "restart"); err != nil {
 		return "", err
 	}
-	return s.mainPID(ctx)
+	return s.MainPID(ctx)
 }
 
-// awaitRestarted waits until the process that was started is steadily healthy.
-func awaitRestarted(ctx context.Context, r *run, s *service, started string) error {
-	err := r.await(ctx, r.Timeout, stablePolls, func() error {
-		switch pid, err := s.mainPID(ctx); {
+// AwaitRestarted waits until the process that was started is steadily healthy.
+func AwaitRestarted(ctx context.Context, r *Session, s *Service, started string) error {
+	err := r.Await(ctx, r.Timeout, StablePolls, func() error {
+		switch pid, err := s.MainPID(ctx); {
 		case err != nil:
 			return err
 		case pid != started || pid == "0":
-			return permanent(errors.New("it exited"))
+			return Permanent(errors.New("it exited"))
 		}
-		return r.checkService(ctx, s)
+		return r.CheckService(ctx, s)
 	})
 	if err != nil {
-		return unhealthyError(ctx, s, err)
+		return UnhealthyError(ctx, s, err)
 	}
 	return nil
 }
 
-// unhealthyError adds the end of the service's log to the cause.
-func unhealthyError(ctx context.Context, s *service, cause error) error {
-	log, err := s.host.output(ctx, "journalctl", "--unit", s.role.Unit(), "--lines=10", "--output=cat", "--no-pager")
-	return errors.Join(fmt.Errorf("%s: %s %s is not healthy after its restart: %w. Its log ends with:\n%s", s.host.label, s.role, s.name(), cause, printable(log)), err)
+// UnhealthyError adds the end of the service's log to the cause.
+func UnhealthyError(ctx context.Context, s *Service, cause error) error {
+	log, err := s.Host.Output(ctx, "journalctl", "--unit", s.Role.Unit(), "--lines=10", "--output=cat", "--no-pager")
+	return errors.Join(fmt.Errorf("%s: %s %s is not healthy after its restart: %w. Its log ends with:\n%s", s.Host.Label, s.Role, s.Name(), cause, Printable(log)), err)
 }

@@ -16,12 +16,12 @@ import (
 
 // announce says what the new machines take over, and what they cannot. All machines have their programs by now.
 func (t *restore) announce(ctx context.Context) error {
-	p, addresses := planSuccession(t.lineage, t.hosts, t.x.heirs, t.saved)
-	t.show(p)
-	if err := t.x.announceAddresses(ctx, addresses, t.saved.Sites, t.saved.Services); err != nil {
+	p, addresses := planSuccession(t.lineage, t.Hosts, t.x.Heirs, t.saved)
+	t.Show(p)
+	if err := t.x.AnnounceAddresses(ctx, addresses, t.saved.Sites, t.saved.Services); err != nil {
 		return err
 	}
-	return steps(ctx, t.announceData, t.planOwnership, t.announceGrants)
+	return Steps(ctx, t.announceData, t.planOwnership, t.announceGrants)
 }
 
 // announceData covers volumes and imported images.
@@ -30,19 +30,19 @@ func (t *restore) announceData(ctx context.Context) error {
 	if err := errors.Join(err, t.readDisks(ctx)); err != nil {
 		return err
 	}
-	changed := slices.DeleteFunc(boundClaims(t.saved.Volumes, t.saved.Claims), func(v localVolume) bool {
+	changed := slices.DeleteFunc(boundClaims(t.saved.Volumes, t.saved.Claims), func(v LocalVolume) bool {
 		l := t.disks.locate(v)
 		return keeps(v, l) && len(l.Unused) == 0 && l.Newest.InUse
 	})
-	if len(t.x.heirs)+len(deleted)+len(changed) == 0 {
+	if len(t.x.Heirs)+len(deleted)+len(changed) == 0 {
 		return nil
 	}
-	t.show(planForeignVolumes(t.saved.Volumes, t.x.heirs, t.Confirm))
-	h := t.first().host
-	volumes := t.x.pickVolumes(t.saved.Volumes, t.saved.Claims)
-	if older(h.version, "v0.5.0-0") {
-		for _, v := range append(slices.DeleteFunc(volumes, func(v localVolume) bool { return v.stays }), deleted...) {
-			t.cost("%s can neither move nor restore volumes. On a node with its old name, %s starts empty unless %s has it; otherwise its pods stay Pending", h.version, v, volumeDirOn(v.heir))
+	t.Show(planForeignVolumes(t.saved.Volumes, t.x.Heirs, t.Confirm))
+	h := t.First().Host
+	volumes := t.x.PickVolumes(t.saved.Volumes, t.saved.Claims)
+	if Older(h.Version, "v0.5.0-0") {
+		for _, v := range append(slices.DeleteFunc(volumes, func(v LocalVolume) bool { return v.Stays }), deleted...) {
+			t.Cost("%s can neither move nor restore volumes. On a node with its old name, %s starts empty unless %s has it; otherwise its pods stay Pending", h.Version, v, VolumeDirOn(v.Heir))
 		}
 		t.announceUnsavedImages()
 		return nil
@@ -53,45 +53,45 @@ func (t *restore) announceData(ctx context.Context) error {
 	if !enabled {
 		t.announceUnsavedImages()
 	}
-	t.show(planLaterClaims(t.saved.Claims, backups, t.backup.Header.Created))
+	t.Show(planLaterClaims(t.saved.Claims, backups, t.backup.Header.Created))
 	t.disks.backups = backups
-	later, decided := t.disks.plan(t.x.measurer(ctx, false))
-	t.show(later)
-	volumes = slices.DeleteFunc(volumes, func(v localVolume) bool { return slices.Contains(decided, v.Name) })
-	present, errPresent := arrived(ctx, volumes)
+	later, decided := t.disks.plan(t.x.Measurer(ctx, false))
+	t.Show(later)
+	volumes = slices.DeleteFunc(volumes, func(v LocalVolume) bool { return slices.Contains(decided, v.Name) })
+	present, errPresent := Arrived(ctx, volumes)
 	replicas, errReplicas := t.lostVolumes(ctx)
 	if err := errors.Join(errPresent, errReplicas); err != nil {
 		return err
 	}
-	replicas = slices.DeleteFunc(replicas, func(v lostVolume) bool { return slices.Contains(decided, v.name) })
-	t.show(planLostData(t.saved, volumes, present, replicas, backups, unknown, time.Now()))
+	replicas = slices.DeleteFunc(replicas, func(v LostVolume) bool { return slices.Contains(decided, v.Name) })
+	t.Show(planLostData(t.saved, volumes, present, replicas, backups, unknown, time.Now()))
 	return nil
 }
 
 // announceUnsavedImages knows only the images that were imported through the API.
 func (t *restore) announceUnsavedImages() {
-	about(recordedImages(t.saved.ConfigMaps, t.lostNodes()), t.cost, "these imported images are in no backup: %s. Unless a node still has them, import them again with `sheepctl image import --all-nodes`")
+	About(RecordedImages(t.saved.ConfigMaps, t.lostNodes()), t.Cost, "these imported images are in no backup: %s. Unless a node still has them, import them again with `sheepctl image import --all-nodes`")
 }
 
 // planOwnership lets new nodes own VIPs before the restore is confirmed, if that can take none from the
 // original cluster: each VIP is free on their network, and no program moves one in a cloud.
 func (t *restore) planOwnership(ctx context.Context) error {
-	first := t.first()
-	vips := vipsToOwn(vipOf(merged(first.settings, first.kept, first.host.wanted[layout.Server])), t.saved.Services)
-	if t.Confirm || len(vips) == 0 || len(t.services(func(s *service) bool { return s.role == layout.Agent && missing(s) })) == 0 {
+	first := t.First()
+	vips := vipsToOwn(VIPOf(Merged(first.Settings, first.Kept, first.Host.Wanted[layout.Server])), t.saved.Services)
+	if t.Confirm || len(vips) == 0 || len(t.Services(func(s *Service) bool { return s.Role == layout.Agent && Missing(s) })) == 0 {
 		return nil
 	}
 	var why error
-	if hasFloatingIP(t.run) {
+	if HasFloatingIP(t.Session) {
 		why = errors.New("a floating IP would be taken from the old cluster, if that still runs")
 	}
 	for _, ip := range vips {
 		if why == nil {
-			why = checkAddress(ctx, t.run, ip, true)
+			why = CheckAddress(ctx, t.Session, ip, true)
 		}
 	}
 	if t.decided.MayOwnVIPs = why == nil; why != nil && ctx.Err() == nil {
-		t.say("warning: new nodes own no VIP until the restore is confirmed, which --confirm does: %v", why)
+		t.Say("warning: new nodes own no VIP until the restore is confirmed, which --confirm does: %v", why)
 	}
 	return ctx.Err()
 }
@@ -102,17 +102,17 @@ func (t *restore) announceGrants(ctx context.Context) error {
 		return nil
 	}
 	for _, s := range t.old {
-		if s.running == "" {
+		if s.Running == "" {
 			continue
 		}
-		bindings, err := listOf[metav1.PartialObjectMetadata](ctx, s, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings")
+		bindings, err := ListOf[metav1.PartialObjectMetadata](ctx, s, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings")
 		if err != nil { // it may be the reason for the restore
 			continue
 		}
-		t.show(planRevokedGrants(t.saved.Grants, bindings))
+		t.Show(planRevokedGrants(t.saved.Grants, bindings))
 		break
 	}
-	t.say("%s", t.grantWarning())
+	t.Say("%s", t.grantWarning())
 	return ctx.Err()
 }
 

@@ -15,12 +15,12 @@ const apiAddressKey = "api-address"
 // checkSharedAddresses finds an original whose servers are out of reach, but not its api-address or
 // VIP. The copy's kubeconfigs would lead there, and the original would accept them.
 func (t *restore) checkSharedAddresses(ctx context.Context) error {
-	if len(t.services(serves)) > 0 || len(t.backup.Servers) == 0 {
+	if len(t.Services(Serves)) > 0 || len(t.backup.Servers) == 0 {
 		return nil
 	}
-	first := t.first()
-	settings := merged(first.kept, first.host.wanted[layout.Server])
-	for _, key := range []string{apiAddressKey, vipKey} {
+	first := t.First()
+	settings := Merged(first.Kept, first.Host.Wanted[layout.Server])
+	for _, key := range []string{apiAddressKey, VIPKey} {
 		ip, err := netip.ParseAddr(settings.Get(key))
 		if err != nil { // the machine's check explains a bad one
 			continue
@@ -30,7 +30,7 @@ func (t *restore) checkSharedAddresses(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if runs || askReady(ctx, address, t.backup.CA.CertPEM()) == nil {
+		if runs || AskReady(ctx, address, t.backup.CA.CertPEM()) == nil {
 			return fmt.Errorf("the old cluster still responds at its %s %s: stop its servers. For a test copy, give --set %[1]s=", key, address)
 		}
 	}
@@ -44,37 +44,37 @@ func withPortOf(ip netip.Addr, server string) string {
 
 // planAPIAddress drops an inherited api-address that is in use, or outside the new servers' subnet.
 func (t *restore) planAPIAddress(ctx context.Context) error {
-	first := t.first()
-	ip, err := netip.ParseAddr(first.kept.Get(apiAddressKey))
-	if err != nil || first.existed() || first.host.wanted[layout.Server][apiAddressKey] != nil {
+	first := t.First()
+	ip, err := netip.ParseAddr(first.Kept.Get(apiAddressKey))
+	if err != nil || first.Existed() || first.Host.Wanted[layout.Server][apiAddressKey] != nil {
 		return nil
 	}
-	report, err := probeVIP(ctx, first.host, ip)
+	report, err := ProbeVIP(ctx, first.Host, ip)
 	if err != nil {
-		t.say("warning: the %s %s is not checked: %v", apiAddressKey, ip, err)
+		t.Say("warning: the %s %s is not checked: %v", apiAddressKey, ip, err)
 		return ctx.Err()
 	}
 	if !report.Subnet(ip).IsValid() || report.Has(ip) || report.Neighbour != "" {
-		delete(first.kept, apiAddressKey)
-		t.cost("the servers do not get the %s %s, which is in use or outside the subnet of %s. Kubeconfigs that name it will not work; give another with --set", apiAddressKey, ip, first.host.label)
+		delete(first.Kept, apiAddressKey)
+		t.Cost("the servers do not get the %s %s, which is in use or outside the subnet of %s. Kubeconfigs that name it will not work; give another with --set", apiAddressKey, ip, first.Host.Label)
 	}
 	return nil
 }
 
 // checkAPIAddress asks from this machine, unless that is outside the cluster's network.
-func (t *restore) checkAPIAddress(ctx context.Context) ([]result, error) {
-	first := t.first()
-	ip, err := netip.ParseAddr(first.settings.Get(apiAddressKey))
+func (t *restore) checkAPIAddress(ctx context.Context) ([]Result, error) {
+	first := t.First()
+	ip, err := netip.ParseAddr(first.Settings.Get(apiAddressKey))
 	if err != nil { // it has none
 		return nil, nil
 	}
-	address := withPortOf(ip, first.joined.Address)
-	err = askReady(ctx, address, t.backup.CA.CertPEM())
-	if err != nil && t.x.isOutside(ctx) {
-		err = first.get(ctx, address+"/readyz", nil)
+	address := withPortOf(ip, first.Joined.Address)
+	err = AskReady(ctx, address, t.backup.CA.CertPEM())
+	if err != nil && t.x.IsOutside(ctx) {
+		err = first.Get(ctx, address+"/readyz", nil)
 	}
 	if err != nil {
-		return []result{newResult("the API", awaited, "does not respond at its %s %s: %v", apiAddressKey, ip, err)}, nil
+		return []Result{NewResult("the API", VerdictAwaited, "does not respond at its %s %s: %v", apiAddressKey, ip, err)}, nil
 	}
-	return []result{newResult("the API", proved, "responds at its %s %s", apiAddressKey, ip)}, nil
+	return []Result{NewResult("the API", VerdictProved, "responds at its %s %s", apiAddressKey, ip)}, nil
 }

@@ -24,11 +24,11 @@ func (t *restore) fetch(ctx context.Context) (err error) {
 		return nil
 	}
 	var others []string
-	for _, s := range t.services(func(s *service) bool { return s.role == layout.Server && s.host.err == nil }) {
-		for _, dir := range []string{s.dataDir() + "/" + backup.LocalDir, merged(s.settings, s.host.wanted[s.role]).Get("backup-dir")} {
-			names, err := query(ctx, s.host, remote.List, dir)
-			if failedThere(err) { // another directory or machine may have the backup
-				t.say("warning: cannot list the backups on %v", err)
+	for _, s := range t.Services(func(s *Service) bool { return s.Role == layout.Server && s.Host.Err == nil }) {
+		for _, dir := range []string{s.DataDir() + "/" + backup.LocalDir, Merged(s.Settings, s.Host.Wanted[s.Role]).Get("backup-dir")} {
+			names, err := Query(ctx, s.Host, remote.List, dir)
+			if FailedThere(err) { // another directory or machine may have the backup
+				t.Say("warning: cannot list the backups on %v", err)
 			} else if err != nil {
 				return err
 			}
@@ -46,11 +46,11 @@ func (t *restore) fetch(ctx context.Context) (err error) {
 	}
 	slices.Sort(others) // by cluster and time
 	slices.Reverse(others)
-	return fmt.Errorf("%s is not a file here, nor a backup on the listed machines. They have, newest first: %s", t.Name, some(slices.Compact(others)))
+	return fmt.Errorf("%s is not a file here, nor a backup on the listed machines. They have, newest first: %s", t.Name, Some(slices.Compact(others)))
 }
 
-func (t *restore) download(ctx context.Context, s *service, path string) (err error) {
-	s.host.say("reading %s", path)
+func (t *restore) download(ctx context.Context, s *Service, path string) (err error) {
+	s.Host.Say("reading %s", path)
 	if t.scratch, err = os.MkdirTemp("", "sheepctl-"); err != nil {
 		return err
 	}
@@ -60,15 +60,15 @@ func (t *restore) download(ctx context.Context, s *service, path string) (err er
 		return err
 	}
 	defer f.Close()
-	if _, err := stream(ctx, s.host, remote.Read, path, nil, copyTo(f)); err != nil {
+	if _, err := Stream(ctx, s.Host, remote.Read, path, nil, CopyTo(f)); err != nil {
 		return err
 	}
 	if len(t.Passphrase.Secret) == 0 {
-		file := s.dataDir() + "/" + backup.PassphraseFile
-		if !strings.HasPrefix(path, s.dataDir()+"/"+backup.LocalDir+"/") {
-			file = cmp.Or(s.settings.Get("backup-passphrase-file"), file)
+		file := s.DataDir() + "/" + backup.PassphraseFile
+		if !strings.HasPrefix(path, s.DataDir()+"/"+backup.LocalDir+"/") {
+			file = cmp.Or(s.Settings.Get("backup-passphrase-file"), file)
 		}
-		text, err := s.host.read(ctx, file)
+		text, err := s.Host.Read(ctx, file)
 		if err != nil {
 			return err
 		}
@@ -79,10 +79,10 @@ func (t *restore) download(ctx context.Context, s *service, path string) (err er
 
 // refuses reports whether the backup reserves an agent's name for another key than its own: the
 // machine is blank, or has joined again since.
-func (t *restore) refuses(ctx context.Context, s *service) (bool, error) {
+func (t *restore) refuses(ctx context.Context, s *Service) (bool, error) {
 	hash := "none"
-	if s.member() {
-		text, err := s.host.read(ctx, s.dataDir()+"/agent/agent.crt")
+	if s.Member() {
+		text, err := s.Host.Read(ctx, s.DataDir()+"/agent/agent.crt")
 		if err != nil {
 			return false, err
 		}
@@ -90,5 +90,5 @@ func (t *restore) refuses(ctx context.Context, s *service) (bool, error) {
 			hash = pki.CertKeyHash(certs[0])
 		}
 	}
-	return join.CheckNodeKey(t.backup.Store.View(), s.name(), hash) != nil, nil
+	return join.CheckNodeKey(t.backup.Store.View(), s.Name(), hash) != nil, nil
 }

@@ -14,42 +14,42 @@ import (
 
 // selectHosts needs the machines that become servers. Workers may be lost.
 func (t *restore) selectHosts(ctx context.Context) (err error) {
-	if t.removals, err = pending.Removals(t.saved.ConfigMaps); err != nil {
+	if t.Removals, err = pending.Removals(t.saved.ConfigMaps); err != nil {
 		return err
 	}
-	if err := t.leaveOutRemoved(ctx); err != nil {
+	if err := t.LeaveOutRemoved(ctx); err != nil {
 		return err
 	}
 	var errs []error
-	for i, h := range slices.Clone(t.hosts) {
+	for i, h := range slices.Clone(t.Hosts) {
 		switch {
-		case h.err == nil:
-		case errors.Is(h.err, errNoExecutor):
-			errs = append(errs, h.err)
-		case h.wanted[layout.Server] != nil && (!h.anyRole || i < defaultServers):
-			errs = append(errs, fmt.Errorf("%w\n  If %s is lost, switch it off and list another machine in its place", h.err, h.label))
+		case h.Err == nil:
+		case errors.Is(h.Err, ErrNoExecutor):
+			errs = append(errs, h.Err)
+		case h.Wanted[layout.Server] != nil && (!h.AnyRole || i < DefaultServers):
+			errs = append(errs, fmt.Errorf("%w\n  If %s is lost, switch it off and list another machine in its place", h.Err, h.Label))
 		default:
-			t.say("warning: this worker is left out: %v", h.err)
-			t.leaveOut(h)
+			t.Say("warning: this worker is left out: %v", h.Err)
+			t.LeaveOut(h)
 		}
 	}
-	for _, s := range t.services((*service).member) {
-		if s.joined.ClusterID != t.backup.Header.ClusterID {
+	for _, s := range t.Services((*Service).Member) {
+		if s.Joined.ClusterID != t.backup.Header.ClusterID {
 			errs = append(errs, fmt.Errorf("%s is %s %s of cluster %s, but the backup is of cluster %s: check both. To give the machine to the restored cluster, first remove Shepherd and its data from it",
-				s.host.label, s.role, s.name(), s.joined.ClusterID, t.backup.Header.ClusterID))
+				s.Host.Label, s.Role, s.Name(), s.Joined.ClusterID, t.backup.Header.ClusterID))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
 	// An old server goes first: workers that are not listed know its address.
-	if old := t.services(func(s *service) bool { return s.role == layout.Server && listed(s) && s.existed() }); len(old) > 0 {
-		t.putFirst(old[0].host)
+	if old := t.Services(func(s *Service) bool { return s.Role == layout.Server && Listed(s) && s.Existed() }); len(old) > 0 {
+		t.PutFirst(old[0].Host)
 	}
-	if t.first().host.wanted[layout.Server] == nil {
+	if t.First().Host.Wanted[layout.Server] == nil {
 		return errors.New("no listed machine can become a server: give --servers")
 	}
-	return t.checkNames()
+	return t.CheckNames()
 }
 
 // chooseRoles narrows a list of machines to three servers, of which the old ones stay. A service
@@ -58,97 +58,97 @@ func (t *restore) chooseRoles() {
 	if t.decided.SameRoles {
 		t.takeRoles()
 	} else {
-		slices.SortStableFunc(t.hosts[1:], func(a, b *host) int { // chooseServers takes the first that it finds
+		slices.SortStableFunc(t.Hosts[1:], func(a, b *Host) int { // chooseServers takes the first that it finds
 			rank := map[bool]int{true: 0, false: 1}
-			return rank[a.services[layout.Server].existed()] - rank[b.services[layout.Server].existed()]
+			return rank[a.Services[layout.Server].Existed()] - rank[b.Services[layout.Server].Existed()]
 		})
-		chooseServers(t.hosts, 0)
+		ChooseServers(t.Hosts, 0)
 	}
-	for _, s := range t.services(missing) {
-		s.kept = withoutJoining(s.settings)
-		h, server := s.host, s.host.services[layout.Server]
-		old := t.machine(server.name())
-		dedicated := old != nil && !old.Worker && server.existed() && t.predecessor(h) == nil
-		if s.role == layout.Agent && dedicated && h.anyRole && !t.machinesInFile {
-			h.say(staysDedicated)
-			delete(h.wanted, s.role)
+	for _, s := range t.Services(Missing) {
+		s.Kept = WithoutJoining(s.Settings)
+		h, server := s.Host, s.Host.Services[layout.Server]
+		old := t.machine(server.Name())
+		dedicated := old != nil && !old.Worker && server.Existed() && t.predecessor(h) == nil
+		if s.Role == layout.Agent && dedicated && h.AnyRole && !t.MachinesInFile {
+			h.Say(StaysDedicated)
+			delete(h.Wanted, s.Role)
 		}
 	}
 }
 
 // plan checks every machine before any is changed.
 func (t *restore) plan(ctx context.Context) error {
-	if err := steps(ctx, t.pair, t.follow); err != nil {
+	if err := Steps(ctx, t.pair, t.follow); err != nil {
 		return err
 	}
-	first := t.first()
-	t.address = first.joined.Address
-	t.old = t.services(func(s *service) bool { return s.role == layout.Server && (s.hasData() || listed(s)) })
-	if err := steps(ctx, t.planSettings, t.sendBackup, t.checkUnlisted, t.planAPIAddress, t.planVIP, t.planNodes); err != nil {
+	first := t.First()
+	t.address = first.Joined.Address
+	t.old = t.Services(func(s *Service) bool { return s.Role == layout.Server && (s.HasData() || Listed(s)) })
+	if err := Steps(ctx, t.planSettings, t.sendBackup, t.checkUnlisted, t.planAPIAddress, t.planVIP, t.planNodes); err != nil {
 		return err
 	}
-	t.show(planRollback(t.old, t.backup.Header.Created))
+	t.Show(planRollback(t.old, t.backup.Header.Created))
 	for _, s := range t.old {
-		if listed(s) {
-			renew(s)
+		if Listed(s) {
+			Renew(s)
 		}
 	}
 	if t.address == "" {
-		if address := first.sshAdvertise()["advertise"]; address != nil { // the CIDRs are the backup's
-			first.kept = merged(first.kept, layout.Settings{"advertise": address})
-			first.guessed = true
+		if address := first.SSHAdvertise()["advertise"]; address != nil { // the CIDRs are the backup's
+			first.Kept = Merged(first.Kept, layout.Settings{"advertise": address})
+			first.Guessed = true
 		}
 	}
-	first.host.say("will restore the backup as server %s", first.name())
-	for _, s := range t.services(func(s *service) bool { return missing(s) && s != first }) {
-		t.installer.planMissing(s)
+	first.Host.Say("will restore the backup as server %s", first.Name())
+	for _, s := range t.Services(func(s *Service) bool { return Missing(s) && s != first }) {
+		t.installer.PlanMissing(s)
 	}
-	for _, h := range hostsOf(t.services(func(s *service) bool { return listed(s) || s.member() })) {
+	for _, h := range HostsOf(t.Services(func(s *Service) bool { return Listed(s) || s.Member() })) {
 		if err := t.planPrograms(ctx, h); err != nil {
 			return err
 		}
 	}
-	return t.installer.checkNew(ctx, t.services(missing))
+	return t.installer.CheckNew(ctx, t.Services(Missing))
 }
 
 // sendBackup lets the release that will restore the backup read it first.
 func (t *restore) sendBackup(ctx context.Context) error {
-	h := t.first().host
-	if err := h.upload(ctx); err != nil {
+	h := t.First().Host
+	if err := h.Upload(ctx); err != nil {
 		return err
 	}
-	if err := h.send(ctx, t.File, "backup", 0o600); err != nil {
+	if err := h.Send(ctx, t.File, "backup", 0o600); err != nil {
 		return err
 	}
-	return h.readBackup(ctx, t.Passphrase.Text())
+	return h.ReadBackup(ctx, t.Passphrase.Text())
 }
 
 // planPrograms gives a machine that has Shepherd already the release that is uploaded.
-func (t *restore) planPrograms(ctx context.Context, h *host) error {
-	if h.bin == "" {
+func (t *restore) planPrograms(ctx context.Context, h *Host) error {
+	if h.Bin == "" {
 		return nil
 	}
-	installed, err := h.installed(ctx)
-	installed = orEarlier(installed)
-	if err != nil || keepsPrograms(h, installed, t.first().host.version, t.From != "") {
+	installed, err := h.Installed(ctx)
+	installed = OrEarlier(installed)
+	if err != nil || keepsPrograms(h, installed, t.First().Host.Version, t.From != "") {
 		return err
 	}
-	if err := h.upload(ctx); err != nil || installed == h.version {
+	if err := h.Upload(ctx); err != nil || installed == h.Version {
 		return err
 	}
-	if agent := h.services[layout.Agent]; agent.member() {
-		if err := checkSettings(ctx, agent, agent.role.Config()); err != nil {
-			return fmt.Errorf("%w\n%s cannot read %s there: remove the settings that it lacks", err, h.version, agent.role.Config())
+	if agent := h.Services[layout.Agent]; agent.Member() {
+		if err := CheckSettings(ctx, agent, agent.Role.Config()); err != nil {
+			return fmt.Errorf("%w\n%s cannot read %s there: remove the settings that it lacks", err, h.Version, agent.Role.Config())
 		}
 	}
 	p, err := planRelease(h, installed)
 	if err != nil {
 		return err
 	}
-	t.show(p)
+	t.Show(p)
 	t.outdated = append(t.outdated, h)
-	for _, s := range h.services {
-		s.renewed = true
+	for _, s := range h.Services {
+		s.Renewed = true
 	}
 	return nil
 }
@@ -156,9 +156,9 @@ func (t *restore) planPrograms(ctx context.Context, h *host) error {
 // checkUnlisted refuses to create a second cluster beside old servers that still run. It also notes their restore epoch.
 func (t *restore) checkUnlisted(ctx context.Context) error {
 	servers := slices.Clone(t.backup.Servers)
-	for _, s := range t.services(serves) {
+	for _, s := range t.Services(Serves) {
 		var status wire.ClusterStatus
-		if s.get(ctx, wire.PathStatus, &status) == nil { // a broken server knows no more than the backup
+		if s.Get(ctx, wire.PathStatus, &status) == nil { // a broken server knows no more than the backup
 			for _, m := range status.Members {
 				servers = append(servers, wire.Server{Name: m.Name, Address: m.Address})
 				t.oldEpoch = max(t.oldEpoch, m.Epoch)
@@ -168,8 +168,8 @@ func (t *restore) checkUnlisted(ctx context.Context) error {
 	}
 	asked := map[string]bool{}
 	for _, s := range t.old {
-		asked[s.joined.Address] = true
-		asked[net.JoinHostPort(s.host.address, "9876")] = true
+		asked[s.Joined.Address] = true
+		asked[net.JoinHostPort(s.Host.Address, "9876")] = true
 	}
 	for _, s := range servers {
 		if t.former = append(t.former, s.Address); asked[s.Address] {
@@ -182,39 +182,39 @@ func (t *restore) checkUnlisted(ctx context.Context) error {
 		case runs:
 			return fmt.Errorf("the old server %s at %s still runs, and is not listed. It would form a second cluster: list it, or stop it with `systemctl disable --now shepherd-server`", s.Name, s.Address)
 		}
-		t.cost("the old server %s at %s is not listed and does not respond. Make sure that it is off and stays off, or there will be two clusters", s.Name, s.Address)
+		t.Cost("the old server %s at %s is not listed and does not respond. Make sure that it is off and stays off, or there will be two clusters", s.Name, s.Address)
 	}
 	return t.checkSharedAddresses(ctx)
 }
 
 // oldClusterResponds asks from the first server's machine, and trusts only the backup's CA.
 func (t *restore) oldClusterResponds(ctx context.Context, address string) (bool, error) {
-	conn, err := t.first().host.dialTLS(ctx, address, trusting(t.backup.CA.CertPEM()))
+	conn, err := t.First().Host.DialTLS(ctx, address, Trusting(t.backup.CA.CertPEM()))
 	if err == nil {
 		_ = conn.Close() // the handshake was the question
 		return true, nil
 	}
-	if errors.Is(err, errNoServer) {
+	if errors.Is(err, ErrNoServer) {
 		return false, ctx.Err()
 	}
 	return false, err
 }
 
 func (t *restore) planSettings(context.Context) (err error) {
-	t.first().kept, err = firstSettings(t.hosts, t.saved)
+	t.First().Kept, err = firstSettings(t.Hosts, t.saved)
 	return err
 }
 
 // planNodes compares the backup's nodes with the listed machines.
 func (t *restore) planNodes(ctx context.Context) error {
-	t.show(planAbsentNodes(t.hosts, t.saved.Nodes, t.x.heirs))
-	for _, s := range t.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) }) {
+	t.Show(planAbsentNodes(t.Hosts, t.saved.Nodes, t.x.Heirs))
+	for _, s := range t.Services(func(s *Service) bool { return s.Role == layout.Agent && (Listed(s) || s.Member()) }) {
 		refused, err := t.refuses(ctx, s)
 		if err != nil {
 			return err
 		}
 		if refused {
-			t.released = append(t.released, s.name())
+			t.released = append(t.released, s.Name())
 		}
 	}
 	return nil

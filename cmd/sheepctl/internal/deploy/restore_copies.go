@@ -51,17 +51,17 @@ func (t mountTable) hasUserOf(d *volumemove.Directory) bool {
 }
 
 // copiesOn returns what the agent itself would list.
-func copiesOn(ctx context.Context, s *service) (volumemove.Copies, error) {
-	local, errLocal := directoriesIn(ctx, s, volumeDirOn(s))
+func copiesOn(ctx context.Context, s *Service) (volumemove.Copies, error) {
+	local, errLocal := directoriesIn(ctx, s, VolumeDirOn(s))
 	replicated, errReplicated := replicatedCopies(ctx, s)
-	mountinfo, errMounts := s.host.read(ctx, "/proc/self/mountinfo")
-	record, errRecord := s.host.read(ctx, s.dataDir()+localDirFile)
+	mountinfo, errMounts := s.Host.Read(ctx, "/proc/self/mountinfo")
+	record, errRecord := s.Host.Read(ctx, s.DataDir()+localDirFile)
 	if err := errors.Join(errLocal, errReplicated, errMounts, errRecord); err != nil {
 		return volumemove.Copies{}, err
 	}
 	table := parseMounts(mountinfo)
-	problem, hidden := missingDisk(record, s.dataDir(), local, table, func() string {
-		inode, _ := s.host.output(ctx, "stat", "--dereference", "--format=%i", volumeDirOn(s)) // it may be missing
+	problem, hidden := missingDisk(record, s.DataDir(), local, table, func() string {
+		inode, _ := s.Host.Output(ctx, "stat", "--dereference", "--format=%i", VolumeDirOn(s)) // it may be missing
 		return inode
 	})
 	if problem != "" { // a mount point may hide old directories
@@ -69,9 +69,9 @@ func copiesOn(ctx context.Context, s *service) (volumemove.Copies, error) {
 	}
 	all := slices.Concat(local, replicated)
 	for i := range all {
-		all[i].Observe(table.hasUserOf(&all[i]), s.host.now())
+		all[i].Observe(table.hasUserOf(&all[i]), s.Host.Now())
 	}
-	return volumemove.Copies{Directories: all, Problem: problem, Hidden: hidden}.Of(s.name()), nil
+	return volumemove.Copies{Directories: all, Problem: problem, Hidden: hidden}.Of(s.Name()), nil
 }
 
 // missingDisk compares the local volumes with the agent's record of them. It says what to mount, or returns "".
@@ -101,24 +101,24 @@ func missingDisk(
 	return "", nil
 }
 
-func directoriesIn(ctx context.Context, s *service, dir string) ([]volumemove.Directory, error) {
-	h := s.host
-	return volumemove.ListDirectories(s.name(),
-		func(name string) ([]string, error) { return query(ctx, h, remote.List, dir+"/"+name) },
-		func(name string) (string, error) { return h.read(ctx, dir+"/"+name) },
-		func(name string) (string, error) { return h.output(ctx, "readlink", dir+"/"+name) })
+func directoriesIn(ctx context.Context, s *Service, dir string) ([]volumemove.Directory, error) {
+	h := s.Host
+	return volumemove.ListDirectories(s.Name(),
+		func(name string) ([]string, error) { return Query(ctx, h, remote.List, dir+"/"+name) },
+		func(name string) (string, error) { return h.Read(ctx, dir+"/"+name) },
+		func(name string) (string, error) { return h.Output(ctx, "readlink", dir+"/"+name) })
 }
 
 // replicatedCopies takes the size of a copy without a label from its file.
-func replicatedCopies(ctx context.Context, s *service) ([]volumemove.Directory, error) {
-	dir := s.dataDir() + "/" + drbdhost.Dir
+func replicatedCopies(ctx context.Context, s *Service) ([]volumemove.Directory, error) {
+	dir := s.DataDir() + "/" + drbdhost.Dir
 	all, err := directoriesIn(ctx, s, dir)
 	for _, d := range volumemove.AsReplicas(all) {
 		if d.Erased || d.Replica.Size > 0 {
 			continue
 		}
-		size, errSize := s.host.output(ctx, "stat", "--format=%s", dir+"/"+d.Volume+"/data")
-		if errSize != nil && !failedThere(errSize) {
+		size, errSize := s.Host.Output(ctx, "stat", "--format=%s", dir+"/"+d.Volume+"/data")
+		if errSize != nil && !FailedThere(errSize) {
 			return nil, errSize
 		}
 		d.Replica.Size, _ = strconv.ParseInt(size, 10, 64) // without a size, no command is offered for it
@@ -129,37 +129,37 @@ func replicatedCopies(ctx context.Context, s *service) ([]volumemove.Directory, 
 // readDisks covers the listed machines. A lost node has no directories.
 func (t *restore) readDisks(ctx context.Context) error {
 	t.disks = newDisks(t.saved, t.backup.Header)
-	t.x.hasAsked = t.disks.hasAsked
-	for old := range t.x.heirs {
+	t.x.HasAsked = t.disks.hasAsked
+	for old := range t.x.Heirs {
 		t.disks.add(old, volumemove.Copies{}, true)
 	}
-	for _, s := range t.hosts.agents() {
+	for _, s := range t.Hosts.Agents() {
 		copies, err := copiesOn(ctx, s)
 		if err != nil {
 			return err
 		}
-		t.disks.add(s.name(), copies, true)
+		t.disks.add(s.Name(), copies, true)
 	}
 	return nil
 }
 
 // askAgents covers the other nodes. It waits for them only while a claim's directory is not found.
-func (t *restore) askAgents(ctx context.Context, claims []localVolume) error {
+func (t *restore) askAgents(ctx context.Context, claims []LocalVolume) error {
 	d := t.disks
 	// After the timeout, a node stays unseen, and the result says so.
-	_ = t.await(ctx, min(t.Timeout, keeperTimeout), 1, func() error {
-		nodes, silent := t.nodes(ctx)
+	_ = t.Await(ctx, min(t.Timeout, keeperTimeout), 1, func() error {
+		nodes, silent := t.Nodes(ctx)
 		for _, node := range nodes {
 			if d.hasAsked(node.Name) {
 				continue
 			}
-			if t.ping(ctx, node.Name) != nil {
+			if t.Ping(ctx, node.Name) != nil {
 				silent = fmt.Errorf("node %s has not listed its volumes", node.Name)
-			} else if copies, complete, err := t.x.agentAPI().Copies(ctx, node.Name); err == nil {
+			} else if copies, complete, err := t.x.AgentAPI().Copies(ctx, node.Name); err == nil {
 				d.add(node.Name, copies, complete)
 			}
 		}
-		if slices.ContainsFunc(claims, func(v localVolume) bool { return d.locate(v).Newest == nil }) {
+		if slices.ContainsFunc(claims, func(v LocalVolume) bool { return d.locate(v).Newest == nil }) {
 			return silent
 		}
 		return nil

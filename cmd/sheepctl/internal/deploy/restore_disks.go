@@ -53,7 +53,7 @@ func (d *disks) isUnseen(node string) bool {
 
 // unseenNodes returns those of the backup that could receive a volume.
 func (d *disks) unseenNodes() []string {
-	return collect(d.saved.Nodes, func(n corev1.Node) (string, bool) {
+	return Collect(d.saved.Nodes, func(n corev1.Node) (string, bool) {
 		return n.Name, !d.hasAsked(n.Name) && slices.Contains(n.Status.DeclaredFeatures, nodefeature.VolumeMoves)
 	})
 }
@@ -86,7 +86,7 @@ func (d *disks) all() []volumemove.Directory {
 }
 
 // boundClaims returns the volumes of all claims of the classes local and replicated, on whatever node.
-func boundClaims(volumes []corev1.PersistentVolume, claims []corev1.PersistentVolumeClaim) (bound []localVolume) {
+func boundClaims(volumes []corev1.PersistentVolume, claims []corev1.PersistentVolumeClaim) (bound []LocalVolume) {
 	for _, claim := range claims {
 		i := slices.IndexFunc(volumes, func(v corev1.PersistentVolume) bool {
 			return v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID == claim.UID
@@ -96,16 +96,16 @@ func boundClaims(volumes []corev1.PersistentVolume, claims []corev1.PersistentVo
 		}
 		if v := &volumes[i]; resource.IsLocalData(v) || replica.Is(v) {
 			name := claim.Namespace + "/" + claim.Name
-			bound = append(bound, localVolume{PersistentVolume: v, old: resource.NodeOfVolume(v), stays: true, claim: name, owner: claim.ObjectMeta})
+			bound = append(bound, LocalVolume{PersistentVolume: v, Old: resource.NodeOfVolume(v), Stays: true, Claim: name, Owner: claim.ObjectMeta})
 		}
 	}
 	return bound
 }
 
 // savedVolume returns the one that a claim has in the backup, or nil.
-func (d *disks) savedVolume(v localVolume) *corev1.PersistentVolume {
+func (d *disks) savedVolume(v LocalVolume) *corev1.PersistentVolume {
 	i := slices.IndexFunc(d.saved.Volumes, func(saved corev1.PersistentVolume) bool {
-		return saved.Spec.ClaimRef != nil && saved.Spec.ClaimRef.UID == v.owner.UID
+		return saved.Spec.ClaimRef != nil && saved.Spec.ClaimRef.UID == v.Owner.UID
 	})
 	if i < 0 {
 		return nil
@@ -114,13 +114,13 @@ func (d *disks) savedVolume(v localVolume) *corev1.PersistentVolume {
 }
 
 // isSettled reports whether an operator has chosen a claim's data since the restore began.
-func (d *disks) isSettled(v localVolume) bool {
+func (d *disks) isSettled(v LocalVolume) bool {
 	saved := d.savedVolume(v)
-	return saved != nil && !v.waits() && volumemove.ChosenAt(v.PersistentVolume).After(volumemove.ChosenAt(saved))
+	return saved != nil && !v.Waits() && volumemove.ChosenAt(v.PersistentVolume).After(volumemove.ChosenAt(saved))
 }
 
 // locate takes a claim of the backup or of the restored cluster. For one that waits, it begins at the backup's volume.
-func (d *disks) locate(v localVolume) claimdata.Location {
+func (d *disks) locate(v LocalVolume) claimdata.Location {
 	e := claimdata.Evidence{Directories: d.all(), Backups: d.backups, Unmounted: map[string]string{}}
 	e.Unseen = func(node string) bool { return node == "" || d.isUnseen(node) } // no record shows a missing disk of replicas
 	e.Epoch = d.epoch
@@ -131,11 +131,11 @@ func (d *disks) locate(v localVolume) claimdata.Location {
 		}
 	}
 	volume := v.PersistentVolume
-	if saved := d.savedVolume(v); saved != nil && v.waits() {
+	if saved := d.savedVolume(v); saved != nil && v.Waits() {
 		volume = saved
 	}
 	c := claimdata.Claim{
-		Object: &v.owner, Place: resource.PlaceOf(volume), Bound: true,
+		Object: &v.Owner, Place: resource.PlaceOf(volume), Bound: true,
 		Time: d.header.Created, Revision: d.header.Revision, Chosen: volumemove.ChosenAt(volume),
 	}
 	c.Suspects = d.suspects(volume)
@@ -178,8 +178,8 @@ func (d *disks) mayHideForks(node string) bool {
 }
 
 // keeps reports whether a claim goes on with its volume, on the same nodes.
-func keeps(v localVolume, l claimdata.Location) bool {
-	if l.Newest == nil || l.Newest.Place != v.place() {
+func keeps(v LocalVolume, l claimdata.Location) bool {
+	if l.Newest == nil || l.Newest.Place != v.Place() {
 		return false
 	}
 	r, nodes := l.Newest.Replica, holdersOf(v.PersistentVolume)
@@ -188,49 +188,49 @@ func keeps(v localVolume, l claimdata.Location) bool {
 
 // mustHold reports whether pods could start on a claim's volume although that is not decided. A node refuses a local
 // directory that is missing, or that the claim has left.
-func (d *disks) mustHold(v localVolume, l claimdata.Location) bool {
+func (d *disks) mustHold(v LocalVolume, l claimdata.Location) bool {
 	if keeps(v, l) || (l.Newest == nil && !l.Waits()) {
 		return false
 	}
-	own := d.find(v.place())
+	own := d.find(v.Place())
 	switch {
 	case replica.Is(v.PersistentVolume): // only a local volume can wait for any choice
 		return own != nil || l.Contested || (!d.isUnseen("") && l.Waits())
 	case own != nil:
 		return own.Left == nil
-	case v.waits():
+	case v.Waits():
 		return false
-	case d.mayHideForks(v.old): // its pods would start as soon as the disk is mounted
-		return slices.Contains(d.byNode[v.old].Hidden, v.Name)
+	case d.mayHideForks(v.Old): // its pods would start as soon as the disk is mounted
+		return slices.Contains(d.byNode[v.Old].Hidden, v.Name)
 	}
-	return l.Contested && !d.hasAsked(v.old)
+	return l.Contested && !d.hasAsked(v.Old)
 }
 
 // plan says which claims get another directory than the backup names, and which will wait. It also returns their
 // volumes' names.
-func (d *disks) plan(measure func(volumemove.Place) int64) (p plan, decided []string) {
+func (d *disks) plan(measure func(volumemove.Place) int64) (p Plan, decided []string) {
 	var unfound []string
 	for _, v := range boundClaims(d.saved.Volumes, d.saved.Claims) {
 		l := d.locate(v)
-		if unused := l.DescribeUnused(v.claim); unused != "" {
-			p.say("warning: %s", unused)
+		if unused := l.DescribeUnused(v.Claim); unused != "" {
+			p.Say("warning: %s", unused)
 		}
 		switch {
 		case keeps(v, l):
 		case l.Newest != nil:
-			p.say("%s has changed its volume since the backup, and will get its newest data: %s. Its pods restart",
+			p.Say("%s has changed its volume since the backup, and will get its newest data: %s. Its pods restart",
 				v, l.Newest.Where())
 			decided = append(decided, v.Name)
-		case l.Waits() && (l.Contested || len(l.Unmounted) > 0 || d.hasAsked(v.old) || !d.isUnseen(v.old)):
-			p.cost("the pods of %s may have to wait for your choice, because %s", v, l.Summary(measure))
+		case l.Waits() && (l.Contested || len(l.Unmounted) > 0 || d.hasAsked(v.Old) || !d.isUnseen(v.Old)):
+			p.Cost("the pods of %s may have to wait for your choice, because %s", v, l.Summary(measure))
 			decided = append(decided, v.Name)
-		case v.old != "":
+		case v.Old != "":
 			unfound = append(unfound, v.String())
 		}
 	}
 	if nodes := d.unseenNodes(); len(nodes) > 0 {
-		about(unfound, p.say, "warning: no listed machine has the data of %s. These nodes may have it, and are asked "+
-			"if they return: %s", some(nodes))
+		About(unfound, p.Say, "warning: no listed machine has the data of %s. These nodes may have it, and are asked "+
+			"if they return: %s", Some(nodes))
 	}
 	return p, decided
 }

@@ -13,7 +13,7 @@ import (
 )
 
 func (t *restore) lostNodes() (nodes []*corev1.Node) {
-	for old := range t.x.heirs {
+	for old := range t.x.Heirs {
 		nodes = append(nodes, t.machine(old).node)
 	}
 	return nodes
@@ -23,16 +23,16 @@ func (t *restore) lostNodes() (nodes []*corev1.Node) {
 // checks them itself, because no pod may need one now, as for a CronJob.
 func (t *restore) restoreImages(ctx context.Context) error {
 	x := t.x
-	list, known, err := x.importedImages(ctx)
+	list, known, err := x.ImportedImages(ctx)
 	if err != nil {
-		x.missing = append(x.missing, fmt.Sprintf("the imported images cannot be listed: %v", err))
+		x.Missing = append(x.Missing, fmt.Sprintf("the imported images cannot be listed: %v", err))
 	}
 	if err != nil || !known {
 		return ctx.Err()
 	}
 	for _, problem := range list.Problems {
 		if !strings.HasPrefix(problem, "the images of node ") { // a lost node counts as Ready at first
-			x.missing = append(x.missing, problem)
+			x.Missing = append(x.Missing, problem)
 		}
 	}
 	handled := map[string]bool{}
@@ -41,18 +41,18 @@ func (t *restore) restoreImages(ctx context.Context) error {
 			handled[wire.ShortImageName(image.Name)] = true
 		}
 	}
-	for _, old := range slices.Sorted(maps.Keys(x.heirs)) {
-		for _, image := range imagesFor(list.Images, old, x.heirs[old].name()) {
+	for _, old := range slices.Sorted(maps.Keys(x.Heirs)) {
+		for _, image := range ImagesFor(list.Images, old, x.Heirs[old].Name()) {
 			handled[wire.ShortImageName(image.Name)] = true
-			if err := x.copyImage(ctx, image, x.heirs[old]); err != nil {
-				x.missing = append(x.missing, err.Error())
+			if err := x.CopyImage(ctx, image, x.Heirs[old]); err != nil {
+				x.Missing = append(x.Missing, err.Error())
 			}
 		}
 	}
-	record, err := listOf[corev1.ConfigMap](ctx, t.first(), configMapsPath+"?fieldSelector=metadata.name%3D"+wire.ImportRecordName)
-	for _, name := range recordedImages(record, t.lostNodes()) {
+	record, err := ListOf[corev1.ConfigMap](ctx, t.First(), ConfigMapsPath+"?fieldSelector=metadata.name%3D"+wire.ImportRecordName)
+	for _, name := range RecordedImages(record, t.lostNodes()) {
 		if !handled[name] {
-			x.lost = append(x.lost, fmt.Sprintf("the imported image %s is on no node. Import it with `sheepctl image import --all-nodes`, or delete its line from the ConfigMap %s/%s",
+			x.Lost = append(x.Lost, fmt.Sprintf("the imported image %s is on no node. Import it with `sheepctl image import --all-nodes`, or delete its line from the ConfigMap %s/%s",
 				name, wire.ImportRecordNamespace, wire.ImportRecordName))
 		}
 	}

@@ -30,14 +30,14 @@ import (
 //  3. followSwitches   asks all nodes, and decides
 
 // contestedAgents returns the listed agents that have a directory on which no pod may start yet.
-func (t *restore) contestedAgents() (agents []*service) {
+func (t *restore) contestedAgents() (agents []*Service) {
 	d := t.disks
 	for _, v := range boundClaims(t.saved.Volumes, t.saved.Claims) {
 		if !d.mustHold(v, d.locate(v)) {
 			continue
 		}
-		for _, s := range t.hosts.agents() {
-			if s.member() && d.hasCopy(s.name(), v.place()) {
+		for _, s := range t.Hosts.Agents() {
+			if s.Member() && d.hasCopy(s.Name(), v.Place()) {
 				agents = append(agents, s)
 			}
 		}
@@ -46,19 +46,19 @@ func (t *restore) contestedAgents() (agents []*service) {
 }
 
 // openClaims returns those of the restored cluster, unless an operator has chosen their data meanwhile.
-func (t *restore) openClaims(ctx context.Context) ([]localVolume, error) {
-	all, errVolumes := listOf[corev1.PersistentVolume](ctx, t.first(), volumesPath)
-	claims, errClaims := listOf[corev1.PersistentVolumeClaim](ctx, t.first(), "/api/v1/persistentvolumeclaims")
+func (t *restore) openClaims(ctx context.Context) ([]LocalVolume, error) {
+	all, errVolumes := ListOf[corev1.PersistentVolume](ctx, t.First(), VolumesPath)
+	claims, errClaims := ListOf[corev1.PersistentVolumeClaim](ctx, t.First(), "/api/v1/persistentvolumeclaims")
 	bound := boundClaims(all, claims)
 	for _, v := range bound {
 		saved := t.disks.savedVolume(v)
 		if saved == nil {
 			continue
 		}
-		isHeld := saved.Name != v.Name && v.waits()
+		isHeld := saved.Name != v.Name && v.Waits()
 		hasOtherNodes := saved.Name == v.Name && replica.Is(saved) && !slices.Equal(holdersOf(saved), holdersOf(v.PersistentVolume))
 		if isHeld || hasOtherNodes { // an earlier run has done that
-			t.switched[v.claim] = true
+			t.switched[v.Claim] = true
 		}
 	}
 	return slices.DeleteFunc(bound, t.disks.isSettled), errors.Join(errVolumes, errClaims)
@@ -74,7 +74,7 @@ func (t *restore) holdContested(ctx context.Context) error {
 	d := t.disks
 	claims, err := t.openClaims(ctx)
 	for _, v := range claims {
-		if l := d.locate(v); err == nil && d.find(v.place()) != nil && d.mustHold(v, l) {
+		if l := d.locate(v); err == nil && d.find(v.Place()) != nil && d.mustHold(v, l) {
 			err = t.hold(ctx, v, l)
 		}
 	}
@@ -95,9 +95,9 @@ func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
 	}
 	d := t.disks
 	d.epoch = epoch
-	d.backups, err = t.x.catalog(ctx)
-	if err != nil && slices.ContainsFunc(claims, func(v localVolume) bool { return !keeps(v, d.locate(v)) }) {
-		d.backups, _ = t.x.awaitCatalog(ctx) // without it, more directories count as newer; fillVolumes reports the error
+	d.backups, err = t.x.Catalog(ctx)
+	if err != nil && slices.ContainsFunc(claims, func(v LocalVolume) bool { return !keeps(v, d.locate(v)) }) {
+		d.backups, _ = t.x.AwaitCatalog(ctx) // without it, more directories count as newer; fillVolumes reports the error
 	}
 	for _, v := range claims {
 		if err := t.decide(ctx, v, d.locate(v)); err != nil {
@@ -107,17 +107,17 @@ func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
 	return nil
 }
 
-func (t *restore) decide(ctx context.Context, v localVolume, l claimdata.Location) error {
-	if v.waits() && !keeps(v, l) {
+func (t *restore) decide(ctx context.Context, v LocalVolume, l claimdata.Location) error {
+	if v.Waits() && !keeps(v, l) {
 		seen := claimdata.Evidence{Directories: t.disks.all(), Unseen: t.disks.isUnseen}
 		l = seen.Resume(l, v.Annotations[volumemove.AnnotationLaterData])
 	}
-	if unused := l.DescribeUnused(v.claim); unused != "" {
-		t.sayOnce("warning: %s", unused)
+	if unused := l.DescribeUnused(v.Claim); unused != "" {
+		t.SayOnce("warning: %s", unused)
 	}
 	switch {
-	case keeps(v, l) && v.waits(): // its disk is back
-		return t.first().annotate(ctx, volumesPath+"/"+v.Name, volumemove.AnnotationLaterData, nil)
+	case keeps(v, l) && v.Waits(): // its disk is back
+		return t.First().Annotate(ctx, VolumesPath+"/"+v.Name, volumemove.AnnotationLaterData, nil)
 	case keeps(v, l):
 		return nil
 	case l.Newest != nil:
@@ -126,38 +126,38 @@ func (t *restore) decide(ctx context.Context, v localVolume, l claimdata.Locatio
 		if err := t.hold(ctx, v, l); err != nil {
 			return err
 		}
-	case v.waits(), l.Waits() && !replica.Is(v.PersistentVolume):
+	case v.Waits(), l.Waits() && !replica.Is(v.PersistentVolume):
 		t.holdBack(ctx, v, l)
 	}
-	if !t.switched[v.claim] || t.x.later[v.claim] == "" {
+	if !t.switched[v.Claim] || t.x.Later[v.Claim] == "" {
 		return nil
 	}
-	t.x.absent[v.claim] = true
-	return t.restartUsers(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: v.owner})
+	t.x.Absent[v.Claim] = true
+	return t.restartUsers(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: v.Owner})
 }
 
-func (t *restore) advise(ctx context.Context, v localVolume, on volumemove.Place, l claimdata.Location) string {
+func (t *restore) advise(ctx context.Context, v LocalVolume, on volumemove.Place, l claimdata.Location) string {
 	isReplicated := replica.Is(t.disks.savedVolume(v))
-	return l.Advice(claimdata.Waiting{Claim: v.claim, On: on, Replicated: isReplicated, Measure: t.x.measurer(ctx, true)})
+	return l.Advice(claimdata.Waiting{Claim: v.Claim, On: on, Replicated: isReplicated, Measure: t.x.Measurer(ctx, true)})
 }
 
 // hold takes a claim from a volume on which its pods could start.
-func (t *restore) hold(ctx context.Context, v localVolume, l claimdata.Location) error {
-	client, errClient := t.x.volumeClient(io.Discard)
-	nodes, errNodes := t.nodes(ctx)
+func (t *restore) hold(ctx context.Context, v LocalVolume, l claimdata.Location) error {
+	client, errClient := t.x.VolumeClient(io.Discard)
+	nodes, errNodes := t.Nodes(ctx)
 	if err := errors.Join(errClient, errNodes); err != nil {
 		return err
 	}
 	on := volumemove.Place{Node: t.nodeToWaitOn(v, nodes), Volume: "pvc-" + string(uuid.NewUUID())}
-	advice := t.advise(ctx, v, on, withNewest(l))
+	advice := t.advise(ctx, v, on, WithNewest(l))
 	if err := client.Hold(ctx, v.PersistentVolume, on, advice); err != nil {
 		// The servers may be of an earlier release. All other workloads must still come back.
-		t.x.missing = append(t.x.missing, fmt.Sprintf("the pods of %s cannot be made to wait (%v). Stop them, because %s",
-			v, err, withNewest(l).Summary(t.x.measurer(ctx, true))))
+		t.x.Missing = append(t.x.Missing, fmt.Sprintf("the pods of %s cannot be made to wait (%v). Stop them, because %s",
+			v, err, WithNewest(l).Summary(t.x.Measurer(ctx, true))))
 		return ctx.Err()
 	}
-	t.x.later[v.claim] = advice
-	t.switched[v.claim] = true
+	t.x.Later[v.Claim] = advice
+	t.switched[v.Claim] = true
 	return nil
 }
 
@@ -170,11 +170,11 @@ func holdersOf(v *corev1.PersistentVolume) []string {
 }
 
 // nodeToWaitOn prefers one that has had the claim, and that can be filled from the backup now.
-func (t *restore) nodeToWaitOn(v localVolume, nodes []corev1.Node) string {
+func (t *restore) nodeToWaitOn(v LocalVolume, nodes []corev1.Node) string {
 	own := holdersOf(v.PersistentVolume)
-	existing := collect(nodes, func(n corev1.Node) (string, bool) { return n.Name, true })
+	existing := Collect(nodes, func(n corev1.Node) (string, bool) { return n.Name, true })
 	for _, node := range slices.Concat(own, existing) {
-		isLost := t.x.heirs[node] != nil && t.x.heirs[node].name() != node
+		isLost := t.x.Heirs[node] != nil && t.x.Heirs[node].Name() != node
 		if slices.Contains(existing, node) && !t.disks.isUnseen(node) && !isLost {
 			return node
 		}
@@ -183,29 +183,29 @@ func (t *restore) nodeToWaitOn(v localVolume, nodes []corev1.Node) string {
 }
 
 // holdBack keeps a claim from getting its backup, if its node lacks the directory or refuses it.
-func (t *restore) holdBack(ctx context.Context, v localVolume, l claimdata.Location) {
-	on := v.place()
-	if heir := t.x.heirs[v.old]; heir != nil {
-		on.Node = heir.name()
+func (t *restore) holdBack(ctx context.Context, v LocalVolume, l claimdata.Location) {
+	on := v.Place()
+	if heir := t.x.Heirs[v.Old]; heir != nil {
+		on.Node = heir.Name()
 	}
-	t.x.later[v.claim] = t.advise(ctx, v, on, withNewest(l))
-	if len(l.Unmounted) > 0 && !t.disks.hasAsked(v.old) { // checkVolumes covers only the nodes that respond
-		t.x.missing = append(t.x.missing, fmt.Sprintf("%s is on no node that responds, and %s", v, t.x.later[v.claim]))
+	t.x.Later[v.Claim] = t.advise(ctx, v, on, WithNewest(l))
+	if len(l.Unmounted) > 0 && !t.disks.hasAsked(v.Old) { // checkVolumes covers only the nodes that respond
+		t.x.Missing = append(t.x.Missing, fmt.Sprintf("%s is on no node that responds, and %s", v, t.x.Later[v.Claim]))
 	}
 	for _, d := range l.Candidates {
-		if d.Place == v.place() {
-			t.x.absent[v.claim] = true // the backup's pods have stopped, whatever their status says
+		if d.Place == v.Place() {
+			t.x.Absent[v.Claim] = true // the backup's pods have stopped, whatever their status says
 		}
-		if d.Volume != "" && !t.disks.hasAsked(v.old) {
-			t.sayOnce("warning: unless node %s has the data of %s, %s", v.old, v, t.x.later[v.claim])
+		if d.Volume != "" && !t.disks.hasAsked(v.Old) {
+			t.SayOnce("warning: unless node %s has the data of %s, %s", v.Old, v, t.x.Later[v.Claim])
 		}
 	}
 }
 
 // adopt gives a claim its newest directory. If that fails, the claim waits.
-func (t *restore) adopt(ctx context.Context, v localVolume, l claimdata.Location) error {
+func (t *restore) adopt(ctx context.Context, v LocalVolume, l claimdata.Location) error {
 	newest := *l.Newest
-	client, err := t.x.volumeClient(io.Discard)
+	client, err := t.x.VolumeClient(io.Discard)
 	if err != nil {
 		return err
 	}
@@ -217,43 +217,43 @@ func (t *restore) adopt(ctx context.Context, v localVolume, l claimdata.Location
 		err = client.Adopt(ctx, v.PersistentVolume, newest)
 	}
 	if err != nil {
-		t.x.missing = append(t.x.missing, fmt.Sprintf("%s has not got its newest data in %s: %v", v, newest.Place, err))
+		t.x.Missing = append(t.x.Missing, fmt.Sprintf("%s has not got its newest data in %s: %v", v, newest.Place, err))
 		if ctx.Err() == nil && t.disks.mustHold(v, l) {
 			return t.hold(ctx, v, l)
 		}
 		t.holdBack(ctx, v, l)
 		return ctx.Err()
 	}
-	t.say("%s has got %s again, where its pods have last written", v, newest.Where())
-	t.x.absent[v.claim] = true
-	t.switched[v.claim] = true
-	delete(t.x.later, v.claim)
+	t.Say("%s has got %s again, where its pods have last written", v, newest.Where())
+	t.x.Absent[v.Claim] = true
+	t.switched[v.Claim] = true
+	delete(t.x.Later, v.Claim)
 	if r := newest.Replica; r != nil && !t.disks.hasCopy(r.Peer, newest.Place) {
-		left := lostVolume{claim: &corev1.PersistentVolumeClaim{ObjectMeta: v.owner}, survivor: r.Node}
-		t.say("warning: unless node %s returns, %s %s", r.Peer, v, left.choice())
+		left := LostVolume{Claim: &corev1.PersistentVolumeClaim{ObjectMeta: v.Owner}, Survivor: r.Node}
+		t.Say("warning: unless node %s returns, %s %s", r.Peer, v, left.Choice())
 	}
-	if newest.Volume != v.Name && t.disks.lacks(v.place()) {
+	if newest.Volume != v.Name && t.disks.lacks(v.Place()) {
 		// It is retained by now, so this erases no files.
-		if err := t.first().remove(ctx, volumesPath+"/"+v.Name); err != nil {
+		if err := t.First().Remove(ctx, VolumesPath+"/"+v.Name); err != nil {
 			return err
 		}
 	}
-	return t.restartUsers(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: v.owner})
+	return t.restartUsers(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: v.Owner})
 }
 
 // awaitEarlierPod waits for a pod that the confirmation stops, because an agent of v0.8.0 would start a second one on
 // its directory. Before the confirmation, the servers refuse the adoption.
 func (t *restore) awaitEarlierPod(ctx context.Context, d volumemove.Directory) error {
-	s := t.hosts.agentOf(d.Holder())
+	s := t.Hosts.AgentOf(d.Holder())
 	if s == nil || !t.confirmed {
 		return nil
 	}
-	node, err := t.readNode(ctx, s.name())
+	node, err := t.ReadNode(ctx, s.Name())
 	if err != nil || slices.Contains(node.Status.DeclaredFeatures, nodefeature.VolumeLabels) {
 		return err
 	}
-	return t.await(ctx, max(t.Timeout, longestGrace(t.saved.Pods)), 1, func() error {
-		mountinfo, err := s.host.readExisting(ctx, "/proc/self/mountinfo")
+	return t.Await(ctx, max(t.Timeout, longestGrace(t.saved.Pods)), 1, func() error {
+		mountinfo, err := s.Host.ReadExisting(ctx, "/proc/self/mountinfo")
 		if err == nil && parseMounts(mountinfo).hasUserOf(&d) {
 			return fmt.Errorf("a pod from before the restore still uses %s", d.Place)
 		}
@@ -272,12 +272,12 @@ func longestGrace(pods []corev1.Pod) (longest time.Duration) {
 }
 
 // repinUsers lets the backup's workloads follow a claim to a node that they do not select.
-func (t *restore) repinUsers(ctx context.Context, v localVolume, to string) error {
-	node, err := t.readNode(ctx, to)
+func (t *restore) repinUsers(ctx context.Context, v LocalVolume, to string) error {
+	node, err := t.ReadNode(ctx, to)
 	if err != nil {
-		return unlessAbsent(err) // the adoption reports that
+		return UnlessAbsent(err) // the adoption reports that
 	}
-	excluded := slices.DeleteFunc(usersOf(v, t.saved.Pods), func(pod corev1.Pod) bool {
+	excluded := slices.DeleteFunc(UsersOf(v, t.saved.Pods), func(pod corev1.Pod) bool {
 		matches, invalid := nodeaffinity.GetRequiredNodeAffinity(&pod).Match(node)
 		return matches && invalid == nil
 	})
@@ -285,7 +285,7 @@ func (t *restore) repinUsers(ctx context.Context, v localVolume, to string) erro
 	for _, old := range holdersOf(cmp.Or(t.disks.savedVolume(v), v.PersistentVolume)) {
 		successors[old] = to
 	}
-	return t.x.repinSome(ctx, successors, func(w *succession.Workload) bool {
+	return t.x.RepinSome(ctx, successors, func(w *succession.Workload) bool {
 		return slices.ContainsFunc(excluded, w.Owns)
 	})
 }

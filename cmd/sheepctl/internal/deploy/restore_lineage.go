@@ -48,17 +48,17 @@ func machinesOf(from backupcontent.Objects, servers []wire.Server) (machines []*
 	add := func(server, node string, services map[layout.Role]description.Service) {
 		m := &oldMachine{settings: map[layout.Role]layout.Settings{}}
 		if i := slices.IndexFunc(servers, func(s wire.Server) bool { return s.Name == server }); i >= 0 {
-			m.Name, m.Server, m.server, m.Addresses = server, true, server, []string{hostOf(servers[i].Address)}
+			m.Name, m.Server, m.server, m.Addresses = server, true, server, []string{HostOf(servers[i].Address)}
 			servers = slices.Delete(servers, i, i+1)
 		}
 		if i := slices.IndexFunc(nodes, func(n corev1.Node) bool { return n.Name == node }); i >= 0 {
 			m.Name, m.Worker, m.node, m.Arch = node, true, new(nodes[i]), nodes[i].Status.NodeInfo.Architecture
-			m.Addresses = append(m.Addresses, addressesOf(m.node)...)
+			m.Addresses = append(m.Addresses, AddressesOf(m.node)...)
 			nodes = slices.Delete(nodes, i, i+1)
 		}
 		for role, s := range services {
 			if !s.Unread {
-				m.settings[role] = merged(s.Settings)
+				m.settings[role] = Merged(s.Settings)
 			}
 		}
 		if m.Name != "" {
@@ -84,30 +84,30 @@ func (l *lineage) machine(name string) *oldMachine {
 	return nil
 }
 
-func (l *lineage) predecessor(h *host) *oldMachine {
-	return l.machine(l.decided.Predecessors[h.defaultName()])
+func (l *lineage) predecessor(h *Host) *oldMachine {
+	return l.machine(l.decided.Predecessors[h.DefaultName()])
 }
 
 // succeeds reports whether the heir of a node takes its whole role, under another name.
-func (l *lineage) succeeds(old string, heir *service) bool {
-	return heir.name() != old && l.decided.Predecessors[heir.host.defaultName()] == old
+func (l *lineage) succeeds(old string, heir *Service) bool {
+	return heir.Name() != old && l.decided.Predecessors[heir.Host.DefaultName()] == old
 }
 
 // isNew reports whether the machine can take the place of another.
-func isNew(h *host) bool {
-	server, agent := h.services[layout.Server], h.services[layout.Agent]
-	return missing(agent) || !agent.member() && !server.hasData()
+func isNew(h *Host) bool {
+	server, agent := h.Services[layout.Server], h.Services[layout.Agent]
+	return Missing(agent) || !agent.Member() && !server.HasData()
 }
 
 // canTakeRoles reports whether there is one blank machine for each lost one, and the user has chosen no roles.
-func canTakeRoles(hosts fleet, lost []*oldMachine) bool {
+func canTakeRoles(hosts Fleet, lost []*oldMachine) bool {
 	ranPods := slices.ContainsFunc(lost, func(m *oldMachine) bool { return m.Worker })
-	hasRole := slices.ContainsFunc(hosts, func(h *host) bool { return !h.anyRole || !isNew(h) })
+	hasRole := slices.ContainsFunc(hosts, func(h *Host) bool { return !h.AnyRole || !isNew(h) })
 	return len(hosts) == len(lost) && ranPods && !hasRole
 }
 
 // choosePredecessors returns the lost machine of each new one, by host name.
-func choosePredecessors(hosts fleet, lost []*oldMachine, sameRoles bool) map[string]string {
+func choosePredecessors(hosts Fleet, lost []*oldMachine, sameRoles bool) map[string]string {
 	var old, next []succession.Machine
 	for _, m := range lost {
 		old = append(old, m.Machine)
@@ -116,14 +116,14 @@ func choosePredecessors(hosts fleet, lost []*oldMachine, sameRoles bool) map[str
 		}
 	}
 	hostNames := map[string]string{} // by the name under which they are paired
-	for _, h := range slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return !isNew(h) }) {
-		server, agent := h.services[layout.Server], h.services[layout.Agent]
-		name := agent.name()
-		if !listed(agent) {
-			name = server.name()
+	for _, h := range slices.DeleteFunc(slices.Clone(hosts), func(h *Host) bool { return !isNew(h) }) {
+		server, agent := h.Services[layout.Server], h.Services[layout.Agent]
+		name := agent.Name()
+		if !Listed(agent) {
+			name = server.Name()
 		}
-		hostNames[name] = h.defaultName()
-		next = append(next, succession.Machine{Name: name, Addresses: []string{h.address}, Arch: h.arch, Server: listed(server), Worker: listed(agent)})
+		hostNames[name] = h.DefaultName()
+		next = append(next, succession.Machine{Name: name, Addresses: []string{h.Address}, Arch: h.Arch, Server: Listed(server), Worker: Listed(agent)})
 	}
 	predecessors := map[string]string{}
 	for name, predecessor := range succession.Pair(old, next) {
@@ -134,20 +134,20 @@ func choosePredecessors(hosts fleet, lost []*oldMachine, sameRoles bool) map[str
 
 // chooseHeirs returns the new node of each lost one. It gives up a node without a successor only if all
 // old machines are lost. Otherwise it may just be switched off.
-func (l *lineage) chooseHeirs(hosts fleet, lost []*oldMachine, allLost bool) map[string]string {
+func (l *lineage) chooseHeirs(hosts Fleet, lost []*oldMachine, allLost bool) map[string]string {
 	heirs := map[string]string{}
-	agents := hosts.services(func(s *service) bool { return s.role == layout.Agent && missing(s) })
+	agents := hosts.Services(func(s *Service) bool { return s.Role == layout.Agent && Missing(s) })
 	for _, s := range agents {
-		if m := l.predecessor(s.host); m != nil && m.Worker {
-			heirs[m.Name] = s.name()
+		if m := l.predecessor(s.Host); m != nil && m.Worker {
+			heirs[m.Name] = s.Name()
 		}
-		if m := l.machine(s.name()); m != nil && m.Worker { // it gets that node's pods in any case
-			heirs[m.Name] = s.name()
+		if m := l.machine(s.Name()); m != nil && m.Worker { // it gets that node's pods in any case
+			heirs[m.Name] = s.Name()
 		}
 	}
 	for i, m := range lost {
 		if m.Worker && allLost && len(agents) > 0 && heirs[m.Name] == "" {
-			heirs[m.Name] = agents[i%len(agents)].name()
+			heirs[m.Name] = agents[i%len(agents)].Name()
 		}
 	}
 	return heirs

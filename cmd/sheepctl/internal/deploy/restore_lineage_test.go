@@ -14,10 +14,10 @@ import (
 // backedUp returns the machines of a backup without a description.
 func backedUp(servers, nodes string) []*oldMachine {
 	var list []wire.Server
-	for _, m := range statusOf(servers).Members {
+	for _, m := range StatusOf(servers).Members {
 		list = append(list, wire.Server{Name: m.Name, Address: m.Address})
 	}
-	return machinesOf(backupcontent.Objects{Nodes: nodesOf(nodes)}, list)
+	return machinesOf(backupcontent.Objects{Nodes: NodesOf(nodes)}, list)
 }
 
 func TestMachinesOfABackup(t *testing.T) {
@@ -27,7 +27,7 @@ func TestMachinesOfABackup(t *testing.T) {
 		{Services: map[layout.Role]description.Service{layout.Server: {Name: "s"}, layout.Agent: {Name: "n"}}},
 	}}
 	var got []string
-	for _, m := range machinesOf(backupcontent.Objects{Described: described, Nodes: nodesOf("a e n d")}, []wire.Server{{Name: "a"}, {Name: "b"}, {Name: "s"}}) {
+	for _, m := range machinesOf(backupcontent.Objects{Described: described, Nodes: NodesOf("a e n d")}, []wire.Server{{Name: "a"}, {Name: "b"}, {Name: "s"}}) {
 		got = append(got, fmt.Sprint(m.Name, " ", m.Server, m.Worker, len(m.settings)))
 	}
 	if want := []string{"d false true 0", "n true true 2", "a true true 0", "b true false 0", "e false true 0"}; !slices.Equal(got, want) {
@@ -50,9 +50,9 @@ func TestWhoFollowsWhom(t *testing.T) {
 		"a member follows nobody":   {"", "b", "a:SA", true, false, false, "map[]", "map[]"},
 		"the cluster had no worker": {"a", "", "x:sa", true, true, false, "map[x:a]", "map[]"},
 	} {
-		hosts, l := fleetOf(c.hosts), lineage{machines: backedUp(c.servers, c.nodes)}
+		hosts, l := FleetOf(c.hosts), lineage{machines: backedUp(c.servers, c.nodes)}
 		for _, h := range hosts {
-			h.anyRole = c.anyRole
+			h.AnyRole = c.anyRole
 		}
 		takesRoles := canTakeRoles(hosts, l.machines)
 		l.decided.Predecessors = choosePredecessors(hosts, l.machines, takesRoles)

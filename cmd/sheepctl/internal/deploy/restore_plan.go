@@ -22,17 +22,17 @@ import (
 )
 
 // planRollback names the old servers whose changes since the backup are lost.
-func planRollback(old []*service, created time.Time) (p plan) {
-	holding := collect(old, func(s *service) (string, bool) { return s.host.label, s.hasData() })
-	about(holding, p.cost, "the servers on %s will be stopped, and every change since %s will be undone. Their data is set aside, not deleted",
+func planRollback(old []*Service, created time.Time) (p Plan) {
+	holding := Collect(old, func(s *Service) (string, bool) { return s.Host.Label, s.HasData() })
+	About(holding, p.Cost, "the servers on %s will be stopped, and every change since %s will be undone. Their data is set aside, not deleted",
 		created.Format(time.RFC3339))
 	return p
 }
 
 // firstSettings returns what the first server keeps. A blank one gets the cluster-wide settings that the old
 // machines or the backup still know. With other CIDRs, the restored Services and nodes would not work.
-func firstSettings(hosts fleet, from backupcontent.Objects) (layout.Settings, error) {
-	first := hosts.first()
+func firstSettings(hosts Fleet, from backupcontent.Objects) (layout.Settings, error) {
+	first := hosts.First()
 	known := layout.Settings{}
 	var cidr, pods string // an early release has recorded neither, and an IPv4 cluster only the first
 	if list := from.CIDRs; len(list) > 0 {
@@ -45,14 +45,14 @@ func firstSettings(hosts fleet, from backupcontent.Objects) (layout.Settings, er
 	if pods != "" {
 		known["cluster-cidr"] = []string{pods}
 	}
-	for _, s := range slices.Backward(hosts.services(func(s *service) bool { return s.member() || listed(s) })) { // servers come last, and win
-		known = merged(known, setting.Inherited(s.settings, layout.Server))
+	for _, s := range slices.Backward(hosts.Services(func(s *Service) bool { return s.Member() || Listed(s) })) { // servers come last, and win
+		known = Merged(known, setting.Inherited(s.Settings, layout.Server))
 	}
-	kept := merged(first.kept)
-	if !first.hasData() {
-		kept = merged(known, kept)
+	kept := Merged(first.Kept)
+	if !first.HasData() {
+		kept = Merged(known, kept)
 	}
-	settings := merged(first.settings, kept, first.host.wanted[layout.Server])
+	settings := Merged(first.Settings, kept, first.Host.Wanted[layout.Server])
 	if got := setting.Value(settings, "service-cidr"); cidr != "" && got != cidr && !strings.HasPrefix(got, cidr+",") {
 		return nil, fmt.Errorf("the backup's Services are in %s, but service-cidr would be %s: give --set service-cidr=%[1]s", cidr, got)
 	}
@@ -79,45 +79,45 @@ func checkPodCIDRs(nodes []corev1.Node, setting string) error {
 }
 
 // planAbsentNodes names the backup's nodes that have neither a listed machine nor an heir.
-func planAbsentNodes(hosts fleet, nodes []corev1.Node, heirs map[string]*service) (p plan) {
-	agents := hosts.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) })
-	absent := collect(nodes, func(node corev1.Node) (string, bool) {
-		isListed := slices.ContainsFunc(agents, func(s *service) bool { return s.name() == node.Name })
+func planAbsentNodes(hosts Fleet, nodes []corev1.Node, heirs map[string]*Service) (p Plan) {
+	agents := hosts.Services(func(s *Service) bool { return s.Role == layout.Agent && (Listed(s) || s.Member()) })
+	absent := Collect(nodes, func(node corev1.Node) (string, bool) {
+		isListed := slices.ContainsFunc(agents, func(s *Service) bool { return s.Name() == node.Name })
 		return node.Name, heirs[node.Name] == nil && !isListed
 	})
-	about(absent, p.say, "warning: these nodes of the backup are not listed: %s. One that runs returns if it knows a server's address; remove a lost one with `sheepctl cluster remove`")
+	About(absent, p.Say, "warning: these nodes of the backup are not listed: %s. One that runs returns if it knows a server's address; remove a lost one with `sheepctl cluster remove`")
 	return p
 }
 
 // keepsPrograms reports whether a machine stays at its release. Only a worker that has joined can. It keeps
 // an older release than that of the servers, unless --from names one that can be installed there.
-func keepsPrograms(h *host, installed, release string, hasFrom bool) bool {
-	if missing(h.services[layout.Agent]) || missing(h.services[layout.Server]) {
+func keepsPrograms(h *Host, installed, release string, hasFrom bool) bool {
+	if Missing(h.Services[layout.Agent]) || Missing(h.Services[layout.Server]) {
 		return false
 	}
-	return installed == release || older(installed, release) && (!hasFrom || h.packager != "")
+	return installed == release || Older(installed, release) && (!hasFrom || h.Packager != "")
 }
 
 // planRelease says that the uploaded release replaces the installed one.
-func planRelease(h *host, installed string) (p plan, err error) {
+func planRelease(h *Host, installed string) (p Plan, err error) {
 	switch {
-	case h.packager != "":
-		return nil, fmt.Errorf("%s has the package of %s, not of %s: give --from with that release, or install the other package there", h.label, installed, h.version)
-	case older(h.version, installed):
-		p.cost("%s goes back from %s to the older %s", h.label, installed, h.version)
+	case h.Packager != "":
+		return nil, fmt.Errorf("%s has the package of %s, not of %s: give --from with that release, or install the other package there", h.Label, installed, h.Version)
+	case Older(h.Version, installed):
+		p.Cost("%s goes back from %s to the older %s", h.Label, installed, h.Version)
 	default:
-		p.sayOf(h.label, "will get %s in place of %s", h.version, installed)
+		p.SayOf(h.Label, "will get %s in place of %s", h.Version, installed)
 	}
 	return p, nil
 }
 
 // planSuccession says what the new machines take over. It also returns the old machine of each address
 // that may be given up.
-func planSuccession(l lineage, hosts fleet, heirs map[string]*service, from backupcontent.Objects) (p plan, addresses map[string]string) {
+func planSuccession(l lineage, hosts Fleet, heirs map[string]*Service, from backupcontent.Objects) (p Plan, addresses map[string]string) {
 	addresses = map[string]string{}
 	for _, h := range hosts {
 		if m := l.predecessor(h); m != nil {
-			p.sayOf(h.label, "takes the place of %s", m.Name)
+			p.SayOf(h.Label, "takes the place of %s", m.Name)
 			for _, address := range m.Addresses {
 				addresses[address] = m.Name
 			}
@@ -127,29 +127,29 @@ func planSuccession(l lineage, hosts fleet, heirs map[string]*service, from back
 	for _, old := range slices.Sorted(maps.Keys(heirs)) {
 		heir, m := heirs[old], l.machine(old)
 		switch {
-		case heir.name() == old:
+		case heir.Name() == old:
 		case l.succeeds(old, heir):
 			removed = append(removed, old)
-			p = append(p, planRole(old, heir, succession.RoleOf(m.node, from.Drivers))...)
+			p = append(p, PlanRole(old, heir, succession.RoleOf(m.node, from.Drivers))...)
 		default:
 			removed = append(removed, old)
-			p.cost("no machine takes the place of node %s. Its volumes and images go to %s, but not its settings, labels and taints", old, heir.host.label)
+			p.Cost("no machine takes the place of node %s. Its volumes and images go to %s, but not its settings, labels and taints", old, heir.Host.Label)
 		}
-		if m.Arch != "" && m.Arch != heir.host.arch {
-			p.cost("node %s was %s, but %s is %s: its imported images will not run there", old, m.Arch, heir.host.label, heir.host.arch)
+		if m.Arch != "" && m.Arch != heir.Host.Arch {
+			p.Cost("node %s was %s, but %s is %s: its imported images will not run there", old, m.Arch, heir.Host.Label, heir.Host.Arch)
 		}
 		for _, address := range m.Addresses {
 			addresses[address] = old
 		}
 	}
-	about(removed, p.cost, "these nodes are not listed and do not respond, so they will be removed as lost: %s. Make sure that they stay off, or their pods run twice")
-	p = append(p, planPins(from.Workloads, heirs)...)
+	About(removed, p.Cost, "these nodes are not listed and do not respond, so they will be removed as lost: %s. Make sure that they stay off, or their pods run twice")
+	p = append(p, PlanPins(from.Workloads, heirs)...)
 	p = append(p, planLostPods(from.Pods, heirs)...)
 	return p, addresses
 }
 
 // planLostPods names the pods of lost nodes that do not come back as they were.
-func planLostPods(pods []corev1.Pod, heirs map[string]*service) (p plan) {
+func planLostPods(pods []corev1.Pod, heirs map[string]*Service) (p Plan) {
 	var tasks, hostPaths []string
 	for i := range pods {
 		pod := &pods[i]
@@ -158,34 +158,34 @@ func planLostPods(pods []corev1.Pod, heirs map[string]*service) (p plan) {
 			continue
 		}
 		owner := metav1.GetControllerOf(pod)
-		if owner == nil && heir.name() != pod.Spec.NodeName && succession.Recreated(pod, nil) == nil {
+		if owner == nil && heir.Name() != pod.Spec.NodeName && succession.Recreated(pod, nil) == nil {
 			tasks = append(tasks, name)
 		}
 		if path := resource.OwnTies(pod).HostPath; path != "" && (owner == nil || owner.Kind != "DaemonSet") {
 			hostPaths = append(hostPaths, name+" ("+path+")")
 		}
 	}
-	about(tasks, p.cost, "these pods have no controller and may have finished their work, so they are not started again: %s")
-	about(hostPaths, p.cost, "the data in the hostPath volumes of these pods is in no backup: %s")
+	About(tasks, p.Cost, "these pods have no controller and may have finished their work, so they are not started again: %s")
+	About(hostPaths, p.Cost, "the data in the hostPath volumes of these pods is in no backup: %s")
 	return p
 }
 
 // planForeignVolumes covers those that are not of the local class.
-func planForeignVolumes(volumes []corev1.PersistentVolume, heirs map[string]*service, confirms bool) (p plan) {
+func planForeignVolumes(volumes []corev1.PersistentVolume, heirs map[string]*Service, confirms bool) (p Plan) {
 	foreign := slices.DeleteFunc(slices.Clone(volumes), func(v corev1.PersistentVolume) bool { return resource.IsLocalData(&v) })
 	for _, old := range slices.Sorted(maps.Keys(heirs)) {
-		if claims := claimsOn(old, foreign); len(claims) > 0 {
-			p.cost("these volumes on node %s are not of the local class, so they are neither backed up nor moved: %s", old, some(claims))
+		if claims := ClaimsOn(old, foreign); len(claims) > 0 {
+			p.Cost("these volumes on node %s are not of the local class, so they are neither backed up nor moved: %s", old, Some(claims))
 		}
 	}
 	if !confirms && slices.ContainsFunc(foreign, func(v corev1.PersistentVolume) bool { return v.Spec.CSI != nil }) {
-		p.say("warning: new nodes get no CSI volumes until the restore is confirmed. If the old cluster is permanently lost, give --confirm")
+		p.Say("warning: new nodes get no CSI volumes until the restore is confirmed. If the old cluster is permanently lost, give --confirm")
 	}
 	return p
 }
 
 // planLaterClaims names the claims that have a volume backup, but are not in the cluster's backup.
-func planLaterClaims(claims []corev1.PersistentVolumeClaim, backups []volumebackup.Backup, created time.Time) (p plan) {
+func planLaterClaims(claims []corev1.PersistentVolumeClaim, backups []volumebackup.Backup, created time.Time) (p Plan) {
 	var later []string
 	for _, b := range backups {
 		known := slices.ContainsFunc(claims, func(c corev1.PersistentVolumeClaim) bool { return c.Namespace == b.Namespace && c.Name == b.Claim })
@@ -193,44 +193,44 @@ func planLaterClaims(claims []corev1.PersistentVolumeClaim, backups []volumeback
 			later = append(later, name)
 		}
 	}
-	about(later, p.say, "warning: these claims are newer than the backup, so only their data is saved: %s. `sheepctl backup restore-volume` brings each back")
+	About(later, p.Say, "warning: these claims are newer than the backup, so only their data is saved: %s. `sheepctl backup restore-volume` brings each back")
 	return p
 }
 
 // planLostData says where the data of the local and the replicated volumes comes from. See planFills.
-func planLostData(saved backupcontent.Objects, local []localVolume, present map[string]bool, replicas []lostVolume,
-	backups []volumebackup.Backup, unknown error, now time.Time) plan {
-	d := memberData{sets: saved.Sets, lost: map[string]bool{}}
-	d.addLocal(local, present, saved.Volumes)
-	d.addReplicas(replicas)
-	claims := claimsOfVolumes(local)
-	var decided []lostVolume
+func planLostData(saved backupcontent.Objects, local []LocalVolume, present map[string]bool, replicas []LostVolume,
+	backups []volumebackup.Backup, unknown error, now time.Time) Plan {
+	d := MemberData{Sets: saved.Sets, Lost: map[string]bool{}}
+	d.AddLocal(local, present, saved.Volumes)
+	d.AddReplicas(replicas)
+	claims := ClaimsOfVolumes(local)
+	var decided []LostVolume
 	for _, v := range replicas {
-		claims = append(claims, &v.claim.ObjectMeta)
-		if d.undecided(&v.claim.ObjectMeta, backups) == nil {
+		claims = append(claims, &v.Claim.ObjectMeta)
+		if d.Undecided(&v.Claim.ObjectMeta, backups) == nil {
 			decided = append(decided, v)
 		}
 	}
 	return slices.Concat(
 		planLostReplicas(decided, backups, now),
-		planFills(d.withoutUndecided(local, backups), present, backups, unknown, now),
-		d.plan(claims, backups),
+		PlanFills(d.WithoutUndecided(local, backups), present, backups, unknown, now),
+		d.Plan(claims, backups),
 	)
 }
 
 // planLostReplicas says what becomes of the replicated volumes that have lost a copy.
-func planLostReplicas(volumes []lostVolume, backups []volumebackup.Backup, now time.Time) (p plan) {
+func planLostReplicas(volumes []LostVolume, backups []volumebackup.Backup, now time.Time) (p Plan) {
 	for _, v := range volumes {
-		switch b, saved := volumebackup.NewestOf(backups, &v.claim.ObjectMeta); {
-		case v.survivor != "":
-			p.cost("the replicated claim %s %s", v, v.choice())
+		switch b, saved := volumebackup.NewestOf(backups, &v.Claim.ObjectMeta); {
+		case v.Survivor != "":
+			p.Cost("the replicated claim %s %s", v, v.Choice())
 		case saved && !b.Dump:
-			p.cost("the replicated claim %s will get the data of its backup (%s); later changes are lost", v, describeBackup(b, now))
-			for _, doubt := range doubtsAbout(localVolume{claim: v.String(), owner: v.claim.ObjectMeta}, nil, nil, backups, now) {
-				p.cost("%s", doubt)
+			p.Cost("the replicated claim %s will get the data of its backup (%s); later changes are lost", v, DescribeBackup(b, now))
+			for _, doubt := range DoubtsAbout(LocalVolume{Claim: v.String(), Owner: v.Claim.ObjectMeta}, nil, nil, backups, now) {
+				p.Cost("%s", doubt)
 			}
 		default:
-			p.cost("the replicated claim %s has lost both copies, and no backup of its files is listed. Its pods will wait", v)
+			p.Cost("the replicated claim %s has lost both copies, and no backup of its files is listed. Its pods will wait", v)
 		}
 	}
 	return p
@@ -241,7 +241,7 @@ func vipsToOwn(clusterVIP netip.Addr, services []corev1.Service) (vips []netip.A
 	if clusterVIP.IsValid() {
 		vips = append(vips, clusterVIP)
 	}
-	ingress := ingressService(services)
+	ingress := IngressService(services)
 	for i := range services {
 		s := &services[i]
 		for _, in := range s.Status.LoadBalancer.Ingress {
@@ -256,7 +256,7 @@ func vipsToOwn(clusterVIP netip.Addr, services []corev1.Service) (vips []netip.A
 }
 
 // planRevokedGrants compares the backup's grants with the ClusterRoleBindings that an old server has now.
-func planRevokedGrants(grants map[string]types.UID, bindings []metav1.PartialObjectMetadata) (p plan) {
+func planRevokedGrants(grants map[string]types.UID, bindings []metav1.PartialObjectMetadata) (p Plan) {
 	var revoked []string
 	for _, name := range slices.Sorted(maps.Keys(grants)) {
 		if !slices.ContainsFunc(bindings, func(b metav1.PartialObjectMetadata) bool {
@@ -266,7 +266,7 @@ func planRevokedGrants(grants map[string]types.UID, bindings []metav1.PartialObj
 		}
 	}
 	if len(revoked) > 0 {
-		p.cost("these access grants were revoked or replaced since the backup, and their kubeconfigs will work again: %s", strings.Join(revoked, ", "))
+		p.Cost("these access grants were revoked or replaced since the backup, and their kubeconfigs will work again: %s", strings.Join(revoked, ", "))
 	}
 	return p
 }

@@ -25,7 +25,7 @@ func TestPlanRollback(t *testing.T) {
 		"x:s y:s":     nil,
 		"a:S x:s c:S": {"cost: the servers on a, c will be stopped, and every change since 2030-01-01T00:00:00Z will be undone. ..."},
 	} {
-		checkPlan(t, planRollback(fleetOf(hosts).services(listed), created), nil, want)
+		CheckPlan(t, planRollback(FleetOf(hosts).Services(Listed), created), nil, want)
 	}
 }
 
@@ -47,14 +47,14 @@ func TestFirstSettings(t *testing.T) {
 		"unknown pod CIDRs":       {first: "x:s", podCIDR: "10.8.1.0/24", want: []string{"error: node b of the backup has the pod CIDR 10.8.1.0/24, ..."}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			hosts, from := fleetOf(c.first+" b:A"), backupcontent.Objects{Nodes: nodesOf("b"), CIDRs: make([]networkingv1.ServiceCIDR, 1)}
-			hosts[0].wanted[layout.Server] = merged(c.given)
-			hosts[1].services[layout.Agent].settings = c.ofAnother
+			hosts, from := FleetOf(c.first+" b:A"), backupcontent.Objects{Nodes: NodesOf("b"), CIDRs: make([]networkingv1.ServiceCIDR, 1)}
+			hosts[0].Wanted[layout.Server] = Merged(c.given)
+			hosts[1].Services[layout.Agent].Settings = c.ofAnother
 			from.Nodes[0].Spec.PodCIDR = c.podCIDR
 			from.CIDRs[0].Spec.CIDRs = []string{c.services}
 			from.CIDRs[0].Annotations = map[string]string{wire.AnnotationClusterCIDR: c.pods}
 			kept, err := firstSettings(hosts, from)
-			checkPlan(t, nil, err, c.want)
+			CheckPlan(t, nil, err, c.want)
 			if got := strings.Join(kept.Keys(), " "); got != c.kept {
 				t.Errorf("it keeps %q, want %q", got, c.kept)
 			}
@@ -79,14 +79,14 @@ func TestPlanOfAMachinesRelease(t *testing.T) {
 		"a packaged server": {host: "a:s", installed: "v1.0.0", packager: "deb", want: []string{"error: a has the package of v1.0.0, not of v2.0.0: ..."}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := fleetOf(c.host)[0]
-			h.version, h.packager = release, c.packager
+			h := FleetOf(c.host)[0]
+			h.Version, h.Packager = release, c.packager
 			if keeps := keepsPrograms(h, c.installed, release, c.hasFrom); keeps != (c.want == nil) {
 				t.Fatalf("it keeps its programs: %v", keeps)
 			}
 			if c.want != nil {
 				p, err := planRelease(h, c.installed)
-				checkPlan(t, p, err, c.want)
+				CheckPlan(t, p, err, c.want)
 			}
 		})
 	}
@@ -113,11 +113,11 @@ func TestPlanSuccession(t *testing.T) {
 			want: []string{place, removed, "warning: these workloads name an old node, ...: deployment n/web. ...", "cost: ... not started again: n/task"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			hosts, l := fleetOf(c.heir+":sa"), lineage{machines: backedUp("a", "a")}
+			hosts, l := FleetOf(c.heir+":sa"), lineage{machines: backedUp("a", "a")}
 			l.machines[0].Arch, l.machines[0].node.Labels = c.arch, c.labels
 			l.decided.Predecessors = map[string]string{c.heir: c.predecessor}
-			p, addresses := planSuccession(l, hosts, map[string]*service{"a": hosts[0].services[layout.Agent]}, c.from)
-			checkPlan(t, p, nil, c.want)
+			p, addresses := planSuccession(l, hosts, map[string]*Service{"a": hosts[0].Services[layout.Agent]}, c.from)
+			CheckPlan(t, p, nil, c.want)
 			if got := fmt.Sprint(addresses); got != "map[a:a]" {
 				t.Errorf("the old addresses are %s", got)
 			}
@@ -127,11 +127,11 @@ func TestPlanSuccession(t *testing.T) {
 
 func TestWhatARestoreLeavesOut(t *testing.T) {
 	created := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	hosts := fleetOf("x:sa b:A")
-	heirs := map[string]*service{"a": hosts[0].services[layout.Agent]}
-	csi := volumeOn("a", "cloud")
+	hosts := FleetOf("x:sa b:A")
+	heirs := map[string]*Service{"a": hosts[0].Services[layout.Agent]}
+	csi := VolumeOn("a", "cloud")
 	csi.Spec.PersistentVolumeSource = corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{}}
-	volumes := []corev1.PersistentVolume{volumeOn("a", "data"), csi}
+	volumes := []corev1.PersistentVolume{VolumeOn("a", "data"), csi}
 	const foreign = "cost: these volumes on node a are not of the local class, ...: n/cloud"
 	claims := []corev1.PersistentVolumeClaim{{ObjectMeta: metav1.ObjectMeta{Namespace: "n", Name: "data", UID: "data"}}}
 	backupOf := func(claim string, age time.Duration) volumebackup.Backup {
@@ -142,23 +142,23 @@ func TestWhatARestoreLeavesOut(t *testing.T) {
 		{ObjectMeta: metav1.ObjectMeta{UID: "kept"}}, {ObjectMeta: metav1.ObjectMeta{UID: "ending", DeletionTimestamp: &metav1.Time{}}},
 	}
 	for name, c := range map[string]struct {
-		got  plan
+		got  Plan
 		want []string
 	}{
-		"unlisted nodes":    {planAbsentNodes(hosts, nodesOf("a b c x"), heirs), []string{"warning: these nodes of the backup are not listed: c. ..."}},
+		"unlisted nodes":    {planAbsentNodes(hosts, NodesOf("a b c x"), heirs), []string{"warning: these nodes of the backup are not listed: c. ..."}},
 		"CSI volumes":       {planForeignVolumes(volumes, heirs, false), []string{foreign, "warning: new nodes get no CSI volumes ..."}},
 		"CSI and --confirm": {planForeignVolumes(volumes, heirs, true), []string{foreign}},
 		"later claims":      {planLaterClaims(claims, backups, created), []string{"warning: ... only their data is saved: n/new. ..."}},
-		"one replica left": {planLostReplicas([]lostVolume{{claim: &claims[0], survivor: "b"}}, backups, created),
+		"one replica left": {planLostReplicas([]LostVolume{{Claim: &claims[0], Survivor: "b"}}, backups, created),
 			[]string{"cost: the replicated claim n/data has one copy left, ... --node b`, ..."}},
-		"no replica left": {planLostReplicas([]lostVolume{{claim: &claims[0]}}, backups, created),
+		"no replica left": {planLostReplicas([]LostVolume{{Claim: &claims[0]}}, backups, created),
 			[]string{"cost: the replicated claim n/data will get the data of its backup ..."}},
-		"no replica or backup": {planLostReplicas([]lostVolume{{claim: &claims[0]}}, nil, created),
+		"no replica or backup": {planLostReplicas([]LostVolume{{Claim: &claims[0]}}, nil, created),
 			[]string{"cost: the replicated claim n/data has lost both copies, ..."}},
 		"revoked grants": {planRevokedGrants(map[string]types.UID{"ann": "kept", "bob": "gone", "eve": "ending"}, bindings),
 			[]string{"cost: these access grants were revoked ... will work again: bob, eve"}},
 	} {
-		t.Run(name, func(t *testing.T) { checkPlan(t, c.got, nil, c.want) })
+		t.Run(name, func(t *testing.T) { CheckPlan(t, c.got, nil, c.want) })
 	}
 }
 
@@ -175,7 +175,7 @@ func TestVIPsToOwn(t *testing.T) {
 		"10.0.0.60": "[10.0.0.60 10.0.0.51]",
 		"fd00::60":  "[fd00::60 10.0.0.50 10.0.0.51]",
 	} {
-		if got := fmt.Sprint(vipsToOwn(vipOf(layout.Settings{vipKey: {vip}}), services)); got != want {
+		if got := fmt.Sprint(vipsToOwn(VIPOf(layout.Settings{VIPKey: {vip}}), services)); got != want {
 			t.Errorf("with the VIP %q: got %s, want %s", vip, got, want)
 		}
 	}

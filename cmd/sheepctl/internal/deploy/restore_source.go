@@ -16,9 +16,9 @@ func (t *restore) planSource(ctx context.Context) {
 	var err error
 	t.retarget, err = t.backup.SetOrigin(ctx, *t.S3)
 	if err != nil {
-		t.cost("volumes and images may not be restored: %v", err)
+		t.Cost("volumes and images may not be restored: %v", err)
 	} else if t.retarget != nil {
-		t.say("the backup schedule gets the target %s at %s, with the given key. Volumes and images are read from "+
+		t.Say("the backup schedule gets the target %s at %s, with the given key. Volumes and images are read from "+
 			"there, and new backups go there once the restore is confirmed. If that is a mirror, or the key cannot "+
 			"write, run `sheepctl backup schedule --to` before you confirm", t.S3.URL, t.S3.Endpoint)
 	}
@@ -31,11 +31,11 @@ func (t *restore) useSource(ctx context.Context) error {
 	if t.retarget == nil {
 		return nil
 	}
-	err := t.await(ctx, min(t.Timeout, 30*time.Second), 1, func() error {
-		return t.first().request(ctx, http.MethodPost, backup.PathSchedule, t.retarget, nil)
+	err := t.Await(ctx, min(t.Timeout, 30*time.Second), 1, func() error {
+		return t.First().Request(ctx, http.MethodPost, backup.PathSchedule, t.retarget, nil)
 	})
 	if err != nil {
-		t.say("warning: the servers cannot use %s, so they keep the target and the key of the backup: %v", t.S3.URL, err)
+		t.Say("warning: the servers cannot use %s, so they keep the target and the key of the backup: %v", t.S3.URL, err)
 	}
 	return ctx.Err()
 }

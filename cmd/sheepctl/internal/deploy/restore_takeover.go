@@ -24,7 +24,7 @@ import (
 // takeOver runs once all listed machines have joined. The pods of a lost node are bound to it until
 // the last step, so none starts before its node has its labels, images and volumes.
 func (t *restore) takeOver(ctx context.Context) error {
-	nodes, err := t.nodeList(ctx)
+	nodes, err := t.NodeList(ctx)
 	if err != nil {
 		return err
 	}
@@ -33,33 +33,33 @@ func (t *restore) takeOver(ctx context.Context) error {
 		return err
 	}
 	if epoch <= t.backup.Header.Epoch {
-		return fmt.Errorf("the requests of %s reach a cluster that was not restored: check its setting advertise", t.first().host.label)
+		return fmt.Errorf("the requests of %s reach a cluster that was not restored: check its setting advertise", t.First().Host.Label)
 	}
 	if t.Confirm {
-		confirm := t.first().sheepctl("cluster", "confirm-restore", "--server=https://"+t.first().joined.Address)
-		if _, err := t.first().host.output(ctx, confirm...); err != nil {
+		confirm := t.First().Sheepctl("cluster", "confirm-restore", "--server=https://"+t.First().Joined.Address)
+		if _, err := t.First().Host.Output(ctx, confirm...); err != nil {
 			return err
 		}
-		t.say("the restore is confirmed")
+		t.Say("the restore is confirmed")
 	}
 	t.confirmed = t.Confirm || slices.ContainsFunc(nodes.Items, func(n corev1.Node) bool {
 		return n.Annotations[wire.AnnotationRestoreEpoch] == strconv.FormatUint(epoch, 10)
 	})
-	t.x.tentative = !t.confirmed
+	t.x.Tentative = !t.confirmed
 	var dead []*corev1.Node
-	for _, old := range slices.Sorted(maps.Keys(t.x.heirs)) {
+	for _, old := range slices.Sorted(maps.Keys(t.x.Heirs)) {
 		i := slices.IndexFunc(nodes.Items, func(n corev1.Node) bool { return n.Name == old })
-		if i < 0 || t.x.heirs[old].name() == old {
+		if i < 0 || t.x.Heirs[old].Name() == old {
 			continue
 		}
 		if t.responds(ctx, old) {
-			t.say("warning: node %s has returned, so it keeps its part", old)
-			delete(t.x.heirs, old)
+			t.Say("warning: node %s has returned, so it keeps its part", old)
+			delete(t.x.Heirs, old)
 			continue
 		}
 		dead = append(dead, &nodes.Items[i])
-		if t.succeeds(old, t.x.heirs[old]) {
-			if err := t.x.giveRole(ctx, old, succession.RoleOf(&nodes.Items[i], t.saved.Drivers)); err != nil {
+		if t.succeeds(old, t.x.Heirs[old]) {
+			if err := t.x.GiveRole(ctx, old, succession.RoleOf(&nodes.Items[i], t.saved.Drivers)); err != nil {
 				return err
 			}
 		}
@@ -70,13 +70,13 @@ func (t *restore) takeOver(ctx context.Context) error {
 	if err := t.followSwitches(ctx, epoch); err != nil {
 		return err
 	}
-	if err := t.x.moveVolumes(ctx, hasHeir); err != nil {
+	if err := t.x.MoveVolumes(ctx, HasHeir); err != nil {
 		return err
 	}
-	if err := steps(ctx, t.askKeepers, t.findLostMembers, t.x.fillVolumes); err != nil || len(t.x.heirs) == 0 {
+	if err := Steps(ctx, t.askKeepers, t.findLostMembers, t.x.FillVolumes); err != nil || len(t.x.Heirs) == 0 {
 		return err
 	}
-	if err := steps(ctx, t.restoreImages, t.x.repin, t.fillReplicas); err != nil {
+	if err := Steps(ctx, t.restoreImages, t.x.Repin, t.fillReplicas); err != nil {
 		return err
 	}
 	for _, node := range dead {
@@ -87,47 +87,47 @@ func (t *restore) takeOver(ctx context.Context) error {
 	return t.replacePods(ctx)
 }
 
-func (t *restore) responds(ctx context.Context, node string) bool { return t.ping(ctx, node) == nil }
+func (t *restore) responds(ctx context.Context, node string) bool { return t.Ping(ctx, node) == nil }
 
 func (t *restore) allowVIPs(ctx context.Context, epoch uint64) error {
 	if !t.decided.MayOwnVIPs {
 		return nil
 	}
-	return each(t.services(func(s *service) bool { return s.role == layout.Agent && listed(s) }), func(s *service) error {
-		return t.first().annotate(ctx, nodesPath+"/"+s.name(), handover.MayOwnVIPs, fmt.Sprint(epoch))
+	return Each(t.Services(func(s *Service) bool { return s.Role == layout.Agent && Listed(s) }), func(s *Service) error {
+		return t.First().Annotate(ctx, NodesPath+"/"+s.Name(), handover.MayOwnVIPs, fmt.Sprint(epoch))
 	})
 }
 
 // removeNode keeps a node whose CSI volumes cannot be detached yet: only its Node can release them.
 func (t *restore) removeNode(ctx context.Context, node *corev1.Node) error {
-	held, err := heldVolumes(ctx, t.run, node.Name)
+	held, err := HeldVolumes(ctx, t.Session, node.Name)
 	switch {
 	case err != nil:
 		return err
 	case len(held) > 0 && !t.confirmed:
-		t.x.missing = append(t.x.missing, fmt.Sprintf("node %s stays, because its CSI volumes cannot move before the restore is confirmed: %s", node.Name, some(held)))
+		t.x.Missing = append(t.x.Missing, fmt.Sprintf("node %s stays, because its CSI volumes cannot move before the restore is confirmed: %s", node.Name, Some(held)))
 		t.kept = append(t.kept, node.Name)
-		return cordon(ctx, t.run, node.Name, "sheepctl", true)
+		return Cordon(ctx, t.Session, node.Name, "sheepctl", true)
 	case len(held) > 0:
-		if err := releaseVolumes(ctx, t.run, node.Name); err != nil {
+		if err := ReleaseVolumes(ctx, t.Session, node.Name); err != nil {
 			return err
 		}
 	}
-	return deleteNode(ctx, t.run, node)
+	return DeleteNode(ctx, t.Session, node)
 }
 
 // replacePods does not wait for the cluster to notice that the pods have no node.
 func (t *restore) replacePods(ctx context.Context) error {
-	first, gone := t.first(), t.x.successors()
+	first, gone := t.First(), t.x.Successors()
 	maps.DeleteFunc(gone, func(old, next string) bool { return old == next || slices.Contains(t.kept, old) })
-	pods, err := listOf[corev1.Pod](ctx, first, podsPath)
+	pods, err := ListOf[corev1.Pod](ctx, first, PodsPath)
 	if err != nil {
 		return err
 	}
 	for _, p := range slices.DeleteFunc(pods, func(p corev1.Pod) bool { return gone[p.Spec.NodeName] == "" }) {
 		options := metav1.DeleteOptions{GracePeriodSeconds: new(int64), Preconditions: &metav1.Preconditions{UID: &p.UID}}
-		err := first.call(ctx, http.MethodDelete, podsIn(p.Namespace)+"/"+p.Name, options, nil)
-		if unlessAbsent(err) != nil && !apierrors.IsConflict(err) {
+		err := first.Call(ctx, http.MethodDelete, PodsIn(p.Namespace)+"/"+p.Name, options, nil)
+		if UnlessAbsent(err) != nil && !apierrors.IsConflict(err) {
 			return err
 		}
 	}
@@ -137,8 +137,8 @@ func (t *restore) replacePods(ctx context.Context) error {
 		if pod == nil || gone[old.Spec.NodeName] == "" {
 			continue
 		}
-		if err := first.post(ctx, podsIn(pod.Namespace), pod); err != nil && !apierrors.IsAlreadyExists(err) {
-			t.x.missing = append(t.x.missing, fmt.Sprintf("pod %s/%s cannot be created again: %v", pod.Namespace, pod.Name, err))
+		if err := first.Post(ctx, PodsIn(pod.Namespace), pod); err != nil && !apierrors.IsAlreadyExists(err) {
+			t.x.Missing = append(t.x.Missing, fmt.Sprintf("pod %s/%s cannot be created again: %v", pod.Namespace, pod.Name, err))
 		}
 	}
 	return ctx.Err()
@@ -146,40 +146,40 @@ func (t *restore) replacePods(ctx context.Context) error {
 
 // prove waits for what the backup's cluster had, and returns what is missing.
 func (t *restore) prove(ctx context.Context) error {
-	x, long, short := t.x, t.Timeout, min(t.Timeout, vipTimeout)
-	if !slices.ContainsFunc(t.hosts, func(h *host) bool { return listed(h.services[layout.Agent]) }) {
+	x, long, short := t.x, t.Timeout, min(t.Timeout, VIPTimeout)
+	if !slices.ContainsFunc(t.Hosts, func(h *Host) bool { return Listed(h.Services[layout.Agent]) }) {
 		long = short // only workers that return by themselves can run pods
 	}
 	err := errors.Join(
-		x.prove(ctx, "the volumes", t.Timeout, x.checkVolumes),
-		x.prove(ctx, "the replicated volumes", t.Timeout, t.checkReplicas),
-		x.prove(ctx, "the copies of replicated volumes", long, t.checkCopies),
-		x.prove(ctx, "the workloads", long, func(ctx context.Context) ([]result, error) {
-			return x.checkWorkloads(ctx, t.saved.Pods, t.believer(ctx))
+		x.Prove(ctx, "the volumes", t.Timeout, x.CheckVolumes),
+		x.Prove(ctx, "the replicated volumes", t.Timeout, t.checkReplicas),
+		x.Prove(ctx, "the copies of replicated volumes", long, t.checkCopies),
+		x.Prove(ctx, "the workloads", long, func(ctx context.Context) ([]Result, error) {
+			return x.CheckWorkloads(ctx, t.saved.Pods, t.believer(ctx))
 		}),
-		x.prove(ctx, "the API", short, t.checkAPIAddress),
-		x.prove(ctx, "the VIPs", short, t.checkVIPs),
-		x.prove(ctx, "the sites", short, func(ctx context.Context) ([]result, error) { return x.checkSites(ctx, t.saved.Sites) }),
+		x.Prove(ctx, "the API", short, t.checkAPIAddress),
+		x.Prove(ctx, "the VIPs", short, t.checkVIPs),
+		x.Prove(ctx, "the sites", short, func(ctx context.Context) ([]Result, error) { return x.CheckSites(ctx, t.saved.Sites) }),
 	)
-	t.show(x.members.planDistances(x.filled))
+	t.Show(x.Members.PlanDistances(x.Filled))
 	if len(t.saved.Grants) > 0 {
-		t.say("%s", t.grantWarning())
+		t.Say("%s", t.grantWarning())
 	}
-	return cmp.Or(err, listMissing("the servers are restored, but this is missing:", slices.Concat(x.lost, x.missing)))
+	return cmp.Or(err, ListMissing("the servers are restored, but this is missing:", slices.Concat(x.Lost, x.Missing)))
 }
 
 // believer tells the pods whose status is current from those that only the backup calls ready.
 func (t *restore) believer(ctx context.Context) func(*corev1.Pod) bool {
 	responds := map[string]bool{}
-	for _, s := range t.services(func(s *service) bool { return s.role == layout.Agent && listed(s) }) {
-		responds[s.name()] = true
+	for _, s := range t.Services(func(s *Service) bool { return s.Role == layout.Agent && Listed(s) }) {
+		responds[s.Name()] = true
 	}
 	return func(pod *corev1.Pod) bool {
 		node := pod.Spec.NodeName
-		mustRestart := t.x.heirs[node] != nil || slices.ContainsFunc(wire.PersistentClaims(pod), func(claim string) bool {
-			return t.x.absent[pod.Namespace+"/"+claim]
+		mustRestart := t.x.Heirs[node] != nil || slices.ContainsFunc(wire.PersistentClaims(pod), func(claim string) bool {
+			return t.x.Absent[pod.Namespace+"/"+claim]
 		})
-		if mustRestart && unchangedSince(t.saved.Pods, pod) {
+		if mustRestart && UnchangedSince(t.saved.Pods, pod) {
 			return false
 		}
 		if _, asked := responds[node]; !asked {
@@ -190,11 +190,11 @@ func (t *restore) believer(ctx context.Context) func(*corev1.Pod) bool {
 }
 
 // checkVIPs wants a living owner for each VIP that had one, and the API at the cluster's.
-func (t *restore) checkVIPs(ctx context.Context) (results []result, err error) {
-	if !slices.ContainsFunc(t.saved.Services, func(s corev1.Service) bool { return s.Annotations[wire.AnnotationVIPOwner] != "" }) && !vipOf(t.first().settings).IsValid() {
+func (t *restore) checkVIPs(ctx context.Context) (results []Result, err error) {
+	if !slices.ContainsFunc(t.saved.Services, func(s corev1.Service) bool { return s.Annotations[wire.AnnotationVIPOwner] != "" }) && !VIPOf(t.First().Settings).IsValid() {
 		return nil, nil
 	}
-	services, err := t.serviceList(ctx)
+	services, err := t.ServiceList(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -207,20 +207,20 @@ func (t *restore) checkVIPs(ctx context.Context) (results []result, err error) {
 		had := slices.ContainsFunc(t.saved.Services, func(old corev1.Service) bool {
 			return old.UID == s.UID && old.Annotations[wire.AnnotationVIPOwner] != ""
 		})
-		if !had || s == ingressService(services) { // the sites and the API show whether that one works
+		if !had || s == IngressService(services) { // the sites and the API show whether that one works
 			continue
 		}
 		subject, owner := "the VIP of the Service "+s.Namespace+"/"+s.Name, s.Annotations[wire.AnnotationVIPOwner]
 		if owner != "" && t.responds(ctx, owner) {
-			results = append(results, newResult(subject, proved, "is on node %s", owner))
+			results = append(results, NewResult(subject, VerdictProved, "is on node %s", owner))
 		} else {
-			results = append(results, newResult(subject, awaited, "has no owner%s", hint))
+			results = append(results, NewResult(subject, VerdictAwaited, "has no owner%s", hint))
 		}
 	}
-	if ip := vipOf(t.first().settings); ip.IsValid() && !t.vipWorks {
-		err := verifyVIP(ctx, t.run, ip) // which prints the evidence
+	if ip := VIPOf(t.First().Settings); ip.IsValid() && !t.vipWorks {
+		err := VerifyVIP(ctx, t.Session, ip) // which prints the evidence
 		if t.vipWorks = err == nil; err != nil {
-			results = append(results, newResult("the API", awaited, "does not respond at the VIP %s: %v%s", ip, err, hint))
+			results = append(results, NewResult("the API", VerdictAwaited, "does not respond at the VIP %s: %v%s", ip, err, hint))
 		}
 	}
 	return results, nil

@@ -21,13 +21,13 @@ import (
 const keeperTimeout = time.Minute
 
 // deletedVolumes finds the keepers with SSH access, and returns the backup's volumes that those lack.
-func (t *restore) deletedVolumes(ctx context.Context) ([]localVolume, error) {
-	for _, s := range t.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) }) {
-		t.x.keepers[s.name()] = s
+func (t *restore) deletedVolumes(ctx context.Context) ([]LocalVolume, error) {
+	for _, s := range t.Services(func(s *Service) bool { return s.Role == layout.Agent && (Listed(s) || s.Member()) }) {
+		t.x.Keepers[s.Name()] = s
 	}
-	volumes := slices.DeleteFunc(t.x.pickVolumes(t.saved.Volumes, t.saved.Claims), hasHeir)
-	present, err := arrived(ctx, volumes)
-	return slices.DeleteFunc(volumes, func(v localVolume) bool { return present[v.Name] }), err
+	volumes := slices.DeleteFunc(t.x.PickVolumes(t.saved.Volumes, t.saved.Claims), HasHeir)
+	present, err := Arrived(ctx, volumes)
+	return slices.DeleteFunc(volumes, func(v LocalVolume) bool { return present[v.Name] }), err
 }
 
 // stopEarlierAgents stops those that would create a deleted volume as soon as they reach the restored server,
@@ -40,12 +40,12 @@ func (t *restore) stopEarlierAgents(ctx context.Context) error {
 	}
 	agents := t.contestedAgents()
 	for _, v := range deleted {
-		if handover.VolumeStateOf(v.Annotations) != handover.VolumeCreated && v.heir.member() {
-			agents = append(agents, v.heir)
+		if handover.VolumeStateOf(v.Annotations) != handover.VolumeCreated && v.Heir.Member() {
+			agents = append(agents, v.Heir)
 		}
 	}
 	for _, s := range agents {
-		if _, err := s.systemctl(ctx, "stop"); err != nil {
+		if _, err := s.Systemctl(ctx, "stop"); err != nil {
 			return err
 		}
 	}
@@ -58,11 +58,11 @@ func (t *restore) holdVolumes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return t.x.moveVolumes(ctx, func(v localVolume) bool {
-		if v.stays {
-			return slices.ContainsFunc(deleted, func(d localVolume) bool { return d.Name == v.Name })
+	return t.x.MoveVolumes(ctx, func(v LocalVolume) bool {
+		if v.Stays {
+			return slices.ContainsFunc(deleted, func(d LocalVolume) bool { return d.Name == v.Name })
 		}
-		return v.heir.name() == v.old
+		return v.Heir.Name() == v.Old
 	})
 }
 
@@ -72,33 +72,33 @@ func (t *restore) askKeepers(ctx context.Context) error {
 	for i := range t.saved.Volumes {
 		v := &t.saved.Volumes[i]
 		node := resource.NodeOfVolume(v)
-		unlisted := t.x.heirs[node] == nil && t.x.keepers[node] == nil
+		unlisted := t.x.Heirs[node] == nil && t.x.Keepers[node] == nil
 		if unlisted && handover.VolumeStateOf(v.Annotations).PermitsEmpty() {
-			t.say("warning: volume %s had no data at the time of the backup, so node %s may have created it empty", v.Name, node)
+			t.Say("warning: volume %s had no data at the time of the backup, so node %s may have created it empty", v.Name, node)
 		}
 		if resource.IsLocalData(v) && v.Status.Phase == corev1.VolumeBound && unlisted && !slices.Contains(nodes, node) {
 			nodes = append(nodes, node)
 		}
 	}
 	for _, node := range nodes {
-		t.x.keepers[node] = nil
+		t.x.Keepers[node] = nil
 		if err := t.askKeeper(ctx, node); err != nil {
-			delete(t.x.keepers, node)
-			t.x.missing = append(t.x.missing, fmt.Sprintf("the volumes on node %s are not checked: %v", node, err))
+			delete(t.x.Keepers, node)
+			t.x.Missing = append(t.x.Missing, fmt.Sprintf("the volumes on node %s are not checked: %v", node, err))
 		}
 	}
 	return ctx.Err()
 }
 
 func (t *restore) askKeeper(ctx context.Context, name string) error {
-	first := t.first()
+	first := t.First()
 	timeout := min(t.Timeout, keeperTimeout)
-	if _, err := t.readNode(ctx, name); apierrors.IsNotFound(err) { // the operator has given it up
-		delete(t.x.keepers, name)
+	if _, err := t.ReadNode(ctx, name); apierrors.IsNotFound(err) { // the operator has given it up
+		delete(t.x.Keepers, name)
 		return nil
 	}
-	err := t.await(ctx, timeout, 1, func() error {
-		node, err := t.readNode(ctx, name)
+	err := t.Await(ctx, timeout, 1, func() error {
+		node, err := t.ReadNode(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -111,19 +111,19 @@ func (t *restore) askKeeper(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	volumes, err := t.x.volumes(ctx)
+	volumes, err := t.x.Volumes(ctx)
 	if err != nil {
 		return err
 	}
-	for _, v := range slices.DeleteFunc(volumes, func(v localVolume) bool { return v.node() != name }) {
-		if err := first.annotate(ctx, volumesPath+"/"+v.Name, handover.AnnotationVolumeState, handover.VolumeUnchecked); err != nil {
+	for _, v := range slices.DeleteFunc(volumes, func(v LocalVolume) bool { return v.Node() != name }) {
+		if err := first.Annotate(ctx, VolumesPath+"/"+v.Name, handover.AnnotationVolumeState, handover.VolumeUnchecked); err != nil {
 			return err
 		}
 	}
-	return t.await(ctx, timeout, 1, func() error {
-		volumes, err := t.x.volumes(ctx)
+	return t.Await(ctx, timeout, 1, func() error {
+		volumes, err := t.x.Volumes(ctx)
 		for _, v := range volumes {
-			if v.node() == name && handover.VolumeStateOf(v.Annotations) == handover.VolumeUnchecked {
+			if v.Node() == name && handover.VolumeStateOf(v.Annotations) == handover.VolumeUnchecked {
 				return fmt.Errorf("agent %s has not reported on %s", name, v)
 			}
 		}

@@ -38,36 +38,36 @@ type Options struct {
 	Simulation Simulation
 }
 
-// run is one operation.
-type run struct {
+// Session is one operation.
+type Session struct {
 	Options
-	*console
-	link    *link
-	hosts   fleet
-	aliases []*host // further addresses of hosts, and machines that are left out
+	*Console
+	Link    *Link
+	Hosts   Fleet
+	aliases []*Host // further addresses of hosts, and machines that are left out
 
-	cluster    wire.ClusterStatus // as it was last read; zero until the cluster exists
-	discovered bool               // the user has not listed the servers
+	Cluster    wire.ClusterStatus // as it was last read; zero until the cluster exists
+	Discovered bool               // the user has not listed the servers
 
-	formerVIP netip.Addr // which this run replaces or removes
-	restoring bool       // new nodes own no VIP until the restore is confirmed
+	FormerVIP netip.Addr // which this run replaces or removes
+	Restoring bool       // new nodes own no VIP until the restore is confirmed
 
-	removals     []pending.Removal
-	removalsRead bool
-	returning    []pending.Removal // of the machines that join again
+	Removals     []pending.Removal
+	RemovalsRead bool
+	Returning    []pending.Removal // of the machines that join again
 
 	lease  *lease // nil in a dry run
 	leases serverLeases
-	// described is nil if the cluster has no description, or unless describedRead.
-	described     *description.Description
-	describedRead bool
-	notes         description.Notes // what this run adds to it
-	fileCurrent   bool              // the cluster file has the changes of all other commands
+	// Described is nil if the cluster has no description, or unless describedRead.
+	Described     *description.Description
+	DescribedRead bool
+	Notes         description.Notes // what this run adds to it
+	FileCurrent   bool              // the cluster file has the changes of all other commands
 }
 
-func (r *run) validate() (err error) {
+func (r *Session) validate() (err error) {
 	for name, path := range map[string]*string{"ssh-key": &r.SSHKey, "ssh-config": &r.SSHConfig, "from": &r.From} {
-		if *path, err = resolve(".", *path); err == nil && *path != "" {
+		if *path, err = Resolve(".", *path); err == nil && *path != "" {
 			_, err = os.Stat(*path)
 		}
 		if err != nil {
@@ -83,41 +83,41 @@ func (r *run) validate() (err error) {
 	return nil
 }
 
-func (r *run) reachable() []*host {
-	return slices.DeleteFunc(slices.Clone(r.hosts), func(h *host) bool { return h.err != nil })
+func (r *Session) Reachable() []*Host {
+	return slices.DeleteFunc(slices.Clone(r.Hosts), func(h *Host) bool { return h.Err != nil })
 }
 
 // checkIdentities refuses machines of another cluster, and duplicate names.
-func (r *run) checkIdentities() error {
+func (r *Session) checkIdentities() error {
 	var errs []error
-	first := r.first()
-	for _, s := range r.services((*service).member) {
-		switch h := s.host; {
-		case !first.member():
+	first := r.First()
+	for _, s := range r.Services((*Service).Member) {
+		switch h := s.Host; {
+		case !first.Member():
 			errs = append(errs, fmt.Errorf("%s is %s %s of an existing cluster (%s), and %s is not a server of it. To use that cluster, list one of its servers first; otherwise leave %[1]s out",
-				h.label, s.role, s.name(), s.joined.ClusterID, first.host.label))
-		case s.joined.ClusterID != first.joined.ClusterID:
+				h.Label, s.Role, s.Name(), s.Joined.ClusterID, first.Host.Label))
+		case s.Joined.ClusterID != first.Joined.ClusterID:
 			errs = append(errs, fmt.Errorf("%s is %s %s of another cluster (%s) than %s (%s): leave it out, or remove Shepherd and its data from it",
-				h.label, s.role, s.name(), s.joined.ClusterID, first.host.label, first.joined.ClusterID))
+				h.Label, s.Role, s.Name(), s.Joined.ClusterID, first.Host.Label, first.Joined.ClusterID))
 		}
 	}
-	return errors.Join(append(errs, r.checkNames())...)
+	return errors.Join(append(errs, r.CheckNames())...)
 }
 
-func (r *run) checkNames() error {
+func (r *Session) CheckNames() error {
 	var errs []error
-	names := map[string]*host{}
-	for _, s := range r.services(func(s *service) bool { return s.member() || listed(s) }) {
-		key := string(s.role) + " " + s.name()
+	names := map[string]*Host{}
+	for _, s := range r.Services(func(s *Service) bool { return s.Member() || Listed(s) }) {
+		key := string(s.Role) + " " + s.Name()
 		if other := names[key]; other != nil {
 			errs = append(errs, fmt.Errorf("%s and %s both have the %s name %q: list each machine once, and give it its own host name (hostnamectl set-hostname)",
-				other.label, s.host.label, s.role, s.name()))
+				other.Label, s.Host.Label, s.Role, s.Name()))
 		}
-		names[key] = s.host
+		names[key] = s.Host
 	}
 	return errors.Join(errs...)
 }
 
-func (r *run) first() *service { return r.hosts.first() }
+func (r *Session) First() *Service { return r.Hosts.First() }
 
-func (r *run) services(match func(*service) bool) []*service { return r.hosts.services(match) }
+func (r *Session) Services(match func(*Service) bool) []*Service { return r.Hosts.Services(match) }

@@ -12,22 +12,22 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
-// selectListed needs every listed machine, except those that were removed from the cluster.
-func (r *run) selectListed(ctx context.Context) error {
-	if restored := r.services(r.leavesBehind); len(restored) > 0 {
-		r.putFirst(restored[0].host)
+// SelectListed needs every listed machine, except those that were removed from the cluster.
+func (r *Session) SelectListed(ctx context.Context) error {
+	if restored := r.Services(r.LeavesBehind); len(restored) > 0 {
+		r.PutFirst(restored[0].Host)
 	}
-	for _, s := range r.services(func(s *service) bool { return serves(s) }) {
-		if r.readRemovals(ctx, s) == nil { // else another server may respond
-			if err := r.leaveOutRemoved(ctx); err != nil {
+	for _, s := range r.Services(func(s *Service) bool { return Serves(s) }) {
+		if r.ReadRemovals(ctx, s) == nil { // else another server may respond
+			if err := r.LeaveOutRemoved(ctx); err != nil {
 				return err
 			}
 			break
 		}
 	}
 	var errs []error
-	for _, h := range r.hosts {
-		errs = append(errs, h.err, h.services[layout.Server].damaged)
+	for _, h := range r.Hosts {
+		errs = append(errs, h.Err, h.Services[layout.Server].Damaged)
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err
@@ -35,95 +35,95 @@ func (r *run) selectListed(ctx context.Context) error {
 	return r.checkIdentities()
 }
 
-// serves reports whether this is a running server, which can make API requests.
-func serves(s *service) bool {
-	return s.role == layout.Server && s.host.err == nil && s.member() && s.running != ""
+// Serves reports whether this is a running server, which can make API requests.
+func Serves(s *Service) bool {
+	return s.Role == layout.Server && s.Host.Err == nil && s.Member() && s.Running != ""
 }
 
-// leavesBehind reports whether a server was restored or recovered without another listed one.
-func (r *run) leavesBehind(s *service) bool {
-	return slices.ContainsFunc(r.hosts, func(h *host) bool {
-		return slices.Contains(s.joined.LeftBehind, h.services[layout.Server].joined.ID)
+// LeavesBehind reports whether a server was restored or recovered without another listed one.
+func (r *Session) LeavesBehind(s *Service) bool {
+	return slices.ContainsFunc(r.Hosts, func(h *Host) bool {
+		return slices.Contains(s.Joined.LeftBehind, h.Services[layout.Server].Joined.ID)
 	})
 }
 
-func (r *run) putFirst(h *host) {
-	r.hosts = slices.Insert(slices.DeleteFunc(r.hosts, func(other *host) bool { return other == h }), 0, h)
+func (r *Session) PutFirst(h *Host) {
+	r.Hosts = slices.Insert(slices.DeleteFunc(r.Hosts, func(other *Host) bool { return other == h }), 0, h)
 }
 
-// leaveOut ends the work on a machine.
-func (r *run) leaveOut(h *host) {
-	r.hosts, r.aliases = slices.DeleteFunc(r.hosts, func(other *host) bool { return other == h }), append(r.aliases, h)
+// LeaveOut ends the work on a machine.
+func (r *Session) LeaveOut(h *Host) {
+	r.Hosts, r.aliases = slices.DeleteFunc(r.Hosts, func(other *Host) bool { return other == h }), append(r.aliases, h)
 }
 
-func (r *run) readRemovals(ctx context.Context, via *service) (err error) {
+func (r *Session) ReadRemovals(ctx context.Context, via *Service) (err error) {
 	var records corev1.ConfigMapList
-	if err := via.get(ctx, pending.RemovalsPath, &records); err != nil {
+	if err := via.Get(ctx, pending.RemovalsPath, &records); err != nil {
 		return err
 	}
-	r.removals, err = pending.Removals(records.Items)
-	r.removalsRead = err == nil
+	r.Removals, err = pending.Removals(records.Items)
+	r.RemovalsRead = err == nil
 	return err
 }
 
-// leaveOutRemoved keeps an outdated cluster file from bringing removed machines back. A machine
+// LeaveOutRemoved keeps an outdated cluster file from bringing removed machines back. A machine
 // on the command line is meant to come back.
-func (r *run) leaveOutRemoved(ctx context.Context) error {
-	for _, h := range slices.Clone(r.hosts) {
-		i := slices.IndexFunc(r.removals, func(gone pending.Removal) bool { return h.isAt(ctx, gone.Addresses...) && !isOther(h, gone) })
+func (r *Session) LeaveOutRemoved(ctx context.Context) error {
+	for _, h := range slices.Clone(r.Hosts) {
+		i := slices.IndexFunc(r.Removals, func(gone pending.Removal) bool { return h.IsAt(ctx, gone.Addresses...) && !isOther(h, gone) })
 		if i < 0 {
 			continue
 		}
-		switch gone := r.removals[i]; {
-		case gone.ServerOnly && h.wanted[layout.Server] == nil:
-		case r.file == "" || r.AddRemoved || gone.Finished && rejoined(h, gone):
-			r.returning = append(r.returning, gone)
-		case gone.ServerOnly && h.wanted[layout.Agent] != nil && h.err == nil:
-			h.say("warning: its server was removed from the cluster, so it stays a worker. List it under workers in %s, or give --add-removed", r.file)
-			delete(h.wanted, layout.Server)
-			h.anyRole, h.services[layout.Server] = false, &service{host: h, role: layout.Server}
+		switch gone := r.Removals[i]; {
+		case gone.ServerOnly && h.Wanted[layout.Server] == nil:
+		case r.FileName == "" || r.AddRemoved || gone.Finished && rejoined(h, gone):
+			r.Returning = append(r.Returning, gone)
+		case gone.ServerOnly && h.Wanted[layout.Agent] != nil && h.Err == nil:
+			h.Say("warning: its server was removed from the cluster, so it stays a worker. List it under workers in %s, or give --add-removed", r.FileName)
+			delete(h.Wanted, layout.Server)
+			h.AnyRole, h.Services[layout.Server] = false, &Service{Host: h, Role: layout.Server}
 		default:
-			h.say("warning: left out, because %s", r.explainRemoval(gone))
-			r.leaveOut(h)
+			h.Say("warning: left out, because %s", r.explainRemoval(gone))
+			r.LeaveOut(h)
 		}
 	}
-	if len(r.hosts) == 0 {
-		return fmt.Errorf("%s lists only machines that were removed from the cluster: list its servers there", r.file)
+	if len(r.Hosts) == 0 {
+		return fmt.Errorf("%s lists only machines that were removed from the cluster: list its servers there", r.FileName)
 	}
 	// The first server speaks for the cluster, so it must not be one that was removed.
-	servers := r.services(func(s *service) bool { return s.role == layout.Server && s.member() && !r.wasRemoved(s) })
-	if len(r.removals) > 0 && len(servers) > 0 && (r.file != "" || r.first().member()) {
-		r.putFirst(servers[0].host)
+	servers := r.Services(func(s *Service) bool { return s.Role == layout.Server && s.Member() && !r.WasRemoved(s) })
+	if len(r.Removals) > 0 && len(servers) > 0 && (r.FileName != "" || r.First().Member()) {
+		r.PutFirst(servers[0].Host)
 	}
 	return nil
 }
 
-func (r *run) explainRemoval(gone pending.Removal) string {
+func (r *Session) explainRemoval(gone pending.Removal) string {
 	switch {
 	case !gone.Finished:
 		return fmt.Sprintf("its removal is not finished. Run `%s` again, or keep it with `sheepctl cluster up --add-removed`", gone.Command())
 	case gone.Successor != "":
-		return fmt.Sprintf("%s has replaced it. Write %[1]s in its place in %s", gone.Successor, r.file)
+		return fmt.Sprintf("%s has replaced it. Write %[1]s in its place in %s", gone.Successor, r.FileName)
 	}
-	return fmt.Sprintf("it was removed from the cluster. Delete it from %s, or add it again with `sheepctl cluster up --add-removed`", r.file)
+	return fmt.Sprintf("it was removed from the cluster. Delete it from %s, or add it again with `sheepctl cluster up --add-removed`", r.FileName)
 }
 
 // isOther reports whether the machine is a member that has only taken over the address.
-func isOther(h *host, gone pending.Removal) bool {
-	joined := fleet{h}.services((*service).member)
-	return len(joined) > 0 && !slices.ContainsFunc(joined, func(s *service) bool { return slices.Contains(gone.Addresses, s.name()) })
+func isOther(h *Host, gone pending.Removal) bool {
+	joined := Fleet{h}.Services((*Service).Member)
+	return len(joined) > 0 && !slices.ContainsFunc(joined, func(s *Service) bool { return slices.Contains(gone.Addresses, s.Name()) })
 }
 
 // rejoined reports whether a removed machine has been added again by other means.
-func rejoined(h *host, gone pending.Removal) bool {
-	server, agent := h.services[layout.Server], h.services[layout.Agent]
+func rejoined(h *Host, gone pending.Removal) bool {
+	server, agent := h.Services[layout.Server], h.Services[layout.Agent]
 	if gone.ServerID != "" {
-		return server.member() && server.joined.ID != gone.ServerID
+		return server.Member() && server.Joined.ID != gone.ServerID
 	}
-	return server.member() || agent.member() && !gone.Offline
+	return server.Member() || agent.Member() && !gone.Offline
 }
 
-// wasRemoved reports whether the data directory still holds a server that was removed.
-func (r *run) wasRemoved(s *service) bool {
-	return s.joined.ID != "" && slices.ContainsFunc(r.removals, func(gone pending.Removal) bool { return gone.ServerID == s.joined.ID })
+// WasRemoved reports whether the data directory still holds a server that was removed.
+func (r *Session) WasRemoved(s *Service) bool {
+	return s.Joined.ID != "" && slices.ContainsFunc(r.Removals, func(gone pending.Removal) bool { return gone.ServerID == s.Joined.ID })
 }

@@ -7,19 +7,19 @@ import (
 
 func TestOnlyACostStopsAScript(t *testing.T) {
 	for name, c := range map[string]struct {
-		add   func(*plan, string, ...any)
+		add   func(*Plan, string, ...any)
 		want  string
 		stops bool
 	}{
-		"plain":  {(*plan).say, "] 5% of a\n", false},
-		"outage": {(*plan).outage, "] warning: 5% of a\n", false},
-		"cost":   {(*plan).cost, "] warning: 5% of a\n", true},
+		"plain":  {(*Plan).Say, "] 5% of a\n", false},
+		"outage": {(*Plan).Outage, "] warning: 5% of a\n", false},
+		"cost":   {(*Plan).Cost, "] warning: 5% of a\n", true},
 	} {
-		var p plan
+		var p Plan
 		c.add(&p, "%s of a", "5%")
 		var out strings.Builder
-		r := Options{Out: &out}.begin()
-		r.show(p)
+		r := Options{Out: &out}.Begin()
+		r.Show(p)
 		if err := r.confirm(t.Context()); (err != nil) != c.stops || !strings.HasSuffix(out.String(), c.want) {
 			t.Errorf("%s: got %q and %v", name, &out, err)
 		}

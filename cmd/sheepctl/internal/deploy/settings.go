@@ -14,8 +14,8 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 )
 
-// merged lets later layers win.
-func merged(layers ...layout.Settings) layout.Settings {
+// Merged lets later layers win.
+func Merged(layers ...layout.Settings) layout.Settings {
 	all := layout.Settings{}
 	for _, layer := range layers {
 		maps.Copy(all, layer)
@@ -23,12 +23,12 @@ func merged(layers ...layout.Settings) layout.Settings {
 	return all
 }
 
-func differs(a, b layout.Settings, key string) bool {
+func Differs(a, b layout.Settings, key string) bool {
 	return setting.Value(a, key) != setting.Value(b, key)
 }
 
-func withoutJoining(settings layout.Settings) layout.Settings {
-	rest := merged(settings)
+func WithoutJoining(settings layout.Settings) layout.Settings {
+	rest := Merged(settings)
 	maps.DeleteFunc(rest, func(key string, _ []string) bool { return layout.ForJoining(key) })
 	return rest
 }
@@ -36,47 +36,47 @@ func withoutJoining(settings layout.Settings) layout.Settings {
 // A record is a comment in a machine's file. It names the keys that the cluster file has set, so that
 // a key that leaves the cluster file is removed and one that was added by hand is not. As a part of
 // the file, it changes and goes back together with the settings.
-var recordLine = regexp.MustCompile(`(?m)^# Set by the cluster file \(([0-9a-f]+)\):(.*)\n?`)
+var RecordLine = regexp.MustCompile(`(?m)^# Set by the cluster file \(([0-9a-f]+)\):(.*)\n?`)
 
-// record has a checksum of the values that can change and differ from their defaults.
-func record(wanted layout.Settings, role layout.Role) string {
+// RecordOf has a checksum of the values that can change and differ from their defaults.
+func RecordOf(wanted layout.Settings, role layout.Role) string {
 	sum, keys := sha256.New(), ""
 	for _, key := range wanted.Keys() {
 		if !setting.AppliesTo(key, role) {
 			continue
 		}
-		if keys += " " + key; differs(wanted, nil, key) && setting.Fixed(key) == "" {
+		if keys += " " + key; Differs(wanted, nil, key) && setting.Fixed(key) == "" {
 			fmt.Fprintf(sum, "%s=%q", key, setting.Value(wanted, key))
 		}
 	}
 	return fmt.Sprintf("# Set by the cluster file (%.4x):%s\n", sum.Sum(nil), keys)
 }
 
-// recordedKeys are those that the record in the service's file names.
-func (s *service) recordedKeys() []string {
-	if was := recordLine.FindStringSubmatch(s.config); was != nil {
+// RecordedKeys are those that the record in the service's file names.
+func (s *Service) RecordedKeys() []string {
+	if was := RecordLine.FindStringSubmatch(s.Config); was != nil {
 		return slices.Sorted(strings.FieldsSeq(was[2]))
 	}
 	return nil
 }
 
-// sshAdvertise is the default address of a first server. On a machine with several networks, the
+// SSHAdvertise is the default address of a first server. On a machine with several networks, the
 // user's choice for SSH is the best guess.
-func (s *service) sshAdvertise() layout.Settings {
-	wanted := merged(s.kept, s.host.wanted[s.role])
+func (s *Service) SSHAdvertise() layout.Settings {
+	wanted := Merged(s.Kept, s.Host.Wanted[s.Role])
 	listensOnAll := wanted.Get("addr") == "" || strings.HasPrefix(wanted.Get("addr"), ":")
 	given := cmp.Or(wanted.Get("cluster-cidr"), wanted.Get("service-cidr"))
 	primary, _, _ := strings.Cut(given, ",")
-	ipv6 := strings.Contains(primary, ":") || given == "" && s.host.onlyIPv6
-	ip, err := netip.ParseAddr(s.host.address)
+	ipv6 := strings.Contains(primary, ":") || given == "" && s.Host.OnlyIPv6
+	ip, err := netip.ParseAddr(s.Host.Address)
 	if err != nil || ip.Is6() != ipv6 || !ip.IsGlobalUnicast() || !listensOnAll || wanted.Get("advertise") != "" {
 		return nil
 	}
-	chosen := layout.Settings{"advertise": {s.host.address}}
+	chosen := layout.Settings{"advertise": {s.Host.Address}}
 	if ipv6 && given == "" { // written down, so that other machines inherit them and a change is seen as one
 		chosen["cluster-cidr"], chosen["service-cidr"] = []string{setting.DefaultCIDR("cluster-cidr", true)}, []string{setting.DefaultCIDR("service-cidr", true)}
 	}
 	return chosen
 }
 
-const vipKey = "vip"
+const VIPKey = "vip"

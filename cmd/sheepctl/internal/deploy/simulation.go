@@ -17,28 +17,28 @@ type Simulation interface {
 
 // perform runs an operation through ssh, or in the simulation.
 func perform[In, Out any](
-	ctx context.Context, h *host, op remote.Op[In, Out], in In, input io.Reader, read func(io.Reader) error,
+	ctx context.Context, h *Host, op remote.Op[In, Out], in In, input io.Reader, read func(io.Reader) error,
 ) (out Out, err error) {
-	if h.link.options.Simulation == nil {
+	if h.Link.options.Simulation == nil {
 		return op.Do(ctx, h.machine(), in, input, read)
 	}
-	executor := h.link.options.Simulation.Executor(h.host)
+	executor := h.Link.options.Simulation.Executor(h.Destination)
 	if executor == nil {
 		return out, &remote.Exit{Code: 255, Stderr: "no route to host"}
 	}
 	return op.DoIn(ctx, executor, in, input, read)
 }
 
-// sshHostname returns the name or address to which ssh connects.
-func (h *host) sshHostname(ctx context.Context) string {
-	if h.link.options.Simulation != nil {
-		return h.host
+// SSHHostname returns the name or address to which ssh connects.
+func (h *Host) SSHHostname(ctx context.Context) string {
+	if h.Link.options.Simulation != nil {
+		return h.Destination
 	}
-	return h.ssh().Hostname(ctx)
+	return h.SSH().Hostname(ctx)
 }
 
 // lookUpHost returns nothing for a name that does not resolve.
-func (l *link) lookUpHost(ctx context.Context, name string) []string {
+func (l *Link) lookUpHost(ctx context.Context, name string) []string {
 	if l.options.Simulation != nil {
 		return nil
 	}
@@ -46,8 +46,8 @@ func (l *link) lookUpHost(ctx context.Context, name string) []string {
 	return addresses
 }
 
-// dialFromHere connects from this computer.
-func (l *link) dialFromHere(ctx context.Context, address string) (net.Conn, error) {
+// DialFromHere connects from this computer.
+func (l *Link) DialFromHere(ctx context.Context, address string) (net.Conn, error) {
 	if l.options.Simulation != nil {
 		return l.options.Simulation.DialContext(ctx, "tcp", address)
 	}

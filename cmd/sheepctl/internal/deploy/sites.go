@@ -12,16 +12,16 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/site"
 )
 
-func listSites(ctx context.Context, r *run) ([]site.Site, error) {
-	ingresses, err := listOf[networkingv1.Ingress](ctx, r.first(), "/apis/networking.k8s.io/v1/ingresses")
+func ListSites(ctx context.Context, r *Session) ([]site.Site, error) {
+	ingresses, err := ListOf[networkingv1.Ingress](ctx, r.First(), "/apis/networking.k8s.io/v1/ingresses")
 	if err != nil {
 		return nil, err
 	}
 	prefix := "/apis/" + gatewayv1.GroupVersion.String()
-	routes, err := listOf[gatewayv1.HTTPRoute](ctx, r.first(), prefix+"/httproutes")
+	routes, err := ListOf[gatewayv1.HTTPRoute](ctx, r.First(), prefix+"/httproutes")
 	var gateways []gatewayv1.Gateway
 	if len(routes) > 0 {
-		gateways, err = listOf[gatewayv1.Gateway](ctx, r.first(), prefix+"/gateways")
+		gateways, err = ListOf[gatewayv1.Gateway](ctx, r.First(), prefix+"/gateways")
 	}
 	if apierrors.IsNotFound(err) { // the Gateway API is not installed
 		err = nil
@@ -29,8 +29,8 @@ func listSites(ctx context.Context, r *run) ([]site.Site, error) {
 	return site.Find(ingresses, routes, gateways), err
 }
 
-// lookUp is empty for a name that this machine cannot resolve.
-func lookUp(ctx context.Context, name string) []string {
+// LookUp is empty for a name that this machine cannot resolve.
+func LookUp(ctx context.Context, name string) []string {
 	ctx, cancel := context.WithTimeout(ctx, siteprobe.Timeout)
 	defer cancel()
 	addresses, _ := net.DefaultResolver.LookupHost(ctx, name)

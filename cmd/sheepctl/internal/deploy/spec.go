@@ -28,17 +28,17 @@ type Spec struct {
 	From                       string   // where the programs are; empty: beside this one
 	Set                        []string // KEY=VALUE for all machines
 
-	file     string                     // as the user named it
-	revision int64                      // of the description on which the file is based; 0 if it names none
-	sections map[string]layout.Settings // settings, server-settings and worker-settings
-	byHost   map[string]layout.Settings
-	set      layout.Settings // Set, parsed
-	doubt    error           // a line of the file that may not say what was meant
+	FileName  string                     // as the user named it
+	Revision  int64                      // of the description on which the file is based; 0 if it names none
+	sections  map[string]layout.Settings // settings, server-settings and worker-settings
+	byHost    map[string]layout.Settings
+	Overrides layout.Settings // Set, parsed
+	Doubt     error           // a line of the file that may not say what was meant
 
-	machinesInFile bool // Machines are not those of the command line
+	MachinesInFile bool // Machines are not those of the command line
 }
 
-func (s *Spec) hasFile() bool { return s.sections != nil }
+func (s *Spec) HasFile() bool { return s.sections != nil }
 
 // Load takes from a YAML file what no flag has set.
 func (s *Spec) Load(path string) error {
@@ -46,26 +46,26 @@ func (s *Spec) Load(path string) error {
 	if err != nil {
 		return err
 	}
-	s.file = path
-	if err := s.parse(string(text), filepath.Dir(path)); err != nil {
+	s.FileName = path
+	if err := s.Parse(string(text), filepath.Dir(path)); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	return nil
 }
 
-func (s *Spec) parse(text, dir string) error {
+func (s *Spec) Parse(text, dir string) error {
 	values, err := configfile.Parse(text)
 	if err != nil {
 		return err
 	}
-	if s.revision, err = description.RevisionOf(text); err != nil {
+	if s.Revision, err = description.RevisionOf(text); err != nil {
 		return err
 	}
-	s.doubt = configfile.Mistake(text)
+	s.Doubt = configfile.Mistake(text)
 	s.sections, s.byHost = map[string]layout.Settings{}, map[string]layout.Settings{}
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		if err := s.setKey(key, values[key], dir); err != nil {
-			return errors.Join(s.doubt, fmt.Errorf("%s: %w", key, err))
+			return errors.Join(s.Doubt, fmt.Errorf("%s: %w", key, err))
 		}
 	}
 	if len(s.Servers)+len(s.Machines) == 0 {
@@ -80,7 +80,7 @@ func (s *Spec) setKey(key string, v configfile.Value, dir string) (err error) {
 	switch {
 	case key == "settings", key == "server-settings", key == "worker-settings":
 		s.sections[key], err = section(v)
-	case key == vipKey:
+	case key == VIPKey:
 		return s.setVIP(v)
 	case key == "host-settings":
 		return s.setHosts(v)
@@ -89,7 +89,7 @@ func (s *Spec) setKey(key string, v configfile.Value, dir string) (err error) {
 	case list != nil:
 		if len(*list) == 0 {
 			*list = v.Items
-			s.machinesInFile = s.machinesInFile || key == "machines"
+			s.MachinesInFile = s.MachinesInFile || key == "machines"
 		}
 	case scalar == nil:
 		return errors.New("unknown key; the keys are machines, servers, workers, vip, ssh-user, ssh-key, ssh-config, from, settings, server-settings, worker-settings and host-settings")
@@ -99,7 +99,7 @@ func (s *Spec) setKey(key string, v configfile.Value, dir string) (err error) {
 	case key == "ssh-user":
 		*scalar = input.Trim(v.Items[0])
 	default:
-		*scalar, err = resolve(dir, v.Items[0])
+		*scalar, err = Resolve(dir, v.Items[0])
 	}
 	return err
 }
@@ -109,10 +109,10 @@ func (s *Spec) setVIP(v configfile.Value) error {
 	switch {
 	case v.Err != nil || len(v.Items) != 1:
 		return errors.New("it takes one IP address")
-	case merged(s.sections["settings"], s.sections["server-settings"])[vipKey] != nil:
+	case Merged(s.sections["settings"], s.sections["server-settings"])[VIPKey] != nil:
 		return errors.New("it is among the settings too: give it once")
 	}
-	s.sections["server-settings"] = merged(s.sections["server-settings"], layout.Settings{vipKey: v.Items})
+	s.sections["server-settings"] = Merged(s.sections["server-settings"], layout.Settings{VIPKey: v.Items})
 	return nil
 }
 
@@ -155,8 +155,8 @@ func checkKey(key string) error {
 	return nil
 }
 
-// resolve expands ~/ and starts a relative path at dir.
-func resolve(dir, path string) (string, error) {
+// Resolve expands ~/ and starts a relative path at dir.
+func Resolve(dir, path string) (string, error) {
 	path = input.Trim(path)
 	if rest, ok := strings.CutPrefix(path, "~/"); ok {
 		home, err := os.UserHomeDir()

@@ -18,13 +18,13 @@ func read(t *testing.T, text string) string {
 	if err := s.Load(path); err != nil {
 		return err.Error()
 	}
-	hosts, err := s.hosts()
+	hosts, err := s.ListedHosts()
 	if err != nil {
 		return err.Error()
 	}
 	described := ""
 	for _, h := range hosts {
-		described += fmt.Sprintln(h.target, h.wanted)
+		described += fmt.Sprintln(h.Target, h.Wanted)
 	}
 	return described
 }
@@ -89,14 +89,14 @@ func FuzzTargetsArePlainWords(f *testing.F) {
 	f.Add(`servers: ["u@[fd00::1]:22", a.example]`)
 	f.Fuzz(func(t *testing.T, text string) {
 		var s Spec
-		if s.parse(text, ".") != nil {
+		if s.Parse(text, ".") != nil {
 			return
 		}
-		hosts, _ := s.hosts() // none after an error
+		hosts, _ := s.ListedHosts() // none after an error
 		for _, h := range hosts {
-			word := h.user + h.host + h.port
-			if Quote(word) != word || h.host[0] == '-' {
-				t.Errorf("%q names %q", text, h.target)
+			word := h.User + h.Destination + h.Port
+			if Quote(word) != word || h.Destination[0] == '-' {
+				t.Errorf("%q names %q", text, h.Target)
 			}
 		}
 	})

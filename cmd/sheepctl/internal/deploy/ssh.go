@@ -24,57 +24,57 @@ func Quote(words ...string) string {
 	return strings.Join(quoted, " ")
 }
 
-// ssh describes the login as it is now. The session may start later.
-func (h *host) ssh() remote.SSH {
+// SSH describes the login as it is now. The session may start later.
+func (h *Host) SSH() remote.SSH {
 	return remote.SSH{
-		User: h.user, Host: h.host, Port: h.port, Prompts: h.prompts,
-		Config: h.link.options.SSHConfig, Key: h.link.options.SSHKey, AcceptNewHostKeys: h.link.options.AcceptNewHostKeys, Sockets: h.link.sockets,
+		User: h.User, Host: h.Destination, Port: h.Port, Prompts: h.Prompts,
+		Config: h.Link.options.SSHConfig, Key: h.Link.options.SSHKey, AcceptNewHostKeys: h.Link.options.AcceptNewHostKeys, Sockets: h.Link.sockets,
 	}
 }
 
-func (h *host) machine() remote.Machine {
+func (h *Host) machine() remote.Machine {
 	return remote.Machine{
-		Pool: &h.link.executors, Address: h.user + "@" + h.key(), RunID: h.link.id, SSH: h.ssh(), Executor: h.sendExecutor,
-		Show: func(line string) { h.say("ssh: %s", line) },
+		Pool: &h.Link.executors, Address: h.User + "@" + h.Key(), RunID: h.Link.ID, SSH: h.SSH(), Executor: h.SendExecutor,
+		Show: func(line string) { h.Say("ssh: %s", line) },
 	}
 }
 
-func (h *host) isLoggingIn() bool { return h.link.executors.IsStarting(h.machine().Address) }
+func (h *Host) isLoggingIn() bool { return h.Link.executors.IsStarting(h.machine().Address) }
 
-// disconnect ends the session and the shared connection.
-func (h *host) disconnect() {
-	h.link.executors.End(h.machine().Address)
-	h.ssh().Disconnect()
+// Disconnect ends the session and the shared connection.
+func (h *Host) Disconnect() {
+	h.Link.executors.End(h.machine().Address)
+	h.SSH().Disconnect()
 }
 
 // exitError is the failure of a session, or of an operation on the machine.
 type exitError struct {
 	error
-	code    int            // of the session; 255 is that of ssh itself
-	away    bool           // ssh has not reached the machine, as opposed to a refused login
-	failure remote.Failure // of the operation
+	Code    int            // of the session; 255 is that of ssh itself
+	Away    bool           // ssh has not reached the machine, as opposed to a refused login
+	Failure remote.Failure // of the operation
 }
 
-func (h *host) labelled(message string) error {
-	return fmt.Errorf("%s: %s", h.label, strings.ReplaceAll(printable(message), "\n", "\n  "))
+func (h *Host) labelled(message string) error {
+	return fmt.Errorf("%s: %s", h.Label, strings.ReplaceAll(Printable(message), "\n", "\n  "))
 }
 
-func exitOf(err error) exitError {
+func ExitOf(err error) exitError {
 	exit, _ := errors.AsType[exitError](err)
 	return exit
 }
 
-// failedThere reports whether SSH works, and the operation has failed.
-func failedThere(err error) bool { return exitOf(err).failure.Message != "" }
+// FailedThere reports whether SSH works, and the operation has failed.
+func FailedThere(err error) bool { return ExitOf(err).Failure.Message != "" }
 
-// briefly limits a call to a machine that may have gone without closing its connections.
-func (h *host) briefly(ctx context.Context, limit time.Duration, call func(context.Context) (string, error)) (string, error) {
+// Briefly limits a call to a machine that may have gone without closing its connections.
+func (h *Host) Briefly(ctx context.Context, limit time.Duration, call func(context.Context) (string, error)) (string, error) {
 	limited, cancel := context.WithTimeoutCause(ctx, limit, errors.New("ssh gets no response"))
 	defer cancel()
 	out, err := call(limited)
 	// A login has its own timeouts, and a later call uses it. A machine that boots may need over 30 s for each one.
 	if limited.Err() != nil && ctx.Err() == nil && !h.isLoggingIn() {
-		h.disconnect()
+		h.Disconnect()
 	}
 	return strings.TrimSpace(out), err
 }

@@ -21,11 +21,11 @@ func TestLoginLinkIsShownWhileSSHWaits(t *testing.T) {
 	}
 	t.Setenv("PATH", dir)
 	terminal, out := io.Pipe()
-	h := &host{label: "a", link: newLink(newConsole(out))}
-	defer h.link.executors.Close()
+	h := &Host{Label: "a", Link: NewLink(NewConsole(out))}
+	defer h.Link.executors.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	go func() { out.CloseWithError(h.inspect(ctx)) }()
+	go func() { out.CloseWithError(h.Inspect(ctx)) }()
 
 	line, err := bufio.NewReader(terminal).ReadString('\n')
 	if !strings.HasSuffix(line, "a: ssh: "+link+"\n") {

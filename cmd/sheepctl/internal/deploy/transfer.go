@@ -20,7 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
-// transfer gives what old nodes had to the agents that follow them, for Restore and Replace. Each step
+// Transfer gives what old nodes had to the agents that follow them, for Restore and Replace. Each step
 // reads the cluster and does what is missing, so it can be repeated.
 //
 //	transfer.go           settings, labels, taints, and workloads that name a node
@@ -31,60 +31,60 @@ import (
 //	transfer_images.go    imported images
 //	transfer_sites.go     names that lead to old machines, and requests to the sites
 //	transfer_evidence.go  the wait for all of that
-type transfer struct {
-	*run
-	heirs map[string]*service // by the name of the old node
-	// keepers are the other nodes whose volumes a restore checks. One without SSH access has a nil service.
-	keepers map[string]*service
+type Transfer struct {
+	*Session
+	Heirs map[string]*Service // by the name of the old node
+	// Keepers are the other nodes whose volumes a restore checks. One without SSH access has a nil service.
+	Keepers map[string]*Service
 
 	backups  map[string]volumebackup.Backup // by claim
 	failures map[string]int                 // of each volume's fill before this run
-	refused  map[string]error               // why a volume is not being filled
-	absent   map[string]bool                // the claims that had no directory
-	unfilled map[string]bool                // the claims that will not get their data
+	Refused  map[string]error               // why a volume is not being filled
+	Absent   map[string]bool                // the claims that had no directory
+	Unfilled map[string]bool                // the claims that will not get their data
 
-	// hasAsked reports whether a restore has read a node's disks. It is nil in other commands.
-	hasAsked func(node string) bool
-	later    map[string]string // the advice for each claim that may have newer data than its backup
-	// tentative says that the cluster may be a rehearsal, whose nodes succeed no others.
-	tentative bool
+	// HasAsked reports whether a restore has read a node's disks. It is nil in other commands.
+	HasAsked func(node string) bool
+	Later    map[string]string // the advice for each claim that may have newer data than its backup
+	// Tentative says that the cluster may be a rehearsal, whose nodes succeed no others.
+	Tentative bool
 
-	members   memberData
-	undecided map[string]*members.Set // the sets of the claims for which the operator must choose
-	filled    []volumebackup.Backup   // those that this run has asked for
+	Members   MemberData
+	Undecided map[string]*members.Set // the sets of the claims for which the operator must choose
+	Filled    []volumebackup.Backup   // those that this run has asked for
 
-	missing []string // what has failed
-	lost    []string // what was announced as a loss
+	Missing []string // what has failed
+	Lost    []string // what was announced as a loss
 }
 
-func newTransfer(r *run) *transfer {
-	return &transfer{run: r, heirs: map[string]*service{}, failures: map[string]int{}, refused: map[string]error{}, unfilled: map[string]bool{},
-		keepers: map[string]*service{}, absent: map[string]bool{}, backups: map[string]volumebackup.Backup{},
-		members: memberData{lost: map[string]bool{}}, undecided: map[string]*members.Set{},
-		later: map[string]string{}}
+func NewTransfer(r *Session) *Transfer {
+	return &Transfer{Session: r, Heirs: map[string]*Service{}, failures: map[string]int{}, Refused: map[string]error{}, Unfilled: map[string]bool{},
+		Keepers: map[string]*Service{}, Absent: map[string]bool{}, backups: map[string]volumebackup.Backup{},
+		Members: MemberData{Lost: map[string]bool{}}, Undecided: map[string]*members.Set{},
+		Later: map[string]string{}}
 }
 
-// successors has the new name of each old node.
-func (x *transfer) successors() map[string]string { return successorsOf(x.heirs) }
+// Successors has the new name of each old node.
+func (x *Transfer) Successors() map[string]string { return successorsOf(x.Heirs) }
 
-func successorsOf(heirs map[string]*service) map[string]string {
+func successorsOf(heirs map[string]*Service) map[string]string {
 	names := map[string]string{}
 	for old, s := range heirs {
-		names[old] = s.name()
+		names[old] = s.Name()
 	}
 	return names
 }
 
-// inherit gives a new service the settings of an old one, unless the user gives others.
-func inherit(ctx context.Context, in *installer, s *service, from string, old layout.Settings, sameAddress bool) error {
-	b := bequest{from: from, settings: old, sameAddress: sameAddress, toFirst: s == in.first()}
-	offered, given := b.offeredTo(s), merged(s.kept, s.host.wanted[s.role])
+// Inherit gives a new service the settings of an old one, unless the user gives others.
+func Inherit(ctx context.Context, in *Installer, s *Service, from string, old layout.Settings, sameAddress bool) error {
+	b := bequest{from: from, settings: old, sameAddress: sameAddress, toFirst: s == in.First()}
+	offered, given := b.offeredTo(s), Merged(s.Kept, s.Host.Wanted[s.Role])
 	var absent []string
 	for _, key := range succession.Files(offered) {
 		if given[key] != nil {
 			continue
 		}
-		file, err := query(ctx, s.host, remote.Stat, offered.Get(key))
+		file, err := Query(ctx, s.Host, remote.Stat, offered.Get(key))
 		if err != nil {
 			return err
 		}
@@ -93,18 +93,18 @@ func inherit(ctx context.Context, in *installer, s *service, from string, old la
 		}
 	}
 	p, settings := planBequest(s, b, absent)
-	in.show(p)
-	s.kept = merged(settings, s.kept)
+	in.Show(p)
+	s.Kept = Merged(settings, s.Kept)
 	return nil
 }
 
-func (x *transfer) giveRole(ctx context.Context, old string, role succession.Role) error {
-	return x.patchNode(ctx, x.heirs[old].name(), role.Patch)
+func (x *Transfer) GiveRole(ctx context.Context, old string, role succession.Role) error {
+	return x.PatchNode(ctx, x.Heirs[old].Name(), role.Patch)
 }
 
-func (x *transfer) workloads(ctx context.Context) (all []succession.Workload, err error) {
+func (x *Transfer) Workloads(ctx context.Context) (all []succession.Workload, err error) {
 	for _, kind := range slices.Sorted(maps.Keys(succession.Kinds)) {
-		list, err := listOf[succession.Workload](ctx, x.first(), "/apis/"+succession.Kinds[kind]+"/"+kind+"s")
+		list, err := ListOf[succession.Workload](ctx, x.First(), "/apis/"+succession.Kinds[kind]+"/"+kind+"s")
 		if err != nil {
 			return nil, err
 		}
@@ -116,15 +116,15 @@ func (x *transfer) workloads(ctx context.Context) (all []succession.Workload, er
 	return all, nil
 }
 
-// repin changes the pod templates that name an old node.
-func (x *transfer) repin(ctx context.Context) error {
-	return x.repinSome(ctx, x.successors(), func(*succession.Workload) bool { return true })
+// Repin changes the pod templates that name an old node.
+func (x *Transfer) Repin(ctx context.Context) error {
+	return x.RepinSome(ctx, x.Successors(), func(*succession.Workload) bool { return true })
 }
 
-func (x *transfer) repinSome(
+func (x *Transfer) RepinSome(
 	ctx context.Context, successors map[string]string, which func(*succession.Workload) bool,
 ) error {
-	workloads, err := x.workloads(ctx)
+	workloads, err := x.Workloads(ctx)
 	if err != nil {
 		return err
 	}
@@ -134,11 +134,11 @@ func (x *transfer) repinSome(
 			continue
 		}
 		path := fmt.Sprintf("/apis/%s/namespaces/%s/%ss/%s", succession.Kinds[w.Kind], w.Metadata.Namespace, w.Kind, w.Metadata.Name)
-		if err := x.first().patch(ctx, path, patch); err != nil {
-			x.missing = append(x.missing, fmt.Sprintf("%s still names an old node: %v", w.Name(), err))
+		if err := x.First().Patch(ctx, path, patch); err != nil {
+			x.Missing = append(x.Missing, fmt.Sprintf("%s still names an old node: %v", w.Name(), err))
 			continue
 		}
-		x.say("%s now names the new node", w.Name())
+		x.Say("%s now names the new node", w.Name())
 		if err := x.dropWaitingPods(ctx, &w, successors); err != nil {
 			return err
 		}
@@ -147,33 +147,33 @@ func (x *transfer) repinSome(
 }
 
 // dropWaitingPods deletes a workload's pods that wait for an old node. A StatefulSet would not replace them.
-func (x *transfer) dropWaitingPods(ctx context.Context, w *succession.Workload, successors map[string]string) error {
-	path := podsIn(w.Metadata.Namespace)
-	pods, err := listOf[corev1.Pod](ctx, x.first(), path)
+func (x *Transfer) dropWaitingPods(ctx context.Context, w *succession.Workload, successors map[string]string) error {
+	path := PodsIn(w.Metadata.Namespace)
+	pods, err := ListOf[corev1.Pod](ctx, x.First(), path)
 	for _, pod := range pods {
 		if pod.Spec.NodeName != "" || !w.Owns(pod) || !succession.NamesOldNode(&pod.Spec, successors) {
 			continue
 		}
 		options := metav1.NewPreconditionDeleteOptions(string(pod.UID))
-		err := x.first().call(ctx, http.MethodDelete, path+"/"+pod.Name, options, nil)
-		if unlessAbsent(err) != nil && !apierrors.IsConflict(err) {
+		err := x.First().Call(ctx, http.MethodDelete, path+"/"+pod.Name, options, nil)
+		if UnlessAbsent(err) != nil && !apierrors.IsConflict(err) {
 			return err
 		}
 	}
 	return err
 }
 
-func (x *transfer) agentAPI() volumes.Agents { return volumes.Agents{Get: x.first().get} }
+func (x *Transfer) AgentAPI() volumes.Agents { return volumes.Agents{Get: x.First().Get} }
 
-// measurer returns a claimdata.Waiting.Measure. It asks an agent only if the cluster runs.
-func (x *transfer) measurer(ctx context.Context, hasCluster bool) func(volumemove.Place) int64 {
+// Measurer returns a claimdata.Waiting.Measure. It asks an agent only if the cluster runs.
+func (x *Transfer) Measurer(ctx context.Context, hasCluster bool) func(volumemove.Place) int64 {
 	return func(place volumemove.Place) int64 {
-		if s := x.hosts.agentOf(place.Node); s != nil {
-			bytes, _ := query(ctx, s.host, remote.Measure, volumeDirOn(s)+"/"+place.Volume) // 0 stands for unknown
+		if s := x.Hosts.AgentOf(place.Node); s != nil {
+			bytes, _ := Query(ctx, s.Host, remote.Measure, VolumeDirOn(s)+"/"+place.Volume) // 0 stands for unknown
 			return bytes
 		}
 		if hasCluster {
-			return x.agentAPI().Measure(ctx, place)
+			return x.AgentAPI().Measure(ctx, place)
 		}
 		return 0
 	}

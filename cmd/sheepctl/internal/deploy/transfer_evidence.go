@@ -18,101 +18,101 @@ const evidenceInterval = 2 * time.Second
 type verdict int
 
 const (
-	proved  verdict = iota
-	awaited         // it may still come
-	failed          // waiting does not help
-	lost            // as failed, but that was announced
+	VerdictProved  verdict = iota
+	VerdictAwaited         // it may still come
+	VerdictFailed          // waiting does not help
+	VerdictLost            // as failed, but that was announced
 )
 
-// result is the state of one thing that must come back.
-type result struct {
-	subject, text string
-	verdict       verdict
-	progress      int64 // while it rises, the wait goes on
+// Result is the state of one thing that must come back.
+type Result struct {
+	Subject, Text string
+	Verdict       verdict
+	Progress      int64 // while it rises, the wait goes on
 }
 
-func newResult(subject string, v verdict, format string, args ...any) result {
-	return result{subject: subject, verdict: v, text: subject + " " + fmt.Sprintf(format, args...)}
+func NewResult(subject string, v verdict, format string, args ...any) Result {
+	return Result{Subject: subject, Verdict: v, Text: subject + " " + fmt.Sprintf(format, args...)}
 }
 
-// prove polls until nothing is awaited, or nothing has advanced for the timeout. It prints the
+// Prove polls until nothing is awaited, or nothing has advanced for the timeout. It prints the
 // evidence, and records what is missing. Only an interrupt is an error.
-func (x *transfer) prove(ctx context.Context, what string, timeout time.Duration, check func(context.Context) ([]result, error)) error {
+func (x *Transfer) Prove(ctx context.Context, what string, timeout time.Duration, check func(context.Context) ([]Result, error)) error {
 	said, furthest := map[string]bool{}, map[string]int64{}
 	advanced := time.Now()
-	defer x.waitFor("")
-	return poll(ctx, evidenceInterval, func(ctx context.Context) (bool, error) {
+	defer x.WaitFor("")
+	return Poll(ctx, evidenceInterval, func(ctx context.Context) (bool, error) {
 		results, err := check(ctx)
 		if err != nil {
-			results = []result{newResult(what, awaited, "cannot be checked: %v", err)}
+			results = []Result{NewResult(what, VerdictAwaited, "cannot be checked: %v", err)}
 		}
 		var waiting []string
 		for _, r := range results {
 			switch {
-			case r.verdict == proved && !said[r.subject]:
-				x.say("%s", r.text)
-				said[r.subject], advanced = true, time.Now()
-			case r.verdict == awaited:
-				waiting = append(waiting, r.text)
+			case r.Verdict == VerdictProved && !said[r.Subject]:
+				x.Say("%s", r.Text)
+				said[r.Subject], advanced = true, time.Now()
+			case r.Verdict == VerdictAwaited:
+				waiting = append(waiting, r.Text)
 			}
-			if r.progress > furthest[r.subject] {
-				furthest[r.subject], advanced = r.progress, time.Now()
+			if r.Progress > furthest[r.Subject] {
+				furthest[r.Subject], advanced = r.Progress, time.Now()
 			}
 		}
 		if len(waiting) == 0 || time.Since(advanced) > timeout {
 			x.record(results)
 			return true, ctx.Err()
 		}
-		x.waitFor(some(waiting))
+		x.WaitFor(Some(waiting))
 		return false, nil
 	})
 }
 
-func (x *transfer) record(results []result) {
+func (x *Transfer) record(results []Result) {
 	for _, r := range results {
-		switch r.verdict {
-		case awaited, failed:
-			x.missing = append(x.missing, r.text)
-		case lost:
-			x.lost = append(x.lost, r.text)
+		switch r.Verdict {
+		case VerdictAwaited, VerdictFailed:
+			x.Missing = append(x.Missing, r.Text)
+		case VerdictLost:
+			x.Lost = append(x.Lost, r.Text)
 		}
 	}
 }
 
-// listMissing is nil if the list is empty.
-func listMissing(heading string, items []string) error {
+// ListMissing is nil if the list is empty.
+func ListMissing(heading string, items []string) error {
 	if len(items) == 0 {
 		return nil
 	}
 	for _, item := range items {
-		heading += "\n- " + strings.ReplaceAll(printable(item), "\n", "\n  ")
+		heading += "\n- " + strings.ReplaceAll(Printable(item), "\n", "\n  ")
 	}
 	return errors.New(heading)
 }
 
-// checkWorkloads wants as many ready pods as before. It must follow checkVolumes.
-func (x *transfer) checkWorkloads(ctx context.Context, before []corev1.Pod, believed func(*corev1.Pod) bool) (results []result, err error) {
+// CheckWorkloads wants as many ready pods as before. It must follow checkVolumes.
+func (x *Transfer) CheckWorkloads(ctx context.Context, before []corev1.Pod, believed func(*corev1.Pod) bool) (results []Result, err error) {
 	if len(before) == 0 {
 		return nil, nil
 	}
-	pods, err := listOf[corev1.Pod](ctx, x.first(), podsPath)
+	pods, err := ListOf[corev1.Pod](ctx, x.First(), PodsPath)
 	if err != nil {
 		return nil, err
 	}
-	workloads, err := x.workloads(ctx)
+	workloads, err := x.Workloads(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, w := range succession.Compare(before, pods, workloads, believed) {
-		r := newResult(w.Workload, awaited, "has %d of %d pod(s) ready", w.Ready, w.Want)
-		r.progress = int64(w.Ready)
-		switch i := slices.IndexFunc(w.Claims, func(claim string) bool { return x.unfilled[claim] }); {
+		r := NewResult(w.Workload, VerdictAwaited, "has %d of %d pod(s) ready", w.Ready, w.Want)
+		r.Progress = int64(w.Ready)
+		switch i := slices.IndexFunc(w.Claims, func(claim string) bool { return x.Unfilled[claim] }); {
 		case w.Ready >= w.Want:
-			r.verdict = proved
+			r.Verdict = VerdictProved
 		case i >= 0:
-			r.verdict, r.text = lost, r.text+", and waits for the data of claim "+w.Claims[i]
+			r.Verdict, r.Text = VerdictLost, r.Text+", and waits for the data of claim "+w.Claims[i]
 		case w.Why != "":
-			r.text += ": " + w.Why
+			r.Text += ": " + w.Why
 		}
 		results = append(results, r)
 	}

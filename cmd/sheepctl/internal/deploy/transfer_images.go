@@ -15,17 +15,17 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// importedImages is empty for a release that cannot list them.
-func (x *transfer) importedImages(ctx context.Context) (list imported.List, known bool, err error) {
-	if err = x.first().get(ctx, imported.PathList, &list); apierrors.IsNotFound(err) {
+// ImportedImages is empty for a release that cannot list them.
+func (x *Transfer) ImportedImages(ctx context.Context) (list imported.List, known bool, err error) {
+	if err = x.First().Get(ctx, imported.PathList, &list); apierrors.IsNotFound(err) {
 		return list, false, nil
 	}
 	return list, true, err
 }
 
-// imagesFor returns one image for each name that the old node had and its heir lacks. What the old node
+// ImagesFor returns one image for each name that the old node had and its heir lacks. What the old node
 // has now wins over what it had at a backup.
-func imagesFor(images []imported.Image, old, heir string) (wanted []imported.Image) {
+func ImagesFor(images []imported.Image, old, heir string) (wanted []imported.Image) {
 	byName := map[string]imported.Image{}
 	for _, image := range images {
 		if _, chosen := byName[image.Name]; slices.Contains(image.Nodes, old) || !chosen && slices.Contains(image.SavedFrom, old) {
@@ -43,19 +43,19 @@ func imagesFor(images []imported.Image, old, heir string) (wanted []imported.Ima
 	return wanted
 }
 
-func (x *transfer) copyImage(ctx context.Context, image imported.Image, to *service) error {
+func (x *Transfer) CopyImage(ctx context.Context, image imported.Image, to *Service) error {
 	name := wire.ShortImageName(image.Name)
-	to.host.say("copying the imported image %s", name)
-	order := imported.Copy{Name: image.Name, Digest: image.Digest, To: to.name()}
-	if err := x.first().request(ctx, http.MethodPost, imported.PathCopy, order, nil); err != nil {
-		return fmt.Errorf("the imported image %s is not on node %s: %w", name, to.name(), err)
+	to.Host.Say("copying the imported image %s", name)
+	order := imported.Copy{Name: image.Name, Digest: image.Digest, To: to.Name()}
+	if err := x.First().Request(ctx, http.MethodPost, imported.PathCopy, order, nil); err != nil {
+		return fmt.Errorf("the imported image %s is not on node %s: %w", name, to.Name(), err)
 	}
 	return nil
 }
 
-// recordedImages returns the short names of the images that were imported through the API, and that
+// RecordedImages returns the short names of the images that were imported through the API, and that
 // one of the nodes had. configMaps are those of kube-system.
-func recordedImages(configMaps []corev1.ConfigMap, nodes []*corev1.Node) (names []string) {
+func RecordedImages(configMaps []corev1.ConfigMap, nodes []*corev1.Node) (names []string) {
 	had := map[string]bool{}
 	for _, node := range nodes {
 		for _, image := range node.Status.Images {

@@ -21,14 +21,14 @@ func TestImagesGoOnlyToTheSuccessorsOfTheirHolders(t *testing.T) {
 		{Name: "own", Digest: "of x", Nodes: []string{"x"}},
 		{Name: "saved", SavedFrom: []string{"a", "b"}},
 	}
-	if got, want := imagesFor(images, "a", "x"), []imported.Image{images[0], images[5]}; !reflect.DeepEqual(got, want) {
+	if got, want := ImagesFor(images, "a", "x"), []imported.Image{images[0], images[5]}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\nwant %+v", got, want)
 	}
 }
 
 func TestOnlyItsDirectoryProvesAVolume(t *testing.T) {
-	heir := &service{host: &host{hostname: "x"}, role: layout.Agent}
-	x := newTransfer(nil)
+	heir := &Service{Host: &Host{Hostname: "x"}, Role: layout.Agent}
+	x := NewTransfer(nil)
 	x.backups = map[string]volumebackup.Backup{"saved": {}, "dumped": {Dump: true}}
 	x.failures["pv"] = 5 // of an earlier run
 	for _, c := range []struct {
@@ -37,17 +37,17 @@ func TestOnlyItsDirectoryProvesAVolume(t *testing.T) {
 		fill        volumebackup.Restore
 		want        verdict
 	}{
-		{"saved", "x", true, volumebackup.Restore{}, proved},
-		{"saved", "x", false, volumebackup.Restore{Done: true}, awaited},
-		{"saved", "x", false, volumebackup.Restore{Error: "full", Failures: 6}, awaited},
-		{"saved", "x", false, volumebackup.Restore{Error: "full", Failures: 7}, failed},
-		{"saved", "a", true, volumebackup.Restore{}, lost},
-		{"dumped", "x", false, volumebackup.Restore{}, lost},
-		{"unsaved", "x", false, volumebackup.Restore{}, lost},
+		{"saved", "x", true, volumebackup.Restore{}, VerdictProved},
+		{"saved", "x", false, volumebackup.Restore{Done: true}, VerdictAwaited},
+		{"saved", "x", false, volumebackup.Restore{Error: "full", Failures: 6}, VerdictAwaited},
+		{"saved", "x", false, volumebackup.Restore{Error: "full", Failures: 7}, VerdictFailed},
+		{"saved", "a", true, volumebackup.Restore{}, VerdictLost},
+		{"dumped", "x", false, volumebackup.Restore{}, VerdictLost},
+		{"unsaved", "x", false, volumebackup.Restore{}, VerdictLost},
 	} {
-		v := localVolume{PersistentVolume: &corev1.PersistentVolume{}, old: "a", heir: heir, claim: c.claim}
+		v := LocalVolume{PersistentVolume: &corev1.PersistentVolume{}, Old: "a", Heir: heir, Claim: c.claim}
 		v.Name, v.Spec.NodeAffinity = "pv", resource.OnNode(c.node)
-		if got := x.judgeVolume(v, c.present, c.fill); got.verdict != c.want {
+		if got := x.judgeVolume(v, c.present, c.fill); got.Verdict != c.want {
 			t.Errorf("%+v: %+v, want verdict %d", c, got, c.want)
 		}
 	}

@@ -13,40 +13,40 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
-// awaitsChoice takes a set, and the advice for its member.
-const awaitsChoice = "waits for your choice, because other members of %s have newer data than its backup. %s"
+// AwaitsChoice takes a set, and the advice for its member.
+const AwaitsChoice = "waits for your choice, because other members of %s have newer data than its backup. %s"
 
-// memberData says which members have their data. An old copy has forgotten what it has acknowledged, so only the
+// MemberData says which members have their data. An old copy has forgotten what it has acknowledged, so only the
 // operator may put it beside those.
-type memberData struct {
-	sets []*members.Set
-	lost map[string]bool // the claims that lack their data, by "namespace/name"
+type MemberData struct {
+	Sets []*members.Set
+	Lost map[string]bool // the claims that lack their data, by "namespace/name"
 }
 
-// addLocal takes the volumes that this command deals with. The state of any other volume is that in its annotations.
-func (d memberData) addLocal(own []localVolume, present map[string]bool, all []corev1.PersistentVolume) {
+// AddLocal takes the volumes that this command deals with. The state of any other volume is that in its annotations.
+func (d MemberData) AddLocal(own []LocalVolume, present map[string]bool, all []corev1.PersistentVolume) {
 	for _, v := range all {
 		if ref := v.Spec.ClaimRef; ref != nil && v.Status.Phase == corev1.VolumeBound &&
 			handover.VolumeStateOf(v.Annotations) == handover.VolumeMissing {
-			d.lost[ref.Namespace+"/"+ref.Name] = true
+			d.Lost[ref.Namespace+"/"+ref.Name] = true
 		}
 	}
 	for _, v := range own {
-		d.lost[v.claim] = !present[v.Name]
+		d.Lost[v.Claim] = !present[v.Name]
 	}
 }
 
-// addReplicas counts a copy that is left as data, although it may be outdated.
-func (d memberData) addReplicas(replicas []lostVolume) {
+// AddReplicas counts a copy that is left as data, although it may be outdated.
+func (d MemberData) AddReplicas(replicas []LostVolume) {
 	for _, v := range replicas {
-		d.lost[v.String()] = v.survivor == ""
+		d.Lost[v.String()] = v.Survivor == ""
 	}
 }
 
-// undecided returns the set of a lost claim that has a backup, if another member has its data. Otherwise it is nil.
-func (d memberData) undecided(claim *metav1.ObjectMeta, backups []volumebackup.Backup) *members.Set {
-	set, _ := members.Of(d.sets, claim.Namespace, claim.Name)
-	isLost := func(name string) bool { return d.lost[claim.Namespace+"/"+name] }
+// Undecided returns the set of a lost claim that has a backup, if another member has its data. Otherwise it is nil.
+func (d MemberData) Undecided(claim *metav1.ObjectMeta, backups []volumebackup.Backup) *members.Set {
+	set, _ := members.Of(d.Sets, claim.Namespace, claim.Name)
+	isLost := func(name string) bool { return d.Lost[claim.Namespace+"/"+name] }
 	if set == nil || !isLost(claim.Name) || !set.HasData(isLost) {
 		return nil
 	}
@@ -56,52 +56,52 @@ func (d memberData) undecided(claim *metav1.ObjectMeta, backups []volumebackup.B
 	return set
 }
 
-// plan says which of some claims will wait for the operator, and which sets get backups of different instants.
-func (d memberData) plan(claims []*metav1.ObjectMeta, backups []volumebackup.Backup) (p plan) {
+// Plan says which of some claims will wait for the operator, and which sets get backups of different instants.
+func (d MemberData) Plan(claims []*metav1.ObjectMeta, backups []volumebackup.Backup) (p Plan) {
 	var chosen []volumebackup.Backup
 	for _, claim := range claims {
 		name := claim.Namespace + "/" + claim.Name
 		b, saved := volumebackup.NewestOf(backups, claim)
-		if set := d.undecided(claim, backups); set != nil {
-			p.cost("claim %s gets no backup unasked, because other members of %s have newer data. "+
+		if set := d.Undecided(claim, backups); set != nil {
+			p.Cost("claim %s gets no backup unasked, because other members of %s have newer data. "+
 				"Its pod will wait until you choose between an empty volume and the backup", name, set)
-		} else if d.lost[name] && saved && !b.Dump {
+		} else if d.Lost[name] && saved && !b.Dump {
 			chosen = append(chosen, b)
 		}
 	}
-	return append(p, d.planDistances(chosen)...)
+	return append(p, d.PlanDistances(chosen)...)
 }
 
-// planDistances warns of the sets whose members get backups of different instants.
-func (d memberData) planDistances(chosen []volumebackup.Backup) (p plan) {
-	for _, set := range d.sets {
+// PlanDistances warns of the sets whose members get backups of different instants.
+func (d MemberData) PlanDistances(chosen []volumebackup.Backup) (p Plan) {
+	for _, set := range d.Sets {
 		if warning := volumes.ApartWarning(set, chosen); warning != "" {
-			p.say("warning: %s", warning)
+			p.Say("warning: %s", warning)
 		}
 	}
 	return p
 }
 
-// readMembers reads what the cluster knows now. It keeps the sets of the plan, whose pods may be gone since.
-func (x *transfer) readMembers(ctx context.Context, own []localVolume, present map[string]bool) (err error) {
-	if x.members.sets == nil {
-		if x.members.sets, err = x.listSets(ctx); err != nil {
+// ReadMembers reads what the cluster knows now. It keeps the sets of the plan, whose pods may be gone since.
+func (x *Transfer) ReadMembers(ctx context.Context, own []LocalVolume, present map[string]bool) (err error) {
+	if x.Members.Sets == nil {
+		if x.Members.Sets, err = x.ListSets(ctx); err != nil {
 			return err
 		}
 	}
-	all, err := listOf[corev1.PersistentVolume](ctx, x.first(), volumesPath)
-	x.members.addLocal(own, present, all)
+	all, err := ListOf[corev1.PersistentVolume](ctx, x.First(), VolumesPath)
+	x.Members.AddLocal(own, present, all)
 	return err
 }
 
-// withoutUndecided returns the volumes for which the operator need not choose.
-func (d memberData) withoutUndecided(all []localVolume, backups []volumebackup.Backup) []localVolume {
-	return slices.DeleteFunc(slices.Clone(all), func(v localVolume) bool { return d.undecided(&v.owner, backups) != nil })
+// WithoutUndecided returns the volumes for which the operator need not choose.
+func (d MemberData) WithoutUndecided(all []LocalVolume, backups []volumebackup.Backup) []LocalVolume {
+	return slices.DeleteFunc(slices.Clone(all), func(v LocalVolume) bool { return d.Undecided(&v.Owner, backups) != nil })
 }
 
-func claimsOfVolumes(all []localVolume) (claims []*metav1.ObjectMeta) {
+func ClaimsOfVolumes(all []LocalVolume) (claims []*metav1.ObjectMeta) {
 	for _, v := range all {
-		claims = append(claims, &v.owner)
+		claims = append(claims, &v.Owner)
 	}
 	return claims
 }

@@ -36,11 +36,11 @@ func TestPlanBequest(t *testing.T) {
 		"the user gives one": {role: layout.Agent, bequest: bequest{settings: external}, given: external},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := fleetOf("x:sa")[0].services[c.role]
-			s.host.wanted[c.role] = c.given
+			s := FleetOf("x:sa")[0].Services[c.role]
+			s.Host.Wanted[c.role] = c.given
 			c.bequest.from = "a"
 			p, settings := planBequest(s, c.bequest, c.absent)
-			checkPlan(t, p, nil, c.want)
+			CheckPlan(t, p, nil, c.want)
 			for _, key := range c.absent {
 				if settings[key] != nil {
 					t.Errorf("it gets %s without the file", key)
@@ -62,7 +62,7 @@ func TestPlanLostAddresses(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			services := []corev1.Service{{Spec: corev1.ServiceSpec{ExternalIPs: c.external}}}
 			published, resolved := map[string][]string{"shop": c.published}, map[string][]string{"shop": c.resolved}
-			checkPlan(t, planLostAddresses(map[string]string{"10.0.0.1": "a"}, services, published, resolved), nil, c.want)
+			CheckPlan(t, planLostAddresses(map[string]string{"10.0.0.1": "a"}, services, published, resolved), nil, c.want)
 		})
 	}
 }
@@ -90,9 +90,9 @@ func TestPlanFills(t *testing.T) {
 		"no catalog":          {unknown: errors.New("denied"), want: []string{"cost: the volume backups cannot be listed now (denied), ..."}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			v := localVolume{PersistentVolume: new(volumeOn("a", "data")), heir: fleetOf("x:a")[0].services[layout.Agent], stays: c.stays,
-				claim: "n/data", owner: metav1.ObjectMeta{Namespace: "n", Name: "data", UID: "uid"}}
-			checkPlan(t, planFills([]localVolume{v}, map[string]bool{v.Name: c.present}, c.backups, c.unknown, now), nil, c.want)
+			v := LocalVolume{PersistentVolume: new(VolumeOn("a", "data")), Heir: FleetOf("x:a")[0].Services[layout.Agent], Stays: c.stays,
+				Claim: "n/data", Owner: metav1.ObjectMeta{Namespace: "n", Name: "data", UID: "uid"}}
+			CheckPlan(t, PlanFills([]LocalVolume{v}, map[string]bool{v.Name: c.present}, c.backups, c.unknown, now), nil, c.want)
 		})
 	}
 }

@@ -6,19 +6,19 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// lostVolume is a replicated volume of the backup of which a replaced machine has lost a copy.
-type lostVolume struct {
-	name  string
-	claim *corev1.PersistentVolumeClaim
-	// heirs follow the nodes that have lost their copies, the primary's first.
-	heirs []*service
-	// survivor is the node whose copy may be left. Only the operator can weigh that against the backup.
-	survivor string
+// LostVolume is a replicated volume of the backup of which a replaced machine has lost a copy.
+type LostVolume struct {
+	Name  string
+	Claim *corev1.PersistentVolumeClaim
+	// Heirs follow the nodes that have lost their copies, the primary's first.
+	Heirs []*Service
+	// Survivor is the node whose copy may be left. Only the operator can weigh that against the backup.
+	Survivor string
 }
 
-func (v lostVolume) String() string { return v.claim.Namespace + "/" + v.claim.Name }
+func (v LostVolume) String() string { return v.Claim.Namespace + "/" + v.Claim.Name }
 
-func (v lostVolume) choice() string {
+func (v LostVolume) Choice() string {
 	return fmt.Sprintf("has one copy left, which may be outdated. Accept it with `sheepctl volume promote %s --node %s`, "+
-		"or run `sheepctl backup restore-volume %[1]s --replace`", v, v.survivor)
+		"or run `sheepctl backup restore-volume %[1]s --replace`", v, v.Survivor)
 }

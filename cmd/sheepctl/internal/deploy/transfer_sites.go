@@ -20,12 +20,12 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
-// announceAddresses names what leads to an address that the cluster gives up. Only a VIP can move.
+// AnnounceAddresses names what leads to an address that the cluster gives up. Only a VIP can move.
 // old has the machine of each such address.
-func (x *transfer) announceAddresses(ctx context.Context, old map[string]string, sites []site.Site, services []corev1.Service) error {
-	for _, s := range x.services(listed) {
-		external, _ := input.List(merged(s.kept, s.host.wanted[layout.Agent]).Get(succession.ExternalIP)) // the machine's check explains a bad one
-		for _, address := range append(external, s.host.address) {
+func (x *Transfer) AnnounceAddresses(ctx context.Context, old map[string]string, sites []site.Site, services []corev1.Service) error {
+	for _, s := range x.Services(Listed) {
+		external, _ := input.List(Merged(s.Kept, s.Host.Wanted[layout.Agent]).Get(succession.ExternalIP)) // the machine's check explains a bad one
+		for _, address := range append(external, s.Host.Address) {
 			delete(old, address)
 		}
 	}
@@ -39,29 +39,29 @@ func (x *transfer) announceAddresses(ctx context.Context, old map[string]string,
 	delete(published, "")
 	var mu sync.Mutex
 	resolved := map[string][]string{}
-	err := each(slices.Sorted(maps.Keys(published)), func(name string) error {
-		addresses := lookUp(ctx, name)
+	err := Each(slices.Sorted(maps.Keys(published)), func(name string) error {
+		addresses := LookUp(ctx, name)
 		mu.Lock()
 		defer mu.Unlock()
 		resolved[name] = addresses
 		return ctx.Err()
 	})
-	x.show(planLostAddresses(old, services, published, resolved))
+	x.Show(planLostAddresses(old, services, published, resolved))
 	return err
 }
 
-// checkSites requests the sites that had an address before.
-func (x *transfer) checkSites(ctx context.Context, before []site.Site) ([]result, error) {
+// CheckSites requests the sites that had an address before.
+func (x *Transfer) CheckSites(ctx context.Context, before []site.Site) ([]Result, error) {
 	if len(before) == 0 {
 		return nil, nil
 	}
-	sites, err := listSites(ctx, x.run)
+	sites, err := ListSites(ctx, x.Session)
 	if err != nil {
 		return nil, err
 	}
-	var results []result
+	var results []Result
 	var mu sync.Mutex
-	err = each(sites, func(s site.Site) error {
+	err = Each(sites, func(s site.Site) error {
 		if s.URL != "" && slices.ContainsFunc(before, func(old site.Site) bool { return old.Source == s.Source && len(old.Addresses) > 0 }) {
 			r := x.visit(ctx, s)
 			mu.Lock()
@@ -70,48 +70,48 @@ func (x *transfer) checkSites(ctx context.Context, before []site.Site) ([]result
 		}
 		return ctx.Err()
 	})
-	slices.SortFunc(results, func(a, b result) int { return strings.Compare(a.subject, b.subject) })
+	slices.SortFunc(results, func(a, b Result) int { return strings.Compare(a.Subject, b.Subject) })
 	return results, err
 }
 
 // visit asks the cluster's own address first, because the name may still lead to another cluster.
-func (x *transfer) visit(ctx context.Context, s site.Site) result {
+func (x *Transfer) visit(ctx context.Context, s site.Site) Result {
 	subject, name := "site "+s.URL, s.Name()
 	if len(s.Addresses) == 0 {
-		return newResult(subject, awaited, "has no address; the events of the %s say why", s.Source)
+		return NewResult(subject, VerdictAwaited, "has no address; the events of the %s say why", s.Source)
 	}
-	api := func(ctx context.Context, uri string, into any) error { return x.first().get(ctx, uri, into) }
+	api := func(ctx context.Context, uri string, into any) error { return x.First().Get(ctx, uri, into) }
 	got := s.AtAddresses(api, nil).Get(ctx)
 	at := cmp.Or(got.Peer, s.Addresses[0])
-	if got.Err != nil && !got.ViaProxy && x.isOutside(ctx) {
-		at = s.Addresses[0] + " to " + x.first().host.label
-		got = s.AtAddresses(api, x.first().host.dial).Get(ctx)
+	if got.Err != nil && !got.ViaProxy && x.IsOutside(ctx) {
+		at = s.Addresses[0] + " to " + x.First().Host.Label
+		got = s.AtAddresses(api, x.First().Host.Dial).Get(ctx)
 	}
 	switch {
 	case errors.Is(got.Err, siteprobe.ErrNoEvidence) && !got.Pending: // only the built-in proxy can look behind its guards
-		return newResult(subject, proved, "is reachable at %s, but %v. Visit it yourself", at, got.Err)
+		return NewResult(subject, VerdictProved, "is reachable at %s, but %v. Visit it yourself", at, got.Err)
 	case got.Err != nil:
-		return newResult(subject, awaited, "does not work at %s: %v", at, got.Err)
+		return NewResult(subject, VerdictAwaited, "does not work at %s: %v", at, got.Err)
 	}
-	resolved := lookUp(ctx, name)
+	resolved := LookUp(ctx, name)
 	if len(resolved) == 0 {
-		return newResult(subject, proved, "responds at %s. This machine cannot resolve its name: check that it leads there", at)
+		return NewResult(subject, VerdictProved, "responds at %s. This machine cannot resolve its name: check that it leads there", at)
 	}
 	if !slices.ContainsFunc(resolved, func(a string) bool { return !slices.Contains(s.Addresses, a) }) {
-		return newResult(subject, proved, "responds at %s", at)
+		return NewResult(subject, VerdictProved, "responds at %s", at)
 	}
 	byName := s.ByName(api).Get(ctx)
 	if byName.Err == nil && got.ViaProxy && !byName.ViaProxy && !byName.Checked {
 		byName.Err = errors.New("another server responds there")
 	}
 	if err := byName.Err; err != nil {
-		return newResult(subject, failed, "responds at %s, but not under its name, which leads to %s (%v). Point it at %s in DNS", at, some(resolved), err, some(s.Addresses))
+		return NewResult(subject, VerdictFailed, "responds at %s, but not under its name, which leads to %s (%v). Point it at %s in DNS", at, Some(resolved), err, Some(s.Addresses))
 	}
-	return newResult(subject, proved, "responds at %s. Its name leads to %s, which responds too: check that this forwards to the cluster", at, some(resolved))
+	return NewResult(subject, VerdictProved, "responds at %s. Its name leads to %s, which responds too: check that this forwards to the cluster", at, Some(resolved))
 }
 
-// isOutside reports whether this machine is outside the cluster's network.
-func (x *transfer) isOutside(ctx context.Context) bool {
-	conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", x.first().joined.Address)
+// IsOutside reports whether this machine is outside the cluster's network.
+func (x *Transfer) IsOutside(ctx context.Context) bool {
+	conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", x.First().Joined.Address)
 	return err != nil || conn.Close() != nil
 }

@@ -15,36 +15,36 @@ import (
 
 // settingsPlan says how the services that have joined differ from the cluster file.
 type settingsPlan struct {
-	plan
+	Plan
 	changes []*change
 	// keepsSettings says that a machine has settings that the cluster file lacks.
 	keepsSettings bool
 }
 
 // planSettings compares each machine's file with the cluster file. Without one, only the VIP can change.
-func planSettings(hosts fleet, spec *Spec, described *description.Description, hasFile bool) (p settingsPlan, err error) {
-	compare := func(s *service) (*change, error) { return planChange(s, spec.declared(s), described) }
+func planSettings(hosts Fleet, spec *Spec, described *description.Description, hasFile bool) (p settingsPlan, err error) {
+	compare := func(s *Service) (*change, error) { return planChange(s, spec.Declared(s), described) }
 	if !hasFile {
 		compare = planVIPChange
 	}
 	var all []*change
-	for _, s := range hosts.services(func(s *service) bool { return listed(s) && s.member() }) {
-		wanted, declared := s.host.wanted[s.role], spec.declared(s)
+	for _, s := range hosts.Services(func(s *Service) bool { return Listed(s) && s.Member() }) {
+		wanted, declared := s.Host.Wanted[s.Role], spec.Declared(s)
 		if keys := slices.DeleteFunc(wanted.Keys(), func(key string) bool {
 			_, inFile := declared[key]
-			return inFile || key == vipKey || !differs(s.settings, wanted, key)
+			return inFile || key == VIPKey || !Differs(s.Settings, wanted, key)
 		}); len(keys) > 0 {
-			p.sayOf(s.host.label, "warning: not applied: %s; --set is for new machines. To change a setting, put it into a cluster file and give -f FILE", strings.Join(keys, ", "))
+			p.SayOf(s.Host.Label, "warning: not applied: %s; --set is for new machines. To change a setting, put it into a cluster file and give -f FILE", strings.Join(keys, ", "))
 		}
 		c, err := compare(s)
 		if err != nil {
-			return p, fmt.Errorf("%s: %s: %w", s.host.label, s.role.Config(), err)
+			return p, fmt.Errorf("%s: %s: %w", s.Host.Label, s.Role.Config(), err)
 		}
 		if c == nil {
 			continue
 		}
 		for _, line := range c.describe() {
-			p.sayOf(s.host.label, "%s", line)
+			p.SayOf(s.Host.Label, "%s", line)
 		}
 		all = append(all, c)
 		p.keepsSettings = p.keepsSettings || len(c.kept) > 0
@@ -61,10 +61,10 @@ func planSettings(hosts fleet, spec *Spec, described *description.Description, h
 
 // planServerRestarts refuses a file that describes a part of the cluster. It would take settings
 // from the servers that it lists, and make them disagree with the others.
-func planServerRestarts(hosts fleet, members []wire.Member, hasFile bool) (p plan, err error) {
+func planServerRestarts(hosts Fleet, members []wire.Member, hasFile bool) (p Plan, err error) {
 	for _, m := range members {
 		switch {
-		case len(hosts.services(func(s *service) bool { return listed(s) && s.joined.ID == m.ID })) > 0:
+		case len(hosts.Services(func(s *Service) bool { return Listed(s) && s.Joined.ID == m.ID })) > 0:
 		case hasFile:
 			return nil, fmt.Errorf("server %s is not listed: a file that changes the settings of servers must list them all. To only add machines, give --servers and --workers without a file", m.Name)
 		default:
@@ -72,7 +72,7 @@ func planServerRestarts(hosts fleet, members []wire.Member, hasFile bool) (p pla
 		}
 	}
 	if n := len(members); n < 3 {
-		p.say("warning: with %d server(s), the API is unavailable while one restarts", n)
+		p.Say("warning: with %d server(s), the API is unavailable while one restarts", n)
 	}
 	return p, nil
 }
@@ -86,11 +86,11 @@ type clusterFile struct {
 
 // planRemovedSettings warns before a setting is removed. Scripts need --yes only if a file of unknown age
 // removes an address, or if the description has never had the setting.
-func planRemovedSettings(changes []*change, file clusterFile, described *description.Description, interactive bool) (p plan) {
+func planRemovedSettings(changes []*change, file clusterFile, described *description.Description, interactive bool) (p Plan) {
 	var removed, doubtful []string
 	for _, c := range changes {
-		m := described.Find(c.role, c.name())
-		unread := file.revision > 0 && m != nil && m.Services[c.role].Unread // a printed file cannot have its settings
+		m := described.Find(c.Role, c.Name())
+		unread := file.revision > 0 && m != nil && m.Services[c.Role].Unread // a printed file cannot have its settings
 		for _, key := range c.keys {
 			_, inFile := c.next[key]
 			if c.old.Get(key) == "" || c.next.Get(key) != "" {
@@ -98,7 +98,7 @@ func planRemovedSettings(changes []*change, file clusterFile, described *descrip
 			}
 			text := key + ": " + shown(c.old, key)
 			removed = append(removed, text)
-			if !inFile && (unread || !file.current && slices.Contains(addressKeys, key)) {
+			if !inFile && (unread || !file.current && slices.Contains(AddressKeys, key)) {
 				doubtful = append(doubtful, text)
 			}
 		}
@@ -107,27 +107,27 @@ func planRemovedSettings(changes []*change, file clusterFile, described *descrip
 		return strings.Join(slices.Compact(slices.Sorted(slices.Values(items))), "; ")
 	}
 	if len(doubtful) > 0 {
-		p.cost("%s would remove %s. The file may be older than that; `sheepctl cluster describe -f %[1]s` prints what the machines have", file.name, list(doubtful))
+		p.Cost("%s would remove %s. The file may be older than that; `sheepctl cluster describe -f %[1]s` prints what the machines have", file.name, list(doubtful))
 	}
 	if len(removed) > len(doubtful) && interactive {
-		p.cost("these settings will be removed: %s", list(removed))
+		p.Cost("these settings will be removed: %s", list(removed))
 	}
 	return p
 }
 
 // planNewVIP returns the VIP that the cluster is to get, and the one that it gives up. Either may be invalid.
-func planNewVIP(first *service, changes []*change) (p plan, next, former netip.Addr) {
-	if !first.member() {
-		next = vipOf(merged(first.kept, first.host.wanted[layout.Server]))
+func planNewVIP(first *Service, changes []*change) (p Plan, next, former netip.Addr) {
+	if !first.Member() {
+		next = VIPOf(Merged(first.Kept, first.Host.Wanted[layout.Server]))
 	}
 	for _, c := range changes {
-		if slices.Contains(c.keys, vipKey) {
-			next = vipOf(c.next)
-			former = cmp.Or(vipOf(c.old), former)
+		if slices.Contains(c.keys, VIPKey) {
+			next = VIPOf(c.next)
+			former = cmp.Or(VIPOf(c.old), former)
 		}
 	}
 	if !next.IsValid() && former.IsValid() {
-		p.say("warning: kubeconfigs that name %s will stop working. The sites keep that address until you run `sheepctl delete service %s -n %s`", former, wire.IngressService, wire.IngressNamespace)
+		p.Say("warning: kubeconfigs that name %s will stop working. The sites keep that address until you run `sheepctl delete service %s -n %s`", former, wire.IngressService, wire.IngressNamespace)
 	}
 	return p, next, former
 }

@@ -23,18 +23,18 @@ func TestPlanSettings(t *testing.T) {
 			want: []string{"a: server setting data-dir: ...", "error: a: data-dir: it cannot change ..."}},
 		"--set is for new machines": {set: layout.Settings{"event-ttl": {"2h"}},
 			want: []string{"a: warning: not applied: event-ttl; ..."}},
-		"--vip": {set: layout.Settings{vipKey: {vip}}, changes: 1,
+		"--vip": {set: layout.Settings{VIPKey: {vip}}, changes: 1,
 			want: []string{"a: server setting vip: (not set) -> " + vip}},
-		"the same --vip": {has: layout.Settings{vipKey: {vip}}, set: layout.Settings{vipKey: {vip}}},
+		"the same --vip": {has: layout.Settings{VIPKey: {vip}}, set: layout.Settings{VIPKey: {vip}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			hosts := fleetOf("a:S b:s")
-			s := hosts.first()
-			s.settings, s.config = c.has, c.has.YAML()
+			hosts := FleetOf("a:S b:s")
+			s := hosts.First()
+			s.Settings, s.Config = c.has, c.has.YAML()
 
-			s.host.wanted[layout.Server] = merged(c.wanted, c.set)
-			p, err := planSettings(hosts, &Spec{set: c.set}, nil, c.hasFile)
-			checkPlan(t, p.plan, err, c.want)
+			s.Host.Wanted[layout.Server] = Merged(c.wanted, c.set)
+			p, err := planSettings(hosts, &Spec{Overrides: c.set}, nil, c.hasFile)
+			CheckPlan(t, p.Plan, err, c.want)
 			if len(p.changes) != c.changes {
 				t.Errorf("%d changes, want %d", len(p.changes), c.changes)
 			}
@@ -54,8 +54,8 @@ func TestPlanServerRestarts(t *testing.T) {
 		"a partial --vip": {"a:S", "a b c", false, []string{"error: server b is not listed: the VIP ..."}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p, err := planServerRestarts(fleetOf(c.hosts), statusOf(c.members).Members, c.hasFile)
-			checkPlan(t, p, err, c.want)
+			p, err := planServerRestarts(FleetOf(c.hosts), StatusOf(c.members).Members, c.hasFile)
+			CheckPlan(t, p, err, c.want)
 		})
 	}
 }
@@ -77,14 +77,14 @@ func TestPlanRemovedSettings(t *testing.T) {
 		"a terminal is warned once":       {key: "tls-san", interactive: true, want: doubt},
 	} {
 		t.Run(name, func(t *testing.T) {
-			removal := &change{service: fleetOf("a:S").first(), keys: []string{c.key}, old: layout.Settings{c.key: {"x"}}}
+			removal := &change{Service: FleetOf("a:S").First(), keys: []string{c.key}, old: layout.Settings{c.key: {"x"}}}
 			if c.emptied {
 				removal.next = layout.Settings{c.key: {""}}
 			}
 			services := map[layout.Role]description.Service{layout.Server: {Name: "a", Unread: c.unread}}
 			described := &description.Description{Machines: []description.Machine{{Services: services}}}
 			c.file.name = "f"
-			checkPlan(t, planRemovedSettings([]*change{removal}, c.file, described, c.interactive), nil, c.want)
+			CheckPlan(t, planRemovedSettings([]*change{removal}, c.file, described, c.interactive), nil, c.want)
 		})
 	}
 }
@@ -102,16 +102,16 @@ func TestPlanNewVIP(t *testing.T) {
 		"removed":       {hosts: "a:S", has: one, former: one, want: []string{"warning: kubeconfigs that name " + one + " will stop ..."}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			first := fleetOf(c.hosts).first()
-			has, wanted := layout.Settings{vipKey: {c.has}}, layout.Settings{vipKey: {c.wanted}}
-			first.host.wanted[layout.Server] = wanted
+			first := FleetOf(c.hosts).First()
+			has, wanted := layout.Settings{VIPKey: {c.has}}, layout.Settings{VIPKey: {c.wanted}}
+			first.Host.Wanted[layout.Server] = wanted
 			var changes []*change
-			if first.member() && c.has != c.wanted {
-				changes = []*change{{service: first, keys: []string{vipKey}, old: has, next: wanted}}
+			if first.Member() && c.has != c.wanted {
+				changes = []*change{{Service: first, keys: []string{VIPKey}, old: has, next: wanted}}
 			}
 			p, next, former := planNewVIP(first, changes)
-			checkPlan(t, p, nil, c.want)
-			parse := func(text string) netip.Addr { return vipOf(layout.Settings{vipKey: {text}}) }
+			CheckPlan(t, p, nil, c.want)
+			parse := func(text string) netip.Addr { return VIPOf(layout.Settings{VIPKey: {text}}) }
 			if next != parse(c.next) || former != parse(c.former) {
 				t.Errorf("got %v after %v, want %q after %q", next, former, c.next, c.former)
 			}

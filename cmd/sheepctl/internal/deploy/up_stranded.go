@@ -18,38 +18,38 @@ const storedServersFile = "/agent/upstream.json"
 
 // reconnectStranded gives the servers' addresses to each running agent that knows none of them.
 func (u *up) reconnectStranded(ctx context.Context) error {
-	agents := u.services(func(s *service) bool { return listed(s) && s.role == layout.Agent && s.member() })
-	if len(agents) == 0 || !u.first().member() {
+	agents := u.Services(func(s *Service) bool { return Listed(s) && s.Role == layout.Agent && s.Member() })
+	if len(agents) == 0 || !u.First().Member() {
 		return nil
 	}
-	status, err := u.first().status(ctx)
+	status, err := u.First().Status(ctx)
 	if err != nil {
 		return nil // a later step waits for a leader, or says why there is none
 	}
-	return each(agents, func(s *service) error {
+	return Each(agents, func(s *Service) error {
 		stranded, err := u.isStranded(ctx, s, status.Members)
 		if err != nil || !stranded {
 			return err
 		}
 		if u.DryRun {
-			s.host.say("agent %s knows no live server, and will get their addresses", s.name())
+			s.Host.Say("agent %s knows no live server, and will get their addresses", s.Name())
 			return nil
 		}
-		s.host.say("agent %s knows no live server; restarting it with their addresses. Its pods keep running", s.name())
-		return u.rejoinAt(ctx, s, joinAddresses(s.settings["join"], status.Members))
+		s.Host.Say("agent %s knows no live server; restarting it with their addresses. Its pods keep running", s.Name())
+		return u.rejoinAt(ctx, s, joinAddresses(s.Settings["join"], status.Members))
 	})
 }
 
 // isStranded does not look at join, because the agent may not have restarted since that was written.
-func (u *up) isStranded(ctx context.Context, s *service, members []wire.Member) (bool, error) {
-	text, err := s.host.read(ctx, s.dataDir()+storedServersFile)
+func (u *up) isStranded(ctx context.Context, s *Service, members []wire.Member) (bool, error) {
+	text, err := s.Host.Read(ctx, s.DataDir()+storedServersFile)
 	if err != nil {
 		return false, err
 	}
 	var stored struct{ Servers []string }
 	_ = json.Unmarshal([]byte(text), &stored) // the agent cannot use a missing or damaged list either
 	isKnown := func(m wire.Member) bool { return m.Healthy && slices.Contains(stored.Servers, m.Address) }
-	return !slices.ContainsFunc(members, isKnown) && u.ping(ctx, s.name()) != nil, nil
+	return !slices.ContainsFunc(members, isKnown) && u.Ping(ctx, s.Name()) != nil, nil
 }
 
 // joinAddresses are those of the members, and the host names that join has had. Such a name may be the only way
@@ -70,27 +70,27 @@ func joinAddresses(old []string, members []wire.Member) (join []string) {
 
 // rejoinAt restarts an agent with another join, unless it is stopped. A change of its settings that is still to
 // come keeps that.
-func (u *up) rejoinAt(ctx context.Context, s *service, addresses []string) (err error) {
+func (u *up) rejoinAt(ctx context.Context, s *Service, addresses []string) (err error) {
 	join := layout.Settings{"join": addresses}
-	if s.config, err = s.host.readExisting(ctx, s.role.Config()); err != nil {
+	if s.Config, err = s.Host.ReadExisting(ctx, s.Role.Config()); err != nil {
 		return err
 	}
-	s.settings = merged(s.settings, join)
-	if s.config, err = layout.Edit([]byte(s.config), s.settings); err != nil {
+	s.Settings = Merged(s.Settings, join)
+	if s.Config, err = layout.Edit([]byte(s.Config), s.Settings); err != nil {
 		return err
 	}
-	if err := s.editConfig(ctx, func(string) string { return s.config }); err != nil {
+	if err := s.EditConfig(ctx, func(string) string { return s.Config }); err != nil {
 		return err
 	}
 	for _, c := range u.changes {
-		if c.service != s {
+		if c.Service != s {
 			continue
 		}
-		c.oldText, c.old, c.next = s.config, s.settings, merged(c.next, join)
+		c.oldText, c.old, c.next = s.Config, s.Settings, Merged(c.next, join)
 		if c.newText, err = layout.Edit([]byte(c.newText), c.next); err != nil {
 			return err
 		}
 	}
-	_, err = s.systemctl(ctx, "try-restart")
+	_, err = s.Systemctl(ctx, "try-restart")
 	return err
 }

@@ -13,48 +13,48 @@ import (
 // checkVIP finds every reason not to give the cluster a new VIP. Each server's own check has
 // compared it with the CIDRs and api-address.
 func (u *up) checkVIP(ctx context.Context) error {
-	first := u.first()
+	first := u.First()
 	p, ip, former := planNewVIP(first, u.changes)
-	u.show(p)
-	u.formerVIP = former
+	u.Show(p)
+	u.FormerVIP = former
 	if !ip.IsValid() {
 		return nil
 	}
 	var services []corev1.Service
 	nodes := &corev1.NodeList{}
-	if first.member() && first.running != "" {
+	if first.Member() && first.Running != "" {
 		var errServices, errNodes error
-		services, errServices = u.serviceList(ctx)
-		nodes, errNodes = u.nodeList(ctx)
+		services, errServices = u.ServiceList(ctx)
+		nodes, errNodes = u.NodeList(ctx)
 		if err := errors.Join(errServices, errNodes); err != nil {
 			return fmt.Errorf("check the VIP: %w", err)
 		}
 	}
-	if len(nodes.Items) == 0 && len(u.services(func(s *service) bool { return s.role == layout.Agent && (listed(s) || s.member()) })) == 0 {
+	if len(nodes.Items) == 0 && len(u.Services(func(s *Service) bool { return s.Role == layout.Agent && (Listed(s) || s.Member()) })) == 0 {
 		return fmt.Errorf("the VIP %s needs a machine that runs pods, as its owner: add --workers. For servers alone, use the setting api-address", ip)
 	}
-	current, err := sitesVIP(ip, services)
+	current, err := SitesVIP(ip, services)
 	if err != nil {
 		return err
 	}
 	if current != ip { // else the cluster itself responds there
-		if err := checkAddress(ctx, u.run, ip, false); err != nil {
+		if err := CheckAddress(ctx, u.Session, ip, false); err != nil {
 			return err
 		}
 	}
 	if current.IsValid() && current != ip {
-		u.cost("the sites move from %s to %s, and are down until their DNS records follow. To keep the address, give --vip %[1]s", current, ip)
+		u.Cost("the sites move from %s to %s, and are down until their DNS records follow. To keep the address, give --vip %[1]s", current, ip)
 	}
 	return nil
 }
 
 // planVIPChange returns the change that gives a server the VIP of the command line, or nil.
-func planVIPChange(s *service) (c *change, err error) {
-	wanted := s.host.wanted[s.role]
-	if wanted[vipKey] == nil || !differs(s.settings, wanted, vipKey) {
+func planVIPChange(s *Service) (c *change, err error) {
+	wanted := s.Host.Wanted[s.Role]
+	if wanted[VIPKey] == nil || !Differs(s.Settings, wanted, VIPKey) {
 		return nil, nil
 	}
-	c = &change{service: s, oldText: s.config, old: s.settings, keys: []string{vipKey}, next: merged(s.settings, layout.Settings{vipKey: wanted[vipKey]})}
-	c.newText, err = layout.Edit([]byte(s.config), c.next)
+	c = &change{Service: s, oldText: s.Config, old: s.Settings, keys: []string{VIPKey}, next: Merged(s.Settings, layout.Settings{VIPKey: wanted[VIPKey]})}
+	c.newText, err = layout.Edit([]byte(s.Config), c.next)
 	return c, err
 }

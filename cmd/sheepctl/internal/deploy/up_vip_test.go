@@ -27,14 +27,14 @@ func TestTheVIPStaysUntilItIsRemoved(t *testing.T) {
 	} {
 		u, out := plannedWith(t, Spec{Machines: []string{"a"}, Set: strings.Fields(step.set)}, step.file, files)
 		for _, c := range u.changes {
-			files["a/"+string(c.role)] = c.newText
+			files["a/"+string(c.Role)] = c.newText
 		}
 		got, err := layout.ParseSettings([]byte(files["a/server"]))
-		if err != nil || got.Get(vipKey) != step.want || len(u.restarting()) != step.restarts || strings.Contains(out, "warning") {
-			t.Fatalf("step %d: the VIP is %q after %d restarts, want %q after %d: %v\n%s", i, got.Get(vipKey), len(u.restarting()), step.want, step.restarts, err, out)
+		if err != nil || got.Get(VIPKey) != step.want || len(u.restarting()) != step.restarts || strings.Contains(out, "warning") {
+			t.Fatalf("step %d: the VIP is %q after %d restarts, want %q after %d: %v\n%s", i, got.Get(VIPKey), len(u.restarting()), step.want, step.restarts, err, out)
 		}
 	}
-	if !strings.HasPrefix(files["a/server"], "# mine\nlog-level: debug\n") || strings.Contains(files["a/agent"], vipKey) {
+	if !strings.HasPrefix(files["a/server"], "# mine\nlog-level: debug\n") || strings.Contains(files["a/agent"], VIPKey) {
 		t.Errorf("the files are %q", files)
 	}
 }

@@ -12,24 +12,24 @@ func (u *upgrade) apply(ctx context.Context) error {
 	if len(u.pending) == 0 {
 		return nil
 	}
-	version := u.pending[0].host.version
+	version := u.pending[0].Host.Version
 	if u.leaderless {
-		if err := steps(ctx, u.revive, u.checkUnlisted, u.saveBackup); err != nil {
+		if err := Steps(ctx, u.revive, u.checkUnlisted, u.saveBackup); err != nil {
 			return err
 		}
 	} else if err := u.saveBackup(ctx); err != nil {
-		return unchanged(err)
+		return Unchanged(err)
 	}
 	for {
-		if err := u.await(ctx, u.Timeout, 1, func() error { return u.checkHealth(ctx) }); err != nil {
+		if err := u.Await(ctx, u.Timeout, 1, func() error { return u.checkHealth(ctx) }); err != nil {
 			return err
 		}
 		if len(u.pending) == 0 {
-			u.say("upgraded to %s; all servers and listed nodes are healthy", version)
+			u.Say("upgraded to %s; all servers and listed nodes are healthy", version)
 			return nil
 		}
 		next := u.pending[0]
-		if stopped := u.services(u.isStoppedServer); len(stopped) > 0 { // the others may not have missed it yet
+		if stopped := u.Services(u.isStoppedServer); len(stopped) > 0 { // the others may not have missed it yet
 			next = stopped[0]
 		}
 		if err := u.restart(ctx, next); err != nil {
@@ -40,7 +40,7 @@ func (u *upgrade) apply(ctx context.Context) error {
 
 // revive starts the stopped servers together, because none can be healthy without a quorum.
 func (u *upgrade) revive(ctx context.Context) error {
-	return u.restart(ctx, u.services(u.isStoppedServer)...)
+	return u.restart(ctx, u.Services(u.isStoppedServer)...)
 }
 
 func (u *upgrade) stoppedAt() string {
@@ -54,39 +54,39 @@ func (u *upgrade) stoppedAt() string {
 }
 
 // restart relies on the daemon: a leader hands over on SIGTERM, and an agent keeps its pods and VIPs.
-func (u *upgrade) restart(ctx context.Context, services ...*service) (err error) {
-	started := map[*service]string{}
+func (u *upgrade) restart(ctx context.Context, services ...*Service) (err error) {
+	started := map[*Service]string{}
 	for i, s := range services {
-		h := s.host
-		h.say("upgrading %s (%d of %d)", titleOf(s, u.cluster), u.done+i+1, u.done+len(u.pending))
+		h := s.Host
+		h.Say("upgrading %s (%d of %d)", titleOf(s, u.Cluster), u.done+i+1, u.done+len(u.pending))
 		if !u.replaced[h] {
-			if err := do(ctx, h, remote.ReplacePrograms, remote.Release{Stage: h.stage, Packager: h.packager}); err != nil {
+			if err := Do(ctx, h, remote.ReplacePrograms, remote.Release{Stage: h.Stage, Packager: h.Packager}); err != nil {
 				return err
 			}
 			u.replaced[h] = true
 		}
-		if started[s], err = reload(ctx, s); err != nil {
-			return unhealthyError(ctx, s, err)
+		if started[s], err = Reload(ctx, s); err != nil {
+			return UnhealthyError(ctx, s, err)
 		}
-		s.running = "unknown"
+		s.Running = "unknown"
 	}
-	u.updateLeaseServers()
+	u.UpdateLeaseServers()
 	for _, s := range services {
-		if err := awaitRestarted(ctx, u.run, s, started[s]); err != nil {
+		if err := AwaitRestarted(ctx, u.Session, s, started[s]); err != nil {
 			return err
 		}
-		running, err := s.host.output(ctx, "/proc/"+started[s]+"/exe", "version")
-		if err != nil && !failedThere(err) {
+		running, err := s.Host.Output(ctx, "/proc/"+started[s]+"/exe", "version")
+		if err != nil && !FailedThere(err) {
 			return err
 		}
-		if versionIn(running) != s.host.version {
-			return fmt.Errorf("%s: %s does not run %s; see systemctl cat %[2]s", s.host.label, s.role.Unit(), s.host.version)
+		if VersionIn(running) != s.Host.Version {
+			return fmt.Errorf("%s: %s does not run %s; see systemctl cat %[2]s", s.Host.Label, s.Role.Unit(), s.Host.Version)
 		}
-		if err := forgetGuess(ctx, s); err != nil {
+		if err := ForgetGuess(ctx, s); err != nil {
 			return err
 		}
-		s.host.say("%s %s is healthy", s.role, s.name())
-		u.pending = slices.DeleteFunc(u.pending, func(other *service) bool { return other == s })
+		s.Host.Say("%s %s is healthy", s.Role, s.Name())
+		u.pending = slices.DeleteFunc(u.pending, func(other *Service) bool { return other == s })
 		u.done++
 	}
 	return nil

@@ -12,44 +12,44 @@ import (
 )
 
 // checkUpgradable refuses a service that needs `cluster up` first.
-func checkUpgradable(s *service, leftBehind bool) error {
-	switch h := s.host; {
-	case !s.member():
-		return fmt.Errorf("%s has no %s in %s: leave it out, or add it with `sheepctl cluster up`", h.label, s.role, s.settings.DataDir())
-	case s.onTrial:
-		return fmt.Errorf("%s: a change of settings was interrupted: finish it with `sheepctl cluster up` first", h.label)
-	case s.running == "" && leftBehind:
-		return fmt.Errorf("the cluster went on without server %s: list %s only in --workers, or run `sheepctl cluster up`", s.name(), h.label)
+func checkUpgradable(s *Service, leftBehind bool) error {
+	switch h := s.Host; {
+	case !s.Member():
+		return fmt.Errorf("%s has no %s in %s: leave it out, or add it with `sheepctl cluster up`", h.Label, s.Role, s.Settings.DataDir())
+	case s.OnTrial:
+		return fmt.Errorf("%s: a change of settings was interrupted: finish it with `sheepctl cluster up` first", h.Label)
+	case s.Running == "" && leftBehind:
+		return fmt.Errorf("the cluster went on without server %s: list %s only in --workers, or run `sheepctl cluster up`", s.Name(), h.Label)
 	}
 	return nil
 }
 
 // planKeptSettings names the settings that stay, although the user may expect them to change. guessed says
 // that the installed release has stored an advertise that the user did not give.
-func planKeptSettings(s *service, installed string) (p plan, guessed bool) {
-	if s.role == layout.Server && older(installed, followsAddress) {
+func planKeptSettings(s *Service, installed string) (p Plan, guessed bool) {
+	if s.Role == layout.Server && Older(installed, FollowsAddress) {
 		guessed = hasStoredGuess(s)
-		if old := s.settings.Get("advertise"); old != "" && !guessed {
-			p.sayOf(s.host.label, "note: keeps advertise: %s. Without that line in %s, the server follows its machine's address", old, s.role.Config())
+		if old := s.Settings.Get("advertise"); old != "" && !guessed {
+			p.SayOf(s.Host.Label, "note: keeps advertise: %s. Without that line in %s, the server follows its machine's address", old, s.Role.Config())
 		}
 	}
-	if keys := s.settings.Ignored(s.host.wanted[s.role]); len(keys) > 0 {
-		p.sayOf(s.host.label, "warning: an upgrade changes no settings; %s differs in %v, which `sheepctl cluster up -f` applies", s.role.Config(), keys)
+	if keys := s.Settings.Ignored(s.Host.Wanted[s.Role]); len(keys) > 0 {
+		p.SayOf(s.Host.Label, "warning: an upgrade changes no settings; %s differs in %v, which `sheepctl cluster up -f` applies", s.Role.Config(), keys)
 	}
 	return p, guessed
 }
 
 // hasStoredGuess recognizes the advertise that releases up to v0.5.0 have left on the first server.
-func hasStoredGuess(s *service) bool {
-	guess := layout.Settings{"advertise": {s.host.address}}.YAML()
-	declared := s.host.wanted[s.role]["advertise"] != nil || slices.Contains(s.recordedKeys(), "advertise")
-	return strings.Contains(s.config, "\n"+guess) && s.settings["join"] == nil && !declared
+func hasStoredGuess(s *Service) bool {
+	guess := layout.Settings{"advertise": {s.Host.Address}}.YAML()
+	declared := s.Host.Wanted[s.Role]["advertise"] != nil || slices.Contains(s.RecordedKeys(), "advertise")
+	return strings.Contains(s.Config, "\n"+guess) && s.Settings["join"] == nil && !declared
 }
 
 // checkServersListed needs every server, because agents must not become newer than any of them.
-func checkServersListed(hosts fleet, members []wire.Member) error {
+func checkServersListed(hosts Fleet, members []wire.Member) error {
 	for _, m := range members {
-		if !slices.ContainsFunc(hosts.members(layout.Server), func(s *service) bool { return s.joined.ID == m.ID }) {
+		if !slices.ContainsFunc(hosts.Members(layout.Server), func(s *Service) bool { return s.Joined.ID == m.ID }) {
 			return fmt.Errorf("server %s (%s) is not listed: an upgrade needs all servers", m.Name, m.Address)
 		}
 	}
@@ -62,36 +62,36 @@ func releasesVIPs(node corev1.Node) bool {
 }
 
 // planNodeUpgrades names the nodes that stay behind. vips has the Services whose VIPs each node will give up.
-func planNodeUpgrades(hosts fleet, nodes []corev1.Node, vips map[string][]string) (p plan) {
+func planNodeUpgrades(hosts Fleet, nodes []corev1.Node, vips map[string][]string) (p Plan) {
 	for _, node := range nodes {
-		if !hosts.hasAgent(node.Name) {
-			p.say("warning: node %s is not listed, and stays at %s", node.Name, node.Status.NodeInfo.KubeletVersion)
+		if !hosts.HasAgent(node.Name) {
+			p.Say("warning: node %s is not listed, and stays at %s", node.Name, node.Status.NodeInfo.KubeletVersion)
 		}
-		about(vips[node.Name], p.outage, "an agent of v0.5.0 hands its VIPs over when it restarts, which cuts long connections to %s")
+		About(vips[node.Name], p.Outage, "an agent of v0.5.0 hands its VIPs over when it restarts, which cuts long connections to %s")
 	}
 	return p
 }
 
 // planUpgrade lists the restarts. The machines have their new programs by now.
-func planUpgrade(pending []*service, status wire.ClusterStatus, servers int, backupFile string) (p plan) {
+func planUpgrade(pending []*Service, status wire.ClusterStatus, servers int, backupFile string) (p Plan) {
 	for _, s := range pending {
-		p.sayOf(s.host.label, "will upgrade %s to %s", titleOf(s, status), s.host.version)
-		if s.guessed && !older(s.host.version, followsAddress) {
-			p.sayOf(s.host.label, "will remove advertise, which `cluster up` has guessed; the server keeps %s while the machine has it", s.host.address)
+		p.SayOf(s.Host.Label, "will upgrade %s to %s", titleOf(s, status), s.Host.Version)
+		if s.Guessed && !Older(s.Host.Version, FollowsAddress) {
+			p.SayOf(s.Host.Label, "will remove advertise, which `cluster up` has guessed; the server keeps %s while the machine has it", s.Host.Address)
 		}
 	}
-	if servers < defaultServers {
-		p.outage("with %d server(s), the API is unavailable while one restarts", servers)
+	if servers < DefaultServers {
+		p.Outage("with %d server(s), the API is unavailable while one restarts", servers)
 	}
-	p.say("will save a backup in %s", backupFile)
+	p.Say("will save a backup in %s", backupFile)
 	return p
 }
 
 // titleOf names a service by its part in the cluster.
-func titleOf(s *service, status wire.ClusterStatus) string {
-	if s.running == "" {
-		return fmt.Sprintf("stopped %s %s", s.role, s.name())
+func titleOf(s *Service, status wire.ClusterStatus) string {
+	if s.Running == "" {
+		return fmt.Sprintf("stopped %s %s", s.Role, s.Name())
 	}
-	parts := map[int]string{turnUnhealthy: "server", turnFollower: "follower", turnLeader: "leader", turnAgent: "agent"}
-	return parts[turnOf(s, status)] + " " + s.name()
+	parts := map[int]string{TurnUnhealthy: "server", TurnFollower: "follower", TurnLeader: "leader", TurnAgent: "agent"}
+	return parts[TurnOf(s, status)] + " " + s.Name()
 }

@@ -11,27 +11,27 @@ func TestPlanUpgrade(t *testing.T) {
 	const backup, alone = "will save a backup in file", "outage: with 1 server(s), the API is unavailable ..."
 	for name, c := range map[string]struct {
 		hosts, members, release string
-		change                  func(first *service)
+		change                  func(first *Service)
 		want                    []string
 	}{
 		"three servers": {"a:SA b:S c:S", "a* b c-", "v1.0.0", nil, []string{"a: will upgrade leader a to v1.0.0",
 			"b: will upgrade follower b ...", "c: will upgrade server c ...", "a: will upgrade agent a ...", backup}},
-		"a stopped server": {"a:S", "a-", "v1.0.0", func(s *service) { s.running = "" },
+		"a stopped server": {"a:S", "a-", "v1.0.0", func(s *Service) { s.Running = "" },
 			[]string{"a: will upgrade stopped server a ...", alone, backup}},
-		"a guessed address": {"a:S", "a*", "v0.6.0", func(s *service) { s.guessed = true },
+		"a guessed address": {"a:S", "a*", "v0.6.0", func(s *Service) { s.Guessed = true },
 			[]string{"a: will upgrade ...", "a: will remove advertise, ... keeps 10.0.0.1 ...", alone, backup}},
-		"a release that needs the guess": {"a:S", "a*", "v0.5.0", func(s *service) { s.guessed = true },
+		"a release that needs the guess": {"a:S", "a*", "v0.5.0", func(s *Service) { s.Guessed = true },
 			[]string{"a: will upgrade ...", alone, backup}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			hosts, status := fleetOf(c.hosts), statusOf(c.members)
+			hosts, status := FleetOf(c.hosts), StatusOf(c.members)
 			for _, h := range hosts {
-				h.version = c.release
+				h.Version = c.release
 			}
 			if c.change != nil {
-				c.change(hosts.first())
+				c.change(hosts.First())
 			}
-			checkPlan(t, planUpgrade(hosts.services(listed), status, len(status.Members), "file"), nil, c.want)
+			CheckPlan(t, planUpgrade(hosts.Services(Listed), status, len(status.Members), "file"), nil, c.want)
 		})
 	}
 }
@@ -51,13 +51,13 @@ func TestUpgradeRefusals(t *testing.T) {
 		"an unlisted server":       {hosts: "a:S b:A", members: "a b", want: []string{"error: server b (b:9876) is not listed: ..."}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			hosts := fleetOf(c.hosts)
-			s := hosts.first()
-			s.onTrial = c.onTrial
+			hosts := FleetOf(c.hosts)
+			s := hosts.First()
+			s.OnTrial = c.onTrial
 			if c.stopped {
-				s.running = ""
+				s.Running = ""
 			}
-			checkPlan(t, nil, cmp.Or(checkUpgradable(s, c.leftBehind), checkServersListed(hosts, statusOf(c.members).Members)), c.want)
+			CheckPlan(t, nil, cmp.Or(checkUpgradable(s, c.leftBehind), checkServersListed(hosts, StatusOf(c.members).Members)), c.want)
 		})
 	}
 }
@@ -79,11 +79,11 @@ func TestPlanKeptSettings(t *testing.T) {
 			want: []string{"a: warning: an upgrade changes no settings; ... differs in [event-ttl], ..."}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := fleetOf("a:S").first()
-			s.settings, s.config = c.has, layout.Header+c.has.YAML()
-			s.host.wanted[s.role] = c.wanted
+			s := FleetOf("a:S").First()
+			s.Settings, s.Config = c.has, layout.Header+c.has.YAML()
+			s.Host.Wanted[s.Role] = c.wanted
 			p, guessed := planKeptSettings(s, c.installed)
-			checkPlan(t, p, nil, c.want)
+			CheckPlan(t, p, nil, c.want)
 			if guessed != c.guessed {
 				t.Errorf("guessed is %v", guessed)
 			}
@@ -92,9 +92,9 @@ func TestPlanKeptSettings(t *testing.T) {
 }
 
 func TestPlanNodeUpgrades(t *testing.T) {
-	nodes := nodesOf("a b c")
+	nodes := NodesOf("a b c")
 	nodes[2].Status.NodeInfo.KubeletVersion = "v1"
-	checkPlan(t, planNodeUpgrades(fleetOf("a:SA b:A c:S"), nodes, map[string][]string{"b": {"shop/web"}}), nil, []string{
+	CheckPlan(t, planNodeUpgrades(FleetOf("a:SA b:A c:S"), nodes, map[string][]string{"b": {"shop/web"}}), nil, []string{
 		"outage: an agent of v0.5.0 ... connections to shop/web",
 		"warning: node c is not listed, and stays at v1",
 	})

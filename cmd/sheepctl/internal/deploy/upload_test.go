@@ -15,13 +15,13 @@ func TestMachineWithoutExecutorIsNotLost(t *testing.T) {
 	if runtime.GOARCH == otherArch {
 		otherArch = "amd64"
 	}
-	h := &host{link: &link{source: release.NewSource(t.TempDir())}}
-	h.err = h.sendExecutor(otherArch, func(io.Reader, int64) error {
+	h := &Host{Link: &Link{Source: release.NewSource(t.TempDir())}}
+	h.Err = h.SendExecutor(otherArch, func(io.Reader, int64) error {
 		t.Error("a program was uploaded")
 		return nil
 	})
 	var m removal
-	if err := m.examine(t.Context(), h); !errors.Is(err, errNoExecutor) {
-		t.Errorf("the removal got %v, want %v", err, errNoExecutor)
+	if err := m.examine(t.Context(), h); !errors.Is(err, ErrNoExecutor) {
+		t.Errorf("the removal got %v, want %v", err, ErrNoExecutor)
 	}
 }

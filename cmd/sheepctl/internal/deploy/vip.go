@@ -27,20 +27,20 @@ import (
 //  4. keepUsableVIP  the kubeconfig leads there, through kubeconfig.Add
 
 const (
-	// vipTimeout limits the wait for the VIP once all machines are healthy.
-	vipTimeout = time.Minute
+	// VIPTimeout limits the wait for the VIP once all machines are healthy.
+	VIPTimeout = time.Minute
 	// verdictTimeout limits the wait for the nodes' first test of the VIP. A firewall may prevent any result.
 	verdictTimeout = 20 * time.Second
 )
 
-// vipOf is invalid if the settings have no VIP, or a bad one.
-func vipOf(s layout.Settings) netip.Addr {
-	ip, _ := setting.ParseVIP(s.Get(vipKey))
+// VIPOf is invalid if the settings have no VIP, or a bad one.
+func VIPOf(s layout.Settings) netip.Addr {
+	ip, _ := setting.ParseVIP(s.Get(VIPKey))
 	return ip
 }
 
-// ingressService is nil if there is none.
-func ingressService(services []corev1.Service) *corev1.Service {
+// IngressService is nil if there is none.
+func IngressService(services []corev1.Service) *corev1.Service {
 	i := slices.IndexFunc(services, func(s corev1.Service) bool {
 		return s.Namespace == wire.IngressNamespace && s.Name == wire.IngressService
 	})
@@ -50,16 +50,16 @@ func ingressService(services []corev1.Service) *corev1.Service {
 	return &services[i]
 }
 
-// awaitVIP passes at once for a cluster without a VIP.
-func awaitVIP(ctx context.Context, r *run) error {
-	ip := vipOf(r.first().settings)
+// AwaitVIP passes at once for a cluster without a VIP.
+func AwaitVIP(ctx context.Context, r *Session) error {
+	ip := VIPOf(r.First().Settings)
 	if !ip.IsValid() {
 		return nil
 	}
-	if err := r.await(ctx, min(r.Timeout, verdictTimeout), 1, func() error { return checkVIPTested(ctx, r, ip) }); err != nil && ctx.Err() == nil {
-		r.say("warning: %v; `sheepctl doctor` shows their result", err)
+	if err := r.Await(ctx, min(r.Timeout, verdictTimeout), 1, func() error { return checkVIPTested(ctx, r, ip) }); err != nil && ctx.Err() == nil {
+		r.Say("warning: %v; `sheepctl doctor` shows their result", err)
 	}
-	err := r.await(ctx, min(r.Timeout, vipTimeout), 1, func() error { return verifyVIP(ctx, r, ip) })
+	err := r.Await(ctx, min(r.Timeout, VIPTimeout), 1, func() error { return VerifyVIP(ctx, r, ip) })
 	if err != nil {
 		return fmt.Errorf("the machines are healthy, but the API does not respond at the VIP %s: %w\n"+
 			"See `sheepctl describe service %s -n %s`. A cloud's network delivers no VIP unless the workers have a floating-ip-program. "+
@@ -70,27 +70,27 @@ func awaitVIP(ctx context.Context, r *run) error {
 
 // checkVIPTested passes once other nodes have tested the VIP, or if there are none. If this machine is a
 // node, its own requests do not cross the network.
-func checkVIPTested(ctx context.Context, r *run, ip netip.Addr) error {
-	nodes, err := r.nodeList(ctx)
-	if err != nil || len(slices.DeleteFunc(nodes.Items, func(n corev1.Node) bool { return !isReady(n) })) < 2 {
+func checkVIPTested(ctx context.Context, r *Session, ip netip.Addr) error {
+	nodes, err := r.NodeList(ctx)
+	if err != nil || len(slices.DeleteFunc(nodes.Items, func(n corev1.Node) bool { return !IsReady(n) })) < 2 {
 		return err
 	}
-	services, err := r.serviceList(ctx)
+	services, err := r.ServiceList(ctx)
 	if err != nil {
 		return err
 	}
-	if service := ingressService(services); wire.ClusterVIP(service).Addr() != ip || lbstatus.ConditionOf(service, ip) == nil {
+	if service := IngressService(services); wire.ClusterVIP(service).Addr() != ip || lbstatus.ConditionOf(service, ip) == nil {
 		return fmt.Errorf("the nodes have not tested the VIP %s yet", ip)
 	}
 	return nil
 }
 
-func verifyVIP(ctx context.Context, r *run, ip netip.Addr) error {
-	services, err := r.serviceList(ctx)
+func VerifyVIP(ctx context.Context, r *Session, ip netip.Addr) error {
+	services, err := r.ServiceList(ctx)
 	if err != nil {
 		return err
 	}
-	service := ingressService(services)
+	service := IngressService(services)
 	address := wire.ClusterVIP(service)
 	if address.Addr() != ip {
 		return errors.New("the leader has not assigned the VIP")
@@ -107,35 +107,35 @@ func verifyVIP(ctx context.Context, r *run, ip netip.Addr) error {
 		return err
 	}
 	ca := admin.Clusters[admin.Contexts[admin.CurrentContext].Cluster].CertificateAuthorityData
-	err = askReady(ctx, address.String(), ca)
+	err = AskReady(ctx, address.String(), ca)
 	if err == nil {
-		r.say("the API responds at the VIP %s, which node %s owns now; point the names of your sites at it", ip, owner)
+		r.Say("the API responds at the VIP %s, which node %s owns now; point the names of your sites at it", ip, owner)
 		return nil
 	}
-	if slices.ContainsFunc(members, func(m wire.Member) bool { return askReady(ctx, m.Address, ca) == nil }) {
+	if slices.ContainsFunc(members, func(m wire.Member) bool { return AskReady(ctx, m.Address, ca) == nil }) {
 		return err
 	}
 	// This machine is outside the servers' network. A node forwards its own requests to the VIP even
 	// if nobody has the address, so that is checked separately.
-	first := r.first()
-	report, err := probeVIP(ctx, first.host, ip)
+	first := r.First()
+	report, err := ProbeVIP(ctx, first.Host, ip)
 	if err != nil {
 		return err
 	}
-	if !report.Has(ip) && report.Neighbour == "" && !hasFloatingIP(r) {
-		return fmt.Errorf("node %s does not announce the VIP to %s", owner, first.host.label)
+	if !report.Has(ip) && report.Neighbour == "" && !HasFloatingIP(r) {
+		return fmt.Errorf("node %s does not announce the VIP to %s", owner, first.Host.Label)
 	}
-	if err := first.get(ctx, address.String()+"/readyz", nil); err != nil {
+	if err := first.Get(ctx, address.String()+"/readyz", nil); err != nil {
 		return err
 	}
-	r.say("warning: the API responds at the VIP %s to %s, but this machine reaches neither the VIP nor the servers' advertised addresses", ip, first.host.label)
+	r.Say("warning: the API responds at the VIP %s to %s, but this machine reaches neither the VIP nor the servers' advertised addresses", ip, first.Host.Label)
 	return nil
 }
 
-// askReady sends a request from this machine. The certificate must be valid for the address.
-func askReady(ctx context.Context, address string, ca []byte) error {
-	config := trusting(ca)
-	config.ServerName = hostOf(address)
+// AskReady sends a request from this machine. The certificate must be valid for the address.
+func AskReady(ctx context.Context, address string, ca []byte) error {
+	config := Trusting(ca)
+	config.ServerName = HostOf(address)
 	client := http.Client{Timeout: 3 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: config}}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+address+"/readyz", nil)
 	if err != nil {
@@ -154,16 +154,16 @@ func askReady(ctx context.Context, address string, ca []byte) error {
 
 // keepUsableVIP reports whether a server's kubeconfig leads to the VIP. It takes the VIP out if that
 // would replace an address that works from here by one that does not. chooseAddress has tried them all.
-func keepUsableVIP(r *run, admin *clientcmdapi.Config) bool {
+func keepUsableVIP(r *Session, admin *clientcmdapi.Config) bool {
 	vip := admin.CurrentContext
-	if ip := vipOf(r.first().settings); !ip.IsValid() || kubeconfig.EntryAddress(vip) != ip {
+	if ip := VIPOf(r.First().Settings); !ip.IsValid() || kubeconfig.EntryAddress(vip) != ip {
 		return false
 	}
-	own := admin.Clusters[r.first().name()]
-	if r.restoring || admin.Clusters[vip].TLSServerName != "" || own == nil || own.TLSServerName == "" {
+	own := admin.Clusters[r.First().Name()]
+	if r.Restoring || admin.Clusters[vip].TLSServerName != "" || own == nil || own.TLSServerName == "" {
 		return true
 	}
 	delete(admin.Clusters, vip)
-	admin.CurrentContext = r.first().name()
+	admin.CurrentContext = r.First().Name()
 	return false
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 )
 
-// sitesVIP returns the ingress Service's address in the family of ip. It fails if another Service has ip.
-func sitesVIP(ip netip.Addr, services []corev1.Service) (current netip.Addr, err error) {
-	ingress := ingressService(services)
+// SitesVIP returns the ingress Service's address in the family of ip. It fails if another Service has ip.
+func SitesVIP(ip netip.Addr, services []corev1.Service) (current netip.Addr, err error) {
+	ingress := IngressService(services)
 	for i := range services {
 		s := &services[i]
 		for _, in := range s.Status.LoadBalancer.Ingress {
@@ -32,22 +32,22 @@ func sitesVIP(ip netip.Addr, services []corev1.Service) (current netip.Addr, err
 	return current, nil
 }
 
-// hasFloatingIP reports whether a program moves the VIP, which then needs neither a subnet nor ARP.
-func hasFloatingIP(r *run) bool {
-	return slices.ContainsFunc(r.hosts, func(h *host) bool {
-		return merged(h.services[layout.Agent].settings, h.services[layout.Agent].kept, h.wanted[layout.Agent]).Get("floating-ip-program") != ""
+// HasFloatingIP reports whether a program moves the VIP, which then needs neither a subnet nor ARP.
+func HasFloatingIP(r *Session) bool {
+	return slices.ContainsFunc(r.Hosts, func(h *Host) bool {
+		return Merged(h.Services[layout.Agent].Settings, h.Services[layout.Agent].Kept, h.Wanted[layout.Agent]).Get("floating-ip-program") != ""
 	})
 }
 
-// probeVIP runs the uploaded program, or else the installed one.
-func probeVIP(ctx context.Context, h *host, ip netip.Addr) (report setting.VIPReport, err error) {
-	dir := h.bin
-	if h.version != "" {
-		dir = h.stage
+// ProbeVIP runs the uploaded program, or else the installed one.
+func ProbeVIP(ctx context.Context, h *Host, ip netip.Addr) (report setting.VIPReport, err error) {
+	dir := h.Bin
+	if h.Version != "" {
+		dir = h.Stage
 	}
-	out, err := h.output(ctx, dir+"/shepherd", "probe-vip", ip.String())
-	if exitOf(err).failure.Code == 2 { // an unknown command
-		return report, fmt.Errorf("%s: its release cannot serve a VIP: run `sheepctl cluster upgrade` first", h.label)
+	out, err := h.Output(ctx, dir+"/shepherd", "probe-vip", ip.String())
+	if ExitOf(err).Failure.Code == 2 { // an unknown command
+		return report, fmt.Errorf("%s: its release cannot serve a VIP: run `sheepctl cluster upgrade` first", h.Label)
 	}
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &report)
@@ -62,20 +62,20 @@ type vipView struct {
 	node  bool // it runs pods, so it may own the VIP
 }
 
-// checkAddress lets all machines look for the address. With formerOwner, one of them may still hold it as a VIP.
-func checkAddress(ctx context.Context, r *run, ip netip.Addr, formerOwner bool) error {
-	r.say("checking that %s is free to be the VIP", ip)
+// CheckAddress lets all machines look for the address. With formerOwner, one of them may still hold it as a VIP.
+func CheckAddress(ctx context.Context, r *Session, ip netip.Addr, formerOwner bool) error {
+	r.Say("checking that %s is free to be the VIP", ip)
 	var mu sync.Mutex
 	var views []vipView
-	err := each(r.reachable(), func(h *host) error {
-		if h.version == "" && h.bin == "" {
+	err := Each(r.Reachable(), func(h *Host) error {
+		if h.Version == "" && h.Bin == "" {
 			return nil
 		}
-		report, err := probeVIP(ctx, h, ip)
-		agent := h.services[layout.Agent]
+		report, err := ProbeVIP(ctx, h, ip)
+		agent := h.Services[layout.Agent]
 		mu.Lock()
 		defer mu.Unlock()
-		views = append(views, vipView{report, h.label, listed(agent) || agent.member()})
+		views = append(views, vipView{report, h.Label, Listed(agent) || agent.Member()})
 		return err
 	})
 	if err != nil {
@@ -85,9 +85,9 @@ func checkAddress(ctx context.Context, r *run, ip netip.Addr, formerOwner bool) 
 		return nil
 	}
 	slices.SortFunc(views, func(a, b vipView) int { return strings.Compare(a.label, b.label) })
-	outside, err := judgeAddress(ip, views, hasFloatingIP(r))
+	outside, err := judgeAddress(ip, views, HasFloatingIP(r))
 	if err == nil && len(outside) > 0 {
-		r.say("warning: %s cannot announce the VIP, which is in another subnet. Keep it away with `sheepctl label node NAME %s=`", some(outside), corev1.LabelNodeExcludeBalancers)
+		r.Say("warning: %s cannot announce the VIP, which is in another subnet. Keep it away with `sheepctl label node NAME %s=`", Some(outside), corev1.LabelNodeExcludeBalancers)
 	}
 	return err
 }
@@ -127,7 +127,7 @@ func judgeAddress(ip netip.Addr, views []vipView, floating bool) (outside []stri
 		}
 	}
 	if !onLink {
-		return nil, fmt.Errorf("the VIP %s is not in the subnet of the machines (%s): choose an unused address there. For a cloud's floating IP, give the workers a floating-ip-program", ip, some(subnets))
+		return nil, fmt.Errorf("the VIP %s is not in the subnet of the machines (%s): choose an unused address there. For a cloud's floating IP, give the workers a floating-ip-program", ip, Some(subnets))
 	}
 	return outside, nil
 }

@@ -6,15 +6,15 @@ import (
 	"unicode"
 )
 
-// about gives the warning unless there are no names. They are its first argument.
-func about(names []string, warn func(string, ...any), text string, args ...any) {
+// About gives the warning unless there are no names. They are its first argument.
+func About(names []string, warn func(string, ...any), text string, args ...any) {
 	if len(names) > 0 {
-		warn(text, append([]any{some(names)}, args...)...)
+		warn(text, append([]any{Some(names)}, args...)...)
 	}
 }
 
-// some lists the first few names.
-func some(names []string) string {
+// Some lists the first few names.
+func Some(names []string) string {
 	const most = 8
 	if len(names) > most {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
@@ -22,8 +22,8 @@ func some(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// collect returns the names of the items that count.
-func collect[T any](items []T, name func(T) (name string, counts bool)) (names []string) {
+// Collect returns the names of the items that count.
+func Collect[T any](items []T, name func(T) (name string, counts bool)) (names []string) {
 	for _, item := range items {
 		if text, counts := name(item); counts {
 			names = append(names, text)
@@ -32,8 +32,8 @@ func collect[T any](items []T, name func(T) (name string, counts bool)) (names [
 	return names
 }
 
-// printable keeps text from other machines from controlling the terminal.
-func printable(text string) string {
+// Printable keeps text from other machines from controlling the terminal.
+func Printable(text string) string {
 	return strings.TrimSpace(strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) && r != '\n' {
 			return -1
