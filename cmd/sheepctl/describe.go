@@ -15,7 +15,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 )
 
@@ -31,7 +31,7 @@ func newDescribeCommand(c *apiclient.Client, streams genericiooptions.IOStreams)
 		Example: "  sheepctl cluster describe >cluster.yaml\n" +
 			"  sheepctl cluster describe a,b,c          # read the machines first",
 	}
-	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) (err error) {
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o session.Options) (err error) {
 		var d *description.Description
 		if len(o.Machines)+len(o.Servers)+len(o.Workers) == 0 {
 			if d, err = fetchDescription(ctx, c); err == nil && d == nil {
@@ -39,7 +39,7 @@ func newDescribeCommand(c *apiclient.Client, streams genericiooptions.IOStreams)
 			}
 		}
 		if err == nil && d == nil {
-			d, err = deploy.Describe(ctx, o)
+			d, err = session.Describe(ctx, o)
 		}
 		if err != nil {
 			return err

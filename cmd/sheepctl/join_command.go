@@ -17,7 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
 func newJoinCommand(streams genericiooptions.IOStreams) *cobra.Command {
@@ -81,5 +81,5 @@ func joinCommand(role layout.Role, dataDir string) (string, error) {
 	for _, key := range setting.Inherited(settings, role).Keys() {
 		words = append(words, "--"+key+"="+strings.Join(settings[key], ","))
 	}
-	return fmt.Sprintf("echo %s | sudo shepherd install %s", token.Reveal(), deploy.Quote(words...)), nil
+	return fmt.Sprintf("echo %s | sudo shepherd install %s", token.Reveal(), remote.Quote(words...)), nil
 }

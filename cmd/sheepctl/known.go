@@ -17,24 +17,24 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
 )
 
 // overSSHToKnown is for a command that works on the kubeconfig's cluster, unless the user lists servers.
 func overSSHToKnown(c *apiclient.Client, cmd *cobra.Command, streams genericiooptions.IOStreams,
-	run func(context.Context, deploy.Options) error) *deploy.Options {
-	return overSSH(cmd, streams, func(ctx context.Context, o deploy.Options) error {
+	run func(context.Context, session.Options) error) *session.Options {
+	return overSSH(cmd, streams, func(ctx context.Context, o session.Options) error {
 		if err := refuseClusterFlags(cmd); err != nil && (len(o.Machines)+len(o.Servers) > 0 || cmd.Name() == "up") {
 			return err
 		}
-		o.Ask = func(ctx context.Context) (deploy.Known, error) { return findKnown(ctx, c) }
+		o.Ask = func(ctx context.Context) (session.Known, error) { return findKnown(ctx, c) }
 		return run(ctx, o)
 	})
 }
 
 // findKnown finds the servers of the kubeconfig's cluster, even if its API is down or only SSH is reachable.
-func findKnown(ctx context.Context, c *apiclient.Client) (known deploy.Known, err error) {
+func findKnown(ctx context.Context, c *apiclient.Client) (known session.Known, err error) {
 	if c.Absent != nil {
 		return known, c.Absent
 	}
@@ -61,7 +61,7 @@ func findKnown(ctx context.Context, c *apiclient.Client) (known deploy.Known, er
 
 // knownToKubeconfig relies on the names that `cluster up` and servers give to their entries. It is empty
 // for a kubeconfig of another origin.
-func knownToKubeconfig(c *apiclient.Client, authority []byte) (known deploy.Known) {
+func knownToKubeconfig(c *apiclient.Client, authority []byte) (known session.Known) {
 	ca, errCA := pki.ParseCA(authority, nil)
 	raw, errRaw := c.Flags.ToRawKubeConfigLoader().RawConfig()
 	if errCA != nil || errRaw != nil {

@@ -11,11 +11,13 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/clusterfile"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/reboot"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
 )
 
 func newRebootCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
-	var options deploy.RebootOptions
+	var options reboot.Options
 	cmd := &cobra.Command{
 		Use:   "reboot [NAMES | FILE]",
 		Short: "Drain and reboot machines over SSH, one at a time",
@@ -31,8 +33,8 @@ func newRebootCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 			"  sheepctl cluster reboot c,d\n" +
 			"  sheepctl cluster reboot -f cluster.yaml --dry-run",
 	}
-	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) error {
-		return deploy.Reboot(ctx, o, options)
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o session.Options) error {
+		return reboot.Run(ctx, o, options)
 	})
 	askFirst(cmd, o)
 	f := cmd.Flags()
@@ -43,7 +45,7 @@ func newRebootCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 	f.Lookup("timeout").DefValue, f.Lookup("timeout").Usage = o.Timeout.String(), "Timeout for each drain, boot and health check"
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		_, names, err := deploy.SplitArgs(args, f.Lookup("file").Value.String())
+		_, names, err := clusterfile.SplitArgs(args, f.Lookup("file").Value.String())
 		if err == nil && len(names) > 0 {
 			options.Names, err = input.List(strings.Join(names, ","))
 			args = nil

@@ -25,7 +25,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/remove"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
@@ -53,8 +54,8 @@ func newRemoveCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 		Args: usage.Exactly(1),
 	}
 	var names []string
-	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) error {
-		return deploy.Remove(ctx, o, removeOptions(c, names[0]))
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o session.Options) error {
+		return remove.Run(ctx, o, removeOptions(c, names[0]))
 	})
 	askFirst(cmd, o)
 	cmd.Flags().Bool("machine", false, "Remove the whole machine over SSH, also if NAME is a server")
@@ -109,8 +110,8 @@ func newReplaceCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 		Args: usage.Exactly(2),
 	}
 	var names []string
-	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) error {
-		return deploy.Replace(ctx, o, removeOptions(c, names[0]), names[1])
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o session.Options) error {
+		return remove.Replace(ctx, o, removeOptions(c, names[0]), names[1])
 	})
 	askFirst(cmd, o)
 	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for the new machine; can be repeated")
@@ -119,7 +120,7 @@ func newReplaceCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 }
 
 // askFirst is for commands that can lose something.
-func askFirst(cmd *cobra.Command, o *deploy.Options) {
+func askFirst(cmd *cobra.Command, o *session.Options) {
 	o.In = os.Stdin
 	cmd.Flags().BoolVarP(&o.Yes, "yes", "y", false, "Accept the warnings without asking; --dry-run shows them")
 }
@@ -133,9 +134,9 @@ func afterArguments(cmd *cobra.Command, n int, own *[]string) func(*cobra.Comman
 	}
 }
 
-func removeOptions(c *apiclient.Client, name string) deploy.RemoveOptions {
+func removeOptions(c *apiclient.Client, name string) remove.Options {
 	name = strings.TrimPrefix(strings.TrimPrefix(name, memberPrefix), "node/")
-	return deploy.RemoveOptions{Name: name, Kubeconfigs: kubeconfigs(c)}
+	return remove.Options{Name: name, Kubeconfigs: kubeconfigs(c)}
 }
 
 // kubeconfigs are the user's files, beginning with the one that gets new entries.
@@ -151,13 +152,13 @@ func kubeconfigs(c *apiclient.Client) []string {
 
 // serverRemoval is a request that may mean only a server.
 type serverRemoval struct {
-	deploy.Options
+	session.Options
 	explicit bool // it has --server-only
 }
 
 // plan says what the removal costs, and asks. A script without --server-only is only told, as it was released.
 func (r serverRemoval) plan(ctx context.Context, out io.Writer, gone wire.Member, status wire.ClusterStatus) error {
-	warning, err := deploy.QuorumWithout(gone, status.Members, 0)
+	warning, err := remove.QuorumWithout(gone, status.Members, 0)
 	if err == nil && gone.Name == status.Leader {
 		err = fmt.Errorf("server %s is the leader: run `sheepctl cluster transfer` first, or give --machine", gone.Name)
 	}
@@ -238,7 +239,7 @@ func removeServer(ctx context.Context, c *apiclient.Client, streams genericioopt
 
 // requestRemoval repeats its request while the server waits for nodes. Each attempt waits there for some seconds.
 func requestRemoval(ctx context.Context, c *apiclient.Client, progress io.Writer, name string, response *wire.MemberResponse) error {
-	deadline := time.Now().Add(deploy.FollowTimeout)
+	deadline := time.Now().Add(remove.FollowTimeout)
 	for attempt := 0; ; attempt++ {
 		err := c.Call(ctx, http.MethodPost, wire.PathRemove, wire.MemberRequest{Name: name}, response)
 		refusal, refused := errors.AsType[*apiclient.ResponseError](err)

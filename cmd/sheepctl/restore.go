@@ -13,7 +13,9 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcmd"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/clusterfile"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/restore"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
@@ -36,9 +38,9 @@ func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 	}
 	var source backupcmd.Source
 	var names []string
-	var options deploy.RestoreOptions
-	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) error {
-		return deploy.Restore(ctx, o, options)
+	var options restore.Options
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o session.Options) error {
+		return restore.Run(ctx, o, options)
 	})
 	askFirst(cmd, o)
 	source.AddFlags(cmd)
@@ -111,7 +113,7 @@ func refuseStrayMachine(args []string, index int, file string) error {
 	if index >= len(args) {
 		return nil
 	}
-	_, machines, err := deploy.SplitArgs(args[1:], file)
+	_, machines, err := clusterfile.SplitArgs(args[1:], file)
 	isFile := len(machines) == 0
 	isWholeList := len(machines) == 1 && strings.Contains(machines[0], ",")
 	if err != nil || isFile || isWholeList {

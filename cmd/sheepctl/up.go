@@ -20,7 +20,9 @@ import (
 
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/clusterfile"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/up"
 )
 
 func newUpCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
@@ -45,8 +47,8 @@ func newUpCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobr
 			"  sheepctl cluster up --workers admin@f                 # add a worker, with the settings of the others\n" +
 			"  sheepctl cluster up -f cluster.yaml --dry-run         # show what would change",
 	}
-	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) error {
-		return deploy.Up(ctx, o, ownKubeconfig(c))
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o session.Options) error {
+		return up.Run(ctx, o, ownKubeconfig(c))
 	})
 	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for all new machines, or in place of the value in a cluster file; can be repeated")
 	cmd.Flags().BoolVar(&o.AddRemoved, "add-removed", false, addRemovedHelp)
@@ -57,7 +59,7 @@ func newUpCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobr
 
 // addVIPFlag defines --vip as --set vip=IP. It refuses an empty value, which would remove the VIP.
 // The value joins those of --set after all flags are parsed, because the first --set replaces the list.
-func addVIPFlag(cmd *cobra.Command, o *deploy.Options) {
+func addVIPFlag(cmd *cobra.Command, o *session.Options) {
 	var given []string
 	cmd.Flags().Func("vip", "An unused `IP` of the machines' subnet, at which the API and all sites survive the loss of a machine; the cluster keeps it", func(text string) error {
 		ip, err := setting.ParseVIP(text)
@@ -101,8 +103,8 @@ func refuseClusterFlags(cmd *cobra.Command) error {
 }
 
 // overSSH gives a command the flags and the file that describe machines.
-func overSSH(cmd *cobra.Command, streams genericiooptions.IOStreams, run func(context.Context, deploy.Options) error) *deploy.Options {
-	o := &deploy.Options{Out: streams.Out, Operation: cmd.Name()}
+func overSSH(cmd *cobra.Command, streams genericiooptions.IOStreams, run func(context.Context, session.Options) error) *session.Options {
+	o := &session.Options{Out: streams.Out, Operation: cmd.Name()}
 	f := cmd.Flags()
 	file := f.StringP("file", "f", "", "YAML file with machines, servers, workers, vip, ssh-user, ssh-key, ssh-config, from and settings; flags override it")
 	f.StringArrayVar(&o.Servers, "servers", nil, "Comma-separated server machines, each [USER@]HOST[:SSH-PORT] or a Host of your ssh configuration")
@@ -123,7 +125,7 @@ func overSSH(cmd *cobra.Command, streams genericiooptions.IOStreams, run func(co
 		if len(args) > leading {
 			return strayMachineError(args[leading])
 		}
-		if *file, o.Machines, err = deploy.SplitArgs(args, *file); err != nil {
+		if *file, o.Machines, err = clusterfile.SplitArgs(args, *file); err != nil {
 			return err
 		}
 		if *file != "" {

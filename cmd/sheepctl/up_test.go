@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
 )
 
 func TestMachinesOnTheCommandLine(t *testing.T) {
@@ -26,7 +26,7 @@ func TestMachinesOnTheCommandLine(t *testing.T) {
 	} {
 		got := ""
 		cmd := &cobra.Command{}
-		overSSH(cmd, genericiooptions.IOStreams{}, func(_ context.Context, o deploy.Options) error {
+		overSSH(cmd, genericiooptions.IOStreams{}, func(_ context.Context, o session.Options) error {
 			got = fmt.Sprint(o.Machines, o.Servers, o.Workers)
 			return nil
 		})

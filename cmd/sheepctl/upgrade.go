@@ -12,12 +12,13 @@ import (
 
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcmd"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/upgrade"
 )
 
 func newUpgradeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var pass backupcmd.PassphraseFlags
-	var u deploy.UpgradeOptions
+	var u upgrade.Options
 	cmd := &cobra.Command{
 		Use:   "upgrade [MACHINES | FILE]",
 		Short: "Upgrade a cluster over SSH, one machine at a time",
@@ -32,8 +33,8 @@ func newUpgradeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 			"  sheepctl cluster upgrade -f cluster.yaml --from downloads --passphrase-file pass\n" +
 			"  sheepctl cluster upgrade --ssh-user admin --dry-run",
 	}
-	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o deploy.Options) error {
-		return deploy.Upgrade(ctx, o, u)
+	o := overSSHToKnown(c, cmd, streams, func(ctx context.Context, o session.Options) error {
+		return upgrade.Run(ctx, o, u)
 	})
 	cmd.PreRunE = func(*cobra.Command, []string) (err error) { // while Ctrl-C still ends a prompt
 		u.Backup = cmp.Or(u.Backup, time.Now().UTC().Format("shepherd-20060102-150405.backup"))

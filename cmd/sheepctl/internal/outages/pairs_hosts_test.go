@@ -37,7 +37,7 @@ const (
 	binDir  = "/usr/local/bin"
 )
 
-// site is a deploy.Simulation. Each of its hosts is either a server or a worker.
+// site is a machine.Simulation. Each of its hosts is either a server or a worker.
 type site struct {
 	*lab
 	isUpgrading atomic.Bool

@@ -26,7 +26,11 @@ import (
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/clusterfile"
+	clusterreboot "github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/reboot"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/remove"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
+	clusterupgrade "github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/upgrade"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
@@ -229,10 +233,10 @@ func (o *operator) workers() (names []string) {
 }
 
 // options are those of a command that lists all machines, on a terminal.
-func (o *operator) options(name string) deploy.Options {
-	spec := deploy.Spec{Servers: []string{o.firstServer()}, Workers: o.workers(), From: o.site.release()}
+func (o *operator) options(name string) session.Options {
+	spec := clusterfile.Spec{Servers: []string{o.firstServer()}, Workers: o.workers(), From: o.site.release()}
 	out := io.MultiWriter(&o.printed, o.Output())
-	return deploy.Options{
+	return session.Options{
 		Spec: spec, Operation: name, Timeout: operationTimeout, Out: out, In: replies{&o.printed}, Interactive: true, Simulation: o.site,
 	}
 }
@@ -249,29 +253,29 @@ func (r replies) Read(reply []byte) (int, error) {
 
 func (o *operator) ownKubeconfig() string { return filepath.Join(o.dir, "laptop", "config") }
 
-func (o *operator) departure(name string) deploy.RemoveOptions {
-	return deploy.RemoveOptions{Name: name, Kubeconfigs: []string{o.ownKubeconfig()}}
+func (o *operator) departure(name string) remove.Options {
+	return remove.Options{Name: name, Kubeconfigs: []string{o.ownKubeconfig()}}
 }
 
 func (o *operator) remove() error {
-	return deploy.Remove(o.ctx, o.options(operation.Remove), o.departure(o.home().name))
+	return remove.Run(o.ctx, o.options(operation.Remove), o.departure(o.home().name))
 }
 
 func (o *operator) replace() error { return o.replaceNode(o.home().name) }
 
 func (o *operator) replaceNode(name string) error {
-	return deploy.Replace(o.ctx, o.options("replace"), o.departure(name), o.site.addHost("", layout.Agent).name)
+	return remove.Replace(o.ctx, o.options("replace"), o.departure(name), o.site.addHost("", layout.Agent).name)
 }
 
 func (o *operator) reboot() error {
 	options := o.options(operation.Reboot)
 	options.Timeout = 3 * time.Minute // a shutdown waits for the other copies of replicated volumes
-	return deploy.Reboot(o.ctx, options, deploy.RebootOptions{Names: []string{o.home().name}})
+	return clusterreboot.Run(o.ctx, options, clusterreboot.Options{Names: []string{o.home().name}})
 }
 
 func (o *operator) upgrade() error {
 	o.site.isUpgrading.Store(true)
 	defer o.site.isUpgrading.Store(false)
 	file := filepath.Join(o.dir, "before-upgrade-"+rand.Text())
-	return deploy.Upgrade(o.ctx, o.options(operation.Upgrade), deploy.UpgradeOptions{Backup: file})
+	return clusterupgrade.Run(o.ctx, o.options(operation.Upgrade), clusterupgrade.Options{Backup: file})
 }

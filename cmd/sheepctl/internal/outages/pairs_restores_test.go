@@ -22,7 +22,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/cluster/backup"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/restore"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/nsrestore"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumerestore"
 )
@@ -206,6 +207,6 @@ func (o *operator) restoreCluster() error {
 	return o.restoreOnto(o.options("restore"), o.savedState(), true)
 }
 
-func (o *operator) restoreOnto(options deploy.Options, file string, confirm bool) error {
-	return deploy.Restore(o.ctx, options, deploy.RestoreOptions{File: file, Origin: file, Kubeconfig: o.ownKubeconfig(), Confirm: confirm})
+func (o *operator) restoreOnto(options session.Options, file string, confirm bool) error {
+	return restore.Run(o.ctx, options, restore.Options{File: file, Origin: file, Kubeconfig: o.ownKubeconfig(), Confirm: confirm})
 }

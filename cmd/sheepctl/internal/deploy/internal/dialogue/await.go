@@ -1,0 +1,48 @@
+package dialogue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/wait"
+)
+
+type permanentError struct{ error }
+
+// Permanent marks a failure that waiting does not cure.
+func Permanent(err error) error { return permanentError{err} }
+
+func IsPermanent(err error) bool { return errors.As(err, &permanentError{}) }
+
+// Poll calls check at once, and again until it is done or fails, or the context ends. The pause follows
+// each call, however long that took, so that two checks never see the same moment.
+func Poll(ctx context.Context, pause time.Duration, check wait.ConditionWithContextFunc) error {
+	const immediate, sliding = true, true
+	return wait.Backoff{Duration: pause}.DelayFunc().Until(ctx, immediate, sliding, check)
+}
+
+// Await polls until check has passed that many times in a row. The timeout cuts off neither a check
+// nor a series of passes.
+func (c *Console) Await(ctx context.Context, timeout time.Duration, times int, check func() error) error {
+	deadline := time.Now().Add(timeout)
+	defer c.WaitFor("")
+	passed := 0
+	return Poll(ctx, time.Second, func(context.Context) (bool, error) {
+		err := check()
+		if err == nil {
+			passed++
+			return passed == times, nil
+		}
+		passed = 0
+		c.WaitFor(err.Error())
+		switch {
+		case IsPermanent(err):
+			return false, err
+		case time.Now().After(deadline):
+			return false, fmt.Errorf("after %v: %w", timeout, err)
+		}
+		return false, nil
+	})
+}

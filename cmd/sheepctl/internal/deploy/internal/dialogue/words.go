@@ -1,0 +1,43 @@
+package dialogue
+
+import (
+	"fmt"
+	"strings"
+	"unicode"
+)
+
+// About gives the warning unless there are no names. They are its first argument.
+func About(names []string, warn func(string, ...any), text string, args ...any) {
+	if len(names) > 0 {
+		warn(text, append([]any{Some(names)}, args...)...)
+	}
+}
+
+// Some lists the first few names.
+func Some(names []string) string {
+	const most = 8
+	if len(names) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	}
+	return strings.Join(names, ", ")
+}
+
+// Collect returns the names of the items that count.
+func Collect[T any](items []T, name func(T) (name string, counts bool)) (names []string) {
+	for _, item := range items {
+		if text, counts := name(item); counts {
+			names = append(names, text)
+		}
+	}
+	return names
+}
+
+// Printable keeps text from other machines from controlling the terminal.
+func Printable(text string) string {
+	return strings.TrimSpace(strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) && r != '\n' {
+			return -1
+		}
+		return r
+	}, text))
+}

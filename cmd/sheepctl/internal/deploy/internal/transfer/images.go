@@ -1,0 +1,77 @@
+package transfer
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/shepherd-project/shepherd/api/imported"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
+)
+
+// ImportedImages is empty for a release that cannot list them.
+func (x *Transfer) ImportedImages(ctx context.Context) (list imported.List, known bool, err error) {
+	if err = x.First().Get(ctx, imported.PathList, &list); apierrors.IsNotFound(err) {
+		return list, false, nil
+	}
+	return list, true, err
+}
+
+// ImagesFor returns one image for each name that the old node had and its heir lacks. What the old node
+// has now wins over what it had at a backup.
+func ImagesFor(images []imported.Image, old, heir string) (wanted []imported.Image) {
+	byName := map[string]imported.Image{}
+	for _, image := range images {
+		if _, chosen := byName[image.Name]; slices.Contains(image.Nodes, old) || !chosen && slices.Contains(image.SavedFrom, old) {
+			byName[image.Name] = image
+		}
+	}
+	for _, image := range images {
+		if slices.Contains(image.Nodes, heir) {
+			delete(byName, image.Name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		wanted = append(wanted, byName[name])
+	}
+	return wanted
+}
+
+func (x *Transfer) CopyImage(ctx context.Context, image imported.Image, to *machine.Service) error {
+	name := wire.ShortImageName(image.Name)
+	to.Host.Say("copying the imported image %s", name)
+	order := imported.Copy{Name: image.Name, Digest: image.Digest, To: to.Name()}
+	if err := x.First().Request(ctx, http.MethodPost, imported.PathCopy, order, nil); err != nil {
+		return fmt.Errorf("the imported image %s is not on node %s: %w", name, to.Name(), err)
+	}
+	return nil
+}
+
+// RecordedImages returns the short names of the images that were imported through the API, and that
+// one of the nodes had. configMaps are those of kube-system.
+func RecordedImages(configMaps []corev1.ConfigMap, nodes []*corev1.Node) (names []string) {
+	had := map[string]bool{}
+	for _, node := range nodes {
+		for _, image := range node.Status.Images {
+			for _, name := range image.Names {
+				had[wire.ShortImageName(name)] = true
+			}
+		}
+	}
+	for _, m := range configMaps {
+		for line := range strings.FieldsSeq(m.Data[wire.ImportRecordKey]) {
+			name, _, _ := strings.Cut(line, "@")
+			if name = wire.ShortImageName(name); m.Name == wire.ImportRecordName && had[name] {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}

@@ -1,0 +1,184 @@
+package transfer
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/api/members"
+	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volumemove"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/install"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/objects"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
+)
+
+// Transfer gives what old nodes had to the agents that follow them, for Restore and Replace. Each step
+// reads the cluster and does what is missing, so it can be repeated.
+//
+//	transfer.go           settings, labels, taints, and workloads that name a node
+//	transfer_plan.go      what the user is told first
+//	transfer_volumes.go   local volumes from their backups
+//	transfer_members.go   the volumes of a set's members
+//	transfer_copy.go      local volumes from a machine that still runs
+//	transfer_images.go    imported images
+//	transfer_sites.go     names that lead to old machines, and requests to the sites
+//	transfer_evidence.go  the wait for all of that
+type Transfer struct {
+	*session.Session
+	Heirs map[string]*machine.Service // by the name of the old node
+	// Keepers are the other nodes whose volumes a restore checks. One without SSH access has a nil service.
+	Keepers map[string]*machine.Service
+
+	backups  map[string]volumebackup.Backup // by claim
+	failures map[string]int                 // of each volume's fill before this run
+	Refused  map[string]error               // why a volume is not being filled
+	Absent   map[string]bool                // the claims that had no directory
+	Unfilled map[string]bool                // the claims that will not get their data
+
+	// HasAsked reports whether a restore has read a node's disks. It is nil in other commands.
+	HasAsked func(node string) bool
+	Later    map[string]string // the advice for each claim that may have newer data than its backup
+	// Tentative says that the cluster may be a rehearsal, whose nodes succeed no others.
+	Tentative bool
+
+	Members   MemberData
+	Undecided map[string]*members.Set // the sets of the claims for which the operator must choose
+	Filled    []volumebackup.Backup   // those that this run has asked for
+
+	Missing []string // what has failed
+	Lost    []string // what was announced as a loss
+}
+
+func New(r *session.Session) *Transfer {
+	return &Transfer{Session: r, Heirs: map[string]*machine.Service{}, failures: map[string]int{}, Refused: map[string]error{}, Unfilled: map[string]bool{},
+		Keepers: map[string]*machine.Service{}, Absent: map[string]bool{}, backups: map[string]volumebackup.Backup{},
+		Members: MemberData{Lost: map[string]bool{}}, Undecided: map[string]*members.Set{},
+		Later: map[string]string{}}
+}
+
+// Successors has the new name of each old node.
+func (x *Transfer) Successors() map[string]string { return successorsOf(x.Heirs) }
+
+func successorsOf(heirs map[string]*machine.Service) map[string]string {
+	names := map[string]string{}
+	for old, s := range heirs {
+		names[old] = s.Name()
+	}
+	return names
+}
+
+// Inherit gives a new service the settings of an old one, unless the user gives others.
+func Inherit(ctx context.Context, in *install.Installer, s *machine.Service, from string, old layout.Settings, sameAddress bool) error {
+	b := bequest{from: from, settings: old, sameAddress: sameAddress, toFirst: s == in.First()}
+	offered, given := b.offeredTo(s), machine.Merged(s.Kept, s.Host.Wanted[s.Role])
+	var absent []string
+	for _, key := range succession.Files(offered) {
+		if given[key] != nil {
+			continue
+		}
+		file, err := machine.Query(ctx, s.Host, remote.Stat, offered.Get(key))
+		if err != nil {
+			return err
+		}
+		if !file.Exists {
+			absent = append(absent, key)
+		}
+	}
+	p, settings := planBequest(s, b, absent)
+	in.Show(p)
+	s.Kept = machine.Merged(settings, s.Kept)
+	return nil
+}
+
+func (x *Transfer) GiveRole(ctx context.Context, old string, role succession.Role) error {
+	return x.PatchNode(ctx, x.Heirs[old].Name(), role.Patch)
+}
+
+func (x *Transfer) Workloads(ctx context.Context) (all []succession.Workload, err error) {
+	for _, kind := range slices.Sorted(maps.Keys(succession.Kinds)) {
+		list, err := machine.ListOf[succession.Workload](ctx, x.First(), "/apis/"+succession.Kinds[kind]+"/"+kind+"s")
+		if err != nil {
+			return nil, err
+		}
+		for _, w := range list {
+			w.Kind = kind
+			all = append(all, w)
+		}
+	}
+	return all, nil
+}
+
+// Repin changes the pod templates that name an old node.
+func (x *Transfer) Repin(ctx context.Context) error {
+	return x.RepinSome(ctx, x.Successors(), func(*succession.Workload) bool { return true })
+}
+
+func (x *Transfer) RepinSome(
+	ctx context.Context, successors map[string]string, which func(*succession.Workload) bool,
+) error {
+	workloads, err := x.Workloads(ctx)
+	if err != nil {
+		return err
+	}
+	for _, w := range workloads {
+		patch := w.Repin(successors)
+		if patch == nil || !which(&w) {
+			continue
+		}
+		path := fmt.Sprintf("/apis/%s/namespaces/%s/%ss/%s", succession.Kinds[w.Kind], w.Metadata.Namespace, w.Kind, w.Metadata.Name)
+		if err := x.First().Patch(ctx, path, patch); err != nil {
+			x.Missing = append(x.Missing, fmt.Sprintf("%s still names an old node: %v", w.Name(), err))
+			continue
+		}
+		x.Say("%s now names the new node", w.Name())
+		if err := x.dropWaitingPods(ctx, &w, successors); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// dropWaitingPods deletes a workload's pods that wait for an old node. A StatefulSet would not replace them.
+func (x *Transfer) dropWaitingPods(ctx context.Context, w *succession.Workload, successors map[string]string) error {
+	path := objects.PodsIn(w.Metadata.Namespace)
+	pods, err := machine.ListOf[corev1.Pod](ctx, x.First(), path)
+	for _, pod := range pods {
+		if pod.Spec.NodeName != "" || !w.Owns(pod) || !succession.NamesOldNode(&pod.Spec, successors) {
+			continue
+		}
+		options := metav1.NewPreconditionDeleteOptions(string(pod.UID))
+		err := x.First().Call(ctx, http.MethodDelete, path+"/"+pod.Name, options, nil)
+		if machine.UnlessAbsent(err) != nil && !apierrors.IsConflict(err) {
+			return err
+		}
+	}
+	return err
+}
+
+func (x *Transfer) AgentAPI() volumes.Agents { return volumes.Agents{Get: x.First().Get} }
+
+// Measurer returns a claimdata.Waiting.Measure. It asks an agent only if the cluster runs.
+func (x *Transfer) Measurer(ctx context.Context, hasCluster bool) func(volumemove.Place) int64 {
+	return func(place volumemove.Place) int64 {
+		if s := x.Hosts.AgentOf(place.Node); s != nil {
+			bytes, _ := machine.Query(ctx, s.Host, remote.Measure, VolumeDirOn(s)+"/"+place.Volume) // 0 stands for unknown
+			return bytes
+		}
+		if hasCluster {
+			return x.AgentAPI().Measure(ctx, place)
+		}
+		return 0
+	}
+}

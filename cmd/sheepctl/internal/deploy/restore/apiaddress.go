@@ -1,0 +1,84 @@
+package restore
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/access"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/transfer"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
+)
+
+// apiAddressKey is the setting for a VIP that a server owns.
+const apiAddressKey = "api-address"
+
+// checkSharedAddresses finds an original whose servers are out of reach, but not its api-address or
+// VIP. The copy's kubeconfigs would lead there, and the original would accept them.
+func (t *restore) checkSharedAddresses(ctx context.Context) error {
+	if len(t.Services(session.Serves)) > 0 || len(t.backup.Servers) == 0 {
+		return nil
+	}
+	first := t.First()
+	settings := machine.Merged(first.Kept, first.Host.Wanted[layout.Server])
+	for _, key := range []string{apiAddressKey, machine.VIPKey} {
+		ip, err := netip.ParseAddr(settings.Get(key))
+		if err != nil { // the machine's check explains a bad one
+			continue
+		}
+		address := withPortOf(ip, t.backup.Servers[0].Address)
+		runs, err := t.oldClusterResponds(ctx, address)
+		if err != nil {
+			return err
+		}
+		if runs || access.AskReady(ctx, address, t.backup.CA.CertPEM()) == nil {
+			return fmt.Errorf("the old cluster still responds at its %s %s: stop its servers. For a test copy, give --set %[1]s=", key, address)
+		}
+	}
+	return nil
+}
+
+func withPortOf(ip netip.Addr, server string) string {
+	_, port, _ := net.SplitHostPort(server) // members have valid addresses
+	return net.JoinHostPort(ip.String(), port)
+}
+
+// planAPIAddress drops an inherited api-address that is in use, or outside the new servers' subnet.
+func (t *restore) planAPIAddress(ctx context.Context) error {
+	first := t.First()
+	ip, err := netip.ParseAddr(first.Kept.Get(apiAddressKey))
+	if err != nil || first.Existed() || first.Host.Wanted[layout.Server][apiAddressKey] != nil {
+		return nil
+	}
+	report, err := access.ProbeVIP(ctx, first.Host, ip)
+	if err != nil {
+		t.Say("warning: the %s %s is not checked: %v", apiAddressKey, ip, err)
+		return ctx.Err()
+	}
+	if !report.Subnet(ip).IsValid() || report.Has(ip) || report.Neighbour != "" {
+		delete(first.Kept, apiAddressKey)
+		t.Cost("the servers do not get the %s %s, which is in use or outside the subnet of %s. Kubeconfigs that name it will not work; give another with --set", apiAddressKey, ip, first.Host.Label)
+	}
+	return nil
+}
+
+// checkAPIAddress asks from this machine, unless that is outside the cluster's network.
+func (t *restore) checkAPIAddress(ctx context.Context) ([]transfer.Result, error) {
+	first := t.First()
+	ip, err := netip.ParseAddr(first.Settings.Get(apiAddressKey))
+	if err != nil { // it has none
+		return nil, nil
+	}
+	address := withPortOf(ip, first.Joined.Address)
+	err = access.AskReady(ctx, address, t.backup.CA.CertPEM())
+	if err != nil && t.x.IsOutside(ctx) {
+		err = first.Get(ctx, address+"/readyz", nil)
+	}
+	if err != nil {
+		return []transfer.Result{transfer.NewResult("the API", transfer.VerdictAwaited, "does not respond at its %s %s: %v", apiAddressKey, ip, err)}, nil
+	}
+	return []transfer.Result{transfer.NewResult("the API", transfer.VerdictProved, "responds at its %s %s", apiAddressKey, ip)}, nil
+}

@@ -1,0 +1,295 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/uuid"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+
+	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/objects"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/transfer"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
+)
+
+// A claim may have got another volume since the backup. The nodes' disks have the evidence (restore_copies.go), and
+// package claimdata judges it. The claim gets its newest directory back, or waits if that is in doubt.
+//
+//  1. contestedAgents  are stopped, so that they start no pod on a volume that is in doubt
+//  2. holdContested    gives those claims a volume without a directory; then the agents start
+//  3. followSwitches   asks all nodes, and decides
+
+// contestedAgents returns the listed agents that have a directory on which no pod may start yet.
+func (t *restore) contestedAgents() (agents []*machine.Service) {
+	d := t.disks
+	for _, v := range boundClaims(t.saved.Volumes, t.saved.Claims) {
+		if !d.mustHold(v, d.locate(v)) {
+			continue
+		}
+		for _, s := range t.Hosts.Agents() {
+			if s.Member() && d.hasCopy(s.Name(), v.Place()) {
+				agents = append(agents, s)
+			}
+		}
+	}
+	return agents
+}
+
+// openClaims returns those of the restored cluster, unless an operator has chosen their data meanwhile.
+func (t *restore) openClaims(ctx context.Context) ([]transfer.LocalVolume, error) {
+	all, errVolumes := machine.ListOf[corev1.PersistentVolume](ctx, t.First(), objects.VolumesPath)
+	claims, errClaims := machine.ListOf[corev1.PersistentVolumeClaim](ctx, t.First(), "/api/v1/persistentvolumeclaims")
+	bound := boundClaims(all, claims)
+	for _, v := range bound {
+		saved := t.disks.savedVolume(v)
+		if saved == nil {
+			continue
+		}
+		isHeld := saved.Name != v.Name && v.Waits()
+		hasOtherNodes := saved.Name == v.Name && replica.Is(saved) && !slices.Equal(holdersOf(saved), holdersOf(v.PersistentVolume))
+		if isHeld || hasOtherNodes { // an earlier run has done that
+			t.switched[v.Claim] = true
+		}
+	}
+	return slices.DeleteFunc(bound, t.disks.isSettled), errors.Join(errVolumes, errClaims)
+}
+
+// holdContested precedes the agents' start. It leaves a claim whose node is not listed to followSwitches.
+func (t *restore) holdContested(ctx context.Context) error {
+	if t.disks == nil {
+		if err := t.readDisks(ctx); err != nil {
+			return err
+		}
+	}
+	d := t.disks
+	claims, err := t.openClaims(ctx)
+	for _, v := range claims {
+		if l := d.locate(v); err == nil && d.find(v.Place()) != nil && d.mustHold(v, l) {
+			err = t.hold(ctx, v, l)
+		}
+	}
+	return err
+}
+
+// followSwitches precedes all fills.
+func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
+	claims, err := t.openClaims(ctx)
+	if err != nil || len(claims) == 0 {
+		return err
+	}
+	if err := t.readDisks(ctx); err != nil {
+		return err
+	}
+	if err := t.askAgents(ctx, claims); err != nil {
+		return err
+	}
+	d := t.disks
+	d.epoch = epoch
+	d.backups, err = t.x.Catalog(ctx)
+	if err != nil && slices.ContainsFunc(claims, func(v transfer.LocalVolume) bool { return !keeps(v, d.locate(v)) }) {
+		d.backups, _ = t.x.AwaitCatalog(ctx) // without it, more directories count as newer; fillVolumes reports the error
+	}
+	for _, v := range claims {
+		if err := t.decide(ctx, v, d.locate(v)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *restore) decide(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) error {
+	if v.Waits() && !keeps(v, l) {
+		seen := claimdata.Evidence{Directories: t.disks.all(), Unseen: t.disks.isUnseen}
+		l = seen.Resume(l, v.Annotations[volumemove.AnnotationLaterData])
+	}
+	if unused := l.DescribeUnused(v.Claim); unused != "" {
+		t.SayOnce("warning: %s", unused)
+	}
+	switch {
+	case keeps(v, l) && v.Waits(): // its disk is back
+		return t.First().Annotate(ctx, objects.VolumesPath+"/"+v.Name, volumemove.AnnotationLaterData, nil)
+	case keeps(v, l):
+		return nil
+	case l.Newest != nil:
+		return t.adopt(ctx, v, l)
+	case t.disks.mustHold(v, l):
+		if err := t.hold(ctx, v, l); err != nil {
+			return err
+		}
+	case v.Waits(), l.Waits() && !replica.Is(v.PersistentVolume):
+		t.holdBack(ctx, v, l)
+	}
+	if !t.switched[v.Claim] || t.x.Later[v.Claim] == "" {
+		return nil
+	}
+	t.x.Absent[v.Claim] = true
+	return t.restartUsers(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: v.Owner})
+}
+
+func (t *restore) advise(ctx context.Context, v transfer.LocalVolume, on volumemove.Place, l claimdata.Location) string {
+	isReplicated := replica.Is(t.disks.savedVolume(v))
+	return l.Advice(claimdata.Waiting{Claim: v.Claim, On: on, Replicated: isReplicated, Measure: t.x.Measurer(ctx, true)})
+}
+
+// hold takes a claim from a volume on which its pods could start.
+func (t *restore) hold(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) error {
+	client, errClient := t.x.VolumeClient(io.Discard)
+	nodes, errNodes := t.Nodes(ctx)
+	if err := errors.Join(errClient, errNodes); err != nil {
+		return err
+	}
+	on := volumemove.Place{Node: t.nodeToWaitOn(v, nodes), Volume: "pvc-" + string(uuid.NewUUID())}
+	advice := t.advise(ctx, v, on, transfer.WithNewest(l))
+	if err := client.Hold(ctx, v.PersistentVolume, on, advice); err != nil {
+		// The servers may be of an earlier release. All other workloads must still come back.
+		t.x.Missing = append(t.x.Missing, fmt.Sprintf("the pods of %s cannot be made to wait (%v). Stop them, because %s",
+			v, err, transfer.WithNewest(l).Summary(t.x.Measurer(ctx, true))))
+		return ctx.Err()
+	}
+	t.x.Later[v.Claim] = advice
+	t.switched[v.Claim] = true
+	return nil
+}
+
+// holdersOf returns the node of a local volume, or those of a replicated one.
+func holdersOf(v *corev1.PersistentVolume) []string {
+	if r, err := replica.Of(v); err == nil {
+		return []string{r.Copies[0].Node, r.Copies[1].Node}
+	}
+	return []string{resource.NodeOfVolume(v)}
+}
+
+// nodeToWaitOn prefers one that has had the claim, and that can be filled from the backup now.
+func (t *restore) nodeToWaitOn(v transfer.LocalVolume, nodes []corev1.Node) string {
+	own := holdersOf(v.PersistentVolume)
+	existing := dialogue.Collect(nodes, func(n corev1.Node) (string, bool) { return n.Name, true })
+	for _, node := range slices.Concat(own, existing) {
+		isLost := t.x.Heirs[node] != nil && t.x.Heirs[node].Name() != node
+		if slices.Contains(existing, node) && !t.disks.isUnseen(node) && !isLost {
+			return node
+		}
+	}
+	return own[0]
+}
+
+// holdBack keeps a claim from getting its backup, if its node lacks the directory or refuses it.
+func (t *restore) holdBack(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) {
+	on := v.Place()
+	if heir := t.x.Heirs[v.Old]; heir != nil {
+		on.Node = heir.Name()
+	}
+	t.x.Later[v.Claim] = t.advise(ctx, v, on, transfer.WithNewest(l))
+	if len(l.Unmounted) > 0 && !t.disks.hasAsked(v.Old) { // checkVolumes covers only the nodes that respond
+		t.x.Missing = append(t.x.Missing, fmt.Sprintf("%s is on no node that responds, and %s", v, t.x.Later[v.Claim]))
+	}
+	for _, d := range l.Candidates {
+		if d.Place == v.Place() {
+			t.x.Absent[v.Claim] = true // the backup's pods have stopped, whatever their status says
+		}
+		if d.Volume != "" && !t.disks.hasAsked(v.Old) {
+			t.SayOnce("warning: unless node %s has the data of %s, %s", v.Old, v, t.x.Later[v.Claim])
+		}
+	}
+}
+
+// adopt gives a claim its newest directory. If that fails, the claim waits.
+func (t *restore) adopt(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) error {
+	newest := *l.Newest
+	client, err := t.x.VolumeClient(io.Discard)
+	if err != nil {
+		return err
+	}
+	if err := t.repinUsers(ctx, v, newest.Holder()); err != nil {
+		return err
+	}
+	err = t.awaitEarlierPod(ctx, newest)
+	if err == nil {
+		err = client.Adopt(ctx, v.PersistentVolume, newest)
+	}
+	if err != nil {
+		t.x.Missing = append(t.x.Missing, fmt.Sprintf("%s has not got its newest data in %s: %v", v, newest.Place, err))
+		if ctx.Err() == nil && t.disks.mustHold(v, l) {
+			return t.hold(ctx, v, l)
+		}
+		t.holdBack(ctx, v, l)
+		return ctx.Err()
+	}
+	t.Say("%s has got %s again, where its pods have last written", v, newest.Where())
+	t.x.Absent[v.Claim] = true
+	t.switched[v.Claim] = true
+	delete(t.x.Later, v.Claim)
+	if r := newest.Replica; r != nil && !t.disks.hasCopy(r.Peer, newest.Place) {
+		left := transfer.LostVolume{Claim: &corev1.PersistentVolumeClaim{ObjectMeta: v.Owner}, Survivor: r.Node}
+		t.Say("warning: unless node %s returns, %s %s", r.Peer, v, left.Choice())
+	}
+	if newest.Volume != v.Name && t.disks.lacks(v.Place()) {
+		// It is retained by now, so this erases no files.
+		if err := t.First().Remove(ctx, objects.VolumesPath+"/"+v.Name); err != nil {
+			return err
+		}
+	}
+	return t.restartUsers(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: v.Owner})
+}
+
+// awaitEarlierPod waits for a pod that the confirmation stops, because an agent of v0.8.0 would start a second one on
+// its directory. Before the confirmation, the servers refuse the adoption.
+func (t *restore) awaitEarlierPod(ctx context.Context, d volumemove.Directory) error {
+	s := t.Hosts.AgentOf(d.Holder())
+	if s == nil || !t.confirmed {
+		return nil
+	}
+	node, err := t.ReadNode(ctx, s.Name())
+	if err != nil || slices.Contains(node.Status.DeclaredFeatures, nodefeature.VolumeLabels) {
+		return err
+	}
+	return t.Await(ctx, max(t.Timeout, longestGrace(t.saved.Pods)), 1, func() error {
+		mountinfo, err := s.Host.ReadExisting(ctx, "/proc/self/mountinfo")
+		if err == nil && parseMounts(mountinfo).hasUserOf(&d) {
+			return fmt.Errorf("a pod from before the restore still uses %s", d.Place)
+		}
+		return err
+	})
+}
+
+// longestGrace leaves a minute for the agent to learn of the confirmation.
+func longestGrace(pods []corev1.Pod) (longest time.Duration) {
+	for _, pod := range pods {
+		if seconds := pod.Spec.TerminationGracePeriodSeconds; seconds != nil && len(wire.PersistentClaims(&pod)) > 0 {
+			longest = max(longest, time.Duration(*seconds)*time.Second)
+		}
+	}
+	return longest + time.Minute
+}
+
+// repinUsers lets the backup's workloads follow a claim to a node that they do not select.
+func (t *restore) repinUsers(ctx context.Context, v transfer.LocalVolume, to string) error {
+	node, err := t.ReadNode(ctx, to)
+	if err != nil {
+		return machine.UnlessAbsent(err) // the adoption reports that
+	}
+	excluded := slices.DeleteFunc(transfer.UsersOf(v, t.saved.Pods), func(pod corev1.Pod) bool {
+		matches, invalid := nodeaffinity.GetRequiredNodeAffinity(&pod).Match(node)
+		return matches && invalid == nil
+	})
+	successors := map[string]string{}
+	for _, old := range holdersOf(cmp.Or(t.disks.savedVolume(v), v.PersistentVolume)) {
+		successors[old] = to
+	}
+	return t.x.RepinSome(ctx, successors, func(w *succession.Workload) bool {
+		return slices.ContainsFunc(excluded, w.Owns)
+	})
+}

@@ -1,0 +1,322 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/backoff"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcontent"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/clusterfile"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/access"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/install"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/restart"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/transfer"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
+)
+
+// Options add to Options.
+type Options struct {
+	// File is the backup on this machine. If it is empty, Name is looked for on the listed machines.
+	File, Name string
+	Passphrase backup.Passphrase
+	Kubeconfig string
+	// Origin is how the user can name this backup again.
+	Origin string
+	// S3 is the prefix from which the backup was fetched, or nil.
+	S3 *backup.S3
+	// Confirm confirms the restore, so the original cluster must be gone.
+	Confirm bool
+}
+
+// restore installs a cluster whose first server begins with a backup.
+type restore struct {
+	*session.Session
+	Options
+	lineage
+	installer *install.Installer
+	backup    *backup.Backup
+	retarget  *backup.Change // for its schedule, or nil
+	saved     backupcontent.Objects
+	x         *transfer.Transfer
+	disks     *disks          // nil until they are read
+	switched  map[string]bool // the claims that the restore has taken from the backup's volumes
+	scratch   string          // directory of a downloaded backup
+
+	continued           bool // an interrupted run has restored the first server
+	confirmed, vipWorks bool
+	kept                []string // the lost nodes that cannot be removed yet
+
+	old      []*machine.Service // the servers whose data is set aside
+	oldEpoch uint64             // their restore epoch; 0 if none of them responds
+	address  string             // at which the first server was a member
+	former   []string           // the endpoints of all old servers
+	released []string           // the nodes whose machines have another key than in the backup
+	outdated []*machine.Host    // the machines whose programs are replaced
+}
+
+// Run rebuilds a cluster from a backup, on its old machines or on blank ones.
+func Run(ctx context.Context, o session.Options, options Options) (err error) {
+	t := &restore{Session: o.Begin(), Options: options, switched: map[string]bool{}}
+	defer func() { err = errors.Join(err, os.RemoveAll(t.scratch)) }()
+	t.Restoring = true
+	t.installer = install.New(t.Session)
+	t.x = transfer.New(t.Session)
+	t.Kubeconfig, err = clusterfile.Resolve(".", t.Kubeconfig)
+	if err := cmp.Or(err, kubeconfig.Check(t.Kubeconfig)); err != nil {
+		return err
+	}
+	if t.File != "" {
+		if err := t.open(); err != nil {
+			return session.Unchanged(err)
+		}
+	}
+	choose := []session.Step{t.fetch, t.selectHosts}
+	if len(t.Servers)+len(t.Machines) == 0 {
+		if t.saved.Described == nil || len(t.Workers) > 0 {
+			return errors.New("no servers: list machines as a,b,c, or give --servers or --file cluster.yaml")
+		}
+		t.Servers, t.Workers = t.saved.Described.SSHAddresses()
+		t.SSHUser = cmp.Or(t.SSHUser, t.saved.Described.SSHUser)
+		choose = append(choose, t.refuseRunning)
+	}
+	saveKubeconfig := func(ctx context.Context) error {
+		return access.SaveKubeconfig(ctx, t.Session, t.Kubeconfig, t.former...)
+	}
+	return t.Execute(ctx, session.Command{
+		Choose: choose,
+		Plan:   []session.Step{t.planOrContinue},
+		Act: []session.Step{t.replaceState, t.installer.StartFirst, t.useSource, t.holdVolumes, t.holdContested,
+			t.installer.AddServers, t.reconnectAgents, t.join, saveKubeconfig, t.takeOver, t.prove, t.conclude},
+		Verify: []session.Step{t.installer.FinishUp},
+	})
+}
+
+// refuseRunning keeps an empty shell variable from turning a rehearsal into the rollback of the original.
+func (t *restore) refuseRunning(context.Context) error {
+	if len(t.Services(session.Serves)) == 0 {
+		t.Cost("no machines are listed, so the restore goes onto those of the backup: %s", dialogue.Some(machine.Labels(t.Hosts)))
+		return nil
+	}
+	return fmt.Errorf("no machines are listed, and servers run on those of the backup. To restore onto them, add: %s",
+		remote.Quote("--servers", strings.Join(t.Servers, ","), "--workers", strings.Join(t.Workers, ",")))
+}
+
+func (t *restore) open() (err error) {
+	if t.backup, err = t.Passphrase.Open(t.File); err != nil {
+		return err
+	}
+	if t.backup.Newer != nil {
+		return t.backup.Newer
+	}
+	t.saved, err = backupcontent.Read(t.backup)
+	return err
+}
+
+func (t *restore) planOrContinue(ctx context.Context) (err error) {
+	h := t.backup.Header
+	t.Say("the backup is sound: cluster %s, %d objects, saved %s", h.ClusterID, t.backup.Store.View().Len(), h.Created.Format(time.RFC3339))
+	t.machines = machinesOf(t.saved, t.backup.Servers)
+	t.planSource(ctx)
+	if t.continued, err = t.begun(ctx); err != nil || t.continued {
+		t.Yes = true // the first run has asked
+		return err
+	}
+	return session.Steps(ctx, t.plan, t.announce)
+}
+
+func (t *restore) replaceState(ctx context.Context) error {
+	if t.continued {
+		return nil
+	}
+	return session.Steps(ctx, t.retire, t.stopEarlierAgents, t.awaitLeases, t.restoreFirst)
+}
+
+func (t *restore) conclude(ctx context.Context) error {
+	t.installer.Interim = false
+	if err := t.Await(ctx, t.Timeout, 1, func() error { return t.installer.Verify(ctx) }); err != nil {
+		return err
+	}
+	if t.continued {
+		t.Say("the interrupted restore is complete; changes since it began are kept")
+	} else {
+		t.Say("the cluster is restored to %s", t.backup.Header.Created.Format(time.RFC3339))
+	}
+	return nil
+}
+
+// join installs what is missing. Lost nodes leave afterwards, so the numbers are not final.
+func (t *restore) join(ctx context.Context) error {
+	t.installer.Interim = true
+	return t.installer.Apply(ctx)
+}
+
+// identity tells this backup from others.
+func (t *restore) identity() string {
+	h := t.backup.Header
+	return fmt.Sprintf("%s %d %s", h.ClusterID, h.Revision, h.Created.Format(time.RFC3339Nano))
+}
+
+// begun reports whether an interrupted run has restored the first server already. It then plans
+// the other machines.
+func (t *restore) begun(ctx context.Context) (bool, error) {
+	for _, s := range t.Services(func(s *machine.Service) bool { return s.Role == layout.Server && s.Member() }) {
+		path := s.DataDir() + "/" + machine.RestoreMarker
+		marker, err := s.Host.Read(ctx, path)
+		if err != nil {
+			return false, err
+		}
+		identity, rest, _ := strings.Cut(marker, "\n")
+		var decided decisions
+		if err := json.Unmarshal([]byte(cmp.Or(rest, "{}")), &decided); err != nil {
+			return false, fmt.Errorf("%s: %s is damaged: %w; delete it to start over", s.Host.Label, path, err)
+		}
+		if identity != t.identity() && decided.Origin != "" && t.backup.Header.Epoch > decided.Epoch {
+			return false, fmt.Errorf("the restore of %s is not complete, and this backup was made since it began. To continue, name that one. To restore this one, delete %s on %s",
+				decided.Origin, path, s.Host.Label)
+		}
+		if identity != t.identity() {
+			continue
+		}
+		s.Host.Say("continuing the restore that was interrupted. The backup is not restored again; to start over, delete %s there", path)
+		t.decided = decided
+		t.PutFirst(s.Host)
+		t.chooseRoles()
+		if err := session.Steps(ctx, s.Host.Upload, t.follow); err != nil {
+			return false, err
+		}
+		return true, t.installer.CheckNew(ctx, t.Services(machine.Missing))
+	}
+	return false, nil
+}
+
+// retire stops all old servers before any data is moved, so that none goes on alone.
+func (t *restore) retire(ctx context.Context) error {
+	if err := machine.Each(t.old, func(s *machine.Service) error { return s.Stop(ctx) }); err != nil {
+		return err
+	}
+	for _, h := range t.outdated {
+		if err := machine.Do(ctx, h, remote.ReplacePrograms, remote.Release{Stage: h.Stage}); err != nil {
+			return err
+		}
+	}
+	return machine.Each(t.old, func(s *machine.Service) error {
+		if !machine.Listed(s) {
+			return s.SetAside(ctx, false)
+		}
+		return install.Reset(ctx, s)
+	})
+}
+
+// awaitLeases lets fenced pods end: one may have moved to another node since the backup.
+func (t *restore) awaitLeases(ctx context.Context) error {
+	var longest time.Duration
+	for _, p := range t.saved.Pods {
+		if lease, err := time.ParseDuration(p.Annotations[wire.AnnotationFence]); err == nil {
+			longest = max(longest, lease)
+		}
+	}
+	if longest > 0 {
+		t.Say("waiting %v, until the leases of fenced pods have ended", longest)
+	}
+	backoff.Sleep(ctx, longest)
+	return ctx.Err()
+}
+
+func (t *restore) restoreFirst(ctx context.Context) error {
+	first := t.First()
+	h := first.Host
+	h.Say("restoring the backup as server %s", first.Name())
+	decided, err := json.Marshal(t.decided)
+	if err != nil {
+		return err
+	}
+	args := []string{h.Stage + "/sheepctl", "backup", "restore", "backup", "--passphrase-file", "/dev/stdin",
+		"--data-dir", first.DataDir(), "--name", first.Name(),
+		"--advertise", cmp.Or(first.Settings.Get("advertise"), t.address, net.JoinHostPort(h.Address, "9876"))}
+	if len(t.released) > 0 {
+		args = append(args, "--release-nodes", strings.Join(t.released, ","))
+	}
+	// The default epoch exceeds only that of the backup. If the clock has not passed the epoch of the
+	// old servers, the agents would see a rollback instead of a restore.
+	if t.oldEpoch > t.backup.Header.Epoch {
+		epoch := cluster.NextEpoch(t.oldEpoch, h.Now())
+		args = append(args, "--epoch", strconv.FormatUint(epoch, 10))
+	}
+	restore := remote.Marked{
+		Program: remote.Program{Args: args, Dir: h.Stage, Input: t.Passphrase.Text(), Stdout: "/dev/null"},
+		Path:    first.DataDir() + "/" + machine.RestoreMarker,
+		Text:    t.identity() + "\n" + string(decided),
+	}
+	return machine.Do(ctx, h, remote.RunAndMark, restore)
+}
+
+// reconnectAgents gives the agents that have joined a valid token, and the new servers' addresses
+// if they know none of them. One whose program was replaced restarts. Their pods keep running.
+func (t *restore) reconnectAgents(ctx context.Context) error {
+	var addresses []string
+	for _, m := range t.Cluster.Members {
+		addresses = append(addresses, m.Address)
+	}
+	return machine.Each(t.Services(func(s *machine.Service) bool { return s.Role == layout.Agent && s.Member() }), func(s *machine.Service) error {
+		if err := t.installer.SendToken(ctx, s); err != nil {
+			return err
+		}
+		known := slices.ContainsFunc(s.Settings["join"], func(a string) bool { return slices.Contains(addresses, a) })
+		if !known {
+			s.Host.Say("agent %s gets the servers' new addresses", s.Name())
+			text, err := layout.Edit([]byte(s.Config), machine.Merged(s.Settings, layout.Settings{"join": addresses}))
+			if err == nil { // it stops first, so that a repeated run starts it
+				_, err = s.Systemctl(ctx, "stop")
+			}
+			if err == nil {
+				err = s.Host.Write(ctx, s.Role.Config(), text)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		if !machine.Listed(s) && s.Running == "" {
+			return nil
+		}
+		return runInstalled(ctx, s)
+	})
+}
+
+// runInstalled enables and starts an agent. One that runs another program than the installed one restarts.
+func runInstalled(ctx context.Context, s *machine.Service) error {
+	h := s.Host
+	pid, err := s.MainPID(ctx)
+	if err != nil {
+		return err
+	}
+	running, errRunning := machine.Query(ctx, h, remote.Sum, "/proc/"+pid+"/exe")
+	installed, errInstalled := machine.Query(ctx, h, remote.Sum, h.Bin+"/shepherd")
+	if err := cmp.Or(errRunning, errInstalled); err != nil {
+		return err
+	}
+	if running != "" && running != installed {
+		h.Say("restarting the agent with the servers' release")
+		if _, err := restart.Reload(ctx, s); err != nil {
+			return err
+		}
+	}
+	_, err = s.Systemctl(ctx, "--quiet", "enable", "--now")
+	return err
+}

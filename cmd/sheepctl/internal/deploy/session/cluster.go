@@ -1,0 +1,88 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/members"
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/objects"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
+)
+
+func (r *Session) Nodes(ctx context.Context) ([]corev1.Node, error) {
+	return machine.ListOf[corev1.Node](ctx, r.First(), objects.NodesPath)
+}
+
+func (r *Session) ReadNode(ctx context.Context, name string) (*corev1.Node, error) {
+	var node corev1.Node
+	return &node, r.First().Get(ctx, objects.NodesPath+"/"+name, &node)
+}
+
+// PatchNode tries again if the Node has changed meanwhile.
+func (r *Session) PatchNode(ctx context.Context, name string, patch func(*corev1.Node) map[string]any) error {
+	return r.Await(ctx, min(r.Timeout, 30*time.Second), 1, func() error {
+		node, err := r.ReadNode(ctx, name)
+		if err != nil {
+			return err
+		}
+		return r.First().Patch(ctx, objects.NodesPath+"/"+name, patch(node))
+	})
+}
+
+func (r *Session) NodeList(ctx context.Context) (*corev1.NodeList, error) {
+	var list corev1.NodeList
+	return &list, r.First().Get(ctx, objects.NodesPath, &list)
+}
+
+// Pods lists those that have not finished.
+func (r *Session) Pods(ctx context.Context) ([]corev1.Pod, error) {
+	pods, err := machine.ListOf[corev1.Pod](ctx, r.First(), objects.PodsPath)
+	return slices.DeleteFunc(pods, func(p corev1.Pod) bool { return wire.PodFinished(&p) }), err
+}
+
+// Ping needs a response from the agent's process: a Node stays Ready for a while without one.
+func (r *Session) Ping(ctx context.Context, node string) error {
+	return r.First().Get(ctx, objects.NodesPath+"/"+node+"/proxy/healthz", nil)
+}
+
+// CheckService is what all commands mean by healthy. It needs responses from the process itself.
+func (r *Session) CheckService(ctx context.Context, s *machine.Service) error {
+	if s.Role == layout.Agent {
+		node, err := r.ReadNode(ctx, s.Name())
+		if err != nil || !objects.IsReady(*node) {
+			return errors.Join(fmt.Errorf("node %s is not Ready; see `sheepctl describe node %[1]s`", s.Name()), err)
+		}
+		if err := r.Ping(ctx, s.Name()); err != nil {
+			return fmt.Errorf("the agent of node %s does not respond: %w", s.Name(), err)
+		}
+		return nil
+	}
+	status, err := s.Status(ctx)
+	if err != nil {
+		return err
+	}
+	r.Cluster = status
+	m, err := s.In(status)
+	if err != nil {
+		return err
+	}
+	// A linearizable read succeeds only once the server has applied all that is committed.
+	return errors.Join(objects.HealthyVoters(m), s.Get(ctx, m.Address+"/api/v1/namespaces/default", nil))
+}
+
+func (r *Session) ServiceList(ctx context.Context) ([]corev1.Service, error) {
+	return machine.ListOf[corev1.Service](ctx, r.First(), "/api/v1/services")
+}
+
+// ListSets returns the sets of all namespaces.
+func (r *Session) ListSets(ctx context.Context) ([]*members.Set, error) {
+	return volumes.ListSets("", func(path string, list any) error { return r.First().Get(ctx, path, list) })
+}
