@@ -137,7 +137,9 @@ func (b *reboot) plan(ctx context.Context) error {
 		if t.planned.err != nil { // the plan ends there
 			break
 		}
-		b.dropsScratch = b.dropsScratch || t.planned.drains() && len(t.planned.EmptyDir) > 0
+		if t.planned.drains() && len(t.planned.EmptyDir) > 0 {
+			b.dropsScratch = true
+		}
 	}
 	p, err := planReboot(b.targets, len(b.Cluster.Members), b.Interactive && !b.Yes && !b.DryRun)
 	b.Show(p)

@@ -30,7 +30,9 @@ func planRemoval(d departure, members []wire.Member, added int) (p dialogue.Plan
 		p.Say("%s has left the cluster already", d.Name)
 		return p, nil
 	}
-	if d.host == nil && (d.drains || d.member != nil && d.member.Healthy) {
+	serverWorks := d.member != nil && d.member.Healthy
+	stillWorks := d.drains || serverWorks
+	if d.host == nil && stillWorks {
 		return p, fmt.Errorf("%w\n%s still works in the cluster, but cannot be stopped over SSH. Repair the access, name it as USER@HOST, or switch the machine off", d.whyNot, d.Name)
 	}
 	if d.host == nil {

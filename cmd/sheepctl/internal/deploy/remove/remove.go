@@ -140,8 +140,11 @@ func (m *removal) leaving() (list []*machine.Service) {
 	if s := m.host.Services[layout.Agent]; s.Member() && s.Name() == m.Node && (m.node != nil || !m.hasNode(m.Node)) {
 		list = append(list, s)
 	}
-	if s := m.host.Services[layout.Server]; s.Damaged != nil || s.Member() && (s.Joined.ID == m.ServerID || !m.hasMember(s.Joined.ID)) {
-		list = append(list, s)
+	server := m.host.Services[layout.Server]
+	isNamed := server.Member() && server.Joined.ID == m.ServerID
+	hasLeft := server.Member() && !m.hasMember(server.Joined.ID)
+	if server.Damaged != nil || isNamed || hasLeft {
+		list = append(list, server)
 	}
 	return list
 }
@@ -156,7 +159,8 @@ func (d *departure) hasNode(name string) bool {
 
 // agentResponds reports whether the node can stop its pods in order.
 func (m *removal) agentResponds(ctx context.Context) bool {
-	if m.node == nil || m.host != nil && m.host.Services[layout.Agent].Running == "" {
+	agentIsStopped := m.host != nil && m.host.Services[layout.Agent].Running == ""
+	if m.node == nil || agentIsStopped {
 		return false
 	}
 	ping := func() error { return m.Ping(ctx, m.Node) }

@@ -93,7 +93,8 @@ func (p *replacement) prepare(ctx context.Context) error {
 	}
 	p.installer.Interim = true
 	fresh := p.Services(func(s *machine.Service) bool {
-		return machine.Missing(s) || machine.Listed(s) && slices.Contains(p.leaving(), s)
+		isReinstalled := machine.Listed(s) && slices.Contains(p.leaving(), s)
+		return machine.Missing(s) || isReinstalled
 	})
 	for _, s := range fresh {
 		if p.inPlace { // the same machine keeps its settings

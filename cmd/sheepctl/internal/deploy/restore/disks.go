@@ -158,7 +158,8 @@ func (d *disks) suspects(volume *corev1.PersistentVolume) (places []volumemove.P
 			return v.Name == dir.Volume && !volumemove.IsIncoming(&v)
 		})
 		isProvisioned := strings.HasPrefix(dir.Volume, "pvc-") && !strings.Contains(dir.Volume, ".")
-		if isProvisioned && dir.Claim == "" && dir.Left == nil && !dir.Erased && !isSaved {
+		hasNoRecord := dir.Claim == "" && dir.Left == nil && !dir.Erased
+		if isProvisioned && hasNoRecord && !isSaved {
 			places = append(places, dir.Place)
 		}
 	}
@@ -217,13 +218,15 @@ func (d *disks) plan(measure func(volumemove.Place) int64) (p dialogue.Plan, dec
 		if unused := l.DescribeUnused(v.Claim); unused != "" {
 			p.Say("warning: %s", unused)
 		}
+		hasEvidence := l.Contested || len(l.Unmounted) > 0
+		mayYetRespond := d.isUnseen(v.Old) && !d.hasAsked(v.Old)
 		switch {
 		case keeps(v, l):
 		case l.Newest != nil:
 			p.Say("%s has changed its volume since the backup, and will get its newest data: %s. Its pods restart",
 				v, l.Newest.Where())
 			decided = append(decided, v.Name)
-		case l.Waits() && (l.Contested || len(l.Unmounted) > 0 || d.hasAsked(v.Old) || !d.isUnseen(v.Old)):
+		case l.Waits() && (hasEvidence || !mayYetRespond):
 			p.Cost("the pods of %s may have to wait for your choice, because %s", v, l.Summary(measure))
 			decided = append(decided, v.Name)
 		case v.Old != "":

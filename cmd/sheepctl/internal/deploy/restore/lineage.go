@@ -98,7 +98,8 @@ func (l *lineage) succeeds(old string, heir *machine.Service) bool {
 // isNew reports whether the machine can take the place of another.
 func isNew(h *machine.Host) bool {
 	server, agent := h.Services[layout.Server], h.Services[layout.Agent]
-	return machine.Missing(agent) || !agent.Member() && !server.HasData()
+	isBlank := !agent.Member() && !server.HasData()
+	return machine.Missing(agent) || isBlank
 }
 
 // canTakeRoles reports whether there is one blank machine for each lost one, and the user has chosen no roles.

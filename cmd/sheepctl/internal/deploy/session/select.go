@@ -75,9 +75,12 @@ func (r *Session) LeaveOutRemoved(ctx context.Context) error {
 		if i < 0 {
 			continue
 		}
-		switch gone := r.Removals[i]; {
+		gone := r.Removals[i]
+		isRequested := r.FileName == "" || r.AddRemoved
+		hasReturned := gone.Finished && rejoined(h, gone)
+		switch {
 		case gone.ServerOnly && h.Wanted[layout.Server] == nil:
-		case r.FileName == "" || r.AddRemoved || gone.Finished && rejoined(h, gone):
+		case isRequested || hasReturned:
 			r.Returning = append(r.Returning, gone)
 		case gone.ServerOnly && h.Wanted[layout.Agent] != nil && h.Err == nil:
 			h.Say("warning: its server was removed from the cluster, so it stays a worker. List it under workers in %s, or give --add-removed", r.FileName)
@@ -121,7 +124,8 @@ func rejoined(h *machine.Host, gone pending.Removal) bool {
 	if gone.ServerID != "" {
 		return server.Member() && server.Joined.ID != gone.ServerID
 	}
-	return server.Member() || agent.Member() && !gone.Offline
+	agentIsNew := agent.Member() && !gone.Offline
+	return server.Member() || agentIsNew
 }
 
 // WasRemoved reports whether the data directory still holds a server that was removed.

@@ -16,7 +16,11 @@ import (
 func (u *up) startRestored(ctx context.Context) error {
 	first := u.First()
 	others := u.Services(func(s *machine.Service) bool { return s.Role == layout.Server && s.Member() && s != first })
-	if u.DryRun || first.Running != "" || len(first.Joined.LeftBehind) == 0 || len(others) > 0 && !u.LeavesBehind(first) {
+	isRestored := len(first.Joined.LeftBehind) > 0
+	if u.DryRun || first.Running != "" || !isRestored {
+		return nil
+	}
+	if len(others) > 0 && !u.LeavesBehind(first) {
 		return nil
 	}
 	if _, err := first.Status(ctx); err == nil { // it was started by hand, or just now
@@ -32,7 +36,12 @@ func (u *up) startRestored(ctx context.Context) error {
 // planRejoins makes the servers that the cluster has left behind count as missing.
 func (u *up) planRejoins(ctx context.Context) error {
 	unread := !u.RemovalsRead && u.HasFile() && len(u.Services(machine.Missing)) > 0 // no server was running at first
-	if !u.First().Member() || u.DryRun && u.First().Running == "" || !unread && len(u.Returning)+len(u.Services(func(s *machine.Service) bool { return install.LeftBehind(u.Session, s) })) == 0 {
+	staysStopped := u.DryRun && u.First().Running == ""
+	if !u.First().Member() || staysStopped {
+		return nil
+	}
+	leftBehind := u.Services(func(s *machine.Service) bool { return install.LeftBehind(u.Session, s) })
+	if !unread && len(u.Returning)+len(leftBehind) == 0 {
 		return nil
 	}
 	if err := u.installer.ReadCluster(ctx); err != nil {

@@ -15,8 +15,12 @@ import (
 // a restore or recovery has superseded. Started as it is, it could form a second cluster. One
 // that runs and was superseded joins again by itself.
 func LeftBehind(r *session.Session, s *machine.Service) bool {
-	return s.Role == layout.Server && s.Member() && s != r.First() &&
-		(r.WasRemoved(s) || s.Running == "" && slices.Contains(r.First().Joined.LeftBehind, s.Joined.ID))
+	if s.Role != layout.Server || !s.Member() || s == r.First() {
+		return false
+	}
+	superseded := slices.Contains(r.First().Joined.LeftBehind, s.Joined.ID)
+	stopped := s.Running == ""
+	return r.WasRemoved(s) || (superseded && stopped)
 }
 
 // StartFirst starts a first server that has its data, and installs what it lacks.

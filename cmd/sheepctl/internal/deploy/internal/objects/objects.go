@@ -107,7 +107,11 @@ func pinnedTo(node string, v corev1.PersistentVolume) bool {
 
 // IsOriginal includes the original of a move that a restore has repeated. Its node refuses it, or has erased it.
 func IsOriginal(v *corev1.PersistentVolume) bool {
-	return volumemove.IsOriginal(v) || volumemove.SwitchOf(v) != nil && handover.VolumeStateOf(v.Annotations).Blocks()
+	if volumemove.IsOriginal(v) {
+		return true
+	}
+	switched := volumemove.SwitchOf(v) != nil
+	return switched && handover.VolumeStateOf(v.Annotations).Blocks()
 }
 
 // UnchangedSince reports whether the pod is among the earlier ones, and has started no container since.

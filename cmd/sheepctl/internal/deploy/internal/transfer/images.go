@@ -29,7 +29,10 @@ func (x *Transfer) ImportedImages(ctx context.Context) (list imported.List, know
 func ImagesFor(images []imported.Image, old, heir string) (wanted []imported.Image) {
 	byName := map[string]imported.Image{}
 	for _, image := range images {
-		if _, chosen := byName[image.Name]; slices.Contains(image.Nodes, old) || !chosen && slices.Contains(image.SavedFrom, old) {
+		_, chosen := byName[image.Name]
+		hasNow := slices.Contains(image.Nodes, old)
+		hadAtBackup := slices.Contains(image.SavedFrom, old)
+		if hasNow || (hadAtBackup && !chosen) {
 			byName[image.Name] = image
 		}
 	}

@@ -184,7 +184,12 @@ func (x *Transfer) MoveVolumes(ctx context.Context, which func(LocalVolume) bool
 		return err
 	}
 	for _, v := range volumes {
-		if !which(v) || resource.NodeOfVolume(v.PersistentVolume) == v.Heir.Name() && v.Annotations[handover.MovedFrom] == v.Old {
+		if !which(v) {
+			continue
+		}
+		isOnHeir := resource.NodeOfVolume(v.PersistentVolume) == v.Heir.Name()
+		cameFromOld := v.Annotations[handover.MovedFrom] == v.Old
+		if isOnHeir && cameFromOld {
 			continue
 		}
 		if err := x.Move(ctx, v, v.Heir.Name(), ""); err != nil && !objects.IsImmutable(err) { // checkVolumes reports those
