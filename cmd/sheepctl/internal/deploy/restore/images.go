@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/imported"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/objects"
@@ -22,6 +23,16 @@ func (t *restore) lostNodes() (nodes []*corev1.Node) {
 	return nodes
 }
 
+// problemsOfBackups leaves out the nodes that gave no list, because a lost node counts as Ready at first.
+func problemsOfBackups(list imported.List) []string {
+	return slices.DeleteFunc(slices.Clone(list.Problems), func(problem string) bool {
+		if len(list.NodeProblems) > 0 {
+			return slices.Contains(list.NodeProblems, problem)
+		}
+		return strings.HasPrefix(problem, "the images of node ") // releases up to 0.9 have only these words
+	})
+}
+
 // restoreImages gives each heir the images of its old node, from other nodes or from the backup. It
 // checks them itself, because no pod may need one now, as for a CronJob.
 func (t *restore) restoreImages(ctx context.Context) error {
@@ -33,11 +44,7 @@ func (t *restore) restoreImages(ctx context.Context) error {
 	if err != nil || !known {
 		return ctx.Err()
 	}
-	for _, problem := range list.Problems {
-		if !strings.HasPrefix(problem, "the images of node ") { // a lost node counts as Ready at first
-			x.Missing = append(x.Missing, problem)
-		}
-	}
+	x.Missing = append(x.Missing, problemsOfBackups(list)...)
 	handled := map[string]bool{}
 	for _, image := range list.Images {
 		if len(image.Nodes) > 0 {
