@@ -61,7 +61,7 @@ func TestReadmeCommands(t *testing.T) {
 	for _, text := range designPages(t) {
 		list = append(list, commands(text)...)
 	}
-	for _, page := range []string{"servers.md", "security.md", "storage.md", "monitoring.md"} {
+	for _, page := range []string{"servers.md", "security.md", "storage.md", "backups.md", "monitoring.md"} {
 		list = append(list, commands(manualPage(t, page))...)
 	}
 	if len(list) < 8 {

@@ -34,7 +34,7 @@ func looksLikePath(arg string) bool {
 		slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(arg)))
 }
 
-// addMachines lists each machine for both roles. chooseServers or keepJoinedRoles narrows that
+// addMachines lists each machine for both roles. ChooseServers or KeepJoinedRoles narrows that
 // once the machines are inspected.
 func (s *Spec) addMachines(set layout.Settings) (hosts []*machine.Host, err error) {
 	if hosts, err = s.addRole(nil, layout.Server, "machine", s.Machines, set); err != nil || len(hosts) == 0 {

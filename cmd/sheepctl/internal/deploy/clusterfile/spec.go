@@ -1,7 +1,5 @@
-// Package deploy creates, changes, upgrades and restores a cluster over the user's ssh. It keeps no
-// local state: each run inspects the machines, takes the cluster's lease, does what is missing, and updates
-// the cluster's description. On a machine, `shepherd install` does the work.
-// frame.go has the path that all commands take.
+// Package clusterfile reads the machines and settings that the user gives in flags or in a cluster file.
+// It contacts no machine.
 package clusterfile
 
 import (

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
+	_ "github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // read describes the machines of a cluster file, or the error.

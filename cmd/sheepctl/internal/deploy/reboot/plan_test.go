@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/deploytest"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/drain"
+	_ "github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // targetsOf returns the machines of a reboot. change gets the last one, and may be nil.

@@ -1,3 +1,4 @@
+// Package reboot is `sheepctl cluster reboot`. reboot.go has the path of one machine.
 package reboot
 
 import (
@@ -21,18 +22,18 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// The reboot of one machine takes this path. Its progress is kept in the cluster (reboot_progress.go).
+// The reboot of one machine takes this path. Its progress is kept in the cluster (progress.go).
 //
 //  1. awaitTurn    the other servers must be healthy, and awaitResync that each replicated volume has another copy
-//     awaitMembers each set must keep its majority (reboot_members.go)
-//  2. drain        cordon the node and evict the pods that can run elsewhere (reboot_node.go)
+//     awaitMembers each set must keep its majority (members.go)
+//  2. drain        cordon the node and evict the pods that can run elsewhere (node.go)
 //  3. runCommand   the user's, such as a package upgrade
 //  4. restart      check the servers again, and reboot; only the shutdown stops the other pods
 //  5. awaitBoot    the boot ID must change, and the services must be healthy
 //  6. uncordon     only if the cordon is this command's
 //  7. awaitPods    the workloads must be as ready as before, after awaitCopies for the replicated volumes
 
-// Options add to Options.
+// Options add to those of the session.
 type Options struct {
 	// Names select among the listed machines. Without any, all are rebooted.
 	Names []string

@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/deploytest"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/objects"
+	_ "github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // departing returns the machine c, which SSH leads to. It has a server or a node if the lists have it.

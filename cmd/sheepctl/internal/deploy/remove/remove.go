@@ -1,3 +1,5 @@
+// Package remove is `sheepctl cluster remove` and `sheepctl cluster replace`. A replacement is a removal with a successor,
+// so it has all the checks and steps of a removal.
 package remove
 
 import (
@@ -25,7 +27,7 @@ import (
 	volumeclient "github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
-// Options add to Options, for Remove and Replace.
+// Options add to those of the session, for Run and Replace.
 type Options struct {
 	// Name is that of a node or server, or the machine as ssh knows it.
 	Name string

@@ -62,7 +62,7 @@ func (t *restore) chooseRoles() {
 	if t.decided.SameRoles {
 		t.takeRoles()
 	} else {
-		slices.SortStableFunc(t.Hosts[1:], func(a, b *machine.Host) int { // chooseServers takes the first that it finds
+		slices.SortStableFunc(t.Hosts[1:], func(a, b *machine.Host) int { // ChooseServers takes the first that it finds
 			rank := map[bool]int{true: 0, false: 1}
 			return rank[a.Services[layout.Server].Existed()] - rank[b.Services[layout.Server].Existed()]
 		})

@@ -26,7 +26,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
 )
 
-// A claim may have got another volume since the backup. The nodes' disks have the evidence (restore_copies.go), and
+// A claim may have got another volume since the backup. The nodes' disks have the evidence (copies.go), and
 // package claimdata judges it. The claim gets its newest directory back, or waits if that is in doubt.
 //
 //  1. contestedAgents  are stopped, so that they start no pod on a volume that is in doubt
@@ -101,7 +101,7 @@ func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
 	d.epoch = epoch
 	d.backups, err = t.x.Catalog(ctx)
 	if err != nil && slices.ContainsFunc(claims, func(v transfer.LocalVolume) bool { return !keeps(v, d.locate(v)) }) {
-		d.backups, _ = t.x.AwaitCatalog(ctx) // without it, more directories count as newer; fillVolumes reports the error
+		d.backups, _ = t.x.AwaitCatalog(ctx) // without it, more directories count as newer; FillVolumes reports the error
 	}
 	for _, v := range claims {
 		if err := t.decide(ctx, v, d.locate(v)); err != nil {
@@ -193,7 +193,7 @@ func (t *restore) holdBack(ctx context.Context, v transfer.LocalVolume, l claimd
 		on.Node = heir.Name()
 	}
 	t.x.Later[v.Claim] = t.advise(ctx, v, on, transfer.WithNewest(l))
-	if len(l.Unmounted) > 0 && !t.disks.hasAsked(v.Old) { // checkVolumes covers only the nodes that respond
+	if len(l.Unmounted) > 0 && !t.disks.hasAsked(v.Old) { // CheckVolumes covers only the nodes that respond
 		t.x.Missing = append(t.x.Missing, fmt.Sprintf("%s is on no node that responds, and %s", v, t.x.Later[v.Claim]))
 	}
 	for _, d := range l.Candidates {

@@ -202,7 +202,7 @@ func planLaterClaims(claims []corev1.PersistentVolumeClaim, backups []volumeback
 	return p
 }
 
-// planLostData says where the data of the local and the replicated volumes comes from. See planFills.
+// planLostData says where the data of the local and the replicated volumes comes from. See PlanFills.
 func planLostData(saved backupcontent.Objects, local []transfer.LocalVolume, present map[string]bool, replicas []transfer.LostVolume,
 	backups []volumebackup.Backup, unknown error, now time.Time) dialogue.Plan {
 	d := transfer.MemberData{Sets: saved.Sets, Lost: map[string]bool{}}

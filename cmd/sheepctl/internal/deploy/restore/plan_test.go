@@ -22,6 +22,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/transfer"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
+	_ "github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestPlanRollback(t *testing.T) {

@@ -1,3 +1,13 @@
+// Package restore is `sheepctl cluster restore`. Run lists the steps, and each can be repeated after an interrupt.
+//
+//	backup.go, source.go          the backup, and the bucket from which it came
+//	check.go, plan.go             the checks before the first change; announce.go prints their results
+//	lineage.go, succession.go     which machine follows which old one
+//	apiaddress.go, vip.go         the addresses that clients use
+//	copies.go, disks.go, later.go the copies on the disks, and which of them a claim gets
+//	volumes.go, replicas.go       volumes that are missing, or deleted since the backup
+//	images.go                     imported images
+//	takeover.go                   the confirmation, the removal of lost nodes, and the proof
 package restore
 
 import (
@@ -31,7 +41,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// Options add to Options.
+// Options add to those of the session.
 type Options struct {
 	// File is the backup on this machine. If it is empty, Name is looked for on the listed machines.
 	File, Name string

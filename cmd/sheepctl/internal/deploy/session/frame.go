@@ -31,11 +31,11 @@ func Steps(ctx context.Context, list ...Step) error {
 // Command is what an operation puts into the frame that all share:
 //
 //  1. findMachines  those that the user has listed, or else those of the description (find.go)
-//  2. choose        apply the request to them
+//  2. Choose        apply the request to them
 //  3. exclusively   take the cluster's lease; at the end, update the description (describe.go)
-//  4. plan          check everything, and say what will happen and what it costs; then ask, or end a dry run
-//  5. act           a failure says what is still down, and how to go on
-//  6. verify        the change is made, and must show its effect
+//  4. Plan          check everything, and say what will happen and what it costs; then ask, or end a dry run
+//  5. Act           a failure says what is still down, and how to go on
+//  6. Verify        the change is made, and must show its effect
 type Command struct {
 	EveryMachine bool // the description's workers are needed too
 	NeedsLeader  bool

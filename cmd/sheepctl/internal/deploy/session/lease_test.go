@@ -15,6 +15,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/processid"
+	_ "github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // memoryLeases is one laptop's view of a Lease. Its clock is a year ahead.

@@ -1,3 +1,5 @@
+// Package session is the frame of every command: it finds the machines, holds the cluster's lease, asks for consent,
+// and updates the description. frame.go has that path. A session has no state of a single command.
 package session
 
 import (
@@ -61,7 +63,7 @@ type Session struct {
 
 	lease  *lease // nil in a dry run
 	leases serverLeases
-	// Described is nil if the cluster has no description, or unless describedRead.
+	// Described is nil if the cluster has no description, or unless DescribedRead.
 	Described     *description.Description
 	DescribedRead bool
 	Notes         description.Notes // what this run adds to it

@@ -14,7 +14,7 @@ import (
 
 // A change of settings takes this path:
 //
-//  1. planChanges   compare each machine's file with the cluster file (up_plan.go, change_plan.go)
+//  1. planChanges   compare each machine's file with the cluster file (plan.go, change_plan.go)
 //  2. checkChanges  let each machine judge its new file (change_check.go)
 //  3. applyChanges  restart one service at a time, and confirm it or go back (change_trial.go)
 

@@ -47,7 +47,7 @@ func (c *change) check(ctx context.Context) error {
 		case !c.causes(f, before):
 		case f.Status == finding.Failed:
 			errs = append(errs, fmt.Errorf("%s: failed: %s", h.Label, dialogue.Printable(text)))
-		case f.Status == finding.Warning && f.Check != "setting": // warnOfPlacement has named those
+		case f.Status == finding.Warning && f.Check != "setting": // WarnOfPlacement has named those
 			h.Say("warning: %s", text)
 		}
 	}

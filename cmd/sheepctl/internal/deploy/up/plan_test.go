@@ -10,6 +10,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/deploytest"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/description"
+	_ "github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestPlanSettings(t *testing.T) {

@@ -1,3 +1,4 @@
+// Package up is `sheepctl cluster up`. up.go installs what is missing, and change.go has the path of a change of settings.
 package up
 
 import (

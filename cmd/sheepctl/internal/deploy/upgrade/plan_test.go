@@ -7,6 +7,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/deploytest"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
+	_ "github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestPlanUpgrade(t *testing.T) {

@@ -1,3 +1,4 @@
+// Package upgrade is `sheepctl cluster upgrade`. upgrade.go checks and uploads, and apply.go restarts.
 package upgrade
 
 import (
@@ -24,7 +25,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// Options add to Options.
+// Options add to those of the session.
 type Options struct {
 	Backup         string // the file to save on this machine
 	Passphrase     []byte // nil: no encryption

@@ -1,3 +1,4 @@
+// Package access checks the ways on which clients reach a cluster: the VIP, the user's kubeconfig and the sites.
 package access
 
 import (

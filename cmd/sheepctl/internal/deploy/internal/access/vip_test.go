@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	_ "github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestJudgeAddress(t *testing.T) {

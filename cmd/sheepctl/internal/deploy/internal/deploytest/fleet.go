@@ -1,3 +1,4 @@
+// Package deploytest has the machines, objects and API that the tests of the commands share. No program links it.
 package deploytest
 
 import (

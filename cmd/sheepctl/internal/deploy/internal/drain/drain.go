@@ -1,3 +1,4 @@
+// Package drain takes the pods off a node: it says what that costs, keeps the majorities of sets, evicts, and deletes the node.
 package drain
 
 import (

@@ -1,3 +1,4 @@
+// Package install checks, installs and joins the services that a cluster lacks.
 package install
 
 import (
@@ -20,7 +21,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// Installer checks, installs and joins the services that are missing, for Up, Replace and Restore.
+// Installer checks, installs and joins the services that are missing.
 type Installer struct {
 	*session.Session
 	tokens map[layout.Role]string

@@ -6,6 +6,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/deploytest"
+	_ "github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestPlanNewCluster(t *testing.T) {

@@ -91,7 +91,7 @@ func refusalText(method, path string, code int, body []byte) string {
 func send(ctx context.Context, method string, req *rest.Request) ([]byte, error) {
 	body, err := req.DoRaw(ctx)
 	switch err := err.(type) {
-	case *url.Error: // its URL may name anyServer
+	case *url.Error: // its URL may name AnyServer
 		return nil, err.Err
 	case *apierrors.StatusError:
 		err.ErrStatus.Message = refusalText(method, req.URL().Path, int(err.ErrStatus.Code), body)

@@ -1,3 +1,5 @@
+// Package machine inspects and changes one machine over SSH, and sends API requests through it. Each operation and
+// request first checks that the command still holds the lease.
 package machine
 
 import (

@@ -1,3 +1,4 @@
+// Package objects has the API paths that the commands use, and answers questions about objects without I/O.
 package objects
 
 import (

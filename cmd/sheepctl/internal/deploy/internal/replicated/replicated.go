@@ -1,3 +1,4 @@
+// Package replicated prepares machines for DRBD, and finds and awaits the copies of replicated volumes.
 package replicated
 
 import (

@@ -19,7 +19,7 @@ const (
 )
 
 func TurnOf(s *machine.Service, status wire.ClusterStatus) int {
-	switch m, _ := s.In(status); { // mayRestart refuses a server that is no member
+	switch m, _ := s.In(status); { // MayRestart refuses a server that is no member
 	case s.Role == layout.Agent:
 		return TurnAgent
 	case !m.Healthy:

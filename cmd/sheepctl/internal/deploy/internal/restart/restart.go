@@ -1,3 +1,4 @@
+// Package restart orders the restarts of services so that the quorum holds, and waits until each is healthy.
 package restart
 
 import (

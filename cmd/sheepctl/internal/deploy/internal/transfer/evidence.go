@@ -93,7 +93,7 @@ func ListMissing(heading string, items []string) error {
 	return errors.New(heading)
 }
 
-// CheckWorkloads wants as many ready pods as before. It must follow checkVolumes.
+// CheckWorkloads wants as many ready pods as before. It must follow CheckVolumes.
 func (x *Transfer) CheckWorkloads(ctx context.Context, before []corev1.Pod, believed func(*corev1.Pod) bool) (results []Result, err error) {
 	if len(before) == 0 {
 		return nil, nil

@@ -63,7 +63,7 @@ func planBequest(s *machine.Service, b bequest, absent []string) (p dialogue.Pla
 	return p, settings
 }
 
-// PlanRole says what giveRole will do.
+// PlanRole says what GiveRole will do.
 func PlanRole(old string, heir *machine.Service, role succession.Role) (p dialogue.Plan) {
 	if parts := role.Parts(); len(parts) > 0 {
 		p.SayOf(heir.Host.Label, "will take over from node %s: %s", old, dialogue.Some(parts))

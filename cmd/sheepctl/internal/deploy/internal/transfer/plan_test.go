@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/deploytest"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/succession"
+	_ "github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func TestPlanBequest(t *testing.T) {

@@ -1,3 +1,14 @@
+// Package transfer gives what old nodes had to the agents that follow them, in a restore or a replacement.
+//
+//	transfer.go  settings, labels, taints, and workloads that name a node
+//	plan.go      what the user is told first
+//	volumes.go   local volumes from their backups
+//	replicas.go  replicated volumes that have lost a copy
+//	members.go   the volumes of a set's members
+//	copy.go      local volumes from a machine that still runs
+//	images.go    imported images
+//	sites.go     names that lead to old machines, and requests to the sites
+//	evidence.go  the wait for all of that
 package transfer
 
 import (
@@ -24,17 +35,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
-// Transfer gives what old nodes had to the agents that follow them, for Restore and Replace. Each step
-// reads the cluster and does what is missing, so it can be repeated.
-//
-//	transfer.go           settings, labels, taints, and workloads that name a node
-//	transfer_plan.go      what the user is told first
-//	transfer_volumes.go   local volumes from their backups
-//	transfer_members.go   the volumes of a set's members
-//	transfer_copy.go      local volumes from a machine that still runs
-//	transfer_images.go    imported images
-//	transfer_sites.go     names that lead to old machines, and requests to the sites
-//	transfer_evidence.go  the wait for all of that
+// Transfer is the hand-over to a set of heirs. Each step reads the cluster and does what is missing, so it can be repeated.
 type Transfer struct {
 	*session.Session
 	Heirs map[string]*machine.Service // by the name of the old node

@@ -192,7 +192,7 @@ func (x *Transfer) MoveVolumes(ctx context.Context, which func(LocalVolume) bool
 		if isOnHeir && cameFromOld {
 			continue
 		}
-		if err := x.Move(ctx, v, v.Heir.Name(), ""); err != nil && !objects.IsImmutable(err) { // checkVolumes reports those
+		if err := x.Move(ctx, v, v.Heir.Name(), ""); err != nil && !objects.IsImmutable(err) { // CheckVolumes reports those
 			return fmt.Errorf("move %s to node %s: %w", v, v.Heir.Name(), err)
 		}
 	}
@@ -230,7 +230,7 @@ func (x *Transfer) FillVolumes(ctx context.Context) error {
 		isBeingFilled := isFilling(fills[v.Name])
 		switch set := x.Members.Undecided(&v.Owner, backups); {
 		case isBeingFilled && v.Waits(): // an operator has chosen the backup
-		case x.Later[v.Claim] != "" && !isBeingFilled: // checkVolumes reports it
+		case x.Later[v.Claim] != "" && !isBeingFilled: // CheckVolumes reports it
 		case unlisted != nil:
 			x.Refused[v.Name] = fmt.Errorf("its backups cannot be listed: %w", unlisted)
 		case set != nil && isBeingFilled: // the operator may have chosen another backup than the newest
