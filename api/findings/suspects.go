@@ -85,7 +85,8 @@ func (c *chain) investigate(d *draft) {
 	}
 	app := c.links[d].app
 	leads := c.listChanges(d)
-	leads.CauseUnknown = app != nil || (d.workload != nil && d.nature() == workload.Stalled)
+	isStalled := d.workload != nil && d.nature() == workload.Stalled
+	leads.CauseUnknown = app != nil || isStalled
 	leads.Nodes = c.nodesOfPods(c.involvedPods(d))
 	d.troubles = c.troublesAround(app)
 	for _, t := range d.troubles {
@@ -258,7 +259,8 @@ func (c *chain) lastStopped(w *Workload) (pod *corev1.Pod, last loss) {
 		grace := time.Duration(ptr.Deref(p.Spec.TerminationGracePeriodSeconds, 30)) * time.Second
 		stop := lossAt(p.CreationTimestamp.Time, statusLag)
 		owner := metav1.GetControllerOfNoCopy(p)
-		if len(wire.PersistentClaims(p)) > 0 || (owner != nil && owner.Kind == "StatefulSet") {
+		isMember := owner != nil && owner.Kind == "StatefulSet"
+		if isMember || len(wire.PersistentClaims(p)) > 0 {
 			stop = lossAt(stop.noticed, grace+statusLag) // its predecessor had to end first
 		}
 		for _, s := range p.Status.ContainerStatuses {
@@ -294,12 +296,21 @@ func (c *chain) lacksService(at name, app *application) bool {
 		return false
 	}
 	w, governed := c.workloads.BehindService(at)
-	if w == nil || slices.Contains(app.workloads, w) || (at.Namespace != app.finding.Namespace && !governed) {
+	if w == nil || slices.Contains(app.workloads, w) {
+		return false
+	}
+	if at.Namespace != app.finding.Namespace && !governed {
 		return false
 	}
 	return slices.ContainsFunc(c.podsOfWorkload(w), func(p *corev1.Pod) bool {
+		if !wire.PodActive(p) {
+			return false
+		}
+		if governed {
+			return true
+		}
 		listens := slices.ContainsFunc(p.Spec.Containers, func(c corev1.Container) bool { return len(c.Ports) > 0 })
-		return wire.PodActive(p) && (governed || (listens && !c.hasService(p)))
+		return listens && !c.hasService(p)
 	})
 }
 
@@ -322,7 +333,11 @@ func (c *chain) candidatesIn(namespace string) []*trouble {
 		}
 		if t := c.troubleOf(w); t != nil {
 			add(w.Namespace, t)
-			if t.end != nil && (t.end.Namespace == "" || t.end.Resource == claimResource) {
+			if t.end == nil {
+				continue
+			}
+			isClusterWide := t.end.Namespace == ""
+			if isClusterWide || t.end.Resource == claimResource {
 				add("", t)
 			}
 		}

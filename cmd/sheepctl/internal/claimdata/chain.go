@@ -80,7 +80,10 @@ func (ch *chain) succeeds(next, d *volumemove.Directory) bool {
 // reports whether there is one.
 func (ch *chain) followRestoredClaims() (found bool) {
 	ends := ch.ends()
-	mayExist := func(d *volumemove.Directory) bool { return !d.Erased || (d.Node != "" && ch.isUnseen(d.Node)) }
+	mayExist := func(d *volumemove.Directory) bool {
+		isOutOfSight := d.Node != "" && ch.isUnseen(d.Node)
+		return !d.Erased || isOutOfSight
+	}
 	if len(ends) == 0 || slices.ContainsFunc(ends, mayExist) {
 		return false
 	}
@@ -127,7 +130,12 @@ func (ch *chain) ends() []*volumemove.Directory {
 func (ch *chain) others() (others []*volumemove.Directory) {
 	for i := range ch.Directories {
 		d := &ch.Directories[i]
-		if !ch.has(d.Place) && (d.Claim == ch.name() || (d.Claim == "" && ch.isLinked(d))) {
+		if ch.has(d.Place) {
+			continue
+		}
+		isNamesake := d.Claim == ch.name()
+		isLinkedWithoutName := d.Claim == "" && ch.isLinked(d)
+		if isNamesake || isLinkedWithoutName {
 			others = append(others, d)
 		}
 	}
@@ -136,12 +144,15 @@ func (ch *chain) others() (others []*volumemove.Directory) {
 
 // isLinked is for a directory without a claim in its label. A fill or a copy over SSH keeps the volume's name.
 func (ch *chain) isLinked(d *volumemove.Directory) bool {
-	if d.Left != nil && (ch.has(d.Left.To) || slices.Contains(ch.uids, d.Left.Claim)) {
+	if ch.hasVolume(d.Volume) {
 		return true
 	}
-	return slices.ContainsFunc(ch.members, func(m *volumemove.Directory) bool {
-		return m.Volume == d.Volume || (d.Left != nil && m.Volume == d.Left.To.Volume)
-	})
+	if d.Left == nil {
+		return false
+	}
+	leadsToMember := ch.hasVolume(d.Left.To.Volume)
+	wasLeftByClaim := slices.Contains(ch.uids, d.Left.Claim)
+	return leadsToMember || wasLeftByClaim
 }
 
 // isRelated is false for the directory of another claim with the name, which has begun empty.
@@ -172,7 +183,11 @@ func (ch *chain) precedes(d *volumemove.Directory) bool {
 
 // isDeclined reports whether an operator has chosen other data since a directory's latest use began.
 func (ch *chain) isDeclined(d *volumemove.Directory) bool {
-	return d.Left.IsChoice() || (!d.LastStart().IsZero() && d.IsDeclinedAt(ch.chosen()))
+	if d.Left.IsChoice() {
+		return true
+	}
+	isUseKnown := !d.LastStart().IsZero()
+	return isUseKnown && d.IsDeclinedAt(ch.chosen())
 }
 
 // hasTakenOver reports whether a fork has recorded a switch from the chain since the claim's time. A rehearsal records none.
@@ -205,11 +220,20 @@ func (ch *chain) has(place volumemove.Place) bool {
 	return slices.ContainsFunc(ch.members, func(d *volumemove.Directory) bool { return d.Place == place })
 }
 
+// hasVolume is has for any node.
+func (ch *chain) hasVolume(name string) bool {
+	return slices.ContainsFunc(ch.members, func(d *volumemove.Directory) bool { return d.Volume == name })
+}
+
 // at returns an erased directory for a place of which nothing is known, or that another claim has got since.
 func (ch *chain) at(place volumemove.Place) *volumemove.Directory {
 	for i := range ch.Directories {
 		d := &ch.Directories[i]
-		if d.Place == place && (d.Claim == "" || d.Claim == ch.name() || place == ch.claim.Place) {
+		if d.Place != place {
+			continue
+		}
+		hasOtherClaim := d.Claim != "" && d.Claim != ch.name()
+		if !hasOtherClaim || place == ch.claim.Place {
 			return d
 		}
 	}

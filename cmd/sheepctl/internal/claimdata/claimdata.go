@@ -156,14 +156,17 @@ func (ch *chain) search(ends []*volumemove.Directory) (l Location) {
 		isOwn := d.Place == ch.claim.Place
 		isInTheWay := isOwn && ch.claim.Bound && !d.Erased
 		isNewer := d.LastUse().IsZero() || d.LastUse().After(ch.backup.Time)
+		mayBeWanted := isNewer || len(ends) == 0
 		switch {
 		case isInTheWay:
 			l.add(*d)
 			l.Contested = true
-		case ch.isRelated(d) && (isNewer || len(ends) == 0) && !ch.isDeclined(d):
+		case ch.isRelated(d) && mayBeWanted && !ch.isDeclined(d):
 			l.add(*d)
 			l.addSuccessor(ch, d)
-			l.Contested = l.Contested || (!d.Erased && ch.mayBeLater(d))
+			if !d.Erased && ch.mayBeLater(d) {
+				l.Contested = true
+			}
 		case !d.Erased && !ch.precedes(d) && !slices.Contains(ends, d):
 			l.Unused = append(l.Unused, *d)
 		}
@@ -190,13 +193,13 @@ func (l *Location) addTrace(d volumemove.Directory) {
 
 // addSuccessor follows a fork that has gone on to a node which does not respond, or to a copy without a label.
 func (l *Location) addSuccessor(ch *chain, d *volumemove.Directory) {
-	if d.Left == nil || d.Left.To.Volume == "" {
+	if d.Left == nil || d.Left.To.Volume == "" || ch.has(d.Left.To) {
 		return
 	}
 	next := ch.at(d.Left.To)
 	isUnseen := next.Erased && next.Left == nil && ch.isUnseen(next.Node)
 	isUnlabelled := !next.Erased && next.Claim == ""
-	if (isUnseen || isUnlabelled) && !ch.has(next.Place) {
+	if isUnseen || isUnlabelled {
 		l.addTrace(*next)
 	}
 }

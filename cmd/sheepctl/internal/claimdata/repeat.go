@@ -52,5 +52,9 @@ func nameOf(choice string) string {
 
 func (e Evidence) hasComeIntoSight(choice string) bool {
 	match := unseenChoice.FindStringSubmatch(choice)
-	return match != nil && (e.Unseen == nil || !e.Unseen(strings.Join(match[1:], "")))
+	if match == nil {
+		return false
+	}
+	node := strings.Join(match[1:], "")
+	return e.Unseen == nil || !e.Unseen(node)
 }

@@ -82,14 +82,18 @@ type search struct {
 // next returns the first backup up to a time that has what is wanted, or nil, and the entries after it.
 func (s *search) next(ctx context.Context, entries []backup.Entry, until time.Time) (*Saved, []backup.Entry, error) {
 	for i, e := range entries {
-		if s.seen[e.Revision] || (!until.IsZero() && e.Created.After(until)) {
+		isTooLate := !until.IsZero() && e.Created.After(until)
+		if s.seen[e.Revision] || isTooLate {
 			continue
 		}
 		s.seen[e.Revision] = true
 		s.progress.say("searching the backup of %s", stamp(e.Created))
 		saved, err := s.backups.Read(ctx, e.Name, s.req.Namespace)
-		if err != nil || (saved != nil && saved.narrow(s.req.Only) == "") {
+		if err != nil {
 			return saved, entries[i+1:], err
+		}
+		if saved != nil && saved.narrow(s.req.Only) == "" {
+			return saved, entries[i+1:], nil
 		}
 	}
 	return nil, nil, nil

@@ -105,12 +105,18 @@ func awaits(v *corev1.PersistentVolume, claim *object) bool {
 	if ref == nil {
 		return true
 	}
-	if ref.UID != claim.GetUID() && (ref.Namespace != claim.GetNamespace() || ref.Name != claim.GetName()) {
+	isOwn := ref.UID == claim.GetUID()
+	isNamesake := ref.Namespace == claim.GetNamespace() && ref.Name == claim.GetName()
+	if !isOwn && !isNamesake {
 		return false
 	}
+	isReserved := ref.UID == ""
+	if isReserved || v.Status.Phase == corev1.VolumeFailed {
+		return true
+	}
 	retains := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
-	isFree := v.Status.Phase == corev1.VolumeReleased || ref.UID == claim.GetUID()
-	return ref.UID == "" || v.Status.Phase == corev1.VolumeFailed || (retains && isFree)
+	isFree := v.Status.Phase == corev1.VolumeReleased || isOwn
+	return retains && isFree
 }
 
 // retainedName returns the claim's last volume if the claim can get that again, or "".

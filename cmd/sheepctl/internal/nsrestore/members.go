@@ -43,8 +43,12 @@ func (s *Saved) memberOf(o *object) (*members.Set, *members.Member) {
 func (p *planner) holdLostMembers(steps []*step) {
 	var held []*step
 	for _, s := range steps {
-		asked := s.fills() && (s.data.fill.Replace || len(p.saved.only) > 0 && p.saved.names(s.object))
-		if s.fills() && !asked && p.hasLivePeer(s, steps) {
+		if !s.fills() {
+			continue
+		}
+		isNamed := len(p.saved.only) > 0 && p.saved.names(s.object)
+		isRequested := s.data.fill.Replace || isNamed
+		if !isRequested && p.hasLivePeer(s, steps) {
 			held = append(held, s)
 		}
 	}
@@ -83,7 +87,8 @@ func (p *planner) chosenFor(set *members.Set, steps []*step) (chosen []volumebac
 			continue
 		}
 		b, _ := p.backupOf(s.object)
-		if s.fills() || p.resumes && p.lineageOf(s, b) == filled {
+		wasFilledEarlier := p.resumes && p.lineageOf(s, b) == filled
+		if s.fills() || wasFilledEarlier {
 			chosen = append(chosen, b)
 		}
 	}

@@ -24,14 +24,18 @@ func (s *Saved) findNeeds() map[*object]*object {
 		if root == nil || !mayRunPods(root) {
 			continue
 		}
-		if o.resource == claims || (o.resource == "secrets" && root.isCustom()) {
+		isOperatorsSecret := o.resource == "secrets" && root.isCustom()
+		if o.resource == claims || isOperatorsSecret {
 			needs[o] = root
 		}
 		if !mayRunPods(o) {
 			continue
 		}
 		for _, claim := range s.objects {
-			if claim.resource == claims && (usesClaim(o, claim.GetName()) || isLabeledFor(claim, o)) {
+			if claim.resource != claims {
+				continue
+			}
+			if usesClaim(o, claim.GetName()) || isLabeledFor(claim, o) {
 				needs[claim] = root
 			}
 		}

@@ -129,9 +129,15 @@ func (r *Restore) blockerOf(s *step) *object {
 			continue
 		}
 		lacking := earlier.present == nil || earlier.present.GetDeletionTimestamp() != nil
-		needed := earlier.resource == "networkpolicies.networking.k8s.io" ||
-			(earlier.resource == claims && (s.isCustom() || s.resource == statefulSets)) ||
-			(earlier.resource == "secrets" && s.isCustom())
+		needed := false
+		switch earlier.resource {
+		case "networkpolicies.networking.k8s.io":
+			needed = true
+		case claims:
+			needed = s.isCustom() || s.resource == statefulSets
+		case "secrets":
+			needed = s.isCustom()
+		}
 		if lacking && needed {
 			return earlier.object
 		}

@@ -182,9 +182,13 @@ func (p *planner) isOrphan(o *object, visited map[types.UID]bool) bool {
 		}
 		present := p.now.objects[owner.key()]
 		inside := owner.GetNamespace() != "" || owner == p.saved.namespace
-		remains := present != nil && (inside || present.GetUID() == ref.UID)
+		isSame := present != nil && present.GetUID() == ref.UID
+		hasStandIn := present != nil && inside
+		if isSame || hasStandIn {
+			return false
+		}
 		returns := inside && !p.saved.isDerived(owner) && owner.GetDeletionTimestamp() == nil
-		if remains || (returns && !p.isOrphan(owner, visited)) {
+		if returns && !p.isOrphan(owner, visited) {
 			return false
 		}
 	}

@@ -33,8 +33,10 @@ func (r *Restore) choose(ctx context.Context, annotation string) (err error) {
 			return fmt.Errorf("read the record of an earlier restore: %w. %s", err, startOver)
 		}
 	}
-	same := r.At.Equal(begun.At) && (r.Backup == begun.Backup || r.Backup == begun.Chosen)
-	r.resumes = begun.Chosen != "" && slices.Equal(r.Only, begun.Only) && (same || r.wantsNewest())
+	namesSameBackup := r.Backup == begun.Backup || r.Backup == begun.Chosen
+	isSameRequest := r.At.Equal(begun.At) && namesSameBackup
+	acceptsItsBackup := isSameRequest || r.wantsNewest()
+	r.resumes = begun.Chosen != "" && slices.Equal(r.Only, begun.Only) && acceptsItsBackup
 	if len(r.Only) > 0 && len(begun.Only) == 0 {
 		r.standing = annotation
 	}
@@ -132,6 +134,12 @@ func (r *Restore) command(choice string) string {
 // isFinished reports whether a repetition could bring nothing more. Data that is in no backup never comes.
 // With --overwrite the marker stays even so, or else a repetition would replace the other claims' data again.
 func (r *Restore) isFinished() bool {
-	isOpen := func(s *step) bool { return s.err != nil || (s.problem != "" && (!s.dataLost || r.Overwrite)) }
+	isOpen := func(s *step) bool {
+		if s.err != nil {
+			return true
+		}
+		isFinal := s.dataLost && !r.Overwrite
+		return s.problem != "" && !isFinal
+	}
 	return !slices.ContainsFunc(r.steps, isOpen)
 }
