@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
 	"github.com/shepherd-project/shepherd/api/atomicfile"
+	"github.com/shepherd-project/shepherd/api/replica"
 )
 
 const (
@@ -60,6 +62,7 @@ type CloneDetector struct {
 
 	previous    string    // the boot that was the node before this one
 	correctedAt time.Time // when the Node last named that one, and was corrected
+	correction  uint64    // the Node's revision after that
 }
 
 // CloneConfig configures a CloneDetector.
@@ -132,10 +135,11 @@ func (s *CloneDetector) tryClaim(ctx context.Context, last string) error {
 	default:
 		s.previous, node.Status.NodeInfo.BootID = node.Status.NodeInfo.BootID, s.boot
 		setNodeCondition(&node.Status, corev1.NodeCondition{Type: conditionCloned, Status: corev1.ConditionUnknown, Reason: "Asked", Message: s.address()})
-		if _, err := s.client.UpdateStatus(ctx, node, metav1.UpdateOptions{}); err != nil {
+		if node, err = s.client.UpdateStatus(ctx, node, metav1.UpdateOptions{}); err != nil {
 			return err
 		}
 	}
+	claim := revisionOf(node)
 	for begun := time.Now(); time.Since(begun) < objectionTime; {
 		if !loop.Sleep(ctx, objectionTime/10) {
 			return ctx.Err()
@@ -144,11 +148,28 @@ func (s *CloneDetector) tryClaim(ctx context.Context, last string) error {
 		if err != nil {
 			return err
 		}
-		if node != nil && node.Status.NodeInfo.BootID != s.boot {
+		switch {
+		case node == nil, node.Status.NodeInfo.BootID == s.boot:
+		case isWrittenAfter(node, claim):
 			return ErrClone
+		default:
+			return errors.New("a restore of the cluster has undone this boot's claim")
 		}
 	}
 	return nil
+}
+
+// revisionOf is 0 if the revision is unreadable. The servers send no such Node.
+func revisionOf(node *corev1.Node) uint64 {
+	revision, _ := strconv.ParseUint(node.ResourceVersion, 10, 64)
+	return revision
+}
+
+// isWrittenAfter reports whether a Node descends from its state at a revision. A restored Node does not, so its boot
+// ID comes from the backup, and not from a running machine.
+func isWrittenAfter(node *corev1.Node, revision uint64) bool {
+	now := revisionOf(node)
+	return now > revision && replica.HistoryOf(now) == replica.HistoryOf(revision)
 }
 
 // get returns nil if there is no such Node.
@@ -176,19 +197,22 @@ func (s *CloneDetector) save(boots ...string) error {
 	return nil
 }
 
-// check returns ErrClone if the previous boot claims the Node again. Once does not count: a Node
-// that was restored from a backup names an old boot too.
+// check returns ErrClone if the previous boot has undone a correction of the Node. The Node's naming that boot
+// proves nothing by itself, because each restore from a backup may cause that.
 func (s *CloneDetector) check(node *corev1.Node) error {
-	if s.previous == "" || node.Status.NodeInfo.BootID != s.previous || s.correctedAt.IsZero() || time.Since(s.correctedAt) > time.Minute {
+	namesPrevious := s.previous != "" && node.Status.NodeInfo.BootID == s.previous
+	wasJustCorrected := !s.correctedAt.IsZero() && time.Since(s.correctedAt) <= time.Minute
+	if !namesPrevious || !wasJustCorrected || !isWrittenAfter(node, s.correction) {
 		return nil
 	}
 	return errors.Join(ErrClone, s.save(s.previous)) // so that the next start runs the protocol
 }
 
-// markCorrected records that the Node, as read before the update, now names this boot.
-func (s *CloneDetector) markCorrected(node *corev1.Node) {
-	if node.Status.NodeInfo.BootID == s.previous {
+// markCorrected records an update after which the Node names this boot.
+func (s *CloneDetector) markCorrected(before, after *corev1.Node) {
+	if before.Status.NodeInfo.BootID == s.previous {
 		s.correctedAt = time.Now()
+		s.correction = revisionOf(after)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/netip"
@@ -31,6 +32,24 @@ type oneNode struct {
 	node     corev1.Node
 	written  func() // after each report
 	requests int
+	revision uint64 // of the cluster
+}
+
+// advance gives the Node the next revision. It needs the lock.
+func (s *oneNode) advance() {
+	s.revision++
+	s.node.ResourceVersion = fmt.Sprint(s.revision)
+}
+
+// restore begins a new restore epoch with a saved Node. A controller may write that Node before its agent reads it.
+func (s *oneNode) restore(saved *corev1.Node, isRewritten bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.node = *saved.DeepCopy()
+	s.revision += 1 << 36
+	if isRewritten {
+		s.advance()
+	}
 }
 
 // link is a machine's connection to the server. It fails the request with the number cut.
@@ -60,6 +79,7 @@ func (s *oneNode) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 		s.node.Status = obj.(*corev1.Node).Status
+		s.advance()
 		if s.written != nil {
 			go s.written()
 		}
@@ -185,6 +205,26 @@ func TestRebootIsNoCopy(t *testing.T) {
 			again.mustReport(t)
 		}
 	})
+}
+
+func TestRestoresAreNoClone(t *testing.T) {
+	for _, isRewritten := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s, dir := newOneNode(), t.TempDir()
+			s.newBoot(t, "one", dir).mustClaim(t)
+			saved := s.get()
+			time.AfterFunc(objectionTime/2, func() { s.restore(saved, isRewritten) }) // during the claim
+			rebooted := s.newBoot(t, "two", dir)
+			rebooted.mustClaim(t)
+			for range 3 {
+				s.restore(saved, isRewritten)
+				rebooted.mustReport(t)
+				if got := s.get().Status.NodeInfo.BootID; got != "two" {
+					t.Errorf("the Node names the boot %s", got)
+				}
+			}
+		})
+	}
 }
 
 func TestCopyOfAWorkerDoesNothing(t *testing.T) {

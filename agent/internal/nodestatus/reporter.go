@@ -232,7 +232,7 @@ func (n *Reporter) syncStatus(ctx context.Context, node *corev1.Node) (*corev1.N
 	if err != nil {
 		return nil, fmt.Errorf("report node status: %w", err)
 	}
-	n.cfg.Clones.markCorrected(node)
+	n.cfg.Clones.markCorrected(node, updated)
 	n.checkCapacity(updated)
 	if !slices.Equal(addresses, updated.Status.Addresses) {
 		return nil, fmt.Errorf("report node status: another live node uses one of the addresses %v", addresses)
