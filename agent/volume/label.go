@@ -68,57 +68,94 @@ func (m *Manager) usedVolumes() map[string]bool {
 func (m *Manager) noteUse(volume string, wasUsed bool) {
 	m.local.Lock()
 	defer m.local.Unlock()
-	m.labels().Edit(volume, func(label *volumemove.Directory) bool {
-		if len(label.Uses) > 0 || !label.Origin.Filled.IsZero() {
-			return !wasUsed && addMissedUse(label, m.stampedUses(volume))
-		}
-		label.Uses = m.stampedUses(volume) // the label is that of an earlier release
-		label.InUse = len(label.Uses) > 0 && label.Uses[0].Open
-		return len(label.Uses) > 0
-	})
 	if label, err := m.labels().Read(volume); err == nil && label.InUse != wasUsed {
 		wasUsed = m.isClaimed(volume)
 	}
-	m.labels().NoteCheck(volume, wasUsed)
+	m.checkUseLocked(volume, wasUsed)
 }
 
-// addMissedUse adds a stamped use that began after the label's last one. An agent up to v0.9.0 stamps a directory,
-// and leaves its label alone. Without that use, a restore would take the directory for older than it is.
-func addMissedUse(label *volumemove.Directory, stamped []volumemove.Use) (changed bool) {
-	if len(stamped) == 0 {
+// checkUseLocked brings the uses in a label up to date. It must precede each new stamp of a directory that is not
+// in use, because the present stamp may be the only trace of a use.
+func (m *Manager) checkUseLocked(volume string, inUse bool) {
+	m.labels().Edit(volume, func(label *volumemove.Directory) bool {
+		if label.Claim == "" {
+			return false
+		}
+		stamp := m.stampOf(volume)
+		return stamp != nil && addStampedUse(label, *stamp, inUse, time.Now().UTC())
+	})
+	m.labels().NoteCheck(volume, inUse)
+}
+
+// addStampedUse adds what a directory's stamp shows beyond its label. An agent up to v0.9.0 stamps a directory, and
+// writes no uses, also after a downgrade. It makes backups too, so the directory would look older than its backup.
+func addStampedUse(label *volumemove.Directory, stamp volumedir.Record, inUse bool, now time.Time) (changed bool) {
+	stamped := volumemove.Use{
+		From: time.Unix(0, stamp.Since).UTC(),
+		To:   time.Unix(0, max(stamp.Since, stamp.Written)).UTC(),
+		Open: !stamp.Ended,
+	}
+	if !mergeStampedUse(label, stamped, inUse) {
 		return false
 	}
-	use := stamped[0]
+	label.InUse = stamped.Open && inUse
+	if !stamped.Open || inUse {
+		return true
+	}
+	// Nobody saw the end, which may have come at any time before the stamp's next renewal. That time is an entry of
+	// its own, because a use also proves that pods ran throughout.
+	latestEnd := stamped.To.Add(volumedir.Renewal)
+	if latestEnd.After(now) {
+		latestEnd = now
+	}
+	if latestEnd.After(stamped.To) {
+		label.NoteUse(true, latestEnd)
+		label.InUse = false
+	}
+	return true
+}
+
+// mergeStampedUse extends the label's last use or adds one, and reports whether it has done either.
+func mergeStampedUse(label *volumemove.Directory, stamped volumemove.Use, inUse bool) bool {
 	known := label.LastUse()
 	if label.Origin.Filled.After(known) {
 		known = label.Origin.Filled
 	}
-	if use.From.Sub(known) <= volumemove.UseRenewal {
+	if len(label.Uses) == 0 && label.Origin.Filled.IsZero() {
+		known = time.Time{} // the label is that of an earlier release
+	}
+	if !stamped.To.After(known) {
+		return false
+	}
+	hasNoPause := inUse || stamped.From.Sub(known) <= volumemove.UseRenewal
+	if label.InUse && len(label.Uses) > 0 && hasNoPause {
+		last := &label.Uses[len(label.Uses)-1]
+		last.To, last.Open = stamped.To, stamped.Open
+		return true
+	}
+	// This agent stamps a directory itself when it has filled it, and when it finds that a use is over.
+	followsFill := stamped.To.Sub(label.Origin.Filled) <= volumemove.UseRenewal && !stamped.Open
+	endsKnownUse := !stamped.From.After(known)
+	if followsFill || endsKnownUse {
 		return false
 	}
 	label.InUse = false
-	label.NoteUse(true, use.From)
-	label.InUse = false
-	label.Uses[len(label.Uses)-1] = use
+	label.NoteUse(true, stamped.From) // which limits the number of uses
+	label.Uses[len(label.Uses)-1] = stamped
 	return true
 }
 
-// stampedUses returns the use that a directory's stamp describes, if it has one.
-func (m *Manager) stampedUses(volume string) []volumemove.Use {
+// stampOf returns nil unless a directory has a stamp that describes it.
+func (m *Manager) stampOf(volume string) *volumedir.Record {
 	dir, err := volumedir.Open(filepath.Join(m.cfg.LocalDir, volume), m.cfg.LocalDir, volume)
 	if err != nil {
 		return nil // the use stays unknown, and a restore then asks
 	}
 	defer dir.Close() // read-only
-	if dir.Stamp == nil {
-		return nil
-	}
-	if dir.Stamp.Superseded {
+	if dir.Stamp != nil && dir.Stamp.Superseded {
 		return nil // the stamp describes the copy that has replaced this directory
 	}
-	use := volumemove.Use{From: time.Unix(0, dir.Stamp.Since).UTC(), Open: !dir.Stamp.Ended}
-	use.To = time.Unix(0, max(dir.Stamp.Since, dir.Stamp.Written)).UTC()
-	return []volumemove.Use{use}
+	return dir.Stamp
 }
 
 // judgeLeftLocked refuses a volume to a claim that has left it. Only a restored cluster binds them again.

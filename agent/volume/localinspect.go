@@ -46,8 +46,8 @@ func (m *Manager) advanceLocal(volume *corev1.PersistentVolume, mount string) (l
 			if err := m.checkNotMovedLocked(in.volume); err != nil {
 				return err
 			}
-			m.labels().NoteCheck(in.volume, in.facts.Claimed) // a power cut may have ended the last use
 		}
+		m.checkUseLocked(in.volume, in.facts.Claimed) // a power cut may have ended the last use
 		record, errStamp := in.take(in.facts.Step(starts), starts || in.facts.Claimed)
 		m.warnOfStamp(in.volume, errStamp)
 		in.propose(record)

@@ -51,6 +51,7 @@ func (m *Manager) SealLocal() error {
 	entries, err := os.ReadDir(m.cfg.LocalDir) // after a power cut, no mount leads to the volumes
 	for _, entry := range entries {
 		if checkName(entry.Name()) == nil {
+			m.checkUseLocked(entry.Name(), false)
 			m.sealLocked(filepath.Join(m.cfg.LocalDir, entry.Name()), entry.Name())
 		}
 	}

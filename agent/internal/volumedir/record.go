@@ -99,12 +99,12 @@ func (r Record) contradicts(other Record) bool {
 	return r.Written != 0 && other.Written != 0 && r.Written != other.Written
 }
 
-// renewal is how long a use may keep its record. It limits the age of a snapshot that passes for the directory.
-const renewal = time.Hour
+// Renewal is how long a use may keep its record. It limits the age of a snapshot that passes for the directory.
+const Renewal = time.Hour
 
 // IsOverdue reports whether a use that goes on needs a new record. A large step of the clock makes it so, once.
 func (r Record) IsOverdue(now time.Time) bool {
-	return now.Sub(time.Unix(0, r.Written)).Abs() >= renewal
+	return now.Sub(time.Unix(0, r.Written)).Abs() >= Renewal
 }
 
 // sealRange is about 12 days, in seconds. Two uses get the same seal once in that many times.
