@@ -146,8 +146,9 @@ func (d *Directory) DescribeTaking(claim, volume string, isOwn bool) string {
 		return "copy its files into a local volume of the claim, and run " + accept
 	case isOwn:
 		return "run " + accept
-	case d.Left != nil && d.Node != "": // its node refuses it
-		return "run " + adopt + ", and then " + accept
+	case d.Left != nil && d.Node != "":
+		// Its node refuses it to the claim that has left it, but may give it to a claim that was created again.
+		return "run " + adopt + ", and if the pods still wait after that, " + accept
 	}
 	return "run " + adopt
 }

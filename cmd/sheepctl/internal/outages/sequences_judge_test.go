@@ -304,13 +304,22 @@ func (s *sequence) choose(i inventory, advice string, hasAsked bool) {
 	if !hasAsked && (hasAll && len(list) > 0 && !strings.Contains(list, ", or in ") || i.of(i.best) <= i.saved) {
 		s.needless++
 	}
-	for _, command := range quoted.FindAllStringSubmatch(commands, -1) {
+	first, ifWaiting, isConditional := strings.Cut(commands, "if the pods still wait")
+	s.typeCommands(first)
+	if isConditional && !s.writes(20*time.Second) {
+		s.typeCommands(ifWaiting)
+	}
+	s.hidden = nil
+}
+
+// typeCommands runs all command lines in a part of a message.
+func (s *sequence) typeCommands(text string) {
+	for _, command := range quoted.FindAllStringSubmatch(text, -1) {
 		if err := s.typeCommand(command[1]); err != nil {
 			s.fail("%s: %v", command[1], err)
 		}
 		time.Sleep(3 * time.Second)
 	}
-	s.hidden = nil
 }
 
 // typeCommand runs a command line from a message.
