@@ -73,12 +73,12 @@ func (c Copies) Of(node string) Copies {
 	return Copies{slices.DeleteFunc(slices.Clone(c.Directories), isForeign), printable(c.Problem, maxProblem), c.Hidden}
 }
 
-// Joined returns one Directory for each place. The two copies of a replicated volume have the same data, and each
-// knows only the uses on its own node.
+// Joined returns one Directory for each place. The two copies of a replicated volume have the same data, but a
+// secondary knows the uses only roughly. Its account of a use counts only if the writer's own label is missing.
 func Joined(all []Directory) []Directory {
 	var joined []Directory
 	index := map[Place]int{}
-	for _, d := range all {
+	for _, d := range withoutRepeatedUses(all) {
 		if i, known := index[d.Place]; known {
 			joined[i] = join(joined[i], d)
 			continue
@@ -87,6 +87,25 @@ func Joined(all []Directory) []Directory {
 		joined = append(joined, d)
 	}
 	return joined
+}
+
+// withoutRepeatedUses removes a secondary's account of the uses that their writer has listed itself.
+func withoutRepeatedUses(all []Directory) []Directory {
+	isOwn := func(u Use) bool { return u.Writer == "" }
+	writers := map[Place][]string{}
+	for _, d := range all {
+		if d.Replica != nil && slices.ContainsFunc(d.Uses, isOwn) {
+			writers[d.Place] = append(writers[d.Place], d.Replica.Node)
+		}
+	}
+	all = slices.Clone(all)
+	for i, d := range all {
+		isRepeated := func(u Use) bool { return !isOwn(u) && slices.Contains(writers[d.Place], u.Writer) }
+		if slices.ContainsFunc(d.Uses, isRepeated) {
+			all[i].Uses = slices.DeleteFunc(slices.Clone(d.Uses), isRepeated)
+		}
+	}
+	return all
 }
 
 func join(a, b Directory) Directory {

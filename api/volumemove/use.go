@@ -17,6 +17,8 @@ type Use struct {
 	To   time.Time `json:"to"`
 	// Open says that its end was not seen. It then lasted up to UseRenewal longer, or it goes on.
 	Open bool `json:"open,omitempty"`
+	// Writer is set in the label of a secondary copy. It is the node on which the pods ran.
+	Writer string `json:"writer,omitempty"`
 }
 
 // NoteUse records whether pods have the directory now, and reports whether the label has changed.
@@ -38,6 +40,17 @@ func (d *Directory) NoteUse(inUse bool, now time.Time) (changed bool) {
 	return true
 }
 
+// NoteWriter records that a secondary copy receives the writes of pods on another node now. It reports whether the
+// label has changed.
+func (d *Directory) NoteWriter(node string, now time.Time) (changed bool) {
+	if n := len(d.Uses); n > 0 && d.Uses[n-1].Writer != node {
+		d.InUse = false
+	}
+	changed = d.NoteUse(true, now)
+	d.Uses[len(d.Uses)-1].Writer = node
+	return changed
+}
+
 func (d *Directory) beginUse(now time.Time) {
 	d.InUse = true
 	d.Uses = append(d.Uses, Use{From: now, To: now, Open: true})
@@ -51,7 +64,11 @@ func (d *Directory) beginUse(now time.Time) {
 			shortest = i
 		}
 	}
-	d.Uses[shortest+1].From = d.Uses[shortest].From
+	earlier, merged := d.Uses[shortest], &d.Uses[shortest+1]
+	merged.From = earlier.From
+	if merged.Writer != earlier.Writer {
+		merged.Writer = "" // no single other label repeats it
+	}
 	d.Uses = slices.Delete(d.Uses, shortest, shortest+1)
 }
 

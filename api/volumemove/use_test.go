@@ -69,3 +69,23 @@ func TestJoinedHasTheLastPairOfCopies(t *testing.T) {
 		t.Errorf("got %+v", all)
 	}
 }
+
+func TestSecondaryStandsInForItsWritersLabel(t *testing.T) {
+	start := time.Date(2026, 5, 1, 0, 0, 0, 0, time.UTC)
+	primary := Directory{Place: Place{Volume: "pvc-1"}, Replica: &Replica{Node: "a", Peer: "b"}}
+	primary.NoteUse(true, start)
+	primary.NoteUse(false, start.Add(time.Hour))
+	secondary := Directory{Place: primary.Place, Replica: &Replica{Node: "b", Peer: "a"}}
+	secondary.NoteUse(true, start.Add(-time.Hour)) // a power cut has ended this one
+	own := secondary.Uses[0]
+	secondary.NoteWriter("a", start.Add(time.Second))
+	secondary.NoteWriter("a", start.Add(time.Hour))
+	mirrored := Use{From: start.Add(time.Second), To: start.Add(time.Hour), Open: true, Writer: "a"}
+
+	if got, want := Joined([]Directory{secondary, primary})[0].Uses, []Use{own, primary.Uses[0]}; !slices.Equal(got, want) {
+		t.Errorf("both copies have the uses %v, want %v", got, want)
+	}
+	if got, want := Joined([]Directory{secondary})[0].Uses, []Use{own, mirrored}; !slices.Equal(got, want) {
+		t.Errorf("the secondary alone has the uses %v, want %v", got, want)
+	}
+}

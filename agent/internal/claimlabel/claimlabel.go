@@ -154,6 +154,11 @@ func (l Labels) NoteCheck(volume string, inUse bool) {
 	})
 }
 
+// NoteWriter is NoteCheck for a secondary copy that receives the writes of pods on another node.
+func (l Labels) NoteWriter(volume, node string) {
+	l.Edit(volume, func(label *volumemove.Directory) bool { return label.NoteWriter(node, time.Now()) })
+}
+
 // HasLeft reports whether a label says that the claim of a volume has gone on to another one.
 func HasLeft(label volumemove.Directory, volume *corev1.PersistentVolume) bool {
 	ref := volume.Spec.ClaimRef

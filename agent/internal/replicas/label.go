@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/claimlabel"
+	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 )
@@ -29,6 +30,29 @@ func (m *Manager) isInUse(name string) bool {
 	return w != nil && len(w.attached().Users) > 0
 }
 
+// remoteWriter returns the node whose pods write to this node's secondary copy, or "". The copy may be the only one
+// that survives, so its label must show those writes too. The record alone may be outdated, and the kernel alone does
+// not know whether the primary has pods.
+func (m *Manager) remoteWriter(name string) string {
+	w := m.find(name)
+	if w == nil || !w.followsPrimary.Load() {
+		return ""
+	}
+	v, _ := m.cached(name)
+	if peer := v.record.Peer(m.cfg.NodeName); peer != nil && peer.InUse {
+		return peer.Node
+	}
+	return ""
+}
+
+// noteFollowing records what a worker has observed, and wakes the loop of the labels after a change.
+func (w *worker) noteFollowing(s status) {
+	follows := s.followsPrimary()
+	if w.followsPrimary.Swap(follows) != follows {
+		loop.Kick(w.relabel)
+	}
+}
+
 // labelCopies brings all labels up to date.
 func (m *Manager) labelCopies() {
 	m.labelling.Lock()
@@ -40,7 +64,11 @@ func (m *Manager) labelCopies() {
 	}
 	names, err := m.labels().Volumes()
 	for _, name := range names {
-		m.labels().NoteCheck(name, m.isInUse(name))
+		if writer := m.remoteWriter(name); writer != "" {
+			m.labels().NoteWriter(name, writer)
+		} else {
+			m.labels().NoteCheck(name, m.isInUse(name))
+		}
 		err = errors.Join(err, m.retireLabelLocked(name))
 	}
 	if err != nil {

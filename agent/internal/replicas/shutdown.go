@@ -119,7 +119,7 @@ func (w *worker) awaitPrimary(ctx context.Context) (goesOn bool) {
 // servesPrimary reports whether the peer's writes wait for this copy.
 func (w *worker) servesPrimary() bool {
 	s, err := w.cfg.Kernel.Status(w.attached().Port)
-	return err == nil && s.PeerPrimary && status{Status: s}.inSync()
+	return err == nil && status{Status: s}.followsPrimary()
 }
 
 func (w *worker) isPrimaryReady(ctx context.Context) (ready, known bool) {

@@ -37,6 +37,8 @@ type worker struct {
 	started atomic.Bool
 	// snapshotLeft says that the last removal of a snapshot has failed.
 	snapshotLeft atomic.Bool
+	// followsPrimary is that of the last status.
+	followsPrimary atomic.Bool
 
 	mu         sync.Mutex
 	attachment attachment
@@ -168,6 +170,9 @@ func (s status) inSync() bool {
 	return protocol.Observation{Disk: s.Disk, PeerDisk: s.PeerDisk, Link: s.Link}.InSync()
 }
 
+// followsPrimary reports whether the copy is an up-to-date secondary of a connected primary.
+func (s status) followsPrimary() bool { return s.PeerPrimary && s.inSync() }
+
 // observe reads the disk only while the copy is detached, because that may hang.
 func (w *worker) observe() (s status, err error) {
 	a := w.attached()
@@ -183,6 +188,7 @@ func (w *worker) observe() (s status, err error) {
 		s.Status, err = w.cfg.Kernel.Status(a.Port)
 	}
 	w.pairing.observe(s)
+	w.noteFollowing(s)
 	return s, err
 }
 
