@@ -1,5 +1,5 @@
 // Package simnode is a node for scripts/sim: the agent's own components over a Host that only
-// pretends to run containers. It has no place in a program, and its names are no promise.
+// pretends to run containers. No shipped program links it, but its released names are kept like any others.
 //
 // Registration, clone detection, heartbeats, probes of other nodes, failover between servers, pod
 // workers, fencing, volumes with their replication, CSI, the routing table, status and events are the real
