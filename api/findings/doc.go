@@ -10,4 +10,32 @@
 //  4. Each finding goes under the end of its chain, and the ends are ranked (group.go).
 //
 // api/README.md has the recipe for a new check.
+//
+// # Files
+//
+// The frame:
+//
+//	evidence     state.go, inputs.go, kinds.go; view.go and indexes.go derive from it, and cache.go memoizes
+//	judgement    judge.go, checks.go, results.go, text.go
+//	report       report.go, group.go, unchecked.go, advice.go; visible.go reduces it to what a user may read
+//
+// The checks, by their subject:
+//
+//	workloads    workloads.go with internal/workload, unmet.go, webhooks.go
+//	Services     services.go, selectors.go, balancers.go
+//	sites        site.go, sites.go, sitehealth.go, namedpath.go, unpublished.go; visitors' errors are in
+//	             sitetraffic.go and aftermath.go
+//	ingress      routes.go, annotations.go, placeholders.go, certificates.go
+//	volumes      claims.go, splitclaims.go, unusedcopies.go, replicas.go, attachments.go, space.go, usage.go
+//	nodes        nodes.go, nodeprobes.go, nodelinks.go, podpaths.go
+//	servers      servers.go, serverinputs.go, settings.go, disk.go, repairs.go, storagequota.go
+//	cluster      backups.go, volumebackups.go, notify.go, clustertime.go; diagnosis.go has the machines' clocks,
+//	             certificates and versions
+//	forecasts    what the loss or the drain of a machine would cost: nodeloss.go with internal/nodeloss,
+//	             machines.go, members.go, images.go, drain.go
+//
+// The search for causes:
+//
+//	proven       chain.go, chain_sites.go, chain_pods.go, chain_waiting.go, chain_operations.go
+//	suspected    application.go, suspects.go, releases.go, changes.go, concerns.go, leads.go, leadtext.go
 package findings
