@@ -15,7 +15,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/garbage"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
-	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/service"
 )
 

@@ -57,7 +57,7 @@ func TestExamineFindsARevokedKubeconfig(t *testing.T) {
 			report := Examine(t.Context(), survey.Cluster{Config: &rest.Config{Host: server.URL}, URLs: []string{server.URL}}, io.Discard)
 			var all []findings.Finding
 			for f := range report.All() {
-				all = append(all, *f)
+				all = append(all, f)
 			}
 			if got := slices.ContainsFunc(all, func(f findings.Finding) bool { return f.Message == "revoked" }); got != c.want {
 				t.Errorf("got %+v", all)
