@@ -154,10 +154,12 @@ func topologyLabels(d *resource.Decoder, v *fsm.View, node string) (keys []strin
 	for _, driver := range n.Spec.Drivers {
 		installed := v.Get(resource.CSIDrivers.Key("", driver.Name)) != nil
 		for _, key := range driver.TopologyKeys {
+			if wire.IsReservedLabel(key) {
+				continue
+			}
 			domain, name, _ := strings.Cut(key, "/")
 			location := strings.Contains(key, "topology") || slices.Contains(locationNames, cmp.Or(name, key))
-			ofVendor := installed && vendorOf(domain) == vendorOf(driver.Name)
-			if !wire.IsReservedLabel(key) && (location || ofVendor) {
+			if location || (installed && vendorOf(domain) == vendorOf(driver.Name)) {
 				keys = append(keys, key)
 			}
 		}
