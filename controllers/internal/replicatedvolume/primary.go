@@ -65,9 +65,9 @@ func (p *pass) mayLeave(pod *corev1.Pod, target string) bool {
 	}
 	for _, name := range volumeutil.ClaimsOf(pod) {
 		r := p.Replicas(p.VolumeOf(name))
-		unreplicatedOnLostNode := r == nil && p.isDown(node)
+		unreplicatedOnDownNode := r == nil && p.isDown(node)
 		unusableOnTarget := r != nil && !p.canServe(r.On(target))
-		if unreplicatedOnLostNode || unusableOnTarget {
+		if unreplicatedOnDownNode || unusableOnTarget {
 			return false
 		}
 	}

@@ -272,7 +272,8 @@ func (w *world) newVolume(src *source, pvc *corev1.PersistentVolumeClaim, old *c
 	if err != nil {
 		return nil, err
 	}
-	replicated := replica.Is(old) || found && class.Provisioner == replica.Provisioner
+	replicatedClass := found && class.Provisioner == replica.Provisioner
+	replicated := replica.Is(old) || replicatedClass
 	foreignClass := found && class.Provisioner != resource.LocalProvisioner
 	foreignVolume := old != nil && !resource.IsLocalData(old)
 	supported := replicated || (!foreignClass && !foreignVolume)
