@@ -25,7 +25,7 @@ func (s *settings) warnOfNoEffect() {
 		passedOn = setting.Inherited(given, layout.Agent)
 	}
 	for _, name := range given.Keys() {
-		switch unmet := setting.Unmet(given, name); {
+		switch unmet, remedy := setting.UnmetParts(given, name); {
 		case passedOn[name] != nil:
 		case !s.applies(name) && s.isServer():
 			s.advise(name, "has no effect on a server", "give it to the agents"+otherPlace(name, layout.Agent, "worker-settings"))
@@ -34,7 +34,7 @@ func (s *settings) warnOfNoEffect() {
 		case name == "token-file" && s.Mode == modeStandalone:
 			s.advise(name, "has no effect in standalone mode", "to join a cluster, use --mode server or --mode agent, with --join")
 		case unmet != "":
-			s.warn(name, "%s", unmet)
+			s.advise(name, unmet, remedy)
 		}
 	}
 }

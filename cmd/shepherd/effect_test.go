@@ -2,6 +2,8 @@ package main
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -59,6 +61,27 @@ func TestWarningsKeepTheirParts(t *testing.T) {
 	s.warn("addr", "%s; g", "f")
 	want := []settingWarning{{"--name", "a: b; c", "d; e"}, {"--addr", "f; g", ""}}
 	if !slices.Equal(s.warnings, want) || fmt.Sprint(s.warnings) != "[--name: a: b; c; d; e --addr: f; g]" {
+		t.Errorf("got %#v", s.warnings)
+	}
+}
+
+// Without a remedy of its own, the check would advise to change or remove the setting.
+func TestWarningsStateTheirRemedy(t *testing.T) {
+	s := newSettings()
+	if err := s.load(append(slices.Clone(minimal), "--audit-log-keep", "3"), nil); err != nil {
+		t.Fatal(err)
+	}
+	if want := (settingWarning{"--audit-log-keep", "has no effect without audit-log", "set that too"}); !slices.Contains(s.warnings, want) {
+		t.Errorf("got %#v, want %#v", s.warnings, want)
+	}
+
+	s = newSettings()
+	s.backups.PassphraseFile = filepath.Join(t.TempDir(), "passphrase")
+	if err := os.WriteFile(s.backups.PassphraseFile, []byte("binary\x01\x80 passphrase bytes"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.notePassphrase()
+	if len(s.warnings) != 1 || !strings.HasPrefix(s.warnings[0].remedy, "do not edit the file") {
 		t.Errorf("got %#v", s.warnings)
 	}
 }

@@ -57,7 +57,7 @@ func (s *settings) notePassphrase() {
 		return backup.LoadPassphrase(path)
 	})
 	if err == nil && p.Note != "" {
-		s.warn("backup-passphrase-file", "%s", p.Note)
+		s.advise("backup-passphrase-file", p.Note, "do not edit the file: the backups need it as it is")
 	}
 }
 
