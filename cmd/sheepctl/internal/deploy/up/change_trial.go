@@ -88,7 +88,7 @@ func (u *up) tryAsLeader(ctx context.Context, c *change, writes bool) error {
 		if err != nil || !writes {
 			return err
 		}
-		return writeSettings(ctx, c.Service, m.Address)
+		return probeWrite(ctx, c.Service, m.Address)
 	})
 	if err != nil {
 		return fmt.Errorf("%s: server %s does not work as the leader with the new settings: %w", c.Host.Label, c.Name(), err)
@@ -111,8 +111,8 @@ func (u *up) awaitBriefly(ctx context.Context, times int, check func() error) er
 	})
 }
 
-// writeSettings creates and deletes an object of a usual size, through the server at the address.
-func writeSettings(ctx context.Context, s *machine.Service, address string) error {
+// probeWrite creates and deletes an object of a usual size, through the server at the address.
+func probeWrite(ctx context.Context, s *machine.Service, address string) error {
 	collection := address + "/api/v1/namespaces/default/configmaps"
 	probe := &corev1.ConfigMap{Data: map[string]string{"padding": strings.Repeat(" ", 16<<10)}}
 	probe.Name = "shepherd-write-probe"
@@ -121,7 +121,7 @@ func writeSettings(ctx context.Context, s *machine.Service, address string) erro
 
 // writesWork is false if the change may be the remedy for refused writes, as for a full storage quota.
 func (u *up) writesWork(ctx context.Context) bool {
-	err := u.awaitBriefly(ctx, 1, func() error { return writeSettings(ctx, u.First(), machine.AnyServer) })
+	err := u.awaitBriefly(ctx, 1, func() error { return probeWrite(ctx, u.First(), machine.AnyServer) })
 	if err != nil && ctx.Err() == nil {
 		u.Say("warning: writes fail before the change, so they are not tested after it: %v", err)
 	}
