@@ -23,4 +23,6 @@
 //	internal/machine     one machine: its services, its files, and the API through it
 //	internal/objects     questions about pods, nodes and volumes, without I/O
 //	internal/dialogue    plans, warnings and progress
+//
+// Only tests import internal/deploytest, which has their shared fixtures.
 package deploy

@@ -103,7 +103,7 @@ func (r *Session) exclusively(ctx context.Context, work func() error) error {
 	return err
 }
 
-// ReadDescription sets r.described, which stays nil if the cluster has none yet.
+// ReadDescription sets r.Described, which stays nil if the cluster has none yet.
 func (r *Session) ReadDescription(ctx context.Context) error {
 	d, err := r.storedDescription(ctx)
 	if err != nil {

@@ -139,7 +139,7 @@ func (r *Session) HostAt(label, address string) (*machine.Host, error) {
 	return h, nil
 }
 
-// Connect inspects the machines that have not been tried. One that fails has the reason in err.
+// Connect inspects the machines that have not been tried. One that fails has the reason in Err.
 func (r *Session) Connect(ctx context.Context, hosts ...*machine.Host) error {
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(h *machine.Host) bool { return h.Err != nil || h.Hostname != "" })
 	dialogue.About(machine.Labels(hosts), r.SayOnce, "connecting to %s")

@@ -1,5 +1,5 @@
 // Package session is the frame of every command: it finds the machines, holds the cluster's lease, asks for consent,
-// and updates the description. frame.go has that path. A session has no state of a single command.
+// and updates the description. frame.go has that path. A session has a command's state only if shared code needs it.
 package session
 
 import (

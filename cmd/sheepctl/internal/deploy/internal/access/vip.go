@@ -24,8 +24,8 @@ import (
 
 // The cluster's VIP is the servers' setting vip. It takes this path:
 //
-//  1. planVIPChange  unlike other values of --set, it also goes to the servers that have joined
-//  2. checkVIP       a new address must be usable and free (vip_check.go); both steps are in package up
+//  1. planVIPChange  unlike other values of --set, it also goes to the servers that have joined (package up)
+//  2. CheckAddress   a new address must be usable and free (vip_check.go)
 //  3. AwaitVIP       the API must respond there
 //  4. keepUsableVIP  the kubeconfig leads there, through kubeconfig.Add
 

@@ -22,7 +22,6 @@ import (
 // FleetOf returns inspected machines, from words such as "a:SA b:a". A capital letter is a running server or
 // agent, and a small one is listed but missing. The machines have no output and no SSH, so a plan cannot use them.
 func FleetOf(words string) (hosts machine.Fleet) {
-
 	for i, word := range strings.Fields(words) {
 		name, roles, _ := strings.Cut(word, ":")
 		h := &machine.Host{Label: name, Hostname: name, Address: fmt.Sprint("10.0.0.", i+1), Arch: "amd64"}

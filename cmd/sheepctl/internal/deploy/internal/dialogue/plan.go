@@ -39,7 +39,7 @@ func (p *Plan) Cost(format string, args ...any) {
 	*p = append(*p, planLine{CostLine, fmt.Sprintf(format, args...)})
 }
 
-// Show prints a plan, and counts its warnings for confirm.
+// Show prints a plan, and counts the warnings that need consent.
 func (c *Console) Show(p Plan) {
 	for _, line := range p {
 		switch line.Kind {

@@ -1,4 +1,4 @@
-// Package dialogue prints a command's plan, warnings and progress, and waits aloud. It knows no machine and no cluster.
+// Package dialogue prints a command's plan, warnings and progress, and says what it waits for. It knows no machine and no cluster.
 package dialogue
 
 import (
@@ -28,7 +28,7 @@ type Console struct {
 	lastLine time.Time
 	phase    string   // what the command does; empty while the user is asked something
 	awaited  string   // why it waits, if it does
-	said     []string // by SayOnce and note
+	said     []string // by SayOnce and NoteOf
 	// gathered are the notes that are held back while gathering is set.
 	gathered  []sharedNote
 	gathering bool

@@ -187,7 +187,7 @@ func ForgetGuess(ctx context.Context, s *machine.Service) error {
 // AddServers adds them one at a time.
 func (in *Installer) AddServers(ctx context.Context) error {
 	for _, s := range in.Services(func(s *machine.Service) bool { return machine.Missing(s) && s.Role == layout.Server }) {
-		if agent := s.Host.Services[layout.Agent]; machine.Missing(agent) && !agent.Existed() { // see keepRoles
+		if agent := s.Host.Services[layout.Agent]; machine.Missing(agent) && !agent.Existed() { // see keepRoles in package up
 			if err := s.Host.Write(ctx, agent.Role.Config(), layout.Header); err != nil {
 				return err
 			}
@@ -268,7 +268,7 @@ func EnsureRestic(ctx context.Context, r *session.Session) {
 	})
 }
 
-// FinishUp ends an Up or a Restore whose machines are all healthy.
+// FinishUp ends a `cluster up` or a restore whose machines are all healthy.
 func (in *Installer) FinishUp(ctx context.Context) error {
 	first := in.First()
 	if err := machine.Do(ctx, first.Host, remote.Remove, first.DataDir()+"/"+machine.RestoreMarker); err != nil {

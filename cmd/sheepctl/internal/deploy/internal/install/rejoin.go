@@ -42,7 +42,7 @@ func Renew(s *machine.Service) {
 	s.Joined, s.Damaged = machine.Membership{}, nil
 }
 
-// prepareRejoins clears the way for the services that planRejoins has found.
+// prepareRejoins clears the way for the services that planRejoins in package up has found.
 func (in *Installer) prepareRejoins(ctx context.Context) error {
 	for _, s := range in.Rejoining {
 		var err error

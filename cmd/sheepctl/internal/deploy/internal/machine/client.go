@@ -122,7 +122,7 @@ func (s *Service) Request(ctx context.Context, method, path string, in, out any)
 	return json.Unmarshal(body, out)
 }
 
-// Call is request with a timeout.
+// Call is Request with a timeout.
 func (s *Service) Call(ctx context.Context, method, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

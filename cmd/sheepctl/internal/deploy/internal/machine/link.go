@@ -41,7 +41,7 @@ type Link struct {
 	options   LinkOptions
 	sockets   string // directory of ssh's shared connections
 	executors remote.Pool
-	staged    sync.Map    // target -> *host, for each machine that has the run's directory
+	staged    sync.Map    // Target -> *Host, for each machine that has the run's directory
 	closing   atomic.Bool // no executor is uploaded any more
 }
 
