@@ -46,6 +46,8 @@ func (w *worker) plan(v view, s status) []task {
 		return []task{{name: "distrust an older record", urgent: true, do: func(ctx context.Context) error {
 			return w.write(ctx, v, r.Restored(r.History, max(w.marker.Epoch, a.Epoch)))
 		}}}
+	case a.exists() && a.Port != r.Port: // the adoption by a restored cluster has found its port taken
+		return []task{w.tearDownTask()}
 	}
 	tasks, problem := w.planProtocol(v, s)
 	if problem == nil && a.exists() && !a.Ending && !w.replaced {

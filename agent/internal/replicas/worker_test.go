@@ -186,6 +186,27 @@ func TestOlderRecordIsDistrusted(t *testing.T) {
 	})
 }
 
+// A restored cluster adopts a volume whose pod still runs, and another volume has its port.
+func TestCopiesFollowAnotherPort(t *testing.T) {
+	withVolume(t, func(t *testing.T, w *world) {
+		earlierPod := w.a.pod.Load()
+		w.change(func(r *replica.Record) {
+			*r = r.Restored(r.History, 0)
+			r.Port++
+		})
+		w.awaitRedundancy()
+		w.a.serve()
+		if earlierPod.Load() {
+			t.Error("the pod on the old device still runs")
+		}
+		for _, n := range []*node{w.a, w.b} {
+			if got := n.manager.find(volumeName).attached().Port; got != replica.FirstPort+1 {
+				t.Errorf("node %s uses the port %d", n.name, got)
+			}
+		}
+	})
+}
+
 func TestRebuildErasesTheOldCopyLast(t *testing.T) {
 	withVolume(t, func(t *testing.T, w *world) {
 		w.c.stopAgent()

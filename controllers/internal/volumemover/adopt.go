@@ -193,7 +193,8 @@ func (a *adoption) replicatedVolume() (*corev1.PersistentVolume, error) {
 	return v, err
 }
 
-// port returns that of the request, or else a free one.
+// port returns that of the request if it is free, so that the copies stay attached. A restored volume may have that
+// port too. The agents then attach the copies again, with another one.
 func (a *adoption) port() (uint16, error) {
 	owners := map[uint16]string{}
 	for _, v := range a.pass.Volumes(index.Replicated) {
@@ -201,10 +202,7 @@ func (a *adoption) port() (uint16, error) {
 			owners[r.Port] = v.Name
 		}
 	}
-	if port := a.request.Port; owners[port] != "" {
-		return 0, fmt.Errorf("volume %s has the port %d: run `sheepctl cluster confirm-restore`, let the pod from "+
-			"before the restore end, and repeat the request without a port", owners[port], port)
-	} else if port != 0 {
+	if port := a.request.Port; port != 0 && owners[port] == "" {
 		return port, nil
 	}
 	for port := uint16(replica.FirstPort); port < replica.FirstPort+replica.MaxVolumes; port++ {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -157,6 +158,22 @@ func TestAdoption(t *testing.T) {
 			t.Error("the pod goes on with its old mount")
 		}
 		s.wantPodOn("a")
+	})
+}
+
+func TestAdoptionOfAReplicatedVolumeWhosePortIsTaken(t *testing.T) {
+	inSite(t, func(t *testing.T, s *site) {
+		const port = replica.FirstPort + 7
+		for _, c := range []struct {
+			volume string
+			want   uint16
+		}{{"first", port}, {"second", replica.FirstPort}} {
+			s.request(volumemove.Request{Node: "a", Peer: "b", Adopt: c.volume, Port: port, Size: 1 << 30})
+			v := s.volumeOf(dataClaim)
+			if r, err := replica.Of(v); err != nil || v.Name != c.volume || r.Port != c.want {
+				t.Errorf("the claim has volume %s with the port %d, want %s with %d: %v", v.Name, r.Port, c.volume, c.want, err)
+			}
+		}
 	})
 }
 
