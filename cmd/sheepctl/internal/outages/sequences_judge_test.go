@@ -110,9 +110,19 @@ func (s *sequence) judgeChoice(err error) {
 		s.fail("the pod does not run on the older data: %v", err)
 	}
 	s.hidden = nil
+	s.declineOthers()
 	if f, found := s.newerCopy(); found {
 		s.fail("a finding doubts the operator's choice: %s", f.Detail)
 	}
+}
+
+// declineOthers notes the copies that the operator has given up. They may share more rows with the pod than a backup.
+func (s *sequence) declineOthers() {
+	_, v := s.stateOf(s.pod())
+	s.rows.mu.Lock()
+	defer s.rows.mu.Unlock()
+	isChosen := func(c dataCopy) bool { return v != nil && c.place == resource.PlaceOf(v) }
+	s.declined = slices.DeleteFunc(s.rows.copiesLocked(), isChosen)
 }
 
 var confirmingTime = regexp.MustCompile(`--at (\d{4}-\S+Z)`)
@@ -206,7 +216,7 @@ func (s *sequence) judgeRows(err error) {
 		s.fail("the pod has %d rows, but a backup has %d", got, i.saved)
 	}
 	for _, c := range i.away {
-		if i.of(c) > got && !s.isChosen() {
+		if i.of(c) > got && !s.isChosen() && !slices.Contains(s.declined, c) {
 			s.hidden = append(s.hidden, c)
 		}
 	}

@@ -4,9 +4,11 @@ package outages
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/replica"
@@ -112,7 +114,7 @@ func (s *sequence) rehearse() error {
 	}
 	s.Logf("the rehearsal: %v", s.restoreOnto(options, s.savedState(), false))
 	time.Sleep(3 * time.Second)
-	return os.RemoveAll(s.spare[0].path(restoreMarker)) // or a real restore of that backup would continue a failed rehearsal
+	return nil
 }
 
 func (s *sequence) rehearseAndStop() error {
@@ -186,13 +188,8 @@ func (s *sequence) restoreLastNamespace() error {
 	return s.restoreNamespaceAt(time.Time{})
 }
 
-// restoreSpacing is needed because an agent takes itself for a clone if its Node names its previous boot twice within
-// a minute. It then exits, and no systemd would start it again here.
-const restoreSpacing = 65 * time.Second
-
 // loseServer leaves a blank machine with its name.
 func (s *sequence) loseServer() {
-	time.Sleep(time.Until(s.restoredAt.Add(restoreSpacing)))
 	h := s.site.host(s.firstServer())
 	h.stop()
 	s.check(errors.Join(os.RemoveAll(h.path(dataDir)), os.RemoveAll(filepath.Join(s.dir, "roots", h.name))))
@@ -212,7 +209,6 @@ func (s *sequence) repeatRestore(blank ...string) error {
 	options := s.options("restore")
 	options.Workers = append(options.Workers, blank...)
 	err := s.restoreOnto(options, s.savedState(), true)
-	s.restoredAt = time.Now()
 	s.addresses = []string{s.firstServer() + ":1"}
 	s.useServer(s.firstServer())
 	return err
@@ -227,7 +223,17 @@ func (s *sequence) restoreOntoSpare() error {
 	if s.spare == nil {
 		return s.restoreServer()
 	}
-	time.Sleep(time.Until(s.restoredAt.Add(restoreSpacing)))
+	s.turnToSpare()
+	err := s.restoreState()
+	if strings.Contains(fmt.Sprint(err), "if it was a test, start over") {
+		s.finishRestore()
+		return s.repeatRestore()
+	}
+	return err
+}
+
+// turnToSpare loses the server, and connects the machines of the rehearsal.
+func (s *sequence) turnToSpare() {
 	s.site.host(s.firstServer()).cutPower()
 	s.mu.Lock()
 	s.current = s.spare[0].name
@@ -236,7 +242,6 @@ func (s *sequence) restoreOntoSpare() error {
 		h.isolated.Store(false)
 	}
 	s.spare = nil
-	return s.restoreState()
 }
 
 func (s *sequence) restoreWithoutDisk() error {

@@ -109,8 +109,9 @@ type sequence struct {
 	// spare has the server and the workers of the last rehearsal, until a restore takes them.
 	spare []*host
 	// hidden are the volumes with rows that the pod lacks, because their machines were away.
-	hidden     []dataCopy
-	restoredAt time.Time
+	hidden []dataCopy
+	// declined are the copies that existed when an operator last chose older data, with their rows at that time.
+	declined []dataCopy
 }
 
 func runSequence(t *testing.T, random *rand.Rand, class string, retains bool, names ...string) (result tally) {

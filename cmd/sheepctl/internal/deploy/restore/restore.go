@@ -3,6 +3,7 @@
 //	backup.go, source.go          the backup, and the bucket from which it came
 //	check.go, plan.go             the checks before the first change; announce.go prints their results
 //	lineage.go, succession.go     which machine follows which old one
+//	rehearsal.go                  whether an unfinished restore may be continued
 //	apiaddress.go, vip.go         the addresses that clients use
 //	copies.go, disks.go, later.go the copies on the disks, and which of them a claim gets
 //	volumes.go, replicas.go       volumes that are missing, or deleted since the backup
@@ -112,8 +113,9 @@ func Run(ctx context.Context, o session.Options, options Options) (err error) {
 	return t.Execute(ctx, session.Command{
 		Choose: choose,
 		Plan:   []session.Step{t.planOrContinue},
-		Act: []session.Step{t.replaceState, t.installer.StartFirst, t.useSource, t.holdVolumes, t.holdContested,
-			t.installer.AddServers, t.reconnectAgents, t.join, saveKubeconfig, t.takeOver, t.prove, t.conclude},
+		Act: []session.Step{t.replaceState, t.installer.StartFirst, t.useSource, t.refuseRehearsal,
+			t.holdVolumes, t.holdContested, t.installer.AddServers, t.reconnectAgents, t.join, saveKubeconfig,
+			t.takeOver, t.prove, t.conclude},
 		Verify: []session.Step{t.installer.FinishUp},
 	})
 }
@@ -253,6 +255,7 @@ func (t *restore) restoreFirst(ctx context.Context) error {
 	first := t.First()
 	h := first.Host
 	h.Say("restoring the backup as server %s", first.Name())
+	t.decided.Rehearsal = t.asRehearsal()
 	decided, err := json.Marshal(t.decided)
 	if err != nil {
 		return err

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -49,9 +48,7 @@ func (t *restore) takeOver(ctx context.Context) error {
 		}
 		t.Say("the restore is confirmed")
 	}
-	t.confirmed = t.Confirm || slices.ContainsFunc(nodes.Items, func(n corev1.Node) bool {
-		return n.Annotations[wire.AnnotationRestoreEpoch] == strconv.FormatUint(epoch, 10)
-	})
+	t.confirmed = t.Confirm || isConfirmed(nodes.Items, epoch)
 	t.x.Tentative = !t.confirmed
 	var dead []*corev1.Node
 	for _, old := range slices.Sorted(maps.Keys(t.x.Heirs)) {

@@ -1,0 +1,74 @@
+//go:build linux
+
+package outages
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
+)
+
+// afterInterruptedRehearsal runs a test once a rehearsal has filled its volume, and was interrupted.
+func afterInterruptedRehearsal(t *testing.T, test func(s *sequence, spareWorker string)) {
+	testenv.Root(t)
+	inLab(t, func(l *lab) {
+		p := &dataPair{lab: l, replicas: 1, class: "local", first: dataOperation{needsBackups: true}}
+		p.install()
+		rehearsing, interrupt := context.WithCancel(l.running)
+		defer interrupt()
+		s := &sequence{operator: &operator{dataPair: p, ctx: rehearsing}, random: rand.New(rand.NewPCG(1, 0))}
+		l.background.Go(func() {
+			within(2*time.Minute, func() bool { return strings.Contains(s.printed.String(), "is restored on node") })
+			interrupt()
+		})
+		s.must(s.rehearse())
+		s.ctx = l.running
+		test(s, s.spare[1].name)
+	})
+}
+
+func (s *sequence) restoreWith(confirm bool, workers ...string) error {
+	options := s.options("restore")
+	options.Workers = workers
+	return s.restoreOnto(options, s.savedState(), confirm)
+}
+
+//gate:slow
+func TestRestoreDoesNotContinueARehearsal(t *testing.T) {
+	afterInterruptedRehearsal(t, func(s *sequence, spareWorker string) {
+		s.must(s.backUp())
+		s.turnToSpare()
+		wantRefusal := func(err error, reason string) {
+			if !strings.Contains(fmt.Sprint(err), "may be a test, and "+reason) {
+				s.Errorf("got %v, want the reason %q", err, reason)
+			}
+		}
+		wantRefusal(s.restoreWith(true, spareWorker), "this run would confirm it")
+		wantRefusal(s.restoreWith(false, s.workers()...), "this run adds the worker")
+		wantRefusal(s.restoreWith(false, spareWorker), "the original cluster has made a backup")
+
+		s.finishRestore()
+		s.judgeRestore(s.repeatRestore())
+	})
+}
+
+//gate:slow
+func TestRestoreOntoBlankMachinesContinues(t *testing.T) {
+	for _, confirm := range []bool{false, true} {
+		afterInterruptedRehearsal(t, func(s *sequence, spareWorker string) {
+			s.turnToSpare()
+			if confirm {
+				s.must(s.site.host(s.firstServer()).confirm(s.ctx))
+			}
+			s.must(s.restoreWith(confirm, spareWorker))
+			if !strings.Contains(s.printed.String(), "the interrupted restore is complete") {
+				s.Error("the restore has started over")
+			}
+		})
+	}
+}
