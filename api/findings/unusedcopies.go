@@ -105,15 +105,18 @@ func (u *dataInUse) wasInUse(at time.Time) bool {
 	return slices.ContainsFunc(u.line, func(d volumemove.Directory) bool { return d.WasInUse(at) })
 }
 
-// beganFor goes back to the backup that has stood in for a lost copy. The directory that it filled may have been
-// moved since, from a machine that is gone.
-func (u *dataInUse) beganFor(other volumemove.Place) time.Time {
+// beganFor goes back to the backup from which the data in use descends. The directory that it filled may have been
+// moved since, from a machine that is gone. Only the directories between those two have passed their writes on.
+func (u *dataInUse) beganFor(other *volumemove.Directory) time.Time {
 	origin := u.line[0].Origin
-	wasLost := slices.ContainsFunc(origin.After, func(e volumemove.Earlier) bool { return e.Place == other && e.Lost })
-	if wasLost && !origin.Saved.IsZero() && origin.Saved.Before(u.began) {
-		return origin.Saved
+	if origin.Saved.IsZero() || !origin.Saved.Before(u.began) {
+		return u.began
 	}
-	return u.began
+	isPredecessor := slices.ContainsFunc(origin.After, func(e volumemove.Earlier) bool { return e.Place == other.Place && !e.Lost })
+	if isPredecessor && other.Origin.Snapshot == origin.Snapshot {
+		return u.began
+	}
+	return origin.Saved
 }
 
 // lacks reports whether another copy has writes that the data in use should have.
@@ -124,7 +127,7 @@ func (u *dataInUse) lacks(d *volumemove.Directory) bool {
 	if d.Left.IsChoice() || d.IsDeclinedAt(u.chosen) {
 		return false // an operator has declined it
 	}
-	if !d.LastUse().After(u.beganFor(d.Place)) {
+	if !d.LastUse().After(u.beganFor(d)) {
 		return false
 	}
 	first, last := d.Uses[0].From, d.Uses[len(d.Uses)-1].To

@@ -33,6 +33,14 @@ func TestUnusedCopies(t *testing.T) {
 	heir := func(d *volumemove.Directory) {
 		d.Origin.After = []volumemove.Earlier{{Place: filled.Place, Until: hour(6), Lost: true}}
 	}
+	// A backup of hour 5 has filled a directory, from which the data has come here at hour 8.
+	restored := func(d *volumemove.Directory) { d.Origin.Snapshot, d.Origin.Saved = "five", hour(5) }
+	moved := func(after ...volumemove.Earlier) volumemove.Directory {
+		d := with(copyOn("a", 8, 12), restored)
+		d.Origin.State, d.Origin.After = hour(8), after
+		return d
+	}
+	onB := copyOn("b").Place
 	for name, c := range map[string]struct {
 		own, other volumemove.Directory
 		fails      bool
@@ -49,6 +57,10 @@ func TestUnusedCopies(t *testing.T) {
 		"used since the choice":    {with(filled, func(d *volumemove.Directory) { d.Chosen = hour(8) }), copyOn("b", 1, 7, 9, 10), true},
 		"with the same choice":     {with(filled, chosen), with(copyOn("b", 1, 7), chosen), true},
 		"an heir that ran beside":  {copyOn("a", 1, 12), with(copyOn("b", 6, 7), heir), true},
+		"lost before a move":       {moved(volumemove.Earlier{Place: onB, Lost: true}), with(copyOn("b", 1, 7), restored), true},
+		"unknown before a move":    {moved(), copyOn("b", 1, 7), true},
+		"left before a move":       {moved(volumemove.Earlier{Place: onB}), copyOn("b", 1, 7), true},
+		"between the fill and it":  {moved(volumemove.Earlier{Place: onB}), with(copyOn("b", 6, 7), restored), false},
 		"erased":                   {filled, with(copyOn("b", 1, 7), func(d *volumemove.Directory) { d.Erased = true }), false},
 		"of another name":          {filled, with(copyOn("b", 1, 7), func(d *volumemove.Directory) { d.Claim = "shop/log" }), false},
 	} {

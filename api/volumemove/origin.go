@@ -83,9 +83,12 @@ func (o Origin) Merged(other Origin) Origin {
 	o.After = nil
 	for i, e := range all {
 		isRepeated := slices.ContainsFunc(all[i+1:], func(later Earlier) bool { return later.Place == e.Place })
-		if !isRepeated && e.Place != o.At {
-			o.After = append(o.After, e)
+		if isRepeated || e.Place == o.At {
+			continue
 		}
+		// A restore that repeats a switch does not bring back the writes that the first one has left behind.
+		e.Lost = slices.ContainsFunc(all, func(same Earlier) bool { return same.Place == e.Place && same.Lost })
+		o.After = append(o.After, e)
 	}
 	o.After = o.After[max(0, len(o.After)-maxEarlier):]
 	return o

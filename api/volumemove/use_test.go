@@ -89,3 +89,11 @@ func TestSecondaryStandsInForItsWritersLabel(t *testing.T) {
 		t.Errorf("the secondary alone has the uses %v, want %v", got, want)
 	}
 }
+
+func TestRepeatedSwitchKeepsALoss(t *testing.T) {
+	lost, heir := Origin{At: Place{"a", "1"}}, Origin{At: Place{"b", "1"}}
+	got := heir.Replacing(lost, minute(1)).Following(lost, minute(2)).After
+	if want := []Earlier{{Place: lost.At, Until: minute(2), Lost: true}}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
