@@ -134,19 +134,29 @@ func judgeCopies(v *view, c topic, r *replica.Record, claim string) {
 	}
 	c = c.because(few(details))
 	const unavailable, single = "no pod can use it", "it would not survive the loss of "
+	isRemoved := func(c *replica.Copy) bool { return v.nodeByName[c.Node] == nil }
+	survivor := best // only a copy on a node of the cluster can be promoted
+	if isRemoved(best) {
+		survivor = other
+	}
+	restore := fmt.Sprintf("scale its workload to 0, and run `sheepctl backup restore-volume %s --replace`", claim)
 	switch promote := fmt.Sprintf("`sheepctl volume promote %s --node ", claim); {
+	case isRemoved(survivor) && !r.New:
+		c.add(Failed, "it has no copy left: "+few([]string{bestFault, otherFault}), "join those nodes again, or "+restore).Effect = unavailable
 	case r.New && bestFault != "":
 		c.add(Failed, "it cannot be created: "+bestFault, "free disk space on two nodes, or create the claim again with a smaller size").Effect = unavailable
 	case best.State == replica.Current && bestFault != "" && isIncomplete(r, other):
 		c.add(Failed, "its only up-to-date copy is unavailable: "+bestFault, soleCopyRemedy(other)).Effect = unavailable
 	case isIncomplete(r, best) && otherFault != "":
 		c.add(Failed, "its only up-to-date copy is unavailable: "+otherFault, soleCopyRemedy(best)).Effect = unavailable
+	case best.State == replica.Current && bestFault != "" && isRemoved(other):
+		c.add(Failed, "its only up-to-date copy is unavailable: "+bestFault, "bring that copy back. If it is permanently lost, "+restore).Effect = unavailable
 	case best.State == replica.Current && bestFault != "":
 		c.add(Failed, "its only up-to-date copy is unavailable: "+bestFault, fmt.Sprintf(
 			"bring that copy back. If it is permanently lost, restore a backup, or accept older data with %s%s`", promote, other.Node)).Effect = unavailable
 	case best.State != replica.Current && otherFault != "":
 		c.add(Failed, "either copy may have the newest data, so it waits for both: "+few(slices.DeleteFunc([]string{bestFault, otherFault}, func(s string) bool { return s == "" })),
-			fmt.Sprintf("bring both back. If one is permanently lost, accept the other with %s%s`, or restore a backup", promote, best.Node)).Effect = unavailable
+			fmt.Sprintf("bring both back. If one is permanently lost, accept the other with %s%s`, or restore a backup", promote, survivor.Node)).Effect = unavailable
 	case best.State != replica.Current && best.Connected && other.Connected:
 		text := fmt.Sprintf("its copies are connected, and are being made equal (%d%%)", max(best.Percent, other.Percent))
 		c.add(Warning, text, resyncRemedy).Effect = unavailable + " until that ends"

@@ -85,6 +85,29 @@ func TestAdviceDuringAResync(t *testing.T) {
 	}
 }
 
+func TestAdvicePromotesNoRemovedNode(t *testing.T) {
+	const restore = "`sheepctl backup restore-volume shop/data --replace`"
+	for name, c := range map[string]struct {
+		first, second string // w0 is down, and the others were removed
+		state         replica.State
+		want          string
+	}{
+		"both were removed":       {"x", "y", replica.InDoubt, restore},
+		"one in doubt is left":    {"x", "w0", replica.InDoubt, "promote shop/data --node w0`"},
+		"the current one is left": {"w0", "x", replica.Current, restore},
+	} {
+		e, v := healthy(), &corev1.PersistentVolume{}
+		r := replica.New("uid", 0, replica.FirstPort, 1<<30, c.first, c.second).Restored(0, 0)
+		r.Copies[0].State = c.state
+		v.Spec.ClaimRef, v.Status.Phase = &corev1.ObjectReference{Namespace: "shop", Name: "data"}, corev1.VolumeBound
+		e.Volumes = []*corev1.PersistentVolume{r.Into(v)}
+		wire.SetVerdict(e.Nodes[0], wire.Lost, now)
+		if remedy := Judge(e).Volumes[0].Findings[0].Remedy; !strings.Contains(remedy, c.want) {
+			t.Errorf("%s: the remedy is %q, want %q in it", name, remedy, c.want)
+		}
+	}
+}
+
 func TestFailedPromotionCanBeUndone(t *testing.T) {
 	r := replica.New("uid", 0, replica.FirstPort, 1<<30, "w0", "w1")
 	if !isIncomplete(&r, r.On("w1")) {

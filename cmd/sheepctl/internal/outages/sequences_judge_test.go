@@ -145,6 +145,9 @@ func (s *sequence) judgeRestore(err error) {
 		if node := s.removedHome(); node != "" && !asksForChoice(err) { // its finding advises this
 			s.finishRestore()
 			err = s.replaceNode(node)
+			if err == nil && s.hasLostAllCopies() { // the command has warned of that
+				err = s.restoreVolume()
+			}
 			continue
 		}
 		hasAsked = s.followAdvice(s.takeInventory(), err, hasAsked) || hasAsked
@@ -169,17 +172,21 @@ func asksForChoice(err error) bool {
 	return strings.Contains(err.Error(), "your choice, because") || strings.Contains(err.Error(), "its pods wait, because")
 }
 
-// removedHome returns the node of the claim's volume, if a command has removed that since the restored backup.
+// removedHome returns the last node of the claim's volume, if a command has removed that since the restored backup.
 func (s *sequence) removedHome() string {
 	_, v := s.stateOf(s.pod())
-	if v == nil || replica.Is(v) || slices.ContainsFunc(s.allMachines(), func(m *machine) bool { return m.lacksDisk.Load() }) {
+	if v == nil || slices.ContainsFunc(s.allMachines(), func(m *machine) bool { return m.lacksDisk.Load() }) {
 		return ""
 	}
-	h := s.site.host(resource.NodeOfVolume(v))
-	if h.away.Load() || slices.Contains(s.workers(), h.name) {
+	nodes := []string{resource.NodeOfVolume(v)}
+	if r, err := replica.Of(v); err == nil {
+		isDeleted := func(node string) bool { return s.call(http.MethodGet, "/api/v1/nodes/"+node, nil, nil) != nil }
+		nodes = slices.DeleteFunc([]string{r.Copies[0].Node, r.Copies[1].Node}, isDeleted)
+	}
+	if len(nodes) != 1 || s.site.host(nodes[0]).away.Load() || slices.Contains(s.workers(), nodes[0]) {
 		return ""
 	}
-	return h.name
+	return nodes[0]
 }
 
 func (s *sequence) claimIsGone() bool {
@@ -275,7 +282,8 @@ func (s *sequence) followAdvice(i inventory, failure error, hasAsked bool) (asks
 // hasLostAllCopies reports whether a command has removed the node with the only usable copy of a replicated volume.
 func (s *sequence) hasLostAllCopies() bool {
 	return slices.ContainsFunc(s.findings(), func(f findings.Finding) bool {
-		return f.Check == "replicas" && strings.Contains(f.Message, "only up-to-date copy") && strings.Contains(f.Message, "was removed")
+		lacksCopy := strings.Contains(f.Message, "only up-to-date copy") || strings.Contains(f.Message, "no copy left")
+		return f.Check == "replicas" && lacksCopy && strings.Contains(f.Message, "was removed")
 	})
 }
 
