@@ -16,6 +16,9 @@ const (
 	AnnotationSwitch = "shepherd.io/volume-switch"
 	// AnnotationLaterData is a restore's advice for a claim that waits, because other data may be newer than its backup.
 	AnnotationLaterData = "shepherd.io/volume-later-data"
+	// AnnotationHeld marks a volume that a restore has taken from its claim, so that the pods wait for a choice. It holds
+	// the UID in the volume's claimRef, so a new binding voids it.
+	AnnotationHeld = "shepherd.io/volume-held"
 )
 
 // Place names a volume's directory. Node is empty for a volume that is not local.
@@ -83,6 +86,13 @@ func SwitchOf(v *corev1.PersistentVolume) *Switch {
 		}
 	}
 	return nil
+}
+
+// IsHeld reports whether a restore has set a volume aside, and no operator has taken it since. Its claim may have
+// gone on with other data, although no switch says so.
+func IsHeld(v *corev1.PersistentVolume) bool {
+	uid := v.Annotations[AnnotationHeld]
+	return uid != "" && v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID == types.UID(uid)
 }
 
 // AdoptCommand returns the command line that gives a directory to the claim of a volume.

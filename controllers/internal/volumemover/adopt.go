@@ -234,6 +234,7 @@ func (a *adoption) released(next volumemove.Place) *corev1.PersistentVolume {
 	left := withoutMove(a.source)
 	if a.waits() {
 		a.release(left)
+		metav1.SetMetaDataAnnotation(&left.ObjectMeta, volumemove.AnnotationHeld, string(left.Spec.ClaimRef.UID))
 	} else {
 		a.leave(left, volumemove.Switch{To: next, Automatic: a.isAutomatic()})
 	}

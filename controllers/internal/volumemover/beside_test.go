@@ -177,6 +177,22 @@ func TestAdoptionOfAReplicatedVolumeWhosePortIsTaken(t *testing.T) {
 	})
 }
 
+func TestVolumeIsHeldUntilItsAdoption(t *testing.T) {
+	inSite(t, func(t *testing.T, s *site) {
+		first := s.volumeOf(dataClaim).Name
+		wait := volumemove.Request{ID: volumemove.WaitPrefix + "1", Node: "a", Adopt: "placeholder"}
+		s.annotate(s.volumeOf(dataClaim), volumemove.AnnotationRequest, wait.String())
+		s.settle()
+		if v := s.volume(first); !volumemove.IsHeld(v) {
+			t.Errorf("while the pods wait, the volume is %v", v)
+		}
+		s.request(volumemove.Request{Node: "a", Adopt: first})
+		if v := s.volumeOf(dataClaim); v.Name != first || volumemove.IsHeld(v) {
+			t.Errorf("after its adoption, the claim has %v", v)
+		}
+	})
+}
+
 // A choice declines all other copies, so that no finding names their newer data.
 func TestAdoptionByARestoreIsNoChoice(t *testing.T) {
 	const ofEarlierSheepctl = "k3zq7w2mfx5hd6tb4ycn2rvjla"

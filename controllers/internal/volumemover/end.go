@@ -134,5 +134,6 @@ func withoutMove(v *corev1.PersistentVolume) *corev1.PersistentVolume {
 	delete(v.Annotations, volumemove.AnnotationReport)
 	delete(v.Annotations, volumemove.AnnotationSwitch)
 	delete(v.Annotations, volumemove.AnnotationLaterData)
+	delete(v.Annotations, volumemove.AnnotationHeld)
 	return v
 }

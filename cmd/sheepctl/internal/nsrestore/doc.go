@@ -30,7 +30,7 @@
 // A claim whose volume was retained gets its last volume back, also after a move. If the user asks for an earlier
 // state that has a backup, the claim gets a new volume instead. That volume is retained too, and is then the last one.
 // The pods wait for a choice if all that is left is a Diverged volume, the original of a move that is newer than the
-// backup, or two volumes in no recorded order.
+// backup, a volume that an earlier restore has set aside, or two volumes in no recorded order.
 //
 // # Tasks
 //

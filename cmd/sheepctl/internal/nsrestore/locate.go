@@ -96,7 +96,10 @@ func (p *planner) knowsVolumeOn(node string, claim *object) bool {
 // canBind is false for a directory that needs an adoption, or an operator's consent.
 func (p *planner) canBind(d *volumemove.Directory) bool {
 	v := p.now.volumes[d.Volume]
-	return v != nil && resource.PlaceOf(v).Node == d.Node && !handover.VolumeStateOf(v.Annotations).Blocks()
+	if v == nil || resource.PlaceOf(v).Node != d.Node {
+		return false
+	}
+	return !handover.VolumeStateOf(v.Annotations).Blocks() && !volumemove.IsHeld(v)
 }
 
 // awaits reports whether a volume is kept, and has no claim of another name.

@@ -40,6 +40,16 @@ func TestPlanOfAMovedClaim(t *testing.T) {
 			delete(p.now.volumes, "old")
 			p.now.volumes["new"].Annotations = map[string]string{handover.AnnotationVolumeState: "Diverged"}
 		}, "create pvc-data-restored fails"},
+		"a restore has set the only one aside": {func(p *planner) {
+			delete(p.now.volumes, "new")
+			p.now.volumes["old"] = local("old", "a", "nobody")
+			p.now.volumes["old"].Annotations = map[string]string{volumemove.AnnotationHeld: "nobody"}
+		}, "create pvc-data-restored fails"},
+		"it has been bound since": {func(p *planner) {
+			delete(p.now.volumes, "new")
+			p.now.volumes["old"] = local("old", "a", "data")
+			p.now.volumes["old"].Annotations = map[string]string{volumemove.AnnotationHeld: "nobody"}
+		}, "create old"},
 		"restored and deleted again": {func(p *planner) {
 			p.now.volumes["new"] = local("new", "b", "second")
 			p.now.volumes["new"].Annotations = map[string]string{volumebackup.AnnotationRestoredFrom: "claim/data"}
