@@ -65,6 +65,22 @@ func (h *Host) newRequest(method, path string, in any) (*rest.Request, error) {
 	return req.Body(body), err
 }
 
+// HTTPClient is for the typed clients of other packages. Like Request, it sends nothing once the lease is lost.
+func (h *Host) HTTPClient() *http.Client { return &http.Client{Transport: leasedTransport{h}} }
+
+type leasedTransport struct{ host *Host }
+
+func (t leasedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	err := t.host.Link.CheckLease()
+	if err == nil {
+		return t.host.Transport.RoundTrip(req)
+	}
+	if req.Body != nil {
+		err = errors.Join(err, req.Body.Close())
+	}
+	return nil, err
+}
+
 // mayRepeat reports whether a failed request is sent again. client-go's own rule does not know the
 // errors of an SSH session that ends.
 func mayRepeat(method string, err error) bool {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"testing/iotest"
 	"testing/synctest"
@@ -138,6 +139,25 @@ func TestNoRequestFollowsTheLossOfTheLease(t *testing.T) {
 			t.Errorf("got %v after %d attempts, want a permanent error after one", err, attempts)
 		}
 	})
+}
+
+func TestOtherClientsNeedTheLease(t *testing.T) {
+	var lost error
+	sent := 0
+	s := serverBehind(func(req *http.Request) (*http.Response, error) {
+		sent++
+		return responding(http.StatusOK, "", "{}")(req)
+	})
+	s.Host.Link.CheckLease = func() error { return lost }
+	for _, lost = range []error{nil, errors.New("lost")} {
+		response, err := s.Host.HTTPClient().Post("https://"+AnyServer+"/x", "application/json", strings.NewReader("{}"))
+		if err == nil {
+			err = response.Body.Close()
+		}
+		if !errors.Is(err, lost) || sent != 1 {
+			t.Errorf("got %v after %d requests, want %v after one", err, sent, lost)
+		}
+	}
 }
 
 func TestKindsOfRefusals(t *testing.T) {

@@ -1,5 +1,5 @@
 // Package machine inspects and changes one machine over SSH, and sends API requests through it. Each operation and
-// Request first checks that the command still holds the lease. A client that uses a Host's Transport must check that itself.
+// request first checks that the command still holds the lease.
 package machine
 
 import (

@@ -114,7 +114,7 @@ func (x *Transfer) Volumes(ctx context.Context) ([]LocalVolume, error) {
 func Arrived(ctx context.Context, volumes []LocalVolume) (map[string]bool, error) {
 	present, listings := map[string]bool{}, map[*machine.Service][]string{}
 	for _, v := range volumes {
-		if v.Heir == nil { // see askKeepers
+		if v.Heir == nil { // see askKeepers in package restore
 			state := handover.VolumeStateOf(v.Annotations)
 			present[v.Name] = state == handover.VolumeCreated || state == handover.VolumeDiverged
 			continue
@@ -397,7 +397,7 @@ func (x *Transfer) AwaitRebuilds(ctx context.Context) error {
 // VolumeClient runs `sheepctl volume` through the first server.
 func (x *Transfer) VolumeClient(progress io.Writer) (*volumes.Client, error) {
 	config := &rest.Config{Host: "https://" + machine.AnyServer, UserAgent: "sheepctl"}
-	api, err := coreclient.NewForConfigAndClient(config, &http.Client{Transport: x.First().Host.Transport})
+	api, err := coreclient.NewForConfigAndClient(config, x.First().Host.HTTPClient())
 	return &volumes.Client{API: api, Out: progress, Progress: progress, Timeout: x.Timeout}, err
 }
 
