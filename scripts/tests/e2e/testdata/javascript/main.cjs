@@ -15,11 +15,15 @@ async function apply(name, data) {
   return core.patchNamespacedConfigMap({ name, namespace, body, fieldManager: "javascript" }, how);
 }
 
-// awaitChange ends when the watch tells of the value.
-function awaitChange(name, value) {
+// awaitChange ends when the watch tells of the value. It calls begun when the watch has sent another value.
+function awaitChange(name, value, begun) {
   return new Promise((resolve, reject) => {
     const path = `/api/v1/namespaces/${namespace}/configmaps`;
-    const seen = (type, object) => object.metadata?.name === name && object.data.a === value && resolve(type);
+    const seen = (type, object) => {
+      if (object.metadata?.name !== name) return;
+      if (object.data.a === value) resolve(type);
+      else begun();
+    };
     new k8s.Watch(config).watch(path, {}, seen, reject).catch(reject);
   });
 }
@@ -36,7 +40,11 @@ function exec(command) {
 
 async function main() {
   await apply("javascript", { a: "1", b: "1" });
-  const change = awaitChange("javascript", "2");
+  let change;
+  await new Promise((begun, reject) => {
+    change = awaitChange("javascript", "2", begun); // an earlier write would be part of the initial state
+    change.catch(reject);
+  });
   const applied = await apply("javascript", { a: "2" });
   console.log("applied", JSON.stringify(applied.data), await change);
   console.log("exec", await exec(["/tools", "exit", "0"]));
