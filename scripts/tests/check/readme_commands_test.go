@@ -102,6 +102,7 @@ func TestReadmeCommands(t *testing.T) {
 				}
 				text = help("sheepctl", append(append([]string{}, path[:i+1]...), "--help")...)
 			}
+			text += help("sheepctl", "options") // the flags that all commands have
 		}
 		for _, f := range flags {
 			if f == "--help" { // it has just been run
