@@ -6,6 +6,8 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -38,6 +40,15 @@ func (s *sequence) restoreWith(confirm bool, workers ...string) error {
 	return s.restoreOnto(options, s.savedState(), confirm)
 }
 
+// ageRehearsal moves the beginning of the unfinished restore into the past.
+func (s *sequence) ageRehearsal(age time.Duration) {
+	path := s.site.host(s.firstServer()).path(restoreMarker)
+	marker, err := os.ReadFile(path)
+	s.must(err)
+	began := fmt.Appendf(nil, `"began":%q`, time.Now().Add(-age).Format(time.RFC3339))
+	s.must(os.WriteFile(path, regexp.MustCompile(`"began":"[^"]*"`).ReplaceAll(marker, began), 0o600))
+}
+
 //gate:slow
 func TestRestoreDoesNotContinueARehearsal(t *testing.T) {
 	afterInterruptedRehearsal(t, func(s *sequence, spareWorker string) {
@@ -48,9 +59,11 @@ func TestRestoreDoesNotContinueARehearsal(t *testing.T) {
 				s.Errorf("got %v, want the reason %q", err, reason)
 			}
 		}
-		wantRefusal(s.restoreWith(true, spareWorker), "this run would confirm it")
+		wantRefusal(s.restoreWith(true, spareWorker), "the original cluster has made a backup")
 		wantRefusal(s.restoreWith(false, s.workers()...), "this run adds the worker")
 		wantRefusal(s.restoreWith(false, spareWorker), "the original cluster has made a backup")
+		s.ageRehearsal(2 * time.Hour)
+		wantRefusal(s.restoreWith(true, spareWorker), "this run would confirm it")
 
 		s.finishRestore()
 		s.judgeRestore(s.repeatRestore())
@@ -59,16 +72,23 @@ func TestRestoreDoesNotContinueARehearsal(t *testing.T) {
 
 //gate:slow
 func TestRestoreOntoBlankMachinesContinues(t *testing.T) {
-	for _, confirm := range []bool{false, true} {
-		afterInterruptedRehearsal(t, func(s *sequence, spareWorker string) {
-			s.turnToSpare()
-			if confirm {
-				s.must(s.site.host(s.firstServer()).confirm(s.ctx))
-			}
-			s.must(s.restoreWith(confirm, spareWorker))
-			if !strings.Contains(s.printed.String(), "the interrupted restore is complete") {
-				s.Error("the restore has started over")
-			}
+	for name, c := range map[string]struct{ confirms, isLate bool }{
+		"the same command":      {},
+		"with --confirm":        {confirms: true},
+		"after confirm-restore": {confirms: true, isLate: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			afterInterruptedRehearsal(t, func(s *sequence, spareWorker string) {
+				s.turnToSpare()
+				if c.isLate {
+					s.ageRehearsal(2 * time.Hour)
+					s.must(s.site.host(s.firstServer()).confirm(s.ctx))
+				}
+				s.must(s.restoreWith(c.confirms, spareWorker))
+				if !strings.Contains(s.printed.String(), "the interrupted restore is complete") {
+					s.Error("the restore has started over")
+				}
+			})
 		})
 	}
 }

@@ -29,6 +29,15 @@ type possibleRehearsal struct {
 	Addresses []string `json:"addresses"`
 }
 
+// promptRepetition is how long after the first run an added --confirm is no sign of another restore. That run advises
+// the flag for what it could not take over, such as VIPs and CSI volumes.
+const promptRepetition = time.Hour
+
+// isRecent reports whether the first run began within promptRepetition. A large step of the clock makes it false.
+func (r *possibleRehearsal) isRecent(now time.Time) bool {
+	return now.Sub(r.Began).Abs() <= promptRepetition
+}
+
 // asRehearsal returns nil if this first run is certainly no rehearsal.
 func (t *restore) asRehearsal() *possibleRehearsal {
 	isOriginalWorker := func(m *oldMachine) bool {
@@ -73,7 +82,7 @@ func (t *restore) refuseRehearsal(ctx context.Context) error {
 // differenceFromFirstRun returns a sign that this run is another restore than the first one, or "".
 func (t *restore) differenceFromFirstRun(ctx context.Context, epoch uint64) string {
 	rehearsal := t.decided.Rehearsal
-	if t.Confirm {
+	if t.Confirm && !rehearsal.isRecent(t.First().Host.Now()) {
 		return "this run would confirm it"
 	}
 	for _, h := range t.Hosts {
