@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
@@ -91,4 +92,19 @@ func TestRestoreOntoBlankMachinesContinues(t *testing.T) {
 			})
 		})
 	}
+}
+
+//gate:slow
+func TestRestoreContinuesWithAWorkerThatItHasAdded(t *testing.T) {
+	afterInterruptedRehearsal(t, func(s *sequence, spareWorker string) {
+		s.turnToSpare()
+		path := s.site.host(s.firstServer()).path(restoreMarker)
+		marker, err := os.ReadFile(path)
+		s.must(err)
+		blank := s.site.addHost("", layout.Agent).name
+		s.must(s.restoreWith(false, spareWorker, blank))
+
+		s.must(os.WriteFile(path, marker, 0o600)) // as if that run had failed at its end
+		s.must(s.restoreWith(false, spareWorker, blank))
+	})
 }

@@ -67,7 +67,7 @@ func (t *restore) refuseRehearsal(ctx context.Context) error {
 	if err != nil || isConfirmed(nodes.Items, epoch) {
 		return err
 	}
-	difference := t.differenceFromFirstRun(ctx, epoch)
+	difference := t.differenceFromFirstRun(ctx, nodes.Items, epoch)
 	if difference == "" {
 		return ctx.Err()
 	}
@@ -80,13 +80,18 @@ func (t *restore) refuseRehearsal(ctx context.Context) error {
 }
 
 // differenceFromFirstRun returns a sign that this run is another restore than the first one, or "".
-func (t *restore) differenceFromFirstRun(ctx context.Context, epoch uint64) string {
+func (t *restore) differenceFromFirstRun(ctx context.Context, nodes []corev1.Node, epoch uint64) string {
 	rehearsal := t.decided.Rehearsal
 	if t.Confirm && !rehearsal.isRecent(t.First().Host.Now()) {
 		return "this run would confirm it"
 	}
 	for _, h := range t.Hosts {
-		if h.Services[layout.Agent].Member() && !slices.Contains(rehearsal.Addresses, h.Address) {
+		agent := h.Services[layout.Agent]
+		hasItsName := func(n corev1.Node) bool { return n.Name == agent.Name() }
+		wasListed := slices.Contains(rehearsal.Addresses, h.Address)
+		// An earlier repetition may have installed a blank machine.
+		hasJoinedSince := slices.ContainsFunc(nodes, hasItsName) && !slices.ContainsFunc(t.saved.Nodes, hasItsName)
+		if agent.Member() && !wasListed && !hasJoinedSince {
 			return "this run adds the worker " + h.Label
 		}
 	}
