@@ -161,9 +161,16 @@ func (s *Net) Blocked(from, to string) bool {
 
 // latency draws how long a piece of data travels.
 func (s *Net) latency(from, to string) time.Duration {
+	delay, jitter := s.latencyParts(from, to)
+	return delay + jitter
+}
+
+func (s *Net) latencyParts(from, to string) (delay, jitter time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return 100*time.Microsecond + time.Duration(s.rng.Int63n(int64(400*time.Microsecond))) + s.delay[[2]string{from, to}]
+	delay = 100*time.Microsecond + s.delay[[2]string{from, to}]
+	jitter = time.Duration(s.rng.Int63n(int64(400 * time.Microsecond)))
+	return delay, jitter
 }
 
 // Listen takes a host's connections of one protocol.
@@ -287,10 +294,12 @@ type half struct {
 
 	mu       sync.Mutex
 	chunks   []chunk
-	last     time.Time // when the last chunk arrives
-	busy     time.Time // until when its own queue is sending; see ThrottleEach
-	eof      bool      // closed by the writer
-	closed   bool      // closed by the reader
+	last     time.Time     // when the last chunk arrives
+	busy     time.Time     // until when its own queue is sending; see ThrottleEach
+	written  time.Time     // when the last write began
+	jitter   time.Duration // of that write
+	eof      bool          // closed by the writer
+	closed   bool          // closed by the reader
 	reset    bool
 	deadline time.Time
 	wakeup   chan struct{}
@@ -310,7 +319,7 @@ func (h *half) wakeLocked() {
 }
 
 func (h *half) write(p []byte) (int, error) {
-	latency := h.net.latency(h.from, h.to)
+	delay, jitter := h.net.latencyParts(h.from, h.to)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
@@ -321,6 +330,12 @@ func (h *half) write(p []byte) (int, error) {
 	case h.closed:
 		return 0, syscall.EPIPE
 	}
+	// Writes of one instant arrive together. yamux holds a mutex between a frame's header and its body, and the
+	// clock of a bubble stands still for good once a goroutine waits for that mutex.
+	if now := time.Now(); !now.Equal(h.written) {
+		h.written, h.jitter = now, jitter
+	}
+	latency := delay + h.jitter
 	for _, c := range h.net.transmit(h, append([]byte(nil), p...)) {
 		if c.at = c.at.Add(latency); c.at.Before(h.last) {
 			c.at = h.last
