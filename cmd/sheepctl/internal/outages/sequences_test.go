@@ -67,7 +67,7 @@ func TestRestoresThatMustNotGuess(t *testing.T) {
 		{"local", true, "back up, restore an earlier namespace, restore the namespace", 0},
 		{"local", false, "move and erase, restore without a disk", 1},
 		{"local", false, "lose a machine and restore, return, restore", 1},
-		{"local", false, "move, restore the namespace", 1},
+		{"local", false, "move, restore the namespace", 1}, // the deletion has erased the last copy, and the original is newer than the backup
 		{"local", false, "lose a machine and replace it, back up, replace, return, restore", 0},
 		{"local", false, "lose a machine and restore, restore without a machine, restore without a disk", 2},
 
@@ -80,6 +80,7 @@ func TestRestoresThatMustNotGuess(t *testing.T) {
 		{"local", false, "move and erase, lose a machine and restore", 0},
 		{"local", false, "move, lose all machines", 0},
 		{"local", true, "move, restore the namespace", 0},
+		{"local", false, "move, back up, restore the namespace", 0},
 		{"local", false, "move and erase, restore the namespace", 0},
 	} {
 		t.Run(c.class+", "+c.steps, func(t *testing.T) {
