@@ -31,12 +31,17 @@ var (
 	errLost       = errors.New("the endpoint was lost")
 )
 
+// backendKeepAlive ends a response that a lost node has left unfinished, after 25 s.
+//
+// It needs many probes. A short outage drops some, and the node's return costs more: Linux ignores a probe that
+// follows one of package network's wakeups within 500 ms (tcp_invalid_ratelimit).
+var backendKeepAlive = net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: time.Second, Count: 15}
+
 // transports are the connection pools for each protocol.
 type transports struct{ http1, h2c, https *http.Transport }
 
 func newTransports() transports {
-	// Keep-alive probes end a response that a lost node has left unfinished.
-	dialer := &net.Dialer{Timeout: connectTimeout, KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3}}
+	dialer := &net.Dialer{Timeout: connectTimeout, KeepAliveConfig: backendKeepAlive}
 	pool := func() *http.Transport {
 		return &http.Transport{
 			DialContext: dialer.DialContext, Protocols: &http.Protocols{}, DisableCompression: true,
