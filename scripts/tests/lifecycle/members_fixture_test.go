@@ -184,6 +184,7 @@ func (l *quorumLab) logPodsOfFailure() {
 	commands := []string{"sheepctl get pods -A -o wide", "sheepctl doctor"}
 	for _, set := range l.sets {
 		commands = append(commands, "sheepctl logs --tail=15 "+set.program,
+			"sheepctl logs --tail=-1 --limit-bytes=12000 --all-containers --prefix --ignore-errors -l app=db -n "+set.program,
 			"sheepctl logs --tail=40 --all-containers --prefix --ignore-errors -l app=db -n "+set.program)
 	}
 	out, err := l.laptop.try("set +e; " + strings.Join(commands, "; "))
