@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -46,6 +47,9 @@ type simulation struct {
 
 func simulate(t *testing.T, size int, test func(*simulation)) {
 	testenv.Long(t)
+	// yamux keeps timers in a sync.Pool, and no bubble may use those of another. Two collections empty the pool.
+	runtime.GC()
+	runtime.GC()
 	synctest.Test(t, func(t *testing.T) {
 		s := &simulation{T: t, net: simnet.New(1), servers: map[string]*server.Server{}}
 		defer func() {
