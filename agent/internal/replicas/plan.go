@@ -170,7 +170,11 @@ func (w *worker) concrete(r replica.Record, proposed protocol.Record) replica.Re
 		self.Key, self.Since, r.New = key, r.Epoch, r.New && self.State == replica.Stale
 	}
 	for i := range r.Copies {
-		r.Copies[i].State = states[proposed.State[i]]
+		c, next := &r.Copies[i], states[proposed.State[i]]
+		if c.State == replica.Syncing && next == replica.Current { // its node may fail before it reports again
+			c.Inconsistent = false
+		}
+		c.State = next
 	}
 	r.Primary = ""
 	if proposed.Primary != protocol.Nobody {

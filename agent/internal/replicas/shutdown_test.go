@@ -87,6 +87,26 @@ func TestSourceOfAResyncServesAfterItsReboot(t *testing.T) {
 	}
 }
 
+// A half-built copy cannot be promoted, so the end of a resync must not wait for the target's next report.
+func TestTargetThatFailsAfterItsResyncIsNotHalfBuilt(t *testing.T) {
+	withVolume(t, func(t *testing.T, w *world) {
+		w.drbd.SlowResync.Store(true)
+		w.b.powerCut()
+		w.a.serve()
+		w.b.start()
+		w.await("a resync", func(r *replica.Record) bool { return r.On("b").Inconsistent && r.On("b").Connected })
+		w.b.offline.Store(true)
+		w.drbd.SlowResync.Store(false)
+		w.await("the end of the resync", (*replica.Record).Redundant)
+
+		w.b.powerCut()
+		w.await("one copy", func(r *replica.Record) bool { return r.On("b").State == replica.Stale })
+		if w.record().On("b").HalfBuilt() {
+			t.Errorf("the target passes for half-built: %+v", *w.record())
+		}
+	})
+}
+
 // copyFiles is `cp -a`. It returns the step that puts the result in the place of the originals.
 func (n *node) copyFiles() (replace func()) {
 	must(n.t, os.CopyFS(n.dir+"/new", os.DirFS(n.copyDir())))
