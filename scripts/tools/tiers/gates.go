@@ -120,7 +120,7 @@ var everything = slices.Concat([]tier{
 	compat,
 	{name: "state machine, storage and sheepctl",
 		packages: `./fsm/... ./cluster/backup/... ./cluster/internal/... ./cluster/join/... ./cluster/pki/...
-			./cluster/port/... ./cluster/seal/... ./cluster/server/... ./cluster/storage/... ./cmd/sheepctl/...`},
+			./cluster/port/... ./cluster/seal/... ./cluster/server/... ./cluster/simnet ./cluster/storage/... ./cmd/sheepctl/...`},
 	{name: "API and controllers with the mutation detector", flags: "-tags=grpcnotrace,shepherddebug",
 		packages: "./api/... ./controllers/..."},
 	{name: "allocations of the API", only: markNoRace, packages: "./api"},
