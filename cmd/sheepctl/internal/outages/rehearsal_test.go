@@ -5,6 +5,7 @@ package outages
 import (
 	"context"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"regexp"
@@ -25,14 +26,29 @@ func afterInterruptedRehearsal(t *testing.T, test func(s *sequence, spareWorker 
 		rehearsing, interrupt := context.WithCancel(l.running)
 		defer interrupt()
 		s := &sequence{operator: &operator{dataPair: p, ctx: rehearsing}, random: rand.New(rand.NewPCG(1, 0))}
-		l.background.Go(func() {
-			within(2*time.Minute, func() bool { return strings.Contains(s.printed.String(), "is restored on node") })
-			interrupt()
-		})
-		s.must(s.rehearse())
+		options := s.options("restore")
+		options.Out = io.MultiWriter(options.Out, trigger{text: "is restored on node", fire: interrupt})
+		err := s.restoreOntoNewSpare(options)
+		if err == nil || rehearsing.Err() == nil {
+			s.Fatalf("the rehearsal was not interrupted, and returned %v", err)
+		}
+		time.Sleep(3 * time.Second)
 		s.ctx = l.running
 		test(s, s.spare[1].name)
 	})
+}
+
+// trigger fires while a command prints a text, so the command cannot take its next step first.
+type trigger struct {
+	text string
+	fire func()
+}
+
+func (t trigger) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), t.text) {
+		t.fire()
+	}
+	return len(line), nil
 }
 
 func (s *sequence) restoreWith(confirm bool, workers ...string) error {

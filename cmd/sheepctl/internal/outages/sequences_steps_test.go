@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
 )
 
 // sequenceStep is an operation, with the fault that it responds to.
@@ -99,12 +100,18 @@ func (s *sequence) replaceHome() error {
 
 // rehearse restores onto isolated machines, and leaves them running. A replicated claim needs two workers.
 func (s *sequence) rehearse() error {
+	s.Logf("the rehearsal: %v", s.restoreOntoNewSpare(s.options("restore")))
+	time.Sleep(3 * time.Second)
+	return nil
+}
+
+// restoreOntoNewSpare replaces the machines of the options with blank, isolated ones.
+func (s *sequence) restoreOntoNewSpare(options session.Options) error {
 	s.stopSpare()
 	s.spare = []*host{s.site.addHost("", layout.Server), s.site.addHost("", layout.Agent)}
 	if s.isReplicated() || s.class == replica.Class {
 		s.spare = append(s.spare, s.site.addHost("", layout.Agent))
 	}
-	options := s.options("restore")
 	options.Servers, options.Workers = []string{s.spare[0].name}, nil
 	for _, h := range s.spare {
 		h.isolated.Store(true)
@@ -112,9 +119,7 @@ func (s *sequence) rehearse() error {
 			options.Workers = append(options.Workers, h.name)
 		}
 	}
-	s.Logf("the rehearsal: %v", s.restoreOnto(options, s.savedState(), false))
-	time.Sleep(3 * time.Second)
-	return nil
+	return s.restoreOnto(options, s.savedState(), false)
 }
 
 func (s *sequence) rehearseAndStop() error {
