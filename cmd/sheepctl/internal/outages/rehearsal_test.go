@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -32,7 +33,8 @@ func afterInterruptedRehearsal(t *testing.T, test func(s *sequence, spareWorker 
 		if err == nil || rehearsing.Err() == nil {
 			s.Fatalf("the rehearsal was not interrupted, and returned %v", err)
 		}
-		time.Sleep(3 * time.Second)
+		isOfRehearsal := func(row string) bool { return strings.HasPrefix(row, rehearsalRow) }
+		l.await("the spare's pod has written", func() bool { return slices.ContainsFunc(p.rows.existing(), isOfRehearsal) })
 		s.ctx = l.running
 		test(s, s.spare[1].name)
 	})
