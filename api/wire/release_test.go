@@ -29,6 +29,26 @@ func TestReleaseOfBuildInfo(t *testing.T) {
 	}
 }
 
+func TestSupportedBeginsWithTheLastRelease(t *testing.T) {
+	for reported, want := range map[string]bool{
+		"":                                 false,
+		"v1.37.0+shepherd":                 false,
+		"v0.9.0-0.20270104175050+61c4a64":  false,
+		"v0.9.0":                           false,
+		"v0.10.0-0":                        false,
+		"v0.10.0-0.20270105102456+0123456": false,
+		"v0.10.0-0.20270105102457+73b41a8": true,
+		"v0.10.0+73b41a8.dirty":            true,
+		"v0.10.1":                          true,
+		releaseOf("", "").String():         true,
+		ThisRelease().String():             true,
+	} {
+		if got := Supported(reported); got != want {
+			t.Errorf("Supported(%q) = %t, want %t", reported, got, want)
+		}
+	}
+}
+
 // `sheepctl cluster upgrade` and the package managers refuse a version that sorts lower.
 func TestLaterBuildsSortHigher(t *testing.T) {
 	builds := []string{
@@ -46,6 +66,8 @@ func TestLaterBuildsSortHigher(t *testing.T) {
 		"v0.8.0",
 		"v0.9.0-0.20270104175050+61c4a64", // and those of v0.9.0
 		"v0.9.0",
+		"v0.10.0-0.20270105102457+73b41a8", // and those of v0.10.0
+		"v0.10.0",
 		releaseOf("", "").String(),
 		releaseOf("v0.0.0-20261226000000-abcdef012345", "").String(),
 		releaseOf("v0.3.1-0.20261227000000-abcdef012345+dirty", "").String(),
