@@ -79,18 +79,19 @@ func restartAfter(t *testing.T, release string) {
 //
 //gate:ci
 func TestUpgrade(t *testing.T) {
-	restartAfter(t, "61c4a640")
+	restartAfter(t, "73b41a87")
 }
 
-// TestUpgradeFromOlderReleases takes over the pods of each older release, and of the last version that had
-// another way into containers. Those pods go on, and whatever enters them from now on comes by the new way.
+// TestUpgradeFromOlderReleases takes over the pods of each release whose shims have an older generation than
+// the last release's, and of the last version that had another way into containers.
+// Those pods go on, and whatever enters them from now on comes by the new way.
 //
-//gate:release operations: it builds nine earlier agents
+//gate:release operations: it builds four earlier agents
 func TestUpgradeFromOlderReleases(t *testing.T) {
 	t.Run("released shims", upgradeReleasedShims)
 	t.Run("late output", upgradeShimsThatDropLateOutput)
 	t.Run("zombies", upgradeShimsWithoutReaper)
-	for _, release := range []string{"7714094", "1904a6e", "0960cd4", "dff4bdf3", "32fe96f0", "d52e2aa6", "64c1f127", "9d53dcef"} {
+	for _, release := range []string{"7714094", "1904a6e", "0960cd4"} {
 		t.Run("restart after "+release, func(t *testing.T) { restartAfter(t, release) })
 	}
 	c := runEarlier(t, beforeGenerations,

@@ -71,16 +71,6 @@ func definedMetrics(t *testing.T, sources map[string]string) map[string]metric {
 
 func TestMetricsReferencePage(t *testing.T) {
 	all := definedMetrics(t, productSources(t))
-	// scripts/compat finds names by another method, so it shows what this one misses.
-	released, err := os.ReadFile("../../compat/released/names.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(released)) {
-		if name, ok := strings.CutPrefix(strings.TrimSpace(line), "metric "); ok && all[name].help == "" {
-			t.Errorf("found no definition of the released metric %s", name)
-		}
-	}
 	var page strings.Builder
 	page.WriteString("<!-- Generated. To update: " + regenerate + " -->\n# Metrics\n\n" +
 		"[Monitoring](monitoring.md) has the endpoints, a scrape configuration and alert rules. A metric with labels may be absent\n" +

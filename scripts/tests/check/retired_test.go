@@ -38,18 +38,13 @@ var standardNames = []string{
 	"agent", "agent/internal/...", "api", "api/internal/...", "api/resource/...", "cluster", "cluster/internal/...", "controllers/...",
 }
 
-// Released names and test functions, which lists refer to, keep their words.
+// allowedNames are exported names that still have a retired word.
+var allowedNames = []string{"Birth", "CheckStanding", "MaxStrangers", "NewBirth", "Patience", "Room"}
+
+// Test functions, which lists refer to, keep their words.
 func TestNamesHaveNoRetiredWords(t *testing.T) {
 	root, checked := os.DirFS("../../.."), 0
-	api, err := fs.ReadFile(root, "scripts/compat/released/go-api.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	released := map[string]bool{}
-	for _, name := range regexp.MustCompile(`\b[A-Z]\w*`).FindAllString(string(api), -1) {
-		released[name] = true
-	}
-	err = fs.WalkDir(root, ".", func(file string, e fs.DirEntry, err error) error {
+	err := fs.WalkDir(root, ".", func(file string, e fs.DirEntry, err error) error {
 		if err != nil || path.Ext(file) != ".go" || !slices.ContainsFunc(standardNames, func(p string) bool { return matches(p, path.Dir(file)) }) {
 			return err
 		}
@@ -59,7 +54,7 @@ func TestNamesHaveNoRetiredWords(t *testing.T) {
 			return err
 		}
 		for _, name := range append(ownNames(parsed), e.Name()) {
-			if word := retiredWordIn(name); word != "" && !released[name] && !testFunction.MatchString(name) {
+			if word := retiredWordIn(name); word != "" && !slices.Contains(allowedNames, name) && !testFunction.MatchString(name) {
 				t.Errorf("%s: %s has the word %q; the standard term is: %s", file, name, word, retiredWords[word])
 			}
 		}

@@ -43,16 +43,20 @@ func releases(t *testing.T) (made []string, next string) {
 	return made, m[1]
 }
 
-func TestUpgradeNotesAreSortedByRelease(t *testing.T) {
-	want, _ := releases(t)
-	slices.Reverse(want)
+// Only the last release can be upgraded, so the notes have one section.
+func TestUpgradeNotesAreForTheLastRelease(t *testing.T) {
+	made, _ := releases(t)
+	if newest := made[len(made)-1]; newest != wire.LastRelease {
+		t.Errorf("releases.md ends with %s, but wire.LastRelease is %s", newest, wire.LastRelease)
+	}
+	want := []string{wire.LastRelease}
 	var got []string
 	notes := manualPage(t, "upgrade-notes.md")
 	for _, m := range regexp.MustCompile(`(?m)^## From (.*)`).FindAllStringSubmatch(notes, -1) {
 		got = append(got, m[1])
 	}
 	if !slices.Equal(got, want) {
-		t.Errorf(`upgrade-notes.md has the sections "## From" %v, want one for each release, the newest first: %v`, got, want)
+		t.Errorf(`upgrade-notes.md has the sections "## From" %v, want %v`, got, want)
 	}
 }
 

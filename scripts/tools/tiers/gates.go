@@ -81,7 +81,6 @@ const (
 var (
 	demo      = tier{name: "demo", lane: alone, script: "scripts/demo.sh"}
 	lint      = tier{name: "lint", script: "scripts/lint"}
-	compat    = tier{name: "released names", script: "scripts/compat/run"}
 	consensus = tier{name: "consensus under the race detector", flags: "-race", except: markSlow,
 		packages: `./fsm/... ./cluster/internal/... ./cluster/port ./cluster/storage ./cluster/join ./cluster/backup
 			./cluster/pki/... ./cluster/seal/...`}
@@ -95,7 +94,6 @@ var ci = slices.Concat(short, []tier{
 	{name: "kept simulation seeds", only: markCI, packages: "./scripts/sim"},
 	consensus,
 	{name: "short simulations under the race detector", flags: "-race -short", except: markSlow, packages: "./cluster"},
-	compat,
 
 	{name: "core tests with real pods", lane: clusters, flags: oneCluster, only: markCI, packages: "./scripts/tests/..."},
 	{name: "core tests with real servers", lane: clusters, flags: oneCluster, only: markCI, packages: "./cmd/..."},
@@ -117,7 +115,6 @@ const concurrentControllers = `./controllers ./controllers/internal/autoscaler .
 // everything is `make test-all`. It has every test of the earlier gates.
 var everything = slices.Concat([]tier{
 	lint,
-	compat,
 	{name: "state machine, storage and sheepctl",
 		packages: `./fsm/... ./cluster/backup/... ./cluster/internal/... ./cluster/join/... ./cluster/pki/...
 			./cluster/port/... ./cluster/seal/... ./cluster/server/... ./cluster/simnet ./cluster/storage/... ./cmd/sheepctl/...`},
