@@ -13,19 +13,21 @@ import (
 	"github.com/shepherd-project/shepherd/api/routetable"
 )
 
-// namedPathOf returns what the owner lets a check request behind a site's guard. backend is that of its URL.
+// namedPathOf returns what the owner lets a check request, where the leader's own probe does not. backend is that of its URL.
 func namedPathOf(v *view, s *site, routes *ingress.Result, backend string) routetable.NamedPath {
 	if s.Front == routetable.FrontNamed {
 		return routetable.NamedPath{URL: true}
 	}
+	named := routetable.NamedPath{Unnamed: s.Front == routetable.FrontUnnamed}
+	onlyConnects := named.Unnamed || s.Front == routetable.FrontGuard
 	port, known := routes.Backends[backend]
-	if s.Front != routetable.FrontGuard || !known || port.Service.Namespace != s.Namespace {
-		return routetable.NamedPath{}
+	if !onlyConnects || !known || port.Service.Namespace != s.Namespace {
+		return named
 	}
 	if path := commonReadinessPath(v, port); path != "" {
-		return routetable.NamedPath{Readiness: path, Backend: backend}
+		named.Readiness, named.Backend = path, backend
 	}
-	return routetable.NamedPath{}
+	return named
 }
 
 // commonReadinessPath returns the path that the readiness probes of all pods behind a Service's port request

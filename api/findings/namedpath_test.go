@@ -48,6 +48,18 @@ func TestAReadinessProbeNamesAPath(t *testing.T) {
 	}
 }
 
+func TestTheProxyIsToldOfAnUnnamedPath(t *testing.T) {
+	s := shop(t)
+	if named := Judge(s).Sites[0].Named; named.Unnamed {
+		t.Errorf("for the path /, got %+v", named)
+	}
+	s = shop(t)
+	s.Ingresses[0].Spec.Rules[0].HTTP.Paths[0].Path = "/cron.php"
+	if named := viaJSON(t, Judge(s)).Sites[0].Named; !named.Unnamed || named.URL {
+		t.Errorf("for the path /cron.php, got %+v", named)
+	}
+}
+
 func TestAConnectionDoesNotOutweighAVisitorsError(t *testing.T) {
 	for idle, want := range map[time.Duration]Status{time.Second: OK, time.Minute: Unknown} {
 		s := guardedShop(t)

@@ -20,7 +20,7 @@ type Site struct {
 	HTTPS     bool     `json:"https"`
 	// URL is what the leader probes. It is empty if the site is not probed.
 	URL string `json:"url,omitempty"`
-	// Named is all that may be requested if the URL has a guard.
+	// Named is all that may be requested if the URL has a guard, or a path that the owner has not named.
 	Named routetable.NamedPath `json:"named,omitzero"`
 	// Front and NoEndpoints are for the leader's prober, which skips a site that cannot work.
 	Front       routetable.Front `json:"-"`

@@ -170,7 +170,7 @@ func judgeSite(v *view, out *results, s *site) {
 	switch {
 	case judgeTraffic(v, out, s, tried && p.Failed() && p.Reached):
 	case tried && p.onlyConnected() && lastVisitorFailed(v, s):
-		s.unprobed = "it has a guard, and its last visitor got an error"
+		s.unprobed = "no path is named for probes, and its last visitor got an error"
 	case tried && !p.Failed() && !p.Unverified:
 		s.evidence = probeEvidence(s, p)
 	case tried && p.Failed():
@@ -199,6 +199,8 @@ func probeEvidence(s *site, p Probe) string {
 	case p.onlyConnected():
 		return fmt.Sprintf("it accepts connections at %s, and so does its application. To have a path requested, "+
 			"name one in a readiness probe or in the annotation %s", p.Address, ingress.AnnotationProbePath)
+	case p.Checked && s.Named.Unnamed:
+		return fmt.Sprintf("it accepts connections at %s, and %s of its application responds with %d", p.Address, s.Named.Readiness, p.Code)
 	case p.Checked && s.Named.Readiness != "":
 		return fmt.Sprintf("it accepts connections at %s, and behind its guard %s responds with %d", p.Address, s.Named.Readiness, p.Code)
 	case p.Checked:
@@ -220,6 +222,8 @@ func failedProbe(v *view, out *results, s *site, p Probe) {
 	case p.Checked && (s.Front == routetable.FrontGuard || s.Front == routetable.FrontGuardedPassthrough):
 		f = failSite(out, s, Failed, "the check of its application ends with "+statusText(p.Code)+" behind its guard",
 			ports)
+	case p.Checked && s.Named.Unnamed:
+		f = failSite(out, s, Failed, "the check of its application ends with "+statusText(p.Code), ports)
 	case p.Code != 0:
 		message := s.URL + " responds with " + statusText(p.Code)
 		if p.Checked {

@@ -12,6 +12,9 @@ func TestAProberKnowsEachGuard(t *testing.T) {
 	own := func(annotations ...string) func(*cluster) {
 		return func(c *cluster) { annotate(c.ingress("shop/web", "a.test/=web"), annotations...) }
 	}
+	script := func(annotations ...string) func(*cluster) {
+		return func(c *cluster) { annotate(c.ingress("shop/web", "a.test/cron.php=web"), annotations...) }
+	}
 	beside := func(other, rule string, annotations ...string) func(*cluster) {
 		return func(c *cluster) {
 			annotate(c.ingress(other, rule), allow)
@@ -22,6 +25,10 @@ func TestAProberKnowsEachGuard(t *testing.T) {
 		setUp func(*cluster)
 		want  routetable.Front
 	}{
+		"only a script":            {script(), routetable.FrontUnnamed},
+		"a script that is named":   {script(AnnotationProbePath + "=/cron.php"), routetable.FrontOpen},
+		"a script as the app-root": {script(nginxPrefix + "app-root=/cron.php"), routetable.FrontOpen},
+		"a script behind a guard":  {script(allow), routetable.FrontGuard},
 		"a deny list":              {own(nginxPrefix + "denylist-source-range=10.0.0.0/8"), routetable.FrontGuard},
 		"a rate limit":             {own(nginxPrefix + "limit-rps=5"), routetable.FrontGuard},
 		"client certificates":      {own(nginxPrefix + "auth-tls-secret=shop/ca"), routetable.FrontGuard},

@@ -21,7 +21,8 @@ const (
 	maxProbedRules = 16
 )
 
-// chooseURL tries examples of a site's paths, and lets the router say where each one leads.
+// chooseURL tries examples of a site's paths, and lets the router say where each one leads. An example that is
+// neither "/" nor named by the owner only identifies a backend, and is not requested.
 func (l *siteLister) chooseURL(out *Site, s *site, router *routetable.Router) {
 	out.Paths = make(map[string]string, len(s.rules))
 	for i := range s.rules {
@@ -38,7 +39,8 @@ func (l *siteLister) chooseURL(out *Site, s *site, router *routetable.Router) {
 	if router == nil || s.conflict != nil {
 		router = l.routerOf(s)
 	}
-	paths := examplePaths(s.rules)
+	appRoots := appRootPaths(s.rules)
+	paths := slices.Concat(appRoots, examplePaths(s.rules))
 	if out.named = annotated && strings.HasPrefix(chosen, "/"); out.named {
 		paths = []string{chosen}
 	}
@@ -54,6 +56,10 @@ func (l *siteLister) chooseURL(out *Site, s *site, router *routetable.Router) {
 			out.named = false // namespaces may share a host, and each names only the paths of its own applications
 		}
 		front := frontOf(out, s, choice)
+		mayRequest := path == "/" || out.named || slices.Contains(appRoots, path)
+		if front == routetable.FrontOpen && !mayRequest {
+			front = routetable.FrontUnnamed
+		}
 		if front != routetable.FrontRedirect || !slices.ContainsFunc(s.rules, rule.forwards) {
 			out.URL, out.Front, out.Backend = u.String(), front, firstBackend(choice.Rule)
 			if choice.Rule != nil && (out.guarded || l.isGuarded(choice)) {
@@ -63,6 +69,9 @@ func (l *siteLister) chooseURL(out *Site, s *site, router *routetable.Router) {
 		}
 		if out.URL == "" { // the prober follows the redirect, unless another path leads to a backend
 			out.URL = u.String()
+			if !mayRequest {
+				out.Front = routetable.FrontRedirect
+			}
 		}
 	}
 	if out.URL == "" {
@@ -114,16 +123,23 @@ func (r rule) redirects() bool { return r.Location != nil || r.Redirect != nil }
 // forwards reports whether the rule is meant to reach a backend. A Response says that it cannot.
 func (r rule) forwards() bool { return !r.redirects() && (len(r.Targets) > 0 || r.Response != nil) }
 
-// examplePaths begins with the app-root and the shortest paths, and ends with the default backend.
-func examplePaths(rules []rule) (paths []string) {
-	var candidates []*rule
+// appRootPaths returns the paths to which the annotation app-root sends the visitors of "/".
+func appRootPaths(rules []rule) (paths []string) {
 	for i := range rules {
 		r := &rules[i]
 		if r.precedence == appRoot && !strings.Contains(r.Redirect.Path.Value, "$") {
 			path, _, _ := strings.Cut(r.Redirect.Path.Value, "#")
 			paths = append(paths, path)
 		}
-		if r.forwards() || r.redirects() {
+	}
+	return paths
+}
+
+// examplePaths begins with the shortest paths, and ends with the default backend.
+func examplePaths(rules []rule) (paths []string) {
+	var candidates []*rule
+	for i := range rules {
+		if r := &rules[i]; r.forwards() || r.redirects() {
 			candidates = append(candidates, r)
 		}
 	}

@@ -23,11 +23,11 @@ func TestSites(t *testing.T) {
 		setUp func(*cluster)
 		want  string
 	}{
-		"the shortest path": {func(c *cluster) { c.ingress("shop/web", "a.test/cart=x", "a.test/v1=y") }, "http://a.test/v1"},
-		"a rewrite":         {annotated("a.test/api(/|$)(.*)=web", "n/rewrite-target", "/$2"), "http://a.test/api/"},
-		"classes":           {annotated(`a.test/v[0-9]+/\w{2}=web`, "n/use-regex", "true"), "http://a.test/v9/zz"},
+		"the shortest path": {func(c *cluster) { c.ingress("shop/web", "a.test/cart=x", "a.test/v1=y") }, "http://a.test/v1 unnamed"},
+		"a rewrite":         {annotated("a.test/api(/|$)(.*)=web", "n/rewrite-target", "/$2"), "http://a.test/api/ unnamed"},
+		"classes":           {annotated(`a.test/v[0-9]+/\w{2}=web`, "n/use-regex", "true"), "http://a.test/v9/zz unnamed"},
 		"app-root":          {annotated("a.test/=web", "n/app-root", "/app"), "http://a.test/app"},
-		"a final slash":     {annotated("a.test/Docs/=web"), "http://a.test/Docs/"},
+		"a final slash":     {annotated("a.test/Docs/=web"), "http://a.test/Docs/ unnamed"},
 		"a wildcard":        {annotated("*.a.test/=web"), "http://shepherd-probe.a.test/"},
 		"no host":           {annotated("/=web"), "http://shepherd-probe.invalid/"},
 		"an allow list":     {annotated("a.test/=web", "n/whitelist-source-range", "10.0.0.0/8"), "http://a.test/ guard"},
@@ -41,7 +41,7 @@ func TestSites(t *testing.T) {
 		"another Ingress has the root": {func(c *cluster) {
 			c.ingress("shop/web", "a.test/=web")
 			c.ingress("shop/home", "a.test/==home").Spec.TLS = []networkingv1.IngressTLS{{SecretName: "tls"}}
-		}, "https://a.test/shepherd-probe, https://a.test/"},
+		}, "https://a.test/shepherd-probe unnamed, https://a.test/"},
 		"another controller, with a snippet": {func(c *cluster) {
 			annotated("a.test/x(.*)=web", "n/use-regex", "true", "n/server-snippet", "deny all;")(c)
 			c.Ingresses[0].Spec.IngressClassName = new("nginx")

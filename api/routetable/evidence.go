@@ -36,6 +36,9 @@ const (
 	// With FrontGuard and FrontGuardedPassthrough a probe only connects, because the guard may admit it.
 	FrontGuard              Front = "guard"
 	FrontGuardedPassthrough Front = "guarded passthrough"
+	// FrontUnnamed is an open path other than "/" that the owner has not named for probes. A probe only
+	// connects, because a request may have an effect, as for /cron.php.
+	FrontUnnamed Front = "unnamed"
 	// FrontNamed is a guard before a path that the owner has named for probes.
 	FrontNamed Front = "named"
 	// FrontNearGuard is an open path of a host that has a guard, to which a redirect may lead.
@@ -57,7 +60,7 @@ const (
 )
 
 // A Check makes the proxy try the backend to which a route sends a URL. The proxy requests the URL if it has
-// no guard. Behind a guard it requests only the named path, and without one it only connects.
+// no guard and is not Unnamed. Otherwise it requests only the named path, and without one it only connects.
 // A Check arrives on the proxy's control socket. No listener accepts one.
 type Check struct {
 	Route string    `json:"route"`
@@ -65,10 +68,12 @@ type Check struct {
 	Named NamedPath `json:"named,omitzero"`
 }
 
-// A NamedPath is what the owner of a guarded application lets a Check request.
+// A NamedPath is what the owner of an application lets a Check request.
 type NamedPath struct {
 	// URL says that an annotation names the path of the Check's URL.
 	URL bool `json:"url,omitempty"`
+	// Unnamed says that the URL may not be requested even without a guard; see FrontUnnamed.
+	Unnamed bool `json:"unnamed,omitempty"`
 	// Readiness is the path of the readiness probe of all pods of Backend, a key of Table.Backends.
 	Readiness string `json:"readiness,omitempty"`
 	Backend   string `json:"backend,omitempty"`

@@ -10,14 +10,15 @@ import (
 )
 
 func (v *visit) onlyConnects() bool {
-	return !v.Strict && (v.Front == routetable.FrontGuard || v.Front == routetable.FrontGuardedPassthrough)
+	guarded := v.Front == routetable.FrontGuard || v.Front == routetable.FrontGuardedPassthrough
+	return !v.Strict && (guarded || v.Front == routetable.FrontUnnamed)
 }
 
 // connect opens a connection, with its TLS handshake, and sends no request. Its results are those of request.
 func (v *visit) connect(ctx context.Context) (obstacle string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
-	v.result.Guarded = true
+	v.result.Guarded = v.Front != routetable.FrontUnnamed
 	u, err := url.Parse(v.URL)
 	if err != nil {
 		return v.explain(ctx, err)
@@ -32,6 +33,9 @@ func (v *visit) connect(ctx context.Context) (obstacle string, err error) {
 		if err := v.handshake(ctx, conn, u.Hostname()); err != nil {
 			return v.explain(ctx, err)
 		}
+	}
+	if !v.result.Guarded {
+		return "it does not serve /, and no other path is named for probes", nil
 	}
 	return "it has a guard", nil
 }

@@ -3,12 +3,12 @@
 //
 // Only a backend's response is evidence, and the proxy tells a probe who has responded.
 //
-// A request behind a guard may start a deployment, so a probe sends one only to a path that the owner has named.
-// Otherwise it only connects. A server then asks a node's proxy about the backend, over the agent's authenticated
+// A request may start a job or a deployment, so a probe sends one only to "/" without a guard, or to a path that the
+// owner has named. Otherwise it only connects. A server then asks a node's proxy about the backend, over the agent's authenticated
 // stream; see routetable.Check. No header, token or address opens a guard, so there is none to steal.
 //
-// For a route with a regular expression, a probe takes a path that matches: /api(/|$)(.*) gives /api/. On a host with
-// a guard, it follows no redirect to another path, and a node's proxy follows none to a guarded path.
+// A probe follows the application's own redirects, as each visitor does. On a host with a guard, it follows none to
+// another path, and a node's proxy follows none to a guarded path.
 //
 // The header Shepherd-Probe only makes the proxy say whether a guard or the application has responded. With
 // Shepherd-Probe-Stop too, a request that the guards admit gets 202 and is not forwarded. sheepctl publish tries a
@@ -137,10 +137,13 @@ func (v *visit) checkBehind(ctx context.Context, obstacle string) error {
 	if checked.NoRoute {
 		return fmt.Errorf("it redirects to another path behind its guard, and %w", ErrNoRoute)
 	}
-	if routetable.IsError(checked.Status) {
-		return fmt.Errorf("%s behind its guard", statusText(checked.Status))
+	switch {
+	case !routetable.IsError(checked.Status):
+		return nil
+	case v.Front == routetable.FrontUnnamed:
+		return fmt.Errorf("%s in the check of its application", statusText(checked.Status))
 	}
-	return nil
+	return fmt.Errorf("%s behind its guard", statusText(checked.Status))
 }
 
 func statusText(status int) string {

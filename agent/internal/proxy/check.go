@@ -148,7 +148,7 @@ func (x *exchange) serveCheck(l *listener, namespace string, named routetable.Na
 		return 0, fmt.Errorf("the proxy sends %s to no backend", x.request.URL)
 	case slices.ContainsFunc(append(choice.Guards, choice.Rule), x.routes.admitsNobody):
 		return http.StatusServiceUnavailable, nil
-	case (x.rule.Access != nil || len(choice.Guards) > 0) && !named.URL:
+	case named.Unnamed, (x.rule.Access != nil || len(choice.Guards) > 0) && !named.URL:
 		return x.checkGuarded(named), nil
 	}
 	x.forward()

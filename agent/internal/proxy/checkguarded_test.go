@@ -73,6 +73,21 @@ func TestACheckRequestsOnlyANamedPath(t *testing.T) {
 	}
 }
 
+func TestACheckSparesAnUnnamedOpenPath(t *testing.T) {
+	s, requests := hookSite(t)
+	s.ingress("hook", "/cron.php", "hook")
+	url := fmt.Sprintf("http://shop.test:%d/cron.php", s.table.Listeners[0].Port)
+	for want, named := range map[string]routetable.NamedPath{
+		"101 ":       {Unnamed: true},
+		"200 /ready": {Unnamed: true, Readiness: "/ready", Backend: "a/hook:80"},
+	} {
+		result := must(s.server.check(&routetable.Check{Route: "Ingress/a/hook", URL: url, Named: named}))
+		if got := fmt.Sprint(result.Status, " ", requests()); got != want {
+			t.Errorf("with %+v: got %q, want %q", named, got, want)
+		}
+	}
+}
+
 func TestAProbeCanAskToStopAtAGuard(t *testing.T) {
 	const stop = "\n" + routetable.HeaderStop + ": true"
 	for guard, annotations := range guardsThatAdmit {

@@ -107,6 +107,7 @@ func TestSiteHealth(t *testing.T) {
 		testDomainIngress("paths", "", "/", "home", "/api/", "api")+
 		testDomainIngress("pair", "", "/", "pair")+
 		testDomainIngress("scanned", "", "/", "home"))
+	l.admin.run(t, "annotate", "ingress", "regex.test", "shepherd.io/probe-path=/v9/")
 	l.admin.run(t, "wait", "--for=condition=Available", "deployment", "--all", "--timeout=300s")
 	// A pod without errors counts as working only after 30 s of readiness. Before that, it may have had no request.
 	trusted := time.After(30 * time.Second)

@@ -35,6 +35,7 @@ func TestOneIncidentHasOneStory(t *testing.T) {
 		testDomainIngress("paths", "", "/", "web", "/api/", "api")+
 		testDomainIngress("api", "", "/", "api"))
 	l.admin.run(t, "annotate", "ingress", "api.test", "shepherd.io/probe-path=/healthz")
+	l.admin.run(t, "annotate", "ingress", "shop.test", "shepherd.io/probe-path=/call/db")
 	l.admin.run(t, "wait", "--for=condition=Available", "deployment", "--all", "--timeout=300s")
 
 	t.Run("a hook behind a guard", l.spareHooks)

@@ -96,6 +96,8 @@ func (s site) describe(got siteprobe.Result) string {
 	switch {
 	case !got.Guarded && got.Status == routetable.StatusConnected:
 		return "it accepts connections, and so does its application"
+	case s.probe.Front == routetable.FrontUnnamed && got.Checked:
+		return "it accepts connections, and the check of its application ends with " + status(got.Status)
 	case !got.Guarded:
 		return front + status(got.Status)
 	case got.GuardStatus == 0:
