@@ -17,7 +17,8 @@
 //
 //	evidence     state.go, inputs.go, kinds.go; view.go and indexes.go derive from it, and cache.go memoizes
 //	judgement    judge.go, checks.go, results.go, text.go
-//	report       report.go, group.go, unchecked.go, advice.go; visible.go reduces it to what a user may read
+//	report       report.go, group.go, unchecked.go, advice.go; visible.go reduces it to what a user may read,
+//	             and outside.go to what may leave the cluster
 //
 // The checks, by their subject:
 //

@@ -42,6 +42,9 @@ type Lead struct {
 	CausedBy *Lead `json:"causedBy,omitempty"`
 	// By is the field manager that has made a change, such as "helm". It is "" if the object does not show it.
 	By string `json:"by,omitempty"`
+
+	// unquoted is as in a finding.
+	unquoted string
 }
 
 // Action is what a change has done to its object.

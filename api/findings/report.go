@@ -96,6 +96,9 @@ type Finding struct {
 	// CausedBy is the key of the finding that explains a symptom. That may be another symptom of the same cause.
 	CausedBy string    `json:"causedBy,omitempty"`
 	Symptoms []Finding `json:"symptoms,omitempty"`
+
+	// unquoted replaces a Message that quotes a container, outside the cluster. It is "" for all others.
+	unquoted string
 }
 
 // Certificate is the public part of a site's TLS Secret.

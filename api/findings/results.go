@@ -146,7 +146,11 @@ func (c topic) because(detail string) topic {
 // quote adds a finding with the text of another program. Only its first clause follows intro in the message.
 func (c topic) quote(status Status, intro, text, remedy string) *draft {
 	clause, rest := firstClause(text)
-	return c.because(rest).add(status, join(intro, clause), remedy)
+	d := c.because(rest).add(status, join(intro, clause), remedy)
+	if !d.isAboutMachines() { // the other program may be a container
+		d.unquoted = intro
+	}
+	return d
 }
 
 func (c topic) ok(evidence string) { c.causedBy("").add(OK, evidence, "") }

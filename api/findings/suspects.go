@@ -125,12 +125,20 @@ func leadOf(w *Workload, message string) Lead {
 
 // lead describes a finding to those who may read that finding.
 func (d *draft) lead() Lead {
-	const mostBytes = 300
-	message := join(d.Message, d.Detail)
-	if len(message) > mostBytes {
-		message = strings.ToValidUTF8(message[:mostBytes], "") + "…"
+	lead := Lead{Subject: d.Subject, Resource: d.Resource, Namespace: d.Namespace, Message: leadMessage(d.Finding)}
+	if unquoted := leadMessage(d.ForOutside()); unquoted != lead.Message {
+		lead.unquoted = unquoted
 	}
-	return Lead{Subject: d.Subject, Resource: d.Resource, Namespace: d.Namespace, Message: message}
+	return lead
+}
+
+func leadMessage(f Finding) string {
+	const mostBytes = 300
+	message := join(f.Message, f.Detail)
+	if len(message) > mostBytes {
+		return strings.ToValidUTF8(message[:mostBytes], "") + "…"
+	}
+	return message
 }
 
 // troublesAround returns those of what an application names or mounts. If none of them fits its first error, it adds
@@ -147,7 +155,7 @@ func (c *chain) troublesAround(app *application) []trouble {
 		}
 		listed[t.Subject] = true
 		suspect := *t
-		suspect.Message += " (" + why + ")"
+		suspect.explain(why)
 		if t.coincides(*app.finding.onset) {
 			fitting = append(fitting, suspect)
 		} else if always && t.back.IsZero() {
@@ -222,7 +230,7 @@ func (c *chain) troubleOf(w *Workload) (t *trouble) {
 		t = c.troubleOfFinding(c.found(key))
 		t.partial = 2*w.Ready > w.Desired
 		if t.CausedBy != nil {
-			t.Message = w.Summary
+			t.Message, t.unquoted = w.Summary, ""
 		}
 	}
 	c.troubles[key] = t
@@ -386,7 +394,7 @@ func (l *ledger) suspectNodes(leads *Leads) (added []Lead) {
 			if len(added) == maxSuspects || slices.ContainsFunc(slices.Concat(leads.Suspects, added), lists) {
 				continue
 			}
-			suspect.Message += " (node " + node + " has pods that the application uses)"
+			suspect.explain("node " + node + " has pods that the application uses")
 			added = append(added, suspect)
 		}
 	}

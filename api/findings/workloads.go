@@ -74,6 +74,9 @@ func troubledWorkload(v *view, out *results, w *Workload) {
 	c := out.aboutObject(w.Resource, w.Namespace, w.Name).because(detail)
 	f := c.add(Warning, fmt.Sprintf("%s. %s: %s", w.Summary, w.Cause.Reason, text), w.Cause.Remedy)
 	evidence := workload.EvidenceOf(w.Cause)
+	if evidence.Foreign {
+		f.unquoted = w.Summary + ". " + w.Cause.Reason
+	}
 	f.clue, f.workload, f.onset = failingWorkload{w}, w, &evidence.Onset
 	if evidence.Nature == workload.DeadWebhook { // no pod that it loses can be replaced
 		f.Status = Failed

@@ -193,7 +193,7 @@ func (o *drillOptions) run(ctx context.Context, c *apiclient.Client, streams gen
 	endQuiet := quietForDrill(ctx, c, streams.ErrOut)
 	report, err := drill.RunAndRecord(ctx, o.Config, streams.ErrOut)
 	if report != nil && ctx.Err() == nil {
-		endQuiet(report.Err())
+		endQuiet(report.ErrForOutside())
 	} else {
 		endQuiet(nil)
 	}

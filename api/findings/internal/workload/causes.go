@@ -274,6 +274,12 @@ func (s *survey) explain(t *tally, y *symptom) *Cause {
 		evidence := Evidence{Nature: y.nature(failure), Onset: y.onset()}
 		return &Cause{Reason: reason, Detail: detail, Remedy: remedy, Pod: y.pod, quotes: quotes, evidence: evidence}
 	}
+	// Drivers and operators write events too, so no part of one is known to be the agent's.
+	fromEvent := func(reason, detail, remedy string) *Cause {
+		c := cause(reason, detail, remedy)
+		c.evidence.Foreign = true
+		return c
+	}
 	events := "read the pod's events with `" + command("events --for", namespace, "pod/"+y.pod) + "`"
 	output := readOutput(namespace, y.pod)
 	const configRemedy = "create the ConfigMap, Secret or key that the message names, or correct the pod's settings"
@@ -293,7 +299,7 @@ func (s *survey) explain(t *tally, y *symptom) *Cause {
 	case y.oom:
 		return cause("Out of memory", y.detail, t.memoryRemedy(y))
 	case y.stage == crashing && killedByProbe:
-		return cause("Container crashes", y.detail+"; "+probe.message, "check the probe, and "+output)
+		return fromEvent("Container crashes", y.detail+"; "+probe.message, "check the probe, and "+output)
 	case y.stage == crashing:
 		return cause("Container crashes", y.detail, output)
 	case y.stage == ended && y.container != "":
@@ -303,15 +309,15 @@ func (s *survey) explain(t *tally, y *symptom) *Cause {
 	case y.stage == onLostNode, y.stage == terminating && s.unreachable[y.node]:
 		return cause("Node is down", "its node "+y.node+" is not ready", "bring the node back, or wait until its pods are replaced on other nodes")
 	case y.stage == creating && settled && setup == failedSandbox:
-		return cause("Pod setup fails", failure.message, "check the node "+y.node+" with `sheepctl doctor`")
+		return fromEvent("Pod setup fails", failure.message, "check the node "+y.node+" with `sheepctl doctor`")
 	case y.stage == creating && settled && failure.cause == wire.CauseConfiguration:
-		return cause("Configuration error", failure.message, configRemedy)
+		return fromEvent("Configuration error", failure.message, configRemedy)
 	case y.stage == creating && settled && setup != "":
-		return cause("Volume not available", failure.message+s.claimProblem(y), volumeRemedy)
+		return fromEvent("Volume not available", failure.message+s.claimProblem(y), volumeRemedy)
 	case !y.overdue:
 		return nil
 	case y.stage == unscheduled && s.lacksVolume(y):
-		return cause("Volume not available", strings.TrimSuffix(y.detail, ".")+s.claimProblem(y), volumeRemedy)
+		return fromEvent("Volume not available", strings.TrimSuffix(y.detail, ".")+s.claimProblem(y), volumeRemedy)
 	case y.stage == unscheduled && y.detail != "":
 		return cause("Cannot be scheduled", y.detail, "add or uncordon a node, lower the pod's requests, or correct its node selector, affinity, tolerations or scheduling gates")
 	case y.stage == unscheduled:
@@ -323,7 +329,7 @@ func (s *survey) explain(t *tally, y *symptom) *Cause {
 	case y.stage == creating:
 		return cause("Slow start", join("the pod has not started after "+s.now.Sub(y.created).Round(time.Second).String(), y.detail, ""), events)
 	case probe.message != "":
-		return cause("Not ready", probe.message, "check the probe, and "+output)
+		return fromEvent("Not ready", probe.message, "check the probe, and "+output)
 	}
 	return cause("Not ready", join(y.detail, "", "the pod runs, but is not ready"), events)
 }
@@ -417,7 +423,9 @@ func denialCause(t *tally, w warning) *Cause {
 		dead.evidence.Nature = DeadWebhook
 		return dead
 	case wire.CauseWebhookDenial:
-		return cause("Denied by a webhook", "change the pod template as the webhook demands, or change the webhook's rules")
+		denied := cause("Denied by a webhook", "change the pod template as the webhook demands, or change the webhook's rules")
+		denied.evidence.Foreign = true
+		return denied
 	case wire.CauseQuota:
 		return cause("Quota exceeded", "raise the quota, or lower the requests or replicas; see `"+command("describe quota", t.Namespace, "")+"`")
 	case wire.CauseQuotaRequests:

@@ -99,6 +99,8 @@ type Onset struct{ Worked, Began time.Time }
 type Evidence struct {
 	Nature Nature
 	Onset  Onset
+	// Foreign says that even the first clause of the cause's Detail may be the text of a container.
+	Foreign bool
 	// Rolling says that a rollout has not ended.
 	Rolling bool
 	// Undo is a sentence about the way back if the latest release is a suspect, or else "".

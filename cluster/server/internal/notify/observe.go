@@ -53,7 +53,9 @@ func aspectsOf(f findings.Finding) (aspects []plan.Aspect) {
 // isDown reports whether a finding is about something other than a site that serves nobody, such as a database.
 func isDown(f findings.Finding) bool { return f.Status == findings.Failed && f.Rank == 2 }
 
+// problemOf is the only way of a finding's texts into a message.
 func problemOf(f findings.Finding) plan.Problem {
+	f = f.ForOutside()
 	line := func(text string) string { return target.Line(text, maxText) }
 	p := plan.Problem{
 		Key: strings.ToValidUTF8(f.Key, "?"), Check: f.Check, Subject: line(f.Subject), Namespace: f.Namespace,

@@ -247,6 +247,20 @@ func (r *Report) Err() error {
 	return fmt.Errorf("the drill failed: %s", strings.Join(messages, "; "))
 }
 
+// ErrForOutside is Err for a notification. It names only the verdicts, because their messages may quote containers.
+func (r *Report) ErrForOutside() error {
+	if r.Passed {
+		return nil
+	}
+	var verdicts []string
+	for _, f := range r.Failures {
+		if !slices.Contains(verdicts, f.Verdict) {
+			verdicts = append(verdicts, f.Verdict)
+		}
+	}
+	return fmt.Errorf("the drill failed: %s. Its output has the reasons", strings.Join(verdicts, ", "))
+}
+
 // backdate moves the fault to the time of its request if an election seems to precede it: a busy
 // machine has then read the leader's response late.
 func (r *Report) backdate(asked time.Time) {
