@@ -33,7 +33,7 @@ func (c countedConn) Write(p []byte) (int, error) {
 }
 
 // TestBudgetOfAnIdleMinute limits the traffic between three servers with the daemon's defaults. They send about
-// 3,150 messages, which include 1,200 pings, 480 Raft heartbeats and 734 requests. A new loop that polls two peers
+// 3,150 messages, which include 1,200 pings, 480 Raft heartbeats and 730 requests. A new loop that polls two peers
 // every five seconds exceeds the budget of requests.
 func TestBudgetOfAnIdleMinute(t *testing.T) {
 	t.Parallel()
@@ -54,6 +54,13 @@ func TestBudgetOfAnIdleMinute(t *testing.T) {
 				return countedConn{conn, &sent}, nil
 			}
 		})
+		// All servers take a read index at the same tick, and the queries that reach the leader during its own round
+		// share the next one. With less latency than jitter, one can miss that too, and cost a third round by chance.
+		for _, from := range s.hosts {
+			for _, to := range s.hosts {
+				s.net.Slow(from.addr, to.addr, time.Millisecond)
+			}
+		}
 		time.Sleep(time.Minute) // until the work of the start is done
 		store := s.awaitLeader().up.Load().Store()
 		budgets := []struct {
