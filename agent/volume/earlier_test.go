@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -23,7 +24,7 @@ func TestMovesOfAnEarlierRelease(t *testing.T) {
 		"v-returned-0 from other to node: Done, original true, marked true",
 		"v-waiting-0 from node to other: Copying, original false, marked false",
 	}
-	for _, commit := range []string{"9d53dcef", "61c4a640"} {
+	for _, commit := range []string{"9d53dcef", "61c4a640", "73b41a87"} {
 		fixtures, root := "../../cluster/backup/testdata/"+commit, t.TempDir()
 		for _, archive := range []string{"/agent-directory.tar.gz", "/other-directory.tar.gz"} {
 			unpack := exec.Command("tar", "-xzf", fixtures+archive, "-C", root, "--wildcards", "*/local-volumes/*")
@@ -46,27 +47,66 @@ func TestMovesOfAnEarlierRelease(t *testing.T) {
 	}
 }
 
-// TestLabelsOfAnEarlierRelease reads which claim each moved directory has served, and where that claim has gone.
-func TestLabelsOfAnEarlierRelease(t *testing.T) {
+// earlierLabels returns the labels on the first node of a release's fixtures.
+func earlierLabels(t *testing.T, commit string) (labels []volumemove.Directory) {
 	root := t.TempDir()
-	archive := "../../cluster/backup/testdata/61c4a640/agent-directory.tar.gz"
+	archive := "../../cluster/backup/testdata/" + commit + "/agent-directory.tar.gz"
 	allSucceed(t, exec.Command("tar", "-xzf", archive, "-C", root, "--wildcards", "*/local-volumes/*").Run())
-	labels, err := filepath.Glob(filepath.Join(root, "node/local-volumes", volumemove.LabelDir, "*"))
+	files, err := filepath.Glob(filepath.Join(root, "node/local-volumes", volumemove.LabelDir, "*"))
 	allSucceed(t, err)
-	var got []string
-	for _, file := range labels {
+	for _, file := range files {
 		text, err := os.ReadFile(file)
 		allSucceed(t, err)
 		label := volumemove.ParseLabel(string(text))
 		if len(label.UIDs) != 1 {
 			t.Errorf("the label %s was read as %+v", text, label)
 		}
-		if label.Left != nil {
-			got = append(got, label.Claim+" went to "+label.Left.To.Node)
+		labels = append(labels, label)
+	}
+	return labels
+}
+
+// TestLabelsOfAnEarlierRelease reads which claim each moved directory has served, and where that claim has gone.
+func TestLabelsOfAnEarlierRelease(t *testing.T) {
+	for _, commit := range []string{"61c4a640", "73b41a87"} {
+		var got []string
+		for _, label := range earlierLabels(t, commit) {
+			if label.Left != nil {
+				got = append(got, label.Claim+" went to "+label.Left.To.Node)
+			}
+		}
+		slices.Sort(got)
+		want := []string{"shop/v-erased-0 went to other", "shop/v-kept-0 went to other", "shop/v-returned-0 went to other"}
+		if !slices.Equal(got, want) {
+			t.Errorf("the labels of %s say\n%q\nwant\n%q", commit, got, want)
 		}
 	}
+}
+
+// TestOriginsOfAnEarlierRelease reads how a directory has got its data, and when pods have used it.
+func TestOriginsOfAnEarlierRelease(t *testing.T) {
+	var got []string
+	for _, label := range earlierLabels(t, "73b41a87") {
+		if label.Origin.Filled.IsZero() {
+			continue
+		}
+		line := fmt.Sprintf("%s has the state of %s", label.Claim, label.Origin.State.Format(time.TimeOnly))
+		if label.Origin.Snapshot != "" {
+			line += ", from the backup " + label.Origin.Snapshot[:8]
+		}
+		for _, earlier := range label.Origin.After {
+			line += ", after " + earlier.Node
+		}
+		for _, use := range label.Uses {
+			line += ", used until " + use.To.Format(time.TimeOnly)
+		}
+		got = append(got, line)
+	}
 	slices.Sort(got)
-	want := []string{"shop/v-erased-0 went to other", "shop/v-kept-0 went to other", "shop/v-returned-0 went to other"}
+	want := []string{
+		"shop/filled has the state of 14:11:20, from the backup 9924321f",
+		"shop/v-returned-0 has the state of 14:12:58, after node, after other, used until 14:14:00",
+	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the labels say\n%q\nwant\n%q", got, want)
 	}

@@ -80,6 +80,23 @@ func TestTargetOfAnEarlierBuild(t *testing.T) {
 			"shop/data at 198: 11 bytes, group of 2, dump false",
 			"shop/wal at 198: 10 bytes, group of 2, dump false",
 		},
+		"73b41a87": {
+			"shop/dumped at 537: 7 bytes, group of 1, dump true",
+			"shop/data at 532: 12 bytes, group of 2, dump false",
+			"shop/wal at 532: 11 bytes, group of 2, dump false",
+			"shop/v-waiting-0 at 527: 18 bytes, group of 1, dump false",
+			"shop/v-returned-0 at 519: 19 bytes, group of 1, dump false",
+			"shop/v-member-0 at 510: 17 bytes, group of 2, dump false, cut 8dde5010434b",
+			"shop/v-member-1 at 510: 17 bytes, group of 1, dump false, cut 8dde5010434b",
+			"shop/v-member-2 at 510: 17 bytes, group of 2, dump false, cut 8dde5010434b",
+			"shop/v-kept-0 at 506: 15 bytes, group of 1, dump false",
+			"shop/v-erased-0 at 501: 17 bytes, group of 1, dump false",
+			"shop/reused at 490: 14 bytes, group of 1, dump false",
+			"shop/reused at 256: 13 bytes, group of 1, dump false",
+			"shop/dumped at 251: 7 bytes, group of 1, dump true",
+			"shop/data at 240: 11 bytes, group of 2, dump false",
+			"shop/wal at 240: 10 bytes, group of 2, dump false",
+		},
 	} {
 		t.Run(commit, func(t *testing.T) { checkTarget(t, commit, want) })
 	}

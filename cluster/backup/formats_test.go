@@ -47,6 +47,7 @@ func eachBuild(t *testing.T, test func(*testing.T, build)) {
 		"64c1f127": {"testdata/64c1f127", time.Date(2027, 1, 2, 16, 40, 0, 0, time.UTC)},
 		"9d53dcef": {"testdata/9d53dcef", time.Date(2027, 1, 3, 18, 20, 0, 0, time.UTC)},
 		"61c4a640": {"testdata/61c4a640", time.Date(2027, 1, 4, 20, 50, 0, 0, time.UTC)},
+		"73b41a87": {"testdata/73b41a87", time.Date(2027, 1, 5, 14, 20, 0, 0, time.UTC)},
 	} {
 		t.Run(commit, func(t *testing.T) { test(t, b) })
 	}

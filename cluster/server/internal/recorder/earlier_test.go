@@ -121,6 +121,62 @@ func TestHistoryOfAnEarlierRelease(t *testing.T) {
 			"node node: measured true",
 			"node other: measured true",
 		},
+		"73b41a87": {
+			"14:09:16 leader ok became the leader in term 2: the history begins here",
+			"14:09:18 finding warning the backups are only on the disk of the only server",
+			"14:09:18 finding warning there are no nodes: pods cannot run, and there is no pod network or DNS to check",
+			"14:09:18 finding warning one leads; 1 of 1 voters are healthy: losing one stops the cluster",
+			"14:09:18 finding warning no node announces 10.99.0.50",
+			"14:09:23 finding warning not tested: no other node of this release is Ready to probe 10.99.0.50",
+			"14:09:36 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"14:09:39 finding failed no proxy serves it",
+			"14:09:39 finding failed another device on the network, with the MAC address aa:d4:21:4c:40:cd, has the " +
+				"VIP 10.99.0.50 too",
+			"14:09:44 finding failed no proxy serves it",
+			"14:09:44 finding warning not tested: no other node of this release is Ready to probe 10.99.0.50",
+			"14:09:44 finding warning the data of these claims is in no backup: shop/data, shop/wal",
+			"14:10:09 finding failed no proxy serves it",
+			"14:10:09 finding failed no proxy serves it",
+			"14:10:22 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"14:10:25 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"14:10:27 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"14:10:29 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"14:10:37 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"14:10:39 finding warning all 2 replicas are on node node, and would be lost with it",
+			"14:12:04 finding failed unreachable: its machine responds neither to other nodes nor to the servers",
+			"14:12:04 finding warning if it is lost, 6 pod(s) of deployment/default/web, statefulset/shop/erased, " +
+				"statefulset/shop/kept, statefulset/shop/member, statefulset/shop/returned and 1 more would stay Pending: " +
+				"no other node is available to them",
+			"14:12:04 finding warning not tested: no other node has reached 10.99.0.50, or its owner node at the same " +
+				"ports",
+			"14:12:04 finding warning 1 of 2 pods are ready. Node is down: its node other is not ready",
+			"14:12:04 finding warning 1 of 3 pods are ready. Node is down: its node other is not ready",
+			"14:12:09 finding warning all 2 replicas are on node node, and would be lost with it",
+			"14:12:14 finding warning not tested: no other node has reached 10.99.0.50, or its owner node at the same " +
+				"ports",
+			"14:13:10 rollout unknown revision 1 deploys 127.0.0.1:1/idle:1",
+			"14:13:11 finding failed its pod is not ready. Cannot be scheduled: 0/2 nodes are available: 2 node(s) " +
+				"didn't match Pod's node affinity/selector.",
+			"14:13:14 rollout ok revision 2 deploys 127.0.0.1:1/idle:1",
+			"14:13:21 finding warning its pod is ready, but its rollout is stuck. Cannot be scheduled: 0/2 nodes are " +
+				"available: 2 node(s) didn't match Pod's node affinity/selector.",
+			"14:13:39 drill ok a drill",
+			"14:13:46 command failed a command",
+			"14:13:55 namespace ok it was deleted",
+			"14:13:56 rollout ok revision 1 deploys 127.0.0.1:1/idle:1",
+			"14:14:16 finding failed AgentStopping: the agent was told to stop, so other nodes get this node's VIPs",
+			"14:14:16 finding failed AgentStopping: the agent was told to stop, so other nodes get this node's VIPs",
+			"14:14:16 finding warning not tested: no other node has reached 10.99.0.50, or its owner other at the same" +
+				" ports",
+			"14:14:31 finding failed silent: its agent has sent no heartbeat for 17s",
+			"14:14:31 finding failed its backup fails",
+			"14:14:31 finding failed silent: its agent has sent no heartbeat for 18s",
+			"14:14:31 finding warning the owner of its VIP, node other, is down",
+			"site gone.example.com: 0 s up, 227 s down",
+			"site web.example.com: 0 s up, 267 s down",
+			"node node: measured true",
+			"node other: measured true",
+		},
 	} {
 		t.Run(commit, func(t *testing.T) {
 			if got := outline(earlierReport(t, commit)); !slices.Equal(got, want) {
