@@ -17,10 +17,11 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// BenchmarkPodLifetime starts and deletes pods in turn on an agent of v0.8.0 and on a current one, and gives the
-// medians. A pooled connection stays open and unread after its requests, so its client delays the ACK of the FIN.
+// BenchmarkPodLifetime starts and deletes pods in turn on an agent of the last release and on a current one, and
+// gives the medians. A pooled connection stays open and unread after its requests, so its client delays
+// the ACK of the FIN.
 func BenchmarkPodLifetime(b *testing.B) {
-	earlier := programsBeforeResets(b)
+	earlier := lastReleaseDir(b)
 	c := newCluster(b, 2, usualConfig)
 	old := c.workers[0].Daemon
 	noError(b, old.Kill())
@@ -28,7 +29,7 @@ func BenchmarkPodLifetime(b *testing.B) {
 	noError(b, old.Start())
 	times := map[string][]time.Duration{}
 	for b.Loop() {
-		for release, w := range map[string]*daemons.Host{"v0.8.0": c.workers[0], "now": c.workers[1]} {
+		for release, w := range map[string]*daemons.Host{"last": c.workers[0], "now": c.workers[1]} {
 			for deletion, pooled := range map[string]bool{"delete-": false, "delete-pooled-": true} {
 				starting, deleting := c.startAndDelete(b, w, pooled)
 				times["start-"+release] = append(times["start-"+release], starting)

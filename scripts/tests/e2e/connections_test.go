@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -255,24 +254,12 @@ func (l *peerLab) awaitBoot(t *testing.T) {
 	})
 }
 
-// programsBeforeResets returns the directory with the programs of v0.8.0.
-func programsBeforeResets(t testing.TB) string {
-	needLab(t)
-	const release = "9d53dcef"
-	testenv.History(t, release)
-	build := exec.Command("../../earlier", "programs", release, "v0.8.0")
-	build.Stderr = t.Output()
-	dir, err := build.Output()
-	noError(t, err)
-	return filepath.Join(strings.TrimSpace(string(dir)), "bin")
-}
-
 // TestConnectionsSurviveLessThanAVerdict has the controls of those tables. Busy connections go through all of them,
 // and then idle ones, whose conntrack entries end soon if a control leaves a trace in them.
 //
 //gate:release outages
 func TestConnectionsSurviveLessThanAVerdict(t *testing.T) {
-	earlier := programsBeforeResets(t)
+	earlier := lastReleaseDir(t)
 	l := newPeerLab(t)
 	agents := []*daemons.Host{l.entry, l.victim}
 	restart := func(t *testing.T, dir string) {

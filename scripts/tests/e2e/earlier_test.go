@@ -14,6 +14,18 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
+// lastReleaseDir returns a directory with the programs of the last release.
+func lastReleaseDir(t testing.TB) string {
+	const commit = "73b41a87"
+	needLab(t)
+	testenv.History(t, commit)
+	build := exec.Command("../../earlier", "programs", commit, "v0.10.0")
+	build.Stderr = t.Output()
+	dir, err := build.Output()
+	noError(t, err)
+	return filepath.Join(strings.TrimSpace(string(dir)), "bin")
+}
+
 // TestMachineOfAnEarlierRelease starts a server and an agent on all that a release has stored, as after
 // an upgrade with a reboot. cluster/backup/testdata/README.md describes the data.
 //
@@ -25,6 +37,7 @@ func TestMachineOfAnEarlierRelease(t *testing.T) {
 		"64c1f127": "2027-01-02T16:32:45Z",
 		"9d53dcef": "2027-01-03T18:11:40Z",
 		"61c4a640": "2027-01-04T20:42:36Z",
+		"73b41a87": "2027-01-05T14:10:30Z",
 	} {
 		t.Run(commit, func(t *testing.T) { startEarlierMachine(t, commit, betweenBackups) })
 	}

@@ -166,7 +166,7 @@ func (c *changingCluster) readdress(s *daemons.Host, ip string) {
 }
 
 // addNode starts an agent: on a machine of its own, or beside a server. program may be "" for this build.
-func (c *changingCluster) addNode(name, program string, beside *daemons.Host) *daemons.Host {
+func (c *changingCluster) addNode(name string, beside *daemons.Host) *daemons.Host {
 	t := c.t
 	args := []string{"--mode", "agent", "--node-name", name, "--heartbeat-interval", "1s", keepImages,
 		"--token-file", c.token("agent"), "--join", strings.Join(c.addresses(), ",")}
@@ -177,9 +177,6 @@ func (c *changingCluster) addNode(name, program string, beside *daemons.Host) *d
 		var err error
 		h, err = c.addHost(name, byte(20+len(c.workers)), args...)
 		noError(t, err)
-	}
-	if program != "" {
-		h.Daemon.Path = program
 	}
 	c.workers = append(c.workers, h)
 	noError(t, importImage(h, c.archive("tools")))

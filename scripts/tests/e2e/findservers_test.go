@@ -20,16 +20,12 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/scripts/daemons"
-	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
-
-// pollingRelease is the last release whose agents fetch the server list once a minute.
-const pollingRelease = "61c4a640"
 
 // The nodes that each change meets are named after what they do meanwhile.
 var (
 	asleepNodes = []string{"frozen", "off"}
-	allNodes    = []string{"runs", "frozen", "off", "beside", "earlier", "new"}
+	allNodes    = []string{"runs", "frozen", "off", "beside", "new"}
 )
 
 // memberChange is a row of TestNodesFindTheirServers.
@@ -46,10 +42,7 @@ var memberChanges = []memberChange{
 	{name: "replace-the-only", servers: 1, do: replaceAll, stranded: asleepNodes},
 	{name: "replace-all-three", servers: 3, do: replaceAll, stranded: asleepNodes},
 	{name: "one-new-address", servers: 3, do: readdressOne},
-	{
-		name: "all-new-addresses", servers: 3, do: readdressAll,
-		stranded: []string{"runs", "frozen", "off", "earlier", "new"}, strandedWithVIP: []string{"earlier"},
-	},
+	{name: "all-new-addresses", servers: 3, do: readdressAll, stranded: []string{"runs", "frozen", "off", "new"}},
 	{name: "recover", servers: 3, do: recoverQuorum},
 	{name: "restore", servers: 3, do: restoreElsewhere, stranded: allNodes, strandedWithVIP: allNodes},
 }
@@ -60,29 +53,25 @@ var memberChanges = []memberChange{
 //gate:release operations
 func TestNodesFindTheirServers(t *testing.T) {
 	needLab(t)
-	testenv.History(t, pollingRelease)
-	built, err := exec.Command("../../earlier", "programs", pollingRelease).Output()
-	noError(t, err)
-	earlier := filepath.Join(strings.TrimSpace(string(built)), "bin", "shepherd")
 	for _, change := range memberChanges {
 		t.Run(change.name, func(t *testing.T) {
 			t.Run("plain", func(t *testing.T) {
 				t.Parallel() // both mostly wait
-				followChange(newChangingCluster(t, "", change.servers), change, change.stranded, earlier)
+				followChange(newChangingCluster(t, "", change.servers), change, change.stranded)
 			})
 			t.Run("vip", func(t *testing.T) {
 				t.Parallel()
-				followChange(newChangingCluster(t, "vip: 10.99.0.50\n", change.servers), change, change.strandedWithVIP, earlier)
+				followChange(newChangingCluster(t, "vip: 10.99.0.50\n", change.servers), change, change.strandedWithVIP)
 			})
 		})
 	}
 }
 
-func followChange(c *changingCluster, change memberChange, stranded []string, earlier string) {
+func followChange(c *changingCluster, change memberChange, stranded []string) {
 	t := c.t
 	nodes := map[string]*daemons.Host{
-		"earlier": c.addNode("earlier", earlier, nil), "runs": c.addNode("runs", "", nil), "frozen": c.addNode("frozen", "", nil),
-		"off": c.addNode("off", "", nil), "beside": c.addNode("beside", "", c.servers[0]),
+		"runs": c.addNode("runs", nil), "frozen": c.addNode("frozen", nil),
+		"off": c.addNode("off", nil), "beside": c.addNode("beside", c.servers[0]),
 	}
 	for name := range nodes {
 		c.startPod(name, name)
@@ -95,7 +84,7 @@ func followChange(c *changingCluster, change memberChange, stranded []string, ea
 	delete(containers, "off")
 	noError(t, nodes["frozen"].Daemon.Signal(syscall.SIGSTOP))
 	noError(t, nodes["off"].PowerOff())
-	nodes["new"] = c.addNode("new", "", nil)
+	nodes["new"] = c.addNode("new", nil)
 
 	change.do(c)
 	noError(t, nodes["frozen"].Daemon.Signal(syscall.SIGCONT))
@@ -147,9 +136,6 @@ func (c *changingCluster) expectStranded(name string, node *daemons.Host) {
 	if out := c.awaitFinding(parts...); !strings.Contains(out, "`sheepctl cluster up`, or set `join`") {
 		c.t.Errorf("doctor lacks the remedy:\n%s", out)
 	}
-	if name == "earlier" {
-		return
-	}
 	c.await(c.t, 30*time.Second, "the log of "+name, func(context.Context) error {
 		if log := node.Daemon.Output(); !strings.Contains(log, "knows no live server") || !strings.Contains(log, "`sheepctl cluster up`") {
 			return errors.New("it does not say what to do")
@@ -186,7 +172,7 @@ func growAndShrink(c *changingCluster) {
 	for range 4 {
 		s := c.addServer()
 		client, ready := c.clientAt(c.t, s), time.Now()
-		noError(c.t, errors.Join(hasLog(c.t.Context(), client, "runs"), hasLog(c.t.Context(), client, "earlier")))
+		noError(c.t, errors.Join(hasLog(c.t.Context(), client, "runs"), hasLog(c.t.Context(), client, "new")))
 		logs := time.Since(ready)
 		c.lead(s)
 		leads := time.Now()
@@ -268,7 +254,7 @@ func (c *changingCluster) runOn(h *daemons.Host, program string, args ...string)
 //gate:release operations
 func TestCutLinkToWebhook(t *testing.T) {
 	c := newChangingCluster(t, "", 3)
-	node := c.addNode("w1", "", nil)
+	node := c.addNode("w1", nil)
 	c.startPod("w1", "w1")
 	c.installWebhook(node, "w1")
 	leader := c.leader(t)
@@ -300,7 +286,7 @@ func TestCutLinkToWebhook(t *testing.T) {
 //gate:release operations
 func TestLocalProxyLeavesAHungServer(t *testing.T) {
 	c := newChangingCluster(t, "", 3)
-	node := c.addNode("w1", "", nil)
+	node := c.addNode("w1", nil)
 	c.awaitNode("w1")
 	config, err := clientcmd.BuildConfigFromFlags(localPass, c.kubeconfig())
 	noError(t, err)
@@ -375,7 +361,7 @@ func TestDiscoveryAfterPowerCut(t *testing.T) {
 //gate:release operations
 func TestAggregatedAPIAtANewServer(t *testing.T) {
 	c := newChangingCluster(t, "", 1)
-	c.addNode("w1", "", nil)
+	c.addNode("w1", nil)
 	p := c.installExtension(t, "testdata/extension")
 	p.run(t, "wait", "--for=condition=Available", "apiservice/v1beta1.external.metrics.k8s.io", "--timeout=100s")
 	client, ready := c.clientAt(t, c.addServer()), time.Now()

@@ -210,16 +210,3 @@ func (l *memberLab) awaitThaw(t *testing.T, workers ...*daemons.Host) {
 		return nil
 	})
 }
-
-// lastReleaseDir returns a directory with the programs of v0.7.0.
-func lastReleaseDir(t testing.TB) string {
-	const commit = "64c1f127"
-	testenv.History(t, commit)
-	build := exec.Command("../../earlier", "programs", commit, "v0.7.0")
-	build.Stderr = t.Output()
-	out, err := build.Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return filepath.Join(strings.TrimSpace(string(out)), "bin")
-}

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -64,7 +63,6 @@ func (l *memberLab) backUpWithFault(t *testing.T, fault, mend func(victim *daemo
 //gate:release data
 func TestMembersAreSavedAtOneInstant(t *testing.T) {
 	testenv.Long(t)
-	earlier := lastReleaseDir(t)
 	l := newMemberLab(t, memberCount+1, [...]int64{1, 1, 1})
 	l.backUpTogether(t)
 
@@ -103,29 +101,15 @@ func TestMembersAreSavedAtOneInstant(t *testing.T) {
 			t.Errorf("the backup after the move is %+v, and the one before %+v", after, before)
 		}
 	})
-	t.Run("agent of v0.7.0", func(t *testing.T) {
-		old := used[1]
-		noError(t, old.Daemon.Kill())
-		old.Daemon.Path = filepath.Join(earlier, "shepherd")
-		noError(t, old.Daemon.Start())
-		awaitOutput(t, l.p, "get node "+old.Name+" -o wide", "0.7.0")
-		out, code := l.p.try(t, "", "volume", "move", "data-db-1", used[0].Name)
-		if code != 1 || !strings.Contains(out, "too old to move volumes") {
-			t.Errorf("a move has the exit code %d:\n%s", code, out)
-		}
-		if out := l.p.run(t, "backup", "now"); l.isOneInstant(t) || !strings.Contains(out, "earlier release") {
-			t.Errorf("the backup does not name the old agent:\n%s", out)
-		}
-	})
 }
 
-// BenchmarkMemberStall measures the longest stall of a client during a backup, in turns with v0.7.0.
+// BenchmarkMemberStall measures the longest stall of a client during a backup, in turns with the last release.
 // The client needs all three members for each write, so it feels each pause in full.
 func BenchmarkMemberStall(b *testing.B) {
 	needLab(b)
-	programs := map[string]string{"v0.7.0": lastReleaseDir(b), "now": binDir}
+	programs := map[string]string{"last": lastReleaseDir(b), "now": binDir}
 	defer func() { binDir = programs["now"] }()
-	names := []string{"v0.7.0", "now"}
+	names := []string{"last", "now"}
 	// The nodes share the machine's cores, which only the last case needs three times over.
 	for _, sizes := range [][memberCount]int64{{16, 16, 16}, {16, 160, 16}, {160, 160, 160}} {
 		b.Run(fmt.Sprintf("%d+%d+%dMiB", sizes[0], sizes[1], sizes[2]), func(b *testing.B) {

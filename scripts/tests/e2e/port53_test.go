@@ -83,36 +83,24 @@ func TestPort53OfANode(t *testing.T) {
 	}
 }
 
-// TestDNSBesideDnsmasq has pods of v0.6.0 resolve names through an upgrade and a rollback. In
+// TestDNSBesideDnsmasq has pods of the last release resolve names through an upgrade and a rollback. In
 // between, dnsmasq has all addresses of their node, and a wrong address for every name.
 //
 //gate:release operations: it builds that release
 func TestDNSBesideDnsmasq(t *testing.T) {
-	const release = "d52e2aa6" // the last one that takes port 53 of the node
-	testenv.History(t, release)
+	earlier := filepath.Join(lastReleaseDir(t), "shepherd")
 	testenv.Program(t, "nft")
 	dnsmasq := testenv.Fetched(t, "dnsmasq")
-	build := exec.Command("../../earlier", "programs", release, "v0.6.0")
-	build.Stderr = t.Output()
-	built, err := build.Output()
-	noError(t, err)
 	c := ownCluster(t, 1)
 	w := c.workers[0]
-	earlier, current := filepath.Join(strings.TrimSpace(string(built)), "bin", "shepherd"), w.Daemon.Path
+	current := w.Daemon.Path
 	restart := func(program string) {
 		t.Helper()
 		noError(t, w.Daemon.Kill())
 		w.Daemon.Path = program
 		noError(t, w.Daemon.Start())
 	}
-	awaitPort := func(taken bool) {
-		t.Helper()
-		c.await(t, 20*time.Second, "cluster DNS to move", func(context.Context) error {
-			return w.Run(exec.Command("sh", "-c", fmt.Sprintf("[ $(grep -q 0A002B0A:0035 /proc/net/udp && echo true || echo false) = %t ]", taken)))
-		})
-	}
 	restart(earlier)
-	awaitPort(true)
 	p := space(t, c, "beside", dnsClients("w1"))
 	clients := func() (list []caller) {
 		for _, name := range []string{"udp-w1", "tcp-w1", "host-w1"} {
@@ -129,7 +117,6 @@ func TestDNSBesideDnsmasq(t *testing.T) {
 	stop := keepResolving(t, clients()[0])
 
 	restart(current)
-	awaitPort(false)
 	other := startDnsmasq(t, c, w, dnsmasq)
 	allResolve()
 	noError(t, w.Daemon.Kill())
@@ -143,7 +130,6 @@ func TestDNSBesideDnsmasq(t *testing.T) {
 
 	noError(t, other.Kill())
 	restart(earlier)
-	awaitPort(true)
 	c.await(t, 20*time.Second, "DNS after the rollback", clients()[1].resolvesAPI)
 	allResolve()
 	stop()

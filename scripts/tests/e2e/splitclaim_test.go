@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -22,9 +21,9 @@ const sharedClaimPod = `terminationGracePeriodSeconds: 1, securityContext: {runA
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}], containers: [{name: web, image: "` + webRef + `",
   args: [-write, /data/rows], volumeMounts: [{name: data, mountPath: /data}]}]`
 
-// startOnHandwrittenVolumes gives each worker a volume at the same path, and starts three replicas of one new claim.
-// It returns the directories that the workers see at that path.
-func startOnHandwrittenVolumes(t *testing.T, c *testCluster, namespace string) (p *clientProgram, disks []string) {
+// createHandwrittenVolumes gives each worker a volume at the same path. A node reaches a volume if it has a label
+// with the volume's name. It returns the directories that the workers see at that path.
+func createHandwrittenVolumes(t *testing.T, c *testCluster, namespace string) (p *clientProgram, disks []string) {
 	p = emptySpace(t, c, namespace)
 	p.apply(t, `---
 {apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: `+namespace+`},
@@ -36,18 +35,46 @@ func startOnHandwrittenVolumes(t *testing.T, c *testCluster, namespace string) (
 		noError(t, os.MkdirAll(path, 0o755))
 		noError(t, os.Mkdir(disk, 0o755))
 		noError(t, w.Run(exec.Command("mount", "--bind", disk, path)))
+		volume := namespace + "-" + w.Name
+		p.run(t, "label", "node", w.Name, volume+"=true")
 		p.apply(t, fmt.Sprintf(`---
-{apiVersion: v1, kind: PersistentVolume, metadata: {name: %s-%s}, spec: {storageClassName: %[1]s, local: {path: %[3]q},
-  accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, nodeAffinity: {required: {nodeSelectorTerms: [
-  {matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [%[2]s]}]}]}}}}`, namespace, w.Name, path))
+{apiVersion: v1, kind: PersistentVolume, metadata: {name: %s}, spec: {storageClassName: %s, local: {path: %q},
+  accessModes: [ReadWriteOnce, ReadWriteMany], capacity: {storage: 1Gi}, nodeAffinity: {required: {nodeSelectorTerms: [
+  {matchExpressions: [{key: %[1]s, operator: Exists}]}]}}}}`, volume, namespace, path))
 	}
+	return p, disks
+}
+
+// splitClaim leaves the state that the scheduler of v0.8.0 has stored for three replicas of one new claim: each pod
+// writes to its own node's disk, the claim has one of the volumes, and the others are reserved for it.
+func splitClaim(t *testing.T, c *testCluster) (p *clientProgram, disks []string) {
+	p, disks = createHandwrittenVolumes(t, c, "split")
+	p.run(t, "label", "node", "w2", "w3", "split-w1=true")
+	p.apply(t, `---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data},
+  spec: {storageClassName: split, volumeName: split-w1, accessModes: [ReadWriteMany], resources: {requests: {storage: 1Gi}}}}`)
+	p.apply(t, sharedClaimApp)
+	p.run(t, "rollout", "status", "deployment/web", "--timeout=300s")
+	p.run(t, "label", "node", "w2", "w3", "split-w1-")
+	uid := p.run(t, "get", "pvc", "data", "-o", "jsonpath={.metadata.uid}")
+	for _, volume := range []string{"split-w2", "split-w3"} {
+		p.run(t, "wait", "--for=jsonpath={.status.phase}=Available", "pv/"+volume)
+		p.run(t, "patch", "pv", volume, "-p", `{"metadata": {"annotations": {"pv.kubernetes.io/bound-by-controller": "yes"}},
+			"spec": {"claimRef": {"namespace": "split", "name": "data", "uid": "`+uid+`"}}}`)
+	}
+	return p, disks
+}
+
+// startOnHandwrittenVolumes starts three replicas of one new claim, for which each worker has a volume.
+func startOnHandwrittenVolumes(t *testing.T, c *testCluster, namespace string) *clientProgram {
+	p, _ := createHandwrittenVolumes(t, c, namespace)
 	p.apply(t, sharedClaimApp)
 	awaitOutput(t, p, "get pods", `(?s)Pending.*Pending.*Pending`)
 	p.apply(t, `---
 {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data},
   spec: {storageClassName: `+namespace+`, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`)
 	p.run(t, "rollout", "status", "deployment/web", "--timeout=300s")
-	return p, disks
+	return p
 }
 
 func nodesOfWeb(t *testing.T, c *testCluster, p *clientProgram) map[string]bool {
@@ -58,39 +85,22 @@ func nodesOfWeb(t *testing.T, c *testCluster, p *clientProgram) map[string]bool 
 	return nodes
 }
 
-// TestUpgradeWithASplitClaim lets v0.8.0 split a claim over three disks, upgrades, and follows the finding's remedy.
+// TestSplitClaimIsRepaired follows the finding's remedy for a claim on three disks, and requires that a new one stays whole.
 //
 //gate:release data
-func TestUpgradeWithASplitClaim(t *testing.T) {
-	const release = "9d53dcef"
-	testenv.History(t, release)
-	build := exec.Command("../../earlier", "programs", release, "v0.8.0")
-	build.Stderr = t.Output()
-	built, err := build.Output()
-	noError(t, err)
+func TestSplitClaimIsRepaired(t *testing.T) {
 	c := ownCluster(t, 3)
-	restartAll := func(dir, version string) {
-		for _, h := range c.hosts() {
-			noError(t, h.Daemon.Kill())
-			h.Daemon.Path = filepath.Join(dir, "shepherd")
-			noError(t, h.Daemon.Start())
-			testenv.Eventually(t, "healthy servers", c.serversHealthy)
-		}
-		awaitOutput(t, c.sheepctl(t), "get nodes", "(?s)("+regexp.QuoteMeta(version)+".*){3}")
-	}
-	current := c.sheepctl(t).run(t, "get", "node", "w1", "-o", "jsonpath={.status.nodeInfo.kubeletVersion}")
-	restartAll(filepath.Join(strings.TrimSpace(string(built)), "bin"), "shepherd.0.8.0")
-	p, disks := startOnHandwrittenVolumes(t, c, "split")
+	p, disks := splitClaim(t, c)
 	before := mustRunningPods(t, c, p.namespace)
 	if len(nodesOfWeb(t, c, p)) != 3 {
-		t.Fatalf("the release has not split the claim: %v", before)
+		t.Fatalf("the claim is not split: %v", before)
 	}
 
-	restartAll(binDir, current)
+	awaitOutput(t, p, "get pv", `(?s)Failed.*Failed`)
 	remedy := awaitOutput(t, p, "doctor", "(?s)split over disks.*?`sheepctl (delete pod .*?)`.*?`sheepctl (delete pv .*?)`")
 	t.Log(remedy[0])
 	if after := mustRunningPods(t, c, p.namespace); !maps.Equal(after, before) {
-		t.Fatalf("the upgrade has changed the pods from %v to %v", before, after)
+		t.Fatalf("the pods have changed from %v to %v", before, after)
 	}
 	p.run(t, strings.Fields(remedy[1])...)
 	p.run(t, "rollout", "status", "deployment/web", "--timeout=300s")
@@ -107,7 +117,7 @@ func TestUpgradeWithASplitClaim(t *testing.T) {
 		}
 	}
 
-	fresh, _ := startOnHandwrittenVolumes(t, c, "fresh")
+	fresh := startOnHandwrittenVolumes(t, c, "fresh")
 	for _, p := range []*clientProgram{p, fresh} {
 		if nodes := nodesOfWeb(t, c, p); len(nodes) != 1 {
 			t.Errorf("the pods of namespace %s are on %v", p.namespace, nodes)

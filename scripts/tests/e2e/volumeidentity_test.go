@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -105,18 +104,13 @@ func TestDiskOfAMachineReturnsToASnapshot(t *testing.T) {
 	m.wantRows("1001 rows")
 }
 
-// TestVolumeThroughRollbacksAndUpgrades lets today's agent and that of v0.7.0 take a volume from each other.
+// TestVolumeThroughRollbacksAndUpgrades lets today's agent and that of the last release take a volume from each other.
 //
 //gate:release data: it builds that release
 func TestVolumeThroughRollbacksAndUpgrades(t *testing.T) {
-	const release = "64c1f127"
-	testenv.History(t, release)
-	build := exec.Command("../../earlier", "programs", release, "v0.7.0")
-	build.Stderr = t.Output()
-	built, err := build.Output()
-	noError(t, err)
+	earlier := lastReleaseDir(t)
 	m := newVolumeMachine(t, ownCluster(t, 1))
-	programs := []string{filepath.Join(strings.TrimSpace(string(built)), "bin", "shepherd"), m.w.Daemon.Path}
+	programs := []string{filepath.Join(earlier, "shepherd"), m.w.Daemon.Path}
 
 	count := 0
 	for _, change := range []func(){
