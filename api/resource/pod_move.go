@@ -76,6 +76,6 @@ func MovableIn(d *Decoder, v *fsm.View, pod *corev1.Pod) (*appsv1.Deployment, er
 	if ok, err := Duplicable(d, v, pod); !ok {
 		return nil, err
 	}
-	deployment, _, err := ownerTie(d, v, pod)
-	return deployment, err
+	owners, err := ownersOf(d, v, pod)
+	return owners.deployment, err
 }

@@ -1,14 +1,14 @@
 package resource
 
 import (
+	"cmp"
+	"errors"
 	"path"
 	"slices"
 	"strings"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/replica"
@@ -17,108 +17,172 @@ import (
 )
 
 // Ties are the reasons why a pod is not interchangeable with a new pod on another node. They are
-// the one rule for everything that copies or moves pods without being asked.
+// the one rule for everything that copies, moves or evicts pods without being asked.
 //
 // Such an action follows from a guess: that a node is gone, or broken, or that the pod is as good
 // elsewhere. A wrong guess must cost no data. So no copy starts beside a pod with NoCopy, and a pod
-// with Keep is never deleted in favour of a newer one. An emptyDir gives only Keep, because every pod
-// begins with an empty one. Data that outlives its pod gives both: a copy would serve without it,
-// and accept writes that the original never gets.
+// with Keep is never deleted in favour of a newer one. An emptyDir gives only Keep to one of several
+// replicas, because they are declared to be interchangeable. Data that outlives its pod gives both: a copy
+// would serve without it, and accept writes that the original never gets.
+//
+// Ties follow from what a pod declares, and never from what it seems to do.
 type Ties struct {
 	// NoCopy says why no copy may run while the pod may, or is "".
 	NoCopy string
+	// NoEarlyCopy says why a copy may not stand in while the pod's node is lost, or is "". The copy's writes
+	// would be deleted when the node returns. A drain may still copy the pod, because it keeps the copy.
+	NoEarlyCopy string
 	// Keep says why a copy is not as good as the pod, or is "".
 	Keep string
+	// Stay says why the pod is not evicted from a node that is down, or is "".
+	Stay string
+	// Once says why the pod's successor needs proof that the pod has ended, or is "".
+	Once string
 	// HostPath is a hostPath that may hold data, or "". Unlike a local volume, it does not
 	// bring the pod's successor to the same node.
 	HostPath string
+	// Scratch is the name of a volume whose data ends with the pod, or "".
+	Scratch string
 }
 
-// annotationSafeToEvict "false" on a pod is how charts keep it from the cluster autoscaler.
+// OnceForCronJob is the Once of a pod whose Job ForbidsOverlap.
+const OnceForCronJob = "its CronJob forbids concurrent runs"
+
+// annotationSafeToEvict on a pod is how charts tell the cluster autoscaler to keep it ("false"), or that
+// its local data is disposable ("true").
 const annotationSafeToEvict = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 
 // systemPaths are on every node, and hold no application's data.
 var systemPaths = []string{"/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo", "/etc/ssl/certs", "/usr/share/ca-certificates",
 	"/etc/pki/ca-trust", "/etc/machine-id", "/etc/os-release", "/lib/modules", "/proc", "/sys"}
 
+// ClaimLookup returns a claim in a pod's namespace, and its volume. Each is nil if it does not exist.
+type ClaimLookup func(name string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume)
+
 // OwnTies returns the ties that the pod shows without its claims and owners. It is for clients.
-func OwnTies(pod *corev1.Pod) Ties { return ownTies(pod, disposable(pod)) }
+func OwnTies(pod *corev1.Pod) Ties { return TiesWith(pod, false, nil) }
 
-// TiesOf returns all ties of a pod. After an error, they forbid everything.
-func TiesOf(d *Decoder, v *fsm.View, pod *corev1.Pod) (Ties, error) {
-	const unknown = "its owners or volumes cannot be read"
-	deployment, noCopy, err := ownerTie(d, v, pod)
-	if err != nil {
-		return Ties{NoCopy: unknown, Keep: unknown}, err
-	}
-	waived := disposable(pod) || deployment != nil && disposable(deployment)
-	t := ownTies(pod, waived)
-	if noCopy != "" {
-		t.NoCopy = noCopy
-	}
-	if deployment != nil && deployment.Annotations[wire.AnnotationRebalance] == "false" {
-		t.Keep = "its Deployment has asked it to stay"
-	}
-	for _, name := range wire.PersistentClaims(pod) { // ownTies has the ephemeral ones
-		if err := t.addClaim(d, v, pod.Namespace, name, waived); err != nil {
-			return Ties{NoCopy: unknown, Keep: unknown}, err
-		}
-	}
-	return t, nil
-}
-
-// disposable reports whether the user has declared that the pods need nothing of their present nodes.
-func disposable(obj metav1.Object) bool {
-	return obj.GetAnnotations()[wire.AnnotationRebalance] == "true"
-}
-
-func ownTies(pod *corev1.Pod, waived bool) (t Ties) {
+// TiesWith returns the ties of a pod and its claims. movable says that its Deployment has
+// wire.AnnotationRebalance "true". If lookup is nil, the claims are left out.
+func TiesWith(pod *corev1.Pod, movable bool, lookup ClaimLookup) (t Ties) {
+	movable = movable || isMovable(pod)
+	disposable := movable || pod.Annotations[annotationSafeToEvict] == "true"
 	if pod.Annotations[annotationSafeToEvict] == "false" || pod.Annotations[wire.AnnotationRebalance] == "false" {
 		t.Keep = "it has asked to stay"
 	}
 	if FenceAfter(pod) > 0 {
 		t.NoCopy = "it is fenced"
 	}
-	if !waived && usesNodeAddress(&pod.Spec) {
+	if !movable && usesNodeAddress(&pod.Spec) {
 		t.Keep = "clients reach it at its node's address"
 	}
 	for i := range pod.Spec.Volumes {
-		s := &pod.Spec.Volumes[i]
-		writableCSI := s.CSI != nil && !ptr.Deref(s.CSI.ReadOnly, false)
-		hasOwnClaim := s.Ephemeral != nil && s.Ephemeral.VolumeClaimTemplate != nil
-		exclusiveClaim := hasOwnClaim && singleWriter(s.Ephemeral.VolumeClaimTemplate.Spec.AccessModes)
-		if writableCSI || exclusiveClaim {
-			t.NoCopy = "its volume " + s.Name + " allows a single writer"
-		}
-		switch {
-		case waived:
-		case s.HostPath != nil && !readsSystemPath(&pod.Spec, s):
-			t.addHostPath(s.HostPath.Path)
-		case s.EmptyDir != nil || s.Ephemeral != nil || writableCSI:
-			t.Keep = "the data of its volume " + s.Name + " would be lost"
+		volume := &pod.Spec.Volumes[i]
+		if volume.PersistentVolumeClaim == nil {
+			t.addInline(pod, volume, disposable)
+		} else if lookup != nil {
+			t.addClaim(pod, volume, lookup, disposable)
 		}
 	}
 	return t
 }
 
-func (t *Ties) addHostPath(hostPath string) {
-	why := "its hostPath " + hostPath + " stays on its node"
-	*t = Ties{NoCopy: why, Keep: why, HostPath: hostPath}
+// TiesOf returns all ties of a pod. After an error, they forbid everything.
+func TiesOf(d *Decoder, v *fsm.View, pod *corev1.Pod) (Ties, error) {
+	owners, err := ownersOf(d, v, pod)
+	lookup := func(name string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
+		claim, volume, lookupErr := claimAndVolume(d, v, pod.Namespace, name)
+		err = errors.Join(err, lookupErr)
+		return claim, volume
+	}
+	t := TiesWith(pod, owners.deployment != nil && isMovable(owners.deployment), lookup)
+	if err != nil {
+		const unknown = "its owners or volumes cannot be read"
+		return Ties{NoCopy: unknown, NoEarlyCopy: unknown, Keep: unknown, Stay: unknown, Once: unknown}, err
+	}
+	t.addOwners(owners)
+	return t, nil
+}
+
+func claimAndVolume(d *Decoder, v *fsm.View, namespace, name string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume, error) {
+	claim, found, err := Get[*corev1.PersistentVolumeClaim](d, v, persistentVolumeClaimKind.GroupResource(), namespace, name)
+	if !found {
+		return nil, nil, err
+	}
+	volume, found, err := Get[*corev1.PersistentVolume](d, v, persistentVolumeKind.GroupResource(), "", claim.Spec.VolumeName)
+	if !found {
+		return claim, nil, err
+	}
+	return claim, volume, nil
+}
+
+// isMovable reports whether the user has declared that the pods need nothing of their present nodes.
+func isMovable(obj metav1.Object) bool {
+	return obj.GetAnnotations()[wire.AnnotationRebalance] == "true"
+}
+
+func (t *Ties) addOwners(o podOwners) {
+	t.NoCopy = cmp.Or(t.NoCopy, o.noCopy)
+	if o.deployment != nil && o.deployment.Annotations[wire.AnnotationRebalance] == "false" {
+		t.Keep = cmp.Or(t.Keep, "its Deployment has asked it to stay")
+	}
+	if o.single && t.Scratch != "" {
+		t.NoEarlyCopy = "it is the only replica, and a copy would lack the data of its volume " + t.Scratch
+	}
+	if o.forbidsOverlap {
+		t.Once = OnceForCronJob
+	}
+}
+
+// addInline adds a volume that is not a persistent claim.
+func (t *Ties) addInline(pod *corev1.Pod, s *corev1.Volume, disposable bool) {
+	writableCSI := s.CSI != nil && !ptr.Deref(s.CSI.ReadOnly, false)
+	hasOwnClaim := s.Ephemeral != nil && s.Ephemeral.VolumeClaimTemplate != nil
+	exclusiveClaim := hasOwnClaim && singleWriter(s.Ephemeral.VolumeClaimTemplate.Spec.AccessModes)
+	if writableCSI || exclusiveClaim {
+		t.NoCopy = "its volume " + s.Name + " allows a single writer"
+	}
+	switch {
+	case disposable:
+	case s.HostPath != nil:
+		// Any other directory may be empty on the next node, even if the pod only reads it.
+		if !isSystemPath(s.HostPath.Path) || mayWrite(pod, s) {
+			t.addHostPath(pod, s, s.HostPath)
+		}
+	case s.EmptyDir != nil || s.Ephemeral != nil || writableCSI:
+		t.Keep, t.Scratch = "the data of its volume "+s.Name+" would be lost", s.Name
+	}
+}
+
+// addHostPath adds a volume that is a hostPath, or the claim of one. A fenced pod has asked for a
+// successor on another node, so it does not stay.
+func (t *Ties) addHostPath(pod *corev1.Pod, s *corev1.Volume, source *corev1.HostPathVolumeSource) {
+	why := "its hostPath " + source.Path + " stays on its node"
+	stays := mayWrite(pod, s) && mayStoreData(source) && FenceAfter(pod) == 0
+	if stays {
+		t.Stay = why
+	}
+	if stays || t.Stay == "" { // a path with data is named before any other
+		t.NoCopy, t.Keep, t.HostPath = why, why, source.Path
+	}
 }
 
 // addClaim looks at the volume too: nothing enforces ReadWriteMany, so a directory of one node may have it.
-func (t *Ties) addClaim(d *Decoder, v *fsm.View, namespace, name string, waived bool) error {
-	claim, found, err := Get[*corev1.PersistentVolumeClaim](d, v, persistentVolumeClaimKind.GroupResource(), namespace, name)
-	if !found {
+func (t *Ties) addClaim(pod *corev1.Pod, s *corev1.Volume, lookup ClaimLookup, disposable bool) {
+	name := s.PersistentVolumeClaim.ClaimName
+	claim, volume := lookup(name)
+	if claim == nil {
 		t.NoCopy = "its claim " + name + " does not exist"
-		return err
+		return
 	}
 	if singleWriter(claim.Spec.AccessModes) {
 		t.NoCopy = "its claim " + name + " allows a single writer"
 	}
-	volume, found, err := Get[*corev1.PersistentVolume](d, v, persistentVolumeKind.GroupResource(), "", claim.Spec.VolumeName)
+	if NeedsEndOfWriter(claim, volume) && !s.PersistentVolumeClaim.ReadOnly {
+		t.Once = "its claim " + name + " allows a single writer"
+	}
 	switch {
-	case !found:
+	case volume == nil:
 		t.NoCopy = "its claim " + name + " has no volume"
 	case replica.Is(volume):
 		t.NoCopy = "the volume of its claim " + name + " allows a single writer"
@@ -126,10 +190,20 @@ func (t *Ties) addClaim(d *Decoder, v *fsm.View, namespace, name string, waived 
 	case volume.Spec.Local != nil || NodeOfVolume(volume) != "":
 		t.NoCopy = "the volume of its claim " + name + " stays on its node"
 		t.Keep = t.NoCopy
-	case volume.Spec.HostPath != nil && !waived:
-		t.addHostPath(volume.Spec.HostPath.Path)
+	case volume.Spec.HostPath != nil && !disposable:
+		t.addHostPath(pod, s, volume.Spec.HostPath)
 	}
-	return err
+}
+
+// NeedsEndOfWriter reports whether a claim may get a new pod only after its writer on a lost node has provably
+// ended. A local volume needs no proof: the new pod waits for the same node, whose agent stops the old one first.
+// volume is nil for a claim that has none.
+func NeedsEndOfWriter(claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume) bool {
+	if volume == nil {
+		return false
+	}
+	isLocal := volume.Spec.Local != nil && NodeOfVolume(volume) != "" && !replica.Is(volume)
+	return !isLocal && singleWriter(claim.Spec.AccessModes)
 }
 
 func singleWriter(modes []corev1.PersistentVolumeAccessMode) bool {
@@ -143,65 +217,27 @@ func usesNodeAddress(spec *corev1.PodSpec) bool {
 	})
 }
 
-// readsSystemPath reports whether a hostPath volume is in one of the systemPaths, and has only
-// read-only mounts. Any other directory may be empty on the next node, even if the pod only reads it.
-func readsSystemPath(spec *corev1.PodSpec, volume *corev1.Volume) bool {
-	contains := func(dir string) bool { return strings.HasPrefix(path.Clean(volume.HostPath.Path)+"/", dir+"/") }
-	return slices.ContainsFunc(systemPaths, contains) && !anyContainer(spec, func(c corev1.Container) bool {
-		return slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == volume.Name && !m.ReadOnly })
+func isSystemPath(hostPath string) bool {
+	return slices.ContainsFunc(systemPaths, func(dir string) bool { return strings.HasPrefix(path.Clean(hostPath)+"/", dir+"/") })
+}
+
+// mayStoreData is false for what a pod only uses of its machine, as a socket or a serial port.
+func mayStoreData(source *corev1.HostPathVolumeSource) bool {
+	kind := ptr.Deref(source.Type, corev1.HostPathUnset)
+	return kind != corev1.HostPathSocket && kind != corev1.HostPathCharDev && !isSystemPath(source.Path)
+}
+
+// mayWrite reports whether a container has the volume as a writable mount, or as a device.
+func mayWrite(pod *corev1.Pod, volume *corev1.Volume) bool {
+	if claim := volume.PersistentVolumeClaim; claim != nil && claim.ReadOnly {
+		return false
+	}
+	return anyContainer(&pod.Spec, func(c corev1.Container) bool {
+		mounted := slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == volume.Name && !m.ReadOnly })
+		return mounted || slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool { return d.Name == volume.Name })
 	})
 }
 
 func anyContainer(spec *corev1.PodSpec, match func(corev1.Container) bool) bool {
 	return slices.ContainsFunc(spec.InitContainers, match) || slices.ContainsFunc(spec.Containers, match)
-}
-
-// ownerTie returns the pod's Deployment or nil, and says why its owners allow no copy.
-func ownerTie(d *Decoder, v *fsm.View, pod *corev1.Pod) (deployment *appsv1.Deployment, noCopy string, err error) {
-	const named = "its template names its node"
-	controller, found, err := liveController[*corev1.ReplicationController](d, v, replicationControllerKind, pod)
-	if err != nil || found && controller.Spec.Template != nil && controller.Spec.Template.Spec.NodeName != "" {
-		return nil, named, err
-	}
-	set, found, err := liveController[*appsv1.ReplicaSet](d, v, replicaSetKind, pod)
-	if !found {
-		return nil, "", err
-	}
-	deployment, found, err = liveController[*appsv1.Deployment](d, v, deploymentKind, set)
-	switch ref := metav1.GetControllerOfNoCopy(set); {
-	case set.Spec.Template.Spec.NodeName != "":
-		noCopy = named
-	case found && !allowsSurge(deployment):
-		noCopy = "its Deployment allows no surge"
-	case !found && ref != nil:
-		noCopy = "its " + ref.Kind + " may allow no surge"
-	}
-	return deployment, noCopy, err
-}
-
-// liveController returns the controller of an object, if it is of that kind and not being deleted.
-func liveController[T *corev1.ReplicationController | *appsv1.ReplicaSet | *appsv1.Deployment](d *Decoder, v *fsm.View, k *Kind, obj metav1.Object) (owner T, found bool, err error) {
-	ref := metav1.GetControllerOfNoCopy(obj)
-	if ref == nil {
-		return nil, false, nil
-	}
-	stored := v.Get(k.Key(obj.GetNamespace(), ref.Name))
-	if stored == nil || stored.UID != string(ref.UID) || stored.Deleting {
-		return nil, false, nil
-	}
-	decoded, err := d.Decode(stored)
-	owner, found = any(decoded).(T)
-	return owner, found, err
-}
-
-func allowsSurge(d *appsv1.Deployment) bool {
-	replicas, rolling := int(ptr.Deref(d.Spec.Replicas, 1)), d.Spec.Strategy.RollingUpdate
-	if replicas == 0 || d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType {
-		return false
-	}
-	if rolling == nil || rolling.MaxSurge == nil {
-		return true // the default is 25%, rounded up
-	}
-	surge, err := intstr.GetScaledValueFromIntOrPercent(rolling.MaxSurge, replicas, true)
-	return err == nil && surge > 0
 }

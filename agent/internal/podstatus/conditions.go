@@ -47,6 +47,8 @@ func (r *Report) conditions(out *corev1.PodStatus) {
 		init.reason, init.message = "PodCompleted", ""
 	case out.Phase == corev1.PodFailed:
 		ready = condition{corev1.ContainersReady, false, "PodFailed", ""}
+	case r.Succeeded: // its Job counts it now, so that no drain or deadline fails it while its data still flows
+		ready = condition{corev1.ContainersReady, false, "PodCompleted", ""}
 	}
 	pod := ready
 	pod.kind = corev1.PodReady

@@ -48,6 +48,7 @@ type Report struct {
 	HasSandbox  bool // the pod's namespaces and network exist
 	Terminated  bool // all its containers were stopped for its deletion
 	MaySend     bool // its sockets may still have unsent data
+	Succeeded   bool // its containers have exited with 0 by themselves, and none will run again
 
 	SandboxLabels map[string]string
 }

@@ -55,8 +55,11 @@ func TestLinkStaysWhileUnsentDataShrinks(t *testing.T) {
 						if !n.hasLink() || got == nil || got.Status.Phase != corev1.PodRunning {
 							t.Fatalf("the pod has ended too early: %v", got)
 						}
-						ready := agenttest.Condition(got.Status, corev1.PodReady).Status
-						if ready != corev1.ConditionFalse || got.Status.ContainerStatuses[0].State.Terminated == nil {
+						ready := agenttest.Condition(got.Status, corev1.PodReady)
+						if completed := ready.Reason == "PodCompleted"; completed != (name == "exit") { // a stop signal is no success
+							t.Errorf("the pod is not ready for the reason %s", ready.Reason)
+						}
+						if ready.Status != corev1.ConditionFalse || got.Status.ContainerStatuses[0].State.Terminated == nil {
 							t.Errorf("the status hides that the container has ended: %v", got.Status)
 						}
 					}
@@ -128,8 +131,8 @@ func TestFailureOutlastsAnAgentThatWaitsForReaders(t *testing.T) {
 				n.after(time.Minute)
 				n.setReader(time.Hour, time.Hour)
 				fail(n)
-				if got := n.after(2 * unsentReportDelay).Status; got.Phase != corev1.PodRunning {
-					t.Errorf("the phase is %s during the wait", got.Phase)
+				if got := n.after(2 * unsentReportDelay).Status; got.Phase != corev1.PodRunning || agenttest.Condition(got, corev1.PodReady).Reason == "PodCompleted" {
+					t.Errorf("during the wait, the phase is %s, and the conditions are %v", got.Phase, got.Conditions)
 				}
 				n.restartAgent(func() {})
 				if got := n.after(time.Minute).Status; got.Phase != corev1.PodFailed || got.Reason != reason {

@@ -53,6 +53,7 @@ type worker struct {
 	seeded         bool
 	startTime      time.Time // as the status shows it
 	activeSince    time.Time // startTime on the monotonic clock
+	succeeded      bool      // see podstatus.Report
 	delivered      bool      // it has ended, and no longer waits for its unsent data
 	released       bool      // the server has its terminal phase, and its sandbox and IP are gone
 	captured       bool      // its output was handed to the store of deleted pods
@@ -247,6 +248,7 @@ func (w *worker) syncRunning(ctx context.Context, pod *corev1.Pod) time.Duration
 	if !p.Done && (w.failReason != "" || w.expired(pod) || w.isEvicted() || w.isRejected(ctx, pod)) {
 		p.Done, p.Failed = true, true
 	}
+	w.succeeded = p.Done && !p.Failed && w.failReason == ""
 	finished := podspec.IsTerminal(&pod.Status)
 	var next time.Duration
 	switch {
@@ -348,7 +350,7 @@ func (w *worker) report(ctx context.Context, pod *corev1.Pod) *podstatus.Report 
 		Pod: pod, Containers: map[string]podstatus.Container{}, Plan: podplan.Make(pod, w.views()),
 		IPs: w.ips(pod), StartTime: w.startTime, ActiveSince: w.activeSince, Now: w.cfg.Client.Clock().Timestamp(), Size: w.resizer.size,
 		FailReason: w.failReason, FailMessage: w.failMessage, Rejected: w.rejection.Reason != "", HasSandbox: st != nil && st.Alive,
-		MaySend: !w.delivered,
+		MaySend: !w.delivered, Succeeded: w.succeeded,
 	}
 	for name, c := range w.containers {
 		report := c.report()

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
 )
@@ -49,7 +50,7 @@ func (v *csiVolume) recordTaint(a nodeAccess) bool {
 // releaseCommand is what an administrator runs to take the volume from a machine that is off.
 func (v *csiVolume) releaseCommand(node string) string {
 	if v.Node(node) != nil {
-		return outOfServiceCommand(node)
+		return nodeutil.OutOfServiceCommand(node)
 	}
 	var granted []string
 	for _, source := range v.sources {

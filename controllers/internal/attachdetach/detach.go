@@ -133,10 +133,10 @@ func (v *csiVolume) detach(a nodeAccess) string {
 	case nodeutil.ReadyStatus(node) != corev1.ConditionUnknown && wire.VerdictOf(node) != wire.Lost:
 		return fmt.Sprintf("node %s has not unmounted it yet. If this lasts, check the terminating pods and the CSI driver on that node", name)
 	case w.unfenced:
-		return fmt.Sprintf("it is attached to the unreachable node %s, where a pod without fencing may still write to it. If that machine is off, run: %s", name, outOfServiceCommand(name))
+		return fmt.Sprintf("it is attached to the unreachable node %s, where a pod without fencing may still write to it. If that machine is off, run: %s", name, nodeutil.OutOfServiceCommand(name))
 	case !a.cutsOff: // fencing kills processes, but leaves the file system mounted
 		return fmt.Sprintf("the unreachable node %s may still have it mounted, and CSI driver %s cannot cut off a node, so fencing is not enough. It moves when that node has unmounted it. If that machine is off, run: %s",
-			name, v.driver, outOfServiceCommand(name))
+			name, v.driver, nodeutil.OutOfServiceCommand(name))
 	}
 	if (w.lease > 0 || node == nil) && !v.haveAges() {
 		return ""
@@ -160,10 +160,6 @@ func (v *csiVolume) detach(a nodeAccess) string {
 	}
 	v.plan.Add(c)
 	return ""
-}
-
-func outOfServiceCommand(node string) string {
-	return fmt.Sprintf("sheepctl taint node %s %s=nodeshutdown:NoExecute", node, corev1.TaintNodeOutOfService)
 }
 
 // confirmed reports whether an object is known not to be an outdated one from a backup.

@@ -1,6 +1,7 @@
 package deployment
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -8,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/index"
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
@@ -48,7 +50,11 @@ func (r *pass) nodeOf(pod *corev1.Pod) *corev1.Node {
 
 // replacedEarly reports whether the pod is on a lost node, and may run twice.
 func (r *pass) replacedEarly(pod *corev1.Pod) bool {
-	return r.onLostNode(pod) && !podutil.ToleratesLonger(pod, r.Config.EvictionGrace) && r.tiesOf(pod).NoCopy == ""
+	return r.onLostNode(pod) && !podutil.ToleratesLonger(pod, r.Config.EvictionGrace) && whyNoEarlyCopy(r.tiesOf(pod)) == ""
+}
+
+func whyNoEarlyCopy(ties resource.Ties) string {
+	return cmp.Or(ties.Stay, ties.Once, ties.NoCopy, ties.NoEarlyCopy)
 }
 
 func (r *pass) onLostNode(pod *corev1.Pod) bool {
@@ -82,10 +88,17 @@ func (r *pass) explainWaiting(set *replicator, counted []*corev1.Pod) {
 		if !r.onLostNode(pod) {
 			continue
 		}
-		if why := r.tiesOf(pod).NoCopy; why != "" {
-			r.plan.Add(r.WarnBlocked(set.owner, plan.Event{Source: set.source, Reason: "WaitingForLostNode",
-				Message: fmt.Sprintf("Pod %s gets no replacement until it is evicted from node %s, because %s", pod.Name, pod.Spec.NodeName, why)}))
-			return
+		ties := r.tiesOf(pod)
+		why := whyNoEarlyCopy(ties)
+		if why == "" {
+			continue
 		}
+		until := "until it is evicted from node " + pod.Spec.NodeName
+		if ties.Stay != "" || (ties.Once != "" && resource.FenceAfter(pod) == 0) {
+			until = "while it may still run on node " + pod.Spec.NodeName
+		}
+		r.plan.Add(r.WarnBlocked(set.owner, plan.Event{Source: set.source, Reason: "WaitingForLostNode",
+			Message: fmt.Sprintf("Pod %s gets no replacement %s, because %s", pod.Name, until, why)}))
+		return
 	}
 }

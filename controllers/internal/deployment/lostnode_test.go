@@ -164,7 +164,15 @@ func TestWhichPodsAreReplacedEarly(t *testing.T) {
 			hostPath("/var/log", false)(c, d)
 			d.Annotations = map[string]string{wire.AnnotationRebalance: "true"}
 		}, true},
-		{"emptyDir", func(_ *plantest.Cluster, d *appsv1.Deployment) { mount(d, emptyDir) }, true},
+		{"emptyDir", func(_ *plantest.Cluster, d *appsv1.Deployment) { mount(d, emptyDir) }, false},
+		{"a disposable emptyDir", func(_ *plantest.Cluster, d *appsv1.Deployment) {
+			mount(d, emptyDir)
+			d.Annotations = map[string]string{wire.AnnotationRebalance: "true"}
+		}, true},
+		{"an emptyDir that is safe to evict", func(_ *plantest.Cluster, d *appsv1.Deployment) {
+			mount(d, emptyDir)
+			d.Spec.Template.Annotations = map[string]string{"cluster-autoscaler.kubernetes.io/safe-to-evict": "true"}
+		}, true},
 		{"maxSurge 0", func(_ *plantest.Cluster, d *appsv1.Deployment) {
 			d.Spec.Strategy.RollingUpdate.MaxSurge = new(intstr.FromInt32(0))
 		}, false},
@@ -195,6 +203,17 @@ func TestWhichPodsAreReplacedEarly(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSeveralReplicasWithAnEmptyDirAreReplacedEarly(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		d := plantest.Deployment("web", 2)
+		mount(d, emptyDir)
+		spreadOut(c, d)
+		c.Judge(c.Pods("")[0].Spec.NodeName, wire.Lost)
+		work(c)
+		wantCounts(c, d, 2, 2)
+	})
 }
 
 func TestReplicaSetOfAnotherControllerIsNotReplacedEarly(t *testing.T) {

@@ -137,7 +137,7 @@ func (s *step) finish(end *batchv1.JobCondition, all bool) {
 		}
 		s.countRetry(index)
 	}
-	if !all || s.terminating > 0 {
+	if !all || s.terminating+s.sending > 0 {
 		return
 	}
 	last := *end

@@ -39,7 +39,7 @@ func (s *step) count() (all bool) {
 // countPod returns false for a pod that is counted with its successor.
 func (s *step) countPod(pod *corev1.Pod) bool {
 	index := s.index(pod)
-	if pod.Status.Phase == corev1.PodSucceeded {
+	if podutil.Succeeded(pod) {
 		if !s.indexed {
 			s.updated.Status.Succeeded++
 		} else if index >= 0 {

@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
+	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 )
 
 // retryBackoff is how long a Job waits after failures before it starts the next pod.
@@ -39,7 +40,8 @@ func (s *step) manageParallelism() {
 	}
 	wanted, have := s.wanted(), len(s.active)
 	s.deletePods(slices.Concat(s.surplus, podcontrol.RankForDeletion(s.active)[:max(0, have-wanted)]))
-	if s.waitsForTermination() {
+	have += s.sending
+	if s.waitsForTermination() || s.exclusive {
 		have += s.terminating
 	}
 	if have < wanted && s.NamespaceActive(s.current.Namespace) {
@@ -128,7 +130,7 @@ func (s *step) startableIndexes(n int) []int {
 			i = free - 1
 			continue
 		}
-		if s.busy[i] {
+		if s.busy[i] || (s.exclusive && s.stopping[i]) {
 			continue
 		}
 		if r, again := s.retries[i]; again {
@@ -146,7 +148,7 @@ func (s *step) startableIndexes(n int) []int {
 func (s *step) backoffDelay() time.Duration {
 	var success, failure time.Time
 	for _, pod := range s.podsOf.By(s.current) {
-		if end := s.finishTime(pod); pod.Status.Phase == corev1.PodSucceeded && end.After(success) {
+		if end := s.finishTime(pod); podutil.Succeeded(pod) && end.After(success) {
 			success = end
 		}
 	}

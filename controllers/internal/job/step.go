@@ -29,12 +29,16 @@ type step struct {
 	ended       []*corev1.Pod // and not counted yet
 	terminating int           // are being deleted, and have not ended
 	awaited     []*corev1.Pod // those of them that are counted when they end
+	sending     int           // have succeeded, and are counted, but their sidecars or unsent data remain
+	// exclusive says that no pod starts in the place of a terminating one; see resource.ForbidsOverlap.
+	exclusive bool
 
 	// Of an indexed Job: which indexes have succeeded and failed, which have a pod, and
 	// which are to be tried again.
 	indexed           bool
 	succeeded, failed resource.Indexes
 	busy              map[int]bool
+	stopping          map[int]bool // has a terminating pod
 	retries           map[int]retry
 	surplus           []*corev1.Pod // a second pod of an index, or one without a valid index
 
@@ -45,7 +49,12 @@ func newStep(j *pass, job *batchv1.Job) *step {
 	next := *job
 	next.Status = *job.Status.DeepCopy()
 	s := &step{pass: j, current: job, updated: &next, change: &plan.Change{}, busy: map[int]bool{}, retries: map[int]retry{},
-		indexed: ptr.Deref(job.Spec.CompletionMode, "") == batchv1.IndexedCompletion}
+		stopping: map[int]bool{}, indexed: ptr.Deref(job.Spec.CompletionMode, "") == batchv1.IndexedCompletion}
+	exclusive, err := resource.ForbidsOverlap(j.Decoder, j.View, job)
+	if err != nil {
+		j.plan.AddProblem(plan.ObjectError(job, err))
+	}
+	s.exclusive = exclusive || err != nil
 	if s.indexed {
 		s.succeeded = j.indexes(job, job.Status.CompletedIndexes)
 		if job.Spec.BackoffLimitPerIndex != nil {
@@ -70,9 +79,17 @@ func (j *pass) indexes(job *batchv1.Job, text string) resource.Indexes {
 
 // classify adds a pod to the active, surplus, terminating or finished ones.
 func (s *step) classify(pod *corev1.Pod) {
+	if podutil.Succeeded(pod) && !s.stopped(pod) { // no deletion or deadline can undo its work
+		s.sending++
+		if uncounted(pod) {
+			s.ended = append(s.ended, pod)
+		}
+		return
+	}
 	terminating := pod.DeletionTimestamp != nil && !s.stopped(pod)
 	if terminating {
 		s.terminating++
+		s.stopping[s.index(pod)] = true
 		if s.waitsForTermination() {
 			s.busy[s.index(pod)] = true
 		}

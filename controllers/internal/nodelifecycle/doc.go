@@ -6,8 +6,9 @@
 // no node as lost. So a new leader knows immediately which nodes are alive. The eviction delays follow
 // from the Nodes and those ages alone (grace.go), so a new leader continues the same schedule.
 //
-// A pod of a StatefulSet on a lost node stays Terminating, because it may still run. It also blocks the
-// deletion of its namespace, until the node returns, its fencing lease expires (fencing.go), or an
-// operator marks the node as out of service. DaemonSet pods are not evicted. On a node with the verdict
-// Lost, single writers do not wait for the eviction once they provably cannot write (singlewriter.go).
+// A pod that must not run twice stays Terminating on a lost node, because it may still run (waiting.go).
+// It also blocks the deletion of its namespace, until the node returns, its fencing lease expires
+// (fencing.go), or an operator marks the node as out of service. DaemonSet pods are not evicted, nor are pods
+// with data in a hostPath. On a node with the verdict Lost, single writers do not wait for the eviction once
+// they provably cannot write (singlewriter.go).
 package nodelifecycle

@@ -3,10 +3,8 @@ package nodelifecycle
 import (
 	"math"
 	"slices"
-	"strings"
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/klog/v2"
@@ -24,8 +22,8 @@ import (
 //
 // The agent of an unreachable node cannot say whether a pod has stopped. So the pod is
 // removed from the API at once, and its ReplicaSet replaces it: for a while it may run
-// twice. A pod of a StatefulSet must not: it is only asked to stop, and keeps its name until
-// the node is back or removed, or somebody deletes the pod by force. A fenced pod is asked
+// twice. A pod that must not (needsProofOfEnd) is only asked to stop. It stays until the node is
+// back, out of service or removed, or somebody deletes the pod by force. A fenced pod is asked
 // to stop, too, and removed when it must have ended by itself.
 //
 // g is nil for a node that is ready. changed are the pods that already have a change in this pass.
@@ -74,7 +72,7 @@ func (n *pass) evict(node *corev1.Node, g *grace, changed map[types.UID]bool) {
 			why.Message = "Deleting the pod: node " + node.Name + " stopped sending heartbeats"
 		}
 		switch {
-		case unreachable && len(pod.Finalizers) == 0 && !ownedByStatefulSet(pod) && resource.FenceAfter(pod) == 0:
+		case unreachable && len(pod.Finalizers) == 0 && !n.needsProofOfEnd(pod):
 			c.Remove(pod)
 			n.RecordEvent(c, pod, why)
 		case unreachable && pod.DeletionTimestamp != nil:
@@ -101,7 +99,7 @@ func (n *pass) explainDelay(node *corev1.Node, g *grace) {
 	}
 	if g != nil && g.why != "" && slices.ContainsFunc(n.podsOn(node.Name), delayed) {
 		n.plan.Add(n.WarnBlocked(node, plan.Event{Source: eventSource, Reason: "EvictionDelayed", Message: "Pods are not evicted yet: " + g.why +
-			". If the machine is off, release them: sheepctl taint node " + node.Name + " " + corev1.TaintNodeOutOfService + "=nodeshutdown:NoExecute"}))
+			". If the machine is off, release them: " + nodeutil.OutOfServiceCommand(node.Name)}))
 	}
 }
 
@@ -109,7 +107,7 @@ func (n *pass) explainDelay(node *corev1.Node, g *grace) {
 func (n *pass) deleteDisrupted(c *plan.Change, pod *corev1.Pod) {
 	marked := pod.DeepCopy()
 	podutil.SetCondition(marked, corev1.PodCondition{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue,
-		Reason: "DeletionByTaintManager", Message: "Taint manager: deleting due to NoExecute taint"}, n.Timestamp())
+		Reason: podutil.ReasonEvictedByNode, Message: "Taint manager: deleting due to NoExecute taint"}, n.Timestamp())
 	c.Delete(marked, n.Now)
 }
 
@@ -130,7 +128,7 @@ func (n *pass) evictionTime(pod *corev1.Pod, node *corev1.Node, g *grace) (at ti
 			since = arrived.Add(time.Second) // the stored time is rounded down
 		}
 		stay, forever := n.tolerationTime(pod, taint)
-		if forever {
+		if forever || (isReadinessTaint(taint) && n.staysForData(pod, node)) {
 			continue
 		}
 		end := since.Add(stay)
@@ -216,12 +214,6 @@ func (n *pass) deleteOrphanedPods() {
 			n.plan.Add(c)
 		}
 	}
-}
-
-// ownedByStatefulSet reports whether the pod is one of a StatefulSet.
-func ownedByStatefulSet(pod *corev1.Pod) bool {
-	ref := plan.ControllerOf(pod)
-	return ref != nil && ref.Kind == "StatefulSet" && strings.HasPrefix(ref.APIVersion, appsv1.GroupName+"/")
 }
 
 // ForceDelete adds the end of a pod whose agent cannot confirm it, and reports false if nothing is left

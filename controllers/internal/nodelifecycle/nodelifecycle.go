@@ -31,6 +31,7 @@ type pass struct {
 	*plan.World
 	plan   *plan.Plan
 	podsOn func(node string) []*corev1.Pod
+	tiesOf func(*corev1.Pod) resource.Ties
 	// overloaded is set while the servers probably miss heartbeats; see overload.go.
 	overloaded bool
 }
@@ -68,6 +69,7 @@ func affects(i *plan.Impact) {
 // their pods. It also renews the Leases that Kubernetes clients read.
 func Plan(w *plan.World) (*plan.Plan, error) {
 	n := &pass{World: w, plan: &plan.Plan{}, podsOn: plan.Memoize(func(node string) []*corev1.Pod { return plan.Find[*corev1.Pod](w, index.OnNode(node)) })}
+	n.tiesOf = plan.Memoize(n.readTies)
 	nodes := w.AllNodes()
 	n.overloaded = n.missesHeartbeats(nodes)
 	cidrs, graces := newCIDRAllocator(w, nodes), n.graces(nodes)
@@ -92,6 +94,7 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 		}
 		if len(c.Ops) == 0 { // else its taints may be outdated
 			n.evict(node, graces[node.Name], n.releaseSingleWriters(node))
+			n.explainWaiting(node)
 			n.moveStuckPods(node)
 		}
 	}

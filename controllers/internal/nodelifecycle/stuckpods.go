@@ -12,7 +12,6 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
 
-	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -53,7 +52,7 @@ func (n *pass) moveStuckPods(node *corev1.Node) {
 		}
 		why := "node " + node.Name + " cannot start pods"
 		marked := pod.DeepCopy()
-		podutil.SetCondition(marked, corev1.PodCondition{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: "DeletionByTaintManager", Message: why}, n.Timestamp())
+		podutil.SetCondition(marked, corev1.PodCondition{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: podutil.ReasonEvictedByNode, Message: why}, n.Timestamp())
 		c := (&plan.Change{}).IfLive(node).Delete(marked, n.Now)
 		n.RecordEvent(c, pod, plan.Event{Source: evictionEventSource, Reason: "TaintManagerEviction", Message: "Deleting the pod: " + why})
 		n.plan.Add(c)
@@ -62,14 +61,11 @@ func (n *pass) moveStuckPods(node *corev1.Node) {
 
 // staysWithData reports whether a stuck pod has run here and is to be kept, and says so in an event.
 func (n *pass) staysWithData(pod *corev1.Pod) bool {
-	ties, err := resource.TiesOf(n.Decoder, n.View, pod)
-	if err != nil {
-		n.plan.AddProblem(plan.ObjectError(pod, err))
-	}
+	ties := n.tiesOf(pod)
 	if ties.Keep == "" || !hasRun(pod) {
 		return false
 	}
-	n.plan.Add(n.WarnBlocked(pod, plan.Event{Source: evictionEventSource, Reason: "WaitingForNode",
+	n.plan.Add(n.WarnBlocked(pod, plan.Event{Source: evictionEventSource, Reason: reasonWaitingForNode,
 		Message: "Node " + pod.Spec.NodeName + " cannot start pods, but this pod is not moved, because " + ties.Keep + ". Repair the node, or delete the pod"}))
 	return true
 }

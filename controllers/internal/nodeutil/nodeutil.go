@@ -28,6 +28,11 @@ func OutOfService(node *corev1.Node) bool {
 		slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeOutOfService })
 }
 
+// OutOfServiceCommand returns the command with which an administrator declares that.
+func OutOfServiceCommand(node string) string {
+	return "sheepctl taint node " + node + " " + corev1.TaintNodeOutOfService + "=nodeshutdown:NoExecute"
+}
+
 // KillTimeout is how long the kernel may take to kill all processes of a fenced pod after its lease
 // has expired.
 const KillTimeout = 5 * time.Second

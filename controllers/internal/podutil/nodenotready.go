@@ -15,3 +15,12 @@ func NodeNotReady(pod *corev1.Pod) bool {
 		return c.Type == corev1.PodReady && c.Status != corev1.ConditionTrue && c.Reason == ReasonNodeNotReady
 	})
 }
+
+// ReasonEvictedByNode is that of the DisruptionTarget condition of a pod that the node controller has deleted.
+const ReasonEvictedByNode = "DeletionByTaintManager"
+
+// EvictedByNode reports whether the node controller has deleted the pod.
+func EvictedByNode(pod *corev1.Pod) bool {
+	c := Condition(pod, corev1.DisruptionTarget)
+	return pod.DeletionTimestamp != nil && c != nil && c.Reason == ReasonEvictedByNode
+}

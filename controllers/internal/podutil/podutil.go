@@ -13,6 +13,16 @@ import (
 // Finished is wire.PodFinished.
 func Finished(pod *corev1.Pod) bool { return wire.PodFinished(pod) }
 
+// Succeeded reports whether the pod's work is done. Its agent says so before the phase does, which waits
+// for the pod's sidecars and its unsent data.
+func Succeeded(pod *corev1.Pod) bool {
+	if Finished(pod) {
+		return pod.Status.Phase == corev1.PodSucceeded
+	}
+	ready := Condition(pod, corev1.PodReady)
+	return ready != nil && ready.Reason == "PodCompleted"
+}
+
 // Active is wire.PodActive. Such a pod counts as a replica.
 func Active(pod *corev1.Pod) bool { return wire.PodActive(pod) }
 

@@ -30,7 +30,7 @@ const (
 // displace moves other pods away for a pod that has to run beside a copy of its replicated volume. It returns what
 // it has reserved, which may be nothing.
 func (s *volumeBinder) displace(p *plan.Plan, state *scheduler.State, pod *corev1.Pod) (reservation, error) {
-	if s.preFilter(pod) != "" || !s.hasIdleReplicas(pod) {
+	if s.preFilter(pod) != "" || s.checkPredecessors(pod) != "" || !s.hasIdleReplicas(pod) {
 		return reservation{}, nil
 	}
 	chosen, err := state.Displace(pod, s.isMovable)

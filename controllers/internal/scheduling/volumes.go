@@ -92,7 +92,7 @@ func (s *volumeBinder) place(state *scheduler.State, nodes int, pod *corev1.Pod)
 	if len(volumeutil.ClaimsOf(pod)) == 0 {
 		return state.Place(pod, s.Rand)
 	}
-	if why := cmp.Or(s.preFilter(pod), s.checkExclusive(pod)); why != "" {
+	if why := cmp.Or(s.preFilter(pod), s.checkPredecessors(pod), s.checkExclusive(pod)); why != "" {
 		return nil, &scheduler.FitError{Nodes: nodes, Reasons: map[string]int{why: nodes}, Cause: wire.CauseVolume}
 	}
 	if s.only = s.mountingNode(pod); s.only != "" {
@@ -152,7 +152,7 @@ func (s *volumeBinder) placeWithinLimits(state *scheduler.State, pod *corev1.Pod
 // findVictims is for a pod that fits nowhere. Nothing is preempted for one that waits for its claims,
 // or for another round of provisioning.
 func (s *volumeBinder) findVictims(p *plan.Plan, state *scheduler.State, pod *corev1.Pod) (*scheduler.Room, error) {
-	if s.preFilter(pod) != "" {
+	if cmp.Or(s.preFilter(pod), s.checkPredecessors(pod)) != "" {
 		return nil, nil
 	}
 	for _, name := range volumeutil.ClaimsOf(pod) {
