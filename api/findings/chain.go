@@ -195,7 +195,7 @@ func (c *chain) behindPod(d *draft, pod *corev1.Pod) link {
 	}
 	switch {
 	case lostNode != nil:
-		return link{cause: lostNode, alternative: ", or wait until its pods are replaced on other nodes"}
+		return link{cause: lostNode, alternative: c.besidesReturn(pod)}
 	case pod.Spec.NodeName == "":
 		return c.behindWaiting(pod)
 	case pod.Status.Phase == corev1.PodPending && d.nature() != workload.Evident:

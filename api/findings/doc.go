@@ -33,7 +33,7 @@
 //	cluster      backups.go, volumebackups.go, notify.go, clustertime.go; diagnosis.go has the machines' clocks,
 //	             certificates and versions
 //	forecasts    what the loss or the drain of a machine would cost: nodeloss.go with internal/nodeloss,
-//	             machines.go, members.go, images.go, drain.go
+//	             machines.go, ties.go, members.go, images.go, drain.go
 //
 // The search for causes:
 //

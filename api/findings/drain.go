@@ -68,8 +68,8 @@ func DrainOf(node string, nodes []corev1.Node, pods []corev1.Pod, volumes []core
 		}
 		claimed := volumesClaimedBy(pod, volumes)
 		moves := unmovable[pod] == nil
-		ties := resource.OwnTies(pod)
-		leaves := moves && ties.HostPath == ""
+		hasHostPath := tiesWithVolumes(pod, claimed).HostPath != ""
+		leaves := moves && !hasHostPath
 		interrupted := isInterrupted(pod, pods, len(claimed) > 0)
 		for list, belongs := range map[*[]string]bool{
 			&d.Stranded:    !moves,
@@ -77,7 +77,7 @@ func DrainOf(node string, nodes []corev1.Node, pods []corev1.Pod, volumes []core
 			&d.Moved:       leaves && !interrupted && owner != nil && owner.Kind != "Job",
 			&d.Unowned:     owner == nil,
 			&d.EmptyDir:    slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.EmptyDir != nil }),
-			&d.HostPath:    ties.HostPath != "",
+			&d.HostPath:    hasHostPath,
 		} {
 			if belongs {
 				*list = append(*list, name)
@@ -99,6 +99,18 @@ func volumesClaimedBy(pod *corev1.Pod, volumes []corev1.PersistentVolume) (claim
 		}
 	}
 	return claimed
+}
+
+// tiesWithVolumes returns the ties of a pod whose claims are known only by their volumes.
+func tiesWithVolumes(pod *corev1.Pod, claimed []*corev1.PersistentVolume) resource.Ties {
+	return resource.TiesWith(pod, false, func(claim string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
+		for _, volume := range claimed {
+			if volume.Spec.ClaimRef.Name == claim {
+				return &corev1.PersistentVolumeClaim{Spec: corev1.PersistentVolumeClaimSpec{AccessModes: volume.Spec.AccessModes}}, volume
+			}
+		}
+		return nil, nil
+	})
 }
 
 // isInterrupted is false for the stateless pod of a Deployment, whose eviction waits for its replacement.

@@ -30,6 +30,8 @@ func TestDrainOf(t *testing.T) {
 	local := corev1.PersistentVolume{Spec: corev1.PersistentVolumeSpec{
 		ClaimRef: &corev1.ObjectReference{Namespace: "n", Name: "data"}, NodeAffinity: resource.OnNode("a")}}
 	claim := &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}
+	directory := corev1.PersistentVolume{Spec: corev1.PersistentVolumeSpec{ClaimRef: &corev1.ObjectReference{Namespace: "n", Name: "wiki"}}}
+	directory.Spec.HostPath = &corev1.HostPathVolumeSource{Path: "/srv/wiki"}
 	got, err := DrainOf("a", nodes, []corev1.Pod{
 		pod("logs", "DaemonSet", corev1.VolumeSource{}),
 		pod("db", "StatefulSet", corev1.VolumeSource{PersistentVolumeClaim: claim}),
@@ -38,11 +40,12 @@ func TestDrainOf(t *testing.T) {
 		pod("files", "ReplicaSet", corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv"}}),
 		pod("bare", "", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}),
 		pod("fifth", "ReplicaSet", corev1.VolumeSource{}),
-	}, []corev1.PersistentVolume{local})
+		pod("wiki", "ReplicaSet", corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "wiki"}}),
+	}, []corev1.PersistentVolume{local, directory})
 	want := Drain{
-		Pods:     []string{"n/db", "n/queue", "n/web", "n/files", "n/bare", "n/fifth"},
-		Stranded: []string{"n/db", "n/fifth"}, Interrupted: []string{"n/queue"}, Moved: []string{"n/web"},
-		Unowned: []string{"n/bare"}, EmptyDir: []string{"n/bare"}, HostPath: []string{"n/files"},
+		Pods:     []string{"n/db", "n/queue", "n/web", "n/files", "n/bare", "n/fifth", "n/wiki"},
+		Stranded: []string{"n/db", "n/fifth", "n/wiki"}, Interrupted: []string{"n/queue"}, Moved: []string{"n/web"},
+		Unowned: []string{"n/bare"}, EmptyDir: []string{"n/bare"}, HostPath: []string{"n/files", "n/wiki"},
 	}
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, want)

@@ -12,7 +12,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 	"github.com/shepherd-project/shepherd/api/lbstatus"
-	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -22,9 +21,30 @@ var lossKinds = []string{"volume", "quorum", "image", "capacity", "pinned", "mem
 // costs are the machines by name. A server and a node with one name are one machine.
 type costs map[string]*Machine
 
+// lossRemedies are for lasting losses, by their kind.
+var lossRemedies = map[string]string{
+	"volume":   "back the volume up, and keep an up-to-date copy on a second node with a replicated volume",
+	"quorum":   "keep three healthy servers, each on a machine of its own",
+	"image":    "import the image on all nodes, or push it to a registry",
+	"capacity": "add a node, or lower the requests or replicas of workloads",
+	"pinned":   "give the pods a controller, and let more than one node take them",
+	"member":   "run enough members, each on a node of its own",
+	"replica":  "run a replica on another node, and keep three healthy servers",
+	"address":  "publish it at a VIP, and keep two nodes and three healthy servers",
+}
+
+// add records a loss with the usual remedy of its kind.
 func (c costs) add(machine, kind, subject string, lasting bool, format string, args ...any) {
+	loss := Loss{Kind: kind, Subject: subject, Lasting: lasting, Message: fmt.Sprintf(format, args...)}
+	if lasting {
+		loss.Remedy = lossRemedies[kind]
+	}
+	c.record(machine, loss)
+}
+
+func (c costs) record(machine string, loss Loss) {
 	if m := c[machine]; m != nil {
-		m.Losses = append(m.Losses, Loss{Kind: kind, Subject: subject, Lasting: lasting, Message: fmt.Sprintf(format, args...)})
+		m.Losses = append(m.Losses, loss)
 	}
 }
 
@@ -45,6 +65,7 @@ func listMachines(v *view) (machines []Machine) {
 	}
 	named := costOfVolumes(v, c)
 	costOfMembers(v, c, named)
+	costOfWaiting(v, c, named)
 	costOfReplicas(v, c, named)
 	costOfSoleCopies(v, c)
 	costOfAddresses(v, c)
@@ -197,33 +218,25 @@ func costOfWorkload(v *view, c costs, subject string, p *corev1.Pod, count int) 
 	if count > 1 {
 		has = fmt.Sprintf("%s has all its %d pods here", subject, count)
 	}
-	switch path := resource.OwnTies(p).HostPath; {
-	case path != "":
-		c.add(node, "volume", subject, true, "%s keeps its data in the hostPath %s of this machine", subject, path)
+	switch ties := v.tiesOf(p); {
+	case ties.HostPath != "":
+		c.record(node, Loss{Kind: "volume", Subject: subject, Lasting: true, Remedy: hostPathRemedy,
+			Message: fmt.Sprintf("%s keeps its data in the hostPath %s of this machine", subject, ties.HostPath)})
 	case owner == nil:
 		c.add(node, "pinned", subject, true, "%s has no controller that would replace it", subject)
 	case len(v.nodes) == 1 || v.loss.placement != nil && v.loss.placement.Pinned(p):
 		c.add(node, "pinned", subject, true, "%s, and no other node may take it", has)
-	case resource.FenceAfter(p) == 0 && !v.isReplicated(p) && (owner.Kind == "StatefulSet" || holdsSingleNodeDisk(v, p)):
-		c.add(node, "replica", subject, true, "%s, and is down until the machine returns or is declared off", has)
+	case v.awaitsRelease(p, ties):
+		c.record(node, Loss{Kind: "replica", Subject: subject, Lasting: true, Remedy: singleWriterRemedy(node),
+			Message: has + ", and is down until the machine returns or is declared off"})
 	case !v.failsOver(node):
 		c.add(node, "replica", subject, true, "%s, and is down until the servers have a quorum again", has)
+	case count == 1 && ties.Scratch != "":
+		c.record(node, Loss{Kind: "replica", Subject: subject, Remedy: scratchRemedy,
+			Message: fmt.Sprintf("%s, and is down until that pod is evicted. Its replacement lacks the data of the volume %s", has, ties.Scratch)})
 	default:
 		c.add(node, "replica", subject, false, "%s, and is down until another node has started one", has)
 	}
-}
-
-// holdsSingleNodeDisk reports whether the pod has a CSI volume that stays with a lost node.
-func holdsSingleNodeDisk(v *view, p *corev1.Pod) bool {
-	return slices.ContainsFunc(wire.PersistentClaims(p), func(claimName string) bool {
-		claim := byName(&v.claims, v.Claims)[name{Namespace: p.Namespace, Name: claimName}]
-		if claim == nil {
-			return false
-		}
-		volume := byName(&v.volumes, v.Volumes)[name{Name: claim.Spec.VolumeName}]
-		return volume != nil && volume.Spec.CSI != nil &&
-			!slices.Contains(volume.Spec.AccessModes, corev1.ReadWriteMany) && !slices.Contains(volume.Spec.AccessModes, corev1.ReadOnlyMany)
-	})
 }
 
 func costOfAddresses(v *view, c costs) {

@@ -100,15 +100,9 @@ func forecastLosses(in lossInput, stays func(*corev1.Pod) bool) (*lossForecast, 
 
 // keptByOwner returns a test for the pods that their controllers keep on their nodes.
 func keptByOwner(v *view) func(*corev1.Pod) bool {
-	kept := map[nodeloss.Workload]bool{}
-	for _, c := range v.Controllers {
-		if workload.KeepsPodsInPlace(c) {
-			kept[nodeloss.Workload{Kind: c.Kind, Namespace: c.Metadata.Namespace, Name: c.Metadata.Name}] = true
-		}
-	}
 	return func(p *corev1.Pod) bool {
-		w := v.workloads.Of(p)
-		return w != nil && kept[nodeloss.Workload{Kind: w.Kind, Namespace: w.Namespace, Name: w.Name}]
+		c := v.controllerOf(p)
+		return c != nil && workload.KeepsPodsInPlace(c)
 	}
 }
 
@@ -200,7 +194,7 @@ func checkHostPaths(v *view, out *results) {
 	}
 	for _, p := range v.loss.forecast.hostPaths {
 		out.aboutOwner(p.Workload).add(Warning,
-			fmt.Sprintf("its hostPath %s stays on node %s, but after an eviction or a rollout its pod may start on another node", p.Path, p.Node),
+			fmt.Sprintf("its hostPath %s stays on node %s, but after a drain or a rollout its pod may start on another node", p.Path, p.Node),
 			fmt.Sprintf(`use a claim, or a nodeSelector for %s. If the pod needs nothing that is in that path, give its template the annotation %s: "true"`,
 				corev1.LabelHostname, wire.AnnotationRebalance))
 	}

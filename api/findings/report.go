@@ -128,4 +128,6 @@ type Loss struct {
 	Message string `json:"message"`
 	// Lasting says that the cluster does not repair it by itself.
 	Lasting bool `json:"lasting,omitempty"`
+	// Remedy says how to avoid the loss. It is empty for one that most clusters accept.
+	Remedy string `json:"remedy,omitempty"`
 }

@@ -6,6 +6,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/findings/internal/nodeloss"
 	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 )
 
@@ -27,17 +28,19 @@ type view struct {
 	workloads workload.Result
 	loss      nodeLoss
 
-	published  func() siteList
-	replicated func() []replicatedVolume
-	images     func() []importedImage
-	machines   func() []Machine
-	pathFault  func() pathFault
+	published   func() siteList
+	replicated  func() []replicatedVolume
+	images      func() []importedImage
+	machines    func() []Machine
+	pathFault   func() pathFault
+	controllers func() map[nodeloss.Workload]*Controller
 	indexes
 }
 
 // newView takes the forecast of the previous report, or nil.
 func newView(s *State, cached *lossForecast) *view {
 	v := &view{State: s, nodeByName: map[string]*node{}}
+	v.controllers = sync.OnceValue(func() map[nodeloss.Workload]*Controller { return controllersByWorkload(v) })
 	readServers(v)
 	findReference(v)
 	readNodes(v)

@@ -50,6 +50,8 @@ type Report struct {
 	Width int
 	// Time is when the cluster was judged, by its own clock. It may be zero.
 	Time time.Time
+	// Machines say what the loss of each one would cost.
+	Machines []findings.Machine
 }
 
 // Check records findings about one subject.
@@ -109,7 +111,11 @@ func (r *Report) Print(w io.Writer, asJSON bool) error {
 	if asJSON {
 		enc := json.NewEncoder(w)
 		enc.SetIndent("", "  ")
-		return enc.Encode(map[string]any{"passed": r.Err() == nil, "summary": n, "findings": sorted})
+		document := map[string]any{"passed": r.Err() == nil, "summary": n, "findings": sorted}
+		if len(r.Machines) > 0 {
+			document["machines"] = r.Machines
+		}
+		return enc.Encode(document)
 	}
 	return r.printText(w, sorted)
 }

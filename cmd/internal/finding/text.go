@@ -48,6 +48,7 @@ func (r *Report) printText(out io.Writer, sorted []Finding) error {
 	default:
 		r.printTable(w, entries)
 	}
+	r.printLosses(w)
 	n := r.count()
 	fmt.Fprintf(w, "\nok: %d, warning: %d, unknown: %d, failed: %d\n", n[OK], n[Warning], n[Unknown], n[Failed])
 	return w.Flush()

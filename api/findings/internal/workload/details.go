@@ -97,3 +97,13 @@ func (c *Controller) UnmarshalJSON(text []byte) error {
 func KeepsPodsInPlace(c *Controller) bool {
 	return c.details.Spec.Template.Spec.NodeName != "" || c.details.Metadata.Annotations[wire.AnnotationRebalance] == "false"
 }
+
+// HasMovablePods reports whether a controller declares that its pods need nothing of their nodes.
+func HasMovablePods(c *Controller) bool {
+	return c.Kind == "Deployment" && c.details.Metadata.Annotations[wire.AnnotationRebalance] == "true"
+}
+
+// ForbidsOverlap reports whether a controller is a CronJob that starts no run beside another.
+func ForbidsOverlap(c *Controller) bool {
+	return c.details.Spec.ConcurrencyPolicy == batchv1.ForbidConcurrent
+}

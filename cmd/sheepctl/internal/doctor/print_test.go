@@ -102,3 +102,24 @@ func TestTextNamesEachSubjectThatIsNotChecked(t *testing.T) {
 		}
 	}
 }
+
+func TestTextSaysWhatEachLossWouldCost(t *testing.T) {
+	report := &findings.Report{Machines: []findings.Machine{
+		{Name: "a", Losses: []findings.Loss{{Message: "db waits", Remedy: "use a claim"}, {Message: "wiki waits", Remedy: "use a claim"}, {Message: "web moves"}}},
+		{Name: "b", Losses: []findings.Loss{{Message: "shop moves"}}},
+		{Name: "c", Down: true, Losses: []findings.Loss{{Message: "cache waits", Remedy: "use a claim"}}},
+	}}
+	const lasting, summary = "If machine a is lost: db waits wiki waits Remedy: use a claim ", "ok: 0, warning: 0, unknown: 0, failed: 0"
+	for brief, want := range map[bool]string{
+		true:  "All checks have passed. " + lasting + summary,
+		false: "STATUS CHECK SUBJECT FINDING " + lasting + "web moves If machine b is lost: shop moves " + summary,
+	} {
+		rows := Rows(report)
+		rows.Brief = brief
+		var text strings.Builder
+		err := rows.Print(&text, false)
+		if got := strings.Join(strings.Fields(text.String()), " "); err != nil || got != want {
+			t.Errorf("text = %q, %v; want %q", got, err, want)
+		}
+	}
+}
