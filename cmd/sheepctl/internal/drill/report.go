@@ -14,11 +14,15 @@ import (
 // killCommand is the report's name for the fault of Command.
 const killCommand = "kill-command"
 
+// scope keeps a reader from taking the verdict for more than it is.
+const scope = "the drill's own writes to the API, and not the applications' data"
+
 // Report is the evidence of a drill and its verdict. Of several rounds, it describes the worst.
 type Report struct {
 	Run            string    `json:"run"`
 	Passed         bool      `json:"passed"`
 	Failures       []Failure `json:"failures,omitempty"`
+	Checked        string    `json:"checked,omitempty"` // what the verdict covers
 	FaultTime      time.Time `json:"faultTime"`
 	FaultMissed    bool      `json:"faultMissed,omitempty"` // nothing shows that the fault hit its victim
 	Before         Leader    `json:"leaderBefore"`
@@ -152,6 +156,7 @@ type Pod struct {
 
 // judge derives the verdict from the evidence.
 func (r *Report) judge() {
+	r.Checked = scope
 	failIf := func(failed bool, verdict, format string, args ...any) {
 		if failed {
 			r.Failures = append(r.Failures, Failure{verdict, fmt.Sprintf(format, args...)})

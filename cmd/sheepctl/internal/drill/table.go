@@ -156,5 +156,5 @@ func (r *Report) machinesText() string {
 		fmt.Fprintln(columns, strings.Join(row, "\t"))
 	}
 	_ = columns.Flush() // a Builder does not fail
-	return w.String() + format(append(r.tableNotes(), line{"verdict", r.verdict() + "\n"}))
+	return w.String() + format(append(r.tableNotes(), line{"checked", scope}, line{"verdict", r.verdict() + "\n"}))
 }

@@ -25,7 +25,7 @@ func (r *Report) String() string {
 	if len(r.Rounds) > 0 {
 		lines = append(lines, line{"all rounds", r.spread()}, line{"worst round", fmt.Sprint(r.Round, ", shown below\n")})
 	}
-	return format(slices.Concat(lines, r.rows(), []line{{"verdict", r.verdict() + "\n"}}))
+	return format(slices.Concat(lines, r.rows(), []line{{"checked", scope}, {"verdict", r.verdict() + "\n"}}))
 }
 
 func format(lines []line) string {
