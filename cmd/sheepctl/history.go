@@ -3,13 +3,11 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
@@ -81,19 +79,12 @@ func fetchHistory(ctx context.Context, c *apiclient.Client, query history.Query)
 	result := client.RESTClient().Get().AbsPath(history.Path).
 		Param("since", query.Since.String()).Param("namespace", query.Namespace).Param("search", query.Search).Do(ctx)
 	body, err := result.Raw()
-	if apierrors.IsNotFound(err) {
-		return nil, errors.New("the server runs an earlier release, which keeps no history: " +
-			"run `sheepctl cluster upgrade`")
-	}
 	if err != nil {
 		return nil, result.Error() // it has the server's message
 	}
 	report := &history.Report{}
 	if err := json.Unmarshal(body, report); err != nil {
 		return nil, fmt.Errorf("read the history: unexpected response: %w", err)
-	}
-	if report.Incidents == nil { // the server runs an earlier release
-		report.Incidents = history.Incidents(report)
 	}
 	return report, nil
 }

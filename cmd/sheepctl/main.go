@@ -30,7 +30,7 @@ func main() {
 	}
 	absent := useMachineKubeconfig(os.Args[1:])
 	if err := cli.RunNoErrOutput(newCommand(absent, os.Args...)); err != nil {
-		cmdutil.CheckErr(err) // prints as kubectl does, and exits
+		cmdutil.CheckErr(apiclient.ExplainUnknownPath(err)) // prints as kubectl does, and exits
 	}
 }
 

@@ -16,7 +16,6 @@ import (
 
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/kubernetes"
@@ -139,9 +138,6 @@ func readWorld(ctx context.Context, client kubernetes.Interface) (*agent.World, 
 		return state, err
 	}
 	cidr, err := client.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return w, nil // older servers do not say
-	}
 	if err != nil {
 		return nil, fmt.Errorf("read the service CIDR: %w", err)
 	}

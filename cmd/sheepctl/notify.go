@@ -71,9 +71,6 @@ func callNotify(ctx context.Context, c *apiclient.Client, path string, req notif
 	} else {
 		err = c.Call(ctx, http.MethodPost, path, req, &status)
 	}
-	if apiclient.IsUnknownPath(err) {
-		err = errors.New("the server runs an earlier release, which sends no notifications: upgrade it")
-	}
 	return status, err
 }
 

@@ -12,6 +12,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/support"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcmd"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
@@ -50,6 +51,9 @@ func newStatusCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 			}
 			if status.Backups, err = cluster.Backups(cmd.Context(), status); err != nil {
 				status.Warnings = append(status.Warnings, "the state of the backups is unknown: "+err.Error())
+			}
+			if err := support.CheckMembers(status.Members); err != nil {
+				status.Warnings = append(status.Warnings, err.Error())
 			}
 			if output == "json" {
 				err = printing.JSON(streams.Out, status)

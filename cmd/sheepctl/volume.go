@@ -11,6 +11,7 @@ import (
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/support"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcmd"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
@@ -65,7 +66,7 @@ func newVolumeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 		if cancel {
 			return v.CancelMove(cmd.Context(), args[0])
 		}
-		if err := checkServersCanMove(cmd.Context(), c); err != nil {
+		if err := refuseOldServers(cmd.Context(), c); err != nil {
 			return err
 		}
 		return v.Move(cmd.Context(), args[0], args[1], dryRun)
@@ -122,11 +123,11 @@ func newVolumeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 	return root
 }
 
-// checkServersCanMove refuses servers that would store the request for a move, and ignore it.
-func checkServersCanMove(ctx context.Context, c *apiclient.Client) error {
+// refuseOldServers precedes a request that an old server would store, and ignore.
+func refuseOldServers(ctx context.Context, c *apiclient.Client) error {
 	var status wire.ClusterStatus
 	if c.Call(ctx, http.MethodGet, wire.PathStatus, nil, &status) != nil {
 		return nil // an access grant may not read the status; an unread request is then withdrawn
 	}
-	return volumes.CheckServers(status.Members)
+	return support.CheckMembers(status.Members)
 }

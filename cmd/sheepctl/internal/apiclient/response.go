@@ -7,8 +7,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/support"
 )
 
 // ResponseError is a server's response that is no success.
@@ -38,6 +42,25 @@ func answerError(method, path string, resp *http.Response) error {
 
 // IsUnknownPath reports whether the server has no handler for the request, as in an earlier release.
 func IsUnknownPath(err error) bool {
-	response, ok := errors.AsType[*ResponseError](err)
-	return ok && response.Status == http.StatusNotFound && !response.explained
+	if response, ok := errors.AsType[*ResponseError](err); ok {
+		return response.Status == http.StatusNotFound && !response.explained
+	}
+	status, ok := errors.AsType[*apierrors.StatusError](err)
+	if !ok || !apierrors.IsNotFound(status) {
+		return false
+	}
+	namesObject := status.ErrStatus.Details != nil && status.ErrStatus.Details.Name != ""
+	return !namesObject && strings.HasPrefix(status.ErrStatus.Message, unknownPathMessage)
+}
+
+// unknownPathMessage is what Kubernetes' servers and clients say of a 404 that is about no object.
+const unknownPathMessage = "the server could not find the requested resource"
+
+// ExplainUnknownPath gives all commands one explanation of a server that lacks a feature. It returns other errors unchanged.
+func ExplainUnknownPath(err error) error {
+	if !IsUnknownPath(err) {
+		return err
+	}
+	// It does not wrap err, because kubectl prints only the status of a StatusError.
+	return errors.New(err.Error() + "\n" + support.UnknownPath)
 }

@@ -2,12 +2,18 @@ package apiclient
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/support"
 )
 
 func TestOnlyAnUnknownPathMeansAnEarlierRelease(t *testing.T) {
@@ -30,6 +36,24 @@ func TestOnlyAnUnknownPathMeansAnEarlierRelease(t *testing.T) {
 		err := fmt.Errorf("list: %w", answerError(http.MethodGet, "/path", w.Result()))
 		if got := IsUnknownPath(err); got != c.want {
 			t.Errorf("%s: IsUnknownPath(%v) = %v, want %v", name, err, got, c.want)
+		}
+	}
+}
+
+func TestOnlyAnUnknownPathIsExplained(t *testing.T) {
+	unknown := apierrors.NewGenericServerResponse(http.StatusNotFound, "GET", schema.GroupResource{}, "", "", 0, false)
+	for name, c := range map[string]struct {
+		err       error
+		explained bool
+	}{
+		"a path of Shepherd":   {&ResponseError{Status: http.StatusNotFound}, true},
+		"a path of Kubernetes": {fmt.Errorf("read the history: %w", unknown), true},
+		"a missing object":     {apierrors.NewNotFound(schema.GroupResource{Resource: "namespaces"}, "shop"), false},
+		"another failure":      {errors.New("no route to host"), false},
+	} {
+		got := ExplainUnknownPath(c.err).Error()
+		if !strings.HasPrefix(got, c.err.Error()) || strings.HasSuffix(got, support.UnknownPath) != c.explained {
+			t.Errorf("%s: got %q, want explained=%t", name, got, c.explained)
 		}
 	}
 }

@@ -142,10 +142,7 @@ func changeSchedule(ctx context.Context, c *apiclient.Client, progress io.Writer
 	}
 	var info backup.ScheduleInfo
 	if err := c.Call(ctx, http.MethodPost, backup.PathSchedule, change, &info); err != nil {
-		if strings.Contains(err.Error(), `unknown field "volumes"`) || strings.Contains(err.Error(), `unknown field "full"`) {
-			return nil, errNoVolumeBackups
-		}
-		return nil, explainEarlierRelease(err)
+		return nil, err
 	}
 	start := time.Now()
 	said := start

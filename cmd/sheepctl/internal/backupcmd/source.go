@@ -242,7 +242,7 @@ func fetchReport(ctx context.Context, c *apiclient.Client, backups bool) (*backu
 	defer cancel()
 	report := new(backup.Report)
 	err := c.Stream(ctx, fmt.Sprintf("%s?summary=%t", backup.PathReport, !backups), func(r io.Reader) error { return json.NewDecoder(r).Decode(report) })
-	return report, explainEarlierRelease(err)
+	return report, err
 }
 
 func fetchPassphrase(ctx context.Context, c *apiclient.Client) (backup.Passphrase, error) {
@@ -253,13 +253,5 @@ func fetchPassphrase(ctx context.Context, c *apiclient.Client) (backup.Passphras
 		_, err := text.ReadFrom(r)
 		return err
 	})
-	return backup.ParsePassphrase(text.Bytes()), explainEarlierRelease(err)
-}
-
-// explainEarlierRelease is for the paths of the backup schedule, which respond with 404 only where they are unknown.
-func explainEarlierRelease(err error) error {
-	if apiclient.IsUnknownPath(err) {
-		return errors.New("the server runs an earlier release, which has no backup schedule of the cluster: upgrade it, or run `sheepctl backup save FILE`")
-	}
-	return err
+	return backup.ParsePassphrase(text.Bytes()), err
 }

@@ -113,8 +113,7 @@ func compareBackup(ctx context.Context, c *apiclient.Client, progress io.Writer,
 		return nil, errors.New("there is no kubeconfig")
 	}
 	fmt.Fprintln(progress, "comparing with the cluster")
-	// This small request fails soon if the cluster is lost. It also fails for an earlier release,
-	// which would take the comparison for a backup that was saved.
+	// This small request fails soon if the cluster is lost.
 	report, err := fetchReport(ctx, c, false)
 	if err != nil {
 		return nil, err

@@ -63,19 +63,9 @@ func newVolumesCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 	return cmd
 }
 
-// errNoVolumeBackups is returned by servers that do not know the paths of volume backups.
-var errNoVolumeBackups = errors.New("the server runs an earlier release, which has no volume backups: upgrade it")
-
 // clusterVolumes returns a reader that asks the running cluster.
 func clusterVolumes(c *apiclient.Client) backup.VolumeReader {
-	get := func(ctx context.Context, path string, read func(io.Reader) error) error {
-		err := c.Stream(ctx, path, read)
-		if apiclient.IsUnknownPath(err) {
-			return errNoVolumeBackups
-		}
-		return err
-	}
-	return backup.VolumeReader{Get: get}
+	return backup.VolumeReader{Get: c.Stream}
 }
 
 // VolumeStatus asks the cluster for the state of its volume backups and restores.
@@ -195,7 +185,7 @@ func volumeRows(status volumebackup.Status, backups []volumebackup.Backup) (rows
 	}
 	for _, b := range backups {
 		id := identity{b.Namespace + "/" + b.Claim, b.Owner()}
-		row := cmp.Or(known[id], known[identity{claim: id.claim}]) // servers of v0.5.0 name no UIDs
+		row := known[id]
 		if row == nil {
 			row = &volumeRow{claim: id.claim, node: "<none>", state: "no bound claim with UID " + id.owner}
 			known[id] = row

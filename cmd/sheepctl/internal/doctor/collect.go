@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
@@ -123,23 +122,19 @@ func (e *evidence) askServers(ctx context.Context, cluster survey.Cluster) {
 		}
 	}
 	requests.Wait()
-	// Older servers do not pass the request for a diagnosis on to nodes.
 	rank := func(s *server) int {
 		return slices.Index([]bool{s.Healthy && s.Err == nil && s.Role == wire.RoleLeader, s.Healthy && s.Err == nil, s.Healthy, s.Name == e.status.Server, true}, true)
 	}
 	slices.SortStableFunc(e.servers, func(a, b *server) int { return rank(a) - rank(b) })
 }
 
-// askBackups takes the first report that a server gives: each one asks the others. Earlier releases have none.
+// askBackups takes the first report that a server gives: each one asks the others.
 func (e *evidence) askBackups(ctx context.Context) {
 	for _, via := range e.servers {
 		if via.Err != nil || e.Backups != nil {
 			continue
 		}
-		err := getJSON(ctx, via.api.RESTClient().Get().AbsPath(backup.PathReport).Param("summary", "true"), &e.Backups)
-		if !apierrors.IsNotFound(err) {
-			e.Missing["backups"] = err
-		}
+		e.Missing["backups"] = getJSON(ctx, via.api.RESTClient().Get().AbsPath(backup.PathReport).Param("summary", "true"), &e.Backups)
 	}
 }
 

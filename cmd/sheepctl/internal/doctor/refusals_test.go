@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -18,18 +17,15 @@ import (
 )
 
 func TestLacksDiagnosis(t *testing.T) {
-	const released = "the agent of node w1 has an earlier version, which cannot do this: upgrade it"
 	stated := apierrors.NewServiceUnavailable("reworded")
 	stated.ErrStatus.Details = &metav1.StatusDetails{Causes: []metav1.StatusCause{{Type: metav1.CauseType(wire.CauseUnsupported)}}}
 	for name, c := range map[string]struct {
 		err  error
 		want bool
 	}{
-		"a stated cause":    {stated, true},
-		"a released server": {apierrors.NewServiceUnavailable(released), true},
-		"another 503":       {apierrors.NewServiceUnavailable("node w1 cannot be reached"), false},
-		"only the words":    {errors.New(released), false},
-		"no error":          {nil, false},
+		"a stated cause": {stated, true},
+		"another 503":    {apierrors.NewServiceUnavailable("node w1 cannot be reached"), false},
+		"no error":       {nil, false},
 	} {
 		if got := lacksDiagnosis(c.err); got != c.want {
 			t.Errorf("%s: got %v", name, got)
@@ -38,15 +34,13 @@ func TestLacksDiagnosis(t *testing.T) {
 }
 
 func TestExamineFindsARevokedKubeconfig(t *testing.T) {
-	const released = "this kubeconfig was revoked by `sheepctl cluster rotate-admin`, or by restoring a backup"
 	for name, c := range map[string]struct {
 		cause   wire.Cause
 		message string
 		want    bool
 	}{
-		"a stated cause":    {wire.CauseRevoked, "reworded", true},
-		"a released server": {"", released, true},
-		"another refusal":   {"", "Unauthorized", false},
+		"a stated cause":  {wire.CauseRevoked, "reworded", true},
+		"another refusal": {"", "Unauthorized", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

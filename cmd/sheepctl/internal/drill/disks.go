@@ -76,8 +76,6 @@ func (r *run) medianSync(ctx context.Context, name string) (time.Duration, error
 	switch err := server.getJSON(ctx, wire.PathDiagnosis, &d); {
 	case apierrors.IsForbidden(err), apierrors.IsUnauthorized(err):
 		return 0, fmt.Errorf("you may not get %s: ask an administrator to run `sheepctl doctor`", wire.PathDiagnosis)
-	case apierrors.IsNotFound(err):
-		return 0, errors.New("its release is too old to measure that")
 	case err != nil:
 		return 0, err
 	case d.Disk.Error != "":

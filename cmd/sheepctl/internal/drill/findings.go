@@ -23,7 +23,7 @@ const (
 	causesInterval  = time.Second
 )
 
-// fetchFindings returns what the cluster says of itself, as far as the user may read it. Earlier releases say nothing.
+// fetchFindings returns what the cluster says of itself, as far as the user may read it.
 func fetchFindings(ctx context.Context, api rest.Interface) (*findings.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, findingsTimeout)
 	defer cancel()
@@ -32,7 +32,7 @@ func fetchFindings(ctx context.Context, api rest.Interface) (*findings.Report, e
 	if err == nil {
 		err = json.Unmarshal(body, judged)
 	}
-	if apierrors.IsNotFound(err) || apierrors.IsUnauthorized(err) {
+	if apierrors.IsUnauthorized(err) {
 		return judged, nil
 	}
 	return judged, err

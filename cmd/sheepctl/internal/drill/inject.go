@@ -8,20 +8,17 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/backoff"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/support"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
 
-var (
-	errTooOld    = errors.New("is too old to inject faults: upgrade it, or use --kill-command")
-	errUncertain = errors.New("if the fault has begun, it ends by itself: see `sheepctl cluster status`")
-)
+var errUncertain = errors.New("if the fault has begun, it ends by itself: see `sheepctl cluster status`")
 
 func (r *run) replica(name string) (replica, error) {
 	if i := slices.IndexFunc(r.replicas, func(s replica) bool { return s.name == name }); i >= 0 {
@@ -67,27 +64,12 @@ func (r *run) request(ctx context.Context, status *survey.Result, dryRun bool) (
 	switch code := statusCode(err); {
 	case !dryRun && (code == 0 || code >= http.StatusInternalServerError):
 		return granted, fmt.Errorf("server %s: %s; %w", leader.name, cmp.Or(refused.Message, err.Error()), errUncertain)
-	case code == http.StatusNotFound:
-		return granted, fmt.Errorf("server %s %w", leader.name, errTooOld)
-	case lacksFault(refused):
+	case refused.Cause == wire.CauseUnsupported:
 		return granted, fmt.Errorf("server %s is too old for the fault %s: upgrade it", leader.name, r.Fault.Name)
 	case code == http.StatusForbidden:
 		return granted, fmt.Errorf("%s: ask an administrator for the ClusterRole shepherd:drill", refused.Message)
 	}
 	return granted, errors.New(cmp.Or(refused.Message, err.Error()))
-}
-
-// lacksFault reports whether a server's release does not have the fault.
-func lacksFault(refused wire.Error) bool {
-	if refused.Cause == "" {
-		return releasedServerSaysUnknownFault(refused.Message)
-	}
-	return refused.Cause == wire.CauseUnsupported
-}
-
-// releasedServerSaysUnknownFault knows the words of the releases up to 0.9, which state no cause.
-func releasedServerSaysUnknownFault(message string) bool {
-	return strings.HasPrefix(message, "unknown fault")
 }
 
 func statusCode(err error) int32 {
@@ -99,6 +81,9 @@ func statusCode(err error) int32 {
 
 // preflight gets a refusal before anything is written, and learns the fault's duration.
 func (r *run) preflight(ctx context.Context, status *survey.Result) (err error) {
+	if err := support.CheckMembers(status.Members); err != nil {
+		return err
+	}
 	if r.Fault.Name == wire.FaultWorker {
 		r.chosenNode = r.Node == ""
 		if r.Node, err = r.chooseWorker(ctx); err != nil {
@@ -114,9 +99,6 @@ func (r *run) preflight(ctx context.Context, status *survey.Result) (err error) 
 		planned, err = r.chooseMachine(ctx, status)
 	} else {
 		planned, err = r.request(ctx, status, true)
-	}
-	if r.external = errors.Is(err, errTooOld) && r.Fault.Inject != nil; r.external {
-		return nil
 	}
 	interval := max(r.Interval, defaultInterval*(planned.Duration/fullRateTime))
 	if r.slowdown = interval - r.Interval; err != nil || r.slowdown == 0 {

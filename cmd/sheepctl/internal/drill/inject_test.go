@@ -146,24 +146,6 @@ func TestVerdictNotLinearizable(t *testing.T) {
 	})
 }
 
-// olderServers sends requests for faults to a path that does not exist, as in older releases.
-type olderServers struct{ http.RoundTripper }
-
-func (t olderServers) RoundTrip(req *http.Request) (*http.Response, error) {
-	req = req.Clone(req.Context())
-	req.URL.Path = strings.Replace(req.URL.Path, wire.PathFaults, wire.PathPrefix+"missing", 1)
-	return t.RoundTripper.RoundTrip(req)
-}
-
-func TestOlderServers(t *testing.T) {
-	simulate(t, 3, func(s *simulation) {
-		s.cfg.Cluster.Config.Wrap(func(next http.RoundTripper) http.RoundTripper { return olderServers{next} })
-		s.wantVerdicts() // a transfer
-		s.choose(wire.FaultHang)
-		s.wantError(s.Context(), "too old to inject faults")
-	})
-}
-
 func TestPodThatCannotStart(t *testing.T) {
 	simulate(t, 3, func(s *simulation) {
 		s.fault(func(string) { s.Error("the fault was injected") })

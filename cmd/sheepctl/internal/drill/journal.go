@@ -6,9 +6,6 @@ import (
 	"sync"
 	"time"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/version"
-
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -56,11 +53,6 @@ func (r *run) readJournal(ctx context.Context, from replica) {
 	sent := time.Now()
 	err := from.getJSON(ctx, wire.PathFaults, &state)
 	roundTrip := time.Since(sent)
-	if apierrors.IsNotFound(err) {
-		var old version.Info
-		err = from.getJSON(ctx, "/version", &old)
-		state.Build = old.GitVersion + " (too old to report its elections)"
-	}
 	if err != nil {
 		return
 	}

@@ -23,8 +23,7 @@ import (
 
 const (
 	// servingPath is a linearizable read. Servers authorize after the read index, so
-	// 403 proves as much as 200. /readyz would not do: it lags, and older servers pass
-	// it while they are cut off.
+	// 403 proves as much as 200. /readyz would not do: it lags.
 	servingPath = "/api/v1/namespaces/default"
 	alivePath   = "/version"
 

@@ -14,7 +14,6 @@ import (
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
@@ -91,13 +90,11 @@ func (m *Manager) issue(ctx context.Context, name string, grant *rbacv1.ClusterR
 		result := client.RESTClient().Post().AbsPath(access.PathTokens, name).Param("uid", string(grant.UID)).Timeout(serverTimeout).Do(ctx)
 		body, _ := result.Raw() // Error has the server's message
 		var issued access.Token
-		switch err = result.Error(); {
-		case err == nil:
-			if err = json.Unmarshal(body, &issued); err == nil {
-				return issued.Token, nil
-			}
-		case apierrors.IsUnexpectedServerError(err) && apierrors.IsNotFound(err):
-			err = errors.New("it is too old for `sheepctl access`: upgrade the cluster")
+		if err = result.Error(); err == nil {
+			err = json.Unmarshal(body, &issued)
+		}
+		if err == nil {
+			return issued.Token, nil
 		}
 		errs = append(errs, fmt.Errorf("server %s: %w", s.Name, err))
 	}
@@ -114,10 +111,7 @@ func (m *Manager) try(ctx context.Context, token string, servers []survey.Server
 			continue
 		}
 		wg.Go(func() {
-			err := m.signIn(ctx, s.URL, token)
-			if releasedServerLacksGrants(err) {
-				errs[i] = fmt.Errorf("server %s refuses the kubeconfig until it is upgraded", s.Name)
-			} else if err != nil {
+			if err := m.signIn(ctx, s.URL, token); err != nil {
 				errs[i] = fmt.Errorf("server %s did not accept the kubeconfig: %w", s.Name, err)
 			}
 		})
@@ -143,9 +137,4 @@ func (m *Manager) signIn(ctx context.Context, server, token string) error {
 		_, err = client.AuthenticationV1().SelfSubjectReviews().Create(ctx, &authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})
 	}
 	return err
-}
-
-// releasedServerLacksGrants knows the bare 401 of a release without grants. A later one gives a reason.
-func releasedServerLacksGrants(err error) bool {
-	return apierrors.IsUnauthorized(err) && err.Error() == "Unauthorized"
 }

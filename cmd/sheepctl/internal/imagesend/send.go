@@ -145,8 +145,6 @@ func (u *Upload) post(ctx context.Context, client *http.Client, url string, sent
 		attempts = attemptsBusy
 	case resp.StatusCode == http.StatusServiceUnavailable:
 		attempts = attemptsBroken
-	case releasedServerLacksRoute(resp.StatusCode, status.Message):
-		status.Message = "the server has an older version, which cannot send images to nodes: upgrade it, or import on the node itself"
 	}
 	return result, attempts, errors.New(status.Message)
 }
@@ -177,9 +175,4 @@ func (u *Upload) showProgress(node string, sent *atomic.Int64) (stop func()) {
 		}
 	})
 	return func() { close(done); wg.Wait() }
-}
-
-// releasedServerLacksRoute tells the 404 of a release that cannot send images from the 404 for an object.
-func releasedServerLacksRoute(code int, message string) bool {
-	return code == http.StatusNotFound && strings.Contains(message, "could not find the requested resource")
 }

@@ -32,8 +32,8 @@ func TestUploadReportsEachNode(t *testing.T) {
 				time.Sleep(3 * time.Second)
 			case node == "flaky" && flaky.Add(1) == 1:
 				return nil, errors.New("connection reset")
-			case node == "old":
-				return respond(404, `{"message":"the server could not find the requested resource"}`)
+			case node == "gone":
+				return respond(404, `{"message":"no such node"}`)
 			case node == "mute":
 				return respond(200, `{}`)
 			}
@@ -45,10 +45,10 @@ func TestUploadReportsEachNode(t *testing.T) {
 		var out strings.Builder
 		u := Upload{Config: &rest.Config{Host: "http://127.0.0.1", Transport: server}, Out: &out, ErrOut: &out,
 			Archive: io.NewSectionReader(strings.NewReader(strings.Repeat("x", 2e6)), 0, 2e6)}
-		if err := u.Run(t.Context(), []string{"flaky", "mute", "old", "slow"}); err == nil || !strings.HasSuffix(err.Error(), "--nodes mute,old") {
+		if err := u.Run(t.Context(), []string{"flaky", "gone", "mute", "slow"}); err == nil || !strings.HasSuffix(err.Error(), "--nodes gone,mute") {
 			t.Errorf("error %v", err)
 		}
-		for _, want := range []string{"slow: 1.0 of 2.0 MB (50%)", "slow: imported web:1", "flaky: imported web:1", "old: failed: the server has an older version"} {
+		for _, want := range []string{"slow: 1.0 of 2.0 MB (50%)", "slow: imported web:1", "flaky: imported web:1", "gone: failed: no such node"} {
 			if !strings.Contains(out.String(), want) {
 				t.Errorf("no %q in\n%s", want, &out)
 			}

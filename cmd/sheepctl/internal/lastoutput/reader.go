@@ -4,7 +4,6 @@ package lastoutput
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -40,11 +39,7 @@ func (r *Reader) Read(ctx context.Context) (*postmortem.List, error) {
 		return nil, err
 	}
 	list := &postmortem.List{}
-	err = r.get(ctx, list, "workload", r.Workload)
-	if apierrors.IsNotFound(err) && !isAboutANamespace(err) {
-		return nil, errors.New("the server has an earlier version, which keeps nothing of deleted pods: upgrade the cluster")
-	}
-	if err != nil {
+	if err := r.get(ctx, list, "workload", r.Workload); err != nil {
 		return nil, err
 	}
 	existing = slices.DeleteFunc(existing, func(p postmortem.Pod) bool {
@@ -96,11 +91,6 @@ func (r *Reader) existing(ctx context.Context) ([]postmortem.Pod, error) {
 	}
 	slices.SortStableFunc(found, func(a, b postmortem.Pod) int { return b.Created.Compare(a.Created) })
 	return found, nil
-}
-
-func isAboutANamespace(err error) bool {
-	status, ok := errors.AsType[*apierrors.StatusError](err)
-	return ok && status.ErrStatus.Details != nil && status.ErrStatus.Details.Kind == "namespaces"
 }
 
 // get takes the query as names and values.

@@ -278,7 +278,7 @@ func placeholderFor(claim *object, old *corev1.PersistentVolume) *corev1.Persist
 		Finalizers: []string{resource.FinalizerLocalData},
 		Annotations: map[string]string{
 			"pv.kubernetes.io/provisioned-by": resource.LocalProvisioner,
-			handover.MovedFrom:                resource.NodeOfVolume(old), // agents of v0.5.0 heed only this
+			handover.MovedFrom:                resource.NodeOfVolume(old), // so the agent does not create the directory
 		},
 	}}
 	v.Spec.Local.Path = v.Name

@@ -40,7 +40,6 @@ const (
 // site is a machine.Simulation. Each of its hosts is either a server or a worker.
 type site struct {
 	*lab
-	isUpgrading atomic.Bool
 
 	mu    sync.Mutex
 	hosts map[string]*host

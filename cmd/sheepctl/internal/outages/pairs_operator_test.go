@@ -274,8 +274,6 @@ func (o *operator) reboot() error {
 }
 
 func (o *operator) upgrade() error {
-	o.site.isUpgrading.Store(true)
-	defer o.site.isUpgrading.Store(false)
 	file := filepath.Join(o.dir, "before-upgrade-"+rand.Text())
 	return clusterupgrade.Run(o.ctx, o.options(operation.Upgrade), clusterupgrade.Options{Backup: file})
 }

@@ -31,9 +31,6 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// upgradeVersion is what a simulated agent reports, and so what an upgrade must install.
-const upgradeVersion = "simulated"
-
 func (h *host) servePrograms(e remote.Server) {
 	serve(e, remote.Inspect, func(bool) (remote.Facts, error) { return h.inspect() })
 	serveAction(e, remote.Run, func(c *remote.Call, p remote.Program) error {
@@ -114,10 +111,8 @@ func (h *host) run(ctx context.Context, p remote.Program) (string, error) {
 		return h.systemctl(p.Args[1:])
 	case program == "readlink":
 		return os.Readlink(h.path(p.Args[1]))
-	case has("version") && h.isUpgrading.Load():
-		return "shepherd " + upgradeVersion, nil
 	case has("version"):
-		return "shepherd " + wire.ThisRelease().Version, nil
+		return "shepherd " + wire.ThisRelease().String(), nil
 	case has("--dry-run"), has("check"), has("inspect"), program == "journalctl":
 		return "", nil
 	case program == "stat":

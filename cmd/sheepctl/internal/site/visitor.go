@@ -47,7 +47,7 @@ func (s Site) Probe(api API) siteprobe.Request {
 			return result, errors.New("the earlier checks have not ended")
 		}
 		err = api(ctx, uri, &result)
-		// An earlier server does not know the path, and says so only to an administrator.
+		// Asking again does not help if the route is gone, or if the user may not ask.
 		if apierrors.IsNotFound(err) || apierrors.IsUnauthorized(err) || apierrors.IsForbidden(err) {
 			err = lastingError{err}
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 // Backups asks a healthy server for the state of the scheduled backups. It returns nil if there
-// is none, if it runs an earlier release, or if the user may not ask.
+// is none, or if the user may not ask.
 func (c Cluster) Backups(ctx context.Context, r *Result) (report *backup.Report, err error) {
 	for i, s := range r.Servers {
 		if s.Error != "" || s.Leader == "" || !r.Members[i].Healthy {
@@ -24,7 +24,7 @@ func (c Cluster) Backups(ctx context.Context, r *Result) (report *backup.Report,
 		ctx, cancel := context.WithTimeout(ctx, 2*nodesTimeout) // the server waits for the others
 		defer cancel()
 		body, err := client.RESTClient().Get().AbsPath(backup.PathReport).Param("summary", "true").DoRaw(ctx)
-		if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
+		if apierrors.IsForbidden(err) {
 			return nil, nil
 		} else if err == nil {
 			err = json.Unmarshal(body, &report)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -21,11 +20,8 @@ import (
 // recordTimeout limits the wait for a cluster that cannot store a note.
 const recordTimeout = 5 * time.Second
 
-// errNoHistory is returned for a server or a leader of an earlier release.
-var errNoHistory = errors.New("it keeps no history")
-
 // Record adds a note to the cluster's history, also after ctx has ended. The work is done by then, so a failure
-// is only a warning. An earlier release has no history, which is no failure.
+// is only a warning.
 func (c Cluster) Record(ctx context.Context, note history.Note, warnings io.Writer) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordTimeout)
 	defer cancel()
@@ -35,16 +31,12 @@ func (c Cluster) Record(ctx context.Context, note history.Note, warnings io.Writ
 		go func() { results <- c.postNote(ctx, url, note) }()
 	}
 	var err error
-	older := false
 	for range urls {
 		if err = <-results; err == nil {
 			return
 		}
-		older = older || errors.Is(err, errNoHistory)
 	}
-	if !older {
-		fmt.Fprintf(warnings, "Warning: `sheepctl history` may lack this %s: %v\n", note.Kind, err)
-	}
+	fmt.Fprintf(warnings, "Warning: `sheepctl history` may lack this %s: %v\n", note.Kind, err)
 }
 
 func (c Cluster) postNote(ctx context.Context, url string, note history.Note) error {
@@ -67,11 +59,8 @@ func (c Cluster) postNote(ctx context.Context, url string, note history.Note) er
 		return err
 	}
 	defer resp.Body.Close()
-	switch resp.StatusCode {
-	case http.StatusOK:
+	if resp.StatusCode == http.StatusOK {
 		return nil
-	case http.StatusNotFound:
-		return errNoHistory
 	}
 	var refusal wire.Error
 	if json.NewDecoder(io.LimitReader(resp.Body, wire.MaxSmall)).Decode(&refusal) != nil {

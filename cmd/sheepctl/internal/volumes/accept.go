@@ -10,7 +10,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
-	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
@@ -36,13 +35,7 @@ func (c *Client) Accept(ctx context.Context, name string, yes bool, fills []volu
 	if err != nil {
 		return fmt.Errorf("the node of claim %s: %w", claim, err)
 	}
-	reports := nodefeature.Missing(node, nodefeature.Need{Feature: nodefeature.VolumeStates}) == nil
-	if reports {
-		metav1.SetMetaDataAnnotation(&volume.ObjectMeta, handover.AnnotationVolumeState, string(handover.VolumeAccepted))
-	} else { // an agent of v0.5.0 refuses only moved volumes, and would never withdraw the consent
-		delete(volume.Annotations, handover.AnnotationVolumeState)
-		delete(volume.Annotations, handover.MovedFrom)
-	}
+	metav1.SetMetaDataAnnotation(&volume.ObjectMeta, handover.AnnotationVolumeState, string(handover.VolumeAccepted))
 	delete(volume.Annotations, volumemove.AnnotationLaterData)
 	volumemove.Choose(volume, time.Now())
 	if _, err := c.API.PersistentVolumes().Update(ctx, volume, metav1.UpdateOptions{}); err != nil {
@@ -61,7 +54,7 @@ func (c *Client) Accept(ctx context.Context, name string, yes bool, fills []volu
 				node.Name, volume.Annotations[handover.AnnotationVolumeProblem], claim)
 		case state == handover.VolumeMissing:
 			return "", fmt.Errorf("node %s refuses: %s", node.Name, volume.Annotations[handover.AnnotationVolumeProblem])
-		case reports && state != handover.VolumeCreated:
+		case state != handover.VolumeCreated:
 			return "waiting for node " + node.Name, nil
 		}
 		return "", nil

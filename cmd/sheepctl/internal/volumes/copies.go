@@ -31,15 +31,13 @@ type Agents struct {
 
 func proxyOf(node string) string { return "/api/v1/nodes/" + node + "/proxy" }
 
-// Copies asks one node. Up to v0.9.0, an agent lists only local volumes, and complete is false.
-func (a Agents) Copies(ctx context.Context, node string) (copies volumemove.Copies, complete bool, err error) {
+// Copies asks one node.
+func (a Agents) Copies(ctx context.Context, node string) (volumemove.Copies, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	if a.Get(ctx, proxyOf(node)+volumemove.PathCopies, &copies) == nil {
-		return copies.Of(node), true, nil
-	}
-	err = a.Get(ctx, proxyOf(node)+volumemove.PathDirectories, &copies.Directories)
-	return copies.Of(node), false, err
+	var copies volumemove.Copies
+	err := a.Get(ctx, proxyOf(node)+volumemove.PathCopies, &copies)
+	return copies.Of(node), err
 }
 
 // CopiesOnAll returns the lists of the nodes that are up and respond.
@@ -55,7 +53,7 @@ func (a Agents) CopiesOnAll(ctx context.Context, nodes []corev1.Node) map[string
 		slots <- struct{}{}
 		requests.Go(func() {
 			defer func() { <-slots }()
-			copies, _, err := a.Copies(ctx, node.Name)
+			copies, err := a.Copies(ctx, node.Name)
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil {

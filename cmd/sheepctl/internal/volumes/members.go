@@ -9,7 +9,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/members"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
@@ -45,11 +44,7 @@ func ListSets(namespace string, get func(path string, into any) error) ([]*membe
 		if namespace != "" {
 			prefix += "/namespaces/" + namespace
 		}
-		err := get(prefix+"/"+resource, &struct{ Items any }{items})
-		if apierrors.IsNotFound(err) { // an earlier release lacks the kind
-			return nil
-		}
-		return err
+		return get(prefix+"/"+resource, &struct{ Items any }{items})
 	}
 	err := cmp.Or(
 		list("/api/v1", "pods", &l.Pods),

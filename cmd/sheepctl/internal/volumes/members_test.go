@@ -6,12 +6,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// Of two members only db-0 is Ready. The server has no other kind than pods.
+// Of two members only db-0 is Ready. The namespace has only pods.
 func TestRestoreBesideALiveMemberIsWarnedOf(t *testing.T) {
 	const pod = `{"metadata": {"namespace": "shop", "name": "db-%d",
 		"ownerReferences": [{"kind": "Cluster", "name": "db", "uid": "db", "controller": true}]},
@@ -19,7 +16,7 @@ func TestRestoreBesideALiveMemberIsWarnedOf(t *testing.T) {
 		"status": {"conditions": [{"type": "Ready", "status": %q}]}}`
 	sets, err := ListSets("shop", func(path string, into any) error {
 		if path != "/api/v1/namespaces/shop/pods" {
-			return apierrors.NewNotFound(schema.GroupResource{}, path)
+			return nil
 		}
 		items := fmt.Sprintf(pod, 0, "True") + "," + fmt.Sprintf(pod, 1, "False")
 		return json.Unmarshal([]byte(`{"items": [`+items+`]}`), into)

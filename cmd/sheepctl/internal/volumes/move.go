@@ -12,14 +12,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/client-go/util/retry"
 
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
-	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // requestTimeout is how long a request may stay unread while the servers respond.
@@ -28,9 +26,6 @@ const requestTimeout = 30 * time.Second
 // stallTimeout is how long `volume move` follows a move that does not advance. It outlasts the move's own timeouts
 // for the plan and for a lost target.
 const stallTimeout = 11 * time.Minute
-
-// firstRelease is the first that moves volumes, with the builds that lead up to it.
-var firstRelease = version.MustParseSemantic("v0.8.0-0")
 
 // MoveError is returned for a move that the leader has refused or given up. The claim keeps its volume.
 type MoveError struct {
@@ -212,17 +207,6 @@ func (c *Client) CancelMove(ctx context.Context, name string) error {
 	}
 	_, err = fmt.Fprintf(c.Out, "The move is canceled. Claim %s stays on %s.\n", claim, placeOf(source))
 	return err
-}
-
-// CheckServers fails if a server is of a release without moves. As the leader it would leave stopped pods waiting.
-func CheckServers(members []wire.Member) error {
-	for _, m := range members {
-		v, err := version.ParseSemantic(m.Version)
-		if err == nil && v.LessThan(firstRelease) || m.Version == "" && m.Healthy {
-			return fmt.Errorf("server %s is too old to move volumes: run `sheepctl cluster upgrade` first", m.Name)
-		}
-	}
-	return nil
 }
 
 func newRequestID() string { return strings.ToLower(rand.Text()) }

@@ -9,7 +9,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/volumemove"
-	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 func TestOnlyLocalVolumesMove(t *testing.T) {
@@ -29,19 +28,7 @@ func TestOnlyLocalVolumesMove(t *testing.T) {
 	}
 }
 
-func TestOlderServersAreRefused(t *testing.T) {
-	for version, moves := range map[string]bool{
-		"": false, "v0.7.0+64c1f12": false,
-		"v0.8.0-0.20270102163657+1a2b3c4.dirty": true, "v0.8.0": true, "v1.0.0": true,
-	} {
-		members := []wire.Member{{Name: "down"}, {Name: "b", Healthy: true, Version: version}}
-		if err := CheckServers(members); (err == nil) != moves {
-			t.Errorf("%q: %v", version, err)
-		}
-	}
-}
-
-// A request that an older leader has stored must not move the volume after a later upgrade.
+// A request that no leader has read must not move the volume later.
 func TestUnreadRequestIsWithdrawn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, api := newClient(t, "")

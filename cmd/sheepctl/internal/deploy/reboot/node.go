@@ -23,7 +23,7 @@ import (
 // administrator's later cordon is not taken for it.
 const cordonManager = "sheepctl-reboot"
 
-// ownsCordon falls back on the progress, because servers up to v0.4.0 record no manager for a patch.
+// ownsCordon falls back on the progress, if the Node records no manager of its cordon.
 func (p *rebootProgress) ownsCordon(node *corev1.Node) bool {
 	var managers []string
 	for _, e := range node.ManagedFields {

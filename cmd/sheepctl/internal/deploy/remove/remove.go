@@ -71,12 +71,14 @@ func Run(ctx context.Context, o session.Options, options Options) error {
 		}
 		return m.plan(ctx, 0)
 	}
-	return m.Execute(ctx, session.Command{NeedsLeader: true, StoppedAt: m.stoppedAt,
+	return m.Execute(ctx, session.Command{NeedsLeader: true, StoppedAt: m.stoppedAt, Leaving: m.leavingHost,
 		Choose: []session.Step{m.find},
 		Plan:   []session.Step{plan},
 		Act:    []session.Step{m.save, m.takeOut, m.finish, m.report},
 	})
 }
+
+func (m *removal) leavingHost() *machine.Host { return m.host }
 
 // plan says what the removal does and what it costs. added is the number of servers that join first.
 func (m *removal) plan(ctx context.Context, added int) error {

@@ -24,10 +24,9 @@ type replacement struct {
 	// inPlace says that the successor needs the old machine's name or address, so it joins last.
 	inPlace bool
 
-	x           *transfer.Transfer
-	before      []corev1.Pod // of the workloads that have a pod on the old node
-	images      []imported.Image
-	volumesStay bool // the servers' release cannot move them
+	x      *transfer.Transfer
+	before []corev1.Pod // of the workloads that have a pod on the old node
+	images []imported.Image
 }
 
 // Replace adds a machine with the roles of another, and removes that one.
@@ -36,7 +35,7 @@ func Replace(ctx context.Context, o session.Options, options Options, successor 
 	p := &replacement{removal: &removal{Session: r, Options: options}, installer: install.New(r), x: transfer.New(r)}
 	p.replacing = true
 	findSuccessor := func(ctx context.Context) error { return p.findSuccessor(ctx, successor) }
-	return p.Execute(ctx, session.Command{NeedsLeader: true, StoppedAt: p.stoppedAt,
+	return p.Execute(ctx, session.Command{NeedsLeader: true, StoppedAt: p.stoppedAt, Leaving: p.leavingHost,
 		Choose: []session.Step{p.find},
 		Plan:   []session.Step{findSuccessor, p.prepare, p.announce},
 		Act:    []session.Step{p.apply},

@@ -19,12 +19,9 @@ func (p *replacement) announceImages(ctx context.Context) error {
 	if p.host == p.next { // they stay in its store
 		return nil
 	}
-	list, known, err := p.x.ImportedImages(ctx)
+	list, err := p.x.ImportedImages(ctx)
 	if err != nil {
 		return err
-	}
-	if !known {
-		p.Say("warning: the servers' release cannot hand over imported images. If %s has any, import them on %s too", p.Node, p.next.Label)
 	}
 	var lines dialogue.Plan
 	lines, p.images = planImages(p.departure, p.x.Heirs[p.Node], list, p.inPlace)

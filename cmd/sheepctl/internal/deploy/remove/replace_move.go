@@ -14,7 +14,6 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"github.com/shepherd-project/shepherd/api/handover"
-	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -28,11 +27,10 @@ import (
 
 // nodesCanMove reports whether the old node can send a volume to its successor while the pods run.
 func (p *replacement) nodesCanMove(v transfer.LocalVolume) bool {
-	if p.inPlace || !p.drains || p.source() == nil || volumes.CheckServers(p.Cluster.Members) != nil {
+	if p.inPlace || !p.drains || p.source() == nil {
 		return false
 	}
-	sends := slices.Contains(p.node.Status.DeclaredFeatures, nodefeature.VolumeMoves)
-	return sends && v.Claim != "" && handover.VolumeStateOf(v.Annotations) == handover.VolumeCreated
+	return v.Claim != "" && handover.VolumeStateOf(v.Annotations) == handover.VolumeCreated
 }
 
 // ownVolumes returns the volumes that are still on the old node.

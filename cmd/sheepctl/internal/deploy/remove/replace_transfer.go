@@ -104,17 +104,6 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 		}
 	}
 	var names []string
-	if err := p.x.Move(ctx, volumes[0], "dry-run."+p.Node, "?dryRun=All"); objects.IsImmutable(err) {
-		for _, v := range volumes {
-			names = append(names, v.String())
-		}
-		if p.volumesStay = true; p.host != p.next {
-			p.Cost("the servers' release cannot move volumes, so these stay behind on %s: %s. Their pods stay Pending, or start empty if the new node has the same name. To move them, run `sheepctl cluster upgrade` first", p.Node, dialogue.Some(names))
-		}
-		return nil
-	} else if err != nil {
-		return err
-	}
 	from, total := p.source(), int64(0)
 	var moving []string
 	var movingBytes int64
@@ -206,7 +195,7 @@ func (p *replacement) giveRole(ctx context.Context) error {
 // writes. Each volume moves as soon as its copy is proved. The originals stay.
 func (p *replacement) copyVolumes(ctx context.Context) error {
 	from := p.source()
-	if from == nil || p.node == nil || p.volumesStay {
+	if from == nil || p.node == nil {
 		return nil
 	}
 	if err := session.Steps(ctx, p.moveBetweenNodes, p.drain); err != nil {

@@ -43,15 +43,7 @@ func (t *restore) announceData(ctx context.Context) error {
 		return nil
 	}
 	t.Show(planForeignVolumes(t.saved.Volumes, t.x.Heirs, t.Confirm))
-	h := t.First().Host
 	volumes := t.x.PickVolumes(t.saved.Volumes, t.saved.Claims)
-	if machine.Older(h.Version, "v0.5.0-0") {
-		for _, v := range append(slices.DeleteFunc(volumes, func(v transfer.LocalVolume) bool { return v.Stays }), deleted...) {
-			t.Cost("%s can neither move nor restore volumes. On a node with its old name, %s starts empty unless %s has it; otherwise its pods stay Pending", h.Version, v, transfer.VolumeDirOn(v.Heir))
-		}
-		t.announceUnsavedImages()
-		return nil
-	}
 	listing, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	backups, enabled, unknown := t.backup.VolumeBackups(listing)

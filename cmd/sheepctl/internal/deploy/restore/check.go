@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -133,7 +134,7 @@ func (t *restore) planPrograms(ctx context.Context, h *machine.Host) error {
 		return nil
 	}
 	installed, err := h.Installed(ctx)
-	installed = machine.OrEarlier(installed)
+	installed = cmp.Or(installed, "damaged programs")
 	if err != nil || keepsPrograms(h, installed, t.First().Host.Version, t.From != "") {
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// A restore reads the disks of the listed machines over SSH, so an agent may be stopped or of an earlier release.
+// A restore reads the disks of the listed machines over SSH, so an agent may be stopped.
 
 // localDirFile is where an agent records which disk has its local volumes, and their names.
 const localDirFile = "/agent/local-volumes.json"
@@ -133,14 +133,14 @@ func (t *restore) readDisks(ctx context.Context) error {
 	t.disks = newDisks(t.saved, t.backup.Header)
 	t.x.HasAsked = t.disks.hasAsked
 	for old := range t.x.Heirs {
-		t.disks.add(old, volumemove.Copies{}, true)
+		t.disks.byNode[old] = volumemove.Copies{}
 	}
 	for _, s := range t.Hosts.Agents() {
 		copies, err := copiesOn(ctx, s)
 		if err != nil {
 			return err
 		}
-		t.disks.add(s.Name(), copies, true)
+		t.disks.byNode[s.Name()] = copies
 	}
 	return nil
 }
@@ -157,8 +157,8 @@ func (t *restore) askAgents(ctx context.Context, claims []transfer.LocalVolume) 
 			}
 			if t.Ping(ctx, node.Name) != nil {
 				silent = fmt.Errorf("node %s has not listed its volumes", node.Name)
-			} else if copies, complete, err := t.x.AgentAPI().Copies(ctx, node.Name); err == nil {
-				d.add(node.Name, copies, complete)
+			} else if copies, err := t.x.AgentAPI().Copies(ctx, node.Name); err == nil {
+				d.byNode[node.Name] = copies
 			}
 		}
 		if slices.ContainsFunc(claims, func(v transfer.LocalVolume) bool { return d.locate(v).Newest == nil }) {

@@ -22,22 +22,15 @@ import (
 
 // disks is what a restore has seen of the nodes' volumes. Its methods do no I/O.
 type disks struct {
-	byNode map[string]volumemove.Copies
-	// lacksReplicas says that an agent has listed only its local volumes.
-	lacksReplicas bool
-	backups       []volumebackup.Backup // nil if they cannot be listed
-	saved         backupcontent.Objects
-	header        backup.Header
-	epoch         uint64 // of the restored cluster, or 0 before that runs
+	byNode  map[string]volumemove.Copies
+	backups []volumebackup.Backup // nil if they cannot be listed
+	saved   backupcontent.Objects
+	header  backup.Header
+	epoch   uint64 // of the restored cluster, or 0 before that runs
 }
 
 func newDisks(saved backupcontent.Objects, header backup.Header) *disks {
 	return &disks{byNode: map[string]volumemove.Copies{}, saved: saved, header: header}
-}
-
-func (d *disks) add(node string, copies volumemove.Copies, complete bool) {
-	d.byNode[node] = copies
-	d.lacksReplicas = d.lacksReplicas || !complete
 }
 
 func (d *disks) hasAsked(node string) bool {
@@ -50,7 +43,7 @@ func (d *disks) isUnseen(node string) bool {
 	if node != "" {
 		return !d.hasAsked(node) || d.byNode[node].Problem != ""
 	}
-	return d.lacksReplicas || slices.ContainsFunc(d.saved.Nodes, func(n corev1.Node) bool { return !d.hasAsked(n.Name) })
+	return slices.ContainsFunc(d.saved.Nodes, func(n corev1.Node) bool { return !d.hasAsked(n.Name) })
 }
 
 // unseenNodes returns those of the backup that could receive a volume.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -26,10 +25,7 @@ func (t *restore) lostNodes() (nodes []*corev1.Node) {
 // problemsOfBackups leaves out the nodes that gave no list, because a lost node counts as Ready at first.
 func problemsOfBackups(list imported.List) []string {
 	return slices.DeleteFunc(slices.Clone(list.Problems), func(problem string) bool {
-		if len(list.NodeProblems) > 0 {
-			return slices.Contains(list.NodeProblems, problem)
-		}
-		return strings.HasPrefix(problem, "the images of node ") // releases up to 0.9 have only these words
+		return slices.Contains(list.NodeProblems, problem)
 	})
 }
 
@@ -37,11 +33,9 @@ func problemsOfBackups(list imported.List) []string {
 // checks them itself, because no pod may need one now, as for a CronJob.
 func (t *restore) restoreImages(ctx context.Context) error {
 	x := t.x
-	list, known, err := x.ImportedImages(ctx)
+	list, err := x.ImportedImages(ctx)
 	if err != nil {
 		x.Missing = append(x.Missing, fmt.Sprintf("the imported images cannot be listed: %v", err))
-	}
-	if err != nil || !known {
 		return ctx.Err()
 	}
 	x.Missing = append(x.Missing, problemsOfBackups(list)...)

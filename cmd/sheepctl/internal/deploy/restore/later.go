@@ -7,17 +7,14 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/uuid"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
-	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
-	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
@@ -155,7 +152,7 @@ func (t *restore) hold(ctx context.Context, v transfer.LocalVolume, l claimdata.
 	on := volumemove.Place{Node: t.nodeToWaitOn(v, nodes), Volume: "pvc-" + string(uuid.NewUUID())}
 	advice := t.advise(ctx, v, on, transfer.WithNewest(l))
 	if err := client.Hold(ctx, v.PersistentVolume, on, advice); err != nil {
-		// The servers may be of an earlier release. All other workloads must still come back.
+		// All other workloads must still come back.
 		t.x.Missing = append(t.x.Missing, fmt.Sprintf("the pods of %s cannot be made to wait (%v). Stop them, because %s",
 			v, err, transfer.WithNewest(l).Summary(t.x.Measurer(ctx, true))))
 		return ctx.Err()
@@ -216,11 +213,7 @@ func (t *restore) adopt(ctx context.Context, v transfer.LocalVolume, l claimdata
 	if err := t.repinUsers(ctx, v, newest.Holder()); err != nil {
 		return err
 	}
-	err = t.awaitEarlierPod(ctx, newest)
-	if err == nil {
-		err = client.Adopt(ctx, v.PersistentVolume, newest)
-	}
-	if err != nil {
+	if err := client.Adopt(ctx, v.PersistentVolume, newest); err != nil {
 		t.x.Missing = append(t.x.Missing, fmt.Sprintf("%s has not got its newest data in %s: %v", v, newest.Place, err))
 		if ctx.Err() == nil && t.disks.mustHold(v, l) {
 			return t.hold(ctx, v, l)
@@ -243,36 +236,6 @@ func (t *restore) adopt(ctx context.Context, v transfer.LocalVolume, l claimdata
 		}
 	}
 	return t.restartUsers(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: v.Owner})
-}
-
-// awaitEarlierPod waits for a pod that the confirmation stops, because an agent of v0.8.0 would start a second one on
-// its directory. Before the confirmation, the servers refuse the adoption.
-func (t *restore) awaitEarlierPod(ctx context.Context, d volumemove.Directory) error {
-	s := t.Hosts.AgentOf(d.Holder())
-	if s == nil || !t.confirmed {
-		return nil
-	}
-	node, err := t.ReadNode(ctx, s.Name())
-	if err != nil || slices.Contains(node.Status.DeclaredFeatures, nodefeature.VolumeLabels) {
-		return err
-	}
-	return t.Await(ctx, max(t.Timeout, longestGrace(t.saved.Pods)), 1, func() error {
-		mountinfo, err := s.Host.ReadExisting(ctx, "/proc/self/mountinfo")
-		if err == nil && parseMounts(mountinfo).hasUserOf(&d) {
-			return fmt.Errorf("a pod from before the restore still uses %s", d.Place)
-		}
-		return err
-	})
-}
-
-// longestGrace leaves a minute for the agent to learn of the confirmation.
-func longestGrace(pods []corev1.Pod) (longest time.Duration) {
-	for _, pod := range pods {
-		if seconds := pod.Spec.TerminationGracePeriodSeconds; seconds != nil && len(wire.PersistentClaims(&pod)) > 0 {
-			longest = max(longest, time.Duration(*seconds)*time.Second)
-		}
-	}
-	return longest + time.Minute
 }
 
 // repinUsers lets the backup's workloads follow a claim to a node that they do not select.

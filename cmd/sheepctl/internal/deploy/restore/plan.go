@@ -95,17 +95,23 @@ func planAbsentNodes(hosts machine.Fleet, nodes []corev1.Node, heirs map[string]
 }
 
 // keepsPrograms reports whether a machine stays at its release. Only a worker that has joined can. It keeps
-// an older release than that of the servers, unless --from names one that can be installed there.
+// a supported release that is older than the servers', unless --from names one that can be installed there.
 func keepsPrograms(h *machine.Host, installed, release string, hasFrom bool) bool {
 	if machine.Missing(h.Services[layout.Agent]) || machine.Missing(h.Services[layout.Server]) {
 		return false
 	}
-	return installed == release || machine.Older(installed, release) && (!hasFrom || h.Packager != "")
+	if installed == release {
+		return true
+	}
+	canGetRelease := hasFrom && h.Packager == ""
+	return wire.Supported(installed) && machine.Older(installed, release) && !canGetRelease
 }
 
 // planRelease says that the uploaded release replaces the installed one.
 func planRelease(h *machine.Host, installed string) (p dialogue.Plan, err error) {
 	switch {
+	case h.Packager != "" && !wire.Supported(installed):
+		return nil, fmt.Errorf("%s has the package of %s, which the restored cluster cannot use: install the package of %s there, or leave the machine out", h.Label, installed, h.Version)
 	case h.Packager != "":
 		return nil, fmt.Errorf("%s has the package of %s, not of %s: give --from with that release, or install the other package there", h.Label, installed, h.Version)
 	case machine.Older(h.Version, installed):

@@ -76,10 +76,13 @@ func TestPlanOfAMachinesRelease(t *testing.T) {
 		hasFrom                   bool
 		want                      []string // nil if it keeps its programs
 	}{
-		"a current worker":  {host: "a:A", installed: release, hasFrom: true},
-		"an older worker":   {host: "a:A", installed: "v1.0.0"},
-		"with --from":       {host: "a:A", installed: "v1.0.0", hasFrom: true, want: upgrade},
-		"a packaged worker": {host: "a:A", installed: "v1.0.0", hasFrom: true, packager: "deb"},
+		"a current worker":         {host: "a:A", installed: release, hasFrom: true},
+		"an older worker":          {host: "a:A", installed: "v1.0.0"},
+		"with --from":              {host: "a:A", installed: "v1.0.0", hasFrom: true, want: upgrade},
+		"a packaged worker":        {host: "a:A", installed: "v1.0.0", hasFrom: true, packager: "deb"},
+		"a worker that is too old": {host: "a:A", installed: "v0.9.0", want: []string{"a: will get v2.0.0 in place of v0.9.0"}},
+		"a package that is too old": {host: "a:A", installed: "v0.9.0", packager: "deb",
+			want: []string{"error: a has the package of v0.9.0, ... install the package of v2.0.0 there, ..."}},
 		"a newer worker":    {host: "a:A", installed: "v3.0.0", want: []string{"cost: a goes back from v3.0.0 to the older v2.0.0"}},
 		"a server":          {host: "a:sA", installed: "v1.0.0", want: upgrade},
 		"a packaged server": {host: "a:s", installed: "v1.0.0", packager: "deb", want: []string{"error: a has the package of v1.0.0, not of v2.0.0: ..."}},

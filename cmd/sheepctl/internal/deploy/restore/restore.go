@@ -110,7 +110,7 @@ func Run(ctx context.Context, o session.Options, options Options) (err error) {
 	saveKubeconfig := func(ctx context.Context) error {
 		return access.SaveKubeconfig(ctx, t.Session, t.Kubeconfig, t.former...)
 	}
-	return t.Execute(ctx, session.Command{
+	return t.Execute(ctx, session.Command{ReplacesPrograms: true,
 		Choose: choose,
 		Plan:   []session.Step{t.planOrContinue},
 		Act: []session.Step{t.replaceState, t.installer.StartFirst, t.useSource, t.refuseRehearsal,
@@ -157,7 +157,7 @@ func (t *restore) replaceState(ctx context.Context) error {
 	if t.continued {
 		return nil
 	}
-	return session.Steps(ctx, t.retire, t.stopEarlierAgents, t.awaitLeases, t.restoreFirst)
+	return session.Steps(ctx, t.retire, t.stopUnsafeAgents, t.awaitLeases, t.restoreFirst)
 }
 
 func (t *restore) conclude(ctx context.Context) error {

@@ -10,7 +10,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/handover"
-	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
@@ -33,10 +32,10 @@ func (t *restore) deletedVolumes(ctx context.Context) ([]transfer.LocalVolume, e
 	return slices.DeleteFunc(volumes, func(v transfer.LocalVolume) bool { return present[v.Name] }), err
 }
 
-// stopEarlierAgents stops those that would create a deleted volume as soon as they reach the restored server,
-// as an agent of v0.5.0 does, and those that would start a pod on a volume that is in doubt. Their pods keep
-// running, and reconnectAgents starts them after holdVolumes.
-func (t *restore) stopEarlierAgents(ctx context.Context) error {
+// stopUnsafeAgents stops those that would create a deleted volume, because the backup does not record that it had a
+// directory, and those that would start a pod on a volume that is in doubt. Their pods keep running, and
+// reconnectAgents starts them after holdVolumes.
+func (t *restore) stopUnsafeAgents(ctx context.Context) error {
 	deleted, err := t.deletedVolumes(ctx)
 	if err != nil {
 		return err
@@ -99,20 +98,6 @@ func (t *restore) askKeeper(ctx context.Context, name string) error {
 	if _, err := t.ReadNode(ctx, name); apierrors.IsNotFound(err) { // the operator has given it up
 		delete(t.x.Keepers, name)
 		return nil
-	}
-	err := t.Await(ctx, timeout, 1, func() error {
-		node, err := t.ReadNode(ctx, name)
-		if err != nil {
-			return err
-		}
-		if !slices.Contains(node.Status.DeclaredFeatures, nodefeature.VolumeStates) {
-			return fmt.Errorf("agent %s is of an earlier release, which creates missing volumes empty: "+
-				"check their data, and list its machine too", name)
-		}
-		return nil
-	})
-	if err != nil {
-		return err
 	}
 	volumes, err := t.x.Volumes(ctx)
 	if err != nil {

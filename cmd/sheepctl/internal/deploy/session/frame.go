@@ -31,7 +31,7 @@ func Steps(ctx context.Context, list ...Step) error {
 // Command is what an operation puts into the frame that all share:
 //
 //  1. findMachines  those that the user has listed, or else those of the description (find.go)
-//  2. Choose        apply the request to them
+//  2. Choose        apply the request to them; then refuse servers that are too old (releases.go)
 //  3. exclusively   take the cluster's lease; at the end, update the description (describe.go)
 //  4. Plan          check everything, and say what will happen and what it costs; then ask, or end a dry run
 //  5. Act           a failure says what is still down, and how to go on
@@ -39,6 +39,10 @@ func Steps(ctx context.Context, list ...Step) error {
 type Command struct {
 	EveryMachine bool // the description's workers are needed too
 	NeedsLeader  bool
+	// ReplacesPrograms says that stopped servers must be of a supported release too.
+	ReplacesPrograms bool
+	// Leaving returns the machine that the command takes out, whose release does not matter. It may be nil.
+	Leaving func() *machine.Host
 	// MayAppear reports whether a failure to find the machines is worth waiting for. It may be nil.
 	MayAppear func(context.Context) bool
 
@@ -80,6 +84,9 @@ func (r *Session) Execute(ctx context.Context, c Command) (err error) {
 	r.Enter("looking for the machines")
 	err = r.Await(ctx, r.Timeout, 1, func() error {
 		err := r.findMachines(ctx, c)
+		if err == nil {
+			err = r.refuseOldServers(ctx, c)
+		}
 		if err != nil && (c.MayAppear == nil || !c.MayAppear(ctx)) {
 			return dialogue.Permanent(err)
 		}

@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/shepherd-project/shepherd/api/history"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 )
 
 // addToHistory tells the cluster that the command has changed, which need not be the kubeconfig's.
@@ -22,7 +21,7 @@ func (r *Session) addToHistory(ctx context.Context, result error) {
 			return
 		}
 	}
-	if machine.UnlessAbsent(err) != nil {
+	if err != nil {
 		r.Say("warning: `sheepctl history` may lack this command: %v", err)
 	}
 }

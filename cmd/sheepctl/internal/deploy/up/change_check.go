@@ -80,9 +80,6 @@ func (c *change) examine(ctx context.Context, file string) ([]finding.Finding, e
 	if json.Unmarshal([]byte(out), &report) == nil {
 		return report.Findings, nil
 	}
-	if version, err := h.Installed(ctx); err == nil && version == "" {
-		return nil, fmt.Errorf("%s: its release cannot check settings: run `sheepctl cluster upgrade` first", h.Label)
-	}
 	out = strings.NewReplacer("shepherd: ", "", file+": ", "", "\n", "\n  ").Replace(dialogue.Printable(failure.Message))
 	return nil, invalidFile{fmt.Errorf("%s: the %s would not start: %s", h.Label, c.Role, setting.Mask("", out))}
 }

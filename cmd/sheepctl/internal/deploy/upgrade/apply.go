@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/install"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/restart"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
@@ -79,15 +78,12 @@ func (u *upgrade) restart(ctx context.Context, services ...*machine.Service) (er
 		if err := restart.AwaitRestarted(ctx, u.Session, s, started[s]); err != nil {
 			return err
 		}
-		running, err := s.Host.Output(ctx, "/proc/"+started[s]+"/exe", "version")
-		if err != nil && !machine.FailedThere(err) {
+		running, err := s.Host.VersionOf(ctx, "/proc/"+started[s]+"/exe")
+		if err != nil {
 			return err
 		}
-		if machine.VersionIn(running) != s.Host.Version {
+		if running != s.Host.Version {
 			return fmt.Errorf("%s: %s does not run %s; see systemctl cat %[2]s", s.Host.Label, s.Role.Unit(), s.Host.Version)
-		}
-		if err := install.ForgetGuess(ctx, s); err != nil {
-			return err
 		}
 		s.Host.Say("%s %s is healthy", s.Role, s.Name())
 		u.pending = slices.DeleteFunc(u.pending, func(other *machine.Service) bool { return other == s })

@@ -3,7 +3,6 @@ package upgrade
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -11,7 +10,6 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/clusterfile"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/install"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/restart"
 )
@@ -29,26 +27,12 @@ func checkUpgradable(s *machine.Service, leftBehind bool) error {
 	return nil
 }
 
-// planKeptSettings names the settings that stay, although the user may expect them to change. guessed says
-// that the installed release has stored an advertise that the user did not give.
-func planKeptSettings(s *machine.Service, installed string) (p dialogue.Plan, guessed bool) {
-	if s.Role == layout.Server && machine.Older(installed, install.FollowsAddress) {
-		guessed = hasStoredGuess(s)
-		if old := s.Settings.Get("advertise"); old != "" && !guessed {
-			p.SayOf(s.Host.Label, "note: keeps advertise: %s. Without that line in %s, the server follows its machine's address", old, s.Role.Config())
-		}
-	}
+// planKeptSettings names the settings that stay, although the user may expect them to change.
+func planKeptSettings(s *machine.Service) (p dialogue.Plan) {
 	if keys := s.Settings.Ignored(s.Host.Wanted[s.Role]); len(keys) > 0 {
 		p.SayOf(s.Host.Label, "warning: an upgrade changes no settings; %s differs in %v, which `sheepctl cluster up -f` applies", s.Role.Config(), keys)
 	}
-	return p, guessed
-}
-
-// hasStoredGuess recognizes the advertise that releases up to v0.5.0 have left on the first server.
-func hasStoredGuess(s *machine.Service) bool {
-	guess := layout.Settings{"advertise": {s.Host.Address}}.YAML()
-	declared := s.Host.Wanted[s.Role]["advertise"] != nil || slices.Contains(s.RecordedKeys(), "advertise")
-	return strings.Contains(s.Config, "\n"+guess) && s.Settings["join"] == nil && !declared
+	return p
 }
 
 // checkServersListed needs every server, because agents must not become newer than any of them.
@@ -61,18 +45,12 @@ func checkServersListed(hosts machine.Fleet, members []wire.Member) error {
 	return nil
 }
 
-// releasesVIPs reports whether the node's agent gives up its VIPs when it restarts.
-func releasesVIPs(node corev1.Node) bool {
-	return strings.HasPrefix(node.Status.NodeInfo.ContainerRuntimeVersion, "shepherd://0.5.")
-}
-
-// planNodeUpgrades names the nodes that stay behind. vips has the Services whose VIPs each node will give up.
-func planNodeUpgrades(hosts machine.Fleet, nodes []corev1.Node, vips map[string][]string) (p dialogue.Plan) {
+// planNodeUpgrades names the nodes that stay behind.
+func planNodeUpgrades(hosts machine.Fleet, nodes []corev1.Node) (p dialogue.Plan) {
 	for _, node := range nodes {
 		if !hosts.HasAgent(node.Name) {
 			p.Say("warning: node %s is not listed, and stays at %s", node.Name, node.Status.NodeInfo.KubeletVersion)
 		}
-		dialogue.About(vips[node.Name], p.Outage, "an agent of v0.5.0 hands its VIPs over when it restarts, which cuts long connections to %s")
 	}
 	return p
 }
@@ -81,9 +59,6 @@ func planNodeUpgrades(hosts machine.Fleet, nodes []corev1.Node, vips map[string]
 func planUpgrade(pending []*machine.Service, status wire.ClusterStatus, servers int, backupFile string) (p dialogue.Plan) {
 	for _, s := range pending {
 		p.SayOf(s.Host.Label, "will upgrade %s to %s", titleOf(s, status), s.Host.Version)
-		if s.Guessed && !machine.Older(s.Host.Version, install.FollowsAddress) {
-			p.SayOf(s.Host.Label, "will remove advertise, which `cluster up` has guessed; the server keeps %s while the machine has it", s.Host.Address)
-		}
 	}
 	if servers < clusterfile.DefaultServers {
 		p.Outage("with %d server(s), the API is unavailable while one restarts", servers)

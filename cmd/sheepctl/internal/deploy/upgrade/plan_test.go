@@ -21,10 +21,6 @@ func TestPlanUpgrade(t *testing.T) {
 			"b: will upgrade follower b ...", "c: will upgrade server c ...", "a: will upgrade agent a ...", backup}},
 		"a stopped server": {"a:S", "a-", "v1.0.0", func(s *machine.Service) { s.Running = "" },
 			[]string{"a: will upgrade stopped server a ...", alone, backup}},
-		"a guessed address": {"a:S", "a*", "v0.6.0", func(s *machine.Service) { s.Guessed = true },
-			[]string{"a: will upgrade ...", "a: will remove advertise, ... keeps 10.0.0.1 ...", alone, backup}},
-		"a release that needs the guess": {"a:S", "a*", "v0.5.0", func(s *machine.Service) { s.Guessed = true },
-			[]string{"a: will upgrade ...", alone, backup}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			hosts, status := deploytest.FleetOf(c.hosts), deploytest.StatusOf(c.members)
@@ -66,39 +62,17 @@ func TestUpgradeRefusals(t *testing.T) {
 }
 
 func TestPlanKeptSettings(t *testing.T) {
-	own, other := layout.Settings{"advertise": {"10.0.0.1"}}, layout.Settings{"advertise": {"10.1.0.1"}}
-	keeps := []string{"a: note: keeps advertise: ..."}
-	for name, c := range map[string]struct {
-		installed   string
-		has, wanted layout.Settings
-		guessed     bool
-		want        []string
-	}{
-		"a stored guess":              {installed: "v0.5.0", has: own, guessed: true},
-		"another address":             {installed: "v0.5.0", has: other, want: keeps},
-		"in the cluster file":         {installed: "v0.5.0", has: own, wanted: own, want: keeps},
-		"a release that guesses none": {installed: "v0.6.0", has: own},
-		"a change of settings": {installed: "v0.6.0", wanted: layout.Settings{"event-ttl": {"2h"}},
-			want: []string{"a: warning: an upgrade changes no settings; ... differs in [event-ttl], ..."}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			s := deploytest.FleetOf("a:S").First()
-			s.Settings, s.Config = c.has, layout.Header+c.has.YAML()
-			s.Host.Wanted[s.Role] = c.wanted
-			p, guessed := planKeptSettings(s, c.installed)
-			deploytest.CheckPlan(t, p, nil, c.want)
-			if guessed != c.guessed {
-				t.Errorf("guessed is %v", guessed)
-			}
-		})
-	}
+	s := deploytest.FleetOf("a:S").First()
+	s.Settings = layout.Settings{"advertise": {"10.0.0.1"}}
+	deploytest.CheckPlan(t, planKeptSettings(s), nil, nil)
+	s.Host.Wanted[s.Role] = layout.Settings{"event-ttl": {"2h"}}
+	deploytest.CheckPlan(t, planKeptSettings(s), nil, []string{"a: warning: an upgrade changes no settings; ... differs in [event-ttl], ..."})
 }
 
 func TestPlanNodeUpgrades(t *testing.T) {
 	nodes := deploytest.NodesOf("a b c")
 	nodes[2].Status.NodeInfo.KubeletVersion = "v1"
-	deploytest.CheckPlan(t, planNodeUpgrades(deploytest.FleetOf("a:SA b:A c:S"), nodes, map[string][]string{"b": {"shop/web"}}), nil, []string{
-		"outage: an agent of v0.5.0 ... connections to shop/web",
+	deploytest.CheckPlan(t, planNodeUpgrades(deploytest.FleetOf("a:SA b:A c:S"), nodes), nil, []string{
 		"warning: node c is not listed, and stays at v1",
 	})
 }

@@ -12,10 +12,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/support"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/drain"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/install"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/objects"
@@ -38,7 +39,7 @@ func Run(ctx context.Context, o session.Options, options Options) error {
 	u := &upgrade{Session: o.Begin(), Options: options, replaced: map[*machine.Host]bool{}}
 	u.Link.Checksums = true
 	u.Yes = true // it has no such flag, and loses nothing
-	return u.Execute(ctx, session.Command{EveryMachine: true, StoppedAt: u.stoppedAt,
+	return u.Execute(ctx, session.Command{EveryMachine: true, ReplacesPrograms: true, StoppedAt: u.stoppedAt,
 		Choose: []session.Step{u.SelectListed},
 		Plan:   []session.Step{u.findPending, u.plan},
 		Act:    []session.Step{u.apply},
@@ -53,6 +54,8 @@ type upgrade struct {
 	saved     bool     // the backup
 	installed []string // the versions on the servers' machines
 	replaced  map[*machine.Host]bool
+	// tooOld are the pending agents of a release that is not supported. They need not be healthy before their upgrade.
+	tooOld []*machine.Service
 	// leaderless says that stopped servers must get the new programs before the cluster can be asked anything.
 	leaderless bool
 }
@@ -61,6 +64,9 @@ type upgrade struct {
 func (u *upgrade) plan(ctx context.Context) error {
 	err := u.Await(ctx, min(u.Timeout, 30*time.Second), 1, func() error {
 		err := u.checkHealth(ctx)
+		if old := support.CheckMembers(u.Cluster.Members); old != nil { // it is not listed
+			return dialogue.Permanent(old)
+		}
 		if err == nil {
 			return u.checkUnlisted(ctx)
 		}
@@ -128,12 +134,19 @@ func (u *upgrade) findPending(ctx context.Context) error {
 		if sum != s.Running {
 			u.pending = append(u.pending, s)
 		}
+		if sum != s.Running && s.Role == layout.Agent {
+			running, err := s.Version(ctx)
+			if err != nil {
+				return err
+			}
+			if !wire.Supported(running) {
+				u.tooOld = append(u.tooOld, s)
+			}
+		}
 		if s.Role == layout.Server {
 			u.installed = append(u.installed, version)
 		}
-		var p dialogue.Plan
-		p, s.Guessed = planKeptSettings(s, version)
-		u.Show(p)
+		u.Show(planKeptSettings(s))
 	}
 	return nil
 }
@@ -144,15 +157,7 @@ func (u *upgrade) checkUnlisted(ctx context.Context) error {
 		return dialogue.Permanent(err)
 	}
 	nodes, err := u.Nodes(ctx)
-	vips := map[string][]string{}
-	for _, node := range nodes {
-		if len(u.pending) > 0 && u.Hosts.HasAgent(node.Name) && releasesVIPs(node) {
-			var errVIPs error
-			vips[node.Name], errVIPs = drain.VIPsOf(ctx, u.Session, node.Name)
-			err = cmp.Or(err, errVIPs)
-		}
-	}
-	u.Show(planNodeUpgrades(u.Hosts, nodes, vips))
+	u.Show(planNodeUpgrades(u.Hosts, nodes))
 	return err
 }
 
@@ -170,10 +175,11 @@ func (u *upgrade) checkHealth(ctx context.Context) (err error) {
 		}
 	}
 	return errors.Join(err, machine.Each(u.Hosts.Members(layout.Agent), func(s *machine.Service) error {
-		if s.Running == "" {
+		isPending := slices.Contains(u.pending, s)
+		if s.Running == "" || (isPending && slices.Contains(u.tooOld, s)) {
 			return nil
 		}
-		if u.replaced[s.Host] && !slices.Contains(u.pending, s) {
+		if u.replaced[s.Host] && !isPending && u.Simulation == nil { // a simulated agent reports no version
 			node, err := u.ReadNode(ctx, s.Name())
 			runs := node.Status.NodeInfo.ContainerRuntimeVersion
 			if err != nil || runs != "shepherd://"+strings.TrimPrefix(s.Host.Version, "v") {

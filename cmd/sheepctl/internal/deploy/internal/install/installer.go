@@ -12,6 +12,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
+	"github.com/shepherd-project/shepherd/cmd/internal/support"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/objects"
@@ -47,7 +48,7 @@ func (in *Installer) CheckNew(ctx context.Context, services []*machine.Service) 
 		for _, m := range in.Cluster.Members {
 			if m.Healthy && m.Version != h.Version {
 				return fmt.Errorf("%s would get %s, but server %s runs %s: run `sheepctl cluster upgrade` first, or give --from with the cluster's release",
-					h.Label, h.Version, m.Name, machine.OrEarlier(m.Version))
+					h.Label, h.Version, m.Name, cmp.Or(m.Version, support.Unnumbered))
 			}
 		}
 		for _, s := range services {
@@ -157,7 +158,7 @@ func (in *Installer) install(ctx context.Context, s *machine.Service, flag strin
 	if err != nil || flag == "--dry-run" {
 		return err
 	}
-	if err := ForgetGuess(ctx, s); err != nil || s.NewRecord == "" {
+	if err := forgetGuess(ctx, s); err != nil || s.NewRecord == "" {
 		return err
 	}
 	return s.EditConfig(ctx, func(text string) string { return text + s.NewRecord })
@@ -171,14 +172,11 @@ func (in *Installer) missesServer(ctx context.Context, h *machine.Host) bool {
 	})
 }
 
-// FollowsAddress is the first release whose server stays in its network without advertise or join.
-const FollowsAddress = "v0.6.0-0"
-
 var guessedLine = regexp.MustCompile(`(?m)^advertise: ".*\n?`)
 
-// ForgetGuess lets a server follow a new address of its machine. Until then it keeps the one that it has joined with.
-func ForgetGuess(ctx context.Context, s *machine.Service) error {
-	if !s.Guessed || machine.Older(s.Host.Version, FollowsAddress) {
+// forgetGuess lets a server follow a new address of its machine. Until then it keeps the one that it has joined with.
+func forgetGuess(ctx context.Context, s *machine.Service) error {
+	if !s.Guessed {
 		return nil
 	}
 	return s.EditConfig(ctx, func(text string) string { return guessedLine.ReplaceAllString(text, "") })

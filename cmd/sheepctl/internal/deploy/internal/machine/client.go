@@ -29,7 +29,7 @@ const (
 	maxAttempts    = 5
 )
 
-// UnlessAbsent is for an object that may be gone, and for a route that earlier releases lack.
+// UnlessAbsent is for an object that may be gone.
 func UnlessAbsent(err error) error {
 	if apierrors.IsNotFound(err) {
 		return nil

@@ -169,7 +169,7 @@ func TestKindsOfRefusals(t *testing.T) {
 		{http.MethodGet, http.StatusNotFound, apierrors.IsNotFound},
 		{http.MethodPost, http.StatusConflict, apierrors.IsAlreadyExists},
 		{http.MethodDelete, http.StatusConflict, apierrors.IsConflict},
-		{http.MethodPatch, http.StatusUnprocessableEntity, objects.IsImmutable},
+		{http.MethodPatch, http.StatusUnprocessableEntity, apierrors.IsInvalid},
 	} {
 		s := serverBehind(responding(c.code, "", "no Status"))
 		if err := s.Call(t.Context(), c.method, "/x", nil, nil); !c.is(err) {

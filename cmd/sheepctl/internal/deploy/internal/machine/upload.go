@@ -8,10 +8,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync/atomic"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/internal/support"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
@@ -58,7 +58,7 @@ func (h *Host) MakeStage(ctx context.Context) error {
 	return nil
 }
 
-// Upload puts the programs into the run's directory.
+// Upload puts the programs into the run's directory. It refuses those of a release that is too old.
 func (h *Host) Upload(ctx context.Context) error {
 	if h.Version != "" {
 		return nil
@@ -80,9 +80,14 @@ func (h *Host) Upload(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w\n  The program does not run there. Use a release, or build with CGO_ENABLED=0", err)
 	}
-	if h.Version = VersionIn(out); h.Version == "" {
-		return fmt.Errorf("%s: %q is too old to be installed over SSH; use its scripts/install", h.Label, dialogue.Printable(out))
+	version := support.VersionIn(dialogue.Printable(out))
+	if version == "" {
+		return fmt.Errorf("%s: the uploaded program is not Shepherd, because it prints %q: check --from", h.Label, dialogue.Printable(out))
 	}
+	if err := support.CheckSource(version); err != nil {
+		return err
+	}
+	h.Version = version
 	return nil
 }
 
@@ -106,24 +111,6 @@ func (h *Host) Send(ctx context.Context, path, name string, mode fs.FileMode) er
 		_, err := Stream(ctx, h, remote.Write, remote.File{Path: h.Stage + "/" + name, Mode: mode}, body, h.ShowLines)
 		return err
 	})
-}
-
-// Installed returns the version of the machine's programs. It is "" up to v0.2.0, and for broken programs.
-func (h *Host) Installed(ctx context.Context) (string, error) {
-	out, err := h.Output(ctx, h.Bin+"/shepherd", "version")
-	if FailedThere(err) {
-		return "", nil
-	}
-	return VersionIn(out), err
-}
-
-// VersionIn reads the output of `shepherd version`. Up to v0.2.0, that has only the version of Kubernetes.
-func VersionIn(out string) string {
-	words := strings.Fields(dialogue.Printable(out))
-	if len(words) < 2 || words[0] != "shepherd" || strings.HasSuffix(words[1], "+shepherd") {
-		return ""
-	}
-	return words[1]
 }
 
 // ProgressReader counts what is sent to a machine.

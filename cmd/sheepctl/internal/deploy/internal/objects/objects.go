@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
@@ -129,6 +128,3 @@ func UnchangedSince(earlier []corev1.Pod, pod *corev1.Pod) bool {
 		return old.UID == pod.UID && slices.Equal(starts(&old), starts(pod))
 	})
 }
-
-// IsImmutable reports whether a move failed because the servers are of an earlier release.
-func IsImmutable(err error) bool { return apierrors.IsInvalid(err) }

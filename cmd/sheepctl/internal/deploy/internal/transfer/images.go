@@ -9,19 +9,15 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/imported"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 )
 
-// ImportedImages is empty for a release that cannot list them.
-func (x *Transfer) ImportedImages(ctx context.Context) (list imported.List, known bool, err error) {
-	if err = x.First().Get(ctx, imported.PathList, &list); apierrors.IsNotFound(err) {
-		return list, false, nil
-	}
-	return list, true, err
+func (x *Transfer) ImportedImages(ctx context.Context) (list imported.List, err error) {
+	err = x.First().Get(ctx, imported.PathList, &list)
+	return list, err
 }
 
 // ImagesFor returns one image for each name that the old node had and its heir lacks. What the old node

@@ -12,7 +12,6 @@ import (
 
 	"github.com/dustin/go-humanize"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
@@ -131,10 +130,10 @@ func Arrived(ctx context.Context, volumes []LocalVolume) (map[string]bool, error
 	return present, nil
 }
 
-// Catalog is empty for a release without volume backups.
+// Catalog lists the volume backups, the newest first.
 func (x *Transfer) Catalog(ctx context.Context) (backups []volumebackup.Backup, err error) {
 	err = x.First().Get(ctx, volumebackup.PathCatalog, &backups)
-	return backups, machine.UnlessAbsent(err)
+	return backups, err
 }
 
 // AwaitCatalog gives the servers a moment to reach the target.
@@ -146,20 +145,20 @@ func (x *Transfer) AwaitCatalog(ctx context.Context) (backups []volumebackup.Bac
 	return backups, err
 }
 
-// Move pins a volume to a node. With a query it can be a dry run.
-func (x *Transfer) Move(ctx context.Context, v LocalVolume, node, query string) error {
-	return x.pin(ctx, v, volumemove.Origin{At: volumemove.Place{Node: node, Volume: v.Name}}, query)
+// Move pins a volume to a node.
+func (x *Transfer) Move(ctx context.Context, v LocalVolume, node string) error {
+	return x.pin(ctx, v, volumemove.Origin{At: volumemove.Place{Node: node, Volume: v.Name}})
 }
 
 // MoveCopied pins a volume to its heir, which has a copy of it.
 func (x *Transfer) MoveCopied(ctx context.Context, v LocalVolume) error {
 	now := x.First().Host.Now().UTC()
 	place := volumemove.Place{Node: v.Heir.Name(), Volume: v.Name}
-	return x.pin(ctx, v, resource.OriginOf(v.PersistentVolume).CopiedTo(place, now), "")
+	return x.pin(ctx, v, resource.OriginOf(v.PersistentVolume).CopiedTo(place, now))
 }
 
 // pin also records the switch to another node.
-func (x *Transfer) pin(ctx context.Context, v LocalVolume, origin volumemove.Origin, query string) error {
+func (x *Transfer) pin(ctx context.Context, v LocalVolume, origin volumemove.Origin) error {
 	node := origin.At.Node
 	annotations := map[string]string{handover.MovedFrom: v.Old}
 	if origin.At != v.Place() && !x.Tentative {
@@ -170,14 +169,14 @@ func (x *Transfer) pin(ctx context.Context, v LocalVolume, origin volumemove.Ori
 		origin = follow(resource.OriginOf(v.PersistentVolume), x.First().Host.Now())
 		annotations[volumemove.AnnotationOrigin] = origin.String()
 	}
-	return x.First().Patch(ctx, objects.VolumesPath+"/"+v.Name+query, map[string]any{
+	return x.First().Patch(ctx, objects.VolumesPath+"/"+v.Name, map[string]any{
 		"metadata": map[string]any{"uid": v.UID, "annotations": annotations},
 		"spec":     map[string]any{"nodeAffinity": resource.OnNode(node)},
 	})
 }
 
-// MoveVolumes must precede the start of an agent that takes an old node's name. One of v0.5.0 would
-// otherwise create the missing directories.
+// MoveVolumes must precede the start of an agent that takes an old node's name. It would otherwise create
+// the missing directory of a volume that has no recorded state.
 func (x *Transfer) MoveVolumes(ctx context.Context, which func(LocalVolume) bool) error {
 	volumes, err := x.Volumes(ctx)
 	if err != nil {
@@ -192,7 +191,7 @@ func (x *Transfer) MoveVolumes(ctx context.Context, which func(LocalVolume) bool
 		if isOnHeir && cameFromOld {
 			continue
 		}
-		if err := x.Move(ctx, v, v.Heir.Name(), ""); err != nil && !objects.IsImmutable(err) { // CheckVolumes reports those
+		if err := x.Move(ctx, v, v.Heir.Name()); err != nil {
 			return fmt.Errorf("move %s to node %s: %w", v, v.Heir.Name(), err)
 		}
 	}
@@ -296,7 +295,7 @@ func isFilling(r volumebackup.Restore) bool { return r.Volume != "" && !r.Done }
 // Fills are by the name of the volume.
 func (x *Transfer) Fills(ctx context.Context) (map[string]volumebackup.Restore, error) {
 	var status volumebackup.Status
-	if err := x.First().Get(ctx, volumebackup.PathStatus, &status); err != nil && !apierrors.IsNotFound(err) {
+	if err := x.First().Get(ctx, volumebackup.PathStatus, &status); err != nil {
 		return nil, err
 	}
 	fills := map[string]volumebackup.Restore{}
@@ -336,7 +335,7 @@ func (x *Transfer) judgeVolume(v LocalVolume, present bool, fill volumebackup.Re
 	b, saved := x.backups[v.Claim]
 	switch {
 	case resource.NodeOfVolume(v.PersistentVolume) != node:
-		return NewResult(subject, VerdictLost, "stays with node %s, because the servers' release cannot move a volume. Its pods stay Pending until you delete the claim", v.Old)
+		return NewResult(subject, VerdictLost, "is bound to node %s, and not to node %s", resource.NodeOfVolume(v.PersistentVolume), node)
 	case present && handover.VolumeStateOf(v.Annotations) == handover.VolumeDiverged:
 		return NewResult(subject, VerdictAwaited, "is refused by node %s: %s", node, v.Annotations[handover.AnnotationVolumeProblem])
 	case present && saved && fill.Volume != "":
