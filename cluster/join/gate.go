@@ -298,12 +298,12 @@ func (g *Gate) checkPlace(s wire.Server) error {
 		case cluster.ServerName(m.ID) == s.Name && m.Address == s.Address:
 			// This machine was rebuilt. The leader checks that.
 		case cluster.ServerName(m.ID) == s.Name:
-			return refuse(http.StatusConflict, "the server name %q is in use by %s at %s: choose another --name, or remove that server first if it is permanently lost: sheepctl cluster remove %s", s.Name, m.ID, m.Address, m.ID)
+			return refuse(http.StatusConflict, "the server name %q is in use by %s at %s: choose another --name, or remove that server first if it is permanently lost: sheepctl cluster remove %s --server-only", s.Name, m.ID, m.Address, m.ID)
 		case m.Address == s.Address && g.isMember(s.ID):
 			// This server has moved, and the other one may have moved, too. The leader
 			// checks that.
 		case m.Address == s.Address:
-			return refuse(http.StatusConflict, "the address %s is in use by server %s: choose another --advertise, or remove that server first if it is permanently lost: sheepctl cluster remove %s", s.Address, m.ID, m.ID)
+			return refuse(http.StatusConflict, "the address %s is in use by server %s: choose another --advertise, or remove that server first if it is permanently lost: sheepctl cluster remove %s --server-only", s.Address, m.ID, m.ID)
 		}
 	}
 	return nil

@@ -89,7 +89,13 @@ func TestRemoveAndReplace(t *testing.T) {
 		t.Fatalf("members: %+v, %v", list, err)
 	}
 	oldC := list.Items[slices.IndexFunc(list.Items, func(m struct{ Name, ID string }) bool { return m.Name == "c" })].ID
-	expect(1, "sheepctl cluster transfer", "remove", "a")
+	expect(1, "sheepctl cluster transfer", "remove", "a", "--server-only")
+	for _, flags := range [][]string{nil, {"--yes"}, {"--dry-run"}, {"--timeout=1m"}, {"--ssh-user=admin"}, {"--machine=false"}} {
+		const both = "give --server-only to remove only the server, or --machine"
+		expect(1, both, append([]string{"remove", "c"}, flags...)...)
+		expect(1, both, append([]string{"remove", oldC}, flags...)...)
+	}
+	expect(1, "give one of them", "remove", "c", "--server-only", "--machine")
 	expect(1, "there is no server nobody", "remove", "nobody")
 	expect(1, "there is no server nobody", "remove", "nobody", "--server-only")
 	expect(0, "is already a voter", "promote", "b")
@@ -97,12 +103,13 @@ func TestRemoveAndReplace(t *testing.T) {
 
 	// Without c, b must answer.
 	b.kill()
-	expect(1, "would lose its quorum", "remove", "c")
+	expect(1, "would lose its quorum", "remove", "c", "--server-only", "--yes")
 	b.run(t)
 	b.awaitReady()
 	a.awaitVoters(3)
 
-	expect(0, "server c was removed", "remove", "server/c")
+	expect(0, "server c was removed", "remove", "server/c", "--server-only", "--yes")
+	expect(0, "was removed at", "remove", "c", "--server-only")
 	expect(0, "was removed at", "remove", "c")
 	if code := c.wait(20 * time.Second); code != 1 || !strings.Contains(c.out.String(), "this server was removed from the cluster") || !strings.Contains(c.out.String(), "empty its data directory") {
 		t.Errorf("the removed server: exit %d, %s", code, c.out)

@@ -20,7 +20,7 @@ func TestServerThatMissedAReplacementVotes(t *testing.T) {
 	newServer(t, "d").joinVia(t, a)
 	a.awaitVoters(3) // without c
 	eventually(t, 30*time.Second, "b is removed", func() error {
-		for _, args := range [][]string{{"cluster", "transfer", "a"}, {"cluster", "remove", "b"}} {
+		for _, args := range [][]string{{"cluster", "transfer", "a"}, {"cluster", "remove", "b", "--server-only", "--yes"}} {
 			if out, ok := ctl(a, args...); !ok {
 				return errors.New(out)
 			}

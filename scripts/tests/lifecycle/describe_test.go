@@ -73,12 +73,20 @@ func (s *site) previewRemovals() {
 	const remove, cost = "sheepctl cluster remove ", "survives the loss of 0 instead of 1"
 	laptop.await("sheepctl cluster transfer a")
 	members := laptop.unchanged("sheepctl cluster members -o name")
-	laptop.ok(remove+"c --dry-run", "only server c", cost, "nothing was changed")
+	for _, flags := range []string{"", "--yes", "--dry-run", "--timeout 1m --yes", "--servers a,b,c --yes"} {
+		laptop.fails(remove+"c "+flags, "c is a server", "--server-only", "--machine")
+	}
+	laptop.fails(remove+"root@c --yes", "c is a server", "No machine was changed")
+	laptop.ok("echo server | script -qec '"+remove+"c --dry-run' /dev/null", "[server/machine]", "only server c")
+	laptop.ok("echo machine | script -qec '"+remove+"c --dry-run' /dev/null", "node c and server c")
+	laptop.fails("echo y | script -qec '"+remove+"c --yes' /dev/null", "neither server nor machine")
+	laptop.fails("echo n | script -qec '"+remove+"c --servers a,b,c --yes' /dev/null", "Remove its whole machine", "canceled")
+	laptop.ok(remove+"c --server-only --dry-run", "only server c", cost, "nothing was changed")
 	laptop.ok(remove+"c --machine --dry-run", "node c and server c", cost, "nothing was changed")
 	laptop.fails(remove+"c --server-only", cost, "--yes")
 	laptop.fails(remove+"c --server-only --machine", "give one of them")
 	laptop.fails(remove+"d --server-only", "there is no server d")
-	laptop.fails("echo n | script -qec '"+remove+"c' /dev/null", cost, "[y/N]", "canceled")
+	laptop.fails("echo n | script -qec '"+remove+"c --server-only' /dev/null", cost, "[y/N]", "canceled")
 	laptop.fails("script -qec '"+remove+"nobody' /dev/null", "there is no server nobody")
 	members()
 }

@@ -44,8 +44,8 @@ func TestMachinesLeaveAndReturn(t *testing.T) {
 	laptop.fails("sheepctl cluster remove c --machine --yes", "would lose its quorum", "No machine was changed")
 	laptop.ok("sheepctl cluster replace b b --yes", "b has replaced b; the cluster has 3 server(s) and 4 node(s)")
 
-	// A server's name alone leaves its node, however often it is given.
-	laptop.ok("sheepctl cluster transfer e; sheepctl cluster remove c; sheepctl cluster remove c; sheepctl get node c", "from the kubeconfig", "still runs pods", "no longer a member")
+	// --server-only leaves the node, however often it is given.
+	laptop.ok("sheepctl cluster transfer e; sheepctl cluster remove c --server-only --yes; sheepctl cluster remove c --server-only; sheepctl get node c", "from the kubeconfig", "still runs pods", "no longer a member")
 	laptop.ok("sheepctl cluster up -f cluster.yaml", "a: warning: left out", "c: warning: its server was removed", "2 server(s)")
 	laptop.ok("sheepctl cluster up --servers b,c", "its data will be set aside", "3 server(s)")
 }

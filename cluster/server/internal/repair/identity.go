@@ -108,7 +108,7 @@ func (r *repairer) unrepairable(cause error) error {
 	message := "a file is corrupt, and no other server can be asked for it; restore it from a copy, or restore a backup"
 	if len(r.peers) > 0 {
 		message = "a file is corrupt, and so is the certificate with which this server would ask another one for it; " +
-			"remove this server with `sheepctl cluster remove`, and join it again with an empty data directory"
+			"remove this server with `sheepctl cluster remove NAME --server-only`, and join it again with an empty data directory"
 	}
 	for _, d := range slices.Concat(r.home.Identity, r.home.Certificates) {
 		r.Logger.Error(message, "file", d.Path, "cause", d.Cause())

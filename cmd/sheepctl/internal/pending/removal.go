@@ -57,6 +57,9 @@ func (r Removal) Command() string {
 	if r.Successor != "" {
 		return "sheepctl cluster replace " + r.Name + " " + r.Successor
 	}
+	if r.ServerID != "" {
+		return "sheepctl cluster remove " + r.Name + " --machine"
+	}
 	return "sheepctl cluster remove " + r.Name
 }
 

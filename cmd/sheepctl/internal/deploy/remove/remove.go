@@ -33,6 +33,8 @@ type Options struct {
 	Name string
 	// Kubeconfigs are the user's files. Replace adds the new server to the first.
 	Kubeconfigs []string
+	// WholeMachine says that the user has chosen to remove the machine, even if it has a server. Only Run needs it.
+	WholeMachine bool
 }
 
 // removal is one machine on its way out.
@@ -72,10 +74,35 @@ func Run(ctx context.Context, o session.Options, options Options) error {
 		return m.plan(ctx, 0)
 	}
 	return m.Execute(ctx, session.Command{NeedsLeader: true, StoppedAt: m.stoppedAt, Leaving: m.leavingHost,
-		Choose: []session.Step{m.find},
+		Choose: []session.Step{m.find, m.confirmScope},
 		Plan:   []session.Step{plan},
 		Act:    []session.Step{m.save, m.takeOut, m.finish, m.report},
 	})
+}
+
+// confirmScope keeps the name of a server from meaning its whole machine, unless the user says so.
+func (m *removal) confirmScope(ctx context.Context) error {
+	isInCluster := m.member != nil || m.node != nil
+	if m.WholeMachine || m.ServerID == "" || !isInCluster {
+		return nil
+	}
+	name := m.Removal.Name
+	if !m.Interactive {
+		return NeedsScope(name, m.member != nil)
+	}
+	defer m.Enter(m.Enter(""))
+	question := fmt.Sprintf("%s is or was a server, which --server-only removes alone. Remove its whole machine, as --machine does?", name)
+	return m.AskUser(ctx, question)
+}
+
+// NeedsScope refuses the name of a server without a flag that says what to remove.
+func NeedsScope(name string, isMember bool) error {
+	if !isMember {
+		return fmt.Errorf("server %s was removed already, which is all that --server-only does. "+
+			"Give --machine to remove its node too", name)
+	}
+	return fmt.Errorf("%s is a server: give --server-only to remove only the server, "+
+		"or --machine to remove the whole machine with its node", name)
 }
 
 func (m *removal) leavingHost() *machine.Host { return m.host }

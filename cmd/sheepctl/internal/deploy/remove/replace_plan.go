@@ -21,7 +21,7 @@ import (
 // interrupted run may have let it join.
 func checkSuccessor(old departure, next *machine.Host, hosts machine.Fleet, members []wire.Member, continued bool) error {
 	if old.member != nil && next.Services[layout.Server].Member() && next != old.host && !continued {
-		return fmt.Errorf("%s is a server already: name a machine that is not, or use `sheepctl cluster remove %s`", old.Successor, old.Name)
+		return fmt.Errorf("%s is a server already: name a machine that is not, or use `sheepctl cluster remove %s --machine`", old.Successor, old.Name)
 	}
 	for _, s := range hosts.Services(func(s *machine.Service) bool { return s.Host == next && s.HasData() }) {
 		if s.Member() && s.Joined.ClusterID != hosts.First().Joined.ClusterID {

@@ -28,7 +28,7 @@ func TestCheckSuccessor(t *testing.T) {
 		"the old name":        {next: "c:sa"},
 		"a worker":            {next: "d:sA"},
 		"the machine itself":  {next: "c:SA", itself: true},
-		"a server":            {next: "b:S", want: []string{"error: b is a server already: ... remove c`"}},
+		"a server":            {next: "b:S", want: []string{"error: b is a server already: ... remove c --machine`"}},
 		"a repeated run":      {next: "x:S", continued: true},
 		"damaged data":        {next: "x:s", server: damage, want: []string{"error: damaged"}},
 		"its own damage":      {next: "c:s", server: damage, itself: true},

@@ -23,19 +23,25 @@ func (r *Session) confirm(ctx context.Context) error {
 
 // AskUser fails unless the user says yes.
 func (o Options) AskUser(ctx context.Context, question string) error {
-	fmt.Fprint(o.Out, question+" [y/N] ")
+	word, err := o.ReadAnswer(ctx, question+" [y/N] ")
+	if err == nil && word != "y" && word != "yes" {
+		return errors.New("canceled")
+	}
+	return err
+}
+
+// ReadAnswer returns one line in lower case. It is empty if the input has ended.
+func (o Options) ReadAnswer(ctx context.Context, prompt string) (string, error) {
+	fmt.Fprint(o.Out, prompt)
 	reply := make(chan string, 1)
 	go func() { // a read from the terminal cannot be canceled
-		line, _ := bufio.NewReader(o.In).ReadString('\n') // an error leaves the answer no
+		line, _ := bufio.NewReader(o.In).ReadString('\n') // an error leaves the answer empty
 		reply <- strings.ToLower(strings.TrimSpace(line))
 	}()
 	select {
 	case <-ctx.Done():
-		return ctx.Err()
+		return "", ctx.Err()
 	case word := <-reply:
-		if word != "y" && word != "yes" {
-			return errors.New("canceled")
-		}
-		return nil
+		return word, nil
 	}
 }
