@@ -1,4 +1,4 @@
-// Package systemd embeds the units, so that `shepherd install` needs no checkout.
+// Package systemd embeds the units and the check before an installation, so that `shepherd install` needs no checkout.
 package systemd
 
 import "embed"
@@ -7,3 +7,8 @@ import "embed"
 //
 //go:embed *.service *.yaml
 var Files embed.FS
+
+// Preinstall is a script for sh. It fails if this release must not replace the machine's programs, and says why.
+//
+//go:embed preinstall
+var Preinstall string

@@ -4,6 +4,7 @@ package support
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -26,6 +27,17 @@ func VersionIn(out string) string {
 		return Unnumbered
 	}
 	return words[1]
+}
+
+var inGitVersion = regexp.MustCompile(`\+shepherd\.(\d+\.\d+\.\d+(-0(\.\d{14})?)?)`)
+
+// VersionInKubernetes reads the gitVersion that a server tells every client. The result lacks the commit.
+func VersionInKubernetes(gitVersion string) string {
+	match := inGitVersion.FindStringSubmatch(gitVersion)
+	if match == nil {
+		return Unnumbered
+	}
+	return "v" + match[1]
 }
 
 // CheckServer refuses a server that is too old. An empty version is too old.

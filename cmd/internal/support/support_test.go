@@ -37,6 +37,20 @@ func TestOutputOfEachRelease(t *testing.T) {
 	}
 }
 
+func TestVersionInKubernetes(t *testing.T) {
+	if got := VersionInKubernetes("v1.37.0+shepherd"); got != Unnumbered {
+		t.Errorf("the first releases have %q", got)
+	}
+	for _, version := range []string{"v0.9.0", "v0.10.0-0", "v0.10.0-0.20270105102457", "v0.10.0"} {
+		for _, commit := range []string{"", "73b41a8", "0123456"} {
+			gitVersion := wire.Release{Version: version, Commit: commit}.Kubernetes().GitVersion
+			if got := VersionInKubernetes(gitVersion); got != version {
+				t.Errorf("%s has the version %q, want %q", gitVersion, got, version)
+			}
+		}
+	}
+}
+
 func TestCheckMembers(t *testing.T) {
 	for name, c := range map[string]struct {
 		member  wire.Member

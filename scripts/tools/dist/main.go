@@ -81,6 +81,7 @@ func (r release) tree() (fs.FS, error) {
 	}
 	if r.os == "linux" {
 		patterns["scripts/*install"] = "scripts"
+		patterns[preinstall] = "cmd/systemd"
 		patterns["cmd/systemd/*.service"], patterns["cmd/systemd/*.yaml"] = "cmd/systemd", "cmd/systemd"
 	}
 	tree := fstest.MapFS{}

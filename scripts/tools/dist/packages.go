@@ -8,8 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	"github.com/goreleaser/nfpm/v2"
 	"github.com/goreleaser/nfpm/v2/deb"
@@ -17,21 +15,17 @@ import (
 	"github.com/goreleaser/nfpm/v2/rpm"
 )
 
-// Earlier releases were packaged as "shepherd", which in Debian 13 is GNU Shepherd, with its own
-// /usr/bin/shepherd. Only the version tells the two apart. The conflict must not cover ours: dpkg
-// would run that package's removal script, which stops the pods, before any script of this one.
-// Instead, this package overwrites all its files, and dpkg drops it without that script. So every
-// path that it had must stay in this package.
+// In Debian 13, the package "shepherd" is GNU Shepherd, with its own /usr/bin/shepherd. The package of v0.3.0 had
+// that name too, and only the version tells the two apart. The conflict must not cover ours: apt would remove it,
+// and its removal script stops the pods. Without a conflict, the package managers refuse to overwrite its files.
 const (
 	packageName = "shepherd-cluster"
-	formerName  = "shepherd"
-	lastFormer  = "1.0.0" // ours were 0.1.0~DATE; Debian's are 1.0.x with a revision
+	gnuName     = "shepherd"
+	belowGNU    = "1.0.0" // ours were 0.1.0~DATE; Debian's are 1.0.x with a revision
 )
 
-// formerPages are the manual's files in that package. One that the manual no longer has is a link to its index.
-var formerPages = strings.Fields(`admission.md aggregation.md alerts.yaml benchmarks.md configuration.md custom-resources.md
-	dashboard.md dashboard.png drills.md hosts.md images.md install.md kubernetes.md metrics.md monitoring.md networking.md partitions.md
-	pods.md recovery.md security.md servers.md settings.md sizing.md sizing.svg storage.md troubleshooting.md upgrade.md`)
+// preinstall refuses a server of a release before the last one.
+const preinstall = "cmd/systemd/preinstall"
 
 func (r release) packages() error {
 	units, err := os.MkdirTemp(r.bin, "units")
@@ -48,10 +42,8 @@ func (r release) packages() error {
 		}
 	}
 	forDeb, forRPM := r.describe(units), r.describe(units)
-	forDeb.Replaces, forDeb.Conflicts = []string{fmt.Sprintf("%s (<= %s)", formerName, lastFormer)}, []string{fmt.Sprintf("%s (>> %s)", formerName, lastFormer)}
-	forRPM.Replaces, forRPM.Conflicts = []string{formerName + " <= " + lastFormer}, []string{formerName + " > " + lastFormer}
-	forRPM.Scripts.PreInstall, forRPM.RPM.Scripts.PostTrans = "scripts/tools/dist/rpm-preinstall", "scripts/tools/dist/rpm-posttrans"
-	// The files keep their names, by which earlier releases' `sheepctl cluster upgrade` finds them.
+	forDeb.Conflicts = []string{fmt.Sprintf("%s (>> %s)", gnuName, belowGNU)}
+	forRPM.Conflicts = []string{gnuName + " > " + belowGNU}
 	return errors.Join(
 		r.write("deb", func(w io.Writer) error { return deb.Default.Package(forDeb, w) }),
 		r.write("rpm", func(w io.Writer) error { return rpm.DefaultRPM.Package(forRPM, w) }))
@@ -73,15 +65,13 @@ func (r release) describe(units string) *nfpm.Info {
 	add(r.staged(noticesFile), "/usr/share/doc/shepherd/", 0o644)
 	add(r.staged(manual)+"/*.*", "/usr/share/doc/shepherd/", 0o644)
 	add(r.staged(manual)+"/how-to/*", "/usr/share/doc/shepherd/how-to/", 0o644)
-	for _, page := range formerPages {
-		if !slices.Contains(r.docs, manual+"/"+page) {
-			info.Contents = append(info.Contents, &files.Content{Source: "README.md", Destination: "/usr/share/doc/shepherd/" + page, Type: files.TypeSymlink, FileInfo: &files.ContentFileInfo{MTime: r.time}})
-		}
-	}
 	for _, dir := range []string{"/usr/share/shepherd", "/usr/share/doc/shepherd", "/usr/share/doc/shepherd/how-to"} {
 		info.Contents = append(info.Contents, &files.Content{Destination: dir, Type: files.TypeDir})
 	}
-	info.Scripts = nfpm.Scripts{PostInstall: "scripts/tools/dist/postinstall", PreRemove: "scripts/tools/dist/preremove", PostRemove: "scripts/tools/dist/postremove"}
+	info.Scripts = nfpm.Scripts{
+		PreInstall: preinstall, PostInstall: "scripts/tools/dist/postinstall",
+		PreRemove: "scripts/tools/dist/preremove", PostRemove: "scripts/tools/dist/postremove",
+	}
 	info.Deb.Compression, info.RPM.Compression, info.RPM.BuildHost = "zstd", "zstd", "localhost"
 	info.Recommends = []string{"ca-certificates", "restic"} // for registries, and for volume backups
 	return nfpm.WithDefaults(info)

@@ -3,9 +3,12 @@ package hostcheck
 import (
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"slices"
@@ -18,8 +21,10 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/listing"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/internal/finding"
+	"github.com/shepherd-project/shepherd/cmd/internal/support"
 )
 
 const networkTimeout = 5 * time.Second
@@ -84,7 +89,7 @@ func (h *Host) advertised(ctx context.Context, r *finding.Report) {
 	}
 }
 
-// join checks that the servers are reachable and have the token's CA. The token is not sent.
+// join checks that the servers are reachable, have the token's CA, and are not too old. The token is not sent.
 func (h *Host) join(ctx context.Context, r *finding.Report) {
 	if len(h.Join) == 0 {
 		return
@@ -109,13 +114,17 @@ func (h *Host) join(ctx context.Context, r *finding.Report) {
 
 	ctx, cancel := context.WithTimeout(ctx, networkTimeout)
 	defer cancel()
-	errs := make([]error, len(h.Join))
+	errs, versions := make([]error, len(h.Join)), make([]string, len(h.Join))
 	var dials sync.WaitGroup
 	for i, address := range h.Join {
 		dials.Go(func() {
 			var conn net.Conn
-			if conn, errs[i] = dial(ctx, "tcp", address); errs[i] == nil {
-				_ = conn.Close() // nothing was sent
+			if conn, errs[i] = dial(ctx, "tcp", address); errs[i] != nil {
+				return
+			}
+			_ = conn.Close() // nothing was sent
+			if _, isVerified := conn.(*tls.Conn); isVerified {
+				versions[i] = versionAt(ctx, address, pki.PinnedConfig(token.CAPin, time.Now))
 			}
 		})
 	}
@@ -124,13 +133,35 @@ func (h *Host) join(ctx context.Context, r *finding.Report) {
 		status, remedy := finding.Failed, "open its TCP port in all firewalls: `shepherd check` on the server prints the command for its own. "+
 			"Also check the address, that the server runs, and this machine's clock; "+
 			"if the server advertises this address and it is unreachable from here, restart the server with another --advertise"
-		if errors.Is(err, pki.ErrPin) {
+		if versions[i] != "" {
+			err = support.CheckServer(h.Join[i], versions[i])
+			remedy = "upgrade the cluster first, or install its release here"
+		} else if errors.Is(err, pki.ErrPin) {
 			remedy = "the token is from another cluster: copy it from this server, or correct --join"
 		} else if slices.Contains(errs, nil) {
 			status = finding.Warning // one server is enough
 		}
 		r.Check("join", h.Join[i]).Result(err, evidence, status, remedy)
 	}
+}
+
+// versionAt returns "" if the server does not tell. A server that is starting or busy may still be joined later.
+func versionAt(ctx context.Context, address string, config *tls.Config) string {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+address+"/version", nil)
+	if err != nil {
+		return ""
+	}
+	transport := &http.Transport{TLSClientConfig: config, DisableKeepAlives: true, ForceAttemptHTTP2: true}
+	resp, err := transport.RoundTrip(req)
+	if err != nil {
+		return ""
+	}
+	defer resp.Body.Close()
+	var info struct{ GitVersion string }
+	if json.NewDecoder(io.LimitReader(resp.Body, wire.MaxSmall)).Decode(&info) != nil || info.GitVersion == "" {
+		return ""
+	}
+	return support.VersionInKubernetes(info.GitVersion)
 }
 
 func (h *Host) firewalls(ctx context.Context, r *finding.Report) {

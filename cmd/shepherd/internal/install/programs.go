@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -31,6 +32,9 @@ func unitSum(template string) string { return fmt.Sprintf("%.6x", sha256.Sum256(
 // ReplacePrograms installs the programs beside this one, if validate accepts the configuration
 // of each running service. Running processes keep their old programs.
 func (m *Machine) ReplacePrograms(ctx context.Context, validate func(layout.Role) error) error {
+	if err := m.refuseOldServers(ctx); err != nil {
+		return err
+	}
 	for _, role := range layout.Roles {
 		unit, err := show(ctx, role)
 		if err != nil {
@@ -51,6 +55,23 @@ func (m *Machine) ReplacePrograms(ctx context.Context, validate func(layout.Role
 		return fmt.Errorf("the programs in %s belong to a package: upgrade it with apt or dnf, or give --mode to start a service", m.bin)
 	}
 	return m.copyPrograms(ctx)
+}
+
+// refuseOldServers precedes every replacement of the programs. It is the check of the packages.
+func (m *Machine) refuseOldServers(ctx context.Context) error {
+	check := exec.CommandContext(ctx, "/bin/sh", "-c", systemd.Preinstall)
+	check.Env = append(os.Environ(), "PREFIX="+filepath.Dir(m.bin))
+	out, err := check.CombinedOutput()
+	text := strings.TrimSpace(string(out))
+	switch {
+	case err != nil && text == "":
+		return fmt.Errorf("check the installed release: %w", err)
+	case err != nil:
+		return errors.New(text)
+	case text != "":
+		m.say("%s", text)
+	}
+	return nil
 }
 
 // copyPrograms writes all files before it renames any, so a full disk changes nothing.

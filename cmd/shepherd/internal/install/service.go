@@ -47,6 +47,11 @@ func (m *Machine) Add(ctx context.Context, s Service) error {
 		return fmt.Errorf("this machine has the %s %s in %s: leave out --data-dir to keep it", s.Role, name, current.DataDir())
 	}
 	keepPrograms := inCluster && m.installed || m.packaged
+	if !keepPrograms {
+		if err := m.refuseOldServers(ctx); err != nil {
+			return err
+		}
+	}
 	if err := m.check(ctx, s, current, keepPrograms); err != nil || m.DryRun {
 		return err
 	}

@@ -39,6 +39,6 @@ func serversToJudge(hosts machine.Fleet, c Command) []*machine.Service {
 		if s.Running != "" {
 			return true
 		}
-		return c.ReplacesPrograms && machine.Listed(s) && s.HasData()
+		return c.ReplacesPrograms && s.HasData() // `shepherd install` would refuse it halfway
 	})
 }

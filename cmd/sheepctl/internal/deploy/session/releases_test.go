@@ -33,7 +33,7 @@ func TestServersWhoseReleaseIsJudged(t *testing.T) {
 		want    []string
 	}{
 		"a reboot":                    {Command{}, []string{"first", "running"}},
-		"an upgrade":                  {Command{ReplacesPrograms: true}, []string{"first", "running", "stopped"}},
+		"an upgrade":                  {Command{ReplacesPrograms: true}, []string{"first", "running", "stopped", "former"}},
 		"a removal":                   {Command{Leaving: func() *machine.Host { return hosts[1] }}, []string{"first"}},
 		"a removal through that host": {Command{Leaving: func() *machine.Host { return hosts[0] }}, []string{"first", "running"}},
 	} {

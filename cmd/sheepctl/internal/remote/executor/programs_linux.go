@@ -152,34 +152,20 @@ func reboot(remote.None) (refusal string, _ error) {
 }
 
 func replacePrograms(c *remote.Call, r remote.Release) error {
-	for _, args := range replaceCommands(r) {
-		cmd := exec.Command(args[0], args[1:]...)
-		cmd.Stdout = lossy{c.Output}
-		cmd.Env = append(os.Environ(), "SHEPHERD_NO_RESTART=1") // for the package's scripts
-		if err := finish(cmd); err != nil {
-			return err
-		}
-	}
-	return nil
+	args := replaceCommand(r)
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Stdout = lossy{c.Output}
+	cmd.Env = append(os.Environ(), "SHEPHERD_NO_RESTART=1") // for the package's scripts
+	return finish(cmd)
 }
 
-// replaceCommands first removes shepherd-cluster for a package of the earlier name, shepherd, which cannot replace it.
-func replaceCommands(r remote.Release) (commands [][]string) {
-	const former, current = "shepherd", "shepherd-cluster"
+func replaceCommand(r remote.Release) []string {
 	file := r.Stage + "/shepherd." + r.Packager
 	switch r.Packager {
 	case "deb":
-		name, _ := output("dpkg-deb", "--field", file, "Package") // the installation reports a bad file
-		if name == former && succeeds("dpkg", "--status", current) {
-			commands = append(commands, []string{"dpkg", "--remove", current})
-		}
-		return append(commands, []string{"dpkg", "--force-confold", "--install", file})
+		return []string{"dpkg", "--force-confold", "--install", file}
 	case "rpm":
-		name, _ := output("rpm", "-qp", "--queryformat", "%{NAME}", file)
-		if name == former && succeeds("rpm", "--quiet", "-q", current) {
-			commands = append(commands, []string{"rpm", "--erase", current})
-		}
-		return append(commands, []string{"rpm", "--upgrade", "--oldpackage", "--replacepkgs", file})
+		return []string{"rpm", "--upgrade", "--oldpackage", "--replacepkgs", file}
 	}
-	return [][]string{{r.Stage + "/shepherd", "install"}}
+	return []string{r.Stage + "/shepherd", "install"}
 }
