@@ -1,38 +1,27 @@
 package lifecycle
 
 import (
-	"errors"
 	"fmt"
 	"testing"
 
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// TestAccessAndVolumeData starts with an early release, which has neither grants nor the kubelet's
-// pod directories, and upgrades it under running pods.
+// TestAccessAndVolumeData starts with the last release, and upgrades it under running pods.
 //
 //gate:release data
 func TestAccessAndVolumeData(t *testing.T) {
-	testenv.History(t, "0960cd4")
+	testenv.History(t, lastRelease)
 	s := newSite(t, "a", "b", "c")
-	need(t, "former", "kubectl", "restic")
+	need(t, "previous", "kubectl", "restic")
 	laptop, b := s.laptop, s.hosts["b"]
-	laptop.ok("ln -s /builds/kubectl /usr/bin/; /builds/former/bin/sheepctl cluster up --servers a,b,c --workers a,b,c --from /builds/former/bin")
+	laptop.ok("ln -s /builds/kubectl /usr/bin/; /builds/previous/bin/sheepctl cluster up --servers a,b,c --workers a,b,c --from /builds/previous/bin")
 	b.ok("ln -s /builds/restic /usr/bin/")
 	idle := laptop.runPod("idle", b)
 	laptop.ok("sheepctl apply -f - <<'EOF'\n" + claimData + "---\n" + deploymentDB + "EOF\nsheepctl wait deployment/db --for=condition=Available --timeout=3m")
 	b.ok("cd /var/lib/shepherd/local-volumes/*; mkdir tables; echo precious >tables/orders; chown 999:999 tables/orders")
 
-	laptop.fails("sheepctl access grant early", "too old", "upgrade the cluster")
-	laptop.ok("test ! -e early.kubeconfig; sheepctl access list", "Nobody")
-	b.ok("/builds/new/bin/shepherd install; systemctl restart shepherd-server shepherd-agent")
-	laptop.await("sheepctl get --raw /readyz --server https://" + b.IP + ":9876")
-	await(t, func() error { // a slow server is not tried
-		out, err := laptop.try("sheepctl access revoke early || true; rm -f early.kubeconfig; sheepctl access grant early")
-		return errors.Join(err, inOrder(out, "server a refuses", "until it is upgraded", "server c refuses", "early has the role view in all namespaces"))
-	})
-	laptop.ok("kubectl --kubeconfig early.kubeconfig get pods", "idle")
-	laptop.fails("kubectl --kubeconfig early.kubeconfig --context a get pods", "must be logged in")
+	laptop.ok(previousSheepctl+"access grant early", "early has the role view in all namespaces")
 	laptop.ok("sheepctl cluster upgrade --no-encryption --from /builds/new/bin", "upgraded to")
 	laptop.ok("kubectl --kubeconfig early.kubeconfig --context a get pods; sheepctl access revoke early", "idle", "revoked")
 	idle()

@@ -3,18 +3,17 @@ package lifecycle
 import (
 	"testing"
 
-	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// TestCommandsStartFromTheDescription has a dedicated server of an earlier release. Only aliases log in,
+// TestCommandsStartFromTheDescription has a dedicated server of the last release. Only aliases log in,
 // and sshd forwards nothing.
 //
 //gate:release operations
 func TestCommandsStartFromTheDescription(t *testing.T) {
-	testenv.History(t, "0960cd4")
+	testenv.History(t, lastRelease)
 	s := newSite(t, "a", "b", "c", "d")
-	need(t, "former")
+	need(t, "previous")
 	laptop, a := s.laptop, s.hosts["a"]
 	for _, h := range s.hosts {
 		h.ok("echo DisableForwarding yes >>/etc/ssh/sshd_config; kill -HUP $(systemctl show --value -p MainPID ssh)")
@@ -22,19 +21,16 @@ func TestCommandsStartFromTheDescription(t *testing.T) {
 	laptop.ok(`mv .ssh/id_ed25519 key; sed -i 's|^Host \(.\)|Host prod-\1\nUser admin\nIdentityFile ~/key|' .ssh/config
 		printf '%s\n' 'servers: prod-a' 'workers: prod-b' 'worker-settings: {max-pods: 50}' \
 			'host-settings: {prod-b: {node-labels: {disk: ssd}}}' >cluster.yaml`)
-	laptop.ok(upWithFile + " --from /builds/former/bin")
+	laptop.ok(upWithFile + " --from /builds/previous/bin")
 	const upgrade = "sheepctl cluster upgrade --no-encryption "
-	laptop.ok(upgrade+"--backup old.backup", "will remove advertise", "prod-b: upgrading agent b", "upgraded to v9.0.0")
+	laptop.ok(upgrade+"--backup old.backup", "prod-b: upgrading agent b", "upgraded to v9.0.0")
 
-	// The earlier sheepctl does not refuse to go back, and its server then cannot start.
-	const back = upgrade + "--allow-downgrade --from /builds/former/bin "
 	const machines = "--servers prod-a --workers prod-b"
-	laptop.await(`sheepctl get --raw ` + wire.PathStatus + ` | grep -v '"level":4'`)
 	running := a.unchanged(daemons)
-	laptop.fails(back, "command level", "sheepctl cluster restore /root/old.backup", "No machine was changed")
 	laptop.fails("sheepctl cluster restore old.backup --yes", "servers run on those of the backup", machines)
 	running()
-	laptop.fails("/builds/former/bin/"+back+machines, "server a is not healthy")
+	laptop.ok(upgrade+"--backup new.backup --allow-downgrade --from /builds/previous/bin", "upgraded to v0.10.0")
+	a.ok("systemctl stop shepherd-server")
 	laptop.ok(upgrade, "upgrading stopped server a", "saved revision", "upgraded to v9.0.0")
 
 	laptop.ok("sheepctl cluster up prod-a,prod-b --vip "+clusterVIP, "stays a server without pods", "1 server(s) and 1 node(s)")

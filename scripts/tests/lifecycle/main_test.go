@@ -53,23 +53,18 @@ var recipes = map[string]string{
 	"writer.tar": `go build -C scripts/internal/writer -ldflags='-s -w' -o "$WORK/writer" .
 		go run ./scripts/tools/mkimage -o "$OUT" -ref test/writer:1 "$WORK/writer"`,
 	// The last release, and the same source as a later version.
-	"previous":       earlier("programs " + lastRelease + " v0.9.0"),
-	"previous-again": earlier("programs " + lastRelease + " v0.9.1"),
-	"first-moves":    earlier("programs " + firstMoves + " v0.8.0"),
-	"released":       earlier("programs 1904a6e"),
-	"no-executor":    earlier("programs " + beforeExecutor + " v0.6.0"),
-	// The last release that was packaged as "shepherd", with the version that git gives it.
-	"former": earlier("packages 0960cd4 v0.1.0-0.20261225204751"),
+	"previous":       earlier("programs " + lastRelease + " v0.10.0"),
+	"previous-again": earlier("programs " + lastRelease + " v0.10.1"),
+	// The guards go by the version, so the same source stands for a release that is no longer supported.
+	"too-old":     earlier("packages " + lastRelease + " v0.9.0"),
+	"first-moves": earlier("programs " + firstMoves + " v0.8.0"),
 }
 
 // lastRelease is the commit of the build "previous".
-const lastRelease = "61c4a640"
+const lastRelease = "73b41a87"
 
-// firstMoves is the commit of the release whose moves left no labels.
+// firstMoves is the commit of the release whose moves left no labels. It only writes the data for a test.
 const firstMoves = "9d53dcef"
-
-// beforeExecutor is the commit of the last release whose sheepctl does no work for another one.
-const beforeExecutor = "d52e2aa6"
 
 // earlier returns a recipe that copies a build of scripts/earlier.
 func earlier(arguments string) string {

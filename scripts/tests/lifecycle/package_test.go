@@ -48,6 +48,11 @@ func (h *host) checkNotices(dir string) {
 	done`, "github.com/hashicorp/raft@")
 }
 
+// buildGNUShepherd makes gnu.deb, which has the name and version of Debian 13's package.
+const buildGNUShepherd = `mkdir -p gnu/DEBIAN
+	printf 'Package: shepherd\nVersion: 1.0.3-1\nArchitecture: all\nMaintainer: nobody\nDescription: GNU Shepherd\n' >gnu/DEBIAN/control
+	dpkg-deb --build gnu gnu.deb`
+
 //gate:release operations
 func TestPackages(t *testing.T) {
 	t.Parallel()
@@ -66,6 +71,8 @@ func TestPackages(t *testing.T) {
 			// Over SSH, the package manager stays in charge.
 			const back = "sheepctl cluster upgrade --servers a --no-encryption --from /builds/candidate"
 			if format == "deb" {
+				a.ok(buildGNUShepherd)
+				a.fails("dpkg -i gnu.deb", "shepherd-cluster conflicts with shepherd")
 				s.laptop.fails(back, "--allow-downgrade", "No machine was changed")
 			}
 			s.laptop.ok(back+" --allow-downgrade", "upgrading leader a", "upgrading agent a", "upgraded to v9.0.0-rc.1")

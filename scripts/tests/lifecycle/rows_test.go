@@ -6,7 +6,7 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// TestRestoreFindsMovedData begins with a volume that v0.8.0 has moved.
+// TestRestoreFindsMovedData begins with a backup and a moved volume of v0.8.0, whose server is gone.
 //
 //gate:release data
 func TestRestoreFindsMovedData(t *testing.T) {
@@ -15,13 +15,17 @@ func TestRestoreFindsMovedData(t *testing.T) {
 	need(t, "first-moves")
 	app := &rowsApp{namespace: "lone", replicas: 1}
 	l := newRowsLab(s, "/builds/first-moves/bin/sheepctl cluster up --from /builds/first-moves/bin", app)
+	useSheepctl := func(build string) { l.laptop.ok("ln -sf /builds/" + build + "/bin/sheepctl /usr/bin/") }
 	const confirm = "sheepctl cluster confirm-restore"
 	move := func(node string) { l.laptop.ok("sheepctl volume move lone/data-db-0 " + node) }
 	moveAndErase := func(node string) { l.laptop.ok("target=" + node + " " + app.variables() + moveRows) }
 
+	useSheepctl("first-moves")
 	move("b")
 	l.laptop.ok(saveCluster)
 	moveAndErase("c")
+	useSheepctl("new")
+	s.hosts["a"].ok("systemctl stop shepherd-server; rm /usr/local/bin/shepherd")
 	l.laptop.fails(restoreCluster+"a,b,c --from /builds/new/bin", "waits for your choice", "on node c")
 	l.followAdvice(app)
 	l.laptop.ok(restoreCluster+"a,b,c", "the interrupted restore is complete")
@@ -45,52 +49,6 @@ func TestRestoreFindsMovedData(t *testing.T) {
 	l.laptop.ok(restoreCluster+"a,c,d", "now names the new node", "on node d again")
 	l.wantAllRows("a restore to before a replacement")
 }
-
-// TestRestoreAwaitsThePodOfAnEarlierAgent has workers of v0.8.0, which would start a second pod on a moved volume.
-// The pods of a Deployment have different names, so nothing else keeps them apart.
-//
-//gate:release data
-func TestRestoreAwaitsThePodOfAnEarlierAgent(t *testing.T) {
-	testenv.History(t, firstMoves)
-	s := newSite(t, "a", "b", "c")
-	need(t, "first-moves")
-	app := &rowsApp{namespace: "lone", replicas: 1}
-	l := newRowsLab(s, "/builds/first-moves/bin/sheepctl cluster up --from /builds/first-moves/bin", app)
-	l.laptop.ok(`sheepctl volume move lone/data-db-0 b
-		sheepctl delete -n lone statefulset/db --cascade=foreground
-		` + app.variables() + rowsDeployment + `sheepctl rollout status -n lone deployment/db --timeout=3m`)
-	l.laptop.ok(saveCluster + "; sheepctl volume move lone/data-db-0 c")
-
-	l.holdPods(true) // so the old pod takes its whole grace period
-	l.laptop.ok(restoreCluster+"a,b,c --confirm", "on node c again")
-	l.holdPods(false)
-	l.wantAllRows("a restore with earlier workers")
-}
-
-// rowsDeployment names its pods' files as those of db-0.
-const rowsDeployment = `sheepctl apply -n $ns -f - <<END
-apiVersion: apps/v1
-kind: Deployment
-metadata: {name: db}
-spec:
-  strategy: {type: Recreate}
-  selector: {matchLabels: {app: db}}
-  template:
-    metadata: {labels: {app: db}, annotations: {shepherd.io/rebalance: "true"}}
-    spec:
-      securityContext: {runAsUser: 0}
-      terminationGracePeriodSeconds: 20
-      containers:
-      - name: db
-        image: test/rows:1
-        imagePullPolicy: Never
-        env: [{name: HOSTNAME, value: db-0}]
-        volumeMounts: [{name: data, mountPath: /data}, {name: acks, mountPath: /acks}]
-      volumes:
-      - {name: acks, hostPath: {path: /var/lib/acks/$ns, type: DirectoryOrCreate}}
-      - {name: data, persistentVolumeClaim: {claimName: data-db-0}}
-END
-`
 
 // moveWithImage takes the claim from b to c and back. Its pod has an image that c lacks, and that no registry has.
 func (l *rowsLab) moveWithImage(app *rowsApp) {

@@ -16,15 +16,15 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// TestUpgrade starts with a released version that was installed by hand.
+// TestUpgrade starts with the last release, which was installed by hand.
 //
 //gate:release operations
 func TestUpgrade(t *testing.T) {
-	testenv.History(t, "1904a6e")
+	testenv.History(t, lastRelease)
 	s := newSite(t, "a", "b", "c", "d", "e")
-	need(t, "released")
+	need(t, "previous")
 	laptop, a, b, c, d := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["c"], s.hosts["d"]
-	s.installReleased()
+	s.installByHand()
 	pods := []func(){laptop.runPod("one", b), laptop.runPod("two", d)}
 	c.ok("echo '# edited' >>/etc/systemd/system/shepherd-server.service")
 	checkWrites := s.write()
@@ -59,14 +59,14 @@ func TestUpgrade(t *testing.T) {
 	server()
 }
 
-// installReleased follows that release's README: servers a, b and c, agents b and d.
-func (s *site) installReleased() {
+// installByHand sets up the last release: servers a, b and c, agents b and d.
+func (s *site) installByHand() {
 	a := s.hosts["a"]
-	a.ok("/builds/released/scripts/install; echo 'bootstrap: true' >/etc/shepherd/server.yaml; systemctl enable --now shepherd-server")
+	a.ok("/builds/previous/scripts/install; echo 'bootstrap: true' >/etc/shepherd/server.yaml; systemctl enable --now shepherd-server")
 	a.await("cd /var/lib/shepherd; ls token/server token/agent admin.kubeconfig")
 	for _, service := range []string{"b server", "c server", "b agent", "d agent"} {
 		name, role, _ := strings.Cut(service, " ")
-		s.hosts[name].ok(fmt.Sprintf(`test -e /etc/shepherd || /builds/released/scripts/install; cd /etc/shepherd; echo %s >%s.token
+		s.hosts[name].ok(fmt.Sprintf(`test -e /etc/shepherd || /builds/previous/scripts/install; cd /etc/shepherd; echo %s >%s.token
 			printf 'join: [%s:9876]\ntoken-file: /etc/shepherd/%[2]s.token\n' >%[2]s.yaml; systemctl enable --now shepherd-%[2]s`,
 			a.ok("cat /var/lib/shepherd/token/"+role), role, a.IP))
 	}

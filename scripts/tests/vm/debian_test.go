@@ -15,8 +15,8 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// released is the version that the machine is upgraded from.
-const released = "1904a6e"
+// released is the commit of the last release, which the machine is upgraded from.
+const released = "73b41a87"
 
 // TestDebian boots a Debian with systemd three times from one disk. The checks are the scripts
 // boot1 to boot3 in testdata/debian. The machine has no network device.

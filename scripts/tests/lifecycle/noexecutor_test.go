@@ -1,21 +1,15 @@
 package lifecycle
 
-import (
-	"testing"
+import "testing"
 
-	"github.com/shepherd-project/shepherd/scripts/testenv"
-)
-
-// TestChangeSettingsOfAnOlderRelease has a machine whose own sheepctl is no executor, so the timer needs a copy.
+// TestChangeSettingsWithoutAnExecutor has a machine whose own sheepctl cannot do the work, so the timer needs a copy.
 //
 //gate:release operations
-func TestChangeSettingsOfAnOlderRelease(t *testing.T) {
-	testenv.History(t, beforeExecutor)
+func TestChangeSettingsWithoutAnExecutor(t *testing.T) {
 	s := newSite(t, "a")
-	need(t, "no-executor")
 	laptop, a := s.laptop, s.hosts["a"]
-	const older = "/builds/no-executor/bin"
-	laptop.ok("echo 'machines: [a]' >cluster.yaml; " + older + "/" + upWithFile + " --from " + older)
+	laptop.ok("echo 'machines: [a]' >cluster.yaml; " + upWithFile)
+	a.ok("ln -sf /usr/bin/false /usr/local/bin/sheepctl")
 	laptop.ok("echo 'worker-settings: {max-pods: 50}' >>cluster.yaml")
 
 	a.ok("mount --bind -o ro /usr/local/bin /usr/local/bin")
