@@ -24,7 +24,6 @@ func TestAdmissionPolicyWithCustomParams(t *testing.T) {
 	t.Parallel()
 	log := &auditLog{}
 	f := newFixture(t, func(c *Config) { c.Audit = log })
-	f.raiseLevel()
 	f.boundPolicy("validating", "configmaps", `"paramKind":{"apiVersion":"example.com/v1","kind":"Widget"},
 		"variables":[{"name":"n","expression":"size(object.metadata.name)"}],
 		"matchConditions":[{"name":"c","expression":"object.metadata.name != 'exempt'"}],
@@ -101,7 +100,6 @@ func TestAdmissionPolicyMutates(t *testing.T) {
 func TestAdmissionPolicyCostIsLimited(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.raiseLevel()
 	expression := strings.Repeat("[0,1,2,3,4,5,6,7,8,9].all(x, ", 12) + "x >= 0" + strings.Repeat(")", 12)
 	f.boundPolicy("validating", "*", `"validations":[{"expression":"`+expression+`"}]`, `,"validationActions":["Deny"]`)
 	r := f.want(f.newIn("configmaps", "a"), 422, "ValidatingAdmissionPolicy 'p'")

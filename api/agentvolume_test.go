@@ -114,7 +114,6 @@ func TestVolumeRecordSkipsAdmission(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
-			f.raiseLevel()
 			v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "here"}}
 			v.Finalizers = []string{resource.FinalizerLocalData}
 			v.Spec.Local, v.Spec.NodeAffinity = &corev1.LocalVolumeSource{Path: "here"}, resource.OnNode("n1")

@@ -68,7 +68,6 @@ spec:
 
 func newWidgetFixture(t *testing.T) *fixture {
 	f := newFixture(t)
-	f.raiseLevel()
 	f.want(f.do("POST", crdsPath, codec.TypeYAML, widgetDefinition), 201, `"type":"Established","status":"True"`)
 	return f
 }
@@ -295,8 +294,6 @@ func TestCRDRefused(t *testing.T) {
 	post := func(plural, group, kind, schema string) reply {
 		return f.do("POST", crdsPath, codec.TypeJSON, definitionBody(plural, group, kind, schema))
 	}
-	f.want(post("as", "example.com", "A", object), 503, "until every server is upgraded")
-	f.raiseLevel()
 	many := func(n int, property string) string {
 		properties := make([]string, n)
 		for i := range properties {
@@ -352,7 +349,6 @@ func TestCRDRefused(t *testing.T) {
 func TestCustomNamesakes(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.raiseLevel()
 	for plural, kind := range map[string]string{"nodes": "Node", "pods": "Pod", "services": "Service", "namespaces": "Namespace", "clusterroles": "ClusterRole"} {
 		path := "/apis/example.com/v1/" + plural
 		f.want(f.do("POST", crdsPath, codec.TypeJSON, definitionBody(plural, "example.com", kind, `{"type":"object"}`)), 201, "")

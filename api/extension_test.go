@@ -61,7 +61,6 @@ func newExtensionFixture(t *testing.T) *extensionFixture {
 	pod.TLS = &tls.Config{Certificates: []tls.Certificate{pair}, ClientAuth: tls.RequireAnyClientCert, NextProtos: []string{"h2", "http/1.1"}}
 	pod.StartTLS()
 	t.Cleanup(pod.Close)
-	f.raiseLevel()
 	f.startAgent("n1", relayAgent(t, pod.Listener.Addr().String()))
 	f.putService("notes", "n1")
 	var running sync.WaitGroup

@@ -16,7 +16,6 @@ import (
 func TestFlowSchemas(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.raiseLevel()
 	const root = "/apis/flowcontrol.apiserver.k8s.io/v1/"
 	post := func(plural, name, spec string) reply {
 		return f.do("POST", root+plural, codec.TypeYAML, "metadata: {name: "+name+"}\nspec: {"+spec+"}")

@@ -12,7 +12,6 @@ import (
 func TestGatewayAPIObjectsGetWarnings(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.raiseLevel()
 	const group = "gateway.networking.k8s.io"
 	paths := map[string]string{"GatewayClass": "gatewayclasses", "Gateway": "namespaces/default/gateways", "HTTPRoute": "namespaces/default/httproutes"}
 	for kind, path := range paths {

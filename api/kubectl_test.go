@@ -174,7 +174,6 @@ func TestKubectl(t *testing.T) {
 	run("deleted", "delete", "deployment,service", "--all")
 	refused("unknown field", "apply", "-f", k.file("bad.yaml", strings.Replace(kubectlManifest, "replicas: 2", "replicaz: 2", 1)))
 
-	f.raiseLevel()
 	// Kinds that are not served are named, each; the rest of the file is applied.
 	out, err := command("apply", "-f", k.file("mixed.yaml", mixedManifest)).CombinedOutput()
 	if err == nil {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 func TestPodsNeedNodeFeatures(t *testing.T) {
@@ -28,8 +27,6 @@ func TestPodsNeedNodeFeatures(t *testing.T) {
 		return f.do("POST", pods+"/c/binding", codec.TypeJSON, object("c", fmt.Sprintf(`"target":{"name":%q}`, node)))
 	}
 	const lacks = "node old lacks the feature HostnameFQDN (for setHostnameAsFQDN)"
-	f.want(create("a", "new"), 403, "setHostnameAsFQDN cannot be used until every server is upgraded")
-	f.upgraded()
 	f.want(create("a", "old"), 403, lacks)
 	f.want(create("a", "new"), 201, "")
 	f.want(create("b", "virtual"), 201, "")
@@ -38,27 +35,22 @@ func TestPodsNeedNodeFeatures(t *testing.T) {
 	f.want(bind("new"), 201, "")
 }
 
-func TestWorkloadFieldsNeedTheirLevel(t *testing.T) {
+func TestOutdatedAgentKeepsItsPodsAndGetsNoOthers(t *testing.T) {
 	t.Parallel()
-	const (
-		pods = "/api/v1/namespaces/default/pods"
-		spec = `"spec":{"volumes":[{"name":"v"}],"containers":[{"name":"c","image":"i",%s}]}`
-		env  = `"env":[{"name":"A","valueFrom":{"fileKeyRef":{"volumeName":"v","path":"p","key":"K"}}}]`
-		zero = `,"minReplicas":0,"metrics":[{"type":"External",` +
-			`"external":{"metric":{"name":"queue"},"target":{"type":"Value","value":"1"}}}]`
-	)
-	older := newFixture(t)
-	level := fsm.LevelData(fsm.LevelWorkloads - 1)
-	older.apply(fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: level}, nil)
-	current := newFixture(t)
-	current.upgraded()
-	for _, test := range []struct{ field, path, body string }{
-		{"restartPolicy", pods, object("a", fmt.Sprintf(spec, `"restartPolicy":"Never"`))},
-		{"fileKeyRef", pods, object("b", fmt.Sprintf(spec, env))},
-		{"minReplicas: 0", newAutoscalers, autoscalerBody("v2", zero)},
-	} {
-		refusal := test.field + " cannot be used until every server is upgraded"
-		older.want(older.do("POST", test.path, codec.TypeJSON, test.body), 403, refusal)
-		current.want(current.do("POST", test.path, codec.TypeJSON, test.body), 201, "")
+	const pods, refusal = "/api/v1/namespaces/default/pods", "node old gets no new pods, because it has an agent older than v0.10.0"
+	f := newFixture(t)
+	create := func(name, node string) reply {
+		return f.do("POST", pods, codec.TypeJSON, object(name, fmt.Sprintf(`"spec":{"nodeName":%q,"containers":[{"name":"c","image":"i"}]}`, node)))
 	}
+	f.want(create("kept", "old"), 201, "")
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "old"}}
+	node.Status.NodeInfo.ContainerRuntimeVersion = "shepherd://0.9.0+61c4a64"
+	f.put(node)
+
+	f.want(create("pinned", "old"), 403, refusal)
+	f.want(create("free", ""), 201, "")
+	f.want(f.do("POST", pods+"/free/binding", codec.TypeJSON, object("free", `"target":{"name":"old"}`)), 409, refusal)
+	const merge = "application/merge-patch+json"
+	f.want(f.do("PATCH", pods+"/kept", merge, `{"metadata":{"labels":{"a":"b"}}}`), 200, "")
+	f.want(f.do("PATCH", pods+"/kept/status", merge, `{"status":{"phase":"Running"}}`), 200, "Running")
 }

@@ -33,8 +33,6 @@ func (f *fixture) resize(resources string) reply {
 func resizeFixture(t *testing.T) *fixture {
 	f := newFixture(t)
 	f.want(f.newPod("p", `"nodeName":"sized",`, `"requests":{"cpu":"1"},"limits":{"cpu":"8","memory":"1Gi"}`), 201, "Burstable")
-	f.want(f.resize("requests: {cpu: 2}"), 403, "until every server is upgraded")
-	f.raiseLevel()
 	return f
 }
 
@@ -112,7 +110,6 @@ func TestResizeAdmission(t *testing.T) {
 func TestPodLevelResourcesAndHugePages(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.raiseLevel()
 	try := func(pod, container, medium string, code int, want string) {
 		t.Helper()
 		f.want(f.sendYAML("POST", pods+"?dryRun=All", fmt.Sprintf(`{metadata: {name: p}, spec: {resources: {%s}, volumes: [{name: v, emptyDir: {medium: %q}}],
@@ -151,7 +148,6 @@ func TestResizeToPodLevelFreesNoQuotaEarly(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"requests.memory", "limits.memory"} {
 		f := newFixture(t)
-		f.raiseLevel()
 		size := func(memory string) string {
 			return fmt.Sprintf("{requests: {memory: %s}, limits: {memory: %[1]s}}", memory)
 		}
@@ -176,7 +172,6 @@ func TestResizeToPodLevelFreesNoQuotaEarly(t *testing.T) {
 func TestFencedPodGetsNoLateCPULimit(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.raiseLevel()
 	for name, c := range map[string]struct {
 		before, after string
 		code          int

@@ -1,10 +1,6 @@
 package api
 
-import (
-	"testing"
-
-	"github.com/shepherd-project/shepherd/fsm"
-)
+import "testing"
 
 func claimJSON(name, more string) string {
 	return `{"metadata":{"name":"` + name + `"},"spec":{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"1Gi"}},` + more + `}}`
@@ -23,33 +19,26 @@ const (
 	cloneJSON = `"dataSource":{"kind":"PersistentVolumeClaim","name":"origin"}`
 )
 
-func TestCSIWaitsForTheUpgrade(t *testing.T) {
+func TestCSIFieldsAreAccepted(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.apply(fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.LevelExtensions)}, nil)
-	create := func(code int, text string) {
-		f.storageCalls("admin", []storageCall{
-			{"POST", storageAPI + "csidrivers", `{"metadata":{"name":"d"}}`, code, text},
-			{"POST", "/api/v1/persistentvolumes", volumeJSON("v", `"csi":{"driver":"d","volumeHandle":"1"}`), code, text},
-			{"POST", "/api/v1/persistentvolumes", volumeJSON("device", `"volumeMode":"Block","local":{"path":"/dev/sdb"},
-				"nodeAffinity":{"required":{"nodeSelectorTerms":[{"matchExpressions":[{"key":"disk","operator":"Exists"}]}]}}`), code, text},
-			{"POST", claimsAPI, claimJSON("a", `"volumeMode":"Block"`), code, text},
-			{"POST", claimsAPI, claimJSON("b", cloneJSON), code, text},
-			{"POST", claimsAPI, claimJSON("c", `"volumeAttributesClassName":"gold"`), code, text},
-			{"POST", "/api/v1/namespaces/default/resourcequotas", `{"metadata":{"name":"q"},"spec":{"scopes":["VolumeAttributesClass"]}}`, code, text},
-			{"POST", "/apis/apps/v1/namespaces/default/statefulsets", `{"metadata":{"name":"s"},"spec":{"selector":{"matchLabels":{"a":"b"}},
-				"template":{"metadata":{"labels":{"a":"b"}},"spec":{"containers":[{"name":"c","image":"i"}]}},"volumeClaimTemplates":[` + claimJSON("t", cloneJSON) + `]}}`, code, text},
-		})
-	}
-	f.unchanged(func() { create(503, "until every server is upgraded") })
-	f.apply(fsm.Op{Verb: fsm.Update, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.LevelVolumes)}, nil)
-	create(201, "")
+	f.storageCalls("admin", []storageCall{
+		{"POST", storageAPI + "csidrivers", `{"metadata":{"name":"d"}}`, 201, ""},
+		{"POST", "/api/v1/persistentvolumes", volumeJSON("v", `"csi":{"driver":"d","volumeHandle":"1"}`), 201, ""},
+		{"POST", "/api/v1/persistentvolumes", volumeJSON("device", `"volumeMode":"Block","local":{"path":"/dev/sdb"},
+				"nodeAffinity":{"required":{"nodeSelectorTerms":[{"matchExpressions":[{"key":"disk","operator":"Exists"}]}]}}`), 201, ""},
+		{"POST", claimsAPI, claimJSON("a", `"volumeMode":"Block"`), 201, ""},
+		{"POST", claimsAPI, claimJSON("b", cloneJSON), 201, ""},
+		{"POST", claimsAPI, claimJSON("c", `"volumeAttributesClassName":"gold"`), 201, ""},
+		{"POST", "/api/v1/namespaces/default/resourcequotas", `{"metadata":{"name":"q"},"spec":{"scopes":["VolumeAttributesClass"]}}`, 201, ""},
+		{"POST", "/apis/apps/v1/namespaces/default/statefulsets", `{"metadata":{"name":"s"},"spec":{"selector":{"matchLabels":{"a":"b"}},
+				"template":{"metadata":{"labels":{"a":"b"}},"spec":{"containers":[{"name":"c","image":"i"}]}},"volumeClaimTemplates":[` + claimJSON("t", cloneJSON) + `]}}`, 201, ""},
+	})
 }
 
 func TestCSIFieldsAreRefusedByTheLocalClass(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.raiseLevel()
 	f.storageCalls("admin", []storageCall{
 		{"POST", storageAPI + "storageclasses", `{"metadata":{"name":"local","annotations":{"storageclass.kubernetes.io/is-default-class":"true"}},
 			"provisioner":"shepherd.io/local","volumeBindingMode":"WaitForFirstConsumer","allowVolumeExpansion":true}`, 201, ""},
@@ -67,7 +56,6 @@ func TestCSIFieldsAreRefusedByTheLocalClass(t *testing.T) {
 func TestCSIChangesAreCharged(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.raiseLevel()
 	const a, quotas = claimsAPI + "/a", "/api/v1/namespaces/default/resourcequotas"
 	f.storageCalls("admin", []storageCall{
 		{"POST", storageAPI + "storageclasses", `{"metadata":{"name":"fast"},"provisioner":"d","allowVolumeExpansion":true}`, 201, ""},

@@ -24,7 +24,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/token"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // withTokens makes a Server sign tokens, with a key for each period.
@@ -46,16 +45,9 @@ func withTokens(cfg *Config) {
 	cfg.Tokens = authority
 }
 
-// upgraded raises the level of the state to that of this build.
-func (f *fixture) upgraded() {
-	f.t.Helper()
-	f.apply(fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.Level)}, nil)
-}
-
 // tokenFixture has service account default/robot and, running as it on node w1, pod web.
 func tokenFixture(t *testing.T) *fixture {
 	f := newFixture(t, withTokens)
-	f.upgraded()
 	f.allowQuestions()
 	f.put(&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "robot"}})
 	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w1"}})
@@ -281,9 +273,6 @@ func TestTokenRequestIsChecked(t *testing.T) {
 		}
 	})
 	f.want(f.do("GET", path, "", ""), 405, "")
-	early := newFixture(t, withTokens)
-	early.put(&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "robot"}})
-	early.want(early.do("POST", path, codec.TypeJSON, `{}`), 503, "until all servers are upgraded")
 }
 
 // TestTokenReview tells others who a token stands for, and on which pod and node.

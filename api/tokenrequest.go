@@ -114,8 +114,6 @@ func (s *Server) issueToken(view *fsm.View, caller Identity, info request.Info, 
 	}
 	text, expires, err := s.cfg.Tokens.Issue(subject, string(resource.NewUID(&s.random)), t.Spec.Audiences, time.Duration(*t.Spec.ExpirationSeconds)*time.Second)
 	switch {
-	case errors.Is(err, token.ErrTooEarly):
-		return apistatus.Unavailable("", err)
 	case errors.Is(err, token.ErrTooLong):
 		return apierrors.NewInvalid(tokenRequestGVK.GroupKind(), info.Name, field.ErrorList{field.TooMany(field.NewPath("spec", "audiences"), len(t.Spec.Audiences), 0)})
 	case err != nil:

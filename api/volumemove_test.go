@@ -45,7 +45,6 @@ func TestRequestsForMoves(t *testing.T) {
 	request := annotationPatch(t, volumemove.AnnotationRequest, volumemove.Request{ID: "r", Node: "n2"}.String())
 
 	f := newFixture(t)
-	f.upgraded()
 	f.putLocalVolume("idle", "idle", "n1", "")
 	f.putLocalVolume("disk", "/mnt/disk", "n1", "")
 	f.putLocalVolume("moving", "moving", "n1", volumemove.Stopping)
@@ -74,7 +73,6 @@ func TestAgentReportsOnMoves(t *testing.T) {
 	t.Parallel()
 	const merge = string(types.MergePatchType)
 	f := newFixture(t)
-	f.upgraded()
 	f.putLocalVolume("here", "here", "n1", volumemove.Copying)
 	f.putLocalVolume("there", "there", "n2", volumemove.Copying)
 	f.putLocalVolume("ended", "ended", "n1", volumemove.Failed)

@@ -71,9 +71,6 @@ func (f *fixture) webhook(phase, name, resources string, decide func(*hookReques
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
 	server.StartTLS()
 	f.t.Cleanup(server.Close)
-	if f.store.View().Level() < fsm.LevelExtensions {
-		f.raiseLevel()
-	}
 	f.want(f.do("POST", registrations+phase+"webhookconfigurations", codec.TypeJSON, object(name, fmt.Sprintf(
 		`"webhooks":[{"name":"%s.example.com","sideEffects":"None","admissionReviewVersions":["v1"],"timeoutSeconds":30,"rules":%s,"clientConfig":{"url":%q,"caBundle":%q}}]`,
 		name, admissionRules(resources), server.URL, base64.StdEncoding.EncodeToString(chain)))), 201, `"failurePolicy":"Fail","matchPolicy":"Equivalent"`)
@@ -324,11 +321,6 @@ func TestWebhookIsCalledOnce(t *testing.T) {
 func TestWebhookConfigurationIsValidated(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	for _, phase := range []string{"mutating", "validating"} {
-		for _, kind := range []string{"webhookconfigurations", "admissionpolicies", "admissionpolicybindings"} {
-			f.want(f.do("POST", registrations+phase+kind, codec.TypeJSON, `{"metadata":{"name":"a"}}`), 503, "every server is upgraded")
-		}
-	}
 	f.webhook("mutating", "m", "pods", func(*hookRequest, *hookResponse) {})
 	for fields, want := range map[string]string{
 		`"sideEffects":"Some"`: "sideEffects", `"sideEffects":null`: "sideEffects: Required", `"timeoutSeconds":31`: "timeoutSeconds",

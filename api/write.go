@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,16 +84,7 @@ func (s *Server) forwardWrite(w http.ResponseWriter, r *http.Request, info reque
 // checkKind refuses a write that must not go further for its kind.
 func (s *Server) checkKind(ctx context.Context, info request.Info) error {
 	if info.Kind.Codec != nil { // the estimate of the response compiles the schema
-		if err := s.authorizeEarly(ctx, info); err != nil {
-			return err
-		}
-	}
-	if info.Kind.CheckLevel(s.cfg.Store.View()) == nil {
-		return nil
-	}
-	// An older leader would only say 404. This replica may lag, so look again after a read index.
-	if err := cmp.Or(s.readIndex(ctx), info.Kind.CheckLevel(s.cfg.Store.View())); err != nil {
-		return apistatus.Unavailable("", err)
+		return s.authorizeEarly(ctx, info)
 	}
 	return nil
 }

@@ -146,7 +146,7 @@ func (m *members) addLocked(ctx context.Context, id, address string) (done bool,
 			return false, err
 		}
 	}
-	if err := m.checkJoiner(ctx, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(address)}); err != nil {
+	if err := m.checkJoiner(ctx, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(address)}, moves); err != nil {
 		return false, err
 	}
 	// If the members change after these checks, the index is no longer the latest, and
@@ -326,9 +326,10 @@ func (m *members) appliedServers() ([]raft.Server, error) {
 	return snapshots[0].Configuration.Servers, nil
 }
 
-// checkJoiner refuses a server that cannot apply what the members can. Called
-// with the members locked: the level does not rise before it is one of them.
-func (m *members) checkJoiner(ctx context.Context, s raft.Server) error {
+// checkJoiner refuses a server that cannot apply what the members can, and a new one that is older than
+// wire.LastRelease. A member that moves may be that old, because the quorum may need it. Called with the
+// members locked: the level does not rise before it is one of them.
+func (m *members) checkJoiner(ctx context.Context, s raft.Server, isMember bool) error {
 	need := uint64(m.store.View().Level())
 	if need == 1 {
 		return nil // every build can apply level 1
@@ -338,12 +339,19 @@ func (m *members) checkJoiner(ctx context.Context, s raft.Server) error {
 	defer m.admitting.Store(nil)
 	ctx, cancel := context.WithTimeout(ctx, m.timing.Transport)
 	defer cancel()
-	level, err := m.peers.askLevel(ctx, s)
-	switch {
-	case err != nil:
+	st, err := m.peers.askStatus(ctx, s)
+	if err != nil {
 		return fmt.Errorf("query its command level: %w", err)
-	case level < need:
-		return fmt.Errorf("%w: it can apply command level %d at most, and the cluster is at level %d; run a build that can apply level %d there", ErrOldBuild, level, need, need)
+	}
+	return checkBuildOf(st, need, isMember)
+}
+
+func checkBuildOf(st *wire.ServerStatus, level uint64, isMember bool) error {
+	switch {
+	case !isMember && !wire.Supported(st.Version):
+		return fmt.Errorf("%w: it is older than %s; install that release or a later one there", ErrOldBuild, wire.LastRelease)
+	case st.MaxLevel < level:
+		return fmt.Errorf("%w: it can apply command level %d at most, and the cluster is at level %d; run a build that can apply level %d there", ErrOldBuild, st.MaxLevel, level, level)
 	}
 	return nil
 }

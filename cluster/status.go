@@ -212,7 +212,7 @@ func (s *survey) message() string {
 	all := len(heard) + len(silent)
 	need := quorum.Size(all)
 	for _, m := range s.servers {
-		if st := s.responses[m.ID]; st != nil && wire.ServerCause(st.Cause, st.Notice) == wire.CauseOlderCopy {
+		if st := s.responses[m.ID]; st != nil && st.Cause == wire.CauseOlderCopy {
 			return "no leader; " + st.Notice
 		}
 	}

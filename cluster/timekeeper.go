@@ -177,7 +177,7 @@ func (k *timekeeper) step(term uint64, by, offset time.Duration) error {
 		cmd.Level, cmd.Rewind = fsm.LevelTime, true
 	}
 	if err := k.checkLevel(&cmd); err != nil {
-		return fmt.Errorf("it cannot be set back until all servers are upgraded: %w", err)
+		return fmt.Errorf("it cannot be set back until the command level has risen; `sheepctl cluster status` shows why it has not: %w", err)
 	}
 	if !k.clock.BeginStep(by) {
 		return errors.New("the previous step is not committed yet")

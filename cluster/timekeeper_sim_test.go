@@ -124,7 +124,7 @@ func TestWrongClockIsOutvotedAndReported(t *testing.T) {
 func TestTimeGoesBackOnlyAtItsLevel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newTimed(t, 3, fsm.LevelVolumes)
+		w := newTimed(t, 3, fsm.LevelTime-1)
 		defer w.stop()
 		for _, by := range []time.Duration{day, -day} {
 			for _, h := range w.hosts {

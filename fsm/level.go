@@ -16,36 +16,12 @@ import (
 // format of snapshots) takes the next level, and is proposed only where
 // View.Level has reached it.
 
-// What came with each level after the first.
-const (
-	// LevelTokens: no new command, but servers of this level accept the tokens of
-	// service accounts, and others would refuse the pods that have one.
-	LevelTokens = 2
-	// LevelExtensions: no new command, but the state may hold CRDs, custom objects, admission
-	// configuration and APIServices. An older leader would skip admission, and would remove a
-	// namespace without the objects that it does not know.
-	LevelExtensions = 3
-	// LevelVolumes: no new command, but the state may hold CSI objects, and pods that need node
-	// features. An older leader would schedule such pods without regard to either.
-	LevelVolumes = 4
-	// LevelTime: a command can set the cluster time back (Command.Rewind).
-	LevelTime = 5
-	// LevelDualStack: no new command, but the cluster may gain a second IP family. An older leader
-	// would delete the EndpointSlices of that family.
-	LevelDualStack = 5
-	// LevelAccess: no new command, but administrator credentials may be rotated, and a namespace's
-	// Pod Security level may be locked. An older server would enforce neither.
-	LevelAccess = 6
-	// LevelReplicas: no new command, but volumes may be replicated. An older leader would schedule
-	// their pods beside stale copies, and an older server would refuse their agents.
-	LevelReplicas = 6
-	// LevelWorkloads: no new command, but containers may have restart rules and env files, and autoscalers
-	// may scale to zero. An older leader would bind such pods to any agent, and never scale up from zero.
-	LevelWorkloads = 7
-)
+// LevelTime is the level from which a command can set the cluster time back (Command.Rewind). The other levels up
+// to 7 brought no new command, so nothing waits for them. Stored states and log entries may have any of them.
+const LevelTime = 5
 
 // Level is the highest command level that this build can apply.
-const Level = LevelWorkloads
+const Level = 7
 
 // LevelKey holds the level of the state, as a decimal number.
 var LevelKey = Key{Resource: ReservationResource, Name: "commandlevel/current"}

@@ -24,7 +24,7 @@ func TestOnlyARewindSetsTheTimeBack(t *testing.T) {
 	if !m.store.View().Time().Equal(earlier) {
 		t.Errorf("the time is %v after a rewind to %v", m.store.View().Time(), earlier)
 	}
-	rewind.Level = LevelVolumes
+	rewind.Level = LevelTime - 1
 	if _, err := DecodeEntry(EncodeEntry([]Command{rewind})); !errors.Is(err, ErrMalformed) {
 		t.Errorf("a rewind at level 4, which older builds find malformed: %v", err)
 	}

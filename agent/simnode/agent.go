@@ -1,5 +1,5 @@
 // Package simnode is a node for scripts/sim: the agent's own components over a Host that only
-// pretends to run containers. No shipped program links it, but its released names are kept like any others.
+// pretends to run containers. No shipped program links it.
 //
 // Registration, clone detection, heartbeats, probes of other nodes, failover between servers, pod
 // workers, fencing, volumes with their replication, CSI, the routing table, status and events are the real
@@ -256,10 +256,6 @@ func (a *agent) startRoutes(g *loop.Group, p routesync.Proxy) {
 
 func (a *agent) startNode(g *loop.Group, clones *nodestatus.CloneDetector, stop context.CancelCauseFunc) {
 	features := machine.Features{nodefeature.CSI: nil}
-	if a.on != nil {
-		features[nodefeature.VolumeStates], features[nodefeature.VolumeMoves] = nil, nil
-		features[nodefeature.VolumeLabels], features[nodefeature.VolumeCopies] = nil, nil
-	}
 	g.Go("heartbeat", a.heartbeat.Run)
 	g.Go("node", nodestatus.New(nodestatus.Config{
 		NodeName: a.NodeName, Interval: 30 * time.Minute, Changed: a.nodeStatus, Client: a.client.Nodes(), Events: a.events, Machine: a.machine,

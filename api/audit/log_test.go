@@ -123,14 +123,6 @@ func TestRefusalsAreLimited(t *testing.T) {
 	}
 }
 
-func TestLogThatCannotBeWritten(t *testing.T) {
-	cfg := testConfig(t)
-	cfg.File = filepath.Join(cfg.File, "below", "nothing")
-	if _, err := Open(cfg, hclog.NewNullLogger(), prometheus.NewRegistry()); err == nil || !strings.Contains(err.Error(), cfg.File) {
-		t.Errorf("%v", err)
-	}
-}
-
 func TestLogHeals(t *testing.T) {
 	cfg := testConfig(t)
 	dir := cfg.File

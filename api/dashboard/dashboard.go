@@ -38,10 +38,8 @@ func hashOf(start, end string) string {
 	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 }
 
-// Handler serves Path and the health of workloads below it, and passes all other requests to next,
-// which must serve the API.
+// Handler serves Path, and passes all other requests to next.
 func Handler(next http.Handler) http.Handler {
-	workloads := &examiner{api: next, slot: make(chan struct{}, 1)}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch name, ours := strings.CutPrefix(r.URL.Path, Path); {
 		case r.URL.Path+"/" == Path:
@@ -53,8 +51,6 @@ func Handler(next http.Handler) http.Handler {
 			http.Error(w, "the dashboard's page is read-only", http.StatusMethodNotAllowed)
 		case name == "":
 			servePage(w)
-		case r.URL.Path == workloadsPath:
-			workloads.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}

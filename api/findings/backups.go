@@ -84,7 +84,7 @@ func checkBackups(v *view, out *results) {
 	var silent, unscheduled []string
 	for _, s := range v.servers {
 		b := s.Server.Backup
-		reported := slices.ContainsFunc(s.Server.Inputs(), func(in wire.InputDiagnosis) bool { return in.Check == wire.InputBackup && in.Failed })
+		reported := slices.ContainsFunc(s.Server.Reports.Inputs, func(in wire.InputDiagnosis) bool { return in.Check == wire.InputBackup && in.Failed })
 		if b.Error != "" && !reported {
 			out.about(s.subject).because(b.Error).add(Failed, "it cannot read its backups", "check that --backup-dir is mounted and readable")
 		}

@@ -124,7 +124,7 @@ func explainBalancer(v *view, f *draft, s *corev1.Service) {
 func judgeVIP(c topic, s *corev1.Service, ip netip.Addr, reports lbstatus.VIPs, nodes []*corev1.Node) {
 	owner := s.Annotations[wire.AnnotationVIPOwner]
 	hasProber := slices.ContainsFunc(nodes, func(n *corev1.Node) bool {
-		return n.Name != owner && wire.InObserverRing(n) && slices.Contains(n.Status.DeclaredFeatures, nodefeature.Observer)
+		return n.Name != owner && wire.InObserverRing(n) && nodefeature.SupportedAgent(n)
 	})
 	switch verdict, last := reports.Judge(ip, owner), lbstatus.Unreachable(s, ip.String()); {
 	case owner == "":

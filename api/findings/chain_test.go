@@ -317,10 +317,10 @@ func TestFirstStartIsNotBlamedOnACordon(t *testing.T) {
 }
 
 func TestCommandExplainsOnlyItsOwnServer(t *testing.T) {
-	const refused, silent = "dial tcp: connection refused", "dial tcp: i/o timeout"
+	const refused, silent = wire.CauseRefused, wire.CauseOther
 	for name, c := range map[string]struct {
 		steps   []func(*State)
-		detail  string
+		cause   wire.Cause
 		planned bool
 	}{
 		"an upgrade restarts it":          {steps(during("upgrade")), refused, true},
@@ -331,7 +331,7 @@ func TestCommandExplainsOnlyItsOwnServer(t *testing.T) {
 		"a drill has hit another machine": {steps(during("", "s2")), silent, false},
 	} {
 		s := story{steps: c.steps}.state(t)
-		s.Status.Members[1] = wire.Member{Name: "s1", Role: wire.RoleVoter, Detail: c.detail}
+		s.Status.Members[1] = wire.Member{Name: "s1", Role: wire.RoleVoter, Detail: "does not respond", Cause: c.cause}
 		f := findingWithKey(t, s, "server:server/s1")
 		if (f.CausedBy == operationKey) != c.planned || f.Planned != c.planned || f.Unrelated == c.planned {
 			t.Errorf("%s: %+v", name, f)

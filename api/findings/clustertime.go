@@ -21,7 +21,7 @@ func datesFollowClocks(v *view, out *results) {
 		}
 	}
 	if len(offsets) == 0 {
-		return // older servers, or no leader since their start: other checks report both
+		return // no leader since their start, which another check reports
 	}
 	slices.Sort(offsets)
 	// Of two middle clocks either may be the right one, so the farther one counts.
@@ -30,7 +30,7 @@ func datesFollowClocks(v *view, out *results) {
 		offset = other
 	}
 	c, text := out.about("cluster"), fmt.Sprintf("the cluster time is %v from the voters' median", -offset)
-	const remedy = "it follows within 10 s once most voters' clocks agree: correct them, and start the voters that are down. To go back, all servers must be upgraded"
+	const remedy = "it follows within 10 s once most voters' clocks agree: correct them, and start the voters that are down"
 	switch {
 	case offset.Abs() > clockFailure:
 		c.add(Failed, text, remedy)

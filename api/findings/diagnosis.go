@@ -1,11 +1,8 @@
 package findings
 
 import (
-	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -189,51 +186,5 @@ func judgeValidity(c topic, life wire.Validity, now time.Time, remedy string) {
 		c.add(Warning, "due for renewal; expires at "+end, remedy)
 	default:
 		c.ok("valid until " + end)
-	}
-}
-
-// buildsOf returns the subjects of the machines, by their builds.
-func buildsOf(v *view) map[string][]string {
-	builds := map[string][]string{}
-	note := func(m *machine, build string) {
-		if errors.Is(m.Err, ErrOlder) {
-			build = "an older version"
-		} else if m.Err != nil {
-			return
-		}
-		if build != "" && !slices.Contains(builds[build], m.subject) {
-			builds[build] = append(builds[build], m.subject)
-		}
-	}
-	for _, s := range v.servers {
-		note(&s.machine, s.diagnosis.Build)
-		if s.fromStatus() {
-			note(&s.machine, s.Version)
-		}
-	}
-	for _, n := range v.nodes {
-		note(&n.machine, n.diagnosis.Build)
-	}
-	return builds
-}
-
-func checkVersions(v *view, out *results) {
-	const remedy = "finish the upgrade with `sheepctl cluster upgrade`, or by hand: one server at a time, then the agents"
-	respondingMachines(v, out)
-	builds := buildsOf(v)
-	var groups []string
-	for _, build := range slices.Sorted(maps.Keys(builds)) {
-		groups = append(groups, fmt.Sprintf("%s on %s", build, some(builds[build])))
-	}
-	c, text := out.about("cluster"), strings.Join(groups, "; ")
-	switch {
-	case len(groups) > 1:
-		f := c.add(Warning, "versions differ: "+text, remedy)
-		f.Planned, f.clue = true, mixedVersions{}
-	case v.Status.LevelNote != "":
-		f := c.add(Warning, fmt.Sprintf("command level %d: %s", v.Status.Level, v.Status.LevelNote), remedy)
-		f.Planned, f.CausedBy = true, v.firstDownServer()
-	case len(groups) == 1 && !out.hasProblems():
-		c.ok(text)
 	}
 }

@@ -49,10 +49,10 @@ func spoilers(t *testing.T) map[string]func(*State) {
 		"its disk":           func(s *State) { s.server(1).Disk.Error = errorChain },
 		"its backups":        func(s *State) { s.server(1).Backup.Error = errorChain },
 		"its input": func(s *State) {
-			s.server(1).Reports = &wire.ServerReports{Inputs: []wire.InputDiagnosis{{Check: "oidc", Failed: true, Message: errorChain}}}
+			s.server(1).Reports = wire.ServerReports{Inputs: []wire.InputDiagnosis{{Check: "oidc", Failed: true, Message: errorChain}}}
 		},
 		"its repair": func(s *State) {
-			s.server(1).Reports = &wire.ServerReports{Repairs: []wire.Repair{{Time: now, Cause: errorChain}}}
+			s.server(1).Reports = wire.ServerReports{Repairs: []wire.Repair{{Time: now, Cause: errorChain}}}
 		},
 		"a target": func(s *State) {
 			s.Backups = decode[Backups](t, `{problems: [{failed: true, message: "`+errorChain+`"}]}`)[0]

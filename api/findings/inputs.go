@@ -34,13 +34,10 @@ type Input struct {
 	add  func(s *State, kept any)
 }
 
-// Inputs returns those of the named checks, or of all checks.
-func Inputs(names ...string) (list []*Input) {
+// Inputs returns those of all checks.
+func Inputs() (list []*Input) {
 	for i := range checks {
 		c := &checks[i]
-		if len(names) > 0 && !slices.Contains(names, c.name) {
-			continue
-		}
 		for _, in := range slices.Concat(c.uses, c.needs) {
 			if !slices.Contains(list, in) {
 				list = append(list, in)

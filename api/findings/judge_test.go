@@ -89,10 +89,10 @@ func TestFindings(t *testing.T) {
 		"failed fsync server/s1":        func(e *State) { e.server(1).Disk.MedianSync = time.Second },
 		"failed fsync server/s2":        func(e *State) { e.server(2).Disk = wire.DiskDiagnosis{Error: "read-only"} },
 		"warning repair server/s1": func(e *State) {
-			e.server(1).Reports = &wire.ServerReports{Repairs: []wire.Repair{{Time: now.Add(-30 * day)}, {Time: now.Add(-20 * day)}, {Time: now}}}
+			e.server(1).Reports = wire.ServerReports{Repairs: []wire.Repair{{Time: now.Add(-30 * day)}, {Time: now.Add(-20 * day)}, {Time: now}}}
 		},
 		"failed repair server/s1": func(e *State) {
-			e.server(1).Reports = &wire.ServerReports{Repairs: slices.Repeat([]wire.Repair{{Time: now}}, 3)}
+			e.server(1).Reports = wire.ServerReports{Repairs: slices.Repeat([]wire.Repair{{Time: now}}, 3)}
 		},
 		"failed disk-space server/s2":   func(e *State) { e.server(2).Disk.FreeBytes = 1 << 20 },
 		"warning certificate node/w0":   func(e *State) { e.node(0).Certificate.NotAfter = now.Add(day) },

@@ -33,7 +33,7 @@ func checkAgentLinks(v *view, out *results) {
 	var reporting []*server
 	missing, unsettled := map[string][]*server{}, map[string]int{}
 	for _, s := range v.servers {
-		if !s.responded() || s.outdated || !s.Healthy || s.Server.Reports == nil || s.Server.Reports.Agents == nil {
+		if !s.responded() || s.outdated || !s.Healthy || s.Server.Reports.Agents == nil {
 			continue
 		}
 		reporting = append(reporting, s)

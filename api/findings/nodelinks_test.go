@@ -45,7 +45,7 @@ func TestACutLinkNeedsAnotherThatWorks(t *testing.T) {
 	} {
 		s := healthy()
 		for i, m := range s.Status.Members {
-			s.Responses["server/"+m.Name].Server.Reports = &wire.ServerReports{Agents: c.links[i]}
+			s.Responses["server/"+m.Name].Server.Reports = wire.ServerReports{Agents: c.links[i]}
 		}
 		if c.down {
 			s.Silent = map[string]time.Duration{"w1": time.Minute}

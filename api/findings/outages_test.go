@@ -97,7 +97,7 @@ func TestOutages(t *testing.T) {
 		}
 	}
 	killServer := func(s *State) {
-		s.Status.Members[1] = wire.Member{Name: "s1", Role: wire.RoleVoter, Detail: "dial tcp 10.0.0.2:7400: connection refused"}
+		s.Status.Members[1] = wire.Member{Name: "s1", Role: wire.RoleVoter, Detail: "dial tcp 10.0.0.2:7400: connection refused", Cause: wire.CauseRefused}
 		s.Responses["server/s1"] = &Response{Err: errors.New("no response")}
 		s.Responses["server/s0"].Reaches["s1"] = false
 	}

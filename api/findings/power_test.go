@@ -16,11 +16,8 @@ func TestAMachineThatRespondsHasPower(t *testing.T) {
 		key   string
 		power bool
 	}{
-		"a timeout": {func(s *State) { silence(s, "s1", "", "does not respond") }, "server:server/s1", true},
-		"a refusal": {func(s *State) { silence(s, "s1", wire.CauseRefused, "reworded") }, "server:server/s1", false},
-		"a refusal that an earlier release has met": {func(s *State) {
-			silence(s, "s1", "", "dial shepherd-link/1 of 10.0.0.2:7400: connect: connection refused")
-		}, "server:server/s1", false},
+		"a timeout":                     {func(s *State) { silence(s, "s1", "", "does not respond") }, "server:server/s1", true},
+		"a refusal":                     {func(s *State) { silence(s, "s1", wire.CauseRefused, "reworded") }, "server:server/s1", false},
 		"a server whose agent responds": {func(s *State) { silence(s, "w1", "", "does not respond") }, "server:server/w1", false},
 	} {
 		t.Run(name, func(t *testing.T) {

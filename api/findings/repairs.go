@@ -17,7 +17,7 @@ const (
 
 // recentRepairs returns either those that have lost writes or the others.
 func recentRepairs(s *server, lostWrites bool) (recent []wire.Repair) {
-	for _, r := range s.Server.Repairs() {
+	for _, r := range s.Server.Reports.Repairs {
 		if s.Server.Sent.Sub(r.Time).Abs() < repairAge && r.LostWrites == lostWrites {
 			recent = append(recent, r)
 		}

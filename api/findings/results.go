@@ -181,7 +181,7 @@ func (c topic) unknown(why error) {
 	message, remedy := "not checked: the evidence could not be read", "make it reachable, then run doctor again"
 	switch {
 	case errors.Is(why, ErrOlder):
-		message, remedy = "not checked: it runs an older version", "finish the upgrade: servers first, then agents"
+		message, remedy = "not checked: it runs an older version", "run `sheepctl cluster upgrade`"
 	case apierrors.IsForbidden(why):
 		message, remedy = "not checked: you may not read the evidence", mayNotRead
 	}

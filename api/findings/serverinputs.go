@@ -19,7 +19,7 @@ var inputFailures = map[string]string{
 // relayServerInputs reports what a server is configured to use, but runs without.
 func relayServerInputs(v *view, out *results) {
 	for _, s := range v.servers {
-		for _, in := range s.Server.Inputs() {
+		for _, in := range s.Server.Reports.Inputs {
 			c := out.relay(in.Check, s.subject)
 			c.outdated = s.outdated
 			switch {

@@ -140,7 +140,7 @@ func (s *server) hasVanished() bool { return s.down && !s.refuses() }
 
 // refuses reports whether the server's machine refuses connections to its port.
 func (s *server) refuses() bool {
-	return s.down && wire.ServerCause(s.Cause, s.Detail) == wire.CauseRefused
+	return s.down && s.Cause == wire.CauseRefused
 }
 
 func checkLinks(v *view, out *results) {

@@ -12,12 +12,12 @@ import (
 // fixedSettings cannot change once the cluster exists.
 var fixedSettings = []string{"cluster-cidr", "service-cidr", "node-mask", "node-mask-ipv6", "dns-domain"}
 
-// checkSettings finds servers that disagree. Those of earlier releases report no settings, or fewer.
+// checkSettings finds servers that disagree. Those of the previous release may report fewer settings.
 func checkSettings(v *view, out *results) {
 	var compared []string
 	holders := map[string]map[string][]string{} // servers by setting and value
 	for _, s := range v.servers {
-		if s.Server.Reports == nil || len(s.Server.Reports.Settings) == 0 {
+		if len(s.Server.Reports.Settings) == 0 {
 			continue
 		}
 		if !s.outdated {
@@ -66,7 +66,7 @@ const lateReplacement = "the pods of a lost machine are replaced after minutes, 
 func checkEarlyFailover(v *view, out *results) {
 	for _, setting := range lateFailovers {
 		for _, s := range v.servers {
-			if s.Server.Reports == nil {
+			if len(s.Server.Reports.Settings) == 0 {
 				continue
 			}
 			value := s.Server.Reports.Settings[setting.name]

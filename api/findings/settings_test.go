@@ -17,7 +17,7 @@ func TestServersThatDisagree(t *testing.T) {
 	} {
 		e := healthy()
 		for i, settings := range servers {
-			e.server(i).Reports = &wire.ServerReports{Settings: settings}
+			e.server(i).Reports = wire.ServerReports{Settings: settings}
 		}
 		var got []string
 		for _, f := range everything(e) {
@@ -41,7 +41,7 @@ func TestSettingsThatTurnEarlyFailoverOff(t *testing.T) {
 	} {
 		e, got := healthy(), ""
 		name, value, _ := strings.Cut(setting, "=")
-		e.server(2).Reports = &wire.ServerReports{Settings: map[string]string{name: value}}
+		e.server(2).Reports = wire.ServerReports{Settings: map[string]string{name: value}}
 		for _, f := range Judge(e).Findings {
 			got += f.Message
 		}

@@ -8,20 +8,20 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// storageDiagnosis returns the leader's report, or else that of another server. Older releases make none.
+// storageDiagnosis returns the leader's report, or else that of another server.
 func storageDiagnosis(v *view) (d *wire.StorageDiagnosis) {
 	for _, s := range v.servers {
-		if s.Server.Reports != nil && s.Server.Reports.Storage != nil && (d == nil || s.Name == v.Status.Leader) {
+		if s.Server.Reports.Storage != nil && (d == nil || s.Name == v.Status.Leader) {
 			d = s.Server.Reports.Storage
 		}
 	}
 	return d
 }
 
-// voterMemory prefers a voter's own report: a leader of an older release records none.
+// voterMemory prefers a voter's own report: the leader's record may be older.
 func voterMemory(v *view, d *wire.StorageDiagnosis, name string) int64 {
 	for _, s := range v.servers {
-		if s.Name == name && s.Server.Reports != nil && s.Server.Reports.Storage != nil {
+		if s.Name == name && s.Server.Reports.Storage != nil {
 			return s.Server.Reports.Storage.VoterMemory[name]
 		}
 	}
@@ -64,7 +64,7 @@ func checkStorageQuota(v *view, out *results) {
 	case len(atRisk) > 0:
 		c.add(Warning, text+"; that quota is too large for the memory of "+some(atRisk), remedy)
 	case len(silent) > 0:
-		c.add(Unknown, text+", but the memory of "+some(silent)+" is not known", "start those servers, or finish their upgrade").CausedBy = v.firstDownServer()
+		c.add(Unknown, text+", but the memory of "+some(silent)+" is not known", "start those servers").CausedBy = v.firstDownServer()
 	default:
 		c.ok(text)
 	}

@@ -22,7 +22,7 @@ func TestStorageQuota(t *testing.T) {
 		{80, 400, 0, false, "unknown: objects use 80 of 400 MiB, but the memory of s1 is not known"},
 	} {
 		e := healthy()
-		e.server(0).Reports = &wire.ServerReports{Storage: &wire.StorageDiagnosis{
+		e.server(0).Reports = wire.ServerReports{Storage: &wire.StorageDiagnosis{
 			StateBytes: c.state << 20, QuotaBytes: c.quota << 20, QuotaIsSet: c.set, VoterMemory: map[string]int64{"s0": 16 << 30, "s1": c.memory << 20},
 		}}
 		got := ""

@@ -109,7 +109,7 @@ func shopThatWaits(t *testing.T, spec, message string) *State {
 func TestFailedBackupDirectoryIsReportedOnce(t *testing.T) {
 	s := healthy()
 	s.server(0).Backup.Error = "in other words"
-	s.server(0).Reports = &wire.ServerReports{Inputs: []wire.InputDiagnosis{{Check: wire.InputBackup, Failed: true, Message: "not mounted", Remedy: "mount it"}}}
+	s.server(0).Reports = wire.ServerReports{Inputs: []wire.InputDiagnosis{{Check: wire.InputBackup, Failed: true, Message: "not mounted", Remedy: "mount it"}}}
 	var got []string
 	for f := range Judge(s).All() {
 		if f.Subject == "server/s0" {

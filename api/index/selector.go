@@ -121,7 +121,7 @@ func (s *Snapshot) BudgetsOf(d *resource.Decoder, pod *corev1.Pod) ([]*policyv1.
 	return resource.BudgetsAmong(d, slices.Values(s.Selecting(budgets, pod.Namespace, pod.Labels)), pod)
 }
 
-// CountBudget is resource.CountBudget without a scan of the namespace. Pods on Unreachable nodes are
+// CountBudget is resource.CountBudgetAmong the pods of the index. Pods on Unreachable nodes are
 // not healthy: they still say Ready, and so do their replacements.
 func (s *Snapshot) CountBudget(d *resource.Decoder, b *policyv1.PodDisruptionBudget, gone map[types.UID]bool, now metav1.Time) (*policyv1.PodDisruptionBudget, error) {
 	candidates := func(selector labels.Selector) iter.Seq[*fsm.Object] { return s.Select(pods, b.Namespace, selector) }

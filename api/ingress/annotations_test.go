@@ -128,13 +128,13 @@ func TestWarnings(t *testing.T) {
 		c := newCluster(t)
 		i := nginx(c.ingress("a/web", "a.org"+tc.path+"=web"), strings.Split(tc.annotations, " ")...)
 		c.expect("80 a.org/ -> " + tc.outcome)
-		got := strings.Join(Warnings(c.Input), "\n")
+		got := strings.Join(WarningsFor(c.Input, i), "\n")
 		if !strings.Contains(got, tc.warning) || (got == "") != (tc.warning == "") {
 			t.Errorf("%s: the warnings are %q, want %q", tc.annotations, got, tc.warning)
 		}
 		c.expectProblem(i, tc.warning, tc.outcome != "503")
 		i.Spec.IngressClassName = new("nginx")
-		if got := Warnings(c.Input); got != nil {
+		if got := WarningsFor(c.Input, i); got != nil {
 			t.Errorf("another controller's Ingress gets the warnings %q", got)
 		}
 	}
@@ -195,9 +195,6 @@ func TestExternalAuthReachesOnlyWhatTheNamespaceMay(t *testing.T) {
 	expect("https://login.org/check", "refused")
 	c.bind("b", "login.org")
 	expect("https://login.org/check", "b/login:80")
-	if got := SiblingNamespaces(c.IngressClasses, i); !slices.Equal(got, []string{"a", "b"}) {
-		t.Errorf("the warnings depend on the namespaces %q", got)
-	}
 	nginx(published, "whitelist-source-range=10.0.0.0/8")
 	expect("https://login.org/check", "refused")
 }

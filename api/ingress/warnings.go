@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 
 	networkingv1 "k8s.io/api/networking/v1"
@@ -168,63 +167,4 @@ func assumeGateways(in *Input, object metav1.Object) {
 			})
 		}
 	}
-}
-
-// Warnings returns those for in.Ingresses[0]. It reads no Secret.
-//
-// Deprecated: Use WarningsFor.
-func Warnings(in Input) []string {
-	own := in.Ingresses[0]
-	in.Ingresses, in.KeyPair = in.Ingresses[1:], nil
-	return WarningsFor(in, own)
-}
-
-// GatewayWarnings returns those for each of in.Gateways.
-//
-// Deprecated: Use WarningsFor.
-func GatewayWarnings(in Input) (warnings []string) {
-	for _, g := range in.Gateways {
-		warnings = append(warnings, WarningsFor(in, g)...)
-	}
-	return warnings
-}
-
-// RouteWarnings returns those for each of in.HTTPRoutes. gateway returns nil for one that does not exist.
-//
-// Deprecated: Use WarningsFor.
-func RouteWarnings(in Input, gateway func(Name) *gatewayv1.Gateway) (warnings []string) {
-	if in.NamespaceLabels == nil {
-		in.NamespaceLabels = func(string) map[string]string { return nil }
-	}
-	for _, route := range in.HTTPRoutes {
-		for _, ref := range route.Spec.ParentRefs {
-			if g := gateway(referenced(route.Namespace, ref.Namespace, ref.Name)); g != nil {
-				in, _ = withObject(in, g)
-			}
-		}
-		warnings = append(warnings, WarningsFor(in, route)...)
-	}
-	return warnings
-}
-
-// SiblingNamespaces returns those on whose Ingresses the annotations of one depend.
-//
-// Deprecated: WarningsFor takes the objects of all namespaces.
-func SiblingNamespaces(classes []*networkingv1.IngressClass, i *networkingv1.Ingress) []string {
-	own := []string{i.Namespace}
-	if u, err := parseAuthURL(strings.TrimSpace(i.Annotations[nginxPrefix+"auth-url"])); err == nil {
-		if bound := readSettings(classes).bindings.of(ingressHost(u.host)).namespaces; len(bound) == 1 && bound[0] != i.Namespace {
-			return append(own, bound...)
-		}
-		return own
-	}
-	for _, p := range pathsOf(i) {
-		if strings.ContainsAny(p.Path, patternCharacters) {
-			return own
-		}
-	}
-	if i.Annotations[nginxPrefix+"canary"] != "" {
-		return own
-	}
-	return nil
 }

@@ -1,8 +1,8 @@
 // Package nodefeature names the optional abilities of a node, and says which of them a pod needs.
 //
 // An agent declares its features in its Node's status.declaredFeatures. A feature is missing if the
-// agent is too old or the host cannot provide it. The scheduler, the API and the agent all keep a pod
-// off such a node, because an older agent would run the pod and ignore the field.
+// host cannot provide it, or if it is newer than the agent. The scheduler, the API and the agent all keep a
+// pod off such a node. An Outdated agent gets no new pod at all.
 package nodefeature
 
 import (
@@ -88,11 +88,6 @@ func Needs(spec *corev1.PodSpec) []Need {
 		n.container((*corev1.Container)(&spec.EphemeralContainers[i].EphemeralContainerCommon))
 	}
 	return n
-}
-
-// OwnAgent reports whether Shepherd's agent runs the node, not a program such as a virtual kubelet.
-func OwnAgent(node *corev1.Node) bool {
-	return strings.HasPrefix(node.Status.NodeInfo.ContainerRuntimeVersion, "shepherd://")
 }
 
 // Missing returns the first need that the node does not meet, or nil. Other programs that run

@@ -14,7 +14,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // This file has what webhooks and admission policies share. Their CEL expressions and addresses
@@ -27,10 +26,9 @@ var (
 	mutatingOperations = []registration.OperationType{"*", "CONNECT", "CREATE", "UPDATE"}
 )
 
-// registrationKind needs a command level: an older leader would admit everything.
 func registrationKind(kind, resource string) Kind {
 	return Kind{GVK: registration.SchemeGroupVersion.WithKind(kind), Resource: resource, Singular: strings.ToLower(kind),
-		Categories: []string{"api-extensions"}, Level: fsm.LevelExtensions}
+		Categories: []string{"api-extensions"}}
 }
 
 func defaultMatch(m *registration.MatchResources) {

@@ -17,7 +17,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // An APIService routes an API group version to a Service. One without a Service is local: it only
@@ -25,7 +24,7 @@ import (
 var apiServiceKind = define(
 	Kind{
 		GVK: apiregistrationv1.SchemeGroupVersion.WithKind("APIService"), Resource: "apiservices", Singular: "apiservice",
-		Categories: []string{"api-extensions"}, Level: fsm.LevelExtensions,
+		Categories: []string{"api-extensions"},
 	},
 	func() *apiregistrationv1.APIService { return &apiregistrationv1.APIService{} },
 	func() runtime.Object { return &apiregistrationv1.APIServiceList{} },

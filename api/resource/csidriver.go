@@ -16,14 +16,13 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/api/resource/internal/volumespec"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 var driverDoc = storagev1.CSIDriverSpec{}.SwaggerDoc()
 
 // CSIDrivers say how controllers and agents treat the volumes of each CSI driver.
 var CSIDrivers = define(
-	Kind{GVK: storagev1.SchemeGroupVersion.WithKind("CSIDriver"), Resource: "csidrivers", Singular: "csidriver", Level: fsm.LevelVolumes},
+	Kind{GVK: storagev1.SchemeGroupVersion.WithKind("CSIDriver"), Resource: "csidrivers", Singular: "csidriver"},
 	func() *storagev1.CSIDriver { return &storagev1.CSIDriver{} },
 	func() runtime.Object { return &storagev1.CSIDriverList{} },
 	strategy[*storagev1.CSIDriver]{

@@ -13,7 +13,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/api/resource/internal/volumespec"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 const maxCSINodeID = 256
@@ -21,7 +20,7 @@ const maxCSINodeID = 256
 // CSINodes list the CSI drivers that have registered on each node. They have no status:
 // agents do not report storage health.
 var CSINodes = define(
-	Kind{GVK: storagev1.SchemeGroupVersion.WithKind("CSINode"), Resource: "csinodes", Singular: "csinode", Level: fsm.LevelVolumes},
+	Kind{GVK: storagev1.SchemeGroupVersion.WithKind("CSINode"), Resource: "csinodes", Singular: "csinode"},
 	func() *storagev1.CSINode { return &storagev1.CSINode{} },
 	func() runtime.Object { return &storagev1.CSINodeList{} },
 	strategy[*storagev1.CSINode]{

@@ -13,14 +13,13 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // CSIStorageCapacities tell the scheduler how much a StorageClass can provision in a topology.
 var CSIStorageCapacities = define(
 	Kind{
 		GVK: storagev1.SchemeGroupVersion.WithKind("CSIStorageCapacity"), Resource: "csistoragecapacities", Singular: "csistoragecapacity",
-		Namespaced: true, Level: fsm.LevelVolumes,
+		Namespaced: true,
 	},
 	func() *storagev1.CSIStorageCapacity { return &storagev1.CSIStorageCapacity{} },
 	func() runtime.Object { return &storagev1.CSIStorageCapacityList{} },

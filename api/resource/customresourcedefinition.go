@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 type crd = apiextensionsv1.CustomResourceDefinition
@@ -25,7 +24,6 @@ var CustomResourceDefinitions = define(
 		GVK:      apiextensionsv1.SchemeGroupVersion.WithKind("CustomResourceDefinition"),
 		Resource: "customresourcedefinitions", Singular: "customresourcedefinition",
 		ShortNames: []string{"crd", "crds"}, Categories: []string{"api-extensions"},
-		Level: fsm.LevelExtensions,
 	},
 	func() *crd { return &crd{} },
 	func() runtime.Object { return &apiextensionsv1.CustomResourceDefinitionList{} },

@@ -20,7 +20,7 @@ import (
 // encodes each result again when it is used and panics if it was changed.
 type Decoder struct {
 	maxBytes int
-	cache    *sync.Map // *cacheEntry by revision, which is unique to an object version
+	cache    sync.Map // *cacheEntry by revision, which is unique to an object version
 
 	reads, decodes atomic.Uint64
 
@@ -29,8 +29,8 @@ type Decoder struct {
 
 	mu      sync.Mutex
 	bytes   int
-	entries *[]*cacheEntry // like cache a pointer, which keeps Decoder comparable as released
-	rng     uint64         // state of the generator that picks victims
+	entries []*cacheEntry
+	rng     uint64 // state of the generator that picks victims
 }
 
 type cacheEntry struct {
@@ -45,7 +45,7 @@ type cacheEntry struct {
 // NewDecoder returns a Decoder that caches about maxBytes of decoded objects. With maxBytes <= 0 it
 // caches no objects, but pods with equal specs still share memory.
 func NewDecoder(maxBytes int) *Decoder {
-	return &Decoder{maxBytes: maxBytes, cache: new(sync.Map), entries: new([]*cacheEntry)}
+	return &Decoder{maxBytes: maxBytes}
 }
 
 // decodedFactor estimates the size of a decoded object from its encoded bytes.
@@ -119,7 +119,7 @@ func (d *Decoder) add(o *fsm.Object, obj runtime.Object) {
 	for d.bytes += cost; d.bytes > d.maxBytes; {
 		d.evictLocked()
 	}
-	*d.entries = append(*d.entries, e)
+	d.entries = append(d.entries, e)
 }
 
 // maxSecondChances limits the entries that one eviction looks at.
@@ -129,7 +129,7 @@ func (d *Decoder) evictLocked() {
 	var i int
 	for range maxSecondChances {
 		d.rng = d.rng*6364136223846793005 + 1442695040888963407 // Knuth's linear congruential generator
-		if i = int(d.rng>>33) % len(*d.entries); !(*d.entries)[i].used.Swap(false) {
+		if i = int(d.rng>>33) % len(d.entries); !d.entries[i].used.Swap(false) {
 			break
 		}
 	}
@@ -141,8 +141,8 @@ func (d *Decoder) evictLocked() {
 func (d *Decoder) Expire() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for i := 0; d.bytes > 0 && i < len(*d.entries); {
-		if (*d.entries)[i].used.Swap(false) {
+	for i := 0; d.bytes > 0 && i < len(d.entries); {
+		if d.entries[i].used.Swap(false) {
 			i++
 		} else {
 			d.removeLocked(i)
@@ -151,9 +151,9 @@ func (d *Decoder) Expire() {
 }
 
 func (d *Decoder) removeLocked(i int) {
-	d.cache.Delete((*d.entries)[i].revision)
-	d.bytes -= (*d.entries)[i].cost
-	last := len(*d.entries) - 1
-	(*d.entries)[i], (*d.entries)[last] = (*d.entries)[last], nil
-	*d.entries = (*d.entries)[:last]
+	d.cache.Delete(d.entries[i].revision)
+	d.bytes -= d.entries[i].cost
+	last := len(d.entries) - 1
+	d.entries[i], d.entries[last] = d.entries[last], nil
+	d.entries = d.entries[:last]
 }

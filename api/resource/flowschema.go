@@ -14,14 +14,13 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // A FlowSchema assigns requests to a priority level.
 var flowSchemaKind = define(
 	Kind{
 		GVK: flowcontrolv1.SchemeGroupVersion.WithKind("FlowSchema"), Resource: "flowschemas", Singular: "flowschema",
-		UnconditionalUpdate: true, Level: fsm.LevelExtensions,
+		UnconditionalUpdate: true,
 	},
 	func() *flowcontrolv1.FlowSchema { return &flowcontrolv1.FlowSchema{} },
 	func() runtime.Object { return &flowcontrolv1.FlowSchemaList{} },

@@ -5,10 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -58,17 +56,6 @@ func validateAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) field.ErrorLis
 
 func existsWithoutPods(m autoscalingv2.MetricSpec) bool {
 	return m.Type == autoscalingv2.ObjectMetricSourceType || m.Type == autoscalingv2.ExternalMetricSourceType
-}
-
-// scalesToZero reports whether obj is an autoscaler with minReplicas 0.
-func scalesToZero(obj runtime.Object) bool {
-	switch a := obj.(type) {
-	case *autoscalingv1.HorizontalPodAutoscaler:
-		return ptr.Deref(a.Spec.MinReplicas, 1) == 0
-	case *autoscalingv2.HorizontalPodAutoscaler:
-		return ptr.Deref(a.Spec.MinReplicas, 1) == 0
-	}
-	return false
 }
 
 func validateAutoscalerStatus(a, _ *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList {

@@ -34,8 +34,6 @@ type Kind struct {
 	// ReadOnly is the message for clients that try to write a read-only kind. It is empty for writable
 	// kinds.
 	ReadOnly string
-	// Level is the command level that writes of the kind need; see CheckLevel. Zero is any.
-	Level uint8
 
 	// New and NewList return empty objects with apiVersion and kind set.
 	New     func() runtime.Object

@@ -159,3 +159,16 @@ func validateClaimStatus(c, _ *corev1.PersistentVolumeClaim) field.ErrorList {
 	}
 	return errs
 }
+
+// CSIFieldOfClaim names the first field of a claim that the local provisioner cannot honor, or "".
+func CSIFieldOfClaim(s *corev1.PersistentVolumeClaimSpec) string {
+	switch {
+	case volumespec.IsBlock(s.VolumeMode):
+		return "volumeMode: Block"
+	case volumespec.DataSourceOf(s) != nil || s.DataSourceRef != nil:
+		return "dataSource"
+	case ptr.Deref(s.VolumeAttributesClassName, "") != "":
+		return "volumeAttributesClassName"
+	}
+	return ""
+}

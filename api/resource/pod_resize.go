@@ -32,11 +32,8 @@ func PrepareForResize(n, o *corev1.Pod) field.ErrorList {
 
 var errResize = errors.New("cannot resize")
 
-// CheckResize checks a resized pod against the servers, its node and its LimitRanges. See Refused.
+// CheckResize checks a resized pod against its node and its LimitRanges. See Refused.
 func CheckResize(d *Decoder, v *fsm.View, pod *corev1.Pod) error {
-	if v.Level() < fsm.LevelVolumes {
-		return fmt.Errorf("%w until every server is upgraded; `sheepctl cluster status` shows which servers are behind", errResize)
-	}
 	node, bound, err := Get[*corev1.Node](d, v, "nodes", "", pod.Spec.NodeName)
 	if err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 )
 
 // SpendBudget returns the budget that an evictor writes together with a pod's deletion. counted is the result of
-// CountBudget for the stored budget, without that pod.
+// CountBudgetAmong for the stored budget, without that pod.
 //
 // Invariant: the result differs from the stored budget. A write of equal bytes takes no revision, so it would let a
 // concurrent eviction pass whenever the new count equals a stale status.

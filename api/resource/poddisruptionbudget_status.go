@@ -62,15 +62,9 @@ func MarkDisrupted(pod *corev1.Pod, reason, message string, now metav1.Time) {
 // finished, and is not being deleted.
 func Healthy(pod *corev1.Pod) bool { return wire.PodActive(pod) && wire.PodReady(pod) }
 
-// CountBudget computes the status of a budget from the pods in a view, as if those in gone were
-// deleted. A caller that deletes pods writes this status in the same command, with a precondition on
-// the budget's revision. So the second of two concurrent evictions has to count again.
-func CountBudget(d *Decoder, v *fsm.View, b *policyv1.PodDisruptionBudget, gone map[types.UID]bool, now metav1.Time) (*policyv1.PodDisruptionBudget, error) {
-	all := func(labels.Selector) iter.Seq[*fsm.Object] { return v.List(podKind.GroupResource(), b.Namespace) }
-	return CountBudgetAmong(d, v, all, b, gone, now)
-}
-
-// CountBudgetAmong is CountBudget for a caller that knows which pods a selector may match.
+// CountBudgetAmong computes the status of a budget, as if the pods in gone were deleted. candidates lists the pods
+// that a selector may match. A caller that deletes pods writes this status in the same command, with a precondition
+// on the budget's revision. So the second of two concurrent evictions has to count again.
 func CountBudgetAmong(d *Decoder, v *fsm.View, candidates func(labels.Selector) iter.Seq[*fsm.Object], b *policyv1.PodDisruptionBudget, gone map[types.UID]bool, now metav1.Time) (*policyv1.PodDisruptionBudget, error) {
 	selector, err := metav1.LabelSelectorAsSelector(b.Spec.Selector)
 	if err != nil {

@@ -24,7 +24,7 @@ const defaultShares = 30
 var priorityLevelKind = define(
 	Kind{
 		GVK:      flowcontrolv1.SchemeGroupVersion.WithKind("PriorityLevelConfiguration"),
-		Resource: "prioritylevelconfigurations", Singular: "prioritylevelconfiguration", UnconditionalUpdate: true, Level: fsm.LevelExtensions,
+		Resource: "prioritylevelconfigurations", Singular: "prioritylevelconfiguration", UnconditionalUpdate: true,
 	},
 	func() *flowcontrolv1.PriorityLevelConfiguration { return &flowcontrolv1.PriorityLevelConfiguration{} },
 	func() runtime.Object { return &flowcontrolv1.PriorityLevelConfigurationList{} },

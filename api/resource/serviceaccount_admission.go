@@ -25,8 +25,6 @@ const (
 
 	// FeatureTokens is the feature that a Node declares if its agent projects service account tokens.
 	FeatureTokens = "ServiceAccountTokens"
-	// FeatureVolumes is the feature that a Node declares if its agent mounts PersistentVolumeClaims.
-	FeatureVolumes = "PersistentVolumes"
 
 	// Kubernetes adds five random characters to tokenVolumePrefix. A fixed name lets replicas have equal specs.
 	tokenVolumePrefix    = "kube-api-access-"

@@ -15,7 +15,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
 	"github.com/shepherd-project/shepherd/api/resource/internal/volumespec"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // AnnotationFencedVolumes is [wire.AnnotationFencedVolumes].
@@ -28,7 +27,7 @@ const (
 
 // VolumeAttachments ask a driver's attacher to attach a PersistentVolume to a node.
 var VolumeAttachments = define(
-	Kind{GVK: storagev1.SchemeGroupVersion.WithKind("VolumeAttachment"), Resource: "volumeattachments", Singular: "volumeattachment", Level: fsm.LevelVolumes},
+	Kind{GVK: storagev1.SchemeGroupVersion.WithKind("VolumeAttachment"), Resource: "volumeattachments", Singular: "volumeattachment"},
 	func() *storagev1.VolumeAttachment { return &storagev1.VolumeAttachment{} },
 	func() runtime.Object { return &storagev1.VolumeAttachmentList{} },
 	strategy[*storagev1.VolumeAttachment]{

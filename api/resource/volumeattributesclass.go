@@ -16,7 +16,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 	"github.com/shepherd-project/shepherd/api/resource/internal/validate"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // FinalizerAttributesClassInUse keeps a VolumeAttributesClass while a claim or volume names it.
@@ -26,7 +25,7 @@ const FinalizerAttributesClassInUse = "kubernetes.io/vac-protection"
 var VolumeAttributesClasses = define(
 	Kind{
 		GVK: storagev1.SchemeGroupVersion.WithKind("VolumeAttributesClass"), Resource: "volumeattributesclasses", Singular: "volumeattributesclass",
-		ShortNames: []string{"vac"}, UnconditionalUpdate: true, Level: fsm.LevelVolumes,
+		ShortNames: []string{"vac"}, UnconditionalUpdate: true,
 	},
 	func() *storagev1.VolumeAttributesClass { return &storagev1.VolumeAttributesClass{} },
 	func() runtime.Object { return &storagev1.VolumeAttributesClassList{} },

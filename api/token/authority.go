@@ -47,8 +47,6 @@ const (
 var (
 	// ErrInvalid is wrapped when a token is not good, or not any more.
 	ErrInvalid = errors.New("invalid token")
-	// ErrTooEarly is returned where tokens are not issued yet.
-	ErrTooEarly = errors.New("service account tokens are unavailable until all servers are upgraded")
 	// ErrTooLong is returned for a token that nobody would look at.
 	ErrTooLong = fmt.Errorf("a token with these audiences would be longer than %d bytes", maxLength)
 )
@@ -87,9 +85,6 @@ func New(cfg Config) (*Authority, error) {
 
 // Issue signs a token for the subject, good for life from now on.
 func (a *Authority) Issue(s Subject, id string, audiences []string, life time.Duration) (token string, expires time.Time, err error) {
-	if a.cfg.Store.View().Level() < fsm.LevelTokens {
-		return "", time.Time{}, ErrTooEarly
-	}
 	now := a.cfg.Now().Truncate(time.Second)
 	expires = now.Add(life)
 	token, err = a.sign(period(now), s, jwt.Claims{ID: id, Audience: audiences, IssuedAt: jwt.NewNumericDate(now),
@@ -100,11 +95,8 @@ func (a *Authority) Issue(s Subject, id string, audiences []string, life time.Du
 // IssueLasting signs a token that is kept in a Secret, to which the subject is bound: it is
 // good as long as the Secret and the account are there.
 func (a *Authority) IssueLasting(s Subject, id string) (string, error) {
-	switch {
-	case s.Secret == nil:
+	if s.Secret == nil {
 		return "", errors.New("a non-expiring token must be bound to a Secret")
-	case a.cfg.Store.View().Level() < fsm.LevelTokens:
-		return "", ErrTooEarly
 	}
 	return a.sign(lasting, s, jwt.Claims{ID: id, Audience: []string{Issuer}, IssuedAt: jwt.NewNumericDate(a.cfg.Now())})
 }

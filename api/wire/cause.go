@@ -6,8 +6,7 @@ import (
 )
 
 // Cause is the kind of a problem. It travels beside the message that describes the problem, so that programs
-// decide on a value, and the words may change. Releases before 0.7 state none. A reader treats a value that it
-// does not know as CauseOther.
+// decide on a value, and the words may change. A reader treats a value that it does not know as CauseOther.
 type Cause string
 
 const (
@@ -73,22 +72,6 @@ func WithCause(err error, cause Cause) error {
 func CauseOf(err error) Cause {
 	caused, _ := errors.AsType[causedError](err)
 	return caused.cause
-}
-
-// ServerCause returns the cause that a server has stated with a message. If it has stated none, the server or
-// one that passed the message on may be of a release before 0.7, whose phrases are known.
-func ServerCause(stated Cause, message string) Cause {
-	switch {
-	case stated != "":
-		return stated
-	case strings.Contains(message, Repairing):
-		return CauseRepairing
-	case strings.Contains(message, "is an older copy"):
-		return CauseOlderCopy
-	case strings.HasSuffix(message, "connection refused"):
-		return CauseRefused
-	}
-	return CauseOther
 }
 
 // remedyField begins the second field of a condition's message. It is part of a stored format, and no prose: agents,

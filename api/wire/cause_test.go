@@ -17,21 +17,6 @@ func TestCauseSurvivesWrapping(t *testing.T) {
 	}
 }
 
-func TestServerCauseReadsWordsOnlyIfNoneIsStated(t *testing.T) {
-	for message, earlier := range map[string]Cause{
-		"server s1 is repairing corrupt data, and waits for a server with a sound copy": CauseRepairing,
-		"the data of s2 is an older copy, which counts only when all voters respond.":   CauseOlderCopy,
-		"does not respond": CauseOther,
-	} {
-		if got := ServerCause("", message); got != earlier {
-			t.Errorf("%q: got %s, want %s", message, got, earlier)
-		}
-		if got := ServerCause(CauseOther, message); got != CauseOther {
-			t.Errorf("%q with a stated cause: got %s", message, got)
-		}
-	}
-}
-
 func TestRemedyKeepsItsReleasedFormat(t *testing.T) {
 	const stored = "the disk is full. Remedy: free space; then wait"
 	problem, remedy := CutRemedy(stored)

@@ -65,11 +65,10 @@ var buildID = sync.OnceValue(func() string {
 // ServerDiagnosis is the response on PathDiagnosis.
 type ServerDiagnosis struct {
 	Diagnosis
-	CA     Validity        `json:"ca"`
-	Disk   DiskDiagnosis   `json:"disk"`
-	Backup BackupDiagnosis `json:"backup"`
-	// Reports is nil for servers of earlier releases. As a pointer it keeps this type comparable.
-	Reports *ServerReports `json:"reports,omitempty"`
+	CA      Validity        `json:"ca"`
+	Disk    DiskDiagnosis   `json:"disk"`
+	Backup  BackupDiagnosis `json:"backup"`
+	Reports ServerReports   `json:"reports"`
 }
 
 // ServerReports are the lists of a ServerDiagnosis.
@@ -79,8 +78,7 @@ type ServerReports struct {
 	// Settings are the values in effect, by flag name, of the settings on which servers should agree.
 	Settings map[string]string `json:"settings,omitempty"`
 	Storage  *StorageDiagnosis `json:"storage,omitempty"`
-	// Agents is nil for servers of earlier releases.
-	Agents *AgentLinks `json:"agents,omitempty"`
+	Agents   *AgentLinks       `json:"agents,omitempty"`
 }
 
 // StorageDiagnosis compares the stored objects with the storage quota and the servers' memory.
@@ -90,22 +88,6 @@ type StorageDiagnosis struct {
 	QuotaIsSet bool  `json:"quotaIsSet,omitempty"` // by --max-state-bytes
 	// VoterMemory is in bytes, by name; 0 for a voter that has not reported it.
 	VoterMemory map[string]int64 `json:"voterMemory"`
-}
-
-// Inputs are the optional inputs that are configured.
-func (d ServerDiagnosis) Inputs() []InputDiagnosis {
-	if d.Reports == nil {
-		return nil
-	}
-	return d.Reports.Inputs
-}
-
-// Repairs are the latest repairs of the data directory, oldest first.
-func (d ServerDiagnosis) Repairs() []Repair {
-	if d.Reports == nil {
-		return nil
-	}
-	return d.Reports.Repairs
 }
 
 // InputBackup is the InputDiagnosis.Check of what scheduled backups need.
@@ -156,6 +138,6 @@ type Probe struct {
 	Remedy string `json:"remedy,omitempty"`
 	// PassedBefore says that the same agent has seen it pass, so that a failure is no choice of the operator.
 	PassedBefore bool `json:"passedBefore,omitempty"`
-	// Path is set if a probe to another node's pods has failed. Earlier releases leave it out.
+	// Path is set if a probe to another node's pods has failed.
 	Path PathState `json:"path,omitempty"`
 }

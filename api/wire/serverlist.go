@@ -10,7 +10,6 @@ package wire
 //	                          <----------------  ends the response when the list changes
 //
 // One agent's requests follow each other, and each is linearizable, so the list needs no version.
-// A server of an earlier release ignores the query, and sends no such header.
 const (
 	// ParamWatchServers asks to keep the response open while its list is current.
 	ParamWatchServers = "watch"

@@ -218,7 +218,7 @@ type MemberResponse struct {
 	Message string `json:"message"`
 	// Warning names the nodes that may know none of the remaining servers. Message ends with it too.
 	Warning string `json:"warning,omitempty"`
-	// Cause says why a removal has changed nothing. Releases up to 0.9 state none.
+	// Cause says why a removal has changed nothing.
 	Cause Cause `json:"cause,omitempty"`
 }
 
@@ -271,7 +271,7 @@ type Member struct {
 	// LastTerm and Epoch are as in ServerStatus.
 	LastTerm uint64 `json:"lastTerm,omitempty"`
 	Epoch    uint64 `json:"epoch,omitempty"`
-	// Cause is that of Detail, if it was stated. Read it with ServerCause.
+	// Cause is that of Detail, if it was stated.
 	Cause Cause `json:"cause,omitempty"`
 }
 
@@ -318,7 +318,7 @@ type Met struct {
 // Error is the JSON body of every failed request on Shepherd's own paths.
 type Error struct {
 	Message string `json:"message"`
-	// Cause is stated where a client decides on the kind of the failure. Releases up to 0.9 state none.
+	// Cause is stated where a client decides on the kind of the failure.
 	Cause Cause `json:"cause,omitempty"`
 }
 
@@ -332,13 +332,13 @@ type ServerStatus struct {
 	AppliedIndex uint64
 	Problem      string // why it cannot do its work, "" if it can
 	Notice       string // what an administrator has to look at, although it works
-	MaxLevel     uint64 // the highest command level that its build can apply; 0: of a build without levels, which is 1
-	Version      string // its Release as text; empty for older builds
+	MaxLevel     uint64 // the highest command level that its build can apply
+	Version      string // its Release as text; see Supported
 	KnowsTime    bool   // it has learned the cluster time
 	ClockOffset  int64  // how far its wall clock is ahead of that, in nanoseconds
-	LastTerm     uint64 // of its last entry; 0 for older builds, which report no Epoch either
+	LastTerm     uint64 // of its last entry
 	Epoch        uint64 // the restore epoch of its state
-	Cause        Cause  // of Problem or Notice; read it with ServerCause
+	Cause        Cause  // of Problem or Notice
 }
 
 // LevelPromise asks a server to write down, before it answers, that no build that
@@ -367,7 +367,7 @@ type TermReply struct {
 	// Time is its cluster time in Unix nanoseconds, 0 while it knows none. Offset is the sum of
 	// the steps that Time includes.
 	Time, Offset int64
-	// KeepsTime is false for older builds, which never send Time.
+	// KeepsTime is always true. Only v0.10.0 reads it.
 	KeepsTime bool
 }
 

@@ -142,14 +142,3 @@ func (p Passphrase) Open(path string) (b *Backup, err error) {
 	}
 	return nil, err
 }
-
-// ReadPassphrase returns the first line of a file, byte for byte.
-//
-// Deprecated: use LoadPassphrase, whose result does not depend on how the file was saved.
-func ReadPassphrase(path string) ([]byte, error) {
-	p, err := LoadPassphrase(path)
-	if err == nil && len(p.literal) == 0 {
-		return p.Secret, nil
-	}
-	return p.literal, err
-}

@@ -218,9 +218,6 @@ func (s *Service) plan(view *fsm.View, c Change) (*policy, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.Volumes != nil && *c.Volumes && view.Level() < fsm.LevelAccess { // an older leader would drop the field
-		return nil, errors.New("volume backups need all servers to run this release: finish the upgrade")
-	}
 	return p.with(c, s.cfg.Node.Now())
 }
 

@@ -78,24 +78,6 @@ func (h *AgentHome) renewUrgently(ctx context.Context, j Client, verifier *pki.V
 	}
 }
 
-// KeepRenewed is KeepValid by this machine's clock. It goes on after a refusal, until ctx ends.
-func (h *AgentHome) KeepRenewed(ctx context.Context, j Client, verifier *pki.Verifier, servers func() []string) {
-	for h.KeepValid(ctx, j, verifier, localTime(servers)) != nil { // renew has logged it
-		select {
-		case <-time.After(maxRenewPause):
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// localTime is a Cluster of which only the servers are known.
-type localTime func() []string
-
-func (l localTime) Servers() []string                { return l() }
-func (localTime) ClusterTime() time.Time             { return time.Now() }
-func (localTime) ClusterTimeJumped() <-chan struct{} { return nil }
-
 // RenewalFailures is how many renewals have failed since the home was opened. It is safe for
 // concurrent use.
 func (h *AgentHome) RenewalFailures() uint64 { return h.renewalFailures.Load() }

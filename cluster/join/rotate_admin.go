@@ -47,13 +47,10 @@ func AdminGeneration(view *fsm.View) string {
 	return ""
 }
 
-// checkRotation refuses a revoked caller, and a cluster in which an older server may run.
+// checkRotation refuses a revoked caller.
 func checkRotation(view *fsm.View, caller pki.AdminCredential) error {
 	if !caller.ValidIn(AdminGeneration(view)) {
 		return refuse(http.StatusUnauthorized, "%v", ErrAdminRevoked)
-	}
-	if view.Level() < fsm.LevelAccess {
-		return refuse(http.StatusConflict, "a rotation needs command level %d, and the cluster is at level %d: upgrade all servers first", fsm.LevelAccess, view.Level())
 	}
 	return nil
 }

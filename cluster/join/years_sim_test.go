@@ -277,13 +277,24 @@ func (c *oldCluster) newWorker(name string, servers func() []string) *worker {
 	w := &worker{home: home, lines: map[string]net.Conn{}}
 	w.http = &http.Transport{DialContext: c.dialer(name), TLSClientConfig: verifier.ClientConfig(home.Source), ForceAttemptHTTP2: true}
 	t.Cleanup(w.http.CloseIdleConnections)
-	go home.KeepRenewed(t.Context(), Client{DialContext: c.dialer(name)}, verifier, servers)
+	go func() {
+		if err := home.KeepValid(t.Context(), Client{DialContext: c.dialer(name)}, verifier, localTime(servers)); err != nil {
+			t.Errorf("renew the certificate of %s: %v", name, err)
+		}
+	}()
 	d := port.Dialer{Source: home.Source, Verifier: verifier, DialContext: c.dialer(name)}
 	w.open(t, "stream", &d, c.servers[1].addr, wire.ProtoAgent)
 	s2 := c.servers[1]
 	w.open(t, "link", &port.Dialer{Source: s2.home.Server, Verifier: s2.verifier, DialContext: c.dialer(s2.addr)}, c.servers[2].addr, wire.ProtoLink)
 	return w
 }
+
+// localTime is a Cluster of which only the servers are known.
+type localTime func() []string
+
+func (l localTime) Servers() []string                { return l() }
+func (localTime) ClusterTime() time.Time             { return time.Now() }
+func (localTime) ClusterTimeJumped() <-chan struct{} { return nil }
 
 func (w *worker) open(t *testing.T, name string, d *port.Dialer, address, protocol string) {
 	t.Helper()

@@ -56,7 +56,7 @@ func (srv *instance) describe(thorough bool) (d wire.ServerDiagnosis) {
 	ca := srv.home.CA.Certificate()
 	d.CA = wire.Validity{NotBefore: ca.NotBefore, NotAfter: ca.NotAfter}
 
-	d.Reports = &wire.ServerReports{Settings: srv.cfg.Settings, Storage: srv.diagnoseStorage(), Agents: srv.diagnoseAgents()}
+	d.Reports = wire.ServerReports{Settings: srv.cfg.Settings, Storage: srv.diagnoseStorage(), Agents: srv.diagnoseAgents()}
 	inputs := make(chan []wire.InputDiagnosis, 1)
 	go func() { inputs <- examine(context.Background()) }()
 	disk, err := onDisk(srv.cfg.DataDir, measure)
@@ -71,8 +71,8 @@ func (srv *instance) describe(thorough bool) (d wire.ServerDiagnosis) {
 	var downloadErr, scheduleErr error
 	d.Backup.Downloaded, downloadErr = onDisk(srv.cfg.DataDir, lastDownload)
 	d.Reports.Inputs, d.Backup.Interval = <-inputs, srv.cfg.Backups.Interval
-	if i := slices.IndexFunc(d.Inputs(), func(in wire.InputDiagnosis) bool { return in.Check == wire.InputBackup && in.Failed }); i >= 0 {
-		scheduleErr = errors.New(d.Inputs()[i].Message) // clients of earlier releases read no Inputs
+	if i := slices.IndexFunc(d.Reports.Inputs, func(in wire.InputDiagnosis) bool { return in.Check == wire.InputBackup && in.Failed }); i >= 0 {
+		scheduleErr = errors.New(d.Reports.Inputs[i].Message) // clients of earlier releases read no Inputs
 	} else if d.Backup.Interval > 0 {
 		d.Backup.Mount = srv.backupDir.mountPoint()
 		d.Backup.Scheduled, scheduleErr = onDisk(srv.cfg.Backups.Dir, srv.backups.LatestScheduled)

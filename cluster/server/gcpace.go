@@ -58,13 +58,10 @@ func (p *gcPace) next(allocated, live uint64) (percent int, release bool) {
 	return max(within(gcBusySmall, gcHeadroom), within(gcBusyLarge, p.headroom)), false
 }
 
-// PaceGC is PaceGCWithin with the least headroom.
-func PaceGC(stopCh <-chan struct{}) { PaceGCWithin(0, stopCh) }
-
-// PaceGCWithin adjusts the garbage collector of a server's process until stopCh is closed. Under
+// PaceGC adjusts the garbage collector of a server's process until stopCh is closed. Under
 // load it allows up to headroom bytes of garbage. If the environment sets GOGC or GOMEMLIMIT, it
 // does nothing.
-func PaceGCWithin(headroom uint64, stopCh <-chan struct{}) {
+func PaceGC(headroom uint64, stopCh <-chan struct{}) {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return
 	}

@@ -95,17 +95,6 @@ func (s *Salvage) lose(err error) {
 	}
 }
 
-// Require reports whether files that could be rebuilt end before Config.Committed. It sets Lost then.
-//
-// Deprecated: an older copy is not damaged, and catches up with its leader.
-func (s *Salvage) Require(committed uint64) (rolledBack bool) {
-	if s.Lost != nil || s.last >= committed {
-		return false
-	}
-	s.lose(fmt.Errorf("%w: it may be an older copy", errEndsEarly(s.last, committed)))
-	return true
-}
-
 func (s *Salvage) readLog(v Verifier) error {
 	var previous raft.Log // the last sound entry
 	var before uint64     // the key before the last one

@@ -7,10 +7,8 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/rest"
 	certutil "k8s.io/client-go/util/cert"
@@ -22,10 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
-	"github.com/shepherd-project/shepherd/fsm"
 )
-
-const levelTimeout, levelPoll = 30 * time.Second, 250 * time.Millisecond
 
 const notRotated = "Access grants, other users' certificates, service account tokens and join tokens stay valid.\n" +
 	"So does the CA key, which every server and backup has: if it has leaked, create a new cluster.\n" +
@@ -73,15 +68,12 @@ func (r *adminRotation) prepare(ctx context.Context, c *apiclient.Client) (err e
 	if err != nil {
 		return err
 	}
-	status, err := r.status(ctx)
+	status, err := r.cluster.Ask(ctx)
 	switch {
 	case err != nil:
 		return err
 	case status.Leader == "":
 		return errors.New("the cluster has no leader; see `sheepctl cluster status`")
-	case status.Level < fsm.LevelAccess:
-		return fmt.Errorf("an older server would still accept the old credentials (command level %d, and %d is needed): "+
-			"upgrade all servers first; `sheepctl cluster status` shows which are behind", status.Level, fsm.LevelAccess)
 	}
 	r.servers = status.Servers
 	cert, key, err := r.issue(ctx)
@@ -98,19 +90,6 @@ func (r *adminRotation) prepare(ctx context.Context, c *apiclient.Client) (err e
 	config.CertFile, config.CertData = "", cert
 	config.KeyFile, config.KeyData = "", key
 	return nil
-}
-
-// status waits for the command level after an upgrade: the leader raises it some seconds later.
-func (r *adminRotation) status(ctx context.Context) (status *survey.Result, err error) {
-	older := func(m wire.Member) bool { return m.MaxLevel < fsm.LevelAccess }
-	deadline := time.Now().Add(levelTimeout)
-	err = wait.PollUntilContextCancel(ctx, levelPoll, true, func(ctx context.Context) (_ bool, err error) {
-		if status, err = r.cluster.Ask(ctx); err != nil {
-			return false, err
-		}
-		return status.Level >= fsm.LevelAccess || slices.ContainsFunc(status.Members, older) || time.Now().After(deadline), nil
-	})
-	return status, err
 }
 
 func (r *adminRotation) issue(ctx context.Context) (certPEM, keyPEM []byte, _ error) {

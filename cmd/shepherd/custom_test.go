@@ -7,13 +7,10 @@ import (
 	"net/http"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 const crdsPath = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
@@ -47,22 +44,10 @@ func (s *testServer) expect(method, path, body string, code int, text string) (o
 
 func TestCustomResources(t *testing.T) {
 	ctl := sheepctl(t)
-	a := newServer(t, "a").runBuild(t, fsm.LevelTokens, "--bootstrap")
+	a := newServer(t, "a").run(t, "--bootstrap")
 	a.awaitReady()
 	b, c := newServer(t, "b").joinVia(t, a), newServer(t, "c").joinVia(t, a)
 	a.awaitVoters(3)
-
-	// Mixed versions wait for the command level.
-	b.expect("POST", crdsPath, widgetsIn("example.com", "null"), 503, "until every server is upgraded")
-	a.signal(syscall.SIGTERM)
-	a.wait(time.Minute)
-	a.run(t).awaitReady()
-	eventually(t, time.Minute, "the command level", func() error {
-		if st, err := b.status(); err != nil || st.Level < fsm.LevelExtensions {
-			return &unexpected{fmt.Sprint(st.LevelNote, err)}
-		}
-		return nil
-	})
 
 	// Every server serves a CRD at once, whatever its first request is.
 	servers := []*testServer{a, b, c}

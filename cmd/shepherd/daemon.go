@@ -46,7 +46,7 @@ func runDaemon(ctx context.Context, s *settings, logger hclog.Logger) error {
 	var serverErr, agentErr error
 	if s.isServer() {
 		defer holdMemory(logger)()
-		running.Go(func() { server.PaceGCWithin(s.memory.gcHeadroom(), ctx.Done()) })
+		running.Go(func() { server.PaceGC(s.memory.gcHeadroom(), ctx.Done()) })
 		running.Go(func() { s.memory.follow(ctx, logger) })
 		cfg, err := s.serverConfig(logger)
 		if err != nil {

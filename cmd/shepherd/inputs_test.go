@@ -39,7 +39,7 @@ func (s *testServer) awaitInput(check string, parts ...string) {
 			return err
 		}
 		text := ""
-		for _, in := range d.Inputs() {
+		for _, in := range d.Reports.Inputs {
 			if in.Check == check {
 				text = map[[2]bool]string{{}: "ok: ", {true, false}: "failed: ", {false, true}: "warning: "}[[2]bool{in.Failed, in.Warning}] + in.Message
 			}

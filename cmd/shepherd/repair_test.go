@@ -280,7 +280,7 @@ func TestStoppedServerIsRepaired(t *testing.T) {
 		t.Logf("%s: a voter again after %v", c.pattern, time.Since(begun).Round(time.Millisecond))
 	}
 	var d wire.ServerDiagnosis
-	if _, body, err := victim.get(wire.PathDiagnosis); err != nil || json.Unmarshal([]byte(body), &d) != nil || len(d.Repairs()) != 1 {
+	if _, body, err := victim.get(wire.PathDiagnosis); err != nil || json.Unmarshal([]byte(body), &d) != nil || len(d.Reports.Repairs) != 1 {
 		t.Errorf("the diagnosis lacks the repair: %s, %v", body, err)
 	}
 }

@@ -19,7 +19,6 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // adminCopy is what a kubeconfig held when it was read.
@@ -171,18 +170,4 @@ func TestRotateAdmin(t *testing.T) {
 	late := newServer(t, "late").joinVia(t, n)
 	readAdmin(t, late.dir).want(http.StatusOK, n, listSecrets)
 	oldA.want(http.StatusUnauthorized, late, listSecrets)
-}
-
-func TestRotateAdminWaitsForTheUpgrade(t *testing.T) {
-	s := newServer(t, "a").runBuild(t, fsm.LevelAccess-1, "--bootstrap")
-	s.awaitReady()
-	admin := readAdmin(t, s.dir)
-	terminal{t, s}.fails("cluster rotate-admin", "nothing was revoked", "upgrade all servers")
-	admin.want(http.StatusConflict, s, "POST "+join.PathRotateAdmin)
-	admin.want(http.StatusOK, s, listSecrets)
-
-	s.kill()
-	s.run(t).awaitReady()
-	terminal{t, s}.ok("cluster rotate-admin")
-	admin.want(http.StatusUnauthorized, s, listSecrets)
 }

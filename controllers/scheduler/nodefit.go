@@ -2,7 +2,6 @@ package scheduler
 
 import (
 	"fmt"
-	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
@@ -81,7 +80,8 @@ func nodeFitOf(pod *corev1.Pod, n *corev1.Node, required nodeaffinity.RequiredNo
 	taint := untolerated(pod, n)
 	cordoned := n.Spec.Unschedulable && !tolerates(pod, &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule})
 	reachable := wire.VerdictOf(n) == wire.Reachable
-	s.tolerated = taint == nil && !cordoned && reachable // the verdict comes before the taint does
+	outdated := nodefeature.Outdated(n)
+	s.tolerated = taint == nil && !cordoned && !outdated && reachable // the verdict comes before the taint does
 	for i := range n.Spec.Taints {
 		if t := &n.Spec.Taints[i]; t.Effect == corev1.TaintEffectPreferNoSchedule && !tolerates(pod, t) {
 			s.softTaints++
@@ -98,12 +98,14 @@ func nodeFitOf(pod *corev1.Pod, n *corev1.Node, required nodeaffinity.RequiredNo
 		s.reason = "node(s) were not ready"
 	case !reachable:
 		s.reason = "node(s) were unreachable"
-	case resource.FenceAfter(pod) > 0 && !slices.Contains(n.Status.DeclaredFeatures, resource.FeatureFence):
-		s.reason = "node(s) had an older agent that does not support fencing"
+	case resource.FenceAfter(pod) > 0 && !nodefeature.OwnAgent(n):
+		s.reason = "node(s) had no Shepherd agent, which fencing needs"
 	case err != nil:
 		s.reason = fmt.Sprintf("node(s) didn't match Pod's node affinity/selector: %v", err)
 	case !matches:
 		s.reason = "node(s) didn't match Pod's node affinity/selector"
+	case outdated: // last, so that only pods that could run there advise the upgrade
+		s.reason = "node(s) had " + nodefeature.OutdatedAgent
 	}
 	return s
 }

@@ -60,8 +60,8 @@ func targets(own string, services []*service.Service, nodes []*corev1.Node) (lis
 
 // controlFor returns the owner's address whose path is most like that of the VIP.
 func controlFor(vip netip.Addr, owner *corev1.Node) (control netip.Addr) {
-	if !slices.Contains(owner.Status.DeclaredFeatures, nodefeature.Observer) {
-		return control // an earlier release passes probes on to the application, which may be silent
+	if !nodefeature.SupportedAgent(owner) {
+		return control // it may pass probes on to the application, which may be silent
 	}
 	for _, a := range wire.AddressesOf(owner) {
 		switch ip, err := netip.ParseAddr(a.Address); {

@@ -74,7 +74,7 @@ func TestControlAddress(t *testing.T) {
 	} {
 		owner := &corev1.Node{}
 		if !c.old {
-			owner.Status.DeclaredFeatures = []string{nodefeature.Observer}
+			owner.Status.NodeInfo.ContainerRuntimeVersion = nodefeature.RuntimeVersion()
 		}
 		for _, a := range c.addresses {
 			owner.Status.Addresses = append(owner.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: a})

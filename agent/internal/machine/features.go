@@ -21,8 +21,8 @@ import (
 const (
 	// FeatureProbes tells other nodes that this one responds to pings at pod IPs.
 	FeatureProbes = "PodNetworkProbes"
-	// FeatureTCPProbes tells them that it refuses TCP probes at network.ProbeAddress.
-	FeatureTCPProbes = "PodNetworkTCPProbes"
+	// featureTCPProbes tells them that it refuses TCP probes at network.ProbeAddress.
+	featureTCPProbes = "PodNetworkTCPProbes"
 	// featureFence lets the scheduler bind fenced pods here.
 	featureFence = "FencedPods"
 	// featureTokens says that pods can get service account tokens. Servers wait until all nodes declare it.
@@ -69,9 +69,9 @@ func checkCSI(kubeletDir string) error {
 	return nil
 }
 
-// Declared is the Node's status.declaredFeatures.
+// Declared is the Node's status.declaredFeatures. Servers and agents of v0.10.0 read those that every agent has.
 func (f Features) Declared() []string {
-	names := []string{featureFence, FeatureProbes, FeatureTCPProbes, featureTokens, featureVolumes, nodefeature.Observer, nodefeature.APIAtVIP, vipstate.Feature,
+	names := []string{featureFence, FeatureProbes, featureTCPProbes, featureTokens, featureVolumes, nodefeature.Observer, nodefeature.APIAtVIP, vipstate.Feature,
 		nodefeature.VolumeStates, nodefeature.VolumeMoves, nodefeature.VolumeLabels, nodefeature.MoveImages,
 		nodefeature.VolumeCopies}
 	for name, err := range f {

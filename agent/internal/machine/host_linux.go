@@ -23,7 +23,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/hostmemory"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/network/sourceip"
-	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 )
 
 // Host is what the agent reads of the host at its start. It is read-only.
@@ -138,7 +138,7 @@ func systemInfo(version string) (corev1.NodeSystemInfo, error) {
 		BootID:                  boot,
 		KernelVersion:           unix.ByteSliceToString(uts.Release[:]),
 		OSImage:                 osName(),
-		ContainerRuntimeVersion: "shepherd://" + strings.TrimPrefix(wire.ThisRelease().String(), "v"),
+		ContainerRuntimeVersion: nodefeature.RuntimeVersion(),
 		KubeletVersion:          version,
 		OperatingSystem:         runtime.GOOS,
 		Architecture:            runtime.GOARCH,

@@ -10,9 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
-	"github.com/shepherd-project/shepherd/agent/internal/machine"
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/network/pulse"
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -98,7 +98,7 @@ func podAddressesOf(nodes []*corev1.Node) map[string]netip.Addr {
 	addresses := make(map[string]netip.Addr, len(nodes))
 	for _, node := range nodes {
 		cidrs := podCIDRs(node)
-		if len(cidrs) > 0 && slices.Contains(node.Status.DeclaredFeatures, machine.FeatureTCPProbes) {
+		if len(cidrs) > 0 && nodefeature.SupportedAgent(node) {
 			addresses[node.Name] = network.ProbeAddress(cidrs[0])
 		}
 	}

@@ -53,19 +53,6 @@ type Watch struct {
 // NewWatch returns a Watch. Run calls onChange with all silent peers whenever they change.
 func NewWatch(onChange func(map[netip.Addr]Silence)) *Watch { return &Watch{onChange: onChange} }
 
-// New returns a Watch that reports only the names of the peers that have failed.
-//
-// Deprecated: Use NewWatch.
-func New(onChange func(lost map[string]bool)) *Watch {
-	var reported map[string]bool
-	return NewWatch(func(silent map[netip.Addr]Silence) {
-		if lost := Failed(silent); !maps.Equal(lost, reported) {
-			reported = lost
-			onChange(lost)
-		}
-	})
-}
-
 // Failed returns the names of the peers whose timeout has passed, also of the absent ones.
 func Failed(silent map[netip.Addr]Silence) map[string]bool {
 	failed := map[string]bool{}

@@ -72,13 +72,8 @@ func standardRules() []deviceRule {
 	return rules
 }
 
-// LimitDevices lets a new group open only the standard devices of a container and the given ones.
-// A privileged group may open all devices, but not write to those that are given as read-only.
-func (g Group) LimitDevices(privileged bool, devices []BlockDevice) error {
-	return g.GrantDevices(privileged, devices, nil)
-}
-
-// GrantDevices is LimitDevices with further devices, which a privileged group may open anyway.
+// GrantDevices lets a new group open only the standard devices of a container, the block devices and the grants.
+// A privileged group may open all devices, but not write to the block devices that are given as read-only.
 func (g Group) GrantDevices(privileged bool, devices []BlockDevice, grants []Grant) error {
 	var rules []deviceRule
 	if !privileged {
@@ -113,11 +108,6 @@ func (g Group) GrantDevices(privileged bool, devices []BlockDevice, grants []Gra
 		return errors.Join(err, g.rmdir(g.Devices)) // nobody may join half of the rules
 	}
 	return nil
-}
-
-// LimitsDevices tells whether the group exists in the v1 hierarchy of devices.
-func (g Group) LimitsDevices() bool {
-	return g.Devices != "" && unix.Access(g.Devices, unix.F_OK) == nil
 }
 
 // writeDeviceRules is for cgroup v1. With deny the rules are a denylist, otherwise an allowlist.

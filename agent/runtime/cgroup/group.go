@@ -23,7 +23,7 @@ import (
 type Group struct {
 	Unified string            `json:"unified,omitempty"`
 	V1      map[string]string `json:"v1,omitempty"` // "cpu,cpuacct" -> directory
-	// Devices is its directory in the v1 hierarchy of devices. LimitDevices and Complete create it.
+	// Devices is its directory in the v1 hierarchy of devices. GrantDevices and Complete create it.
 	Devices string `json:"devices,omitempty"`
 	// Others are its directories in the remaining hierarchies of a v1 host. Only Complete creates them.
 	Others map[string]string `json:"others,omitempty"`

@@ -44,7 +44,7 @@ func (s *Steps) Complete(r *Request) (err error) {
 
 func (s *Steps) completePod(r *Request, pod *corev1.Pod) error {
 	if ptr.Deref(pod.Spec.AutomountServiceAccountToken, false) && r.View.Get(resource.PodTokensKey) == nil {
-		r.Warnings = append(r.Warnings, "spec.automountServiceAccountToken: ignored: new pods get tokens once all servers and agents are upgraded")
+		r.Warnings = append(r.Warnings, "spec.automountServiceAccountToken: ignored: new pods get tokens once all agents are upgraded")
 	}
 	if err := resource.UseAccount(s.Decoder, r.View, nil, pod); err != nil {
 		return err

@@ -14,14 +14,10 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// checkStorage refuses storage fields during an upgrade, and a claim that asks for what its class
-// or volume cannot do.
+// checkStorage refuses a claim that asks for what its class or volume cannot do.
 func (s *Steps) checkStorage(r *Request) error {
 	if r.Subresource == "status" {
 		return nil
-	}
-	if err := resource.CheckStorageLevel(r.View, r.Object, r.Old); err != nil {
-		return apierrors.NewServiceUnavailable(err.Error())
 	}
 	claim, ok := r.Object.(*corev1.PersistentVolumeClaim)
 	if !ok {

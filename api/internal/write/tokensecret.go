@@ -1,14 +1,12 @@
 package write
 
 import (
-	"errors"
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
-	"github.com/shepherd-project/shepherd/api/token"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -36,10 +34,5 @@ func (w *write) fillTokenSecret(v *fsm.View, secret *corev1.Secret) error {
 	if found {
 		rootCA = root.Data[corev1.ServiceAccountRootCAKey]
 	}
-	err = w.h.cfg.Tokens.FillSecret(secret, account, rootCA)
-	if errors.Is(err, token.ErrTooEarly) {
-		w.warn("the Secret has no token yet: " + token.ErrTooEarly.Error())
-		return nil
-	}
-	return err
+	return w.h.cfg.Tokens.FillSecret(secret, account, rootCA)
 }

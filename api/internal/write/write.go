@@ -169,9 +169,6 @@ func (w *write) plan(v *fsm.View) (*plan, error) {
 	if err := w.useKindOf(v); err != nil {
 		return nil, err
 	}
-	if err := w.info.Kind.CheckLevel(v); err != nil {
-		return nil, apistatus.Unavailable("", err)
-	}
 	w.warnings, w.admissionWarnings, w.annotations = nil, nil, nil
 	w.applied, w.beginsTracking = false, false
 	defer w.limitHold()()

@@ -21,7 +21,6 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 const (
@@ -53,8 +52,7 @@ func Controller(c *config.Config, prober Prober) plan.Controller {
 	return plan.Controller{
 		Name:          "api services",
 		Period:        c.NamespacePeriod,
-		Kinds:         []string{res.APIServices, res.CRDs, fsm.ReservationResource},
-		Kicks:         plan.IgnoreReservations,
+		Kinds:         []string{res.APIServices, res.CRDs},
 		SkipAdmission: true,
 		Poll:          st.poll,
 		Gather:        st.gather,
@@ -79,7 +77,7 @@ func (st *controller) poll() string {
 // version that the cluster serves itself.
 func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	p, availability := &plan.Plan{}, plan.GatheredAs[probeResults](w)
-	if availability == nil || w.View.Level() < fsm.LevelExtensions {
+	if availability == nil {
 		return p, nil
 	}
 	services, err := plan.List[*apiregistrationv1.APIService](w, res.APIServices, "")

@@ -20,7 +20,6 @@ func TestAPIServiceConditions(t *testing.T) {
 		if c.Store.View().Count(res.APIServices, "") > 0 {
 			t.Fatal("APIServices were created before all servers know them")
 		}
-		c.AllowExtensions()
 		named := func(name string) *apiregistrationv1.APIService {
 			version, group, _ := strings.Cut(name, ".")
 			return &apiregistrationv1.APIService{ObjectMeta: metav1.ObjectMeta{Name: name},

@@ -59,7 +59,7 @@ func testCSINode(name string) *storagev1.CSINode {
 
 func (c *csiCluster) addNode(name string) {
 	node := plantest.Edit(c.Cluster, c.ReadyNodes(name)[0], func(n *corev1.Node) {
-		n.Status.DeclaredFeatures = []string{resource.FeatureFence, resource.FeatureVolumes, nodefeature.CSI}
+		n.Status.DeclaredFeatures = []string{resource.FeatureFence, nodefeature.CSI}
 		n.Status.NodeInfo.ContainerRuntimeVersion = "shepherd://1"
 	})
 	drivers := testCSINode(name)

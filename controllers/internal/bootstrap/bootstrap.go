@@ -55,7 +55,7 @@ func Controller(c *config.Config, api APIServers) plan.Controller {
 		Period:      c.NamespacePeriod,
 		FixedPeriod: true,
 		Kinds: []string{res.Namespaces, res.ServiceAccounts, res.ConfigMaps, res.Services, res.EndpointSlices,
-			res.ServiceCIDRs, res.PriorityClasses, res.Roles, fsm.ReservationResource},
+			res.ServiceCIDRs, res.PriorityClasses, res.Roles},
 		Kicks:           kicks,
 		Affects:         affects,
 		Sweeps:          []string{res.Namespaces},
@@ -131,8 +131,6 @@ func kicks(e fsm.Event) bool {
 		return e.Object.Key.Name == resource.RootCAConfigMap || e.Object.Key.Name == extensionAuth
 	case res.Roles:
 		return e.Object.Key.Name == extensionAuthReader
-	case fsm.ReservationResource:
-		return e.Object.Key == fsm.LevelKey
 	}
 	return true
 }

@@ -9,10 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/service"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 func wantCIDRs(t *testing.T, c *plantest.Cluster, want, problem string) {
@@ -39,8 +37,6 @@ func TestClusterGainsAFamilyAndKeepsIt(t *testing.T) {
 
 		c.Config = original
 		c.Config.SecondaryClusterCIDR, c.Config.SecondaryServiceCIDR = pods, services
-		wantCIDRs(t, c, ipv4, "once every server is upgraded")
-		c.MustApply((&plan.Change{}).AddOp(fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.LevelDualStack)}))
 		wantCIDRs(t, c, dual, "")
 
 		c.Config = original // a leader that was not restarted yet

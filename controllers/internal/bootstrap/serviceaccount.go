@@ -65,12 +65,12 @@ func planRootCA(w *plan.World, p *plan.Plan, namespace, rootCA string) error {
 	return nil
 }
 
-// planPodTokens turns on service account tokens for new pods as soon as all servers and nodes
+// planPodTokens turns on service account tokens for new pods as soon as all nodes
 // support them: immediately in a new cluster, after its upgrade in an older one. There the service
 // accounts that pod templates name may be missing, because nothing has checked them so far. They
 // are created first: afterwards, pods without one are rejected.
 func planPodTokens(w *plan.World, p *plan.Plan) error {
-	if w.View.Get(resource.PodTokensKey) != nil || w.View.Level() < fsm.LevelTokens {
+	if w.View.Get(resource.PodTokensKey) != nil {
 		return nil
 	}
 	nodes, err := plan.List[*corev1.Node](w, res.Nodes, "")

@@ -10,7 +10,6 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/deployment"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // withRootCA is Plan in a cluster with that certificate.
@@ -52,10 +51,6 @@ func TestPodTokensWaitForTheUpgrade(t *testing.T) {
 		set := plantest.ReplicaSet("web", 1)
 		set.Spec.Template.Spec.ServiceAccountName = "forgotten"
 		plantest.Create(c, set)
-		if given() {
-			t.Error("before the servers are upgraded")
-		}
-		c.MustApply((&plan.Change{}).AddOp(fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.LevelTokens)}))
 		if given() {
 			t.Error("before the node is upgraded")
 		}

@@ -1,7 +1,6 @@
 package bootstrap
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,7 +16,6 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/service"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // servedByNode is the value of wire.LabelServedBy.
@@ -55,8 +53,6 @@ func wantedCIDRs(w *plan.World, p *plan.Plan) resource.CIDRs {
 	case !slices.Equal(pods[:1], current.Pods) || !slices.Equal(services[:1], current.Services):
 		p.AddProblem(fmt.Errorf("the cluster keeps its CIDRs, which can only gain a second IP family: this server has %s and %s; restart it with --cluster-cidr %s --service-cidr %s",
 			config.JoinCIDRs(pods), config.JoinCIDRs(services), config.JoinCIDRs(current.Pods), config.JoinCIDRs(current.Services)))
-	case w.View.Level() < fsm.LevelDualStack:
-		p.AddProblem(errors.New("the cluster becomes dual-stack once every server is upgraded; `sheepctl cluster status` shows which are behind"))
 	default:
 		return resource.CIDRs{Pods: pods, Services: services}
 	}

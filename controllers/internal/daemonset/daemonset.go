@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
@@ -63,6 +64,7 @@ func affects(i *plan.Impact) {
 	case res.Nodes:
 		n := plan.Versions[*corev1.Node](i)
 		if len(n) < 2 || i.Object.Deleting || !maps.Equal(n[0].Labels, n[1].Labels) ||
+			nodefeature.Outdated(n[0]) != nodefeature.Outdated(n[1]) ||
 			!apiequality.Semantic.DeepEqual(n[0].Spec.Taints, n[1].Spec.Taints) {
 			i.AddAll(i.View.List(res.DaemonSets, ""))
 		}

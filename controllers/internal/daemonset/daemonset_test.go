@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
+	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
 )
@@ -72,6 +73,26 @@ func TestDaemonSets(t *testing.T) {
 			})
 			c.Work(Plan, scheduling.NewPlanner)
 			wantWhere(c, "another selector and strategy", "w2:v1")
+		},
+		"an outdated agent": func(t *testing.T, c *plantest.Cluster, set *appsv1.DaemonSet) {
+			outdated := []*corev1.Node{plantest.Node("w1"), c.ReadyNodes("w4")[0]}
+			for _, node := range outdated {
+				plantest.Edit(c, node, plantest.WithOutdatedAgent)
+			}
+			plantest.Edit(c, set, rename("v2"))
+			c.Work(Plan, scheduling.NewPlanner)
+			wantWhere(c, "w1 keeps its pod, and that of w4 waits", ":v2 w1:v1 w2:v2 w3:v2")
+			for _, pod := range c.ActivePods("default") {
+				why := podutil.Condition(pod, corev1.PodScheduled).Message
+				if pod.Spec.NodeName == "" && !strings.Contains(why, "1 node(s) had an agent older than v0.10.0: run `sheepctl cluster upgrade`") {
+					t.Errorf("the pod of w4 says %q", why)
+				}
+			}
+			for _, node := range outdated {
+				plantest.Edit(c, node, plantest.WithAgent)
+			}
+			c.Work(Plan, scheduling.NewPlanner)
+			wantWhere(c, "after the upgrade", "w1:v2 w2:v2 w3:v2 w4:v2")
 		},
 		"taints": func(_ *testing.T, c *plantest.Cluster, set *appsv1.DaemonSet) {
 			taint := func(node string, effect corev1.TaintEffect) {

@@ -14,6 +14,7 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
@@ -178,7 +179,8 @@ func (s *daemonSet) syncNode(p *nodePods) {
 }
 
 // rollingUpdate replaces pods of earlier templates, as many at once as the strategy allows. Those
-// that are not ready are replaced at once, unless their node is merely silent.
+// that are not ready are replaced at once, unless their node is merely silent. An outdated node keeps its
+// pod, because it would get no other, and it does not hold up the other nodes.
 func (s *daemonSet) rollingUpdate() {
 	if s.set.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType {
 		return
@@ -186,7 +188,7 @@ func (s *daemonSet) rollingUpdate() {
 	var waiting []*nodePods
 	wanted, surging, unavailable := int32(0), 0, 0
 	for _, p := range s.nodes {
-		if !p.shouldRun {
+		if !p.shouldRun || nodefeature.Outdated(p.node) {
 			continue
 		}
 		wanted++

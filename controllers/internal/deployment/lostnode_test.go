@@ -30,7 +30,8 @@ func spreadOut(c *plantest.Cluster, d *appsv1.Deployment) *appsv1.Deployment {
 	c.T.Helper()
 	for _, node := range c.ReadyNodes("a", "b", "c") {
 		plantest.Edit(c, node, func(n *corev1.Node) {
-			n.Status.DeclaredFeatures = []string{resource.FeatureFence, resource.FeatureVolumes}
+			n.Status.DeclaredFeatures = []string{resource.FeatureFence}
+			plantest.WithAgent(n)
 		})
 	}
 	plantest.Create(c, d)

@@ -11,7 +11,6 @@ import (
 
 func TestFlowSchemaDangles(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
-		c.AllowExtensions()
 		s := &flowcontrolv1.FlowSchema{ObjectMeta: metav1.ObjectMeta{Name: "a"}}
 		s.Spec.PriorityLevelConfiguration.Name = "first"
 		s = plantest.Create(c, s)

@@ -6,7 +6,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -56,12 +55,8 @@ func (p *pass) apiCandidates(serving []*ingressNode) []*ingressNode {
 		}
 	}
 	candidates = slices.DeleteFunc(candidates, unable)
-	if len(candidates) == 0 { // agents of an earlier release serve at least the sites
+	if len(candidates) == 0 { // outdated agents serve at least the sites
 		return serving
 	}
 	return candidates
-}
-
-func forwardsAPI(node *corev1.Node) bool {
-	return slices.Contains(node.Status.DeclaredFeatures, nodefeature.APIAtVIP)
 }

@@ -8,7 +8,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	routes "github.com/shepherd-project/shepherd/api/ingress"
-	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
@@ -23,7 +22,8 @@ func (f *fixture) useVIP(address string) {
 // upgrade gives a node an agent of this release, which reports the evidence if there is any.
 func (f *fixture) upgrade(node int, e routes.Evidence) {
 	f.edit(node, func(n *corev1.Node) {
-		n.Status.Conditions, n.Status.DeclaredFeatures = nil, []string{nodefeature.Observer, nodefeature.APIAtVIP}
+		n.Status.Conditions = nil
+		plantest.WithAgent(n)
 		plantest.AsReady(n)
 		if e != nil {
 			n.Status.Conditions = append(n.Status.Conditions, e.Condition())

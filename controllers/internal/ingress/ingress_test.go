@@ -20,7 +20,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	routes "github.com/shepherd-project/shepherd/api/ingress"
-	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
@@ -100,7 +99,8 @@ func (f *fixture) edit(node int, change func(*corev1.Node)) {
 
 func (f *fixture) report(node int, e routes.Evidence) {
 	f.edit(node, func(n *corev1.Node) {
-		n.Status.Conditions, n.Status.DeclaredFeatures = nil, []string{nodefeature.Observer}
+		n.Status.Conditions = nil
+		plantest.WithOutdatedAgent(n) // it serves sites, but may not forward the API
 		plantest.AsReady(n)
 		n.Status.Conditions = append(n.Status.Conditions, e.Condition())
 	})
@@ -224,16 +224,6 @@ func TestTheVIPStaysOnANodeThatServes(t *testing.T) {
 		wantOwner("n1")
 		f.report(1, routes.Evidence{80: routes.PortServed, 443: routes.PortInUse})
 		wantOwner("n0")
-	})
-}
-
-func TestADowngradedAgentGivesNoEvidence(t *testing.T) {
-	inCluster(t, 2, func(t *testing.T, f *fixture) {
-		i := f.ingress("default", wire.IngressClass, "a.org")
-		f.report(0, serving)
-		f.report(1, serving)
-		f.edit(0, func(n *corev1.Node) { n.Status.DeclaredFeatures = nil })
-		f.wantAddresses(i, "192.0.2.2")
 	})
 }
 

@@ -27,17 +27,17 @@ type nodeSummary struct {
 	// chosen is set if it has the mark. That is empty while no route exists, so that the same nodes
 	// serve after the cluster's only route was deleted and created again.
 	chosen bool
-	// reports is false for an agent from before the proxy, which leaves the condition as it finds it.
+	// reports is false if another program than Shepherd's agent runs the node.
 	reports bool
-	// forwardsAPI is false for an agent from before the cluster's VIP.
+	// forwardsAPI is false for an outdated agent too.
 	forwardsAPI bool
 }
 
 func summarize(node *corev1.Node) nodeSummary {
 	s := nodeSummary{mark: node.Annotations[wire.AnnotationIngressNode],
 		live: wire.HealthOf(node).Serves() && node.DeletionTimestamp == nil}
-	s.reports = slices.Contains(node.Status.DeclaredFeatures, nodefeature.Observer) // it came with the proxy
-	s.forwardsAPI = forwardsAPI(node)
+	s.reports = nodefeature.OwnAgent(node)
+	s.forwardsAPI = nodefeature.SupportedAgent(node)
 	_, s.chosen = node.Annotations[wire.AnnotationIngressNode]
 	_, s.labeled = node.Labels[wire.LabelIngressRole]
 	_, s.excluded = node.Labels[corev1.LabelNodeExcludeBalancers]

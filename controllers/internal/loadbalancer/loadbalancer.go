@@ -34,7 +34,6 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // eventSource is the source of events about load balancers' addresses.
@@ -164,11 +163,6 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	requireIPv6(all, nodes, fit)
 	st.avoidUnreachable(w, all, nodes, fit)
 	assignOwners(all, fit)
-	if w.View.Level() < fsm.LevelAccess { // a leader of an earlier release would leave the annotation outdated
-		for _, b := range all {
-			b.failover = vipstate.Failover{}
-		}
-	}
 	recordVerdicts(w, all)
 	planNodeAddresses(w, p, atNodes, nodes, fit)
 	for len(all) > 0 {

@@ -81,9 +81,6 @@ func assignOwners(all []*balancer, eligible map[string]bool) {
 	}
 	for _, c := range choices {
 		standby := c.best(slices.DeleteFunc(c.candidates, func(name string) bool { return name == c.group[0].owner }), owned)
-		if !c.ranks[standby].failover && !c.ranks[c.group[0].owner].failover {
-			continue // neither agent would read it
-		}
 		owned[standby]++
 		for _, b := range c.group {
 			b.failover.Standby = standby
@@ -133,14 +130,12 @@ func (c *choice) canKeep() bool {
 	return c.fit[c.current] && !slices.ContainsFunc(c.candidates, func(name string) bool { return c.compare(name, c.current) < 0 })
 }
 
-// successors are the candidates that may take the VIPs now. An agent of an earlier release is never
-// asked for frequent heartbeats, so an endpoint on its node has to do as a sign of life.
+// successors are the candidates that may take the VIPs now. Beside a silent owner, they must have been heard later.
 func (c *choice) successors() []string {
 	owner := c.ranks[c.current]
 	return slices.DeleteFunc(slices.Clone(c.candidates), func(name string) bool {
-		r := c.ranks[name]
-		heardLater := r.age <= owner.age-nodeutil.HeardLater
-		return owner.silent && !heardLater && (r.failover || endpointsAt(c.group, name, false) == 0)
+		heardLater := c.ranks[name].age <= owner.age-nodeutil.HeardLater
+		return owner.silent && !heardLater
 	})
 }
 

@@ -10,13 +10,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodefailure"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // heartbeatsOnly is a server to which no agent has a connection for pings.
@@ -29,10 +27,8 @@ type heartbeatsOnly struct {
 func (h heartbeatsOnly) LocalAges() map[string]time.Duration { return h.cluster.World().Ages }
 func (h heartbeatsOnly) Nodes() []string                     { return nil }
 
-// startSilencePlanner returns the planner that marks silent nodes, and raises the command level for it.
+// startSilencePlanner returns the planner that marks silent nodes.
 func startSilencePlanner(t *testing.T, c *plantest.Cluster) plan.Func {
-	level := fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.LevelAccess)}
-	c.MustApply((&plan.Change{}).AddOp(level))
 	server := heartbeatsOnly{cluster: c}
 	// The worlds of plantest have the ages of a quorum already.
 	controller := nodefailure.SilenceController(&c.Config, server, server, func(context.Context, *plan.World) {})
@@ -43,7 +39,7 @@ func startSilencePlanner(t *testing.T, c *plantest.Cluster) plan.Func {
 	}
 }
 
-// In each case the agent of the owner w1 falls silent. The agents are of v0.4.0.
+// In each case the agent of the owner w1 falls silent.
 func TestVIPFollowsTheVerdict(t *testing.T) {
 	for _, tc := range []struct {
 		name        string
@@ -54,7 +50,7 @@ func TestVIPFollowsTheVerdict(t *testing.T) {
 	}{
 		{name: "its machine is gone", verdict: wire.Unreachable},
 		{name: "a longer grace", verdict: wire.Unreachable, holderGrace: 20 * time.Second, movesAfter: 20},
-		{name: "its machine responds", reports: map[string]wire.ProbeReport{}, movesAfter: 15},
+		{name: "its machine responds", reports: map[string]wire.ProbeReport{}, movesAfter: 4},
 		{name: "no ICMP", reports: map[string]wire.ProbeReport{"w2": {Results: []wire.ProbeResult{{Node: "w1", State: wire.ProbeUnknown}}}}, movesAfter: 4},
 		{name: "early failover is off", movesAfter: 4},
 	} {
@@ -64,7 +60,7 @@ func TestVIPFollowsTheVerdict(t *testing.T) {
 				slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web-1", Labels: map[string]string{discoveryv1.LabelServiceName: "web"}}}
 				nodes := c.ReadyNodes("w1", "w2")
 				for _, node := range nodes {
-					plantest.Edit(c, node, func(n *corev1.Node) { n.Status.DeclaredFeatures = []string{nodefeature.Observer} })
+					plantest.Edit(c, node, plantest.WithAgent)
 					slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{Addresses: []string{"10.42.0.2"}, NodeName: &node.Name})
 				}
 				web := plantest.Service("web", intstr.FromInt32(80))

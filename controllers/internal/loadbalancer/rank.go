@@ -1,7 +1,6 @@
 package loadbalancer
 
 import (
-	"slices"
 	"strconv"
 	"time"
 
@@ -49,7 +48,6 @@ type rank struct {
 	handicap   handicap
 	age        time.Duration // of its last heartbeat
 	silent     bool          // see isSilent
-	failover   bool          // its agent declares vipstate.Feature
 	restarting bool          // its agent cannot take a VIP at the moment
 }
 
@@ -108,7 +106,7 @@ func (st *controller) rankNodes(w *plan.World, all []*balancer, nodes []*corev1.
 	ranks := make(map[string]rank, len(nodes))
 	for _, node := range nodes {
 		ranks[node.Name] = rank{
-			handicap: handicapOf(node), age: w.NodeAge(node), failover: slices.Contains(node.Status.DeclaredFeatures, vipstate.Feature),
+			handicap: handicapOf(node), age: w.NodeAge(node),
 			silent: st.isSilent(w, node), restarting: lbstatus.IsRestarting(node),
 		}
 	}

@@ -57,7 +57,7 @@ func TestVIPGoesToANodeThatCanServe(t *testing.T) {
 				slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web-1", Labels: map[string]string{discoveryv1.LabelServiceName: "web"}}}
 				nodes := c.ReadyNodes("w1", "w2", "w3")
 				for _, node := range nodes {
-					plantest.Edit(c, node, func(n *corev1.Node) { n.Status.DeclaredFeatures = []string{vipstate.Feature} })
+					plantest.Edit(c, node, plantest.WithAgent)
 					if tc.endpoints == "" || strings.Contains(tc.endpoints, node.Name) {
 						slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{Addresses: []string{"10.42.0.2"}, NodeName: &node.Name})
 					}
@@ -118,7 +118,7 @@ func impair(node *corev1.Node, faults string) {
 				Type: wire.ConditionAvoided, Status: corev1.ConditionFalse, Reason: wire.ReasonSilent,
 			})
 		case fault == "old":
-			node.Status.DeclaredFeatures = nil
+			plantest.WithOutdatedAgent(node)
 		}
 	}
 }

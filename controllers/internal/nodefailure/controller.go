@@ -15,7 +15,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -166,8 +165,8 @@ func (h *history) review(w *plan.World, p *plan.Plan, node *corev1.Node, e *evid
 		h.notFailed = now
 	}
 	gap := heartbeatGap
-	if !slices.Contains(node.Status.DeclaredFeatures, nodefeature.Observer) {
-		gap = w.Config.NodeMonitorGrace // an earlier release keeps its usual interval
+	if !nodefeature.SupportedAgent(node) {
+		gap = w.Config.NodeMonitorGrace // it may keep its usual interval
 	}
 	if age, heard := w.Ages[node.Name]; heard && age < gap && now-age > h.judged && !failed {
 		p.RequeueAfter(busyPoll)

@@ -50,7 +50,7 @@ func simulate(t *testing.T, n int, test func(*testing.T, *machines)) {
 			m.names = append(m.names, fmt.Sprint("n", i))
 			plantest.Edit(c, c.ReadyNodes(m.names[i])[0], func(node *corev1.Node) {
 				node.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: fmt.Sprint("192.0.2.", i)}}
-				node.Status.DeclaredFeatures = []string{nodefeature.Observer}
+				plantest.WithAgent(node)
 			})
 		}
 		m.newLeader()
@@ -134,7 +134,7 @@ func (m *machines) run(d time.Duration) {
 			if m.isOff(name) || m.stopped[name] || m.noServers[name] {
 				continue
 			}
-			if wire.VerdictOf(node) != wire.Reachable && len(node.Status.DeclaredFeatures) > 0 {
+			if wire.VerdictOf(node) != wire.Reachable && nodefeature.SupportedAgent(node) {
 				interval = time.Second
 			}
 			results := m.probe(name, ring)
@@ -314,9 +314,9 @@ func TestHalfOfTheNodesTimeOutOneByOne(t *testing.T) {
 	})
 }
 
-func TestAgentOfAnEarlierReleaseReturns(t *testing.T) {
+func TestOutdatedAgentReturns(t *testing.T) {
 	simulate(t, 3, func(_ *testing.T, m *machines) {
-		plantest.Edit(m.Cluster, plantest.Node("n1"), func(n *corev1.Node) { n.Status.DeclaredFeatures = nil })
+		plantest.Edit(m.Cluster, plantest.Node("n1"), plantest.WithOutdatedAgent)
 		m.off.Store("n1", true)
 		m.after(10*time.Second, "n1 Unreachable", "n1 Lost")
 		m.off.Delete("n1")

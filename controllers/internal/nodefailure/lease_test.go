@@ -93,7 +93,7 @@ func TestFrozenVIPOwnerWithoutAConnection(t *testing.T) {
 			withAgents(t, 3, func(a *agents) {
 				for _, node := range a.World().AllNodes() {
 					plantest.Edit(a.Cluster, node, func(n *corev1.Node) {
-						n.Status.DeclaredFeatures = []string{vipstate.Feature}
+						plantest.WithAgent(n)
 					})
 				}
 				web := plantest.Service("web", intstr.FromInt32(80))

@@ -120,9 +120,6 @@ type silencePass struct {
 // others, so then no more nodes leave their Services.
 func planMarks(w *plan.World, leases *nodeutil.VIPLeases) (*plan.Plan, error) {
 	s := &silencePass{World: w, plan: &plan.Plan{}, hearing: plan.GatheredAs[hearing](w), leases: leases}
-	if w.View.Level() < fsm.LevelAccess { // a leader of an earlier release would never end a mark
-		return s.plan, nil
-	}
 	nodes := w.AllNodes()
 	s.updateLeases(nodes)
 	s.overdue = s.findOverdue(nodes)

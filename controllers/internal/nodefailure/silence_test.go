@@ -52,8 +52,6 @@ type agents struct {
 
 func withAgents(t *testing.T, n int, test func(*agents)) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
-		level := fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.LevelAccess)}
-		c.MustApply((&plan.Change{}).AddOp(level))
 		a := &agents{Cluster: c, stop: func() {}}
 		for i := range n {
 			a.names = append(a.names, fmt.Sprint("n", i))

@@ -30,6 +30,7 @@ func onFencedNode(t *testing.T, after string, test func(t *testing.T, c *plantes
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		for _, node := range c.ReadyNodes("w1", "w2") {
 			plantest.Edit(c, node, func(n *corev1.Node) { n.Status.DeclaredFeatures = []string{resource.FeatureFence} })
+			plantest.Edit(c, node, plantest.WithAgent)
 		}
 		c.Settle(Plan)
 		plantest.Create(c, fencedSet(after))
@@ -138,14 +139,14 @@ func TestFencedPodsNeedAgentsThatKnowThem(t *testing.T) {
 		if got := plantest.Read(c, other); got.Spec.NodeName != "w1" {
 			t.Errorf("a pod without a fence is on %q", got.Spec.NodeName)
 		}
-		const why = "0/1 nodes are available: 1 node(s) had an older agent that does not support fencing."
+		const why = "0/1 nodes are available: 1 node(s) had no Shepherd agent, which fencing needs."
 		if got := plantest.Read(c, pod); got.Spec.NodeName != "" || podutil.Condition(got, corev1.PodScheduled).Message != why {
 			t.Errorf("on %q: %+v", got.Spec.NodeName, got.Status.Conditions)
 		}
-		plantest.Edit(c, node, func(n *corev1.Node) { n.Status.DeclaredFeatures = []string{resource.FeatureFence} })
+		plantest.Edit(c, node, plantest.WithAgent)
 		c.SettleNew(scheduling.NewPlanner)
 		if got := plantest.Read(c, pod); got.Spec.NodeName != "w1" {
-			t.Errorf("after the agent's upgrade it is on %q", got.Spec.NodeName)
+			t.Errorf("with Shepherd's agent it is on %q", got.Spec.NodeName)
 		}
 	})
 }

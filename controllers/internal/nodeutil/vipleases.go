@@ -67,7 +67,7 @@ func (l *VIPLeases) Update(w *plan.World, nodes []*corev1.Node) {
 		age := w.NodeAge(node)
 		switch {
 		case owners[node.Name]:
-		case standbys[node.Name] && slices.Contains(node.Status.DeclaredFeatures, vipstate.Feature):
+		case standbys[node.Name] && nodefeature.SupportedAgent(node):
 			at, was := before.named[node.Name]
 			if !was {
 				at = w.Now
@@ -104,23 +104,8 @@ func (l *VIPLeases) Left(w *plan.World, node *corev1.Node) (left time.Duration, 
 	if !known || w.Ages == nil {
 		return 0, false
 	}
-	if lease.restarting || mayBeUpgrading(w, node) {
+	if lease.restarting {
 		return max(lbstatus.RestartGrace, w.Config.HolderGrace) - w.NodeAge(node), true
 	}
 	return w.Config.HolderGrace - min(w.NodeAge(node), w.Elapsed(lease.since)), true
-}
-
-// mayBeUpgrading reports whether a node has an agent that stops without a handover, and a kernel that
-// responds to pings. That kernel keeps its VIPs, so a move during a restart would only reset connections.
-func mayBeUpgrading(w *plan.World, node *corev1.Node) bool {
-	features := node.Status.DeclaredFeatures
-	if w.Reports == nil || slices.Contains(features, vipstate.Feature) || !slices.Contains(features, nodefeature.Observer) {
-		return false
-	}
-	for _, report := range w.Reports {
-		if slices.ContainsFunc(report.Results, func(r wire.ProbeResult) bool { return r.Node == node.Name }) {
-			return false
-		}
-	}
-	return true
 }

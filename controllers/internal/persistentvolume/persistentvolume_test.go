@@ -26,7 +26,6 @@ func storageCluster(t *testing.T, test func(t *testing.T, c *plantest.Cluster)) 
 		for _, name := range []string{"n1", "n2"} {
 			plantest.Edit(c, plantest.Create(c, plantest.Node(name)), func(n *corev1.Node) {
 				plantest.AsReady(n)
-				n.Status.DeclaredFeatures = []string{resource.FeatureVolumes}
 				n.Status.NodeInfo.ContainerRuntimeVersion = "shepherd://1"
 			})
 		}
@@ -201,12 +200,8 @@ func TestPodsWaitForTheirClaims(t *testing.T) {
 // Nodes that others run declare none of the features of the cluster's own agents.
 func TestClaimsOnNodesThatOthersRun(t *testing.T) {
 	storageCluster(t, func(t *testing.T, c *plantest.Cluster) {
-		for _, name := range []string{"n1", "n2"} {
-			plantest.Edit(c, plantest.Node(name), func(n *corev1.Node) {
-				n.Status.DeclaredFeatures = nil
-				n.Status.NodeInfo.ContainerRuntimeVersion = map[string]string{"n1": "containerd://2.1", "n2": "shepherd://1"}[name]
-			})
-		}
+		plantest.Edit(c, plantest.Node("n1"), func(n *corev1.Node) { n.Status.NodeInfo.ContainerRuntimeVersion = "containerd://2.1" })
+		plantest.Edit(c, plantest.Node("n2"), plantest.WithOutdatedAgent)
 		plantest.Create(c, plantest.Volume("share", "", "1Gi"))
 		plantest.Create(c, plantest.Claim("share", "", "1Gi"))
 		plantest.Create(c, plantest.Claim("disk", volumeutil.LocalClass, "1Gi"))
@@ -214,7 +209,7 @@ func TestClaimsOnNodesThatOthersRun(t *testing.T) {
 		if got := place(c, plantest.Create(c, plantest.PodWithClaim("of-share", "share"))); got != "n1" {
 			t.Errorf("with a volume that is there: %q", got)
 		}
-		const want = "0/2 nodes are available: 1 node(s) had an older agent that does not support persistent volumes, 1 node(s) were " +
+		const want = "0/2 nodes are available: 1 node(s) had an agent older than v0.10.0: run `sheepctl cluster upgrade`, 1 node(s) were " +
 			"run by another agent, which cannot provision volumes of shepherd.io/local."
 		if got := place(c, plantest.Create(c, plantest.PodWithClaim("of-disk", "disk"))); got != want {
 			t.Errorf("with a volume that nobody makes:\n%q, want\n%q", got, want)

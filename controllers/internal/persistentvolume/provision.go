@@ -2,14 +2,12 @@ package persistentvolume
 
 import (
 	"fmt"
-	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/handover"
-	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -85,7 +83,10 @@ func (s *pass) provisionLocal(c *corev1.PersistentVolumeClaim, nodeName string) 
 	name := "pvc-" + string(c.UID)
 	v := &corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Finalizers: []string{resource.FinalizerLocalData},
-			Annotations: map[string]string{volumeutil.AnnotationProvisionedBy: class.Provisioner}},
+			Annotations: map[string]string{
+				volumeutil.AnnotationProvisionedBy: class.Provisioner,
+				handover.AnnotationVolumeState:     string(handover.VolumeNew),
+			}},
 		Spec: corev1.PersistentVolumeSpec{
 			Capacity:    corev1.ResourceList{corev1.ResourceStorage: c.Spec.Resources.Requests[corev1.ResourceStorage]},
 			AccessModes: c.Spec.AccessModes, VolumeMode: c.Spec.VolumeMode, StorageClassName: class.Name, ClaimRef: volumeutil.ClaimRef(c),
@@ -93,9 +94,6 @@ func (s *pass) provisionLocal(c *corev1.PersistentVolumeClaim, nodeName string) 
 			PersistentVolumeSource:        corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: name}},
 			NodeAffinity:                  resource.OnNode(node.Name),
 		},
-	}
-	if slices.Contains(node.Status.DeclaredFeatures, nodefeature.VolumeStates) { // an older agent would leave it New
-		v.Annotations[handover.AnnotationVolumeState] = string(handover.VolumeNew)
 	}
 	s.PrepareForCreate(v)
 	v.Status.Phase = corev1.VolumeBound

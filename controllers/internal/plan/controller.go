@@ -68,8 +68,3 @@ type Pass struct {
 func (c *Controller) Watches(resource string) bool {
 	return c.Kinds == nil || slices.Contains(c.Kinds, resource) || c.CustomKinds && res.IsCustom(resource)
 }
-
-// IgnoreReservations is a Kicks function that ignores all reservations but the command level.
-func IgnoreReservations(e fsm.Event) bool {
-	return e.Object.Key.Resource != fsm.ReservationResource || e.Object.Key == fsm.LevelKey
-}

@@ -235,13 +235,6 @@ func Bubble(t *testing.T, test func(*testing.T, *Cluster)) {
 	})
 }
 
-// AllowExtensions raises the command level to the one that API extensions need.
-func (c *Cluster) AllowExtensions() {
-	if c.Store.View().Get(fsm.LevelKey) == nil {
-		c.MustApply((&plan.Change{}).AddOp(fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.LevelExtensions)}))
-	}
-}
-
 // StepTime moves the cluster time as the leader does.
 func (c *Cluster) StepTime(by time.Duration) {
 	c.T.Helper()

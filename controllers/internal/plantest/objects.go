@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 )
@@ -32,6 +33,16 @@ func AsReady(n *corev1.Node) {
 		corev1.ResourcePods: apiresource.MustParse("110"),
 	}
 	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady"}}
+}
+
+// WithAgent makes a node one that the agent of this build runs.
+func WithAgent(n *corev1.Node) {
+	n.Status.NodeInfo.ContainerRuntimeVersion = nodefeature.RuntimeVersion()
+}
+
+// WithOutdatedAgent makes a node one that the agent of v0.9.0 runs.
+func WithOutdatedAgent(n *corev1.Node) {
+	n.Status.NodeInfo.ContainerRuntimeVersion = "shepherd://0.9.0-0.20270104175050+61c4a64"
 }
 
 // Template returns a pod template with one container.

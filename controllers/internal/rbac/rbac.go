@@ -14,7 +14,6 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // Controller returns the controller of the default roles and of ClusterRole aggregation.
@@ -22,8 +21,7 @@ func Controller(c *config.Config) plan.Controller {
 	return plan.Controller{
 		Name:          "rights",
 		Period:        c.NamespacePeriod,
-		Kinds:         []string{res.ClusterRoles, res.ClusterRoleBindings, fsm.ReservationResource},
-		Kicks:         plan.IgnoreReservations,
+		Kinds:         []string{res.ClusterRoles, res.ClusterRoleBindings},
 		SkipAdmission: true,
 		Plan:          Plan,
 	}

@@ -122,7 +122,6 @@ func TestRetiredMetricsReader(t *testing.T) {
 			if !c.Exists(role) {
 				t.Error("it was removed while older servers may run")
 			}
-			c.AllowExtensions()
 			c.Settle(Plan)
 			if c.Exists(role) != (use != "unused") {
 				t.Errorf("%s: exists is %v", use, c.Exists(role))

@@ -9,7 +9,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // retiredMetricsReader is a ClusterRole that earlier versions created. The manifests of
@@ -18,12 +17,11 @@ func retiredMetricsReader() *rbacv1.ClusterRole {
 	return aggregateTo("view", clusterRole("system:aggregated-metrics-reader", Rule(ReadVerbs, "metrics.k8s.io", "nodes pods")))
 }
 
-// planRetiredRole removes that role once no older server can bring it back, unless somebody has
-// changed or bound it.
+// planRetiredRole removes that role, unless somebody has changed or bound it.
 func planRetiredRole(w *plan.World, p *plan.Plan) error {
 	ours := retiredMetricsReader()
 	role, found, err := plan.Get[*rbacv1.ClusterRole](w, res.ClusterRoles, "", ours.Name)
-	if !found || !AutoUpdates(role) || w.View.Level() < fsm.LevelExtensions {
+	if !found || !AutoUpdates(role) {
 		return err
 	}
 	sameMetadata := maps.Equal(role.Labels, ours.Labels) && maps.Equal(role.Annotations, ours.Annotations)

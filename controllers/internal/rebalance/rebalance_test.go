@@ -35,7 +35,7 @@ type fixture struct {
 
 // crowded runs the Deployments on node a alone.
 func crowded(c *plantest.Cluster, all ...*appsv1.Deployment) *fixture {
-	plantest.Edit(c, c.ReadyNodes("a")[0], func(n *corev1.Node) { n.Status.DeclaredFeatures = []string{resource.FeatureFence} })
+	plantest.Edit(c, c.ReadyNodes("a")[0], plantest.WithAgent)
 	for _, d := range all {
 		plantest.Create(c, d)
 	}
@@ -188,7 +188,7 @@ func TestWhichPodsMove(t *testing.T) {
 				test.edit(c, d)
 				f := crowded(c, d)
 				c.WantPlacement("a:2")
-				plantest.Edit(c, c.ReadyNodes("b")[0], func(n *corev1.Node) { n.Status.DeclaredFeatures = []string{resource.FeatureFence} })
+				plantest.Edit(c, c.ReadyNodes("b")[0], plantest.WithAgent)
 				f.run(3, time.Minute)
 				if f.moves() != test.moves || c.Placement()["b"] != test.moves {
 					t.Errorf("after %d moves the pods are on %v; want %d moves", f.moves(), c.Placement(), test.moves)

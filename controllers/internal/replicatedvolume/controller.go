@@ -80,9 +80,6 @@ type pass struct {
 func Plan(w *plan.World) (*plan.Plan, error) {
 	p := &pass{Cache: volumeutil.NewCache(w), plan: &plan.Plan{}, ports: map[uint16]bool{}, peers: map[types.UID]string{}, released: map[types.UID]bool{}}
 	p.plan.Begin(plan.Everything)
-	if w.View.Level() < fsm.LevelReplicas {
-		return p.plan, nil
-	}
 	if w.View.Get(classKey) == nil && slices.ContainsFunc(w.AllNodes(), replica.Supports) {
 		p.createClass()
 	}

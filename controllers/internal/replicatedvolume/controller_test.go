@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/replica"
-	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/persistentvolume"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -19,7 +18,6 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // site has the nodes a, b and c. The test plays their agents.
@@ -32,12 +30,11 @@ type site struct {
 
 func inSite(t *testing.T, able string, test func(*testing.T, *site)) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
-		c.MustApply((&plan.Change{}).AddOp(fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.LevelReplicas)}))
 		for _, name := range []string{"a", "b", "c"} {
 			plantest.Edit(c, plantest.Create(c, plantest.Node(name)), func(n *corev1.Node) {
 				plantest.AsReady(n)
 				n.Labels = map[string]string{corev1.LabelHostname: name}
-				n.Status.NodeInfo.ContainerRuntimeVersion, n.Status.DeclaredFeatures = "shepherd://1", []string{resource.FeatureVolumes}
+				plantest.WithAgent(n)
 				if strings.Contains(able, name) {
 					n.Status.DeclaredFeatures = append(n.Status.DeclaredFeatures, replica.Feature)
 				}

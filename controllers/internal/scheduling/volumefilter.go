@@ -19,11 +19,7 @@ func (s *volumeBinder) filter(pod *corev1.Pod, node *corev1.Node) string {
 	if s.only != "" && node.Name != s.only {
 		return "node(s) didn't have the pod's ReadWriteOnce volume mounted"
 	}
-	names := volumeutil.ClaimsOf(pod)
-	if len(names) > 0 && nodefeature.OwnAgent(node) && !slices.Contains(node.Status.DeclaredFeatures, resource.FeatureVolumes) {
-		return "node(s) had an older agent that does not support persistent volumes"
-	}
-	for _, name := range names {
+	for _, name := range volumeutil.ClaimsOf(pod) {
 		c := s.Claim(name)
 		if why := s.checkVolume(pod, c, node); why != "" {
 			return why

@@ -70,7 +70,7 @@ func (fill Filler) plan(w *plan.World) (*plan.Plan, error) {
 	p := &plan.Plan{}
 	for key := range w.Keys(p, res.Secrets) {
 		stored := w.View.Get(key)
-		if fill == nil || !mayBeToken(stored) || stored.Deleting || w.View.Level() < fsm.LevelTokens {
+		if fill == nil || !mayBeToken(stored) || stored.Deleting {
 			continue
 		}
 		secret, ok := plan.Decode[*corev1.Secret](w, stored)

@@ -22,7 +22,6 @@ func TestSecretWaitsForItsAccount(t *testing.T) {
 		t.Fatal(err)
 	}
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
-		c.AllowExtensions() // a level that has tokens
 		tokens, err := token.New(token.Config{
 			Store: c.Store, Now: time.Now, CatchUp: func(context.Context) error { return nil },
 			Key: func(int64) (*ecdsa.PrivateKey, error) { return key, nil },

@@ -84,7 +84,7 @@ func (a *adoption) check() error {
 	switch {
 	case a.Node(a.To) == nil:
 		return fmt.Errorf("node %s does not exist: see `sheepctl get nodes`", a.To)
-	case mayBeInUse && !a.stopsUnknownPods():
+	case mayBeInUse && !nodefeature.SupportedAgent(a.Node(a.To)):
 		return fmt.Errorf("a pod from before the restore may still use the directory, and the agent of node %s is "+
 			"too old to stop it: first run `sheepctl cluster confirm-restore`, and let that pod end", a.To)
 	case a.source.DeletionTimestamp != nil || a.claim.DeletionTimestamp != nil:
@@ -121,14 +121,6 @@ func (a *adoption) isInPlace() bool {
 func isNamesake(v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) bool {
 	ref := v.Spec.ClaimRef
 	return ref != nil && ref.Namespace == claim.Namespace && ref.Name == claim.Name
-}
-
-// stopsUnknownPods reports whether the target's agent lets no pod start beside one that the cluster does not know.
-func (a *adoption) stopsUnknownPods() bool {
-	if a.request.Peer == "" {
-		return a.targetHas(nodefeature.VolumeLabels)
-	}
-	return a.known != nil || a.targetHas(nodefeature.VolumeCopies)
 }
 
 // volume returns the directory's volume, which its nodes have yet to check.

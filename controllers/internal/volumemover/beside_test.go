@@ -8,7 +8,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
-	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
@@ -102,9 +101,6 @@ func TestMoveRefusesToLeaveAHostPath(t *testing.T) {
 
 func TestNoPodStopsBeforeTheTargetHasItsImages(t *testing.T) {
 	inSite(t, func(t *testing.T, s *site) {
-		s.editNode("b", func(n *corev1.Node) {
-			n.Status.DeclaredFeatures = append(n.Status.DeclaredFeatures, nodefeature.MoveImages)
-		})
 		r := s.moveUntil(volumemove.Copying)
 		r.catchUp()
 		r.receiverReports(volumemove.Report{Problem: "the tag is unknown", Fatal: true, NoImage: true})
@@ -127,7 +123,7 @@ func TestPlanWarnsOfALongPause(t *testing.T) {
 		r.receiverReports(volumemove.Report{Step: volumemove.Listening})
 		r.senderReports(volumemove.Report{Step: volumemove.Connected, Rereads: true})
 		got := r.record().Warnings
-		if len(got) != 2 || !strings.Contains(got[0], "reads all the data again") || !strings.Contains(got[1], "too old") {
+		if len(got) != 1 || !strings.Contains(got[0], "reads all the data again") {
 			t.Errorf("the warnings are %q", got)
 		}
 	})
@@ -138,7 +134,9 @@ func TestAdoption(t *testing.T) {
 		s.request(volumemove.Request{Node: "z", Adopt: "later"}).wantFailure("node z does not exist")
 		s.request(volumemove.Request{Node: "a", Adopt: s.volumeOf(logClaim).Name}).wantFailure("is in use")
 		confirm := s.MarkRestored()
+		s.editNode("b", plantest.WithOutdatedAgent)
 		s.request(volumemove.Request{Node: "b", Adopt: "later"}).wantFailure("too old to stop it")
+		s.editNode("b", plantest.WithAgent)
 		confirm()
 
 		first := s.volumeOf(dataClaim).Name

@@ -34,8 +34,8 @@ func (m *move) checkNodes() error {
 			return fmt.Errorf("node %s does not exist: see `sheepctl get nodes`", name)
 		case !nodefeature.OwnAgent(node):
 			return fmt.Errorf("node %s is not run by Shepherd's agent", name)
-		case !slices.Contains(node.Status.DeclaredFeatures, nodefeature.VolumeMoves):
-			return fmt.Errorf("the agent of node %s is too old to move volumes: run `sheepctl cluster upgrade`", name)
+		case nodefeature.Outdated(node):
+			return fmt.Errorf("node %s has %s", name, nodefeature.OutdatedAgent)
 		}
 	}
 	return nil

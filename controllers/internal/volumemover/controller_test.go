@@ -163,14 +163,13 @@ func (s *site) addSibling(node string) *corev1.Pod {
 }
 
 func TestRefusals(t *testing.T) {
-	older := func(n *corev1.Node) { n.Status.DeclaredFeatures = n.Status.DeclaredFeatures[:2] }
 	state := func(state handover.VolumeState) func(*site) {
 		return func(s *site) { s.annotate(s.volumeOf(logClaim), handover.AnnotationVolumeState, string(state)) }
 	}
 	for want, prepare := range map[string]func(*site){
 		"node b does not exist":              func(s *site) { plantest.Remove(s.Cluster, plantest.Node("b")) },
-		"agent of node b is too old":         func(s *site) { s.editNode("b", older) },
-		"agent of node a is too old":         func(s *site) { s.editNode("a", older) },
+		"node b has an agent older than":     func(s *site) { s.editNode("b", plantest.WithOutdatedAgent) },
+		"node a has an agent older than":     func(s *site) { s.editNode("a", plantest.WithOutdatedAgent) },
 		"node b is down":                     func(s *site) { s.Judge("b", wire.Unreachable) },
 		"node a is down":                     func(s *site) { s.Judge("a", wire.Lost) },
 		"claim log-db-0 is Missing":          state(handover.VolumeMissing),

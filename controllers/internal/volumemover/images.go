@@ -6,20 +6,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
-// targetHas follows checkNodes.
-func (m *move) targetHas(feature string) bool {
-	return slices.Contains(m.Node(m.To).Status.DeclaredFeatures, feature)
-}
-
 // neededImages returns the images that the target must get. A pod that has not started loses nothing by a stop.
 func (m *move) neededImages() (images []volumemove.Image) {
-	if !m.targetHas(nodefeature.MoveImages) {
-		return nil
-	}
 	for _, pod := range (&group{pods: m.podsOf(m.claims)}).placed() {
 		if pod.Status.Phase != corev1.PodRunning {
 			continue

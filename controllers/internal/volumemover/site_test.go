@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
-	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/controllers/internal/persistentvolume"
@@ -20,7 +19,6 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
 	"github.com/shepherd-project/shepherd/controllers/internal/statefulset"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // The claims of the pod db-0.
@@ -41,8 +39,6 @@ func inSite(t *testing.T, test func(*testing.T, *site)) {
 
 func newSite(c *plantest.Cluster) *site {
 	s := &site{Cluster: c}
-	level := fsm.Op{Verb: fsm.Create, Key: fsm.LevelKey, UID: "level", Data: fsm.LevelData(fsm.Level)}
-	c.MustApply((&plan.Change{}).AddOp(level))
 	plantest.Create(c, &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "default"}})
 	plantest.Create(c, &storagev1.StorageClass{
 		ObjectMeta: metav1.ObjectMeta{Name: "local"}, Provisioner: resource.LocalProvisioner,
@@ -67,7 +63,6 @@ func (s *site) addNode(name string) {
 		plantest.AsReady(n)
 		n.Labels["zone"] = "one"
 		n.Status.NodeInfo.ContainerRuntimeVersion = "shepherd://1"
-		n.Status.DeclaredFeatures = []string{resource.FeatureVolumes, nodefeature.VolumeStates, nodefeature.VolumeMoves}
 	})
 }
 

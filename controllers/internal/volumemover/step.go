@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/handover"
-	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -154,10 +153,6 @@ func (m *move) warnings() (all []string) {
 	if m.sender.Rereads {
 		all = append(all, fmt.Sprintf("the pods are down while node %s reads all the data again, "+
 			"because its file system is not ext4, XFS or Btrfs", m.From))
-	}
-	if !m.targetHas(nodefeature.MoveImages) {
-		all = append(all, fmt.Sprintf("the pods are down until node %s has their images, "+
-			"because its agent is too old to get them ahead", m.To))
 	}
 	return all
 }

@@ -19,7 +19,7 @@ const module = "github.com/shepherd-project/shepherd/"
 var allowed = map[string][]string{
 	"fsm":                                {},
 	"api/access":                         {},
-	"api/nodefeature":                    {},
+	"api/nodefeature":                    {"api/wire"},
 	"api/operation":                      {},
 	"api/history":                        {"api/findings"},
 	"cluster/internal/termlog":           {},
@@ -88,9 +88,8 @@ var allowed = map[string][]string{
 	"api/internal/tunnel":                {"api/postmortem", "fsm", "api/resource", "api/index", "api/wire"},
 	"api/admission":                      {"fsm", "api/resource", "api/index", "api/openapi", "api/wire", "api/admission/builtin"},
 	"api/admission/builtin":              {"fsm", "api/ingress", "api/resource", "api/index", "api/wire"},
-	"api/dashboard":                      {"api/workloads"},
-	"api/workloads":                      {"api/findings", "api/postmortem", "api/wire"}, // the last two in tests alone
-	"api/findings":                       {"api/wire", "api/ingress", "api/lbstatus", "api/nodefeature", "api/operation", "api/resource", "api/routetable", "api/volumebackup", "api/findings/internal/..."},
+	"api/dashboard":                      {},
+	"api/findings":                       {"api/wire", "api/ingress", "api/lbstatus", "api/nodefeature", "api/operation", "api/postmortem", "api/resource", "api/routetable", "api/volumebackup", "api/findings/internal/..."},
 	"api/findings/internal/...":          {"api/postmortem", "api/wire", "api/resource"},
 	"api/internal/aggregator":            {"fsm", "api/resource", "api/internal/tunnel", "api/internal/discovery"},
 	"api/internal/apistatus":             {},
@@ -128,17 +127,14 @@ var allowed = map[string][]string{
 	"api":                                {"fsm", "api/findings", "api/history", "api/postmortem", "api/resource", "api/index", "api/admission", "api/rbac", "api/routetable", "api/siteprobe", "api/access", "api/audit", "api/token", "api/wire", "api/nodefeature", "api/openapi", "api/internal/..."},
 	"agent":                              {"api/vipstate", "api/wire", "agent/..."},
 	"agent/internal/loop":                {},
-	"agent/internal/machine":             {"api/wire", "api/nodefeature", "api/vipstate", "agent/..."},
-	"agent/internal/lbsync":              {"api/wire", "api/nodefeature", "api/lbstatus", "agent/..."},
 	"agent/simnode":                      {"api/nodefeature", "api/routetable", "api/volumebackup", "api/wire", "agent/..."},
 	"agent/internal/podplan":             {"agent/runtime", "agent/internal/podspec"},
 	"agent/runtime/shim":                 {"agent/runtime/cgroup", "agent/internal/mounts"},
 	"agent/runtime/cgroup":               {},
 	"agent/dns/responder":                {"agent/internal/confine"},
 	"agent/internal/confine":             {},
-	"agent/...":                          {"api/wire", "api/imported", "api/postmortem", "api/routetable", "api/ingress", "api/lbstatus", "api/vipstate", "api/volumebackup", "agent/..."},
+	"agent/...":                          {"api/wire", "api/nodefeature", "api/imported", "api/postmortem", "api/routetable", "api/ingress", "api/lbstatus", "api/vipstate", "api/volumebackup", "agent/..."},
 	"cmd/...":                            {"..."},
-	"scripts/systemd":                    {"cmd/systemd"}, // forwards a released name
 	"scripts/...":                        {"fsm/...", "cluster/...", "api/...", "controllers/...", "agent/...", "scripts/..."},
 
 	"api/findings/internal/nodeloss": {"api/resource", "api/wire", "controllers/scheduler"}, // it predicts that pure package

@@ -7,17 +7,16 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// This file supplies the cause of a message that comes without one. Servers and agents before release 0.7 state
-// none, and a user may be allowed to read a condition but not the event beside it. Only this file reads the
-// words of a message, and it knows those of these releases. A new cause needs no entry here.
+// This file supplies the cause of a message that comes without one. A user may be allowed to read a condition but
+// not the event beside it, and other programs state no cause. Only this file reads the words of a message.
 
 var (
-	earlierAccount       = regexp.MustCompile(`^error looking up service account [^/]*/([a-z0-9][-a-z0-9.]*):`)
-	earlierConfiguration = regexp.MustCompile(`\b(configmap|secret)s? "[^"]*" not found`)
+	missingAccount       = regexp.MustCompile(`^error looking up service account [^/]*/([a-z0-9][-a-z0-9.]*):`)
+	missingConfiguration = regexp.MustCompile(`\b(configmap|secret)s? "[^"]*" not found`)
 )
 
-// earlierDenials are in the order of testing. A webhook's own text may contain any of the later phrases.
-var earlierDenials = []struct {
+// denialPhrases are in the order of testing. A webhook's own text may contain any of the later phrases.
+var denialPhrases = []struct {
 	phrase string
 	cause  wire.Cause
 }{
@@ -36,7 +35,7 @@ func unstated(reason, message string) warning {
 	switch {
 	case reason == failedCreate:
 		w.cause, w.account = unstatedDenial(w.message)
-	case reason == failedMount && earlierConfiguration.MatchString(w.message):
+	case reason == failedMount && missingConfiguration.MatchString(w.message):
 		w.cause = wire.CauseConfiguration
 	case reason == failedScheduling && strings.Contains(lower, "volume"):
 		w.cause = wire.CauseVolume
@@ -50,10 +49,10 @@ func unstated(reason, message string) warning {
 
 func unstatedDenial(message string) (cause wire.Cause, account string) {
 	detail := denialPrefix.ReplaceAllString(message, "")
-	if match := earlierAccount.FindStringSubmatch(detail); match != nil {
+	if match := missingAccount.FindStringSubmatch(detail); match != nil {
 		return wire.CauseServiceAccount, match[1]
 	}
-	for _, known := range earlierDenials {
+	for _, known := range denialPhrases {
 		if strings.Contains(detail, known.phrase) {
 			return known.cause, ""
 		}

@@ -105,9 +105,6 @@ func (s *Service) restore(ctx context.Context, term uint64, src *source) (volume
 
 // planRestore creates a volume that is reserved for a claim that cannot exist, and the task that fills it.
 func (w *world) planRestore(c *change, src *source) (r volumebackup.Restore, err error) {
-	if w.view.Level() < fsm.LevelAccess {
-		return r, refusef("a restore of a volume needs all servers to run this release: finish the upgrade")
-	}
 	if src.InPlace {
 		return w.planInPlace(c, src)
 	}

@@ -58,7 +58,6 @@ func newSite(t *testing.T, store *fsm.Store) *site {
 		},
 	})
 	s.Register(s.mux, func(next http.HandlerFunc) http.HandlerFunc { return next })
-	s.putRaw(fsm.LevelKey, fsm.LevelData(fsm.Level))
 	for _, name := range []string{"shop", "other"} {
 		s.put("namespaces", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
 	}

@@ -44,7 +44,7 @@ func openWaitingPort(ctx context.Context, cfg Config, home *join.Home, damage *s
 	if w.port, err = port.New(pc); err != nil {
 		return nil, errors.Join(err, pc.Listener.Close())
 	}
-	summary := fmt.Sprintf("server %s %s, and waits for a server with a sound copy", home.Name(), wire.Repairing)
+	summary := fmt.Sprintf("server %s is repairing corrupt data, and waits for a server with a sound copy", home.Name())
 	detail := fmt.Sprintf("%s: %v", summary, damage)
 	generation := home.AdminGeneration()
 	w.api = w.start(w.port.API(), cfg.Logger, func(rw http.ResponseWriter, r *http.Request) {

@@ -32,7 +32,7 @@ func (e *evidence) askGrants(ctx context.Context, cluster survey.Cluster) {
 		config.Timeout = requestTimeout
 		m := grant.Manager{Warnings: e.progress}
 		if m.Client, err = kubernetes.NewForConfig(config); err == nil {
-			exposures, err = m.Audit(ctx, e.status.Level)
+			exposures, err = m.Audit(ctx)
 		}
 	}
 	e.observeGrants(exposures, err)

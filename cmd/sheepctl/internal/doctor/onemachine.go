@@ -92,4 +92,4 @@ func (e *evidence) checkKubeconfig(addresses []netip.Addr) {
 	e.observe("api", "kubeconfig", findings.Warning, "it leads only to server "+server+", so kubectl and Helm fail whenever that machine is down", remedy)
 }
 
-func hasVIP(s *server) bool { return s.Server.Reports != nil && s.Server.Reports.Settings["vip"] != "" }
+func hasVIP(s *server) bool { return s.Server.Reports.Settings["vip"] != "" }

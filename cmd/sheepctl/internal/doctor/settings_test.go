@@ -14,7 +14,7 @@ func TestFindingsKnowTheSettings(t *testing.T) {
 	judge := func(check, name, a, b string) findings.Status {
 		s := &findings.State{Status: &wire.ClusterStatus{Members: []wire.Member{{Name: "a"}, {Name: "b"}}}, Responses: map[string]*findings.Response{}}
 		for server, value := range map[string]string{"server/a": a, "server/b": b} {
-			s.Responses[server] = &findings.Response{Server: wire.ServerDiagnosis{Reports: &wire.ServerReports{Settings: map[string]string{name: value}}}}
+			s.Responses[server] = &findings.Response{Server: wire.ServerDiagnosis{Reports: wire.ServerReports{Settings: map[string]string{name: value}}}}
 		}
 		for f := range findings.Judge(s).All() {
 			if f.Check == check {

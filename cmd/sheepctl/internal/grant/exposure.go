@@ -10,7 +10,6 @@ import (
 	podsecurity "k8s.io/pod-security-admission/api"
 
 	"github.com/shepherd-project/shepherd/api/access"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // Exposure is something that the holder of a grant can reach beyond its role.
@@ -27,14 +26,14 @@ const (
 	issuerRole = "system:service-account-issuer-discovery"
 )
 
-// Audit returns the exposures of each grant that may be in use, by its name. level is the cluster's
-// command level. Audit changes nothing: only `access grant` labels a namespace.
-func (m *Manager) Audit(ctx context.Context, level uint64) (map[string][]Exposure, error) {
+// Audit returns the exposures of each grant that may be in use, by its name.
+// Audit changes nothing: only `access grant` labels a namespace.
+func (m *Manager) Audit(ctx context.Context) (map[string][]Exposure, error) {
 	grants, err := m.List(ctx)
 	if err != nil || len(grants) == 0 {
 		return nil, err
 	}
-	a, err := m.newAuditor(ctx, level)
+	a, err := m.newAuditor(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -52,8 +51,8 @@ func (m *Manager) Audit(ctx context.Context, level uint64) (map[string][]Exposur
 
 // confine enforces Pod Security in the namespace of a new grant that can create pods, and warns of
 // what its holder can still reach.
-func (m *Manager) confine(ctx context.Context, g *Grant, namespace string, level uint64) error {
-	a, err := m.newAuditor(ctx, level)
+func (m *Manager) confine(ctx context.Context, g *Grant, namespace string) error {
+	a, err := m.newAuditor(ctx)
 	if err != nil {
 		return err
 	}
@@ -72,17 +71,16 @@ func (m *Manager) confine(ctx context.Context, g *Grant, namespace string, level
 // auditor finds exposures.
 type auditor struct {
 	bindings  bindings
-	level     uint64
 	namespace func(name string) (namespace, error)
 }
 
-func (m *Manager) newAuditor(ctx context.Context, level uint64) (*auditor, error) {
+func (m *Manager) newAuditor(ctx context.Context) (*auditor, error) {
 	all, err := m.bindings(ctx)
 	if err != nil {
 		return nil, err
 	}
 	cache := map[string]namespace{}
-	return &auditor{bindings: all, level: level, namespace: func(name string) (namespace, error) {
+	return &auditor{bindings: all, namespace: func(name string) (namespace, error) {
 		if n, found := cache[name]; found {
 			return n, nil
 		}
@@ -148,8 +146,6 @@ func (a *auditor) throughPods(own bindings, n namespace) []Exposure {
 	case !local.allowAny(relabel, "", namespaces):
 	case !n.locked():
 		return exposed("enforces Pod Security, but the holder may remove the label", fmt.Sprintf("sheepctl annotate namespace %s %s=true", n.Name, access.AnnotationPodSecurityLock))
-	case a.level < fsm.LevelAccess:
-		return exposed("enforces Pod Security, but an older server lets the holder remove the label", "upgrade all servers")
 	}
 	return nil
 }

@@ -91,7 +91,7 @@ func (m *Manager) Grant(ctx context.Context, r Request) (_ *Grant, err error) {
 	if err := writeNew(r.File, kubeconfig); err != nil {
 		return nil, err
 	}
-	err = m.confine(ctx, grant, r.Namespace, servers.Level) // last, so that a bad request labels no namespace
+	err = m.confine(ctx, grant, r.Namespace) // last, so that a bad request labels no namespace
 	if apierrors.IsForbidden(err) {
 		m.warn("if the role can create pods, %s %s: Pod Security could not be checked and enforced: %v. Remedy: have an administrator run `sheepctl doctor`", r.Name, becomeRoot, err)
 	} else if err != nil {

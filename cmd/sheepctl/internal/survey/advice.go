@@ -12,8 +12,6 @@ import (
 // A recovery discards every log but one. So the advice counts the voters of the newest configuration that any
 // server has, and names no server while a log that may be newer is known and could not be read.
 
-func causeOf(m wire.Member) wire.Cause { return wire.ServerCause(m.Cause, m.Detail) }
-
 // compareLogs is positive if a's log is newer than b's. An older build reports only its last index.
 func compareLogs(a, b wire.Member) int {
 	if a.LastTerm == 0 || b.LastTerm == 0 {
@@ -31,13 +29,13 @@ func (r *Result) advice(views []*view) string {
 			continue
 		}
 		name := fmt.Sprintf("%s (%s)", m.Name, m.Address)
-		if r.Servers[i].repairing || causeOf(m) == wire.CauseRepairing {
+		if r.Servers[i].repairing || m.Cause == wire.CauseRepairing {
 			corrupt = append(corrupt, name)
 			continue
 		}
 		if !r.Servers[i].alive {
 			silent = append(silent, name)
-			if causeOf(m) != wire.CauseRefused {
+			if m.Cause != wire.CauseRefused {
 				whyAbsent = "Check those machines: they may be running behind a network fault"
 			}
 			continue
@@ -52,7 +50,7 @@ func (r *Result) advice(views []*view) string {
 	const moved = "if their addresses have changed, run: sheepctl cluster meet ADDRESS..."
 	all := len(heard) + len(silent) + len(corrupt)
 	count, missing := fmt.Sprintf("no leader; %d of %d voters respond", len(heard), all), all/2+1-len(heard)
-	rolledBack := slices.IndexFunc(r.Members, func(m wire.Member) bool { return causeOf(m) == wire.CauseOlderCopy })
+	rolledBack := slices.IndexFunc(r.Members, func(m wire.Member) bool { return m.Cause == wire.CauseOlderCopy })
 	switch {
 	case missing <= 0 && rolledBack >= 0:
 		return "no leader; " + r.Members[rolledBack].Detail

@@ -56,7 +56,7 @@ func TestAdviceFollowsTheNewestLog(t *testing.T) {
 func TestAdviceNamesAnOlderCopy(t *testing.T) {
 	const notice = "the data of s2 is an older copy"
 	witness := leaderless(2, 20, "s3", "s1", "s2")
-	witness.status.Members[0].Detail = notice
+	witness.status.Members[0].Detail, witness.status.Members[0].Cause = notice, wire.CauseOlderCopy
 	if got := merge([]*view{leaderless(2, 10, "s2", "s1", "s3"), witness}, false).Message; got != "no leader; "+notice {
 		t.Errorf("advice = %q, want %q", got, notice)
 	}

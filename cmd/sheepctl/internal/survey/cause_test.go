@@ -15,10 +15,9 @@ func TestAdviceFollowsTheStatedCause(t *testing.T) {
 		detail, want string
 		cause        wire.Cause
 	}{
-		"an older copy":           {0, "reworded", "no leader; reworded", wire.CauseOlderCopy},
-		"only its words":          {0, "x is an older copy", "wait for the election", wire.CauseOther},
-		"a repair":                {2, "reworded", "s2 (s2) cannot vote", wire.CauseRepairing},
-		"only the repair's words": {2, wire.Repairing, "wait for the election", wire.CauseOther},
+		"an older copy":  {0, "reworded", "no leader; reworded", wire.CauseOlderCopy},
+		"only its words": {0, "x is an older copy", "wait for the election", wire.CauseOther},
+		"a repair":       {2, "reworded", "s2 (s2) cannot vote", wire.CauseRepairing},
 	} {
 		witness := leaderless(2, 20, "s3", "s1", "s2")
 		witness.status.Members[2].LastIndex = 10

@@ -114,7 +114,7 @@ func describe(m *wire.Member, views []*view) Server {
 		if v.status == nil {
 			if v.url == s.URL {
 				s.Error, s.alive = v.err.Error(), s.alive || v.alive
-				s.repairing = wire.ServerCause(wire.CauseOf(v.err), s.Error) == wire.CauseRepairing
+				s.repairing = wire.CauseOf(v.err) == wire.CauseRepairing
 			}
 			continue
 		}

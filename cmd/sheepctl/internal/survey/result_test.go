@@ -30,7 +30,7 @@ func viewOf(from, leader int, reaches func(from, to int) bool) *view {
 
 func TestCorruptServerIsNoPartition(t *testing.T) {
 	alone := func(from, to int) bool { return from == to }
-	r := merge([]*view{{url: "https://s0", err: errTimeout}, {url: "https://s1", alive: true, err: errors.New("server s1 " + wire.Repairing)}, viewOf(2, -1, alone)}, false)
+	r := merge([]*view{{url: "https://s0", err: errTimeout}, {url: "https://s1", alive: true, err: wire.WithCause(errors.New("server s1 is repairing"), wire.CauseRepairing)}, viewOf(2, -1, alone)}, false)
 	if !strings.Contains(r.Message, "s1 (s1) cannot vote") || strings.Contains(r.Message, "network") {
 		t.Error(r.Message)
 	}

@@ -76,8 +76,6 @@ func TestGuards(t *testing.T) {
 		{"GET /local/doctor", "Authorization: ", 401},
 		{"GET /local/sites", "Authorization: ", 401},
 		{"GET /local/backups", "Authorization: ", 401},
-		{"GET /ui/workloads", "Authorization: ", 401},
-		{"GET /ui/workloads", "Sec-Fetch-Site: cross-site", 403},
 		{"GET /local/shell", "Origin: http://other.test", 403},
 		{"POST /local/drill", "Authorization: Bearer ", 401},
 		{"GET /shepherd/v1/backup", "", 404},

@@ -1,37 +1,44 @@
-package workloads
+package findings_test
 
 import (
-	"context"
+	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
-	"path"
 	"strings"
 	"testing"
+	"time"
 
 	"sigs.k8s.io/yaml"
+
+	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 )
 
-// The responses are dated at noon.
+// The objects are judged at noon.
 const (
 	old     = "2030-01-01T11:00:00Z"
 	recent  = "2030-01-01T11:58:00Z"
 	justNow = "2030-01-01T11:59:50Z"
 )
 
-// objects has lists in YAML by resource. A number in place of a list is the status of an error.
+// objects has lists in YAML by resource.
 type objects map[string]string
 
-func (o objects) get(_ context.Context, uri string) (*http.Response, error) {
-	resp := &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Date": {"Tue, 01 Jan 2030 12:00:00 GMT"}}}
-	uri, _, _ = strings.Cut(uri, "?")
-	items := o[path.Base(uri)]
-	if _, err := fmt.Sscanf(items, "%d", &resp.StatusCode); err == nil {
-		items = ""
+func (o objects) judge(t *testing.T) []findings.Workload {
+	t.Helper()
+	s := &findings.State{Now: time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)}
+	for _, in := range findings.Inputs() {
+		var items []json.RawMessage
+		if err := yaml.Unmarshal([]byte("["+o[in.Resource]+"]"), &items); err != nil {
+			t.Fatalf("%s: %v", in.Resource, err)
+		}
+		for _, item := range items {
+			kept, err := in.Keep(item)
+			if err != nil {
+				t.Fatalf("%s: %v", item, err)
+			}
+			in.Add(s, kept)
+		}
 	}
-	body, err := yaml.YAMLToJSON([]byte("{kind: List, items: [" + items + "], metadata: {}}"))
-	resp.Body = io.NopCloser(strings.NewReader(string(body)))
-	return resp, err
+	return findings.Judge(s).Workloads
 }
 
 // object has its name as its UID.
@@ -76,7 +83,7 @@ func denied(message string) objects {
 	return web(fmt.Sprintf("conditions: [{type: ReplicaFailure, status: 'True', message: %q}]", `pods "web-" is forbidden: `+message), "", "")
 }
 
-func TestExamine(t *testing.T) {
+func TestHealthOfWorkloads(t *testing.T) {
 	p := func(created, rest string) string { return object("p", "rs", created, rest) }
 	pull := container("state: {waiting: {reason: ImagePullBackOff, message: no such image}}")
 	db := object("db", "", old, "spec: {replicas: 2}")
@@ -140,49 +147,18 @@ func TestExamine(t *testing.T) {
 		"Down CronJob 0/0 Quota exceeded":   {"cronjobs": cron, "events": warningAbout("nightly", "FailedCreate", recent, "Error creating job: exceeded quota")},
 		"Down CronJob 0/1 Image pull fails": {"cronjobs": cron, "jobs": object("rs", "nightly", old, "spec: {}"), "pods": p(old, pull)},
 	} {
-		report, err := Examine(t.Context(), o.get, "")
-		if err != nil || len(report.Workloads) != 1 {
-			t.Errorf("%s: got %+v, %v", want, report, err)
+		all := o.judge(t)
+		if len(all) != 1 {
+			t.Errorf("%s: got %+v", want, all)
 			continue
 		}
-		w := report.Workloads[0]
+		w := all[0]
 		got := fmt.Sprintf("%s %s %d/%d", w.Health, w.Kind, w.Ready, w.Desired)
 		if w.Cause != nil {
 			got += fmt.Sprintf(" %s: %s; %s", w.Cause.Reason, w.Cause.Detail, w.Cause.Remedy)
 		}
-		if troubled := w.Health == Down || w.Health == Degraded || w.Health == Failed; !strings.HasPrefix(got, want) || troubled != (w.Cause != nil) {
+		if troubled := w.Health == workload.Down || w.Health == workload.Degraded || w.Health == workload.Failed; !strings.HasPrefix(got, want) || troubled != (w.Cause != nil) {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
 	}
-}
-
-func TestMissingEvidence(t *testing.T) {
-	report, err := Examine(t.Context(), objects{"jobs": "403", "nodes": "403", "cronjobs": "404"}.get, "ns")
-	if err != nil || fmt.Sprint(report.Forbidden) != "[jobs]" {
-		t.Errorf("got %+v, %v", report, err)
-	}
-	for code, o := range map[int]objects{403: {"pods": "403"}, 503: {"jobs": "503"}} {
-		if _, err := Examine(t.Context(), o.get, ""); codeOf(err) != code {
-			t.Errorf("got %v, want status %d", err, code)
-		}
-	}
-	if _, err := Examine(t.Context(), objects{}.get, "../secrets"); codeOf(err) != http.StatusBadRequest {
-		t.Errorf("a bad namespace: %v", err)
-	}
-}
-
-// A list that breaks off must not look like a cluster without problems.
-func FuzzExamine(f *testing.F) {
-	const whole = `{"metadata":{},"items":[{"metadata":{"name":"a"},"status":{"phase":"Failed"}}]}`
-	for i := range len(whole) + 1 {
-		f.Add(whole[:i])
-	}
-	f.Fuzz(func(t *testing.T, body string) {
-		_, err := Examine(t.Context(), func(context.Context, string) (*http.Response, error) {
-			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(body))}, nil
-		}, "")
-		if strings.HasPrefix(whole, body) && (err == nil) != (body == whole) {
-			t.Errorf("%q: %v", body, err)
-		}
-	})
 }

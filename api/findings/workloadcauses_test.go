@@ -1,14 +1,15 @@
-package workloads
+package findings_test
 
 import (
 	"fmt"
 	"strings"
 	"testing"
 
+	"github.com/shepherd-project/shepherd/api/findings/internal/workload"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// misleading has the phrases that earlier releases used for several causes.
+// misleading has the phrases of several causes.
 const misleading = `Liveness: failed calling webhook, exceeded quota, secret "volume" not found`
 
 func statedWarning(uid, reason, at string, cause wire.Cause, message string) string {
@@ -46,7 +47,7 @@ func TestCauseOfAPodsProblem(t *testing.T) {
 	stated := func(reason string, cause wire.Cause, message string) string {
 		return statedWarning("p", reason, justNow, cause, message)
 	}
-	earlier := func(reason, message string) string { return warningAbout("p", reason, justNow, message) }
+	unstated := func(reason, message string) string { return warningAbout("p", reason, justNow, message) }
 	crashing := container("restartCount: 4, state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {exitCode: 3}}")
 	withoutClaims := strings.Replace(unschedulable("untolerated taint {volume: x}"), "{persistentVolumeClaim: {claimName: data}}", "", 1)
 	provisioning := strings.Replace(unschedulable("reworded"), "Unschedulable", "WaitingForVolume", 1)
@@ -62,16 +63,36 @@ func TestCauseOfAPodsProblem(t *testing.T) {
 		"a liveness probe":     {pod(crashing, stated("Unhealthy", wire.CauseLivenessProbe, "Readiness")), "crashes; check the probe"},
 		"a readiness probe":    {pod(crashing, stated("Unhealthy", wire.CauseReadinessProbe, misleading)), "crashes; read the output"},
 
-		"earlier: a volume named secret": {pod(isCreating, earlier("FailedMount", `volume "secret": no mount`)), "Volume not available"},
-		"earlier: a key":                 {pod(isCreating, earlier("FailedMount", `key "k" of secret "s" not found`)), "Configuration error"},
-		"earlier: a driver's Secret":     {pod(isCreating, earlier("FailedMount", `read Secret ns/s: secrets "s" not found`)), "Configuration error"},
-		"earlier: a taint named volume":  {pod(withoutClaims, ""), "Cannot be scheduled"},
-		"earlier: a liveness probe":      {pod(crashing, earlier("Unhealthy", "Liveness probe failed")), "crashes; check the probe"},
-		"earlier: a readiness probe":     {pod(crashing, earlier("Unhealthy", "Readiness probe failed")), "crashes; read the output"},
-		"earlier: no requests":           {denied("exceeded quota: q: each container must specify requests.cpu"), "Denied by a quota"},
+		"unstated: a volume named secret": {pod(isCreating, unstated("FailedMount", `volume "secret": no mount`)), "Volume not available"},
+		"unstated: a key":                 {pod(isCreating, unstated("FailedMount", `key "k" of secret "s" not found`)), "Configuration error"},
+		"unstated: a driver's Secret":     {pod(isCreating, unstated("FailedMount", `read Secret ns/s: secrets "s" not found`)), "Configuration error"},
+		"unstated: a taint named volume":  {pod(withoutClaims, ""), "Cannot be scheduled"},
+		"unstated: a liveness probe":      {pod(crashing, unstated("Unhealthy", "Liveness probe failed")), "crashes; check the probe"},
+		"unstated: a readiness probe":     {pod(crashing, unstated("Unhealthy", "Readiness probe failed")), "crashes; read the output"},
+		"unstated: no requests":           {denied("exceeded quota: q: each container must specify requests.cpu"), "Denied by a quota"},
 	} {
 		if got := causeIn(t, c.objects); !strings.Contains(got.Reason+"; "+got.Remedy, c.want) {
 			t.Errorf("%s: got %+v, want %q", name, got, c.want)
 		}
+	}
+}
+
+// causeIn returns the cause of the only workload.
+func causeIn(t *testing.T, o objects) workload.Cause {
+	t.Helper()
+	all := o.judge(t)
+	if len(all) != 1 || all[0].Cause == nil {
+		t.Fatalf("got %+v", all)
+	}
+	return *all[0].Cause
+}
+
+func TestWarningOfAnEphemeralClaimIsQuoted(t *testing.T) {
+	spec := strings.Replace(unschedulable("unbound PersistentVolumeClaims"),
+		"persistentVolumeClaim: {claimName: data}", "name: scratch, ephemeral: {volumeClaimTemplate: {spec: {}}}", 1)
+	event := "{involvedObject: {kind: PersistentVolumeClaim, namespace: ns, name: p-scratch}, reason: ProvisioningFailed, message: no class}"
+	got := causeIn(t, web("", object("p", "rs", old, spec), event))
+	if want := "unbound PersistentVolumeClaims; claim ns/p-scratch: no class"; got.Detail != want {
+		t.Errorf("the detail is %q, want %q", got.Detail, want)
 	}
 }

@@ -1,4 +1,4 @@
-package workloads
+package findings_test
 
 import (
 	"fmt"
@@ -29,12 +29,8 @@ type verdicts map[string]struct {
 
 func (cases verdicts) check(t *testing.T) {
 	for name, c := range cases {
-		report, err := Examine(t.Context(), c.get, "")
-		if err != nil {
-			t.Fatalf("%s: %v", name, err)
-		}
 		got := ""
-		for _, w := range report.Workloads {
+		for _, w := range c.judge(t) {
 			got += string(w.Health)
 			if w.Cause != nil {
 				got += fmt.Sprintf(" %s: %s; %s", w.Cause.Reason, w.Cause.Detail, w.Cause.Remedy)
