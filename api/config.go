@@ -92,7 +92,7 @@ type Config struct {
 	Paths Paths
 	// Findings returns the report for findings.Path; a fresh one shows all that was committed. It may be nil.
 	Findings func(ctx context.Context, fresh bool) (*findings.Report, error)
-	// CheckSite serves siteprobe.Path. It may be nil.
+	// CheckSite serves siteprobe.BackendPath. It may be nil.
 	CheckSite func(context.Context, findings.RouteHost) (routetable.CheckResult, error)
 	// Audit records audit events. It may be nil.
 	Audit interface {

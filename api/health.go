@@ -134,7 +134,7 @@ func (s *Server) writeJSON(w http.ResponseWriter, r *http.Request, contentType s
 // serveNonResource serves discovery, OpenAPI, metrics, profiles, the token issuer and Config.Paths,
 // and 404 for other paths.
 func (s *Server) serveNonResource(w http.ResponseWriter, r *http.Request, info request.Info) {
-	if (info.Path == siteprobe.BackendPath || info.Path == siteprobe.Path) && s.cfg.CheckSite != nil {
+	if info.Path == siteprobe.BackendPath && s.cfg.CheckSite != nil {
 		s.serveSiteCheck(w, r, info)
 		return
 	}

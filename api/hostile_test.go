@@ -166,7 +166,7 @@ func TestLeaderReadsNoYAML(t *testing.T) {
 		for method, path := range map[string]string{"POST": configMaps, "PUT": configMaps + "/a", "DELETE": configMaps + "/a"} {
 			req := f.request(method, path, "metadata: {name: a}")
 			req.Header["Content-Type"] = []string{codec.TypeYAML}
-			if resp := f.server.HandleForwarded(t.Context(), req); resp.Status != 415 || !strings.Contains(string(resp.Body), "older version") {
+			if resp := f.server.HandleForwarded(t.Context(), req); resp.Status != 415 || !strings.Contains(string(resp.Body), "send JSON") {
 				t.Errorf("%s: got %d %s", method, resp.Status, resp.Body)
 			}
 		}

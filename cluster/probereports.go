@@ -159,7 +159,7 @@ func (p *probeReports) run() {
 		for _, s := range p.others(p.servers()) {
 			p.tasks.Go(func() {
 				if err := p.send(s, unsent); err != nil {
-					p.logger.Debug("cannot pass on probe reports", "server", s.ID, "error", err) // an earlier release refuses them
+					p.logger.Debug("cannot pass on probe reports", "server", s.ID, "error", err)
 				}
 			})
 		}

@@ -123,5 +123,5 @@ func (m *members) eligible(ctx context.Context, s raft.Server) error {
 	if st.LastIndex < max(m.machine.index.Load(), 1) {
 		return fmt.Errorf("%w: it has not stored the latest membership change", ErrNotCaughtUp)
 	}
-	return m.reach.check(ctx, s, st)
+	return m.reach.check(ctx, s)
 }

@@ -129,18 +129,15 @@ func (r *reachability) ask(ctx context.Context, s raft.Server, servers []raft.Se
 	return callMember(ctx, r.peers, s, linkReach, body, decodeJSON[reachReply])
 }
 
-// check runs on the leader, which has just reached the non-voter and got its status. It returns
+// check runs on the leader, which has just reached the non-voter. It returns
 // ErrUnreachable or ErrNotCaughtUp if it must not be promoted yet.
-func (r *reachability) check(ctx context.Context, joiner raft.Server, status *wire.ServerStatus) error {
+func (r *reachability) check(ctx context.Context, joiner raft.Server) error {
 	live, failures, err := r.askVoters(ctx, joiner)
 	if err != nil {
 		return err
 	}
 	reply, err := r.ask(ctx, joiner, live, r.persistentFailure(joiner.ID))
-	switch {
-	case errors.Is(err, link.ErrNoRoute): // an earlier release: a read index at least proves that it reaches the leader
-		reply = &reachReply{CaughtUp: status.Notice == ""}
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("%w: it does not respond: %w", ErrNotCaughtUp, err)
 	}
 	text := strings.Join(append(reply.Failures, failures...), "; ")
@@ -163,8 +160,6 @@ func (r *reachability) askVoters(ctx context.Context, joiner raft.Server) (live 
 	}, func(s raft.Server, reply *reachReply, err error) bool {
 		if err == nil {
 			failures = append(failures, reply.Failures...)
-		}
-		if err == nil || errors.Is(err, link.ErrNoRoute) {
 			live = append(live, s)
 		}
 		return false
@@ -208,7 +203,7 @@ func (r *reachability) persistentFailure(id raft.ServerID) string {
 }
 
 // watchLeader looks for the cause while this server cannot serve, until the node stops. That
-// also covers voters, and leaders of earlier releases.
+// also covers voters.
 func (r *reachability) watchLeader() {
 	for r.ctx.Err() == nil {
 		r.pause(nil, r.timing.Round)

@@ -205,15 +205,6 @@ func (k *timekeeper) follow(leader raft.Server) {
 	switch {
 	case err != nil:
 		k.logger.Debug("cluster time", "error", err)
-	case !r.KeepsTime && !k.clock.IsKnown(): // an older build tells its time only by its commands
-		caughtUp := k.health.caughtUp.Load() // before the poll's mark
-		p, err := k.pollVoters(true)
-		if err != nil {
-			return
-		}
-		if by, ok := clock.UnderOldLeader(clock.Median(p.walls), caughtUp, k.store.View().Time()); ok && k.clock.Correct(p.Mark, by) {
-			k.clock.SetKnown()
-		}
 	case r.Time != 0 && time.Duration(r.Offset) == m.Offset && (!k.clock.IsKnown() || r.cluster.Abs() > clockNoise+r.noise):
 		if k.clock.Correct(m, r.cluster) {
 			k.clock.SetKnown()

@@ -1,10 +1,8 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -16,7 +14,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shepherd-project/shepherd/cluster/internal/election"
-	"github.com/shepherd-project/shepherd/cluster/internal/link"
 	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/internal/watermark"
 )
@@ -132,8 +129,6 @@ func (w *witness) ask(ctx context.Context, s raft.Server) (r election.LogReport,
 	text, err := w.peers.links.Post(ctx, string(w.peers.address(s)), fmt.Sprint(linkLog, "?committed=", committed.Index), nil)
 	if err == nil {
 		err = json.Unmarshal(text, &r)
-	} else if errors.Is(err, link.ErrNoRoute) {
-		r, err = w.askOlderBuild(ctx, s)
 	}
 	if err != nil {
 		return r, err
@@ -144,22 +139,6 @@ func (w *witness) ask(ctx context.Context, s raft.Server) (r election.LogReport,
 	r.Old = r.Old || (r.ID == string(s.ID) && r.Last.Index < known)
 	if sameEpoch { // the logs of two epochs cannot be compared
 		w.keepAhead(r)
-	}
-	return r, nil
-}
-
-func (w *witness) askOlderBuild(ctx context.Context, s raft.Server) (election.LogReport, error) {
-	st, err := w.peers.askStatus(ctx, s)
-	if err != nil {
-		return election.LogReport{}, err
-	}
-	r := election.LogReport{ID: st.ID, Name: ServerName(st.ID), Leader: st.Leader, Term: st.Term, Epoch: st.Epoch}
-	r.Last = election.LogPosition{Term: cmp.Or(st.LastTerm, st.Term), Index: st.LastIndex} // Term is an upper limit
-	r.CanLead = st.Problem == "" && st.LastTerm != 0 && s.Suffrage == raft.Voter
-	r.OlderBuild = true
-	r.Committed.Index = st.AppliedIndex
-	if st.AppliedIndex == st.LastIndex {
-		r.Committed.Term = st.LastTerm
 	}
 	return r, nil
 }

@@ -92,8 +92,8 @@ func (f *flow) isOneWay(node *NodeRoute, own ownNode) bool {
 	return !f.replied && !f.isConnecting() && !own.serves(f, node.NodeIP)
 }
 
-// givenUp returns the test for the clients on the node that the cluster has given up. Without a valid list, as with
-// a leader of an earlier release, there are none.
+// givenUp returns the test for the clients on the node that the cluster has given up. Without a valid list,
+// there are none.
 //
 // Nothing replaces a program of the host, so the node's own addresses are never given up. That also keeps the
 // sessions of hostNetwork pods and of masqueraded clients, which look the same.

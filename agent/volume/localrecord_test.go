@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"context"
 	"errors"
 	"maps"
 	"os"
@@ -9,8 +8,6 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
@@ -267,31 +264,6 @@ func TestRestoredVolume(t *testing.T) {
 	m.stop()
 	m.sh(`rm -r "$1"; mv original "$1"`, volumePath)
 	m.wantWait(handover.VolumeDiverged)
-}
-
-// earlierServers refuse the record, as those of v0.6.0 do.
-type earlierServers struct{ *localFixture }
-
-func (s earlierServers) SetVolumeState(
-	ctx context.Context, v *corev1.PersistentVolume, state handover.VolumeState, problem string,
-) error {
-	if v.Annotations[handover.AnnotationVolumeDirectory] != "" {
-		return apierrors.NewForbidden(schema.GroupResource{Resource: "persistentvolumes"}, v.Name, errors.New("only the state"))
-	}
-	return s.localFixture.SetVolumeState(ctx, v, state, problem)
-}
-
-func TestServersOfAnEarlierRelease(t *testing.T) {
-	m := newMachine(t)
-	m.startAgent()
-	m.cfg.States = earlierServers{m.localFixture}
-	m.wantRows()
-	m.stop()
-	m.wantRows()
-
-	m.cfg.States = m.localFixture
-	m.wantState(handover.VolumeCreated)
-	m.wantEarlyCopyRefused()
 }
 
 func TestVolumeWithoutARecord(t *testing.T) {

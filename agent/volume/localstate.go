@@ -162,19 +162,8 @@ func (m *Manager) settleLocal(ctx context.Context, volume *corev1.PersistentVolu
 // reportLocal stores a volume's state together with its record.
 func (m *Manager) reportLocal(ctx context.Context, volume *corev1.PersistentVolume, found localState) error {
 	if found.record != "" {
-		updated := volume.DeepCopy()
-		metav1.SetMetaDataAnnotation(&updated.ObjectMeta, handover.AnnotationVolumeDirectory, found.record)
-		err := m.cfg.States.SetVolumeState(ctx, updated, found.state, found.text())
-		if !apierrors.IsForbidden(err) {
-			return err
-		}
-		// Servers of v0.6.0 take only the state. The stamp keeps the record until SyncLocal can store it.
-		m.cfg.Logger.Warn("the servers do not take the record of a volume's directory: upgrade them",
-			"volume", volume.Name, "error", err)
-		found.record = ""
-		if found.isRecordedIn(volume) || (found.info != nil && !handover.VolumeStateOf(volume.Annotations).PermitsEmpty()) {
-			return nil // the pod need not wait for SyncLocal's report
-		}
+		volume = volume.DeepCopy()
+		metav1.SetMetaDataAnnotation(&volume.ObjectMeta, handover.AnnotationVolumeDirectory, found.record)
 	}
 	return m.cfg.States.SetVolumeState(ctx, volume, found.state, found.text())
 }

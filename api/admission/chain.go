@@ -36,9 +36,6 @@ const (
 	Connect = builtin.Connect
 )
 
-// AnnotationViolations is the audit annotation of Pod Security.
-const AnnotationViolations = builtin.AnnotationViolations
-
 type (
 	// Request is one operation on one object.
 	Request = builtin.Request

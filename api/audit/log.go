@@ -72,6 +72,15 @@ type Log struct {
 // Start begins or continues a log without waiting for its file. While the file cannot be
 // written, events are dropped and Check says why.
 func Start(cfg Config, logger hclog.Logger, registerer prometheus.Registerer) (*Log, error) {
+	l, err := open(cfg, logger, registerer)
+	if err != nil {
+		return nil, err
+	}
+	go l.write()
+	return l, nil
+}
+
+func open(cfg Config, logger hclog.Logger, registerer prometheus.Registerer) (*Log, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -89,7 +98,6 @@ func Start(cfg Config, logger hclog.Logger, registerer prometheus.Registerer) (*
 	if err := registerer.Register(l.events); err != nil {
 		return nil, fmt.Errorf("audit log: register metrics: %w", err)
 	}
-	go l.write()
 	return l, nil
 }
 

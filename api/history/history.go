@@ -37,7 +37,7 @@ type Report struct {
 	// Events are in the order of their starts, which may be before From.
 	Events []Event `json:"events"`
 	// Incidents group Events and Unknown. A search keeps the cause of each event that it finds, and all details of
-	// a cause that it finds. Servers of earlier releases leave them out.
+	// a cause that it finds.
 	Incidents []Incident `json:"incidents"`
 	// Unknown is the time that no leader has observed. What began or ended in it is dated to its end.
 	Unknown []Span `json:"unknown"`

@@ -56,7 +56,7 @@ type Image struct {
 type List struct {
 	Images   []Image  `json:"images"`
 	Problems []string `json:"problems,omitempty"`
-	// NodeProblems are those of Problems that say that a node gave no list. Releases up to 0.9 do not tell them apart.
+	// NodeProblems are those of Problems that say that a node gave no list.
 	NodeProblems []string `json:"nodeProblems,omitempty"`
 }
 

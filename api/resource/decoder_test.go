@@ -101,11 +101,11 @@ func TestDecoderBound(t *testing.T) {
 		}()
 	}
 	wg.Wait()
-	if len(*d.entries) == 0 {
+	if len(d.entries) == 0 {
 		t.Error("nothing was cached")
 	}
 	sum := 0
-	for _, e := range *d.entries {
+	for _, e := range d.entries {
 		sum += e.cost
 	}
 	if sum != d.Bytes() {

@@ -52,9 +52,6 @@ func IsError(status int) bool { return status >= 500 && status != 501 && status 
 const (
 	// PathBackendCheck takes a Check as JSON in the parameter "check", and responds with a CheckResult.
 	PathBackendCheck = "/ingress/backend-check"
-	// PathCheck is for earlier servers, and takes the parameters "route" and "url". Servers do not use it,
-	// because there an earlier agent would request any path behind a guard.
-	PathCheck = "/ingress/check"
 	// PathTraffic responds with a Traffic.
 	PathTraffic = "/ingress/traffic"
 )

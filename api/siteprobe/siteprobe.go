@@ -32,13 +32,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/routetable"
 )
 
-const (
-	// BackendPath serves a routetable.CheckResult to GET, on every server, to those who may see the site's findings.
-	// The parameters "route" and "host" name the site. The server chooses what is requested.
-	BackendPath = "/shepherd/v1/backendcheck"
-	// Path serves the same to earlier clients. There, an earlier server would request any path behind a guard.
-	Path = "/shepherd/v1/sitecheck"
-)
+// BackendPath serves a routetable.CheckResult to GET, on every server, to those who may see the site's findings.
+// The parameters "route" and "host" name the site. The server chooses what is requested.
+const BackendPath = "/shepherd/v1/backendcheck"
 
 // Timeout limits a request. It lets a connection try a name's next address, which takes 2 s.
 const Timeout = 5 * time.Second
@@ -91,7 +87,7 @@ type Result struct {
 	Checked bool
 	// Pending says that Err wraps ErrNoEvidence, and that a later probe may have some.
 	Pending bool
-	// ViaProxy says that a built-in proxy has handled the request. Those up to v0.5.0 do not tell.
+	// ViaProxy says that a built-in proxy has handled the request.
 	ViaProxy bool
 	// Peer and Local are the IP addresses of the last connection, or "" if there was none.
 	Peer, Local string

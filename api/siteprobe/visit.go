@@ -245,7 +245,7 @@ func (v *visit) judge(resp *http.Response) (obstacle string, err error) {
 	return fmt.Sprintf("%s comes from a %s", statusText(status), responder), nil
 }
 
-// responder takes the proxy's word. For an earlier proxy or another controller, it goes by the table.
+// responder takes the proxy's word. For another controller, it goes by the table.
 func (v *visit) responder(resp *http.Response) routetable.Responder {
 	word, token, marked := strings.Cut(resp.Header.Get(routetable.HeaderProbe), " ")
 	age, _ := strconv.Atoi(resp.Header.Get("Age")) // 0 without one

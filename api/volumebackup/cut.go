@@ -51,7 +51,7 @@ type Position struct {
 	Apart string `json:"apart,omitempty"`
 }
 
-// Meeting is the response to a Report with a Position. From a server of v0.7.0, it is the zero value.
+// Meeting is the response to a Report with a Position.
 type Meeting struct {
 	// Waiting makes the node repeat its report.
 	Waiting bool `json:"waiting,omitempty"`

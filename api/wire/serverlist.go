@@ -15,7 +15,7 @@ const (
 	ParamWatchServers = "watch"
 	// ParamStoredServer is repeated for each address that the agent has on its disk.
 	ParamStoredServer = "stored"
-	// HeaderServersWatched is "true" on a response that stays open.
+	// HeaderServersWatched is "true" on a response that stays open. Only v0.10.0 reads it.
 	HeaderServersWatched = "Shepherd-Watched"
 )
 

@@ -24,8 +24,6 @@ const (
 	maxPart    = 8 << 20
 )
 
-var errEarlierRelease = errors.New("it runs an earlier release")
-
 // part is what one server contributes to a Report.
 type part struct {
 	Revision uint64    `json:"revision"` // of the schedule that it follows
@@ -116,15 +114,12 @@ func (s *Service) report(ctx context.Context, backups bool) *Report {
 	}
 	asking.Wait()
 	for i, server := range servers {
-		switch {
-		case errs[i] == nil:
-			r.Pending = r.Pending || parts[i].Revision < p.revision
-			r.add(parts[i])
-		case !errors.Is(errs[i], errEarlierRelease):
+		if errs[i] != nil {
 			r.Silent = append(r.Silent, server.Name)
-		case p.Interval > 0:
-			r.Problems = append(r.Problems, Problem{Subject: "server/" + server.Name, Message: "it runs an earlier release, which ignores the cluster's backup schedule", Remedy: "finish the upgrade"})
+			continue
 		}
+		r.Pending = r.Pending || parts[i].Revision < p.revision
+		r.add(parts[i])
 	}
 	r.add(inS3)
 	sortEntries(r.Backups)
@@ -181,14 +176,10 @@ func (s *Service) ask(ctx context.Context, server wire.Server, backups bool) (p 
 		return p, err
 	}
 	defer resp.Body.Close()
-	switch resp.StatusCode {
-	case http.StatusOK:
-		err = json.NewDecoder(io.LimitReader(resp.Body, maxPart)).Decode(&p)
-	case http.StatusNotFound:
-		err = errEarlierRelease
-	default:
-		err = errors.New(resp.Status)
+	if resp.StatusCode != http.StatusOK {
+		return p, errors.New(resp.Status)
 	}
+	err = json.NewDecoder(io.LimitReader(resp.Body, maxPart)).Decode(&p)
 	return p, err
 }
 

@@ -206,7 +206,7 @@ func (s *Service) change(ctx context.Context, c Change) (ScheduleInfo, error) {
 		err := json.Unmarshal(res.Body, &refusal)
 		return ScheduleInfo{}, errors.Join(fmt.Errorf("%w: %s", errRefused, refusal.Message), err)
 	case res.Status != http.StatusOK:
-		return ScheduleInfo{}, fmt.Errorf("%w: the leader responded with status %d; if it runs an earlier release, finish the upgrade", errRefused, res.Status)
+		return ScheduleInfo{}, fmt.Errorf("%w: the leader responded with status %d", errRefused, res.Status)
 	}
 	var info ScheduleInfo
 	err = json.Unmarshal(res.Body, &info)

@@ -29,7 +29,7 @@ func (g *Gate) administer(do func(context.Context, wire.MemberRequest) (any, err
 	}
 }
 
-// memberChange is a MemberRequest between servers. Earlier releases neither send nor read the ID.
+// memberChange is a MemberRequest between servers.
 type memberChange struct {
 	wire.MemberRequest
 	ID string `json:"id,omitempty"`
@@ -95,7 +95,6 @@ func (g *Gate) removeMember(ctx context.Context, body []byte) *wire.Response {
 func (g *Gate) describeAbsent(name string) (wire.MemberResponse, error) {
 	r, found, err := cluster.LastRetired(g.cfg.Store.View(), name)
 	if !found {
-		// The sheepctl of releases up to 0.9 decides on the first four words.
 		message := fmt.Sprintf("there is no server %s; nothing was changed", name)
 		return wire.MemberResponse{Message: message, Cause: wire.CauseUnknownServer}, err
 	}

@@ -263,7 +263,7 @@ func (h *Home) Join(ctx context.Context, j *Client, token pki.Token, name, addre
 	if err != nil {
 		return err
 	}
-	var keys seal.Keys // a server of an earlier version gives none
+	var keys seal.Keys // an upgraded cluster may have none yet
 	if res.DataKeys != "" {
 		if keys, err = seal.Decode([]byte(res.DataKeys)); err != nil {
 			return fmt.Errorf("join as server %q: the response: %w", name, err)

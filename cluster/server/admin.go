@@ -128,7 +128,7 @@ func managesCluster(path string) bool {
 	switch path {
 	case wire.PathStatus, wire.PathDiagnosis, wire.PathServers, wire.PathMeet, findings.Path, backup.PathReport:
 		return false
-	case siteprobe.BackendPath, siteprobe.Path, history.Path:
+	case siteprobe.BackendPath, history.Path:
 		return false
 	}
 	return strings.HasPrefix(path, wire.PathPrefix) && !strings.HasPrefix(path, wire.PathFaults)

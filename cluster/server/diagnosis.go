@@ -72,7 +72,7 @@ func (srv *instance) describe(thorough bool) (d wire.ServerDiagnosis) {
 	d.Backup.Downloaded, downloadErr = onDisk(srv.cfg.DataDir, lastDownload)
 	d.Reports.Inputs, d.Backup.Interval = <-inputs, srv.cfg.Backups.Interval
 	if i := slices.IndexFunc(d.Reports.Inputs, func(in wire.InputDiagnosis) bool { return in.Check == wire.InputBackup && in.Failed }); i >= 0 {
-		scheduleErr = errors.New(d.Reports.Inputs[i].Message) // clients of earlier releases read no Inputs
+		scheduleErr = errors.New(d.Reports.Inputs[i].Message) // so that nobody takes the backups for missing
 	} else if d.Backup.Interval > 0 {
 		d.Backup.Mount = srv.backupDir.mountPoint()
 		d.Backup.Scheduled, scheduleErr = onDisk(srv.cfg.Backups.Dir, srv.backups.LatestScheduled)

@@ -41,7 +41,7 @@ func (srv *instance) byRBAC(own http.Handler) http.Handler {
 		switch path := r.URL.Path; {
 		case strings.HasPrefix(path, wire.PathFaults), strings.HasPrefix(path, access.PathTokens), path == findings.Path:
 			next = srv.api
-		case path == siteprobe.BackendPath, path == siteprobe.Path, path == history.Path, path == history.PathNotes:
+		case path == siteprobe.BackendPath, path == history.Path, path == history.PathNotes:
 			next = srv.api
 		case r.Method == http.MethodGet && (path == wire.PathStatus || path == wire.PathDiagnosis || path == backup.PathReport):
 			if id, known := srv.identify(r); known && id.Role == pki.RoleUser || !known && r.Header.Get("Authorization") != "" {

@@ -13,7 +13,6 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
@@ -199,6 +198,3 @@ func (c *Client) Secrets(namespace string) secretClient {
 	return gentype.NewClient("secrets", c.rest, c.params, namespace,
 		func() *corev1.Secret { return &corev1.Secret{} }, gentype.PrefersProtobuf[*corev1.Secret]())
 }
-
-// IsUnserved reports whether the servers lack a resource or deny it to nodes, as older versions do.
-func IsUnserved(err error) bool { return apierrors.IsNotFound(err) || apierrors.IsForbidden(err) }

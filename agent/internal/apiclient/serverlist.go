@@ -24,7 +24,7 @@ import (
 const (
 	// minListWatch is the least duration of a watch. Its end frees the connection to a server that the agent has left.
 	minListWatch = 5 * time.Minute
-	// listRetry is the time until the list is fetched again if the server cannot watch it, or if it was not stored.
+	// listRetry is the time until the list is fetched again if it was not stored.
 	listRetry = time.Minute
 	// strandedAfter is how long no server responds before the log says what to do, and strandedReminder how often it does.
 	strandedAfter, strandedReminder = 10 * time.Second, time.Minute
@@ -98,10 +98,6 @@ func (w *ServerWatch) watch(ctx context.Context) (changed bool, err error) {
 	}
 	if !slices.Equal(w.Pool.Stored(), stored) {
 		return true, nil
-	}
-	if resp.Header.Get(wire.HeaderServersWatched) != "true" {
-		loop.Sleep(ctx, listRetry)
-		return false, nil
 	}
 	if _, err := io.Copy(io.Discard, body); err != nil && ctx.Err() == nil {
 		return false, fmt.Errorf("%s: %w", wire.PathServers, err)

@@ -23,8 +23,6 @@ import (
 
 // listServer responds to requests for the server list. Without addresses it cannot be reached.
 type listServer struct {
-	watches bool
-
 	mu        sync.Mutex
 	addresses []string
 	said      []string // the stored list of each request
@@ -44,13 +42,10 @@ func (s *listServer) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	data, err := json.Marshal(list)
 	resp := &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(bytes.NewReader(data))}
-	if s.watches {
-		rest, open := io.Pipe()
-		s.end = func() { open.Close() }
-		context.AfterFunc(req.Context(), s.end)
-		resp.Header.Set(wire.HeaderServersWatched, "true")
-		resp.Body = io.NopCloser(io.MultiReader(resp.Body, rest))
-	}
+	rest, open := io.Pipe()
+	s.end = func() { open.Close() }
+	context.AfterFunc(req.Context(), s.end)
+	resp.Body = io.NopCloser(io.MultiReader(resp.Body, rest))
 	return resp, err
 }
 
@@ -95,7 +90,7 @@ func watchList(t *testing.T, s *listServer) (stop func() string) {
 
 func TestServerWatchSaysWhatItHasStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &listServer{watches: true, addresses: []string{"a:1"}}
+		s := &listServer{addresses: []string{"a:1"}}
 		defer watchList(t, s)()
 		if said := s.after(time.Second); !slices.Equal(said, []string{"", "a:1"}) {
 			t.Errorf("at the start it says %q", said)
@@ -110,22 +105,10 @@ func TestServerWatchSaysWhatItHasStored(t *testing.T) {
 	})
 }
 
-func TestServerWatchPollsAnEarlierRelease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &listServer{addresses: []string{"a:1"}}
-		defer watchList(t, s)()
-		s.after(time.Second)
-		s.change("b:1")
-		if said := s.after(90 * time.Second); !slices.Equal(said, []string{"a:1", "b:1"}) {
-			t.Errorf("it says %q", said)
-		}
-	})
-}
-
 func TestServerWatchNamesTheRemedyOnceAMinute(t *testing.T) {
 	for outage, want := range map[time.Duration]int{5 * time.Second: 0, 2 * time.Minute: 2} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &listServer{watches: true}
+			s := &listServer{}
 			stop := watchList(t, s)
 			s.after(outage)
 			s.change("a:1")

@@ -83,9 +83,6 @@ func (s *store[T]) Get(_ context.Context, name string, _ metav1.GetOptions) (non
 }
 
 func (s *store[T]) Create(_ context.Context, obj T, _ metav1.CreateOptions) (T, error) {
-	if s.f.oldServer.Load() {
-		return obj, apierrors.NewNotFound(schema.GroupResource{}, "")
-	}
 	return s.put(obj), nil
 }
 
@@ -121,9 +118,9 @@ type fixture struct {
 	claims      *store[*corev1.PersistentVolumeClaim]
 	pods        *store[*corev1.Pod]
 
-	offline, oldServer atomic.Bool
-	requests, chowns   atomic.Int32
-	events             sync.Map
+	offline          atomic.Bool
+	requests, chowns atomic.Int32
+	events           sync.Map
 }
 
 func named(name string) metav1.ObjectMeta {

@@ -52,7 +52,7 @@ func (v *volume) awaitGrant(ctx context.Context, o *operation) error {
 		v.m.locked(func() { v.Grant = grant }) // saved with the intent of the next call
 		return nil
 	case "":
-		return waiting{fmt.Errorf("PersistentVolume %s allows only one node, and is not granted to node %s yet: see the pod's other events, and check that all servers are upgraded", o.specName(), v.m.cfg.NodeName)}
+		return waiting{fmt.Errorf("PersistentVolume %s allows only one node, and is not granted to node %s yet: see the pod's other events", o.specName(), v.m.cfg.NodeName)}
 	default:
 		return waiting{fmt.Errorf("PersistentVolume %s allows only one node, and node %s has it: see the pod's other events", o.specName(), node)}
 	}

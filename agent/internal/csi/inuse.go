@@ -97,7 +97,7 @@ func (m *Manager) writeInUse(ctx context.Context, node *corev1.Node) (err error)
 	}
 	want.apply(node)
 	if node, err = m.writeStatus(ctx, node); err == nil && !want.matches(node) {
-		err = fmt.Errorf("the server did not store the volumes in use on node %s: upgrade all servers", node.Name)
+		err = fmt.Errorf("the server did not store the volumes in use on node %s", node.Name)
 	}
 	return err
 }

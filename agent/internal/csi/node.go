@@ -81,9 +81,6 @@ func (m *Manager) announce(ctx context.Context, driver string, info *spec.NodeGe
 		if err == nil {
 			err = m.putDriver(ctx, node, entry)
 		}
-		if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
-			return fmt.Errorf("the servers refuse CSI driver %s: check that all of them are upgraded: %w", driver, err)
-		}
 		if err != nil || len(missing) == 0 {
 			return err
 		}

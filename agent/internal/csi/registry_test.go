@@ -79,13 +79,3 @@ func TestRejectedDrivers(t *testing.T) {
 	}
 	f.await(`[] <>`, f.registered)
 }
-
-func TestRegistrationWaitsForUpgradedServers(t *testing.T) {
-	f := newFixture(t)
-	f.oldServer.Store(true)
-	d := f.driver()
-	f.awaitEvent("FailedCSIRegistration", "upgraded")
-	f.equal("<nil>", d.request("NotifyRegistrationStatus"))
-	f.oldServer.Store(false)
-	f.await("true", d.status)
-}

@@ -176,13 +176,5 @@ func (f *fetch) get(ctx context.Context, query url.Values) (io.ReadCloser, error
 	if json.NewDecoder(io.LimitReader(resp.Body, maxResponse)).Decode(&status) != nil || status.Message == "" {
 		return nil, fmt.Errorf("the server returned %s", resp.Status)
 	}
-	if releasedServerLacksRoute(resp.StatusCode, status.Message) {
-		return nil, errors.New("the server has an earlier version, which cannot copy images: upgrade it")
-	}
 	return nil, fmt.Errorf("%.400s", status.Message)
-}
-
-// releasedServerLacksRoute tells the 404 of a release that cannot copy images from the 404 for an object.
-func releasedServerLacksRoute(code int, message string) bool {
-	return code == http.StatusNotFound && strings.Contains(message, "could not find the requested resource")
 }

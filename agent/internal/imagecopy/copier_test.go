@@ -31,12 +31,9 @@ type server struct {
 
 func (s *server) RoundTrip(req *http.Request) (*http.Response, error) {
 	w, query := httptest.NewRecorder(), req.URL.Query()
-	switch {
-	case s.sender == nil:
-		http.Error(w, `{"message":"the server could not find the requested resource"}`, http.StatusNotFound)
-	case query.Has(wire.ImageParamBlob):
+	if query.Has(wire.ImageParamBlob) {
 		s.sender.ServeHTTP(w, httptest.NewRequest(http.MethodGet, wire.PathImageBlob+"?"+req.URL.RawQuery, nil))
-	default:
+	} else {
 		json.NewEncoder(w).Encode(s.sources)
 	}
 	resp, data := w.Result(), w.Body.Bytes()
@@ -92,7 +89,6 @@ func TestCopyTriesEachNode(t *testing.T) {
 				t.Errorf("from %v: %s; want %s", nodes, got, want)
 			}
 		}
-		try("the server has an earlier version")
 		s.sender = http.NewServeMux()
 		NewSender(from, hclog.NewNullLogger()).Register(s.sender)
 		try("node lost, the last of 2 that have it", "corrupt", "lost")

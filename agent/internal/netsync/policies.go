@@ -148,9 +148,6 @@ func (w *Policies) fetch(ctx context.Context, namespace string) error {
 	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
 	defer cancel()
 	list, err := w.client.Namespace(namespace).List(ctx, metav1.ListOptions{})
-	if apiclient.IsUnserved(err) {
-		return nil
-	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
@@ -196,11 +193,7 @@ func (w *Policies) reflector() *listwatch.Reflector {
 			w.mu.Lock()
 			w.fetched = 0 // this list is newer, even if a rollback has lowered the revisions
 			w.mu.Unlock()
-			list, err := all.List(ctx, o)
-			if apiclient.IsUnserved(err) {
-				w.update(func() { w.policiesSynced = true }) // there are none
-			}
-			return list, err
+			return all.List(ctx, o)
 		},
 		Watch: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) { return all.Watch(ctx, o) },
 		Replace: func(revision string, items []runtime.Object) error {

@@ -204,7 +204,7 @@ func (w *Services) pollCIDR(ctx context.Context) {
 	}
 }
 
-// fetchCIDR fetches the service CIDR, and reports whether it got one. Older servers have none.
+// fetchCIDR fetches the service CIDR, and reports whether it got one.
 func (w *Services) fetchCIDR(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, apiclient.Timeout)
 	defer cancel()

@@ -304,7 +304,7 @@ func (n *Reporter) annotate(ctx context.Context, node *corev1.Node, key, value, 
 	updated := node.DeepCopy()
 	metav1.SetMetaDataAnnotation(&updated.ObjectMeta, key, value)
 	updated, err := n.cfg.Client.Update(ctx, updated, metav1.UpdateOptions{})
-	if apierrors.IsForbidden(err) { // by a server of an earlier version, or because another node has the value
+	if apierrors.IsForbidden(err) { // another node has the value
 		if err.Error() != n.loggedAnnotations[key] {
 			n.loggedAnnotations[key] = err.Error()
 			n.logger.Warn("cannot publish this node's "+what, "reason", err)

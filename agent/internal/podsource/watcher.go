@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -144,7 +145,7 @@ func (w *Watcher) reflector() *listwatch.Reflector {
 		pods, err := list(ctx, o)
 		if last, _ := w.last(); err == nil && last.Lease != "" {
 			stored, err := w.stored(ctx)
-			if err != nil && !apiclient.IsUnserved(err) {
+			if err != nil && !apierrors.IsNotFound(err) {
 				return nil, err
 			}
 			lost = last.lostIn(stored)
@@ -199,7 +200,7 @@ func (w *Watcher) writeCheckpoints(ctx context.Context) error {
 		}
 		if err := w.advance(ctx); err != nil {
 			loop.Kick(w.cfg.Store.membership)
-			if !apiclient.IsUnserved(err) { // a new node gets its Lease after some seconds
+			if !apierrors.IsNotFound(err) { // a new node gets its Lease after some seconds
 				return err
 			}
 		}

@@ -32,10 +32,8 @@ type Request struct {
 	Sockets bool `json:"sockets,omitempty"`
 	Stats   bool `json:"stats,omitempty"`
 	Traffic bool `json:"traffic,omitempty"`
-	// BackendCheck may take CheckTimeout. Check is the same, from an earlier agent. An agent does not send
-	// that, because an earlier proxy would then request any path behind a guard.
+	// BackendCheck may take CheckTimeout.
 	BackendCheck *routetable.Check `json:"backendCheck,omitempty"`
-	Check        *routetable.Check `json:"check,omitempty"`
 }
 
 // Reply is the response to a Request.

@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -152,8 +151,8 @@ func (c *controller) handle(agent *net.UnixConn) error {
 		copies, err = c.server.copySockets()
 		defer CloseDescriptors(copies)
 	}
-	if check := cmp.Or(request.BackendCheck, request.Check); err == nil && check != nil {
-		reply.Check, err = c.server.check(check)
+	if err == nil && request.BackendCheck != nil {
+		reply.Check, err = c.server.check(request.BackendCheck)
 	}
 	if err != nil {
 		reply.Error = err.Error()

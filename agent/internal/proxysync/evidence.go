@@ -16,22 +16,15 @@ func (s *Syncer) Register(mux *http.ServeMux) {
 		reply, err := s.ask(&proxy.Request{Traffic: true})
 		respond(w, reply.Traffic, err)
 	})
-	mux.HandleFunc("GET "+routetable.PathCheck, func(w http.ResponseWriter, r *http.Request) {
-		s.serveCheck(w, &routetable.Check{Route: r.FormValue("route"), URL: r.FormValue("url")})
-	})
 	mux.HandleFunc("GET "+routetable.PathBackendCheck, func(w http.ResponseWriter, r *http.Request) {
 		var check routetable.Check
 		if err := json.Unmarshal([]byte(r.FormValue("check")), &check); err != nil {
 			http.Error(w, "decode the check: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		s.serveCheck(w, &check)
+		reply, err := s.ask(&proxy.Request{BackendCheck: &check})
+		respond(w, reply.Check, err)
 	})
-}
-
-func (s *Syncer) serveCheck(w http.ResponseWriter, check *routetable.Check) {
-	reply, err := s.ask(&proxy.Request{BackendCheck: check})
-	respond(w, reply.Check, err)
 }
 
 // ask has a connection of its own, so that a slow backend delays no table and is not taken for a hung proxy.

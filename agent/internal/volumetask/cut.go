@@ -64,7 +64,7 @@ func (c *cut) meet(ctx context.Context, step volumebackup.Step, timeout time.Dur
 			continue
 		}
 		if meeting.Round == 0 {
-			c.leave(cmp.Or(meeting.Apart, "a server runs an earlier release"))
+			c.leave(cmp.Or(meeting.Apart, "the leader has named no round"))
 		}
 		return meeting, true
 	}

@@ -80,7 +80,7 @@ func TestCut(t *testing.T) {
 			wantLog: "copied ready alone CATCH-UP PAUSE RESUME resumed", apart: "not ready for the pause"},
 		"a long pause": {trial: 2 * volumebackup.MaxCutPause, wantLog: turn, apart: "would take 2s"},
 		"a leader of v0.7.0": {script: script{responses: responses{volumebackup.StepCopied: after(0, volumebackup.Meeting{})}},
-			wantLog: "copied " + turn, apart: "earlier release"},
+			wantLog: "copied " + turn, apart: "no round"},
 		"a stale file": {stale: true, wantLog: whole, apart: "has changed before it was read"},
 		"another round": {script: script{responses: responses{volumebackup.StepSaved: after(0, volumebackup.Meeting{Round: 2})}},
 			wantLog: whole, wantID: "cut", wantRepeat: true},

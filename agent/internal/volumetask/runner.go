@@ -127,7 +127,7 @@ func (r *Runner) Run(ctx context.Context) {
 	loop.Every(ctx, r.logger, "volume tasks", volumebackup.PollInterval, nil, func(ctx context.Context) {
 		tasks, err := r.list(ctx)
 		if err != nil {
-			r.logger.Debug("cannot list the volume tasks", "error", err) // old servers have none
+			r.logger.Debug("cannot list the volume tasks", "error", err)
 			return
 		}
 		for id, cancel := range started {

@@ -15,8 +15,7 @@ func (i *Identity) SetNodeKey(hash string) {
 	i.Extra = map[string][]string{user.CredentialIDKey: {nodeKeyPrefix + hash}}
 }
 
-// NodeKey returns what SetNodeKey recorded. It is empty in a review, and in a write that an
-// older server has forwarded.
+// NodeKey returns what SetNodeKey recorded. It is empty in a review.
 func (i Identity) NodeKey() string {
 	for _, id := range i.Extra[user.CredentialIDKey] {
 		if hash, ok := strings.CutPrefix(id, nodeKeyPrefix); ok {

@@ -38,8 +38,7 @@ func BodyMediaType(header string) (string, *apierrors.StatusError) {
 // missing apiVersion and kind are filled in; another kind is a 400. validation is one of the
 // metav1.FieldValidation constants, and applies to unknown and duplicate fields in JSON.
 //
-// A body whose decoded size would be too large is a 413. YAML is a 415: the receiving server converts
-// it, so only an older server forwards it.
+// A body whose decoded size would be too large is a 413. YAML is a 415: the receiving server converts it.
 func DecodeBody(contentType string, data []byte, obj runtime.Object, gvk schema.GroupVersionKind, validation string) ([]string, error) {
 	media, refused := BodyMediaType(contentType)
 	if refused != nil {
@@ -94,7 +93,7 @@ func StrictResult(gvk schema.GroupVersionKind, strict []error, validation string
 // ErrForwardedYAML is the leader's response to YAML.
 var ErrForwardedYAML = &apierrors.StatusError{ErrStatus: metav1.Status{
 	Status: metav1.StatusFailure, Code: http.StatusUnsupportedMediaType, Reason: metav1.StatusReasonUnsupportedMediaType,
-	Message: "the server that received the request runs an older version, which cannot convert YAML: send JSON, or use another server until the upgrade is done",
+	Message: "the server that received the request has not converted its YAML: send JSON",
 }}
 
 // InvalidBody turns a decoding error into a 400 or 413.

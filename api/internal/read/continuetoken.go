@@ -26,7 +26,6 @@ type ContinueToken struct {
 	Namespace string `json:"ns,omitempty"`
 	Name      string `json:"name"` // the last object of the page before
 	// Begun is when the first page was made, in Unix seconds of the cluster's time.
-	// Servers of earlier versions leave it out.
 	Begun int64 `json:"t,omitempty"`
 }
 

@@ -123,8 +123,7 @@ func (t *Tunnel) Send(req *http.Request) (*http.Response, error) {
 	return nil, agentError(resp.StatusCode, strings.TrimSpace(string(text)))
 }
 
-// unsupported is the 503 for a path that a node's agent lacks. The doctor of releases up to 0.9 decides on the words
-// "has an earlier version".
+// unsupported is the 503 for a path that a node's agent lacks.
 func unsupported(node string) error {
 	err := apierrors.NewServiceUnavailable(fmt.Sprintf("the agent of node %s has an earlier version, which cannot do this: upgrade it", node))
 	err.ErrStatus.Details = &metav1.StatusDetails{Causes: []metav1.StatusCause{{

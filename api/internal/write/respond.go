@@ -12,7 +12,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"github.com/shepherd-project/shepherd/api/admission"
 	"github.com/shepherd-project/shepherd/api/internal/apistatus"
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/internal/request"
@@ -23,7 +22,8 @@ import (
 
 // Headers by which the leader informs the audit log of the receiving server. Clients do not see them.
 const (
-	HeaderCreated    = "Shepherd-Audit-Created"
+	HeaderCreated = "Shepherd-Audit-Created"
+	// HeaderViolations comes only from a leader of v0.10.0, in place of HeaderAnnotations.
 	HeaderViolations = "Shepherd-Audit-Violations"
 )
 
@@ -148,9 +148,7 @@ func (w *write) replay(v *fsm.View, objects []*fsm.Object) *wire.Response {
 // addAdmissionHeaders puts warnings, and annotations for the receiving server's audit log, into a response.
 func addAdmissionHeaders(header http.Header, warnings []string, annotations map[string]string) {
 	apistatus.AddWarnings(header, warnings)
-	if violations := annotations[admission.AnnotationViolations]; violations != "" && len(annotations) == 1 {
-		header.Set(HeaderViolations, violations) // older servers know only this header
-	} else if len(annotations) > 0 {
+	if len(annotations) > 0 {
 		text, _ := json.Marshal(annotations) // strings always encode
 		header.Set(HeaderAnnotations, string(text))
 	}

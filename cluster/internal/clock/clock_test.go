@@ -47,25 +47,3 @@ func TestJudgeClocks(t *testing.T) {
 		}
 	}
 }
-
-func TestOldLeadersTimeIsLeftOnlyByAStep(t *testing.T) {
-	stamped := time.Unix(1000, 0)
-	for name, c := range map[string]struct {
-		by        time.Duration
-		caughtUp  bool
-		committed time.Time
-		want      time.Duration
-		known     bool
-	}{
-		"near":            {ShortOutage, false, stamped, ShortOutage, true},
-		"leader ahead":    {-time.Hour, true, stamped, 0, true},
-		"leader behind":   {2 * time.Hour, true, stamped, 0, true},
-		"replaying":       {2 * time.Hour, false, stamped, 0, false},
-		"nothing applied": {day, false, time.Time{}, 0, false},
-		"no command yet":  {day, true, time.Time{}, day, true},
-	} {
-		if got, known := UnderOldLeader(c.by, c.caughtUp, c.committed); got != c.want || known != c.known {
-			t.Errorf("%s: %v, %v", name, got, known)
-		}
-	}
-}

@@ -33,13 +33,3 @@ func Correction(sorted []time.Duration) (time.Duration, error) {
 	}
 	return by, nil
 }
-
-// UnderOldLeader returns how far to move from the last command towards the voters' median, and
-// false if that cannot be said yet. A large difference stays, so that a later leader records it
-// as a step.
-func UnderOldLeader(by time.Duration, caughtUp bool, committed time.Time) (time.Duration, bool) {
-	if by <= ShortOutage || caughtUp && committed.IsZero() {
-		return max(by, 0), true
-	}
-	return 0, caughtUp
-}

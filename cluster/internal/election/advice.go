@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// OlderCopy is part of every Obstacle and all Advice. Servers and clients up to v0.6.0 look for it.
+// OlderCopy is part of every Obstacle and all Advice.
 const OlderCopy = "is an older copy"
 
 // Obstacle says what an old log makes an election wait for, or is "".
@@ -31,9 +31,6 @@ func (l Logs) explain() (obstacle, lastResort string) {
 	recovery := "stop all servers, run `shepherd recover` on " + keep + ", and start that server first"
 	if awaited := l.awaited(); len(awaited) > 0 {
 		return cause + " Start " + strings.Join(awaited, ", ") + ".", "Only if that is permanently impossible, " + recovery
-	}
-	if newest := l.Newest(); newest.OlderBuild {
-		return cause + " Upgrade Shepherd on " + newest.Name + ".", "Only if that is impossible, " + recovery
 	}
 	return cause + " All voters respond: wait for the election.", "Only if none comes and no server reports a fault, " + recovery
 }

@@ -25,7 +25,6 @@ type LogReport struct {
 	CanLead          bool     // the server is a sound voter, and reaches a quorum
 	Empty            []string // names of members that have asked it for help, because they have no log
 	Forked           bool     `json:"-"` // the server contradicts a committed entry of the asking server
-	OlderBuild       bool     `json:"-"` // the server runs a release that counts no vote of an old server
 }
 
 // Contradicts reports whether the log cannot be of the same history as a log with these committed entries.

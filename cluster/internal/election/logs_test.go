@@ -19,7 +19,7 @@ func isForked(r *LogReport) { r.Forked = true }
 
 func TestHasCommittedBeyond(t *testing.T) {
 	tail := func(r *LogReport) { r.Last = LogPosition{6, 120} }
-	noTerm := func(r *LogReport) { r.Committed.Term, r.OlderBuild = 0, true }
+	noTerm := func(r *LogReport) { r.Committed.Term = 0 }
 	for name, test := range map[string]struct {
 		report LogReport
 		last   LogPosition
@@ -31,8 +31,7 @@ func TestHasCommittedBeyond(t *testing.T) {
 		"only uncommitted entries differ": {logOf("a", 5, 100, tail), LogPosition{5, 100}, false},
 		"a shorter log of a later term":   {logOf("a", 5, 100), LogPosition{9, 50}, false},
 		"another history":                 {logOf("a", 5, 100, isForked), LogPosition{5, 99}, false},
-		"an older build":                  {logOf("a", 5, 100, tail, noTerm), LogPosition{5, 99}, true},
-		"an older build's tail":           {logOf("a", 5, 100, tail, noTerm), LogPosition{5, 100}, false},
+		"no committed term":               {logOf("a", 5, 100, tail, noTerm), LogPosition{5, 99}, true},
 		"no report":                       {LogReport{}, LogPosition{}, false},
 	} {
 		if got := test.report.HasCommittedBeyond(test.last); got != test.want {

@@ -46,9 +46,6 @@ var ErrWrongServer = errors.New("another server responds at its address")
 // ErrNoConnection is part of an error if nothing can have been sent.
 var ErrNoConnection = errors.New("cannot connect")
 
-// ErrNoRoute is part of an error if the peer does not know the path, as an earlier release may not.
-var ErrNoRoute = errors.New("unknown path")
-
 // Client holds one HTTP/2 connection to each peer. It is opened when it is first needed,
 // and again after it broke. It is safe for concurrent use.
 type Client struct {
@@ -213,7 +210,7 @@ func (c *Client) Post(ctx context.Context, address, path string, body []byte) ([
 	case err != nil:
 		return nil, fmt.Errorf("link to %s: %w", address, err)
 	case resp.StatusCode == http.StatusNotFound:
-		return nil, fmt.Errorf("link to %s: %s: %w %s", address, resp.Status, ErrNoRoute, path)
+		return nil, fmt.Errorf("link to %s: %s: unknown path %s", address, resp.Status, path)
 	case resp.StatusCode != http.StatusOK:
 		err = fmt.Errorf("link to %s: %s: %s", address, resp.Status, bytes.TrimSpace(data[:min(len(data), 512)]))
 		return nil, wire.WithCause(err, wire.Cause(resp.Header.Get(wire.HeaderCause)))

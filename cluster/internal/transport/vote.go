@@ -80,7 +80,7 @@ func (t *Transport) cannotCampaign(id []byte, lastTerm, lastIndex uint64) error 
 }
 
 // A vote carries the voter's last index in the field Peers, which Raft no longer uses. An old voter sends oldVote
-// there instead, and leaves Granted false. So an earlier release, which does not know the rules, does not count it.
+// there instead, and leaves Granted false.
 const oldVote = "old"
 
 // RequestVote asks a peer for its vote.
@@ -97,7 +97,7 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req
 		return err
 	})
 	old := string(resp.Peers) == oldVote
-	lastIndex := uint64(math.MaxUint64) // an older build sends no index
+	lastIndex := uint64(math.MaxUint64) // an old voter sends no index
 	if len(resp.Peers) == 8 {
 		lastIndex = binary.BigEndian.Uint64(resp.Peers)
 	}

@@ -9,17 +9,12 @@ import (
 
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
-	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
 
 func TestAPIServiceConditions(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		probed := probeResults{}
 		planner := func() plan.Func { return plantest.Gathering(probed, (&controller{}).plan) }
-		c.SettleNew(planner)
-		if c.Store.View().Count(res.APIServices, "") > 0 {
-			t.Fatal("APIServices were created before all servers know them")
-		}
 		named := func(name string) *apiregistrationv1.APIService {
 			version, group, _ := strings.Cut(name, ".")
 			return &apiregistrationv1.APIService{ObjectMeta: metav1.ObjectMeta{Name: name},

@@ -228,6 +228,7 @@ func TestLoadBalancersMove(t *testing.T) {
 		expect("with two", "192.0.2.10", "w1")
 		time.Sleep(c.Config.HolderGrace) // in a bubble
 		c.Heartbeat("w2")
+		c.Settle(newBalancerPlanner()) // only the planner that moves the VIP knows that w1 cannot stand by
 		expect("w1 silent", "192.0.2.10", "w2")
 		c.Heartbeat("w1")
 		expect("w1 back", "192.0.2.10", "w2")

@@ -177,7 +177,7 @@ func (c *choice) setOwner(owner string) {
 // reset at once. A pod that has left its Service still serves, but a proxy leaves only when it has failed.
 func (c *choice) stillServes() bool {
 	r := c.ranks[c.current]
-	return c.fit[c.current] && r.failover && r.handicap&notForwarding == 0 && !slices.ContainsFunc(c.group, func(b *balancer) bool {
+	return c.fit[c.current] && r.handicap&notForwarding == 0 && !slices.ContainsFunc(c.group, func(b *balancer) bool {
 		return b.service.Namespace == wire.IngressNamespace && b.service.Name == wire.IngressService && !b.ready[c.current]
 	})
 }

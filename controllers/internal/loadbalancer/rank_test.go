@@ -31,7 +31,6 @@ func TestVIPGoesToANodeThatCanServe(t *testing.T) {
 		{name: "a stop", faults: "stopping - -", owners: "w1 w2", failover: planned},
 		{name: "a drain of the only endpoint's node", faults: "cordoned - -", endpoints: "w1", owners: "w1 w2", failover: planned},
 		{name: "the same with policy Local", faults: "cordoned - -", endpoints: "w1", local: true, owners: "w1"},
-		{name: "an earlier release", faults: "cordoned,old - -", owners: "w1 w2", failover: "standby=w3,lifetime=5s,from=w1"},
 		{name: "a firewall", faults: "firewall - -", owners: "w1 w2", failover: "standby=w3,lifetime=5s,from=w1"},
 		{name: "no rules", faults: "nftables cordoned -", owners: "w1 w3", failover: "standby=w2,lifetime=5s,from=w1"},
 		{name: "all have a firewall", faults: "firewall firewall firewall", owners: "w1", failover: "standby=w2,lifetime=5s"},
@@ -117,8 +116,6 @@ func impair(node *corev1.Node, faults string) {
 			node.Status.Conditions = append(node.Status.Conditions, corev1.NodeCondition{
 				Type: wire.ConditionAvoided, Status: corev1.ConditionFalse, Reason: wire.ReasonSilent,
 			})
-		case fault == "old":
-			plantest.WithOutdatedAgent(node)
 		}
 	}
 }

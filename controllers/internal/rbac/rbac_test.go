@@ -119,10 +119,6 @@ func TestRetiredMetricsReader(t *testing.T) {
 				plantest.Edit(c, role, func(r *rbacv1.ClusterRole) { r.Labels["k8s-app"] = "metrics-server" })
 			}
 			c.Settle(Plan)
-			if !c.Exists(role) {
-				t.Error("it was removed while older servers may run")
-			}
-			c.Settle(Plan)
 			if c.Exists(role) != (use != "unused") {
 				t.Errorf("%s: exists is %v", use, c.Exists(role))
 			}

@@ -47,6 +47,8 @@ func TestOverlappingMovesStopOneMember(t *testing.T) {
 			s.ask("data-db-1", volumemove.Request{Node: "c"})
 			s.settle()
 			second.measure()
+			first.getImages()
+			second.getImages()
 			for _, r := range []run{first, second} { // one pass sees both reports
 				report := volumemove.Report{Move: r.record().ID, Step: volumemove.CaughtUp}
 				s.annotate(s.volume(r.source), volumemove.AnnotationReport, report.String())
@@ -102,14 +104,14 @@ func TestMoveRefusesToLeaveAHostPath(t *testing.T) {
 func TestNoPodStopsBeforeTheTargetHasItsImages(t *testing.T) {
 	inSite(t, func(t *testing.T, s *site) {
 		r := s.moveUntil(volumemove.Copying)
-		r.catchUp()
+		r.sendAll()
 		r.receiverReports(volumemove.Report{Problem: "the tag is unknown", Fatal: true, NoImage: true})
 		r.wantFailure("the tag is unknown")
 		if !r.record().NoImage || s.pod().DeletionTimestamp != nil {
 			t.Fatalf("the pod was stopped, or the cause is lost: %s", r.record())
 		}
 		r = s.moveUntil(volumemove.Copying)
-		r.catchUp()
+		r.sendAll()
 		r.receiverReports(volumemove.Report{Images: "of an earlier list"})
 		r.wantPhase(volumemove.Copying)
 		r.receiverReports(volumemove.Report{Images: r.record().ImageSum()})

@@ -409,6 +409,7 @@ func TestSwitchNeedsAllEvidence(t *testing.T) {
 func TestLateBindingIsRejected(t *testing.T) {
 	inSite(t, func(t *testing.T, s *site) {
 		r := s.moveUntil(volumemove.Copying)
+		r.getImages()
 		late := plantest.PodWithClaim("late", dataClaim)
 		late.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "r", Controller: new(true)}}
 		late = plantest.Create(s.Cluster, late)

@@ -381,7 +381,7 @@ func (w *world) work(m *machine) {
 		case move.Volumes[0].Target == v.Name && m.disk[v.Name] != nil:
 			w.report(move, v.Name, volumemove.Report{Step: volumemove.Verified})
 		case move.Volumes[0].Target == v.Name:
-			w.report(move, v.Name, volumemove.Report{Step: volumemove.Listening, Bytes: 1, Files: 1})
+			w.report(move, v.Name, volumemove.Report{Step: volumemove.Listening, Bytes: 1, Files: 1, Images: move.ImageSum()})
 		}
 	}
 }

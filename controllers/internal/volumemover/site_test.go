@@ -155,7 +155,16 @@ func (r run) measure() {
 	r.senderReports(volumemove.Report{Step: volumemove.Connected, Key: "source", Bytes: 1 << 30, Files: 100})
 }
 
-func (r run) catchUp() { r.senderReports(volumemove.Report{Step: volumemove.CaughtUp}) }
+func (r run) sendAll() { r.senderReports(volumemove.Report{Step: volumemove.CaughtUp}) }
+
+func (r run) getImages() {
+	r.receiverReports(volumemove.Report{Step: volumemove.Listening, Key: "target", Images: r.record().ImageSum()})
+}
+
+func (r run) catchUp() {
+	r.getImages()
+	r.sendAll()
+}
 
 // lastPass does all that the switch needs.
 func (r run) lastPass() {

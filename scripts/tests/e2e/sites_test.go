@@ -189,11 +189,9 @@ func (l healthLab) checkPermissions(t *testing.T) {
 		{"vera", "Ingress/default/pair.test", "does not serve this site"},
 		{"vera", "allow.test", "is not Ingress/NAMESPACE/NAME"},
 	} {
-		for _, path := range []string{siteprobe.BackendPath, siteprobe.Path} {
-			out, _ := l.admin.try(t, "", "--as", c.user, "get", "--raw", path+"?host=allow.test&route="+c.route)
-			if !strings.Contains(out, c.want) {
-				t.Errorf("%s, %+v: got %s", path, c, out)
-			}
+		out, _ := l.admin.try(t, "", "--as", c.user, "get", "--raw", siteprobe.BackendPath+"?host=allow.test&route="+c.route)
+		if !strings.Contains(out, c.want) {
+			t.Errorf("%+v: got %s", c, out)
 		}
 	}
 }

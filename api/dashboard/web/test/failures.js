@@ -6,7 +6,7 @@ import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { after, test } from "node:test";
 import { exampleBackups, exampleDay } from "./example.js";
-import { act, close, follow, go, look, open, see } from "./fixture.js";
+import { act, close, go, look, open, see } from "./fixture.js";
 
 const empty = { metadata: { resourceVersion: "1" }, items: [] };
 /** @type {Record<string, object | number>} a body, or the status of an error */
@@ -139,19 +139,16 @@ test("a history with nothing, and one with much", async () => {
   await go(page, "page=history&since=24h");
 });
 
-test("the history is searched, stays text, and is missing on an old server", async () => {
+test("the history is searched, and stays text", async () => {
   const events = [{ ...exampleDay.events[0], message: "<b>bold</b>", end: undefined }];
   responses["GET /shepherd/v1/history?since=24h&namespace=&search=bold"] = {
     ...exampleDay,
     events,
-    incidents: undefined,
+    incidents: events.map((cause) => ({ start: cause.start, status: cause.status, cause })),
   };
-  responses["GET /shepherd/v1/history?since=7d&namespace=&search=bold"] = 404;
   await page.getByLabel("Search").fill("bold");
   await see(page, "<b>bold</b>", ".past");
   await see(page, "ongoing", ".past");
-  await follow(page, "Week");
-  await see(page, "keeps no history");
 });
 
 test("every claim is listed, and a node under pressure is not green", async () => {

@@ -26,8 +26,6 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-var errEarlierRelease = errors.New("its agent runs an earlier release; upgrade it")
-
 // Node is a node of the cluster.
 type Node struct {
 	Name, Architecture string

@@ -74,7 +74,6 @@ func (k Keeper) survey(ctx context.Context) survey {
 				s.silent[node.Name] = true
 			}
 			if err != nil && node.Ready { // other findings name a node that is down
-				// The sheepctl of releases up to 0.9 decides on the first four words.
 				s.problems = append(s.problems, fmt.Sprintf("the images of node %s are unknown: %v", node.Name, err))
 			}
 			return nil
@@ -138,9 +137,6 @@ func (k Keeper) request(ctx context.Context, method string, target *url.URL, bod
 		return resp.Body, nil
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound && target.Path == imported.PathHeld {
-		return nil, errEarlierRelease
-	}
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 400)) // the status is enough
 	return nil, fmt.Errorf("it responded with %d: %q", resp.StatusCode, strings.TrimSpace(string(text)))
 }

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 )
@@ -67,24 +66,12 @@ func RemoveLeftCaches() error {
 			continue
 		}
 		dir := filepath.Join(os.TempDir(), entry.Name())
-		if isNamedByProcess(dir) {
-			continue
-		}
 		if unlock, busy := lockCache(dir); busy == nil {
 			err = errors.Join(err, os.RemoveAll(dir))
 			unlock()
 		}
 	}
 	return err
-}
-
-// isNamedByProcess reports whether a restic runs with a cache. A server of v0.9.0 does not lock its own.
-func isNamedByProcess(dir string) bool {
-	files, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
-	return slices.ContainsFunc(files, func(file string) bool {
-		args, err := os.ReadFile(file) // the process may have ended
-		return err == nil && slices.Contains(strings.Split(string(args), "\x00"), cacheFlag+dir)
-	})
 }
 
 // sizeOf skips the files that restic renames or removes meanwhile.

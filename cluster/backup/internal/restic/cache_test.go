@@ -1,9 +1,7 @@
 package restic
 
 import (
-	"errors"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"testing"
@@ -35,7 +33,7 @@ func TestRemoveLeftCaches(t *testing.T) {
 	}
 	tmp := t.TempDir()
 	t.Setenv("TMPDIR", tmp)
-	stays := map[string]bool{cachePrefix + "left": false, cachePrefix + "busy": true, cachePrefix + "unlocked": true, "other": true}
+	stays := map[string]bool{cachePrefix + "left": false, cachePrefix + "busy": true, "other": true}
 	for name := range stays {
 		if err := os.MkdirAll(filepath.Join(tmp, name, "index"), 0o700); err != nil {
 			t.Fatal(err)
@@ -46,21 +44,6 @@ func TestRemoveLeftCaches(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer unlock()
-	// This stands for the restic of a server that locks no cache.
-	earlier := exec.Command("sh", "-c", "echo; cat; true", "--cache-dir="+filepath.Join(tmp, cachePrefix+"unlocked"))
-	input, errIn := earlier.StdinPipe()
-	output, errOut := earlier.StdoutPipe()
-	if err := errors.Join(errIn, errOut, earlier.Start()); err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := errors.Join(input.Close(), earlier.Wait()); err != nil {
-			t.Error(err)
-		}
-	}()
-	if _, err := output.Read(make([]byte, 1)); err != nil {
-		t.Fatal(err)
-	}
 	if err := RemoveLeftCaches(); err != nil {
 		t.Fatal(err)
 	}

@@ -150,7 +150,7 @@ func (l *leader) timedOut(w *world, t *task) string {
 	case heard.reported:
 		return fmt.Sprintf("node %s has stopped reporting on it: see the log of its agent", t.Node)
 	default:
-		return fmt.Sprintf("node %s has not begun it: upgrade its agent if that runs an earlier release, or see its log", t.Node)
+		return fmt.Sprintf("node %s has not begun it: see the log of its agent", t.Node)
 	}
 	return ""
 }

@@ -119,7 +119,7 @@ func (m *meetings) peersOf(w *world, t *task) (others []peer, changed <-chan str
 	}
 	for _, node := range t.Nodes {
 		if node != t.Node && !slices.ContainsFunc(others, func(p peer) bool { return p.node == node }) {
-			absence := "the backup on node " + node + " has failed, or its agent runs an earlier release"
+			absence := "the backup on node " + node + " has failed or was not begun"
 			others = append(others, peer{node: node, absence: absence})
 		}
 	}

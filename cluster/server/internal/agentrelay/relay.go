@@ -32,7 +32,7 @@ const (
 	protocol = "shepherd-agent-relay/1"
 	// openTimeout limits the opening of a link, and of a stream.
 	openTimeout = 5 * time.Second
-	// redialPause is how long the failure to open a link stands. A peer of an earlier release always refuses.
+	// redialPause is how long the failure to open a link stands.
 	redialPause = time.Second
 )
 

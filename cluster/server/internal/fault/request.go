@@ -44,7 +44,6 @@ func parse(u *url.URL, nodeTimeout time.Duration) (*request, error) {
 	case wire.FaultUnplug, wire.FaultFreeze:
 		req.Duration = machineFaultDuration
 	default:
-		// The sheepctl of releases up to 0.9 decides on the first two words.
 		err := fmt.Errorf("unknown fault %q: use transfer, kill, hang, isolate, cut-link, stall-disk, worker, unplug or freeze", req.Name)
 		return nil, wire.WithCause(err, wire.CauseUnsupported)
 	}

@@ -13,12 +13,8 @@ import (
 	"github.com/shepherd-project/shepherd/api/siteprobe"
 )
 
-func TestAnEarlierAgentIsNotAskedToPassAGuard(t *testing.T) {
-	mux := http.NewServeMux()
-	mux.HandleFunc(routetable.PathCheck, func(http.ResponseWriter, *http.Request) {
-		t.Error("the agent would have requested the guarded path")
-	})
-	agent := httptest.NewServer(mux)
+func TestOutdatedAgentChecksNoSite(t *testing.T) {
+	agent := httptest.NewServer(http.NotFoundHandler())
 	defer agent.Close()
 	f := newFixture(t)
 	f.cfg.DialNode = func(ctx context.Context, _ string) (net.Conn, error) {

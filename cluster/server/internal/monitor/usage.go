@@ -57,7 +57,7 @@ func (m *Monitor) probeUsage(ctx context.Context) {
 	requests.Wait()
 }
 
-// probeCopies keeps a node's last list if it gives no new one. An earlier release has none.
+// probeCopies keeps a node's last list if it gives no new one.
 func (m *Monitor) probeCopies(ctx context.Context, node string) {
 	if !m.hasVolumes() {
 		return

@@ -49,7 +49,7 @@ func (s *Service) forward(w http.ResponseWriter, r *http.Request) *wire.Response
 	case err != nil:
 		return wire.Refusal(http.StatusServiceUnavailable, "the cluster is unavailable: "+err.Error())
 	case !slices.Contains([]int{http.StatusOK, http.StatusUnprocessableEntity, http.StatusServiceUnavailable}, res.Status):
-		return wire.Refusal(http.StatusConflict, fmt.Sprintf("the leader responded with status %d; if it runs an earlier release, finish the upgrade", res.Status))
+		return wire.Refusal(http.StatusConflict, fmt.Sprintf("the leader responded with status %d", res.Status))
 	}
 	return res
 }

@@ -72,7 +72,7 @@ func (r *Recorder) Follow(stopCh <-chan struct{}) {
 		if now.Sub(terms[len(terms)-1].Began) < startDelay {
 			return loop.Result{}, nil
 		}
-		if err := r.copyDraft(ctx); err != nil { // findings report a missing or older leader
+		if err := r.copyDraft(ctx); err != nil { // findings report a missing leader
 			r.cfg.Logger.Trace("the leader's latest history is not copied", "error", err)
 		}
 		return loop.Result{}, nil

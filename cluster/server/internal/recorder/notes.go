@@ -12,7 +12,6 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/history"
@@ -73,10 +72,7 @@ func (r *Recorder) Add(ctx context.Context, user string, note history.Note) erro
 	case resp.Status == http.StatusServiceUnavailable, resp.Status == http.StatusTooManyRequests:
 		return apierrors.NewServiceUnavailable("the leader is busy: try again")
 	}
-	return &apierrors.StatusError{ErrStatus: metav1.Status{
-		Status: metav1.StatusFailure, Code: http.StatusNotFound, Reason: metav1.StatusReasonNotFound,
-		Message: fmt.Sprintf("the leader keeps no history (status %d): finish the upgrade", resp.Status),
-	}}
+	return apierrors.NewInternalError(fmt.Errorf("the leader responded with status %d", resp.Status))
 }
 
 // HandleForwarded is the leader's half of Add. The oldest notes make space for the new one.

@@ -93,7 +93,7 @@ func (r *Recorder) Read(ctx context.Context, query history.Query) *history.Repor
 	if behind != nil {
 		r.cfg.Logger.Debug("the history is read without the leader", "error", behind)
 		report.Warnings = append(report.Warnings,
-			"the latest events may be missing: this server reaches no leader, or one of an earlier release")
+			"the latest events may be missing: this server reaches no leader")
 	}
 	if err != nil {
 		report.Warnings = append(report.Warnings, record.Line(err.Error()))

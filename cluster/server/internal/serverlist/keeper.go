@@ -133,7 +133,7 @@ func (k *Keeper) ServeAgent(w http.ResponseWriter, r *http.Request, node string)
 	serving := k.cfg.Cluster.Serving()
 	servers, changed := k.current()
 	list, query := wire.ServerList{Servers: servers, VIP: k.cfg.VIP}, r.URL.Query()
-	if !query.Has(wire.ParamWatchServers) { // an agent of an earlier release, which stores whatever it gets
+	if !query.Has(wire.ParamWatchServers) { // an outdated agent, which must still find the servers
 		if k.send(w, http.StatusOK, list) {
 			k.note(node, addressesOf(servers))
 		}

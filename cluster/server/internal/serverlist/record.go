@@ -22,7 +22,7 @@ import (
 // The record may be older than the Node, and is deleted with it.
 
 const (
-	// PathRecord takes a report on the leader. Leaders of earlier releases refuse unknown paths of the gate.
+	// PathRecord takes a report on the leader.
 	PathRecord = wire.PathPrefix + "gate/stored-servers"
 	// recordPause separates two writes, so that each has the reports of many nodes.
 	recordPause = 200 * time.Millisecond

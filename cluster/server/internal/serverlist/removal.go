@@ -44,8 +44,8 @@ func (k *Keeper) BeforeRemoval(ctx context.Context, gone wire.Server, leavingNod
 		case len(nodes[lags]) == 0:
 			return silentWarning(nodes[silent]), nil
 		case time.Now().After(deadline):
-			return "", fmt.Errorf("these nodes have stored none of the remaining servers yet: %s. An agent of an earlier release "+
-				"needs up to a minute, so try again. If this lasts, read the agent's log; or stop that agent, and run "+
+			return "", fmt.Errorf("these nodes have stored none of the remaining servers yet: %s. "+
+				"Try again in a minute. If this lasts, read the agent's log; or stop that agent, and run "+
 				"`sheepctl cluster up` after the removal", named(nodes[lags]))
 		}
 		backoff.Sleep(ctx, recordPause)
@@ -100,8 +100,8 @@ func (k *Keeper) survey(ctx context.Context, gone wire.Server, leavingNode strin
 	return nodes
 }
 
-// ask finds a node's progress from its connections. A node has no record if it has got its list from a server
-// of an earlier release. Its connection to a server then shows that it knows that one.
+// ask finds a node's progress from its connections. A node has no record if no leader has stored its
+// report yet. Its connection to a server then shows that it knows that one.
 func (k *Keeper) ask(ctx context.Context, node string, hasRecord bool, gone wire.Server, staying []wire.Server) progress {
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()

@@ -186,7 +186,7 @@ func (k *Keeper) poll(ctx context.Context) map[string]int64 {
 	return reports
 }
 
-// query returns 0 for a server of an older release.
+// query returns the memory of a server.
 func (k *Keeper) query(ctx context.Context, m wire.Member) (int64, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.Address+Path, nil)
 	if err != nil {
@@ -197,9 +197,6 @@ func (k *Keeper) query(ctx context.Context, m wire.Member) (int64, error) {
 		return 0, err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound {
-		return 0, nil
-	}
 	var r report
 	if err := json.NewDecoder(io.LimitReader(resp.Body, wire.MaxSmall)).Decode(&r); err != nil {
 		return 0, fmt.Errorf("%s: %w", resp.Status, err)

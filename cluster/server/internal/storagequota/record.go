@@ -2,7 +2,7 @@
 //
 // Every server holds the whole state, so a state that fits only the leader kills its followers, and
 // again after each restart. The leader polls the voters and replicates their memory in a record. So
-// a voter counts while it is down, under any leader. Older releases report nothing and do not count.
+// a voter counts while it is down, under any leader.
 //
 // A smaller voter must not stop a working cluster either. If the state is already too large for the
 // lower quota, the record gets a floor that leaves room to work, and sheepctl doctor fails.

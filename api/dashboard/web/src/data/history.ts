@@ -73,7 +73,7 @@ export interface History {
   from: string;
   time: string;
   events: HistoryEvent[];
-  incidents?: Incident[];
+  incidents: Incident[];
   unknown: Required<Span>[];
   sites: SiteHistory[];
   nodes: NodeHistory[];
@@ -99,10 +99,6 @@ export const endsOf = ({ start, end }: Span, { time }: History) =>
 export function toneOf({ planned, status }: Pick<HistoryEvent, "planned" | "status">) {
   return planned || status === "ok" ? "change" : status;
 }
-
-/** A server of an earlier release groups nothing, so each of its events stands alone. */
-export const incidentsOf = ({ incidents, events }: History): Incident[] =>
-  incidents ?? events.map((e) => ({ start: e.start, end: e.end, status: e.planned ? "ok" : e.status, cause: e }));
 
 /** When the first thing in the range was observed, in milliseconds. */
 export function beginningOf({ from, time, unknown: [first], events }: History) {

@@ -1,6 +1,5 @@
 import { useMemo } from "preact/hooks";
 import { type Catalog, pointsOf, type Report, type Target, useBackups, useCatalog } from "../data/backups";
-import { codeOf } from "../data/client";
 import { ago, count, duration, sentence, some } from "../data/format";
 import { groupBy } from "../data/health";
 import type { Finding } from "../data/report";
@@ -43,11 +42,7 @@ export function Backups({ namespace }: { namespace: string }) {
           {report && <p class="muted">{sentence(report.summary)}</p>}
         </div>
       </header>
-      {codeOf(error) === 404 ? (
-        <p class="card empty">This server runs an older version, which does not list backups.</p>
-      ) : (
-        <Notice error={error} loaded={!!report} />
-      )}
+      <Notice error={error} loaded={!!report} />
       {report && <Details report={report} catalog={catalog} namespace={namespace} />}
     </>
   );

@@ -1,5 +1,4 @@
 import { useEffect, useLayoutEffect, useState } from "preact/hooks";
-import { codeOf } from "../data/client";
 import { dayAndMinute } from "../data/format";
 import { beginningOf, type History, useHistory } from "../data/history";
 import { href, objectHref, type Route } from "../data/route";
@@ -63,11 +62,7 @@ export function HistoryPage({ namespace, route }: { namespace: string; route: Ro
           <Search value={typed} onInput={setTyped} />
         </div>
       </header>
-      {codeOf(error) === 404 ? (
-        <p class="card empty">This server runs an older version, which keeps no history.</p>
-      ) : (
-        <Notice error={error} loaded={!!history} />
-      )}
+      <Notice error={error} loaded={!!history} />
       {history?.warnings?.map((warning) => (
         <p key={warning} role="status" class="notice warning">
           Warning: {warning}.

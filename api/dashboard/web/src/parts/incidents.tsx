@@ -1,15 +1,7 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { count, day, preciseDuration, second, sentence, some } from "../data/format";
-import {
-  endsOf,
-  type History,
-  type HistoryEvent,
-  type Incident,
-  incidentsOf,
-  type Span,
-  toneOf,
-} from "../data/history";
+import { endsOf, type History, type HistoryEvent, type Incident, type Span, toneOf } from "../data/history";
 import { findingHref } from "../data/report";
 import { Badge, Folded } from "./basics";
 import type { Period } from "./lanes";
@@ -17,7 +9,7 @@ import { LeadList } from "./leads";
 
 /** The incidents of a period, the newest first. */
 export function Incidents({ history, period }: { history: History; period?: Period }) {
-  const incidents = incidentsOf(history)
+  const incidents = history.incidents
     .filter((incident) => {
       const [start, end] = endsOf(incident, history);
       return !period || (start <= period[1] && end >= period[0]);

@@ -1,15 +1,6 @@
 // The timeline: a lane for each kind of incident and for each site, over one axis.
 import { day, dayAndMinute, minute, preciseDuration } from "../data/format";
-import {
-  beginningOf,
-  endsOf,
-  type History,
-  type Incident,
-  incidentsOf,
-  type SiteHistory,
-  timeOf,
-  toneOf,
-} from "../data/history";
+import { beginningOf, endsOf, type History, type Incident, type SiteHistory, timeOf, toneOf } from "../data/history";
 import { siteKey, siteName } from "./sites";
 
 export type Period = readonly [from: number, to: number];
@@ -146,7 +137,7 @@ export function Lanes(props: Props) {
           ))}
         </div>
         {lanes.map((name) => {
-          const incidents = incidentsOf(history).filter((incident) => laneOf(incident) === name);
+          const incidents = history.incidents.filter((incident) => laneOf(incident) === name);
           if (incidents.length === 0 && history.partial) return null; // there may be some that the user cannot see
           return (
             <div key={name} class="lane muted">
