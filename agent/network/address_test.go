@@ -16,7 +16,7 @@ import (
 // answer there.
 func TestNodeAddressChanges(t *testing.T) {
 	p := newPair(t)
-	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7},
+	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7"),
 		Ports: []service.Port{{Name: "web", Protocol: unix.IPPROTO_TCP, Port: 80, NodePort: 30080}}}, map[string]string{p.atB: "b"})
 	p.sync(t)
 	h, err := netlink.NewHandleAt(p.nsA, unix.NETLINK_ROUTE)
@@ -40,8 +40,8 @@ func TestNodeAddressChanges(t *testing.T) {
 	}
 	// The nodes learn of it from the Node, which the agent writes.
 	if err := errors.Join(
-		p.a.SyncRoutes(t.Context(), []NodeRoute{{PodCIDR: netip.MustParsePrefix("10.42.2.0/24"), NodeIP: netip.MustParseAddr("192.0.2.2")}}),
-		p.b.SyncRoutes(t.Context(), []NodeRoute{{PodCIDR: netip.MustParsePrefix("10.42.1.0/24"), NodeIP: netip.MustParseAddr("192.0.2.7")}})); err != nil {
+		p.a.SyncRoutes(t.Context(), []NodeRoute{{PodCIDR: netip.MustParsePrefix("10.42.2.0/24"), NodeIP: ipOf("192.0.2.2")}}),
+		p.b.SyncRoutes(t.Context(), []NodeRoute{{PodCIDR: netip.MustParsePrefix("10.42.1.0/24"), NodeIP: ipOf("192.0.2.7")}})); err != nil {
 		t.Fatal(err)
 	}
 	p.sync(t)
@@ -62,7 +62,7 @@ func TestNodeAddressChanges(t *testing.T) {
 // that it leads nowhere else.
 func TestNoDefaultRoute(t *testing.T) {
 	p := newPair(t) // neither node has one
-	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}}, map[string]string{p.atB: "b"})
+	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7")}, map[string]string{p.atB: "b"})
 	p.sync(t)
 	for want, from := range map[string]netns.NsHandle{p.ipA.String(): p.podA, "192.0.2.1": p.nsA} {
 		if got, err := ask(t, from, "10.43.0.7:80"); err != nil || got != want {

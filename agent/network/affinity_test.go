@@ -18,11 +18,11 @@ import (
 func TestSessionAffinity(t *testing.T) {
 	p := newPair(t)
 	p.answerAsMany(t)
-	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}, Sticky: true, StickySeconds: 86400}
+	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7"), Sticky: true, StickySeconds: 86400}
 	endpoints := func(count int, without string) {
 		s := &service.Slice{Name: web.Name, Service: "web", Ports: []service.Port{{Name: "web", Protocol: unix.IPPROTO_TCP, Port: 80}}}
 		for i := range count {
-			if ip := (service.IP{10, 99, 0, byte(1 + i)}); netip.AddrFrom4(ip).String() != without {
+			if ip := netip.AddrFrom4([4]byte{10, 99, 0, byte(1 + i)}); ip.String() != without {
 				s.Endpoints = append(s.Endpoints, service.Endpoint{IP: ip, Ready: true})
 			}
 		}
@@ -110,7 +110,7 @@ func TestSessionAffinityAtUDPNodePort(t *testing.T) {
 	local, remote := p.ipA.String()+":5300", p.ipB.String()+":5300"
 	echo(t, p.podA, local)
 	echo(t, p.podB, remote)
-	game := service.Service{Name: service.Name{Namespace: "default", Name: "game"}, ClusterIP: service.IP{10, 43, 0, 7}, Sticky: true, StickySeconds: 3600,
+	game := service.Service{Name: service.Name{Namespace: "default", Name: "game"}, ClusterIP: ipOf("10.43.0.7"), Sticky: true, StickySeconds: 3600,
 		Ports: []service.Port{{Protocol: unix.IPPROTO_UDP, Port: 53, NodePort: 30053}}}
 	const port = "192.0.2.1:30053"
 	check := func(endpoints map[string]string, outside, inside string) {

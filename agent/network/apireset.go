@@ -32,7 +32,7 @@ func (a *apiServers) update(now time.Time, endpoints []service.Target, silent ma
 	}
 	next := map[service.Target]time.Time{}
 	for server, left := range a.left {
-		if left = cmp.Or(left, now); now.Sub(left) < apiDrain && !silent[server.Addr()] {
+		if left = cmp.Or(left, now); now.Sub(left) < apiDrain && !silent[server.IP] {
 			next[server] = left
 		}
 	}

@@ -30,7 +30,7 @@ func TestAPIServersDrain(t *testing.T) {
 			t.Errorf("step %d: %v, want %v", i, got, step.want)
 		}
 	}
-	if got := s.update(now, both[:1], map[netip.Addr]bool{both[1].Addr(): true}); !slices.Equal(got, both[:1]) {
+	if got := s.update(now, both[:1], map[netip.Addr]bool{both[1].IP: true}); !slices.Equal(got, both[:1]) {
 		t.Errorf("a silent machine drains: %v", got)
 	}
 }
@@ -43,7 +43,7 @@ func TestConnectionsToLostAPIServerAreReset(t *testing.T) {
 			parrot(t, p.street, ":9876")
 			parrot(t, p.nsA, ":9876")
 			parrot(t, p.nsB, good)
-			api := service.Service{Name: service.Name{Name: "kubernetes"}, ClusterIP: service.IP{10, 43, 0, 1}}
+			api := service.Service{Name: service.Name{Name: "kubernetes"}, ClusterIP: ipOf("10.43.0.1")}
 			p.set(api, map[string]string{lost: ""})
 			p.sync(t)
 			conns := map[string]net.Conn{"idle pod": dial(t, p.podA, front), "sending pod": dial(t, p.podA, front), "idle node": dial(t, p.nsA, front)}

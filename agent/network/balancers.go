@@ -50,7 +50,8 @@ func (m *Manager) isBalancerPort(protocol uint8, port uint16) bool {
 // PodHasPort reports whether a pod has a host port, other than on a loopback address.
 func (m *Manager) PodHasPort(protocol uint8, port uint16) bool {
 	return slices.ContainsFunc(append(m.v4.ipam.hostPorts(), m.v6.ipam.hostPorts()...), func(h service.HostPort) bool {
-		return h.Protocol == protocol && h.Port == port && !netip.AddrFrom4(h.IP).IsLoopback()
+		isLoopback := h.IP.Is4() && h.IP.IsLoopback()
+		return h.Protocol == protocol && h.Port == port && !isLoopback
 	})
 }
 

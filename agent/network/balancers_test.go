@@ -18,7 +18,7 @@ import (
 func TestProbeCrossesTheNetwork(t *testing.T) {
 	p := newPair(t)
 	vip := netip.MustParseAddrPort("192.0.2.50:80")
-	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}, Balancers: []service.IP{vip.Addr().As4()}}
+	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7"), Balancers: []netip.Addr{vip.Addr()}}
 	probe := func(from *Manager, timeout time.Duration) (bool, error) {
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
@@ -54,7 +54,7 @@ func TestProbeCrossesTheNetwork(t *testing.T) {
 func TestBalancerAtNodeAddress(t *testing.T) {
 	p := newPair(t)
 	const address = "203.0.113.1:80" // of node a
-	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}, AtNodes: true}
+	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7"), AtNodes: true}
 	wantRefused := func(why string) {
 		t.Helper()
 		p.sync(t)
@@ -86,7 +86,7 @@ func TestBalancerAtNodeAddress(t *testing.T) {
 func TestIPv6BalancerAndProbe(t *testing.T) {
 	p := newPair6(t)
 	own, vip := netip.MustParseAddrPort("[2001:db8::1]:80"), netip.MustParseAddrPort("[2001:db8::50]:80")
-	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP6: ipOf("fd43::7"), Balancers6: []netip.Addr{vip.Addr()}, AtNodes: true}
+	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP6: ipOf("fd43::7"), Balancers: []netip.Addr{vip.Addr()}, AtNodes: true}
 	p.a.SetBalancers(map[service.Name][]service.Front{web.Name: {service.FrontAt(own.Addr(), unix.IPPROTO_TCP, own.Port())}})
 	p.set(web, map[string]string{p.atA: "a"})
 	p.sync(t)

@@ -24,7 +24,7 @@ func manyServices(count, endpoints int) *known {
 	for i := range count {
 		name := service.Name{Namespace: "default", Name: fmt.Sprint("s", i)}
 		port := []service.Port{{Protocol: unix.IPPROTO_TCP, Port: 80}}
-		k.SetService(name, &service.Service{Name: name, ClusterIP: service.IP{10, 43, byte(i >> 8), byte(i)}, Ports: port})
+		k.SetService(name, &service.Service{Name: name, ClusterIP: netip.AddrFrom4([4]byte{10, 43, byte(i >> 8), byte(i)}), Ports: port})
 		k.SetSlice(name, sliceOf(name, i, endpoints))
 	}
 	return k
@@ -33,7 +33,7 @@ func manyServices(count, endpoints int) *known {
 func sliceOf(name service.Name, i, endpoints int) *service.Slice {
 	s := &service.Slice{Name: name, Service: name.Name, Ports: []service.Port{{Protocol: unix.IPPROTO_TCP, Port: 8080}}}
 	for e := range endpoints {
-		s.Endpoints = append(s.Endpoints, service.Endpoint{IP: service.IP{10, byte(100 + e), byte(i >> 8), byte(i)}, Ready: true})
+		s.Endpoints = append(s.Endpoints, service.Endpoint{IP: netip.AddrFrom4([4]byte{10, byte(100 + e), byte(i >> 8), byte(i)}), Ready: true})
 	}
 	return s
 }

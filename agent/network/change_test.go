@@ -26,7 +26,7 @@ var connections = flag.Int("connections", 2000, "how many are opened while Servi
 // and every third time the agent is gone, and another one writes everything anew.
 func TestNoConnectionFailsWhileServicesChange(t *testing.T) {
 	p := newPair(t)
-	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}}
+	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7")}
 	both := map[string]string{p.atA: "a", p.atB: "b"}
 	p.set(web, both)
 	p.sync(t)
@@ -90,7 +90,7 @@ func TestFlushedRulesOfOthers(t *testing.T) {
 	if err := old.Close(); err != nil {
 		t.Fatal(err)
 	}
-	web, last := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}}, netip.AddrPortFrom(p.ipB, 81).String()
+	web, last := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7")}, netip.AddrPortFrom(p.ipB, 81).String()
 	parrot(t, p.podB, last)
 	p.set(web, map[string]string{last: "b"})
 	p.sync(t)
@@ -124,7 +124,7 @@ func TestFlushedRulesComeBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.a.v4.table = nft.NewPlainWriter(tableName, int(p.nsA))
-	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}}, map[string]string{p.atB: "b"})
+	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7")}, map[string]string{p.atB: "b"})
 	p.sync(t)
 	flushRules(t, p.nsA)
 	p.sync(t)
@@ -157,11 +157,11 @@ func flushRules(t *testing.T, node netns.NsHandle) {
 func TestManyEndpoints(t *testing.T) {
 	p := newPair(t)
 	p.answerAsMany(t)
-	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}}
+	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7")}
 	slice := func(from, to int) *service.Slice {
 		s := &service.Slice{Name: web.Name, Service: "web", Ports: []service.Port{{Name: "web", Protocol: unix.IPPROTO_TCP, Port: 80}}}
 		for i := from; i < to; i++ {
-			s.Endpoints = append(s.Endpoints, service.Endpoint{IP: service.IP{10, 99, byte(i >> 8), byte(i)}, Ready: true})
+			s.Endpoints = append(s.Endpoints, service.Endpoint{IP: netip.AddrFrom4([4]byte{10, 99, byte(i >> 8), byte(i)}), Ready: true})
 		}
 		return s
 	}

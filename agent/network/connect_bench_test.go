@@ -44,7 +44,7 @@ func BenchmarkServiceAddress(b *testing.B) {
 	endpoint := netip.AddrPortFrom(ip, 8081).String()
 	listen(b, server, direct)
 	listen(b, server, endpoint)
-	k.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 200, 7}}, map[string]string{endpoint: "a"})
+	k.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.200.7")}, map[string]string{endpoint: "a"})
 	if err := m.SyncRules(b.Context()); err != nil {
 		b.Fatal(err)
 	}

@@ -60,7 +60,7 @@ func (s *stack) deleteStaleFlows(old, plan *service.Plan, fronts []service.Front
 		if plan.Has(f.front) {
 			return plan.Strays(f.front, f.target)
 		}
-		return old.Has(f.front) || s.routed.Contains(f.front.Addr()) // it was a frontend
+		return old.Has(f.front) || s.routed.Contains(f.front.IP) // it was a frontend
 	}
 	visit := func(data []byte) {
 		if f, ok := parseFlow(data); ok && (f.front.Protocol == unix.IPPROTO_UDP || !f.replied) && isStale(&f) {
@@ -142,10 +142,10 @@ func filterFor(f service.Front) []byte {
 	by := uint32(byProtocol | byDestPort)
 	e := netlink.NewAttributeEncoder()
 	e.Nested(flowOriginal, func(e *netlink.AttributeEncoder) error {
-		if f.Addr().Is4() {
+		if f.IP.Is4() {
 			by |= byDestination
 			e.Nested(tupleIP, func(e *netlink.AttributeEncoder) error {
-				e.Bytes(ipDestination, f.IP[:])
+				e.Bytes(ipDestination, f.IP.AsSlice())
 				return nil
 			})
 		}
@@ -284,8 +284,8 @@ func parseFlow(data []byte) (f flow, ok bool) {
 		switch kind {
 		case flowOriginal:
 			t := parseTuple(value)
-			f.client, f.front = t.source, service.FrontAt(t.destination.Addr(), t.protocol, t.destination.Port)
-			f.deleteKey[0] = nft.FamilyOf(t.source.Addr()).Number()
+			f.client, f.front = t.source, service.FrontAt(t.destination.IP, t.protocol, t.destination.Port)
+			f.deleteKey[0] = nft.FamilyOf(t.source.IP).Number()
 			f.deleteKey = append(f.deleteKey, whole...)
 			ok = true
 		case flowID:
@@ -328,9 +328,9 @@ func parseTuple(data []byte) (t tuple) {
 			ip, _ := netip.AddrFromSlice(value)
 			switch {
 			case kind == tupleIP && (inner == ipSource || inner == ip6Source):
-				t.source.IP, t.source.IP6 = service.Split(ip)
+				t.source.IP = ip
 			case kind == tupleIP && (inner == ipDestination || inner == ip6Destination):
-				t.destination.IP, t.destination.IP6 = service.Split(ip)
+				t.destination.IP = ip
 			case kind == tupleProtocol && inner == portSource && len(value) == 2:
 				t.source.Port = binary.BigEndian.Uint16(value)
 			case kind == tupleProtocol && inner == portDest && len(value) == 2:

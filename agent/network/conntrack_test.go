@@ -111,7 +111,7 @@ func TestUDPClientKeepsItsSocket(t *testing.T) {
 	atA, atB := netip.AddrPortFrom(p.ipA, 5353).String(), netip.AddrPortFrom(p.ipB, 5353).String()
 	echo(t, p.podA, atA)
 	echo(t, p.podB, atB)
-	dns := service.Service{Name: service.Name{Namespace: "default", Name: "dns"}, ClusterIP: service.IP{10, 43, 0, 8},
+	dns := service.Service{Name: service.Name{Namespace: "default", Name: "dns"}, ClusterIP: ipOf("10.43.0.8"),
 		Ports: []service.Port{{Name: "dns", Protocol: unix.IPPROTO_UDP, Port: 53, NodePort: 30053}}}
 	early := talk(t, p.street, "203.0.113.1:30053")
 	if got, err := early.ask(); err == nil {
@@ -157,7 +157,7 @@ func TestUDPClientKeepsItsSocket(t *testing.T) {
 	next.UseServices(p.known)
 	p.set(dns, map[string]string{atB: "b"})
 	if err := errors.Join(next.Configure(netip.MustParsePrefix("10.42.2.0/24")),
-		next.SyncRoutes(t.Context(), []NodeRoute{{PodCIDR: netip.MustParsePrefix("10.42.1.0/24"), NodeIP: netip.MustParseAddr("192.0.2.1")}}),
+		next.SyncRoutes(t.Context(), []NodeRoute{{PodCIDR: netip.MustParsePrefix("10.42.1.0/24"), NodeIP: ipOf("192.0.2.1")}}),
 		next.SyncRules(t.Context())); err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +184,7 @@ func TestConnectingToADeadEndpoint(t *testing.T) {
 	if err := h.NeighSet(neighbour(cable, dead, net.HardwareAddr{2, 0, 0, 0, 0, 1})); err != nil {
 		t.Fatal(err)
 	}
-	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}}
+	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7")}
 	p.set(web, map[string]string{"192.0.2.77:80": ""})
 	p.sync(t)
 	done := make(chan error, 1)
@@ -203,7 +203,7 @@ func TestConnectingToADeadEndpoint(t *testing.T) {
 	}
 	defer c.Close()
 	for tries := false; !tries; {
-		front := service.Front{IP: service.IP{10, 43, 0, 7}, Protocol: unix.IPPROTO_TCP, Port: 80}
+		front := service.Front{IP: ipOf("10.43.0.7"), Protocol: unix.IPPROTO_TCP, Port: 80}
 		if err := listFlows(c, unix.AF_INET, filterFor(front), func([]byte) { tries = true }); err != nil {
 			t.Fatal(err)
 		}

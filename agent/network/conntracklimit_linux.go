@@ -146,7 +146,7 @@ func (m *Manager) usageBySource() (map[netip.Addr]conntrackUsage, error) {
 				isAssured = len(value) == 4 && binary.BigEndian.Uint32(value)&assured != 0
 			}
 		})
-		ip := from.source.Addr()
+		ip := from.source.IP
 		usage := all[ip]
 		usage.total++
 		if isAssured && !closing(data) {

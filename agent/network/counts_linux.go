@@ -62,7 +62,7 @@ func (s *stack) countDenied(conn *nftables.Conn, c *Counts) (map[string]*nftable
 	owners := map[netip.Addr]service.Name{}
 	if s.policyPlan != nil {
 		for _, pod := range s.policyPlan.Pods {
-			owners[pod.Addr()] = service.Name{Namespace: pod.Namespace, Name: pod.Name}
+			owners[pod.IP] = service.Name{Namespace: pod.Namespace, Name: pod.Name}
 		}
 	}
 	for name, pods := range map[string]map[service.Name]uint64{policy.SetDeniedOut: c.DeniedOut, policy.SetDeniedIn: c.DeniedIn} {

@@ -37,7 +37,11 @@ func TestDNSBesideAnotherServer(t *testing.T) {
 			serveAt(t, ns, at, "cluster")
 			dns := service.Service{Name: service.Name{Name: "dns"}, Served: true,
 				Ports: []service.Port{{Protocol: unix.IPPROTO_UDP, Port: 53}, {Protocol: unix.IPPROTO_TCP, Port: 53}}}
-			dns.ClusterIP, dns.ClusterIP6 = service.Split(server)
+			if server.Is4() {
+				dns.ClusterIP = server
+			} else {
+				dns.ClusterIP6 = server
+			}
 			p.set(dns, nil)
 			bothServe := func(when string) {
 				t.Helper()

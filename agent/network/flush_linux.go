@@ -54,7 +54,7 @@ func flushByListing(c *netlink.Conn, ip netip.Addr) error {
 	var old []netlink.Message
 	for _, side := range flowSides {
 		err := listFlows(c, nft.FamilyOf(ip).Number(), filterFrom(ip, side.tuple, side.flags), func(data []byte) {
-			if f, ok := parseFlow(data); ok && (f.client.Addr() == ip || f.target.Addr() == ip) {
+			if f, ok := parseFlow(data); ok && (f.client.IP == ip || f.target.IP == ip) {
 				old = append(old, f.deletion())
 			}
 		})

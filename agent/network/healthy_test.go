@@ -62,7 +62,7 @@ func (l *resetLab) entries(t *testing.T) (list []string) {
 	for _, s := range []*stack{l.a.stackOf(l.ipA), l.b.stackOf(l.ipB)} {
 		check(t, s.visitOpenFlows(netip.Addr{}, func(f *flow) {
 			if f.target.Port == 5432 {
-				list = append(list, fmt.Sprint(s.cfg.NodeName, ": ", f.client.Addr(), " to ", f.front.Addr(), ", ID ", f.id))
+				list = append(list, fmt.Sprint(s.cfg.NodeName, ": ", f.client.IP, " to ", f.front.IP, ", ID ", f.id))
 			}
 		}))
 	}

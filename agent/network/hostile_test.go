@@ -146,7 +146,7 @@ func arrives(t *testing.T, fd int, send func() error) []byte {
 // must not go round on the node, where its cost is nobody's.
 func TestNothingCircles(t *testing.T) {
 	p := newPair(t)
-	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}}, map[string]string{p.atB: "b"})
+	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7")}, map[string]string{p.atB: "b"})
 	p.sync(t)
 	seen := func() (count uint64) {
 		h, err := netlink.NewHandleAt(p.nsA, unix.NETLINK_ROUTE)

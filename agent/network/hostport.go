@@ -31,9 +31,7 @@ func (h HostPort) Serves(ip netip.Addr) bool { return !h.IP.IsValid() || h.IP.Is
 
 // To returns the port as it leads to one of the pod's addresses.
 func (h HostPort) To(pod netip.Addr) service.HostPort {
-	port := service.HostPort{Protocol: h.Protocol, Port: h.Port, Pod: service.TargetAt(pod, h.PodPort)}
-	port.IP, port.IP6 = service.Split(h.IP)
-	return port
+	return service.HostPort{IP: h.IP, Protocol: h.Protocol, Port: h.Port, Pod: service.TargetAt(pod, h.PodPort)}
 }
 
 // checkPorts checks that host ports are free. The caller is in the node's namespace. A wildcard port is

@@ -269,8 +269,8 @@ func advertise(t *testing.T, ns netns.NsHandle, name string) {
 
 func TestIPv6Services(t *testing.T) {
 	p := newPair6(t)
-	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}, ClusterIP6: ipOf("fd43::7"),
-		Balancers6: []netip.Addr{ipOf("2001:db8:9::1")}, Ports: []service.Port{{Name: "web", Protocol: unix.IPPROTO_TCP, Port: 80, NodePort: 30080}}}
+	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7"), ClusterIP6: ipOf("fd43::7"),
+		Balancers: []netip.Addr{ipOf("2001:db8:9::1")}, Ports: []service.Port{{Name: "web", Protocol: unix.IPPROTO_TCP, Port: 80, NodePort: 30080}}}
 	const cluster, nodePort, balancer = "[fd43::7]:80", "[2001:db8::1]:30080", "[2001:db8:9::1]:80"
 	p.set(web, map[string]string{p.atB: "b"})
 	p.sync(t)
@@ -387,7 +387,7 @@ func TestIPv6Policies(t *testing.T) {
 	block := func(cidr string, except ...netip.Prefix) *policy.Side {
 		return &policy.Side{Rules: []policy.Rule{{Peers: []policy.Peer{{Block: service.Except(prefix(cidr), except)}}}}}
 	}
-	rules.SetPeers(name, &policy.Peers{Name: name, Selected: "a", Addresses6: []netip.Addr{p.ipA}})
+	rules.SetPeers(name, &policy.Peers{Name: name, Selected: "a", Addresses: []netip.Addr{p.ipA}})
 	for what, c := range map[string]struct {
 		side   *policy.Side
 		v4, v6 bool

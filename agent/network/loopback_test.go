@@ -12,7 +12,7 @@ import (
 )
 
 func withNodePort(protocol uint8) service.Service {
-	return service.Service{Name: service.Name{Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7},
+	return service.Service{Name: service.Name{Name: "web"}, ClusterIP: ipOf("10.43.0.7"),
 		Ports: []service.Port{{Name: "web", Protocol: protocol, Port: 80, NodePort: 30080}}}
 }
 

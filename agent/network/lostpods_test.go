@@ -30,9 +30,9 @@ func TestConnectionsToLostPodsAreReset(t *testing.T) {
 			parrot(t, p.podB, pod)
 			parrot(t, p.nsB, host)
 			parrot(t, p.podA, local)
-			db := service.Service{Name: service.Name{Name: "db"}, ClusterIP: service.IP{10, 43, 0, 7}, ClusterIP6: ipOf("fd43::7"),
-				Balancers: []service.IP{{198, 51, 100, 1}}, Balancers6: []netip.Addr{ipOf("2001:db8:9::1")},
-				Ports: []service.Port{{Name: "db", Protocol: unix.IPPROTO_TCP, Port: 80, NodePort: 30080}}}
+			db := service.Service{Name: service.Name{Name: "db"}, ClusterIP: ipOf("10.43.0.7"), ClusterIP6: ipOf("fd43::7"),
+				Balancers: []netip.Addr{ipOf("198.51.100.1"), ipOf("2001:db8:9::1")},
+				Ports:     []service.Port{{Name: "db", Protocol: unix.IPPROTO_TCP, Port: 80, NodePort: 30080}}}
 			p.set(db, map[string]string{host: "b"})
 			p.sync(t)
 			lost := map[string]net.Conn{"a node, by a Service of hostNetwork pods": dial(t, p.nsA, at(c.cluster, "80"))}

@@ -77,7 +77,7 @@ func lossOf(node, was NodeRoute, own ownNode) *evidence {
 			there, _ := (&halfOpen{*f, end}).ends()
 			isNews := !was.Lost
 			if end == clientEnd || f.isOneWay(&node, own) {
-				isNews = isGivenUp(there.Addr()) && !wasGivenUp(there.Addr())
+				isNews = isGivenUp(there.IP) && !wasGivenUp(there.IP)
 			}
 			if !isNews {
 				return neitherEnd
@@ -117,8 +117,8 @@ type ownNode struct {
 
 // serves reports whether a connection with another host involves a Service, a pod or the proxy of this node.
 func (o ownNode) serves(f *flow, host netip.Addr) bool {
-	client, target := f.client.Addr(), f.target.Addr()
-	if f.front.Addr() != target || o.podCIDR.Contains(client) || o.podCIDR.Contains(target) {
+	client, target := f.client.IP, f.target.IP
+	if f.front.IP != target || o.podCIDR.Contains(client) || o.podCIDR.Contains(target) {
 		return true
 	}
 	isTarget := func(p netip.AddrPort) bool {
@@ -130,7 +130,7 @@ func (o ownNode) serves(f *flow, host netip.Addr) bool {
 // endOn returns the end of a connection that is on another node. That may be a hostNetwork pod. What hosts say to
 // each other directly is not the cluster's traffic.
 func (f *flow) endOn(node *NodeRoute, own ownNode) flowEnd {
-	client, target := f.client.Addr(), f.target.Addr()
+	client, target := f.client.IP, f.target.IP
 	isThere := func(ip netip.Addr) bool { return node.PodCIDR.Contains(ip) || ip == node.NodeIP && own.serves(f, ip) }
 	switch {
 	case isThere(target):

@@ -75,11 +75,11 @@ func removalOf(ip netip.Addr) *evidence {
 		switch {
 		case !f.replied: // its next SYN is refused, or goes to another endpoint
 			return neitherEnd
-		case f.client.Addr() == f.target.Addr():
+		case f.client.IP == f.target.IP:
 			return neitherEnd
-		case f.client.Addr() == ip:
+		case f.client.IP == ip:
 			return clientEnd
-		case f.target.Addr() == ip:
+		case f.target.IP == ip:
 			return serverEnd
 		}
 		return neitherEnd

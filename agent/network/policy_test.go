@@ -24,7 +24,7 @@ func (r ruled) Plan(pods map[string]netip.Addr) *policy.Plan {
 	var own []policy.Pod
 	for uid, ip := range pods {
 		pod := policy.Pod{UID: uid, Namespace: "default", Name: uid, Labels: labels.Set{"pod": uid}}
-		pod.IP, pod.IP6 = service.Split(ip)
+		pod.IP = ip
 		own = append(own, pod)
 	}
 	return policy.Make(r.State, own)
@@ -37,7 +37,7 @@ func TestPolicies(t *testing.T) {
 	rules := ruled{policy.NewState()}
 	p.a.UsePolicies(rules)
 	p.b.UsePolicies(rules)
-	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}}, map[string]string{p.atB: "b"})
+	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7")}, map[string]string{p.atB: "b"})
 	const web = "10.43.0.7:80"
 	set := func(name, pod string, in, out *policy.Side) {
 		n := service.Name{Namespace: "default", Name: name}
@@ -58,7 +58,7 @@ func TestPolicies(t *testing.T) {
 	if c, err := p.b.Counts(); err != nil || c.DeniedIn[service.Name{Namespace: "default", Name: "pod-b"}] != 2 {
 		t.Errorf("two connections were refused, counted are %+v, %v", c, err)
 	}
-	if c, err := p.a.Counts(); err != nil || c.Fronts[service.Front{IP: service.IP{10, 43, 0, 7}, Protocol: unix.IPPROTO_TCP, Port: 80}] != 1 {
+	if c, err := p.a.Counts(); err != nil || c.Fronts[service.Front{IP: ipOf("10.43.0.7"), Protocol: unix.IPPROTO_TCP, Port: 80}] != 1 {
 		t.Errorf("one connection went to the Service, counted are %+v, %v", c, err)
 	}
 	see("from its own node", p.nsB, p.atB, true)
@@ -66,14 +66,14 @@ func TestPolicies(t *testing.T) {
 	see("on its way out", p.podB, p.atA, true)
 
 	peers := service.Name{Namespace: "default", Name: "peers"}
-	rules.SetPeers(peers, &policy.Peers{Name: peers, Selected: "a", Addresses: []service.IP{p.ipA.As4()}})
+	rules.SetPeers(peers, &policy.Peers{Name: peers, Selected: "a", Addresses: []netip.Addr{p.ipA}})
 	set("in", "pod-b", &policy.Side{Rules: []policy.Rule{{Peers: []policy.Peer{{Selected: "a"}}}}}, nil)
 	see("a peer", p.podA, p.atB, true)
 	see("a peer, by the Service", p.podA, web, true)
 
 	set("out", "pod-a", nil, &policy.Side{Rules: []policy.Rule{{
 		Ports: []policy.Ports{{Protocol: unix.IPPROTO_TCP, First: 1, Last: 1023}},
-		Peers: []policy.Peer{{Block: []service.Span{{First: service.IP{10, 42, 0, 0}, Last: service.IP{10, 42, 255, 255}}}}},
+		Peers: []policy.Peer{{Block: []service.Span{{First: ipOf("10.42.0.0"), Last: ipOf("10.42.255.255")}}}},
 	}}})
 	see("at another port than allowed", p.podA, p.atB, false)
 	set("out", "pod-a", nil, &policy.Side{Rules: []policy.Rule{{Ports: []policy.Ports{{Protocol: unix.IPPROTO_TCP, First: 1, Last: 65535}}}}})
@@ -102,7 +102,7 @@ func TestPolicyEndsOpenConnections(t *testing.T) {
 	out.hears(t, at(p.ipA))
 	goesOn(t, tcp)
 	name, peers := service.Name{Namespace: "default", Name: "some"}, service.Name{Namespace: "default", Name: "peers"}
-	know := func(addresses ...service.IP) {
+	know := func(addresses ...netip.Addr) {
 		t.Helper()
 		rules.SetPeers(peers, &policy.Peers{Name: peers, Selected: "peers", Addresses: addresses})
 		p.sync(t)
@@ -127,7 +127,7 @@ func TestPolicyEndsOpenConnections(t *testing.T) {
 	if _, err := tcp.Write([]byte("lost?")); err != nil {
 		t.Error(err)
 	}
-	know(p.ipA.As4())
+	know(p.ipA)
 	in.hears(t, at(p.ipB))
 	heard := make([]byte, 5)
 	if err := tcp.SetReadDeadline(time.Now().Add(patience)); err != nil {
@@ -149,7 +149,7 @@ func TestPeersThatAreNotKnownYet(t *testing.T) {
 	p.a.UsePolicies(rules)
 	p.b.UsePolicies(rules)
 	name, peers := service.Name{Namespace: "default", Name: "some"}, service.Name{Namespace: "default", Name: "peers"}
-	know := func(addresses ...service.IP) {
+	know := func(addresses ...netip.Addr) {
 		t.Helper()
 		rules.SetPeers(peers, &policy.Peers{Name: peers, Selected: "peers", Addresses: addresses})
 		p.sync(t)
@@ -177,7 +177,7 @@ func TestPeersThatAreNotKnownYet(t *testing.T) {
 		if got, err := early.ask(); !errors.Is(err, os.ErrDeadlineExceeded) || refused() != 0 {
 			t.Errorf("while %v is not known, its peer hears %q, %v; refused are %d packets", c.peer, got, err, refused())
 		}
-		know(c.peer.As4())
+		know(c.peer)
 		early.hears(t, at)
 	}
 	know()

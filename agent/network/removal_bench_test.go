@@ -29,7 +29,7 @@ func newBenchNode(b *testing.B, flows int) *benchNode {
 	at := netip.AddrPortFrom(n.add("server"), 8080).String()
 	n.in("server", func() (err error) { n.listener, err = net.Listen("tcp", at); return err })
 	b.Cleanup(func() { n.listener.Close() })
-	web := service.Service{Name: service.Name{Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}}
+	web := service.Service{Name: service.Name{Name: "web"}, ClusterIP: ipOf("10.43.0.7")}
 	k.set(web, map[string]string{at: "a"})
 	n.must(m.SyncRules(b.Context()))
 	fillFlows(b, ns, netip.MustParseAddr("192.0.2.9"), flows)

@@ -113,7 +113,7 @@ func (r *resets) rename() bool {
 		}
 		for i := range e.connections {
 			gone, _ := e.connections[i].ends()
-			named = append(named, nft.At(gone.Addr()).Port(gone.Port).Number(e.connections[i].id).Element())
+			named = append(named, nft.At(gone.IP).Port(gone.Port).Number(e.connections[i].id).Element())
 		}
 	}
 	named = nft.Sort(named)

@@ -61,9 +61,9 @@ func listenAt(t *testing.T, ns netns.NsHandle, at string) func(from netns.NsHand
 // dbService is the Service of a resetLab.
 func dbService() service.Service {
 	return service.Service{
-		Name: service.Name{Name: "db"}, ClusterIP: service.IP{10, 43, 0, 7}, ClusterIP6: ipOf("fd43::7"),
-		Balancers: []service.IP{{198, 51, 100, 1}}, Balancers6: []netip.Addr{ipOf("2001:db8:9::1")},
-		Ports: []service.Port{{Name: "db", Protocol: unix.IPPROTO_TCP, Port: 80, NodePort: 30080}},
+		Name: service.Name{Name: "db"}, ClusterIP: ipOf("10.43.0.7"), ClusterIP6: ipOf("fd43::7"),
+		Balancers: []netip.Addr{ipOf("198.51.100.1"), ipOf("2001:db8:9::1")},
+		Ports:     []service.Port{{Name: "db", Protocol: unix.IPPROTO_TCP, Port: 80, NodePort: 30080}},
 	}
 }
 
@@ -340,13 +340,13 @@ func sendOutOfWindow(t *testing.T, ns netns.NsHandle, c *net.TCPConn) {
 	}
 	from, to := end(c.LocalAddr()), end(c.RemoteAddr())
 	err := inNetNS(ns, func() error {
-		family := map[bool]int{true: unix.AF_INET, false: unix.AF_INET6}[to.Addr().Is4()]
+		family := map[bool]int{true: unix.AF_INET, false: unix.AF_INET6}[to.IP.Is4()]
 		fd, err := unix.Socket(family, unix.SOCK_RAW, unix.IPPROTO_RAW)
 		if err != nil {
 			return err
 		}
 		defer unix.Close(fd)
-		return unix.Sendto(fd, tcpPacket(from, to, header), 0, socketAddress(to.Addr()))
+		return unix.Sendto(fd, tcpPacket(from, to, header), 0, socketAddress(to.IP))
 	})
 	if !errors.Is(err, unix.EPERM) { // the sender's own node has dropped it
 		check(t, err)
@@ -378,7 +378,7 @@ func TestUDPFlowStaysWhileItsPodDrains(t *testing.T) {
 		atA, atB := netip.AddrPortFrom(l.ipA, 53).String(), netip.AddrPortFrom(l.ipB, 53).String()
 		echo(t, l.podA, atA)
 		echo(t, l.podB, atB)
-		game := service.Service{Name: service.Name{Name: "game"}, ClusterIP: service.IP{10, 43, 0, 7},
+		game := service.Service{Name: service.Name{Name: "game"}, ClusterIP: ipOf("10.43.0.7"),
 			ClusterIP6: ipOf("fd43::7"), Ports: []service.Port{{Protocol: unix.IPPROTO_UDP, Port: 53, NodePort: 30053}}}
 		front := net.JoinHostPort(l.clusterIP, "53")
 		l.set(game, map[string]string{atB: "b"})
@@ -394,7 +394,7 @@ func TestUDPFlowStaysWhileItsPodDrains(t *testing.T) {
 
 		l.set(game, map[string]string{atA: "a"})
 		name, leaving := service.Name{Namespace: "default", Name: "leaving"}, service.Endpoint{Node: "b", Leaving: true}
-		leaving.IP, leaving.IP6 = service.Split(l.ipB)
+		leaving.IP = l.ipB
 		endpoints := []service.Endpoint{leaving}
 		l.SetSlice(name, &service.Slice{Name: name, Service: "game", Ports: game.Ports, Endpoints: endpoints})
 		allHear(atB)

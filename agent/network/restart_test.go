@@ -34,7 +34,7 @@ func (p *pair) restart(t *testing.T, s Services) {
 	})
 	next.UseServices(s)
 	if err := errors.Join(next.Configure(netip.MustParsePrefix("10.42.1.0/24")),
-		next.SyncRoutes(t.Context(), []NodeRoute{{PodCIDR: netip.MustParsePrefix("10.42.2.0/24"), NodeIP: netip.MustParseAddr("192.0.2.2")}}),
+		next.SyncRoutes(t.Context(), []NodeRoute{{PodCIDR: netip.MustParsePrefix("10.42.2.0/24"), NodeIP: ipOf("192.0.2.2")}}),
 		next.SyncRules(t.Context())); err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +60,7 @@ func TestAgentReturnsToAnotherWorld(t *testing.T) {
 			t.Errorf("%s: %q answers, want %q: %v", when, got, want, err)
 		}
 	}
-	old := service.Service{Name: service.Name{Namespace: "default", Name: "old"}, ClusterIP: service.IP{10, 43, 0, 7},
+	old := service.Service{Name: service.Name{Namespace: "default", Name: "old"}, ClusterIP: ipOf("10.43.0.7"),
 		Ports: []service.Port{{Name: "web", Protocol: unix.IPPROTO_TCP, Port: 80, NodePort: 30080}}}
 	p.set(old, map[string]string{atB: "b"})
 	p.sync(t)
@@ -87,7 +87,7 @@ func TestRestartMovesNobody(t *testing.T) {
 	atA, atB := netip.AddrPortFrom(p.ipA, 5353).String(), netip.AddrPortFrom(p.ipB, 5353).String()
 	echo(t, p.podA, atA)
 	echo(t, p.podB, atB)
-	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "dns"}, ClusterIP: service.IP{10, 43, 0, 8},
+	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "dns"}, ClusterIP: ipOf("10.43.0.8"),
 		Ports: []service.Port{{Name: "dns", Protocol: unix.IPPROTO_UDP, Port: 53}}}, map[string]string{atA: "a", atB: "b"})
 	p.sync(t)
 	clients := map[talker]string{}
@@ -108,12 +108,12 @@ func TestIdleConnectionLasts(t *testing.T) {
 	p := newPair(t)
 	at := netip.AddrPortFrom(p.ipB, 81)
 	parrot(t, p.podB, at.String())
-	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "db"}, ClusterIP: service.IP{10, 43, 0, 7}}, map[string]string{at.String(): "b"})
+	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "db"}, ClusterIP: ipOf("10.43.0.7")}, map[string]string{at.String(): "b"})
 	p.sync(t)
 	goesOn(t, dial(t, p.podA, "10.43.0.7:80")) // then both nodes know that it is open
 	for node, f := range map[*Manager]service.Front{
-		p.a: {IP: service.IP{10, 43, 0, 7}, Protocol: unix.IPPROTO_TCP, Port: 80},
-		p.b: {IP: at.Addr().As4(), Protocol: unix.IPPROTO_TCP, Port: at.Port()},
+		p.a: {IP: ipOf("10.43.0.7"), Protocol: unix.IPPROTO_TCP, Port: 80},
+		p.b: {IP: at.Addr(), Protocol: unix.IPPROTO_TCP, Port: at.Port()},
 	} {
 		c, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: node.nodeFD()})
 		if err != nil {
@@ -173,7 +173,7 @@ func TestUpgradeFromBeforeServices(t *testing.T) {
 	parrot(t, p.street, "203.0.113.9:81")
 	c := dial(t, p.podA, "203.0.113.9:81")
 
-	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}}, map[string]string{p.atB: "b"})
+	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7")}, map[string]string{p.atB: "b"})
 	p.restart(t, p.known)
 	goesOn(t, c)
 	if _, ip := mustAdd(t, p.a, "pod-a"); ip != p.ipA {

@@ -34,7 +34,7 @@ func sctpChecksum(b []byte) uint32 {
 // endpoint, also on a node that has no SCTP itself.
 func TestSCTPService(t *testing.T) {
 	p := newPair(t)
-	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "sig"}, ClusterIP: service.IP{10, 43, 0, 7},
+	p.set(service.Service{Name: service.Name{Namespace: "default", Name: "sig"}, ClusterIP: ipOf("10.43.0.7"),
 		Ports: []service.Port{{Name: "sig", Protocol: unix.IPPROTO_SCTP, Port: 80}}}, map[string]string{netip.AddrPortFrom(p.ipB, 3868).String(): "b"})
 	p.sync(t)
 	var fd int

@@ -46,11 +46,10 @@ func (k *known) set(s service.Service, endpoints map[string]string) {
 	k.TakeSlices(withoutSlices(k.State, s.Name))
 	for at, node := range endpoints {
 		a := netip.MustParseAddrPort(at)
-		ip, ip6 := service.Split(a.Addr())
 		k.SetSlice(service.Name{Namespace: "default", Name: s.Name.Name + at}, &service.Slice{
 			Name: service.Name{Namespace: "default", Name: s.Name.Name + at}, Service: s.Name.Name,
 			Ports:     []service.Port{{Name: s.Ports[0].Name, Protocol: s.Ports[0].Protocol, Port: a.Port()}},
-			Endpoints: []service.Endpoint{{IP: ip, IP6: ip6, Node: node, Ready: true}},
+			Endpoints: []service.Endpoint{{IP: a.Addr(), Node: node, Ready: true}},
 		})
 	}
 }
@@ -77,8 +76,8 @@ func newPair(t *testing.T) *pair {
 	p.street = outside(t, p.nsA)
 	cidrA, cidrB := netip.MustParsePrefix("10.42.1.0/24"), netip.MustParsePrefix("10.42.2.0/24")
 	if err := errors.Join(p.a.Configure(cidrA), p.b.Configure(cidrB),
-		p.a.SyncRoutes(t.Context(), []NodeRoute{{PodCIDR: cidrB, NodeIP: netip.MustParseAddr("192.0.2.2")}}),
-		p.b.SyncRoutes(t.Context(), []NodeRoute{{PodCIDR: cidrA, NodeIP: netip.MustParseAddr("192.0.2.1")}})); err != nil {
+		p.a.SyncRoutes(t.Context(), []NodeRoute{{PodCIDR: cidrB, NodeIP: ipOf("192.0.2.2")}}),
+		p.b.SyncRoutes(t.Context(), []NodeRoute{{PodCIDR: cidrA, NodeIP: ipOf("192.0.2.1")}})); err != nil {
 		t.Fatal(err)
 	}
 	p.a.UseServices(p.known)
@@ -128,7 +127,7 @@ func outside(t *testing.T, node netns.NsHandle) netns.NsHandle {
 func TestServiceReachesPods(t *testing.T) {
 	p := newPair(t)
 	street := p.street
-	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7},
+	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7"),
 		Ports: []service.Port{{Name: "web", Protocol: unix.IPPROTO_TCP, Port: 80, NodePort: 30080}}}
 	const cluster, port = "10.43.0.7:80", "192.0.2.1:30080"
 	see := func(who string, from netns.NsHandle, to, want string) {

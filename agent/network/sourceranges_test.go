@@ -20,7 +20,7 @@ import (
 // Service's other addresses take everybody.
 func TestLoadBalancerTakesSomeCallers(t *testing.T) {
 	p := newPair(t)
-	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7}, Balancers: []service.IP{{203, 0, 113, 1}}}
+	web := service.Service{Name: service.Name{Namespace: "default", Name: "web"}, ClusterIP: ipOf("10.43.0.7"), Balancers: []netip.Addr{ipOf("203.0.113.1")}}
 	const balancer, cluster = "203.0.113.1:80", "10.43.0.7:80"
 	for _, c := range []struct {
 		callers           []netip.Prefix
@@ -58,7 +58,7 @@ func (p *pair) answerNames(t *testing.T) string {
 	t.Helper()
 	at := netip.AddrPortFrom(netip.MustParseAddr("10.43.0.10"), 53)
 	echo(t, dnsNamespace(t, p.a, at.Addr()), at.String())
-	p.set(service.Service{Name: service.Name{Namespace: "kube-system", Name: "kube-dns"}, ClusterIP: at.Addr().As4(), Served: true,
+	p.set(service.Service{Name: service.Name{Namespace: "kube-system", Name: "kube-dns"}, ClusterIP: at.Addr(), Served: true,
 		Ports: []service.Port{{Name: "dns", Protocol: unix.IPPROTO_UDP, Port: 53}}}, nil)
 	p.sync(t)
 	return at.String()
@@ -100,7 +100,7 @@ func TestQuestionsInPairs(t *testing.T) {
 	}
 	defer c.Close()
 	tracked := 0
-	if err := listFlows(c, unix.AF_INET, filterFor(service.Front{IP: service.IP{10, 43, 0, 10}, Protocol: unix.IPPROTO_UDP, Port: 53}), func([]byte) { tracked++ }); err != nil || tracked > 0 {
+	if err := listFlows(c, unix.AF_INET, filterFor(service.Front{IP: ipOf("10.43.0.10"), Protocol: unix.IPPROTO_UDP, Port: 53}), func([]byte) { tracked++ }); err != nil || tracked > 0 {
 		t.Errorf("the kernel tracks %d questions: %v", tracked, err)
 	}
 }

@@ -87,7 +87,7 @@ func (m *Manager) serviceNode(f nft.Family) *service.Node {
 	for _, s := range m.stacks() {
 		node.HostPorts = append(node.HostPorts, s.ports...)
 		for _, ip := range s.addresses {
-			node.Addresses, node.Addresses6 = service.Append(node.Addresses, node.Addresses6, ip)
+			node.Addresses = append(node.Addresses, ip)
 		}
 	}
 	return node

@@ -19,7 +19,7 @@ func TestVPNWithOwnTable(t *testing.T) {
 	shell(t, peer, "ip route add 100.64.0.1 dev vpn; ip route add 192.0.2.0/24 via 100.64.0.1")
 	check(t, p.a.SyncRoutes(t.Context(), p.a.nodes))
 
-	web := service.Service{Name: service.Name{Name: "web"}, ClusterIP: service.IP{10, 43, 0, 7},
+	web := service.Service{Name: service.Name{Name: "web"}, ClusterIP: ipOf("10.43.0.7"),
 		Ports: []service.Port{{Name: "web", Protocol: unix.IPPROTO_TCP, Port: 80, NodePort: 30080}}}
 	p.set(web, map[string]string{p.atA: "a"})
 	p.sync(t)

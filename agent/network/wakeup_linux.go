@@ -53,7 +53,7 @@ func (s *stack) wake(connections []halfOpen, certain bool) error {
 			return
 		}
 		_, survivor := h.ends()
-		err := unix.Sendto(fd, h.wakeup(), 0, socketAddress(survivor.Addr()))
+		err := unix.Sendto(fd, h.wakeup(), 0, socketAddress(survivor.IP))
 		alsoGone := errors.Is(err, unix.EHOSTUNREACH) || errors.Is(err, unix.EPERM) // by its route, or by a rule
 		if err != nil && !alsoGone {
 			failures = append(failures, err)
@@ -115,7 +115,7 @@ func (m *Manager) revisit(connections []halfOpen, visit func(*halfOpen)) error {
 func (h *halfOpen) wakeup() []byte {
 	switch {
 	case h.gone == clientEnd:
-		return bareSegment(h.client, service.TargetAt(h.front.Addr(), h.front.Port), flagSYN)
+		return bareSegment(h.client, service.TargetAt(h.front.IP, h.front.Port), flagSYN)
 	case h.isConnecting(): // the client takes it for a simultaneous open, and sends a SYN-ACK
 		return bareSegment(h.target, h.replyTo, flagSYN)
 	}
@@ -140,10 +140,10 @@ func bareSegment(from, to service.Target, flags byte) []byte {
 func tcpPacket(from, to service.Target, tcpHeader [tcpHeaderSize]byte) []byte {
 	const hops = 64
 	header := []byte{0: 0x45, 8: hops, 9: unix.IPPROTO_TCP, 11: 0}
-	if nft.IPv6.Has(from.Addr()) {
+	if nft.IPv6.Has(from.IP) {
 		header = []byte{0: 0x60, 5: tcpHeaderSize, 6: unix.IPPROTO_TCP, 7: hops}
 	}
-	p := slices.Concat(header, from.Addr().AsSlice(), to.Addr().AsSlice(), tcpHeader[:])
+	p := slices.Concat(header, from.IP.AsSlice(), to.IP.AsSlice(), tcpHeader[:])
 	tcp := p[len(p)-tcpHeaderSize:]
 	binary.BigEndian.PutUint16(tcp[sourcePortAt:], from.Port)
 	binary.BigEndian.PutUint16(tcp[destinationPortAt:], to.Port)

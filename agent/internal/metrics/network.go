@@ -46,7 +46,7 @@ func metricsText(c *network.Counts, owners map[service.Front]service.Owner) []by
 	for front, n := range c.Fronts {
 		if o := owners[front]; o.Service != nil {
 			lines = append(lines, fmt.Sprintf("shepherd_service_connections_total{namespace=%q,service=%q,address=%q,port=\"%d\",protocol=%q} %d",
-				o.Namespace, o.Service.Name.Name, front.Addr(), front.Port, podspec.Protocols[front.Protocol], n))
+				o.Namespace, o.Service.Name.Name, front.IP, front.Port, podspec.Protocols[front.Protocol], n))
 		}
 	}
 	slices.Sort(lines)

@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"errors"
+	"net/netip"
 	"testing"
 
 	"github.com/shepherd-project/shepherd/agent/network"
@@ -11,17 +12,17 @@ import (
 func TestNetworkMetrics(t *testing.T) {
 	st := service.NewState()
 	web := service.Name{Namespace: "shop", Name: "web"}
-	st.SetService(web, &service.Service{Name: web, ClusterIP: service.IP{10, 43, 0, 7}, Ports: []service.Port{{Protocol: 6, Port: 80, NodePort: 30080}}})
-	node := &service.Node{Name: "a", Addresses: []service.IP{{192, 0, 2, 1}}}
+	st.SetService(web, &service.Service{Name: web, ClusterIP: netip.MustParseAddr("10.43.0.7"), Ports: []service.Port{{Protocol: 6, Port: 80, NodePort: 30080}}})
+	node := &service.Node{Name: "a", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}}
 	reads, failure := 0, errors.New("no nf_tables")
 	m := &networkMetrics{
 		owners: func(n *service.Node) map[service.Front]service.Owner { return service.NewGuide(st, n).Owners },
 		count: func() (*network.Counts, error) {
 			reads++
 			return &network.Counts{Node: node, Fronts: map[service.Front]uint64{
-				{IP: service.IP{10, 43, 0, 7}, Protocol: 6, Port: 80}:    5,
-				{IP: service.IP{192, 0, 2, 1}, Protocol: 6, Port: 30080}: 2,
-				{IP: service.IP{10, 43, 0, 8}, Protocol: 6, Port: 80}:    1, // its Service has just gone
+				{IP: netip.MustParseAddr("10.43.0.7"), Protocol: 6, Port: 80}:    5,
+				{IP: netip.MustParseAddr("192.0.2.1"), Protocol: 6, Port: 30080}: 2,
+				{IP: netip.MustParseAddr("10.43.0.8"), Protocol: 6, Port: 80}:    1, // its Service has just gone
 			}, DeniedIn: map[service.Name]uint64{web: 3}, DeniedOut: map[service.Name]uint64{web: 4}}, failure
 		},
 	}

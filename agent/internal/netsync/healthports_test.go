@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -23,7 +24,7 @@ func TestHealthPorts(t *testing.T) {
 	w.state.SetService(service.NameOf(web), service.Reduce(web, false))
 	endpoint := func(node string, ready bool) {
 		w.state.SetSlice(service.Name{Namespace: "shop", Name: "web-1"}, &service.Slice{Name: service.Name{Namespace: "shop", Name: "web-1"}, Service: "web",
-			Endpoints: []service.Endpoint{{IP: service.IP{10, 42, 0, 2}, Node: node, Ready: ready}}})
+			Endpoints: []service.Endpoint{{IP: netip.MustParseAddr("10.42.0.2"), Node: node, Ready: ready}}})
 	}
 	var at string
 	h := newHealthPorts(w, hclog.NewNullLogger())

@@ -100,13 +100,13 @@ func (w *Policies) Plan(addresses map[string]netip.Addr) *policy.Plan {
 		} // else it was force-deleted, and still runs
 		one := *pod
 		one.UID = uid
-		one.IP, one.IP6 = service.Split(addresses[uid])
+		one.IP = addresses[uid]
 		own = append(own, one)
 	}
 	if len(own) == 0 {
 		return noPolicies
 	}
-	last := &w.plans[nft.FamilyOf(own[0].Addr())]
+	last := &w.plans[nft.FamilyOf(own[0].IP)]
 	if last.version != w.version || !reflect.DeepEqual(own, last.pods) {
 		*last = policyPlan{policy.Make(w.state, own), w.version, own}
 	}

@@ -144,8 +144,7 @@ func (t *tracer) checkPolicies(does string, pod *corev1.Pod, from netip.Addr, to
 	}
 	j := t.judges[ip]
 	if j == nil {
-		own := policy.Pod{Namespace: pod.Namespace, Labels: pod.Labels, Ports: podspec.NamedPorts(pod)}
-		own.IP, own.IP6 = service.Split(ip)
+		own := policy.Pod{Namespace: pod.Namespace, Labels: pod.Labels, IP: ip, Ports: podspec.NamedPorts(pod)}
 		j = policy.NewJudge(t.policies, own)
 		t.judges[ip] = j
 	}

@@ -224,7 +224,7 @@ func (t *tracer) dispatch(node *corev1.Node, from netip.Addr, to netip.AddrPort,
 	} else {
 		t.addStep("service", "%s is the %s of Service %s/%s, port %s", to, way.Kind(), way.Service.Namespace, way.Service.Name.Name, portText(way.Port))
 	}
-	if from.IsValid() && way.RefusesAddr(from) {
+	if from.IsValid() && way.Refuses(from) {
 		return t.end(false, "refused by node %s: spec.loadBalancerSourceRanges of the Service has no CIDR that contains %s", node.Name, from)
 	}
 	if way.Left {
@@ -242,13 +242,13 @@ func (t *tracer) dispatch(node *corev1.Node, from netip.Addr, to netip.AddrPort,
 		if u.Unused != "" {
 			use = "not used: " + u.Unused
 		}
-		t.addStep("endpoint", "%s%s: %s", u.Address, t.ownerText(u.Target.Addr()), use)
+		t.addStep("endpoint", "%s%s: %s", u.Address, t.ownerText(u.Target.IP), use)
 	}
 	if len(way.Targets) == 0 {
 		return t.end(false, "refused by node %s: the Service has no usable endpoint", node.Name)
 	}
 	for _, target := range way.Targets {
-		if err := t.forward(node, from, netip.AddrPortFrom(target.Addr(), target.Port), true, hops); err != nil {
+		if err := t.forward(node, from, netip.AddrPortFrom(target.IP, target.Port), true, hops); err != nil {
 			return err
 		}
 	}
@@ -290,7 +290,7 @@ func (t *tracer) lookup(node *corev1.Node, to netip.AddrPort, inside bool) *serv
 func (t *tracer) serviceNode(node *corev1.Node) *service.Node {
 	out := &service.Node{Name: node.Name, Loopback: true}
 	for _, ip := range nodeIPs(node) {
-		out.Addresses, out.Addresses6 = service.Append(out.Addresses, out.Addresses6, ip)
+		out.Addresses = append(out.Addresses, ip)
 	}
 	for ip, pod := range t.pods {
 		if pod.Spec.NodeName != node.Name {

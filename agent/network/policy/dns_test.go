@@ -43,7 +43,7 @@ func TestClusterNamesOnly(t *testing.T) {
 		st.SetPeers(bind.Name, bind)
 		var want []netip.Addr
 		if denied {
-			want = append(want, pods[0].Addr())
+			want = append(want, pods[0].IP)
 		}
 		if got := Make(st, pods).ClusterNamesOnly; !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v, under\n%s", got, want, policies)

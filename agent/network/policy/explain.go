@@ -16,22 +16,15 @@ import (
 
 // Connection describes the first packet of a connection.
 type Connection struct {
-	From, To   service.IP
-	Protocol   uint8 // of IP
-	Port       uint16
-	From6, To6 netip.Addr
+	From, To netip.Addr
+	Protocol uint8 // of IP
+	Port     uint16
 }
 
 // Between returns a connection of either family.
 func Between(from netip.Addr, to netip.AddrPort, protocol uint8) Connection {
-	c := Connection{Protocol: protocol, Port: to.Port()}
-	c.From, c.From6 = service.Split(from)
-	c.To, c.To6 = service.Split(to.Addr())
-	return c
+	return Connection{From: from, To: to.Addr(), Protocol: protocol, Port: to.Port()}
 }
-
-func (c *Connection) from() netip.Addr { return service.Join(c.From, c.From6) }
-func (c *Connection) to() netip.Addr   { return service.Join(c.To, c.To6) }
 
 // Verdict is what the policies for one pod say of a connection.
 type Verdict struct {
@@ -56,7 +49,7 @@ type policyPlan struct {
 
 // NewJudge makes the plans for a pod.
 func NewJudge(state *State, pod Pod) *Judge {
-	j := &Judge{pod: pod.Addr(), all: Make(state, []Pod{pod})}
+	j := &Judge{pod: pod.IP, all: Make(state, []Pod{pod})}
 	for _, p := range state.inOrder() {
 		if p.Namespace == pod.Namespace {
 			one := &State{policies: map[service.Name]*Policy{p.Name: p}, slices: state.slices}
@@ -73,7 +66,7 @@ func (j *Judge) Verdict(c Connection) (v Verdict, err error) {
 		return v, err
 	}
 	set := setIngress
-	if c.from() == j.pod {
+	if c.From == j.pod {
 		set = setEgress
 	}
 	for _, o := range j.each {
@@ -174,10 +167,10 @@ func (c *Connection) load(e *expr.Payload) []byte {
 	switch {
 	case e.Base == expr.PayloadBaseTransportHeader:
 		return append(binary.BigEndian.AppendUint16(nil, c.Port), 0, 0)
-	case e.Offset == nft.FamilyOf(c.from()).Offset(nft.Source):
-		return c.from().AsSlice()
+	case e.Offset == nft.FamilyOf(c.From).Offset(nft.Source):
+		return c.From.AsSlice()
 	}
-	return c.to().AsSlice()
+	return c.To.AsSlice()
 }
 
 // lookup returns the element of a set that has the key, nil if none has.

@@ -20,13 +20,13 @@ func (p *planner) peers(namespace string, peer Peer) string {
 	p.set(name, func() nft.Set {
 		s := nft.Set{Key: []nft.Type{p.family.Address()}}
 		for _, slice := range p.selected(namespace, peer.Selected) {
-			for _, ip := range service.Of(p.family, slice.Addresses, slice.Addresses6) {
+			for _, ip := range service.Of(p.family, slice.Addresses) {
 				s.Elements = append(s.Elements, nft.At(ip).Element())
 			}
 		}
 		for _, pod := range p.pods {
 			if peer.Own != nil && pod.Namespace == namespace && peer.Own.Matches(pod.Labels) {
-				s.Elements = append(s.Elements, nft.At(pod.Addr()).Element())
+				s.Elements = append(s.Elements, nft.At(pod.IP).Element())
 			}
 		}
 		return s
@@ -45,7 +45,7 @@ func (p *planner) portsOf(namespace, selected string, o *Ports) string {
 				if port.Name != o.Name || port.Protocol != o.Protocol {
 					continue
 				}
-				for _, ip := range service.Of(p.family, slice.Addresses, slice.Addresses6) {
+				for _, ip := range service.Of(p.family, slice.Addresses) {
 					s.Elements = append(s.Elements, nft.At(ip).Protocol(port.Protocol).Port(port.Port).Element())
 				}
 			}

@@ -83,7 +83,7 @@ type selector struct{ namespace, selected string }
 func Make(state *State, pods []Pod) *Plan {
 	p := &planner{state: state, pods: pods, plan: Plan{Pods: pods}, chainByContent: map[string]string{}, chains: map[string]bool{}, sets: map[string]bool{}, known: map[selector]bool{}}
 	if len(pods) > 0 {
-		p.family = nft.FamilyOf(pods[0].Addr())
+		p.family = nft.FamilyOf(pods[0].IP)
 	}
 	for _, s := range state.slices {
 		p.known[selector{s.Namespace, s.Selected}] = true
@@ -94,7 +94,7 @@ func Make(state *State, pods []Pod) *Plan {
 		var verdicts, counts []nft.Element
 		for i := range pods {
 			if chain := p.podChain(d, &pods[i], policies); chain != "" {
-				at := nft.At(pods[i].Addr())
+				at := nft.At(pods[i].IP)
 				verdicts = append(verdicts, at.To(nft.Chained(chain)))
 				counts = append(counts, at.To(nft.ChainedFor(pods[i].UID, chainDeny)))
 			}
@@ -110,7 +110,7 @@ func Make(state *State, pods []Pod) *Plan {
 	}
 	for i := range pods {
 		if state.DeniesOutsideNames(&pods[i]) {
-			p.plan.ClusterNamesOnly = append(p.plan.ClusterNamesOnly, pods[i].Addr())
+			p.plan.ClusterNamesOnly = append(p.plan.ClusterNamesOnly, pods[i].IP)
 		}
 	}
 	p.restrictOwnProxy(policies)

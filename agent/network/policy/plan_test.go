@@ -38,7 +38,7 @@ var pods = []Pod{
 	{Namespace: "other", Labels: labels.Set{"app": "web"}, IP: ip("10.42.1.4")},
 }
 
-func ip(text string) service.IP { return netip.MustParseAddr(text).As4() }
+func ip(text string) netip.Addr { return netip.MustParseAddr(text) }
 
 // world has the policies of a text, and the peers that the leader finds for them.
 func world(t *testing.T, text string, peers map[string][]string) *State {

@@ -79,7 +79,7 @@ func (p *planner) restrictOwnProxy(policies []*Policy) {
 		if restricted {
 			c.add("", p.dispatch(ingress.at, ingress.denied))
 			c.add("", nft.Rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chainDeny}})
-			verdicts = append(verdicts, nft.At(pod.Addr()).To(nft.Chained(p.chain(&ingress, &c))))
+			verdicts = append(verdicts, nft.At(pod.IP).To(nft.Chained(p.chain(&ingress, &c))))
 		}
 	}
 	p.plan.Sets = append(p.plan.Sets, nft.Set{Name: setOwnProxy, Key: []nft.Type{p.family.Address()}, Verdicts: true, Elements: nft.Sort(verdicts)})

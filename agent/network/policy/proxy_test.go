@@ -9,13 +9,12 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/shepherd-project/shepherd/agent/network/nft"
-	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
 // A policy says the same of the node's own proxy and of another node's, and admits nobody else for it.
 func TestPoliciesNameTheProxy(t *testing.T) {
 	const system, name = "namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}", "podSelector: {matchLabels: {app.kubernetes.io/name: shepherd-ingress}}"
-	pod, own, remote, node := service.IP{10, 42, 0, 2}, service.IP{10, 42, 0, 255}, service.IP{10, 42, 1, 255}, service.IP{192, 0, 2, 1}
+	pod, own, remote, node := netip.MustParseAddr("10.42.0.2"), netip.MustParseAddr("10.42.0.255"), netip.MustParseAddr("10.42.1.255"), netip.MustParseAddr("192.0.2.1")
 	for rules, want := range map[string]bool{
 		"[]": false,
 		"[{from: [{" + system + ", " + name + "}]}]":                        true,
@@ -37,10 +36,10 @@ func TestPoliciesNameTheProxy(t *testing.T) {
 		}
 		state := NewState()
 		state.SetPolicy(p.Name, p)
-		state.SetProxy(nft.IPv4, netip.AddrFrom4(own))
+		state.SetProxy(nft.IPv4, own)
 		plan := Make(state, []Pod{{UID: "a", Namespace: "shop", IP: pod}})
-		plan.Sets = append(plan.Sets, nft.Set{Name: SetProxies, Key: []nft.Type{nft.Address}, Elements: []nft.Element{nft.At(netip.AddrFrom4(remote)).Element()}})
-		passes := func(rules []nft.Rule, from service.IP) bool {
+		plan.Sets = append(plan.Sets, nft.Set{Name: SetProxies, Key: []nft.Type{nft.Address}, Elements: []nft.Element{nft.At(remote).Element()}})
+		passes := func(rules []nft.Rule, from netip.Addr) bool {
 			ok, err := (&Plan{Sets: plan.Sets, Chains: plan.Chains, Rules: rules}).Passes(Connection{From: from, To: pod, Protocol: unix.IPPROTO_TCP, Port: 80})
 			if err != nil {
 				t.Fatal(err)

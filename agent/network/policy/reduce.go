@@ -133,7 +133,7 @@ func ReducePeers(o *discoveryv1.EndpointSlice) *Peers {
 	for i := range o.Endpoints {
 		for _, text := range o.Endpoints[i].Addresses {
 			if a, err := netip.ParseAddr(text); err == nil && family.Has(a) {
-				p.Addresses, p.Addresses6 = service.Append(p.Addresses, p.Addresses6, a)
+				p.Addresses = append(p.Addresses, a)
 			}
 		}
 	}

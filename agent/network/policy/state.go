@@ -69,25 +69,21 @@ type Peer struct {
 // Peers is the compact form of a slice with the addresses of peers.
 type Peers struct {
 	service.Name
-	Selected   string
-	Addresses  []service.IP
-	Addresses6 []netip.Addr
-	Ports      []service.Port // named ports that policies ask for
+	Selected  string
+	Addresses []netip.Addr
+	Ports     []service.Port // named ports that policies ask for
 }
 
 // Pod is one of the node's own. All but its UID and address is kept on disk, too.
+// A pod with two addresses is in two plans, one for each family.
 type Pod struct {
 	UID       string         `json:"-"`
 	Namespace string         `json:"namespace"`
 	Name      string         `json:"name,omitempty"` // records of earlier versions have none
 	Labels    labels.Set     `json:"labels,omitempty"`
-	IP        service.IP     `json:"-"`
+	IP        netip.Addr     `json:"-"`
 	Ports     []service.Port `json:"ports,omitempty"` // those with a name
-	IP6       netip.Addr     `json:"-"`
 }
-
-// Addr returns its address. A pod with two addresses is in two plans, one for each family.
-func (p *Pod) Addr() netip.Addr { return service.Join(p.IP, p.IP6) }
 
 // State is all policies and peers. It is not safe for concurrent use.
 type State struct {

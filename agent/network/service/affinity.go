@@ -61,11 +61,6 @@ func (p *Plan) KeepsSessions(old *Plan) bool {
 	return true
 }
 
-// Allows is AllowsSession for a plan of IPv4.
-func (p *Plan) Allows(session nft.Element, inside func(IP) bool) bool {
-	return p.AllowsSession(session, func(ip netip.Addr) bool { return ip.Is4() && inside(ip.As4()) })
-}
-
 // AllowsSession reports whether an element of SetSessions still leads to an endpoint of its frontend.
 // inside reports whether a client is the node itself or one of its pods.
 func (p *Plan) AllowsSession(session nft.Element, inside func(netip.Addr) bool) bool {
@@ -96,7 +91,7 @@ func (a affinity) recording(r Rules) ([]nft.Set, []nft.Chain) {
 	}
 	timeouts := map[nft.Fields]uint32{} // whatever the protocol
 	for t, seconds := range a {
-		key := nft.At(t.front.Addr()).Port(t.front.Port).Address(t.target.Addr()).Port(t.target.Port)
+		key := nft.At(t.front.IP).Port(t.front.Port).Address(t.target.IP).Port(t.target.Port)
 		timeouts[key] = max(timeouts[key], seconds)
 	}
 	var endpoints []nft.Element

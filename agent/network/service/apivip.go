@@ -24,7 +24,7 @@ func (p *planner) apiAtVIP() {
 		return
 	}
 	targets := p.out.Servers
-	if i := slices.IndexFunc(targets, func(t Target) bool { return slices.Contains(p.addresses, t.Addr()) }); i >= 0 {
+	if i := slices.IndexFunc(targets, func(t Target) bool { return slices.Contains(p.addresses, t.IP) }); i >= 0 {
 		targets = targets[i : i+1]
 	}
 	p.add(&p.out.Fronts, f, targets, &Service{Sticky: true}, 0)

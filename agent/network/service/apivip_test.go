@@ -15,7 +15,7 @@ func TestAPIAtVIP(t *testing.T) {
 	front := FrontAt(vip.Addr(), unix.IPPROTO_TCP, vip.Port())
 	a, b, c := Target{IP: ip("192.0.2.1"), Port: 9876}, Target{IP: ip("192.0.2.2"), Port: 9876}, Target{IP: ip("192.0.2.3"), Port: 9876}
 	for name, test := range map[string]struct {
-		own        IP
+		own        netip.Addr
 		ready      []Target
 		dead       map[Target]bool
 		wantTarget []Target
@@ -37,9 +37,9 @@ func TestAPIAtVIP(t *testing.T) {
 		state.SetSlice(api, slice)
 		if test.ready != nil {
 			thief := Name{"d", "thief"}
-			state.SetService(thief, &Service{Name: thief, ClusterIP: ip("10.43.0.7"), External: []IP{vip.Addr().As4()}, Ports: []Port{{Protocol: unix.IPPROTO_TCP, Port: 9876}}})
+			state.SetService(thief, &Service{Name: thief, ClusterIP: ip("10.43.0.7"), External: []netip.Addr{vip.Addr()}, Ports: []Port{{Protocol: unix.IPPROTO_TCP, Port: 9876}}})
 		}
-		plan := Make(state, &Node{Name: "n", Addresses: []IP{test.own}, Dead: test.dead})
+		plan := Make(state, &Node{Name: "n", Addresses: []netip.Addr{test.own}, Dead: test.dead})
 		var got []Target
 		for _, e := range plan.endpoints(front) {
 			got = append(got, plan.targetOf(&e))

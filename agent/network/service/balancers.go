@@ -45,7 +45,7 @@ func (p *planner) nodeBalancers(byAge []*Service) {
 		for i := range s.Ports {
 			port := &s.Ports[i]
 			p.external(s, port, slices.DeleteFunc(slices.Clone(p.node.Balancers[s.Name]), func(f Front) bool {
-				return f.Protocol != port.Protocol || f.Port != port.Port || !p.family.Has(f.Addr())
+				return f.Protocol != port.Protocol || f.Port != port.Port || !p.family.Has(f.IP)
 			}))
 		}
 	}
@@ -53,5 +53,5 @@ func (p *planner) nodeBalancers(byAge []*Service) {
 
 // isBalancer reports whether a frontend is one of a Service's load balancer.
 func (p *planner) isBalancer(s *Service, f Front) bool {
-	return slices.Contains(s.balancers(p.family), f.Addr()) || slices.Contains(p.node.Balancers[s.Name], f)
+	return slices.Contains(s.balancers(p.family), f.IP) || slices.Contains(p.node.Balancers[s.Name], f)
 }

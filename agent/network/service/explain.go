@@ -51,7 +51,7 @@ func NewGuide(state *State, node *Node) *Guide {
 // Way returns the routing of connections to f, or nil if f is not a frontend. inside selects the routing
 // for the node itself and its pods.
 func (g *Guide) Way(f Front, inside bool) *Way {
-	plan := g.plans[nft.FamilyOf(f.Addr())]
+	plan := g.plans[nft.FamilyOf(f.IP)]
 	w := &Way{Service: g.Owners[f].Service, Port: g.Owners[f].Port, front: f, node: g.node, plan: plan, inside: inside}
 	fronts := plan.Inside
 	at, ours := find(fronts, f)
@@ -78,11 +78,11 @@ func (w *Way) Kind() string {
 	switch {
 	case w.Service == nil:
 		return "host port"
-	case w.front.Addr() == w.Service.clusterIP(w.plan.Family):
+	case w.front.IP == w.Service.clusterIP(w.plan.Family):
 		return "cluster IP"
-	case w.front == w.plan.APIAtVIP || slices.Contains(w.Service.balancers(w.plan.Family), w.front.Addr()):
+	case w.front == w.plan.APIAtVIP || slices.Contains(w.Service.balancers(w.plan.Family), w.front.IP):
 		return "load balancer IP"
-	case slices.Contains(w.Service.external(w.plan.Family), w.front.Addr()):
+	case slices.Contains(w.Service.external(w.plan.Family), w.front.IP):
 		return "external IP"
 	}
 	return "node port"
@@ -90,20 +90,18 @@ func (w *Way) Kind() string {
 
 // local says that a traffic policy keeps to endpoints of the node.
 func (w *Way) local() bool {
-	if w.front.Addr() == w.Service.clusterIP(w.plan.Family) {
+	if w.front.IP == w.Service.clusterIP(w.plan.Family) {
 		return w.Service.InternalLocal
 	}
 	return w.Service.ExternalLocal && !w.inside
 }
 
-// Refuses is RefusesAddr for IPv4.
-func (w *Way) Refuses(client IP) bool { return w.RefusesAddr(netip.AddrFrom4(client)) }
-
-// RefusesAddr reports whether the client is outside the frontend's loadBalancerSourceRanges.
-func (w *Way) RefusesAddr(client netip.Addr) bool {
+// Refuses reports whether the client is outside the frontend's loadBalancerSourceRanges.
+func (w *Way) Refuses(client netip.Addr) bool {
 	p := w.plan
 	return slices.ContainsFunc(p.Strangers, func(e nft.Element) bool {
-		return p.frontOf(&e) == w.front && span(p.Family.Decode(p.afterFront(&e)), p.Family.Decode(e.Data[:])).Contains(client)
+		refused := Span{p.Family.Decode(p.afterFront(&e)), p.Family.Decode(e.Data[:])}
+		return p.frontOf(&e) == w.front && refused.Contains(client)
 	})
 }
 
@@ -145,7 +143,7 @@ func (w *Way) Uses(all []discoveryv1.EndpointSlice) []Use {
 
 func (w *Way) use(o *discoveryv1.Endpoint, port uint16) Use {
 	e, reason := reduceEndpoint(w.plan.Family, o)
-	u := Use{Address: net.JoinHostPort(strings.Join(o.Addresses, ","), strconv.Itoa(int(port))), Target: TargetAt(e.Addr(), port), Node: e.Node, Unused: reason}
+	u := Use{Address: net.JoinHostPort(strings.Join(o.Addresses, ","), strconv.Itoa(int(port))), Target: TargetAt(e.IP, port), Node: e.Node, Unused: reason}
 	switch {
 	case reason != "" || slices.Contains(w.Targets, u.Target):
 	case w.local() && e.Node != w.node.Name:

@@ -10,17 +10,14 @@ import (
 
 // Front is a frontend: the address, protocol and port that clients connect to.
 type Front struct {
-	IP
+	IP       netip.Addr
 	Protocol uint8
 	Port     uint16
-	IP6      netip.Addr
 }
 
 // FrontAt returns a frontend at an address of either family.
 func FrontAt(ip netip.Addr, protocol uint8, port uint16) Front {
-	f := Front{Protocol: protocol, Port: port}
-	f.IP, f.IP6 = Split(ip)
-	return f
+	return Front{IP: ip, Protocol: protocol, Port: port}
 }
 
 // DecodeFront returns the frontend with which the key of an element begins.
@@ -28,45 +25,37 @@ func DecodeFront(f nft.Family, key []byte) Front {
 	return FrontAt(f.Decode(key), key[f.Size()], binary.BigEndian.Uint16(key[f.Size()+4:]))
 }
 
-// Addr returns its address.
-func (f Front) Addr() netip.Addr { return Join(f.IP, f.IP6) }
-
-func (f Front) key() nft.Fields { return nft.At(f.Addr()).Protocol(f.Protocol).Port(f.Port) }
+func (f Front) key() nft.Fields { return nft.At(f.IP).Protocol(f.Protocol).Port(f.Port) }
 
 // compare has the order of keys.
 func (f Front) compare(o Front) int {
-	return cmp.Or(f.Addr().Compare(o.Addr()), cmp.Compare(f.Protocol, o.Protocol), cmp.Compare(f.Port, o.Port))
+	return cmp.Or(f.IP.Compare(o.IP), cmp.Compare(f.Protocol, o.Protocol), cmp.Compare(f.Port, o.Port))
 }
 
 // Target is a backend: the address and port after DNAT.
 type Target struct {
-	IP
+	IP   netip.Addr
 	Port uint16
-	IP6  netip.Addr
 }
 
 // TargetAt returns a target at an address of either family.
 func TargetAt(ip netip.Addr, port uint16) Target {
-	t := Target{Port: port}
-	t.IP, t.IP6 = Split(ip)
-	return t
+	return Target{IP: ip, Port: port}
 }
-
-// Addr returns its address.
-func (t Target) Addr() netip.Addr { return Join(t.IP, t.IP6) }
 
 // Compare orders targets by address and port.
 func (t Target) Compare(o Target) int {
-	return cmp.Or(t.Addr().Compare(o.Addr()), cmp.Compare(t.Port, o.Port))
+	return cmp.Or(t.IP.Compare(o.IP), cmp.Compare(t.Port, o.Port))
 }
 
 // data is a target as an element has it.
-func (t Target) data() nft.Fields { return nft.At(t.Addr()).Port(t.Port) }
+func (t Target) data() nft.Fields { return nft.At(t.IP).Port(t.Port) }
 
 // number identifies a target for hashing. It must not change: all nodes agree by it, also during an upgrade.
 func (t Target) number() uint64 {
-	address := uint64(binary.BigEndian.Uint32(t.IP[:]))
-	if b := t.IP6.As16(); t.IP6.IsValid() {
+	b := t.IP.As16()
+	address := uint64(binary.BigEndian.Uint32(b[12:]))
+	if t.IP.Is6() {
 		address = mix(mix(binary.BigEndian.Uint64(b[:])) ^ binary.BigEndian.Uint64(b[8:]))
 	}
 	return address<<16 | uint64(t.Port)

@@ -20,7 +20,7 @@ type slotCache map[string][]Target
 func (s slotCache) of(targets []Target, before slotCache) []Target {
 	name := make([]byte, 0, 6*len(targets))
 	for _, t := range targets {
-		name = binary.BigEndian.AppendUint16(append(name, t.Addr().AsSlice()...), t.Port)
+		name = binary.BigEndian.AppendUint16(append(name, t.IP.AsSlice()...), t.Port)
 	}
 	slots := s[string(name)]
 	if slots == nil {

@@ -2,6 +2,7 @@ package service
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -11,9 +12,9 @@ import (
 func TestVariables(t *testing.T) {
 	st := NewState()
 	for name, s := range map[Name]*Service{
-		{"default", "kubernetes"}: {ClusterIP: IP{10, 43, 0, 1}, Ports: []Port{{Name: "https", Protocol: unix.IPPROTO_TCP, Port: 443}}},
-		{"shop", "data-base"}:     {ClusterIP: IP{10, 43, 0, 7}, Ports: []Port{{Protocol: unix.IPPROTO_UDP, Port: 53}}},
-		{"other", "hidden"}:       {ClusterIP: IP{10, 43, 0, 8}, Ports: []Port{{Port: 80}}},
+		{"default", "kubernetes"}: {ClusterIP: netip.MustParseAddr("10.43.0.1"), Ports: []Port{{Name: "https", Protocol: unix.IPPROTO_TCP, Port: 443}}},
+		{"shop", "data-base"}:     {ClusterIP: netip.MustParseAddr("10.43.0.7"), Ports: []Port{{Protocol: unix.IPPROTO_UDP, Port: 53}}},
+		{"other", "hidden"}:       {ClusterIP: netip.MustParseAddr("10.43.0.8"), Ports: []Port{{Port: 80}}},
 	} {
 		s.Name = name
 		st.SetService(name, s)

@@ -66,14 +66,14 @@ func (st *State) endpointNames(s *Service) []responder.Endpoint {
 			if !e.Ready && !e.Avoided {
 				continue
 			}
-			key := named{e.Addr(), e.Hostname}
+			key := named{e.IP, e.Hostname}
 			if at, seen := indexes[key]; seen {
 				list[at].Ports = union(list[at].Ports, ports)
 				list[at].Avoided = list[at].Avoided && e.Avoided
 				continue
 			}
 			indexes[key] = len(list)
-			list = append(list, responder.Endpoint{Address: e.Addr(), Hostname: e.Hostname, Ports: ports, Avoided: e.Avoided})
+			list = append(list, responder.Endpoint{Address: e.IP, Hostname: e.Hostname, Ports: ports, Avoided: e.Avoided})
 		}
 	}
 	return list

@@ -15,9 +15,8 @@ type Node struct {
 	// Family is that of the plan. Addresses and host ports of the other one are ignored.
 	Family nft.Family
 	// Addresses are the node's own, at which node ports and host ports are open.
-	Addresses  []IP
-	Addresses6 []netip.Addr
-	HostPorts  []HostPort
+	Addresses []netip.Addr
+	HostPorts []HostPort
 	// Balancers are the frontends that this node has opened for Services with AtNodes.
 	Balancers map[Name][]Front
 	// Loopback opens node ports at 127.0.0.1 too. They are never open at ::1.
@@ -31,11 +30,10 @@ type Node struct {
 
 // HostPort is a port of the node that leads to one of its pods.
 type HostPort struct {
-	IP       // of the node; zero: each of them
+	IP       netip.Addr // of the node; invalid or unspecified: each of them
 	Protocol uint8
 	Port     uint16
 	Pod      Target // its family is that of the port
-	IP6      netip.Addr
 }
 
 // Plan is a node's Service load balancing: the elements of the sets that Sets describes, and the chains
@@ -96,7 +94,7 @@ type Owner struct {
 func Make(state *State, node *Node) *Plan { return newPlanner(state, node, node.Family).plan() }
 
 func newPlanner(state *State, node *Node, f nft.Family) *planner {
-	return &planner{state: state, node: node, family: f, addresses: Of(f, node.Addresses, node.Addresses6), out: Plan{Family: f},
+	return &planner{state: state, node: node, family: f, addresses: Of(f, node.Addresses), out: Plan{Family: f},
 		taken: make(map[Front]bool, len(state.services)), chains: map[picker][16]byte{}, slots: slotCache{}}
 }
 
@@ -149,7 +147,7 @@ func (p *planner) nodePorts(_ *Service, port *Port) []Front {
 	}
 	fronts := frontsAt(p.addresses, port.Protocol, port.NodePort)
 	if p.node.Loopback && p.family == nft.IPv4 {
-		fronts = append(fronts, Front{IP: IP{127, 0, 0, 1}, Protocol: port.Protocol, Port: port.NodePort})
+		fronts = append(fronts, Front{IP: netip.AddrFrom4([4]byte{127, 0, 0, 1}), Protocol: port.Protocol, Port: port.NodePort})
 	}
 	return fronts
 }
@@ -235,7 +233,7 @@ func (p *planner) keepDraining(f Front) {
 func (p *planner) restrictSources(f Front, sources []netip.Prefix) {
 	for _, own := range p.addresses {
 		if slices.ContainsFunc(sources, func(n netip.Prefix) bool { return n.Contains(own) }) {
-			sources = append(slices.Clone(sources), netip.PrefixFrom(f.Addr(), own.BitLen()))
+			sources = append(slices.Clone(sources), netip.PrefixFrom(f.IP, own.BitLen()))
 			break
 		}
 	}
@@ -246,14 +244,14 @@ func (p *planner) restrictSources(f Front, sources []netip.Prefix) {
 }
 
 func (p *planner) hostPort(h *HostPort) {
-	if !p.family.Has(h.Pod.Addr()) {
+	if !p.family.Has(h.Pod.IP) {
 		return
 	}
-	ip := Join(h.IP, h.IP6)
-	addresses := []netip.Addr{ip}
-	if ip.IsUnspecified() {
+	addresses := []netip.Addr{h.IP}
+	loopback := h.IP.Is4() && h.IP.IsLoopback() && p.family == nft.IPv4
+	if !h.IP.IsValid() || h.IP.IsUnspecified() {
 		addresses = p.addresses
-	} else if loopback := h.IP[0] == 127 && p.family == nft.IPv4; !loopback && !slices.Contains(p.addresses, ip) {
+	} else if !loopback && !slices.Contains(p.addresses, h.IP) {
 		return // a pod must not take over the address of another machine
 	}
 	for _, f := range frontsAt(addresses, h.Protocol, h.Port) {
@@ -323,14 +321,14 @@ func (p *planner) targets(s *Service, port *Port, local bool) []Target {
 func (p *planner) rank(slice *Slice, port uint16, local bool) {
 	for i := range slice.Endpoints {
 		e := &slice.Endpoints[i]
-		if e.Avoided || local && e.Node != p.node.Name || !p.family.Has(e.Addr()) {
+		if e.Avoided || local && e.Node != p.node.Name || !p.family.Has(e.IP) {
 			continue
 		}
-		t, rank := TargetAt(e.Addr(), port), 0
+		t, rank := TargetAt(e.IP, port), 0
 		if e.Leaving {
 			rank = rankLeaving
 		}
-		if p.node.Lost[e.Node] && e.Node != p.node.Name || p.node.Dead[t] || p.node.Silent[t.Addr()] {
+		if p.node.Lost[e.Node] && e.Node != p.node.Name || p.node.Dead[t] || p.node.Silent[t.IP] {
 			rank += 2
 		}
 		p.ranked[rank] = append(p.ranked[rank], t)

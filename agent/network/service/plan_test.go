@@ -17,7 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 )
 
-func ip(text string) IP { return netip.MustParseAddr(text).As4() }
+func ip(text string) netip.Addr { return netip.MustParseAddr(text) }
 
 // text shows where the frontends of a plan lead, one a line.
 func text(p *Plan) string {
@@ -57,7 +57,7 @@ func TestPlan(t *testing.T) {
 	base := Service{Name: Name{"d", "web"}, ClusterIP: ip("10.43.0.7"), Ports: []Port{web}}
 	ready := func(address, node string) Endpoint { return Endpoint{IP: ip(address), Node: node, Ready: true} }
 	leaving := func(address, node string) Endpoint { return Endpoint{IP: ip(address), Node: node, Leaving: true} }
-	node := Node{Name: "a", Addresses: []IP{ip("192.0.2.1")}}
+	node := Node{Name: "a", Addresses: []netip.Addr{ip("192.0.2.1")}}
 	for _, c := range []struct {
 		name      string
 		change    func(*Service, *Node)
@@ -98,14 +98,14 @@ inside 192.0.2.1:30080/6 in-any-1 10.42.2.2:8080`},
 10.43.0.7:80/6 same-64
 192.0.2.1:30080/6 same-64`},
 		{"external addresses, none of them a cluster IP", func(s *Service, _ *Node) {
-			s.External, s.Balancers = []IP{ip("10.43.0.7"), ip("198.51.100.7")}, []IP{ip("198.51.100.8")}
+			s.External, s.Balancers = []netip.Addr{ip("10.43.0.7"), ip("198.51.100.7")}, []netip.Addr{ip("198.51.100.8")}
 			s.Ports[0].NodePort = 0
 		}, []Endpoint{ready("10.42.1.2", "a")}, `
 10.43.0.7:80/6 any-1 10.42.1.2:8080
 198.51.100.7:80/6 any-1 10.42.1.2:8080
 198.51.100.8:80/6 any-1 10.42.1.2:8080`},
 		{"a load balancer for some callers", func(s *Service, n *Node) {
-			s.Balancers, s.Callers = []IP{ip("192.0.2.1"), ip("198.51.100.8")}, parseSourceRanges([]string{" 010.0.0.0/8", "10.1.0.0/16", "203.0.113.9/24", "fd00::/8"})
+			s.Balancers, s.Callers = []netip.Addr{ip("192.0.2.1"), ip("198.51.100.8")}, parseSourceRanges([]string{" 010.0.0.0/8", "10.1.0.0/16", "203.0.113.9/24", "fd00::/8"})
 		}, []Endpoint{ready("10.42.1.2", "a")}, `
 10.43.0.7:80/6 any-1 10.42.1.2:8080
 192.0.2.1:30080/6 any-1 10.42.1.2:8080
@@ -115,13 +115,13 @@ inside 192.0.2.1:30080/6 in-any-1 10.42.2.2:8080`},
 198.51.100.8:80/6 any-1 10.42.1.2:8080
 198.51.100.8:80/6 not 0.0.0.0-9.255.255.255 11.0.0.0-203.0.112.255 203.0.114.0-255.255.255.255`},
 		{"its holder calls from its address", func(s *Service, n *Node) {
-			s.Balancers, s.Callers, s.Ports[0].NodePort = []IP{ip("198.51.100.8")}, parseSourceRanges([]string{"192.0.2.0/24"}), 0
+			s.Balancers, s.Callers, s.Ports[0].NodePort = []netip.Addr{ip("198.51.100.8")}, parseSourceRanges([]string{"192.0.2.0/24"}), 0
 		}, nil, `
 10.43.0.7:80/6 refuse
 198.51.100.8:80/6 not 0.0.0.0-192.0.1.255 192.0.3.0-198.51.100.7 198.51.100.9-255.255.255.255
 198.51.100.8:80/6 refuse`},
 		{"a load balancer for everybody", func(s *Service, n *Node) {
-			s.Balancers, s.Callers, s.Ports[0].NodePort = []IP{ip("198.51.100.8")}, parseSourceRanges([]string{"0.0.0.0/0", "10.0.0.0/8"}), 0
+			s.Balancers, s.Callers, s.Ports[0].NodePort = []netip.Addr{ip("198.51.100.8")}, parseSourceRanges([]string{"0.0.0.0/0", "10.0.0.0/8"}), 0
 		}, nil, `
 10.43.0.7:80/6 refuse
 198.51.100.8:80/6 refuse`},
@@ -174,7 +174,7 @@ func TestAnotherProxyLeadsConnections(t *testing.T) {
 		s.Labels = c.labels
 		st := NewState()
 		st.SetService(NameOf(s), Reduce(s, true))
-		if got := text(Make(st, &Node{Name: "a", Addresses: []IP{ip("192.0.2.1")}})); got != c.want {
+		if got := text(Make(st, &Node{Name: "a", Addresses: []netip.Addr{ip("192.0.2.1")}})); got != c.want {
 			t.Errorf("%v: got\n%s\nwant\n%s", c.labels, got, c.want)
 		}
 	}
@@ -202,7 +202,7 @@ func TestOlderServiceHasTheAddress(t *testing.T) {
 	st := NewState()
 	for i, name := range []string{"young", "old"} {
 		id, at := Name{"d", name}, ip(fmt.Sprint("10.42.1.", i+2))
-		st.SetService(id, &Service{Name: id, Created: int64(100 - i), ClusterIP: IP{10, 43, 0, byte(i + 1)}, External: []IP{ip("198.51.100.7")},
+		st.SetService(id, &Service{Name: id, Created: int64(100 - i), ClusterIP: netip.AddrFrom4([4]byte{10, 43, 0, byte(i + 1)}), External: []netip.Addr{ip("198.51.100.7")},
 			Ports: []Port{{Protocol: unix.IPPROTO_TCP, Port: 80}}})
 		st.SetSlice(id, &Slice{Name: id, Service: name, Endpoints: []Endpoint{{IP: at, Ready: true}}, Ports: []Port{{Protocol: unix.IPPROTO_TCP, Port: 80}}})
 	}
@@ -222,7 +222,7 @@ func TestClientsStay(t *testing.T) {
 	for _, n := range []int{2, 10, 300} {
 		var targets []Target
 		for i := range n {
-			targets = append(targets, Target{IP: IP{10, 42, byte(i >> 8), byte(i)}, Port: 80})
+			targets = append(targets, Target{IP: netip.AddrFrom4([4]byte{10, 42, byte(i >> 8), byte(i)}), Port: 80})
 		}
 		before, after := assignSlots(targets), assignSlots(targets[1:])
 		if len(before) != len(after) {
@@ -249,13 +249,13 @@ func BenchmarkStickyServices(b *testing.B) {
 		name := Name{"d", fmt.Sprint(service)}
 		s := &Slice{Name: name, Service: name.Name, Ports: []Port{{Protocol: unix.IPPROTO_TCP, Port: 80}}}
 		for i := range endpoints {
-			s.Endpoints = append(s.Endpoints, Endpoint{IP: IP{10, 42, byte(service), byte(i)}, Ready: true})
+			s.Endpoints = append(s.Endpoints, Endpoint{IP: netip.AddrFrom4([4]byte{10, 42, byte(service), byte(i)}), Ready: true})
 		}
 		st.SetSlice(name, s)
 	}
 	for i := range 100 {
 		name := Name{"d", fmt.Sprint(i)}
-		st.SetService(name, &Service{Name: name, ClusterIP: IP{10, 43, 0, byte(i)}, Sticky: true, Ports: []Port{{Protocol: unix.IPPROTO_TCP, Port: 80}}})
+		st.SetService(name, &Service{Name: name, ClusterIP: netip.AddrFrom4([4]byte{10, 43, 0, byte(i)}), Sticky: true, Ports: []Port{{Protocol: unix.IPPROTO_TCP, Port: 80}}})
 		slice(i, 200)
 	}
 	for i := 0; b.Loop(); i++ {

@@ -48,10 +48,14 @@ func Reduce(s *corev1.Service, external bool) *Service {
 		Check:         uint16(s.Spec.HealthCheckNodePort),
 		API:           wire.ClusterVIP(s),
 	}
-	out.ClusterIP, out.ClusterIP6 = Split(ip)
+	if ip.Is4() {
+		out.ClusterIP = ip
+	} else {
+		out.ClusterIP6 = ip
+	}
 	for _, text := range s.Spec.ClusterIPs {
 		if other, ok := parse(text); ok && other.Is4() && ip.Is6() {
-			out.ClusterIP = other.As4()
+			out.ClusterIP = other
 		} else if ok && other.Is6() && ip.Is4() {
 			out.ClusterIP6 = other
 		}
@@ -63,7 +67,7 @@ func Reduce(s *corev1.Service, external bool) *Service {
 	if external {
 		for _, text := range s.Spec.ExternalIPs {
 			if ip, ok := parse(text); ok {
-				out.External, out.External6 = Append(out.External, out.External6, ip)
+				out.External = append(out.External, ip)
 			}
 		}
 	}
@@ -72,7 +76,7 @@ func Reduce(s *corev1.Service, external bool) *Service {
 			continue // the load balancer proxies, so packets arrive with another destination
 		}
 		if ip, ok := parse(in.IP); ok && s.Spec.Type == corev1.ServiceTypeLoadBalancer {
-			out.Balancers, out.Balancers6 = Append(out.Balancers, out.Balancers6, ip)
+			out.Balancers = append(out.Balancers, ip)
 		}
 	}
 	reduceBalancer(s, out)
@@ -87,7 +91,6 @@ func Reduce(s *corev1.Service, external bool) *Service {
 	}
 	if _, other := s.Labels[labelProxy]; other {
 		out.Served, out.External, out.Balancers, out.Check = true, nil, nil, 0
-		out.External6, out.Balancers6 = nil, nil
 		for i := range out.Ports {
 			out.Ports[i].NodePort = 0
 		}
@@ -171,8 +174,7 @@ func reduceEndpoint(f nft.Family, e *discoveryv1.Endpoint) (end Endpoint, reason
 	c := &e.Conditions
 	ready := c.Ready == nil || *c.Ready
 	serving := c.Serving == nil || *c.Serving
-	end = Endpoint{Ready: ready, Leaving: !ready && serving && c.Terminating != nil && *c.Terminating}
-	end.IP, end.IP6 = Split(ip)
+	end = Endpoint{IP: ip, Ready: ready, Leaving: !ready && serving && c.Terminating != nil && *c.Terminating}
 	if e.NodeName != nil {
 		end.Node = intern(*e.NodeName)
 	}

@@ -8,16 +8,7 @@ import (
 )
 
 // Span is a range of addresses of one family, both ends included.
-type Span struct {
-	First, Last   IP
-	First6, Last6 netip.Addr
-}
-
-func span(first, last netip.Addr) (s Span) {
-	s.First, s.First6 = Split(first)
-	s.Last, s.Last6 = Split(last)
-	return s
-}
+type Span struct{ First, Last netip.Addr }
 
 // SpanOf returns the addresses of a network.
 func SpanOf(n netip.Prefix) Span {
@@ -26,11 +17,11 @@ func SpanOf(n netip.Prefix) Span {
 		b[bit/8] |= 0x80 >> (bit % 8)
 	}
 	last, _ := netip.AddrFromSlice(b)
-	return span(n.Masked().Addr(), last)
+	return Span{n.Masked().Addr(), last}
 }
 
 // Ends returns the first and the last address.
-func (s Span) Ends() (first, last netip.Addr) { return Join(s.First, s.First6), Join(s.Last, s.Last6) }
+func (s Span) Ends() (first, last netip.Addr) { return s.First, s.Last }
 
 // Contains reports whether the address is in the span.
 func (s Span) Contains(ip netip.Addr) bool {
@@ -61,25 +52,25 @@ func Except(all netip.Prefix, without []netip.Prefix) (left []Span) {
 	for _, hole := range Union(holes) {
 		first, last := hole.Ends()
 		if next.Less(first) {
-			left = append(left, span(next, first.Prev()))
+			left = append(left, Span{next, first.Prev()})
 		}
 		if !last.Less(end) {
 			return left
 		}
 		next = last.Next()
 	}
-	return append(left, span(next, end))
+	return append(left, Span{next, end})
 }
 
 // Union returns the same addresses as spans that are in order and apart from each other.
 func Union(spans []Span) (out []Span) {
 	spans = slices.Clone(spans)
-	slices.SortFunc(spans, func(a, b Span) int { return Join(a.First, a.First6).Compare(Join(b.First, b.First6)) })
+	slices.SortFunc(spans, func(a, b Span) int { return a.First.Compare(b.First) })
 	for _, s := range spans {
 		first, last := s.Ends()
 		if n := len(out) - 1; n >= 0 && (out[n].Contains(first) || out[n].Contains(first.Prev())) {
 			if !out[n].Contains(last) {
-				out[n].Last, out[n].Last6 = s.Last, s.Last6
+				out[n].Last = last
 			}
 			continue
 		}

@@ -29,13 +29,14 @@ type Service struct {
 	Name
 	// Created is the creation time in Unix seconds. If two Services want the same external address and
 	// port, the older one wins.
-	Created   int64
-	ClusterIP IP     // zero: it has none of IPv4
-	Alias     string // spec.externalName
-	Balancers []IP   // addresses of the load balancer
+	Created int64
+	// ClusterIP and ClusterIP6 are invalid if it has none of IPv4 or of IPv6.
+	ClusterIP, ClusterIP6 netip.Addr
+	Alias                 string       // spec.externalName
+	Balancers             []netip.Addr // addresses of the load balancer
 	// Callers is spec.loadBalancerSourceRanges. Nil admits all clients.
 	Callers  []netip.Prefix
-	External []IP // spec.externalIPs
+	External []netip.Addr // spec.externalIPs
 	Ports    []Port
 	// Sticky is set for ClientIP session affinity.
 	Sticky bool
@@ -52,8 +53,6 @@ type Service struct {
 	// API is where the cluster's VIP serves the API. Only the ingress Service can have it.
 	API netip.AddrPort
 
-	ClusterIP6            netip.Addr
-	Balancers6, External6 []netip.Addr
 	// Primary is the family of spec.clusterIP.
 	Primary nft.Family
 
@@ -76,17 +75,14 @@ func (s *Service) ClusterIPs() (list []netip.Addr) {
 
 // clusterIP is invalid if the Service has none of that family.
 func (s *Service) clusterIP(f nft.Family) netip.Addr {
-	switch {
-	case f == nft.IPv6:
+	if f == nft.IPv6 {
 		return s.ClusterIP6
-	case s.ClusterIP == IP{}:
-		return netip.Addr{}
 	}
-	return netip.AddrFrom4(s.ClusterIP)
+	return s.ClusterIP
 }
 
-func (s *Service) balancers(f nft.Family) []netip.Addr { return Of(f, s.Balancers, s.Balancers6) }
-func (s *Service) external(f nft.Family) []netip.Addr  { return Of(f, s.External, s.External6) }
+func (s *Service) balancers(f nft.Family) []netip.Addr { return Of(f, s.Balancers) }
+func (s *Service) external(f nft.Family) []netip.Addr  { return Of(f, s.External) }
 
 // Port is one of a Service. Those of pods are kept on disk, too.
 type Port struct {
@@ -108,7 +104,7 @@ type Slice struct {
 
 // Endpoint is one address of a slice.
 type Endpoint struct {
-	IP
+	IP       netip.Addr
 	Node     string // "": not known
 	Hostname string // "": none
 	Ready    bool
@@ -116,11 +112,7 @@ type Endpoint struct {
 	Leaving bool
 	// Avoided marks an endpoint that serves on a node which seems lost. It keeps only its Hostname.
 	Avoided bool
-	IP6     netip.Addr
 }
-
-// Addr returns its address.
-func (e *Endpoint) Addr() netip.Addr { return Join(e.IP, e.IP6) }
 
 // State is all Services and slices. It is not safe for concurrent use.
 type State struct {
@@ -178,7 +170,7 @@ func (st *State) HasSlice(name Name) bool { return st.slices[name] != nil }
 // IsReadyEndpoint reports whether a Service with a cluster IP sends new connections to the address.
 func (st *State) IsReadyEndpoint(ip netip.Addr) bool {
 	for _, s := range st.slices {
-		if !s.Headless && slices.ContainsFunc(s.Endpoints, func(e Endpoint) bool { return e.Ready && e.Addr() == ip }) {
+		if !s.Headless && slices.ContainsFunc(s.Endpoints, func(e Endpoint) bool { return e.Ready && e.IP == ip }) {
 			return true
 		}
 	}
@@ -237,7 +229,7 @@ func (st *State) ReadyOn(node string, service Name) int {
 	for _, slice := range st.slicesByService[service] {
 		for i := range slice.Endpoints {
 			if e := &slice.Endpoints[i]; e.Ready && e.Node == node {
-				found[nft.FamilyOf(e.Addr())][e.Addr()] = true
+				found[nft.FamilyOf(e.IP)][e.IP] = true
 			}
 		}
 	}
