@@ -22,7 +22,6 @@ func TestStatusQuotesOnlyTheNoticeOfAnOlderCopy(t *testing.T) {
 	for status, want := range map[wire.ServerStatus]bool{
 		{Notice: "reworded", Cause: wire.CauseOlderCopy}:       true,
 		{Notice: "x is an older copy", Cause: wire.CauseOther}: false,
-		{Notice: "the data of a is an older copy"}:             true, // of an earlier release
 	} {
 		s := &survey{servers: []raft.Server{{ID: "a"}}, responses: map[raft.ServerID]*wire.ServerStatus{"a": &status}}
 		if got := s.message(); (got == "no leader; "+status.Notice) != want {

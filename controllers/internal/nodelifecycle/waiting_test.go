@@ -53,6 +53,7 @@ func runOnW1(c *plantest.Cluster, workload plan.Object) *corev1.Pod {
 	join := func(name string) {
 		plantest.Edit(c, c.ReadyNodes(name)[0], func(n *corev1.Node) {
 			n.Status.DeclaredFeatures = []string{resource.FeatureFence}
+			plantest.WithAgent(n)
 			n.Labels = map[string]string{corev1.LabelHostname: name}
 		})
 	}
