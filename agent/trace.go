@@ -10,8 +10,6 @@ type (
 	World = trace.World
 	// Call is a connection from a pod.
 	Call = trace.Call
-	// Step is one thing that happens to a connection.
-	Step = trace.Step
 	// Trace is what happens to a connection.
 	Trace = trace.Trace
 	// NodeNetwork is the response to GET /api/v1/nodes/NAME/proxy/network.

@@ -71,15 +71,6 @@ func (w *Watch) SetPeers(peers map[netip.Addr]Peer) {
 	w.tracker.set(peers)
 }
 
-// Set is SetPeers without frequent peers: it takes names by address.
-func (w *Watch) Set(list map[netip.Addr]string) {
-	peers := make(map[netip.Addr]Peer, len(list))
-	for ip, name := range list {
-		peers[ip] = Peer{Name: name}
-	}
-	w.SetPeers(peers)
-}
-
 // step takes the replies since the last step. It returns whom to probe now, and the time to the next step.
 func (w *Watch) step(now time.Time, replies []netip.Addr) (probes []netip.Addr, wait time.Duration) {
 	w.mu.Lock()
