@@ -25,6 +25,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
+	"github.com/shepherd-project/shepherd/agent/internal/deletedvolumes"
 	"github.com/shepherd-project/shepherd/agent/internal/devices"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/heartbeat"
@@ -83,6 +84,8 @@ type Agent struct {
 
 	replicas *replicas.Manager
 	logLinks *loglinks.Linker // nil without PodLogDir
+
+	deletedVolumes *deletedvolumes.Reclaimer // set by newComponents
 
 	defaultAppArmor bool
 

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
+	"github.com/shepherd-project/shepherd/agent/internal/deletedvolumes"
 	"github.com/shepherd-project/shepherd/agent/internal/diskusage"
 	"github.com/shepherd-project/shepherd/agent/internal/dnssync"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
@@ -137,15 +138,22 @@ func (c *components) wirePods() {
 		NodeName: cfg.NodeName, Client: c.client, Volumes: c.volumes, RunReflector: c.nodes.RunReflector, Logger: c.logger,
 		Changed: volumesChanged,
 	})
+	c.deletedVolumes = deletedvolumes.New(deletedvolumes.Config{
+		NodeName: cfg.NodeName, Delete: c.client.Objects().DeleteVolume, Event: c.events.Object, Logger: c.logger.Named("volume"),
+		Stores: []deletedvolumes.Store{
+			{Dir: cfg.localVolumeDir(), Volumes: c.localVolumes.All},
+			{Dir: cfg.replicaDir(), Volumes: c.replicas.All},
+		},
+	})
 	c.volumeTasks = volumetask.New(volumetask.Config{
 		LocalDir: cfg.localVolumeDir(), Transport: c.transport, Relay: c.pool.NewRelayTransport(), Known: c.localVolumes, Volumes: c.volumes, Replicas: c.replicas,
-		Runtime: c.runtime, Pods: c.pods, Freezer: cfg.freezer(c.scope), Logger: c.logger,
+		Runtime: c.runtime, Pods: c.pods, Freezer: cfg.freezer(c.scope), Deleted: c.deletedVolumes, Logger: c.logger,
 	})
 	c.volumeMover = volumemover.New(volumemover.Config{
 		NodeName: cfg.NodeName, LocalDir: cfg.localVolumeDir(), Known: c.localVolumes, Changed: volumesChanged,
 		Volumes: c.volumes, Report: c.client.Objects().ReportMove, Barrier: c.volumeTasks.Barrier,
 		Addresses: c.nodes.IPsOf, Port: peerconn.Port, SetPeers: c.network.SetMovePeers, Logger: c.logger,
-		Puller: c.puller,
+		Puller: c.puller, Deleted: c.deletedVolumes,
 	})
 	c.selfTest = selftest.New(selftest.Config{
 		DataDir: cfg.DataDir, RunDir: cfg.RunDir, ImageDir: cfg.imageStore().Dir, Runtime: c.runtime, Network: c.network, Problems: c.problems,
@@ -175,7 +183,7 @@ func (c *components) wirePods() {
 		HostMemory: func() (hostmemory.Space, error) { return hostmemory.Read(os.DirFS("/"), c.runtime.MemoryCgroups()) },
 		Pods:       c.podSync, Runtime: c.runtime, Volumes: c.volumes, LocalVolumes: c.localVolumes, Deleted: c.deletedPods,
 		Images: c.images, GCHighThreshold: cfg.Images.GCHighThreshold, GCLowThreshold: cfg.Images.GCLowThreshold, GCMinAge: cfg.Images.GCMinAge,
-		BoundPods: c.podStore.Snapshot, LayersInUse: c.layersInUse,
+		BoundPods: c.podStore.Snapshot, LayersInUse: c.layersInUse, DeletedVolumes: c.deletedVolumes,
 		Pressure: c.pressure, SelfTest: c.selfTest, Events: c.events, NodeStatus: c.nodeStatus, Logger: c.logger,
 	})
 }

@@ -13,15 +13,18 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/replicas"
 	"github.com/shepherd-project/shepherd/agent/internal/replicas/drbd"
 	"github.com/shepherd-project/shepherd/agent/runtime"
+	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/agent/volume"
 	"github.com/shepherd-project/shepherd/api/replica/drbdhost"
 	"github.com/shepherd-project/shepherd/api/vipstate"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
+func (c *Config) replicaDir() string { return filepath.Join(c.DataDir, drbdhost.Dir) }
+
 // replicas returns what is needed to stop the node's copies of replicated volumes.
 func (c *Config) replicas(r *runtime.Runtime, volumes func() *volume.Manager) replicas.Config {
-	dataDir, runDir := filepath.Join(c.DataDir, drbdhost.Dir), filepath.Join(c.RunDir, "replicated-volumes")
+	dataDir, runDir := c.replicaDir(), filepath.Join(c.RunDir, "replicated-volumes")
 	logger := cmp.Or(c.Logger, hclog.NewNullLogger())
 	return replicas.Config{
 		NodeName: c.NodeName, DataDir: dataDir, RunDir: runDir, Kernel: drbd.Kernel{DataDir: dataDir, RunDir: runDir}, Logger: logger.Named("replicas"),
@@ -49,6 +52,7 @@ func (a *Agent) openReplicas() (err error) {
 		}
 		return err == nil && wire.NodeReady(node) && !slices.ContainsFunc(node.Status.Conditions, stopping), err
 	}
+	rc.MakeSpace = func(ctx context.Context, dir string, size tree.Usage) { a.deletedVolumes.MakeSpace(ctx, dir, size) }
 	rc.HookShutdown = a.cfg.hookShutdown
 	a.replicas, err = replicas.New(context.Background(), rc)
 	return err

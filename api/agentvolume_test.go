@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/internal/codec"
 	"github.com/shepherd-project/shepherd/api/resource"
 )
@@ -86,6 +87,33 @@ func TestAgentAndVolumes(t *testing.T) {
 	}
 	f.want(f.as("node:n1", "PATCH", volumes+"/going", merge, gone), http.StatusOK, "")
 	f.want(f.do("GET", volumes+"/going", "", ""), http.StatusNotFound, "")
+}
+
+func TestAgentDeletesOnlyItsVolumesOfDeletedClaims(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	for name, c := range map[string]struct {
+		change func(*corev1.PersistentVolume)
+		code   int
+	}{
+		"kept":     {func(*corev1.PersistentVolume) {}, http.StatusOK},
+		"foreign":  {func(v *corev1.PersistentVolume) { v.Spec.NodeAffinity = resource.OnNode("n2") }, http.StatusForbidden},
+		"reserved": {func(v *corev1.PersistentVolume) { v.Spec.ClaimRef.UID = "" }, http.StatusForbidden},
+		"retained": {func(v *corev1.PersistentVolume) { v.Spec.PersistentVolumeReclaimPolicy = "Retain" }, http.StatusForbidden},
+	} {
+		v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		v.Spec.Local, v.Spec.NodeAffinity = &corev1.LocalVolumeSource{Path: name}, resource.OnNode("n1")
+		v.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "default", Name: "data", UID: "gone"}
+		v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete
+		c.change(v)
+		f.put(v)
+		const status = `{"status":{"phase":"Released","reason":"` + deletedvolume.Reason + `"}}`
+		path := "/api/v1/persistentvolumes/" + name
+		f.want(f.do("PATCH", path+"/status", string(types.MergePatchType), status), http.StatusOK, "")
+		if reply := f.as("node:n1", "DELETE", path, "", ""); reply.code != c.code {
+			t.Errorf("%s: %d %s, want %d", name, reply.code, reply.body, c.code)
+		}
+	}
 }
 
 func TestClaimGetsTheDefaultClass(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/cronjob"
 	"github.com/shepherd-project/shepherd/controllers/internal/daemonset"
@@ -163,6 +164,7 @@ func retainedVolume(c *plantest.Cluster) diagnosis {
 	c.Settle(persistentvolume.Plan)
 	removeByForce(c, claim)
 	c.Plan(persistentvolume.Plan) // releases it
+	time.Sleep(deletedvolume.Retention + time.Second)
 	return diagnosis{persistentvolume.Plan, plan.KeyOf(v), byEditing(c, v, func(v *corev1.PersistentVolume) {
 		v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 	})}

@@ -4,8 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"path/filepath"
 	"time"
 
+	"github.com/shepherd-project/shepherd/agent/internal/deletedvolumes"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/hostmemory"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
@@ -16,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/routetable"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
+	corev1 "k8s.io/api/core/v1"
 )
 
 const diskBytes, diskFiles = 100 << 30, 1 << 20
@@ -29,13 +32,20 @@ func (a *agent) startMachineParts(g *loop.Group, pods *podsource.Store) {
 	g.Go("node API", func(ctx context.Context) { nodeapi.ServeStreams(ctx, a.pool, handler, a.Logger) })
 	g.Go("volume moves", a.moveVolumes)
 	g.Go("volume tasks", a.runVolumeTasks)
+	deleted := deletedvolumes.New(deletedvolumes.Config{
+		NodeName: a.NodeName, Delete: a.client.Objects().DeleteVolume, Event: a.events.Object, Logger: a.Logger,
+		Stores: []deletedvolumes.Store{
+			{Dir: filepath.Join(a.DataDir, "local-volumes"), Volumes: a.local.All},
+			{Dir: filepath.Join(a.DataDir, "replicated-volumes"), Volumes: a.replicas.All},
+		},
+	})
 	g.Go("eviction", eviction.New(eviction.Config{
 		NodeName: a.NodeName, DataDir: a.DataDir,
 		DiskSpace:  func() (eviction.DiskSpace, error) { return a.diskSpace(), nil },
 		HostMemory: func() (hostmemory.Space, error) { return hostmemory.Space{Total: memory, Available: memory}, nil },
 		Pods:       a.podSync, Runtime: idleRuntime{a.Host}, Volumes: a.volumes, LocalVolumes: a.local,
 		BoundPods: pods.Snapshot, Pressure: &a.pressure, SelfTest: a.selfTest, Events: a.events,
-		NodeStatus: a.nodeStatus, Logger: a.Logger,
+		NodeStatus: a.nodeStatus, DeletedVolumes: deleted, Logger: a.Logger,
 	}).Run)
 }
 
@@ -55,6 +65,8 @@ type idleRuntime struct{ *Host }
 
 func (idleRuntime) PIDs(string) (used, limit int64, err error) { return 0, 1 << 20, nil }
 
+func (r idleRuntime) KillPod(ctx context.Context, uid string) error { return r.kill(ctx, uid) }
+
 func (a *agent) diskSpace() eviction.DiskSpace {
 	space := eviction.DiskSpace{Total: tree.Usage{Bytes: diskBytes, Files: diskFiles}}
 	space.Free.Files = diskFiles / 2
@@ -71,7 +83,7 @@ func (a *agent) usage() wire.NodeUsage {
 	disk.Inodes = wire.Fill{Used: diskFiles - space.Free.Files, Capacity: diskFiles}
 	usage := wire.NodeUsage{Capacity: wire.Used{CPU: 8e9, Memory: memory}, Disks: []wire.DiskUsage{disk}}
 	for _, v := range a.local.All() {
-		if ref := v.Spec.ClaimRef; ref != nil {
+		if ref := v.Spec.ClaimRef; ref != nil && v.Status.Phase == corev1.VolumeBound {
 			claim := wire.ClaimUsage{Namespace: ref.Namespace, Name: ref.Name, Disk: disk.Path, Unlimited: true}
 			claim.Bytes.Capacity = v.Spec.Capacity.Storage().Value()
 			usage.Claims = append(usage.Claims, claim)

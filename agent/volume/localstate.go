@@ -62,6 +62,9 @@ func (m *Manager) mountLocal(ctx context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
+	if err := m.checkNotHeld(r); err != nil {
+		return err
+	}
 	found, err := m.settleLocal(ctx, volume, r)
 	if err != nil {
 		return err
@@ -211,6 +214,16 @@ func makeWritableDir(path string) error {
 		return err
 	}
 	return os.Rename(partial, path)
+}
+
+// IsEmptyLocal reports whether a local volume provably has no files. An empty directory in its place proves nothing.
+func (m *Manager) IsEmptyLocal(volume *corev1.PersistentVolume) bool {
+	path, err := m.LocalPath(volume)
+	if err != nil || !isEmptyDir(path) || handover.VolumeStateOf(volume.Annotations) != handover.VolumeCreated {
+		return false
+	}
+	found, err := m.inspectLocal(volume)
+	return err == nil && found.state == handover.VolumeCreated
 }
 
 func isEmptyDir(path string) bool {

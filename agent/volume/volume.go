@@ -102,6 +102,8 @@ type Manager struct {
 	waiting sync.Map   // paths of mounts that the kernel waits for
 	held    sync.Map   // UIDs of pods, see exclusively
 	podDirs sync.Map   // *podDir by UID
+	// heldClaims has an error by claim; see HoldClaim.
+	heldClaims sync.Map
 
 	// local guards these two, which are by volume.
 	atStart map[string]volumedir.Found // see localrefusal.go

@@ -9,6 +9,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -46,14 +47,14 @@ func checkClaims(v *view, out *results) {
 func deletedClaim(v *view, c topic, claim *corev1.PersistentVolumeClaim) {
 	bound := v.volumeOf(nameOf(claim))
 	i := slices.IndexFunc(v.Pods, func(p *corev1.Pod) bool {
-		return p.Namespace == claim.Namespace && resource.HoldsDeletedClaim(p, claim.Name)
+		return p.Namespace == claim.Namespace && deletedvolume.HoldsClaim(p, claim.Name)
 	})
 	if bound == nil || i < 0 {
 		return
 	}
 	message := "it was deleted, and lasts only while pod " + v.Pods[i].Name + " uses it"
-	f := c.variant("deleted").add(Failed, message, resource.RescueOfDeletedClaim(bound))
-	f.Effect = "when that pod ends or is replaced, " + resource.FateOfDeletedClaim(bound)
+	f := c.variant("deleted").add(Failed, message, deletedvolume.Rescue(claim, bound))
+	f.Effect = "when that pod ends or is replaced, " + deletedvolume.Fate(claim, bound)
 }
 
 // blockedVolume returns the local volume of a claim if its node lets no pod start on it, or nil.

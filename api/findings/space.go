@@ -183,7 +183,7 @@ func fullClaim(v *view, c topic, claim *corev1.PersistentVolumeClaim, m measurem
 	}
 	if m.Unlimited {
 		f.Status = Warning
-		f.Effect = "no quota enforces its size, so it can fill the disk of its node"
+		f.Effect = "no quota enforces its size, so it can fill the disk of its node until that is nearly full. Its pods are then stopped"
 		f.CausedBy = nodeDiskKey(m.node.object.Name, m.Disk)
 	}
 	return true

@@ -41,6 +41,8 @@ const (
 	// VolumeLabels means that the agent notes the claim of each local volume, and that a pod which a restored
 	// cluster does not know gives up its volume.
 	VolumeLabels = "LocalVolumeLabels"
+	// DeletedVolumes means that the agent erases the volumes of deleted claims when their disk needs the space.
+	DeletedVolumes = "DeletedVolumes"
 	// VolumeCopies means the same for replicated volumes, and that the agent notes when pods use each copy.
 	VolumeCopies = "VolumeCopies"
 	// MoveImages means that the target of a move gets the pods' images ahead.

@@ -81,3 +81,11 @@ func (o Objects) patchVolumeMetadata(ctx context.Context, name string, metadata 
 	_, err = o.client.Volumes().Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{})
 	return err
 }
+
+// DeleteVolume deletes a PersistentVolume. It fails with a conflict if the volume has changed since it was read.
+func (o Objects) DeleteVolume(ctx context.Context, v *corev1.PersistentVolume) error {
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	unchanged := &metav1.Preconditions{UID: &v.UID, ResourceVersion: &v.ResourceVersion}
+	return o.client.Volumes().Delete(ctx, v.Name, metav1.DeleteOptions{Preconditions: unchanged})
+}

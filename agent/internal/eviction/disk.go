@@ -40,7 +40,8 @@ type diskMonitor struct {
 	lastShares    map[string]int64    // what each pod used at that eviction; see evictLargest
 	full          bool                // the node takes no new pods
 
-	claims *claimShortage // nil while the disk has its reserve
+	// atShortage has the bytes of each pod when the disk lost its reserve, by UID. It is nil while the disk has that.
+	atShortage map[string]int64
 }
 
 func newDiskMonitor(m *Manager) *diskMonitor {
@@ -112,15 +113,16 @@ func (d *diskMonitor) check(ctx context.Context) {
 			shortfall = tree.Usage{Bytes: max(shortfall.Bytes-freed.Bytes, 0), Files: max(shortfall.Files-freed.Files, 0)}
 		}
 	}
-	volumes := d.claimsAtFault(ctx, space, shortfall)
-	if volumes {
-		d.stopWriters(ctx, pods, space)
-	}
+	gain := d.cfg.DeletedVolumes.Release(ctx, d.cfg.DataDir, shortfall)
+	space.Free = space.Free.Add(gain)
+	shortfall = tree.Usage{Bytes: max(shortfall.Bytes-gain.Bytes, 0), Files: max(shortfall.Files-gain.Files, 0)}
+	volumes := d.claimsAtFault(ctx, shortfall)
 	if shortfall != (tree.Usage{}) && (!volumes || d.podsGrow(pods, space)) {
 		d.evictLargest(ctx, pods, space, shortfall)
 	}
 	if space, err = d.cfg.DiskSpace(); err == nil { // images may have been removed
-		d.report(space, volumes || evictedOne || d.cfg.Pressure.Reclaiming())
+		isErasing := gain != (tree.Usage{})
+		d.report(space, volumes || evictedOne || isErasing || d.cfg.Pressure.Reclaiming())
 	}
 }
 

@@ -1,6 +1,6 @@
 // Package eviction evicts pods under disk, memory or PID pressure, and pods that exceed their
-// ephemeral storage limits. It removes the output of deleted pods and unused images before it evicts
-// for disk space.
+// ephemeral storage limits. It removes the output of deleted pods, unused images and the volumes of
+// deleted claims before it evicts for disk space.
 package eviction
 
 import (
@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/hostmemory"
+	"github.com/shepherd-project/shepherd/agent/internal/localvolume"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/nodestatus"
 	"github.com/shepherd-project/shepherd/agent/internal/podspec"
@@ -38,23 +39,31 @@ type Pods interface {
 	Evict(pod *corev1.Pod, message string)
 }
 
-// Runtime measures pods; see runtime.Runtime.
+// Runtime measures and kills pods; see runtime.Runtime.
 type Runtime interface {
 	Pods(ctx context.Context) []runtime.PodStatus
 	DiskUsage(ctx context.Context, podUID string) (map[string]tree.Usage, error)
 	Memory(podUID string) (held, limit int64, err error)
 	PIDs(podUID string) (used, limit int64, err error)
+	KillPod(ctx context.Context, podUID string) error
 }
 
-// Volumes measures the emptyDir volumes of pods; see volume.Manager.
+// Volumes measures the emptyDir volumes of pods, and holds claims; see volume.Manager.
 type Volumes interface {
 	DiskUsage(ctx context.Context, pod *corev1.Pod) (map[string]tree.Usage, error)
 	MemoryUsage(pod *corev1.Pod) int64
+	HoldClaim(claim types.NamespacedName, reason string)
 }
 
 // LocalVolumes measures persistent volumes; see localvolume.Manager.
 type LocalVolumes interface {
-	Oversize(ctx context.Context) map[types.NamespacedName]int64
+	Any() bool
+	Oversize(ctx context.Context) map[types.NamespacedName]localvolume.Excess
+}
+
+// DeletedVolumes is deletedvolumes.Reclaimer.
+type DeletedVolumes interface {
+	Release(ctx context.Context, dir string, need tree.Usage) tree.Usage
 }
 
 // Config configures a Manager.
@@ -68,11 +77,12 @@ type Config struct {
 	// HostMemory is hostmemory.Read for the cgroups of pods.
 	HostMemory func() (hostmemory.Space, error)
 
-	Pods         Pods
-	Runtime      Runtime
-	Volumes      Volumes
-	LocalVolumes LocalVolumes
-	Deleted      *deletedpods.Store // may be nil
+	Pods           Pods
+	Runtime        Runtime
+	Volumes        Volumes
+	LocalVolumes   LocalVolumes
+	DeletedVolumes DeletedVolumes
+	Deleted        *deletedpods.Store // may be nil
 
 	// Images may be nil, which turns image garbage collection off. The thresholds are those of agent.ImageConfig.
 	Images                          *image.Store
@@ -95,11 +105,12 @@ type Manager struct {
 	cfg       Config
 	logger    hclog.Logger
 	evictions *prometheus.CounterVec
+	claims    *claimMeter
 }
 
 // New returns a Manager.
 func New(cfg Config) *Manager {
-	return &Manager{cfg: cfg, logger: cfg.Logger.Named("pods"), evictions: newCounter()}
+	return &Manager{cfg: cfg, logger: cfg.Logger.Named("pods"), evictions: newCounter(), claims: &claimMeter{volumes: cfg.LocalVolumes}}
 }
 
 // Run monitors the node until ctx ends.
@@ -107,6 +118,7 @@ func (m *Manager) Run(ctx context.Context) {
 	g := loop.NewGroup(ctx, m.cfg.Logger)
 	defer g.Wait()
 	g.Every("disk", DiskInterval, nil, newDiskMonitor(m).check)
+	g.Go("claim writers", newWriterGuard(m).run)
 	g.Every("memory", memoryInterval, nil, (&memoryMonitor{Manager: m}).check)
 	g.Every("pids", pidInterval, nil, pidMonitor{m}.check)
 }

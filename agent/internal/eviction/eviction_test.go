@@ -5,7 +5,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -105,6 +104,8 @@ func TestWhoIsEvictedForDisk(t *testing.T) {
 	}{
 		"a fills it":                      {func(n *testNode) { n.diskFree, n.a.disk = 4000, 50_000 }, "a"},
 		"a is terminating":                {func(n *testNode) { n.diskFree, n.a.disk, n.a.DeletionTimestamp = 4000, 50_000, &metav1.Time{} }, "a"},
+		"a deleted volume gives way":      {func(n *testNode) { n.diskFree, n.a.disk, n.deleted = 4000, 50_000, []int64{2000} }, ""},
+		"that is not enough":              {func(n *testNode) { n.diskFree, n.a.disk, n.deleted = 4000, 50_000, []int64{500} }, "a"},
 		"other files fill it":             {func(n *testNode) { n.diskFree = 2000 }, ""},
 		"a claim has filled it":           {func(n *testNode) { n.diskFree, n.a.oversize, n.b.oversize = 4000, 50_000, 1 }, ""},
 		"b fills it beside a large claim": {func(n *testNode) { n.diskFree, n.a.oversize, n.b.disk = 4000, 7000, 50_000 }, "b"},
@@ -128,31 +129,6 @@ func TestWhoIsEvictedForDisk(t *testing.T) {
 		newDiskMonitor(n.Manager).check(t.Context())
 		if got := strings.Join(n.evicted, ","); got != c.evicted {
 			t.Errorf("%s: evicted %q, want %q", name, got, c.evicted)
-		}
-	}
-}
-
-func TestClaimThatFillsTheDiskCausesNoEvictionLoop(t *testing.T) {
-	for owner, want := range map[string]string{"": "aaa", "Job": "aaa", "StatefulSet": "", "ReplicaSet": ""} {
-		n := newTestNode()
-		if owner != "" {
-			n.a.OwnerReferences = []metav1.OwnerReference{{Kind: owner, Controller: new(true)}}
-		}
-		n.b.disk, n.b.oversize = 2000, 1
-		d := newDiskMonitor(n.Manager)
-		got := ""
-		for n.diskFree = 4000; n.diskFree >= 0; n.diskFree -= 500 {
-			n.a.oversize = 54_000 - n.diskFree
-			d.check(t.Context())
-			d.claims.nextMeasure = time.Time{}
-			got += strings.Join(n.evicted, "")
-			n.evicted = nil // the pod returns, and writes on
-		}
-		n.diskFree = 0
-		d.check(t.Context()) // the claim has not grown
-		got += strings.Join(n.evicted, "")
-		if got != want {
-			t.Errorf("with the owner %q: evicted %q, want %q", owner, got, want)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/agent/internal/hostmemory"
+	"github.com/shepherd-project/shepherd/agent/internal/localvolume"
 	"github.com/shepherd-project/shepherd/agent/internal/nodestatus"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
@@ -29,7 +30,10 @@ type testNode struct {
 	*Manager
 	a, b             *testPod
 	others, diskFree int64
-	evicted          []string
+	evicted, killed  []string
+	held             map[string]string // the reason by claim
+	// deleted are the sizes of the deleted volumes, oldest first. An erasure frees its space at once.
+	deleted []int64
 }
 
 func newTestPod(name string) *testPod {
@@ -44,8 +48,10 @@ func newTestPod(name string) *testPod {
 
 func newTestNode() *testNode {
 	n, logger := &testNode{a: newTestPod("a"), b: newTestPod("b"), diskFree: 50_000}, hclog.NewNullLogger()
+	n.held = map[string]string{}
 	n.Manager = New(Config{
-		Pods: n, Runtime: n, Volumes: testVolumes{n}, LocalVolumes: n, Pressure: &nodestatus.Pressure{}, Logger: logger,
+		DeletedVolumes: n,
+		Pods:           n, Runtime: n, Volumes: testVolumes{n}, LocalVolumes: n, Pressure: &nodestatus.Pressure{}, Logger: logger,
 		SelfTest: selftest.New(selftest.Config{Problems: problem.NewSet(), Logger: logger}),
 		BoundPods: func() (map[types.UID]*corev1.Pod, bool) {
 			return map[types.UID]*corev1.Pod{"a": &n.a.Pod, "b": &n.b.Pod}, true
@@ -88,8 +94,29 @@ func (n *testNode) Memory(uid string) (held, limit int64, err error) {
 	return held, 450 << 20, nil
 }
 
-func (n *testNode) Oversize(context.Context) map[types.NamespacedName]int64 {
-	return map[types.NamespacedName]int64{{Name: "a"}: n.a.oversize << 20, {Name: "b"}: n.b.oversize << 20}
+func (*testNode) Any() bool { return true }
+
+func (n *testNode) Oversize(context.Context) oversizeClaims {
+	claims := oversizeClaims{}
+	for name, p := range n.pods() {
+		if p.oversize > 0 {
+			claims[types.NamespacedName{Name: name}] = localvolume.Excess{Volume: "pvc-" + name, Bytes: p.oversize << 20, Size: 1 << 30}
+		}
+	}
+	return claims
+}
+
+func (n *testNode) Release(_ context.Context, _ string, need tree.Usage) (gain tree.Usage) {
+	for ; len(n.deleted) > 0 && gain.Bytes < need.Bytes; n.deleted = n.deleted[1:] {
+		gain.Bytes += n.deleted[0] << 20
+		n.diskFree += n.deleted[0]
+	}
+	return gain
+}
+
+func (n *testNode) KillPod(_ context.Context, uid string) error {
+	n.killed = append(n.killed, uid)
+	return nil
 }
 
 func (*testNode) Pods(context.Context) []runtime.PodStatus   { return nil }
@@ -104,4 +131,11 @@ func (v testVolumes) MemoryUsage(pod *corev1.Pod) int64 { return v.n.pods()[pod.
 
 func (v testVolumes) DiskUsage(_ context.Context, pod *corev1.Pod) (map[string]tree.Usage, error) {
 	return map[string]tree.Usage{"scratch": {Bytes: v.n.pods()[pod.Name].disk << 20}}, nil
+}
+
+func (v testVolumes) HoldClaim(claim types.NamespacedName, reason string) {
+	v.n.held[claim.Name] = reason
+	if reason == "" {
+		delete(v.n.held, claim.Name)
+	}
 }

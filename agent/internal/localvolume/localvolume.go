@@ -22,6 +22,8 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/listwatch"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/datadir"
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -172,11 +174,16 @@ func (l *Manager) syncStates(ctx context.Context, report func(context.Context, *
 	}
 }
 
-// Reclaim removes the data of deleted volumes that no claim has any more.
+// Reclaim removes the data of deleted volumes that no claim has any more. It deletes the empty volumes of deleted claims.
 func (l *Manager) Reclaim(ctx context.Context) {
 	for _, v := range l.All() {
 		if ctx.Err() != nil {
 			return
+		}
+		if deletedvolume.Is(v) && l.cfg.Volumes.IsEmptyLocal(v) {
+			if err := l.cfg.Client.Objects().DeleteVolume(ctx, v); err != nil && ctx.Err() == nil {
+				l.logger.Debug("cannot delete the empty volume of a deleted claim, retrying", "volume", v.Name, "error", err)
+			}
 		}
 		if v.DeletionTimestamp == nil || v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete ||
 			slices.Contains(v.Finalizers, finalizerInUse) || !slices.Contains(v.Finalizers, wire.FinalizerLocalData) {
@@ -211,18 +218,29 @@ func (l *Manager) removeFinalizer(ctx context.Context, v *corev1.PersistentVolum
 	return err
 }
 
-// Oversize returns how many bytes volumes use beyond their capacity, by claim. That happens on a
+// Excess is by how many bytes a volume exceeds its size.
+type Excess struct {
+	Volume, Dir string
+	Bytes, Size int64
+}
+
+// Oversize returns the bound volumes that use more than their capacity, by claim. That happens on a
 // file system without project quotas. It walks their directories.
-func (l *Manager) Oversize(ctx context.Context) map[types.NamespacedName]int64 {
-	over := map[types.NamespacedName]int64{}
+func (l *Manager) Oversize(ctx context.Context) map[types.NamespacedName]Excess {
+	over := map[types.NamespacedName]Excess{}
 	for _, v := range l.All() {
-		// A partial result counts. An administrator's own directory is not measured.
+		dir, foreign := l.cfg.Volumes.LocalPath(v) // an administrator's own directory is not measured
+		ref := v.Spec.ClaimRef
+		if foreign != nil || ref == nil || v.Status.Phase != corev1.VolumeBound {
+			continue
+		}
 		used, err := l.cfg.Volumes.LocalUsage(ctx, v)
-		if err != nil {
+		if err != nil { // a partial result counts
 			l.logger.Debug("volume usage is unknown or incomplete", "volume", v.Name, "error", err)
 		}
-		if more := used.Bytes - v.Spec.Capacity.Storage().Value(); more > 0 && v.Spec.ClaimRef != nil {
-			over[types.NamespacedName{Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name}] = more
+		if size := v.Spec.Capacity.Storage().Value(); used.Bytes > size {
+			claim := types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name}
+			over[claim] = Excess{Volume: v.Name, Dir: datadir.Display(dir), Bytes: used.Bytes - size, Size: size}
 		}
 	}
 	return over

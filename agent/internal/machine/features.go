@@ -73,7 +73,7 @@ func checkCSI(kubeletDir string) error {
 func (f Features) Declared() []string {
 	names := []string{featureFence, FeatureProbes, featureTCPProbes, featureTokens, featureVolumes, nodefeature.Observer, nodefeature.APIAtVIP, vipstate.Feature,
 		nodefeature.VolumeStates, nodefeature.VolumeMoves, nodefeature.VolumeLabels, nodefeature.MoveImages,
-		nodefeature.VolumeCopies}
+		nodefeature.VolumeCopies, nodefeature.DeletedVolumes}
 	for name, err := range f {
 		if err == nil {
 			names = append(names, name)

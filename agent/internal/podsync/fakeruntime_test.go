@@ -67,6 +67,14 @@ func (f *fakeRuntime) PIDs(podUID string) (used, limit int64, err error) {
 	return f.pids[podUID], 1000, nil
 }
 
+// KillPod only notes the request.
+func (f *fakeRuntime) KillPod(_ context.Context, uid string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.record("kill %s", uid)
+	return nil
+}
+
 func (f *fakeRuntime) Changed() <-chan struct{} { return f.changed }
 
 func (f *fakeRuntime) Pods(context.Context) []runtime.PodStatus {

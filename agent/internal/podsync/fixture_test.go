@@ -20,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
+	"github.com/shepherd-project/shepherd/agent/internal/deletedvolumes"
 	"github.com/shepherd-project/shepherd/agent/internal/devices"
 	"github.com/shepherd-project/shepherd/agent/internal/events"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
@@ -89,7 +90,8 @@ func (n *node) start(dir string) {
 	n.eviction = eviction.Config{
 		NodeName: "n1", Pods: n.Manager, Runtime: n.runtime, Volumes: volumes, LocalVolumes: n.local, Deleted: deleted, BoundPods: source.Snapshot,
 		Pressure: n.pressure, SelfTest: n.cfg.SelfTest, Events: n.cfg.Events, Logger: log,
-		HostMemory: func() (hostmemory.Space, error) { return hostmemory.Space{Total: 64 << 30, Available: 32 << 30}, nil },
+		DeletedVolumes: deletedvolumes.New(deletedvolumes.Config{}),
+		HostMemory:     func() (hostmemory.Space, error) { return hostmemory.Space{Total: 64 << 30, Available: 32 << 30}, nil },
 		DiskSpace: func() (eviction.DiskSpace, error) {
 			n.runtime.mu.Lock()
 			defer n.runtime.mu.Unlock()

@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/treecopy"
 	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/atomicfile"
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/replica"
 )
 
@@ -44,6 +45,7 @@ func (w *worker) create(ctx context.Context, v view, blank bool) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, tree.Remove(context.WithoutCancel(ctx), dir)) }()
+	w.makeSpace(ctx, v, r.Size+drbd.MetadataSize)
 	content := drbd.Content{Size: r.Size, Blank: blank}
 	if r.New && r.IsCurrent(w.cfg.NodeName) {
 		content.Fill = func(root string) error { return w.fill(ctx, r.Source, root) }
@@ -58,6 +60,13 @@ func (w *worker) create(ctx context.Context, v view, blank bool) (err error) {
 		return err
 	}
 	return errors.Join(atomicfile.SyncDir(w.cfg.DataDir), atomicfile.SyncDir(filepath.Dir(w.cfg.DataDir)))
+}
+
+// makeSpace has the volumes of deleted claims give way, but not to one of their kind.
+func (w *worker) makeSpace(ctx context.Context, v view, bytes int64) {
+	if w.cfg.MakeSpace != nil && bytes > 0 && !deletedvolume.Is(v.volume) {
+		w.cfg.MakeSpace(ctx, w.cfg.DataDir, tree.Usage{Bytes: bytes})
+	}
 }
 
 func (w *worker) interruptCreate() {

@@ -25,6 +25,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/replicas/drbd"
 	"github.com/shepherd-project/shepherd/agent/listwatch"
+	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/replica"
 )
 
@@ -94,6 +95,8 @@ type Config struct {
 	SetPeers func([]netip.AddrPort)
 	// LocalPath returns the directory of a local PersistentVolume once no pod uses it, or fs.ErrNotExist.
 	LocalPath func(ctx context.Context, name string) (string, error)
+	// MakeSpace is deletedvolumes.Reclaimer.MakeSpace. It may be nil.
+	MakeSpace func(ctx context.Context, dir string, size tree.Usage)
 	Pods      Pods
 	// IsReady asks the servers whether a node is Ready.
 	IsReady func(ctx context.Context, node string) (bool, error)
@@ -212,6 +215,18 @@ func (m *Manager) list() (workers []*worker) {
 		workers = append(workers, m.workers[name])
 	}
 	return workers
+}
+
+// All returns the volumes for which the node has, or should have, a copy.
+func (m *Manager) All() (volumes []*corev1.PersistentVolume) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for name := range m.workers {
+		if v := m.volumes[name]; v != nil {
+			volumes = append(volumes, v)
+		}
+	}
+	return volumes
 }
 
 func (m *Manager) find(name string) *worker {

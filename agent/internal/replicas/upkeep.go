@@ -2,6 +2,7 @@ package replicas
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -16,6 +17,9 @@ import (
 
 // maxMessage limits a problem or warning in a report.
 const maxMessage = 400
+
+// spaceTimeout is how long an expansion waits for deleted volumes to go. The copy takes no other step meanwhile.
+const spaceTimeout = time.Second
 
 const warningReplaced = "its files were replaced while in use, and only the attached originals are up to date: " +
 	"do not reboot the node before the other copy has taken over"
@@ -40,8 +44,14 @@ func (w *worker) planUpkeep(v view, s status) (tasks []task) {
 		}
 	}
 	add(w.needsMark(r), "write the marker", func(context.Context) error { return w.mark(r) })
-	add(u.reserved != r.Requested, "reserve disk space", func(context.Context) error {
+	add(u.reserved != r.Requested, "reserve disk space", func(ctx context.Context) error {
 		err := k.Reserve(w.dir(), r.Requested)
+		if errors.Is(err, drbd.ErrNoSpace) {
+			waiting, cancel := context.WithTimeout(ctx, spaceTimeout)
+			defer cancel()
+			w.makeSpace(waiting, v, r.Requested-max(r.Size, u.reserved))
+			err = k.Reserve(w.dir(), r.Requested)
+		}
 		if err == nil {
 			u.reserved = r.Requested
 		}

@@ -50,3 +50,29 @@ func available(st *unix.Statfs_t, kept func(total, margin int64) int64) tree.Usa
 	}
 	return spare
 }
+
+// poolSlack is by how many bytes two readings of one pool's free space may differ.
+const poolSlack = 1 << 20
+
+// SharesDisk reports whether two directories take from the same free space. Datasets of ZFS and subvolumes of Btrfs
+// are devices of their own, but share it. A directory that does not exist is on the disk of its parent.
+func SharesDisk(a, b string) bool {
+	deviceA, freeA, errA := diskOf(a)
+	deviceB, freeB, errB := diskOf(b)
+	if errA != nil || errB != nil {
+		return false
+	}
+	return deviceA == deviceB || max(freeA-freeB, freeB-freeA) <= poolSlack
+}
+
+func diskOf(dir string) (device uint64, free int64, err error) {
+	var stat unix.Stat_t
+	if err = unix.Stat(dir, &stat); errors.Is(err, fs.ErrNotExist) {
+		err = unix.Stat(filepath.Dir(dir), &stat)
+	}
+	if err != nil {
+		return 0, 0, err
+	}
+	space, err := Free(dir)
+	return stat.Dev, space.Bytes, err
+}

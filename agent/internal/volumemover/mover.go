@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/internal/deletedvolumes"
 	"github.com/shepherd-project/shepherd/agent/internal/imagepull"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/tree"
@@ -36,6 +37,8 @@ type Config struct {
 	// Changed is kicked when Known is first filled, and after each change.
 	Changed <-chan struct{}
 	Volumes *volume.Manager
+	// Deleted gives way to the volumes that arrive. It may be nil.
+	Deleted *deletedvolumes.Reclaimer
 	// Report stores a report in a volume.
 	Report func(ctx context.Context, v *corev1.PersistentVolume, r volumemove.Report) error
 	// Addresses returns the IPs of a node.

@@ -49,6 +49,9 @@ func (w *worker) awaitCopy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	deleted := w.cfg.Deleted.Usage(ctx, w.cfg.LocalDir)
+	spare.Bytes += deleted.Bytes
+	spare.Files = max(spare.Files, spare.Files+deleted.Files) // the sum overflows on a disk without a limit
 	w.note(func(r *volumemove.Report) { r.Bytes, r.Files = spare.Bytes, spare.Files })
 	w.reach(volumemove.Listening)
 	for {
@@ -101,12 +104,19 @@ func (w *worker) copyFrom(ctx context.Context, conn net.Conn) error {
 		return err
 	}
 	request := treecopy.ReceiveRequest{Spare: w.spare}
+	rest := tree.Usage{Bytes: move.Bytes, Files: move.Files}
 	for i, v := range volumes {
 		path, err := w.cfg.Volumes.Incoming(v)
 		if err != nil {
 			return err
 		}
+		arrived, err := tree.Measure(ctx, path)
+		if err != nil {
+			arrived = rest // nothing is erased on a guess
+		}
+		rest = tree.Usage{Bytes: max(rest.Bytes-arrived.Bytes, 0), Files: max(rest.Files-arrived.Files, 0)}
 		request.Volumes = append(request.Volumes, treecopy.Volume{Name: move.Volumes[i].Source, Path: path})
 	}
+	w.cfg.Deleted.MakeSpace(ctx, w.cfg.LocalDir, rest)
 	return treecopy.Receive(ctx, conn, request)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/restic"
 	"github.com/shepherd-project/shepherd/agent/internal/staging"
 	"github.com/shepherd-project/shepherd/agent/internal/treecopy"
+	"github.com/shepherd-project/shepherd/agent/tree"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 )
 
@@ -55,6 +56,7 @@ func (t *task) restore(ctx context.Context, job restic.Job, v volumebackup.Volum
 		if t.restic.RestoresHoles() { // what exceeds the volume's size is likely to be holes
 			need = min(need, capacity)
 		}
+		t.makeSpace(ctx, need)
 		if err := t.disk.need(need); err != nil {
 			return fmt.Errorf("%w (holes in files count, because FUSE is unavailable: %v)", err, noFUSE)
 		}
@@ -64,10 +66,18 @@ func (t *task) restore(ctx context.Context, job restic.Job, v volumebackup.Volum
 	if err != nil {
 		return err
 	}
+	t.makeSpace(ctx, max(least, min(v.Bytes, capacity))) // the stored bytes are compressed
+	t.makeSpace(ctx, least)
 	if err := t.disk.need(least); err != nil {
 		return err
 	}
 	return t.restic.RestoreSparse(ctx, job, v.Snapshot)
+}
+
+// makeSpace has the volumes of deleted claims give way to that many bytes, and to the task's own files.
+func (t *task) makeSpace(ctx context.Context, bytes int64) {
+	const ownBytes, ownFiles = 8 << 20, 100
+	t.cfg.Deleted.MakeSpace(ctx, t.cfg.LocalDir, tree.Usage{Bytes: bytes + ownBytes, Files: ownFiles})
 }
 
 func (t *task) hasAmpleSpace(bytes int64) bool { return t.disk.need(bytes+bytes/4) == nil }

@@ -18,6 +18,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
+	"github.com/shepherd-project/shepherd/agent/internal/deletedvolumes"
 	"github.com/shepherd-project/shepherd/agent/internal/freezer"
 	"github.com/shepherd-project/shepherd/agent/internal/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/restic"
@@ -68,7 +69,8 @@ type Config struct {
 	Transport, Relay http.RoundTripper
 	Known            KnownVolumes
 	Volumes          *volume.Manager
-	Replicas         Replicas // may be nil
+	Replicas         Replicas                  // may be nil
+	Deleted          *deletedvolumes.Reclaimer // may be nil
 	Runtime          Runtime
 	Pods             Pods
 	Freezer          freezer.Freezer

@@ -55,7 +55,7 @@ func (s *Steps) Validate(r *Request) error {
 	if err := s.warnOfRoutes(r); err != nil {
 		return err
 	}
-	s.warnOfClaimInUse(r)
+	s.warnOfDeletedData(r)
 	return s.checkStorage(r)
 }
 

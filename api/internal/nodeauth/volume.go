@@ -7,6 +7,7 @@ import (
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/internal/request"
 	"github.com/shepherd-project/shepherd/api/replica"
@@ -17,11 +18,16 @@ import (
 const (
 	reasonOtherVolume = "the volume is neither on this node nor used by one of its pods"
 	reasonVolumes     = "a node may only list and watch the volumes on it: use the field selector spec.nodeName"
+
+	reasonVolumeDeletion = "a node may only delete a volume that it keeps for a deleted claim"
 )
 
 // checkVolume lets an agent read a PersistentVolume that is on its node, or whose claim a pod
 // there uses, and all replicated ones. It may write only one whose data it has; see forbiddenInVolume.
 func (r Request) checkVolume() (bool, string, error) {
+	if r.Info.Subresource == "" && r.Info.Verb == "delete" {
+		return r.checkVolumeDeletion()
+	}
 	readsOrPatches := request.IsRead(r.Info.Verb) || r.Info.Verb == "patch"
 	if r.Info.Subresource != "" || !readsOrPatches {
 		return false, "", nil
@@ -49,6 +55,19 @@ func (r Request) checkVolume() (bool, string, error) {
 	claim := r.View.Get(key)
 	released := ref.UID != "" && (claim == nil || claim.UID != string(ref.UID))
 	return !released && r.Index.NodeUses(r.Node, key), reasonOtherVolume, nil
+}
+
+// checkVolumeDeletion lets an agent give up the volume of a deleted claim, if its node has the data.
+func (r Request) checkVolumeDeletion() (bool, string, error) {
+	volume, found, err := resource.Get[*corev1.PersistentVolume](r.Decoder, r.View, "persistentvolumes", "", r.Info.Name)
+	if err != nil || !found {
+		return false, reasonVolumeDeletion, err
+	}
+	hasData := resource.IsLocalData(volume) && resource.NodeOfVolume(volume) == r.Node
+	if record, err := replica.Of(volume); err == nil {
+		hasData = record.On(r.Node) != nil
+	}
+	return hasData && deletedvolume.Is(volume), reasonVolumeDeletion, nil
 }
 
 // forbiddenInVolume returns why an agent must not write a PersistentVolume like this, or "".

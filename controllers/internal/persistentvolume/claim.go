@@ -26,7 +26,9 @@ func (s *pass) planClaim(p *plan.Plan, c *corev1.PersistentVolumeClaim) {
 		// The scheduler gives no pod a node whose claim is being deleted, so there will be no
 		// new user.
 		if plan.HasFinalizer(c, resource.FinalizerClaimInUse) && !s.isProtected(c) {
-			p.Add((&plan.Change{}).RemoveFinalizer(c, resource.FinalizerClaimInUse))
+			change := (&plan.Change{}).RemoveFinalizer(c, resource.FinalizerClaimInUse)
+			s.deleteEphemeral(change, c)
+			p.Add(change)
 		}
 	case bound && c.Spec.VolumeName != "":
 		s.checkBound(p, c)
@@ -142,6 +144,9 @@ func (s *pass) bind(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim)
 	}
 	change := &plan.Change{}
 	s.Bind(change, v, c)
+	if v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID == c.UID { // it was provisioned for the claim
+		s.warnOfDeletedData(change, c)
+	}
 	return change
 }
 

@@ -270,6 +270,8 @@ func TestDeletedClaim(t *testing.T) {
 		if c.Exists(claim) {
 			t.Error("the claim is still there")
 		}
+		plantest.Remove(c, v)
+		c.Settle(Plan)
 		if got := plantest.Read(c, v).Finalizers; len(got) != 1 || got[0] != resource.FinalizerLocalData {
 			t.Errorf("the volume waits for %v", got)
 		}

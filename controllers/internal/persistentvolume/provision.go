@@ -100,5 +100,6 @@ func (s *pass) provisionLocal(c *corev1.PersistentVolumeClaim, nodeName string) 
 	provisioning := (&plan.Change{}).IfLive(c).IfExists(node).Create(v).Update(c, volumeutil.BoundClaim(c, v))
 	s.RecordEvent(provisioning, c, plan.Event{Source: resource.LocalProvisioner, Reason: "ProvisioningSucceeded",
 		Message: fmt.Sprintf("Successfully provisioned volume %s on node %s", name, node.Name)})
+	s.warnOfDeletedData(provisioning, c)
 	return provisioning
 }

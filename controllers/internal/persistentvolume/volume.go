@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -61,7 +62,14 @@ func (s *pass) planVolume(p *plan.Plan, v *corev1.PersistentVolume) {
 			why, ref.Namespace, ref.Name, v.Name)}))
 		return
 	}
-	s.reclaim(p, v)
+	switch {
+	case v.Status.Phase == corev1.VolumeReleased && v.Status.Reason == deletedvolume.Reason:
+		s.planRetention(p, v)
+	case s.hasLostClaim(v, c):
+		s.beginRetention(p, v)
+	default:
+		s.reclaim(p, v)
+	}
 }
 
 // isOldReservation reports whether the scheduler of v0.8.0 or earlier has reserved the volume without binding it.

@@ -94,13 +94,13 @@ func TestLocalVolumeOutlivesItsClaimWhileAPodUsesIt(t *testing.T) {
 		v := plantest.Volume(plantest.Read(c, claim).Spec.VolumeName, "", "1Gi")
 		c.MustApply((&plan.Change{}).Remove(plantest.Read(c, claim)))
 		c.Settle(Plan)
-		if plantest.Read(c, v).DeletionTimestamp != nil {
-			t.Fatal("the volume was deleted under its pod")
+		if plantest.Read(c, v).Status.Phase != corev1.VolumeBound {
+			t.Fatal("the volume was released under its pod")
 		}
 		c.MustApply((&plan.Change{}).Remove(plantest.Read(c, pod)))
 		c.Settle(Plan)
-		if plantest.Read(c, v).DeletionTimestamp == nil {
-			t.Error("the volume stays without a pod")
+		if plantest.Read(c, v).Status.Phase != corev1.VolumeReleased {
+			t.Error("the volume stays bound without a pod")
 		}
 	})
 }

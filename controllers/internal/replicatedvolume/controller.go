@@ -74,6 +74,8 @@ type pass struct {
 	// released are the pods that this pass ends.
 	released  map[types.UID]bool
 	comparing bool
+	// lacksPort says that a new volume waits, because the cluster has replica.MaxVolumes.
+	lacksPort bool
 }
 
 // Plan is the controller's planner.
@@ -99,6 +101,9 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 		for _, c := range plan.Find[*corev1.PersistentVolumeClaim](w, index.UnboundClaims) {
 			p.provision(c)
 		}
+	}
+	if p.lacksPort {
+		p.erasePortHolder()
 	}
 	return p.plan, w.Err
 }

@@ -1,6 +1,7 @@
 package replicatedvolume
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/persistentvolume"
@@ -278,6 +280,11 @@ func TestDeletionWaitsForBothNodes(t *testing.T) {
 	withVolume(t, unchanged, func(t *testing.T, s *site) {
 		s.removePod()
 		s.MustApply((&plan.Change{}).Delete(plantest.Read(s.Cluster, s.claim), time.Now()))
+		s.settle()
+		if !deletedvolume.Is(s.volume()) {
+			t.Fatalf("the volume is not kept: %+v", s.volume())
+		}
+		time.Sleep(deletedvolume.Retention + time.Second)
 		for i := range 2 {
 			s.settle()
 			if s.volume() == nil || s.volume().DeletionTimestamp == nil {
@@ -287,6 +294,32 @@ func TestDeletionWaitsForBothNodes(t *testing.T) {
 		}
 		if s.volume() != nil {
 			t.Errorf("it is left: %+v", s.volume())
+		}
+	})
+}
+
+func TestDeletedVolumeGivesItsPortToANewOne(t *testing.T) {
+	withVolume(t, unchanged, func(t *testing.T, s *site) {
+		s.removePod()
+		plantest.Remove(s.Cluster, s.claim)
+		s.settle()
+		deleted := s.volume()
+		others := &plan.Change{}
+		for port := uint16(replica.FirstPort); port < replica.FirstPort+replica.MaxVolumes; port++ {
+			if port == s.record().Port {
+				continue
+			}
+			v := plantest.Volume(fmt.Sprint("retained-", port), "other", "32Mi")
+			s.World().PrepareForCreate(v)
+			others.Create(replica.New(v.UID, 0, port, 32<<20, "b", "c").Into(v))
+		}
+		s.MustApply(others)
+		s.claim = plantest.Create(s.Cluster, plantest.Claim("data", replica.Class, "1Gi"))
+		s.addPod(func(pod *corev1.Pod) { pod.Spec.NodeName = "a" })
+		s.WantEvents(deletedvolume.ReasonErased, 1, deleted.Name)
+		s.agent(func(r *replica.Record) { r.Copies[0].Erased, r.Copies[1].Erased = true, true })
+		if got := plantest.Read(s.Cluster, s.claim).Status.Phase; got != corev1.ClaimBound || s.Exists(deleted) {
+			t.Errorf("the new claim is %s, and the deleted volume exists: %t", got, s.Exists(deleted))
 		}
 	})
 }

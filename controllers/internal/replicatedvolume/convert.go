@@ -78,6 +78,9 @@ func (p *pass) beginConversion(source *corev1.PersistentVolume, claim *corev1.Pe
 		waiting := plan.Find[*corev1.Pod](p.World, index.Uses(res.Pods, plan.KeyOf(claim)), index.Unscheduled)
 		v, err = p.newVolume("pvc-"+string(resource.NewUID(p.Rand)), resource.NodeOfVolume(source), max(size, least), waiting, source.Name)
 	}
+	if errors.Is(err, errAwaitsPort) {
+		return
+	}
 	if err != nil {
 		p.failConversion(source, claim, err)
 		return

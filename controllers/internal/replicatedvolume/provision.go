@@ -3,11 +3,13 @@ package replicatedvolume
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -47,6 +49,9 @@ func (p *pass) provision(c *corev1.PersistentVolumeClaim) {
 	if err == nil {
 		v, err = p.newVolume(name, node, size, pods, "")
 	}
+	if errors.Is(err, errAwaitsPort) {
+		return
+	}
 	if err != nil && len(pods) == 0 { // the next pod chooses again
 		updated := c.DeepCopy()
 		delete(updated.Annotations, volumeutil.AnnotationSelectedNode)
@@ -71,7 +76,7 @@ func (p *pass) newVolume(name, node string, size int64, pods []*corev1.Pod, sour
 		return nil, fmt.Errorf("node %s cannot hold a replicated volume: it needs %s", node, replica.Requirements)
 	}
 	if len(p.ports) >= replica.MaxVolumes {
-		return nil, fmt.Errorf("the cluster has %d replicated volumes, which is the limit", replica.MaxVolumes)
+		return nil, p.explainLimit()
 	}
 	peer := p.choosePeer(node, size, pods, "")
 	if peer == "" {
@@ -86,6 +91,39 @@ func (p *pass) newVolume(name, node string, size int64, pods []*corev1.Pod, sour
 	r := replica.New(v.UID, p.View.Epoch(), p.freePort(), size, node, peer)
 	r.Source, v.Spec.Local = source, &corev1.LocalVolumeSource{Path: r.Device()}
 	return r.Into(v), nil
+}
+
+// errAwaitsPort says that the volume of a deleted claim is about to give up its port.
+var errAwaitsPort = errors.New("a deleted volume is being erased")
+
+// explainLimit is for a new volume that finds no free port.
+func (p *pass) explainLimit() error {
+	if !slices.ContainsFunc(p.volumes, p.canGiveWay) {
+		return fmt.Errorf("the cluster has %d replicated volumes, which is the limit", replica.MaxVolumes)
+	}
+	p.lacksPort = true
+	return errAwaitsPort
+}
+
+// canGiveWay reports whether a volume is a deleted claim's or is being erased, and both its nodes can erase it now.
+func (p *pass) canGiveWay(v *corev1.PersistentVolume) bool {
+	r := p.Replicas(v)
+	isErased := v.DeletionTimestamp != nil && p.claimOf(v) == nil
+	if r == nil || (!deletedvolume.Is(v) && !isErased) {
+		return false
+	}
+	isAway := func(c replica.Copy) bool { return p.Node(c.Node) != nil && p.isDown(c.Node) }
+	return !slices.ContainsFunc(r.Copies[:], isAway)
+}
+
+// erasePortHolder erases the oldest volume of a deleted claim, unless another volume is about to free its port.
+func (p *pass) erasePortHolder() {
+	candidates := slices.DeleteFunc(slices.Clone(p.volumes), func(v *corev1.PersistentVolume) bool { return !p.canGiveWay(v) })
+	if slices.ContainsFunc(candidates, func(v *corev1.PersistentVolume) bool { return v.DeletionTimestamp != nil }) {
+		return
+	}
+	cause := fmt.Sprintf("a cluster can have only %d replicated volumes", replica.MaxVolumes)
+	p.plan.Add(p.EraseDeleted(slices.MinFunc(candidates, deletedvolume.OldestFirst), cause))
 }
 
 // freePort is random, because a node that was away may still have a deleted volume's device.

@@ -8,6 +8,7 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
@@ -26,12 +27,12 @@ func recordOf(v *corev1.PersistentVolume) *replica.Record {
 	return &r
 }
 
-// allocated returns the bytes of replicated volumes by node.
+// allocated returns the bytes of replicated volumes by node. Those of deleted claims give way, so they do not count.
 func (s *Cache) allocated() map[string]int64 {
 	if s.copied == nil {
 		s.copied = map[string]int64{}
 		for _, v := range s.Volumes(index.Replicated) {
-			if r := s.Replicas(v); r != nil {
+			if r := s.Replicas(v); r != nil && !deletedvolume.Is(v) {
 				s.copied[r.Copies[0].Node] += r.Size
 				s.copied[r.Copies[1].Node] += r.Size
 			}

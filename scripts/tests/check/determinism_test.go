@@ -28,6 +28,7 @@ func TestNoClockAndNoChance(t *testing.T) {
 
 		"agent/internal/replicas/protocol":             {},
 		"api/volumemove":                               {},
+		"api/deletedvolume":                            {},
 		"api/replica":                                  {},
 		"api/findings":                                 {},
 		"api/findings/internal/workload":               {},

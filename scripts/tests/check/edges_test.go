@@ -23,6 +23,7 @@ var allowed = map[string][]string{
 	"api/operation":                      {},
 	"api/history":                        {"api/findings"},
 	"cluster/internal/termlog":           {},
+	"api/deletedvolume":                  {"api/wire"},
 	"api/handover":                       {},
 	"api/vipstate":                       {},
 	"api/ingress":                        {"api/wire", "api/routetable"},
@@ -165,7 +166,7 @@ var allowed = map[string][]string{
 
 // common are the packages that every package may import. TestProgramsLinkNoSimulation keeps the last row to tests.
 var common = []string{
-	"api/handover", "api/replica", "api/replica/drbdhost", "api/residency", "api/input", "api/atomicfile",
+	"api/deletedvolume", "api/handover", "api/replica", "api/replica/drbdhost", "api/residency", "api/input", "api/atomicfile",
 	"api/datadir", "api/backoff", "api/kubemetrics", "api/members", "api/volumemove", "api/operation", "controllers/loop",
 	"cluster/internal/looptest", "cluster/internal/snapshottest", "scripts/testenv",
 }

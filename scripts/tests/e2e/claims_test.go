@@ -36,7 +36,7 @@ spec:
 }
 
 // TestClaim: what a pod writes into its claim is there for the next pod, also when the agent was
-// killed in between, and goes with the claim.
+// killed in between, and goes with the volume.
 func TestClaim(t *testing.T) {
 	c := sharedCluster(t)
 	p := space(t, c, "claims", dataClaim+claimPod("first"))
@@ -68,7 +68,7 @@ func TestClaim(t *testing.T) {
 	if got := p.run(t, "exec", "second", "--", "/tools", "show", "/data/file"); got != "kept" {
 		t.Errorf("the second pod reads %q", got)
 	}
-	if out := p.run(t, "get", "pvc,pv"); strings.Count(out, "Bound") != 2 {
+	if out := p.run(t, "get", "pvc/data", "pv/"+volume); strings.Count(out, "Bound") != 2 {
 		t.Errorf("kubectl shows\n%s", out)
 	}
 
@@ -78,6 +78,8 @@ func TestClaim(t *testing.T) {
 		t.Errorf("while a pod uses the claim: %v", err)
 	}
 	p.run(t, "delete", "pod", "second", "--timeout=300s")
+	awaitOutput(t, p, "get pv "+volume, "Released")
+	p.run(t, "delete", "pv", volume, "--wait=false")
 	c.await(t, 30*time.Second, "the volume and its data are gone", func(ctx context.Context) error {
 		if _, err := c.client.CoreV1().PersistentVolumes().Get(ctx, volume, metav1.GetOptions{}); !apierrors.IsNotFound(err) {
 			return fmt.Errorf("volume %s: %v", volume, err)

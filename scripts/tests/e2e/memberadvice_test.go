@@ -65,7 +65,7 @@ func TestAdviceForMembers(t *testing.T) {
 	})
 	d.expect(0, "annotate pvc data-db-0 shepherd.io/backup-together=false")
 	save("apart")
-	d.expect(0, "delete namespace advice")
+	d.erase("namespace advice")
 	out = d.expect(1, d.restore, "were saved")
 	d.expect(0, d.restore+" --dry-run "+d.advice(out, `newest ones anyway, give (--at \S+)`), "were saved")
 	d.expect(0, d.restore+" "+d.advice(out, `last common instant, give (--at \S+)`), "Namespace advice is restored")
@@ -74,7 +74,7 @@ func TestAdviceForMembers(t *testing.T) {
 	// lose deletes the last member's claim, and returns the advice of a restore.
 	lose := func() string {
 		scale(2)
-		d.expect(0, "delete pvc data-db-2")
+		d.erase("pvc data-db-2")
 		return d.expect(1, d.restore, "keep newer data than its backup")
 	}
 	wantLast := func(code int, text string) {

@@ -56,7 +56,7 @@ func (d ledgerApp) want(rows string) {
 	d.expect(0, "exec db-0 -- /tools show /data/file", rows)
 }
 
-func (d ledgerApp) deleteSet() { d.expect(0, "delete statefulset/db pvc/data-db-0") }
+func (d ledgerApp) deleteSet() { d.erase("statefulset/db pvc/data-db-0") }
 
 // advice returns the first group of a pattern in a command's output.
 func (d ledgerApp) advice(out, pattern string) string {
@@ -131,7 +131,7 @@ func restoreSecondRepository(d ledgerApp, target string) {
 	d.expect(0, "backup now")
 	d.write("newer")
 	d.expect(0, "backup now --full")
-	d.expect(0, "delete namespace full")
+	d.erase("namespace full")
 	forgetUIDs()
 	d.expect(1, "backup restore-volume full/data-db-0", "--uid", "may be the same claim")
 	// The objects were saved beside the volume. If that came first, they prove whose backup it is.
@@ -150,7 +150,7 @@ func restoreAfterAnAcceptedVolume(d ledgerApp) {
 	d.expect(0, "wait --for=condition=Ready pod/cache --timeout=300s")
 	d.write("older")
 	d.expect(0, "backup now")
-	d.expect(0, "delete namespace accepted")
+	d.erase("namespace accepted")
 	d.expect(1, d.restore, "sheepctl volume accept accepted/data")
 	d.await("get events", "the data is not on this node")
 	d.expect(0, "volume accept accepted/data --yes")
@@ -196,7 +196,7 @@ func restoreAfterAnAbandonedOne(d ledgerApp) {
 	d.defineTasks()
 	d.write("older")
 	d.expect(0, "backup now")
-	d.expect(0, "delete namespace/abandoned crd/imports.example.com")
+	d.erase("namespace/abandoned crd/imports.example.com")
 	d.expect(1, d.restore, "install its CustomResourceDefinition")
 
 	d.write("newer")
@@ -219,7 +219,7 @@ func restoreOnlyTheSet(d ledgerApp) {
 	d.expect(0, d.restore+" --only import/unusual --overwrite")
 	d.expect(0, "get import unusual -o jsonpath={.spec.file},{.status.rows}", "first,100")
 
-	d.expect(0, "delete namespace only")
+	d.erase("namespace only")
 	d.expect(0, d.restore+" --only statefulset/db -o yaml", "statefulset/db needs persistentvolumeclaim/data-db-0")
 	d.expect(0, d.restore+" --only statefulset/db", "persistentvolumeclaim/data-db-0 has its data")
 	d.want("rows")

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/scripts/testenv"
@@ -115,6 +117,35 @@ func (s *shop) wantRows(rows string) {
 	}
 }
 
+// erase deletes objects, and then the volumes that are kept for their claims. So only backups have the data.
+func (s *shop) erase(objects string) {
+	s.t.Helper()
+	s.expect(0, "delete "+objects)
+	s.eraseDeletedVolumes()
+}
+
+func (s *shop) eraseDeletedVolumes() {
+	s.t.Helper()
+	s.c.await(s.t, 2*time.Minute, "the deleted volumes are erased", func(ctx context.Context) error {
+		api := s.c.client.CoreV1()
+		list, err := api.PersistentVolumes().List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return err
+		}
+		for _, v := range list.Items {
+			ref := v.Spec.ClaimRef
+			if ref == nil || ref.Namespace != s.namespace || v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
+				continue
+			}
+			if claim, err := api.PersistentVolumeClaims(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{}); err == nil && claim.UID == ref.UID {
+				continue
+			}
+			return errors.Join(errors.New(v.Name+" is left"), api.PersistentVolumes().Delete(ctx, v.Name, metav1.DeleteOptions{}))
+		}
+		return nil
+	})
+}
+
 func (s *shop) stopDatabases() {
 	s.expect(0, "scale statefulset a b --replicas=0")
 	s.await("get pods -l tier=db", "No resources")
@@ -176,7 +207,7 @@ func undoNamespace(s *shop) {
 	s.expect(0, `patch serviceaccount default -p {"automountServiceAccountToken":false}`)
 	s.await("get ingress web -o jsonpath={.status}", `"ip"`)
 	s.save("newest")
-	s.expect(0, "delete namespace shop")
+	s.erase("namespace shop")
 	s.expect(0, "backup now") // the newest backup lacks the namespace
 	s.expect(0, restore+" --dry-run", "create  persistentvolumeclaim/a: with the data of", "nothing was changed")
 	s.expect(0, restore+" --only secret/password -o yaml", "password: b2xk")
@@ -229,6 +260,7 @@ func undoReinstallation(s *shop) {
 func undoUninstall(s *shop) {
 	s.helm.run(s.t, "uninstall", "shop", "--wait")
 	s.await("get pvc", "No resources")
+	s.eraseDeletedVolumes()
 	s.expect(0, "backup now")
 	s.expect(0, "backup restore-namespace release --dry-run", "this backup lacks the claim a")
 	s.expect(0, "backup restore-volume a")

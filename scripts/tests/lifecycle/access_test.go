@@ -100,6 +100,7 @@ func (s *site) backUpVolumes() {
 		laptop.ok("sheepctl scale deployment db --replicas 0; sheepctl wait pod -l app=db --for delete --timeout 3m")
 		b.ok("cat /var/lib/shepherd/local-volumes/*/tables/orders", "precious") // its pod is gone
 		laptop.ok("sheepctl cordon a c; sheepctl delete pvc data; sheepctl apply -f - <<'EOF'\n" + claimData + "EOF")
+		laptop.ok("sheepctl delete pv --all")
 		b.await("! ls /var/lib/shepherd/local-volumes/*")
 	}))
 	laptop.ok("sheepctl scale deployment db --replicas 1; sheepctl rollout status deployment/db --timeout=3m")

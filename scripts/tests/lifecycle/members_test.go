@@ -184,6 +184,7 @@ func (l *quorumLab) restoreMembers() (from, to []int) {
 	l.wantNotApart(l.laptop.ok("sheepctl backup now"))
 	l.wantOneCut()
 	l.each("sheepctl delete namespace $ns --timeout=5m")
+	l.laptop.ok("sheepctl delete pv --all --timeout=5m") // the restore would take these back
 	to = l.acknowledged()
 	for i, out := range l.each("sheepctl backup restore-namespace $ns") {
 		must(l.t, inOrder(out, "3 of 3 pod(s) ready", "Namespace "+l.sets[i].program+" is restored"))

@@ -30,7 +30,7 @@ func TestUndoMistakes(t *testing.T) {
 	// The machine stays, but the volume's directory is gone. The second restore does not list the worker.
 	laptop.ok("sheepctl backup save plain --no-encryption")
 	for _, machines := range []string{"--servers a --workers b", "--servers a"} {
-		laptop.ok("sheepctl delete namespace shop")
+		laptop.ok("sheepctl delete namespace shop; sheepctl delete pv --all")
 		b.await("! ls -d /var/lib/shepherd/local-volumes/pvc-*")
 		laptop.ok("sheepctl cluster restore plain --yes --confirm "+machines, "claim shop/data is restored on node b")
 		b.ok("cat "+file, "rows")

@@ -31,7 +31,7 @@ func (d *databases) measure(t *testing.T) {
 	for _, g := range []*guest{primary, secondary} {
 		g.run(t, "drbdsetup down plain && losetup -d $(cat /run/plain) && rm /var/lib/shepherd/replicated-volumes/plain")
 	}
-	d.sheepctl(t, "delete", "pvc", "cost-0", "cost-1", "cost-2")
+	d.erase(t, "cost-0", "cost-1", "cost-2")
 }
 
 // measureMemory counts that of the kernels, without their caches and each CPU's free pages. A volume has no process.

@@ -165,7 +165,7 @@ func (d *databases) backUp(t *testing.T) {
 	if rows, err := strconv.Atoi(strings.TrimSpace(strings.TrimPrefix(out, "ok\n"))); err != nil || rows < before {
 		t.Errorf("the restored database should be sound, with %d rows or more:\n%s", before, out)
 	}
-	d.sheepctl(t, "delete", "pvc", "restored")
+	d.erase(t, "restored")
 	d.sheepctl(t, "backup", "schedule", "--volumes=false", "--to=none")
 }
 
@@ -207,7 +207,7 @@ func (d *databases) restoreCluster(t *testing.T) {
 func (d *databases) deleteAll(t *testing.T) {
 	d.sheepctl(t, "delete", "-f", manifest(t, "databases.yaml"), "-f", manifest(t, "sqlite.yaml"))
 	d.sheepctl(t, "delete", "pvc", "--all")
-	d.sheepctl(t, "wait", "pv", "--field-selector="+replica.Selector+"=true", "--for=delete", "--timeout=5m")
+	d.sheepctl(t, "delete", "pv", "--field-selector="+replica.Selector+"=true", "--timeout=5m")
 	for _, g := range d.guests {
 		await(t, "nothing is left on "+g.name, func() error {
 			_, err := g.try("! { ls /var/lib/shepherd/replicated-volumes /sys/block; dmsetup ls; } | grep -E 'pvc-|drbd|loop4...|shepherd-'")

@@ -55,7 +55,7 @@ func markWrittenBlocks(metadata, data string, size int64) (err error) {
 		return err
 	}
 	start := int64(binary.BigEndian.Uint32(header[bitmapSectorAt:])) * sectorSize
-	fits := start > 0 && start+int64(len(bitmap)) <= metadataSize
+	fits := start > 0 && start+int64(len(bitmap)) <= MetadataSize
 	if !fits || binary.BigEndian.Uint32(header[bytesPerBitAt:]) != blockSize {
 		return fmt.Errorf("drbdmeta has given %s an unknown layout: install another version of drbd-utils", metadata)
 	}

@@ -17,12 +17,15 @@ import (
 
 const (
 	dataFile, metadataFile = "data", "metadata"
-	// metadataSize has room for the bitmap of the largest volume: one bit for each 4 KiB.
-	metadataSize = replica.MaxSize>>15 + 1<<20
+	// MetadataSize has room for the bitmap of the largest volume: one bit for each 4 KiB.
+	MetadataSize = replica.MaxSize>>15 + 1<<20
 	// syncFlag is the attribute S. DRBD acknowledges an fsync before the secondary has flushed its
 	// disk, so each write to these files has to be durable by itself.
 	syncFlag = 0x8
 )
+
+// ErrNoSpace is returned if the files of a copy would leave too little of the disk.
+var ErrNoSpace = errors.New("the node's disk cannot spare")
 
 // allocating keeps two copies from counting on the same free space.
 var allocating sync.Mutex
@@ -42,7 +45,7 @@ func (k Kernel) CreateCopy(ctx context.Context, minor uint16, dir string, c Cont
 	if err := errors.Join(load(ctx), allocate(data, c.Size, 0)); err != nil {
 		return err
 	}
-	if err := allocate(metadata, metadataSize, 0); err != nil {
+	if err := allocate(metadata, MetadataSize, 0); err != nil {
 		return err
 	}
 	if err := meta(ctx, minor, metadata, "create-md"); err != nil {
@@ -64,7 +67,7 @@ func (k Kernel) CreateCopy(ctx context.Context, minor uint16, dir string, c Cont
 		}
 	}
 	// This fills the holes that mkfs has punched, and syncs.
-	return errors.Join(allocate(data, c.Size, 0), allocate(metadata, metadataSize, 0))
+	return errors.Join(allocate(data, c.Size, 0), allocate(metadata, MetadataSize, 0))
 }
 
 func meta(ctx context.Context, minor uint16, path string, command ...string) error {
@@ -134,7 +137,7 @@ func allocate(path string, size int64, mode uint32) (err error) {
 			return err
 		}
 		if more > spare.Bytes {
-			return fmt.Errorf("the node's disk cannot spare %d MiB for it", more>>20)
+			return fmt.Errorf("%w %d MiB for it", ErrNoSpace, more>>20)
 		}
 	}
 	if err := unix.Fallocate(int(f.Fd()), mode, 0, size); err != nil {

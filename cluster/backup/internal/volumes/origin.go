@@ -4,6 +4,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/uuid"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
@@ -54,8 +55,11 @@ func (w *world) recordFill(c *change, src *source, volume, old *corev1.Persisten
 		origin = origin.Following(resource.OriginOf(v), w.now)
 		left := v.DeepCopy()
 		volumemove.Switch{To: origin.At, Automatic: !src.Chosen, Time: w.now, ReleasedAs: uuid.NewUUID()}.Release(left)
+		left.Spec.PersistentVolumeReclaimPolicy = v.Spec.PersistentVolumeReclaimPolicy // one that expires still does
 		c.saveObject(w.view, volumeResource, left)
-		volume.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain // as the deleted claim had
+		if !deletedvolume.Is(v) {
+			volume.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain // as the deleted claim had
+		}
 	}
 	origin.Record(volume)
 	w.recordChoice(src, volume, old)
@@ -77,7 +81,8 @@ func (w *world) retainedVolumes(src *source, old *corev1.PersistentVolume) (reta
 		if ref == nil || ref.Namespace != claim.Namespace || ref.Name != claim.Name || volumemove.SwitchOf(v) != nil {
 			continue
 		}
-		isKept := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain && v.DeletionTimestamp == nil
+		isRetained := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain && v.DeletionTimestamp == nil
+		isKept := isRetained || deletedvolume.Is(v)
 		isOurs := resource.IsLocalData(v) || replica.Is(v)
 		if isKept && isOurs && v.Status.Phase == corev1.VolumeReleased {
 			retained = append(retained, v)

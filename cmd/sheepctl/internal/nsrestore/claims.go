@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
@@ -69,6 +70,9 @@ func (p *planner) planClaim(s *step) {
 		p.planFill(s, b)
 		if facts.volume == retained {
 			s.note += "; its later data stays in the retained volume " + p.retainedName(s.object)
+			if v := p.retainedVolume(s.object); v != nil && deletedvolume.Is(v) {
+				s.note += " until " + deletedvolume.Until(v)
+			}
 		}
 	case fillInPlace:
 		p.planFill(s, b)

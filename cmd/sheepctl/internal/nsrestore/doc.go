@@ -27,8 +27,9 @@
 //
 // # Retained volumes
 //
-// A claim whose volume was retained gets its last volume back, also after a move. If the user asks for an earlier
-// state that has a backup, the claim gets a new volume instead. That volume is retained too, and is then the last one.
+// A claim whose volume was retained, or is still kept after its deletion, gets its last volume back, also after a move.
+// If the user asks for an earlier state that has a backup, the claim gets a new volume instead. That volume has the
+// same reclaim policy, and is then the last one. deleted.go finds the kept volumes that a plan leaves out.
 // The pods wait for a choice if all that is left is a Diverged volume, the original of a move that is newer than the
 // backup, a volume that an earlier restore has set aside, or two volumes in no recorded order.
 //

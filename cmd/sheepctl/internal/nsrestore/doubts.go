@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 )
 
@@ -112,6 +113,14 @@ func (p *planner) checkDoubts(steps []*step) (warnings []string, err error) {
 		}
 		returnsWithoutData := whole && hasWork(steps) && !savesClaims
 		guesses = guesses || startsEmpty || returnsWithoutData
+	}
+	for _, v := range p.deletedVolumesLeftOut(steps) {
+		isNewer := deletedvolume.Since(v).After(p.saved.header.Created)
+		startsEmpty := p.wouldStartEmpty(v.Spec.ClaimRef.Name)
+		if whole || startsEmpty {
+			warnings = append(warnings, "the "+deletedvolume.Advice(v)+".")
+		}
+		guesses = guesses || (startsEmpty && isNewer)
 	}
 	if whole && p.saved.namespace.GetAnnotations()[annotationRestoring] != "" && hasWork(steps) {
 		warnings = append(warnings, "this backup was made while a restore was not complete, so it may lack objects. "+

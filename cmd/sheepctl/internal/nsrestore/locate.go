@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -115,6 +116,10 @@ func awaits(v *corev1.PersistentVolume, claim *object) bool {
 	}
 	isReserved := ref.UID == ""
 	if isReserved || v.Status.Phase == corev1.VolumeFailed {
+		return true
+	}
+	isAboutToBeKept := isOwn && v.Status.Phase == corev1.VolumeBound && (resource.IsLocalData(v) || replica.Is(v))
+	if deletedvolume.Is(v) || isAboutToBeKept {
 		return true
 	}
 	retains := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain

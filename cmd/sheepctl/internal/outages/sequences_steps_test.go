@@ -35,6 +35,8 @@ var sequenceSteps = []sequenceStep{
 	{name: "rehearse", run: (*sequence).rehearse},
 	{name: "rehearse and stop", run: (*sequence).rehearseAndStop},
 	{name: "return", run: (*sequence).bringBack},
+	{name: "delete the claim and undo", run: (*sequence).undoClaimDeletion},
+	{name: "delete the namespace and undo", run: (*sequence).undoNamespaceDeletion},
 	{name: "restore older data", run: (*sequence).restoreOlderData, chooses: true},
 	{name: "restore an earlier namespace", run: (*sequence).restoreEarlierNamespace, chooses: true},
 	{name: "restore the namespace", run: (*sequence).restoreLastNamespace, restores: true},

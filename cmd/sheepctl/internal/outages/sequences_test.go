@@ -67,7 +67,8 @@ func TestRestoresThatMustNotGuess(t *testing.T) {
 		{"local", true, "back up, restore an earlier namespace, restore the namespace", 0},
 		{"local", false, "move and erase, restore without a disk", 1},
 		{"local", false, "lose a machine and restore, return, restore", 1},
-		{"local", false, "move, restore the namespace", 1}, // the deletion has erased the last copy, and the original is newer than the backup
+		{"local", false, "move, restore the namespace", 0},
+		{replica.Class, false, "restore the namespace, delete the claim and undo, delete the namespace and undo", 0},
 		{"local", false, "lose a machine and replace it, back up, replace, return, restore", 0},
 		{"local", false, "lose a machine and restore, restore without a machine, restore without a disk", 2},
 

@@ -81,6 +81,9 @@ func StrandedBy(node string, pod *corev1.Pod, volumes []corev1.PersistentVolume)
 		if ref == nil || ref.Namespace != pod.Namespace || !resource.IsLocalData(&v) || resource.NodeOfVolume(&v) != node {
 			return false
 		}
+		if v.Status.Phase == corev1.VolumeReleased { // it was that of an earlier claim with the name
+			return false
+		}
 		return slices.Contains(wire.PersistentClaims(pod), ref.Name) // an ephemeral volume is not brought back
 	})
 }

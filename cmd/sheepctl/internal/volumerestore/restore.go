@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
@@ -115,6 +116,10 @@ func (c *Restore) warnOfRetained(w io.Writer, b volumebackup.Backup) {
 	}
 	for _, name := range claimdata.RetainedSince(b, list.Items) {
 		fmt.Fprintf(w, "Warning: the retained volume %s may have newer data than the backup, and keeps it.\n", name)
+		i := slices.IndexFunc(list.Items, func(v corev1.PersistentVolume) bool { return v.Name == name })
+		if v := &list.Items[i]; deletedvolume.Is(v) {
+			fmt.Fprintf(w, "The %s.\n", deletedvolume.Advice(v))
+		}
 	}
 }
 

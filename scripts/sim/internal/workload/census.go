@@ -9,6 +9,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -34,7 +35,8 @@ func (w *Workload) Census(view *fsm.View) (lines []string, err error) {
 		if err := json.Unmarshal(text, &c); err != nil {
 			return nil, err
 		}
-		if c.Status.Phase != "Succeeded" && c.Status.Phase != "Failed" && !strings.HasPrefix(o.Key.Name, "minutely-") {
+		hasEnded := c.Status.Phase == "Succeeded" || c.Status.Phase == "Failed" || c.Status.Reason == deletedvolume.Reason
+		if !hasEnded && !strings.HasPrefix(o.Key.Name, "minutely-") {
 			lines = append(lines, c.line(o.Key))
 		}
 	}
@@ -49,8 +51,8 @@ type censusEntry struct {
 		Attacher            string
 	}
 	Status struct {
-		Phase      string
-		Conditions []struct{ Type, Status string }
+		Phase, Reason string
+		Conditions    []struct{ Type, Status string }
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/simnode"
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -37,7 +38,7 @@ func (w *world) replicasServe(view *fsm.View) error {
 	for o := range view.List("persistentvolumes", "") {
 		obj, err := decoder.Decode(o)
 		must(err)
-		if v := obj.(*corev1.PersistentVolume); replica.Is(v) {
+		if v := obj.(*corev1.PersistentVolume); replica.Is(v) && !deletedvolume.Is(v) {
 			if r, err := replica.Of(v); err != nil || !r.Redundant() || r.Primary != r.Wanted {
 				return errors.Join(fmt.Errorf("volume %s has the record %+v", v.Name, r), err)
 			}

@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/findings"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
@@ -91,6 +92,14 @@ func planNodeRemoval(d departure, volumes []corev1.PersistentVolume, evictions f
 	if claims := replicated.SoleCopies(d.Node, volumes); len(claims) > 0 {
 		p.Cost("%s has the only up-to-date copy of these replicated volumes: %s. To keep their data, wait until `sheepctl volume list` shows two", d.Node, dialogue.Some(claims))
 	}
+	var deleted []string
+	for _, v := range volumes {
+		if deletedvolume.Is(&v) && resource.NodeOfVolume(&v) == d.Node {
+			deleted = append(deleted, v.Spec.ClaimRef.Namespace+"/"+v.Spec.ClaimRef.Name)
+		}
+	}
+	volumes = slices.DeleteFunc(slices.Clone(volumes), func(v corev1.PersistentVolume) bool { return deletedvolume.Is(&v) })
+	dialogue.About(deleted, p.Say, "the data of these deleted claims stays on %[2]s, so the cluster can no longer bring it back: %[1]s", d.Node)
 	if d.replacing { // the successor gets those of the local class
 		volumes = slices.DeleteFunc(slices.Clone(volumes), func(v corev1.PersistentVolume) bool { return resource.IsLocalData(&v) })
 	}

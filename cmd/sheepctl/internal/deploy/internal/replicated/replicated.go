@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/replica/drbdhost"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
@@ -127,7 +128,8 @@ func replicatedClaims(all []corev1.PersistentVolume, match func(*replica.Record)
 	var percents []string
 	for i := range all {
 		r, err := replica.Of(&all[i])
-		if err != nil || all[i].DeletionTimestamp != nil || !match(&r) {
+		isDeleted := all[i].DeletionTimestamp != nil || deletedvolume.Is(&all[i])
+		if err != nil || isDeleted || !match(&r) {
 			continue
 		}
 		claims = append(claims, replica.ClaimOf(&all[i]))

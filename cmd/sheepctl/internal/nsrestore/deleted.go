@@ -1,0 +1,34 @@
+package nsrestore
+
+import (
+	"maps"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
+	"github.com/shepherd-project/shepherd/api/volumemove"
+)
+
+// deletedVolumesLeftOut returns the kept volumes of the namespace that the plan does not deal with: the backup lacks
+// their claim, or that claim has a problem, such as a new claim with its name.
+func (p *planner) deletedVolumesLeftOut(steps []*step) (left []*corev1.PersistentVolume) {
+	settled := map[string]bool{}
+	for _, s := range steps {
+		if s.resource == claims && s.problem == "" {
+			settled[s.GetName()] = true
+		}
+	}
+	for _, v := range p.now.volumes {
+		if ref := v.Spec.ClaimRef; ref != nil && ref.Namespace == p.req.Namespace && ref.UID == "" {
+			settled[ref.Name] = true // an operator has reserved a volume
+		}
+	}
+	for _, v := range slices.SortedFunc(maps.Values(p.now.volumes), deletedvolume.OldestFirst) {
+		ref := v.Spec.ClaimRef
+		if deletedvolume.Is(v) && ref.Namespace == p.req.Namespace && !settled[ref.Name] && volumemove.SwitchOf(v) == nil {
+			left = append(left, v)
+		}
+	}
+	return left
+}
