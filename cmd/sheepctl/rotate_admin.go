@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cmd/internal/support"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
@@ -74,6 +75,9 @@ func (r *adminRotation) prepare(ctx context.Context, c *apiclient.Client) (err e
 		return err
 	case status.Leader == "":
 		return errors.New("the cluster has no leader; see `sheepctl cluster status`")
+	}
+	if err := support.CheckMembers(status.Members); err != nil { // it might still accept the old credentials
+		return err
 	}
 	r.servers = status.Servers
 	cert, key, err := r.issue(ctx)

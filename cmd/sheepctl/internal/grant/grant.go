@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/shepherd-project/shepherd/api/access"
+	"github.com/shepherd-project/shepherd/cmd/internal/support"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
 
@@ -60,6 +61,9 @@ func (m *Manager) Grant(ctx context.Context, r Request) (_ *Grant, err error) {
 	}
 	servers, err := m.Cluster.Ask(ctx)
 	if err != nil {
+		return nil, err
+	}
+	if err := support.CheckMembers(servers.Members); err != nil { // it might not enforce the grant's limits
 		return nil, err
 	}
 	if _, err := os.Lstat(r.File); err == nil {

@@ -12,7 +12,7 @@ import (
 // A recovery discards every log but one. So the advice counts the voters of the newest configuration that any
 // server has, and names no server while a log that may be newer is known and could not be read.
 
-// compareLogs is positive if a's log is newer than b's. An older build reports only its last index.
+// compareLogs is positive if a's log is newer than b's. A server that has not reported a term ranks by its last index.
 func compareLogs(a, b wire.Member) int {
 	if a.LastTerm == 0 || b.LastTerm == 0 {
 		return cmp.Compare(a.LastIndex, b.LastIndex)
@@ -58,7 +58,7 @@ func (r *Result) advice(views []*view) string {
 		return fmt.Sprintf("no leader; %s cannot vote until corrupt data is repaired from a sound copy. Start the servers that are down. If none "+
 			"has a sound copy, see \"A server that waits\" in repair.md", strings.Join(corrupt, ", "))
 	case missing <= 0 && len(cut) == 0:
-		return count + ", enough to elect one: wait for the election" + r.upgradeHint(views)
+		return count + ", enough to elect one: wait for the election"
 	case missing <= 0:
 		return fmt.Sprintf("%s, enough to elect one. Repair the network between %s; %s", count, strings.Join(cut, ", "), moved)
 	case len(heard) == 0:
@@ -66,25 +66,6 @@ func (r *Result) advice(views []*view) string {
 	}
 	return fmt.Sprintf("%s: %s; %d more needed to elect one of: %s. %s. Start them; %s %s",
 		count, strings.Join(heard, ", "), missing, strings.Join(silent, ", "), whyAbsent, moved, r.lastResort(views))
-}
-
-// upgradeHint names a member that will refuse its vote to the newest log: its build votes only for voters that it knows.
-func (r *Result) upgradeHint(views []*view) string {
-	newest := self(&r.ClusterStatus)
-	for _, v := range views {
-		if v.status == nil {
-			continue
-		}
-		m := self(v.status)
-		if m.LastTerm == 0 && hasVoter(r.Members, m.ID) && hasVoter(r.Members, newest.ID) && !hasVoter(v.status.Members, newest.ID) {
-			return fmt.Sprintf(". If none comes, upgrade Shepherd on %s: it has missed the join of %s, and its build cannot vote for that server", m.Name, newest.Name)
-		}
-	}
-	return ""
-}
-
-func hasVoter(members []wire.Member, id string) bool {
-	return slices.ContainsFunc(members, func(m wire.Member) bool { return m.ID == id && m.Role != wire.RoleNonvoter })
 }
 
 // lastResort says where to recover, or which servers must be asked before that can be said.

@@ -26,23 +26,20 @@ func TestAdviceFollowsTheNewestLog(t *testing.T) {
 	seesNewer.status.Members[1].LastTerm, seesNewer.status.Members[1].LastIndex = 2, 20
 	nonvoter := leaderless(2, 20, "s4", "s1", "s2", "s3")
 	nonvoter.status.Members[0].Role = wire.RoleNonvoter
-	reachesOld := leaderless(2, 20, "s4", "s1", "s3")
-	reachesOld.status.Members[2].LastIndex = 10
 	const unread = "may be on s4 (s4): run sheepctl cluster status there"
 	for name, c := range map[string]struct {
 		views []*view
 		want  string
 	}{
-		"a quorum of the newer members":   {[]*view{old, leaderless(2, 20, "s4", "s1", "s3")}, "2 of 3 voters respond, enough"},
-		"no quorum of the newer members":  {[]*view{asked, leaderless(2, 20, "s4", "s1", "s2", "s3")}, "recover --data-dir /s4"},
-		"a shorter log of a later term":   {[]*view{five, leaderless(3, 8, "s4", "s1", "s2", "s3", "s5")}, "recover --data-dir /s4"},
-		"an older build":                  {[]*view{five, leaderless(0, 20, "s4", "s1", "s2", "s3", "s5")}, "recover --data-dir /s4"},
-		"an older build that cannot vote": {[]*view{leaderless(0, 10, "s3", "s1", "s2"), reachesOld}, "upgrade Shepherd on s3"},
-		"a non-voter":                     {[]*view{old, nonvoter}, "recover --data-dir /s4"},
-		"a candidate out of reach":        {[]*view{asked, {url: "https://s4", err: errTimeout}}, unread},
-		"a newer log out of reach":        {[]*view{seesNewer, {url: "https://s4", err: errTimeout}}, unread},
-		"a server without a status":       {[]*view{five, {url: "https://s4", alive: true, err: errors.New("503")}}, unread},
-		"the only survivor":               {[]*view{old}, "joined while s3 was down. Only if all of those are permanently lost: stop Shepherd on s3, and run there: shepherd recover"},
+		"a quorum of the newer members":  {[]*view{old, leaderless(2, 20, "s4", "s1", "s3")}, "2 of 3 voters respond, enough"},
+		"no quorum of the newer members": {[]*view{asked, leaderless(2, 20, "s4", "s1", "s2", "s3")}, "recover --data-dir /s4"},
+		"a shorter log of a later term":  {[]*view{five, leaderless(3, 8, "s4", "s1", "s2", "s3", "s5")}, "recover --data-dir /s4"},
+		"a log without a term":           {[]*view{five, leaderless(0, 20, "s4", "s1", "s2", "s3", "s5")}, "recover --data-dir /s4"},
+		"a non-voter":                    {[]*view{old, nonvoter}, "recover --data-dir /s4"},
+		"a candidate out of reach":       {[]*view{asked, {url: "https://s4", err: errTimeout}}, unread},
+		"a newer log out of reach":       {[]*view{seesNewer, {url: "https://s4", err: errTimeout}}, unread},
+		"a server without a status":      {[]*view{five, {url: "https://s4", alive: true, err: errors.New("503")}}, unread},
+		"the only survivor":              {[]*view{old}, "joined while s3 was down. Only if all of those are permanently lost: stop Shepherd on s3, and run there: shepherd recover"},
 	} {
 		for _, pinned := range []bool{false, true} {
 			got := merge(c.views, pinned).Message

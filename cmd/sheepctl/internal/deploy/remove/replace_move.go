@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"github.com/shepherd-project/shepherd/api/handover"
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -27,7 +28,7 @@ import (
 
 // nodesCanMove reports whether the old node can send a volume to its successor while the pods run.
 func (p *replacement) nodesCanMove(v transfer.LocalVolume) bool {
-	if p.inPlace || !p.drains || p.source() == nil {
+	if p.inPlace || !p.drains || p.source() == nil || nodefeature.Outdated(p.node) {
 		return false
 	}
 	return v.Claim != "" && handover.VolumeStateOf(v.Annotations) == handover.VolumeCreated
