@@ -49,7 +49,7 @@ func CheckServer(name, version string) error {
 		version = Unnumbered
 	}
 	return fmt.Errorf("server %s has %s, but this release needs %s or newer. "+
-		"Go through %[3]s: its programs accept every earlier release, so use them until all servers run %[3]s",
+		"Go through %[3]s: its sheepctl and its installers accept every earlier release, so use them until all servers run %[3]s",
 		name, version, wire.LastRelease)
 }
 

@@ -8,7 +8,7 @@ import (
 
 const (
 	tooOldSheepctl = "/builds/too-old/bin/sheepctl "
-	goThrough      = "has v0.9.0, but this release needs v0.10.0 or newer. Go through v0.10.0"
+	goThrough      = "but this release needs v0.10.0 or newer. Go through v0.10.0"
 	// installation prints what a refusal must leave as it is.
 	installation = "cksum $(command -v shepherd) /etc/shepherd/*; " + daemons
 )
@@ -36,7 +36,7 @@ func TestSkippedReleaseIsRefused(t *testing.T) {
 			upgrade + "--from /builds/previous/bin",
 			"cluster restore old.backup --servers a --workers b --from /builds/new/bin --yes",
 		} {
-			laptop.fails("sheepctl "+command, "server a "+goThrough, "No machine was changed")
+			laptop.fails("sheepctl "+command, "server a has v0.9.0", goThrough, "No machine was changed")
 		}
 		for _, command := range []string{
 			"/builds/new/bin/shepherd install", "/builds/new/scripts/install",
@@ -52,7 +52,7 @@ func TestSkippedReleaseIsRefused(t *testing.T) {
 	running := a.unchanged(installation)
 	laptop.fails(tooOldSheepctl+upgrade+"--from /builds/new/bin", goThrough, "No machine was changed")
 	laptop.fails("sheepctl cluster reboot b --yes", goThrough, "No machine was changed")
-	laptop.fails("sheepctl drill", goThrough)
+	laptop.fails("sheepctl volume move data b", goThrough)
 	laptop.ok("sheepctl cluster status", goThrough)
 	a.fails("/builds/new/bin/shepherd check --mode agent --join "+a.IP+" --token-file /var/lib/shepherd/token/agent", "v0.9.0", "upgrade the cluster first")
 	running()
