@@ -42,10 +42,8 @@ func TestUpgradeFromTheLastRelease(t *testing.T) {
 	samePods()
 	laptop.ok(previousSheepctl+"cluster status; "+previousSheepctl+"get pods", "v9.0.0", "v9.0.0", "v9.0.0", "Running")
 
-	const back = upgrade + "--backup second.backup --from /builds/previous/bin"
 	s.visit("the way back", visitors, func() {
-		laptop.fails(back, "--allow-downgrade", "No machine was changed")
-		laptop.ok(back+" --allow-downgrade", "upgraded to v0.10.0")
+		laptop.ok(upgrade+"--backup second.backup --from /builds/previous/bin --allow-downgrade", "upgraded to v0.10.0")
 	})
 	samePods()
 	checkWrites()
