@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/http"
 
+	"github.com/shepherd-project/shepherd/api/imported"
 	"github.com/shepherd-project/shepherd/api/internal/authn"
 	"github.com/shepherd-project/shepherd/api/internal/authz"
 	"github.com/shepherd-project/shepherd/api/internal/imagecopy"
@@ -43,11 +44,18 @@ func (s *Server) copyImage(w http.ResponseWriter, r *http.Request, info request.
 	if info.Query.Has(wire.ImageParamBlob) {
 		return s.imageCopies.Relay(ctx, s.withWriteTimeout(w), req)
 	}
-	sources, err := s.imageCopies.Find(ctx, req)
+	var response any
+	if info.Query.Has(imported.ParamRecorded) {
+		var record imported.Record
+		record.Recorded, err = s.imageCopies.Recorded(req)
+		response = record
+	} else {
+		response, err = s.imageCopies.Find(ctx, req)
+	}
 	if err != nil {
 		return err
 	}
-	body, err := json.Marshal(sources)
+	body, err := json.Marshal(response)
 	if err == nil {
 		s.writeBody(w, r, http.StatusOK, "application/json", body)
 	}

@@ -81,5 +81,13 @@ func TestImageCopy(t *testing.T) {
 	pod("beside", "holder", "wrong", "")
 	get("node:holder", "beside/images?image=web:1"+blob, 409, "credentials")
 	get("node:liar", "with/images?image=web:1"+blob, 403, "")
+
+	get("node:asker", "with/images?image=web:1&recorded=true", 200, `{"recorded":false}`)
+	f.put(&corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{Namespace: wire.ImportRecordNamespace, Name: wire.ImportRecordName},
+		Data:       map[string]string{wire.ImportRecordKey: "docker.io/library/web:1@sha256:1\ndb:1@sha256:4\n"},
+	})
+	get("node:asker", "with/images?image=web:1&recorded=true", 200, `{"recorded":true}`)
+	get("node:asker", "with/images?image=db:1&recorded=true", 403, "has no image")
 	get("admin", "with/images?image=web:1"+blob, 403, "only the pod's node")
 }

@@ -26,6 +26,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
+
+	"github.com/shepherd-project/shepherd/agent/image/internal/distribution"
 )
 
 var (
@@ -38,6 +40,8 @@ var (
 	// ErrRefused is part of the error when the registry has responded that it lacks the image, or
 	// that the credentials do not suffice.
 	ErrRefused = errors.New("the registry refuses the image")
+	// ErrRateLimited is part of the error when the registry has asked the node to come back later.
+	ErrRateLimited = distribution.ErrCooldown
 	// ErrInvalidReference is returned for a reference that cannot be parsed.
 	ErrInvalidReference = errors.New("invalid image reference")
 	// ErrArchive is returned for an archive or layer that is damaged,

@@ -202,13 +202,19 @@ func explain(err error, advice string) error {
 		text += fmt.Sprintf(" (%s: %.200s)", answer.Errors[0].Code, strings.ToValidUTF8(answer.Errors[0].Message, "?"))
 	}
 	if refused(err) {
-		return refusal(text + advice)
+		return reworded{text + advice, ErrRefused}
+	}
+	if answer.StatusCode == http.StatusTooManyRequests {
+		return reworded{text, ErrRateLimited}
 	}
 	return errors.New(text)
 }
 
-// refusal is ErrRefused in other words.
-type refusal string
+// reworded is a sentinel error in other words.
+type reworded struct {
+	text string
+	err  error
+}
 
-func (r refusal) Error() string { return string(r) }
-func (refusal) Unwrap() error   { return ErrRefused }
+func (r reworded) Error() string { return r.text }
+func (r reworded) Unwrap() error { return r.err }

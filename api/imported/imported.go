@@ -25,6 +25,15 @@ const (
 	PathBlobs = "/images/imported/blobs"
 )
 
+// ParamRecorded in a node's request for a pod's images subresource asks for a Record. A server
+// of v0.10.0 ignores it, and searches the nodes.
+const ParamRecorded = "recorded"
+
+// Record says whether an administrator has imported an image under a name.
+type Record struct {
+	Recorded bool `json:"recorded"`
+}
+
 // ID identifies an image under one name.
 type ID struct {
 	Name   string `json:"name"`

@@ -110,14 +110,14 @@ func (t *importTargets) send(cmd *cobra.Command, c *apiclient.Client, in io.Read
 	if err == nil {
 		err = imagesend.Record(cmd.Context(), config, digests)
 	}
-	if err != nil && upload.Stored.Load() == 1 { // two nodes confirm each other
+	if err != nil {
 		return errors.Join(failed, warnUnrecorded(streams.ErrOut, err))
 	}
 	return failed
 }
 
 func warnUnrecorded(w io.Writer, cause error) error {
-	_, err := fmt.Fprintf(w, "Warning: the digests were not recorded in the cluster, so other nodes may refuse to copy these images until a second node has them: %v\n", cause)
+	_, err := fmt.Fprintf(w, "Warning: the digests were not recorded in the cluster, so a node that lacks these images prefers those of a registry; repeat the import: %v\n", cause)
 	return err
 }
 

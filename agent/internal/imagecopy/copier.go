@@ -18,6 +18,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/upstream"
+	"github.com/shepherd-project/shepherd/api/imported"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -56,40 +57,53 @@ type Request struct {
 	Digest string
 	// ImportedOnly excludes images that came from the registry.
 	ImportedOnly bool
-	// SiblingsOnly excludes digests that no pod of the workload runs.
-	SiblingsOnly bool
+	// SiblingsOnly excludes digests that no pod of this revision of the workload has run.
+	// OrImported exempts imported images from that.
+	SiblingsOnly, OrImported bool
+	// LocalOnly asks no server, unless the policy is Always.
+	LocalOnly bool
+	// Previous is the digest that the container has run before its restart, or "".
+	Previous string
+}
+
+const fromCache = "from this node's cache"
+
+// Recorded reports whether an administrator has imported an image under the pod's name for it.
+func (c *Copier) Recorded(ctx context.Context, r Request) (bool, error) {
+	var record imported.Record
+	err := (&fetch{Copier: c, Request: r}).ask(ctx, url.Values{imported.ParamRecorded: {"true"}}, &record)
+	if errors.As(err, new(noSourceError)) { // a server of v0.10.0 has searched instead
+		return false, nil
+	}
+	return record.Recorded, err
 }
 
 // Copy returns the image, and a phrase that says where it is from. It tries each node once.
 func (c *Copier) Copy(ctx context.Context, r Request) (img *image.Image, origin string, err error) {
-	const local = "from this node's cache"
 	if r.Policy != image.PullAlways {
 		// Only now, after the pull: the registry's image replaces a provisional one as soon as it can.
-		if img, err := c.cfg.Store.LookupWorkload(r.Namespace, r.Workload, r.Ref); err == nil {
-			return img, local, nil
+		if img, err := c.cfg.Store.LookupWorkload(r.Namespace, r.Workload, r.Ref); err == nil || r.LocalOnly {
+			return img, fromCache, err
 		}
 	}
 	f := &fetch{Copier: c, Request: r, credentials: c.nodeCredentials(ctx, r.Ref)}
-	own, imported := c.cfg.Store.Cached(r.Request, f.credentials, r.Digest)
+	own, ownImport := c.cfg.Store.Cached(r.Request, f.credentials, r.Digest)
+	digestKnown := r.Digest != "" || strings.Contains(r.Ref, "@")
+	mayBeStale := r.SiblingsOnly && !digestKnown
 	switch {
-	case own != nil && imported:
+	case own != nil && ownImport && (r.OrImported || !mayBeStale):
 		return own, "from an import on this node", nil
 	case r.ImportedOnly:
-		own = nil
-	case own != nil && (r.Digest != "" || strings.Contains(r.Ref, "@")):
-		return own, local, nil
+		return f.findAndCopy(ctx, nil)
+	case own != nil && (!mayBeStale || own.Digest == r.Previous):
+		return own, fromCache, nil
 	}
-	// The cache may be older than what the workload runs.
-	f.SiblingsOnly = r.SiblingsOnly || own != nil
-	found, err := f.find(ctx)
-	if err == nil && own != nil && own.Digest == found.Digest {
-		return own, local, nil
-	}
-	if err == nil {
-		img, origin, err = f.copyFromAny(ctx, found)
-	}
-	if err != nil && own != nil && !r.SiblingsOnly {
-		return own, local, nil
+	img, origin, err = f.findAndCopy(ctx, own)
+	if err != nil && mayBeStale && r.OrImported {
+		f.SiblingsOnly, f.ImportedOnly = false, true
+		if img, origin, importErr := f.findAndCopy(ctx, nil); !errors.As(importErr, new(noSourceError)) {
+			return img, origin, importErr
+		}
 	}
 	return img, origin, err
 }
@@ -111,18 +125,33 @@ type fetch struct {
 	credentials []string // the node's
 }
 
-func (f *fetch) find(ctx context.Context) (found wire.ImageSources, err error) {
+// findAndCopy gets the digest that the server chooses. own is the node's image of that name, or nil.
+func (f *fetch) findAndCopy(ctx context.Context, own *image.Image) (*image.Image, string, error) {
+	query := url.Values{
+		wire.ImageParamDigest:   {f.Digest},
+		wire.ImageParamImported: {strconv.FormatBool(f.ImportedOnly)},
+		wire.ImageParamSiblings: {strconv.FormatBool(f.SiblingsOnly)},
+	}
+	var found wire.ImageSources
+	if err := f.ask(ctx, query, &found); err != nil {
+		return nil, "", err
+	}
+	if own != nil && own.Digest == found.Digest {
+		return own, fromCache, nil
+	}
+	return f.copyFromAny(ctx, found)
+}
+
+// ask decodes the server's JSON into response.
+func (f *fetch) ask(ctx context.Context, query url.Values, response any) error {
 	ctx, cancel := context.WithTimeout(upstream.WithPatience(ctx, serverTimeout), findTimeout)
 	defer cancel()
-	body, err := f.get(ctx, url.Values{
-		wire.ImageParamDigest: {f.Digest}, wire.ImageParamImported: {strconv.FormatBool(f.ImportedOnly)}, wire.ImageParamSiblings: {strconv.FormatBool(f.SiblingsOnly)},
-	})
+	body, err := f.get(ctx, query)
 	if err != nil {
-		return found, err
+		return err
 	}
 	defer body.Close()
-	err = json.NewDecoder(io.LimitReader(body, maxResponse)).Decode(&found)
-	return found, err
+	return json.NewDecoder(io.LimitReader(body, maxResponse)).Decode(response)
 }
 
 func (f *fetch) copyFromAny(ctx context.Context, found wire.ImageSources) (*image.Image, string, error) {
@@ -176,5 +205,14 @@ func (f *fetch) get(ctx context.Context, query url.Values) (io.ReadCloser, error
 	if json.NewDecoder(io.LimitReader(resp.Body, maxResponse)).Decode(&status) != nil || status.Message == "" {
 		return nil, fmt.Errorf("the server returned %s", resp.Status)
 	}
-	return nil, fmt.Errorf("%.400s", status.Message)
+	message := fmt.Sprintf("%.400s", status.Message)
+	if resp.StatusCode == http.StatusConflict {
+		return nil, noSourceError(message)
+	}
+	return nil, errors.New(message)
 }
+
+// noSourceError is a server's reason why no node can give the pod its image.
+type noSourceError string
+
+func (e noSourceError) Error() string { return string(e) }

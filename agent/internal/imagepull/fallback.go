@@ -17,8 +17,8 @@ import (
 const (
 	// silenceTimeout is how long a registry may be silent before other nodes are asked too.
 	silenceTimeout = 2 * time.Second
-	// staleTimeout is how long it must be silent before a pod with the policy Always gets an image
-	// that its workload does not run. A new rollout should not get an old tag from a slow registry.
+	// staleTimeout is how long it must be silent before a pod with the policy Always gets an imported
+	// image that its revision has not run. A new rollout should not get an old tag from a slow registry.
 	staleTimeout = 8 * time.Second
 	// silencePoll is how often that is checked.
 	silencePoll = 100 * time.Millisecond
@@ -27,6 +27,7 @@ const (
 // Copier gets an image without its registry; see imagecopy.Copier.
 type Copier interface {
 	Copy(context.Context, imagecopy.Request) (img *image.Image, origin string, err error)
+	Recorded(context.Context, imagecopy.Request) (bool, error)
 }
 
 // CopyError is the error of a pull after which no other node helped either.
@@ -42,9 +43,9 @@ func (e *CopyError) Unwrap() []error { return []error{e.Pull, e.Copy} }
 // Workload is the same for pods of one controller and template, with the same volumes.
 func Workload(pod *corev1.Pod) string { return volumemove.WorkloadOf(pod) }
 
-// Start starts or joins a pull, and calls notify when it has succeeded or failed. If the registry
-// fails or stays silent, other nodes are asked, and the first image to arrive wins. Other pods may
-// join the pull, so life must be the agent's context and not the pod's.
+// Start starts or joins a pull, and calls notify when it has succeeded or failed. An import comes before
+// the registry; see takeImport. If the registry fails or stays silent, other nodes are asked, and the first
+// image to arrive wins. Other pods may join the pull, so life must be the agent's context and not the pod's.
 func (p *Puller) Start(life context.Context, r Request, notify func()) *Pull {
 	if p.cfg.Copier == nil {
 		return p.join(life, r, notify)
@@ -53,8 +54,10 @@ func (p *Puller) Start(life context.Context, r Request, notify func()) *Pull {
 	t := &Pull{Done: make(chan struct{}), Began: time.Now(), Cancel: cancel}
 	p.wg.Go(func() {
 		defer cancel()
-		f := &fallback{Puller: p, life: life, request: r, pull: p.join(life, r, func() {}), retry: loop.Backoff{Base: retryBase, Limit: RetryLimit}}
-		f.run(ctx, t)
+		if !p.takeImport(ctx, life, r, t) {
+			f := &fallback{Puller: p, life: life, request: r, pull: p.join(life, r, func() {}), retry: loop.Backoff{Base: retryBase, Limit: RetryLimit}}
+			f.run(ctx, t)
+		}
 		close(t.Done)
 		notify()
 	})
@@ -149,11 +152,15 @@ func (f *fallback) startCopyIfDue() {
 // startCopy takes the registry's silence, or 0 after its failure.
 func (f *fallback) startCopy(cause error, silence time.Duration) {
 	r := f.request
-	r.copy = copyMode{
-		active: true, digest: f.pull.resolved(),
-		// A registry's refusal holds for all that came from it.
-		importedOnly: r.Policy == image.PullNever || errors.Is(cause, image.ErrRefused),
-		siblingsOnly: r.Policy == image.PullAlways && silence > 0 && silence < staleTimeout,
+	r.copy = copyMode{active: true, digest: f.pull.resolved()}
+	switch {
+	case r.Policy == image.PullNever, errors.Is(cause, image.ErrRefused):
+		r.copy.importedOnly = true // a registry's refusal holds for all that came from it
+	case r.Policy == image.PullAlways:
+		// The registry may have a newer image than any node. An import stands in only if the registry is out of reach.
+		mayBeSlow := silence > 0 && silence < staleTimeout
+		r.copy.siblingsOnly = true
+		r.copy.orImported = !mayBeSlow && !errors.Is(cause, image.ErrRateLimited)
 	}
 	f.copy, f.copyCause = f.join(f.life, r, func() {}), cause
 }

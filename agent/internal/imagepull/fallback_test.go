@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -27,6 +28,51 @@ func (accept otherNodes) Copy(ctx context.Context, r imagecopy.Request) (*image.
 	return &image.Image{Ref: r.Ref}, "a node", nil
 }
 
+// Recorded knows one import.
+func (otherNodes) Recorded(_ context.Context, r imagecopy.Request) (bool, error) {
+	if r.Ref == "unknown" {
+		return false, errNoServer
+	}
+	return strings.HasPrefix(r.Ref, "imported"), nil
+}
+
+var errNoServer = errors.New("no server responds")
+
+func TestImportComesBeforeTheRegistry(t *testing.T) {
+	for _, c := range []struct {
+		name, ref string
+		policy    image.PullPolicy
+		copyable  bool
+		origin    string
+		err       error
+		pulls     bool
+	}{
+		{"an import", "imported", image.PullIfNotPresent, true, "a node", nil, false},
+		{"its nodes are down", "imported", image.PullIfNotPresent, false, "", errNoNode, false},
+		{"the servers are down", "unknown", image.PullIfNotPresent, true, "", errNoServer, false},
+		{"no import", "web", image.PullIfNotPresent, true, "", nil, true},
+		{"a digest", "imported@sha256:1", image.PullIfNotPresent, true, "", nil, true},
+		{"Always", "imported", image.PullAlways, true, "", nil, true},
+	} {
+		pulled := false
+		registry := func(context.Context, image.Request) error {
+			pulled = true
+			return nil
+		}
+		pullTest(t, registry, func(ctx context.Context, p *Puller) {
+			p.cfg.Copier = otherNodes(func(r imagecopy.Request) bool { return c.copyable && r.ImportedOnly && !r.LocalOnly })
+			got := p.Start(ctx, Request{Namespace: "a", Ref: c.ref, Policy: c.policy}, func() {})
+			<-got.Done
+			if !errors.Is(got.Err, c.err) || got.Origin != c.origin || got.Bypassed != nil || pulled != c.pulls {
+				t.Errorf("%s: from %q, pulled: %v: %v", c.name, got.Origin, pulled, got.Err)
+			}
+			if got.Err != nil && !got.RetryAt.After(time.Now()) {
+				t.Errorf("%s: the next attempt has no backoff", c.name)
+			}
+		})
+	}
+}
+
 func TestFallback(t *testing.T) {
 	after := func(d time.Duration, err error) slowImages {
 		return func(ctx context.Context, _ image.Request) error {
@@ -41,6 +87,7 @@ func TestFallback(t *testing.T) {
 	none := func(imagecopy.Request) bool { return false }
 	pulled := func(r imagecopy.Request) bool { return !r.ImportedOnly }
 	notSiblings := func(r imagecopy.Request) bool { return !r.SiblingsOnly }
+	imports := func(r imagecopy.Request) bool { return !r.SiblingsOnly || r.OrImported }
 	for _, c := range []struct {
 		name        string
 		policy      image.PullPolicy
@@ -51,11 +98,16 @@ func TestFallback(t *testing.T) {
 		least, most time.Duration
 	}{
 		{"a registry that works", image.PullAlways, after(time.Second, nil), all, "", nil, time.Second, time.Second},
-		{"one that is down", image.PullAlways, after(0, down), notSiblings, "a node", nil, time.Second, time.Second},
+		{"one that is down", image.PullIfNotPresent, after(0, down), notSiblings, "a node", nil, time.Second, time.Second},
+		{"a rollout while it is down", image.PullAlways, after(0, down), notSiblings, "", errNoNode, 0, 0},
+		{"an import while it is down", image.PullAlways, after(0, down), imports, "a node", nil, time.Second, time.Second},
+		{"a rollout after a 429", image.PullAlways, after(0, image.ErrRateLimited), imports, "", errNoNode, 0, 0},
+		{"a replacement after a 429", image.PullAlways, after(0, image.ErrRateLimited), all, "a node", nil, time.Second, time.Second},
 		{"one that hangs", image.PullIfNotPresent, hangs, notSiblings, "a node", nil, 3 * time.Second, 3 * time.Second},
 		{"a replacement with Always", image.PullAlways, hangs, all, "a node", nil, 3 * time.Second, 3 * time.Second},
-		{"a rollout with Always", image.PullAlways, hangs, notSiblings, "a node", nil, staleTimeout, 2*staleTimeout + 3*time.Second},
-		{"a rollout from a slow registry", image.PullAlways, after(6*time.Second, nil), notSiblings, "", nil, 6 * time.Second, 6 * time.Second},
+		{"a rollout with Always", image.PullAlways, hangs, notSiblings, "", errNoNode, time.Minute, time.Minute},
+		{"an import with Always", image.PullAlways, hangs, imports, "a node", nil, staleTimeout, 2*staleTimeout + 3*time.Second},
+		{"a rollout from a slow registry", image.PullAlways, after(6*time.Second, nil), imports, "", nil, 6 * time.Second, 6 * time.Second},
 		{"a refusal", image.PullAlways, after(0, image.ErrRefused), pulled, "", errNoNode, 0, 0},
 		{"a refusal during the copy", image.PullAlways, after(2500*time.Millisecond, image.ErrRefused), pulled, "", image.ErrRefused, 0, time.Minute},
 		{"a refusal of an import", image.PullAlways, after(0, image.ErrRefused), all, "a node", nil, time.Second, time.Second},

@@ -97,20 +97,22 @@ type Request struct {
 	Progress  func(received, total int64) // may be nil; must not block
 	// Pod is the pod's name, and Workload is from the function of that name. Only copies use them.
 	Pod, Workload string
+	// Previous is the digest that the container has run before its restart, or "".
+	Previous string
 
 	copy copyMode
 }
 
 // copyMode makes a job copy the image from another node; see imagecopy.Request.
 type copyMode struct {
-	active, importedOnly, siblingsOnly bool
-	digest                             string
+	active, importedOnly, siblingsOnly, orImported, localOnly bool
+	digest                                                    string
 }
 
 func (r *Request) key() string {
 	key := strings.Join(append([]string{r.Namespace, r.Ref, string(r.Policy)}, r.Secrets...), "\n")
 	if r.copy.active {
-		key = fmt.Sprintln(key, r.Workload, r.copy)
+		key = fmt.Sprintln(key, r.Workload, r.Previous, r.copy)
 	}
 	return key
 }
@@ -124,7 +126,7 @@ type Pull struct {
 	RetryAt        time.Time // after an error, when the backoff ends
 	CredentialsErr error     // why credentials could not be read; the pull went on without them
 	Cancel         func()    // withdraws the pod from the pull
-	// If the registry did not serve the image, Bypassed says why, and Origin where it is from.
+	// Origin says where the image is from, unless that is its registry. Bypassed is the registry's failure, if it was asked.
 	Bypassed error
 	Origin   string
 
@@ -263,7 +265,8 @@ func (p *Puller) attempt(ctx context.Context, r Request, j *job, result *Pull) {
 	if mode := r.copy; mode.active {
 		queue, get = p.copyQueue, func() {
 			result.Image, result.Origin, result.Err = p.cfg.Copier.Copy(ctx, imagecopy.Request{
-				Request: req, Pod: r.Pod, Workload: r.Workload, Digest: mode.digest, ImportedOnly: mode.importedOnly, SiblingsOnly: mode.siblingsOnly,
+				Request: req, Pod: r.Pod, Workload: r.Workload, Previous: r.Previous, Digest: mode.digest,
+				ImportedOnly: mode.importedOnly, SiblingsOnly: mode.siblingsOnly, OrImported: mode.orImported, LocalOnly: mode.localOnly,
 			})
 		}
 	}

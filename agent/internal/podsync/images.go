@@ -3,6 +3,7 @@ package podsync
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -42,9 +43,9 @@ func (f imageFetcher) ensure(pod *corev1.Pod, spec *corev1.Container, c *contain
 	}
 	c.image = t.Image
 	text := fmt.Sprintf("Successfully pulled image %q in %v", spec.Image, time.Since(t.Began).Round(time.Millisecond))
-	if t.Bypassed != nil {
+	if t.Origin != "" {
 		text = fmt.Sprintf("Got image %q with digest %s %s in %v", spec.Image, t.Image.Digest, t.Origin, time.Since(t.Began).Round(time.Millisecond))
-		if pullPolicy(spec) != image.PullNever {
+		if t.Bypassed != nil && pullPolicy(spec) != image.PullNever {
 			f.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeWarning, "RegistryBypassed", "Image %q does not come from its registry: %v", spec.Image, t.Bypassed)
 		}
 	}
@@ -92,6 +93,9 @@ func (f imageFetcher) beginPull(pod *corev1.Pod, spec *corev1.Container, c *cont
 	}
 	r := imagepull.Request{Namespace: pod.Namespace, Ref: spec.Image, Policy: policy, Secrets: imagepull.SecretNames(pod),
 		Pod: pod.Name, Workload: imagepull.Workload(pod)}
+	if c.imageRef == "" || c.imageRef == spec.Image { // the spec may name another image by now
+		_, r.Previous, _ = strings.Cut(c.imageID, "@")
+	}
 	r.Progress = func(received, total int64) {
 		f.cfg.Events.Pod(pod, spec.Name, corev1.EventTypeNormal, "Pulling", "Pulling image %q: %.1f of %.1f MB (%d%%)",
 			spec.Image, float64(received)/1e6, float64(total)/1e6, 100*received/total)

@@ -10,6 +10,7 @@
 //   - One node is enough if it gains nothing by a lie: it runs a pod with the same service account,
 //     volumes and environment, the asking pod has no access to its host, and no pod or confirmed tag
 //     disagrees. Such a digest is provisional: it serves one workload, and makes no new witness.
+//   - The asking node has the tag itself, and a pod of the same revision has run that digest.
 package imagecopy
 
 import (
@@ -85,6 +86,13 @@ type Request struct {
 
 func (r *Request) image() string { return r.Query.Get(wire.ImageParamName) }
 
+func (r *Request) checkImage() error {
+	if !names(r.Pod, r.image()) {
+		return apierrors.NewForbidden(corev1.Resource("pods/images"), r.Pod.Name, fmt.Errorf("the pod has no image %.200q", r.image()))
+	}
+	return nil
+}
+
 // Find returns the digest of the pod's image, and the nodes from which it may get that.
 func (b *Broker) Find(ctx context.Context, r Request) (wire.ImageSources, error) {
 	release, err := acquire(b.searches, r.Pod.Spec.NodeName, maxNodeSearches)
@@ -115,6 +123,15 @@ func (b *Broker) Find(ctx context.Context, r Request) (wire.ImageSources, error)
 	return choice, nil
 }
 
+// Recorded reports whether the pod's image is one that an administrator has imported. It asks no node.
+func (b *Broker) Recorded(r Request) (bool, error) {
+	if err := r.checkImage(); err != nil {
+		return false, err
+	}
+	digests, err := b.recorded(r.image())
+	return len(digests) > 0, err
+}
+
 // acquire takes one of a node's concurrency slots.
 func acquire(slots *fairqueue.Limiter, node string, limit int64) (release func(), err error) {
 	if slots.TryAcquire(node, 1) {
@@ -134,8 +151,8 @@ func noSource(cause error) error {
 
 // question takes the pod's credentials from its Secrets, not from the node's word.
 func (b *Broker) question(r Request) (*question, error) {
-	if !names(r.Pod, r.image()) {
-		return nil, apierrors.NewForbidden(corev1.Resource("pods/images"), r.Pod.Name, fmt.Errorf("the pod has no image %.200q", r.image()))
+	if err := r.checkImage(); err != nil {
+		return nil, err
 	}
 	q := &question{
 		digest: r.Query.Get(wire.ImageParamDigest), importedOnly: r.Query.Get(wire.ImageParamImported) == "true", siblingsOnly: r.Query.Get(wire.ImageParamSiblings) == "true",

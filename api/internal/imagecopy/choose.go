@@ -23,7 +23,7 @@ type witness struct {
 // run is a container with the name, in a pod that was bound to the witness.
 type run struct {
 	digest  string
-	sibling bool // the pod belongs to the same workload
+	sibling bool // the pod belongs to the same revision of the workload
 	covers  bool // the pod has all that the asking one has; see covers
 }
 
@@ -43,6 +43,7 @@ type tally struct {
 	tagged, running, siblings int
 	recorded                  int // 0 or 1
 	covered                   bool
+	cached                    bool // the asking node has it under the tag
 }
 
 func (t *tally) confirmed() bool { return t.tagged+t.recorded >= 2 }
@@ -72,6 +73,8 @@ func choose(q *question, witnesses []witness) (wire.ImageSources, error) {
 			choice.Reason = fmt.Sprintf("%d nodes agree on this digest", t.tagged)
 		case undisputed && t.covered && q.confined:
 			choice.Reason, choice.Provisional = "a pod with the same access runs this digest", true
+		case q.siblingsOnly && t.cached:
+			choice.Reason, choice.Provisional = "a pod of the same revision has run this digest", true
 		default:
 			continue
 		}
@@ -88,7 +91,7 @@ func unconfirmed(q *question, tallies []*tally) error {
 	const remedy = "name the digest in the pod's image, or import the image with sheepctl image import --nodes"
 	switch {
 	case q.siblingsOnly:
-		return errors.New("no other pod of the workload runs a confirmed digest of it")
+		return errors.New("the registry may have a newer image, and no pod of this revision has run a confirmed digest of it")
 	case len(tallies) > 1:
 		return errors.New("the nodes disagree on its digest: " + remedy)
 	case !q.confined:
@@ -111,7 +114,9 @@ func count(q *question, witnesses []witness) []*tally {
 	}
 	for _, w := range witnesses {
 		if w.tagged != "" {
-			of(w.tagged).tagged++
+			t := of(w.tagged)
+			t.tagged++
+			t.cached = t.cached || w.self
 		}
 		isSibling := map[string]bool{}
 		for _, r := range w.runs {

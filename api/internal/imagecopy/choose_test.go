@@ -7,7 +7,10 @@ import (
 	"strings"
 	"testing"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -25,6 +28,7 @@ func has(node, digest string, edits ...func(*witness)) witness {
 
 func replica(w *witness)   { w.runs = append(w.runs, run{digest: w.tagged, sibling: true, covers: true}) }
 func unrelated(w *witness) { w.runs = append(w.runs, run{digest: w.tagged}) }
+func asking(w *witness)    { w.self = true }
 func lost(w *witness)      { w.offers = nil }
 func imported(w *witness)  { w.offers[0].Imported = true }
 func private(w *witness)   { w.offers[0].Grants = []string{"secret:a node:key", "content:b"} }
@@ -56,7 +60,10 @@ func TestChoose(t *testing.T) {
 		{"idle nodes against a liar", confined, []witness{has("liar", "Y", replica), has("a", "X"), has("b", "X")}, "disagree"},
 		{"a record against a liar", question{confined: true, recorded: []string{"X"}}, []witness{has("liar", "Y", replica)}, "only one node"},
 		{"the workload's version", confined, []witness{has("a", "old", unrelated), has("b", "old"), has("c", "old"), has("d", "new", replica), has("e", "new")}, "new d e"},
-		{"a new rollout", question{siblingsOnly: true}, []witness{has("a", "X", unrelated), has("b", "X")}, "no other pod of the workload"},
+		{"a new rollout", question{siblingsOnly: true}, []witness{has("a", "X", unrelated), has("b", "X")}, "no pod of this revision"},
+		{"a new rollout on a node with the tag", question{siblingsOnly: true}, []witness{has("a", "X", unrelated, asking)}, "no pod of this revision"},
+		{"a privileged replacement on its node", question{siblingsOnly: true}, []witness{has("a", "X", replica, asking)}, "X provisional a"},
+		{"the revision has a newer digest than the node", question{siblingsOnly: true}, []witness{has("a", "old", asking), has("b", "new", replica)}, "no pod of this revision"},
 		{"imports only", question{importedOnly: true}, []witness{has("a", "X"), has("b", "X", imported)}, "X b"},
 		{"no import", question{importedOnly: true}, []witness{has("a", "X"), has("b", "X")}, "not from an import"},
 		{"no credentials", question{digest: "X"}, []witness{has("a", "X", private)}, "with credentials"},
@@ -129,6 +136,25 @@ func TestCovers(t *testing.T) {
 		edit(more)
 		if covers(pod(), more) && confined(more) {
 			t.Errorf("a pod with another %s is trusted to one node", name)
+		}
+	}
+}
+
+func TestSameRevision(t *testing.T) {
+	pod := func(owner types.UID, revision string) *corev1.Pod {
+		return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{
+			Labels:          map[string]string{appsv1.ControllerRevisionHashLabelKey: revision},
+			OwnerReferences: []metav1.OwnerReference{{UID: owner, Controller: new(true)}},
+		}}
+	}
+	if !sameRevision(pod("set", "1"), pod("set", "1")) {
+		t.Error("two replicas differ")
+	}
+	for name, pods := range map[string][2]*corev1.Pod{
+		"a rollout": {pod("set", "1"), pod("set", "2")}, "two Jobs": {pod("a", ""), pod("b", "")}, "no controller": {{}, {}},
+	} {
+		if sameRevision(pods[0], pods[1]) {
+			t.Errorf("%s: the pods count as one revision", name)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -64,6 +65,13 @@ func owner(pod *corev1.Pod) types.UID {
 		return ref.UID
 	}
 	return ""
+}
+
+// sameRevision reports whether two pods come from one template of one controller. A ReplicaSet and a Job have
+// one revision, and a StatefulSet and a DaemonSet label theirs.
+func sameRevision(a, b *corev1.Pod) bool {
+	const label = appsv1.ControllerRevisionHashLabelKey
+	return owner(a) != "" && owner(a) == owner(b) && a.Labels[label] == b.Labels[label]
 }
 
 // covers reports whether the node of other already has all that it would gain by running its own

@@ -179,8 +179,7 @@ func (s *search) addRuns(w *witness, other *corev1.Pod) {
 	if other.Spec.NodeName != w.node {
 		return
 	}
-	sameOwner := owner(s.pod) != "" && owner(other) == owner(s.pod)
-	sibling := other.UID == s.pod.UID || sameOwner
+	sibling := other.UID == s.pod.UID || sameRevision(other, s.pod)
 	for digest := range digestsIn(other, s.short) {
 		known := slices.ContainsFunc(w.runs, func(r run) bool { return r.digest == digest && r.covers })
 		w.runs = append(w.runs, run{digest: digest, sibling: sibling, covers: known || covers(other, s.pod)})

@@ -125,7 +125,7 @@ var allowed = map[string][]string{
 	"controllers/internal/workqueue":     {"fsm"},
 	"controllers/loop":                   {},
 	"controllers/scheduler":              {"fsm", "api/nodefeature", "api/resource", "api/wire"},
-	"api":                                {"fsm", "api/findings", "api/history", "api/postmortem", "api/resource", "api/index", "api/admission", "api/rbac", "api/routetable", "api/siteprobe", "api/access", "api/audit", "api/token", "api/wire", "api/nodefeature", "api/openapi", "api/internal/..."},
+	"api":                                {"fsm", "api/findings", "api/history", "api/imported", "api/postmortem", "api/resource", "api/index", "api/admission", "api/rbac", "api/routetable", "api/siteprobe", "api/access", "api/audit", "api/token", "api/wire", "api/nodefeature", "api/openapi", "api/internal/..."},
 	"agent":                              {"api/vipstate", "api/wire", "agent/..."},
 	"agent/internal/loop":                {},
 	"agent/simnode":                      {"api/nodefeature", "api/routetable", "api/volumebackup", "api/wire", "agent/..."},

@@ -78,18 +78,18 @@ func TestImagesFromOtherNodes(t *testing.T) {
 	})
 	defer silent.Close()
 	run("create secret docker-registry login --docker-server=127.0.0.1:5000 --docker-username=u --docker-password=p")
-	private := func(name, node, secret string) {
+	private := func(name, node, secret, policy string) {
 		t.Helper()
-		create(name, node, fmt.Sprintf("imagePullSecrets: [{name: %s}], volumes: [{name: model, image: {reference: %q, pullPolicy: Always}}], "+
-			"containers: [{name: c, image: %q, volumeMounts: [{name: model, mountPath: /model}]}]", secret, modelRef, webRef))
+		create(name, node, fmt.Sprintf("imagePullSecrets: [{name: %s}], volumes: [{name: model, image: {reference: %q, pullPolicy: %s}}], "+
+			"containers: [{name: c, image: %q, volumeMounts: [{name: model, mountPath: /model}]}]", secret, modelRef, policy, webRef))
 	}
-	private("pulled", "w1", "login")
+	private("pulled", "w1", "login", "IfNotPresent")
 	ready("pulled", "Successfully pulled")
-	private("with", "w2", "login")
+	private("with", "w2", "login", "IfNotPresent")
 	ready("with", digest+" from node w1")
 	await("events --for pod/with", "the registry does not respond")
 	silent.Close()
-	private("without", "w2", "none") // although w2 has the image now
+	private("without", "w2", "none", "Always") // although w2 has the image now
 	await("events --for pod/without", "pulled it with credentials that neither")
 	await("get pod early -o jsonpath={.status.phase}", "Pending")
 }

@@ -54,7 +54,7 @@ func TestRetryAfter(t *testing.T) {
 				w.WriteHeader(c.status)
 			})
 			for range 100 {
-				if _, err := registry.client(s, "image", "").Resolve(t.Context(), true); !errors.Is(err, errCooldown) {
+				if _, err := registry.client(s, "image", "").Resolve(t.Context(), true); !errors.Is(err, ErrCooldown) {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Second)
@@ -116,7 +116,7 @@ func TestExhaustedQuotaSparesCachedImagesAndOtherAccounts(t *testing.T) {
 		}
 	})
 	s := NewState()
-	if _, err := registry.client(s, "outdated", "").Manifest(t.Context(), "1", ""); !errors.Is(err, errCooldown) {
+	if _, err := registry.client(s, "outdated", "").Manifest(t.Context(), "1", ""); !errors.Is(err, ErrCooldown) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
@@ -139,7 +139,7 @@ func TestLimitedRepositoryDelaysNoOther(t *testing.T) {
 		s := NewState()
 		var pulls sync.WaitGroup
 		pulls.Go(func() {
-			if _, err := registry.client(s, "limited", "").Manifest(t.Context(), "1", ""); !errors.Is(err, errCooldown) {
+			if _, err := registry.client(s, "limited", "").Manifest(t.Context(), "1", ""); !errors.Is(err, ErrCooldown) {
 				t.Errorf("the limited repository: %v, want a cooldown", err)
 			}
 		})

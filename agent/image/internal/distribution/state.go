@@ -23,7 +23,8 @@ const (
 	plainTTL = 10 * time.Minute
 )
 
-var errCooldown = errors.New("no further request before")
+// ErrCooldown is part of the error while a registry has asked for a pause.
+var ErrCooldown = errors.New("no further request before")
 
 // State is what the pulls of a node share. It is bounded in size and safe for concurrent use.
 type State struct {
@@ -117,7 +118,7 @@ func (cd *cooldown) err() error {
 	if cd.status == http.StatusTooManyRequests {
 		remedy = "; credentials or a mirror may raise the rate limit"
 	}
-	return fmt.Errorf("the registry returned %d %s: %w %s%s", cd.status, http.StatusText(cd.status), errCooldown, cd.until.UTC().Format(time.RFC3339), remedy)
+	return fmt.Errorf("the registry returned %d %s: %w %s%s", cd.status, http.StatusText(cd.status), ErrCooldown, cd.until.UTC().Format(time.RFC3339), remedy)
 }
 
 // retryAfter reads seconds or a date. A date counts from the registry's own clock.
