@@ -140,8 +140,7 @@ func (s *imageSaver) save(ctx context.Context, round imageRound) (imageRound, er
 		if err != nil {
 			return err
 		}
-		const century = 100 * maxInterval // the product could overflow
-		retention := time.Duration(min(float64(s.policy.Keep)*float64(s.policy.Interval), float64(century)))
+		retention := s.policy.keep.Span(s.policy.Interval)
 		steps := s.cfg.Source.Store.View().Steps() // after now, so none is missing
 		warnings, err = k.Save(ctx, images.Round{Now: now, Steps: steps, Retention: retention, Allow: allow})
 		return err

@@ -62,8 +62,10 @@ type Keeper struct {
 	revision uint64
 	// since is when the schedule began, for a target without a backup.
 	since time.Time
-	// free returns the free bytes of a target that must not be filled; nil for others.
-	free func() (uint64, error)
+	// retention replaces cfg.Keep, which has no periods.
+	retention Keep
+	// diskSize returns the size of a disk that backups must not fill; nil for other targets.
+	diskSize func() (uint64, error)
 	// endpoint and propose are set for S3, whose intact backups are recorded; see readBackKey.
 	endpoint string
 	propose  func(context.Context, fsm.Op) error
@@ -101,7 +103,10 @@ func NewKeeper(cfg KeeperConfig) (*Keeper, error) {
 }
 
 func newKeeper(cfg KeeperConfig, kind string, t target, m metrics) *Keeper {
-	return &Keeper{cfg: cfg, metrics: m, kind: kind, target: t, secret: cfg.passphrase, whole: new(sync.Map), listing: input.Guard{Timeout: listTimeout}}
+	return &Keeper{
+		cfg: cfg, metrics: m, kind: kind, target: t, secret: cfg.passphrase, retention: Keep{Newest: cfg.Keep},
+		whole: new(sync.Map), listing: input.Guard{Timeout: listTimeout},
+	}
 }
 
 // active reports whether it is for this server to write to the target.

@@ -121,7 +121,7 @@ func TestUnconfirmedRestoreKeepsEarlierLocalBackups(t *testing.T) {
 	before := c.names(dir)
 	spare := c.restored(dir, before[0])
 	k := spare.keeper(KindLocal, dir, 1)
-	k.free = func() (uint64, error) { return 0, nil }
+	k.diskSize = func() (uint64, error) { return 0, nil }
 	c.must(spare.step(k, time.Minute))
 	got := c.names(dir)
 	if len(got) != 4 || !slices.Equal(got[:3], before) {

@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"time"
 
 	"github.com/dustin/go-humanize"
 
@@ -28,7 +30,8 @@ const (
 // Local backups share their disk with the Raft log, and all servers make them alike. These limits
 // keep them from filling it.
 const (
-	// localShare is the divisor for the space that backups may keep: a tenth of what would be free without them.
+	// localShare is the divisor for the space that backups may keep: a tenth of the disk. It does not
+	// depend on the free space, so no other writer can make a server remove backups.
 	localShare = 10
 	// A new backup must leave minFree and the size of snapshotReserve more backups, for the log and its snapshots.
 	minFree         = 512 << 20
@@ -38,8 +41,8 @@ const (
 // Disk is the file system of a server's data directory.
 type Disk struct {
 	DataDir string
-	// Free returns the free bytes on the file system of a directory.
-	Free func(dir string) (uint64, error)
+	// Free and Size return the free and the total bytes of the file system of a directory.
+	Free, Size func(dir string) (uint64, error)
 	// Holds reports whether a directory is on this file system.
 	Holds func(dir string) (bool, error)
 }
@@ -103,17 +106,27 @@ func (d *Disk) removeBegun() error {
 	return err
 }
 
-// overShare names the oldest of the backups that must go for the rest to fit their share of the
-// disk. It never names latest.
-func overShare(latest savedBackup, kept []savedBackup, free uint64) (names []string) {
-	others := newestOthers(latest, kept)
+// overShare names the backups that must go for the rest to fit their share of the disk. Those of
+// a burst go first, so that they push out no older one, and then the oldest. It never names latest.
+func overShare(latest savedBackup, kept []savedBackup, diskSize uint64, interval time.Duration) (names []string) {
+	var burst, older []savedBackup // the oldest first
 	used := latest.size
-	for _, b := range others {
+	for _, b := range slices.Backward(newestOthers(latest, kept)) {
 		used += b.size
+		sameDay := b.made.Format(time.DateOnly) == latest.made.Format(time.DateOnly)
+		if sameDay && latest.made.Sub(b.made) < interval {
+			burst = append(burst, b)
+		} else {
+			older = append(older, b)
+		}
 	}
-	share := (int64(free) + used) / localShare
-	for i := len(others) - 1; i >= 0 && used > share; i-- {
-		names, used = append(names, others[i].name), used-others[i].size
+	share := int64(diskSize / localShare)
+	for _, b := range slices.Concat(burst, older) {
+		if used <= share {
+			break
+		}
+		names = append(names, b.name)
+		used -= b.size
 	}
 	return names
 }

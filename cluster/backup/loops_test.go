@@ -61,7 +61,7 @@ func (f faultyShare) Size(ctx context.Context, name string) (int64, error) {
 func TestImageSaverSurvivesFaults(t *testing.T) {
 	looptest.Run(t, "image backups", func(t *testing.T, s *looptest.Server) looptest.Work {
 		c := newSteppedCluster(t)
-		p := &policy{Version: 1, Interval: time.Minute, Keep: 2, Dir: t.TempDir(), Volumes: true}
+		p := &policy{Version: 1, Interval: time.Minute, Count: 2, keep: Keep{Newest: 2}, Dir: t.TempDir(), Volumes: true}
 		data, err := json.Marshal(p)
 		c.must(err)
 		c.write(fsm.Op{Verb: fsm.Create, Key: policyKey, UID: "p", Data: data})

@@ -72,13 +72,15 @@ func latestFirst(now time.Time, saved []savedBackup) []savedBackup {
 // nobody's any more.
 const abandonedAfter = 24 * time.Hour
 
-// toPrune names what may be removed once the backup latest is good: all
-// but it and the newest of the other good ones, keep in all, and what was begun
-// long before and never finished.
-func toPrune(latest savedBackup, keep int, good, begun []savedBackup) (names []string) {
-	good = newestOthers(latest, good)
-	for _, b := range good[min(keep-1, len(good)):] {
-		names = append(names, b.name)
+// toPrune names what may be removed once the backup latest is good: the other good ones that
+// keep does not select, and what was begun long before and never finished.
+func toPrune(latest savedBackup, keep Keep, good, begun []savedBackup) (names []string) {
+	selection := keep.Select()
+	selection.Keeps(latest.made)
+	for _, b := range newestOthers(latest, good) {
+		if !selection.Keeps(b.made) {
+			names = append(names, b.name)
+		}
 	}
 	for _, b := range begun {
 		if latest.made.Sub(b.made) > abandonedAfter {

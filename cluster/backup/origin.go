@@ -3,12 +3,9 @@ package backup
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"time"
-
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // SetOrigin says from which prefix the backup was fetched. Its volumes and images are then read from there too,
@@ -77,11 +74,11 @@ func (b *Backup) storePolicy(index, term uint64, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	op := fsm.Op{Verb: fsm.Update, Key: policyKey, UID: b.Store.View().Get(policyKey).UID}
-	if op.Data, err = json.Marshal(p); err != nil {
+	ops, err := p.ops(b.Store.View())
+	if err != nil {
 		return err
 	}
-	return applyOps(b.Store, index, term, op)
+	return applyOps(b.Store, index, term, ops...)
 }
 
 // VolumeReader reads from where the restored cluster would. Its S3 is nil unless that is a bucket.

@@ -42,7 +42,7 @@ func TestRestoreAndVerifyReadFromTheOrigin(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			old := newSteppedCluster(t)
-			schedule := policy{Version: 1, Interval: time.Hour, Keep: 3, S3: &c.stored, Passphrase: "pass", Volumes: true}
+			schedule := policy{Version: 1, Interval: time.Hour, Count: 3, S3: &c.stored, Passphrase: "pass", Volumes: true}
 			data, err := json.Marshal(schedule)
 			old.must(err)
 			old.write(fsm.Op{Verb: fsm.Create, Key: policyKey, UID: "schedule", Data: data})

@@ -25,8 +25,6 @@ var policyKey = fsm.Key{Resource: Resource, Name: "schedule"}
 const DefaultInterval = 6 * time.Hour
 
 const (
-	defaultKeep = 28
-	maxKeep     = 1000
 	maxInterval = 366 * 24 * time.Hour
 	// maxEarlier limits the replaced passphrases that are remembered, and maxSecret the bytes of one.
 	maxEarlier, maxSecret = 16, 1024
@@ -36,7 +34,8 @@ const (
 type policy struct {
 	Version  int           `json:"version"`
 	Interval time.Duration `json:"intervalNanos"` // 0: off
-	Keep     int           `json:"keep"`
+	// Count stands for keep; see keepKey.
+	Count int `json:"keep"`
 	// At most one of Dir and S3 is set. The servers' own disks are always a target.
 	Dir        string   `json:"dir,omitempty"`
 	S3         *S3      `json:"s3,omitempty"`
@@ -49,8 +48,11 @@ type policy struct {
 	// Changed makes each Change a new revision, which is what makes a backup due at once.
 	Changed time.Time `json:"changed"`
 
+	keep     Keep
 	revision uint64 // 0 if the cluster has none
 }
+
+var errNewerSchedule = errors.New("a newer release has written the backup schedule: upgrade this server")
 
 func readPolicy(view *fsm.View) (*policy, error) {
 	o := view.Get(policyKey)
@@ -59,8 +61,13 @@ func readPolicy(view *fsm.View) (*policy, error) {
 	}
 	p := &policy{revision: o.Modified}
 	if err := json.Unmarshal(o.Data, p); err != nil || p.Version != 1 {
-		return &policy{revision: o.Modified}, errors.New("a newer release has written the backup schedule: upgrade this server")
+		return &policy{revision: o.Modified}, errNewerSchedule
 	}
+	keep, err := readKeep(view, p.Count)
+	if err != nil {
+		return &policy{revision: o.Modified}, err
+	}
+	p.keep = keep
 	return p, nil
 }
 
@@ -68,7 +75,10 @@ func readPolicy(view *fsm.View) (*policy, error) {
 // one, also the empty one, makes a backup due at once.
 type Change struct {
 	Interval *time.Duration `json:"intervalNanos,omitempty"`
-	Keep     *int           `json:"keep,omitempty"`
+	// Keep, KeepDays and KeepWeeks replace the whole retention. The periods need Keep.
+	Keep      *int `json:"keep,omitempty"`
+	KeepDays  int  `json:"keepDays,omitempty"`
+	KeepWeeks int  `json:"keepWeeks,omitempty"`
 	// Target is an s3:// URL, an absolute directory, or empty for none.
 	Target *string `json:"target,omitempty"`
 	// S3 says how to reach an S3 target; its URL is unused. Without Target, its fields replace those that are set.
@@ -80,24 +90,29 @@ type Change struct {
 	Full bool `json:"full,omitempty"`
 }
 
+func (c Change) hasPeriods() bool { return c.KeepDays != 0 || c.KeepWeeks != 0 }
+
 // with returns the policy after a change, or says what is wrong with the change.
 func (p policy) with(c Change, now time.Time) (*policy, error) {
 	if p.Version == 0 && c != (Change{}) {
-		p = policy{Version: 1, Interval: DefaultInterval, Keep: defaultKeep}
+		p = policy{Version: 1, Interval: DefaultInterval, keep: defaultKeep}
 	}
 	if c.Interval != nil {
 		p.Interval = *c.Interval
 	}
 	if c.Keep != nil {
-		p.Keep = *c.Keep
+		p.keep = Keep{Newest: *c.Keep, Days: c.KeepDays, Weeks: c.KeepWeeks}
 	}
 	switch {
 	case p.Interval == 0 && (c == Change{} || c.Interval == nil && c.Target != nil && *c.Target != ""):
 		return nil, errors.New("the cluster's backup schedule is off: turn it on with `sheepctl backup schedule --interval 6h`, or run `sheepctl backup save FILE`")
 	case p.Interval != 0 && (p.Interval < minInterval || p.Interval > maxInterval):
 		return nil, fmt.Errorf("--interval %v: must be between %v and a year; 0 turns the schedule off", p.Interval, minInterval)
-	case p.Keep < 1 || p.Keep > maxKeep:
-		return nil, fmt.Errorf("--keep %d: must be between 1 and %d", p.Keep, maxKeep)
+	case c.Keep == nil && c.hasPeriods():
+		return nil, errors.New("keepDays and keepWeeks need keep, the number of the newest backups that stay")
+	}
+	if err := p.keep.Validate(); err != nil {
+		return nil, keepError(err)
 	}
 	if err := errors.Join(p.setTarget(c), p.setPassphrase(c.Passphrase)); err != nil {
 		return nil, err
@@ -132,10 +147,6 @@ func (p *policy) setTarget(c Change) error {
 		p.Dir, p.S3 = path.Clean(*c.Target), nil
 	default:
 		return errors.New("--to takes s3://BUCKET/PREFIX, the absolute path of a directory on the servers, or none")
-	}
-	if c.Target != nil && *c.Target != "" && c.Passphrase == "" {
-		return errors.New("--to needs --passphrase-file, so that you can open the backups when all servers are lost: " +
-			"save the cluster's passphrase with `sheepctl backup passphrase FILE`, or write your own into a file")
 	}
 	if p.S3 == nil {
 		if c.S3 != nil {
@@ -174,7 +185,10 @@ func (p *policy) setPassphrase(secret string) error {
 
 // describe leaves out the secrets.
 func (p *policy) describe() ScheduleInfo {
-	info := ScheduleInfo{Interval: p.Interval, Keep: p.Keep, Target: p.Dir, Volumes: p.Volumes, Revision: p.revision}
+	info := ScheduleInfo{
+		Interval: p.Interval, Keep: p.keep.Newest, KeepDays: p.keep.Days, KeepWeeks: p.keep.Weeks,
+		Target: p.Dir, Volumes: p.Volumes, Revision: p.revision,
+	}
 	if p.S3 != nil {
 		info.Target, info.Endpoint, info.Region = p.S3.URL, p.S3.Endpoint, p.S3.Region
 	}

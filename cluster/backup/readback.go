@@ -7,9 +7,8 @@ import (
 	"fmt"
 	"slices"
 
-	"k8s.io/apimachinery/pkg/util/uuid"
-
 	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/retention"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -56,19 +55,15 @@ func (k *Keeper) recordIntact(ctx context.Context, latest savedBackup, kept []sa
 	r := readBackRecord{Version: 1}
 	for _, b := range append([]savedBackup{latest}, newestOthers(latest, kept)...) {
 		whole, read := k.whole.Load(b)
-		if id := k.fingerprint(b); len(r.Intact) < maxKeep && (whole == true || !read && slices.Contains(recorded, id)) {
+		if id := k.fingerprint(b); len(r.Intact) < retention.Max && (whole == true || !read && slices.Contains(recorded, id)) {
 			r.Intact = append(r.Intact, id)
 		}
 	}
 	if slices.Equal(r.Intact, recorded) {
 		return
 	}
-	op := fsm.Op{Verb: fsm.Create, Key: readBackKey, UID: string(uuid.NewUUID())}
-	if o := view.Get(readBackKey); o != nil {
-		op.Verb, op.UID = fsm.Update, o.UID
-	}
-	var err error
-	if op.Data, err = json.Marshal(r); err == nil {
+	op, err := putOp(view, readBackKey, r)
+	if err == nil {
 		err = k.propose(ctx, op)
 	}
 	if err != nil && ctx.Err() == nil {

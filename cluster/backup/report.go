@@ -40,13 +40,15 @@ type Report struct {
 
 // ScheduleInfo is the cluster's schedule without its secrets.
 type ScheduleInfo struct {
-	Interval time.Duration `json:"intervalNanos"` // 0: off
-	Keep     int           `json:"keep"`
-	Target   string        `json:"target,omitempty"` // an s3:// URL or a directory, in addition to the servers' disks
-	Endpoint string        `json:"endpoint,omitempty"`
-	Region   string        `json:"region,omitempty"`
-	Volumes  bool          `json:"volumes,omitempty"` // with volumes and imported images
-	Revision uint64        `json:"revision"`          // of its last change; 0 if the cluster never had one
+	Interval  time.Duration `json:"intervalNanos"` // 0: off
+	Keep      int           `json:"keep"`
+	KeepDays  int           `json:"keepDays,omitempty"`
+	KeepWeeks int           `json:"keepWeeks,omitempty"`
+	Target    string        `json:"target,omitempty"` // an s3:// URL or a directory, in addition to the servers' disks
+	Endpoint  string        `json:"endpoint,omitempty"`
+	Region    string        `json:"region,omitempty"`
+	Volumes   bool          `json:"volumes,omitempty"` // with volumes and imported images
+	Revision  uint64        `json:"revision"`          // of its last change; 0 if the cluster never had one
 }
 
 // String describes the interval and the retention.
@@ -58,7 +60,7 @@ func (s ScheduleInfo) String() string {
 	if strings.HasSuffix(interval, "m0s") {
 		interval = strings.Replace(strings.TrimSuffix(interval, "0s"), "h0m", "h", 1)
 	}
-	return fmt.Sprintf("every %s, keep %d", interval, s.Keep)
+	return fmt.Sprintf("every %s, keep %s", interval, Keep{Newest: s.Keep, Days: s.KeepDays, Weeks: s.KeepWeeks})
 }
 
 // Target is the state of a place for backups, from the server that writes to it.

@@ -99,7 +99,7 @@ func (k *Keeper) prune(ctx context.Context, latest savedBackup, finished, begun 
 	// Those from before a restore let an administrator choose again.
 	otherEpoch := func(b savedBackup) bool { return b.epoch() != latest.epoch() }
 	good := slices.DeleteFunc(newestOthers(latest, finished), otherEpoch)
-	if len(good) >= k.cfg.Keep { // otherwise none goes, and none needs to be read
+	if len(good) >= k.retention.Newest { // otherwise none goes, and none needs to be read
 		recorded := recordedIntact(k.cfg.Source.Store.View())
 		good = slices.DeleteFunc(good, func(b savedBackup) bool { return !k.counts(ctx, b, recorded) })
 	}
@@ -119,19 +119,19 @@ func (k *Keeper) prune(ctx context.Context, latest savedBackup, finished, begun 
 			}
 		}
 	}
-	remove(toPrune(latest, k.cfg.Keep, good, begun))
-	if k.free != nil {
-		free, err := k.free()
+	remove(toPrune(latest, k.retention, good, begun))
+	if k.diskSize != nil {
+		size, err := k.diskSize()
 		if errs = append(errs, err); err == nil {
 			candidates := finished
 			if k.cfg.Source.Store.View().RestoreUnconfirmed() {
 				candidates = slices.DeleteFunc(slices.Clone(finished), otherEpoch)
 			}
-			over := overShare(latest, candidates, free)
+			over := overShare(latest, candidates, size, k.cfg.Interval)
 			remove(over)
-			if len(over) > 0 && len(newestOthers(latest, finished))+1 < k.cfg.Keep {
+			if slices.ContainsFunc(good, func(b savedBackup) bool { return slices.Contains(over, b.name) }) {
 				k.update(func(s *keeperState) {
-					s.warning = fmt.Sprintf("it keeps fewer than %d backups, because they may use only a tenth of the free disk space", k.cfg.Keep)
+					s.warning = fmt.Sprintf("it keeps fewer backups than --keep %s asks for, because they may use only a tenth of the disk", k.retention)
 				})
 			}
 		}

@@ -18,10 +18,16 @@ import (
 )
 
 func TestLocalBackupsKeepToTheirShare(t *testing.T) {
-	kept := []savedBackup{{name: "a", revision: 1, size: 10}, {name: "b", revision: 2, size: 10}, {name: "latest", revision: 3, size: 10}}
-	for free, want := range map[uint64][]string{270: nil, 269: {"a"}, 170: {"a"}, 169: {"a", "b"}, 0: {"a", "b"}} {
-		if got := overShare(kept[2], kept, free); !slices.Equal(got, want) {
-			t.Errorf("with %d bytes free, %v go, want %v", free, got, want)
+	var kept []savedBackup
+	for i, name := range []string{"old", "yesterday", "scheduled", "burst", "latest"} {
+		hour := []int{-30, -1, 1, 7, 8}[i]
+		kept = append(kept, savedBackup{name: name, revision: uint64(i), size: 10, made: time.Date(2031, 1, 2, hour, 0, 0, 0, time.UTC)})
+	}
+	for size, want := range map[uint64][]string{
+		500: nil, 499: {"burst"}, 300: {"burst", "old"}, 0: {"burst", "old", "yesterday", "scheduled"},
+	} {
+		if got := overShare(kept[4], kept, size, DefaultInterval); !slices.Equal(got, want) {
+			t.Errorf("on a disk of %d bytes, %v go, want %v", size, got, want)
 		}
 	}
 }
@@ -138,12 +144,12 @@ func TestNewestOf(t *testing.T) {
 }
 
 func TestLocalBackupsFromBeforeARestoreGoOnlyForSpace(t *testing.T) {
-	for free, want := range map[uint64]int{1000: 2, 10: 0} {
+	for size, want := range map[uint64]int{1000: 2, 100: 0} {
 		k := newKeeper(KeeperConfig{Schedule: Schedule{Keep: 1}, Source: &Source{Store: fsm.New(fsm.DefaultConfig())}}, KindLocal, dirTarget{Dir: vault.Dir{Path: t.TempDir()}}, newMetrics())
-		k.free = func() (uint64, error) { return free, nil }
+		k.diskSize = func() (uint64, error) { return size, nil }
 		before := []savedBackup{{name: "a", revision: 1, size: 10}, {name: "b", revision: 2, size: 10}}
 		if left := k.prune(t.Context(), savedBackup{name: "latest", revision: 1 << fsm.EpochBits, size: 10}, before, nil); len(left) != want {
-			t.Errorf("with %d bytes free, %v stay", free, left)
+			t.Errorf("on a disk of %d bytes, %v stay", size, left)
 		}
 	}
 }

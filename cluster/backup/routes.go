@@ -25,10 +25,16 @@ const (
 	PathSchedule = Path + "/schedule"
 	// PathPassphrase responds to a GET with the text of a passphrase file.
 	PathPassphrase = Path + "/passphrase"
+	// PathPassphraseSaved takes an empty POST, which says that the passphrase has been saved in a file.
+	PathPassphraseSaved = PathPassphrase + "/saved"
 	// PathFile responds to a GET with a scheduled backup. The query has the name and the kind of
 	// an Entry, and the request must go to its server, if it has one.
 	PathFile = Path + "/file"
 )
+
+// pathPeriods forwards a Change with periods. A leader of v0.10.0 refuses it, while at PathSchedule it would
+// store the count alone.
+const pathPeriods = PathSchedule + "/periods"
 
 // QueryCompare in a request for Path says that the backup will not be kept.
 const QueryCompare = "compare"
@@ -50,6 +56,7 @@ func (s *Service) Register(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+PathReport, admin(s.ServeReport))
 	mux.HandleFunc("POST "+PathSchedule, admin(s.serveChange))
 	mux.HandleFunc("GET "+PathPassphrase, admin(s.servePassphrase))
+	mux.HandleFunc("POST "+PathPassphraseSaved, admin(s.servePassphraseSaved))
 	mux.HandleFunc("GET "+PathFile, admin(s.serveFile))
 	mux.HandleFunc("GET "+imported.PathList, admin(s.serveImageList))
 	mux.HandleFunc("POST "+imported.PathCopy, admin(s.serveImageCopy))

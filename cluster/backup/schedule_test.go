@@ -68,7 +68,7 @@ func TestBackupsToPrune(t *testing.T) {
 		"the time decides where nothing was written":  {keep: 2, good: []savedBackup{at("a", 98, 50), at("b", 99, 50)}, want: []string{"a"}},
 		"of what was begun only the abandoned":        {keep: 1, begun: []savedBackup{at("a", 76, 50), at("b", 75, 50)}, want: []string{"b"}},
 	} {
-		if got := toPrune(latest, c.keep, c.good, c.begun); !slices.Equal(got, c.want) {
+		if got := toPrune(latest, Keep{Newest: c.keep}, c.good, c.begun); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", what, got, c.want)
 		}
 	}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/prometheus/client_golang/prometheus"
-	"k8s.io/apimachinery/pkg/util/uuid"
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -130,7 +129,7 @@ func (s *Service) Stop() { s.stop() }
 func (s *Service) keepersOf(p *policy) ([]*Keeper, error) {
 	keeper := func(kind string, t target) *Keeper {
 		cfg := KeeperConfig{
-			Schedule: Schedule{Dir: p.Dir, Interval: p.Interval, Keep: p.Keep}, Disk: s.cfg.Disk, Source: s.cfg.Source, Logger: s.cfg.Source.Logger,
+			Schedule: Schedule{Dir: p.Dir, Interval: p.Interval}, Disk: s.cfg.Disk, Source: s.cfg.Source, Logger: s.cfg.Source.Logger,
 			LeadershipChanged: s.cfg.Node.LeadershipChanged,
 		}
 		m := s.metrics
@@ -138,14 +137,14 @@ func (s *Service) keepersOf(p *policy) ([]*Keeper, error) {
 			m.latest = newMetrics().latest // the exported one is the local target's
 		}
 		k := newKeeper(cfg, kind, t, m)
-		k.runner = s.runner
+		k.runner, k.retention = s.runner, p.keep
 		k.revision, k.since, k.secret = p.revision, p.Changed, func() ([]byte, error) { return []byte(p.Passphrase), nil }
 		return k
 	}
 	disk := s.cfg.Disk
 	local := keeper(KindLocal, disk.target())
 	local.cfg.Usable = func(context.Context) error { return disk.prepare(p) }
-	local.free = func() (uint64, error) { return disk.Free(disk.DataDir) }
+	local.diskSize = func() (uint64, error) { return disk.Size(disk.DataDir) }
 	switch {
 	case p.S3 != nil:
 		t, err := p.S3.target()
@@ -197,7 +196,11 @@ func (s *Service) change(ctx context.Context, c Change) (ScheduleInfo, error) {
 	if err != nil {
 		return ScheduleInfo{}, err
 	}
-	res, err := s.cfg.Node.Forward(ctx, &wire.Request{Method: http.MethodPost, Path: PathSchedule, Body: body})
+	req := &wire.Request{Method: http.MethodPost, Path: PathSchedule, Body: body}
+	if c.hasPeriods() {
+		req.Path = pathPeriods
+	}
+	res, err := s.cfg.Node.Forward(ctx, req)
 	switch {
 	case err != nil:
 		return ScheduleInfo{}, fmt.Errorf("forward to the leader: %w", err)
@@ -205,6 +208,8 @@ func (s *Service) change(ctx context.Context, c Change) (ScheduleInfo, error) {
 		var refusal wire.Error
 		err := json.Unmarshal(res.Body, &refusal)
 		return ScheduleInfo{}, errors.Join(fmt.Errorf("%w: %s", errRefused, refusal.Message), err)
+	case res.Status == http.StatusNotFound && c.hasPeriods():
+		return ScheduleInfo{}, fmt.Errorf("%w: the leader runs an earlier release, which keeps no days or weeks: finish the upgrade", errRefused)
 	case res.Status != http.StatusOK:
 		return ScheduleInfo{}, fmt.Errorf("%w: the leader responded with status %d", errRefused, res.Status)
 	}
@@ -218,7 +223,15 @@ func (s *Service) plan(view *fsm.View, c Change) (*policy, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p.with(c, s.cfg.Node.Now())
+	changed, err := p.with(c, s.cfg.Node.Now())
+	if err != nil {
+		return nil, err
+	}
+	setsTarget := c.Target != nil && *c.Target != ""
+	if setsTarget && c.Passphrase == "" && !p.passphraseSaved(view) {
+		return nil, errUnsaved
+	}
+	return changed, nil
 }
 
 func (s *Service) try(ctx context.Context, p *policy) (err error) {
@@ -249,6 +262,9 @@ func (s *Service) HandleForwarded(ctx context.Context, req *wire.Request) *wire.
 	if volumes.Handles(req.Path) {
 		return s.volumes.HandleForwarded(ctx, req)
 	}
+	if req.Path == PathPassphraseSaved {
+		return s.recordSaved(ctx)
+	}
 	var c Change
 	if err := json.Unmarshal(req.Body, &c); err != nil {
 		return wire.Refusal(http.StatusConflict, "malformed change: "+err.Error())
@@ -263,14 +279,15 @@ func (s *Service) HandleForwarded(ctx context.Context, req *wire.Request) *wire.
 		if err != nil {
 			return wire.Refusal(http.StatusConflict, err.Error())
 		}
-		pre, op := fsm.Precondition{Key: policyKey, Absent: true}, fsm.Op{Verb: fsm.Create, Key: policyKey, UID: string(uuid.NewUUID())}
+		pre := fsm.Precondition{Key: policyKey, Absent: true}
 		if o := view.Get(policyKey); o != nil {
-			pre, op.Verb, op.UID = fsm.Precondition{Key: policyKey, Revision: o.Modified}, fsm.Update, o.UID
+			pre = fsm.Precondition{Key: policyKey, Revision: o.Modified}
 		}
-		if op.Data, err = json.Marshal(p); err != nil {
+		ops, err := p.ops(view)
+		if err != nil {
 			return wire.Refusal(http.StatusConflict, err.Error())
 		}
-		res, err := s.cfg.Node.Propose(ctx, fsm.Command{Term: term, Pre: []fsm.Precondition{pre}, Ops: []fsm.Op{op}})
+		res, err := s.cfg.Node.Propose(ctx, fsm.Command{Term: term, Pre: []fsm.Precondition{pre}, Ops: ops})
 		switch {
 		case err != nil, res.Code == fsm.StaleTerm:
 			return &wire.Response{NotLeader: true} // the sender asks again

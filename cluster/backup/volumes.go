@@ -38,7 +38,11 @@ func (s *Service) VolumeStatus() (volumebackup.Status, error) { return s.volumes
 
 // Handles reports whether a request is for HandleForwarded.
 func (s *Service) Handles(req *wire.Request) bool {
-	return req.Path == PathSchedule || volumes.Handles(req.Path)
+	switch req.Path {
+	case PathSchedule, pathPeriods, PathPassphraseSaved:
+		return true
+	}
+	return volumes.Handles(req.Path)
 }
 
 // volumeSchedule is asked for each relayed request, so it keeps the S3 client of a revision.
@@ -62,7 +66,7 @@ func (s *Service) volumeSchedule(view *fsm.View) (volumes.Schedule, error) {
 // forVolumes leaves out the store.
 func (p *policy) forVolumes() volumes.Schedule {
 	schedule := volumes.Schedule{
-		Enabled: p.Volumes && p.Interval > 0, Interval: p.Interval, Keep: p.Keep, Revision: p.revision, Changed: p.Changed,
+		Enabled: p.Volumes && p.Interval > 0, Interval: p.Interval, Keep: p.keep, Revision: p.revision, Changed: p.Changed,
 		Target: p.Dir, Generation: p.Generation, Passphrases: append([]string{p.Passphrase}, p.Earlier...),
 	}
 	if p.S3 != nil {

@@ -43,11 +43,19 @@ func (srv *instance) newBackups(agents *api.Streams) (err error) {
 }
 
 func (srv *instance) dataDisk() *backup.Disk {
-	return &backup.Disk{DataDir: srv.cfg.DataDir, Free: storage.FreeBytes, Holds: func(dir string) (bool, error) {
+	return &backup.Disk{DataDir: srv.cfg.DataDir, Free: storage.FreeBytes, Size: diskSize, Holds: func(dir string) (bool, error) {
 		var data, other syscall.Stat_t
 		err := errors.Join(syscall.Stat(srv.cfg.DataDir, &data), syscall.Stat(dir, &other))
 		return data.Dev == other.Dev, err
 	}}
+}
+
+func diskSize(dir string) (uint64, error) {
+	var stat syscall.Statfs_t
+	if err := syscall.Statfs(dir, &stat); err != nil {
+		return 0, storage.Explain("measure the disk of", dir, err)
+	}
+	return stat.Blocks * uint64(stat.Bsize), nil
 }
 
 // newBackupKeeper is for the backup settings of this server.

@@ -96,11 +96,12 @@ func TestNewClusterBacksItselfUp(t *testing.T) {
 	a := newServer(t, "a").run(t, "--bootstrap")
 	a.awaitReady()
 	a.awaitBackups("the first backup")
-	u.ok(a, "backup schedule", "every 6h, keep 28", "only on the servers")
+	u.ok(a, "backup schedule", "every 6h, keep 28,14d,8w", "only on the servers")
 	u.wantFinding(a, "warning", "only on the disk of the only server")
 	for command, message := range map[string]string{
-		"--keep 0": "between 1 and", "--interval 1ms": "between 1s", "--interval -1h": "between 1s", "--to backups": "absolute path", "--to=": "--to is empty",
-		"--to " + dir: "--to needs --passphrase-file", "--s3-region x": "need a target", "--to s3://bucket": "needs --s3-endpoint",
+		"--keep 0": "between 1 and", "--keep 48,6m": "of days (d) or of weeks (w)", "--keep=": "--keep is empty",
+		"--interval 1ms": "between 1s", "--interval -1h": "between 1s", "--to backups": "absolute path", "--to=": "--to is empty",
+		"--to " + dir: "only the servers have the passphrase", "--s3-region x": "need a target", "--to s3://bucket": "needs --s3-endpoint",
 	} {
 		u.fails(a, "backup schedule "+command, message)
 	}
@@ -120,8 +121,8 @@ func TestNewClusterBacksItselfUp(t *testing.T) {
 
 	// A new passphrase leaves the older backups readable.
 	noError(t, os.WriteFile(dir+"/own", []byte("correct horse\n"), 0o600), os.Mkdir(dir+"/shared", 0o700))
-	u.fails(b, "backup schedule --to "+dir+"/absent --passphrase-file "+dir+"/own", "unchanged", "absent")
-	u.ok(b, "backup schedule --to "+dir+"/shared --passphrase-file "+dir+"/own", dir+"/shared")
+	u.fails(b, "backup schedule --to "+dir+"/absent --yes --passphrase-file "+dir+"/own", "unchanged", "absent")
+	u.ok(b, "backup schedule --to "+dir+"/shared --yes --passphrase-file "+dir+"/own", dir+"/shared")
 	u.fails(b, "backup passphrase "+dir+"/generated", "exists")
 	u.ok(a, "backup inspect "+filepath.Base(old), "state's checksum and hash")
 	u.fails(a, "backup verify --passphrase-file "+dir+"/generated", "passphrase is wrong")
@@ -167,7 +168,7 @@ func TestClusterWithoutBackupSchedule(t *testing.T) {
 	u.wantFinding(s, "warning", "sheepctl backup schedule --interval 6h")
 	u.ok(s, "cluster status", "Backups: off")
 	u.fails(s, "backup passphrase -", "no backup schedule")
-	u.ok(s, "backup schedule --interval 6h", "every 6h, keep 28")
+	u.ok(s, "backup schedule --interval 6h", "every 6h, keep 28,14d,8w")
 	if files := s.localBackups(); len(files) != 1 {
 		t.Errorf("backups: %v", files)
 	}

@@ -26,10 +26,10 @@ func TestBackupsToS3(t *testing.T) {
 
 	pass, url := " --passphrase-file "+dir+"/pass", "s3://"+s3server.Bucket+"/prod"
 	endpoint, ca, keys := " --s3-endpoint "+s3.Endpoint, " --s3-ca-file "+s3.CAFile, " --s3-credentials-file "+s3.CredentialsFile
+	u.fails(a, "backup schedule --to "+url+endpoint+ca+keys, "unchanged", "sheepctl backup passphrase FILE")
 	u.ok(a, "backup passphrase "+dir+"/pass")
 	noError(t, os.WriteFile(dir+"/wrong", []byte("aws_access_key_id="+s3server.AccessKey+"\naws_secret_access_key=wrong\n"), 0o600))
 	for flags, message := range map[string]string{
-		url + endpoint + ca + keys:   "--to needs --passphrase-file",
 		url + endpoint + keys + pass: "give its CA with --s3-ca-file",
 		url + endpoint + ca + pass + " --s3-credentials-file " + dir + "/wrong": "check the secret key",
 		"s3://absent" + endpoint + ca + keys + pass:                             "create the bucket",
@@ -44,7 +44,7 @@ func TestBackupsToS3(t *testing.T) {
 	ours := func() []string {
 		return slices.DeleteFunc(s3.Keys("prod"), func(key string) bool { return slices.Contains(foreign, key) })
 	}
-	u.ok(a, "backup schedule --keep 2 --to "+url+endpoint+ca+keys+pass, "Target:    "+url)
+	u.ok(a, "backup schedule --keep 2 --volumes=false --to "+url+endpoint+ca+keys, "Target:    "+url)
 	if got := ours(); len(got) != 1 || !strings.Contains(s3.Get(got[0]), `"kdf":"scrypt"`) || strings.Contains(s3.Get(got[0]), "PRIVATE KEY") {
 		t.Fatalf("want one encrypted backup: %v", got)
 	}

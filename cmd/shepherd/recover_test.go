@@ -213,7 +213,7 @@ func TestRecoveredCopyLeavesTheBackupsAlone(t *testing.T) {
 	b := newServer(t, "b").joinVia(t, a)
 	a.awaitVoters(2)
 	noError(t, os.WriteFile(dir+"/pass", []byte("correct horse\n"), 0o600))
-	u.ok(a, "backup schedule --interval 6h --keep 1 --to "+shared+" --passphrase-file "+dir+"/pass", shared)
+	u.ok(a, "backup schedule --interval 6h --keep 1 --yes --to "+shared+" --passphrase-file "+dir+"/pass", shared)
 	a.awaitBackups("the first backup")
 	a.kill()
 	b.kill()

@@ -63,7 +63,8 @@ var allowed = map[string][]string{
 	"cluster/backup/internal/bucket":     {},
 	"cluster/backup/internal/images":     {"fsm", "api/wire", "api/imported", "cluster/backup/internal/..."},
 	"cluster/backup/internal/restic":     {},
-	"cluster/backup/internal/vault":      {"fsm", "api/wire", "api/volumebackup", "cluster/backup/internal/bucket", "cluster/backup/internal/restic"},
+	"cluster/backup/internal/retention":  {},
+	"cluster/backup/internal/vault":      {"cluster/backup/internal/retention", "fsm", "api/wire", "api/volumebackup", "cluster/backup/internal/bucket", "cluster/backup/internal/restic"},
 	"cluster/backup/internal/volumes":    {"fsm", "api/wire", "api/resource", "api/volumebackup", "cluster/port", "cluster/backup/internal/..."},
 	"cluster/backup":                     {"cluster/backup/internal/...", "api/imported", "api/resource", "api/volumebackup", "cluster/internal/mounts", "cluster/internal/watermark", "cluster/port", "fsm", "api/wire", "cluster", "cluster/join", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/pki/pkitest":                {"cluster/pki"},

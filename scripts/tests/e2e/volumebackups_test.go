@@ -83,7 +83,9 @@ func TestVolumeBackupSchedule(t *testing.T) {
 	expect(0, "backup passphrase "+pass)
 	expect(1, "backup schedule --volumes", "need a target")
 	doctor("in no backup", true)
-	schedule := "backup schedule --keep 2 --volumes --to " + target + " --passphrase-file " + pass
+	expect(0, "backup now")
+	expect(0, "backup verify", "\nThe backup can be restored, except for the data of claim shop/data.")
+	schedule := "backup schedule --keep 2 --to " + target
 	must(os.Symlink("/bin/false", filepath.Join(bin, "restic"))) // it hides the host's own
 	expect(1, schedule, "no backup was saved of claim shop/data", "install restic")
 	doctor("restic is missing or unusable", true)
@@ -118,8 +120,10 @@ func TestVolumeBackupSchedule(t *testing.T) {
 	wantData("reader", "old", "one")
 
 	must(os.WriteFile(pass, []byte("a passphrase of my own\n"), 0o600))
-	expect(0, "backup schedule --passphrase-file "+pass)
-	expect(0, "backup verify --passphrase-file "+pass, "shop/data: the backup of", "shop/old: in no backup: it has opted out")
+	expect(0, "backup schedule --yes --passphrase-file "+pass)
+	expect(0, "backup verify --passphrase-file "+pass, "shop/data: the backup of", "shop/old: in no backup: it has opted out",
+		"\nThe backup can be restored, except for the data of claim shop/old.")
+	expect(0, "backup verify --volumes=false", "shop/old; not verified: the data of claim shop/data.")
 	repository := filepath.Join(target, list()[0].Repository)
 	plain := exec.Command(restic, "--no-cache", "--no-lock", "-r", repository, "-p", pass, "dump", "latest", "/data/kept/file")
 	if out, err := plain.CombinedOutput(); string(out) != "two" || err != nil {
@@ -173,4 +177,16 @@ func TestVolumeBackupSchedule(t *testing.T) {
 		t.Fatalf("want only the backups of the new claim: %+v", left)
 	}
 	expect(0, "backup verify")
+
+	// The catalog has a backup's time in the name of its entry.
+	older := list()[1]
+	entries, err := filepath.Glob(filepath.Join(target, "volumes/catalog/*/shop/data/*"+older.Snapshot+"*"))
+	must(err)
+	const stamp = "20060102T150405Z"
+	must(os.Rename(entries[0], strings.Replace(entries[0], older.Time.Format(stamp), older.Time.AddDate(0, 0, -2).Format(stamp), 1)))
+	expect(0, "backup schedule --keep 1,3d", "keep 1,3d")
+	save("burst")
+	if left := list(); left[len(left)-1].Snapshot != older.Snapshot || len(left) > 3 {
+		t.Fatalf("want the newest backup of each day: %+v", left)
+	}
 }

@@ -170,7 +170,7 @@ func (y *team) rotateCertificate() {
 func (y *team) rotatePassphrase() {
 	y.must("echo 'the long passphrase number %d' >backup.pass", y.nextSerial())
 	y.share("backup.pass")
-	y.perform(6*time.Second, "sheepctl backup schedule --passphrase-file backup.pass")
+	y.perform(6*time.Second, "sheepctl backup schedule --yes --passphrase-file backup.pass")
 }
 
 // rotateS3Key begins with the provider, who withdraws the former key.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/retention"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -20,7 +21,7 @@ type Retention struct {
 	// Repository holds Newest, which has been checked.
 	Repository *Repository
 	Newest     volumebackup.Backup
-	Keep       int
+	Keep       retention.Rule
 	// Damaged are the revisions of backups that have failed their check. They do not count towards Keep.
 	Damaged []uint64
 	// AcceptShrink has the volumebackup.AnnotationAcceptShrink of the namespace's claims, by their UID.
@@ -67,16 +68,18 @@ func (r Retention) Apply(ctx context.Context) (removed int, err error) {
 // still run, and they let an administrator choose again.
 func (r Retention) split(all []volumebackup.Backup) (kept, expired []volumebackup.Backup) {
 	held := r.held(all)
-	room := r.Keep - 1
+	selection := r.Keep.Select()
+	selection.Keeps(r.Newest.Time)
 	for _, b := range all {
+		damaged := slices.Contains(r.Damaged, b.Revision)
 		switch {
 		case b.Owner() != r.Newest.Owner():
 		case b.Revision>>fsm.EpochBits != r.Newest.Revision>>fsm.EpochBits, b.Revision >= r.Newest.Revision:
 			kept = append(kept, b)
-		case room > 0 && slices.Contains(r.Damaged, b.Revision):
+		case damaged && selection.WantsMore():
 			kept = append(kept, b)
-		case room > 0:
-			kept, room = append(kept, b), room-1
+		case !damaged && selection.Keeps(b.Time):
+			kept = append(kept, b)
 		case held[b.Revision]:
 			kept = append(kept, b)
 		default:

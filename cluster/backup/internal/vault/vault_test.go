@@ -25,6 +25,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/bucket"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/retention"
 	"github.com/shepherd-project/shepherd/fsm"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
@@ -229,7 +230,7 @@ func testRetention(t *testing.T) {
 		backups = append(backups, record(t, r, snapshot, epoch+2+uint64(i)))
 	}
 	backUp(t, r, "--time", "2099-01-01 00:00:00") // no server has recorded it
-	retention := Retention{Repository: r, Newest: backups[2], Keep: 2, Allow: allow}
+	sound := Retention{Repository: r, Newest: backups[2], Keep: retention.Rule{Newest: 2}, Allow: allow}
 	files := func() []bucket.Object {
 		objects, err := dir.Walk(t.Context(), "volumes")
 		must(t, err)
@@ -237,7 +238,7 @@ func testRetention(t *testing.T) {
 	}
 
 	all, deposed := files(), errors.New("not the leader")
-	denied, notLeader, unlisted := retention, retention, retention
+	denied, notLeader, unlisted := sound, sound, sound
 	denied.Repository = &Repository{Store: appendOnly{dir}, Path: r.Path, Key: r.Key}
 	notLeader.Allow = func(context.Context) error { return deposed }
 	unlisted.Newest.Snapshot = restic.ID(nil)
@@ -254,7 +255,7 @@ func testRetention(t *testing.T) {
 		t.Fatalf("those have changed %v to %v", all, got)
 	}
 
-	if removed, err := retention.Apply(t.Context()); removed != 2 || err != nil {
+	if removed, err := sound.Apply(t.Context()); removed != 2 || err != nil {
 		t.Fatalf("%d snapshots were removed, %v; want 2", removed, err)
 	}
 	var usage Usage
@@ -295,9 +296,20 @@ func TestDamagedBackupsPushOutNoSoundOnes(t *testing.T) {
 	for revision := uint64(6); revision > 0; revision-- {
 		all = append(all, volumebackup.Backup{Revision: revision})
 	}
-	kept, expired := Retention{Newest: all[0], Keep: 2, Damaged: []uint64{5, 4, 1}}.split(all)
+	kept, expired := Retention{Newest: all[0], Keep: retention.Rule{Newest: 2}, Damaged: []uint64{5, 4, 1}}.split(all)
 	if !slices.Equal(kept, all[:4]) || !slices.Equal(expired, all[4:]) {
 		t.Errorf("it keeps %v, and removes %v", kept, expired)
+	}
+}
+
+func TestBurstLeavesTheSoundBackupOfEachDay(t *testing.T) {
+	var all []volumebackup.Backup
+	for i, hour := range []int{75, 74, 73, 50, 49, 48, 25, 1} {
+		all = append(all, volumebackup.Backup{Revision: uint64(8 - i), Time: time.Date(2031, 1, 1, hour, 0, 0, 0, time.UTC)})
+	}
+	kept, _ := Retention{Newest: all[0], Keep: retention.Rule{Newest: 2, Days: 3}, Damaged: []uint64{5}}.split(all)
+	if want := []volumebackup.Backup{all[0], all[1], all[4], all[6]}; !slices.Equal(kept, want) {
+		t.Errorf("it keeps %v, want %v", kept, want)
 	}
 }
 
@@ -306,7 +318,7 @@ func TestShrunkBackupsPushOutNoFullOne(t *testing.T) {
 	for i, size := range []int64{20, 20, 20, 5000, 5000, 5000} {
 		all = append(all, volumebackup.Backup{Revision: uint64(6 - i), Bytes: size})
 	}
-	kept, _ := Retention{Newest: all[0], Keep: 2, Damaged: []uint64{3}}.split(all)
+	kept, _ := Retention{Newest: all[0], Keep: retention.Rule{Newest: 2}, Damaged: []uint64{3}}.split(all)
 	if want := []volumebackup.Backup{all[0], all[1], all[4]}; !slices.Equal(kept, want) {
 		t.Errorf("it keeps %v, want %v", kept, want)
 	}
@@ -319,7 +331,7 @@ func TestLastFullBackupKeepsItsGroupWhileTheVolumeRegrows(t *testing.T) {
 		wal := volumebackup.Backup{ClaimUID: "wal", Revision: uint64(i), Bytes: 16}
 		all = slices.Insert(all, 0, data, wal)
 		for _, newest := range []volumebackup.Backup{wal, data} {
-			_, expired := Retention{Newest: newest, Keep: 1}.split(all)
+			_, expired := Retention{Newest: newest, Keep: retention.Rule{Newest: 1}}.split(all)
 			all = slices.DeleteFunc(all, func(b volumebackup.Backup) bool { return slices.Contains(expired, b) })
 		}
 	}
@@ -342,7 +354,7 @@ func TestRetentionSparesOtherClaimsOfTheName(t *testing.T) {
 	}
 	record(t, r, restic.ID([]byte("expires")), 3)
 	want = slices.Insert(want, 0, record(t, r, restic.ID([]byte("newest")), 4))
-	_, err := Retention{Repository: r, Newest: want[0], Keep: 1, Allow: allow}.Apply(t.Context())
+	_, err := Retention{Repository: r, Newest: want[0], Keep: retention.Rule{Newest: 1}, Allow: allow}.Apply(t.Context())
 	must(t, err)
 	if got, err := Catalog(t.Context(), dir); err != nil || !slices.Equal(got, want) {
 		t.Errorf("the catalog has %v, %v; want %v", got, err, want)

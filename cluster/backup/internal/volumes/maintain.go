@@ -113,7 +113,7 @@ func (l *leader) mayPrune(ctx context.Context, before *world, c *claim) error {
 	term, leading := l.cfg.Node.Leadership()
 	o := w.view.Get(c.record.key)
 	mayWrite := leading && term == l.term && w.writable()
-	samePolicy := w.scope == before.scope && w.schedule.Keep <= before.schedule.Keep
+	samePolicy := w.scope == before.scope && w.schedule.Keep == before.schedule.Keep
 	sameRecord := o != nil && o.Modified == c.record.object.Modified
 	if !mayWrite || !samePolicy || !sameRecord || w.restoring(c) {
 		l.cancelJob(maintainJob + c.name())

@@ -18,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/retention"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -27,7 +28,7 @@ import (
 type Schedule struct {
 	Enabled  bool
 	Interval time.Duration
-	Keep     int
+	Keep     retention.Rule
 	// Revision and Changed are those of its last change, which makes a backup due.
 	Revision uint64
 	Changed  time.Time

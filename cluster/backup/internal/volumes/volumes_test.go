@@ -25,6 +25,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/restic"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/retention"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -44,7 +45,7 @@ type site struct {
 
 func newSite(t *testing.T, store *fsm.Store) *site {
 	s := &site{t: t, mux: http.NewServeMux(), dir: vault.Dir{Path: t.TempDir(), Admit: func(context.Context, int64) error { return nil }}}
-	s.schedule = Schedule{Enabled: true, Interval: 10 * time.Minute, Keep: 3, Target: "dir", Store: s.dir, Passphrases: []string{"shepherd-ABCDEFGHIJKLMNOPQRSTUVWXYZ"}}
+	s.schedule = Schedule{Enabled: true, Interval: 10 * time.Minute, Keep: retention.Rule{Newest: 3}, Target: "dir", Store: s.dir, Passphrases: []string{"shepherd-ABCDEFGHIJKLMNOPQRSTUVWXYZ"}}
 	runner, err := loop.NewRunner(hclog.NewNullLogger(), nil)
 	s.must(err)
 	s.Service = New(Config{

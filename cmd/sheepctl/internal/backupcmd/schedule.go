@@ -31,10 +31,10 @@ const backupWait = 10 * time.Minute
 // scheduleFlags are the flags of `backup schedule` that change something.
 type scheduleFlags struct {
 	interval       time.Duration
-	keep           int
+	keep           string
 	to             string
 	passphraseFile string
-	volumes        bool
+	volumes, yes   bool
 	s3             s3Flags
 }
 
@@ -46,11 +46,12 @@ func newScheduleCommand(c *apiclient.Client, streams genericiooptions.IOStreams)
 		Short: "Show or change when and where the cluster backs itself up",
 		Long: "Show or change the cluster's backup schedule, which all servers follow, also new ones. Each server keeps\n" +
 			"encrypted backups in its data directory. With --to, the leader also writes them to S3 or to a directory.\n" +
-			"With --volumes, the data of local volumes and the imported images go there too.\n" +
+			"A new target also gets the data of local volumes and the imported images, unless you give --volumes=false.\n" +
+			"Before the first target, save the passphrase with \"sheepctl backup passphrase\". The command asks before it changes that.\n" +
 			"Flags that you leave out keep their values. A new target is tested before anything changes. After a\n" +
 			"change the command waits for the first backups, and its exit code is 1 if one of them fails.",
-		Example: "  sheepctl backup schedule\n  sheepctl backup schedule --interval 1h --keep 48\n" +
-			"  sheepctl backup schedule --to s3://backups/prod --s3-endpoint https://s3.example.com --s3-credentials-file keys --passphrase-file pass",
+		Example: "  sheepctl backup schedule\n  sheepctl backup schedule --interval 1h --keep 48,14d,12w\n" +
+			"  sheepctl backup schedule --to s3://backups/prod --s3-endpoint https://s3.example.com --s3-credentials-file keys",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := printing.CheckTextOrJSON(output); err != nil {
@@ -64,7 +65,7 @@ func newScheduleCommand(c *apiclient.Client, streams genericiooptions.IOStreams)
 			var failure error
 			if change == (backup.Change{}) {
 				report, err = fetchReport(cmd.Context(), c, false)
-			} else if report, err = changeSchedule(cmd.Context(), c, streams.ErrOut, change); err == nil {
+			} else if report, err = s.apply(cmd.Context(), c, streams, change); err == nil {
 				failure = errors.Join(backupFailure(report), awaitVolumes(cmd.Context(), c, streams.ErrOut, streams.ErrOut, report))
 				if failure != nil {
 					failure = fmt.Errorf("the schedule was changed, but %w", failure)
@@ -81,10 +82,11 @@ func newScheduleCommand(c *apiclient.Client, streams genericiooptions.IOStreams)
 	}
 	f := cmd.Flags()
 	f.DurationVar(&s.interval, "interval", 0, "Time between two backups, such as 6h or 1d; 0 turns the schedule off and leaves the backups")
-	f.IntVar(&s.keep, "keep", 0, "Number of backups to keep on each server and in the target")
+	f.StringVar(&s.keep, "keep", "", "Backups to keep in each place and of each claim: 48,14d,12w keeps the newest 48, and the newest of 14 days and of 12 weeks")
 	f.StringVar(&s.to, "to", "", "Target in addition to the servers' disks: s3://BUCKET/PREFIX, a directory that all servers have mounted, or none")
-	f.StringVar(&s.passphraseFile, "passphrase-file", "", "File with the passphrase for new backups: your own, or the one that \"sheepctl backup passphrase\" saved; --to needs it")
-	f.BoolVar(&s.volumes, "volumes", false, "Also back up the data of local volumes, and imported images, to the target; nodes and servers need restic")
+	f.StringVar(&s.passphraseFile, "passphrase-file", "", "File with the passphrase for new backups (default: keep the passphrase)")
+	f.BoolVarP(&s.yes, "yes", "y", false, "Change the passphrase without asking")
+	f.BoolVar(&s.volumes, "volumes", false, "Also back up the data of local volumes, and imported images, to the target (default: true for a new target); nodes and servers need restic")
 	f.StringVarP(&output, "output", "o", "", "Output format: json, or empty for text")
 	s.s3.flags(cmd)
 	return cmd
@@ -92,7 +94,7 @@ func newScheduleCommand(c *apiclient.Client, streams genericiooptions.IOStreams)
 
 func (s *scheduleFlags) change(cmd *cobra.Command, streams genericiooptions.IOStreams) (change backup.Change, err error) {
 	given := cmd.Flags().Changed
-	for _, name := range []string{"to", "passphrase-file", "s3-endpoint", "s3-region", "s3-credentials-file", "s3-ca-file"} {
+	for _, name := range []string{"keep", "to", "passphrase-file", "s3-endpoint", "s3-region", "s3-credentials-file", "s3-ca-file"} {
 		if given(name) && cmd.Flags().Lookup(name).Value.String() == "" {
 			return change, fmt.Errorf("--%s is empty: give a value, or leave it out", name)
 		}
@@ -101,7 +103,11 @@ func (s *scheduleFlags) change(cmd *cobra.Command, streams genericiooptions.IOSt
 		change.Interval = &s.interval
 	}
 	if given("keep") {
-		change.Keep = &s.keep
+		keep, err := backup.ParseKeep(s.keep)
+		if err != nil {
+			return change, err
+		}
+		change.Keep, change.KeepDays, change.KeepWeeks = &keep.Newest, keep.Days, keep.Weeks
 	}
 	if given("volumes") {
 		change.Volumes = &s.volumes
@@ -137,13 +143,26 @@ func (s *scheduleFlags) change(cmd *cobra.Command, streams genericiooptions.IOSt
 
 // changeSchedule waits for the backups that a change causes.
 func changeSchedule(ctx context.Context, c *apiclient.Client, progress io.Writer, change backup.Change) (*backup.Report, error) {
+	info, err := sendChange(ctx, c, progress, change)
+	if err != nil {
+		return nil, err
+	}
+	return awaitBackups(ctx, c, progress, info)
+}
+
+func sendChange(ctx context.Context, c *apiclient.Client, progress io.Writer, change backup.Change) (info backup.ScheduleInfo, err error) {
 	if change.S3 != nil || change.Target != nil && *change.Target != "" {
 		fmt.Fprintln(progress, "testing the target")
 	}
-	var info backup.ScheduleInfo
-	if err := c.Call(ctx, http.MethodPost, backup.PathSchedule, change, &info); err != nil {
-		return nil, err
+	err = c.Call(ctx, http.MethodPost, backup.PathSchedule, change, &info)
+	if err != nil && strings.Contains(err.Error(), `unknown field "keep`) {
+		return info, errors.New("--keep with days or weeks needs servers of a later release: upgrade them, or give only a number")
 	}
+	return info, err
+}
+
+// awaitBackups waits until each place has saved a backup of the schedule, or has failed.
+func awaitBackups(ctx context.Context, c *apiclient.Client, progress io.Writer, info backup.ScheduleInfo) (*backup.Report, error) {
 	start := time.Now()
 	said := start
 	var report *backup.Report
@@ -257,7 +276,7 @@ func newNowCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cob
 		Use:   "now",
 		Short: "Make the scheduled backups now, on every server and in the target",
 		Long: "Make the scheduled backups now, on every server and in the target, and wait for them. They count towards\n" +
-			"the number that is kept. The exit code is 1 if one of them fails.",
+			"the newest ones that are kept, and replace no backup that is kept for an earlier day or week. The exit code is 1 if one of them fails.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			report, err := changeSchedule(cmd.Context(), c, streams.ErrOut, change)
@@ -291,8 +310,11 @@ func newPassphraseCommand(c *apiclient.Client, streams genericiooptions.IOStream
 				return err
 			}
 			if args[0] == "-" {
-				_, err := streams.Out.Write(p.Text())
-				return err
+				if _, err := streams.Out.Write(p.Text()); err != nil {
+					return err
+				}
+				reportSaved(cmd.Context(), c, streams.ErrOut)
+				return nil
 			}
 			switch before, err := os.ReadFile(args[0]); {
 			case errors.Is(err, fs.ErrNotExist):
@@ -304,6 +326,7 @@ func newPassphraseCommand(c *apiclient.Client, streams genericiooptions.IOStream
 			case !bytes.Equal(before, p.Text()):
 				return fmt.Errorf("%s exists, and may be all that opens other backups: name another file", args[0])
 			}
+			reportSaved(cmd.Context(), c, streams.ErrOut)
 			_, err = fmt.Fprintf(streams.Out, "Saved the passphrase in %s. Keep a copy where it outlives the servers.\n", args[0])
 			return err
 		},

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"slices"
 	"syscall"
 	"text/tabwriter"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
+	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 )
@@ -31,6 +31,7 @@ func newVerifyCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 			"restored, or lacks something that the cluster had at its time.\n" +
 			"If the schedule includes volumes, it also downloads and checks the newest backup of each claim, and the imported images.\n" +
 			"It fails if a claim's node has failed the trial restore that follows each backup.\n" +
+			"The last line names the data that the backup lacks, such as that of a claim without volume backups.\n" +
 			"Without BACKUP it takes the newest one in the schedule's target, or else on the servers." + backupRefHelp,
 		Example: "  sheepctl backup verify\n  sheepctl backup verify cluster.backup --passphrase-file pass",
 		Args:    cobra.MaximumNArgs(1),
@@ -65,17 +66,24 @@ func verifyBackup(ctx context.Context, c *apiclient.Client, streams genericioopt
 	if err != nil {
 		return err
 	}
+	lacks, err := gapsIn(b.Store.View(), v.claims)
+	if err != nil {
+		return err
+	}
+	var running volumebackup.Status
+	if notCompared == nil {
+		if running, err = VolumeStatus(ctx, c); err != nil {
+			return fmt.Errorf("ask for the cluster's claims: %w", err)
+		}
+		lacks.addLater(v.claims, running)
+	}
 	var unreachable error
 	if volumes && v.claims.Enabled {
 		unreachable = v.open(ctx, c, f, b, notCompared)
 		if err := b.IdentifyVolumeBackups(v.backups); err != nil {
 			return err
 		}
-		if notCompared == nil {
-			if err := v.updateTrials(ctx, c); err != nil {
-				return err
-			}
-		}
+		v.updateTrials(running)
 	}
 	fmt.Fprintln(streams.ErrOut, "restoring into a scratch server")
 	objects, err := b.Verify(ctx)
@@ -88,14 +96,19 @@ func verifyBackup(ctx context.Context, c *apiclient.Client, streams genericioopt
 	} else if err := printDifferences(streams.Out, differences); err != nil {
 		return err
 	}
-	switch promised := slices.ContainsFunc(v.claims.Claims, v.included); {
+	switch promised := len(v.promised()) > 0; {
 	case promised && !volumes:
 		fmt.Fprintln(streams.Out, "Volumes:   not verified")
+		lacks.unverified = v.promised()
 	case unreachable != nil && (promised || !errors.Is(unreachable, notCompared)):
 		return fmt.Errorf("the volumes were not verified: %w; name the backup by its s3:// URL with --s3-endpoint, "+
 			"or give --volumes=false", unreachable)
 	default:
-		if err := v.verify(ctx); err != nil {
+		err := v.verify(ctx)
+		if missing := lacks.missing(); err != nil && missing != "" {
+			return fmt.Errorf("%w. The backup also lacks %s", err, missing)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -104,7 +117,7 @@ func verifyBackup(ctx context.Context, c *apiclient.Client, streams genericioopt
 			return err
 		}
 	}
-	_, err = fmt.Fprintln(streams.Out, "The backup can be restored.")
+	_, err = fmt.Fprintln(streams.Out, lacks.verdict())
 	return err
 }
 

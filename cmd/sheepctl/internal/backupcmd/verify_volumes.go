@@ -88,17 +88,22 @@ func readsLikeRestore(ctx context.Context, c *apiclient.Client, f *Fetched) bool
 
 // updateTrials takes the results of the nodes' trial restores from the running cluster. Those in the backup are
 // of earlier backups of the volumes.
-func (v *volumeVerifier) updateTrials(ctx context.Context, c *apiclient.Client) error {
-	now, err := VolumeStatus(ctx, c)
-	if err != nil {
-		return fmt.Errorf("ask for the nodes' trial restores: %w", err)
-	}
+func (v *volumeVerifier) updateTrials(now volumebackup.Status) {
 	for i, saved := range v.claims.Claims {
 		if j := slices.IndexFunc(now.Claims, func(c volumebackup.Claim) bool { return c.UID == saved.UID }); j >= 0 {
 			v.claims.Claims[i].RestoreError = now.Claims[j].RestoreError
 		}
 	}
-	return nil
+}
+
+// promised names the claims that are included.
+func (v *volumeVerifier) promised() (names []string) {
+	for _, c := range v.claims.Claims {
+		if v.included(c) {
+			names = append(names, c.Namespace+"/"+c.Name)
+		}
+	}
+	return names
 }
 
 // included reports whether the schedule promises a backup of the claim.

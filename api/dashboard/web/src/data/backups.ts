@@ -26,7 +26,15 @@ export interface Copy {
 
 export interface Report {
   summary: string;
-  schedule: { intervalNanos: number; keep: number; target?: string; endpoint?: string; volumes?: boolean };
+  schedule: {
+    intervalNanos: number;
+    keep: number;
+    keepDays?: number;
+    keepWeeks?: number;
+    target?: string;
+    endpoint?: string;
+    volumes?: boolean;
+  };
   targets: Target[];
   backups: Copy[];
   problems: { failed?: boolean; subject: string; message: string; remedy: string }[];

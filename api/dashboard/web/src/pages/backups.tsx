@@ -66,6 +66,11 @@ function Advice({ scheduled, volumes }: { scheduled: boolean; volumes?: boolean 
   );
 }
 
+function retention({ keep, keepDays, keepWeeks }: Report["schedule"]) {
+  const parts = [count(keep, "backup"), keepDays && count(keepDays, "day"), keepWeeks && count(keepWeeks, "week")];
+  return parts.filter((part) => !!part).join(", ");
+}
+
 function Details({ report, catalog, namespace }: { report: Report; catalog?: Catalog; namespace: string }) {
   const { schedule, targets, backups, problems } = report;
   const points = useMemo(() => pointsOf(report, catalog?.backups ?? []), [report, catalog]);
@@ -77,7 +82,7 @@ function Details({ report, catalog, namespace }: { report: Report; catalog?: Cat
         <Facts
           facts={[
             ["Schedule", scheduled ? `Every ${duration(schedule.intervalNanos / 1e9)}` : "Off"],
-            ["Retention", scheduled && count(schedule.keep, "backup")],
+            ["Retention", scheduled && retention(schedule)],
             ["Target", schedule.target],
             ["Volumes", schedule.volumes ? "Included" : "Not included"],
             ["Newest", ago(backups[0]?.created) || "None"],

@@ -1,0 +1,81 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/shepherd-project/shepherd/scripts/daemons"
+)
+
+// TestLastReleaseRemovesNoDailyBackup gives the schedule to servers of the last release, which know only a count.
+//
+//gate:release data: it builds that release
+func TestLastReleaseRemovesNoDailyBackup(t *testing.T) {
+	earlier := lastReleaseDir(t)
+	c := ownCluster(t, 0)
+	p, target := c.sheepctl(t), filepath.Join(c.dir, "target")
+	noError(t, os.Mkdir(target, 0o700))
+	p.run(t, "backup", "passphrase", "-")
+	p.run(t, "backup", "schedule", "--keep", "2,14d", "--to", target)
+
+	var dailies []string
+	for _, dir := range []string{target, filepath.Join(c.servers[1].Data(), "backups")} {
+		files, err := filepath.Glob(dir + "/*.backup")
+		noError(t, err)
+		content, err := os.ReadFile(files[0])
+		noError(t, err)
+		for day := 1; day <= 10; day++ {
+			made := time.Now().UTC().AddDate(0, 0, -day).Format("20060102T150405Z")
+			daily := regexp.MustCompile(`\d{8}T\d{6}Z`).ReplaceAllString(files[0], made)
+			noError(t, os.WriteFile(daily, content, 0o600))
+			dailies = append(dailies, daily)
+		}
+	}
+	install := func(dir string, servers ...*daemons.Host) {
+		for _, s := range servers {
+			noError(t, s.Daemon.Kill())
+			s.Daemon.Path = filepath.Join(dir, "shepherd")
+			noError(t, s.Daemon.Start())
+			noError(t, c.serversHealthy())
+		}
+	}
+	backUp := func(p *clientProgram, keep string) {
+		t.Helper()
+		for range 3 {
+			p.run(t, "backup", "now")
+		}
+		c.awaitOutput(t, p, "backup schedule", "every 6h, keep "+keep+"\n")
+		for _, daily := range dailies {
+			_, err := os.Stat(daily)
+			noError(t, err)
+		}
+	}
+
+	install(earlier, c.servers[1])
+	if c.leader(t) != c.servers[1] {
+		p.run(t, "cluster", "transfer", c.servers[1].Name)
+	}
+	out, code := p.try(t, "", "backup", "schedule", "--keep", "1,3d", "--server", "https://"+c.servers[0].IP+":"+port)
+	if code != 1 || !strings.Contains(out, "finish the upgrade") {
+		t.Fatalf("an earlier leader must not get periods: exit code %d, %s", code, out)
+	}
+
+	install(earlier, c.servers[0], c.servers[2])
+	out, code = p.try(t, "", "backup", "schedule", "--keep", "1,3d")
+	if code != 1 || !strings.Contains(out, "upgrade them") {
+		t.Fatalf("an earlier server must refuse periods: exit code %d, %s", code, out)
+	}
+	if out := p.run(t, "backup", "passphrase", "-"); strings.Contains(out, "Note") {
+		t.Errorf("an earlier server causes a note: %s", out)
+	}
+	old := c.sheepctl(t)
+	old.path = filepath.Join(earlier, "sheepctl")
+	backUp(old, "56")
+
+	install(binDir, c.servers...)
+	backUp(p, "2,14d")
+}
