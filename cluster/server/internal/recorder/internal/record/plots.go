@@ -79,6 +79,7 @@ func (rd reading) chooseSeries() (map[*series]*history.Site, map[*series]*histor
 		switch {
 		case removed && s.Removed.Before(rd.out.From):
 		case removed && s.isNode() && s.Removed.Before(rd.out.Plots.Start):
+		case removed && rd.ofFormerOwner(s.Namespace, s.Added):
 		case !rd.visible(key, s.Resource, s.Namespace):
 		case s.isNode() && rd.matches(key):
 			nodes[s] = &history.Node{Name: s.Name, Removed: removed}

@@ -16,6 +16,9 @@ type reading struct {
 	*Record
 	query history.Query
 	out   *history.Report
+	// reused has the time at which each deleted namespace's name was last taken again, if the user may
+	// read only a part of the cluster. The new namespace may be another tenant's.
+	reused map[string]time.Time
 }
 
 // ReportBytes estimates the memory for Load and Report, and for the report's JSON.
@@ -40,8 +43,13 @@ func ReportBytes(stored, changes Objects) int64 {
 // Report responds to a query. more are the events that are kept elsewhere.
 func (r *Record) Report(now time.Time, query history.Query, more []history.Event) *history.Report {
 	now = now.UTC()
-	rd := reading{r, query, &history.Report{From: now.Add(-query.Since), Time: now}}
+	rd := reading{r, query, &history.Report{From: now.Add(-query.Since), Time: now}, map[string]time.Time{}}
 	rd.out.Partial = !query.MayRead(findings.Finding{Subject: "cluster"})
+	for _, e := range more {
+		if rd.out.Partial && e.Action == history.Create {
+			rd.reused[e.Namespace] = later(rd.reused[e.Namespace], e.Start)
+		}
+	}
 	rd.out.Began = r.began(now)
 	rd.listEvents(more)
 	rd.listSeries()
@@ -89,6 +97,11 @@ func (rd reading) visible(subject, resource, namespace string) bool {
 	return allowed
 }
 
+// ofFormerOwner reports whether something that began or ended at a time belongs to an earlier namespace of the name.
+func (rd reading) ofFormerOwner(namespace string, at time.Time) bool {
+	return at.Before(rd.reused[namespace])
+}
+
 func (rd reading) matches(texts ...string) bool {
 	search := strings.ToLower(rd.query.Search)
 	return search == "" || strings.Contains(strings.ToLower(strings.Join(texts, " ")), search)
@@ -112,38 +125,22 @@ func (rd reading) listEvents(all []history.Event) {
 			}
 			e.Detail = "" // everybody feels it, but the detail names the servers
 		}
+		if rd.ofFormerOwner(e.Namespace, e.Start) {
+			if e.Kind != history.Namespace && !e.End.IsZero() {
+				continue
+			}
+			e.Leads = nil
+			if e.Kind == history.Namespace {
+				e.User, e.Detail = "", ""
+			}
+		}
 		e.Leads = e.Leads.For(rd.query.MayRead)
 		events = append(events, e)
 	}
 	slices.SortFunc(events, func(a, b history.Event) int {
 		return cmp.Or(a.Start.Compare(b.Start), cmp.Compare(a.ID, b.ID))
 	})
-	if rd.out.Partial {
-		hideFormerOwners(events)
-	}
 	rd.out.Events = events
-}
-
-// hideFormerOwners clears the users and the backups from the notes of a namespace whose name was used again,
-// and the leads from its findings. The new namespace may be another tenant's.
-// The events must be in the order of their starts.
-func hideFormerOwners(events []history.Event) {
-	reused := map[string]bool{}
-	for i, e := range slices.Backward(events) {
-		if reused[e.Namespace] {
-			events[i].Leads = nil
-		}
-		if e.Kind != history.Namespace {
-			continue
-		}
-		if reused[e.Namespace] {
-			events[i].User = ""
-			events[i].Detail = ""
-		}
-		if e.Action == history.Create {
-			reused[e.Namespace] = true
-		}
-	}
 }
 
 // withoutLooseCauses clears each link to an event that is not in the list.
