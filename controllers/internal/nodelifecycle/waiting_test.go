@@ -18,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
+	"github.com/shepherd-project/shepherd/controllers/internal/statefulset"
 )
 
 const safeToEvict = "cluster-autoscaler.kubernetes.io/safe-to-evict"
@@ -36,7 +37,7 @@ func reconcile(c *plantest.Cluster, d time.Duration, alive ...string) {
 	for end := time.Now().Add(d); ; time.Sleep(10 * time.Second) {
 		c.Heartbeat(alive...)
 		for range 2 {
-			for _, planner := range []plan.Func{Plan, deployment.Plan, cronjob.Plan, job.Plan} {
+			for _, planner := range []plan.Func{Plan, deployment.Plan, statefulset.Plan, cronjob.Plan, job.Plan} {
 				c.Settle(planner)
 			}
 			c.SettleNew(scheduling.NewPlanner)
@@ -133,6 +134,11 @@ func TestWhatWaitsForALostNode(t *testing.T) {
 		}
 	}
 	asItIs := func(*appsv1.Deployment) {}
+	impatient := withHostPath("/srv/db", "", false)
+	impatient.Spec.Template.Spec.Tolerations = []corev1.Toleration{
+		{Key: corev1.TaintNodeUnreachable, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: new(int64(5))}}
+	set := plantest.StatefulSet("db", 1)
+	set.Spec.Template.Spec = withHostPath("/srv/db", "", false).Spec.Template.Spec
 	indexed := plantest.CronJob(batchv1.ForbidConcurrent)
 	indexed.Spec.JobTemplate.Spec.CompletionMode = new(batchv1.IndexedCompletion)
 	indexed.Spec.JobTemplate.Spec.BackoffLimitPerIndex = new(int32(3))
@@ -145,6 +151,9 @@ func TestWhatWaitsForALostNode(t *testing.T) {
 		{"no volume", just(plantest.Deployment("db", 1)), replaced, ""},
 		{"emptyDir", just(withVolume(corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}, false)), replaced, "it is the only replica"},
 		{"hostPath", just(withHostPath("/srv/db", "", false)), stays, "its hostPath /srv/db stays on its node"},
+		{"hostPath with a short toleration", just(impatient), stays, "its hostPath /srv/db stays on its node"},
+		{"hostPath of a StatefulSet", just(set), stays, "its hostPath /srv/db stays on its node"},
+		{"StatefulSet", just(plantest.StatefulSet("db", 1)), terminating, "its StatefulSet does not replace it"},
 		{"read-only hostPath", just(withHostPath("/srv/db", "", true)), replaced, ""},
 		{"system path", just(withHostPath("/etc/localtime", "", false)), replaced, ""},
 		{"socket", just(withHostPath("/run/log.sock", corev1.HostPathSocket, false)), replaced, ""},
@@ -219,6 +228,21 @@ func TestWaysToEndTheWaitForAHostPath(t *testing.T) {
 			})
 		})
 	}
+}
+
+// An agent that shuts its machine down reports the node as not ready, and leaves its pods bound.
+func TestHostPathWaitsForANodeThatIsNotReady(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		pod := runOnW1(c, withHostPath("/srv/db", "", false))
+		plantest.Edit(c, plantest.Node("w1"), func(n *corev1.Node) {
+			n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionFalse}}
+		})
+		reconcile(c, 10*time.Minute, "w1", "w2")
+		if got := outcomeOf(c, pod); got != stays {
+			t.Errorf("the pod is %s", got)
+		}
+		c.WantEvents(reasonWaitingForNode, 1, "stays on its node")
+	})
 }
 
 // The old pod writes until its agent has learned of the eviction, and has stopped it.

@@ -16,10 +16,11 @@ func TestShortOutageCostsNothing(t *testing.T) {
 	podSpec := func(container, rest string) string {
 		return fmt.Sprintf("{terminationGracePeriodSeconds: 1, containers: [{name: tools, image: %s, args: [sleep], %s}], %s}", toolsRef, container, rest)
 	}
-	deploy := func(name, strategy, spec string) {
+	deploy := func(name string, replicas int, strategy, spec string) {
 		p.apply(t, fmt.Sprintf("apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: %s}\n"+
-			"spec: {strategy: {%s}, selector: {matchLabels: {app: %[1]s}}, template: {metadata: {labels: {app: %[1]s}}, spec: %[3]s}}", name, strategy, spec))
-		c.awaitPlacement(t, name, "w1:1")
+			"spec: {replicas: %d, strategy: {%s}, selector: {matchLabels: {app: %[1]s}}, template: {metadata: {labels: {app: %[1]s}}, spec: %[4]s}}",
+			name, replicas, strategy, spec))
+		c.awaitPlacement(t, name, fmt.Sprint("w1:", replicas))
 	}
 	const (
 		mount = "securityContext: {runAsUser: 0}, volumeMounts: [{name: data, mountPath: /data}]" // root owns a new hostPath
@@ -27,10 +28,11 @@ func TestShortOutageCostsNothing(t *testing.T) {
 	)
 	p.run(t, "cordon", "w2", "w3")
 	p.run(t, "create", "priorityclass", "high", "--value=1000")
-	deploy("hostpath", "", podSpec(mount, "volumes: [{name: data, hostPath: {type: DirectoryOrCreate, path: "+filepath.Join(victim.Dir, "wiki")+"}}]"))
-	deploy("emptydir", "", podSpec(mount, "volumes: [{name: data, emptyDir: {}}]"))
-	deploy("singleton", "rollingUpdate: {maxSurge: 0, maxUnavailable: 1}", podSpec("", ""))
-	deploy("important", "", podSpec(port, "priorityClassName: high"))
+	deploy("hostpath", 1, "", podSpec(mount, "volumes: [{name: data, hostPath: {type: DirectoryOrCreate, path: "+filepath.Join(victim.Dir, "wiki")+"}}]"))
+	deploy("emptydir", 1, "", podSpec(mount, "volumes: [{name: data, emptyDir: {}}]"))
+	deploy("pair", 2, "", podSpec(mount, "volumes: [{name: data, emptyDir: {}}]"))
+	deploy("singleton", 1, "rollingUpdate: {maxSurge: 0, maxUnavailable: 1}", podSpec("", ""))
+	deploy("important", 1, "", podSpec(port, "priorityClassName: high"))
 	p.run(t, "uncordon", "w2")
 	p.apply(t, "apiVersion: batch/v1\nkind: Job\nmetadata: {name: batch}\nspec: {template: {spec: "+podSpec(port, "restartPolicy: Never")+"}}")
 	c.awaitOutput(t, p, "get job batch -o jsonpath={.status.ready}", "1")
@@ -46,11 +48,15 @@ func TestShortOutageCostsNothing(t *testing.T) {
 	before := p.run(t, "get", "pods", "-o", "name")
 
 	noError(t, victim.PowerOff())
-	c.awaitPlacement(t, "emptydir", "w1:1 w2:1")
-	for _, event := range []string{"It preempts no pod", "stays on its node", "allows no surge"} {
+	c.awaitPlacement(t, "pair", "w1:2 w2:2")
+	for _, event := range []string{"It preempts no pod", "it is the only replica", "stays on its node", "allows no surge"} {
 		c.awaitOutput(t, p, "events", event)
 	}
+	if nodes := p.run(t, "get", "pods", "-l", "app=emptydir", "-o", "jsonpath={.items[*].spec.nodeName}"); nodes != "w1" {
+		t.Errorf("the only replica with an emptyDir has pods on %q", nodes)
+	}
 	noError(t, powerOn(victim))
+	c.awaitPlacement(t, "pair", "w1:2")
 	for _, name := range []string{"emptydir", "hostpath", "singleton", "important"} {
 		c.awaitPlacement(t, name, "w1:1")
 	}

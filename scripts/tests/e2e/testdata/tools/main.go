@@ -95,7 +95,7 @@ func main() {
 			fmt.Println(err)
 			os.Exit(1)
 		}
-	case "dump", "dump-on-input", "slow-sum", "serve-dump":
+	case "dump", "dump-on-input", "slow-sum", "serve-dump", "send-once":
 		if err := stream(os.Args[1], os.Args[2]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -30,6 +31,8 @@ func stream(command, number string) error {
 		}
 	case "slow-sum":
 		return slowSum(os.Stdout, os.Stdin, n)
+	case "send-once":
+		return sendOnce(dump)
 	case "serve-dump": // its responses have no length: they end with the connection
 		l, err := net.Listen("tcp", ":8080")
 		for err == nil {
@@ -41,6 +44,19 @@ func stream(command, number string) error {
 		return err
 	}
 	return dump(os.Stdout)
+}
+
+// sendOnce serves one client, and returns as soon as the kernel has taken the data.
+func sendOnce(dump func(io.Writer) error) error {
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{Port: 8080})
+	if err != nil {
+		return err
+	}
+	conn, err := l.AcceptTCP()
+	if err != nil {
+		return err
+	}
+	return errors.Join(conn.SetWriteBuffer(1<<20), dump(conn), conn.Close())
 }
 
 func slowSum(out io.Writer, in io.Reader, rate int64) error {
