@@ -169,7 +169,7 @@ func (t *Ties) addHostPath(pod *corev1.Pod, s *corev1.Volume, source *corev1.Hos
 
 // addClaim looks at the volume too: nothing enforces ReadWriteMany, so a directory of one node may have it.
 func (t *Ties) addClaim(pod *corev1.Pod, s *corev1.Volume, lookup ClaimLookup, disposable bool) {
-	name := s.PersistentVolumeClaim.ClaimName
+	name := wire.VolumeClaim(pod, s)
 	claim, volume := lookup(name)
 	if claim == nil {
 		t.NoCopy = "its claim " + name + " does not exist"
