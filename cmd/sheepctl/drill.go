@@ -26,7 +26,8 @@ const drillHelp = `Cause a fault under load, and prove that nothing was lost.
 
 Clients of every server write, read and watch ConfigMaps while the fault happens. The exit code is 0
 only if every server has each acknowledged write exactly once, the history is linearizable, no watch
-missed an event, no probe failed, no healthy pod restarted, and the cluster recovered.
+missed an event, no probe failed, no healthy pod restarted, and the cluster recovered. A drill checks
+its own writes, and not the applications' data.
 
 This machine also requests every published site by its name, and the kubeconfig's address as kubectl
 would, unless --probe names URLs. One that worked before must be back while the fault still lasts.
