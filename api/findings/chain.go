@@ -228,6 +228,12 @@ func (c *chain) behindClaim(d *draft, pod *corev1.Pod, claim name) (_ link, deci
 	node := c.nodesOfClaims()[claim]
 	lostNode := c.found(c.downKey(node))
 	ofClaim := c.found(claimCheck + ":" + subject)
+	if waits && outlives(claim, pod) {
+		if remedy := c.wayBackTo(claim); remedy != "" {
+			d.Remedy = remedy
+			return link{}, true
+		}
+	}
 	var l link
 	switch unavailable := c.failure(replicaCheck + ":" + subject); {
 	case waits && outlives(claim, pod) && c.mayRestore(claim):

@@ -57,6 +57,32 @@ func deletedClaim(v *view, c topic, claim *corev1.PersistentVolumeClaim) {
 	f.Effect = "when that pod ends or is replaced, " + deletedvolume.Fate(claim, bound)
 }
 
+// wayBackTo says how a claim that does not exist gets its kept volume, which is newer than any backup. It is "" without one.
+func (v *view) wayBackTo(claim name) string {
+	if v.missing(claimInput) != nil || byName(&v.claims, v.Claims)[claim] != nil {
+		return ""
+	}
+	var last *corev1.PersistentVolume
+	for _, kept := range v.Volumes {
+		ref := kept.Spec.ClaimRef
+		if ref == nil || claim != (name{Namespace: ref.Namespace, Name: ref.Name}) || kept.DeletionTimestamp != nil {
+			continue
+		}
+		if ref.UID == "" && kept.Status.Phase != corev1.VolumeBound {
+			return "create its claim " + claim.Name + " from your manifest: volume " + kept.Name + " is reserved for it"
+		}
+		isLater := last == nil || deletedvolume.OldestFirst(last, kept) < 0
+		if deletedvolume.Is(kept) && volumemove.SwitchOf(kept) == nil && isLater {
+			last = kept
+		}
+	}
+	if last == nil {
+		return ""
+	}
+	return fmt.Sprintf("if its claim was deleted by mistake, run `%s` before %s. Then create the claim, which otherwise starts empty",
+		deletedvolume.ReserveCommand(last.Name), deletedvolume.Until(last))
+}
+
 // blockedVolume returns the local volume of a claim if its node lets no pod start on it, or nil.
 func (v *view) blockedVolume(claim name) *corev1.PersistentVolume {
 	bound := v.volumeOf(claim)

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"github.com/shepherd-project/shepherd/api/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/routetable"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -43,6 +44,23 @@ func TestADeletedClaimCanBeRestored(t *testing.T) {
 			`{phase: Pending, conditions: [{type: PodScheduled, status: "False", reason: Unschedulable}]}`)[0]
 		if advises(s, "`sheepctl backup restore-volume data/"+c.claim+"`") != c.want {
 			t.Errorf("%+v: the findings are %+v", c, Judge(s).Findings)
+		}
+	}
+}
+
+func TestAKeptVolumeComesBeforeItsBackup(t *testing.T) {
+	for uid, want := range map[string]string{"gone": deletedvolume.ReserveCommand("pvc-1"), `""`: "volume pvc-1 is reserved"} {
+		s := shop(t)
+		s.Volumes = decode[corev1.PersistentVolume](t, `{metadata: {name: pvc-1}, status: {phase: Released, reason: ClaimDeleted},
+  spec: {persistentVolumeReclaimPolicy: Delete, claimRef: {namespace: data, name: files, uid: `+uid+`}}}`)
+		s.VolumeBackups = &volumebackup.Status{Enabled: true}
+		db := s.Pods[1]
+		db.Spec.NodeName = ""
+		db.Spec.Volumes[0].PersistentVolumeClaim.ClaimName = "files"
+		db.Status = *decode[corev1.PodStatus](t,
+			`{phase: Pending, conditions: [{type: PodScheduled, status: "False", reason: Unschedulable}]}`)[0]
+		if !advises(s, want) || advises(s, "restore-volume") {
+			t.Errorf("want only %q in %+v", want, Judge(s).Findings)
 		}
 	}
 }

@@ -28,7 +28,7 @@ func TestUndoMistakes(t *testing.T) {
 	b.ok("cat "+file, "rows")
 
 	// The machine stays, but the volume's directory is gone. The second restore does not list the worker.
-	laptop.ok("sheepctl backup save plain --no-encryption")
+	laptop.ok("sheepctl backup now; sheepctl backup save plain --no-encryption")
 	for _, machines := range []string{"--servers a --workers b", "--servers a"} {
 		laptop.ok("sheepctl delete namespace shop; sheepctl delete pv --all")
 		b.await("! ls -d /var/lib/shepherd/local-volumes/pvc-*")

@@ -64,7 +64,7 @@ func (y *team) repair() bool {
 			since = time.Now()
 			continue
 		}
-		if y.acceptSnapshot(problems) {
+		if y.acceptSnapshot(problems) || y.takeBackClaim(problems) {
 			since = time.Now()
 			continue
 		}
@@ -100,6 +100,23 @@ func (y *team) acceptSnapshot(problems []checktest.Finding) bool {
 		if _, advised := diverged.adviceIn([]checktest.Finding{f}); advised && y.gaveUpRows {
 			_, err := y.enter(strings.Split(f.Remedy, "`")[1] + " --yes")
 			y.gaveUpRows = err != nil
+			return err == nil
+		}
+	}
+	return false
+}
+
+// takeBackClaim gives the shop's deleted claim its kept volume, in the two steps that doctor advises.
+func (y *team) takeBackClaim(problems []checktest.Finding) bool {
+	for _, f := range problems {
+		command := ""
+		if strings.Contains(f.Remedy, "deleted by mistake, run `sheepctl patch pv") {
+			command = strings.Split(f.Remedy, "`")[1]
+		} else if strings.Contains(f.Remedy, "is reserved for it") {
+			command = "helm upgrade shop ./shop -n shop"
+		}
+		if command != "" {
+			_, err := y.enter(command)
 			return err == nil
 		}
 	}
