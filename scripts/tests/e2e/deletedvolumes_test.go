@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -20,6 +21,8 @@ func onSmallDisk(t *testing.T) *testCluster {
 	noError(t, powerOnWith(c.workers[0], "truncate -s 1G disk.img; mkfs.ext4 -q -m 0 -d data disk.img; mount -o loop disk.img data; chmod 700 data"))
 	return c
 }
+
+const leave20MiB = "fallocate -l $(($(df -m --output=avail data | tail -1) - 20))M data/filler"
 
 func (d ledgerApp) volume() string {
 	d.t.Helper()
@@ -126,7 +129,7 @@ func TestFullDiskSparesOtherApplications(t *testing.T) {
 	db.write("before")
 	pod := db.expect(0, "get pod db-0 -o jsonpath={.metadata.uid}")
 
-	onWorker(t, w, "fallocate -l $(($(df -m --output=avail data | tail -1) - 20))M data/filler")
+	onWorker(t, w, leave20MiB)
 	db.awaitErasure(deleted[0])
 	db.await("get events -n default --field-selector reason=DeletedVolumeErased", "older/data-db-0")
 	db.expect(0, "get pv "+deleted[1], "Released")
@@ -160,4 +163,30 @@ func TestFullDiskSparesOtherApplications(t *testing.T) {
 	events := strings.Split(strings.TrimSpace(hog.expect(0, "get events --field-selector=reason=FailedMount --sort-by=.lastTimestamp")), "\n")
 	hog.typeCommand(events[len(events)-1], "patch pv")
 	awaitStop(stops + 1)
+}
+
+// TestDeletedDataOnAnAgentOfTheLastRelease has an agent that neither knows the retention nor frees space by itself.
+//
+//gate:release data
+func TestDeletedDataOnAnAgentOfTheLastRelease(t *testing.T) {
+	programs := lastReleaseDir(t)
+	c := onSmallDisk(t)
+	w := c.workers[0]
+	noError(t, w.Daemon.Kill())
+	w.Daemon.Path = filepath.Join(programs, "shepherd")
+	noError(t, w.Daemon.Start())
+	d := newLedgerApp(t, c, "earlier")
+	d.write("rows")
+	volume := d.volume()
+	d.expect(0, "delete statefulset/db pvc/data-db-0")
+	d.await("get pv "+volume, "ClaimDeleted")
+	d.typeCommand(d.expect(0, "describe pv "+volume), "patch pv")
+	d.apply(t, ledgerSet)
+	d.want("rows")
+
+	d.expect(0, "delete statefulset/db pvc/data-db-0")
+	d.await("get pv "+volume, "ClaimDeleted")
+	onWorker(t, w, leave20MiB)
+	d.awaitErasure(volume)
+	onWorker(t, w, "rm data/filler")
 }
