@@ -24,7 +24,8 @@ func newRemoveCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 		Long: "Permanently remove a whole machine, or only its server. It says first what that costs, asks on a\n" +
 			"terminal, and refuses what would cost the quorum. --dry-run shows what the same line would do.\n\n" +
 			"--machine works whether the machine still runs or not. It drains the node, removes the server, stops\n" +
-			"Shepherd over SSH, sets its data aside and updates your kubeconfig. After an interruption, run it again.\n" +
+			"Shepherd over SSH and updates your kubeconfig. Once the other servers are healthy and have a backup, it\n" +
+			"erases the cluster's credentials there. Volumes stay. After an interruption, run it again.\n" +
 			"NAME is the name of a node or server, or the machine as [USER@]HOST[:SSH-PORT]. The other machines\n" +
 			"come from your kubeconfig's cluster, or from --file or --servers.\n\n" +
 			"--server-only removes the server with that name or ID through the API, without SSH. Its node keeps\n" +

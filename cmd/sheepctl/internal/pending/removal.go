@@ -37,6 +37,9 @@ type Removal struct {
 	Endpoint string `json:"endpoint,omitempty"`
 	// Offline says that Shepherd could not be stopped on the machine.
 	Offline bool `json:"offline,omitempty"`
+	// DataDirs are those of its services, and Erased says that they have no credentials any more.
+	DataDirs []string `json:"dataDirs,omitempty"`
+	Erased   bool     `json:"erased,omitempty"`
 	// ServerOnly says that the machine may stay as a worker.
 	ServerOnly bool `json:"serverOnly,omitempty"`
 	// Successor is the machine that replaces it, as the administrator wrote it.

@@ -76,7 +76,7 @@ func Run(ctx context.Context, o session.Options, options Options) error {
 	return m.Execute(ctx, session.Command{NeedsLeader: true, StoppedAt: m.stoppedAt, Leaving: m.leavingHost,
 		Choose: []session.Step{m.find, m.confirmScope},
 		Plan:   []session.Step{plan},
-		Act:    []session.Step{m.save, m.takeOut, m.finish, m.report},
+		Act:    []session.Step{m.save, m.takeOut, m.eraseCredentials, m.finish, m.report},
 	})
 }
 
@@ -115,8 +115,12 @@ func (m *removal) plan(ctx context.Context, added int) error {
 	}
 	p, err := planRemoval(m.departure, m.Cluster.Members, added)
 	m.Show(p)
-	if err != nil || m.node == nil {
+	if err != nil {
 		return err
+	}
+	m.planErasure()
+	if m.node == nil {
+		return nil
 	}
 	volumes, err := machine.ListOf[corev1.PersistentVolume](ctx, m.First(), objects.VolumesPath)
 	if err != nil {

@@ -127,7 +127,7 @@ func (p *replacement) apply(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := session.Steps(ctx, p.x.AwaitRebuilds, p.finish); err != nil {
+	if err := session.Steps(ctx, p.x.AwaitRebuilds, p.eraseCredentials, p.finish); err != nil {
 		return err
 	}
 	p.Say("%s has replaced %s; the cluster has %d server(s) and %d node(s)", p.Successor, p.Removal.Name, len(p.Cluster.Members), len(p.allNodes))

@@ -115,7 +115,7 @@ func (h *Host) Inspect(ctx context.Context) error {
 
 // ReadRecord looks in the configured data directory, then in the one that the user asks for.
 func (s *Service) ReadRecord(ctx context.Context) error {
-	file := map[layout.Role]string{layout.Server: "/server.json", layout.Agent: "/agent/agent.json"}[s.Role]
+	file := "/" + recordFiles[s.Role]
 	out, found, err := s.Host.lookUpFile(ctx, s.Settings.DataDir()+file)
 	if wanted := Merged(s.Settings, s.Host.Wanted[s.Role]).DataDir(); err == nil && !found && wanted != s.Settings.DataDir() {
 		out, found, err = s.Host.lookUpFile(ctx, wanted+file)
