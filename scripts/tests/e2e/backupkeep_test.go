@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -8,8 +9,44 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/scripts/daemons"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
+
+// backupStamp is the time in the name of a backup, and of an entry in the catalog of volumes.
+const backupStamp = "20060102T150405Z"
+
+func TestBurstLeavesTheDailyBackupOfAVolume(t *testing.T) {
+	testenv.Long(t)
+	testenv.Program(t, "restic")
+	c := ownCluster(t, 1)
+	p, target := space(t, c, "shop", dataClaim+claimPod("db")), filepath.Join(c.dir, "target")
+	noError(t, os.Mkdir(target, 0o700))
+	list := func() (backups []volumebackup.Backup) {
+		noError(t, json.Unmarshal([]byte(p.run(t, "backup", "volumes", "data", "-o", "json")), &backups))
+		return backups
+	}
+	p.run(t, "backup", "passphrase", "-")
+	p.run(t, "backup", "schedule", "--keep", "1,3d", "--to", target)
+	first := list()[0]
+	entries, err := filepath.Glob(filepath.Join(target, "volumes/catalog/*/shop/data/*"+first.Snapshot+"*"))
+	noError(t, err)
+	backdated := strings.Replace(entries[0], first.Time.Format(backupStamp), first.Time.AddDate(0, 0, -2).Format(backupStamp), 1)
+	noError(t, os.Rename(entries[0], backdated))
+
+	p.run(t, "backup", "now")
+	second := list()[0]
+	p.run(t, "backup", "now")
+	left := list()
+	want := 2
+	if left[0].Time.Day() != second.Time.Day() {
+		want++ // midnight has passed
+	}
+	if len(left) != want || left[want-1].Snapshot != first.Snapshot {
+		t.Fatalf("want the newest backup of each day: %+v", left)
+	}
+}
 
 // TestLastReleaseRemovesNoDailyBackup gives the schedule to servers of the last release, which know only a count.
 //
@@ -29,7 +66,7 @@ func TestLastReleaseRemovesNoDailyBackup(t *testing.T) {
 		content, err := os.ReadFile(files[0])
 		noError(t, err)
 		for day := 1; day <= 10; day++ {
-			made := time.Now().UTC().AddDate(0, 0, -day).Format("20060102T150405Z")
+			made := time.Now().UTC().AddDate(0, 0, -day).Format(backupStamp)
 			daily := regexp.MustCompile(`\d{8}T\d{6}Z`).ReplaceAllString(files[0], made)
 			noError(t, os.WriteFile(daily, content, 0o600))
 			dailies = append(dailies, daily)

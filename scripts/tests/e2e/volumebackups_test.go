@@ -177,16 +177,4 @@ func TestVolumeBackupSchedule(t *testing.T) {
 		t.Fatalf("want only the backups of the new claim: %+v", left)
 	}
 	expect(0, "backup verify")
-
-	// The catalog has a backup's time in the name of its entry.
-	older := list()[1]
-	entries, err := filepath.Glob(filepath.Join(target, "volumes/catalog/*/shop/data/*"+older.Snapshot+"*"))
-	must(err)
-	const stamp = "20060102T150405Z"
-	must(os.Rename(entries[0], strings.Replace(entries[0], older.Time.Format(stamp), older.Time.AddDate(0, 0, -2).Format(stamp), 1)))
-	expect(0, "backup schedule --keep 1,3d", "keep 1,3d")
-	save("burst")
-	if left := list(); left[len(left)-1].Snapshot != older.Snapshot || len(left) > 3 {
-		t.Fatalf("want the newest backup of each day: %+v", left)
-	}
 }
