@@ -94,6 +94,9 @@ func costOfWaiting(v *view, c costs, named map[string]bool) {
 		if wire.PodFinished(p) || p.Spec.NodeName == "" || owner == nil || owner.Kind == "DaemonSet" {
 			continue
 		}
+		if owner.Kind != "Job" && !slices.ContainsFunc(p.Spec.Volumes, outlivesItsPod) {
+			continue // most pods end here, before their ties cost an allocation
+		}
 		ties := v.tiesOf(p)
 		stays := ties.Stay != "" && p.DeletionTimestamp == nil
 		if !stays && (ties.Once == "" || !v.awaitsRelease(p, ties)) {
@@ -118,6 +121,8 @@ func costOfWaiting(v *view, c costs, named map[string]bool) {
 		named[at.subject] = true
 	}
 }
+
+func outlivesItsPod(v corev1.Volume) bool { return v.HostPath != nil || v.PersistentVolumeClaim != nil }
 
 // besidesReturn says what else brings back a pod of a lost node. It continues a remedy.
 func (v *view) besidesReturn(p *corev1.Pod) string {
