@@ -294,6 +294,7 @@ func undoWithoutBackups(s *shop) {
 	s.expect(0, "patch pv "+volume+` -p {"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`)
 	s.expect(0, "backup now")
 	s.expect(0, "exec a-0 -- /tools write /data/file unsaved")
+	s.expect(0, "delete pv --wait=false "+s.expect(0, "get pvc data -o jsonpath={.spec.volumeName}")) // so it is not kept
 	s.expect(0, "delete namespace unsaved --wait=false")
 
 	s.expect(1, restore, "which was retained", "its data is in no backup", "sheepctl volume accept unsaved/data")
