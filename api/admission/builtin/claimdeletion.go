@@ -23,7 +23,7 @@ func (s *Steps) warnOfDeletedData(r *Request) {
 	case *corev1.PersistentVolumeClaim:
 		s.warnOfClaim(r, deleted)
 	case *corev1.Namespace:
-		s.warnOfClaimsIn(r, deleted.Name)
+		r.warn(s.keptClaimsIn(r.View, deleted.Name))
 	}
 }
 
@@ -41,15 +41,15 @@ func (s *Steps) warnOfClaim(r *Request, claim *corev1.PersistentVolumeClaim) {
 	}
 }
 
-func (s *Steps) warnOfClaimsIn(r *Request, namespace string) {
+// keptClaimsIn takes no Request, because its loop would move that to the heap in every admission.
+func (s *Steps) keptClaimsIn(view *fsm.View, namespace string) (notices []string) {
 	const claims = "persistentvolumeclaims"
-	var notices []string
-	for stored := range r.View.List(claims, namespace) {
-		claim, found, err := resource.Get[*corev1.PersistentVolumeClaim](s.Decoder, r.View, claims, namespace, stored.Key.Name)
+	for stored := range view.List(claims, namespace) {
+		claim, found, err := resource.Get[*corev1.PersistentVolumeClaim](s.Decoder, view, claims, namespace, stored.Key.Name)
 		if err != nil || !found {
 			continue
 		}
-		if volume := s.boundVolume(r.View, claim); volume == nil || !deletedvolume.WouldBeKept(claim, volume) {
+		if volume := s.boundVolume(view, claim); volume == nil || !deletedvolume.WouldBeKept(claim, volume) {
 			continue
 		}
 		if len(notices) == maxKeptNotices {
@@ -58,7 +58,7 @@ func (s *Steps) warnOfClaimsIn(r *Request, namespace string) {
 		}
 		notices = append(notices, deletedvolume.Notice(claim))
 	}
-	r.warn(notices)
+	return notices
 }
 
 // boundVolume is nil for a claim that has only asked for a volume.
