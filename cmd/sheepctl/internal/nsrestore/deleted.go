@@ -32,3 +32,21 @@ func (p *planner) deletedVolumesLeftOut(steps []*step) (left []*corev1.Persisten
 	}
 	return left
 }
+
+// laterDeletedVolume is nil unless a claim gets its volume back, and a successor with its name was deleted after it.
+// The volume may then be that of a member which has forgotten what its successor has acknowledged.
+func (p *planner) laterDeletedVolume(s *step) *corev1.PersistentVolume {
+	if s.data == nil || s.data.retained == nil || s.data.retained.Status.Phase != corev1.VolumeReleased {
+		return nil
+	}
+	for _, v := range slices.Backward(slices.SortedFunc(maps.Values(p.now.volumes), deletedvolume.OldestFirst)) {
+		if !deletedvolume.Is(v) || volumemove.SwitchOf(v) != nil {
+			continue
+		}
+		isNamesake := v.Spec.ClaimRef.Namespace == s.GetNamespace() && v.Spec.ClaimRef.Name == s.GetName()
+		if isNamesake && deletedvolume.Since(v).After(deletedvolume.Since(s.data.retained)) {
+			return v
+		}
+	}
+	return nil
+}

@@ -18,6 +18,7 @@
 // The newest backup is often from after the mistake. So a command without a time or a backup refuses in these cases:
 //
 //   - The namespace or a claim was created again.
+//   - A claim would get its old volume, and that of a later claim with its name is still kept.
 //   - A claim's backup has shrunk to almost nothing, or the claims of a pod would get data of different instants.
 //   - The newest backups of a set's members were saved apart, and earlier backups have a common instant.
 //   - The newest backup lacks a claim of a StatefulSet, or was made during an unfinished restore.

@@ -20,6 +20,10 @@ func (p *planner) doubts(s *step, steps []*step) (doubts []string) {
 	if earlier, found := p.predecessor(s.object); found {
 		doubts = append(doubts, "an earlier claim of that name has "+offer(earlier))
 	}
+	if later := p.laterDeletedVolume(s); later != nil {
+		doubts = append(doubts, fmt.Sprintf("a later claim of that name has newer data in volume %s: for that, "+
+			"do afterwards as `sheepctl describe pv %[1]s` says", later.Name))
+	}
 	if !s.fills() {
 		return doubts
 	}
