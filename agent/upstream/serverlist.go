@@ -167,6 +167,13 @@ func (p *Pool) candidatesFor(ctx context.Context) []string {
 	return p.candidates()
 }
 
+// isListed reports whether an address is from the cluster's list or from the configuration, and so not only searched.
+func (p *Pool) isListed(addr string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Contains(p.order, addr)
+}
+
 // isSearchedVIP reports whether an address is the VIP, and no address that all requests use.
 func (p *Pool) isSearchedVIP(addr string) bool {
 	p.mu.Lock()

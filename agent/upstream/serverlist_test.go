@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // listPool dials nothing.
@@ -94,5 +96,35 @@ func TestOnlyASearchGoesToTheVIP(t *testing.T) {
 	}
 	if err := send(t.Context()); !errors.Is(err, ErrNoServer) || vip.hits.Load() != 1 {
 		t.Errorf("another request: %v, and the VIP has got %d", err, vip.hits.Load())
+	}
+}
+
+// A test server on the agent's machine refuses an agent that names another epoch.
+func TestSearchLeavesAServerOfAnotherHistory(t *testing.T) {
+	refusing := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get(wire.HeaderKnownEpoch) != "" {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	})
+	listed, local := newServer(t, refusing), newServer(t, refusing)
+	p := newPool(t, patient(), listed)
+	transport := p.NewTransport()
+	defer transport.CloseIdleConnections()
+	search := func() bool {
+		req, _ := http.NewRequestWithContext(WithSearch(t.Context(), []string{local.addr}), http.MethodGet, "https://"+Host, nil)
+		req.Header.Set(wire.HeaderKnownEpoch, "0")
+		resp, err := transport.RoundTrip(req)
+		if err != nil {
+			return false
+		}
+		defer drain(resp)
+		return resp.StatusCode == http.StatusOK
+	}
+	if !search() {
+		t.Error("a listed server was asked about its history")
+	}
+	listed.Close()
+	if search() || local.hits.Load() == 0 || p.Current() != listed.addr {
+		t.Errorf("the local server has got %d requests, and the agent uses %s", local.hits.Load(), p.Current())
 	}
 }

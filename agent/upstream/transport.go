@@ -165,6 +165,9 @@ func (t *Transport) attempt(req *http.Request, addr string, body func() (io.Read
 	out := req.Clone(withDemand(ctx))
 	out.URL.Scheme, out.URL.Host = "https", addr
 	out.Host = addr
+	if out.Header.Get(wire.HeaderKnownEpoch) != "" && t.pool.isListed(addr) {
+		out.Header.Del(wire.HeaderKnownEpoch)
+	}
 	b, err := body()
 	if err != nil {
 		cancel(nil)

@@ -15,6 +15,9 @@ const (
 	ParamWatchServers = "watch"
 	// ParamStoredServer is repeated for each address that the agent has on its disk.
 	ParamStoredServer = "stored"
+	// HeaderKnownEpoch is the restore epoch that the agent has acted in. It is sent only to an address that the agent's
+	// search has found. A server of another history responds with 503, so that the agent stays with its own.
+	HeaderKnownEpoch = "Shepherd-Known-Epoch"
 	// HeaderServersWatched is "true" on a response that stays open. Only v0.10.0 reads it.
 	HeaderServersWatched = "Shepherd-Watched"
 )

@@ -11,6 +11,7 @@ import (
 	"net/http/httptrace"
 	"net/url"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -36,6 +37,8 @@ type ServerWatch struct {
 	Transport http.RoundTripper
 	// Local returns the addresses at which a server of this machine would be. It may be nil.
 	Local func() []string
+	// Epoch returns the restore epoch that the agent has acted in, if it has acted at all. It may be nil.
+	Epoch func() (epoch uint64, known bool)
 	// Nodes returns the number of nodes, over which the load after a change is spread.
 	Nodes  func() int
 	Logger hclog.Logger
@@ -115,6 +118,11 @@ func (w *ServerWatch) request(ctx context.Context, stored []string) (*http.Respo
 	req, err := newRequest(upstream.WithSearch(ctx, w.local()), http.MethodGet, wire.PathServers+"?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
+	}
+	if w.Epoch != nil {
+		if epoch, known := w.Epoch(); known {
+			req.Header.Set(wire.HeaderKnownEpoch, strconv.FormatUint(epoch, 10))
+		}
 	}
 	resp, err := w.Transport.RoundTrip(req)
 	if err != nil || resp.StatusCode == http.StatusOK {

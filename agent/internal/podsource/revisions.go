@@ -100,6 +100,12 @@ func (r *Revisions) highest() uint64 {
 	return r.acted
 }
 
+// Epoch returns the restore epoch of the highest revision acted on. It is unknown on a new node, and if the file was empty.
+func (r *Revisions) Epoch() (epoch uint64, known bool) {
+	acted := r.highest()
+	return acted >> epochBits, acted > 1
+}
+
 // rewind goes back to the revision of a confirmed rollback.
 func (r *Revisions) rewind(revision uint64) {
 	r.mu.Lock()

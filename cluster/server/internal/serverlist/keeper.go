@@ -8,9 +8,11 @@ package serverlist
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -116,6 +118,24 @@ func addressesOf(servers []wire.Server) (addresses []string) {
 	return addresses
 }
 
+// checkHistory fails unless this cluster continues the history that an agent knows, or an operator has confirmed that it
+// takes the place of that history.
+func checkHistory(view *fsm.View, knownEpoch string) error {
+	if knownEpoch == "" {
+		return nil
+	}
+	switch known, err := strconv.ParseUint(knownEpoch, 10, 64); {
+	case err != nil:
+		return fmt.Errorf("the header %s: %w", wire.HeaderKnownEpoch, err)
+	case view.Epoch() < known:
+		return errors.New("this server is from before a restore or recovery that the node has followed")
+	case view.Epoch() > known && view.RestoreUnconfirmed():
+		return errors.New("this server was restored or recovered, and the node's own servers may still run: " +
+			"if they are gone, run `sheepctl cluster confirm-restore`")
+	}
+	return nil
+}
+
 // ServeAgent responds to a GET of wire.PathServers. The caller has verified that it is from the node.
 //
 // Invariant: an agent gets a list only after a read index. It replaces its own with it, so an old one could
@@ -128,6 +148,10 @@ func (k *Keeper) ServeAgent(w http.ResponseWriter, r *http.Request, node string)
 	defer k.endWatch(node)
 	if err := k.cfg.ReadIndex(r.Context()); err != nil {
 		k.send(w, http.StatusServiceUnavailable, wire.Error{Message: fmt.Sprintf("this server cannot confirm its server list: %v", err)})
+		return
+	}
+	if err := checkHistory(k.cfg.Store.View(), r.Header.Get(wire.HeaderKnownEpoch)); err != nil {
+		k.send(w, http.StatusServiceUnavailable, wire.Error{Message: err.Error()})
 		return
 	}
 	serving := k.cfg.Cluster.Serving()
