@@ -164,7 +164,8 @@ func (c *components) wirePods() {
 	c.deletedPods = deletedpods.Open(deletedpods.Config{Dir: cfg.deletedPodsDir(), Logs: c.runtime, Now: c.client.Clock().Now, Logger: c.logger})
 	c.podSync = podsync.New(podsync.Config{
 		NodeName: cfg.NodeName, ClusterDomain: cfg.DNS.Domain, RunDir: cfg.RunDir, KubeletDir: cfg.KubeletDir, SyncInterval: cfg.SyncInterval,
-		Registry: c.pods, Source: c.podStore, Revisions: c.revisions, Client: c.client, Reporter: c.podStatus, Events: c.events,
+		Rehearsal: cfg.Rehearsal,
+		Registry:  c.pods, Source: c.podStore, Revisions: c.revisions, Client: c.client, Reporter: c.podStatus, Events: c.events,
 		Machine: c.machine, Features: c.features, DefaultAppArmor: c.defaultAppArmor, Runtime: c.runtime, Images: c.images, Puller: c.puller,
 		Network: c.network, Policies: c.netSync.Policies(), Services: c.netSync.Services(), DNS: c.dnsSync,
 		Volumes: c.volumes, CSI: c.csi, Devices: c.devices, Node: c.nodes.Own, SelfTest: c.selfTest, Deleted: c.deletedPods,

@@ -56,6 +56,8 @@ type Config struct {
 	// is used at once; it must be quick and safe for concurrent use. The
 	// agent sets NextProtos, and ServerName when it is empty.
 	TLS func() (*tls.Config, error)
+	// Rehearsal says that the cluster is a test restore. The node then keeps its pods from reaching anything outside it.
+	Rehearsal bool
 	// Unauthorized is called whenever a server responds with 401: the certificate may be
 	// revoked. It may be nil, must not block, and must be safe for concurrent use.
 	Unauthorized func()

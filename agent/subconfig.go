@@ -44,6 +44,7 @@ func (c *Config) runtime() (runtime.Config, error) {
 func (c *Config) network() network.Config {
 	nc := network.Config{RunDir: c.RunDir, NodeName: c.NodeName, TunnelKeyFile: filepath.Join(c.DataDir, "agent", "wireguard.key")}
 	nc.MTU, nc.AlwaysTunnel, nc.LeaveFirewall = c.PodMTU, c.PodTunnel == "always", c.HostFirewall == "off"
+	nc.Isolated = c.Rehearsal
 	for _, n := range c.MasqueradeExempt {
 		if ip, ok := netip.AddrFromSlice(n.IP); ok {
 			bits, _ := n.Mask.Size()
@@ -75,7 +76,7 @@ func (c *Config) vips() address.Config {
 func (c *Config) volumes(api *apiclient.Client) volume.Config {
 	vc := volume.Config{DataDir: filepath.Join(c.DataDir, "volumes"), RunDir: filepath.Join(c.RunDir, "volumes"), KubeletDir: c.KubeletDir,
 		LocalDir: c.localVolumeDir(), Objects: api.Objects(), Claims: api.Objects(), States: api.Objects(),
-		Tokens: apiclient.NewTokenCache(api)}
+		Tokens: apiclient.NewTokenCache(api), Rehearsal: c.Rehearsal}
 	if c.Logger != nil {
 		vc.Logger = c.Logger.Named("volume")
 	}

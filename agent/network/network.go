@@ -78,6 +78,8 @@ type Config struct {
 	// MasqueradeExempt lists external networks that have a route to the pods. They see a pod's own
 	// address, and all others see the node's.
 	MasqueradeExempt []netip.Prefix
+	// Isolated refuses the connections of pods and of the ingress proxy to anything outside the cluster.
+	Isolated bool
 	// TunnelKeyFile is where the node's key for WireGuard is kept; it should outlive a
 	// restart of the machine.
 	TunnelKeyFile string

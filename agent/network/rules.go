@@ -47,6 +47,8 @@ type rules struct {
 	proxyPorts []netip.AddrPort
 	// replicaPeers are those of the replicated and the moving volumes on this node.
 	replicaPeers []netip.AddrPort
+	// isolated is Config.Isolated.
+	isolated bool
 	// noFirewall says that no other program filters packets.
 	noFirewall bool
 }

@@ -143,7 +143,7 @@ func (s *stack) syncTable() (done bool, err error) {
 	r.usesRoutedAddress = s.tunnel.port != 0 || slices.Contains(s.addresses, routedAddress(own))
 	r.localPods, r.bridges, r.noFIB, r.blocked = s.ipam.addresses(), s.bridges, s.noFIB, s.blockedPods()
 	r.tunnelPort, r.noFirewall, r.proxyPorts = s.tunnel.port, s.noFirewall.Load(), s.listProxyPorts()
-	r.replicaPeers = s.listReplicaPeers()
+	r.replicaPeers, r.isolated = s.listReplicaPeers(), s.cfg.Isolated
 	if s.services != nil {
 		ports := s.ipam.hostPorts()
 		if !slices.Equal(ports, s.ports) {

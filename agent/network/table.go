@@ -57,6 +57,7 @@ func (r *rules) table() *nft.Table {
 	r.addResets(t)
 	r.addProxyPolicies(t)
 	r.addReplicaPorts(t)
+	r.addIsolation(t)
 	r.addMarks(t)
 	return t
 }

@@ -19,6 +19,9 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
+// ErrUncompared is returned until a restore has compared the copies of a claim, which may be at any moment.
+var ErrUncompared = errors.New("`sheepctl cluster restore` has not compared the copies of its claim yet")
+
 // ErrUnbound is returned while a claim has no volume yet: it gets one at any moment.
 var ErrUnbound = errors.New("the PersistentVolumeClaim is not bound yet")
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/internal/csi"
 	"github.com/shepherd-project/shepherd/api/replica"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
 // driver provides one kind of storage.
@@ -76,7 +77,10 @@ func (m *Manager) mounted(ctx context.Context, pod *corev1.Pod, v *corev1.Volume
 		return err
 	}
 	var d driver
+	isExternal := v.CSI != nil || source.CSI != nil || v.NFS != nil || source.NFS != nil
 	switch {
+	case isExternal && m.cfg.Rehearsal:
+		return fmt.Errorf("%w: a rehearsal mounts no CSI or NFS volume, because the original cluster may use it", ErrUnsupported)
 	case v.CSI != nil, source.CSI != nil:
 		d = csiDriver{m}
 	case v.NFS != nil, source.NFS != nil:
@@ -125,6 +129,10 @@ func (d localDriver) mount(ctx context.Context, r *request) error {
 	if !filepath.IsAbs(source) {
 		if r.persistent.Annotations[replica.AnnotationConvert] != "" {
 			return fmt.Errorf("volume %s is being copied into a replicated volume: delete the pod, so that its successor gets that one", r.persistent.Name)
+		}
+		if r.persistent.Annotations[volumemove.AnnotationUncompared] != "" {
+			return fmt.Errorf("volume %s waits, because %w. If that command has ended, repeat it. To use this copy although "+
+				"another may be newer, run `sheepctl annotate pv %[1]s %[3]s-`", r.persistent.Name, ErrUncompared, volumemove.AnnotationUncompared)
 		}
 		return d.mountLocal(ctx, r)
 	}

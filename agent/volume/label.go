@@ -200,8 +200,8 @@ func (m *Manager) adviseOnLater(volume *corev1.PersistentVolume, latest volumemo
 		place = all[i].Left.To
 	}
 	advice := fmt.Sprintf("the claim of volume %s was moved to %s, which may have later writes", volume.Name, place)
-	if place.Node != "" {
-		advice += ". To give the claim that directory, run `" + volumemove.AdoptCommand(volume.Name, place) + "`"
+	if ref := volume.Spec.ClaimRef; place.Node != "" && ref != nil {
+		advice += ". To give the claim that directory, run `" + volumemove.AcceptCommand(ref.Namespace+"/"+ref.Name, place.ID()) + "`"
 	}
 	return advice, nil
 }

@@ -38,7 +38,7 @@ func TestRestoredClaimDoesNotGetAVolumeThatItHasLeft(t *testing.T) {
 		if err != nil || len(all) != 1 || all[0].Revision != 7 || all[0].Left.To != next || all[0].Erased != erases {
 			t.Fatalf("the node lists %+v, %v", all, err)
 		}
-		m.wantWait(state, volumemove.AdoptCommand("pvc-1", next))
+		m.wantWait(state, "--copy "+next.ID())
 		m.accept()
 		m.wantRows()
 		m.stop()

@@ -67,6 +67,8 @@ type Tokens interface {
 
 // Config says where volumes live.
 type Config struct {
+	// Rehearsal refuses CSI and NFS volumes, whose data a test restore would share with its original.
+	Rehearsal bool
 	// NodeName is for the advice about local volumes.
 	NodeName string
 	// DataDir holds volumes on disk, RunDir those that must not touch one.

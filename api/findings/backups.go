@@ -68,9 +68,14 @@ func judgeSchedule(v *view, out *results, saved bool) bool {
 }
 
 func checkRestore(v *view, out *results) {
+	if v.Rehearsal {
+		out.about("restore").add(Warning, "this cluster is a rehearsal", "to use the backup for real, restore it without --rehearse").
+			Effect = "its pods reach nothing outside it, and it runs no CronJobs, uploads no backups and has no VIPs"
+		return
+	}
 	if v.RestoreUnconfirmed {
 		out.about("restore").add(Warning, "the cluster was restored or recovered, and that is not confirmed",
-			"check the workloads, then run `sheepctl cluster confirm-restore`, unless this is a test copy").
+			"check the workloads, then run `sheepctl cluster confirm-restore`").
 			Effect = "the cluster uploads no backups, sends no notifications, orders no certificates, and may give new nodes no VIPs"
 	}
 }

@@ -118,10 +118,7 @@ func claimData(v *view, c topic, claim *corev1.PersistentVolumeClaim) {
 	// The agent writes this for people, and the remedy refers to it.
 	message := "node " + resource.NodeOfVolume(blocked) + ": " + blocked.Annotations[handover.AnnotationVolumeProblem]
 	if later := blocked.Annotations[volumemove.AnnotationLaterData]; later != "" { // a restore has seen all nodes
-		message, remedy = later, "choose as the message says"
-		if len(later) > maxText { // a message would be cut
-			message, remedy = "its pods wait for your choice of their data", later
-		}
+		message, remedy = "its pods wait for your choice of their data", "choose, because "+later
 	}
 	f := c.add(Failed, message, remedy)
 	f.Effect = "no pod can start on it, and it is not backed up"

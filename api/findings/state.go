@@ -82,8 +82,12 @@ type State struct {
 	// ImportedImages is the value of wire.ImportRecordKey.
 	ImportedImages     string
 	RestoreUnconfirmed bool
-	FailingTargets     []FailingTarget
-	Webhooks           []*WebhookConfiguration
+	// Rehearsal says that the cluster is a test restore, which stays unconfirmed.
+	Rehearsal bool
+	// Restored has the times of the last restore and of its backup. They are zero if none is recorded.
+	Restored       struct{ Time, Saved time.Time }
+	FailingTargets []FailingTarget
+	Webhooks       []*WebhookConfiguration
 	// WebhookErrors says why the leader cannot connect to a webhook, by KIND/CONFIGURATION/NAME.
 	WebhookErrors map[string]error
 	// Values returns the data of one of the "configmaps" or "secrets", or nil. No finding quotes them.

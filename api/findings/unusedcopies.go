@@ -39,6 +39,7 @@ func checkUnusedCopies(v *view, out *results) {
 	}
 	for _, claim := range v.Claims {
 		copies, volume := byClaim[nameOf(claim).String()], v.volumeOf(nameOf(claim))
+		delete(byClaim, nameOf(claim).String())
 		if len(copies) < 2 || volume == nil || claim.Status.Phase != corev1.ClaimBound || v.blockedVolume(nameOf(claim)) != nil {
 			continue
 		}
@@ -46,11 +47,43 @@ func checkUnusedCopies(v *view, out *results) {
 		if !known {
 			continue
 		}
-		newer := slices.DeleteFunc(slices.Clone(copies), func(d volumemove.Directory) bool { return !used.lacks(&d) })
+		newer := slices.DeleteFunc(slices.Clone(copies), func(d volumemove.Directory) bool {
+			return !used.lacks(&d) && !v.isUndeclinedNamesake(&d, claim)
+		})
 		if len(newer) > 0 {
 			reportNewer(out.aboutObject(claimResource, claim.Namespace, claim.Name), nameOf(claim), volume, newer)
 		}
 	}
+	for _, claim := range slices.Sorted(maps.Keys(byClaim)) { // those that do not exist
+		for _, d := range byClaim[claim] {
+			if v.isForgotten(&d) {
+				reportForgotten(out, &d)
+			}
+		}
+	}
+}
+
+// isForgotten reports whether the last restore has undone the creation of a directory's volume.
+func (v *view) isForgotten(d *volumemove.Directory) bool {
+	if !d.IsNewerThanBackup(v.Restored.Saved) || d.LastStart().After(v.Restored.Time) {
+		return false
+	}
+	volume := byName(&v.volumes, v.Volumes)[name{Name: d.Volume}]
+	return volume == nil
+}
+
+// isUndeclinedNamesake reports whether a directory has the data of another claim with this name, which a restore has
+// undone. The present claim may have begun later, but without that data.
+func (v *view) isUndeclinedNamesake(d *volumemove.Directory, claim *corev1.PersistentVolumeClaim) bool {
+	named, _ := time.Parse(time.RFC3339, claim.Annotations[volumemove.AnnotationCopyNamed]) // without one, it is zero
+	return v.isForgotten(d) && !slices.Contains(d.UIDs, claim.UID) && d.LastStart().After(named)
+}
+
+func reportForgotten(out *results, d *volumemove.Directory) {
+	namespace, claim, _ := strings.Cut(d.Claim, "/")
+	remedy := fmt.Sprintf("to use that data, apply the claim's manifest, and %s. Otherwise delete the directory", d.DescribeTaking(d.Claim))
+	out.aboutObject(claimResource, namespace, claim).variant("forgotten-"+d.ID()).because(d.Where()+", "+d.DescribeUse()).
+		add(Warning, "the restored backup lacks this claim, but a node has its data", remedy)
 }
 
 // dataIn reports false if the volume's node has not listed it.
@@ -101,10 +134,6 @@ func (u *dataInUse) has(place volumemove.Place) bool {
 	return slices.ContainsFunc(u.line, func(d volumemove.Directory) bool { return d.Place == place })
 }
 
-func (u *dataInUse) wasInUse(at time.Time) bool {
-	return slices.ContainsFunc(u.line, func(d volumemove.Directory) bool { return d.WasInUse(at) })
-}
-
 // beganFor goes back to the backup from which the data in use descends. The directory that it filled may have been
 // moved since, from a machine that is gone. Only the directories between those two have passed their writes on.
 func (u *dataInUse) beganFor(other *volumemove.Directory) time.Time {
@@ -127,13 +156,7 @@ func (u *dataInUse) lacks(d *volumemove.Directory) bool {
 	if d.Left.IsChoice() || d.IsDeclinedAt(u.chosen) {
 		return false // an operator has declined it
 	}
-	if !d.LastUse().After(u.beganFor(d)) {
-		return false
-	}
-	first, last := d.Uses[0].From, d.Uses[len(d.Uses)-1].To
-	ranBeside := u.wasInUse(first) && u.wasInUse(last) // as a rehearsal does
-	wasHeir := slices.ContainsFunc(d.Origin.After, func(e volumemove.Earlier) bool { return e.Lost && u.has(e.Place) })
-	return !ranBeside || wasHeir
+	return d.LastUse().After(u.beganFor(d))
 }
 
 func reportNewer(c topic, claim name, volume *corev1.PersistentVolume, newer []volumemove.Directory) {
@@ -141,14 +164,10 @@ func reportNewer(c topic, claim name, volume *corev1.PersistentVolume, newer []v
 	var places, takings []string
 	for _, d := range newer[:min(len(newer), maxNewerCopies)] {
 		places = append(places, d.Where()+", "+d.DescribeUse())
-		takings = append(takings, fmt.Sprintf("To take %s, %s", d.Where(), d.DescribeTaking(claim.String(), volume.Name, false)))
-	}
-	var declining []time.Time
-	for _, d := range newer {
-		declining = append(declining, d.LastStart(), d.Chosen)
+		takings = append(takings, fmt.Sprintf("To take %s, %s", d.Where(), d.DescribeTaking(claim.String())))
 	}
 	remedy := fmt.Sprintf("choose; the other data is kept. %s. To go on with the present data, run `%s`",
-		strings.Join(takings, ". "), volumemove.ChooseCommand(volume.Name, slices.MaxFunc(declining, time.Time.Compare)))
+		strings.Join(takings, ". "), volumemove.AcceptCommand(claim.String(), resource.PlaceOf(volume).ID()))
 	message := fmt.Sprintf("an unused copy is newer than the data from which its volume %s began", volume.Name)
 	f := c.variant("newer-copy").because(strings.Join(places, "; ")).add(Failed, message, remedy)
 	f.Effect = "its pods run without the writes in that copy"

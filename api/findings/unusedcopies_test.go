@@ -48,7 +48,7 @@ func TestUnusedCopies(t *testing.T) {
 		"used after the backup":    {filled, copyOn("b", 1, 7), true},
 		"used only before it":      {filled, copyOn("b", 1, 4), false},
 		"used in a pause":          {copyOn("a", 1, 4, 10, 12), copyOn("b", 6, 7), true},
-		"a rehearsal":              {copyOn("a", 1, 12), copyOn("b", 6, 7), false},
+		"used beside it":           {copyOn("a", 1, 12), copyOn("b", 6, 7), true},
 		"one that a restore chose": {copyOn("a", 6, 12), copyOn("b", 1, 9), true},
 		"the original of a move":   {filled, left(volumemove.Switch{Copied: true}), false},
 		"left by a restore":        {filled, left(volumemove.Switch{Automatic: true}), true},
@@ -77,12 +77,11 @@ func TestUnusedCopies(t *testing.T) {
 				remedy = f.Remedy
 			}
 		}
-		if strings.Contains(remedy, volumemove.AdoptCommand("pvc-1", c.other.Place)) != c.fails {
+		if strings.Contains(remedy, volumemove.AcceptCommand("shop/data", c.other.ID())) != c.fails {
 			t.Errorf("%s: the remedy is %q, and the check should fail: %v", name, remedy, c.fails)
 		}
-		keeping := volumemove.ChooseCommand("pvc-1", c.other.Chosen)
-		if c.fails && !c.other.Chosen.IsZero() && !strings.Contains(remedy, keeping) {
-			t.Errorf("%s: the remedy %q names no choice after the other copy's", name, remedy)
+		if c.fails && !strings.Contains(remedy, volumemove.AcceptCommand("shop/data", c.own.ID())) {
+			t.Errorf("%s: the remedy %q does not offer the present data", name, remedy)
 		}
 	}
 }

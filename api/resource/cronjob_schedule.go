@@ -158,3 +158,13 @@ func ScheduleChanged(c *batchv1.CronJob) (time.Time, bool) {
 	at, err := time.Parse(time.RFC3339, c.Annotations[AnnotationScheduleChanged])
 	return at, err == nil
 }
+
+// AnnotationSkippedSince on a CronJob says that a restore has made it skip the scheduled times after this one, up to
+// AnnotationScheduleChanged. Its next Job removes both.
+const AnnotationSkippedSince = "shepherd.io/skipped-since"
+
+// SkippedSince reads AnnotationSkippedSince.
+func SkippedSince(c *batchv1.CronJob) (time.Time, bool) {
+	at, err := time.Parse(time.RFC3339, c.Annotations[AnnotationSkippedSince])
+	return at, err == nil
+}

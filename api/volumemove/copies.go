@@ -155,21 +155,12 @@ func (d *Directory) CanBeAdopted() bool {
 	return d.Replica != nil && d.Replica.Peer != "" && d.Replica.Size > 0
 }
 
-// DescribeTaking says which commands give the directory to a claim. claim is NAMESPACE/NAME, and volume the one
-// that it has.
-func (d *Directory) DescribeTaking(claim, volume string, isOwn bool) string {
-	accept := "`sheepctl volume accept " + claim + " --yes`"
-	adopt := "`" + requestCommand(volume, d.Adoption("adopt")) + "`"
-	switch {
-	case !d.CanBeAdopted():
-		return "copy its files into a local volume of the claim, and run " + accept
-	case isOwn:
-		return "run " + accept
-	case d.Left != nil && d.Node != "":
-		// Its node refuses it to the claim that has left it, but may give it to a claim that was created again.
-		return "run " + adopt + ", and if the pods still wait after that, " + accept
+// DescribeTaking says how to give the directory to the claim NAMESPACE/NAME.
+func (d *Directory) DescribeTaking(claim string) string {
+	if !d.CanBeAdopted() {
+		return "copy its files into a local volume of the claim, and run `sheepctl volume accept " + claim + " --yes`"
 	}
-	return "run " + adopt
+	return "run `" + AcceptCommand(claim, d.ID()) + "`"
 }
 
 // Where names the directory with its nodes.

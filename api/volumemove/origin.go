@@ -32,6 +32,8 @@ type Origin struct {
 	// Snapshot is the backup that has filled it or its original, or "". Saved is the time of that backup.
 	Snapshot string    `json:"snapshot,omitempty"`
 	Saved    time.Time `json:"saved,omitzero"`
+	// Rehearsal says that a test restore has filled it or its original. Its writes are not those of any real cluster.
+	Rehearsal bool `json:"rehearsal,omitempty"`
 	// After has the recorded switches that lead here, the oldest first.
 	After []Earlier `json:"after,omitempty"`
 }
@@ -55,7 +57,7 @@ func OriginOf(v *corev1.PersistentVolume, at Place) Origin {
 
 // CopiedTo returns the origin of a copy that was made just now, without the switch to it.
 func (o Origin) CopiedTo(place Place, now time.Time) Origin {
-	return Origin{At: place, Filled: now.UTC(), State: now.UTC(), Snapshot: o.Snapshot, Saved: o.Saved}
+	return Origin{At: place, Filled: now.UTC(), State: now.UTC(), Snapshot: o.Snapshot, Saved: o.Saved, Rehearsal: o.Rehearsal}
 }
 
 // Following returns the origin with a switch from another directory, and with the switches that have led there.
@@ -77,6 +79,7 @@ func (o Origin) Merged(other Origin) Origin {
 	if other.Filled.After(o.Filled) {
 		o.Filled, o.State = other.Filled, other.State
 		o.Snapshot, o.Saved = other.Snapshot, other.Saved
+		o.Rehearsal = other.Rehearsal
 	}
 	all := slices.Concat(o.After, other.After)
 	slices.SortStableFunc(all, func(a, b Earlier) int { return a.Until.Compare(b.Until) })
@@ -112,10 +115,4 @@ func Choose(v *corev1.PersistentVolume, at time.Time) {
 	if at.After(ChosenAt(v)) {
 		metav1.SetMetaDataAnnotation(&v.ObjectMeta, AnnotationChosen, at.UTC().Format(time.RFC3339Nano))
 	}
-}
-
-// ChooseCommand returns the command line that keeps a volume's data, and declines the copies that were used up to a time.
-func ChooseCommand(volume string, at time.Time) string {
-	text := at.UTC().Truncate(time.Second).Add(time.Second).Format(time.RFC3339)
-	return "sheepctl annotate pv " + volume + " --overwrite " + AnnotationChosen + "=" + text
 }

@@ -2,7 +2,6 @@ package volumemove
 
 import (
 	"encoding/json"
-	"fmt"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -16,6 +15,9 @@ const (
 	AnnotationSwitch = "shepherd.io/volume-switch"
 	// AnnotationLaterData is a restore's advice for a claim that waits, because other data may be newer than its backup.
 	AnnotationLaterData = "shepherd.io/volume-later-data"
+	// AnnotationUncompared keeps pods from starting on a local volume, from the beginning of `cluster restore` until that
+	// has compared the copies of its claim. Agents of v0.10.0 ignore it.
+	AnnotationUncompared = "shepherd.io/volume-uncompared"
 	// AnnotationHeld marks a volume that a restore has taken from its claim, so that the pods wait for a choice. It holds
 	// the UID in the volume's claimRef, so a new binding voids it.
 	AnnotationHeld = "shepherd.io/volume-held"
@@ -93,13 +95,4 @@ func SwitchOf(v *corev1.PersistentVolume) *Switch {
 func IsHeld(v *corev1.PersistentVolume) bool {
 	uid := v.Annotations[AnnotationHeld]
 	return uid != "" && v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID == types.UID(uid)
-}
-
-// AdoptCommand returns the command line that gives a directory to the claim of a volume.
-func AdoptCommand(volume string, directory Place) string {
-	return requestCommand(volume, Request{ID: "adopt", Node: directory.Node, Adopt: directory.Volume})
-}
-
-func requestCommand(volume string, r Request) string {
-	return fmt.Sprintf("sheepctl annotate pv %s '%s=%s'", volume, AnnotationRequest, r)
 }

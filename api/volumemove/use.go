@@ -108,6 +108,12 @@ func (d *Directory) IsDeclinedAt(chosen time.Time) bool {
 	return chosen.After(d.Chosen) && !d.LastStart().After(chosen)
 }
 
+// IsNewerThanBackup reports whether it is a claim's last directory, and pods have used it after a backup's time.
+func (d *Directory) IsNewerThanBackup(saved time.Time) bool {
+	isLast := d.Claim != "" && !d.Erased && d.Left == nil
+	return isLast && len(d.Uses) > 0 && d.LastUse().After(saved)
+}
+
 // WasInUse reports whether pods certainly had it at a time.
 func (d *Directory) WasInUse(at time.Time) bool {
 	for i, u := range d.Uses {

@@ -243,6 +243,15 @@ func open(path string, passphrase []byte) (*Backup, error) {
 	return b, nil
 }
 
+// ReadPlain reads a backup as a server sends it from Path.
+func ReadPlain(r io.Reader) (*Backup, error) {
+	b, err := load(r, nil)
+	if err != nil {
+		return nil, err
+	}
+	return b, b.Newer
+}
+
 func load(r io.Reader, passphrase []byte) (_ *Backup, err error) {
 	cfg := fsm.DefaultConfig()
 	cfg.Level = math.MaxUint8 // reading a state applies no command

@@ -18,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/images"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/volumes"
 	"github.com/shepherd-project/shepherd/cluster/port"
 	"github.com/shepherd-project/shepherd/controllers/loop"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -36,7 +37,8 @@ func (s *Service) imageKeeper() (k images.Keeper, err error) {
 		return k, err
 	}
 	k = images.Keeper{
-		Cluster: s.cfg.Source.CA.ClusterID(), Store: schedule.Store, Passphrase: schedule.Passphrases[0], Earlier: schedule.Passphrases[1:],
+		Cluster: volumes.OwnerOfBackups(view, s.cfg.Source.CA.ClusterID()), Store: schedule.Store,
+		Passphrase: schedule.Passphrases[0], Earlier: schedule.Passphrases[1:],
 		Agents: &http.Transport{DialContext: s.dialAgent, DisableKeepAlives: true, DisableCompression: true}, Recorded: map[string]string{},
 	}
 	for o := range view.List("nodes", "") {

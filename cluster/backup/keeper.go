@@ -125,7 +125,7 @@ func (k *Keeper) remindOfHold() {
 	k.update(func(s *keeperState) {
 		if time.Since(s.reminded) >= lookAfter {
 			s.reminded = time.Now()
-			k.cfg.Logger.Error("backups are paused: "+heldReason+". Unless this is a test copy, run `sheepctl cluster confirm-restore`", "target", k.target.String())
+			k.cfg.Logger.Error("backups are paused: "+heldReason+". Unless this is a rehearsal, run `sheepctl cluster confirm-restore`", "target", k.target.String())
 		}
 	})
 }

@@ -1,15 +1,25 @@
 package backup
 
 import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/uuid"
 
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/internal/mounts"
@@ -30,13 +40,22 @@ type RestoreConfig struct {
 	// Epoch is the restore epoch to begin; zero means NextEpoch.
 	Epoch uint64
 	Now   time.Time
+	// Rehearse makes another cluster with the backup's objects; see rehearsal.go.
+	Rehearse bool
+	// HoldVolumes sets volumemove.AnnotationUncompared, which the caller must remove.
+	HoldVolumes bool
+
+	// isScratch keeps every object as it is, for a server that runs no controllers.
+	isScratch bool
 }
 
 // Restored says what a restore has made.
 type Restored struct {
-	ServerID string
-	Epoch    uint64
-	Revision uint64
+	ClusterID   string
+	ServerID    string
+	Epoch       uint64
+	Revision    uint64
+	Protections Protections
 }
 
 // Restore makes an empty data directory that of the only server of the
@@ -51,7 +70,40 @@ func (b *Backup) RestoreReleasing(cfg RestoreConfig, nodes []string) (*Restored,
 	if err := mounts.Guard(cfg.DataDir, hclog.NewNullLogger()); err != nil { // the server's start logs the same
 		return nil, err
 	}
+	if err := b.CheckKind(cfg.Rehearse); err != nil {
+		return nil, err
+	}
 	return b.restore(cfg, nodes)
+}
+
+// CheckKind refuses to make a real cluster from what a rehearsal has saved.
+func (b *Backup) CheckKind(rehearse bool) error {
+	if original := b.Store.View().LastRestore().RehearsalOf; original != "" && !rehearse {
+		return fmt.Errorf("a rehearsal has made this backup: restore one of the original cluster %s, or give --rehearse", original)
+	}
+	return nil
+}
+
+// RespondingServer returns a server of the backup's time that this machine can still reach.
+func (b *Backup) RespondingServer(ctx context.Context) (_ wire.Server, found bool) {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	responds := make([]bool, len(b.Servers))
+	var asking sync.WaitGroup
+	for i, s := range b.Servers {
+		asking.Go(func() {
+			dialer := tls.Dialer{Config: pki.PinnedConfig(b.CA.Pin(), time.Now)}
+			if conn, err := dialer.DialContext(ctx, "tcp", s.Address); err == nil {
+				responds[i] = true
+				_ = conn.Close() // the handshake was the question
+			}
+		})
+	}
+	asking.Wait()
+	if i := slices.Index(responds, true); i >= 0 {
+		return b.Servers[i], true
+	}
+	return wire.Server{}, false
 }
 
 // restore also takes a scratch directory, whose mounts do not matter.
@@ -76,7 +128,13 @@ func (b *Backup) restore(cfg RestoreConfig, nodes []string) (_ *Restored, err er
 	if !h.Empty() {
 		return nil, fmt.Errorf("data directory %s already holds server %s: restore into an empty directory, or move that one away first", cfg.DataDir, h.ID())
 	}
-	out := &Restored{ServerID: cluster.NewServerID(cfg.Name), Epoch: cfg.Epoch}
+	ca := b.CA
+	if cfg.Rehearse {
+		if ca, err = pki.NewRehearsalCA(cfg.Now); err != nil {
+			return nil, err
+		}
+	}
+	out := &Restored{ClusterID: ca.ClusterID(), ServerID: cluster.NewServerID(cfg.Name), Epoch: cfg.Epoch}
 	var old []string
 	for _, s := range b.Servers {
 		old = append(old, s.ID)
@@ -85,6 +143,11 @@ func (b *Backup) restore(cfg RestoreConfig, nodes []string) (_ *Restored, err er
 	index, term := v.Index()+1, max(v.Term(), 1)
 	if err := cluster.BeginEpoch(b.Store, cfg.Epoch, index, term, b.Servers, true); err != nil {
 		return nil, err
+	}
+	if !cfg.Rehearse && !cfg.isScratch { // a rehearsal's CA accepts no credential of the original
+		if out.Protections, index, err = b.keepProtections(cfg, index, term); err != nil {
+			return nil, err
+		}
 	}
 	if index, err = b.releaseNodes(nodes, index, term); err != nil {
 		return nil, err
@@ -95,6 +158,9 @@ func (b *Backup) restore(cfg RestoreConfig, nodes []string) (_ *Restored, err er
 			return nil, fmt.Errorf("change the target of the backup schedule: %w", err)
 		}
 	}
+	if index, err = b.record(cfg, nodes, index, term); err != nil {
+		return nil, err
+	}
 	index++
 	if err := markUnconfirmed(b.Store, index, term); err != nil {
 		return nil, err
@@ -102,7 +168,51 @@ func (b *Backup) restore(cfg RestoreConfig, nodes []string) (_ *Restored, err er
 	keys := seal.Begin(cfg.Now) // the backup's own seal is another; nothing is left that the old keys open
 	out.Revision = b.Store.View().Revision()
 	self := wire.Server{ID: out.ServerID, Name: cfg.Name, Address: cfg.Address}
-	return out, h.Restore(b.CA, keys, self, old, func() error { return b.writeRaft(cfg, keys, self.ID, index, term) })
+	return out, h.Restore(ca, keys, self, old, func() error { return b.writeRaft(cfg, keys, self.ID, index, term) })
+}
+
+// record writes fsm.LastRestoreKey, and changes the objects that must not act as they are. It returns the index of the state.
+func (b *Backup) record(cfg RestoreConfig, released []string, index, term uint64) (uint64, error) {
+	if cfg.isScratch {
+		return index, nil
+	}
+	e := b.edit()
+	restore := fsm.Restore{Version: 1, Epoch: cfg.Epoch, Time: cfg.Now.UTC(), Saved: b.Header.Created}
+	restore.RehearsalOf = e.view.LastRestore().RehearsalOf
+	if cfg.Rehearse {
+		restore.RehearsalOf = cmp.Or(restore.RehearsalOf, b.Header.ClusterID)
+		e.detachFromOriginal(restore.RehearsalOf)
+	} else {
+		e.removePods(func(pod *corev1.Pod) bool { return wouldStartJob(pod, released) })
+	}
+	e.markUncompared(cfg.HoldVolumes)
+	data, err := json.Marshal(restore)
+	if err != nil {
+		return 0, err
+	}
+	e.put(fsm.LastRestoreKey, data)
+	return e.apply(b.Store, index, term)
+}
+
+// markUncompared also removes the marks of a backup that was made during a restore.
+func (e *stateEdit) markUncompared(holds bool) {
+	rewrite(e, "persistentvolumes", func(v *corev1.PersistentVolume) bool {
+		wasMarked := metav1.HasAnnotation(v.ObjectMeta, volumemove.AnnotationUncompared)
+		delete(v.Annotations, volumemove.AnnotationUncompared)
+		if holds && resource.IsLocalData(v) && v.Status.Phase == corev1.VolumeBound {
+			metav1.SetMetaDataAnnotation(&v.ObjectMeta, volumemove.AnnotationUncompared, "true")
+			return true
+		}
+		return wasMarked
+	})
+}
+
+// wouldStartJob reports whether a Job's pod would start although Jobs are held: it has no node yet, or a blank machine
+// takes the name of its node. Its Job creates it again after the confirmation.
+func wouldStartJob(pod *corev1.Pod, released []string) bool {
+	owner := metav1.GetControllerOfNoCopy(pod)
+	isOfJob := owner != nil && owner.APIVersion == "batch/v1" && owner.Kind == "Job"
+	return isOfJob && (pod.Spec.NodeName == "" || slices.Contains(released, pod.Spec.NodeName))
 }
 
 // markUnconfirmed writes fsm.RestoreKey. The state of an unconfirmed cluster has one already.

@@ -36,7 +36,7 @@ func (b *Backup) Verify(ctx context.Context) (objects int, err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	want := b.Store.View()
-	restored, err := b.restore(RestoreConfig{DataDir: dir, Name: "scratch", Address: "scratch.invalid:9876", Now: time.Now()}, nil)
+	restored, err := b.restore(RestoreConfig{DataDir: dir, Name: "scratch", Address: "scratch.invalid:9876", Now: time.Now(), isScratch: true}, nil)
 	if err != nil {
 		return 0, fmt.Errorf("restore it into %s: %w", dir, err)
 	}

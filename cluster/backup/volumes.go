@@ -135,7 +135,7 @@ func (b *Backup) VolumeBackups(ctx context.Context) (backups []volumebackup.Back
 	}
 	store, err := p.S3.vaultStore()
 	if err == nil {
-		backups, err = volumes.Catalog(ctx, b.Store.View(), store, b.Header.ClusterID)
+		backups, err = volumes.Catalog(ctx, b.Store.View(), store, volumes.OwnerOfBackups(b.Store.View(), b.Header.ClusterID))
 	}
 	return backups, p.Volumes, err
 }

@@ -15,6 +15,7 @@ import (
 	"math/big"
 	"net"
 	"net/url"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -52,10 +53,21 @@ type CA struct {
 }
 
 // NewCA makes the authority of a new cluster, with a random cluster ID.
-func NewCA(now time.Time) (*CA, error) {
+func NewCA(now time.Time) (*CA, error) { return newCA("", now) }
+
+// rehearsalSuffix ends the cluster ID of a rehearsal. So each member knows that it is in one before it reaches a server.
+const rehearsalSuffix = "-rehearsal"
+
+// NewRehearsalCA is NewCA for a test restore.
+func NewRehearsalCA(now time.Time) (*CA, error) { return newCA(rehearsalSuffix, now) }
+
+// IsRehearsal reports whether a cluster ID is from NewRehearsalCA.
+func IsRehearsal(clusterID string) bool { return strings.HasSuffix(clusterID, rehearsalSuffix) }
+
+func newCA(suffix string, now time.Time) (*CA, error) {
 	var raw [8]byte
 	_, _ = rand.Read(raw[:]) // never fails: crypto/rand ends the process instead
-	clusterID := hex.EncodeToString(raw[:])
+	clusterID := hex.EncodeToString(raw[:]) + suffix
 	key, err := NewKey()
 	if err != nil {
 		return nil, err

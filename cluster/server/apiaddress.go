@@ -16,6 +16,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -74,6 +75,9 @@ type apiAddress struct {
 func (srv *instance) startAPIAddress() error {
 	if srv.cfg.Holder == nil {
 		return nil
+	}
+	if pki.IsRehearsal(srv.home.CA.ClusterID()) {
+		return errors.New("this cluster is a rehearsal, which takes no shared address: remove the setting api-address")
 	}
 	a := srv.address
 	ctx, cancel := context.WithCancel(context.Background())

@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
 
 func newConfirmRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
@@ -25,7 +26,8 @@ func newConfirmRestoreCommand(c *apiclient.Client, streams genericiooptions.IOSt
 			"created after the backup was made. Once you have checked the restored state, this command lets the named\n" +
 			"nodes, or all of them, kill such pods. It is idempotent.\n\n" +
 			"It also lets the cluster use what it shares with its original: backup targets, the ACME account,\n" +
-			"CSI volumes and VIPs. Never confirm a test copy while the original runs.\n\n" +
+			"CSI volumes and VIPs. The backup's Jobs go on. CronJobs skip the times that have passed, and the command\n" +
+			"lists those. A rehearsal cannot be confirmed.\n\n" +
 			"After the servers' data was rolled back to an older copy, nodes report the condition ClusterRolledBack\n" +
 			"and also start no new pods. This command makes them follow the older state.",
 		Example: "  sheepctl cluster confirm-restore\n  sheepctl cluster confirm-restore worker-1 worker-2",
@@ -47,6 +49,13 @@ func newConfirmRestoreCommand(c *apiclient.Client, streams genericiooptions.IOSt
 			if err != nil {
 				return err
 			}
+			original, err := survey.RehearsalOf(cmd.Context(), client.CoreV1())
+			if err != nil {
+				return err
+			}
+			if original != "" {
+				return fmt.Errorf("this cluster is a rehearsal of cluster %s, and can never be confirmed. For a real restore, run `sheepctl cluster restore` without --rehearse", original)
+			}
 			rolledBack := slices.ContainsFunc(list.Items, pending.RolledBack)
 			if epoch == 0 && !rolledBack {
 				return errors.New("this cluster was never restored or recovered, and no node reports a rollback: there is nothing to confirm")
@@ -61,6 +70,10 @@ func newConfirmRestoreCommand(c *apiclient.Client, streams genericiooptions.IOSt
 			if rolledBack { // also for the nodes that have not noticed it yet
 				patch = fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"%d",%q:%q}}}`, wire.AnnotationRestoreEpoch, epoch, wire.AnnotationRollback, rand.Text())
 				done = "rollback confirmed"
+			}
+			cronJobs, err := client.BatchV1().CronJobs("").List(cmd.Context(), metav1.ListOptions{}) // before any of them runs again
+			if err != nil {
+				return err
 			}
 			var failed []error
 			for _, name := range names {
@@ -80,6 +93,9 @@ func newConfirmRestoreCommand(c *apiclient.Client, streams genericiooptions.IOSt
 					return fmt.Errorf("confirm the cluster: %w", err)
 				}
 				fmt.Fprintln(streams.Out, "the cluster is confirmed")
+				for _, line := range pending.SkippedRuns(cronJobs.Items) {
+					fmt.Fprintln(streams.Out, line)
+				}
 			}
 			return errors.Join(failed...)
 		},

@@ -199,7 +199,7 @@ func printNotifyHolds(w io.Writer, status notification.Status) {
 			s.Match, s.Until.Format(time.RFC3339), covered)
 	}
 	if status.Paused {
-		fmt.Fprintln(w, "Notifications and heartbeats are paused after a restore. Unless this is a test copy, run `sheepctl cluster confirm-restore`.")
+		fmt.Fprintln(w, "Notifications and heartbeats are paused after a restore. Unless this is a rehearsal, run `sheepctl cluster confirm-restore`.")
 	}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"os"
@@ -19,6 +20,9 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
 
+// rehearsalKubeconfig is in the working directory, where no client looks by itself.
+const rehearsalKubeconfig = "rehearsal.kubeconfig"
+
 func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore BACKUP [MACHINES | FILE]",
@@ -29,11 +33,14 @@ func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 			"Each blank machine takes the place of a lost one, in the order of the list: its roles, settings, labels,\n" +
 			"taints, volumes and imported images. The command then waits for the workloads and sites of the backup,\n" +
 			"and fails with a list of what is missing. Afterwards, run `sheepctl cluster confirm-restore`.\n\n" +
+			"The restore is real, so it refuses while an unlisted server of the backup's cluster responds. To test a\n" +
+			"backup on spare machines, give --rehearse. Any later restore onto those machines erases the rehearsal.\n\n" +
 			"BACKUP is a file, s3://BUCKET/PREFIX[/NAME], or the name of a scheduled backup on one of the machines.\n" +
 			"MACHINES are as for `sheepctl cluster up`. As many blank ones as the cluster had get the old roles.\n" +
 			"Without MACHINES, it takes the machines that the backup describes, unless servers run there.",
 		Example: "  sheepctl cluster restore cluster.backup a,b,c --passphrase-file pass\n" +
-			"  sheepctl cluster restore cluster.backup -f cluster.yaml --passphrase-file pass --dry-run",
+			"  sheepctl cluster restore cluster.backup -f cluster.yaml --passphrase-file pass --dry-run\n" +
+			"  sheepctl cluster restore cluster.backup spare --passphrase-file pass --rehearse",
 		Args: usage.AtLeastOne,
 	}
 	var source backupcmd.Source
@@ -46,8 +53,11 @@ func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 	source.AddFlags(cmd)
 	cmd.Flags().StringArrayVar(&o.Set, "set", nil, "KEY=VALUE: a setting of shepherd --help for the servers and all blank machines; can be repeated")
 	cmd.Flags().BoolVar(&o.AddRemoved, "add-removed", false, addRemovedHelp)
-	cmd.Flags().BoolVar(&options.Confirm, "confirm", false, "Confirm the restore too, as confirm-restore does, so that CSI volumes and floating IPs move; never for a test copy")
+	cmd.Flags().BoolVar(&options.Confirm, "confirm", false, "Confirm the restore too, as confirm-restore does, so that CSI volumes and floating IPs move")
+	cmd.Flags().BoolVar(&options.Rehearse, "rehearse", false, "Test the backup on spare machines: make a cluster with a new ID and CA, which reaches nothing outside itself. Its kubeconfig is "+rehearsalKubeconfig+", or --kubeconfig")
 	addVIPFlag(cmd, o)
+	cmd.MarkFlagsMutuallyExclusive("rehearse", "confirm")
+	cmd.MarkFlagsMutuallyExclusive("rehearse", "vip")
 	restore := afterArguments(cmd, 1, &names)
 	afterList := findArgAfterList(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { // while Ctrl-C still ends a prompt
@@ -58,6 +68,9 @@ func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 			return err
 		}
 		options.Kubeconfig, options.Origin = ownKubeconfig(c), args[0]
+		if options.Rehearse {
+			options.Kubeconfig = cmp.Or(*c.Flags.KubeConfig, rehearsalKubeconfig)
+		}
 		if _, err := os.Lstat(args[0]); err != nil && backup.IsName(args[0]) {
 			if options.Name = args[0]; source.Passphrase.File != "" {
 				if options.Passphrase, err = backup.LoadPassphrase(source.Passphrase.File); err != nil {

@@ -108,18 +108,31 @@ func newVolumeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 	f.StringVar(&node, "node", "", "Node whose copy is kept")
 	f.BoolVar(&yes, "yes", false, "Accept the loss of the other copy's writes")
 
-	add(&cobra.Command{
-		Use: "accept [NAMESPACE/]CLAIM", Short: "Use a local volume whose directory is missing or was replaced", Args: usage.Exactly(1),
+	var copyID string
+	f = add(&cobra.Command{
+		Use: "accept [NAMESPACE/]CLAIM", Short: "Choose the data of a claim: one of its copies, or a directory that is missing or was replaced", Args: usage.Exactly(1),
 		Long: "Let pods start on a local volume as it is now on its node. A missing directory is created empty.\n" +
-			"No data is removed. To get the data from a backup instead, run `sheepctl backup restore-volume`.",
-		Example: "  sheepctl volume accept shop/cache --yes",
+			"No data is removed. To get the data from a backup instead, run `sheepctl backup restore-volume`.\n\n" +
+			"If a claim has several copies, a restore or `sheepctl doctor` lists them with IDs. --copy gives the claim\n" +
+			"one of them, or its backup. Its pods restart if that is another volume, and all other copies are kept.",
+		Example: "  sheepctl volume accept shop/cache --yes\n  sheepctl volume accept shop/data --copy 48213",
 	}, func(cmd *cobra.Command, v *volumes.Client, args []string) error {
 		status, err := backupcmd.VolumeStatus(cmd.Context(), c)
 		if err != nil { // an access grant may change volumes, but cannot see backups
 			fmt.Fprintln(streams.ErrOut, "Warning: cannot check whether the claim is being restored:", err)
 		}
-		return v.Accept(cmd.Context(), args[0], yes, status.Restores)
-	}).Flags().BoolVar(&yes, "yes", false, "Accept that the volume may be empty or outdated")
+		if !cmd.Flags().Changed("copy") {
+			return v.Accept(cmd.Context(), args[0], yes, status.Restores)
+		}
+		backups, err := backupcmd.BackupChoices(cmd.Context(), c, streams)
+		if err != nil {
+			return err
+		}
+		backups.Fills = status.Restores
+		return v.AcceptCopy(cmd.Context(), args[0], copyID, backups)
+	}).Flags()
+	f.BoolVar(&yes, "yes", false, "Accept that the volume may be empty or outdated")
+	f.StringVar(&copyID, "copy", "", "The `ID` of the copy or the backup that the claim gets")
 	return root
 }
 

@@ -76,6 +76,7 @@ func agentConfig(s *settings, home *join.AgentHome, logger hclog.Logger) agent.C
 	cfg.LocalServers = func(known []string) []string { return localServers(s.DataDir, known) }
 	verifier, source := pki.NewVerifier(home.CA, nil), home.Source // no dates: a wrong clock must not cut the node off
 	cfg.TLS = func() (*tls.Config, error) { return verifier.ClientConfig(source), nil }
+	cfg.Rehearsal = pki.IsRehearsal(home.CA.ClusterID())
 	cfg.RenewalFailures = home.RenewalFailures
 	cfg.Version, cfg.Logger = api.Version.GitVersion, logger
 	if s.AllowFaults {

@@ -108,6 +108,9 @@ type Services interface {
 
 // Config configures a Manager.
 type Config struct {
+	// Rehearsal is as in agent.Config.
+	Rehearsal bool
+
 	NodeName, ClusterDomain string
 	RunDir, KubeletDir      string
 	// SyncInterval is the longest time between two syncs of a pod.

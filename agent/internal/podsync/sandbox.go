@@ -20,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/volume"
+	"github.com/shepherd-project/shepherd/api/rehearsal"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -27,6 +28,13 @@ import (
 // wait after a failure, zero for success.
 func (w *worker) createSandbox(ctx context.Context, pod *corev1.Pod) time.Duration {
 	if wait := time.Until(w.sandboxAt); !w.volumes.changed.Swap(false) && wait > 0 {
+		return wait
+	}
+	if field := rehearsal.BypassesPodNetwork(pod); w.cfg.Rehearsal && field != "" {
+		w.cfg.Events.Pod(pod, "", corev1.EventTypeWarning, "FailedCreatePodSandBox",
+			"A rehearsal starts no pod with %s, because it could reach the outside", field)
+		wait := w.sandboxRetry.Next()
+		w.sandboxAt = time.Now().Add(wait)
 		return wait
 	}
 	err := w.tryCreateSandbox(ctx, pod)
@@ -52,7 +60,8 @@ func (w *worker) createSandbox(ctx context.Context, pod *corev1.Pod) time.Durati
 	if lease := fenceLease(pod); lease > 0 {
 		wait = min(wait, lease/3) // see Manager.lostLease
 	}
-	if errors.Is(err, volume.ErrUnbound) || errors.Is(err, network.ErrNotConfigured) || errors.Is(err, errDNSUnknown) || errors.Is(err, netsync.ErrNotEnforced) || errors.Is(err, errPredecessor) {
+	awaitsClaim := errors.Is(err, volume.ErrUnbound) || errors.Is(err, volume.ErrUncompared)
+	if awaitsClaim || errors.Is(err, network.ErrNotConfigured) || errors.Is(err, errDNSUnknown) || errors.Is(err, netsync.ErrNotEnforced) || errors.Is(err, errPredecessor) {
 		wait = time.Second // the pod CIDR and the Services may arrive at any moment
 	}
 	first := w.sandboxAt.IsZero()

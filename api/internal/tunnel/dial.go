@@ -68,7 +68,7 @@ func (t *Tunnel) DialContext(ctx context.Context, network, addr string) (net.Con
 	}
 	labels := strings.Split(host, ".")
 	if len(labels) != 3 || labels[2] != "svc" {
-		return (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, network, addr)
+		return t.dialOutside(ctx, network, addr)
 	}
 	name := labels[0][strings.IndexByte(labels[0], '_')+1:] // see ResolveEndpoint
 	endpoints, err := t.Service(labels[1], name, port)
@@ -76,6 +76,14 @@ func (t *Tunnel) DialContext(ctx context.Context, network, addr string) (net.Con
 		return nil, err
 	}
 	return t.Dial(ctx, endpoints)
+}
+
+// dialOutside connects to an address that is no pod's.
+func (t *Tunnel) dialOutside(ctx context.Context, network, addr string) (net.Conn, error) {
+	if t.cfg.Store.View().IsRehearsal() {
+		return nil, fmt.Errorf("this cluster is a rehearsal, so it does not connect to %s, which is not one of its pods", addr)
+	}
+	return (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, network, addr)
 }
 
 // Dial returns the first connection that one of the endpoints accepts. It tries the next one when
@@ -123,7 +131,7 @@ func (t *Tunnel) offer(ctx context.Context, e Endpoint, connected chan<- net.Con
 func (t *Tunnel) dial(ctx context.Context, e Endpoint) (net.Conn, error) {
 	port := strconv.Itoa(int(e.Port))
 	if e.pod == nil {
-		return new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(e.Host, port))
+		return t.dialOutside(ctx, "tcp", net.JoinHostPort(e.Host, port))
 	}
 	target := &url.URL{
 		Scheme: "http", Host: e.pod.Spec.NodeName, Path: "/dial/" + e.pod.Namespace + "/" + e.pod.Name,

@@ -208,6 +208,13 @@ func (r *Report) notes(f Finding) []string {
 	if f.Leads != nil && len(f.Leads.Commands) > 0 {
 		remedy = f.Leads.Advice
 	}
+	if first, table, hasTable := strings.Cut(remedy, "\n"); hasTable && f.Check == "claim" { // of the claim's copies
+		lines = append(lines, labelled("Remedy", first)...)
+		for row := range strings.SplitSeq(table, "\n") {
+			lines = append(lines, "  "+row)
+		}
+		return lines
+	}
 	if isTerminal && remedy != "" {
 		return append(lines, screen.SetCommandsApart("Remedy: "+remedy)...)
 	}

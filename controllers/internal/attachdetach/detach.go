@@ -123,7 +123,7 @@ func (v *csiVolume) detach(a nodeAccess) string {
 	case node == nil && v.outlivesNode(a) && !a.declaredOff():
 		return fmt.Sprintf("the deleted node %s may still have it mounted, and CSI driver %s cannot cut off a node. It moves when that machine has joined again and unmounted it. If that machine is off, run: %s",
 			name, v.driver, v.releaseCommand(name))
-	case off && v.sharedWithOriginal(): // a test copy hears none of its original's nodes
+	case off && v.sharedWithOriginal(): // a restored cluster may hear none of its original's nodes
 		v.plan.RequeueAfter(v.Config.ReplicationPeriod)
 		return awaitsConfirmation
 	case off:

@@ -24,7 +24,7 @@ func (v *csiVolume) holdForRestore(waiting []volumeUser) (others []volumeUser) {
 	}
 	for _, u := range waiting {
 		node := u.pod.Spec.NodeName
-		if v.View.FromUnconfirmedRestore(fsm.Key{Resource: res.Nodes, Name: node}) {
+		if v.View.FromUnconfirmedRestore(fsm.Key{Resource: res.Nodes, Name: node}) && !v.View.IsRehearsal() {
 			others = append(others, u)
 			continue
 		}

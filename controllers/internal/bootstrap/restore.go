@@ -14,10 +14,10 @@ import (
 )
 
 // planRestoreConfirmation removes fsm.RestoreKey once `sheepctl cluster confirm-restore` has annotated
-// kube-system or a Node. Earlier releases of sheepctl annotate only Nodes.
+// kube-system or a Node. Earlier releases of sheepctl annotate only Nodes. A rehearsal keeps the key.
 func planRestoreConfirmation(w *plan.World, p *plan.Plan) {
 	restore := w.View.Get(fsm.RestoreKey)
-	if restore == nil {
+	if restore == nil || w.View.IsRehearsal() {
 		return
 	}
 	epoch := strconv.FormatUint(w.View.Epoch(), 10)

@@ -199,6 +199,10 @@ func (s *step) schedule() {
 			since = changed
 		}
 	}
+	if at := times.Last(since, s.Now); !at.IsZero() && s.mayHaveRunElsewhere(at) {
+		s.skip(since, at)
+		return
+	}
 	from := since
 	if limit := s.current.Spec.StartingDeadlineSeconds; limit != nil {
 		if earliest := s.Now.Add(-time.Duration(min(*limit, maxDeadline)) * time.Second); earliest.After(from) {
@@ -220,6 +224,23 @@ func (s *step) schedule() {
 		s.warn("TooManyMissedTimes", fmt.Sprintf("too many missed start times: more than %d. Set or decrease .spec.startingDeadlineSeconds or check clock skew", maxMissedRuns))
 	}
 	s.start(at, times.Zone)
+}
+
+// mayHaveRunElsewhere reports whether a scheduled time was the business of the cluster whose backup this one is from.
+func (s *step) mayHaveRunElsewhere(at time.Time) bool {
+	restored := s.AdjustTime(s.View.LastRestore().Time)
+	isPlausible := restored.Sub(s.Now) <= plan.MaxClockSkew // the restoring machine's clock may have been ahead
+	return s.View.HoldsJobs() || (isPlausible && !at.After(restored))
+}
+
+// skip gives up all times until now, as a change of the schedule does.
+func (s *step) skip(since, at time.Time) {
+	if _, hasSkipped := resource.SkippedSince(s.current); !hasSkipped {
+		metav1.SetMetaDataAnnotation(&s.updated.ObjectMeta, resource.AnnotationSkippedSince, since.UTC().Format(time.RFC3339))
+	}
+	metav1.SetMetaDataAnnotation(&s.updated.ObjectMeta, resource.AnnotationScheduleChanged, s.Now.UTC().Format(time.RFC3339))
+	s.RecordEvent(s.change, s.current, plan.Event{Source: eventSource, Reason: "SkippedAfterRestore",
+		Message: "Skipped the scheduled time " + at.UTC().Format(time.RFC3339) + ", because the cluster was restored, and that was not confirmed by then"})
 }
 
 // maxDeadline limits startingDeadlineSeconds, so that it fits a time.Duration.
@@ -277,6 +298,7 @@ func (s *step) start(at time.Time, zone *time.Location) {
 	s.running = append(s.running, job)
 	s.updated.Status.LastScheduleTime = &metav1.Time{Time: at.UTC()}
 	delete(s.updated.Annotations, resource.AnnotationScheduleChanged) // the status has a later time now
+	delete(s.updated.Annotations, resource.AnnotationSkippedSince)
 	s.RecordEvent(s.change, s.current, plan.Event{Source: eventSource, Reason: "SuccessfulCreate", Message: "Created job " + job.Name})
 }
 

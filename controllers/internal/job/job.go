@@ -25,6 +25,9 @@ import (
 
 const eventSource = "job-controller"
 
+const heldMessage = "The Job is from a backup, and may have run since. It starts no pod in a rehearsal, " +
+	"or before `sheepctl cluster confirm-restore`"
+
 // pass is one pass over Jobs and their pods. A pod has a finalizer until it is counted, so no
 // deletion can hide it from its Job.
 type pass struct {
@@ -140,6 +143,10 @@ func (j *pass) job(job *batchv1.Job) []*plan.Change {
 			return []*plan.Change{newStep(j, job).observe()}
 		}
 		return []*plan.Change{j.expire(job)}
+	}
+	if j.View.FromUnconfirmedRestore(plan.KeyOf(job)) && j.View.HoldsJobs() {
+		j.plan.RequeueAfter(j.Config.ReplicationPeriod) // the confirmation causes no event
+		return []*plan.Change{j.WarnBlocked(job, plan.Event{Source: eventSource, Reason: "RestoreNotConfirmed", Message: heldMessage})}
 	}
 	selector, err := podcontrol.Selector(job.Spec.Selector)
 	if err != nil {

@@ -77,11 +77,14 @@ func (st *controller) isSilent(w *plan.World, node *corev1.Node) bool {
 // They may still have a handicap.
 func (st *controller) eligibleOwners(w *plan.World, p *plan.Plan, nodes []*corev1.Node) map[string]bool {
 	fit := map[string]bool{}
+	if w.View.IsRehearsal() {
+		return fit
+	}
 	for _, node := range nodes {
 		allowed := node.Annotations[handover.MayOwnVIPs] == strconv.FormatUint(w.View.Epoch(), 10)
 		if w.View.RestoreUnconfirmed() && !w.View.FromUnconfirmedRestore(plan.KeyOf(node)) && !allowed {
 			p.RequeueAfter(w.Config.ServicePeriod)
-			continue // the node of a test copy would take the VIP from the original cluster
+			continue // the original cluster may still have the VIP
 		}
 		_, excluded := node.Labels[corev1.LabelNodeExcludeBalancers]
 		if excluded || node.DeletionTimestamp != nil {

@@ -1,6 +1,9 @@
 package plantest
 
 import (
+	"fmt"
+	"time"
+
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -11,4 +14,11 @@ func (c *Cluster) MarkRestored() (confirm func()) {
 	return func() {
 		c.MustApply((&plan.Change{}).AddOp(fsm.Op{Verb: fsm.Delete, Key: fsm.RestoreKey, UID: "restore"}))
 	}
+}
+
+// MarkRestoredFromBackup is MarkRestored with the record that holds Jobs.
+func (c *Cluster) MarkRestoredFromBackup(now time.Time) (confirm func()) {
+	data := fmt.Appendf(nil, `{"version":1,"time":%q}`, now.Format(time.RFC3339))
+	c.MustApply((&plan.Change{}).AddOp(fsm.Op{Verb: fsm.Create, Key: fsm.LastRestoreKey, UID: "last", Data: data}))
+	return c.MarkRestored()
 }

@@ -33,7 +33,7 @@ type adoption struct {
 func (a *adoption) waits() bool { return strings.HasPrefix(a.request.ID, volumemove.WaitPrefix) }
 
 // earlierRestoreID matches the random IDs with which `cluster restore` of v0.9.0 adopts what it has ranked highest.
-// The command that any release prints for an operator has the ID "adopt".
+// The ID of an operator's request begins with "adopt".
 var earlierRestoreID = regexp.MustCompile(`^[a-z2-7]{26}$`)
 
 func (a *adoption) isAutomatic() bool {

@@ -20,6 +20,7 @@ var allowed = map[string][]string{
 	"fsm":                                {},
 	"api/access":                         {},
 	"api/nodefeature":                    {"api/wire"},
+	"api/rehearsal":                      {},
 	"api/operation":                      {},
 	"api/history":                        {"api/findings"},
 	"cluster/internal/termlog":           {},
@@ -66,7 +67,7 @@ var allowed = map[string][]string{
 	"cluster/backup/internal/retention":  {},
 	"cluster/backup/internal/vault":      {"cluster/backup/internal/retention", "fsm", "api/wire", "api/volumebackup", "cluster/backup/internal/bucket", "cluster/backup/internal/restic"},
 	"cluster/backup/internal/volumes":    {"fsm", "api/wire", "api/resource", "api/volumebackup", "cluster/port", "cluster/backup/internal/..."},
-	"cluster/backup":                     {"cluster/backup/internal/...", "api/imported", "api/resource", "api/volumebackup", "cluster/internal/mounts", "cluster/internal/watermark", "cluster/port", "fsm", "api/wire", "cluster", "cluster/join", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
+	"cluster/backup":                     {"cluster/backup/internal/...", "api/access", "api/lbstatus", "api/vipstate", "api/imported", "api/resource", "api/volumebackup", "cluster/internal/mounts", "cluster/internal/watermark", "cluster/port", "fsm", "api/wire", "cluster", "cluster/join", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/pki/pkitest":                {"cluster/pki"},
 	"cluster/server":                     {"fsm", "cluster/...", "api/...", "controllers/..."},
 	"cluster/server/...":                 {"fsm", "api/wire", "cluster"},
@@ -135,7 +136,7 @@ var allowed = map[string][]string{
 	"agent/runtime/cgroup":               {},
 	"agent/dns/responder":                {"agent/internal/confine"},
 	"agent/internal/confine":             {},
-	"agent/...":                          {"api/wire", "api/nodefeature", "api/imported", "api/postmortem", "api/routetable", "api/ingress", "api/lbstatus", "api/vipstate", "api/volumebackup", "agent/..."},
+	"agent/...":                          {"api/wire", "api/nodefeature", "api/imported", "api/postmortem", "api/rehearsal", "api/routetable", "api/ingress", "api/lbstatus", "api/vipstate", "api/volumebackup", "agent/..."},
 	"cmd/...":                            {"..."},
 	"scripts/...":                        {"fsm/...", "cluster/...", "api/...", "controllers/...", "agent/...", "scripts/..."},
 

@@ -59,7 +59,7 @@ func TestRestoreWithAnEarlierRelease(t *testing.T) {
 	laptop.ok("sheepctl cluster up" + machines)
 	survivor := laptop.runPod("web", s.hosts["b"])
 	laptop.ok("sheepctl access grant gone; sheepctl backup save plain --no-encryption; sheepctl access revoke gone")
-	laptop.ok("sheepctl cluster restore plain --from /builds/candidate"+machines, "b goes back from", "revoked or replaced since the backup, and their kubeconfigs will work again: gone")
+	laptop.ok("sheepctl cluster restore plain --from /builds/candidate"+machines, "b goes back from", "the end of the access grant gone")
 	laptop.await("[ $(sheepctl get nodes -o wide | grep -c shepherd://9.0.0-rc.1) = 2 ]")
 	survivor()
 }

@@ -119,7 +119,7 @@ sheepctl wait pod --all --for=condition=Ready --timeout=3m`)
 	laptop.ok("sheepctl backup passphrase backup.pass; sheepctl backup schedule --volumes --to s3://backups/prod"+bucket.flags(), "s3://backups/prod")
 	s.awaitBackups(2, 2)
 
-	laptop.fails("sheepctl cluster restore s3://backups/prod x,y,z --yes"+bucket.flags(), "the old server", "still runs", "No machine was changed")
+	laptop.fails("sheepctl cluster restore s3://backups/prod x,y,z --yes"+bucket.flags(), "the old server", "still runs", "--rehearse", "No machine was changed")
 	for _, name := range []string{"a", "b", "c"} {
 		s.hosts[name].powerOff()
 		delete(s.hosts, name)

@@ -16,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
 // rowsLab runs testdata/rows as the StatefulSet db, in one namespace for each application. Machine a is the server.
@@ -197,27 +198,19 @@ func (l *rowsLab) wantAllRows(after string) {
 	}
 }
 
-var (
-	adoptAdvice  = regexp.MustCompile("`(sheepctl annotate pv [^`]*)`")
-	acceptAdvice = regexp.MustCompile("`(sheepctl volume accept [^`]*)`")
-)
+// firstCopy finds the ID of the first directory in a table whose spaces are folded.
+var firstCopy = regexp.MustCompile(`LAST USE (\d{5}) [^(]`)
 
 // followAdvice gives a claim the first directory that its finding names.
 func (l *rowsLab) followAdvice(app *rowsApp) {
 	await(l.t, func() error {
 		report := l.laptop.ok("sheepctl doctor || true")
 		_, finding, _ := strings.Cut(strings.Join(strings.Fields(report), " "), app.namespace+"/data-db-0")
-		_, choice, found := strings.Cut(finding, "newer data than its backup may be in local-volumes/")
-		if !found {
+		id := firstCopy.FindStringSubmatch(finding)
+		if id == nil {
 			return fmt.Errorf("no finding names the data:\n%s", report)
 		}
-		choice, _, _ = strings.Cut(choice, ")")
-		if command := adoptAdvice.FindStringSubmatch(choice); command != nil {
-			l.laptop.ok(command[1])
-		}
-		if command := acceptAdvice.FindStringSubmatch(choice); command != nil {
-			l.laptop.await(command[1])
-		}
+		l.laptop.ok(volumemove.AcceptCommand(app.namespace+"/data-db-0", id[1]))
 		return nil
 	})
 }

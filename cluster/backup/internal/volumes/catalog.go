@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -19,6 +20,11 @@ func Catalog(ctx context.Context, view *fsm.View, store vault.Store, within ...s
 		return nil, err
 	}
 	return backups, Identify(view, backups)
+}
+
+// OwnerOfBackups returns the ID under which a cluster reads volumes and images. A rehearsal reads those of its original.
+func OwnerOfBackups(view *fsm.View, clusterID string) string {
+	return cmp.Or(view.LastRestore().RehearsalOf, clusterID)
 }
 
 func (w *world) catalog(ctx context.Context, within ...string) ([]volumebackup.Backup, error) {

@@ -16,7 +16,10 @@ import (
 
 func (w *world) originOfFill(src *source, volume *corev1.PersistentVolume) volumemove.Origin {
 	saved := src.Backup.Time.UTC()
-	return volumemove.Origin{At: resource.PlaceOf(volume), Filled: w.now.UTC(), State: saved, Snapshot: src.Backup.Snapshot, Saved: saved}
+	return volumemove.Origin{
+		At: resource.PlaceOf(volume), Filled: w.now.UTC(), State: saved, Snapshot: src.Backup.Snapshot, Saved: saved,
+		Rehearsal: w.view.IsRehearsal(),
+	}
 }
 
 // recordChoice counts each fill of a claim that waits for a choice, because no restore asks for one by itself.
@@ -44,7 +47,7 @@ func (w *world) recordFill(c *change, src *source, volume, old *corev1.Persisten
 	case old == nil:
 	case src.Chosen:
 		origin = origin.Following(resource.OriginOf(old), w.now)
-	case !w.view.RestoreUnconfirmed(): // a rehearsal succeeds no volume, because the original cluster still uses it
+	default:
 		origin = origin.Replacing(resource.OriginOf(old), w.now)
 	}
 	retained, err := w.retainedVolumes(src, old)

@@ -54,7 +54,7 @@ func (s *Service) findSource(ctx context.Context, w *world, req volumebackup.Res
 	if store == nil {
 		return nil, errNoTarget
 	}
-	backups, err := w.catalog(ctx, s.cfg.ClusterID, req.Namespace)
+	backups, err := w.catalog(ctx, OwnerOfBackups(w.view, s.cfg.ClusterID), req.Namespace)
 	if err != nil {
 		return nil, err
 	}

@@ -177,7 +177,8 @@ func (s *Service) serveCatalog(w http.ResponseWriter, r *http.Request) error {
 	schedule, err := s.cfg.Schedule(s.cfg.Store.View())
 	backups := []volumebackup.Backup{}
 	if err == nil && schedule.Store != nil {
-		backups, err = Catalog(r.Context(), s.cfg.Store.View(), schedule.Store, s.cfg.ClusterID)
+		view := s.cfg.Store.View()
+		backups, err = Catalog(r.Context(), view, schedule.Store, OwnerOfBackups(view, s.cfg.ClusterID))
 	}
 	if err == nil {
 		respond(w, http.StatusOK, backups)

@@ -65,7 +65,9 @@ var inputs = findings.Inputs()
 
 func (o *objects) read(view *fsm.View, s *findings.State) {
 	r := o.begin(view, s)
-	s.RestoreUnconfirmed = view.RestoreUnconfirmed()
+	s.RestoreUnconfirmed, s.Rehearsal = view.RestoreUnconfirmed(), view.IsRehearsal()
+	restore := view.LastRestore()
+	s.Restored.Time, s.Restored.Saved = restore.Time, restore.Saved
 	s.Certificate = r.certificate
 	s.Values = r.values
 	s.NamespaceLabels = r.namespaceLabels

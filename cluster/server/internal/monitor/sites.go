@@ -66,7 +66,8 @@ func (m *Monitor) aim(sites []findings.Site, s *findings.State) {
 	for _, service := range s.Services {
 		if service.Namespace == wire.IngressNamespace && service.Name == wire.IngressService {
 			for _, in := range service.Status.LoadBalancer.Ingress {
-				own[in.IP] = in.IP != ""
+				isOriginals := s.Rehearsal && !own[in.IP]
+				own[in.IP] = in.IP != "" && !isOriginals
 			}
 		}
 	}

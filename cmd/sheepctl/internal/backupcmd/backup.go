@@ -15,11 +15,13 @@
 package backupcmd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"sort"
 	"syscall"
 	"text/tabwriter"
@@ -30,6 +32,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/input"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -180,8 +183,9 @@ func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 			"  1. start the server without --bootstrap and --join; the other servers join it\n" +
 			"  2. check the restored objects\n" +
 			"  3. sheepctl cluster confirm-restore: until then, agents keep pods that are not in the backup,\n" +
-			"     and no backup is uploaded. Never confirm a test copy while the original runs\n\n" +
-			"The old servers must not come back with their data: stop them first. Existing agents, tokens and\n" +
+			"     no CronJob runs, and no backup is uploaded\n\n" +
+			"To test a backup, give --rehearse. That makes another cluster, which can run beside the original.\n\n" +
+			"Otherwise stop the old servers first; they must not come back with their data. Existing agents, tokens and\n" +
 			"kubeconfigs stay valid. Each restore begins a new restore epoch, in which every resourceVersion\n" +
 			"exceeds all earlier ones. A corrupt backup or a wrong passphrase changes nothing." + backupRefHelp,
 		Example: "  sheepctl backup restore cluster.backup --passphrase-file pass --data-dir /var/lib/shepherd --name s1",
@@ -203,16 +207,26 @@ func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 			if err := f.setOrigin(cmd.Context(), b, streams.ErrOut); err != nil {
 				fmt.Fprintln(streams.ErrOut, "Warning: volumes cannot be restored yet:", err)
 			}
+			if err := checkHarmless(cmd.Context(), b, cfg); err != nil {
+				return fmt.Errorf("nothing was restored: %w", err)
+			}
 			objects := countObjects(b.Store.View())
 			cfg.Address, cfg.Now = address, time.Now()
 			done, err := b.RestoreReleasing(cfg, releaseNodes)
 			if err != nil {
 				return fmt.Errorf("nothing was restored: %w", err)
 			}
+			if !cfg.Rehearse {
+				fmt.Fprintln(streams.Out, done.Protections)
+			}
+			next := "let the others join, then run `sheepctl cluster confirm-restore`."
+			if cfg.Rehearse {
+				next = fmt.Sprintf("and use it with `sheepctl --kubeconfig %s/admin.kubeconfig`.\n"+
+					"This is a rehearsal: it is the new cluster %s, and no agent or kubeconfig of the original works with it.", cfg.DataDir, done.ClusterID)
+			}
 			_, err = fmt.Fprintf(streams.Out, "Restored %d objects of cluster %s, saved %s, as server %s in restore epoch %d, revision %d.\n"+
-				"Next: start it with `shepherd --mode server --name %s --data-dir %s`, let the others join, then run `sheepctl cluster confirm-restore`.\n"+
-				"If this is a test and the original cluster still runs, do not confirm it.\n",
-				objects, b.Header.ClusterID, b.Header.Created.Format(time.RFC3339), done.ServerID, done.Epoch, done.Revision, cfg.Name, cfg.DataDir)
+				"Next: start it with `shepherd --mode server --name %s --data-dir %s`, %s\n",
+				objects, b.Header.ClusterID, b.Header.Created.Format(time.RFC3339), done.ServerID, done.Epoch, done.Revision, cfg.Name, cfg.DataDir, next)
 			return err
 		},
 	}
@@ -222,8 +236,26 @@ func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 	f.StringVar(&cfg.Name, "name", cfg.Name, "The server's name")
 	f.StringVar(&cfg.Address, "advertise", cfg.Address, "Advertised HOST:PORT of the server; it is updated when the server starts")
 	f.StringSliceVar(&releaseNodes, "release-nodes", nil, "Nodes whose names blank machines may take; the Nodes and their pods stay")
+	f.BoolVar(&cfg.Rehearse, "rehearse", false, "Test the backup: make a cluster with a new ID and CA, which reaches nothing outside itself and can never be confirmed")
+	f.BoolVar(&cfg.HoldVolumes, "hold-volumes", false, "For cluster restore: start no pod on a local volume until that has compared the copies")
+	f.Lookup("hold-volumes").Hidden = true
 	f.Uint64Var(&cfg.Epoch, "epoch", 0, "The new restore epoch, above that of the backup (default: derived from the clock, in steps of 10 seconds)")
 	return cmd
+}
+
+// checkHarmless refuses a real restore beside its original, and a rehearsal in the data directory of a node.
+func checkHarmless(ctx context.Context, b *backup.Backup, cfg backup.RestoreConfig) error {
+	if cfg.Rehearse {
+		if node := join.PeekAgent(filepath.Join(cfg.DataDir, "agent")); node != "" {
+			return fmt.Errorf("%s belongs to node %s of another cluster: rehearse on a spare machine, or give another --data-dir", cfg.DataDir, node)
+		}
+		return nil
+	}
+	if s, found := b.RespondingServer(ctx); found {
+		return fmt.Errorf("server %s of the backup's cluster still responds at %s. To test the backup beside that cluster, "+
+			"give --rehearse. To replace the cluster, stop its servers first", s.Name, s.Address)
+	}
+	return nil
 }
 
 // countObjects leaves out the cluster's internal records, as `backup verify` does.

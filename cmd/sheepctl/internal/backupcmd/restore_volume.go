@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumerestore"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
 )
 
 func newRestoreVolumeCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
@@ -41,18 +43,11 @@ func newRestoreVolumeCommand(c *apiclient.Client, streams genericiooptions.IOStr
 			if err != nil {
 				return err
 			}
-			config, err := c.Flags.ToRESTConfig()
+			r, err := newVolumeRestore(cmd.Context(), c, streams)
 			if err != nil {
 				return err
 			}
-			core, err := coreclient.NewForConfig(config)
-			if err != nil {
-				return err
-			}
-			r := volumerestore.Restore{
-				Request: req, At: at, UID: uid, Core: core, Volumes: volumeRoutes{c}, Out: streams.Out, ErrOut: streams.ErrOut,
-				Get: func(path string, into any) error { return c.Call(cmd.Context(), http.MethodGet, path, nil, into) },
-			}
+			r.Request, r.At, r.UID = req, at, uid
 			return r.Run(cmd.Context(), all, backups)
 		},
 	}
@@ -63,4 +58,25 @@ func newRestoreVolumeCommand(c *apiclient.Client, streams genericiooptions.IOStr
 	f.BoolVar(&req.Replace, "replace", false, "Give the new volume to a claim that exists, and retain its old volume; stop its pods first")
 	f.StringVar(&req.Node, "node", "", "Node for the new volume (default: the claim's node if that is ready, else another)")
 	return cmd
+}
+
+func newVolumeRestore(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams) (*volumerestore.Restore, error) {
+	config, err := c.Flags.ToRESTConfig()
+	if err != nil {
+		return nil, err
+	}
+	core, err := coreclient.NewForConfig(config)
+	return &volumerestore.Restore{
+		Core: core, Volumes: volumeRoutes{c}, Out: streams.Out, ErrOut: streams.ErrOut,
+		Get: func(path string, into any) error { return c.Call(ctx, http.MethodGet, path, nil, into) },
+	}, err
+}
+
+// BackupChoices returns the backups that `volume accept --copy` can name.
+func BackupChoices(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams) (volumes.Backups, error) {
+	r, err := newVolumeRestore(ctx, c, streams)
+	if err != nil {
+		return volumes.Backups{}, err
+	}
+	return r.Choices(ctx), nil
 }

@@ -1,10 +1,13 @@
 package claimdata
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"text/tabwriter"
+	"time"
 
 	"github.com/dustin/go-humanize"
 
@@ -14,18 +17,23 @@ import (
 // maxNamed limits the candidates in a message.
 const maxNamed = 20
 
-// diskPrefix begins the mention of a disk that is not mounted.
-const diskPrefix = "a disk that node "
+// maxNodeWidth lets the table fit 80 columns, also as an item of a list.
+const maxNodeWidth = 26
 
-// These divide an advice. A waiting volume stores it, and a repeated restore reads its choices again.
+// A waiting volume stores its advice, and a repeated restore reads these parts again (repeat.go).
 const (
-	listPrefix    = "newer data than its backup may be in "
-	listSeparator = ", or in "
-	backupPrefix  = ". For the backup, "
+	heading     = "it has several copies, or one that may be newer than its backup:"
+	backupRow   = "(backup)"
+	unseenUse   = "cannot be seen"
+	vanishedUse = "not seen any more"
+	diskNote    = "Node %s lacks a disk: %s; then repeat the restore."
+	nodeNote    = "Node %s may have a copy: list that machine too, and repeat the restore."
 )
 
 // AwaitsDisk reports whether an advice says to mount a disk, and to repeat the restore.
-func AwaitsDisk(advice string) bool { return strings.Contains(advice, diskPrefix) }
+func AwaitsDisk(advice string) bool {
+	return slices.ContainsFunc(mentionsIn(advice), func(m mention) bool { return m.isDisk })
+}
 
 // Waiting is a claim whose pods wait.
 type Waiting struct {
@@ -38,80 +46,103 @@ type Waiting struct {
 	Measure func(volumemove.Place) int64
 }
 
-// Summary names the candidates for a plan. The commands depend on the volume on which the pods will wait.
+// Summary is the table of the candidates, for a plan.
 func (l Location) Summary(measure func(volumemove.Place) int64) string {
-	return l.list(Waiting{Measure: measure})
+	return l.table(Waiting{Measure: measure})
 }
 
-func (l Location) list(w Waiting) string {
-	choices := slices.Concat(l.choices(w), l.Vanished)
-	if len(choices) == 0 {
-		return "an earlier restore has doubted its backup, although no other data can be seen now"
+// Advice is the table of the candidates, and says how to choose.
+func (l Location) Advice(w Waiting) string {
+	advice := l.table(w)
+	isOwn := func(d volumemove.Directory) bool { return d.Place == w.On && !d.Erased }
+	switch {
+	case len(l.Backups) == 0:
+		advice += "\nTo go on without them, run `sheepctl volume accept " + w.Claim + " --yes`"
+	case w.Replicated || slices.ContainsFunc(l.Candidates, isOwn): // so the volume cannot be filled in place
+		advice += "\nFor the backup, first scale the workload to 0."
 	}
-	return listPrefix + strings.Join(choices, listSeparator)
+	return advice + "\nTo take one, run `" + volumemove.AcceptCommand(w.Claim, "ID") + "`"
 }
 
-func (l Location) choices(w Waiting) (choices []string) {
+func (l Location) table(w Waiting) string {
+	var text strings.Builder
+	var notes []string
+	rows := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
+	addRow := func(id, node, size, use string) {
+		if len(node) > maxNodeWidth {
+			node = "..." + node[len(node)-maxNodeWidth+3:]
+		}
+		fmt.Fprintf(rows, "\n  %s\t%s\t%s\t%s", id, cmp.Or(node, "-"), size, use)
+	}
+	addRow("ID", "NODE", "SIZE", "LAST USE")
 	for _, node := range slices.Sorted(maps.Keys(l.Unmounted)) {
-		choices = append(choices, diskPrefix+fmt.Sprintf("%s lacks (%s; then repeat the restore)", node, l.Unmounted[node]))
+		notes = append(notes, fmt.Sprintf(diskNote, node, l.Unmounted[node]))
 	}
 	for _, d := range l.Candidates[:min(len(l.Candidates), maxNamed)] {
-		if l.Unmounted[d.Node] == "" {
-			choices = append(choices, w.describe(d))
+		switch {
+		case l.Unmounted[d.Node] != "":
+		case d.Volume == "":
+			notes = append(notes, fmt.Sprintf(nodeNote, d.Node))
+		case d.Erased:
+			addRow(d.ID(), d.Node, "-", unseenUse)
+		default:
+			addRow(d.ID(), nodesOf(d), w.describeSize(d), describeUse(d))
 		}
 	}
 	if more := len(l.Candidates) - maxNamed; more > 0 {
-		choices = append(choices, fmt.Sprintf("%d more directories", more))
+		notes = append(notes, fmt.Sprintf("%d more copies are not listed.", more))
 	}
-	return choices
+	for _, m := range l.vanished {
+		switch {
+		case m.id == "":
+			notes = append(notes, m.note)
+		case m.wasUnseen:
+			addRow(m.id, m.node, "-", unseenUse)
+		default:
+			addRow(m.id, m.node, "-", vanishedUse)
+		}
+	}
+	for _, b := range l.Backups {
+		addRow(volumemove.CopyID(b.Snapshot), backupRow, humanize.IBytes(uint64(b.Bytes)), formatTime(b.Time))
+	}
+	_ = rows.Flush() // a Builder does not fail
+	if strings.Contains(text.String(), unseenUse) {
+		notes = append(notes, "Bring back what cannot be seen, and repeat the restore.")
+	}
+	return strings.Join(append([]string{heading + text.String()}, notes...), "\n")
 }
 
-// Advice names the candidates, and says how to choose.
-func (l Location) Advice(w Waiting) string {
-	restore := "run `sheepctl backup restore-volume " + w.Claim + "`"
-	isOwn := func(d volumemove.Directory) bool { return d.Place == w.On && !d.Erased }
-	if w.Replicated || slices.ContainsFunc(l.Candidates, isOwn) { // so the volume cannot be filled in place
-		restore = "scale its workload to 0, and run `sheepctl backup restore-volume " + w.Claim + " --replace`"
+func nodesOf(d volumemove.Directory) string {
+	if d.Replica != nil && d.Replica.Peer != "" {
+		return d.Replica.Node + "," + d.Replica.Peer
 	}
-	return l.list(w) + backupPrefix + restore
+	return d.Holder()
 }
 
-func (w Waiting) describe(d volumemove.Directory) string {
+func formatTime(t time.Time) string { return t.UTC().Format(time.DateTime) + " UTC" }
+
+func describeUse(d volumemove.Directory) string {
 	switch {
-	case d.Volume == "":
-		return "local-volumes on node " + d.Node + " (list that machine too, and repeat the restore)"
-	case d.Erased && d.Node == "":
-		return fmt.Sprintf("%s, which cannot be seen (list its machines, mount their disks, and repeat the restore)", d.Place)
-	case d.Erased && w.Claim == "":
-		return fmt.Sprintf("%s, which cannot be seen", d.Place)
-	case d.Erased:
-		return fmt.Sprintf("%s, which cannot be seen (to take it when that node is back, run `%s`)",
-			d.Place, volumemove.AdoptCommand(w.On.Volume, d.Place))
+	case d.InUse:
+		return "still in use"
+	case len(d.Uses) > 0:
+		return formatTime(d.Uses[len(d.Uses)-1].To)
+	case d.LastUse().IsZero():
+		return "unknown"
 	}
-	facts := w.describeSize(d) + ", " + d.DescribeUse()
-	if d.Left != nil {
-		facts += ", which the claim has left"
-	}
-	if w.Claim == "" {
-		return fmt.Sprintf("%s (%s)", d.Where(), facts)
-	}
-	taking := d.DescribeTaking(w.Claim, w.On.Volume, d.Place == w.On)
-	if d.InUse && d.Claim == "" { // an agent that writes no label would start a second pod on it
-		taking = "run `sheepctl cluster confirm-restore`, wait until its pod has ended, and " + taking
-	}
-	return fmt.Sprintf("%s (%s; to take it, %s)", d.Where(), facts, taking)
+	return "by " + formatTime(d.LastUse())
 }
 
 func (w Waiting) describeSize(d volumemove.Directory) string {
 	if d.Replica != nil && d.Replica.Size > 0 {
-		return "a capacity of " + humanize.IBytes(uint64(d.Replica.Size))
+		return "<=" + humanize.IBytes(uint64(d.Replica.Size))
 	}
 	if d.Node != "" && w.Measure != nil {
 		if bytes := w.Measure(d.Place); bytes > 0 {
 			return humanize.IBytes(uint64(bytes))
 		}
 	}
-	return "empty or not measured"
+	return "0 or unknown"
 }
 
 // DescribeUnused returns a warning that names the copies which stay unused, or "".

@@ -52,8 +52,8 @@ func (ch *chain) follow(d *volumemove.Directory) {
 	}
 }
 
-// succeeds reports whether next has recorded a switch from d. That is void if the claim has had d since, as the
-// original of a rehearsal has, or if d was taken for lost and is back.
+// succeeds reports whether next has recorded a switch from d. That is void if the claim has had d since, or if d was
+// taken for lost and is back.
 func (ch *chain) succeeds(next, d *volumemove.Directory) bool {
 	i := slices.IndexFunc(next.Origin.After, func(e volumemove.Earlier) bool { return e.Place == d.Place })
 	if i < 0 || next.Claim != ch.name() {
@@ -91,7 +91,9 @@ func (ch *chain) followRestoredClaims() (found bool) {
 	for _, d := range ch.others() {
 		isNewClaim := len(d.UIDs) > 0 && !slices.Contains(ch.uids, d.UIDs[0])
 		isLater := len(d.Uses) == 0 || !d.Uses[0].From.Before(ch.claim.Time)
-		if isNewClaim && isLater && slices.Contains(ch.uids, ch.predecessorOf(d)) {
+		// A restore of the cluster may have brought the claim back since. It has then been backed up, or has gone on from d.
+		isOutlived := ch.precedes(d) || (len(d.Uses) > 0 && d.LastUse().Before(ch.backup.Time))
+		if isNewClaim && isLater && !isOutlived && slices.Contains(ch.uids, ch.predecessorOf(d)) {
 			heirs = append(heirs, d)
 		}
 	}
@@ -155,11 +157,13 @@ func (ch *chain) isLinked(d *volumemove.Directory) bool {
 	return leadsToMember || wasLeftByClaim
 }
 
-// isRelated is false for the directory of another claim with the name, which has begun empty.
+// isRelated is false for the directory of another claim with the name, which has begun empty. But a restore of the
+// cluster undoes a later claim, and only an operator knows which of the two has the data that is wanted.
 func (ch *chain) isRelated(d *volumemove.Directory) bool {
 	isOwn := slices.ContainsFunc(d.UIDs, func(uid types.UID) bool { return slices.Contains(ch.uids, uid) })
 	wasRestored := d.RestoredFrom != "" || d.Origin.Snapshot != ""
-	return isOwn || wasRestored || len(d.UIDs) == 0 || ch.isLinked(d)
+	isUndone := ch.claim.Bound && d.LastUse().After(ch.claim.Time)
+	return isOwn || wasRestored || isUndone || len(d.UIDs) == 0 || ch.isLinked(d)
 }
 
 // precedes reports whether recorded switches lead from a directory into the chain, or through it.
@@ -190,13 +194,6 @@ func (ch *chain) isDeclined(d *volumemove.Directory) bool {
 	return isUseKnown && d.IsDeclinedAt(ch.chosen())
 }
 
-// hasTakenOver reports whether a fork has recorded a switch from the chain since the claim's time. A rehearsal records none.
-func (ch *chain) hasTakenOver(d *volumemove.Directory) bool {
-	return slices.ContainsFunc(d.Origin.After, func(e volumemove.Earlier) bool {
-		return ch.has(e.Place) && !e.Until.Before(ch.claim.Time)
-	})
-}
-
 // chosen returns when an operator has last chosen a member.
 func (ch *chain) chosen() time.Time {
 	latest := ch.claim.Chosen
@@ -206,10 +203,6 @@ func (ch *chain) chosen() time.Time {
 		}
 	}
 	return latest
-}
-
-func (ch *chain) isInUse() bool {
-	return slices.ContainsFunc(ch.ends(), func(d *volumemove.Directory) bool { return d.InUse })
 }
 
 func (ch *chain) wasInUse(at time.Time) bool {

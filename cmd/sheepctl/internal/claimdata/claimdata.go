@@ -48,10 +48,12 @@ type Location struct {
 	Newest *volumemove.Directory
 	// Candidates are those among which an operator must choose. One that is Erased cannot be seen.
 	Candidates []volumemove.Directory
+	// Backups are the claim's newest, and that of a later claim with its name, as far as they exist.
+	Backups []volumebackup.Backup
 	// Unmounted is the part of Evidence.Unmounted that matters.
 	Unmounted map[string]string
-	// Vanished are the choices in the advice of an earlier restore that this one has not seen.
-	Vanished []string
+	// vanished are the choices in the advice of an earlier restore that this one has not seen.
+	vanished []mention
 	// Contested says that the pods must not start on the claim's own volume, even if its node has that.
 	Contested bool
 	// Unused are the other forks, and the copies of other claims with its name.
@@ -59,16 +61,22 @@ type Location struct {
 }
 
 // Waits reports whether the pods must wait for an operator.
-func (l Location) Waits() bool { return len(l.Candidates)+len(l.Unmounted)+len(l.Vanished) > 0 }
+func (l Location) Waits() bool { return len(l.Candidates)+len(l.Unmounted)+len(l.vanished) > 0 }
 
 // Locate finds a claim's data.
-func (e Evidence) Locate(c Claim) Location {
+func (e Evidence) Locate(c Claim) (l Location) {
 	ch := e.chainOf(c)
-	ends := ch.ends()
-	if len(ends) == 1 && !ends[0].Erased {
-		return ch.defend(ends[0])
+	if ends := ch.ends(); len(ends) == 1 && !ends[0].Erased {
+		l = ch.defend(ends[0])
+	} else {
+		l = ch.search(ends)
 	}
-	return ch.search(ends)
+	for _, b := range []volumebackup.Backup{ch.backup, ch.backupOfUndoneClaim()} {
+		if b.Snapshot != "" {
+			l.Backups = append(l.Backups, b)
+		}
+	}
+	return l
 }
 
 // defend takes the chain's last copy, unless a fork or a backup may be later.
@@ -91,7 +99,8 @@ func (ch *chain) defend(last *volumemove.Directory) (l Location) {
 	if ch.MayHideForks && !last.InUse {
 		l.Unmounted = maps.Clone(ch.Unmounted)
 	}
-	if !l.Waits() && !ch.hasLaterBackup(last) && !isUnrecorded {
+	hasLaterBackup := ch.hasLaterBackup(last) || ch.backupOfUndoneClaim().Snapshot != ""
+	if !l.Waits() && !hasLaterBackup && !isUnrecorded {
 		l.Newest = last
 		return l
 	}
@@ -109,26 +118,15 @@ func (ch *chain) mayHaveReplaced(suspect volumemove.Place, last *volumemove.Dire
 	return isUnproven && suspect.Node == last.Node && !isMoveTarget
 }
 
-// mayBeLater reports whether a fork may have writes that the chain should have.
+// mayBeLater reports whether a fork may have writes that the chain should have. That the chain was in use meanwhile
+// proves nothing: a machine that was cut off runs on, although no client reaches it.
 func (ch *chain) mayBeLater(d *volumemove.Directory) bool {
-	switch last := d.LastUse(); {
-	case ch.isDeclined(d), ch.precedes(d):
+	if ch.isDeclined(d) || ch.precedes(d) {
 		return false
-	case last.IsZero():
-		return true
-	case last.Before(ch.claim.Time): // the cluster has gone on without it
-		return false
-	case len(d.Uses) == 0, ch.hasTakenOver(d):
-		return true
 	}
-	// A rehearsal runs beside the chain, from its beginning to its end.
-	first, last := d.Uses[0].From, d.Uses[len(d.Uses)-1].To
-	beganBeforeBackup := first.Before(ch.claim.Time)
-	if d.InUse {
-		return !beganBeforeBackup || !ch.isInUse()
-	}
-	beganBeside := beganBeforeBackup || ch.wasInUse(first)
-	return !beganBeside || !ch.wasInUse(last)
+	last := d.LastUse()
+	wasGivenUp := !last.IsZero() && last.Before(ch.claim.Time) // the cluster has gone on without it
+	return !wasGivenUp
 }
 
 // hasLaterBackup reports whether another restore has made a backup of the claim while this copy lay unused. That
@@ -141,6 +139,19 @@ func (ch *chain) hasLaterBackup(last *volumemove.Directory) bool {
 	}
 	isLater := b.Time.After(ch.claim.Time) && b.Time.After(last.Origin.State) && b.Time.After(ch.chosen())
 	return isLater && !ch.wasInUse(b.Time)
+}
+
+// backupOfUndoneClaim returns the newest backup of a later claim with this name, which a restore of the cluster undoes.
+// It is zero if there is none, or if an operator has chosen other data since. That claim's directory may be out of sight.
+func (ch *chain) backupOfUndoneClaim() (newest volumebackup.Backup) {
+	for _, b := range ch.Backups {
+		isNamesake := b.Namespace+"/"+b.Claim == ch.name() && b.ClaimUID != "" && !slices.Contains(ch.uids, b.ClaimUID)
+		isLater := b.Time.After(ch.claim.Time) && b.Time.After(ch.chosen())
+		if ch.claim.Bound && isNamesake && isLater && b.Time.After(newest.Time) {
+			newest = b
+		}
+	}
+	return newest
 }
 
 // search is for a chain without one last copy. It looks for anything that may be newer than the backup.

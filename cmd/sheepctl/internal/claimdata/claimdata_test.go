@@ -1,6 +1,7 @@
 package claimdata
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -129,34 +130,37 @@ func TestLocate(t *testing.T) {
 		"there and back by v0.8.0": {
 			[]dir{unlabelled("a/1").moved("b/2", unknown), unlabelled("b/2").moved("a/3", unknown), unlabelled("a/3")}, "a/3",
 		},
-		"moved to a lost node":         {[]dir{original}, "a/1?"},
-		"moved, erased and deleted":    {[]dir{original.erased()}, ""},
-		"moved to a silent node":       {[]dir{saved.moved("z/2", hour(7)).erased()}, "z/2?"},
-		"replicated":                   {[]dir{saved.moved("/2", hour(7)), of("u", "/2").replicated(29000)}, "/2"},
-		"replicated by v0.9.0":         {[]dir{saved.moved("/2", hour(7)), unlabelled("/2").replicated(0)}, "/2?"},
-		"replicated on silent nodes":   {[]dir{saved.moved("/2", hour(7))}, "/2? a/1?"},
-		"an original after the backup": {[]dir{of("u", "c/0").moved("a/1", hour(7))}, "c/0?"},
-		"an original before it":        {[]dir{of("u", "c/0").moved("a/1", hour(5))}, ""},
-		"an old copy over SSH":         {[]dir{of("u", "c/1").used(1, 2)}, "(c/1)"},
-		"a new copy over SSH":          {[]dir{saved, of("u", "c/1").after("a/1", 7)}, "c/1"},
-		"older data was chosen":        {[]dir{saved.replaced("a/2"), of("u", "a/2")}, "a/2"},
-		"and then deleted":             {[]dir{saved.replaced("a/2")}, "a/1?"},
-		"an abandoned volume":          {[]dir{of("u", "b/2").replaced("b/3")}, "(b/2)"},
-		"a namesake":                   {[]dir{of("v", "a/2")}, "(a/2)"},
-		"a restored claim":             {[]dir{of("v", "a/2").restoredFrom("six")}, "a/2"},
-		"beside the retained volume":   {[]dir{saved, of("v", "a/2").restoredFrom("six").used(8, 9)}, "a/1? a/2?"},
-		"restored from whatever":       {[]dir{of("v", "a/2").restoredFrom("other")}, "a/2?"},
-		"marks in a circle":            {[]dir{original, unlabelled("b/2").moved("a/1", unknown)}, "a/1? b/2?"},
-		"two branches":                 {[]dir{original, target, of("u", "c/3").after("a/1", 9).used(9, 10)}, "a/1? b/2? c/3?"},
-		"one of them was chosen":       {[]dir{original, target, of("u", "c/3").after("a/1", 9).chosen(9)}, "c/3"},
+		"moved to a lost node":              {[]dir{original}, "a/1?"},
+		"moved, erased and deleted":         {[]dir{original.erased()}, ""},
+		"moved to a silent node":            {[]dir{saved.moved("z/2", hour(7)).erased()}, "z/2?"},
+		"replicated":                        {[]dir{saved.moved("/2", hour(7)), of("u", "/2").replicated(29000)}, "/2"},
+		"replicated by v0.9.0":              {[]dir{saved.moved("/2", hour(7)), unlabelled("/2").replicated(0)}, "/2?"},
+		"replicated on silent nodes":        {[]dir{saved.moved("/2", hour(7))}, "/2? a/1?"},
+		"an original after the backup":      {[]dir{of("u", "c/0").moved("a/1", hour(7))}, "c/0?"},
+		"an original before it":             {[]dir{of("u", "c/0").moved("a/1", hour(5))}, ""},
+		"an old copy over SSH":              {[]dir{of("u", "c/1").used(1, 2)}, "(c/1)"},
+		"a new copy over SSH":               {[]dir{saved, of("u", "c/1").after("a/1", 7)}, "c/1"},
+		"older data was chosen":             {[]dir{saved.replaced("a/2"), of("u", "a/2")}, "a/2"},
+		"and then deleted":                  {[]dir{saved.replaced("a/2")}, "a/1?"},
+		"an abandoned volume":               {[]dir{of("u", "b/2").replaced("b/3")}, "(b/2)"},
+		"a namesake":                        {[]dir{of("v", "a/2")}, "(a/2)"},
+		"a later namesake":                  {[]dir{of("v", "a/2").used(8, 9)}, "a/2?"},
+		"beside the deleted claim's volume": {[]dir{saved, of("v", "a/2").used(8, 9)}, "a/1? a/2?"},
+		"an earlier namesake":               {[]dir{saved, of("v", "a/2").used(0, 1)}, "(a/2) a/1"},
+		"a restored claim":                  {[]dir{of("v", "a/2").restoredFrom("six")}, "a/2"},
+		"beside the retained volume":        {[]dir{saved, of("v", "a/2").restoredFrom("six").used(8, 9)}, "a/1? a/2?"},
+		"restored from whatever":            {[]dir{of("v", "a/2").restoredFrom("other")}, "a/2?"},
+		"marks in a circle":                 {[]dir{original, unlabelled("b/2").moved("a/1", unknown)}, "a/1? b/2?"},
+		"two branches":                      {[]dir{original, target, of("u", "c/3").after("a/1", 9).used(9, 10)}, "a/1? b/2? c/3?"},
+		"one of them was chosen":            {[]dir{original, target, of("u", "c/3").after("a/1", 9).chosen(9)}, "c/3"},
 
-		"a rehearsal":                    {[]dir{saved, spare.used(3, 4)}, "(s/1) a/1"},
-		"one that still runs":            {[]dir{own.used(1, running), spare.used(3, running)}, "(s/1) a/1"},
+		"a fork before the backup":       {[]dir{saved, spare.used(3, 4)}, "(s/1) a/1"},
+		"one that still runs":            {[]dir{own.used(1, running), spare.used(3, running)}, "a/1? s/1?"},
 		"one that has outlived it":       {[]dir{saved, spare.used(3, running)}, "a/1? s/1?"},
-		"one since the backup":           {[]dir{own.used(1, running), spare.used(8, 9)}, "(s/1) a/1"},
+		"one since the backup":           {[]dir{own.used(1, running), spare.used(8, 9)}, "a/1? s/1?"},
 		"one by v0.9.0":                  {[]dir{own, spare}, "a/1? s/1?"},
 		"one beside a lost node":         {[]dir{spare.used(8, 9)}, "s/1?"},
-		"one that was confirmed":         {[]dir{spare.after("a/1", 3).used(3, 4)}, "(s/1)"},
+		"an heir before the backup":      {[]dir{spare.after("a/1", 3).used(3, 4)}, "(s/1)"},
 		"an heir, while the node ran on": {[]dir{own.used(1, running), spare.after("a/1", 7).used(7, running)}, "a/1? s/1?"},
 		"an heir":                        {[]dir{spare.after("a/1", 8).lost().used(8, 9)}, "s/1"},
 		"and its lost node is back":      {[]dir{saved, spare.after("a/1", 8).lost().used(8, 9)}, "a/1? s/1?"},
@@ -192,17 +196,47 @@ func TestBackupOfAForkIsADoubt(t *testing.T) {
 	}
 }
 
+func TestBackupsOfCopiesThatAreOutOfSight(t *testing.T) {
+	later := volumebackup.Backup{Namespace: "shop", Claim: "data", Snapshot: "nine", Time: hour(9), Revision: 1 << 50}
+	for name, c := range map[string]struct {
+		uid  types.UID
+		want string
+	}{
+		"of this copy, by an earlier restore": {"u", "a/1"},
+		"of a later claim":                    {"v", "a/1?"},
+	} {
+		e := evidenceOf(of("u", "a/1").used(1, running))
+		later.ClaimUID = c.uid
+		e.Backups = slices.Insert(e.Backups, 0, later)
+		l := e.Locate(savedClaim())
+		if got := describe(l); got != c.want || !strings.Contains(l.Summary(nil), volumemove.CopyID("nine")) {
+			t.Errorf("%s: got %q, want %q, and the backup in %s", name, got, c.want, l.Summary(nil))
+		}
+	}
+}
+
 func TestAdvice(t *testing.T) {
 	e := evidenceOf(of("u", "s/1").used(8, 9))
 	e.Unmounted = map[string]string{"b": "mount /dev/sdb on /data"}
 	w := Waiting{Claim: "shop/data", On: place("a/1"), Measure: func(volumemove.Place) int64 { return 3 << 20 }}
 	advice := e.Locate(savedClaim()).Advice(w)
-	for _, want := range []string{
-		"node b lacks (mount /dev/sdb on /data", "local-volumes/1 on node s (3.0 MiB, last used 2026-05-01T09:00:00Z",
-		volumemove.AdoptCommand("1", place("s/1")), "`sheepctl backup restore-volume shop/data`",
-	} {
-		if !strings.Contains(advice, want) {
-			t.Errorf("%q lacks %q", advice, want)
+	want := fmt.Sprintf(`it has several copies, or one that may be newer than its backup:
+  ID     NODE      SIZE     LAST USE
+  %s  s         3.0 MiB  2026-05-01 09:00:00 UTC
+  %s  (backup)  0 B      2026-05-01 06:00:00 UTC
+Node b lacks a disk: mount /dev/sdb on /data; then repeat the restore.
+To take one, run `, place("s/1").ID(), volumemove.CopyID("six")) + "`sheepctl volume accept shop/data --copy ID`"
+	if advice != want {
+		t.Errorf("got\n%s\nwant\n%s", advice, want)
+	}
+}
+
+func TestTableFits80Columns(t *testing.T) {
+	long := strings.Repeat("n", 63)
+	l := evidenceOf(of("u", long+"/1").used(8, 9), of("u", "/2").replicated(29000).used(8, running)).Locate(savedClaim())
+	for line := range strings.Lines(l.Summary(func(volumemove.Place) int64 { return 1000 << 20 })) {
+		if indented := "  " + strings.TrimSuffix(line, "\n"); len(indented) > 80 {
+			t.Errorf("%d columns: %s", len(indented), indented)
 		}
 	}
 }

@@ -17,19 +17,15 @@
 //
 // The claim gets the last copy of its chain if no fork was used after that copy. The plan names the forks.
 // The claim gets its backup if no copy is newer than the backup, and no trace leads to such a copy.
-// The directory of a later claim with the same name stays unused if it began empty, and the plan names it.
 //
 // The pods wait for an operator in each of these cases:
 //
 //   - A fork may have later writes, or a volume that was taken for lost is back.
+//   - `cluster restore` undoes a later claim with the same name, and a node has its directory.
 //   - Only the original of a move is left, and it is newer than the backup.
 //   - A trace leads to a node that does not respond.
 //   - A node lacks the disk of its local-volumes, which may have the data.
 //   - An earlier release has left copies whose order is not recorded.
-//
-// A rehearsal is a test restore on a spare machine. Its fork is no reason to wait if it ran beside the chain from
-// its beginning to its end. A fork that has taken over from a lost machine is no rehearsal. The check for unused
-// copies in api/findings makes the same exception.
 //
 // # While the pods wait
 //

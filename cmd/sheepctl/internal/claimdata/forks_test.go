@@ -63,3 +63,22 @@ func TestVolumeThatV080MayHaveReplaced(t *testing.T) {
 		}
 	}
 }
+
+// The claim was deleted and restored as claim v on a/2, and then moved to b/3. A restore of the cluster has given that to
+// claim u again, which was backed up at hour 6. `cluster replace` has then lost b.
+func TestOriginalOfARestoredClaimIsNoHeir(t *testing.T) {
+	original := of("v", "a/2").restoredFrom("claim/u")
+	for name, c := range map[string]struct {
+		dir  dir
+		want string
+	}{
+		"before the backup":      {original.used(2, 3).moved("b/3", hour(3)), ""},
+		"after the backup":       {original.used(2, 7).moved("b/3", hour(7)), "a/2?"},
+		"left behind, and older": {original.used(2, 3), "(a/2)"},
+	} {
+		claim := Claim{Object: savedClaim().Object, Place: place("b/3")}
+		if got := describe(evidenceOf(c.dir).Locate(claim)); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}

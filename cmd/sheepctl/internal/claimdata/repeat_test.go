@@ -55,8 +55,36 @@ func TestRepeatedRestoreThatSeesLessKeepsTheWait(t *testing.T) {
 		if l.Waits() != test.waits || (l.Newest == nil) != test.waits {
 			t.Errorf("%s: the newest is %v, and the advice: %s", name, l.Newest, advice)
 		}
-		if mentions := strings.Count(advice, "node b"); test.waits && mentions != 1 {
+		if mentions := strings.Count(advice, " b "); test.waits && mentions != 1 {
 			t.Errorf("%s: the advice names node b %d times: %s", name, mentions, advice)
 		}
 	}
+}
+
+func TestAdviceOfV0100IsRead(t *testing.T) {
+	const advice = "newer data than its backup may be in a disk that node d lacks (mount /dev/sdb on /data; then repeat the restore), " +
+		"or in local-volumes/pvc-2 on node c (1.2 GiB, last used 2026-05-01T06:00:00Z; to take it, run `sheepctl annotate pv pvc-1 x`), " +
+		"or in local-volumes/pvc-3 on node z, which cannot be seen (to take it when that node is back, run `sheepctl annotate pv pvc-1 y`), " +
+		"or in the replicated volume pvc-4 on nodes a and b (still in use). For the backup, run `sheepctl backup restore-volume shop/data`"
+	want := []mention{
+		{note: "Node d lacks a disk: mount it; then repeat the restore.", node: "d", isDisk: true, wasUnseen: true},
+		{id: place("c/pvc-2").ID(), node: "c"},
+		{id: place("z/pvc-3").ID(), node: "z", wasUnseen: true},
+		{id: place("/pvc-4").ID()},
+	}
+	if got := mentionsIn(advice); !slices.Equal(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+// A stored advice is an annotation, which may have any text.
+func FuzzMentionsSurviveARepetition(f *testing.F) {
+	f.Add("it has:\n  12345  b  -  cannot be seen\nNode c lacks a disk: mount it; then repeat the restore.")
+	f.Fuzz(func(t *testing.T, advice string) {
+		e := Evidence{Unseen: func(string) bool { return true }}
+		l := e.Resume(Location{}, advice)
+		if next := e.Resume(Location{}, l.Summary(nil)); next.Waits() != l.Waits() {
+			t.Errorf("the wait for %q ends at %q", advice, l.Summary(nil))
+		}
+	})
 }

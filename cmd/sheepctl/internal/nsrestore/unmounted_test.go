@@ -48,7 +48,7 @@ func TestRepeatedRestoreLooksAtTheMountedDisk(t *testing.T) {
 		for _, state := range []handover.VolumeState{handover.VolumeMissing, handover.VolumeCreated} { // the report lags
 			old.Annotations[handover.AnnotationVolumeState] = string(state)
 			second := p.plan()[1]
-			offersOld := strings.Contains(second.problem, volumemove.AdoptCommand(waiting.Name, resource.PlaceOf(old)))
+			offersOld := strings.Contains(second.problem, resource.PlaceOf(old).ID())
 			if second.problem == "" || offersOld != isRetained || strings.Contains(second.problem, "mount /dev/sdb") {
 				t.Errorf("retained: %v, %s: the second run says %q", isRetained, state, second.problem)
 			}

@@ -50,11 +50,13 @@ type host struct {
 	*site
 	name string
 	role layout.Role
-	// isolated is that of a rehearsal. away is a machine without power.
-	isolated, away atomic.Bool
-	running        atomic.Bool
-	upgraded       atomic.Bool
-	pid            atomic.Int32
+	// isSpare keeps it out of the operator's list of workers, and rehearses says that it has a rehearsal.
+	isSpare, rehearses atomic.Bool
+	// away is a machine without power, or without its cable.
+	away     atomic.Bool
+	running  atomic.Bool
+	upgraded atomic.Bool
+	pid      atomic.Int32
 	// busy is held while its service starts or stops. A mutex would stop the bubble's clock.
 	busy chan struct{}
 }
@@ -255,7 +257,7 @@ func (h *host) reaches(address string) bool {
 		}
 	}
 	other := h.host(name)
-	return other != nil && other.running.Load() && !other.away.Load() && other.isolated.Load() == h.isolated.Load()
+	return other != nil && other.running.Load() && !other.away.Load()
 }
 
 func (h *host) serveNetwork(e remote.Server) {

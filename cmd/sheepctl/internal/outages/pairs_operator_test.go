@@ -222,7 +222,7 @@ func (o *operator) drain() error {
 func (o *operator) workers() (names []string) {
 	for _, m := range o.allMachines() {
 		h := o.site.host(m.name)
-		if h == nil || h.away.Load() || h.isolated.Load() {
+		if h == nil || h.away.Load() || h.isSpare.Load() {
 			continue
 		}
 		if _, err := h.read(layout.Agent.Config()); err == nil {

@@ -39,7 +39,11 @@ func (h *host) servePrograms(e remote.Server) {
 		return errors.Join(err, errWrite)
 	})
 	serveAction(e, remote.RunAndMark, func(c *remote.Call, m remote.Marked) error {
-		if _, err := h.run(c, m.Program); err != nil {
+		out, err := h.run(c, m.Program)
+		if err != nil {
+			return err
+		}
+		if _, err := io.WriteString(c.Output, out); err != nil {
 			return err
 		}
 		return h.write(m.Path, []byte(m.Text))
@@ -84,8 +88,11 @@ func (h *host) setAside(a remote.Aside) (err error) {
 	if a.Role != h.role {
 		return nil
 	}
+	h.rehearses.Store(false)
+	aside := h.path(fmt.Sprintf("%s/set-aside/%s-%d", a.DataDir, a.Role, time.Now().UnixNano()))
+	err = os.MkdirAll(aside, 0o700)
 	for _, name := range a.Names {
-		err = errors.Join(err, os.RemoveAll(h.path(a.DataDir+"/"+name)))
+		err = errors.Join(err, unlessMissing(os.Rename(h.path(a.DataDir+"/"+name), filepath.Join(aside, name))))
 	}
 	if h.role == layout.Agent {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(h.dir, h.name, "identity")))
@@ -123,7 +130,7 @@ func (h *host) run(ctx context.Context, p remote.Program) (string, error) {
 	case has("install"):
 		return "", h.install(p)
 	case has("restore"):
-		return "", h.restore(p)
+		return h.restore(p)
 	case has("confirm-restore"):
 		return "", h.confirm(ctx)
 	case has("--raw"):
@@ -227,7 +234,19 @@ func (h *host) cutPower() {
 	})
 }
 
+// cutCable leaves a worker and its pods running.
+func (h *host) cutCable() {
+	h.away.Store(true)
+	m := h.machine(h.name)
+	m.unplugged.Store(true)
+	m.silenceAgent(true)
+}
+
+// boot also plugs the cable in again.
 func (h *host) boot() {
+	if m := h.machine(h.name); m != nil && m.unplugged.Swap(false) {
+		m.silenceAgent(false)
+	}
 	if _, err := h.read(h.role.Config()); err == nil {
 		h.start()
 	}
@@ -252,20 +271,25 @@ func (h *host) install(p remote.Program) error {
 	return err
 }
 
-func (h *host) restore(p remote.Program) error {
+func (h *host) restore(p remote.Program) (string, error) {
 	b, err := backup.Open(h.path(p.Dir+"/backup"), nil)
 	if err != nil {
-		return err
+		return "", err
 	}
 	epoch, err := strconv.ParseUint(cmp.Or(valueOf(p.Args, "--epoch"), "0"), 10, 64)
 	if err != nil {
-		return err
+		return "", err
 	}
 	epoch = max(epoch, cluster.NextEpoch(b.Header.Epoch, time.Now().AddDate(30, 0, 0))) // a bubble begins before all epochs
 	cfg := backup.RestoreConfig{DataDir: h.path(dataDir), Name: h.name, Address: h.name + ":1", Epoch: epoch, Now: time.Now()}
+	cfg.Rehearse = slices.Contains(p.Args, "--rehearse")
+	cfg.HoldVolumes = slices.Contains(p.Args, "--hold-volumes")
 	released := strings.FieldsFunc(valueOf(p.Args, "--release-nodes"), func(r rune) bool { return r == ',' })
-	_, err = b.RestoreReleasing(cfg, released)
-	return err
+	done, err := b.RestoreReleasing(cfg, released)
+	if err != nil {
+		return "", err
+	}
+	return done.Protections.String() + "\n", nil
 }
 
 // admin returns a client of the machine's own server.

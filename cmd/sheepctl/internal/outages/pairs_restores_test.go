@@ -130,11 +130,11 @@ func (o *operator) restoreVolume() error { return o.replaceVolume("") }
 
 // replaceVolume takes a snapshot, or "" for the newest. The pod must then get exactly its rows.
 func (o *operator) replaceVolume(snapshot string) error {
-	return o.whileStopped(func() error { return o.runRestoreVolume(snapshot, true) })
+	return o.whileStopped(func() error { return o.runRestoreVolume(snapshot) })
 }
 
-// runRestoreVolume is `backup restore-volume`. If that asks which backup is meant, the operator names the newest.
-func (o *operator) runRestoreVolume(at string, replaces bool) error {
+// runRestoreVolume is `backup restore-volume --replace`. If that asks which backup is meant, the operator names the newest.
+func (o *operator) runRestoreVolume(at string) error {
 	all, err := o.Catalog(o.ctx)
 	named := slices.DeleteFunc(slices.Clone(all), func(b volumebackup.Backup) bool {
 		return b.Namespace != dataNamespace || b.Claim != o.claim()
@@ -143,11 +143,8 @@ func (o *operator) runRestoreVolume(at string, replaces bool) error {
 		return cmp.Or(err, errors.New("the claim has no backup"))
 	}
 	routes := &watchedRoutes{Volumes: o}
-	r := volumerestore.Restore{
-		Request: volumebackup.RestoreRequest{Replace: replaces}, At: at,
-		Core: o.api.CoreV1(), Volumes: routes, Out: o.Output(), ErrOut: o.Output(),
-		Get: func(path string, into any) error { return o.call(http.MethodGet, path, nil, into) },
-	}
+	r := o.volumeRestore(routes)
+	r.Request.Replace, r.At = true, at
 	began := time.Now()
 	err = r.Run(o.ctx, all, named)
 	if at == "" && err != nil && strings.Contains(err.Error(), " --at") {
@@ -156,11 +153,18 @@ func (o *operator) runRestoreVolume(at string, replaces bool) error {
 	}
 	if _, v := o.stateOf(o.pod()); err == nil && v != nil && v.Name == routes.begun.Volume {
 		o.rows.wantSnapshot(resource.PlaceOf(v), routes.begun.Backup.Snapshot, began)
-		if replaces && volumemove.ChosenAt(v).IsZero() {
+		if volumemove.ChosenAt(v).IsZero() {
 			o.Errorf("volume %s does not record the operator's choice", v.Name)
 		}
 	}
 	return err
+}
+
+func (o *operator) volumeRestore(routes nsrestore.Volumes) *volumerestore.Restore {
+	return &volumerestore.Restore{
+		Core: o.api.CoreV1(), Volumes: routes, Out: o.Output(), ErrOut: o.Output(),
+		Get: func(path string, into any) error { return o.call(http.MethodGet, path, nil, into) },
+	}
 }
 
 // watchedRoutes remember the restore that a command has begun.

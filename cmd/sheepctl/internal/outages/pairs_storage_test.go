@@ -66,8 +66,8 @@ type standing int
 
 const (
 	served    standing = iota
-	forgotten          // the cluster no longer has the pod, so no client reaches it
-	rehearsed          // it belongs to a test copy of the cluster
+	forgotten          // the cluster no longer has the pod, or its machine is cut off, so no client reaches it
+	rehearsed          // it belongs to a rehearsal
 )
 
 // rehearsalRow begins the rows of a rehearsal.

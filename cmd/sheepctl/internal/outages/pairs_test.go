@@ -268,11 +268,11 @@ func (p *dataPair) write() {
 
 // standingOf says whose rows a process writes.
 func (p *dataPair) standingOf(m *machine, process simnode.Process) standing {
-	if h := p.site.host(m.name); h != nil && h.isolated.Load() {
+	if h := p.site.host(m.name); h != nil && h.rehearses.Load() {
 		return rehearsed
 	}
 	known := p.server(p.firstServer()).Store().View().Get(fsm.Key{Resource: "pods", Namespace: dataNamespace, Name: process.Name})
-	if known == nil || known.UID != process.UID {
+	if known == nil || known.UID != process.UID || m.unplugged.Load() {
 		return forgotten
 	}
 	return served

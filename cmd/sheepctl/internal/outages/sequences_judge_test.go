@@ -215,7 +215,7 @@ func (s *sequence) judgeRows(err error) {
 	switch {
 	case !runs:
 		s.fail("the pod does not run, although the advice was followed: %v", err)
-	case strings.Contains(now, rehearsalRow) && !strings.Contains(i.rows, rehearsalRow) && got < i.saved:
+	case strings.Contains(now, rehearsalRow):
 		s.fail("the pod runs on the data of a rehearsal")
 	case got < i.of(i.best):
 		s.fail("the pod has %d rows, but %s has %d", got, i.best.place, i.of(i.best))
@@ -301,43 +301,60 @@ func (s *sequence) promoteSurvivor() bool {
 	return false
 }
 
-// choose types the commands for the best copy, or for the backup.
+var tableRow = regexp.MustCompile(`(?m)^ +(\d{5})  +(\S+) .*$`)
+
+// choose types the command for the best copy, or for the backup.
 func (s *sequence) choose(i inventory, advice string, hasAsked bool) {
-	_, advice, _ = strings.Cut(advice, ", because ")
-	list, commands, _ := strings.Cut(advice, ". For the backup, ")
-	commands, _, _ = strings.Cut(commands, "\n")
+	var copies []string
+	backup, id := "", ""
+	for _, row := range tableRow.FindAllStringSubmatch(advice, -1) {
+		switch {
+		case len(row[0]) > 80:
+			s.fail("a row has %d columns: %s", len(row[0]), row[0])
+		case row[2] == "(backup)":
+			if backup == "" || s.savedRows(i, row[1]) > s.savedRows(i, backup) {
+				backup = row[1]
+			}
+		case strings.Contains(row[0], " UTC") || strings.Contains(row[0], "in use"):
+			copies = append(copies, row[1])
+		}
+	}
 	hasAll := i.of(i.best) == strings.Count(i.rows, "\n")
-	if i.of(i.best) > i.saved || hasAll {
-		candidates := strings.Split(list, ", or in ")
-		at := slices.IndexFunc(candidates, func(c string) bool {
-			name, _, _ := strings.Cut(c, " (")
-			return strings.Contains(name+" ", i.best.place.String()+" ")
-		})
-		if at < 0 || !strings.Contains(candidates[at], " use") {
+	if id = backup; i.of(i.best) > i.saved || hasAll {
+		if id = i.best.place.ID(); !slices.Contains(copies, id) {
 			s.fail("the advice does not offer %s with its last use", i.best.place)
 			return
 		}
-		commands, _, _ = strings.Cut(candidates[at], "\n")
 	}
-	if !hasAsked && (hasAll && len(list) > 0 && !strings.Contains(list, ", or in ") || i.of(i.best) <= i.saved) {
+	if !hasAsked && ((hasAll && len(copies) == 1) || i.of(i.best) <= i.saved) {
 		s.needless++
 	}
-	first, ifWaiting, isConditional := strings.Cut(commands, "if the pods still wait")
-	s.typeCommands(first)
-	if isConditional && !s.writes(20*time.Second) {
-		s.typeCommands(ifWaiting)
+	_, command, _ := strings.Cut(advice, "To take one, run `")
+	command, _, _ = strings.Cut(command, "`")
+	take := func() error { return s.typeCommand(strings.TrimSuffix(command, "ID") + id) }
+	var err error
+	if id == backup && strings.Contains(advice, "first scale the workload to 0") {
+		err = s.whileStopped(take)
+	} else {
+		err = take()
 	}
+	if err != nil {
+		s.fail("%s, with %q: %v", command, id, err)
+	}
+	time.Sleep(3 * time.Second)
 	s.hidden = nil
 }
 
-// typeCommands runs all command lines in a part of a message.
-func (s *sequence) typeCommands(text string) {
-	for _, command := range quoted.FindAllStringSubmatch(text, -1) {
-		if err := s.typeCommand(command[1]); err != nil {
-			s.fail("%s: %v", command[1], err)
+// savedRows counts the pod's rows in the backup with an ID of the table.
+func (s *sequence) savedRows(i inventory, id string) int {
+	s.rows.mu.Lock()
+	defer s.rows.mu.Unlock()
+	for snapshot, rows := range s.rows.snapshots {
+		if volumemove.CopyID(snapshot) == id {
+			return sharedRows(i.rows, rows)
 		}
-		time.Sleep(3 * time.Second)
 	}
+	return 0
 }
 
 // typeCommand runs a command line from a message.
@@ -345,15 +362,13 @@ func (s *sequence) typeCommand(line string) error {
 	s.Logf("$ %s", line)
 	words := strings.Fields(strings.ReplaceAll(line, "'", ""))[1:]
 	switch command := strings.Join(words[:2], " "); {
+	case command == "volume accept" && slices.Contains(words, "--copy"):
+		return s.client().AcceptCopy(s.ctx, words[2], valueOf(words, "--copy"), s.volumeRestore(s).Choices(s.ctx))
 	case command == "volume accept":
 		return s.client().Accept(s.ctx, words[2], true, nil)
 	case command == "volume promote":
 		s.hasPromoted.Store(true)
 		return s.client().Promote(s.ctx, words[2], valueOf(words, "--node"), true)
-	case command == "backup restore-volume" && slices.Contains(words, "--replace"):
-		return s.restoreVolume()
-	case command == "backup restore-volume":
-		return s.runRestoreVolume("", false)
 	}
 	_, err := s.trySheepctl(words...)
 	return err

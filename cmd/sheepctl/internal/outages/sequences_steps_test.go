@@ -4,17 +4,16 @@ package outages
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/restore"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
 )
 
@@ -38,6 +37,7 @@ var sequenceSteps = []sequenceStep{
 	{name: "delete the claim and undo", run: (*sequence).undoClaimDeletion},
 	{name: "delete the namespace and undo", run: (*sequence).undoNamespaceDeletion},
 	{name: "restore older data", run: (*sequence).restoreOlderData, chooses: true},
+	{name: "make the claim again", run: (*sequence).makeClaimAgain, chooses: true},
 	{name: "restore an earlier namespace", run: (*sequence).restoreEarlierNamespace, chooses: true},
 	{name: "restore the namespace", run: (*sequence).restoreLastNamespace, restores: true},
 	{name: "restore", run: (*sequence).restoreServer, restores: true},
@@ -46,13 +46,15 @@ var sequenceSteps = []sequenceStep{
 	{name: "restore without a machine", run: (*sequence).restoreWithoutMachine, restores: true},
 	{name: "lose a machine and replace it", run: (*sequence).loseAndReplace, restores: true},
 	{name: "lose a machine and restore", run: (*sequence).loseAndRestore, restores: true},
+	{name: "cut off a machine and restore", run: (*sequence).cutOffAndRestore, restores: true},
+	{name: "return and restore", run: (*sequence).returnAndRestore, restores: true},
 	{name: "lose all machines", run: (*sequence).loseAll, restores: true},
 }
 
 // lastSteps end a sequence, so that it tests a decision.
 var lastSteps = []string{
 	"restore", "restore", "restore onto the spare", "restore onto the spare", "restore the namespace",
-	"restore without a disk", "lose a machine and restore",
+	"restore without a disk", "lose a machine and restore", "return and restore",
 }
 
 func (s *sequence) backUpAll() error { return errors.Join(s.backUp(), s.saveState()) }
@@ -100,29 +102,43 @@ func (s *sequence) replaceHome() error {
 	return s.replace()
 }
 
-// rehearse restores onto isolated machines, and leaves them running. A replicated claim needs two workers.
+// rehearse restores onto spare machines of the same network, and leaves them running.
 func (s *sequence) rehearse() error {
 	s.Logf("the rehearsal: %v", s.restoreOntoNewSpare(s.options("restore")))
 	time.Sleep(3 * time.Second)
 	return nil
 }
 
-// restoreOntoNewSpare replaces the machines of the options with blank, isolated ones.
+// restoreOntoNewSpare rehearses on blank machines. A replicated claim needs two workers.
 func (s *sequence) restoreOntoNewSpare(options session.Options) error {
 	s.stopSpare()
 	s.spare = []*host{s.site.addHost("", layout.Server), s.site.addHost("", layout.Agent)}
 	if s.isReplicated() || s.class == replica.Class {
 		s.spare = append(s.spare, s.site.addHost("", layout.Agent))
 	}
-	options.Servers, options.Workers = []string{s.spare[0].name}, nil
 	for _, h := range s.spare {
-		h.isolated.Store(true)
-		if h.role == layout.Agent {
-			options.Workers = append(options.Workers, h.name)
-		}
+		h.isSpare.Store(true)
+		h.rehearses.Store(true)
 	}
-	return s.restoreOnto(options, s.savedState(), false)
+	return s.rehearseOnSpare(options)
 }
+
+func (s *sequence) rehearseOnSpare(options session.Options) error {
+	return restore.Run(s.ctx, s.onSpare(options), restore.Options{
+		File: s.savedState(), Origin: s.savedState(), Kubeconfig: s.rehearsalKubeconfig(), Rehearse: true,
+	})
+}
+
+// onSpare replaces the machines of the options.
+func (s *sequence) onSpare(options session.Options) session.Options {
+	options.Servers, options.Workers = []string{s.spare[0].name}, nil
+	for _, h := range s.spare[1:] {
+		options.Workers = append(options.Workers, h.name)
+	}
+	return options
+}
+
+func (s *sequence) rehearsalKubeconfig() string { return filepath.Join(s.dir, "laptop", "rehearsal") }
 
 func (s *sequence) rehearseAndStop() error {
 	defer s.stopSpare()
@@ -173,6 +189,17 @@ func (s *sequence) restoreOlderData() error {
 	return s.replaceVolume(own[s.random.IntN(len(own))].Snapshot)
 }
 
+// makeClaimAgain begins with an empty volume. Its first backup lets later steps lose it.
+func (s *sequence) makeClaimAgain() error {
+	if err := s.deleteClaim(); err != nil {
+		return err
+	}
+	if !s.writes(time.Minute) {
+		return errors.New("the pod does not run on the new claim")
+	}
+	return s.backUp()
+}
+
 func (s *sequence) restoreEarlierNamespace() error {
 	s.chosenState = 0
 	defer func() { s.chosenState = len(s.savedAt) - 1 }()
@@ -215,9 +242,12 @@ func (s *sequence) restoreState(blank ...string) error {
 func (s *sequence) repeatRestore(blank ...string) error {
 	options := s.options("restore")
 	options.Workers = append(options.Workers, blank...)
-	err := s.restoreOnto(options, s.savedState(), true)
+	err := s.restoreOnto(options, s.savedState(), !s.confirmsLater)
 	s.addresses = []string{s.firstServer() + ":1"}
 	s.useServer(s.firstServer())
+	if s.confirmsLater {
+		s.check(s.site.host(s.firstServer()).confirm(s.ctx))
+	}
 	return err
 }
 
@@ -231,22 +261,17 @@ func (s *sequence) restoreOntoSpare() error {
 		return s.restoreServer()
 	}
 	s.turnToSpare()
-	err := s.restoreState()
-	if strings.Contains(fmt.Sprint(err), "if it was a test, start over") {
-		s.finishRestore()
-		return s.repeatRestore()
-	}
-	return err
+	return s.restoreState()
 }
 
-// turnToSpare loses the server, and connects the machines of the rehearsal.
+// turnToSpare loses the server, and lists the machines of the rehearsal.
 func (s *sequence) turnToSpare() {
 	s.site.host(s.firstServer()).cutPower()
 	s.mu.Lock()
 	s.current = s.spare[0].name
 	s.mu.Unlock()
 	for _, h := range s.spare {
-		h.isolated.Store(false)
+		h.isSpare.Store(false)
 	}
 	s.spare = nil
 }
@@ -281,6 +306,21 @@ func (s *sequence) loseAndRestore() error {
 	s.loseServer()
 	h.cutPower()
 	return s.restoreState(s.site.addHost("", layout.Agent).name)
+}
+
+// cutOffAndRestore takes the machine with the data for lost, although its pod runs on.
+func (s *sequence) cutOffAndRestore() error {
+	if s.isReplicated() { // its other copy would take over
+		return s.loseAndRestore()
+	}
+	h := s.site.host(s.home().name)
+	s.loseServer()
+	h.cutCable()
+	return s.restoreState(s.site.addHost("", layout.Agent).name)
+}
+
+func (s *sequence) returnAndRestore() error {
+	return errors.Join(s.bringBack(), s.restoreServer())
 }
 
 func (s *sequence) loseAll() error {

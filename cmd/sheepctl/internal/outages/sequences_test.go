@@ -43,7 +43,7 @@ func TestSequencesOfDataOperations(t *testing.T) {
 				names = append(names, sequenceSteps[random.IntN(len(sequenceSteps))].name)
 			}
 			names = append(names, lastSteps[random.IntN(len(lastSteps))])
-			total.add(runSequence(t, random, class, random.IntN(2) == 0, names...))
+			total.add(runSequence(t, random, setup{class, random.IntN(2) == 0, random.IntN(2) == 0}, names...))
 		})
 	}
 	t.Logf("%d restores; %d have asked, %d of them needlessly", total.restores, total.asked, total.needless)
@@ -69,6 +69,10 @@ func TestRestoresThatMustNotGuess(t *testing.T) {
 		{"local", false, "lose a machine and restore, return, restore", 1},
 		{"local", false, "move, restore the namespace", 0},
 		{replica.Class, false, "restore the namespace, delete the claim and undo, delete the namespace and undo", 0},
+		{"local", false, "cut off a machine and restore, return and restore", 1},
+		{"local", false, "make the claim again, restore", 1},
+		{"local", false, "restore the namespace, move, restore, back up, lose a machine and replace it", 0},
+		{"local", true, "restore the namespace, move, restore, back up, lose a machine and replace it", 0},
 		{"local", false, "lose a machine and replace it, back up, replace, return, restore", 0},
 		{"local", false, "lose a machine and restore, restore without a machine, restore without a disk", 2},
 
@@ -85,7 +89,9 @@ func TestRestoresThatMustNotGuess(t *testing.T) {
 		{"local", false, "move and erase, restore the namespace", 0},
 	} {
 		t.Run(c.class+", "+c.steps, func(t *testing.T) {
-			got := runSequence(t, rand.New(rand.NewPCG(1, 0)), c.class, c.retains, strings.Split(c.steps, ", ")...)
+			// The how-to pages confirm afterwards.
+			setup := setup{class: c.class, retains: c.retains, confirmsLater: true}
+			got := runSequence(t, rand.New(rand.NewPCG(1, 0)), setup, strings.Split(c.steps, ", ")...)
 			if got.asked != c.asked {
 				t.Errorf("%d restores have asked, want %d", got.asked, c.asked)
 			}
@@ -103,11 +109,20 @@ func (t *tally) add(other tally) {
 	t.needless += other.needless
 }
 
+// setup is what all steps of a sequence share.
+type setup struct {
+	class   string
+	retains bool
+	// confirmsLater runs `confirm-restore` after each restore, in place of --confirm.
+	confirmsLater bool
+}
+
 // sequence is one run.
 type sequence struct {
 	*operator
 	tally
-	random *rand.Rand
+	random        *rand.Rand
+	confirmsLater bool
 	// spare has the server and the workers of the last rehearsal, until a restore takes them.
 	spare []*host
 	// hidden are the volumes with rows that the pod lacks, because their machines were away.
@@ -116,12 +131,12 @@ type sequence struct {
 	declined []dataCopy
 }
 
-func runSequence(t *testing.T, random *rand.Rand, class string, retains bool, names ...string) (result tally) {
-	t.Logf("class %s, retained: %v: %s", class, retains, strings.Join(names, ", "))
+func runSequence(t *testing.T, random *rand.Rand, setup setup, names ...string) (result tally) {
+	t.Logf("%+v: %s", setup, strings.Join(names, ", "))
 	inLab(t, func(l *lab) {
-		p := &dataPair{lab: l, replicas: 1, class: class, retains: retains, first: dataOperation{needsBackups: true}}
+		p := &dataPair{lab: l, replicas: 1, class: setup.class, retains: setup.retains, first: dataOperation{needsBackups: true}}
 		p.install()
-		for s := (&sequence{random: random}); len(names) > 0 && !l.Failed(); names = names[1:] {
+		for s := (&sequence{random: random, confirmsLater: setup.confirmsLater}); len(names) > 0 && !l.Failed(); names = names[1:] {
 			ctx, cancel := context.WithTimeout(l.running, 3*hangTime)
 			s.operator = &operator{dataPair: p, ctx: ctx}
 			s.take(sequenceSteps[slices.IndexFunc(sequenceSteps, func(step sequenceStep) bool { return step.name == names[0] })])

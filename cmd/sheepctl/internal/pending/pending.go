@@ -49,8 +49,8 @@ func Find(epoch uint64, nodes []corev1.Node, removals []Removal) (tasks []Task) 
 	if names := unconfirmed(epoch, nodes); names != "" {
 		tasks = append(tasks, Task{"restore", "the cluster was restored or recovered, and that is not confirmed for " + names +
 			". Pods that the cluster does not know keep running there, and CSI volumes stay attached. " +
-			"Until its first confirmation, the cluster uploads no backups, orders no certificates, and may give new nodes no VIPs",
-			"check the workloads, then run `sheepctl cluster confirm-restore`, unless this is a test copy"})
+			"Until its first confirmation, the cluster runs no CronJobs after a restore, uploads no backups, orders no certificates, and may give new nodes no VIPs",
+			"check the workloads, then run `sheepctl cluster confirm-restore`"})
 	}
 	if names := matching(nodes, RolledBack); names != "" {
 		tasks = append(tasks, Task{KindRollback, "the servers' data was rolled back to an older copy, so no new pods start on " + names,

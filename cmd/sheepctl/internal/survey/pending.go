@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/handover"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
@@ -44,11 +45,29 @@ func PendingWith(ctx context.Context, client coreclient.CoreV1Interface, nodes *
 	if err != nil {
 		return nil, err
 	}
+	if epoch > 0 {
+		original, err := RehearsalOf(ctx, client)
+		if err != nil && !apierrors.IsForbidden(err) {
+			return nil, err
+		}
+		if original != "" {
+			epoch = 0 // nothing is to be confirmed
+		}
+	}
 	removals, err := Removals(ctx, client)
 	if apierrors.IsForbidden(err) {
 		err = nil
 	}
 	return pending.Find(epoch, nodes.Items, removals), err
+}
+
+// RehearsalOf returns the ID of the original cluster, or "" unless this one is a test restore.
+func RehearsalOf(ctx context.Context, client coreclient.CoreV1Interface) (string, error) {
+	system, err := client.Namespaces().Get(ctx, metav1.NamespaceSystem, metav1.GetOptions{})
+	if err != nil {
+		return "", err
+	}
+	return system.Annotations[handover.RehearsalOf], nil
 }
 
 // Removals lists the records of removed machines.

@@ -63,6 +63,22 @@ func (c *Restore) Run(ctx context.Context, all, backups []volumebackup.Backup) e
 	return c.restoreVolume(ctx, req, chosen.Dump)
 }
 
+// Choices lets `volume accept --copy` run this command for a backup that its ID names.
+func (c *Restore) Choices(ctx context.Context) (choices volumes.Backups) {
+	var err error
+	if choices.Catalog, err = c.Volumes.Catalog(ctx); err != nil {
+		choices.Unlisted = fmt.Errorf("the backups cannot be listed: %w", err)
+	}
+	choices.Restore = func(ctx context.Context, b volumebackup.Backup, replace bool) error {
+		c.At, c.Request.Replace = b.Snapshot, replace
+		named := slices.DeleteFunc(slices.Clone(choices.Catalog), func(other volumebackup.Backup) bool {
+			return other.Namespace != b.Namespace || other.Claim != b.Claim
+		})
+		return c.Run(ctx, choices.Catalog, named)
+	}
+	return choices
+}
+
 func (c *Restore) restoreVolume(ctx context.Context, req volumebackup.RestoreRequest, dump bool) (err error) {
 	core := c.Core
 	if req.Node != "" {

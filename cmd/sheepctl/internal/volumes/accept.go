@@ -26,10 +26,8 @@ func (c *Client) Accept(ctx context.Context, name string, yes bool, fills []volu
 	if err := checkAcceptance(volume, yes); err != nil {
 		return fmt.Errorf("claim %s: %w", claim, err)
 	}
-	for _, fill := range fills {
-		if fill.Volume == volume.Name && !fill.Done && fill.Failures < 2 { // no command waits for it after that
-			return fmt.Errorf("claim %s is being restored from a backup: see `sheepctl backup volumes`", claim)
-		}
+	if err := checkNoFill(volume, fills); err != nil {
+		return err
 	}
 	node, err := c.API.Nodes().Get(ctx, resource.NodeOfVolume(volume), metav1.GetOptions{})
 	if err != nil {
@@ -69,6 +67,15 @@ func (c *Client) Accept(ctx context.Context, name string, yes bool, fills []volu
 	return err
 }
 
+func checkNoFill(volume *corev1.PersistentVolume, fills []volumebackup.Restore) error {
+	for _, fill := range fills {
+		if fill.Volume == volume.Name && !fill.Done && fill.Failures < 2 { // no command waits for it after that
+			return fmt.Errorf("claim %s is being restored from a backup: see `sheepctl backup volumes`", replica.ClaimOf(volume))
+		}
+	}
+	return nil
+}
+
 func checkAcceptance(volume *corev1.PersistentVolume, yes bool) error {
 	node := resource.NodeOfVolume(volume)
 	switch state := handover.VolumeStateOf(volume.Annotations); {
@@ -79,7 +86,7 @@ func checkAcceptance(volume *corev1.PersistentVolume, yes bool) error {
 	case yes:
 		return nil
 	case volume.Annotations[volumemove.AnnotationLaterData] != "":
-		return fmt.Errorf("%s. To go on with the volume as it is on node %s, even if it is empty, give --yes",
+		return fmt.Errorf("%s\nTo go on with the volume as it is on node %s, even if it is empty, give --yes",
 			volume.Annotations[volumemove.AnnotationLaterData], node)
 	case state == handover.VolumeDiverged:
 		return fmt.Errorf("its pods will go on without the writes that the present directory lacks. Node %s reports: %s. "+

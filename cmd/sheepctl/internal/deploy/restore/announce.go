@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/access"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
@@ -42,7 +40,7 @@ func (t *restore) announceData(ctx context.Context) error {
 	if len(t.x.Heirs)+len(deleted)+len(changed) == 0 {
 		return nil
 	}
-	t.Show(planForeignVolumes(t.saved.Volumes, t.x.Heirs, t.Confirm))
+	t.Show(planForeignVolumes(t.saved.Volumes, t.x.Heirs, t.Confirm || t.Rehearse))
 	volumes := t.x.PickVolumes(t.saved.Volumes, t.saved.Claims)
 	listing, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -93,24 +91,12 @@ func (t *restore) planOwnership(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// announceGrants asks an old server that still runs which grants were revoked since the backup.
-func (t *restore) announceGrants(ctx context.Context) error {
-	if len(t.saved.Grants) == 0 {
-		return nil
+// announceGrants is for a first server without old data, from which the restore could learn of revocations.
+func (t *restore) announceGrants(context.Context) error {
+	if t.revivesGrants = len(t.saved.Grants) > 0 && t.address == ""; t.revivesGrants {
+		t.Say("%s", t.grantWarning())
 	}
-	for _, s := range t.old {
-		if s.Running == "" {
-			continue
-		}
-		bindings, err := machine.ListOf[metav1.PartialObjectMetadata](ctx, s, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings")
-		if err != nil { // it may be the reason for the restore
-			continue
-		}
-		t.Show(planRevokedGrants(t.saved.Grants, bindings))
-		break
-	}
-	t.Say("%s", t.grantWarning())
-	return ctx.Err()
+	return nil
 }
 
 func (t *restore) grantWarning() string {

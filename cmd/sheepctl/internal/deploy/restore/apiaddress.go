@@ -17,7 +17,7 @@ import (
 const apiAddressKey = "api-address"
 
 // checkSharedAddresses finds an original whose servers are out of reach, but not its api-address or
-// VIP. The copy's kubeconfigs would lead there, and the original would accept them.
+// VIP. The restored cluster's kubeconfigs would lead there, and the original would accept them.
 func (t *restore) checkSharedAddresses(ctx context.Context) error {
 	if len(t.Services(session.Serves)) > 0 || len(t.backup.Servers) == 0 {
 		return nil
@@ -34,8 +34,8 @@ func (t *restore) checkSharedAddresses(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if runs || access.AskReady(ctx, address, t.backup.CA.CertPEM()) == nil {
-			return fmt.Errorf("the old cluster still responds at its %s %s: stop its servers. For a test copy, give --set %[1]s=", key, address)
+		if runs {
+			return fmt.Errorf("the old cluster still responds at its %s %s: stop its servers. %s", key, address, toTest)
 		}
 	}
 	return nil

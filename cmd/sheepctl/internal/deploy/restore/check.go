@@ -11,9 +11,11 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/clusterfile"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/access"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/install"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
 )
 
@@ -38,13 +40,10 @@ func (t *restore) selectHosts(ctx context.Context) (err error) {
 			t.LeaveOut(h)
 		}
 	}
-	for _, s := range t.Services((*machine.Service).Member) {
-		if s.Joined.ClusterID != t.backup.Header.ClusterID {
-			errs = append(errs, fmt.Errorf("%s is %s %s of cluster %s, but the backup is of cluster %s: check both. To give the machine to the restored cluster, first remove Shepherd and its data from it",
-				s.Host.Label, s.Role, s.Name(), s.Joined.ClusterID, t.backup.Header.ClusterID))
-		}
-	}
 	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	if err := session.Steps(ctx, t.blankRehearsals, t.checkMembers); err != nil {
 		return err
 	}
 	// An old server goes first: workers that are not listed know its address.
@@ -55,6 +54,21 @@ func (t *restore) selectHosts(ctx context.Context) (err error) {
 		return errors.New("no listed machine can become a server: give --servers")
 	}
 	return t.CheckNames()
+}
+
+// checkMembers refuses the machines of other clusters.
+func (t *restore) checkMembers(ctx context.Context) error {
+	if t.Rehearse {
+		return t.checkSpares(ctx)
+	}
+	var errs []error
+	for _, s := range t.Services((*machine.Service).Member) {
+		if s.Joined.ClusterID != t.backup.Header.ClusterID {
+			errs = append(errs, fmt.Errorf("%s is %s %s of cluster %s, but the backup is of cluster %s: check both. To give the machine to the restored cluster, first remove Shepherd and its data from it",
+				s.Host.Label, s.Role, s.Name(), s.Joined.ClusterID, t.backup.Header.ClusterID))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // chooseRoles narrows a list of machines to three servers, of which the old ones stay. A service
@@ -89,7 +103,11 @@ func (t *restore) plan(ctx context.Context) error {
 	first := t.First()
 	t.address = first.Joined.Address
 	t.old = t.Services(func(s *machine.Service) bool { return s.Role == layout.Server && (s.HasData() || machine.Listed(s)) })
-	if err := session.Steps(ctx, t.planSettings, t.sendBackup, t.checkUnlisted, t.planAPIAddress, t.planVIP, t.planNodes); err != nil {
+	checks := []session.Step{t.planSettings, t.sendBackup, t.checkUnlisted, t.planAPIAddress, t.planVIP, t.planNodes}
+	if t.Rehearse {
+		checks = []session.Step{t.planSettings, t.sendBackup, t.checkRelease, t.planNodes}
+	}
+	if err := session.Steps(ctx, checks...); err != nil {
 		return err
 	}
 	t.Show(planRollback(t.old, t.backup.Header.Created))
@@ -185,18 +203,40 @@ func (t *restore) checkUnlisted(ctx context.Context) error {
 		case err != nil:
 			return err
 		case runs:
-			return fmt.Errorf("the old server %s at %s still runs, and is not listed. It would form a second cluster: list it, or stop it with `systemctl disable --now shepherd-server`", s.Name, s.Address)
+			return fmt.Errorf("the old server %s at %s still runs, and is not listed. It would form a second cluster: list it, or stop it with `systemctl disable --now shepherd-server`. %s", s.Name, s.Address, toTest)
 		}
 		t.Cost("the old server %s at %s is not listed and does not respond. Make sure that it is off and stays off, or there will be two clusters", s.Name, s.Address)
 	}
-	return t.checkSharedAddresses(ctx)
+	return session.Steps(ctx, t.checkSharedAddresses, t.checkKubeconfig)
 }
 
-// oldClusterResponds asks from the first server's machine, and trusts only the backup's CA.
+// toTest ends each refusal to restore beside the original.
+const toTest = "To test the backup beside that cluster, give --rehearse"
+
+// checkKubeconfig finds an original at an address that the backup does not have, such as a public one. If a listed
+// server runs, any address may lead to that.
+func (t *restore) checkKubeconfig(ctx context.Context) error {
+	addresses, err := kubeconfig.Addresses(t.Kubeconfig, t.backup.Header.ClusterID)
+	if err != nil || len(t.Services(session.Serves)) > 0 {
+		return err
+	}
+	return machine.Each(addresses, func(address string) error {
+		if !slices.Contains(t.former, address) && access.RespondsHere(ctx, t.Session, address, t.backup.CA.CertPEM()) {
+			return fmt.Errorf("the old cluster still responds at %s, which %s has: list its servers, or stop them. %s", address, t.Kubeconfig, toTest)
+		}
+		return ctx.Err()
+	})
+}
+
+// oldClusterResponds asks from this machine and from the first server's, and trusts only the backup's CA.
 func (t *restore) oldClusterResponds(ctx context.Context, address string) (bool, error) {
+	fromHere := make(chan bool, 1)
+	go func() { fromHere <- access.RespondsHere(ctx, t.Session, address, t.backup.CA.CertPEM()) }()
 	conn, err := t.First().Host.DialTLS(ctx, address, machine.Trusting(t.backup.CA.CertPEM()))
 	if err == nil {
 		_ = conn.Close() // the handshake was the question
+	}
+	if <-fromHere || err == nil {
 		return true, nil
 	}
 	if errors.Is(err, machine.ErrNoServer) {
@@ -212,7 +252,9 @@ func (t *restore) planSettings(context.Context) (err error) {
 
 // planNodes compares the backup's nodes with the listed machines.
 func (t *restore) planNodes(ctx context.Context) error {
-	t.Show(planAbsentNodes(t.Hosts, t.saved.Nodes, t.x.Heirs))
+	if !t.Rehearse {
+		t.Show(planAbsentNodes(t.Hosts, t.saved.Nodes, t.x.Heirs))
+	}
 	for _, s := range t.Services(func(s *machine.Service) bool { return s.Role == layout.Agent && (machine.Listed(s) || s.Member()) }) {
 		refused, err := t.refuses(ctx, s)
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/replica/drbdhost"
@@ -54,6 +55,9 @@ func (t mountTable) hasUserOf(d *volumemove.Directory) bool {
 
 // copiesOn returns what the agent itself would list.
 func copiesOn(ctx context.Context, s *machine.Service) (volumemove.Copies, error) {
+	if s.Host.EndedRehearsal != "" {
+		return volumemove.Copies{}, nil
+	}
 	local, errLocal := directoriesIn(ctx, s, transfer.VolumeDirOn(s))
 	replicated, errReplicated := replicatedCopies(ctx, s)
 	mountinfo, errMounts := s.Host.Read(ctx, "/proc/self/mountinfo")
@@ -145,9 +149,13 @@ func (t *restore) readDisks(ctx context.Context) error {
 	return nil
 }
 
-// askAgents covers the other nodes. It waits for them only while a claim's directory is not found.
+// reconnectTimeout is enough for an agent that runs to find the restored servers.
+const reconnectTimeout = 20 * time.Second
+
+// askAgents covers the other nodes. It waits longer than reconnectTimeout only while a claim's directory is not found.
 func (t *restore) askAgents(ctx context.Context, claims []transfer.LocalVolume) error {
 	d := t.disks
+	began := time.Now()
 	// After the timeout, a node stays unseen, and the result says so.
 	_ = t.Await(ctx, min(t.Timeout, keeperTimeout), 1, func() error {
 		nodes, silent := t.Nodes(ctx)
@@ -161,7 +169,9 @@ func (t *restore) askAgents(ctx context.Context, claims []transfer.LocalVolume) 
 				d.byNode[node.Name] = copies
 			}
 		}
-		if slices.ContainsFunc(claims, func(v transfer.LocalVolume) bool { return d.locate(v).Newest == nil }) {
+		lacksData := slices.ContainsFunc(claims, func(v transfer.LocalVolume) bool { return d.locate(v).Newest == nil })
+		mayYetReconnect := len(claims) > 0 && time.Since(began) < reconnectTimeout
+		if lacksData || mayYetReconnect {
 			return silent
 		}
 		return nil

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -231,4 +232,16 @@ func (d *disks) plan(measure func(volumemove.Place) int64) (p dialogue.Plan, dec
 			"if they return: %s", dialogue.Some(nodes))
 	}
 	return p, decided
+}
+
+// forgotten names the data of the claims that were created after the backup, and how to get it back.
+func (d *disks) forgotten() (warnings []string) {
+	for _, dir := range d.all() {
+		isSaved := slices.ContainsFunc(d.saved.Claims, func(c corev1.PersistentVolumeClaim) bool { return c.Namespace+"/"+c.Name == dir.Claim })
+		if !isSaved && dir.IsNewerThanBackup(d.header.Created) {
+			warnings = append(warnings, fmt.Sprintf("claim %s is newer than the backup, and its data stays unused in %s (%s). "+
+				"Its manifest gives it an empty volume: apply that, and then %s", dir.Claim, dir.Where(), dir.DescribeUse(), dir.DescribeTaking(dir.Claim)))
+		}
+	}
+	return warnings
 }

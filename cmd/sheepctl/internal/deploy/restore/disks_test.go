@@ -31,7 +31,7 @@ func TestPlanOfDisks(t *testing.T) {
 		"will get its newest data: local-volumes/pvc-2 on node b": {labelled("u"), true, true},
 		"stays unused in local-volumes/pvc-2 on node b":           {labelled("later"), true, false},
 		"are asked if they return: c":                             {volumemove.Directory{Place: onB}, true, false},
-		"may be in local-volumes/pvc-2 on node b":                 {volumemove.Directory{Place: onB}, false, true},
+		onB.ID() + "  b ":                                         {volumemove.Directory{Place: onB}, false, true},
 	} {
 		d := &disks{byNode: map[string]volumemove.Copies{"a": {}, "b": {Directories: []volumemove.Directory{c.found}}}}
 		for _, name := range []string{"a", "b", "c"} {

@@ -29,6 +29,10 @@ import (
 //  1. contestedAgents  are stopped, so that they start no pod on a volume that is in doubt
 //  2. holdContested    gives those claims a volume without a directory; then the agents start
 //  3. followSwitches   asks all nodes, and decides
+//  4. releaseVolumes   lets pods start on local volumes. The restored state holds them all, also on unlisted nodes
+
+// firstHoldingRelease is the oldest that knows volumemove.AnnotationUncompared.
+const firstHoldingRelease = "v0.11.0-0"
 
 // contestedAgents returns the listed agents that have a directory on which no pod may start yet.
 func (t *restore) contestedAgents() (agents []*machine.Service) {
@@ -85,7 +89,7 @@ func (t *restore) holdContested(ctx context.Context) error {
 // followSwitches precedes all fills.
 func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
 	claims, err := t.openClaims(ctx)
-	if err != nil || len(claims) == 0 {
+	if err != nil {
 		return err
 	}
 	if err := t.readDisks(ctx); err != nil {
@@ -95,6 +99,12 @@ func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
 		return err
 	}
 	d := t.disks
+	for _, warning := range d.forgotten() {
+		t.Say("warning: %s", warning)
+	}
+	if len(claims) == 0 {
+		return nil
+	}
 	d.epoch = epoch
 	d.backups, err = t.x.Catalog(ctx)
 	if err != nil && slices.ContainsFunc(claims, func(v transfer.LocalVolume) bool { return !keeps(v, d.locate(v)) }) {
@@ -106,6 +116,16 @@ func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
 		}
 	}
 	return nil
+}
+
+func (t *restore) releaseVolumes(ctx context.Context) error {
+	all, err := machine.ListOf[corev1.PersistentVolume](ctx, t.First(), objects.VolumesPath)
+	for _, v := range all {
+		if err == nil && v.Annotations[volumemove.AnnotationUncompared] != "" {
+			err = machine.UnlessAbsent(t.First().Annotate(ctx, objects.VolumesPath+"/"+v.Name, volumemove.AnnotationUncompared, nil))
+		}
+	}
+	return err
 }
 
 func (t *restore) decide(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) error {

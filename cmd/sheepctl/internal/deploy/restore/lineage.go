@@ -33,8 +33,10 @@ type decisions struct {
 	// Heirs has the node that gets the volumes, images and pods of each lost one.
 	Heirs      map[string]string `json:"heirs,omitempty"`
 	MayOwnVIPs bool              `json:"mayOwnVIPs,omitempty"`
-	// Rehearsal is nil if the restore is certainly real, or if an earlier release has begun it.
-	Rehearsal *possibleRehearsal `json:"rehearsal,omitempty"`
+	// Rehearses says that the restore makes another cluster.
+	Rehearses bool `json:"rehearses,omitempty"`
+	// MayBeTest is written only by v0.10.0; see refuseUndeclaredTest.
+	MayBeTest *struct{} `json:"rehearsal,omitempty"`
 }
 
 // oldMachine is a machine of the backup.

@@ -10,7 +10,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
@@ -153,7 +152,9 @@ func planSuccession(l lineage, hosts machine.Fleet, heirs map[string]*machine.Se
 			addresses[address] = old
 		}
 	}
-	dialogue.About(removed, p.Cost, "these nodes are not listed and do not respond, so they will be removed as lost: %s. Make sure that they stay off, or their pods run twice")
+	if !l.decided.Rehearses {
+		dialogue.About(removed, p.Cost, "these nodes are not listed and do not respond, so they will be removed as lost: %s. Make sure that they stay off, or their pods run twice")
+	}
 	p = append(p, transfer.PlanPins(from.Workloads, heirs)...)
 	p = append(p, planLostPods(from.Pods, heirs)...)
 	return p, addresses
@@ -204,7 +205,7 @@ func planLaterClaims(claims []corev1.PersistentVolumeClaim, backups []volumeback
 			later = append(later, name)
 		}
 	}
-	dialogue.About(later, p.Say, "warning: these claims are newer than the backup, so only their data is saved: %s. `sheepctl backup restore-volume` brings each back")
+	dialogue.About(later, p.Say, "warning: these claims are newer than the backup, so only their data is saved: %s. If no node has newer data, `sheepctl backup restore-volume` brings each back")
 	return p
 }
 
@@ -264,20 +265,4 @@ func vipsToOwn(clusterVIP netip.Addr, services []corev1.Service) (vips []netip.A
 		}
 	}
 	return vips
-}
-
-// planRevokedGrants compares the backup's grants with the ClusterRoleBindings that an old server has now.
-func planRevokedGrants(grants map[string]types.UID, bindings []metav1.PartialObjectMetadata) (p dialogue.Plan) {
-	var revoked []string
-	for _, name := range slices.Sorted(maps.Keys(grants)) {
-		if !slices.ContainsFunc(bindings, func(b metav1.PartialObjectMetadata) bool {
-			return b.UID == grants[name] && b.DeletionTimestamp == nil
-		}) {
-			revoked = append(revoked, name)
-		}
-	}
-	if len(revoked) > 0 {
-		p.Cost("these access grants were revoked or replaced since the backup, and their kubeconfigs will work again: %s", strings.Join(revoked, ", "))
-	}
-	return p
 }

@@ -147,9 +147,6 @@ func TestWhatARestoreLeavesOut(t *testing.T) {
 		return volumebackup.Backup{Namespace: "n", Claim: claim, ClaimUID: types.UID(claim), Time: created.Add(-age)}
 	}
 	backups := []volumebackup.Backup{backupOf("data", -time.Hour), backupOf("new", -time.Hour), backupOf("new", -time.Minute), backupOf("old", time.Hour)}
-	bindings := []metav1.PartialObjectMetadata{
-		{ObjectMeta: metav1.ObjectMeta{UID: "kept"}}, {ObjectMeta: metav1.ObjectMeta{UID: "ending", DeletionTimestamp: &metav1.Time{}}},
-	}
 	for name, c := range map[string]struct {
 		got  dialogue.Plan
 		want []string
@@ -164,8 +161,6 @@ func TestWhatARestoreLeavesOut(t *testing.T) {
 			[]string{"cost: the replicated claim n/data will get the data of its backup ..."}},
 		"no replica or backup": {planLostReplicas([]transfer.LostVolume{{Claim: &claims[0]}}, nil, created),
 			[]string{"cost: the replicated claim n/data has lost both copies, ..."}},
-		"revoked grants": {planRevokedGrants(map[string]types.UID{"ann": "kept", "bob": "gone", "eve": "ending"}, bindings),
-			[]string{"cost: these access grants were revoked ... will work again: bob, eve"}},
 	} {
 		t.Run(name, func(t *testing.T) { deploytest.CheckPlan(t, c.got, nil, c.want) })
 	}

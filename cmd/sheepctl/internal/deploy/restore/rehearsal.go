@@ -2,118 +2,134 @@ package restore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
-	"strconv"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shepherd-project/shepherd/api/replica"
-	"github.com/shepherd-project/shepherd/api/volumebackup"
+	"github.com/shepherd-project/shepherd/api/rehearsal"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/pending"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/transfer"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
-// A rehearsal is a test restore on spare machines. If it fails, its marker stays, and a real restore of that backup
-// would continue it: with the test's objects, and on the test's data. No flag tells the two apart. So a run that
-// differs from a repetition continues a possible rehearsal only after an operator has confirmed that cluster.
+// A rehearsal is a restore onto spare machines, as another cluster. Its members isolate themselves; see package backup.
+// For this command, every old machine counts as lost, and none is contacted.
 
-// possibleRehearsal describes a first run that was not confirmed, and listed no worker of the original cluster.
-type possibleRehearsal struct {
-	// Began is by the first server's clock.
-	Began time.Time `json:"began"`
-	// Addresses are those of the listed machines.
-	Addresses []string `json:"addresses"`
+// firstRehearsingRelease is the oldest whose members isolate themselves.
+const firstRehearsingRelease = "v0.11.0-0"
+
+// sharedSettings name addresses and services of the original cluster. A rehearsal gets none of them.
+var sharedSettings = []string{
+	machine.VIPKey, apiAddressKey, "floating-ip-program", "floating-ip-timeout", "node-external-ip", "cloud-provider", "provider-id",
+	"backup-dir", "backup-interval", "backup-keep", "backup-passphrase-file", "backup-no-encryption",
+	"oidc-issuer-url", "oidc-client-id", "oidc-ca-file", "oidc-username-claim", "oidc-username-prefix", "oidc-groups-claim", "oidc-groups-prefix",
 }
 
-// promptRepetition is how long after the first run an added --confirm is no sign of another restore. That run advises
-// the flag for what it could not take over, such as VIPs and CSI volumes.
-const promptRepetition = time.Hour
+const mayNeedOutside = "A rehearsal reaches nothing outside itself, so a workload that is not Ready may only need the outside"
 
-// isRecent reports whether the first run began within promptRepetition. A large step of the clock makes it false.
-func (r *possibleRehearsal) isRecent(now time.Time) bool {
-	return now.Sub(r.Began).Abs() <= promptRepetition
-}
-
-// asRehearsal returns nil if this first run is certainly no rehearsal.
-func (t *restore) asRehearsal() *possibleRehearsal {
-	isOriginalWorker := func(m *oldMachine) bool {
-		isNamesake := slices.Contains(t.released, m.Name)
-		return m.Worker && t.isListed(m) && !isNamesake
-	}
-	if t.Confirm || slices.ContainsFunc(t.machines, isOriginalWorker) {
-		return nil
-	}
-	r := &possibleRehearsal{Began: t.First().Host.Now()}
+// checkSpares refuses each machine that has anything of a real cluster.
+func (t *restore) checkSpares(ctx context.Context) error {
+	var errs []error
 	for _, h := range t.Hosts {
-		r.Addresses = append(r.Addresses, h.Address)
+		for _, role := range layout.Roles {
+			s := h.Services[role]
+			if s.HasData() && s.Joined.ClusterID != t.rehearsalID {
+				errs = append(errs, fmt.Errorf("%s is %s %s of cluster %s, and a rehearsal needs spare machines: list another one",
+					h.Label, role, s.Name(), s.Joined.ClusterID))
+			}
+		}
+		if h.EndedRehearsal != "" || h.Services[layout.Agent].HasData() {
+			continue
+		}
+		dir := transfer.VolumeDirOn(h.Services[layout.Agent])
+		copies, err := copiesOn(ctx, h.Services[layout.Agent])
+		if err == nil && len(copies.Directories) > 0 {
+			err = fmt.Errorf("%s has volumes of an earlier cluster in or beside %s, which a rehearsal could change: "+
+				"list another machine, or remove them", h.Label, dir)
+		}
+		errs = append(errs, err)
 	}
-	return r
+	return errors.Join(errs...)
 }
 
-// refuseRehearsal needs the first server, and must precede all changes to volumes and workers.
-func (t *restore) refuseRehearsal(ctx context.Context) error {
-	if !t.continued || t.decided.Rehearsal == nil {
-		return nil
-	}
-	nodes, err := t.NodeList(ctx)
-	if err != nil {
-		return err
-	}
-	epoch, err := pending.Epoch(nodes)
-	if err != nil || isConfirmed(nodes.Items, epoch) {
-		return err
-	}
-	difference := t.differenceFromFirstRun(ctx, nodes.Items, epoch)
-	if difference == "" {
-		return ctx.Err()
-	}
-	first := t.First()
-	return fmt.Errorf("the unfinished restore on %s, begun at %s, may be a test, and %s. Choose one:\n"+
-		"  if it was a test, start over: delete %s on %[1]s\n"+
-		"  if it is the real restore, keep its changes: run `sheepctl cluster confirm-restore` on %[1]s",
-		first.Host.Label, t.decided.Rehearsal.Began.UTC().Format(time.RFC3339), difference,
-		first.DataDir()+"/"+machine.RestoreMarker)
-}
-
-// differenceFromFirstRun returns a sign that this run is another restore than the first one, or "".
-func (t *restore) differenceFromFirstRun(ctx context.Context, nodes []corev1.Node, epoch uint64) string {
-	rehearsal := t.decided.Rehearsal
-	if t.Confirm && !rehearsal.isRecent(t.First().Host.Now()) {
-		return "this run would confirm it"
-	}
-	for _, h := range t.Hosts {
-		agent := h.Services[layout.Agent]
-		hasItsName := func(n corev1.Node) bool { return n.Name == agent.Name() }
-		wasListed := slices.Contains(rehearsal.Addresses, h.Address)
-		// An earlier repetition may have installed a blank machine.
-		hasJoinedSince := slices.ContainsFunc(nodes, hasItsName) && !slices.ContainsFunc(t.saved.Nodes, hasItsName)
-		if agent.Member() && !wasListed && !hasJoinedSince {
-			return "this run adds the worker " + h.Label
+// leaveOutShared removes what the rehearsal must not have from the user's settings, and from the backup's contents.
+func (t *restore) leaveOutShared() {
+	for _, key := range sharedSettings {
+		for _, s := range t.Services(machine.Listed) {
+			if s.Host.Wanted[s.Role].Get(key) != "" {
+				t.SayOnce("the rehearsal does not get the setting %s", key)
+			}
+			delete(s.Host.Wanted[s.Role], key)
+			delete(s.Settings, key)
+		}
+		for _, m := range t.machines {
+			for _, settings := range m.settings {
+				delete(settings, key)
+			}
 		}
 	}
-	backups, err := t.x.AwaitCatalog(ctx)
-	if err != nil {
-		t.Say("warning: if the unfinished restore was a test, its volumes may be older than their backups, which cannot be listed: %v", err)
-		return ""
+	t.saved.Pods = slices.DeleteFunc(t.saved.Pods, func(pod corev1.Pod) bool { return backup.RunsOnce(&pod) })
+}
+
+func (t *restore) checkRelease(context.Context) error {
+	if h := t.First().Host; machine.Older(h.Version, firstRehearsingRelease) {
+		return fmt.Errorf("%s cannot isolate a rehearsal: give --from with a newer release", h.Version)
 	}
-	isOfOriginal := func(b volumebackup.Backup) bool {
-		return b.Cluster == t.backup.Header.ClusterID && replica.HistoryOf(b.Revision) != epoch
+	return nil
+}
+
+// whyNotStarted says why the agents of a rehearsal refuse a pod, or returns "".
+func whyNotStarted(pod *corev1.Pod, volumes []corev1.PersistentVolume) string {
+	if field := rehearsal.BypassesPodNetwork(pod); field != "" {
+		return field
 	}
-	for _, b := range backups {
-		if isOfOriginal(b) && b.Time.After(rehearsal.Began) {
-			return fmt.Sprintf("the original cluster has made a backup of claim %s/%s since", b.Namespace, b.Claim)
-		}
+	isInline := func(v corev1.Volume) bool { return v.CSI != nil || v.NFS != nil }
+	isClaimed := func(v corev1.PersistentVolume) bool {
+		ref := v.Spec.ClaimRef
+		isOwn := ref != nil && ref.Namespace == pod.Namespace && slices.Contains(wire.PersistentClaims(pod), ref.Name)
+		return isOwn && (v.Spec.CSI != nil || v.Spec.NFS != nil)
+	}
+	if slices.ContainsFunc(pod.Spec.Volumes, isInline) || slices.ContainsFunc(volumes, isClaimed) {
+		return "a CSI or NFS volume"
 	}
 	return ""
 }
 
-// isConfirmed reports whether an operator has confirmed the restore that began an epoch.
-func isConfirmed(nodes []corev1.Node, epoch uint64) bool {
-	return slices.ContainsFunc(nodes, func(n corev1.Node) bool {
-		return n.Annotations[wire.AnnotationRestoreEpoch] == strconv.FormatUint(epoch, 10)
+func (t *restore) announceRehearsal(ctx context.Context) error {
+	t.Say("this is a rehearsal: it makes another cluster, and only reads the backup's target. It runs no Jobs, " +
+		"takes no VIP, and keeps the traffic of its pods inside")
+	p, _ := planSuccession(t.lineage, t.Hosts, t.x.Heirs, t.saved)
+	t.Show(p)
+	refused := dialogue.Collect(t.saved.Pods, func(pod corev1.Pod) (string, bool) {
+		why := whyNotStarted(&pod, t.saved.Volumes)
+		return fmt.Sprintf("%s/%s (%s)", pod.Namespace, pod.Name, why), why != ""
 	})
+	dialogue.About(refused, t.Say, "warning: a rehearsal does not start these pods, because they could reach the outside: %s")
+	return t.announceData(ctx)
+}
+
+// proveRehearsal does not visit the sites, whose names and VIP lead to the original.
+func (t *restore) proveRehearsal(ctx context.Context) error {
+	if len(t.x.Heirs) == 0 {
+		t.Say("warning: the rehearsal has no node for the backup's pods, so it has restored only the objects")
+		return nil
+	}
+	expected := slices.DeleteFunc(slices.Clone(t.saved.Pods), func(pod corev1.Pod) bool { return whyNotStarted(&pod, t.saved.Volumes) != "" })
+	if err := t.proveWorkloads(ctx, expected); err != nil {
+		return err
+	}
+	if err := transfer.ListMissing("the rehearsal runs, but this is missing:", slices.Concat(t.x.Lost, t.x.Missing)); err != nil {
+		return fmt.Errorf("%w\n%s. Look with `%s`", err, mayNeedOutside, t.rehearsalCommand("doctor"))
+	}
+	return nil
+}
+
+func (t *restore) rehearsalCommand(args ...string) string {
+	return remote.Quote(append([]string{"sheepctl", "--kubeconfig", t.Kubeconfig}, args...)...)
 }

@@ -48,7 +48,7 @@ func (t *restore) lostVolumes(ctx context.Context) (all []transfer.LostVolume, e
 			files, err := machine.Query(ctx, heir.Host, remote.Stat, heir.DataDir()+"/"+drbdhost.Dir+"/"+v.Name)
 			if err != nil {
 				return nil, err
-			} else if files.IsDir {
+			} else if files.IsDir && heir.Host.EndedRehearsal == "" {
 				v.Survivor = heir.Name()
 			} else {
 				v.Heirs = append(v.Heirs, heir)

@@ -3,7 +3,8 @@
 //	backup.go, source.go          the backup, and the bucket from which it came
 //	check.go, plan.go             the checks before the first change; announce.go prints their results
 //	lineage.go, succession.go     which machine follows which old one
-//	rehearsal.go                  whether an unfinished restore may be continued
+//	repeat.go                     whether an unfinished restore may be continued
+//	rehearsal.go, spares.go       a test restore, and the machines that still have one
 //	apiaddress.go, vip.go         the addresses that clients use
 //	copies.go, disks.go, later.go the copies on the disks, and which of them a claim gets
 //	volumes.go, replicas.go       volumes that are missing, or deleted since the backup
@@ -17,6 +18,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"slices"
@@ -54,6 +56,8 @@ type Options struct {
 	S3 *backup.S3
 	// Confirm confirms the restore, so the original cluster must be gone.
 	Confirm bool
+	// Rehearse makes another cluster on spare machines. Kubeconfig must then be a file of its own.
+	Rehearse bool
 }
 
 // restore installs a cluster whose first server begins with a backup.
@@ -72,7 +76,11 @@ type restore struct {
 
 	continued           bool // an interrupted run has restored the first server
 	confirmed, vipWorks bool
+	revivesGrants       bool
 	kept                []string // the lost nodes that cannot be removed yet
+
+	rehearsalID string             // of the unfinished rehearsal that this one continues
+	ended       []*machine.Service // of earlier rehearsals, as they were found
 
 	old      []*machine.Service // the servers whose data is set aside
 	oldEpoch uint64             // their restore epoch; 0 if none of them responds
@@ -93,6 +101,14 @@ func Run(ctx context.Context, o session.Options, options Options) (err error) {
 	if err := cmp.Or(err, kubeconfig.Check(t.Kubeconfig)); err != nil {
 		return err
 	}
+	if t.Rehearse {
+		if len(t.Servers)+len(t.Machines) == 0 {
+			return errors.New("a rehearsal needs spare machines: list them as x,y, or give --servers and --workers")
+		}
+		if err := kubeconfig.CheckForRehearsal(t.Kubeconfig); err != nil {
+			return err
+		}
+	}
 	if t.File != "" {
 		if err := t.open(); err != nil {
 			return session.Unchanged(err)
@@ -107,20 +123,26 @@ func Run(ctx context.Context, o session.Options, options Options) (err error) {
 		t.SSHUser = cmp.Or(t.SSHUser, t.saved.Described.SSHUser)
 		choose = append(choose, t.refuseRunning)
 	}
-	saveKubeconfig := func(ctx context.Context) error {
-		return access.SaveKubeconfig(ctx, t.Session, t.Kubeconfig, t.former...)
-	}
 	return t.Execute(ctx, session.Command{ReplacesPrograms: true,
 		Choose: choose,
 		Plan:   []session.Step{t.planOrContinue},
-		Act: []session.Step{t.replaceState, t.installer.StartFirst, t.useSource, t.refuseRehearsal,
-			t.holdVolumes, t.holdContested, t.installer.AddServers, t.reconnectAgents, t.join, saveKubeconfig,
+		Act: []session.Step{t.eraseRehearsals, t.replaceState, t.installer.StartFirst, t.useSource, t.refuseUndeclaredTest,
+			t.holdVolumes, t.holdContested, t.installer.AddServers, t.reconnectAgents, t.join, t.saveKubeconfig,
 			t.takeOver, t.prove, t.conclude},
 		Verify: []session.Step{t.installer.FinishUp},
 	})
 }
 
-// refuseRunning keeps an empty shell variable from turning a rehearsal into the rollback of the original.
+func (t *restore) saveKubeconfig(ctx context.Context) error {
+	if t.Rehearse {
+		if err := kubeconfig.ForgetRehearsals(t.Kubeconfig); err != nil {
+			return err
+		}
+	}
+	return access.SaveKubeconfig(ctx, t.Session, t.Kubeconfig, t.former...)
+}
+
+// refuseRunning keeps an empty shell variable from turning a restore onto other machines into the rollback of the original.
 func (t *restore) refuseRunning(context.Context) error {
 	if len(t.Services(session.Serves)) == 0 {
 		t.Cost("no machines are listed, so the restore goes onto those of the backup: %s", dialogue.Some(machine.Labels(t.Hosts)))
@@ -137,6 +159,9 @@ func (t *restore) open() (err error) {
 	if t.backup.Newer != nil {
 		return t.backup.Newer
 	}
+	if err := t.backup.CheckKind(t.Rehearse); err != nil {
+		return err
+	}
 	t.saved, err = backupcontent.Read(t.backup)
 	return err
 }
@@ -145,10 +170,18 @@ func (t *restore) planOrContinue(ctx context.Context) (err error) {
 	h := t.backup.Header
 	t.Say("the backup is sound: cluster %s, %d objects, saved %s", h.ClusterID, t.backup.Store.View().Len(), h.Created.Format(time.RFC3339))
 	t.machines = machinesOf(t.saved, t.backup.Servers)
+	if t.Rehearse {
+		t.leaveOutShared()
+	}
 	t.planSource(ctx)
-	if t.continued, err = t.begun(ctx); err != nil || t.continued {
-		t.Yes = true // the first run has asked
+	t.continued, err = t.begun(ctx)
+	switch {
+	case err != nil:
 		return err
+	case t.continued:
+		return t.planRepetition(ctx)
+	case t.Rehearse:
+		return session.Steps(ctx, t.plan, t.announceRehearsal)
 	}
 	return session.Steps(ctx, t.plan, t.announce)
 }
@@ -165,9 +198,12 @@ func (t *restore) conclude(ctx context.Context) error {
 	if err := t.Await(ctx, t.Timeout, 1, func() error { return t.installer.Verify(ctx) }); err != nil {
 		return err
 	}
-	if t.continued {
+	switch {
+	case t.Rehearse:
+		t.Say("the rehearsal has the state of %s. Look at it with `%s`", t.backup.Header.Created.Format(time.RFC3339), t.rehearsalCommand("get", "pods", "-A"))
+	case t.continued:
 		t.Say("the interrupted restore is complete; changes since it began are kept")
-	} else {
+	default:
 		t.Say("the cluster is restored to %s", t.backup.Header.Created.Format(time.RFC3339))
 	}
 	return nil
@@ -244,6 +280,9 @@ func (t *restore) awaitLeases(ctx context.Context) error {
 			longest = max(longest, lease)
 		}
 	}
+	if t.Rehearse { // it shares no volume with the original
+		return nil
+	}
 	if longest > 0 {
 		t.Say("waiting %v, until the leases of fenced pods have ended", longest)
 	}
@@ -255,7 +294,6 @@ func (t *restore) restoreFirst(ctx context.Context) error {
 	first := t.First()
 	h := first.Host
 	h.Say("restoring the backup as server %s", first.Name())
-	t.decided.Rehearsal = t.asRehearsal()
 	decided, err := json.Marshal(t.decided)
 	if err != nil {
 		return err
@@ -263,6 +301,11 @@ func (t *restore) restoreFirst(ctx context.Context) error {
 	args := []string{h.Stage + "/sheepctl", "backup", "restore", "backup", "--passphrase-file", "/dev/stdin",
 		"--data-dir", first.DataDir(), "--name", first.Name(),
 		"--advertise", cmp.Or(first.Settings.Get("advertise"), t.address, net.JoinHostPort(h.Address, "9876"))}
+	if t.Rehearse {
+		args = append(args, "--rehearse")
+	} else if !machine.Older(h.Version, firstHoldingRelease) {
+		args = append(args, "--hold-volumes")
+	}
 	if len(t.released) > 0 {
 		args = append(args, "--release-nodes", strings.Join(t.released, ","))
 	}
@@ -273,11 +316,20 @@ func (t *restore) restoreFirst(ctx context.Context) error {
 		args = append(args, "--epoch", strconv.FormatUint(epoch, 10))
 	}
 	restore := remote.Marked{
-		Program: remote.Program{Args: args, Dir: h.Stage, Input: t.Passphrase.Text(), Stdout: "/dev/null"},
+		Program: remote.Program{Args: args, Dir: h.Stage, Input: t.Passphrase.Text()},
 		Path:    first.DataDir() + "/" + machine.RestoreMarker,
 		Text:    t.identity() + "\n" + string(decided),
 	}
-	return machine.Do(ctx, h, remote.RunAndMark, restore)
+	_, err = machine.Stream(ctx, h, remote.RunAndMark, restore, nil, func(r io.Reader) error {
+		output, err := io.ReadAll(r)
+		for line := range strings.Lines(string(output)) { // the others are for a restore by hand
+			if strings.HasPrefix(line, backup.ProtectionsPrefix) {
+				h.Say("%s", line)
+			}
+		}
+		return err
+	})
+	return err
 }
 
 // reconnectAgents gives the agents that have joined a valid token, and the new servers' addresses

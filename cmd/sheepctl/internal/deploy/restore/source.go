@@ -17,7 +17,7 @@ func (t *restore) planSource(ctx context.Context) {
 	t.retarget, err = t.backup.SetOrigin(ctx, *t.S3)
 	if err != nil {
 		t.Cost("volumes and images may not be restored: %v", err)
-	} else if t.retarget != nil {
+	} else if t.retarget != nil && !t.Rehearse {
 		t.Say("the backup schedule gets the target %s at %s, with the given key. Volumes and images are read from "+
 			"there, and new backups go there once the restore is confirmed. If that is a mirror, or the key cannot "+
 			"write, run `sheepctl backup schedule --to` before you confirm", t.S3.URL, t.S3.Endpoint)

@@ -27,6 +27,9 @@ func (t *restore) isListed(m *oldMachine) bool {
 
 // findLost returns the old machines that are neither listed nor respond at their agents' health port.
 func (t *restore) findLost(ctx context.Context) ([]*oldMachine, error) {
+	if t.Rehearse {
+		return slices.Clone(t.machines), nil
+	}
 	absent := slices.DeleteFunc(slices.Clone(t.machines), t.isListed)
 	first, running := t.First().Host, sync.Map{}
 	err := machine.Each(absent, func(m *oldMachine) error {
@@ -48,7 +51,7 @@ func (t *restore) findLost(ctx context.Context) ([]*oldMachine, error) {
 
 // pair chooses the predecessors, the roles and the heirs.
 func (t *restore) pair(ctx context.Context) (err error) {
-	t.decided = decisions{Origin: t.Origin, Epoch: t.backup.Header.Epoch}
+	t.decided = decisions{Rehearses: t.Rehearse, Origin: t.Origin, Epoch: t.backup.Header.Epoch}
 	var lost []*oldMachine
 	if slices.ContainsFunc(t.Hosts, isNew) {
 		if lost, err = t.findLost(ctx); err != nil {

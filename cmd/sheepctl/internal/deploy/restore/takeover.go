@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -30,6 +31,9 @@ import (
 // takeOver runs once all listed machines have joined. The pods of a lost node are bound to it until
 // the last step, so none starts before its node has its labels, images and volumes.
 func (t *restore) takeOver(ctx context.Context) error {
+	if t.Rehearse && len(t.x.Heirs) == 0 { // no node can get the volumes
+		return nil
+	}
 	nodes, err := t.NodeList(ctx)
 	if err != nil {
 		return err
@@ -43,20 +47,25 @@ func (t *restore) takeOver(ctx context.Context) error {
 	}
 	if t.Confirm {
 		confirm := t.First().Sheepctl("cluster", "confirm-restore", "--server=https://"+t.First().Joined.Address)
-		if _, err := t.First().Host.Output(ctx, confirm...); err != nil {
+		out, err := t.First().Host.Output(ctx, confirm...)
+		if err != nil {
 			return err
 		}
 		t.Say("the restore is confirmed")
+		for line := range strings.Lines(out) {
+			if strings.HasPrefix(line, "cronjob ") {
+				t.Say("%s", dialogue.Printable(strings.TrimSpace(line)))
+			}
+		}
 	}
 	t.confirmed = t.Confirm || isConfirmed(nodes.Items, epoch)
-	t.x.Tentative = !t.confirmed
 	var dead []*corev1.Node
 	for _, old := range slices.Sorted(maps.Keys(t.x.Heirs)) {
 		i := slices.IndexFunc(nodes.Items, func(n corev1.Node) bool { return n.Name == old })
 		if i < 0 || t.x.Heirs[old].Name() == old {
 			continue
 		}
-		if t.responds(ctx, old) {
+		if !t.Rehearse && t.responds(ctx, old) {
 			t.Say("warning: node %s has returned, so it keeps its part", old)
 			delete(t.x.Heirs, old)
 			continue
@@ -72,6 +81,9 @@ func (t *restore) takeOver(ctx context.Context) error {
 		return err
 	}
 	if err := t.followSwitches(ctx, epoch); err != nil {
+		return err
+	}
+	if err := t.releaseVolumes(ctx); err != nil {
 		return err
 	}
 	if err := t.x.MoveVolumes(ctx, transfer.HasHeir); err != nil {
@@ -108,6 +120,7 @@ func (t *restore) removeNode(ctx context.Context, node *corev1.Node) error {
 	switch {
 	case err != nil:
 		return err
+	case t.Rehearse: // its volumes are the original's business
 	case len(held) > 0 && !t.confirmed:
 		t.x.Missing = append(t.x.Missing, fmt.Sprintf("node %s stays, because its CSI volumes cannot move before the restore is confirmed: %s", node.Name, dialogue.Some(held)))
 		t.kept = append(t.kept, node.Name)
@@ -148,25 +161,36 @@ func (t *restore) replacePods(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// prove waits for what the backup's cluster had, and returns what is missing.
-func (t *restore) prove(ctx context.Context) error {
-	x, long, short := t.x, t.Timeout, min(t.Timeout, access.VIPTimeout)
+// proveWorkloads waits for the volumes, and for as many ready pods as are given. It notes what is missing.
+func (t *restore) proveWorkloads(ctx context.Context, expected []corev1.Pod) error {
+	x, long := t.x, t.Timeout
 	if !slices.ContainsFunc(t.Hosts, func(h *machine.Host) bool { return machine.Listed(h.Services[layout.Agent]) }) {
-		long = short // only workers that return by themselves can run pods
+		long = min(long, access.VIPTimeout) // only workers that return by themselves can run pods
 	}
-	err := errors.Join(
+	return errors.Join(
 		x.Prove(ctx, "the volumes", t.Timeout, x.CheckVolumes),
 		x.Prove(ctx, "the replicated volumes", t.Timeout, t.checkReplicas),
 		x.Prove(ctx, "the copies of replicated volumes", long, t.checkCopies),
 		x.Prove(ctx, "the workloads", long, func(ctx context.Context) ([]transfer.Result, error) {
-			return x.CheckWorkloads(ctx, t.saved.Pods, t.believer(ctx))
+			return x.CheckWorkloads(ctx, expected, t.believer(ctx))
 		}),
+	)
+}
+
+// prove waits for what the backup's cluster had, and returns what is missing.
+func (t *restore) prove(ctx context.Context) error {
+	if t.Rehearse {
+		return t.proveRehearsal(ctx)
+	}
+	x, short := t.x, min(t.Timeout, access.VIPTimeout)
+	err := errors.Join(
+		t.proveWorkloads(ctx, t.saved.Pods),
 		x.Prove(ctx, "the API", short, t.checkAPIAddress),
 		x.Prove(ctx, "the VIPs", short, t.checkVIPs),
 		x.Prove(ctx, "the sites", short, func(ctx context.Context) ([]transfer.Result, error) { return x.CheckSites(ctx, t.saved.Sites) }),
 	)
 	t.Show(x.Members.PlanDistances(x.Filled))
-	if len(t.saved.Grants) > 0 {
+	if t.revivesGrants {
 		t.Say("%s", t.grantWarning())
 	}
 	return cmp.Or(err, transfer.ListMissing("the servers are restored, but this is missing:", slices.Concat(x.Lost, x.Missing)))

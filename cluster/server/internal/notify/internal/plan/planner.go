@@ -59,7 +59,7 @@ type Input struct {
 	NoHeartbeats bool
 	// Maintenance says that a drill or an operation on the machines is running.
 	Maintenance bool
-	// Paused stops everything: the cluster may be a test copy with the original's targets.
+	// Paused stops everything: the cluster was restored, and its original may still use the targets.
 	Paused bool
 	Epoch  uint64
 	// Event is announced once for each EventID.

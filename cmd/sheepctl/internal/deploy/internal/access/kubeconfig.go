@@ -87,6 +87,11 @@ func chooseAddress(ctx context.Context, r *session.Session, name string, cluster
 	return err
 }
 
+// RespondsHere reports whether this machine reaches a server of a CA at an address.
+func RespondsHere(ctx context.Context, r *session.Session, address string, ca []byte) bool {
+	return shakeHands(ctx, r, address, machine.Trusting(ca)) == nil
+}
+
 func shakeHands(ctx context.Context, r *session.Session, address string, config *tls.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

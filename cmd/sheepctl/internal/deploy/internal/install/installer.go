@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 	"github.com/shepherd-project/shepherd/cmd/internal/support"
@@ -279,6 +280,9 @@ func (in *Installer) FinishUp(ctx context.Context) error {
 	epoch, err := pending.Epoch(nodes)
 	if err = errors.Join(err, in.ReadRemovals(ctx, first)); err != nil {
 		return err
+	}
+	if pki.IsRehearsal(first.Joined.ClusterID) {
+		epoch = 0 // nothing is to be confirmed
 	}
 	for _, task := range pending.Find(epoch, nodes.Items, in.Removals) {
 		in.Say("pending: %s. Next, %s", task.Message, task.Remedy)

@@ -42,6 +42,8 @@ type Host struct {
 	Bin            string // the directory of its programs, if it has units
 	Packager       string // deb or rpm, if they belong to a package
 	Services       map[layout.Role]*Service
+	// EndedRehearsal is the ID of a rehearsal that the command has yet to erase. Its volumes count for nothing.
+	EndedRehearsal string
 
 	Stage   string // the run's directory there, once it is made
 	Version string // of the programs in it; empty before the upload

@@ -51,8 +51,6 @@ type Transfer struct {
 	// HasAsked reports whether a restore has read a node's disks. It is nil in other commands.
 	HasAsked func(node string) bool
 	Later    map[string]string // the advice for each claim that may have newer data than its backup
-	// Tentative says that the cluster may be a rehearsal, whose nodes succeed no others.
-	Tentative bool
 
 	Members   MemberData
 	Undecided map[string]*members.Set // the sets of the claims for which the operator must choose

@@ -22,6 +22,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/objects"
@@ -125,9 +126,20 @@ func Arrived(ctx context.Context, volumes []LocalVolume) (map[string]bool, error
 			}
 			listings[v.Heir] = names
 		}
-		present[v.Name] = slices.Contains(listings[v.Heir], v.Name)
+		present[v.Name] = slices.Contains(listings[v.Heir], v.Name) && v.Heir.Host.EndedRehearsal == ""
 	}
 	return present, nil
+}
+
+// refuseRehearsed keeps what a rehearsal has left on an heir from becoming a claim's data.
+func refuseRehearsed(ctx context.Context, v LocalVolume) error {
+	h, dir := v.Heir.Host, VolumeDirOn(v.Heir)
+	label := dir + "/" + volumemove.LabelDir + "/" + v.Name
+	text, err := h.Read(ctx, label)
+	if err == nil && volumemove.ParseLabel(text).Origin.Rehearsal {
+		return fmt.Errorf("%s has a rehearsal's copy of %s: run `rm -r %s/%s %s` there", h.Label, v, dir, v.Name, label)
+	}
+	return err
 }
 
 // Catalog lists the volume backups, the newest first.
@@ -161,7 +173,7 @@ func (x *Transfer) MoveCopied(ctx context.Context, v LocalVolume) error {
 func (x *Transfer) pin(ctx context.Context, v LocalVolume, origin volumemove.Origin) error {
 	node := origin.At.Node
 	annotations := map[string]string{handover.MovedFrom: v.Old}
-	if origin.At != v.Place() && !x.Tentative {
+	if origin.At != v.Place() {
 		follow := origin.Following
 		if origin.Filled.IsZero() {
 			follow = origin.Replacing
@@ -185,6 +197,11 @@ func (x *Transfer) MoveVolumes(ctx context.Context, which func(LocalVolume) bool
 	for _, v := range volumes {
 		if !which(v) {
 			continue
+		}
+		if !v.Stays && !pki.IsRehearsal(x.First().Joined.ClusterID) {
+			if err := refuseRehearsed(ctx, v); err != nil {
+				return err
+			}
 		}
 		isOnHeir := resource.NodeOfVolume(v.PersistentVolume) == v.Heir.Name()
 		cameFromOld := v.Annotations[handover.MovedFrom] == v.Old
