@@ -291,9 +291,10 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 	g.Go("pods", c.podSync.Run)
 }
 
-// networkConditions returns the Node's reports about load balancers, and about the paths to other nodes.
+// networkConditions returns the Node's reports about load balancers, its addresses, and the paths to other nodes.
 func (c *components) networkConditions() map[corev1.NodeConditionType]*corev1.NodeCondition {
 	conditions := c.lbSync.Conditions()
 	conditions[wire.ConditionPodPaths] = c.netSync.PathCondition()
+	conditions[netsync.ConditionAddresses] = c.netSync.AddressCondition()
 	return conditions
 }

@@ -121,9 +121,9 @@ func linkIs(key expr.MetaKey, prefix string) nft.Rule {
 }
 
 func nodeSpans(nodes []NodeRoute) []service.Span {
-	hosts := make([]netip.Prefix, len(nodes))
+	addresses := make([]netip.Addr, len(nodes))
 	for i, n := range nodes {
-		hosts[i] = netip.PrefixFrom(n.NodeIP, n.NodeIP.BitLen())
+		addresses[i] = n.NodeIP
 	}
-	return merge(hosts)
+	return hostSpans(addresses)
 }

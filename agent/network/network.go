@@ -140,8 +140,9 @@ type Manager struct {
 	noFirewall atomic.Bool // none was found, so packets need no mark
 
 	tableMu       sync.Mutex
-	nodes         []NodeRoute // as last given to SyncRoutes
-	nodesKnown    bool        // SyncRoutes was called
+	nodes         []NodeRoute   // as last given to SyncRoutes
+	nodeAddresses nodeAddresses // as last given to SetNodeAddresses
+	nodesKnown    bool          // SyncRoutes was called
 	services      Services
 	policies      Policies
 	dnsFilter     DNSFilter

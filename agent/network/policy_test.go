@@ -34,6 +34,7 @@ func (r ruled) Plan(pods map[string]netip.Addr) *policy.Plan {
 // told so, on the way out and on the way in, through a Service too.
 func TestPolicies(t *testing.T) {
 	p := newPair(t)
+	p.a.cfg.MasqueradeExempt = []netip.Prefix{prefix("203.0.113.0/24")} // the street may connect to pods
 	rules := ruled{policy.NewState()}
 	p.a.UsePolicies(rules)
 	p.b.UsePolicies(rules)

@@ -3,6 +3,7 @@ package network
 import (
 	"context"
 	"net"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -21,6 +22,8 @@ func mtuOf(t *testing.T, pod netns.NsHandle) int {
 
 func TestPodMTUFollowsTheUplink(t *testing.T) {
 	p := newPair(t)
+	p.a.cfg.MasqueradeExempt = []netip.Prefix{prefix("203.0.113.0/24")} // the street may connect to pods
+	p.sync(t)
 	// The other end keeps 1500, and its larger packets vanish without ICMP.
 	shell(t, p.street, "ip link set street gso_max_segs 1")
 	shell(t, p.nsA, "ip link set street mtu 1450")

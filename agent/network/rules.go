@@ -38,6 +38,8 @@ type rules struct {
 	keepalives bool
 	// nodes are the addresses of the other nodes.
 	nodes []service.Span
+	// nodeAddresses are all others that they may send from.
+	nodeAddresses nodeAddresses
 	// usesRoutedAddress is set if the node itself uses the second address of podCIDR; see ensureSource.
 	usesRoutedAddress bool
 	// tunnelPort is WireGuard's, 0 without a tunnel.

@@ -140,6 +140,7 @@ func (s *stack) syncTable() (done bool, err error) {
 		return false, nil
 	}
 	r := planRules(own, s.nodes, s.cfg.MasqueradeExempt, s.router)
+	r.nodeAddresses = s.nodeAddresses
 	r.usesRoutedAddress = s.tunnel.port != 0 || slices.Contains(s.addresses, routedAddress(own))
 	r.localPods, r.bridges, r.noFIB, r.blocked = s.ipam.addresses(), s.bridges, s.noFIB, s.blockedPods()
 	r.tunnelPort, r.noFirewall, r.proxyPorts = s.tunnel.port, s.noFirewall.Load(), s.listProxyPorts()

@@ -16,6 +16,9 @@ import (
 // tableName is that of the table that each family has in the kernel.
 const tableName = "shepherd"
 
+// setExempt has all pods, and the networks of Config.MasqueradeExempt.
+const setExempt = "exempt"
+
 // Priorities of the kernel's hooks, where other programs expect translations and
 // filters.
 const (
@@ -33,14 +36,14 @@ var loopback = netip.MustParsePrefix("127.0.0.0/8")
 //	prerouting   DNAT from a Service to one of its endpoints
 //	output       the same for the node's own processes
 //	postrouting  SNAT and masquerading
-//	forward      drops transit traffic, and enforces NetworkPolicies
+//	forward      drops transit traffic and outsiders' connections, and enforces NetworkPolicies
 //
 // The three NAT chains see only the first packet of a connection. The add methods describe further chains.
 func (r *rules) table() *nft.Table {
 	address := []nft.Type{r.family.Address()}
 	t := &nft.Table{Sets: append(append(r.plan.Sets(), r.policies.Sets...),
 		nft.Set{Name: policy.SetPods, Key: address, Interval: true, Elements: service.Intervals(r.family, r.pods)},
-		nft.Set{Name: "exempt", Key: address, Interval: true, Elements: service.Intervals(r.family, r.exempt)},
+		nft.Set{Name: setExempt, Key: address, Interval: true, Elements: service.Intervals(r.family, r.exempt)},
 		nft.Set{Name: "bridges", Key: []nft.Type{nft.Link, nft.Link}, Elements: bridgePairs(r.bridges)},
 		nft.Set{Name: "self", Key: slices.Concat(address, address), Elements: hairpinPairs(r.localPods)},
 	)}
@@ -49,8 +52,9 @@ func (r *rules) table() *nft.Table {
 		nft.Chain{Name: "output", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_LOCAL_OUT, Priority: beforeRouting}, Rules: r.output()},
 		nft.Chain{Name: "postrouting", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_POST_ROUTING, Priority: afterRouting}, Rules: append(r.proxySource(), r.snat()...)},
 		nft.Chain{Name: "origin", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeTracking}, Rules: append(slices.Concat(r.noDiscovery(), r.reversePathFilter()), r.refuseTCPProbes(), r.onlyProbes())},
-		nft.Chain{Name: "forward", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_FORWARD}, Rules: slices.Concat([]nft.Rule{clampMSS()}, r.forwardDNS(), r.dropUntranslated(), r.transitFilter(), r.policyFilter())},
+		nft.Chain{Name: "forward", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_FORWARD}, Rules: slices.Concat([]nft.Rule{clampMSS()}, r.forwardDNS(), r.dropUntranslated(), r.transitFilter(), r.podIPFilter(), r.policyFilter())},
 	)
+	r.addOutsiders(t)
 	r.addLoopback(t)
 	r.addUntracked(t)
 	r.addBlocked(t)
@@ -69,7 +73,7 @@ func (r *rules) prerouting() []nft.Rule {
 		local = append(local, append(addressIn(destinationAt, loopback), &expr.Verdict{Kind: expr.VerdictAccept}))
 	}
 	dispatch := []nft.Rule{slices.Concat(addressIn(sourceAt, r.podCIDR), r.fronts().Lead(service.SetInside)), r.fronts().Lead(service.SetFronts)}
-	return slices.Concat(local, r.resetProbes(), r.sourceRangeFilter(), dispatch, r.rejectUnknownServices())
+	return slices.Concat(local, r.resetProbes(), r.frontendFilter(), r.sourceRangeFilter(), dispatch, r.rejectUnknownServices())
 }
 
 func (r *rules) output() []nft.Rule {
@@ -97,7 +101,7 @@ func (r *rules) snat() []nft.Rule {
 	list := []nft.Rule{
 		// Hairpin: a pod would not send its reply to its own address through the node.
 		slices.Concat(r.isHairpin(), sourceNAT([...]netip.Addr{gateway, hairpin6}[r.family])),
-		slices.Concat(addressIn(sourceAt, r.podCIDR), r.notIn(destinationAt, "exempt"), masquerade),
+		slices.Concat(addressIn(sourceAt, r.podCIDR), r.notIn(destinationAt, setExempt), masquerade),
 	}
 	// An external client's request is forwarded to an endpoint on another node. That endpoint would reply
 	// directly, from an address that the client does not expect. Masquerading brings the reply back

@@ -105,6 +105,7 @@ func TestFindings(t *testing.T) {
 		"failed dns node/w0":            func(e *State) { e.node(0).ClusterDNS = wire.Probe{Failed: true} },
 		"unknown dns-upstream node/w0":  func(e *State) { e.node(0).UpstreamDNS = wire.Probe{} },
 		"failed pod-network node/w0":    func(e *State) { e.node(0).Peers[0] = wire.Probe{Target: "w1", Failed: true} },
+		"warning pod-network node/w0":   func(e *State) { e.node(0).RefusedSources = []string{"192.0.2.9"} },
 		"unknown pod-network node/w0":   func(e *State) { e.node(0).Peers = nil },
 		"failed node node/w0":           func(e *State) { e.Nodes[0].Status.Conditions = nil },
 		"failed node node/w1": func(e *State) {

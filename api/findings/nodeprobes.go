@@ -28,8 +28,24 @@ func checkUpstreamDNS(v *view, out *results) {
 func checkPodNetwork(v *view, out *results) {
 	for _, n := range respondingNodes(v, out) {
 		judgePodNetwork(v, out, n)
+		judgeRefusedSources(out, n)
 	}
 	v.pathFault().report(out)
+}
+
+// judgeRefusedSources only warns: the source may be a stranger, whom the node refuses as it should.
+func judgeRefusedSources(out *results, n *node) {
+	c := out.about(n.subject).variant("refused")
+	sources := n.Node.RefusedSources
+	switch {
+	case n.Node.RefusedSourcesError != "":
+		c.because(n.Node.RefusedSourcesError).add(Unknown, "not checked: the sources that it has refused cannot be read", agentLog)
+	case len(sources) > 0:
+		f := c.add(Warning, "in the last hour it has refused connections to cluster IPs or pod IPs from "+some(sources),
+			"if you route the cluster's CIDRs from there on purpose, add that network to --masquerade-exempt on all agents. "+
+				"Otherwise no action is needed")
+		f.Effect = "those machines do not reach Services and pods by their internal addresses"
+	}
 }
 
 func probe(c topic, p wire.Probe, failure Status, remedy string) {

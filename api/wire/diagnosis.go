@@ -126,6 +126,10 @@ type NodeDiagnosis struct {
 	UpstreamDNS Probe   `json:"upstreamDNS"`
 	Peers       []Probe `json:"peers"` // pod traffic to each other node
 	PeersError  string  `json:"peersError,omitempty"`
+	// RefusedSources are the IPs outside the cluster that have tried to connect to a cluster IP or a pod IP through
+	// the node in the last hour.
+	RefusedSources      []string `json:"refusedSources,omitempty"`
+	RefusedSourcesError string   `json:"refusedSourcesError,omitempty"`
 }
 
 // Probe is the result of one attempt to reach something. Neither Passed nor Failed is set if

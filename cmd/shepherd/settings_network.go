@@ -12,7 +12,7 @@ func (s *settings) networkFlags(f *pflag.FlagSet) {
 	f.Var(&ipPair[netip.Addr]{&a.NodeExternalIP, &a.SecondaryNodeExternalIP, parseNodeIP}, "node-external-ip", "public IP of this node, or one of each family, also behind 1:1 NAT; Ingresses and load balancers list it instead of the node IP")
 	f.StringVar(&a.FloatingIPProgram, "floating-ip-program", "", "program that makes your provider route a VIP to this machine; a new owner runs it as root, with the VIP as its argument (default: VIPs move by ARP)")
 	f.DurationVar(&a.FloatingIPTimeout, "floating-ip-timeout", a.FloatingIPTimeout, "timeout for one run of --floating-ip-program")
-	f.IPNetSliceVar(&a.MasqueradeExempt, "masquerade-exempt", nil, "CIDRs that pods reach without masquerading (SNAT); they need a route to the pod CIDR")
+	f.IPNetSliceVar(&a.MasqueradeExempt, "masquerade-exempt", nil, "CIDRs outside the cluster that may connect to cluster IPs and pod IPs, and that pods reach without masquerading (SNAT); they need a route to the pod CIDR")
 	f.IntVar(&a.PodMTU, "pod-mtu", 0, "MTU of the pods' interfaces (default: the smallest of the uplink and the paths to other nodes)")
 	f.StringVar(&a.PodTunnel, "pod-tunnel", "auto", "when pod traffic between nodes uses WireGuard: auto (where pod IPs are not routable) or always")
 	f.StringVar(&a.HostFirewall, "host-firewall", "auto", "auto: keep a rule that accepts the cluster's traffic in each default-deny chain of the host's firewall; off: leave it alone")

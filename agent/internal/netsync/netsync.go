@@ -44,7 +44,7 @@ type Config struct {
 
 	// Routes triggers a sync of the routes. The Syncer kicks it too.
 	Routes chan struct{}
-	// NodeStatus is kicked when the node's WireGuard endpoint has changed.
+	// NodeStatus is kicked when the node's WireGuard endpoint or its addresses have changed.
 	NodeStatus chan<- struct{}
 	// OnPodCIDR is called once the node's pod CIDR is configured.
 	OnPodCIDR func()

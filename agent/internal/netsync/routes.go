@@ -3,6 +3,7 @@ package netsync
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"net/netip"
@@ -31,6 +32,7 @@ type routeSyncer struct {
 	services *Services
 
 	configured []netip.Prefix // the pod CIDRs
+	addresses  string         // of the machine, as last seen
 	lastError  string
 }
 
@@ -61,7 +63,8 @@ func (w *routeSyncer) sync(ctx context.Context) {
 	w.observer.setNodes(nodes, others)
 	fresh := w.configure(podCIDRs(own))
 	offered := w.cfg.Network.TunnelOffer()
-	w.logError(ctx, w.cfg.Network.SyncRoutes(ctx, routes))
+	errAddresses := w.exchangeAddresses(nodes, own)
+	w.logError(ctx, errors.Join(errAddresses, w.cfg.Network.SyncRoutes(ctx, routes)))
 	if w.cfg.Network.TunnelOffer() != offered {
 		loop.Kick(w.cfg.NodeStatus)
 	}

@@ -35,6 +35,13 @@ func (s *Server) serveDiagnosis(w http.ResponseWriter, r *http.Request) {
 	if d.Peers, err = s.diagnosePeers(r.Context()); err != nil {
 		d.PeersError = err.Error()
 	}
+	refused, err := s.cfg.Network.RefusedSources()
+	if err != nil {
+		d.RefusedSourcesError = err.Error()
+	}
+	for _, source := range refused {
+		d.RefusedSources = append(d.RefusedSources, source.String())
+	}
 	probes.Wait()
 	d.Sent = time.Now()
 	w.Header().Set("Content-Type", "application/json")

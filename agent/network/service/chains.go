@@ -15,13 +15,15 @@ import (
 
 // Names of sets and chains.
 const (
-	SetFronts        = "services"
-	SetInside        = "inside"
-	setEndpoints     = "endpoints"
-	setDeniedSources = "strangers"
-	setRefused       = "refused"
-	chainRefuse      = "refuse"
-	chainPassthrough = "leave"
+	SetFronts            = "services"
+	SetInside            = "inside"
+	SetClusterIPs        = "cluster-ips"
+	setDeniedAtNodePorts = "port-strangers"
+	setEndpoints         = "endpoints"
+	setDeniedSources     = "strangers"
+	setRefused           = "refused"
+	chainRefuse          = "refuse"
+	chainPassthrough     = "leave"
 )
 
 // Sets returns the plan's elements in their sets.
@@ -36,6 +38,8 @@ func (p *Plan) Sets() []nft.Set {
 		{Name: SetInside, Key: front, Verdicts: true, Counted: true, Elements: p.Inside},
 		{Name: setEndpoints, Key: append(front, nft.Number), Data: []nft.Type{address, nft.Port}, Elements: p.Endpoints},
 		{Name: setDeniedSources, Key: append(front, address), Interval: true, Elements: p.Strangers},
+		{Name: setDeniedAtNodePorts, Key: append(front, address), Interval: true, Elements: p.NodePortStrangers},
+		{Name: SetClusterIPs, Key: []nft.Type{address}, Elements: p.ClusterIPs},
 		{Name: setRefused, Key: []nft.Type{nft.Number}, Verdicts: true, Elements: refused},
 	}, p.sessionSets...)
 }

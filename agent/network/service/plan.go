@@ -47,7 +47,11 @@ type Plan struct {
 	Endpoints []nft.Element
 	// Strangers are the source ranges outside a frontend's loadBalancerSourceRanges.
 	Strangers []nft.Element
-	Chains    []nft.Chain
+	// NodePortStrangers are the same for the node ports of those Services. They do not apply to nodes and pods.
+	NodePortStrangers []nft.Element
+	// ClusterIPs has those of all Services.
+	ClusterIPs []nft.Element
+	Chains     []nft.Chain
 	// API is the frontend of the Service default/kubernetes, Servers are its targets.
 	API     Front
 	Servers []Target
@@ -105,6 +109,7 @@ func (p *planner) plan() *Plan {
 	p.out.Endpoints = make([]nft.Element, 0, 4*len(byAge))
 	p.out.affinity, p.out.Silent = affinity{}, node.Silent
 	for _, s := range byAddress { // which spares most of the sorting below
+		p.out.ClusterIPs = append(p.out.ClusterIPs, nft.At(s.clusterIP(p.family)).Element())
 		for i := range s.Ports {
 			p.internal(s, &s.Ports[i])
 		}
@@ -126,7 +131,8 @@ func (p *planner) plan() *Plan {
 	}
 	p.nodeBalancers(byAge)
 	p.out.Fronts, p.out.Inside, p.out.Endpoints = nft.Sort(p.out.Fronts), nft.Sort(p.out.Inside), nft.Sort(p.out.Endpoints)
-	p.out.Strangers = nft.Sort(p.out.Strangers)
+	p.out.Strangers, p.out.NodePortStrangers = nft.Sort(p.out.Strangers), nft.Sort(p.out.NodePortStrangers)
+	p.out.ClusterIPs = nft.Sort(p.out.ClusterIPs)
 	sets, recording := p.out.affinity.recording(Rules{p.family})
 	p.out.sessionSets, p.out.Chains = sets, append(chainsFor(p.family, p.chains), recording...)
 	state.slots[p.family] = p.slots
@@ -200,8 +206,13 @@ func (p *planner) external(s *Service, port *Port, fronts []Front) {
 	targets := p.targets(s, port, s.ExternalLocal)
 	for _, f := range fronts {
 		p.add(&p.out.Fronts, f, targets, s, 0)
-		if s.Callers != nil && p.isBalancer(s, f) {
+		switch {
+		case s.Callers == nil:
+		case p.isBalancer(s, f):
 			p.restrictSources(f, s.Callers)
+		case f.Port == port.NodePort && slices.Contains(p.addresses, f.IP):
+			admitted := slices.Concat(s.Callers, s.BalancerSources)
+			p.out.NodePortStrangers = append(p.out.NodePortStrangers, p.strangersAt(f, admitted)...)
 		}
 	}
 	if s.ExternalLocal {
@@ -237,10 +248,16 @@ func (p *planner) restrictSources(f Front, sources []netip.Prefix) {
 			break
 		}
 	}
-	for _, s := range Except(netip.PrefixFrom(p.family.Unspecified(), 0), sources) {
+	p.out.Strangers = append(p.out.Strangers, p.strangersAt(f, sources)...)
+}
+
+// strangersAt returns an element for each range of clients outside the admitted ones.
+func (p *planner) strangersAt(f Front, admitted []netip.Prefix) (strangers []nft.Element) {
+	for _, s := range Except(netip.PrefixFrom(p.family.Unspecified(), 0), admitted) {
 		first, last := s.Ends()
-		p.out.Strangers = append(p.out.Strangers, f.key().Address(first).With(nft.At(last)))
+		strangers = append(strangers, f.key().Address(first).With(nft.At(last)))
 	}
+	return strangers
 }
 
 func (p *planner) hostPort(h *HostPort) {

@@ -80,8 +80,13 @@ func Reduce(s *corev1.Service, external bool) *Service {
 		}
 	}
 	reduceBalancer(s, out)
-	if ranges := s.Spec.LoadBalancerSourceRanges; len(ranges) > 0 {
+	if ranges := s.Spec.LoadBalancerSourceRanges; len(ranges) > 0 && s.Spec.Type == corev1.ServiceTypeLoadBalancer {
 		out.Callers = parseSourceRanges(ranges)
+		for _, in := range s.Status.LoadBalancer.Ingress {
+			if ip, ok := parse(in.IP); ok {
+				out.BalancerSources = append(out.BalancerSources, netip.PrefixFrom(ip, ip.BitLen()))
+			}
+		}
 	}
 	for i := range s.Spec.Ports {
 		p := &s.Spec.Ports[i]

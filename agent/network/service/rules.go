@@ -48,9 +48,14 @@ func (r Rules) loadOriginal() nft.Rule {
 func (r Rules) loadClient() expr.Any { return r.Family.Load(nft.Source, r.regLast()) }
 
 // Guard rejects clients outside a frontend's loadBalancerSourceRanges.
-func (r Rules) Guard() nft.Rule {
+func (r Rules) Guard() nft.Rule { return r.guard(setDeniedSources) }
+
+// GuardNodePorts does the same for the node ports of those Services.
+func (r Rules) GuardNodePorts() nft.Rule { return r.guard(setDeniedAtNodePorts) }
+
+func (r Rules) guard(denied string) nft.Rule {
 	return append(r.Load(nft.Destination), r.loadClient(),
-		&expr.Lookup{SourceRegister: regKey, SetName: setDeniedSources},
+		&expr.Lookup{SourceRegister: regKey, SetName: denied},
 		&expr.Verdict{Kind: expr.VerdictGoto, Chain: chainRefuse})
 }
 

@@ -35,9 +35,12 @@ type Service struct {
 	Alias                 string       // spec.externalName
 	Balancers             []netip.Addr // addresses of the load balancer
 	// Callers is spec.loadBalancerSourceRanges. Nil admits all clients.
-	Callers  []netip.Prefix
-	External []netip.Addr // spec.externalIPs
-	Ports    []Port
+	Callers []netip.Prefix
+	// BalancerSources are the load balancer's own addresses, if there are Callers. One outside the cluster may
+	// forward to the node ports from those, and check their health.
+	BalancerSources []netip.Prefix
+	External        []netip.Addr // spec.externalIPs
+	Ports           []Port
 	// Sticky is set for ClientIP session affinity.
 	Sticky bool
 	// StickySeconds is how long a session lasts after its latest connection. With 0 there are no
