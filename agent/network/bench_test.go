@@ -92,7 +92,7 @@ func chained(count int) *nft.Table {
 		}}})
 	}
 	t.Chains = append(t.Chains, nft.Chain{Name: "prerouting", Hook: &nft.Hook{Type: "nat", Number: unix.NF_INET_PRE_ROUTING, Priority: beforeRouting},
-		Rules: []nft.Rule{service.Lead("services")}})
+		Rules: []nft.Rule{service.Rules{}.Lead("services")}})
 	t.Sets[0].Elements = nft.Sort(t.Sets[0].Elements)
 	return t
 }

@@ -72,9 +72,9 @@ func (r *rules) addLoopback(t *nft.Table) {
 	t.Sets = append(t.Sets, localPairs, nft.Set{Name: setLoopback, Key: []nft.Type{nft.Address, nft.Protocol, nft.Port}, Elements: ports})
 	t.Chains = append(t.Chains,
 		nft.Chain{Name: "away", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_LOCAL_OUT, Priority: beforeAll}, Rules: []nft.Rule{
-			slices.Concat(addressIn(destinationAt, host), service.From(setLoopback), loadPair(sourcePortAt, destinationPortAt),
+			slices.Concat(addressIn(destinationAt, host), service.Rules{}.From(setLoopback), loadPair(sourcePortAt, destinationPortAt),
 				nft.Rule{&expr.Dynset{SrcRegKey: 8, SetName: localPairs.Name, Operation: unix.NFT_DYNSET_OP_UPDATE}}),
-			slices.Concat(addressIn(sourceAt, host), service.To(setLoopback), loadPair(destinationPortAt, sourcePortAt),
+			slices.Concat(addressIn(sourceAt, host), service.Rules{}.To(setLoopback), loadPair(destinationPortAt, sourcePortAt),
 				nft.Rule{&expr.Lookup{SourceRegister: 8, SetName: localPairs.Name, Invert: true}}, writeAddress(sourceAt, gateway))}},
 		nft.Chain{Name: "home", Hook: &nft.Hook{Type: "filter", Number: unix.NF_INET_LOCAL_IN, Priority: afterAll}, Rules: []nft.Rule{
 			append(append(addressIn(sourceAt, loopback), addressIn(destinationAt, netip.PrefixFrom(gateway, 32))...), writeAddress(destinationAt, localhost)...)}},

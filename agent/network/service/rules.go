@@ -106,18 +106,3 @@ func (r Rules) translateBy(set string) nft.Rule {
 		&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(r.Family.Number()), RegAddrMin: to, RegProtoMin: to + r.Family.Registers()},
 	}
 }
-
-// Guard is [Rules.Guard] for IPv4.
-func Guard() nft.Rule { return Rules{}.Guard() }
-
-// To is [Rules.To] for IPv4.
-func To(set string) nft.Rule { return Rules{}.To(set) }
-
-// From is [Rules.From] for IPv4.
-func From(set string) nft.Rule { return Rules{}.From(set) }
-
-// Lead is [Rules.Lead] for IPv4.
-func Lead(set string) nft.Rule { return Rules{}.Lead(set) }
-
-// Translated is [Rules.Translated] for IPv4.
-func Translated(inside bool) nft.Rule { return Rules{}.Translated(inside) }
