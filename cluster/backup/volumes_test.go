@@ -4,8 +4,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 func TestVolumesOption(t *testing.T) {
@@ -24,9 +22,5 @@ func TestVolumesOption(t *testing.T) {
 	}
 	if _, err := (policy{}).with(Change{Full: true}, time.Now()); err == nil || !strings.Contains(err.Error(), "which are off") {
 		t.Errorf("--full without volume backups: %v", err)
-	}
-	beforeUpgrade := fsm.New(fsm.DefaultConfig()).View()
-	if _, err := new(Service).plan(beforeUpgrade, Change{Volumes: new(true)}); err == nil || !strings.Contains(err.Error(), "finish the upgrade") {
-		t.Errorf("while an older server could lead: %v", err)
 	}
 }

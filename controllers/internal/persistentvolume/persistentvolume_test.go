@@ -245,8 +245,8 @@ func TestVolumesAreMadeWhereTheirClassAllows(t *testing.T) {
 	})
 }
 
-// A claim in use stays until its pod has gone. Then the volume goes, once its node has removed
-// the data.
+// A claim in use stays until its pod has gone. A volume that no node has created is not kept:
+// it goes once its node has reported that no data is left.
 func TestDeletedClaim(t *testing.T) {
 	storageCluster(t, func(t *testing.T, c *plantest.Cluster) {
 		claim, pod := plantest.Create(c, plantest.Claim("data", volumeutil.LocalClass, "1Gi")), plantest.Create(c, plantest.PodWithClaim("user", "data"))
@@ -270,8 +270,6 @@ func TestDeletedClaim(t *testing.T) {
 		if c.Exists(claim) {
 			t.Error("the claim is still there")
 		}
-		plantest.Remove(c, v)
-		c.Settle(Plan)
 		if got := plantest.Read(c, v).Finalizers; len(got) != 1 || got[0] != resource.FinalizerLocalData {
 			t.Errorf("the volume waits for %v", got)
 		}
