@@ -70,7 +70,7 @@ const (
 		./cluster ./cluster/port ./cluster/join ./cluster/server/... ./cluster/internal/link ./cluster/internal/detector
 		./cluster/backup ./cluster/backup/internal/bucket ./cluster/backup/internal/restic
 		./controllers/internal/issuer/internal/task ./cmd/sheepctl/internal/deploy/... ./cmd/sheepctl/internal/failover
-		./cmd/sheepctl/internal/apiclient ./cmd/sheepctl/internal/ui`
+		./cmd/sheepctl/internal/apiclient ./cmd/sheepctl/internal/ui ./cmd/shepherd/internal/hostcheck`
 	agentHTTP = `./agent/image ./agent/probe ./agent/remote ./agent/upstream ./agent/internal/imagecopy
 		./agent/internal/kubeletport ./agent/internal/netsync ./agent/internal/nodeapi ./agent/internal/proxy
 		./agent/internal/proxysync ./agent/internal/restic`

@@ -170,7 +170,7 @@ func (p *project) checkNewestGo(t *testing.T) {
 	for _, file := range p.files.paths {
 		pkg := p.packages[path.Dir(file)]
 		isProduct := path.Ext(file) == ".go" && !strings.HasSuffix(file, "_test.go") && !strings.HasPrefix(file, "scripts/")
-		if !isProduct || pkg == nil || len(pkg.tests) == 0 || path.Base(file) == "deprecated.go" {
+		if !isProduct || pkg == nil || len(pkg.tests) == 0 {
 			continue
 		}
 		covered := slices.ContainsFunc(newest(ci), func(t tier) bool { return t.has(pkg.dir) })
