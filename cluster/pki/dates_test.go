@@ -9,7 +9,7 @@ import (
 )
 
 func TestWhichDatesAServerChecks(t *testing.T) {
-	ca := newCA(t)
+	ca := testCA(t)
 	for role, want := range map[Role][2]error{
 		RoleServer: {nil, nil}, RoleAdmin: {nil, ErrExpired}, RoleAgent: {ErrNotYet, ErrExpired}, RoleUser: {ErrNotYet, ErrExpired},
 	} {
@@ -24,7 +24,7 @@ func TestWhichDatesAServerChecks(t *testing.T) {
 
 // Earlier releases let the CA begin two days before the first server's clock.
 func TestCAFromTheFutureIsRenewed(t *testing.T) {
-	ca := newCA(t)
+	ca := testCA(t)
 	tmpl := *ca.Certificate()
 	tmpl.NotBefore, tmpl.NotAfter = now.AddDate(0, 0, 198), now.AddDate(0, 0, 200).Add(caTTL)
 	der, err := x509.CreateCertificate(rand.Reader, &tmpl, &tmpl, ca.key.Public(), ca.key)

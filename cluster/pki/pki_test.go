@@ -18,7 +18,7 @@ import (
 
 var now = time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC)
 
-func newCA(t *testing.T) *CA {
+func testCA(t *testing.T) *CA {
 	t.Helper()
 	ca, err := NewCA(now)
 	if err != nil {
@@ -48,7 +48,7 @@ func issue(t *testing.T, ca *CA, req Request, at time.Time) *x509.Certificate {
 func at(t time.Time) func() time.Time { return func() time.Time { return t } }
 
 func TestIssueByRole(t *testing.T) {
-	ca := newCA(t)
+	ca := testCA(t)
 	for _, c := range []struct {
 		req   Request
 		user  string
@@ -85,7 +85,7 @@ func TestIssueByRole(t *testing.T) {
 }
 
 func TestIssueForUsers(t *testing.T) {
-	ca := newCA(t)
+	ca := testCA(t)
 	name, groups := "Ann/../admin/x", []string{"team a", "gardeners"} // any text is a name
 	cert := issue(t, ca, Request{Role: RoleUser, Name: name, Groups: groups, TTL: time.Hour}, now)
 	id, err := NewVerifier(ca, at(now)).Verify([]*x509.Certificate{cert})
@@ -104,7 +104,7 @@ func TestIssueForUsers(t *testing.T) {
 }
 
 func TestVerifyRefuses(t *testing.T) {
-	ca, foreign := newCA(t), newCA(t)
+	ca, foreign := testCA(t), testCA(t)
 	agent := issue(t, ca, Request{Role: RoleAgent, Name: "w1"}, now)
 	bare := issue(t, ca, Request{Role: RoleAgent, Name: "w1"}, now)
 	bare.URIs = nil // as if the CA had signed something else; the signature is over Raw
@@ -144,7 +144,7 @@ func TestVerifyRefuses(t *testing.T) {
 // The CA outlives its certificate: members go by the key, and clients that know
 // one of its certificates as their root accept what is issued under another.
 func TestCARenewsUnderItsKey(t *testing.T) {
-	ca := newCA(t)
+	ca := testCA(t)
 	first := ca.Certificate()
 	half := now.Add(caTTL / 2)
 	if ca.NeedsRenewal(half.Add(-time.Minute)) || !ca.NeedsRenewal(half.Add(time.Minute)) {
@@ -166,7 +166,7 @@ func TestCARenewsUnderItsKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := newCA(t).Adopt(renewed); err == nil || !strings.Contains(err.Error(), "belongs to another CA") {
+	if err := testCA(t).Adopt(renewed); err == nil || !strings.Contains(err.Error(), "belongs to another CA") {
 		t.Errorf("adopting another CA's certificate: %v", err)
 	}
 	if err := ca.Adopt(renewed); err != nil {
@@ -194,7 +194,7 @@ func TestCARenewsUnderItsKey(t *testing.T) {
 }
 
 func TestIssueRefuses(t *testing.T) {
-	ca := newCA(t)
+	ca := testCA(t)
 	key, _ := NewKey()
 	p384, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	if err != nil {
@@ -224,7 +224,7 @@ func TestIssueRefuses(t *testing.T) {
 }
 
 func TestCSRSaysNothingAboutIdentity(t *testing.T) {
-	ca := newCA(t)
+	ca := testCA(t)
 	key, _ := NewKey()
 	csr, err := NewCSR(key, []string{"evil.example.com", "10.9.9.9"})
 	if err != nil {
@@ -261,7 +261,7 @@ func TestCSRSaysNothingAboutIdentity(t *testing.T) {
 
 func TestFilesAreOwnersOnly(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "pki")
-	ca := newCA(t)
+	ca := testCA(t)
 	if err := SaveCA(dir, ca); err != nil {
 		t.Fatal(err)
 	}
@@ -320,7 +320,7 @@ func mustKey(t *testing.T) *ecdsa.PrivateKey {
 
 func TestSourceRenews(t *testing.T) {
 	dir := t.TempDir()
-	ca := newCA(t)
+	ca := testCA(t)
 	s, err := OpenSource(dir, "agent")
 	if err != nil {
 		t.Fatal(err)

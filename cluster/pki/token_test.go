@@ -9,7 +9,7 @@ import (
 )
 
 func TestTokenRoundTrip(t *testing.T) {
-	ca := newCA(t)
+	ca := testCA(t)
 	tok := NewToken(RoleAgent, ca)
 	text := tok.Reveal()
 	if !strings.HasPrefix(text, "shp1.agent."+ca.Pin()+".") {
@@ -27,7 +27,7 @@ func TestTokenRoundTrip(t *testing.T) {
 }
 
 func TestTokenMalformed(t *testing.T) {
-	text := NewToken(RoleServer, newCA(t)).Reveal()
+	text := NewToken(RoleServer, testCA(t)).Reveal()
 	parts := strings.Split(text, ".")
 	with := func(i int, s string) string {
 		p := append([]string{}, parts...)
@@ -48,7 +48,7 @@ func TestTokenMalformed(t *testing.T) {
 }
 
 func TestTokenRecord(t *testing.T) {
-	ca := newCA(t)
+	ca := testCA(t)
 	tok := NewToken(RoleAgent, ca)
 	data, err := tok.Record(now, time.Hour, "test").Encode()
 	if err != nil {
