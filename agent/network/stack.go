@@ -86,9 +86,7 @@ func (m *Manager) serviceNode(f nft.Family) *service.Node {
 	node := &service.Node{Name: m.cfg.NodeName, Family: f, Loopback: true, Balancers: m.listBalancers()}
 	for _, s := range m.stacks() {
 		node.HostPorts = append(node.HostPorts, s.ports...)
-		for _, ip := range s.addresses {
-			node.Addresses = append(node.Addresses, ip)
-		}
+		node.Addresses = append(node.Addresses, s.addresses...)
 	}
 	return node
 }

@@ -288,10 +288,7 @@ func (t *tracer) lookup(node *corev1.Node, to netip.AddrPort, inside bool) *serv
 
 // serviceNode returns the input of the node's Service rules, as far as the API knows it.
 func (t *tracer) serviceNode(node *corev1.Node) *service.Node {
-	out := &service.Node{Name: node.Name, Loopback: true}
-	for _, ip := range nodeIPs(node) {
-		out.Addresses = append(out.Addresses, ip)
-	}
+	out := &service.Node{Name: node.Name, Loopback: true, Addresses: nodeIPs(node)}
 	for ip, pod := range t.pods {
 		if pod.Spec.NodeName != node.Name {
 			continue
