@@ -19,6 +19,8 @@ func TestIsolation(t *testing.T) {
 	}
 	outside, ownNode, otherNode := listen(p.street, "203.0.113.9"), listen(p.nsA, "192.0.2.1"), listen(p.nsB, "192.0.2.2")
 	p.set(service.Service{Name: service.Name{Name: "billing"}, ClusterIP: ipOf("10.43.0.7")}, map[string]string{outside: ""})
+	// The exemption admits the visitor to the cluster's addresses. It must not weaken the isolation.
+	p.a.cfg.MasqueradeExempt = []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}
 	p.sync(t)
 	from := func(ns netns.NsHandle, to string) func() error {
 		return func() error {

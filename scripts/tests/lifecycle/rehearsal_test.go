@@ -3,7 +3,6 @@ package lifecycle
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 
@@ -15,10 +14,7 @@ import (
 //gate:release data
 func TestRehearse(t *testing.T) {
 	s := newSite(t, "a", "x", "store")
-	testenv.Program(t, "nsenter")
-	path, err := exec.LookPath("nsenter")
-	must(t, err)
-	nsenter, err := os.ReadFile(path)
+	nsenter, err := os.ReadFile(testenv.Program(t, "nsenter"))
 	must(t, err)
 	laptop, spare, bucket := s.laptop, s.hosts["x"], s.withBucket()
 	laptop.ok("sheepctl cluster up a --vip " + clusterVIP + "; sheepctl image import --all-nodes /builds/web.tar")
