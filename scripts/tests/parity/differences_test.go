@@ -116,8 +116,11 @@ var differences = []difference{
 		what: "On a cordoned node, the eviction of a Deployment's last available pod gets 429 until [a replacement is available](scheduling.md#drains).",
 		why:  "A drain should not take a single replica down.",
 	}, {
-		what: "If a pull fails, the node [copies the image](images.md#copies-from-other-nodes) from another node or uses its cache, also with `Always`. With `Never` it copies imported images.",
+		what: "If a pull fails, the node [copies the image](images.md#copies-from-other-nodes) from another node or uses its cache. With `Always`, that needs a pod of the same revision, or an import. With `Never` it copies imported images, and with `IfNotPresent` those come before the registry.",
 		why:  "A replacement must start without the registry.",
+	}, {
+		what: "With the reclaim policy Delete, a local or replicated volume stays `Released` [for 7 days](storage.md#a-claim-that-was-deleted-by-mistake) after its claim's deletion.",
+		why:  "A deletion may be a mistake.",
 	}, {
 		what:  "A CronJob that names hours runs once when clocks change for summer time. A new schedule starts no Job for a time before the change.",
 		why:   "A nightly job should run neither twice nor by surprise.",

@@ -136,7 +136,7 @@ var everything = slices.Concat([]tier{
 	{name: "agent under the race detector", lane: clusters, flags: "-race", except: markSlow,
 		packages: "./agent/... ./scripts/machines/..."},
 	{name: "install and upgrade", lane: clusters, flags: oneCluster, packages: "./scripts/tests/lifecycle/..."},
-	{name: "server processes", lane: clusters, flags: oneCluster, packages: "./cmd/shepherd/... ./cmd/internal/..."},
+	{name: "server processes", lane: clusters, flags: oneCluster, packages: "./cmd/shepherd/... ./cmd/internal/... ./cmd/systemd"},
 	{name: "another kernel", lane: clusters, flags: oneCluster, packages: "./scripts/tests/vm/... ./scripts/containers"},
 	{name: "slow tests of the agent", lane: clusters, only: markSlow,
 		packages: "./agent/...", without: unracedAgent + " " + drbdModel},
