@@ -29,6 +29,10 @@ type sizedCluster struct {
 func newSizedCluster(c *plantest.Cluster, apps int) *sizedCluster {
 	c.Config.NodeMonitorGrace = 1000 * time.Hour
 	s := &sizedCluster{c, runners(c)}
+	for _, r := range s.all {
+		plantest.WithoutTicks(r)
+	}
+	s.converge() // a new cluster turns on the tokens of pods before it has nodes
 	for i := range 5 + apps/4 {
 		c.ReadyNodes(fmt.Sprint("n", i))
 	}
@@ -41,9 +45,6 @@ func newSizedCluster(c *plantest.Cluster, apps int) *sizedCluster {
 		plantest.Create(c, &policyv1.PodDisruptionBudget{ObjectMeta: meta, Spec: policyv1.PodDisruptionBudgetSpec{Selector: selector, MaxUnavailable: new(intstr.FromInt32(1))}})
 		plantest.Create(c, &networkingv1.NetworkPolicy{ObjectMeta: meta, Spec: networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{{
 			From: []networkingv1.NetworkPolicyPeer{{PodSelector: selector}, {PodSelector: &metav1.LabelSelector{}}}}}}})
-	}
-	for _, r := range s.all {
-		plantest.WithoutTicks(r)
 	}
 	s.converge()
 	return s

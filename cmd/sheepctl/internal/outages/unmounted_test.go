@@ -30,7 +30,7 @@ func TestReplacementWaitsForAMissingDisk(t *testing.T) {
 		h.boot()
 		time.Sleep(time.Minute)
 		err := s.loseAndReplace()
-		if text := fmt.Sprint(err); !strings.Contains(text, "a disk that node "+original.name+" lacks") {
+		if text := fmt.Sprint(err); !strings.Contains(text, "Node "+original.name+" lacks a disk") {
 			s.Errorf("the command does not name the disk: %s", text)
 		}
 		if s.writes(time.Minute) {
