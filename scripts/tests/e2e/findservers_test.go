@@ -172,7 +172,7 @@ func growAndShrink(c *changingCluster) {
 	for range 4 {
 		s := c.addServer()
 		client, ready := c.clientAt(c.t, s), time.Now()
-		noError(c.t, errors.Join(hasLog(c.t.Context(), client, "runs"), hasLog(c.t.Context(), client, "new")))
+		noError(c.t, errors.Join(hasLog(c.t.Context(), client, "runs"), hasLog(c.t.Context(), client, "beside")))
 		logs := time.Since(ready)
 		c.lead(s)
 		leads := time.Now()
