@@ -14,10 +14,8 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 func hasCause(c *plantest.Cluster, kind string, cause wire.Cause) func() bool {
@@ -70,8 +68,8 @@ func TestWarningsStateTheirCause(t *testing.T) {
 			deploy(c)
 		}},
 		"an account": {"ReplicaSet", wire.CauseServiceAccount, func(c *plantest.Cluster) {
-			tokens := fsm.Op{Verb: fsm.Create, Key: resource.PodTokensKey, UID: "tokens", Data: []byte("on")}
-			c.MustApply((&plan.Change{}).AddOp(tokens)) // until then, accounts are not checked
+			checksAccounts := func() bool { return c.Store.View().Get(resource.PodTokensKey) != nil }
+			until(c, time.Minute, "the check of service accounts", checksAccounts)
 			deploy(c, func(d *appsv1.Deployment) { d.Spec.Template.Spec.ServiceAccountName = "robot" })
 		}},
 		"a silent webhook": {"ReplicaSet", wire.CauseWebhookFailure, func(c *plantest.Cluster) { silence(c, "CREATE", "pods"); deploy(c) }},

@@ -45,6 +45,7 @@ func (c *Cluster) EndPod(pod *corev1.Pod, code int32) bool {
 // stop it.
 func (c *Cluster) Kubelet(name string, stopCh <-chan struct{}) {
 	node := Node(name)
+	node.Status.DeclaredFeatures = []string{resource.FeatureTokens}
 	if !c.Exists(node) {
 		Create(c, node)
 	}
