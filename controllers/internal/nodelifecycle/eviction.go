@@ -199,6 +199,10 @@ func (n *pass) deleteOrphanedPods() {
 			continue
 		}
 		for _, pod := range n.podsOn(name) {
+			if wait := n.waitForRegistration(pod); wait > 0 {
+				n.plan.RequeueAfter(wait)
+				continue
+			}
 			c, fenced := (&plan.Change{}).IfAbsent(fsm.Key{Resource: res.Nodes, Name: name}), resource.FenceAfter(pod) > 0
 			if fenced && pod.DeletionTimestamp != nil {
 				if n.Ages != nil {
@@ -214,6 +218,20 @@ func (n *pass) deleteOrphanedPods() {
 			n.plan.Add(c)
 		}
 	}
+}
+
+// registrationTimeout is how long a new pod waits for the node that it names, as in Kubernetes.
+const registrationTimeout = 40 * time.Second
+
+// waitForRegistration returns how much longer a pod waits for a node that may be joining. The scheduler and the
+// agent each give a pod a condition, so one without any has never had a node.
+func (n *pass) waitForRegistration(pod *corev1.Pod) time.Duration {
+	age := n.Now.Sub(pod.CreationTimestamp.Time)
+	hadNode := len(pod.Status.Conditions) > 0
+	if hadNode || pod.DeletionTimestamp != nil || age < 0 {
+		return 0
+	}
+	return registrationTimeout - age
 }
 
 // ForceDelete adds the end of a pod whose agent cannot confirm it, and reports false if nothing is left

@@ -46,3 +46,35 @@ func TestTolerationCountsFromThePodsArrival(t *testing.T) {
 		wantEvicted(true)
 	})
 }
+
+func TestNewPodWaitsForItsNodeToRegister(t *testing.T) {
+	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+		create := func(name, node string) *corev1.Pod {
+			pod := plantest.Pod(name, nil)
+			pod.Spec.NodeName = node
+			return plantest.Create(c, pod)
+		}
+		early, misspelled := create("early", "w1"), create("misspelled", "w0")
+		scheduled := create("scheduled", "deleted")
+		plantest.Edit(c, scheduled, func(p *corev1.Pod) {
+			podutil.SetCondition(p, corev1.PodCondition{Type: corev1.PodScheduled, Status: "True"}, c.World().Timestamp())
+		})
+		time.Sleep(registrationTimeout - time.Second)
+		c.Settle(Plan)
+		if !c.Exists(early) || !c.Exists(misspelled) {
+			t.Fatal("a pod was removed before its node could register")
+		}
+		if c.Exists(scheduled) {
+			t.Error("the pod of a deleted node stays")
+		}
+		c.ReadyNodes("w1")
+		time.Sleep(time.Second)
+		c.Settle(Plan)
+		if !c.Exists(early) {
+			t.Error("the pod was removed although its node has registered")
+		}
+		if c.Exists(misspelled) {
+			t.Error("the pod of a node that never comes stays")
+		}
+	})
+}
