@@ -35,7 +35,7 @@ func (b *Backup) SetOrigin(ctx context.Context, origin S3) (*Change, error) {
 		return nil, fmt.Errorf("the servers need a new key to read %s, and cannot keep a temporary one: "+
 			"give a key without a session token", origin.URL)
 	}
-	b.retarget = &Change{Interval: &p.Interval, Target: &origin.URL, S3: &origin, Passphrase: p.Passphrase}
+	b.retarget = &Change{Interval: &p.Interval, Target: &origin.URL, S3: &origin}
 	return b.retarget, nil
 }
 

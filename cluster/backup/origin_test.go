@@ -51,6 +51,9 @@ func TestRestoreAndVerifyReadFromTheOrigin(t *testing.T) {
 			if (change != nil) != c.replaced || (err != nil) != c.refused {
 				t.Fatalf("change %+v, error %v", change, err)
 			}
+			if change != nil && change.Passphrase != "" {
+				t.Error("the change would take back a passphrase that was set after the backup")
+			}
 			want := c.stored
 			if c.replaced {
 				want = c.given
