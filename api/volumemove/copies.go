@@ -131,6 +131,9 @@ func join(a, b Directory) Directory {
 		a.Replica = &Replica{Node: a.Replica.Node, Peer: b.Replica.Node, Port: a.Replica.Port, Size: a.Replica.Size}
 	}
 	a.InUse = a.InUse || b.InUse
+	a.Epochs = slices.Concat(a.Epochs, b.Epochs)
+	slices.Sort(a.Epochs)
+	a.Epochs = slices.Compact(a.Epochs)
 	a.RestoredFrom = cmp.Or(a.RestoredFrom, b.RestoredFrom)
 	a.Origin = a.Origin.Merged(b.Origin)
 	a.Uses = slices.Concat(b.Uses, a.Uses)

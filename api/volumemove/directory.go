@@ -34,6 +34,8 @@ type Directory struct {
 	RestoredFrom string `json:"restoredFrom,omitempty"`
 	// Revision is one at which the latest claim had the volume. It says nothing about a revision of another restore.
 	Revision uint64 `json:"revision,omitempty"`
+	// Epochs are the latest restore epochs in which a claim had it, in their order. Agents up to v0.10.0 write none.
+	Epochs []uint64 `json:"epochs,omitempty"`
 	// Origin and Chosen repeat the annotations of the volume. Agents up to v0.9.0 write neither these, nor Uses.
 	Origin Origin    `json:"origin,omitzero"`
 	Chosen time.Time `json:"chosen,omitzero"`

@@ -21,11 +21,16 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/atomicfile"
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 )
 
-// maxUIDs limits how many restores of a namespace a label remembers.
-const maxUIDs = 16
+const (
+	// maxUIDs limits how many restores of a namespace a label remembers.
+	maxUIDs = 16
+	// maxEpochs limits how many restores of the cluster a label remembers.
+	maxEpochs = 16
+)
 
 // Labels are those in one directory of volumes. The caller must not change one label from two goroutines at once.
 type Labels struct {
@@ -86,6 +91,7 @@ func (l Labels) NoteBound(volume *corev1.PersistentVolume, at volumemove.Place) 
 		if label.Left != nil || (!isCurrent && revision > label.Revision) {
 			rebind(label, ref, revision)
 		}
+		noteEpoch(label, replica.HistoryOf(revision))
 		label.Origin.At = at
 		label.Origin = label.Origin.Merged(volumemove.OriginOf(volume, at))
 		if chosen := volumemove.ChosenAt(volume); chosen.After(label.Chosen) {
@@ -93,6 +99,15 @@ func (l Labels) NoteBound(volume *corev1.PersistentVolume, at volumemove.Place) 
 		}
 		return !reflect.DeepEqual(before, *label)
 	})
+}
+
+// noteEpoch leaves out the epoch of a cluster that was never restored, so that its labels do not change.
+func noteEpoch(label *volumemove.Directory, epoch uint64) {
+	if epoch == 0 || slices.Contains(label.Epochs, epoch) {
+		return
+	}
+	earlier := slices.Clone(label.Epochs[max(0, len(label.Epochs)+1-maxEpochs):])
+	label.Epochs = append(earlier, epoch)
 }
 
 func rebind(label *volumemove.Directory, ref *corev1.ObjectReference, revision uint64) {

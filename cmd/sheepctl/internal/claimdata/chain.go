@@ -7,6 +7,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 )
@@ -205,8 +206,12 @@ func (ch *chain) chosen() time.Time {
 	return latest
 }
 
-func (ch *chain) wasInUse(at time.Time) bool {
-	return slices.ContainsFunc(ch.members, func(d *volumemove.Directory) bool { return d.WasInUse(at) })
+// wasServing reports whether pods had a member when a backup was made, in the cluster that has made it. A machine
+// that is cut off runs on, but never learns of that cluster's restore.
+func (ch *chain) wasServing(b volumebackup.Backup) bool {
+	return slices.ContainsFunc(ch.members, func(d *volumemove.Directory) bool {
+		return d.WasInUse(b.Time) && slices.Contains(d.Epochs, replica.HistoryOf(b.Revision))
+	})
 }
 
 func (ch *chain) has(place volumemove.Place) bool {

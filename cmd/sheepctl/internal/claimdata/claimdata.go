@@ -129,8 +129,8 @@ func (ch *chain) mayBeLater(d *volumemove.Directory) bool {
 	return !wasGivenUp
 }
 
-// hasLaterBackup reports whether another restore has made a backup of the claim while this copy lay unused. That
-// backup is then of a fork, which may be gone.
+// hasLaterBackup reports whether another restore has made a backup of the claim without this chain. That backup is
+// then of a fork, which may be gone.
 func (ch *chain) hasLaterBackup(last *volumemove.Directory) bool {
 	known := []uint64{ch.Epoch, replica.HistoryOf(ch.claim.Revision), replica.HistoryOf(last.Revision)}
 	b := ch.backup
@@ -138,7 +138,7 @@ func (ch *chain) hasLaterBackup(last *volumemove.Directory) bool {
 		return false
 	}
 	isLater := b.Time.After(ch.claim.Time) && b.Time.After(last.Origin.State) && b.Time.After(ch.chosen())
-	return isLater && !ch.wasInUse(b.Time)
+	return isLater && !ch.wasServing(b)
 }
 
 // backupOfUndoneClaim returns the newest backup of a later claim with this name, which a restore of the cluster undoes.

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volumemove"
 )
@@ -193,6 +194,20 @@ func TestBackupOfAForkIsADoubt(t *testing.T) {
 	e.Backups[0].Revision = 1 << 50
 	if got := describe(e.Locate(savedClaim())); got != "a/1?" {
 		t.Errorf("with a backup by another restore, got %q", got)
+	}
+}
+
+func TestCopyThatRanOnMustKnowTheRestoreOfALaterBackup(t *testing.T) {
+	e := evidenceOf(of("u", "a/1").used(1, running))
+	e.Backups[0].Time, e.Backups[0].Revision = hour(9), 1<<50
+	epoch := replica.HistoryOf(e.Backups[0].Revision)
+	e.Directories[0].Epochs = []uint64{epoch + 1}
+	if got := describe(e.Locate(savedClaim())); got != "a/1?" {
+		t.Errorf("for a copy that was cut off from that restore, got %q", got)
+	}
+	e.Directories[0].Epochs = []uint64{epoch, epoch + 1}
+	if got := describe(e.Locate(savedClaim())); got != "a/1" {
+		t.Errorf("for a copy that has served after that restore, got %q", got)
 	}
 }
 

@@ -21,6 +21,7 @@
 // The pods wait for an operator in each of these cases:
 //
 //   - A fork may have later writes, or a volume that was taken for lost is back.
+//   - Another restore has made a later backup of the claim, and no copy of the chain has served in that cluster.
 //   - `cluster restore` undoes a later claim with the same name, and a node has its directory.
 //   - Only the original of a move is left, and it is newer than the backup.
 //   - A trace leads to a node that does not respond.

@@ -48,6 +48,8 @@ var sequenceSteps = []sequenceStep{
 	{name: "lose a machine and restore", run: (*sequence).loseAndRestore, restores: true},
 	{name: "cut off a machine and restore", run: (*sequence).cutOffAndRestore, restores: true},
 	{name: "return and restore", run: (*sequence).returnAndRestore, restores: true},
+	{name: "return and restore without the heir", run: (*sequence).returnAndRestoreWithoutHeir, restores: true},
+	{name: "restore the first backup", run: (*sequence).restoreFirstBackup, restores: true},
 	{name: "lose all machines", run: (*sequence).loseAll, restores: true},
 }
 
@@ -321,6 +323,24 @@ func (s *sequence) cutOffAndRestore() error {
 
 func (s *sequence) returnAndRestore() error {
 	return errors.Join(s.bringBack(), s.restoreServer())
+}
+
+// returnAndRestoreWithoutHeir has the machines that were lost, and lacks the one that has had the data since.
+func (s *sequence) returnAndRestoreWithoutHeir() error {
+	h := s.site.host(s.home().name)
+	s.loseServer()
+	if err := s.bringBack(); err != nil {
+		return err
+	}
+	h.cutPower()
+	s.chosenState = 0
+	return s.repeatRestore()
+}
+
+func (s *sequence) restoreFirstBackup() error {
+	s.loseServer()
+	s.chosenState = 0
+	return s.repeatRestore()
 }
 
 func (s *sequence) loseAll() error {
