@@ -98,7 +98,7 @@ func (p *planner) planClaim(s *step) {
 	case keepData:
 		p.planKeep(s, b, facts)
 	case keepRestored:
-		s.note = "with its present volume, which an earlier run has restored"
+		s.keepRestored()
 	case holdPods:
 		p.planWithoutData(s, b)
 	case reportLost:
@@ -200,7 +200,17 @@ func (p *planner) wantsNewestData() bool {
 	return p.req.wantsNewest() || p.req.At.Equal(p.afterNewest())
 }
 
+func (s *step) keepRestored() {
+	s.note = "with its present volume, which an earlier run has restored"
+	s.restoredEarlier = true
+}
+
 func (p *planner) planKeep(s *step, b volumebackup.Backup, facts claimFacts) {
+	isReattached := facts.claim == reattached && facts.source != earlier
+	if p.resumes && (facts.claim == filled || isReattached) && !p.isSavedAgain(s.present) {
+		s.keepRestored()
+		return
+	}
 	s.note = "with its present volume"
 	if facts.source != noBackup {
 		s.note += ": " + p.overwriteFlags(s.object) + " gives it " + describe(b)

@@ -42,6 +42,8 @@ type step struct {
 	data *claimData
 	// beside is set for a member's claim that gets no backup, because other members of that set keep newer data.
 	beside *members.Set
+	// restoredEarlier is set for a claim to which an interrupted run has given its data.
+	restoredEarlier bool
 
 	written bool  // by this run
 	err     error // of the last attempt

@@ -76,7 +76,10 @@ func (r *Restore) Run(ctx context.Context) error {
 }
 
 func (r *Restore) summary(worked bool) string {
-	deviates := func(s *step) bool { return s.action == keep && s.note != "" && s.data == nil }
+	deviates := func(s *step) bool {
+		hasSavedData := s.data != nil || s.restoredEarlier
+		return s.action == keep && s.note != "" && !hasSavedData
+	}
 	switch {
 	case !worked:
 		return "Nothing was changed, because nothing of that backup is missing. --at chooses an earlier one."

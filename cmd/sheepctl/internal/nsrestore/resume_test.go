@@ -80,3 +80,17 @@ func TestOnlyLostDataLetsARestoreFinish(t *testing.T) {
 		}
 	}
 }
+
+func TestClaimThatAnInterruptedRunHasFilledCountsAsRestored(t *testing.T) {
+	for origin, want := range map[string]string{"6": "Namespace shop is restored", "3": "kept as they are"} {
+		present := fmt.Sprintf("PersistentVolumeClaim data spec: {volumeName: other}, status: {phase: Bound}, "+
+			"metadata: {uid: new, annotations: {shepherd.io/restored-from: %q}}", origin)
+		p := plannerFor(t, []string{savedClaim}, []string{present})
+		p.now.catalog = []volumebackup.Backup{backupAt(6, "first", "data"), backupAt(3, "first", "data")}
+		p.resumes = true
+		r := &Restore{Request: Request{Namespace: "shop"}, saved: p.saved, steps: p.plan()}
+		if got := r.summary(true); !strings.Contains(got, want) {
+			t.Errorf("with the data of backup %s, the summary is %q", origin, got)
+		}
+	}
+}
