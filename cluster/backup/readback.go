@@ -55,7 +55,10 @@ func (k *Keeper) recordIntact(ctx context.Context, latest savedBackup, kept []sa
 	r := readBackRecord{Version: 1}
 	for _, b := range append([]savedBackup{latest}, newestOthers(latest, kept)...) {
 		whole, read := k.whole.Load(b)
-		if id := k.fingerprint(b); len(r.Intact) < retention.Max && (whole == true || !read && slices.Contains(recorded, id)) {
+		id := k.fingerprint(b)
+		wasIntactBefore := !read && slices.Contains(recorded, id)
+		isIntact := whole == true || wasIntactBefore
+		if isIntact && len(r.Intact) < retention.Max {
 			r.Intact = append(r.Intact, id)
 		}
 	}

@@ -65,7 +65,9 @@ func (b *blobReader) afterBreak(err error) error {
 		}
 		err = io.ErrUnexpectedEOF
 	}
-	if status, ok := errors.AsType[*transport.Error](err); ok && status.StatusCode < http.StatusInternalServerError || errors.Is(err, ErrCooldown) || b.ctx.Err() != nil {
+	status, hasStatus := errors.AsType[*transport.Error](err)
+	isRefused := hasStatus && status.StatusCode < http.StatusInternalServerError
+	if isRefused || errors.Is(err, ErrCooldown) || b.ctx.Err() != nil {
 		return err
 	}
 	if b.failures++; b.offset-b.opened >= minProgress {
