@@ -55,10 +55,11 @@ func (l Location) Summary(measure func(volumemove.Place) int64) string {
 func (l Location) Advice(w Waiting) string {
 	advice := l.table(w)
 	isOwn := func(d volumemove.Directory) bool { return d.Place == w.On && !d.Erased }
+	hasDirectory := slices.ContainsFunc(l.Candidates, isOwn) || (l.own.Volume != "" && l.own == w.On)
 	switch {
 	case len(l.Backups) == 0:
 		advice += "\nTo go on without them, run `sheepctl volume accept " + w.Claim + " --yes`"
-	case w.Replicated || slices.ContainsFunc(l.Candidates, isOwn): // so the volume cannot be filled in place
+	case w.Replicated || hasDirectory: // so the volume cannot be filled in place
 		advice += "\nFor the backup, first scale the workload to 0."
 	}
 	return advice + "\nTo take one, run `" + volumemove.AcceptCommand(w.Claim, "ID") + "`"

@@ -54,6 +54,8 @@ type Location struct {
 	Unmounted map[string]string
 	// vanished are the choices in the advice of an earlier restore that this one has not seen.
 	vanished []mention
+	// own is the claim's volume if its directory exists, even one that the claim has left. Otherwise it is zero.
+	own volumemove.Place
 	// Contested says that the pods must not start on the claim's own volume, even if its node has that.
 	Contested bool
 	// Unused are the other forks, and the copies of other claims with its name.
@@ -71,12 +73,31 @@ func (e Evidence) Locate(c Claim) (l Location) {
 	} else {
 		l = ch.search(ends)
 	}
+	if !ch.members[0].Erased {
+		l.own = c.Place
+	}
+	if l.Waits() {
+		ch.offerLaterClaims(&l)
+	}
 	for _, b := range []volumebackup.Backup{ch.backup, ch.backupOfUndoneClaim()} {
 		if b.Snapshot != "" {
 			l.Backups = append(l.Backups, b)
 		}
 	}
 	return l
+}
+
+// offerLaterClaims adds the copies of later claims with this name to a choice, because the choice declines them too.
+func (ch *chain) offerLaterClaims(l *Location) {
+	var unused []volumemove.Directory
+	for _, d := range l.Unused {
+		if d.LastUse().After(ch.claim.Time) && !ch.isDeclined(&d) {
+			l.add(d)
+		} else {
+			unused = append(unused, d)
+		}
+	}
+	l.Unused = unused
 }
 
 // defend takes the chain's last copy, unless a fork or a backup may be later.

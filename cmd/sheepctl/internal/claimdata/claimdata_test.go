@@ -221,12 +221,31 @@ func TestBackupsOfCopiesThatAreOutOfSight(t *testing.T) {
 		"of a later claim":                    {"v", "a/1?"},
 	} {
 		e := evidenceOf(of("u", "a/1").used(1, running))
+		e.Directories[0].Epochs = []uint64{replica.HistoryOf(later.Revision)}
 		later.ClaimUID = c.uid
 		e.Backups = slices.Insert(e.Backups, 0, later)
 		l := e.Locate(savedClaim())
 		if got := describe(l); got != c.want || !strings.Contains(l.Summary(nil), volumemove.CopyID("nine")) {
 			t.Errorf("%s: got %q, want %q, and the backup in %s", name, got, c.want, l.Summary(nil))
 		}
+	}
+}
+
+func TestAdviceForAVolumeThatItsClaimHasLeft(t *testing.T) {
+	e := evidenceOf(of("u", "a/1").used(1, 6).moved("a/2", hour(6)), of("u", "a/2").used(6, 8), of("u", "b/1").used(7, 9))
+	advice := e.Locate(savedClaim()).Advice(Waiting{Claim: "shop/data", On: place("a/1")})
+	if !strings.Contains(advice, "first scale the workload to 0") {
+		t.Errorf("the backup cannot be filled into that directory, and the advice is:\n%s", advice)
+	}
+}
+
+func TestChoiceOffersTheDataOfALaterClaim(t *testing.T) {
+	e := evidenceOf(of("u", "a/1").used(1, 7), of("u", "b/1").used(7, 8), of("v", "c/2").used(8, 9), of("t", "c/0").used(0, 1))
+	claim := savedClaim()
+	claim.Bound = false
+	summary := e.Locate(claim).Summary(nil)
+	if !strings.Contains(summary, place("c/2").ID()) || strings.Contains(summary, place("c/0").ID()) {
+		t.Errorf("want the later claim's copy, and not the earlier claim's, in:\n%s", summary)
 	}
 }
 
