@@ -120,9 +120,6 @@ func New(cfg Config) (_ *Agent, err error) {
 	a := &Agent{cfg: cfg, dir: dir, logger: cfg.Logger.Named("agent"), problems: problem.NewSet(),
 		nodeStatus: make(chan struct{}, 1), routes: make(chan struct{}, 1), pods: podsync.NewRegistry(),
 		podMetrics: podsync.NewMetrics(), requests: kubemetrics.NewClient()}
-	if err := volume.CheckSwap(); err != nil {
-		a.logger.Warn(err.Error() + ": " + volume.SwapRemedy)
-	}
 	up := upstream.DefaultConfig()
 	up.Seeds, up.TLS, up.Logger = cfg.Servers, cfg.TLS, a.logger.Named("upstream")
 	up.Path = a.statePath("upstream.json")

@@ -121,10 +121,26 @@ func makeMountPoint(root *os.Root, name string, isDir bool) error {
 	if !isLink {
 		return root.Rename(nextEntry, name)
 	}
-	if err := exchange(root, nextEntry, name); err != nil {
+	err = exchange(root, nextEntry, name)
+	if errors.Is(err, unix.EINVAL) { // a ramfs before Linux 5.16
+		return replaceLink(root, nextEntry, name)
+	}
+	if err != nil {
 		return err
 	}
 	return root.Remove(nextEntry)
+}
+
+// replaceLink renames an entry over a link. If the entry is a directory, the name is missing for a moment.
+func replaceLink(root *os.Root, entry, link string) error {
+	err := root.Rename(entry, link)
+	if !errors.Is(err, unix.ENOTDIR) {
+		return err
+	}
+	if err := root.Remove(link); err != nil {
+		return err
+	}
+	return root.Rename(entry, link)
 }
 
 // exchange swaps an entry of the root with another one in one step.

@@ -238,12 +238,9 @@ const (
 
 // writePayload makes dir show exactly files. The files are written to a new
 // directory, and one rename of the link "..data" switches over; the names in
-// dir are links through it. Unchanged files are left alone.
+// dir are links through it.
 func writePayload(dir string, files map[string]file, gid *int64) error {
 	current := filepath.Join(dir, dataLink)
-	if same(current, files) {
-		return nil
-	}
 	if err := setDirGroup(dir, gid); err != nil {
 		return err
 	}

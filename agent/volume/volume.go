@@ -185,15 +185,16 @@ func (m *Manager) Setup(ctx context.Context, pod *corev1.Pod, info Info) error {
 			return err
 		}
 	}
-	if err := m.makeMemoryDir(m.memoryDir(string(pod.UID))); err != nil {
+	if err := m.makeMemoryDir(pod); err != nil {
 		return err
 	}
 	var errs []error
 	var ready []*corev1.Volume
+	space := &objectSpace{m: m, pod: pod}
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
 		start := time.Now()
-		err := m.setup(ctx, pod, v, info)
+		err := m.setup(ctx, pod, v, info, space)
 		m.metrics.setUp(pod, v, start, err)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("volume %q: %w", v.Name, err))
@@ -207,19 +208,25 @@ func (m *Manager) Setup(ctx context.Context, pod *corev1.Pod, info Info) error {
 
 // makeMemoryDir gives the pod a file system of its own: a thousand volumes of
 // one large object fill that, not the run directory that all pods need.
-func (m *Manager) makeMemoryDir(dir string) error {
-	if err := os.Mkdir(dir, 0o755); errors.Is(err, fs.ErrExist) {
-		return nil // a pod of an earlier version has a plain directory
-	} else if err != nil {
+func (m *Manager) makeMemoryDir(pod *corev1.Pod) error {
+	dir := m.memoryDir(string(pod.UID))
+	if isMount(dir) {
+		return nil
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	if err := mountTmpfs("shepherd-volumes", dir, 0, fmt.Sprintf("mode=0755,size=%d", memoryBytes)); err != nil {
+	// A pod of an earlier version has its volumes in a plain directory. An empty one is from an interrupted call.
+	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
+		return err
+	}
+	if err := mountObjectSpace(pod, dir); err != nil {
 		return errors.Join(fmt.Errorf("mount the pod's volumes: %w", err), os.Remove(dir))
 	}
 	return nil
 }
 
-func (m *Manager) setup(ctx context.Context, pod *corev1.Pod, v *corev1.Volume, info Info) error {
+func (m *Manager) setup(ctx context.Context, pod *corev1.Pod, v *corev1.Volume, info Info, space *objectSpace) error {
 	if err := checkName(v.Name); err != nil {
 		return err
 	}
@@ -251,11 +258,7 @@ func (m *Manager) setup(ctx context.Context, pod *corev1.Pod, v *corev1.Volume, 
 		if err := os.MkdirAll(path, 0o755); err != nil {
 			return err
 		}
-		err := writePayload(path, p.files, fsGroup(pod))
-		if errors.Is(err, unix.ENOSPC) {
-			err = errNoPlace
-		}
-		return errors.Join(append(p.missing, err)...)
+		return errors.Join(append(p.missing, space.write(path, p.files))...)
 	}
 	return ErrUnsupported
 }

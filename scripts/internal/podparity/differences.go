@@ -112,11 +112,11 @@ var Differences = []Difference{
 		},
 	}, {
 		What: "ConfigMap, Secret, projected and downward API volumes share 64 MiB of memory per pod, with `noswap`, `nosuid` and `nodev`.",
-		Why:  "Their data reaches no disk, [except through swap before Linux 6.4](pods.md), and one pod cannot fill the node's memory with them.",
+		Why:  "Their data reaches no disk, [not even through swap](pods.md), and one pod cannot fill the node's memory with them.",
 		Facts: []Fact{
-			{`filesystem \S+`, objectsRoot, `disk`, `tmpfs`},
+			{`filesystem \S+`, objectsRoot, `disk`, `tmpfs|ramfs`},
 			{`flags \S+`, objectsRoot, `none`, `nosuid,nodev`},
-			{`size \S+`, objectsRoot, `none|<allocatable>|\d+`, `67108864`},
+			{`size \S+`, objectsRoot, `none|<allocatable>|\d+`, `67108864|none`},
 			{`noswap \S+`, objectsRoot, `none`, `true`},
 		},
 	}, {

@@ -118,8 +118,12 @@ func TestEverydayManifests(t *testing.T) {
 	})
 	t.Run("secrets are not swapped", func(t *testing.T) {
 		mounts := in(t, "app", "show", "/proc/self/mounts")
-		if got, want := regexp.MustCompile(`(?m)^\S+ /etc/app/inner tmpfs \S*noswap`).MatchString(mounts), kernelHasNoswap(t); got != want {
-			t.Errorf("the kernel has noswap: %t; the mounts are\n%s", want, mounts)
+		want := "ramfs "
+		if kernelHasNoswap(t) {
+			want = `tmpfs \S*noswap`
+		}
+		if !regexp.MustCompile(`(?m)^\S+ /etc/app/inner ` + want).MatchString(mounts) {
+			t.Errorf("want %s; the mounts are\n%s", want, mounts)
 		}
 	})
 	t.Run("exec over SPDY", func(t *testing.T) {

@@ -64,7 +64,7 @@ func TestResetsOnAnOlderKernel(t *testing.T) {
 }
 
 // TestVolumes boots a machine whose kernel has project quotas, and both sides of NFS. It has only
-// cgroup v2, so the pause of a backup is tested there too.
+// cgroup v2, so the pause of a backup is tested there too. Its tmpfs lacks noswap.
 //
 //gate:release kernels
 func TestVolumes(t *testing.T) {
@@ -73,7 +73,7 @@ func TestVolumes(t *testing.T) {
 	m.build(t, "freezer.test", "./agent/internal/freezer")
 	m.run(t, "truncate", "-s", "16M", m.path("tests/disk"))
 	m.run(t, "mkfs.ext4", "-q", "-O", "quota,project", "-E", "quotatype=prjquota", m.path("tests/disk"))
-	m.boot(t, `volume 0, 2 passed`, `freezer 0, 2 passed`, `down after`)
+	m.boot(t, `volume 0, 2 passed`, `swap 0, 5 passed`, `freezer 0, 2 passed`, `down after`)
 }
 
 // machine is a virtual one that is being put together in a directory.

@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
-	"github.com/shepherd-project/shepherd/agent/volume"
 	"github.com/shepherd-project/shepherd/cmd/internal/finding"
 )
 
@@ -45,7 +44,6 @@ func (h *Host) kernel(r *finding.Report) {
 		{"nftables", tryNftables, "loaded rules with NAT, conntrack, fib, numgen and reject", finding.Failed,
 			"install the modules of the running kernel (reboot after a kernel upgrade): nf_tables, nft_chain_nat, nft_masq, nft_ct, nft_fib_ipv4, nft_numgen, nft_reject_ipv4"},
 		{"veth", tryLink(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "check0"}, PeerName: "check1"}), "created a veth pair", finding.Failed, "modprobe veth"},
-		{"swap", volume.CheckSwap, "Secret volumes cannot be swapped out to a disk", finding.Warning, volume.SwapRemedy},
 		{"wireguard", tryLink(&netlink.Wireguard{LinkAttrs: netlink.LinkAttrs{Name: "check0"}}), "created a WireGuard interface", finding.Warning,
 			"modprobe wireguard; without it, all nodes must share a subnet that forwards pod addresses"},
 	} {

@@ -36,7 +36,7 @@ func lookAtMounts(facts protocol.Facts) {
 		if strings.HasPrefix(point, "/sys/") || strings.HasPrefix(point, "/proc/") && point != "/proc/sys" && point != "/proc/cpuinfo" {
 			continue
 		}
-		if point != "/" && !slices.Contains([]string{"tmpfs", "proc", "sysfs", "devpts", "mqueue"}, kind) {
+		if point != "/" && !slices.Contains([]string{"tmpfs", "ramfs", "proc", "sysfs", "devpts", "mqueue"}, kind) {
 			kind = "disk"
 		}
 		var size, swap string
