@@ -97,14 +97,7 @@ func (r *rules) addMarks(t *nft.Table) {
 
 // marking gives the matching packets, and no others, the mark while they pass a hook's filters.
 func marking(name string, hook uint32, matches []nft.Rule) []nft.Chain {
-	set := func(bit uint32) nft.Rule {
-		return nft.Rule{
-			&expr.Meta{Key: expr.MetaKeyMARK, Register: 8},
-			&expr.Bitwise{SourceRegister: 8, DestRegister: 8, Len: 4, Mask: nft.Native(^uint32(firewall.Mark)), Xor: nft.Native(bit)},
-			&expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: 8},
-			&expr.Verdict{Kind: expr.VerdictAccept},
-		}
-	}
+	set := func(bit uint32) nft.Rule { return changeMark(firewall.Mark, bit) }
 	var rules []nft.Rule
 	for _, match := range matches {
 		rules = append(rules, slices.Concat(match, set(firewall.Mark)))

@@ -3,9 +3,9 @@
 //
 // A pod is attached by a point-to-point veth pair. It has one /32 address from the node's pod CIDR, and
 // its gateway is 169.254.1.1, which no interface has. Both ends have a permanent neighbour entry, so there
-// is no bridge, ARP or proxy ARP. Nodes on one L2 network have direct routes to each other's pods, and
-// nodes behind a router use the kernel's WireGuard. All other traffic is masqueraded by the nftables table
-// "ip shepherd", because outside networks have no route to pods.
+// is no bridge, ARP or proxy ARP. Nodes on one private L2 network have direct routes to each other's pods.
+// Nodes with public addresses or behind a router use the kernel's WireGuard. All other traffic is masqueraded by the
+// nftables table "ip shepherd", because outside networks have no route to pods.
 //
 // IPv6 works the same way, with a /128, fe80::1 and table "ip6 shepherd". Type stack holds what exists
 // once for each family.
@@ -81,7 +81,7 @@ type Config struct {
 	// Isolated refuses the connections of pods and of the ingress proxy to anything outside the cluster.
 	Isolated bool
 	// TunnelKeyFile is where the node's key for WireGuard is kept; it should outlive a
-	// restart of the machine.
+	// restart of the machine. The list of encrypted peers is kept beside it.
 	TunnelKeyFile string
 	// Logger may be nil.
 	Logger hclog.Logger
@@ -123,6 +123,9 @@ type Manager struct {
 
 	peers    peers
 	foundMTU atomic.Int32
+
+	proven        provenPeers // only for SyncRoutes
+	tunnelSources atomic.Pointer[map[netip.Addr]netip.Addr]
 
 	localMu      sync.Mutex
 	localAddress netip.Addr // as last given to SetLocal
@@ -167,6 +170,9 @@ func New(cfg Config) (*Manager, error) {
 		return nil, fmt.Errorf("create network directory: %w", err)
 	}
 	m := &Manager{cfg: cfg, logger: cfg.Logger, changed: make(chan struct{}, 1), busy: map[string]chan struct{}{}, blockedUntil: map[netip.Addr]time.Time{}}
+	if cfg.TunnelKeyFile != "" {
+		m.proven.path = filepath.Join(filepath.Dir(cfg.TunnelKeyFile), "wireguard.peers")
+	}
 	var err4, err6 error
 	m.v4, err4 = m.openStack(nft.IPv4)
 	m.v6, err6 = m.openStack(nft.IPv6)
@@ -371,7 +377,8 @@ func (m *Manager) Cleanup(ctx context.Context) error {
 		errs = append(errs, removeNetNS(filepath.Join(m.cfg.RunDir, "netns", e.Name())))
 	}
 	_, err = m.syncFirewall(ctx, false)
-	errs = append(errs, err, m.removeStrayLinks(), m.deleteLink(tunnelLink), m.setGatewayRoute(false), m.SetLocal(netip.Addr{}))
+	errs = append(errs, err, m.removeStrayLinks(), m.removeSteering(), m.deleteLink(tunnelLink))
+	errs = append(errs, m.setGatewayRoute(false), m.SetLocal(netip.Addr{}))
 	for _, s := range m.stacks() {
 		errs = append(errs, s.removeRules(), s.removeRoutes(), s.ipam.clearCooldown(), s.removeEpochs())
 	}

@@ -94,11 +94,14 @@ func (r *rules) addOutsiders(t *nft.Table) {
 	t.Chains = append(t.Chains, nft.Chain{Name: chainOutsider, Rules: []nft.Rule{record, dropPacket}})
 }
 
+var notFromLocalPod = nft.Rule{
+	&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1},
+	&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte(linkPrefix)},
+}
+
 // fromOutsider spares the links of this node's pods, whose addresses may be of an earlier pod CIDR.
 func (r *rules) fromOutsider() nft.Rule {
-	return append(r.notIn(sourceAt, setInsiders),
-		&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1},
-		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte(linkPrefix)})
+	return append(r.notIn(sourceAt, setInsiders), notFromLocalPod...)
 }
 
 // frontendFilter comes before DNAT. It also enforces loadBalancerSourceRanges at node ports. Insiders reach the

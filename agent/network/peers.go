@@ -34,10 +34,13 @@ type PeerProbe struct {
 	Full  bool `json:"full"`
 	// Error is why the route or tunnel could not be set up.
 	Error string `json:"error,omitempty"`
+	// Unencrypted is why traffic bypasses the tunnel although an end's address is public.
+	Unencrypted string `json:"unencrypted,omitempty"`
 	// IPv6 says that it is the path to the pods' IPv6 addresses. A dual-stack node has two paths.
 	IPv6 bool `json:"ipv6,omitempty"`
 
 	direct bool // pod addresses pass without a tunnel
+	public bool // they must not
 }
 
 // Problem says what is wrong with the path and what helps. Both are empty if nothing is known to be.
@@ -61,6 +64,10 @@ func (p PeerProbe) Problem() (cause, remedy string) {
 	if p.Error != "" {
 		cause += " (" + p.Error + ")"
 	}
+	if p.public && p.Tunnel {
+		return cause, fmt.Sprintf("check that its agent runs, and allow UDP port %d between the nodes: "+
+			"traffic with a public address does not fall back from WireGuard to a direct route", tunnelPort)
+	}
 	return cause, fmt.Sprintf("check that its agent runs; give both nodes the kernel module wireguard and allow UDP port %d between them, "+
 		"or, within one subnet, allow the pod CIDR and turn off the cloud's source/destination check", tunnelPort)
 }
@@ -72,6 +79,9 @@ type path struct {
 	tunnel bool
 	mtu    int
 	err    string
+
+	unencrypted     string // see PeerProbe
+	awaitsHandshake bool
 }
 
 // peer adds what probes have shown.

@@ -40,7 +40,10 @@ func (m *Manager) CheckPeers(ctx context.Context) (reroute bool, err error) {
 	for i, r := range results {
 		reroute = m.peers.record(now, paths[i].PodCIDR, r) || reroute
 	}
-	return reroute, err
+	if err != nil || reroute {
+		return reroute, err
+	}
+	return m.hasNewHandshake(now)
 }
 
 func (m *Manager) probe(ctx context.Context, paths []path) ([]PeerProbe, error) {
@@ -59,6 +62,7 @@ func (m *Manager) probe(ctx context.Context, paths []path) ([]PeerProbe, error) 
 			return nil, ErrNotConfigured
 		}
 		*r = PeerProbe{Node: p.Name, Tunnel: p.tunnel, MTU: min(m.podMTU(), p.mtu), Supported: p.Probes, Error: p.err, IPv6: own.Addr().Is6()}
+		r.Unencrypted, r.public = p.unencrypted, p.encrypts()
 		add(&r.Host, ping.Request{To: p.NodeIP}) // first, so that ARP asks with the node's address
 		if p.Probes {
 			add(&r.Small, ping.Request{From: routedAddress(own), To: routedAddress(p.PodCIDR)})

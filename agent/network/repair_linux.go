@@ -13,11 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WatchHost calls changed whenever routes, links, addresses or forwarding may need SyncRoutes,
+// WatchHost calls changed whenever routes, rules, links, addresses or forwarding may need SyncRoutes,
 // until ctx ends. Network managers remove what they do not know, and sysctl resets forwarding.
 func (m *Manager) WatchHost(ctx context.Context, changed func()) error {
 	const groups = unix.RTMGRP_LINK | unix.RTMGRP_IPV4_ROUTE | unix.RTMGRP_IPV6_ROUTE | 1<<(unix.RTNLGRP_IPV4_NETCONF-1) | 1<<(unix.RTNLGRP_IPV6_NETCONF-1)
-	c, err := rtnl.Dial(unix.NETLINK_ROUTE, &rtnl.Config{NetNS: m.nodeFD(), Groups: groups})
+	const ruleGroups = 1<<(unix.RTNLGRP_IPV4_RULE-1) | 1<<(unix.RTNLGRP_IPV6_RULE-1)
+	c, err := rtnl.Dial(unix.NETLINK_ROUTE, &rtnl.Config{NetNS: m.nodeFD(), Groups: groups | ruleGroups})
 	if err != nil {
 		return fmt.Errorf("watch routes and links: %w", err)
 	}

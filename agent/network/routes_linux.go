@@ -24,6 +24,9 @@ type NodeRoute struct {
 	Name string
 	// Tunnel is the result of that node's TunnelOffer.
 	Tunnel string
+	// Public says that NodeIP is a public address, or that this node's own is. EncryptsPublic says that the other node's
+	// agent wants the tunnel then, as this one does.
+	Public, EncryptsPublic bool
 	// Probes says that the node replies to probes at pod addresses, Down that it is not Ready.
 	Probes, Down bool
 	// Lost resets the open connections to its pods.
@@ -38,8 +41,8 @@ type NodeRoute struct {
 }
 
 // SyncRoutes reconciles the routes to other nodes' pods. An on-link node gets a direct route. WireGuard is
-// used for a node behind a router, or where CheckPeers has found that the network drops pod addresses. It
-// repairs all other routes too. One failed route does not stop the others. If two nodes advertise the same
+// used for a public route, for a node behind a router, or where CheckPeers has found that the network drops pod addresses.
+// It repairs all other routes too. One failed route does not stop the others. If two nodes advertise the same
 // key, the first one wins. It must not be called concurrently.
 func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 	node, err := m.handle()
@@ -61,7 +64,7 @@ func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 	if has6 {
 		errs = append(errs, m.inNode(forwardIPv6))
 	}
-	tunnelled := tunnelledCIDRs(node, have)
+	tunnelled, direct := tunnelledCIDRs(node, have), directCIDRs(have)
 	paths, hops := make([]*path, len(want)), make([]hop, len(want))
 	fail := func(p *path, err error) {
 		p.err = err.Error()
@@ -81,14 +84,16 @@ func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 			continue
 		}
 		// The kernel has IPv4 routes with an IPv6 next hop, but not the reverse.
-		plain := !hops[i].router && (r.NodeIP.Is6() || r.PodCIDR.Addr().Is4())
+		plain := !hops[i].router.IsValid() && (r.NodeIP.Is6() || r.PodCIDR.Addr().Is4())
 		p.onLink, p.mtu = plain && !m.cfg.AlwaysTunnel, hops[i].link.MTU
-		if !p.onLink || m.peers.blocked(r, p.tunnel) {
-			remote = append(remote, tunnelNode{path: p, source: hops[i].source, routed: p.tunnel})
+		needed := !p.onLink || m.peers.blocked(r, p.tunnel)
+		if needed || r.encrypts() {
+			remote = append(remote, tunnelNode{path: p, hop: hops[i], needed: needed, routed: p.tunnel, direct: direct[r.PodCIDR.String()]})
 		}
 		p.tunnel = false
 	}
-	errs = append(errs, m.syncTunnel(node, remote, have))
+	m.setTunnelSources(want)
+	errs = append(errs, m.proven.load(), m.syncTunnel(node, remote, have), m.proven.save(want))
 	for i, p := range paths {
 		if !p.onLink {
 			continue
@@ -96,6 +101,8 @@ func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 		dst := prefixNet(p.PodCIDR)
 		if p.tunnel {
 			dst = hostNet(directAddress(p.PodCIDR))
+		} else if p.Public && !p.EncryptsPublic {
+			p.unencrypted = olderAgent
 		}
 		wanted[dst.String()] = true
 		if err := m.setRoute(node, dst, p.NodeIP, hops[i].link, have); err != nil {
@@ -126,7 +133,7 @@ func (m *Manager) SyncRoutes(ctx context.Context, want []NodeRoute) error {
 type hop struct {
 	link   *netlink.LinkAttrs
 	source netip.Addr
-	router bool
+	router netip.Addr // invalid for a node on the link
 }
 
 func firstHop(node *netlink.Handle, r NodeRoute) (hop, error) {
@@ -144,19 +151,15 @@ func firstHop(node *netlink.Handle, r NodeRoute) (hop, error) {
 	if err != nil {
 		return hop{}, err
 	}
-	return hop{link: link.Attrs(), source: addrOf(routes[0].Src), router: nextHop(&routes[0]).IsValid()}, nil
+	return hop{link: link.Attrs(), source: addrOf(routes[0].Src), router: nextHop(&routes[0])}, nil
 }
 
 // setRoute sets a plain route.
 func (m *Manager) setRoute(node *netlink.Handle, dst *net.IPNet, via netip.Addr, link *netlink.LinkAttrs, have []netlink.Route) error {
-	route := &netlink.Route{LinkIndex: link.Index, Dst: dst, Gw: via.AsSlice(), Protocol: routeProtocol}
 	if addrOf(dst.IP).Is4() {
 		// Packets for this node's pods come in here.
 		if err := m.inNode(func() error { return setForwarding(link.Name, true) }); err != nil {
 			return err
-		}
-		if via.Is6() {
-			route.Gw, route.Via = nil, &netlink.Via{AddrFamily: netlink.FAMILY_V6, Addr: via.AsSlice()}
 		}
 	}
 	for i := range have {
@@ -164,7 +167,32 @@ func (m *Manager) setRoute(node *netlink.Handle, dst *net.IPNet, via netip.Addr,
 			return nil
 		}
 	}
-	return node.RouteReplace(route)
+	return node.RouteReplace(routeVia(dst, via, link))
+}
+
+// routeVia has no next hop if via is invalid.
+func routeVia(dst *net.IPNet, via netip.Addr, link *netlink.LinkAttrs) *netlink.Route {
+	route := &netlink.Route{LinkIndex: link.Index, Dst: dst, Protocol: routeProtocol}
+	switch {
+	case !via.IsValid():
+		route.Scope = netlink.SCOPE_LINK
+	case via.Is6() && addrOf(dst.IP).Is4():
+		route.Via = &netlink.Via{AddrFamily: netlink.FAMILY_V6, Addr: via.AsSlice()}
+	default:
+		route.Gw = via.AsSlice()
+	}
+	return route
+}
+
+// directCIDRs are the destinations of the plain routes.
+func directCIDRs(have []netlink.Route) map[string]bool {
+	out := map[string]bool{}
+	for i := range have {
+		if nextHop(&have[i]).IsValid() {
+			out[have[i].Dst.String()] = true
+		}
+	}
+	return out
 }
 
 // nextHop is invalid for a route without one.

@@ -44,6 +44,8 @@ type rules struct {
 	usesRoutedAddress bool
 	// tunnelPort is WireGuard's, 0 without a tunnel.
 	tunnelPort uint16
+	// steers is set if the tunnel is there to encrypt the traffic with some node.
+	steers bool
 	// podCIDRs are those of all nodes, and proxyPorts where this node's ingress proxy listens.
 	podCIDRs   []netip.Prefix
 	proxyPorts []netip.AddrPort

@@ -28,6 +28,7 @@ type stack struct {
 	router        bool          // see isRouter
 	gatewayRouted bool          // see setGatewayRoute
 	noFIB         bool          // the kernel lacks nft_fib, so pods can spoof source addresses
+	steers        bool          // the table in force has the marks of addSteering
 	addresses     []netip.Addr  // of the machine
 	ports         []service.HostPort
 	routed        netip.Prefix // the service CIDR that has a route

@@ -145,6 +145,7 @@ func (s *stack) syncTable() (done bool, err error) {
 	r.localPods, r.bridges, r.noFIB, r.blocked = s.ipam.addresses(), s.bridges, s.noFIB, s.blockedPods()
 	r.tunnelPort, r.noFirewall, r.proxyPorts = s.tunnel.port, s.noFirewall.Load(), s.listProxyPorts()
 	r.replicaPeers, r.isolated = s.listReplicaPeers(), s.cfg.Isolated
+	r.steers = s.tunnel.port != 0 && len(s.TunnelSources()) > 0
 	if s.services != nil {
 		ports := s.ipam.hostPorts()
 		if !slices.Equal(ports, s.ports) {
@@ -177,7 +178,7 @@ func (s *stack) syncTable() (done bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("pods cannot reach Services or external addresses: %w", err)
 	}
-	s.policyPlan = r.policies
+	s.policyPlan, s.steers = r.policies, r.steers
 	if !s.gatewayRouted && len(r.loopbackPorts()) > 0 {
 		if err := s.setGatewayRoute(true); err != nil {
 			return true, err

@@ -61,6 +61,7 @@ func (r *rules) table() *nft.Table {
 	r.addResets(t)
 	r.addProxyPolicies(t)
 	r.addReplicaPorts(t)
+	r.addSteering(t)
 	r.addIsolation(t)
 	r.addMarks(t)
 	return t

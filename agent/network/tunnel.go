@@ -79,7 +79,8 @@ type tunnelPlan struct {
 // first seen.
 //
 // Invariant: a public key belongs to the oldest node that advertises it; nodes are given in the order in
-// which they joined. So a newer node cannot change another's peer entry by copying its key.
+// which they joined. So a newer node cannot change another's peer entry by copying its key. The same holds for
+// the node IP, which a public peer's entry has for DRBD. No node gets another's pod IP that way.
 func planTunnel(now time.Time, nodes []NodeRoute, have []wgtypes.Peer, since map[string]time.Time) *tunnelPlan {
 	p := &tunnelPlan{reached: map[string]NodeRoute{}, alive: map[string]bool{}, problems: map[string]string{}}
 	existing := map[wgtypes.Key]wgtypes.Peer{}
@@ -89,6 +90,13 @@ func planTunnel(now time.Time, nodes []NodeRoute, have []wgtypes.Peer, since map
 	allowed := map[string][]net.IPNet{} // a dual-stack node is in the list twice, and is one peer
 	for _, n := range nodes {
 		allowed[n.Name] = append(allowed[n.Name], *prefixNet(n.PodCIDR))
+	}
+	taken := map[netip.Addr]bool{}
+	for _, n := range nodes {
+		hasIP := func(other NodeRoute) bool { return other.PodCIDR.Contains(n.NodeIP) }
+		if n.encrypts() && !taken[n.NodeIP] && !slices.ContainsFunc(nodes, hasIP) {
+			allowed[n.Name], taken[n.NodeIP] = append(allowed[n.Name], *hostNet(n.NodeIP)), true
+		}
 	}
 	owner := map[wgtypes.Key]string{}
 	for _, n := range nodes {
@@ -116,7 +124,7 @@ func planTunnel(now time.Time, nodes []NodeRoute, have []wgtypes.Peer, since map
 		owner[o.key], p.reached[n.Name] = n.Name, n
 		peer, known := existing[o.key]
 		endpoint := &net.UDPAddr{IP: n.NodeIP.AsSlice(), Port: int(o.port)}
-		alive := now.Sub(peer.LastHandshakeTime) < maxHandshakeAge
+		alive := isAlive(now, peer)
 		p.alive[n.Name] = alive
 		if known && !alive && late {
 			p.problems[n.Name] = fmt.Sprintf("no response from %s (UDP): a firewall blocks it, or both nodes are behind NAT", endpoint)
@@ -131,6 +139,10 @@ func planTunnel(now time.Time, nodes []NodeRoute, have []wgtypes.Peer, since map
 		}
 	}
 	return p
+}
+
+func isAlive(now time.Time, peer wgtypes.Peer) bool {
+	return now.Sub(peer.LastHandshakeTime) < maxHandshakeAge
 }
 
 // peerConfig returns nil for a peer that needs no change. A live peer keeps its endpoint, which the kernel
@@ -163,6 +175,9 @@ func Way(from, to NodeRoute, nodes []NodeRoute) (string, error) {
 		return "", fmt.Errorf("the WireGuard annotation of node %s is invalid: %w", from.Name, err)
 	}
 	if o.network.Contains(to.NodeIP) && (to.NodeIP.Is6() || to.PodCIDR.Addr().Is4()) {
+		if to.encrypts() && from.publicKey() != "" && to.publicKey() != "" {
+			return "WireGuard, or a direct route until that works", nil
+		}
 		return "direct route", nil
 	}
 	if o.key == (wgtypes.Key{}) {

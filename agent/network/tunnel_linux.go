@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -47,8 +48,10 @@ func (m *Manager) TunnelOffer() string {
 // tunnelNode is a node that needs a tunnel, and how packets to it leave.
 type tunnelNode struct {
 	*path
-	source netip.Addr
+	hop    hop
+	needed bool // its pods cannot be reached without the tunnel
 	routed bool // through the tunnel already
+	direct bool // it has a plain route
 }
 
 // tunnelledCIDRs are the destinations of the routes into the tunnel.
@@ -70,35 +73,71 @@ func (m *Manager) syncTunnel(node *netlink.Handle, remote []tunnelNode, have []n
 		m.tableMu.Lock()
 		m.tunnel.port, m.tunnel.since = 0, nil
 		m.tableMu.Unlock()
-		return deleteLinkBy(node, tunnelLink) // with its routes
+		return errors.Join(steer(node, nil), deleteLinkBy(node, tunnelLink)) // with its routes
 	}
 	if len(m.configured()) == 0 {
 		return nil // this node has no pods yet
 	}
 	link, plan, err := m.openTunnel(node, remote)
 	if err != nil {
-		for _, f := range remote {
-			f.err, f.tunnel = err.Error(), f.routed
-		}
-		return fmt.Errorf("no tunnel to the pods of %s: %w", someNames(nodeNames(remote)), err)
+		return noteTunnelFailure(remote, err)
 	}
 	var errs []error
 	var reached []NodeRoute
+	var encrypted []tunnelNode
 	for _, f := range remote {
 		_, peer := plan.reached[f.Name]
+		works := plan.alive[f.Name]
+		if f.encrypts() {
+			works = peer && m.prove(f, works)
+			f.awaitsHandshake = peer && !works
+			if works {
+				encrypted = append(encrypted, f)
+			} else {
+				f.unencrypted = cmp.Or(plan.problems[f.Name], noHandshake)
+			}
+		}
 		// An on-link node keeps its plain route until the handshake.
-		if f.tunnel = peer && (!f.onLink || f.routed || plan.alive[f.Name]); f.tunnel {
+		keepsPlainRoute := f.onLink && !f.routed && !works
+		if f.tunnel = peer && !keepsPlainRoute; f.tunnel {
 			f.mtu, reached = link.Attrs().MTU, append(reached, f.NodeRoute)
 		}
-		if f.err = plan.problems[f.Name]; f.err != "" {
-			errs = append(errs, fmt.Errorf("no tunnel to the pods of node %s: %s", f.Name, f.err))
+		dependsOnTunnel := f.needed || f.tunnel
+		if problem := plan.problems[f.Name]; problem != "" && dependsOnTunnel {
+			f.err = problem
+			errs = append(errs, fmt.Errorf("no tunnel to the pods of node %s: %s", f.Name, problem))
 		}
 	}
-	return errors.Join(append(errs, m.tunnelRoutes(node, link, reached, have))...)
+	// The exceptions come first, so that no packet of theirs takes the new routes.
+	err = m.inNode(func() error { return passReversePathFilter(encrypted) })
+	if err = errors.Join(err, steer(node, m.steeringRoutes(link.Attrs(), encrypted))); err != nil {
+		for _, f := range encrypted {
+			f.unencrypted = "replicated volumes may bypass the tunnel: " + err.Error()
+		}
+	}
+	return errors.Join(append(errs, err, m.tunnelRoutes(node, link, reached, have))...)
+}
+
+// noteTunnelFailure leaves the routes as they are. It returns an error only if some node's pods depend on the tunnel.
+func noteTunnelFailure(remote []tunnelNode, err error) error {
+	var cutOff []tunnelNode
+	for _, f := range remote {
+		f.tunnel = f.routed
+		if f.needed || f.routed {
+			f.err, cutOff = err.Error(), append(cutOff, f)
+		}
+		if f.encrypts() && !f.routed {
+			f.unencrypted = err.Error()
+		}
+	}
+	if len(cutOff) == 0 {
+		return nil
+	}
+	return fmt.Errorf("no tunnel to the pods of %s: %w", someNames(nodeNames(cutOff)), err)
 }
 
 func (m *Manager) openTunnel(node *netlink.Handle, remote []tunnelNode) (netlink.Link, *tunnelPlan, error) {
-	network, err := networkOf(node, remote[0].source)
+	network, err := networkOf(node, remote[0].hop.source)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -313,8 +352,11 @@ func someNames(names []string) string {
 
 // logRoutes logs which nodes are reached directly and which by WireGuard, when that changes.
 func (m *Manager) logRoutes(paths []*path) {
-	var direct, remote []string
+	var direct, remote, unencrypted []string
 	for _, p := range paths {
+		if p.unencrypted != "" {
+			unencrypted = append(unencrypted, p.Name)
+		}
 		if p.tunnel {
 			remote = append(remote, p.Name)
 		} else if p.onLink {
@@ -324,6 +366,10 @@ func (m *Manager) logRoutes(paths []*path) {
 	slices.Sort(direct)
 	slices.Sort(remote)
 	fields := []any{"plain", someNames(slices.Compact(direct)), "wireguard", someNames(slices.Compact(remote))}
+	if len(unencrypted) > 0 {
+		slices.Sort(unencrypted)
+		fields = append(fields, "public_but_unencrypted", someNames(slices.Compact(unencrypted)))
+	}
 	if summary := fmt.Sprint(fields...); summary != m.tunnel.logged {
 		m.tunnel.logged = summary
 		m.logger.Info("routes to the pods of other nodes", fields...)

@@ -28,9 +28,25 @@ func checkUpstreamDNS(v *view, out *results) {
 func checkPodNetwork(v *view, out *results) {
 	for _, n := range respondingNodes(v, out) {
 		judgePodNetwork(v, out, n)
+		judgeEncryption(v, out, n)
 		judgeRefusedSources(out, n)
 	}
 	v.pathFault().report(out)
+}
+
+// judgeEncryption leaves out the nodes that are down, which explains a missing handshake.
+func judgeEncryption(v *view, out *results, n *node) {
+	open := slices.DeleteFunc(slices.Clone(n.Node.Unencrypted), func(p wire.Probe) bool { return !v.isUp(p.Target) })
+	if len(open) == 0 {
+		return
+	}
+	var names []string
+	for _, p := range open {
+		names = append(names, p.Target)
+	}
+	c := out.about(n.subject).variant("unencrypted").because("to " + open[0].Target + ": " + open[0].Detail)
+	f := c.add(Failed, "its traffic to "+some(slices.Compact(names))+" uses a public address without encryption", open[0].Remedy)
+	f.Effect = "others on that network can read and change the traffic of pods and replicated volumes"
 }
 
 // judgeRefusedSources only warns: the source may be a stranger, whom the node refuses as it should.
@@ -66,7 +82,9 @@ func probe(c topic, p wire.Probe, failure Status, remedy string) {
 func judgePodNetwork(v *view, out *results, n *node) {
 	probes := map[string]wire.Probe{}
 	for _, p := range n.Node.Peers {
-		probes[p.Target] = p
+		if !probes[p.Target].Failed { // a dual-stack node has two
+			probes[p.Target] = p
+		}
 	}
 	c := out.about(n.subject)
 	passed := map[string][]string{} // by path and MTU

@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/replica"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -192,7 +194,8 @@ func soleCopyRemedy(halfBuilt *replica.Copy) string {
 }
 
 func connectRemedy(r *replica.Record) string {
-	return fmt.Sprintf("if this lasts, allow TCP port %d between nodes %s and %s, and read their `dmesg`", r.Port, r.Copies[0].Node, r.Copies[1].Node)
+	return fmt.Sprintf("if this lasts, allow TCP port %d between nodes %s and %s, or UDP port 9877 if they use WireGuard, "+
+		"and read their `dmesg`", r.Port, r.Copies[0].Node, r.Copies[1].Node)
 }
 
 func judgeUpkeep(v *view, c topic, r *replica.Record, claim string) {
@@ -206,24 +209,51 @@ func judgeUpkeep(v *view, c topic, r *replica.Record, claim string) {
 			c.variant(copy.Node).quote(Warning, "on node "+copy.Node+", a step fails", copy.Warning, "read that agent's log; an expansion that does not fit ends when you lower the claim's size again")
 		}
 	}
-	if i := slices.IndexFunc(r.Copies[:], func(c replica.Copy) bool { return hasPublicIP(v, c.Node) }); i >= 0 {
-		c.variant("public").add(Warning, fmt.Sprintf("it is replicated without encryption, over the public IP of node %s", r.Copies[i].Node),
-			"set the agents' node-ip to an address in a private network or a VPN").Effect = "whoever is on that path can read and change its data"
+	judgeCopyLink(v, c, r)
+}
+
+// judgeCopyLink warns of a public link that the agents will not move into their tunnel. Where they try,
+// judgeEncryption has the outcome.
+func judgeCopyLink(v *view, c topic, r *replica.Record) {
+	first, second := v.nodeByName[r.Copies[0].Node], v.nodeByName[r.Copies[1].Node]
+	if first == nil || second == nil {
+		return
+	}
+	a, b := copyLink(first.object, second.object)
+	public := first
+	if !wire.IsPublicIP(a) {
+		public = second
+	}
+	if !wire.IsPublicIP(a) && !wire.IsPublicIP(b) {
+		return
+	}
+	for _, n := range []*corev1.Node{first.object, second.object} {
+		hasFamily := func(cidr string) bool { return strings.Contains(cidr, ":") == a.Is6() }
+		var remedy string
+		switch {
+		case !slices.Contains(n.Status.DeclaredFeatures, nodefeature.PublicTunnels):
+			remedy = "upgrade the agent of node " + n.Name
+		case len(n.Spec.PodCIDRs) > 0 && !slices.ContainsFunc(n.Spec.PodCIDRs, hasFamily):
+			remedy = "set the agents' node-ip to a private address, or to one of the pods' IP family"
+		default:
+			continue
+		}
+		f := c.variant("public").add(Warning, "it is replicated without encryption, over the public IP of node "+public.object.Name, remedy)
+		f.Effect = "whoever is on that path can read and change its data"
+		return
 	}
 }
 
-// sharedRange is for carrier NAT, and VPNs use it too.
-var sharedRange = netip.MustParsePrefix("100.64.0.0/10")
-
-func hasPublicIP(v *view, node string) bool {
-	if n := v.nodeByName[node]; n != nil {
-		for _, a := range wire.AddressesOf(n.object) {
-			if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP {
-				return ip.IsGlobalUnicast() && !ip.IsPrivate() && !sharedRange.Contains(ip)
+// copyLink returns the node IPs of the first family that both nodes have, as their agents do.
+func copyLink(first, second *corev1.Node) (netip.Addr, netip.Addr) {
+	for _, a := range wire.NodeIPs(first) {
+		for _, b := range wire.NodeIPs(second) {
+			if a.Is4() == b.Is4() {
+				return a, b
 			}
 		}
 	}
-	return false
+	return netip.Addr{}, netip.Addr{}
 }
 
 // describeVolumes lists the replicated ones, the worst first.

@@ -34,6 +34,7 @@ func TestReplicatedVolumes(t *testing.T) {
 			wire.SetVerdict(e.Nodes[0], wire.Lost, now)
 		},
 		"warning: it is replicated without encryption": func(e *State, _ *record) {
+			e.Nodes[0].Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "10.0.0.1"}}
 			e.Nodes[1].Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "203.0.113.1"}}
 		},
 	} {

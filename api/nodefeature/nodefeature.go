@@ -32,6 +32,8 @@ const (
 	InPlaceResize = "InPlaceResize"
 	// Observer means that the agent probes other nodes, and reports those that do not respond.
 	Observer = "NodeObserver"
+	// PublicTunnels means that the agent uses WireGuard, also for DRBD, wherever an end's address is public.
+	PublicTunnels = "PublicTunnels"
 	// APIAtVIP means that the node forwards the API's port of the cluster's VIP to the servers.
 	APIAtVIP = "APIAtVIP"
 	// VolumeStates means that the agent creates a local volume only once, and reports the state of its directory.

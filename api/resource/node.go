@@ -2,6 +2,7 @@ package resource
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -112,11 +113,14 @@ const AnnotationTunnel = wire.AnnotationTunnel
 // podRouteCell describes the value of AnnotationTunnel for the Pods-Reached column.
 func podRouteCell(tunnel string) string {
 	network, rest, _ := strings.Cut(strings.TrimPrefix(tunnel, "network="), ",")
+	prefix, err := netip.ParsePrefix(network)
 	switch {
 	case tunnel == "":
 		return "directly"
 	case rest == "":
 		return "from " + network + " only"
+	case err == nil && wire.IsPublicIP(prefix.Addr()):
+		return "by WireGuard, or directly from " + network + " until that works"
 	}
 	return "directly from " + network + ", else by WireGuard"
 }

@@ -51,7 +51,7 @@ const (
 
 	// AnnotationTunnel on a Node says how its pods are reached from other networks, as
 	// "network=10.0.0.0/24,port=9877,key=..."; without a key they are not. Its agent writes it
-	// when the cluster has a node on another network.
+	// when the cluster has a node on another network, or with a public address.
 	AnnotationTunnel = "shepherd.io/wireguard"
 
 	// AnnotationAwaitedClients on a Node that is Lost or sends no heartbeats is a JSON array with the IPs of its pods

@@ -126,6 +126,8 @@ type NodeDiagnosis struct {
 	UpstreamDNS Probe   `json:"upstreamDNS"`
 	Peers       []Probe `json:"peers"` // pod traffic to each other node
 	PeersError  string  `json:"peersError,omitempty"`
+	// Unencrypted has the nodes to which traffic bypasses WireGuard, although an end's address is public.
+	Unencrypted []Probe `json:"unencrypted,omitempty"`
 	// RefusedSources are the IPs outside the cluster that have tried to connect to a cluster IP or a pod IP through
 	// the node in the last hour.
 	RefusedSources      []string `json:"refusedSources,omitempty"`

@@ -39,6 +39,14 @@ func NodeIPs(node *corev1.Node) (ips []netip.Addr) {
 	return ips
 }
 
+// sharedRange is for carrier NAT, and VPNs use it too.
+var sharedRange = netip.MustParsePrefix("100.64.0.0/10")
+
+// IsPublicIP reports whether strangers may be on the way to an address.
+func IsPublicIP(ip netip.Addr) bool {
+	return ip.IsGlobalUnicast() && !ip.IsPrivate() && !sharedRange.Contains(ip)
+}
+
 // FamilyOf returns the family of an IP.
 func FamilyOf(ip netip.Addr) corev1.IPFamily {
 	if ip.Is4() {

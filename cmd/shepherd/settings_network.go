@@ -14,7 +14,7 @@ func (s *settings) networkFlags(f *pflag.FlagSet) {
 	f.DurationVar(&a.FloatingIPTimeout, "floating-ip-timeout", a.FloatingIPTimeout, "timeout for one run of --floating-ip-program")
 	f.IPNetSliceVar(&a.MasqueradeExempt, "masquerade-exempt", nil, "CIDRs outside the cluster that may connect to cluster IPs and pod IPs, and that pods reach without masquerading (SNAT); they need a route to the pod CIDR")
 	f.IntVar(&a.PodMTU, "pod-mtu", 0, "MTU of the pods' interfaces (default: the smallest of the uplink and the paths to other nodes)")
-	f.StringVar(&a.PodTunnel, "pod-tunnel", "auto", "when pod traffic between nodes uses WireGuard: auto (where pod IPs are not routable) or always")
+	f.StringVar(&a.PodTunnel, "pod-tunnel", "auto", "when pod traffic between nodes uses WireGuard: auto (where a node IP is public, or pod IPs are not routable) or always")
 	f.StringVar(&a.HostFirewall, "host-firewall", "auto", "auto: keep a rule that accepts the cluster's traffic in each default-deny chain of the host's firewall; off: leave it alone")
 	f.BoolVar(&a.ExternalIPs, "external-ips", false, "accept spec.externalIPs of Services (a server) and forward them to their pods (an agent); anyone who can create Services can then take over any address (CVE-2020-8554)")
 	f.StringSliceVar(&a.DNS.Servers, "dns-servers", nil, "ADDRESS[:PORT] of the upstream DNS servers to which the node-local DNS server forwards external names (default: the host's)")

@@ -71,7 +71,8 @@ func checkCSI(kubeletDir string) error {
 
 // Declared is the Node's status.declaredFeatures. Servers and agents of v0.10.0 read those that every agent has.
 func (f Features) Declared() []string {
-	names := []string{featureFence, FeatureProbes, featureTCPProbes, featureTokens, featureVolumes, nodefeature.Observer, nodefeature.APIAtVIP, vipstate.Feature,
+	names := []string{featureFence, FeatureProbes, featureTCPProbes, featureTokens, featureVolumes, nodefeature.PublicTunnels,
+		nodefeature.Observer, nodefeature.APIAtVIP, vipstate.Feature,
 		nodefeature.VolumeStates, nodefeature.VolumeMoves, nodefeature.VolumeLabels, nodefeature.MoveImages,
 		nodefeature.VolumeCopies, nodefeature.DeletedVolumes}
 	for name, err := range f {

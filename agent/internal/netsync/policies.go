@@ -40,7 +40,8 @@ type Policies struct {
 	pods    func() (map[types.UID]*corev1.Pod, bool) // bound to this node
 	enforce func(context.Context) (bool, error)      // writes the cached policies to nftables
 	store   podStore
-	proxy   func(nft.Family) netip.Addr // the address of the node's ingress proxy, if it has one; may be nil
+	proxy   func(nft.Family) netip.Addr      // the address of the node's ingress proxy, if it has one; may be nil
+	tunnels func() map[netip.Addr]netip.Addr // see network.Manager.TunnelSources; may be nil
 	logger  hclog.Logger
 	changed chan struct{}
 
@@ -68,7 +69,8 @@ type podStore interface {
 }
 
 func newPolicies(c *apiclient.Client, pods func() (map[types.UID]*corev1.Pod, bool), n *network.Manager, changed chan struct{}, logger hclog.Logger) *Policies {
-	return &Policies{client: c.NetworkPolicies(), pods: pods, enforce: n.Enforce, store: n, proxy: n.ProxyAddress, logger: logger, changed: changed, state: policy.NewState(), version: 1}
+	return &Policies{client: c.NetworkPolicies(), pods: pods, enforce: n.Enforce, store: n, proxy: n.ProxyAddress,
+		tunnels: n.TunnelSources, logger: logger, changed: changed, state: policy.NewState(), version: 1}
 }
 
 // noPolicies is the plan for a family without pods.
@@ -86,6 +88,9 @@ func (w *Policies) Plan(addresses map[string]netip.Addr) *policy.Plan {
 		if w.proxy != nil && w.state.SetProxy(f, w.proxy(f)) {
 			w.version++
 		}
+	}
+	if w.tunnels != nil && w.state.SetTunnelSources(w.tunnels()) {
+		w.version++
 	}
 	var own []policy.Pod
 	for _, uid := range slices.Sorted(maps.Keys(addresses)) {

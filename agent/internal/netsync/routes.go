@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
 	"github.com/shepherd-project/shepherd/agent/network"
+	"github.com/shepherd-project/shepherd/api/nodefeature"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -150,8 +151,11 @@ func RoutesTo(from, to *corev1.Node) (routes []network.NodeRoute) {
 	}
 	for _, cidr := range podCIDRs(to) {
 		ip := ips[max(0, slices.IndexFunc(ips, func(ip netip.Addr) bool { return ip.Is4() == cidr.Addr().Is4() }))]
+		isPublicEnd := func(end netip.Addr) bool { return end.Is4() == ip.Is4() && wire.IsPublicIP(end) }
 		routes = append(routes, network.NodeRoute{PodCIDR: cidr, NodeIP: ip, Name: to.Name, Tunnel: to.Annotations[wire.AnnotationTunnel],
-			Probes: slices.Contains(to.Status.DeclaredFeatures, machine.FeatureProbes), Down: !wire.NodeReady(to)})
+			Public:         isPublicEnd(ip) || slices.ContainsFunc(own, isPublicEnd),
+			EncryptsPublic: slices.Contains(to.Status.DeclaredFeatures, nodefeature.PublicTunnels),
+			Probes:         slices.Contains(to.Status.DeclaredFeatures, machine.FeatureProbes), Down: !wire.NodeReady(to)})
 	}
 	return routes
 }

@@ -36,6 +36,35 @@ func TestNextHopsOfDualStackNodes(t *testing.T) {
 	}
 }
 
+func TestBothEndsAgreeOnWhatIsPublic(t *testing.T) {
+	node := func(ips string) *corev1.Node {
+		n := &corev1.Node{Spec: corev1.NodeSpec{PodCIDRs: []string{"10.42.1.0/24", "fd42::/64"}}}
+		for ip := range strings.FieldsSeq(ips) {
+			n.Status.Addresses = append(n.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: ip})
+		}
+		return n
+	}
+	for _, c := range []struct{ a, b, want string }{
+		{"10.0.0.1 fd00::1", "192.168.0.2 fd00::2", "[false false]"},
+		{"100.64.0.1", "172.16.0.2", "[false false]"},
+		{"169.254.0.1", "169.254.0.2", "[false false]"},
+		{"203.0.113.1", "203.0.113.2", "[true true]"},
+		{"10.0.0.1", "203.0.113.2", "[true true]"},
+		{"10.0.0.1 2001:db8::1", "10.0.0.2 2001:db8::2", "[false true]"},
+		{"10.0.0.1 2001:db8::1", "10.0.0.2", "[false false]"},
+	} {
+		for from, to := range map[string]string{c.a: c.b, c.b: c.a} {
+			var public []bool
+			for _, r := range RoutesTo(node(from), node(to)) {
+				public = append(public, r.Public)
+			}
+			if got := fmt.Sprint(public); got != c.want {
+				t.Errorf("from %s to %s: %s, want %s", from, to, got, c.want)
+			}
+		}
+	}
+}
+
 func TestEpochChangesAtEachStepOfAReturn(t *testing.T) {
 	node := &corev1.Node{}
 	status := &node.Status

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/agent/internal/netsync"
+	"github.com/shepherd-project/shepherd/agent/network"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -31,10 +32,11 @@ func (s *Server) serveDiagnosis(w http.ResponseWriter, r *http.Request) {
 	}
 	var probes sync.WaitGroup
 	probes.Go(func() { d.ClusterDNS, d.UpstreamDNS = s.diagnoseDNS(r.Context()) })
-	var err error
-	if d.Peers, err = s.diagnosePeers(r.Context()); err != nil {
+	peers, err := s.cfg.Network.ProbePeers(r.Context())
+	if err != nil {
 		d.PeersError = err.Error()
 	}
+	d.Peers, d.Unencrypted = diagnosePeers(peers), diagnoseEncryption(peers)
 	refused, err := s.cfg.Network.RefusedSources()
 	if err != nil {
 		d.RefusedSourcesError = err.Error()
@@ -50,8 +52,16 @@ func (s *Server) serveDiagnosis(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *Server) diagnosePeers(ctx context.Context) (list []wire.Probe, err error) {
-	peers, err := s.cfg.Network.ProbePeers(ctx)
+func diagnoseEncryption(peers []network.PeerProbe) (list []wire.Probe) {
+	for _, peer := range peers {
+		if peer.Unencrypted != "" {
+			list = append(list, wire.Probe{Target: peer.Node, Failed: true, Detail: peer.Unencrypted, Remedy: network.UnencryptedRemedy})
+		}
+	}
+	return list
+}
+
+func diagnosePeers(peers []network.PeerProbe) (list []wire.Probe) {
 	for _, peer := range peers {
 		p := wire.Probe{Target: peer.Node}
 		switch cause, remedy := peer.Problem(); {
@@ -67,7 +77,7 @@ func (s *Server) diagnosePeers(ctx context.Context) (list []wire.Probe, err erro
 		}
 		list = append(list, p)
 	}
-	return list, err
+	return list
 }
 
 // diagnoseDNS queries the DNS server that pods use for a Service, and for a name that it must forward.

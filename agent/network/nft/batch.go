@@ -158,6 +158,9 @@ func (b *batch) expression(c *Chain, e expr.Any) {
 	case OriginalDestination:
 		b.loadTuple([...]uint32{unix.NFT_CT_DST_IP, unix.NFT_CT_DST_IP6}[b.family], e.Register, 0) // IP_CT_DIR_ORIGINAL
 		return
+	case ReplyDestination:
+		b.loadTuple([...]uint32{unix.NFT_CT_DST_IP, unix.NFT_CT_DST_IP6}[b.family], e.Register, 1) // IP_CT_DIR_REPLY
+		return
 	case *expr.Ct:
 		if slices.Contains([]expr.CtKey{expr.CtKeySRC, expr.CtKeyDST, expr.CtKeyPROTOSRC, expr.CtKeyPROTODST}, e.Key) && !e.SourceRegister {
 			b.loadTuple(uint32(e.Key), e.Register, byte(e.Direction))

@@ -104,6 +104,9 @@ type OriginalDestination struct {
 	Register uint32
 }
 
+// ReplyDestination loads a connection's source after SNAT (ct reply daddr).
+type ReplyDestination OriginalDestination
+
 // Chained returns the data of a map with verdicts that send packets to a chain,
 // whose name has at most 15 bytes.
 func Chained(name string) (data [16]byte) {

@@ -2,17 +2,22 @@ package policy
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/shepherd-project/shepherd/agent/network/nft"
 	"github.com/shepherd-project/shepherd/agent/network/service"
 )
 
 // peers returns the name of the set with a peer's addresses.
-func (p *planner) peers(namespace string, peer Peer) string {
+func (p *planner) peers(d *direction, namespace string, peer Peer) string {
 	if peer.Selected == "" {
-		name := "block-" + hash(fmt.Sprint(peer.Block))
+		name := "block-" + hash(fmt.Sprint(d.name, peer.Block))
 		p.set(name, func() nft.Set {
-			return nft.Set{Key: []nft.Type{p.family.Address()}, Interval: true, Elements: service.Intervals(p.family, peer.Block)}
+			block := peer.Block
+			if d == &ingress {
+				block = service.Union(slices.Concat(block, p.state.tunnelSourcesIn(block)))
+			}
+			return nft.Set{Key: []nft.Type{p.family.Address()}, Interval: true, Elements: service.Intervals(p.family, block)}
 		})
 		return name
 	}

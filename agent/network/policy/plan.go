@@ -191,7 +191,7 @@ func (p *planner) allow(c *chainBuilder, d *direction, pod *Pod, namespace strin
 		c.add("any", nft.Rule{then})
 	}
 	for _, peer := range r.Peers {
-		set := p.peers(namespace, peer)
+		set := p.peers(d, namespace, peer)
 		if peer.Selected != "" {
 			p.useSelector(c, namespace, peer.Selected)
 		}

@@ -16,6 +16,7 @@ package policy
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -90,6 +91,26 @@ type State struct {
 	policies map[service.Name]*Policy
 	slices   map[service.Name]*Peers
 	proxy    [2]netip.Addr // of this node's ingress proxy, by family; invalid if it has none
+	// nodeIPs has the node IP behind each address from which a node sends into the tunnel.
+	nodeIPs map[netip.Addr]netip.Addr
+}
+
+// SetTunnelSources takes the node IP behind each address from which a node sends into the tunnel. An ipBlock that
+// admits the one admits the other too. It reports whether that is a change.
+func (st *State) SetTunnelSources(nodeIPs map[netip.Addr]netip.Addr) (changed bool) {
+	changed = !maps.Equal(st.nodeIPs, nodeIPs)
+	st.nodeIPs = nodeIPs
+	return changed
+}
+
+// tunnelSourcesIn returns those whose node IP is in a block.
+func (st *State) tunnelSourcesIn(block []service.Span) (sources []service.Span) {
+	for source, nodeIP := range st.nodeIPs {
+		if slices.ContainsFunc(block, func(s service.Span) bool { return s.Contains(nodeIP) }) {
+			sources = append(sources, service.Span{First: source, Last: source})
+		}
+	}
+	return sources
 }
 
 // NewState returns an empty one.

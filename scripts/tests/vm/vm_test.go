@@ -51,7 +51,7 @@ func TestControlGroupsOfVersion2(t *testing.T) {
 func TestNodesBehindRouters(t *testing.T) {
 	m := newMachine(t, "testdata/wireguard")
 	m.build(t, "network.test", "./agent/network")
-	m.boot(t, `network 0, 4 passed`, `down after`)
+	m.boot(t, `network 0, 12 passed`, `down after`)
 }
 
 // TestResetsOnAnOlderKernel boots a machine with Debian's kernel, and resets connections there.
@@ -173,7 +173,7 @@ func (m *machine) boot(t *testing.T, must ...string) {
 			}
 		}
 	}()
-	said, all := read(console)
+	said := read(io.TeeReader(console, t.Output()))
 	if err := qemu.Wait(); err != nil {
 		t.Error(err)
 	}
@@ -182,23 +182,17 @@ func (m *machine) boot(t *testing.T, must ...string) {
 			t.Errorf("the machine did not say %q", want)
 		}
 	}
-	if t.Failed() {
-		t.Log(all)
-	} else {
-		t.Log(said)
-	}
 }
 
-// read follows the console: what the machine says to the test, and everything.
-func read(console io.Reader) (said, all string) {
+// read follows the console, and returns what the machine says to the test.
+func read(console io.Reader) (said string) {
 	for s := bufio.NewScanner(console); s.Scan(); {
 		line := strings.TrimRight(s.Text(), "\r")
-		all += line + "\n"
 		if strings.HasPrefix(line, "machine: ") {
 			said += line + "\n"
 		}
 	}
-	return said, all
+	return said
 }
 
 func (m *machine) writeInitrd(t *testing.T) {

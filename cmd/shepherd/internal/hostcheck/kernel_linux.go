@@ -45,7 +45,7 @@ func (h *Host) kernel(r *finding.Report) {
 			"install the modules of the running kernel (reboot after a kernel upgrade): nf_tables, nft_chain_nat, nft_masq, nft_ct, nft_fib_ipv4, nft_numgen, nft_reject_ipv4"},
 		{"veth", tryLink(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "check0"}, PeerName: "check1"}), "created a veth pair", finding.Failed, "modprobe veth"},
 		{"wireguard", tryLink(&netlink.Wireguard{LinkAttrs: netlink.LinkAttrs{Name: "check0"}}), "created a WireGuard interface", finding.Warning,
-			"modprobe wireguard; without it, all nodes must share a subnet that forwards pod addresses"},
+			"modprobe wireguard; without it, all nodes must share a private subnet that forwards pod addresses"},
 	} {
 		if c := r.Check("kernel", f.name); namespaces != nil {
 			c.Add(finding.Unknown, "not tried, because namespaces cannot be created", remedy)
