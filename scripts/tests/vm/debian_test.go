@@ -33,6 +33,18 @@ func TestDebian(t *testing.T) {
 	}
 }
 
+// TestDebianInAPublicSubnet boots it once, for the script neighbours: WireGuard and outsiders, with ufw and firewalld.
+//
+//gate:release kernels
+func TestDebianInAPublicSubnet(t *testing.T) {
+	testenv.Root(t)
+	testenv.History(t, released)
+	m := newMachine(t, "testdata/debian/run")
+	testenv.Fetched(t, "debian/complete")
+	m.run(t, "scripts/tests/vm/testdata/debian/mkdisk", m.dir, filepath.Dir(m.cache), released)
+	m.bootDebian(t, "neighbours", "")
+}
+
 func (m *machine) bootDebian(t *testing.T, script, options string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute)
