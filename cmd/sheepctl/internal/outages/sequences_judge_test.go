@@ -4,6 +4,7 @@ package outages
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -127,11 +128,26 @@ func (s *sequence) declineOthers() {
 
 var confirmingTime = regexp.MustCompile(`--at (\d{4}-\S+Z)`)
 
+var laterVolume = regexp.MustCompile(`a later claim of that name has newer data in volume (\S+):`)
+
+// takeLaterVolume follows the advice for a claim that was made again, unless the pod has all its rows.
+func (s *sequence) takeLaterVolume(name string) {
+	if s.takeInventory().best.place.Volume != name {
+		return
+	}
+	s.asked++
+	s.check(errors.Join(s.reserve(name), s.deleteClaim()))
+}
+
 func (s *sequence) judgeRestore(err error) {
 	if times := confirmingTime.FindAllStringSubmatch(fmt.Sprint(err), -1); times != nil && s.claimIsGone() {
 		at, errTime := time.Parse(time.RFC3339, times[len(times)-1][1])
 		s.check(errTime)
+		later := laterVolume.FindStringSubmatch(err.Error())
 		err = s.restoreNamespaceAt(at) // it doubts the backup, and no copy
+		if later != nil && err == nil {
+			s.takeLaterVolume(later[1])
+		}
 	}
 	hasAsked := false
 	for range 4 {

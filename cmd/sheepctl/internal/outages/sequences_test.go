@@ -73,6 +73,7 @@ func TestRestoresThatMustNotGuess(t *testing.T) {
 		{"local", false, "cut off a machine and restore, back up, return and restore without the heir", 1},
 		{"local", false, "restore, back up, restore the first backup", 0},
 		{replica.Class, false, "restore, back up, restore the first backup", 0},
+		{"local", true, "replicate, restore older data, return and restore without the heir, return and restore", 1},
 		{"local", false, "make the claim again, restore", 1},
 		{"local", false, "restore the namespace, move, restore, back up, lose a machine and replace it", 0},
 		{"local", true, "restore the namespace, move, restore, back up, lose a machine and replace it", 0},
