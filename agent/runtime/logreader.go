@@ -31,7 +31,8 @@ type logReader struct {
 	in      *bufio.Reader
 	line    []byte // a line whose end has not come yet
 	partial bool   // the last line out was cut
-	out     []byte
+	out     []byte // the rest of text that Read has not returned yet
+	text    []byte // the last line, formatted
 	left    int64 // of LimitBytes
 	err     error
 	skip    [2]int // records of each stream before the tail
@@ -58,10 +59,25 @@ func (l *logReader) Read(p []byte) (int, error) {
 			return 0, l.err
 		}
 	}
-	n := copy(p, l.out)
-	l.out = l.out[n:]
+	n := 0
+	for len(l.out) > 0 && n < len(p) {
+		copied := copy(p[n:], l.out)
+		n, l.out = n+copied, l.out[copied:]
+		l.readBuffered()
+	}
 	return n, nil
 }
+
+// readBuffered fills an empty out from the lines that need no system call.
+func (l *logReader) readBuffered() {
+	for len(l.out) == 0 && l.err == nil && !l.isAtLimit() && l.in.Buffered() > 0 {
+		if err := l.readLine(); err != io.EOF {
+			l.err = err
+		}
+	}
+}
+
+func (l *logReader) isAtLimit() bool { return l.o.LimitBytes > 0 && l.left <= 0 }
 
 // Close ends a Read that waits.
 func (l *logReader) Close() error {
@@ -81,10 +97,13 @@ func (l *logReader) advance() error {
 	if err := l.ctx.Err(); err != nil {
 		return err
 	}
-	if l.o.LimitBytes > 0 && l.left <= 0 {
+	if l.isAtLimit() {
 		return io.EOF
 	}
-	// Asked before reading: what was written before the end is then seen.
+	if err := l.readLine(); err != io.EOF {
+		return err
+	}
+	// Asked before reading again: what was written before the end is then seen.
 	ended := l.ended()
 	rotated := len(l.files) > 1 || l.isRotated()
 	err := l.readLine()
@@ -143,7 +162,7 @@ func (l *logReader) emit(line []byte) {
 			return
 		}
 	}
-	l.out = l.out[:0]
+	l.out = l.text[:0]
 	if l.o.Timestamps && !l.partial {
 		l.out = append(append(l.out, stamp...), ' ')
 	}
@@ -151,6 +170,7 @@ func (l *logReader) emit(line []byte) {
 		text = text[:len(text)-1]
 	}
 	l.out = append(l.out, text...)
+	l.text = l.out
 	if l.o.LimitBytes > 0 {
 		l.out = l.out[:min(int64(len(l.out)), l.left)]
 		l.left -= int64(len(l.out))
