@@ -27,7 +27,7 @@ const maxNodeMetrics = 16 << 20
 // nodePaths are the kubelet paths that agents serve.
 var nodePaths = []string{
 	"metrics", "metrics/cadvisor", "metrics/resource", "metrics/probes", "metrics/slis", "healthz", "diagnosis",
-	"network", summaryPath, volumemove.PathDirectories[1:], volumemove.PathCopies[1:],
+	"network", "ingress/log", summaryPath, volumemove.PathDirectories[1:], volumemove.PathCopies[1:],
 }
 
 const summaryPath = "stats/summary"
