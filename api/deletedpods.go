@@ -19,6 +19,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/internal/response"
 	"github.com/shepherd-project/shepherd/api/internal/tunnel"
 	"github.com/shepherd-project/shepherd/api/nodefeature"
+	"github.com/shepherd-project/shepherd/api/postmortem"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -40,6 +41,8 @@ func (s *Server) serveDeletedPods(w http.ResponseWriter, r *http.Request, info r
 	}
 	switch {
 	case err != nil:
+	case target.Host != "" && info.Query.Has(postmortem.ParamSince):
+		err = s.sendPodLines(w, r, &target)
 	case target.Host != "":
 		err = s.sendDeletedPod(ctx, w, &target)
 	default:
@@ -50,7 +53,7 @@ func (s *Server) serveDeletedPods(w http.ResponseWriter, r *http.Request, info r
 	}
 }
 
-// deletedPodsTarget is the agents' URL for a request. It has a host only if one pod is asked for. It
+// deletedPodsTarget is the agents' URL for a request. It has a host only if one node is asked for. It
 // says when the namespace was created, so that agents leave out the pods of an earlier one of that name.
 func (s *Server) deletedPodsTarget(view *fsm.View, info request.Info) (url.URL, error) {
 	workload, node, uid := info.Query.Get("workload"), info.Query.Get("node"), info.Query.Get("uid")
@@ -58,7 +61,14 @@ func (s *Server) deletedPodsTarget(view *fsm.View, info request.Info) (url.URL, 
 	if workload != "" && (kind == "" || name == "" || kind != strings.ToLower(kind)) {
 		return url.URL{}, apierrors.NewBadRequest(fmt.Sprintf("workload: %q is not a kind in lower case and a name, such as deployment/web", workload))
 	}
-	if (node == "") != (uid == "") {
+	since, wantsLines := info.Query.Get(postmortem.ParamSince), info.Query.Has(postmortem.ParamSince)
+	if seconds, err := strconv.ParseInt(since, 10, 32); wantsLines && (err != nil || seconds < 1) {
+		return url.URL{}, apierrors.NewBadRequest(fmt.Sprintf("%s: %q is not a number of seconds above 0", postmortem.ParamSince, since))
+	}
+	if wantsLines && uid != "" {
+		return url.URL{}, apierrors.NewBadRequest("uid selects no lines: give workload=pod/NAME instead")
+	}
+	if !wantsLines && (node == "") != (uid == "") {
 		return url.URL{}, apierrors.NewBadRequest("node and uid select a pod together: give both, or neither for a list")
 	}
 	namespace, found, err := resource.Get[*corev1.Namespace](s.decoder, view, "namespaces", "", info.Namespace)
@@ -80,7 +90,36 @@ func (s *Server) deletedPodsTarget(view *fsm.View, info request.Info) (url.URL, 
 	if uid != "" {
 		query.Set("uid", uid)
 	}
-	return url.URL{Scheme: "http", Host: node, Path: "/deletedPods/" + info.Namespace, RawQuery: query.Encode()}, nil
+	path := "/deletedPods/"
+	if wantsLines {
+		path = "/podLines/"
+		query.Set(postmortem.ParamSince, since)
+	}
+	if wantsLines && node != "" {
+		query.Set("stream", "true")
+	}
+	return url.URL{Scheme: "http", Host: node, Path: path + info.Namespace, RawQuery: query.Encode()}, nil
+}
+
+// sendPodLines has no timeout, like the log of a pod.
+func (s *Server) sendPodLines(w http.ResponseWriter, r *http.Request, target *url.URL) error {
+	ctx, cancel := s.whileOpen(r)
+	defer cancel()
+	resp, err := s.tunnel.Get(ctx, target)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	sendJSONStream(w, resp.Body)
+	return nil
+}
+
+func sendJSONStream(w http.ResponseWriter, from io.Reader) {
+	w.Header().Set("Content-Type", codec.TypeJSON)
+	w.WriteHeader(http.StatusOK)
+	if err := response.CopyFlushing(w, from); err != nil {
+		panic(http.ErrAbortHandler) // the client must see that it broke
+	}
 }
 
 func (s *Server) sendDeletedPod(ctx context.Context, w http.ResponseWriter, target *url.URL) error {
@@ -89,11 +128,7 @@ func (s *Server) sendDeletedPod(ctx context.Context, w http.ResponseWriter, targ
 		return err
 	}
 	defer resp.Body.Close()
-	w.Header().Set("Content-Type", codec.TypeJSON)
-	w.WriteHeader(http.StatusOK)
-	if err := response.CopyFlushing(w, io.LimitReader(resp.Body, maxDeletedPodBytes)); err != nil {
-		panic(http.ErrAbortHandler) // the client must see that it broke
-	}
+	sendJSONStream(w, io.LimitReader(resp.Body, maxDeletedPodBytes))
 	return nil
 }
 

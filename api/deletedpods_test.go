@@ -79,6 +79,12 @@ func TestWhoMayReadDeletedPods(t *testing.T) {
 		{"admin", "GET", path + "?node=n9&uid=u1", 404, "n9"},
 		{"admin", "GET", path + "?uid=u1", 400, "give both"},
 		{"admin", "GET", path + "?workload=web", 400, "such as deployment/web"},
+		{"user:ann", "GET", path + "?sinceSeconds=60", 200, `"nodes":[]`},
+		{"user:ann", "GET", path + "?sinceSeconds=60&node=n1", 200, `"uid":""`},
+		{"user:bob", "GET", path + "?sinceSeconds=60&node=n1", 403, "pods/log"},
+		{"user:cid", "GET", path + "?sinceSeconds=60&node=n1&workload=pod/web", 403, "pods/log"},
+		{"admin", "GET", path + "?sinceSeconds=0", 400, "above 0"},
+		{"admin", "GET", path + "?sinceSeconds=60&node=n1&uid=u1", 400, "workload=pod/NAME"},
 		{"admin", "GET", path + "?watch=1", 405, ""},
 		{"admin", "DELETE", path, 405, ""},
 	} {

@@ -220,12 +220,13 @@ func (r *Runtime) removeLogs(ctx context.Context, podUID string) error {
 		return fmt.Errorf("remove logs: %w", err)
 	}
 	for dir, uid := range dirs {
-		if uid == podUID {
+		if uid == podUID && !r.moveLogs(uid, dir) {
 			if err := tree.Remove(ctx, dir); err != nil {
 				return fmt.Errorf("remove logs: %w", err)
 			}
 		}
 	}
+	r.keptLogs.Delete(podUID)
 	return nil
 }
 

@@ -34,6 +34,7 @@ type Runtime struct {
 	work          sync.WaitGroup // goroutines that tidy up
 	mknodErr      error          // see tryMknod
 	warned        sync.Map       // see warnOnce
+	keptLogs      sync.Map       // a LogDir by pod UID; see KeepLogs
 
 	sharing sync.Mutex // guards the memory limit in share, and in the cgroups
 	share   Resources  // the limits of all pods together

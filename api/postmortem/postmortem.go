@@ -3,7 +3,7 @@
 //
 // A server serves Path to those who may get pods/log in the namespace. The response is a List,
 // without output, of the pods of the parameter "workload" or of all. With the parameters "node" and
-// "uid" it is one Pod with its output.
+// "uid" it is one Pod with its output. For all their lines, see ParamSince.
 package postmortem
 
 import (
@@ -37,6 +37,10 @@ type List struct {
 	Omitted int `json:"omitted,omitempty"`
 	// Unavailable are the nodes whose pods are missing from the list.
 	Unavailable []Unavailable `json:"unavailable,omitempty"`
+	// With ParamSince, Pods is empty. An agent then sets HasLines if it has lines or gaps, and the server lists
+	// those nodes in Nodes. Nodes is absent only in the response of a server of v0.10.0.
+	HasLines bool     `json:"hasLines,omitempty"`
+	Nodes    []string `json:"nodes,omitzero"`
 }
 
 // Unavailable says why a node gave no list.

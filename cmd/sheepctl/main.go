@@ -48,6 +48,7 @@ func newCommand(absent error, args ...string) *cobra.Command {
 	manifest.CheckBefore(root, streams.ErrOut)
 	envfile.CheckBefore(root, streams.ErrOut)
 	noteVolumesBeforeDrain(c, root, streams.ErrOut)
+	namePostmortemInLogs(c, root, streams.ErrOut)
 	root.Use = "sheepctl"
 	root.Version = version.Get().GitVersion
 	root.Short = "sheepctl controls a Shepherd cluster"

@@ -42,6 +42,7 @@ func (s *Store) Capture(uid string, pod *corev1.Pod, sandbox *runtime.PodStatus)
 	} else if c.record = s.lastSeen(uid); c.record.UID == "" {
 		return nil
 	}
+	s.cfg.Logs.KeepLogs(uid, runtime.LogDir(s.logDir(uid)))
 	if sandbox != nil {
 		for i := range sandbox.Containers {
 			c.update(&sandbox.Containers[i])
@@ -95,8 +96,11 @@ func (c *Capture) Keep() {
 		if s.isIdleLocked() {
 			s.idle = make(chan struct{})
 		}
-	} else if live := s.live[c.record.UID]; live != nil {
-		live.version = "" // so that it expires
+	} else {
+		s.noteDroppedLocked(c.record)
+		if live := s.live[c.record.UID]; live != nil {
+			live.version = "" // so that it expires
+		}
 	}
 	s.mu.Unlock()
 	if !queued {

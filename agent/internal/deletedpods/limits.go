@@ -12,12 +12,12 @@ import (
 // expire removes old records. It also removes those of existing pods that this agent has never seen.
 func (s *Store) expire() {
 	now := s.cfg.Now()
-	var paths []string
+	var paths, expired []string
 	s.mu.Lock()
 	for uid, e := range s.deleted {
 		if e.age(now) > maxAge {
 			delete(s.deleted, uid)
-			paths = append(paths, s.path(uid))
+			expired = append(expired, uid)
 		}
 	}
 	for uid, p := range s.live {
@@ -28,50 +28,67 @@ func (s *Store) expire() {
 	}
 	s.mu.Unlock()
 	s.remove(paths...)
+	s.removeDeleted(expired)
 }
 
-// Release removes records to free disk space, and returns about how much it has freed.
+func (s *Store) removeDeleted(uids []string) {
+	for _, uid := range uids {
+		s.removeLogs(uid)
+		s.remove(s.path(uid))
+	}
+}
+
+// Release removes log files, and then records, to free disk space, and returns about how much it has freed.
 func (s *Store) Release(need tree.Usage) tree.Usage {
 	if s == nil || need == (tree.Usage{}) {
 		return tree.Usage{}
 	}
-	var limit int64
-	if need.Files == 0 {
-		s.mu.Lock()
-		for _, e := range s.deleted {
-			limit += e.charge()
-		}
-		s.mu.Unlock()
-		limit = max(limit-need.Bytes, 0)
+	freed := s.shrinkLogs(s.limitFor(need, logCharge))
+	need.Bytes = max(need.Bytes-freed.Bytes, 0)
+	if need != (tree.Usage{}) {
+		freed = freed.Add(s.shrink(s.limitFor(need, (*entry).charge)))
 	}
-	freed := s.shrink(limit)
 	if freed.Files > 0 {
-		s.cfg.Logger.Info("the output of deleted pods was removed to free disk space", "pods", freed.Files)
+		s.cfg.Logger.Info("the output of deleted pods was removed to free disk space", "bytes", freed.Bytes)
 	}
 	return freed
 }
 
-// shrink removes records until the rest is charged at most limit bytes.
-func (s *Store) shrink(limit int64) (freed tree.Usage) {
-	var paths []string
+// limitFor returns how much may stay if the disk is to get what it needs.
+func (s *Store) limitFor(need tree.Usage, size func(*entry) int64) (limit int64) {
+	if need.Files > 0 {
+		return 0
+	}
 	s.mu.Lock()
-	for _, e := range surplus(slices.Collect(maps.Values(s.deleted)), limit) {
+	defer s.mu.Unlock()
+	for _, e := range s.deleted {
+		limit += size(e)
+	}
+	return max(limit-need.Bytes, 0)
+}
+
+// shrink removes records, with their log files, until the rest is charged at most limit bytes.
+func (s *Store) shrink(limit int64) (freed tree.Usage) {
+	var uids []string
+	s.mu.Lock()
+	for _, e := range surplus(slices.Collect(maps.Values(s.deleted)), limit, (*entry).charge) {
 		delete(s.deleted, e.UID)
-		paths = append(paths, s.path(e.UID))
-		freed = freed.Add(tree.Usage{Bytes: e.size, Files: 1})
+		s.noteDroppedLocked(e.record)
+		uids = append(uids, e.UID)
+		freed = freed.Add(tree.Usage{Bytes: e.size + e.LogBytes, Files: 1})
 	}
 	s.mu.Unlock()
-	s.remove(paths...)
+	s.removeDeleted(uids)
 	return freed
 }
 
 // surplus chooses what must go for the rest to fit into limit, by max-min fairness: each time from
 // the namespace that has the most, and there from the workload that has the most. A workload loses
 // its oldest pod, and keeps those that failed the longest.
-func surplus(entries []*entry, limit int64) (chosen []*entry) {
+func surplus(entries []*entry, limit int64, size func(*entry) int64) (chosen []*entry) {
 	var total int64
 	for _, e := range entries {
-		total += e.charge()
+		total += size(e)
 	}
 	if total <= limit {
 		return nil
@@ -84,7 +101,8 @@ func surplus(entries []*entry, limit int64) (chosen []*entry) {
 	})
 	namespaces := map[string]*share{}
 	for _, e := range entries {
-		workload := charge(charge(namespaces, e.Namespace, e).workloads, e.Workload(), e)
+		namespace := charge(namespaces, e.Namespace, e, size(e))
+		workload := charge(namespace.workloads, e.Workload(), e, size(e))
 		workload.entries = append(workload.entries, e)
 	}
 	for total > limit {
@@ -92,7 +110,7 @@ func surplus(entries []*entry, limit int64) (chosen []*entry) {
 		workload := largest(namespace.workloads)
 		e := workload.entries[0]
 		workload.entries = workload.entries[1:]
-		total, namespace.bytes, workload.bytes = total-e.charge(), namespace.bytes-e.charge(), workload.bytes-e.charge()
+		total, namespace.bytes, workload.bytes = total-size(e), namespace.bytes-size(e), workload.bytes-size(e)
 		chosen = append(chosen, e)
 	}
 	return chosen
@@ -113,13 +131,13 @@ type share struct {
 	entries   []*entry          // of a workload, in the order of their removal
 }
 
-func charge(shares map[string]*share, name string, e *entry) *share {
+func charge(shares map[string]*share, name string, e *entry, bytes int64) *share {
 	s := shares[name]
 	if s == nil {
 		s = &share{oldest: e.Deleted, workloads: map[string]*share{}}
 		shares[name] = s
 	}
-	s.bytes += e.charge()
+	s.bytes += bytes
 	return s
 }
 

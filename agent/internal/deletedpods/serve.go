@@ -33,22 +33,29 @@ func (s scope) has(r *record) bool {
 
 // Register adds GET /deletedPods/NAMESPACE?revision=N&created=SECONDS, with the revision and the Unix
 // time of the namespace's creation. It takes "workload" and "uid" as postmortem.Path does.
+//
+// GET /podLines/NAMESPACE takes postmortem.ParamSince instead of "uid". With "stream" it sends the lines.
 func (s *Store) Register(mux *http.ServeMux) {
 	mux.HandleFunc("GET /deletedPods/{namespace}", s.serve)
+	mux.HandleFunc("GET /podLines/{namespace}", s.serveLines)
+}
+
+func scopeOf(r *http.Request) (scope, error) {
+	query := r.URL.Query()
+	revision, errRevision := strconv.ParseUint(query.Get("revision"), 10, 64)
+	created, errCreated := strconv.ParseInt(query.Get("created"), 10, 64)
+	return scope{r.PathValue("namespace"), revision, time.Unix(created, 0)}, errors.Join(errRevision, errCreated)
 }
 
 func (s *Store) serve(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
-	revision, errRevision := strconv.ParseUint(query.Get("revision"), 10, 64)
-	created, errCreated := strconv.ParseInt(query.Get("created"), 10, 64)
-	if err := errors.Join(errRevision, errCreated); err != nil {
+	in, err := scopeOf(r)
+	if err != nil {
 		http.Error(w, "bad request for deleted pods: "+err.Error(), http.StatusBadRequest)
 		return
 	}
-	in := scope{r.PathValue("namespace"), revision, time.Unix(created, 0)}
 	s.awaitQueue(r)
 	var body any
-	var err error
 	if query.Has("uid") {
 		body, err = s.get(in, query.Get("uid"))
 	} else {

@@ -1,11 +1,13 @@
-// Package deletedpods keeps the exit state and the last output of this node's deleted pods.
+// Package deletedpods keeps the exit state, the last output and the log files of this node's deleted pods.
 //
-// A pod worker only opens the logs before it removes them. The Store's goroutine reads and writes, so
+// A pod worker only opens the logs, and lets the runtime move them. The Store's goroutine reads and writes, so
 // a slow or full disk costs a record, and never a deletion. Nothing is synced: after a crash of the
 // machine, a damaged file is removed.
 //
 //	DIR/UID.json       a deleted pod: one line of JSON for its record, one for the output of its runs
 //	DIR/live/UID.json  the record of an existing pod, in case it is deleted while no agent runs
+//	DIR/logs/UID/      the log files of a deleted pod. They have a budget of their own, and go before its record
+//	DIR/dropped.json   the last record of each workload that has gone before its time
 package deletedpods
 
 import (
@@ -28,7 +30,7 @@ import (
 )
 
 const (
-	maxAge = 7 * 24 * time.Hour
+	maxAge = postmortem.MaxAge
 	// maxBytes limits all records of a node. Each counts as minCharge at least, which limits their number.
 	maxBytes, minCharge = 64 << 20, 16 << 10
 	// maxLines and maxRunBytes limit the output of one run, and maxPodBytes that of a pod.
@@ -41,6 +43,8 @@ const (
 // Logs opens container logs; see runtime.Runtime. An open log stays readable after its removal.
 type Logs interface {
 	Logs(ctx context.Context, podUID, container string, o runtime.LogOptions) (io.ReadCloser, error)
+	LogDir(podUID string) (runtime.LogDir, error)
+	KeepLogs(podUID string, to runtime.LogDir)
 }
 
 // Config configures a Store.
@@ -56,12 +60,15 @@ type record struct {
 	postmortem.Pod
 	// Revision is a resourceVersion of the pod. It is lower than that of any later namespace of its name.
 	Revision uint64 `json:"revision"`
+	// LogBytes is the size of its log files. In an entry it is 0 once they are gone.
+	LogBytes int64 `json:"logBytes,omitempty"`
 }
 
 // entry is a deleted pod in memory.
 type entry struct {
 	record       // without messages and containers
 	size   int64 // of its file
+	hasRun bool
 	// noticed is when Deleted was first found to be in the future.
 	noticed time.Time
 }
@@ -83,24 +90,36 @@ func (e *entry) charge() int64 { return max(e.size, minCharge) }
 
 // Store is safe for concurrent use. A nil one keeps nothing.
 type Store struct {
-	cfg      Config
-	maxBytes int64
-	began    time.Time
-	wake     chan struct{}
+	cfg         Config
+	maxBytes    int64
+	maxLogBytes int64
+	began       time.Time
+	wake        chan struct{}
 
 	mu      sync.Mutex // never held during I/O
 	deleted map[string]*entry
 	live    map[string]*livePod
 	queue   []*Capture
 	idle    chan struct{} // closed while the queue is empty and its last pod is stored
+
+	stray          map[string]bool // see removeStrayLogs
+	dropped        []record        // oldest first
+	droppedUnsaved bool
 }
 
 // Open reads what earlier agents have kept. It logs and skips what it cannot read.
 func Open(cfg Config) *Store {
-	s := &Store{cfg: cfg, maxBytes: maxBytes, began: time.Now(), wake: make(chan struct{}, 1),
+	s := &Store{cfg: cfg, maxBytes: maxBytes, maxLogBytes: maxLogBytes, began: time.Now(), wake: make(chan struct{}, 1),
 		deleted: map[string]*entry{}, live: map[string]*livePod{}, idle: make(chan struct{})}
 	close(s.idle)
 	s.load(cfg.Dir, s.indexLocked)
+	kept := s.keptLogs()
+	for uid, e := range s.deleted {
+		if !kept[uid] {
+			e.LogBytes = 0
+		}
+	}
+	s.loadDropped()
 	s.load(s.liveDir(), func(r record, _ int64) { s.live[r.UID] = &livePod{record: r} })
 	return s
 }
@@ -131,8 +150,9 @@ func (s *Store) load(dir string, add func(r record, size int64)) {
 }
 
 func (s *Store) indexLocked(r record, size int64) {
+	hasRun := len(runs(&r.Pod)) > 0
 	r.Containers, r.Message = nil, ""
-	s.deleted[r.UID] = &entry{record: r, size: size}
+	s.deleted[r.UID] = &entry{record: r, size: size, hasRun: hasRun}
 }
 
 func (s *Store) remove(paths ...string) {
@@ -151,6 +171,7 @@ func (s *Store) Run(ctx context.Context) {
 	g.Go("expiry of deleted pods", func(ctx context.Context) {
 		for loop.Sleep(ctx, sweepInterval) { // not at once: the cluster's time is not known yet
 			s.expire()
+			s.removeStrayLogs()
 		}
 	})
 	loop.Every(ctx, s.cfg.Logger, "deleted pods", sweepInterval, s.wake, func(context.Context) { s.flush() })
@@ -162,6 +183,7 @@ func (s *Store) flush() {
 		s.store(c)
 	}
 	s.saveLive()
+	s.saveDropped()
 }
 
 func (s *Store) dequeue() *Capture {
@@ -193,19 +215,32 @@ func (s *Store) store(c *Capture) {
 	uid := c.record.UID
 	s.mu.Lock()
 	_, known := s.deleted[uid]
-	delete(s.live, uid)
 	s.mu.Unlock()
-	defer s.remove(s.livePath(uid))
+	defer s.forgetLive(uid) // only then, so that the pod is always among the existing or the deleted ones
 	if known {
 		return
 	}
+	c.record.LogBytes = s.measureLogs(uid)
 	size, err := writeRecord(s.path(uid), c.record, c.readOutput())
+	s.mu.Lock()
+	if err == nil {
+		s.indexLocked(c.record, size)
+	} else {
+		s.noteDroppedLocked(c.record)
+	}
+	s.mu.Unlock()
 	if err != nil {
 		s.cfg.Logger.Warn("the output of a deleted pod was not kept", "pod", c.record.Namespace+"/"+c.record.Name, "error", err)
+		s.removeLogs(uid)
 		return
 	}
-	s.mu.Lock()
-	s.indexLocked(c.record, size)
-	s.mu.Unlock()
+	s.shrinkLogs(s.maxLogBytes)
 	s.shrink(s.maxBytes)
+}
+
+func (s *Store) forgetLive(uid string) {
+	s.mu.Lock()
+	delete(s.live, uid)
+	s.mu.Unlock()
+	s.remove(s.livePath(uid))
 }

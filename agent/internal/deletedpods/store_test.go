@@ -32,10 +32,13 @@ type fixture struct {
 	pods   int
 	noLogs bool
 	open   int // logs
+	// logs has the log files of existing pods, and keepAt is where the last deleted one's are to go.
+	logs   string
+	keepAt runtime.LogDir
 }
 
 func newFixture(t *testing.T) *fixture {
-	f := &fixture{t: t, now: time.Unix(2000, 0)}
+	f := &fixture{t: t, now: time.Unix(2000, 0), logs: t.TempDir()}
 	f.Store = Open(Config{Dir: filepath.Join(t.TempDir(), "deleted"), Logs: f, Now: func() time.Time { return f.now }, Logger: hclog.NewNullLogger()})
 	return f
 }
@@ -57,6 +60,23 @@ func (f *fixture) Logs(_ context.Context, _, _ string, o runtime.LogOptions) (io
 	return testLog{strings.NewReader(fmt.Sprintf("attempt %d\n", *o.Attempt)), f}, nil
 }
 
+func (f *fixture) LogDir(uid string) (runtime.LogDir, error) {
+	dir := filepath.Join(f.logs, uid)
+	if _, err := os.Stat(dir); err != nil {
+		return "", runtime.ErrNotFound
+	}
+	return runtime.LogDir(dir), nil
+}
+
+func (f *fixture) KeepLogs(_ string, to runtime.LogDir) { f.keepAt = to }
+
+func (f *fixture) must(err error) {
+	f.t.Helper()
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
+
 // pod is the next pod of a Job, with revision 100, created at second 1000. It has run twice.
 func (f *fixture) pod(namespace, job string, exit int32) *corev1.Pod {
 	f.pods++
@@ -72,7 +92,12 @@ func (f *fixture) pod(namespace, job string, exit int32) *corev1.Pod {
 
 func (f *fixture) delete(pod *corev1.Pod) string {
 	f.now = f.now.Add(time.Second)
-	f.Capture(string(pod.UID), pod, nil).Keep()
+	capture := f.Capture(string(pod.UID), pod, nil)
+	if dir, err := f.LogDir(string(pod.UID)); err == nil {
+		f.must(os.MkdirAll(filepath.Dir(string(f.keepAt)), 0o700))
+		f.must(os.Rename(string(dir), string(f.keepAt)))
+	}
+	capture.Keep()
 	f.flush()
 	return string(pod.UID)
 }
@@ -182,7 +207,7 @@ func TestBusyNeighboursDisplaceOnlyTheirOwn(t *testing.T) {
 	}
 	f.wantListed("shop"+anyAge, "tick22", "tick2", "web1")
 	f.wantListed("noisy"+anyAge, "job19-42", "job18-41", "job17-40")
-	if files, err := os.ReadDir(f.cfg.Dir); err != nil || len(files) != 6 {
+	if files, err := filepath.Glob(filepath.Join(f.cfg.Dir, "0*")); err != nil || len(files) != 6 {
 		t.Errorf("%d files, %v; want 6", len(files), err)
 	}
 }

@@ -189,6 +189,9 @@ func (f *fakeRuntime) Logs(context.Context, string, string, runtime.LogOptions) 
 	return io.NopCloser(strings.NewReader(f.output)), nil
 }
 
+func (*fakeRuntime) LogDir(string) (runtime.LogDir, error) { return "", runtime.ErrNotFound }
+func (*fakeRuntime) KeepLogs(string, runtime.LogDir)       {}
+
 func (f *fakeRuntime) DiskUsage(context.Context, string) (map[string]tree.Usage, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -30,6 +30,9 @@ func DeletedPodsBytes(nodes int) int64 { return int64(min(nodes, maxAsked)+2) * 
 // DeletedPods merges the lists that the nodes' agents serve at target. It names each node that gave none.
 func (t *Tunnel) DeletedPods(ctx context.Context, nodes []string, target url.URL) *postmortem.List {
 	all := &postmortem.List{Pods: []postmortem.Pod{}}
+	if target.Query().Has(postmortem.ParamSince) {
+		all.Nodes = []string{}
+	}
 	var mu sync.Mutex
 	var asked errgroup.Group
 	asked.SetLimit(maxAsked)
@@ -44,11 +47,15 @@ func (t *Tunnel) DeletedPods(ctx context.Context, nodes []string, target url.URL
 			}
 			all.Pods, all.Omitted = append(all.Pods, list.Pods...), all.Omitted+list.Omitted
 			all.Keep(maxDeletedPods)
+			if list.HasLines {
+				all.Nodes = append(all.Nodes, node)
+			}
 			return nil
 		})
 	}
 	_ = asked.Wait() // errors are in the list
 	slices.SortFunc(all.Unavailable, func(a, b postmortem.Unavailable) int { return strings.Compare(a.Node, b.Node) })
+	slices.Sort(all.Nodes)
 	return all
 }
 

@@ -19,10 +19,7 @@ import (
 // Print prints what Read has returned: a workload's pods with their output, or a table of all.
 func (r *Reader) Print(w io.Writer, list *postmortem.List) error {
 	if len(list.Pods) == 0 {
-		subject := "in namespace " + r.Namespace
-		if r.Workload != "" {
-			subject = "of " + r.Workload + " " + subject
-		}
+		subject := r.subject()
 		if len(list.Unavailable) > 0 {
 			return fmt.Errorf("the nodes that responded have no deleted pods %s", subject)
 		}
@@ -41,6 +38,13 @@ func (r *Reader) Print(w io.Writer, list *postmortem.List) error {
 		fmt.Fprintf(r.Notes, "Pods not shown: %d. Raise --pods, or name one that `sheepctl postmortem -n %s` lists.\n", list.Omitted, r.Namespace)
 	}
 	return err
+}
+
+func (r *Reader) subject() string {
+	if r.Workload == "" {
+		return "in namespace " + r.Namespace
+	}
+	return "of " + r.Workload + " in namespace " + r.Namespace
 }
 
 func (r *Reader) printTable(w io.Writer, list *postmortem.List) error {
@@ -120,7 +124,7 @@ func printRun(w io.Writer, c *postmortem.Container, run *postmortem.Run) {
 		fmt.Fprintln(w, "Message:", line(run.Message))
 	}
 	if run.Truncated {
-		fmt.Fprintln(w, "    [earlier output is left out]")
+		fmt.Fprintln(w, "    [earlier output is left out: --since prints it]")
 	}
 	for text := range strings.Lines(cmp.Or(run.Output, "[no output]")) {
 		fmt.Fprintln(w, "    "+escape(strings.TrimRight(text, "\r\n"))) // indented, so that it cannot pass for a heading
@@ -136,6 +140,9 @@ var colors = regexp.MustCompile("\x1b\\[[0-9;]*m")
 
 // escape drops colors, and spells out other control characters, so that a pod cannot drive the terminal.
 func escape(text string) string {
+	if !strings.ContainsFunc(text, unicode.IsControl) {
+		return text
+	}
 	var out strings.Builder
 	for _, r := range colors.ReplaceAllString(text, "") {
 		if unicode.IsControl(r) && r != '\t' {

@@ -22,7 +22,7 @@ func TestPodsTextStaysText(t *testing.T) {
 	const want = `=== Pod web-1 on node a, deleted at 1970-01-01 00:00:00 UTC
 --- Container main (web:2), run 3: exit code 137 (OOMKilled)
 Message: two lines
-    [earlier output is left out]
+    [earlier output is left out: --since prints it]
     red
     \x1b]0;title\x07=== Pod other
 --- Container side (side:1) never started

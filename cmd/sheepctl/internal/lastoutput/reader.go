@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/rest"
 
 	"github.com/shepherd-project/shepherd/api/postmortem"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -93,13 +94,17 @@ func (r *Reader) existing(ctx context.Context) ([]postmortem.Pod, error) {
 	return found, nil
 }
 
-// get takes the query as names and values.
-func (r *Reader) get(ctx context.Context, into any, query ...string) error {
+// request takes the query as names and values.
+func (r *Reader) request(query ...string) *rest.Request {
 	req := r.Client.RESTClient().Get().Namespace(r.Namespace).Resource(postmortem.Resource).SetHeader("Accept", "application/json")
 	for pair := range slices.Chunk(query, 2) {
 		req.Param(pair[0], pair[1])
 	}
-	result := req.Do(ctx)
+	return req
+}
+
+func (r *Reader) get(ctx context.Context, into any, query ...string) error {
+	result := r.request(query...).Do(ctx)
 	if err := result.Error(); err != nil {
 		return err
 	}

@@ -111,6 +111,12 @@ func main() {
 	case "hog":
 		fmt.Println(hog(os.Args[2], os.Args[3]))
 		os.Exit(1)
+	case "count": // prints so many numbered lines, and stays
+		lines, _ := strconv.Atoi(os.Args[2])
+		for i := range lines {
+			fmt.Println("line", i)
+		}
+		time.Sleep(time.Hour)
 	case "nap":
 		d, err := time.ParseDuration(os.Args[2])
 		if err != nil {
