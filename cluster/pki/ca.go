@@ -16,7 +16,6 @@ import (
 	"net"
 	"net/url"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -41,15 +40,11 @@ const (
 // ahead would make a root that nobody accepts, and copies of a root cannot be called back.
 var caBeginning = time.Unix(0, 0).UTC()
 
-// CA is a cluster's certificate authority. It is its key, which never changes;
-// its certificate is renewed. Safe for concurrent use.
+// CA is a cluster's certificate authority. Its certificate is renewed for the same key, and trust.go
+// has the steps that replace the key. Safe for concurrent use.
 type CA struct {
 	clusterID string
-	key       *ecdsa.PrivateKey // nil where only the certificate is known
-	current   atomic.Pointer[x509.Certificate]
-
-	passOnce   sync.Once
-	passSecret []byte // see passKey
+	state     atomic.Pointer[trust]
 }
 
 // NewCA makes the authority of a new cluster, with a random cluster ID.
@@ -72,21 +67,22 @@ func newCA(suffix string, now time.Time) (*CA, error) {
 	if err != nil {
 		return nil, err
 	}
-	tmpl := &x509.Certificate{
+	cert, err := signCA(rootTemplate(clusterID), key, now)
+	if err != nil {
+		return nil, err
+	}
+	return caOf(clusterID, trust{current: newAuthority(cert, key, nil)}), nil
+}
+
+// rootTemplate has no limit of the path length, so that the key can sign its successor.
+func rootTemplate(clusterID string) *x509.Certificate {
+	return &x509.Certificate{
 		Subject:               pkix.Name{CommonName: "shepherd-ca-" + clusterID, Organization: []string{"shepherd"}},
 		URIs:                  []*url.URL{{Scheme: "shepherd", Host: clusterID, Path: "/" + roleCA}},
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 		BasicConstraintsValid: true,
 		IsCA:                  true,
-		MaxPathLenZero:        true,
 	}
-	cert, err := signCA(tmpl, key, now)
-	if err != nil {
-		return nil, err
-	}
-	ca := &CA{clusterID: clusterID, key: key}
-	ca.current.Store(cert)
-	return ca, nil
 }
 
 // signCA makes the CA's certificate, good for at least caTTL from now.
@@ -114,26 +110,18 @@ func (ca *CA) NeedsRenewal(now time.Time) bool {
 // has issued is good with the other's certificate as the root, so that servers
 // renew it each on its own, and nobody needs to be told.
 func (ca *CA) Renewed(now time.Time) (*CA, error) {
-	if ca.key == nil {
+	t := *ca.state.Load()
+	old := t.current
+	if old.key == nil {
 		return nil, errors.New("renew the CA certificate: the CA's key is not on this machine")
 	}
-	tmpl := *ca.Certificate()
-	cert, err := signCA(&tmpl, ca.key, now)
+	tmpl := *old.cert
+	cert, err := signCA(&tmpl, old.key, now)
 	if err != nil {
 		return nil, err
 	}
-	out := &CA{clusterID: ca.clusterID, key: ca.key}
-	out.current.Store(cert)
-	return out, nil
-}
-
-// Adopt makes the certificate of a renewed authority that of this one.
-func (ca *CA) Adopt(renewed *CA) error {
-	if renewed.Pin() != ca.Pin() || renewed.clusterID != ca.clusterID {
-		return errors.New("renew the CA certificate: the new one belongs to another CA")
-	}
-	ca.current.Store(renewed.Certificate())
-	return nil
+	t.current = newAuthority(cert, old.key, old.cross)
+	return caOf(ca.clusterID, t), nil
 }
 
 // ParseCA reads an authority from PEM. Without keyPEM the result can verify
@@ -146,52 +134,52 @@ func ParseCA(certPEM, keyPEM []byte) (*CA, error) {
 	if !cert.IsCA {
 		return nil, errors.New("CA certificate: not a certificate authority")
 	}
-	ca := &CA{}
-	ca.current.Store(cert)
+	var clusterID string
 	for _, u := range cert.URIs {
 		if u.Scheme == "shepherd" && u.Path == "/"+roleCA {
-			ca.clusterID = u.Host
+			clusterID = u.Host
 		}
 	}
-	if err := CheckName(ca.clusterID); err != nil {
-		return nil, fmt.Errorf("CA certificate: cluster ID %q: %w", ca.clusterID, err)
+	if err := CheckName(clusterID); err != nil {
+		return nil, fmt.Errorf("CA certificate: cluster ID %q: %w", clusterID, err)
 	}
-	if len(keyPEM) == 0 {
-		return ca, nil
+	var key *ecdsa.PrivateKey
+	if len(keyPEM) > 0 {
+		if key, err = parseKey(keyPEM); err != nil {
+			return nil, fmt.Errorf("CA key: %w", err)
+		}
+		if !key.PublicKey.Equal(cert.PublicKey) {
+			return nil, errors.New("CA key: it does not belong to the CA certificate")
+		}
 	}
-	if ca.key, err = parseKey(keyPEM); err != nil {
-		return nil, fmt.Errorf("CA key: %w", err)
-	}
-	if !ca.key.PublicKey.Equal(cert.PublicKey) {
-		return nil, errors.New("CA key: it does not belong to the CA certificate")
-	}
-	return ca, nil
+	return caOf(clusterID, trust{current: newAuthority(cert, key, nil)}), nil
 }
 
 // ClusterID names the cluster.
 func (ca *CA) ClusterID() string { return ca.clusterID }
 
-// CertPEM is the CA's certificate as it is now.
+// CertPEM is the certificate of the key that issues now. Clients need BundlePEM.
 func (ca *CA) CertPEM() []byte { return encodeCert(ca.Certificate().Raw) }
 
 // Certificate is the CA's certificate as it is now. The caller must not change
 // it.
-func (ca *CA) Certificate() *x509.Certificate { return ca.current.Load() }
+func (ca *CA) Certificate() *x509.Certificate { return ca.issuer().cert }
 
 // CanIssue reports whether the CA's key is known here.
-func (ca *CA) CanIssue() bool { return ca.key != nil }
+func (ca *CA) CanIssue() bool { return ca.issuer().key != nil }
 
 // KeyPEM is the CA's private key, nil where it is not known. It goes to
 // servers alone and is written with mode 0600 alone.
 func (ca *CA) KeyPEM() []byte {
-	if ca.key == nil {
+	key := ca.issuer().key
+	if key == nil {
 		return nil
 	}
-	return encodeKeyOrPanic(ca.key)
+	return encodeKeyOrPanic(key)
 }
 
 // Pin is the hash of the CA's public key, as tokens carry it.
-func (ca *CA) Pin() string { return pinOf(ca.Certificate()) }
+func (ca *CA) Pin() string { return ca.issuer().pin }
 
 func pinOf(cert *x509.Certificate) string {
 	sum := sha256.Sum256(cert.RawSubjectPublicKeyInfo)
@@ -217,16 +205,18 @@ type Request struct {
 }
 
 // Issue signs a certificate and returns it in PEM, but for users followed by the
-// CA's: a joiner finds the pinned CA in the chain that the server presents.
+// CA's: a joiner finds the pinned CA at the end of the chain that the server presents. A server's
+// chain also has the cross certificates.
 func (ca *CA) Issue(req Request, now time.Time) ([]byte, error) {
-	if ca.key == nil {
+	issuer := ca.issuer()
+	if issuer.key == nil {
 		return nil, errors.New("issue a certificate: the CA's key is not on this machine")
 	}
 	id := Identity{Role: req.Role, Name: req.Name, ClusterID: ca.clusterID}
 	if err := id.validate(); err != nil {
 		return nil, fmt.Errorf("issue a certificate: %w", err)
 	}
-	root := ca.Certificate()
+	root := issuer.cert
 	groups, backdate, behind := id.Groups(), Backdate, encodeCert(root.Raw)
 	if id.Role == RoleUser {
 		groups, backdate, behind = req.Groups, userBackdate, nil
@@ -255,8 +245,9 @@ func (ca *CA) Issue(req Request, now time.Time) ([]byte, error) {
 	if id.Role == RoleServer {
 		tmpl.ExtKeyUsage = append(tmpl.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 		tmpl.DNSNames, tmpl.IPAddresses = subjectAltNames(req.Hosts)
+		behind = append([]byte(strings.Join(issuer.cross, "")), behind...)
 	}
-	der, err := x509.CreateCertificate(rand.Reader, tmpl, root, req.Public, ca.key)
+	der, err := x509.CreateCertificate(rand.Reader, tmpl, root, req.Public, issuer.key)
 	if err != nil {
 		return nil, fmt.Errorf("issue a certificate for %s: %w", id, err)
 	}
@@ -319,7 +310,7 @@ func NewCSR(key *ecdsa.PrivateKey, hosts []string) ([]byte, error) {
 // every server is reached at from its own machine.
 func subjectAltNames(hosts []string) (names []string, ips []net.IP) {
 	seen := map[string]bool{"": true}
-	for _, h := range append([]string{"localhost", "127.0.0.1", "::1"}, hosts...) {
+	for _, h := range append([]string{ServerName, "127.0.0.1", "::1"}, hosts...) {
 		ip := net.ParseIP(h)
 		if ip != nil {
 			h = ip.String()

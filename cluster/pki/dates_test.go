@@ -27,7 +27,7 @@ func TestCAFromTheFutureIsRenewed(t *testing.T) {
 	ca := testCA(t)
 	tmpl := *ca.Certificate()
 	tmpl.NotBefore, tmpl.NotAfter = now.AddDate(0, 0, 198), now.AddDate(0, 0, 200).Add(caTTL)
-	der, err := x509.CreateCertificate(rand.Reader, &tmpl, &tmpl, ca.key.Public(), ca.key)
+	der, err := x509.CreateCertificate(rand.Reader, &tmpl, &tmpl, ca.issuer().key.Public(), ca.issuer().key)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,8 @@
 // past, because clocks of joining machines are wrong, and are renewed at half
 // of their life by whoever holds them.
 //
+// The CA's key can be replaced while the cluster runs; see trust.go.
+//
 // A machine joins with a token, shp1.ROLE.CAPIN.ID.SECRET. CAPIN is the hash
 // of the CA's public key: the joiner checks it against the server it reached
 // before it sends the secret. The cluster keeps a hash of the secret alone.

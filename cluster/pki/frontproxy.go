@@ -26,10 +26,11 @@ type FrontProxy struct {
 // FrontProxy derives the front-proxy CA from the cluster CA's key. Every server gets the same
 // certificate, byte for byte, so nothing is stored or distributed.
 func (ca *CA) FrontProxy() (*FrontProxy, error) {
-	if ca.key == nil {
+	issuer := ca.issuer()
+	if issuer.key == nil {
 		return nil, errors.New("derive the front-proxy CA: the CA key is not on this machine")
 	}
-	key, err := ca.deriveKey("shepherd-front-proxy/1")
+	key, err := issuer.deriveKey("shepherd-front-proxy/1")
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/binary"
+	"slices"
 	"strings"
 	"time"
 )
@@ -30,8 +31,8 @@ const (
 func (v *Verifier) PeerConfig(source *Source, protocol string) *tls.Config {
 	cfg := v.ClientConfig(source)
 	cfg.NextProtos = []string{protocol}
-	if v.ca.CanIssue() {
-		cfg.NextProtos = append(cfg.NextProtos, passPrefix+base64.RawURLEncoding.EncodeToString(v.ca.pass(v.time())))
+	if issuer := v.ca.issuer(); issuer.key != nil {
+		cfg.NextProtos = append(cfg.NextProtos, passPrefix+base64.RawURLEncoding.EncodeToString(issuer.pass(v.time())))
 	}
 	return cfg
 }
@@ -48,7 +49,8 @@ func (v *Verifier) HasPass(protocols []string) bool {
 			return false
 		}
 		at := time.Unix(int64(binary.BigEndian.Uint64(pass)), 0)
-		return v.time().Sub(at).Abs() <= passLife && hmac.Equal(pass, v.ca.pass(at))
+		isItsPass := func(a *authority) bool { return a.key != nil && hmac.Equal(pass, a.pass(at)) }
+		return v.time().Sub(at).Abs() <= passLife && slices.ContainsFunc(v.ca.state.Load().accepted(), isItsPass)
 	}
 	return false
 }
@@ -61,23 +63,17 @@ func (v *Verifier) time() time.Time {
 }
 
 // pass is the time in seconds and its authentication code.
-func (ca *CA) pass(at time.Time) []byte {
+func (a *authority) pass(at time.Time) []byte {
 	out := binary.BigEndian.AppendUint64(nil, uint64(at.Unix()))
-	mac := hmac.New(sha256.New, ca.passKey())
+	mac := hmac.New(sha256.New, a.passKey())
 	mac.Write(out)
 	return mac.Sum(out)
 }
 
-// passKey is derived from the CA's key, which never changes.
-func (ca *CA) passKey() []byte {
-	ca.passOnce.Do(func() { ca.passSecret = ca.derive(passPrefix, sha256.Size) })
-	return ca.passSecret
-}
-
 // derive makes a secret for one purpose out of the CA's key. Every server has that key,
 // so all of them derive the same, and none has to be told.
-func (ca *CA) derive(purpose string, size int) []byte {
-	der, err := x509.MarshalPKCS8PrivateKey(ca.key)
+func (a *authority) derive(purpose string, size int) []byte {
+	der, err := x509.MarshalPKCS8PrivateKey(a.key)
 	if err != nil {
 		panic("the CA's key cannot be encoded: " + err.Error()) // it came out of such an encoding
 	}

@@ -27,7 +27,7 @@ func TestSigningKeysFollowFromTheCA(t *testing.T) {
 	if next, err := ca.SigningKey(8); err != nil || next.Equal(first) {
 		t.Errorf("the next period has the same key (%v)", err)
 	}
-	if first.Equal(ca.key) {
+	if first.Equal(ca.issuer().key) {
 		t.Error("tokens are signed with the CA's own key")
 	}
 	public, err := ParseCA(ca.CertPEM(), nil)

@@ -142,6 +142,15 @@ func (s *Source) Leaf() *x509.Certificate {
 	return s.cert.Leaf
 }
 
+// Issuer returns the CA at the end of the current chain.
+func (s *Source) Issuer() (*CA, error) {
+	cert, err := s.current()
+	if err != nil {
+		return nil, err
+	}
+	return ParseCA(encodeCert(cert.Certificate[len(cert.Certificate)-1]), nil)
+}
+
 // errEmpty says that a handshake came before the first certificate.
 var errEmpty = errors.New("there is no certificate yet")
 

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -27,9 +28,10 @@ type Verifier struct {
 }
 
 // verified is a chain that was checked; its signature stays good, so that
-// only the clock needs another look.
+// only the clock and the CA's accepted keys need another look.
 type verified struct {
 	id                  Identity
+	issuer              string // its pin
 	notBefore, notAfter time.Time
 }
 
@@ -63,7 +65,7 @@ func (v *Verifier) Verify(chain []*x509.Certificate, roles ...Role) (Identity, e
 	if len(chain) == 0 {
 		return Identity{}, ErrNoCertificate
 	}
-	found, err := v.lookup(chain[0])
+	found, err := v.lookupChain(chain)
 	if err != nil {
 		return Identity{}, err
 	}
@@ -87,16 +89,52 @@ func (v *Verifier) Verify(chain []*x509.Certificate, roles ...Role) (Identity, e
 // The caller must not change it.
 func (v *Verifier) Pool() *x509.CertPool { return v.pool }
 
+// lookupChain is lookup for the first certificate, or for the server's certificate behind a bridge.
+func (v *Verifier) lookupChain(chain []*x509.Certificate) (verified, error) {
+	isBridge := len(chain) > 1 && bytes.Equal(chain[0].RawSubjectPublicKeyInfo, chain[1].RawSubjectPublicKeyInfo)
+	if isBridge {
+		chain = chain[1:]
+	}
+	found, err := v.lookup(chain[0])
+	if err == nil && isBridge && found.id.Role != RoleServer { // callers read a client's groups from the first certificate
+		return verified{}, fmt.Errorf("%w: another certificate precedes that of %s", ErrForeign, found.id)
+	}
+	if !errors.Is(err, ErrForeign) {
+		return found, err
+	}
+	root := chain[len(chain)-1] // nothing proves it, so it only chooses the words
+	if slices.Contains(formerPins(root), v.ca.Pin()) {
+		return found, fmt.Errorf("%w: %w while this machine was away; `sheepctl cluster up` brings it back", ErrForeign, ErrReplaced)
+	}
+	if slices.Contains(formerPins(v.ca.Certificate()), pinOf(root)) {
+		return found, fmt.Errorf("%w: %w after this certificate was issued; `sheepctl cluster up` brings its machine back",
+			ErrForeign, ErrReplaced)
+	}
+	return found, err
+}
+
+// signerOf returns the accepted authority that has signed a certificate.
+func (t *trust) signerOf(leaf *x509.Certificate) (signer *authority, err error) {
+	for _, signer = range t.accepted() {
+		if err = leaf.CheckSignatureFrom(signer.cert); err == nil {
+			break
+		}
+	}
+	return signer, err
+}
+
 // lookup checks the signature and the identity, not the clock.
 func (v *Verifier) lookup(leaf *x509.Certificate) (verified, error) {
 	sum := sha256.Sum256(leaf.Raw)
 	v.mu.Lock()
 	found, ok := v.known[sum]
 	v.mu.Unlock()
-	if ok {
+	trust := v.ca.state.Load()
+	if ok && trust.accepts(found.issuer) {
 		return found, nil
 	}
-	if err := leaf.CheckSignatureFrom(v.ca.Certificate()); err != nil {
+	signer, err := trust.signerOf(leaf)
+	if err != nil {
 		return verified{}, fmt.Errorf("%w: it was not issued by the CA of cluster %s: %w", ErrForeign, v.ca.clusterID, err)
 	}
 	id, err := FromCertificate(leaf)
@@ -106,7 +144,7 @@ func (v *Verifier) lookup(leaf *x509.Certificate) (verified, error) {
 	if id.ClusterID != v.ca.clusterID {
 		return verified{}, fmt.Errorf("%w: it belongs to cluster %s, this is %s", ErrForeign, id.ClusterID, v.ca.clusterID)
 	}
-	found = verified{id: id, notBefore: leaf.NotBefore, notAfter: leaf.NotAfter}
+	found = verified{id: id, issuer: signer.pin, notBefore: leaf.NotBefore, notAfter: leaf.NotAfter}
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if len(v.known) >= maxKnown {
@@ -153,15 +191,46 @@ func PinnedConfig(pin string, now func() time.Time) *tls.Config {
 	}
 }
 
+// RecognizingConfig finds out whether a server of the CA's cluster responds, also if the CA was replaced since.
+// It does not prove that, so nothing secret may be sent.
+func (ca *CA) RecognizingConfig() *tls.Config {
+	return &tls.Config{
+		ServerName:         ServerName,
+		InsecureSkipVerify: true, // VerifyConnection decides
+		VerifyConnection: func(cs tls.ConnectionState) error {
+			theirs, err := IssuerIn(cs.PeerCertificates)
+			if err != nil {
+				return err
+			}
+			if theirs.clusterID != ca.clusterID {
+				return ErrForeign
+			}
+			_, err = NewVerifier(theirs, nil).Verify(cs.PeerCertificates, RoleServer)
+			return err
+		},
+	}
+}
+
+// IssuerIn returns the CA at the end of a member's chain. It checks no signature.
+func IssuerIn(chain []*x509.Certificate) (*CA, error) {
+	if len(chain) == 0 {
+		return nil, ErrNoCertificate
+	}
+	return ParseCA(encodeCert(chain[len(chain)-1].Raw), nil)
+}
+
 // ErrPin is wrapped when the server's CA is not the one that the token names.
 var ErrPin = errors.New("the server's CA is not the one that the token pins")
 
 func pinnedCA(chain []*x509.Certificate, pin string) (*CA, error) {
-	for _, cert := range chain {
-		if pinOf(cert) != pin {
-			continue
+	if len(chain) > 0 {
+		root := chain[len(chain)-1]
+		if pinOf(root) == pin {
+			return IssuerIn(chain)
 		}
-		return ParseCA(encodeCert(cert.Raw), nil)
+		if slices.Contains(formerPins(root), pin) {
+			return nil, fmt.Errorf("%w: %w; copy the token from a server again", ErrPin, ErrReplaced)
+		}
 	}
 	return nil, fmt.Errorf("%w: copy the token from a server of this cluster again. If the error persists, a proxy or man-in-the-middle is intercepting TLS", ErrPin)
 }

@@ -80,6 +80,7 @@ type connLimiter struct {
 	anonymous    [2]connSet          // by source: [0] of unknown sources, [1] of known ones
 	pendingPeers connSet             // they claim to be servers, and have shown no certificate yet; by source
 	clients      connSet             // by identity
+	servers      connSet             // by identity; they have no limit
 	knownSources map[string]struct{} // sources from which a valid certificate has come
 }
 
@@ -197,6 +198,7 @@ func (l *connLimiter) admitByCert(tc *trackedConn, id pki.Identity) (evicted *tr
 	l.knownSources[tc.source] = struct{}{}
 	tc.identity = &id
 	if id.Role == pki.RoleServer {
+		l.servers.add(tc, id.String())
 		return nil, nil
 	}
 	l.clients.add(tc, id.String())
@@ -217,7 +219,7 @@ func (l *connLimiter) admitByToken(tc *trackedConn, owner string) (evicted *trac
 	switch tc.set {
 	case nil:
 		return nil, errEvicted
-	case &l.clients:
+	case &l.clients, &l.servers:
 		return nil, nil
 	}
 	if tc.expiry != nil {

@@ -143,7 +143,7 @@ func New(cfg Config) (*Port, error) {
 	p.tls = &tls.Config{
 		MinVersion:         tls.VersionTLS12, // for old versions of kubectl; servers and agents speak 1.3
 		NextProtos:         []string{"h2", "http/1.1", wire.ProtoRaft, wire.ProtoLink, wire.ProtoAgent},
-		GetCertificate:     cfg.Source.GetCertificate,
+		GetCertificate:     cfg.Verifier.Serving(cfg.Source),
 		ClientAuth:         tls.RequestClientCert,
 		ClientCAs:          cfg.Verifier.Pool(),
 		GetConfigForClient: p.admit,
@@ -295,6 +295,9 @@ func (p *Port) handshake(raw *trackedConn) (net.Conn, *listener, error) {
 	}
 	if err == nil {
 		err = p.checkRevoked(id, raw.cert) // CloseRevoked may have run before admitByCert
+	}
+	if err == nil {
+		_, err = p.cfg.Verifier.Verify(cs.PeerCertificates) // and so may CloseUntrusted
 	}
 	if err != nil {
 		return nil, nil, err

@@ -62,6 +62,34 @@ func (p *Port) CloseAgents(matches func(*x509.Certificate) bool) (closed int) {
 	return closed
 }
 
+// CloseUntrusted closes the connections of all roles whose certificate is from a key that the CA no longer accepts, and
+// returns how many. The invariant of CloseRevoked holds for it too.
+func (p *Port) CloseUntrusted() (closed int) {
+	for _, tc := range p.limiter.withCertificate() {
+		if _, err := p.cfg.Verifier.Verify([]*x509.Certificate{tc.cert}); errors.Is(err, pki.ErrForeign) {
+			_ = tc.Close() // its owner notices that the connection is closed
+			closed++
+		}
+	}
+	return closed
+}
+
+// withCertificate returns the connections that a certificate has authenticated.
+func (l *connLimiter) withCertificate() (conns []*trackedConn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, set := range []*connSet{&l.clients, &l.servers} {
+		for _, group := range set.groups {
+			for element := group.conns.Front(); element != nil; element = element.Next() {
+				if tc := element.Value.(*trackedConn); tc.identity != nil {
+					conns = append(conns, tc)
+				}
+			}
+		}
+	}
+	return conns
+}
+
 // withRole returns the connections of one identity, or for an empty name those of the whole role.
 func (l *connLimiter) withRole(role pki.Role, name string) (conns []*trackedConn) {
 	l.mu.Lock()

@@ -1,0 +1,190 @@
+package pki
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"testing"
+	"time"
+)
+
+func successor(t *testing.T, ca *CA) *CA {
+	t.Helper()
+	both, err := ca.WithSuccessor(now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return both
+}
+
+// strictCA is a CA as v0.10.0 has made it.
+func strictCA(t *testing.T) *CA {
+	t.Helper()
+	tmpl, key := rootTemplate("c1"), mustKey(t)
+	tmpl.MaxPathLenZero = true
+	cert, err := signCA(tmpl, key, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return caOf("c1", trust{current: newAuthority(cert, key, nil)})
+}
+
+// shownBy returns the chain that a server of the CA shows to a client that asks for this name.
+func shownBy(t *testing.T, ca *CA, serverName string) (chain []*x509.Certificate) {
+	t.Helper()
+	source, err := OpenSource(t.TempDir(), "server")
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := ca.Issue(Request{Role: RoleServer, Name: "a", Public: source.Key().Public()}, now)
+	if err = errors.Join(err, source.Install(text)); err != nil {
+		t.Fatal(err)
+	}
+	shown, err := NewVerifier(ca, nil).Serving(source)(&tls.ClientHelloInfo{ServerName: serverName})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if chain, err = x509.ParseCertificates(bytes.Join(shown.Certificate, nil)); err != nil {
+		t.Fatal(err)
+	}
+	return chain
+}
+
+// verifyAsClient checks a chain as package tls does.
+func verifyAsClient(chain []*x509.Certificate, caFile []byte) error {
+	options := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), DNSName: ServerName, CurrentTime: now}
+	options.Roots.AppendCertsFromPEM(caFile)
+	for _, cert := range chain[1:] {
+		options.Intermediates.AddCert(cert)
+	}
+	_, err := chain[0].Verify(options)
+	return err
+}
+
+func TestVerifierFollowsAReplacement(t *testing.T) {
+	live := testCA(t)
+	old, verifier := live.Snapshot(), NewVerifier(live, nil)
+	both := successor(t, old)
+	request := Request{Role: RoleAgent, Name: "n"}
+	oldCert, newCert := issue(t, old, request, now), issue(t, both.Switched(), request, now)
+	for _, step := range []struct {
+		name               string
+		ca                 *CA
+		takesOld, takesNew bool
+		established        string
+	}{
+		{"before", old, true, false, old.Pin()},
+		{"with a successor", both, true, true, old.Pin()},
+		{"switched", both.Switched(), true, true, old.Pin()},
+		{"settled", both.Switched().Settled(), false, true, both.Switched().Pin()},
+	} {
+		if err := live.Adopt(step.ca); err != nil {
+			t.Fatalf("%s: %v", step.name, err)
+		}
+		_, errOld := verifier.Verify([]*x509.Certificate{oldCert})
+		_, errNew := verifier.Verify([]*x509.Certificate{newCert})
+		if (errOld == nil) != step.takesOld || (errNew == nil) != step.takesNew {
+			t.Errorf("%s: the old certificate gives %v, and the new one %v", step.name, errOld, errNew)
+		}
+		if got := live.Established(); got.Pin() != step.established || len(got.Accepted()) != 1 || !live.Knows(old.Pin()) {
+			t.Errorf("%s: the established CA is %s", step.name, got.EncodePublic())
+		}
+	}
+	if err := live.Adopt(old); err == nil {
+		t.Error("it went back to the old CA")
+	}
+	if _, err := NewVerifier(old, nil).Verify(shownBy(t, live, ServerName)); !errors.Is(err, ErrReplaced) {
+		t.Errorf("a machine that was away gets: %v", err)
+	}
+	shown := tls.ConnectionState{PeerCertificates: shownBy(t, live, "")}
+	if err := PinnedConfig(old.Pin(), nil).VerifyConnection(shown); !errors.Is(err, ErrPin) {
+		t.Errorf("an old token gets: %v", err)
+	}
+}
+
+func TestClientsWithAnOldCAFileReachTheServers(t *testing.T) {
+	for name, first := range map[string]*CA{"cross certificates": testCA(t), "bridge": strictCA(t)} {
+		t.Run(name, func(t *testing.T) {
+			ca, podFiles := first, [][]byte{first.PodBundlePEM()}
+			for range 3 {
+				ca = successor(t, ca).Switched().Settled()
+				podFiles = append(podFiles, ca.PodBundlePEM())
+				for i, file := range podFiles {
+					if err := verifyAsClient(shownBy(t, ca, ""), file); err != nil {
+						t.Errorf("a pod from after replacement %d: %v", i, err)
+					}
+				}
+				if err := verifyAsClient(shownBy(t, ca, ServerName), ca.BundlePEM()); err != nil {
+					t.Errorf("a kubeconfig: %v", err)
+				}
+				if err := PinnedConfig(ca.Pin(), nil).VerifyConnection(tls.ConnectionState{PeerCertificates: shownBy(t, ca, "")}); err != nil {
+					t.Errorf("a member: %v", err)
+				}
+				if err := first.RecognizingConfig().VerifyConnection(tls.ConnectionState{PeerCertificates: shownBy(t, ca, ServerName)}); err != nil {
+					t.Errorf("a restore does not recognize the cluster: %v", err)
+				}
+			}
+			if ca.HasBridge() != (name == "bridge") {
+				t.Errorf("HasBridge() = %v", ca.HasBridge())
+			}
+			if _, err := NewVerifier(first, nil).Verify(shownBy(t, ca, "")); !errors.Is(err, ErrReplaced) {
+				t.Errorf("a machine that was away gets: %v", err)
+			}
+			stolen := shownBy(t, first, "")
+			if verifyAsClient(stolen, ca.BundlePEM()) == nil || verifyAsClient(stolen, ca.WithoutBridge().PodBundlePEM()) == nil {
+				t.Error("a new CA file accepts the old key")
+			}
+			if _, err := NewVerifier(ca, nil).Verify(append(stolen[:1], shownBy(t, ca, ServerName)...)); !errors.Is(err, ErrForeign) {
+				t.Errorf("an old certificate before another server's chain: %v", err)
+			}
+			for _, file := range podFiles[1:] {
+				if err := verifyAsClient(shownBy(t, ca.WithoutBridge(), ""), file); err != nil {
+					t.Errorf("after the bridge: %v", err)
+				}
+			}
+		})
+	}
+}
+
+func TestReplacedCAIsStored(t *testing.T) {
+	dir, plain := t.TempDir(), strictCA(t)
+	both := successor(t, plain)
+	renewed, err := both.Switched().Renewed(now.Add(time.Hour))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, ca := range []*CA{plain, both, renewed, renewed.Settled(), plain} {
+		if err := SaveCA(dir, ca); err != nil {
+			t.Fatal(err)
+		}
+		if loaded, err := LoadCA(dir); err != nil || !bytes.Equal(loaded.Encode(), ca.Encode()) {
+			t.Fatalf("it has changed: %v", err)
+		}
+	}
+	public, err := DecodeCA(both.Switched().EncodePublic())
+	if err != nil || bytes.Contains(public.Encode(), []byte("PRIVATE")) {
+		t.Fatalf("the public form has a key, or: %v", err)
+	}
+	if !bytes.Equal(public.WithKeysOf(renewed).Encode(), renewed.Encode()) {
+		t.Error("the public form does not get the keys and the renewed certificate")
+	}
+}
+
+func FuzzDecodeCA(f *testing.F) {
+	ca, err := NewCA(now)
+	if err == nil {
+		ca, err = ca.WithSuccessor(now)
+	}
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(ca.Encode())
+	f.Add(bytes.Replace(ca.Encode(), []byte(`"next"`), []byte(`"previous"`), 1))
+	f.Add(trustText{Version: 1}.encode())
+	f.Fuzz(func(t *testing.T, text []byte) {
+		if ca, err := DecodeCA(text); err == nil && !bytes.Equal(ca.Encode(), text) {
+			t.Errorf("it has read %s as %s", text, ca.Encode())
+		}
+	})
+}
