@@ -9,19 +9,15 @@ package token
 
 import (
 	"context"
-	"crypto"
-	"crypto/ecdsa"
 	"crypto/sha256"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
-	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -54,8 +50,8 @@ var (
 // Config is what an Authority needs. Its functions must be safe for concurrent use.
 type Config struct {
 	Store *fsm.Store
-	// Key is the signing key of a period, ECDSA P-256. It is asked once for each.
-	Key func(period int64) (*ecdsa.PrivateKey, error)
+	// Key signs and checks tokens, until SetKeys is called.
+	Key KeySource
 	// Now is the cluster's time.
 	Now func() time.Time
 	// CatchUp returns once the store holds all that was acknowledged before the call.
@@ -65,10 +61,7 @@ type Config struct {
 // Authority signs tokens and checks them. It is safe for concurrent use.
 type Authority struct {
 	cfg  Config
-	good *lru.Cache[[sha256.Size]byte, *Claims] // whose signature is right
-
-	mu   sync.Mutex
-	keys map[int64]*jose.JSONWebKey // private, by period; guarded by mu
+	ring atomic.Pointer[keyring]
 }
 
 // New returns an Authority.
@@ -76,11 +69,8 @@ func New(cfg Config) (*Authority, error) {
 	if cfg.Store == nil || cfg.Key == nil || cfg.Now == nil || cfg.CatchUp == nil {
 		return nil, errors.New("tokens: Store, Key, Now and CatchUp must be set")
 	}
-	good, err := lru.New[[sha256.Size]byte, *Claims](remembered)
-	if err != nil {
-		return nil, err
-	}
-	return &Authority{cfg: cfg, good: good, keys: map[int64]*jose.JSONWebKey{}}, nil
+	a := &Authority{cfg: cfg}
+	return a, a.SetKeys(cfg.Key)
 }
 
 // Issue signs a token for the subject, good for life from now on.
@@ -103,7 +93,7 @@ func (a *Authority) IssueLasting(s Subject, id string) (string, error) {
 
 // sign completes the claims, and signs them with the key of a period.
 func (a *Authority) sign(period int64, s Subject, claims jwt.Claims) (string, error) {
-	key, err := a.key(period)
+	key, err := a.ring.Load().signing().key(period)
 	if err != nil {
 		return "", err
 	}
@@ -162,21 +152,21 @@ func (a *Authority) open(token string) (*Claims, error) {
 	if len(token) > maxLength {
 		return nil, fmt.Errorf("%w: it is too long", ErrInvalid)
 	}
-	sum := sha256.Sum256([]byte(token))
-	if c, ok := a.good.Get(sum); ok {
+	sum, ring := sha256.Sum256([]byte(token)), a.ring.Load()
+	if c, ok := ring.good.Get(sum); ok {
 		return c, nil
 	}
 	parsed, err := jwt.ParseSigned(token, []jose.SignatureAlgorithm{jose.ES256})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
-	set, err := a.Keys()
+	set, err := ring.keysAt(a.cfg.Now())
 	if err != nil {
 		return nil, err
 	}
 	keys := set.Key(parsed.Headers[0].KeyID)
 	if len(keys) == 0 {
-		if keys, err = a.keysBeforeStep(parsed.Headers[0].KeyID); err != nil {
+		if keys, err = a.keysBeforeStep(ring, parsed.Headers[0].KeyID); err != nil {
 			return nil, err
 		}
 	}
@@ -188,11 +178,11 @@ func (a *Authority) open(token string) (*Claims, error) {
 	if err := parsed.Claims(keys[0].Key, &standard, &own); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
-	endless, err := a.key(lasting)
+	endless, err := ring.publicKeys(lasting)
 	if err != nil {
 		return nil, err
 	}
-	lasts := keys[0].KeyID == endless.KeyID && own.Subject.Grant == nil
+	lasts := len(endless.Key(keys[0].KeyID)) > 0 && own.Subject.Grant == nil
 	claimsAgree := standard.Issuer == Issuer && standard.Subject == own.Subject.User()
 	expiryFitsKey := (standard.Expiry == nil) == lasts
 	irrevocable := lasts && own.Subject.Secret == nil
@@ -203,52 +193,6 @@ func (a *Authority) open(token string) (*Claims, error) {
 	if !lasts {
 		c.Expires = standard.Expiry.Time()
 	}
-	a.good.Add(sum, c)
+	ring.good.Add(sum, c)
 	return c, nil
-}
-
-// Keys are the public keys by which anybody can check tokens: that of now, the one before,
-// and the next one, because others read them seldom, and servers' clocks differ a little; and
-// that of the tokens without an end.
-func (a *Authority) Keys() (*jose.JSONWebKeySet, error) { return a.keysAt(a.cfg.Now()) }
-
-func (a *Authority) keysAt(t time.Time) (*jose.JSONWebKeySet, error) {
-	set := &jose.JSONWebKeySet{}
-	now := period(t)
-	for _, p := range []int64{now - 1, now, now + 1, lasting} {
-		key, err := a.key(p)
-		if err != nil {
-			return nil, err
-		}
-		set.Keys = append(set.Keys, key.Public())
-	}
-	return set, nil
-}
-
-func period(t time.Time) int64 { return t.Unix() / int64(keyPeriod/time.Second) }
-
-// key is the private key of a period.
-func (a *Authority) key(p int64) (*jose.JSONWebKey, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if key := a.keys[p]; key != nil {
-		return key, nil
-	}
-	private, err := a.cfg.Key(p)
-	if err != nil {
-		return nil, err
-	}
-	key := &jose.JSONWebKey{Key: private, Algorithm: string(jose.ES256), Use: "sig"}
-	sum, err := key.Thumbprint(crypto.SHA256)
-	if err != nil {
-		return nil, fmt.Errorf("compute the signing key ID: %w", err)
-	}
-	key.KeyID = base64.RawURLEncoding.EncodeToString(sum)
-	for old := range a.keys {
-		if old < p-3 && old != lasting {
-			delete(a.keys, old)
-		}
-	}
-	a.keys[p] = key
-	return key, nil
 }

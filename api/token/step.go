@@ -33,12 +33,12 @@ func (a *Authority) unexpired(c *Claims) *Claims {
 }
 
 // keysBeforeStep returns the keys with this ID among those that signed just before a recent step.
-func (a *Authority) keysBeforeStep(id string) ([]jose.JSONWebKey, error) {
+func (a *Authority) keysBeforeStep(ring *keyring, id string) ([]jose.JSONWebKey, error) {
 	step, recent := a.recentStep()
 	if !recent {
 		return nil, nil
 	}
-	set, err := a.keysAt(step.From)
+	set, err := ring.keysAt(step.From)
 	if err != nil {
 		return nil, err
 	}
