@@ -133,6 +133,7 @@ func New(cfg Config) (_ *Agent, err error) {
 	if a.client, err = apiclient.New(a.transport); err != nil {
 		return nil, err
 	}
+	a.client.FollowCA(cfg.CA)
 	if a.revisions, err = podsource.OpenRevisions(a.statePath("revision")); err != nil {
 		return nil, err
 	}
@@ -150,7 +151,7 @@ func New(cfg Config) (_ *Agent, err error) {
 	if err := a.openLocal(); err != nil {
 		return nil, err
 	}
-	a.heartbeat = heartbeat.New(heartbeat.Config{Transport: a.client.Clock().Observe(a.heartbeatTransport), Interval: cfg.HeartbeatInterval,
+	a.heartbeat = heartbeat.New(heartbeat.Config{Transport: a.client.Observe(a.heartbeatTransport), Interval: cfg.HeartbeatInterval,
 		BootID: boot, OnAck: a.runtime.Renew, Lease: a.runtime.Lease, Logger: a.logger})
 	a.heartbeat.SetVIPOwner(a.vips.Inherited()) // their lease must not wait for the list of Services
 	return a, nil

@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/shepherd-project/shepherd/agent/internal/apiclient"
 	"github.com/shepherd-project/shepherd/agent/internal/reserve"
 )
 
@@ -61,6 +62,8 @@ type Config struct {
 	// Unauthorized is called whenever a server responds with 401: the certificate may be
 	// revoked. It may be nil, must not block, and must be safe for concurrent use.
 	Unauthorized func()
+	// CA takes the node through a replacement of the cluster's CA. It may be nil.
+	CA apiclient.CAFollower
 	// RenewalFailures counts the failed renewals of the node's certificate, for the metrics. It may
 	// be nil, and must be safe for concurrent use.
 	RenewalFailures func() uint64

@@ -44,7 +44,7 @@ import (
 func controllers(t *leaderTerm) []plan.Controller {
 	c := &t.Config
 	return []plan.Controller{
-		bootstrap.Controller(c, bootstrap.APIServers{Addresses: t.Servers, RootCA: t.RootCA, FrontProxyCA: t.FrontProxyCA}),
+		bootstrap.Controller(c, bootstrap.APIServers{Addresses: t.Servers, RootCA: t.RootCA, ClientCA: t.ClientCA, FrontProxyCA: t.FrontProxyCA}),
 		rbac.Controller(c),
 		apiservice.Controller(c, t.Aggregator),
 		flowschema.Controller(c),
@@ -142,9 +142,11 @@ func (t *leaderTerm) gatherAges(ctx context.Context, w *plan.World) {
 }
 
 // clusterCAs returns the certificates of the cluster's own CAs, in PEM.
-func (t *leaderTerm) clusterCAs() string {
-	if t.RootCA == nil {
-		return t.FrontProxyCA
+func (t *leaderTerm) clusterCAs() (all string) {
+	for _, ca := range []func() string{t.RootCA, t.FrontProxyCA} {
+		if ca != nil {
+			all += ca() + "\n"
+		}
 	}
-	return t.RootCA() + "\n" + t.FrontProxyCA
+	return all
 }

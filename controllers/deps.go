@@ -55,11 +55,13 @@ type Deps struct {
 	// RootCA returns the CA certificate, in PEM, with which pods verify the API servers. It may be
 	// nil.
 	RootCA func() string
+	// ClientCA is RootCA for verifying the API's clients. It may be nil.
+	ClientCA func() string
 	// Aggregator may be nil.
 	Aggregator Aggregator
-	// FrontProxyCA is the CA certificate, in PEM, with which extension API servers verify the API
-	// servers. It may be empty.
-	FrontProxyCA string
+	// FrontProxyCA returns the CA certificates, in PEM, with which extension API servers verify the API
+	// servers. It may be nil.
+	FrontProxyCA func() string
 	// IssueUser may be nil.
 	IssueUser IssueUser
 	// FillTokenSecret is token.Authority.FillSecret. It may be nil.

@@ -48,7 +48,7 @@ import (
 
 const syncInterval, memory = 3 * time.Second, 16 << 30
 
-// Config is what an agent needs. All fields are required.
+// Config is what an agent needs. All fields but CA are required.
 type Config struct {
 	NodeName          string
 	NodeIP            netip.Addr
@@ -59,6 +59,7 @@ type Config struct {
 	HeartbeatInterval time.Duration
 	Host              *Host
 	DRBD              *DRBD
+	CA                apiclient.CAFollower
 	// Ping returns the round-trip time to another machine, or false if the probe is lost.
 	Ping   func(netip.Addr) (time.Duration, bool)
 	Logger hclog.Logger
@@ -149,13 +150,14 @@ func (a *agent) connect() (err error) {
 	if a.client, err = apiclient.New(a.transport); err != nil {
 		return err
 	}
+	a.client.FollowCA(a.CA)
 	if a.revisions, err = podsource.OpenRevisions(filepath.Join(a.DataDir, "agent", "revision")); err != nil {
 		return err
 	}
 	a.events = events.New(events.Config{NodeName: a.NodeName, Client: a.client, Logger: a.Logger})
 	a.nodes = nodewatch.New(nodewatch.Config{NodeName: a.NodeName, BootID: a.Host.bootID, Client: a.client,
 		Changed: a.nodesChanged, NodeStatus: a.nodeStatus, ConfirmRestore: a.revisions.Confirm, Logger: a.Logger})
-	a.heartbeat = heartbeat.New(heartbeat.Config{Transport: a.client.Clock().Observe(a.pool.NewQuietTransport()), Interval: a.HeartbeatInterval,
+	a.heartbeat = heartbeat.New(heartbeat.Config{Transport: a.client.Observe(a.pool.NewQuietTransport()), Interval: a.HeartbeatInterval,
 		BootID: a.Host.bootID, OnAck: a.Host.renew, Lease: a.Host.lease, Logger: a.Logger})
 	a.machine = machine.New(machine.Config{Logger: a.Logger, Host: machine.Host{
 		Hostname: a.NodeName, InitialIP: a.NodeIP, Memory: memory,

@@ -209,6 +209,7 @@ var checks = []check{
 	{name: "access", effect: "the holder can do more than the role suggests"},
 	{name: "api", effect: "clients without failover depend on one machine"},
 	{name: "audit-log", effect: "requests are served, but their audit events are lost"},
+	{name: "ca-rotation", effect: "no machine can join, and the old CA may still be accepted"},
 	{name: "data-dir", effect: "the server would not find its data after a restart"},
 	{name: "oidc", effect: "OIDC tokens are refused unless their signing key is known already"},
 }

@@ -49,6 +49,8 @@ const (
 	VolumeCopies = "VolumeCopies"
 	// MoveImages means that the target of a move gets the pods' images ahead.
 	MoveImages = "VolumeMoveImages"
+	// CARotation means that the agent follows a replacement of the cluster's CA.
+	CARotation = "CARotation"
 )
 
 // Need is a feature and the field that asks for it.

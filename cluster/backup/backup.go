@@ -36,6 +36,8 @@ type clusterKeys struct {
 	CA      string        `json:"ca"`
 	CAKey   string        `json:"caKey"`
 	Servers []wire.Server `json:"servers"` // of that time; none may come back
+	// Trust is the whole CA, unless that is plain. It has CA and CAKey too.
+	Trust string `json:"trust,omitempty"`
 }
 
 // Backup is a backup that was read and found whole.
@@ -98,7 +100,12 @@ func (s *Source) take(ctx context.Context) (Header, func(io.Writer) error, error
 	}
 	view := s.Store.View()
 	h := Header{ClusterID: s.CA.ClusterID(), Server: s.Name, Created: s.Cluster.Now().UTC(), Revision: view.Revision(), Epoch: view.Epoch()}
-	keys, err := json.Marshal(clusterKeys{CA: string(s.CA.CertPEM()), CAKey: string(s.CA.KeyPEM()), Servers: s.Cluster.Servers()})
+	ca := s.CA.Established()
+	saved := clusterKeys{CA: string(ca.CertPEM()), CAKey: string(ca.KeyPEM()), Servers: s.Cluster.Servers()}
+	if !ca.IsPlain() {
+		saved.Trust = string(ca.Encode())
+	}
+	keys, err := json.Marshal(saved)
 	if err != nil {
 		return h, nil, fmt.Errorf("take a backup: %w", err)
 	}
@@ -277,6 +284,9 @@ func (b *Backup) read(h Header, _ json.RawMessage, r io.Reader) error {
 	err := json.Unmarshal(text, &keys)
 	if err == nil {
 		b.CA, err = pki.ParseCA([]byte(keys.CA), []byte(keys.CAKey))
+	}
+	if err == nil && keys.Trust != "" {
+		b.CA, err = pki.DecodeCA([]byte(keys.Trust))
 	}
 	if err != nil {
 		return fmt.Errorf("%w: its keys: %w", ErrDamaged, err)

@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/access"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/join"
+	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -29,6 +30,8 @@ type Protections struct {
 	Kept []string
 	// Unknown is why the restore could learn of no change, or nil.
 	Unknown error
+
+	ca *pki.CA // the old server's, if that has replaced the backup's
 }
 
 // ProtectionsPrefix begins the line that describes Protections.
@@ -38,7 +41,8 @@ func (p Protections) String() string {
 	switch {
 	case p.Unknown != nil:
 		return fmt.Sprintf("%swhat was revoked or rotated is unknown, because %v. Revoke grants and tokens, expel workers, run "+
-			"`sheepctl cluster rotate-admin`, and change the backup passphrase and target again, if you had", ProtectionsPrefix, p.Unknown)
+			"`sheepctl cluster rotate-admin` or `rotate-ca`, and change the backup passphrase and target again, if you had",
+			ProtectionsPrefix, p.Unknown)
 	case len(p.Kept) == 0:
 		return ProtectionsPrefix + "the old server knows of no revoked credential"
 	}
@@ -49,42 +53,61 @@ var errNoOldServer = errors.New("this machine has no data of an old server that 
 
 // keepProtections returns the index of the state.
 func (b *Backup) keepProtections(cfg RestoreConfig, index, term uint64) (Protections, uint64, error) {
-	later, err := b.readOldServer(cfg.DataDir, cfg.Now)
+	dir, ca, err := b.findOldServer(cfg.DataDir)
 	if err != nil {
 		return Protections{Unknown: err}, index, nil
+	}
+	var p Protections
+	if ca.Pin() != b.CA.Pin() { // even if its log is damaged
+		p.ca, p.Kept = ca.Settled(), []string{"the replacement of the CA"}
+	}
+	later, err := b.readOldServer(dir, cfg.Now)
+	if err != nil {
+		p.Unknown = err
+		return p, index, nil
 	}
 	e := b.edit()
 	kept, err := e.carryOver(later)
 	if err != nil {
-		return Protections{Unknown: err}, index, nil
+		p.Unknown = err
+		return p, index, nil
 	}
+	if record, err := join.ReadCARecord(later); err == nil && record.Phase != join.CADone {
+		kept = append(kept, "not the replacement of the CA that was in progress: run `sheepctl cluster rotate-ca` again")
+	}
+	p.Kept = append(p.Kept, kept...)
 	index, err = e.apply(b.Store, index, term)
-	return Protections{Kept: kept}, index, err
+	return p, index, err
 }
 
-// readOldServer returns the last state of the server that was last set aside.
-func (b *Backup) readOldServer(dataDir string, now time.Time) (*fsm.View, error) {
+// findOldServer returns the directory and the CA of the server that was last set aside with the backup's CA, or a successor of it.
+func (b *Backup) findOldServer(dataDir string) (string, *pki.CA, error) {
 	parent := filepath.Join(dataDir, "set-aside")
 	entries, err := os.ReadDir(parent)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, err
+		return "", nil, err
 	}
 	for _, entry := range slices.Backward(entries) { // their names sort by time
 		dir := filepath.Join(parent, entry.Name())
-		ca, _ := os.ReadFile(filepath.Join(dir, "pki", "ca.key")) // without its key, the directory is of no use
-		if !strings.HasPrefix(entry.Name(), "server-") || string(ca) != string(b.CA.KeyPEM()) {
-			continue
+		ca, err := pki.LoadCA(filepath.Join(dir, "pki"))
+		isUsable := err == nil && ca.CanIssue() // without its key, the directory is of no use
+		if isUsable && strings.HasPrefix(entry.Name(), "server-") && ca.Settled().Knows(b.CA.Pin()) {
+			return dir, ca, nil
 		}
-		view, newest, err := replayCopy(dir, filepath.Join(parent, ".reading"), now)
-		switch {
-		case err != nil:
-			return nil, fmt.Errorf("the old server's data in %s cannot be read: %w", dir, err)
-		case newest.Before(b.Store.View().Time()):
-			return nil, errNoOldServer
-		}
-		return view, nil
 	}
-	return nil, errNoOldServer
+	return "", nil, errNoOldServer
+}
+
+// readOldServer returns the last state of a server that was set aside.
+func (b *Backup) readOldServer(dir string, now time.Time) (*fsm.View, error) {
+	view, newest, err := replayCopy(dir, filepath.Join(filepath.Dir(dir), ".reading"), now)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("the old server's data in %s cannot be read: %w", dir, err)
+	case newest.Before(b.Store.View().Time()):
+		return nil, errNoOldServer
+	}
+	return view, nil
 }
 
 // replayCopy returns a stopped server's state, and the time of its last write. It works in a scratch directory, because

@@ -92,7 +92,7 @@ func (b *Backup) RespondingServer(ctx context.Context) (_ wire.Server, found boo
 	var asking sync.WaitGroup
 	for i, s := range b.Servers {
 		asking.Go(func() {
-			dialer := tls.Dialer{Config: pki.PinnedConfig(b.CA.Pin(), time.Now)}
+			dialer := tls.Dialer{Config: b.CA.RecognizingConfig()}
 			if conn, err := dialer.DialContext(ctx, "tcp", s.Address); err == nil {
 				responds[i] = true
 				_ = conn.Close() // the handshake was the question
@@ -148,6 +148,7 @@ func (b *Backup) restore(cfg RestoreConfig, nodes []string) (_ *Restored, err er
 		if out.Protections, index, err = b.keepProtections(cfg, index, term); err != nil {
 			return nil, err
 		}
+		ca = cmp.Or(out.Protections.ca, ca)
 	}
 	if index, err = b.releaseNodes(nodes, index, term); err != nil {
 		return nil, err
@@ -158,7 +159,7 @@ func (b *Backup) restore(cfg RestoreConfig, nodes []string) (_ *Restored, err er
 			return nil, fmt.Errorf("change the target of the backup schedule: %w", err)
 		}
 	}
-	if index, err = b.record(cfg, nodes, index, term); err != nil {
+	if index, err = b.record(cfg, ca, nodes, index, term); err != nil {
 		return nil, err
 	}
 	index++
@@ -172,7 +173,7 @@ func (b *Backup) restore(cfg RestoreConfig, nodes []string) (_ *Restored, err er
 }
 
 // record writes fsm.LastRestoreKey, and changes the objects that must not act as they are. It returns the index of the state.
-func (b *Backup) record(cfg RestoreConfig, released []string, index, term uint64) (uint64, error) {
+func (b *Backup) record(cfg RestoreConfig, ca *pki.CA, released []string, index, term uint64) (uint64, error) {
 	if cfg.isScratch {
 		return index, nil
 	}
@@ -191,7 +192,22 @@ func (b *Backup) record(cfg RestoreConfig, released []string, index, term uint64
 		return 0, err
 	}
 	e.put(fsm.LastRestoreKey, data)
+	if err := e.settleCA(ca, cfg.Now); err != nil {
+		return 0, err
+	}
 	return e.apply(b.Store, index, term)
+}
+
+// settleCA makes the state name the CA that the restored server has. A replacement that was in progress ends.
+func (e *stateEdit) settleCA(ca *pki.CA, now time.Time) error {
+	data, err := join.RestoredCARecord(ca, now)
+	switch {
+	case data != nil:
+		e.put(join.CAKey, data)
+	case e.view.Get(join.CAKey) != nil:
+		e.remove(join.CAKey)
+	}
+	return err
 }
 
 // markUncompared also removes the marks of a backup that was made during a restore.

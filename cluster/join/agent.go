@@ -37,6 +37,7 @@ type AgentHome struct {
 	Source *pki.Source
 
 	renewalFailures atomic.Uint64
+	changingCA      chan struct{} // a lock
 }
 
 // OpenAgentHome makes the directory if needed, locks it and reads what it holds.
@@ -45,7 +46,7 @@ func OpenAgentHome(dir string) (*AgentHome, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &AgentHome{dir: dir, lock: lock}
+	h := &AgentHome{dir: dir, lock: lock, changingCA: make(chan struct{}, 1)}
 	if err := h.read(); err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
@@ -109,7 +110,34 @@ func (h *AgentHome) CheckToken(token pki.Token) error {
 	if h.CA == nil {
 		return nil
 	}
-	return checkPin(h.dir, h.CA, token)
+	if err := checkPin(h.dir, h.CA, token); err != nil {
+		return fmt.Errorf("%w. If this cluster's CA was replaced while the machine was away, run `sheepctl cluster up`, or remove %s", err,
+			filepath.Join(h.dir, agentKey+".crt"))
+	}
+	return nil
+}
+
+// admitToken returns the client with which the machine may join by a token.
+//
+// Invariant: a machine takes a CA that it does not accept only if its certificate was removed, which is the operator's
+// word. An old token is none, because a thief may have the key of a former CA.
+func (h *AgentHome) admitToken(j *Client, token pki.Token) (*Client, error) {
+	switch {
+	case h.CA == nil || h.CA.Accepts(token.CAPin):
+		return j, nil
+	case h.Source.Leaf() != nil && h.CA.Knows(token.CAPin):
+		return nil, fmt.Errorf("its join token is outdated: %w", pki.ErrReplaced)
+	case h.Source.Leaf() != nil:
+		return nil, h.CheckToken(token)
+	}
+	checking := *j
+	checking.checkCA = func(ca *pki.CA) error {
+		if ca.ClusterID() != h.CA.ClusterID() {
+			return fmt.Errorf("%w: %w", ErrRefused, errOtherCluster(h.dir, h.CA))
+		}
+		return nil
+	}
+	return &checking, nil
 }
 
 // Join gets a certificate for the node, for the key that the directory has:
@@ -128,7 +156,8 @@ func (h *AgentHome) join(ctx context.Context, j *Client, token pki.Token, source
 	if token.Role != pki.RoleAgent {
 		return fmt.Errorf("%w: an agent joins with an agent token, this one is for the role %q", pki.ErrTokenRole, token.Role)
 	}
-	if err := h.CheckToken(token); err != nil {
+	j, err := h.admitToken(j, token)
+	if err != nil {
 		return err
 	}
 	csr, err := pki.NewCSR(source.Key(), nil)

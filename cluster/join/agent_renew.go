@@ -78,6 +78,15 @@ func (h *AgentHome) renewUrgently(ctx context.Context, j Client, verifier *pki.V
 	}
 }
 
+// takeRenewedCA keeps the directory's copy of the CA's certificate from expiring. The chain of a new certificate ends with the current one.
+func (h *AgentHome) takeRenewedCA() error {
+	issuer, err := h.Source.Issuer()
+	if err != nil {
+		return err
+	}
+	return h.changeCA(func(own *pki.CA) *pki.CA { return own.WithKeysOf(issuer) })
+}
+
 // RenewalFailures is how many renewals have failed since the home was opened. It is safe for
 // concurrent use.
 func (h *AgentHome) RenewalFailures() uint64 { return h.renewalFailures.Load() }
@@ -86,6 +95,9 @@ func (h *AgentHome) renew(ctx context.Context, j *Client, verifier *pki.Verifier
 	attempt, cancel := context.WithTimeout(ctx, renewAttempt)
 	defer cancel()
 	err := j.Renew(attempt, verifier, h.Source)
+	if err == nil {
+		err = h.takeRenewedCA()
+	}
 	if err != nil && ctx.Err() == nil {
 		h.renewalFailures.Add(1)
 	}

@@ -26,6 +26,9 @@ import (
 // does not help then.
 var ErrRefused = errors.New("the cluster refused")
 
+// errNotFound is part of an error of AskOnce if the server lacks the path.
+var errNotFound = errors.New("its release lacks this request")
+
 // http1 is the protocol of questions that need a connection of their own.
 const http1 = "http/1.1"
 
@@ -46,6 +49,9 @@ type Client struct {
 	// dates do not count, so that a machine with a wrong clock can join: the pin is the proof.
 	Now    func() time.Time
 	Logger hclog.Logger
+
+	// checkCA, if set, may refuse the pinned CA before a join sends anything. Its error must be permanent.
+	checkCA func(*pki.CA) error
 }
 
 // Dial opens a connection as net.Dialer.DialContext does.
@@ -55,13 +61,16 @@ type Dial = func(ctx context.Context, network, address string) (net.Conn, error)
 // before anything is sent. It returns when a server has let the machine in or
 // has refused (ErrRefused, pki.ErrPin), or with ctx's error and the last one.
 func (j *Client) Join(ctx context.Context, token pki.Token, req wire.JoinRequest) (*wire.JoinResponse, *pki.CA, error) {
-	var res wire.JoinResponse
+	var res joinResponse
 	query := url.Values{"name": {req.Name}, "address": {req.Address}} // a server without a leader does not read the body
-	err := j.ask(ctx, pki.PinnedConfig(token.CAPin, j.Now), wire.PathJoin+"?"+query.Encode(), token.Reveal(), req, &res)
+	err := j.ask(ctx, j.pinnedConfig(token), wire.PathJoin+"?"+query.Encode(), token.Reveal(), req, &res)
 	if err != nil {
 		return nil, nil, fmt.Errorf("join as %s %q: %w", req.Role, req.Name, err)
 	}
 	ca, err := pki.ParseCA([]byte(res.CA), []byte(res.CAKey))
+	if res.Trust != "" {
+		ca, err = pki.DecodeCA([]byte(res.Trust))
+	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("join as %s %q: the response is corrupt: %w", req.Role, req.Name, err)
 	}
@@ -71,7 +80,26 @@ func (j *Client) Join(ctx context.Context, token pki.Token, req wire.JoinRequest
 	if token.Role == pki.RoleServer && !ca.CanIssue() {
 		return nil, nil, fmt.Errorf("join as server %q: the response has no CA key", req.Name)
 	}
-	return &res, ca, nil
+	return &res.JoinResponse, ca, nil
+}
+
+func (j *Client) pinnedConfig(token pki.Token) *tls.Config {
+	config := pki.PinnedConfig(token.CAPin, j.Now)
+	if j.checkCA == nil {
+		return config
+	}
+	checkPinned := config.VerifyConnection
+	config.VerifyConnection = func(cs tls.ConnectionState) error {
+		if err := checkPinned(cs); err != nil {
+			return err
+		}
+		ca, err := pki.IssuerIn(cs.PeerCertificates)
+		if err != nil {
+			return err
+		}
+		return j.checkCA(ca)
+	}
+	return config
 }
 
 // Enter is the second step of a server: its port is open now, and it asks to become a
@@ -215,6 +243,9 @@ func AskOnce(ctx context.Context, dial Dial, cfg *tls.Config, method, address, p
 	out, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
 	if err != nil {
 		return err
+	}
+	if res.StatusCode == http.StatusNotFound {
+		return fmt.Errorf("%s: %w", address, errNotFound)
 	}
 	if res.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s: %s", address, said(res, out))

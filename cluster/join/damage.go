@@ -152,6 +152,24 @@ func (in *Inspection) certified() (pki.Identity, bool) {
 
 // readPKI sets CA, Server and Admin as far as they are sound.
 func (in *Inspection) readPKI() (err error) {
+	in.CA, err = pki.LoadTrust(in.pki())
+	if err := blame(&in.Identity, filepath.Join(in.pki(), pki.TrustFile), err); err != nil {
+		return err
+	}
+	if in.CA == nil {
+		if err := in.readPlainCA(); err != nil || in.CA == nil {
+			return err
+		}
+	}
+	if in.Server, err = in.readSource("server"); err != nil {
+		return err
+	}
+	in.Admin, err = in.readSource("admin")
+	return err
+}
+
+// readPlainCA reads the key that issues. After a replacement of the CA, the cluster's state has the rest.
+func (in *Inspection) readPlainCA() error {
 	certPath, keyPath := filepath.Join(in.pki(), caCertFile), filepath.Join(in.pki(), caKeyFile)
 	var certErr error
 	if in.CA, certErr = findCA(certPath); certErr != nil { // each certificate is followed by the CA's
@@ -173,14 +191,7 @@ func (in *Inspection) readPKI() (err error) {
 			keyErr = errors.New("it is empty")
 		}
 	}
-	if err := blame(&in.Identity, keyPath, keyErr); err != nil {
-		return err
-	}
-	if in.Server, err = in.readSource("server"); err != nil {
-		return err
-	}
-	in.Admin, err = in.readSource("admin")
-	return err
+	return blame(&in.Identity, keyPath, keyErr)
 }
 
 // findCA reads the last certificate of a file, which must be a CA's with a good signature.
@@ -255,6 +266,9 @@ func (in *Inspection) Peers() (addresses []string) {
 // differ. It returns what it has repaired.
 func (h *Home) Scrub() (repaired []*storage.Damage, err error) {
 	files := map[string][]byte{caCertFile: h.CA.CertPEM(), caKeyFile: h.CA.KeyPEM()}
+	if !h.CA.IsPlain() {
+		files[pki.TrustFile] = h.CA.Encode()
+	}
 	for name, s := range map[string]*pki.Source{"server": h.Server, "admin": h.Admin} {
 		cert, err := s.GetCertificate(nil)
 		if err != nil {

@@ -12,6 +12,7 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,6 +25,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
 	"github.com/shepherd-project/shepherd/cluster/pki"
@@ -88,6 +90,12 @@ type GateConfig struct {
 	// CertificateTTL and TokenTTL are the lives of what the gate gives out.
 	CertificateTTL, TokenTTL time.Duration
 	Logger                   hclog.Logger
+
+	// What follows is for a replacement of the CA. Without OwnCA, the gate serves none.
+	OwnCA   func() ServerCA
+	Source  *pki.Source // this server's certificate
+	Dial    Dial        // nil means net.Dialer's
+	Decoder *resource.Decoder
 }
 
 // Gate lets machines into the cluster. Every server has one. It checks tokens against its
@@ -138,6 +146,11 @@ func (g *Gate) Register(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+PathAdminCertificate, g.serve(g.only(pki.RoleAdmin), g.issueAdmin))
 	mux.HandleFunc("POST "+PathRotateAdmin, g.serve(g.only(pki.RoleAdmin), g.rotateAdmin))
 	mux.HandleFunc("POST "+pathSupersession, g.serve(g.only(pki.RoleServer), g.supersession))
+	if g.cfg.OwnCA != nil {
+		mux.HandleFunc("POST "+PathRotateCA, g.serve(g.only(pki.RoleAdmin), g.rotateCA))
+		mux.HandleFunc("POST "+pathServerCA, g.serve(g.only(pki.RoleServer), g.ownCA))
+		mux.HandleFunc("POST "+pathNodeCA, g.serve(g.mayRenew, g.followNode))
+	}
 }
 
 // refused is an error with the status that it is answered with.
@@ -216,6 +229,12 @@ func (g *Gate) only(role pki.Role) func(*http.Request) error {
 	}
 }
 
+// joinResponse gives a server the whole CA too, unless that is plain.
+type joinResponse struct {
+	wire.JoinResponse
+	Trust string `json:"trust,omitempty"`
+}
+
 // join is the first step of a server, and the only one of an agent. The token has been
 // checked.
 func (g *Gate) join(r *http.Request, body []byte) (any, error) {
@@ -234,6 +253,11 @@ func (g *Gate) join(r *http.Request, body []byte) (any, error) {
 	if err != nil {
 		return nil, refuse(http.StatusBadRequest, "%v", err)
 	}
+	ca := g.cfg.CA.Snapshot() // before the record, so that it has no key of a replacement that the record lacks
+	record, err := ReadCARecord(g.cfg.Store.View())
+	if err := cmp.Or(err, checkJoinsOpen(record)); err != nil {
+		return nil, err
+	}
 	issue := pki.Request{Role: token.Role, Name: req.Name, Hosts: req.SANs, TTL: g.cfg.CertificateTTL}
 	if token.Role == pki.RoleServer {
 		if err := g.admitServer(req); err != nil {
@@ -249,16 +273,19 @@ func (g *Gate) join(r *http.Request, body []byte) (any, error) {
 			return nil, err
 		}
 	}
-	cert, err := g.cfg.CA.IssueCSR([]byte(req.CSR), issue, g.cfg.Cluster.Now())
+	cert, err := ca.IssueCSR([]byte(req.CSR), issue, g.cfg.Cluster.Now())
 	if err != nil {
 		return nil, refuse(http.StatusBadRequest, "%v", err)
 	}
 	g.logger.Info("machine is joining", "role", req.Role, "name", req.Name, "token", token.ID, "version", req.Version)
-	res := wire.JoinResponse{
-		ClusterID: g.cfg.CA.ClusterID(), Certificate: string(cert), CA: string(g.cfg.CA.CertPEM()), Servers: g.cfg.Cluster.Servers(),
-	}
+	res := joinResponse{JoinResponse: wire.JoinResponse{
+		ClusterID: ca.ClusterID(), Certificate: string(cert), CA: string(ca.CertPEM()), Servers: g.cfg.Cluster.Servers(),
+	}}
 	if token.Role == pki.RoleServer {
-		res.CAKey = string(g.cfg.CA.KeyPEM())
+		res.CAKey = string(ca.KeyPEM())
+		if !ca.IsPlain() {
+			res.Trust = string(ca.Encode())
+		}
 		if g.cfg.Keys != nil {
 			res.DataKeys = string(g.cfg.Keys.Keys().Encode())
 		}
@@ -325,6 +352,14 @@ func (g *Gate) member(r *http.Request, body []byte) (any, error) {
 	if _, _, err := net.SplitHostPort(s.Address); err != nil {
 		return nil, refuse(http.StatusBadRequest, "server address %q: %v", s.Address, err)
 	}
+	record, err := ReadCARecord(g.cfg.Store.View())
+	if err != nil {
+		return nil, err
+	}
+	hasNewKey := record.Sealed[pki.CertKeyHash(r.TLS.PeerCertificates[0])] != nil // it has set its log aside since
+	if err := checkJoinsOpen(record); err != nil && !hasNewKey && !g.isMember(s.ID) {
+		return nil, err
+	}
 	if err := g.ask(r.Context(), pathMember, s); err != nil {
 		return nil, err
 	}
@@ -366,17 +401,21 @@ func (g *Gate) renew(r *http.Request, body []byte) (any, error) {
 	if err := CheckNodeKey(view, id.Name, hash); err != nil {
 		return nil, refuse(http.StatusForbidden, "%v", err)
 	}
+	ca := g.cfg.CA.Snapshot()
+	if view.Get(nodeReservation(id.Name)) == nil && !ca.Signed(r.TLS.PeerCertificates[0]) {
+		return nil, refuse(http.StatusForbidden, "the cluster has no record of the key of node %q: this machine needs a join token", id.Name)
+	}
 	// Earlier releases did not revoke the key of a deleted Node.
 	if view.Get(fsm.Key{Resource: "nodes", Name: id.Name}) == nil {
 		if _, holder, err := readHolder(view, id.Name); err != nil || g.cfg.Cluster.Now().Sub(holder.Time).Abs() >= claimGrace {
 			return nil, refuse(http.StatusForbidden, "there is no Node %q: this machine needs a join token", id.Name)
 		}
 	}
-	cert, err := g.cfg.CA.IssueCSR([]byte(req.CSR), pki.Request{Role: pki.RoleAgent, Name: id.Name, TTL: g.cfg.CertificateTTL}, g.cfg.Cluster.Now())
+	cert, err := ca.IssueCSR([]byte(req.CSR), pki.Request{Role: pki.RoleAgent, Name: id.Name, TTL: g.cfg.CertificateTTL}, g.cfg.Cluster.Now())
 	if err != nil {
 		return nil, refuse(http.StatusBadRequest, "%v", err)
 	}
-	return wire.RenewResponse{Certificate: string(cert), CA: string(g.cfg.CA.CertPEM()), Servers: g.cfg.Cluster.Servers()}, nil
+	return wire.RenewResponse{Certificate: string(cert), CA: string(ca.CertPEM()), Servers: g.cfg.Cluster.Servers()}, nil
 }
 
 // caller is who the connection's certificate stands for.

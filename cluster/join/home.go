@@ -156,6 +156,11 @@ func (h *Home) read() error {
 	if h.CA.ClusterID() != h.record.ClusterID {
 		return fmt.Errorf("data directory %s is corrupt: its server belongs to cluster %s, its CA to cluster %s", h.dir, h.record.ClusterID, h.CA.ClusterID())
 	}
+	if !h.CA.IsPlain() { // a crash may have come before the copies of its certificate and key were written
+		if err := pki.SaveCA(h.pki(), h.CA); err != nil {
+			return err
+		}
+	}
 	if err := h.finishAside(); err != nil {
 		return err
 	}
@@ -204,11 +209,17 @@ func (h *Home) CheckName(name string) error {
 // CheckToken refuses a token of another cluster than the directory's.
 func (h *Home) CheckToken(token pki.Token) error { return checkPin(h.dir, h.CA, token) }
 
+// checkPin allows a token of a former CA, because a machine keeps the file with which it has joined.
 func checkPin(dir string, ca *pki.CA, token pki.Token) error {
-	if token.CAPin != ca.Pin() {
-		return fmt.Errorf("data directory %s belongs to cluster %s, and the token to another one: use an empty directory to join that", dir, ca.ClusterID())
+	if !ca.Knows(token.CAPin) {
+		return errOtherCluster(dir, ca)
 	}
 	return nil
+}
+
+func errOtherCluster(dir string, ca *pki.CA) error {
+	return fmt.Errorf("data directory %s belongs to cluster %s, and the token to another one: use an empty directory to join that",
+		dir, ca.ClusterID())
 }
 
 // Begin makes this the directory of the first server of a new cluster.
@@ -356,8 +367,8 @@ func (h *Home) Entered(address string) error {
 }
 
 // Renew issues the certificates of the CA, of this server and of the
-// administrator where half of their life has passed or it has not begun, or the server's does
-// not name all its hosts. It reports whether one was. After an error the next call
+// administrator where half of their life has passed or it has not begun, the server's does
+// not name all its hosts, or another key of the CA issues now. It reports whether one was. After an error the next call
 // issues what is still missing.
 func (h *Home) Renew(hosts []string, ttl time.Duration, now time.Time) (renewed bool, err error) {
 	return h.renew(hosts, ttl, func(*x509.Certificate) time.Time { return now })
@@ -382,19 +393,23 @@ func (h *Home) renew(hosts []string, ttl time.Duration, timeFor func(*x509.Certi
 		}
 		renewed = true
 	}
-	if now := timeFor(h.Server.Leaf()); h.Server.NeedsRenewal(now) || !covers(h.Server, hosts) {
+	if now := timeFor(h.Server.Leaf()); h.isDue(h.Server, now) || !covers(h.Server, hosts) {
 		if err := h.issue(h.Server, pki.Request{Role: pki.RoleServer, Name: h.record.ID, Hosts: hosts, TTL: ttl}, now); err != nil {
 			return false, err
 		}
 		renewed = true
 	}
-	if now := timeFor(h.Admin.Leaf()); h.Admin.NeedsRenewal(now) {
+	if now := timeFor(h.Admin.Leaf()); h.isDue(h.Admin, now) {
 		if err := h.issue(h.Admin, pki.Request{Role: pki.RoleAdmin, Name: pki.AdminUser, Generation: h.AdminGeneration(), TTL: ttl}, now); err != nil {
 			return false, err
 		}
 		renewed = true
 	}
 	return renewed, nil
+}
+
+func (h *Home) isDue(s *pki.Source, now time.Time) bool {
+	return s.NeedsRenewal(now) || !h.CA.IsIssuerOf(s.Leaf())
 }
 
 // Complete is RenewByLocalClock for a server that has just started. It issues nothing
@@ -466,7 +481,7 @@ func (h *Home) WriteKubeconfig(address, shared string, servers []wire.Server) er
 		current = wire.Server{Name: shared, Address: shared}
 		servers = append([]wire.Server{self}, slices.DeleteFunc(slices.Clone(servers), func(s wire.Server) bool { return s.Name == self.Name })...)
 	}
-	if inputs := fmt.Sprintf("%s%s%s%v%v", h.CA.CertPEM(), cert, key, current, servers); inputs != h.kubeconfig.inputs {
+	if inputs := fmt.Sprintf("%s%v%s%s%v%v", h.CA.BundlePEM(), h.CA.HasBridge(), cert, key, current, servers); inputs != h.kubeconfig.inputs {
 		text, err := Kubeconfig(h.CA, current, servers, cert, key)
 		if err != nil {
 			return err

@@ -30,6 +30,8 @@ func (in *Inspection) RepairAlone() (repaired *storage.Damage, action string, er
 			return d, "a flipped bit was corrected", pki.WriteFile(d.Path, corrected)
 		case name == caCertFile && in.CA != nil && in.CA.CanIssue():
 			return d, "restored from a certificate chain", pki.WriteFile(d.Path, in.CA.CertPEM())
+		case name == pki.TrustFile && in.CA != nil && in.CA.CanIssue():
+			return d, "rebuilt from the CA's key and the log", pki.SaveCA(in.pki(), in.CA)
 		case name == serverFile && !in.Empty():
 			return d, "rebuilt from the certificate and the log", in.save()
 		}
@@ -44,6 +46,9 @@ func (in *Inspection) isIntact(name string, text []byte) bool {
 		return bytes.Contains(text, []byte(`"`+checksumField+`"`)) && json.Unmarshal(text, new(serverRecord)) == nil
 	case seal.FileName:
 		return seal.IsIntactFile(text)
+	case pki.TrustFile:
+		_, err := pki.DecodeCA(text)
+		return err == nil
 	case caCertFile:
 		ca, err := parseSignedCA(text)
 		return err == nil && bytes.Equal(ca.CertPEM(), text)

@@ -25,6 +25,8 @@ type kubeCluster struct {
 	Cluster struct {
 		Server string `json:"server"`
 		CA     []byte `json:"certificate-authority-data"`
+		// ServerName makes a server show its ordinary certificate, and not the bridge.
+		ServerName string `json:"tls-server-name,omitempty"`
 	} `json:"cluster"`
 }
 
@@ -53,7 +55,10 @@ func Kubeconfig(ca *pki.CA, current wire.Server, servers []wire.Server, certPEM,
 	out := kubeconfig{APIVersion: "v1", Kind: "Config", Users: []kubeUser{user}, CurrentContext: current.Name}
 	add := func(s wire.Server) {
 		c := kubeCluster{Name: s.Name}
-		c.Cluster.Server, c.Cluster.CA = "https://"+s.Address, ca.CertPEM()
+		c.Cluster.Server, c.Cluster.CA = "https://"+s.Address, ca.BundlePEM()
+		if ca.HasBridge() {
+			c.Cluster.ServerName = pki.ServerName
+		}
 		out.Clusters = append(out.Clusters, c)
 		x := kubeContext{Name: s.Name}
 		x.Context.Cluster, x.Context.User = s.Name, user.Name

@@ -33,6 +33,10 @@ func (g *Gate) HandleForwarded(ctx context.Context, req *wire.Request) *wire.Res
 		return g.revokeTokens(ctx, req.Body)
 	case pathGeneration:
 		return g.beginGeneration(ctx, req.Body)
+	case pathCARecord:
+		return g.storeCARecord(ctx, req.Body)
+	case pathNodeCAStore:
+		return g.storeNodeCA(ctx, req.Body)
 	case pathRemove:
 		return g.removeMember(ctx, req.Body)
 	case pathPromote:

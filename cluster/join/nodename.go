@@ -56,6 +56,8 @@ type nodeHolder struct {
 	KeyHash string    `json:"keyHash"`
 	Time    time.Time `json:"time"`
 	Revoked []string  `json:"revoked,omitempty"` // key hashes, the newest last
+	// CA is what the node has confirmed of a replacement of the CA.
+	CA nodeCA `json:"ca,omitzero"`
 }
 
 func nodeReservation(node string) fsm.Key {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/uuid"
+	"k8s.io/client-go/util/keyutil"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/pki"
@@ -66,15 +67,39 @@ func (g *Gate) issueAdmin(r *http.Request, body []byte) (any, error) {
 		return nil, fmt.Errorf("the cluster is unavailable: %w", err)
 	}
 	view := g.cfg.Store.View()
-	if err := checkRotation(view, pki.AdminCredentialOf(r.TLS.PeerCertificates[0])); err != nil {
+	ca, caller := g.cfg.CA.Snapshot(), r.TLS.PeerCertificates[0]
+	if err := checkRotation(view, pki.AdminCredentialOf(caller)); err != nil {
 		return nil, err
 	}
+	if !ca.Signed(caller) {
+		if err := checkAdminKey(view, pki.AdminCredentialOf(caller)); err != nil {
+			return nil, err
+		}
+	}
 	issue := pki.Request{Role: pki.RoleAdmin, Name: pki.AdminUser, Generation: AdminGeneration(view), TTL: g.cfg.CertificateTTL}
-	cert, err := g.cfg.CA.IssueCSR([]byte(req.CSR), issue, g.cfg.Cluster.Now())
+	cert, err := ca.IssueCSR([]byte(req.CSR), issue, g.cfg.Cluster.Now())
 	if err != nil {
 		return nil, refuse(http.StatusBadRequest, "%v", err)
 	}
 	return wire.RenewResponse{Certificate: string(cert)}, nil
+}
+
+// IssueAdmin is the caller's half of step 1. It draws a key, and has it certified by a request through post.
+func IssueAdmin(ctx context.Context, post func(ctx context.Context, path string, in, out any) error) (certPEM, keyPEM []byte, _ error) {
+	key, err := pki.NewKey()
+	if err != nil {
+		return nil, nil, err
+	}
+	csr, err := pki.NewCSR(key, nil)
+	if err != nil {
+		return nil, nil, err
+	}
+	var issued wire.RenewResponse
+	if err := post(ctx, PathAdminCertificate, wire.RenewRequest{CSR: string(csr)}, &issued); err != nil {
+		return nil, nil, err
+	}
+	keyPEM, err = keyutil.MarshalPrivateKeyToPEM(key) // as EC PRIVATE KEY, which all clients read
+	return []byte(issued.Certificate), keyPEM, err
 }
 
 // rotateAdmin is step 3.

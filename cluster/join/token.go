@@ -132,7 +132,7 @@ func (g *Gate) tokenFileGood(path string, role pki.Role) bool {
 		return false
 	}
 	o := g.cfg.Store.View().Get(tokenKey(token.ID))
-	if o == nil {
+	if o == nil || token.CAPin != g.cfg.CA.Pin() {
 		return false
 	}
 	record, err := pki.DecodeTokenRecord(o.Data)

@@ -383,7 +383,7 @@ func TestTwoYearsWithoutARestart(t *testing.T) {
 }
 
 // TestTheCAOutlivesItsCertificate lives through the end of the first certificate
-// of the CA, and the agent keeps what it was given when it joined.
+// of the CA. The agent gets the renewed one with its own.
 //
 //gate:proves no-expiry
 //gate:slow
@@ -393,7 +393,8 @@ func TestTheCAOutlivesItsCertificate(t *testing.T) {
 		c := newOldCluster(t, 10*day)
 		pin := c.servers[0].home.CA.Pin()
 		w := c.newWorker("w1", func() []string { return []string{c.servers[0].addr} })
-		end := c.servers[0].home.CA.Certificate().NotAfter
+		first := c.servers[0].home.CA.Snapshot()
+		end := first.Certificate().NotAfter
 		for time.Now().Before(end.Add(2 * oneYear)) {
 			c.check(w)
 			time.Sleep(60 * day)
@@ -407,8 +408,11 @@ func TestTheCAOutlivesItsCertificate(t *testing.T) {
 				t.Errorf("%s: the renewed CA is not on disk, or is another", s.name)
 			}
 		}
-		if !w.home.CA.Certificate().NotAfter.Equal(end) {
-			t.Error("the agent holds another certificate of the CA: this test shows nothing")
+		if !time.Now().Before(w.home.CA.Certificate().NotAfter) {
+			t.Error("the agent's copy of the CA's certificate has expired")
+		}
+		if _, err := pki.NewVerifier(first, time.Now).Verify([]*x509.Certificate{c.servers[0].home.Server.Leaf()}); err != nil {
+			t.Errorf("a machine that was off, and has only the first certificate of the CA: %v", err)
 		}
 		c.newWorker("w2", func() []string { return []string{c.servers[2].addr} })
 	})

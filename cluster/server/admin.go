@@ -63,16 +63,13 @@ func (srv *instance) adminRevoked(cert *x509.Certificate) bool {
 
 // refuseRevokedAdmins makes the check on arrival, for all routes.
 func (srv *instance) refuseRevokedAdmins(next http.Handler) http.Handler {
-	refuse := srv.audited(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		refusal := adminRefusal()
-		maps.Copy(w.Header(), refusal.Header)
-		w.Header().Set("Warning", fmt.Sprintf("299 - %q", join.ErrAdminRevoked)) // API discovery hides the body
-		w.Header().Set("Connection", "close")
-		w.WriteHeader(refusal.Status)
-		_, _ = w.Write(refusal.Body) // if it fails, the client has gone
-	}))
+	refuse, refuseFormer := srv.refusingAdmin(join.ErrAdminRevoked), srv.refusingAdmin(errReplacedCA)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		credential, isAdmin := srv.adminCredential(r)
+		if !isAdmin && r.TLS != nil && srv.isFormerAdmin(r.TLS.PeerCertificates) && !srv.api.HasToken(r) {
+			refuseFormer.ServeHTTP(w, r)
+			return
+		}
 		if !isAdmin {
 			next.ServeHTTP(w, r)
 			return
@@ -88,11 +85,24 @@ func (srv *instance) refuseRevokedAdmins(next http.Handler) http.Handler {
 	})
 }
 
-func adminRefusal() *wire.Response {
+func (srv *instance) refusingAdmin(reason error) http.Handler {
+	return srv.audited(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		refusal := refusalFor(reason)
+		maps.Copy(w.Header(), refusal.Header)
+		w.Header().Set("Warning", fmt.Sprintf("299 - %q", reason)) // API discovery hides the body
+		w.Header().Set("Connection", "close")
+		w.WriteHeader(refusal.Status)
+		_, _ = w.Write(refusal.Body) // if it fails, the client has gone
+	}))
+}
+
+func adminRefusal() *wire.Response { return refusalFor(join.ErrAdminRevoked) }
+
+func refusalFor(reason error) *wire.Response {
 	return &wire.Response{
 		Status: http.StatusUnauthorized,
 		Header: http.Header{"Content-Type": {"application/json"}, wire.HeaderCause: {string(wire.CauseRevoked)}},
-		Body:   wire.FailureStatus(http.StatusUnauthorized, "Unauthorized", join.ErrAdminRevoked.Error()),
+		Body:   wire.FailureStatus(http.StatusUnauthorized, "Unauthorized", reason.Error()),
 	}
 }
 
@@ -167,12 +177,14 @@ func (srv *instance) fromRevokedAdmin(req *wire.Request) bool {
 // watchRotations closes connections and wakes upkeep as rotations are applied, until the server stops.
 func (srv *instance) watchRotations() {
 	var seen string
+	var seenCA *fsm.Object
 	check := func() {
-		generation := join.AdminGeneration(srv.store.View())
-		if generation == seen {
+		view := srv.store.View()
+		generation, ca := join.AdminGeneration(view), view.Get(join.CAKey)
+		if generation == seen && ca == seenCA {
 			return
 		}
-		seen = generation
+		seen, seenCA = generation, ca
 		srv.closeRevokedAdmins()
 		select {
 		case srv.rotated <- struct{}{}:

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -60,9 +59,11 @@ func (srv *instance) handleForwarded(ctx context.Context, req *wire.Request) *wi
 func (srv *instance) startAPI() (err error) {
 	own, cfg := http.NewServeMux(), srv.cfg.API
 	srv.serverList = srv.newServerList()
+	srv.decoder = resource.NewDecoder(cfg.DecoderBytes)
 	srv.gate, err = join.NewGate(join.GateConfig{
 		CA: srv.home.CA, Keys: srv.home.Keys, Store: srv.store, Cluster: srv.node, Name: srv.home.Name(), DataDir: srv.cfg.DataDir,
 		CertificateTTL: srv.cfg.CertificateTTL, TokenTTL: srv.cfg.TokenTTL, Agents: srv.serverList, Logger: srv.logger,
+		OwnCA: srv.describeCA, Source: srv.home.Server, Dial: srv.cfg.Dial, Decoder: srv.decoder,
 	})
 	if err != nil {
 		return err
@@ -70,7 +71,6 @@ func (srv *instance) startAPI() (err error) {
 	cfg.Store, cfg.Consensus, cfg.Registry, cfg.Logger = srv.store, consensus{srv.node, srv}, srv.registry, srv.logger.Named("api")
 	cfg.Authenticate, cfg.Ready, cfg.Serving = srv.authenticate, srv.isReady, srv.node.Serving
 	cfg.CheckNode, cfg.CaughtUp = join.CheckNodeKey, srv.node.CaughtUp
-	srv.decoder = resource.NewDecoder(cfg.DecoderBytes)
 	cfg.Write.EvictionGrace = srv.cfg.Controllers.EvictionGrace
 	cfg.Index, cfg.Decoder, cfg.Streams = srv.index, srv.decoder, srv.streams
 	if srv.cfg.Audit.File != "" {
@@ -101,10 +101,10 @@ func (srv *instance) startAPI() (err error) {
 	}
 	cfg.History = srv.recorder
 	cfg.Paths, cfg.PauseReads = srv.rbacPaths(), port.PauseReads
-	if srv.frontProxy, err = srv.home.CA.FrontProxy(); err != nil {
+	if err := srv.deriveKeys(); err != nil {
 		return err
 	}
-	cfg.FrontProxy = func() (*tls.Certificate, error) { return srv.frontProxy.Client(srv.now()) }
+	cfg.FrontProxy = srv.frontProxyClient
 	if srv.api, err = api.New(cfg); err != nil {
 		return err
 	}

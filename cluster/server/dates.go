@@ -8,6 +8,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster"
+	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 )
 
@@ -22,7 +23,7 @@ var (
 )
 
 // dated puts the cluster time into the Date header, by which agents renew their certificate and
-// their pods' tokens. It also handles client certificates that are not valid at that time.
+// their pods' tokens, and adds the stage of the CA. It also handles client certificates that are not valid at that time.
 func (srv *instance) dated(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		knowsTime := srv.node.KnowsTime()
@@ -31,6 +32,9 @@ func (srv *instance) dated(next http.Handler) http.Handler {
 			w.Header().Set("Date", now.Format(http.TimeFormat))
 		} else {
 			w.Header()["Date"] = nil // or net/http would add this machine's
+		}
+		if stage := srv.announcedCA.Load(); stage != nil {
+			w.Header().Set(join.HeaderCAStage, *stage)
 		}
 		if err := srv.outOfDate(r, now); err != nil {
 			w.Header().Set("Connection", "close") // a renewed certificate needs a new connection

@@ -42,7 +42,7 @@ func (srv *instance) authenticate(r *http.Request) (api.Identity, bool) {
 
 // issueUser signs what authenticate will read.
 func (srv *instance) issueUser(request *x509.CertificateRequest, life time.Duration) ([]byte, error) {
-	return srv.home.CA.Issue(pki.Request{
+	return srv.home.CA.Established().Issue(pki.Request{
 		Role: pki.RoleUser, Name: request.Subject.CommonName, Groups: request.Subject.Organization, Public: request.PublicKey, TTL: life,
 	}, srv.now())
 }

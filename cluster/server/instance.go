@@ -46,21 +46,20 @@ type instance struct {
 	logger   hclog.Logger
 	registry *prometheus.Registry
 
-	home       *join.Home
-	verifier   *pki.Verifier
-	undated    *pki.Verifier
-	port       *port.Port
-	store      *fsm.Store
-	index      *index.Index
-	node       *cluster.Node
-	quota      *storagequota.Keeper // nil without a memory limit
-	gate       *join.Gate
-	inputs     inputs
-	api        *api.Server
-	tokens     *token.Authority
-	frontProxy *pki.FrontProxy
-	audit      *audit.Log // nil without one
-	http       *http.Server
+	home     *join.Home
+	verifier *pki.Verifier
+	undated  *pki.Verifier
+	port     *port.Port
+	store    *fsm.Store
+	index    *index.Index
+	node     *cluster.Node
+	quota    *storagequota.Keeper // nil without a memory limit
+	gate     *join.Gate
+	inputs   inputs
+	api      *api.Server
+	tokens   *token.Authority
+	audit    *audit.Log // nil without one
+	http     *http.Server
 
 	streams    *api.Streams
 	relay      *agentrelay.Relay
@@ -91,6 +90,11 @@ type instance struct {
 
 	savedGeneration atomic.Pointer[string] // of the administrator's certificate in the data directory
 	rotated         chan struct{}          // wakes upkeep
+
+	ca          caKeeper // belongs to upkeep
+	caState     atomic.Pointer[join.ServerCA]
+	announcedCA atomic.Pointer[string] // the value of join.HeaderCAStage
+	derived     atomic.Pointer[derivedKeys]
 
 	asking      context.Context // for questions to other servers; it ends when this server begins to stop
 	askNoMore   context.CancelFunc
@@ -253,9 +257,10 @@ func (srv *instance) newControllers() error {
 		Store: srv.store, Index: srv.index, Decoder: srv.decoder, Admission: srv.api.Admission, Propose: srv.propose, Ages: srv.node.Ages, Probes: srv.node, Usage: srv.api.Usage, Servers: srv.node.Addresses, Now: srv.node.Now, IssueUser: srv.issueUser,
 		StartDelay: controllersDelay, TimeoutScale: srv.node.TimeoutScale, Agents: srv.api.Streams(),
 		Started:    func(term uint64) { srv.faults.Record(wire.EventControllers, term) },
-		Aggregator: srv.api.Aggregator, FrontProxyCA: string(srv.frontProxy.CertPEM()),
+		Aggregator: srv.api.Aggregator, FrontProxyCA: func() string { return srv.derived.Load().frontProxyCA },
 		FillTokenSecret: srv.tokens.FillSecret,
-		RootCA:          func() string { return string(srv.home.CA.CertPEM()) },
+		RootCA:          func() string { return string(srv.home.CA.PodBundlePEM()) },
+		ClientCA:        func() string { return string(srv.home.CA.BundlePEM()) },
 		Rand:            mathrand.New(mathrand.NewChaCha8(seed)), Config: srv.cfg.Controllers, Fatal: srv.cfg.Exit, Logger: srv.logger.Named("controllers"), Registerer: srv.registry,
 	})
 	if err != nil {

@@ -201,6 +201,7 @@ func (srv *instance) upkeepOnce(ctx context.Context, begun time.Time) error {
 	if !knowsTime {
 		return errNoTime
 	}
+	srv.ca.run(ctx, srv)
 	if !srv.ready.Load() {
 		if err := srv.beginBackupSchedule(ctx); err != nil {
 			return err

@@ -95,6 +95,8 @@ func runJoined(ctx context.Context, s *settings, home *join.AgentHome, cfg agent
 		default:
 		}
 	}
+	follower := home.NewCAFollower()
+	cfg.CA = follower
 	a, err := agent.New(cfg)
 	if err != nil {
 		return nil, err
@@ -108,6 +110,7 @@ func runJoined(ctx context.Context, s *settings, home *join.AgentHome, cfg agent
 	tasks.Go(func() {
 		stop(home.KeepValid(running, join.Client{Logger: cfg.Logger.Named("renew")}, pki.NewVerifier(home.CA, nil), a))
 	})
+	tasks.Go(func() { follower.Run(running, join.Client{Logger: cfg.Logger.Named("renew")}, a.Servers) })
 	tasks.Go(func() { stop(awaitRevocation(running, home, a.Servers, unauthorized, cfg.Logger)) })
 	cfg.Logger.Info("agent started", "node", cfg.NodeName, "servers", cfg.Servers)
 	err = runUntilStopped(running, a, cfg.Logger)

@@ -35,6 +35,7 @@ type Client struct {
 	storage    rest.Interface
 	params     runtime.ParameterCodec
 	clock      *Clock
+	ca         CAFollower // may be nil
 }
 
 type (
@@ -51,7 +52,8 @@ type (
 
 // New returns a client whose requests go through transport.
 func New(transport http.RoundTripper) (*Client, error) {
-	scheme, clock := runtime.NewScheme(), newClock()
+	scheme := runtime.NewScheme()
+	c := &Client{params: runtime.NewParameterCodec(scheme), clock: newClock()}
 	if err := errors.Join(corev1.AddToScheme(scheme), authenticationv1.AddToScheme(scheme), discoveryv1.AddToScheme(scheme), networkingv1.AddToScheme(scheme), storagev1.AddToScheme(scheme)); err != nil {
 		return nil, fmt.Errorf("API client: %w", err)
 	}
@@ -68,7 +70,7 @@ func New(transport http.RoundTripper) (*Client, error) {
 				GroupVersion:         &version,
 				NegotiatedSerializer: rest.CodecFactoryForGeneratedClient(scheme, serializer.NewCodecFactory(scheme)).WithoutConversion(),
 			},
-		}, &http.Client{Transport: clock.Observe(transport)})
+		}, &http.Client{Transport: c.Observe(transport)})
 	}
 	core, errC := group("/api", corev1.SchemeGroupVersion)
 	discovery, errD := group("/apis", discoveryv1.SchemeGroupVersion)
@@ -77,7 +79,8 @@ func New(transport http.RoundTripper) (*Client, error) {
 	if err := errors.Join(errC, errD, errN, errS); err != nil {
 		return nil, fmt.Errorf("API client: %w", err)
 	}
-	return &Client{rest: core, discovery: discovery, networking: networking, storage: storage, params: runtime.NewParameterCodec(scheme), clock: clock}, nil
+	c.rest, c.discovery, c.networking, c.storage = core, discovery, networking, storage
+	return c, nil
 }
 
 // Clock returns the cluster time, which each response updates.

@@ -11,6 +11,7 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 )
@@ -20,10 +21,11 @@ const maxTokenAge = 24 * time.Hour
 
 // TokenCache requests and caches the service account tokens of pod volumes. It renews a token after
 // four fifths of its lifetime, by the monotonic clock or by the cluster time. It ignores this
-// machine's wall clock.
+// machine's wall clock. It renews all tokens when the cluster's CA is replaced.
 type TokenCache struct {
 	request func(ctx context.Context, namespace, account string, r *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error)
 	now     func() time.Time // the cluster time
+	ca      CAFollower       // may be nil
 
 	mu    sync.Mutex
 	cache map[tokenKey]cachedToken // guarded by mu
@@ -37,7 +39,7 @@ type tokenKey struct {
 }
 
 type cachedToken struct {
-	token              string
+	token, issuer      string
 	renewAt, expiresAt time.Time
 	// issued and renewDate are cluster times; zero if the server named no expiry.
 	issued, renewDate time.Time
@@ -54,7 +56,7 @@ func (t *TokenCache) outdated(h cachedToken) bool {
 
 // NewTokenCache returns an empty TokenCache.
 func NewTokenCache(c *Client) *TokenCache {
-	return &TokenCache{request: c.requestToken, now: func() time.Time { return c.clock.Now() }, cache: map[tokenKey]cachedToken{}}
+	return &TokenCache{request: c.requestToken, now: func() time.Time { return c.clock.Now() }, ca: c.ca, cache: map[tokenKey]cachedToken{}}
 }
 
 // Token implements volume.Tokens. While no server issues a new token, it returns the old one until
@@ -75,16 +77,23 @@ func (t *TokenCache) get(ctx context.Context, pod *corev1.Pod, p *corev1.Service
 	if p.ExpirationSeconds != nil {
 		key.seconds = *p.ExpirationSeconds
 	}
-	now := time.Now()
+	now, issuer := time.Now(), ""
+	if t.ca != nil {
+		issuer = t.ca.Issuer()
+	}
 	t.mu.Lock()
 	old, ok := t.cache[key]
 	t.mu.Unlock()
-	if ok && now.Before(old.renewAt) && !t.outdated(old) {
+	if ok && now.Before(old.renewAt) && !t.outdated(old) && old.issuer == issuer {
 		return old, nil
 	}
 	fresh, err := t.fetch(ctx, pod, key)
+	if err != nil && t.ca != nil && !isFinal(err) {
+		t.ca.NoteTokenFailure()
+	}
 	switch {
 	case err == nil:
+		fresh.issuer = issuer
 	case ok && now.Before(old.expiresAt):
 		return old, nil
 	default:
@@ -95,6 +104,12 @@ func (t *TokenCache) get(ctx context.Context, pod *corev1.Pod, p *corev1.Service
 	maps.DeleteFunc(t.cache, func(_ tokenKey, h cachedToken) bool { return !now.Before(h.expiresAt) }) // of pods that have gone
 	t.cache[key] = fresh
 	return fresh, nil
+}
+
+// isFinal reports whether a pod gets no token however often it asks, as after the deletion of its account.
+func isFinal(err error) bool {
+	isGone := apierrors.IsNotFound(err) || apierrors.IsConflict(err)
+	return isGone || apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err)
 }
 
 func (t *TokenCache) fetch(ctx context.Context, pod *corev1.Pod, key tokenKey) (cachedToken, error) {

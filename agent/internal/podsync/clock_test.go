@@ -24,7 +24,7 @@ func (d datedServer) RoundTrip(*http.Request) (*http.Response, error) {
 // lagBy makes the node's clock wrong, and returns the cluster time.
 func (n *node) lagBy(lag time.Duration) time.Time {
 	n.t.Helper()
-	response, err := n.cfg.Client.Clock().Observe(datedServer(lag)).RoundTrip(&http.Request{})
+	response, err := n.cfg.Client.Observe(datedServer(lag)).RoundTrip(&http.Request{})
 	if err != nil || response.Body.Close() != nil {
 		n.t.Fatal(err)
 	}

@@ -128,6 +128,15 @@ func (a *Aggregator) sync() (all []*Backend) {
 	return all
 }
 
+// Reconnect makes new requests use new connections, and so the certificate that Config.Certificate returns now.
+func (a *Aggregator) Reconnect() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, b := range a.backends {
+		b.reconnect()
+	}
+}
+
 // remote decodes an APIService. It returns nil for one that is absent or local.
 func (a *Aggregator) remote(o *fsm.Object) *apiregistrationv1.APIService {
 	if o == nil {

@@ -24,13 +24,14 @@ type APIServers struct {
 	// Addresses returns the HOST:PORT of each server, and of those that cannot serve clients.
 	Addresses    func() (all, unfit []string)
 	RootCA       func() string // in PEM; "" while it is unknown
-	FrontProxyCA string        // in PEM
+	ClientCA     func() string // in PEM; without it, RootCA verifies clients too
+	FrontProxyCA func() string // in PEM
 }
 
 // serverInfo is what one pass has gathered from APIServers.
 type serverInfo struct {
-	servers, unfit       []string
-	rootCA, frontProxyCA string
+	servers, unfit                 []string
+	rootCA, clientCA, frontProxyCA string
 }
 
 func (api APIServers) gather(_ context.Context, w *plan.World) {
@@ -39,7 +40,14 @@ func (api APIServers) gather(_ context.Context, w *plan.World) {
 		info.servers, info.unfit = api.Addresses()
 	}
 	if api.RootCA != nil {
-		info.rootCA, info.frontProxyCA = api.RootCA(), api.FrontProxyCA
+		info.rootCA = api.RootCA()
+	}
+	info.clientCA = info.rootCA
+	if api.ClientCA != nil {
+		info.clientCA = api.ClientCA()
+	}
+	if api.FrontProxyCA != nil {
+		info.frontProxyCA = api.FrontProxyCA()
 	}
 	w.Gathered = info
 }

@@ -28,7 +28,7 @@ func planExtensionAuth(w *plan.World, p *plan.Plan, info serverInfo) {
 		return
 	}
 	config := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: extensionAuth}, Data: map[string]string{
-		"client-ca-file":                     info.rootCA,
+		"client-ca-file":                     info.clientCA,
 		"requestheader-client-ca-file":       info.frontProxyCA,
 		"requestheader-allowed-names":        `["front-proxy-client"]`,
 		"requestheader-username-headers":     `["X-Remote-User"]`,

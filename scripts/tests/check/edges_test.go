@@ -60,7 +60,7 @@ var allowed = map[string][]string{
 	"cluster/port":                       {"api/wire", "cluster/pki", "cluster/pki/pkitest", "cluster/simnet"},                                                                                                                                                               // the last two in tests alone
 	"cluster/internal/bitflip":           {},
 	"cluster/storage":                    {"cluster/internal/bitflip"},
-	"cluster/join":                       {"cluster/internal/bitflip", "fsm", "api/wire", "cluster", "cluster/port", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
+	"cluster/join":                       {"api/nodefeature", "api/resource", "cluster/internal/bitflip", "fsm", "api/wire", "cluster", "cluster/port", "cluster/storage", "cluster/pki", "cluster/seal", "cluster/pki/pkitest", "cluster/simnet"}, // the last two in tests alone
 	"cluster/backup/internal/bucket":     {},
 	"cluster/backup/internal/images":     {"fsm", "api/wire", "api/imported", "cluster/backup/internal/..."},
 	"cluster/backup/internal/restic":     {},

@@ -12,8 +12,8 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
-// identityFiles is how many there are: the record, the data keys, and the CA's certificate and key.
-const identityFiles = 4
+// identityFiles is how many there are: the record, the data keys, and the three files of the CA.
+const identityFiles = 5
 
 // errNoHelp is returned for damaged identity files that no peer can be asked for.
 var errNoHelp = errors.New("no server can be asked")

@@ -71,7 +71,11 @@ func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if address := r.URL.Query().Get("empty"); address != "" && s.NoteEmpty != nil {
 		s.NoteEmpty(cluster.ServerName(caller.Name), address)
 	}
-	o := s.offerTo(caller.Name)
+	ca := s.CA.Snapshot()
+	o := s.offerTo(caller.Name, ca)
+	if !ca.Signed(r.TLS.PeerCertificates[0]) { // the signature of a key that is being replaced does not earn the new one
+		o.CAKey = nil
+	}
 	number := func(name string) uint64 {
 		n, _ := strconv.ParseUint(r.URL.Query().Get(name), 10, 64) // 0 is a valid bound
 		return n
@@ -97,13 +101,13 @@ func (s *Source) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *Source) offerTo(id string) offer {
+func (s *Source) offerTo(id string, ca *pki.CA) offer {
 	o := offer{ID: s.ID, Members: s.Members()}
 	if s.Store != nil {
 		o.Retired, o.Superseded = cluster.IsRetired(s.Store.View(), id), cluster.Superseded(s.Store.View(), id)
 	}
 	if !o.Retired && slices.ContainsFunc(o.Members, func(m wire.Server) bool { return m.ID == id }) {
-		o.CAKey = s.CA.KeyPEM()
+		o.CAKey = ca.KeyPEM()
 		if s.Keys != nil {
 			o.Keys = s.Keys.Keys().Encode()
 		}

@@ -138,13 +138,21 @@ func (s *Service) checkCluster() (inCluster bool, err error) {
 				return false, err
 			}
 			inCluster, hasServer = true, hasServer || role == layout.Server
-			if s.Token.CAPin != "" && s.Token.CAPin != ca.Pin() || s.Bootstrap && !hasServer {
+			isForeignToken := s.Token.CAPin != "" && !ca.Knows(s.Token.CAPin) && !awaitsCA(role, dir)
+			wouldSplit := s.Bootstrap && !hasServer
+			if isForeignToken || wouldSplit {
 				return false, fmt.Errorf("this machine is %s %s of another cluster (%s); nothing was changed. To reuse it, stop its services, "+
 					"run `shepherd cleanup`, and move %s and /etc/shepherd away", role, name, ca.ClusterID(), settings.DataDir())
 			}
 		}
 	}
 	return inCluster, nil
+}
+
+// awaitsCA reports whether an agent's certificate was removed, so that it takes the CA of its next join.
+func awaitsCA(role layout.Role, dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, "agent.crt"))
+	return role == layout.Agent && errors.Is(err, os.ErrNotExist)
 }
 
 func (m *Machine) check(ctx context.Context, s Service, current layout.Settings, keepPrograms bool) error {

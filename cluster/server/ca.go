@@ -1,0 +1,165 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/token"
+	"github.com/shepherd-project/shepherd/cluster/join"
+	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// A server's part in a replacement of the CA (see join.CARecord).
+
+// bridgeInterval is how often the leader looks for containers that need the CA's bridge.
+const bridgeInterval = time.Minute
+
+// errReplacedCA is the reason to refuse an administrator's certificate of a former CA.
+var errReplacedCA = errors.New("this kubeconfig is from before `sheepctl cluster rotate-ca`: copy " +
+	join.KubeconfigFile + " from a server again")
+
+// derivedKeys are what a server derives from the keys of its CA, beside those of the tokens.
+type derivedKeys struct {
+	frontProxy   *pki.FrontProxy // of the key that issues
+	frontProxyCA string          // of all accepted keys
+}
+
+// deriveKeys makes the tokens and the front proxy follow the CA.
+func (srv *instance) deriveKeys() error {
+	var keys derivedKeys
+	var sources []token.KeySource
+	for _, ca := range srv.home.CA.Accepted() {
+		proxy, err := ca.FrontProxy()
+		if err != nil {
+			return err
+		}
+		if keys.frontProxy == nil {
+			keys.frontProxy = proxy
+		}
+		keys.frontProxyCA += string(proxy.CertPEM())
+		sources = append(sources, ca.SigningKey)
+	}
+	srv.derived.Store(&keys)
+	return srv.tokens.SetKeys(sources[0], sources[1:]...)
+}
+
+func (srv *instance) frontProxyClient() (*tls.Certificate, error) {
+	return srv.derived.Load().frontProxy.Client(srv.now())
+}
+
+func (srv *instance) describeCA() join.ServerCA {
+	if state := srv.caState.Load(); state != nil {
+		return *state
+	}
+	return join.ServerCA{}
+}
+
+// caKeeper follows the record. It runs in the goroutine that renews the certificates.
+type caKeeper struct {
+	followed      *fsm.Object // the record that is in use
+	stage         string
+	failing       trouble
+	reported      bool
+	bridgeChecked time.Time
+}
+
+// run needs a state that has caught up. A failure keeps the server ready, because its peers still accept it in the phase before.
+func (k *caKeeper) run(ctx context.Context, srv *instance) {
+	var problem string
+	if err := k.follow(srv); err != nil {
+		problem = err.Error()
+		if k.failing.worthALine(time.Now()) {
+			srv.logger.Warn("cannot follow the replacement of the cluster's CA; retrying", "error", err)
+		}
+	}
+	srv.caState.Store(&join.ServerCA{Stage: k.stage, Admin: pki.AdminCredentialOf(srv.home.Admin.Leaf()), Problem: problem})
+
+	if _, leading := srv.node.Leadership(); !leading || !srv.home.CA.HasBridge() || time.Since(k.bridgeChecked) < bridgeInterval {
+		return
+	}
+	k.bridgeChecked = time.Now()
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	if err := srv.gate.EndBridge(ctx); err != nil {
+		srv.logger.Debug("cannot check whether pods still need the former CA", "error", err)
+	}
+}
+
+func (k *caKeeper) follow(srv *instance) error {
+	view := srv.store.View()
+	object := view.Get(join.CAKey)
+	if object == k.followed && k.stage != "" {
+		return nil
+	}
+	record, err := join.ReadCARecord(view)
+	if err != nil {
+		return err
+	}
+	if record.Phase != join.CADone && !k.reported {
+		k.reported = true
+		srv.reportUnfinishedCA()
+	}
+	if object != nil {
+		if err := srv.useCA(record); err != nil {
+			return err
+		}
+	}
+	k.followed, k.stage = object, record.Stage()
+	return nil
+}
+
+// useCA can be repeated after a failure of any step.
+func (srv *instance) useCA(record join.CARecord) error {
+	if err := srv.home.FollowCA(record); err != nil {
+		return err
+	}
+	if err := srv.deriveKeys(); err != nil {
+		return err
+	}
+	srv.api.Aggregator.Reconnect()
+	closed := srv.port.CloseUntrusted()
+	if err := srv.renew(); err != nil {
+		return err
+	}
+	if err := srv.home.WriteKubeconfig(srv.cfg.Advertise, srv.cfg.sharedAddress(), srv.node.Servers()); err != nil {
+		return err
+	}
+	srv.announcedCA.Store(new(record.Stage()))
+	srv.logger.Info("this server follows the cluster's CA", "stage", record.Stage(), "closed connections", closed)
+	return nil
+}
+
+// reportUnfinishedCA tells `sheepctl doctor` of a replacement that the operator has left.
+func (srv *instance) reportUnfinishedCA() {
+	srv.watchInput(optional.Config{
+		Check: "ca-rotation", Subject: "the CA", Effect: "the replacement of the CA cannot continue", Remedy: "upgrade this server",
+		Try: func(context.Context) (optional.State, error) {
+			record, err := join.ReadCARecord(srv.store.View())
+			if err != nil || record.Phase == join.CADone {
+				return optional.State{Evidence: "the replacement of the CA is complete"}, err
+			}
+			return optional.State{
+				Warning: "the replacement of the CA that began at " + record.Began.Format(time.RFC3339) + " is not complete",
+				Remedy:  "run `sheepctl cluster rotate-ca`, unless that is running",
+			}, nil
+		},
+	})
+}
+
+// isFormerAdmin reports whether a certificate claims to be an administrator's from before a replacement of the CA.
+func (srv *instance) isFormerAdmin(chain []*x509.Certificate) bool {
+	if len(chain) == 0 || srv.home.CA.Replacements() == 0 {
+		return false
+	}
+	id, err := pki.FromCertificate(chain[0])
+	if err != nil || id.Role != pki.RoleAdmin || id.ClusterID != srv.home.CA.ClusterID() {
+		return false
+	}
+	_, err = srv.undated.Verify(chain)
+	return errors.Is(err, pki.ErrForeign)
+}
