@@ -21,7 +21,7 @@ func newClusterCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 	}
 	root.AddCommand(newStatusCommand(c, streams), newMembersCommand(c, streams), newTransferCommand(c, streams), newMeetCommand(c, streams),
 		newRemoveCommand(c, streams), newPromoteCommand(c, streams), newConfirmRestoreCommand(c, streams),
-		newRotateKeyCommand(c, streams), newRotateTokenCommand(c, streams), newRotateAdminCommand(c, streams))
+		newRotateKeyCommand(c, streams), newRotateTokenCommand(c, streams), newRotateAdminCommand(c, streams), newRotateCACommand(c, streams))
 	root.AddCommand(newUpCommand(c, streams), newUpgradeCommand(c, streams), newReplaceCommand(c, streams), newRestoreCommand(c, streams), newJoinCommand(streams))
 	root.AddCommand(newDescribeCommand(c, streams), newRebootCommand(c, streams))
 	recordCommands(c, root, streams.ErrOut)

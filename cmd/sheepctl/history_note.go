@@ -23,10 +23,10 @@ import (
 var readOnlyCommands = []string{"status", "members", "describe", "join-command"}
 
 // recordCommands adds each subcommand that has changed the kubeconfig's cluster to the history. Those that use SSH
-// may mean another cluster, and rotate-admin has new credentials, so they send their notes themselves.
+// may mean another cluster, and two rotations get new credentials, so they send their notes themselves.
 func recordCommands(c *apiclient.Client, parent *cobra.Command, warnings io.Writer) {
 	for _, cmd := range parent.Commands() {
-		ownNote := cmd.Flags().Lookup("ssh-user") != nil || cmd.Name() == "rotate-admin"
+		ownNote := cmd.Flags().Lookup("ssh-user") != nil || cmd.Name() == "rotate-admin" || cmd.Name() == "rotate-ca"
 		if ownNote || slices.Contains(readOnlyCommands, cmd.Name()) {
 			continue
 		}

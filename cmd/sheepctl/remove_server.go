@@ -56,6 +56,10 @@ func (r *removalRequest) removeServer(ctx context.Context, name string) (attempt
 		return true, err
 	}
 	gone, rest := before.Members[i], slices.Delete(slices.Clone(before.Members), i, i+1)
+	if !gone.Healthy {
+		fmt.Fprintln(streams.ErrOut, "note: its disk has the CA key. If somebody else may get it, "+
+			"remove the whole machine, and run `sheepctl cluster rotate-ca`")
+	}
 	if err := afterRemoval(ctx, c, streams, config, gone, rest); err != nil {
 		fmt.Fprintln(streams.ErrOut, "Warning:", err)
 	}

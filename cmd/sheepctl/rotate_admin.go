@@ -12,9 +12,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/rest"
 	certutil "k8s.io/client-go/util/cert"
-	"k8s.io/client-go/util/keyutil"
 
-	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/internal/support"
@@ -24,7 +22,7 @@ import (
 )
 
 const notRotated = "Access grants, other users' certificates, service account tokens and join tokens stay valid.\n" +
-	"So does the CA key, which every server and backup has: if it has leaked, create a new cluster.\n" +
+	"So does the CA key, which every server and backup has: if it has leaked, run `sheepctl cluster rotate-ca`.\n" +
 	"Restoring an older backup brings the old credentials back, so take a new backup."
 
 func newRotateAdminCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
@@ -80,37 +78,29 @@ func (r *adminRotation) prepare(ctx context.Context, c *apiclient.Client) (err e
 		return err
 	}
 	r.servers = status.Servers
-	cert, key, err := r.issue(ctx)
+	cert, key, err := join.IssueAdmin(ctx, r.post)
 	if err != nil {
 		return err
 	}
+	if err := saveAdmin(files, r.cluster.Config, cert, key); err != nil {
+		return fmt.Errorf("save the new credentials: %w", err)
+	}
 	for _, user := range slices.Sorted(maps.Keys(files)) {
-		if err := kubeconfig.SaveCredentials(files[user], user, cert, key); err != nil {
-			return fmt.Errorf("save the new credentials: %w", err)
-		}
 		fmt.Fprintf(r.Out, "saved new credentials for %s in %s\n", user, files[user])
 	}
-	config := r.cluster.Config
-	config.CertFile, config.CertData = "", cert
-	config.KeyFile, config.KeyData = "", key
 	return nil
 }
 
-func (r *adminRotation) issue(ctx context.Context) (certPEM, keyPEM []byte, _ error) {
-	key, err := pki.NewKey()
-	if err != nil {
-		return nil, nil, err
+// saveAdmin gives the credentials to each user's file, and then to the configuration.
+func saveAdmin(files map[string]string, config *rest.Config, cert, key []byte) error {
+	for _, user := range slices.Sorted(maps.Keys(files)) {
+		if err := kubeconfig.SaveCredentials(files[user], user, cert, key); err != nil {
+			return err
+		}
 	}
-	csr, err := pki.NewCSR(key, nil)
-	if err != nil {
-		return nil, nil, err
-	}
-	var issued wire.RenewResponse
-	if err := r.post(ctx, join.PathAdminCertificate, wire.RenewRequest{CSR: string(csr)}, &issued); err != nil {
-		return nil, nil, err
-	}
-	keyPEM, err = keyutil.MarshalPrivateKeyToPEM(key) // as EC PRIVATE KEY, which all clients read
-	return []byte(issued.Certificate), keyPEM, err
+	config.CertFile, config.CertData = "", cert
+	config.KeyFile, config.KeyData = "", key
+	return nil
 }
 
 // post tries one server after the other. Both requests of a rotation may arrive twice.

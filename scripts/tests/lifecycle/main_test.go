@@ -48,6 +48,8 @@ var recipes = map[string]string{
 	"scope":     `go build -o "$OUT" ./agent/internal/systemd/testdata/scope`,
 	"rows.tar": `go build -ldflags='-s -w' -o "$WORK/rows" ./scripts/tests/lifecycle/testdata/rows
 		go run ./scripts/tools/mkimage -o "$OUT" -ref test/rows:1 "$WORK/rows"`,
+	"apiclient.tar": `go build -ldflags='-s -w' -o "$WORK/apiclient" ./scripts/tests/lifecycle/testdata/apiclient
+		go run ./scripts/tools/mkimage -o "$OUT" -ref test/apiclient:1 "$WORK/apiclient"`,
 	"rows2.tar": `go run ./scripts/tools/mkimage -o "$OUT" -ref test/rows:2 "$WORK/rows"`, // after rows.tar
 	// The client of the databases with three members.
 	"writer.tar": `go build -C scripts/internal/writer -ldflags='-s -w' -o "$WORK/writer" .

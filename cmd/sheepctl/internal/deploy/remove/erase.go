@@ -17,6 +17,8 @@ import (
 // backupTimeout is how long an erasure waits for the other servers. A new one makes its first backup at once.
 const backupTimeout = time.Minute
 
+const rotationAdvice = "If somebody else may get the disk, run `sheepctl cluster rotate-ca`"
+
 var errNoSchedule = dialogue.Permanent(errors.New("the cluster has no backup schedule; turn it on with `sheepctl backup schedule --interval 6h`"))
 
 // planErasure records where the credentials are, because the machine's settings are gone by the time of the erasure.
@@ -43,7 +45,7 @@ func (m *removal) eraseCredentials(ctx context.Context) error {
 	if h == nil || h.Err != nil {
 		if m.ServerID != "" && !m.Erased {
 			m.Say("warning: the disk of %s was not erased, and has the cluster's CA key and an administrator's certificate. "+
-				"Wipe or destroy it, or run `%s` when SSH reaches it", m.Removal.Name, m.erasureCommand())
+				"Wipe or destroy it, or run `%s` when SSH reaches it. %s", m.Removal.Name, m.erasureCommand(), rotationAdvice)
 		}
 		return nil
 	}
@@ -62,7 +64,7 @@ func (m *removal) eraseCredentials(ctx context.Context) error {
 		}
 		if err != nil {
 			m.Say("warning: %s still has the cluster's CA key and an administrator's certificate, because its files may yet be needed: %v. "+
-				"To erase them afterwards, run `%s`", h.Label, err, m.erasureCommand())
+				"To erase them afterwards, run `%s`. %s", h.Label, err, m.erasureCommand(), rotationAdvice)
 			return nil
 		}
 	}

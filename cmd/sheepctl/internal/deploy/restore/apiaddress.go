@@ -73,7 +73,11 @@ func (t *restore) checkAPIAddress(ctx context.Context) ([]transfer.Result, error
 		return nil, nil
 	}
 	address := withPortOf(ip, first.Joined.Address)
-	err = access.AskReady(ctx, address, t.backup.CA.CertPEM())
+	ca, err := first.Host.ClusterCA(ctx)
+	if err != nil {
+		return nil, err
+	}
+	err = access.AskReady(ctx, address, ca)
 	if err != nil && t.x.IsOutside(ctx) {
 		err = first.Get(ctx, address+"/readyz", nil)
 	}

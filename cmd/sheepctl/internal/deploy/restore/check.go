@@ -221,18 +221,18 @@ func (t *restore) checkKubeconfig(ctx context.Context) error {
 		return err
 	}
 	return machine.Each(addresses, func(address string) error {
-		if !slices.Contains(t.former, address) && access.RespondsHere(ctx, t.Session, address, t.backup.CA.CertPEM()) {
+		if !slices.Contains(t.former, address) && access.RespondsHere(ctx, t.Session, address, t.backup.CA) {
 			return fmt.Errorf("the old cluster still responds at %s, which %s has: list its servers, or stop them. %s", address, t.Kubeconfig, toTest)
 		}
 		return ctx.Err()
 	})
 }
 
-// oldClusterResponds asks from this machine and from the first server's, and trusts only the backup's CA.
+// oldClusterResponds asks from this machine and from the first server's, and counts only servers of the backup's cluster.
 func (t *restore) oldClusterResponds(ctx context.Context, address string) (bool, error) {
 	fromHere := make(chan bool, 1)
-	go func() { fromHere <- access.RespondsHere(ctx, t.Session, address, t.backup.CA.CertPEM()) }()
-	conn, err := t.First().Host.DialTLS(ctx, address, machine.Trusting(t.backup.CA.CertPEM()))
+	go func() { fromHere <- access.RespondsHere(ctx, t.Session, address, t.backup.CA) }()
+	conn, err := t.First().Host.DialTLS(ctx, address, t.backup.CA.RecognizingConfig())
 	if err == nil {
 		_ = conn.Close() // the handshake was the question
 	}

@@ -127,7 +127,7 @@ func Run(ctx context.Context, o session.Options, options Options) (err error) {
 		Choose: choose,
 		Plan:   []session.Step{t.planOrContinue},
 		Act: []session.Step{t.eraseRehearsals, t.replaceState, t.installer.StartFirst, t.useSource, t.refuseUndeclaredTest,
-			t.holdVolumes, t.holdContested, t.installer.AddServers, t.reconnectAgents, t.join, t.saveKubeconfig,
+			t.holdVolumes, t.holdContested, t.installer.RecertifyAgents, t.installer.AddServers, t.reconnectAgents, t.join, t.saveKubeconfig,
 			t.takeOver, t.prove, t.conclude},
 		Verify: []session.Step{t.installer.FinishUp},
 	})

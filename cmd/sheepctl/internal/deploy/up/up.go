@@ -39,10 +39,10 @@ func Run(ctx context.Context, o session.Options, path string) error {
 		return nil
 	}
 	return u.Execute(ctx, session.Command{EveryMachine: len(o.Workers) == 0, Installs: true,
-		Choose: []session.Step{u.SelectListed, u.keepRoles},
+		Choose: []session.Step{u.SelectListed, u.chooseCurrentServer, u.keepRoles},
 		Resume: []session.Step{u.endTrials},
 		Plan:   []session.Step{u.prepare, preview},
-		Act:    []session.Step{u.reconnectStranded, u.applyChanges, u.installer.Apply},
+		Act:    []session.Step{u.recertify, u.reconnectStranded, u.applyChanges, u.installer.Apply},
 		Verify: []session.Step{verify, u.installer.FinishUp},
 	})
 }
@@ -53,6 +53,9 @@ type up struct {
 	changes   []*change
 	// keepsSettings says that a machine has settings that the cluster file lacks.
 	keepsSettings bool
+	// caReplaced says that a server has a CA with a predecessor. The agents in recertified lack the cluster's.
+	caReplaced  bool
+	recertified []*machine.Service
 }
 
 func newUp(r *session.Session) *up { return &up{Session: r, installer: install.New(r)} }
@@ -64,7 +67,7 @@ func (u *up) prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := session.Steps(ctx, u.startRestored, u.planRejoins); err != nil {
+	if err := session.Steps(ctx, u.startRestored, u.planRejoins, u.planCARejoins); err != nil {
 		return err
 	}
 	if err := u.planChanges(); err != nil {

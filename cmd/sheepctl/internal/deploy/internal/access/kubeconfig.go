@@ -12,6 +12,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
@@ -55,6 +56,7 @@ func fetchKubeconfig(ctx context.Context, r *session.Session) (*clientcmdapi.Con
 		return nil, nil, err
 	}
 	admin.Clusters = map[string]*clientcmdapi.Cluster{current.Cluster: admin.Clusters[current.Cluster]}
+	admin.Clusters[current.Cluster].TLSServerName = "" // chooseAddress marks with it the entries that respond
 	status, err := first.Status(ctx)
 	ca := admin.Clusters[current.Cluster].CertificateAuthorityData
 	for _, m := range status.Members {
@@ -87,9 +89,9 @@ func chooseAddress(ctx context.Context, r *session.Session, name string, cluster
 	return err
 }
 
-// RespondsHere reports whether this machine reaches a server of a CA at an address.
-func RespondsHere(ctx context.Context, r *session.Session, address string, ca []byte) bool {
-	return shakeHands(ctx, r, address, machine.Trusting(ca)) == nil
+// RespondsHere reports whether this machine reaches a server of a CA's cluster at an address, even one with a later CA.
+func RespondsHere(ctx context.Context, r *session.Session, address string, ca *pki.CA) bool {
+	return shakeHands(ctx, r, address, ca.RecognizingConfig()) == nil
 }
 
 func shakeHands(ctx context.Context, r *session.Session, address string, config *tls.Config) error {

@@ -2,6 +2,7 @@ package access
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/http"
@@ -138,7 +139,9 @@ func VerifyVIP(ctx context.Context, r *session.Session, ip netip.Addr) error {
 // AskReady sends a request from this machine. The certificate must be valid for the address.
 func AskReady(ctx context.Context, address string, ca []byte) error {
 	config := machine.Trusting(ca)
-	config.ServerName = objects.HostOf(address)
+	config.VerifyConnection = func(cs tls.ConnectionState) error {
+		return cs.PeerCertificates[0].VerifyHostname(objects.HostOf(address))
+	}
 	client := http.Client{Timeout: 3 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: config}}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+address+"/readyz", nil)
 	if err != nil {

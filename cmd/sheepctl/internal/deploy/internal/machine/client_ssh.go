@@ -56,6 +56,15 @@ func (h *Host) AdminKubeconfig(ctx context.Context) (*clientcmdapi.Config, *clie
 	return nil, nil, errors.Join(fmt.Errorf("%s: %s is damaged", h.Label, path), err)
 }
 
+// ClusterCA returns the CA file in the server's kubeconfig.
+func (h *Host) ClusterCA(ctx context.Context) ([]byte, error) {
+	admin, current, err := h.AdminKubeconfig(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return admin.Clusters[current.Cluster].CertificateAuthorityData, nil
+}
+
 // Trusting accepts the servers of one CA, which all have the name localhost.
 func Trusting(ca []byte) *tls.Config {
 	config := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}

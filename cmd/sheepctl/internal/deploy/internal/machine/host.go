@@ -71,6 +71,7 @@ type Service struct {
 type Membership struct {
 	ClusterID, Name, Node, ID, Address string
 	LeftBehind                         []string // the IDs of the servers before a restore or recovery
+	Entered                            bool     // the server has been a member
 }
 
 func (s *Service) Member() bool { return s.Joined.ClusterID != "" }
