@@ -47,6 +47,7 @@ const (
 
 	MissMembers Kind = "miss-members"
 	FillQuorum  Kind = "fill-quorum"
+	RotateCA    Kind = "rotate-ca"
 
 	PowerAhead Kind = "power-ahead"
 	FullAhead  Kind = "full-ahead"
@@ -56,7 +57,7 @@ const (
 var Kinds = []Kind{
 	Isolate, Unplug, Cut, Delay, Refuse, Reset, Kill, Power, Stop, Freeze, Stall, SlowWrites, SlowDisk, FullDisk, Rot, Clock,
 	Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore, Hang, Fail, Small, Straggle, Unmount, RotOthers,
-	MissMembers, FillQuorum, PowerAhead, FullAhead,
+	MissMembers, FillQuorum, PowerAhead, FullAhead, RotateCA,
 }
 
 // The targets besides servers (s1, s2, ...) and nodes (n1, n2, ...).
@@ -73,7 +74,7 @@ const (
 	ACME = "acme"
 	// Spare is the server that Grow adds. Other faults reach it only as the Leader.
 	Spare = "spare"
-	// Desk is where the clients run. It can only be a peer.
+	// Desk is where the clients run. It can only be a peer, or the target of RotateCA.
 	Desk = "desk"
 )
 
@@ -106,13 +107,13 @@ var withAmount = []Kind{Delay, Reset, Stall, SlowWrites, SlowDisk, Clock, Flap, 
 func (k Kind) hasAmount() bool { return slices.Contains(withAmount, k) }
 
 // RunsAlone reports whether the fault begins when the cluster has recovered from all others, whatever its At.
-func (k Kind) RunsAlone() bool { return k == MissMembers || k == FillQuorum }
+func (k Kind) RunsAlone() bool { return k == MissMembers || k == FillQuorum || k == RotateCA }
 
 // AwaitsWrite reports whether the fault begins between a leader's send of an entry and its own sync.
 func (k Kind) AwaitsWrite() bool { return k == PowerAhead || k == FullAhead }
 
 // forOneServer are the kinds that a cluster of one server survives, and that need no other server.
-var forOneServer = []Kind{Kill, Power, Stop, Freeze, Stall, SlowWrites, SlowDisk, FullDisk, Grow, PowerAhead, FullAhead}
+var forOneServer = []Kind{Kill, Power, Stop, Freeze, Stall, SlowWrites, SlowDisk, FullDisk, Grow, PowerAhead, FullAhead, RotateCA}
 
 func (k Kind) needsServer() bool {
 	return k.RunsAlone() || k.AwaitsWrite() || slices.Contains([]Kind{Small, Stop, SlowWrites, Rot, RotOthers, Unmount, Transfer, Flap, Replace, Leave, Grow, OldLevel, Restore}, k)
@@ -132,6 +133,10 @@ func (k Kind) excludes(other Kind) bool {
 		return a.RunsAlone() && b == Rot || a == MissMembers && (b == Grow || b == MissMembers)
 	}
 	if spoils(k, other) || spoils(other, k) {
+		return true
+	}
+	// Only an operator's SSH takes the nodes back to the CA of a backup.
+	if both := []Kind{k, other}; slices.Contains(both, RotateCA) && slices.Contains(both, Restore) {
 		return true
 	}
 	removes := func(k Kind) bool { return k == Replace || k == Leave }
@@ -194,6 +199,8 @@ func (p *Plan) parse(word string) (f Fault, err error) {
 	}
 	if f.Kind == Grow {
 		targets = []string{Spare}
+	} else if f.Kind == RotateCA {
+		targets = []string{Leader, AllServers, Desk}
 	} else if f.Kind.RunsAlone() {
 		targets = append(p.ServerNames(), Leader)
 	} else if f.Kind == Small {

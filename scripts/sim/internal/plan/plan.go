@@ -77,6 +77,9 @@ func New(seed uint64) Plan {
 			g.add(pick(r, PowerAhead, FullAhead))
 		}
 	}
+	if r.IntN(12) == 0 {
+		g.add(RotateCA)
+	}
 	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	return p
 }
@@ -191,6 +194,8 @@ func (g *generator) add(kind Kind) {
 		f.Target = Spare
 	case FillQuorum:
 		f.For = g.between(5*time.Second, 30*time.Second)
+	case RotateCA:
+		f.Target, f.For = pick(r, Leader, AllServers, Desk), g.between(10*time.Millisecond, 2*time.Second)
 	case PowerAhead, FullAhead:
 		f.Target = pick(r, Leader, Leader, AllServers)
 	case Restore:

@@ -99,10 +99,11 @@ func (n *nodeDaemon) run() error {
 			return err
 		}
 	}
-	verifier := pki.NewVerifier(home.CA, nil)
+	verifier, follower := pki.NewVerifier(home.CA, nil), home.NewCAFollower()
+	go follower.Run(ctx, join.Client{Logger: logger}, n.w.addresses)
 	return simnode.Run(ctx, simnode.Config{
 		NodeName: n.Name, NodeIP: n.IP, DataDir: dataDir, RunDir: runDir, KubeletDir: kubeletDir, Servers: n.w.addresses(), Host: n.host, DRBD: n.drbd,
-		HeartbeatInterval: heartbeatInterval, Logger: logger,
+		HeartbeatInterval: heartbeatInterval, CA: follower, Logger: logger,
 		TLS:  func() (*tls.Config, error) { return verifier.ClientConfig(home.Source), nil },
 		Ping: func(to netip.Addr) (time.Duration, bool) { return n.w.net.Ping(n.IP, to) },
 	})

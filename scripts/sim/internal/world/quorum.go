@@ -28,10 +28,12 @@ func (w *world) runQuorumFaults() bool {
 			continue
 		}
 		w.trace.Logf("sim", "fault %v begins", f)
-		target := w.serversByName[w.resolve(f.Target)]
-		if f.Kind == plan.MissMembers {
+		switch target := w.serversByName[w.resolve(f.Target)]; f.Kind {
+		case plan.RotateCA:
+			w.rotateCA(f)
+		case plan.MissMembers:
 			target.missMembers(f.For)
-		} else {
+		default:
 			target.fillQuorum(f.For)
 		}
 		if !w.awaitRest() {
