@@ -10,6 +10,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/internal/agenttest"
 	"github.com/shepherd-project/shepherd/agent/internal/housekeeping"
 	"github.com/shepherd-project/shepherd/agent/internal/problem"
+	"github.com/shepherd-project/shepherd/agent/volume"
 )
 
 func TestNetworkSettings(t *testing.T) {
@@ -25,6 +26,15 @@ func TestNetworkSettings(t *testing.T) {
 				t.Errorf("error %v, want %q", err, want)
 			}
 		}
+	}
+}
+
+// A cleanup and the end of a shutdown have no client.
+func TestVolumesOpenWithoutAClient(t *testing.T) {
+	c := DefaultConfig()
+	c.DataDir, c.RunDir, c.KubeletDir = t.TempDir(), t.TempDir(), ""
+	if _, err := volume.New(c.volumes(nil)); err != nil {
+		t.Error(err)
 	}
 }
 

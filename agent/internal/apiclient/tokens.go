@@ -54,9 +54,13 @@ func (t *TokenCache) outdated(h cachedToken) bool {
 	return now.After(h.renewDate) || h.issued.Sub(now) > jumpThreshold
 }
 
-// NewTokenCache returns an empty TokenCache.
+// NewTokenCache returns an empty TokenCache. The client may be nil if no token will be requested, as in a cleanup.
 func NewTokenCache(c *Client) *TokenCache {
-	return &TokenCache{request: c.requestToken, now: func() time.Time { return c.clock.Now() }, ca: c.ca, cache: map[tokenKey]cachedToken{}}
+	t := &TokenCache{request: c.requestToken, now: func() time.Time { return c.clock.Now() }, cache: map[tokenKey]cachedToken{}}
+	if c != nil {
+		t.ca = c.ca
+	}
+	return t
 }
 
 // Token implements volume.Tokens. While no server issues a new token, it returns the old one until
