@@ -33,7 +33,7 @@ type logReader struct {
 	partial bool   // the last line out was cut
 	out     []byte // the rest of text that Read has not returned yet
 	text    []byte // the last line, formatted
-	left    int64 // of LimitBytes
+	left    int64  // of LimitBytes
 	err     error
 	skip    [2]int // records of each stream before the tail
 	number  int    // lastNumber of files
