@@ -183,7 +183,7 @@ func (n *Node) startRaft() (err error) {
 		sealed = newSealedStore(n.machine, n.keys)
 		machine = sealed
 	}
-	n.raft, err = raft.NewRaft(n.cfg.raftConfig(n.timing), machine, n.attachTransport(), n.disk, n.files.Snapshots, n.cfg.Transport)
+	n.raft, err = n.newRaft(machine)
 	if err != nil {
 		switch {
 		case sealed != nil && sealed.failed != nil:
@@ -201,6 +201,20 @@ func (n *Node) startRaft() (err error) {
 	n.started.Store(n.raft)
 	close(n.outsiders.raftStarted)
 	return nil
+}
+
+// newRaft returns an error for an entry that was damaged after the log's check, so that it is repaired. The library
+// panics on an entry that it cannot read, before it has started any goroutine.
+func (n *Node) newRaft(machine raft.FSM) (_ *raft.Raft, err error) {
+	defer func() {
+		p := recover()
+		if cause, ok := p.(error); ok && errors.Is(cause, storage.ErrDamaged) {
+			err = storage.Explain("read", filepath.Join(n.cfg.DataDir, storage.LogFile), cause)
+		} else if p != nil {
+			panic(p)
+		}
+	}()
+	return raft.NewRaft(n.cfg.raftConfig(n.timing), machine, n.attachTransport(), n.disk, n.files.Snapshots, n.cfg.Transport)
 }
 
 // startTasks starts what runs until the node stops.
