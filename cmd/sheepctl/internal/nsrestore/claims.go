@@ -207,7 +207,8 @@ func (s *step) keepRestored() {
 
 func (p *planner) planKeep(s *step, b volumebackup.Backup, facts claimFacts) {
 	isReattached := facts.claim == reattached && facts.source != earlier
-	if p.resumes && (facts.claim == filled || isReattached) && !p.isSavedAgain(s.present) {
+	hasWantedData := facts.claim == filled || isReattached
+	if p.resumes && hasWantedData && !p.isSavedAgain(s.present) {
 		s.keepRestored()
 		return
 	}
