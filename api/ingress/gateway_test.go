@@ -3,6 +3,7 @@ package ingress
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -126,5 +127,26 @@ func TestListenersGetOnlyOpenPorts(t *testing.T) {
 	}
 	if l := c.result.Table.Listeners; len(l) != 1 || l[0].Port != 8443 || !l[0].TLS || !slices.Equal(reasons, []string{"PortUnavailable", "UnsupportedProtocol", "ProtocolConflict", "ProtocolConflict"}) {
 		t.Errorf("the listeners are %+v, and the reasons %q", l, reasons)
+	}
+}
+
+func TestRuleWithAnInvalidCookiePathFailsAlone(t *testing.T) {
+	for name, path := range map[string]string{
+		"an attribute": "/shop; Domain=evil.org",
+		"a line break": "/shop\r\nX-Admin: 1",
+		"too long":     "/" + strings.Repeat("a", maxAttributeBytes),
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t)
+			c.gateway("a/g", "[{name: http, port: 80, protocol: HTTP}]")
+			c.route("a/r", "a/g", fmt.Sprintf(`
+rules:
+- {backendRefs: [{name: web, port: 80}], sessionPersistence: {cookie: {path: /}}}
+- {backendRefs: [{name: web, port: 80}], sessionPersistence: {cookie: {path: %q}}, matches: [{path: {value: /shop}}]}`, path))
+			c.expect("80 a.org/ -> a/web", "80 a.org/shop -> 500")
+			if got := reason(c.result.HTTPRoutes[0].Invalid); got != "UnsupportedValue" {
+				t.Errorf("the route is invalid for %q, want UnsupportedValue", got)
+			}
+		})
 	}
 }
