@@ -69,7 +69,7 @@ type writers struct {
 
 // writersOn combines the terminating pods with the agent's report, which also covers pods whose
 // objects are gone. For a pod without running containers, the report alone decides: after a
-// graceful shutdown the pod stays Terminating, but its volume is unstaged.
+// graceful shutdown the pod is Terminating, but its volume is unstaged.
 func (v *csiVolume) writersOn(a nodeAccess) (w writers) {
 	name := a.node
 	node := v.Node(name)
@@ -190,6 +190,15 @@ func (st *controller) gather(ctx context.Context, w *plan.World) {
 	if len(st.needAges) < before {
 		st.gatherAges(ctx, w)
 	}
+}
+
+// IsUnmounted reports whether a node's agent has unmounted a single-node CSI volume, and its grant there has ended.
+// Without an attachment, that agent does not mount the volume again, whatever the driver can enforce.
+func IsUnmounted(s *volumeutil.Cache, source *corev1.PersistentVolume, node *corev1.Node) bool {
+	isReliable := nodefeature.OwnAgent(node) && confirmed(s.World, node)
+	isInUse := slices.Contains(node.Status.VolumesInUse, corev1.UniqueVolumeName(index.CSIVolumeName(source)))
+	isGranted := volumeutil.GrantOf(source).Node() == node.Name
+	return isReliable && volumeutil.AllowsOneNode(source) && !isInUse && !isGranted
 }
 
 // RemainingNode returns a node that may still have a CSI volume attached or staged, or "". It also

@@ -92,3 +92,61 @@ func TestStorageOperatorCutsOffALostNode(t *testing.T) {
 		})
 	}
 }
+
+// The node gets no verdict, as when its kernel still responds, or when half of the nodes are off.
+func TestWriterLeavesANodeThatWasShutDown(t *testing.T) {
+	for name, tt := range map[string]struct {
+		isRunning, isMounted bool
+		// isTaken says that an operator removes the attachment or the grant.
+		isTaken bool
+		drivers []driverKind
+		moves   bool
+	}{
+		"stopped and unmounted": {drivers: []driverKind{cutsOff, trivialAttacher, noAttacher}, moves: true},
+		"still mounted":         {drivers: []driverKind{cutsOff, trivialAttacher, noAttacher}, isMounted: true},
+		"still running":         {drivers: []driverKind{cutsOff, trivialAttacher, noAttacher}, isRunning: true},
+		"taken while mounted":   {drivers: []driverKind{trivialAttacher, noAttacher}, isMounted: true, isTaken: true},
+		"taken while running":   {drivers: []driverKind{trivialAttacher, noAttacher}, isRunning: true, isTaken: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withWriterOf(t, "", tt.drivers, func(c *csiCluster, pod *corev1.Pod) {
+				if tt.isRunning {
+					pod = plantest.Edit(c.Cluster, pod, withRunningContainer)
+				}
+				if !tt.isMounted {
+					c.reportUse("w1")
+				}
+				time.Sleep(time.Minute)
+				c.Heartbeat("w2")
+				plantest.Remove(c.Cluster, pod)
+				if tt.isTaken {
+					c.takeVolume()
+				}
+				successor := c.user("new", "data", "", "")
+				for range 4 {
+					c.Settle(nodelifecycle.Plan)
+					c.work()
+					c.attacher()
+				}
+				if removed := !c.Exists(pod); removed != tt.moves {
+					c.T.Errorf("the old pod is removed: %v, want %v", removed, tt.moves)
+				}
+				if tt.moves {
+					c.attachedTo("w2")
+				} else if node := plantest.Read(c.Cluster, successor).Spec.NodeName; node != "" {
+					c.T.Errorf("the successor is bound to %s, want it to wait", node)
+				}
+			})
+		})
+	}
+}
+
+// takeVolume removes the attachments and the grant of the volume "data".
+func (c *csiCluster) takeVolume() {
+	for _, a := range c.attachments() {
+		c.forceDelete(a)
+	}
+	if c.driver == noAttacher {
+		plantest.Edit(c.Cluster, c.source("data"), func(v *corev1.PersistentVolume) { delete(v.Annotations, wire.AnnotationMountGrant) })
+	}
+}

@@ -9,6 +9,5 @@
 // A pod that must not run twice stays Terminating on a lost node, because it may still run (waiting.go).
 // It also blocks the deletion of its namespace, until the node returns, its fencing lease expires
 // (fencing.go), or an operator marks the node as out of service. DaemonSet pods are not evicted, nor are pods
-// with data in a hostPath. On a node with the verdict Lost, single writers do not wait for the eviction once
-// they provably cannot write (singlewriter.go).
+// with data in a hostPath. Single writers wait no longer once they provably cannot write (singlewriter.go).
 package nodelifecycle

@@ -10,19 +10,23 @@ import (
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/controllers/internal/attachdetach"
+	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
 )
 
-// releaseSingleWriters frees the single writers of a Lost node for replacement, before the node is
-// NotReady. It returns the pods for which it has planned a change.
+// releaseSingleWriters frees the single writers of a node that is Lost, or whose heartbeats have ended, for
+// replacement. It returns the pods for which it has planned a change.
 //
-// The verdict only says that waiting is useless. Safety rests on other evidence: a fenced pod's lease has
-// ended, or the storage system has cut the node off from all that the pod can write to.
+// The node's state only says that waiting is useless. Safety rests on other evidence: a fenced pod's lease has
+// ended, or the node can no longer reach anything that the pod can write to.
 func (n *pass) releaseSingleWriters(node *corev1.Node) (changed map[types.UID]bool) {
-	if wire.VerdictOf(node) != wire.Lost || n.Ages == nil {
+	isLost := wire.VerdictOf(node) == wire.Lost
+	isSilent := nodeutil.ReadyStatus(node) == corev1.ConditionUnknown
+	if n.Ages == nil || !(isLost || isSilent) {
 		return nil
 	}
 	changed = map[types.UID]bool{}
@@ -32,8 +36,9 @@ func (n *pass) releaseSingleWriters(node *corev1.Node) (changed map[types.UID]bo
 		switch {
 		case resource.FenceAfter(pod) == 0:
 			if terminating {
-				n.releaseCutOff(c, pod, volumes)
+				n.releaseCutOff(c, pod, node, volumes)
 			}
+		case !isLost: // evict releases its fenced pods
 		case !enforcesFence(node):
 		case terminating:
 			n.releaseFenced(c, pod, n.NodeAge(node))
@@ -79,18 +84,23 @@ func (n *pass) evictFenced(c *plan.Change, pod *corev1.Pod, node *corev1.Node) {
 	n.plan.RequeueAfter(0) // its removal needs a heartbeat age from after this mark
 }
 
-// releaseCutOff removes a terminating pod whose volumes were all detached from its node, as a storage
-// operator does it. The pod may still run, but it can no longer write anything that its successor reads.
-func (n *pass) releaseCutOff(c *plan.Change, pod *corev1.Pod, volumes *volumeutil.Cache) {
+// releaseCutOff removes a terminating pod whose volumes were all detached from its node, by a storage operator
+// or after a shutdown. Even if the pod still runs, it can no longer write anything that its successor reads.
+func (n *pass) releaseCutOff(c *plan.Change, pod *corev1.Pod, node *corev1.Node, volumes *volumeutil.Cache) {
 	claims := volumeutil.ClaimsOf(pod)
 	if len(claims) == 0 || len(pod.Finalizers) > 0 || !WritesOnlyToClaims(pod) {
 		return
 	}
 	for _, name := range claims {
 		v := volumes.VolumeOf(name)
-		if v == nil || !volumes.DetachCutsOff(v) || n.isAttached(v, pod.Spec.NodeName) {
+		if v == nil || v.Spec.CSI == nil || n.isAttached(v, node.Name) {
 			return
 		}
+		hasStopped := !podutil.HasRunningContainer(pod) && attachdetach.IsUnmounted(volumes, v, node)
+		if !hasStopped && !volumes.DetachCutsOff(v) {
+			return
+		}
+		c.IfUnchanged(v)
 		c.IfAbsent(volumeutil.AttachmentKey(v.Spec.CSI.Driver, v.Spec.CSI.VolumeHandle, pod.Spec.NodeName))
 	}
 	c.Remove(pod)
