@@ -30,10 +30,13 @@ type testNode struct {
 	*Manager
 	a, b             *testPod
 	others, diskFree int64
+	diskSize         int64
 	evicted, killed  []string
 	held             map[string]string // the reason by claim
 	// deleted are the sizes of the deleted volumes, oldest first. An erasure frees its space at once.
 	deleted []int64
+	// beforeErasure is the wait for the server, or nil.
+	beforeErasure func()
 }
 
 func newTestPod(name string) *testPod {
@@ -47,7 +50,7 @@ func newTestPod(name string) *testPod {
 }
 
 func newTestNode() *testNode {
-	n, logger := &testNode{a: newTestPod("a"), b: newTestPod("b"), diskFree: 50_000}, hclog.NewNullLogger()
+	n, logger := &testNode{a: newTestPod("a"), b: newTestPod("b"), diskSize: 100_000, diskFree: 50_000}, hclog.NewNullLogger()
 	n.held = map[string]string{}
 	n.Manager = New(Config{
 		DeletedVolumes: n,
@@ -61,7 +64,7 @@ func newTestNode() *testNode {
 			return hostmemory.Space{Total: 500 << 20, Available: (500-n.others)<<20 - held}, err
 		},
 		DiskSpace: func() (DiskSpace, error) {
-			return DiskSpace{Total: tree.Usage{Bytes: 100_000 << 20}, Free: tree.Usage{Bytes: n.diskFree << 20}}, nil
+			return DiskSpace{Total: tree.Usage{Bytes: n.diskSize << 20}, Free: tree.Usage{Bytes: n.diskFree << 20}}, nil
 		},
 	})
 	return n
@@ -108,6 +111,9 @@ func (n *testNode) Oversize(context.Context) oversizeClaims {
 
 func (n *testNode) Release(_ context.Context, _ string, need tree.Usage) (gain tree.Usage) {
 	for ; len(n.deleted) > 0 && gain.Bytes < need.Bytes; n.deleted = n.deleted[1:] {
+		if n.beforeErasure != nil {
+			n.beforeErasure()
+		}
 		gain.Bytes += n.deleted[0] << 20
 		n.diskFree += n.deleted[0]
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -19,8 +20,10 @@ import (
 const (
 	// At this many bytes a second, a writer would fill the disk between two checks.
 	fastestWriter = 4 << 30
-	// These are the shortest intervals: without local volumes, with some, and for a disk that is about to fill.
-	idleInterval, shortInterval, urgentInterval = time.Second, 100 * time.Millisecond, 20 * time.Millisecond
+	// These are the shortest intervals, without local volumes and with some.
+	idleInterval, urgentInterval = time.Second, 20 * time.Millisecond
+	// rateHalfLife is how fast the guard forgets a burst. One check misses a writer that pauses, or that an erasure hides.
+	rateHalfLife = time.Second
 	// stopTime is how long it may take to find and stop a writer. The guard looks that far ahead.
 	stopTime = 300 * time.Millisecond
 	// A disk with this many times its reserve is not nearly full, however fast it fills.
@@ -37,7 +40,7 @@ const (
 type writerGuard struct {
 	*Manager
 
-	// These are of the last check. rate is how many bytes the disk has lost in a second.
+	// These are of the last check. rate is the recent peak of the bytes that the disk loses in a second.
 	checked time.Time
 	free    int64
 	rate    float64
@@ -66,12 +69,9 @@ func (g *writerGuard) run(ctx context.Context) {
 }
 
 func (g *writerGuard) interval() time.Duration {
-	least := shortInterval
-	switch {
-	case !g.cfg.LocalVolumes.Any():
+	least := urgentInterval
+	if !g.cfg.LocalVolumes.Any() {
 		least = idleInterval
-	case g.rate > float64(g.free):
-		least = urgentInterval
 	}
 	untilFull := time.Duration(g.free/(fastestWriter/1000)) * time.Millisecond
 	return min(max(untilFull, least), DiskInterval)
@@ -101,14 +101,21 @@ func (g *writerGuard) check(ctx context.Context) {
 		return
 	}
 	need := tree.Usage{Bytes: reserve - soon}
-	gain := g.cfg.DeletedVolumes.Release(ctx, g.cfg.LocalVolumeDir, need)
-	canAwaitErasure := free >= reserve/2
-	if gain.Bytes >= need.Bytes && canAwaitErasure {
-		return
+	canAwaitErasure := soon >= reserve/2 // it begins with a request to a server
+	if !canAwaitErasure {
+		g.stopAll(ctx, writers, reserve)
 	}
+	gain := g.cfg.DeletedVolumes.Release(ctx, g.cfg.LocalVolumeDir, need)
+	if canAwaitErasure && gain.Bytes < need.Bytes {
+		g.stopAll(ctx, writers, reserve)
+	}
+}
+
+// stopAll stops the writers, and holds their claims until the disk has gained its reserve.
+func (g *writerGuard) stopAll(ctx context.Context, writers oversizeClaims, reserve int64) {
 	for claim, excess := range writers {
 		g.stop(ctx, claim, excess)
-		g.held[claim] = max(free, reserve) + reserve
+		g.held[claim] = max(g.free, reserve) + reserve
 		g.watch.first[claim] = excess // a pod that comes to clean up may stay
 	}
 }
@@ -116,7 +123,9 @@ func (g *writerGuard) check(ctx context.Context) {
 // project returns the bytes that will be free after stopTime, if the disk goes on filling as it does.
 func (g *writerGuard) project(free int64) int64 {
 	taken := max(g.free-free, 0)
-	g.rate = float64(taken) / max(time.Since(g.checked), urgentInterval).Seconds()
+	elapsed := max(time.Since(g.checked), urgentInterval).Seconds()
+	remembered := g.rate * math.Exp2(-elapsed/rateHalfLife.Seconds())
+	g.rate = max(float64(taken)/elapsed, remembered)
 	g.checked, g.free = time.Now(), free
 	return max(free-int64(g.rate*stopTime.Seconds()), 0)
 }

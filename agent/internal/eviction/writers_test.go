@@ -89,6 +89,54 @@ func TestDeletedVolumesGiveWayBeforeAWriterStops(t *testing.T) {
 	})
 }
 
+// A writer of 1,000 MiB a second takes this disk's reserve in 50 ms. Each case runs with all phases of the guard's checks.
+func TestFastWriterLeavesSpaceOnASmallDisk(t *testing.T) {
+	for name, tt := range map[string]struct {
+		free    int64
+		deleted []int64
+		// The writer writes for burst milliseconds, and then pauses.
+		burst, pause int
+	}{
+		"an empty disk":       {free: 950, burst: 1},
+		"a deleted volume":    {free: 850, deleted: []int64{100}, burst: 1},
+		"two deleted volumes": {free: 830, deleted: []int64{60, 60}, burst: 1},
+		"in bursts":           {free: 850, deleted: []int64{100}, burst: 120, pause: 150},
+		"little is left":      {free: 90, burst: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for start := 0; start < 300; start += 7 {
+				synctest.Test(t, func(t *testing.T) {
+					n := newTestNode()
+					n.diskSize, n.diskFree, n.deleted = 1000, tt.free, slices.Clone(tt.deleted)
+					ms, leastFree := -start, tt.free
+					elapse := func(millis int) {
+						for range millis {
+							time.Sleep(time.Millisecond)
+							isWriting := ms >= 0 && ms%(tt.burst+tt.pause) < tt.burst
+							if isWriting && len(n.killed) == 0 && n.diskFree > 0 {
+								n.a.oversize++
+								n.diskFree--
+							}
+							leastFree = min(leastFree, n.diskFree)
+							ms++
+						}
+					}
+					n.beforeErasure = func() { elapse(100) }
+					g := newWriterGuard(n.Manager)
+					for ms < 5000 && len(n.killed) == 0 {
+						g.check(t.Context())
+						elapse(int(g.interval().Milliseconds()))
+					}
+					if len(n.killed) != 1 || leastFree < 25 {
+						t.Fatalf("after a start at %d ms, killed %v, and only %d MiB were left; want a, and half of the reserve",
+							start, n.killed, leastFree)
+					}
+				})
+			}
+		})
+	}
+}
+
 func TestHoldEndsWithItsCause(t *testing.T) {
 	for name, remedy := range map[string]func(*testNode){
 		"the claim is within its size": func(n *testNode) { n.a.oversize = 0 },
