@@ -197,6 +197,18 @@ func (s *rowStore) newestVolumes(pod string) (names []string) {
 	return names
 }
 
+// copyIDs returns the IDs under which a table of copies lists these volumes.
+func (s *rowStore) copyIDs(volumes []string) (ids []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.copiesLocked() {
+		if slices.Contains(volumes, c.place.Volume) {
+			ids = append(ids, c.place.ID())
+		}
+	}
+	return ids
+}
+
 func (s *rowStore) Copy(from volumemove.Place, dir string) error {
 	return putRows(dir, s.rowsIn(s.dirOf(from)))
 }

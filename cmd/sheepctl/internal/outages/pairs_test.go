@@ -318,13 +318,17 @@ func (p *dataPair) isExplained(pod string) bool {
 		return isGone && slices.ContainsFunc(p.findings(), isAbout)
 	}
 	newest := p.rows.newestVolumes(pod)
+	copyIDs := p.rows.copyIDs(newest)
 	if len(newest) == 0 || p.first.givesUp || p.second.givesUp {
 		newest = []string{volume.Name}
 	}
 	return handover.VolumeStateOf(volume.Annotations).Blocks() &&
 		slices.ContainsFunc(p.findings(), func(f findings.Finding) bool {
 			isNamed := func(volume string) bool { return matches(volume+"[^-]", f.Message+f.Detail+f.Remedy) }
-			return f.Check == "claim" && strings.HasSuffix(f.Subject, pod) && slices.ContainsFunc(newest, isNamed)
+			isOffered := func(row []string) bool { return slices.Contains(copyIDs, row[1]) }
+			leadsToData := slices.ContainsFunc(newest, isNamed) ||
+				slices.ContainsFunc(tableRow.FindAllStringSubmatch(f.Remedy, -1), isOffered)
+			return f.Check == "claim" && strings.HasSuffix(f.Subject, pod) && leadsToData
 		})
 }
 
