@@ -207,7 +207,8 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 	c.diskUsage = diskusage.New(diskusage.Config{
 		DataDir: cfg.DataDir, ImageDir: cfg.imageStore().Dir, LocalDir: cfg.localVolumeDir(), OnOtherDisk: c.eviction.OnOtherDisk,
 		ReplicaDir: cfg.replicaDir(), LogDirs: []string{runtime.LogsDir(cfg.DataDir), cfg.deletedPodsDir()},
-		Mounted: c.podSync.ClaimSpace, LocalVolumes: c.localVolumes.All, LocalPath: c.volumes.LocalPath, Logger: c.logger,
+		Mounted: c.podSync.ClaimSpace, LocalVolumes: c.localVolumes.All, LocalPath: c.volumes.LocalPath,
+		MeasuredSince: c.eviction.MeasuredSince, Logger: c.logger,
 	})
 	c.metrics = metrics.New(metrics.Config{
 		DiskUsage: c.diskUsage.Current, Capacity: c.machine.Capacity,

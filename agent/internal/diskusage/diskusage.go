@@ -40,7 +40,9 @@ type Config struct {
 	// LocalVolumes is localvolume.Manager.All, and LocalPath is volume.Manager.LocalPath.
 	LocalVolumes func() []*corev1.PersistentVolume
 	LocalPath    func(*corev1.PersistentVolume) (string, error)
-	Logger       hclog.Logger
+	// MeasuredSince is eviction.Manager.MeasuredSince.
+	MeasuredSince func(claim types.NamespacedName, since time.Time) int64
+	Logger        hclog.Logger
 }
 
 // Sampler is safe for concurrent use.
@@ -153,6 +155,12 @@ func (s *Sampler) measureLocal(claim *wire.ClaimUsage, path string, size int64) 
 	claim.Unlimited = true
 	claim.Space, known = s.walker.usage(path)
 	claim.Bytes.Capacity = size
+	// A walk may be hours old. A claim that has since filled its disk would seem to have no room for its own data.
+	name := types.NamespacedName{Namespace: claim.Namespace, Name: claim.Name}
+	if newer := s.cfg.MeasuredSince(name, s.walker.lastBegun(path)); newer > claim.Bytes.Used {
+		claim.Space = wire.Space{Bytes: wire.Fill{Used: newer, Capacity: size}}
+		return true
+	}
 	return known
 }
 

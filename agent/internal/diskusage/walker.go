@@ -31,7 +31,7 @@ type walker struct {
 type walk struct {
 	space         wire.Space
 	added, wanted time.Time
-	next          time.Time // zero before the first walk
+	begun, next   time.Time // zero before the first walk
 }
 
 func newWalker() *walker { return &walker{kick: make(chan struct{}, 1), dirs: map[string]*walk{}} }
@@ -49,6 +49,16 @@ func (w *walker) usage(dir string) (space wire.Space, known bool) {
 	}
 	d.wanted = time.Now()
 	return d.space, !d.next.IsZero() || time.Since(d.added) > interval/2
+}
+
+// lastBegun returns when the last finished walk of a directory began, or zero.
+func (w *walker) lastBegun(dir string) time.Time {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if d := w.dirs[dir]; d != nil {
+		return d.begun
+	}
+	return time.Time{}
 }
 
 // sum adds up the last walks of some directories. What a failed walk has reached counts too.
@@ -75,6 +85,7 @@ func (w *walker) walkDue(ctx context.Context) {
 		w.mu.Lock()
 		cooldown := walkCooldown * time.Duration(len(w.dirs)) * time.Since(begun)
 		w.dirs[dir].space = space
+		w.dirs[dir].begun = begun
 		w.dirs[dir].next = time.Now().Add(min(cooldown, maxCooldown))
 		w.mu.Unlock()
 	}

@@ -110,7 +110,7 @@ type Manager struct {
 
 // New returns a Manager.
 func New(cfg Config) *Manager {
-	return &Manager{cfg: cfg, logger: cfg.Logger.Named("pods"), evictions: newCounter(), claims: &claimMeter{volumes: cfg.LocalVolumes}}
+	return &Manager{cfg: cfg, logger: cfg.Logger.Named("pods"), evictions: newCounter(), claims: newClaimMeter(cfg.LocalVolumes)}
 }
 
 // Run monitors the node until ctx ends.

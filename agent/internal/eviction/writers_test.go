@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // withGuard runs the guard of a node. write lets time pass, in which each running pod adds MiB a second to its claim.
@@ -54,6 +56,23 @@ func TestWriterBeyondItsSizeLeavesSpace(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestStoppedClaimIsMeasured(t *testing.T) {
+	withGuard(t, func(t *testing.T, n *testNode, write func(time.Duration, int64, int64, int64)) {
+		before := time.Now()
+		write(time.Hour, 100, 0, 0)
+		a, b := types.NamespacedName{Name: "a"}, types.NamespacedName{Name: "b"}
+		if got, want := n.MeasuredSince(a, before), 1<<30+n.a.oversize<<20; got != want {
+			t.Errorf("the stopped claim has %d bytes, want %d", got, want)
+		}
+		if got := n.MeasuredSince(a, time.Now()); got != 0 {
+			t.Errorf("an earlier measurement gives %d bytes, want none", got)
+		}
+		if got := n.MeasuredSince(b, before); got != 0 {
+			t.Errorf("a claim within its size has %d bytes, want none", got)
+		}
+	})
 }
 
 func TestTwoWritersLeaveSpace(t *testing.T) {

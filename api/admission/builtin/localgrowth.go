@@ -47,7 +47,8 @@ func (s *Steps) checkLocalGrowth(r *Request, claim *corev1.PersistentVolumeClaim
 	}
 	if size.CmpInt64(used+free) > 0 {
 		return refuse("the disk of its node %s can hold at most %s, because %s are free and the claim has %s. "+
-			"Request less, free space on that disk, or take the claim to another node with `%s`",
+			"Request less, free space on that disk, or take the claim to another node with `%s`. "+
+			"If those amounts have just changed, try again in 30 s",
 			name, roundedDown(used+free), roundedDown(free), roundedDown(used), volumemove.Command(claim.Namespace+"/"+claim.Name))
 	}
 	return nil

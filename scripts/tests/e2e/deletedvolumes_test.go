@@ -38,6 +38,12 @@ func (s *shop) typeCommand(message, words string) string {
 	}
 	out, err := s.shell(command[1])
 	s.t.Logf("%s\n%s", command[1], out)
+	if err != nil && strings.Contains(out, "try again in 30 s") {
+		s.c.await(s.t, time.Minute, "the leader's next figures admit the command", func(context.Context) error {
+			_, err = s.shell(command[1])
+			return err
+		})
+	}
 	noError(s.t, err)
 	return out
 }
