@@ -3,6 +3,7 @@ package raftlog
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -16,6 +17,8 @@ const (
 	reminderPeriod = time.Hour
 	// An outage has ended after recoveryTime without a failure. Raft waits about 10 s at most between two attempts.
 	recoveryTime = time.Minute
+	// maxCauses limits the lines of one outage, if its errors never repeat.
+	maxCauses = 16
 )
 
 // topics has the messages that Raft repeats while a server is down. Those of one topic and one server are one outage.
@@ -35,6 +38,7 @@ type key struct{ topic, server string }
 type outage struct {
 	began, last, logged time.Time
 	failures            int
+	causes              []string
 }
 
 type logger struct {
@@ -44,7 +48,8 @@ type logger struct {
 	outages map[key]*outage
 }
 
-// New returns a logger that passes the first line of an outage, and a reminder each hour. The others are for debugging.
+// New returns a logger that passes an outage's first line for each cause, and a reminder each hour.
+// The others are for debugging.
 func New(to hclog.Logger) hclog.Logger { return &logger{Logger: to, outages: map[key]*outage{}} }
 
 func (l *logger) Error(message string, args ...any) { l.log(hclog.Error, message, args) }
@@ -57,7 +62,7 @@ func (l *logger) log(level hclog.Level, message string, args []any) {
 		l.Log(level, message, args...)
 		return
 	}
-	switch o, due := l.count(key{topic, serverIn(args)}); {
+	switch o, due := l.count(key{topic, serverIn(args)}, causeIn(args)); {
 	case !due:
 		l.Log(hclog.Debug, message, args...)
 	case o.failures == 1:
@@ -68,7 +73,7 @@ func (l *logger) log(level hclog.Level, message string, args []any) {
 }
 
 // count adds a failure to its outage, and reports whether a line is due.
-func (l *logger) count(k key) (_ outage, due bool) {
+func (l *logger) count(k key, cause string) (_ outage, due bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
@@ -79,11 +84,27 @@ func (l *logger) count(k key) (_ outage, due bool) {
 	}
 	o.failures++
 	o.last = now
-	due = o.failures == 1 || now.Sub(o.logged) >= reminderPeriod
+	isNewCause := len(o.causes) < maxCauses && !slices.Contains(o.causes, cause)
+	if isNewCause {
+		o.causes = append(o.causes, cause)
+	}
+	due = isNewCause || now.Sub(o.logged) >= reminderPeriod
 	if due {
 		o.logged = now
 	}
 	return *o, due
+}
+
+var digits = regexp.MustCompile(`\d+`)
+
+// causeIn returns the error of a line, or "". It leaves out numbers, because ports and durations differ in each attempt.
+func causeIn(args []any) string {
+	for _, arg := range args {
+		if err, ok := arg.(error); ok {
+			return digits.ReplaceAllString(err.Error(), "")
+		}
+	}
+	return ""
 }
 
 // serverIn returns the address or the ID of the server that a line is about, or "". Raft names that server first.

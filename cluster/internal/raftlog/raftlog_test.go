@@ -1,6 +1,8 @@
 package raftlog
 
 import (
+	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -67,4 +69,21 @@ func TestOtherLinesPass(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestEachCauseGetsOneLine(t *testing.T) {
+	var log strings.Builder
+	l := New(hclog.New(&hclog.LoggerOptions{Output: &log}))
+	fail := func(peer string, err error) { l.Error("failed to make requestVote RPC", "target", peer, "error", err) }
+	for port := range 100 {
+		fail("b", fmt.Errorf("read tcp 10.0.0.1:%d: i/o timeout", 40_000+port))
+		fail("b", errors.New("no route to host"))
+		fail("c", errors.New(strings.Repeat("x", port)))
+	}
+	fail("b", errors.New("the CA was replaced"))
+	for text, want := range map[string]int{"timeout": 1, "no route": 1, "replaced": 1, "target=c": maxCauses} {
+		if got := strings.Count(log.String(), text); got != want {
+			t.Errorf("%d lines have %s, want %d:\n%s", got, text, want, &log)
+		}
+	}
 }
