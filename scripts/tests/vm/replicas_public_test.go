@@ -37,9 +37,12 @@ func TestReplicasOnPublicAddresses(t *testing.T) {
 	testenv.Long(t)
 	d := &databases{cluster: newCluster(t, testenv.Fetched(t, "databases.tar"))}
 	const module = "/lib/modules/$(uname -r)/kernel/drivers/net/wireguard/wireguard.ko"
+	// This comes first, because all agents use the module as soon as one node has a public address.
+	for _, g := range d.guests {
+		g.run(t, "mv "+module+" /run && if [ -e /sys/module/wireguard ]; then rmmod wireguard; fi") // lost probes load it
+	}
 	for i, g := range d.guests {
 		ip := fmt.Sprint("203.0.113.", i+1)
-		g.run(t, "mv "+module+" /run && if [ -e /sys/module/wireguard ]; then rmmod wireguard; fi") // lost probes load it
 		g.run(t, fmt.Sprintf("ip address add %s/24 dev eth0 && echo --node-ip %[1]s >>/var/lib/shepherd/agent.args", ip))
 		g.run(t, "kill $(cat /run/agent.pid)")
 		d.sheepctl(t, "wait", "node/"+g.name, "--for=jsonpath={.status.addresses[0].address}="+ip, "--timeout=5m")
