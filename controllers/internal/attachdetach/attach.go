@@ -246,7 +246,7 @@ func (v *csiVolume) waitingNodes() (waiting []volumeUser) {
 // Nor does a Lost node that a detach has cut off, as a storage operator does within seconds.
 func (v *csiVolume) unknownUser() string {
 	for _, node := range plan.Find[*corev1.Node](v.World, index.OfCSIVolume(res.Nodes, v.name)) {
-		if wire.VerdictOf(node) == wire.Lost && confirmed(v.World, node) && slices.ContainsFunc(v.sources, v.DetachCutsOff) {
+		if wire.VerdictOf(node) == wire.Lost && volumeutil.IsConfirmed(v.World, node) && slices.ContainsFunc(v.sources, v.DetachCutsOff) {
 			continue
 		}
 		running := slices.ContainsFunc(v.usersOn[node.Name], func(u volumeUser) bool { return podutil.HasRunningContainer(u.pod) })

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -73,7 +72,7 @@ type writers struct {
 func (v *csiVolume) writersOn(a nodeAccess) (w writers) {
 	name := a.node
 	node := v.Node(name)
-	reliable := node != nil && nodefeature.OwnAgent(node) && isCurrentEpoch(v.World, a.epoch)
+	reliable := node != nil && nodefeature.OwnAgent(node) && volumeutil.IsCurrentEpoch(v.World, a.epoch)
 	if reliable && a.granted { // older agents report no such volume, but remove a pod only after its unmount
 		reliable = nodeutil.ReadyStatus(node) != corev1.ConditionTrue
 	}
@@ -127,7 +126,7 @@ func (v *csiVolume) detach(a nodeAccess) string {
 		v.plan.RequeueAfter(v.Config.ReplicationPeriod)
 		return awaitsConfirmation
 	case off:
-	case !isCurrentEpoch(v.World, a.epoch) && !confirmed(v.World, node):
+	case !volumeutil.IsCurrentEpoch(v.World, a.epoch) && !volumeutil.IsConfirmed(v.World, node):
 		return fmt.Sprintf("it is attached to node %s, which may run pods that the restored cluster does not know. Run sheepctl cluster confirm-restore", name)
 	case idle:
 	case nodeutil.ReadyStatus(node) != corev1.ConditionUnknown && wire.VerdictOf(node) != wire.Lost:
@@ -162,15 +161,6 @@ func (v *csiVolume) detach(a nodeAccess) string {
 	return ""
 }
 
-// confirmed reports whether an object is known not to be an outdated one from a backup.
-func confirmed(w *plan.World, obj metav1.Object) bool {
-	return isCurrentEpoch(w, obj.GetAnnotations()[wire.AnnotationRestoreEpoch])
-}
-
-func isCurrentEpoch(w *plan.World, epoch string) bool {
-	return w.View.Epoch() == 0 || epoch == strconv.FormatUint(w.View.Epoch(), 10)
-}
-
 // haveAges reports whether this pass knows the heartbeat ages, and requests them for the next
 // pass over the volume.
 func (v *csiVolume) haveAges() bool {
@@ -190,15 +180,6 @@ func (st *controller) gather(ctx context.Context, w *plan.World) {
 	if len(st.needAges) < before {
 		st.gatherAges(ctx, w)
 	}
-}
-
-// IsUnmounted reports whether a node's agent has unmounted a single-node CSI volume, and its grant there has ended.
-// Without an attachment, that agent does not mount the volume again, whatever the driver can enforce.
-func IsUnmounted(s *volumeutil.Cache, source *corev1.PersistentVolume, node *corev1.Node) bool {
-	isReliable := nodefeature.OwnAgent(node) && confirmed(s.World, node)
-	isInUse := slices.Contains(node.Status.VolumesInUse, corev1.UniqueVolumeName(index.CSIVolumeName(source)))
-	isGranted := volumeutil.GrantOf(source).Node() == node.Name
-	return isReliable && volumeutil.AllowsOneNode(source) && !isInUse && !isGranted
 }
 
 // RemainingNode returns a node that may still have a CSI volume attached or staged, or "". It also

@@ -10,7 +10,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/controllers/internal/attachdetach"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
@@ -26,7 +25,7 @@ import (
 func (n *pass) releaseSingleWriters(node *corev1.Node) (changed map[types.UID]bool) {
 	isLost := wire.VerdictOf(node) == wire.Lost
 	isSilent := nodeutil.ReadyStatus(node) == corev1.ConditionUnknown
-	if n.Ages == nil || !(isLost || isSilent) {
+	if n.Ages == nil || (!isLost && !isSilent) {
 		return nil
 	}
 	changed = map[types.UID]bool{}
@@ -96,7 +95,7 @@ func (n *pass) releaseCutOff(c *plan.Change, pod *corev1.Pod, node *corev1.Node,
 		if v == nil || v.Spec.CSI == nil || n.isAttached(v, node.Name) {
 			return
 		}
-		hasStopped := !podutil.HasRunningContainer(pod) && attachdetach.IsUnmounted(volumes, v, node)
+		hasStopped := !podutil.HasRunningContainer(pod) && volumes.IsUnmounted(v, node)
 		if !hasStopped && !volumes.DetachCutsOff(v) {
 			return
 		}

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/nodefeature"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -53,6 +55,25 @@ func HeldByAttacher(obj metav1.Object) bool {
 // PersistentVolume's finalizer outlasts the attachments.
 func (s *Cache) DetachCutsOff(source *corev1.PersistentVolume) bool {
 	return source.Spec.CSI != nil && s.AttachRequired(source.Spec.CSI.Driver) && AllowsOneNode(source) && HeldByAttacher(source)
+}
+
+// IsUnmounted reports whether a node's agent has unmounted a single-node CSI volume, and its grant there has ended.
+// Without an attachment, that agent does not mount the volume again, whatever the driver can enforce.
+func (s *Cache) IsUnmounted(source *corev1.PersistentVolume, node *corev1.Node) bool {
+	isReliable := nodefeature.OwnAgent(node) && IsConfirmed(s.World, node)
+	isInUse := slices.Contains(node.Status.VolumesInUse, corev1.UniqueVolumeName(index.CSIVolumeName(source)))
+	isGranted := GrantOf(source).Node() == node.Name
+	return isReliable && AllowsOneNode(source) && !isInUse && !isGranted
+}
+
+// IsConfirmed reports whether an object is known not to be an outdated one from a backup.
+func IsConfirmed(w *plan.World, obj metav1.Object) bool {
+	return IsCurrentEpoch(w, obj.GetAnnotations()[wire.AnnotationRestoreEpoch])
+}
+
+// IsCurrentEpoch reports whether no restore has followed the given restore epoch.
+func IsCurrentEpoch(w *plan.World, epoch string) bool {
+	return w.View.Epoch() == 0 || epoch == strconv.FormatUint(w.View.Epoch(), 10)
 }
 
 // AllowsOneNode reports whether the volume's access modes allow only one node at a time.
