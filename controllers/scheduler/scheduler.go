@@ -149,7 +149,8 @@ func (s *State) PlaceChecked(pod *corev1.Pod, random *rand.Rand, check func(*cor
 // choose returns the best node, or a *FitError.
 func (s *State) choose(r *request, random *rand.Rand) (*node, error) {
 	owner := controllerUID(r.pod)
-	s.siblings.count(s.owned[owner], 1)
+	siblingNodes := s.siblingNodes(r.pod)
+	s.siblings.count(siblingNodes, 1)
 	l := s.shortlists[owner]
 	known := l != nil && l.request.same(r)
 	if !known {
@@ -160,7 +161,7 @@ func (s *State) choose(r *request, random *rand.Rand) (*node, error) {
 		l = s.search(r, random)
 		best = l.best(&s.siblings, random)
 	}
-	s.siblings.count(s.owned[owner], -1)
+	s.siblings.count(siblingNodes, -1)
 	s.shortlists[owner] = l
 	if best == nil {
 		return nil, s.fitError(l)

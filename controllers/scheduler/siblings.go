@@ -1,6 +1,10 @@
 package scheduler
 
-import corev1 "k8s.io/api/core/v1"
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+)
 
 // maxZones is how many zones there may be. If there are more, a zone says little more than a
 // node does.
@@ -25,6 +29,20 @@ func (s *State) newSiblings() siblings {
 	}
 	out.zones = make([]int, zones.domains+1)
 	return out
+}
+
+// siblingNodes returns the node of each other pod of the same owner, including those that are expected back.
+func (s *State) siblingNodes(pod *corev1.Pod) []int {
+	nodes := slices.Clip(s.owned[controllerUID(pod)])
+	if s.source == nil || s.source.ExpectedSiblings == nil {
+		return nodes
+	}
+	for _, name := range s.source.ExpectedSiblings(pod) {
+		if n := s.byName[name]; n != nil {
+			nodes = append(nodes, n.index)
+		}
+	}
+	return nodes
 }
 
 // count adds a pod on each of these nodes, or subtracts it if delta is -1. So a node needs no map of

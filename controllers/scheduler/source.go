@@ -27,6 +27,9 @@ type Source struct {
 
 	// ServiceLabels returns the pod's labels by which Services select it. It may be nil.
 	ServiceLabels func(pod *corev1.Pod) map[string]string
+	// ExpectedSiblings returns a node for each pod of the same owner that is on none now, but must return to that one.
+	// It may be nil.
+	ExpectedSiblings func(pod *corev1.Pod) []string
 	// CountVolumes tells the volume filter that preemption tries a node without a pod (-1), or with it again (1).
 	// It may be nil.
 	CountVolumes func(pod *corev1.Pod, node *corev1.Node, delta int)

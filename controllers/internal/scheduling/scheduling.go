@@ -73,6 +73,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	volumes, nodes := newVolumeBinder(w), w.AllNodes()
 	source := schedulerSource(w)
 	source.CountVolumes = volumes.count
+	source.ExpectedSiblings = volumes.nodesOfStoppedMembers
 	state := scheduler.NewFromSource(nodes, volumes.filter, source)
 	replicas := newReplicaCounts(w)
 	for pod := range fairShare(w, p, waiting) {
