@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -20,11 +21,17 @@ func wantAllThreadsIn(t *testing.T, pid int, name string) {
 	if err != nil || len(threads) == 0 {
 		t.Fatalf("process %d has no threads: %v", pid, err)
 	}
+	checked := 0
 	for _, thread := range threads {
-		text, err := os.ReadFile(thread)
+		id, err := strconv.Atoi(filepath.Base(filepath.Dir(thread)))
 		if err != nil {
-			continue // it has ended
+			t.Fatal(err)
 		}
+		text, err := os.ReadFile(thread)
+		if err != nil || !alive(id) { // with cgroup v1, the kernel shows the cgroup / for a thread that is exiting
+			continue
+		}
+		checked++
 		lines := strings.Fields(string(text))
 		for _, line := range lines {
 			controllers := "," + strings.Split(line, ":")[1] + ","
@@ -33,6 +40,9 @@ func wantAllThreadsIn(t *testing.T, pid int, name string) {
 				t.Errorf("%s has %s, want the cgroup %s", thread, line, name)
 			}
 		}
+	}
+	if checked == 0 {
+		t.Errorf("all threads of process %d have ended", pid)
 	}
 }
 
