@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -64,16 +63,6 @@ func (s *Cache) IsUnmounted(source *corev1.PersistentVolume, node *corev1.Node) 
 	isInUse := slices.Contains(node.Status.VolumesInUse, corev1.UniqueVolumeName(index.CSIVolumeName(source)))
 	isGranted := GrantOf(source).Node() == node.Name
 	return isReliable && AllowsOneNode(source) && !isInUse && !isGranted
-}
-
-// IsConfirmed reports whether an object is known not to be an outdated one from a backup.
-func IsConfirmed(w *plan.World, obj metav1.Object) bool {
-	return IsCurrentEpoch(w, obj.GetAnnotations()[wire.AnnotationRestoreEpoch])
-}
-
-// IsCurrentEpoch reports whether no restore has followed the given restore epoch.
-func IsCurrentEpoch(w *plan.World, epoch string) bool {
-	return w.View.Epoch() == 0 || epoch == strconv.FormatUint(w.View.Epoch(), 10)
 }
 
 // AllowsOneNode reports whether the volume's access modes allow only one node at a time.
