@@ -49,7 +49,7 @@ func (c *copier) create(ctx context.Context, e *entry, path string, linked map[*
 	if err != nil {
 		return err
 	}
-	if n.links > 1 && kind != unix.S_IFDIR {
+	if n.hasHardLinks() {
 		linked[n] = path
 	}
 	for i := range e.children {

@@ -168,6 +168,9 @@ func (c *copier) stage(ctx context.Context) error {
 	if err := c.copyPaused(ctx, pause); err != nil {
 		return err
 	}
+	for _, s := range c.sources {
+		s.countLinks()
+	}
 	return c.collect()
 }
 

@@ -63,6 +63,7 @@ func (l *lister) walk(ctx context.Context, p *pass) error {
 			return err
 		}
 		p.tidy(&s.top)
+		s.countLinks()
 	}
 	return nil
 }

@@ -56,7 +56,7 @@ type inode struct {
 	settled             bool // any later change alters ctime
 	placement           placement
 	device              uint64
-	links               int // the names that the pass has seen
+	links               int // its names in the tree; see countLinks
 	size                int64
 	atime, mtime, ctime unix.Timespec
 	target              string // of a symlink
@@ -133,6 +133,22 @@ func (p *pass) run(ctx context.Context) error {
 	return nil
 }
 
+// countLinks counts the names of each inode in a finished tree. The walk cannot count them, because a name
+// that it has seen may be dropped later, as when its directory is removed while it is read.
+func (s *source) countLinks() {
+	for _, n := range s.inodes {
+		n.links = 0
+	}
+	s.top.countNames()
+}
+
+func (e *entry) countNames() {
+	e.inode.links++
+	for i := range e.children {
+		e.children[i].countNames()
+	}
+}
+
 // errReplaced says that a name has come to mean another file between two system calls.
 var errReplaced = errors.New("replaced")
 
@@ -197,9 +213,7 @@ func (p *pass) update(ctx context.Context, s *source, dir int, e *entry, name st
 		}
 	}
 	n.seen = p
-	n.links++
 	if !again {
-		n.links = 1
 		if err := p.charge(n, &st); err != nil {
 			return err
 		}
@@ -388,7 +402,7 @@ func readXattrs(path string) (list []xattr, err error) {
 		}
 		size, err := unix.Lgetxattr(path, name, buffer)
 		if errors.Is(err, unix.ENODATA) {
-			return nil, errReplaced
+			continue // it was removed since the listing, which the file's ctime shows
 		}
 		if err != nil {
 			return nil, fmt.Errorf("attribute %q: %w", name, err)

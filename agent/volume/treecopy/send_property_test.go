@@ -123,31 +123,23 @@ func (w *writer) changeSome(limit int) {
 	}
 }
 
-// The seed decides all: changes come between passes, after each chunk that a pass reads, and between sessions.
+// The seed decides all: changes come between passes, at each step of a pass, and between sessions.
 //
 //gate:slow
 func TestMoveEqualsTheSourceAfterAnyChanges(t *testing.T) {
 	eachSeed(t, func(t *testing.T, disk string, seed uint64) {
 		m := newMove(t, disk, disk)
-		w, running := newWriter(t, m.source, seed, 0), true
-		m.Progress = func(int64, int64) {
-			if running && w.IntN(8) == 0 {
-				w.change()
-			}
-		}
+		w := newWriter(t, m.source, seed, 0)
 		for range 3 {
 			s := m.connect(t)
-			running = true
 			for range w.IntN(5) {
 				w.changeSome(60)
 				if w.IntN(2) == 0 {
 					settle(t)
 				}
-				_, err := s.livePass(t.Context())
-				must(t, err, s.stream.send(kindList, nil), s.verify())
+				s.verifiedPass(t, func() { w.changeSome(4) })
 			}
 			w.changeSome(10)
-			running = false
 			m.finish(t, s)
 		}
 	})
