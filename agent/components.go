@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/agent/host/hostmemory"
 	"github.com/shepherd-project/shepherd/agent/host/loop"
@@ -186,7 +187,8 @@ func (c *components) wirePods() {
 		Pods:       c.podSync, Runtime: c.runtime, Volumes: c.volumes, LocalVolumes: c.localVolumes, Deleted: c.deletedPods,
 		Images: c.images, GCHighThreshold: cfg.Images.GCHighThreshold, GCLowThreshold: cfg.Images.GCLowThreshold, GCMinAge: cfg.Images.GCMinAge,
 		BoundPods: c.podStore.Snapshot, LayersInUse: c.layersInUse, DeletedVolumes: c.deletedVolumes,
-		Pressure: c.pressure, SelfTest: c.selfTest, Events: c.events, NodeStatus: c.nodeStatus, Logger: c.logger,
+		Remeasure: func(claim types.NamespacedName) { c.diskUsage.Remeasure(claim) },
+		Pressure:  c.pressure, SelfTest: c.selfTest, Events: c.events, NodeStatus: c.nodeStatus, Logger: c.logger,
 	})
 }
 
@@ -207,8 +209,7 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 	c.diskUsage = diskusage.New(diskusage.Config{
 		DataDir: cfg.DataDir, ImageDir: cfg.imageStore().Dir, LocalDir: cfg.localVolumeDir(), OnOtherDisk: c.eviction.OnOtherDisk,
 		ReplicaDir: cfg.replicaDir(), LogDirs: []string{runtime.LogsDir(cfg.DataDir), cfg.deletedPodsDir()},
-		Mounted: c.podSync.ClaimSpace, LocalVolumes: c.localVolumes.All, LocalPath: c.volumes.LocalPath,
-		MeasuredSince: c.eviction.MeasuredSince, Logger: c.logger,
+		Mounted: c.podSync.ClaimSpace, LocalVolumes: c.localVolumes.All, LocalPath: c.volumes.LocalPath, Logger: c.logger,
 	})
 	c.metrics = metrics.New(metrics.Config{
 		DiskUsage: c.diskUsage.Current, Capacity: c.machine.Capacity,

@@ -40,9 +40,7 @@ type Config struct {
 	// LocalVolumes is localvolume.Manager.All, and LocalPath is volume.Manager.LocalPath.
 	LocalVolumes func() []*corev1.PersistentVolume
 	LocalPath    func(*corev1.PersistentVolume) (string, error)
-	// MeasuredSince is eviction.Manager.MeasuredSince.
-	MeasuredSince func(claim types.NamespacedName, since time.Time) int64
-	Logger        hclog.Logger
+	Logger       hclog.Logger
 }
 
 // Sampler is safe for concurrent use.
@@ -80,6 +78,19 @@ func (s *Sampler) Current() ([]wire.DiskUsage, []wire.ClaimUsage) {
 		return nil, nil
 	}
 	return s.disks, s.claims
+}
+
+// Remeasure counts the files of a local claim again, because its last walk may be hours old. It does not wait.
+func (s *Sampler) Remeasure(claim types.NamespacedName) {
+	for _, v := range s.cfg.LocalVolumes() {
+		ref := v.Spec.ClaimRef
+		if ref == nil || ref.Namespace != claim.Namespace || ref.Name != claim.Name {
+			continue
+		}
+		if path, foreign := s.cfg.LocalPath(v); foreign == nil {
+			s.walker.invalidate(path)
+		}
+	}
 }
 
 func (s *Sampler) sample(context.Context) {
@@ -155,12 +166,6 @@ func (s *Sampler) measureLocal(claim *wire.ClaimUsage, path string, size int64) 
 	claim.Unlimited = true
 	claim.Space, known = s.walker.usage(path)
 	claim.Bytes.Capacity = size
-	// A walk may be hours old. A claim that has since filled its disk would seem to have no room for its own data.
-	name := types.NamespacedName{Namespace: claim.Namespace, Name: claim.Name}
-	if newer := s.cfg.MeasuredSince(name, s.walker.lastBegun(path)); newer > claim.Bytes.Used {
-		claim.Space = wire.Space{Bytes: wire.Fill{Used: newer, Capacity: size}}
-		return true
-	}
 	return known
 }
 

@@ -22,14 +22,7 @@ func TestClaimsAreMeasured(t *testing.T) {
 	local := &corev1.PersistentVolume{Status: corev1.PersistentVolumeStatus{Phase: corev1.VolumeBound}}
 	local.Spec.ClaimRef = &corev1.ObjectReference{Name: "local"}
 	local.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Mi")}
-	var filled time.Time // when the eviction has found 900 MiB in the claim
 	s := New(Config{
-		MeasuredSince: func(claim types.NamespacedName, since time.Time) int64 {
-			if claim.Name == "local" && filled.After(since) {
-				return 900 << 20
-			}
-			return 0
-		},
 		DataDir: dir, LocalDir: dir, OnOtherDisk: func(string) bool { return false },
 		LocalVolumes: func() []*corev1.PersistentVolume { return []*corev1.PersistentVolume{local} },
 		LocalPath:    func(*corev1.PersistentVolume) (string, error) { return dir, nil },
@@ -52,18 +45,27 @@ func TestClaimsAreMeasured(t *testing.T) {
 		t.Errorf("the local claim is %+v", c)
 	}
 
-	wantMiB := func(when string, want int64) {
-		t.Helper()
+	for _, step := range []struct {
+		size       int
+		remeasured string
+		want       int64
+	}{
+		{size: 5 << 20, remeasured: "csi", want: 2},
+		{size: 5 << 20, remeasured: "local", want: 5},
+		{size: 1 << 20, remeasured: "local", want: 1},
+		{size: 3 << 20, remeasured: "csi", want: 1},
+	} {
+		if err := os.WriteFile(filepath.Join(dir, "rows"), make([]byte, step.size), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		s.Remeasure(types.NamespacedName{Name: step.remeasured})
+		s.walker.dirs[dir].next = time.Now().Add(maxCooldown)
+		s.walker.walkDue(t.Context())
 		s.sample(t.Context())
-		if _, claims := s.Current(); claims[2].Bytes.Used>>20 != want || claims[2].Bytes.Capacity != 1<<20 {
-			t.Errorf("%s, the local claim is %+v, want %d MiB", when, claims[2], want)
+		if _, claims := s.Current(); claims[2].Bytes.Used>>20 != step.want {
+			t.Errorf("after %+v, the local claim is %+v", step, claims[2])
 		}
 	}
-	filled = time.Now()
-	wantMiB("after the eviction's measurement", 900)
-	s.walker.dirs[dir].next = filled
-	s.walker.walkDue(t.Context())
-	wantMiB("after a later walk", 2)
 }
 
 func TestHistory(t *testing.T) {

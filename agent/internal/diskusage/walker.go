@@ -31,7 +31,9 @@ type walker struct {
 type walk struct {
 	space         wire.Space
 	added, wanted time.Time
-	begun, next   time.Time // zero before the first walk
+	next          time.Time // zero before the first walk
+	// outdated says that the directory has changed much since its latest walk began.
+	outdated bool
 }
 
 func newWalker() *walker { return &walker{kick: make(chan struct{}, 1), dirs: map[string]*walk{}} }
@@ -51,14 +53,14 @@ func (w *walker) usage(dir string) (space wire.Space, known bool) {
 	return d.space, !d.next.IsZero() || time.Since(d.added) > interval/2
 }
 
-// lastBegun returns when the last finished walk of a directory began, or zero.
-func (w *walker) lastBegun(dir string) time.Time {
+// invalidate makes a directory's walk due, also if one is in flight.
+func (w *walker) invalidate(dir string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if d := w.dirs[dir]; d != nil {
-		return d.begun
+		d.outdated = true
+		loop.Kick(w.kick)
 	}
-	return time.Time{}
 }
 
 // sum adds up the last walks of some directories. What a failed walk has reached counts too.
@@ -85,7 +87,6 @@ func (w *walker) walkDue(ctx context.Context) {
 		w.mu.Lock()
 		cooldown := walkCooldown * time.Duration(len(w.dirs)) * time.Since(begun)
 		w.dirs[dir].space = space
-		w.dirs[dir].begun = begun
 		w.dirs[dir].next = time.Now().Add(min(cooldown, maxCooldown))
 		w.mu.Unlock()
 	}
@@ -98,7 +99,8 @@ func (w *walker) due() (dirs []string) {
 	for dir, d := range w.dirs {
 		if time.Since(d.wanted) > maxAge {
 			delete(w.dirs, dir)
-		} else if !time.Now().Before(d.next) {
+		} else if d.outdated || !time.Now().Before(d.next) {
+			d.outdated = false
 			dirs = append(dirs, dir)
 		}
 	}

@@ -3,7 +3,6 @@ package eviction
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -20,46 +19,23 @@ type oversizeClaims = map[types.NamespacedName]localvolume.Excess
 type claimMeter struct {
 	volumes LocalVolumes
 
-	mu     sync.Mutex // held during a walk
-	latest atomic.Pointer[claimWalk]
-}
-
-// claimWalk is one measurement of all claims. Nobody may change it.
-type claimWalk struct {
-	claims       oversizeClaims
-	began, ended time.Time
-}
-
-func newClaimMeter(volumes LocalVolumes) *claimMeter {
-	c := &claimMeter{volumes: volumes}
-	c.latest.Store(&claimWalk{})
-	return c
-}
-
-// MeasuredSince returns the bytes of a claim that is beyond its size, if a measurement has begun after a time.
-// Otherwise it returns 0. It does not wait.
-func (m *Manager) MeasuredSince(claim types.NamespacedName, since time.Time) int64 {
-	walk := m.claims.latest.Load()
-	if !walk.began.After(since) {
-		return 0
-	}
-	excess := walk.claims[claim]
-	return excess.Size + excess.Bytes
+	mu     sync.Mutex
+	latest oversizeClaims
+	ended  time.Time
+	took   time.Duration
 }
 
 // read measures again, unless the last walk has ended less than cooldown times its own duration ago.
 func (c *claimMeter) read(ctx context.Context, cooldown time.Duration) oversizeClaims {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	last, began := c.latest.Load(), time.Now()
-	if began.Sub(last.ended) < cooldown*last.ended.Sub(last.began) {
-		return last.claims
+	if began := time.Now(); began.Sub(c.ended) >= cooldown*c.took {
+		ctx, cancel := context.WithTimeout(ctx, measureTimeout)
+		defer cancel()
+		c.latest = c.volumes.Oversize(ctx)
+		c.ended, c.took = time.Now(), time.Since(began)
 	}
-	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
-	defer cancel()
-	claims := c.volumes.Oversize(ctx)
-	c.latest.Store(&claimWalk{claims: claims, began: began, ended: time.Now()})
-	return claims
+	return c.latest
 }
 
 // claimsAtFault reports whether persistent volumes beyond their size have filled the disk.

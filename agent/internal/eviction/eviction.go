@@ -83,6 +83,8 @@ type Config struct {
 	LocalVolumes   LocalVolumes
 	DeletedVolumes DeletedVolumes
 	Deleted        *deletedpods.Store // may be nil
+	// Remeasure is diskusage.Sampler.Remeasure. It may be nil.
+	Remeasure func(claim types.NamespacedName)
 
 	// Images may be nil, which turns image garbage collection off. The thresholds are those of agent.ImageConfig.
 	Images                          *image.Store
@@ -110,7 +112,7 @@ type Manager struct {
 
 // New returns a Manager.
 func New(cfg Config) *Manager {
-	return &Manager{cfg: cfg, logger: cfg.Logger.Named("pods"), evictions: newCounter(), claims: newClaimMeter(cfg.LocalVolumes)}
+	return &Manager{cfg: cfg, logger: cfg.Logger.Named("pods"), evictions: newCounter(), claims: &claimMeter{volumes: cfg.LocalVolumes}}
 }
 
 // Run monitors the node until ctx ends.

@@ -115,6 +115,7 @@ func (g *writerGuard) check(ctx context.Context) {
 func (g *writerGuard) stopAll(ctx context.Context, writers oversizeClaims, reserve int64) {
 	for claim, excess := range writers {
 		g.stop(ctx, claim, excess)
+		g.remeasure(claim)
 		g.held[claim] = max(g.free, reserve) + reserve
 		g.watch.first[claim] = excess // a pod that comes to clean up may stay
 	}
@@ -172,7 +173,16 @@ func (g *writerGuard) endHolds(free int64) {
 		if free >= enough || g.watch.latest[claim].Bytes == 0 {
 			delete(g.held, claim)
 			g.cfg.Volumes.HoldClaim(claim, "")
+			g.remeasure(claim)
 		}
+	}
+}
+
+// remeasure updates the usage that the node reports for a claim which was filled or cleaned up.
+// The API admits a larger size by that figure, and `doctor` shows it.
+func (g *writerGuard) remeasure(claim types.NamespacedName) {
+	if g.cfg.Remeasure != nil {
+		g.cfg.Remeasure(claim)
 	}
 }
 

@@ -58,19 +58,19 @@ func TestWriterBeyondItsSizeLeavesSpace(t *testing.T) {
 	}
 }
 
-func TestStoppedClaimIsMeasured(t *testing.T) {
+func TestClaimIsMeasuredAtItsStopAndAfterItsCleanup(t *testing.T) {
 	withGuard(t, func(t *testing.T, n *testNode, write func(time.Duration, int64, int64, int64)) {
-		before := time.Now()
+		var got []string
+		n.cfg.Remeasure = func(claim types.NamespacedName) {
+			got = append(got, fmt.Sprint(claim.Name, " ", n.pods()[claim.Name].oversize))
+		}
 		write(time.Hour, 100, 0, 0)
-		a, b := types.NamespacedName{Name: "a"}, types.NamespacedName{Name: "b"}
-		if got, want := n.MeasuredSince(a, before), 1<<30+n.a.oversize<<20; got != want {
-			t.Errorf("the stopped claim has %d bytes, want %d", got, want)
-		}
-		if got := n.MeasuredSince(a, time.Now()); got != 0 {
-			t.Errorf("an earlier measurement gives %d bytes, want none", got)
-		}
-		if got := n.MeasuredSince(b, before); got != 0 {
-			t.Errorf("a claim within its size has %d bytes, want none", got)
+		want := []string{fmt.Sprint("a ", n.a.oversize), "a 0"}
+		n.diskFree += n.a.oversize
+		n.a.oversize = 0
+		write(time.Minute, 0, 0, 0)
+		if !slices.Equal(got, want) {
+			t.Errorf("the measurements are %q, want %q", got, want)
 		}
 	})
 }
