@@ -7,6 +7,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
@@ -36,7 +37,7 @@ func (s *volumeBinder) nodesOfStoppedMembers(pod *corev1.Pod) (nodes []string) {
 		member := fmt.Sprintf("%s-%d", set.Name, first+i)
 		for _, prefix := range prefixes {
 			claim := types.NamespacedName{Namespace: pod.Namespace, Name: prefix + member}
-			if node := s.nodeOfUnusedClaim(claim); node != "" {
+			if node := s.nodeOfUnusedClaim(claim, set); node != "" {
 				nodes = append(nodes, node)
 				break
 			}
@@ -56,10 +57,12 @@ func (s *volumeBinder) newClaimPrefixes(pod *corev1.Pod) (prefixes []string) {
 	return prefixes
 }
 
-// nodeOfUnusedClaim returns the only node that can mount a claim, or "". It is also "" if a pod there counts already.
-func (s *volumeBinder) nodeOfUnusedClaim(claim types.NamespacedName) string {
+// nodeOfUnusedClaim returns the only node that can mount a claim, or "". It is also "" if a member uses the claim,
+// because that pod counts already.
+func (s *volumeBinder) nodeOfUnusedClaim(claim types.NamespacedName, set *appsv1.StatefulSet) string {
+	isMember := func(user *corev1.Pod) bool { return podutil.Active(user) && metav1.IsControlledBy(user, set) }
 	volume := s.VolumeOf(claim)
-	if volume == nil || slices.ContainsFunc(s.users(claim), podutil.Active) {
+	if volume == nil || slices.ContainsFunc(s.users(claim), isMember) {
 		return ""
 	}
 	return resource.NodeOfVolume(volume)

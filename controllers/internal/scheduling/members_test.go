@@ -20,9 +20,12 @@ func TestNewVolumeAvoidsTheVolumesOfStoppedMembers(t *testing.T) {
 		// volumes has the nodes of the following members, of which the first few are running.
 		volumes []string
 		running int
+		// isMounted says that a pod outside the set mounts each volume.
+		isMounted bool
 	}{
 		"all are stopped":                 {replicas: 3, volumes: []string{"w1", "w2"}},
 		"one is running":                  {replicas: 3, volumes: []string{"w1", "w2"}, running: 1},
+		"other pods mount the volumes":    {replicas: 3, volumes: []string{"w1", "w2"}, isMounted: true},
 		"the ordinals begin at 100":       {start: 100, replicas: 3, volumes: []string{"w1", "w2"}},
 		"a running member counts once":    {replicas: 6, volumes: []string{"w3", "w1", "w1", "w2", "w2"}, running: 1},
 		"a removed member does not count": {replicas: 3, volumes: []string{"w1", "w2", "w3", "w3"}},
@@ -45,6 +48,11 @@ func TestNewVolumeAvoidsTheVolumesOfStoppedMembers(t *testing.T) {
 				for i, node := range tt.volumes {
 					member := memberOf(set, int(tt.start)+1+i)
 					createBoundClaim(c, "data-"+member.Name, node)
+					if tt.isMounted {
+						reader := plantest.PodWithClaim(fmt.Sprint("reader-", i), "data-"+member.Name)
+						reader.Spec.NodeName = node
+						plantest.Create(c, reader)
+					}
 					if i < tt.running {
 						member.Spec.NodeName = node
 						plantest.Create(c, member)
