@@ -1,15 +1,19 @@
 package attachdetach_test
 
 import (
+	"strconv"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodelifecycle"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/runner"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 func TestFencedVolumeLeavesALostNodeThatIsStillReady(t *testing.T) {
@@ -135,6 +139,61 @@ func TestWriterLeavesANodeThatWasShutDown(t *testing.T) {
 					c.attachedTo("w2")
 				} else if node := plantest.Read(c.Cluster, successor).Spec.NodeName; node != "" {
 					c.T.Errorf("the successor is bound to %s, want it to wait", node)
+				}
+			})
+		})
+	}
+}
+
+// A Node from a backup may say that a volume is unmounted, although its machine has mounted it since.
+func TestWriterLeavesANodeThatWasShutDownAfterARestore(t *testing.T) {
+	for name, tt := range map[string]struct{ isNew, isAnnotated, isUnconfirmed, moves bool }{
+		"a confirmed node":                    {isAnnotated: true, moves: true},
+		"a node that was left out":            {},
+		"a later node":                        {isNew: true, moves: true},
+		"a later node without a confirmation": {isNew: true, isUnconfirmed: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCSI(t, func(c *csiCluster) {
+				time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)))
+				if !tt.isNew {
+					c.addNode("w3")
+				}
+				epoch := fsm.EpochAt(time.Now())
+				if err := c.Store.Rebase(epoch); err != nil {
+					c.T.Fatal(err)
+				}
+				c.Index = index.New(c.Store)
+				c.newLeader()
+				confirm := c.MarkRestored()
+				if !tt.isUnconfirmed {
+					confirm()
+				}
+				time.Sleep(time.Minute)
+				if tt.isNew {
+					c.addNode("w3")
+				}
+				if tt.isAnnotated {
+					plantest.Edit(c.Cluster, plantest.Node("w3"), func(n *corev1.Node) {
+						metav1.SetMetaDataAnnotation(&n.ObjectMeta, wire.AnnotationRestoreEpoch, strconv.FormatUint(epoch, 10))
+					})
+				}
+				c.useDriver(trivialAttacher)
+				c.disk("data", "data")
+				pod := c.user("old", "data", "w3", "")
+				c.attachedTo("w3")
+				c.Heartbeat("w3")
+				time.Sleep(time.Minute)
+				c.Heartbeat("w1", "w2")
+				plantest.Remove(c.Cluster, pod)
+				for range 4 {
+					c.Settle(nodelifecycle.Plan)
+					c.work()
+					c.attacher()
+				}
+				c.attachedTo("")
+				if removed := !c.Exists(pod); removed != tt.moves {
+					c.T.Errorf("the old pod is removed: %v, want %v", removed, tt.moves)
 				}
 			})
 		})

@@ -104,7 +104,7 @@ func (n *pass) releaseCutOff(c *plan.Change, pod *corev1.Pod, node *corev1.Node,
 	}
 	c.Remove(pod)
 	n.RecordEvent(c, pod, plan.Event{Source: evictionEventSource, Reason: "StorageCutOff",
-		Message: "Removing the pod: all its volumes are detached from the lost node " + pod.Spec.NodeName})
+		Message: "Removing the pod: all its volumes are detached from the unreachable node " + pod.Spec.NodeName})
 	n.plan.Add(c)
 }
 

@@ -59,7 +59,7 @@ func (s *Cache) DetachCutsOff(source *corev1.PersistentVolume) bool {
 // IsUnmounted reports whether a node's agent has unmounted a single-node CSI volume, and its grant there has ended.
 // Without an attachment, that agent does not mount the volume again, whatever the driver can enforce.
 func (s *Cache) IsUnmounted(source *corev1.PersistentVolume, node *corev1.Node) bool {
-	isReliable := nodefeature.OwnAgent(node) && IsConfirmed(s.World, node)
+	isReliable := nodefeature.OwnAgent(node) && hasCurrentStatus(s.World, node)
 	isInUse := slices.Contains(node.Status.VolumesInUse, corev1.UniqueVolumeName(index.CSIVolumeName(source)))
 	isGranted := GrantOf(source).Node() == node.Name
 	return isReliable && AllowsOneNode(source) && !isInUse && !isGranted

@@ -3,15 +3,27 @@ package volumeutil
 import (
 	"strconv"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // IsConfirmed reports whether an object is known not to be an outdated one from a backup.
 func IsConfirmed(w *plan.World, obj metav1.Object) bool {
 	return IsCurrentEpoch(w, obj.GetAnnotations()[wire.AnnotationRestoreEpoch])
+}
+
+// hasCurrentStatus reports whether a Node's status is known not to be from a backup. The confirmation annotates only
+// the Nodes that exist, and nobody is asked to confirm a later one.
+func hasCurrentStatus(w *plan.World, node *corev1.Node) bool {
+	if IsConfirmed(w, node) {
+		return true
+	}
+	isNewerThanRestore := fsm.EpochAt(node.CreationTimestamp.Time) > w.View.Epoch()
+	return isNewerThanRestore && !w.View.RestoreUnconfirmed()
 }
 
 // IsCurrentEpoch reports whether no restore has followed the given restore epoch.
