@@ -123,7 +123,8 @@ func (w *writer) changeSome(limit int) {
 	}
 }
 
-// The seed decides all: changes come between passes, at each step of a pass, and between sessions.
+// Changes come between passes, at each step of a pass, and between sessions. The seed decides them, but ext4 lists
+// a directory in another order after each mkfs. So a failure there may need several runs of its seed.
 //
 //gate:slow
 func TestMoveEqualsTheSourceAfterAnyChanges(t *testing.T) {
