@@ -1,24 +1,10 @@
 package fsm
 
-import (
-	"fmt"
-	"time"
-)
+import "fmt"
 
 // EpochBits is how far a restore epoch is shifted in a revision: each new
 // epoch moves the revisions forward by at least 2^36.
 const EpochBits = 36
-
-// epochStart and epochStep turn a time into a restore epoch.
-var epochStart = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-
-const epochStep = 10 * time.Second
-
-// EpochAt returns the lowest epoch that a restore at that time gets. So a time with a higher result than a
-// cluster's epoch is after its restore.
-func EpochAt(t time.Time) uint64 {
-	return uint64(max(t.Sub(epochStart), 0) / epochStep)
-}
 
 // Rebase begins a new restore epoch: the revision of the state and of every
 // object moves forward by 2^36 for each epoch, so that each exceeds all that a

@@ -12,12 +12,21 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
+// epochStart and epochStep turn a time into a restore epoch, see NextEpoch.
+var epochStart = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+
+const epochStep = 10 * time.Second
+
 // NextEpoch is the restore epoch that follows the current one. It is made from the
 // time, so that a restore of the same backup in a later step of 10 seconds gets a higher
 // epoch. If the clock has gone back, it is the current epoch plus one. Revisions
 // have space for such epochs until 2068.
 func NextEpoch(current uint64, now time.Time) uint64 {
-	return max(current+1, fsm.EpochAt(now))
+	next := current + 1
+	if since := now.Sub(epochStart); since > 0 {
+		next = max(next, uint64(since/epochStep))
+	}
+	return next
 }
 
 // Superseded reports whether the server with this ID was left behind when the

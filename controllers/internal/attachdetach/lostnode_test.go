@@ -1,7 +1,6 @@
 package attachdetach_test
 
 import (
-	"strconv"
 	"testing"
 	"time"
 
@@ -13,7 +12,6 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/nodelifecycle"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/runner"
-	"github.com/shepherd-project/shepherd/fsm"
 )
 
 func TestFencedVolumeLeavesALostNodeThatIsStillReady(t *testing.T) {
@@ -150,33 +148,30 @@ func TestWriterLeavesANodeThatWasShutDownAfterARestore(t *testing.T) {
 	for name, tt := range map[string]struct{ isNew, isAnnotated, isUnconfirmed, moves bool }{
 		"a confirmed node":                    {isAnnotated: true, moves: true},
 		"a node that was left out":            {},
+		"an old node without a confirmation":  {isUnconfirmed: true},
 		"a later node":                        {isNew: true, moves: true},
 		"a later node without a confirmation": {isNew: true, isUnconfirmed: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withCSI(t, func(c *csiCluster) {
-				time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)))
+				system := plantest.Create(c.Cluster, plantest.Namespace(metav1.NamespaceSystem))
 				if !tt.isNew {
 					c.addNode("w3")
 				}
-				epoch := fsm.EpochAt(time.Now())
-				if err := c.Store.Rebase(epoch); err != nil {
+				if err := c.Store.Rebase(1); err != nil {
 					c.T.Fatal(err)
 				}
 				c.Index = index.New(c.Store)
 				c.newLeader()
-				confirm := c.MarkRestored()
+				confirmed := map[string]string{wire.AnnotationRestoreEpoch: "1"}
 				if !tt.isUnconfirmed {
-					confirm()
-				}
-				time.Sleep(time.Minute)
-				if tt.isNew {
-					c.addNode("w3")
+					plantest.Edit(c.Cluster, system, func(ns *corev1.Namespace) { ns.Annotations = confirmed })
 				}
 				if tt.isAnnotated {
-					plantest.Edit(c.Cluster, plantest.Node("w3"), func(n *corev1.Node) {
-						metav1.SetMetaDataAnnotation(&n.ObjectMeta, wire.AnnotationRestoreEpoch, strconv.FormatUint(epoch, 10))
-					})
+					plantest.Edit(c.Cluster, plantest.Node("w3"), func(n *corev1.Node) { n.Annotations = confirmed })
+				}
+				if tt.isNew {
+					c.addNode("w3")
 				}
 				c.useDriver(trivialAttacher)
 				c.disk("data", "data")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -16,14 +17,21 @@ func IsConfirmed(w *plan.World, obj metav1.Object) bool {
 	return IsCurrentEpoch(w, obj.GetAnnotations()[wire.AnnotationRestoreEpoch])
 }
 
-// hasCurrentStatus reports whether a Node's status is known not to be from a backup. The confirmation annotates only
-// the Nodes that exist, and nobody is asked to confirm a later one.
+// hasCurrentStatus reports whether a Node's status is known not to be from a backup.
+//
+// The confirmation annotates kube-system and the Nodes that exist, and nobody is asked to confirm a later Node.
+// Revisions prove that a Node is such a later one. Its creation time would not, because clocks can be wrong.
 func hasCurrentStatus(w *plan.World, node *corev1.Node) bool {
 	if IsConfirmed(w, node) {
 		return true
 	}
-	isNewerThanRestore := fsm.EpochAt(node.CreationTimestamp.Time) > w.View.Epoch()
-	return isNewerThanRestore && !w.View.RestoreUnconfirmed()
+	storedSystem := w.View.Get(fsm.Key{Resource: res.Namespaces, Name: metav1.NamespaceSystem})
+	system, found := plan.Decode[*corev1.Namespace](w, storedSystem)
+	if !found || !IsConfirmed(w, system) {
+		return false
+	}
+	storedNode := w.View.Get(plan.KeyOf(node))
+	return storedNode != nil && storedNode.Created > storedSystem.Modified
 }
 
 // IsCurrentEpoch reports whether no restore has followed the given restore epoch.

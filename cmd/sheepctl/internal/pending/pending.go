@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/consensus"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -79,7 +80,7 @@ func unconfirmed(epoch uint64, nodes []corev1.Node) string {
 	}
 	begun := slices.ContainsFunc(nodes, confirmed)
 	return matching(nodes, func(n corev1.Node) bool {
-		return !confirmed(n) && (!begun || fsm.EpochAt(n.CreationTimestamp.Time) <= epoch)
+		return !confirmed(n) && (!begun || consensus.NextEpoch(0, n.CreationTimestamp.Time) <= epoch)
 	})
 }
 
