@@ -49,6 +49,8 @@ type writerGuard struct {
 	watch *claimWatch
 	// held has the free bytes at which each held claim is let go.
 	held map[types.NamespacedName]int64
+	// nextErasure is when restoreReserve tries again.
+	nextErasure time.Time
 }
 
 // claimWatch has the first and the latest measurement of the claims, each with the bytes that were free.
@@ -84,7 +86,7 @@ func (g *writerGuard) check(ctx context.Context) {
 	}
 	if own, elsewhere := g.otherDisk(g.cfg.LocalVolumeDir); elsewhere { // no other monitor looks at that disk
 		space = own
-		g.cfg.DeletedVolumes.Release(ctx, g.cfg.LocalVolumeDir, space.shortfall())
+		g.restoreReserve(ctx, space)
 	}
 	free, reserve := space.Free.Bytes, space.Total.Bytes/diskReserve
 	soon := g.project(free)
@@ -108,6 +110,19 @@ func (g *writerGuard) check(ctx context.Context) {
 	gain := g.cfg.DeletedVolumes.Release(ctx, g.cfg.LocalVolumeDir, need)
 	if canAwaitErasure && gain.Bytes < need.Bytes {
 		g.stopAll(ctx, writers, reserve)
+	}
+}
+
+// restoreReserve erases deleted volumes on the local volumes' own disk. If that fails or is not enough, it pauses,
+// because a nearly full disk is checked many times a second.
+func (g *writerGuard) restoreReserve(ctx context.Context, space DiskSpace) {
+	if time.Now().Before(g.nextErasure) {
+		return
+	}
+	need := space.shortfall()
+	gain := g.cfg.DeletedVolumes.Release(ctx, g.cfg.LocalVolumeDir, need)
+	if gain.Bytes < need.Bytes || gain.Files < need.Files {
+		g.nextErasure = time.Now().Add(idleInterval)
 	}
 }
 

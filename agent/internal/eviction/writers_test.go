@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/agent/host/tree"
 )
 
 // withGuard runs the guard of a node. write lets time pass, in which each running pod adds MiB a second to its claim.
@@ -154,6 +156,26 @@ func TestFastWriterLeavesSpaceOnASmallDisk(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestFailedErasureIsRetriedAfterAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode()
+		g := newWriterGuard(n.Manager)
+		full := DiskSpace{Total: tree.Usage{Bytes: 1000 << 20}}
+		g.restoreReserve(t.Context(), full) // it frees nothing
+		n.deleted = []int64{100, 100}
+		g.restoreReserve(t.Context(), full)
+		if len(n.deleted) != 2 {
+			t.Fatalf("%v are left during the pause, want both", n.deleted)
+		}
+		time.Sleep(idleInterval)
+		g.restoreReserve(t.Context(), full)
+		g.restoreReserve(t.Context(), full) // a success causes no pause
+		if len(n.deleted) > 0 {
+			t.Errorf("%v are left after the pause, want none", n.deleted)
+		}
+	})
 }
 
 func TestHoldEndsWithItsCause(t *testing.T) {

@@ -31,8 +31,6 @@ const (
 	measureTimeout = 20 * time.Second
 	// eraseTimeout is how long the space of a volume that is being erased counts as free.
 	eraseTimeout = time.Minute
-	// retryDelay follows a failed request, because a nearly full disk is checked many times a second.
-	retryDelay   = time.Second
 	pollInterval = 100 * time.Millisecond
 )
 
@@ -60,8 +58,6 @@ type Reclaimer struct {
 	mu sync.Mutex
 	// erasing has the volumes that Release has deleted, and whose data may still be there.
 	erasing map[types.UID]erasure
-	// retryAt is when Release may send its next request.
-	retryAt time.Time
 }
 
 type erasure struct {
@@ -120,9 +116,6 @@ func (r *Reclaimer) Release(ctx context.Context, dir string, need tree.Usage) (g
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	gain = r.pendingLocked(dir)
-	if time.Now().Before(r.retryAt) {
-		return gain
-	}
 	for _, c := range r.candidates(dir) {
 		if covers(gain, need) {
 			break
@@ -136,7 +129,6 @@ func (r *Reclaimer) Release(ctx context.Context, dir string, need tree.Usage) (g
 		}
 		if err := r.erase(ctx, c); err != nil {
 			r.cfg.Logger.Warn("cannot erase a deleted volume to free disk space", "volume", c.Name, "error", err)
-			r.retryAt = time.Now().Add(retryDelay)
 			break // a newer one must not go in its place
 		}
 		r.erasing[c.UID] = erasure{c.store, used, time.Now()}

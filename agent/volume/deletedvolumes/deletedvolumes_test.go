@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -105,23 +104,4 @@ func TestRefusedDeletionFreesNothing(t *testing.T) {
 	if gain := n.Release(t.Context(), n.dir, tree.Usage{Bytes: 1}); gain != (tree.Usage{}) || len(n.events) > 0 {
 		t.Errorf("the gain is %+v with the events %q, want none", gain, n.events)
 	}
-}
-
-func TestFailedDeletionIsRetriedAfterADelay(t *testing.T) {
-	n := newNode(t)
-	synctest.Test(t, func(t *testing.T) {
-		need := tree.Usage{Bytes: 1}
-		n.refusal = errors.New("connection refused")
-		n.Release(t.Context(), n.dir, need)
-		n.refusal = nil
-		n.Release(t.Context(), n.dir, need)
-		if len(n.deleted) > 0 {
-			t.Fatalf("erased %q at once, want a delay", n.deleted)
-		}
-		time.Sleep(retryDelay)
-		n.Release(t.Context(), n.dir, need)
-		if !slices.Equal(n.deleted, []string{"old"}) {
-			t.Errorf("erased %q after the delay, want the oldest", n.deleted)
-		}
-	})
 }
