@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,6 +18,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // readyNode is one whose agent is waited for.
@@ -76,6 +79,8 @@ func startAgentAt(t testing.TB, streams *Streams, node, ip string, handler http.
 		<-served
 		<-held
 	})
+	// A request for usage does not wait for an agent.
+	testenv.Until(t, "the agent has a session", func() bool { return slices.Contains(streams.Nodes(), node) })
 	return session
 }
 
