@@ -60,16 +60,18 @@ func fill(t *testing.T, s *testServer) string {
 	return path
 }
 
-// fillUntilFelt writes until the server says once more that there is no space.
+// fillUntilFelt writes until the server says once more that its log has no space. Its other files may lack
+// space sooner, because the log has free pages.
 func fillUntilFelt(t *testing.T, via, sick *testServer, prefix string) {
 	t.Helper()
-	n, before := 0, strings.Count(sick.out.String(), noSpace)
+	const logIsFull = "raft.db: " + noSpace
+	n, before := 0, strings.Count(sick.out.String(), logIsFull)
 	eventually(t, 40*time.Second, "the full disk is not felt", func() error {
 		n++
 		if res, body, err := via.postLarge(fmt.Sprintf("%s-%d", prefix, n)); err != nil || res.StatusCode != http.StatusCreated {
 			return fmt.Errorf("%v %s", err, body)
 		}
-		if strings.Count(sick.out.String(), noSpace) == before {
+		if strings.Count(sick.out.String(), logIsFull) == before {
 			return errors.New("no word of it")
 		}
 		return nil
