@@ -48,6 +48,7 @@ metadata: {name: cron}
 spec:
   schedule: "* * * * *"
   concurrencyPolicy: Forbid
+  suspend: true
   jobTemplate:
     spec:
       template:
@@ -86,7 +87,9 @@ func TestSingleWritersWaitForTheirNode(t *testing.T) {
 	l.p.apply(t, strings.NewReplacer("DIR", c.dir, "SHARED", `{cluster-autoscaler.kubernetes.io/safe-to-evict: "true"}`,
 		"WRITER", "terminationGracePeriodSeconds: 1, containers: [{name: db, image: "+toolsRef+
 			", args: [database, /data/log, /data/acks], volumeMounts: [{name: data, mountPath: /data}]}]").Replace(singleWriters))
+	// Forbid does not hold back a Job that is created by hand, so the schedule begins only after that one.
 	l.p.run(t, "create", "job", "first", "--from=cronjob/cron")
+	l.p.run(t, "patch", "cronjob", "cron", "--type=merge", "-p", `{"spec":{"suspend":false}}`)
 	original := l.awaitWriters(t, "w1")["hostpath"]
 	l.p.run(t, "uncordon", "w2")
 	for _, cost := range []string{"If machine w1 is lost", "its pod waits for the machine", "allows a single writer", "forbids concurrent runs"} {
