@@ -52,12 +52,20 @@ func (p *peak) add(length time.Duration, now time.Time, halfLife time.Duration) 
 // recentDelays is a ring of the last delays.
 type recentDelays struct {
 	lengths [recentCount]time.Duration
-	next    int
+	last    int       // the index of the newest
+	endedAt time.Time // of the first delay that was recorded there
 }
 
-func (r *recentDelays) add(length time.Duration) {
-	r.lengths[r.next] = length
-	r.next = (r.next + 1) % recentCount
+// add records a delay that ends now. One pause delays all the pings that are sent during it, so a delay that
+// overlaps the last one is merged with it. That does not move endedAt, or all pings on a long link would merge.
+func (r *recentDelays) add(length time.Duration, now time.Time) {
+	if begun := now.Add(-length); begun.Before(r.endedAt) {
+		r.lengths[r.last] = max(r.lengths[r.last], length)
+		return
+	}
+	r.last = (r.last + 1) % recentCount
+	r.lengths[r.last] = length
+	r.endedAt = now
 }
 
 // recurring returns the longest delay that recurs.
@@ -73,7 +81,7 @@ func (d *Detector) recordDelayLocked(p *monitor, delay time.Duration, now time.T
 	if delay >= d.cfg.Timeout {
 		return
 	}
-	p.recent.add(delay)
+	p.recent.add(delay, now)
 	p.jitter.add(delay, now, jitterHalfLife)
 	if now.Sub(p.connectedAt) >= warmup {
 		d.stalls.add(delay, now, stallHalfLife)
@@ -85,9 +93,15 @@ func (d *Detector) promptLocked(p *monitor, now time.Time) bool {
 	return d.timeout() == d.cfg.Timeout && promptMargin*p.jitter.faded(now, jitterHalfLife) < d.cfg.Timeout
 }
 
-// lateAtLocked is when the unanswered ping will have taken longer than usual.
+// lateAtLocked is when the unanswered ping will have taken longer than usual. That ends the idle state, so the
+// longest recent delay counts as usual. But it also makes the other followers ping the leader, which a failover
+// needs. So while requests wait, only delays that recur count as usual.
 func (d *Detector) lateAtLocked(p *monitor, now time.Time) time.Time {
-	return p.askedAt.Add(max(d.cfg.PingInterval/5, p.jitter.faded(now, jitterHalfLife)*3/2))
+	usual := p.jitter.faded(now, jitterHalfLife)
+	if d.waiting.Load() > 0 {
+		usual = min(usual, p.recent.recurring())
+	}
+	return p.askedAt.Add(max(d.cfg.PingInterval/5, usual*3/2))
 }
 
 // overdueAtLocked is when the leader will be overdue, unless something comes from it.
