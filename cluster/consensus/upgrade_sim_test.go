@@ -174,6 +174,7 @@ func TestOldJoinerIsRefused(t *testing.T) {
 			t.Fatalf("%v; %d members", err, len(n.servers()))
 		}
 		c.crash(joiner)
+		synctest.Wait() // the leader's link sees the reset
 		joiner.level.Store(3)
 		c.start(joiner, false)
 		if err := n.AddServer(t.Context(), joiner.id, joiner.addr); err != nil {
