@@ -80,8 +80,12 @@ func (e *elector) updateLoss(l *leadership) {
 		}
 		e.log.Info("the loss of the leader is over", "leader", e.loss.ID, "term", e.loss.Term, "reason", reason,
 			"after", time.Since(e.loss.Since).Round(time.Millisecond))
-		if l.term > e.loss.Term && e.loss.Incarnation != "" && e.detector.View().Incarnation(raft.ServerID(e.loss.ID)) == e.loss.Incarnation {
+		isBack := e.loss.Incarnation != "" && e.detector.View().Incarnation(raft.ServerID(e.loss.ID)) == e.loss.Incarnation
+		switch {
+		case l.term > e.loss.Term && isBack:
 			e.timeouts.ObserveNeedlessElection()
+		case l.term > e.loss.Term && l.leader != "":
+			e.timeouts.ObserveHelpfulElection()
 		}
 		if l.leader != "" && l.term == e.loss.Term {
 			e.terms.Blame(l.term, termlog.Unknown) // it is back

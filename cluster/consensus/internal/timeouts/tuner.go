@@ -96,6 +96,12 @@ func (t *Tuner) ObserveNeedlessElection() {
 	t.update(func(now time.Time) { t.delays.raise(2*t.scale.Load(), now) })
 }
 
+// ObserveHelpfulElection records that a leader was replaced while it was silent. Its responses may
+// still arrive, and their delay does not count.
+func (t *Tuner) ObserveHelpfulElection() {
+	t.update(func(now time.Time) { t.delays.discard(now, now) })
+}
+
 // ObserveWrite records how long a write to the log or of a vote took.
 func (t *Tuner) ObserveWrite(took time.Duration) {
 	t.update(func(time.Time) { t.disks.observe(&t.disks.writes, took) })

@@ -46,6 +46,19 @@ func TestScale(t *testing.T) {
 				t.ObserveDelay(time.Second) // one goroutine resumes after Raft's
 			}
 		}, 1},
+		{"late responses of replaced leaders", func(t *Tuner) {
+			for range 3 {
+				time.Sleep(time.Second)
+				t.ObserveHelpfulElection()
+				time.Sleep(10 * ms)
+				t.ObserveDelay(200 * ms)
+			}
+		}, 1},
+		{"delays before and after a helpful election", func(t *Tuner) {
+			pause(t, 200*ms)
+			t.ObserveHelpfulElection()
+			pause(t, 200*ms)
+		}, 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
