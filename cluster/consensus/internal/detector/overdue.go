@@ -53,11 +53,12 @@ func (p *peak) add(length time.Duration, now time.Time, halfLife time.Duration) 
 type recentDelays struct {
 	lengths [recentCount]time.Duration
 	last    int       // the index of the newest
-	endedAt time.Time // of the first delay that was recorded there
+	endedAt time.Time // of the first delay in lengths[last]
 }
 
 // add records a delay that ends now. One pause delays all the pings that are sent during it, so a delay that
-// overlaps the last one is merged with it. That does not move endedAt, or all pings on a long link would merge.
+// overlaps the last one is merged with it. Merging does not move endedAt. Otherwise all pings on a long link
+// would merge.
 func (r *recentDelays) add(length time.Duration, now time.Time) {
 	if begun := now.Add(-length); begun.Before(r.endedAt) {
 		r.lengths[r.last] = max(r.lengths[r.last], length)
@@ -93,9 +94,9 @@ func (d *Detector) promptLocked(p *monitor, now time.Time) bool {
 	return d.timeout() == d.cfg.Timeout && promptMargin*p.jitter.faded(now, jitterHalfLife) < d.cfg.Timeout
 }
 
-// lateAtLocked is when the unanswered ping will have taken longer than usual. That ends the idle state, so the
-// longest recent delay counts as usual. But it also makes the other followers ping the leader, which a failover
-// needs. So while requests wait, only delays that recur count as usual.
+// lateAtLocked is when the unanswered ping will have taken longer than usual. A late response ends the idle
+// state, so the longest recent delay counts as usual. But a failover needs the other followers' pings, which begin
+// when the leader is late. So while requests wait, only delays that recur count as usual.
 func (d *Detector) lateAtLocked(p *monitor, now time.Time) time.Time {
 	usual := p.jitter.faded(now, jitterHalfLife)
 	if d.waiting.Load() > 0 {

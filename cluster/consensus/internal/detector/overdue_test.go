@@ -8,7 +8,7 @@ import (
 // span is a delay, with its start and its end in milliseconds.
 type span struct{ from, to time.Duration }
 
-// TestLimitsAfterDelays: only separate delays recur. A single one keeps the detector idle during the next,
+// TestLimitsAfterDelays: only separate delays recur. A single one keeps the detector idle during the next delay,
 // but does not postpone the other followers' pings while a request waits.
 func TestLimitsAfterDelays(t *testing.T) {
 	t.Parallel()

@@ -96,8 +96,8 @@ func (t *Tuner) ObserveNeedlessElection() {
 	t.update(func(now time.Time) { t.delays.raise(2*t.scale.Load(), now) })
 }
 
-// ObserveHelpfulElection records that a leader was replaced while it was silent. Its responses may
-// still arrive, and their delay does not count.
+// ObserveHelpfulElection records that a lost leader was replaced before it was back. Its responses may
+// still arrive, so the delays in progress do not count.
 func (t *Tuner) ObserveHelpfulElection() {
 	t.update(func(now time.Time) { t.delays.discard(now, now) })
 }
