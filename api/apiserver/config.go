@@ -92,8 +92,6 @@ type Config struct {
 	NodeUsage func(node string) *wire.NodeUsage
 	// CheckSite serves siteprobe.BackendPath. It may be nil.
 	CheckSite func(context.Context, routetable.RouteHost) (routetable.CheckResult, error)
-	// CheckUpgraded returns an error that names a server of the last release. It may be nil.
-	CheckUpgraded func(context.Context) error
 	// Audit records audit events. It may be nil.
 	Audit interface {
 		Record(e *audit.Event, sender string)

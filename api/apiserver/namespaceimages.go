@@ -62,11 +62,6 @@ func (s *Server) handleNamespaceImages(w http.ResponseWriter, r *http.Request, i
 	}); err != nil {
 		return nil, err
 	}
-	if s.cfg.CheckUpgraded != nil {
-		if err := s.cfg.CheckUpgraded(r.Context()); err != nil {
-			return nil, apierrors.NewBadRequest("a namespace can import images once all servers are upgraded: " + err.Error())
-		}
-	}
 	switch step {
 	case imported.StepPlan:
 		return s.namespaceImages.Plan(r.Context(), view, namespace, release)

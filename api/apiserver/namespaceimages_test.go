@@ -1,8 +1,6 @@
 package apiserver
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -51,14 +49,6 @@ func TestImagesOfANamespaceNeedItsRole(t *testing.T) {
 	f.want(f.do("POST", imports.PathChange, "", "{}"), 405, "")
 }
 
-func TestImportIntoANamespaceWaitsForTheUpgrade(t *testing.T) {
-	t.Parallel()
-	f := newFixture(t, func(c *Config) {
-		c.CheckUpgraded = func(context.Context) error { return errors.New("server b is older") }
-	})
-	f.want(f.do("POST", "/api/v1/namespaces/default/images?step=plan", "", "{}"), 400, "server b is older")
-}
-
 func TestPodCannotNameImagesOfAnotherNamespace(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -78,10 +68,6 @@ func TestPodCannotNameImagesOfAnotherNamespace(t *testing.T) {
 			f.want(create(fmt.Sprintf(spec, image)), 403, "is not of namespace default")
 		}
 	}
-	older := readyNode("older", nil)
-	older.Status.NodeInfo.ContainerRuntimeVersion = "shepherd://0.10.0"
-	f.put(older)
-	f.want(create(own+`,"nodeName":"older"`), 403, "NamespaceImages")
 	f.want(create(own), 201, "")
 	for path, field := range map[string]string{"/p": "containers", "/p/ephemeralcontainers": "ephemeralContainers"} {
 		patch := fmt.Sprintf(`{"spec":{%q:[{"name":%q,"image":%q}]}}`, field, field[:1], foreign[0])

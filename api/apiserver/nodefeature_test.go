@@ -37,7 +37,7 @@ func TestPodsNeedNodeFeatures(t *testing.T) {
 
 func TestOutdatedAgentKeepsItsPodsAndGetsNoOthers(t *testing.T) {
 	t.Parallel()
-	const pods, refusal = "/api/v1/namespaces/default/pods", "node old gets no new pods, because it has an agent older than v0.10.0"
+	const pods, refusal = "/api/v1/namespaces/default/pods", "node old gets no new pods, because it has an agent older than v0.11.0"
 	f := newFixture(t)
 	create := func(name, node string) reply {
 		return f.do("POST", pods, codec.TypeJSON, object(name, fmt.Sprintf(`"spec":{"nodeName":%q,"containers":[{"name":"c","image":"i"}]}`, node)))

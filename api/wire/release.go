@@ -15,13 +15,13 @@ import (
 )
 
 // nextRelease is the release that this tree leads up to. Raise it in the first commit after a release.
-const nextRelease = "v0.11.0"
+const nextRelease = "v0.12.0"
 
 // LastRelease is the only earlier release that can run in one cluster with this build.
-const LastRelease = "v0.10.0"
+const LastRelease = "v0.11.0"
 
 // oldestSupported is what the programs of LastRelease report if they were built without its tag.
-const oldestSupported = LastRelease + "-0.20270105102457"
+const oldestSupported = LastRelease + "-0.20270109021554"
 
 // Supported reports whether a program with this version can run in one cluster with this build.
 // The version has the form of Release.String. The first releases report none, so any other text is too old.
@@ -45,8 +45,8 @@ var linkedVersion, linkedCheckout string
 
 // Release identifies the source that a program was built from.
 type Release struct {
-	// Version is a tag such as v0.11.0. An earlier commit without a tag has v0.11.0-0.TIME, which
-	// sorts below that release and above all earlier builds. Source without a commit has v0.11.0-0.
+	// Version is a tag such as v0.12.0. An earlier commit without a tag has v0.12.0-0.TIME, which
+	// sorts below that release and above all earlier builds. Source without a commit has v0.12.0-0.
 	Version string
 	// Commit is empty if Go recorded none, as after `go install` of a tag.
 	Commit string
@@ -94,7 +94,7 @@ func releaseOf(module, commit string) Release {
 		return r
 	}
 	r.Version, r.Commit = nextRelease+"-0."+m[2], cmp.Or(commit, m[3])
-	// Go derives its pseudo-version from the latest tag. That counts if it is higher, as after v0.11.0-rc.1.
+	// Go derives its pseudo-version from the latest tag. That counts if it is higher, as after v0.12.0-rc.1.
 	if tagged, err := semver.ParseSemantic(m[1]); err == nil && tagged.GreaterThan(semver.MustParseSemantic(r.Version)) {
 		r.Version = m[1]
 	}

@@ -34,12 +34,13 @@ func TestSupportedBeginsWithTheLastRelease(t *testing.T) {
 		"":                                 false,
 		"v1.37.0+shepherd":                 false,
 		"v0.9.0-0.20270104175050+61c4a64":  false,
-		"v0.9.0":                           false,
-		"v0.10.0-0":                        false,
-		"v0.10.0-0.20270105102456+0123456": false,
-		"v0.10.0-0.20270105102457+73b41a8": true,
-		"v0.10.0+73b41a8.dirty":            true,
-		"v0.10.1":                          true,
+		"v0.10.0-0.20270105102457+73b41a8": false,
+		"v0.10.0":                          false,
+		"v0.11.0-0":                        false,
+		"v0.11.0-0.20270109021553+0123456": false,
+		"v0.11.0-0.20270109021554+4236035": true,
+		"v0.11.0+4236035.dirty":            true,
+		"v0.11.1":                          true,
 		releaseOf("", "").String():         true,
 		ThisRelease().String():             true,
 	} {
@@ -68,6 +69,8 @@ func TestLaterBuildsSortHigher(t *testing.T) {
 		"v0.9.0",
 		"v0.10.0-0.20270105102457+73b41a8", // and those of v0.10.0
 		"v0.10.0",
+		"v0.11.0-0.20270109021554+4236035", // and those of v0.11.0
+		"v0.11.0",
 		releaseOf("", "").String(),
 		releaseOf("v0.0.0-20261226000000-abcdef012345", "").String(),
 		releaseOf("v0.3.1-0.20261227000000-abcdef012345+dirty", "").String(),

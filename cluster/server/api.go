@@ -101,7 +101,6 @@ func (srv *instance) startAPI() (err error) {
 		return err
 	}
 	cfg.Reports = health.Reports(srv.monitor, srv.recorder)
-	cfg.CheckUpgraded = srv.checkUpgraded
 	cfg.Paths, cfg.PauseReads = srv.rbacPaths(), port.PauseReads
 	if err := srv.deriveKeys(); err != nil {
 		return err

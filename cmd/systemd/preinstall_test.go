@@ -44,9 +44,9 @@ func preinstall(t *testing.T, installed string, members ...wire.Member) (out str
 
 func TestPreinstallAgreesWithTheCommands(t *testing.T) {
 	for _, version := range []string{
-		"v1.37.0+shepherd", "v0.1.0-0.20261225204751+0960cd4", "v0.9.0", "v0.9.0-0.20270104175050+61c4a64",
-		"v0.10.0-0", "v0.10.0-0+0123456", "v0.10.0-0.20270105102456+0123456", "v0.10.0-0.20270105102457+73b41a8",
-		"v0.10.0-rc.1", "v0.10.0", "v0.10.0+73b41a8.dirty", "v0.10.1", "v1.0.0", wire.LastRelease, wire.ThisRelease().String(),
+		"v1.37.0+shepherd", "v0.1.0-0.20261225204751+0960cd4", "v0.9.0", "v0.10.0", "v0.10.0-0.20270105102457+73b41a8",
+		"v0.11.0-0", "v0.11.0-0+0123456", "v0.11.0-0.20270109021553+0123456", "v0.11.0-0.20270109021554+4236035",
+		"v0.11.0-rc.1", "v0.11.0", "v0.11.0+4236035.dirty", "v0.11.1", "v1.0.0", wire.LastRelease, wire.ThisRelease().String(),
 	} {
 		refusal := support.CheckServer("b", support.VersionIn("shepherd "+version))
 		if out, passed := preinstall(t, version); passed != (refusal == nil) {

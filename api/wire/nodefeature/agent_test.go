@@ -12,10 +12,10 @@ func TestKindsOfAgents(t *testing.T) {
 	for reported, want := range map[string]kind{
 		"shepherd://1.37.2+shepherd":                 outdated, // v0.1.0 and v0.2.0
 		"shepherd://0.3.0-0":                         outdated,
-		"shepherd://0.9.0-0.20270104175050+61c4a64":  outdated,
+		"shepherd://0.10.0-0.20270105102457+73b41a8": outdated,
 		"shepherd://0.9.0+61c4a64.dirty":             outdated,
-		"shepherd://0.10.0-0.20270105102457+73b41a8": supported,
-		"shepherd://0.10.0+73b41a8":                  supported,
+		"shepherd://0.11.0-0.20270109021554+4236035": supported,
+		"shepherd://0.11.0+4236035":                  supported,
 		"shepherd://1.0.0":                           supported,
 		"shepherd://simulated":                       supported,
 		RuntimeVersion():                             supported,

@@ -11,7 +11,7 @@ func TestOutdatedMachinesFailTheVersion(t *testing.T) {
 	s := healthy()
 	s.Nodes[0].Status.NodeInfo.ContainerRuntimeVersion = "shepherd://1.37.2+shepherd"
 	s.Responses["node/w0"].Err = ErrOlder
-	s.Nodes[1].Status.NodeInfo.ContainerRuntimeVersion = "shepherd://0.10.0-0.20270105102457+73b41a8"
+	s.Nodes[1].Status.NodeInfo.ContainerRuntimeVersion = "shepherd://0.11.0-0.20270109021554+4236035"
 	for i, version := range []string{wire.LastRelease, "v0.9.0+61c4a64", ""} {
 		s.Status.Members[i].Version, s.Status.Members[i].MaxLevel = version, 1
 	}

@@ -49,7 +49,7 @@ func CheckServer(name, version string) error {
 		version = Unnumbered
 	}
 	return fmt.Errorf("server %s has %s, but this release needs %s or newer. "+
-		"Go through %[3]s: its sheepctl and its installers accept every earlier release, so use them until all servers run %[3]s",
+		"Go through %[3]s: use its sheepctl and its installers until all servers run %[3]s",
 		name, version, wire.LastRelease)
 }
 
@@ -73,5 +73,5 @@ func CheckSource(version string) error {
 		return nil
 	}
 	return fmt.Errorf("the programs to install are of %s, but this sheepctl installs only %s or newer. "+
-		"Check --from, or go through %[2]s: its sheepctl installs earlier releases", version, wire.LastRelease)
+		"Check --from, or go through %[2]s: its sheepctl installs the release before it", version, wire.LastRelease)
 }

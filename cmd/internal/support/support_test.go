@@ -15,9 +15,9 @@ func TestOutputOfEachRelease(t *testing.T) {
 	}{
 		{"shepherd v1.37.0+shepherd (go1.26.8, linux/amd64)\n", Unnumbered, false},
 		{"shepherd v0.1.0-0.20261225204751+0960cd4 (Kubernetes API 1.37, go1.26.8, linux/amd64)\n", "v0.1.0-0.20261225204751+0960cd4", false},
-		{"shepherd v0.9.0 (Kubernetes API 1.37, go1.26.8, linux/amd64)\n", "v0.9.0", false},
-		{"shepherd v0.10.0-0.20270105102457+73b41a8 (Kubernetes API 1.37)\n", "v0.10.0-0.20270105102457+73b41a8", true},
-		{"shepherd v0.10.0 (Kubernetes API 1.37)\n", "v0.10.0", true},
+		{"shepherd v0.10.0 (Kubernetes API 1.37, go1.26.8, linux/amd64)\n", "v0.10.0", false},
+		{"shepherd v0.11.0-0.20270109021554+4236035 (Kubernetes API 1.38)\n", "v0.11.0-0.20270109021554+4236035", true},
+		{"shepherd v0.11.0 (Kubernetes API 1.38)\n", "v0.11.0", true},
 		{"shepherd " + wire.ThisRelease().String(), wire.ThisRelease().String(), true},
 		{"Usage: shepherd [OPTIONS...]", "", false},
 		{"", "", false},
@@ -41,8 +41,8 @@ func TestVersionInKubernetes(t *testing.T) {
 	if got := VersionInKubernetes("v1.37.0+shepherd"); got != Unnumbered {
 		t.Errorf("the first releases have %q", got)
 	}
-	for _, version := range []string{"v0.9.0", "v0.10.0-0", "v0.10.0-0.20270105102457", "v0.10.0"} {
-		for _, commit := range []string{"", "73b41a8", "0123456"} {
+	for _, version := range []string{"v0.9.0", "v0.11.0-0", "v0.11.0-0.20270109021554", "v0.11.0"} {
+		for _, commit := range []string{"", "4236035", "0123456"} {
 			gitVersion := wire.Release{Version: version, Commit: commit}.Kubernetes().GitVersion
 			if got := VersionInKubernetes(gitVersion); got != version {
 				t.Errorf("%s has the version %q, want %q", gitVersion, got, version)

@@ -84,7 +84,7 @@ func TestDaemonSets(t *testing.T) {
 			wantWhere(c, "w1 keeps its pod, and that of w4 waits", ":v2 w1:v1 w2:v2 w3:v2")
 			for _, pod := range c.ActivePods("default") {
 				why := podutil.Condition(pod, corev1.PodScheduled).Message
-				if pod.Spec.NodeName == "" && !strings.Contains(why, "1 node(s) had an agent older than v0.10.0: run `sheepctl cluster upgrade`") {
+				if pod.Spec.NodeName == "" && !strings.Contains(why, "1 node(s) had an agent older than v0.11.0: run `sheepctl cluster upgrade`") {
 					t.Errorf("the pod of w4 says %q", why)
 				}
 			}

@@ -209,7 +209,7 @@ func TestClaimsOnNodesThatOthersRun(t *testing.T) {
 		if got := place(c, plantest.Create(c, plantest.PodWithClaim("of-share", "share"))); got != "n1" {
 			t.Errorf("with a volume that is there: %q", got)
 		}
-		const want = "0/2 nodes are available: 1 node(s) had an agent older than v0.10.0: run `sheepctl cluster upgrade`, 1 node(s) were " +
+		const want = "0/2 nodes are available: 1 node(s) had an agent older than v0.11.0: run `sheepctl cluster upgrade`, 1 node(s) were " +
 			"run by another agent, which cannot provision volumes of shepherd.io/local."
 		if got := place(c, plantest.Create(c, plantest.PodWithClaim("of-disk", "disk"))); got != want {
 			t.Errorf("with a volume that nobody makes:\n%q, want\n%q", got, want)
