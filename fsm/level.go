@@ -69,7 +69,7 @@ func checkLevel(events []Event, max uint8) error {
 }
 
 // checkRestored is checkLevel for a whole state.
-func checkRestored(objects *objectTree, max uint8) error {
+func checkRestored(objects objectTree, max uint8) error {
 	if o, ok := objects.Get(&Object{Key: LevelKey}); ok {
 		return checkLevel([]Event{{Object: o}}, max)
 	}

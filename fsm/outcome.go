@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"strings"
-
-	"github.com/tidwall/btree"
 )
 
 // Outcome is what an applied request did.
@@ -19,13 +17,6 @@ type Outcome struct {
 type outcomeEntry struct {
 	id      RequestID
 	outcome Outcome
-}
-
-type outcomeTree = btree.BTreeG[*outcomeEntry]
-
-func newOutcomeTree() *outcomeTree {
-	return btree.NewBTreeGOptions(func(a, b *outcomeEntry) bool { return a.id.compare(&b.id) < 0 },
-		btree.Options{NoLocks: true, Degree: 16})
 }
 
 // compare orders IDs by their base revision first: what is recorded and what is
@@ -62,7 +53,7 @@ func (o *Object) cost() int {
 // request is either in the table, or was born before the horizon, and apply refuses such an ID. So
 // forgetting an outcome can refuse a request that was never applied, but can never repeat one.
 type outcomes struct {
-	tree  *outcomeTree
+	tree  outcomeTree
 	queue []*outcomeEntry // oldest first, from head on
 	head  int
 	bytes int

@@ -145,13 +145,13 @@ func (w *snapshotWriter) record(kind byte, payload []byte) {
 }
 
 // readSnapshot reads and checks a whole snapshot.
-func readSnapshot(r io.Reader) (*objectTree, outcomes, View, error) {
+func readSnapshot(r io.Reader) (objectTree, outcomes, View, error) {
 	d := &snapshotReader{
 		r: bufio.NewReaderSize(r, 1<<16), sum: crc32.New(castagnoli),
 		objects: newObjectTree(), outcomes: outcomes{tree: newOutcomeTree()}, decoder: make(decoder),
 	}
 	if err := d.read(); err != nil {
-		return nil, outcomes{}, View{}, err
+		return objectTree{}, outcomes{}, View{}, err
 	}
 	return d.objects, d.outcomes, d.meta, nil
 }
@@ -159,7 +159,7 @@ func readSnapshot(r io.Reader) (*objectTree, outcomes, View, error) {
 type snapshotReader struct {
 	r        *bufio.Reader
 	sum      hash.Hash32
-	objects  *objectTree
+	objects  objectTree
 	outcomes outcomes
 	meta     View
 	decoder  decoder

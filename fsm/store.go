@@ -58,7 +58,7 @@ type Store struct {
 	cfg Config
 
 	// Owned by Raft's apply goroutine.
-	objects  *objectTree
+	objects  objectTree
 	outcomes outcomes
 	next     View   // the state being built; its trees are unset
 	probe    Object // what get looks for; a new one each time would be garbage
@@ -94,7 +94,7 @@ func New(cfg Config) *Store {
 }
 
 // reset puts the state in place and publishes it; the ring starts anew.
-func (s *Store) reset(objects *objectTree, out outcomes, meta View) {
+func (s *Store) reset(objects objectTree, out outcomes, meta View) {
 	s.objects, s.outcomes, s.next = objects, out, meta
 	v, d := s.freeze(), s.digest()
 	s.mu.Lock()

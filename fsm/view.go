@@ -4,22 +4,13 @@ import (
 	"iter"
 	"sync"
 	"time"
-
-	"github.com/tidwall/btree"
 )
-
-type objectTree = btree.BTreeG[*Object]
-
-func newObjectTree() *objectTree {
-	return btree.NewBTreeGOptions(func(a, b *Object) bool { return a.Key.compare(&b.Key) < 0 },
-		btree.Options{NoLocks: true, Degree: 16})
-}
 
 // View is the state at one revision. It is immutable and safe for concurrent
 // use; holding it keeps the memory of its objects.
 type View struct {
-	objects  *objectTree
-	outcomes *outcomeTree
+	objects  objectTree
+	outcomes outcomeTree
 	revision uint64
 	index    uint64
 	term     uint64

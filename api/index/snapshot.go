@@ -4,16 +4,14 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/tidwall/btree"
-
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
 // Snapshot is the index of one view. It is immutable and safe for concurrent use.
 type Snapshot struct {
 	view     *fsm.View
-	postings *btree.BTreeG[posting]
-	counters *btree.BTreeG[counter]
+	postings postingTree
+	counters counterTree
 }
 
 // View is the state that the snapshot indexes.

@@ -3,8 +3,6 @@ package index
 import (
 	"slices"
 
-	"github.com/tidwall/btree"
-
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -35,29 +33,14 @@ type entry struct {
 
 // writer changes the trees. It is for one goroutine at a time.
 type writer struct {
-	postings *btree.BTreeG[posting]
-	counters *btree.BTreeG[counter]
+	postings postingTree
+	counters counterTree
 	entries  map[Term]*entry // by the hash of the key
 	shapes   map[Term]*shape
 }
 
 func newWriter() *writer {
-	options := btree.Options{NoLocks: true, Degree: 12}
-	return &writer{
-		postings: btree.NewBTreeGOptions(func(a, b posting) bool {
-			if a.term != b.term {
-				return a.term.compare(b.term) < 0
-			}
-			return a.key.Compare(*b.key) < 0
-		}, options),
-		counters: btree.NewBTreeGOptions(func(a, b counter) bool {
-			if a.group != b.group {
-				return a.group.compare(b.group) < 0
-			}
-			return a.class < b.class
-		}, options),
-		entries: map[Term]*entry{}, shapes: map[Term]*shape{},
-	}
+	return &writer{postings: newPostingTree(), counters: newCounterTree(), entries: map[Term]*entry{}, shapes: map[Term]*shape{}}
 }
 
 func (w *writer) snapshot(view *fsm.View) *Snapshot {
