@@ -135,10 +135,6 @@ func (r *caRotation) post(ctx context.Context, path string, in, out any) error {
 			r.urls[0], r.urls[i] = url, r.urls[0]
 			return nil
 		}
-		if apiclient.IsUnknownPath(err) {
-			return fmt.Errorf("%w: the release of the server at %s cannot replace the CA: run `sheepctl cluster upgrade` first",
-				join.ErrRefused, url)
-		}
 		response, responded := errors.AsType[*apiclient.ResponseError](err)
 		if responded && slices.Contains([]int{http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden}, response.Status) {
 			return fmt.Errorf("%w: %w", join.ErrRefused, err)

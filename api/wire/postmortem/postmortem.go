@@ -40,7 +40,7 @@ type List struct {
 	// Unavailable are the nodes whose pods are missing from the list.
 	Unavailable []Unavailable `json:"unavailable,omitempty"`
 	// With ParamSince, Pods is empty. An agent then sets HasLines if it has lines or gaps, and the server lists
-	// those nodes in Nodes. Nodes is absent only in the response of a server of v0.10.0.
+	// those nodes in Nodes. The sheepctl of v0.11.0 needs that list even if it is empty.
 	HasLines bool     `json:"hasLines,omitempty"`
 	Nodes    []string `json:"nodes,omitzero"`
 }

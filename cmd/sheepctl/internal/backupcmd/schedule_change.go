@@ -123,7 +123,7 @@ func reportSaved(ctx context.Context, c *apiclient.Client, warnings io.Writer) {
 	ctx, cancel := context.WithTimeout(ctx, savedTimeout)
 	defer cancel()
 	err := c.Call(ctx, http.MethodPost, backup.PathPassphraseSaved, nil, &struct{}{})
-	if err != nil && !apiclient.IsUnknownPath(err) { // v0.10.0 keeps no such record
+	if err != nil {
 		fmt.Fprintf(warnings, "Note: the cluster has not recorded that the passphrase is saved, so a first --to needs --passphrase-file: %v\n", err)
 	}
 }

@@ -64,8 +64,6 @@ func (r *run) request(ctx context.Context, status *survey.Result, dryRun bool) (
 	switch code := statusCode(err); {
 	case !dryRun && (code == 0 || code >= http.StatusInternalServerError):
 		return granted, fmt.Errorf("server %s: %s; %w", leader.name, cmp.Or(refused.Message, err.Error()), errUncertain)
-	case refused.Cause == wire.CauseUnsupported:
-		return granted, fmt.Errorf("server %s is too old for the fault %s: upgrade it", leader.name, r.Fault.Name)
 	case code == http.StatusForbidden:
 		return granted, fmt.Errorf("%s: ask an administrator for the ClusterRole shepherd:drill", refused.Message)
 	}

@@ -3,7 +3,6 @@ package drill
 import (
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -102,21 +101,6 @@ func TestUnplugRefusals(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		s.kill("s2")
 		s.post("s1", "unplug?server=s3", "s2 is not healthy")
-	})
-}
-
-func TestUnplugOnOlderMachines(t *testing.T) {
-	simulate(t, 3, func(s *simulation) {
-		s.cfg.Cluster.Config.Wrap(func(next http.RoundTripper) http.RoundTripper {
-			return roundTripFunc(func(req *http.Request) (*http.Response, error) {
-				if req.URL.Path != wire.PathFaults+"/unplug" {
-					return next.RoundTrip(req)
-				}
-				return &http.Response{StatusCode: http.StatusBadRequest, Body: io.NopCloser(strings.NewReader(`{"message":"unknown fault","cause":"` + string(wire.CauseUnsupported) + `"}`)), Request: req}, nil
-			})
-		})
-		s.chooseUnplug()
-		s.wantError(s.Context(), "s1 is too old for the fault unplug")
 	})
 }
 

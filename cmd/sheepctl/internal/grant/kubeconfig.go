@@ -98,7 +98,7 @@ func (m *Manager) issue(ctx context.Context, name string, grant *rbacv1.ClusterR
 			err = json.Unmarshal(body, &issued)
 		}
 		if err == nil && !issued.Expires.Equal(expires) {
-			err = errors.New("it has an earlier release, which cannot renew a grant: upgrade it")
+			err = errors.New("its token has another expiry than the grant: repeat the command")
 		}
 		if err == nil {
 			return issued.Token, nil

@@ -43,9 +43,6 @@ func (r *Reader) PrintLines(ctx context.Context, w io.Writer, period time.Durati
 	if err := r.get(ctx, &list, "workload", r.Workload, postmortem.ParamSince, seconds); err != nil {
 		return err
 	}
-	if list.Nodes == nil {
-		return errors.New("the server has an earlier version, which lacks --since: upgrade the cluster")
-	}
 	m := &lineMerge{Reader: r, out: bufio.NewWriterSize(w, 64<<10)}
 	if period > postmortem.MaxAge {
 		m.warn("the lines of pods that were deleted over 7 days ago are missing, because nodes keep them no longer")

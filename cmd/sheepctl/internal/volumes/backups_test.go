@@ -14,7 +14,7 @@ func TestAwaitBackupsReadsEachStatusOfAWatch(t *testing.T) {
 	const pending, saved = `{"claims": [{"pending": true}]}`, `{"claims": [{}]}`
 	for title, responses := range map[string][]string{
 		"one watch":            {pending + pending + saved + pending},
-		"a server of v0.10.0":  {pending, pending, saved},
+		"watches that end":     {pending, pending, saved},
 		"a watch that is lost": {pending + pending[:9], "", saved},
 	} {
 		t.Run(title, func(t *testing.T) {

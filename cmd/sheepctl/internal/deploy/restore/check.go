@@ -105,7 +105,7 @@ func (t *restore) plan(ctx context.Context) error {
 	t.old = t.Services(func(s *machine.Service) bool { return s.Role == layout.Server && (s.HasData() || machine.Listed(s)) })
 	checks := []session.Step{t.planSettings, t.sendBackup, t.checkUnlisted, t.planAPIAddress, t.planVIP, t.planNodes}
 	if t.Rehearse {
-		checks = []session.Step{t.planSettings, t.sendBackup, t.checkRelease, t.planNodes}
+		checks = []session.Step{t.planSettings, t.sendBackup, t.planNodes}
 	}
 	if err := session.Steps(ctx, checks...); err != nil {
 		return err

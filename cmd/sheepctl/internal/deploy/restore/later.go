@@ -31,9 +31,6 @@ import (
 //  3. followSwitches   asks all nodes, and decides
 //  4. releaseVolumes   lets pods start on local volumes. The restored state holds them all, also on unlisted nodes
 
-// firstHoldingRelease is the oldest that knows volumemove.AnnotationUncompared.
-const firstHoldingRelease = "v0.11.0-0"
-
 // contestedAgents returns the listed agents that have a directory on which no pod may start yet.
 func (t *restore) contestedAgents() (agents []*machine.Service) {
 	d := t.disks

@@ -21,9 +21,6 @@ import (
 // A rehearsal is a restore onto spare machines, as another cluster. Its members isolate themselves; see package backup.
 // For this command, every old machine counts as lost, and none is contacted.
 
-// firstRehearsingRelease is the oldest whose members isolate themselves.
-const firstRehearsingRelease = "v0.11.0-0"
-
 // sharedSettings name addresses and services of the original cluster. A rehearsal gets none of them.
 var sharedSettings = []string{
 	machine.VIPKey, apiAddressKey, "floating-ip-program", "floating-ip-timeout", "node-external-ip", "cloud-provider", "provider-id",
@@ -75,13 +72,6 @@ func (t *restore) leaveOutShared() {
 		}
 	}
 	t.saved.Pods = slices.DeleteFunc(t.saved.Pods, func(pod corev1.Pod) bool { return backup.RunsOnce(&pod) })
-}
-
-func (t *restore) checkRelease(context.Context) error {
-	if h := t.First().Host; machine.Older(h.Version, firstRehearsingRelease) {
-		return fmt.Errorf("%s cannot isolate a rehearsal: give --from with a newer release", h.Version)
-	}
-	return nil
 }
 
 // whyNotStarted says why the agents of a rehearsal refuse a pod, or returns "".

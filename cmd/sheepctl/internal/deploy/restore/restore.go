@@ -307,7 +307,7 @@ func (t *restore) restoreFirst(ctx context.Context) error {
 		"--advertise", cmp.Or(first.Settings.Get("advertise"), t.address, net.JoinHostPort(h.Address, "9876"))}
 	if t.Rehearse {
 		args = append(args, "--rehearse")
-	} else if !machine.Older(h.Version, firstHoldingRelease) {
+	} else {
 		args = append(args, "--hold-volumes")
 	}
 	if len(t.released) > 0 {

@@ -45,7 +45,7 @@ func Run(ctx context.Context, o session.Options, options Options) error {
 	return run.Execute(ctx, session.Command{EveryMachine: true, ReplacesPrograms: true, StoppedAt: u.stoppedAt,
 		Choose: []session.Step{u.finder.SelectListed},
 		Plan:   []session.Step{u.findPending, u.plan},
-		Act:    []session.Step{u.renewTokens, u.apply},
+		Act:    []session.Step{u.apply},
 	})
 }
 
@@ -66,8 +66,6 @@ type upgrade struct {
 	tooOld []*machine.Service
 	// leaderless says that stopped servers must get the new programs before the cluster can be asked anything.
 	leaderless bool
-	// needsTokens says that the services' token files must be renewed first.
-	needsTokens bool
 }
 
 // plan checks every machine before any is changed.
@@ -100,7 +98,7 @@ func (u *upgrade) plan(ctx context.Context) error {
 		u.Say("nothing to upgrade: all listed machines run these programs and are healthy")
 		return nil
 	}
-	if err := session.Steps(ctx, u.pending[0].Host.Upload, u.checkDowngrade, u.checkCA); err != nil {
+	if err := session.Steps(ctx, u.pending[0].Host.Upload, u.checkDowngrade); err != nil {
 		return err
 	}
 	if err := machine.Each(machine.HostsOf(u.pending), func(h *machine.Host) error { return u.stage(ctx, h) }); err != nil {

@@ -90,20 +90,3 @@ func (in *Installer) RecertifyAgents(ctx context.Context) error {
 		return in.Recertify(ctx, s)
 	})
 }
-
-// RenewTokenFiles gives each service that has a token file the current token.
-func (in *Installer) RenewTokenFiles(ctx context.Context) error {
-	if err := in.ReadCluster(ctx); err != nil {
-		return err
-	}
-	return machine.Each(in.Services((*machine.Service).Member), func(s *machine.Service) error {
-		path := s.Settings.Get("token-file")
-		if path == "" {
-			return nil
-		}
-		if text, err := s.Host.Read(ctx, path); err != nil || text == "" {
-			return err
-		}
-		return s.Host.Write(ctx, path, in.tokens[s.Role])
-	})
-}
