@@ -104,27 +104,15 @@ func auditURI(u *url.URL, info request.Info) string {
 
 // takeAuditHeaders moves the leader's audit headers from its response to the recorder.
 func takeAuditHeaders(w http.ResponseWriter, header http.Header) {
-	created, violations := header.Get(write.HeaderCreated), header.Get(write.HeaderViolations)
+	created, annotations := header.Get(write.HeaderCreated), header.Get(write.HeaderAnnotations)
 	header.Del(write.HeaderCreated)
-	header.Del(write.HeaderViolations)
+	header.Del(write.HeaderAnnotations)
 	rec, ok := w.(*recorder)
 	if !ok {
 		return
 	}
 	rec.created = created
-	if violations != "" {
-		rec.annotations = map[string]string{"pod-security.kubernetes.io/audit-violations": violations}
-	}
-}
-
-// takeAnnotations moves admission's annotations from the leader's response to the recorder.
-func takeAnnotations(w http.ResponseWriter, header http.Header) {
-	text := header.Get(write.HeaderAnnotations)
-	if text == "" {
-		return
-	}
-	header.Del(write.HeaderAnnotations)
-	if rec, ok := w.(*recorder); ok {
-		_ = json.Unmarshal([]byte(text), &rec.annotations) // the leader has encoded them
+	if annotations != "" {
+		_ = json.Unmarshal([]byte(annotations), &rec.annotations) // the leader has encoded them
 	}
 }

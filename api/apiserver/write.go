@@ -170,7 +170,6 @@ func (s *Server) relayHeaders(w http.ResponseWriter, resp *wire.Response) (conte
 		s.leaderStarved.Record()
 	}
 	takeAuditHeaders(w, resp.Header)
-	takeAnnotations(w, resp.Header)
 	header := w.Header()
 	contentType = codec.TypeJSON
 	for name, values := range resp.Header {

@@ -33,7 +33,7 @@ func TestVolumeStateFollowsAMove(t *testing.T) {
 		{"", "a", handover.VolumeCreated, handover.VolumeUnchecked},
 		{"a", "a", handover.VolumeMissing, handover.VolumeMissing},
 		{"", "", handover.VolumeMissing, handover.VolumeMissing},
-		{"a", "", handover.VolumeMissing, handover.VolumeAccepted},
+		{"a", "", handover.VolumeMissing, handover.VolumeMissing},
 		{"a", "", handover.VolumeDiverged, handover.VolumeDiverged},
 	} {
 		old := &corev1.PersistentVolume{}

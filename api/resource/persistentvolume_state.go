@@ -22,13 +22,10 @@ func updateVolumeState(v, old *corev1.PersistentVolume) {
 		return
 	}
 	from := v.Annotations[handover.MovedFrom]
-	switch {
-	case from == old.Annotations[handover.MovedFrom] && NodeOfVolume(v) == NodeOfVolume(old):
-	case from != "": // the state and the directory were those on the previous machine
+	hasMoved := from != old.Annotations[handover.MovedFrom] || NodeOfVolume(v) != NodeOfVolume(old)
+	if hasMoved && from != "" { // the state and the directory were those on the previous machine
 		setVolumeState(v, handover.VolumeUnchecked)
 		delete(v.Annotations, handover.AnnotationVolumeDirectory)
-	case handover.VolumeStateOf(v.Annotations) == handover.VolumeMissing:
-		setVolumeState(v, handover.VolumeAccepted) // as the sheepctl of v0.5.0 advises
 	}
 }
 

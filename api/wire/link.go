@@ -79,7 +79,7 @@ func DecodeTermQuery(b []byte) (*TermQuery, error) {
 	return q, decode(b, MaxSmall, into(map[protowire.Number]any{1: &q.From, 2: &q.Term}))
 }
 
-// EncodeTermReply returns the binary form of r.
+// EncodeTermReply returns the binary form of r. Field 6 is reserved, because v0.11.0 sends it.
 func EncodeTermReply(r *TermReply) []byte {
 	e := newEncoder(64)
 	e.string(1, r.ID)
@@ -87,14 +87,13 @@ func EncodeTermReply(r *TermReply) []byte {
 	e.uint(3, uint64(r.Wall))
 	e.uint(4, uint64(r.Time))
 	e.uint(5, uint64(r.Offset))
-	e.bool(6, r.KeepsTime)
 	return e.b
 }
 
 // DecodeTermReply is the reverse of EncodeTermReply.
 func DecodeTermReply(b []byte) (*TermReply, error) {
 	r := &TermReply{}
-	return r, decode(b, MaxSmall, into(map[protowire.Number]any{1: &r.ID, 2: &r.Term, 3: &r.Wall, 4: &r.Time, 5: &r.Offset, 6: &r.KeepsTime}))
+	return r, decode(b, MaxSmall, into(map[protowire.Number]any{1: &r.ID, 2: &r.Term, 3: &r.Wall, 4: &r.Time, 5: &r.Offset}))
 }
 
 // EncodeReadIndexReply returns the binary form of r.

@@ -4,7 +4,7 @@ package wire
 //
 //	agent                                       server
 //	?watch&stored=A&stored=B  ---------------->  completes a read index
-//	                          <----------------  HeaderServersWatched, and the ServerList
+//	                          <----------------  the ServerList
 //	stores the list; if that is new to it,
 //	asks again, to say so                        records what the agent has stored
 //	                          <----------------  ends the response when the list changes
@@ -18,8 +18,6 @@ const (
 	// HeaderKnownEpoch is the restore epoch that the agent has acted in. It is sent only to an address that the agent's
 	// search has found. A server of another history responds with 503, so that the agent stays with its own.
 	HeaderKnownEpoch = "Shepherd-Known-Epoch"
-	// HeaderServersWatched is "true" on a response that stays open. Only v0.10.0 reads it.
-	HeaderServersWatched = "Shepherd-Watched"
 )
 
 // AgentLinks says which agents lack a connection to one server. All other nodes have had one for some seconds.

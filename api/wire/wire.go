@@ -367,8 +367,6 @@ type TermReply struct {
 	// Time is its cluster time in Unix nanoseconds, 0 while it knows none. Offset is the sum of
 	// the steps that Time includes.
 	Time, Offset int64
-	// KeepsTime is always true. Only v0.10.0 reads it.
-	KeepsTime bool
 }
 
 // ReadIndexReply tells a replica up to which entry it must have applied.

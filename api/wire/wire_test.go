@@ -60,7 +60,7 @@ func TestRoundTrips(t *testing.T) {
 	roundTrip(t, &Response{Status: 504, NewBaseRevision: 1 << 36}, EncodeResponse, DecodeResponse)
 	roundTrip(t, &ServerStatus{"s1-a", "s1", 3, "s2-b", 10, 9, "disk", "look", 2, "v0.3.0", true, -5, 2, 7, CauseOther}, EncodeServerStatus, DecodeServerStatus)
 	roundTrip(t, &TermQuery{"s1-a", 7}, EncodeTermQuery, DecodeTermQuery)
-	roundTrip(t, &TermReply{"s1-a", 7, -5, 7, -9, true}, EncodeTermReply, DecodeTermReply)
+	roundTrip(t, &TermReply{"s1-a", 7, -5, 7, -9}, EncodeTermReply, DecodeTermReply)
 	roundTrip(t, &ReadIndexReply{7, 99, true}, EncodeReadIndexReply, DecodeReadIndexReply)
 	roundTrip(t, &DigestQuery{99}, EncodeDigestQuery, DecodeDigestQuery)
 	roundTrip(t, &DigestReply{"s1-a", 1, 2, []byte{1, 0, 3}}, EncodeDigestReply, DecodeDigestReply)

@@ -67,7 +67,7 @@ func (r *replica) wallOffset() time.Duration {
 }
 
 func (r *replica) termReply() *wire.TermReply {
-	reply := &wire.TermReply{ID: r.cfg.ID, Term: r.raft.CurrentTerm(), Wall: r.cfg.Wall().UnixNano(), KeepsTime: true}
+	reply := &wire.TermReply{ID: r.cfg.ID, Term: r.raft.CurrentTerm(), Wall: r.cfg.Wall().UnixNano()}
 	if r.clock.IsKnown() {
 		now, offset := r.clock.Read()
 		reply.Time, reply.Offset = now.UnixNano(), int64(offset)

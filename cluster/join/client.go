@@ -27,9 +27,6 @@ import (
 // does not help then.
 var ErrRefused = errors.New("the cluster refused")
 
-// errNotFound is part of an error of AskOnce if the server lacks the path.
-var errNotFound = errors.New("its release lacks this request")
-
 // http1 is the protocol of questions that need a connection of their own.
 const http1 = "http/1.1"
 
@@ -243,9 +240,6 @@ func AskOnce(ctx context.Context, dial Dial, cfg *tls.Config, method, address, p
 	out, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
 	if err != nil {
 		return err
-	}
-	if res.StatusCode == http.StatusNotFound {
-		return fmt.Errorf("%s: %w", address, errNotFound)
 	}
 	if res.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s: %s", address, said(res, out))

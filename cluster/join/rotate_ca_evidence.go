@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -105,9 +104,6 @@ func (g *Gate) gatherServers(ctx context.Context, e *evidence, record CARecord, 
 	for i, r := range responses {
 		a := Awaited{Role: pki.RoleServer, Name: e.Servers[i].Name}
 		switch {
-		case errors.Is(r.err, errNotFound):
-			e.Outdated = append(e.Outdated, "server "+a.Name)
-			continue
 		case r.err != nil:
 			a.Reason, a.Stuck = "does not respond at "+e.Servers[i].Address, true
 		case r.Problem != "":

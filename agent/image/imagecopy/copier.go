@@ -73,9 +73,6 @@ const fromCache = "from this node's cache"
 func (c *Copier) Recorded(ctx context.Context, r Request) (bool, error) {
 	var record imported.Record
 	err := (&fetch{Copier: c, Request: r}).ask(ctx, url.Values{imported.ParamRecorded: {"true"}}, &record)
-	if errors.As(err, new(noSourceError)) { // a server of v0.10.0 has searched instead
-		return false, nil
-	}
 	return record.Recorded, err
 }
 

@@ -23,9 +23,6 @@ func (f *fetch) own(ctx context.Context) (*image.Image, string, error) {
 	if err == nil && record.Refusal != "" {
 		return nil, "", errors.New(record.Refusal)
 	}
-	if err == nil && record.Build == "" {
-		err = errors.New("the server has an earlier release: upgrade it")
-	}
 	if err != nil {
 		if img, absent := store.LastBuild(use, f.Previous); absent == nil {
 			return img, fromCache, nil

@@ -90,23 +90,18 @@ func TestNamesOfBothFamilies(t *testing.T) {
 }
 
 func TestWithdrawnEndpointKeepsItsOwnName(t *testing.T) {
-	t.Run("annotated", func(t *testing.T) { testKeptName(t, false, "10.42.0.4,10.42.0.1,10.42.0.2,10.42.0.30") })
-	t.Run("by a leader of v0.8.0", func(t *testing.T) { testKeptName(t, true, "") })
-}
-
-func testKeptName(t *testing.T, serving bool, kept string) {
 	endpoint := func(ip, hostname string, ready, serving bool) discoveryv1.Endpoint {
 		conditions := discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving}
 		return discoveryv1.Endpoint{Addresses: []string{ip}, Hostname: &hostname, Conditions: conditions}
 	}
 	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, Endpoints: []discoveryv1.Endpoint{
-		endpoint("10.42.0.1", "db-0", false, serving),
+		endpoint("10.42.0.1", "db-0", false, false),
 		endpoint("10.42.0.2", "db-1", true, true),
 		endpoint("10.42.0.3", "db-2", false, false),
 		endpoint("10.42.0.4", "", false, true),
 	}}
 	slice.Labels = map[string]string{discoveryv1.LabelServiceName: "db"}
-	slice.Annotations = map[string]string{"shepherd.io/kept-names": kept}
+	slice.Annotations = map[string]string{"shepherd.io/kept-names": "10.42.0.4,10.42.0.1,10.42.0.2,10.42.0.30"}
 	slice.Ports = []discoveryv1.EndpointPort{{Port: new(int32(5432))}}
 	for _, clusterIP := range []string{corev1.ClusterIPNone, "10.43.0.2"} {
 		db := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "db"}}

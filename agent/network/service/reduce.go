@@ -153,9 +153,6 @@ func ReduceSlice(s *discoveryv1.EndpointSlice) *Slice {
 
 // keepsName reports whether the hostname of an endpoint that gets no connections still resolves.
 func keepsName(s *discoveryv1.EndpointSlice, e *discoveryv1.Endpoint) bool {
-	if e.Conditions.Serving != nil && *e.Conditions.Serving {
-		return true // a leader of v0.8.0 says it this way
-	}
 	return slices.Contains(strings.Split(s.Annotations[wire.AnnotationKeptNames], ","), e.Addresses[0])
 }
 

@@ -130,7 +130,7 @@ type Restore struct {
 	Done     bool     `json:"done,omitempty"`
 	Error    string   `json:"error,omitempty"` // of the last attempt
 	Failures int      `json:"failures,omitempty"`
-	// IntoNamespace is empty in the response of v0.10.0, where it is that of Backup.
+	// IntoNamespace is the namespace of Into, which may differ from that of Backup.
 	IntoNamespace string `json:"intoNamespace,omitempty"`
 	// Retained is the volume that Into had before, if it was kept.
 	Retained string `json:"retained,omitempty"`
@@ -140,7 +140,7 @@ type Restore struct {
 
 // Target returns the claim that gets the volume.
 func (r Restore) Target() types.NamespacedName {
-	return types.NamespacedName{Namespace: cmp.Or(r.IntoNamespace, r.Backup.Namespace), Name: r.Into}
+	return types.NamespacedName{Namespace: r.IntoNamespace, Name: r.Into}
 }
 
 // ForgetRequest asks for the removal of all backups of a deleted claim.

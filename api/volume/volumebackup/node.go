@@ -26,7 +26,7 @@ const (
 )
 
 // ParamWatch in a GET of PathTasks or PathStatus keeps the response open for WatchDuration. The server sends one JSON
-// value at once, and another one whenever that may have changed. v0.10.0 ends the response after the first.
+// value at once, and another one whenever that may have changed.
 const ParamWatch = "watch"
 
 const (

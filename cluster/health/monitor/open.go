@@ -25,8 +25,7 @@ const handoverWait = 30 * time.Second
 
 var errNoFindings = errors.New("this server knows no leader's findings")
 
-// handover is what a leader leaves to its successor. A leader of v0.10.0 sends its whole report, which has the same
-// fields, except Down.
+// handover is what a leader leaves to its successor.
 type handover struct {
 	Time     time.Time          `json:"time"`
 	Findings []findings.Finding `json:"findings"`

@@ -3,7 +3,6 @@ package volumemover
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -32,12 +31,8 @@ type adoption struct {
 
 func (a *adoption) waits() bool { return strings.HasPrefix(a.request.ID, volumemove.WaitPrefix) }
 
-// earlierRestoreID matches the random IDs with which `cluster restore` of v0.9.0 adopts what it has ranked highest.
-// The ID of an operator's request begins with "adopt".
-var earlierRestoreID = regexp.MustCompile(`^[a-z2-7]{26}$`)
-
 func (a *adoption) isAutomatic() bool {
-	return a.waits() || strings.HasPrefix(a.request.ID, volumemove.RestorePrefix) || earlierRestoreID.MatchString(a.request.ID)
+	return a.waits() || strings.HasPrefix(a.request.ID, volumemove.RestorePrefix)
 }
 
 // adopt gives the claim a directory that the target node has already. That repeats a switch which a restored cluster

@@ -195,8 +195,7 @@ func TestVolumeIsHeldUntilItsAdoption(t *testing.T) {
 
 // A choice declines all other copies, so that no finding names their newer data.
 func TestAdoptionByARestoreIsNoChoice(t *testing.T) {
-	const ofEarlierSheepctl = "k3zq7w2mfx5hd6tb4ycn2rvjla"
-	for id, want := range map[string]bool{"adopt": true, volumemove.RestorePrefix + "1": false, ofEarlierSheepctl: false} {
+	for id, want := range map[string]bool{"adopt": true, volumemove.RestorePrefix + "1": false} {
 		inSite(t, func(t *testing.T, s *site) {
 			r := volumemove.Request{ID: id, Node: "b", Adopt: "later"}
 			s.annotate(s.volumeOf(dataClaim), volumemove.AnnotationRequest, r.String())

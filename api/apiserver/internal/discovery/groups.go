@@ -47,10 +47,6 @@ func groupVersions(kinds []*resource.Kind, remote []Remote) (core groupVersion, 
 		if k.Definition != nil {
 			g.groupPriority, g.versionPriority = customGroupPriority, customVersionPriority
 		}
-		if g.GroupVersion == resource.NodeMetrics.GVK.GroupVersion() {
-			// v1beta1 stays preferred: during an upgrade, the next request may reach a v0.5.0 server, which lacks v1.
-			g.versionPriority++
-		}
 		g.addKind(k)
 	}
 	for _, r := range remote {

@@ -7,11 +7,11 @@ import (
 )
 
 // kubectl top takes the first version in the list, and other clients take the preferred one.
-func TestMetricsPreferBeta(t *testing.T) {
+func TestMetricsPreferTheStableVersion(t *testing.T) {
 	stable := &resource.Kind{GVK: resource.NodeMetrics.GVK.GroupKind().WithVersion("v1")}
-	_, versions := groupVersions([]*resource.Kind{stable, resource.NodeMetrics}, nil)
+	_, versions := groupVersions([]*resource.Kind{resource.NodeMetrics, stable}, nil)
 	got := apiGroupList(versions).Groups[0]
-	if len(got.Versions) != 2 || got.Versions[0].Version != "v1beta1" || got.PreferredVersion.Version != "v1beta1" {
-		t.Errorf("got %v, want v1beta1 before v1", got)
+	if len(got.Versions) != 2 || got.Versions[0].Version != "v1" || got.PreferredVersion.Version != "v1" {
+		t.Errorf("got %v, want v1 before v1beta1", got)
 	}
 }

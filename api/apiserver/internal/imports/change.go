@@ -172,7 +172,7 @@ func (s *Service) forward(ctx context.Context, c change) (moves []imported.Move,
 		return nil, apierrors.NewServiceUnavailable("the images may or may not have been changed; repeat the command: " + err.Error())
 	}
 	if resp.Status != http.StatusOK {
-		return nil, apierrors.NewServiceUnavailable("the leader has not changed the images: it is busy, or has an earlier release")
+		return nil, apierrors.NewServiceUnavailable("the leader has not changed the images: it is busy; repeat the command")
 	}
 	var result outcome
 	if err := json.Unmarshal(resp.Body, &result); err != nil {

@@ -23,12 +23,9 @@ import (
 // Headers by which the leader informs the audit log of the receiving server. Clients do not see them.
 const (
 	HeaderCreated = "Shepherd-Audit-Created"
-	// HeaderViolations comes only from a leader of v0.10.0, in place of HeaderAnnotations.
-	HeaderViolations = "Shepherd-Audit-Violations"
+	// HeaderAnnotations carries admission's audit annotations, as a JSON object.
+	HeaderAnnotations = "Shepherd-Audit-Annotations"
 )
-
-// HeaderAnnotations carries admission's audit annotations from the leader, as a JSON object.
-const HeaderAnnotations = "Shepherd-Audit-Annotations"
 
 // respond turns an outcome into the response. committed reports that the outcome went through the log.
 func (w *write) respond(o outcome, committed bool) *wire.Response {

@@ -90,9 +90,6 @@ func (s *Service) findSource(ctx context.Context, w *world, req volumebackup.Res
 	if err != nil {
 		return nil, err
 	}
-	if req.IsCopy() {
-		spec.Object = nil // a leader of v0.10.0 would give a copy in another namespace the labels of the original
-	}
 	req.Namespace, req.Into = target.Namespace, target.Name
 	return &source{RestoreRequest: req, Volume: "pvc-" + string(uuid.NewUUID()), Backup: b, Spec: spec, Repository: repository{opened.Path, opened.Key}}, nil
 }

@@ -164,7 +164,6 @@ func (k *Keeper) ServeAgent(w http.ResponseWriter, r *http.Request, node string)
 		return
 	}
 	k.note(node, query[wire.ParamStoredServer])
-	w.Header().Set(wire.HeaderServersWatched, "true")
 	if !k.send(w, http.StatusOK, list) {
 		return
 	}
