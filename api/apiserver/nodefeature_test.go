@@ -15,18 +15,18 @@ func TestPodsNeedNodeFeatures(t *testing.T) {
 	t.Parallel()
 	const pods = "/api/v1/namespaces/default/pods"
 	f := newFixture(t)
-	for name, declared := range map[string][]string{"old": nil, "new": {nodefeature.HostnameFQDN}} {
+	for name, declared := range map[string][]string{"old": nil, "new": {nodefeature.UserNamespaces}} {
 		f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name},
 			Status: corev1.NodeStatus{DeclaredFeatures: declared, NodeInfo: corev1.NodeSystemInfo{ContainerRuntimeVersion: "shepherd://1"}}})
 	}
 	f.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "virtual"}})
 	create := func(name, node string) reply {
-		return f.do("POST", pods, codec.TypeJSON, object(name, fmt.Sprintf(`"spec":{"nodeName":%q,"setHostnameAsFQDN":true,"containers":[{"name":"c","image":"i"}]}`, node)))
+		return f.do("POST", pods, codec.TypeJSON, object(name, fmt.Sprintf(`"spec":{"nodeName":%q,"hostUsers":false,"containers":[{"name":"c","image":"i"}]}`, node)))
 	}
 	bind := func(node string) reply {
 		return f.do("POST", pods+"/c/binding", codec.TypeJSON, object("c", fmt.Sprintf(`"target":{"name":%q}`, node)))
 	}
-	const lacks = "node old lacks the feature HostnameFQDN (for setHostnameAsFQDN)"
+	const lacks = "node old lacks the feature UserNamespaces (for hostUsers: false)"
 	f.want(create("a", "old"), 403, lacks)
 	f.want(create("a", "new"), 201, "")
 	f.want(create("b", "virtual"), 201, "")

@@ -73,10 +73,10 @@ func TestResizeAdmission(t *testing.T) {
 	t.Parallel()
 	f := resizeFixture(t)
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "sized"}}
-	node.Status.NodeInfo.ContainerRuntimeVersion = "shepherd://1"
+	node.Status.NodeInfo.ContainerRuntimeVersion = "shepherd://0.10.0"
 	f.put(node)
-	f.want(f.resize("requests: {cpu: 2}"), 403, "node sized lacks the feature InPlaceResize")
-	f.want(f.sendYAML("PATCH", "/api/v1/nodes/sized/status", "status: {declaredFeatures: [InPlaceResize]}"), 200, "")
+	f.want(f.resize("requests: {cpu: 2}"), 403, "node sized has an agent older than")
+	f.want(f.sendYAML("PATCH", "/api/v1/nodes/sized/status", "status: {nodeInfo: {containerRuntimeVersion: 'shepherd://1'}}"), 200, "")
 	f.want(f.as("node:sized", "PATCH", pods+"/p/resize", "application/merge-patch+json", "{}"), 403, "")
 	f.want(f.sendYAML("PATCH", pods+"/p/status", "status: {containerStatuses: [{name: a, state: {running: {}}}]}"), 200, "")
 	f.want(f.resize("requests: {cpu: 2}"), 403, "has not reported")

@@ -69,9 +69,9 @@ func TestLocalClaimGrowsAsFarAsItsDiskAllows(t *testing.T) {
 		{"POST", claimsAPI, claimJSON("a", `"volumeName":"v","storageClassName":"local-path"`), 201, ""},
 		{"PATCH", a + "/status", boundJSON, 200, ""},
 		{"PATCH", a, resizeJSON("2Gi"), 403, "its node n1 does not exist"},
-		{"POST", "/api/v1/nodes", `{"metadata":{"name":"n1"},"status":{"nodeInfo":{"containerRuntimeVersion":"shepherd://1"}}}`, 201, ""},
-		{"PATCH", a, resizeJSON("2Gi"), 403, "is too old"},
-		{"PATCH", "/api/v1/nodes/n1/status", `{"status":{"declaredFeatures":["LocalVolumeGrowth"]}}`, 200, ""},
+		{"POST", "/api/v1/nodes", `{"metadata":{"name":"n1"},"status":{"nodeInfo":{"containerRuntimeVersion":"shepherd://0.10.0"}}}`, 201, ""},
+		{"PATCH", a, resizeJSON("2Gi"), 403, "has an agent older than"},
+		{"PATCH", "/api/v1/nodes/n1/status", `{"status":{"nodeInfo":{"containerRuntimeVersion":"shepherd://1"}}}`, 200, ""},
 		{"PATCH", a, resizeJSON("2Gi"), 403, "has not reported the free space"},
 	})
 	fill := func(used, capacity int64) wire.Space {

@@ -35,7 +35,7 @@ func CheckFeatures(d *Decoder, v *fsm.View, obj, old runtime.Object) (why string
 		return fmt.Sprintf("node %s gets no new pods, because it has %s", node.Name, nodefeature.OutdatedAgent), nil
 	}
 	if need := nodefeature.Missing(node, needs...); need != nil {
-		why = fmt.Sprintf("node %s lacks the feature %s; upgrade its agent, or see the agent's log for what the host lacks", node.Name, need)
+		why = fmt.Sprintf("node %s lacks the feature %s; see the agent's log for what the host lacks", node.Name, need)
 	}
 	return why, nil
 }

@@ -38,8 +38,8 @@ func CheckResize(d *Decoder, v *fsm.View, pod *corev1.Pod) error {
 	if err != nil {
 		return err
 	}
-	if bound && nodefeature.Missing(node, nodefeature.Need{Feature: nodefeature.InPlaceResize}) != nil {
-		return fmt.Errorf("%w: node %s lacks the feature %s; upgrade its agent, or replace the pod", errResize, node.Name, nodefeature.InPlaceResize)
+	if bound && nodefeature.Outdated(node) {
+		return fmt.Errorf("%w: node %s has %s", errResize, node.Name, nodefeature.OutdatedAgent)
 	}
 	// The status is the only record of the old size.
 	for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {

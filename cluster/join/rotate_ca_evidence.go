@@ -175,7 +175,7 @@ func (g *Gate) gatherNodes(e *evidence, view *fsm.View, record CARecord, without
 		if !nodefeature.OwnAgent(node) {
 			continue
 		}
-		if !slices.Contains(node.Status.DeclaredFeatures, nodefeature.CARotation) && len(e.Outdated) < maxListed {
+		if nodefeature.Outdated(node) && len(e.Outdated) < maxListed {
 			e.Outdated = append(e.Outdated, "node "+node.Name)
 		}
 		if !awaitsNodes || slices.Contains(without, node.Name) {

@@ -12,10 +12,12 @@ import (
 
 func TestPlaceNeedsNodeFeatures(t *testing.T) {
 	node := testNode("a", func(n *corev1.Node) {
-		n.Status.NodeInfo.ContainerRuntimeVersion, n.Status.DeclaredFeatures = "shepherd://1", []string{nodefeature.HostnameFQDN}
+		n.Status.NodeInfo.ContainerRuntimeVersion, n.Status.DeclaredFeatures = "shepherd://1", []string{nodefeature.CSI}
 	})
 	state, random := New(Cluster{Nodes: []*corev1.Node{node}}), rand.New(rand.NewPCG(1, 1))
-	pod := testPod(func(p *corev1.Pod) { p.Spec.SetHostnameAsFQDN = new(true) })
+	pod := testPod(func(p *corev1.Pod) {
+		p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{CSI: &corev1.CSIVolumeSource{}}}}
+	})
 	if _, err := state.Place(pod, random); err != nil {
 		t.Fatal(err)
 	}

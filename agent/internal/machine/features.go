@@ -14,20 +14,23 @@ import (
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/runtime/apparmor"
 	"github.com/shepherd-project/shepherd/api/wire/nodefeature"
-	"github.com/shepherd-project/shepherd/api/wire/vipstate"
 )
 
 // Features that every node of this version declares.
 const (
-	// featureTCPProbes tells other nodes that this one refuses TCP probes at network.ProbeAddress.
-	featureTCPProbes = "PodNetworkTCPProbes"
 	// featureFence lets the scheduler bind fenced pods here.
 	featureFence = "FencedPods"
 	// featureTokens says that pods can get service account tokens. Servers wait until all nodes declare it.
 	featureTokens = "ServiceAccountTokens"
-	// featureVolumes lets the scheduler bind pods with claims here.
-	featureVolumes = "PersistentVolumes"
 )
+
+// readByLastRelease are features that every agent has, and that only servers of v0.11.0 ask for. Without them,
+// such a server would refuse pods, and would erase the volumes of deleted claims early.
+var readByLastRelease = []string{
+	"BidirectionalMounts", "BlockVolumes", "CARotation", "ContainerRestartRules", "DeletedVolumes", "EnvFiles",
+	"HostnameFQDN", "ImageVolumes", "InPlaceResize", "LocalVolumeGrowth", "NamespaceImages", "PodLevelResources",
+	"StrictSupplementalGroups",
+}
 
 // Features maps each node feature to the reason why this host cannot provide it, or to nil.
 // It does not change while the agent runs.
@@ -36,20 +39,11 @@ type Features map[string]error
 // ProbeFeatures checks the host, and logs the features that it lacks.
 func ProbeFeatures(r *runtime.Runtime, kubeletDir string, logger hclog.Logger) Features {
 	f := Features{
-		nodefeature.AppArmor:            apparmor.Check(),
-		nodefeature.LocalhostSeccomp:    podspec.CheckLocalhostSeccomp(kubeletDir),
-		nodefeature.StrictGroups:        nil,
-		nodefeature.UserNamespaces:      r.CheckUserNamespaces(),
-		nodefeature.BlockVolumes:        nil,
-		nodefeature.CSI:                 checkCSI(kubeletDir),
-		nodefeature.BidirectionalMounts: nil,
-		nodefeature.HugePages:           r.CheckHugePages(),
-		nodefeature.InPlaceResize:       nil,
-		nodefeature.PodLevelResources:   nil,
-		nodefeature.ImageVolumes:        nil,
-		nodefeature.HostnameFQDN:        nil,
-		nodefeature.RestartRules:        nil,
-		nodefeature.EnvFiles:            nil,
+		nodefeature.AppArmor:         apparmor.Check(),
+		nodefeature.LocalhostSeccomp: podspec.CheckLocalhostSeccomp(kubeletDir),
+		nodefeature.UserNamespaces:   r.CheckUserNamespaces(),
+		nodefeature.CSI:              checkCSI(kubeletDir),
+		nodefeature.HugePages:        r.CheckHugePages(),
 	}
 	for _, name := range slices.Sorted(maps.Keys(f)) {
 		if f[name] != nil {
@@ -67,12 +61,11 @@ func checkCSI(kubeletDir string) error {
 	return nil
 }
 
-// Declared is the Node's status.declaredFeatures. Servers and agents of v0.10.0 read those that every agent has.
+// Declared is the Node's status.declaredFeatures.
 func (f Features) Declared() []string {
-	names := []string{featureFence, nodefeature.Probes, featureTCPProbes, featureTokens, featureVolumes, nodefeature.PublicTunnels,
-		nodefeature.Observer, nodefeature.APIAtVIP, vipstate.Feature,
-		nodefeature.VolumeStates, nodefeature.VolumeMoves, nodefeature.VolumeLabels, nodefeature.MoveImages,
-		nodefeature.VolumeCopies, nodefeature.DeletedVolumes, nodefeature.VolumeGrowth, nodefeature.CARotation, nodefeature.NamespaceImages}
+	names := []string{featureFence, featureTokens, nodefeature.Probes, nodefeature.PublicTunnels,
+		nodefeature.VolumeMoves, nodefeature.VolumeLabels}
+	names = append(names, readByLastRelease...)
 	for name, err := range f {
 		if err == nil {
 			names = append(names, name)

@@ -31,12 +31,12 @@ func TestMachineGetsAnotherAddress(t *testing.T) {
 }
 
 func TestMissingFeatureIsNamed(t *testing.T) {
-	f := Features{nodefeature.HostnameFQDN: nil, nodefeature.UserNamespaces: errors.New("they are turned off")}
-	if got := f.Declared(); !slices.Contains(got, nodefeature.HostnameFQDN) || slices.Contains(got, nodefeature.UserNamespaces) {
+	f := Features{nodefeature.HugePages: nil, nodefeature.UserNamespaces: errors.New("they are turned off")}
+	if got := f.Declared(); !slices.Contains(got, nodefeature.HugePages) || slices.Contains(got, nodefeature.UserNamespaces) {
 		t.Errorf("declared %v", got)
 	}
 	pod := &corev1.Pod{}
-	pod.Spec.SetHostnameAsFQDN, pod.Spec.HostUsers = new(true), new(false)
+	pod.Spec.HostUsers = new(false)
 	const want = "this node lacks the feature UserNamespaces (for hostUsers: false): they are turned off"
 	if err := f.Check(pod); err == nil || err.Error() != want {
 		t.Errorf("got %v, want %q", err, want)

@@ -32,8 +32,8 @@ func (s *Steps) checkLocalGrowth(r *Request, claim *corev1.PersistentVolumeClaim
 		return refuse("its node %s does not exist; `sheepctl doctor` says how to get the data back", name)
 	case volumemove.Of(volume).InFlight(), volume.Annotations[replica.AnnotationConvert] != "":
 		return refuse("its data is being copied to another volume; try again when that has ended")
-	case nodefeature.Missing(node, nodefeature.Need{Feature: nodefeature.VolumeGrowth}) != nil:
-		return refuse("the agent of its node %s is too old; run `sheepctl cluster upgrade`", name)
+	case nodefeature.Outdated(node):
+		return refuse("its node %s has %s", name, nodefeature.OutdatedAgent)
 	case s.NodeUsage == nil:
 		return nil
 	}

@@ -10,28 +10,19 @@ import (
 
 func TestNeeds(t *testing.T) {
 	cases := map[string]string{
-		`{hostUsers: true, setHostnameAsFQDN: false, resources: {}, securityContext: {}}`: "",
-		`{hostUsers: false, setHostnameAsFQDN: true}`:                                     "UserNamespaces HostnameFQDN",
-		`resources: {limits: {hugepages-1Gi: 1Gi}}`:                                       "PodLevelResources HugePages",
-		`securityContext: {supplementalGroupsPolicy: Strict}`:                             StrictGroups,
-		`securityContext: {seccompProfile: {type: Localhost}}`:                            LocalhostSeccomp,
-		`securityContext: {appArmorProfile: {type: Localhost}}`:                           AppArmor,
-		`volumes: [{csi: {}}, {csi: {}}, {image: {}}, {emptyDir: {medium: Memory}}]`:      "CSI ImageVolumes",
-		`volumes: [{emptyDir: {medium: HugePages-2Mi}}]`:                                  HugePages,
-		`containers: [{restartPolicy: Always}]`:                                           RestartRules,
-		`initContainers: [{restartPolicy: Never}]`:                                        RestartRules,
-		`initContainers: [{restartPolicy: Always}]`:                                       "",
+		`{hostUsers: true, setHostnameAsFQDN: true, resources: {}, securityContext: {}}`: "",
+		`{hostUsers: false, volumes: [{csi: {}}]}`:                                       "UserNamespaces CSI",
+		`resources: {limits: {hugepages-1Gi: 1Gi}}`:                                      HugePages,
+		`securityContext: {seccompProfile: {type: Localhost}}`:                           LocalhostSeccomp,
+		`securityContext: {appArmorProfile: {type: Localhost}}`:                          AppArmor,
+		`volumes: [{csi: {}}, {csi: {}}, {image: {}}, {emptyDir: {medium: Memory}}]`:     CSI,
+		`volumes: [{emptyDir: {medium: HugePages-2Mi}}]`:                                 HugePages,
 	}
 	for container, want := range map[string]string{
-		`volumeDevices: [{name: disk}]`:                         BlockVolumes,
-		`volumeMounts: [{mountPropagation: Bidirectional}]`:     BidirectionalMounts,
-		`volumeMounts: [{mountPropagation: HostToContainer}]`:   "",
 		`resources: {limits: {hugepages-2Mi: 2Mi}}`:             HugePages,
 		`resources: {limits: {hugepages-2Mi: 0, memory: 1Gi}}`:  "",
 		`securityContext: {seccompProfile: {type: Localhost}}`:  LocalhostSeccomp,
 		`securityContext: {appArmorProfile: {type: Localhost}}`: AppArmor,
-		`restartPolicyRules: [{action: Restart}]`:               RestartRules,
-		`env: [{}, {valueFrom: {fileKeyRef: {}}}]`:              EnvFiles,
 	} {
 		for _, list := range []string{"containers", "initContainers", "ephemeralContainers"} {
 			cases[list+": [{}, {"+container+"}]"] = want

@@ -11,9 +11,6 @@ import (
 // Annotation on a Service is its Failover. The leader writes it together with wire.AnnotationVIPOwner.
 const Annotation = "shepherd.io/vip-failover"
 
-// Feature is declared by the agents that act on the Annotation.
-const Feature = "VIPFailover"
-
 // Types of the Node conditions that make the leader move VIPs to other nodes.
 const (
 	// ConditionStopping says that the agent was told to stop.

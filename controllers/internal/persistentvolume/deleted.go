@@ -2,18 +2,15 @@ package persistentvolume
 
 import (
 	"cmp"
-	"slices"
 	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/index"
-	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volume/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/volume/handover"
 	"github.com/shepherd-project/shepherd/api/volume/volumemove"
-	"github.com/shepherd-project/shepherd/api/wire/nodefeature"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
@@ -68,29 +65,9 @@ func (s *pass) planRetention(p *plan.Plan, v *corev1.PersistentVolume) {
 		s.beginRetention(p, v) // a claim may have got the volume back after the backup that was restored
 	case left <= 0:
 		p.Add(s.EraseDeleted(v, "its time is over"))
-	case s.isInTheWay(v):
-		p.Add(s.EraseDeleted(v, "the disk of its node is nearly full"))
 	default:
 		p.RequeueAfter(left)
 	}
-}
-
-// isInTheWay reports whether a volume is on a nearly full node whose agent, of v0.10.0, cannot make room by itself.
-func (s *pass) isInTheWay(v *corev1.PersistentVolume) bool {
-	nodes := []string{resource.NodeOfVolume(v)}
-	if r := s.Replicas(v); r != nil {
-		nodes = []string{r.Copies[0].Node, r.Copies[1].Node}
-	}
-	isFull := func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeDiskPressure && c.Status == corev1.ConditionTrue
-	}
-	return slices.ContainsFunc(nodes, func(name string) bool {
-		node := s.Node(name)
-		if node == nil || slices.Contains(node.Status.DeclaredFeatures, nodefeature.DeletedVolumes) {
-			return false
-		}
-		return slices.ContainsFunc(node.Status.Conditions, isFull)
-	})
 }
 
 // deleteEphemeral adds the deletion of an ephemeral claim's volume to the change that lets the claim go.

@@ -11,7 +11,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volume/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/volume/handover"
-	"github.com/shepherd-project/shepherd/api/wire/nodefeature"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
@@ -138,18 +137,13 @@ func TestWhichVolumesGoAtOnce(t *testing.T) {
 	}
 }
 
-func TestLeaderMakesSpaceOnlyForAnAgentThatCannot(t *testing.T) {
+func TestLeaderLeavesAFullDiskToItsAgent(t *testing.T) {
 	withDeletedVolume(t, func(t *testing.T, c *plantest.Cluster, v *corev1.PersistentVolume) {
-		node := plantest.Edit(c, plantest.Node(resource.NodeOfVolume(v)), func(n *corev1.Node) {
-			n.Status.DeclaredFeatures = []string{nodefeature.DeletedVolumes}
+		plantest.Edit(c, plantest.Node(resource.NodeOfVolume(v)), func(n *corev1.Node) {
 			n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeDiskPressure, Status: corev1.ConditionTrue}}
 		})
 		if isErasedAfter(c, v, time.Hour) {
 			t.Fatal("the leader has erased it, although its agent knows the disks")
-		}
-		plantest.Edit(c, node, func(n *corev1.Node) { n.Status.DeclaredFeatures = nil })
-		if !isErasedAfter(c, v, 0) {
-			t.Error("it stays on the full disk of an older agent")
 		}
 	})
 }

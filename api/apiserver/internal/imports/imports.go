@@ -115,7 +115,7 @@ func (s *Service) List(view *fsm.View, namespace string) ([]imported.Listed, err
 // problemOf says why a node can take no image now, or returns "".
 func problemOf(node *corev1.Node) string {
 	switch {
-	case !slices.Contains(node.Status.DeclaredFeatures, nodefeature.NamespaceImages):
+	case !nodefeature.SupportedAgent(node):
 		return "its agent has an earlier release, so it gets no pod with these images until it is upgraded"
 	case wire.VerdictOf(node) != wire.Reachable:
 		return "it is unreachable, and will copy the images when a pod needs them"

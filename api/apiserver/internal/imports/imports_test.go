@@ -57,7 +57,8 @@ func newLab(t *testing.T) *lab {
 	}
 	l.put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", UID: "first"}})
 	l.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", UID: "n"}, Status: corev1.NodeStatus{
-		DeclaredFeatures: []string{nodefeature.NamespaceImages}, Images: []corev1.ContainerImage{{Names: []string{build("0")}}},
+		NodeInfo: corev1.NodeSystemInfo{ContainerRuntimeVersion: nodefeature.RuntimeVersion()},
+		Images:   []corev1.ContainerImage{{Names: []string{build("0")}}},
 	}})
 	return l
 }
@@ -289,8 +290,10 @@ func TestOnlyARestoreInheritsImages(t *testing.T) {
 	})
 }
 
-func TestPlanSkipsAnAgentOfTheLastRelease(t *testing.T) {
-	targets, err := targetsOf(imported.Release{}, []*corev1.Node{{ObjectMeta: metav1.ObjectMeta{Name: "old"}}})
+func TestPlanSkipsAnOutdatedAgent(t *testing.T) {
+	old := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "old"}}
+	old.Status.NodeInfo.ContainerRuntimeVersion = "shepherd://0.10.0"
+	targets, err := targetsOf(imported.Release{}, []*corev1.Node{old})
 	if err != nil || !strings.Contains(targets[0].Problem, "earlier release") {
 		t.Errorf("%+v, %v", targets, err)
 	}
