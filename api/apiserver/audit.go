@@ -58,7 +58,7 @@ func (s *Server) audit(w *recorder, r *http.Request, info request.Info, took tim
 	}
 	id := authn.FromContext(r.Context())
 	e.User = auditUser(id)
-	if actor := authn.Impersonator(id); actor != nil {
+	if actor := id.Impersonator(); actor != nil {
 		as := e.User
 		e.User, e.ImpersonatedUser = auditUser(*actor), &as
 	}

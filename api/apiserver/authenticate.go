@@ -98,7 +98,7 @@ func (s *Server) impersonate(r *http.Request) (*http.Request, error) {
 	if header == nil {
 		return r, nil
 	}
-	if !authn.IsAdmin(caller) {
+	if !caller.IsAdmin() {
 		if err := s.readIndex(r.Context()); err != nil {
 			return nil, err
 		}

@@ -81,10 +81,10 @@ func (s *Server) issueGrantToken(r *http.Request) (*access.Token, error) {
 // grantOf returns the grant whose token the real sender of a request has shown.
 func grantOf(ctx context.Context) (token.Ref, bool) {
 	id := authn.FromContext(ctx)
-	if sender := authn.Impersonator(id); sender != nil {
+	if sender := id.Impersonator(); sender != nil {
 		id = *sender
 	}
-	return token.Ref{Name: id.User, UID: id.UID}, authn.UsesToken(id) && strings.HasPrefix(id.User, access.UserPrefix)
+	return token.Ref{Name: id.User, UID: id.UID}, id.UsesToken() && strings.HasPrefix(id.User, access.UserPrefix)
 }
 
 // confirmGrant keeps a lagging or partitioned server from serving a revoked grant. Shepherd's own

@@ -71,7 +71,7 @@ func (s *Server) ExportHandler(next http.HandlerFunc) http.HandlerFunc {
 	const buffers = 1 << 20
 	return func(w http.ResponseWriter, r *http.Request) {
 		id, known := s.cfg.Authenticate(r)
-		if !known || !authn.IsAdmin(id) {
+		if !known || !id.IsAdmin() {
 			next(w, r) // it refuses
 			return
 		}

@@ -43,10 +43,10 @@ func (s *Server) whileOpen(r *http.Request, info request.Info) (context.Context,
 // no longer impersonate the request's user.
 func (s *Server) isRevoked(r *http.Request) bool {
 	id := authn.FromContext(r.Context())
-	if !authn.UsesToken(id) {
+	if !id.UsesToken() {
 		return false
 	}
-	if sender := authn.Impersonator(id); sender != nil {
+	if sender := id.Impersonator(); sender != nil {
 		user := Identity{User: id.User} // its groups now include implied ones, which need no permission
 		if s.authz.AuthorizeImpersonation(s.cfg.Store.View(), *sender, user) != nil {
 			return true
@@ -64,5 +64,5 @@ func (s *Server) isRevoked(r *http.Request) bool {
 // hasLostPermission is for tokens. Their holder may be gone from the provider, so only a role binding can end the access.
 func (s *Server) hasLostPermission(r *http.Request, info request.Info) bool {
 	id := authn.FromContext(r.Context())
-	return authn.UsesToken(id) && s.authz.Authorize(s.cfg.Store.View(), id, info) != nil
+	return id.UsesToken() && s.authz.Authorize(s.cfg.Store.View(), id, info) != nil
 }

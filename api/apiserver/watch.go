@@ -71,8 +71,8 @@ func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info request
 		Bookmarks: options.AllowWatchBookmarks, Broadcast: broadcast, MarkInitialEnd: start.markInitialEnd,
 	}
 	id := authn.FromContext(r.Context())
-	mayLosePermission := !authn.IsAdmin(id) && (id.Node == "" || nodeauth.DependsOnPods(info.Kind.GroupResource()))
-	if mayLosePermission || authn.UsesToken(id) {
+	mayLosePermission := !id.IsAdmin() && (id.Node == "" || nodeauth.DependsOnPods(info.Kind.GroupResource()))
+	if mayLosePermission || id.UsesToken() {
 		opts.Authorize = func() error {
 			if s.isRevoked(r) {
 				return apierrors.NewUnauthorized("Unauthorized")

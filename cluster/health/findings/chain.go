@@ -164,7 +164,7 @@ type failingWorkload struct{ *Workload }
 
 // follow takes the pod that shows the problem. Evictions have no such pod.
 func (w failingWorkload) follow(c *chain, d *draft) (l link) {
-	evidence := workload.EvidenceOf(w.Cause)
+	evidence := w.Cause.Evidence
 	pod := c.pod(w.Namespace, w.Cause.Pod)
 	if w.Cause.Pod != "" {
 		l = c.behindPod(d, pod)
@@ -210,7 +210,7 @@ func (d *draft) nature() workload.Nature {
 	if d.workload == nil {
 		return workload.Stalled
 	}
-	return workload.EvidenceOf(d.workload.Cause).Nature
+	return d.workload.Cause.Evidence.Nature
 }
 
 // wasDisrupted reports whether the cluster has ended a pod, and not its program.

@@ -63,7 +63,7 @@ func namesDatabase(s *State) {
 }
 
 func namesNothing(s *State) {
-	s.Controllers[0] = &Controller{Kind: "Deployment", Metadata: s.Controllers[0].Metadata, Spec: s.Controllers[0].Spec}
+	s.Controllers[0].Spec.Template.Spec = new(Controller).Spec.Template.Spec
 }
 
 func forgetsOnset(s *State) { s.Probes[siteURL] = Probe{Code: 500, Reached: true} }
@@ -143,7 +143,7 @@ func fillsDisk(s *State) {
 func deletesService(s *State) { s.Services, s.EndpointSlices = s.Services[:1], s.EndpointSlices[:1] }
 
 func expectsNoService(s *State) {
-	s.Controllers[1] = &Controller{Kind: "StatefulSet", Metadata: s.Controllers[1].Metadata, Spec: s.Controllers[1].Spec}
+	s.Controllers[1].Spec.ServiceName = ""
 	s.Pods[1].Spec.Containers = []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: 5432}}}}
 }
 

@@ -11,7 +11,7 @@ import (
 // If there is another suspect, a single success since a pod became ready clears its release.
 func (c *chain) suspectRelease(d *draft, app *application, contested bool) *Workload {
 	if w := d.workload; w != nil {
-		d.undo = workload.EvidenceOf(w.Cause).Undo
+		d.undo = w.Cause.Evidence.Undo
 		last := c.lastChangeOf(d.Namespace, d.Subject)
 		justChanged := last != nil && d.follows(*last) && last.Time.After(earliestTrigger(*d.onset))
 		if d.undo != "" || (justChanged && d.onset.Worked.IsZero() && isRelease(last)) {

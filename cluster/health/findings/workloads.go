@@ -83,12 +83,12 @@ func pausedRelease(v *view, out *results, w *Workload) {
 
 func troubledWorkload(v *view, out *results, w *Workload) {
 	text, detail := w.Cause.Detail, ""
-	if workload.Quotes(w.Cause) {
+	if w.Cause.Quotes {
 		text, detail = firstClause(text)
 	}
 	c := out.aboutObject(w.Resource, w.Namespace, w.Name).because(detail)
 	f := c.add(Warning, fmt.Sprintf("%s. %s: %s", w.Summary, w.Cause.Reason, text), w.Cause.Remedy)
-	evidence := workload.EvidenceOf(w.Cause)
+	evidence := w.Cause.Evidence
 	if evidence.Foreign {
 		f.unquoted = w.Summary + ". " + w.Cause.Reason
 	}

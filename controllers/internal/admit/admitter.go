@@ -15,7 +15,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/admission/builtin"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -172,7 +171,7 @@ func (a *Admitter) admitDraft(d plan.Draft) {
 // nearlyFull reports whether the state is near the storage quota. Then owners share no command, so
 // that the runner can apply that quota to each.
 func (a *Admitter) nearlyFull() bool {
-	limit := config.MaxStateBytes(a.w.Config)
+	limit := a.w.Config.CurrentQuota()
 	return limit > 0 && limit-a.w.View.Size() < 2*quotaBatchBytes
 }
 

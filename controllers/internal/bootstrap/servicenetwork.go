@@ -43,7 +43,7 @@ func planServiceNetwork(w *plan.World, p *plan.Plan, systemLive bool) error {
 // wantedCIDRs returns the cluster's CIDRs, with the second family if this server's settings add one.
 func wantedCIDRs(w *plan.World, p *plan.Plan) resource.CIDRs {
 	current := w.CIDRs()
-	pods, services := config.CIDRs(w.Config)
+	pods, services := w.Config.CIDRs()
 	published, _ := resource.PublishedCIDRs(w.View) // CIDRs has recorded the error
 	if len(services) > 1 && len(published.Services) == 1 {
 		current.Services = published.Services // the primary CIDR cannot change at the same time

@@ -8,7 +8,7 @@ import (
 )
 
 // CIDRs returns the configured CIDRs for pod IPs and cluster IPs, the primary family first.
-func CIDRs(c *Config) (pods, services []netip.Prefix) {
+func (c *Config) CIDRs() (pods, services []netip.Prefix) {
 	pods, services = []netip.Prefix{c.ClusterCIDR}, []netip.Prefix{c.ServiceCIDR}
 	if c.SecondaryClusterCIDR.IsValid() {
 		pods = append(pods, c.SecondaryClusterCIDR)
@@ -28,8 +28,8 @@ func JoinCIDRs(list []netip.Prefix) string {
 	return strings.Join(texts, ",")
 }
 
-// NodeMask returns the prefix length of a node's part of a cluster CIDR.
-func NodeMask(c *Config, cluster netip.Prefix) int {
+// NodeMaskOf returns the prefix length of a node's part of a cluster CIDR.
+func (c *Config) NodeMaskOf(cluster netip.Prefix) int {
 	if cluster.Addr().Is6() {
 		return c.NodeMaskIPv6
 	}
@@ -37,7 +37,7 @@ func NodeMask(c *Config, cluster netip.Prefix) int {
 }
 
 func validateCIDRs(c *Config) error {
-	pods, services := CIDRs(c)
+	pods, services := c.CIDRs()
 	if err := validateCIDRList("cluster CIDR", pods); err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func validateFamily(c *Config, pods, services netip.Prefix) error {
 	if pods.Addr().Is6() {
 		longest, maskName = 124, "--node-mask-ipv6"
 	}
-	switch mask := NodeMask(c, pods); {
+	switch mask := c.NodeMaskOf(pods); {
 	case pods.Overlaps(services):
 		return fmt.Errorf("cluster CIDR %s and service CIDR %s overlap", pods, services)
 	case services.Bits() > longest:

@@ -1,5 +1,4 @@
-// Package config holds the settings of all controllers. Package controllers exports its types, so
-// their fields and methods are public API.
+// Package config holds the settings of all controllers.
 package config
 
 import (
@@ -137,8 +136,8 @@ func (c *Config) Validate() error {
 	return validateCIDRs(c)
 }
 
-// MaxStateBytes returns the current storage quota for controllers; 0 means unlimited.
-func MaxStateBytes(c *Config) int64 {
+// CurrentQuota returns the current storage quota for controllers; 0 means unlimited.
+func (c *Config) CurrentQuota() int64 {
 	if c.StorageQuota != nil {
 		return c.StorageQuota.Load()
 	}

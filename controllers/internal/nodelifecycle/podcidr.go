@@ -83,12 +83,12 @@ func (r *cidrAllocator) plan(p *plan.Plan, node *corev1.Node) *plan.Change {
 
 // allocate takes the lowest pod CIDR that is not reserved.
 func (r *cidrAllocator) allocate(cluster netip.Prefix) (netip.Prefix, error) {
-	if own, _ := config.CIDRs(r.Config); cluster.Addr().Is6() && !slices.Contains(own, cluster) {
+	if own, _ := r.Config.CIDRs(); cluster.Addr().Is6() && !slices.Contains(own, cluster) {
 		// Its node mask may be wrong too, and CIDRs of two sizes would overlap.
 		return netip.Prefix{}, fmt.Errorf("the leader allocates no pod CIDR in %s, which its --cluster-cidr lacks", cluster)
 	}
 	for cluster.Contains(r.next[cluster]) {
-		prefix := netip.PrefixFrom(r.next[cluster], config.NodeMask(r.Config, cluster))
+		prefix := netip.PrefixFrom(r.next[cluster], r.Config.NodeMaskOf(cluster))
 		r.next[cluster] = config.LastAddress(prefix).Next()
 		if !r.used[prefix] && r.View.Get(resource.PodCIDRKey(prefix.String())) == nil {
 			return prefix, nil

@@ -14,7 +14,7 @@ import (
 // second family, and their defaults depend on the machine.
 func (w *World) CIDRs() resource.CIDRs {
 	var own resource.CIDRs
-	own.Pods, own.Services = config.CIDRs(w.Config)
+	own.Pods, own.Services = w.Config.CIDRs()
 	published, err := resource.PublishedCIDRs(w.View)
 	switch {
 	case err != nil:

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/controllers/internal/admit"
-	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/controllers/internal/workqueue"
@@ -241,7 +240,7 @@ func (r *Runner) pass(ctx context.Context, w *plan.World, keys []fsm.Key, out *R
 
 // commit proposes an admitted plan that was made at start, and queues the keys that need more.
 func (r *Runner) commit(ctx context.Context, w *plan.World, keys []fsm.Key, p *plan.Plan, batches admit.QuotaBatches, start time.Duration, out *Result) error {
-	applyStorageQuota(p, w.View, config.MaxStateBytes(r.env.Config))
+	applyStorageQuota(p, w.View, r.env.Config.CurrentQuota())
 	r.recordBlocked(keys, p)
 
 	before := r.uptime()

@@ -1,6 +1,5 @@
-// Package authn describes the authenticated sender of a request, including impersonation. Package api
-// verifies the credentials. Package api also exports Identity, so helpers that must stay internal are
-// functions, not methods.
+// Package authn describes the authenticated sender of a request, including impersonation. Package apiserver
+// verifies the credentials.
 package authn
 
 import (
@@ -34,8 +33,8 @@ func (i Identity) sender() Identity {
 	return i
 }
 
-// Impersonator returns who sends the request as id, or nil.
-func Impersonator(id Identity) *Identity { return id.impersonator }
+// Impersonator returns who sends the request as this identity, or nil.
+func (i Identity) Impersonator() *Identity { return i.impersonator }
 
 // FromToken returns id, marked as authenticated by a token.
 func FromToken(id Identity) Identity {
@@ -45,7 +44,7 @@ func FromToken(id Identity) Identity {
 
 // UsesToken reports whether the sender was authenticated by a token, which may be revoked or
 // expire while the request runs.
-func UsesToken(id Identity) bool { return id.sender().byToken }
+func (i Identity) UsesToken() bool { return i.sender().byToken }
 
 // Payer returns the client whose limits a request counts against. That is the real sender of an
 // impersonated request. All service accounts of a namespace are one client, because a tenant can
@@ -62,13 +61,13 @@ func (i Identity) Payer() string {
 func (i Identity) SenderName() string { return i.sender().User }
 
 // RBACUser returns the identity as an RBAC subject.
-func RBACUser(i Identity) rbac.User { return rbac.User{Name: i.User, Groups: i.Groups} }
+func (i Identity) RBACUser() rbac.User { return rbac.User{Name: i.User, Groups: i.Groups} }
 
 // GroupMasters is the group of administrators, who bypass authorization.
 const GroupMasters = "system:masters"
 
 // IsAdmin reports whether the identity is in GroupMasters.
-func IsAdmin(i Identity) bool { return slices.Contains(i.Groups, GroupMasters) }
+func (i Identity) IsAdmin() bool { return slices.Contains(i.Groups, GroupMasters) }
 
 type identityKey struct{}
 

@@ -38,7 +38,7 @@ func New(store *fsm.Store, decoder *resource.Decoder, index *index.Index, checkN
 // administrators and agents. It does not read info.Kind, so it also serves access reviews.
 func (a *Authorizer) Authorize(view *fsm.View, id authn.Identity, info request.Info) error {
 	switch {
-	case authn.IsAdmin(id):
+	case id.IsAdmin():
 		return nil
 	case id.Node != "":
 		return a.authorizeNode(view, id, info)
@@ -57,7 +57,7 @@ func (a *Authorizer) Authorize(view *fsm.View, id authn.Identity, info request.I
 func (a *Authorizer) allows(id authn.Identity, info request.Info) (bool, error) {
 	namespace, request := info.RBACAttributes()
 	index, err := a.rbac.In(namespace)
-	return err == nil && index.Allows(authn.RBACUser(id), request), err
+	return err == nil && index.Allows(id.RBACUser(), request), err
 }
 
 func (a *Authorizer) authorizeNode(view *fsm.View, id authn.Identity, info request.Info) error {
@@ -84,7 +84,7 @@ func (a *Authorizer) NodeRequest(view *fsm.View, id authn.Identity, info request
 // would be stored.
 func (a *Authorizer) AuthorizeObject(view *fsm.View, id authn.Identity, info request.Info, old, obj runtime.Object) error {
 	switch {
-	case authn.IsAdmin(id):
+	case id.IsAdmin():
 		return nil
 	case id.Node == "":
 		return a.checkGrant(view, id, info, old, obj)

@@ -128,7 +128,7 @@ func (a *Authorizer) checkCovered(id authn.Identity, info request.Info, rules []
 	if err != nil {
 		return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
 	}
-	missing, err := index.Missing(authn.RBACUser(id), rules)
+	missing, err := index.Missing(id.RBACUser(), rules)
 	if err != nil {
 		return apierrors.NewForbidden(info.GroupResource(), info.Name, fmt.Errorf("%w: divide them among several roles", err))
 	}

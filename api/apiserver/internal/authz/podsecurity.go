@@ -29,7 +29,7 @@ func (a *Authorizer) checkPodSecurityLock(id authn.Identity, info request.Info, 
 		return apierrors.NewInternalError(fmt.Errorf("authorise: %w", err))
 	}
 	_, attributes := info.RBACAttributes()
-	if clusterWide.Allows(authn.RBACUser(id), attributes) {
+	if clusterWide.Allows(id.RBACUser(), attributes) {
 		return nil
 	}
 	return Forbidden(id, info, "the namespace's Pod Security level is locked by the annotation "+access.AnnotationPodSecurityLock+"; ask a cluster administrator")

@@ -25,7 +25,7 @@ func (a *Authorizer) Rules(id authn.Identity, namespace string) (authorizationv1
 		status.ResourceRules = append(status.ResourceRules, authorizationv1.ResourceRule{Verbs: verbs, APIGroups: groups, Resources: resources, ResourceNames: names})
 	}
 	switch {
-	case authn.IsAdmin(id):
+	case id.IsAdmin():
 		for _, rule := range clusterAdminRules {
 			add(rule.Verbs, rule.APIGroups, rule.Resources, nil, rule.NonResourceURLs)
 		}
@@ -45,7 +45,7 @@ func (a *Authorizer) Rules(id authn.Identity, namespace string) (authorizationv1
 		return status, apierrors.NewInternalError(err)
 	}
 	size := 0
-	for rule := range index.Rules(authn.RBACUser(id)) {
+	for rule := range index.Rules(id.RBACUser()) {
 		if size += rule.Size(); size > maxRulesBytes {
 			status.Incomplete, status.EvaluationError = true, "there are too many rules to show all"
 			break

@@ -17,7 +17,7 @@ import (
 // adds its user's certificate to the requests of any page. It never adds a token, so the origin of a
 // request with one is only that of a dashboard which relays it.
 func CheckOrigin(r *http.Request) error {
-	if authn.UsesToken(authn.FromContext(r.Context())) {
+	if authn.FromContext(r.Context()).UsesToken() {
 		return nil
 	}
 	foreignUpgrade := r.Header.Get("Upgrade") != "" && !mayUpgrade(r)

@@ -23,11 +23,11 @@ type Classifier struct {
 // apply neither to agents nor to administrators: a wrong schema must not slow down the nodes, or its
 // own removal.
 func (cl Classifier) Classify(id authn.Identity, info request.Info, payer string, inFlight int64) (c fairqueue.Client, schemaUID string) {
-	if c = fairqueue.NewClient(payer, inFlight); id.Node != "" || authn.IsAdmin(id) {
+	if c = fairqueue.NewClient(payer, inFlight); id.Node != "" || id.IsAdmin() {
 		return c, ""
 	}
 	namespace, request := info.RBACAttributes()
-	class, err := Classify(cl.Decoder, cl.Store.View(), Request{Request: request, User: authn.RBACUser(id), Namespace: namespace})
+	class, err := Classify(cl.Decoder, cl.Store.View(), Request{Request: request, User: id.RBACUser(), Namespace: namespace})
 	if err != nil {
 		cl.Logger.Error("cannot read FlowSchemas, using the default flow", "error", err)
 	}

@@ -273,12 +273,12 @@ func (s *survey) explain(t *tally, y *symptom) *Cause {
 		// The scheduler's reasons come after a colon, and are sentences.
 		quotes := y.stage != unscheduled
 		evidence := Evidence{Nature: y.nature(failure), Onset: y.onset()}
-		return &Cause{Reason: reason, Detail: detail, Remedy: remedy, Pod: y.pod, quotes: quotes, evidence: evidence}
+		return &Cause{Reason: reason, Detail: detail, Remedy: remedy, Pod: y.pod, Quotes: quotes, Evidence: evidence}
 	}
 	// Drivers and operators write events too, so no part of one is known to be the agent's.
 	fromEvent := func(reason, detail, remedy string) *Cause {
 		c := cause(reason, detail, remedy)
-		c.evidence.Foreign = true
+		c.Evidence.Foreign = true
 		return c
 	}
 	events := "read the pod's events with `" + command("events --for", namespace, "pod/"+y.pod) + "`"
@@ -414,18 +414,18 @@ func denialCause(t *tally, w warning) *Cause {
 	detail := denialPrefix.ReplaceAllString(w.message, "")
 	cause := func(reason, remedy string) *Cause {
 		quotes := w.cause == wire.CauseWebhookFailure || w.cause == wire.CauseServiceAccount
-		return &Cause{Reason: reason, Detail: detail, Remedy: remedy, quotes: quotes}
+		return &Cause{Reason: reason, Detail: detail, Remedy: remedy, Quotes: quotes}
 	}
 	switch w.cause {
 	case wire.CauseServiceAccount:
 		return cause("ServiceAccount is missing", "create it with `"+command("create serviceaccount", t.Namespace, w.account)+"`, or correct serviceAccountName")
 	case wire.CauseWebhookFailure:
 		dead := cause("Webhook fails", "repair the webhook's Service and pods, or remove its configuration")
-		dead.evidence.Nature = DeadWebhook
+		dead.Evidence.Nature = DeadWebhook
 		return dead
 	case wire.CauseWebhookDenial:
 		denied := cause("Denied by a webhook", "change the pod template as the webhook demands, or change the webhook's rules")
-		denied.evidence.Foreign = true
+		denied.Evidence.Foreign = true
 		return denied
 	case wire.CauseQuota:
 		return cause("Quota exceeded", "raise the quota, or lower the requests or replicas; see `"+command("describe quota", t.Namespace, "")+"`")

@@ -3,7 +3,6 @@ package workload
 import (
 	"encoding/json"
 	"hash/crc32"
-	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -11,33 +10,12 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-// details are further fields of a Controller. They stand apart, because its Spec and Status are released
-// as unnamed types, which cannot grow.
-type details struct {
-	Metadata struct {
-		Annotations map[string]string
-		Generation  int64
-	}
-	Spec struct {
-		Paused                  bool
-		ProgressDeadlineSeconds int32
-		Schedule                string
-		TimeZone                *string
-		ConcurrencyPolicy       batchv1.ConcurrencyPolicy
-		ServiceName             string
-		Template                template
-		JobTemplate             struct{ Spec struct{ Template template } }
-	}
-	Status struct {
-		LastScheduleTime, LastSuccessfulTime, CompletionTime time.Time
-		ObservedGeneration                                   int64
-		Replicas, UpdatedReplicas                            int
-	}
-}
-
 type template struct {
-	Metadata struct{ Annotations digest }
-	Spec     podSpec
+	Metadata struct {
+		Labels      map[string]string
+		Annotations digest
+	}
+	Spec podSpec
 }
 
 // restarts reports whether a template has other annotations than an earlier one, and the same spec.
@@ -89,34 +67,31 @@ func (s *podSpec) UnmarshalJSON(text []byte) error {
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (c *Controller) UnmarshalJSON(text []byte) error {
-	type exported Controller
-	if err := json.Unmarshal(text, (*exported)(c)); err != nil {
-		return err
-	}
-	err := json.Unmarshal(text, &c.details)
-	delete(c.details.Metadata.Annotations, corev1.LastAppliedConfigAnnotation) // it is as large as the object
+	type fields Controller // without this method
+	err := json.Unmarshal(text, (*fields)(c))
+	delete(c.Metadata.Annotations, corev1.LastAppliedConfigAnnotation) // it is as large as the object
 	return err
 }
 
 // KeepsPodsInPlace reports whether a controller names its pods' node, or asks that they are not moved.
 func KeepsPodsInPlace(c *Controller) bool {
-	return c.details.Spec.Template.Spec.NodeName != "" || c.details.Metadata.Annotations[wire.AnnotationRebalance] == "false"
+	return c.Spec.Template.Spec.NodeName != "" || c.Metadata.Annotations[wire.AnnotationRebalance] == "false"
 }
 
 // HasMovablePods reports whether a controller declares that its pods need nothing of their nodes.
 func HasMovablePods(c *Controller) bool {
-	return c.Kind == "Deployment" && c.details.Metadata.Annotations[wire.AnnotationRebalance] == "true"
+	return c.Kind == "Deployment" && c.Metadata.Annotations[wire.AnnotationRebalance] == "true"
 }
 
 // HoldsBackRelease reports whether a controller is a paused Deployment whose pods all have an earlier template.
 // One that is paused in the middle of a rollout is a canary.
 func HoldsBackRelease(c *Controller) bool {
-	status := &c.details.Status
-	isCurrent := status.ObservedGeneration == c.details.Metadata.Generation
-	return c.details.Spec.Paused && isCurrent && status.Replicas > 0 && status.UpdatedReplicas == 0
+	status := &c.Status
+	isCurrent := status.ObservedGeneration == c.Metadata.Generation
+	return c.Spec.Paused && isCurrent && status.Replicas > 0 && status.UpdatedReplicas == 0
 }
 
 // ForbidsOverlap reports whether a controller is a CronJob that starts no run beside another.
 func ForbidsOverlap(c *Controller) bool {
-	return c.details.Spec.ConcurrencyPolicy == batchv1.ForbidConcurrent
+	return c.Spec.ConcurrencyPolicy == batchv1.ForbidConcurrent
 }

@@ -43,7 +43,7 @@ func (r *runs) add(job *tally) {
 	if !hasEnded && job.idle == "" && (r.running == nil || job.created.Before(r.running.created)) {
 		r.running = job
 	}
-	if end := job.details.Status.CompletionTime; !end.IsZero() {
+	if end := job.object.Status.CompletionTime; !end.IsZero() {
 		r.longest = max(r.longest, end.Sub(job.created), time.Second)
 	}
 }
@@ -55,7 +55,7 @@ func (s *survey) judgeCronJob(t *tally) {
 		t.Summary = fmt.Sprintf("Job %s: %s", job.Name, job.Summary)
 	}
 	_, denied := s.latest(string(t.uid), failedCreate)
-	t.longest = max(t.longest, postmortem.RunDuration(t.details.Metadata.Annotations))
+	t.longest = max(t.longest, postmortem.RunDuration(t.object.Metadata.Annotations))
 	active := t.idle == scheduled
 	unfinished := t.newest != nil && t.newest.Health != Idle && t.newest.Health != Failed
 	failed := t.failedRun()
@@ -88,10 +88,10 @@ func (s *survey) judgeCronJob(t *tally) {
 
 // failedRun returns the Job of a CronJob that has failed since the last success, or nil. The Job may be gone.
 func (t *tally) failedRun() *tally {
-	name, reason, recorded := strings.Cut(t.details.Metadata.Annotations[wire.AnnotationFailedRun], ": ")
+	name, reason, recorded := strings.Cut(t.object.Metadata.Annotations[wire.AnnotationFailedRun], ": ")
 	recorded = recorded && isName(name)
 	if job := t.ended; job != nil && job.Health == Failed {
-		madeGood := t.details.Status.LastSuccessfulTime.After(job.failedAt) // by a Job that is gone
+		madeGood := t.object.Status.LastSuccessfulTime.After(job.failedAt) // by a Job that is gone
 		if job.Name == name || (!recorded && !madeGood) {
 			return job
 		}
@@ -122,9 +122,9 @@ func (t *tally) runAgain(occasion string) string {
 
 // nextRun is zero if the schedule has no later time, or is not valid.
 func (t *tally) nextRun(after time.Time) time.Time {
-	spec := batchv1.CronJobSpec{Schedule: t.details.Spec.Schedule, TimeZone: t.details.Spec.TimeZone}
+	spec := batchv1.CronJobSpec{Schedule: t.object.Spec.Schedule, TimeZone: t.object.Spec.TimeZone}
 	cron := &batchv1.CronJob{Spec: spec}
-	cron.Annotations = t.details.Metadata.Annotations
+	cron.Annotations = t.object.Metadata.Annotations
 	schedule, err := resource.ScheduleOf(cron)
 	if err != nil { // the API refuses such a schedule
 		return time.Time{}
@@ -148,7 +148,7 @@ func (s *survey) hangs(t *tally) bool {
 		return true
 	}
 	allowed := longJob
-	if t.details.Spec.ConcurrencyPolicy == batchv1.ForbidConcurrent {
+	if t.object.Spec.ConcurrencyPolicy == batchv1.ForbidConcurrent {
 		allowed = lateRun
 	}
 	due := t.nextRun(t.running.created)
@@ -161,7 +161,7 @@ func (s *survey) hangCause(t *tally) *Cause {
 	if t.longest > 0 {
 		detail += ", and earlier Jobs took up to " + duration.HumanDuration(t.longest)
 	}
-	if t.details.Spec.ConcurrencyPolicy == batchv1.ForbidConcurrent {
+	if t.object.Spec.ConcurrencyPolicy == batchv1.ForbidConcurrent {
 		detail += "; no other run starts, because the concurrencyPolicy is Forbid"
 	}
 	output := job.describe()
@@ -180,7 +180,7 @@ func (s *survey) missedRun(t *tally) time.Time {
 	if reason, _ := s.latest(string(t.uid), missedSchedule); reason == "" {
 		return time.Time{}
 	}
-	status := t.details.Status
+	status := t.object.Status
 	due := t.nextRun(later(t.created, later(status.LastScheduleTime, status.LastSuccessfulTime)))
 	if s.now.Sub(due) < lateRun {
 		return time.Time{}

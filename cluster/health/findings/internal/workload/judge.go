@@ -58,7 +58,7 @@ type tally struct {
 	failure string    // why a Job has failed, or a rollout has timed out
 	idle    string    // why it needs no pods
 
-	details  *details
+	object   *Controller
 	symptoms []*symptom
 	evicted  []*corev1.Pod // lately
 	startup  time.Duration // the longest of its ready pods
@@ -70,8 +70,8 @@ type tally struct {
 	revisions
 }
 
-// noDetails are those of a single pod.
-var noDetails = &details{}
+// noObject stands for the controller of a single pod.
+var noObject = &Controller{}
 
 // warnings are the latest warning events about one object, by reason.
 type warnings map[string]warning
@@ -96,7 +96,7 @@ func warningOf(e *corev1.Event) warning {
 func newTally(kind string, m *metadata) *tally {
 	return &tally{
 		Workload: Workload{Kind: kind, Resource: ResourceOf(kind), Namespace: m.Namespace, Name: m.Name},
-		uid:      m.UID, created: m.CreationTimestamp, changed: m.CreationTimestamp, details: noDetails,
+		uid:      m.UID, created: m.CreationTimestamp, changed: m.CreationTimestamp, object: noObject,
 	}
 }
 
@@ -109,7 +109,7 @@ func (s *survey) owner(namespace string, references []metav1.OwnerReference) *ta
 }
 
 func (s *survey) addController(c *Controller) {
-	if account := c.details.Spec.Template.Spec.ServiceAccountName; account != "" {
+	if account := c.Spec.Template.Spec.ServiceAccountName; account != "" {
 		s.accounts[c.Metadata.UID] = account
 	}
 	owner := s.owner(c.Metadata.Namespace, c.Metadata.OwnerReferences)
@@ -119,7 +119,7 @@ func (s *survey) addController(c *Controller) {
 		return
 	}
 	t := newTally(c.Kind, &c.Metadata)
-	t.details = &c.details
+	t.object = c
 	s.byUID[t.uid], s.all = t, append(s.all, t)
 	switch t.Desired = c.Spec.Replicas; c.Kind {
 	case "Job":
@@ -304,8 +304,8 @@ func SortWorstFirst(workloads []Workload) {
 func (s *survey) judgeReplicas(t *tally) {
 	t.Cause, t.Missing = s.causeOf(t), max(t.Desired-t.pods, 0)
 	if t.Cause != nil {
-		t.Cause.evidence.Rolling = t.rolling
-		t.Cause.evidence.Undo = s.wayBack(t)
+		t.Cause.Evidence.Rolling = t.rolling
+		t.Cause.Evidence.Undo = s.wayBack(t)
 	}
 	t.Summary = fmt.Sprintf("%d of %d pods are ready", t.Ready, t.Desired)
 	if t.Desired == 1 && t.Ready == 0 {
@@ -391,7 +391,7 @@ func (s *survey) stillRefuses(t *tally, denied warning) bool {
 }
 
 func (t *tally) stalled(reason, detail string) *Cause {
-	return &Cause{Reason: reason, Detail: detail, Remedy: t.describe(), evidence: Evidence{Nature: Stalled}}
+	return &Cause{Reason: reason, Detail: detail, Remedy: t.describe(), Evidence: Evidence{Nature: Stalled}}
 }
 
 func (s *survey) causeOfFailure(t *tally) *Cause {

@@ -126,7 +126,7 @@ func (s *survey) byName() *names {
 		}
 	}
 	for _, t := range s.all {
-		if service := t.details.Spec.ServiceName; service != "" {
+		if service := t.object.Spec.ServiceName; service != "" {
 			s.names.byService[types.NamespacedName{Namespace: t.Namespace, Name: service}] = t
 		}
 	}
@@ -142,9 +142,9 @@ func (r Result) specOf(w *Workload) *podSpec {
 	case t == nil:
 		return &podSpec{}
 	case t.Kind == "CronJob":
-		return &t.details.Spec.JobTemplate.Spec.Template.Spec
+		return &t.object.Spec.JobTemplate.Spec.Template.Spec
 	default:
-		return &t.details.Spec.Template.Spec
+		return &t.object.Spec.Template.Spec
 	}
 }
 
@@ -189,5 +189,5 @@ func (r Result) BehindService(service types.NamespacedName) (w *Workload, govern
 	if t == nil {
 		return nil, false
 	}
-	return &t.Workload, t.details.Spec.ServiceName == service.Name
+	return &t.Workload, t.object.Spec.ServiceName == service.Name
 }

@@ -199,7 +199,7 @@ func (t *tally) repeatedEviction() *Cause {
 	return &Cause{
 		Reason: evictedRepeatedly, Detail: fmt.Sprintf("%d pods in an hour: %s", len(t.evicted), input.Clip(last.Status.Message, maxDetail)),
 		Remedy:   "raise its request and its limit of that resource, or make the program use less",
-		evidence: Evidence{Nature: Evictions},
+		Evidence: Evidence{Nature: Evictions},
 	}
 }
 

@@ -38,12 +38,12 @@ type revision struct {
 }
 
 func (r *revisions) addReplicaSet(set *Controller) {
-	annotations := set.details.Metadata.Annotations
+	annotations := set.Metadata.Annotations
 	number, err := strconv.Atoi(annotations["deployment.kubernetes.io/revision"])
 	if err != nil { // it was adopted, and rollout undo cannot name it
 		return
 	}
-	added := revision{number, set.Metadata.UID, set.Metadata.CreationTimestamp, &set.details.Spec.Template}
+	added := revision{number, set.Metadata.UID, set.Metadata.CreationTimestamp, &set.Spec.Template}
 	if number > r.current.number {
 		r.current, r.previous = added, r.current
 	} else if number > r.previous.number {
@@ -122,7 +122,7 @@ func (t *tally) undoAdvice() string {
 		return ". No earlier revision is known to work; `" + command("rollout history", t.Namespace, name) + "` lists them"
 	}
 	undo := fmt.Sprintf("`%s --to-revision=%d`", command("rollout undo", t.Namespace, name), t.good.number)
-	if t.details.Spec.Paused {
+	if t.object.Spec.Paused {
 		undo = "`" + command("rollout resume", t.Namespace, name) + "` and " + undo
 	}
 	return ". To go back to the last revision whose pods were ready and stable, run " + undo

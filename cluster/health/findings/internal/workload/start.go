@@ -88,7 +88,7 @@ func (r Result) ExcusesOutage(p *corev1.Pod) bool {
 // startLimit is how long a pod may stay in its step without an error to show for it.
 func (t *tally) startLimit(y *symptom) time.Duration {
 	slow := max(slowStart, y.grace)
-	if deadline := time.Duration(t.details.Spec.ProgressDeadlineSeconds) * time.Second; deadline > defaultDeadline {
+	if deadline := time.Duration(t.object.Spec.ProgressDeadlineSeconds) * time.Second; deadline > defaultDeadline {
 		slow = max(slow, deadline)
 	}
 	switch {

@@ -23,6 +23,7 @@ package workload
 import (
 	"time"
 
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -69,9 +70,9 @@ type Cause struct {
 	// Pod names a pod that shows the problem, if there is one.
 	Pod string `json:"pod,omitempty"`
 
-	// quotes says that Detail may have the error of another program after its first clause.
-	quotes   bool
-	evidence Evidence
+	// Quotes says that Detail may have the error of another program after its first clause.
+	Quotes   bool     `json:"-"`
+	Evidence Evidence `json:"-"`
 }
 
 // Nature says how much a Cause explains.
@@ -107,36 +108,38 @@ type Evidence struct {
 	Undo string
 }
 
-// EvidenceOf is no method, because Cause is released.
-func EvidenceOf(c *Cause) Evidence { return c.evidence }
-
-// Quotes reports whether only the first clause of a cause's Detail is written for people.
-func Quotes(c *Cause) bool { return c.quotes }
-
 // Controller has the fields of all kinds of controllers that say what they want, and why they fail.
 type Controller struct {
 	Kind     string
 	Metadata metadata
 	Spec     struct {
-		Replicas int
-		Suspend  bool
-		Template struct {
-			Metadata struct{ Labels map[string]string }
-		}
+		Replicas                int
+		Suspend, Paused         bool
+		ProgressDeadlineSeconds int32
+		Schedule                string
+		TimeZone                *string
+		ConcurrencyPolicy       batchv1.ConcurrencyPolicy
+		ServiceName             string
+		Template                template
+		JobTemplate             struct{ Spec struct{ Template template } }
 	}
 	Status struct {
-		DesiredNumberScheduled int
-		Conditions             []condition
+		DesiredNumberScheduled                               int
+		Conditions                                           []condition
+		LastScheduleTime, LastSuccessfulTime, CompletionTime time.Time
+		ObservedGeneration                                   int64
+		Replicas, UpdatedReplicas                            int
 	}
-	details details
 }
 
-// metadata leaves out labels, annotations and managed fields, which are most of an object.
+// metadata leaves out labels and managed fields, which are most of an object.
 type metadata struct {
 	Name, Namespace   string
 	UID               types.UID
+	Generation        int64
 	CreationTimestamp time.Time
 	DeletionTimestamp time.Time
+	Annotations       map[string]string
 	OwnerReferences   []metav1.OwnerReference
 }
 
