@@ -21,7 +21,7 @@ const sampleMakefile = `build:
 	@echo ' $(VERSION)' >>$(BIN)/shepherd
 `
 
-// history is a repository with scripts/earlier and two commits, and a cache directory.
+// history is a repository with scripts/earlier and two commits, and a cache directory. The first commit is for Go 1.26.
 type history struct{ dir, cache string }
 
 func newHistory(t *testing.T) history {
@@ -30,7 +30,8 @@ func newHistory(t *testing.T) history {
 	h := history{dir: t.TempDir(), cache: filepath.Join(t.TempDir(), "my cache")}
 	create := exec.Command("sh", "-ec", `cp --parents scripts/earlier scripts/*install scripts/tools/tiers/goenv cmd/systemd/*.service "$0"
 		cd "$0"; printf %s "$1" >Makefile; git init -q
-		for text in first second; do
+		for commit in first:1.26.0 second:1.27.0; do
+			text=${commit%:*}; printf 'module sample\n\ngo %s\n' ${commit#*:} >go.mod
 			printf $text >source; git add .; git -c user.name=test -c user.email=test@example.com commit -qm $text
 		done`, h.dir, sampleMakefile)
 	create.Dir = "../../.."
@@ -90,9 +91,13 @@ func TestEarlierBuildsEachCommitOnce(t *testing.T) {
 }
 
 func TestEarlierBuildsWithTheGoOfThoseReleases(t *testing.T) {
-	const check = `test "$GOTOOLCHAIN" = go1.26.8`
-	if out, err := newHistory(t).earlier(check, "programs", "HEAD").CombinedOutput(); err != nil {
-		t.Errorf("%v: %s", err, out)
+	h := newHistory(t)
+	for commit, want := range map[string]string{"HEAD^": "go1.26.8", "HEAD": "local"} {
+		cmd := h.earlier(`test "$GOTOOLCHAIN" = `+want, "programs", commit)
+		cmd.Env = append(cmd.Env, "GOTOOLCHAIN=local")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("%s is not built with the toolchain %s: %v: %s", commit, want, err, out)
+		}
 	}
 }
 
