@@ -79,7 +79,7 @@ func restartAfter(t *testing.T, release string) {
 //
 //gate:ci
 func TestUpgrade(t *testing.T) {
-	restartAfter(t, "73b41a87")
+	restartAfter(t, "42360354")
 }
 
 // TestUpgradeFromOlderReleases takes over the pods of each release whose shims have an older generation than

@@ -48,7 +48,8 @@ func TestBurstLeavesTheDailyBackupOfAVolume(t *testing.T) {
 	}
 }
 
-// TestLastReleaseRemovesNoDailyBackup gives the schedule to servers of the last release, which know only a count.
+// TestLastReleaseRemovesNoDailyBackup changes the periods through a server of each release, while the other
+// release leads. Then it gives the schedule to the last release, and takes it back.
 //
 //gate:release data: it builds that release
 func TestLastReleaseRemovesNoDailyBackup(t *testing.T) {
@@ -96,22 +97,15 @@ func TestLastReleaseRemovesNoDailyBackup(t *testing.T) {
 	if c.leader(t) != c.servers[1] {
 		p.run(t, "cluster", "transfer", c.servers[1].Name)
 	}
-	out, code := p.try(t, "", "backup", "schedule", "--keep", "1,3d", "--server", "https://"+c.servers[0].IP+":"+port)
-	if code != 1 || !strings.Contains(out, "finish the upgrade") {
-		t.Fatalf("an earlier leader must not get periods: exit code %d, %s", code, out)
-	}
+	p.run(t, "backup", "schedule", "--keep", "2,15d", "--server", "https://"+c.servers[0].IP+":"+port)
+	backUp(p, "2,15d")
+	p.run(t, "cluster", "transfer", c.servers[0].Name)
+	p.run(t, "backup", "schedule", "--keep", "2,14d", "--server", "https://"+c.servers[1].IP+":"+port)
 
 	install(earlier, c.servers[0], c.servers[2])
-	out, code = p.try(t, "", "backup", "schedule", "--keep", "1,3d")
-	if code != 1 || !strings.Contains(out, "upgrade them") {
-		t.Fatalf("an earlier server must refuse periods: exit code %d, %s", code, out)
-	}
-	if out := p.run(t, "backup", "passphrase", "-"); strings.Contains(out, "Note") {
-		t.Errorf("an earlier server causes a note: %s", out)
-	}
 	old := c.sheepctl(t)
 	old.path = filepath.Join(earlier, "sheepctl")
-	backUp(old, "56")
+	backUp(old, "2,14d")
 
 	install(binDir, c.servers...)
 	backUp(p, "2,14d")

@@ -3,7 +3,6 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -169,30 +168,4 @@ func TestFullDiskSparesOtherApplications(t *testing.T) {
 	events := strings.Split(strings.TrimSpace(hog.expect(0, "get events --field-selector=reason=FailedMount --sort-by=.lastTimestamp")), "\n")
 	hog.typeCommand(events[len(events)-1], "patch pv")
 	awaitStop(stops + 1)
-}
-
-// TestDeletedDataOnAnAgentOfTheLastRelease has an agent that neither knows the retention nor frees space by itself.
-//
-//gate:release data
-func TestDeletedDataOnAnAgentOfTheLastRelease(t *testing.T) {
-	programs := lastReleaseDir(t)
-	c := onSmallDisk(t)
-	w := c.workers[0]
-	noError(t, w.Daemon.Kill())
-	w.Daemon.Path = filepath.Join(programs, "shepherd")
-	noError(t, w.Daemon.Start())
-	d := newLedgerApp(t, c, "earlier")
-	d.write("rows")
-	volume := d.volume()
-	d.expect(0, "delete statefulset/db pvc/data-db-0")
-	d.await("get pv "+volume, "ClaimDeleted")
-	d.typeCommand(d.expect(0, "describe pv "+volume), "patch pv")
-	d.apply(t, ledgerSet)
-	d.want("rows")
-
-	d.expect(0, "delete statefulset/db pvc/data-db-0")
-	d.await("get pv "+volume, "ClaimDeleted")
-	onWorker(t, w, leave20MiB)
-	d.awaitErasure(volume)
-	onWorker(t, w, "rm data/filler")
 }

@@ -16,10 +16,10 @@ import (
 
 // lastReleaseDir returns a directory with the programs of the last release.
 func lastReleaseDir(t testing.TB) string {
-	const commit = "73b41a87"
+	const commit = "42360354"
 	needLab(t)
 	testenv.History(t, commit)
-	build := exec.Command("../../earlier", "programs", commit, "v0.10.0")
+	build := exec.Command("../../earlier", "programs", commit, "v0.11.0")
 	build.Stderr = t.Output()
 	dir, err := build.Output()
 	noError(t, err)

@@ -29,7 +29,7 @@ func TestCommandsStartFromTheDescription(t *testing.T) {
 	running := a.unchanged(daemons)
 	laptop.fails("sheepctl cluster restore old.backup --yes", "servers run on those of the backup", machines)
 	running()
-	laptop.ok(upgrade+"--backup new.backup --allow-downgrade --from /builds/previous/bin", "upgraded to v0.10.0")
+	laptop.ok(upgrade+"--backup new.backup --allow-downgrade --from /builds/previous/bin", "upgraded to v0.11.0")
 	a.ok("systemctl stop shepherd-server")
 	laptop.ok(upgrade, "upgrading stopped server a", "saved revision", "upgraded to v9.0.0")
 

@@ -43,12 +43,12 @@ func TestUpgradeFromTheLastRelease(t *testing.T) {
 	laptop.ok(previousSheepctl+"cluster status; "+previousSheepctl+"get pods", "v9.0.0", "v9.0.0", "v9.0.0", "Running")
 
 	s.visit("the way back", visitors, func() {
-		laptop.ok(upgrade+"--backup second.backup --from /builds/previous/bin --allow-downgrade", "upgraded to v0.10.0")
+		laptop.ok(upgrade+"--backup second.backup --from /builds/previous/bin --allow-downgrade", "upgraded to v0.11.0")
 	})
 	samePods()
 	checkWrites()
 	laptop.ok(previousSheepctl+"cluster status; "+previousSheepctl+"get nodes -o wide",
-		"v0.10.0", "v0.10.0", "v0.10.0", "shepherd://0.10.0", "shepherd://0.10.0", "shepherd://0.10.0")
+		"v0.11.0", "v0.11.0", "v0.11.0", "shepherd://0.11.0", "shepherd://0.11.0", "shepherd://0.11.0")
 	laptop.runPod("later", s.hosts["c"])()
 }
 

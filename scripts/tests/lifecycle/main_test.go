@@ -56,18 +56,22 @@ var recipes = map[string]string{
 	"writer.tar": `go build -C scripts/internal/writer -ldflags='-s -w' -o "$WORK/writer" .
 		go run ./scripts/tools/mkimage -o "$OUT" -ref test/writer:1 "$WORK/writer"`,
 	// The last release, and the same source as a later version.
-	"previous":       earlier("programs " + lastRelease + " v0.10.0"),
-	"previous-again": earlier("programs " + lastRelease + " v0.10.1"),
+	"previous":       earlier("programs " + lastRelease + " v0.11.0"),
+	"previous-again": earlier("programs " + lastRelease + " v0.11.1"),
 	// The guards go by the version, so the same source stands for a release that is no longer supported.
-	"too-old":     earlier("packages " + lastRelease + " v0.9.0"),
+	"too-old":     earlier("packages " + lastRelease + " v0.10.0"),
 	"first-moves": earlier("programs " + firstMoves + " v0.8.0"),
+	"strict-ca":   earlier("programs " + strictCA + " v0.10.0"),
 }
 
 // lastRelease is the commit of the build "previous".
-const lastRelease = "73b41a87"
+const lastRelease = "42360354"
 
 // firstMoves is the commit of the release whose moves left no labels. It only writes the data for a test.
 const firstMoves = "9d53dcef"
+
+// strictCA is the commit of the last release whose CA cannot sign another one. It only creates a cluster for a test.
+const strictCA = "73b41a87"
 
 // earlier returns a recipe that copies a build of scripts/earlier.
 func earlier(arguments string) string {

@@ -10,17 +10,19 @@ import (
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
-// TestRotateCA replaces the CA that the last release has made, after the loss of one machine and while another one is away.
+// TestRotateCA replaces a CA that cannot sign its successor, after the loss of one machine and while another one is away.
 //
 //gate:release operations
 func TestRotateCA(t *testing.T) {
 	testenv.History(t, lastRelease)
+	testenv.History(t, strictCA)
 	s := newSite(t, "a", "b", "c", "d")
-	need(t, "previous", "apiclient.tar", "kubectl")
+	need(t, "strict-ca", "previous", "apiclient.tar", "kubectl")
 	laptop, a, b, c, d := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["c"], s.hosts["d"]
 	laptop.ok("ln -s /builds/kubectl /usr/bin/")
 	laptop.ok(fmt.Sprintf(`printf '%%s\n' 'machines: [a, b, c]' 'vip: %s' >cluster.yaml`, clusterVIP))
-	laptop.ok(previousSheepctl + "cluster up -f cluster.yaml --from /builds/previous/bin")
+	laptop.ok("/builds/strict-ca/bin/sheepctl cluster up -f cluster.yaml --from /builds/strict-ca/bin")
+	laptop.ok(previousSheepctl + "cluster upgrade -f cluster.yaml --from /builds/previous/bin --no-encryption --backup strict.backup")
 	manifest, err := os.ReadFile("testdata/connections.yaml")
 	must(t, err)
 	site, _, _ := strings.Cut(string(manifest), "---\napiVersion: v1\nkind: Pod")
@@ -28,7 +30,6 @@ func TestRotateCA(t *testing.T) {
 	laptop.ok("sheepctl apply -f - <<'EOF'\n" + site + "EOF\nsheepctl rollout status daemonset/web --timeout=3m")
 	laptop.ok(`sheepctl run client --image test/apiclient:1 --overrides '{"spec":{"nodeName":"b"}}'`)
 	laptop.await("sheepctl logs client | grep '200 OK'")
-	laptop.fails("sheepctl cluster rotate-ca", "was not changed", "sheepctl cluster upgrade")
 	laptop.ok("sheepctl cluster upgrade -f cluster.yaml --no-encryption --backup first.backup", "upgraded to v9.0.0")
 	volume := laptop.runWithVolume(a)
 	laptop.ok("sheepctl access grant developer --role view")
@@ -74,13 +75,12 @@ func TestRotateCA(t *testing.T) {
 	t.Log("pods trust the old CA until the last container from before has ended")
 	const authorities = `sheepctl get configmap kube-root-ca.crt -o 'jsonpath={.data.ca\.crt}' | grep -c BEGIN`
 	laptop.ok(authorities, "2")
-	const goBack = "sheepctl cluster upgrade --no-encryption --from /builds/previous/bin --allow-downgrade --backup back.backup"
-	laptop.fails(goBack, "restart the pods")
 	laptop.ok("sheepctl delete pods --all --grace-period=1 --timeout=3m")
 	laptop.await(authorities + " | grep 1")
 
 	t.Log("the last release runs with the new CA")
-	laptop.ok(goBack, "upgraded to v0.10.0")
+	const goBack = "sheepctl cluster upgrade --no-encryption --from /builds/previous/bin --allow-downgrade --backup back.backup"
+	laptop.ok(goBack, "upgraded to v0.11.0")
 }
 
 // TestRestoreFromBeforeRotateCA restores such a backup with and without the old server's data.

@@ -8,7 +8,7 @@ import (
 
 const (
 	tooOldSheepctl = "/builds/too-old/bin/sheepctl "
-	goThrough      = "but this release needs v0.10.0 or newer. Go through v0.10.0"
+	goThrough      = "but this release needs v0.11.0 or newer. Go through v0.11.0"
 	// installation prints what a refusal must leave as it is.
 	installation = "cksum $(command -v shepherd) /etc/shepherd/*; " + daemons
 )
@@ -36,7 +36,7 @@ func TestSkippedReleaseIsRefused(t *testing.T) {
 			upgrade + "--from /builds/previous/bin",
 			"cluster restore old.backup --servers a --workers b --from /builds/new/bin --yes",
 		} {
-			laptop.fails("sheepctl "+command, "server a has v0.9.0", goThrough, "No machine was changed")
+			laptop.fails("sheepctl "+command, "server a has v0.10.0", goThrough, "No machine was changed")
 		}
 		for _, command := range []string{
 			"/builds/new/bin/shepherd install", "/builds/new/scripts/install",
@@ -54,7 +54,7 @@ func TestSkippedReleaseIsRefused(t *testing.T) {
 	laptop.fails("sheepctl cluster reboot b --yes", goThrough, "No machine was changed")
 	laptop.fails("sheepctl volume move data b", goThrough)
 	laptop.ok("sheepctl cluster status", goThrough)
-	a.fails("/builds/new/bin/shepherd check --mode agent --join "+a.IP+" --token-file /var/lib/shepherd/token/agent", "v0.9.0", "upgrade the cluster first")
+	a.fails("/builds/new/bin/shepherd check --mode agent --join "+a.IP+" --token-file /var/lib/shepherd/token/agent", "v0.10.0", "upgrade the cluster first")
 	running()
 	a.ok("systemctl disable --now shepherd-server")
 	refuseAll()
@@ -66,11 +66,11 @@ func TestSkippedReleaseIsRefused(t *testing.T) {
 	a.fails("/builds/new/bin/shepherd install", goThrough)
 	laptop.fails("sheepctl "+upgrade, goThrough)
 
-	laptop.ok(previousSheepctl+upgrade+"--backup first.backup --from /builds/previous/bin", "upgraded to v0.10.0")
+	laptop.ok(previousSheepctl+upgrade+"--backup first.backup --from /builds/previous/bin", "upgraded to v0.11.0")
 	laptop.ok("sheepctl "+upgrade+"--backup second.backup", "upgraded to v9.0.0")
 	running = a.unchanged(installation)
 	for _, command := range []string{upgrade + "--allow-downgrade", "cluster restore old.backup --servers a --yes"} {
-		laptop.fails("sheepctl "+command+" --from /builds/too-old/bin", "v0.9.0", "go through v0.10.0", "No machine was changed")
+		laptop.fails("sheepctl "+command+" --from /builds/too-old/bin", "v0.10.0", "go through v0.11.0", "No machine was changed")
 	}
 	running()
 

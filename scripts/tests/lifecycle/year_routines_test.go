@@ -2,7 +2,6 @@ package lifecycle
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/shepherd-project/shepherd/scripts/tests/lifecycle/internal/year"
@@ -40,9 +39,6 @@ func (y *team) upgrade() {
 	y.useRelease(y.releases[0])
 	y.releases = [2]string{y.releases[1], y.releases[0]}
 	y.perform(30*time.Second, "sheepctl cluster upgrade"+upgradeFlags)
-	if !*yearOld { // the upgrade notes announce this change of the former default
-		y.schedule = strings.Replace(y.schedule, "keep 28\n", "keep 28,14d,8w\n", 1)
-	}
 }
 
 func (y *team) deploy() {

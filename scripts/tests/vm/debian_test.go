@@ -16,7 +16,7 @@ import (
 )
 
 // released is the commit of the last release, which the machine is upgraded from.
-const released = "73b41a87"
+const released = "42360354"
 
 // TestDebian boots a Debian with systemd three times from one disk. The checks are the scripts
 // boot1 to boot3 in testdata/debian. The machine has no network device.

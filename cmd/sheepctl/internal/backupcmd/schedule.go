@@ -155,9 +155,6 @@ func sendChange(ctx context.Context, c *apiclient.Client, progress io.Writer, ch
 		fmt.Fprintln(progress, "testing the target")
 	}
 	err = c.Call(ctx, http.MethodPost, backup.PathSchedule, change, &info)
-	if err != nil && strings.Contains(err.Error(), `unknown field "keep`) {
-		return info, errors.New("--keep with days or weeks needs servers of a later release: upgrade them, or give only a number")
-	}
 	return info, err
 }
 
