@@ -14,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/runtime/apparmor"
 	"github.com/shepherd-project/shepherd/api/wire/nodefeature"
+	"github.com/shepherd-project/shepherd/api/wire/poddata"
 )
 
 // Features that every node of this version declares.
@@ -44,6 +45,7 @@ func ProbeFeatures(r *runtime.Runtime, kubeletDir string, logger hclog.Logger) F
 		nodefeature.UserNamespaces:   r.CheckUserNamespaces(),
 		nodefeature.CSI:              checkCSI(kubeletDir),
 		nodefeature.HugePages:        r.CheckHugePages(),
+		poddata.Feature:              nil,
 	}
 	for _, name := range slices.Sorted(maps.Keys(f)) {
 		if f[name] != nil {

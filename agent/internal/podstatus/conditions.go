@@ -2,6 +2,7 @@ package podstatus
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -10,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/poddata"
 )
 
 // The reason and message of a pod that a node shutdown has failed, in the kubelet's words.
@@ -61,6 +63,14 @@ func (r *Report) conditions(out *corev1.PodStatus) {
 		{kind: corev1.PodReadyToStartContainers, ok: r.HasSandbox}, init, pod, ready, {kind: corev1.PodScheduled, ok: true},
 	} {
 		c.set(out, r.Now, r.Pod.Generation)
+	}
+}
+
+// addDataReports never takes back that a volume has data.
+func (r *Report) addDataReports(out *corev1.PodStatus) {
+	for _, volume := range slices.Sorted(maps.Keys(r.HasData)) {
+		hasData := r.HasData[volume] || poddata.Reported(out, volume) == corev1.ConditionTrue
+		(&condition{kind: poddata.ConditionType(volume), ok: hasData}).set(out, r.Now, r.Pod.Generation)
 	}
 }
 

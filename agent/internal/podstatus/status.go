@@ -52,6 +52,7 @@ type Report struct {
 	Succeeded   bool // its containers have exited with 0 by themselves, and none will run again
 
 	SandboxLabels map[string]string
+	HasData       map[string]bool // by volume; see package poddata
 }
 
 // status computes the pod's status from the one that the server has. It is a
@@ -89,6 +90,7 @@ func (r *Report) status(old *corev1.PodStatus) corev1.PodStatus {
 	}
 	out.ObservedGeneration = max(out.ObservedGeneration, r.Pod.Generation)
 	r.conditions(&out)
+	r.addDataReports(&out)
 	r.addSize(&out)
 	r.markDisruption(&out)
 	if r.Rejected { // clients would show a container that is being created, not the pod's reason

@@ -26,6 +26,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/image/imagepull"
+	"github.com/shepherd-project/shepherd/agent/internal/datareport"
 	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
 	"github.com/shepherd-project/shepherd/agent/internal/devices"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
@@ -160,6 +161,7 @@ type Manager struct {
 	logger hclog.Logger
 	rounds apiclient.RefreshRounds
 	wg     sync.WaitGroup
+	data   *datareport.Config // nil if the node makes no reports; set before the first worker starts
 
 	shutdown       atomic.Pointer[nodeShutdown] // not nil while the host shuts down
 	killsSuspended bool                         // that was logged; guarded by Registry.mu
@@ -179,6 +181,7 @@ func (m *Manager) Run(ctx context.Context) {
 	g := loop.NewGroup(ctx, m.cfg.Logger)
 	defer g.Wait()
 	g.Go("runtime watch", m.watchRuntime)
+	m.startDataReports(g)
 	if m.cfg.CSI != nil {
 		g.Go("fenced volumes", m.releaseFencedVolumes)
 	}

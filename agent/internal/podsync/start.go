@@ -47,6 +47,7 @@ func (w *worker) start(ctx context.Context, pod *corev1.Pod, p *podplan.Plan) ti
 			next = d
 		}
 	}
+	soonest(w.data.Check(ctx, pod))
 	for _, s := range p.Starts {
 		if ctx.Err() != nil {
 			return time.Millisecond
@@ -129,6 +130,7 @@ func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, s podplan.
 		c.waiting, c.waitMessage = reason, err.Error()
 		return configRetry
 	}
+	w.data.BeforeStart(ctx, pod, s.Container)
 	began := time.Now()
 	err = w.cfg.Runtime.StartContainer(ctx, w.uid, cfg)
 	switch {

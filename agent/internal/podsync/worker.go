@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/host/loop"
+	"github.com/shepherd-project/shepherd/agent/internal/datareport"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/podplan"
 	"github.com/shepherd-project/shepherd/agent/internal/podsource"
@@ -30,8 +31,9 @@ type worker struct {
 	volumes *volumeSyncer
 	objects *objectSyncer
 	resizer *resizer
-	ended   chan struct{}  // closed after the last sync
-	wg      sync.WaitGroup // hooks and container stops in the background
+	data    *datareport.Pod // may be nil
+	ended   chan struct{}   // closed after the last sync
+	wg      sync.WaitGroup  // hooks and container stops in the background
 
 	mu        sync.Mutex
 	pod       *corev1.Pod // as last seen; nil for a pod that the server never sent
@@ -77,6 +79,7 @@ func newWorker(life context.Context, m *Manager, uid string) *worker {
 	volumes := newVolumeSyncer(h, &m.rounds)
 	return &worker{
 		podHandle: h, m: m, images: imageFetcher{h}, fence: fencer{h}, volumes: volumes, objects: &objectSyncer{volumes: volumes}, resizer: newResizer(h, volumes),
+		data:  m.watchData(func() { loop.Kick(h.wake) }),
 		ended: make(chan struct{}), containers: map[string]*containerState{},
 		sandboxRetry: loop.Backoff{Base: time.Second, Limit: 20 * time.Second},
 		removalRetry: loop.Backoff{Base: 500 * time.Millisecond, Limit: 5 * time.Second},
@@ -351,7 +354,7 @@ func (w *worker) report(ctx context.Context, pod *corev1.Pod) *podstatus.Report 
 		Pod: pod, Containers: map[string]podstatus.Container{}, Plan: podplan.Make(pod, w.views()),
 		IPs: w.ips(pod), StartTime: w.startTime, ActiveSince: w.activeSince, Now: w.cfg.Client.Clock().Timestamp(), Size: w.resizer.size,
 		FailReason: w.failReason, FailMessage: w.failMessage, Rejected: w.rejection.Reason != "", HasSandbox: st != nil && st.Alive,
-		MaySend: !w.delivered, Succeeded: w.succeeded,
+		MaySend: !w.delivered, Succeeded: w.succeeded, HasData: w.data.HasData(),
 	}
 	for name, c := range w.containers {
 		report := c.report()
