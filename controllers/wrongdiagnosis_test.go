@@ -237,7 +237,7 @@ func deletedPreemptor(c *plantest.Cluster) diagnosis {
 // dueForEviction returns a pod on node a, which has been silent for both graces.
 func dueForEviction(c *plantest.Cluster) *corev1.Pod {
 	c.ReadyNodes("a", "b")
-	pod := c.PodOn("web", "a")
+	pod := plantest.Edit(c, c.PodOn("web", "a"), func(p *corev1.Pod) { plan.SetController(p, plantest.Create(c, plantest.ReplicaSet("web", 1))) })
 	for _, grace := range []time.Duration{c.Config.NodeMonitorGrace, c.Config.EvictionGrace} {
 		c.Settle(nodelifecycle.Plan)
 		time.Sleep(grace)

@@ -35,6 +35,7 @@ var deploymentKind = define(
 		create:               func(d *appsv1.Deployment) { d.Status = appsv1.DeploymentStatus{} },
 		setStatus:            func(dst, src *appsv1.Deployment) { dst.Status = src.Status },
 		spec:                 func(d *appsv1.Deployment) any { return []any{d.Spec, d.Annotations} }, // its ReplicaSets get the annotations
+		update:               keepDataNodes[*appsv1.Deployment],
 		validate:             validateDeployment,
 		validateUpdate:       validateDeploymentUpdate,
 		validateStatusUpdate: validateDeploymentStatusUpdate,

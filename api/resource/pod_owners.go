@@ -1,6 +1,8 @@
 package resource
 
 import (
+	"strings"
+
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -13,6 +15,7 @@ import (
 
 // podOwners is what the controllers of a pod add to its Ties.
 type podOwners struct {
+	workload       metav1.Object      // the one that has the DataNodes, or nil
 	deployment     *appsv1.Deployment // or nil
 	noCopy         string             // why they allow no copy
 	single         bool               // they want one replica
@@ -31,6 +34,8 @@ func ownersOf(d *Decoder, v *fsm.View, pod *corev1.Pod) (podOwners, error) {
 		return replicaSetOwners(d, v, pod)
 	case "ReplicationController":
 		return replicationControllerOwners(d, v, pod)
+	case "StatefulSet":
+		return statefulSetOwners(d, v, pod)
 	case "Job":
 		return jobOwners(d, v, pod)
 	}
@@ -43,9 +48,11 @@ func replicaSetOwners(d *Decoder, v *fsm.View, pod *corev1.Pod) (o podOwners, er
 		return o, err
 	}
 	replicas := set.Spec.Replicas
+	o.workload = set
 	o.deployment, found, err = liveController[*appsv1.Deployment](d, v, deploymentKind, set)
 	if found {
 		replicas = o.deployment.Spec.Replicas // a rollout splits them among its ReplicaSets
+		o.workload = o.deployment
 	}
 	o.single = ptr.Deref(replicas, 1) == 1
 	switch ref := metav1.GetControllerOfNoCopy(set); {
@@ -64,11 +71,32 @@ func replicationControllerOwners(d *Decoder, v *fsm.View, pod *corev1.Pod) (o po
 	if !found {
 		return o, err
 	}
+	o.workload = controller
 	o.single = ptr.Deref(controller.Spec.Replicas, 1) == 1
 	if template := controller.Spec.Template; template != nil && template.Spec.NodeName != "" {
 		o.noCopy = namesItsNode
 	}
 	return o, nil
+}
+
+func statefulSetOwners(d *Decoder, v *fsm.View, pod *corev1.Pod) (o podOwners, err error) {
+	set, found, err := liveController[*appsv1.StatefulSet](d, v, statefulSetKind, pod)
+	if !found {
+		return o, err
+	}
+	return podOwners{workload: set, single: ptr.Deref(set.Spec.Replicas, 1) == 1}, nil
+}
+
+// InStatefulSet reports whether a StatefulSet controls the pod.
+func InStatefulSet(pod *corev1.Pod) bool {
+	ref := metav1.GetControllerOfNoCopy(pod)
+	return ref != nil && ref.Kind == "StatefulSet" && strings.HasPrefix(ref.APIVersion, appsv1.GroupName+"/")
+}
+
+// IsOnlyReplica reports whether the pod's workload wants one replica.
+func IsOnlyReplica(d *Decoder, v *fsm.View, pod *corev1.Pod) (bool, error) {
+	owners, err := ownersOf(d, v, pod)
+	return owners.single, err
 }
 
 func jobOwners(d *Decoder, v *fsm.View, pod *corev1.Pod) (o podOwners, err error) {

@@ -3,9 +3,7 @@ package resource
 import (
 	"cmp"
 	"errors"
-	"path"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -13,6 +11,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volume/replica"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/poddata"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -25,7 +24,8 @@ import (
 // replicas, because they are declared to be interchangeable. Data that outlives its pod gives both: a copy
 // would serve without it, and accept writes that the original never gets.
 //
-// Ties follow from what a pod declares, and never from what it seems to do.
+// Ties follow from what a pod declares, and from the plain facts that its agent reports (package poddata). The
+// report that an emptyDir has no files may be outdated. So it permits a copy, and changes neither Keep nor Linger.
 type Ties struct {
 	// NoCopy says why no copy may run while the pod may, or is "".
 	NoCopy string
@@ -34,15 +34,27 @@ type Ties struct {
 	NoEarlyCopy string
 	// Keep says why a copy is not as good as the pod, or is "".
 	Keep string
+	// Linger says why the pod is evicted from a node that is down no sooner than in Kubernetes, or is "".
+	Linger string
 	// Stay says why the pod is not evicted from a node that is down, or is "".
 	Stay string
 	// Once says why the pod's successor needs proof that the pod has ended, or is "".
 	Once string
-	// HostPath is a hostPath that may hold data, or "". Unlike a local volume, it does not
-	// bring the pod's successor to the same node.
+
+	// Disposable says that the user has given up what the pod has in emptyDir, ephemeral and hostPath volumes.
+	Disposable bool
+	// Local says that the pod's data outlives it on one node: in a local volume, or in a hostPath that it writes.
+	Local bool
+	// DataNode is the node on which the pod's predecessors have left the data of its HostPath, or "". See DataNodes.
+	DataNode string
+	// HostPath is a hostPath that may hold data, or "".
 	HostPath string
-	// Scratch is the name of a volume whose data ends with the pod, or "".
-	Scratch string
+	// Device is a hostPath without data that another node may lack, or "".
+	Device string
+	// OwnData is the name of a volume that ends with the pod, and may hold data. It may be "".
+	OwnData string
+	// Written is such a volume that is not reported as empty, or "".
+	Written string
 }
 
 // OnceForCronJob is the Once of a pod whose Job ForbidsOverlap.
@@ -52,56 +64,84 @@ const OnceForCronJob = "its CronJob forbids concurrent runs"
 // its local data is disposable ("true").
 const annotationSafeToEvict = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 
-// systemPaths are on every node, and hold no application's data.
-var systemPaths = []string{"/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo", "/etc/ssl/certs", "/usr/share/ca-certificates",
-	"/etc/pki/ca-trust", "/etc/machine-id", "/etc/os-release", "/lib/modules", "/proc", "/sys"}
-
 // ClaimLookup returns a claim in a pod's namespace, and its volume. Each is nil if it does not exist.
 type ClaimLookup func(name string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume)
 
-// OwnTies returns the ties that the pod shows without its claims and owners. It is for clients.
-func OwnTies(pod *corev1.Pod) Ties { return TiesWith(pod, false, nil) }
+// PodFacts is what a pod's ties depend on, besides the pod. The zero value leaves all of that out.
+type PodFacts struct {
+	// Movable says that its Deployment has wire.AnnotationRebalance "true".
+	Movable bool
+	// Only says that it is the only replica of its workload.
+	Only bool
+	// DataNodes is the record of its workload.
+	DataNodes DataNodes
+	// Claim finds its claims. If Claim is nil, they are left out.
+	Claim ClaimLookup
+	// Shares reports whether a ReadWriteOnce claim has writers on several nodes; see SharesClaim. It may be nil.
+	Shares func(claim string) bool
+	// StaleReports says that its agent does not keep the reports on its volumes up to date.
+	StaleReports bool
+}
 
-// TiesWith returns the ties of a pod and its claims. movable says that its Deployment has
-// wire.AnnotationRebalance "true". If lookup is nil, the claims are left out.
-func TiesWith(pod *corev1.Pod, movable bool, lookup ClaimLookup) (t Ties) {
-	movable = movable || isMovable(pod)
-	disposable := movable || pod.Annotations[annotationSafeToEvict] == "true"
+// OwnTies returns the ties that the pod shows without its claims and owners. It is for clients.
+func OwnTies(pod *corev1.Pod) Ties { return TiesWith(pod, PodFacts{}) }
+
+// TiesWith returns the ties of a pod, without those that the policies of its owners add.
+func TiesWith(pod *corev1.Pod, facts PodFacts) Ties {
+	facts.Movable = facts.Movable || isMovable(pod)
+	b := tiesBuilder{pod: pod, facts: facts}
+	b.Disposable = facts.Movable || pod.Annotations[annotationSafeToEvict] == "true"
 	if pod.Annotations[annotationSafeToEvict] == "false" || pod.Annotations[wire.AnnotationRebalance] == "false" {
-		t.Keep = "it has asked to stay"
+		b.Keep = "it has asked to stay"
 	}
 	if FenceAfter(pod) > 0 {
-		t.NoCopy = "it is fenced"
+		b.NoCopy = "it is fenced"
 	}
-	if !movable && usesNodeAddress(&pod.Spec) {
-		t.Keep = "clients reach it at its node's address"
+	if !facts.Movable && usesNodeAddress(&pod.Spec) {
+		b.Keep = "clients reach it at its node's address"
 	}
 	for i := range pod.Spec.Volumes {
 		volume := &pod.Spec.Volumes[i]
 		if volume.PersistentVolumeClaim == nil {
-			t.addInline(pod, volume, disposable)
-		} else if lookup != nil {
-			t.addClaim(pod, volume, lookup, disposable)
+			b.addInline(volume)
+		} else if facts.Claim != nil {
+			b.addClaim(volume)
 		}
 	}
-	return t
+	b.addUniqueness()
+	return b.Ties
 }
 
 // TiesOf returns all ties of a pod. After an error, they forbid everything.
 func TiesOf(d *Decoder, v *fsm.View, pod *corev1.Pod) (Ties, error) {
 	owners, err := ownersOf(d, v, pod)
-	lookup := func(name string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
+	facts := PodFacts{Movable: owners.deployment != nil && isMovable(owners.deployment), Only: owners.single}
+	if owners.workload != nil {
+		facts.DataNodes = DataNodesOf(owners.workload)
+	}
+	facts.Claim = func(name string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
 		claim, volume, lookupErr := claimAndVolume(d, v, pod.Namespace, name)
 		err = errors.Join(err, lookupErr)
 		return claim, volume
 	}
-	t := TiesWith(pod, owners.deployment != nil && isMovable(owners.deployment), lookup)
+	if pod.Spec.NodeName != "" && slices.ContainsFunc(pod.Spec.Volumes, dependsOnNode) {
+		node, found, nodeErr := Get[*corev1.Node](d, v, nodeKind.GroupResource(), "", pod.Spec.NodeName)
+		err = errors.Join(err, nodeErr)
+		facts.StaleReports = !found || !poddata.IsReportedBy(node)
+		facts.Shares = func(claim string) bool { return found && SharedAtLoss(node, pod, claim) }
+	}
+	t := TiesWith(pod, facts)
 	if err != nil {
 		const unknown = "its owners or volumes cannot be read"
 		return Ties{NoCopy: unknown, NoEarlyCopy: unknown, Keep: unknown, Stay: unknown, Once: unknown}, err
 	}
 	t.addOwners(owners)
 	return t, nil
+}
+
+// dependsOnNode reports whether the Node may say something about the volume's ties.
+func dependsOnNode(v corev1.Volume) bool {
+	return v.EmptyDir != nil || v.HostPath != nil || v.PersistentVolumeClaim != nil
 }
 
 func claimAndVolume(d *Decoder, v *fsm.View, namespace, name string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume, error) {
@@ -126,105 +166,119 @@ func (t *Ties) addOwners(o podOwners) {
 	if o.deployment != nil && o.deployment.Annotations[wire.AnnotationRebalance] == "false" {
 		t.Keep = cmp.Or(t.Keep, "its Deployment has asked it to stay")
 	}
-	if o.single && t.Scratch != "" {
-		t.NoEarlyCopy = "it is the only replica, and a copy would lack the data of its volume " + t.Scratch
-	}
 	if o.forbidsOverlap {
 		t.Once = OnceForCronJob
 	}
 }
 
+// tiesBuilder collects the ties of one pod.
+type tiesBuilder struct {
+	Ties
+	pod   *corev1.Pod
+	facts PodFacts
+}
+
+// addUniqueness adds what follows if no other pod has the same data. It comes after the volumes.
+func (b *tiesBuilder) addUniqueness() {
+	if b.facts.Only && b.Written != "" {
+		b.NoEarlyCopy = "it is the only replica, and a copy would lack the data of its volume " + b.Written
+	}
+	owner := metav1.GetControllerOfNoCopy(b.pod)
+	unique := b.facts.Only || InStatefulSet(b.pod)
+	switch {
+	case FenceAfter(b.pod) > 0: // it has asked for a replacement
+	case owner == nil:
+		b.Linger = "no controller would replace it"
+	case unique && b.OwnData != "":
+		b.Linger = "the data of its volume " + cmp.Or(b.Written, b.OwnData) + " would be lost"
+	}
+	if unique && b.Stay != "" {
+		b.DataNode = b.facts.DataNodes[DataNodeKey(b.pod)]
+	}
+}
+
 // addInline adds a volume that is not a persistent claim.
-func (t *Ties) addInline(pod *corev1.Pod, s *corev1.Volume, disposable bool) {
+func (b *tiesBuilder) addInline(s *corev1.Volume) {
 	writableCSI := s.CSI != nil && !ptr.Deref(s.CSI.ReadOnly, false)
 	hasOwnClaim := s.Ephemeral != nil && s.Ephemeral.VolumeClaimTemplate != nil
 	exclusiveClaim := hasOwnClaim && singleWriter(s.Ephemeral.VolumeClaimTemplate.Spec.AccessModes)
 	if writableCSI || exclusiveClaim {
-		t.NoCopy = "its volume " + s.Name + " allows a single writer"
+		b.NoCopy = "its volume " + s.Name + " allows a single writer"
 	}
 	switch {
-	case disposable:
+	case b.Disposable:
 	case s.HostPath != nil:
-		// Any other directory may be empty on the next node, even if the pod only reads it.
-		if !isSystemPath(s.HostPath.Path) || mayWrite(pod, s) {
-			t.addHostPath(pod, s, s.HostPath)
+		b.addHostPath(s, s.HostPath)
+	case poddata.MayHoldData(&b.pod.Spec, s) || s.Ephemeral != nil || writableCSI:
+		b.OwnData = s.Name
+		if !b.isReportedEmpty(s) {
+			b.Written = s.Name
 		}
-	case s.EmptyDir != nil || s.Ephemeral != nil || writableCSI:
-		t.Keep, t.Scratch = "the data of its volume "+s.Name+" would be lost", s.Name
+		b.Keep = "the data of its volume " + cmp.Or(b.Written, s.Name) + " would be lost"
 	}
 }
 
-// addHostPath adds a volume that is a hostPath, or the claim of one. A fenced pod has asked for a
-// successor on another node, so it does not stay.
-func (t *Ties) addHostPath(pod *corev1.Pod, s *corev1.Volume, source *corev1.HostPathVolumeSource) {
+func (b *tiesBuilder) isReportedEmpty(s *corev1.Volume) bool {
+	return !b.facts.StaleReports && poddata.Reported(&b.pod.Status, s.Name) == corev1.ConditionFalse
+}
+
+// addHostPath adds a volume that is a hostPath, or the claim of one.
+func (b *tiesBuilder) addHostPath(s *corev1.Volume, source *corev1.HostPathVolumeSource) {
 	why := "its hostPath " + source.Path + " stays on its node"
-	stays := mayWrite(pod, s) && mayStoreData(source) && FenceAfter(pod) == 0
-	if stays {
-		t.Stay = why
-	}
-	if stays || t.Stay == "" { // a path with data is named before any other
-		t.NoCopy, t.Keep, t.HostPath = why, why, source.Path
+	writes := mayWrite(b.pod, s)
+	switch kind := poddata.KindOf(source); {
+	case kind == poddata.Common:
+		if writes {
+			b.Keep = cmp.Or(b.Keep, why)
+		}
+	case kind == poddata.Device || b.isReportedEmpty(s):
+		b.Device = source.Path
+		b.NoCopy = cmp.Or(b.NoCopy, why)
+		b.Keep = cmp.Or(b.Keep, why)
+	case writes && FenceAfter(b.pod) == 0: // a fenced pod has asked for a successor on another node
+		b.Local = true
+		b.HostPath = source.Path
+		b.Stay, b.NoCopy, b.Keep = why, why, why
+	case b.Stay == "": // the directory may be empty on the next node, even if the pod only reads it
+		b.HostPath = source.Path
+		b.NoCopy, b.Keep = why, why
 	}
 }
 
 // addClaim looks at the volume too: nothing enforces ReadWriteMany, so a directory of one node may have it.
-func (t *Ties) addClaim(pod *corev1.Pod, s *corev1.Volume, lookup ClaimLookup, disposable bool) {
-	name := wire.VolumeClaim(pod, s)
-	claim, volume := lookup(name)
+func (b *tiesBuilder) addClaim(s *corev1.Volume) {
+	name := wire.VolumeClaim(b.pod, s)
+	claim, volume := b.facts.Claim(name)
 	if claim == nil {
-		t.NoCopy = "its claim " + name + " does not exist"
+		b.NoCopy = "its claim " + name + " does not exist"
 		return
 	}
-	if singleWriter(claim.Spec.AccessModes) {
-		t.NoCopy = "its claim " + name + " allows a single writer"
-	}
-	if NeedsEndOfWriter(claim, volume) && !s.PersistentVolumeClaim.ReadOnly {
-		t.Once = "its claim " + name + " allows a single writer"
+	shared := MayBeShared(claim, volume) && b.facts.Shares != nil && b.facts.Shares(name)
+	if singleWriter(claim.Spec.AccessModes) && !shared {
+		b.NoCopy = "its claim " + name + " allows a single writer"
+		if NeedsEndOfWriter(claim, volume) && !s.PersistentVolumeClaim.ReadOnly {
+			b.Once = b.NoCopy
+		}
 	}
 	switch {
 	case volume == nil:
-		t.NoCopy = "its claim " + name + " has no volume"
+		b.NoCopy = "its claim " + name + " has no volume"
 	case replica.Is(volume):
-		t.NoCopy = "the volume of its claim " + name + " allows a single writer"
-		t.Keep = t.NoCopy
+		b.NoCopy = "the volume of its claim " + name + " allows a single writer"
+		b.Keep = b.NoCopy
 	case volume.Spec.Local != nil || NodeOfVolume(volume) != "":
-		t.NoCopy = "the volume of its claim " + name + " stays on its node"
-		t.Keep = t.NoCopy
-	case volume.Spec.HostPath != nil && !disposable:
-		t.addHostPath(pod, s, volume.Spec.HostPath)
+		b.Local = true
+		b.NoCopy = "the volume of its claim " + name + " stays on its node"
+		b.Keep = b.NoCopy
+	case volume.Spec.HostPath != nil && !b.Disposable:
+		b.addHostPath(s, volume.Spec.HostPath)
 	}
-}
-
-// NeedsEndOfWriter reports whether a claim may get a new pod only after its writer on a lost node has provably
-// ended. A local volume needs no proof: the new pod waits for the same node, whose agent stops the old one first.
-// volume is nil for a claim that has none.
-func NeedsEndOfWriter(claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume) bool {
-	if volume == nil {
-		return false
-	}
-	isLocal := volume.Spec.Local != nil && NodeOfVolume(volume) != "" && !replica.Is(volume)
-	return !isLocal && singleWriter(claim.Spec.AccessModes)
-}
-
-func singleWriter(modes []corev1.PersistentVolumeAccessMode) bool {
-	return !slices.Contains(modes, corev1.ReadWriteMany) &&
-		(slices.Contains(modes, corev1.ReadWriteOnce) || slices.Contains(modes, corev1.ReadWriteOncePod))
 }
 
 func usesNodeAddress(spec *corev1.PodSpec) bool {
 	return spec.HostNetwork || anyContainer(spec, func(c corev1.Container) bool {
 		return slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 })
 	})
-}
-
-func isSystemPath(hostPath string) bool {
-	return slices.ContainsFunc(systemPaths, func(dir string) bool { return strings.HasPrefix(path.Clean(hostPath)+"/", dir+"/") })
-}
-
-// mayStoreData is false for what a pod only uses of its machine, as a socket or a serial port.
-func mayStoreData(source *corev1.HostPathVolumeSource) bool {
-	kind := ptr.Deref(source.Type, corev1.HostPathUnset)
-	return kind != corev1.HostPathSocket && kind != corev1.HostPathCharDev && !isSystemPath(source.Path)
 }
 
 // mayWrite reports whether a container has the volume as a writable mount, or as a device.

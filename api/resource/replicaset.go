@@ -39,6 +39,7 @@ var replicaSetKind = define(
 		create:               func(r *appsv1.ReplicaSet) { r.Status = appsv1.ReplicaSetStatus{} },
 		setStatus:            func(dst, src *appsv1.ReplicaSet) { dst.Status = src.Status },
 		spec:                 func(r *appsv1.ReplicaSet) any { return r.Spec },
+		update:               keepDataNodes[*appsv1.ReplicaSet],
 		validate:             validateReplicaSet,
 		validateUpdate:       validateReplicaSetUpdate,
 		validateStatusUpdate: validateReplicaSetStatusUpdate,

@@ -37,6 +37,7 @@ var replicationControllerKind = define(
 		create:               func(r *corev1.ReplicationController) { r.Status = corev1.ReplicationControllerStatus{} },
 		setStatus:            func(dst, src *corev1.ReplicationController) { dst.Status = src.Status },
 		spec:                 func(r *corev1.ReplicationController) any { return r.Spec },
+		update:               keepDataNodes[*corev1.ReplicationController],
 		validate:             validateReplicationController,
 		validateStatusUpdate: validateReplicationControllerStatusUpdate,
 		fields: func(r *corev1.ReplicationController) fields.Set {

@@ -39,6 +39,7 @@ var statefulSetKind = define(
 		create:               func(s *appsv1.StatefulSet) { s.Status = appsv1.StatefulSetStatus{} },
 		setStatus:            func(dst, src *appsv1.StatefulSet) { dst.Status = src.Status },
 		spec:                 func(s *appsv1.StatefulSet) any { return s.Spec },
+		update:               keepDataNodes[*appsv1.StatefulSet],
 		validate:             validateStatefulSet,
 		validateUpdate:       validateStatefulSetUpdate,
 		validateStatusUpdate: validateStatefulSetStatusUpdate,

@@ -43,7 +43,35 @@ func (s *State) TryOn(name string, pods []*corev1.Pod) (unfit *corev1.Pod, why s
 	return nil, "", nil
 }
 
-// forget takes a pod out of the counts for spreading and affinity.
+// FitsOnlyInPlaceOf reports whether a waiting pod fits on the node of another one once that is gone, and not before.
+// The state is of no use afterwards.
+func (s *State) FitsOnlyInPlaceOf(pod, old *corev1.Pod) (bool, error) {
+	n := s.nodeOf(old)
+	if n == nil {
+		return false, nil
+	}
+	s.loadVictims(n)
+	r, err := s.newRequest(pod)
+	if err != nil {
+		return false, err
+	}
+	fits := func() bool {
+		for i := range r.spreads {
+			r.spreads[i].updateMinCount()
+		}
+		return r.fits(n)
+	}
+	if fits() {
+		return false, nil
+	}
+	s.forget(old)
+	if s.source != nil && s.source.CountVolumes != nil {
+		s.source.CountVolumes(old, n.object, -1)
+	}
+	return fits(), nil
+}
+
+// forget takes a pod out of its node's usage, and out of the counts for spreading and affinity.
 func (s *State) forget(pod *corev1.Pod) {
 	from := s.nodeOf(pod)
 	if from == nil {

@@ -49,6 +49,13 @@ func (s *State) nodeFitsFor(pod *corev1.Pod) (*nodeFits, error) {
 	for _, need := range needs {
 		key = append(key, need.String()...)
 	}
+	dataNode := ""
+	if s.source != nil && s.source.DataNode != nil {
+		dataNode = s.source.DataNode(pod)
+	}
+	if dataNode != "" {
+		key = append(key, "data on "+dataNode...)
+	}
 	if known := s.nodeFits[string(key)]; known != nil {
 		return known, nil
 	}
@@ -63,6 +70,9 @@ func (s *State) nodeFitsFor(pod *corev1.Pod) (*nodeFits, error) {
 		out.byNode[i].preferred = preferred(n.object)
 		if need := nodefeature.Missing(n.object, needs...); need != nil && out.byNode[i].reason == "" {
 			out.byNode[i].reason = "node(s) lacked the feature " + need.String()
+		}
+		if dataNode != "" && dataNode != n.object.Name {
+			out.byNode[i].reason = "node(s) didn't have the data of the pod's hostPath"
 		}
 	}
 	if len(s.nodeFits) >= maxNodeFits {

@@ -30,6 +30,8 @@ type Source struct {
 	// ExpectedSiblings returns a node for each pod of the same owner that is on none now, but must return to that one.
 	// It may be nil.
 	ExpectedSiblings func(pod *corev1.Pod) []string
+	// DataNode returns the only node that may take the pod, because it has the data of a hostPath, or "". It may be nil.
+	DataNode func(pod *corev1.Pod) string
 	// CountVolumes tells the volume filter that preemption tries a node without a pod (-1), or with it again (1).
 	// It may be nil.
 	CountVolumes func(pod *corev1.Pod, node *corev1.Node, delta int)

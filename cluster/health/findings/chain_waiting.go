@@ -50,6 +50,10 @@ func (c *chain) howToUntie(pod *corev1.Pod) string {
 				claim.Name, pod.Name, resource.NodeOfVolume(bound), volumemove.Command(claim.String()))
 		}
 	}
+	if home := c.dataNodeOf(pod); home != nil {
+		return fmt.Sprintf(". The pod %s waits for node %s, which has the data of its hostPath: to start it elsewhere without that data, "+
+			"run `sheepctl annotate --overwrite pod %[1]s -n %[3]s %[4]s=true`", pod.Name, home.Name, pod.Namespace, wire.AnnotationRebalance)
+	}
 	return ""
 }
 
@@ -70,7 +74,18 @@ func (v *view) suits(pod *corev1.Pod, n *corev1.Node) bool {
 		v.volumePlacement = nodeloss.New(nil, nil)
 		v.volumePlacement.SetVolumes(v.Volumes)
 	}
+	if home := v.dataNodeOf(pod); home != nil && home.Name != n.Name && v.volumePlacement.Suits(pod, home) {
+		return false
+	}
 	return v.volumePlacement.Suits(pod, n)
+}
+
+// dataNodeOf returns the node that has the data of a waiting pod's hostPath, or nil.
+func (v *view) dataNodeOf(pod *corev1.Pod) *corev1.Node {
+	if n := v.nodeByName[v.tiesOf(pod).DataNode]; n != nil {
+		return n.object
+	}
+	return nil
 }
 
 // fitsNoNode reports whether a claim keeps a new pod from every node.
@@ -82,21 +97,5 @@ func fitsNoNode(v *view, claim name) bool {
 	if c.DeletionTimestamp != nil || c.Status.Phase == corev1.ClaimLost {
 		return true
 	}
-	return slices.Contains(c.Spec.AccessModes, corev1.ReadWriteOncePod) && isHeld(v, claim)
-}
-
-// isHeld reports whether a claim has a pod that is on a node and will stay.
-func isHeld(v *view, claim name) bool {
-	if v.heldClaims == nil {
-		v.heldClaims = map[name]bool{}
-		for _, p := range v.Pods {
-			if p.Spec.NodeName == "" || !wire.PodActive(p) {
-				continue
-			}
-			for _, held := range claimsOf(p) {
-				v.heldClaims[held] = true
-			}
-		}
-	}
-	return v.heldClaims[claim]
+	return slices.Contains(c.Spec.AccessModes, corev1.ReadWriteOncePod) && slices.ContainsFunc(v.usersOf(claim), wire.PodActive)
 }

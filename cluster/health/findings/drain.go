@@ -8,6 +8,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/poddata"
 	"github.com/shepherd-project/shepherd/cluster/health/findings/internal/nodeloss"
 )
 
@@ -23,7 +24,7 @@ type Drain struct {
 	Moved []string
 	// Unowned pods get no replacement.
 	Unowned []string
-	// EmptyDir and HostPath pods leave data behind.
+	// EmptyDir and HostPath pods may leave data or a device behind.
 	EmptyDir, HostPath []string
 }
 
@@ -68,7 +69,8 @@ func DrainOf(node string, nodes []corev1.Node, pods []corev1.Pod, volumes []core
 		}
 		claimed := volumesClaimedBy(pod, volumes)
 		moves := unmovable[pod] == nil
-		hasHostPath := tiesWithVolumes(pod, claimed).HostPath != ""
+		ties := tiesWithVolumes(pod, claimed)
+		hasHostPath := ties.HostPath != "" || ties.Device != ""
 		leaves := moves && !hasHostPath
 		interrupted := isInterrupted(pod, pods, len(claimed) > 0)
 		for list, belongs := range map[*[]string]bool{
@@ -76,7 +78,7 @@ func DrainOf(node string, nodes []corev1.Node, pods []corev1.Pod, volumes []core
 			&d.Interrupted: leaves && interrupted,
 			&d.Moved:       leaves && !interrupted && owner != nil && owner.Kind != "Job",
 			&d.Unowned:     owner == nil,
-			&d.EmptyDir:    slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.EmptyDir != nil }),
+			&d.EmptyDir:    slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return poddata.MayHoldData(&pod.Spec, &v) }),
 			&d.HostPath:    hasHostPath,
 		} {
 			if belongs {
@@ -103,14 +105,14 @@ func volumesClaimedBy(pod *corev1.Pod, volumes []corev1.PersistentVolume) (claim
 
 // tiesWithVolumes returns the ties of a pod whose claims are known only by their volumes.
 func tiesWithVolumes(pod *corev1.Pod, claimed []*corev1.PersistentVolume) resource.Ties {
-	return resource.TiesWith(pod, false, func(claim string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
+	return resource.TiesWith(pod, resource.PodFacts{Claim: func(claim string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
 		for _, volume := range claimed {
 			if volume.Spec.ClaimRef.Name == claim {
 				return &corev1.PersistentVolumeClaim{Spec: corev1.PersistentVolumeClaimSpec{AccessModes: volume.Spec.AccessModes}}, volume
 			}
 		}
 		return nil, nil
-	})
+	}})
 }
 
 // isInterrupted is false for the stateless pod of a Deployment, whose eviction waits for its replacement.

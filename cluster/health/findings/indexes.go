@@ -35,7 +35,7 @@ type indexes struct {
 	localVolumes    map[name]string // nodes by claim
 	behindServices  map[name]bool   // by pod
 	measured        map[name]measurement
-	heldClaims      map[name]bool
+	claimUsers      map[name][]*corev1.Pod
 	memberships     *memberships
 	volumePlacement *nodeloss.Cluster // has only the volumes
 }

@@ -245,9 +245,9 @@ func costOfWorkload(v *view, c costs, subject string, p *corev1.Pod, count int) 
 			Message: has + ", and is down until the machine returns or is declared off"})
 	case !v.failsOver(node):
 		c.add(node, "replica", subject, true, "%s, and is down until the servers have a quorum again", has)
-	case count == 1 && ties.Scratch != "":
-		c.record(node, Loss{Kind: "replica", Subject: subject, Remedy: scratchRemedy,
-			Message: fmt.Sprintf("%s, and is down until that pod is evicted. Its replacement lacks the data of the volume %s", has, ties.Scratch)})
+	case count == 1 && ties.Written != "":
+		c.record(node, Loss{Kind: "replica", Subject: subject, Remedy: emptyDirRemedy,
+			Message: fmt.Sprintf("%s, and is down until that pod is evicted. Its replacement lacks the data of the volume %s", has, ties.Written)})
 	default:
 		c.add(node, "replica", subject, false, "%s, and is down until another node has started one", has)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/poddata"
 	"github.com/shepherd-project/shepherd/cluster/health/findings/internal/nodeloss"
 	"github.com/shepherd-project/shepherd/cluster/health/findings/internal/workload"
 )
@@ -16,7 +17,7 @@ import (
 const (
 	ifDisposable   = ". If the data is disposable, give the pod's template the annotation " + wire.AnnotationRebalance + `: "true"`
 	hostPathRemedy = "keep the data in a claim, which can be backed up" + ifDisposable
-	scratchRemedy  = "keep the data in a claim, or run two replicas" + ifDisposable
+	emptyDirRemedy = "keep the data in a claim, or run two replicas" + ifDisposable
 )
 
 // howToRelease is the remedy for the pods that may still run on a lost node.
@@ -53,16 +54,52 @@ func (v *view) controllerOf(p *corev1.Pod) *Controller {
 
 // tiesOf returns the ties that decide whether a pod waits for a lost node.
 func (v *view) tiesOf(p *corev1.Pod) resource.Ties {
+	var facts resource.PodFacts
 	controller := v.controllerOf(p)
-	movable := controller != nil && workload.HasMovablePods(controller)
-	ties := resource.TiesWith(p, movable, func(claimName string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
+	if controller != nil {
+		facts.Movable = workload.HasMovablePods(controller)
+		facts.Only = controller.Kind != "Job" && controller.Kind != "CronJob" && v.workloads.Of(p).Desired == 1
+		facts.DataNodes = resource.ParseDataNodes(controller.Metadata.Annotations[resource.AnnotationDataNodes])
+	}
+	facts.Claim = func(claimName string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
 		claim := name{Namespace: p.Namespace, Name: claimName}
 		return byName(&v.claims, v.Claims)[claim], v.volumeOf(claim)
-	})
+	}
+	facts.Shares = func(claim string) bool { return v.shares(p, claim, facts.Only) }
+	if n := v.nodeByName[p.Spec.NodeName]; n != nil {
+		facts.StaleReports = !poddata.IsReportedBy(n.object)
+	}
+	ties := resource.TiesWith(p, facts)
 	if controller != nil && workload.ForbidsOverlap(controller) {
 		ties.Once = resource.OnceForCronJob
 	}
 	return ties
+}
+
+// shares reports whether the pod's node has recorded a claim as shared, or would do so if it were lost now.
+func (v *view) shares(p *corev1.Pod, claim string, only bool) bool {
+	if n := v.nodeByName[p.Spec.NodeName]; n != nil && wire.HealthOf(n.object) == wire.NodeDown {
+		return resource.SharedAtLoss(n.object, p, claim)
+	}
+	return slices.ContainsFunc(v.usersOf(name{Namespace: p.Namespace, Name: claim}), func(peer *corev1.Pod) bool {
+		return resource.SharesClaim(p, peer, claim, only)
+	})
+}
+
+// usersOf returns the pods that have a node and use the claim.
+func (v *view) usersOf(claim name) []*corev1.Pod {
+	if v.claimUsers == nil {
+		v.claimUsers = map[name][]*corev1.Pod{}
+		for _, p := range v.Pods {
+			if p.Spec.NodeName == "" {
+				continue
+			}
+			for _, used := range claimsOf(p) {
+				v.claimUsers[used] = append(v.claimUsers[used], p)
+			}
+		}
+	}
+	return v.claimUsers[claim]
 }
 
 // awaitsRelease reports whether a pod of a lost node gets a successor only when that node returns or is declared off.

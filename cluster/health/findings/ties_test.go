@@ -16,8 +16,10 @@ func TestLossOfAMachineNamesThePodsThatWait(t *testing.T) {
 		// whileDown is in the remedy of the workload's finding.
 		whileDown string
 	}{
-		"no data":  {volume: `{name: data, configMap: {name: c}}`, message: "until another node has started one", whileDown: "wait until its pods are replaced"},
-		"emptyDir": {volume: `{name: data, emptyDir: {}}`, message: "lacks the data of the volume data", remedy: "run two replicas", whileDown: "wait until"},
+		"no data":            {volume: `{name: data, configMap: {name: c}}`, message: "until another node has started one", whileDown: "wait until its pods are replaced"},
+		"emptyDir":           {volume: `{name: data, emptyDir: {}}`, message: "lacks the data of the volume data", remedy: "run two replicas", whileDown: "wait until"},
+		"emptyDir in memory": {volume: `{name: data, emptyDir: {medium: Memory}}`, message: "until another node has started one", whileDown: "wait until"},
+		"hostPath for logs":  {volume: `{name: data, hostPath: {path: /var/log}}`, message: "until another node has started one", whileDown: "wait until"},
 		"hostPath": {volume: `{name: data, hostPath: {path: /srv}}`, message: "its pod waits for the machine", remedy: "keep the data in a claim",
 			whileDown: "sheepctl annotate --overwrite pod web-1 -n shop"},
 		"disposable hostPath": {volume: `{name: data, hostPath: {path: /srv}}`, annotations: `cluster-autoscaler.kubernetes.io/safe-to-evict: "true"`,
@@ -61,6 +63,37 @@ func TestLossOfAMachineBlocksACronJobWithForbid(t *testing.T) {
 		}
 		if losses := lossesOf(s, "w0"); slices.ContainsFunc(losses, blocks) != want {
 			t.Errorf("%s: losses = %+v", policy, losses)
+		}
+	}
+}
+
+func TestLossOfAMachineKnowsASharedClaim(t *testing.T) {
+	for mode, waits := range map[string]bool{"ReadWriteOnce": false, "ReadWriteOncePod": true} {
+		s := shop(t)
+		s.Pods[0].Spec = decode[corev1.Pod](t, `{spec: {nodeName: w0, volumes: [{name: data, persistentVolumeClaim: {claimName: files}}],
+    containers: [{name: c, volumeMounts: [{name: data}]}]}}`)[0].Spec
+		s.Pods[0].Status.Phase = corev1.PodRunning
+		peer := s.Pods[0].DeepCopy()
+		peer.Name, peer.UID, peer.Spec.NodeName = "worker-1", "worker-1", "w1"
+		peer.OwnerReferences[0].Name, peer.OwnerReferences[0].UID = "worker", "worker"
+		s.Pods = append(s.Pods, peer)
+		s.Claims = decode[corev1.PersistentVolumeClaim](t,
+			`{metadata: {name: files, namespace: shop}, spec: {volumeName: disk, accessModes: [`+mode+`]}, status: {phase: Bound}}`)
+		s.Volumes = decode[corev1.PersistentVolume](t, `{metadata: {name: disk}, spec: {nfs: {server: files.test, path: /}}}`)
+		losses := lossesOf(s, "w0")
+		if slices.ContainsFunc(losses, func(l Loss) bool { return strings.Contains(l.Message, "allows a single writer") }) != waits {
+			t.Errorf("%s: losses = %+v", mode, losses)
+		}
+	}
+}
+
+func TestHostPathWarnsOnlyWherePodsCanLeaveIt(t *testing.T) {
+	for readOnly, warns := range map[string]bool{"false": false, "true": true} {
+		s := shop(t)
+		s.Pods[0].Spec = decode[corev1.Pod](t, `{spec: {nodeName: w0, volumes: [{name: data, hostPath: {path: /srv}}],
+    containers: [{name: c, volumeMounts: [{name: data, readOnly: `+readOnly+`}]}]}}`)[0].Spec
+		if slices.ContainsFunc(everything(s), func(f Finding) bool { return f.Check == "hostpath" && f.Status == Warning }) != warns {
+			t.Errorf("with readOnly %s, the warning is not %v", readOnly, warns)
 		}
 	}
 }

@@ -101,7 +101,7 @@ func affects(i *plan.Impact) {
 		addSets(i.Owners(res.ReplicaSets))
 		i.AddAll(i.Owners(res.ReplicationControllers))
 	case res.Nodes:
-		if nodes := plan.Versions[*corev1.Node](i); nodeutil.VerdictChanged(nodes) || uncordoned(nodes) {
+		if nodes := plan.Versions[*corev1.Node](i); nodeutil.VerdictChanged(nodes) || uncordoned(nodes) || sharingChanged(nodes) {
 			for _, pod := range plan.Find[*corev1.Pod](i.World, index.OnNode(i.Key.Name)) {
 				addSets(slices.Values([]*fsm.Object{i.ControllerIn(res.ReplicaSets, pod)}))
 				if controller := i.ControllerIn(res.ReplicationControllers, pod); controller != nil {

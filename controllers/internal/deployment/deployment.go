@@ -33,6 +33,8 @@ type rollout struct {
 	denial  error // why there is no new one
 	counted map[types.UID]counts
 	newSet  *appsv1.ReplicaSet // the set with the Deployment's template, if any
+	// endedFirst says why the step stops an old pod before the new one is available, or is nil.
+	endedFirst *plan.Event
 }
 
 // deployment plans the next step of a Deployment. It returns the change and
@@ -62,6 +64,7 @@ func (r *pass) deployment(d *appsv1.Deployment) (*plan.Change, map[types.UID]boo
 		ro.ensureNewSet(false)
 		ro.syncStatus(false)
 	} else {
+		ro.recordDataNode()
 		rolledBack = ro.syncWithRollback()
 	}
 	if ro.denial != nil {
@@ -70,6 +73,9 @@ func (r *pass) deployment(d *appsv1.Deployment) (*plan.Change, map[types.UID]boo
 	c, touched := ro.change()
 	if rolledBack != nil {
 		r.RecordEvent(c, d, *rolledBack)
+	}
+	if ro.endedFirst != nil {
+		r.RecordEvent(c, d, *ro.endedFirst)
 	}
 	return c, touched
 }

@@ -57,6 +57,12 @@ func whyNoEarlyCopy(ties resource.Ties) string {
 	return cmp.Or(ties.Stay, ties.Once, ties.NoCopy, ties.NoEarlyCopy)
 }
 
+// sharingChanged reports whether a change of a Node has told which of its pods are no single writers.
+func sharingChanged(versions []*corev1.Node) bool {
+	const key = resource.AnnotationSharedClaims
+	return len(versions) == 2 && versions[0].Annotations[key] != versions[1].Annotations[key]
+}
+
 func (r *pass) onLostNode(pod *corev1.Pod) bool {
 	if !r.Index().IsUnreachable(pod.Spec.NodeName) {
 		return false

@@ -160,9 +160,9 @@ func TestWhichPodsAreReplacedEarly(t *testing.T) {
 		{"hostPath", hostPath("/srv", false), false},
 		{"a read-only hostPath", hostPath("/system", true), false},
 		{"a read-only system path", hostPath("/etc/ssl/certs/", true), true},
-		{"a writable system path", hostPath("/etc/ssl/certs", false), false},
+		{"a writable system path", hostPath("/etc/ssl/certs", false), true},
 		{"a disposable hostPath", func(c *plantest.Cluster, d *appsv1.Deployment) {
-			hostPath("/var/log", false)(c, d)
+			hostPath("/srv", false)(c, d)
 			d.Annotations = map[string]string{wire.AnnotationRebalance: "true"}
 		}, true},
 		{"emptyDir", func(_ *plantest.Cluster, d *appsv1.Deployment) { mount(d, emptyDir) }, false},

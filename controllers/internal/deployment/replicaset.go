@@ -66,6 +66,9 @@ func (r *pass) replicate(set *replicator) []*plan.Change {
 	if claims := podcontrol.ClaimPods(set.owner, selector, r.podsOf.By(set.owner), r.podsOf.Orphans(set.owner, selector)); len(claims) > 0 {
 		return claims // the next pass counts the pods that are owned then
 	}
+	if recorded := r.recordOwnDataNode(set); recorded != nil {
+		return []*plan.Change{recorded} // before the pod gets a successor
+	}
 	pods, lost := r.splitLost(set.replicas, claimed(r.podsOf.By(set.owner), selector))
 	r.explainWaiting(set, pods)
 	moving, ended := r.stepMoves(set, pods)

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -35,6 +36,7 @@ var ownAnnotations = map[string]bool{
 	desiredAnnotation:                  true,
 	maxReplicasAnnotation:              true,
 	appsv1.DeprecatedRollbackTo:        true,
+	resource.AnnotationDataNodes:       true,
 }
 
 // findNewSet returns the oldest ReplicaSet with the Deployment's template, and one that is being deleted only if

@@ -31,7 +31,9 @@ func (ro *rollout) rollingUpdate() {
 		ro.setReplicas(ro.newSet, size)
 		return
 	}
-	ro.scaleDownOld()
+	if !ro.endOldFirst() {
+		ro.scaleDownOld()
+	}
 }
 
 // newSize is how large the new ReplicaSet may be now. Pods that an old ReplicaSet still

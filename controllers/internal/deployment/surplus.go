@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
@@ -22,8 +23,8 @@ const returnDelay = 10 * time.Second
 // surplus chooses which pods to delete now, of n that are too many.
 //
 // A surplus that nobody has asked for comes from copies: those of a lost node's pods, or that of a
-// move that was given up. If the pods have data (resource.Ties.Keep), the newest ones go, because a
-// copy is always newer than its original. While an original is not available, one copy stays too,
+// move that was given up. If the pods may have data (resource.Ties.Keep), those stay that have written some. Among
+// equals the newest ones go, because a copy is always newer than its original. While an original is not available, one copy stays too,
 // so that neither the data nor the service is lost. A rollout does not wait: it needs the surge, and
 // is to replace the originals anyway.
 func (r *pass) surplus(set *replicator, pods []*corev1.Pod, n int) []*corev1.Pod {
@@ -34,7 +35,7 @@ func (r *pass) surplus(set *replicator, pods []*corev1.Pod, n int) []*corev1.Pod
 	if set.replicas == 0 || !slices.ContainsFunc(pods, r.kept) {
 		return usual
 	}
-	ranked := podcontrol.RankForData(r.World, pods, r.kept)
+	ranked := podcontrol.RankForData(r.World, pods, r.worth)
 	copies := podcontrol.RankForSpread(ranked[:n], r.doubtful) // those that serve come last
 	awaited := slices.DeleteFunc(ranked[n:], func(pod *corev1.Pod) bool { return r.count([]*corev1.Pod{pod}, set.minReady).available > 0 })
 	if set.scaled() && !slices.ContainsFunc(awaited, r.interrupted) {
@@ -62,6 +63,19 @@ func (r *pass) tiesOf(pod *corev1.Pod) resource.Ties {
 
 // kept reports whether the pod has something on its node that a copy lacks.
 func (r *pass) kept(pod *corev1.Pod) bool { return pod.Spec.NodeName != "" && r.tiesOf(pod).Keep != "" }
+
+// worth ranks what the pod's deletion would lose. Only a node that is heard can vouch for an empty volume.
+func (r *pass) worth(pod *corev1.Pod) podcontrol.Worth {
+	if !r.kept(pod) {
+		return podcontrol.Nothing
+	}
+	ties, node := r.tiesOf(pod), r.nodeOf(pod)
+	unheard := node != nil && wire.HealthOf(node) != wire.NodeHealthy
+	if ties.Written != "" || (ties.OwnData != "" && unheard) {
+		return podcontrol.Data
+	}
+	return podcontrol.Place
+}
 
 // interrupted reports whether the pod's node has had a verdict in the pod's lifetime.
 func (r *pass) interrupted(pod *corev1.Pod) bool {

@@ -131,6 +131,9 @@ func (n *pass) evictionTime(pod *corev1.Pod, node *corev1.Node, g *grace) (at ti
 		if forever || (isReadinessTaint(taint) && n.staysForData(pod, node)) {
 			continue
 		}
+		if n.whyLingers(pod, node, taint) != "" {
+			stay = lingerTime
+		}
 		end := since.Add(stay)
 		if stay == 0 {
 			end = n.Now // at once; TimeAdded is rounded up, and may be up to a second in the future

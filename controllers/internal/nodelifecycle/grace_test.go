@@ -6,6 +6,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
@@ -23,10 +24,17 @@ func withNodes(t *testing.T, count int, test func(o outageTest), tolerations ...
 		for i := range count {
 			name := fmt.Sprintf("w%d", i+1)
 			c.ReadyNodes(name)
-			c.PodOn(name, name, tolerations...)
+			replicaOn(c, name, name, tolerations...)
 		}
 		c.Settle(Plan)
 		test(outageTest{c})
+	})
+}
+
+// replicaOn runs a pod that a controller would replace, so that it is evicted at the usual time.
+func replicaOn(c *plantest.Cluster, name, node string, tolerations ...corev1.Toleration) *corev1.Pod {
+	return plantest.Edit(c, c.PodOn(name, node, tolerations...), func(p *corev1.Pod) {
+		p.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: name, UID: "set", Controller: new(true)}}
 	})
 }
 

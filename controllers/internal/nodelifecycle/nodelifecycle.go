@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
+	"github.com/shepherd-project/shepherd/controllers/internal/volumeutil"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -32,6 +33,9 @@ type pass struct {
 	plan   *plan.Plan
 	podsOn func(node string) []*corev1.Pod
 	tiesOf func(*corev1.Pod) resource.Ties
+	// otherNodes returns the nodes that take pods, without the named one.
+	otherNodes func(name string) []*corev1.Node
+	volumes    *volumeutil.Cache
 	// overloaded is set while the servers probably miss heartbeats; see overload.go.
 	overloaded bool
 }
@@ -70,6 +74,8 @@ func affects(i *plan.Impact) {
 func Plan(w *plan.World) (*plan.Plan, error) {
 	n := &pass{World: w, plan: &plan.Plan{}, podsOn: plan.Memoize(func(node string) []*corev1.Pod { return plan.Find[*corev1.Pod](w, index.OnNode(node)) })}
 	n.tiesOf = plan.Memoize(n.readTies)
+	n.otherNodes = plan.Memoize(n.findOtherNodes)
+	n.volumes = volumeutil.NewCache(w)
 	nodes := w.AllNodes()
 	n.overloaded = n.missesHeartbeats(nodes)
 	cidrs, graces := newCIDRAllocator(w, nodes), n.graces(nodes)
@@ -85,6 +91,9 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 		c := cidrs.plan(n.plan, node)
 		if len(c.Ops) == 0 {
 			c = n.updateHealth(node)
+		}
+		if len(c.Ops) == 0 {
+			c = n.recordSharedClaims(node)
 		}
 		n.plan.Add(c)
 		if reported := node.Annotations[resource.AnnotationReported]; reported != "" {

@@ -197,7 +197,7 @@ func TestEviction(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 				c.ReadyNodes("w1", "w2")
-				pod := c.PodOn("web", "w1", test.tolerations...)
+				pod := replicaOn(c, "web", "w1", test.tolerations...)
 				c.Settle(Plan)
 				pass := func(d time.Duration) {
 					time.Sleep(d)
@@ -230,7 +230,7 @@ func TestEvictionKeepsTheWholeGrace(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		time.Sleep(400 * time.Millisecond) // the taint comes between two whole seconds
 		c.ReadyNodes("w1", "w2")
-		pod := c.PodOn("web", "w1")
+		pod := replicaOn(c, "web", "w1")
 		c.Settle(Plan)
 		pass := func(d time.Duration) {
 			time.Sleep(d)
@@ -252,7 +252,7 @@ func TestEvictionKeepsTheWholeGrace(t *testing.T) {
 func TestNobodyIsEvictedWhileNoNodeIsReady(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		c.ReadyNodes("w1", "w2")
-		pod := c.PodOn("web", "w1")
+		pod := replicaOn(c, "web", "w1")
 		for range 10 {
 			time.Sleep(time.Minute)
 			c.Settle(Plan)
@@ -266,7 +266,7 @@ func TestNobodyIsEvictedWhileNoNodeIsReady(t *testing.T) {
 func TestNoExecuteTaintOfAUserEvictsGracefully(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		node := c.ReadyNodes("w1")[0]
-		pod := c.PodOn("web", "w1")
+		pod := replicaOn(c, "web", "w1")
 		plantest.Edit(c, node, func(n *corev1.Node) {
 			n.Spec.Taints = []corev1.Taint{{Key: "drain", Effect: corev1.TaintEffectNoExecute}}
 		})
@@ -287,7 +287,7 @@ func TestNoExecuteTaintOfAUserEvictsGracefully(t *testing.T) {
 func TestPodsOfRemovedNodesGo(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		node := c.ReadyNodes("w1")[0]
-		pod := c.PodOn("web", "w1")
+		pod := replicaOn(c, "web", "w1")
 		c.Settle(Plan)
 		plantest.Remove(c, node)
 		c.Settle(Plan)

@@ -25,7 +25,7 @@ func planAtScale(scale int) plan.Func {
 func TestOverloadedServersThatHearNoNodeEvictNothing(t *testing.T) {
 	plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 		c.ReadyNodes("a", "b", "c", "d")
-		pod := c.PodOn("web", "a")
+		pod := replicaOn(c, "web", "a")
 		c.Settle(Plan)
 		c.Judge("a", wire.Unreachable)
 		for range 15 {

@@ -29,19 +29,18 @@ func (n *pass) releaseSingleWriters(node *corev1.Node) (changed map[types.UID]bo
 		return nil
 	}
 	changed = map[types.UID]bool{}
-	volumes := volumeutil.NewCache(n.World)
 	for _, pod := range n.podsOn(node.Name) {
 		c, terminating := (&plan.Change{}).IfLive(node), pod.DeletionTimestamp != nil
 		switch {
 		case resource.FenceAfter(pod) == 0:
 			if terminating {
-				n.releaseCutOff(c, pod, node, volumes)
+				n.releaseCutOff(c, pod, node)
 			}
 		case !isLost: // evict releases its fenced pods
 		case !enforcesFence(node):
 		case terminating:
 			n.releaseFenced(c, pod, n.NodeAge(node))
-		case n.wantsEarlyReplacement(pod, volumes):
+		case n.wantsEarlyReplacement(pod):
 			n.evictFenced(c, pod, node)
 		}
 		changed[pod.UID] = len(c.Ops) > 0
@@ -50,8 +49,8 @@ func (n *pass) releaseSingleWriters(node *corev1.Node) (changed map[types.UID]bo
 }
 
 // wantsEarlyReplacement is false for a pod whose deletion gains nothing: its node restarts it if it returns.
-func (n *pass) wantsEarlyReplacement(pod *corev1.Pod, volumes *volumeutil.Cache) bool {
-	return WantsReplacement(volumes, pod, n.otherNodes(pod.Spec.NodeName))
+func (n *pass) wantsEarlyReplacement(pod *corev1.Pod) bool {
+	return WantsReplacement(n.volumes, pod, n.otherNodes(pod.Spec.NodeName))
 }
 
 // WantsReplacement reports whether a pod's controller would replace it with one that can run on one of
@@ -85,18 +84,13 @@ func (n *pass) evictFenced(c *plan.Change, pod *corev1.Pod, node *corev1.Node) {
 
 // releaseCutOff removes a terminating pod whose volumes were all detached from its node, by a storage operator
 // or after a shutdown. Even if the pod still runs, it can no longer write anything that its successor reads.
-func (n *pass) releaseCutOff(c *plan.Change, pod *corev1.Pod, node *corev1.Node, volumes *volumeutil.Cache) {
-	claims := volumeutil.ClaimsOf(pod)
-	if len(claims) == 0 || len(pod.Finalizers) > 0 || !WritesOnlyToClaims(pod) {
+func (n *pass) releaseCutOff(c *plan.Change, pod *corev1.Pod, node *corev1.Node) {
+	if !n.detachReleases(pod, node) {
 		return
 	}
-	for _, name := range claims {
-		v := volumes.VolumeOf(name)
-		if v == nil || v.Spec.CSI == nil || n.isAttached(v, node.Name) {
-			return
-		}
-		hasStopped := !podutil.HasRunningContainer(pod) && volumes.IsUnmounted(v, node)
-		if !hasStopped && !volumes.DetachCutsOff(v) {
+	for _, name := range volumeutil.ClaimsOf(pod) {
+		v := n.volumes.VolumeOf(name)
+		if n.isAttached(v, node.Name) {
 			return
 		}
 		c.IfUnchanged(v)
@@ -106,6 +100,25 @@ func (n *pass) releaseCutOff(c *plan.Change, pod *corev1.Pod, node *corev1.Node,
 	n.RecordEvent(c, pod, plan.Event{Source: evictionEventSource, Reason: "StorageCutOff",
 		Message: "Removing the pod: all its volumes are detached from the unreachable node " + pod.Spec.NodeName})
 	n.plan.Add(c)
+}
+
+// detachReleases reports whether the detach of a pod's volumes would prove that it writes no more.
+func (n *pass) detachReleases(pod *corev1.Pod, node *corev1.Node) bool {
+	claims := volumeutil.ClaimsOf(pod)
+	if len(claims) == 0 || len(pod.Finalizers) > 0 || !WritesOnlyToClaims(pod) {
+		return false
+	}
+	for _, name := range claims {
+		v := n.volumes.VolumeOf(name)
+		if v == nil || v.Spec.CSI == nil {
+			return false
+		}
+		hasStopped := !podutil.HasRunningContainer(pod) && n.volumes.IsUnmounted(v, node)
+		if !hasStopped && !n.volumes.DetachCutsOff(v) {
+			return false
+		}
+	}
+	return true
 }
 
 // writesElsewhere reports whether a volume without a claim may store writes outside of the pod's node.

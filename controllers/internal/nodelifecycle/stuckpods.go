@@ -31,7 +31,6 @@ func (n *pass) moveStuckPods(node *corev1.Node) {
 	if at < 0 || nodeutil.ReadyStatus(node) != corev1.ConditionTrue {
 		return
 	}
-	volumes := volumeutil.NewCache(n.World)
 	others := n.otherNodes(node.Name)
 	for _, pod := range n.podsOn(node.Name) {
 		owner := plan.ControllerOf(pod)
@@ -40,7 +39,7 @@ func (n *pass) moveStuckPods(node *corev1.Node) {
 			continue
 		}
 		belongsHere := toleratesTaint(pod, &node.Spec.Taints[at]) || pinnedByOwner(n.World, pod, owner)
-		if belongsHere || !hasAlternative(volumes, pod, others) {
+		if belongsHere || !hasAlternative(n.volumes, pod, others) {
 			continue
 		}
 		if n.staysWithData(pod) {
@@ -62,7 +61,7 @@ func (n *pass) moveStuckPods(node *corev1.Node) {
 // staysWithData reports whether a stuck pod has run here and is to be kept, and says so in an event.
 func (n *pass) staysWithData(pod *corev1.Pod) bool {
 	ties := n.tiesOf(pod)
-	if ties.Keep == "" || !hasRun(pod) {
+	if ties.Keep == "" || !podutil.HasRun(pod) {
 		return false
 	}
 	n.plan.Add(n.WarnBlocked(pod, plan.Event{Source: evictionEventSource, Reason: reasonWaitingForNode,
@@ -70,15 +69,7 @@ func (n *pass) staysWithData(pod *corev1.Pod) bool {
 	return true
 }
 
-func hasRun(pod *corev1.Pod) bool {
-	ran := func(s corev1.ContainerStatus) bool {
-		return s.RestartCount > 0 || s.State.Terminated != nil || s.LastTerminationState.Terminated != nil
-	}
-	return pod.Status.Phase == corev1.PodRunning || slices.ContainsFunc(pod.Status.InitContainerStatuses, ran) || slices.ContainsFunc(pod.Status.ContainerStatuses, ran)
-}
-
-// otherNodes returns the nodes that take pods, without the named one.
-func (n *pass) otherNodes(name string) []*corev1.Node {
+func (n *pass) findOtherNodes(name string) []*corev1.Node {
 	return slices.DeleteFunc(n.AllNodes(), func(other *corev1.Node) bool { return other.Name == name || !takesPods(other) })
 }
 
@@ -112,19 +103,31 @@ func toleratesTaint(pod *corev1.Pod, taint *corev1.Taint) bool {
 
 // pinnedByOwner reports whether the pod's controller would put its next pod on the same node.
 func pinnedByOwner(w *plan.World, pod *corev1.Pod, owner *metav1.OwnerReference) bool {
-	node := pod.Spec.NodeName
+	template := templateOf(w, pod, owner)
+	return owner.Kind == "DaemonSet" || (template != nil && template.Spec.NodeName == pod.Spec.NodeName)
+}
+
+// templateOf returns the template of the pod's controller, or nil.
+func templateOf(w *plan.World, pod *corev1.Pod, owner *metav1.OwnerReference) *corev1.PodTemplateSpec {
 	switch owner.Kind {
 	case "ReplicaSet":
-		o := plan.Lookup[*appsv1.ReplicaSet](w, res.ReplicaSets, pod.Namespace, owner.Name)
-		return o != nil && o.Spec.Template.Spec.NodeName == node
+		if o := plan.Lookup[*appsv1.ReplicaSet](w, res.ReplicaSets, pod.Namespace, owner.Name); o != nil {
+			return &o.Spec.Template
+		}
+	case "ReplicationController":
+		if o := plan.Lookup[*corev1.ReplicationController](w, res.ReplicationControllers, pod.Namespace, owner.Name); o != nil {
+			return o.Spec.Template
+		}
 	case "StatefulSet":
-		o := plan.Lookup[*appsv1.StatefulSet](w, res.StatefulSets, pod.Namespace, owner.Name)
-		return o != nil && o.Spec.Template.Spec.NodeName == node
+		if o := plan.Lookup[*appsv1.StatefulSet](w, res.StatefulSets, pod.Namespace, owner.Name); o != nil {
+			return &o.Spec.Template
+		}
 	case "Job":
-		o := plan.Lookup[*batchv1.Job](w, res.Jobs, pod.Namespace, owner.Name)
-		return o != nil && o.Spec.Template.Spec.NodeName == node
+		if o := plan.Lookup[*batchv1.Job](w, res.Jobs, pod.Namespace, owner.Name); o != nil {
+			return &o.Spec.Template
+		}
 	}
-	return owner.Kind == "DaemonSet"
+	return nil
 }
 
 // awaitsStart reports whether the pod has no running container, and needs its node to start one.

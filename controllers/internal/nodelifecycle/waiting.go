@@ -2,9 +2,7 @@ package nodelifecycle
 
 import (
 	"fmt"
-	"strings"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -38,13 +36,7 @@ func (n *pass) staysForData(pod *corev1.Pod, node *corev1.Node) bool {
 // needsProofOfEnd reports whether a pod of an unreachable node must stay in the API for as long as it may run.
 // Its successor waits for that: in a StatefulSet for its name, in a Job for its place, and in the scheduler for its claims.
 func (n *pass) needsProofOfEnd(pod *corev1.Pod) bool {
-	return ownedByStatefulSet(pod) || resource.FenceAfter(pod) > 0 || n.tiesOf(pod).Once != ""
-}
-
-// ownedByStatefulSet reports whether the pod is one of a StatefulSet.
-func ownedByStatefulSet(pod *corev1.Pod) bool {
-	ref := plan.ControllerOf(pod)
-	return ref != nil && ref.Kind == "StatefulSet" && strings.HasPrefix(ref.APIVersion, appsv1.GroupName+"/")
+	return resource.InStatefulSet(pod) || resource.FenceAfter(pod) > 0 || n.tiesOf(pod).Once != ""
 }
 
 // explainWaiting tells each pod of a node that is down why it is not replaced, and how to change that.
@@ -76,10 +68,23 @@ func (n *pass) whyWaiting(pod *corev1.Pod, node *corev1.Node) string {
 		return fmt.Sprintf("The pod waits for it, because %s. To give that data up, run: %s", ties.Stay, dispose)
 	case unconfirmed && ties.Once != "":
 		return fmt.Sprintf("The pod may still run there, so its successor waits, because %s. If the machine is off, run: %s", ties.Once, release)
-	case unconfirmed && ownedByStatefulSet(pod):
+	case unconfirmed && resource.InStatefulSet(pod):
 		return "The pod may still run there, so its StatefulSet does not replace it. If the machine is off, run: " + release
-	case !terminating && ties.NoEarlyCopy != "" && ties.NoCopy == "":
+	case terminating:
+		return ""
+	case ties.NoEarlyCopy != "" && !resource.InStatefulSet(pod) && ties.Once == "" && !ties.Local:
 		return fmt.Sprintf("The pod gets no replacement until it is evicted, because %s. If that data is disposable, run: %s", ties.NoEarlyCopy, dispose)
+	case ties.NoCopy == "" && hasReplicas(pod): // it gets an early copy
+		return ""
+	}
+	if why := n.whyLingers(pod, node, &unreachableTaint); why != "" {
+		return fmt.Sprintf("The pod is evicted only after about six minutes, because %s. If the machine is off, run: %s", why, release)
 	}
 	return ""
+}
+
+// hasReplicas reports whether the pod's controller can start a copy of it.
+func hasReplicas(pod *corev1.Pod) bool {
+	owner := plan.ControllerOf(pod)
+	return owner != nil && (owner.Kind == "ReplicaSet" || owner.Kind == "ReplicationController")
 }

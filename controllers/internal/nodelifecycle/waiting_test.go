@@ -11,6 +11,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/poddata"
 	"github.com/shepherd-project/shepherd/controllers/internal/cronjob"
 	"github.com/shepherd-project/shepherd/controllers/internal/deployment"
 	"github.com/shepherd-project/shepherd/controllers/internal/job"
@@ -48,22 +49,25 @@ func reconcile(c *plantest.Cluster, d time.Duration, alive ...string) {
 	}
 }
 
+func join(c *plantest.Cluster, names ...string) {
+	for _, node := range c.ReadyNodes(names...) {
+		plantest.Edit(c, node, func(n *corev1.Node) {
+			n.Status.DeclaredFeatures = []string{resource.FeatureFence, poddata.Feature}
+			plantest.WithAgent(n)
+			n.Labels = map[string]string{corev1.LabelHostname: n.Name}
+		})
+	}
+}
+
 // runOnW1 creates a workload, and returns its running pod. The node w2 joins afterwards.
 func runOnW1(c *plantest.Cluster, workload plan.Object) *corev1.Pod {
 	c.T.Helper()
-	join := func(name string) {
-		plantest.Edit(c, c.ReadyNodes(name)[0], func(n *corev1.Node) {
-			n.Status.DeclaredFeatures = []string{resource.FeatureFence}
-			plantest.WithAgent(n)
-			n.Labels = map[string]string{corev1.LabelHostname: name}
-		})
-	}
-	join("w1")
+	join(c, "w1")
 	plantest.Create(c, workload)
 	reconcile(c, time.Minute, "w1")
 	c.WantPlacement("w1:1")
 	c.RunAll(plantest.AnyPod)
-	join("w2")
+	join(c, "w2")
 	return c.Pods("default")[0]
 }
 

@@ -53,14 +53,24 @@ func RankForSpread(pods []*corev1.Pod, doubtful func(*corev1.Pod) bool) []*corev
 	return slices.Concat(unscheduled, doubted, others)
 }
 
-// RankForData sorts pods so that deleting the first ones loses the least data: those without data,
+// Worth is what the deletion of a pod loses.
+type Worth int
+
+// The values, from the least to the most.
+const (
+	Nothing Worth = iota
+	Place         // it has a reason to stay on its node
+	Data          // it has written to a volume that ends with it
+)
+
+// RankForData sorts pods so that deleting the first ones loses the least data: those of less worth,
 // then a lower pod-deletion-cost, then the newest.
-func RankForData(w *plan.World, pods []*corev1.Pod, hasData func(*corev1.Pod) bool) []*corev1.Pod {
-	hasData = plan.Memoize(hasData)
+func RankForData(w *plan.World, pods []*corev1.Pod, worth func(*corev1.Pod) Worth) []*corev1.Pod {
+	worth = plan.Memoize(worth)
 	created := plan.Memoize(func(pod *corev1.Pod) uint64 { return w.View.Get(plan.KeyOf(pod)).Created }) // timestamps have only seconds
 	ranked := RankForDeletion(pods)
 	slices.SortStableFunc(ranked, func(a, b *corev1.Pod) int {
-		return cmp.Or(plan.FalseFirst(hasData(a), hasData(b)), cmp.Compare(deletionCost(a), deletionCost(b)), cmp.Compare(created(b), created(a)))
+		return cmp.Or(cmp.Compare(worth(a), worth(b)), cmp.Compare(deletionCost(a), deletionCost(b)), cmp.Compare(created(b), created(a)))
 	})
 	return ranked
 }

@@ -148,7 +148,7 @@ func (r *pass) begin(d *appsv1.Deployment, pods []*corev1.Pod) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		if ties != (resource.Ties{}) {
+		if ties.NoCopy != "" || ties.Keep != "" {
 			continue
 		}
 		tried[from] = true

@@ -74,6 +74,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 	source := schedulerSource(w)
 	source.CountVolumes = volumes.count
 	source.ExpectedSiblings = volumes.nodesOfStoppedMembers
+	source.DataNode = volumes.dataNode
 	state := scheduler.NewFromSource(nodes, volumes.filter, source)
 	replicas := newReplicaCounts(w)
 	for pod := range fairShare(w, p, waiting) {
@@ -111,12 +112,16 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 			if reserved.node != "" {
 				replicas.addPlaced(pod)
 			}
-			if candidate != nil && len(candidate.Victims) > 0 {
-				p.Add(preempt(w, pod, candidate, unfit.Error()))
-			} else {
-				p.Add(unschedulable(w, pod, reserved, corev1.PodReasonUnschedulable, unfit.Error()))
+			reason, why := corev1.PodReasonUnschedulable, unfit.Error()
+			if reserved.node == "" {
+				reason, why = volumes.whyWaits(p, pod, unfit)
 			}
-			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: unfit.Error(), Cause: unfit.Cause}))
+			if candidate != nil && len(candidate.Victims) > 0 {
+				p.Add(preempt(w, pod, candidate, why))
+			} else {
+				p.Add(unschedulable(w, pod, reserved, reason, why))
+			}
+			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: why, Cause: unfit.Cause}))
 		default:
 			p.Add(unschedulable(w, pod, reservation{}, corev1.PodReasonSchedulerError, err.Error()))
 			p.Add(w.WarnBlocked(pod, plan.Event{Source: eventSource, Reason: "FailedScheduling", Message: err.Error(), Cause: wire.CauseOther}))

@@ -124,6 +124,11 @@ func (all *pass) statefulSet(set *appsv1.StatefulSet) []*plan.Change {
 	if retained := s.retainClaims(); len(retained) > 0 {
 		return retained // the next pass sees their new versions
 	}
+	if nodes, changed := podcontrol.DataNodes(all.World, all.plan, set, all.podsOf.By(set)); changed {
+		updated := set.DeepCopy()
+		nodes.WriteTo(updated)
+		return []*plan.Change{(&plan.Change{}).Update(set, updated)} // before a pod gets a successor
+	}
 	s.sync()
 	s.changes = append(s.changes, all.revisions.Truncate(set, ptr.Deref(set.Spec.RevisionHistoryLimit, 10), s.uses))
 	return append(s.changes, s.status())

@@ -125,8 +125,15 @@ func (m *move) isForReplacement() bool {
 // checkHostPath fails if a pod would start without files that it has now.
 func (m *move) checkHostPath(name string, pod *corev1.Pod) error {
 	ties, err := resource.TiesOf(m.Decoder, m.View, pod)
-	if err != nil || ties.HostPath == "" || m.isForReplacement() {
+	if err != nil || m.isForReplacement() {
 		return err
+	}
+	if ties.HostPath == "" && ties.Device != "" {
+		return fmt.Errorf("%s has the hostPath %s, which node %s may lack. If it has that too, give the pod or its template the annotation %s=true",
+			name, ties.Device, m.To, wire.AnnotationRebalance)
+	}
+	if ties.HostPath == "" {
+		return nil
 	}
 	return fmt.Errorf("%s has the hostPath %s, whose data would stay on node %s: put that data into a claim. "+
 		"If node %s has what the pod needs there, give the pod or its template the annotation %s=true",

@@ -61,10 +61,10 @@ func (c checkedCluster) placementCases(t *testing.T, p *clientProgram) []checkte
 		Fix:    func(t *testing.T, _ checktest.Finding) { p.run(t, "scale", "deployment/large", "--replicas=1") },
 	}, {
 		Check: "hostpath", Subject: "deployment/shop/files", Status: "warning", Quiet: true,
-		Break:  func(t *testing.T) { p.apply(t, idleDeployment("files", 1, "", hostPath, mount)) },
+		Break:  func(t *testing.T) { p.apply(t, idleDeployment("files", 2, "", hostPath, mount)) },
 		Remedy: "a nodeSelector for kubernetes.io/hostname",
 		Fix: func(t *testing.T, _ checktest.Finding) {
-			p.apply(t, idleDeployment("files", 1, "", hostPath+", nodeSelector: {kubernetes.io/hostname: w1}", mount))
+			p.apply(t, idleDeployment("files", 2, "", hostPath+", nodeSelector: {kubernetes.io/hostname: w1}", mount))
 		},
 	}, {
 		Check: "unsupported", Subject: "deployment/shop/shaped", Status: "warning", Quiet: true,

@@ -1,13 +1,17 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 )
 
 // TestShortOutageCostsNothing switches a worker off until its pods have got their early replacements,
 // with default settings. Afterwards the cluster has the same pods as before, and their data.
+// The pod with the hostPath then keeps its data through a rollout and a drain.
 //
 //gate:ci a copy on an empty hostPath replaced the original
 func TestShortOutageCostsNothing(t *testing.T) {
@@ -30,6 +34,7 @@ func TestShortOutageCostsNothing(t *testing.T) {
 	p.run(t, "create", "priorityclass", "high", "--value=1000")
 	deploy("hostpath", 1, "", podSpec(mount, "volumes: [{name: data, hostPath: {type: DirectoryOrCreate, path: "+filepath.Join(victim.Dir, "wiki")+"}}]"))
 	deploy("emptydir", 1, "", podSpec(mount, "volumes: [{name: data, emptyDir: {}}]"))
+	deploy("unused", 1, "", podSpec(mount, "volumes: [{name: data, emptyDir: {}}]"))
 	deploy("pair", 2, "", podSpec(mount, "volumes: [{name: data, emptyDir: {}}]"))
 	deploy("singleton", 1, "rollingUpdate: {maxSurge: 0, maxUnavailable: 1}", podSpec("", ""))
 	deploy("important", 1, "", podSpec(port, "priorityClassName: high"))
@@ -45,10 +50,19 @@ func TestShortOutageCostsNothing(t *testing.T) {
 		}
 	}
 	wantFiles("make 600")
+	for app, hasData := range map[string]string{"emptydir": "True", "unused": "False"} {
+		c.awaitOutput(t, p, "get pods -l app="+app+` -o jsonpath={.items[*].status.conditions[?(@.type=="data.shepherd.io/data")].status}`, hasData)
+	}
 	before := p.run(t, "get", "pods", "-o", "name")
 
 	noError(t, victim.PowerOff())
 	c.awaitPlacement(t, "pair", "w1:2 w2:2")
+	c.await(t, time.Minute, "a copy of the only replica without files", func(context.Context) error {
+		if nodes := p.run(t, "get", "pods", "-l", "app=unused", "-o", "jsonpath={.items[*].spec.nodeName}"); !strings.Contains(nodes, "w2") {
+			return fmt.Errorf("its pods are on %q", nodes)
+		}
+		return nil
+	})
 	for _, event := range []string{"It preempts no pod", "it is the only replica", "stays on its node", "allows no surge"} {
 		c.awaitOutput(t, p, "events", event)
 	}
@@ -57,12 +71,24 @@ func TestShortOutageCostsNothing(t *testing.T) {
 	}
 	noError(t, powerOn(victim))
 	c.awaitPlacement(t, "pair", "w1:2")
-	for _, name := range []string{"emptydir", "hostpath", "singleton", "important"} {
+	for _, name := range []string{"emptydir", "unused", "hostpath", "singleton", "important"} {
 		c.awaitPlacement(t, name, "w1:1")
 	}
 
 	if after := p.run(t, "get", "pods", "-o", "name"); after != before {
 		t.Errorf("the pods are\n%s\nand were\n%s", after, before)
 	}
+	wantFiles("file")
+
+	// The idle w2 would get the next pod with the hostPath, if its data did not count.
+	p.run(t, "rollout", "restart", "deployment/hostpath")
+	p.run(t, "rollout", "status", "deployment/hostpath", "--timeout=300s")
+	c.awaitPlacement(t, "hostpath", "w1:1")
+	if out := p.run(t, "drain", "w1", "--pod-selector=app=hostpath"); !strings.Contains(out, "will wait until node w1 is uncordoned") {
+		t.Errorf("the drain says %q", out)
+	}
+	c.awaitOutput(t, p, "events", "The pod waits for node w1, which has its data")
+	p.run(t, "uncordon", "w1")
+	c.awaitPlacement(t, "hostpath", "w1:1")
 	wantFiles("file")
 }

@@ -100,7 +100,7 @@ var differences = []difference{
 		what: "Controllers own the spec fields, labels and annotations that they change, as `kube-controller-manager`. They and the agents own nothing in a pod or a status.",
 		why:  "Those writes dominate a rollout, and no manifest competes for them.",
 	}, {
-		what: "The default `not-ready` and `unreachable` tolerations last for `--eviction-grace`, not 300 seconds.",
+		what: "The default `not-ready` and `unreachable` tolerations last for `--eviction-grace`, not 300 seconds. [Some pods](failures.md#what-happens-to-each-pod) stay longer.",
 		why:  "Pods of a lost node are replaced sooner.",
 	}, {
 		what: "A ReplicaSet may have more pods than replicas: it [replaces the pods of a lost node](failures.md#replacements) without deleting them, and [moves pods](scheduling.md#rebalancing) to restore their spread.",

@@ -49,6 +49,19 @@ func (w *write) awaitsReplacement(v *fsm.View, pod *corev1.Pod, now metav1.Time)
 	return !available, err
 }
 
+// warnOfWait tells whoever drains a node that the pod's successor will wait for that node.
+func (w *write) warnOfWait(v *fsm.View, pod *corev1.Pod) error {
+	ties, err := resource.TiesOf(w.h.cfg.Decoder, v, pod)
+	if ties.DataNode == "" || ties.DataNode != pod.Spec.NodeName {
+		return err
+	}
+	cordoned, err := w.cordoned(v, ties.DataNode)
+	if cordoned {
+		w.warn(fmt.Sprintf("the successor of pod %s/%s will wait until node %s is uncordoned, because %s", pod.Namespace, pod.Name, ties.DataNode, ties.Stay))
+	}
+	return err
+}
+
 // checkReplicas refuses an eviction from a cordoned node while only that node can serve one of the pod's
 // replicated volumes. The pod's successor could run nowhere.
 func (w *write) checkReplicas(v *fsm.View, pod *corev1.Pod) error {

@@ -77,7 +77,10 @@ func (evictionAction) decide(w *write, v *fsm.View) (*plan, error) {
 			return move, err
 		}
 	}
-	return p, w.spendBudgets(p, pod, now)
+	if err := w.spendBudgets(p, pod, now); err != nil {
+		return p, err
+	}
+	return p, w.warnOfWait(v, pod)
 }
 
 // spendBudgets adds to the plan of an eviction the new counts of the pod's budgets. They

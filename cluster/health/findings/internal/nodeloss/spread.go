@@ -1,6 +1,7 @@
 package nodeloss
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -82,13 +83,27 @@ type HostPath struct {
 	Node, Path string
 }
 
-// HostPaths returns one HostPath for each workload that has one, and is allowed on another node.
+// HostPaths returns one HostPath for each workload that has one, and whose next pod may start on another node.
 func (c *Cluster) HostPaths() (paths []HostPath) {
 	for workload, r := range c.replicas {
-		if p := r.last; p.ties.HostPath != "" && p.movable(r.lastNode) {
+		if p := r.last; p.ties.HostPath != "" && p.movable(r.lastNode) && !r.followsData(workload) {
 			paths = append(paths, HostPath{workload, r.lastNode.Name, p.ties.HostPath})
 		}
 	}
 	slices.SortFunc(paths, func(a, b HostPath) int { return strings.Compare(a.Workload.String(), b.Workload.String()) })
 	return paths
+}
+
+// followsData reports whether the scheduler keeps the workload's pods with their hostPath; see resource.DataNodes.
+func (r *replicas) followsData(w Workload) bool {
+	if r.last.ties.Stay == "" {
+		return false
+	}
+	switch w.Kind {
+	case "StatefulSet":
+		return true
+	case "Deployment", "ReplicaSet", "ReplicationController":
+		return slices.Max(slices.Collect(maps.Values(r.byOwner))) == 1
+	}
+	return false
 }
