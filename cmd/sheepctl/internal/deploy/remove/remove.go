@@ -228,6 +228,9 @@ func (m *removal) drain(ctx context.Context) error {
 	if err := cmp.Or(errCordon, err); err != nil {
 		return err
 	}
+	if err := drain.GiveUpHostPaths(ctx, m.Connection, d.HostPath); err != nil {
+		return err
+	}
 	if err := drain.Evict(ctx, m.Connection, m.Node, d.Pods); err != nil {
 		return fmt.Errorf("the drain did not finish: %w", err)
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -48,6 +49,19 @@ func PlanEvictions(node string, d findings.Drain) (p dialogue.Plan) {
 func Cordon(ctx context.Context, r *session.Connection, node, manager string, on bool) error {
 	patch := map[string]any{"spec": map[string]any{"unschedulable": map[bool]any{true: true, false: nil}[on]}}
 	return r.First().Patch(ctx, objects.NodesPath+"/"+node+"?fieldManager="+manager, patch)
+}
+
+// GiveUpHostPaths lets the successors of these pods start on other nodes. It is for a node that leaves for good:
+// they would wait for it, and a PodDisruptionBudget would then refuse the next eviction.
+func GiveUpHostPaths(ctx context.Context, r *session.Connection, pods []string) error {
+	for _, pod := range pods {
+		namespace, name, _ := strings.Cut(pod, "/")
+		err := r.First().Annotate(ctx, objects.PodsIn(namespace)+"/"+name, wire.AnnotationRebalance, "true")
+		if machine.UnlessAbsent(err) != nil {
+			return fmt.Errorf("release pod %s from its hostPath: %w", pod, err)
+		}
+	}
+	return nil
 }
 
 // Evict respects PodDisruptionBudgets, and waits until the pods are gone.
