@@ -19,7 +19,13 @@ type podOwners struct {
 	deployment     *appsv1.Deployment // or nil
 	noCopy         string             // why they allow no copy
 	single         bool               // they want one replica
+	several        bool               // they want several pods at once
 	forbidsOverlap bool               // see ForbidsOverlap
+}
+
+func (o *podOwners) setReplicas(replicas *int32) {
+	o.single = ptr.Deref(replicas, 1) == 1
+	o.several = ptr.Deref(replicas, 1) > 1
 }
 
 const namesItsNode = "its template names its node"
@@ -54,7 +60,7 @@ func replicaSetOwners(d *Decoder, v *fsm.View, pod *corev1.Pod) (o podOwners, er
 		replicas = o.deployment.Spec.Replicas // a rollout splits them among its ReplicaSets
 		o.workload = o.deployment
 	}
-	o.single = ptr.Deref(replicas, 1) == 1
+	o.setReplicas(replicas)
 	switch ref := metav1.GetControllerOfNoCopy(set); {
 	case set.Spec.Template.Spec.NodeName != "":
 		o.noCopy = namesItsNode
@@ -72,7 +78,7 @@ func replicationControllerOwners(d *Decoder, v *fsm.View, pod *corev1.Pod) (o po
 		return o, err
 	}
 	o.workload = controller
-	o.single = ptr.Deref(controller.Spec.Replicas, 1) == 1
+	o.setReplicas(controller.Spec.Replicas)
 	if template := controller.Spec.Template; template != nil && template.Spec.NodeName != "" {
 		o.noCopy = namesItsNode
 	}
@@ -84,7 +90,9 @@ func statefulSetOwners(d *Decoder, v *fsm.View, pod *corev1.Pod) (o podOwners, e
 	if !found {
 		return o, err
 	}
-	return podOwners{workload: set, single: ptr.Deref(set.Spec.Replicas, 1) == 1}, nil
+	o.workload = set
+	o.setReplicas(set.Spec.Replicas)
+	return o, nil
 }
 
 // InStatefulSet reports whether a StatefulSet controls the pod.
@@ -93,10 +101,10 @@ func InStatefulSet(pod *corev1.Pod) bool {
 	return ref != nil && ref.Kind == "StatefulSet" && strings.HasPrefix(ref.APIVersion, appsv1.GroupName+"/")
 }
 
-// IsOnlyReplica reports whether the pod's workload wants one replica.
-func IsOnlyReplica(d *Decoder, v *fsm.View, pod *corev1.Pod) (bool, error) {
+// IsOneOfSeveral reports whether the pod's workload wants several pods at once.
+func IsOneOfSeveral(d *Decoder, v *fsm.View, pod *corev1.Pod) (bool, error) {
 	owners, err := ownersOf(d, v, pod)
-	return owners.single, err
+	return owners.several, err
 }
 
 func jobOwners(d *Decoder, v *fsm.View, pod *corev1.Pod) (o podOwners, err error) {
@@ -104,6 +112,7 @@ func jobOwners(d *Decoder, v *fsm.View, pod *corev1.Pod) (o podOwners, err error
 	if !found {
 		return o, err
 	}
+	o.several = ptr.Deref(job.Spec.Parallelism, 1) > 1
 	o.forbidsOverlap, err = ForbidsOverlap(d, v, job)
 	return o, err
 }

@@ -71,8 +71,8 @@ type ClaimLookup func(name string) (*corev1.PersistentVolumeClaim, *corev1.Persi
 type PodFacts struct {
 	// Movable says that its Deployment has wire.AnnotationRebalance "true".
 	Movable bool
-	// Only says that it is the only replica of its workload.
-	Only bool
+	// Only says that its workload wants one replica, and Several that it wants more. Both are false if that is unknown.
+	Only, Several bool
 	// DataNodes is the record of its workload.
 	DataNodes DataNodes
 	// Claim finds its claims. If Claim is nil, they are left out.
@@ -115,7 +115,7 @@ func TiesWith(pod *corev1.Pod, facts PodFacts) Ties {
 // TiesOf returns all ties of a pod. After an error, they forbid everything.
 func TiesOf(d *Decoder, v *fsm.View, pod *corev1.Pod) (Ties, error) {
 	owners, err := ownersOf(d, v, pod)
-	facts := PodFacts{Movable: owners.deployment != nil && isMovable(owners.deployment), Only: owners.single}
+	facts := PodFacts{Movable: owners.deployment != nil && isMovable(owners.deployment), Only: owners.single, Several: owners.several}
 	if owners.workload != nil {
 		facts.DataNodes = DataNodesOf(owners.workload)
 	}
@@ -253,7 +253,7 @@ func (b *tiesBuilder) addClaim(s *corev1.Volume) {
 		b.NoCopy = "its claim " + name + " does not exist"
 		return
 	}
-	shared := MayBeShared(claim, volume) && b.facts.Shares != nil && b.facts.Shares(name)
+	shared := b.facts.Several && MayBeShared(claim, volume) && b.facts.Shares != nil && b.facts.Shares(name)
 	if singleWriter(claim.Spec.AccessModes) && !shared {
 		b.NoCopy = "its claim " + name + " allows a single writer"
 		if NeedsEndOfWriter(claim, volume) && !s.PersistentVolumeClaim.ReadOnly {

@@ -47,25 +47,21 @@ func singleWriter(modes []corev1.PersistentVolumeAccessMode) bool {
 		(slices.Contains(modes, corev1.ReadWriteOnce) || slices.Contains(modes, corev1.ReadWriteOncePod))
 }
 
-// SharesClaim reports whether peer shows that the pod is not the claim's single writer: both run, on different nodes,
-// and peer can write to it. only says that the pod is the only replica of its workload.
+// SharesClaim reports whether peer shows that the claim has several writers: both pods run, on different nodes, and
+// peer can write to it.
 //
-// An only replica may be a database. Its backup Job, a pod for debugging, or its own next revision does not show
-// that the database can run twice.
-func SharesClaim(pod, peer *corev1.Pod, claim string, only bool) bool {
+// That does not show that the pod itself can run twice. It may be a database, and peer its backup. So only one of
+// several replicas gets a successor for it, and any other pod merely stops blocking other workloads.
+func SharesClaim(pod, peer *corev1.Pod, claim string) bool {
 	elsewhere := peer.Spec.NodeName != pod.Spec.NodeName
-	if !elsewhere || pod.Status.Phase != corev1.PodRunning || peer.Status.Phase != corev1.PodRunning {
-		return false
-	}
-	writes := slices.ContainsFunc(peer.Spec.Volumes, func(v corev1.Volume) bool {
+	bothRun := pod.Status.Phase == corev1.PodRunning && peer.Status.Phase == corev1.PodRunning
+	return elsewhere && bothRun && slices.ContainsFunc(peer.Spec.Volumes, func(v corev1.Volume) bool {
 		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim && mayWrite(peer, &v)
 	})
-	if !writes || !only {
-		return writes
-	}
-	owner := metav1.GetControllerOfNoCopy(peer)
-	return owner != nil && owner.Kind != "Job" && workloadName(peer) != workloadName(pod)
 }
+
+// SameWorkload reports whether one pod may be the other's successor. That is so for all pods without a controller.
+func SameWorkload(a, b *corev1.Pod) bool { return workloadName(a) == workloadName(b) }
 
 // workloadName is the same for the pods of all ReplicaSets of a Deployment.
 func workloadName(pod *corev1.Pod) string {

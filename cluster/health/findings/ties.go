@@ -58,14 +58,16 @@ func (v *view) tiesOf(p *corev1.Pod) resource.Ties {
 	controller := v.controllerOf(p)
 	if controller != nil {
 		facts.Movable = workload.HasMovablePods(controller)
-		facts.Only = controller.Kind != "Job" && controller.Kind != "CronJob" && v.workloads.Of(p).Desired == 1
+		desired := v.workloads.Of(p).Desired
+		facts.Only = desired == 1 && controller.Kind != "Job" && controller.Kind != "CronJob"
+		facts.Several = desired > 1 && controller.Kind != "DaemonSet"
 		facts.DataNodes = resource.ParseDataNodes(controller.Metadata.Annotations[resource.AnnotationDataNodes])
 	}
 	facts.Claim = func(claimName string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
 		claim := name{Namespace: p.Namespace, Name: claimName}
 		return byName(&v.claims, v.Claims)[claim], v.volumeOf(claim)
 	}
-	facts.Shares = func(claim string) bool { return v.shares(p, claim, facts.Only) }
+	facts.Shares = func(claim string) bool { return v.shares(p, claim) }
 	if n := v.nodeByName[p.Spec.NodeName]; n != nil {
 		facts.StaleReports = !poddata.IsReportedBy(n.object)
 	}
@@ -77,12 +79,12 @@ func (v *view) tiesOf(p *corev1.Pod) resource.Ties {
 }
 
 // shares reports whether the pod's node has recorded a claim as shared, or would do so if it were lost now.
-func (v *view) shares(p *corev1.Pod, claim string, only bool) bool {
+func (v *view) shares(p *corev1.Pod, claim string) bool {
 	if n := v.nodeByName[p.Spec.NodeName]; n != nil && wire.HealthOf(n.object) == wire.NodeDown {
 		return resource.SharedAtLoss(n.object, p, claim)
 	}
 	return slices.ContainsFunc(v.usersOf(name{Namespace: p.Namespace, Name: claim}), func(peer *corev1.Pod) bool {
-		return resource.SharesClaim(p, peer, claim, only)
+		return resource.SharesClaim(p, peer, claim)
 	})
 }
 

@@ -70,12 +70,14 @@ func TestLossOfAMachineBlocksACronJobWithForbid(t *testing.T) {
 func TestLossOfAMachineKnowsASharedClaim(t *testing.T) {
 	for mode, waits := range map[string]bool{"ReadWriteOnce": false, "ReadWriteOncePod": true} {
 		s := shop(t)
+		for _, c := range s.Controllers {
+			c.Spec.Replicas = 2
+		}
 		s.Pods[0].Spec = decode[corev1.Pod](t, `{spec: {nodeName: w0, volumes: [{name: data, persistentVolumeClaim: {claimName: files}}],
     containers: [{name: c, volumeMounts: [{name: data}]}]}}`)[0].Spec
 		s.Pods[0].Status.Phase = corev1.PodRunning
 		peer := s.Pods[0].DeepCopy()
-		peer.Name, peer.UID, peer.Spec.NodeName = "worker-1", "worker-1", "w1"
-		peer.OwnerReferences[0].Name, peer.OwnerReferences[0].UID = "worker", "worker"
+		peer.Name, peer.UID, peer.Spec.NodeName = "web-2", "web-2", "w1"
 		s.Pods = append(s.Pods, peer)
 		s.Claims = decode[corev1.PersistentVolumeClaim](t,
 			`{metadata: {name: files, namespace: shop}, spec: {volumeName: disk, accessModes: [`+mode+`]}, status: {phase: Bound}}`)

@@ -1,7 +1,7 @@
 package nodelifecycle
 
 import (
-	"strings"
+	"slices"
 	"testing"
 	"time"
 
@@ -194,7 +194,7 @@ func TestWhatALostNodeCosts(t *testing.T) {
 // runPods schedules and starts what can run on the nodes, and stops the terminating pods there.
 func runPods(c *plantest.Cluster, alive ...string) {
 	isAlive := func(pod *corev1.Pod) bool {
-		return pod.Spec.NodeName != "" && strings.Contains(strings.Join(alive, " "), pod.Spec.NodeName)
+		return slices.Contains(alive, pod.Spec.NodeName)
 	}
 	for range 4 {
 		reconcile(c, 0, alive...)
@@ -208,13 +208,13 @@ func runPods(c *plantest.Cluster, alive ...string) {
 	reconcile(c, 0, alive...)
 }
 
-func costOfLosingW1(c *plantest.Cluster) cost {
+func costOfLosingW1(c *plantest.Cluster, others ...string) cost {
 	c.Judge("w1", wire.Lost)
 	for _, step := range []struct {
 		after time.Duration
 		cost  cost
-	}{{0, seconds}, {110 * time.Second, twoMinutes}, {230 * time.Second, "sooner than in Kubernetes"}, {20 * time.Second, sixMinutes}, {10 * time.Minute, "over six minutes"}} {
-		if reconcile(c, step.after, "w2"); c.Placement()["w2"] > 0 {
+	}{{0, seconds}, {110 * time.Second, twoMinutes}, {230 * time.Second, "sooner than in Kubernetes"}, {20 * time.Second, sixMinutes}, {time.Minute, "over six minutes"}} {
+		if reconcile(c, step.after, append(others, "w2")...); c.Placement()["w2"] > 0 {
 			return step.cost
 		}
 	}

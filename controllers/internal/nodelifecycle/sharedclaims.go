@@ -42,13 +42,8 @@ func (n *pass) addSharedClaims(list string, node *corev1.Node) string {
 			if claim == nil || !resource.MayBeShared(claim, n.volumes.VolumeOf(name)) || resource.SharedAtLoss(node, pod, name.Name) {
 				continue
 			}
-			only, err := resource.IsOnlyReplica(n.Decoder, n.View, pod)
-			if err != nil {
-				n.plan.AddProblem(plan.ObjectError(pod, err))
-				continue
-			}
 			shares := func(peer *corev1.Pod) bool {
-				return !arrivalOf(peer).After(downSince(node)) && resource.SharesClaim(pod, peer, name.Name, only)
+				return !arrivalOf(peer).After(downSince(node)) && resource.SharesClaim(pod, peer, name.Name)
 			}
 			if len(list) < maxSharedBytes && slices.ContainsFunc(n.volumes.RunningPods(name), shares) {
 				list += "," + resource.SharedClaim(pod, name.Name)

@@ -43,35 +43,17 @@ func TestReplicasThatShareAReadWriteOnceClaimAreReplaced(t *testing.T) {
 	}
 }
 
-func TestWhoShowsThatAClaimHasSeveralWriters(t *testing.T) {
-	type template = corev1.PodTemplateSpec
-	deployment := func(t template) plan.Object {
-		d := plantest.Deployment("other", 1)
-		d.Spec.Template.Spec = t.Spec
-		return d
-	}
+func TestWhatAnotherWriterShows(t *testing.T) {
 	for name, test := range map[string]struct {
-		peer func(template) plan.Object
-		late bool
-		want cost
+		replicas       int32
+		readOnly, late bool
+		want           cost
+		peerRestarts   bool
 	}{
-		"another application":              {peer: deployment, want: seconds},
-		"one that has come after the loss": {peer: deployment, late: true, want: wait},
-		"a reader": {peer: func(t template) plan.Object {
-			t.Spec.Containers[0].VolumeMounts[0].ReadOnly = true
-			return deployment(t)
-		}, want: wait},
-		"a backup Job": {peer: func(t template) plan.Object {
-			j := plantest.Job("backup", plantest.JobSpec(1, 1))
-			t.Spec.RestartPolicy = corev1.RestartPolicyNever
-			j.Spec.Template.Spec = t.Spec
-			return j
-		}, want: wait},
-		"a pod for debugging": {peer: func(t template) plan.Object {
-			pod := plantest.Pod("debug", nil)
-			pod.Spec = t.Spec
-			return pod
-		}, want: wait},
+		"beside several replicas":          {replicas: 2, want: seconds, peerRestarts: true},
+		"beside an only replica":           {replicas: 1, want: wait, peerRestarts: true},
+		"one that has come after the loss": {replicas: 2, late: true, want: wait},
+		"a reader":                         {replicas: 2, readOnly: true, want: wait},
 	} {
 		t.Run(name, func(t *testing.T) {
 			plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
@@ -79,21 +61,33 @@ func TestWhoShowsThatAClaimHasSeveralWriters(t *testing.T) {
 					onNFS(v)
 					v.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce, corev1.ReadWriteMany}
 				}
-				d := shaped(c, claim(corev1.ReadWriteOnce, listsMany))
-				peer := *d.Spec.Template.DeepCopy()
-				peer.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "w3"}
-				runOnW1(c, d)
+				d, peer := shaped(c, claim(corev1.ReadWriteOnce, listsMany), replicas(test.replicas)), plantest.Deployment("backup", 1)
+				peer.Spec.Template.Spec = *d.Spec.Template.Spec.DeepCopy()
+				peer.Spec.Template.Spec.Containers[0].VolumeMounts[0].ReadOnly = test.readOnly
+				peer.Spec.Template.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "w3"}
+				d.Spec.Template.Spec.NodeSelector = map[string]string{"role": "db"}
+				giveRole := func(name string) {
+					join(c, name)
+					plantest.Edit(c, plantest.Node(name), func(n *corev1.Node) { n.Labels["role"] = "db" })
+				}
+				giveRole("w1")
+				plantest.Create(c, d)
+				runPods(c, "w1")
+				giveRole("w2")
 				join(c, "w3")
 				if test.late {
 					c.Judge("w1", wire.Lost)
 					time.Sleep(5 * time.Second)
 				}
-				plantest.Create(c, test.peer(peer))
-				runPods(c, "w3")
-				c.WantPlacement("w1:1 w3:1")
-				plantest.Edit(c, plantest.Node("w3"), func(n *corev1.Node) { n.Spec.Unschedulable = true })
-				if got := costOfLosingW1(c); got != test.want {
+				plantest.Create(c, peer)
+				runPods(c, "w2", "w3")
+				if got := costOfLosingW1(c, "w3"); got != test.want {
 					t.Errorf("the loss costs %s, want %s", got, test.want)
+				}
+				plantest.Edit(c, peer, plantest.WithImage("v2"))
+				reconcile(c, 0, "w2", "w3")
+				if restarts := c.Placement()["w3"] == 2; restarts != test.peerRestarts {
+					t.Errorf("after a release of the other application, the pods are on %v", c.Placement())
 				}
 			})
 		})

@@ -17,7 +17,7 @@ import (
 func (s *volumeBinder) checkPredecessors(pod *corev1.Pod) string {
 	for _, name := range volumeutil.ClaimsOf(pod) {
 		claim, users := s.Claim(name), s.users(name)
-		at := slices.IndexFunc(users, func(user *corev1.Pod) bool { return s.isStranded(user) && !s.shared(user, name.Name) })
+		at := slices.IndexFunc(users, func(user *corev1.Pod) bool { return s.isStranded(user) && !s.mayRunBeside(pod, user, name.Name) })
 		if at >= 0 && claim != nil && resource.NeedsEndOfWriter(claim, s.Volume(claim.Spec.VolumeName)) {
 			return fmt.Sprintf("persistentvolumeclaim %q allows a single writer, and pod %s may still run on node %s",
 				claim.Name, users[at].Name, users[at].Spec.NodeName)
@@ -26,10 +26,15 @@ func (s *volumeBinder) checkPredecessors(pod *corev1.Pod) string {
 	return ""
 }
 
-// shared reports whether the pod was one of several nodes' writers when its node was lost.
-func (s *volumeBinder) shared(pod *corev1.Pod, claim string) bool {
-	node := s.Node(pod.Spec.NodeName)
-	return node != nil && resource.SharedAtLoss(node, pod, claim)
+// mayRunBeside reports whether a stranded pod was one of the claim's several writers, and is not the pod's own
+// predecessor that must run once.
+func (s *volumeBinder) mayRunBeside(pod, stranded *corev1.Pod, claim string) bool {
+	node := s.Node(stranded.Spec.NodeName)
+	if node == nil || !resource.SharedAtLoss(node, stranded, claim) {
+		return false
+	}
+	several, _ := resource.IsOneOfSeveral(s.Decoder, s.View, stranded) // false for an owner that cannot be read
+	return several || !resource.SameWorkload(pod, stranded)
 }
 
 // isStranded reports whether a pod is terminating on a node that is down. An evicted pod counts until it has

@@ -45,14 +45,14 @@ func TestTimeoutsAreTheDefaults(t *testing.T) {
 	ms := func(d time.Duration) string { return fmt.Sprintf("%d ms", d.Milliseconds()) }
 	n, p, c := consensus.DefaultConfig(), port.DefaultConfig(), controllers.DefaultConfig()
 	for want, page := range map[string]string{
-		"| " + ms(n.Timing.Heartbeat) + ", " + ms(n.Timing.Election) + ", " + ms(n.Timing.LeaderLease) + " |": "servers.md",
-		"| " + ms(n.Timing.Ping) + ", " + ms(n.Timing.Silence) + ";":                                          "servers.md",
-		fmt.Sprintf("disk stall timeout | %.0f s |", n.Timing.DiskStall.Seconds()):                            "servers.md",
-		fmt.Sprintf("| %.0f h as long as three", n.DeadServerGrace.Hours()):                                   "servers.md",
-		fmt.Sprintf("| %d (`--max-clients`)", p.MaxClients):                                                   "servers.md",
-		fmt.Sprintf("| %d (`--max-node-connections`)", p.MaxPerNode):                                          "servers.md",
-		fmt.Sprintf("| %.0f s | NotReady | The node is tainted", c.NodeMonitorGrace.Seconds()):                "failures.md",
-		fmt.Sprintf("| %.0f s | NotReady | The other pods", (c.NodeMonitorGrace + c.EvictionGrace).Seconds()): "failures.md",
+		"| " + ms(n.Timing.Heartbeat) + ", " + ms(n.Timing.Election) + ", " + ms(n.Timing.LeaderLease) + " |":  "servers.md",
+		"| " + ms(n.Timing.Ping) + ", " + ms(n.Timing.Silence) + ";":                                           "servers.md",
+		fmt.Sprintf("disk stall timeout | %.0f s |", n.Timing.DiskStall.Seconds()):                             "servers.md",
+		fmt.Sprintf("| %.0f h as long as three", n.DeadServerGrace.Hours()):                                    "servers.md",
+		fmt.Sprintf("| %d (`--max-clients`)", p.MaxClients):                                                    "servers.md",
+		fmt.Sprintf("| %d (`--max-node-connections`)", p.MaxPerNode):                                           "servers.md",
+		fmt.Sprintf("| %.0f s | NotReady | The node is tainted", c.NodeMonitorGrace.Seconds()):                 "failures.md",
+		fmt.Sprintf("| %.0f s | NotReady | Pods that allow", (c.NodeMonitorGrace + c.EvictionGrace).Seconds()): "failures.md",
 	} {
 		if !strings.Contains(texts[page], want) {
 			t.Errorf("%s does not say %q", page, want)

@@ -251,7 +251,7 @@ func (d *database) returnDuringDetach(t *testing.T) {
 func (c *csiCluster) testUnfenced(t *testing.T) {
 	w := c.workers[0]
 	c.user.run(t, "cordon", "w2")
-	db, fenced := c.startDatabase(t, "db", "", true), c.startDatabase(t, "fenced", fenceAnnotation, true)
+	db, fenced := c.startDatabase(t, "db", `shepherd.io/rebalance: "true"`, true), c.startDatabase(t, "fenced", fenceAnnotation, true)
 	c.user.run(t, "uncordon", "w2")
 	c.cloud.AllowForcedDetach(w.Name, true)
 	noError(t, w.Unplug())
