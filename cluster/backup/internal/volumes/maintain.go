@@ -34,14 +34,18 @@ func (l *leader) startMaintenance(w *world, claims []*claim) {
 	}
 }
 
-// maintain checks a claim's newest backup, and only if that is sound removes old ones.
+// maintain reads a part of a claim's data back, and checks its newest backup. Only if all is sound, it removes old ones.
 func (l *leader) maintain(ctx context.Context, w *world, c *claim) error {
 	limited, cancel := context.WithTimeout(ctx, maintainTimeout)
 	defer cancel()
 	r := c.record
 	repository := r.Repository.in(w.schedule.Store)
 	r.Unchecked, r.Warning, r.Note = false, "", ""
-	err := repository.Check(limited, r.Newest.Snapshot)
+	var err error
+	r.Scrub, err = repository.ScrubPart(limited, r.Scrub, w.now, r.WasRequested)
+	if err == nil {
+		err = repository.Check(limited, r.Newest.Snapshot)
+	}
 	switch {
 	case errors.Is(err, vault.ErrDamaged):
 		// restic would go on referring to data that is lost. If this is wrong, it costs one full upload.

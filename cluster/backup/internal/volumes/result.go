@@ -154,6 +154,7 @@ func (l *leader) record(ctx context.Context, w *world, t *task, report volumebac
 	for i, claim := range claims {
 		r := claim.record
 		r.Newest, r.Target, r.Pause, r.Unchecked = backups[i], w.schedule.Target, max(0, report.Pause), true
+		r.WasRequested = w.requested(claim)
 		r.endAttempt(t.ScheduleRevision, t.Revision)
 		r.failure = failure{Failures: r.Failures} // the check resets the backoff
 		r.Set, r.Apart = t.whyApart(report)

@@ -91,6 +91,9 @@ type record struct {
 	LastFull volumebackup.Backup `json:"lastFull,omitzero"`
 	// Unchecked says that Newest awaits its check, and the removal of old backups.
 	Unchecked bool `json:"unchecked,omitempty"`
+	// WasRequested says that an operator has asked for Newest, so its check reads more of the data back.
+	WasRequested bool        `json:"wasRequested,omitempty"`
+	Scrub        vault.Scrub `json:"scrub,omitzero"`
 	// Pruned is the size of the repository after its latest prune.
 	Pruned vault.Usage `json:"pruned,omitzero"`
 	// Damaged are the revisions of the latest backups that have failed their check.
