@@ -130,9 +130,9 @@ func (d localDriver) mount(ctx context.Context, r *request) error {
 		if r.persistent.Annotations[replica.AnnotationConvert] != "" {
 			return fmt.Errorf("volume %s is being copied into a replicated volume: delete the pod, so that its successor gets that one", r.persistent.Name)
 		}
-		if r.persistent.Annotations[volumemove.AnnotationUncompared] != "" {
+		if volumemove.WaitOf(r.persistent).Has(volumemove.WaitUncompared) {
 			return fmt.Errorf("volume %s waits, because %w. If that command has ended, repeat it. To use this copy although "+
-				"another may be newer, run `sheepctl annotate pv %[1]s %[3]s-`", r.persistent.Name, ErrUncompared, volumemove.AnnotationUncompared)
+				"another may be newer, run `%s`", r.persistent.Name, ErrUncompared, volumemove.SkipComparisonCommand(r.persistent.Name))
 		}
 		return d.mountLocal(ctx, r)
 	}

@@ -13,13 +13,9 @@ import (
 // and makes the workloads that select the old node select the new one. A leader of v0.8.0 would refuse a field.
 const ReplacementPrefix = "replace-"
 
-// These begin the IDs of the adoptions that `cluster restore` asks for. Any other adoption is an operator's choice.
-const (
-	// RestorePrefix is for the directory that recorded switches lead to.
-	RestorePrefix = "restore-"
-	// WaitPrefix is for a name without a directory, on which the pods wait for a choice. That records no switch.
-	WaitPrefix = "wait-"
-)
+// RestorePrefix begins the ID with which `cluster restore` adopts the directory that recorded switches lead to.
+// Any other adoption is an operator's choice, unless it is that of WaitRequested.
+const RestorePrefix = "restore-"
 
 // Request asks the leader to begin or to cancel a move.
 type Request struct {

@@ -9,19 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// These annotations of a PersistentVolume say where else its claim has data.
-const (
-	// AnnotationSwitch holds a Switch. Its JSON is a stored format.
-	AnnotationSwitch = "shepherd.io/volume-switch"
-	// AnnotationLaterData is a restore's advice for a claim that waits, because other data may be newer than its backup.
-	AnnotationLaterData = "shepherd.io/volume-later-data"
-	// AnnotationUncompared keeps pods from starting on a local volume, from the beginning of `cluster restore` until that
-	// has compared the copies of its claim. Agents of v0.10.0 ignore it.
-	AnnotationUncompared = "shepherd.io/volume-uncompared"
-	// AnnotationHeld marks a volume that a restore has taken from its claim, so that the pods wait for a choice. It holds
-	// the UID in the volume's claimRef, so a new binding voids it.
-	AnnotationHeld = "shepherd.io/volume-held"
-)
+// AnnotationSwitch on a PersistentVolume holds a Switch. Its JSON is a stored format.
+const AnnotationSwitch = "shepherd.io/volume-switch"
 
 // Place names a volume's directory. Node is empty for a volume that is not local.
 type Place struct {
@@ -61,7 +50,7 @@ func (s Switch) Release(v *corev1.PersistentVolume) {
 	s.Claim = v.Spec.ClaimRef.UID
 	s.Time = s.Time.UTC().Truncate(time.Second)
 	metav1.SetMetaDataAnnotation(&v.ObjectMeta, AnnotationSwitch, encode(s))
-	delete(v.Annotations, AnnotationLaterData)
+	WaitChoice.End().Apply(v)
 	v.Spec.ClaimRef.UID = s.ReleasedAs
 	v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 }
@@ -88,11 +77,4 @@ func SwitchOf(v *corev1.PersistentVolume) *Switch {
 		}
 	}
 	return nil
-}
-
-// IsHeld reports whether a restore has set a volume aside, and no operator has taken it since. Its claim may have
-// gone on with other data, although no switch says so.
-func IsHeld(v *corev1.PersistentVolume) bool {
-	uid := v.Annotations[AnnotationHeld]
-	return uid != "" && v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID == types.UID(uid)
 }

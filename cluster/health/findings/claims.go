@@ -117,8 +117,8 @@ func claimData(v *view, c topic, claim *corev1.PersistentVolumeClaim) {
 	}
 	// The agent writes this for people, and the remedy refers to it.
 	message := "node " + resource.NodeOfVolume(blocked) + ": " + blocked.Annotations[handover.AnnotationVolumeProblem]
-	if later := blocked.Annotations[volumemove.AnnotationLaterData]; later != "" { // a restore has seen all nodes
-		message, remedy = "its pods wait for your choice of their data", "choose, because "+later
+	if choice := volumemove.WaitOf(blocked).Choice; choice != nil { // a restore has seen all nodes
+		message, remedy = "its pods wait for your choice of their data", "choose, because "+choice.String()
 	}
 	f := c.add(Failed, message, remedy)
 	f.Effect = "no pod can start on it, and it is not backed up"

@@ -29,7 +29,7 @@ type adoption struct {
 	known *corev1.PersistentVolume
 }
 
-func (a *adoption) waits() bool { return strings.HasPrefix(a.request.ID, volumemove.WaitPrefix) }
+func (a *adoption) waits() bool { return volumemove.WaitOf(a.source).Has(volumemove.WaitRequested) }
 
 func (a *adoption) isAutomatic() bool {
 	return a.waits() || strings.HasPrefix(a.request.ID, volumemove.RestorePrefix)
@@ -207,7 +207,9 @@ func (a *adoption) bind(v *corev1.PersistentVolume) {
 	v.Spec.PersistentVolumeReclaimPolicy = a.source.Spec.PersistentVolumeReclaimPolicy
 	a.setPhase(v, corev1.VolumeBound)
 	if a.waits() {
-		v.Annotations[volumemove.AnnotationLaterData] = a.source.Annotations[volumemove.AnnotationLaterData]
+		wait := volumemove.WaitOf(a.source)
+		wait.Reason &= volumemove.WaitChoice
+		wait.Begin(v).Apply(v)
 		return
 	}
 	resource.OriginOf(v).Following(resource.OriginOf(a.source), now).Record(v)
@@ -221,7 +223,7 @@ func (a *adoption) released(next volumemove.Place) *corev1.PersistentVolume {
 	left := withoutMove(a.source)
 	if a.waits() {
 		a.release(left)
-		metav1.SetMetaDataAnnotation(&left.ObjectMeta, volumemove.AnnotationHeld, string(left.Spec.ClaimRef.UID))
+		volumemove.Wait{Reason: volumemove.WaitSetAside}.Begin(left).Apply(left)
 	} else {
 		a.leave(left, volumemove.Switch{To: next, Automatic: a.isAutomatic()})
 	}

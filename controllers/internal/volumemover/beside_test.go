@@ -180,14 +180,14 @@ func TestAdoptionOfAReplicatedVolumeWhosePortIsTaken(t *testing.T) {
 func TestVolumeIsHeldUntilItsAdoption(t *testing.T) {
 	inSite(t, func(t *testing.T, s *site) {
 		first := s.volumeOf(dataClaim).Name
-		wait := volumemove.Request{ID: volumemove.WaitPrefix + "1", Node: "a", Adopt: "placeholder"}
-		s.annotate(s.volumeOf(dataClaim), volumemove.AnnotationRequest, wait.String())
+		wait := volumemove.Wait{Request: volumemove.Request{ID: "1", Node: "a", Adopt: "placeholder"}}
+		s.annotate(s.volumeOf(dataClaim), volumemove.AnnotationRequest, wait.StoredRequest().String())
 		s.settle()
-		if v := s.volume(first); !volumemove.IsHeld(v) {
+		if v := s.volume(first); !volumemove.WaitOf(v).Has(volumemove.WaitSetAside) {
 			t.Errorf("while the pods wait, the volume is %v", v)
 		}
 		s.request(volumemove.Request{Node: "a", Adopt: first})
-		if v := s.volumeOf(dataClaim); v.Name != first || volumemove.IsHeld(v) {
+		if v := s.volumeOf(dataClaim); v.Name != first || volumemove.WaitOf(v).Has(volumemove.WaitSetAside) {
 			t.Errorf("after its adoption, the claim has %v", v)
 		}
 	})

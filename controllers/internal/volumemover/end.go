@@ -133,7 +133,6 @@ func withoutMove(v *corev1.PersistentVolume) *corev1.PersistentVolume {
 	delete(v.Annotations, volumemove.AnnotationMove)
 	delete(v.Annotations, volumemove.AnnotationReport)
 	delete(v.Annotations, volumemove.AnnotationSwitch)
-	delete(v.Annotations, volumemove.AnnotationLaterData)
-	delete(v.Annotations, volumemove.AnnotationHeld)
+	(volumemove.WaitChoice | volumemove.WaitSetAside).End().Apply(v)
 	return v
 }

@@ -172,7 +172,7 @@ func (l *rowsLab) runPair(t *testing.T, pair [2]dataOperation, overlap bool) {
 		}
 		v, err := l.volumeOf(app, "db-0")
 		must(l.t, err)
-		if v.Annotations[volumemove.AnnotationLaterData] != "" {
+		if volumemove.WaitOf(v).Has(volumemove.WaitChoice) {
 			if other.errs[i] == nil {
 				wrong = append(wrong, "the restore has succeeded, but the pod waits")
 			}

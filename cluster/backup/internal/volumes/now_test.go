@@ -6,7 +6,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volume/volumemove"
@@ -74,7 +73,7 @@ func TestRequestsThatCannotBeServedAreRefused(t *testing.T) {
 func TestUncomparedVolumeIsNotSaved(t *testing.T) {
 	inSite(t, func(s *site) {
 		s.addClaim("held", "a", func(_ *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
-			metav1.SetMetaDataAnnotation(&v.ObjectMeta, volumemove.AnnotationUncompared, "true")
+			volumemove.Wait{Reason: volumemove.WaitUncompared}.Begin(v).Apply(v)
 		})
 		s.addClaim("data", "b")
 		s.backUpNow()

@@ -27,7 +27,7 @@ func (w *world) recordChoice(src *source, volume, old *corev1.PersistentVolume) 
 	if old != nil {
 		volumemove.InheritChoices(volume, old)
 	}
-	endsWait := old != nil && old.Annotations[volumemove.AnnotationLaterData] != ""
+	endsWait := old != nil && volumemove.WaitOf(old).Has(volumemove.WaitChoice)
 	if src.Chosen || endsWait {
 		volumemove.Choose(volume, w.now)
 	}

@@ -183,7 +183,7 @@ func (w *world) filling(c *claim) bool {
 // isUncompared reports whether a restore may still find newer data for the claim. A backup would give the old data a
 // new date, and the next restore would prefer it.
 func (c *claim) isUncompared() bool {
-	return c.volume.Annotations[volumemove.AnnotationUncompared] != ""
+	return volumemove.WaitOf(c.volume).Has(volumemove.WaitUncompared)
 }
 
 // requested reports whether the schedule has changed since the claim's last attempt, or its own backup was asked for.

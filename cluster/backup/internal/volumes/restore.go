@@ -343,7 +343,7 @@ func (w *world) release(
 
 func awaitsData(v *corev1.PersistentVolume) bool {
 	isMissing := handover.VolumeStateOf(v.Annotations) == handover.VolumeMissing
-	return isMissing || v.Annotations[volumemove.AnnotationLaterData] != ""
+	return isMissing || volumemove.WaitOf(v).Has(volumemove.WaitChoice)
 }
 
 // finishRestore offers the filled volume to its claim.
@@ -361,7 +361,7 @@ func (w *world) finishRestore(c *change, t *task) error {
 		volume = volume.DeepCopy()
 		volume.Annotations[handover.AnnotationVolumeState] = string(handover.VolumeUnchecked)
 		delete(volume.Annotations, handover.AnnotationVolumeProblem)
-		delete(volume.Annotations, volumemove.AnnotationLaterData)
+		volumemove.WaitChoice.End().Apply(volume)
 		c.saveObject(w.view, volumeResource, volume)
 	}
 	t.ID, t.Password, t.Done, t.Time, t.failure = "", "", true, w.now.UTC(), failure{}

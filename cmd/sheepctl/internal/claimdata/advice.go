@@ -1,39 +1,13 @@
 package claimdata
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
-	"text/tabwriter"
-	"time"
-
-	"github.com/dustin/go-humanize"
 
 	"github.com/shepherd-project/shepherd/api/volume/volumemove"
 )
-
-// maxNamed limits the candidates in a message.
-const maxNamed = 20
-
-// maxNodeWidth lets the table fit 80 columns, also as an item of a list.
-const maxNodeWidth = 26
-
-// A waiting volume stores its advice, and a repeated restore reads these parts again (repeat.go).
-const (
-	heading     = "it has several copies, or one that may be newer than its backup:"
-	backupRow   = "(backup)"
-	unseenUse   = "cannot be seen"
-	vanishedUse = "not seen any more"
-	diskNote    = "Node %s lacks a disk: %s; then repeat the restore."
-	nodeNote    = "Node %s may have a copy: list that machine too, and repeat the restore."
-)
-
-// AwaitsDisk reports whether an advice says to mount a disk, and to repeat the restore.
-func AwaitsDisk(advice string) bool {
-	return slices.ContainsFunc(mentionsIn(advice), func(m mention) bool { return m.isDisk })
-}
 
 // Waiting is a claim whose pods wait.
 type Waiting struct {
@@ -48,70 +22,37 @@ type Waiting struct {
 
 // Summary is the table of the candidates, for a plan.
 func (l Location) Summary(measure func(volumemove.Place) int64) string {
-	return l.table(Waiting{Measure: measure})
+	return l.Choice(Waiting{Measure: measure}).Table()
 }
 
-// Advice is the table of the candidates, and says how to choose.
-func (l Location) Advice(w Waiting) string {
-	advice := l.table(w)
+// Choice returns what an operator must choose among.
+func (l Location) Choice(w Waiting) *volumemove.Choice {
 	isOwn := func(d volumemove.Directory) bool { return d.Place == w.On && !d.Erased }
-	hasDirectory := slices.ContainsFunc(l.Candidates, isOwn)
-	switch {
-	case len(l.Backups) == 0:
-		advice += "\nTo go on without them, run `sheepctl volume accept " + w.Claim + " --yes`"
-	case w.Replicated || hasDirectory: // so the volume cannot be filled in place
-		advice += "\nFor the backup, first scale the workload to 0."
-	}
-	return advice + "\nTo take one, run `" + volumemove.AcceptCommand(w.Claim, "ID") + "`"
-}
-
-func (l Location) table(w Waiting) string {
-	var text strings.Builder
-	var notes []string
-	rows := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	addRow := func(id, node, size, use string) {
-		if len(node) > maxNodeWidth {
-			node = "..." + node[len(node)-maxNodeWidth+3:]
-		}
-		fmt.Fprintf(rows, "\n  %s\t%s\t%s\t%s", id, cmp.Or(node, "-"), size, use)
-	}
-	addRow("ID", "NODE", "SIZE", "LAST USE")
+	c := &volumemove.Choice{Claim: w.Claim, Earlier: l.vanished.Earlier}
+	c.StopFirst = w.Replicated || slices.ContainsFunc(l.Candidates, isOwn)
 	for _, node := range slices.Sorted(maps.Keys(l.Unmounted)) {
-		notes = append(notes, fmt.Sprintf(diskNote, node, l.Unmounted[node]))
+		c.Nodes = append(c.Nodes, volumemove.UnseenNode{Name: node, Mount: l.Unmounted[node]})
 	}
-	candidates := slices.SortedStableFunc(slices.Values(l.Candidates), lastUsedFirst)
-	for _, d := range candidates[:min(len(candidates), maxNamed)] {
+	for _, d := range slices.SortedStableFunc(slices.Values(l.Candidates), lastUsedFirst) {
+		if len(c.Copies) == volumemove.MaxNamed {
+			w.Measure = nil // the size is not printed
+		}
 		switch {
 		case l.Unmounted[d.Node] != "":
 		case d.Volume == "":
-			notes = append(notes, fmt.Sprintf(nodeNote, d.Node))
+			c.Nodes = append(c.Nodes, volumemove.UnseenNode{Name: d.Node})
 		case d.Erased:
-			addRow(d.ID(), d.Node, "-", unseenUse)
+			c.Copies = append(c.Copies, volumemove.Candidate{ID: d.ID(), Node: d.Node, Sight: volumemove.OutOfSight})
 		default:
-			addRow(d.ID(), nodesOf(d), w.describeSize(d), describeUse(d))
+			c.Copies = append(c.Copies, w.candidateOf(d))
 		}
 	}
-	if more := len(l.Candidates) - maxNamed; more > 0 {
-		notes = append(notes, fmt.Sprintf("%d more copies are not listed.", more))
-	}
-	for _, m := range l.vanished {
-		switch {
-		case m.id == "":
-			notes = append(notes, m.note)
-		case m.wasUnseen:
-			addRow(m.id, m.node, "-", unseenUse)
-		default:
-			addRow(m.id, m.node, "-", vanishedUse)
-		}
-	}
+	c.Copies = append(c.Copies, l.vanished.Copies...)
+	c.Nodes = append(c.Nodes, l.vanished.Nodes...)
 	for _, b := range l.Backups {
-		addRow(volumemove.CopyID(b.Snapshot), backupRow, humanize.IBytes(uint64(b.Bytes)), formatTime(b.Time))
+		c.Backups = append(c.Backups, volumemove.Candidate{ID: volumemove.CopyID(b.Snapshot), Bytes: b.Bytes, LastUse: b.Time})
 	}
-	_ = rows.Flush() // a Builder does not fail
-	if strings.Contains(text.String(), unseenUse) {
-		notes = append(notes, "Bring back what cannot be seen, and repeat the restore.")
-	}
-	return strings.Join(append([]string{heading + text.String()}, notes...), "\n")
+	return c
 }
 
 // lastUsedFirst keeps an old copy from heading the table, and its limit from hiding the latest one.
@@ -125,43 +66,25 @@ func lastUsedFirst(a, b volumemove.Directory) int {
 	return b.LastUse().Compare(a.LastUse())
 }
 
-func nodesOf(d volumemove.Directory) string {
-	if d.Replica != nil && d.Replica.Peer != "" {
-		return d.Replica.Node + "," + d.Replica.Peer
+func (w Waiting) candidateOf(d volumemove.Directory) volumemove.Candidate {
+	c := volumemove.Candidate{ID: d.ID(), Node: d.Holder(), InUse: d.InUse, LastUse: d.LastUse(), OrEarlier: len(d.Uses) == 0}
+	if len(d.Uses) > 0 {
+		c.LastUse = d.Uses[len(d.Uses)-1].To
 	}
-	return d.Holder()
-}
-
-func formatTime(t time.Time) string { return t.UTC().Format(time.DateTime) + " UTC" }
-
-func describeUse(d volumemove.Directory) string {
 	switch {
-	case d.InUse:
-		return "still in use"
-	case len(d.Uses) > 0:
-		return formatTime(d.Uses[len(d.Uses)-1].To)
-	case d.LastUse().IsZero():
-		return "unknown"
+	case d.Replica != nil:
+		c.Peer = d.Replica.Peer
+		c.Bytes, c.AtMost = d.Replica.Size, true
+	case d.Node != "" && w.Measure != nil:
+		c.Bytes = w.Measure(d.Place)
 	}
-	return "by " + formatTime(d.LastUse())
-}
-
-func (w Waiting) describeSize(d volumemove.Directory) string {
-	if d.Replica != nil && d.Replica.Size > 0 {
-		return "<=" + humanize.IBytes(uint64(d.Replica.Size))
-	}
-	if d.Node != "" && w.Measure != nil {
-		if bytes := w.Measure(d.Place); bytes > 0 {
-			return humanize.IBytes(uint64(bytes))
-		}
-	}
-	return "0 or unknown"
+	return c
 }
 
 // DescribeUnused returns a warning that names the copies which stay unused, or "".
 func (l Location) DescribeUnused(claim string) string {
 	var places []string
-	for _, d := range l.Unused[:min(len(l.Unused), maxNamed)] {
+	for _, d := range l.Unused[:min(len(l.Unused), volumemove.MaxNamed)] {
 		places = append(places, d.Where()+" ("+d.DescribeUse()+")")
 	}
 	if len(places) == 0 {

@@ -18,6 +18,7 @@ type Evidence struct {
 	// Directories has each place once.
 	Directories []volumemove.Directory
 	Backups     []volumebackup.Backup
+	Handovers   []Handover
 	// Epoch is the restore epoch of the cluster that asks.
 	Epoch uint64
 	// Unseen reports whether a node may have more directories. "" stands for the replicated volumes. It may be nil.
@@ -53,8 +54,8 @@ type Location struct {
 	Backups []volumebackup.Backup
 	// Unmounted is the part of Evidence.Unmounted that matters.
 	Unmounted map[string]string
-	// vanished are the choices in the advice of an earlier restore that this one has not seen.
-	vanished []mention
+	// vanished is the part of an earlier restore's choice that this restore has not seen.
+	vanished volumemove.Choice
 	// Contested says that the pods must not start on the claim's own volume, even if its node has that.
 	Contested bool
 	// Unused are the other forks, and the copies of other claims with its name.
@@ -62,7 +63,10 @@ type Location struct {
 }
 
 // Waits reports whether the pods must wait for an operator.
-func (l Location) Waits() bool { return len(l.Candidates)+len(l.Unmounted)+len(l.vanished) > 0 }
+func (l Location) Waits() bool {
+	hasVanished := len(l.vanished.Copies)+len(l.vanished.Nodes) > 0 || l.vanished.Earlier != ""
+	return len(l.Candidates)+len(l.Unmounted) > 0 || hasVanished
+}
 
 // Locate finds a claim's data.
 func (e Evidence) Locate(c Claim) (l Location) {
@@ -114,6 +118,9 @@ func (ch *chain) defend(last *volumemove.Directory) (l Location) {
 		if ch.mayHaveReplaced(place, last) {
 			l.add(*ch.at(place))
 		}
+	}
+	for _, heir := range ch.absentHeirs(last) {
+		l.addTrace(heir)
 	}
 	// A copy without a label may be in use, and its record would be a guess.
 	isUnrecorded := last.Replica != nil && last.Replica.Port == 0 && last.Place != ch.claim.Place

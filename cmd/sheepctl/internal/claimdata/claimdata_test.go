@@ -245,7 +245,7 @@ func TestAdvice(t *testing.T) {
 	e := evidenceOf(of("u", "s/1").used(8, 9))
 	e.Unmounted = map[string]string{"b": "mount /dev/sdb on /data"}
 	w := Waiting{Claim: "shop/data", On: place("a/1"), Measure: func(volumemove.Place) int64 { return 3 << 20 }}
-	advice := e.Locate(savedClaim()).Advice(w)
+	advice := e.Locate(savedClaim()).Choice(w).String()
 	want := fmt.Sprintf(`it has several copies, or one that may be newer than its backup:
   ID     NODE      SIZE     LAST USE
   %s  s         3.0 MiB  2026-05-01 09:00:00 UTC

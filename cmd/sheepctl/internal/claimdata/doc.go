@@ -24,13 +24,14 @@
 //   - Another restore has made a later backup of the claim, and no copy of the chain has served in that cluster.
 //   - `cluster restore` undoes a later claim with the same name, and a node has its directory.
 //   - Only the original of a move is left, and it is newer than the backup.
-//   - A trace leads to a node that does not respond.
+//   - A trace leads to a node that does not respond. The record of a handover is such a trace (heirs.go).
 //   - A node lacks the disk of its local-volumes, which may have the data.
 //   - An earlier release has left copies whose order is not recorded.
 //
 // # While the pods wait
 //
-// The claim may have a new volume without a directory. Its own volume is then retained, and is one of the candidates.
+// The claim's volume has a volumemove.Wait with the candidates. The claim may have a new volume without a directory.
+// Its own volume is then retained, and is one of the candidates.
 // No other restore fills the claim until an operator chooses. A repeated restore ends the wait only if it sees the
 // disks and nodes that were missing, and recorded switches order all candidates. A candidate that the repeated
 // restore no longer sees keeps the pods waiting (repeat.go).

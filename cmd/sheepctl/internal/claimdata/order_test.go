@@ -13,7 +13,7 @@ func TestTableBeginsWithTheLastUsedCopy(t *testing.T) {
 	add := func(node string, inUse bool, uses ...volumemove.Use) {
 		l.Candidates = append(l.Candidates, volumemove.Directory{Node: node, Volume: "pvc-" + node, InUse: inUse, Uses: uses})
 	}
-	for range maxNamed {
+	for range volumemove.MaxNamed {
 		add("unknown", false)
 	}
 	add("earlier", false, volumemove.Use{To: time.Unix(1000, 0)})

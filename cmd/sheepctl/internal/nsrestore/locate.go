@@ -100,7 +100,7 @@ func (p *planner) canBind(d *volumemove.Directory) bool {
 	if v == nil || resource.PlaceOf(v).Node != d.Node {
 		return false
 	}
-	return !handover.VolumeStateOf(v.Annotations).Blocks() && !volumemove.IsHeld(v)
+	return !handover.VolumeStateOf(v.Annotations).Blocks() && !volumemove.WaitOf(v).Has(volumemove.WaitSetAside)
 }
 
 // awaits reports whether a volume is kept, and has no claim of another name.
@@ -152,7 +152,7 @@ func (p *planner) planChoice(s *step, v verdict) bool {
 	case keepData, keepRestored: // its node may not have reported yet
 		present := p.now.volumes[text(s.present, "spec", "volumeName")]
 		return handover.VolumeStateOf(present.Annotations) != handover.VolumeCreated &&
-			present.Annotations[volumemove.AnnotationLaterData] != "" && p.planWaitInPlace(s)
+			volumemove.WaitOf(present).Has(volumemove.WaitChoice) && p.planWaitInPlace(s)
 	case fillNew, holdPods:
 		return p.planPlaceholder(s)
 	}
@@ -162,21 +162,23 @@ func (p *planner) planChoice(s *step, v verdict) bool {
 // planWaitInPlace keeps an earlier command's wait, because only a choice ends that.
 func (p *planner) planWaitInPlace(s *step) bool {
 	present := p.now.volumes[text(s.present, "spec", "volumeName")]
-	advice := present.Annotations[volumemove.AnnotationLaterData]
+	choice := volumemove.WaitOf(present).Choice
 	switch l := p.locate(s.object); {
-	case claimdata.AwaitsDisk(advice): // that disk may be mounted by now
+	case choice == nil && l.Waits():
+		choice = l.Choice(p.waiting(s, present))
+	case choice == nil:
+		return false
+	case choice.AwaitsDisk(), choice.Earlier != "": // a disk may be mounted by now
 		if l.Newest != nil {
 			l.Candidates = []volumemove.Directory{*l.Newest}
 		}
-		advice = l.Advice(p.waiting(s, present))
-	case advice == "" && l.Waits():
-		advice = l.Advice(p.waiting(s, present))
+		earlier := choice.Earlier
+		choice = l.Choice(p.waiting(s, present))
+		choice.Earlier = earlier
 	}
-	if advice != "" {
-		s.dataLost = true
-		s.problem = "its pods wait, because " + advice
-	}
-	return advice != ""
+	s.dataLost = true
+	s.problem = "its pods wait, because " + choice.String()
+	return true
 }
 
 func (p *planner) planPlaceholder(s *step) bool {
@@ -200,11 +202,11 @@ func (p *planner) planPlaceholder(s *step) bool {
 		placeholder.Name = fmt.Sprint(first, "-", n) // an earlier restore has left its own
 		placeholder.Spec.Local.Path = placeholder.Name
 	}
-	advice := l.Advice(p.waiting(s, placeholder))
-	placeholder.Annotations[volumemove.AnnotationLaterData] = advice
+	wait := volumemove.Wait{Reason: volumemove.WaitChoice, Choice: l.Choice(p.waiting(s, placeholder))}
+	wait.Begin(placeholder).Apply(placeholder)
 	s.data = &claimData{volume: placeholder.Name, placeholder: placeholder}
 	s.dataLost = true
-	s.problem = "its pods wait, because " + advice
+	s.problem = "its pods wait, because " + wait.Choice.String()
 	return true
 }
 

@@ -43,12 +43,12 @@ func TestPlanOfAMovedClaim(t *testing.T) {
 		"a restore has set the only one aside": {func(p *planner) {
 			delete(p.now.volumes, "new")
 			p.now.volumes["old"] = local("old", "a", "nobody")
-			p.now.volumes["old"].Annotations = map[string]string{volumemove.AnnotationHeld: "nobody"}
+			p.now.volumes["old"].Annotations = map[string]string{"shepherd.io/volume-held": "nobody"}
 		}, "create pvc-data-restored fails"},
 		"it has been bound since": {func(p *planner) {
 			delete(p.now.volumes, "new")
 			p.now.volumes["old"] = local("old", "a", "data")
-			p.now.volumes["old"].Annotations = map[string]string{volumemove.AnnotationHeld: "nobody"}
+			p.now.volumes["old"].Annotations = map[string]string{"shepherd.io/volume-held": "nobody"}
 		}, "create old"},
 		"restored and deleted again": {func(p *planner) {
 			p.now.volumes["new"] = local("new", "b", "second")

@@ -41,6 +41,7 @@ var sequenceSteps = []sequenceStep{
 	{name: "make the claim again", run: (*sequence).makeClaimAgain, chooses: true},
 	{name: "restore an earlier namespace", run: (*sequence).restoreEarlierNamespace, chooses: true},
 	{name: "restore the namespace", run: (*sequence).restoreLastNamespace, restores: true},
+	{name: "delete the namespace and replace its machine and restore it", run: (*sequence).restoreNamespaceOnSuccessor, restores: true},
 	{name: "restore", run: (*sequence).restoreServer, restores: true},
 	{name: "restore onto the spare", run: (*sequence).restoreOntoSpare, restores: true},
 	{name: "restore without a disk", run: (*sequence).restoreWithoutDisk, restores: true},
@@ -220,6 +221,22 @@ func (s *sequence) deleteAndSettle() error {
 func (s *sequence) restoreLastNamespace() error {
 	s.chosenState = len(s.savedAt) - 1
 	if err := s.deleteAndSettle(); err != nil {
+		return err
+	}
+	return s.restoreNamespaceAt(time.Time{})
+}
+
+// restoreNamespaceOnSuccessor needs the kept volume to move with its machine.
+func (s *sequence) restoreNamespaceOnSuccessor() error {
+	if s.isReplicated() {
+		return s.restoreLastNamespace()
+	}
+	home := s.home().name
+	s.chosenState = len(s.savedAt) - 1
+	if err := s.deleteAndSettle(); err != nil {
+		return err
+	}
+	if err := s.replaceNode(home); err != nil {
 		return err
 	}
 	return s.restoreNamespaceAt(time.Time{})

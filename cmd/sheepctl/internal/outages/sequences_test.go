@@ -71,6 +71,8 @@ func TestRestoresThatMustNotGuess(t *testing.T) {
 		{replica.Class, false, "restore the namespace, delete the claim and undo, delete the namespace and undo", 0},
 		{"local", false, "cut off a machine and restore, return and restore", 1},
 		{"local", false, "cut off a machine and restore, back up, return and restore without the heir", 1},
+		{"local", false, "cut off a machine and restore, return and restore without the heir", 1},
+		{"local", false, "delete the namespace and replace its machine and restore it", 0},
 		{"local", false, "restore, back up, restore the first backup", 0},
 		{replica.Class, false, "restore, back up, restore the first backup", 0},
 		{"local", true, "replicate, restore older data, return and restore without the heir, return and restore", 1},

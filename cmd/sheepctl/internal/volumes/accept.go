@@ -34,7 +34,7 @@ func (c *Client) Accept(ctx context.Context, name string, yes bool, fills []volu
 		return fmt.Errorf("the node of claim %s: %w", claim, err)
 	}
 	metav1.SetMetaDataAnnotation(&volume.ObjectMeta, handover.AnnotationVolumeState, string(handover.VolumeAccepted))
-	delete(volume.Annotations, volumemove.AnnotationLaterData)
+	volumemove.WaitChoice.End().Apply(volume)
 	volumemove.Choose(volume, time.Now())
 	if _, err := c.API.PersistentVolumes().Update(ctx, volume, metav1.UpdateOptions{}); err != nil {
 		return err
@@ -85,9 +85,9 @@ func checkAcceptance(volume *corev1.PersistentVolume, yes bool) error {
 		return fmt.Errorf("node %s reports no problem with its volume, so there is nothing to accept", node)
 	case yes:
 		return nil
-	case volume.Annotations[volumemove.AnnotationLaterData] != "":
+	case volumemove.WaitOf(volume).Has(volumemove.WaitChoice):
 		return fmt.Errorf("%s\nTo go on with the volume as it is on node %s, even if it is empty, give --yes",
-			volume.Annotations[volumemove.AnnotationLaterData], node)
+			volumemove.WaitOf(volume).Choice, node)
 	case state == handover.VolumeDiverged:
 		return fmt.Errorf("its pods will go on without the writes that the present directory lacks. Node %s reports: %s. "+
 			"To go on, give --yes", node, volume.Annotations[handover.AnnotationVolumeProblem])

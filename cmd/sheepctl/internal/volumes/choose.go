@@ -145,7 +145,9 @@ func (c *Client) declineOthers(ctx context.Context, name string, copies []volume
 		}
 	}
 	at := slices.MaxFunc(times, time.Time.Compare).Add(time.Millisecond).UTC().Format(time.RFC3339Nano)
-	annotations := map[string]any{volumemove.AnnotationChosen: at, volumemove.AnnotationCopyNamed: at, volumemove.AnnotationLaterData: nil}
+	annotations := volumemove.WaitChoice.End()
+	annotations[volumemove.AnnotationChosen] = at
+	annotations[volumemove.AnnotationCopyNamed] = at
 	if err := c.patchMetadata(ctx, volume.Name, map[string]any{"uid": volume.UID, "annotations": annotations}); err != nil {
 		return err
 	}

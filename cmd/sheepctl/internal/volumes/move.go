@@ -147,13 +147,15 @@ func (c *Client) Adopt(ctx context.Context, source *corev1.PersistentVolume, d v
 }
 
 // Hold has the leader take a claim from its volume, and give it one without a directory, on which its pods wait.
-func (c *Client) Hold(ctx context.Context, source *corev1.PersistentVolume, on volumemove.Place, advice string) error {
-	r := volumemove.Request{ID: volumemove.WaitPrefix + newRequestID(), Node: on.Node, Adopt: on.Volume}
-	annotations := map[string]any{volumemove.AnnotationRequest: r.String(), volumemove.AnnotationLaterData: advice}
-	if err := c.patchMetadata(ctx, source.Name, map[string]any{"uid": source.UID, "annotations": annotations}); err != nil {
+func (c *Client) Hold(ctx context.Context, source *corev1.PersistentVolume, on volumemove.Place, choice *volumemove.Choice) error {
+	wait := volumemove.Wait{
+		Reason: volumemove.WaitRequested | volumemove.WaitChoice, Choice: choice,
+		Request: volumemove.Request{ID: newRequestID(), Node: on.Node, Adopt: on.Volume},
+	}
+	if err := c.patchMetadata(ctx, source.Name, map[string]any{"uid": source.UID, "annotations": wait.Begin(source)}); err != nil {
 		return err
 	}
-	return c.awaitAdoption(ctx, source, r, on)
+	return c.awaitAdoption(ctx, source, wait.StoredRequest(), on)
 }
 
 func (c *Client) awaitAdoption(

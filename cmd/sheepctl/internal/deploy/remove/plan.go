@@ -94,7 +94,8 @@ func planNodeRemoval(d departure, volumes []corev1.PersistentVolume, evictions f
 	}
 	var deleted []string
 	for _, v := range volumes {
-		if deletedvolume.Is(&v) && resource.NodeOfVolume(&v) == d.Node {
+		moves := d.replacing && d.host != nil && resource.IsLocalData(&v) // see announceKept
+		if deletedvolume.Is(&v) && resource.NodeOfVolume(&v) == d.Node && !moves {
 			deleted = append(deleted, v.Spec.ClaimRef.Namespace+"/"+v.Spec.ClaimRef.Name)
 		}
 	}

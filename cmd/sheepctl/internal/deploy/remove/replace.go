@@ -27,6 +27,8 @@ type replacement struct {
 	x      *transfer.Transfer
 	before []corev1.Pod // of the workloads that have a pod on the old node
 	images []imported.Image
+	// incoming is the bytes of the volumes that the successor gets, without the kept ones.
+	incoming int64
 }
 
 // Replace adds a machine with the roles of another, and removes that one.

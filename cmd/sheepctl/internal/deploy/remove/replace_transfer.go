@@ -62,7 +62,7 @@ func (p *replacement) announce(ctx context.Context) error {
 		for _, address := range objects.AddressesOf(p.node) {
 			addresses[address] = p.Removal.Name
 		}
-		if err := session.Steps(ctx, p.announceNode, p.announceVolumes, p.announceImages); err != nil {
+		if err := session.Steps(ctx, p.announceNode, p.announceVolumes, p.announceKept, p.announceImages); err != nil {
 			return err
 		}
 	}
@@ -130,8 +130,9 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 			names, total = append(names, v.String()), total+size
 		}
 	}
+	p.incoming = total + movingBytes
 	if len(names)+len(moving) > 0 {
-		if err := transfer.CheckCopy(ctx, from, p.x.Heirs[p.Node], total+movingBytes); err != nil {
+		if err := transfer.CheckCopy(ctx, from, p.x.Heirs[p.Node], p.incoming); err != nil {
 			return err
 		}
 	}
@@ -168,7 +169,7 @@ func (p *replacement) announceVolumes(ctx context.Context) error {
 	if err := p.x.FindLater(ctx, unreadable, backups); err != nil {
 		return err
 	}
-	waits := func(v transfer.LocalVolume) bool { return p.x.Of(v.Claim).Later != "" && !present[v.Name] }
+	waits := func(v transfer.LocalVolume) bool { return p.x.Of(v.Claim).Later != nil && !present[v.Name] }
 	for _, v := range unreadable {
 		if waits(v) {
 			p.Cost("the pods of %s will wait for your choice, because %s", v, p.x.Of(v.Claim).Later)
@@ -207,33 +208,52 @@ func (p *replacement) copyVolumes(ctx context.Context) error {
 		}
 	}
 	p.drains = false
+	return session.Steps(ctx, p.copyRest, p.copyKept)
+}
+
+// copyRest copies the volumes that the nodes have not moved.
+func (p *replacement) copyRest(ctx context.Context) error {
 	volumes, err := p.ownVolumes(ctx) // no more are made on a cordoned node
 	if err != nil || len(volumes) == 0 {
 		return err
 	}
+	from := p.source()
 	if err := from.Stop(ctx); err != nil {
 		return err
 	}
 	for _, v := range volumes {
 		size, err := transfer.MeasureOn(ctx, from, v)
-		if err == nil && size < 0 {
+		if err != nil {
+			return p.unmoved(v, err)
+		}
+		if size < 0 {
 			continue
 		}
-		if err == nil {
-			err = transfer.CheckRecord(ctx, from, v)
+		if err := p.copyOne(ctx, v, size); err != nil {
+			return err
 		}
-		if err == nil {
-			err = transfer.CopyVolume(ctx, from, v, size)
-		}
-		if err == nil {
-			err = p.x.MoveCopied(ctx, v)
-		}
-		if err != nil {
-			return fmt.Errorf("move %s: %w\nIts data is unchanged in %s:%s/%s, and its pods wait", v, err, p.host.Label, transfer.VolumeDirOn(from), v.Name)
-		}
-		p.sayMoved(v)
 	}
 	return nil
+}
+
+func (p *replacement) copyOne(ctx context.Context, v transfer.LocalVolume, size int64) error {
+	err := transfer.CheckRecord(ctx, p.source(), v)
+	if err == nil {
+		err = transfer.CopyVolume(ctx, p.source(), v, size)
+	}
+	if err == nil {
+		err = p.x.MoveCopied(ctx, v)
+	}
+	if err != nil {
+		return p.unmoved(v, err)
+	}
+	p.sayMoved(v)
+	return nil
+}
+
+func (p *replacement) unmoved(v transfer.LocalVolume, cause error) error {
+	const text = "move %s: %w\nIts data is unchanged in %s:%s/%s, and its pods wait"
+	return fmt.Errorf(text, v, cause, p.host.Label, transfer.VolumeDirOn(p.source()), v.Name)
 }
 
 // moveVolumes moves those that were not copied.
@@ -264,7 +284,7 @@ func (p *replacement) proveWorkloads(ctx context.Context) error {
 		p.Say("warning: %s", text)
 	}
 	for _, claim := range slices.Sorted(maps.Keys(p.x.Claims)) {
-		if outcome := p.x.Of(claim); outcome.Later != "" && outcome.Unfilled {
+		if outcome := p.x.Of(claim); outcome.Later != nil && outcome.Unfilled {
 			p.x.Missing = append(p.x.Missing, fmt.Sprintf("claim %s waits for your choice, because %s", claim, outcome.Later))
 		}
 	}

@@ -133,7 +133,7 @@ func replicatedCopies(ctx context.Context, s *machine.Service) ([]volumemove.Dir
 }
 
 // readDisks covers the listed machines. A lost node has no directories.
-func (t *restore) readDisks(ctx context.Context) error {
+func (t *restore) readDisks(ctx context.Context) (err error) {
 	t.disks = newDisks(t.saved, t.backup.Header)
 	t.x.HasAsked = t.disks.hasAsked
 	for old := range t.x.Heirs {
@@ -146,7 +146,8 @@ func (t *restore) readDisks(ctx context.Context) error {
 		}
 		t.disks.byNode[s.Name()] = copies
 	}
-	return nil
+	t.disks.handovers, err = t.x.Handovers(ctx)
+	return err
 }
 
 // reconnectTimeout is enough for an agent that runs to find the restored servers.

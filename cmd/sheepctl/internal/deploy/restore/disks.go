@@ -23,11 +23,12 @@ import (
 
 // disks is what a restore has seen of the nodes' volumes. Its methods do no I/O.
 type disks struct {
-	byNode  map[string]volumemove.Copies
-	backups []volumebackup.Backup // nil if they cannot be listed
-	saved   backupcontent.Objects
-	header  backup.Header
-	epoch   uint64 // of the restored cluster, or 0 before that runs
+	byNode    map[string]volumemove.Copies
+	backups   []volumebackup.Backup // nil if they cannot be listed
+	handovers []claimdata.Handover
+	saved     backupcontent.Objects
+	header    backup.Header
+	epoch     uint64 // of the restored cluster, or 0 before that runs
 }
 
 func newDisks(saved backupcontent.Objects, header backup.Header) *disks {
@@ -119,7 +120,7 @@ func (d *disks) isSettled(v transfer.LocalVolume) bool {
 func (d *disks) locate(v transfer.LocalVolume) claimdata.Location {
 	e := claimdata.Evidence{Directories: d.all(), Backups: d.backups, Unmounted: map[string]string{}}
 	e.Unseen = func(node string) bool { return node == "" || d.isUnseen(node) } // no record shows a missing disk of replicas
-	e.Epoch = d.epoch
+	e.Epoch, e.Handovers = d.epoch, d.handovers
 	for node, copies := range d.byNode {
 		if copies.Problem != "" {
 			e.Unmounted[node] = copies.Problem

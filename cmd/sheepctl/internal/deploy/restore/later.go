@@ -123,9 +123,9 @@ func (t *restore) followSwitches(ctx context.Context, epoch uint64) error {
 func (t *restore) releaseVolumes(ctx context.Context) error {
 	all, err := machine.ListOf[corev1.PersistentVolume](ctx, t.First(), objects.VolumesPath)
 	for _, v := range all {
-		isMarked := v.Annotations[volumemove.AnnotationUncompared] != ""
+		isMarked := volumemove.WaitOf(&v).Has(volumemove.WaitUncompared)
 		if err == nil && isMarked && !slices.Contains(t.unseen, v.Name) {
-			err = machine.UnlessAbsent(t.First().Annotate(ctx, objects.VolumesPath+"/"+v.Name, volumemove.AnnotationUncompared, nil))
+			err = machine.UnlessAbsent(t.x.Mark(ctx, v.Name, volumemove.WaitUncompared.End()))
 		}
 	}
 	return err
@@ -134,14 +134,14 @@ func (t *restore) releaseVolumes(ctx context.Context) error {
 func (t *restore) decide(ctx context.Context, v transfer.LocalVolume, l claimdata.Location) error {
 	if v.Waits() && !keeps(v, l) {
 		seen := claimdata.Evidence{Directories: t.disks.all(), Unseen: t.disks.isUnseen}
-		l = seen.Resume(l, v.Annotations[volumemove.AnnotationLaterData])
+		l = seen.Resume(l, volumemove.WaitOf(v.PersistentVolume).Choice)
 	}
 	if unused := l.DescribeUnused(v.Claim); unused != "" {
 		t.SayOnce("warning: %s", unused)
 	}
 	switch {
 	case keeps(v, l) && v.Waits(): // its disk is back
-		return t.First().Annotate(ctx, objects.VolumesPath+"/"+v.Name, volumemove.AnnotationLaterData, nil)
+		return t.x.Mark(ctx, v.Name, volumemove.WaitChoice.End())
 	case keeps(v, l):
 		return nil
 	case l.Newest != nil:
@@ -153,16 +153,16 @@ func (t *restore) decide(ctx context.Context, v transfer.LocalVolume, l claimdat
 	case v.Waits(), l.Waits() && !replica.Is(v.PersistentVolume):
 		t.holdBack(ctx, v, l)
 	}
-	if !t.switched[v.Claim] || t.x.Of(v.Claim).Later == "" {
+	if !t.switched[v.Claim] || t.x.Of(v.Claim).Later == nil {
 		return nil
 	}
 	t.x.Of(v.Claim).Absent = true
 	return t.restartUsers(ctx, &corev1.PersistentVolumeClaim{ObjectMeta: v.Owner})
 }
 
-func (t *restore) advise(ctx context.Context, v transfer.LocalVolume, on volumemove.Place, l claimdata.Location) string {
+func (t *restore) choiceFor(ctx context.Context, v transfer.LocalVolume, on volumemove.Place, l claimdata.Location) *volumemove.Choice {
 	isReplicated := replica.Is(t.disks.savedVolume(v))
-	return l.Advice(claimdata.Waiting{Claim: v.Claim, On: on, Replicated: isReplicated, Measure: t.x.Measurer(ctx, true)})
+	return l.Choice(claimdata.Waiting{Claim: v.Claim, On: on, Replicated: isReplicated, Measure: t.x.Measurer(ctx, true)})
 }
 
 // hold takes a claim from a volume on which its pods could start.
@@ -173,14 +173,14 @@ func (t *restore) hold(ctx context.Context, v transfer.LocalVolume, l claimdata.
 		return err
 	}
 	on := volumemove.Place{Node: t.nodeToWaitOn(v, nodes), Volume: "pvc-" + string(uuid.NewUUID())}
-	advice := t.advise(ctx, v, on, transfer.WithNewest(l))
-	if err := client.Hold(ctx, v.PersistentVolume, on, advice); err != nil {
+	choice := t.choiceFor(ctx, v, on, transfer.WithNewest(l))
+	if err := client.Hold(ctx, v.PersistentVolume, on, choice); err != nil {
 		// All other workloads must still come back.
 		t.x.Missing = append(t.x.Missing, fmt.Sprintf("the pods of %s cannot be made to wait (%v). Stop them, because %s",
 			v, err, transfer.WithNewest(l).Summary(t.x.Measurer(ctx, true))))
 		return ctx.Err()
 	}
-	t.x.Of(v.Claim).Later = advice
+	t.x.Of(v.Claim).Later = choice
 	t.switched[v.Claim] = true
 	return nil
 }
@@ -212,7 +212,7 @@ func (t *restore) holdBack(ctx context.Context, v transfer.LocalVolume, l claimd
 	if heir := t.x.Heirs[v.Old]; heir != nil {
 		on.Node = heir.Name()
 	}
-	t.x.Of(v.Claim).Later = t.advise(ctx, v, on, transfer.WithNewest(l))
+	t.x.Of(v.Claim).Later = t.choiceFor(ctx, v, on, transfer.WithNewest(l))
 	if len(l.Unmounted) > 0 && !t.disks.hasAsked(v.Old) { // CheckVolumes covers only the nodes that respond
 		t.x.Missing = append(t.x.Missing, fmt.Sprintf("%s is on no node that responds, and %s", v, t.x.Of(v.Claim).Later))
 	}
@@ -247,7 +247,7 @@ func (t *restore) adopt(ctx context.Context, v transfer.LocalVolume, l claimdata
 	t.Say("%s has got %s again, where its pods have last written", v, newest.Where())
 	t.x.Of(v.Claim).Absent = true
 	t.switched[v.Claim] = true
-	t.x.Of(v.Claim).Later = ""
+	t.x.Of(v.Claim).Later = nil
 	if r := newest.Replica; r != nil && !t.disks.hasCopy(r.Peer, newest.Place) {
 		left := transfer.LostVolume{Claim: &corev1.PersistentVolumeClaim{ObjectMeta: v.Owner}, Survivor: r.Node}
 		t.Say("warning: unless node %s returns, %s %s", r.Peer, v, left.Choice())

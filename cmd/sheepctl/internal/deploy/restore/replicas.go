@@ -132,7 +132,7 @@ func (t *restore) restartUsers(ctx context.Context, claim *corev1.PersistentVolu
 	if err := errors.Join(errVolume, errPods); err != nil {
 		return err
 	}
-	if volume.Annotations[volumemove.AnnotationLaterData] != "" { // a repeated restore spares the pods that wait for it
+	if volumemove.WaitOf(volume).Has(volumemove.WaitChoice) { // a repeated restore spares the pods that wait for it
 		pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return p.CreationTimestamp.After(volume.CreationTimestamp.Time) })
 	}
 	return t.restartPods(ctx, claim, pods)

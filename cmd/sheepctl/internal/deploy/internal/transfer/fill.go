@@ -26,6 +26,7 @@ func (x *Transfer) FillVolumes(ctx context.Context) error {
 	if err != nil || len(volumes) == 0 {
 		return err
 	}
+	x.recordHandovers(ctx, volumes)
 	backups, unlisted := x.AwaitCatalog(ctx)
 	fills, err := x.Fills(ctx)
 	if err := errors.Join(err, x.ReadMembers(ctx, all, present), x.FindLater(ctx, volumes, backups)); err != nil {
@@ -44,7 +45,7 @@ func (x *Transfer) FillVolumes(ctx context.Context) error {
 		isBeingFilled := isFilling(fills[v.Name])
 		switch set := x.Members.Undecided(&v.Owner, backups); {
 		case isBeingFilled && v.Waits(): // an operator has chosen the backup
-		case outcome.Later != "" && !isBeingFilled: // CheckVolumes reports it
+		case outcome.Later != nil && !isBeingFilled: // CheckVolumes reports it
 		case unlisted != nil:
 			outcome.Refused = fmt.Errorf("its backups cannot be listed: %w", unlisted)
 		case set != nil && isBeingFilled: // the operator may have chosen another backup than the newest

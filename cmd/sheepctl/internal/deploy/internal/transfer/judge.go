@@ -11,7 +11,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/volume/handover"
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volume/volumemove"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/objects"
 )
 
 // CheckVolumes believes only the directory on the new machine.
@@ -27,9 +26,10 @@ func (x *Transfer) CheckVolumes(ctx context.Context) (results []Result, err erro
 	}
 	for _, v := range volumes {
 		r := x.judgeVolume(v, present[v.Name], fills[v.Name])
-		if advice := x.Of(v.Claim).Later; advice != "" && r.Verdict != VerdictProved && !isFilling(fills[v.Name]) {
-			r = NewResult(r.Subject, VerdictLost, "waits for your choice, because %s", advice)
-			if err := x.First().Annotate(ctx, objects.VolumesPath+"/"+v.Name, volumemove.AnnotationLaterData, advice); err != nil {
+		if choice := x.Of(v.Claim).Later; choice != nil && r.Verdict != VerdictProved && !isFilling(fills[v.Name]) {
+			r = NewResult(r.Subject, VerdictLost, "waits for your choice, because %s", choice)
+			wait := volumemove.Wait{Reason: volumemove.WaitChoice, Choice: choice}
+			if err := x.Mark(ctx, v.Name, wait.Begin(v.PersistentVolume)); err != nil {
 				return nil, err
 			}
 		}

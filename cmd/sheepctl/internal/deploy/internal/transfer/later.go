@@ -44,18 +44,23 @@ func (x *Transfer) FindLater(ctx context.Context, lacking []LocalVolume, backups
 	}
 	e := claimdata.Evidence{Directories: claimdata.Merge(known, listed), Backups: backups, Unmounted: unmounted}
 	for _, v := range lacking {
-		if v.Claim == "" || x.Of(v.Claim).Later != "" {
+		if v.Claim == "" || x.Of(v.Claim).Later != nil {
 			continue
 		}
 		on := volumemove.Place{Node: v.Node(), Volume: v.Name}
 		l := e.Locate(claimdata.Claim{Object: &v.Owner, Place: v.Place(), Chosen: volumemove.ChosenAt(v.PersistentVolume)})
 		if l = WithNewest(l); l.Waits() {
-			x.Of(v.Claim).Later = l.Advice(claimdata.Waiting{Claim: v.Claim, On: on, Measure: x.Measurer(ctx, true)})
+			x.Of(v.Claim).Later = l.Choice(claimdata.Waiting{Claim: v.Claim, On: on, Measure: x.Measurer(ctx, true)})
 		} else if v.Waits() {
-			x.Of(v.Claim).Later = v.Annotations[volumemove.AnnotationLaterData]
+			x.Of(v.Claim).Later = volumemove.WaitOf(v.PersistentVolume).Choice
 		}
 	}
 	return nil
+}
+
+// Mark begins or ends a wait.
+func (x *Transfer) Mark(ctx context.Context, volume string, marks volumemove.Marks) error {
+	return x.First().Patch(ctx, objects.VolumesPath+"/"+volume, map[string]any{"metadata": map[string]any{"annotations": marks}})
 }
 
 // WithNewest makes the newest directory a candidate, for a claim that has not got it.

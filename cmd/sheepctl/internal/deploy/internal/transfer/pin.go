@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"fmt"
+	"maps"
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volume/handover"
@@ -73,7 +74,7 @@ func (x *Transfer) pin(ctx context.Context, v LocalVolume, origin volumemove.Ori
 		}
 		origin = follow(resource.OriginOf(v.PersistentVolume), x.First().Host.Now())
 		annotations[volumemove.AnnotationOrigin] = origin.String()
-		annotations[volumemove.AnnotationUncompared] = nil // it was about the directory on the old node
+		maps.Copy(annotations, volumemove.WaitUncompared.End()) // it was about the directory on the old node
 	}
 	return x.First().Patch(ctx, objects.VolumesPath+"/"+v.Name, map[string]any{
 		"metadata": map[string]any{"uid": v.UID, "annotations": annotations},

@@ -5,6 +5,7 @@
 //	volumes.go   which local volumes there are, and where their directories are
 //	pin.go       their moves to the heirs
 //	later.go     copies that may be newer than their backups
+//	handovers.go the record of those moves, for a later restore that lacks the heirs
 //	fill.go      their data from the backups
 //	judge.go     what has become of each
 //	replicas.go  replicated volumes that have lost a copy
@@ -69,8 +70,8 @@ type Outcome struct {
 	Unfilled bool  // it will not get its data
 	Refused  error // why it is not being filled
 
-	Later     string       // the advice, if it may have newer data than its backup
-	Undecided *members.Set // its set, if the operator must choose
+	Later     *volumemove.Choice // set if it may have newer data than its backup
+	Undecided *members.Set       // its set, if the operator must choose
 
 	backup   *volumebackup.Backup // the newest, if it has one
 	offer    string               // what OfferEarlierBackup has said

@@ -51,7 +51,9 @@ func (v LocalVolume) String() string {
 func (v LocalVolume) Place() volumemove.Place { return resource.PlaceOf(v.PersistentVolume) }
 
 // Waits reports whether a restore has left the choice of its data to an operator.
-func (v LocalVolume) Waits() bool { return v.Annotations[volumemove.AnnotationLaterData] != "" }
+func (v LocalVolume) Waits() bool {
+	return volumemove.WaitOf(v.PersistentVolume).Has(volumemove.WaitChoice)
+}
 
 func VolumeDirOn(s *machine.Service) string { return s.DataDir() + "/local-volumes" }
 

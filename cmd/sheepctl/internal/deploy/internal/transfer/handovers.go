@@ -1,0 +1,85 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
+)
+
+// handoverFile, in a data directory, has a list of claimdata.Handover. Like the volumes, it outlives a restore.
+const handoverFile = "/volume-handovers.json"
+
+// handoverFiles returns the files of the machines that respond, each once.
+func (x *Transfer) handoverFiles(wanted func(*machine.Service) bool) map[*machine.Host][]string {
+	files := map[*machine.Host][]string{}
+	for _, s := range x.Services(func(s *machine.Service) bool { return s.Host.Err == nil && wanted(s) }) {
+		if path := s.DataDir() + handoverFile; !slices.Contains(files[s.Host], path) {
+			files[s.Host] = append(files[s.Host], path)
+		}
+	}
+	return files
+}
+
+func readHandovers(ctx context.Context, h *machine.Host, path string) (list []claimdata.Handover, _ error) {
+	text, err := h.Read(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal([]byte(cmp.Or(text, "[]")), &list); err != nil {
+		return nil, fmt.Errorf("%s: %s is damaged: %w; the other machines have it too, so delete it", h.Label, path, err)
+	}
+	return list, nil
+}
+
+// Handovers returns those that earlier commands have left on the listed machines.
+func (x *Transfer) Handovers(ctx context.Context) (all []claimdata.Handover, _ error) {
+	for h, paths := range x.handoverFiles(func(*machine.Service) bool { return true }) {
+		for _, path := range paths {
+			list, err := readHandovers(ctx, h, path)
+			if err != nil {
+				return nil, err
+			}
+			all = claimdata.MergeHandovers(all, list)
+		}
+	}
+	return all, nil
+}
+
+// recordHandovers precedes the fills. A machine that fails gets a warning, because the others keep the record.
+func (x *Transfer) recordHandovers(ctx context.Context, volumes []LocalVolume) {
+	var added []claimdata.Handover
+	for _, v := range volumes {
+		if v.Claim != "" && !v.Stays {
+			added = append(added, claimdata.HandoversOf(v.Owner.UID, resource.OriginOf(v.PersistentVolume))...)
+		}
+	}
+	if len(added) == 0 || pki.IsRehearsal(x.First().Joined.ClusterID) {
+		return
+	}
+	for h, paths := range x.handoverFiles((*machine.Service).Member) {
+		for _, path := range paths {
+			if err := addHandovers(ctx, h, path, added); err != nil {
+				x.Say("warning: a later restore may not know which nodes have got the lost volumes: %v", err)
+			}
+		}
+	}
+}
+
+func addHandovers(ctx context.Context, h *machine.Host, path string, added []claimdata.Handover) error {
+	list, err := readHandovers(ctx, h, path)
+	if err != nil {
+		return err
+	}
+	text, err := json.Marshal(claimdata.MergeHandovers(list, added))
+	if err != nil {
+		return err
+	}
+	return h.Write(ctx, path, string(text)+"\n")
+}
