@@ -42,7 +42,9 @@ func (r *rules) addIsolation(t *nft.Table) {
 		return list
 	}
 	fromPod := addressIn(sourceAt, r.podCIDR)
-	forward := refuse(fromPod, r.fronts().Translated(false), r.fronts().Translated(true))
+	// The node-local DNS server has a Service's address without DNAT, so only its link shows that it is inside.
+	toDNS := append(dnsLinkIs(expr.MetaKeyOIFNAME), &expr.Verdict{Kind: expr.VerdictAccept})
+	forward := append([]nft.Rule{toDNS}, refuse(fromPod, r.fronts().Translated(false), r.fronts().Translated(true))...)
 	forward = append(forward, slices.Concat(stateIs(expr.CtStateBitINVALID), r.notIn(destinationAt, setInside), fromPod,
 		nft.Rule{&expr.Verdict{Kind: expr.VerdictDrop}}))
 	toThisNode := nft.Rule{&expr.Meta{Key: expr.MetaKeyOIF, Register: 8}, equals(nft.Native(loopbackIndex)...), &expr.Verdict{Kind: expr.VerdictAccept}}

@@ -30,6 +30,9 @@ func judgeSchedule(v *view, out *results, saved bool) bool {
 		return true
 	case r == nil:
 		return false
+	case v.Rehearsal:
+		c.ok("a rehearsal only reads the backups of its original")
+		return true
 	}
 	failure := ""
 	for _, p := range r.Problems {
