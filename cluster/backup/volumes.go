@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strings"
 
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -71,8 +72,18 @@ func (p *policy) forVolumes() volumes.Schedule {
 	}
 	if p.S3 != nil {
 		schedule.Target = p.S3.URL + " at " + p.S3.Endpoint
+		schedule.BucketURL = p.S3.bucketURL()
 	}
 	return schedule
+}
+
+func (s S3) bucketURL() string {
+	bucket, _, _ := strings.Cut(strings.TrimPrefix(s.URL, "s3://"), "/")
+	endpoint := strings.TrimRight(s.Endpoint, "/")
+	if !strings.Contains(endpoint, "://") {
+		endpoint = "https://" + endpoint
+	}
+	return endpoint + "/" + bucket
 }
 
 // vaultStore returns the schedule's target, or nil if it has none.

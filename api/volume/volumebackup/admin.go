@@ -166,6 +166,8 @@ type Status struct {
 	Paused   bool      `json:"paused,omitempty"`
 	Claims   []Claim   `json:"claims"`
 	Restores []Restore `json:"restores"`
+	// TargetInside names the object that leads from the S3 endpoint to pods of this cluster. It is empty for any other target.
+	TargetInside string `json:"targetInside,omitempty"`
 }
 
 // Claim is the state of one bound claim's backups.
@@ -177,6 +179,8 @@ type Claim struct {
 	// OptedOut is set by AnnotationBackup. Unsupported says that the volume is not a local one.
 	OptedOut    bool `json:"optedOut,omitempty"`
 	Unsupported bool `json:"unsupported,omitempty"`
+	// HoldsTarget says that it counts as OptedOut because the S3 server of the backups has its data there.
+	HoldsTarget bool `json:"holdsTarget,omitempty"`
 	// Newest is when its newest backup in the present target was made.
 	Newest time.Time     `json:"newest,omitzero"`
 	Bytes  int64         `json:"bytes,omitempty"`

@@ -135,7 +135,7 @@ var manual = map[string]struct{ link, warning, failed string }{
 	},
 	"volume-backup": {
 		warning: "a claim in no backup, a backup that has shrunk to less than a tenth, a database's pods that were [saved at " +
-			"different times](members.md#backups), or a failed trial restore",
+			"different times](members.md#backups), a failed trial restore, or a target that is served inside the cluster",
 		failed: "a target fails, or two scheduled backups were missed",
 	},
 	"webhook": {

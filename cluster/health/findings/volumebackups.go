@@ -39,6 +39,7 @@ func checkVolumeBackups(v *view, out *results) {
 		}
 	}
 	backupsOfMembers(v, out)
+	targetInside(v, out)
 	c := out.about("volumes")
 	if len(unscheduled) > 0 {
 		c.variant("off").add(Warning, "the data of these claims is in no backup: "+some(unscheduled),
@@ -59,6 +60,26 @@ func checkVolumeBackups(v *view, out *results) {
 			out.aboutObject(claimResource, r.Target().Namespace, r.Into).variant("restore").causedBy(v.downKey(r.Node)).
 				because(r.Error).add(Failed, "its restore does not succeed", "correct the cause, and it is retried; to cancel it, delete volume "+r.Volume).Effect = "no pod can use the claim"
 		}
+	}
+}
+
+// targetInside is for an S3 target that a pod of this cluster serves.
+func targetInside(v *view, out *results) {
+	via := v.VolumeBackups.TargetInside
+	if via == "" || v.Rehearsal {
+		return
+	}
+	var leftOut []string
+	for _, c := range v.VolumeBackups.Claims {
+		if c.HoldsTarget {
+			leftOut = append(leftOut, c.Namespace+"/"+c.Name)
+		}
+	}
+	f := out.about("target").add(Warning, "the target of the backups is not outside the cluster: its endpoint leads to "+via,
+		"give the schedule a bucket elsewhere with `sheepctl backup schedule --to`, or copy this bucket there regularly")
+	f.Effect = "the backups are lost with the cluster, and a restore cannot read them"
+	if len(leftOut) > 0 {
+		f.Effect += "; the target's own claims are left out of them: " + some(leftOut)
 	}
 }
 

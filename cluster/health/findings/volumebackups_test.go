@@ -14,6 +14,7 @@ func TestVolumeBackups(t *testing.T) {
 	recent := now.Add(-time.Hour)
 	for name, c := range map[string]struct {
 		off    bool
+		inside string
 		claims []claim
 		want   []string
 	}{
@@ -32,13 +33,14 @@ func TestVolumeBackups(t *testing.T) {
 			want:   []string{"warning pvc/shop/c0:shrunk"},
 		},
 		"trial restore": {claims: []claim{{Newest: recent, RestoreError: "denied"}}, want: []string{"warning pvc/shop/c0:restore"}},
+		"target inside": {inside: "service s3/minio", claims: []claim{{OptedOut: true, HoldsTarget: true}}, want: []string{"warning target"}},
 		"no restic": {
 			claims: []claim{{Error: "absent", NoRestic: true}, {Error: "absent", NoRestic: true}},
 			want:   []string{"failed node/w0:restic", "failed pvc/shop/c0", "failed pvc/shop/c1"},
 		},
 	} {
 		s := healthy()
-		s.VolumeBackups = &volumebackup.Status{Enabled: !c.off, Claims: c.claims}
+		s.VolumeBackups = &volumebackup.Status{Enabled: !c.off, Claims: c.claims, TargetInside: c.inside}
 		for i := range c.claims {
 			c.claims[i].Namespace, c.claims[i].Name, c.claims[i].Node = "shop", fmt.Sprint("c", i), "w0"
 		}

@@ -5,13 +5,15 @@
 //	2  leader.go    start          it creates their repositories, and commits a task with a one-time password
 //	3  relay.go     serveRelay     the node's restic appends to those repositories through any server
 //	4  result.go    record         the leader reads the snapshots back, and writes them into the catalog
-//	5  maintain.go  maintain       it checks the repository, and only then removes old backups
+//	5  maintain.go  maintain       it checks the repository, reads a rotating part of its data, and only then removes old backups
 //
 // The members of a set get their tasks together (batch.go), and their nodes agree on one instant (meeting.go).
 //
 // Nodes watch their tasks, and sheepctl the status (watch.go).
 //
 // A request for one claim (now.go) only makes that claim due.
+//
+// The claims of an S3 server that is a pod of this cluster are left out (inside.go).
 //
 // A restore (restore.go) creates a volume and a task that fills it. The claim is bound when that is done.
 //

@@ -34,8 +34,9 @@ const (
 // leader is the work of one term.
 type leader struct {
 	*Service
-	term uint64
-	ctx  context.Context // ends with the term; guarded by mu
+	term    uint64
+	ctx     context.Context // ends with the term; guarded by mu
+	located located         // guarded by mu
 }
 
 // Run does the leader's work whenever this server leads, until stopCh is closed.
@@ -93,6 +94,9 @@ func (l *leader) step(ctx context.Context) (idle bool, err error) {
 	}
 	if c.err != nil || len(c.Ops) > 0 {
 		return false, l.commit(ctx, l.term, c)
+	}
+	if !l.locateTarget(w) {
+		return false, nil
 	}
 	if !w.writable() {
 		return !w.schedule.Enabled && len(w.tasks) == 0, nil

@@ -57,6 +57,8 @@ func (w *world) claimToSave(namespace, name string) (*claim, error) {
 		return nil, refusef("backups are paused, because this cluster was restored: if it is no test, run `sheepctl cluster confirm-restore`")
 	case !c.supported():
 		return nil, refusef("claim %s is neither local nor replicated: back it up with the tools of its storage", c.name())
+	case c.optedOut() && c.holdsTarget:
+		return nil, refusef("claim %s is left out of backups, because it holds their target: choose a target outside the cluster", c.name())
 	case c.optedOut():
 		return nil, refusef("claim %s is left out of backups: to include it, run `sheepctl annotate pvc -n %s %s --overwrite %s=true`",
 			c.name(), namespace, name, volumebackup.AnnotationBackup)

@@ -39,11 +39,14 @@ type world struct {
 	scope    string
 	now      time.Time
 	tasks    []*task
+	inside   *inside
 }
 
 func newWorld(view *fsm.View, decoder *resource.Decoder, schedule Schedule, now time.Time) (*world, error) {
 	tasks, err := readTasks(view, "")
-	return &world{view: view, decoder: decoder, schedule: schedule, scope: schedule.scope(view), now: now, tasks: tasks}, err
+	inside, errInside := readInside(view, schedule.Target)
+	w := &world{view: view, decoder: decoder, schedule: schedule, scope: schedule.scope(view), now: now, tasks: tasks, inside: inside}
+	return w, cmp.Or(err, errInside)
 }
 
 func (s *Service) world() (*world, error) {
@@ -71,6 +74,8 @@ type claim struct {
 	node   string
 	// created is the revision at which the volume was.
 	created uint64
+	// holdsTarget says that the S3 server of the backups has its data there.
+	holdsTarget bool
 }
 
 func (c *claim) name() string { return c.Namespace + "/" + c.Name }
@@ -79,11 +84,11 @@ func (c *claim) supported() bool {
 	return (resource.IsLocalData(c.volume) || replica.Is(c.volume)) && c.node != ""
 }
 
-// optedOut is true by default for the claim of an ephemeral volume, which goes with its pod.
+// optedOut is true by default for the claim of an ephemeral volume, which goes with its pod, and for one that holds the target.
 // A value that is no boolean opts nothing out.
 func (c *claim) optedOut() bool {
 	text, given := c.Annotations[volumebackup.AnnotationBackup]
-	if !given && wire.ClaimEphemeral(c.PersistentVolumeClaim) {
+	if !given && (c.holdsTarget || wire.ClaimEphemeral(c.PersistentVolumeClaim)) {
 		return true
 	}
 	wanted, err := strconv.ParseBool(text)
@@ -103,6 +108,7 @@ func (w *world) claim(namespace, name string) (*claim, error) {
 		return nil, err
 	}
 	c := &claim{PersistentVolumeClaim: pvc, volume: volume, node: resource.NodeOfVolume(volume)}
+	c.holdsTarget = slices.Contains(w.inside.Claims, pvc.UID)
 	c.created = w.view.Get(fsm.Key{Resource: volumeResource, Name: volume.Name}).Created
 	if replica.Is(volume) {
 		if c.node, err = w.nodeOfReplicas(c); err != nil {

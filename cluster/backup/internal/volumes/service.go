@@ -34,6 +34,8 @@ type Schedule struct {
 	// Target identifies Store, which is nil if there is none.
 	Target string
 	Store  vault.Store
+	// BucketURL is the endpoint of an S3 target, with the bucket as its path. It is empty for any other target.
+	BucketURL string
 	// Generation is raised when an administrator asks for new repositories.
 	Generation int
 	// Passphrases has the present one first.

@@ -30,6 +30,7 @@ func StatusOf(view *fsm.View, schedule Schedule) (volumebackup.Status, error) {
 // status takes the progress by the ID of a task.
 func (w *world) status(progress map[string]volumebackup.Progress) (volumebackup.Status, error) {
 	status := volumebackup.Status{Enabled: w.schedule.Enabled, Paused: w.schedule.Enabled && !w.writable(), Claims: []volumebackup.Claim{}, Restores: []volumebackup.Restore{}}
+	status.TargetInside = w.inside.Via
 	claims, err := w.claims()
 	for _, c := range claims {
 		status.Claims = append(status.Claims, w.describeClaim(c, progress))
@@ -47,7 +48,7 @@ func (w *world) status(progress map[string]volumebackup.Progress) (volumebackup.
 func (w *world) describeClaim(c *claim, progress map[string]volumebackup.Progress) volumebackup.Claim {
 	r := c.record
 	d := volumebackup.Claim{Namespace: c.Namespace, Name: c.Name, Node: c.node, OptedOut: c.optedOut(), Unsupported: !c.supported()}
-	d.UID = c.UID
+	d.UID, d.HoldsTarget = c.UID, c.holdsTarget && d.OptedOut
 	if r.Target == w.schedule.Target {
 		d.Newest, d.Bytes, d.Pause = r.Newest.Time, r.Newest.Bytes, r.Pause
 		d.RestoreError = r.RestoreError

@@ -199,6 +199,8 @@ func volumeRows(status volumebackup.Status, backups []volumebackup.Backup) (rows
 
 func volumeState(status volumebackup.Status, c volumebackup.Claim) string {
 	switch {
+	case c.HoldsTarget:
+		return "left out: it holds the target"
 	case c.OptedOut:
 		return "opted out"
 	case c.Unsupported:
