@@ -10,11 +10,13 @@ import (
 	"net/http"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/authn"
 	"github.com/shepherd-project/shepherd/api/apiserver/internal/request"
 	"github.com/shepherd-project/shepherd/api/base/loop"
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -49,17 +51,11 @@ func (s *Server) handleNamespaceImages(w http.ResponseWriter, r *http.Request, i
 	if step == imported.StepSend {
 		return s.sendBuild(w, r, info, view)
 	}
+	if step == imported.StepRestore {
+		return struct{}{}, s.restoreImages(w, r, info, view)
+	}
 	var release imported.Release
-	if err := s.receiveUpload(w, r, info, func(_ context.Context, body io.Reader) error {
-		data, err := io.ReadAll(io.LimitReader(body, imported.MaxHeader))
-		if err == nil {
-			err = json.Unmarshal(data, &release)
-		}
-		if err != nil {
-			return apierrors.NewBadRequest("read the list of images: " + err.Error())
-		}
-		return nil
-	}); err != nil {
+	if err := s.receiveList(w, r, info, &release); err != nil {
 		return nil, err
 	}
 	switch step {
@@ -74,6 +70,38 @@ func (s *Server) handleNamespaceImages(w http.ResponseWriter, r *http.Request, i
 		return s.namespaceImages.Tag(r.Context(), view, namespace, user, release)
 	}
 	return nil, apierrors.NewBadRequest(fmt.Sprintf("an import has no step %.20q: use `sheepctl image import`", step))
+}
+
+func (s *Server) receiveList(w http.ResponseWriter, r *http.Request, info request.Info, list any) error {
+	return s.receiveUpload(w, r, info, func(_ context.Context, body io.Reader) error {
+		data, err := io.ReadAll(io.LimitReader(body, imported.MaxHeader))
+		if err == nil {
+			err = json.Unmarshal(data, list)
+		}
+		if err != nil {
+			return apierrors.NewBadRequest("read the list of images: " + err.Error())
+		}
+		return nil
+	})
+}
+
+// restoreImages gives builds by their digests alone, so it is for those who may import any image on any node.
+func (s *Server) restoreImages(w http.ResponseWriter, r *http.Request, info request.Info, view *fsm.View) error {
+	onNodes := request.Info{Verb: info.Verb, GVR: corev1.SchemeGroupVersion.WithResource("nodes"), Subresource: info.Subresource}
+	onNodes.Kind, onNodes.Path, onNodes.Query = resource.ByGroupResource("nodes"), info.Path, info.Query
+	if err := s.authz.Authorize(view, authn.FromContext(r.Context()), onNodes); err != nil {
+		return err
+	}
+	var restoration imported.Restoration
+	if err := s.receiveList(w, r, info, &restoration); err != nil {
+		return err
+	}
+	var images []wire.ImportedImage
+	for _, item := range restoration.Items {
+		images = append(images, wire.ImportedImage{Name: item.Name().String(), Digest: item.Digest})
+	}
+	auditImages(w, images)
+	return s.namespaceImages.Restore(r.Context(), view, info.Name, restoration)
 }
 
 func (s *Server) sendBuild(w http.ResponseWriter, r *http.Request, info request.Info, view *fsm.View) (result wire.ImageImport, err error) {

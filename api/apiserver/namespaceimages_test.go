@@ -30,6 +30,8 @@ func TestImagesOfANamespaceNeedItsRole(t *testing.T) {
 		{"user:ci", "POST", "default/images?step=send", "x", 400, "no multipart"},
 		{"user:ci", "POST", "default/images", own, 400, "no step"},
 		{"user:ci", "POST", "default/images?step=tag&dryRun=All", own, 400, "no dry run"},
+		{"user:ci", "POST", "default/images?step=restore", "{}", 403, "nodes/images"},
+		{"admin", "POST", "default/images?step=restore", "{", 400, "read the list"},
 		{"user:ci", "DELETE", "default/images?image=cluster.local/default/web:1", "", 404, "has no image"},
 		{"user:ci", "POST", "kube-system/images?step=plan", own, 403, "namespaces/images"},
 		{"user:ci", "GET", "kube-system/images", "", 403, "namespaces/images"},

@@ -215,7 +215,7 @@ func (s *Server) OIDC() *token.Provider { return s.provider }
 //
 // Cancelling ctx does not withdraw a proposal.
 func (s *Server) HandleForwarded(ctx context.Context, req *wire.Request) *wire.Response {
-	if req.Path == imports.PathChange {
+	if req.Path == imports.PathChange || req.Path == imports.PathRestore {
 		return s.namespaceImages.HandleForwarded(ctx, req)
 	}
 	resp := s.writes.Handle(ctx, req)

@@ -268,6 +268,9 @@ func load(r io.Reader, passphrase []byte) (_ *Backup, err error) {
 }
 
 func (b *Backup) read(h Header, _ json.RawMessage, r io.Reader) error {
+	if h.Namespace != "" {
+		return fmt.Errorf("it has only the deleted namespace %s, and no cluster: use `sheepctl backup restore-namespace`", h.Namespace)
+	}
 	var size [4]byte
 	if _, err := io.ReadFull(r, size[:]); err != nil {
 		return asDamage(err)

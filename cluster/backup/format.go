@@ -51,6 +51,8 @@ type Header struct {
 	Created   time.Time `json:"created"`
 	Revision  uint64    `json:"revision"`
 	Epoch     uint64    `json:"epoch"`
+	// Namespace is set if the file has only the last state of that deleted namespace; see deleted_format.go.
+	Namespace string `json:"namespace,omitempty"`
 	// Encryption is nil for a plain backup.
 	Encryption *Encryption `json:"encryption,omitempty"`
 }

@@ -9,7 +9,9 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
+	"net/url"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -29,7 +31,22 @@ type part struct {
 	Revision uint64    `json:"revision"` // of the schedule that it follows
 	Targets  []Target  `json:"targets"`
 	Backups  []Entry   `json:"backups"`
+	Deleted  []Entry   `json:"deleted,omitempty"`
 	Problems []Problem `json:"problems"`
+}
+
+// query says what a Report is to list.
+type query struct {
+	backups bool
+	deleted string // a namespace, or ""
+}
+
+func queryOf(r *http.Request) query {
+	return query{backups: r.FormValue("summary") != "true", deleted: r.FormValue(QueryDeleted)}
+}
+
+func (q query) String() string {
+	return url.Values{"summary": {strconv.FormatBool(!q.backups)}, QueryDeleted: {q.deleted}}.Encode()
 }
 
 func (s *Service) keepers() []*Keeper { return s.keepersIn(s.current.Load()) }
@@ -48,6 +65,7 @@ func (s *Service) summary() part {
 	if set.err != nil {
 		p.Problems = []Problem{{Failed: true, Subject: "server/" + s.cfg.Source.Name, Message: set.err.Error(), Remedy: "upgrade the server, or correct `sheepctl backup schedule`"}}
 	}
+	p.Problems = append(p.Problems, s.deletions.problems()...)
 	for _, k := range s.keepersIn(set) {
 		if k.active() {
 			p.Targets = append(p.Targets, k.describe())
@@ -63,9 +81,19 @@ func (s *Service) summary() part {
 
 // part adds the backups in this server's directories, if they are wanted. The server that makes
 // the report lists S3.
-func (s *Service) part(ctx context.Context, backups bool) part {
+func (s *Service) part(ctx context.Context, q query) part {
+	var deleted []Entry
+	var err error
+	if q.deleted != "" {
+		deleted, err = s.deletions.entries(ctx, q.deleted)
+	}
 	p := s.summary()
-	if backups {
+	p.Deleted = deleted
+	if err != nil {
+		message := "the list lacks the deleted namespaces: " + displayed(err)
+		p.Problems = append(p.Problems, Problem{Subject: "server/" + s.cfg.Source.Name, Message: message, Remedy: remedies[KindLocal]})
+	}
+	if q.backups {
 		listed := s.list(ctx, func(k *Keeper) bool { return k.kind != KindS3 })
 		p.Backups, p.Problems = listed.Backups, append(p.Problems, listed.Problems...)
 	}
@@ -93,7 +121,7 @@ func (s *Service) list(ctx context.Context, wanted func(*Keeper) bool) (p part) 
 }
 
 // report asks all servers. It needs no leader.
-func (s *Service) report(ctx context.Context, backups bool) *Report {
+func (s *Service) report(ctx context.Context, q query) *Report {
 	p, _ := readPolicy(s.cfg.Source.Store.View()) // this server's part tells of an error
 	r := &Report{ClusterID: s.cfg.Source.CA.ClusterID(), Schedule: p.describe(), Targets: []Target{}, Backups: []Entry{}, Problems: []Problem{}}
 	servers := s.cfg.Node.Servers()
@@ -104,12 +132,12 @@ func (s *Service) report(ctx context.Context, backups bool) *Report {
 	for i, server := range servers {
 		asking.Go(func() {
 			errs[i] = loop.Recover(ctx, func() (err error) {
-				parts[i], err = s.ask(ctx, server, backups)
+				parts[i], err = s.ask(ctx, server, q)
 				return err
 			})
 		})
 	}
-	if backups {
+	if q.backups {
 		inS3 = s.list(ctx, func(k *Keeper) bool { return k.kind == KindS3 })
 	}
 	asking.Wait()
@@ -131,6 +159,7 @@ func (s *Service) report(ctx context.Context, backups bool) *Report {
 
 func (r *Report) add(p part) {
 	r.Targets, r.Problems = append(r.Targets, p.Targets...), append(r.Problems, p.Problems...)
+	r.Deleted = append(r.Deleted, p.Deleted...)
 	type file struct{ kind, name string }
 	shared := map[file]bool{} // each server lists a mount that they share
 	for _, e := range r.Backups {
@@ -154,20 +183,20 @@ func (r *Report) awaitsBackup() bool {
 	return !remote
 }
 
-func (s *Service) ask(ctx context.Context, server wire.Server, backups bool) (p part, err error) {
+func (s *Service) ask(ctx context.Context, server wire.Server, q query) (p part, err error) {
 	if server.ID == s.cfg.Node.ID() {
-		return s.part(ctx, backups), nil
+		return s.part(ctx, q), nil
 	}
 	if slices.ContainsFunc(s.cfg.Node.Unheard(), func(lost wire.Server) bool { return lost.ID == server.ID }) {
 		return p, errors.New("it is unreachable")
 	}
 	timeout := askTimeout
-	if backups {
+	if q.backups || q.deleted != "" {
 		timeout += listTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://%s%s?summary=%t", server.Address, PathReport, !backups), nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://%s%s?%s", server.Address, PathReport, q), nil)
 	if err != nil {
 		return p, err
 	}

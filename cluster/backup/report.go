@@ -19,6 +19,8 @@ const (
 	KindS3        = "s3"         // the S3 target of the cluster's schedule
 	KindDirectory = "directory"  // the directory of the cluster's schedule
 	KindFlags     = "backup-dir" // the directory of a server's own settings
+	// KindDeleted is that of an Entry with the last state of a deleted namespace, in a server's data directory.
+	KindDeleted = "deleted-namespace"
 
 	kindImages = "images" // the imported images in the S3 target or the directory
 )
@@ -32,6 +34,8 @@ type Report struct {
 	Targets   []Target     `json:"targets"`
 	Backups   []Entry      `json:"backups"` // the newest first
 	Problems  []Problem    `json:"problems"`
+	// Deleted has each server's last states of the namespace in QueryDeleted.
+	Deleted []Entry `json:"deleted,omitempty"`
 	// Silent names the servers that did not respond.
 	Silent []string `json:"silent,omitempty"`
 	// Pending says that the backups after the schedule's last change have neither been saved nor failed yet.

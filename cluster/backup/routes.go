@@ -11,6 +11,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 	"github.com/shepherd-project/shepherd/cluster/port"
 )
 
@@ -35,6 +36,9 @@ const (
 // pathPeriods forwards a Change with periods. A leader of v0.10.0 refuses it, while at PathSchedule it would
 // store the count alone.
 const pathPeriods = PathSchedule + "/periods"
+
+// QueryDeleted in a request for PathReport names a namespace, for Report.Deleted.
+const QueryDeleted = "deleted"
 
 // QueryCompare in a request for Path says that the backup will not be kept.
 const QueryCompare = "compare"
@@ -69,12 +73,12 @@ func (s *Service) ServeReport(w http.ResponseWriter, r *http.Request) {
 		s.fail(w, http.StatusMethodNotAllowed, "only GET is supported")
 		return
 	}
-	respond(w, s.cfg.Source.Logger, http.StatusOK, s.report(r.Context(), r.FormValue("summary") != "true"))
+	respond(w, s.cfg.Source.Logger, http.StatusOK, s.report(r.Context(), queryOf(r)))
 }
 
 // ServeLink serves PathReport to the other servers, with this server's part.
 func (s *Service) ServeLink(w http.ResponseWriter, r *http.Request) {
-	respond(w, s.cfg.Source.Logger, http.StatusOK, s.part(r.Context(), r.FormValue("summary") != "true"))
+	respond(w, s.cfg.Source.Logger, http.StatusOK, s.part(r.Context(), queryOf(r)))
 }
 
 func (s *Service) serveChange(w http.ResponseWriter, r *http.Request) {
@@ -124,24 +128,35 @@ func (s *Service) servePassphrase(w http.ResponseWriter, r *http.Request) {
 
 func (s *Service) serveFile(w http.ResponseWriter, r *http.Request) {
 	name := r.FormValue("name")
-	for _, k := range s.keepers() {
-		if k.kind != r.FormValue("kind") || !IsName(name) {
-			continue
-		}
-		file, _, err := k.target.Range(r.Context(), name, 0, 0)
-		if err != nil {
-			s.fail(w, http.StatusConflict, err.Error())
-			return
-		}
-		defer file.Close()
-		w.Header().Set("Content-Type", "application/octet-stream")
-		if _, err := io.Copy(w, file); err != nil {
-			s.cfg.Source.Logger.Warn("backup download was interrupted", "remote", r.RemoteAddr, "error", err)
-			panic(http.ErrAbortHandler) // the receiver must see a broken response
-		}
+	store := s.storeOf(r.FormValue("kind"), name)
+	if store == nil {
+		s.fail(w, http.StatusConflict, "server "+s.cfg.Source.Name+" has no such backup: see `sheepctl backup list`")
 		return
 	}
-	s.fail(w, http.StatusConflict, "server "+s.cfg.Source.Name+" has no such backup: see `sheepctl backup list`")
+	file, _, err := store.Range(r.Context(), name, 0, 0)
+	if err != nil {
+		s.fail(w, http.StatusConflict, err.Error())
+		return
+	}
+	defer file.Close()
+	w.Header().Set("Content-Type", "application/octet-stream")
+	if _, err := io.Copy(w, file); err != nil {
+		s.cfg.Source.Logger.Warn("backup download was interrupted", "remote", r.RemoteAddr, "error", err)
+		panic(http.ErrAbortHandler) // the receiver must see a broken response
+	}
+}
+
+// storeOf returns nil unless this server has a place for such an Entry.
+func (s *Service) storeOf(kind, name string) vault.Store {
+	if kind == KindDeleted && IsDeletedName(name) {
+		return s.deletions.dir()
+	}
+	for _, k := range s.keepers() {
+		if k.kind == kind && IsName(name) {
+			return k.target
+		}
+	}
+	return nil
 }
 
 func (s *Service) fail(w http.ResponseWriter, code int, message string) {

@@ -54,6 +54,7 @@ type Service struct {
 	runner   *loop.Runner
 	dirGuard input.Guard
 
+	deletions      *deletions
 	volumes        *volumes.Service
 	cachedSchedule atomic.Pointer[volumes.Schedule]
 
@@ -82,6 +83,7 @@ func NewService(cfg ServiceConfig) (*Service, error) {
 	s.stop = func() {}
 	s.current.Store(&keeperSet{})
 	s.volumes = s.newVolumes()
+	s.deletions = newDeletions(cfg.Source, cfg.Disk)
 	return s, register(cfg.Registerer, collector{s})
 }
 

@@ -12,6 +12,7 @@ func (srv *instance) leaderWork() []func(stopCh <-chan struct{}) {
 		srv.collectImages,
 		srv.onceReady(srv.followBackupSchedule), // the state and imported images; followers also make local backups
 		srv.onceReady(srv.backupService.RunVolumes),
+		srv.onceReady(srv.backupService.RunDeletions), // on followers too
 	}
 	if srv.backupKeeper != nil {
 		work = append(work, srv.backupKeeper.Run)

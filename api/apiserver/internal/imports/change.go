@@ -1,6 +1,7 @@
 package imports
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,6 +22,8 @@ import (
 const (
 	// PathChange is that of the requests that a server forwards to the leader. No client reaches it.
 	PathChange = wire.PathPrefix + "image-catalog"
+	// PathRestore is PathChange for a restoration, which a leader of v0.11.0 must refuse.
+	PathRestore = PathChange + "/restore"
 	// maxItems limits a catalog, which is one object of the store.
 	maxItems = 300
 	// maxPlans is how often the leader tries a change that loses to others.
@@ -39,6 +42,8 @@ type change struct {
 	Stored  *imported.Item    `json:"stored,omitempty"`
 	Release *imported.Release `json:"release,omitempty"`
 	Remove  []imported.Name   `json:"remove,omitempty"`
+
+	Restoration *imported.Restoration `json:"restoration,omitempty"`
 }
 
 func refusal(code int32, reason metav1.StatusReason, format string, args ...any) error {
@@ -90,6 +95,9 @@ func (c *change) apply(catalog *imported.Catalog, used uses, now time.Time) erro
 			return err
 		}
 	}
+	if c.Restoration != nil {
+		catalog.Restore(*c.Restoration)
+	}
 	for _, name := range c.Remove {
 		for _, item := range slices.Clone(catalog.Items) {
 			if !item.Matches(name) {
@@ -133,6 +141,34 @@ func (s *Service) Tag(ctx context.Context, view *fsm.View, namespace, user strin
 	return s.forward(ctx, change{Namespace: namespace, UID: catalog.UID, User: user, Release: &r})
 }
 
+// Restore is imported.StepRestore.
+func (s *Service) Restore(ctx context.Context, view *fsm.View, namespace string, r imported.Restoration) error {
+	catalog, err := Catalog(s.Decoder, view, namespace)
+	if err != nil {
+		return err
+	}
+	for _, item := range r.Items {
+		if err := cmp.Or(item.Name().Check(namespace), item.Build().Check(namespace)); err != nil {
+			return apierrors.NewBadRequest(err.Error())
+		}
+	}
+	_, err = s.forward(ctx, change{Namespace: namespace, UID: catalog.UID, Restoration: &r})
+	return err
+}
+
+// inherited returns the items of the catalog that is kept for a deleted namespace, if that is the one to restore.
+func (c *change) inherited(view *fsm.View) ([]imported.Item, error) {
+	o := view.Get(keyOf(c.Namespace))
+	if c.Restoration == nil || o == nil {
+		return nil, nil
+	}
+	kept, err := imported.DecodeCatalog(o.Data)
+	if kept.UID != c.Restoration.UID {
+		return nil, err
+	}
+	return kept.Items, nil
+}
+
 // Remove deletes images from a catalog, or none if one is unknown or in use. It then frees their space on the nodes that
 // respond, and leaves the others to the collection.
 func (s *Service) Remove(ctx context.Context, view *fsm.View, namespace string, images []string) error {
@@ -167,7 +203,11 @@ func (s *Service) forward(ctx context.Context, c change) (moves []imported.Move,
 	if err != nil {
 		return nil, err
 	}
-	resp, err := s.Consensus.Forward(ctx, &wire.Request{Method: http.MethodPost, Path: PathChange, Body: body})
+	req := &wire.Request{Method: http.MethodPost, Path: PathChange, Body: body}
+	if c.Restoration != nil {
+		req.Path = PathRestore
+	}
+	resp, err := s.Consensus.Forward(ctx, req)
 	if err != nil {
 		return nil, apierrors.NewServiceUnavailable("the images may or may not have been changed; repeat the command: " + err.Error())
 	}
@@ -242,6 +282,11 @@ func (s *Service) planChange(view *fsm.View, c *change) (cmd fsm.Command, moves 
 	namespace := view.Get(fsm.Key{Resource: "namespaces", Name: c.Namespace})
 	if catalog.UID != c.UID || namespace.Deleting {
 		return cmd, nil, conflict("namespace %s is being deleted", c.Namespace)
+	}
+	if len(catalog.Items) == 0 {
+		if catalog.Items, err = c.inherited(view); err != nil {
+			return cmd, nil, err
+		}
 	}
 	var used uses
 	if c.Stored == nil {

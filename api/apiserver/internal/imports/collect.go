@@ -97,9 +97,17 @@ func (c *collector) planCollection(view *fsm.View, o *fsm.Object) (cmd fsm.Comma
 	if err != nil {
 		return cmd, err
 	}
+	owner, _, err := resource.Get[*corev1.Namespace](c.Decoder, view, "namespaces", "", namespace)
+	if err != nil {
+		return cmd, err
+	}
 	for _, item := range slices.Clone(catalog.Items) {
 		isUnused := len(used.needing(item, catalog)) == 0
-		if isUnused && c.overdue(fmt.Sprintln("item", item.Name(), item.Digest, item.Imported.UnixNano()), unusedTime) {
+		limit := unusedTime
+		if item.Imported.Before(owner.CreationTimestamp.Time) { // a restore with --only may have left out its workload
+			limit = orphanTime
+		}
+		if isUnused && c.overdue(fmt.Sprintln("item", item.Name(), item.Digest, item.Imported.UnixNano()), limit) {
 			c.Logger.Info("collecting an imported image that nothing names", "image", item.Name(), "digest", item.Digest)
 			catalog.Remove(item.Name())
 		}

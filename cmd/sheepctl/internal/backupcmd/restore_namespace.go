@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
 	"os/signal"
 	"slices"
@@ -47,6 +48,7 @@ func newRestoreNamespaceCommand(c *apiclient.Client, streams genericiooptions.IO
 			if err := parseNamespaceRequest(cmd, &r.Request, args, at); err != nil {
 				return err
 			}
+			backups.namespace = r.Namespace
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
 			if !cmd.Flags().Changed("output") {
@@ -152,34 +154,91 @@ type objectBackups struct {
 	c       *apiclient.Client
 	streams genericiooptions.IOStreams
 	source  Source
+	// namespace is the one whose last states are listed.
+	namespace string
 }
 
 func (o *objectBackups) List(ctx context.Context) ([]backup.Entry, error) {
-	report, err := listBackups(ctx, o.c, &o.source.s3, nil)
+	if o.source.s3.given() {
+		return nil, errors.New("the --s3 flags need a backup of the form s3://BUCKET/PREFIX")
+	}
+	report, err := fetchReportWith(ctx, o.c, url.Values{backup.QueryDeleted: {o.namespace}})
 	if err != nil {
 		return nil, err
 	}
 	PrintProblems(o.streams.ErrOut, backupProblems(report)) // a newer backup may be out of reach
-	entries := slices.DeleteFunc(report.Backups, func(e backup.Entry) bool {
+	entries := slices.DeleteFunc(slices.Concat(report.Deleted, report.Backups), func(e backup.Entry) bool {
 		otherPassphrase := e.Kind == backup.KindFlags && report.Schedule.Revision != 0
 		return e.Cluster != report.ClusterID || otherPassphrase
 	})
-	// No clock moves a revision back.
+	// No clock moves a revision back. A last state stays before a backup of the same revision.
 	slices.SortStableFunc(entries, func(a, b backup.Entry) int { return cmp.Compare(b.Revision, a.Revision) })
 	return entries, nil
 }
 
 func (o *objectBackups) Read(ctx context.Context, name, namespace string) (*nsrestore.Saved, error) {
+	if _, err := os.Stat(name); err != nil && backup.IsDeletedName(name) {
+		return o.readDeleted(ctx, name, namespace)
+	}
 	f, err := o.source.Fetch(ctx, o.c, o.streams, name)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Remove()
+	return f.readNamespace(name, namespace)
+}
+
+func (f *Fetched) readNamespace(name, namespace string) (*nsrestore.Saved, error) {
+	if f.header.Namespace != "" {
+		last, err := f.Passphrase.OpenDeleted(f.Path)
+		if err != nil {
+			return nil, f.Named(err)
+		}
+		return nsrestore.ReadDeleted(last, name, namespace)
+	}
 	b, err := f.open()
 	if err != nil {
 		return nil, err
 	}
 	return nsrestore.Read(b, name, namespace)
+}
+
+// readDeleted tries each server's copy of a last state. The largest comes first, because a server that has just
+// started may have missed what was deleted before the namespace.
+func (o *objectBackups) readDeleted(ctx context.Context, name, namespace string) (*nsrestore.Saved, error) {
+	report, err := fetchReportWith(ctx, o.c, url.Values{backup.QueryDeleted: {namespace}, "summary": {"true"}})
+	if err != nil {
+		return nil, err
+	}
+	copies := slices.DeleteFunc(report.Deleted, func(e backup.Entry) bool { return e.Name != name })
+	if len(copies) == 0 {
+		return nil, fmt.Errorf("no server that responds has %s as a state of namespace %s", name, namespace)
+	}
+	slices.SortStableFunc(copies, func(a, b backup.Entry) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	var failures error
+	for _, e := range copies {
+		saved, err := o.readCopy(ctx, e, namespace)
+		if err == nil {
+			return saved, nil
+		}
+		failures = errors.Join(failures, err)
+	}
+	return nil, failures
+}
+
+func (o *objectBackups) readCopy(ctx context.Context, e backup.Entry, namespace string) (_ *nsrestore.Saved, err error) {
+	f := &Fetched{}
+	defer f.Remove()
+	if err := f.download(o.streams, func(w io.Writer) error { return f.fromEntry(ctx, o.c, e, w) }); err != nil {
+		return nil, err
+	}
+	if f.header, err = backup.ReadHeader(f.Path); err != nil {
+		return nil, f.Named(err)
+	}
+	if err := o.source.readPassphrase(ctx, o.c, o.streams, f); err != nil {
+		return nil, err
+	}
+	return f.readNamespace(e.Name, namespace)
 }
 
 // volumeRoutes implements nsrestore.Volumes.

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -184,6 +185,10 @@ func (f *Fetched) fromCluster(ctx context.Context, c *apiclient.Client, ref stri
 	if err != nil {
 		return err
 	}
+	return f.fromEntry(ctx, c, e, w)
+}
+
+func (f *Fetched) fromEntry(ctx context.Context, c *apiclient.Client, e backup.Entry, w io.Writer) error {
 	f.Origin, f.clusterKnows = e.Location+"/"+e.Name, e.Kind != backup.KindFlags
 	cluster, err := c.Cluster()
 	if err != nil {
@@ -238,10 +243,14 @@ func chooseBackup(r *backup.Report, ref string) (backup.Entry, error) {
 }
 
 func fetchReport(ctx context.Context, c *apiclient.Client, backups bool) (*backup.Report, error) {
+	return fetchReportWith(ctx, c, url.Values{"summary": {strconv.FormatBool(!backups)}})
+}
+
+func fetchReportWith(ctx context.Context, c *apiclient.Client, query url.Values) (*backup.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	report := new(backup.Report)
-	err := c.Stream(ctx, fmt.Sprintf("%s?summary=%t", backup.PathReport, !backups), func(r io.Reader) error { return json.NewDecoder(r).Decode(report) })
+	err := c.Stream(ctx, backup.PathReport+"?"+query.Encode(), func(r io.Reader) error { return json.NewDecoder(r).Decode(report) })
 	return report, err
 }
 

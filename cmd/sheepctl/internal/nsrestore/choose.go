@@ -27,9 +27,9 @@ func (r Request) wantsNewest() bool { return r.Backup == "" && r.At.IsZero() }
 
 // Backups are the backups of a cluster's objects.
 type Backups interface {
-	// List returns the newest first.
+	// List returns the newest first. It includes the last states of the deleted namespaces with the request's name.
 	List(ctx context.Context) ([]backup.Entry, error)
-	// Read is as the function Read.
+	// Read is as the function Read, or ReadDeleted.
 	Read(ctx context.Context, name, namespace string) (*Saved, error)
 }
 
@@ -50,6 +50,9 @@ func Choose(ctx context.Context, backups Backups, req Request, out io.Writer) (*
 	if found == nil {
 		return nil, s.notFound()
 	}
+	if err := found.compareWithBackup(ctx, backups, rest); err != nil {
+		return nil, err
+	}
 	if !req.At.IsZero() {
 		return found, nil
 	}
@@ -64,6 +67,15 @@ func readNamed(ctx context.Context, backups Backups, name string, req Request) (
 	if saved == nil {
 		return nil, fmt.Errorf("backup %s lacks namespace %s, or was made during its deletion: name an earlier one",
 			name, req.Namespace)
+	}
+	if saved.last != nil && backup.IsDeletedName(name) { // a file needs no cluster
+		entries, err := backups.List(ctx)
+		if err == nil {
+			err = saved.compareWithBackup(ctx, backups, entries)
+		}
+		if err != nil {
+			return nil, err
+		}
 	}
 	if unmatched := saved.narrow(req.Only); unmatched != "" {
 		return nil, fmt.Errorf("backup %s has no %s in namespace %s: `-o name` lists its objects",
@@ -112,15 +124,31 @@ func (s *search) notFound() error {
 		"`sheepctl backup volumes` lists the data of deleted claims, which is kept longer", which, what)
 }
 
+// maxNamesakes limits the search for earlier namespaces, because a CI system may use one name all day.
+const maxNamesakes = 10
+
+// ofOneLocation keeps the last states, and the backups of the location that reaches back furthest.
+func ofOneLocation(entries []backup.Entry) []backup.Entry {
+	var longest string
+	for _, e := range entries {
+		if e.Kind != backup.KindDeleted {
+			longest = e.Location
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(entries), func(e backup.Entry) bool {
+		return e.Kind != backup.KindDeleted && e.Location != longest
+	})
+}
+
 // checkUnique fails if the name has had another UID: a tool may have created the namespace again, with
 // empty volumes and new passwords. A namespace that was restored continues its predecessor.
 func (s *search) checkUnique(ctx context.Context, newest *Saved, older []backup.Entry) error {
-	if len(older) > 0 { // one location's copies are enough
-		longest := older[len(older)-1].Location
-		older = slices.DeleteFunc(slices.Clone(older), func(e backup.Entry) bool { return e.Location != longest })
-	}
+	older = ofOneLocation(older)
 	all := []*Saved{newest}
-	for last := newest; len(older) > 0 && last.namespace.GetAnnotations()[volumebackup.AnnotationRestoredFrom] == ""; {
+	for last := newest; len(older) > 0 && len(all) < maxNamesakes; {
+		if last.namespace.GetAnnotations()[volumebackup.AnnotationRestoredFrom] != "" {
+			break
+		}
 		earlier, rest, err := s.next(ctx, older, last.namespace.GetCreationTimestamp().Time)
 		if err != nil {
 			return fmt.Errorf("look for earlier namespaces of that name: %w\nTo go on, name the backup %s", err, newest.Name)
@@ -136,6 +164,9 @@ func (s *search) checkUnique(ctx context.Context, newest *Saved, older []backup.
 	}
 	message := fmt.Sprintf("%d namespaces have had the name %s. Name the backup of the one that you want:",
 		len(all), s.req.Namespace)
+	if len(all) == maxNamesakes {
+		message = "at least " + message
+	}
 	for _, saved := range all {
 		message += fmt.Sprintf("\n  UID %s, created %s: sheepctl backup restore-namespace %s %s",
 			saved.namespace.GetUID(), stamp(saved.namespace.GetCreationTimestamp().Time), s.req.Namespace, saved.Name)

@@ -14,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/volume/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/volume/handover"
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
+	"github.com/shepherd-project/shepherd/api/volume/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -196,8 +197,29 @@ func (p *planner) isSavedAgain(claim *unstructured.Unstructured) bool {
 func isUsable(b volumebackup.Backup) bool { return b.Snapshot != "" && !b.Dump }
 
 // wantsNewestData is also true for the time with which a user confirms the plan for the newest data.
+// So it is for a last state that the user has named, unless a restored claim has used one of its volumes since.
 func (p *planner) wantsNewestData() bool {
-	return p.req.wantsNewest() || p.req.At.Equal(p.afterNewest())
+	if p.req.wantsNewest() || p.req.At.Equal(p.afterNewest()) {
+		return true
+	}
+	return p.saved.last != nil && !slices.ContainsFunc(p.saved.objects, p.wasUsedSince)
+}
+
+// wasUsedSince reports whether a later claim has had the volume of a saved one. That of an unfinished restore does not count.
+func (p *planner) wasUsedSince(claim *object) bool {
+	if claim.resource != claims {
+		return false
+	}
+	v := p.now.volumes[volumeOf(claim)]
+	if v == nil || v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID == "" {
+		return false
+	}
+	user := v.Spec.ClaimRef.UID
+	if left := volumemove.SwitchOf(v); left != nil {
+		user = left.Claim
+	}
+	isBeingRestored := p.resumes && v.Status.Phase == corev1.VolumeBound
+	return user != claim.GetUID() && !isBeingRestored
 }
 
 func (s *step) keepRestored() {

@@ -126,6 +126,10 @@ func (p *planner) checkDoubts(steps []*step) (warnings []string, err error) {
 		}
 		guesses = guesses || (startsEmpty && isNewer)
 	}
+	if warning, wasEmptied := p.earlierDeletions(); warning != "" {
+		warnings = append(warnings, warning+".")
+		guesses = guesses || (wasEmptied && hasWork(steps))
+	}
 	if whole && p.saved.namespace.GetAnnotations()[annotationRestoring] != "" && hasWork(steps) {
 		warnings = append(warnings, "this backup was made while a restore was not complete, so it may lack objects. "+
 			"For an earlier one, see `sheepctl backup list`.")

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"text/tabwriter"
 
 	corev1 "k8s.io/api/core/v1"
@@ -154,6 +155,9 @@ func (p *planner) planObject(o *object) *step {
 	if o.resource == services && s.writes() {
 		p.noteTakenAddresses(s)
 	}
+	if origin := p.saved.noteOn(o); origin != "" && s.writes() {
+		s.note = strings.TrimPrefix(s.note+"; "+origin, "; ")
+	}
 	return s
 }
 
@@ -198,7 +202,7 @@ func (p *planner) isOrphan(o *object, visited map[types.UID]bool) bool {
 }
 
 // printPlan only counts the objects that are as in the backup.
-func printPlan(w io.Writer, steps []*step) error {
+func printPlan(w io.Writer, steps []*step, images []imageStep) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	same := 0
 	for _, s := range steps {
@@ -212,6 +216,9 @@ func printPlan(w io.Writer, steps []*step) error {
 		default:
 			fmt.Fprintf(table, "  %s\t%s\n", s.action, s)
 		}
+	}
+	for _, s := range images {
+		fmt.Fprintf(table, "  %s\n", s.describe())
 	}
 	if same > 0 {
 		fmt.Fprintf(table, "  %s\t%d other object(s) that exist already\n", keep, same)

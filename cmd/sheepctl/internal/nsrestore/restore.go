@@ -41,9 +41,12 @@ type Restore struct {
 	standing string
 	now      *cluster
 	steps    []*step
-	apart    []string // the sets whose members get data of different instants
-	progress *progress
-	missing  []string // what does not work afterwards
+	images   []imageStep
+	// movesTags is as in imported.Restoration.
+	movesTags bool
+	apart     []string // the sets whose members get data of different instants
+	progress  *progress
+	missing   []string // what does not work afterwards
 }
 
 // Run prints the plan and carries it out. It fails unless all data is back and the workloads are ready.
@@ -56,7 +59,7 @@ func (r *Restore) Run(ctx context.Context) error {
 		fmt.Fprintln(r.Out, "Dry run: nothing was changed.")
 		return r.failures("this cannot be restored:")
 	}
-	works := r.resumes || hasWork(r.steps)
+	works := r.resumes || hasWork(r.steps) || len(r.images) > 0
 	if works {
 		if err := r.apply(ctx); err != nil {
 			return fmt.Errorf("%w\nThe restore is not complete: repeat the command to continue", err)
@@ -116,11 +119,17 @@ func (r *Restore) prepare(ctx context.Context) error {
 			return err
 		}
 	}
+	images, err := r.readImages(ctx)
+	if err != nil {
+		return fmt.Errorf("list the imported images: %w", err)
+	}
+	r.images = p.planImages(images)
+	r.movesTags = p.movesTags()
 	if r.resumes {
 		fmt.Fprintln(r.Out, "Continuing a restore that is not complete.")
 	}
 	fmt.Fprintf(r.Out, "Plan for namespace %s, from %s:\n", r.Namespace, r.saved)
-	if err := printPlan(r.Out, r.steps); err != nil {
+	if err := printPlan(r.Out, r.steps, r.images); err != nil {
 		return err
 	}
 	warnings, err := p.checkDoubts(r.steps)
@@ -130,6 +139,9 @@ func (r *Restore) prepare(ctx context.Context) error {
 	r.apart = p.setsApart(r.steps)
 	for _, warning := range slices.Concat(warnings, statusWarning(createdBy(r.steps))) {
 		fmt.Fprintln(r.Out, "Warning:", warning)
+	}
+	for _, note := range slices.Concat(p.ageNotes(r.steps), r.undoneRollouts(ctx)) {
+		fmt.Fprintln(r.Out, "Note:", note+".")
 	}
 	return r.checkUnused(ctx)
 }
@@ -160,6 +172,7 @@ func (r *Restore) apply(ctx context.Context) error {
 	if err := r.begin(ctx); err != nil {
 		return fmt.Errorf("namespace %s: %w", r.Namespace, err)
 	}
+	r.writeImages(ctx)
 	// A webhook that runs in this namespace refuses objects until its own pods are back.
 	err := r.await(ctx, r.Timeout, func() (waiting []string, err error) {
 		r.writeStages(ctx, stageSettings, stageClaims)
@@ -219,6 +232,11 @@ func (r *Restore) failures(heading string) error {
 		if s.err != nil {
 			lines = append(lines, fmt.Sprintf("%s: %v", s, s.err))
 		} else if s.problem != "" {
+			lines = append(lines, fmt.Sprintf("%s: %s", s, s.problem))
+		}
+	}
+	for _, s := range r.images {
+		if s.problem != "" {
 			lines = append(lines, fmt.Sprintf("%s: %s", s, s.problem))
 		}
 	}

@@ -45,7 +45,7 @@ func (r *Restore) choose(ctx context.Context, annotation string) (err error) {
 		return err
 	}
 	// Whoever may annotate the namespace must not make this command open a file or a URL.
-	if begun.Chosen != r.Backup && !backup.IsName(begun.Chosen) {
+	if begun.Chosen != r.Backup && !backup.IsName(begun.Chosen) && !backup.IsDeletedName(begun.Chosen) {
 		return fmt.Errorf("a restore from %q is not complete: to continue, name that backup. %s", begun.Chosen, startOver)
 	}
 	if r.wantsNewest() {

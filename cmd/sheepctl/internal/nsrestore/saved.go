@@ -3,6 +3,7 @@ package nsrestore
 import (
 	"encoding/json"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volume/members"
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -79,8 +81,10 @@ type Saved struct {
 	// Name is how the user can name the backup again.
 	Name   string
 	header backup.Header
-	// identify is backup.Backup.IdentifyVolumeBackups.
+	// identify is backup.Backup.IdentifyVolumeBackups, or nil.
 	identify func([]volumebackup.Backup) error
+	// last is nil unless this is the last state of a deleted namespace.
+	last *lastState
 
 	namespace *object
 	objects   []*object             // those in the namespace
@@ -89,6 +93,7 @@ type Saved struct {
 	pods      []corev1.Pod
 	sets      []*members.Set
 	volumes   map[string]*corev1.PersistentVolume
+	images    imported.Catalog
 	only      []string
 	neededBy  map[*object]*object // the objects that come with those in only
 }
@@ -102,20 +107,36 @@ func Read(b *backup.Backup, name, namespace string) (*Saved, error) {
 	if stored := view.Get(fsm.Key{Resource: namespaces, Name: namespace}); stored == nil || stored.Deleting {
 		return nil, nil
 	}
-	var all []*object
-	for stored := range view.All() {
-		foreign := stored.Key.Namespace != "" && stored.Key.Namespace != namespace
-		if foreign || stored.Key.Internal() || stored.Key.Resource == "events" {
-			continue
-		}
-		o, err := decode(stored)
-		if err != nil {
-			return nil, fmt.Errorf("read %s in backup %s: %w", stored.Key, name, err)
-		}
-		all = append(all, o)
-	}
 	s := &Saved{Name: name, header: b.Header, identify: b.IdentifyVolumeBackups}
-	return s, s.index(namespace, all)
+	return s, s.read(namespace, view.All())
+}
+
+func (s *Saved) read(namespace string, objects iter.Seq[*fsm.Object]) error {
+	var all []*object
+	var images imported.Catalog
+	for stored := range objects {
+		var o *object
+		var err error
+		switch foreign := stored.Key.Namespace != "" && stored.Key.Namespace != namespace; {
+		case stored.Key == fsm.Key{Resource: imported.Resource, Name: namespace}:
+			images, err = imported.DecodeCatalog(stored.Data)
+		case !foreign && !stored.Key.Internal() && stored.Key.Resource != "events":
+			o, err = decode(stored)
+			all = append(all, o)
+		}
+		if err != nil {
+			return fmt.Errorf("read %s in backup %s: %w", stored.Key, s.Name, err)
+		}
+	}
+	if err := s.index(namespace, all); err != nil {
+		return err
+	}
+	// Any other catalog is that of an earlier tenant of the name.
+	predecessor := s.namespace.GetAnnotations()[volumebackup.AnnotationRestoredFrom]
+	if images.UID == string(s.namespace.GetUID()) || predecessor == "namespace/"+images.UID {
+		s.images = images
+	}
+	return nil
 }
 
 func decode(stored *fsm.Object) (*object, error) {
@@ -132,6 +153,7 @@ func decode(stored *fsm.Object) (*object, error) {
 }
 
 func (s *Saved) index(namespace string, all []*object) error {
+	s.objects, s.outside, s.pods = nil, nil, nil
 	s.byUID = map[types.UID]*object{}
 	s.volumes = map[string]*corev1.PersistentVolume{}
 	owners := map[types.UID]bool{}
@@ -194,6 +216,9 @@ func (s *Saved) names(o *object) bool {
 func (s *Saved) selects(o *object) bool { return s.names(o) || s.neededBy[o] != nil }
 
 func (s *Saved) String() string {
+	if s.last != nil {
+		return fmt.Sprintf("its last state, at its deletion of %s (%s)", stamp(s.header.Created), s.Name)
+	}
 	return fmt.Sprintf("the backup of %s (%s)", stamp(s.header.Created), s.Name)
 }
 

@@ -38,6 +38,9 @@ func (r *Restore) readCatalog(ctx context.Context) error {
 	r.now.catalog = slices.DeleteFunc(catalog, func(b volumebackup.Backup) bool {
 		return b.Cluster != r.saved.header.ClusterID || b.Namespace != r.Namespace
 	})
+	if r.saved.identify == nil {
+		return nil
+	}
 	if err := r.saved.identify(r.now.catalog); err != nil {
 		return fmt.Errorf("read %s: %w", r.saved, err)
 	}

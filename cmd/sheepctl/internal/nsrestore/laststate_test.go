@@ -1,0 +1,122 @@
+package nsrestore
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cluster/health/history"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+// withLastStates is hourly, but lists the last states as such.
+type withLastStates struct{ hourly }
+
+func (w withLastStates) List(ctx context.Context) ([]backup.Entry, error) {
+	entries, err := w.hourly.List(ctx)
+	for i, e := range entries {
+		if saved := w.hourly[e.Revision]; saved != nil && saved.last != nil {
+			entries[i].Kind, entries[i].Location = backup.KindDeleted, "elsewhere"
+		}
+	}
+	return entries, err
+}
+
+func asLastState(s *Saved, incomplete bool) *Saved {
+	s.last = &lastState{incomplete: incomplete, notes: map[fsm.Key]string{}}
+	return s
+}
+
+func TestLastStateBesideItsBackup(t *testing.T) {
+	const pruned = "Secret v1 type: helm.sh/release.v1, metadata: {labels: {name: shop}}"
+	backedUp := []string{
+		"Namespace shop", "Secret key data: {a: b2xk}", "Secret gone", pruned, "Deployment.apps web", "Pod web-1" + ownedBy("web"),
+		"StatefulSet.apps db", "Pod db-old" + ownedBy("db"),
+	}
+	last := []string{"Namespace shop", "Secret key data: {a: bmV3}", strings.Replace(pruned, "v1 ", "v2 ", 1), "StatefulSet.apps db"}
+	for name, c := range map[string]struct {
+		last       []string
+		incomplete bool
+		objects    string
+		warning    string
+		asks       bool
+	}{
+		"complete":   {last: last, objects: "db key v2", warning: "deployment/web, secret/gone had been deleted over 10 minutes before"},
+		"incomplete": {last: last, incomplete: true, objects: "db gone key v2 web web-1"},
+		"emptied":    {last: last[:2], objects: "key", warning: "deployment/web, secret/gone, secret/v1 and 1 more had been", asks: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			backups := withLastStates{hourly{savedWith(t, backedUp...), asLastState(savedWith(t, c.last...), c.incomplete), nil}}
+			saved, err := Choose(t.Context(), backups, Request{Namespace: "shop"}, io.Discard)
+			if err != nil || saved.Name != "1" {
+				t.Fatalf("chosen: %v, %v", saved, err)
+			}
+			var names []string
+			for _, o := range saved.objects {
+				names = append(names, o.GetName())
+				if o.GetName() == "key" && text(o.Unstructured, "data", "a") != "bmV3" {
+					t.Error("the Secret is that of the backup")
+				}
+			}
+			if slices.Sort(names); strings.Join(names, " ") != c.objects {
+				t.Errorf("objects: %s", names)
+			}
+			p := plannerFor(t, nil, nil)
+			p.saved = saved
+			warnings, err := p.checkDoubts(p.plan())
+			if said := fmt.Sprint(warnings, err); (err != nil) != c.asks || !strings.Contains(said, c.warning) {
+				t.Errorf("it says %s", said)
+			}
+		})
+	}
+}
+
+func TestLastStateOfANamesakeIsOffered(t *testing.T) {
+	second := savedWith(t, "Namespace shop metadata: {uid: new, creationTimestamp: '2026-05-01T01:30:00Z'}")
+	backups := withLastStates{hourly{nil, asLastState(savedWith(t, "Namespace shop"), false), second}}
+	_, err := Choose(t.Context(), backups, Request{Namespace: "shop"}, io.Discard)
+	if !strings.Contains(fmt.Sprint(err), "restore-namespace shop 1") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestNamedLastStateGetsItsVolumeUnlessThatWasUsedSince(t *testing.T) {
+	for user, want := range map[string]bool{"data": true, "restored": false} {
+		p := plannerFor(t, []string{savedClaim}, nil)
+		asLastState(p.saved, false)
+		p.req.Backup = "named"
+		volume := &corev1.PersistentVolume{}
+		volume.Spec.ClaimRef = &corev1.ObjectReference{UID: parse(t, "Secret "+user).GetUID()}
+		p.now.volumes[volumeOf(p.saved.objects[0])] = volume
+		if got := p.wantsNewestData(); got != want {
+			t.Errorf("the volume was last used by %s: %v", user, got)
+		}
+	}
+}
+
+func TestPlanSaysWhatIsOfAnotherAge(t *testing.T) {
+	p := plannerFor(t, []string{savedClaim, "Deployment.apps web"}, nil)
+	for at, want := range map[int]int{6: 0, 9: 1} {
+		p.now.catalog = []volumebackup.Backup{backupAt(at, "snapshot", "data")}
+		if notes := p.ageNotes(p.plan()); len(notes) != want {
+			t.Errorf("with data of hour %d: %q", at, notes)
+		}
+	}
+	rollout := func(at int, name string) history.Event {
+		return history.Event{
+			Kind: history.Rollout, Start: hour(at), Resource: "deployments.apps", Namespace: "shop", Name: name,
+			Subject: name, Message: fmt.Sprint("revision ", at),
+		}
+	}
+	got := describeRollouts([]history.Event{rollout(5, "web"), rollout(7, "web"), rollout(8, "other")}, hour(6), p.plan())
+	if want := []string{"this undoes the rollout of web at 2026-05-01T07:00:00Z: revision 7"}; !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
+	}
+}
