@@ -392,6 +392,9 @@ test("each round of backups is one point in time, with its claims, copies and co
   await see(page, "A restore takes earlier data, up to 2h older, for blog/posts", ".point");
   await see(page, "4 copies: s1, s2, s3, the bucket", ".point");
   assert.deepEqual(await page.locator(".command").allInnerTexts(), [
+    "sheepctl backup restore-namespace blog",
+    "sheepctl backup restore-namespace shop",
+    "sheepctl backup restore-namespace NAMESPACE",
     "sheepctl backup restore-namespace blog --at 2026-03-10T09:00:21Z",
     "sheepctl backup restore-namespace shop --at 2026-03-10T09:00:21Z",
     "sheepctl backup restore-namespace NAMESPACE --at 2026-03-10T09:00:21Z",

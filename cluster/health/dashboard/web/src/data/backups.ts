@@ -155,6 +155,9 @@ function commandLine(subcommand: string, names: string[], flags: string[] = []) 
 
 const stamp = (ms: number) => new Date(ms).toISOString().replace(/\.\d+Z$/, "Z");
 
+/** Without a time, the command takes the last state, which is newer than any backup. */
+export const undoDeletion = (namespace: string) => commandLine("backup restore-namespace", [namespace]);
+
 export function restoreNamespace(namespace: string, { time, copies: [first, ...others] }: Point) {
   // --at may pass over the schedule of the setting backup-dir, which has a passphrase of its own.
   const needsName = first && [first, ...others].every((copy) => copy.kind === "backup-dir");

@@ -1,5 +1,13 @@
 import { useMemo } from "preact/hooks";
-import { type Catalog, pointsOf, type Report, type Target, useBackups, useCatalog } from "../data/backups";
+import {
+  type Catalog,
+  pointsOf,
+  type Report,
+  type Target,
+  undoDeletion,
+  useBackups,
+  useCatalog,
+} from "../data/backups";
 import { ago, count, duration, sentence, some } from "../data/format";
 import { groupBy } from "../data/health";
 import type { Finding } from "../data/report";
@@ -51,10 +59,11 @@ export function Backups({ namespace }: { namespace: string }) {
   );
 }
 
-function Advice({ scheduled, volumes }: { scheduled: boolean; volumes?: boolean }) {
+function Advice({ scheduled, volumes, namespace }: { scheduled: boolean; volumes?: boolean; namespace: string }) {
   const advice = [
     !scheduled && ["sheepctl backup schedule --interval 6h", "turns the schedule on"],
     scheduled && !volumes && ["sheepctl backup schedule --volumes --to TARGET", "adds the data in volumes"],
+    scheduled && [undoDeletion(namespace || "NAMESPACE"), "undoes a deletion of the last 7 days, with the last data"],
     scheduled && ["sheepctl backup verify", "tests the newest backup"],
     ["sheepctl backup save FILE", "downloads a new backup of the objects"],
   ].filter((line) => !!line);
@@ -97,7 +106,7 @@ function Details({ report, catalog, namespace }: { report: Report; catalog?: Cat
             ["Newest", ago(backups[0]?.created) || "None"],
           ]}
         />
-        <Advice scheduled={scheduled} volumes={schedule.volumes} />
+        <Advice scheduled={scheduled} volumes={schedule.volumes} namespace={namespace} />
       </div>
       <Section title="Points in time" aside={catalog ? "In your time zone" : "Listing the claims…"}>
         {catalog?.problem && (schedule.volumes || schedule.target) && (

@@ -9,6 +9,7 @@ import {
   restoreClaim,
   restoreCluster,
   restoreNamespace,
+  undoDeletion,
   type VolumeBackup,
 } from "../data/backups";
 import { ago, bytes, count, day, duration, second, some } from "../data/format";
@@ -25,12 +26,26 @@ export function Points({ points, ...props }: Props & { points: Point[] }) {
   const firstObjects = points.findLast((point) => point.copies.length > 0)?.time ?? Infinity;
   return (
     <Folded items={points} first={8}>
-      {(point) => <PointRow key={point.time} point={point} hasObjects={point.time >= firstObjects} {...props} />}
+      {(point) => (
+        <PointRow
+          key={point.time}
+          point={point}
+          isNewest={point === points[0]}
+          hasObjects={point.time >= firstObjects}
+          {...props}
+        />
+      )}
     </Folded>
   );
 }
 
-function PointRow({ point, hasObjects, report, namespace }: Props & { point: Point; hasObjects: boolean }) {
+interface RowProps extends Props {
+  point: Point;
+  isNewest: boolean;
+  hasObjects: boolean;
+}
+
+function PointRow({ point, isNewest, hasObjects, report, namespace }: RowProps) {
   const [open, setOpen] = useState(false);
   const shown = (b: VolumeBackup) => !namespace || b.namespace === namespace;
   const [saved, older] = [point.claims.filter(shown), point.older.filter(shown)];
@@ -71,6 +86,7 @@ function PointRow({ point, hasObjects, report, namespace }: Props & { point: Poi
       </button>
       {open && (
         <div class="restore">
+          {isNewest && <DeletionCommands names={namespacesOf(claims, namespace)} />}
           {hasObjects && <NamespaceCommands point={point} claims={claims} namespace={namespace} />}
           {claims.length > 0 && <ClaimCommands claims={claims} />}
           <ClusterCommand point={point} report={report} />
@@ -94,8 +110,21 @@ function Choice({ title, hint, children }: { title: string; hint: ComponentChild
 /** One click selects all of it. */
 const Command = ({ line }: { line: string }) => <code class="command">{line}</code>;
 
+const namespacesOf = (claims: VolumeBackup[], shown: string) =>
+  shown ? [shown] : [...groupBy(claims, (b) => b.namespace).keys(), "NAMESPACE"];
+
+function DeletionCommands({ names }: { names: string[] }) {
+  return (
+    <Choice title="A deleted namespace" hint="Comes back as it was at its deletion, which may be after this point.">
+      {names.map((name) => (
+        <Command key={name} line={undoDeletion(name)} />
+      ))}
+    </Choice>
+  );
+}
+
 function NamespaceCommands({ point, claims, namespace }: { point: Point; claims: VolumeBackup[]; namespace: string }) {
-  const names = namespace ? [namespace] : [...groupBy(claims, (b) => b.namespace).keys(), "NAMESPACE"];
+  const names = namespacesOf(claims, namespace);
   const hint = (
     <>
       Creates what is missing, with the data of its claims. <code>--dry-run</code> shows the plan, and{" "}
@@ -103,7 +132,7 @@ function NamespaceCommands({ point, claims, namespace }: { point: Point; claims:
     </>
   );
   return (
-    <Choice title="A namespace" hint={hint}>
+    <Choice title="A namespace as of this point" hint={hint}>
       {names.map((name) => (
         <Command key={name} line={restoreNamespace(name, point)} />
       ))}
