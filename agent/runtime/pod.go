@@ -43,6 +43,7 @@ type pod struct {
 	shims      []*link // the newest last; none: dead
 	creating   bool
 	removing   bool
+	killed     bool // by KillPod, so the end of its shim is no fault
 	timedOut   bool // a command with Reap has timed out
 	attached   int  // sessions of Attach
 	containers map[string]*containerState
@@ -194,7 +195,12 @@ func (p *pod) disconnected(l *link) {
 			return
 		}
 	}
-	p.r.log.Error("the shim of a pod died: killing its containers", "pod", p.uid(), "pid", l.process.pid)
+	p.r.mu.Lock()
+	killed := p.killed
+	p.r.mu.Unlock()
+	if !killed {
+		p.r.log.Error("the shim of a pod died: killing its containers", "pod", p.uid(), "pid", l.process.pid)
+	}
 	if err := p.bury(ctx); err != nil {
 		p.r.log.Error("clean up after a dead shim", "pod", p.uid(), "error", err)
 	}

@@ -96,6 +96,11 @@ func (r *Runtime) KillPod(ctx context.Context, podUID string) error {
 	if err := checkName("pod UID", podUID); err != nil {
 		return err
 	}
+	r.mu.Lock()
+	if p := r.pods[podUID]; p != nil {
+		p.killed = true
+	}
+	r.mu.Unlock()
 	g := r.rootOf(podUID, r.root).Child(groupPrefix + podUID)
 	delete(g.V1, cgroup.HugeTLB) // not every pod has it
 	if !g.Exists() {
