@@ -140,7 +140,9 @@ func (m *Manager) makeFillDir(dir string) error {
 	}
 	// A file counts against the quota of the project in which it was created. The first mount sets
 	// the limit, and says so if there are no quotas.
-	_ = limitSize(m.cfg.LocalDir, filepath.Base(dir), 0)
+	if p, err := openProject(m.cfg.LocalDir, filepath.Base(dir)); err == nil {
+		return p.dir.Close()
+	}
 	return nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
@@ -75,7 +76,9 @@ func (m *Manager) mountLocal(ctx context.Context, r *request) error {
 	if r.claim != nil {
 		m.labelOrigin(volume.Name, r.claim)
 	}
-	m.limitLocal(r, path)
+	if err := m.limitLocal(ctx, r, path); err != nil {
+		return err
+	}
 	if err := m.bindDirectory(ctx, r, path); err != nil {
 		return err
 	}
@@ -89,15 +92,32 @@ func (m *Manager) mountLocal(ctx context.Context, r *request) error {
 	return nil
 }
 
-func (m *Manager) limitLocal(r *request, path string) {
-	m.local.Lock() // numbers of projects are unique
-	defer m.local.Unlock()
+// limitLocal fails only if ctx ends. An application is better off without its quota than without its data.
+func (m *Manager) limitLocal(ctx context.Context, r *request, path string) error {
 	name, size := r.persistent.Name, r.persistent.Spec.Capacity.Storage()
-	err := limitSize(m.cfg.LocalDir, name, size.Value())
-	if err != nil && r.info.Notice != nil && isEmptyDir(path) {
-		r.info.Notice("VolumeSizeNotEnforced", fmt.Sprintf(
-			"volume %s can grow beyond its %s: %s has no project quotas (%v)", name, size, m.cfg.LocalDir, err))
+	notice := func(reason, format string, args ...any) {
+		if r.info.Notice != nil {
+			r.info.Notice(reason, fmt.Sprintf(format, args...))
+		}
 	}
+	m.local.Lock() // numbers of projects are unique
+	p, err := openProject(m.cfg.LocalDir, name)
+	m.local.Unlock()
+	if err != nil {
+		if isEmptyDir(path) {
+			notice("VolumeSizeNotEnforced", "volume %s can grow beyond its %s: %s has no project quotas (%v)", name, size, m.cfg.LocalDir, err)
+		}
+		return nil
+	}
+	defer p.dir.Close()
+	slow := time.AfterFunc(5*time.Second, func() {
+		notice("VolumeQuotaPending", "the files of volume %s are getting its quota; that is done once, and the pod starts afterwards", name)
+	})
+	defer slow.Stop()
+	if err := p.limit(ctx, size.Value()); err != nil && ctx.Err() == nil {
+		notice("VolumeSizeNotEnforced", "some files of volume %s do not count for its %s, and cannot be renamed; the next start tries again: %v", name, size, err)
+	}
+	return ctx.Err()
 }
 
 // GrowLocal raises the quota of a local volume to its size, so that its pods need no restart. The volume may come

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -19,8 +20,8 @@ const (
 	inheritProject = 0x200 // FS_XFLAG_PROJINHERIT
 
 	projectQuota  = 2
-	getLimits     = 0x800007<<8 | projectQuota // Q_GETQUOTA
-	setLimits     = 0x800008<<8 | projectQuota // Q_SETQUOTA
+	getQuota      = 0x800007<<8 | projectQuota // Q_GETQUOTA
+	setQuota      = 0x800008<<8 | projectQuota // Q_SETQUOTA
 	getState      = 0x5805<<8 | projectQuota   // Q_XGETQSTAT
 	stateEnforced = 1 << 5                     // FS_QUOTA_PDQ_ENFD
 	limitBytes    = 1                          // QIF_BLIMITS
@@ -45,33 +46,66 @@ type diskLimits struct {
 
 var errNotEnforced = errors.New("quotas are off; mount the file system with the option prjquota")
 
-// limitSize holds the directory name in parent to a size. The caller excludes other calls.
-func limitSize(parent, name string, size int64) error {
+// A project with a hard limit and no soft one has all files of its directory. Any other may lack those that were
+// there before the file system had quotas, and the kernel refuses to rename or link such a file.
+func (l *diskLimits) coversTree() bool { return l.hardBlocks > 0 && l.softBlocks == 0 }
+
+// project is a directory that has a project of its own.
+type project struct {
+	dir    *os.File
+	number uint32
+	// isWhole says that all files below dir are in it.
+	isWhole bool
+}
+
+// openProject gives the directory name in parent a project, unless it has one. The caller excludes other calls,
+// and closes the directory.
+func openProject(parent, name string) (_ *project, err error) {
 	dir, err := os.Open(filepath.Join(parent, name))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer dir.Close()
+	defer func() {
+		if err != nil {
+			dir.Close()
+		}
+	}()
 	if err := checkEnforced(dir); err != nil {
-		return err
+		return nil, err
 	}
 	flags, err := flagsOf(dir)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if flags.project < firstProject {
-		if flags.project, err = freeProject(parent); err != nil {
-			return err
-		}
+	if flags.project >= firstProject {
+		limits, err := limitsOf(dir, flags.project)
+		return &project{dir, flags.project, limits.coversTree()}, err
 	}
-	if err := setLimit(dir, flags.project, size); err != nil {
-		return err
+	number, err := freeProject(parent)
+	if err != nil {
+		return nil, err
 	}
-	flags.flags |= inheritProject
-	return control(dir, setFlags, unsafe.Pointer(flags))
+	if err := setLimits(dir, number, diskLimits{}); err != nil { // the number may be that of an erased volume
+		return nil, err
+	}
+	return &project{dir: dir, number: number}, joinProject(dir, number, true)
 }
 
-// raiseLimit gives a directory that limitSize holds to a smaller size this one. It changes no other directory.
+// limit holds the whole tree to a size. If some files cannot join the project, it still holds the others.
+func (p *project) limit(ctx context.Context, size int64) (err error) {
+	limits := diskLimits{hardBlocks: blocksOf(size)}
+	if !p.isWhole {
+		if err := setLimits(p.dir, p.number, diskLimits{}); err != nil { // the files may exceed an earlier limit
+			return err
+		}
+		if err = joinTree(ctx, p.dir, p.number); err != nil {
+			limits.softBlocks = limits.hardBlocks // so the next mount tries again
+		}
+	}
+	return errors.Join(err, setLimits(p.dir, p.number, limits))
+}
+
+// raiseLimit gives a directory that a project holds to a smaller size this one. It changes no other directory.
 func raiseLimit(path string, size int64) error {
 	dir, err := os.Open(path)
 	if err != nil {
@@ -85,15 +119,23 @@ func raiseLimit(path string, size int64) error {
 	if err != nil || flags.project < firstProject {
 		return err
 	}
-	var limits diskLimits
-	err = quota(dir, getLimits, flags.project, unsafe.Pointer(&limits))
+	limits, err := limitsOf(dir, flags.project)
+	if err != nil || limits.hardBlocks == 0 || limits.hardBlocks >= blocksOf(size) {
+		return err
+	}
+	raised := diskLimits{hardBlocks: blocksOf(size)}
+	if !limits.coversTree() {
+		raised.softBlocks = raised.hardBlocks
+	}
+	return setLimits(dir, flags.project, raised)
+}
+
+func limitsOf(dir *os.File, project uint32) (limits diskLimits, err error) {
+	err = quota(dir, getQuota, project, unsafe.Pointer(&limits))
 	if err != nil && !errors.Is(err, unix.ENOENT) { // XFS keeps no entry for a project without limits and files
-		return fmt.Errorf("read quota: %w", err)
+		return limits, fmt.Errorf("read quota: %w", err)
 	}
-	if limits.hardBlocks == 0 || limits.hardBlocks >= blocksOf(size) {
-		return nil
-	}
-	return setLimit(dir, flags.project, size)
+	return limits, nil
 }
 
 func checkEnforced(dir *os.File) error {
@@ -109,9 +151,9 @@ func checkEnforced(dir *os.File) error {
 
 func blocksOf(size int64) uint64 { return uint64(size+quotaBlock-1) / quotaBlock }
 
-func setLimit(dir *os.File, project uint32, size int64) error {
-	limits := diskLimits{hardBlocks: blocksOf(size), softBlocks: blocksOf(size), valid: limitBytes}
-	if err := quota(dir, setLimits, project, unsafe.Pointer(&limits)); err != nil {
+func setLimits(dir *os.File, project uint32, limits diskLimits) error {
+	limits.valid = limitBytes
+	if err := quota(dir, setQuota, project, unsafe.Pointer(&limits)); err != nil {
 		return fmt.Errorf("set quota: %w", err)
 	}
 	return nil

@@ -45,7 +45,7 @@ func TestSizeIsEnforced(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	for _, name := range []string{"pvc-1", "pvc-2", "restored"} {
+	for _, name := range []string{"pvc-1", "pvc-2", "restored", "earlier"} {
 		v := o.bound("data", name, corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: name}})
 		large := 2 << 20
 		if name == "restored" { // what a backup has brought counts too
@@ -55,9 +55,18 @@ func TestSizeIsEnforced(t *testing.T) {
 				return dir, errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, 0o777), os.WriteFile(dir+"/old", make([]byte, large), 0o600))
 			}))
 		}
+		if name == "earlier" { // it has got its data before the file system had quotas
+			large = 400 << 10
+			dir := filepath.Join(m.cfg.LocalDir, name)
+			allSucceed(t, os.MkdirAll(dir+"/sub", 0o777), os.WriteFile(dir+"/sub/old", make([]byte, large), 0o600), os.Symlink("sub", dir+"/link"))
+		}
 		info := Info{Notice: func(_, message string) { t.Error(message) }}
 		path := filepath.Join(m.memoryDir("uid-1"), name)
 		allSucceed(t, m.mountLocal(t.Context(), &request{pod: podWith(), persistent: v, path: path, info: info}))
+		if name == "earlier" {
+			allSucceed(t, os.Rename(path+"/sub/old", path+"/old"), os.Rename(path+"/link", path+"/sub/link"))
+			path += "/sub"
+		}
 		if out, err := writeAsUser(t, filepath.Join(path, "small"), 512<<10); err != nil {
 			t.Fatalf("%s: write within the quota: %v: %s", name, err, out)
 		}
