@@ -44,7 +44,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/upstream/nodewatch"
 	"github.com/shepherd-project/shepherd/agent/volume"
 	"github.com/shepherd-project/shepherd/agent/volume/csi"
-	"github.com/shepherd-project/shepherd/agent/volume/deletedvolumes"
 	"github.com/shepherd-project/shepherd/agent/volume/replicas"
 	"github.com/shepherd-project/shepherd/api/base/datadir"
 	"github.com/shepherd-project/shepherd/api/base/kubemetrics"
@@ -86,7 +85,7 @@ type Agent struct {
 	replicas *replicas.Manager
 	logLinks *loglinks.Linker // nil without PodLogDir
 
-	deletedVolumes *deletedvolumes.Reclaimer // set by newComponents
+	disks ownerSlot // filled by newComponents
 
 	defaultAppArmor bool
 
@@ -161,7 +160,7 @@ func New(cfg Config) (_ *Agent, err error) {
 // openLocal opens the components that manage this machine.
 func (a *Agent) openLocal() error {
 	images := a.cfg.imageStore()
-	images.Logger = a.logger.Named("image")
+	images.Disks, images.Logger = &a.disks, a.logger.Named("image")
 	var err error
 	if a.images, err = image.New(images); err != nil {
 		return err

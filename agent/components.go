@@ -8,15 +8,17 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/agent/host/hostmemory"
 	"github.com/shepherd-project/shepherd/agent/host/loop"
+	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/image/imagecopy"
 	"github.com/shepherd-project/shepherd/agent/image/imagepull"
 	"github.com/shepherd-project/shepherd/agent/ingress/proxysync"
 	"github.com/shepherd-project/shepherd/agent/ingress/routesync"
 	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
+	"github.com/shepherd-project/shepherd/agent/internal/diskowner"
 	"github.com/shepherd-project/shepherd/agent/internal/diskusage"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/housekeeping"
@@ -36,7 +38,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/peerconn"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/upstream"
-	"github.com/shepherd-project/shepherd/agent/volume/deletedvolumes"
 	"github.com/shepherd-project/shepherd/agent/volume/localvolume"
 	"github.com/shepherd-project/shepherd/agent/volume/volumemover"
 	"github.com/shepherd-project/shepherd/agent/volume/volumetask"
@@ -70,6 +71,7 @@ type components struct {
 	podSync      *podsync.Manager
 	objectWatch  *objectwatch.Watcher
 	eviction     *eviction.Manager
+	diskOwner    *diskowner.Owner
 	reporter     *nodestatus.Reporter
 	housekeeping *housekeeping.Tasks
 	podResources *podresources.Server
@@ -135,27 +137,20 @@ func (c *components) wirePods() {
 		Copier: imagecopy.New(imagecopy.Config{Store: c.images, Transport: c.bulk, Logger: c.logger}),
 	})
 	c.podStatus = podstatus.New(podstatus.Config{Client: c.client, Latest: c.pods.Find, OnUpdate: c.pods.Updated, Starts: c.podStarts, Logger: c.logger})
-	wakeMover, wakeTasks := make(chan struct{}, 1), make(chan struct{}, 1)
+	wakeMover, wakeTasks, wakeOwner := make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	c.localVolumes = localvolume.New(localvolume.Config{
 		NodeName: cfg.NodeName, Client: c.client, Volumes: c.volumes, RunReflector: c.nodes.RunReflector, Logger: c.logger,
-		Changed: []chan<- struct{}{wakeMover, wakeTasks},
-	})
-	c.deletedVolumes = deletedvolumes.New(deletedvolumes.Config{
-		NodeName: cfg.NodeName, Delete: c.client.Objects().DeleteVolume, Event: c.events.Object, Logger: c.logger.Named("volume"),
-		Stores: []deletedvolumes.Store{
-			{Dir: cfg.localVolumeDir(), Volumes: c.localVolumes.All},
-			{Dir: cfg.replicaDir(), Volumes: c.replicas.All},
-		},
+		Changed: []chan<- struct{}{wakeMover, wakeTasks, wakeOwner},
 	})
 	c.volumeTasks = volumetask.New(volumetask.Config{
 		LocalDir: cfg.localVolumeDir(), Transport: c.transport, Relay: c.pool.NewRelayTransport(), Known: c.localVolumes, Volumes: c.volumes, Replicas: c.replicas,
-		Runtime: c.runtime, Pods: c.pods, Freezer: cfg.freezer(c.scope), Deleted: c.deletedVolumes, KnownChanged: wakeTasks, Logger: c.logger,
+		Runtime: c.runtime, Pods: c.pods, Freezer: cfg.freezer(c.scope), Disks: &c.disks, KnownChanged: wakeTasks, Logger: c.logger,
 	})
 	c.volumeMover = volumemover.New(volumemover.Config{
 		NodeName: cfg.NodeName, LocalDir: cfg.localVolumeDir(), Known: c.localVolumes, Changed: wakeMover,
 		Volumes: c.volumes, Report: c.client.Objects().ReportMove, Barrier: c.volumeTasks.Barrier,
 		Addresses: c.nodes.IPsOf, Port: peerconn.Port, SetPeers: c.network.SetMovePeers, Logger: c.logger,
-		Puller: c.puller, Deleted: c.deletedVolumes,
+		Puller: c.puller, Disks: &c.disks,
 	})
 	c.selfTest = selftest.New(selftest.Config{
 		DataDir: cfg.DataDir, RunDir: cfg.RunDir, ImageDir: cfg.imageStore().Dir, Runtime: c.runtime, Network: c.network, Problems: c.problems,
@@ -166,8 +161,8 @@ func (c *components) wirePods() {
 	c.deletedPods = deletedpods.Open(deletedpods.Config{Dir: cfg.deletedPodsDir(), Logs: c.runtime, Now: c.client.Clock().Now, Logger: c.logger})
 	c.podSync = podsync.New(podsync.Config{
 		NodeName: cfg.NodeName, ClusterDomain: cfg.DNS.Domain, RunDir: cfg.RunDir, KubeletDir: cfg.KubeletDir, SyncInterval: cfg.SyncInterval,
-		Rehearsal: cfg.Rehearsal,
-		Registry:  c.pods, Source: c.podStore, Revisions: c.revisions, Client: c.client, Reporter: c.podStatus, Events: c.events,
+		Rehearsal: cfg.Rehearsal, MakeRoom: func(ctx context.Context) { c.diskOwner.MakeRoomForPod(ctx) },
+		Registry: c.pods, Source: c.podStore, Revisions: c.revisions, Client: c.client, Reporter: c.podStatus, Events: c.events,
 		Machine: c.machine, Features: c.features, DefaultAppArmor: c.defaultAppArmor, Runtime: c.runtime, Images: c.images, Puller: c.puller,
 		Network: c.network, Policies: c.netSync.Policies(), Services: c.netSync.Services(), DNS: c.dnsSync,
 		Volumes: c.volumes, CSI: c.csi, Devices: c.devices, Node: c.nodes.Own, SelfTest: c.selfTest, Deleted: c.deletedPods,
@@ -178,18 +173,13 @@ func (c *components) wirePods() {
 		Nodes: c.nodes.List, OnChange: c.pods.ObjectChanged, Logger: c.logger,
 	})
 	c.eviction = eviction.New(eviction.Config{
-		NodeName: cfg.NodeName, DataDir: cfg.DataDir, DiskSpace: func() (eviction.DiskSpace, error) {
-			c.volumeTasks.YieldSpace()
-			return eviction.SpaceAt(cfg.DataDir)
-		},
-		ImageDir: cfg.imageStore().Dir, LocalVolumeDir: cfg.volumes(c.client).LocalDir,
+		DataDir: cfg.DataDir, LocalVolumeDir: cfg.localVolumeDir(),
 		HostMemory: func() (hostmemory.Space, error) { return hostmemory.Read(os.DirFS("/"), c.runtime.MemoryCgroups()) },
-		Pods:       c.podSync, Runtime: c.runtime, Volumes: c.volumes, LocalVolumes: c.localVolumes, Deleted: c.deletedPods,
-		Images: c.images, GCHighThreshold: cfg.Images.GCHighThreshold, GCLowThreshold: cfg.Images.GCLowThreshold, GCMinAge: cfg.Images.GCMinAge,
-		BoundPods: c.podStore.Snapshot, LayersInUse: c.layersInUse, DeletedVolumes: c.deletedVolumes,
-		Remeasure: func(claim types.NamespacedName) { c.diskUsage.Remeasure(claim) },
-		Pressure:  c.pressure, SelfTest: c.selfTest, Events: c.events, NodeStatus: c.nodeStatus, Logger: c.logger,
+		Pods:       c.podSync, Runtime: c.runtime, Volumes: c.volumes, LocalVolumes: c.localVolumes, BoundPods: c.podStore.Snapshot,
+		MeasureClaim: func(ctx context.Context, dir string) (tree.Usage, error) { return c.diskUsage.MeasureClaim(ctx, dir) },
+		Pressure:     c.pressure, SelfTest: c.selfTest, NodeStatus: c.nodeStatus, Logger: c.logger,
 	})
+	c.wireDiskOwner(wakeOwner)
 }
 
 func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.CancelCauseFunc) {
@@ -207,7 +197,8 @@ func (c *components) wireNode(clones *nodestatus.CloneDetector, stop context.Can
 	})
 	c.podResources = podresources.New(podresources.Config{KubeletDir: cfg.KubeletDir, Devices: c.devices, Pods: c.podStore.Snapshot})
 	c.diskUsage = diskusage.New(diskusage.Config{
-		DataDir: cfg.DataDir, ImageDir: cfg.imageStore().Dir, LocalDir: cfg.localVolumeDir(), OnOtherDisk: c.eviction.OnOtherDisk,
+		DataDir: cfg.DataDir, ImageDir: cfg.imageStore().Dir, LocalDir: cfg.localVolumeDir(),
+		OnOtherDisk: c.diskOwner.OnOtherDisk, Kept: c.diskOwner.Kept, Replicated: c.replicas.All,
 		ReplicaDir: cfg.replicaDir(), LogDirs: []string{runtime.LogsDir(cfg.DataDir), cfg.deletedPodsDir()},
 		Mounted: c.podSync.ClaimSpace, LocalVolumes: c.localVolumes.All, LocalPath: c.volumes.LocalPath, Logger: c.logger,
 	})
@@ -290,6 +281,8 @@ func (c *components) run(ctx context.Context, proxy *upstream.Passthrough) {
 	g.Go("volume tasks", c.volumeTasks.Run)
 	g.Go("volume moves", c.volumeMover.Run)
 	g.Go("eviction", c.eviction.Run)
+	g.Go("disk owner", c.diskOwner.Run)
+	g.Retry("requests for disk space", time.Minute, func(ctx context.Context) error { return disks.Serve(ctx, c.cfg.imageStore().Dir, c.diskOwner) })
 	g.Go("self-test", c.selfTest.Run)
 	g.Go("object watches", c.objectWatch.Run)
 	g.Go("pods", c.podSync.Run)

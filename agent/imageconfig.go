@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/image"
 )
 
@@ -21,6 +22,18 @@ type ImageConfig struct {
 	GCHighThreshold, GCLowThreshold int
 	// GCMinAge is how long an image must be unused before the thresholds apply to it.
 	GCMinAge time.Duration
+}
+
+// policy leaves the default thresholds to the disk's headroom, which has them too, but is limited on a large disk.
+func (c ImageConfig) policy() diskspace.ImagePolicy {
+	p := diskspace.ImagePolicy{High: c.GCHighThreshold, Low: c.GCLowThreshold, MinAge: c.GCMinAge}
+	switch defaults := DefaultConfig().Images; {
+	case p.High == defaults.GCHighThreshold && p.Low == defaults.GCLowThreshold:
+		p.High, p.Low = 0, 0
+	case p.High == 0:
+		p.High = 100
+	}
+	return p
 }
 
 func (c *Config) imageStore() image.Config {

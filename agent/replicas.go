@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/volume"
 	"github.com/shepherd-project/shepherd/agent/volume/replicas"
@@ -52,7 +51,7 @@ func (a *Agent) openReplicas() (err error) {
 		}
 		return err == nil && wire.NodeReady(node) && !slices.ContainsFunc(node.Status.Conditions, stopping), err
 	}
-	rc.MakeSpace = func(ctx context.Context, dir string, size tree.Usage) { a.deletedVolumes.MakeSpace(ctx, dir, size) }
+	rc.Disks = &a.disks
 	rc.HookShutdown = a.cfg.hookShutdown
 	a.replicas, err = replicas.New(context.Background(), rc)
 	return err

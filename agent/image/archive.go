@@ -45,6 +45,13 @@ func (s *Store) Import(ctx context.Context, r io.Reader) ([]*Image, error) {
 
 // ImportIf is Import, unless allow refuses one of the archive's references with its manifest's digest.
 func (s *Store) ImportIf(ctx context.Context, r io.Reader, allow func(ref, digest string) error) ([]*Image, error) {
+	if err := s.askForStaging(ctx); err != nil {
+		return nil, err
+	}
+	b, size := s.newBudget(ctx), sizeOf(r)
+	if err := b.expect(size, 2*size); err != nil { // its layers are unpacked beside it
+		return nil, err
+	}
 	st, err := s.stage()
 	if err != nil {
 		return nil, err
@@ -59,7 +66,7 @@ func (s *Store) ImportIf(ctx context.Context, r io.Reader, allow func(ref, diges
 		return nil, fmt.Errorf("open staging directory: %w", err)
 	}
 	defer root.Close()
-	if err := extractArchive(r, root, s.newBudget(ctx, st)); err != nil {
+	if err := extractArchive(r, root, b); err != nil {
 		return nil, err
 	}
 	sources, err := readArchive(&archive{Root: root, left: maxMetadata})

@@ -1,18 +1,18 @@
 package image
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"math"
-	"os"
+	"io/fs"
 	"sync"
+	"sync/atomic"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
-	"github.com/shepherd-project/shepherd/api/base/input"
 )
 
 // ErrNoSpace is returned when an image would leave the machine without room
@@ -24,9 +24,8 @@ const (
 	entryCost = 4 << 10
 	// lookInterval is how many bytes are spent between two looks at the disk.
 	lookInterval = 16 << 20
-	// maxReserve is the most that is left free for everything else, in bytes;
-	// on a small disk it is a twentieth of that.
-	maxReserve = 1 << 30
+	// stagingRoom is what the directories and records of an arriving image take, in bytes.
+	stagingRoom = 256 << 10
 )
 
 // budget is what one image may still cost this machine, in bytes. What arrives,
@@ -34,7 +33,8 @@ const (
 // that an image declares is relied on. Layers that are in flight together each need their own; see forLayer.
 type budget struct {
 	ctx    context.Context
-	dir    *os.File // on the disk that fills
+	dir    string // on the disk that fills
+	disks  disks.Owner
 	limit  int64
 	pulled bool // any pod can name the source
 	// metadataOnly makes an archive's large files holes of their size.
@@ -47,16 +47,20 @@ type budget struct {
 	mu        sync.Mutex
 	spent     int64
 	untilLook int64
+	// expected is the size of what is arriving, received is the part that has, and written is what that has taken.
+	// Where received stays 0, each byte is expected to take one.
+	expected          int64
+	received, written atomic.Int64
 }
 
 // forLayer returns a budget that spends from b, and also counts what one layer has cost.
 // Several may be in use at once, unless there is a quota.
 func (b *budget) forLayer(ctx context.Context) *budget {
-	return &budget{ctx: ctx, dir: b.dir, pulled: b.pulled, quota: b.quota, image: b}
+	return &budget{ctx: ctx, dir: b.dir, disks: b.disks, pulled: b.pulled, quota: b.quota, image: b}
 }
 
-func (s *Store) newBudget(ctx context.Context, st *staging) *budget {
-	return &budget{ctx: ctx, dir: st.lock, limit: s.cfg.MaxImageBytes}
+func (s *Store) newBudget(ctx context.Context) *budget {
+	return &budget{ctx: ctx, dir: s.cfg.Dir, disks: s.cfg.Disks, limit: s.cfg.MaxImageBytes}
 }
 
 // spend counts n bytes. It fails when there are too many, when the disk is
@@ -79,7 +83,7 @@ func (b *budget) spend(n int64) error {
 	if b.untilLook > 0 {
 		return nil
 	}
-	if err := b.look(); err != nil {
+	if err := b.ask(diskspace.Request{Rest: b.rest()}); err != nil {
 		return err // the other layers in flight look too
 	}
 	b.untilLook = lookInterval
@@ -103,6 +107,7 @@ func (b *budget) occupy(n int64) error {
 			return err
 		}
 	}
+	cmp.Or(b.image, b).written.Add(n)
 	return b.spend(n)
 }
 
@@ -116,32 +121,62 @@ func (b *budget) occupyEntry() error {
 	return b.occupy(entryCost)
 }
 
-// free returns the bytes that are available on the disk.
+// free returns the bytes that are available on the disk without any erasure.
 func (b *budget) free() (int64, error) {
-	var st unix.Statfs_t
-	if err := unix.Fstatfs(int(b.dir.Fd()), &st); err != nil {
-		return 0, fmt.Errorf("free space: %w", err)
-	}
-	if st.Blocks == 0 { // the file system has no limit
-		return math.MaxInt64, nil
-	}
-	return int64(st.Bavail) * st.Bsize, nil
+	spare, err := disks.Spare(b.dir, diskspace.Essential)
+	return spare.Bytes, err
 }
 
-func (b *budget) look() error {
-	var st unix.Statfs_t
-	if err := unix.Fstatfs(int(b.dir.Fd()), &st); err != nil {
-		return fmt.Errorf("free space: %w", err)
+// ask fails unless the disk has room for a request, or its owner makes room.
+func (b *budget) ask(r diskspace.Request) error {
+	r.Purpose = diskspace.Image
+	return explainRefusal(b.disks.Ask(b.ctx, b.dir, r))
+}
+
+// expect fails at once if size bytes cannot fit, even without all kept data. It notes that about total bytes will
+// arrive, so that nothing is erased for an image that fails later. Call it before any layer is in flight.
+func (b *budget) expect(size, total int64) error {
+	b.expected = total
+	b.written.Store(0)
+	if size <= 0 {
+		return nil
 	}
-	free, total := st.Bavail*uint64(st.Bsize), st.Blocks*uint64(st.Bsize)
-	if reserve := min(total/20, maxReserve); free < reserve {
-		return fmt.Errorf("%w: the disk has %s left and %s are reserved: free disk space, or see sheepctl image rm",
-			ErrNoSpace, input.FormatSize(int64(free)), input.FormatSize(int64(reserve)))
+	return b.ask(diskspace.Request{Size: tree.Usage{Bytes: size}, IsProbe: true})
+}
+
+// rest estimates what is still to be written. Compressed layers are expected to expand as they have so far.
+func (b *budget) rest() int64 {
+	received, written := b.received.Load(), b.written.Load()
+	if received < lookInterval {
+		return max(b.expected-written, 0)
 	}
-	if st.Files > 0 && st.Ffree < st.Files/50 { // some file systems count none
-		return fmt.Errorf("%w: the disk has only %d inodes left", ErrNoSpace, st.Ffree)
+	return int64(float64(max(b.expected-received, 0)) * float64(written) / float64(received))
+}
+
+// sizeOf returns the size of an archive, or 0 if that is unknown.
+func sizeOf(r io.Reader) int64 {
+	switch r := r.(type) {
+	case interface{ Size() int64 }:
+		return r.Size()
+	case fs.File:
+		if info, err := r.Stat(); err == nil && info.Mode().IsRegular() {
+			return info.Size()
+		}
 	}
-	return nil
+	return 0
+}
+
+// askForStaging comes before the first directory is created. An image whose layers are all here needs no more.
+func (s *Store) askForStaging(ctx context.Context) error {
+	request := diskspace.Request{Purpose: diskspace.Essential, Size: tree.Usage{Bytes: stagingRoom, Files: 10}}
+	return explainRefusal(s.cfg.Disks.Ask(ctx, s.cfg.Dir, request))
+}
+
+func explainRefusal(err error) error {
+	if disks.IsRefusal(err) {
+		return fmt.Errorf("%w: %w. Free disk space, or see sheepctl image rm", ErrNoSpace, err)
+	}
+	return err
 }
 
 // read counts what comes through r.

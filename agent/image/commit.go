@@ -164,7 +164,7 @@ func (s *Store) prepare(ctx context.Context, st *staging, src *source, staged ma
 	if err != nil {
 		return record{}, err
 	}
-	b := s.newBudget(ctx, st)
+	b := s.newBudget(ctx)
 	b.pulled, b.quota = src.remote(), src.quota
 	rec := record{Manifest: digestBytes(src.manifest), Config: digestBytes(src.config), Pulled: src.pulled, Grants: src.grants, Workloads: src.workloads}
 	for i, index := range src.indexes {
@@ -186,6 +186,9 @@ func (s *Store) prepare(ctx context.Context, st *staging, src *source, staged ma
 		}
 		rec.Layers = append(rec.Layers, diff)
 		rec.Size += l.size
+		if err := st.pin(diff); err != nil {
+			return record{}, err
+		}
 		if _, unpacked := src.unpacked[diff]; unpacked {
 			staged[diff] = st.layerDir(diff)
 		}
@@ -230,6 +233,13 @@ type missingLayer struct {
 
 // importLayers unpacks layers of an archive, and returns how many device nodes were left out.
 func (st *staging) importLayers(b *budget, layers []missingLayer) (devices int, err error) {
+	var least int64
+	for _, l := range layers {
+		least += l.size
+	}
+	if err := b.expect(least, least); err != nil {
+		return 0, err
+	}
 	for _, l := range layers {
 		rc, err := l.open()
 		if err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/image/internal/recipe"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
@@ -83,7 +84,7 @@ func TestCopyRebuildsEveryLayer(t *testing.T) {
 			}
 			from = to
 		}
-		_, err := from.Reclaim(func() ([]string, error) { return nil, nil })
+		_, err := collectUnused(t.Context(), from, diskspace.PulledImage, unused)
 		if left, listErr := os.ReadDir(filepath.Join(from.cfg.Dir, "recipes")); err != nil || listErr != nil || len(left) > 0 {
 			t.Errorf("%s: %d recipes outlive their layers: %v, %v", format, len(left), err, listErr)
 		}

@@ -17,7 +17,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/agent/host/tree"
-	"github.com/shepherd-project/shepherd/api/base/input"
 )
 
 const (
@@ -32,6 +31,9 @@ const (
 // download commits a source through a staging directory that outlives a failure, with the
 // finished layers and the received parts of those in flight.
 func (s *Store) download(ctx context.Context, src source) (*Image, error) {
+	if err := s.askForStaging(ctx); err != nil {
+		return nil, err
+	}
 	// Staged files are not flushed, so they count only until the next boot.
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
@@ -148,13 +150,19 @@ func (st *staging) downloadLayers(b *budget, layers []missingLayer, extra chan s
 		}
 		return finished
 	})
+	if err := b.expect(progress.total-progress.received, progress.total-progress.received); err != nil {
+		return 0, err
+	}
+	earlier := progress.received
+	progress.report = func(received, total int64) {
+		b.received.Store(received - earlier)
+		if report != nil {
+			report(received, total)
+		}
+	}
 	free, err := b.free()
 	if err != nil {
 		return 0, err
-	}
-	if progress.total-progress.received > free {
-		return 0, fmt.Errorf("%w: this one needs at least %s: free some, or see sheepctl image rm",
-			ErrNoSpace, input.FormatSize(progress.total))
 	}
 	if progress.total-progress.received >= free/spoolFactor {
 		extra = nil

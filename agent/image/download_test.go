@@ -266,7 +266,7 @@ func TestSizeLimitHoldsForAResumedBlob(t *testing.T) {
 	spool := filepath.Join(st.dir, "blob-"+hexOf(l.digest))
 	check(t, os.WriteFile(spool, []byte("begun"), 0o600))
 	for range 3 {
-		_, err := st.downloadLayer(s.newBudget(t.Context(), st), l, l.digest, func(int64) {})
+		_, err := st.downloadLayer(s.newBudget(t.Context()), l, l.digest, func(int64) {})
 		wantError(t, err, "more than 100000 bytes")
 	}
 	info, err := os.Stat(spool)

@@ -1,17 +1,20 @@
 package image
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shepherd-project/shepherd/agent/host/tree"
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 )
 
 func TestCollect(t *testing.T) {
@@ -21,18 +24,15 @@ func TestCollect(t *testing.T) {
 	for _, repo := range []string{"recent", "stale", "running", "pending"} {
 		reg.push(repo, imageOf(t, base, noise(t, size)))
 	}
-	layers := func(n int64) tree.Usage { return tree.Usage{Bytes: n * size} }
 	for title, c := range map[string]struct {
-		r    GCRequest
-		want string
+		planned []string
+		want    string
 	}{
-		"least recently used first": {GCRequest{Need: layers(1), MustFree: layers(1)}, "[stale] []"},
-		"inodes":                    {GCRequest{Need: tree.Usage{Files: 1}}, "[stale] []"},
-		"pulled ones suffice":       {GCRequest{Need: layers(9), MustFree: layers(2)}, "[recent stale] []"},
-		"imported last":             {GCRequest{Need: layers(9), MustFree: layers(3)}, "[recent stale] [alias imported]"},
-		"imported would not help":   {GCRequest{Need: layers(9), MustFree: layers(9)}, "[recent stale] []"},
-		"imported wait for pulled":  {GCRequest{Need: layers(9), MustFree: layers(2), MinAge: time.Hour}, "[stale] []"},
-		"before an eviction":        {GCRequest{Need: layers(9), MustFree: layers(9), Force: true}, "[recent stale] [alias imported]"},
+		"one":                      {[]string{"stale"}, "[stale] []"},
+		"all pulled ones":          {[]string{"stale", "recent"}, "[recent stale] []"},
+		"an import with two names": {[]string{"alias", "imported"}, "[] [alias imported]"},
+		"one of its names":         {[]string{"alias"}, "[] []"},
+		"nothing":                  {nil, "[] []"},
 	} {
 		t.Run(title, func(t *testing.T) {
 			s, err := Open(mount(t, "tmpfs", "size=2m"))
@@ -54,15 +54,25 @@ func TestCollect(t *testing.T) {
 			if err := os.WriteFile(s.cfg.Dir+"/filler", make([]byte, 2<<20), 0o600); !errors.Is(err, unix.ENOSPC) {
 				t.Fatalf("the disk is not full: %v", err)
 			}
-			c.r.Keep, c.r.InUse = []string{reg.host + "/pending", "NOT VALID"}, func() ([]string, error) { return running.Layers, nil }
-			result, err := reopen(t, s).Collect(t.Context(), c.r)
-			check(t, err)
+			needed := Needed{Refs: []string{reg.host + "/pending", "NOT VALID"}, Layers: func() ([]string, error) { return running.Layers, nil }}
 			short := func(refs []string) (names []string) {
 				for _, ref := range refs {
 					names = append(names, strings.TrimSuffix(path.Base(ref), ":latest"))
 				}
 				return names
 			}
+			kept, err := reopen(t, s).Unused(t.Context(), needed)
+			check(t, err)
+			var order []string
+			for _, k := range kept {
+				order = append(order, fmt.Sprint(short([]string{k.Name})[0], " ", k.Size.Bytes/size, short(k.After)))
+			}
+			if got, want := strings.Join(order, ", "), "stale 1 [], recent 1 [], alias 0 [], imported 1 [alias]"; got != want {
+				t.Errorf("the unused images with their own layers are %s, want %s", got, want)
+			}
+			kept = slices.DeleteFunc(kept, func(k diskspace.Kept) bool { return !slices.Contains(c.planned, short([]string{k.Name})[0]) })
+			result, err := reopen(t, s).Collect(t.Context(), needed, kept)
+			check(t, err)
 			if got := fmt.Sprint(short(result.Pulled), short(result.Imported)); got != c.want {
 				t.Errorf("removed %s, want %s", got, c.want)
 			}
@@ -80,15 +90,63 @@ func TestUnfinishedImportCostsNoImportedImage(t *testing.T) {
 	requireRoot(t)
 	s := newStore(t)
 	importLayers(t, s, "imported", noise(t, 1))
-	collect := func(want int) {
+	want := func(onlyForRequests bool) {
 		t.Helper()
-		if result, err := s.Collect(t.Context(), GCRequest{Need: tree.Usage{Files: 1}, MustFree: tree.Usage{Files: 1}, InUse: unused}); err != nil || len(result.Imported) != want {
-			t.Errorf("%+v, %v", result, err)
+		kept, err := s.Unused(t.Context(), Needed{Layers: unused})
+		if err != nil || len(kept) != 1 || kept[0].OnlyForRequests != onlyForRequests {
+			t.Errorf("%+v, %v", kept, err)
 		}
 	}
 	st, err := s.stage()
 	check(t, err)
-	collect(0)
+	want(true)
 	st.close()
-	collect(1)
+	want(false)
+}
+
+// collectUnused removes all unused images of a kind.
+func collectUnused(ctx context.Context, s *Store, kind diskspace.Kind, inUse func() ([]string, error)) (GCResult, error) {
+	kept, err := s.Unused(ctx, Needed{Layers: inUse})
+	if err != nil {
+		return GCResult{}, err
+	}
+	return s.Collect(ctx, Needed{Layers: inUse}, slices.DeleteFunc(kept, func(k diskspace.Kept) bool { return k.Kind != kind }))
+}
+
+// collector removes all imports whenever it is asked for room.
+type collector struct {
+	disks.Unowned
+	store *Store
+}
+
+func (c *collector) Ask(ctx context.Context, _ string, _ diskspace.Request) error {
+	if pins, _ := filepath.Glob(c.store.cfg.Dir + "/tmp/*/" + pinPrefix + "*"); len(pins) == 0 {
+		return nil // the import has not chosen its layers yet
+	}
+	_, err := collectUnused(ctx, c.store, diskspace.ImportedImage, unused)
+	return err
+}
+
+func TestRoomForAnImageCostsNoLayerOfIt(t *testing.T) {
+	requireRoot(t)
+	s, base := newStore(t), noise(t, 1000)
+	importLayers(t, s, "old", base, noise(t, 1000))
+	s.cfg.Disks = &collector{store: s}
+	importLayers(t, s, "new", base, noise(t, 1000))
+	_, old := s.Lookup("old")
+	if _, err := s.Lookup("new"); err != nil || !errors.Is(old, ErrNotPresent) {
+		t.Errorf("the new image: %v; the old one: %v; want only the new one", err, old)
+	}
+}
+
+func TestRestOfAPullExpandsLikeItsBeginning(t *testing.T) {
+	b := testBudget(t, 1<<40)
+	check(t, b.expect(0, 1000<<20))
+	check(t, b.forLayer(t.Context()).occupy(300<<20))
+	if got := b.rest() >> 20; got != 700 {
+		t.Errorf("of an archive, %d MiB are left, want 700", got)
+	}
+	if b.received.Store(100 << 20); b.rest()>>20 != 2700 {
+		t.Errorf("of a pull, %d MiB are left, want 2700", b.rest()>>20)
+	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sys/unix"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
@@ -24,12 +25,7 @@ func unused() ([]string, error) { return nil, nil }
 
 func testBudget(t *testing.T, limit int64) *budget {
 	t.Helper()
-	d, err := os.Open(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { d.Close() })
-	return &budget{ctx: t.Context(), dir: d, limit: limit}
+	return &budget{ctx: t.Context(), dir: t.TempDir(), disks: disks.Unowned{}, limit: limit}
 }
 
 // sparseTar is a tar with a file of that size that is all hole, in the form GNU
@@ -149,12 +145,9 @@ func TestZstdWindowIsBounded(t *testing.T) {
 
 func TestFullDiskIsNotTheArchivesFault(t *testing.T) {
 	testenv.Root(t)
-	s := newStore(t)
-	tmp := filepath.Join(s.cfg.Dir, "tmp")
-	if err := unix.Mount("tmpfs", tmp, "tmpfs", 0, "size=4m"); err != nil {
-		t.Fatal(err)
-	}
-	defer unix.Unmount(tmp, unix.MNT_DETACH)
+	tmp := mount(t, "tmpfs", "size=4m")
+	s, err := Open(tmp)
+	check(t, err)
 	try := func(size int) {
 		t.Helper()
 		_, err := s.Import(t.Context(), bytes.NewReader(tarOf(t, file("a", strings.Repeat("0", size)))))

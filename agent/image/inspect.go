@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
@@ -31,11 +32,7 @@ func openArchive(ctx context.Context, r io.Reader, metadataOnly bool) (*Archive,
 		return nil, errors.Join(err, os.Remove(path))
 	}
 	a := &Archive{root}
-	dir, err := root.Open(".")
-	if err == nil {
-		defer dir.Close()
-		err = extractArchive(r, root, &budget{ctx: ctx, dir: dir, limit: math.MaxInt64, metadataOnly: metadataOnly})
-	}
+	err = extractArchive(r, root, &budget{ctx: ctx, dir: path, disks: disks.Unowned{}, limit: math.MaxInt64, metadataOnly: metadataOnly})
 	if errors.Is(err, ErrNoSpace) {
 		err = fmt.Errorf("%s has no space for the archive: name another directory in TMPDIR", os.TempDir())
 	}

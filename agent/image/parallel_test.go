@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"math"
 	"net/http"
 	"net/http/httptest"
 	"strconv"
@@ -132,7 +131,7 @@ func TestATightDiskGetsOneLayerAtATime(t *testing.T) {
 			digest := digestBytes(data)
 			layers = append(layers, missingLayer{layerSource{digest: digest, size: int64(len(data)), fetch: fetch}, digest})
 		}
-		_, err = st.downloadLayers(s.newBudget(t.Context(), st), layers, s.extraLayers, nil)
+		_, err = st.downloadLayers(s.newBudget(t.Context()), layers, s.extraLayers, nil)
 		check(t, err)
 	})
 }
@@ -146,7 +145,7 @@ func TestAFullDiskStopsEveryLayerInFlight(t *testing.T) {
 	defer st.close()
 	for i := 0; unix.Mkdir(top+"/"+strconv.Itoa(i), 0o700) == nil; i++ {
 	}
-	b := &budget{ctx: t.Context(), dir: st.lock, limit: math.MaxInt64}
+	b := s.newBudget(t.Context())
 	for i := range maxPullLayers {
 		if err := b.forLayer(t.Context()).spend(1); !errors.Is(err, ErrNoSpace) {
 			t.Errorf("layer %d: error %v, want ErrNoSpace", i, err)

@@ -20,6 +20,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 )
 
 const password = "hunter2-do-not-print"
@@ -176,7 +178,8 @@ func TestReclaim(t *testing.T) {
 			used = got.Layers
 		}
 	}
-	n, err := s.Reclaim(func() ([]string, error) { return used, nil })
+	result, err := collectUnused(t.Context(), s, diskspace.PulledImage, func() ([]string, error) { return used, nil })
+	n := len(result.Pulled)
 	left, listed := s.List()
 	if err != nil || listed != nil || n != 1 || len(left) != 2 || !strings.Contains(left[0].Ref, "/imported") || !strings.Contains(left[1].Ref, "/used") {
 		t.Errorf("%d images removed, %v; left are %v, %v", n, err, left, listed)

@@ -8,8 +8,8 @@ import (
 	"os"
 	"slices"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/api/base/input"
 )
@@ -17,12 +17,8 @@ import (
 // ErrQuota is returned for an image that does not fit into its namespace's part of the disk.
 var ErrQuota = errors.New("the namespace's images would exceed their quota on this node")
 
-const (
-	// quotaDivisor gives a namespace a tenth of the disk's bytes and inodes.
-	quotaDivisor = 10
-	// evictionDivisor is the part of the disk that must stay free, or the node evicts pods.
-	evictionDivisor = 20
-)
+// quotaDivisor gives a namespace a tenth of the disk's bytes and inodes.
+const quotaDivisor = 10
 
 // quota is what a namespace's builds may occupy on this disk. It counts unpacked layers, each once, and nothing that
 // an image declares. Not safe for concurrent use.
@@ -50,13 +46,16 @@ func (s *Store) newQuota(ctx context.Context, namespace string) (*quota, error) 
 	if q.used, err = s.usageOf(ctx, t.buildsOf(namespace)); err != nil {
 		return nil, err
 	}
-	var disk unix.Statfs_t
-	if err := unix.Statfs(s.cfg.Dir, &disk); err != nil {
-		return nil, fmt.Errorf("free space: %w", err)
+	disk, err := disks.Measure(s.cfg.Dir)
+	if err != nil {
+		return nil, err
 	}
-	size, files := int64(disk.Blocks)*disk.Bsize, int64(disk.Files)
-	q.limit.Bytes = quotaOf(size, int64(disk.Bavail)*disk.Bsize, size/evictionDivisor, q.used.Bytes)
-	q.limit.Files = quotaOf(files, int64(disk.Ffree), files/evictionDivisor, q.used.Files)
+	// The namespace's own unused images are in both sums.
+	reclaimable := diskspace.Excess(s.cfg.Disks.Reclaimable(ctx, s.cfg.Dir), q.used)
+	limit := func(r diskspace.Resource) int64 {
+		return quotaOf(r.Of(disk.Total), r.Of(disk.Free.Add(reclaimable)), disk.Levels(r).Reserve, r.Of(q.used))
+	}
+	q.limit = tree.Usage{Bytes: limit(diskspace.Bytes), Files: limit(diskspace.Inodes)}
 	return q, nil
 }
 

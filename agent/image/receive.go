@@ -38,6 +38,9 @@ func (s *Store) Receive(ctx context.Context, delivery imported.Delivery, parts *
 	if err := s.confine(ctx, &src, namespace, usableWith(delivery.Access)); err != nil {
 		return nil, err
 	}
+	if err := s.askForStaging(ctx); err != nil {
+		return nil, err
+	}
 	st, err := s.stage()
 	if err != nil {
 		return nil, noSpace(err)
@@ -93,12 +96,18 @@ func (s *Store) unpackParts(ctx context.Context, st *staging, src *source, part 
 	var layers []string
 	for _, diff := range cf.RootFS.DiffIDs {
 		layers = append(layers, diff.String())
+		if len(layers) > maxLayers {
+			continue // prepare refuses it
+		}
+		if err := st.pin(diff.String()); err != nil { // the sender has left out the layers that are here
+			return err
+		}
 	}
 	t, err := s.refs.load()
 	if err != nil {
 		return err
 	}
-	b := s.newBudget(ctx, st)
+	b := s.newBudget(ctx)
 	b.pulled, b.quota = true, src.quota
 	src.unpacked = map[string]int{}
 	for part != nil {

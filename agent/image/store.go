@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/image/internal/distribution"
 )
@@ -32,6 +32,8 @@ type Config struct {
 	// MaxImageBytes bounds what one image may make this machine receive, expand
 	// and write, all together: up to three times what it unpacks to.
 	MaxImageBytes int64
+	// Disks is asked for the room of each image. Without it, no kept data gives way.
+	Disks disks.Owner
 	// Logger may be nil.
 	Logger hclog.Logger
 }
@@ -64,7 +66,7 @@ type Store struct {
 
 	registries *distribution.State
 	gc         keyedMutex            // one collection at a time
-	layerSizes map[string]tree.Usage // guarded by gc
+	sizes      map[string]tree.Usage // of unused layers and downloads, by name; guarded by gc
 	quotaSizes sync.Map              // the tree.Usage of each layer that counts for a quota, by diff ID
 }
 
@@ -80,6 +82,7 @@ func New(cfg Config) (*Store, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
+	cfg.Disks = disks.OrUnowned(cfg.Disks)
 	s := &Store{cfg: cfg, logger: cfg.Logger, registries: distribution.NewState(), extraLayers: make(chan struct{}, maxExtraLayers)}
 	s.refs.path = filepath.Join(cfg.Dir, "refs.json")
 	s.refs.lockPath = filepath.Join(cfg.Dir, ".lock")
@@ -228,13 +231,6 @@ func (s *Store) Remove(ref string) error {
 		delete(t.Refs, full)
 		return nil
 	})
-}
-
-// Reclaim removes all images that were pulled and that no container uses, and
-// returns how many: for a disk that is full. inUse is as for Prune.
-func (s *Store) Reclaim(inUse func() ([]string, error)) (int, error) {
-	result, err := s.Collect(context.Background(), GCRequest{Need: tree.Usage{Bytes: math.MaxInt64}, InUse: inUse})
-	return len(result.Pulled), err
 }
 
 // Prune removes layers, manifests and configurations that no reference needs,

@@ -99,7 +99,7 @@ func benchmarkUnpack(b *testing.B, layer []byte, diff string) {
 		f, err := os.Open(archive)
 		must(b, err)
 		ours += cpuOf(b, func() {
-			_, err := st.unpack(s.newBudget(b.Context(), st), f, digest, diff)
+			_, err := st.unpack(s.newBudget(b.Context()), f, digest, diff)
 			must(b, err)
 		})
 		must(b, f.Close())

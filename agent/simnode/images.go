@@ -20,4 +20,3 @@ func (s images) Ensure(_ context.Context, r image.Request) (*image.Image, error)
 func (images) ImportDir(context.Context) ([]*image.Image, error) { return nil, nil }
 func (images) Sweep(context.Context) error                       { return nil }
 func (images) Prune(func() ([]string, error)) (int, error)       { return 0, nil }
-func (images) Reclaim(func() ([]string, error)) (int, error)     { return 0, nil }

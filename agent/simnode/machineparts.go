@@ -7,10 +7,14 @@ import (
 	"path/filepath"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/hostmemory"
 	"github.com/shepherd-project/shepherd/agent/host/loop"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 	ingressproxy "github.com/shepherd-project/shepherd/agent/ingress/proxy"
+	"github.com/shepherd-project/shepherd/agent/internal/diskowner"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/nodeapi"
 	"github.com/shepherd-project/shepherd/agent/internal/podsource"
@@ -18,7 +22,6 @@ import (
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 	"github.com/shepherd-project/shepherd/api/volume/volumemove"
 	"github.com/shepherd-project/shepherd/api/wire"
-	corev1 "k8s.io/api/core/v1"
 )
 
 const diskBytes, diskFiles = 100 << 30, 1 << 20
@@ -32,20 +35,25 @@ func (a *agent) startMachineParts(g *loop.Group, pods *podsource.Store) {
 	g.Go("node API", func(ctx context.Context) { nodeapi.ServeStreams(ctx, a.pool, handler, a.Logger) })
 	g.Go("volume moves", a.moveVolumes)
 	g.Go("volume tasks", a.runVolumeTasks)
-	deleted := deletedvolumes.New(deletedvolumes.Config{
-		NodeName: a.NodeName, Delete: a.client.Objects().DeleteVolume, Event: a.events.Object, Logger: a.Logger,
-		Stores: []deletedvolumes.Store{
-			{Dir: filepath.Join(a.DataDir, "local-volumes"), Volumes: a.local.All},
-			{Dir: filepath.Join(a.DataDir, "replicated-volumes"), Volumes: a.replicas.All},
-		},
-	})
-	g.Go("eviction", eviction.New(eviction.Config{
-		NodeName: a.NodeName, DataDir: a.DataDir,
-		DiskSpace:  func() (eviction.DiskSpace, error) { return a.diskSpace(), nil },
+	localDir, replicaDir := filepath.Join(a.DataDir, "local-volumes"), filepath.Join(a.DataDir, "replicated-volumes")
+	evictor := eviction.New(eviction.Config{
+		DataDir: a.DataDir, LocalVolumeDir: localDir, MeasureClaim: tree.Measure,
 		HostMemory: func() (hostmemory.Space, error) { return hostmemory.Space{Total: memory, Available: memory}, nil },
 		Pods:       a.podSync, Runtime: idleRuntime{a.Host}, Volumes: a.volumes, LocalVolumes: a.local,
-		BoundPods: pods.Snapshot, Pressure: &a.pressure, SelfTest: a.selfTest, Events: a.events,
-		NodeStatus: a.nodeStatus, DeletedVolumes: deleted, Logger: a.Logger,
+		BoundPods: pods.Snapshot, Pressure: &a.pressure, SelfTest: a.selfTest, NodeStatus: a.nodeStatus, Logger: a.Logger,
+	})
+	g.Go("eviction", evictor.Run)
+	deleted := func(dir string, all func() []*corev1.PersistentVolume) diskowner.Store {
+		return diskowner.Volumes(deletedvolumes.Config{
+			NodeName: a.NodeName, Dir: dir, Volumes: all, Delete: a.client.Objects().EraseForSpace,
+			Event: a.events.Object, Now: a.client.Clock().Now, Logger: a.Logger,
+		})
+	}
+	g.Go("disk owner", diskowner.New(diskowner.Config{
+		Dirs:    []string{a.DataDir},
+		Measure: func(string) (diskspace.Space, error) { return a.diskSpace(), nil },
+		Stores:  []diskowner.Store{deleted(localDir, a.local.All), deleted(replicaDir, a.replicas.All)},
+		Users:   evictor.DiskUsers, Report: evictor.ReportDisk, Logger: a.Logger,
 	}).Run)
 }
 
@@ -67,8 +75,8 @@ func (idleRuntime) PIDs(string) (used, limit int64, err error) { return 0, 1 << 
 
 func (r idleRuntime) KillPod(ctx context.Context, uid string) error { return r.kill(ctx, uid) }
 
-func (a *agent) diskSpace() eviction.DiskSpace {
-	space := eviction.DiskSpace{Total: tree.Usage{Bytes: diskBytes, Files: diskFiles}}
+func (a *agent) diskSpace() diskspace.Space {
+	space := diskspace.Space{Total: tree.Usage{Bytes: diskBytes, Files: diskFiles}}
 	space.Free.Files = diskFiles / 2
 	if !a.on.IsDiskFull() {
 		space.Free.Bytes = diskBytes / 2

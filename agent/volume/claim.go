@@ -123,15 +123,6 @@ func (m *Manager) RemoveLocal(ctx context.Context, volume *corev1.PersistentVolu
 	return errors.Join(err, m.checkLocalDir())
 }
 
-// LocalUsage is what the data of such a volume takes of the disk.
-func (m *Manager) LocalUsage(ctx context.Context, volume *corev1.PersistentVolume) (tree.Usage, error) {
-	path, err := m.LocalPath(volume)
-	if err != nil {
-		return tree.Usage{}, err
-	}
-	return tree.Measure(ctx, path)
-}
-
 // directories is an fs.FS for WalkDir. Unlike Root.FS it takes names that are not UTF-8.
 type directories struct{ root *os.Root }
 

@@ -40,7 +40,8 @@ type NodeUsage struct {
 // LocalVolumesDir is the directory in an agent's data directory that has its local volumes.
 const LocalVolumesDir = "local-volumes"
 
-// SpaceFor returns the bytes that a local claim has, and those that are free on its disk. It needs a measured disk.
+// SpaceFor returns the bytes that a local claim has, and those that are free on its disk, with the reclaimable ones.
+// It needs a measured disk.
 func (u *NodeUsage) SpaceFor(namespace, name string) (used, free int64, known bool) {
 	var claim ClaimUsage // a new one may not be measured yet
 	if i := slices.IndexFunc(u.Claims, func(c ClaimUsage) bool { return c.Namespace == namespace && c.Name == name }); i >= 0 {
@@ -55,7 +56,7 @@ func (u *NodeUsage) SpaceFor(namespace, name string) (used, free int64, known bo
 	if claim.OwnDisk {
 		disk = claim.Space
 	}
-	return claim.Bytes.Used, max(disk.Bytes.Capacity-disk.Bytes.Used, 0), disk.Bytes.Capacity > 0
+	return claim.Bytes.Used, max(disk.Bytes.Capacity-disk.Bytes.Used, 0) + disk.Bytes.Reclaimable, disk.Bytes.Capacity > 0
 }
 
 // Largest returns the names of at most count workloads, with the highest amount first. It leaves out those with none.
@@ -83,6 +84,20 @@ type DiskUsage struct {
 	Space
 	// Contents is nil until the disk is half full, and its files have been counted.
 	Contents *DiskContents `json:"contents,omitempty"`
+	// KeptVolumes has the volumes of deleted claims, the largest first.
+	KeptVolumes []KeptVolume `json:"keptVolumes,omitempty"`
+	// LacksHeadroom says that the disk has less free than kept data should leave to the pods.
+	LacksHeadroom bool `json:"lacksHeadroom,omitempty"`
+}
+
+// MaxKeptVolumes limits DiskUsage.KeptVolumes.
+const MaxKeptVolumes = 10
+
+// KeptVolume is the PersistentVolume of a deleted claim.
+type KeptVolume struct {
+	Name  string `json:"name"`
+	Claim string `json:"claim"` // "namespace/name"
+	Bytes int64  `json:"bytes"`
 }
 
 // DiskContents are the bytes of what an agent keeps on a disk. They may be older than the disk's own figure.
@@ -124,6 +139,8 @@ type Fill struct {
 	Peak int64 `json:"peak,omitempty"`
 	// Growth is per hour. It is 0 unless the amount has grown steadily.
 	Growth int64 `json:"growth,omitempty"`
+	// Reclaimable is the part of a disk's Used that its node erases for whoever needs room.
+	Reclaimable int64 `json:"reclaimable,omitempty"`
 }
 
 // GrowClaimCommand returns the command that raises the request of a claim to a size such as "2Gi".

@@ -14,6 +14,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
@@ -25,7 +26,9 @@ func openImages(dataDir string) (*image.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	store, err := image.Open(dir)
+	cfg := image.DefaultConfig(dir)
+	cfg.Disks = disks.Remote{}
+	store, err := image.New(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("open the image store (are you root, and is --data-dir right?): %w", err)
 	}

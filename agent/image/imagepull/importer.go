@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -43,6 +44,14 @@ func (i *Importer) Register(mux *http.ServeMux) {
 	mux.HandleFunc("DELETE "+imported.PathRemove, i.serveRemove)
 }
 
+// sizedBody tells the store how much room an archive needs.
+type sizedBody struct {
+	io.Reader
+	size int64
+}
+
+func (b sizedBody) Size() int64 { return b.size }
+
 // serveArchive imports the archive in the request's body.
 func (i *Importer) serveArchive(w http.ResponseWriter, r *http.Request) {
 	defer i.inFlight.Add(-1)
@@ -50,11 +59,7 @@ func (i *Importer) serveArchive(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("the node already has %d image imports in flight", maxImports), http.StatusTooManyRequests)
 		return
 	}
-	images, err := i.cfg.Store.Import(r.Context(), r.Body)
-	if errors.Is(err, image.ErrNoSpace) && i.cfg.Puller.reclaim() {
-		http.Error(w, "the node has removed unused images to make space: send the archive again", http.StatusTooManyRequests)
-		return
-	}
+	images, err := i.cfg.Store.Import(r.Context(), sizedBody{r.Body, max(r.ContentLength, 0)})
 	if err != nil {
 		i.refuse(w, err)
 		return

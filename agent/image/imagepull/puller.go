@@ -38,7 +38,6 @@ type Store interface {
 	ImportDir(context.Context) ([]*image.Image, error)
 	Sweep(context.Context) error
 	Prune(inUse func() ([]string, error)) (int, error)
-	Reclaim(inUse func() ([]string, error)) (int, error)
 }
 
 // Config configures a Puller.
@@ -62,7 +61,7 @@ type Puller struct {
 	copyQueue *queue // apart, because pulls that hang keep their slots
 	silence   silenceTracker
 	wg        sync.WaitGroup
-	importMu  sync.Mutex    // serializes scans of the import directory and reclaims
+	importMu  sync.Mutex    // serializes scans of the import directory
 	leftovers chan struct{} // kicked when a failure may have left files
 
 	mu   sync.Mutex
@@ -276,9 +275,6 @@ func (p *Puller) attempt(ctx context.Context, r Request, j *job, result *Pull) {
 	}
 	defer release()
 	get()
-	if errors.Is(result.Err, image.ErrNoSpace) && p.reclaim() {
-		get()
-	}
 	if result.Err != nil {
 		loop.Kick(p.leftovers)
 	}
@@ -309,21 +305,6 @@ func (p *Puller) ensure(ctx context.Context, req image.Request, j *job) (*image.
 		}
 	}
 	return p.cfg.Store.Ensure(ctx, req)
-}
-
-// reclaim frees a full disk by removing pulled images that no container uses, because they would
-// block other pods' pulls. It reports whether there were any.
-func (p *Puller) reclaim() bool {
-	p.importMu.Lock()
-	defer p.importMu.Unlock()
-	n, err := p.cfg.Store.Reclaim(p.cfg.LayersInUse)
-	if err != nil {
-		p.logger.Warn("unused images not removed from a full disk", "error", err)
-	}
-	if n > 0 {
-		p.logger.Info("unused images removed: the disk is nearly full", "images", n)
-	}
-	return n > 0
 }
 
 // importDir imports the archives in the import directory.

@@ -34,8 +34,6 @@ func (slowImages) Sweep(context.Context) error { return nil }
 
 func (slowImages) Prune(func() ([]string, error)) (int, error) { return 0, nil }
 
-func (slowImages) Reclaim(func() ([]string, error)) (int, error) { return 0, nil }
-
 // pullTest runs fn with a puller for three pulls at a time, in a bubble of time.
 func pullTest(t *testing.T, images slowImages, fn func(ctx context.Context, p *Puller)) {
 	synctest.Test(t, func(t *testing.T) {

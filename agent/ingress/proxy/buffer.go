@@ -12,7 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shepherd-project/shepherd/agent/volume/staging"
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 )
 
@@ -184,7 +185,7 @@ func (b *buffer) grow() bool {
 	}
 	var stat unix.Statfs_t
 	err := unix.Fstatfs(int(b.file.Fd()), &stat)
-	return err == nil && staging.SpareOn(&stat).Bytes >= blockBytes
+	return err == nil && disks.SpaceOf(&stat).Spare(diskspace.Copy).Bytes >= blockBytes
 }
 
 func (b *buffer) reader() io.Reader {

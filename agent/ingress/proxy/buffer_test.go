@@ -17,13 +17,14 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"github.com/shepherd-project/shepherd/agent/volume/staging"
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // needSpool skips a test on a disk that the proxy would not use.
 func needSpool(t *testing.T, f *fixture) {
-	if must(staging.Spare(f.server.spool.dir)).Bytes < 64<<20 {
+	if must(disks.Spare(f.server.spool.dir, diskspace.Copy)).Bytes < 64<<20 {
 		t.Skip("the temporary directory's disk is nearly full")
 	}
 }

@@ -8,10 +8,10 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
-	"strings"
 	"testing"
 
-	"github.com/shepherd-project/shepherd/agent/volume/staging"
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
@@ -19,7 +19,7 @@ import (
 // Files for request bodies and the copying between sockets need system calls that nothing else does.
 func TestTheConfinedProxyBuffersAndPassesThrough(t *testing.T) {
 	n := newNode(t)
-	if spare, err := staging.Spare(t.TempDir()); err != nil {
+	if spare, err := disks.Spare(t.TempDir(), diskspace.Copy); err != nil {
 		t.Fatal(err)
 	} else if spare.Bytes < 64<<20 {
 		t.Skip("the temporary directory's disk is nearly full")

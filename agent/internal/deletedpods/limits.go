@@ -2,10 +2,12 @@ package deletedpods
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 )
 
@@ -38,9 +40,23 @@ func (s *Store) removeDeleted(uids []string) {
 	}
 }
 
+// Kept returns all that Release could free, for the owner of the disk.
+func (s *Store) Kept(context.Context) ([]diskspace.Kept, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.deleted) == 0 {
+		return nil, nil
+	}
+	all := diskspace.Kept{Kind: diskspace.Logs}
+	for _, e := range s.deleted {
+		all.Size = all.Size.Add(tree.Usage{Bytes: e.size + e.LogBytes, Files: 1})
+	}
+	return []diskspace.Kept{all}, nil
+}
+
 // Release removes log files, and then records, to free disk space, and returns about how much it has freed.
 func (s *Store) Release(need tree.Usage) tree.Usage {
-	if s == nil || need == (tree.Usage{}) {
+	if need == (tree.Usage{}) {
 		return tree.Usage{}
 	}
 	freed := s.shrinkLogs(s.limitFor(need, logCharge))

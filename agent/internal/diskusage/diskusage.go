@@ -15,7 +15,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/loop"
+	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/volume"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -33,8 +35,11 @@ type Config struct {
 	// ReplicaDir has the copies of replicated volumes, and LogDirs have the logs of pods.
 	ReplicaDir string
 	LogDirs    []string
-	// OnOtherDisk is eviction.Manager.OnOtherDisk.
+	// OnOtherDisk and Kept are those of diskowner.Owner. Kept may be nil.
 	OnOtherDisk func(dir string) bool
+	Kept        func(dir string) []diskspace.Kept
+	// Replicated is replicas.Manager.All. It may be nil.
+	Replicated func() []*corev1.PersistentVolume
 	// Mounted is podsync.Manager.ClaimSpace.
 	Mounted func() (map[types.NamespacedName]*volume.Space, error)
 	// LocalVolumes is localvolume.Manager.All, and LocalPath is volume.Manager.LocalPath.
@@ -80,17 +85,15 @@ func (s *Sampler) Current() ([]wire.DiskUsage, []wire.ClaimUsage) {
 	return s.disks, s.claims
 }
 
-// Remeasure counts the files of a local claim again, because its last walk may be hours old. It does not wait.
-func (s *Sampler) Remeasure(claim types.NamespacedName) {
-	for _, v := range s.cfg.LocalVolumes() {
-		ref := v.Spec.ClaimRef
-		if ref == nil || ref.Namespace != claim.Namespace || ref.Name != claim.Name {
-			continue
-		}
-		if path, foreign := s.cfg.LocalPath(v); foreign == nil {
-			s.walker.invalidate(path)
-		}
+// MeasureClaim walks the directory of a local claim at once, behind no other walk. The result replaces that of the
+// last walk, which may be hours old: the API admits a larger size by that figure, and `doctor` shows it.
+func (s *Sampler) MeasureClaim(ctx context.Context, dir string) (tree.Usage, error) {
+	begun := time.Now()
+	used, err := tree.Measure(ctx, dir)
+	if err == nil {
+		s.walker.record(dir, wire.Space{Bytes: wire.Fill{Used: used.Bytes}}, begun)
 	}
+	return used, err
 }
 
 func (s *Sampler) sample(context.Context) {
@@ -109,6 +112,7 @@ func (s *Sampler) sample(context.Context) {
 	now := time.Now()
 	for i := range disks {
 		disks[i].Contents = s.contentsOf(disks[i], localDisk, claims)
+		s.addKept(&disks[i])
 		s.history.add(disks[i].Path, &disks[i].Space, now)
 	}
 	for i := range claims {

@@ -45,26 +45,16 @@ func TestClaimsAreMeasured(t *testing.T) {
 		t.Errorf("the local claim is %+v", c)
 	}
 
-	for _, step := range []struct {
-		size       int
-		remeasured string
-		want       int64
-	}{
-		{size: 5 << 20, remeasured: "csi", want: 2},
-		{size: 5 << 20, remeasured: "local", want: 5},
-		{size: 1 << 20, remeasured: "local", want: 1},
-		{size: 3 << 20, remeasured: "csi", want: 1},
-	} {
-		if err := os.WriteFile(filepath.Join(dir, "rows"), make([]byte, step.size), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		s.Remeasure(types.NamespacedName{Name: step.remeasured})
-		s.walker.dirs[dir].next = time.Now().Add(maxCooldown)
-		s.walker.walkDue(t.Context())
-		s.sample(t.Context())
-		if _, claims := s.Current(); claims[2].Bytes.Used>>20 != step.want {
-			t.Errorf("after %+v, the local claim is %+v", step, claims[2])
-		}
+	// The walk of a stopped claim waits for no other, and an older walk that ends later does not replace it.
+	earlier := time.Now()
+	if err := os.WriteFile(filepath.Join(dir, "rows"), make([]byte, 5<<20), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	used, err := s.MeasureClaim(t.Context(), dir)
+	s.walker.record(dir, wire.Space{}, earlier)
+	s.sample(t.Context())
+	if _, claims := s.Current(); err != nil || used.Bytes>>20 != 5 || claims[2].Bytes.Used != used.Bytes {
+		t.Errorf("after a walk that found %+v, %v, the local claim is %+v", used, err, claims[2])
 	}
 }
 

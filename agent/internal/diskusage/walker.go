@@ -32,8 +32,7 @@ type walk struct {
 	space         wire.Space
 	added, wanted time.Time
 	next          time.Time // zero before the first walk
-	// outdated says that the directory has changed much since its latest walk began.
-	outdated bool
+	begun         time.Time // of the walk that has found space
 }
 
 func newWalker() *walker { return &walker{kick: make(chan struct{}, 1), dirs: map[string]*walk{}} }
@@ -53,14 +52,17 @@ func (w *walker) usage(dir string) (space wire.Space, known bool) {
 	return d.space, !d.next.IsZero() || time.Since(d.added) > interval/2
 }
 
-// invalidate makes a directory's walk due, also if one is in flight.
-func (w *walker) invalidate(dir string) {
+// record keeps the result of a walk, unless a later one has ended first.
+func (w *walker) record(dir string, space wire.Space, begun time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if d := w.dirs[dir]; d != nil {
-		d.outdated = true
-		loop.Kick(w.kick)
+	d := w.dirs[dir]
+	if d == nil || begun.Before(d.begun) {
+		return
 	}
+	cooldown := walkCooldown * time.Duration(len(w.dirs)) * time.Since(begun)
+	d.space, d.begun = space, begun
+	d.next = time.Now().Add(min(cooldown, maxCooldown))
 }
 
 // sum adds up the last walks of some directories. What a failed walk has reached counts too.
@@ -84,11 +86,7 @@ func (w *walker) walkDue(ctx context.Context) {
 		if err != nil {
 			space.Error = err.Error()
 		}
-		w.mu.Lock()
-		cooldown := walkCooldown * time.Duration(len(w.dirs)) * time.Since(begun)
-		w.dirs[dir].space = space
-		w.dirs[dir].next = time.Now().Add(min(cooldown, maxCooldown))
-		w.mu.Unlock()
+		w.record(dir, space, begun)
 	}
 }
 
@@ -99,8 +97,7 @@ func (w *walker) due() (dirs []string) {
 	for dir, d := range w.dirs {
 		if time.Since(d.wanted) > maxAge {
 			delete(w.dirs, dir)
-		} else if d.outdated || !time.Now().Before(d.next) {
-			d.outdated = false
+		} else if !time.Now().Before(d.next) {
 			dirs = append(dirs, dir)
 		}
 	}

@@ -1,6 +1,5 @@
-// Package eviction evicts pods under disk, memory or PID pressure, and pods that exceed their
-// ephemeral storage limits. It removes the output of deleted pods, unused images and the volumes of
-// deleted claims before it evicts for disk space.
+// Package eviction evicts pods under memory or PID pressure, and pods that exceed their ephemeral storage limits.
+// For a disk that fills, it measures and stops the pods and claims that package diskowner names.
 package eviction
 
 import (
@@ -15,12 +14,9 @@ import (
 	"github.com/shepherd-project/shepherd/agent/host/hostmemory"
 	"github.com/shepherd-project/shepherd/agent/host/loop"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
-	"github.com/shepherd-project/shepherd/agent/image"
-	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
 	"github.com/shepherd-project/shepherd/agent/internal/nodestatus"
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
 	"github.com/shepherd-project/shepherd/agent/runtime"
-	"github.com/shepherd-project/shepherd/agent/upstream/events"
 	"github.com/shepherd-project/shepherd/agent/volume/localvolume"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
@@ -55,49 +51,30 @@ type Volumes interface {
 	HoldClaim(claim types.NamespacedName, reason string)
 }
 
-// LocalVolumes measures persistent volumes; see localvolume.Manager.
+// LocalVolumes lists the claims on the node's disk; see localvolume.Manager.
 type LocalVolumes interface {
-	Any() bool
-	Oversize(ctx context.Context) map[types.NamespacedName]localvolume.Excess
-}
-
-// DeletedVolumes is deletedvolumes.Reclaimer.
-type DeletedVolumes interface {
-	Release(ctx context.Context, dir string, need tree.Usage) tree.Usage
+	Claims() []localvolume.Claim
 }
 
 // Config configures a Manager.
 type Config struct {
-	NodeName string
-	DataDir  string
-	// DiskSpace measures the file system of DataDir; see SpaceAt.
-	DiskSpace func() (DiskSpace, error)
-	// ImageDir and LocalVolumeDir may be on other file systems than DataDir.
-	ImageDir, LocalVolumeDir string
+	// LocalVolumeDir may be on another file system than DataDir.
+	DataDir, LocalVolumeDir string
 	// HostMemory is hostmemory.Read for the cgroups of pods.
 	HostMemory func() (hostmemory.Space, error)
 
-	Pods           Pods
-	Runtime        Runtime
-	Volumes        Volumes
-	LocalVolumes   LocalVolumes
-	DeletedVolumes DeletedVolumes
-	Deleted        *deletedpods.Store // may be nil
-	// Remeasure is diskusage.Sampler.Remeasure. It may be nil.
-	Remeasure func(claim types.NamespacedName)
-
-	// Images may be nil, which turns image garbage collection off. The thresholds are those of agent.ImageConfig.
-	Images                          *image.Store
-	GCHighThreshold, GCLowThreshold int
-	GCMinAge                        time.Duration
+	Pods         Pods
+	Runtime      Runtime
+	Volumes      Volumes
+	LocalVolumes LocalVolumes
+	// MeasureClaim is diskusage.Sampler.MeasureClaim.
+	MeasureClaim func(ctx context.Context, dir string) (tree.Usage, error)
 	// BoundPods returns all pods bound to this node, and whether they were ever listed.
-	BoundPods   func() (map[types.UID]*corev1.Pod, bool)
-	LayersInUse func() ([]string, error)
+	BoundPods func() (map[types.UID]*corev1.Pod, bool)
 
 	Pressure *nodestatus.Pressure
 	SelfTest *selftest.Checker
-	Events   *events.Recorder
-	// NodeStatus is kicked when the Node's conditions or images have changed.
+	// NodeStatus is kicked when the Node's conditions have changed.
 	NodeStatus chan<- struct{}
 	Logger     hclog.Logger
 }
@@ -107,20 +84,18 @@ type Manager struct {
 	cfg       Config
 	logger    hclog.Logger
 	evictions *prometheus.CounterVec
-	claims    *claimMeter
 }
 
 // New returns a Manager.
 func New(cfg Config) *Manager {
-	return &Manager{cfg: cfg, logger: cfg.Logger.Named("pods"), evictions: newCounter(), claims: &claimMeter{volumes: cfg.LocalVolumes}}
+	return &Manager{cfg: cfg, logger: cfg.Logger.Named("pods"), evictions: newCounter()}
 }
 
 // Run monitors the node until ctx ends.
 func (m *Manager) Run(ctx context.Context) {
 	g := loop.NewGroup(ctx, m.cfg.Logger)
 	defer g.Wait()
-	g.Every("disk", DiskInterval, nil, newDiskMonitor(m).check)
-	g.Go("claim writers", newWriterGuard(m).run)
+	g.Every("storage limits", DiskInterval, nil, (&limitMonitor{Manager: m}).check)
 	g.Every("memory", memoryInterval, nil, (&memoryMonitor{Manager: m}).check)
 	g.Every("pids", pidInterval, nil, pidMonitor{m}.check)
 }

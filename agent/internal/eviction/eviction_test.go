@@ -3,6 +3,8 @@ package eviction
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -10,7 +12,10 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/hostmemory"
+	"github.com/shepherd-project/shepherd/agent/host/tree"
+	"github.com/shepherd-project/shepherd/agent/internal/diskowner"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 )
 
@@ -95,25 +100,15 @@ func (killedB) Pods(context.Context) []runtime.PodStatus {
 	return []runtime.PodStatus{{UID: "b", Containers: []runtime.ContainerStatus{{Name: "main", OOMKilled: true}}}}
 }
 
-// Pod b has 2% of the disk. The reserve is 5%.
-func TestWhoIsEvictedForDisk(t *testing.T) {
+// Pod b has 2,000 MiB.
+func TestWhoExceedsItsStorageLimit(t *testing.T) {
 	const storage = corev1.ResourceEphemeralStorage
 	for name, c := range map[string]struct {
 		change  func(*testNode)
 		evicted string
 	}{
-		"a fills it":                      {func(n *testNode) { n.diskFree, n.a.disk = 4000, 50_000 }, "a"},
-		"a is terminating":                {func(n *testNode) { n.diskFree, n.a.disk, n.a.DeletionTimestamp = 4000, 50_000, &metav1.Time{} }, "a"},
-		"a deleted volume gives way":      {func(n *testNode) { n.diskFree, n.a.disk, n.deleted = 4000, 50_000, []int64{2000} }, ""},
-		"that is not enough":              {func(n *testNode) { n.diskFree, n.a.disk, n.deleted = 4000, 50_000, []int64{500} }, "a"},
-		"other files fill it":             {func(n *testNode) { n.diskFree = 2000 }, ""},
-		"a claim has filled it":           {func(n *testNode) { n.diskFree, n.a.oversize, n.b.oversize = 4000, 50_000, 1 }, ""},
-		"b fills it beside a large claim": {func(n *testNode) { n.diskFree, n.a.oversize, n.b.disk = 4000, 7000, 50_000 }, "b"},
-		"claims on another disk": {func(n *testNode) {
-			n.diskFree, n.a.oversize, n.cfg.DataDir, n.cfg.LocalVolumeDir = 2000, 50_000, "/proc", t.TempDir()
-		}, ""},
-		"a also exceeds its limit": {func(n *testNode) {
-			n.diskFree, n.a.disk, n.a.Spec.Containers[0].Resources.Limits = 4000, 50_000, amount(storage, "1Gi")
+		"a exceeds its limit": {func(n *testNode) {
+			n.a.disk, n.a.Spec.Containers[0].Resources.Limits = 50_000, amount(storage, "1Gi")
 		}, "a"},
 		"limits of 0 are none": {func(n *testNode) {
 			n.b.Spec.Volumes[0].EmptyDir.SizeLimit, n.b.Spec.Containers[0].Resources.Limits = &resource.Quantity{}, amount(storage, "0")
@@ -126,9 +121,39 @@ func TestWhoIsEvictedForDisk(t *testing.T) {
 		n := newTestNode()
 		n.b.disk = 2000
 		c.change(n)
-		newDiskMonitor(n.Manager).check(t.Context())
+		(&limitMonitor{Manager: n.Manager}).check(t.Context())
 		if got := strings.Join(n.evicted, ","); got != c.evicted {
 			t.Errorf("%s: evicted %q, want %q", name, got, c.evicted)
 		}
+	}
+}
+
+func TestStoppedClaimHoldsOnlyItsPods(t *testing.T) {
+	for used, want := range map[int64]string{
+		3 << 30:   "claim a uses 2Gi more than its size. Its pods start again when you have freed space on the disk, deleted files in /volumes/a, or raised its size: `sheepctl patch pvc a ",
+		512 << 20: "claim a fills it: it has 512Mi, and the disk cannot hold its size of 1Gi",
+	} {
+		n := newTestNode()
+		claim := n.DiskUsers()[0]
+		claim.Stop(t.Context(), diskspace.Stop{Scarce: diskspace.Bytes, User: diskspace.User{Allowed: claim.Allowed, Used: tree.Usage{Bytes: used}}})
+		if got := fmt.Sprint(n.evicted, n.killed); got != "[a] [a]" || !strings.Contains(n.held["a"], want) {
+			t.Errorf("evicted and killed %s, because %q; want a, because %q", got, n.held["a"], want)
+		}
+		if claim.Resume(); len(n.held) > 0 {
+			t.Errorf("still held: %v", n.held)
+		}
+	}
+}
+
+func TestTerminatingPodIsAUserOfTheDisk(t *testing.T) {
+	n := newTestNode()
+	n.a.disk, n.a.DeletionTimestamp = 7, &metav1.Time{}
+	users := n.DiskUsers()
+	i := slices.IndexFunc(users, func(u diskowner.User) bool { return u.ID == "a" })
+	if i < 0 {
+		t.Fatalf("the users lack pod a: %+v", users)
+	}
+	if used, err := users[i].Measure(t.Context()); err != nil || used.Bytes>>20 != 7 {
+		t.Errorf("it has %+v, %v; want 7 MiB", used, err)
 	}
 }

@@ -22,21 +22,16 @@ import (
 // testPod is a pod and what it uses, in MiB.
 type testPod struct {
 	corev1.Pod
-	heap, tmpfs, disk, oversize int64
+	heap, tmpfs, disk int64
 }
 
-// testNode has 500 MiB of memory, a disk of 100,000 MiB, and the pods a and b. Amounts are in MiB.
+// testNode has 500 MiB of memory and the pods a and b. Amounts are in MiB.
 type testNode struct {
 	*Manager
-	a, b             *testPod
-	others, diskFree int64
-	diskSize         int64
-	evicted, killed  []string
-	held             map[string]string // the reason by claim
-	// deleted are the sizes of the deleted volumes, oldest first. An erasure frees its space at once.
-	deleted []int64
-	// beforeErasure is the wait for the server, or nil.
-	beforeErasure func()
+	a, b            *testPod
+	others          int64
+	evicted, killed []string
+	held            map[string]string // the reason by claim
 }
 
 func newTestPod(name string) *testPod {
@@ -50,11 +45,10 @@ func newTestPod(name string) *testPod {
 }
 
 func newTestNode() *testNode {
-	n, logger := &testNode{a: newTestPod("a"), b: newTestPod("b"), diskSize: 100_000, diskFree: 50_000}, hclog.NewNullLogger()
+	n, logger := &testNode{a: newTestPod("a"), b: newTestPod("b")}, hclog.NewNullLogger()
 	n.held = map[string]string{}
 	n.Manager = New(Config{
-		DeletedVolumes: n,
-		Pods:           n, Runtime: n, Volumes: testVolumes{n}, LocalVolumes: n, Pressure: &nodestatus.Pressure{}, Logger: logger,
+		Pods: n, Runtime: n, Volumes: testVolumes{n}, LocalVolumes: n, Pressure: &nodestatus.Pressure{}, Logger: logger,
 		SelfTest: selftest.New(selftest.Config{Problems: problem.NewSet(), Logger: logger}),
 		BoundPods: func() (map[types.UID]*corev1.Pod, bool) {
 			return map[types.UID]*corev1.Pod{"a": &n.a.Pod, "b": &n.b.Pod}, true
@@ -62,9 +56,6 @@ func newTestNode() *testNode {
 		HostMemory: func() (hostmemory.Space, error) {
 			held, _, err := n.Memory("")
 			return hostmemory.Space{Total: 500 << 20, Available: (500-n.others)<<20 - held}, err
-		},
-		DiskSpace: func() (DiskSpace, error) {
-			return DiskSpace{Total: tree.Usage{Bytes: n.diskSize << 20}, Free: tree.Usage{Bytes: n.diskFree << 20}}, nil
 		},
 	})
 	return n
@@ -97,27 +88,8 @@ func (n *testNode) Memory(uid string) (held, limit int64, err error) {
 	return held, 450 << 20, nil
 }
 
-func (*testNode) Any() bool { return true }
-
-func (n *testNode) Oversize(context.Context) oversizeClaims {
-	claims := oversizeClaims{}
-	for name, p := range n.pods() {
-		if p.oversize > 0 {
-			claims[types.NamespacedName{Name: name}] = localvolume.Excess{Bytes: p.oversize << 20, Size: 1 << 30}
-		}
-	}
-	return claims
-}
-
-func (n *testNode) Release(_ context.Context, _ string, need tree.Usage) (gain tree.Usage) {
-	for ; len(n.deleted) > 0 && gain.Bytes < need.Bytes; n.deleted = n.deleted[1:] {
-		if n.beforeErasure != nil {
-			n.beforeErasure()
-		}
-		gain.Bytes += n.deleted[0] << 20
-		n.diskFree += n.deleted[0]
-	}
-	return gain
+func (*testNode) Claims() []localvolume.Claim {
+	return []localvolume.Claim{{NamespacedName: types.NamespacedName{Name: "a"}, Dir: "/volumes/a", Size: 1 << 30}}
 }
 
 func (n *testNode) KillPod(_ context.Context, uid string) error {

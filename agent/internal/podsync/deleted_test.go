@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
-	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/upstream/agenttest"
 	"github.com/shepherd-project/shepherd/api/wire/postmortem"
 )
 
-func TestDeletedPodIsKeptUntilTheDiskIsFull(t *testing.T) {
+func TestDeletedPodIsKeptUntilTheDiskLacksHeadroom(t *testing.T) {
 	const uid = "00000000-0000-0000-0000-000000000001"
 	onNode(t, func(n *node) {
 		get := func() *httptest.ResponseRecorder {
@@ -24,9 +24,9 @@ func TestDeletedPodIsKeptUntilTheDiskIsFull(t *testing.T) {
 		}
 		setFree := func(percent int64) {
 			n.runtime.mu.Lock()
-			n.space = eviction.DiskSpace{Total: tree.Usage{Bytes: 100 << 30}, Free: tree.Usage{Bytes: percent << 30}}
+			n.space = diskspace.Space{Total: tree.Usage{Bytes: 10_000}, Free: tree.Usage{Bytes: percent * 100}} // so that the record matters
 			n.runtime.mu.Unlock()
-			n.after(eviction.DiskInterval)
+			n.after(2 * time.Minute)
 		}
 		n.runtime.output = "no database\n"
 		n.runtime.stopDelay["a"] = time.Hour
@@ -37,7 +37,7 @@ func TestDeletedPodIsKeptUntilTheDiskIsFull(t *testing.T) {
 		n.runtime.exit(uid, "a", 3)
 		n.after(time.Minute)
 		n.cluster.Delete(1)
-		setFree(6)
+		setFree(16)
 
 		var kept postmortem.Pod
 		if err := json.Unmarshal(get().Body.Bytes(), &kept); err != nil {
@@ -47,9 +47,9 @@ func TestDeletedPodIsKeptUntilTheDiskIsFull(t *testing.T) {
 		if !kept.Failed || len(runs) != 2 || *runs[0].ExitCode != 3 || runs[0].Output != "no database\n" || runs[1].Reason != postmortem.ReasonStopped {
 			t.Errorf("kept %s, want the crash and the stopped run", get().Body)
 		}
-		setFree(4)
+		setFree(14)
 		if code := get().Code; code != http.StatusNotFound {
-			t.Errorf("status %d under disk pressure, want 404", code)
+			t.Errorf("status %d without headroom, want 404", code)
 		}
 	})
 }

@@ -17,8 +17,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/image"
+	"github.com/shepherd-project/shepherd/agent/internal/diskowner"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/selftest"
 	"github.com/shepherd-project/shepherd/agent/runtime"
@@ -44,14 +46,14 @@ func TestDiskLimits(t *testing.T) {
 	volume := corev1.Volume{Name: "scratch", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}}
 	limited := *volume.DeepCopy()
 	limited.EmptyDir.SizeLimit = &limit
-	plenty := eviction.DiskSpace{Total: tree.Usage{Bytes: 100 << 20, Files: 1000}, Free: tree.Usage{Bytes: 50 << 20, Files: 500}}
+	plenty := diskspace.Space{Total: tree.Usage{Bytes: 100 << 20, Files: 1000}, Free: tree.Usage{Bytes: 50 << 20, Files: 500}}
 	full, crowded := plenty, plenty
 	full.Free.Bytes, crowded.Free.Files = 1<<20, 10
 	for _, c := range []struct {
 		name   string
 		volume corev1.Volume
 		limit  bool // of the container
-		space  eviction.DiskSpace
+		space  diskspace.Space
 		disk   map[string]tree.Usage // that the container takes
 		deep   int
 		want   string // "" lets it live
@@ -68,7 +70,7 @@ func TestDiskLimits(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			onNode(t, func(n *node) {
-				setSpace := func(s eviction.DiskSpace, containers map[string]tree.Usage) {
+				setSpace := func(s diskspace.Space, containers map[string]tree.Usage) {
 					n.runtime.mu.Lock()
 					defer n.runtime.mu.Unlock()
 					n.space, n.runtime.disk = s, containers
@@ -332,15 +334,22 @@ func TestImagesGoBeforePods(t *testing.T) {
 				if c.idle {
 					n.after(minAge)
 				}
-				cfg := n.eviction
-				cfg.Images, cfg.GCHighThreshold, cfg.GCLowThreshold, cfg.GCMinAge = store, 85, 80, minAge
-				cfg.LayersInUse = func() ([]string, error) { return nil, nil }
-				cfg.DiskSpace = func() (eviction.DiskSpace, error) {
-					return eviction.DiskSpace{Total: tree.Usage{Bytes: 100 * unit}, Free: tree.Usage{Bytes: (100 - c.used) * unit}}, nil
+				cfg := n.owner
+				cfg.Images.MinAge, cfg.Report = minAge, func(_, _ diskspace.Resource) {}
+				cfg.Stores = []diskowner.Store{diskowner.Images(diskowner.ImagesConfig{
+					NodeName: "n1", Images: store, BoundPods: n.cfg.Source.Snapshot, LayersInUse: func() ([]string, error) { return nil, nil },
+					Event: n.cfg.Events.Object, Logger: cfg.Logger,
+				})}
+				cfg.Measure = func(string) (diskspace.Space, error) {
+					free := (100 - c.used) * unit
+					if _, gone := store.Lookup("unused:1"); gone != nil {
+						free += 4 * unit
+					}
+					return diskspace.Space{Total: tree.Usage{Bytes: 100 * unit}, Free: tree.Usage{Bytes: free}}, nil
 				}
-				oneCheck, cancel := context.WithTimeout(n.t.Context(), time.Second)
+				checks, cancel := context.WithTimeout(n.t.Context(), 2*diskowner.Interval)
 				defer cancel()
-				eviction.New(cfg).Run(oneCheck)
+				diskowner.New(cfg).Run(checks)
 				evicted := n.after(5*time.Second).Status.Phase != corev1.PodRunning
 				_, own := store.Lookup("web:1")
 				_, gone := store.Lookup("unused:1")

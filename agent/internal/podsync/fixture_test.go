@@ -16,13 +16,16 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/watch"
 
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/hostmemory"
 	"github.com/shepherd-project/shepherd/agent/host/loop"
 	"github.com/shepherd-project/shepherd/agent/host/problem"
+	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/image/imagepull"
 	"github.com/shepherd-project/shepherd/agent/internal/deletedpods"
 	"github.com/shepherd-project/shepherd/agent/internal/devices"
+	"github.com/shepherd-project/shepherd/agent/internal/diskowner"
 	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/internal/machine"
 	"github.com/shepherd-project/shepherd/agent/internal/nodestatus"
@@ -35,7 +38,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/upstream/apiclient"
 	"github.com/shepherd-project/shepherd/agent/upstream/events"
 	"github.com/shepherd-project/shepherd/agent/volume"
-	"github.com/shepherd-project/shepherd/agent/volume/deletedvolumes"
 	"github.com/shepherd-project/shepherd/agent/volume/localvolume"
 )
 
@@ -46,13 +48,13 @@ type node struct {
 	t         *testing.T
 	cluster   *agenttest.Cluster
 	runtime   *fakeRuntime
-	space     eviction.DiskSpace // guarded by the runtime's mutex
-	servers   []string           // cluster DNS
+	space     diskspace.Space // guarded by the runtime's mutex
+	servers   []string        // cluster DNS
 	problems  *problem.Set
 	pressure  *nodestatus.Pressure
 	local     *localvolume.Manager
 	starts    prometheus.Histogram
-	eviction  eviction.Config
+	owner     diskowner.Config
 	evictions prometheus.Collector
 	stop      func()
 }
@@ -87,12 +89,14 @@ func (n *node) start(dir string) {
 		Puller:   imagepull.New(imagepull.Config{Store: fakeImages{}, Objects: client.Objects(), Parallel: 1, Logger: log}),
 		SelfTest: selftest.New(selftest.Config{Problems: n.problems, OnRecovery: registry.WakeAll, Logger: log}),
 	})
-	n.eviction = eviction.Config{
-		NodeName: "n1", Pods: n.Manager, Runtime: n.runtime, Volumes: volumes, LocalVolumes: n.local, Deleted: deleted, BoundPods: source.Snapshot,
-		Pressure: n.pressure, SelfTest: n.cfg.SelfTest, Events: n.cfg.Events, Logger: log,
-		DeletedVolumes: deletedvolumes.New(deletedvolumes.Config{}),
-		HostMemory:     func() (hostmemory.Space, error) { return hostmemory.Space{Total: 64 << 30, Available: 32 << 30}, nil },
-		DiskSpace: func() (eviction.DiskSpace, error) {
+	evictor := eviction.New(eviction.Config{
+		Pods: n.Manager, Runtime: n.runtime, Volumes: volumes, LocalVolumes: n.local, MeasureClaim: tree.Measure, BoundPods: source.Snapshot,
+		Pressure: n.pressure, SelfTest: n.cfg.SelfTest, Logger: log,
+		HostMemory: func() (hostmemory.Space, error) { return hostmemory.Space{Total: 64 << 30, Available: 32 << 30}, nil },
+	})
+	n.owner = diskowner.Config{
+		Dirs: []string{dir}, Stores: []diskowner.Store{diskowner.Logs(dir, deleted)}, Users: evictor.DiskUsers, Report: evictor.ReportDisk, Logger: log,
+		Measure: func(string) (diskspace.Space, error) {
 			n.runtime.mu.Lock()
 			defer n.runtime.mu.Unlock()
 			return n.space, nil
@@ -105,10 +109,9 @@ func (n *node) start(dir string) {
 	must(source.Replace(revision, nil))
 	n.cluster.Watch(func(kind watch.EventType, pod *corev1.Pod) { must(source.Apply(kind, pod)) })
 	ctx, cancel := context.WithCancel(context.Background())
-	evictor := eviction.New(n.eviction)
 	n.evictions = evictor.Metrics()
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){n.cfg.Reporter.Run, n.cfg.Events.Run, evictor.Run, deleted.Run, n.Manager.Run} {
+	for _, run := range []func(context.Context){n.cfg.Reporter.Run, n.cfg.Events.Run, evictor.Run, diskowner.New(n.owner).Run, deleted.Run, n.Manager.Run} {
 		wg.Go(func() { run(ctx) })
 	}
 	n.stop = func() {
@@ -240,5 +243,3 @@ func (fakeImages) ImportDir(context.Context) ([]*image.Image, error) { return ni
 func (fakeImages) Sweep(context.Context) error { return nil }
 
 func (fakeImages) Prune(func() ([]string, error)) (int, error) { return 0, nil }
-
-func (fakeImages) Reclaim(func() ([]string, error)) (int, error) { return 0, nil }

@@ -15,8 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
-	"github.com/shepherd-project/shepherd/agent/internal/eviction"
 	"github.com/shepherd-project/shepherd/agent/upstream/agenttest"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
@@ -86,7 +86,7 @@ func TestVolumeFillsTheDisk(t *testing.T) {
 			synctest.Wait() // a first check that saw the full disk without the pod would take its files for growth
 			_, dir := n.onDisk("pvc-1", 7<<20)
 			n.runtime.mu.Lock()
-			n.space = eviction.DiskSpace{Total: tree.Usage{Bytes: 100 << 20, Files: 1000}, Free: tree.Usage{Bytes: 1 << 20, Files: 500}}
+			n.space = diskspace.Space{Total: tree.Usage{Bytes: 100 << 20, Files: 1000}, Free: tree.Usage{Bytes: 1 << 20, Files: 500}}
 			n.runtime.disk = map[string]tree.Usage{"a": {Bytes: 4 << 20}} // this causes no eviction
 			n.runtime.mu.Unlock()
 			pod := agenttest.Pod("a")

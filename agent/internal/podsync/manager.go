@@ -141,6 +141,8 @@ type Config struct {
 	SelfTest *selftest.Checker
 	Deleted  *deletedpods.Store // may be nil
 
+	// MakeRoom is diskowner.Owner.MakeRoomForPod. It may be nil.
+	MakeRoom func(context.Context)
 	// Node returns this Node as last seen, or nil. It may be nil.
 	Node func() *corev1.Node
 	// IsReadyEndpoint is that of netsync.Services. It may be nil.

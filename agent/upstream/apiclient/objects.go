@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/volume/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/volume/handover"
 	"github.com/shepherd-project/shepherd/api/volume/volumemove"
 )
@@ -86,6 +87,17 @@ func (o Objects) patchVolumeMetadata(ctx context.Context, name string, metadata 
 func (o Objects) DeleteVolume(ctx context.Context, v *corev1.PersistentVolume) error {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
-	unchanged := &metav1.Preconditions{UID: &v.UID, ResourceVersion: &v.ResourceVersion}
-	return o.client.Volumes().Delete(ctx, v.Name, metav1.DeleteOptions{Preconditions: unchanged})
+	return o.client.Volumes().Delete(ctx, v.Name, ifUnchanged(v))
+}
+
+// EraseForSpace is DeleteVolume for a deleted claim's volume whose disk needs the space. The history records that.
+func (o Objects) EraseForSpace(ctx context.Context, v *corev1.PersistentVolume) error {
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	request := o.client.rest.Delete().Resource("persistentvolumes").Name(v.Name).Param(deletedvolume.ParamForSpace, "true")
+	return request.Body(new(ifUnchanged(v))).Do(ctx).Error()
+}
+
+func ifUnchanged(v *corev1.PersistentVolume) metav1.DeleteOptions {
+	return metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &v.UID, ResourceVersion: &v.ResourceVersion}}
 }

@@ -1,4 +1,4 @@
-// Package deletedvolumes makes the volumes of deleted claims give way when their disk needs the space, oldest first.
+// Package deletedvolumes lists the volumes of deleted claims for the owner of their disk, and erases those that it chooses.
 //
 // It only deletes PersistentVolumes, on the condition that they are unchanged. So a volume that an operator has just
 // taken back stays, and the data goes the way of any other deleted volume. Without a server, nothing is erased.
@@ -6,8 +6,11 @@ package deletedvolumes
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -17,205 +20,158 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/shepherd-project/shepherd/agent/host/loop"
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
-	"github.com/shepherd-project/shepherd/agent/volume/staging"
 	"github.com/shepherd-project/shepherd/api/volume/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/volume/replica"
+	"github.com/shepherd-project/shepherd/api/volume/volumemove"
 )
 
-const (
-	// urgentTimeout limits one measurement or one request in Release, because a pod may be filling the disk meanwhile.
-	urgentTimeout = time.Second
-	// measureTimeout limits all measurements of Usage.
-	measureTimeout = 20 * time.Second
-	// eraseTimeout is how long the space of a volume that is being erased counts as free.
-	eraseTimeout = time.Minute
-	pollInterval = 100 * time.Millisecond
-)
+// deleteTimeout is short, because a stop of a pod may be waiting for the outcome.
+const deleteTimeout = 3 * time.Second
 
-// Store is a directory that has a subdirectory for each of its volumes.
-type Store struct {
-	Dir     string
-	Volumes func() []*corev1.PersistentVolume
-}
-
-// Config configures a Reclaimer.
+// Config configures a Store.
 type Config struct {
 	NodeName string
-	Stores   []Store
+	// Dir has a subdirectory for each of the Volumes.
+	Dir     string
+	Volumes func() []*corev1.PersistentVolume
 	// Delete deletes a PersistentVolume, and fails if that has changed.
 	Delete func(context.Context, *corev1.PersistentVolume) error
 	// Event records an event about the Node.
 	Event  func(ref corev1.ObjectReference, kind, reason, message string)
+	Now    func() time.Time // the cluster's time
 	Logger hclog.Logger
 }
 
-// Reclaimer erases the node's deleted volumes on demand. It is safe for concurrent use. A nil one erases none.
-type Reclaimer struct {
+// Store has the deleted volumes of one directory. It is safe for concurrent use, but no two calls of List may run at once.
+type Store struct {
 	cfg Config
+	// sizes belongs to List. A kept volume does not change, so it is walked once.
+	sizes map[retention]tree.Usage
 
 	mu sync.Mutex
-	// erasing has the volumes that Release has deleted, and whose data may still be there.
-	erasing map[types.UID]erasure
+	// erasing has the volumes that Erase has deleted, and whose data may still be there.
+	erasing map[types.UID]bool
 }
 
-type erasure struct {
-	store string
-	used  tree.Usage
-	since time.Time
+// retention tells a volume's deletions apart, because a claim may have used it in between.
+type retention struct {
+	uid   types.UID
+	since int64
 }
 
-// candidate is a deleted volume on the disk that lacks room.
-type candidate struct {
-	*corev1.PersistentVolume
-	store string
+// New returns a Store.
+func New(cfg Config) *Store { return &Store{cfg: cfg, erasing: map[types.UID]bool{}} }
+
+// kept returns the volumes that may be erased, oldest first.
+func (s *Store) kept() []*corev1.PersistentVolume {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	kept := slices.DeleteFunc(slices.Clone(s.cfg.Volumes()), func(v *corev1.PersistentVolume) bool {
+		return !deletedvolume.Is(v) || s.erasing[v.UID] // the cache may not have seen the deletion yet
+	})
+	slices.SortFunc(kept, deletedvolume.OldestFirst)
+	return kept
 }
 
-func (c candidate) dir() string { return filepath.Join(c.store, c.Name) }
-
-// New returns a Reclaimer.
-func New(cfg Config) *Reclaimer { return &Reclaimer{cfg: cfg, erasing: map[types.UID]erasure{}} }
-
-// candidates returns the deleted volumes on the disk of dir, oldest first.
-func (r *Reclaimer) candidates(dir string) (all []candidate) {
-	for _, store := range r.cfg.Stores {
-		for _, v := range store.Volumes() {
-			if c := (candidate{v, store.Dir}); deletedvolume.Is(v) && staging.SharesDisk(c.dir(), dir) {
-				all = append(all, c)
+// List returns the deleted volumes that take space on the disk of the directory.
+func (s *Store) List(ctx context.Context) (list []diskspace.Kept, err error) {
+	sizes, now := map[retention]tree.Usage{}, s.cfg.Now()
+	for _, v := range s.kept() {
+		dir, since := filepath.Join(s.cfg.Dir, v.Name), deletedvolume.Since(v)
+		if !disks.Same(dir, s.cfg.Dir) {
+			continue
+		}
+		key := retention{v.UID, since.Unix()}
+		size, known := s.sizes[key]
+		if !known {
+			if size, err = tree.Measure(ctx, dir); ctx.Err() != nil {
+				return nil, ctx.Err()
+			} else if err != nil {
+				s.cfg.Logger.Debug("the usage of a deleted volume is incomplete", "volume", v.Name, "error", err)
 			}
 		}
+		if size == (tree.Usage{}) {
+			continue // its directory is missing or empty
+		}
+		sizes[key] = size
+		list = append(list, diskspace.Kept{
+			Kind: diskspace.Volume, Name: v.Name, Size: size, Age: max(now.Sub(since), 0), UsedFor: usedFor(v),
+		})
 	}
-	slices.SortFunc(all, func(a, b candidate) int { return deletedvolume.OldestFirst(a.PersistentVolume, b.PersistentVolume) })
-	return all
+	s.sizes = sizes
+	return list, nil
 }
 
-// Usage returns what deleted volumes take of the disk of dir. It counts too little if they cannot be measured in time.
-func (r *Reclaimer) Usage(ctx context.Context, dir string) (sum tree.Usage) {
-	if r == nil {
-		return sum
-	}
-	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
-	defer cancel()
-	for _, c := range r.candidates(dir) {
-		used, err := tree.Measure(ctx, c.dir())
-		if err != nil {
-			r.cfg.Logger.Debug("the usage of a deleted volume is incomplete", "volume", c.Name, "error", err)
-		}
-		sum = sum.Add(used)
-	}
-	return sum
-}
-
-// Release deletes volumes until the disk of dir will gain what it needs, or none is left. It returns that gain, which
-// includes the volumes that are being erased already. It does not wait for the erasure.
-func (r *Reclaimer) Release(ctx context.Context, dir string, need tree.Usage) (gain tree.Usage) {
-	if r == nil || need == (tree.Usage{}) {
-		return gain
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	gain = r.pendingLocked(dir)
-	for _, c := range r.candidates(dir) {
-		if covers(gain, need) {
-			break
-		}
-		if _, isDeleted := r.erasing[c.UID]; isDeleted {
-			continue // the cache has not seen that yet
-		}
-		used := r.estimate(ctx, c, need)
-		if used == (tree.Usage{}) {
-			continue // its directory is missing, or is a disk of its own
-		}
-		if err := r.erase(ctx, c); err != nil {
-			r.cfg.Logger.Warn("cannot erase a deleted volume to free disk space", "volume", c.Name, "error", err)
-			break // a newer one must not go in its place
-		}
-		r.erasing[c.UID] = erasure{c.store, used, time.Now()}
-		gain = gain.Add(used)
-	}
-	return gain
-}
-
-// estimate takes a volume that is too large for a quick measurement for enough. The next call sees what it has freed.
-func (r *Reclaimer) estimate(ctx context.Context, c candidate, need tree.Usage) tree.Usage {
-	ctx, cancel := context.WithTimeout(ctx, urgentTimeout)
-	defer cancel()
-	used, err := tree.Measure(ctx, c.dir())
-	if err != nil {
-		return used.Add(need)
+// usedFor takes data that a move, a conversion or a restore has brought for old, because it is older than its volume.
+func usedFor(v *corev1.PersistentVolume) time.Duration {
+	used := deletedvolume.Since(v).Sub(v.CreationTimestamp.Time)
+	if v.Annotations[volumemove.AnnotationOrigin] != "" {
+		return max(used, deletedvolume.Retention)
 	}
 	return used
 }
 
-func (r *Reclaimer) erase(ctx context.Context, c candidate) error {
-	ctx, cancel := context.WithTimeout(ctx, urgentTimeout)
+// Erase deletes volumes that List has returned, and returns what that will free. It does not wait for the erasure.
+func (s *Store) Erase(ctx context.Context, planned []diskspace.Kept) (gain tree.Usage, err error) {
+	kept := s.kept()
+	var volumes []*corev1.PersistentVolume
+	for _, k := range planned {
+		i := slices.IndexFunc(kept, func(v *corev1.PersistentVolume) bool { return v.Name == k.Name })
+		if i < 0 {
+			return gain, nil // it was taken back or deleted, and the others alone would not help
+		}
+		volumes = append(volumes, kept[i])
+	}
+	for i, v := range volumes {
+		if err := s.erase(ctx, v); err != nil {
+			return gain, fmt.Errorf("delete volume %s: %w", v.Name, err)
+		}
+		gain = gain.Add(planned[i].Size)
+	}
+	return gain, nil
+}
+
+func (s *Store) erase(ctx context.Context, v *corev1.PersistentVolume) error {
+	ctx, cancel := context.WithTimeout(ctx, deleteTimeout)
 	defer cancel()
-	if err := r.cfg.Delete(ctx, c.PersistentVolume); err != nil {
+	if err := s.cfg.Delete(ctx, v); err != nil {
 		return err
 	}
-	r.cfg.Logger.Warn("erasing a deleted volume to free disk space", "volume", c.Name)
-	node := corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: r.cfg.NodeName, UID: types.UID(r.cfg.NodeName)}
-	r.cfg.Event(node, corev1.EventTypeWarning, deletedvolume.ReasonErased,
-		fmt.Sprintf("Erasing %s, because its disk needs the space", deletedvolume.Describe(c.PersistentVolume)))
+	s.mu.Lock()
+	s.erasing[v.UID] = true
+	s.mu.Unlock()
+	s.cfg.Logger.Warn("erasing a deleted volume to free disk space", "volume", v.Name)
+	node := corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: s.cfg.NodeName, UID: types.UID(s.cfg.NodeName)}
+	s.cfg.Event(node, corev1.EventTypeWarning, deletedvolume.ReasonErased,
+		fmt.Sprintf("Erasing %s, because its disk needs the space", deletedvolume.Describe(v)))
 	return nil
 }
 
-// pendingLocked forgets the erasures that have ended, and returns what the others will free on the disk of dir.
-func (r *Reclaimer) pendingLocked(dir string) (sum tree.Usage) {
+// IsErasing reports whether the data of a volume that Erase has deleted may still be there.
+func (s *Store) IsErasing() bool {
 	hasData := map[types.UID]bool{}
-	for _, store := range r.cfg.Stores {
-		for _, v := range store.Volumes() {
-			hasData[v.UID] = !r.hasErasedCopy(v)
-		}
+	for _, v := range s.cfg.Volumes() {
+		hasData[v.UID] = !s.hasErasedCopy(v)
 	}
-	maps.DeleteFunc(r.erasing, func(uid types.UID, e erasure) bool {
-		return !hasData[uid] || time.Since(e.since) > eraseTimeout
-	})
-	for _, e := range r.erasing {
-		if staging.SharesDisk(e.store, dir) {
-			sum = sum.Add(e.used)
-		}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.erasing, func(uid types.UID, _ bool) bool { return !hasData[uid] })
+	if len(s.erasing) > 0 {
+		return true
 	}
-	return sum
+	entries, err := os.ReadDir(s.cfg.Dir) // a large tree outlasts its volume
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		s.cfg.Logger.Debug("cannot check whether an erasure has ended", "error", err)
+	}
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return tree.IsAside(e.Name()) })
 }
 
 // hasErasedCopy reports whether a replicated volume only waits for its other node.
-func (r *Reclaimer) hasErasedCopy(v *corev1.PersistentVolume) bool {
+func (s *Store) hasErasedCopy(v *corev1.PersistentVolume) bool {
 	record, err := replica.Of(v)
-	own := record.On(r.cfg.NodeName)
+	own := record.On(s.cfg.NodeName)
 	return err == nil && own != nil && own.Erased
 }
-
-// MakeSpace erases volumes until the disk of dir can spare size, and waits for that. It erases none if all of them
-// would not be enough. The caller's own check then refuses what does not fit.
-func (r *Reclaimer) MakeSpace(ctx context.Context, dir string, size tree.Usage) {
-	if r == nil {
-		return
-	}
-	need := r.lack(dir, size)
-	if need == (tree.Usage{}) {
-		return
-	}
-	r.mu.Lock()
-	pending := r.pendingLocked(dir)
-	r.mu.Unlock()
-	if !covers(pending.Add(r.Usage(ctx, dir)), need) {
-		return
-	}
-	for r.Release(ctx, dir, need) != (tree.Usage{}) && loop.Sleep(ctx, pollInterval) {
-		need = r.lack(dir, size)
-	}
-}
-
-// lack returns by how much size exceeds what the disk can spare. It is zero if that is unknown.
-func (r *Reclaimer) lack(dir string, size tree.Usage) tree.Usage {
-	spare, err := staging.Spare(dir)
-	if err != nil {
-		r.cfg.Logger.Warn("cannot check whether deleted volumes must give way", "error", err)
-		return tree.Usage{}
-	}
-	return tree.Usage{Bytes: max(size.Bytes-spare.Bytes, 0), Files: max(size.Files-spare.Files, 0)}
-}
-
-func covers(gain, need tree.Usage) bool { return gain.Bytes >= need.Bytes && gain.Files >= need.Files }

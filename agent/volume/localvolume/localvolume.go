@@ -22,7 +22,6 @@ import (
 	"github.com/shepherd-project/shepherd/agent/upstream/apiclient"
 	"github.com/shepherd-project/shepherd/agent/upstream/listwatch"
 	"github.com/shepherd-project/shepherd/agent/volume"
-	"github.com/shepherd-project/shepherd/api/base/datadir"
 	"github.com/shepherd-project/shepherd/api/volume/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/volume/replica"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -236,30 +235,20 @@ func (l *Manager) removeFinalizer(ctx context.Context, v *corev1.PersistentVolum
 	return err
 }
 
-// Excess is by how many bytes a volume exceeds its size.
-type Excess struct {
-	Dir         string
-	Bytes, Size int64
+// Claim is a claim whose volume is a directory of the agent.
+type Claim struct {
+	types.NamespacedName
+	Dir  string
+	Size int64
 }
 
-// Oversize returns the bound volumes that use more than their capacity, by claim. That happens on a
-// file system without project quotas. It walks their directories.
-func (l *Manager) Oversize(ctx context.Context) map[types.NamespacedName]Excess {
-	over := map[types.NamespacedName]Excess{}
+// Claims returns those of the bound volumes. It leaves out an administrator's own directories.
+func (l *Manager) Claims() (claims []Claim) {
 	for _, v := range l.All() {
-		dir, foreign := l.cfg.Volumes.LocalPath(v) // an administrator's own directory is not measured
-		ref := v.Spec.ClaimRef
-		if foreign != nil || ref == nil || v.Status.Phase != corev1.VolumeBound {
-			continue
-		}
-		used, err := l.cfg.Volumes.LocalUsage(ctx, v)
-		if err != nil { // a partial result counts
-			l.logger.Debug("volume usage is unknown or incomplete", "volume", v.Name, "error", err)
-		}
-		if size := v.Spec.Capacity.Storage().Value(); used.Bytes > size {
-			claim := types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name}
-			over[claim] = Excess{Dir: datadir.Display(dir), Bytes: used.Bytes - size, Size: size}
+		dir, foreign := l.cfg.Volumes.LocalPath(v)
+		if ref := v.Spec.ClaimRef; foreign == nil && ref != nil && v.Status.Phase == corev1.VolumeBound {
+			claims = append(claims, Claim{types.NamespacedName{Namespace: ref.Namespace, Name: ref.Name}, dir, v.Spec.Capacity.Storage().Value()})
 		}
 	}
-	return over
+	return claims
 }

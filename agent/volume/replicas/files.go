@@ -11,9 +11,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/volume/replicas/drbd"
-	"github.com/shepherd-project/shepherd/agent/volume/staging"
 	"github.com/shepherd-project/shepherd/agent/volume/treecopy"
 	"github.com/shepherd-project/shepherd/api/base/atomicfile"
 	"github.com/shepherd-project/shepherd/api/volume/deletedvolume"
@@ -62,10 +63,13 @@ func (w *worker) create(ctx context.Context, v view, blank bool) (err error) {
 	return errors.Join(atomicfile.SyncDir(w.cfg.DataDir), atomicfile.SyncDir(filepath.Dir(w.cfg.DataDir)))
 }
 
-// makeSpace has the volumes of deleted claims give way, but not to one of their kind.
+// makeSpace has kept data give way, but not to a deleted claim's volume. The allocation refuses what does not fit.
 func (w *worker) makeSpace(ctx context.Context, v view, bytes int64) {
-	if w.cfg.MakeSpace != nil && bytes > 0 && !deletedvolume.Is(v.volume) {
-		w.cfg.MakeSpace(ctx, w.cfg.DataDir, tree.Usage{Bytes: bytes})
+	if w.cfg.Disks == nil || bytes <= 0 || deletedvolume.Is(v.volume) {
+		return
+	}
+	if err := w.cfg.Disks.Ask(ctx, w.cfg.DataDir, diskspace.Request{Purpose: diskspace.Copy, Size: tree.Usage{Bytes: bytes}}); err != nil {
+		w.logger.Warn("cannot make room for a copy", "error", err)
 	}
 }
 
@@ -100,7 +104,7 @@ func (w *worker) fill(ctx context.Context, source, root string) error {
 		Pause: func(context.Context) (func() (time.Duration, error), error) {
 			return func() (time.Duration, error) { return 0, nil }, nil
 		},
-		Spare: func() (tree.Usage, error) { return staging.Free(root) },
+		Spare: func() (tree.Usage, error) { return disks.Spare(root, diskspace.Essential) },
 		Progress: func(done, total int64) {
 			if percent := percentOf(done, total); percent > reported {
 				reported = percent

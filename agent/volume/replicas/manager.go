@@ -22,8 +22,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/agent/host/loop"
-	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/upstream/listwatch"
 	"github.com/shepherd-project/shepherd/agent/volume/replicas/drbd"
 	"github.com/shepherd-project/shepherd/api/volume/replica"
@@ -95,9 +95,9 @@ type Config struct {
 	SetPeers func([]netip.AddrPort)
 	// LocalPath returns the directory of a local PersistentVolume once no pod uses it, or fs.ErrNotExist.
 	LocalPath func(ctx context.Context, name string) (string, error)
-	// MakeSpace is deletedvolumes.Reclaimer.MakeSpace. It may be nil.
-	MakeSpace func(ctx context.Context, dir string, size tree.Usage)
-	Pods      Pods
+	// Disks is asked for the room of each copy. It may be nil.
+	Disks disks.Owner
+	Pods  Pods
 	// IsReady asks the servers whether a node is Ready.
 	IsReady func(ctx context.Context, node string) (bool, error)
 	// HookShutdown makes a shutdown of the host call ShutDown, even if no agent runs then. It may be nil.

@@ -11,9 +11,10 @@ import (
 	"os/exec"
 	"syscall"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/network/peerconn"
-	"github.com/shepherd-project/shepherd/agent/volume/staging"
 )
 
 // roleArgument makes the test program one of the processes of BenchmarkMove.
@@ -48,7 +49,7 @@ func receiveRole(ctx context.Context, args []string) error {
 		return err
 	}
 	fmt.Println(l.Addr(), key.Fingerprint())
-	spare := func() (tree.Usage, error) { return staging.Spare(args[0]) }
+	spare := func() (tree.Usage, error) { return disks.Spare(args[0], diskspace.Copy) }
 	return l.Serve(ctx, func(ctx context.Context, conn net.Conn) error {
 		return Receive(ctx, conn, ReceiveRequest{Volumes: []Volume{{"data", args[0]}}, Spare: spare})
 	})

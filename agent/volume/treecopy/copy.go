@@ -79,6 +79,8 @@ type Request struct {
 	PauseLimit time.Duration
 	// Spare returns how much more the copy may take of its file system.
 	Spare func() (tree.Usage, error)
+	// Ask, if set, makes room for what exceeds Spare and cannot be left out. Otherwise it returns ErrNoSpace.
+	Ask func(more tree.Usage) error
 	// Progress, if set, gets the bytes that the first pass has read, and an estimate of their total.
 	Progress func(done, total int64)
 }
@@ -201,7 +203,10 @@ func (c *copier) prepare(ctx context.Context) error {
 	if c.canClone {
 		used.Bytes = 0
 	}
-	if err := c.need(used); c.reader == nil || !errors.Is(err, ErrNoSpace) {
+	if c.reader == nil {
+		return c.need(used)
+	}
+	if err := c.checkSpare(used); !errors.Is(err, ErrNoSpace) { // Serve can do with less, so nothing is erased for it
 		return err
 	}
 	spare, err := c.Spare()
@@ -211,6 +216,14 @@ func (c *copier) prepare(ctx context.Context) error {
 
 // need fails unless the copy may take that much more.
 func (c *copier) need(more tree.Usage) error {
+	err := c.checkSpare(more)
+	if c.Ask != nil && errors.Is(err, ErrNoSpace) {
+		return c.Ask(more)
+	}
+	return err
+}
+
+func (c *copier) checkSpare(more tree.Usage) error {
 	spare, err := c.Spare()
 	switch {
 	case err != nil:

@@ -14,11 +14,11 @@ import (
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/agent/host/loop"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/image/imagepull"
 	"github.com/shepherd-project/shepherd/agent/volume"
-	"github.com/shepherd-project/shepherd/agent/volume/deletedvolumes"
 	"github.com/shepherd-project/shepherd/api/volume/volumemove"
 )
 
@@ -37,8 +37,8 @@ type Config struct {
 	// Changed is kicked when Known is first filled, and after each change.
 	Changed <-chan struct{}
 	Volumes *volume.Manager
-	// Deleted gives way to the volumes that arrive. It may be nil.
-	Deleted *deletedvolumes.Reclaimer
+	// Disks is asked for the room of arriving volumes. It may be nil.
+	Disks disks.Owner
 	// Report stores a report in a volume.
 	Report func(ctx context.Context, v *corev1.PersistentVolume, r volumemove.Report) error
 	// Addresses returns the IPs of a node.

@@ -7,9 +7,10 @@ import (
 	"net"
 	"net/netip"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/network/peerconn"
-	"github.com/shepherd-project/shepherd/agent/volume/staging"
 	"github.com/shepherd-project/shepherd/agent/volume/treecopy"
 	"github.com/shepherd-project/shepherd/api/volume/volumemove"
 )
@@ -41,7 +42,7 @@ func (w *worker) receive(ctx context.Context) error {
 	return nil
 }
 
-func (w *worker) spare() (tree.Usage, error) { return staging.Spare(w.cfg.LocalDir) }
+func (w *worker) spare() (tree.Usage, error) { return disks.Spare(w.cfg.LocalDir, diskspace.Copy) }
 
 // awaitCopy returns nil when the source has sent its last pass, and the copy is verified.
 func (w *worker) awaitCopy(ctx context.Context) error {
@@ -49,9 +50,7 @@ func (w *worker) awaitCopy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	deleted := w.cfg.Deleted.Usage(ctx, w.cfg.LocalDir)
-	spare.Bytes += deleted.Bytes
-	spare.Files = max(spare.Files, spare.Files+deleted.Files) // the sum overflows on a disk without a limit
+	spare = spare.Add(disks.OrUnowned(w.cfg.Disks).Reclaimable(ctx, w.cfg.LocalDir))
 	w.note(func(r *volumemove.Report) { r.Bytes, r.Files = spare.Bytes, spare.Files })
 	w.reach(volumemove.Listening)
 	for {
@@ -117,6 +116,9 @@ func (w *worker) copyFrom(ctx context.Context, conn net.Conn) error {
 		rest = tree.Usage{Bytes: max(rest.Bytes-arrived.Bytes, 0), Files: max(rest.Files-arrived.Files, 0)}
 		request.Volumes = append(request.Volumes, treecopy.Volume{Name: move.Volumes[i].Source, Path: path})
 	}
-	w.cfg.Deleted.MakeSpace(ctx, w.cfg.LocalDir, rest)
+	// The sizes are estimates, so only Receive refuses what does not fit.
+	if err := disks.OrUnowned(w.cfg.Disks).Ask(ctx, w.cfg.LocalDir, diskspace.Request{Purpose: diskspace.Copy, Size: rest}); err != nil {
+		w.logger.Warn("cannot make room for a volume", "error", err)
+	}
 	return treecopy.Receive(ctx, conn, request)
 }

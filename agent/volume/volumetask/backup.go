@@ -207,6 +207,7 @@ func (t *task) resolve(ctx context.Context, dir string) (volumes []*staged, err 
 func (t *task) copyRequest(ctx context.Context, volumes []*staged) (treecopy.Request, error) {
 	t.setProgress("copying", 0, 0)
 	r := treecopy.Request{Dir: filepath.Join(staging.Backup(t.cfg.LocalDir), "objects"), Spare: t.disk.spare}
+	r.Ask = func(more tree.Usage) error { return t.disk.ask(ctx, more) }
 	var claims []volumebackup.Volume
 	for _, v := range volumes {
 		claims = append(claims, v.Volume)

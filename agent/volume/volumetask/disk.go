@@ -4,74 +4,73 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/loop"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
-	"github.com/shepherd-project/shepherd/agent/volume/staging"
 	"github.com/shepherd-project/shepherd/agent/volume/treecopy"
-	"github.com/shepherd-project/shepherd/api/base/input"
 )
 
-const (
-	// guardInterval is how often the free space is checked. Pods may use it up at any time.
-	guardInterval = 100 * time.Millisecond
-	// yieldTimeout is how long an eviction waits for the removal of a staging directory.
-	yieldTimeout = time.Minute
-)
+// guardInterval is how often the free space is checked. Pods may use it up at any time.
+const guardInterval = 100 * time.Millisecond
+
+// margin is for a task's own files. It also keeps the guard from ending a task that has just got its room.
+var margin = tree.Usage{Bytes: 8 << 20, Files: 100}
 
 var errDiskFilled = fmt.Errorf("%w: the disk became nearly full, and pods come first", treecopy.ErrNoSpace)
 
 // diskGuard ends the tasks when their disk is nearly full. It is safe for concurrent use.
 type diskGuard struct {
-	dir string
-
-	mu    sync.Mutex
-	users map[chan struct{}]context.CancelCauseFunc // the channel is closed when the files are gone
+	dir   string
+	owner disks.Owner
+	users atomic.Int32
 }
 
-func newDiskGuard(dir string) *diskGuard {
-	return &diskGuard{dir: dir, users: map[chan struct{}]context.CancelCauseFunc{}}
+func newDiskGuard(dir string, owner disks.Owner) *diskGuard {
+	return &diskGuard{dir: dir, owner: disks.OrUnowned(owner)}
 }
 
 // spare returns what tasks may still take. It may be negative.
-func (d *diskGuard) spare() (tree.Usage, error) { return staging.Spare(d.dir) }
+func (d *diskGuard) spare() (tree.Usage, error) { return disks.Spare(d.dir, diskspace.Copy) }
 
 func (d *diskGuard) nearlyFull() bool {
 	spare, err := d.spare()
 	return err == nil && (spare.Bytes < 0 || spare.Files < 0)
 }
 
-// need fails unless the disk can spare that many bytes.
-func (d *diskGuard) need(bytes int64) error {
+// has reports whether the disk can spare that many bytes without any erasure.
+func (d *diskGuard) has(bytes int64) bool {
 	spare, err := d.spare()
-	if err == nil && bytes > spare.Bytes {
-		err = fmt.Errorf("%w: it needs %s more than the disk can spare", treecopy.ErrNoSpace, input.FormatSize(bytes-spare.Bytes))
+	return err == nil && bytes <= spare.Bytes
+}
+
+// ask fails unless the disk can spare size, or its owner makes room.
+func (d *diskGuard) ask(ctx context.Context, size tree.Usage) error {
+	err := d.owner.Ask(ctx, d.dir, diskspace.Request{Purpose: diskspace.Copy, Size: size.Add(margin)})
+	if disks.IsRefusal(err) {
+		return fmt.Errorf("%w: %w", treecopy.ErrNoSpace, err)
 	}
 	return err
 }
 
 // register adds a user of the disk. Call release when its files are gone.
-func (d *diskGuard) register(cancel context.CancelCauseFunc) (release func()) {
-	gone := make(chan struct{})
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.users[gone] = cancel
-	return sync.OnceFunc(func() {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		delete(d.users, gone)
-		close(gone)
-	})
+func (d *diskGuard) register() (release func()) {
+	d.users.Add(1)
+	return sync.OnceFunc(func() { d.users.Add(-1) })
 }
 
 // guard runs work, which removes its files before it returns, and cancels it if the disk becomes nearly full.
 func (d *diskGuard) guard(ctx context.Context, work func(context.Context) error) error {
+	if err := d.ask(ctx, tree.Usage{}); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer d.register(cancel)()
+	defer d.register()()
 	go func() {
 		for loop.Sleep(ctx, guardInterval) {
 			if d.nearlyFull() {
@@ -84,20 +83,4 @@ func (d *diskGuard) guard(ctx context.Context, work func(context.Context) error)
 		return context.Cause(ctx)
 	}
 	return err
-}
-
-// yield ends all users if the disk is nearly full, and waits for them.
-func (d *diskGuard) yield() {
-	d.mu.Lock()
-	users := maps.Clone(d.users)
-	d.mu.Unlock()
-	if len(users) == 0 || !d.nearlyFull() {
-		return
-	}
-	var gone []<-chan struct{}
-	for ch, cancel := range users {
-		cancel(errDiskFilled)
-		gone = append(gone, ch)
-	}
-	loop.Await(context.Background(), time.After(yieldTimeout), gone)
 }

@@ -13,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/volume/restic"
 )
@@ -67,7 +68,7 @@ func (t *task) runDump(ctx context.Context, v *staged) (err error) {
 	code, err := t.cfg.Runtime.Exec(ctx, string(d.pod.UID), d.container, runtime.ExecConfig{
 		Args: failEarly(d.args), AwaitOutput: true, Reap: true,
 		Stdout: writerFunc(func(p []byte) (n int, err error) {
-			err = t.disk.need(int64(len(p)))
+			err = t.disk.ask(ctx, tree.Usage{Bytes: int64(len(p))})
 			if err == nil {
 				n, err = file.Write(p)
 			}

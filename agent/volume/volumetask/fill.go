@@ -56,8 +56,7 @@ func (t *task) restore(ctx context.Context, job restic.Job, v volumebackup.Volum
 		if t.restic.RestoresHoles() { // what exceeds the volume's size is likely to be holes
 			need = min(need, capacity)
 		}
-		t.makeSpace(ctx, need)
-		if err := t.disk.need(need); err != nil {
+		if err := t.disk.ask(ctx, tree.Usage{Bytes: need}); err != nil {
 			return fmt.Errorf("%w (holes in files count, because FUSE is unavailable: %v)", err, noFUSE)
 		}
 		return t.restic.Restore(ctx, job, v.Snapshot)
@@ -66,21 +65,17 @@ func (t *task) restore(ctx context.Context, job restic.Job, v volumebackup.Volum
 	if err != nil {
 		return err
 	}
-	t.makeSpace(ctx, max(least, min(v.Bytes, capacity))) // the stored bytes are compressed
-	t.makeSpace(ctx, least)
-	if err := t.disk.need(least); err != nil {
+	err = t.disk.ask(ctx, tree.Usage{Bytes: max(least, min(v.Bytes, capacity))}) // the stored bytes are compressed
+	if errors.Is(err, treecopy.ErrNoSpace) {                                     // the rest may be holes
+		err = t.disk.ask(ctx, tree.Usage{Bytes: least})
+	}
+	if err != nil {
 		return err
 	}
 	return t.restic.RestoreSparse(ctx, job, v.Snapshot)
 }
 
-// makeSpace has the volumes of deleted claims give way to that many bytes, and to the task's own files.
-func (t *task) makeSpace(ctx context.Context, bytes int64) {
-	const ownBytes, ownFiles = 8 << 20, 100
-	t.cfg.Deleted.MakeSpace(ctx, t.cfg.LocalDir, tree.Usage{Bytes: bytes + ownBytes, Files: ownFiles})
-}
-
-func (t *task) hasAmpleSpace(bytes int64) bool { return t.disk.need(bytes+bytes/4) == nil }
+func (t *task) hasAmpleSpace(bytes int64) bool { return t.disk.has(bytes + bytes/4) }
 
 // tryRestore restores the top directory of a new snapshot, in the way that a fill would take now. It finds what
 // makes every restore on this node fail, which no reading of the repository can show.

@@ -17,12 +17,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/agent/host/loop"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
 	"github.com/shepherd-project/shepherd/agent/upstream/apiclient"
 	"github.com/shepherd-project/shepherd/agent/volume"
-	"github.com/shepherd-project/shepherd/agent/volume/deletedvolumes"
 	"github.com/shepherd-project/shepherd/agent/volume/freezer"
 	"github.com/shepherd-project/shepherd/agent/volume/restic"
 	"github.com/shepherd-project/shepherd/agent/volume/staging"
@@ -70,8 +70,8 @@ type Config struct {
 	Known            KnownVolumes
 	KnownChanged     <-chan struct{} // is kicked after each change of Known; may be nil
 	Volumes          *volume.Manager
-	Replicas         Replicas                  // may be nil
-	Deleted          *deletedvolumes.Reclaimer // may be nil
+	Replicas         Replicas    // may be nil
+	Disks            disks.Owner // may be nil
 	Runtime          Runtime
 	Pods             Pods
 	Freezer          freezer.Freezer
@@ -92,12 +92,12 @@ type Runner struct {
 
 // New returns a Runner.
 func New(cfg Config) *Runner {
-	r := &Runner{cfg: cfg, logger: cfg.Logger.Named("backup"), slots: map[volumebackup.Kind]chan struct{}{}, disk: newDiskGuard(cfg.LocalDir)}
+	r := &Runner{cfg: cfg, logger: cfg.Logger.Named("backup"), slots: map[volumebackup.Kind]chan struct{}{}, disk: newDiskGuard(cfg.LocalDir, cfg.Disks)}
 	r.pausing = make(chan struct{}, 1)
 	for kind := range cgroupNames {
 		r.slots[kind] = make(chan struct{}, 1)
 	}
-	r.cleaned = r.disk.register(func(error) {})
+	r.cleaned = r.disk.register()
 	return r
 }
 
@@ -115,8 +115,8 @@ func Cleanup(ctx context.Context, localDir string, f freezer.Freezer) error {
 	return errors.Join(err, staging.Clear(ctx, localDir))
 }
 
-// YieldSpace returns when no staging directory keeps the disk nearly full. Call it before deciding on an eviction.
-func (r *Runner) YieldSpace() { r.disk.yield() }
+// IsStaging reports whether a task, or an earlier agent, has files on the disk. They go if it is nearly full.
+func (r *Runner) IsStaging() bool { return r.disk.users.Load() > 0 }
 
 // Run runs tasks until ctx ends. The pods must have been adopted.
 func (r *Runner) Run(ctx context.Context) {
@@ -191,7 +191,7 @@ func (t *task) job(v volumebackup.Volume, stagingDir, dir string, progress func(
 	}
 	return restic.Job{
 		Relay: t.cfg.Relay, Repository: v.Repository, Password: v.Password, Dir: dir,
-		TempDir: filepath.Join(stagingDir, "temp"), TempInMemory: t.disk.need(tempSpace) != nil,
+		TempDir: filepath.Join(stagingDir, "temp"), TempInMemory: !t.disk.has(tempSpace),
 		Group: t.cfg.Freezer.Sibling(h, cgroupNames[t.Kind]), Progress: progress,
 	}, nil
 }

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -181,23 +180,18 @@ func TestFullDisk(t *testing.T) {
 	n.wantFailure(backup, v, "the disk became nearly full, and pods come first")
 }
 
-func TestEvictionWaitsForTheStagedFiles(t *testing.T) {
-	d := newDiskGuard(disktest.Mount(t, "tmpfs", 8<<20))
-	var removed atomic.Bool
-	ctx, cancel := context.WithCancelCause(t.Context())
-	release := d.register(cancel)
-	context.AfterFunc(ctx, func() {
-		removed.Store(true)
-		release()
+func TestTaskGivesUpANearlyFullDisk(t *testing.T) {
+	d := newDiskGuard(disktest.Mount(t, "tmpfs", 16<<20), nil)
+	err := d.guard(t.Context(), func(ctx context.Context) error {
+		must(t, os.WriteFile(d.dir+"/ballast", make([]byte, 15<<20), 0o600))
+		<-ctx.Done()
+		if d.users.Load() != 1 {
+			t.Error("the task does not count as staging while it has its files")
+		}
+		return ctx.Err()
 	})
-	d.yield()
-	if ctx.Err() != nil {
-		t.Fatal("the task was ended on an empty disk")
-	}
-	must(t, os.WriteFile(d.dir+"/ballast", make([]byte, 7800<<10), 0o600))
-	d.yield()
-	if !removed.Load() || !errors.Is(context.Cause(ctx), errDiskFilled) {
-		t.Errorf("removed: %v, cause: %v; want true and %v", removed.Load(), context.Cause(ctx), errDiskFilled)
+	if !errors.Is(err, errDiskFilled) || d.users.Load() != 0 {
+		t.Errorf("got %v with %d users, want %v and none", err, d.users.Load(), errDiskFilled)
 	}
 }
 

@@ -110,7 +110,6 @@ func (t *task) work(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	t.makeSpace(ctx, 0) // the guard ends every task on a nearly full disk
 	if t.Kind == volumebackup.KindFill {
 		return explainFill(t.disk.guard(ctx, t.fill), t.cfg.LocalDir)
 	}

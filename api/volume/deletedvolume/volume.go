@@ -20,6 +20,8 @@ const (
 	Retention = 7 * 24 * time.Hour
 	// ReasonErased is that of the event about a volume that is erased without an operator's request.
 	ReasonErased = "DeletedVolumeErased"
+	// ParamForSpace is set in a node's request to delete such a volume for its space, and not because it is empty.
+	ParamForSpace = "forSpace"
 
 	retentionText = "7 days"
 )

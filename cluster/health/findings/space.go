@@ -24,7 +24,7 @@ const (
 )
 
 const (
-	// Agents remove unused images at 85% of a disk, and evict pods at 95%.
+	// Kept data gives way at 85% of a disk, and pods are stopped from 95% on.
 	fillWarning = 0.85
 	fillFailure = 0.95
 	// fillHysteresis is how far the usage must fall below a threshold that it has just exceeded.
@@ -103,14 +103,14 @@ func judgeNodeDisk(v *view, out *results, n *node, disk wire.DiskUsage, claims [
 		c.because(disk.Error).add(Unknown, "not checked: the disk of "+disk.Path+" cannot be measured", "look for disk errors on the node: dmesg")
 		return
 	}
-	status, text := judgeSpace(disk.Space)
+	status, text := judgeDisk(disk)
 	message := "the disk of " + disk.Path + " " + text
 	if status == OK {
-		c.ok(message)
+		c.ok(message + describeKept(disk))
 		return
 	}
 	remedy := "delete files on that file system, or enlarge it"
-	if byBytes, _ := judgeFill(disk.Bytes); byBytes == status && disk.Contents != nil {
+	if byBytes, _ := judgeFill(disk.Bytes); severity[byBytes] >= severity[status] && disk.Contents != nil {
 		message += ": " + describeContents(disk)
 	}
 	if large := largeClaims(disk, claims); len(large) > 0 {
@@ -120,9 +120,55 @@ func judgeNodeDisk(v *view, out *results, n *node, disk wire.DiskUsage, claims [
 			remedy += ". To take a claim to another node, run `" + volumemove.Command("CLAIM") + "`"
 		}
 	}
+	message += describeKept(disk)
+	if large := largeKept(disk); len(large) > 0 {
+		remedy = "the node erases a kept volume for whoever needs its space, but for no pod that writes without end. " +
+			"If its data is not needed, run `sheepctl delete pv " + large[0].Name + "`. " +
+			"To get it back, see `sheepctl describe pv " + large[0].Name + "`. Otherwise " + remedy
+	}
 	f := c.add(status, message, remedy)
 	f.advice = "free space on the disk of node " + n.object.Name
 	f.Effect = "writes to its local volumes fail when it is full, and its pods may be evicted or fail to start"
+}
+
+// judgeDisk counts what the node would erase for a request as free. A pod's write cannot wait for that, so a disk is
+// still a warning while kept data takes its headroom, and a failure while it is full. The text has the real usage.
+func judgeDisk(disk wire.DiskUsage) (Status, string) {
+	status, text := judgeSpace(disk.Space)
+	if status == OK || isFull(disk.Space) {
+		return status, text
+	}
+	needed, _ := judgeSpace(wire.Space{Bytes: withoutKept(disk.Bytes), Inodes: withoutKept(disk.Inodes)})
+	if needed == OK && disk.LacksHeadroom && len(largeKept(disk)) > 0 {
+		return Warning, text
+	}
+	return needed, text
+}
+
+func withoutKept(f wire.Fill) wire.Fill {
+	f.Used -= f.Reclaimable
+	f.Peak -= f.Reclaimable
+	return f
+}
+
+// largeKept returns the kept volumes that have a hundredth of the disk or more, the largest first.
+func largeKept(disk wire.DiskUsage) []wire.KeptVolume {
+	return slices.DeleteFunc(slices.Clone(disk.KeptVolumes), func(k wire.KeptVolume) bool { return k.Bytes < disk.Bytes.Capacity/100 })
+}
+
+// describeKept returns clauses for the end of a message, or "".
+func describeKept(disk wire.DiskUsage) (text string) {
+	var clauses []string
+	for _, k := range largeKept(disk) {
+		clauses = append(clauses, fmt.Sprintf("the kept volume %s of the deleted claim %s has %s", k.Name, k.Claim, input.FormatSize(k.Bytes)))
+	}
+	if len(clauses) > 0 {
+		text = "; " + few(clauses)
+	}
+	if disk.Bytes.Reclaimable > 0 && disk.Bytes.Reclaimable >= disk.Bytes.Capacity/100 {
+		text += "; the node can erase " + input.FormatSize(disk.Bytes.Reclaimable) + " of kept volumes, logs and unused images"
+	}
+	return text
 }
 
 // describeContents gives what the agent has not counted to the other files.

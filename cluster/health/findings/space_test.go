@@ -38,10 +38,25 @@ func TestSpace(t *testing.T) {
 			s.disk.Bytes = wire.Fill{Used: used << 30, Capacity: 100 << 30, Peak: peak << 30, Growth: growth << 30}
 		}
 	}
+	kept := func(used, kept int64, lacksHeadroom bool) func(measuredShop) {
+		return func(s measuredShop) {
+			fill(used, used, 0)(s)
+			s.disk.Bytes.Reclaimable, s.disk.LacksHeadroom = kept<<30, lacksHeadroom
+			s.disk.KeptVolumes = []wire.KeptVolume{{Name: "pvc-1", Claim: "shop/old", Bytes: kept << 30}}
+		}
+	}
 	for name, c := range map[string]struct {
 		spoil      func(measuredShop)
 		want, says string
 	}{
+		"a kept volume is free space": {kept(92, 40, false), "", ""},
+		"it takes the headroom":       {kept(97, 40, true), "warning" + disk, "the kept volume pvc-1 of the deleted claim shop/old has 40 GiB"},
+		"it is not enough":            {kept(98, 2, true), "failed" + disk, "`sheepctl delete pv pvc-1`"},
+		"writes fail beside it":       {kept(100, 40, true), "failed" + disk, "shop/old"},
+		"a claim can grow into it": {func(s measuredShop) {
+			kept(98, 40, false)(s)
+			s.claim.Disk, s.claim.Bytes.Used = "/d", 10<<30
+		}, "failed" + claim, `{"storage":"15Gi"}`},
 		"84%":          {fill(84, 84, 0), "", ""},
 		"85%":          {fill(85, 0, 0), "warning" + disk, "is 85% full (85 GiB of 100 GiB)"},
 		"back to 84%":  {fill(84, 85, 0), "warning" + disk, ""},

@@ -26,6 +26,7 @@ func TestNoClockAndNoChance(t *testing.T) {
 		"cluster/consensus/internal/election": {},
 		"controllers/scheduler":               {},
 
+		"agent/host/diskspace":                      {},
 		"agent/volume/replicas/protocol":            {},
 		"api/volume/volumemove":                     {},
 		"api/volume/deletedvolume":                  {},

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"context"
-	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -103,22 +102,10 @@ func TestDeletedDataComesBack(t *testing.T) {
 	})
 }
 
-const runawayWriter = dataClaim + `apiVersion: apps/v1
-kind: Deployment
-metadata: {name: hog}
-spec:
-  selector: {matchLabels: {app: hog}}
-  template:
-    metadata: {labels: {app: hog}}
-    spec:
-      containers: [{name: hog, image: ` + toolsRef + `, args: [hog, disk, /data/file], volumeMounts: [{name: data, mountPath: /data}]}]
-      volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
-`
-
-// TestFullDiskSparesOtherApplications fills a disk with other files, and then through a claim that is beyond its size.
+// TestOtherFilesCostTheOldestVolume fills a disk with files that the agent does not know.
 //
 //gate:release data
-func TestFullDiskSparesOtherApplications(t *testing.T) {
+func TestOtherFilesCostTheOldestVolume(t *testing.T) {
 	c := onSmallDisk(t)
 	w := c.workers[0]
 	var deleted []string
@@ -126,7 +113,7 @@ func TestFullDiskSparesOtherApplications(t *testing.T) {
 		d := newLedgerApp(t, c, name)
 		d.write("rows")
 		deleted = append(deleted, d.volume())
-		onWorker(t, w, "fallocate -l 100M data/local-volumes/"+d.volume()+"/table")
+		onWorker(t, w, "fallocate -l 200M data/local-volumes/"+d.volume()+"/table")
 		d.expect(0, "delete statefulset/db pvc/data-db-0")
 		d.await("get pv "+deleted[len(deleted)-1], "ClaimDeleted")
 	}
@@ -138,34 +125,6 @@ func TestFullDiskSparesOtherApplications(t *testing.T) {
 	db.awaitErasure(deleted[0])
 	db.await("get events -n default --field-selector reason=DeletedVolumeErased", "older/data-db-0")
 	db.expect(0, "get pv "+deleted[1], "Released")
-	onWorker(t, w, "rm data/filler")
-
-	hog := &shop{clientProgram: emptySpace(t, c, "hog"), t: t, c: c}
-	// awaitStop returns when a pod has been stopped for the nth time, and its successor waits.
-	awaitStop := func(n int) {
-		t.Helper()
-		c.await(t, 3*time.Minute, "the writer waits", func(context.Context) error {
-			pods, _ := hog.try(t, "", "get", "pods")
-			events, _ := hog.try(t, "", "get", "events", "--field-selector=reason=FailedMount")
-			waiting := regexp.MustCompile(`(hog-\S+) +0/1 +ContainerCreating`).FindStringSubmatch(pods)
-			evictions, _ := hog.try(t, "", "get", "events", "--field-selector=reason=Evicted")
-			if waiting == nil || !strings.Contains(events, waiting[1]) || strings.Count(evictions, "more than its size") < n {
-				return fmt.Errorf("%s%s", pods, events)
-			}
-			return nil
-		})
-		onWorker(t, w, "df -m data >&2; fallocate -l 5M data/local-volumes/"+db.volume()+"/table; rm data/local-volumes/"+db.volume()+"/table")
-		db.write(fmt.Sprint("after-", n))
-		db.expect(0, "get pod db-0 -o jsonpath={.metadata.uid}", pod)
-	}
-	hog.apply(t, runawayWriter)
-	db.awaitErasure(deleted[1])
-	awaitStop(1)
-	hog.await("doctor", "claim data uses")
-	stops := strings.Count(hog.expect(0, "get events --field-selector=reason=Evicted"), "more than its size")
-
-	// With the larger size the writer starts, and soon exceeds that too.
-	events := strings.Split(strings.TrimSpace(hog.expect(0, "get events --field-selector=reason=FailedMount --sort-by=.lastTimestamp")), "\n")
-	hog.typeCommand(events[len(events)-1], "patch pv")
-	awaitStop(stops + 1)
+	db.write("after")
+	db.expect(0, "get pod db-0 -o jsonpath={.metadata.uid}", pod)
 }

@@ -10,8 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	hostdisks "github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/mounts"
-	"github.com/shepherd-project/shepherd/agent/volume/staging"
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/api/volume/replica"
 )
@@ -133,7 +134,7 @@ func allocate(path string, size int64, mode uint32) (err error) {
 		}
 	}
 	if more := size - max(st.Blocks*512, st.Size); more > 0 {
-		spare, err := staging.Spare(filepath.Dir(path))
+		spare, err := hostdisks.Spare(filepath.Dir(path), diskspace.Copy)
 		if err != nil {
 			return err
 		}

@@ -39,8 +39,20 @@ func hog(resource, path string) error {
 		return nil
 	case "disk":
 		return hogDisk(path)
+	case "200MiB": // in about four seconds
+		return writeSteadily(path, 200)
 	}
 	return fmt.Errorf("unknown resource %q", resource)
+}
+
+func writeSteadily(path string, mebibytes int) error {
+	f, err := os.Create(path)
+	block := bytes.Repeat([]byte{1}, 1<<20)
+	for i := 0; i < mebibytes && err == nil; i++ {
+		time.Sleep(20 * time.Millisecond)
+		_, err = f.Write(block)
+	}
+	return errors.Join(err, f.Close(), errors.New("the write has ended"))
 }
 
 // hogDisk fills the disk, and then overwrites its file again and again.

@@ -1,0 +1,81 @@
+package diskspace
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shepherd-project/shepherd/agent/host/tree"
+	"github.com/shepherd-project/shepherd/api/base/input"
+)
+
+// maxHolders is how many users a refusal names.
+const maxHolders = 3
+
+// Request asks for room before it is written.
+type Request struct {
+	Purpose Purpose
+	Size    tree.Usage
+	// Rest estimates the bytes that the same work will ask for later. Only pulled images go for work that cannot end.
+	Rest int64
+	// IsProbe asks only whether Size could fit. Nothing is erased for it.
+	IsProbe bool
+}
+
+// Refusal is the error for a request that does not fit, even without all kept data.
+type Refusal struct {
+	Scarce Resource
+	// Missing is what the request lacks without any erasure. Kept is what erasures could free.
+	Free, Missing, Kept int64
+	// Holders are the largest users, the largest first.
+	Holders []User
+}
+
+func (r *Refusal) Error() string {
+	amount := input.FormatSize
+	if r.Scarce == Inodes {
+		amount = func(n int64) string { return fmt.Sprint(n, " inodes") }
+	}
+	clauses := []string{fmt.Sprintf("the disk has %s free, which is %s too little", amount(r.Free), amount(r.Missing))}
+	if r.Kept > 0 {
+		clauses = append(clauses, "deleted volumes, deleted pods' logs and unused images have only "+amount(r.Kept))
+	}
+	for _, u := range r.Holders {
+		clauses = append(clauses, u.Name+" has "+amount(r.Scarce.Of(u.Used)))
+	}
+	return strings.Join(clauses, "; ")
+}
+
+// grant waits for no grace period of a volume, because the request would fail meanwhile.
+func (d *Disk) grant(r Request) Plan {
+	missing := Excess(r.Size, d.Spare(r.Purpose))
+	if missing == (tree.Usage{}) {
+		return Plan{}
+	}
+	need := Excess(missing, d.Erasing)
+	if need == (tree.Usage{}) {
+		return Plan{Wait: true}
+	}
+	whole := need.Add(tree.Usage{Bytes: r.Rest})
+	canEnd := covers(Reclaimable(d.Kept), whole)
+	chosen := choose(d.Kept, need, func(k Kept) bool { return k.Kind == PulledImage || (canEnd && k.yieldsToRequest()) })
+	switch {
+	case chosen == nil:
+		return Plan{Refusal: d.refuse(missing.Add(tree.Usage{Bytes: r.Rest}))}
+	case r.IsProbe:
+		return Plan{}
+	}
+	return Plan{Erase: chosen, Wait: true}
+}
+
+func (d *Disk) refuse(missing tree.Usage) *Refusal {
+	kept := Reclaimable(d.Kept).Add(d.Erasing)
+	r := Bytes
+	if missing.Bytes <= kept.Bytes {
+		r = Inodes
+	}
+	holders := slices.DeleteFunc(slices.Clone(d.Users), func(u User) bool { return r.Of(u.Used) < d.Levels(r).Notable() })
+	slices.SortStableFunc(holders, func(a, b User) int { return cmp.Compare(r.Of(b.Used), r.Of(a.Used)) })
+	return &Refusal{Scarce: r, Free: r.Of(d.Free), Missing: r.Of(missing), Kept: r.Of(kept), Holders: holders[:min(len(holders), maxHolders)]}
+}

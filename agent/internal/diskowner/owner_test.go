@@ -1,0 +1,321 @@
+package diskowner
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
+	"github.com/shepherd-project/shepherd/agent/host/tree"
+)
+
+var seeds = flag.Int("seeds", 30, "how many generated nodes TestGeneratedNodes runs")
+
+// A claim of 6 GiB is deleted on a disk of 16 that is 92% full.
+func TestDeletedClaimMakesRoom(t *testing.T) {
+	for name, use := range map[string]func(*testing.T, *testDisk){
+		"an hour passes": func(t *testing.T, d *testDisk) {
+			d.after(58 * time.Minute)
+			d.want(t, "", "")
+			d.after(2 * time.Minute)
+		},
+		"pulls": func(t *testing.T, d *testDisk) {
+			d.delete("newer", 3*gib, week)
+			var wg sync.WaitGroup
+			for range 3 {
+				wg.Go(func() {
+					if err := d.pull(t, 3*gib); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			wg.Wait()
+			if d.after(0); d.free < 3*gib {
+				t.Errorf("the pulls were granted with %d MiB free", d.free/mib)
+			}
+		},
+		"a fast write within a size": func(_ *testing.T, d *testDisk) {
+			d.add(testUser{name: "db", isClaim: true, allowed: 5 * gib, rate: 500 * mib, limit: 4 * gib})
+		},
+		"the same within a huge size": func(_ *testing.T, d *testDisk) {
+			d.add(testUser{name: "db", isClaim: true, allowed: 50 * gib, rate: 200 * mib, limit: 4 * gib})
+		},
+		"a slow write beyond a size": func(_ *testing.T, d *testDisk) {
+			d.add(testUser{name: "db", isClaim: true, allowed: gib, used: 2 * gib, rate: mib / 2, limit: 4 * gib})
+			d.after(30 * time.Minute)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onDisk(t, 16*gib, 1300*mib, func(t *testing.T, d *testDisk) {
+				d.after(time.Minute)
+				d.delete("large", 6*gib, week)
+				d.after(20 * time.Second)
+				use(t, d)
+				d.after(time.Minute)
+				d.want(t, "", "large")
+				d.wantLeastFree(t, 100*mib)
+			})
+		})
+	}
+}
+
+func TestWriterBeyondItsSizeLeavesSpace(t *testing.T) {
+	for _, rate := range []int64{10 * mib, 100 * mib, 1000 * mib, 2000 * mib} {
+		onDisk(t, 100*gib, 50*gib, func(t *testing.T, d *testDisk) {
+			d.delete("tiny", 4096, 0)
+			d.delete("mistake", 20*gib, 0)
+			d.add(testUser{name: "old", isClaim: true, allowed: gib, used: 20 * gib, rate: 1000})
+			d.add(testUser{name: "many files", isClaim: true, allowed: gib, used: gib, walk: 30 * time.Second})
+			d.add(testUser{name: "runaway", isClaim: true, allowed: gib, rate: rate})
+			d.after(time.Duration(50*gib/rate)*time.Second + 2*time.Minute)
+			d.want(t, "runaway", "")
+			if d.wantLeastFree(t, 2500*mib); d.free > 5*gib+rate || d.isClosed {
+				t.Errorf("%d MiB are free, and closed is %t; want about the reserve, and an open node", d.free/mib, d.isClosed)
+			}
+		})
+	}
+}
+
+func TestVolumeThatWasDeletedJustBeforeARunawayStays(t *testing.T) {
+	onDisk(t, gib, 500*mib, func(t *testing.T, d *testDisk) {
+		d.after(Interval - time.Second)
+		d.delete("mistake", 300*mib, 0)
+		d.after(2 * time.Second)
+		d.add(testUser{name: "runaway", isClaim: true, rate: 60 * mib})
+		d.after(time.Minute)
+		d.want(t, "runaway", "")
+	})
+}
+
+func TestTwoWritersLeaveSpace(t *testing.T) {
+	onDisk(t, 100*gib, 50*gib, func(t *testing.T, d *testDisk) {
+		d.add(testUser{name: "a", isClaim: true, rate: 100 * mib})
+		d.add(testUser{name: "b", isClaim: true, rate: 100 * mib})
+		d.after(5 * time.Minute)
+		d.want(t, "a b", "")
+		d.wantLeastFree(t, 2500*mib)
+	})
+}
+
+// A writer of 1,000 MiB a second takes this disk's reserve in 50 ms. Each case runs with all phases of the checks.
+func TestFastWriterLeavesSpaceOnASmallDisk(t *testing.T) {
+	for name, c := range map[string]struct {
+		free  int64
+		pause time.Duration
+	}{"an empty disk": {950, 0}, "in bursts": {850, 150 * time.Millisecond}, "little is left": {90, 0}} {
+		t.Run(name, func(t *testing.T) {
+			for start := time.Duration(0); start < 300*time.Millisecond; start += 7 * time.Millisecond {
+				onDisk(t, 1000*mib, c.free*mib, func(t *testing.T, d *testDisk) {
+					writer := d.add(testUser{name: "a", isClaim: true, burst: 120 * time.Millisecond, pause: c.pause})
+					d.after(start)
+					d.do(func() { writer.rate = 1000 * mib })
+					d.after(3 * time.Second)
+					d.want(t, "a", "")
+					d.wantLeastFree(t, 25*mib)
+				})
+			}
+		})
+	}
+}
+
+func TestOneLargeAllocationStopsNobody(t *testing.T) {
+	onDisk(t, 16*gib, 2*gib, func(t *testing.T, d *testDisk) {
+		db := d.add(testUser{name: "db", isClaim: true, allowed: 50 * gib})
+		d.after(time.Minute)
+		d.do(func() { db.used, d.free = 1500*mib, d.free-1500*mib })
+		d.after(time.Minute)
+		d.want(t, "", "")
+	})
+}
+
+func TestSlowDatabaseUsesALargeDisk(t *testing.T) {
+	onDisk(t, 4000*gib, 220*gib, func(t *testing.T, d *testDisk) {
+		d.add(testUser{name: "pod", used: gib})
+		d.add(testUser{name: "db", isClaim: true, allowed: 5000 * gib, used: 3000 * gib, rate: 20 * mib})
+		d.after(3 * time.Hour)
+		d.want(t, "", "")
+		d.after(10 * time.Minute)
+		d.want(t, "db", "")
+		d.wantLeastFree(t, 200*mib)
+	})
+}
+
+func TestLargeClaimIsNotBlamedForOtherFiles(t *testing.T) {
+	onDisk(t, 100*gib, 50*gib, func(t *testing.T, d *testDisk) {
+		d.add(testUser{name: "old", isClaim: true, allowed: gib, used: 20 * gib, rate: 10 * mib})
+		d.add(testUser{rate: 500 * mib})
+		d.after(5 * time.Minute)
+		if d.want(t, "", ""); d.free > 0 {
+			t.Errorf("%d MiB are free, want a full disk", d.free/mib)
+		}
+	})
+}
+
+func TestMonthsOfGrowthAreNotBlamedForACopy(t *testing.T) {
+	onDisk(t, 250*gib, 32*gib, func(t *testing.T, d *testDisk) {
+		db := d.add(testUser{name: "db", isClaim: true, allowed: gib, used: 20 * gib, rate: 50 * mib})
+		d.after(100 * time.Second) // for months
+		d.do(func() { db.rate = mib })
+		d.add(testUser{rate: 200 * mib, limit: 23 * gib})
+		d.after(10 * time.Minute)
+		d.want(t, "", "")
+	})
+}
+
+func TestRunawayOnATightDiskErasesNoOlderVolume(t *testing.T) {
+	onDisk(t, 250*gib, 32*gib, func(t *testing.T, d *testDisk) {
+		d.after(time.Minute)
+		d.delete("mistake", 20*gib, 0)
+		d.after(61 * time.Minute)
+		d.add(testUser{name: "runaway", isClaim: true, rate: 500 * mib})
+		d.after(5 * time.Minute)
+		d.want(t, "runaway", "")
+	})
+}
+
+func TestStagedFilesCostNoDataAndNoPod(t *testing.T) {
+	onDisk(t, 16*gib, 4*gib, func(t *testing.T, d *testDisk) {
+		d.delete("mistake", 2*gib, 0)
+		d.do(func() { d.free, d.isStaging = 2*gib, true })
+		d.after(5 * time.Minute)
+		d.add(testUser{name: "pod", rate: 10 * mib, limit: 1400 * mib})
+		d.after(150 * time.Second)
+		d.do(func() { d.free, d.isStaging = d.free+2*gib, false })
+		d.after(5 * time.Minute)
+		d.want(t, "", "")
+	})
+}
+
+func TestHoldEndsWithItsCause(t *testing.T) {
+	for name, remedy := range map[string]func(*testDisk, *testUser){
+		"the claim is within its size": func(d *testDisk, u *testUser) { d.do(func() { u.allowed = 99 * gib }) },
+		"the disk has room":            func(d *testDisk, _ *testUser) { d.do(func() { d.free += 5 * gib }) },
+		"a volume is deleted for it":   func(d *testDisk, _ *testUser) { d.delete("other", 10*gib, 0) },
+	} {
+		onDisk(t, 100*gib, 50*gib, func(t *testing.T, d *testDisk) {
+			writer := d.add(testUser{name: "a", isClaim: true, rate: 100 * mib})
+			d.after(10 * time.Minute)
+			d.do(func() { d.free, writer.rate = d.free+gib, 0 })
+			if d.after(time.Minute); !writer.isStopped {
+				t.Fatalf("%s: the hold has ended for a little room", name)
+			}
+			remedy(d, writer)
+			if d.after(time.Minute); writer.isStopped {
+				t.Errorf("%s: the claim is still held", name)
+			}
+		})
+	}
+}
+
+func TestFailedErasureWarnsOnce(t *testing.T) {
+	onDisk(t, gib, 2*mib, func(t *testing.T, d *testDisk) {
+		d.do(func() { d.refusal = errors.New("no server responds") })
+		d.delete("large", 500*mib, 0)
+		d.after(3 * time.Minute)
+		if err := d.pull(t, mib); !disks.IsRefusal(err) {
+			t.Errorf("a pull got %v, want a refusal", err)
+		}
+		d.do(func() { d.refusal = nil })
+		d.after(time.Minute)
+		if d.want(t, "", "large"); strings.Count(d.log.String(), "no server responds") != 1 {
+			t.Errorf("want one warning, got:\n%s", &d.log)
+		}
+	})
+}
+
+func TestWriterStopsIfNoErasureSucceeds(t *testing.T) {
+	onDisk(t, 16*gib, 8*gib, func(t *testing.T, d *testDisk) {
+		d.do(func() { d.refusal = errors.New("no server responds") })
+		d.delete("large", 6*gib, 0)
+		d.add(testUser{name: "db", isClaim: true, allowed: 10 * gib, rate: 100 * mib})
+		d.after(2 * time.Minute)
+		d.want(t, "db", "")
+		d.wantLeastFree(t, 64*mib)
+	})
+}
+
+func TestPodStartTakesKeptData(t *testing.T) {
+	for free, erased := range map[int64]string{0: "small", 10 * mib: ""} {
+		onDisk(t, 16*gib, free, func(t *testing.T, d *testDisk) {
+			d.delete("small", 8*mib, week)
+			d.MakeRoomForPod(t.Context())
+			d.after(0)
+			d.want(t, "", erased)
+		})
+	}
+}
+
+func TestRefusalNamesWhoHasTheSpace(t *testing.T) {
+	onDisk(t, 16*gib, 8*gib, func(t *testing.T, d *testDisk) {
+		d.add(testUser{name: "claim shop/data", isClaim: true, used: 6 * gib})
+		d.delete("small", gib, 0)
+		if err := d.pull(t, 10*gib); !disks.IsRefusal(err) || !strings.Contains(err.Error(), "claim shop/data has 6.0 GiB") {
+			t.Errorf("got %v", err)
+		}
+		d.want(t, "", "")
+	})
+}
+
+// TestGeneratedNodes runs a writer without end among bystanders, deletions and pulls, on disks of 1 GiB to 4 TB.
+func TestGeneratedNodes(t *testing.T) {
+	for seed := range *seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			r := rand.New(rand.NewPCG(uint64(seed), 0))
+			between := func(least, most int64) int64 {
+				return int64(float64(least) * math.Pow(float64(most)/float64(least), r.Float64()))
+			}
+			total := between(gib, 4e12)
+			levels := diskspace.Space{Total: tree.Usage{Bytes: total}}.Levels(diskspace.Bytes)
+			onDisk(t, total, between(total/5, total/2), func(t *testing.T, d *testDisk) {
+				var kept int64
+				for i := range r.IntN(4) {
+					size := between(4096, total/10)
+					d.delete(fmt.Sprint("kept-", i), size, time.Duration(between(1, int64(week))))
+					kept += size
+				}
+				for i := range r.IntN(6) {
+					d.add(testUser{
+						name: fmt.Sprint("bystander-", i), isClaim: r.IntN(2) == 0, allowed: between(mib, total), used: between(mib, total/8),
+						rate: r.Int64N(2000), walk: time.Duration(between(1, int64(10*time.Second))),
+					})
+				}
+				d.after(time.Minute)
+
+				// It would fill the disk in 15 minutes at most.
+				runaway := testUser{name: "runaway", isClaim: r.IntN(3) > 0, allowed: r.Int64N(2) * 3 * total}
+				runaway.rate = between(total/1800, min(total/4, 3*gib))
+				if r.IntN(3) == 0 {
+					runaway.rate, runaway.burst, runaway.pause = min(2*runaway.rate, 3*gib), time.Second, time.Duration(between(1e6, 3e8))
+				}
+				t.Logf("%+v on a disk of %d MiB", runaway, total/mib)
+				writer := d.add(runaway)
+				for i := 0; i < 60 && writer.stops == 0; i++ {
+					d.after(time.Minute)
+				}
+				d.after(2 * time.Minute)
+				d.want(t, "runaway", "")
+				if d.wantLeastFree(t, levels.Floor/4); d.isClosed {
+					t.Fatal("the node is closed")
+				}
+
+				size := between(mib, total)
+				fits := size+levels.Low <= d.free+kept
+				err := d.pull(t, size)
+				d.after(0)
+				switch {
+				case fits != (err == nil):
+					t.Errorf("a pull of %d MiB with %d free and %d kept: %v", size/mib, d.free/mib, kept/mib, err)
+				case !fits:
+					d.want(t, "runaway", "")
+				}
+			})
+		})
+	}
+}
