@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/volume/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/cluster/health/findings"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
@@ -26,14 +28,21 @@ import (
 type sender struct {
 	user    string
 	deletes bool
+	// node is set for an agent. needsSpace says that it deletes a volume for its space.
+	node       string
+	needsSpace bool
 }
 
 type senderKey struct{}
 
-// WithUser lets NoteChanges name the sender of a request, unless that is an agent.
+// WithUser lets NoteChanges name the sender of a request. An agent is no user.
 func WithUser(ctx context.Context, req *wire.Request) context.Context {
-	if req.Node != "" {
+	if req.Node != "" && req.Method != http.MethodDelete {
 		return ctx
+	}
+	if req.Node != "" {
+		query, _ := url.ParseQuery(req.RawQuery) // the API refuses a malformed one
+		return context.WithValue(ctx, senderKey{}, sender{node: req.Node, needsSpace: query.Has(deletedvolume.ParamForSpace)})
 	}
 	return context.WithValue(ctx, senderKey{}, sender{user: req.User, deletes: req.Method == http.MethodDelete})
 }
@@ -68,7 +77,7 @@ func (r *Recorder) NoteChanges(ctx context.Context, cmd fsm.Command) (_ fsm.Comm
 // isNoted keeps most writes from any further work.
 func isNoted(key fsm.Key, from sender) bool {
 	switch {
-	case key.Resource == "namespaces", isOfGrant(key):
+	case key.Resource == "namespaces", key.Resource == "persistentvolumes", isOfGrant(key):
 		return true
 	case from.deletes:
 		return deletedKinds[key.Resource] != ""
@@ -86,6 +95,8 @@ func (c change) entry() (key fsm.Key, data []byte, err error) {
 		note, err = c.accessNote()
 	case c.deletes:
 		note, err = c.deletionNote()
+	case c.op.Key.Resource == "persistentvolumes":
+		note, err = c.erasureNote()
 	default:
 		return c.author()
 	}

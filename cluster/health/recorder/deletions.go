@@ -5,10 +5,14 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/volume/deletedvolume"
 	"github.com/shepherd-project/shepherd/api/wire/operation"
+	"github.com/shepherd-project/shepherd/cluster/health/findings"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
 	"github.com/shepherd-project/shepherd/fsm"
 )
@@ -43,6 +47,31 @@ func (c change) deletionNote() (*history.Event, error) {
 	e := c.blankNote(history.Deletion, key.Namespace+"."+c.op.UID, path.Join(deletedKinds[key.Resource], key.Namespace, key.Name))
 	e.Resource, e.Namespace, e.Name = key.Resource, key.Namespace, key.Name
 	e.Message = "it was deleted"
+	return &e, nil
+}
+
+// erasureNote records that a deleted claim's volume goes before its time, and without a user's request. It is a note
+// about the claim, so that the claim's namespace sees it.
+func (c change) erasureNote() (*history.Event, error) {
+	isEmptyVolume := c.node != "" && !c.needsSpace
+	if c.user != "" || isEmptyVolume || !c.beginsDeletion() {
+		return nil, nil
+	}
+	v, err := decodeAs[*corev1.PersistentVolume](c.view.Get(c.op.Key))
+	if err != nil || !deletedvolume.Is(v) {
+		return nil, err
+	}
+	// The controller's clock may be a little ahead.
+	if c.node == "" && c.now.Sub(deletedvolume.Since(v)) > deletedvolume.Retention-time.Minute {
+		return nil, nil
+	}
+	claim := v.Spec.ClaimRef
+	e := c.blankNote(history.Deletion, claim.Namespace+"."+c.op.UID, path.Join("pvc", claim.Namespace, claim.Name))
+	e.Resource, e.Namespace, e.Name, e.Status = "persistentvolumeclaims", claim.Namespace, claim.Name, findings.Warning
+	e.Message = "its kept volume " + v.Name + " was given up before its time"
+	if c.node != "" {
+		e.Message = "its kept volume " + v.Name + " was erased early, because the disk of node " + c.node + " needed the space"
+	}
 	return &e, nil
 }
 
