@@ -12,7 +12,7 @@ import (
 // TestLostNodeOfAnEarlierRelease reads a release's awaited clients and epochs.
 // cluster/backup/testdata/README.md describes the data.
 func TestLostNodeOfAnEarlierRelease(t *testing.T) {
-	for _, commit := range []string{"61c4a640", "73b41a87"} {
+	for _, commit := range []string{"61c4a640", "73b41a87", "42360354"} {
 		fixtures := "../../cluster/backup/testdata/" + commit
 		text, err := os.ReadFile(fixtures + "/lost-node.json")
 		if err != nil {

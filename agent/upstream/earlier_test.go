@@ -11,7 +11,7 @@ import (
 // cluster/backup/testdata/README.md describes the data.
 func TestServerListOfAnEarlierRelease(t *testing.T) {
 	const file = "node/agent/upstream.json"
-	for commit, vip := range map[string]string{"61c4a640": "", "73b41a87": "10.99.0.50:19876"} {
+	for commit, vip := range map[string]string{"61c4a640": "", "73b41a87": "10.99.0.50:19876", "42360354": "10.99.0.50:19876"} {
 		root := t.TempDir()
 		archive := "../../cluster/backup/testdata/" + commit + "/agent-directory.tar.gz"
 		if out, err := exec.Command("tar", "-xzf", archive, "-C", root, file).CombinedOutput(); err != nil {

@@ -24,7 +24,7 @@ func TestMovesOfAnEarlierRelease(t *testing.T) {
 		"v-returned-0 from other to node: Done, original true, marked true",
 		"v-waiting-0 from node to other: Copying, original false, marked false",
 	}
-	for _, commit := range []string{"9d53dcef", "61c4a640", "73b41a87"} {
+	for _, commit := range []string{"9d53dcef", "61c4a640", "73b41a87", "42360354"} {
 		fixtures, root := "../../cluster/backup/testdata/"+commit, t.TempDir()
 		for _, archive := range []string{"/agent-directory.tar.gz", "/other-directory.tar.gz"} {
 			unpack := exec.Command("tar", "-xzf", fixtures+archive, "-C", root, "--wildcards", "*/local-volumes/*")
@@ -68,7 +68,7 @@ func earlierLabels(t *testing.T, commit string) (labels []volumemove.Directory) 
 
 // TestLabelsOfAnEarlierRelease reads which claim each moved directory has served, and where that claim has gone.
 func TestLabelsOfAnEarlierRelease(t *testing.T) {
-	for _, commit := range []string{"61c4a640", "73b41a87"} {
+	for _, commit := range []string{"61c4a640", "73b41a87", "42360354"} {
 		var got []string
 		for _, label := range earlierLabels(t, commit) {
 			if label.Left != nil {
@@ -85,8 +85,24 @@ func TestLabelsOfAnEarlierRelease(t *testing.T) {
 
 // TestOriginsOfAnEarlierRelease reads how a directory has got its data, and when pods have used it.
 func TestOriginsOfAnEarlierRelease(t *testing.T) {
-	var got []string
-	for _, label := range earlierLabels(t, "73b41a87") {
+	for commit, want := range map[string][]string{
+		"73b41a87": {
+			"shop/filled has the state of 14:11:20, from the backup 9924321f",
+			"shop/v-returned-0 has the state of 14:12:58, after node, after other, used until 14:14:00",
+		},
+		"42360354": {
+			"shop/filled has the state of 14:12:14, from the backup 7e3c338f",
+			"shop/v-returned-0 has the state of 14:14:11, after node, after other, used until 14:15:21",
+		},
+	} {
+		if got := describeOrigins(earlierLabels(t, commit)); !slices.Equal(got, want) {
+			t.Errorf("the labels of %s say\n%q\nwant\n%q", commit, got, want)
+		}
+	}
+}
+
+func describeOrigins(labels []volumemove.Directory) (got []string) {
+	for _, label := range labels {
 		if label.Origin.Filled.IsZero() {
 			continue
 		}
@@ -103,13 +119,7 @@ func TestOriginsOfAnEarlierRelease(t *testing.T) {
 		got = append(got, line)
 	}
 	slices.Sort(got)
-	want := []string{
-		"shop/filled has the state of 14:11:20, from the backup 9924321f",
-		"shop/v-returned-0 has the state of 14:12:58, after node, after other, used until 14:14:00",
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("the labels say\n%q\nwant\n%q", got, want)
-	}
+	return got
 }
 
 // describeSource also requires that a mark agrees with the move's record.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/images"
@@ -97,6 +98,25 @@ func TestTargetOfAnEarlierBuild(t *testing.T) {
 			"shop/data at 240: 11 bytes, group of 2, dump false",
 			"shop/wal at 240: 10 bytes, group of 2, dump false",
 		},
+		"42360354": {
+			"shop/sealed at 1068: 13 bytes, group of 1, dump false",
+			"shop/filled at 1053: 11 bytes, group of 1, dump false",
+			"shop/dumped at 557: 7 bytes, group of 1, dump true",
+			"shop/data at 552: 12 bytes, group of 2, dump false",
+			"shop/wal at 552: 11 bytes, group of 2, dump false",
+			"shop/v-waiting-0 at 548: 18 bytes, group of 1, dump false",
+			"shop/v-returned-0 at 538: 19 bytes, group of 1, dump false",
+			"shop/v-member-0 at 531: 17 bytes, group of 2, dump false, cut 452b2c86544f",
+			"shop/v-member-1 at 531: 17 bytes, group of 1, dump false, cut 452b2c86544f",
+			"shop/v-member-2 at 531: 17 bytes, group of 2, dump false, cut 452b2c86544f",
+			"shop/v-kept-0 at 526: 15 bytes, group of 1, dump false",
+			"shop/v-erased-0 at 522: 17 bytes, group of 1, dump false",
+			"shop/reused at 514: 14 bytes, group of 1, dump false",
+			"shop/reused at 267: 13 bytes, group of 1, dump false",
+			"shop/dumped at 263: 7 bytes, group of 1, dump true",
+			"shop/data at 243: 11 bytes, group of 2, dump false",
+			"shop/wal at 243: 10 bytes, group of 2, dump false",
+		},
 	} {
 		t.Run(commit, func(t *testing.T) { checkTarget(t, commit, want) })
 	}
@@ -139,7 +159,17 @@ func checkTarget(t *testing.T, commit string, want []string) {
 	}
 
 	list := images.Keeper{Cluster: catalog[0].Cluster, Store: target, Passphrase: passphrase}.List(t.Context())
-	if len(list.Problems) > 0 || len(list.Images) != 1 || list.Images[0].Name != "127.0.0.1:1/idle:1" {
+	wantNames := []string{"127.0.0.1:1/idle:1"}
+	if commit == "42360354" {
+		wantNames = append(wantNames, "cluster.local/shop/idle")
+	}
+	var names []string
+	for _, image := range list.Images {
+		name, _, _ := strings.Cut(image.Name, "@") // a namespace's image is saved under its digest
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	if len(list.Problems) > 0 || !slices.Equal(names, wantNames) {
 		t.Errorf("the images are %+v", list)
 	}
 }

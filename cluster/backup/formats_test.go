@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
@@ -48,6 +49,7 @@ func eachBuild(t *testing.T, test func(*testing.T, build)) {
 		"9d53dcef": {"testdata/9d53dcef", time.Date(2027, 1, 3, 18, 20, 0, 0, time.UTC)},
 		"61c4a640": {"testdata/61c4a640", time.Date(2027, 1, 4, 20, 50, 0, 0, time.UTC)},
 		"73b41a87": {"testdata/73b41a87", time.Date(2027, 1, 5, 14, 20, 0, 0, time.UTC)},
+		"42360354": {"testdata/42360354", time.Date(2027, 1, 9, 14, 20, 0, 0, time.UTC)},
 	} {
 		t.Run(commit, func(t *testing.T) { test(t, b) })
 	}
@@ -122,25 +124,7 @@ func checkDataDirectory(t *testing.T, from build) {
 		if h.Name() != "one" || !h.HasLog() || !h.CA.CanIssue() || h.Keys.Keys().Len() != 1 || h.Server.Leaf() == nil || h.Admin.Leaf() == nil {
 			t.Errorf("server %q, %d keys", h.Name(), h.Keys.Keys().Len())
 		}
-		network := simnet.New(1)
-		cfg := consensus.DefaultConfig()
-		cfg.ID, cfg.Name, cfg.Address, cfg.DataDir = h.ID(), h.Name(), h.Address(), dir
-		cfg.Store, cfg.Keys = fsm.New(fsm.DefaultConfig()), h.Keys
-		cfg.Transport = consensus.NewTransport(network.RaftLayer(h.ID(), h.Address()), cfg.Timing.Transport, hclog.NewNullLogger())
-		cfg.LinkListener = network.Listen("link", h.Address())
-		cfg.DialLink = func(ctx context.Context, to string) (net.Conn, error) {
-			return network.Dial(ctx, "link", h.Address(), to)
-		}
-		cfg.Handler = func(context.Context, *wire.Request) *wire.Response { return &wire.Response{Status: 404} }
-		n, err := consensus.New(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Shutdown(context.Background())
-		if err := n.ReadIndex(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		view := cfg.Store.View()
+		view := replay(t, h, dir)
 		checkSecret(t, view, "before", "written-before-the-snapshot")
 		checkSecret(t, view, "after", "written-after-the-snapshot")
 		pods := 0
@@ -166,6 +150,72 @@ func checkDataDirectory(t *testing.T, from build) {
 			}
 		}
 	})
+}
+
+// replay runs a lone server on its directory, and returns the state that it then has.
+func replay(t *testing.T, h *join.Home, dir string) *fsm.View {
+	network := simnet.New(1)
+	cfg := consensus.DefaultConfig()
+	cfg.ID, cfg.Name, cfg.Address, cfg.DataDir = h.ID(), h.Name(), h.Address(), dir
+	cfg.Store, cfg.Keys = fsm.New(fsm.DefaultConfig()), h.Keys
+	cfg.Transport = consensus.NewTransport(network.RaftLayer(h.ID(), h.Address()), cfg.Timing.Transport, hclog.NewNullLogger())
+	cfg.LinkListener = network.Listen("link", h.Address())
+	cfg.DialLink = func(ctx context.Context, to string) (net.Conn, error) {
+		return network.Dial(ctx, "link", h.Address(), to)
+	}
+	cfg.Handler = func(context.Context, *wire.Request) *wire.Response { return &wire.Response{Status: 404} }
+	n, err := consensus.New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Shutdown(context.Background())
+	if err := n.ReadIndex(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return cfg.Store.View()
+}
+
+// TestCrashedDirectoryOfAnEarlierBuild starts a server that was killed after it had replaced its CA.
+// Its entries are in the journal alone.
+func TestCrashedDirectoryOfAnEarlierBuild(t *testing.T) {
+	dir := filepath.Join(unpackFixture(t, "testdata/42360354/crashed-directory.tar.gz"), "crashed")
+	synctest.Test(t, func(t *testing.T) {
+		h, err := join.OpenHome(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer h.Close()
+		if h.CA.Replacements() != 1 || !h.CA.CanIssue() || !h.CA.IsIssuerOf(h.Server.Leaf()) {
+			t.Errorf("the CA was replaced %d times, and the server has a certificate of %s", h.CA.Replacements(), h.Server.Leaf().Issuer)
+		}
+		view := replay(t, h, dir)
+		checkSecret(t, view, "before", "written-under-the-first-ca")
+		checkSecret(t, view, "after", "written-before-the-crash")
+	})
+}
+
+// TestPeriodsAndImportsOfAnEarlierBuild reads the records that lie beside the API's objects.
+func TestPeriodsAndImportsOfAnEarlierBuild(t *testing.T) {
+	b, err := Open("testdata/42360354/saved.backup", []byte("the passphrase of 42360354"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	view := b.Store.View()
+	p, err := readPolicy(view)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := p.keep.String(); got != "28,14d,8w" || !p.passphraseSaved(view) {
+		t.Errorf("the schedule keeps %s, and its passphrase is saved: %t", got, p.passphraseSaved(view))
+	}
+	stored := view.Get(fsm.Key{Resource: imported.Resource, Name: "shop"})
+	if stored == nil {
+		t.Fatal("the namespace has no imported images")
+	}
+	catalog, err := imported.DecodeCatalog(stored.Data)
+	if _, found := catalog.Find(imported.ParseName("cluster.local/shop/idle:1")); !found || err != nil {
+		t.Errorf("the namespace has the images %+v: %v", catalog, err)
+	}
 }
 
 // TestSnapshotOfAnEarlierBuild reads the snapshot alone.

@@ -14,7 +14,7 @@ import (
 // TestKeptNamesOfAnEarlierRelease resolves the members that a release has withdrawn from a lost node.
 // cluster/backup/testdata/README.md describes the data.
 func TestKeptNamesOfAnEarlierRelease(t *testing.T) {
-	for _, commit := range []string{"61c4a640", "73b41a87"} {
+	for _, commit := range []string{"61c4a640", "73b41a87", "42360354"} {
 		text, err := os.ReadFile("../../../cluster/backup/testdata/" + commit + "/lost-slices.json")
 		if err != nil {
 			t.Fatal(err)

@@ -23,7 +23,7 @@ func withEarlierFiles(t *testing.T, state string, stop func(*world), file func(*
 			w.saveFixture(filepath.Join(*recordInto, state), file)
 		})
 	}
-	for _, release := range []string{"d52e2aa6", "64c1f127", "9d53dcef", "61c4a640", "73b41a87"} {
+	for _, release := range []string{"d52e2aa6", "64c1f127", "9d53dcef", "61c4a640", "73b41a87", "42360354"} {
 		t.Run(release, func(t *testing.T) {
 			withVolume(t, func(t *testing.T, w *world) {
 				stop(w)

@@ -20,7 +20,7 @@ func TestVolumesOfAnEarlierRelease(t *testing.T) {
 	// The verdicts are for the directory itself, and for a copy of it without the stamp.
 	inUse, ended := [2]Verdict{Recorded, Outdated}, [2]Verdict{Recorded, Copied}
 	want := map[string][2]Verdict{"data": inUse, "wal": inUse, "dumped": inUse, "reused": inUse, "sealed": ended}
-	for _, commit := range []string{"64c1f127", "9d53dcef", "61c4a640", "73b41a87"} {
+	for _, commit := range []string{"64c1f127", "9d53dcef", "61c4a640", "73b41a87", "42360354"} {
 		fixtures := "../../../cluster/backup/testdata/" + commit
 		directories := archivedVolumes(t, fixtures+"/agent-directory.tar.gz")
 		got := map[string][2]Verdict{}
@@ -30,6 +30,9 @@ func TestVolumesOfAnEarlierRelease(t *testing.T) {
 			}
 			if v.Spec.ClaimRef.Name == "filled" {
 				continue // the fixture of a restored volume's label, which no pod has used
+			}
+			if v.Status.Phase == corev1.VolumeReleased {
+				continue // the fixture of a deleted claim's volume, whose name another claim has
 			}
 			header := directories[v.Name]
 			record := mustParse(t, v.Annotations["shepherd.io/volume-directory"])

@@ -12,7 +12,7 @@ import (
 // TestProgressOfAnEarlierRelease reads how far a release's stuck rollout has come.
 // cluster/backup/testdata/README.md describes the data.
 func TestProgressOfAnEarlierRelease(t *testing.T) {
-	for _, commit := range []string{"61c4a640", "73b41a87"} {
+	for _, commit := range []string{"61c4a640", "73b41a87", "42360354"} {
 		text, err := os.ReadFile("../../../cluster/backup/testdata/" + commit + "/stuck-replicasets.json")
 		if err != nil {
 			t.Fatal(err)

@@ -38,6 +38,7 @@ func TestMachineOfAnEarlierRelease(t *testing.T) {
 		"9d53dcef": "2027-01-03T18:11:40Z",
 		"61c4a640": "2027-01-04T20:42:36Z",
 		"73b41a87": "2027-01-05T14:10:30Z",
+		"42360354": "2027-01-09T14:11:30Z",
 	} {
 		t.Run(commit, func(t *testing.T) { startEarlierMachine(t, commit, betweenBackups) })
 	}
