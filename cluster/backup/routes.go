@@ -33,8 +33,7 @@ const (
 	PathFile = Path + "/file"
 )
 
-// pathPeriods forwards a Change with periods. A leader of v0.10.0 refuses it, while at PathSchedule it would
-// store the count alone.
+// pathPeriods is where a server of v0.11.0 forwards a Change with periods. It means the same as PathSchedule.
 const pathPeriods = PathSchedule + "/periods"
 
 // QueryDeleted in a request for PathReport names a namespace, for Report.Deleted.

@@ -199,9 +199,6 @@ func (s *Service) change(ctx context.Context, c Change) (ScheduleInfo, error) {
 		return ScheduleInfo{}, err
 	}
 	req := &wire.Request{Method: http.MethodPost, Path: PathSchedule, Body: body}
-	if c.hasPeriods() {
-		req.Path = pathPeriods
-	}
 	res, err := s.cfg.Node.Forward(ctx, req)
 	switch {
 	case err != nil:
@@ -210,8 +207,6 @@ func (s *Service) change(ctx context.Context, c Change) (ScheduleInfo, error) {
 		var refusal wire.Error
 		err := json.Unmarshal(res.Body, &refusal)
 		return ScheduleInfo{}, errors.Join(fmt.Errorf("%w: %s", errRefused, refusal.Message), err)
-	case res.Status == http.StatusNotFound && c.hasPeriods():
-		return ScheduleInfo{}, fmt.Errorf("%w: the leader runs an earlier release, which keeps no days or weeks: finish the upgrade", errRefused)
 	case res.Status != http.StatusOK:
 		return ScheduleInfo{}, fmt.Errorf("%w: the leader responded with status %d", errRefused, res.Status)
 	}

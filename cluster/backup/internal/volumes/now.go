@@ -17,9 +17,6 @@ func (s *Service) serveNow(w http.ResponseWriter, r *http.Request) error {
 	if err := s.forward(r.Context(), volumebackup.PathNow, "", req, &requested); err != nil {
 		return err
 	}
-	if requested.UID == "" { // v0.10.0 takes an unknown path for that of the status
-		return refusef("the leader is too old to save one claim: finish the upgrade, or run `sheepctl backup now` without a claim")
-	}
 	respond(w, http.StatusOK, requested)
 	return nil
 }
