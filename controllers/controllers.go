@@ -73,7 +73,7 @@ func controllers(t *leaderTerm) []plan.Controller {
 		networkpolicy.Controller(c),
 		loadbalancer.Controller(c, t.Servers, t.gatherAges),
 		ingress.Controller(c),
-		issuer.Controller(c, t.clusterCAs),
+		issuer.Controller(c, t.clusterCAs, t.ReplacedCA),
 		nodefailure.Controller(c, t.Probes, t.agentResponds),
 		nodefailure.SilenceController(c, t.Probes, t.Agents, t.gatherAges),
 		nodelifecycle.Controller(c, t.gatherAges),

@@ -57,6 +57,8 @@ type Deps struct {
 	RootCA func() string
 	// ClientCA is RootCA for verifying the API's clients. It may be nil.
 	ClientCA func() string
+	// ReplacedCA identifies the last replacement of the cluster's CA, if that is complete, and is otherwise empty. It may be nil.
+	ReplacedCA func(*fsm.View) string
 	// Aggregator may be nil.
 	Aggregator Aggregator
 	// FrontProxyCA returns the CA certificates, in PEM, with which extension API servers verify the API

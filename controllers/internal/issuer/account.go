@@ -10,14 +10,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/ingress"
+	"github.com/shepherd-project/shepherd/api/wire/acmeaccount"
 	"github.com/shepherd-project/shepherd/controllers/internal/issuer/internal/task"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
 
 const (
-	accountPrefix = "acme-account-"
-	accountKeyKey = "key.pem"
+	accountPrefix = acmeaccount.Prefix
+	accountKeyKey = acmeaccount.Key
 	// maxUnauthorized is how often in a row the CA must refuse a key that it has known, before that is replaced.
 	maxUnauthorized = 3
 )
@@ -46,6 +47,9 @@ type accountState struct {
 	// Known says that the CA has once accepted the key. Replaced is the one before it.
 	Known    bool   `json:"known,omitempty"`
 	Replaced []byte `json:"replaced,omitempty"`
+	// ClusterCA is the last replacement of the cluster's CA before the key was drawn. Next is the key of a rollover.
+	ClusterCA string `json:"clusterCA,omitempty"`
+	Next      []byte `json:"next,omitempty"`
 	// Orders are those of the last orderWindow, oldest first.
 	Orders []placedOrder `json:"orders,omitempty"`
 }
@@ -55,14 +59,18 @@ type placedOrder struct {
 	Namespace string    `json:"namespace"`
 }
 
+func accountName(s settings, ca string) string {
+	if ca == "" {
+		return accountPrefix + digest(s.directory)
+	}
+	return accountPrefix + digest(s.directory, ca) // its contact may differ from that of another entry for the same directory
+}
+
 // planAccount stores a key, and then registers it. The CA knows an account by its key, so a
 // repeated registration makes no second one.
 func (p *pass) planAccount(ca string) *account {
 	s := p.settings(ca)
-	a := &account{pass: p, name: accountPrefix + digest(s.directory), problem: s.problem}
-	if ca != "" { // its contact may differ from that of another entry for the same directory
-		a.name = accountPrefix + digest(s.directory, ca)
-	}
+	a := &account{pass: p, name: accountName(s, ca), problem: s.problem}
 	if a.problem != (problem{}) {
 		return a
 	}
@@ -79,9 +87,13 @@ func (p *pass) planAccount(ca string) *account {
 		if result, done := p.run(a.name, fmt.Sprint("key", a.Step), system, func() task.Task { return task.Task{Kind: task.NewKey} }); done && result.Err != nil {
 			a.problem = problem{reasonFailed, result.Err.Error()}
 		} else if done {
-			a.Key = result.Key
+			a.Key, a.ClusterCA = result.Key, p.lastReplacement()
 			a.put(c)
 		}
+		return a
+	}
+	if a.needsRollover(p.lastReplacement()) {
+		a.planRollover(c)
 		return a
 	}
 	tried := digest(s.email, string(s.trust), string(a.Key))
@@ -103,7 +115,7 @@ func (a *account) register(c *plan.Change, tried string) {
 		a.Failures = 0
 	}
 	failures := a.Failures
-	a.accountState = accountState{Step: a.Step + 1, Tried: tried, Orders: a.Orders, Known: a.Known || a.Location != "", Replaced: a.Replaced}
+	a.accountState = accountState{Step: a.Step + 1, Tried: tried, Orders: a.Orders, Known: a.Known || a.Location != "", Replaced: a.Replaced, ClusterCA: a.ClusterCA}
 	switch {
 	case result.Err == nil:
 		a.Location = result.URL

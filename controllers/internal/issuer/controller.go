@@ -39,12 +39,13 @@ import (
 const system = metav1.NamespaceSystem
 
 // Controller returns the controller. clusterCAs returns the cluster's own CA certificates, in PEM.
-func Controller(c *config.Config, clusterCAs func() string) plan.Controller {
-	return newController(c, clusterCAs, task.Runner{}.Run)
+// replacedCA identifies their last complete replacement, and may be nil.
+func Controller(c *config.Config, clusterCAs func() string, replacedCA func(*fsm.View) string) plan.Controller {
+	return newController(c, &term{clusterCAs: clusterCAs, replacedCA: replacedCA}, task.Runner{}.Run)
 }
 
-func newController(c *config.Config, clusterCAs func() string, run func(context.Context, task.Task) task.Result) plan.Controller {
-	pool, t := task.NewPool(run), &term{clusterCAs: clusterCAs}
+func newController(c *config.Config, t *term, run func(context.Context, task.Task) task.Result) plan.Controller {
+	pool := task.NewPool(run)
 	return plan.Controller{
 		Name:   "issuer",
 		Period: c.NamespacePeriod,
@@ -76,6 +77,7 @@ func newController(c *config.Config, clusterCAs func() string, run func(context.
 // term is the controller's state. Nothing in it is needed for safety.
 type term struct {
 	clusterCAs func() string
+	replacedCA func(*fsm.View) string
 	// mark tells this leader's records in the phase place from those of earlier ones.
 	mark    string
 	records parseCache[record]

@@ -1,6 +1,7 @@
 package issuer
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -8,6 +9,7 @@ import (
 	"errors"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,6 +31,7 @@ type cluster struct {
 	*plantest.Cluster
 	run        func(context.Context, task.Task) task.Result
 	clusterCAs string
+	replacedCA atomic.Pointer[string]
 	// proposing, if set, is called before and after each command.
 	proposing func()
 	wake      chan struct{}
@@ -96,7 +99,8 @@ func (c *cluster) lead(ctx context.Context) {
 		}
 		return c.Propose(ctx, cmd)
 	}
-	r := runner.New(env, newController(env.Config, func() string { return c.clusterCAs }, c.run))
+	t := &term{clusterCAs: func() string { return c.clusterCAs }, replacedCA: func(*fsm.View) string { return *cmp.Or(c.replacedCA.Load(), new("")) }}
+	r := runner.New(env, newController(env.Config, t, c.run))
 	var background sync.WaitGroup
 	defer background.Wait()
 	background.Go(func() { r.Background(ctx, c.kick) })

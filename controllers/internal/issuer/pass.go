@@ -79,6 +79,7 @@ func (t *term) plan(w *plan.World, states map[string]task.State) *pass {
 		delete(records, r.recordName())
 	}
 	p.Begin(plan.Everything)
+	p.planRollovers()
 	for _, name := range slices.Sorted(maps.Keys(records)) {
 		p.planUnused(records[name])
 	}

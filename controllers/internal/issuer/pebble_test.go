@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"crypto"
+	"crypto/ecdsa"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -30,11 +32,13 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/client-go/util/cert"
 	"k8s.io/client-go/util/keyutil"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/issuer/internal/task"
+	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
@@ -251,6 +255,27 @@ func TestPebble(t *testing.T) {
 	run("renewal information", testRenewalInformation)
 	run("contact", testContact)
 	run("deactivated account", testDeactivatedAccount)
+	run("rollover", func(t *testing.T, c *pebbleCluster) { testRollover(t, c, 1) })
+	run("rollover with a lost response", func(t *testing.T, c *pebbleCluster) {
+		var once sync.Once
+		c.after = func(resp *http.Response) {
+			if resp.Request.URL.Path == rolloverPath {
+				once.Do(c.killLeader)
+			}
+		}
+		testRollover(t, c, 1)
+	})
+	run("refused rollover", func(t *testing.T, c *pebbleCluster) {
+		c.before = func(w http.ResponseWriter, r *http.Request) bool {
+			if r.URL.Path == rolloverPath {
+				w.Header().Set("Content-Type", "application/problem+json")
+				w.WriteHeader(http.StatusBadRequest)
+				fmt.Fprint(w, `{"type":"urn:ietf:params:acme:error:malformed","status":400}`)
+			}
+			return r.URL.Path == rolloverPath
+		}
+		testRollover(t, c, 2)
+	})
 	for _, path := range []string{"/nonce-plz", "/order-plz", "/my-order/", "/authZ/", "/chalZ/", "/finalize-order/", "/certZ/"} {
 		run("503 at "+path, func(_ *testing.T, c *pebbleCluster) {
 			failOnce(c, path, http.StatusServiceUnavailable, "serverInternal")
@@ -358,19 +383,53 @@ func failOnce(c *pebbleCluster, path string, status int, problem string) {
 	}
 }
 
-func testDeactivatedAccount(t *testing.T, c *pebbleCluster) {
-	c.start()
-	c.awaitCertificate()
+// account returns the stored account, and a client of its CA.
+func (c *pebbleCluster) account() (*acme.Client, acme.Account) {
 	config := get[*corev1.ConfigMap](c.cluster, res.ConfigMaps, system, wire.ACMEConfigMap).Data
 	stored := get[*corev1.Secret](c.cluster, res.Secrets, system, accountPrefix+digest(config[wire.ACMEDirectory]))
 	var state accountState
-	must(t, json.Unmarshal(stored.Data[progressKey], &state))
+	must(c.T, json.Unmarshal(stored.Data[progressKey], &state))
 	key, err := keyutil.ParsePrivateKeyPEM(stored.Data[accountKeyKey])
-	must(t, err)
+	must(c.T, err)
 	roots, err := cert.NewPoolFromBytes([]byte(config[wire.ACMETrust]))
-	must(t, err)
-	client := acme.Client{Directory: config[wire.ACMEDirectory], HTTPClient: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}}
-	_, err = client.UpdateAccount(t.Context(), acme.Account{PrivateKey: key.(crypto.Signer), Location: state.Location, Status: acme.StatusDeactivated})
+	must(c.T, err)
+	client := &acme.Client{Directory: config[wire.ACMEDirectory], HTTPClient: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}}
+	return client, acme.Account{PrivateKey: key.(crypto.Signer), Location: state.Location}
+}
+
+const rolloverPath = "/rollover-account-key"
+
+// testRollover replaces the cluster's CA while no site uses the account.
+func testRollover(t *testing.T, c *pebbleCluster, wantAccounts int32) {
+	c.start()
+	c.awaitCertificate()
+	plantest.Remove(c.Cluster, get[*networkingv1.Ingress](c.cluster, res.Ingresses, "default", "web"))
+	c.deleteSecret()
+	client, old := c.account()
+	c.replacedCA.Store(new("pin"))
+	c.kick()
+	c.await("a new key", func() bool {
+		_, now := c.account()
+		return !now.PrivateKey.(*ecdsa.PrivateKey).Equal(old.PrivateKey)
+	})
+	_, err := client.NewOrder(t.Context(), old, acme.Order{Identifiers: []acme.Identifier{{Type: "dns", Value: c.host}}})
+	if _, isRefusal := errors.AsType[acme.Problem](err); !isRefusal {
+		t.Errorf("an order with the old key: %v", err)
+	}
+	c.publish(site("default", "web", wire.IssuerACME, c.host, "www."+c.host))
+	c.kick()
+	c.awaitCertificate()
+	if accounts := c.accounts.Load(); accounts != wantAccounts {
+		t.Errorf("%d accounts, want %d", accounts, wantAccounts)
+	}
+}
+
+func testDeactivatedAccount(t *testing.T, c *pebbleCluster) {
+	c.start()
+	c.awaitCertificate()
+	client, account := c.account()
+	account.Status = acme.StatusDeactivated
+	_, err := client.UpdateAccount(t.Context(), account)
 	must(t, err)
 	c.deleteSecret()
 	c.awaitCertificate()

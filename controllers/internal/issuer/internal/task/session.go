@@ -36,6 +36,8 @@ func (r Runner) askCA(ctx context.Context, t Task) (out Result) {
 	switch t.Kind {
 	case Register:
 		out.URL, err = s.register(ctx)
+	case ChangeKey:
+		err = s.changeKey(ctx)
 	case PlaceOrder:
 		out.URL, err = s.place(ctx)
 	case FindOrder:
@@ -140,6 +142,34 @@ func (s *session) register(ctx context.Context) (string, error) {
 		_, err = s.client.UpdateAccount(ctx, acme.Account{PrivateKey: want.PrivateKey, Location: got.Location, Contact: []string{"mailto:" + s.Account.Email}})
 	}
 	return got.Location, err
+}
+
+// changeKey succeeds once the old key opens no account. If the CA refuses the rollover, it deactivates the account.
+func (s *session) changeKey(ctx context.Context) error {
+	next, err := parseKey(s.Key)
+	if err != nil {
+		return fmt.Errorf("the account's next key: %w", err)
+	}
+	old, err := s.client.GetAccount(ctx, s.account)
+	if cause := s.classify(err); errors.Is(cause, ErrNoAccount) || errors.Is(cause, ErrUnauthorized) || (err == nil && isClosed(old)) {
+		return nil // as after a rollover whose response was lost
+	}
+	if err != nil {
+		return err
+	}
+	directory, err := s.client.GetDirectory(ctx)
+	if err != nil {
+		return err
+	}
+	account := acme.Account{PrivateKey: s.account.PrivateKey, Location: old.Location}
+	if directory.KeyChange != "" {
+		if _, err := s.client.AccountKeyRollover(ctx, account, next); !s.refused(err) {
+			return err
+		}
+	}
+	account.Status = acme.StatusDeactivated
+	_, err = s.client.UpdateAccount(ctx, account)
+	return err
 }
 
 // renewalWindow returns when the CA wants the certificate renewed (RFC 9773), or zero times.

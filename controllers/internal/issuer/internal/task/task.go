@@ -22,6 +22,7 @@ type Kind string
 const (
 	NewKey       Kind = "generate a key"               // Key
 	Register     Kind = "register the ACME account"    // URL
+	ChangeKey    Kind = "replace the account's key"    // none
 	Check        Kind = "check the host names"         // Key, for the certificate
 	PlaceOrder   Kind = "place the order"              // URL
 	FindOrder    Kind = "look for an unfinished order" // URL, if there is one
@@ -39,7 +40,7 @@ type Task struct {
 
 	Account    Account
 	Order      string      // its URL
-	Key        []byte      // of the certificate that is ordered
+	Key        []byte      // of the certificate that is ordered, or the account's next one
 	Current    []byte      // the certificate that is renewed, if any
 	Challenges []Challenge // those that the ingress nodes have been given
 	Addresses  Addresses
