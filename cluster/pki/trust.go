@@ -114,7 +114,7 @@ func (ca *CA) CheckContinuedBy(next *CA) error {
 	return nil
 }
 
-// WithSuccessor draws a new key. Its certificate has the same subject, so a server's hint at the CA's name stays right.
+// WithSuccessor draws a new key. Its certificate has the same subject: see serving.go.
 func (ca *CA) WithSuccessor(now time.Time) (*CA, error) {
 	t := *ca.state.Load()
 	old := t.current
@@ -154,7 +154,7 @@ func (ca *CA) Switched() *CA {
 	if t.next == nil {
 		return ca.Snapshot()
 	}
-	if t.bridge == nil && t.current.cert.MaxPathLenZero {
+	if t.bridge == nil && NeedsBridge(t.current.cert) {
 		t.bridge = t.current
 	}
 	t.current, t.previous, t.next = t.next, t.current, nil
@@ -222,6 +222,23 @@ func (ca *CA) Accepts(pin string) bool { return ca.state.Load().accepts(pin) }
 // Knows reports whether a pin is of this CA, now or before a replacement.
 func (ca *CA) Knows(pin string) bool {
 	return ca.Accepts(pin) || slices.Contains(formerPins(ca.Certificate()), pin)
+}
+
+// DescendsFrom reports whether the key that issues is the earlier CA's, or has replaced that. Unlike Knows, it checks the signatures.
+func (ca *CA) DescendsFrom(earlier *CA) bool {
+	signed := ca.Certificate()
+	for _, text := range ca.issuer().cross {
+		cross, err := parseCert([]byte(text))
+		isLink := err == nil && (pinOf(cross) == ca.Pin() || signed.CheckSignatureFrom(cross) == nil)
+		if !isLink {
+			return false
+		}
+		if earlier.Signed(cross) {
+			return true
+		}
+		signed = cross
+	}
+	return ca.Pin() == earlier.Pin()
 }
 
 // Replacements is the number of keys that have issued before the current one.

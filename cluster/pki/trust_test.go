@@ -30,8 +30,13 @@ func strictCA(t *testing.T) *CA {
 	return caOf("c1", trust{current: newAuthority(cert, key, nil)})
 }
 
-// shownBy returns the chain that a server of the CA shows to a client that asks for this name.
-func shownBy(t *testing.T, ca *CA, serverName string) (chain []*x509.Certificate) {
+// shownBy returns the chain that a server of the CA shows to a member that asks for this name.
+func shownBy(t *testing.T, ca *CA, serverName string) []*x509.Certificate {
+	t.Helper()
+	return shownTo(t, ca, &tls.ClientHelloInfo{ServerName: serverName, SupportedVersions: []uint16{tls.VersionTLS13}}, true)
+}
+
+func shownTo(t *testing.T, ca *CA, hello *tls.ClientHelloInfo, isInside bool) (chain []*x509.Certificate) {
 	t.Helper()
 	source, err := OpenSource(t.TempDir(), "server")
 	if err != nil {
@@ -41,7 +46,7 @@ func shownBy(t *testing.T, ca *CA, serverName string) (chain []*x509.Certificate
 	if err = errors.Join(err, source.Install(text)); err != nil {
 		t.Fatal(err)
 	}
-	shown, err := NewVerifier(ca, nil).Serving(source)(&tls.ClientHelloInfo{ServerName: serverName})
+	shown, err := NewVerifier(ca, nil).Serving(source, func(*tls.ClientHelloInfo) bool { return isInside })(hello)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,6 +149,50 @@ func TestClientsWithAnOldCAFileReachTheServers(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestWhoGetsWhichChain(t *testing.T) {
+	old := strictCA(t)
+	ca := successor(t, old).Switched().Settled()
+	both := []uint16{tls.VersionTLS13, tls.VersionTLS12}
+	for name, c := range map[string]struct {
+		hello                     tls.ClientHelloInfo
+		isInside, bridged, rooted bool
+	}{
+		"Go in a pod":            {hello: tls.ClientHelloInfo{SupportedVersions: both}, isInside: true, bridged: true},
+		"Go outside":             {hello: tls.ClientHelloInfo{SupportedVersions: both}},
+		"a kubeconfig on a node": {hello: tls.ClientHelloInfo{SupportedVersions: both, ServerName: ServerName}, isInside: true},
+		"Java through a VIP":     {hello: tls.ClientHelloInfo{SupportedVersions: both[:1], SupportedCurves: []tls.CurveID{ffdhe2048}}, isInside: true},
+		"a joiner":               {hello: tls.ClientHelloInfo{SupportedVersions: both[:1]}, rooted: true},
+		"an agent":               {hello: tls.ClientHelloInfo{SupportedVersions: both[:1]}, isInside: true, bridged: true, rooted: true},
+	} {
+		chain := shownTo(t, ca, &c.hello, c.isInside)
+		bridged, rooted := old.Signed(chain[0]), chain[len(chain)-1].Equal(ca.Certificate())
+		if bridged != c.bridged || rooted != c.rooted || !IsFromReplacedCA(chain) {
+			t.Errorf("%s: bridge %v, root %v", name, bridged, rooted)
+		}
+	}
+	if chain := shownTo(t, old, &tls.ClientHelloInfo{SupportedVersions: both}, true); len(chain) != 2 || IsFromReplacedCA(chain) {
+		t.Errorf("before a replacement, the chain has %d certificates", len(chain))
+	}
+}
+
+func TestDescentNeedsTheEarlierKey(t *testing.T) {
+	line := []*CA{strictCA(t)}
+	for range 3 {
+		line = append(line, successor(t, line[len(line)-1]).Switched().Settled())
+	}
+	for i, ca := range line {
+		for j, other := range line {
+			if got := ca.DescendsFrom(other); got != (i >= j) {
+				t.Errorf("generation %d descends from %d: %v", i, j, got)
+			}
+		}
+	}
+	stranger := successor(t, strictCA(t)).Switched().issuer()
+	if caOf("c1", trust{current: newAuthority(stranger.cert, stranger.key, line[1].issuer().cross)}).DescendsFrom(line[0]) {
+		t.Error("another key passes with the cross certificate of a successor")
 	}
 }
 

@@ -193,6 +193,7 @@ func PinnedConfig(pin string, now func() time.Time) *tls.Config {
 // It does not prove that, so nothing secret may be sent.
 func (ca *CA) RecognizingConfig() *tls.Config {
 	return &tls.Config{
+		MinVersion:         tls.VersionTLS13, // or the chain lacks its root
 		ServerName:         ServerName,
 		InsecureSkipVerify: true, // VerifyConnection decides
 		VerifyConnection: func(cs tls.ConnectionState) error {

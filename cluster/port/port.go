@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -97,6 +98,8 @@ type Port struct {
 	revoked    atomic.Pointer[Revoked]
 
 	revokedAdmin atomic.Pointer[func(*x509.Certificate) bool]
+	inside       atomic.Pointer[func(netip.Addr) bool]
+	agentIPs     sync.Map // node name -> the netip.Addr of its agent's last connection
 
 	api, raft, link, agents *listener
 
@@ -143,7 +146,7 @@ func New(cfg Config) (*Port, error) {
 	p.tls = &tls.Config{
 		MinVersion:         tls.VersionTLS12, // for old versions of kubectl; servers and agents speak 1.3
 		NextProtos:         []string{"h2", "http/1.1", wire.ProtoRaft, wire.ProtoLink, wire.ProtoAgent},
-		GetCertificate:     cfg.Verifier.Serving(cfg.Source),
+		GetCertificate:     cfg.Verifier.Serving(cfg.Source, p.isInside),
 		ClientAuth:         tls.RequestClientCert,
 		ClientCAs:          cfg.Verifier.Pool(),
 		GetConfigForClient: p.admit,
@@ -301,6 +304,9 @@ func (p *Port) handshake(raw *trackedConn) (net.Conn, *listener, error) {
 	}
 	if err != nil {
 		return nil, nil, err
+	}
+	if id.Role == pki.RoleAgent {
+		p.agentIPs.Store(id.Name, remoteIP(raw))
 	}
 	if to == p.api {
 		return conn, to, nil

@@ -45,6 +45,7 @@ func (srv *instance) enforceRotations() {
 	srv.rotated = make(chan struct{}, 1)
 	srv.http.Handler = srv.refuseRevokedAdmins(srv.explainDates(srv.http.Handler))
 	srv.port.SetRevokedAdmins(srv.adminRevoked)
+	srv.port.SetInside(srv.isOfPodOrNode)
 	srv.loops.Go(srv.watchRotations)
 }
 

@@ -5,9 +5,14 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"net/netip"
+	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/shepherd-project/shepherd/api/apiserver/token"
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/optional"
@@ -57,6 +62,22 @@ func (srv *instance) describeCA() join.ServerCA {
 		return *state
 	}
 	return join.ServerCA{}
+}
+
+// isOfPodOrNode errs towards yes, because a pod that needs the bridge fails without it.
+func (srv *instance) isOfPodOrNode(ip netip.Addr) bool {
+	nodes, err := resource.List[*corev1.Node](srv.decoder, srv.store.View(), "nodes", "")
+	if err != nil {
+		return true
+	}
+	isAddress := func(a corev1.NodeAddress) bool { return a.Address == ip.String() }
+	contains := func(cidr string) bool {
+		prefix, err := netip.ParsePrefix(cidr)
+		return err == nil && prefix.Contains(ip)
+	}
+	return slices.ContainsFunc(nodes, func(node *corev1.Node) bool {
+		return slices.ContainsFunc(node.Status.Addresses, isAddress) || slices.ContainsFunc(node.Spec.PodCIDRs, contains)
+	})
 }
 
 // caKeeper follows the record. It runs in the goroutine that renews the certificates.

@@ -3,6 +3,7 @@
 //	client.go    finds the cluster's servers, and gives each configuration its failover
 //	request.go   sends requests on Shepherd's own paths
 //	response.go  turns a failed response into an error
+//	oldca.go     explains why a CA file from before `cluster rotate-ca` fails
 package apiclient
 
 import (
@@ -59,7 +60,8 @@ func New(flags *genericclioptions.ConfigFlags, absent error) *Client {
 // command that sends a request for each object, such as delete and drain. The servers limit each client themselves.
 func (c *Client) configure(config *rest.Config) *rest.Config {
 	config.QPS = -1
-	if config = c.tryEveryServer(config); config.WrapTransport == nil {
+	config.Wrap(explainOldCA)
+	if config = c.tryEveryServer(config); c.pool == nil {
 		config.Wrap(c.guard.Wrap)
 	}
 	return config
@@ -137,6 +139,7 @@ func (c *Client) Cluster() (survey.Cluster, error) {
 	if err != nil {
 		return survey.Cluster{}, err
 	}
+	config.Wrap(explainOldCA)
 	cluster := survey.Cluster{Config: config, URLs: []string{first.String()}, Pinned: c.Pinned()}
 	for _, s := range c.alternatives(config) {
 		cluster.URLs = append(cluster.URLs, s.url)
