@@ -3,6 +3,8 @@ package backup
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"io"
 	"path"
 
@@ -35,29 +37,58 @@ func (v VolumeReader) Verify(ctx context.Context, b volumebackup.Backup, p Passp
 	if err != nil {
 		return 0, err
 	}
-	key, _, err := restic.FindKey(ctx, files, append([]string{string(p.Secret)}, p.earlier...))
+	key, err := restic.FindKey(ctx, files, append([]string{string(p.Secret)}, p.earlier...))
 	if err != nil {
 		return 0, err
 	}
 	return restic.Verify(ctx, files, key, b.Snapshot, progress)
 }
 
-// VerifyImages is Verify for all imported images that a cluster has saved. It returns their number.
-func (v VolumeReader) VerifyImages(ctx context.Context, cluster string, p Passphrase, progress func(done, total int64)) (int, error) {
-	files, err := v.files(images.Path(cluster))
+// VerifyImages is Verify for all imported images that a cluster has saved with these passphrases. It returns their number.
+func (v VolumeReader) VerifyImages(ctx context.Context, cluster string, p Passphrase, progress func(done, total int64)) (count int, _ error) {
+	paths, err := images.Paths(cluster, func(path string) (bool, error) {
+		keys, errKeys := v.ids(ctx, path, restic.Keys)
+		snapshots, errSnapshots := v.ids(ctx, path, restic.Snapshots)
+		return len(keys)+len(snapshots) > 0, errors.Join(errKeys, errSnapshots)
+	})
 	if err != nil {
 		return 0, err
 	}
-	snapshots, err := files.IDs(ctx, restic.Snapshots)
+	var locked []error
+	for _, path := range paths {
+		verified, err := v.verifyAll(ctx, path, p, progress)
+		if errors.Is(err, restic.ErrPassphrase) { // it belongs to earlier or later backups
+			locked = append(locked, err)
+		} else if err != nil {
+			return 0, fmt.Errorf("%s: %w", path, err)
+		}
+		count += verified
+	}
+	if len(locked) > 0 && len(locked) == len(paths) {
+		return 0, locked[0]
+	}
+	return count, nil
+}
+
+func (v VolumeReader) verifyAll(ctx context.Context, repository string, p Passphrase, progress func(done, total int64)) (int, error) {
+	snapshots, err := v.ids(ctx, repository, restic.Snapshots)
 	if err != nil {
 		return 0, err
 	}
 	for _, id := range snapshots {
-		if _, err := v.Verify(ctx, volumebackup.Backup{Repository: images.Path(cluster), Snapshot: id}, p, progress); err != nil {
+		if _, err := v.Verify(ctx, volumebackup.Backup{Repository: repository, Snapshot: id}, p, progress); err != nil {
 			return 0, err
 		}
 	}
 	return len(snapshots), nil
+}
+
+func (v VolumeReader) ids(ctx context.Context, repository, kind string) ([]string, error) {
+	files, err := v.files(repository)
+	if err != nil {
+		return nil, err
+	}
+	return files.IDs(ctx, kind)
 }
 
 func (v VolumeReader) files(repository string) (restic.Files, error) {

@@ -2,18 +2,19 @@
 //
 //	images/CLUSTER/restic/      a repository that plain restic opens with the passphrase
 //	images/CLUSTER/catalog/N    which snapshot holds which image, and which nodes had it; encrypted
+//	images/CLUSTER-2/...        the same for the next passphrase; see generations.go
 //
 // A snapshot is one archive for docker load, tagged with the image's name. Nodes never reach the
 // repository: the leader reads an image from a node, and checks it against its digest on the way.
 package images
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
 	"net/url"
 	"slices"
@@ -62,14 +63,15 @@ type Round struct {
 // does not hold up the others. The warnings name what needs the operator, and no retry.
 func (k Keeper) Save(ctx context.Context, round Round) (warnings []string, err error) {
 	s := k.survey(ctx)
-	r := &repository{Repository: &vault.Repository{Store: k.Store, Path: Path(k.Cluster)}, allow: round.Allow}
-	if len(s.images) == 0 && errors.Is(r.Exists(ctx), fs.ErrNotExist) {
-		return s.problems, nil
+	generations, err := k.generations(ctx)
+	if err != nil || len(s.images)+len(generations) == 0 {
+		return s.problems, err
 	}
 	if err := round.Allow(ctx); err != nil {
 		return nil, err
 	}
-	if r.Repository, err = vault.Ensure(ctx, k.Store, r.Path, k.Passphrase, k.Earlier); err != nil {
+	r := &repository{allow: round.Allow}
+	if r.Repository, err = k.ensure(ctx, generations); err != nil {
 		return nil, err
 	}
 	if err := r.load(ctx); err != nil {
@@ -91,7 +93,10 @@ func (k Keeper) Save(ctx context.Context, round Round) (warnings []string, err e
 	if err := r.store(ctx); err != nil || len(failures) > 0 {
 		return s.problems, errors.Join(append(failures[:min(len(failures), 3)], err)...)
 	}
-	if err := r.prune(ctx); err != nil && !errors.Is(err, bucket.ErrDenied) {
+	if err = r.prune(ctx); err == nil {
+		err = k.retire(ctx, generations, r, s, round)
+	}
+	if err != nil && !errors.Is(err, bucket.ErrDenied) {
 		s.problems = append(s.problems, "old images could not be removed: "+err.Error())
 	}
 	return s.problems, nil
@@ -112,36 +117,21 @@ func (k Keeper) saveOne(ctx context.Context, r *repository, id imported.ID, h *h
 	return err
 }
 
-// open returns nil if there is no repository. It writes nothing.
-func (k Keeper) open(ctx context.Context) (*repository, error) {
-	if k.Store == nil {
-		return nil, nil
-	}
-	opened, err := vault.Open(ctx, k.Store, Path(k.Cluster), append([]string{k.Passphrase}, k.Earlier...)...)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	r := &repository{Repository: opened}
-	if err := r.load(ctx); err != nil {
-		return nil, err
-	}
-	return r, nil
-}
-
 // List returns the images of the nodes and of the backup.
 func (k Keeper) List(ctx context.Context) imported.List {
 	s := k.survey(ctx)
 	list := imported.List{Images: []imported.Image{}, Problems: slices.Clone(s.problems), NodeProblems: s.problems}
-	r, err := k.open(ctx)
+	repositories, err := k.openAll(ctx)
 	if err != nil {
 		list.Problems = append(list.Problems, "the images in the backup are unknown: "+err.Error())
 	}
 	var saved catalog
-	if r != nil {
-		saved = r.catalog
+	for _, r := range repositories {
+		for _, e := range r.catalog.Images {
+			if saved.find(e.ID) == nil {
+				saved.Images = append(saved.Images, e)
+			}
+		}
 	}
 	for _, e := range saved.Images {
 		if s.images[e.ID] == nil {
@@ -177,17 +167,14 @@ func (k Keeper) Copy(ctx context.Context, c imported.Copy) error {
 			}
 		}
 	}
-	r, err := k.open(ctx)
-	if err != nil {
-		return err
-	}
-	if r != nil {
+	repositories, err := k.openAll(ctx)
+	for _, r := range repositories {
 		if i := slices.IndexFunc(r.catalog.Images, func(e entry) bool { return wanted(e.ID) }); i >= 0 {
 			e := r.catalog.Images[i]
 			return k.toNode(ctx, c, func(ctx context.Context, w io.Writer) error { return r.read(ctx, w, e.Snapshot, e.ID) })
 		}
 	}
-	return failure
+	return cmp.Or(err, failure)
 }
 
 func (k Keeper) toNode(ctx context.Context, c imported.Copy, archive func(context.Context, io.Writer) error) error {

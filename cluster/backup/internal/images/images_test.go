@@ -140,6 +140,45 @@ func TestImagesComeBackFromTheTargetAlone(t *testing.T) {
 	}
 }
 
+func TestANewPassphraseGetsANewRepository(t *testing.T) {
+	testenv.Long(t)
+	t.Setenv("PATH", filepath.Dir(testenv.Fetched(t, "restic")))
+	dir, ctx := t.TempDir(), t.Context()
+	gone, stays, added := agentWith(t, "gone:1", "1"), agentWith(t, "stays:1", "2"), agentWith(t, "added:1", "3")
+	keeper := func(nodes agents, isChanged bool) Keeper {
+		k := nodes.keeper(dir)
+		if isChanged {
+			k.Passphrase, k.Earlier = "shepherd-"+strings.Repeat("B", 26), []string{k.Passphrase}
+		}
+		return k
+	}
+	want := func(isChanged bool, names ...string) {
+		t.Helper()
+		list := keeper(agents{}, isChanged).List(ctx)
+		var got []string
+		for _, image := range list.Images {
+			got = append(got, image.Name)
+		}
+		if !slices.Equal(got, names) || list.Problems != nil {
+			t.Errorf("with the new passphrase %v: %q and %q, want %q", isChanged, got, list.Problems, names)
+		}
+	}
+	_, err := keeper(agents{"a": gone, "b": stays}, false).Save(ctx, roundAt(0))
+	must(t, err)
+	later := keeper(agents{"a": added, "b": stays}, true)
+	_, err = later.Save(ctx, roundAt(1))
+	must(t, err)
+	want(false, "gone:1", "stays:1")
+	want(true, "added:1", "gone:1", "stays:1")
+	must(t, keeper(agents{"n": {}}, true).Copy(ctx, imported.Copy{Name: "gone:1", Digest: gone.id.Digest, To: "n"}))
+
+	_, err = later.Save(ctx, roundAt(3))
+	must(t, err)
+	want(false)
+	must(t, os.RemoveAll(dir+"/images/c"))
+	want(true, "added:1", "stays:1")
+}
+
 func TestImagesNeedResticOnlyIfThereAreAny(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	dir := t.TempDir()

@@ -33,9 +33,6 @@ type repository struct {
 	numbers []uint64 // of the catalog's objects, in order
 }
 
-// Path is that of a cluster's repository, below the target.
-func Path(cluster string) string { return path.Join("images", cluster, "restic") }
-
 func (r *repository) catalogDir() string { return path.Join(path.Dir(r.Path), "catalog") }
 
 func (r *repository) catalogName(number uint64) string {

@@ -33,32 +33,35 @@ type Files interface {
 	Read(ctx context.Context, kind, id string) ([]byte, error)
 }
 
-// FindKey returns the master key, and the index of the first password that opens it.
-func FindKey(ctx context.Context, files Files, passwords []string) (Key, int, error) {
+// FindKey returns the master key, if one of the passwords opens it.
+func FindKey(ctx context.Context, files Files, passwords []string) (Key, error) {
 	ids, err := files.IDs(ctx, Keys)
 	if err != nil {
-		return Key{}, 0, err
+		return Key{}, err
 	}
 	var keyFiles [][]byte
 	for _, id := range ids[:min(len(ids), 20)] { // restic tries as many
 		file, err := files.Read(ctx, Keys, id)
 		if err != nil {
-			return Key{}, 0, err
+			return Key{}, err
 		}
 		keyFiles = append(keyFiles, file)
 	}
-	for i, password := range passwords {
+	for _, password := range passwords {
 		for _, file := range keyFiles {
 			if key, err := OpenKeyFile(file, password); err == nil {
-				return key, i, nil
+				return key, nil
 			}
 		}
 	}
 	if len(ids) == 0 {
-		return Key{}, 0, errors.New("the repository has no key file")
+		return Key{}, errors.New("the repository has no key file")
 	}
-	return Key{}, 0, errors.New("the passphrase does not open the repository: it needs the one that the schedule had at the time of the backup")
+	return Key{}, ErrPassphrase
 }
+
+// ErrPassphrase is returned if none of the passwords opens a repository.
+var ErrPassphrase = errors.New("the passphrase does not open the repository: it needs the one that the schedule had at the time of the backup")
 
 // location is an index's entry for a blob.
 type location struct {

@@ -54,29 +54,20 @@ func (r *Repository) addKey(ctx context.Context, passphrase string) error {
 }
 
 // Open finds the key of a repository with one of the passphrases. It writes nothing.
-func Open(ctx context.Context, store Store, path string, passphrases ...string) (*Repository, error) {
-	r, _, err := open(ctx, store, path, passphrases)
-	return r, err
-}
-
-func open(ctx context.Context, store Store, path string, passphrases []string) (r *Repository, opener int, err error) {
-	r = &Repository{Store: store, Path: path}
+func Open(ctx context.Context, store Store, path string, passphrases ...string) (_ *Repository, err error) {
+	r := &Repository{Store: store, Path: path}
 	if err := r.Exists(ctx); err != nil {
-		return nil, 0, err
+		return nil, err
 	}
-	if r.Key, opener, err = restic.FindKey(ctx, r, passphrases); err != nil {
-		return nil, 0, fmt.Errorf("open %s: %w", r, err)
+	if r.Key, err = restic.FindKey(ctx, r, passphrases); err != nil {
+		return nil, fmt.Errorf("open %s: %w", r, err)
 	}
-	return r, opener, nil
+	return r, nil
 }
 
-// Ensure opens or creates the repository at a fixed path. If only an earlier passphrase opens it,
-// it adds the present one.
-func Ensure(ctx context.Context, store Store, path, passphrase string, earlier []string) (*Repository, error) {
-	r, opener, err := open(ctx, store, path, append([]string{passphrase}, earlier...))
-	if err == nil && opener > 0 {
-		err = r.addKey(ctx, passphrase)
-	}
+// Ensure opens or creates the repository at a fixed path.
+func Ensure(ctx context.Context, store Store, path, passphrase string) (*Repository, error) {
+	r, err := Open(ctx, store, path, passphrase)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return r, err
 	}
@@ -88,7 +79,7 @@ func Ensure(ctx context.Context, store Store, path, passphrase string, earlier [
 	case len(ids) == 0:
 		return Create(ctx, store, path, passphrase)
 	}
-	if r.Key, _, err = restic.FindKey(ctx, r, append([]string{passphrase}, earlier...)); err != nil {
+	if r.Key, err = restic.FindKey(ctx, r, []string{passphrase}); err != nil {
 		return nil, fmt.Errorf("open %s: %w", r, err)
 	}
 	return r, put(ctx, store, r.name(config, ""), r.Key.Config())

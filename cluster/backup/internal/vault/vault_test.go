@@ -412,18 +412,19 @@ func TestDirectoriesCostNoRequests(t *testing.T) {
 func TestEnsure(t *testing.T) {
 	_, dir := newRepository(t)
 	const path, changed = "volumes/images", "shepherd-ZYXWVUTSRQPONMLKJIHGFEDCBA"
-	first, err := Ensure(t.Context(), dir, path, passphrase, nil)
+	first, err := Ensure(t.Context(), dir, path, passphrase)
 	must(t, err)
 	must(t, dir.Delete(t.Context(), path+"/config")) // as if the creation had been cut off
-	_, err = Ensure(t.Context(), dir, path, passphrase, nil)
+	_, err = Ensure(t.Context(), dir, path, passphrase)
 	must(t, err)
 	if _, err := Open(t.Context(), dir, path, changed); err == nil || !strings.Contains(err.Error(), "the passphrase does not open") {
 		t.Errorf("with another passphrase: %v", err)
 	}
-	_, err = Ensure(t.Context(), dir, path, changed, []string{passphrase})
-	must(t, err)
-	if r, err := Open(t.Context(), dir, path, changed); err != nil || r.Key != first.Key {
-		t.Errorf("the changed passphrase does not open the same repository: %v", err)
+	if _, err := Ensure(t.Context(), dir, path, changed); !errors.Is(err, restic.ErrPassphrase) {
+		t.Errorf("another passphrase gets the key, or: %v", err)
+	}
+	if r, err := Open(t.Context(), dir, path, passphrase); err != nil || r.Key != first.Key {
+		t.Errorf("the second creation has made another repository: %v", err)
 	}
 }
 

@@ -182,7 +182,7 @@ func (v *volumeVerifier) read(ctx context.Context, b volumebackup.Backup) (strin
 func (v *volumeVerifier) verifyImages(ctx context.Context) error {
 	count, err := v.reader.VerifyImages(ctx, v.cluster, v.passphrase, v.progress("an image"))
 	if err != nil {
-		return fmt.Errorf("the imported images were not verified: %w; if their repository is damaged, remove images/%s from the target, and run `sheepctl backup now`", err, v.cluster)
+		return fmt.Errorf("the imported images were not verified: %w; if their repository is damaged, remove images/%s* from the target, and run `sheepctl backup now`", err, v.cluster)
 	}
 	_, err = fmt.Fprintf(v.streams.Out, "Images:    %d imported, and intact\n", count)
 	return err
