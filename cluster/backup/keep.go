@@ -67,7 +67,11 @@ func (p policy) ops(view *fsm.View) ([]fsm.Op, error) {
 		return nil, err
 	}
 	schedule, err := putOp(view, policyKey, p)
-	return []fsm.Op{keep, schedule}, err
+	if err != nil {
+		return nil, err
+	}
+	renewal, err := p.renewalOps(view)
+	return append(renewal, keep, schedule), err
 }
 
 // putOp returns the operation that creates or updates an object with the JSON of value.

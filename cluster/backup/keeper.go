@@ -294,6 +294,9 @@ func (k *Keeper) save(ctx context.Context) (savedBackup, error) {
 	if err != nil {
 		return savedBackup{}, err
 	}
+	if err := k.mayUpload(c); err != nil {
+		return savedBackup{}, err
+	}
 	saved, ok := parseName(c.name)
 	if !ok {
 		return saved, fmt.Errorf("the name of backup %s does not match the pattern of scheduled backups", c.name)

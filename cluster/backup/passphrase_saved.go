@@ -20,9 +20,8 @@ var errUnsaved = errors.New("only the servers have the passphrase, so nobody cou
 
 // passphraseSaved reports whether the passphrase is known to exist outside the servers.
 func (p *policy) passphraseSaved(view *fsm.View) bool {
-	hasTarget := p.Dir != "" || p.S3 != nil
 	ownChoice := p.Passphrase != "" && !generated.MatchString(p.Passphrase)
-	return hasTarget || ownChoice || view.Get(savedKey) != nil
+	return p.hasTarget() || ownChoice || view.Get(savedKey) != nil
 }
 
 func (s *Service) servePassphraseSaved(w http.ResponseWriter, r *http.Request) {

@@ -12,6 +12,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -50,6 +51,9 @@ type policy struct {
 
 	keep     Keep
 	revision uint64 // 0 if the cluster has none
+	// See passphrase_exposed.go.
+	ca        join.CARecord
+	isExposed bool
 }
 
 var errNewerSchedule = errors.New("a newer release has written the backup schedule: upgrade this server")
@@ -57,7 +61,8 @@ var errNewerSchedule = errors.New("a newer release has written the backup schedu
 func readPolicy(view *fsm.View) (*policy, error) {
 	o := view.Get(policyKey)
 	if o == nil {
-		return &policy{}, nil
+		p := &policy{}
+		return p, p.readExposure(view)
 	}
 	p := &policy{revision: o.Modified}
 	if err := json.Unmarshal(o.Data, p); err != nil || p.Version != 1 {
@@ -68,6 +73,9 @@ func readPolicy(view *fsm.View) (*policy, error) {
 		return &policy{revision: o.Modified}, err
 	}
 	p.keep = keep
+	if err := p.readExposure(view); err != nil {
+		return &policy{revision: o.Modified}, err
+	}
 	return p, nil
 }
 
@@ -94,6 +102,7 @@ func (c Change) hasPeriods() bool { return c.KeepDays != 0 || c.KeepWeeks != 0 }
 
 // with returns the policy after a change, or says what is wrong with the change.
 func (p policy) with(c Change, now time.Time) (*policy, error) {
+	before := p
 	if p.Version == 0 && c != (Change{}) {
 		p = policy{Version: 1, Interval: DefaultInterval, keep: defaultKeep}
 	}
@@ -117,10 +126,13 @@ func (p policy) with(c Change, now time.Time) (*policy, error) {
 	if err := errors.Join(p.setTarget(c), p.setPassphrase(c.Passphrase)); err != nil {
 		return nil, err
 	}
+	if err := p.followExposure(before); err != nil {
+		return nil, err
+	}
 	if c.Volumes != nil {
 		p.Volumes = *c.Volumes
 	}
-	if p.Volumes && p.Dir == "" && p.S3 == nil {
+	if p.Volumes && !p.hasTarget() {
 		return nil, errors.New("volume backups need a target outside the cluster: give one with --to, or turn them off with --volumes=false")
 	}
 	if c.Full && (!p.Volumes || p.Interval == 0) {

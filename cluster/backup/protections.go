@@ -4,143 +4,151 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"k8s.io/utils/ptr"
 
-	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/api/wire/access"
+	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
-	"github.com/shepherd-project/shepherd/cluster/storage"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// A restore takes back the applications' state, and not what has protected the cluster since the backup. It learns
-// that from the data of the old server, which `cluster restore` has set aside in the same data directory.
+// A restore takes back the applications' state, and not what has protected the cluster since the backup:
+//
+//	laterstate.go          reads what each old server knows
+//	protections_merge.go   lets the newest knowledge win
+//	protections.go         carries over the CA, the members' credentials and the backup schedule
+//	protections_access.go  carries over the end of tokens and role bindings
 
-// Protections says what a restore has carried over.
+// Protections says what a restore carries over.
 type Protections struct {
 	// Kept describes each change since the backup that stays in force.
 	Kept []string
-	// Unknown is why the restore could learn of no change, or nil.
+	// Changed are the objects that therefore differ from the backup's.
+	Changed []fsm.Key
+	// Until is the time of the newest state that was read.
+	Until time.Time
+	// Unknown is why Kept may lack changes, or nil.
 	Unknown error
 
-	ca *pki.CA // the old server's, if that has replaced the backup's
+	ca   *pki.CA // an old server's, if that has replaced the backup's
+	edit *stateEdit
+	// isExposed says that the passphrase is, or may be, from before the last replacement of the CA.
+	isExposed bool
 }
 
 // ProtectionsPrefix begins the line that describes Protections.
 const ProtectionsPrefix = "Since the backup: "
 
 func (p Protections) String() string {
+	var sentences []string
+	if len(p.Kept) > 0 {
+		sentences = append(sentences, "these changes stay in force: "+strings.Join(p.Kept, "; "))
+	}
 	switch {
 	case p.Unknown != nil:
-		return fmt.Sprintf("%swhat was revoked or rotated is unknown, because %v. Revoke grants and tokens, expel workers, run "+
-			"`sheepctl cluster rotate-admin` or `rotate-ca`, and change the backup passphrase and target again, if you had",
-			ProtectionsPrefix, p.Unknown)
+		sentences = append(sentences, p.Advice())
 	case len(p.Kept) == 0:
-		return ProtectionsPrefix + "the old server knows of no revoked credential"
+		sentences = append(sentences, "the old servers know of no revoked credential until "+p.Until.Format(time.RFC3339))
 	}
-	return ProtectionsPrefix + "these changes stay in force: " + strings.Join(p.Kept, "; ")
+	return ProtectionsPrefix + strings.Join(sentences, ". Beyond that, ")
 }
 
-var errNoOldServer = errors.New("this machine has no data of an old server that is newer than the backup")
-
-// keepProtections returns the index of the state.
-func (b *Backup) keepProtections(cfg RestoreConfig, index, term uint64) (Protections, uint64, error) {
-	dir, ca, err := b.findOldServer(cfg.DataDir)
-	if err != nil {
-		return Protections{Unknown: err}, index, nil
-	}
-	var p Protections
-	if ca.Pin() != b.CA.Pin() { // even if its log is damaged
-		p.ca, p.Kept = ca.Settled(), []string{"the replacement of the CA"}
-	}
-	later, err := b.readOldServer(dir, cfg.Now)
-	if err != nil {
-		p.Unknown = err
-		return p, index, nil
-	}
-	e := b.edit()
-	kept, err := e.carryOver(later)
-	if err != nil {
-		p.Unknown = err
-		return p, index, nil
-	}
-	if record, err := join.ReadCARecord(later); err == nil && record.Phase != join.CADone {
-		kept = append(kept, "not the replacement of the CA that was in progress: run `sheepctl cluster rotate-ca` again")
-	}
-	p.Kept = append(p.Kept, kept...)
-	index, err = e.apply(b.Store, index, term)
-	return p, index, err
+// Advice is for Protections with Unknown.
+func (p Protections) Advice() string {
+	return fmt.Sprintf("what was revoked or rotated is unknown, because %v. Revoke grants, tokens and role bindings, expel workers, run "+
+		"`sheepctl cluster rotate-admin` or `rotate-ca`, and change the backup passphrase and target again, if you had", p.Unknown)
 }
 
-// findOldServer returns the directory and the CA of the server that was last set aside with the backup's CA, or a successor of it.
-func (b *Backup) findOldServer(dataDir string) (string, *pki.CA, error) {
-	parent := filepath.Join(dataDir, "set-aside")
-	entries, err := os.ReadDir(parent)
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return "", nil, err
-	}
-	for _, entry := range slices.Backward(entries) { // their names sort by time
-		dir := filepath.Join(parent, entry.Name())
-		ca, err := pki.LoadCA(filepath.Join(dir, "pki"))
-		isUsable := err == nil && ca.CanIssue() // without its key, the directory is of no use
-		if isUsable && strings.HasPrefix(entry.Name(), "server-") && ca.Settled().Knows(b.CA.Pin()) {
-			return dir, ca, nil
+var (
+	errNoOldServer = errors.New("no data of an old server was found that is newer than the backup")
+	errOnlyForks   = errors.New("the old servers were restored from an older backup")
+)
+
+// Protections returns what a restore with these states of the old servers carries over. It changes nothing.
+func (b *Backup) Protections(states []LaterState) (p Protections) {
+	p.edit = b.edit()
+	all := b.witnesses(states)
+	newest := b.CA
+	for _, w := range all { // even if its log is damaged
+		if w.ca.Replacements() > newest.Replacements() {
+			newest, p.ca, p.Kept = w.ca, w.ca, []string{"the replacement of the CA"}
 		}
 	}
-	return "", nil, errNoOldServer
+	later := b.laterThanBackup(all)
+	p.Unknown = explainGap(states, later, newest)
+	p.isExposed = p.ca != nil || hasExposedPassphrase(p.edit.view)
+	if len(later) == 0 {
+		return p
+	}
+	e := b.edit()
+	merged, err := e.merge(later)
+	if err != nil {
+		p.Unknown = err
+		return p
+	}
+	kept, err := e.carryOver(merged)
+	if err != nil {
+		p.Unknown = err
+		return p
+	}
+	if isReplacingCA(later[0]) {
+		kept = append(kept, "not the replacement of the CA that was in progress: run `sheepctl cluster rotate-ca` again")
+	}
+	for _, text := range kept {
+		p.Kept = append(p.Kept, input.OneLine(text))
+	}
+	for _, op := range e.ops {
+		p.Changed = append(p.Changed, op.Key)
+	}
+	p.edit, p.Until = e, later[0].Time
+	if p.Unknown == nil {
+		p.isExposed = hasExposedPassphrase(merged)
+	}
+	return p
 }
 
-// readOldServer returns the last state of a server that was set aside.
-func (b *Backup) readOldServer(dir string, now time.Time) (*fsm.View, error) {
-	view, newest, err := replayCopy(dir, filepath.Join(filepath.Dir(dir), ".reading"), now)
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("the old server's data in %s cannot be read: %w", dir, err)
-	case newest.Before(b.Store.View().Time()):
-		return nil, errNoOldServer
+// explainGap returns nil if a readable state continues the backup, up to the newest CA.
+func explainGap(states []LaterState, later []*witness, newest *pki.CA) error {
+	if slices.ContainsFunc(later, func(w *witness) bool { return !w.isFork && w.ca.Pin() == newest.Pin() }) {
+		return nil
 	}
-	return view, nil
+	for _, s := range states {
+		if s.Problem != "" {
+			return s.Err()
+		}
+	}
+	if len(later) > 0 {
+		return errOnlyForks
+	}
+	return errNoOldServer
 }
 
-// replayCopy returns a stopped server's state, and the time of its last write. It works in a scratch directory, because
-// opening a log may change it.
-func replayCopy(dir, scratch string, now time.Time) (_ *fsm.View, newest time.Time, err error) {
-	if err := errors.Join(os.RemoveAll(scratch), os.Mkdir(scratch, 0o700)); err != nil {
-		return nil, newest, err
+func hasExposedPassphrase(view *fsm.View) bool {
+	p, err := readPolicy(view)
+	return err == nil && p.isExposed
+}
+
+func isReplacingCA(w *witness) bool {
+	o := w.objects[join.CAKey]
+	var record join.CARecord
+	return o != nil && json.Unmarshal(o.Data, &record) == nil && record.Phase != join.CADone
+}
+
+// keepProtections returns the index of the state.
+func (b *Backup) keepProtections(cfg RestoreConfig, index, term uint64) (_ Protections, _ uint64, err error) {
+	states := cfg.LaterStates
+	if states == nil {
+		if states, err = (OldServers{ClusterID: b.Header.ClusterID, DataDir: cfg.DataDir}).Read(); err != nil {
+			states = []LaterState{{Source: cfg.DataDir, Problem: err.Error()}}
+		}
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(scratch)) }()
-	if err := os.CopyFS(scratch, os.DirFS(dir)); err != nil {
-		return nil, newest, err
-	}
-	h, err := join.OpenHome(scratch)
-	if err != nil {
-		return nil, newest, err
-	}
-	defer func() { err = errors.Join(err, h.Close()) }()
-	cfg, logger := storage.DefaultConfig(), hclog.NewNullLogger()
-	cfg.DataDir = scratch
-	files, err := storage.Open(&cfg, h.ID(), logger)
-	if err != nil {
-		return nil, newest, err
-	}
-	defer func() { err = errors.Join(err, files.Close()) }()
-	r := &recovery{logger: logger, files: files, store: fsm.New(fsm.DefaultConfig()), keys: h.Keys}
-	r.out.Server = wire.Server{ID: h.ID(), Name: h.Name(), Address: h.Address()}
-	if err := r.readLog(); err != nil {
-		return nil, newest, err
-	}
-	if err := r.run(now); err != nil {
-		return nil, newest, err
-	}
-	return r.store.View(), r.out.Newest, nil
+	p := b.Protections(states)
+	index, err = p.edit.apply(b.Store, index, term)
+	return p, index, err
 }
 
 // carryOver describes what it takes from a later state.
@@ -166,17 +174,9 @@ func (e *stateEdit) carryOver(later *fsm.View) (kept []string, _ error) {
 		node, _ := join.ReservedNode(key)
 		kept = append(kept, "the revoked key of node "+node)
 	}
-	for o := range e.view.List("clusterrolebindings.rbac.authorization.k8s.io", "") {
-		name, isGrant := strings.CutPrefix(o.Key.Name, access.UserPrefix)
-		now := later.Get(o.Key)
-		hasEnded := now == nil || now.UID != o.UID || now.Deleting
-		if isGrant && hasEnded {
-			e.remove(o.Key)
-			kept = append(kept, "the end of the access grant "+name)
-		}
-	}
+	kept = append(kept, e.carryAccess(later)...)
 	schedule, err := e.carrySchedule(later)
-	return append(kept, schedule...), err
+	return append(kept, schedule...), errors.Join(err, e.err)
 }
 
 // carrySchedule keeps the backup's target if the later state has none, because the volumes must be read from somewhere.
@@ -194,8 +194,7 @@ func (e *stateEdit) carrySchedule(later *fsm.View) (kept []string, _ error) {
 		p.Passphrase, p.Earlier = now.Passphrase, now.Earlier
 		kept = append(kept, "the backup passphrase")
 	}
-	hasTarget := now.Dir != "" || now.S3 != nil
-	if hasTarget && (now.Dir != p.Dir || !ptr.Equal(now.S3, p.S3)) {
+	if now.hasTarget() && (now.Dir != p.Dir || !ptr.Equal(now.S3, p.S3)) {
 		p.Dir, p.S3 = now.Dir, now.S3
 		kept = append(kept, "the backup target "+now.describe().Target)
 	}

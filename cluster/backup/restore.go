@@ -44,6 +44,8 @@ type RestoreConfig struct {
 	Rehearse bool
 	// HoldVolumes sets volumemove.AnnotationUncompared, which the caller must remove.
 	HoldVolumes bool
+	// LaterStates are those of the old servers. If it is nil, the servers that were set aside in DataDir are read.
+	LaterStates []LaterState
 
 	// isScratch keeps every object as it is, for a server that runs no controllers.
 	isScratch bool
@@ -159,7 +161,7 @@ func (b *Backup) restore(cfg RestoreConfig, nodes []string) (_ *Restored, err er
 			return nil, fmt.Errorf("change the target of the backup schedule: %w", err)
 		}
 	}
-	if index, err = b.record(cfg, ca, nodes, index, term); err != nil {
+	if index, err = b.record(cfg, ca, out.Protections, nodes, index, term); err != nil {
 		return nil, err
 	}
 	index++
@@ -173,7 +175,7 @@ func (b *Backup) restore(cfg RestoreConfig, nodes []string) (_ *Restored, err er
 }
 
 // record writes fsm.LastRestoreKey, and changes the objects that must not act as they are. It returns the index of the state.
-func (b *Backup) record(cfg RestoreConfig, ca *pki.CA, released []string, index, term uint64) (uint64, error) {
+func (b *Backup) record(cfg RestoreConfig, ca *pki.CA, p Protections, released []string, index, term uint64) (uint64, error) {
 	if cfg.isScratch {
 		return index, nil
 	}
@@ -192,15 +194,15 @@ func (b *Backup) record(cfg RestoreConfig, ca *pki.CA, released []string, index,
 		return 0, err
 	}
 	e.put(fsm.LastRestoreKey, data)
-	if err := e.settleCA(ca, cfg.Now); err != nil {
+	if err := e.settleCA(ca, p.isExposed, cfg.Now); err != nil {
 		return 0, err
 	}
 	return e.apply(b.Store, index, term)
 }
 
 // settleCA makes the state name the CA that the restored server has. A replacement that was in progress ends.
-func (e *stateEdit) settleCA(ca *pki.CA, now time.Time) error {
-	data, err := join.RestoredCARecord(ca, now)
+func (e *stateEdit) settleCA(ca *pki.CA, retiresPassphrase bool, now time.Time) error {
+	data, err := join.RestoredCARecord(ca, retiresPassphrase, now)
 	switch {
 	case data != nil:
 		e.put(join.CAKey, data)

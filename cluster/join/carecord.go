@@ -19,7 +19,7 @@ import (
 //	CATrust   everybody accepts both keys; the old one issues
 //	CAIssue   the servers issue with the new key, for themselves and for the operator
 //	CARenew   each node gets a new certificate, and new tokens for its pods
-//	CARefuse  everybody refuses the old key; the operator replaces the join tokens and the data key
+//	CARefuse  everybody refuses the old key; the operator replaces the data key, the join tokens and the backup passphrase
 //	CADone
 //
 // Invariant: a member is at most one phase behind, and members in adjacent phases accept each other. So the cluster
@@ -67,6 +67,8 @@ type CARecord struct {
 	Began  time.Time `json:"began,omitzero"`
 	// Bridged is the time before which a container must have started to need the CA's bridge.
 	Bridged time.Time `json:"bridged,omitzero"`
+	// RetiresPassphrase says that no backup may leave the servers with a passphrase from before CARefuse.
+	RetiresPassphrase bool `json:"retiresPassphrase,omitempty"`
 
 	revision uint64 // 0 if there is no record
 }
@@ -90,12 +92,23 @@ func ReadCARecord(view *fsm.View) (CARecord, error) {
 // Stage names one phase of one replacement.
 func (r CARecord) Stage() string { return fmt.Sprintf("%s:%.12s", r.Phase, r.Pin) }
 
+// RefusesOldKey reports whether the replacement has reached CARefuse.
+func (r CARecord) RefusesOldKey() bool { return r.Phase == CARefuse || r.Phase == CADone }
+
+// ReplacedCA identifies the last replacement. It is empty if there was none, or while one is in progress.
+func ReplacedCA(view *fsm.View) string {
+	if r, err := ReadCARecord(view); err == nil && r.Phase == CADone {
+		return r.Pin
+	}
+	return ""
+}
+
 // RestoredCARecord returns the data at CAKey for a cluster that is restored with a settled CA, or nil if it needs none.
-func RestoredCARecord(ca *pki.CA, now time.Time) ([]byte, error) {
+func RestoredCARecord(ca *pki.CA, retiresPassphrase bool, now time.Time) ([]byte, error) {
 	if ca.IsPlain() {
 		return nil, nil
 	}
-	r := CARecord{Version: 1, Phase: CADone, Pin: ca.Pin(), Trust: string(ca.EncodePublic())}
+	r := CARecord{Version: 1, Phase: CADone, Pin: ca.Pin(), Trust: string(ca.EncodePublic()), RetiresPassphrase: retiresPassphrase}
 	if ca.HasBridge() {
 		r.Bridged = now.UTC() // the restored state does not know all containers that run
 	}
@@ -110,7 +123,7 @@ func beginCA(before CARecord, ca *pki.CA, servers []*x509.Certificate, admins []
 	}
 	r := CARecord{
 		Version: 1, Phase: CATrust, Pin: both.Switched().Pin(), Trust: string(both.EncodePublic()),
-		Sealed: map[string][]byte{}, Admins: admins, Began: now.UTC(), Bridged: before.Bridged,
+		Sealed: map[string][]byte{}, Admins: admins, Began: now.UTC(), Bridged: before.Bridged, RetiresPassphrase: true,
 	}
 	for _, cert := range servers {
 		if r.Sealed[pki.CertKeyHash(cert)], err = sealFor(cert, both.Encode()); err != nil {

@@ -168,6 +168,7 @@ func printBackup(w io.Writer, h backup.Header, b *backup.Backup) error {
 func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
 	var source Source
 	var releaseNodes []string
+	var laterStates string
 	cfg := backup.RestoreConfig{DataDir: os.Getenv("SHEPHERD_DATA_DIR"), Address: "127.0.0.1:9876"}
 	if cfg.DataDir == "" {
 		cfg.DataDir = "/var/lib/shepherd"
@@ -211,6 +212,11 @@ func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 			if err := checkHarmless(cmd.Context(), b, cfg); err != nil {
 				return fmt.Errorf("nothing was restored: %w", err)
 			}
+			if laterStates != "" {
+				if cfg.LaterStates, err = backup.LoadLaterStates(laterStates); err != nil {
+					return fmt.Errorf("nothing was restored: %w", err)
+				}
+			}
 			objects := countObjects(b.Store.View())
 			cfg.Address, cfg.Now = address, time.Now()
 			done, err := b.RestoreReleasing(cfg, releaseNodes)
@@ -240,6 +246,8 @@ func newRestoreCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 	f.BoolVar(&cfg.Rehearse, "rehearse", false, "Test the backup: make a cluster with a new ID and CA, which reaches nothing outside itself and can never be confirmed")
 	f.BoolVar(&cfg.HoldVolumes, "hold-volumes", false, "For cluster restore: start no pod on a local volume until that has compared the copies")
 	f.Lookup("hold-volumes").Hidden = true
+	f.StringVar(&laterStates, "later-states", "", "For cluster restore: the file with what it has read from all old servers")
+	f.Lookup("later-states").Hidden = true
 	f.Uint64Var(&cfg.Epoch, "epoch", 0, "The new restore epoch, above that of the backup (default: derived from the clock, in steps of 10 seconds)")
 	return cmd
 }

@@ -49,6 +49,10 @@ func (h *host) servePrograms(e remote.Server) {
 		return h.write(m.Path, []byte(m.Text))
 	})
 	serveAction(e, remote.SetAside, func(_ *remote.Call, a remote.Aside) error { return h.setAside(a) })
+	serve(e, remote.ReadOldServers, func(o backup.OldServers) ([]backup.LaterState, error) {
+		o.DataDir = h.path(o.DataDir)
+		return o.Read()
+	})
 	serveAction(e, remote.ReplacePrograms, func(*remote.Call, remote.Release) error {
 		h.upgraded.Store(true)
 		return nil
@@ -284,6 +288,11 @@ func (h *host) restore(p remote.Program) (string, error) {
 	cfg := backup.RestoreConfig{DataDir: h.path(dataDir), Name: h.name, Address: h.name + ":1", Epoch: epoch, Now: time.Now()}
 	cfg.Rehearse = slices.Contains(p.Args, "--rehearse")
 	cfg.HoldVolumes = slices.Contains(p.Args, "--hold-volumes")
+	if file := valueOf(p.Args, "--later-states"); file != "" {
+		if cfg.LaterStates, err = backup.LoadLaterStates(h.path(file)); err != nil {
+			return "", err
+		}
+	}
 	released := strings.FieldsFunc(valueOf(p.Args, "--release-nodes"), func(r rune) bool { return r == ',' })
 	done, err := b.RestoreReleasing(cfg, released)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -45,6 +46,24 @@ func (s *sequence) rotateAdmin() {
 	s.useServer(s.firstServer())
 }
 
+// tokenClient uses a new token Secret of the account robot, which must be able to list pods.
+func (s *sequence) tokenClient(name string, labels map[string]string) *kubernetes.Clientset {
+	secret := &corev1.Secret{Type: corev1.SecretTypeServiceAccountToken}
+	secret.Name, secret.Labels, secret.Annotations = name, labels, map[string]string{corev1.ServiceAccountNameKey: "robot"}
+	secret, err := s.api.CoreV1().Secrets("default").Create(s.ctx, secret, metav1.CreateOptions{})
+	s.must(err)
+	client := s.clientOf(secret)
+	_, err = client.CoreV1().Pods("default").List(s.ctx, metav1.ListOptions{})
+	s.must(err)
+	return client
+}
+
+func (s *sequence) clientOf(secret *corev1.Secret) *kubernetes.Clientset {
+	config := rest.CopyConfig(s.cluster.Config)
+	config.CertData, config.KeyData, config.BearerToken = nil, nil, string(secret.Data[corev1.ServiceAccountTokenKey])
+	return kubernetes.NewForConfigOrDie(config)
+}
+
 //gate:slow
 func TestRestoreKeepsProtections(t *testing.T) {
 	withDatabase(t, func(s *sequence) {
@@ -54,7 +73,11 @@ func TestRestoreKeepsProtections(t *testing.T) {
 			_, err := s.api.RbacV1().ClusterRoleBindings().Create(s.ctx, grant, metav1.CreateOptions{})
 			s.must(err)
 		}
+		s.sheepctl("create", "serviceaccount", "robot")
+		s.sheepctl("create", "rolebinding", "robot", "--clusterrole=view", "--serviceaccount=default:robot")
+		leaked, renewed := s.tokenClient("leaked", nil), s.tokenClient("of-helm", map[string]string{"app.kubernetes.io/managed-by": "Helm"})
 		s.must(s.saveState())
+		s.sheepctl("delete", "secret/leaked", "secret/of-helm", "rolebinding/robot")
 		stolen, passphrase := s.api, "shepherd-"+rand.Text()
 		expelled := nodeNames[slices.IndexFunc(nodeNames, func(name string) bool { return name != s.home().name })]
 		s.site.host(expelled).cutPower()
@@ -64,7 +87,18 @@ func TestRestoreKeepsProtections(t *testing.T) {
 		s.rotateAdmin()
 
 		s.must(s.repeatRestore())
-		s.wantError(errors.New(s.printed.String()), "stay in force", "access grant gone", "the backup passphrase")
+		s.wantError(errors.New(s.printed.String()), "stay in force", "access grant gone", "the backup passphrase",
+			"stays in force: the deletion of the token Secret default/leaked", "stays in force: the deletion of the RoleBinding default/robot")
+		for _, client := range []*kubernetes.Clientset{leaked, renewed} {
+			if _, err := client.CoreV1().Pods("default").List(s.ctx, metav1.ListOptions{}); !apierrors.IsUnauthorized(err) {
+				s.Errorf("a deleted token gets %v", err)
+			}
+		}
+		secret, err := s.api.CoreV1().Secrets("default").Get(s.ctx, "of-helm", metav1.GetOptions{})
+		s.must(err)
+		if _, err := s.clientOf(secret).CoreV1().Pods("default").List(s.ctx, metav1.ListOptions{}); !apierrors.IsForbidden(err) {
+			s.Errorf("the new token, whose binding was deleted, gets %v", err)
+		}
 		if _, err := stolen.CoreV1().Secrets("").List(s.ctx, metav1.ListOptions{}); !apierrors.IsUnauthorized(err) {
 			s.Errorf("the rotated credentials get %v", err)
 		}

@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 )
 
@@ -97,6 +98,8 @@ var (
 	Inspect = Op[bool, Facts]{"inspect"}
 	// SetAside makes a stopped service blank, and deletes none of its data.
 	SetAside = Op[Aside, None]{"set-aside"}
+	// ReadOldServers returns what the servers' data on the machine knows of revocations.
+	ReadOldServers = Op[backup.OldServers, []backup.LaterState]{"read-old-servers"}
 
 	// ReplaceConfig gives a service a new file without a trial.
 	ReplaceConfig = Op[Trial, None]{"replace-config"}

@@ -23,7 +23,7 @@ import (
 
 // Flag makes sheepctl the executor. Raise its number with any change of the protocol or of an operation after a
 // release. An installed sheepctl with another number refuses the flag, and a matching one is uploaded.
-const Flag = "--executor-v1-over-ssh"
+const Flag = "--executor-v2-over-ssh"
 
 // Op is an operation with the types of its arguments and its result.
 type Op[In, Out any] struct{ name string }

@@ -3,10 +3,7 @@ package restore
 import (
 	"context"
 	"errors"
-	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
@@ -24,7 +21,7 @@ func (t *restore) announce(ctx context.Context) error {
 	if err := t.x.AnnounceAddresses(ctx, addresses, t.saved.Sites, t.saved.Services); err != nil {
 		return err
 	}
-	return session.Steps(ctx, t.announceData, t.planOwnership, t.announceGrants)
+	return session.Steps(ctx, t.announceData, t.planOwnership, t.announceProtections)
 }
 
 // announceData covers volumes and imported images.
@@ -89,17 +86,4 @@ func (t *restore) planOwnership(ctx context.Context) error {
 		t.Say("warning: new nodes own no VIP until the restore is confirmed, which --confirm does: %v", why)
 	}
 	return ctx.Err()
-}
-
-// announceGrants is for a first server without old data, from which the restore could learn of revocations.
-func (t *restore) announceGrants(context.Context) error {
-	if t.revivesGrants = len(t.saved.Grants) > 0 && t.address == ""; t.revivesGrants {
-		t.Say("%s", t.grantWarning())
-	}
-	return nil
-}
-
-func (t *restore) grantWarning() string {
-	return fmt.Sprintf("warning: the restore makes these access grants valid, even if they were revoked since the backup: %s. End one with `sheepctl access revoke NAME`",
-		strings.Join(slices.Sorted(maps.Keys(t.saved.Grants)), ", "))
 }

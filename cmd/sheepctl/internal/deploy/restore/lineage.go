@@ -33,6 +33,8 @@ type decisions struct {
 	// Heirs has the node that gets the volumes, images and pods of each lost one.
 	Heirs      map[string]string `json:"heirs,omitempty"`
 	MayOwnVIPs bool              `json:"mayOwnVIPs,omitempty"`
+	// Protected are the objects that differ from the backup's, because a revocation stays in force.
+	Protected []string `json:"protected,omitempty"`
 	// Rehearses says that the restore makes another cluster.
 	Rehearses bool `json:"rehearses,omitempty"`
 	// MayBeTest is written only by v0.10.0; see refuseUndeclaredTest.

@@ -49,6 +49,9 @@ func (t *restore) changesItself(key fsm.Key) bool {
 	if t.Rehearse && key.Resource == "configmaps" && key.Name == "kube-root-ca.crt" {
 		return true
 	}
+	if slices.Contains(t.decided.Protected, key.String()) {
+		return true
+	}
 	return slices.ContainsFunc(t.saved.Workloads, func(w succession.Workload) bool {
 		isThis := w.Metadata.Namespace == key.Namespace && w.Metadata.Name == key.Name && strings.HasPrefix(key.Resource, w.Kind)
 		return isThis && w.Repin(t.x.Successors()) != nil

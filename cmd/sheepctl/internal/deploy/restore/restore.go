@@ -4,6 +4,7 @@
 //	check.go, plan.go             the checks before the first change; announce.go prints their results
 //	lineage.go, succession.go     which machine follows which old one
 //	repeat.go                     whether an unfinished restore may be continued
+//	protections.go                what the old servers have revoked since the backup
 //	rehearsal.go, spares.go       a test restore, and the machines that still have one
 //	apiaddress.go, vip.go         the addresses that clients use
 //	copies.go, disks.go, later.go the copies on the disks, and which of them a claim gets
@@ -91,6 +92,8 @@ type restore struct {
 	former   []string           // the endpoints of all old servers
 	released []string           // the nodes whose machines have another key than in the backup
 	outdated []*machine.Host    // the machines whose programs are replaced
+
+	serverDirs map[*machine.Host]string // the data directories, as they were before any was set aside
 }
 
 // Run rebuilds a cluster from a backup, on its old machines or on blank ones.
@@ -298,6 +301,10 @@ func (t *restore) restoreFirst(ctx context.Context) error {
 	first := t.First()
 	h := first.Host
 	h.Say("restoring the backup as server %s", first.Name())
+	laterStates, err := t.sendLaterStates(ctx)
+	if err != nil {
+		return err
+	}
 	decided, err := json.Marshal(t.decided)
 	if err != nil {
 		return err
@@ -310,6 +317,7 @@ func (t *restore) restoreFirst(ctx context.Context) error {
 	} else {
 		args = append(args, "--hold-volumes")
 	}
+	args = append(args, laterStates...)
 	if len(t.released) > 0 {
 		args = append(args, "--release-nodes", strings.Join(t.released, ","))
 	}

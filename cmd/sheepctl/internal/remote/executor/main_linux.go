@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
@@ -74,6 +75,7 @@ func newServer() remote.Server {
 
 	remote.Handle(s, remote.Inspect, plain(inspect))
 	handle(s, remote.SetAside, setAside)
+	remote.Handle(s, remote.ReadOldServers, plain(backup.OldServers.Read))
 	handle(s, remote.ReplaceConfig, replaceConfig)
 	remote.Handle(s, remote.BeginTrial, plain(beginTrial))
 	handle(s, remote.ExtendTrial, extendTrial)

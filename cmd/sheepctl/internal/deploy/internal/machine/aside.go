@@ -38,10 +38,13 @@ var identityFiles = map[layout.Role]string{
 	layout.Agent: "agent",
 }
 
+// IdentityFiles returns the names in the data directory that SetAside moves.
+func (s *Service) IdentityFiles() []string { return strings.Fields(identityFiles[s.Role]) }
+
 // SetAside makes a stopped service blank, and deletes nothing. Its configuration is copied too,
 // and stays in force only with keepConfig.
 func (s *Service) SetAside(ctx context.Context, keepConfig bool) error {
-	aside := remote.Aside{Role: s.Role, DataDir: s.DataDir(), Names: strings.Fields(identityFiles[s.Role]), KeepConfig: keepConfig}
+	aside := remote.Aside{Role: s.Role, DataDir: s.DataDir(), Names: s.IdentityFiles(), KeepConfig: keepConfig}
 	if err := Do(ctx, s.Host, remote.SetAside, aside); err != nil {
 		return err
 	}

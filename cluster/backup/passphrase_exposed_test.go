@@ -1,0 +1,72 @@
+package backup
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/shepherd-project/shepherd/cluster/join"
+	"github.com/shepherd-project/shepherd/fsm"
+)
+
+func TestOnlyALaterPassphraseReleasesTheTarget(t *testing.T) {
+	store := fsm.New(fsm.DefaultConfig())
+	enter := func(phase join.CAPhase, pin string, retires bool) {
+		op, err := putOp(store.View(), join.CAKey, join.CARecord{Version: 1, Phase: phase, Pin: pin, RetiresPassphrase: retires})
+		noError(t, err)
+		noError(t, errors.Join(err, applyOps(store, store.View().Index()+1, 1, op)))
+	}
+	change := func(c Change) error {
+		p, err := readPolicy(store.View())
+		noError(t, err)
+		if p, err = p.with(c, savedAt); err != nil {
+			return err
+		}
+		ops, err := p.ops(store.View())
+		return errors.Join(err, applyOps(store, store.View().Index()+1, 1, ops...))
+	}
+	want := func(passphrase string, want error) {
+		t.Helper()
+		noError(t, change(Change{Passphrase: passphrase}))
+		for kind, want := range map[string]error{KindS3: want, KindDirectory: want, KindLocal: nil} {
+			k := &Keeper{kind: kind, cfg: KeeperConfig{Source: &Source{Store: store}}}
+			if err := k.mayUpload(&content{passphrase: []byte(passphrase)}); !errors.Is(err, want) {
+				t.Errorf("%s with %q: %v, want %v", kind, passphrase, err, want)
+			}
+		}
+	}
+	want("first", nil)
+	enter(join.CADone, "by v0.11.0", false)
+	want("first", nil)
+	enter(join.CATrust, "pin", true)
+	want("too early", errReplacingCA)
+	enter(join.CARefuse, "pin", true)
+	want("first", errReplacingCA)
+	enter(join.CADone, "pin", true)
+	want("first", errExposed)
+	if err := change(Change{Target: new("/backups")}); !errors.Is(err, errExposed) {
+		t.Errorf("a first target: %v", err)
+	}
+	noError(t, change(Change{Target: new("/backups"), Passphrase: "second"}))
+	want("second", nil)
+	k := &Keeper{kind: KindS3, cfg: KeeperConfig{Source: &Source{Store: store}}}
+	if k.mayUpload(&content{passphrase: []byte("first")}) == nil {
+		t.Error("a keeper of the former schedule uploads")
+	}
+	enter(join.CARefuse, "next", true)
+	want("second", errReplacingCA)
+	want("third", nil)
+}
+
+func TestSuccessorOfAPassphrase(t *testing.T) {
+	present := ParsePassphrase(passphraseText("second", []string{"first"}))
+	next := present.Successor()
+	noError(t, present.CheckSuccessor(next))
+	if want := passphraseText(string(next.Secret), []string{"second", "first"}); string(next.Text()) != string(want) {
+		t.Errorf("its file is %q", next.Text())
+	}
+	for _, text := range []string{"second", "\ufefffirst\r\n", " \n", "\xff\x00"} {
+		if present.CheckSuccessor(ParsePassphrase([]byte(text))) == nil {
+			t.Errorf("%q is accepted", text)
+		}
+	}
+}

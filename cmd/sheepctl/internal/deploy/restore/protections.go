@@ -1,0 +1,139 @@
+package restore
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/internal/layout"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/session"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
+)
+
+// The old servers are asked twice: for the plan, and again when they have stopped, because nothing can be revoked after that.
+
+const (
+	// firstMergingRelease is the oldest whose `backup restore` takes the states of other machines.
+	firstMergingRelease = "v0.12.0-0"
+	// stateTimeout limits the download of a running cluster's state.
+	stateTimeout = 2 * time.Minute
+)
+
+// announceProtections lists the revocations that stay in force.
+func (t *restore) announceProtections(ctx context.Context) error {
+	t.serverDirs = map[*machine.Host]string{}
+	byLeader := map[string]backup.LaterState{}
+	var states []backup.LaterState
+	for _, h := range t.Hosts { // one at a time, because reading a log takes memory and space from a server that runs
+		server := h.Services[layout.Server]
+		t.serverDirs[h] = server.DataDir()
+		var files []string
+		if !t.askRunning(ctx, server, byLeader) {
+			files = server.IdentityFiles()
+		}
+		found, err := t.readOldServers(ctx, h, files)
+		if err != nil {
+			return err
+		}
+		states = append(states, found...)
+	}
+	states = slices.AppendSeq(states, maps.Values(byLeader))
+	p := t.backup.Protections(states)
+	t.Show(planProtections(p, states, t.First().Host.Version))
+	if t.revivesGrants = len(t.saved.Grants) > 0 && p.Unknown != nil; t.revivesGrants {
+		t.Say("%s", t.grantWarning())
+	}
+	return nil
+}
+
+func planProtections(p backup.Protections, states []backup.LaterState, release string) (plan dialogue.Plan) {
+	for _, s := range states {
+		if err := s.Err(); err != nil {
+			plan.Say("warning: %v", err)
+		}
+	}
+	if len(p.Kept) > 0 && machine.Older(release, firstMergingRelease) {
+		plan.Cost("%s asks only the first server what was revoked, and revives deleted tokens and role bindings. "+
+			"To keep the following changes, restore without --from, and go back to that release afterwards", release)
+	}
+	for _, change := range p.Kept {
+		plan.Say("stays in force: %s", change)
+	}
+	if p.Unknown != nil {
+		plan.Say("warning: %s", p.Advice())
+	}
+	return plan
+}
+
+// askRunning reports whether a server follows a leader whose state is known. It downloads that state once.
+func (t *restore) askRunning(ctx context.Context, s *machine.Service, byLeader map[string]backup.LaterState) bool {
+	var status wire.ClusterStatus
+	if !session.Serves(s) || s.Get(ctx, wire.PathStatus, &status) != nil || status.Leader == "" {
+		return false
+	}
+	leader := fmt.Sprint(status.Leader, " ", status.Term)
+	if _, known := byLeader[leader]; known {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
+	defer cancel()
+	state, err := stateOf(ctx, s)
+	if err != nil {
+		s.Host.Say("its server does not send its state, so its disk is read: %v", err)
+		return false
+	}
+	byLeader[leader] = state.AsLaterState()
+	return true
+}
+
+// readOldServers does not fail for a broken disk, which may be the reason for the restore.
+func (t *restore) readOldServers(ctx context.Context, h *machine.Host, files []string) ([]backup.LaterState, error) {
+	request := backup.OldServers{ClusterID: t.backup.Header.ClusterID, DataDir: t.serverDirs[h], Files: files}
+	states, err := machine.Query(ctx, h, remote.ReadOldServers, request)
+	if machine.FailedThere(err) {
+		states, err = []backup.LaterState{{Source: request.DataDir, Problem: err.Error()}}, nil
+	}
+	for i := range states {
+		states[i].Source += " on " + h.Label
+	}
+	return states, err
+}
+
+// sendLaterStates gives the first server what all stopped servers know. It returns the arguments for `backup restore`.
+func (t *restore) sendLaterStates(ctx context.Context) ([]string, error) {
+	first := t.First().Host
+	if t.Rehearse || machine.Older(first.Version, firstMergingRelease) {
+		return nil, nil
+	}
+	found := make([][]backup.LaterState, len(t.Hosts))
+	err := machine.Each(t.Hosts, func(h *machine.Host) (err error) {
+		found[slices.Index(t.Hosts, h)], err = t.readOldServers(ctx, h, nil)
+		return err
+	})
+	states := slices.Concat(found...)
+	if err != nil || len(states) == 0 {
+		return nil, err
+	}
+	for _, key := range t.backup.Protections(states).Changed {
+		t.decided.Protected = append(t.decided.Protected, key.String())
+	}
+	text, err := json.Marshal(states)
+	if err != nil {
+		return nil, err
+	}
+	file := first.Stage + "/later-states"
+	return []string{"--later-states", file}, first.Write(ctx, file, string(text))
+}
+
+func (t *restore) grantWarning() string {
+	return fmt.Sprintf("warning: the restore makes these access grants valid, even if they were revoked since the backup: %s. End one with `sheepctl access revoke NAME`",
+		strings.Join(slices.Sorted(maps.Keys(t.saved.Grants)), ", "))
+}
