@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,8 +35,8 @@ const (
 	pathNodeCAStore = wire.PathPrefix + "gate/node-ca"
 
 	// tokenSettleTime is how long a new token needs to reach a pod's client. The agent refreshes the file once a minute,
-	// and client-go reads it once a minute.
-	tokenSettleTime = 130 * time.Second
+	// and Kubernetes advises programs to read it every 5 minutes.
+	tokenSettleTime = time.Minute + 5*time.Minute + 10*time.Second
 	// followTimeout limits one attempt to follow, and followPause separates two.
 	followTimeout, followPause = 20 * time.Second, time.Second
 )
@@ -78,6 +79,9 @@ func (g *Gate) followNode(r *http.Request, body []byte) (any, error) {
 	if err := CheckNodeKey(view, claim.Node, claim.KeyHash); err != nil {
 		return nil, refuse(http.StatusForbidden, "%v", err)
 	}
+	if record.Phase == CADone && IsLeftOut(view, id.Name) { // it has joined again, or its certificate would be refused
+		confirmed = nodeCA{Stage: record.Stage()}
+	}
 	if confirmed.Stage == record.Stage() {
 		err = g.ask(r.Context(), pathNodeCAStore, nodeConfirmation{claim, confirmed})
 	}
@@ -96,13 +100,27 @@ func (g *Gate) storeNodeCA(ctx context.Context, body []byte) *wire.Response {
 		if err := errors.Join(errRecord, errHolder); err != nil {
 			return change{}, err
 		}
-		isDue := record.Phase != CADone && record.Stage() == c.CA.Stage
-		if !isDue || holder.KeyHash != c.KeyHash || holder.CA == c.CA {
+		if record.Stage() != c.CA.Stage || holder.KeyHash != c.KeyHash || holder.CA == c.CA {
 			return change{}, nil
 		}
 		holder.CA = c.CA
 		return writeHolder(c.Node, o, holder)
 	})
+}
+
+// IsLeftOut reports whether the servers refuse a node's certificate, because it has missed the last replacement of the CA.
+func IsLeftOut(view *fsm.View, node string) bool {
+	record, errRecord := ReadCARecord(view)
+	o, holder, errHolder := readHolder(view, node)
+	if errRecord != nil || errHolder != nil || o == nil || !record.RefusesOldKey() {
+		return false
+	}
+	// The record of a restore has no beginning, and the restored state does not know who has followed.
+	if record.Began.IsZero() || holder.Time.After(record.Began) {
+		return false
+	}
+	hasConfirmed := func(phase CAPhase) bool { return holder.CA.Stage == CARecord{Phase: phase, Pin: record.Pin}.Stage() }
+	return !slices.ContainsFunc([]CAPhase{CARenew, CARefuse, CADone}, hasConfirmed)
 }
 
 // CAFollower takes an agent's directory through replacements of the CA. It is safe for concurrent use.

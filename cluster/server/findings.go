@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/wire/operation"
 	"github.com/shepherd-project/shepherd/cluster/health/findings"
 	"github.com/shepherd-project/shepherd/cluster/health/monitor"
+	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/server/internal/serverlist"
 )
 
@@ -31,6 +32,7 @@ func (srv *instance) findingInputs() []func(*findings.State) {
 		func(s *findings.State) {
 			view := srv.store.View()
 			s.StoredServers = func(node string) []string { return serverlist.Stored(view, node) }
+			s.HasOldCA = func(node string) bool { return join.IsLeftOut(view, node) }
 		},
 		func(s *findings.State) {
 			s.FailingTargets, s.UntriedTargets = srv.notify.Failing(), srv.notify.Untried()

@@ -18,6 +18,12 @@ func knowsNoServer(v *view, n *node) (stored []string, stranded bool) {
 
 // explainStranded replaces the remedy of a node that cannot be relied on to return by itself.
 func explainStranded(v *view, n *node, f *draft) {
+	if v.HasOldCA != nil && v.HasOldCA(n.object.Name) {
+		f.Message += "; `sheepctl cluster rotate-ca` has left it out, so the servers refuse its certificate"
+		f.Remedy = "if its machine is off, power it on. Then run `sheepctl cluster up`; the node keeps its pods and volumes" +
+			ifLostForGood(n.object.Name)
+		return
+	}
 	stored, stranded := knowsNoServer(v, n)
 	if !stranded {
 		return

@@ -29,6 +29,19 @@ func TestANodeThatKnowsNoLiveServer(t *testing.T) {
 	}
 }
 
+func TestANodeThatHasMissedANewCA(t *testing.T) {
+	for _, isLeftOut := range []bool{true, false} {
+		s := healthy()
+		s.Silent = map[string]time.Duration{"w1": time.Minute}
+		s.HasOldCA = func(node string) bool { return isLeftOut && node == "w1" }
+		f := findingWithKey(t, s, "node:node/w1")
+		isExplained := strings.Contains(f.Message, "rotate-ca") && strings.Contains(f.Remedy, "`sheepctl cluster up`")
+		if isExplained != isLeftOut || (isLeftOut && strings.Contains(f.Remedy, "by itself")) {
+			t.Errorf("left out %v: %s. %s", isLeftOut, f.Message, f.Remedy)
+		}
+	}
+}
+
 func TestACutLinkNeedsAnotherThatWorks(t *testing.T) {
 	connected, missing := &wire.AgentLinks{}, &wire.AgentLinks{Missing: []string{"w1"}}
 	unsettled := &wire.AgentLinks{Unsettled: []string{"w1"}}

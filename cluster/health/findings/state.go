@@ -46,6 +46,8 @@ type State struct {
 	Silent map[string]time.Duration
 	// StoredServers returns the addresses of the servers that a node is known to have stored, or nil.
 	StoredServers func(node string) []string
+	// HasOldCA reports whether a node has missed a replacement of the cluster's CA. It may be nil.
+	HasOldCA func(node string) bool
 	// Usage has the last response of each node's agent, by node.
 	Usage map[string]Usage
 	// Copies has the volumes on each node's disks, as far as the node has last listed them.
