@@ -31,6 +31,8 @@ type CARequest struct {
 	Leave string `json:"leave,omitempty"`
 	// Without names the nodes that are not waited for. A server is waited for while it is a member.
 	Without []string `json:"without,omitempty"`
+	// Now does not wait until the pods have read their new tokens.
+	Now bool `json:"now,omitempty"`
 }
 
 // CAStatus describes the stage in which a request has found the cluster.
@@ -50,6 +52,17 @@ type CAStatus struct {
 	Unknown  []string `json:"unknown,omitempty"`
 	// BridgedPods are the first of the pods that need the bridge, as NAMESPACE/NAME.
 	BridgedPods []string `json:"bridgedPods,omitempty"`
+}
+
+// Check fails if the replacement cannot go on as it was requested.
+func (s CAStatus) Check() error {
+	switch {
+	case len(s.Unknown) > 0:
+		return fmt.Errorf("the cluster has no machine %s: see `sheepctl get nodes` and `sheepctl cluster members`", some(s.Unknown))
+	case len(s.Outdated) > 0:
+		return outdatedError(s.Outdated)
+	}
+	return nil
 }
 
 // Awaited is a member that has not confirmed a stage.
@@ -95,7 +108,7 @@ func (g *Gate) rotateCA(r *http.Request, body []byte) (any, error) {
 		ca = ca.WithKeysOf(g.cfg.CA)
 	}
 	caller := r.TLS.PeerCertificates[0]
-	e, err := g.gatherEvidence(r.Context(), view, record, req.Without)
+	e, err := g.gatherEvidence(r.Context(), view, record, req)
 	if err != nil {
 		return nil, err
 	}

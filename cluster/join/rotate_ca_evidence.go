@@ -68,16 +68,16 @@ func some(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-func (g *Gate) gatherEvidence(ctx context.Context, view *fsm.View, record CARecord, without []string) (e evidence, err error) {
+func (g *Gate) gatherEvidence(ctx context.Context, view *fsm.View, record CARecord, req CARequest) (e evidence, err error) {
 	e.Servers = g.cfg.Cluster.Servers()
 	g.gatherServers(ctx, &e, record, AdminGeneration(view))
-	if err := g.gatherNodes(&e, view, record, without); err != nil {
+	if err := g.gatherNodes(&e, view, record, req); err != nil {
 		return e, err
 	}
 	if record.Phase == CATrust && !g.isPublished(view, record) {
 		e.await(Awaited{Role: pki.RoleServer, Name: "that leads", Reason: "has not published the new CA for pods yet"})
 	}
-	for _, name := range without {
+	for _, name := range req.Without {
 		isServer := slices.ContainsFunc(e.Servers, func(s wire.Server) bool { return s.Name == name })
 		_, wasServer, _ := consensus.LastRetired(view, name) // an unreadable record makes the name unknown
 		isNode := view.Get(fsm.Key{Resource: "nodes", Name: name}) != nil || view.Get(nodeReservation(name)) != nil
@@ -155,13 +155,13 @@ func (g *Gate) askServerCA(ctx context.Context, s wire.Server) (state ServerCA, 
 	return state, <-shown, nil
 }
 
-func (g *Gate) gatherNodes(e *evidence, view *fsm.View, record CARecord, without []string) error {
+func (g *Gate) gatherNodes(e *evidence, view *fsm.View, record CARecord, req CARequest) error {
 	nodes, err := resource.List[*corev1.Node](g.cfg.Decoder, view, "nodes", "")
 	if err != nil {
 		return err
 	}
 	hasTokens := map[string]bool{}
-	if record.Phase == CARenew {
+	if record.Phase == CARenew && !req.Now {
 		err = g.eachPod(view, func(pod *corev1.Pod) bool {
 			hasTokens[pod.Spec.NodeName] = hasTokens[pod.Spec.NodeName] || mountsToken(pod)
 			return true
@@ -178,7 +178,7 @@ func (g *Gate) gatherNodes(e *evidence, view *fsm.View, record CARecord, without
 		if nodefeature.Outdated(node) && len(e.Outdated) < maxListed {
 			e.Outdated = append(e.Outdated, "node "+node.Name)
 		}
-		if !awaitsNodes || slices.Contains(without, node.Name) {
+		if !awaitsNodes || slices.Contains(req.Without, node.Name) {
 			continue
 		}
 		o, holder, err := readHolder(view, node.Name)
@@ -195,7 +195,8 @@ func (g *Gate) gatherNodes(e *evidence, view *fsm.View, record CARecord, without
 		case !isReporting(node):
 			a.Reason, a.Stuck = "does not respond", true
 		case confirmed:
-			a.Reason = "pods need about two minutes to read their new tokens"
+			a.Reason = "pods need about six minutes to read their new tokens. The old key stays valid until then; " +
+				"to skip the wait, interrupt this command and repeat it with --now"
 		default:
 			a.Reason = "has not confirmed this step yet"
 		}

@@ -43,7 +43,11 @@ type CAOperator struct {
 	Kubeconfig OperatorFile
 	// Without names the machines that are not waited for.
 	Without []string
-	Say     func(format string, args ...any)
+	// Now is that of CARequest.
+	Now bool
+	// AfterRefusal, if set, replaces the secrets that the old key could read until then. It may be called more than once.
+	AfterRefusal func(context.Context) error
+	Say          func(format string, args ...any)
 
 	// Removed are the servers of Without that it has taken out of the cluster.
 	Removed []string
@@ -62,7 +66,7 @@ type CAOperator struct {
 func (o *CAOperator) Run(ctx context.Context) (CAStatus, error) {
 	for {
 		var status CAStatus
-		err := o.Post(ctx, PathRotateCA, CARequest{Without: o.Without}, &status)
+		err := o.Post(ctx, PathRotateCA, CARequest{Without: o.Without, Now: o.Now}, &status)
 		if err != nil && o.first == "" {
 			return status, err
 		}
@@ -119,25 +123,34 @@ func (o *CAOperator) act(ctx context.Context, status CAStatus) error {
 		return nil
 	case !status.Renewed:
 		return o.renewAdmin(ctx)
-	case status.Phase == CARefuse: // only now can the old key no longer learn the new ones
-		if err := o.Post(ctx, wire.PathRotateKey, struct{}{}, &wire.RotateKeyResponse{}); err != nil {
-			return err
-		}
-		if err := o.Post(ctx, wire.PathRotateToken, wire.RotateTokenRequest{}, &wire.RotateTokenResponse{}); err != nil {
+	case status.Phase == CARefuse:
+		if err := o.replaceSecrets(ctx); err != nil {
 			return err
 		}
 	}
-	return o.Post(ctx, PathRotateCA, CARequest{Leave: status.Stage, Without: o.Without}, &CAStatus{})
+	return o.Post(ctx, PathRotateCA, CARequest{Leave: status.Stage, Without: o.Without, Now: o.Now}, &CAStatus{})
+}
+
+// replaceSecrets needs all members to refuse the old key, which could otherwise learn the new secrets.
+func (o *CAOperator) replaceSecrets(ctx context.Context) error {
+	if err := o.Post(ctx, wire.PathRotateKey, struct{}{}, &wire.RotateKeyResponse{}); err != nil {
+		return err
+	}
+	if err := o.Post(ctx, wire.PathRotateToken, wire.RotateTokenRequest{}, &wire.RotateTokenResponse{}); err != nil {
+		return err
+	}
+	if o.AfterRefusal == nil {
+		return nil
+	}
+	return o.AfterRefusal(ctx)
 }
 
 // enter checks and announces a stage, and gives the kubeconfig its CA file.
 func (o *CAOperator) enter(status CAStatus) error {
-	switch {
-	case len(status.Unknown) > 0:
-		return fmt.Errorf("the cluster has no machine %s: see `sheepctl get nodes` and `sheepctl cluster members`", some(status.Unknown))
-	case len(status.Outdated) > 0:
-		return outdatedError(status.Outdated)
-	case o.first == "" && status.Phase != CADone:
+	if err := status.Check(); err != nil {
+		return err
+	}
+	if o.first == "" && status.Phase != CADone {
 		o.Say("continuing the replacement of the CA that is in progress")
 	}
 	if o.first == "" {

@@ -12,57 +12,68 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	certutil "k8s.io/client-go/util/cert"
 
+	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/pki"
+	"github.com/shepherd-project/shepherd/cmd/internal/support"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
-	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/grant"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
 
-// caRequestTimeout limits a request to one server. The removal of a server may wait for 10 s.
-const caRequestTimeout = 20 * time.Second
+const (
+	// caRequestTimeout limits a request to one server. The removal of a server may wait for 10 s.
+	caRequestTimeout = 20 * time.Second
+	// caPoll separates two looks at what follows a replacement.
+	caPoll = 500 * time.Millisecond
+	// firstHoldingRelease is the oldest whose servers hold backups back, and whose agents wait for slow readers of tokens.
+	firstHoldingRelease = "v0.12.0-0"
+)
 
-const passphraseFirst = "note: backups will have the new key. If a thief has a server's disk, and you have not changed the backup\n" +
-	"passphrase since, interrupt this command and do that first: sheepctl backup schedule --passphrase-file FILE"
+// finalStatuses are those of a request that is not worth repeating.
+var finalStatuses = []int{http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden, http.StatusUnprocessableEntity}
 
 const stillToDo = `A server's disk also gives away what only you can replace:
-- The backup passphrase and the S3 key: see "sheepctl backup schedule --help". With them a thief reads the new CA key from
-  the next backup. If one may have been read since step 4, run this command again.
+- The S3 key of the backups, with which a thief can delete them: see "sheepctl backup schedule --help".
 - Your applications' Secrets: passwords, TLS keys, and the credentials of registries and of notification targets.
-- What a thief may have created until now. Check the machines, the RBAC bindings and the audit log.
+- What a thief may have created until now. Check the machines, the RBAC bindings, the backup target and the audit log.
 These have stopped working:
 - Other copies of admin.kubeconfig, and of the join tokens. Copy them from a server again.
 - Users' certificates from signing requests, and copies of service account tokens. Token Secrets have new tokens, unless immutable.
 - The token keys that you have uploaded to other services. Give those the new CA too.
-A program that has read the old CA file goes on working, and trusts the old key until it restarts.
-Make a backup now: one from before brings the old CA back if it is restored on blank machines.`
+A backup from before brings the old CA back if it is restored on blank machines, so make one now: sheepctl backup now`
 
 func newRotateCACommand(c *apiclient.Client, streams genericiooptions.IOStreams) *cobra.Command {
-	var without []string
+	r := &caRotation{IOStreams: streams, client: c}
 	cmd := &cobra.Command{
 		Use:   "rotate-ca",
 		Short: "Replace the CA and all other keys that a server's disk gives away",
-		Long: "Replace the CA's key, all certificates, the join tokens, the keys of service account tokens, and the data key.\n" +
-			"Use it when a server's disk or a backup may be in the wrong hands, after you have removed that machine.\n\n" +
-			"Pods keep running, and your kubeconfig is renewed. It takes about three minutes, during which no machine can join.\n" +
+		Long: "Replace the CA's key, all certificates, the join tokens, the keys of service account tokens, the data key, the keys\n" +
+			"of the ACME accounts, and the backup passphrase. Use it when a server's disk or a backup may be in the wrong hands,\n" +
+			"after you have removed that machine.\n\n" +
+			"Pods keep running, and your kubeconfig is renewed. It takes about seven minutes, because pods must read their new\n" +
+			"tokens. Meanwhile the old key stays valid, and no machine can join.\n" +
 			"It waits for machines that are off, and names them. After an interruption, run it again: it continues.\n" +
 			"At the end it lists the access grants to renew, and what only you can replace.",
-		Example: "  sheepctl cluster rotate-ca\n  sheepctl cluster rotate-ca --without d",
+		Example: "  sheepctl cluster rotate-ca --new-passphrase-file new.pass\n  sheepctl cluster rotate-ca --without d --now",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if slices.Contains(without, "") {
+			if slices.Contains(r.without, "") {
 				return errors.New("--without has an empty name: list machines as a,b")
 			}
-			r := &caRotation{IOStreams: streams, client: c}
 			if err := r.prepare(cmd.Context()); err != nil {
 				return fmt.Errorf("nothing was changed: %w", err)
 			}
 			note := beginNote(cmd)
-			operator := &join.CAOperator{Post: r.post, Kubeconfig: r, Without: without, Say: r.say}
+			operator := &join.CAOperator{Post: r.post, Kubeconfig: r, Without: r.without, Now: r.now, AfterRefusal: r.changePassphrase, Say: r.say}
 			status, err := operator.Run(cmd.Context())
 			if err != nil && !r.begun {
 				return fmt.Errorf("the CA was not changed: %w", err)
@@ -74,21 +85,35 @@ func newRotateCACommand(c *apiclient.Client, streams genericiooptions.IOStreams)
 			return r.report(cmd.Context(), status, operator)
 		},
 	}
-	cmd.Flags().StringSliceVar(&without, "without", nil,
+	cmd.Flags().StringSliceVar(&r.without, "without", nil,
 		"go on without these machines, and remove their servers if they do not respond; \"sheepctl cluster up\" brings them back later")
+	cmd.Flags().StringVar(&r.passphraseFile, "new-passphrase-file", "",
+		"file with the next passphrase of the backups, which a backup target needs; a missing file is created with a random one")
+	cmd.Flags().BoolVar(&r.now, "now", false,
+		"do not wait until pods have read their new tokens; the API refuses their old ones, for up to six minutes")
 	return cmd
 }
 
 // caRotation is the kubeconfig and the connection of a join.CAOperator.
 type caRotation struct {
 	genericiooptions.IOStreams
-	client  *apiclient.Client
-	cluster survey.Cluster
-	urls    []string            // the one that has responded last is first
-	users   map[string]string   // the file of each administrator
-	entries map[string][]string // the cluster's entries in each file
-	begun   bool                // the kubeconfig was changed
+	client         *apiclient.Client
+	without        []string
+	now            bool
+	passphraseFile string
+
+	cluster     survey.Cluster
+	urls        []string            // the one that has responded last is first
+	users       map[string]string   // the file of each administrator
+	entries     map[string][]string // the cluster's entries in each file
+	passphrase  backup.Passphrase   // of passphraseFile
+	accounts    map[string][]byte   // the old keys of the ACME accounts
+	needsBridge bool                // the old CA has the path length 0
+	begun       bool                // the kubeconfig was changed
 }
+
+// config has the present credentials, for the server that has responded last.
+func (r *caRotation) config() *rest.Config { return r.cluster.ConfigFor(r.urls[0]) }
 
 func (r *caRotation) say(format string, args ...any) { fmt.Fprintf(r.Out, format+"\n", args...) }
 
@@ -120,7 +145,69 @@ func (r *caRotation) prepare(ctx context.Context) (err error) {
 			r.urls = append(r.urls, s.URL)
 		}
 	}
-	fmt.Fprintln(r.ErrOut, passphraseFirst)
+	return r.announce(ctx, status.Members)
+}
+
+// announce checks what the replacement needs, and says what it will cost.
+func (r *caRotation) announce(ctx context.Context, members []wire.Member) error {
+	var status join.CAStatus
+	if err := r.post(ctx, join.PathRotateCA, join.CARequest{Without: r.without}, &status); err != nil {
+		return err
+	}
+	if err := status.Check(); err != nil {
+		return err
+	}
+	client, err := kubernetes.NewForConfig(r.config())
+	if err != nil {
+		return err
+	}
+	if status.Phase == join.CADone {
+		if err := r.checkReleases(ctx, client, members); err != nil {
+			return err
+		}
+	}
+	if r.accounts, err = accountKeys(ctx, client); err != nil {
+		return fmt.Errorf("list the ACME accounts: %w", err)
+	}
+	if err := r.preparePassphrase(ctx, status.Phase); err != nil {
+		return err
+	}
+	roots, err := certutil.ParseCertsPEM([]byte(status.Bundle))
+	if err != nil {
+		return fmt.Errorf("read the cluster's CA: %w", err)
+	}
+	r.needsBridge = slices.ContainsFunc(roots, pki.NeedsBridge) || (status.Bridge && status.Phase == join.CARefuse)
+	if r.needsBridge {
+		return r.listOldCAFiles(ctx, client)
+	}
+	return nil
+}
+
+// checkReleases leaves out the machines that have not responded.
+func (r *caRotation) checkReleases(ctx context.Context, client kubernetes.Interface, members []wire.Member) error {
+	isOlder := func(text string) bool {
+		v, err := version.ParseSemantic(text)
+		return err == nil && v.LessThan(version.MustParseSemantic(firstHoldingRelease))
+	}
+	const remedy = "run `sheepctl cluster upgrade` first"
+	for _, m := range members {
+		if isOlder(m.Version) {
+			return fmt.Errorf("server %s has %s, which would upload the new CA key with the old passphrase: %s", m.Name, m.Version, remedy)
+		}
+	}
+	if r.now {
+		return nil
+	}
+	nodes, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	for _, node := range nodes.Items {
+		release := support.VersionInKubernetes(node.Status.NodeInfo.KubeletVersion)
+		if isOlder(release) && !slices.Contains(r.without, node.Name) {
+			return fmt.Errorf("node %s has %s, which gives pods too little time to read their new tokens: %s, or give --now", node.Name, release, remedy)
+		}
+	}
 	return nil
 }
 
@@ -136,7 +223,7 @@ func (r *caRotation) post(ctx context.Context, path string, in, out any) error {
 			return nil
 		}
 		response, responded := errors.AsType[*apiclient.ResponseError](err)
-		if responded && slices.Contains([]int{http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden}, response.Status) {
+		if responded && slices.Contains(finalStatuses, response.Status) {
 			return fmt.Errorf("%w: %w", join.ErrRefused, err)
 		}
 		errs = append(errs, err)
@@ -168,7 +255,7 @@ func (r *caRotation) SaveCA(bundle []byte, needsName bool) error {
 	return nil
 }
 
-// report says what is left to do. Listing the grants also proves the new credentials.
+// report says what is left to do.
 func (r *caRotation) report(ctx context.Context, status join.CAStatus, operator *join.CAOperator) error {
 	r.say("the cluster has a new CA, new certificates, join tokens and token keys, and a new data key; it refuses the old ones")
 	files := slices.AppendSeq(slices.Collect(maps.Keys(r.entries)), maps.Values(r.users))
@@ -183,26 +270,14 @@ func (r *caRotation) report(ctx context.Context, status join.CAStatus, operator 
 	for _, name := range operator.Removed {
 		r.say("if server %s was stolen after this replacement had begun, it has the new key: run this command again", name)
 	}
-	if pods := status.BridgedPods; len(pods) > 0 {
-		r.say("The old CA cannot vouch for the new one, so all pods also trust it as a server's CA until these have restarted: %s",
-			strings.Join(pods, ", "))
-	}
-	r.say("%s", stillToDo)
-
-	client, err := kubernetes.NewForConfig(r.cluster.ConfigFor(r.urls[0]))
+	client, err := kubernetes.NewForConfig(r.config())
 	if err != nil {
 		return err
 	}
-	grants, err := (&grant.Manager{Client: client, Warnings: r.ErrOut}).List(ctx)
-	if err != nil {
-		return fmt.Errorf("the CA is replaced, and all access grants must be renewed; see `sheepctl access list`: %w", err)
-	}
-	grants = slices.DeleteFunc(grants, func(g grant.Grant) bool { return g.Status == "Expired" || g.Status == "Revoked" })
-	if len(grants) > 0 {
-		r.say("Renew these access grants with `sheepctl access revoke NAME`, and then `sheepctl access grant NAME`:")
-	}
-	for _, g := range grants {
-		r.say("  %s: %s, until %s", g.Name, g.RoleText(), g.Expires.Format(time.DateOnly))
-	}
-	return nil
+	r.reportBackups(ctx)
+	r.reportAccounts(ctx, client)
+	r.reportClients(status)
+	r.reportPrivateCA(ctx, client)
+	r.say("%s", stillToDo)
+	return r.reportGrants(ctx, client)
 }

@@ -72,11 +72,7 @@ const tokenSecret = `{"apiVersion":"v1","kind":"Secret","type":"kubernetes.io/se
 func TestRotateCA(t *testing.T) {
 	a, b, c := calmServers(t)
 	a.awaitVoters(3)
-	laptop := &testServer{dir: t.TempDir()}
-	text, err := os.ReadFile(filepath.Join(c.dir, join.KubeconfigFile))
-	check(t, err)
-	check(t, os.WriteFile(filepath.Join(laptop.dir, join.KubeconfigFile), text, 0o600))
-	ctl := terminal{t, laptop}
+	ctl, laptop := withOwnKubeconfig(t, c)
 	colleague, saved := filepath.Join(laptop.dir, "colleague"), filepath.Join(laptop.dir, "backup")
 	manifest := filepath.Join(laptop.dir, "secret")
 	check(t, os.WriteFile(manifest, []byte(tokenSecret), 0o600))
@@ -84,7 +80,7 @@ func TestRotateCA(t *testing.T) {
 	ctl.ok("access grant colleague --role cluster-admin --file " + colleague)
 	ctl.ok("backup save --no-encryption " + saved)
 	ctl.fails("cluster rotate-ca --kubeconfig "+colleague, "nothing was changed", "no administrator certificate")
-	ctl.fails("cluster rotate-ca --without nobody", "was not changed", "no machine nobody")
+	ctl.fails("cluster rotate-ca --without nobody", "nothing was changed", "no machine nobody")
 	secretOf := func(admin adminCopy) map[string][]byte {
 		var secret struct{ Data map[string][]byte }
 		check(t, json.NewDecoder(admin.want(http.StatusOK, a, "GET /api/v1/namespaces/default/secrets/robot")).Decode(&secret))

@@ -26,25 +26,12 @@ import (
 //gate:release operations
 func TestInformers(t *testing.T) {
 	testenv.Long(t)
-	python, node := testenv.Fetched(t, "forge/python/bin/python"), testenv.Program(t, "node")
-	classes := testenv.Fetched(t, "forge/pyspark/pyspark/jars") + "/*"
-	sources, err := filepath.Abs("testdata/informers")
-	noError(t, err)
-	commands := map[string][]string{
-		"fabric8":    {testenv.Fetched(t, "forge/java17/bin/java"), "-XX:TieredStopAtLevel=1", "-cp", classes, sources + "/Informer.java"},
-		"JavaScript": {node, sources + "/informer.cjs"},
-		"Python":     {python, "-u", sources + "/informer.py", "official"},
-		"kr8s":       {python, "-u", sources + "/informer.py", "kr8s"},
-		"kubeclient": {testenv.Fetched(t, "ruby/ruby"), sources + "/informer.rb"},
-	}
-	modules := testenv.Fetched(t, "javascript/node_modules")
+	informers(t, "", "") // skips before any server starts
 	c := newCluster(t, 0, "event-ring-bytes: 1Mi\n")
 	f := &followed{t: t, c: c, clients: map[string]*background{}}
 	leader, desk := c.leader(t), c.sheepctl(t)
 	f.set("a", "listed")
-	for name, command := range commands {
-		cmd := exec.Command(command[0], command[1:]...)
-		cmd.Env = []string{"KUBECONFIG=" + filepath.Join(leader.Data(), "admin.kubeconfig"), "HOME=" + desk.home, "NODE_PATH=" + modules}
+	for name, cmd := range informers(t, filepath.Join(leader.Data(), "admin.kubeconfig"), desk.home) {
 		f.clients[name] = desk.background(t, cmd, name)
 	}
 	f.wantEachChange()
@@ -80,6 +67,28 @@ func TestInformers(t *testing.T) {
 			t.Errorf("the version of %s has not expired: %q", name, changes)
 		}
 	}
+}
+
+// informers returns a command for each library.
+func informers(t *testing.T, kubeconfig, home string) map[string]*exec.Cmd {
+	python, node := testenv.Fetched(t, "forge/python/bin/python"), testenv.Program(t, "node")
+	classes := testenv.Fetched(t, "forge/pyspark/pyspark/jars") + "/*"
+	sources, err := filepath.Abs("testdata/informers")
+	noError(t, err)
+	commands := map[string][]string{
+		"fabric8":    {testenv.Fetched(t, "forge/java17/bin/java"), "-XX:TieredStopAtLevel=1", "-cp", classes, sources + "/Informer.java"},
+		"JavaScript": {node, sources + "/informer.cjs"},
+		"Python":     {python, "-u", sources + "/informer.py", "official"},
+		"kr8s":       {python, "-u", sources + "/informer.py", "kr8s"},
+		"kubeclient": {testenv.Fetched(t, "ruby/ruby"), sources + "/informer.rb"},
+	}
+	modules := testenv.Fetched(t, "javascript/node_modules")
+	all := map[string]*exec.Cmd{}
+	for name, command := range commands {
+		all[name] = exec.Command(command[0], command[1:]...)
+		all[name].Env = []string{"KUBECONFIG=" + kubeconfig, "HOME=" + home, "NODE_PATH=" + modules}
+	}
+	return all
 }
 
 // followed makes the changes that the clients follow.

@@ -33,7 +33,7 @@ func TestRotateCA(t *testing.T) {
 	laptop.ok("sheepctl cluster upgrade -f cluster.yaml --no-encryption --backup first.backup", "upgraded to v9.0.0")
 	volume := laptop.runWithVolume(a)
 	laptop.ok("sheepctl access grant developer --role view")
-	laptop.ok("echo 'a new passphrase for the backups' >new.pass; ssh c cat /var/lib/shepherd/admin.kubeconfig >stolen.kubeconfig")
+	laptop.ok("ssh c cat /var/lib/shepherd/admin.kubeconfig >stolen.kubeconfig")
 
 	must(t, c.Unplug())
 	laptop.ok("sheepctl cluster replace c d --yes", "was not erased", "sheepctl cluster rotate-ca")

@@ -1,5 +1,5 @@
 // Command apiclient asks the API for its discovery document once a second, each time on a new connection, and logs
-// the result. As client-go has long done, it reads its CA file once, and its token once a minute.
+// the result. It reads its CA file once, as client-go has long done, and its token every 5 minutes, as Kubernetes advises.
 package main
 
 import (
@@ -32,7 +32,7 @@ func main() {
 	}
 	var tokenRead time.Time
 	for range time.Tick(time.Second) {
-		if time.Since(tokenRead) >= time.Minute {
+		if time.Since(tokenRead) >= 5*time.Minute {
 			req.Header.Set("Authorization", "Bearer "+string(read("token")))
 			tokenRead = time.Now()
 		}
