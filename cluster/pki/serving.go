@@ -13,18 +13,23 @@ import (
 //
 //	members       leaf, cross certificates, root     a joiner looks for its token's pin at the end
 //	others        leaf, cross certificates           Java checks a chain as it comes, so the new root would have to follow from the old one
-//	Go in a pod   the bridge, then as for others     see bridge.go
+//	in a pod      the bridge, then as for others     see bridge.go
 //
 // All roots of a cluster have one subject. A cross certificate is therefore self-issued, and RFC 5280 does not count
-// it towards a path length.
+// it towards a path length. Go and GnuTLS do count it.
 
-// ffdhe2048 is the first finite field group of RFC 7919.
-const ffdhe2048 tls.CurveID = 256
+// These TLS extensions tell the libraries apart. Java and OpenSSL send neither.
+const (
+	extensionSCT             = 18 // Go always sends it
+	extensionRecordSizeLimit = 28 // GnuTLS sends it
+)
 
-// mayBeGo is false for Java, OpenSSL and GnuTLS, which offer finite field groups. Those three need no bridge, and
-// with it, a kubeconfig would fail wherever they ignore its server name and come from a node's address, as through a VIP.
-func mayBeGo(hello *tls.ClientHelloInfo) bool {
-	return !slices.Contains(hello.SupportedCurves, ffdhe2048)
+func mayBeGo(hello *tls.ClientHelloInfo) bool { return slices.Contains(hello.Extensions, extensionSCT) }
+
+// countsCrossCertificates selects the libraries that need the bridge. With it, the others would fail wherever they
+// ignore their kubeconfig's server name and come from a node's address, as through a VIP.
+func countsCrossCertificates(hello *tls.ClientHelloInfo) bool {
+	return mayBeGo(hello) || slices.Contains(hello.Extensions, extensionRecordSizeLimit)
 }
 
 // mayBeMember goes by the members' minimum version.
@@ -43,7 +48,7 @@ func (v *Verifier) Serving(source *Source, isInside func(*tls.ClientHelloInfo) b
 		hasCross := len(shown.Certificate) > 2
 		bridge := v.ca.state.Load().bridge
 		canBridge := bridge != nil && bridge.key != nil
-		if canBridge && hello.ServerName != ServerName && mayBeGo(hello) && isInside(hello) {
+		if canBridge && hello.ServerName != ServerName && countsCrossCertificates(hello) && isInside(hello) {
 			if shown, err = bridges.get(shown, bridge); err != nil {
 				return nil, err
 			}

@@ -5,6 +5,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"net"
+	"sync"
 	"testing"
 	"time"
 )
@@ -33,7 +35,26 @@ func strictCA(t *testing.T) *CA {
 // shownBy returns the chain that a server of the CA shows to a member that asks for this name.
 func shownBy(t *testing.T, ca *CA, serverName string) []*x509.Certificate {
 	t.Helper()
-	return shownTo(t, ca, &tls.ClientHelloInfo{ServerName: serverName, SupportedVersions: []uint16{tls.VersionTLS13}}, true)
+	return shownTo(t, ca, helloOf(t, serverName, tls.VersionTLS13), true)
+}
+
+// helloOf returns what Go's client really sends.
+func helloOf(t *testing.T, serverName string, minVersion uint16) (hello *tls.ClientHelloInfo) {
+	t.Helper()
+	near, far := net.Pipe()
+	var client sync.WaitGroup
+	client.Go(func() {
+		_ = tls.Client(near, &tls.Config{ServerName: serverName, MinVersion: minVersion, InsecureSkipVerify: true}).Handshake() // it is refused
+	})
+	err := tls.Server(far, &tls.Config{GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
+		hello = h
+		return nil, errors.Join(errors.New("the hello is enough"), far.Close())
+	}}).Handshake()
+	client.Wait()
+	if hello == nil {
+		t.Fatal(err)
+	}
+	return hello
 }
 
 func shownTo(t *testing.T, ca *CA, hello *tls.ClientHelloInfo, isInside bool) (chain []*x509.Certificate) {
@@ -155,25 +176,27 @@ func TestClientsWithAnOldCAFileReachTheServers(t *testing.T) {
 func TestWhoGetsWhichChain(t *testing.T) {
 	old := strictCA(t)
 	ca := successor(t, old).Switched().Settled()
-	both := []uint16{tls.VersionTLS13, tls.VersionTLS12}
+	program, member := helloOf(t, "", tls.VersionTLS12), helloOf(t, "", tls.VersionTLS13)
+	java := &tls.ClientHelloInfo{SupportedVersions: []uint16{tls.VersionTLS13}, Extensions: []uint16{5, 10, 13, 43, 45, 50, 51}}
 	for name, c := range map[string]struct {
-		hello                     tls.ClientHelloInfo
+		hello                     *tls.ClientHelloInfo
 		isInside, bridged, rooted bool
 	}{
-		"Go in a pod":            {hello: tls.ClientHelloInfo{SupportedVersions: both}, isInside: true, bridged: true},
-		"Go outside":             {hello: tls.ClientHelloInfo{SupportedVersions: both}},
-		"a kubeconfig on a node": {hello: tls.ClientHelloInfo{SupportedVersions: both, ServerName: ServerName}, isInside: true},
-		"Java through a VIP":     {hello: tls.ClientHelloInfo{SupportedVersions: both[:1], SupportedCurves: []tls.CurveID{ffdhe2048}}, isInside: true},
-		"a joiner":               {hello: tls.ClientHelloInfo{SupportedVersions: both[:1]}, rooted: true},
-		"an agent":               {hello: tls.ClientHelloInfo{SupportedVersions: both[:1]}, isInside: true, bridged: true, rooted: true},
+		"Go in a pod":            {hello: program, isInside: true, bridged: true},
+		"Go outside":             {hello: program},
+		"a kubeconfig on a node": {hello: helloOf(t, ServerName, tls.VersionTLS12), isInside: true},
+		"Java through a VIP":     {hello: java, isInside: true},
+		"GnuTLS in a pod":        {hello: &tls.ClientHelloInfo{Extensions: []uint16{5, 10, 28}}, isInside: true, bridged: true},
+		"a joiner":               {hello: member, rooted: true},
+		"an agent":               {hello: member, isInside: true, bridged: true, rooted: true},
 	} {
-		chain := shownTo(t, ca, &c.hello, c.isInside)
+		chain := shownTo(t, ca, c.hello, c.isInside)
 		bridged, rooted := old.Signed(chain[0]), chain[len(chain)-1].Equal(ca.Certificate())
 		if bridged != c.bridged || rooted != c.rooted || !IsFromReplacedCA(chain) {
 			t.Errorf("%s: bridge %v, root %v", name, bridged, rooted)
 		}
 	}
-	if chain := shownTo(t, old, &tls.ClientHelloInfo{SupportedVersions: both}, true); len(chain) != 2 || IsFromReplacedCA(chain) {
+	if chain := shownTo(t, old, program, true); len(chain) != 2 || IsFromReplacedCA(chain) {
 		t.Errorf("before a replacement, the chain has %d certificates", len(chain))
 	}
 }

@@ -16,8 +16,8 @@ import (
 )
 
 // oldCAFiles is for a CA whose certificate has the path length 0.
-const oldCAFiles = `This CA is from v0.10.0 or earlier. From step 2 on, Go programs outside the cluster, such as kubectl, Helm and Vault,
-refuse the servers until they have the new CA file. Pods go on working. These files will need the new CA:
+const oldCAFiles = `This CA is from v0.10.0 or earlier. From step 2 on, programs outside the cluster that use Go or GnuTLS, such as kubectl,
+Helm and Vault, refuse the servers until they have the new CA file. Pods go on working. These files will need the new CA:
 - Other administrators' copies of admin.kubeconfig, and the kubeconfigs for single sign-on.
 - Each ca.crt that you have given to another service.`
 
@@ -54,8 +54,8 @@ func (r *caRotation) listOldCAFiles(ctx context.Context, client kubernetes.Inter
 // reportClients says which programs go on working.
 func (r *caRotation) reportClients(status join.CAStatus) {
 	if r.needsBridge {
-		r.say("Go programs outside the cluster need the new CA file now: %s", saveNewCA)
-		r.say("Any other program that has read the old CA file goes on working, and trusts the old key until it restarts.")
+		r.say("Programs outside the cluster that use Go or GnuTLS need the new CA file now: %s", saveNewCA)
+		r.say("Pods, and programs that use Java or OpenSSL, go on working with the old CA file, and trust the old key until they restart.")
 	} else {
 		r.say("A program that has read the old CA file goes on working, and trusts the old key until it restarts.")
 	}

@@ -267,9 +267,10 @@ func (r *rotation) checkClients() {
 	for _, machine := range r.places() {
 		for _, file := range []string{"old.crt", "new.crt"} {
 			r.shell(machine, "curl -fsS --cacert "+file+" "+cluster.Server+"/version")
-			r.shell(machine, "wget -O- --ca-certificate "+file+" "+cluster.Server+"/version")
 		}
 	}
+	r.shell(r.c.workers[0].Machine, "wget -O- --ca-certificate old.crt "+cluster.Server+"/version")
+	r.shell(r.c.desk, "wget -O- --ca-certificate new.crt "+cluster.Server+"/version")
 }
 
 func (r *rotation) shell(machine *machines.Machine, script string) {
