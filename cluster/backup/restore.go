@@ -42,7 +42,7 @@ type RestoreConfig struct {
 	Now   time.Time
 	// Rehearse makes another cluster with the backup's objects; see rehearsal.go.
 	Rehearse bool
-	// HoldVolumes sets volumemove.AnnotationUncompared, which the caller must remove.
+	// HoldVolumes begins volumemove.WaitUncompared, which the caller must end.
 	HoldVolumes bool
 	// LaterStates are those of the old servers. If it is nil, the servers that were set aside in DataDir are read.
 	LaterStates []LaterState
@@ -215,10 +215,10 @@ func (e *stateEdit) settleCA(ca *pki.CA, retiresPassphrase bool, now time.Time) 
 // markUncompared also removes the marks of a backup that was made during a restore.
 func (e *stateEdit) markUncompared(holds bool) {
 	rewrite(e, "persistentvolumes", func(v *corev1.PersistentVolume) bool {
-		wasMarked := metav1.HasAnnotation(v.ObjectMeta, volumemove.AnnotationUncompared)
-		delete(v.Annotations, volumemove.AnnotationUncompared)
+		wasMarked := volumemove.WaitOf(v).Has(volumemove.WaitUncompared)
+		volumemove.WaitUncompared.End().Apply(v)
 		if holds && resource.IsLocalData(v) && v.Status.Phase == corev1.VolumeBound {
-			metav1.SetMetaDataAnnotation(&v.ObjectMeta, volumemove.AnnotationUncompared, "true")
+			volumemove.Wait{Reason: volumemove.WaitUncompared}.Begin(v).Apply(v)
 			return true
 		}
 		return wasMarked

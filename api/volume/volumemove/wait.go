@@ -145,6 +145,3 @@ func (m Marks) Apply(v *corev1.PersistentVolume) {
 func SkipComparisonCommand(volume string) string {
 	return "sheepctl annotate pv " + volume + " " + markUncompared + "-"
 }
-
-// AnnotationUncompared is the mark of WaitUncompared.
-const AnnotationUncompared = markUncompared
