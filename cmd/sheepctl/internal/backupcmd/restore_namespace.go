@@ -36,7 +36,8 @@ func newRestoreNamespaceCommand(c *apiclient.Client, streams genericiooptions.IO
 	cmd := &cobra.Command{
 		Use:   "restore-namespace NAMESPACE [BACKUP]",
 		Short: "Restore the objects and volumes of one namespace into the running cluster",
-		Long: "Restore the objects, Secrets and volumes of one namespace, from the newest backup that has it. The command\n" +
+		Long: "Restore the objects, Secrets, volumes and imported images of one namespace. A deleted namespace comes back\n" +
+			"as it was at its deletion, for 7 days. Any other comes from the newest backup that has it. The command\n" +
 			"prints its plan, creates what is missing, and waits for the pods. It deletes nothing, and changes existing\n" +
 			"objects only with --overwrite. It fails if anything cannot be restored. To continue, repeat it.\n" +
 			"With -o it only prints the backup's objects, Secrets included." + backupRefHelp,

@@ -138,6 +138,8 @@ func (v *volumeVerifier) verifyClaim(ctx context.Context, c volumebackup.Claim) 
 	claim := v.objects[c.UID]
 	b, saved := volumebackup.NewestOf(v.backups, claim)
 	switch {
+	case c.HoldsTarget:
+		return "in no backup: it holds the target", nil
 	case c.OptedOut:
 		return "in no backup: it has opted out", nil
 	case c.Unsupported:
