@@ -124,7 +124,7 @@ func checkDataDirectory(t *testing.T, from build) {
 		if h.Name() != "one" || !h.HasLog() || !h.CA.CanIssue() || h.Keys.Keys().Len() != 1 || h.Server.Leaf() == nil || h.Admin.Leaf() == nil {
 			t.Errorf("server %q, %d keys", h.Name(), h.Keys.Keys().Len())
 		}
-		view := replay(t, h, dir)
+		view := replayedView(t, h, dir)
 		checkSecret(t, view, "before", "written-before-the-snapshot")
 		checkSecret(t, view, "after", "written-after-the-snapshot")
 		pods := 0
@@ -152,8 +152,8 @@ func checkDataDirectory(t *testing.T, from build) {
 	})
 }
 
-// replay runs a lone server on its directory, and returns the state that it then has.
-func replay(t *testing.T, h *join.Home, dir string) *fsm.View {
+// replayedView runs a lone server on its directory, and returns the state that it then has.
+func replayedView(t *testing.T, h *join.Home, dir string) *fsm.View {
 	network := simnet.New(1)
 	cfg := consensus.DefaultConfig()
 	cfg.ID, cfg.Name, cfg.Address, cfg.DataDir = h.ID(), h.Name(), h.Address(), dir
@@ -188,7 +188,7 @@ func TestCrashedDirectoryOfAnEarlierBuild(t *testing.T) {
 		if h.CA.Replacements() != 1 || !h.CA.CanIssue() || !h.CA.IsIssuerOf(h.Server.Leaf()) {
 			t.Errorf("the CA was replaced %d times, and the server has a certificate of %s", h.CA.Replacements(), h.Server.Leaf().Issuer)
 		}
-		view := replay(t, h, dir)
+		view := replayedView(t, h, dir)
 		checkSecret(t, view, "before", "written-under-the-first-ca")
 		checkSecret(t, view, "after", "written-before-the-crash")
 	})
