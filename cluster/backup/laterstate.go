@@ -159,7 +159,7 @@ func (o OldServers) replayCopy(dir string, files []string) (_ *fsm.View, err err
 	if err := os.CopyFS(scratch, selection{os.DirFS(dir), files}); err != nil {
 		return nil, err
 	}
-	return replay(scratch)
+	return readLastState(scratch)
 }
 
 // selection lists only some entries at the top of a file system. "." selects all.
@@ -176,8 +176,8 @@ func (s selection) ReadDir(name string) ([]fs.DirEntry, error) {
 	return slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return !slices.Contains(s.names, e.Name()) }), err
 }
 
-// replay returns the state after the last entry of a stopped server's log, acknowledged or not.
-func replay(dir string) (last *fsm.View, err error) {
+// readLastState returns the state after the last entry of a stopped server's log, acknowledged or not.
+func readLastState(dir string) (last *fsm.View, err error) {
 	h, err := join.OpenHome(dir)
 	if err != nil {
 		return nil, err
