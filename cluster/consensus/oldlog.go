@@ -28,9 +28,22 @@ import (
 
 var errOldLog = errors.New("the data of this server " + election.OlderCopy + ", and the leader may be out of date")
 
-// isOld reports whether this server lacks committed entries that it once had.
+// isOld reports whether this server lacks committed entries that it once had, or cannot prove that it has them.
 func (w *witness) isOld() bool {
-	return !w.health.caughtUp.Load() && w.raft.LastIndex() < w.marks.Reached
+	if w.health.caughtUp.Load() {
+		return false
+	}
+	return w.raft.LastIndex() < w.marks.Reached || w.files.MayBeOld()
+}
+
+// confirmCurrent spares the next start from rule 4, once a log that may have been old has caught up.
+func (w *witness) confirmCurrent() {
+	if !w.health.caughtUp.Load() {
+		return
+	}
+	if err := w.files.ConfirmCurrent(); err != nil {
+		w.logger.Debug("cannot record that the log has caught up", "error", err) // writes of entries report a bad disk
+	}
 }
 
 // isStarting reports whether this server has neither followed a leader nor been one since its start.

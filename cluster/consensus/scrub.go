@@ -41,6 +41,9 @@ type scrubber struct {
 
 // run scrubs and repairs until the node stops.
 func (s *scrubber) run() {
+	if mended := s.files.Mended(); len(mended) > 0 {
+		s.repairs.Add(s.cfg.DataDir, s.cfg.Wall(), s.logger, "corrected at the start", mended...)
+	}
 	for wait := scrubInterval; ; {
 		s.pause(s.files.Suspect(), wait)
 		if s.ctx.Err() != nil {

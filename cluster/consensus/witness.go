@@ -72,6 +72,7 @@ func (w *witness) load() (err error) {
 func (w *witness) run() {
 	for applied := uint64(0); w.ctx.Err() == nil; {
 		w.expireAhead()
+		w.confirmCurrent()
 		l := w.leadership.Load()
 		others := w.others(w.servers())
 		leaderless := l.leader == "" && time.Since(l.leaderless) > witnessInterval // a failover is over sooner

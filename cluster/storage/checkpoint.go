@@ -5,14 +5,12 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"syscall"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
 const (
@@ -87,8 +85,7 @@ func (f *logFile) beginJournal() error {
 	if err := f.checkpoint(); err != nil {
 		return err
 	}
-	id := boltValue(string(keyServerID), f.state.values[string(keyServerID)])
-	if err := f.updateBolt(func(db *raftboltdb.BoltStore) error { return db.Set(keyServerID, id) }); err != nil {
+	if err := f.storeID(boltValue(string(keyServerID), f.state.values[string(keyServerID)])); err != nil {
 		return err
 	}
 	f.inUse = true
@@ -100,8 +97,7 @@ func (f *logFile) endJournal() error {
 	if err := f.checkpoint(); err != nil {
 		return err
 	}
-	id := f.state.values[string(keyServerID)]
-	if err := f.updateBolt(func(db *raftboltdb.BoltStore) error { return db.Set(keyServerID, id) }); err != nil {
+	if err := f.storeID(f.state.values[string(keyServerID)]); err != nil {
 		return err
 	}
 	meta, err := (&boltFile{r: f.store.Load().file}).metas()
@@ -111,11 +107,26 @@ func (f *logFile) endJournal() error {
 	return f.journal.mark(f.state.end, meta.txid, f.state.last)
 }
 
-// startCheckpoint runs a checkpoint in the background, unless one is running.
+// storeID replaces the server's ID in bbolt. The caller holds boltWrites.
+func (f *logFile) storeID(id []byte) error {
+	return f.updateBolt(func(db *boltStore) error {
+		return db.update(func(tx boltTx) error { return tx.conf.Put(keyServerID, id) })
+	})
+}
+
+// checkpointDue reports whether the ring is half full. After a failed transaction bbolt walks its whole file.
+// So while checkpoints fail, the next one is due only after a further sixteenth of the ring. The caller holds writes.
+func (f *logFile) checkpointDue() bool {
+	tooSoon := f.boltFailing.Load() && f.state.end.Block < f.startedAt+f.journal.blocks/16
+	return !tooSoon && f.usedBlocks() >= f.journal.blocks/2
+}
+
+// startCheckpoint runs a checkpoint in the background, unless one is running. The caller holds writes.
 func (f *logFile) startCheckpoint() {
 	if !f.boltWrites.TryLock() {
 		return // the next write tries again
 	}
+	f.startedAt = f.state.end.Block
 	f.spawn(func() {
 		defer f.boltWrites.Unlock()
 		f.tryCheckpoint()
@@ -140,28 +151,34 @@ func (f *logFile) tryCheckpoint() {
 // checkpoint gives bbolt all that the journal has so far, and then frees those records. Writes go on meanwhile.
 // The caller holds boltWrites.
 //
-// Each step is a transaction of its own. The last one moves the start of a replay, and until then none counts.
-// Deletions come first: they make space, and bbolt never holds entries that Raft could not have had together.
-func (f *logFile) checkpoint() error {
+// Deletions come first, in a transaction of their own: they make space. The second transaction stores
+// the rest, and moves the start of a replay.
+func (f *logFile) checkpoint() error { return f.checkpointWith(nil) }
+
+// checkpointWith is a checkpoint that also stores the data of a change, which may be nil. Its entries lie beyond the log's bounds.
+func (f *logFile) checkpointWith(large *change) error {
 	f.mu.Lock()
 	next := checkpoint{f.state.end, f.state.first, f.state.last}
 	entries := slices.Collect(maps.Values(f.state.entries))
-	values := make(map[string][]byte)
-	for key := range f.state.changed {
-		values[key] = boltValue(key, f.state.values[key])
-	}
-	upToDate := next == f.state.base && len(values) == 0 && !f.boltFailing.Load()
+	values, absent := f.state.changedValues()
+	upToDate := large == nil && next == f.state.base && len(f.state.changed) == 0 && !f.boltFailing.Load()
 	f.mu.Unlock()
 	slices.SortFunc(entries, func(a, b *raft.Log) int { return cmp.Compare(a.Index, b.Index) })
+	for key, value := range values {
+		values[key] = boltValue(key, value)
+	}
+	values[keyCheckpoint] = next.encode()
 
-	err := f.updateBolt(func(db *raftboltdb.BoltStore) error {
-		if err := trim(db, next.First, next.Last); err != nil || upToDate {
+	err := f.updateBolt(func(db *boltStore) error {
+		if err := db.trim(next.First, next.Last); err != nil || upToDate {
 			return err
 		}
-		if err := store(db, entries, values); err != nil {
-			return err
-		}
-		return db.Set([]byte(keyCheckpoint), next.encode())
+		return db.update(func(tx boltTx) error {
+			if err := errors.Join(tx.deleteValues(absent), tx.put(entries, values)); err != nil || large == nil {
+				return err
+			}
+			return tx.put(large.entries, large.values)
+		})
 	})
 	if err != nil {
 		return err
@@ -179,50 +196,19 @@ func (f *logFile) checkpoint() error {
 	return nil
 }
 
-// trim deletes bbolt's entries outside the bounds.
-func trim(db *raftboltdb.BoltStore, first, last uint64) error {
-	have, err := db.LastIndex()
-	if err == nil && have > last {
-		err = db.DeleteRange(last+1, have)
-	}
-	if err != nil {
-		return err
-	}
-	have, err = db.FirstIndex()
-	if err == nil && have != 0 && have < first {
-		err = db.DeleteRange(have, first-1)
-	}
-	return err
-}
-
-func store(db *raftboltdb.BoltStore, entries []*raft.Log, values map[string][]byte) error {
-	if len(entries) > 0 {
-		if err := db.StoreLogs(entries); err != nil {
-			return err
-		}
-	}
-	for _, key := range slices.Sorted(maps.Keys(values)) {
-		if err := db.Set([]byte(key), values[key]); err != nil {
-			return fmt.Errorf("store %s: %w", key, err)
-		}
-	}
-	return nil
-}
-
 // updateBolt runs transactions. The caller holds boltWrites.
 //
 // After a failed sync of a meta page, bbolt builds on a transaction that the disk may lack, and would overwrite pages
 // that the disk's own last one needs. An empty transaction writes nothing but a meta page, so one comes first then.
-func (f *logFile) updateBolt(transactions func(*raftboltdb.BoltStore) error) error {
+func (f *logFile) updateBolt(transactions func(*boltStore) error) (err error) {
 	defer raiseIOPriority()()
-	err := f.store.Load().call(func(db *raftboltdb.BoltStore) error {
-		if f.boltFailing.Load() {
-			if err := db.DeleteRange(1, 0); err != nil {
-				return err
-			}
-		}
-		return transactions(db)
-	})
+	db := f.store.Load()
+	if f.boltFailing.Load() {
+		err = db.update(func(boltTx) error { return nil })
+	}
+	if err == nil {
+		err = transactions(db)
+	}
 	f.boltFailing.Store(err != nil)
 	return f.note(err)
 }

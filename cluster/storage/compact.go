@@ -42,12 +42,22 @@ func Compact(dataDir string) (before, after int64, err error) {
 	if after, err = rewrite(path, path+".compact"); err != nil {
 		return 0, 0, err
 	}
-	// Its free blocks have old entries too, like bbolt's free pages.
-	journal := filepath.Join(dataDir, JournalFile)
-	if err := os.Remove(journal); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return 0, 0, Explain("remove", journal, err)
+	return info.Size(), after, eraseJournal(filepath.Join(dataDir, JournalFile))
+}
+
+// eraseJournal overwrites the journal, whose free blocks have old entries, like bbolt's free pages. The file stays
+// if there is space for it: a compacted log has no free pages, so the journal is its only reserve for a full disk.
+func eraseJournal(path string) error {
+	j, err := createJournal(path, position{}, ringBlocks)
+	if err == nil {
+		err = j.file.Close()
+	} else if lacksSpace(err) {
+		err = os.RemoveAll(path)
 	}
-	return info.Size(), after, nil
+	if err != nil {
+		return Explain("erase", path, err)
+	}
+	return nil
 }
 
 // emptyJournal gives bbolt what a crash has left in the journal, as a clean stop does.

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
@@ -43,7 +44,10 @@ func TestPowerCutAtEveryCall(t *testing.T) {
 		c.run(plain)
 	}
 	t.Log(seen)
-	for _, event := range []string{"kill", "power cut", "failed sync", "refused", "write during a checkpoint", "large", "rewrite", "close"} {
+	for _, event := range []string{
+		"kill", "power cut", "failed sync", "refused", "write during a checkpoint", "large", "rewrite", "close",
+		"write without a journal", "both marks torn", "neighbour torn",
+	} {
 		if seen[event] == 0 && *seeds >= 40 {
 			t.Errorf("no seed had a %s", event)
 		}
@@ -105,12 +109,12 @@ func collectContents(s *logState, read func(uint64, *raft.Log) error) (c content
 	return c, nil
 }
 
-// readImage reads files in memory, with the code that Open uses.
-func readImage(image map[string][]byte) (contents, error) {
+// replayImage reads files in memory, with the code that Open uses. It also returns bbolt's entries.
+func replayImage(image map[string][]byte) (*storedLog, map[uint64][]byte, error) {
 	inBolt := map[uint64][]byte{}
 	b := &boltFile{visit: func(index uint64, stored []byte) { inBolt[index] = stored }}
 	if err := b.checkContent(bytes.NewReader(image[LogFile]), int64(len(image[LogFile]))); err != nil {
-		return contents{}, err
+		return nil, nil, err
 	}
 	stored, err := replay(b, journalSource{path: JournalFile, read: func(name string) ([]byte, error) {
 		if content, exists := image[name]; exists {
@@ -118,7 +122,12 @@ func readImage(image map[string][]byte) (contents, error) {
 		}
 		return nil, fs.ErrNotExist
 	}})
-	if err := errors.Join(err, stored.damage); err != nil {
+	return stored, inBolt, errors.Join(err, stored.damage)
+}
+
+func readImage(image map[string][]byte) (contents, error) {
+	stored, inBolt, err := replayImage(image)
+	if err != nil {
 		return contents{}, err
 	}
 	return collectContents(&stored.logState, func(index uint64, e *raft.Log) error {
@@ -144,7 +153,7 @@ type crashRun struct {
 	files      *Files // nil while the process is down
 	checkpoint func() // one that was started, and has not run yet
 	crashes    float64
-	garbles    bool
+	faultless  bool // nothing has failed or crashed, so the journal has no remains of a torn record
 	serial     int
 	acked      contents
 	maybe      []contents // results of the operation in flight, and of failed ones since the last acknowledgement
@@ -177,8 +186,9 @@ func (c *crashRun) run(plain []byte) {
 	c.acked = contents{values: map[string][]byte{string(keyServerID): []byte(testID), KeyTerm: number(1)}}
 	c.crashes = []float64{0, 0.01, 0.04}[c.rand.IntN(3)]
 	failSyncs := []float64{0, 0.05, 0.3}[c.rand.IntN(3)]
-	c.garbles = failSyncs == 0 // noise in one mark, a failed sync of its repair and noise in the other are damage
+	c.disk.garbles = failSyncs == 0 // noise in one mark, a failed sync of its repair and noise in the other are damage
 	fills := c.rand.IntN(2) == 0
+	c.faultless = c.crashes == 0 && failSyncs == 0 && !fills
 	for range 40 {
 		if c.rand.IntN(4) == 0 {
 			c.disk.failSyncs = failSyncs * float64(c.rand.IntN(2))
@@ -188,11 +198,29 @@ func (c *crashRun) run(plain []byte) {
 		}
 		if c.files == nil {
 			c.open()
-		} else {
-			c.do(c.pick())
+			continue
+		}
+		if c.rand.IntN(4) == 0 {
+			c.files.file.nextJournalAt = time.Time{} // a minute has passed
+		}
+		op := c.pick()
+		if c.do(op) && op.name == "close" && fills {
+			c.loseJournal()
 		}
 	}
 	c.finish()
+}
+
+// loseJournal removes the journal after a clean stop, as an administrator may, and fills the disk.
+func (c *crashRun) loseJournal() {
+	c.note("the journal is removed")
+	image := c.disk.powerCut()
+	if stored, _, err := replayImage(image); err != nil || stored.inUse {
+		return // the file's last transaction has failed, and may be on the disk
+	}
+	delete(image, JournalFile)
+	c.disk.mount(image)
+	c.disk.space = noNewPages
 }
 
 // finish ends the faults. The log must then take a write and stop cleanly, and bbolt alone must have everything.
@@ -216,14 +244,12 @@ func (c *crashRun) open() {
 	c.note("open")
 	var files *Files
 	var err error
-	c.disk.garbles = false // opening writes the last record again, which may be acknowledged
 	c.front.start(func() { files, err = openDir(c.disk.dir) })
 	_, crashed := c.drive(func() {
 		if err == nil {
 			c.files = files
 		}
 	})
-	c.disk.garbles = c.garbles
 	if errors.Is(err, ErrDamaged) {
 		c.fail("open: %v", err)
 	}
@@ -256,11 +282,53 @@ func (c *crashRun) mustAllow(when string, got contents) {
 
 func (c *crashRun) checkPowerCut() {
 	c.seen["images"]++
-	got, err := readImage(c.disk.powerCut())
+	image := c.disk.powerCut()
+	got, err := readImage(image)
 	if err != nil {
 		c.fail("after a power cut: %v", err)
 	}
 	c.mustAllow("after a power cut", got)
+	c.checkTornFlashPage(image)
+}
+
+// checkTornFlashPage destroys the neighbour of a block in flight too. That may be damage, but only if the neighbour is
+// needed. It never hides a record that a mark names, unless it takes the marks and the log then counts as old.
+func (c *crashRun) checkTornFlashPage(image map[string][]byte) {
+	torn, block := c.disk.tearFlashPage(image[JournalFile])
+	if torn == nil {
+		return
+	}
+	intact, _, _ := replayImage(image) // the caller has read it
+	if !intact.inUse {
+		return
+	}
+	got, _, err := replayImage(map[string][]byte{LogFile: image[LogFile], JournalFile: torn})
+	if err != nil && !errors.Is(err, ErrDamaged) {
+		c.fail("with block %d and its neighbour torn: %v", block, err)
+	}
+	if block < markBlocks {
+		c.seen["both marks torn"]++
+		onlyAMark := len(c.disk.journal().pending) == 1
+		if err != nil && c.faultless && onlyAMark && intact.end.Block > 0 {
+			c.fail("without its marks, a journal of sound records is damaged: %v", err)
+		}
+		if err == nil && (got.end != intact.end || got.number(keyMayBeOld) == 0) {
+			c.fail("without its marks the journal ends at %+v, and has the values %q", got.end, got.values)
+		}
+		return
+	}
+	c.seen["neighbour torn"]++
+	needed := false
+	for at := intact.base.Block; at < intact.end.Block; at++ {
+		needed = needed || (markBlocks+at%intact.mark.RingBlocks)/2 == block/2
+	}
+	checkpointUnmarked := intact.mark.Sequence < intact.base.Sequence
+	switch {
+	case err == nil && got.end.Sequence < intact.mark.Sequence:
+		c.fail("with block %d and its neighbour torn, record %d is dropped", block, got.end.Sequence+1)
+	case !needed && !checkpointUnmarked && (err != nil || got.end != intact.end):
+		c.fail("no record needs block %d or its neighbour, but: %v", block, err)
+	}
 }
 
 // do runs an operation, and reports whether it has succeeded.
@@ -290,6 +358,9 @@ func (c *crashRun) do(op operation) bool {
 		c.note("refused") // the client is told so, and therefore it must never appear
 		c.maybe = c.maybe[:len(c.maybe)-1]
 	}
+	if c.files != nil && op.writes && !c.files.file.inUse {
+		c.noteDirectWrite(op, err)
+	}
 	c.checkPowerCut()
 	if op.name == "close" {
 		c.files = nil
@@ -299,6 +370,18 @@ func (c *crashRun) do(op operation) bool {
 		c.fail("the open log has %v", c.readOpenLog())
 	}
 	return err == nil
+}
+
+// noteDirectWrite follows a write without a journal. A deletion whose sync has failed may already show.
+func (c *crashRun) noteDirectWrite(op operation, err error) {
+	deletes := len(op.result.entries) < len(c.acked.entries)
+	switch {
+	case err == nil:
+		c.note("write without a journal")
+	case deletes && errors.Is(err, syscall.EIO) && c.readOpenLog().equal(op.result):
+		c.maybe = append(c.maybe, c.acked)
+		c.acked = op.result
+	}
 }
 
 // drive runs the front thread's job to its end, and some of the checkpoint. ended is called before a crash is carried out.

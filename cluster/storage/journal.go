@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
@@ -49,6 +50,9 @@ func createJournal(path string, start position, blocks uint64) (_ *journal, err 
 	if err := syncDir(filepath.Dir(path)); err != nil {
 		return nil, err
 	}
+	if err := overwriteInPlace(j.file); err != nil {
+		return nil, err
+	}
 	image := make([]byte, (markBlocks+blocks)*blockSize)
 	for slot := range markBlocks {
 		putChecked(image[slot*blockSize:], start.Journal, &mark{RingBlocks: blocks, Sequence: start.Sequence})
@@ -80,6 +84,27 @@ func (j *journal) append(after position, c *change) (position, error) {
 		return after, datadir.DisplayError(err)
 	}
 	return end, nil
+}
+
+// diskHas syncs the file, and reports whether the disk has these bytes at a block of the ring. After a failed
+// sync the page cache keeps what no later sync writes, so they are read past it.
+func (j *journal) diskHas(want []byte, at uint64) (bool, error) {
+	err := syncData(j.file)
+	if err != nil {
+		return false, datadir.DisplayError(err)
+	}
+	file, err := os.Open(j.file.Name())
+	if err != nil {
+		return false, err
+	}
+	defer file.Close() // read-only
+	readSingly(file)
+	have := make([]byte, len(want))
+	err = (&journalReader{r: file, mark: mark{RingBlocks: j.blocks}}).readRing(have, at)
+	if isUnreadable(err) {
+		return false, nil
+	}
+	return bytes.Equal(have, want), err
 }
 
 func (j *journal) writeRing(blocks []byte, at uint64) error {

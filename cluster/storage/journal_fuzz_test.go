@@ -43,7 +43,7 @@ func replayBytes(b *boltFile, journal []byte) (*storedLog, error) {
 }
 
 // FuzzDamagedJournal overwrites parts of a journal. The reader must return all of it, or report damage.
-// Only with the newest mark may the last record go unnoticed.
+// Only with the newest mark may the last record go unnoticed. Without both marks, the log must count as old.
 func FuzzDamagedJournal(f *testing.F) {
 	whole, b, ends := fuzzedJournal()
 	want, err := replayBytes(b, whole)
@@ -64,6 +64,12 @@ func FuzzDamagedJournal(f *testing.F) {
 		if err := errors.Join(err, got.damage); err != nil {
 			if !errors.Is(err, ErrDamaged) {
 				t.Fatal(err)
+			}
+			return
+		}
+		if !got.marked {
+			if got.number(keyMayBeOld) == 0 {
+				t.Fatal("a journal without marks counts as current")
 			}
 			return
 		}

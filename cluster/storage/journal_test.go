@@ -354,8 +354,9 @@ func TestCompactEmptiesTheJournal(t *testing.T) {
 	}
 	_, _, err := Compact(dir)
 	must(t, err)
-	if _, err := os.Stat(filepath.Join(dir, JournalFile)); owner() != testID || !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the file belongs to %q, and of the journal: %v", owner(), err)
+	ring := imageOf(t, dir)[JournalFile][markBlocks*blockSize:]
+	if erased := bytes.Equal(ring, make([]byte, ringBlocks*blockSize)); owner() != testID || !erased {
+		t.Errorf("the file belongs to %q, and the journal is erased: %v", owner(), erased)
 	}
 	mustBeWhole(t, "compacted", dir)
 }

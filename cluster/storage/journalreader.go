@@ -2,19 +2,28 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
+
+	"github.com/shepherd-project/shepherd/api/base/bitflip"
 )
 
-// journalReader reads and verifies the journal with one ID.
+// journalReader reads and verifies the journal with one ID. It judges blocks, and not the file.
 type journalReader struct {
-	r    io.ReaderAt
-	id   journalID
-	mark mark // the newer one
-	// badSlots has the block of the other one, if that is unreadable.
+	r  io.ReaderAt
+	id journalID
+	// mark is the newer one. Unless marked is set both are lost, and it has only the size of the ring.
+	mark   mark
+	marked bool
+	// badSlots has the blocks of the marks that are unreadable.
 	badSlots []int64
+	// wrongSize is the damage of a file that is not as long as its marks say.
+	wrongSize error
+	// corrected has the records in whose headers a bit has flipped.
+	corrected []uint64
 }
 
 // readMarks begins to read a file of that size.
@@ -23,40 +32,55 @@ func readMarks(r io.ReaderAt, size int64, id journalID) (*journalReader, error) 
 	if size <= markBlocks*blockSize {
 		return nil, damaged("it is truncated to %d bytes", size)
 	}
-	found := false
 	stored := make([]byte, markSize)
 	for slot := range int64(markBlocks) {
-		if _, err := r.ReadAt(stored, slot*blockSize); err != nil {
+		_, err := r.ReadAt(stored, slot*blockSize)
+		if err != nil && !isUnreadable(err) {
 			return nil, err
 		}
 		var m mark
-		if !getChecked(stored, id, &m) {
+		if err != nil || !getChecked(stored, id, &m) || m.RingBlocks == 0 || m.RingBlocks > ringBlocks {
 			j.badSlots = append(j.badSlots, slot)
 			continue
 		}
 		closesSameRecord := m.Sequence == j.mark.Sequence && m.TxID > j.mark.TxID
-		if !found || m.Sequence > j.mark.Sequence || closesSameRecord {
-			j.mark, found = m, true
+		if !j.marked || m.Sequence > j.mark.Sequence || closesSameRecord {
+			j.mark, j.marked = m, true
 		}
 	}
-	if !found {
-		return nil, damaged("it is not the journal of %s, or its start is overwritten", LogFile)
+	if !j.marked {
+		j.mark.RingBlocks = ringOf(size)
 	}
-	if size%blockSize != 0 || uint64(size/blockSize-markBlocks) != j.mark.RingBlocks {
-		return nil, damaged("it has %d bytes, and must have %d", size, (markBlocks+j.mark.RingBlocks)*blockSize)
+	if j.mark.RingBlocks == 0 {
+		return nil, errNoMarks
+	}
+	if want := int64(markBlocks+j.mark.RingBlocks) * blockSize; size < want {
+		j.wrongSize = damaged("it has %d bytes, and must have %d", size, want)
+	} else if size > want {
+		j.wrongSize = damaged("it has more than its %d bytes", want)
 	}
 	return j, nil
 }
 
-// readRing fills p from a block on.
+// readRing fills p from a block on. Blocks that are cut off read as unreadableBlock.
 func (j *journalReader) readRing(p []byte, at uint64) error {
 	at %= j.mark.RingBlocks
 	untilEnd := min(uint64(len(p)), (j.mark.RingBlocks-at)*blockSize)
-	if _, err := j.r.ReadAt(p[:untilEnd], int64(markBlocks+at)*blockSize); err != nil {
+	if err := j.readBlocks(p[:untilEnd], markBlocks+at); err != nil {
 		return err
 	}
-	_, err := j.r.ReadAt(p[untilEnd:], markBlocks*blockSize)
-	return err
+	return j.readBlocks(p[untilEnd:], markBlocks)
+}
+
+func (j *journalReader) readBlocks(p []byte, first uint64) error {
+	n, err := j.r.ReadAt(p, int64(first)*blockSize)
+	if !errors.Is(err, io.EOF) {
+		return err
+	}
+	for at := n - n%blockSize; at < len(p); at += blockSize {
+		copy(p[at:], unreadableBlock)
+	}
+	return nil
 }
 
 // headerAt returns the sound header that a block begins with, or nil.
@@ -64,18 +88,39 @@ func (j *journalReader) headerAt(block uint64, buffer []byte) (*header, error) {
 	if err := j.readRing(buffer[:headerSize], block); err != nil {
 		return nil, err
 	}
-	if !bytes.HasPrefix(buffer[headerSize-sumSize:], []byte(sumMagic)) {
-		return nil, nil
+	return j.soundHeader(buffer[:headerSize], block), nil
+}
+
+// soundHeader decodes a header that was found at a block, or returns nil.
+func (j *journalReader) soundHeader(stored []byte, block uint64) *header {
+	if !bytes.HasPrefix(stored[headerSize-sumSize:], []byte(sumMagic)) {
+		return nil
 	}
 	h := new(header)
-	if !getChecked(buffer[:headerSize], j.id, h) {
-		return nil, nil
+	if !getChecked(stored, j.id, h) {
+		return nil
 	}
 	misplaced := h.Block%j.mark.RingBlocks != block%j.mark.RingBlocks
 	if misplaced || blocksFor(int(h.BodySize)) > j.mark.RingBlocks {
+		return nil
+	}
+	return h
+}
+
+// correctedHeader returns the header of the record after a position if one of its bits has flipped, and else nil.
+func (j *journalReader) correctedHeader(after position) (*header, error) {
+	stored := make([]byte, headerSize)
+	if err := j.readRing(stored, after.Block); err != nil {
+		return nil, err
+	}
+	corrected := bitflip.Correct(stored, func(text []byte) bool { return j.soundHeader(text, after.Block) != nil })
+	if corrected == nil {
 		return nil, nil
 	}
-	return h, nil
+	if h := j.soundHeader(corrected, after.Block); h.Sequence == after.Sequence+1 {
+		return h, nil
+	}
+	return nil, nil // it is of a record that nobody needs
 }
 
 // body returns the body of a record, or errChecksum. It reuses buffer if that is large enough.
@@ -122,37 +167,84 @@ func errBadRecord(sequence uint64) error {
 // record is a change that was read.
 type record struct {
 	*change
-	end position // its Block is unknown if the change is lost
+	block uint64   // where it begins
+	end   position // the two blocks are unknown if the change is lost
 	// synced is set if a mark or a successor proves that. Otherwise only the page cache may have the record.
 	synced bool
 }
 
 // headers returns all sound headers in the ring by their sequence, and the highest sequence.
-func (j *journalReader) headers() (found map[uint64]*header, highest uint64, err error) {
+// It corrects those that follow the position.
+func (j *journalReader) headers(start position) (found map[uint64]*header, highest uint64, err error) {
 	found = make(map[uint64]*header)
 	buffer := make([]byte, headerSize)
+	ends := []position{start}
 	for block := range j.mark.RingBlocks {
 		h, err := j.headerAt(block, buffer)
 		if err != nil {
 			return nil, 0, err
 		}
-		if h != nil {
+		if h == nil {
+			continue
+		}
+		found[h.Sequence] = h
+		highest = max(highest, h.Sequence)
+		if h.Sequence > start.Sequence {
+			ends = append(ends, h.end(j.id))
+		}
+	}
+	for _, end := range ends {
+		for found[end.Sequence+1] == nil {
+			h, err := j.correctedHeader(end)
+			if err != nil {
+				return nil, 0, err
+			}
+			if h == nil {
+				break
+			}
 			found[h.Sequence] = h
 			highest = max(highest, h.Sequence)
+			j.corrected = append(j.corrected, h.Sequence)
+			end = h.end(j.id)
 		}
 	}
 	return found, highest, nil
 }
 
 // recordsAfter returns the records that follow a checkpoint. A damaged one is returned as lost if its summary is known.
-//
-// Invariant: a record is left out only if nothing shows that it was synced. A mark shows that, and so does
-// any later header, because a record is written only after the sync of its predecessor.
-func (j *journalReader) recordsAfter(start position) (records []record, err error) {
-	headers, highest, err := j.headers()
+// With an error it returns those that precede the damage.
+func (j *journalReader) recordsAfter(start position) ([]record, error) {
+	headers, highest, err := j.headers(start)
 	if err != nil {
 		return nil, err
 	}
+	if !j.marked && len(headers) == 0 {
+		return nil, errNoMarks
+	}
+	records, err := j.follow(start, headers, highest)
+	if err == nil && !j.marked {
+		err = checkUnmarked(start, records, headers)
+	}
+	if err != nil || (j.marked && j.wrongSize == nil) {
+		return records, err
+	}
+	// The file is known to be damaged, so a broken record at its end does not pass for a torn write.
+	end := start
+	if len(records) > 0 {
+		end = records[len(records)-1].end
+	}
+	ends, err := j.endsAt(end)
+	if err == nil && (!ends || highest > end.Sequence) {
+		err = cmp.Or(j.wrongSize, damaged("its marks are unreadable, and so is what follows record %d", end.Sequence))
+	}
+	return records, err
+}
+
+// follow reads the records in their order.
+//
+// Invariant: a record is left out only if nothing shows that it was synced. A mark shows that, and so does
+// any later header, because a record is written only after the sync of its predecessor.
+func (j *journalReader) follow(start position, headers map[uint64]*header, highest uint64) (records []record, err error) {
 	last := max(highest, j.mark.Sequence)
 	if last < start.Sequence {
 		return nil, damaged("it ends with record %d, but %s has record %d: it is from an earlier time", last, LogFile, start.Sequence)
@@ -161,7 +253,7 @@ func (j *journalReader) recordsAfter(start position) (records []record, err erro
 		sequence := previous.Sequence + 1
 		h := headers[sequence]
 		if h != nil && h.Previous != previous.Change {
-			return nil, damaged("record %d does not continue what precedes it", sequence)
+			return records, damaged("record %d does not continue what precedes it", sequence)
 		}
 		r := record{synced: sequence < highest || sequence <= j.mark.Sequence}
 		var witness *summary // what was synced, according to another block
@@ -171,15 +263,16 @@ func (j *journalReader) recordsAfter(start position) (records []record, err erro
 			witness = &j.mark.Change
 		}
 		if r.change, err = j.changeOf(h, witness); err != nil {
-			return nil, fmt.Errorf("record %d: %w", sequence, err)
+			return records, fmt.Errorf("record %d: %w", sequence, err)
 		}
 		switch {
 		case r.change != nil && !r.lost:
 			r.end = h.end(j.id)
+			r.block = h.Block
 		case !r.synced:
 			return records, nil // a torn write
 		case r.change == nil || r.Kind == noChange:
-			return nil, damaged("it lacks record %d, which follows those of %s: it is overwritten, or from a later time", sequence, LogFile)
+			return records, damaged("it lacks record %d, which follows those of %s: it is overwritten, or from a later time", sequence, LogFile)
 		default:
 			r.end = position{Journal: j.id, Sequence: sequence, Change: r.summary}
 		}
@@ -208,4 +301,10 @@ func (j *journalReader) changeOf(h *header, witness *summary) (*change, error) {
 		return nil, damaged("%w", err)
 	}
 	return c, nil
+}
+
+// bytesOf returns a sound record as the file has it, without its padding.
+func (j *journalReader) bytesOf(r record) ([]byte, error) {
+	stored := make([]byte, headerSize+r.bodySize())
+	return stored, j.readRing(stored, r.block)
 }

@@ -28,12 +28,15 @@ type logFile struct {
 	logger            hclog.Logger
 	newRingBlocks     uint64       // the size of a journal that it creates
 	spawn             func(func()) // starts a goroutine
+	mended            []*Damage    // by the start
 	store             atomic.Pointer[boltStore]
 	boltFailing       atomic.Bool // the last write to bbolt has failed
 
 	// writes is held during a write. Its holder may read the state's end, bounds and values without mu.
-	writes  sync.Mutex
-	written bool // a write has succeeded since the journal was opened
+	writes        sync.Mutex
+	written       bool      // a write has succeeded since the journal was opened
+	startedAt     uint64    // the end of the ring when the last checkpoint in the background began
+	nextJournalAt time.Time // when to try again to create a journal for which there was no space
 
 	// boltWrites is held while bbolt is written. The fields change only under both locks.
 	boltWrites sync.Mutex
@@ -68,7 +71,7 @@ func openLogFile(path string, v Verifier, suspect func(), logger hclog.Logger) (
 	f := &logFile{
 		path: path, journalPath: source.path, verifier: v, suspect: suspect, logger: logger,
 		newRingBlocks: ringBlocks, spawn: func(run func()) { go run() },
-		inUse: stored.inUse, state: stored.logState, cachedAt: time.Now(),
+		mended: stored.mended, inUse: stored.inUse, state: stored.logState, cachedAt: time.Now(),
 	}
 	f.store.Store(b)
 	if stored.inUse {
@@ -79,24 +82,59 @@ func openLogFile(path string, v Verifier, suspect func(), logger hclog.Logger) (
 	return f, nil
 }
 
-// continueJournal opens the journal after a crash. The last record may be only in the page cache, and from now
-// on it counts as stored. If its sync has failed, another sync would not write it, so it is written again.
+// continueJournal opens the journal after a crash.
 func (f *logFile) continueJournal(stored *storedLog) (err error) {
 	if f.journal, err = openJournal(f.journalPath, 0, stored.mark.RingBlocks); err != nil {
 		return err
+	}
+	if !stored.marked {
+		if err := f.secureLast(stored); err != nil {
+			return err
+		}
+		f.writes.Lock()
+		defer f.writes.Unlock()
+		return f.set(mayBeOld()) // its mark follows its sync, so no later start finds a mark without it
 	}
 	for _, slot := range stored.badSlots { // the next write must not put the only sound mark at risk
 		if err := f.journal.writeMark(slot, stored.end.Journal, &stored.mark); err != nil {
 			return err
 		}
 	}
+	if err := f.secureLast(stored); err != nil {
+		return err
+	}
+	if stored.unsynced != nil {
+		if err := f.journal.mark(stored.end, 0, 0); err != nil {
+			return err
+		}
+	}
+	if len(stored.mended) == 0 {
+		return nil
+	}
+	// A checkpoint frees the records with corrected headers. Only a mark can then show that the journal has reached it.
+	if err := syncData(f.journal.file); err != nil {
+		return err
+	}
+	f.boltWrites.Lock()
+	defer f.boltWrites.Unlock()
+	f.tryCheckpoint()
+	return nil
+}
+
+// secureLast makes the last record durable, if nothing proves its sync. From now on it counts as stored.
+//
+// After a power cut that record is often acknowledged, and another power cut could tear a second write of it.
+// So it is written again only if the disk lacks it, which shows that its sync has failed.
+func (f *logFile) secureLast(stored *storedLog) error {
 	if stored.unsynced == nil {
 		return nil
 	}
-	if _, err := f.journal.append(stored.beforeUnsynced, stored.unsynced); err != nil {
+	durable, err := f.journal.diskHas(stored.unsyncedBytes, stored.beforeUnsynced.Block)
+	if err != nil || durable {
 		return err
 	}
-	return f.journal.mark(stored.end, 0, 0)
+	_, err = f.journal.append(stored.beforeUnsynced, stored.unsynced)
+	return err
 }
 
 // Close empties the journal, and closes the files. If it cannot empty the journal, they are left as after a crash.
@@ -130,6 +168,7 @@ func (f *logFile) closeFilesLocked() error {
 func (f *logFile) closeJournalLocked() error {
 	j := f.journal
 	f.journal, f.inUse, f.written = nil, false, false
+	f.startedAt = 0
 	if j == nil {
 		return nil
 	}
@@ -189,7 +228,7 @@ func (f *logFile) read(index uint64, entry *raft.Log) (err error) {
 		*entry = *journaled
 	default:
 		*entry = raft.Log{}
-		err = f.store.Load().call(func(db *raftboltdb.BoltStore) error { return db.GetLog(index, entry) })
+		err = f.store.Load().view(func(tx boltTx) error { return tx.entry(index, entry) })
 	}
 	if err == nil {
 		err = checkEntry(index, entry, f.verifier)

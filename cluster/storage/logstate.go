@@ -75,6 +75,26 @@ func (s *logState) delete(from, to uint64) {
 	maps.DeleteFunc(s.entries, func(index uint64, _ *raft.Log) bool { return !s.has(index) })
 }
 
+// changedValues returns what bbolt must get: the values of the changed keys, and those keys that have none.
+func (s *logState) changedValues() (values map[string][]byte, absent []string) {
+	values = make(map[string][]byte)
+	for key := range s.changed {
+		if value, exists := s.values[key]; exists {
+			values[key] = value
+		} else {
+			absent = append(absent, key)
+		}
+	}
+	return values, absent
+}
+
+// doubt notes values that a failed transaction may have left in bbolt. The next one puts the old ones back.
+func (s *logState) doubt(values map[string][]byte) {
+	for key := range values {
+		s.changed[key] = s.end.Sequence
+	}
+}
+
 // has reports whether an index is within the log's bounds.
 func (s *logState) has(index uint64) bool { return s.last != 0 && s.first <= index && index <= s.last }
 

@@ -3,9 +3,9 @@ package storage
 import (
 	"bytes"
 	"fmt"
+	"maps"
 
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
@@ -79,9 +79,12 @@ func (f *logFile) write(c *change) error {
 		return err
 	}
 	if !f.inUse {
-		if err := f.beginJournal(); err != nil {
+		if err := f.tryJournal(); err != nil {
 			return err
 		}
+	}
+	if !f.inUse {
+		return f.writeDirectly(c)
 	}
 	var err error
 	if blocks := blocksFor(c.bodySize()); blocks > f.journal.blocks/2 {
@@ -99,7 +102,7 @@ func (f *logFile) write(c *change) error {
 		f.boltWrites.Lock()
 		defer f.boltWrites.Unlock()
 		f.tryCheckpoint()
-	case f.usedBlocks() >= f.journal.blocks/2:
+	case f.checkpointDue():
 		f.startCheckpoint()
 	}
 	return nil
@@ -154,15 +157,12 @@ func (f *logFile) appendRecord(c *change) error {
 	return nil
 }
 
-// writeAround gives bbolt a change that is too large for the journal. A record without the data follows:
-// entries count only from then on, and it overwrites a record whose write has failed.
+// writeAround gives bbolt a change that is too large for the journal, with a checkpoint. A record without
+// the data follows: entries count only from then on, and it overwrites a record whose write has failed.
 func (f *logFile) writeAround(c *change) error {
 	f.boltWrites.Lock() // until the end, because a checkpoint would delete entries beyond the log's bounds
 	defer f.boltWrites.Unlock()
-	if err := f.checkpoint(); err != nil {
-		return err
-	}
-	err := f.updateBolt(func(db *raftboltdb.BoltStore) error { return store(db, c.entries, c.values) })
+	err := f.checkpointWith(c)
 	if err == nil {
 		small := &change{summary: c.summary}
 		if c.Kind == appendEntries {
@@ -172,12 +172,10 @@ func (f *logFile) writeAround(c *change) error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for key, value := range c.values {
-		if err == nil {
-			f.state.values[key] = value
-		} else if _, had := f.state.values[key]; had {
-			f.state.changed[key] = f.state.end.Sequence // the next checkpoint puts the old value back
-		}
+	if err != nil {
+		f.state.doubt(c.values)
+		return err
 	}
-	return err
+	maps.Copy(f.state.values, c.values)
+	return nil
 }

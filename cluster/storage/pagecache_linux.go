@@ -41,3 +41,10 @@ func writeBack(path string) {
 		_ = f.Close()
 	}
 }
+
+// readSingly makes the next reads of a file fetch only the blocks that they ask for. The kernel reads
+// ahead in larger units, and one bad block fails the whole unit.
+func readSingly(f *os.File) {
+	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_RANDOM)
+	dropRange(f, 0, 0)
+}

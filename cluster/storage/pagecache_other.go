@@ -11,3 +11,5 @@ func dropRange(*os.File, int64, int64) {}
 func syncData(f *os.File) error { return f.Sync() }
 
 func writeBack(string) {}
+
+func readSingly(*os.File) {}

@@ -2,10 +2,10 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 
 	"github.com/hashicorp/raft"
@@ -16,12 +16,17 @@ type storedLog struct {
 	logState
 	// inUse is set unless the last writer has stopped cleanly. Only then does the journal count.
 	inUse bool
-	// mark and badSlots are those of its journalReader.
+	// mark, marked and badSlots are those of its journalReader.
 	mark     mark
+	marked   bool
 	badSlots []int64
-	// unsynced is the last change, if nothing proves its sync. beforeUnsynced is the position before it.
+	// unsynced is the last change, if nothing proves its sync. beforeUnsynced is the position before it,
+	// and unsyncedBytes its record as it was read.
 	unsynced       *change
 	beforeUnsynced position
+	unsyncedBytes  []byte
+	// mended is the damage that has cost no record.
+	mended []*Damage
 
 	// damage is that of the first lost record. A salvage can repair it from the fields below.
 	damage error
@@ -40,7 +45,7 @@ type journalSource struct {
 
 // journalBeside returns the journal of the LogFile at that path.
 func journalBeside(logPath string) journalSource {
-	return journalSource{path: filepath.Join(filepath.Dir(logPath), JournalFile), read: os.ReadFile}
+	return journalSource{path: filepath.Join(filepath.Dir(logPath), JournalFile), read: readJournal}
 }
 
 func (j journalSource) open(id journalID) (*journalReader, error) {
@@ -100,6 +105,8 @@ func (s *storedLog) checkStopped(b *boltFile, journal journalSource) error {
 		return nil
 	case err != nil:
 		return err
+	case !j.marked:
+		return nil
 	case j.mark.Sequence > s.base.Sequence:
 		return damaged("it ends with record %d, but %s has record %d: it is from an earlier time", s.base.Sequence, JournalFile, j.mark.Sequence)
 	case j.mark.TxID == b.txID && b.last < j.mark.Last:
@@ -113,11 +120,25 @@ func (s *storedLog) applyJournal(b *boltFile, journal journalSource) error {
 	if err != nil {
 		return err
 	}
-	s.mark, s.badSlots = j.mark, j.badSlots
-	records, err := j.recordsAfter(s.base.position)
-	if err != nil {
-		return err
+	s.mark, s.marked, s.badSlots = j.mark, j.marked, j.badSlots
+	records, unreadable := j.recordsAfter(s.base.position)
+	if err := s.applyRecords(b, j, records, journal.path); err != nil || unreadable != nil {
+		return cmp.Or(unreadable, err)
 	}
+	if s.damage == nil {
+		s.damage = Blame(journal.path, j.wrongSize)
+	}
+	for _, sequence := range j.corrected {
+		s.mended = append(s.mended, &Damage{Path: journal.path, Err: damaged("a bit in the header of record %d has flipped", sequence)})
+	}
+	if !j.marked {
+		s.mended = append(s.mended, &Damage{Path: journal.path, Err: damaged("both of its marks are unreadable")})
+		maps.Copy(s.values, mayBeOld()) // a salvage keeps it too
+	}
+	return nil
+}
+
+func (s *storedLog) applyRecords(b *boltFile, j *journalReader, records []record, path string) (err error) {
 	for _, r := range records {
 		withdrawn := r.Kind == adoptEntries && !bytes.Contains(b.lastEntry, r.Trailer[:])
 		if withdrawn && !r.synced {
@@ -128,9 +149,12 @@ func (s *storedLog) applyJournal(b *boltFile, journal journalSource) error {
 		}
 		if !r.synced {
 			s.unsynced, s.beforeUnsynced = r.change, s.end
+			if s.unsyncedBytes, err = j.bytesOf(r); err != nil {
+				return err
+			}
 		}
 		s.apply(r.change, r.end)
-		s.noteLoss(r, journal.path)
+		s.noteLoss(r, path)
 	}
 	return nil
 }

@@ -27,12 +27,12 @@ type Salvage struct {
 	// Lost is why the files cannot be rebuilt, or nil.
 	Lost error
 
-	path   string
-	dir    *snapshotDir
-	verify DeepVerifier
-	values map[string][]byte // as they are stored
-	raw    map[uint64][]byte // the stored bytes of damaged entries
-	newest raft.SnapshotMeta // by its name; it may be damaged
+	id, path string
+	dir      *snapshotDir
+	verify   DeepVerifier
+	values   map[string][]byte // as they are stored
+	raw      map[uint64][]byte // the stored bytes of damaged entries
+	newest   raft.SnapshotMeta // by its name; it may be damaged
 
 	mu       sync.Mutex
 	entries  map[uint64]*raft.Log
@@ -61,7 +61,7 @@ func Inspect(dataDir, id string, v DeepVerifier) (*Salvage, error) {
 		return nil, err
 	}
 	s := &Salvage{
-		path: filepath.Join(dataDir, LogFile), dir: dir, verify: v,
+		id: id, path: filepath.Join(dataDir, LogFile), dir: dir, verify: v,
 		raw: map[uint64][]byte{}, entries: map[uint64]*raft.Log{},
 	}
 	if err := s.readLog(id); err != nil {
@@ -279,14 +279,19 @@ func (s *Salvage) Rebuild() error {
 	if term := max(s.lastTerm(), s.snapshot.Term); term > s.number(KeyTerm) {
 		s.closeTerm(term)
 	}
-	b, err := writeLog(s.path, s.values, s.start(), s.last, func(index uint64) (*raft.Log, error) { return s.entries[index], nil })
-	if b != nil {
-		err = errors.Join(err, b.close())
-	}
-	if err != nil {
+	if err := s.writeLog(s.start(), s.last); err != nil {
 		return err
 	}
 	return s.dir.remove(s.Damage)
+}
+
+// writeLog replaces the log by one with the values, and a range of the entries.
+func (s *Salvage) writeLog(first, last uint64) error {
+	b, err := writeLog(s.path, s.values, first, last, func(index uint64) (*raft.Log, error) { return s.entries[index], nil })
+	if b != nil {
+		err = errors.Join(err, b.close())
+	}
+	return err
 }
 
 // Members are those of the newest configuration that is readable.

@@ -11,9 +11,9 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/shepherd-project/shepherd/api/base/datadir"
@@ -175,9 +175,9 @@ func (f *logFile) scrubVotes() (err error) {
 	if _, err := (&boltFile{r: file}).begin(info.Size()); err != nil {
 		return err
 	}
-	return b.call(func(db *raftboltdb.BoltStore) error {
+	return b.view(func(tx boltTx) error {
 		for key, want := range values {
-			if have, err := db.Get([]byte(key)); len(want) > 0 && (err != nil || !bytes.Equal(have, want)) {
+			if len(want) > 0 && !bytes.Equal(tx.conf.Get([]byte(key)), want) {
 				return damaged("value %q has changed", key)
 			}
 		}
@@ -241,8 +241,13 @@ func (f *logFile) verifyJournal() (err error) {
 	from, to := f.state.base.position, f.state.end
 	f.mu.Unlock()
 	j, err := readMarks(file, info.Size(), to.Journal)
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
+	case !j.marked:
+		return errNoMarks
+	case j.wrongSize != nil:
+		return j.wrongSize
 	}
 	return j.verify(from, to)
 }
@@ -257,7 +262,7 @@ func (s *Files) RewriteLog() error {
 	if err := s.rewriteBolt(); err != nil {
 		return err
 	}
-	return f.beginJournal()
+	return f.tryJournal()
 }
 
 // rewriteBolt writes a file that is whole without a journal. The caller holds writes.
@@ -292,6 +297,7 @@ func (s *Files) rewriteBolt() error {
 	s.bounded.forget(first - 1)
 	old := f.store.Swap(fresh)
 	f.boltFailing.Store(false)
+	f.nextJournalAt = time.Time{} // tryJournal syncs the new file's name, if that has failed here
 	if first > last {
 		first, last = 0, 0
 	}
@@ -315,7 +321,7 @@ func writeLog(path string, values map[string][]byte, first, last uint64, read fu
 	if err != nil {
 		return nil, errors.Join(Explain("create", fresh, err), os.RemoveAll(fresh))
 	}
-	if err = fillLog(b.db, values, first, last, read); err == nil {
+	if err = fillLog(b, values, first, last, read); err == nil {
 		err = os.Rename(fresh, path)
 	}
 	if err != nil {
@@ -324,11 +330,9 @@ func writeLog(path string, values map[string][]byte, first, last uint64, read fu
 	return b, syncDir(filepath.Dir(path))
 }
 
-func fillLog(db *raftboltdb.BoltStore, values map[string][]byte, first, last uint64, read func(uint64) (*raft.Log, error)) error {
-	for key, stored := range values {
-		if err := db.Set([]byte(key), stored); err != nil {
-			return err
-		}
+func fillLog(db *boltStore, values map[string][]byte, first, last uint64, read func(uint64) (*raft.Log, error)) error {
+	if err := db.update(func(tx boltTx) error { return tx.put(nil, values) }); err != nil {
+		return err
 	}
 	var batch []*raft.Log
 	var size uint64
@@ -339,7 +343,7 @@ func fillLog(db *raftboltdb.BoltStore, values map[string][]byte, first, last uin
 		}
 		batch, size = append(batch, entry), size+entrySize(entry)
 		if size >= compactTx || index == last {
-			if err := db.StoreLogs(withTrailers(batch)); err != nil {
+			if err := db.update(func(tx boltTx) error { return tx.put(withTrailers(batch), nil) }); err != nil {
 				return err
 			}
 			batch, size = nil, 0

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -38,11 +39,16 @@ func (c *systemCall) isSync() bool {
 }
 
 func newThread(t *testing.T) *thread {
+	return newThreadFor(t, unix.SYS_PWRITE64, unix.SYS_FTRUNCATE, unix.SYS_FSYNC, unix.SYS_FDATASYNC, unix.SYS_FADVISE64)
+}
+
+// newThreadFor returns a thread that stops at these calls, of which fsync must be one.
+func newThreadFor(t *testing.T, calls ...uint32) *thread {
 	th := &thread{t: t, jobs: make(chan func()), ended: make(chan struct{})}
 	filtered := make(chan error)
 	go func() {
 		runtime.LockOSThread() // the thread ends with this goroutine, and its filter with it
-		filtered <- th.filter()
+		filtered <- th.filter(calls)
 		for job := range th.jobs {
 			job()
 			_ = unix.Fsync(-1) // tells that the job has ended
@@ -59,8 +65,7 @@ func newThread(t *testing.T) *thread {
 	return th
 }
 
-func (th *thread) filter() error {
-	calls := []uint32{unix.SYS_PWRITE64, unix.SYS_FTRUNCATE, unix.SYS_FSYNC, unix.SYS_FDATASYNC}
+func (th *thread) filter(calls []uint32) error {
 	program := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}}
 	for i, number := range calls {
 		program = append(program, unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: number, Jt: uint8(len(calls) - i)})
@@ -215,6 +220,11 @@ func (d *simDisk) execute(c *systemCall) (int, unix.Errno) {
 	switch {
 	case c.isSync():
 		return 0, d.sync(f)
+	case c.number == unix.SYS_FADVISE64:
+		if c.args[3] == unix.FADV_DONTNEED && f == d.journal() {
+			d.evict(f)
+		}
+		return 0, 0
 	case c.number == unix.SYS_FTRUNCATE:
 		f.size = int(c.args[1])
 		must(d.t, unix.Ftruncate(int(c.args[0]), int64(f.size)))
@@ -229,10 +239,19 @@ func (d *simDisk) execute(c *systemCall) (int, unix.Errno) {
 		return 0, unix.ENOSPC
 	}
 	data := d.write(f, c, size)
-	ofJournal := f == d.fileAt(filepath.Join(d.dir, JournalFile))
-	f.pending = append(f.pending, simWrite{at, data, d.garbles && ofJournal})
+	f.pending = append(f.pending, simWrite{at, data, d.garbles && f == d.journal()})
 	f.size = max(f.size, at+size)
 	return size, 0
+}
+
+func (d *simDisk) journal() *simFile { return d.fileAt(filepath.Join(d.dir, JournalFile)) }
+
+// evict drops the journal's clean pages from the page cache, and with them what a failed sync has left there.
+func (d *simDisk) evict(f *simFile) {
+	file, err := os.OpenFile(filepath.Join(d.dir, JournalFile), os.O_WRONLY, 0)
+	must(d.t, err)
+	_, err = file.WriteAt(f.content(f.size, func() bool { return true }, nil), 0)
+	must(d.t, err, file.Close())
 }
 
 // write makes a call of pwrite with the first bytes of its buffer, and returns those.
@@ -326,4 +345,34 @@ func (d *simDisk) powerCut() map[string][]byte {
 		}
 	}
 	return image
+}
+
+// flashPage is the unit that a power cut can destroy on flash. Its other block is not being written.
+const flashPage = 2 * blockSize
+
+// tearFlashPage returns a journal in which the flash page of a sector in flight is destroyed, and that page's first block.
+// It returns nil if no sector is in flight.
+func (d *simDisk) tearFlashPage(journal []byte) (torn []byte, block uint64) {
+	f := d.journal()
+	if f == nil || len(f.pending) == 0 {
+		return nil, 0
+	}
+	w := f.pending[d.rand.IntN(len(f.pending))]
+	at := (w.at + d.rand.IntN(len(w.data))) / flashPage * flashPage
+	if at+flashPage > len(journal) {
+		return nil, 0
+	}
+	torn = bytes.Clone(journal)
+	page := torn[at:][:flashPage]
+	switch d.rand.IntN(3) {
+	case 0:
+		clear(page)
+	case 1:
+		copy(page, bytes.Repeat([]byte{0xFF}, flashPage))
+	default:
+		for i := 0; i < flashPage; i += 8 {
+			order.PutUint64(page[i:], d.rand.Uint64())
+		}
+	}
+	return torn, uint64(at / blockSize)
 }

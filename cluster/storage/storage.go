@@ -112,7 +112,11 @@ func HasState(dataDir string) (bool, error) {
 }
 
 // Open opens the files, or takes the stores, of the server with this ID.
-func Open(cfg *Config, id string, logger hclog.Logger) (_ *Files, err error) {
+func Open(cfg *Config, id string, logger hclog.Logger) (*Files, error) {
+	return openFiles(cfg, id, logger, func(s *Files) error { return s.checkEnd(cfg.Committed) })
+}
+
+func openFiles(cfg *Config, id string, logger hclog.Logger, checkEnd func(*Files) error) (_ *Files, err error) {
 	s := &Files{Log: cfg.Log, Stable: cfg.Stable, Calls: newCalls(), suspect: make(chan struct{}, 1)}
 	s.Calls.gate = cfg.Gate
 	defer func() {
@@ -140,7 +144,7 @@ func Open(cfg *Config, id string, logger hclog.Logger) (_ *Files, err error) {
 	}
 	if err == nil && s.OnDisk() {
 		s.file.damage = nil // only a gap before the snapshot gets here, and it was removed
-		err = s.checkEnd(cfg.Committed)
+		err = checkEnd(s)
 	}
 	if errors.Is(err, ErrDamaged) {
 		err = Explain("use", filepath.Join(cfg.DataDir, LogFile), err)
@@ -161,6 +165,14 @@ func (s *Files) bound(cfg *Config, id string, kept raft.SnapshotStore) (err erro
 	s.cache = newLogCache(s.bounded, cachedEntries, cachedBytes)
 	s.Log, s.Stable = &replacedLog{LogStore: s.cache, snapshots: s.Snapshots}, &timedStable{s.Stable, s.Calls}
 	return nil
+}
+
+// Mended is the damage that Open has corrected. It has cost no entry and no vote.
+func (s *Files) Mended() []*Damage {
+	if s.opened == nil {
+		return nil
+	}
+	return s.opened.mended
 }
 
 // LogBytes is the size of all log entries, in bytes.
@@ -309,7 +321,8 @@ func explain(what, path string, err error) error {
 		return fmt.Errorf("cannot %s %s: wrong owner or mode, %s and this process runs as user %d; use sudo (%w)", what, path, owner(path), os.Geteuid(), err)
 	case errors.Is(err, ErrDamaged):
 		return fmt.Errorf("cannot %s %s: %w; votes and entries may be missing, so this server must not use it: empty the data directory "+
-			"%s, except for backups and backup-passphrase, and start the server with the command that it joined with. If no other server is left, restore a backup", what, path, err, filepath.Dir(path))
+			"%s, except for backups and backup-passphrase, and start the server with the command that it joined with. "+
+			"If no other server is left, keep the directory: run `shepherd recover --accept-loss`, or restore a backup", what, path, err, filepath.Dir(path))
 	}
 	return fmt.Errorf("cannot %s %s: %w", what, path, err)
 }

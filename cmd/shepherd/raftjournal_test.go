@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,8 +22,13 @@ const withoutJournal = "73b41a87"
 // releaseWithoutJournal returns a change that makes a command run that release.
 func releaseWithoutJournal(t *testing.T) func(*exec.Cmd) {
 	t.Helper()
-	testenv.History(t, withoutJournal)
-	build := exec.Command("../../scripts/earlier", "programs", withoutJournal, "v0.10.0")
+	return earlierRelease(t, withoutJournal, "v0.10.0")
+}
+
+func earlierRelease(t *testing.T, commit, version string) func(*exec.Cmd) {
+	t.Helper()
+	testenv.History(t, commit)
+	build := exec.Command("../../scripts/earlier", "programs", commit, version)
 	build.Stderr = t.Output()
 	out, err := build.Output()
 	noError(t, err)
@@ -73,6 +79,33 @@ func TestOnlyServerGoesBackToAReleaseWithoutJournal(t *testing.T) {
 	use(earlier, "after-the-advice")
 	a.kill()
 	use(nil, "last")
+	if _, err := os.Stat(filepath.Join(a.dir, "repairs.json")); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("a release has repaired something: %v", err)
+	}
+}
+
+// TestOnlyServerGoesBackAfterACrash: people go back because a release crashes. v0.11.0 needs no step before that.
+//
+//gate:proves version-skew
+func TestOnlyServerGoesBackAfterACrash(t *testing.T) {
+	goBackAfterCrashes(t, earlierRelease(t, "42360354", "v0.11.0"))
+}
+
+func goBackAfterCrashes(t *testing.T, earlier func(*exec.Cmd)) {
+	a := newServer(t, "a")
+	a.runAs(t, earlier, "--bootstrap").awaitReady()
+	a.mustCreate("before")
+	a.kill()
+	a.run(t).mustHave("before")
+	for i := range 6 { // they pass a checkpoint
+		if res, body, err := a.postLarge(fmt.Sprint("large-", i)); err != nil || res.StatusCode != http.StatusCreated {
+			t.Fatalf("%v: %.200s", err, body)
+		}
+	}
+	a.mustCreate("only-in-the-journal")
+	a.kill()
+	a.runAs(t, earlier).mustHave("only-in-the-journal")
+	a.mustHave("large-0")
 	if _, err := os.Stat(filepath.Join(a.dir, "repairs.json")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a release has repaired something: %v", err)
 	}

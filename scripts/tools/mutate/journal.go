@@ -11,7 +11,10 @@ func inStorage(name, file, old, replacement, test string) mutation {
 	return m
 }
 
-const powerCuts = "TestPowerCutAtEveryCall"
+const (
+	powerCuts = "TestPowerCutAtEveryCall"
+	fullRing  = "TestRingLastsOnAFullDisk"
+)
 
 var (
 	// unsyncedRecord acknowledges what only the page cache has. The simulation must notice it, too.
@@ -23,8 +26,7 @@ var (
 		unsyncedRecord,
 		inStorage("a failed sync counts", "journal.go",
 			"err := syncData(j.file); err != nil", "err := syncData(j.file); err != nil && false", powerCuts),
-		inStorage("bbolt is not synced", "boltstore.go",
-			"MsgpackUseNewTimeFormat: true,", "MsgpackUseNewTimeFormat: true, NoSync: true,", powerCuts),
+		inStorage("bbolt is not synced", "boltstore.go", "NoFreelistSync: true,", "NoFreelistSync: true, NoSync: true,", powerCuts),
 		inStorage("a new journal is not synced", "journal.go", "err := j.file.Sync(); err != nil", "err := error(nil); err != nil", powerCuts),
 		inStorage("its name is not synced", "journal.go",
 			"err := syncDir(filepath.Dir(path)); err != nil", "_ = filepath.Dir(path); false", powerCuts),
@@ -33,21 +35,24 @@ var (
 		inStorage("the marks share a block", "journal.go", "int64(end.Sequence%markBlocks)", "0",
 			"TestEitherMarkProvesTheRecordBeforeTheLast"),
 		inStorage("a torn mark stays", "logfile.go", "range stored.badSlots {", "range stored.badSlots[:0] {", "TestTornMarkIsWrittenAgain"),
-		inStorage("a replayed record is not written again", "logfile.go", "if stored.unsynced == nil {", "if true {", powerCuts),
+		inStorage("a replayed record is not written again", "logfile.go", "if err != nil || durable {", "if _ = durable; true {", powerCuts),
+		inStorage("the page cache proves a record", "journal.go", "	readSingly(file)\n", "", powerCuts),
+		inStorage("a sound record is written again", "logfile.go", "if err != nil || durable {", "if _ = durable; err != nil {", powerCuts),
+		inStorage("no mark after a replay", "logfile.go", "if stored.unsynced != nil {", "if false {", "TestStartMarksTheLastRecord"),
 		inStorage("records are overwritten too early", "logwrite.go",
 			"return f.usedBlocks()+blocks <= limit", "return f.usedBlocks() <= limit", powerCuts),
 		inStorage("a failed checkpoint frees records", "checkpoint.go",
 			"	if err != nil {\n		return err\n	}\n\n	f.mu.Lock()", "	_ = err\n	f.mu.Lock()", powerCuts),
-		inStorage("a checkpoint names its end first", "checkpoint.go", "if err := store(db, entries, values)",
-			"_ = db.Set([]byte(keyCheckpoint), next.encode())\nif err := store(db, entries, values)", powerCuts),
+		inStorage("a checkpoint names its end first", "checkpoint.go", "		if err := db.trim(",
+			"_ = db.update(func(tx boltTx) error { return tx.put(nil, values) })\nif err := db.trim(", powerCuts),
 		inStorage("a checkpoint drops a later entry", "checkpoint.go", "if f.state.entries[e.Index] == e {", "if true {", powerCuts),
 		inStorage("a checkpoint drops a later value", "checkpoint.go", "return sequence <= next.Sequence", "return true", powerCuts),
-		inStorage("a checkpoint keeps a deleted end", "checkpoint.go", "err == nil && have > last", "false", powerCuts),
-		inStorage("bbolt goes on after a failed sync", "checkpoint.go", "		if f.boltFailing.Load() {", "		if false {", powerCuts),
+		inStorage("a checkpoint keeps a deleted end", "bolttx.go", "tx.indexes(last+1, math.MaxUint64)", "tx.indexes(math.MaxUint64, last)", powerCuts),
+		inStorage("bbolt goes on after a failed sync", "checkpoint.go", "	if f.boltFailing.Load() {", "	if false {", powerCuts),
 		inStorage("a replay takes bbolt's bounds", "replay.go", "s.first, s.last = base.First, base.Last", "", powerCuts),
 		inStorage("withdrawn entries are adopted", "replay.go", "if withdrawn && !r.synced {", "if withdrawn && false {", powerCuts),
-		inStorage("a large batch needs no checkpoint", "logwrite.go",
-			"if err := f.checkpoint(); err != nil {", "if err := error(nil); err != nil {", powerCuts),
+		inStorage("a large batch needs no checkpoint", "logwrite.go", "f.checkpointWith(c)",
+			"f.store.Load().update(func(tx boltTx) error { return tx.put(c.entries, c.values) })", powerCuts),
 		inStorage("a torn record counts as damage", "journalreader.go", "case !r.synced:", "case false:", powerCuts),
 		inStorage("a body is not verified", "journalreader.go",
 			"if crc32.Checksum(body, castagnoli) != h.BodySum {", "if crc32.Checksum(body, castagnoli) != h.BodySum && false {", powerCuts),
@@ -72,5 +77,20 @@ var (
 			"lost.From <= index && index <= lost.To", "lost.From <= index && false", "TestDamagedJournalIsRepaired"),
 		inStorage("the scrub leaves it out", "scrub.go",
 			"return j.verify(from, to)", "_ = from\nreturn j.verify(to, to)", "TestRunningJournalIsRewritten"),
+		inStorage("no reserve for votes in the ring", "logwrite.go", "limit -= limit / 16", "", fullRing),
+		inStorage("large records are taken on a full disk", "logwrite.go", "if blocks > 1 && f.boltFailing.Load() {", "if false {", fullRing),
+		inStorage("each write retries a checkpoint", "checkpoint.go", "return !tooSoon && ", "_ = tooSoon\nreturn ", fullRing),
+		inStorage("checksums lack the journal's ID", "checksum.go", "	for _, p := range parts {",
+			"if len(parts[0]) == len(journalID{}) {\nparts = parts[1:]\n}\nfor _, p := range parts {", "TestRecordOfAnotherJournalIsIgnored"),
+		inStorage("a header is believed against its witness", "journalreader.go",
+			"case h == nil, witness != nil && *witness != h.Change:", "case h == nil:", "TestWitnessOutweighsAHeader"),
+		inStorage("a misplaced header is believed", "journalreader.go", "if misplaced || ", "if _ = misplaced; ", "TestMisplacedHeaderIsIgnored"),
+		inStorage("a later deletion does not shorten a lost range", "replay.go", "if lost.To > s.last {", "if false {", "TestDeletionShortensALostRange"),
+		inStorage("an unreadable block loses the file", "journalfile.go", "case !isUnreadable(err):", "default:", "TestUnreadableBlockIsAGarbledOne"),
+		inStorage("a log without marks forgets that", "logfile.go", "return f.set(mayBeOld())", "return f.set(nil)", "TestLogWithoutMarksIsOld"),
+		inStorage("a broken end passes without marks", "journalreader.go", "(!ends || highest > end.Sequence)", "ends && false", "TestMoreThanTheMarksIsDamage"),
+		inStorage("a failed direct write stays", "logdirect.go", "surplus := tx.outside(f.state.first, f.state.last)", "var surplus []uint64", powerCuts),
+		inStorage("a failed direct vote stays", "logdirect.go", "f.state.doubt(c.values)", "", powerCuts),
+		inStorage("Btrfs copies the journal's blocks", "journal.go", "err := overwriteInPlace(j.file); err != nil", "_ = overwriteInPlace; false", "TestReserveHoldsOnBtrfs"),
 	}
 )
