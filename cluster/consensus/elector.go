@@ -195,12 +195,18 @@ func (e *elector) campaign(s *election.State) error {
 		return e.raft.State() == raft.Follower && e.raft.CurrentTerm() == s.Term && e.isVoter() &&
 			(leader == "" || string(leader) == e.loss.ID)
 	})
-	if err == nil {
+	if err == nil && e.leaderIsGone() {
 		askVoters()
 	}
 	e.loss.Campaigned = !errors.Is(err, transport.ErrNotAllowed) // after any other error Raft may have begun the election
 	e.detector.SetElection(true, "")                             // from now on the reported state says that it is a candidate
 	return err
+}
+
+// leaderIsGone reports whether the lost leader's process has ended. A silent leader may only be slow.
+func (e *elector) leaderIsGone() bool {
+	reason := e.whyLost(e.loss.Leader, time.Now())
+	return reason == "dead" || reason == "restarted"
 }
 
 // electionTimeout is how long to wait for the result of an election that has begun.

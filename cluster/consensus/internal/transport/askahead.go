@@ -11,6 +11,9 @@ import (
 // requests go out during the candidate's write. Raft later sends the same requests, and gets those responses.
 // So no vote counts before the candidate's own is stored.
 //
+// The voters enter the new term although the candidate's write may never end. That would depose a leader that is
+// only slow, so the elector asks ahead only if the leader's process is gone.
+//
 // A candidate that crashes before its sync has forgotten that it asked. It has counted nothing in that term, so it may
 // vote for another server. If it campaigns in that term again, a voter repeats its vote without comparing logs.
 // That is safe: the first log had every committed entry that the voter had, and no leader deletes those.
