@@ -1,4 +1,5 @@
-// Package raftlog keeps the Raft library from logging each attempt to reach a server that is down.
+// Package raftlog keeps the Raft library from logging each attempt to reach a server that is down,
+// and each election that finds no quorum.
 package raftlog
 
 import (
@@ -30,8 +31,16 @@ var topics = map[string]string{
 	"failed to make requestVote RPC":                "requests",
 	"failed to install snapshot":                    "snapshots",
 	"failed to send snapshot to":                    "snapshots sent",
-	"Election timeout reached, restarting election": "elections",
+	"Election timeout reached, restarting election": elections,
+
+	"rejecting pre-vote request since node is not in configuration": "not a member",
+	"rejecting pre-vote request since node is not a voter":          "not a voter",
+	"rejecting pre-vote request since we have a leader":             "has a leader",
+	"rejecting pre-vote request since our last term is greater":     "older log",
+	"rejecting pre-vote request since our last index is greater":    "older log",
 }
+
+const elections = "elections"
 
 type key struct{ topic, server string }
 
@@ -55,6 +64,22 @@ func New(to hclog.Logger) hclog.Logger { return &logger{Logger: to, outages: map
 func (l *logger) Error(message string, args ...any) { l.log(hclog.Error, message, args) }
 
 func (l *logger) Warn(message string, args ...any) { l.log(hclog.Warn, message, args) }
+
+// Info passes the steps of an election, unless it only repeats one that has timed out.
+func (l *logger) Info(message string, args ...any) {
+	level := hclog.Info
+	l.mu.Lock()
+	switch message {
+	case "entering candidate state", "pre-vote campaign failed, waiting for election timeout":
+		if l.outages[key{topic: elections}] != nil {
+			level = hclog.Debug
+		}
+	case "entering follower state", "entering leader state":
+		delete(l.outages, key{topic: elections})
+	}
+	l.mu.Unlock()
+	l.Log(level, message, args...)
+}
 
 func (l *logger) log(level hclog.Level, message string, args []any) {
 	topic, repeats := topics[message]

@@ -87,3 +87,30 @@ func TestEachCauseGetsOneLine(t *testing.T) {
 		}
 	}
 }
+
+func TestElectionsWithoutQuorumGetOneLineAndReminders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		config := raft.DefaultConfig()
+		config.LocalID, config.Logger = "a", New(hclog.New(&hclog.LoggerOptions{Output: &log}))
+		store := raft.NewInmemStore()
+		_, transport := raft.NewInmemTransport("a")
+		r, err := raft.NewRaft(config, &raft.MockFSM{}, store, store, raft.NewDiscardSnapshotStore(), transport)
+		if err != nil {
+			t.Fatal(err)
+		}
+		members := raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}, {ID: "b", Address: "b"}, {ID: "c", Address: "c"}}}
+		err = r.BootstrapCluster(members).Error()
+		time.Sleep(2*reminderPeriod + reminderPeriod/2)
+		if err := errors.Join(err, r.Shutdown().Error()); err != nil {
+			t.Fatal(err)
+		}
+		config.Logger.Info("entering follower state")
+		config.Logger.Info("entering candidate state") // of the next outage
+		for text, want := range map[string]int{"Election timeout reached": 3, "entering candidate state": 2, "pre-vote campaign failed": 1} {
+			if got := strings.Count(log.String(), text); got != want {
+				t.Errorf("%d lines have %q, want %d", got, text, want)
+			}
+		}
+	})
+}
