@@ -28,7 +28,11 @@ type RecoverConfig struct {
 	// AcceptDifference recovers also from a server that was found to differ
 	// from the others: for who has no other one and no backup.
 	AcceptDifference bool
-	Logger           hclog.Logger
+	// AcceptLoss recovers the sound part of a damaged log. OnLoss must then be set. It is told
+	// what is given up before anything changes, and its error ends the recovery.
+	AcceptLoss bool
+	OnLoss     func(Loss) error
+	Logger     hclog.Logger
 }
 
 // ErrQuorum is wrapped when a recovery is refused because the cluster needs none.
@@ -46,6 +50,8 @@ type Recovery struct {
 	Revision uint64
 	// Left are the other members, whose logs do not count any more.
 	Left []wire.Server
+	// Aside is the directory with the damaged files, if a loss was accepted.
+	Aside string
 }
 
 // Recover makes a stopped server, one that lost the majority it needs, the
@@ -55,6 +61,7 @@ type Recovery struct {
 // answer to go on without it, or one is there and does not say how it is. So it
 // does, with ErrDiffers, where the majority found this server's state to be
 // wrong, and with another error if a running server has a newer log.
+// A damaged log needs AcceptLoss, and is refused while any other server runs.
 // The directory may be a copy whose cluster still runs, so the result is unconfirmed; see fsm.RestoreKey.
 // Cut off midway, it can be run again.
 func Recover(ctx context.Context, c RecoverConfig) (_ *Recovery, err error) {
@@ -72,30 +79,10 @@ func Recover(ctx context.Context, c RecoverConfig) (_ *Recovery, err error) {
 	if h.Empty() || !h.HasLog() {
 		return nil, fmt.Errorf("there is no server to recover in %s; is --data-dir that of a server?", c.DataDir)
 	}
-	kept := storage.DefaultConfig()
-	kept.DataDir = c.DataDir
-	files, err := storage.Open(&kept, h.ID(), c.Logger)
-	if err != nil {
+	r := &recovery{cfg: c, logger: c.Logger, store: fsm.New(c.Store), keys: h.Keys, out: Recovery{Server: wire.Server{ID: h.ID(), Name: h.Name(), Address: h.Address()}}}
+	defer func() { err = errors.Join(err, r.closeFiles()) }()
+	if err := r.open(ctx, h); err != nil {
 		return nil, err
-	}
-	defer func() { err = errors.Join(err, files.Close()) }()
-	r := &recovery{logger: c.Logger, files: files, store: fsm.New(c.Store), keys: h.Keys, out: Recovery{Server: wire.Server{ID: h.ID(), Name: h.Name(), Address: h.Address()}}}
-	if err := r.readLog(); err != nil {
-		return nil, fmt.Errorf("read the log in %s: %w", c.DataDir, err)
-	}
-	if err := h.RenewAdmin(c.Now); err != nil { // the other members are asked with it
-		return nil, err
-	}
-	if err := r.checkLost(ctx, h); err != nil {
-		return nil, err
-	}
-	differs, err := consensus.DiffersAs(files.Stable)
-	switch {
-	case err != nil:
-		return nil, err
-	case differs != "" && !c.AcceptDifference:
-		return nil, fmt.Errorf("%w, so a cluster recovered from it would hold wrong objects (details: %s). Recover another surviving "+
-			"server, or restore a backup; if there is neither, --accept-different-state recovers this one", consensus.ErrDiffers, differs)
 	}
 	var left []string
 	for _, s := range r.out.Left {
@@ -110,8 +97,8 @@ func Recover(ctx context.Context, c RecoverConfig) (_ *Recovery, err error) {
 	if err := r.run(c.Now); err != nil {
 		return nil, fmt.Errorf("recover the log in %s: %w", c.DataDir, err)
 	}
-	if differs != "" {
-		if err := consensus.ForgetDifference(files.Stable); err != nil {
+	if r.differs {
+		if err := consensus.ForgetDifference(r.files.Stable); err != nil {
 			return nil, fmt.Errorf("recover the log in %s: %w", c.DataDir, err)
 		}
 	}
@@ -119,12 +106,80 @@ func Recover(ctx context.Context, c RecoverConfig) (_ *Recovery, err error) {
 }
 
 type recovery struct {
-	logger hclog.Logger
-	files  *storage.Files
-	store  *fsm.Store
-	keys   *seal.Ring
-	conf   raft.Configuration // the latest in the log
-	out    Recovery
+	cfg     RecoverConfig
+	logger  hclog.Logger
+	files   *storage.Files // nil while they are closed
+	store   *fsm.Store
+	keys    *seal.Ring
+	conf    raft.Configuration // the latest in the log
+	differs bool               // the majority has found this server's state to be wrong
+	out     Recovery
+}
+
+// open opens and reads the log, and checks that it may be recovered.
+func (r *recovery) open(ctx context.Context, h *join.Home) error {
+	err := r.openWhole(h)
+	isDamaged := errors.Is(err, storage.ErrDamaged) || errors.Is(err, raft.ErrLogNotFound)
+	if isDamaged || r.cfg.AcceptLoss { // only an inspection reads the snapshots
+		if err := r.closeFiles(); err != nil {
+			return err
+		}
+		salvage, errInspect := inspect(r.cfg.DataDir, h)
+		if errInspect != nil {
+			return errInspect
+		}
+		if salvage != nil {
+			return r.openDamaged(ctx, h, salvage)
+		}
+		err = r.openWhole(h)
+	}
+	if err != nil {
+		return err
+	}
+	if err := h.RenewAdmin(r.cfg.Now); err != nil { // the other members are asked with it
+		return err
+	}
+	if err := r.checkLost(ctx, h); err != nil {
+		return err
+	}
+	return r.checkDifference(r.files.Stable)
+}
+
+func (r *recovery) storageConfig() *storage.Config {
+	cfg := storage.DefaultConfig()
+	cfg.DataDir = r.cfg.DataDir
+	return &cfg
+}
+
+func (r *recovery) openWhole(h *join.Home) error {
+	files, err := storage.Open(r.storageConfig(), h.ID(), r.logger)
+	if err != nil {
+		return err
+	}
+	r.files = files
+	if err := r.readLog(); err != nil {
+		return fmt.Errorf("read the log in %s: %w", r.cfg.DataDir, err)
+	}
+	return nil
+}
+
+func (r *recovery) closeFiles() error {
+	files := r.files
+	if files == nil {
+		return nil
+	}
+	r.files = nil
+	return files.Close()
+}
+
+func (r *recovery) checkDifference(values raft.StableStore) error {
+	differs, err := consensus.DiffersAs(values)
+	r.differs = differs != ""
+	if err != nil || !r.differs || r.cfg.AcceptDifference {
+		return err
+	}
+	return fmt.Errorf("%w, so a cluster recovered from it would hold wrong objects (details: %s). Recover another surviving "+
+		"server, or restore a backup; if there is neither, --accept-different-state recovers this one", consensus.ErrDiffers, differs)
 }
 
 // readLog finds the last entry and the latest configuration.
@@ -133,8 +188,10 @@ func (r *recovery) readLog() error {
 	if err != nil {
 		return err
 	}
+	var conf raft.Configuration
+	r.out.Index, r.out.Term = 0, 0
 	if len(snapshots) > 0 {
-		r.out.Index, r.out.Term, r.conf = snapshots[0].Index, snapshots[0].Term, snapshots[0].Configuration
+		r.out.Index, r.out.Term, conf = snapshots[0].Index, snapshots[0].Term, snapshots[0].Configuration
 	}
 	last, err := r.files.Log.LastIndex()
 	if err != nil {
@@ -147,18 +204,24 @@ func (r *recovery) readLog() error {
 		}
 		r.out.Index, r.out.Term = e.Index, e.Term
 		if e.Type == raft.LogConfiguration {
-			r.conf = raft.DecodeConfiguration(e.Data)
+			conf = raft.DecodeConfiguration(e.Data)
 		}
 	}
 	if r.out.Index == 0 {
 		return errors.New("it is empty")
 	}
-	for _, s := range r.conf.Servers {
+	r.setMembers(conf)
+	return nil
+}
+
+// setMembers takes the latest configuration.
+func (r *recovery) setMembers(conf raft.Configuration) {
+	r.conf, r.out.Left = conf, nil
+	for _, s := range conf.Servers {
 		if string(s.ID) != r.out.Server.ID {
 			r.out.Left = append(r.out.Left, wire.Server{ID: string(s.ID), Name: consensus.ServerName(string(s.ID)), Address: string(s.Address)})
 		}
 	}
-	return nil
 }
 
 // run replays the log and writes it down as a snapshot with one member.

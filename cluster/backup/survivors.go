@@ -51,6 +51,11 @@ func (r *recovery) checkLost(ctx context.Context, h *join.Home) error {
 	if err := r.checkSurvivors(survivors); err != nil {
 		return err
 	}
+	return r.checkCallers(ctx, h, survivors)
+}
+
+// checkCallers returns an error if a server runs that is none of the survivors.
+func (r *recovery) checkCallers(ctx context.Context, h *join.Home, survivors []survivor) error {
 	callers, err := awaitCallers(ctx, h)
 	if err != nil {
 		r.logger.Warn("cannot look for servers that joined while this one was down; their writes would be lost", "error", err)

@@ -36,7 +36,8 @@ Usage:
   shepherd cleanup [--data-dir DIR] [--run-dir DIR] [--cgroup-root NAME]
                                                                   stop all pods of this machine and clean up after them
   shepherd compact [--data-dir DIR]                               shrink the Raft log of this machine's stopped server
-  shepherd recover [--data-dir DIR] [--accept-different-state]    after permanent quorum loss: make this stopped server the only member
+  shepherd recover [--data-dir DIR] [--accept-loss] [--accept-different-state]
+                                                                  after permanent quorum loss: make this stopped server the only member
   shepherd version, or --version
 
 Every server has the join tokens, /var/lib/shepherd/token/server and token/agent,
@@ -99,6 +100,7 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	}
 	if command == "recover" {
 		s.groups[0].BoolVar(&s.acceptDifference, "accept-different-state", false, "recover: proceed even if this server's state has diverged from the majority; its objects may be wrong")
+		s.groups[0].BoolVar(&s.acceptLoss, "accept-loss", false, "recover: keep the sound part of a corrupt log, and give up the later writes; refused while another server runs")
 		s.flags.AddFlagSet(s.groups[0])
 	}
 	if err := s.load(args, environ); err != nil {

@@ -73,6 +73,7 @@ type settings struct {
 	configOptional   bool // of the command cleanup, for the agent's installed file
 	installing       bool // of the commands install and check
 	acceptDifference bool // of the command recover
+	acceptLoss       bool // of the command recover
 	flags            *pflag.FlagSet
 	groups           []*pflag.FlagSet         // the same flags, as --help shows them
 	roles            map[string][]layout.Role // setting -> the roles on which it has an effect

@@ -31,6 +31,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/base/datadir"
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/cluster/consensus"
+	"github.com/shepherd-project/shepherd/cluster/internal/keycheck"
 	"github.com/shepherd-project/shepherd/cluster/internal/repairlog"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/port"
@@ -40,8 +41,6 @@ import (
 )
 
 const (
-	// asideDir holds the files of the last rejoin. Those of an earlier one are removed.
-	asideDir = "damaged"
 	// The pause between two attempts doubles from minRetry to maxRetry.
 	minRetry = 250 * time.Millisecond
 	maxRetry = 4 * time.Second
@@ -160,7 +159,8 @@ func (r *repairer) until(ctx context.Context, damage []*storage.Damage, attempt 
 		if time.Since(logged) >= logAgain && ctx.Err() == nil {
 			logged = time.Now()
 			r.Logger.Warn("the repair waits for a server with a sound copy; start the other servers. If they are lost, stop this one, and run "+
-				"`shepherd recover` on a sound server or restore a backup", "file", damage[0].Path, "reason", input.ErrorLine(err))
+				"`shepherd recover` on a sound server or restore a backup. If no server is sound, `shepherd recover --accept-loss` keeps the sound part of a log",
+				"file", damage[0].Path, "reason", input.ErrorLine(err))
 		}
 	}
 }
@@ -217,7 +217,7 @@ func (r *repairer) repairStorage(ctx context.Context, cause error) (err error) {
 	case len(r.peers) == 0 && s.wrongKeys != nil:
 		return fmt.Errorf("%w; no other server is known: restore that file from a copy, or restore a backup", s.wrongKeys)
 	case len(r.peers) == 0 && !s.salvage.Complete():
-		return cause // if it is nil, the start finds the log missing
+		return s.adviseOnlyServer(cause)
 	}
 	if err := r.Certify(r.home.Home); err != nil {
 		return err
@@ -238,13 +238,23 @@ type storageRepair struct {
 	superseded bool            // the cluster was recovered or restored without this server
 }
 
+// adviseOnlyServer says what a server without peers can keep of its log. Without a cause, the start finds the log missing.
+func (s *storageRepair) adviseOnlyServer(cause error) error {
+	kept, err := s.salvage.SoundPart()
+	if cause == nil || err != nil || !s.home.HasLog() {
+		return cause
+	}
+	return fmt.Errorf("%w, and no other server is known. `shepherd recover --accept-loss` keeps the log up to entry %d, and gives up %s. "+
+		"Or restore a backup", s.salvage.Damage[0], kept.Index, kept.Loss())
+}
+
 func (s *storageRepair) inspect() (err error) {
-	keys := newKeyCheck(s.home.Keys)
+	keys := keycheck.New(s.home.Keys)
 	if s.salvage, err = storage.Inspect(s.DataDir, s.home.ID(), keys); err != nil {
 		return err
 	}
 	s.wrongKeys = nil
-	if err := keys.verdict(); err != nil {
+	if err := keys.Verdict(); err != nil {
 		s.wrongKeys = &storage.Damage{Path: filepath.Join(s.DataDir, seal.FileName), Err: err}
 	}
 	s.learnMembers(s.salvage.Members())
@@ -379,7 +389,7 @@ func (s *storageRepair) mayRejoin(p *peer) error {
 // setAside gives the server a new ID, and keeps its files for inspection. A superseded log may
 // have writes that the cluster lacks, so it stays where no later rejoin removes it.
 func (s *storageRepair) setAside() error {
-	aside := filepath.Join(s.DataDir, asideDir)
+	aside := filepath.Join(s.DataDir, storage.AsideDir) // it holds only the files of the last rejoin
 	if !s.superseded {
 		if err := os.RemoveAll(aside); err != nil {
 			return storage.Explain("remove", aside, err)

@@ -1,4 +1,5 @@
-package repair
+// Package keycheck tells damaged data from damaged data keys.
+package keycheck
 
 import (
 	"errors"
@@ -11,19 +12,20 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// keyCheck decrypts entries and snapshots, and tells from the results whether they or the data
+// Check decrypts entries and snapshots, and tells from the results whether they or the data
 // keys are damaged. Not for concurrent use.
-type keyCheck struct {
+type Check struct {
 	ring           *seal.Ring
 	opener         seal.Opener
 	opened, failed map[uint32]int // by key
 }
 
-func newKeyCheck(ring *seal.Ring) *keyCheck {
-	return &keyCheck{ring: ring, opened: map[uint32]int{}, failed: map[uint32]int{}}
+// New returns a Check that has decrypted nothing yet.
+func New(ring *seal.Ring) *Check {
+	return &Check{ring: ring, opened: map[uint32]int{}, failed: map[uint32]int{}}
 }
 
-func (k *keyCheck) count(key uint32, err error) error {
+func (k *Check) count(key uint32, err error) error {
 	if err == nil {
 		k.opened[key]++
 	} else if errors.Is(err, seal.ErrDamaged) || errors.Is(err, seal.ErrNoKey) {
@@ -33,13 +35,13 @@ func (k *keyCheck) count(key uint32, err error) error {
 }
 
 // VerifyEntry decrypts a command.
-func (k *keyCheck) VerifyEntry(data []byte) error {
+func (k *Check) VerifyEntry(data []byte) error {
 	_, err := k.opener.Open(data, k.ring.Get)
 	return k.count(seal.KeyOf(data), err)
 }
 
 // VerifySnapshot reads a snapshot to its end. One that is not encrypted has to be decoded.
-func (k *keyCheck) VerifySnapshot(r io.Reader) error {
+func (k *Check) VerifySnapshot(r io.Reader) error {
 	var key uint32
 	plain, err := seal.NewReader(r, func(id uint32) (seal.Key, bool) {
 		key = id
@@ -57,8 +59,8 @@ func (k *keyCheck) VerifySnapshot(r io.Reader) error {
 	return k.count(key, err)
 }
 
-// verdict returns an error if a key decrypts nothing of what was encrypted with it.
-func (k *keyCheck) verdict() error {
+// Verdict returns an error if a key decrypts nothing of what was encrypted with it.
+func (k *Check) Verdict() error {
 	for _, key := range slices.Sorted(maps.Keys(k.failed)) {
 		if k.opened[key] > 0 {
 			continue

@@ -1,0 +1,81 @@
+package storage
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/hashicorp/go-hclog"
+)
+
+func TestSoundPart(t *testing.T) {
+	t.Parallel()
+	flip := func(index uint64) func(map[string][]byte, position) {
+		return func(image map[string][]byte, _ position) {
+			for name, content := range image {
+				image[name] = bytes.ReplaceAll(content, testEntry(index).Data, testEntry(99).Data)
+			}
+		}
+	}
+	for name, c := range map[string]struct {
+		spoil func(image map[string][]byte, end position)
+		kept  uint64
+		loss  string
+	}{
+		"the last record":   {flip(30), 28, "entries 29 to 30; that is every write after 2001-09-09T01:46:40.000000028Z"},
+		"an entry in bbolt": {flip(11), testSnapshot, "entries 11 to 30; that is every write after 2001-09-09T01:46:40.00000001Z"},
+		"the last three blocks": {
+			func(image map[string][]byte, end position) {
+				clear(image[JournalFile][(markBlocks+end.Block-3)*blockSize:])
+			},
+			28, "an unknown number of entries after entry 28; that is every write after 2001-09-09T01:46:40.000000028Z",
+		},
+		"all of bbolt's file": {
+			func(image map[string][]byte, _ position) { clear(image[LogFile]) },
+			testSnapshot, "an unknown number of entries after entry 10",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir, _, end := killedServer(t, false)
+			image := imageOf(t, dir)
+			c.spoil(image, end)
+			writeImage(t, dir, image)
+			cfg := DefaultConfig()
+			cfg.DataDir = dir
+			for attempt := range 2 { // the first is interrupted before the recovery's snapshot
+				salvage, err := Inspect(dir, testID, trusting{})
+				must(t, err)
+				part, err := salvage.SoundPart()
+				if must(t, err); part.Index != c.kept || (attempt == 0 && part.Loss() != c.loss) {
+					t.Fatalf("it keeps entry %d, and gives up %s", part.Index, part.Loss())
+				}
+				s, aside, err := salvage.OpenSoundPart(&cfg, hclog.NewNullLogger())
+				must(t, err)
+				if last, _ := s.End(); last != c.kept {
+					t.Errorf("the log ends with entry %d", last)
+				}
+				must(t, s.SetVote(9, []byte("s1")), s.Close())
+				if _, err := openDir(dir); !errors.Is(err, ErrDamaged) {
+					t.Fatalf("the shorter log opens without a recovery: %v", err)
+				}
+				for name, want := range image {
+					if kept, err := os.ReadFile(filepath.Join(aside, name)); !bytes.Equal(kept, want) {
+						t.Errorf("%s was not kept: %v", name, err)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestAnotherServersLogHasNoSoundPart(t *testing.T) {
+	t.Parallel()
+	dir, _, _ := killedServer(t, false)
+	salvage, err := Inspect(dir, "s2-5eed5eed", trusting{})
+	must(t, err)
+	if _, err := salvage.SoundPart(); !errors.Is(err, ErrForeignData) {
+		t.Error(err)
+	}
+}
