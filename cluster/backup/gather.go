@@ -124,6 +124,7 @@ func (s *Service) list(ctx context.Context, wanted func(*Keeper) bool) (p part) 
 func (s *Service) report(ctx context.Context, q query) *Report {
 	p, _ := readPolicy(s.cfg.Source.Store.View()) // this server's part tells of an error
 	r := &Report{ClusterID: s.cfg.Source.CA.ClusterID(), Schedule: p.describe(), Targets: []Target{}, Backups: []Entry{}, Problems: []Problem{}}
+	r.Rehearsal = s.cfg.Source.Store.View().IsRehearsal()
 	servers := s.cfg.Node.Servers()
 	slices.SortFunc(servers, func(a, b wire.Server) int { return cmp.Compare(a.Name, b.Name) })
 	parts, errs := make([]part, len(servers)), make([]error, len(servers))

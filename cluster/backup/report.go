@@ -36,6 +36,8 @@ type Report struct {
 	Problems  []Problem    `json:"problems"`
 	// Deleted has each server's last states of the namespace in QueryDeleted.
 	Deleted []Entry `json:"deleted,omitempty"`
+	// Rehearsal says that the cluster is a test restore, which never writes to its target.
+	Rehearsal bool `json:"rehearsal,omitempty"`
 	// Silent names the servers that did not respond.
 	Silent []string `json:"silent,omitempty"`
 	// Pending says that the backups after the schedule's last change have neither been saved nor failed yet.

@@ -30,7 +30,7 @@ func judgeSchedule(v *view, out *results, saved bool) bool {
 		return true
 	case r == nil:
 		return false
-	case v.Rehearsal:
+	case r.Rehearsal:
 		c.ok("a rehearsal only reads the backups of its original")
 		return true
 	}

@@ -179,6 +179,8 @@ type Backups struct {
 		Failed                         bool
 		Subject, Kind, Message, Remedy string
 	}
+	// Rehearsal is for doctor, whose State has no objects.
+	Rehearsal bool
 }
 
 type backupTarget struct {
