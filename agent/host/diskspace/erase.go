@@ -67,7 +67,8 @@ func (s *shortage) deletedForWriter(goal int64, isWithinSize bool) []Kept {
 
 // eraseForHeadroom returns what restores the Headroom for an hour. If pulled images are enough, their own rule applies.
 func (s *shortage) eraseForHeadroom() []Kept {
-	if s.free+s.erasing >= s.Headroom || s.TightFor < headroomDelay || s.IsStaging {
+	isPassing := s.TightFor < headroomDelay || s.IsStaging
+	if s.free+s.erasing >= s.Headroom || isPassing || len(s.held) > 0 { // a held claim would take the space
 		return nil
 	}
 	chosen := s.reach(s.Headroom+s.demand, func(k Kept) bool {

@@ -18,6 +18,8 @@ const (
 	exhausted, idleInterval = 1 << 20, time.Second
 	// stagingTimeout is how long a stop waits for the removal of staged files.
 	stagingTimeout = time.Minute
+	// restartTime is how long the pods of a held claim may take to start again.
+	restartTime = 10 * time.Minute
 	// watchAhead is how long before a shortage the users are measured.
 	watchAhead = time.Second
 )
@@ -30,8 +32,10 @@ type monitor struct {
 	watch *watch
 	// These count how long the disk has been below the Watched level and the Headroom, and how long a stop has waited.
 	short, tight, postponed stopwatch
-	isClosed                bool
-	hasFailed               bool
+	// resumed is when a hold last ended.
+	resumed   time.Time
+	isClosed  bool
+	hasFailed bool
 }
 
 func (m *monitor) run(ctx context.Context) {
@@ -106,6 +110,7 @@ func (m *monitor) check(ctx context.Context) error {
 	}
 	for _, id := range plan.Resume {
 		m.watch.resume(id)
+		m.resumed = time.Now()
 	}
 	if awaitsStaging := m.awaitsStaging(in, plan); len(plan.Stop) > 0 && !awaitsStaging {
 		m.watch.stop(ctx, plan.Stop)
@@ -139,6 +144,9 @@ func (m *monitor) fullInput() (diskspace.Disk, error) {
 	in, err := m.input(slices.DeleteFunc(m.inventories(), (*inventory).isPaused))
 	in.Loss, in.IsSettled, in.IsClosed = m.trend.loss(), m.trend.isKnown(), m.isClosed
 	in.ShortFor, in.TightFor = m.short.elapsed(), m.tight.elapsed()
+	if time.Since(m.resumed) < restartTime { // the disk is quiet only until that writer is back
+		in.TightFor = 0
+	}
 	in.IsStaging = m.cfg.IsStaging != nil && m.home(m.cfg.StagingDir) == m.disk && m.cfg.IsStaging()
 	if m.watch != nil {
 		m.watch.describe(&in)

@@ -94,6 +94,22 @@ func TestVolumeThatWasDeletedJustBeforeARunawayStays(t *testing.T) {
 	})
 }
 
+func TestLargerSizeOfARunawayErasesNothing(t *testing.T) {
+	onDisk(t, 16*gib, 8*gib, func(t *testing.T, d *testDisk) {
+		d.delete("mistake", 4*gib, 0)
+		d.after(time.Minute)
+		writer := d.add(testUser{name: "runaway", isClaim: true, rate: 100 * mib})
+		d.after(5 * time.Minute)
+		d.do(func() { writer.allowed, writer.rate = writer.used+d.free/4, 0 })
+		d.after(2 * time.Minute) // its pod is in a backoff
+		d.do(func() { writer.rate = 100 * mib })
+		d.after(15 * time.Minute)
+		if d.want(t, "runaway", ""); writer.stops != 2 {
+			t.Errorf("it was stopped %d times, want 2", writer.stops)
+		}
+	})
+}
+
 func TestTwoWritersLeaveSpace(t *testing.T) {
 	onDisk(t, 100*gib, 50*gib, func(t *testing.T, d *testDisk) {
 		d.add(testUser{name: "a", isClaim: true, rate: 100 * mib})
