@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shepherd-project/shepherd/api/volume/replica"
+	"github.com/shepherd-project/shepherd/api/wire"
 )
 
 // AnnotationSharedClaims on a Node that is down lists, with commas, the ReadWriteOnce claims that its pods shared with
@@ -56,7 +57,7 @@ func SharesClaim(pod, peer *corev1.Pod, claim string) bool {
 	elsewhere := peer.Spec.NodeName != pod.Spec.NodeName
 	bothRun := pod.Status.Phase == corev1.PodRunning && peer.Status.Phase == corev1.PodRunning
 	return elsewhere && bothRun && slices.ContainsFunc(peer.Spec.Volumes, func(v corev1.Volume) bool {
-		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim && mayWrite(peer, &v)
+		return wire.VolumeClaim(peer, &v) == claim && mayWrite(peer, &v)
 	})
 }
 
