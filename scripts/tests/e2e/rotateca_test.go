@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"k8s.io/client-go/tools/clientcmd"
-	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	certutil "k8s.io/client-go/util/cert"
 	"k8s.io/client-go/util/keyutil"
 
@@ -28,7 +27,7 @@ import (
 )
 
 // TestClientsAcrossANewCA has the libraries of four languages, outside and on a node, and a Go program in a pod.
-// Those that run through the replacement are anonymous, because it ends all credentials in files.
+// The replacement ends all credentials in files, so the libraries get the old CA file with the new credentials.
 //
 //gate:release operations
 func TestClientsAcrossANewCA(t *testing.T) {
@@ -95,7 +94,7 @@ func TestClientsAcrossANewCA(t *testing.T) {
 type rotation struct {
 	t *testing.T
 	c *testCluster
-	// outside has the old CA file, and no credentials.
+	// outside has the old CA file, and the present credentials.
 	admin, outside *clientProgram
 	running        *followed
 }
@@ -117,18 +116,9 @@ func beginRotation(t *testing.T, isOld bool) *rotation {
 	config, err := clientcmd.LoadFromFile(c.kubeconfig())
 	noError(t, err)
 	noError(t, clientcmd.WriteToFile(*config, r.admin.kubeconfig))
-	anonymous := filepath.Join(r.outside.home, "anonymous")
-	for file, user := range map[string]string{anonymous: "", r.outside.kubeconfig: "anonymous"} { // without a name, sheepctl asks for one
-		for name := range config.AuthInfos {
-			config.AuthInfos[name] = &clientcmdapi.AuthInfo{Username: user}
-		}
-		noError(t, clientcmd.WriteToFile(*config, file))
-	}
+	noError(t, clientcmd.WriteToFile(*config, r.outside.kubeconfig))
 	noError(t, os.WriteFile(filepath.Join(r.admin.home, "old.crt"), config.Clusters["s1"].CertificateAuthorityData, 0o600))
 	for _, args := range []string{
-		"create role reader --verb=get,list,watch --resource=configmaps",
-		"create rolebinding reader --role=reader --group=system:unauthenticated",
-		"create clusterrolebinding discovery --clusterrole=system:discovery --group=system:unauthenticated",
 		"access grant colleague --role view --file " + filepath.Join(r.admin.home, "colleague"),
 		"create configmap a --from-literal=v=before",
 		"label configmap a followed=",
@@ -136,7 +126,6 @@ func beginRotation(t *testing.T, isOld bool) *rotation {
 	} {
 		r.admin.run(t, strings.Fields(args)...)
 	}
-	r.running = r.startInformers(anonymous, "before")
 	c.await(t, time.Minute, "the pod's first request", func(context.Context) error {
 		if log := r.podLog(); !strings.Contains(log, "200 OK") {
 			return errors.New(log)
@@ -231,6 +220,11 @@ func (r *rotation) startInformers(kubeconfig, value string) *followed {
 func (r *rotation) rotate(flags []string, want ...string) string {
 	out := r.admin.run(r.t, append([]string{"cluster", "rotate-ca"}, flags...)...)
 	r.t.Log(out)
+	renewed, errRenewed := clientcmd.LoadFromFile(r.admin.kubeconfig)
+	old, errOld := clientcmd.LoadFromFile(r.outside.kubeconfig)
+	noError(r.t, errors.Join(errRenewed, errOld))
+	old.AuthInfos = renewed.AuthInfos
+	noError(r.t, clientcmd.WriteToFile(*old, r.outside.kubeconfig))
 	for _, text := range want {
 		if !strings.Contains(out, text) {
 			r.t.Errorf("the output lacks %q", text)
@@ -256,6 +250,7 @@ func (r *rotation) wantNewHandshakes(value string) {
 
 // checkClients covers the old CA file and the renewed kubeconfig. curl stands for OpenSSL, and wget for GnuTLS.
 func (r *rotation) checkClients() {
+	r.running = r.startInformers(r.outside.kubeconfig, "before")
 	r.wantNewHandshakes("after")
 	for _, client := range r.startInformers(r.admin.kubeconfig, "after").clients {
 		client.stop()
