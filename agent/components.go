@@ -161,7 +161,7 @@ func (c *components) wirePods() {
 	c.deletedPods = deletedpods.Open(deletedpods.Config{Dir: cfg.deletedPodsDir(), Logs: c.runtime, Now: c.client.Clock().Now, Logger: c.logger})
 	c.podSync = podsync.New(podsync.Config{
 		NodeName: cfg.NodeName, ClusterDomain: cfg.DNS.Domain, RunDir: cfg.RunDir, KubeletDir: cfg.KubeletDir, SyncInterval: cfg.SyncInterval,
-		Rehearsal: cfg.Rehearsal, MakeRoom: func(ctx context.Context) { c.diskOwner.MakeRoomForPod(ctx) },
+		Rehearsal: cfg.Rehearsal, ReclaimDisk: func(ctx context.Context) { c.diskOwner.ReclaimForPod(ctx) },
 		Registry: c.pods, Source: c.podStore, Revisions: c.revisions, Client: c.client, Reporter: c.podStatus, Events: c.events,
 		Machine: c.machine, Features: c.features, DefaultAppArmor: c.defaultAppArmor, Runtime: c.runtime, Images: c.images, Puller: c.puller,
 		Network: c.network, Policies: c.netSync.Policies(), Services: c.netSync.Services(), DNS: c.dnsSync,

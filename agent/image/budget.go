@@ -24,8 +24,8 @@ const (
 	entryCost = 4 << 10
 	// lookInterval is how many bytes are spent between two looks at the disk.
 	lookInterval = 16 << 20
-	// stagingRoom is what the directories and records of an arriving image take, in bytes.
-	stagingRoom = 256 << 10
+	// stagingBytes is what the directories and records of an arriving image take, in bytes.
+	stagingBytes = 256 << 10
 )
 
 // budget is what one image may still cost this machine, in bytes. What arrives,
@@ -168,7 +168,7 @@ func sizeOf(r io.Reader) int64 {
 
 // askForStaging comes before the first directory is created. An image whose layers are all here needs no more.
 func (s *Store) askForStaging(ctx context.Context) error {
-	request := diskspace.Request{Purpose: diskspace.Essential, Size: tree.Usage{Bytes: stagingRoom, Files: 10}}
+	request := diskspace.Request{Purpose: diskspace.Essential, Size: tree.Usage{Bytes: stagingBytes, Files: 10}}
 	return explainRefusal(s.cfg.Disks.Ask(ctx, s.cfg.Dir, request))
 }
 

@@ -261,7 +261,7 @@ func TestPodStartTakesKeptData(t *testing.T) {
 	for free, erased := range map[int64]string{0: "small", 10 * mib: ""} {
 		onDisk(t, 16*gib, free, func(t *testing.T, d *testDisk) {
 			d.delete("small", 8*mib, week)
-			d.MakeRoomForPod(t.Context())
+			d.ReclaimForPod(t.Context())
 			d.after(0)
 			d.want(t, "", erased)
 		})

@@ -51,9 +51,9 @@ func (o *Owner) Ask(ctx context.Context, dir string, r diskspace.Request) error 
 	}
 }
 
-// MakeRoomForPod asks for the records, directories and first lines of a pod. The pod starts without that room too,
+// ReclaimForPod asks for the records, directories and first lines of a pod. The pod starts without that room too,
 // because it may need less, and may have come to delete files.
-func (o *Owner) MakeRoomForPod(ctx context.Context) {
+func (o *Owner) ReclaimForPod(ctx context.Context) {
 	request := diskspace.Request{Purpose: diskspace.Essential, Size: tree.Usage{Bytes: 4 << 20, Files: 200}}
 	if err := o.Ask(ctx, o.cfg.Dirs[0], request); err != nil {
 		o.cfg.Logger.Debug("no room was made for a pod's start", "error", err)

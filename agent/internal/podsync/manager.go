@@ -141,8 +141,8 @@ type Config struct {
 	SelfTest *selftest.Checker
 	Deleted  *deletedpods.Store // may be nil
 
-	// MakeRoom is diskowner.Owner.MakeRoomForPod. It may be nil.
-	MakeRoom func(context.Context)
+	// ReclaimDisk is diskowner.Owner.ReclaimForPod. It may be nil.
+	ReclaimDisk func(context.Context)
 	// Node returns this Node as last seen, or nil. It may be nil.
 	Node func() *corev1.Node
 	// IsReadyEndpoint is that of netsync.Services. It may be nil.

@@ -38,8 +38,8 @@ func (w *worker) createSandbox(ctx context.Context, pod *corev1.Pod) time.Durati
 		w.sandboxAt = time.Now().Add(wait)
 		return wait
 	}
-	if w.cfg.MakeRoom != nil {
-		w.cfg.MakeRoom(ctx)
+	if w.cfg.ReclaimDisk != nil {
+		w.cfg.ReclaimDisk(ctx)
 	}
 	err := w.tryCreateSandbox(ctx, pod)
 	if err == nil {
