@@ -29,7 +29,9 @@ type shortage struct {
 	// suspects are the writers that have taken a notable amount, and taken is the sum of that.
 	suspects []*User
 	taken    int64
-	held     []*User
+	// earlier is the part of taken that came more than a day ago.
+	earlier int64
+	held    []*User
 	// imminent is what the writers may take before they can be stopped.
 	imminent int64
 	// demand is what the disk would lose in an hour, if the held claims went on too.
@@ -76,6 +78,7 @@ func (s *shortage) findSuspects() {
 		if taken := s.of(u.Taken); taken > 0 && taken >= most/minorShare {
 			s.suspects = append(s.suspects, u)
 			s.taken += taken
+			s.earlier += s.of(u.Earlier)
 		}
 	}
 	if s.taken < s.Notable() {
@@ -130,7 +133,7 @@ func (s *shortage) stopLevel(isBeyond bool) int64 {
 // A cause has taken more than will be left, and still writes. So a claim that has long been too large is none.
 func (s *shortage) due(free, loses int64) (causes []*User) {
 	left := free - loses
-	if s.taken < left {
+	if s.taken < left || (s.taken-s.earlier < left && left >= s.Floor) { // at the Floor, slow growth must end too
 		return nil
 	}
 	if free-s.allowedToWriters() >= s.Floor {

@@ -35,7 +35,7 @@ func writer(allowed, used, rate int64) User {
 
 func held(u User, free int64) User {
 	u.Hold = &Hold{Scarce: Bytes, Free: free, Rate: u.Rate.Bytes, WasBeyond: u.IsBeyond()}
-	u.Taken, u.Rate = tree.Usage{}, tree.Usage{}
+	u.Taken, u.Earlier, u.Rate = tree.Usage{}, tree.Usage{}, tree.Usage{}
 	return u
 }
 
@@ -70,6 +70,8 @@ func TestDecide(t *testing.T) {
 	small := Kept{Kind: ImportedImage, Name: "small", Size: size(20 * mib), Age: 2 * week}
 	idle := User{ID: "idle", Name: "pod idle", Used: size(2 * gib)}
 	old := User{ID: "old", IsClaim: true, Allowed: gib, Used: size(8 * gib), Taken: size(mib), Rate: size(gib)}
+	slow := writer(gib, 5*gib, gib)
+	slow.Earlier = size(5*gib - 10*mib)
 	pull := func(bytes int64) *Request { return &Request{Purpose: Image, Size: size(bytes)} }
 
 	for name, c := range map[string]struct {
@@ -116,6 +118,8 @@ func TestDecide(t *testing.T) {
 
 		"an old claim beside other files":              {free: 100 * mib, others: runaway, users: []User{old}},
 		"and after them":                               {free: 100 * mib, users: []User{old}},
+		"slow growth at the reserve":                   {free: 800 * mib, users: []User{slow}},
+		"slow growth at the floor":                     {free: 250 * mib, users: []User{slow}, want: "stop writer"},
 		"a bystander ends the shortage":                {free: 800 * mib, users: []User{idle}, want: "stop idle"},
 		"but not beside a foreign writer":              {free: 800 * mib, others: runaway, users: []User{idle}},
 		"nor beside a claim that would take its space": {free: 250 * mib, users: []User{idle, {IsClaim: true, Allowed: 50 * gib, Used: size(12 * gib)}}, want: "close"},
@@ -175,6 +179,9 @@ func generate(r *rand.Rand) Disk {
 		if r.IntN(2) == 0 {
 			u.Taken, u.Rate = size(r.Int64N(u.Used.Bytes)), size(between(r, mib, 10*runaway))
 			u.Imminent = size(u.Rate.Bytes / 12_000)
+			if r.IntN(4) == 0 {
+				u.Earlier = size(r.Int64N(u.Taken.Bytes + 1))
+			}
 		}
 		if u.IsClaim && r.IntN(10) == 0 {
 			u = held(u, d.Free.Bytes)
@@ -239,6 +246,37 @@ func TestNothingIsRefusedWhileKeptDataCouldMakeRoom(t *testing.T) {
 	})
 }
 
+// Work that asks in steps costs no data that one request for all of it would spare.
+func TestStepsEraseNoMoreThanTheWhole(t *testing.T) {
+	forDisks(t, []string{"erases", "cannot end"}, func(r *rand.Rand, d Disk, seen func(string)) error {
+		step := Request{Purpose: Image, Size: size(max(d.Spare(Image).Bytes, 0) + 16*mib), Rest: between(r, mib, d.Total.Bytes)}
+		p, whole := Decide(d, &step), Decide(d, &Request{Purpose: Image, Size: size(step.Size.Bytes + step.Rest)})
+		if whole.Refusal != nil {
+			seen("cannot end")
+		} else if seen("erases"); p.Refusal != nil {
+			return fmt.Errorf("%+v gets %q, but the whole fits", step, summary(p))
+		}
+		for _, k := range p.Erase {
+			if isPrecious(k) && !slices.ContainsFunc(whole.Erase, func(other Kept) bool { return other.Name == k.Name }) {
+				return fmt.Errorf("%+v gets %q, but the whole gets %q", step, summary(p), summary(whole))
+			}
+		}
+		return nil
+	})
+}
+
+func TestImagePolicyHoldsForHeadroom(t *testing.T) {
+	kept := []Kept{{Kind: PulledImage, Name: "pulled", Size: size(300 * mib), Age: time.Minute}, volume("old", 300*mib, week, week)}
+	for policy, want := range map[ImagePolicy]string{
+		{}: "erase pulled, erase old", {High: 100}: "", {High: 95, Low: 90}: "", {MinAge: time.Hour}: "", {High: 80, Low: 70}: "erase pulled",
+	} {
+		d := Disk{Space: Space{size(16 * gib), size(2000 * mib)}, IsSettled: true, TightFor: week, Kept: kept, Images: policy}
+		if got := summary(Decide(d, nil)); got != want {
+			t.Errorf("%+v: got %q, want %q", policy, got, want)
+		}
+	}
+}
+
 func TestNothingIsErasedUnlessThatHelps(t *testing.T) {
 	forDisks(t, []string{"an hour", "within sizes", "deleted for it"}, func(_ *rand.Rand, d Disk, seen func(string)) error {
 		p, l := Decide(d, nil), d.Levels(Bytes)
@@ -281,15 +319,16 @@ func TestNothingIsErasedUnlessThatHelps(t *testing.T) {
 func TestBystanderIsNeverHurtBeforeTheCause(t *testing.T) {
 	forDisks(t, []string{"cause", "bystander"}, func(_ *rand.Rand, d Disk, seen func(string)) error {
 		p, l := Decide(d, nil), d.Levels(Bytes)
-		var imminent, fastest int64
+		var imminent, fastest, today int64
 		for _, u := range d.Users {
+			today += u.Taken.Bytes - u.Earlier.Bytes
 			imminent += u.Imminent.Bytes
 			fastest = max(fastest, u.Rate.Bytes)
 		}
 		for _, s := range p.Stop {
 			u, left := s.User, d.Free.Bytes-imminent
 			isCause := u.Taken.Bytes > 0 && u.Rate.Bytes >= fastest/minorShare
-			if isCause && (left < l.Floor || (u.IsBeyond() && left < l.Reserve)) {
+			if isCause && (left < l.Floor || (u.IsBeyond() && left < l.Reserve && today >= left)) {
 				seen("cause")
 				continue
 			}

@@ -29,9 +29,11 @@ type Disk struct {
 	// MeasuredLoss is that rate between the last two measurements of the Users. What their rates leave of it is the
 	// growth of other files.
 	MeasuredLoss tree.Usage
-	// IsSettled says that Loss is known, that all Users are measured, and that no evicted pod still has its files.
+	// IsSettled says that Loss is known, that all Users are measured, that no evicted pod still has its files, and that
+	// no writer is about to return after the agent's start.
 	IsSettled bool
-	// ShortFor is how long the free space has been below the Watched level, and TightFor below the Headroom.
+	// ShortFor is how long the free space has been below the Short level, or a claim has been held. TightFor is how long
+	// it has been below the Headroom.
 	ShortFor, TightFor time.Duration
 	// IsStaging says that a backup or a restore has files on the disk. It gives them up if the disk is nearly full.
 	IsStaging bool
@@ -82,8 +84,10 @@ type User struct {
 	Used    tree.Usage
 	// Taken is the part of Used that came during this shortage: after the last stop, and after other files last took most.
 	Taken tree.Usage
-	// Rate is its growth between its last two measurements.
-	Rate tree.Usage
+	// Earlier is the part of Taken that came more than a day ago.
+	Earlier tree.Usage
+	// Rate is its growth between its last two measurements. Pace is that over the last minutes, with its pauses.
+	Rate, Pace tree.Usage
 	// Imminent is what it may take before a stop can have an effect.
 	Imminent tree.Usage
 	// Hold is set for a claim whose pods were stopped, and wait.
@@ -92,6 +96,11 @@ type User struct {
 
 // IsBeyond reports whether it has more than its size or its request.
 func (u *User) IsBeyond() bool { return u.Used.Bytes > u.Allowed }
+
+// MayFill reports whether it is a claim whose size does not keep it from taking that many bytes.
+func (u *User) MayFill(free int64) bool {
+	return u.IsClaim && (u.IsBeyond() || u.Allowed-u.Used.Bytes > free)
+}
 
 // Hold describes the stop of a claim.
 type Hold struct {

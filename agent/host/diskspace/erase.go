@@ -71,7 +71,11 @@ func (s *shortage) eraseForHeadroom() []Kept {
 	if s.free+s.erasing >= s.Headroom || isPassing || len(s.held) > 0 { // a held claim would take the space
 		return nil
 	}
-	chosen := s.reach(s.Headroom+s.demand, func(k Kept) bool {
+	var paces int64 // a writer may only pause
+	for i := range s.Users {
+		paces += min(s.of(s.Users[i].Pace), s.allowance(&s.Users[i]))
+	}
+	chosen := s.reach(s.Headroom+max(s.demand, paces), func(k Kept) bool {
 		hasOwnRule := k.Kind == PulledImage && (s.Images.High > 0 || k.Age < s.Images.MinAge)
 		return k.yieldsToHeadroom() && !hasOwnRule
 	})

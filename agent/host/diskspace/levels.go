@@ -12,6 +12,8 @@ type Levels struct {
 	Watched int64
 	// Headroom is what kept data leaves to the pods, whose writes cannot ask first.
 	Headroom int64
+	// Below Short, people delete claims to make room.
+	Short int64
 	// Copies is what a copy of a volume must leave. It lies above Reserve, so that a copy gets no pod stopped.
 	Copies int64
 	// Below Reserve, a cause that is beyond its size or its request is stopped.
@@ -38,6 +40,7 @@ func (s Space) Levels(r Resource) Levels {
 	return Levels{
 		Watched:  3 * reserve,
 		Headroom: min(3*reserve, limit.headroom),
+		Short:    2 * reserve,
 		Copies:   reserve + min(reserve, limit.copyMargin),
 		Reserve:  reserve,
 		Low:      min(reserve, limit.low),

@@ -57,9 +57,16 @@ func (d *Disk) grant(r Request) Plan {
 	if need == (tree.Usage{}) {
 		return Plan{Wait: true}
 	}
-	whole := need.Add(tree.Usage{Bytes: r.Rest})
-	canEnd := covers(Reclaimable(d.Kept), whole)
-	chosen := choose(d.Kept, need, func(k Kept) bool { return k.Kind == PulledImage || (canEnd && k.yieldsToRequest()) })
+	// Each step takes from what the whole work needs. Otherwise all small volumes would go before a large one that suffices.
+	forWhole := choose(d.Kept, need.Add(tree.Usage{Bytes: r.Rest}), Kept.yieldsToRequest)
+	chosen := forWhole
+	if r.Rest > 0 || forWhole == nil {
+		names := map[string]bool{}
+		for _, k := range forWhole {
+			names[k.Name] = true
+		}
+		chosen = choose(d.Kept, need, func(k Kept) bool { return k.Kind == PulledImage || names[k.Name] })
+	}
 	switch {
 	case chosen == nil:
 		return Plan{Refusal: d.refuse(missing.Add(tree.Usage{Bytes: r.Rest}))}

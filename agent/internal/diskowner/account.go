@@ -3,6 +3,7 @@ package diskowner
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/shepherd-project/shepherd/agent/host/diskspace"
@@ -14,6 +15,10 @@ const (
 	walkTimeout = 2 * time.Minute
 	// stopTime is how long it may take to stop a writer that has been measured.
 	stopTime = 300 * time.Millisecond
+	// paceWindow is how long a writer may pause before its growth counts as ended.
+	paceWindow = 5 * time.Minute
+	// An account remembers a walk of each historyStep, for historyWindow.
+	historyStep, historyWindow = time.Minute, 24 * time.Hour
 )
 
 // account follows one user during a shortage. It belongs to the loop of its disk.
@@ -29,6 +34,8 @@ type account struct {
 	base tree.Usage
 	// rate is that between the last two walks, and rateBefore between the two before.
 	rate, rateBefore tree.Usage
+	// history ends with last. It begins with the newest walk that is older than historyWindow, if there is one.
+	history []walk
 }
 
 type walk struct {
@@ -61,13 +68,32 @@ func (o *Owner) measure(ctx context.Context, u User) walk {
 func (a *account) record(w walk) {
 	a.walking = nil
 	if !a.isCounted() || w.isCut != a.last.isCut { // a whole count beside a partial one proves no growth
-		a.last, a.base, a.rate = w, w.used, tree.Usage{}
+		a.last, a.base, a.rate, a.history = w, w.used, tree.Usage{}, []walk{w}
 		return
 	}
 	a.rateBefore = a.rate
 	a.rate = perHour(diskspace.Excess(w.used, a.last.used), w.ended.Sub(a.last.ended))
 	a.base = least(a.base, w.used)
 	a.last = w
+
+	if n := len(a.history); n >= 2 && w.ended.Sub(a.history[n-2].ended) < historyStep {
+		a.history = a.history[:n-1]
+	}
+	a.history = append(a.history[a.walkBefore(historyWindow):], w)
+}
+
+// walkBefore returns the index in history of the newest walk that is older than age, or 0.
+func (a *account) walkBefore(age time.Duration) int {
+	i, _ := slices.BinarySearchFunc(a.history, time.Now().Add(-age), func(w walk, at time.Time) int { return w.ended.Compare(at) })
+	return max(i-1, 0)
+}
+
+// grownIn returns the growth that the walks of the last period have found.
+func (a *account) grownIn(period time.Duration) tree.Usage {
+	if len(a.history) == 0 {
+		return tree.Usage{}
+	}
+	return diskspace.Excess(a.last.used, a.history[a.walkBefore(period)].used)
 }
 
 func (a *account) describe() diskspace.User {
@@ -75,6 +101,7 @@ func (a *account) describe() diskspace.User {
 		ID: a.ID, Name: a.Name, IsClaim: a.IsClaim, Allowed: a.Allowed, Hold: a.hold,
 		Used: a.last.used, Taken: diskspace.Excess(a.last.used, a.base),
 	}
+	u.Earlier, u.Pace = diskspace.Excess(u.Taken, a.grownIn(historyWindow)), perHour(a.grownIn(paceWindow), paceWindow)
 	if time.Since(a.last.ended) <= trendWindow {
 		u.Rate = a.rate
 		// One large allocation is fast too, so only a speed that two measurements show is expected to go on.

@@ -20,6 +20,8 @@ const (
 	stagingTimeout = time.Minute
 	// restartTime is how long the pods of a held claim may take to start again.
 	restartTime = 10 * time.Minute
+	// startTime is how long after the agent's start a claim that it had held may still be quiet.
+	startTime = 2 * time.Minute
 	// watchAhead is how long before a shortage the users are measured.
 	watchAhead = time.Second
 )
@@ -30,12 +32,14 @@ type monitor struct {
 	trend trend
 	// watch is nil while the disk has ample room, and no claim is held.
 	watch *watch
-	// These count how long the disk has been below the Watched level and the Headroom, and how long a stop has waited.
+	// These count diskspace.Disk's ShortFor and TightFor, and how long a stop has waited.
 	short, tight, postponed stopwatch
 	// resumed is when a hold last ended.
-	resumed   time.Time
-	isClosed  bool
-	hasFailed bool
+	resumed time.Time
+	// startedShort is when the loop began, if the disk was short then.
+	startedShort time.Time
+	isClosed     bool
+	hasFailed    bool
 }
 
 func (m *monitor) run(ctx context.Context) {
@@ -123,10 +127,14 @@ func (m *monitor) check(ctx context.Context) error {
 
 // observe follows the disk's rate, and measures its users while it is short of space, or soon will be.
 func (m *monitor) observe(ctx context.Context, in diskspace.Disk) {
+	isShort := isBelow(in, in.Free, func(l diskspace.Levels) int64 { return l.Short })
+	if len(m.trend) == 0 && isShort {
+		m.startedShort = time.Now()
+	}
 	m.trend.add(time.Now(), in.Free)
 	watched := func(l diskspace.Levels) int64 { return l.Watched }
 	ample := func(l diskspace.Levels) int64 { return l.Watched + l.Reserve } // hysteresis
-	m.short.runIf(isBelow(in, in.Free, watched))
+	m.short.runIf(isShort || (m.watch != nil && m.watch.holdsAny()))
 	m.tight.runIf(isBelow(in, in.Free, func(l diskspace.Levels) int64 { return l.Headroom }))
 	soon := diskspace.Excess(in.Free, during(m.trend.loss(), watchAhead))
 	switch {
@@ -150,6 +158,10 @@ func (m *monitor) fullInput() (diskspace.Disk, error) {
 	in.IsStaging = m.cfg.IsStaging != nil && m.home(m.cfg.StagingDir) == m.disk && m.cfg.IsStaging()
 	if m.watch != nil {
 		m.watch.describe(&in)
+	}
+	mayFill := func(u diskspace.User) bool { return u.MayFill(in.Free.Bytes) }
+	if time.Since(m.startedShort) < startTime && slices.ContainsFunc(in.Users, mayFill) { // a restart forgets the holds
+		in.IsSettled = false
 	}
 	return in, err
 }

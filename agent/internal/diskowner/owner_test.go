@@ -289,11 +289,17 @@ func TestGeneratedNodes(t *testing.T) {
 			}
 			total := between(gib, 4e12)
 			levels := diskspace.Space{Total: tree.Usage{Bytes: total}}.Levels(diskspace.Bytes)
-			onDisk(t, total, between(total/5, total/2), func(t *testing.T, d *testDisk) {
+			free := between(total/9, total/2)
+			onDisk(t, total, free, func(t *testing.T, d *testDisk) {
 				var kept int64
+				d.after(Interval)
 				for i := range r.IntN(4) {
 					size := between(4096, total/10)
-					d.delete(fmt.Sprint("kept-", i), size, time.Duration(between(1, int64(week))))
+					usedFor := time.Duration(between(1, int64(week)))
+					if free < levels.Headroom+levels.Reserve { // headroom would take any other
+						usedFor = week
+					}
+					d.delete(fmt.Sprint("kept-", i), size, usedFor)
 					kept += size
 				}
 				for i := range r.IntN(6) {
@@ -334,4 +340,110 @@ func TestGeneratedNodes(t *testing.T) {
 			})
 		})
 	}
+}
+
+// With 13% free, nobody deletes a claim to make room.
+func TestRunawayErasesNoVolumeOfTheLastHour(t *testing.T) {
+	for _, c := range []struct {
+		total, allowed int64
+		usedFor        time.Duration
+	}{{250 * gib, gib, 0}, {250 * gib, 500 * gib, week}, {16 * gib, 50 * gib, week}} {
+		onDisk(t, c.total, c.total/100*13, func(t *testing.T, d *testDisk) {
+			d.after(time.Minute)
+			d.delete("mistake", c.total/4, c.usedFor)
+			d.after(10 * time.Minute)
+			d.add(testUser{name: "runaway", isClaim: true, allowed: c.allowed, rate: 200 * mib})
+			d.after(10 * time.Minute)
+			d.want(t, "runaway", "")
+		})
+	}
+}
+
+func TestRunawayThatPausesErasesNothing(t *testing.T) {
+	onDisk(t, 16*gib, 4*gib, func(t *testing.T, d *testDisk) {
+		d.delete("mistake", 3*gib, 0)
+		d.add(testUser{name: "runaway", isClaim: true, allowed: gib, rate: 100 * mib, burst: 4 * time.Second, pause: 40 * time.Second})
+		d.after(20 * time.Minute)
+		d.want(t, "runaway", "")
+	})
+}
+
+func TestHeadroomReturnsWhenAWriteHasEnded(t *testing.T) {
+	onDisk(t, 16*gib, 4*gib, func(t *testing.T, d *testDisk) {
+		d.delete("old", 3*gib, 0)
+		d.add(testUser{name: "db", isClaim: true, allowed: 50 * gib, rate: 100 * mib, limit: 2500 * mib})
+		d.after(6 * time.Minute)
+		d.want(t, "", "old")
+	})
+}
+
+// The agent starts on a disk that a claim has filled. Its hold is forgotten, and its pod needs some time to start.
+func TestRestartBesideAStoppedRunawayHurtsNobodyElse(t *testing.T) {
+	for name, prepare := range map[string]func(*testDisk){
+		"a kept volume": func(d *testDisk) { d.delete("mistake", 4*gib, 0) },
+		"a larger pod":  func(d *testDisk) { d.add(testUser{name: "innocent", used: 3 * gib}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			onDisk(t, 16*gib, 250*mib, func(t *testing.T, d *testDisk) {
+				prepare(d)
+				writer := d.add(testUser{name: "runaway", isClaim: true, allowed: 50 * gib, used: 2 * gib})
+				d.after(90 * time.Second)
+				d.do(func() { writer.rate = 50 * mib })
+				d.after(10 * time.Minute)
+				d.want(t, "runaway", "")
+			})
+		})
+	}
+}
+
+// The claim has taken more than the copy, but earlier.
+func TestLongGrowthIsNotBlamedForASmallerCopy(t *testing.T) {
+	for name, c := range map[string]struct {
+		allowed, copied int64
+		since           time.Duration
+	}{
+		"the copy takes more than is left": {gib, 13 * gib, time.Minute},
+		"it goes below the floor":          {100 * gib, 17*gib - 200*mib, time.Minute},
+		"the growth was days ago":          {gib, 5 * gib, 25 * time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onDisk(t, 250*gib, 35*gib, func(t *testing.T, d *testDisk) {
+				db := d.add(testUser{name: "db", isClaim: true, allowed: c.allowed, used: 20 * gib, rate: 200 * mib, limit: 38 * gib})
+				d.after(2*time.Minute + c.since)
+				d.add(testUser{rate: 200 * mib, limit: c.copied})
+				d.after(2 * time.Minute)
+				d.do(func() { db.rate, db.limit = 2*mib, db.used+48*mib })
+				d.after(2 * time.Minute)
+				d.want(t, "", "")
+			})
+		})
+	}
+}
+
+func TestStopOfAFastWriterDoesNotWaitForStagedFiles(t *testing.T) {
+	onDisk(t, 16*gib, 4*gib, func(t *testing.T, d *testDisk) {
+		d.do(func() { d.isStaging = true })
+		d.add(testUser{name: "runaway", isClaim: true, rate: 100 * mib})
+		d.after(time.Minute)
+		d.want(t, "runaway", "")
+		d.wantLeastFree(t, 200*mib)
+	})
+}
+
+// An image asks whenever it has used up what is spare, and says how much is still to come.
+func TestImageThatAsksInStepsErasesOnlyWhatItsSumNeeds(t *testing.T) {
+	onDisk(t, 16*gib, 810*mib, func(t *testing.T, d *testDisk) {
+		for i := range 10 {
+			d.delete(fmt.Sprint("small-", i), 20*mib, week)
+			d.after(time.Second)
+		}
+		d.delete("large", 3*gib, week)
+		for rest := int64(2 * gib); rest > 0; rest -= 16 * mib {
+			if err := d.Ask(t.Context(), "/data", diskspace.Request{Purpose: diskspace.Image, Rest: rest}); err != nil {
+				t.Fatal(err)
+			}
+			d.do(func() { d.free -= 16 * mib })
+		}
+		d.want(t, "", "large")
+	})
 }

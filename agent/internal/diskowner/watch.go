@@ -32,6 +32,8 @@ type watch struct {
 	loss  tree.Usage // between the last two rounds
 	// baseFree is the most that was free since the users' bases were set.
 	baseFree tree.Usage
+	// leastLead is the lowest lead of other files since then; see otherFilesTookMost.
+	leastLead map[diskspace.Resource]int64
 	// isOutdated asks for a round at the next check.
 	isOutdated bool
 	// podLeft is when a pod with notable files last ended.
@@ -39,7 +41,7 @@ type watch struct {
 }
 
 func newWatch(d *disk) *watch {
-	return &watch{disk: d, accounts: map[string]*account{}, isOutdated: true}
+	return &watch{disk: d, accounts: map[string]*account{}, leastLead: map[diskspace.Resource]int64{}, isOutdated: true}
 }
 
 // update measures the users if that is due. A disk that stays above its reserve, and does not fill, costs no walks.
@@ -74,6 +76,9 @@ func (w *watch) update(ctx context.Context, in diskspace.Disk) {
 
 // otherFilesTookMost reports whether what the users have taken is outdated as a cause. A database that has grown for
 // months must not be blamed for the little that somebody's copy has left.
+//
+// Other files lead by what they have taken beyond twice the users' growth. That counts since the bases were set. It
+// also counts over any later period, if it is more than is left.
 func (w *watch) otherFilesTookMost(in diskspace.Disk) bool {
 	r := diskspace.Bytes
 	if in.Free.Bytes >= in.Levels(r).Watched && in.Free.Files < in.Levels(diskspace.Inodes).Watched {
@@ -85,11 +90,14 @@ func (w *watch) otherFilesTookMost(in diskspace.Disk) bool {
 		taken += r.Of(diskspace.Excess(a.last.used, a.base))
 	}
 	lost := r.Of(w.baseFree) - r.Of(in.Free)
-	return lost >= in.Levels(r).Notable() && lost-taken > 2*taken
+	lead, notable := lost-taken-2*taken, in.Levels(r).Notable()
+	w.leastLead[r] = min(w.leastLead[r], lead)
+	return (lost >= notable && lead > 0) || lead-w.leastLead[r] >= max(r.Of(in.Free), notable)
 }
 
 func (w *watch) countAnew() {
 	w.baseFree = w.round.free
+	clear(w.leastLead)
 	for _, a := range w.accounts {
 		a.base = a.last.used
 	}
