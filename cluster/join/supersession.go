@@ -131,7 +131,7 @@ func (h *Home) SetAside(via []string) (kept string, err error) {
 	return h.asideDir(old.ID), h.finishAside()
 }
 
-func (h *Home) asideDir(id string) string { return filepath.Join(h.dir, "superseded", id) }
+func (h *Home) asideDir(id string) string { return filepath.Join(h.dir, storage.SupersededDir, id) }
 
 // finishAside moves the files that SetAside has announced.
 func (h *Home) finishAside() error {

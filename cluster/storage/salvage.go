@@ -33,6 +33,8 @@ type Salvage struct {
 	values   map[string][]byte // as they are stored
 	raw      map[uint64][]byte // the stored bytes of damaged entries
 	newest   raft.SnapshotMeta // by its name; it may be damaged
+	// replaced is the log that a damaged snapshot has replaced. Only a SoundPart can use its entries.
+	replaced map[uint64]*raft.Log
 
 	mu       sync.Mutex
 	entries  map[uint64]*raft.Log
@@ -124,16 +126,21 @@ func (s *Salvage) readSnapshots() error {
 			s.lose(fmt.Errorf("the unreadable snapshot %s contradicts it", s.newest.ID))
 			return nil
 		}
-		s.continueFrom(&s.newest)
+		read := s.entries
+		if s.continueFrom(&s.newest) && s.snapshot.Index < s.newest.Index {
+			s.replaced = read
+		}
 	}
 	return nil
 }
 
 // continueFrom drops the log if it does not lead through the snapshot, which has replaced it then.
-func (s *Salvage) continueFrom(m *raft.SnapshotMeta) {
+func (s *Salvage) continueFrom(m *raft.SnapshotMeta) (dropped bool) {
 	if e := s.entries[m.Index]; s.last < m.Index || e != nil && e.Term != m.Term {
 		s.entries, s.raw, s.last = map[uint64]*raft.Log{}, nil, m.Index
+		return true
 	}
+	return false
 }
 
 func (s *Salvage) number(key string) uint64 { return storedNumber(s.values, key) }
@@ -302,7 +309,7 @@ func (s *Salvage) Members() []raft.Server {
 	if m, err := s.dir.meta(s.newest.ID); err == nil && m.Index > at { // its state may only lack a data key
 		c, at = m.Configuration, m.Index
 	}
-	for _, e := range s.entries {
+	for _, e := range s.soundEntries() {
 		if e.Type == raft.LogConfiguration && e.Index > at {
 			if decoded, err := decodeConfiguration(e.Data); err == nil {
 				c, at = decoded, e.Index

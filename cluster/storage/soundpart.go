@@ -13,8 +13,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// AsideDir, in the data directory, holds damaged files for inspection.
-const AsideDir = "damaged"
+const (
+	// AsideDir, in the data directory, holds the damaged files of the last rejoin.
+	AsideDir = "damaged"
+	// SupersededDir, beside it, holds logs that may have the only copy of a write. Only an administrator removes them.
+	SupersededDir = "superseded"
+)
 
 // SoundPart is the newest sound snapshot, and the entries that follow it without a gap. It is what
 // remains of a damaged log if no peer can fill the gaps.
@@ -55,16 +59,28 @@ func (s *Salvage) SoundPart() (SoundPart, error) {
 		Index: s.snapshot.Index, Term: s.snapshot.Term,
 		Reached: max(s.last, s.newest.Index, s.number(keyCommitted)), EndKnown: s.Lost == nil,
 	}
-	for e := s.entries[p.Index+1]; e != nil && e.Term >= p.Term; e = s.entries[p.Index+1] {
+	entries := s.soundEntries()
+	for e := entries[p.Index+1]; e != nil && e.Term >= p.Term; e = entries[p.Index+1] {
 		p.Index, p.Term = e.Index, e.Term
 	}
 	if p.Index == 0 {
 		return p, errors.New("neither a snapshot nor the beginning of the log is sound")
 	}
-	if e := s.entries[p.Index]; e != nil {
+	if e := entries[p.Index]; e != nil {
 		p.Written = e.AppendedAt
 	}
 	return p, nil
+}
+
+// soundEntries returns the entries that may continue the newest sound snapshot.
+func (s *Salvage) soundEntries() map[uint64]*raft.Log {
+	at := s.snapshot.Index
+	e := s.replaced[at]
+	contradicts := e != nil && e.Term != s.snapshot.Term
+	if at >= s.newest.Index || contradicts || s.replaced[at+1] == nil || s.entries[at+1] != nil {
+		return s.entries
+	}
+	return s.replaced
 }
 
 // Values returns a copy of the sound values of the stable store.
@@ -91,18 +107,27 @@ func (s *Salvage) OpenSoundPart(cfg *Config, logger hclog.Logger) (_ *Files, asi
 	if err != nil {
 		return nil, "", err
 	}
-	aside = filepath.Join(cfg.DataDir, AsideDir, fmt.Sprint("cut-after-", p.Index))
+	aside = filepath.Join(cfg.DataDir, SupersededDir, fmt.Sprint("cut-after-", p.Index))
 	if err := linkLog(cfg.DataDir, aside); err != nil {
 		return nil, "", Explain("keep the damaged log in", aside, err)
 	}
+	s.entries = s.soundEntries()
 	s.closeTerm(max(s.number(KeyTerm), s.number(keyVoteTerm), s.lastTerm(), s.newest.Term, p.Term))
 	s.values[string(keyServerID)] = []byte(s.id)
-	s.values[keyCommitted] = withTrailer(keyCommitted, number(p.Index+1))
-	if err := s.writeLog(s.snapshot.Index+1, p.Index); err != nil {
+	cut := func(claimed uint64) error {
+		s.values[keyCommitted] = withTrailer(keyCommitted, number(claimed))
+		return s.writeLog(s.snapshot.Index+1, p.Index)
+	}
+	if err := cut(max(p.Index, s.newest.Index) + 1); err != nil { // a damaged snapshot must not pass for the missing entry
 		return nil, "", err
 	}
 	if err := s.moveRest(aside); err != nil {
 		return nil, "", Explain("move the damaged files to", aside, err)
+	}
+	if s.newest.Index > p.Index {
+		if err := cut(p.Index + 1); err != nil {
+			return nil, "", err
+		}
 	}
 	files, err := openFiles(cfg, s.id, logger, func(*Files) error { return nil })
 	return files, aside, err

@@ -3,6 +3,7 @@ package storage
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -64,6 +65,59 @@ func TestSoundPart(t *testing.T) {
 					if kept, err := os.ReadFile(filepath.Join(aside, name)); !bytes.Equal(kept, want) {
 						t.Errorf("%s was not kept: %v", name, err)
 					}
+				}
+			}
+		})
+	}
+}
+
+// TestSoundPartBeforeADamagedSnapshot: the log ends before the newest snapshot, and continues the older one.
+func TestSoundPartBeforeADamagedSnapshot(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		snapshot, kept uint64
+		spoil          func(image map[string][]byte)
+	}{
+		"the journal is missing": {20, 15, func(image map[string][]byte) { delete(image, JournalFile) }},
+		"an entry is damaged": {testLast, 28, func(image map[string][]byte) {
+			image[JournalFile] = bytes.ReplaceAll(image[JournalFile], testEntry(29).Data, testEntry(99).Data)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir, _, _ := killedServer(t, false)
+			image := imageOf(t, dir)
+			s, err := openDir(dir)
+			must(t, err)
+			takeSnapshot(t, s, c.snapshot)
+			list, err := s.Snapshots.List()
+			must(t, err, s.Close(), os.WriteFile(filepath.Join(dir, SnapshotDir, list[0].ID, stateFile), []byte("the stale"), 0o600))
+			c.spoil(image)
+			writeImage(t, dir, image)
+			obstacle := filepath.Join(dir, SupersededDir, fmt.Sprint("cut-after-", c.kept), list[0].ID)
+			must(t, os.MkdirAll(obstacle, 0o700)) // the first attempt cannot move the snapshot
+			cfg := DefaultConfig()
+			cfg.DataDir = dir
+			for attempt := range 2 {
+				salvage, err := Inspect(dir, testID, trusting{})
+				must(t, err)
+				if part, err := salvage.SoundPart(); err != nil || part.Index != c.kept || salvage.Lost == nil && attempt == 1 {
+					t.Fatalf("attempt %d keeps entry %d (%v), and has lost %v", attempt, part.Index, err, salvage.Lost)
+				}
+				s, _, err := salvage.OpenSoundPart(&cfg, hclog.NewNullLogger())
+				if attempt == 0 {
+					if !errors.Is(err, os.ErrExist) {
+						t.Fatalf("the first attempt: %v", err)
+					}
+					must(t, os.Remove(obstacle))
+				} else {
+					must(t, err)
+					if last, _ := s.End(); last != c.kept {
+						t.Errorf("the log ends with entry %d", last)
+					}
+					must(t, s.Close())
+				}
+				if _, err := openDir(dir); !errors.Is(err, ErrDamaged) {
+					t.Fatalf("after attempt %d the log opens without a recovery: %v", attempt, err)
 				}
 			}
 		})

@@ -140,7 +140,7 @@ func openFiles(cfg *Config, id string, logger hclog.Logger, checkEnd func(*Files
 		kept = s.dir
 	}
 	if err = s.claim(id); err == nil {
-		err = s.bound(cfg, id, kept)
+		err = s.bound(cfg, id, kept, checkEnd)
 	}
 	if err == nil && s.OnDisk() {
 		s.file.damage = nil // only a gap before the snapshot gets here, and it was removed
@@ -153,9 +153,14 @@ func openFiles(cfg *Config, id string, logger hclog.Logger, checkEnd func(*Files
 }
 
 // bound makes the log one of bounded size, and with no gap.
-func (s *Files) bound(cfg *Config, id string, kept raft.SnapshotStore) (err error) {
+func (s *Files) bound(cfg *Config, id string, kept raft.SnapshotStore, checkEnd func(*Files) error) (err error) {
 	if s.Snapshots, err = newSnapshots(kept); err != nil {
 		return err
+	}
+	if s.OnDisk() { // a start that is refused must not delete entries first
+		if err := checkEnd(s); err != nil {
+			return err
+		}
 	}
 	if s.bounded, err = newBoundedLog(&timedLog{s.Log, s.Calls}, cfg, s.Snapshots); err != nil {
 		return err

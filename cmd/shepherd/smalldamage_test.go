@@ -128,7 +128,7 @@ func TestOnlyServerKeepsTheSoundPart(t *testing.T) {
 		a.mustCreate(damage.name + "-after")
 		a.stopCleanly()
 	}
-	if kept, err := filepath.Glob(filepath.Join(a.dir, storage.AsideDir, "*", storage.LogFile)); len(kept) != 3 {
+	if kept, err := filepath.Glob(filepath.Join(a.dir, storage.SupersededDir, "*", storage.LogFile)); len(kept) != 3 {
 		t.Errorf("the damaged logs are %v, %v", kept, err)
 	}
 }
@@ -147,7 +147,7 @@ func TestLossIsRefusedWhileAPeerHasASoundLog(t *testing.T) {
 	b.run(t)
 	eventually(t, time.Minute, "b responds", func() error { _, err := b.status(); return err })
 	a.mustExit(1, "recover --accept-loss", "another server has a sound log: b at "+b.address)
-	if _, err := os.Stat(filepath.Join(a.dir, storage.AsideDir)); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(filepath.Join(a.dir, storage.SupersededDir)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the refusal has changed the directory: %v", err)
 	}
 
