@@ -57,11 +57,12 @@ type Recovery struct {
 // Recover makes a stopped server, one that lost the majority it needs, the
 // only member of its cluster, in a new restore epoch. Everything in its log is
 // kept; what was acknowledged by the lost servers without it is lost. It
-// refuses, with ErrQuorum and before it changes anything, when enough servers
+// refuses, with ErrQuorum and before it changes the state, when enough servers
 // answer to go on without it, or one is there and does not say how it is. So it
 // does, with ErrDiffers, where the majority found this server's state to be
 // wrong, and with another error if a running server has a newer log.
-// A damaged log needs AcceptLoss, and is refused while any other server runs.
+// A damaged log needs AcceptLoss, and is refused while any other server runs. Damage that costs nothing
+// is repaired and recorded before any refusal, as a start would do.
 // The directory may be a copy whose cluster still runs, so the result is unconfirmed; see fsm.RestoreKey.
 // Cut off midway, it can be run again.
 func Recover(ctx context.Context, c RecoverConfig) (_ *Recovery, err error) {
@@ -118,22 +119,14 @@ type recovery struct {
 
 // open opens and reads the log, and checks that it may be recovered.
 func (r *recovery) open(ctx context.Context, h *join.Home) error {
-	err := r.openWhole(h)
-	isDamaged := errors.Is(err, storage.ErrDamaged) || errors.Is(err, raft.ErrLogNotFound)
-	if isDamaged || r.cfg.AcceptLoss { // only an inspection reads the snapshots
-		if err := r.closeFiles(); err != nil {
-			return err
-		}
-		salvage, errInspect := inspect(r.cfg.DataDir, h)
-		if errInspect != nil {
-			return errInspect
-		}
-		if salvage != nil {
-			return r.openDamaged(ctx, h, salvage)
-		}
-		err = r.openWhole(h)
-	}
+	salvage, err := r.inspect(h) // first, because opening the log reads no snapshot's state
 	if err != nil {
+		return err
+	}
+	if salvage != nil {
+		return r.openDamaged(ctx, h, salvage)
+	}
+	if err := r.openWhole(h); err != nil {
 		return err
 	}
 	if err := h.RenewAdmin(r.cfg.Now); err != nil { // the other members are asked with it

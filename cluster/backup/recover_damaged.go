@@ -9,6 +9,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/datadir"
 	"github.com/shepherd-project/shepherd/cluster/internal/keycheck"
+	"github.com/shepherd-project/shepherd/cluster/internal/repairlog"
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/cluster/seal"
 	"github.com/shepherd-project/shepherd/cluster/storage"
@@ -28,28 +29,39 @@ type Loss struct {
 }
 
 // inspect returns the salvage of a log that cannot be used whole, and else nil. What needs no peer, it repairs.
-func inspect(dataDir string, h *join.Home) (*storage.Salvage, error) {
+func (r *recovery) inspect(h *join.Home) (*storage.Salvage, error) {
 	keys := keycheck.New(h.Keys)
-	salvage, err := storage.Inspect(dataDir, h.ID(), keys)
+	salvage, err := storage.Inspect(r.cfg.DataDir, h.ID(), keys)
 	if err != nil {
 		return nil, err
 	}
 	if err := keys.Verdict(); err != nil { // the entries only look damaged
+		if salvage.Complete() {
+			return nil, nil // the recovery needs none of them
+		}
 		return nil, fmt.Errorf("%s does not fit the log: %w. Restore that file from a copy, or restore a backup", seal.FileName, err)
 	}
 	if len(salvage.Damage) == 0 {
 		return nil, nil
 	}
+	var records repairlog.Writer
 	corrected, err := salvage.CorrectBits()
+	if len(corrected) > 0 {
+		records.Add(r.cfg.DataDir, r.cfg.Now, r.logger, "a flipped bit was corrected", corrected...)
+	}
 	switch {
 	case err != nil:
 		return nil, err
 	case len(corrected) > 0:
-		return inspect(dataDir, h)
-	case salvage.Complete():
-		return nil, salvage.Rebuild()
+		return r.inspect(h)
+	case !salvage.Complete():
+		return salvage, nil
 	}
-	return salvage, nil
+	if err := salvage.Rebuild(); err != nil {
+		return nil, err
+	}
+	records.Add(r.cfg.DataDir, r.cfg.Now, r.logger, "written anew from its sound parts", salvage.Damage...)
+	return nil, nil
 }
 
 // openDamaged opens the sound part of a damaged log, if the loss is accepted and no other server can avoid it.

@@ -106,6 +106,8 @@ type repairer struct {
 	peers    []string // addresses
 	repaired bool     // something was
 	records  repairlog.Writer
+	// soundPart says what a recovery could keep. It is nil until the log is inspected.
+	soundPart func() string
 }
 
 func (r *repairer) learn(addresses ...string) {
@@ -158,9 +160,13 @@ func (r *repairer) until(ctx context.Context, damage []*storage.Damage, attempt 
 		}
 		if time.Since(logged) >= logAgain && ctx.Err() == nil {
 			logged = time.Now()
+			details := []any{"file", damage[0].Path, "reason", input.ErrorLine(err)}
+			if r.soundPart != nil {
+				details = append(details, "sound_part", r.soundPart())
+			}
 			r.Logger.Warn("the repair waits for a server with a sound copy; start the other servers. If they are lost, stop this one, and run "+
 				"`shepherd recover` on a sound server or restore a backup. If no server is sound, `shepherd recover --accept-loss` keeps the sound part of a log",
-				"file", damage[0].Path, "reason", input.ErrorLine(err))
+				details...)
 		}
 	}
 }
@@ -227,6 +233,7 @@ func (r *repairer) repairStorage(ctx context.Context, cause error) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, w.close()) }()
+	r.soundPart = s.describeSoundPart
 	return r.until(ctx, damage, func(ctx context.Context) error { return s.attempt(ctx, w) })
 }
 
@@ -246,6 +253,22 @@ func (s *storageRepair) adviseOnlyServer(cause error) error {
 	}
 	return fmt.Errorf("%w, and no other server is known. `shepherd recover --accept-loss` keeps the log up to entry %d, and gives up %s. "+
 		"Or restore a backup", s.salvage.Damage[0], kept.Index, kept.Loss())
+}
+
+// describeSoundPart lets an administrator compare the damaged servers without a command that changes them.
+func (s *storageRepair) describeSoundPart() string {
+	if s.wrongKeys != nil {
+		return "unknown without sound data keys"
+	}
+	kept, err := s.salvage.SoundPart()
+	if err != nil {
+		return "none: " + err.Error()
+	}
+	text := fmt.Sprintf("up to entry %d of term %d", kept.Index, kept.Term)
+	if loss := kept.Loss(); loss != "" {
+		text += "; it lacks " + loss
+	}
+	return text
 }
 
 func (s *storageRepair) inspect() (err error) {
