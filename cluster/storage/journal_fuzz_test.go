@@ -6,15 +6,17 @@ import (
 	"errors"
 	"hash/crc32"
 	"reflect"
+	"slices"
 	"testing"
 
 	"github.com/hashicorp/raft"
 )
 
-const fuzzedBlocks = 8
+const fuzzedBlocks, fuzzedRecords = 8, 4
 
-// fuzzedJournal returns a journal whose ring has wrapped, what bbolt has beside it, and the position after each record.
-func fuzzedJournal() (journal []byte, b *boltFile, ends []position) {
+// fuzzedJournal returns a journal with so many records, what bbolt has beside it, and the position after each record.
+// With all records, its ring has wrapped.
+func fuzzedJournal(records int) (journal []byte, b *boltFile, ends []position) {
 	at := position{Journal: journalID{1}, Sequence: 7, Block: 5}
 	b = &boltFile{first: 1, last: 2, values: map[string][]byte{
 		string(keyServerID): []byte(testID + inUseSuffix), keyCheckpoint: checkpoint{at, 1, 2}.encode(),
@@ -26,7 +28,7 @@ func fuzzedJournal() (journal []byte, b *boltFile, ends []position) {
 		{summary: summary{Kind: setValues, Term: 2}, values: map[string][]byte{KeyTerm: number(2), "key": []byte("value")}},
 		{summary: summary{Kind: appendEntries, From: 2, To: 3}, entries: withTrailers([]*raft.Log{testEntry(2), long})},
 		{summary: summary{Kind: appendEntries, From: 4, To: 4}, entries: withTrailers([]*raft.Log{testEntry(4)})},
-	} {
+	}[:records] {
 		record, end := encodeRecord(nil, at, c)
 		for i := range end.Block - at.Block {
 			copy(journal[(markBlocks+(at.Block+i)%fuzzedBlocks)*blockSize:], record[i*blockSize:][:blockSize])
@@ -43,9 +45,10 @@ func replayBytes(b *boltFile, journal []byte) (*storedLog, error) {
 }
 
 // FuzzDamagedJournal overwrites parts of a journal. The reader must return all of it, or report damage.
-// Only with the newest mark may the last record go unnoticed. Without both marks, the log must count as old.
+// Only with the newest mark may the last record go unnoticed. Without both marks, the log must count as old,
+// and may lack only last records of which no header is left.
 func FuzzDamagedJournal(f *testing.F) {
-	whole, b, ends := fuzzedJournal()
+	whole, b, ends := fuzzedJournal(fuzzedRecords)
 	want, err := replayBytes(b, whole)
 	if err != nil || want.end != ends[len(ends)-1] {
 		f.Fatal(want.end, err)
@@ -54,6 +57,9 @@ func FuzzDamagedJournal(f *testing.F) {
 		f.Add(block*blockSize, []byte("x"), uint16(0), uint16(0), uint16(len(whole)))
 		f.Add(uint16(blockSize+9), []byte("x"), block*blockSize, uint16(blockSize), uint16(len(whole)))
 		f.Add(uint16(0), []byte{}, uint16(0), uint16(0), block*blockSize)
+		for _, noise := range [][]byte{[]byte("x"), bytes.Repeat([]byte("noise"), 100), make([]byte, blockSize)} {
+			f.Add(block*blockSize, noise, uint16(0), uint16(markBlocks*blockSize), uint16(len(whole)))
+		}
 	}
 	f.Fuzz(func(t *testing.T, at uint16, noise []byte, zeroAt, zeros, size uint16) {
 		journal := bytes.Clone(whole)
@@ -67,27 +73,52 @@ func FuzzDamagedJournal(f *testing.F) {
 			}
 			return
 		}
-		if !got.marked {
+		kept := slices.Index(ends, got.end) + 1
+		if kept == 0 {
+			t.Fatalf("the journal ends at %+v, and no record does", got.end)
+		}
+		if got.marked {
+			newest := want.end.Sequence % markBlocks * blockSize
+			markLost := !bytes.Equal(journal[newest:][:markSize], whole[newest:][:markSize])
+			if kept < fuzzedRecords && (!markLost || kept < fuzzedRecords-1) {
+				t.Fatalf("the journal ends at %+v, not at %+v", got.end, want.end)
+			}
+		} else {
 			if got.number(keyMayBeOld) == 0 {
 				t.Fatal("a journal without marks counts as current")
 			}
-			return
+			delete(got.values, keyMayBeOld)
+			mustLeaveNoTrace(t, journal, whole, ends[kept-1:fuzzedRecords-1])
 		}
-		newest := want.end.Sequence % markBlocks * blockSize
-		markLost := !bytes.Equal(journal[newest:][:markSize], whole[newest:][:markSize])
-		if markLost && got.end == ends[len(ends)-2] {
-			return
-		}
-		if !reflect.DeepEqual(got.logState, want.logState) {
-			t.Fatalf("the journal ends at %+v, not at %+v", got.end, want.end)
+		shorter, _, _ := fuzzedJournal(kept)
+		if want, err := replayBytes(b, shorter); err != nil || !reflect.DeepEqual(got.logState, want.logState) {
+			t.Fatalf("after %d records the log is %+v, not %+v (%v)", kept, got.logState, want.logState, err)
 		}
 	})
+}
+
+// mustLeaveNoTrace checks the records that a reader without marks has dropped, which begin at these positions.
+// The first must look like a block that was never written, or like a body once the ring has wrapped.
+func mustLeaveNoTrace(t *testing.T, journal, whole []byte, dropped []position) {
+	t.Helper()
+	for i, at := range dropped {
+		offset := (markBlocks + at.Block%fuzzedBlocks) * blockSize
+		block := journal[offset:][:blockSize]
+		if bytes.Equal(block[:headerSize], whole[offset:][:headerSize]) {
+			t.Fatalf("record %d is dropped, although its header is sound", at.Sequence+1)
+		}
+		empty := bytes.Count(block, []byte{0}) == blockSize
+		hasTrace := bytes.HasPrefix(block, number(at.Sequence+1)) || bytes.HasPrefix(block[headerSize-sumSize:], []byte(sumMagic))
+		if neverWritten := at.Block < fuzzedBlocks; i == 0 && (hasTrace || empty != neverWritten) {
+			t.Fatalf("record %d is dropped, although its block shows the damage", at.Sequence+1)
+		}
+	}
 }
 
 // FuzzJournalRecord appends a record with any header and body, and with the right checksums.
 // The reader must not panic, and must return a log without gaps. What it accepts, it can write again.
 func FuzzJournalRecord(f *testing.F) {
-	whole, b, ends := fuzzedJournal()
+	whole, b, ends := fuzzedJournal(fuzzedRecords)
 	at := ends[len(ends)-1]
 	for _, c := range []*change{
 		{summary: summary{Kind: appendEntries, From: 5, To: 5}, entries: withTrailers([]*raft.Log{testEntry(5)})},
