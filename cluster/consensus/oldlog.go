@@ -151,18 +151,30 @@ func (w *witness) Follows(leader raft.Server, term uint64) error {
 	r, err := w.ask(ctx, leader)
 	c := w.latest.Load()
 	hasAll := err == nil && r.Committed.Index >= w.marks.Reached
-	latest := c != nil && len(c.Missing()) == 0 && c.Term() <= term
 	switch {
 	case r.Forked:
 		w.refused.Store(sender)
 		return watermark.ErrLostWrites
 	case err != nil && c != nil && c.Forked(sender.ID):
 		return watermark.ErrLostWrites
-	case needsProof && !hasAll && !latest:
+	case needsProof && !provesLeader(c, sender, hasAll, w.files.MayBeOld()):
 		return errors.Join(errOldLog, err)
 	}
 	w.followed.Store(sender)
 	return nil
+}
+
+// provesLeader reports whether an old server may follow a leader. The comparison may be nil. hasAll says that the leader
+// has committed up to this server's watermark. That proves nothing for a log without marks, which may lack a later vote.
+func provesLeader(c *logComparison, leader election.Leader, hasAll, unmarked bool) bool {
+	if hasAll && !unmarked {
+		return true
+	}
+	if c == nil {
+		return false
+	}
+	latest := len(c.Missing()) == 0 && c.Term() <= leader.Term
+	return latest || (hasAll && c.PeersFollow(leader))
 }
 
 // keepCommitted is the first half of rule 5: it refuses a leader that overwrites a committed entry.

@@ -116,6 +116,13 @@ func (l Logs) Overruled() bool {
 	})
 }
 
+// PeersFollow reports whether a quorum of the voters follows the leader without this server.
+func (l Logs) PeersFollow(leader Leader) bool {
+	return l.isQuorum(l.names(func(r LogReport) bool {
+		return r.ID != l.Reports[0].ID && r.Leader == leader.ID && r.Term == leader.Term
+	}))
+}
+
 func (l Logs) names(match func(LogReport) bool) (names []string) {
 	for _, r := range l.Reports {
 		if match(r) {
