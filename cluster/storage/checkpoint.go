@@ -77,6 +77,9 @@ func (f *logFile) beginJournal() error {
 		if err != nil {
 			return Explain("write", f.journalPath, err)
 		}
+		if j.copiesOnWrite != nil {
+			f.logger.Warn("Btrfs refuses `chattr +C` for "+JournalFile+", so no write will succeed on a full disk; keep some space free", "error", j.copiesOnWrite)
+		}
 		f.journal = j
 		f.mu.Lock()
 		f.state.end = start

@@ -257,6 +257,7 @@ func (c *crashRun) open() {
 		return
 	}
 	c.files.file.newRingBlocks = 16
+	c.files.file.now = func() time.Time { return time.Time{} } // the machine's load must decide nothing
 	c.files.file.spawn = func(run func()) { c.checkpoint = run }
 	got := c.readOpenLog()
 	if !got.equal(c.acked) {

@@ -79,6 +79,7 @@ type watched struct {
 	thread *thread
 	syncs  int
 	writes map[string]int // by the name of the file, with those that fail
+	now    time.Time      // of the open files
 	before func()         // if set, it is called before each call
 }
 
@@ -113,6 +114,7 @@ func (w *watched) open() (s *Files) {
 		return err
 	}))
 	s.file.spawn = func(run func()) { run() }
+	s.file.now = func() time.Time { return w.now }
 	w.t.Cleanup(func() { must(w.t, s.file.abandon()) })
 	return s
 }
@@ -181,6 +183,42 @@ func TestRingLastsOnAFullDisk(t *testing.T) {
 	}
 	must(t, w.run(func() error { return s.SetVote(2, []byte("s2")) }), w.run(func() error { return s.file.DeleteRange(1, 10) }))
 	w.space = ample
+	must(t, w.append(s, 10000))
+}
+
+// TestRefusedAppendsShareOneAttempt: each call takes as long as the walk of a large file.
+func TestRefusedAppendsShareOneAttempt(t *testing.T) {
+	t.Parallel()
+	w := watch(t, map[string][]byte{LogFile: plainLog(t)})
+	s := w.open()
+	must(t, w.append(s, 3000))
+	w.space = noNewPages
+	for w.append(s, 3000) == nil {
+		if _, last := s.file.bounds(); last > ringBlocks {
+			t.Fatal("the ring does not fill")
+		}
+	}
+	w.before = func() { w.now = w.now.Add(slowAttempt) }
+	wantAttempts := func(when string, want int) {
+		t.Helper()
+		attempts := 0
+		for _, size := range []int{3000, 10000, 3 << 20, 3000} {
+			before := w.writes[LogFile]
+			if err := w.append(s, size); !errors.Is(err, syscall.ENOSPC) {
+				t.Fatalf("%s, %d bytes: %v", when, size, err)
+			}
+			attempts += min(w.writes[LogFile]-before, 1)
+		}
+		if attempts != want {
+			t.Errorf("%s, %d appends have reached bbolt, want %d", when, attempts, want)
+		}
+	}
+	wantAttempts("at first", 1)
+	must(t, w.run(func() error { return s.SetVote(2, []byte("s2")) }))
+	wantAttempts("after a vote", 0)
+	must(t, w.run(func() error { return s.file.DeleteRange(1, 1) }))
+	wantAttempts("after a deletion", 1)
+	w.space, w.now = ample, w.now.Add(time.Hour)
 	must(t, w.append(s, 10000))
 }
 

@@ -19,6 +19,8 @@ type journal struct {
 	blocks uint64 // of the ring
 	buffer []byte
 	block  [blockSize]byte // for marks
+	// copiesOnWrite is why Btrfs has refused to overwrite a new journal in place.
+	copiesOnWrite error
 }
 
 // openJournal opens the file as it is.
@@ -50,7 +52,7 @@ func createJournal(path string, start position, blocks uint64) (_ *journal, err 
 	if err := syncDir(filepath.Dir(path)); err != nil {
 		return nil, err
 	}
-	if err := overwriteInPlace(j.file); err != nil {
+	if j.copiesOnWrite, err = overwriteInPlace(j.file); err != nil {
 		return nil, err
 	}
 	image := make([]byte, (markBlocks+blocks)*blockSize)

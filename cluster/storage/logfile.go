@@ -28,7 +28,8 @@ type logFile struct {
 	logger            hclog.Logger
 	newRingBlocks     uint64       // the size of a journal that it creates
 	spawn             func(func()) // starts a goroutine
-	mended            []*Damage    // by the start
+	now               func() time.Time
+	mended            []*Damage // by the start
 	store             atomic.Pointer[boltStore]
 	boltFailing       atomic.Bool // the last write to bbolt has failed
 
@@ -37,6 +38,7 @@ type logFile struct {
 	written       bool      // a write has succeeded since the journal was opened
 	startedAt     uint64    // the end of the ring when the last checkpoint in the background began
 	nextJournalAt time.Time // when to try again to create a journal for which there was no space
+	refusal       refusal   // of the last append that has waited for bbolt
 
 	// boltWrites is held while bbolt is written. The fields change only under both locks.
 	boltWrites sync.Mutex
@@ -70,7 +72,7 @@ func openLogFile(path string, v Verifier, suspect func(), logger hclog.Logger) (
 	}
 	f := &logFile{
 		path: path, journalPath: source.path, verifier: v, suspect: suspect, logger: logger,
-		newRingBlocks: ringBlocks, spawn: func(run func()) { go run() },
+		newRingBlocks: ringBlocks, spawn: func(run func()) { go run() }, now: time.Now,
 		mended: stored.mended, inUse: stored.inUse, state: stored.logState, cachedAt: time.Now(),
 	}
 	f.store.Store(b)

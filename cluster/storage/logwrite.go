@@ -78,6 +78,9 @@ func (f *logFile) write(c *change) error {
 	if err := f.state.check(c.summary); err != nil {
 		return err
 	}
+	if c.Kind == deleteEntries {
+		f.refusal = refusal{} // it makes space
+	}
 	if !f.inUse {
 		if err := f.tryJournal(); err != nil {
 			return err
@@ -137,7 +140,7 @@ func (f *logFile) makeRoom(kind changeKind, blocks uint64) error {
 	if f.hasRoom(kind, blocks) {
 		return nil
 	}
-	return f.checkpoint()
+	return f.attemptBolt(kind, f.checkpoint)
 }
 
 // appendRecord is the one sync of a write.
@@ -162,7 +165,7 @@ func (f *logFile) appendRecord(c *change) error {
 func (f *logFile) writeAround(c *change) error {
 	f.boltWrites.Lock() // until the end, because a checkpoint would delete entries beyond the log's bounds
 	defer f.boltWrites.Unlock()
-	err := f.checkpointWith(c)
+	err := f.attemptBolt(c.Kind, func() error { return f.checkpointWith(c) })
 	if err == nil {
 		small := &change{summary: c.summary}
 		if c.Kind == appendEntries {

@@ -4,4 +4,4 @@ package storage
 
 import "os"
 
-func overwriteInPlace(*os.File) error { return nil }
+func overwriteInPlace(*os.File) (refused, err error) { return nil, nil }

@@ -80,6 +80,7 @@ var (
 		inStorage("no reserve for votes in the ring", "logwrite.go", "limit -= limit / 16", "", fullRing),
 		inStorage("large records are taken on a full disk", "logwrite.go", "if blocks > 1 && f.boltFailing.Load() {", "if false {", fullRing),
 		inStorage("each write retries a checkpoint", "checkpoint.go", "return !tooSoon && ", "_ = tooSoon\nreturn ", fullRing),
+		inStorage("each refused append tries bbolt", "refusal.go", "begun.Before(f.refusal.until)", "false", "TestRefusedAppendsShareOneAttempt"),
 		inStorage("checksums lack the journal's ID", "checksum.go", "	for _, p := range parts {",
 			"if len(parts[0]) == len(journalID{}) {\nparts = parts[1:]\n}\nfor _, p := range parts {", "TestRecordOfAnotherJournalIsIgnored"),
 		inStorage("a header is believed against its witness", "journalreader.go",
@@ -91,6 +92,6 @@ var (
 		inStorage("a broken end passes without marks", "journalreader.go", "(!ends || highest > end.Sequence)", "ends && false", "TestMoreThanTheMarksIsDamage"),
 		inStorage("a failed direct write stays", "logdirect.go", "surplus := tx.outside(f.state.first, f.state.last)", "var surplus []uint64", powerCuts),
 		inStorage("a failed direct vote stays", "logdirect.go", "f.state.doubt(c.values)", "", powerCuts),
-		inStorage("Btrfs copies the journal's blocks", "journal.go", "err := overwriteInPlace(j.file); err != nil", "_ = overwriteInPlace; false", "TestReserveHoldsOnBtrfs"),
+		inStorage("Btrfs copies the journal's blocks", "journal.go", "j.copiesOnWrite, err = overwriteInPlace(j.file); err != nil", "_ = overwriteInPlace; false", "TestReserveHoldsOnBtrfs"),
 	}
 )
