@@ -94,7 +94,7 @@ func planNodeRemoval(d departure, volumes []corev1.PersistentVolume, evictions f
 	}
 	var deleted []string
 	for _, v := range volumes {
-		moves := d.replacing && d.host != nil && resource.IsLocalData(&v) // see announceKept
+		moves := d.copiesKept && resource.IsLocalData(&v) // see announceKept
 		if deletedvolume.Is(&v) && resource.NodeOfVolume(&v) == d.Node && !moves {
 			deleted = append(deleted, v.Spec.ClaimRef.Namespace+"/"+v.Spec.ClaimRef.Name)
 		}

@@ -58,6 +58,8 @@ func newRemoval(run *session.Session, options Options) *removal {
 type departure struct {
 	pending.Removal
 	replacing bool
+	// copiesKept says that a successor can get the local volumes of deleted claims.
+	copiesKept bool
 
 	host     *machine.Host // nil if SSH does not lead to it, or if it has been reinstalled
 	whyNot   error         // why host is nil

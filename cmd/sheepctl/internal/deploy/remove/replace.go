@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
@@ -29,6 +30,8 @@ type replacement struct {
 	images []imported.Image
 	// incoming is the bytes of the volumes that the successor gets, without the kept ones.
 	incoming int64
+	// lostKept has the kept volumes that the plan has named as lost.
+	lostKept []types.UID
 }
 
 // Replace adds a machine with the roles of another, and removes that one.
@@ -72,6 +75,7 @@ func (p *replacement) findSuccessor(ctx context.Context, label string) (err erro
 			next.Wanted[role] = p.SettingsFor(next.Target, role)
 		}
 	}
+	p.copiesKept = p.source() != nil
 	p.inPlace = next == p.host || next.IsAt(ctx, p.Addresses...) ||
 		len(p.Services(func(s *machine.Service) bool { return machine.Missing(s) && slices.Contains(p.Addresses, s.Name()) })) > 0
 	return checkSuccessor(p.departure, next, p.Hosts, p.Cluster.Members, continued)

@@ -3,6 +3,8 @@ package remove
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/dustin/go-humanize"
 	corev1 "k8s.io/api/core/v1"
@@ -17,6 +19,7 @@ import (
 
 // The volumes that are kept for deleted claims move too, after all others. They are a favour, so one that does not fit
 // or that the old machine lacks stops no replacement. Its PersistentVolume is then deleted, so that it promises nothing.
+// That happens only to a volume that the confirmed plan has named as lost.
 
 var errNoDirectory = errors.New("the old machine lacks its directory")
 
@@ -29,6 +32,25 @@ type keptVolume struct {
 }
 
 func (v keptVolume) claim() string { return v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name }
+
+// examine sets bytes and problem. It fails if a machine does not respond.
+func (v *keptVolume) examine(ctx context.Context, from *machine.Service, others int64) (err error) {
+	if v.bytes, err = transfer.MeasureOn(ctx, from, v.LocalVolume); err != nil {
+		return err
+	}
+	if v.bytes < 0 {
+		v.problem = errNoDirectory
+		return nil
+	}
+	if err = transfer.CheckRecord(ctx, from, v.LocalVolume); err == nil {
+		err = transfer.CheckCopy(ctx, from, v.Heir, others+v.bytes)
+	}
+	if obstacle, found := errors.AsType[transfer.Obstacle](err); found {
+		v.problem = obstacle
+		return nil
+	}
+	return err
+}
 
 // keptVolumes returns those that are still on the old node. others is the bytes that the successor is yet to get.
 func (p *replacement) keptVolumes(ctx context.Context, others int64) (kept []keptVolume, _ error) {
@@ -45,15 +67,8 @@ func (p *replacement) keptVolumes(ctx context.Context, others int64) (kept []kep
 			continue
 		}
 		v := keptVolume{LocalVolume: transfer.LocalVolume{PersistentVolume: &all[i], Old: p.Node, Heir: heir}}
-		if v.bytes, err = transfer.MeasureOn(ctx, from, v.LocalVolume); err != nil {
-			return nil, err
-		}
-		v.problem = errNoDirectory
-		if v.bytes >= 0 {
-			v.problem = transfer.CheckRecord(ctx, from, v.LocalVolume)
-		}
-		if v.problem == nil {
-			v.problem = transfer.CheckCopy(ctx, from, heir, others+v.bytes)
+		if err := v.examine(ctx, from, others); err != nil {
+			return nil, fmt.Errorf("check the data of the deleted claim %s: %w", v.claim(), err)
 		}
 		if v.problem == nil {
 			others += v.bytes
@@ -70,6 +85,7 @@ func (p *replacement) announceKept(ctx context.Context) error {
 	for _, v := range kept {
 		if v.problem != nil {
 			p.Cost("the data of the deleted claim %s cannot move, so the cluster can no longer bring it back: %v", v.claim(), v.problem)
+			p.lostKept = append(p.lostKept, v.UID)
 			continue
 		}
 		moving = append(moving, v.claim())
@@ -88,6 +104,9 @@ func (p *replacement) copyKept(ctx context.Context) error {
 	if err != nil || len(kept) == 0 {
 		return err
 	}
+	if err := p.checkAnnounced(kept); err != nil {
+		return err
+	}
 	from := p.source()
 	if err := from.Stop(ctx); err != nil {
 		return err
@@ -103,6 +122,17 @@ func (p *replacement) copyKept(ctx context.Context) error {
 		p.Say("warning: the data of the deleted claim %s has not moved: %v", v.claim(), v.problem)
 		if err := p.forgetKept(ctx, v); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// checkAnnounced fails if a volume cannot move, and the plan has not said so.
+func (p *replacement) checkAnnounced(kept []keptVolume) error {
+	for _, v := range kept {
+		if v.problem != nil && !slices.Contains(p.lostKept, v.UID) {
+			return fmt.Errorf("the data of the deleted claim %s can no longer move: %w\n"+
+				"Correct that, or repeat the command for a plan without this data", v.claim(), v.problem)
 		}
 	}
 	return nil

@@ -13,6 +13,9 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 )
 
+// Obstacle is a machine's response that a volume cannot be copied. Any other error of a check says nothing about that.
+type Obstacle struct{ error }
+
 // MeasureOn returns the bytes of a volume on a machine, or -1 if its directory is missing.
 func MeasureOn(ctx context.Context, s *machine.Service, v LocalVolume) (int64, error) {
 	return machine.Query(ctx, s.Host, remote.Measure, VolumeDirOn(s)+"/"+v.Name)
@@ -29,18 +32,18 @@ func CheckRecord(ctx context.Context, s *machine.Service, v LocalVolume) error {
 	if err != nil || problem == "" {
 		return err
 	}
-	return fmt.Errorf("%s would move without its last writes: %s:%s/%s %s. "+
+	return Obstacle{fmt.Errorf("%s would move without its last writes: %s:%s/%s %s. "+
 		"Mount its disk, or start the agent and do what `sheepctl doctor` says. "+
 		"If the data is lost, remove that directory, and the volume is filled from its backup",
-		v, s.Host.Label, VolumeDirOn(s), v.Name, problem)
+		v, s.Host.Label, VolumeDirOn(s), v.Name, problem)}
 }
 
 // CheckCopy finds what would stop the copy after the pods have been stopped.
 func CheckCopy(ctx context.Context, from, to *machine.Service, bytes int64) error {
 	free, err := machine.Query(ctx, to.Host, remote.Free, VolumeDirOn(to))
 	if err == nil && free < bytes+bytes/10 {
-		return fmt.Errorf("the volumes of %s take %s, but %s has only %s free for %s: give it a larger disk",
-			from.Host.Label, humanize.IBytes(uint64(bytes)), to.Host.Label, humanize.IBytes(uint64(free)), VolumeDirOn(to))
+		return Obstacle{fmt.Errorf("the volumes of %s take %s, but %s has only %s free for %s: give it a larger disk",
+			from.Host.Label, humanize.IBytes(uint64(bytes)), to.Host.Label, humanize.IBytes(uint64(free)), VolumeDirOn(to))}
 	}
 	return err
 }
