@@ -57,10 +57,12 @@ func ParseName(name string) (File, bool) {
 //
 // A file gives way the sooner, the more of its namespace's lifetime has passed since the deletion. So the namespaces
 // of a CI system push out each other, and no namespace that was in use for longer.
+// The last file of a name counts with the longest lifetime of that name, so a restore never finds only an earlier one.
 func Surplus(files []File, age func(time.Time) time.Duration, space int64) (surplus []File) {
 	var kept []File
 	var used int64
 	var newest uint64
+	last, longest := map[string]uint64{}, map[string]time.Duration{} // by namespace
 	for _, f := range files {
 		if age(f.Time) > deletedvolume.Retention {
 			surplus = append(surplus, f)
@@ -69,8 +71,13 @@ func Surplus(files []File, age func(time.Time) time.Duration, space int64) (surp
 		kept = append(kept, f)
 		used += max(f.Size, blockSize)
 		newest = max(newest, f.Revision)
+		last[f.Namespace] = max(last[f.Namespace], f.Revision)
+		longest[f.Namespace] = max(longest[f.Namespace], f.Lifetime)
 	}
 	staleness := func(f File) float64 {
+		if f.Revision == last[f.Namespace] {
+			f.Lifetime = longest[f.Namespace]
+		}
 		return age(f.Time).Abs().Seconds() / (max(0, f.Lifetime) + time.Second).Seconds()
 	}
 	slices.SortFunc(kept, func(a, b File) int {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/shepherd-project/shepherd/cluster/health/history"
 )
 
@@ -34,6 +36,26 @@ func (p *planner) ageNotes(steps []*step) (notes []string) {
 			"A password or a version that has changed in between will not match the data", s, data, stamp(objects)))
 	}
 	return notes
+}
+
+// ageDoubt is "" unless a deleted namespace gets a volume back that was in use after its objects were saved. Its last
+// state is then missing, as after a full disk. A last state's own volumes may be released late, so their time says nothing.
+func (p *planner) ageDoubt(s *step) string {
+	if s.data == nil || s.data.retained == nil || p.now.objects[p.saved.namespace.key()] != nil {
+		return ""
+	}
+	v, objects := s.data.retained, p.saved.header.Created
+	if v.Status.Phase != corev1.VolumeReleased || v.Status.LastPhaseTransitionTime == nil {
+		return ""
+	}
+	released := v.Status.LastPhaseTransitionTime.Time
+	isOfAnotherClaim := v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != "" && v.Spec.ClaimRef.UID != s.GetUID()
+	isLater := p.saved.last == nil && released.Sub(objects) > sameRound
+	if !isOfAnotherClaim && !isLater {
+		return ""
+	}
+	return fmt.Sprintf("its volume was in use until %s, but no objects later than those of %s are left. "+
+		"A password or a version that has changed in between will not match the data", stamp(released), stamp(objects))
 }
 
 // undoneRollouts lists the rollouts since the backup, of the workloads that the plan writes.

@@ -24,6 +24,9 @@ func (p *planner) doubts(s *step, steps []*step) (doubts []string) {
 		doubts = append(doubts, fmt.Sprintf("a later claim of that name has newer data in volume %s: for that, "+
 			"do afterwards as `sheepctl describe pv %[1]s` says", later.Name))
 	}
+	if doubt := p.ageDoubt(s); doubt != "" {
+		doubts = append(doubts, doubt)
+	}
 	if !s.fills() {
 		return doubts
 	}
@@ -129,6 +132,10 @@ func (p *planner) checkDoubts(steps []*step) (warnings []string, err error) {
 	if warning, wasEmptied := p.earlierDeletions(); warning != "" {
 		warnings = append(warnings, warning+".")
 		guesses = guesses || (wasEmptied && hasWork(steps))
+	}
+	if warning, isUnfilled := p.saved.gap(); warning != "" {
+		warnings = append(warnings, warning+".")
+		guesses = guesses || (isUnfilled && whole && hasWork(steps))
 	}
 	if whole && p.saved.namespace.GetAnnotations()[annotationRestoring] != "" && hasWork(steps) {
 		warnings = append(warnings, "this backup was made while a restore was not complete, so it may lack objects. "+

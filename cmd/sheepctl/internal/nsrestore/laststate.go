@@ -133,6 +133,19 @@ func (s *Saved) noteOn(o *object) string {
 	return s.last.notes[o.key()]
 }
 
+// gap is "" unless a last state is incomplete. isUnfilled says that no backup has added what it lacks.
+func (s *Saved) gap() (warning string, isUnfilled bool) {
+	if s.last == nil || !s.last.incomplete {
+		return "", false
+	}
+	warning = fmt.Sprintf("the last state may lack objects that were deleted in the %.0f minutes before the namespace, "+
+		"such as the Secrets of an uninstalled release", backup.DeletionWindow.Minutes())
+	if s.last.earlier == nil {
+		return warning + ", and no backup has the namespace", true
+	}
+	return warning + ". They come back as they were at " + stamp(s.last.earlier.header.Created) + ", if they existed then", false
+}
+
 // earlierDeletions names the objects that only the backup before a last state has. wasEmptied says that they include
 // all workloads, so the user probably wants that backup.
 func (p *planner) earlierDeletions() (warning string, wasEmptied bool) {

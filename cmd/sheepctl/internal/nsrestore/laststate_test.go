@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
@@ -49,7 +51,7 @@ func TestLastStateBesideItsBackup(t *testing.T) {
 		asks       bool
 	}{
 		"complete":   {last: last, objects: "db key v2", warning: "deployment/web, secret/gone had been deleted over 10 minutes before"},
-		"incomplete": {last: last, incomplete: true, objects: "db gone key v2 web web-1"},
+		"incomplete": {last: last, incomplete: true, objects: "db gone key v2 web web-1", warning: "They come back as they were at"},
 		"emptied":    {last: last[:2], objects: "key", warning: "deployment/web, secret/gone, secret/v1 and 1 more had been", asks: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -118,5 +120,60 @@ func TestPlanSaysWhatIsOfAnotherAge(t *testing.T) {
 	got := describeRollouts([]history.Event{rollout(5, "web"), rollout(7, "web"), rollout(8, "other")}, hour(6), p.plan())
 	if want := []string{"this undoes the rollout of web at 2026-05-01T07:00:00Z: revision 7"}; !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestIncompleteLastStateWithoutABackupAsks(t *testing.T) {
+	backups := withLastStates{hourly{nil, asLastState(savedWith(t, "Namespace shop", "Secret key"), true)}}
+	p := plannerFor(t, nil, nil)
+	var err error
+	if p.saved, err = Choose(t.Context(), backups, Request{Namespace: "shop"}, io.Discard); err != nil {
+		t.Fatal(err)
+	}
+	const want = "no backup has the namespace"
+	if _, err := p.checkDoubts(p.plan()); !strings.Contains(fmt.Sprint(err), want) {
+		t.Errorf("got %v", err)
+	}
+	p.req.At = p.afterNewest()
+	if warnings, err := p.checkDoubts(p.plan()); err != nil || !strings.Contains(fmt.Sprint(warnings), want) {
+		t.Errorf("after the confirmation: %q, %v", warnings, err)
+	}
+}
+
+func TestVolumeThatIsNewerThanAllObjectsAsks(t *testing.T) {
+	for name, c := range map[string]struct {
+		isLastState bool
+		user        types.UID
+		released    int
+		present     []string
+		asks        bool
+	}{
+		"its own last state":        {isLastState: true, user: "data", released: 9},
+		"an earlier last state":     {isLastState: true, user: "restored", released: 9, asks: true},
+		"only a backup":             {user: "data", released: 9, asks: true},
+		"a backup of that time":     {user: "data", released: 6},
+		"only the claim is deleted": {user: "data", released: 9, present: []string{"Namespace shop"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := plannerFor(t, []string{savedClaim, "Secret key"}, c.present)
+			if c.isLastState {
+				asLastState(p.saved, false)
+			}
+			v := &corev1.PersistentVolume{Name: "old"}
+			v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+			v.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "shop", Name: "data", UID: c.user}
+			v.Status.Phase, v.Status.LastPhaseTransitionTime = corev1.VolumeReleased, &metav1.Time{Time: hour(c.released)}
+			p.now.volumes["old"] = v
+			_, err := p.checkDoubts(p.plan())
+			if (err != nil) != c.asks || (c.asks && !strings.Contains(err.Error(), "was in use until")) {
+				t.Errorf("got %v", err)
+			}
+			p.req.At = p.afterNewest()
+			steps := p.plan()
+			isRebound := slices.ContainsFunc(steps, func(s *step) bool { return s.data != nil && s.data.retained == v })
+			if _, err := p.checkDoubts(steps); err != nil || !isRebound {
+				t.Errorf("after the confirmation: %v; it gets its volume: %v", err, isRebound)
+			}
+		})
 	}
 }
