@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -44,7 +45,9 @@ type deletions struct {
 	mu       sync.Mutex // guards what follows, and is never held during I/O
 	recorder *deleted.Recorder
 	unsaved  []*deleted.State
-	failure  error // of the last attempt to save
+
+	// failure is that of the last attempt to save, or nil. A health report must not wait for mu.
+	failure atomic.Pointer[error]
 
 	saving     sync.Mutex // guards what follows, and the directory
 	passphrase string
@@ -104,7 +107,7 @@ func (d *deletions) catchUp() {
 		return
 	}
 	d.unsaved = append(d.unsaved, states...)
-	if d.failure != nil {
+	if d.failure.Load() != nil {
 		d.limitUnsavedLocked()
 	}
 	loop.Wake(d.kick)
@@ -148,7 +151,11 @@ func (d *deletions) save(ctx context.Context) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.unsaved = slices.DeleteFunc(d.unsaved, func(state *deleted.State) bool { return saved[state] })
-	d.failure = failure
+	if failure == nil {
+		d.failure.Store(nil)
+	} else {
+		d.failure.Store(&failure)
+	}
 	return failure
 }
 
@@ -255,10 +262,9 @@ func (d *deletions) entries(ctx context.Context, namespace string) ([]Entry, err
 }
 
 func (d *deletions) problems() []Problem {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.failure == nil {
+	failure := d.failure.Load()
+	if failure == nil {
 		return nil
 	}
-	return []Problem{{Subject: "server/" + d.source.Name, Message: displayed(d.failure), Remedy: remedies[KindLocal]}}
+	return []Problem{{Subject: "server/" + d.source.Name, Message: displayed(*failure), Remedy: remedies[KindLocal]}}
 }

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/resource"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -308,5 +309,48 @@ func BenchmarkLastState(b *testing.B) {
 				c.must(s.Write(new(bytes.Buffer)))
 			}
 		})
+	}
+}
+
+func TestRestoredNamespaceOutlastsItsPredecessor(t *testing.T) {
+	now := time.Date(2026, 5, 1, 6, 0, 0, 0, time.UTC)
+	files := []File{
+		{Namespace: "shop", Time: now.Add(-3 * time.Hour), Revision: 1, Lifetime: 100 * time.Hour},
+		{Namespace: "shop", Time: now.Add(-2 * time.Hour), Revision: 2, Lifetime: time.Minute},
+		{Namespace: "ci-1", Time: now.Add(-time.Hour), Revision: 3, Lifetime: 5 * time.Minute},
+		{Namespace: "ci-2", Time: now, Revision: 4, Lifetime: 5 * time.Minute},
+	}
+	if surplus := Surplus(files, now.Sub, 2*blockSize); !slices.Equal(surplus, []File{files[2], files[0]}) {
+		t.Errorf("these go: %v", surplus)
+	}
+}
+
+func TestDeletionReadsNoOtherNamespace(t *testing.T) {
+	c := newCluster(t)
+	key := c.secret("key", "")
+	for _, namespace := range []string{"a", "shop-2"} {
+		c.put("secrets", &corev1.Secret{Namespace: namespace, Name: "key"})
+	}
+	catalog := fsm.Key{Resource: imported.Resource, Name: "shop"}
+	c.apply(fsm.Op{Verb: fsm.Create, Key: catalog, UID: "catalog", Data: []byte("{}")})
+	var read []fsm.Key
+	for o := range candidates(c.store.View(), "shop") {
+		read = append(read, o.Key)
+	}
+	if !slices.Equal(read, []fsm.Key{catalog, shop, key}) {
+		t.Errorf("it reads %v", read)
+	}
+}
+
+func TestMissedEventsAreReported(t *testing.T) {
+	c := newCluster(t)
+	_, err := c.recorder.CatchUp()
+	c.must(err)
+	c.remove(c.secret("key", ""))
+	var snapshot bytes.Buffer
+	c.must(c.store.View().Export(&snapshot))
+	c.must(c.store.Restore(nopCloser{&snapshot}))
+	if _, err := c.recorder.CatchUp(); !strings.Contains(fmt.Sprint(err), "were not read") {
+		t.Errorf("got %v", err)
 	}
 }

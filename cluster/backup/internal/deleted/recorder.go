@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
@@ -47,6 +48,7 @@ func (r *Recorder) CatchUp() (states []*State, errs error) {
 		}
 		events, err := r.cursor.Next(batchSize)
 		if err != nil { // it was left behind, as by a snapshot; the other servers have seen what it has missed
+			errs = errors.Join(errs, fmt.Errorf("the changes after revision %d were not read: %w", r.cursor.Position(), err))
 			r.cursor = nil
 			continue
 		}
@@ -147,6 +149,34 @@ func (r *Recorder) stateBefore(e fsm.Event) (*State, error) {
 	return s, err
 }
 
+// candidates yields the objects of a namespace, its catalog of images, and the cluster-wide objects that a restore may
+// need. It reads none of the other namespaces.
+func candidates(view *fsm.View, namespace string) iter.Seq[*fsm.Object] {
+	return func(yield func(*fsm.Object) bool) {
+		if catalog := view.Get(fsm.Key{Resource: imported.Resource, Name: namespace}); catalog != nil && !yield(catalog) {
+			return
+		}
+		for _, name := range view.Resources() {
+			if !isRestorable(fsm.Key{Resource: name}) {
+				continue
+			}
+			for o := range view.List(name, "") { // the cluster-wide ones are the first
+				if o.Key.Namespace != "" {
+					break
+				}
+				if !yield(o) {
+					return
+				}
+			}
+			for o := range view.List(name, namespace) {
+				if !yield(o) {
+					return
+				}
+			}
+		}
+	}
+}
+
 // addPresent adds the objects of the view, except those of which the state has an earlier version. It goes on after
 // an object that it cannot decode.
 func (s *State) addPresent(view *fsm.View) (errs error) {
@@ -155,7 +185,7 @@ func (s *State) addPresent(view *fsm.View) (errs error) {
 		has[o.Key] = true
 	}
 	var clusterWide []*fsm.Object
-	for o := range view.All() {
+	for o := range candidates(view, s.Namespace) {
 		isNamed := o.Key.Name == s.Namespace && (o.Key.Resource == namespaces || o.Key.Resource == imported.Resource)
 		switch {
 		case has[o.Key]:
