@@ -20,7 +20,8 @@ import (
 )
 
 // A wrong diagnosis would take claims out of the backups. So only an address leads to a pod: a route whose host is the
-// endpoint's name counts only if that name resolves to an address of the cluster.
+// endpoint's name counts only if that name resolves to an address of the cluster. A load balancer at that address
+// may serve other hosts too, so a route without a host, or with a wildcard, takes no claim out.
 
 // endpoint is where the leader sends the requests for a bucket.
 type endpoint struct {
@@ -90,10 +91,11 @@ func (w *world) findServer(e endpoint) (via string, claims []types.UID, _ error)
 	if err != nil {
 		return "", nil, err
 	}
+	isCertain := true
 	isProxied := e.port == 80 || e.port == 443
 	isBackend := func(s *corev1.Service) bool { return s.Namespace == r.service.Namespace && s.Name == r.service.Name }
 	if i := slices.IndexFunc(services, isBackend); i >= 0 && isProxied {
-		service, via = services[i], r.via
+		service, via, isCertain = services[i], r.via, r.host == e.host
 	}
 	if service == nil && !isOwn && !slices.ContainsFunc(nodes, e.isInPodCIDR) {
 		return "", nil, nil // the usual case, which reads no pod
@@ -113,6 +115,9 @@ func (w *world) findServer(e endpoint) (via string, claims []types.UID, _ error)
 	servers := slices.DeleteFunc(slices.Clone(pods), func(pod *corev1.Pod) bool { return !serves(pod) })
 	if len(servers) == 0 {
 		return "", nil, nil
+	}
+	if !isCertain {
+		return via, nil, nil
 	}
 	return cmp.Or(via, "pod "+servers[0].Namespace+"/"+servers[0].Name), w.claimsOfServers(servers, pods), nil
 }

@@ -102,3 +102,24 @@ func TestClaimsOfTheTargetAreLeftOut(t *testing.T) {
 		}
 	})
 }
+
+func TestRouteWithoutTheExactHostLeavesNoClaimOut(t *testing.T) {
+	inSite(t, func(s *site) {
+		s.addS3Server()
+		backend := networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: "s3"}}
+		for _, host := range []string{"", "*.example.com"} {
+			rule := networkingv1.IngressRule{Host: host}
+			rule.HTTP = &networkingv1.HTTPIngressRuleValue{Paths: []networkingv1.HTTPIngressPath{{Path: "/", Backend: backend}}}
+			ingress := &networkingv1.Ingress{Namespace: "shop", Name: "any", Spec: networkingv1.IngressSpec{Rules: []networkingv1.IngressRule{rule}}}
+			ingress.Status.LoadBalancer.Ingress = []networkingv1.IngressLoadBalancerIngress{{IP: "198.51.100.1"}}
+			s.put("ingresses.networking.k8s.io", ingress)
+			w, err := s.world()
+			s.must(err)
+			nas := &url.URL{Scheme: "https", Host: "nas.example.com", Path: "/backups"}
+			via, claims, err := w.findServer(newEndpoint(nas, []netip.Addr{netip.MustParseAddr("198.51.100.1")}))
+			if err != nil || via != "ingress shop/any" || claims != nil {
+				t.Errorf("host %q: %q with %v, %v", host, via, claims, err)
+			}
+		}
+	})
+}
