@@ -28,6 +28,8 @@ var defaultBackoff = backoff.Exponential{Base: 200 * time.Millisecond, Limit: 5 
 var (
 	// ErrDenied matches the error of a request that the key may not make, or that a lock of the bucket forbids.
 	ErrDenied = errors.New("access denied")
+	// ErrArchived is wrapped if an object is in a storage class from which it must be restored before a read.
+	ErrArchived = errors.New("the object is archived")
 
 	errTransient = errors.New("transient error")
 )
@@ -52,6 +54,8 @@ func classify(explained, cause error) error {
 		return classified{explained, ErrDenied}
 	case slices.Contains(lockCodes, response.Code):
 		return classified{explained, ErrDenied}
+	case response.Code == "InvalidObjectState":
+		return classified{explained, ErrArchived}
 	case response.Code == "NoSuchKey":
 		return classified{explained, fs.ErrNotExist}
 	case isTransient(response, cause):

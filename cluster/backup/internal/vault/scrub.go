@@ -26,6 +26,8 @@ const (
 	minDailyScrub = 64 << 20
 	// scrubTimeout ends a scrub that is behind, so that other repositories get their turn. The next one goes on.
 	scrubTimeout = 30 * time.Minute
+	// maxProbes limits the other packs that are tried, to tell an unreadable pack from a store that fails.
+	maxProbes = 3
 )
 
 // Scrub is how far the rotating read of a repository has come. Its JSON is a stored format.
@@ -33,13 +35,15 @@ type Scrub struct {
 	Repository string `json:"repository"`
 	// Last is the pack that was read last. Packs are read in the order of their names.
 	Last string `json:"last,omitempty"`
+	// Unread is a pack whose read has failed. The next scrub begins with it.
+	Unread string `json:"unread,omitempty"`
 	// Due is when the next pack is due. Each pack moves it by that pack's share of the period, so the bytes that are
 	// read do not depend on how often scrubs run.
 	Due time.Time `json:"due"`
 }
 
 // ScrubPart reads the packs that are due, and returns the state for the next call. requested says that an operator waits
-// for the result. A failure leaves the state before the pack that has failed.
+// for the result. It ends at the first failure, and the next call goes on after that pack.
 func (r *Repository) ScrubPart(ctx context.Context, s Scrub, now time.Time, requested bool) (Scrub, error) {
 	packs, err := r.list(ctx, restic.Data)
 	if err != nil {
@@ -58,14 +62,27 @@ func (r *Repository) ScrubPart(ctx context.Context, s Scrub, now time.Time, requ
 	bytesPerPeriod := max(total, minDailyScrub*int64(scrubPeriod/(24*time.Hour)))
 	limited, cancel := context.WithTimeout(ctx, scrubTimeout)
 	defer cancel()
+	if s.Unread != "" {
+		if err := r.checkUnread(limited, s.Unread, packs); err != nil {
+			return s, err
+		}
+		s.Unread = ""
+	}
 	for _, pack := range rotated(packs, s.Last) {
 		isDue := !s.Due.After(now)
 		if !isDue && (!requested || read >= minDailyScrub) {
 			return s, nil
 		}
-		if err := r.checkPack(limited, pack.Name); err != nil {
-			if limited.Err() != nil && read > 0 {
-				err = ctx.Err()
+		switch err := r.checkPack(limited, pack.Name); {
+		case err == nil, errors.Is(err, bucket.ErrArchived): // an archived pack is read only after an operator's request
+		case limited.Err() != nil && read > 0:
+			return s, ctx.Err()
+		case limited.Err() != nil, errors.Is(err, ErrDamaged):
+			return s, err
+		default:
+			s.Last = pack.Name
+			if !errors.Is(err, bucket.ErrDenied) {
+				s.Unread = pack.Name
 			}
 			return s, err
 		}
@@ -79,6 +96,29 @@ func (r *Repository) ScrubPart(ctx context.Context, s Scrub, now time.Time, requ
 		s.Due = now.UTC()
 	}
 	return s, nil
+}
+
+// checkUnread takes a pack for damaged if it fails again while another one can be read. A store with checksums of its
+// own responds to rot with an error or a cut body, and not with wrong bytes.
+func (r *Repository) checkUnread(ctx context.Context, id string, packs []bucket.Object) error {
+	failure := r.checkPack(ctx, id)
+	switch {
+	case failure == nil, errors.Is(failure, bucket.ErrArchived), errors.Is(failure, bucket.ErrDenied):
+		return nil
+	case errors.Is(failure, ErrDamaged):
+		return failure
+	}
+	others := slices.DeleteFunc(rotated(packs, id), func(pack bucket.Object) bool { return pack.Name == id })
+	for _, other := range others[:min(len(others), maxProbes)] {
+		if sum, _ := r.hashOf(ctx, r.name(restic.Data, other.Name)); sum != other.Name {
+			continue
+		}
+		if failure = r.checkPack(ctx, id); failure != nil && ctx.Err() == nil { // the store may have just come back
+			return fmt.Errorf("%w: other data can be read, but two checks in a row have failed: %w", ErrDamaged, failure)
+		}
+		break
+	}
+	return failure
 }
 
 // rotated returns the packs in the order of their names, beginning after last.

@@ -92,3 +92,44 @@ type unreachable struct{ Store }
 func (unreachable) Range(context.Context, string, int64, int64) (io.ReadCloser, int64, error) {
 	return nil, 0, context.DeadlineExceeded
 }
+
+// badPack fails the reads of one pack.
+type badPack struct {
+	Store
+	id  string
+	err error
+}
+
+func (s badPack) Range(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
+	if filepath.Base(name) == s.id {
+		return nil, 0, s.err
+	}
+	return s.Store.Range(ctx, name, offset, length)
+}
+
+func TestScrubJudgesAnUnreadablePack(t *testing.T) {
+	r, dir := newRepository(t)
+	id := filepath.Base(addPacks(t, r, dir, 5)[2])
+	cut, denied := badPack{dir, id, io.ErrUnexpectedEOF}, badPack{dir, id, bucket.ErrDenied}
+	archived := badPack{dir, id, bucket.ErrArchived}
+	for name, c := range map[string]struct {
+		stores []Store
+		want   []error
+	}{
+		"rot":              {[]Store{cut, cut}, []error{io.ErrUnexpectedEOF, ErrDamaged}},
+		"one failure":      {[]Store{cut, dir, cut}, []error{io.ErrUnexpectedEOF, nil, io.ErrUnexpectedEOF}},
+		"an outage":        {[]Store{unreachable{dir}, unreachable{dir}, dir}, []error{context.DeadlineExceeded, context.DeadlineExceeded, nil}},
+		"an archive class": {[]Store{archived, archived}, []error{nil, nil}},
+		"no permission":    {[]Store{denied, denied}, []error{bucket.ErrDenied, bucket.ErrDenied}},
+	} {
+		var s Scrub
+		for i, store := range c.stores {
+			r.Store = store
+			var err error
+			s, err = r.ScrubPart(t.Context(), s, time.Now(), true)
+			if !errors.Is(err, c.want[i]) || errors.Is(err, ErrDamaged) != errors.Is(c.want[i], ErrDamaged) {
+				t.Errorf("%s, scrub %d: got %v, want %v", name, i+1, err, c.want[i])
+			}
+		}
+	}
+}

@@ -1,9 +1,12 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
@@ -17,6 +20,8 @@ const (
 	maintainTimeout = 2 * time.Hour
 	// maxDamaged limits record.Damaged. With backupRetry, that many take ten days.
 	maxDamaged = 500
+	// maxSpoiled limits record.Spoiled.
+	maxSpoiled = 20
 )
 
 // startMaintenance takes the claim that has waited longest. One restic at a time runs on a server.
@@ -41,16 +46,21 @@ func (l *leader) maintain(ctx context.Context, w *world, c *claim) error {
 	r := c.record
 	repository := r.Repository.in(w.schedule.Store)
 	r.Unchecked, r.Warning, r.Note = false, "", ""
-	var err error
-	r.Scrub, err = repository.ScrubPart(limited, r.Scrub, w.now, r.WasRequested)
-	if err == nil {
+	var errScrub error
+	r.Scrub, errScrub = repository.ScrubPart(limited, r.Scrub, w.now, r.WasRequested)
+	err := errScrub
+	if !errors.Is(err, vault.ErrDamaged) {
 		err = repository.Check(limited, r.Newest.Snapshot)
+	}
+	if r.Scrub.Unread != "" && !errors.Is(err, vault.ErrDamaged) { // the next check decides about that pack
+		err = cmp.Or(errScrub, err)
 	}
 	switch {
 	case errors.Is(err, vault.ErrDamaged):
 		// restic would go on referring to data that is lost. If this is wrong, it costs one full upload.
 		r.Scope, r.Target = "", ""
 		r.Damaged = append([]uint64{r.Newest.Revision}, r.Damaged[:min(len(r.Damaged), maxDamaged-1)]...)
+		r.Spoiled = append(r.Spoiled[max(0, len(r.Spoiled)-maxSpoiled+1):], repository.Path)
 		r.fail(l.cfg.Node.Now(), fmt.Sprintf("the next backup begins a new repository, because %v", err), false)
 	case errors.Is(err, restic.ErrMissing):
 		r.failure = failure{}
@@ -59,6 +69,9 @@ func (l *leader) maintain(ctx context.Context, w *world, c *claim) error {
 		r.failure, r.Warning = failure{}, storedMessage("the newest backup was not checked, so old ones were not removed: "+err.Error())
 	default:
 		r.failure = failure{}
+		if errScrub != nil {
+			r.Warning = storedMessage("a part of the stored data was not read back: " + errScrub.Error())
+		}
 		if w.restoring(c) {
 			break
 		}
@@ -69,6 +82,7 @@ func (l *leader) maintain(ctx context.Context, w *world, c *claim) error {
 			r.Warning = storedMessage("old backups could not be removed: " + err.Error())
 		}
 	}
+	err = errors.Join(err, r.noteSpoiled(limited, w.schedule.Store))
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -78,6 +92,29 @@ func (l *leader) maintain(ctx context.Context, w *world, c *claim) error {
 	change := new(change)
 	change.save(r)
 	return l.commit(ctx, l.term, change)
+}
+
+// noteSpoiled names the backups in damaged repositories, for as long as the catalog has any. They share their data, so
+// each may lack some. They stay, because many can still be restored.
+func (r *record) noteSpoiled(ctx context.Context, store vault.Store) error {
+	if len(r.Spoiled) == 0 {
+		return nil
+	}
+	backups, err := vault.Catalog(ctx, store, r.Newest.Cluster, r.Newest.Namespace)
+	if err != nil {
+		return err
+	}
+	backups = slices.DeleteFunc(backups, func(b volumebackup.Backup) bool { return !slices.Contains(r.Spoiled, b.Repository) })
+	r.Spoiled = slices.DeleteFunc(slices.Clone(r.Spoiled), func(path string) bool {
+		return !slices.ContainsFunc(backups, func(b volumebackup.Backup) bool { return b.Repository == path })
+	})
+	if len(backups) > 0 {
+		note := fmt.Sprintf("%d backup(s) of %s/%s from %s to %s are in a damaged repository, so their restore may fail",
+			len(backups), r.Newest.Namespace, r.Newest.Claim,
+			backups[len(backups)-1].Time.UTC().Format(time.RFC3339), backups[0].Time.UTC().Format(time.RFC3339))
+		r.Note = strings.TrimPrefix(r.Note+"; "+note, "; ")
+	}
+	return nil
 }
 
 // removeOld applies the retention, and now and then frees the space.

@@ -98,6 +98,8 @@ type record struct {
 	Pruned vault.Usage `json:"pruned,omitzero"`
 	// Damaged are the revisions of the latest backups that have failed their check.
 	Damaged []uint64 `json:"damaged,omitempty"`
+	// Spoiled are the paths of the damaged repositories that still have backups.
+	Spoiled []string `json:"spoiled,omitempty"`
 	Warning string   `json:"warning,omitempty"`
 	Note    string   `json:"note,omitempty"`
 }
