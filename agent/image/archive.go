@@ -66,7 +66,7 @@ func (s *Store) ImportIf(ctx context.Context, r io.Reader, allow func(ref, diges
 		return nil, fmt.Errorf("open staging directory: %w", err)
 	}
 	defer root.Close()
-	if err := extractArchive(r, root, b); err != nil {
+	if err := extractArchive(b.arriving(r), root, b); err != nil {
 		return nil, err
 	}
 	sources, err := readArchive(&archive{Root: root, left: maxMetadata})

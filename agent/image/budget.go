@@ -48,7 +48,7 @@ type budget struct {
 	spent     int64
 	untilLook int64
 	// expected is the size of what is arriving, received is the part that has, and written is what that has taken.
-	// Where received stays 0, each byte is expected to take one.
+	// Until lookInterval bytes are received, each is expected to take one.
 	expected          int64
 	received, written atomic.Int64
 }
@@ -137,6 +137,7 @@ func (b *budget) ask(r diskspace.Request) error {
 // arrive, so that nothing is erased for an image that fails later. Call it before any layer is in flight.
 func (b *budget) expect(size, total int64) error {
 	b.expected = total
+	b.received.Store(0)
 	b.written.Store(0)
 	if size <= 0 {
 		return nil
@@ -177,6 +178,20 @@ func explainRefusal(err error) error {
 		return fmt.Errorf("%w: %w. Free disk space, or see sheepctl image rm", ErrNoSpace, err)
 	}
 	return err
+}
+
+// arriving counts what comes through r as a part of the expected total.
+func (b *budget) arriving(r io.Reader) io.Reader { return &arrivingReader{b, r} }
+
+type arrivingReader struct {
+	budget *budget
+	r      io.Reader
+}
+
+func (a *arrivingReader) Read(p []byte) (int, error) {
+	n, err := a.r.Read(p)
+	a.budget.received.Add(int64(n))
+	return n, err
 }
 
 // read counts what comes through r.

@@ -245,7 +245,7 @@ func (st *staging) importLayers(b *budget, layers []missingLayer) (devices int, 
 		if err != nil {
 			return 0, fmt.Errorf("layer %s: %w", l.diff, err)
 		}
-		n, err := st.unpack(b, rc, l.digest, l.diff)
+		n, err := st.unpack(b, b.arriving(rc), l.digest, l.diff)
 		if err := errors.Join(err, rc.Close()); err != nil {
 			return 0, fmt.Errorf("layer %s: %w", l.diff, err)
 		}

@@ -1,9 +1,12 @@
 package image
 
 import (
+	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path"
 	"path/filepath"
@@ -136,6 +139,42 @@ func TestRoomForAnImageCostsNoLayerOfIt(t *testing.T) {
 	_, old := s.Lookup("old")
 	if _, err := s.Lookup("new"); err != nil || !errors.Is(old, ErrNotPresent) {
 		t.Errorf("the new image: %v; the old one: %v; want only the new one", err, old)
+	}
+}
+
+// restRecorder notes the largest Rest of the requests since the first 48 MiB were written.
+type restRecorder struct {
+	disks.Unowned
+	budget *budget
+	most   int64
+}
+
+func (r *restRecorder) Ask(_ context.Context, _ string, request diskspace.Request) error {
+	if r.budget.written.Load() >= 48<<20 {
+		r.most = max(r.most, request.Rest)
+	}
+	return nil
+}
+
+// Otherwise kept volumes would be erased for an import that fails later.
+func TestRestOfAnImportExpandsLikeItsBeginning(t *testing.T) {
+	requireRoot(t)
+	data := make([]byte, 96<<20)
+	for block := range slices.Chunk(data, 64<<10) {
+		rand.Read(block[:16<<10])
+	}
+	layer := tarOf(t, file("data", string(data)))
+	packed := gzipped(layer)
+	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(packed)), nil }
+	s, owner := newStore(t), &restRecorder{}
+	s.cfg.Disks = owner
+	owner.budget = s.newBudget(t.Context())
+	st, err := s.stage()
+	check(t, err)
+	defer st.close()
+	_, err = st.importLayers(owner.budget, []missingLayer{{layerSource{size: int64(len(packed)), open: open}, digestBytes(layer)}})
+	if check(t, err); owner.most < 16<<20 {
+		t.Errorf("in the second half, at most %d MiB were announced, want 16 or more", owner.most>>20)
 	}
 }
 
