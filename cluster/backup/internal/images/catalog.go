@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/wire/imported"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/vault"
 )
 
 // catalog lists the images in the repository. Its methods are pure.
@@ -15,6 +16,10 @@ type catalog struct {
 	// Orphans are snapshots that were found without a catalog, and when. They may be the only copies
 	// of their images, and plain restic reads them.
 	Orphans map[string]time.Time `json:"orphans,omitempty"`
+	// Scrub is how far the rotating read has come.
+	Scrub vault.Scrub `json:"scrub,omitzero"`
+	// Damaged says that a scrub has found bad data. The repository then gets no more images.
+	Damaged bool `json:"damaged,omitempty"`
 }
 
 // entry is an image that was saved and read back.

@@ -14,6 +14,7 @@ import (
 
 // A repository's key never changes, so whoever has opened it once can read all that is added later. Each passphrase
 // therefore gets a repository of its own. The earlier ones serve earlier backups, and empty as those expire.
+// A damaged repository is followed by a new one too, because restic would go on referring to its bad data.
 
 // maxGap is how many repositories in a row an operator may have removed without hiding the later ones.
 const maxGap = 4
@@ -58,11 +59,18 @@ func (k Keeper) generations(ctx context.Context) ([]int, error) {
 	})
 }
 
-// ensure returns the repository of the present passphrase. That is the newest one, or a new one.
-func (k Keeper) ensure(ctx context.Context, generations []int) (*vault.Repository, error) {
+// ensure returns the sound repository of the present passphrase. That is the newest one, or a new one.
+func (k Keeper) ensure(ctx context.Context, generations []int) (*repository, error) {
 	for generation := slices.Max(append(generations, 1)); ; generation++ {
-		r, err := vault.Ensure(ctx, k.Store, pathOf(k.Cluster, generation), k.Passphrase)
-		if !errors.Is(err, restic.ErrPassphrase) {
+		opened, err := vault.Ensure(ctx, k.Store, pathOf(k.Cluster, generation), k.Passphrase)
+		if errors.Is(err, restic.ErrPassphrase) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		r := &repository{Repository: opened}
+		if err := r.load(ctx); err != nil || !r.catalog.Damaged {
 			return r, err
 		}
 	}
@@ -105,11 +113,11 @@ func (k Keeper) openAll(ctx context.Context) ([]*repository, error) {
 }
 
 // retire lets the images of earlier generations expire. One that the present repository has counts as gone from its nodes.
-func (k Keeper) retire(ctx context.Context, generations []int, present *repository, s survey, round Round) error {
+func (k Keeper) retire(ctx context.Context, generations []int, present *repository, s survey, round Round) (warnings []string, _ error) {
 	generations = slices.DeleteFunc(generations, func(g int) bool { return pathOf(k.Cluster, g) == present.Path })
 	earlier, err := k.open(ctx, generations)
 	if err != nil && !errors.Is(err, restic.ErrPassphrase) {
-		return err
+		return nil, err
 	}
 	s.images = maps.Clone(s.images)
 	for _, e := range present.catalog.Images {
@@ -118,12 +126,18 @@ func (k Keeper) retire(ctx context.Context, generations []int, present *reposito
 	for _, r := range earlier {
 		r.allow = round.Allow
 		r.catalog.observe(s, round)
+		if r.catalog.Damaged {
+			doubtful, err := k.dropReplaced(ctx, r, present)
+			if warnings = append(warnings, doubtful...); err != nil {
+				return warnings, err
+			}
+		}
 		if err := r.store(ctx); err != nil {
-			return err
+			return warnings, err
 		}
 		if err := r.prune(ctx); err != nil {
-			return err
+			return warnings, err
 		}
 	}
-	return nil
+	return warnings, nil
 }

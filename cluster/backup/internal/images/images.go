@@ -2,7 +2,7 @@
 //
 //	images/CLUSTER/restic/      a repository that plain restic opens with the passphrase
 //	images/CLUSTER/catalog/N    which snapshot holds which image, and which nodes had it; encrypted
-//	images/CLUSTER-2/...        the same for the next passphrase; see generations.go
+//	images/CLUSTER-2/...        the same for the next passphrase, or after damage; see generations.go
 //
 // A snapshot is one archive for docker load, tagged with the image's name. Nodes never reach the
 // repository: the leader reads an image from a node, and checks it against its digest on the way.
@@ -70,13 +70,11 @@ func (k Keeper) Save(ctx context.Context, round Round) (warnings []string, err e
 	if err := round.Allow(ctx); err != nil {
 		return nil, err
 	}
-	r := &repository{allow: round.Allow}
-	if r.Repository, err = k.ensure(ctx, generations); err != nil {
+	r, err := k.ensure(ctx, generations)
+	if err != nil {
 		return nil, err
 	}
-	if err := r.load(ctx); err != nil {
-		return nil, err
-	}
+	r.allow = round.Allow
 	var failures []error
 	for _, id := range s.ids() {
 		switch h := s.images[id]; {
@@ -90,11 +88,18 @@ func (k Keeper) Save(ctx context.Context, round Round) (warnings []string, err e
 		}
 	}
 	r.catalog.observe(s, round)
+	if warning := r.scrub(ctx, round.Now); warning != "" {
+		s.problems = append(s.problems, warning)
+	}
 	if err := r.store(ctx); err != nil || len(failures) > 0 {
 		return s.problems, errors.Join(append(failures[:min(len(failures), 3)], err)...)
 	}
+	if r.catalog.Damaged { // no earlier repository gives way to this one
+		return s.problems, nil
+	}
 	if err = r.prune(ctx); err == nil {
-		err = k.retire(ctx, generations, r, s, round)
+		warnings, err = k.retire(ctx, generations, r, s, round)
+		s.problems = append(s.problems, warnings...)
 	}
 	if err != nil && !errors.Is(err, bucket.ErrDenied) {
 		s.problems = append(s.problems, "old images could not be removed: "+err.Error())
