@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 
 	"github.com/shepherd-project/shepherd/api/base/datadir"
@@ -16,7 +17,7 @@ import (
 // boltStore is one open bbolt file. Where a page was damaged after the file was opened,
 // bbolt panics, or the kernel signals a fault in its mapping. That becomes an error here.
 type boltStore struct {
-	db   *bbolt.DB
+	db   *raftboltdb.BoltStore
 	file *os.File // that db has open
 	lock *os.File // the same file, not mapped
 	info os.FileInfo
@@ -40,12 +41,13 @@ func openBolt(path string, judge func(*boltFile) error) (_ *boltStore, err error
 		b.file = f
 		return f, nil
 	}
-	b.db, err = bbolt.Open(path, 0o600, &bbolt.Options{Timeout: openTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, OpenFile: open})
+	b.db, err = raftboltdb.New(raftboltdb.Options{
+		Path:                    path,
+		BoltOptions:             &bbolt.Options{Timeout: openTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, OpenFile: open},
+		MsgpackUseNewTimeFormat: true,
+	})
 	if err != nil {
 		return nil, err
-	}
-	if err := createBuckets(b.db); err != nil {
-		return nil, errors.Join(err, b.db.Close())
 	}
 	if err := b.moveLock(path); err != nil {
 		return nil, errors.Join(fmt.Errorf("lock: %w", err), b.db.Close())
@@ -68,7 +70,7 @@ func (b *boltStore) moveLock(path string) (err error) {
 	return nil
 }
 
-func (b *boltStore) call(f func(*bbolt.DB) error) (err error) {
+func (b *boltStore) call(f func(*raftboltdb.BoltStore) error) (err error) {
 	if b.broken.Load() {
 		return damaged("a page is unreadable")
 	}
@@ -89,7 +91,7 @@ func (b *boltStore) close() error {
 	}
 	b.mapped.Lock()
 	defer b.mapped.Unlock()
-	err := b.call((*bbolt.DB).Close)
+	err := b.call((*raftboltdb.BoltStore).Close)
 	if lockErr := b.lock.Close(); !errors.Is(lockErr, os.ErrClosed) { // as in bbolt, a second close does nothing
 		err = errors.Join(err, lockErr)
 	}

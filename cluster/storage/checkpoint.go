@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
 const (
@@ -112,9 +113,7 @@ func (f *logFile) endJournal() error {
 
 // storeID replaces the server's ID in bbolt. The caller holds boltWrites.
 func (f *logFile) storeID(id []byte) error {
-	return f.updateBolt(func(db *boltStore) error {
-		return db.update(func(tx boltTx) error { return tx.conf.Put(keyServerID, id) })
-	})
+	return f.updateBolt(func(db *raftboltdb.BoltStore) error { return db.Set(keyServerID, id) })
 }
 
 // checkpointDue reports whether the ring is half full. After a failed transaction bbolt walks its whole file.
@@ -154,17 +153,14 @@ func (f *logFile) tryCheckpoint() {
 // checkpoint gives bbolt all that the journal has so far, and then frees those records. Writes go on meanwhile.
 // The caller holds boltWrites.
 //
-// Deletions come first, in a transaction of their own: they make space. The second transaction stores
-// the rest, and moves the start of a replay.
-func (f *logFile) checkpoint() error { return f.checkpointWith(nil) }
-
-// checkpointWith is a checkpoint that also stores the data of a change, which may be nil. Its entries lie beyond the log's bounds.
-func (f *logFile) checkpointWith(large *change) error {
+// Each step is a transaction of its own. The last one moves the start of a replay, and until then none counts.
+// Deletions come first: they make space, and bbolt never holds entries that Raft could not have had together.
+func (f *logFile) checkpoint() error {
 	f.mu.Lock()
 	next := checkpoint{f.state.end, f.state.first, f.state.last}
 	entries := slices.Collect(maps.Values(f.state.entries))
 	values, absent := f.state.changedValues()
-	upToDate := large == nil && next == f.state.base && len(f.state.changed) == 0 && !f.boltFailing.Load()
+	upToDate := next == f.state.base && len(f.state.changed) == 0 && !f.boltFailing.Load()
 	f.mu.Unlock()
 	slices.SortFunc(entries, func(a, b *raft.Log) int { return cmp.Compare(a.Index, b.Index) })
 	for key, value := range values {
@@ -172,16 +168,11 @@ func (f *logFile) checkpointWith(large *change) error {
 	}
 	values[keyCheckpoint] = next.encode()
 
-	err := f.updateBolt(func(db *boltStore) error {
-		if err := db.trim(next.First, next.Last); err != nil || upToDate {
+	err := f.updateBolt(func(db *raftboltdb.BoltStore) error {
+		if err := trim(db, next.First, next.Last); err != nil || upToDate {
 			return err
 		}
-		return db.update(func(tx boltTx) error {
-			if err := errors.Join(tx.deleteValues(absent), tx.put(entries, values)); err != nil || large == nil {
-				return err
-			}
-			return tx.put(large.entries, large.values)
-		})
+		return store(db, entries, values, absent)
 	})
 	if err != nil {
 		return err
@@ -199,19 +190,46 @@ func (f *logFile) checkpointWith(large *change) error {
 	return nil
 }
 
+// trim deletes bbolt's entries outside the bounds.
+func trim(db *raftboltdb.BoltStore, first, last uint64) error {
+	have, err := db.LastIndex()
+	if err == nil && have > last {
+		err = db.DeleteRange(last+1, have)
+	}
+	if err != nil {
+		return err
+	}
+	have, err = db.FirstIndex()
+	if err == nil && have != 0 && have < first {
+		err = db.DeleteRange(have, first-1)
+	}
+	return err
+}
+
+// store writes the entries, and then the values.
+func store(db *raftboltdb.BoltStore, entries []*raft.Log, values map[string][]byte, absent []string) error {
+	if len(entries) > 0 {
+		if err := db.StoreLogs(entries); err != nil {
+			return err
+		}
+	}
+	return storeValues(db, values, absent)
+}
+
 // updateBolt runs transactions. The caller holds boltWrites.
 //
 // After a failed sync of a meta page, bbolt builds on a transaction that the disk may lack, and would overwrite pages
 // that the disk's own last one needs. An empty transaction writes nothing but a meta page, so one comes first then.
-func (f *logFile) updateBolt(transactions func(*boltStore) error) (err error) {
+func (f *logFile) updateBolt(transactions func(*raftboltdb.BoltStore) error) error {
 	defer raiseIOPriority()()
-	db := f.store.Load()
-	if f.boltFailing.Load() {
-		err = db.update(func(boltTx) error { return nil })
-	}
-	if err == nil {
-		err = transactions(db)
-	}
+	err := f.store.Load().call(func(db *raftboltdb.BoltStore) error {
+		if f.boltFailing.Load() {
+			if err := db.DeleteRange(1, 0); err != nil {
+				return err
+			}
+		}
+		return transactions(db)
+	})
 	f.boltFailing.Store(err != nil)
 	return f.note(err)
 }

@@ -253,16 +253,36 @@ func TestFullDiskNeedsNoJournal(t *testing.T) {
 	}
 }
 
-func TestLargeBatchTakesThreeSyncs(t *testing.T) {
+// TestCatchUpTakesFewSyncs counts a start and 40 MB of entries, with the growth of bbolt's file.
+// It leaves 10 of a catch-up's 50 syncs to the rest of the server.
+func TestCatchUpTakesFewSyncs(t *testing.T) {
 	t.Parallel()
-	w := watch(t, map[string][]byte{LogFile: plainLog(t)})
-	s := w.open()
-	s.file.newRingBlocks = 16
-	must(t, w.append(s, 100), w.append(s, 1<<20), s.file.DeleteRange(2, 2), s.file.scrubJournal(true)) // bbolt has free pages
-	must(t, w.append(s, 100))
-	w.syncs = 0
-	if must(t, w.append(s, 40<<10)); w.syncs != 3 {
-		t.Errorf("it takes %d", w.syncs)
+	const total, entrySize = 40e6, 100 << 10
+	s, dir := testServer(t)
+	must(t, s.Close())
+	var err error
+	catchUp := func() {
+		if s, err = openDir(dir); err != nil {
+			return
+		}
+		s.file.spawn = func(run func()) { run() }
+		var batch []*raft.Log
+		data := make([]byte, entrySize)
+		for index, sent := uint64(testLast+1), 0; sent < total && err == nil; index++ {
+			batch, sent = append(batch, &raft.Log{Index: index, Term: 4, Data: data}), sent+entrySize
+			if len(batch)*entrySize >= CatchUpBatchBytes || sent >= total {
+				err, batch = s.file.StoreLogs(batch), nil
+			}
+		}
+		err = errors.Join(err, s.file.abandon())
+	}
+	syncs, th := 0, newThreadFor(t, unix.SYS_FSYNC, unix.SYS_FDATASYNC)
+	for th.start(catchUp); th.call != nil; th.resume(0, 0) {
+		syncs++
+	}
+	must(t, err)
+	if t.Log(syncs, "syncs"); syncs > 40 {
+		t.Errorf("it takes %d syncs", syncs)
 	}
 }
 

@@ -257,7 +257,7 @@ func TestDeletionShortensALostRange(t *testing.T) {
 	}
 }
 
-// TestLibraryReadsTheFile: earlier releases use raft-boltdb.
+// TestLibraryReadsTheFile: earlier releases use raft-boltdb without a journal.
 func TestLibraryReadsTheFile(t *testing.T) {
 	t.Parallel()
 	s, dir := testServer(t)

@@ -3,13 +3,13 @@ package storage
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
 // A new journal needs 4 MiB, and a server must also start on a full disk. It then writes to bbolt directly, with two syncs
@@ -45,21 +45,24 @@ func (f *logFile) tryJournal() error {
 	return nil
 }
 
-// writeDirectly makes a change durable in one transaction. That also undoes what a failed one may have left.
+// writeDirectly makes a change durable in one transaction. Those before it only undo what a failed one may have left,
+// so a crash between them leaves the log as it was acknowledged.
 // The caller holds writes.
 func (f *logFile) writeDirectly(c *change) error {
 	f.boltWrites.Lock()
 	defer f.boltWrites.Unlock()
 	values, absent := f.state.changedValues()
-	maps.Copy(values, c.values)
-	err := f.updateBolt(func(db *boltStore) error {
-		return db.update(func(tx boltTx) error {
-			surplus := tx.outside(f.state.first, f.state.last)
-			if c.Kind == deleteEntries {
-				surplus = append(surplus, tx.indexes(c.From, c.To)...)
-			}
-			return errors.Join(tx.deleteEntries(surplus), tx.deleteValues(absent), tx.put(c.entries, values))
-		})
+	err := f.updateBolt(func(db *raftboltdb.BoltStore) error {
+		if err := trim(db, f.state.first, f.state.last); err != nil {
+			return err
+		}
+		if err := storeValues(db, values, absent); err != nil {
+			return err
+		}
+		if c.Kind == deleteEntries {
+			return db.DeleteRange(c.From, c.To)
+		}
+		return store(db, c.entries, c.values, nil)
 	})
 	applies := err == nil || (c.Kind == deleteEntries && f.boltLacks(max(c.From, f.state.first)))
 	f.mu.Lock()
@@ -77,6 +80,6 @@ func (f *logFile) writeDirectly(c *change) error {
 
 // boltLacks tells whether a failed deletion has taken effect. Nothing could bring those entries back.
 func (f *logFile) boltLacks(index uint64) bool {
-	err := f.store.Load().view(func(tx boltTx) error { return tx.entry(index, new(raft.Log)) })
+	err := f.store.Load().call(func(db *raftboltdb.BoltStore) error { return db.GetLog(index, new(raft.Log)) })
 	return errors.Is(err, raft.ErrLogNotFound)
 }

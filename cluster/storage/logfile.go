@@ -230,7 +230,7 @@ func (f *logFile) read(index uint64, entry *raft.Log) (err error) {
 		*entry = *journaled
 	default:
 		*entry = raft.Log{}
-		err = f.store.Load().view(func(tx boltTx) error { return tx.entry(index, entry) })
+		err = f.store.Load().call(func(db *raftboltdb.BoltStore) error { return db.GetLog(index, entry) })
 	}
 	if err == nil {
 		err = checkEntry(index, entry, f.verifier)

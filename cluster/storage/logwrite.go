@@ -6,8 +6,13 @@ import (
 	"maps"
 
 	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	bolterrors "go.etcd.io/bbolt/errors"
 )
+
+// CatchUpBatchBytes is the size of the batches for a follower that lags. Each batch that is too large
+// for the journal takes five syncs, so few large ones cost least.
+const CatchUpBatchBytes = 8 << 20
 
 // StoreLog stores an entry.
 func (f *logFile) StoreLog(entry *raft.Log) error { return f.StoreLogs([]*raft.Log{entry}) }
@@ -160,12 +165,17 @@ func (f *logFile) appendRecord(c *change) error {
 	return nil
 }
 
-// writeAround gives bbolt a change that is too large for the journal, with a checkpoint. A record without
+// writeAround gives bbolt a change that is too large for the journal, after a checkpoint. A record without
 // the data follows: entries count only from then on, and it overwrites a record whose write has failed.
 func (f *logFile) writeAround(c *change) error {
 	f.boltWrites.Lock() // until the end, because a checkpoint would delete entries beyond the log's bounds
 	defer f.boltWrites.Unlock()
-	err := f.attemptBolt(c.Kind, func() error { return f.checkpointWith(c) })
+	err := f.attemptBolt(c.Kind, func() error {
+		if err := f.checkpoint(); err != nil {
+			return err
+		}
+		return f.updateBolt(func(db *raftboltdb.BoltStore) error { return store(db, c.entries, c.values, nil) })
+	})
 	if err == nil {
 		small := &change{summary: c.summary}
 		if c.Kind == appendEntries {

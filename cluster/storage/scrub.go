@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/shepherd-project/shepherd/api/base/datadir"
@@ -175,9 +176,9 @@ func (f *logFile) scrubVotes() (err error) {
 	if _, err := (&boltFile{r: file}).begin(info.Size()); err != nil {
 		return err
 	}
-	return b.view(func(tx boltTx) error {
+	return b.call(func(db *raftboltdb.BoltStore) error {
 		for key, want := range values {
-			if len(want) > 0 && !bytes.Equal(tx.conf.Get([]byte(key)), want) {
+			if have, err := db.Get([]byte(key)); len(want) > 0 && (err != nil || !bytes.Equal(have, want)) {
 				return damaged("value %q has changed", key)
 			}
 		}
@@ -321,7 +322,7 @@ func writeLog(path string, values map[string][]byte, first, last uint64, read fu
 	if err != nil {
 		return nil, errors.Join(Explain("create", fresh, err), os.RemoveAll(fresh))
 	}
-	if err = fillLog(b, values, first, last, read); err == nil {
+	if err = fillLog(b.db, values, first, last, read); err == nil {
 		err = os.Rename(fresh, path)
 	}
 	if err != nil {
@@ -330,8 +331,8 @@ func writeLog(path string, values map[string][]byte, first, last uint64, read fu
 	return b, syncDir(filepath.Dir(path))
 }
 
-func fillLog(db *boltStore, values map[string][]byte, first, last uint64, read func(uint64) (*raft.Log, error)) error {
-	if err := db.update(func(tx boltTx) error { return tx.put(nil, values) }); err != nil {
+func fillLog(db *raftboltdb.BoltStore, values map[string][]byte, first, last uint64, read func(uint64) (*raft.Log, error)) error {
+	if err := storeValues(db, values, nil); err != nil {
 		return err
 	}
 	var batch []*raft.Log
@@ -343,7 +344,7 @@ func fillLog(db *boltStore, values map[string][]byte, first, last uint64, read f
 		}
 		batch, size = append(batch, entry), size+entrySize(entry)
 		if size >= compactTx || index == last {
-			if err := db.update(func(tx boltTx) error { return tx.put(withTrailers(batch), nil) }); err != nil {
+			if err := db.StoreLogs(withTrailers(batch)); err != nil {
 				return err
 			}
 			batch, size = nil, 0

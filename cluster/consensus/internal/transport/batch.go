@@ -17,8 +17,7 @@ import (
 
 const (
 	// maxBatchBytes ends a batch. The entry that exceeds it still belongs to the batch.
-	// A follower syncs three times for a batch that is too large for its journal, so few large ones cost least.
-	maxBatchBytes = 4 << 20
+	maxBatchBytes = storage.CatchUpBatchBytes
 	// maxInlineBytes is the largest entry that Raft holds itself, 512 at a time.
 	maxInlineBytes = 8 << 10
 	// logPlaceholder is the type of an entry whose data was left in the log.
