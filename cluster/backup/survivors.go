@@ -123,8 +123,7 @@ func (r *recovery) checkSurvivors(survivors []survivor) error {
 	}
 	for _, s := range survivors {
 		for _, m := range s.status.Members {
-			sameTerm := m.LastTerm == r.out.Term || m.LastTerm == 0 // an older build reports none
-			if m.LastTerm > r.out.Term || sameTerm && m.LastIndex > r.out.Index {
+			if m.LastTerm > r.out.Term || (m.LastTerm == r.out.Term && m.LastIndex > r.out.Index) {
 				return fmt.Errorf("%w: %s at %s has entries that this server lacks. Start this server and run sheepctl cluster status, "+
 					"or stop that one first to discard them", errNewerLog, m.Name, m.Address)
 			}

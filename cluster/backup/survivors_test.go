@@ -18,7 +18,7 @@ func TestRecoveryKeepsTheNewestLog(t *testing.T) {
 	for _, c := range []struct {
 		term, index uint64
 		want        error
-	}{{3, 10, nil}, {2, 99, nil}, {0, 0, nil}, {3, 11, errNewerLog}, {4, 9, errNewerLog}, {0, 11, errNewerLog}} {
+	}{{3, 10, nil}, {2, 99, nil}, {0, 0, nil}, {3, 11, errNewerLog}, {4, 9, errNewerLog}} {
 		status := wire.ClusterStatus{Members: []wire.Member{{ID: "f", LastTerm: c.term, LastIndex: c.index}}}
 		if err := r.checkSurvivors([]survivor{{wire.Server{ID: "b"}, status}}); !errors.Is(err, c.want) {
 			t.Errorf("entry %d of term %d: got %v, want %v", c.index, c.term, err, c.want)

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/shepherd-project/shepherd/cluster/consensus/internal/transport"
 )
 
 const mbit = 1_000_000
@@ -129,7 +127,7 @@ func TestCatchUpOnSlowLink(t *testing.T) {
 				if lost = c.lostPeers() - lost; lost > 0 || ln.raft.CurrentTerm() != term {
 					t.Errorf("peers were lost %d times, and the term went from %d to %d", lost, term, ln.raft.CurrentTerm())
 				}
-				if got := transport.ControlOf(behind.transport).Stats().Installs; (got == 1) != k.snapshot || got > 1 {
+				if got := behind.transport.Stats().Installs; (got == 1) != k.snapshot || got > 1 {
 					t.Errorf("%d snapshots were sent", got)
 				}
 				c.converge()
@@ -156,7 +154,7 @@ func TestStalledSnapshotYieldsToElection(t *testing.T) {
 		c.net.Throttle(leader.addr, behind.addr, mbit)
 		c.restart(behind)
 		time.Sleep(3 * time.Second)
-		if transport.ControlOf(behind.transport).Stats().Installs != 1 {
+		if behind.transport.Stats().Installs != 1 {
 			t.Fatal("no snapshot is in flight")
 		}
 		c.net.isolate(leader.addr, c.addrs(), true)

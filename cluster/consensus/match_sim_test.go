@@ -6,8 +6,6 @@ import (
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/shepherd-project/shepherd/cluster/consensus/internal/transport"
 )
 
 // TestSnapshotBelowAnUncommittedTail: a former leader gets a snapshot that ends before its log
@@ -45,7 +43,7 @@ func TestSnapshotBelowAnUncommittedTail(t *testing.T) {
 		mustWrite(t, c, other, "after the snapshot")
 		c.net.heal()
 		c.converge()
-		if got := transport.ControlOf(former.transport).Stats().Installs; got != 1 {
+		if got := former.transport.Stats().Installs; got != 1 {
 			t.Errorf("%d snapshots were installed", got)
 		}
 	})
@@ -87,7 +85,7 @@ func TestRepeatedSnapshotDeletesNothing(t *testing.T) {
 			RPCHeader: header, Term: term, LastLogIndex: meta.Index, LastLogTerm: meta.Term, SnapshotVersion: meta.Version,
 			Configuration: raft.EncodeConfiguration(meta.Configuration), Size: meta.Size,
 		}, &installed, state)
-		if installs := transport.ControlOf(follower.transport).Stats().Installs; err != nil || !installed.Success || installs != 1 {
+		if installs := follower.transport.Stats().Installs; err != nil || !installed.Success || installs != 1 {
 			t.Errorf("the second snapshot: %+v, %v; %d were installed", installed, err, installs)
 		}
 		var appended raft.AppendEntriesResponse

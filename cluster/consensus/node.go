@@ -16,7 +16,6 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/consensus/internal/disk"
 	"github.com/shepherd-project/shepherd/cluster/consensus/internal/inflight"
 	"github.com/shepherd-project/shepherd/cluster/consensus/internal/timeouts"
-	"github.com/shepherd-project/shepherd/cluster/consensus/internal/transport"
 	"github.com/shepherd-project/shepherd/cluster/internal/link"
 	"github.com/shepherd-project/shepherd/cluster/internal/task"
 	"github.com/shepherd-project/shepherd/cluster/internal/termlog"
@@ -99,7 +98,7 @@ func (n *Node) start() (err error) {
 	n.leadership.Store(&leadership{changed: make(chan struct{}), leaderless: time.Now()})
 	n.clock = clock.New(n.store)
 	n.metrics = newMetrics(n.files)
-	n.transport = transport.ControlOf(n.cfg.Transport)
+	n.transport, _ = n.cfg.Transport.(*Transport)
 	configured := n.cfg.raftConfig(n.timing)
 	n.timeouts = timeouts.New(timeouts.Config{
 		Heartbeat: configured.HeartbeatTimeout, Election: configured.ElectionTimeout, LeaderLease: configured.LeaderLeaseTimeout,

@@ -12,7 +12,6 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/consensus/internal/clock"
 	"github.com/shepherd-project/shepherd/cluster/consensus/internal/disk"
 	"github.com/shepherd-project/shepherd/cluster/consensus/internal/timeouts"
-	"github.com/shepherd-project/shepherd/cluster/consensus/internal/transport"
 	"github.com/shepherd-project/shepherd/cluster/internal/quorum"
 	"github.com/shepherd-project/shepherd/cluster/internal/repairlog"
 	"github.com/shepherd-project/shepherd/cluster/internal/termlog"
@@ -38,7 +37,7 @@ type replica struct {
 
 	repairs repairlog.Writer
 
-	transport  *transport.Control        // nil if NewTransport did not make Config.Transport
+	transport  *Transport                // nil if NewTransport did not make Config.Transport
 	raft       *raft.Raft                // set before the first task starts
 	started    atomic.Pointer[raft.Raft] // the same, for code that Raft calls while it starts
 	leadership atomic.Pointer[leadership]

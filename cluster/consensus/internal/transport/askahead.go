@@ -37,8 +37,7 @@ type earlyRequest struct {
 
 // AskAhead prepares the vote requests of a campaign. Call it before Elect, and send if that has succeeded.
 // Neither waits, and neither may be called during Close.
-func (c *Control) AskAhead(candidacy Candidacy) (send func()) {
-	t := c.t
+func (t *Transport) AskAhead(candidacy Candidacy) (send func()) {
 	address := t.EncodePeer(candidacy.ID, t.LocalAddr())
 	req := raft.RequestVoteRequest{
 		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(candidacy.ID), Addr: address},

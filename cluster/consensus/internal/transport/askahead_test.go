@@ -63,9 +63,8 @@ func TestVoteIsAskedForOnce(t *testing.T) {
 					}
 				}
 			}()
-			control := ControlOf(x)
-			control.SetResigned(c.resigned)
-			send := control.AskAhead(Candidacy{ID: "x", Term: 3, LastTerm: 2, LastIndex: 5, Voters: []raft.Server{{ID: "v", Address: "v:1"}}})
+			x.SetResigned(c.resigned)
+			send := x.AskAhead(Candidacy{ID: "x", Term: 3, LastTerm: 2, LastIndex: 5, Voters: []raft.Server{{ID: "v", Address: "v:1"}}})
 			if c.sendFirst {
 				send()
 			}

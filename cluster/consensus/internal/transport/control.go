@@ -80,60 +80,43 @@ type Routing struct {
 	DialRelay func(via, to string, timeout time.Duration) (net.Conn, error)
 }
 
-// Control is the server's handle on its transport. It is a type of its own because Transport
-// is public API, under another name.
-type Control struct{ t *Transport }
-
-// ControlOf returns the handle of a transport, or nil if New did not make it.
-func ControlOf(t raft.Transport) *Control {
-	if own, ok := t.(*Transport); ok {
-		return &Control{own}
-	}
-	return nil
-}
-
 // Attach connects the transport to its server, before Raft starts.
-func (c *Control) Attach(h Host) { c.t.layer.host.Store(&h) }
+func (t *Transport) Attach(h Host) { t.layer.host.Store(&h) }
 
 // Log is the log that Raft must use with an attached transport.
-func (c *Control) Log() raft.LogStore {
-	h := c.t.layer.host.Load()
+func (t *Transport) Log() raft.LogStore {
+	h := t.layer.host.Load()
 	return placeholderLog{h.Disk, h.Applied}
 }
 
 // SetRouting enables the append gate and relays.
-func (c *Control) SetRouting(r Routing) { c.t.layer.routing.Store(&r) }
+func (t *Transport) SetRouting(r Routing) { t.layer.routing.Store(&r) }
 
 // SetResigned stops or resumes heartbeats, entries and vote requests.
-func (c *Control) SetResigned(resigned bool) { c.t.resigned.Store(resigned) }
-
-// Elect is Transport.Elect.
-func (c *Control) Elect(ctx context.Context, id raft.ServerID, address raft.ServerAddress, allowed func() bool) error {
-	return c.t.Elect(ctx, id, address, allowed)
-}
+func (t *Transport) SetResigned(resigned bool) { t.resigned.Store(resigned) }
 
 // LastTakeoverOrder returns when a leader last told this server to campaign, or zero.
-func (c *Control) LastTakeoverOrder() time.Time {
-	if at := c.t.ordered.Load(); at != nil {
+func (t *Transport) LastTakeoverOrder() time.Time {
+	if at := t.ordered.Load(); at != nil {
 		return *at
 	}
 	return time.Time{}
 }
 
 // AnnounceCommit tells the followers the commit index. The caller must read it before the term.
-func (c *Control) AnnounceCommit(term, index uint64) { c.t.commits.publish(term, index) }
+func (t *Transport) AnnounceCommit(term, index uint64) { t.commits.publish(term, index) }
 
 // DialForPeer connects to a member directly, for a peer whose traffic this server relays.
-func (c *Control) DialForPeer(member raft.Server, timeout time.Duration) (net.Conn, error) {
-	conn, err := c.t.layer.dialMember(string(member.ID), member.Address, timeout)
+func (t *Transport) DialForPeer(member raft.Server, timeout time.Duration) (net.Conn, error) {
+	conn, err := t.layer.dialMember(string(member.ID), member.Address, timeout)
 	if err != nil {
 		return nil, err
 	}
-	return pacedWrites{c.t.layer.pace(conn, string(member.ID)), conn}, nil
+	return pacedWrites{t.layer.pace(conn, string(member.ID)), conn}, nil
 }
 
 // Abort closes all connections and refuses new ones. Unlike Close, it waits for no goroutine.
-func (c *Control) Abort() { c.t.layer.open.CloseAll() }
+func (t *Transport) Abort() { t.layer.open.CloseAll() }
 
 // Stats are the counters of a transport.
 type Stats struct {
@@ -145,7 +128,6 @@ type Stats struct {
 }
 
 // Stats returns the current counters.
-func (c *Control) Stats() Stats {
-	t := c.t
+func (t *Transport) Stats() Stats {
 	return Stats{t.voteRetries.Load(), t.holds.Load(), t.installs.Load(), t.staleSnapshots.Load(), t.layer.open.Len()}
 }

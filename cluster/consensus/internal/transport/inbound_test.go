@@ -58,7 +58,7 @@ func TestHeartbeatOfANewTermGoesToTheMainLoop(t *testing.T) {
 		if err := host.Disk.SetUint64([]byte(storage.KeyTerm), 2); err != nil {
 			t.Fatal(err)
 		}
-		ControlOf(v).Attach(*host)
+		v.Attach(*host)
 		v.SetHeartbeatHandler(func(rpc raft.RPC) { rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil) })
 		go playRaft(v, func(*raft.AppendEntriesRequest) bool { return false })
 		for i, req := range []*raft.AppendEntriesRequest{
@@ -78,7 +78,7 @@ func TestCallBeforeTheStartIsChecked(t *testing.T) {
 		time.AfterFunc(time.Second/2, func() {
 			host := noHost(time.Second)
 			host.CheckSender = func(s raft.Server) error { return errors.New("refused " + string(s.ID)) }
-			ControlOf(v).Attach(*host)
+			v.Attach(*host)
 			playRaft(v, func(*raft.AppendEntriesRequest) bool { return true })
 		})
 		if err := x.AppendEntries("v", "v:1", entries(2, 1, 1, 2), &raft.AppendEntriesResponse{}); err == nil || err.Error() != "refused x" {

@@ -14,8 +14,8 @@ const sparesPerPeer = 2
 // that are left: none outlives a restart or a partition. It needs SetRouting.
 //
 // Spares are not replaced. One that was taken stays in Raft's pool, and without one Raft dials.
-func (c *Control) HoldSpares(peer raft.Server) {
-	l := c.t.layer
+func (t *Transport) HoldSpares(peer raft.Server) {
+	l := t.layer
 	ready := make(chan net.Conn, sparesPerPeer)
 	if _, held := l.spares.LoadOrStore(string(peer.ID), ready); held {
 		return
@@ -29,7 +29,7 @@ func (c *Control) HoldSpares(peer raft.Server) {
 	peers := l.routing.Load().Peers
 	failures := peers().Peer(peer.ID).Failures
 	for range sparesPerPeer {
-		conn, err := l.dialMember(string(peer.ID), peer.Address, c.t.timeout)
+		conn, err := l.dialMember(string(peer.ID), peer.Address, t.timeout)
 		if err != nil {
 			break // Raft reports it if its own dial fails
 		}
@@ -45,8 +45,8 @@ func (c *Control) HoldSpares(peer raft.Server) {
 }
 
 // HoldsSpares reports whether HoldSpares is running for a peer.
-func (c *Control) HoldsSpares(id raft.ServerID) bool {
-	_, held := c.t.layer.spares.Load(string(id))
+func (t *Transport) HoldsSpares(id raft.ServerID) bool {
+	_, held := t.layer.spares.Load(string(id))
 	return held
 }
 
