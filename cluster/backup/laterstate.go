@@ -31,6 +31,10 @@ const scratchPrefix = "server-reading-"
 type LaterState struct {
 	// Source says whose state it is, for messages.
 	Source string `json:"source"`
+	// Machine tells the disks of different servers apart.
+	Machine string `json:"machine,omitempty"`
+	// IsLive says that a running cluster has sent the state, which therefore had every committed change.
+	IsLive bool `json:"isLive,omitempty"`
 	// CA is encoded with its key. The key proves that the state is a server's.
 	CA []byte `json:"ca"`
 	// Problem is why the rest is unknown.
@@ -97,7 +101,9 @@ func laterStateOf(source string, ca *pki.CA, view *fsm.View) LaterState {
 
 // AsLaterState is for the backup that a running server has just sent.
 func (b *Backup) AsLaterState() LaterState {
-	return laterStateOf("server "+b.Header.Server, b.CA, b.Store.View())
+	s := laterStateOf("server "+b.Header.Server, b.CA, b.Store.View())
+	s.IsLive = true
+	return s
 }
 
 // OldServers names the data of a cluster's servers on one machine.

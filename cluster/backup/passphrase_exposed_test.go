@@ -2,7 +2,10 @@ package backup
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/shepherd-project/shepherd/cluster/join"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -55,6 +58,35 @@ func TestOnlyALaterPassphraseReleasesTheTarget(t *testing.T) {
 	enter(join.CARefuse, "next", true)
 	want("second", errReplacingCA)
 	want("third", nil)
+}
+
+func TestAServersOwnBackupsWaitForANewPassphraseFile(t *testing.T) {
+	before, after := savedAt.Add(-time.Hour), savedAt.Add(time.Hour)
+	for name, c := range map[string]struct {
+		phase      join.CAPhase
+		passphrase string
+		written    time.Time
+		want       error
+	}{
+		"no rotation":                  {"", "own", before, nil},
+		"during a rotation":            {join.CARenew, "own", after, errExposedFile},
+		"the old file":                 {join.CADone, "own", before, errExposedFile},
+		"a new file":                   {join.CADone, "own", after, nil},
+		"the cluster's new passphrase": {join.CADone, "new", before, nil},
+		"the cluster's old passphrase": {join.CADone, "old", after, errExposedFile},
+	} {
+		state := records{policyKey: scheduleWith("", "new", "old"), renewedKey: renewal{Version: 1, CA: "pin"}}
+		if c.phase != "" {
+			state[join.CAKey] = join.CARecord{Version: 1, Phase: c.phase, Pin: "pin", Began: savedAt, RetiresPassphrase: true}
+		}
+		file := filepath.Join(t.TempDir(), "pass")
+		noError(t, os.WriteFile(file, []byte(c.passphrase), 0o600))
+		noError(t, os.Chtimes(file, c.written, c.written))
+		cfg := KeeperConfig{Schedule: Schedule{PassphraseFile: file}, Source: &Source{Store: state.backup(t, testCA(t)).Store}}
+		if err := newKeeper(cfg, KindFlags, nil, metrics{}).mayUpload(&content{passphrase: []byte(c.passphrase)}); !errors.Is(err, c.want) {
+			t.Errorf("%s: %v, want %v", name, err, c.want)
+		}
+	}
 }
 
 func TestSuccessorOfAPassphrase(t *testing.T) {

@@ -1,14 +1,13 @@
 package backup
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
-
-	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/cluster/join"
@@ -20,7 +19,8 @@ import (
 //
 //	laterstate.go          reads what each old server knows
 //	protections_merge.go   lets the newest knowledge win
-//	protections.go         carries over the CA, the members' credentials and the backup schedule
+//	protections.go         carries over the CA and the members' credentials
+//	protections_schedule.go carries over the backup passphrase and target
 //	protections_access.go  carries over the end of tokens and role bindings
 
 // Protections says what a restore carries over.
@@ -33,11 +33,14 @@ type Protections struct {
 	Until time.Time
 	// Unknown is why Kept may lack changes, or nil.
 	Unknown error
+	// Held is why the restored cluster's target will get no backups, or nil.
+	Held error
 
 	ca   *pki.CA // an old server's, if that has replaced the backup's
 	edit *stateEdit
 	// isExposed says that the passphrase is, or may be, from before the last replacement of the CA.
 	isExposed bool
+	hasTarget bool
 }
 
 // ProtectionsPrefix begins the line that describes Protections.
@@ -54,7 +57,11 @@ func (p Protections) String() string {
 	case len(p.Kept) == 0:
 		sentences = append(sentences, "the old servers know of no revoked credential until "+p.Until.Format(time.RFC3339))
 	}
-	return ProtectionsPrefix + strings.Join(sentences, ". Beyond that, ")
+	text := ProtectionsPrefix + strings.Join(sentences, ". Beyond that, ")
+	if p.Held != nil {
+		text += ". Warning: " + p.Held.Error()
+	}
+	return text
 }
 
 // Advice is for Protections with Unknown.
@@ -69,7 +76,15 @@ var (
 )
 
 // Protections returns what a restore with these states of the old servers carries over. It changes nothing.
-func (b *Backup) Protections(states []LaterState) (p Protections) {
+func (b *Backup) Protections(states []LaterState) Protections {
+	p := b.mergeProtections(states)
+	if (p.hasTarget || b.retarget != nil) && p.isExposed && wouldHold(p.edit.view, cmp.Or(p.ca, b.CA)) {
+		p.Held = fmt.Errorf("the backup target gets no backups for now, because %w", errExposed)
+	}
+	return p
+}
+
+func (b *Backup) mergeProtections(states []LaterState) (p Protections) {
 	p.edit = b.edit()
 	all := b.witnesses(states)
 	newest := b.CA
@@ -80,7 +95,9 @@ func (b *Backup) Protections(states []LaterState) (p Protections) {
 	}
 	later := b.laterThanBackup(all)
 	p.Unknown = explainGap(states, later, newest)
-	p.isExposed = p.ca != nil || hasExposedPassphrase(p.edit.view)
+	saved, err := readPolicy(p.edit.view)
+	p.isExposed = p.ca != nil || saved.isExposed
+	p.hasTarget = err == nil && saved.hasTarget()
 	if len(later) == 0 {
 		return p
 	}
@@ -95,8 +112,14 @@ func (b *Backup) Protections(states []LaterState) (p Protections) {
 		p.Unknown = err
 		return p
 	}
+	schedule, keptOfSchedule, err := e.carrySchedule(later, newest, p.ca == nil)
+	if err != nil {
+		p.Unknown = err
+		return p
+	}
+	kept = append(kept, keptOfSchedule...)
 	if isReplacingCA(later[0]) {
-		kept = append(kept, "not the replacement of the CA that was in progress: run `sheepctl cluster rotate-ca` again")
+		kept = append(kept, "not the remaining steps of the `sheepctl cluster rotate-ca` that was in progress: run it again")
 	}
 	for _, text := range kept {
 		p.Kept = append(p.Kept, input.OneLine(text))
@@ -105,15 +128,15 @@ func (b *Backup) Protections(states []LaterState) (p Protections) {
 		p.Changed = append(p.Changed, op.Key)
 	}
 	p.edit, p.Until = e, later[0].Time
-	if p.Unknown == nil {
-		p.isExposed = hasExposedPassphrase(merged)
-	}
+	p.isExposed = schedule.isExposed
+	p.hasTarget = schedule.hasTarget()
 	return p
 }
 
-// explainGap returns nil if a readable state continues the backup, up to the newest CA.
+// explainGap returns nil if a readable state continues the backup, up to the newest CA, and no unreadable server can know more.
 func explainGap(states []LaterState, later []*witness, newest *pki.CA) error {
-	if slices.ContainsFunc(later, func(w *witness) bool { return !w.isFork && w.ca.Pin() == newest.Pin() }) {
+	i := slices.IndexFunc(later, func(w *witness) bool { return !w.isFork && w.ca.Pin() == newest.Pin() })
+	if i >= 0 && later[i].isComplete {
 		return nil
 	}
 	for _, s := range states {
@@ -121,15 +144,28 @@ func explainGap(states []LaterState, later []*witness, newest *pki.CA) error {
 			return s.Err()
 		}
 	}
-	if len(later) > 0 {
+	switch {
+	case i >= 0: // all that the machines have was read
+		return nil
+	case len(later) > 0:
 		return errOnlyForks
 	}
 	return errNoOldServer
 }
 
-func hasExposedPassphrase(view *fsm.View) bool {
-	p, err := readPolicy(view)
-	return err == nil && p.isExposed
+// coversEpoch reports whether the states have every committed change of a restore epoch.
+func (b *Backup) coversEpoch(states []LaterState, epoch uint64) bool {
+	machines := map[string]bool{}
+	for _, s := range states {
+		if s.Problem != "" || s.Epoch != epoch {
+			continue
+		}
+		if s.IsLive {
+			return true
+		}
+		machines[s.Machine] = true
+	}
+	return len(machines) > len(b.Servers)/2
 }
 
 func isReplacingCA(w *witness) bool {
@@ -152,8 +188,8 @@ func (b *Backup) keepProtections(cfg RestoreConfig, index, term uint64) (_ Prote
 }
 
 // carryOver describes what it takes from a later state.
-func (e *stateEdit) carryOver(later *fsm.View) (kept []string, _ error) {
-	revoked, err := join.RevokedSince(e.view, later)
+func (e *stateEdit) carryOver(later laterView) (kept []string, _ error) {
+	revoked, err := join.RevokedSince(e.view, later.View)
 	if err != nil {
 		return nil, err
 	}
@@ -175,33 +211,5 @@ func (e *stateEdit) carryOver(later *fsm.View) (kept []string, _ error) {
 		kept = append(kept, "the revoked key of node "+node)
 	}
 	kept = append(kept, e.carryAccess(later)...)
-	schedule, err := e.carrySchedule(later)
-	return append(kept, schedule...), errors.Join(err, e.err)
-}
-
-// carrySchedule keeps the backup's target if the later state has none, because the volumes must be read from somewhere.
-func (e *stateEdit) carrySchedule(later *fsm.View) (kept []string, _ error) {
-	p, errBefore := readPolicy(e.view)
-	now, errLater := readPolicy(later)
-	if err := errors.Join(errBefore, errLater); err != nil || now.Version == 0 {
-		return nil, err
-	}
-	if p.Version == 0 {
-		p = new(*now)
-		p.Passphrase, p.Dir, p.S3 = "", "", nil
-	}
-	if now.Passphrase != p.Passphrase {
-		p.Passphrase, p.Earlier = now.Passphrase, now.Earlier
-		kept = append(kept, "the backup passphrase")
-	}
-	if now.hasTarget() && (now.Dir != p.Dir || !ptr.Equal(now.S3, p.S3)) {
-		p.Dir, p.S3 = now.Dir, now.S3
-		kept = append(kept, "the backup target "+now.describe().Target)
-	}
-	if len(kept) == 0 {
-		return nil, nil
-	}
-	data, err := json.Marshal(p)
-	e.put(policyKey, data)
-	return kept, err
+	return kept, e.err
 }

@@ -34,7 +34,7 @@ const (
 // A token names the UIDs of its Secret and its account. Whichever of the two returns therefore gets a new UID.
 type accessEdit struct {
 	*stateEdit
-	later *fsm.View
+	later laterView
 	// edited has the objects that differ from the backup's. nil stands for a removal.
 	edited  map[fsm.Key]object
 	newUIDs map[types.UID]types.UID
@@ -42,7 +42,7 @@ type accessEdit struct {
 }
 
 // carryAccess describes what it has changed.
-func (e *stateEdit) carryAccess(later *fsm.View) []string {
+func (e *stateEdit) carryAccess(later laterView) []string {
 	a := &accessEdit{stateEdit: e, later: later, edited: map[fsm.Key]object{}, newUIDs: map[types.UID]types.UID{}}
 	visit(e, clusterRoleBindings, a.carryBinding)
 	visit(e, roleBindings, a.carryBinding)
@@ -91,12 +91,15 @@ func (a *accessEdit) successor(key fsm.Key) object {
 }
 
 func (a *accessEdit) wasDeleted(key fsm.Key) bool {
-	saved, now := a.view.Get(key), a.later.Get(key)
-	return saved != nil && (now == nil || now.UID != saved.UID || now.Deleting)
+	saved := a.view.Get(key)
+	return saved != nil && isGone(saved, a.later.Get(key))
 }
 
 func (a *accessEdit) wentWithNamespace(key fsm.Key) bool {
-	return key.Namespace != "" && a.wasDeleted(key) && a.wasDeleted(fsm.Key{Resource: namespaces, Name: key.Namespace})
+	if key.Namespace == "" || a.later.deletedAlone[key] {
+		return false
+	}
+	return a.wasDeleted(key) && a.wasDeleted(fsm.Key{Resource: namespaces, Name: key.Namespace})
 }
 
 // isDeployed reports whether Helm, Argo CD or Flux has made an object.
@@ -123,12 +126,12 @@ func hasOwner(obj metav1.Object) bool {
 }
 
 // partsOf takes either kind of binding.
-func partsOf(binding object) (name string, role rbacv1.RoleRef, subjects *[]rbacv1.Subject) {
+func partsOf(binding object) (name string, role *rbacv1.RoleRef, subjects *[]rbacv1.Subject) {
 	if b, ok := binding.(*rbacv1.RoleBinding); ok {
-		return "RoleBinding " + b.Namespace + "/" + b.Name, b.RoleRef, &b.Subjects
+		return "RoleBinding " + b.Namespace + "/" + b.Name, &b.RoleRef, &b.Subjects
 	}
 	b := binding.(*rbacv1.ClusterRoleBinding)
-	return "ClusterRoleBinding " + b.Name, b.RoleRef, &b.Subjects
+	return "ClusterRoleBinding " + b.Name, &b.RoleRef, &b.Subjects
 }
 
 func (a *accessEdit) carryBinding(key fsm.Key, saved object) {
@@ -142,23 +145,29 @@ func (a *accessEdit) carryBinding(key fsm.Key, saved object) {
 	if a.wentWithNamespace(key) {
 		return
 	}
-	name, role, _ := partsOf(saved)
 	successor := a.successor(key)
-	keepsRole := false
-	if successor != nil {
-		_, laterRole, _ := partsOf(successor)
-		keepsRole = laterRole == role
+	returns := hasOwner(saved) || isDeployed(saved)
+	if successor == nil {
+		if !returns {
+			name, _, _ := partsOf(saved)
+			a.edited[key] = nil
+			a.note("the deletion of the %s", name)
+		}
+		return
 	}
-	switch {
-	case !keepsRole && !hasOwner(saved) && !isDeployed(saved):
-		a.edited[key] = nil
-		a.note("the deletion of the %s", name)
-	case successor != nil:
-		a.carrySubjects(key, saved, successor)
+	binding := saved.DeepCopyObject().(object)
+	name, role, _ := partsOf(binding)
+	// A binding's role is immutable, so users change it by creating the binding again.
+	if _, laterRole, _ := partsOf(successor); *laterRole != *role && !returns {
+		*role = *laterRole
+		a.edited[key] = binding
+		a.note("the change to the %s %s in the %s", role.Kind, role.Name, name)
 	}
+	a.carrySubjects(key, binding, successor)
 }
 
-func (a *accessEdit) carrySubjects(key fsm.Key, saved, successor object) {
+// carrySubjects removes from a copy of the backup's binding the subjects that its successor lacks.
+func (a *accessEdit) carrySubjects(key fsm.Key, binding, successor object) {
 	describe := func(s rbacv1.Subject) string {
 		if s.Kind == rbacv1.ServiceAccountKind {
 			return s.Kind + " " + cmp.Or(s.Namespace, key.Namespace) + "/" + s.Name
@@ -170,7 +179,6 @@ func (a *accessEdit) carrySubjects(key fsm.Key, saved, successor object) {
 	for _, s := range *laterSubjects {
 		stays[describe(s)] = true
 	}
-	binding := saved.DeepCopyObject().(object)
 	name, _, subjects := partsOf(binding)
 	*subjects = slices.DeleteFunc(*subjects, func(s rbacv1.Subject) bool {
 		if stays[describe(s)] {

@@ -133,7 +133,7 @@ func TestWhichBindingsReturn(t *testing.T) {
 	maps.Copy(after, before)
 	delete(after, keyOf(namespaces, "gone"))
 	want := map[string]string{
-		"n/deleted": "-", "n/instance": "-", "n/weaker": "-", "n/shrunk": "ann", "n/helm-shrunk": "ann", "n/grown": "ann,bob",
+		"n/deleted": "-", "n/instance": "-", "n/weaker": "ann", "n/shrunk": "ann", "n/helm-shrunk": "ann", "n/grown": "ann,bob",
 		"gone/b": "ann,bob", "n/owned": "ann,bob", "n/helm": "ann,bob", "n/argo": "ann,bob", "n/argo2": "ann,bob", "n/flux": "ann,bob",
 	}
 	saved := map[string]*rbacv1.RoleBinding{}
@@ -150,7 +150,7 @@ func TestWhichBindingsReturn(t *testing.T) {
 	after.binding("n/shrunk", "ann")
 	after.binding("n/helm-shrunk", "ann").UID = "again"
 	after.binding("n/grown", "ann", "bob", "eve")
-	weaker := after.binding("n/weaker", "ann", "bob")
+	weaker := after.binding("n/weaker", "ann", "eve")
 	weaker.UID, weaker.RoleRef.Name = "weaker", "view"
 	add(before, clusterRoleBindings, "wide", &rbacv1.ClusterRoleBinding{})
 
@@ -164,6 +164,9 @@ func TestWhichBindingsReturn(t *testing.T) {
 		if isListed != (users != "ann,bob") {
 			t.Errorf("%s is listed: %v", name, isListed)
 		}
+	}
+	if role := stored[*rbacv1.RoleBinding](t, view, roleBindings, "n/weaker").RoleRef.Name; role != "view" {
+		t.Errorf("the binding whose role was changed has %s", role)
 	}
 	if view.Get(keyOf(clusterRoleBindings, "wide")) != nil || p.Unknown != nil {
 		t.Errorf("the ClusterRoleBinding has returned, or: %v", p)
@@ -231,7 +234,7 @@ func TestTheNewestOldServerWins(t *testing.T) {
 		if got := usersOf(t, view, "n/b"); got != c.users || (p.ca != nil) != c.newCA || (p.Unknown != nil) != c.isUnknown {
 			t.Errorf("%s: the binding has %s. %v", name, got, p)
 		}
-		if isExposed := hasExposedPassphrase(view); isExposed != (c.newCA && c.isUnknown) {
+		if isExposed := policyIn(t, view).isExposed; isExposed != (c.newCA && c.isUnknown) {
 			t.Errorf("%s: the passphrase counts as exposed: %v", name, isExposed)
 		}
 	}

@@ -1,6 +1,8 @@
 package join
 
 import (
+	"encoding/json"
+	"fmt"
 	"slices"
 
 	"github.com/shepherd-project/shepherd/cluster/pki"
@@ -41,4 +43,24 @@ func RevokedSince(earlier, later *fsm.View) (r Revocations, _ error) {
 		}
 	}
 	return r, nil
+}
+
+// WithRevokedKeys returns the data of a node name's reservation, plus the revoked keys of another version of it.
+func WithRevokedKeys(reservation, other []byte) ([]byte, error) {
+	var holder, otherHolder nodeHolder
+	if err := json.Unmarshal(reservation, &holder); err != nil {
+		return nil, fmt.Errorf("read the reservation of a node name: %w", err)
+	}
+	if err := json.Unmarshal(other, &otherHolder); err != nil {
+		return nil, fmt.Errorf("read the reservation of a node name: %w", err)
+	}
+	missing := slices.DeleteFunc(otherHolder.Revoked, func(key string) bool { return slices.Contains(holder.Revoked, key) })
+	if len(missing) == 0 {
+		return reservation, nil
+	}
+	holder.Revoked = append(missing, holder.Revoked...)
+	if slices.Contains(holder.Revoked, holder.KeyHash) {
+		holder = nodeHolder{Version: 1, KeyHash: noKey, Revoked: holder.Revoked}
+	}
+	return json.Marshal(holder)
 }

@@ -102,14 +102,15 @@ type caRotation struct {
 	now            bool
 	passphraseFile string
 
-	cluster     survey.Cluster
-	urls        []string            // the one that has responded last is first
-	users       map[string]string   // the file of each administrator
-	entries     map[string][]string // the cluster's entries in each file
-	passphrase  backup.Passphrase   // of passphraseFile
-	accounts    map[string][]byte   // the old keys of the ACME accounts
-	needsBridge bool                // the old CA has the path length 0
-	begun       bool                // the kubeconfig was changed
+	cluster      survey.Cluster
+	urls         []string            // the one that has responded last is first
+	users        map[string]string   // the file of each administrator
+	entries      map[string][]string // the cluster's entries in each file
+	passphrase   backup.Passphrase   // of passphraseFile
+	accounts     map[string][]byte   // the old keys of the ACME accounts
+	ownBackupDir string              // the leader's --backup-dir
+	needsBridge  bool                // the old CA has the path length 0
+	begun        bool                // the kubeconfig was changed
 }
 
 // config has the present credentials, for the server that has responded last.
@@ -275,6 +276,7 @@ func (r *caRotation) report(ctx context.Context, status join.CAStatus, operator 
 		return err
 	}
 	r.reportBackups(ctx)
+	r.nameOwnBackups()
 	r.reportAccounts(ctx, client)
 	r.reportClients(status)
 	r.reportPrivateCA(ctx, client)

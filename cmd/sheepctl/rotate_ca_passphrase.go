@@ -50,17 +50,20 @@ func (r *caRotation) preparePassphrase(ctx context.Context, phase join.CAPhase) 
 	if schedule.Volumes {
 		r.say("all volumes and imported images are then uploaded again in full, to %s", schedule.Target)
 	}
-	r.nameOwnBackups(backups)
+	for _, t := range backups.Targets {
+		if t.Kind == backup.KindFlags {
+			r.ownBackupDir = t.Location
+		}
+	}
+	r.nameOwnBackups()
 	return nil
 }
 
 // nameOwnBackups covers the passphrase files that only root on each server can change.
-func (r *caRotation) nameOwnBackups(backups backup.Report) {
-	for _, t := range backups.Targets {
-		if t.Kind == backup.KindFlags {
-			r.say("Server %s also saves backups in %s, and those get the new CA key. Give all servers another --backup-passphrase-file before step 4.",
-				t.Server, t.Location)
-		}
+func (r *caRotation) nameOwnBackups() {
+	if r.ownBackupDir != "" {
+		r.say("The servers' own backups in %s pause until you write a new passphrase into each server's --backup-passphrase-file. "+
+			"Do that after step 4. With --backup-no-encryption they go on, and anyone who can read them has the new CA key.", r.ownBackupDir)
 	}
 }
 

@@ -46,6 +46,7 @@ func (t *restore) announceProtections(ctx context.Context) error {
 		states = append(states, found...)
 	}
 	states = slices.AppendSeq(states, maps.Values(byLeader))
+	t.planned = states
 	p := t.backup.Protections(states)
 	t.Show(planProtections(p, states, t.First().Host.Version))
 	if t.revivesGrants = len(t.saved.Grants) > 0 && p.Unknown != nil; t.revivesGrants {
@@ -69,6 +70,9 @@ func planProtections(p backup.Protections, states []backup.LaterState, release s
 	}
 	if p.Unknown != nil {
 		plan.Say("warning: %s", p.Advice())
+	}
+	if p.Held != nil {
+		plan.Say("warning: %v", p.Held)
 	}
 	return plan
 }
@@ -103,6 +107,7 @@ func (t *restore) readOldServers(ctx context.Context, h *machine.Host, files []s
 	}
 	for i := range states {
 		states[i].Source += " on " + h.Label
+		states[i].Machine = h.Label
 	}
 	return states, err
 }
@@ -118,9 +123,17 @@ func (t *restore) sendLaterStates(ctx context.Context) ([]string, error) {
 		found[slices.Index(t.Hosts, h)], err = t.readOldServers(ctx, h, nil)
 		return err
 	})
-	states := slices.Concat(found...)
-	if err != nil || len(states) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	states := withPlanned(slices.Concat(found...), t.planned)
+	if len(states) == 0 {
+		return nil, nil
+	}
+	for _, s := range states {
+		if err := s.Err(); err != nil {
+			t.Say("warning: %v", err)
+		}
 	}
 	for _, key := range t.backup.Protections(states).Changed {
 		t.decided.Protected = append(t.decided.Protected, key.String())
@@ -131,6 +144,12 @@ func (t *restore) sendLaterStates(ctx context.Context) ([]string, error) {
 	}
 	file := first.Stage + "/later-states"
 	return []string{"--later-states", file}, first.Write(ctx, file, string(text))
+}
+
+// withPlanned adds the states that the plan could read, so that its promises hold if a disk cannot be read now.
+func withPlanned(stopped, planned []backup.LaterState) []backup.LaterState {
+	readable := slices.DeleteFunc(slices.Clone(planned), func(s backup.LaterState) bool { return s.Problem != "" })
+	return slices.Concat(stopped, readable)
 }
 
 func (t *restore) grantWarning() string {

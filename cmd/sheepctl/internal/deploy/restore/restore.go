@@ -94,6 +94,7 @@ type restore struct {
 	outdated []*machine.Host    // the machines whose programs are replaced
 
 	serverDirs map[*machine.Host]string // the data directories, as they were before any was set aside
+	planned    []backup.LaterState      // the states that the plan has read
 }
 
 // Run rebuilds a cluster from a backup, on its old machines or on blank ones.
