@@ -54,7 +54,7 @@ func TestRecover(t *testing.T) {
 	if err := os.Rename(keys, keys+".away"); err != nil {
 		t.Fatal(err)
 	}
-	if p := recoverA(); p.wait(20*time.Second) != 1 || !strings.Contains(p.out.String(), "recover the log") {
+	if p := recoverA(); p.wait(20*time.Second) != 1 || !strings.Contains(p.out.String(), "data.keys does not fit the log") {
 		t.Errorf("without the keys: %s", p.out)
 	}
 	if err := os.Rename(keys+".away", keys); err != nil {
