@@ -121,7 +121,7 @@ func TestSuccessorWaitsForItsDrainedNode(t *testing.T) {
 		"an uncordon":         {func(c *plantest.Cluster, _ *corev1.Pod) { cordonW1(c, false) }, "w1:1"},
 		"the node's deletion": {func(c *plantest.Cluster, _ *corev1.Pod) { plantest.Remove(c, plantest.Node("w1")) }, "w2:1"},
 		"the node's release": {func(c *plantest.Cluster, _ *corev1.Pod) {
-			reconcile(c, time.Minute, "w2")
+			c.Judge("w1", wire.Lost)
 			releaseW1(c, corev1.TaintEffectNoExecute)
 		}, "w2:1"},
 		"the advised annotation": {func(c *plantest.Cluster, pod *corev1.Pod) {

@@ -60,16 +60,16 @@ func (n *pass) explainWaiting(node *corev1.Node) {
 // whyWaiting returns "" for a pod that is replaced as usual.
 func (n *pass) whyWaiting(pod *corev1.Pod, node *corev1.Node) string {
 	ties, terminating := n.tiesOf(pod), pod.DeletionTimestamp != nil
-	release := nodeutil.OutOfServiceCommand(node.Name)
+	release := "A release of the node also gives up the data in its hostPaths. If the machine is off, run: " + nodeutil.OutOfServiceCommand(node.Name)
 	dispose := fmt.Sprintf("sheepctl annotate --overwrite pod %s -n %s %s=true", pod.Name, pod.Namespace, wire.AnnotationRebalance)
 	unconfirmed := terminating && nodeutil.ReadyStatus(node) == corev1.ConditionUnknown && resource.FenceAfter(pod) == 0
 	switch {
 	case n.staysForData(pod, node):
 		return fmt.Sprintf("The pod waits for it, because %s. To give that data up, run: %s", ties.Stay, dispose)
 	case unconfirmed && ties.Once != "":
-		return fmt.Sprintf("The pod may still run there, so its successor waits, because %s. If the machine is off, run: %s", ties.Once, release)
+		return fmt.Sprintf("The pod may still run there, so its successor waits, because %s. %s", ties.Once, release)
 	case unconfirmed && resource.InStatefulSet(pod):
-		return "The pod may still run there, so its StatefulSet does not replace it. If the machine is off, run: " + release
+		return "The pod may still run there, so its StatefulSet does not replace it. " + release
 	case terminating:
 		return ""
 	case ties.NoEarlyCopy != "" && !resource.InStatefulSet(pod) && ties.Once == "" && !ties.Local:
@@ -78,7 +78,7 @@ func (n *pass) whyWaiting(pod *corev1.Pod, node *corev1.Node) string {
 		return ""
 	}
 	if why := n.whyLingers(pod, node, &unreachableTaint); why != "" {
-		return fmt.Sprintf("The pod is evicted only after about six minutes, because %s. If the machine is off, run: %s", why, release)
+		return fmt.Sprintf("The pod is evicted only after about six minutes, because %s. %s", why, release)
 	}
 	return ""
 }

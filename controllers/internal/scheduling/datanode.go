@@ -12,7 +12,6 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
-	"github.com/shepherd-project/shepherd/controllers/internal/nodeutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -33,7 +32,7 @@ func (s *volumeBinder) dataNode(pod *corev1.Pod) string {
 		return ""
 	}
 	node := s.Node(ties.DataNode)
-	if node == nil || node.DeletionTimestamp != nil || nodeutil.OutOfService(node) {
+	if node == nil || node.DeletionTimestamp != nil || isReleased(node) {
 		return ""
 	}
 	if allowed, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node); err != nil || !allowed {
@@ -47,6 +46,12 @@ func (s *volumeBinder) dataNode(pod *corev1.Pod) string {
 		return ""
 	}
 	return node.Name
+}
+
+// isReleased does not wait until the node is NotReady, because the taint has evicted its pods already.
+func isReleased(node *corev1.Node) bool {
+	isRelease := func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeOutOfService }
+	return wire.HealthOf(node) == wire.NodeDown && slices.ContainsFunc(node.Spec.Taints, isRelease)
 }
 
 func (s *volumeBinder) hasHostPath(pod *corev1.Pod) bool {
