@@ -1,6 +1,7 @@
 package podstatus
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -70,7 +71,7 @@ func (r *Report) conditions(out *corev1.PodStatus) {
 func (r *Report) addDataReports(out *corev1.PodStatus) {
 	for _, volume := range slices.Sorted(maps.Keys(r.HasData)) {
 		hasData := r.HasData[volume] || poddata.Reported(out, volume) == corev1.ConditionTrue
-		(&condition{kind: poddata.ConditionType(volume), ok: hasData}).set(out, r.Now, r.Pod.Generation)
+		(&condition{kind: poddata.ConditionType(volume), ok: hasData}).set(out, cmp.Or(r.DataSince[volume], r.Now), r.Pod.Generation)
 	}
 }
 

@@ -52,7 +52,8 @@ type Report struct {
 	Succeeded   bool // its containers have exited with 0 by themselves, and none will run again
 
 	SandboxLabels map[string]string
-	HasData       map[string]bool // by volume; see package poddata
+	HasData       map[string]bool      // by volume; see package poddata
+	DataSince     map[string]time.Time // when each volume's data was found; the report may arrive much later
 }
 
 // status computes the pod's status from the one that the server has. It is a

@@ -2,6 +2,8 @@ package podsync
 
 import (
 	"context"
+	"maps"
+	"time"
 
 	"github.com/shepherd-project/shepherd/agent/host/loop"
 	"github.com/shepherd-project/shepherd/agent/internal/datareport"
@@ -33,4 +35,18 @@ func (m *Manager) watchData(wake func()) *datareport.Pod {
 		return nil
 	}
 	return datareport.New(m.data, wake)
+}
+
+// dateData returns when each volume was first reported as having data.
+func (w *worker) dateData(hasData map[string]bool, now time.Time) map[string]time.Time {
+	for volume, has := range hasData {
+		if !has || !w.dataSince[volume].IsZero() {
+			continue
+		}
+		if w.dataSince == nil {
+			w.dataSince = map[string]time.Time{}
+		}
+		w.dataSince[volume] = now
+	}
+	return maps.Clone(w.dataSince)
 }

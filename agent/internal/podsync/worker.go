@@ -71,6 +71,7 @@ type worker struct {
 	rejection      podstatus.Rejection // by node admission
 	failReason     string
 	failMessage    string
+	dataSince      map[string]time.Time // by volume
 }
 
 // newWorker returns a worker whose background work ends with life.
@@ -356,6 +357,7 @@ func (w *worker) report(ctx context.Context, pod *corev1.Pod) *podstatus.Report 
 		FailReason: w.failReason, FailMessage: w.failMessage, Rejected: w.rejection.Reason != "", HasSandbox: st != nil && st.Alive,
 		MaySend: !w.delivered, Succeeded: w.succeeded, HasData: w.data.HasData(),
 	}
+	r.DataSince = w.dateData(r.HasData, r.Now)
 	for name, c := range w.containers {
 		report := c.report()
 		report.Devices = w.cfg.Devices.Health(w.uid, name)

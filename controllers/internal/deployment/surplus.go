@@ -23,7 +23,7 @@ const returnDelay = 10 * time.Second
 // surplus chooses which pods to delete now, of n that are too many.
 //
 // A surplus that nobody has asked for comes from copies: those of a lost node's pods, or that of a
-// move that was given up. If the pods may have data (resource.Ties.Keep), those stay that have written some. Among
+// move that was given up. If the pods may have data (resource.Ties.Keep), those stay that wrote some first. Among
 // equals the newest ones go, because a copy is always newer than its original. While an original is not available, one copy stays too,
 // so that neither the data nor the service is lost. A rollout does not wait: it needs the surge, and
 // is to replace the originals anyway.

@@ -7,6 +7,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/shepherd-project/shepherd/api/resource"
@@ -108,7 +109,7 @@ func asStatefulSet(d *appsv1.Deployment) *appsv1.StatefulSet {
 func report(c *plantest.Cluster, pod *corev1.Pod, hasData corev1.ConditionStatus) {
 	plantest.Edit(c, pod, func(p *corev1.Pod) {
 		for _, v := range p.Spec.Volumes {
-			resource.SetPodCondition(p, corev1.PodCondition{Type: poddata.ConditionType(v.Name), Status: hasData})
+			resource.SetPodCondition(p, corev1.PodCondition{Type: poddata.ConditionType(v.Name), Status: hasData, LastTransitionTime: metav1.Now()})
 		}
 	})
 }
@@ -289,26 +290,31 @@ func TestShorterEvictionGraceIsForAllPods(t *testing.T) {
 }
 
 func TestPodWithDataStaysAfterAnEarlyCopy(t *testing.T) {
-	const noFiles, files = corev1.ConditionFalse, corev1.ConditionTrue
 	for name, test := range map[string]struct {
-		original, copy corev1.ConditionStatus
-		want           string
+		writers []string // by node, in the order of their first files
+		want    string
 	}{
-		"neither has written":                {noFiles, noFiles, "w1:1"},
-		"the original has written meanwhile": {files, noFiles, "w1:1"},
-		"both have written":                  {files, files, "w1:1"},
-		"only the copy has written":          {noFiles, files, "w2:1"},
+		"neither has written":                     {nil, "w1:1"},
+		"only the original has written":           {[]string{"w1"}, "w1:1"},
+		"the original has written first":          {[]string{"w1", "w2"}, "w1:1"},
+		"only the copy has written":               {[]string{"w2"}, "w2:1"},
+		"the original has written after the copy": {[]string{"w2", "w1"}, "w2:1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
-				original := runOnW1(c, shaped(c, emptyDir("data", "/data")))
-				report(c, original, noFiles)
+				report(c, runOnW1(c, shaped(c, emptyDir("data", "/data"))), corev1.ConditionFalse)
 				c.Judge("w1", wire.Lost)
 				runPods(c, "w2")
 				reconcile(c, 3*time.Minute, "w2")
 				c.WantPlacement("w1:1 w2:1")
+				pods := map[string]*corev1.Pod{}
 				for _, pod := range c.Pods("default") {
-					report(c, pod, map[string]corev1.ConditionStatus{"w1": test.original, "w2": test.copy}[pod.Spec.NodeName])
+					pods[pod.Spec.NodeName] = pod
+					report(c, pod, corev1.ConditionFalse)
+				}
+				for _, node := range test.writers {
+					time.Sleep(2 * time.Second)
+					report(c, pods[node], corev1.ConditionTrue)
 				}
 				c.RunAll(plantest.AnyPod)
 				returnW1(c)

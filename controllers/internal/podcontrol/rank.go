@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/wire/poddata"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
 )
@@ -64,15 +65,35 @@ const (
 )
 
 // RankForData sorts pods so that deleting the first ones loses the least data: those of less worth,
-// then a lower pod-deletion-cost, then the newest.
+// then a lower pod-deletion-cost, then those whose data is newest, then the newest.
 func RankForData(w *plan.World, pods []*corev1.Pod, worth func(*corev1.Pod) Worth) []*corev1.Pod {
 	worth = plan.Memoize(worth)
 	created := plan.Memoize(func(pod *corev1.Pod) uint64 { return w.View.Get(plan.KeyOf(pod)).Created }) // timestamps have only seconds
 	ranked := RankForDeletion(pods)
 	slices.SortStableFunc(ranked, func(a, b *corev1.Pod) int {
-		return cmp.Or(cmp.Compare(worth(a), worth(b)), cmp.Compare(deletionCost(a), deletionCost(b)), cmp.Compare(created(b), created(a)))
+		return cmp.Or(cmp.Compare(worth(a), worth(b)), cmp.Compare(deletionCost(a), deletionCost(b)),
+			dataSince(b).Compare(dataSince(a)), cmp.Compare(created(b), created(a)))
 	})
 	return ranked
+}
+
+// dataSince returns when the pod wrote its first file into an emptyDir. It is zero if no report says so.
+// An original that was empty when its node was lost must not displace the copy that has served since.
+func dataSince(pod *corev1.Pod) (since time.Time) {
+	for i := range pod.Spec.Volumes {
+		volume := &pod.Spec.Volumes[i]
+		if !poddata.MayHoldData(&pod.Spec, volume) {
+			continue
+		}
+		report := podutil.Condition(pod, poddata.ConditionType(volume.Name))
+		if report == nil {
+			return time.Time{}
+		}
+		if at := report.LastTransitionTime.Time; report.Status == corev1.ConditionTrue && (since.IsZero() || at.Before(since)) {
+			since = at
+		}
+	}
+	return since
 }
 
 func rank(pods []*corev1.Pod, together func(*corev1.Pod) int) []*corev1.Pod {
