@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -79,7 +80,7 @@ type watched struct {
 	thread *thread
 	syncs  int
 	writes map[string]int // by the name of the file, with those that fail
-	now    time.Time      // of the open files
+	now    atomic.Int64   // the time of the open files, in nanoseconds; their thread reads it
 	before func()         // if set, it is called before each call
 }
 
@@ -114,7 +115,7 @@ func (w *watched) open() (s *Files) {
 		return err
 	}))
 	s.file.spawn = func(run func()) { run() }
-	s.file.now = func() time.Time { return w.now }
+	s.file.now = func() time.Time { return time.Unix(0, w.now.Load()) }
 	w.t.Cleanup(func() { must(w.t, s.file.abandon()) })
 	return s
 }
@@ -198,7 +199,7 @@ func TestRefusedAppendsShareOneAttempt(t *testing.T) {
 			t.Fatal("the ring does not fill")
 		}
 	}
-	w.before = func() { w.now = w.now.Add(slowAttempt) }
+	w.before = func() { w.now.Add(int64(slowAttempt)) }
 	wantAttempts := func(when string, want int) {
 		t.Helper()
 		attempts := 0
@@ -218,7 +219,8 @@ func TestRefusedAppendsShareOneAttempt(t *testing.T) {
 	wantAttempts("after a vote", 0)
 	must(t, w.run(func() error { return s.file.DeleteRange(1, 1) }))
 	wantAttempts("after a deletion", 1)
-	w.space, w.now = ample, w.now.Add(time.Hour)
+	w.space = ample
+	w.now.Add(int64(time.Hour))
 	must(t, w.append(s, 10000))
 }
 
