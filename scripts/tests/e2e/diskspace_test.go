@@ -153,7 +153,7 @@ kind: Pod
 metadata: {name: innocent}
 spec:
   terminationGracePeriodSeconds: 1
-  containers: [{name: c, image: ` + toolsRef + `, args: [sleep], volumeMounts: [{name: work, mountPath: /work}]}]
+  containers: [{name: c, image: ` + toolsRef + `, args: [sleep], volumeMounts: [{name: work, mountPath: /files}]}]
   volumes: [{name: work, emptyDir: {}}]
 `
 
@@ -192,7 +192,7 @@ func TestRunawayHurtsNobodyElse(t *testing.T) {
 		db, _ := l.database(t, "neighbour", "1")
 		db.apply(t, scratchPod)
 		db.await("get pod innocent", "1/1")
-		db.expect(1, "exec innocent -- /tools hog 200MiB /work/file", "the write has ended")
+		db.expect(1, "exec innocent -- /tools hog 200MiB /files/file", "the write has ended")
 		const listPods = "get pods -o jsonpath={.items[*].metadata.uid}{.items[*].status.phase}"
 		pods := db.expect(0, listPods)
 		wantNoHarm := func(t *testing.T) {
