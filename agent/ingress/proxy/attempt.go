@@ -19,9 +19,9 @@ const (
 	maxSends, maxAttempts = 3, 8
 	// connectTimeout allows for two lost SYNs. With another endpoint at hand, a probe gives up sooner.
 	connectTimeout = 5 * time.Second
-	// backendIdleTimeout is below the 5 s after which many servers close an idle connection. A
-	// request that is sent at that moment fails, and only an idempotent one may be repeated.
-	backendIdleTimeout = 4 * time.Second
+	// backendIdleTimeout is below 1 s, the shortest time after which servers close an idle connection. gunicorn does
+	// after 2 s. A request that is sent at that moment fails, and only an idempotent one may be repeated.
+	backendIdleTimeout = 800 * time.Millisecond
 )
 
 var (

@@ -1,6 +1,10 @@
 package proxy
 
 import (
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -14,5 +18,24 @@ func TestBackendProbesOutlastAShortOutage(t *testing.T) {
 	}
 	if detection := k.Idle + time.Duration(k.Count)*k.Interval; detection > limit {
 		t.Errorf("a lost backend is noticed after %v, want at most %v", detection, limit)
+	}
+}
+
+// A server's idle timeout can end just as a request arrives. This backend always loses that race.
+func TestPostMeetsNoClosingConnection(t *testing.T) {
+	const idleTimeout = time.Second
+	var lastUse sync.Map // by the connection's address
+	var arrived atomic.Int32
+	f := newFixture(t, serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if last, isReused := lastUse.Swap(r.RemoteAddr, time.Now()); isReused && time.Since(last.(time.Time)) >= idleTimeout {
+			panic(http.ErrAbortHandler)
+		}
+		arrived.Add(1)
+	}))
+	want(t, f.send("POST", "/", strings.NewReader("first")), "200")
+	time.Sleep(idleTimeout)
+	want(t, f.send("POST", "/", strings.NewReader("second")), "200")
+	if arrived.Load() != 2 {
+		t.Errorf("two requests arrived %d times", arrived.Load())
 	}
 }
