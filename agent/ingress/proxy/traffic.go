@@ -21,13 +21,15 @@ const (
 	// It also ends if less than one request in rareErrors fails, or after failureMemory without an error.
 	rareErrors    = 50
 	failureMemory = time.Hour
+	// No finding is about fewer errors than one request in sparseErrors.
+	sparseErrors = 20
 	// One with manyErrors may be a finding, which must outlast a night without visitors.
 	manyErrors    = 10
 	findingMemory = 24 * time.Hour
 	// maxTrafficBytes keeps the counts within what a server accepts.
 	maxTrafficBytes = 900 << 10
 	// entryBytes is the JSON around the texts of a rule. The others are those of a failure, and of a screening.
-	entryBytes, failureBytes, screeningBytes = 190, 250, 170
+	entryBytes, failureBytes, screeningBytes = 190, 340, 170
 	// maxSeries is where the counts are halved, so that the rate follows the recent requests.
 	maxSeries = 4096
 	// A client that gives up after hangTime has met an error, if the rule or the endpoint has had no
@@ -48,7 +50,9 @@ type traffic struct {
 	// since is when the count began, and failingSince when the pods gave their first error after lastSuccess.
 	since, failingSince time.Time
 	// series has the errors without an endpoint under nil.
-	series    map[*endpoint]*series
+	series map[*endpoint]*series
+	// kinds is empty while there is no series.
+	kinds     failingKinds
 	screening screening
 }
 
@@ -59,7 +63,10 @@ func newTraffic(now time.Time) *traffic {
 // series is a routetable.Failure in the making.
 type series struct {
 	routetable.Failure
-	successes              int // since the last error
+	// successes are those since the last error. others are those of visitors that were no evidence of a recovery.
+	successes, others int
+	// ofApplication says that the last error came from the application, and not from a refused connection.
+	ofApplication          bool
 	lastError, periodStart time.Time
 	began, worked          time.Time // as in routetable.Onset
 }
@@ -69,6 +76,8 @@ type outcome struct {
 	status    int
 	responder routetable.Responder
 	endpoint  *endpoint // the last one that was tried, or nil
+	method    string
+	path      string
 	waited    time.Duration
 	probe     bool
 	check     bool // it has skipped the guards, which may be what fails
@@ -97,13 +106,30 @@ func (t *traffic) add(o outcome, now time.Time) {
 		t.lastRequest, t.lastSuccess = now, now
 		t.failingSince = time.Time{}
 		o.endpoint.lastSuccess.Store(int64(now.Sub(processStart)))
-		if t.series[o.endpoint] != nil || (t.series[nil] != nil && !o.check) {
-			t.recoveries++
+		if len(t.series) > 0 {
+			t.addSuccessLocked(o)
 		}
-		t.series[o.endpoint].addSuccess()
-		if !o.check {
-			t.series[nil].addSuccess()
-		}
+	}
+}
+
+func (t *traffic) addSuccessLocked(o outcome) {
+	showsRecovery := t.kinds.addSuccess(kindOf(o.method, o.path))
+	recovers := false
+	switch s := t.series[o.endpoint]; {
+	case s == nil:
+	case showsRecovery || !s.needsOwnKind():
+		s.successes++
+		recovers = true
+	case !o.probe && !o.check:
+		// The limit keeps the next error after a long pause from making the whole series rare.
+		s.others = min(s.others+1, 2*rareErrors)
+	}
+	if s := t.series[nil]; s != nil && !o.check {
+		s.successes++
+		recovers = true
+	}
+	if recovers && showsRecovery {
+		t.recoveries++
 	}
 }
 
@@ -124,14 +150,19 @@ func (t *traffic) addErrorLocked(o outcome, now time.Time) {
 		s = &series{}
 		t.series[o.endpoint] = s
 	}
+	if ofApplication {
+		t.kinds.addError(kindOf(o.method, o.path))
+	}
 	// An endpoint that mostly failed, and has worked for some seconds since, has a new outage.
 	if s.Errors == 0 || (s.successes > 0 && 2*s.Errors > s.Requests && now.Sub(s.lastError) >= failurePeriod) {
 		s.began, s.worked = cmp.Or(t.failingSince, now), cmp.Or(t.lastSuccess, t.since)
 	}
-	s.Requests += s.successes + 1
+	s.Requests += s.successes + s.others + 1
 	s.Errors++
 	s.Status = o.status
-	s.successes, s.lastError = 0, now
+	s.ofApplication = ofApplication
+	s.successes, s.others = 0, 0
+	s.lastError = now
 	if now.Sub(s.periodStart) >= failurePeriod {
 		s.Periods++
 		s.periodStart = now
@@ -142,10 +173,10 @@ func (t *traffic) addErrorLocked(o outcome, now time.Time) {
 	}
 }
 
-func (s *series) addSuccess() {
-	if s != nil {
-		s.successes++
-	}
+// needsOwnKind reports whether only requests of the kinds that have failed can end the series. A series that is too
+// sparse to be a finding ends with any successes.
+func (s *series) needsOwnKind() bool {
+	return s.ofApplication && s.Requests <= sparseErrors*s.Errors
 }
 
 func (s *series) ended(now time.Time) bool {
@@ -160,6 +191,9 @@ func (t *traffic) pruneLocked(now time.Time) {
 	maps.DeleteFunc(t.series, func(e *endpoint, s *series) bool {
 		return s.ended(now) || (e != nil && e.withdrawn.Load())
 	})
+	if len(t.series) == 0 {
+		t.kinds = failingKinds{}
+	}
 }
 
 // read reports false if the rule has had no request.
@@ -177,6 +211,9 @@ func (t *traffic) read(now time.Time) (routetable.RuleTraffic, bool) {
 		f.Onset = routetable.Onset{Began: now.Sub(s.began), Worked: now.Sub(s.worked)}
 		if e != nil {
 			f.Endpoint = e.address
+		}
+		if s.needsOwnKind() {
+			f.Request = string(t.kinds.worstBesides(""))
 		}
 		out.Failures = append(out.Failures, f)
 		out.Recoveries = t.recoveries
@@ -292,6 +329,7 @@ func (x *exchange) count() {
 	now := time.Now()
 	o := outcome{status: x.status, responder: x.responder, waited: now.Sub(x.began), probe: x.probeToken() != ""}
 	o.check = x.checkTimeout > 0
+	o.method, o.path = x.request.Method, x.path.decoded
 	if len(x.tried) > 0 {
 		o.endpoint = x.tried[len(x.tried)-1]
 	}

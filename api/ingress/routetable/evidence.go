@@ -141,6 +141,9 @@ type Failure struct {
 	Age    time.Duration `json:"ageNanos"`
 	// Onset is zero if the proxy has an earlier version.
 	Onset Onset `json:"onset,omitzero"`
+	// Request is a kind of request that has not recovered, such as "POST /orders/*". Other successes do not end the
+	// series. It is "" if any success counts.
+	Request string `json:"request,omitempty"`
 }
 
 // An Onset says how long ago errors began.

@@ -22,7 +22,8 @@ const (
 // aftermath is what the proxies have seen of a path since its last error.
 type aftermath struct {
 	errorAge time.Duration
-	// served says that any pod has had a success since, and recoveries counts those of the pods that had failed.
+	// served says that any pod has had a success since, unless a kind of request still fails. recoveries counts the
+	// successes of the pods that had failed.
 	served     bool
 	recoveries int
 	// failsOn says that some proxy has just had an error, and no recovery.
@@ -40,7 +41,7 @@ func aftermathOf(samples []RuleSample, path string) aftermath {
 		last := slices.MinFunc(r.Failures, func(a, b routetable.Failure) int { return cmp.Compare(a.Age, b.Age) })
 		if r.Age+last.Age < a.errorAge {
 			a.errorAge = r.Age + last.Age
-			a.served = r.Idle < last.Age
+			a.served = r.Idle < last.Age && last.Request == ""
 		}
 		a.failsOn = a.failsOn || (r.Recoveries == 0 && last.Age < countsPeriod)
 	}

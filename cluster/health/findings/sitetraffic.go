@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/cluster/health/findings/internal/workload"
@@ -26,6 +27,8 @@ const (
 	settleTime = 2 * time.Second
 	// countsWait is how long such counts are awaited. A proxy that has left with its machine sends none.
 	countsWait = 2 * countsPeriod
+	// maxRequest limits what a proxy may say about a kind of request, in bytes.
+	maxRequest = 100
 )
 
 // errorCount adds up the series of errors of one path.
@@ -38,6 +41,7 @@ func (c *errorCount) add(f routetable.Failure) {
 	if f.Onset.Began >= c.Onset.Began && f.Onset != (routetable.Onset{}) {
 		c.Onset = f.Onset
 	}
+	c.Request = cmp.Or(c.Request, f.Request)
 	c.Requests += f.Requests
 	c.Errors += f.Errors
 	c.Periods = max(c.Periods, f.Periods)
@@ -71,18 +75,25 @@ type failingPath struct {
 // currentErrors returns the series by path and endpoint, without those that newer evidence has overtaken.
 func currentErrors(samples []RuleSample, probe Probe) map[string]map[string]errorCount {
 	served := map[string]time.Duration{} // how long ago a node has served the path, that has no errors
+	visited := map[string]bool{}         // such a node has had more than probes
 	for _, r := range samples {
-		if idle, known := served[r.Path]; len(r.Failures) == 0 && (!known || r.Idle < idle) {
+		if len(r.Failures) > 0 {
+			continue
+		}
+		if idle, known := served[r.Path]; !known || r.Idle < idle {
 			served[r.Path] = r.Idle
 		}
+		visited[r.Path] = visited[r.Path] || r.Requests > 0
 	}
 	paths := map[string]map[string]errorCount{}
 	for _, r := range samples {
-		if idle, known := served[r.Path]; known && r.Idle > idle+recentTraffic {
-			continue // the visitors have moved to that node
-		}
+		idle, known := served[r.Path]
+		hasMoved := known && r.Idle > idle+recentTraffic
 		isSettled := probe.GoodFor >= min(r.Age, countsWait)+settleTime
 		for _, f := range r.Failures {
+			if hasMoved && (f.Request == "" || visited[r.Path]) {
+				continue // the visitors have moved to that node
+			}
 			if isSettled && r.Age+f.Age > probe.GoodFor {
 				continue // the whole site was down, and is back
 			}
@@ -285,7 +296,11 @@ func trafficRemedy(v *view, s *site, p failingPath, by suspects) string {
 	case p.Status == 502:
 		return "check that the pods listen on the targetPort of their Service"
 	}
-	return "repair the application or what it needs. Successful requests to that path end this finding"
+	ending := "Successful requests to that path end this finding"
+	if p.Request != "" {
+		ending = "Successful requests like " + input.ShortLine(p.Request, maxRequest) + " end this finding"
+	}
+	return "repair the application or what it needs. " + ending
 }
 
 // servesVisitors reports whether a backend has responded lately, and none has errors.
