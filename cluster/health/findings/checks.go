@@ -65,6 +65,10 @@ var checks = []check{
 		name: "unsupported", run: checkUnmetNeeds, when: hasObjects, uses: workloadInputs,
 		effect: "the workload runs without doing its job",
 	},
+	{
+		name: variablesCheck, run: checkVariables, when: hasObjects, uses: workloadInputs,
+		effect: "a pod gets the new values whenever it restarts, so replicas can differ",
+	},
 	{name: replicaCheck, run: checkReplicas, when: hasObjects, uses: inputs(volumeInput, nodeInput)},
 	{
 		name: claimCheck, from: FromAgents, when: hasObjects, needs: inputs(claimInput), uses: memberInputs,

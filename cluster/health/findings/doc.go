@@ -22,7 +22,7 @@
 //
 // The checks, by their subject:
 //
-//	workloads    workloads.go with internal/workload, unmet.go, webhooks.go
+//	workloads    workloads.go with internal/workload, unmet.go, variables.go, webhooks.go
 //	Services     services.go, selectors.go, balancers.go
 //	sites        site.go, sites.go, sitehealth.go, namedpath.go, unpublished.go; visitors' errors are in
 //	             sitetraffic.go, aftermath.go and refusals.go

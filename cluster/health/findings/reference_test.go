@@ -123,6 +123,7 @@ var manual = map[string]struct{ link, warning, failed string }{
 	"spread":        {warning: "one machine has all replicas of a workload, or too many [members of a database](members.md)"},
 	"storage-quota": {warning: "80% used", failed: "95% used"},
 	"unsupported":   {warning: "a workload needs something that Shepherd does not provide"},
+	"variables":     {warning: "a Secret or a ConfigMap has changed after running pods read it into their variables"},
 	"version": {
 		link:    "upgrade.md#supported-releases",
 		warning: "the machines run different builds",

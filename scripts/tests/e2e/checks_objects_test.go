@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"crypto/rand"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"k8s.io/client-go/util/cert"
 
 	"github.com/shepherd-project/shepherd/scripts/internal/checktest"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 func (c checkedCluster) proveObjects(t *testing.T) {
@@ -74,6 +76,10 @@ func (c checkedCluster) placementCases(t *testing.T, p *clientProgram) []checkte
 		Remedy: "remove it",
 		Fix:    func(t *testing.T, _ checktest.Finding) { p.apply(t, idleDeployment("shaped", 1, "", "", "")) },
 	}, {
+		Check: "variables", Subject: "secret/shop/login", Status: "warning", Quiet: true,
+		Break:  func(t *testing.T) { changePasswordOfRunningPods(t, p) },
+		Remedy: "sheepctl rollout restart",
+	}, {
 		Check: "image", Subject: "image/" + rareRef, Status: "warning", Message: "w1 has its only copy", Quiet: true,
 		Break: func(t *testing.T) {
 			noError(t, importImage(c.workers[0], archive))
@@ -83,6 +89,19 @@ func (c checkedCluster) placementCases(t *testing.T, p *clientProgram) []checkte
 		Remedy: "sheepctl image import",
 		Fix:    func(t *testing.T, f checktest.Finding) { f.Type(t, "sheepctl image import", "FILE", archive) },
 	}}
+}
+
+// changePasswordOfRunningPods changes it until the pods are clearly older, because their start is in whole seconds.
+func changePasswordOfRunningPods(t *testing.T, p *clientProgram) {
+	const secret = "apiVersion: v1\nkind: Secret\nmetadata: {name: login}\nstringData: {password: %s}\n"
+	p.apply(t, fmt.Sprintf(secret, rand.Text()))
+	p.apply(t, idleDeployment("reader", 2, "", "", "envFrom: [{secretRef: {name: login}}]"))
+	p.run(t, "rollout", "status", "deployment/reader", "--timeout=300s")
+	testenv.Until(t, "a warning about the old password", func() bool {
+		p.apply(t, fmt.Sprintf(secret, rand.Text()))
+		out, _ := p.try(t, "", "doctor", "-n", p.namespace)
+		return strings.Contains(out, "secret/"+p.namespace+"/login")
+	})
 }
 
 func tlsSecretFor(t *testing.T, host string) string {

@@ -38,6 +38,7 @@ type podSpec struct {
 	digest                       digest
 	hosts                        hosts
 	sources                      []Source
+	variables                    []Variable
 }
 
 // UnmarshalJSON implements json.Unmarshaler.

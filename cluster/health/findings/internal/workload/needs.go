@@ -19,12 +19,22 @@ type hosts []string
 // Source is a ConfigMap or a Secret that a template reads. Key is "" if it reads all keys.
 type Source struct{ Resource, Name, Key string }
 
+// Variable is a Source of a container's environment. The container reads it only when it starts.
+type Variable struct {
+	Source
+	Container string
+}
+
+// maxVariables limits those of one template.
+const maxVariables = 256
+
 const configMaps, secrets = "configmaps", "secrets"
 
 // These are the parts of a pod's spec that may have an address.
 type (
 	reference struct{ Name, Key string }
 	container struct {
+		Name          string
 		Command, Args []string
 		Env           []struct {
 			Value     string
@@ -44,15 +54,22 @@ type (
 func (s *podSpec) readContainer(c container) {
 	for _, variable := range c.Env {
 		s.hosts.scan(variable.Value, true)
-		s.addSource(configMaps, variable.ValueFrom.ConfigMapKeyRef)
-		s.addSource(secrets, variable.ValueFrom.SecretKeyRef)
+		s.addVariable(c.Name, configMaps, variable.ValueFrom.ConfigMapKeyRef)
+		s.addVariable(c.Name, secrets, variable.ValueFrom.SecretKeyRef)
 	}
 	for _, all := range c.EnvFrom {
-		s.addSource(configMaps, all.ConfigMapRef)
-		s.addSource(secrets, all.SecretRef)
+		s.addVariable(c.Name, configMaps, all.ConfigMapRef)
+		s.addVariable(c.Name, secrets, all.SecretRef)
 	}
 	for _, argument := range slices.Concat(c.Command, c.Args) {
 		s.hosts.scan(argument, false)
+	}
+}
+
+func (s *podSpec) addVariable(container, resource string, to reference) {
+	s.addSource(resource, to)
+	if to.Name != "" && len(s.variables) < maxVariables {
+		s.variables = append(s.variables, Variable{Source{resource, to.Name, to.Key}, container})
 	}
 }
 
@@ -150,6 +167,9 @@ func (r Result) specOf(w *Workload) *podSpec {
 
 // Sources returns those of a workload's template.
 func (r Result) Sources(w *Workload) []Source { return r.specOf(w).sources }
+
+// Variables returns those of a workload's template.
+func (r Result) Variables(w *Workload) []Variable { return r.specOf(w).variables }
 
 // Needs returns the Services that a workload's template may name. Most of them do not exist.
 func (r Result) Needs(w *Workload) []types.NamespacedName {

@@ -1,0 +1,73 @@
+package findings
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+func TestPodsWithOldVariables(t *testing.T) {
+	const key = "variables:secret/shop/login"
+	const oneKey, allKeys = `"env": [{"valueFrom": {"secretKeyRef": {"name": "login", "key": "password"}}}]`,
+		`"envFrom": [{"secretRef": {"name": "login"}}]`
+	change := func(age time.Duration, more bool, fields ...string) Lead {
+		c := edit("secrets", "shop", "login", age)
+		c.Fields, c.MoreFields = fields, more
+		return c
+	}
+	state := func(reads string, released time.Duration, changes ...Lead) *State {
+		s := shop(t)
+		const web = `{"metadata": {"creationTimestamp": %q}, "spec": {"template": {"spec": {
+			"containers": [{"name": "web", %s}], "volumes": [{"secret": {"secretName": "login"}}]}}}}`
+		if err := s.Controllers[0].UnmarshalJSON(fmt.Appendf(nil, web, now.Add(-released).Format(time.RFC3339), reads)); err != nil {
+			t.Fatal(err)
+		}
+		started := corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: before(time.Hour)}}
+		s.Pods[0].Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "web", Ready: true, State: started}}
+		s.Journal = fixedJournal{changes: changes}
+		return s
+	}
+	warning := func(s *State) (found Finding) {
+		for f := range Judge(s).All() {
+			if f.Key == key {
+				found = f
+			}
+		}
+		return found
+	}
+	password, recreated := change(60, false, "data.password"), change(60, false)
+	recreated.Action = Created
+	for name, c := range map[string]struct {
+		state *State
+		warns bool
+	}{
+		"its key":                  {state(oneKey, day, password), true},
+		"any key":                  {state(allKeys, day, password), true},
+		"a new Secret":             {state(oneKey, day, recreated), true},
+		"many keys":                {state(oneKey, day, change(60, true, "data.a", "data.b", "data.c")), true},
+		"many later keys":          {state(oneKey, day, change(60, true, "data.x", "data.y", "data.z")), false},
+		"another key":              {state(oneKey, day, change(60, false, "data.user")), false},
+		"only labels":              {state(allKeys, day, change(60, true, "metadata.labels.a")), false},
+		"before the start":         {state(oneKey, day, change(7200, false, "data.password")), false},
+		"only a volume":            {state(`"args": []`, day, password), false},
+		"a rollout follows":        {state(oneKey, 59*time.Second, password), false},
+		"a rollout has left it":    {state(oneKey, 1799*time.Second, change(1800, false, "data.password")), true},
+		"a later change, likewise": {state(oneKey, 5*time.Minute, password), true},
+	} {
+		if got := warning(c.state); (got.Status == Warning) != c.warns {
+			t.Errorf("%s: the finding is %+v", name, got)
+		}
+	}
+
+	first, forgotten := state(oneKey, day, password), state(oneKey, day)
+	forgotten.Previous = Judge(first)
+	if got, want := warning(forgotten).Remedy, "restart them with `sheepctl rollout restart deployment/web -n shop`"; got != want {
+		t.Errorf("after the journal has forgotten the change, the remedy is %q, want %q", got, want)
+	}
+	forgotten.Pods[0].Status.ContainerStatuses[0].State.Running.StartedAt = before(time.Second)
+	if got := warning(forgotten); got.Key != "" {
+		t.Errorf("the warning outlasts a restart: %+v", got)
+	}
+}
