@@ -11,6 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/dns/responder"
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/resolvconf"
+	"github.com/shepherd-project/shepherd/api/wire/podrun"
 )
 
 // resolve finds the addresses of the call's host as the pod does.
@@ -67,7 +68,7 @@ func (t *tracer) resolveError(known []responder.Service, tries []string) error {
 			return fmt.Errorf("%s does not resolve: Service %s/%s is headless and has no ready endpoint", t.call.Host, s.Namespace, s.Name)
 		}
 	}
-	pod := &policy.Pod{Namespace: t.pod.Namespace, Labels: t.pod.Labels}
+	pod := &policy.Pod{Namespace: t.pod.Namespace, Labels: podrun.PolicyLabels(t.pod)}
 	if !t.pod.Spec.HostNetwork && t.policies.DeniesOutsideNames(pod) {
 		return fmt.Errorf("no Service has the name %s, and the pod's NetworkPolicies deny external names: "+
 			"allow egress to port 53", t.call.Host)

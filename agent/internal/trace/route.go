@@ -13,6 +13,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/policy"
 	"github.com/shepherd-project/shepherd/agent/network/service"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/podrun"
 )
 
 // forward follows a connection from a node to its destination: the sender's egress policies, the
@@ -143,7 +144,7 @@ func (t *tracer) checkPolicies(does string, pod *corev1.Pod, from netip.Addr, to
 	}
 	j := t.judges[ip]
 	if j == nil {
-		own := policy.Pod{Namespace: pod.Namespace, Labels: pod.Labels, IP: ip, Ports: service.NamedPorts(pod)}
+		own := policy.Pod{Namespace: pod.Namespace, Labels: podrun.PolicyLabels(pod), IP: ip, Ports: service.NamedPorts(pod)}
 		j = policy.NewJudge(t.policies, own)
 		t.judges[ip] = j
 	}

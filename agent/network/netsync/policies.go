@@ -27,6 +27,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/network/service"
 	"github.com/shepherd-project/shepherd/agent/upstream/apiclient"
 	"github.com/shepherd-project/shepherd/agent/upstream/listwatch"
+	"github.com/shepherd-project/shepherd/api/wire/podrun"
 )
 
 // ErrNotEnforced keeps a pod from starting while a policy selects it that the node cannot enforce.
@@ -95,7 +96,7 @@ func (w *Policies) Plan(addresses map[string]netip.Addr) *policy.Plan {
 	for _, uid := range slices.Sorted(maps.Keys(addresses)) {
 		var pod *policy.Pod
 		if o := bound[types.UID(uid)]; o != nil {
-			pod = &policy.Pod{Namespace: o.Namespace, Name: o.Name, Labels: o.Labels, Ports: service.NamedPorts(o)}
+			pod = &policy.Pod{Namespace: o.Namespace, Name: o.Name, Labels: podrun.PolicyLabels(o), Ports: service.NamedPorts(o)}
 			if err := w.store.Remember(uid, pod); err != nil {
 				w.logger.Error("if the pod is force deleted, its NetworkPolicies will not survive an agent restart", "error", err)
 			}
@@ -131,7 +132,7 @@ func (w *Policies) Admit(ctx context.Context, pod *corev1.Pod) error {
 		return nil
 	}
 	w.mu.Lock()
-	selected := w.state.Selects(pod.Namespace, pod.Labels)
+	selected := w.state.Selects(pod.Namespace, podrun.PolicyLabels(pod))
 	w.mu.Unlock()
 	if selected {
 		return errors.Join(ErrNotEnforced, err)

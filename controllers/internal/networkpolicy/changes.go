@@ -13,6 +13,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/podrun"
 	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -68,7 +69,8 @@ func addPeersOfPod(i *plan.Impact) {
 		return
 	}
 	pods := plan.Versions[*corev1.Pod](i)
-	if len(pods) == 2 && slices.Equal(peerAddresses(pods[0]), peerAddresses(pods[1])) && maps.Equal(pods[0].Labels, pods[1].Labels) {
+	sameLabels := len(pods) == 2 && maps.Equal(podrun.PolicyLabels(pods[0]), podrun.PolicyLabels(pods[1]))
+	if sameLabels && slices.Equal(peerAddresses(pods[0]), peerAddresses(pods[1])) {
 		return // the ports of a pod never change
 	}
 	for _, pod := range pods {
@@ -76,7 +78,7 @@ func addPeersOfPod(i *plan.Impact) {
 		if len(addresses) == 0 {
 			continue
 		}
-		for _, peer := range i.Index().PeersSelecting(pod.Namespace, pod.Labels) {
+		for _, peer := range i.Index().PeersSelecting(pod.Namespace, podrun.PolicyLabels(pod)) {
 			if peer.NamespaceSelector != nil {
 				// With a namespace that is gone, or was made again, its former labels are unknown.
 				stored := i.View.Get(fsm.Key{Resource: res.Namespaces, Name: pod.Namespace})
@@ -175,7 +177,7 @@ func (n *pass) patch(selector fsm.Key, set *peers, keys []fsm.Key) {
 		changed[address] = true
 		stored = slices.AppendSeq(stored, n.Index().Find(index.Address(res.EndpointSlices, address), peerSlicesOf(selector)))
 		for _, pod := range plan.Find[*corev1.Pod](n.World, index.Address(res.Pods, address)) {
-			if slices.Contains(peerAddresses(pod), address) && n.covers(set, pod.Namespace) && set.pods.Matches(labels.Set(pod.Labels)) {
+			if slices.Contains(peerAddresses(pod), address) && n.covers(set, pod.Namespace) && set.pods.Matches(podrun.PolicyLabels(pod)) {
 				groups.add(set.portsOf(pod), address)
 			}
 		}

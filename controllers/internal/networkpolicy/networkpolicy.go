@@ -19,6 +19,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/index"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/podrun"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -130,14 +131,19 @@ func (n *pass) planSelector(selector fsm.Key) {
 		return
 	}
 	groups := newPeerGroups()
-	for _, namespace := range n.namespacesOf(set) {
-		for stored := range n.Index().Select(res.Pods, namespace, set.pods) { // one at a time: these may be all pods
-			if pod, ok := plan.Decode[*corev1.Pod](n.World, stored); ok && set.pods.Matches(labels.Set(pod.Labels)) {
+	add := func(namespace string, selector labels.Selector, runs bool) {
+		for stored := range n.Index().Select(res.Pods, namespace, selector) { // one at a time: these may be all pods
+			pod, ok := plan.Decode[*corev1.Pod](n.World, stored)
+			if ok && podrun.Is(pod) == runs && set.pods.Matches(podrun.PolicyLabels(pod)) {
 				for _, address := range peerAddresses(pod) {
 					groups.add(set.portsOf(pod), address)
 				}
 			}
 		}
+	}
+	for _, namespace := range n.namespacesOf(set) {
+		add(namespace, set.pods, false)
+		add(namespace, podrun.Selector, true) // the index does not know their policy labels
 	}
 	groups.keepOne()
 	n.plan.Add(set.sliceSet().Reconcile(n.World, groups.byPorts, current, n.NamespaceActive(set.namespace))...)

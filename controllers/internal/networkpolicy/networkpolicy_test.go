@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/podrun"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/res"
@@ -126,6 +127,29 @@ func TestPeersOfPolicies(t *testing.T) {
 		c.Settle(Plan)
 		expect("no policy", web, "none")
 	})
+}
+
+func TestPodOfARunIsAPeerAsItsTemplate(t *testing.T) {
+	for _, policyIsFirst := range []bool{false, true} {
+		plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
+			web := networkingv1.NetworkPolicyPeer{PodSelector: plantest.Selector("app", "web")}
+			db := networkingv1.NetworkPolicyPeer{PodSelector: plantest.Selector("app", "db")}
+			policy := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "p"}}
+			policy.Spec.Ingress = []networkingv1.NetworkPolicyIngressRule{{From: []networkingv1.NetworkPolicyPeer{web, db}}}
+			plantest.Create(c, policy)
+			if policyIsFirst {
+				c.Settle(Plan)
+			}
+			pod := plantest.Pod("migrate", map[string]string{"app": "web"})
+			podrun.HideLabels(&pod.ObjectMeta)
+			pod = plantest.Create(c, pod)
+			c.RunPod(pod)
+			c.Settle(Plan)
+			if got, want := peersOf(c, web)+"|"+peersOf(c, db), plantest.Read(c, pod).Status.PodIP+"|"; got != want {
+				t.Errorf("the peers are %q, want %q", got, want)
+			}
+		})
+	}
 }
 
 func testPodIn(namespace, name string) *corev1.Pod {
