@@ -50,6 +50,7 @@ func newCommand(absent error, args ...string) *cobra.Command {
 	noteVolumesBeforeDrain(c, root, streams.ErrOut)
 	namePostmortemInLogs(c, root, streams.ErrOut)
 	checkBeforeWaiting(c, root, streams)
+	addFromToRun(c, root, streams)
 	root.Use = "sheepctl"
 	root.Version = version.Get().GitVersion
 	root.Short = "sheepctl controls a Shepherd cluster"

@@ -117,6 +117,15 @@ func main() {
 			fmt.Println("line", i)
 		}
 		time.Sleep(time.Hour)
+	case "tick": // prints numbered lines until a file exists, and then fails
+		for i := 0; ; i++ {
+			fmt.Println("tick", i)
+			if _, err := os.Stat(os.Args[2]); err == nil {
+				fmt.Print("the end")
+				os.Exit(7)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
 	case "crash": // after more lines than a screen holds
 		for i := range 100 {
 			fmt.Println("line", i)
