@@ -18,6 +18,7 @@ import (
 // A restore takes back the applications' state, and not what has protected the cluster since the backup:
 //
 //	laterstate.go          reads what each old server knows
+//	lineage.go             tells which changes two states have both seen
 //	protections_merge.go   lets the newest knowledge win
 //	protections.go         carries over the CA and the members' credentials
 //	protections_schedule.go carries over the backup passphrase and target
@@ -38,6 +39,7 @@ type Protections struct {
 
 	ca   *pki.CA // an old server's, if that has replaced the backup's
 	edit *stateEdit
+	read []uint64 // the revisions of the states that edit has carried over
 	// isExposed says that the passphrase is, or may be, from before the last replacement of the CA.
 	isExposed bool
 	hasTarget bool
@@ -72,7 +74,7 @@ func (p Protections) Advice() string {
 
 var (
 	errNoOldServer = errors.New("no data of an old server was found that is newer than the backup")
-	errOnlyForks   = errors.New("the old servers were restored from an older backup")
+	errOnlyForks   = errors.New("an earlier restore has given the old servers another history than the backup")
 )
 
 // Protections returns what a restore with these states of the old servers carries over. It changes nothing.
@@ -86,7 +88,11 @@ func (b *Backup) Protections(states []LaterState) Protections {
 
 func (b *Backup) mergeProtections(states []LaterState) (p Protections) {
 	p.edit = b.edit()
-	all := b.witnesses(states)
+	all, err := b.witnesses(states)
+	if err != nil {
+		p.Unknown = err
+		return p
+	}
 	newest := b.CA
 	for _, w := range all { // even if its log is damaged
 		if w.ca.Replacements() > newest.Replacements() {
@@ -126,6 +132,9 @@ func (b *Backup) mergeProtections(states []LaterState) (p Protections) {
 	}
 	for _, op := range e.ops {
 		p.Changed = append(p.Changed, op.Key)
+	}
+	for _, w := range later {
+		p.read = append(p.read, w.Revision)
 	}
 	p.edit, p.Until = e, later[0].Time
 	p.isExposed = schedule.isExposed

@@ -142,28 +142,29 @@ func (a *accessEdit) carryBinding(key fsm.Key, saved object) {
 		}
 		return
 	}
-	if a.wentWithNamespace(key) {
-		return
-	}
 	successor := a.successor(key)
-	returns := hasOwner(saved) || isDeployed(saved)
-	if successor == nil {
-		if !returns {
-			name, _, _ := partsOf(saved)
-			a.edited[key] = nil
-			a.note("the deletion of the %s", name)
-		}
+	returns := a.wentWithNamespace(key) || hasOwner(saved) || isDeployed(saved)
+	if successor == nil && !returns {
+		name, _, _ := partsOf(saved)
+		a.edited[key] = nil
+		a.note("the deletion of the %s", name)
 		return
 	}
 	binding := saved.DeepCopyObject().(object)
-	name, role, _ := partsOf(binding)
-	// A binding's role is immutable, so users change it by creating the binding again.
-	if _, laterRole, _ := partsOf(successor); *laterRole != *role && !returns {
-		*role = *laterRole
-		a.edited[key] = binding
-		a.note("the change to the %s %s in the %s", role.Kind, role.Name, name)
+	if successor != nil && !returns {
+		// A binding's role is immutable, so users change it by creating the binding again.
+		name, role, _ := partsOf(binding)
+		if _, laterRole, _ := partsOf(successor); *laterRole != *role {
+			*role = *laterRole
+			a.edited[key] = binding
+			a.note("the change to the %s %s in the %s", role.Kind, role.Name, name)
+		}
 	}
-	a.carrySubjects(key, binding, successor)
+	for _, o := range a.later.edits[key] {
+		if edit := a.decode(o); edit != nil {
+			a.carrySubjects(key, binding, edit)
+		}
+	}
 }
 
 // carrySubjects removes from a copy of the backup's binding the subjects that its successor lacks.

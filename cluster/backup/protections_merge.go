@@ -20,32 +20,52 @@ type witness struct {
 	LaterState
 	ca      *pki.CA
 	objects map[fsm.Key]*fsm.Object
-	// isFork says that its cluster was restored from an older backup, so it has missed changes that this backup has.
+	// past is its own lineage, and backup is that of the backup.
+	past, backup lineage
+	// isFork says that a restore has parted it from the backup, so it has missed changes that the backup has.
 	isFork bool
+	// lacksLineage says that v0.11.0 has restored it after the backup. Only the time of that restore's backup is known.
+	lacksLineage bool
 	// isComplete says that it has every committed change of its restore epoch.
 	isComplete bool
 }
 
 // witnesses returns the states that belong to the backup's cluster, the newest first.
-func (b *Backup) witnesses(states []LaterState) (all []*witness) {
+func (b *Backup) witnesses(states []LaterState) (all []*witness, _ error) {
+	backup, err := readLineage(b.Store.View().Get(fsm.LastRestoreKey), b.Header.Revision)
+	if err != nil {
+		return nil, err
+	}
 	for _, s := range states {
 		ca, err := pki.DecodeCA(s.CA)
 		if err != nil || !ca.CanIssue() || !ca.DescendsFrom(b.CA) {
 			continue
 		}
-		w := &witness{LaterState: s, ca: ca, objects: map[fsm.Key]*fsm.Object{}}
-		w.isFork = s.Restore.Epoch > b.Header.Epoch && s.Restore.Saved.Before(b.Header.Created)
+		w := &witness{LaterState: s, ca: ca, objects: map[fsm.Key]*fsm.Object{}, backup: backup}
 		w.isComplete = b.coversEpoch(states, s.Epoch)
 		for i := range s.Objects {
 			w.objects[s.Objects[i].Key] = &s.Objects[i]
 		}
+		if w.past, err = readLineage(w.objects[fsm.LastRestoreKey], s.Revision); err != nil {
+			w.Problem = err.Error()
+		}
+		switch {
+		case w.past.branchesAfter(b.Header.Epoch) || backup.branchesAfter(s.Epoch):
+			w.isFork = w.shared() < backup.end
+		case s.Restore.Epoch > b.Header.Epoch:
+			w.isFork = s.Restore.Saved.Before(b.Header.Created)
+			w.lacksLineage = true
+		}
 		all = append(all, w)
 	}
 	slices.SortStableFunc(all, func(a, b *witness) int { return b.compare(a.LaterState) })
-	return all
+	return all, nil
 }
 
-// laterThanBackup keeps the newest readable witness of each restore epoch, unless the backup is newer.
+// shared returns the last position that the witness has in common with the backup.
+func (w *witness) shared() position { return w.past.shared(w.backup) }
+
+// laterThanBackup keeps the newest readable witness of each restore epoch, unless the backup has all that it knows.
 func (b *Backup) laterThanBackup(all []*witness) []*witness {
 	later := slices.DeleteFunc(slices.Clone(all), func(w *witness) bool {
 		switch {
@@ -53,6 +73,8 @@ func (b *Backup) laterThanBackup(all []*witness) []*witness {
 			return true
 		case w.Epoch == b.Header.Epoch:
 			return w.Revision < b.Header.Revision
+		case w.backup.branchesAfter(w.Epoch):
+			return w.past.end <= w.shared() || w.backup.hasRead(w.LaterState)
 		}
 		return w.Epoch < b.Header.Epoch && w.Time.Before(b.Header.Created)
 	})
@@ -66,6 +88,8 @@ func (w *witness) hasChanged(saved *fsm.Object, decoder *resource.Decoder) (bool
 	case now == nil && saved.Key.Internal():
 		// Only a join token is revoked by its deletion. A fork may never have had the token, but it is safer to end it.
 		return saved.Key.Resource == pki.TokenResource, nil
+	case now == nil && w.isFork && !w.lacksLineage:
+		return positionOf(saved.Created) <= w.shared(), nil
 	case now == nil && w.isFork:
 		decoded, err := decoder.Decode(saved)
 		if err != nil {
@@ -77,16 +101,41 @@ func (w *witness) hasChanged(saved *fsm.Object, decoder *resource.Decoder) (bool
 		return true, nil
 	case now.UID == saved.UID && now.Deleting == saved.Deleting && bytes.Equal(now.Data, saved.Data):
 		return false, nil
-	case w.isFork: // unless it was written since the fork, it is older than the backup's
-		return w.objects[fsm.LastRestoreKey] != nil && !w.hasInherited(saved.Key), nil
+	case w.isFork && w.lacksLineage: // unless it was written since the fork, it is older than the backup's
+		return w.objects[fsm.LastRestoreKey] != nil && !w.hasInherited(now), nil
+	case w.isFork:
+		return w.isNewerInFork(now, saved), nil
 	}
 	return true, nil
 }
 
-// hasInherited reports whether an object is as the witness's own restore has left it.
-func (w *witness) hasInherited(key fsm.Key) bool {
-	now, restore := w.objects[key], w.objects[fsm.LastRestoreKey]
-	return now != nil && restore != nil && now.Modified <= restore.Modified
+// isNewerInFork orders two versions of an object. If both sides have written it, a user's version wins over a restore's,
+// and then the later epoch wins.
+func (w *witness) isNewerInFork(now, saved *fsm.Object) bool {
+	switch {
+	case positionOf(saved.Modified) <= w.shared():
+		return true
+	case positionOf(now.Modified) <= w.shared() || w.past.wasCarried(now):
+		return false
+	}
+	return w.backup.wasCarried(saved) || !w.backup.branchesAfter(w.Epoch)
+}
+
+// hasInherited reports whether an object is as the witness's last restore has left it.
+func (w *witness) hasInherited(now *fsm.Object) bool {
+	restore := w.objects[fsm.LastRestoreKey]
+	return restore != nil && now.Modified <= restore.Modified
+}
+
+// addsNothingTo reports whether the witness's version of an object is no newer than that of an earlier epoch's witness.
+func (w *witness) addsNothingTo(earlier *witness, now *fsm.Object) bool {
+	if !w.past.branchesAfter(earlier.Epoch) {
+		return earlier.isComplete && w.hasInherited(now)
+	}
+	if positionOf(now.Modified) <= w.past.shared(earlier.past) {
+		return true
+	}
+	return earlier.isComplete && w.past.wasCarried(now) // that restore may have read only a stale server
 }
 
 // lacks reports whether an object of the backup is gone from the witness, or is going.
@@ -99,37 +148,25 @@ type laterView struct {
 	*fsm.View
 	// deletedAlone has the objects that a witness has seen go while their namespace stayed.
 	deletedAlone map[fsm.Key]bool
+	// edits has each changed version of an object that a witness has.
+	edits map[fsm.Key][]*fsm.Object
 }
 
 // merge lets the newest witness that has seen an object change decide it. A node's revoked keys come from all witnesses.
 func (e *stateEdit) merge(later []*witness) (view laterView, err error) {
 	view.deletedAlone = map[fsm.Key]bool{}
+	view.edits = map[fsm.Key][]*fsm.Object{}
 	merged := map[fsm.Key]*fsm.Object{}
 	for _, w := range slices.Backward(later) {
-		maps.Copy(merged, w.objects)
+		for key, now := range w.objects {
+			if earlier := holderOf(merged[key], later); earlier == nil || !w.addsNothingTo(earlier, now) {
+				merged[key] = now
+			}
+		}
 	}
 	for _, saved := range protectingObjects(e.view) {
-		merged[saved.Key] = &saved
-		namespace := e.view.Get(fsm.Key{Resource: namespaces, Name: saved.Key.Namespace})
-		// A restore gives new UIDs to accounts and token Secrets, and running pods depend on those.
-		isRenewed := saved.Key.Resource == serviceAccounts || saved.Key.Resource == secrets
-		isSettled := false // an earlier epoch's last word is known
-		for _, w := range slices.Backward(later) {
-			if isSettled && !isRenewed && w.hasInherited(saved.Key) { // that restore may have read only a stale server
-				continue
-			}
-			changed, err := w.hasChanged(&saved, e.decoder)
-			if err != nil {
-				return view, err
-			}
-			if !changed {
-				continue
-			}
-			merged[saved.Key] = w.objects[saved.Key]
-			isSettled = w.isComplete
-			if namespace != nil && w.lacks(&saved) && !w.lacks(namespace) {
-				view.deletedAlone[saved.Key] = true
-			}
+		if merged[saved.Key], err = e.lastVersion(&saved, later, view); err != nil {
+			return view, err
 		}
 		if _, isNodeName := join.ReservedNode(saved.Key); isNodeName {
 			if merged[saved.Key], err = withAllRevokedKeys(*merged[saved.Key], &saved, later); err != nil {
@@ -139,6 +176,50 @@ func (e *stateEdit) merge(later []*witness) (view laterView, err error) {
 	}
 	view.View, err = viewOf(maps.Values(merged))
 	return view, err
+}
+
+// holderOf returns the witness from which a version of an object is, or nil.
+func holderOf(o *fsm.Object, later []*witness) *witness {
+	for _, w := range later {
+		if o != nil && w.objects[o.Key] == o {
+			return w
+		}
+	}
+	return nil
+}
+
+// lastVersion returns nil for a deleted object. It adds to the maps of the view.
+func (e *stateEdit) lastVersion(saved *fsm.Object, later []*witness, view laterView) (*fsm.Object, error) {
+	namespace := e.view.Get(fsm.Key{Resource: namespaces, Name: saved.Key.Namespace})
+	// A restore gives new UIDs to accounts and token Secrets, and running pods depend on those.
+	isRenewed := saved.Key.Resource == serviceAccounts || saved.Key.Resource == secrets
+	last := saved
+	var decider *witness
+	for _, w := range slices.Backward(later) {
+		now := w.objects[saved.Key]
+		if decider != nil && now != nil && !isRenewed && w.addsNothingTo(decider, now) {
+			continue
+		}
+		changed, err := w.hasChanged(saved, e.decoder)
+		if err != nil {
+			return nil, err
+		}
+		if !changed {
+			continue
+		}
+		if now != nil && !now.Deleting {
+			view.edits[saved.Key] = append(view.edits[saved.Key], now)
+		}
+		if namespace != nil && w.lacks(saved) && !w.lacks(namespace) {
+			view.deletedAlone[saved.Key] = true
+		}
+		// A restore that did not know of a deletion has revived the object. An edit there does not take the deletion back.
+		if isRevived := isGone(saved, last) && !w.lacks(saved); isRevived && !saved.Key.Internal() {
+			continue
+		}
+		last, decider = now, w
+	}
+	return last, nil
 }
 
 func withAllRevokedKeys(newest fsm.Object, saved *fsm.Object, later []*witness) (_ *fsm.Object, err error) {

@@ -189,7 +189,12 @@ func (b *Backup) record(cfg RestoreConfig, ca *pki.CA, p Protections, released [
 		e.removePods(func(pod *corev1.Pod) bool { return wouldStartJob(pod, released) })
 	}
 	e.markUncompared(cfg.HoldVolumes)
-	data, err := json.Marshal(restore)
+	past, err := readLineage(e.view.Get(fsm.LastRestoreKey), e.view.Revision())
+	if err != nil {
+		return 0, err
+	}
+	own := branch{Epoch: cfg.Epoch, From: positionOf(b.Header.Revision), Until: past.end, Read: p.read}
+	data, err := json.Marshal(restoreRecord{Restore: restore, Branches: append(past.branches, own)})
 	if err != nil {
 		return 0, err
 	}
