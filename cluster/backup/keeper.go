@@ -42,7 +42,9 @@ type KeeperConfig struct {
 	// Disk, if set, keeps backups in Dir from taking the space of the Raft log.
 	Disk *Disk
 	// Repaired, if set, receives when Usable has stopped failing.
-	Repaired   <-chan struct{}
+	Repaired <-chan struct{}
+	// Propose commits an operation; see ProposeOn. Without it, the passphrase of PassphraseFile is not recorded.
+	Propose    func(context.Context, fsm.Op) error
 	Logger     hclog.Logger
 	Registerer prometheus.Registerer // nil if nobody wants metrics
 }
@@ -226,6 +228,9 @@ func (k *Keeper) once(ctx context.Context) (time.Duration, error) {
 		return heldPoll, nil
 	}
 	if err := k.usable(ctx); err != nil {
+		return 0, err
+	}
+	if err := k.recordPassphraseFile(ctx); err != nil {
 		return 0, err
 	}
 	finished, begun, err := k.list(ctx)

@@ -1,11 +1,9 @@
 package backup
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 
 	"github.com/shepherd-project/shepherd/cluster/join"
@@ -31,8 +29,6 @@ var (
 		"to whoever has the old one: set a new one with `sheepctl backup schedule --passphrase-file FILE`")
 	errReplacingCA = errors.New("they stay on the servers until `sheepctl cluster rotate-ca` has changed the passphrase: " +
 		"run that again, unless it is running")
-	errExposedFile = errors.New("the passphrase in --backup-passphrase-file is from before `sheepctl cluster rotate-ca`, so a backup " +
-		"would give the new CA key to whoever has the old one: when that command has finished, write a new passphrase into the file on each server")
 	errChangedPassphrase = errors.New("the passphrase has changed during the backup")
 )
 
@@ -107,47 +103,6 @@ func (k *Keeper) mayUpload(c *content) error {
 		return errChangedPassphrase
 	}
 	return p.checkExposure()
-}
-
-// checkPassphraseFile is mayUpload for a server's own schedule. The cluster does not store that passphrase,
-// so it counts as new if its file was written after the replacement began.
-func (k *Keeper) checkPassphraseFile(c *content) error {
-	if k.cfg.Plain {
-		return nil
-	}
-	view := k.cfg.Source.Store.View()
-	if record, err := join.ReadCARecord(view); err != nil || !record.RetiresPassphrase {
-		return err
-	}
-	p, err := readPolicy(view)
-	if err != nil {
-		return err
-	}
-	secret := string(c.passphrase)
-	switch {
-	case !p.ca.RefusesOldKey():
-		return errExposedFile
-	case secret == p.Passphrase && !p.isExposed:
-		return nil
-	case secret == p.Passphrase:
-		return errExposedFile
-	}
-	began := p.ca.Began
-	if began.IsZero() { // a restore has written the record
-		began = view.LastRestore().Time
-	}
-	info, err := os.Stat(k.cfg.PassphraseFile)
-	if err != nil {
-		return fmt.Errorf("--backup-passphrase-file: %w", err)
-	}
-	if !info.ModTime().After(began) || slices.Contains(p.Earlier, secret) {
-		return errExposedFile
-	}
-	present, err := k.secret() // the time must be that of this backup's passphrase
-	if err == nil && !bytes.Equal(present, c.passphrase) {
-		return errChangedPassphrase
-	}
-	return err
 }
 
 // Successor returns a random passphrase. Its Text also opens the backups that p opens.

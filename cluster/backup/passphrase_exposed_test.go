@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -101,4 +102,35 @@ func TestSuccessorOfAPassphrase(t *testing.T) {
 			t.Errorf("%q is accepted", text)
 		}
 	}
+}
+
+func TestWritingAnOldPassphraseAgainDoesNotRenewIt(t *testing.T) {
+	store := records{policyKey: scheduleWith("", "the cluster's")}.backup(t, testCA(t)).Store
+	commit := func(_ context.Context, op fsm.Op) error { return applyOps(store, store.View().Index()+1, 1, op) }
+	enter := func(phase join.CAPhase, pin string) {
+		op, err := putOp(store.View(), join.CAKey, join.CARecord{Version: 1, Phase: phase, Pin: pin, Began: savedAt, RetiresPassphrase: true})
+		noError(t, errors.Join(err, commit(t.Context(), op)))
+	}
+	// Each call is another server, whose file was written just now.
+	want := func(passphrase string, want error) {
+		t.Helper()
+		file, written := filepath.Join(t.TempDir(), "pass"), savedAt.Add(time.Hour)
+		noError(t, errors.Join(os.WriteFile(file, []byte(passphrase), 0o600), os.Chtimes(file, written, written)))
+		k := newKeeper(KeeperConfig{PassphraseFile: file, Source: &Source{Store: store}, Propose: commit}, KindFlags, nil, metrics{})
+		noError(t, k.recordPassphraseFile(t.Context()))
+		if err := k.mayUpload(&content{passphrase: []byte(passphrase)}); !errors.Is(err, want) {
+			t.Errorf("%q: %v, want %v", passphrase, err, want)
+		}
+	}
+	want("first", nil)
+	enter(join.CARenew, "pin")
+	want("too early", errExposedFile)
+	enter(join.CADone, "pin")
+	want("first", errExposedFile)
+	want("too early", errExposedFile)
+	want("second", nil)
+	want("first", errExposedFile)
+	enter(join.CADone, "next")
+	want("second", errExposedFile)
+	want("third", nil)
 }

@@ -46,7 +46,7 @@ func (s *Service) recordSaved(ctx context.Context) *wire.Response {
 	if err != nil {
 		return wire.Refusal(http.StatusInternalServerError, err.Error())
 	}
-	if err := proposeOn(s.cfg.Node)(ctx, op); err != nil {
+	if err := ProposeOn(s.cfg.Node)(ctx, op); err != nil {
 		s.cfg.Source.Logger.Debug("the saving of the passphrase was not recorded", "error", err)
 		return &wire.Response{NotLeader: true} // the sender asks again
 	}

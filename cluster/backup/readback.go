@@ -74,8 +74,8 @@ func (k *Keeper) recordIntact(ctx context.Context, latest savedBackup, kept []sa
 	}
 }
 
-// proposeOn returns a function that commits an operation while the node leads.
-func proposeOn(node *consensus.Node) func(context.Context, fsm.Op) error {
+// ProposeOn returns a function that commits an operation while the node leads.
+func ProposeOn(node *consensus.Node) func(context.Context, fsm.Op) error {
 	return func(ctx context.Context, op fsm.Op) error {
 		term, _ := node.Leadership() // a follower's Propose fails
 		res, err := node.Propose(ctx, fsm.Command{Term: term, Ops: []fsm.Op{op}})

@@ -154,7 +154,7 @@ func (s *Service) keepersOf(p *policy) ([]*Keeper, error) {
 			return []*Keeper{local}, err
 		}
 		k := keeper(KindS3, t)
-		k.endpoint, k.propose = p.S3.Endpoint, proposeOn(s.cfg.Node)
+		k.endpoint, k.propose = p.S3.Endpoint, ProposeOn(s.cfg.Node)
 		return []*Keeper{local, k}, nil
 	case p.Dir != "":
 		k := keeper(KindDirectory, nil)

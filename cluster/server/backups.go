@@ -72,7 +72,7 @@ func (srv *instance) newBackupKeeper() (*backup.Keeper, error) {
 	}
 	return backup.NewKeeper(backup.KeeperConfig{
 		Schedule: srv.cfg.Backups, Source: srv.backups, LeadershipChanged: srv.node.LeadershipChanged, Usable: usable, Repaired: dir.Repaired(),
-		Disk: srv.dataDisk(), Logger: srv.logger.Named("backup"), Registerer: srv.registry,
+		Disk: srv.dataDisk(), Logger: srv.logger.Named("backup"), Registerer: srv.registry, Propose: backup.ProposeOn(srv.node),
 	})
 }
 
