@@ -2,7 +2,6 @@ package volumes
 
 import (
 	"cmp"
-	"encoding/json"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -10,7 +9,6 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -20,8 +18,9 @@ import (
 )
 
 // A wrong diagnosis would take claims out of the backups. So only an address leads to a pod: a route whose host is the
-// endpoint's name counts only if that name resolves to an address of the cluster. A load balancer at that address
-// may serve other hosts too, so a route without a host, or with a wildcard, takes no claim out.
+// endpoint's name counts only if that name resolves to an address of the cluster. A route without a host, or with
+// a wildcard, also needs a status which says that it is served at that address, and the address must be a node's or a
+// Service's. Any other load balancer may serve an S3 server outside too.
 
 // endpoint is where the leader sends the requests for a bucket.
 type endpoint struct {
@@ -62,12 +61,6 @@ func (e endpoint) hasPath(prefix string) bool {
 	return strings.HasPrefix(e.path, strings.TrimSuffix(prefix, "/")+"/")
 }
 
-// route leads from a host and a path to a Service.
-type route struct {
-	via, host, path string
-	service         types.NamespacedName
-}
-
 // findServer returns the object that leads from an endpoint to pods of the cluster, or "", and the claims of those pods.
 func (w *world) findServer(e endpoint) (via string, claims []types.UID, _ error) {
 	nodes, errNodes := resource.List[*corev1.Node](w.decoder, w.view, "nodes", "")
@@ -95,7 +88,8 @@ func (w *world) findServer(e endpoint) (via string, claims []types.UID, _ error)
 	isProxied := e.port == 80 || e.port == 443
 	isBackend := func(s *corev1.Service) bool { return s.Namespace == r.service.Namespace && s.Name == r.service.Name }
 	if i := slices.IndexFunc(services, isBackend); i >= 0 && isProxied {
-		service, via, isCertain = services[i], r.via, r.host == e.host
+		service, via = services[i], r.via
+		isCertain = r.host == e.host || (isOwn && r.isPublished)
 	}
 	if service == nil && !isOwn && !slices.ContainsFunc(nodes, e.isInPodCIDR) {
 		return "", nil, nil // the usual case, which reads no pod
@@ -159,86 +153,6 @@ func (e endpoint) isPod(pod *corev1.Pod, node string) bool {
 	}
 	isThere := node == "" || pod.Spec.NodeName == node
 	return isThere && slices.ContainsFunc(pod.Spec.Containers, func(c corev1.Container) bool { return slices.ContainsFunc(c.Ports, hasPort) })
-}
-
-// routeOf returns the Ingress rule or HTTPRoute that a proxy would choose, or the zero value.
-func (w *world) routeOf(e endpoint, isOwn bool) (best route, _ error) {
-	ingresses, err := resource.List[*networkingv1.Ingress](w.decoder, w.view, "ingresses.networking.k8s.io", "")
-	if err != nil {
-		return best, err
-	}
-	var routes []route
-	for _, ingress := range ingresses {
-		for _, published := range ingress.Status.LoadBalancer.Ingress {
-			isOwn = isOwn || e.isAt(published.IP)
-		}
-		routes = append(routes, routesOfIngress(ingress)...)
-	}
-	if !isOwn {
-		return best, nil
-	}
-	gatewayRoutes, err := w.gatewayRoutes()
-	rank := func(r route) []int { return []int{len(strings.TrimPrefix(r.host, "*")), len(r.path)} }
-	for _, r := range slices.Concat(routes, gatewayRoutes) {
-		if e.hasHost(r.host) && e.hasPath(r.path) && (best.via == "" || slices.Compare(rank(r), rank(best)) > 0) {
-			best = r
-		}
-	}
-	return best, err
-}
-
-func routesOfIngress(ingress *networkingv1.Ingress) (routes []route) {
-	for _, rule := range ingress.Spec.Rules {
-		if rule.HTTP == nil {
-			continue
-		}
-		for _, path := range rule.HTTP.Paths {
-			if backend := path.Backend.Service; backend != nil {
-				routes = append(routes, route{
-					via: "ingress " + ingress.Namespace + "/" + ingress.Name, host: rule.Host, path: path.Path,
-					service: types.NamespacedName{Namespace: ingress.Namespace, Name: backend.Name},
-				})
-			}
-		}
-	}
-	return routes
-}
-
-// gatewayRoutes returns those with a host name. Any other route may be for a listener of another host.
-func (w *world) gatewayRoutes() (routes []route, _ error) {
-	for o := range w.view.List("httproutes.gateway.networking.k8s.io", "") {
-		var r struct {
-			Spec struct {
-				Hostnames []string
-				Rules     []struct {
-					Matches     []struct{ Path struct{ Value string } }
-					BackendRefs []struct{ Namespace, Name string }
-				}
-			}
-		}
-		decoded, err := w.decoder.Decode(o)
-		if err != nil {
-			return nil, err
-		}
-		text, err := json.Marshal(decoded)
-		if err := cmp.Or(err, json.Unmarshal(text, &r)); err != nil {
-			return nil, err
-		}
-		for _, rule := range r.Spec.Rules {
-			if len(rule.BackendRefs) == 0 {
-				continue
-			}
-			backend := rule.BackendRefs[0]
-			service := types.NamespacedName{Namespace: cmp.Or(backend.Namespace, o.Key.Namespace), Name: backend.Name}
-			for _, host := range r.Spec.Hostnames {
-				for _, match := range rule.Matches { // the API gives each rule at least one
-					via := "httproute " + o.Key.Namespace + "/" + o.Key.Name
-					routes = append(routes, route{via: via, host: host, path: match.Path.Value, service: service})
-				}
-			}
-		}
-	}
-	return routes, nil
 }
 
 // claimsOfServers adds the other pods of the same application, because an S3 gateway may keep its data in those.

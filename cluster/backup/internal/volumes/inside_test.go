@@ -12,6 +12,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 )
 
@@ -103,23 +104,66 @@ func TestClaimsOfTheTargetAreLeftOut(t *testing.T) {
 	})
 }
 
-func TestRouteWithoutTheExactHostLeavesNoClaimOut(t *testing.T) {
+// wantServer takes the address of nas.example.com.
+func (s *site) wantServer(address, via string, leavesOut bool) {
+	s.t.Helper()
+	w, err := s.world()
+	s.must(err)
+	nas := &url.URL{Scheme: "https", Host: "nas.example.com", Path: "/backups"}
+	got, claims, err := w.findServer(newEndpoint(nas, []netip.Addr{netip.MustParseAddr(address)}))
+	if err != nil || got != via || (claims != nil) != leavesOut {
+		s.t.Errorf("at %s: %q with %v, %v", address, got, claims, err)
+	}
+}
+
+func TestIngressWithoutTheExactHost(t *testing.T) {
+	backend := networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: "s3"}}
+	paths := &networkingv1.HTTPIngressRuleValue{Paths: []networkingv1.HTTPIngressPath{{Path: "/", Backend: backend}}}
+	for name, spec := range map[string]networkingv1.IngressSpec{
+		"no host":           {Rules: []networkingv1.IngressRule{{HTTP: paths}}},
+		"a wildcard":        {Rules: []networkingv1.IngressRule{{Host: "*.example.com", HTTP: paths}}},
+		"a default backend": {DefaultBackend: &backend},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inSite(t, func(s *site) {
+				s.addS3Server()
+				ingress := &networkingv1.Ingress{Namespace: "shop", Name: "any", Spec: spec}
+				publish := func(address string) {
+					ingress.Status.LoadBalancer.Ingress = []networkingv1.IngressLoadBalancerIngress{{IP: address}}
+					s.put("ingresses.networking.k8s.io", ingress)
+				}
+				publish("198.51.100.1")
+				s.wantServer("198.51.100.1", "ingress shop/any", false) // a load balancer outside
+				s.wantServer("192.0.2.1", "ingress shop/any", false)    // another program has the node's port
+				for _, own := range []string{"192.0.2.1", "192.0.2.100"} {
+					publish(own)
+					s.wantServer(own, "ingress shop/any", true)
+				}
+			})
+		})
+	}
+}
+
+func TestHTTPRouteWithoutAHost(t *testing.T) {
 	inSite(t, func(s *site) {
 		s.addS3Server()
-		backend := networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: "s3"}}
-		for _, host := range []string{"", "*.example.com"} {
-			rule := networkingv1.IngressRule{Host: host}
-			rule.HTTP = &networkingv1.HTTPIngressRuleValue{Paths: []networkingv1.HTTPIngressPath{{Path: "/", Backend: backend}}}
-			ingress := &networkingv1.Ingress{Namespace: "shop", Name: "any", Spec: networkingv1.IngressSpec{Rules: []networkingv1.IngressRule{rule}}}
-			ingress.Status.LoadBalancer.Ingress = []networkingv1.IngressLoadBalancerIngress{{IP: "198.51.100.1"}}
-			s.put("ingresses.networking.k8s.io", ingress)
-			w, err := s.world()
-			s.must(err)
-			nas := &url.URL{Scheme: "https", Host: "nas.example.com", Path: "/backups"}
-			via, claims, err := w.findServer(newEndpoint(nas, []netip.Addr{netip.MustParseAddr("198.51.100.1")}))
-			if err != nil || via != "ingress shop/any" || claims != nil {
-				t.Errorf("host %q: %q with %v, %v", host, via, claims, err)
-			}
+		put := func(groupResource, kind, fields string) {
+			text := `{"apiVersion":"gateway.networking.k8s.io/v1","kind":"` + kind + `","metadata":{"namespace":"shop","name":"any"},` + fields + "}"
+			obj := new(resource.Custom)
+			s.must(obj.UnmarshalJSON([]byte(text)))
+			s.put(groupResource, obj)
+		}
+		put(httpRouteResource, "HTTPRoute",
+			`"spec":{"parentRefs":[{"name":"any"}],"rules":[{"matches":[{"path":{"value":"/"}}],"backendRefs":[{"name":"s3"}]}]}`)
+		for listener, via := range map[string]string{
+			`{"port":443}`: "httproute shop/any",
+			`{"port":443,"hostname":"*.example.com"}`:    "httproute shop/any",
+			`{"port":443,"hostname":"shop.example.com"}`: "",
+			`{"port":80}`: "",
+		} {
+			put(gatewayResource, "Gateway", `"spec":{"listeners":[`+listener+`]},"status":{"addresses":[{"value":"192.0.2.100"}]}`)
+			s.wantServer("192.0.2.100", via, via != "")
+			s.wantServer("192.0.2.1", "", false)
 		}
 	})
 }
