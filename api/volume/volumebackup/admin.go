@@ -194,6 +194,8 @@ type Claim struct {
 	NoRestic bool     `json:"noRestic,omitempty"`
 	Warning  string   `json:"warning,omitempty"` // about its check and retention
 	Note     string   `json:"note,omitempty"`    // the same, but no fault
+	// Damage names its earlier backups that share damaged data, until they expire.
+	Damage string `json:"damage,omitempty"`
 	// RestoreError says why its node's trial restore of the newest backup has failed.
 	RestoreError string `json:"restoreError,omitempty"`
 	// LastFull is set while the newest backup is almost nothing beside this earlier one; see Fuller.

@@ -135,6 +135,11 @@ func judgeVolumeBackup(v *view, out *results, claim volumebackup.Claim) bool {
 		f = c.variant("shrunk").add(Warning, shrinkage, remedy)
 		f.Effect = "its newest backup would restore almost nothing"
 	}
+	if claim.Damage != "" && claim.Error == "" { // until the next backup, the error says the same
+		remedy := fmt.Sprintf("check the target's disks. To try one of those backups, list them with `sheepctl backup volumes %s/%s`, and run "+
+			"`sheepctl backup restore-volume %[1]s/%[2]s --at ID --into NAME`. The finding ends when they expire", claim.Namespace, claim.Name)
+		c.variant("damaged").add(Warning, claim.Damage, remedy).Effect = "their restore may fail; later backups share no data with them"
+	}
 	if claim.RestoreError != "" {
 		f = c.variant("restore").because(claim.RestoreError).add(Warning, "the trial restore of its backup fails",
 			"correct the cause, and run `sheepctl backup now`")

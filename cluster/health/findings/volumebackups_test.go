@@ -32,6 +32,7 @@ func TestVolumeBackups(t *testing.T) {
 			claims: []claim{{Newest: recent, LastFull: volumebackup.Backup{Snapshot: "full"}}},
 			want:   []string{"warning pvc/shop/c0:shrunk"},
 		},
+		"rot":           {claims: []claim{{Newest: recent, Damage: "2 backup(s)"}}, want: []string{"ok volumes:ok", "warning pvc/shop/c0:damaged"}},
 		"trial restore": {claims: []claim{{Newest: recent, RestoreError: "denied"}}, want: []string{"warning pvc/shop/c0:restore"}},
 		"target inside": {inside: "service s3/minio", claims: []claim{{OptedOut: true, HoldsTarget: true}}, want: []string{"warning target"}},
 		"no restic": {

@@ -83,4 +83,5 @@ func TestApplicationComesBackWhole(t *testing.T) {
 	laptop.fails("sheepctl backup now", "other bytes than were uploaded")
 	laptop.await("sheepctl backup now")
 	laptop.ok("sheepctl backup verify", "shop/data: the backup of", "is intact")
+	laptop.await("sheepctl doctor | grep 'are in a damaged repository'")
 }

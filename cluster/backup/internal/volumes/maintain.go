@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
@@ -108,11 +107,10 @@ func (r *record) noteSpoiled(ctx context.Context, store vault.Store) error {
 	r.Spoiled = slices.DeleteFunc(slices.Clone(r.Spoiled), func(path string) bool {
 		return !slices.ContainsFunc(backups, func(b volumebackup.Backup) bool { return b.Repository == path })
 	})
+	r.Damage = ""
 	if len(backups) > 0 {
-		note := fmt.Sprintf("%d backup(s) of %s/%s from %s to %s are in a damaged repository, so their restore may fail",
-			len(backups), r.Newest.Namespace, r.Newest.Claim,
+		r.Damage = fmt.Sprintf("%d backup(s) from %s to %s are in a damaged repository", len(backups),
 			backups[len(backups)-1].Time.UTC().Format(time.RFC3339), backups[0].Time.UTC().Format(time.RFC3339))
-		r.Note = strings.TrimPrefix(r.Note+"; "+note, "; ")
 	}
 	return nil
 }

@@ -57,14 +57,14 @@ func TestUnreadablePackBeginsANewRepository(t *testing.T) {
 		backUp()
 		backups := s.catalog()
 		c := s.status().Claims[0]
-		if backups[0].Repository == backups[1].Repository || c.Error != "" || !strings.Contains(c.Note, "3 backup(s) of shop/data") {
+		if backups[0].Repository == backups[1].Repository || c.Error != "" || !strings.Contains(c.Damage, "3 backup(s) from") {
 			s.t.Fatalf("after the next backup: %+v", c)
 		}
 		remover := vault.Remover{Store: s.dir, Allow: func(context.Context) error { return nil }}
 		s.must(remover.Remove(s.t.Context(), backups[1:], backups[:1]))
 		backUp()
-		if note := s.status().Claims[0].Note; note != "" {
-			s.t.Errorf("after the damaged backups have expired: %s", note)
+		if damage := s.status().Claims[0].Damage; damage != "" {
+			s.t.Errorf("after the damaged backups have expired: %s", damage)
 		}
 	})
 }

@@ -100,8 +100,10 @@ type record struct {
 	Damaged []uint64 `json:"damaged,omitempty"`
 	// Spoiled are the paths of the damaged repositories that still have backups.
 	Spoiled []string `json:"spoiled,omitempty"`
-	Warning string   `json:"warning,omitempty"`
-	Note    string   `json:"note,omitempty"`
+	// Damage describes those backups.
+	Damage  string `json:"damage,omitempty"`
+	Warning string `json:"warning,omitempty"`
+	Note    string `json:"note,omitempty"`
 }
 
 // endAttempt takes the revisions of the schedule and of the store at the attempt's start.

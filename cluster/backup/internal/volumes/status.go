@@ -52,6 +52,7 @@ func (w *world) describeClaim(c *claim, progress map[string]volumebackup.Progres
 	if r.Target == w.schedule.Target {
 		d.Newest, d.Bytes, d.Pause = r.Newest.Time, r.Newest.Bytes, r.Pause
 		d.RestoreError = r.RestoreError
+		d.Damage = r.Damage
 		d.Set, d.Apart = r.Set, r.Apart
 		// Beside an empty backup, LastFull stays unless it has been accepted since.
 		d.LastFull = c.lastFull(volumebackup.Backup{}, r.LastFull)

@@ -239,6 +239,9 @@ func printVolumeProblems(w io.Writer, status volumebackup.Status) {
 		if c.RestoreError != "" {
 			fmt.Fprintf(w, "Warning: the trial restore of claim %s/%s failed: %s\n", c.Namespace, c.Name, c.RestoreError)
 		}
+		if c.Damage != "" {
+			fmt.Fprintf(w, "Warning: claim %s/%s: %s, so their restore may fail\n", c.Namespace, c.Name, c.Damage)
+		}
 		if c.Warning != "" {
 			fmt.Fprintf(w, "Warning: claim %s/%s: %s\n", c.Namespace, c.Name, c.Warning)
 		}
