@@ -7,6 +7,7 @@ import (
 	"math"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -132,6 +133,9 @@ func overSSH(cmd *cobra.Command, streams genericiooptions.IOStreams, run func(co
 			if err := o.Load(*file); err != nil {
 				return err
 			}
+		}
+		if home, err := os.UserHomeDir(); err == nil { // without one, only the machines keep the evidence
+			o.StateDir = filepath.Join(home, ".local", "state", "shepherd")
 		}
 		o.Interactive = term.IsTerminal(int(os.Stdin.Fd()))
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)

@@ -12,11 +12,16 @@ import (
 // A machine that is taken for lost may only be cut off. It then never learns that an heir has got its claim, and its
 // label shows an unbroken use. So the command that fills the heir leaves a Handover on each machine that it reaches.
 // If a later restore has the cut-off machine and lacks the heir, any of those machines makes the pods wait.
+// So does the computer on which that command has run.
 
 // maxHandovers limits those that a machine keeps.
 const maxHandovers = 1000
 
+// namesakeSuffix gives the directory on another machine with the same name an ID of its own.
+const namesakeSuffix = " (heir)"
+
 // Handover says that a claim has gone on without a directory. Its JSON is a stored format.
+// An heir with the lost node's name has the same place. Time is then the Filled of the heir's directory.
 type Handover struct {
 	Claim types.UID        `json:"claim"`
 	Lost  volumemove.Place `json:"lost"`
@@ -30,6 +35,9 @@ func HandoversOf(claim types.UID, origin volumemove.Origin) (all []Handover) {
 		if earlier.Lost {
 			all = append(all, Handover{Claim: claim, Lost: earlier.Place, Heir: origin.At, Time: earlier.Until})
 		}
+	}
+	if origin.Snapshot != "" {
+		all = append(all, Handover{Claim: claim, Lost: origin.At, Heir: origin.At, Time: origin.Filled})
 	}
 	return all
 }
@@ -56,7 +64,13 @@ func (ch *chain) absentHeirs(last *volumemove.Directory) (heirs []volumemove.Dir
 		isOwn := h.Lost == last.Place && slices.Contains(ch.uids, h.Claim)
 		// The cluster of the backup has gone on with this copy since, or an operator has chosen it.
 		isUndone := !h.Time.After(ch.claim.Time) || ch.chosen().After(h.Time)
-		if isOwn && !isUndone && ch.isUnseen(h.Heir.Node) && !ch.has(h.Heir) {
+		wasUsedBefore := len(last.Uses) > 0 && last.Uses[0].From.Before(h.Time)
+		switch {
+		case !isOwn || isUndone:
+		case h.Heir == h.Lost && wasUsedBefore && last.Origin.Filled.Before(h.Time):
+			namesake := volumemove.Place{Node: h.Heir.Node, Volume: h.Heir.Volume + namesakeSuffix}
+			heirs = append(heirs, volumemove.Directory{Place: namesake, Erased: true})
+		case ch.isUnseen(h.Heir.Node) && !ch.has(h.Heir):
 			heirs = append(heirs, *ch.at(h.Heir))
 		}
 	}

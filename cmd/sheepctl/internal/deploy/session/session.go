@@ -31,6 +31,8 @@ type Options struct {
 	In                io.Reader // for the question before a loss
 	Yes               bool      // losses are accepted without that question
 	AddRemoved        bool      // removed machines that the cluster file lists join again
+	// StateDir is where this computer keeps evidence for later commands. It may be empty.
+	StateDir string
 	// Ask finds the kubeconfig's cluster, if the user has listed no servers.
 	Ask func(context.Context) (Known, error)
 	// Simulation is nil outside tests.

@@ -60,6 +60,10 @@ func (x *Transfer) FillVolumes(ctx context.Context) error {
 			}, nil)
 		}
 	}
+	if volumes, err = x.Volumes(ctx); err != nil {
+		return err
+	}
+	x.recordHandovers(ctx, volumes)
 	return ctx.Err()
 }
 

@@ -4,9 +4,14 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 
+	"github.com/shepherd-project/shepherd/api/base/atomicfile"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/cluster/pki"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/claimdata"
@@ -38,8 +43,43 @@ func readHandovers(ctx context.Context, h *machine.Host, path string) (list []cl
 	return list, nil
 }
 
-// Handovers returns those that earlier commands have left on the listed machines.
-func (x *Transfer) Handovers(ctx context.Context) (all []claimdata.Handover, _ error) {
+// ownHandovers returns those that earlier commands have left on this computer.
+func (x *Transfer) ownHandovers() (list []claimdata.Handover, _ error) {
+	if x.StateDir == "" {
+		return nil, nil
+	}
+	path := filepath.Join(x.StateDir, handoverFile)
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &list)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w; the machines have it too, so delete it", path, err)
+	}
+	return list, nil
+}
+
+func (x *Transfer) addOwnHandovers(added []claimdata.Handover) error {
+	list, err := x.ownHandovers()
+	if err != nil || x.StateDir == "" {
+		return err
+	}
+	text, err := json.Marshal(claimdata.MergeHandovers(list, added))
+	if err := cmp.Or(err, os.MkdirAll(x.StateDir, 0o700)); err != nil {
+		return err
+	}
+	return atomicfile.SaveShared(filepath.Join(x.StateDir, handoverFile), append(text, '\n'), 0o600)
+}
+
+// Handovers returns those that earlier commands have left on the listed machines, and on this computer.
+func (x *Transfer) Handovers(ctx context.Context) ([]claimdata.Handover, error) {
+	all, err := x.ownHandovers()
+	if err != nil {
+		return nil, err
+	}
 	for h, paths := range x.handoverFiles(func(*machine.Service) bool { return true }) {
 		for _, path := range paths {
 			list, err := readHandovers(ctx, h, path)
@@ -52,7 +92,8 @@ func (x *Transfer) Handovers(ctx context.Context) (all []claimdata.Handover, _ e
 	return all, nil
 }
 
-// recordHandovers precedes the fills. A machine that fails gets a warning, because the others keep the record.
+// recordHandovers precedes the fills, and follows them, because only a fill tells an heir with the lost node's name apart.
+// A machine that fails gets a warning, because the others keep the record.
 func (x *Transfer) recordHandovers(ctx context.Context, volumes []LocalVolume) {
 	var added []claimdata.Handover
 	for _, v := range volumes {
@@ -63,12 +104,14 @@ func (x *Transfer) recordHandovers(ctx context.Context, volumes []LocalVolume) {
 	if len(added) == 0 || pki.IsRehearsal(x.First().Joined.ClusterID) {
 		return
 	}
+	err := x.addOwnHandovers(added)
 	for h, paths := range x.handoverFiles((*machine.Service).Member) {
 		for _, path := range paths {
-			if err := addHandovers(ctx, h, path, added); err != nil {
-				x.Say("warning: a later restore may not know which nodes have got the lost volumes: %v", err)
-			}
+			err = errors.Join(err, addHandovers(ctx, h, path, added))
 		}
+	}
+	if err != nil {
+		x.SayOnce("warning: a later restore may not know which nodes have got the lost volumes: %v", err)
 	}
 }
 
