@@ -411,6 +411,19 @@ test("each round of backups is one point in time, with its claims, copies and co
   assert.match((await page.locator(".command").allInnerTexts()).join("\n"), /^sheepctl backup restore-volume gone.*$/);
 });
 
+test("the first command for a deleted namespace has no time, and an earlier point has its own", async () => {
+  await go(page, "page=backups&namespace=deleted");
+  await page.reload();
+  await see(page, "undoes a deletion of the last 7 days");
+  await page.getByRole("button", { name: "Restore…" }).first().click();
+  const commands = () => page.locator(".command", { hasText: "restore-namespace" }).allInnerTexts();
+  assert.equal((await commands())[0], "sheepctl backup restore-namespace deleted");
+  await page.getByRole("button", { name: "Close" }).click();
+  await page.getByRole("button", { name: "Restore…" }).nth(1).click();
+  assert.match((await commands()).join("\n"), /^sheepctl backup restore-namespace deleted --at \S+$/);
+  await go(page, "namespace=");
+});
+
 test("a backup without volumes claims none", async () => {
   const { report, catalog } = exampleBackups();
   const stopped = Date.parse(report.backups[0]?.created ?? "") - 3 * 3_600_000;
