@@ -15,6 +15,8 @@ const (
 	manualBackupAge = 7 * day
 	// Two kinds of backup targets: a server's data directory, and the directory of its own settings.
 	kindLocal, kindFlags = "local", "backup-dir"
+	// kindImages is the part of the schedule's target that has the imported images.
+	kindImages = "images"
 )
 
 // judgeSchedule judges the cluster's schedule, and returns false if there is none. saved says that somebody has
@@ -34,7 +36,8 @@ func judgeSchedule(v *view, out *results, saved bool) bool {
 		c.ok("a rehearsal only reads the backups of its original")
 		return true
 	}
-	failure := ""
+	failure, target := "", "" // the keys of any failure of the objects' backups, and of one in the schedule's target
+	var images []*draft
 	for _, p := range r.Problems {
 		status := Warning
 		if p.Failed {
@@ -47,10 +50,20 @@ func judgeSchedule(v *view, out *results, saved bool) bool {
 				location, text = firstClause(text)
 			}
 			f := out.about(p.Subject).variant(p.Kind).quote(status, location, text, p.Remedy)
-			if p.Failed {
+			switch {
+			case !p.Failed:
+			case p.Kind == kindImages:
+				images = append(images, f)
+			default:
 				failure = f.Key
+				if p.Kind != kindLocal && p.Kind != "" {
+					target = f.Key
+				}
 			}
 		}
+	}
+	for _, f := range images { // they go to the same target
+		f.CausedBy = target
 	}
 	if r.Schedule.Interval == 0 {
 		return false

@@ -15,3 +15,14 @@ func TestPausedBackupsAreNoFaultOfARehearsal(t *testing.T) {
 		}
 	}
 }
+
+func TestTheImagesOfAFailingBucketAreASymptom(t *testing.T) {
+	s := healthy()
+	s.Backups = decode[Backups](t, `{summary: late, schedule: {intervalNanos: 1000, target: "s3://b"}, problems: [
+    {failed: true, subject: server/s0, kind: s3, message: "backups to s3://b fail: down"},
+    {failed: true, subject: server/s0, kind: images, message: "backups to s3://b/images fail: down"}]}`)[0]
+	r := Judge(s)
+	if len(r.Findings) != 1 || r.Findings[0].Message != "backups to s3://b fail" || len(r.Findings[0].Symptoms) != 2 {
+		t.Errorf("got %s, with %+v", outline(r), r.Findings)
+	}
+}

@@ -71,7 +71,8 @@ var checks = []check{
 	},
 	{name: replicaCheck, run: checkReplicas, when: hasObjects, uses: inputs(volumeInput, nodeInput)},
 	{
-		name: claimCheck, from: FromAgents, when: hasObjects, needs: inputs(claimInput), uses: memberInputs,
+		name: claimCheck, from: FromAgents, when: hasObjects, needs: inputs(claimInput),
+		uses: slices.Concat(memberInputs, inputs(namespaceInput)),
 		run: func(v *view, out *results) {
 			checkClaims(v, out)
 			checkSplitClaims(v, out)

@@ -27,7 +27,7 @@
 //	sites        site.go, sites.go, sitehealth.go, namedpath.go, unpublished.go; visitors' errors are in
 //	             sitetraffic.go, aftermath.go and refusals.go
 //	ingress      routes.go, annotations.go, placeholders.go, certificates.go
-//	volumes      claims.go, splitclaims.go, unusedcopies.go, replicas.go, attachments.go, space.go, usage.go
+//	volumes      claims.go, splitclaims.go, unusedcopies.go, kept.go, replicas.go, attachments.go, space.go, usage.go
 //	nodes        nodes.go, nodeprobes.go, nodelinks.go, podpaths.go
 //	servers      servers.go, serverinputs.go, settings.go, disk.go, repairs.go, storagequota.go
 //	cluster      backups.go, volumebackups.go, notify.go, clustertime.go; diagnosis.go has the machines' clocks,
@@ -38,5 +38,5 @@
 // The search for causes:
 //
 //	proven       chain.go, chain_sites.go, chain_pods.go, chain_waiting.go, chain_operations.go
-//	suspected    application.go, suspects.go, releases.go, changes.go, concerns.go, leads.go, leadtext.go
+//	suspected    application.go, suspects.go, releases.go, changes.go, periodic.go, concerns.go, leads.go, leadtext.go
 package findings

@@ -69,6 +69,8 @@ const networkingGroup, storageGroup = "networking.k8s.io", "storage.k8s.io"
 var (
 	nodeInput = listOf(Input{Kind: Kind{"Node", "nodes", ""}, ClusterScoped: true},
 		func(s *State) *[]*corev1.Node { return &s.Nodes })
+	namespaceInput = listOf(Input{Kind: Kind{"Namespace", "namespaces", ""}, ClusterScoped: true},
+		func(s *State) *[]*corev1.Namespace { return &s.Namespaces })
 	podInput = partsOf(Input{Kind: Kind{"Pod", "pods", ""}}, trimPod,
 		func(s *State) *[]*corev1.Pod { return &s.Pods })
 	eventInput = partsOf(Input{Kind: Kind{"Event", "events", ""}, FieldSelector: "type=Warning"}, keepWarning,

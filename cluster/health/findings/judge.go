@@ -36,12 +36,13 @@ func (c *Cache) Judge(s *State) *Report {
 		r.Server, r.FromLeader, r.Partial = base.Server, base.FromLeader, base.Partial
 		r.Workloads, r.Machines, r.Volumes = base.Workloads, base.Machines, base.Volumes
 		r.Nodes, r.Claims = base.Nodes, base.Claims
-		r.LostPods = base.LostPods
+		r.LostPods, r.Kept = base.LostPods, base.Kept
 	case hasObjects(s):
 		r.Workloads, r.Machines = v.workloads.Workloads, v.machines()
 		r.Nodes, r.Claims = describeUsage(v, found)
 		r.Volumes = describeVolumes(v, found)
 		r.LostPods = listLostPods(v)
+		r.Kept, r.Namespaces = listKept(v), listNamespaces(v)
 	}
 	gatherFullDisks(v, found, r.Nodes)
 	r.Findings, r.Passed = group(found.findings())

@@ -17,6 +17,8 @@ type Leads struct {
 	// Changes came before the problem, and LaterChanges since. Both have the newest first.
 	Changes      []Lead `json:"changes,omitempty"`
 	LaterChanges []Lead `json:"laterChanges,omitempty"`
+	// Periodic are the objects that a program edits at regular intervals. Those edits are not among the changes.
+	Periodic []Lead `json:"periodic,omitempty"`
 	// SeenSince is set if Changes may be incomplete, because the server knows none before that time.
 	SeenSince time.Time `json:"seenSince,omitzero"`
 	// Nodes have the pods of the application, and of the workloads that it names.
@@ -79,7 +81,7 @@ func (l *Leads) For(mayRead func(Finding) bool) *Leads {
 		out.Partial = out.Partial || hidden
 		return hidden
 	}
-	for _, list := range []*[]Lead{&out.Suspects, &out.Changes, &out.LaterChanges} {
+	for _, list := range []*[]Lead{&out.Suspects, &out.Changes, &out.LaterChanges, &out.Periodic} {
 		*list = slices.DeleteFunc(slices.Clone(*list), isHidden)
 	}
 	for i, s := range out.Suspects {

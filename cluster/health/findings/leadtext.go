@@ -44,6 +44,13 @@ func (l *Leads) Text(began time.Time, zone *time.Location) (lines []string) {
 		heading("These objects changed afterwards:")
 		lines = append(lines, changeTable(l.LaterChanges, func(t time.Time) time.Duration { return t.Sub(began) })...)
 	}
+	if len(l.Periodic) > 0 {
+		var subjects []string
+		for _, c := range l.Periodic {
+			subjects = append(subjects, c.Subject)
+		}
+		heading("Periodic edits are left out: " + some(subjects) + ".")
+	}
 	if l.Partial {
 		heading("Suspects or changes outside your role or namespace are not shown.")
 	}

@@ -32,12 +32,18 @@ var lossRemedies = map[string]string{
 	"address":  "publish it at a VIP, and keep two nodes and three healthy servers",
 }
 
-// addVolume records the loss of a local volume. Its remedy has a second copy only where the nodes can keep one.
-func (c costs) addVolume(v *view, machine, subject, format string, args ...any) {
-	loss := Loss{Kind: "volume", Subject: subject, Lasting: true, Message: fmt.Sprintf(format, args...), Remedy: "back the volume up"}
-	if v.canReplicate() {
-		loss.Remedy += ", and keep an up-to-date copy on a second node with a replicated volume"
+// addVolume records the loss of a local volume. Its remedy has only what the claim lacks, and what the nodes can do.
+func (c costs) addVolume(v *view, machine string, claim name, format string, args ...any) {
+	subject := subjectOf(claimResource, claim.Namespace, claim.Name)
+	loss := Loss{Kind: "volume", Subject: subject, Lasting: true, Message: fmt.Sprintf(format, args...)}
+	var steps []string
+	if backup := v.backupOf(claim); backup.Newest.IsZero() && !backup.OptedOut {
+		steps = append(steps, "back the volume up")
 	}
+	if v.canReplicate() {
+		steps = append(steps, "keep an up-to-date copy on a second node with a replicated volume")
+	}
+	loss.Remedy = strings.Join(steps, ", and ")
 	c.record(machine, loss)
 }
 
@@ -179,12 +185,11 @@ func costOfVolumes(v *view, c costs) (named map[string]bool) {
 		if ephemeral[claim] && len(users[claim]) == 0 || v.isSpreadMember(claim) {
 			continue
 		}
-		subject := subjectOf(claimResource, claim.Namespace, claim.Name)
 		if len(users[claim]) == 0 {
-			c.addVolume(v, node, subject, "the data of the claim %s is on a local volume of this machine", claim)
+			c.addVolume(v, node, claim, "the data of the claim %s is on a local volume of this machine", claim)
 			continue
 		}
-		c.addVolume(v, node, subject, "%s keeps its data (claim %s) on a local volume of this machine, and cannot use it anywhere else",
+		c.addVolume(v, node, claim, "%s keeps its data (claim %s) on a local volume of this machine, and cannot use it anywhere else",
 			some(slices.Sorted(maps.Keys(users[claim]))), claim.Name)
 	}
 	return named

@@ -295,7 +295,7 @@ func costOfSoleCopies(v *view, c costs) {
 		for i, copy := range r.Copies {
 			peer := r.Copies[1-i]
 			if copy.State != replica.Stale && (peer.State != replica.Current || !v.isUp(peer.Node)) {
-				c.addVolume(v, copy.Node, subjectOfClaim(r.claim), "the claim %s has no other up-to-date copy", r.claim)
+				c.addVolume(v, copy.Node, r.claim, "the claim %s has no other up-to-date copy", r.claim)
 			}
 		}
 	}

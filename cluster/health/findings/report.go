@@ -30,6 +30,10 @@ type Report struct {
 	// Nodes and Claims have every node and every claim, in the order of their names.
 	Nodes  []Node  `json:"nodes,omitempty"`
 	Claims []Claim `json:"claims,omitempty"`
+	// Kept are the volumes of deleted claims, the latest first.
+	Kept []KeptVolume `json:"kept,omitempty"`
+	// Namespaces are those whose pods the user may list. For leaves them out if the user may list all, or has chosen one.
+	Namespaces []string `json:"namespaces,omitempty"`
 	// Partial says that the user may read only a part of the cluster.
 	Partial bool `json:"partial,omitempty"`
 }

@@ -44,9 +44,12 @@ type draft struct {
 type ledger struct {
 	all   []*draft
 	byKey map[string]*draft
-	// failedByNode has the failed findings about nodes, by the nodes' names.
+	// failedByNode has the failed findings about nodes that their pods may feel, by the nodes' names.
 	failedByNode map[string][]*draft
 }
+
+// feltByPods are the checks whose failure on a node can break an application there. A missing backup tool cannot.
+var feltByPods = []string{nodeCheck, nodeDiskCheck, "dns", "dns-upstream", podNetworkCheck, "clock", "certificate", "version", operationCheck}
 
 // record makes the key unique.
 func (l *ledger) record(d *draft) {
@@ -56,7 +59,7 @@ func (l *ledger) record(d *draft) {
 	}
 	l.all = append(l.all, d)
 	l.byKey[d.Key] = d
-	if node, isNode := strings.CutPrefix(d.Subject, "node/"); isNode && d.Status == Failed {
+	if node, isNode := strings.CutPrefix(d.Subject, "node/"); isNode && d.Status == Failed && slices.Contains(feltByPods, d.Check) {
 		if l.failedByNode == nil {
 			l.failedByNode = map[string][]*draft{}
 		}

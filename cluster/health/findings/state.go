@@ -62,6 +62,7 @@ type State struct {
 	// NamespaceLabels is as in ingress.Input.
 	NamespaceLabels func(string) map[string]string
 
+	Namespaces     []*corev1.Namespace
 	Nodes          []*corev1.Node
 	Pods           []*corev1.Pod
 	Controllers    []*Controller

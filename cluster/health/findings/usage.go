@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
@@ -35,6 +36,8 @@ type Claim struct {
 	// Bytes is nil unless a node has just measured the claim. Without a quota, Used can exceed Capacity.
 	Bytes      *wire.Fill `json:"bytes,omitempty"`
 	LastBackup time.Time  `json:"lastBackup,omitzero"`
+	// LeftOut says that the claim is left out of the backups on purpose.
+	LeftOut bool `json:"leftOut,omitempty"`
 }
 
 // measurement is what a node that has a claim has said about it.
@@ -118,18 +121,24 @@ func describeNodes(v *view, worst map[string]Status) (nodes []Node) {
 	return nodes
 }
 
-func describeClaims(v *view, worst map[string]Status) (claims []Claim) {
-	backups := map[name]time.Time{}
-	if v.VolumeBackups != nil {
+// backupOf is zero if nothing is known about a claim's backups.
+func (v *view) backupOf(claim name) volumebackup.Claim {
+	if v.backups == nil && v.VolumeBackups != nil {
+		v.backups = map[name]volumebackup.Claim{}
 		for _, c := range v.VolumeBackups.Claims {
-			backups[name{Namespace: c.Namespace, Name: c.Name}] = c.Newest
+			v.backups[name{Namespace: c.Namespace, Name: c.Name}] = c
 		}
 	}
+	return v.backups[claim]
+}
+
+func describeClaims(v *view, worst map[string]Status) (claims []Claim) {
 	for _, c := range v.Claims {
+		backup := v.backupOf(nameOf(c))
 		described := Claim{
 			Namespace: c.Namespace, Name: c.Name, Class: ptr.Deref(c.Spec.StorageClassName, ""),
 			Status: cmp.Or(worst[subjectOf(claimResource, c.Namespace, c.Name)], OK),
-			Size:   v.sizeOf(c), LastBackup: backups[nameOf(c)],
+			Size:   v.sizeOf(c), LastBackup: backup.Newest, LeftOut: backup.OptedOut,
 		}
 		m := v.measurements()[nameOf(c)]
 		if m.node != nil {

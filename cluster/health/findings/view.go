@@ -6,6 +6,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/health/findings/internal/nodeloss"
 	"github.com/shepherd-project/shepherd/cluster/health/findings/internal/workload"
 )
@@ -26,6 +27,7 @@ type view struct {
 	reference, spread time.Duration
 
 	workloads workload.Result
+	backups   map[name]volumebackup.Claim // see backupOf
 	loss      nodeLoss
 
 	// canReplicate reports whether two nodes can hold the copies of a replicated volume.

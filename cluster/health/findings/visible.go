@@ -111,6 +111,14 @@ func (r *Report) For(namespace string, mayList func(resource, namespace string) 
 			out.Claims = append(out.Claims, c)
 		}
 	}
+	for _, k := range r.Kept {
+		if shows(claimResource, k.Namespace) && (!k.NamespaceDeleted || may(claimResource, "")) {
+			out.Kept = append(out.Kept, k)
+		}
+	}
+	if namespace == "" && !may("pods", "") {
+		out.Namespaces = slices.DeleteFunc(slices.Clone(r.Namespaces), func(name string) bool { return !may("pods", name) })
+	}
 	if nodes {
 		out.Machines = r.Machines
 		out.Nodes = r.Nodes
