@@ -61,7 +61,7 @@ func TestRounds(t *testing.T) {
 				interrupt()
 			}
 		}
-		if r, err := Run(ctx, s.cfg); r == nil || r.Passed || r.Failures[0].Verdict != "incomplete" {
+		if r, err := Run(ctx, s.cfg); r == nil || r.Passed || !r.Stopped || r.Failures[0].Verdict != "incomplete" {
 			s.Error(r, err)
 		}
 	})

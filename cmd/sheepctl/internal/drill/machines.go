@@ -44,7 +44,7 @@ func runAll(ctx context.Context, cfg Config) (*Report, error) {
 	report := worst(rounds)
 	report.Machines = tabulate(names, rounds)
 	if report.Passed && len(rounds) < len(names) {
-		report.Passed, report.Failures = false, []Failure{{"incomplete", fmt.Sprintf("only %d of %d machines were tested: %v", len(rounds), len(names), err)}}
+		report.cutShort(fmt.Sprintf("only %d of %d machines were tested", len(rounds), len(names)), err)
 		return report, nil
 	}
 	return report, err

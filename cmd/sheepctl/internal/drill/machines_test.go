@@ -48,7 +48,7 @@ func TestAllMachines(t *testing.T) {
 			}
 		}
 		r, err := Run(ctx, s.cfg)
-		if err != nil || results(r) != "s1 passed;s2 not tested;s3 not tested;" || !strings.Contains(fmt.Sprint(r.Err()), "only 1 of 3 machines were tested: the drill was interrupted") {
+		if err != nil || !r.Stopped || results(r) != "s1 passed;s2 not tested;s3 not tested;" || !strings.Contains(fmt.Sprint(r.Err()), "only 1 of 3 machines were tested: the drill was interrupted") {
 			s.Error(r, err)
 		}
 		time.Sleep(30 * time.Second)

@@ -25,10 +25,13 @@ func RunAndRecord(ctx context.Context, cfg Config, warnings io.Writer) (*Report,
 // note leaves out the failures' messages and the kill command, because URLs and commands may hold secrets.
 func (r *Report) note(took time.Duration) historyapi.Note {
 	var victims, failedOn, verdicts []string
-	var lost, gap int64
+	var gap int64
+	longest := r
 	for _, round := range append([]*Report{r}, r.Rounds...) {
 		victims = append(victims, round.Fault.Victim)
-		lost = max(lost, round.impactMillis())
+		if round.impactMillis() > longest.impactMillis() {
+			longest = round
+		}
 		gap = max(gap, round.GapMillis)
 	}
 	for _, round := range r.Rounds {
@@ -54,9 +57,10 @@ func (r *Report) note(took time.Duration) historyapi.Note {
 		where = "after passing " + where
 	}
 	return historyapi.Note{
-		ID: rand.Text(), Kind: historyapi.Drill, Fault: r.Fault.Name, Seconds: took.Seconds(), Failed: !r.Passed,
+		ID: rand.Text(), Kind: historyapi.Drill, Fault: r.Fault.Name, Seconds: took.Seconds(),
+		Failed:      !r.Passed && !r.Stopped,
 		Message:     fmt.Sprintf("%s drill %s %.200s", r.Fault.Name, verdict, where),
-		Detail:      fmt.Sprintf("writes paused for %d ms", gap),
-		LostSeconds: new(float64(lost) / 1000),
+		Detail:      fmt.Sprintf("the longest interruption was that of %.100s; writes paused for %d ms", longest.mostAffected(), gap),
+		LostSeconds: new(float64(longest.impactMillis()) / 1000),
 	}
 }

@@ -21,6 +21,7 @@ const scope = "the drill's own writes to the API, and not the applications' data
 type Report struct {
 	Run            string    `json:"run"`
 	Passed         bool      `json:"passed"`
+	Stopped        bool      `json:"stopped,omitempty"` // by the operator, before anything had failed
 	Failures       []Failure `json:"failures,omitempty"`
 	Checked        string    `json:"checked,omitempty"` // what the verdict covers
 	FaultTime      time.Time `json:"faultTime"`
@@ -248,6 +249,9 @@ func (r *Report) Err() error {
 	var messages []string
 	for _, f := range r.Failures {
 		messages = append(messages, f.Message)
+	}
+	if r.Stopped {
+		return fmt.Errorf("the drill was stopped: %s", strings.Join(messages, "; "))
 	}
 	return fmt.Errorf("the drill failed: %s", strings.Join(messages, "; "))
 }

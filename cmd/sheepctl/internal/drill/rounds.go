@@ -1,8 +1,11 @@
 package drill
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 )
 
 // Run performs a drill and removes what it wrote, also after ctx has ended. It stops at the first
@@ -33,11 +36,20 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 			return worst(rounds), err
 		case err != nil:
 			report := worst(rounds)
-			report.Passed, report.Failures = false, []Failure{{"incomplete", fmt.Sprintf("only %d of %d rounds were completed: %v", len(rounds), cfg.Rounds, err)}}
+			report.cutShort(fmt.Sprintf("only %d of %d rounds were completed", len(rounds), cfg.Rounds), err)
 			return report, nil
 		}
 	}
 }
+
+// cutShort takes the verdict from a drill whose rounds have passed so far.
+func (r *Report) cutShort(progress string, cause error) {
+	r.Passed, r.Stopped = false, WasStopped(cause)
+	r.Failures = []Failure{{"incomplete", fmt.Sprintf("%s: %v", progress, cause)}}
+}
+
+// WasStopped reports whether an error of Run says that the operator has stopped the drill.
+func WasStopped(err error) bool { return errors.Is(err, errInterrupted) }
 
 // worst is the round that failed, or else the one with the longest impact, with all rounds attached.
 func worst(rounds []*Report) *Report {
@@ -49,6 +61,19 @@ func worst(rounds []*Report) *Report {
 	}
 	report.Rounds = rounds
 	return &report
+}
+
+// mostAffected names who has had the impactMillis. It leaves out a probe's URL, which may hold a secret.
+func (r *Report) mostAffected() string {
+	impact := r.impactMillis()
+	i := slices.IndexFunc(r.Targets, func(t *Target) bool { return t.LostMillis == impact })
+	switch {
+	case impact == r.GapMillis:
+		return "writes"
+	case i < 0:
+		return "a probe"
+	}
+	return "the " + r.Targets[i].Kind + " " + cmp.Or(r.Targets[i].host(), r.Targets[i].Source)
 }
 
 // impactMillis is the longest of the write gap, the targets' lost times, and the time until the last failed probe.

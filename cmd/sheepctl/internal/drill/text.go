@@ -55,6 +55,9 @@ func (r *Report) verdict() string {
 	if r.Passed {
 		return "passed"
 	}
+	if r.Stopped {
+		return "stopped"
+	}
 	if len(r.Failures) == 1 && r.unverifiedSites() != "" {
 		return "unverified"
 	}

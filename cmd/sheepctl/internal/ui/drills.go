@@ -125,6 +125,9 @@ func (d *drills) serveState(w http.ResponseWriter, _ *http.Request) {
 		view["timeline"] = s.snapshot.Timeline.SVG()
 		view["phase"] = fmt.Sprintf("Round %d of %d: %s", s.snapshot.Round, s.snapshot.Rounds, s.snapshot.Phase)
 	}
+	if s.cancel == nil && (drill.WasStopped(s.err) || (s.report != nil && s.report.Stopped)) {
+		view["stopped"] = true
+	}
 	if s.err != nil {
 		view["error"] = s.err.Error()
 	}
