@@ -20,5 +20,6 @@ const (
 	Reboot  = "reboot"
 )
 
-// LabelDrill is on the objects that a drill makes, and has the ID of its run.
+// LabelDrill is on the objects that a drill makes, and has the ID of its run. The write probes of `cluster up` have it
+// too. The history and the lists of changes leave such objects out.
 const LabelDrill = "drill.shepherd-project.github.io/run"

@@ -61,6 +61,7 @@ func Compare(before, now []corev1.Pod, workloads []Workload, believed func(*core
 		if kind, _, _ := strings.Cut(name, " "); Kinds[kind] != "" {
 			r.Want = min(r.Want, desired[name])
 		}
+		r.Ready = min(r.Ready, r.Want) // a surplus pod may not have ended yet
 		if r.Want > 0 {
 			all = append(all, *r)
 		}

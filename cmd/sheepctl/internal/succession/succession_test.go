@@ -156,4 +156,8 @@ func TestCompare(t *testing.T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\nwant %+v", got, want)
 	}
+	surplus := Compare(before[:2], before[:3], workloads, func(*corev1.Pod) bool { return true })
+	if surplus[0].Ready != 2 || surplus[0].Want != 2 {
+		t.Errorf("with a pod that has not ended yet: %+v", surplus)
+	}
 }

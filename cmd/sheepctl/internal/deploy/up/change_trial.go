@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/operation"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/machine"
@@ -115,7 +116,7 @@ func (u *up) awaitBriefly(ctx context.Context, times int, check func() error) er
 func probeWrite(ctx context.Context, s *machine.Service, address string) error {
 	collection := address + "/api/v1/namespaces/default/configmaps"
 	probe := &corev1.ConfigMap{Data: map[string]string{"padding": strings.Repeat(" ", 16<<10)}}
-	probe.Name = "shepherd-write-probe"
+	probe.Name, probe.Labels = "shepherd-write-probe", map[string]string{operation.LabelDrill: "write-probe"}
 	return errors.Join(s.Post(ctx, collection, probe), s.Remove(ctx, collection+"/"+probe.Name))
 }
 
