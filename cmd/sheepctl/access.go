@@ -15,6 +15,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/grant"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
@@ -126,19 +127,20 @@ func newListGrantsCommand(c *apiclient.Client, streams genericiooptions.IOStream
 			for _, g := range grants {
 				names = append(names, g.Name)
 			}
-			return printing.List(streams.Out, output, grants, names, func(w io.Writer, wide bool) { printGrants(w, grants, wide) })
+			return printing.List(streams.Out, output, grants, names, func(w *screen.Columns, wide bool) { printGrants(w, grants, wide) })
 		},
 	}
 	cmd.Flags().StringVarP(&output, "output", "o", "", "Output format: json, yaml, name or wide")
 	return cmd
 }
 
-func printGrants(w io.Writer, grants []grant.Grant, wide bool) {
+func printGrants(w *screen.Columns, grants []grant.Grant, wide bool) {
 	row := func(name, status, expires, roles, granted, user string) {
+		cells := []string{name, status, expires, roles}
 		if wide {
-			roles += "\t" + granted + "\t" + user
+			cells = append(cells, granted, user)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", name, status, expires, roles)
+		w.Row(cells...)
 	}
 	row("NAME", "STATUS", "EXPIRES", "ROLES", "GRANTED", "USER")
 	for _, g := range grants {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/api/wire/imported"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
@@ -83,19 +83,19 @@ func (s *imageScope) listNamespace(cmd *cobra.Command, output string) error {
 		list.Items = append(list.Items, namespaceImage{i.Name().String(), i.Digest, i.Size, i.Imported, i.User, i.UsedBy})
 		names = append(names, imagePrefix+i.Name().String())
 	}
-	return printing.List(s.api.Out, output, list, names, func(t io.Writer, wide bool) {
+	return printing.List(s.api.Out, output, list, names, func(t *screen.Columns, wide bool) {
 		header := "NAME\tSIZE\tAGE\tUSED BY"
 		if wide {
 			header += "\tIMPORTED BY\tDIGEST"
 		}
-		fmt.Fprintln(t, header)
+		t.Printf(header + "\n")
 		for _, i := range list.Items {
 			age, users := duration.HumanDuration(max(time.Since(i.Imported), 0)), cmp.Or(imported.Some(i.UsedBy), "<none>")
-			row := fmt.Sprintf("%s\t%s\t%s\t%s", i.Name, input.FormatSize(i.Size), age, users)
+			t.Printf("%s\t%s\t%s\t%s", i.Name, input.FormatSize(i.Size), age, users)
 			if wide {
-				row += "\t" + i.User + "\t" + i.Digest
+				t.Printf("\t%s\t%s", i.User, i.Digest)
 			}
-			fmt.Fprintln(t, row)
+			t.Printf("\n")
 		}
 	})
 }
@@ -132,10 +132,10 @@ func (s *imageScope) listNodes(cmd *cobra.Command, output string) error {
 	for _, i := range list.Items {
 		names = append(names, imagePrefix+i.Name)
 	}
-	err = printing.List(s.api.Out, output, list, slices.Compact(names), func(t io.Writer, _ bool) {
-		fmt.Fprintln(t, "NAME\tNODES\tDIGEST")
+	err = printing.List(s.api.Out, output, list, slices.Compact(names), func(t *screen.Columns, _ bool) {
+		t.Printf("NAME\tNODES\tDIGEST\n")
 		for _, i := range list.Items {
-			fmt.Fprintf(t, "%s\t%s\t%s\n", i.Name, strings.Join(i.Nodes, ","), i.Digest)
+			t.Printf("%s\t%s\t%s\n", i.Name, strings.Join(i.Nodes, ","), i.Digest)
 		}
 	})
 	return errors.Join(append(errs, err)...)

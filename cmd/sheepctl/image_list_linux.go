@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"io"
 	"path/filepath"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/image"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/api/base/input"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
 
@@ -59,22 +59,22 @@ func printImages(w io.Writer, output string, images []*image.Image, uses []runti
 		list.Items = append(list.Items, imageItem{img.Ref, img.Digest, img.ID, img.Size, podsOf(img, uses)})
 		names = append(names, imagePrefix+img.Ref)
 	}
-	return printing.List(w, output, list, names, func(t io.Writer, wide bool) {
+	return printing.List(w, output, list, names, func(t *screen.Columns, wide bool) {
 		header := "NAME\tSIZE\tPODS\tDIGEST"
 		if wide {
 			header += "\tUSED BY"
 		}
-		fmt.Fprintln(t, header)
+		t.Printf(header + "\n")
 		for _, i := range list.Items {
-			row := fmt.Sprintf("%s\t%s\t%d\t%s", i.Name, input.FormatSize(i.Size), len(i.Pods), i.Digest)
+			t.Printf("%s\t%s\t%d\t%s", i.Name, input.FormatSize(i.Size), len(i.Pods), i.Digest)
 			if wide {
 				used := strings.Join(i.Pods, ",")
 				if used == "" {
 					used = "<none>"
 				}
-				row += "\t" + used
+				t.Printf("\t%s", used)
 			}
-			fmt.Fprintln(t, row)
+			t.Printf("\n")
 		}
 	})
 }

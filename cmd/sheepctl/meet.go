@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
@@ -41,8 +41,8 @@ func newMeetCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *co
 			if err := c.Call(cmd.Context(), http.MethodPost, wire.PathMeet, wire.MeetRequest{Addresses: addresses}, &done); err != nil {
 				return err
 			}
-			t := tabwriter.NewWriter(streams.Out, 0, 0, 3, ' ', 0)
-			fmt.Fprintln(t, "ASKED\tNAME\tBEFORE\tNOW\tRESULT")
+			t := screen.NewColumns(streams.Out, 3)
+			t.Printf("ASKED\tNAME\tBEFORE\tNOW\tRESULT\n")
 			failed := 0
 			for _, m := range done.Met {
 				result := "met"
@@ -50,7 +50,7 @@ func newMeetCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *co
 					failed++
 					result = m.Error
 				}
-				fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", m.Asked, orDash(m.Name), orDash(m.Before), orDash(m.Address), result)
+				t.Printf("%s\t%s\t%s\t%s\t%s\n", m.Asked, orDash(m.Name), orDash(m.Before), orDash(m.Address), result)
 			}
 			if err := t.Flush(); err != nil {
 				return err

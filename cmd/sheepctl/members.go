@@ -13,6 +13,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
@@ -82,17 +83,17 @@ func printMembers(w io.Writer, output string, status *survey.Result) error {
 	for _, m := range list.Items {
 		names = append(names, memberPrefix+m.Name)
 	}
-	return printing.List(w, output, list, names, func(t io.Writer, _ bool) { printMemberTable(t, list.Items) })
+	return printing.List(w, output, list, names, func(t *screen.Columns, _ bool) { printMemberTable(t, list.Items) })
 }
 
-func printMemberTable(t io.Writer, members []memberItem) {
-	fmt.Fprintln(t, "NAME\tID\tADDRESS\tVOTE\tLEADER\tHEALTHY\tLAST CONTACT\tAPPLIED\tREACHES\tDETAIL")
+func printMemberTable(t *screen.Columns, members []memberItem) {
+	t.Printf("NAME\tID\tADDRESS\tVOTE\tLEADER\tHEALTHY\tLAST CONTACT\tAPPLIED\tREACHES\tDETAIL\n")
 	for _, m := range members {
 		contact := "never"
 		if m.LastContact != nil {
 			contact = (time.Duration(*m.LastContact) * time.Millisecond).String()
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%v\t%v\t%s\t%d\t%s\t%s\n", m.Name, m.ID, m.Address, m.Suffrage, m.Leader, m.Healthy, contact, m.AppliedIndex, m.peers(), m.Detail)
+		t.Printf("%s\t%s\t%s\t%s\t%v\t%v\t%s\t%d\t%s\t%s\n", m.Name, m.ID, m.Address, m.Suffrage, m.Leader, m.Healthy, contact, m.AppliedIndex, m.peers(), m.Detail)
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -21,6 +20,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/shepherd-project/shepherd/agent"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 )
@@ -157,13 +157,13 @@ func printTrace(w io.Writer, output string, trace *agent.Trace) error {
 		enc.SetIndent("", "    ")
 		return enc.Encode(trace)
 	}
-	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
-	fmt.Fprintln(t, "STEP\tWHAT HAPPENS")
+	t := screen.NewColumns(w, 3)
+	t.Printf("STEP\tWHAT HAPPENS\n")
 	for _, s := range trace.Steps {
-		fmt.Fprintf(t, "%s\t%s\n", s.At, s.Text)
+		t.Printf("%s\t%s\n", s.At, s.Text)
 	}
 	if trace.Ends > 1 {
-		fmt.Fprintf(t, "\t%d of %d endpoints are reached; each connection gets one of them\n", trace.Reached, trace.Ends)
+		t.Printf("\t%d of %d endpoints are reached; each connection gets one of them\n", trace.Reached, trace.Ends)
 	}
 	return t.Flush()
 }

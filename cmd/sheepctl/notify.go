@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/api/wire/notification"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
@@ -170,8 +170,8 @@ func printNotifyTargets(w io.Writer, targets []notification.Target) error {
 		_, err := fmt.Fprintln(w, "The cluster tells nobody of its problems. Add a target with `sheepctl notify add URL`.")
 		return err
 	}
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "NAME\tTYPE\tDESTINATION\tSTATE")
+	table := screen.NewColumns(w, 2)
+	table.Printf("NAME\tTYPE\tDESTINATION\tSTATE\n")
 	for _, t := range targets {
 		state := "nothing sent by this leader yet"
 		switch {
@@ -180,7 +180,7 @@ func printNotifyTargets(w io.Writer, targets []notification.Target) error {
 		case !t.Delivered.IsZero():
 			state = "delivered at " + t.Delivered.Format(time.RFC3339)
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", t.Name, t.Type, t.Destination, state)
+		table.Printf("%s\t%s\t%s\t%s\n", t.Name, t.Type, t.Destination, state)
 	}
 	return table.Flush()
 }

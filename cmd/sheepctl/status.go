@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/internal/support"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/backupcmd"
@@ -108,10 +108,10 @@ func printStatus(w io.Writer, s *survey.Result) error {
 	for _, warning := range s.Warnings {
 		fmt.Fprintln(w, "Warning:", warning)
 	}
-	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
-	fmt.Fprintln(t, "NAME\tADDRESS\tROLE\tLAST\tAPPLIED\tLEVEL\tHEALTHY\tVERSION\tDETAIL")
+	t := screen.NewColumns(w, 3)
+	t.Printf("NAME\tADDRESS\tROLE\tLAST\tAPPLIED\tLEVEL\tHEALTHY\tVERSION\tDETAIL\n")
 	for _, m := range s.Members {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%d\t%s\t%v\t%s\t%s\n", m.Name, m.Address, m.Role, m.LastIndex, m.AppliedIndex, maxLevel(&m), m.Healthy, orDash(m.Version), m.Detail)
+		t.Printf("%s\t%s\t%s\t%d\t%d\t%s\t%v\t%s\t%s\n", m.Name, m.Address, m.Role, m.LastIndex, m.AppliedIndex, maxLevel(&m), m.Healthy, orDash(m.Version), m.Detail)
 	}
 	if len(s.Servers) > 1 {
 		printLinks(t, s.Servers)
@@ -120,14 +120,14 @@ func printStatus(w io.Writer, s *survey.Result) error {
 }
 
 // printLinks prints who reaches whom: a row for each sender, a column for each receiver.
-func printLinks(t io.Writer, servers []survey.Server) {
-	fmt.Fprint(t, "\nREACHES\t")
+func printLinks(t *screen.Columns, servers []survey.Server) {
+	t.Printf("\nREACHES\t")
 	for _, to := range servers {
-		fmt.Fprint(t, to.Name, "\t")
+		t.Printf("%s\t", to.Name)
 	}
-	fmt.Fprintln(t, "SEES AS LEADER")
+	t.Printf("SEES AS LEADER\n")
 	for _, from := range servers {
-		fmt.Fprint(t, "from ", from.Name, "\t")
+		t.Printf("from %s\t", from.Name)
 		for _, to := range servers {
 			cell := "?"
 			switch ok, known := from.Reaches[to.Name]; {
@@ -138,12 +138,12 @@ func printLinks(t io.Writer, servers []survey.Server) {
 			case known:
 				cell = "NO"
 			}
-			fmt.Fprint(t, cell, "\t")
+			t.Printf("%s\t", cell)
 		}
 		if from.Error != "" {
-			fmt.Fprintf(t, "? (asked from here: %s)\n", from.Error)
+			t.Printf("? (asked from here: %s)\n", from.Error)
 		} else {
-			fmt.Fprintf(t, "%s (term %d)\n", cmp.Or(from.Leader, "none"), from.Term)
+			t.Printf("%s (term %d)\n", cmp.Or(from.Leader, "none"), from.Term)
 		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"io"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/shepherd-project/shepherd/api/base/input"
 )
 
 const gap = "  "
@@ -12,7 +14,14 @@ const gap = "  "
 // Table writes rows below a heading, in columns. If those are wider than width, each row becomes a paragraph: its first
 // cell, and then a line for each other cell, with the name of its column. A width of 0 fits any table.
 func Table(w io.Writer, width int, heading []string, rows [][]string) {
-	all := append([][]string{heading}, rows...)
+	all := [][]string{heading}
+	for _, row := range rows {
+		cells := make([]string, len(row))
+		for column, cell := range row {
+			cells[column] = input.OneLine(cell)
+		}
+		all = append(all, cells)
+	}
 	widths := make([]int, len(heading))
 	total := len(gap) * (len(heading) - 1)
 	for column := range widths {

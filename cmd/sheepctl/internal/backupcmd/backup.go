@@ -25,7 +25,6 @@ import (
 	"path/filepath"
 	"sort"
 	"syscall"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -34,6 +33,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/join"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -131,25 +131,25 @@ func newInspectCommand(c *apiclient.Client, streams genericiooptions.IOStreams) 
 }
 
 func printBackup(w io.Writer, h backup.Header, b *backup.Backup) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	t := screen.NewColumns(w, 2)
 	encrypted := "no"
 	if h.Encryption != nil {
 		encrypted = "yes"
 	}
-	fmt.Fprintf(t, "Cluster:\t%s\nTime:\t%s\nServer:\t%s\nRevision:\t%d\nRestore epoch:\t%d\nEncrypted:\t%s\n",
+	t.Printf("Cluster:\t%s\nTime:\t%s\nServer:\t%s\nRevision:\t%d\nRestore epoch:\t%d\nEncrypted:\t%s\n",
 		h.ClusterID, h.Created.Format(time.RFC3339), h.Server, h.Revision, h.Epoch, encrypted)
 	if b == nil {
-		fmt.Fprintln(t, "Objects:\tnot checked: give --passphrase-file\nChecked:\tthe file's checksum")
+		t.Printf("Objects:\tnot checked: give --passphrase-file\nChecked:\tthe file's checksum\n")
 		return t.Flush()
 	}
 	if b.Newer != nil {
-		fmt.Fprintln(t, "Restore:\tneeds a newer sheepctl")
+		t.Printf("Restore:\tneeds a newer sheepctl\n")
 	}
 	if b.Store.Err() != nil {
-		fmt.Fprintln(t, "Objects:\tnot read: their format is newer\nChecked:\tthe file's checksum, the keys")
+		t.Printf("Objects:\tnot read: their format is newer\nChecked:\tthe file's checksum, the keys\n")
 		return t.Flush()
 	}
-	fmt.Fprintf(t, "Objects:\t%d\nChecked:\tthe file's checksum, the keys, the state's checksum and hash\n", countObjects(b.Store.View()))
+	t.Printf("Objects:\t%d\nChecked:\tthe file's checksum, the keys, the state's checksum and hash\n", countObjects(b.Store.View()))
 	if err := t.Flush(); err != nil { // a long kind must not move the columns above
 		return err
 	}
@@ -160,7 +160,7 @@ func printBackup(w io.Writer, h backup.Header, b *backup.Backup) error {
 	}
 	sort.Strings(kinds)
 	for _, k := range kinds {
-		fmt.Fprintf(t, "  %s\t%d\n", k, counts[k])
+		t.Printf("  %s\t%d\n", k, counts[k])
 	}
 	return t.Flush()
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -12,6 +11,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 )
@@ -36,18 +36,18 @@ func newListCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *co
 			for _, e := range report.Backups {
 				names = append(names, e.Name)
 			}
-			err = printing.List(streams.Out, output, report.Backups, names, func(w io.Writer, wide bool) {
+			err = printing.List(streams.Out, output, report.Backups, names, func(w *screen.Columns, wide bool) {
 				columns := "NAME\tAGE\tSIZE\tLOCATION"
 				if wide {
 					columns += "\tCREATED\tREVISION"
 				}
-				fmt.Fprintln(w, columns)
+				w.Printf(columns + "\n")
 				for _, e := range report.Backups {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s", e.Name, backupAge(report.Now, e.Created), humanize.IBytes(uint64(e.Bytes)), e.Location)
+					w.Printf("%s\t%s\t%s\t%s", e.Name, backupAge(report.Now, e.Created), humanize.IBytes(uint64(e.Bytes)), e.Location)
 					if wide {
-						fmt.Fprintf(w, "\t%s\t%d", e.Created.Format(time.RFC3339), e.Revision)
+						w.Printf("\t%s\t%d", e.Created.Format(time.RFC3339), e.Revision)
 					}
-					fmt.Fprintln(w)
+					w.Printf("\n")
 				}
 			})
 			if len(report.Backups) == 0 {

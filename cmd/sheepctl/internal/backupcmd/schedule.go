@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"os"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/base/atomicfile"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/usage"
@@ -200,27 +200,27 @@ func backupFailure(r *backup.Report) error {
 }
 
 func printSchedule(w io.Writer, r *backup.Report) error {
-	s, t := r.Schedule, tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	s, t := r.Schedule, screen.NewColumns(w, 2)
 	if s.Interval == 0 {
-		fmt.Fprintln(t, "Schedule:\toff; turn it on with --interval 6h")
+		t.Printf("Schedule:\toff; turn it on with --interval 6h\n")
 	} else {
-		fmt.Fprintf(t, "Schedule:\t%s\n", s)
+		t.Printf("Schedule:\t%s\n", s)
 	}
 	switch {
 	case s.Endpoint != "":
-		fmt.Fprintf(t, "Target:\t%s at %s\n", s.Target, s.Endpoint)
+		t.Printf("Target:\t%s at %s\n", s.Target, s.Endpoint)
 	case s.Target != "":
-		fmt.Fprintf(t, "Target:\t%s\n", s.Target)
+		t.Printf("Target:\t%s\n", s.Target)
 	case s.Interval > 0:
-		fmt.Fprintln(t, "Target:\tnone, so the backups are only on the servers; add one with --to")
+		t.Printf("Target:\tnone, so the backups are only on the servers; add one with --to\n")
 	}
 	if s.Volumes {
-		fmt.Fprintln(t, "Volumes:\tincluded, with imported images; see `sheepctl backup volumes`")
+		t.Printf("Volumes:\tincluded, with imported images; see `sheepctl backup volumes`\n")
 	} else if s.Target != "" {
-		fmt.Fprintln(t, "Volumes:\tnot included; add them with --volumes")
+		t.Printf("Volumes:\tnot included; add them with --volumes\n")
 	}
 	if len(r.Targets) > 0 {
-		fmt.Fprintln(t, "\nLOCATION\tNEWEST\tSTATE")
+		t.Printf("\nLOCATION\tNEWEST\tSTATE\n")
 	}
 	for _, target := range r.Targets {
 		newest, state := "none", "ok"
@@ -235,14 +235,14 @@ func printSchedule(w io.Writer, r *backup.Report) error {
 		case target.Newest.IsZero():
 			state = "pending"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\n", target.Location, newest, state)
+		t.Printf("%s\t%s\t%s\n", target.Location, newest, state)
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
 	for _, target := range r.Targets {
 		if target.Note != "" {
-			fmt.Fprintf(w, "Note: %s: %s\n", target.Location, target.Note)
+			screen.Printf(w, "Note: %s: %s\n", target.Location, target.Note)
 		}
 	}
 	PrintProblems(w, backupProblems(r))

@@ -8,14 +8,15 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
+	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 )
 
@@ -53,7 +54,7 @@ func newVerifyCommand(c *apiclient.Client, streams genericiooptions.IOStreams) *
 
 func verifyBackup(ctx context.Context, c *apiclient.Client, streams genericiooptions.IOStreams, f *Fetched, volumes bool) error {
 	h := f.header
-	fmt.Fprintf(streams.Out, "Backup:    %s\nSaved:     %s, at revision %d of cluster %s\n", f.Origin, h.Created.Format(time.RFC3339), h.Revision, h.ClusterID)
+	screen.Printf(streams.Out, "Backup:    %s\nSaved:     %s, at revision %d of cluster %s\n", f.Origin, h.Created.Format(time.RFC3339), h.Revision, h.ClusterID)
 	b, err := f.open()
 	if err != nil {
 		return err
@@ -92,7 +93,7 @@ func verifyBackup(ctx context.Context, c *apiclient.Client, streams genericioopt
 	}
 	fmt.Fprintf(streams.Out, "Restored:  a scratch server accepts writes and holds all %d objects\n", objects)
 	if notCompared != nil {
-		fmt.Fprintf(streams.Out, "Cluster:   not compared: %v\n", notCompared)
+		screen.Printf(streams.Out, "Cluster:   not compared: %v\n", notCompared)
 	} else if err := printDifferences(streams.Out, differences); err != nil {
 		return err
 	}
@@ -106,7 +107,7 @@ func verifyBackup(ctx context.Context, c *apiclient.Client, streams genericioopt
 	default:
 		err := v.verify(ctx)
 		if missing := lacks.missing(); err != nil && missing != "" {
-			return fmt.Errorf("%w. The backup also lacks %s", err, missing)
+			return fmt.Errorf("%w. The backup also lacks %s", err, input.OneLine(missing))
 		}
 		if err != nil {
 			return err
@@ -117,7 +118,7 @@ func verifyBackup(ctx context.Context, c *apiclient.Client, streams genericioopt
 			return err
 		}
 	}
-	_, err = fmt.Fprintln(streams.Out, lacks.verdict())
+	_, err = screen.Printf(streams.Out, "%s\n", lacks.verdict())
 	return err
 }
 
@@ -143,17 +144,20 @@ func compareBackup(ctx context.Context, c *apiclient.Client, progress io.Writer,
 
 func printDifferences(w io.Writer, differences []backup.Difference) error {
 	var sum backup.Difference
-	var rows string
+	var rows []backup.Difference
 	for _, d := range differences {
 		sum.Unchanged, sum.Changed, sum.Created, sum.Deleted = sum.Unchanged+d.Unchanged, sum.Changed+d.Changed, sum.Created+d.Created, sum.Deleted+d.Deleted
 		if d.Changed+d.Created+d.Deleted > 0 {
-			rows += fmt.Sprintf("  %s\t%d\t%d\t%d\n", d.Resource, d.Changed, d.Created, d.Deleted)
+			rows = append(rows, d)
 		}
 	}
-	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
-	fmt.Fprintf(t, "Cluster:   %d objects are identical; since the backup, %d were changed, %d created and %d deleted\n", sum.Unchanged, sum.Changed, sum.Created, sum.Deleted)
-	if rows != "" {
-		fmt.Fprint(t, "  RESOURCE\tCHANGED\tCREATED\tDELETED\n", rows)
+	t := screen.NewColumns(w, 3)
+	t.Printf("Cluster:   %d objects are identical; since the backup, %d were changed, %d created and %d deleted\n", sum.Unchanged, sum.Changed, sum.Created, sum.Deleted)
+	if len(rows) > 0 {
+		t.Row("  RESOURCE", "CHANGED", "CREATED", "DELETED")
+	}
+	for _, d := range rows {
+		t.Printf("  %s\t%d\t%d\t%d\n", d.Resource, d.Changed, d.Created, d.Deleted)
 	}
 	return t.Flush()
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 )
 
@@ -126,7 +127,7 @@ func (v *volumeVerifier) verify(ctx context.Context) error {
 		if err != nil {
 			result, failed = "FAILED: "+err.Error(), append(failed, name)
 		}
-		fmt.Fprintf(v.streams.Out, "Volume:    %s: %s\n", name, result)
+		screen.Printf(v.streams.Out, "Volume:    %s: %s\n", name, result)
 	}
 	if len(failed) > 0 {
 		return fmt.Errorf("the data of claim %s cannot be restored from its newest backup: run `sheepctl backup now`, with --full if its data is damaged, and verify again", strings.Join(failed, ", "))

@@ -17,6 +17,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/cluster/backup"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/printing"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/volumes"
@@ -103,7 +104,7 @@ func printVolumeBackups(w io.Writer, output string, backups []volumebackup.Backu
 		reused = reused || owners[name] != b.Owner()
 		names = append(names, b.Snapshot)
 	}
-	return printing.List(w, output, backups, names, func(w io.Writer, wide bool) {
+	return printing.List(w, output, backups, names, func(w *screen.Columns, wide bool) {
 		columns := "CLAIM\tTIME\tAGE\tSIZE\tSNAPSHOT"
 		if wide {
 			columns += "\tREPOSITORY\tCLUSTER"
@@ -111,16 +112,16 @@ func printVolumeBackups(w io.Writer, output string, backups []volumebackup.Backu
 		if wide || reused {
 			columns += "\tUID"
 		}
-		fmt.Fprintln(w, columns)
+		w.Printf(columns + "\n")
 		for _, b := range backups {
-			fmt.Fprintf(w, "%s/%s\t%s\t%s\t%s\t%.8s", b.Namespace, b.Claim, b.Time.Format(time.RFC3339), backupAge(time.Now(), b.Time), humanize.IBytes(uint64(b.Bytes)), b.Snapshot)
+			w.Printf("%s/%s\t%s\t%s\t%s\t%.8s", b.Namespace, b.Claim, b.Time.Format(time.RFC3339), backupAge(time.Now(), b.Time), humanize.IBytes(uint64(b.Bytes)), b.Snapshot)
 			if wide {
-				fmt.Fprintf(w, "\t%s\t%s", b.Repository, b.Cluster)
+				w.Printf("\t%s\t%s", b.Repository, b.Cluster)
 			}
 			if wide || reused {
-				fmt.Fprintf(w, "\t%s", b.Owner())
+				w.Printf("\t%s", b.Owner())
 			}
-			fmt.Fprintln(w)
+			w.Printf("\n")
 		}
 	})
 }
@@ -136,17 +137,17 @@ func showVolumes(ctx context.Context, c *apiclient.Client, streams genericioopti
 	for _, row := range rows {
 		names = append(names, row.claim)
 	}
-	err = printing.List(streams.Out, output, status, slices.Compact(names), func(w io.Writer, _ bool) {
-		fmt.Fprintln(w, "CLAIM\tNODE\tBACKUPS\tNEWEST\tSIZE\tSTATE")
+	err = printing.List(streams.Out, output, status, slices.Compact(names), func(w *screen.Columns, _ bool) {
+		w.Printf("CLAIM\tNODE\tBACKUPS\tNEWEST\tSIZE\tSTATE\n")
 		for _, row := range rows {
-			saved := "0\tnone\t-"
+			saved := []string{"0", "none", "-"}
 			if unlisted != nil {
-				saved = "?\t?\t?"
+				saved = []string{"?", "?", "?"}
 			} else if len(row.backups) > 0 {
 				b := row.backups[0]
-				saved = fmt.Sprintf("%d\t%s\t%s", len(row.backups), backupAge(time.Now(), b.Time), humanize.IBytes(uint64(b.Bytes)))
+				saved = []string{fmt.Sprint(len(row.backups)), backupAge(time.Now(), b.Time), humanize.IBytes(uint64(b.Bytes))}
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", row.claim, row.node, saved, row.state)
+			w.Row(row.claim, row.node, saved[0], saved[1], saved[2], row.state)
 		}
 	})
 	if !status.Enabled {

@@ -5,7 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"text/tabwriter"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 )
 
 const kindWrites, kindMember = "API", "member"
@@ -151,9 +152,9 @@ func (r *Report) machinesText() string {
 		fmt.Fprintln(w, format(last.rows()))
 	}
 	fmt.Fprintln(w)
-	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	columns := screen.NewColumns(w, 2)
 	for _, row := range r.table() {
-		fmt.Fprintln(columns, strings.Join(row, "\t"))
+		columns.Row(row...)
 	}
 	_ = columns.Flush() // a Builder does not fail
 	return w.String() + format(append(r.tableNotes(), line{"checked", scope}, line{"verdict", r.verdict() + "\n"}))

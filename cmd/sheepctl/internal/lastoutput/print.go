@@ -7,13 +7,13 @@ import (
 	"io"
 	"regexp"
 	"strings"
-	"text/tabwriter"
 	"time"
 	"unicode"
 
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/shepherd-project/shepherd/api/wire/postmortem"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 )
 
 // Print prints what Read has returned: a workload's pods with their output, or a table of all.
@@ -48,14 +48,14 @@ func (r *Reader) subject() string {
 }
 
 func (r *Reader) printTable(w io.Writer, list *postmortem.List) error {
-	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
-	fmt.Fprintln(t, "WORKLOAD\tPOD\tNODE\tDELETED\tLAST STATE")
+	t := screen.NewColumns(w, 3)
+	t.Printf("WORKLOAD\tPOD\tNODE\tDELETED\tLAST STATE\n")
 	for _, p := range list.Pods {
 		deleted := "not yet"
 		if !p.Deleted.IsZero() {
 			deleted = duration.HumanDuration(max(time.Since(p.Deleted), 0)) + " ago"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", line(p.Workload()), line(p.Name), line(p.Node), deleted, line(lastState(&p)))
+		t.Printf("%s\t%s\t%s\t%s\t%s\n", p.Workload(), p.Name, p.Node, deleted, lastState(&p))
 	}
 	err := t.Flush()
 	if list.Omitted > 0 {

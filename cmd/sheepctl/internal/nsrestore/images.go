@@ -143,14 +143,14 @@ func (now imageFacts) locate(s *imageStep, isIt func(imported.Image) bool) (exis
 
 func (s imageStep) String() string { return "image/" + s.name }
 
-func (s imageStep) describe() string {
+func (s imageStep) describe() (action, string) {
 	switch {
 	case s.problem != "":
-		return fmt.Sprintf("%s\t%s: NOT RESTORED: %s", skip, s, s.problem)
+		return skip, fmt.Sprintf("%s: NOT RESTORED: %s", s, s.problem)
 	case len(s.copies) > 0:
-		return fmt.Sprintf("%s\t%s: from the backup, onto node %s", create, s, s.copies[0].To)
+		return create, fmt.Sprintf("%s: from the backup, onto node %s", s, s.copies[0].To)
 	}
-	return fmt.Sprintf("%s\t%s: the nodes still have it", create, s)
+	return create, fmt.Sprintf("%s: the nodes still have it", s)
 }
 
 func (r *Restore) imagesPath() string { return "/api/v1/namespaces/" + r.Namespace + "/images" }

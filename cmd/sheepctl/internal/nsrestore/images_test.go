@@ -62,7 +62,8 @@ func TestPlanOfImages(t *testing.T) {
 			}
 			var got []string
 			for _, s := range p.planImages(now) {
-				_, line, _ := strings.Cut(s.describe(), "image/")
+				_, text := s.describe()
+				_, line, _ := strings.Cut(text, "image/")
 				got = append(got, strings.TrimPrefix(line, "cluster.local/shop/"))
 			}
 			if strings.Join(got, "; ") != c.want {

@@ -5,7 +5,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -15,6 +14,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/volume/members"
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/api/volume/volumemove"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -203,25 +203,26 @@ func (p *planner) isOrphan(o *object, visited map[types.UID]bool) bool {
 
 // printPlan only counts the objects that are as in the backup.
 func printPlan(w io.Writer, steps []*step, images []imageStep) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	table := screen.NewColumns(w, 2)
 	same := 0
 	for _, s := range steps {
 		switch {
 		case s.problem != "":
-			fmt.Fprintf(table, "  %s\t%s: NOT RESTORED: %s\n", s.action, s, s.problem)
+			table.Printf("  %s\t%s: NOT RESTORED: %s\n", s.action, s, s.problem)
 		case s.note != "":
-			fmt.Fprintf(table, "  %s\t%s: %s\n", s.action, s, s.note)
+			table.Printf("  %s\t%s: %s\n", s.action, s, s.note)
 		case s.action == keep:
 			same++
 		default:
-			fmt.Fprintf(table, "  %s\t%s\n", s.action, s)
+			table.Printf("  %s\t%s\n", s.action, s)
 		}
 	}
 	for _, s := range images {
-		fmt.Fprintf(table, "  %s\n", s.describe())
+		action, text := s.describe()
+		table.Printf("  %s\t%s\n", action, text)
 	}
 	if same > 0 {
-		fmt.Fprintf(table, "  %s\t%d other object(s) that exist already\n", keep, same)
+		table.Printf("  %s\t%d other object(s) that exist already\n", keep, same)
 	}
 	return table.Flush()
 }

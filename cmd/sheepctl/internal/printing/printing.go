@@ -5,9 +5,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"text/tabwriter"
 
 	"sigs.k8s.io/yaml"
+
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 )
 
 // CheckTextOrJSON checks the -o of a command that prints a report.
@@ -27,10 +28,10 @@ func JSON(w io.Writer, v any) error {
 
 // List prints a list the way kubectl does: as a table, with more columns
 // if wide, as names, or whole.
-func List(w io.Writer, output string, list any, names []string, table func(w io.Writer, wide bool)) error {
+func List(w io.Writer, output string, list any, names []string, table func(t *screen.Columns, wide bool)) error {
 	switch output {
 	case "", "wide":
-		t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+		t := screen.NewColumns(w, 3)
 		table(t, output == "wide")
 		return t.Flush()
 	case "json":

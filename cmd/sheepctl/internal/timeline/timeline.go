@@ -2,17 +2,16 @@
 package timeline
 
 import (
+	"bufio"
 	"cmp"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/duration"
 
-	"github.com/shepherd-project/shepherd/api/base/input"
 	"github.com/shepherd-project/shepherd/cluster/health/findings"
 	"github.com/shepherd-project/shepherd/cluster/health/history"
 	"github.com/shepherd-project/shepherd/cmd/internal/screen"
@@ -28,50 +27,52 @@ const (
 // Print puts the newest incidents and the summaries last, where a terminal shows them. A terminal of that width gets
 // a paragraph for each incident. With a width of 0, they are a table.
 func Print(w io.Writer, r *history.Report, zone *time.Location, width int) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	out := bufio.NewWriter(w)
 	if width > 0 {
-		printParagraphs(table, r, zone, width)
-	} else {
-		printIncidents(table, r, zone)
+		printParagraphs(out, r, zone, width)
+	} else if err := printIncidents(screen.NewColumns(out, 2), r, zone); err != nil {
+		return err
 	}
 	if len(r.Events) == 0 {
-		screen.Wrap(table, width, "No events found since "+beginning(r).In(zone).Format(dateAndTime+" MST")+".")
+		screen.Wrap(out, width, "No events found since "+beginning(r).In(zone).Format(dateAndTime+" MST")+".")
 	}
-	printSites(table, r, zone, width)
-	printNodes(table, r, zone, width)
-	printLargest(table, r, zone, width)
+	printSites(out, r, zone, width)
+	printNodes(out, r, zone, width)
+	printLargest(out, r, zone, width)
 	if r.Partial {
-		printNote(table, width, "Your role shows only a part of the cluster.")
+		printNote(out, width, "Your role shows only a part of the cluster.")
 	}
 	for _, warning := range r.Warnings {
-		printNote(table, width, "Warning: "+warning)
+		printNote(out, width, "Warning: "+warning)
 	}
-	return table.Flush()
+	return out.Flush()
 }
 
 // printIncidents gives each incident a line, and indents its details below it.
-func printIncidents(w io.Writer, r *history.Report, zone *time.Location) {
+func printIncidents(w *screen.Columns, r *history.Report, zone *time.Location) error {
 	if len(r.Incidents) > 0 {
-		fmt.Fprintf(w, "START (%s)\tEND\tLASTED\tKIND\tSTATUS\tEVENT\n", r.Time.In(zone).Format("MST"))
+		w.Printf("START (%s)\tEND\tLASTED\tKIND\tSTATUS\tEVENT\n", r.Time.In(zone).Format("MST"))
 	}
 	subjects := subjectsByID(r)
 	for _, in := range r.Incidents {
 		start := in.Start.In(zone)
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s%s\n", start.Format(dateAndTime), endAndLength(start, in.End, r.Time),
+		end, lasted := endAndLength(start, in.End, r.Time)
+		w.Printf("%s\t%s\t%s\t%s\t%s\t%s%s\n", start.Format(dateAndTime), end, lasted,
 			in.Cause.Kind, statusOfIncident(in), describe(in.Cause, subjects), describeAffected(in.Affected))
 		for _, lead := range leadsOf(in, zone) {
-			fmt.Fprintf(w, "\t\t\t\t\t  %s\n", input.OneLine(lead))
+			w.Printf("\t\t\t\t\t  %s\n", lead)
 		}
 		in.Details = detailsOf(in, r)
 		details := mostImportant(in.Details)
 		for _, e := range details {
-			fmt.Fprintf(w, "  %s\t%s\t%s\t%s\t  %s\n", timeAfter(start, e.Start), endAndLength(e.Start.In(zone), e.End, r.Time),
-				e.Kind, statusOf(e), describe(e, subjects))
+			end, lasted := endAndLength(e.Start.In(zone), e.End, r.Time)
+			w.Printf("  %s\t%s\t%s\t%s\t%s\t  %s\n", timeAfter(start, e.Start), end, lasted, e.Kind, statusOf(e), describe(e, subjects))
 		}
 		if more := len(in.Details) - len(details); more > 0 {
-			fmt.Fprintf(w, "\t\t\t\t\t  and %d more: search for a subject, or use -o json\n", more)
+			w.Printf("\t\t\t\t\t  and %d more: search for a subject, or use -o json\n", more)
 		}
 	}
+	return w.Flush()
 }
 
 // beginning is that of the report's range, or of a history that is younger.
@@ -137,11 +138,11 @@ func mostImportant(details []history.Event) []history.Event {
 }
 
 // endAndLength returns two cells, in the zone of start.
-func endAndLength(start, end, now time.Time) string {
+func endAndLength(start, end, now time.Time) (until, lasted string) {
 	if end.IsZero() {
-		return "ongoing\t" + length(now.Sub(start))
+		return "ongoing", length(now.Sub(start))
 	}
-	return timeAfter(start, end) + "\t" + length(end.Sub(start))
+	return timeAfter(start, end), length(end.Sub(start))
 }
 
 // timeAfter formats t in the zone of an earlier cell, and without the date if that is the same.

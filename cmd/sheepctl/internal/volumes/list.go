@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -19,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/volume/replica"
 	"github.com/shepherd-project/shepherd/cluster/health/findings"
+	"github.com/shepherd-project/shepherd/cmd/internal/screen"
 )
 
 // List prints the claims of a namespace, or for "" all that the user may list. Their usage and backups come from the
@@ -47,11 +47,34 @@ func (c *Client) List(ctx context.Context, namespace string, get func(ctx contex
 	if err != nil {
 		return err
 	}
-	if len(rows) == 0 {
+	kept := slices.DeleteFunc(report.Kept, func(k findings.KeptVolume) bool { return namespace != "" && k.Namespace != namespace })
+	if len(rows)+len(kept) == 0 {
 		_, err := fmt.Fprintln(c.Progress, "No claims found.")
 		return err
 	}
-	return c.printRows(rows)
+	if len(rows) > 0 {
+		if err := c.printRows(rows); err != nil {
+			return err
+		}
+	}
+	return c.printKept(kept, len(rows) > 0)
+}
+
+// printKept lists the data of deleted claims. follows says that another table stands above.
+func (c *Client) printKept(kept []findings.KeptVolume, follows bool) error {
+	if len(kept) == 0 {
+		return nil
+	}
+	table := screen.NewColumns(c.Out, 3)
+	if follows {
+		table.Row()
+	}
+	table.Row("DELETED CLAIM", "SIZE", "NODE", "KEPT UNTIL", "TO GET IT BACK")
+	for _, k := range kept {
+		until := k.Until.UTC().Format(time.RFC3339)
+		table.Row(k.Namespace+"/"+k.Claim, input.FormatSize(k.Size), cmp.Or(k.Node, "<none>"), until, k.Remedy)
+	}
+	return table.Flush()
 }
 
 // listRow has the cells of one claim. Empty ones are unknown.
@@ -102,7 +125,9 @@ func listRows(
 
 func (row *listRow) addReport(claim findings.Claim, now time.Time) {
 	row.node, row.backup = claim.Node, "none"
-	if !claim.LastBackup.IsZero() {
+	if claim.LeftOut {
+		row.backup = "left out"
+	} else if !claim.LastBackup.IsZero() {
 		row.backup = duration.HumanDuration(max(now.Sub(claim.LastBackup), 0)) + " ago"
 	}
 	if fill := claim.Bytes; fill != nil {
@@ -150,13 +175,13 @@ func describe(c *replica.Copy) string {
 func (c *Client) printRows(rows []listRow) error {
 	hasCopies := slices.ContainsFunc(rows, func(row listRow) bool { return row.copies != "" })
 	header := listRow{"CLAIM", "SIZE", "NODE", "CLASS", "USED", "BACKUP", "COPIES", "COMPARED"}
-	table := tabwriter.NewWriter(c.Out, 0, 0, 3, ' ', 0)
+	table := screen.NewColumns(c.Out, 3)
 	for _, row := range slices.Insert(rows, 0, header) {
 		cells := []string{row.claim, row.size, cmp.Or(row.node, "<none>"), row.class, cmp.Or(row.used, "unknown"), cmp.Or(row.backup, "unknown")}
 		if hasCopies {
 			cells = append(cells, cmp.Or(row.copies, "-"), cmp.Or(row.compared, "-"))
 		}
-		fmt.Fprintln(table, strings.Join(cells, "\t"))
+		table.Row(cells...)
 	}
 	return table.Flush()
 }
