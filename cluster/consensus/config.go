@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/cluster/consensus/internal/transport"
 	"github.com/shepherd-project/shepherd/cluster/internal/raftlog"
 	"github.com/shepherd-project/shepherd/cluster/seal"
 	"github.com/shepherd-project/shepherd/cluster/storage"
@@ -289,7 +290,7 @@ func (c *Config) raftConfig(t Timing) *raft.Config {
 	r.ElectionTimeout = t.Election
 	r.LeaderLeaseTimeout = min(t.LeaderLease, t.Heartbeat)
 	r.CommitTimeout = t.Commit
-	r.MaxAppendEntries = 512
+	r.MaxAppendEntries = transport.MaxEntries
 	r.BatchApplyCh = true
 	r.ShutdownOnRemove = false
 	r.SnapshotInterval = t.Snapshot

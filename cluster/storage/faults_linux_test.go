@@ -256,10 +256,20 @@ func TestFullDiskNeedsNoJournal(t *testing.T) {
 }
 
 // TestCatchUpTakesFewSyncs counts a start and 40 MB of entries, with the growth of bbolt's file.
-// It leaves 10 of a catch-up's 50 syncs to the rest of the server.
+// It leaves 8 of a catch-up's 50 syncs to the rest of the server. The first batch is Raft's own request.
 func TestCatchUpTakesFewSyncs(t *testing.T) {
 	t.Parallel()
-	const total, entrySize = 40e6, 100 << 10
+	for _, entrySize := range []int{3 << 10, 4 << 10, 100 << 10} {
+		if syncs := syncsOfACatchUp(t, entrySize); syncs > 42 {
+			t.Errorf("entries of %d bytes take %d syncs", entrySize, syncs)
+		} else {
+			t.Logf("entries of %d bytes take %d syncs", entrySize, syncs)
+		}
+	}
+}
+
+func syncsOfACatchUp(t *testing.T, entrySize int) int {
+	const total, raftEntries = 40e6, 512
 	s, dir := testServer(t)
 	must(t, s.Close())
 	var err error
@@ -272,7 +282,7 @@ func TestCatchUpTakesFewSyncs(t *testing.T) {
 		data := make([]byte, entrySize)
 		for index, sent := uint64(testLast+1), 0; sent < total && err == nil; index++ {
 			batch, sent = append(batch, &raft.Log{Index: index, Term: 4, Data: data}), sent+entrySize
-			if len(batch)*entrySize >= CatchUpBatchBytes || sent >= total {
+			if len(batch)*entrySize >= CatchUpBatchBytes || sent >= total || index == testLast+raftEntries {
 				err, batch = s.file.StoreLogs(batch), nil
 			}
 		}
@@ -283,9 +293,7 @@ func TestCatchUpTakesFewSyncs(t *testing.T) {
 		syncs++
 	}
 	must(t, err)
-	if t.Log(syncs, "syncs"); syncs > 40 {
-		t.Errorf("it takes %d syncs", syncs)
-	}
+	return syncs
 }
 
 // TestReserveHoldsOnBtrfs lets another program fill the file system. The journal is one that an earlier release has made.

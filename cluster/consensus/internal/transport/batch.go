@@ -16,9 +16,11 @@ import (
 // the log while it sends the request in batches that are limited by bytes.
 
 const (
+	// MaxEntries is the most that Raft puts into one request.
+	MaxEntries = 512
 	// maxBatchBytes ends a batch. The entry that exceeds it still belongs to the batch.
 	maxBatchBytes = storage.CatchUpBatchBytes
-	// maxInlineBytes is the largest entry that Raft holds itself, 512 at a time.
+	// maxInlineBytes is the largest entry that Raft holds itself, MaxEntries at a time.
 	maxInlineBytes = 8 << 10
 	// logPlaceholder is the type of an entry whose data was left in the log.
 	logPlaceholder raft.LogType = 255
@@ -74,8 +76,15 @@ func batchOf(log raft.LogStore, req *raft.AppendEntriesRequest, from int) (_ *ra
 // sendBatches sends a request and waits for each batch's response. If only the first batches
 // succeed, it cuts req down to them and reports success: Raft then notes the progress, and meets
 // the failure with its next request.
+//
+// A follower that accepts a full request lags. A request of small entries would cost it as many syncs as a whole batch,
+// so req then grows up to the entry that was applied at the start. Applied entries never change while this server leads.
 func (t *Transport) sendBatches(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	host := t.layer.host.Load()
+	var end uint64
+	if len(req.Entries) == MaxEntries {
+		end = host.Applied()
+	}
 	for sent := 0; ; {
 		var response raft.AppendEntriesResponse
 		count, err := t.sendBatch(id, target, req, sent, &response)
@@ -86,6 +95,7 @@ func (t *Transport) sendBatches(id raft.ServerID, target raft.ServerAddress, req
 			}
 		} else {
 			*resp = response
+			req.Entries = extend(host.Disk, req.Entries, end)
 			if sent += count; sent < len(req.Entries) && host.Leads(req.Term) {
 				continue
 			}
@@ -93,6 +103,20 @@ func (t *Transport) sendBatches(id raft.ServerID, target raft.ServerAddress, req
 		req.Entries = req.Entries[:sent]
 		return nil
 	}
+}
+
+// extend appends the placeholders for one more batch, up to the entry end.
+func extend(log raft.LogStore, entries []*raft.Log, end uint64) []*raft.Log {
+	for size := 0; size < maxBatchBytes && len(entries) > 0; {
+		var entry raft.Log
+		next := entries[len(entries)-1].Index + 1
+		if next > end || log.GetLog(next, &entry) != nil { // Raft meets that error with its next request
+			break
+		}
+		entries = append(entries, &raft.Log{Index: next, Term: entry.Term, Type: logPlaceholder})
+		size += disk.EntryOverhead + len(entry.Data)
+	}
+	return entries
 }
 
 func (t *Transport) sendBatch(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, from int, resp *raft.AppendEntriesResponse) (count int, err error) {

@@ -2,8 +2,11 @@ package transport
 
 import (
 	"errors"
+	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -82,4 +85,42 @@ func TestOnlyAcceptedBatchesCount(t *testing.T) {
 			t.Errorf("success %v for %d entries, want 1: %v", resp.Success, len(req.Entries), err)
 		}
 	})
+}
+
+// Each batch costs a follower five syncs, so 40 MB must take few, whatever the size of the entries.
+func TestCatchUpTakesFewBatches(t *testing.T) {
+	for _, size := range []int{2 << 10, 4 << 10, 17 << 10} {
+		synctest.Test(t, func(t *testing.T) {
+			x, v := connected(t)
+			applied, data := uint64(40e6/size), make([]byte, size)
+			host := noHost(time.Second)
+			host.Disk = memoryDisk(t)
+			host.Applied = func() uint64 { return applied }
+			req := entries(2, 0, 0, 0)
+			for index := uint64(1); index <= applied+3; index++ {
+				entry := &raft.Log{Index: index, Term: 1, Data: data}
+				if err := host.Disk.LogStore.StoreLog(entry); err != nil {
+					t.Fatal(err)
+				}
+				if index <= MaxEntries {
+					req.Entries = append(req.Entries, entry)
+				}
+			}
+			x.Attach(*host)
+			var batches, stored atomic.Uint64
+			go playRaft(v, func(batch *raft.AppendEntriesRequest) bool {
+				batches.Add(1)
+				continues := batch.PrevLogEntry == stored.Swap(batch.Entries[len(batch.Entries)-1].Index)
+				return continues && !slices.ContainsFunc(batch.Entries, func(e *raft.Log) bool { return len(e.Data) != size })
+			})
+			var resp raft.AppendEntriesResponse
+			err := x.AppendEntries("v", "v:1", req, &resp)
+			if reported := req.Entries[len(req.Entries)-1].Index; err != nil || !resp.Success || reported != applied || stored.Load() != applied {
+				t.Errorf("entries of %d bytes: %d were stored and %d reported, want %d: %v", size, stored.Load(), reported, applied, err)
+			}
+			if batches.Load() > 6 {
+				t.Errorf("entries of %d bytes take %d batches", size, batches.Load())
+			}
+		})
+	}
 }

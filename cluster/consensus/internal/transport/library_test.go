@@ -227,6 +227,27 @@ func TestLibraryTakesProgressFromTheRequest(t *testing.T) {
 	})
 }
 
+func TestLibraryTakesProgressFromALongerRequest(t *testing.T) {
+	var sent recorder[uint64]
+	var reachable atomic.Bool
+	network := &scriptedNetwork{onEntries: func(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+		if !reachable.Load() {
+			return io.EOF
+		}
+		if sent.add(req.PrevLogEntry) == 1 {
+			req.Entries = append(req.Entries, &raft.Log{Index: 3, Term: 2})
+		}
+		resp.Success = true
+		return nil
+	}}
+	withLeader(t, network, func(l *library) {
+		l.equal("an entry that Raft has not sent", l.store.InmemStore.StoreLog(&raft.Log{Index: 3, Term: 2, Type: raft.LogNoop}), nil)
+		reachable.Store(true)
+		time.Sleep(time.Second)
+		l.equal("previous entries", sent.take()[:2], []uint64{1, 3})
+	})
+}
+
 func TestLibraryOnlyPassesOnAppliedEntries(t *testing.T) {
 	var sent recorder[raft.LogType]
 	withLeader(t, &scriptedNetwork{onEntries: func(req *raft.AppendEntriesRequest, _ *raft.AppendEntriesResponse) error {
