@@ -67,7 +67,7 @@ func newBoundedLog(log raft.LogStore, cfg *Config, s *Snapshots) (*boundedLog, e
 	}
 	snapshot, snapshotTerm := s.LatestEntry()
 	if last < snapshot { // the end came between installing it and removing the log that it replaced
-		return l, l.delete(first, last)
+		return l, l.dropReplaced(l.delete, first, last)
 	}
 	var sizes []uint64 // the last one first
 	var next raft.Log
@@ -76,7 +76,7 @@ func newBoundedLog(log raft.LogStore, cfg *Config, s *Snapshots) (*boundedLog, e
 		var entry raft.Log
 		err := log.GetLog(index, &entry)
 		if errors.Is(err, raft.ErrLogNotFound) && index <= snapshot {
-			if err := l.delete(first, index); err != nil {
+			if err := l.dropReplaced(l.delete, first, index); err != nil {
 				return nil, err
 			}
 			first = index + 1
@@ -91,7 +91,7 @@ func newBoundedLog(log raft.LogStore, cfg *Config, s *Snapshots) (*boundedLog, e
 			return nil, damaged("entry %d: %w", next.Index, errTermOrder(next.Term, entry.Term))
 		}
 		if !diverged && s.supersedes(&entry) {
-			if err := l.delete(first, snapshot); err != nil {
+			if err := l.dropReplaced(l.delete, first, snapshot); err != nil {
 				return nil, err
 			}
 			first, sizes = snapshot+1, sizes[:last-snapshot]
@@ -101,13 +101,22 @@ func newBoundedLog(log raft.LogStore, cfg *Config, s *Snapshots) (*boundedLog, e
 		diverged = diverged || index == snapshot && entry.Term != snapshotTerm
 	}
 	if diverged { // the same, with the longer log of a former leader
-		return l, l.deleteAll(first, last)
+		return l, l.dropReplaced(l.deleteAll, first, last)
 	}
 	l.first = first
 	for i := len(sizes) - 1; i >= 0; i-- {
 		l.ends = append(l.ends, l.totalLocked()+sizes[i])
 	}
 	return l, nil
+}
+
+// dropReplaced deletes entries that the last snapshot has replaced, if that is sound. Otherwise they may be all that a
+// recovery can keep.
+func (l *boundedLog) dropReplaced(remove func(first, last uint64) error, first, last uint64) error {
+	if err := l.snapshots.verifyLatest(); err != nil {
+		return err
+	}
+	return remove(first, last)
 }
 
 func entrySize(l *raft.Log) uint64 { return uint64(len(l.Data)+len(l.Extensions)) + entryOverhead }

@@ -48,6 +48,22 @@ func newSnapshots(store raft.SnapshotStore) (*Snapshots, error) {
 	return s, nil
 }
 
+// verifyLatest opens the last snapshot, which makes the store verify its checksum. There must be one.
+func (s *Snapshots) verifyLatest() error {
+	list, err := s.SnapshotStore.List()
+	if err != nil {
+		return fmt.Errorf("list snapshots: %w", err)
+	}
+	if len(list) == 0 {
+		return damaged("the last snapshot is missing or unreadable")
+	}
+	_, state, err := s.SnapshotStore.Open(list[0].ID)
+	if err != nil {
+		return Blame(list[0].ID, err)
+	}
+	return state.Close()
+}
+
 // supersedes reports whether an entry proves that the last snapshot comes from a recovery, and not from the log: the
 // entry has changed the members, and the snapshot has reset them. An interrupted recovery of an earlier release left that.
 func (s *Snapshots) supersedes(entry *raft.Log) bool {

@@ -124,6 +124,34 @@ func TestSoundPartBeforeADamagedSnapshot(t *testing.T) {
 	}
 }
 
+// A crash has left the log that a leader's snapshot was to replace, and that snapshot is damaged.
+func TestStartKeepsTheLogBeforeADamagedSnapshot(t *testing.T) {
+	t.Parallel()
+	for _, state := range []string{"the state", "the stale"} {
+		s, dir := testServer(t)
+		takeSnapshot(t, s, testLast+10)
+		list, err := s.Snapshots.SnapshotStore.List()
+		must(t, err, s.Close(), os.WriteFile(filepath.Join(dir, SnapshotDir, list[0].ID, stateFile), []byte(state), 0o600))
+		s, err = openDir(dir)
+		if state == "the state" {
+			must(t, err)
+			if _, last := s.file.bounds(); last != 0 {
+				t.Errorf("beside a sound snapshot, the log still ends with entry %d", last)
+			}
+			must(t, s.Close())
+			continue
+		}
+		if !errors.Is(err, ErrDamaged) {
+			t.Fatalf("the start returns %v", err)
+		}
+		salvage, err := Inspect(dir, testID, trusting{})
+		must(t, err)
+		if part, err := salvage.SoundPart(); err != nil || part.Index != testLast {
+			t.Errorf("a recovery keeps entry %d, want %d: %v", part.Index, testLast, err)
+		}
+	}
+}
+
 func TestAnotherServersLogHasNoSoundPart(t *testing.T) {
 	t.Parallel()
 	dir, _, _ := killedServer(t, false)

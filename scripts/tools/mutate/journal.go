@@ -95,6 +95,8 @@ var (
 		inStorage("a failed direct vote stays", "logdirect.go", "f.state.doubt(c.values)", "", powerCuts),
 		inStorage("a vote takes several transactions", "boltvalues.go", "	tx, err := handleOf(db)",
 			"for _, key := range keys {\n_ = db.Set([]byte(key), values[key])\n}\ntx, err := handleOf(db)", powerCuts),
+		inStorage("a damaged snapshot replaces the log", "bounded.go", "err := l.snapshots.verifyLatest(); err != nil", "err := error(nil); err != nil",
+			"TestStartKeepsTheLogBeforeADamagedSnapshot"),
 		inStorage("Btrfs copies the journal's blocks", "journal.go", "j.copiesOnWrite, err = overwriteInPlace(j.file); err != nil", "_ = overwriteInPlace; false", "TestReserveHoldsOnBtrfs"),
 	}
 )
