@@ -163,7 +163,7 @@ func TestLossIsRefusedWhileAPeerHasASoundLog(t *testing.T) {
 	c.mustHave("kept")
 }
 
-// TestCompactedServerStartsOnAFullDisk first leaves no byte free. Then the journal is gone too, and has no space to return.
+// TestCompactedServerStartsOnAFullDisk leaves no byte free. The second time, the journal is gone too.
 func TestCompactedServerStartsOnAFullDisk(t *testing.T) {
 	a := newServer(t, "a")
 	smallDisk(t, a, "32m")
@@ -172,25 +172,20 @@ func TestCompactedServerStartsOnAFullDisk(t *testing.T) {
 	for _, name := range []string{"with-journal", "without-journal"} {
 		a.stopCleanly()
 		a.mustExit(0, "compact")
-		free := int64(0)
 		if name == "without-journal" {
 			a.spoil(storage.JournalFile, os.Remove)
-			free = 256 << 10
 		}
 		filler := fill(t, a)
-		info, err := os.Stat(filler)
-		noError(t, err)
-		noError(t, os.Truncate(filler, info.Size()-free))
 		a.run(t).awaitReady()
 		a.mustHave("before")
-		for i := range 20 {
+		for i := range 200 {
 			if code, body, err := a.post(fmt.Sprint(name, "-", i)); code != http.StatusCreated {
 				t.Fatalf("%s: write %d: %d %s, %v", name, i, code, body, err)
 			}
 		}
 		a.kill()
 		noError(t, os.Remove(filler))
-		a.run(t).mustHave(name + "-19")
+		a.run(t).mustHave(name + "-199")
 	}
 	a.kill()
 }

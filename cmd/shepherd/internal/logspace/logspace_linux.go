@@ -17,6 +17,8 @@ const (
 	interval = 10 * time.Second
 	// The reserve is maxReserve bytes, or the size of the file system divided by diskShare if that is less.
 	maxReserve, diskShare = 128 << 20, 20
+	// minReserve is for a disk that cannot spare that. It lets a server begin a term, and take the writes that free space.
+	minReserve = 4 << 20
 )
 
 // Keep tops up the reserve of the file at path until ctx ends. The file may be replaced meanwhile.
@@ -24,7 +26,7 @@ func Keep(ctx context.Context, path string, logger hclog.Logger) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for failed := false; ; {
-		err := topUp(path)
+		err := TopUp(path)
 		if errors.Is(err, fs.ErrNotExist) { // the server is joining, or repairing its log
 			err = nil
 		}
@@ -40,17 +42,21 @@ func Keep(ctx context.Context, path string, logger hclog.Logger) {
 	}
 }
 
-// topUp changes neither the size nor the content of the file.
-func topUp(path string) (err error) {
+// TopUp gives the file at path its reserve. It changes neither the size nor the content of the file.
+func TopUp(path string) (err error) {
 	var disk unix.Statfs_t
 	var file unix.Stat_t
 	if err := errors.Join(unix.Statfs(path, &disk), unix.Stat(path, &file)); err != nil {
 		return err
 	}
-	wanted := file.Size + min(maxReserve, int64(disk.Blocks)*disk.Bsize/diskShare)
-	missing := wanted - file.Blocks*512
+	reserve := min(maxReserve, int64(disk.Blocks)*disk.Bsize/diskShare)
+	allocated, free := file.Blocks*512, int64(disk.Bavail)*disk.Bsize
 	// A tmpfs would take memory. The last free space of a disk is better left to snapshots.
-	if missing <= 0 || disk.Type == unix.TMPFS_MAGIC || int64(disk.Bavail)*disk.Bsize < 2*missing {
+	if disk.Type == unix.TMPFS_MAGIC || free < 2*(file.Size+reserve-allocated) {
+		reserve = min(reserve, minReserve)
+	}
+	wanted := min(file.Size+reserve, allocated+free/2)
+	if wanted <= allocated {
 		return nil
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)

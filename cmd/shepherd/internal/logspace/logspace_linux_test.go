@@ -15,7 +15,7 @@ func TestReserveIsInvisibleInTheFile(t *testing.T) {
 	if err := errors.Join(os.WriteFile(path, []byte("entry"), 0o600), unix.Statfs(path, &disk)); err != nil {
 		t.Fatal(err)
 	}
-	err := topUp(path)
+	err := TopUp(path)
 	if errors.Is(err, unix.EOPNOTSUPP) || disk.Type == unix.TMPFS_MAGIC || int64(disk.Bavail)*disk.Bsize < diskShare*maxReserve {
 		t.Skip("needs a file system with fallocate and free space")
 	}
