@@ -114,7 +114,8 @@ func (m *Manager) limitLocal(ctx context.Context, r *request, path string) error
 		notice("VolumeQuotaPending", "the files of volume %s are getting its quota; that is done once, and the pod starts afterwards", name)
 	})
 	defer slow.Stop()
-	if err := p.limit(ctx, size.Value()); err != nil && ctx.Err() == nil {
+	isInUse := !p.isWhole && len(m.usesOf(name)) > 0
+	if err := p.limit(ctx, size.Value(), isInUse); err != nil && ctx.Err() == nil {
 		notice("VolumeSizeNotEnforced", "some files of volume %s do not count for its %s, and cannot be renamed; the next start tries again: %v", name, size, err)
 	}
 	return ctx.Err()

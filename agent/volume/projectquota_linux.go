@@ -92,13 +92,13 @@ func openProject(parent, name string) (_ *project, err error) {
 }
 
 // limit holds the whole tree to a size. If some files cannot join the project, it still holds the others.
-func (p *project) limit(ctx context.Context, size int64) (err error) {
+func (p *project) limit(ctx context.Context, size int64, isInUse bool) (err error) {
 	limits := diskLimits{hardBlocks: blocksOf(size)}
 	if !p.isWhole {
 		if err := setLimits(p.dir, p.number, diskLimits{}); err != nil { // the files may exceed an earlier limit
 			return err
 		}
-		if err = joinTree(ctx, p.dir, p.number); err != nil {
+		if err = joinTree(ctx, p.dir, p.number, isInUse); err != nil {
 			limits.softBlocks = limits.hardBlocks // so the next mount tries again
 		}
 	}

@@ -59,12 +59,14 @@ func TestSizeIsEnforced(t *testing.T) {
 			large = 400 << 10
 			dir := filepath.Join(m.cfg.LocalDir, name)
 			allSucceed(t, os.MkdirAll(dir+"/sub", 0o777), os.WriteFile(dir+"/sub/old", make([]byte, large), 0o600), os.Symlink("sub", dir+"/link"))
+			allSucceed(t, syscall.Mkfifo(dir+"/fifo", 0o600), syscall.Mknod(dir+"/socket", syscall.S_IFSOCK|0o600, 0))
 		}
 		info := Info{Notice: func(_, message string) { t.Error(message) }}
 		path := filepath.Join(m.memoryDir("uid-1"), name)
 		allSucceed(t, m.mountLocal(t.Context(), &request{pod: podWith(), persistent: v, path: path, info: info}))
 		if name == "earlier" {
 			allSucceed(t, os.Rename(path+"/sub/old", path+"/old"), os.Rename(path+"/link", path+"/sub/link"))
+			allSucceed(t, os.Rename(path+"/fifo", path+"/sub/fifo"), os.Rename(path+"/socket", path+"/sub/socket"))
 			path += "/sub"
 		}
 		if out, err := writeAsUser(t, filepath.Join(path, "small"), 512<<10); err != nil {

@@ -18,6 +18,7 @@ func TestExistingTreeJoinsItsProject(t *testing.T) {
 	at := func(name string) string { return filepath.Join(disk, "volume", name) }
 	disktest.Populate(t, at(""))
 	allSucceed(t, os.WriteFile(disk+"/outside", nil, 0o600), os.Symlink(disk+"/outside", at("sub/out")), unix.Lsetxattr(at("dangling"), "trusted.note", []byte("a"), 0))
+	allSucceed(t, unix.Mknod(at("socket"), unix.S_IFSOCK|0o640, 0))
 	withoutDirs := func() map[string]string { // a renewed link changes its directory's time
 		files := disktest.Describe(t, at(""))
 		maps.DeleteFunc(files, func(_, description string) bool { return description[0] == 'd' })
@@ -33,8 +34,20 @@ func TestExistingTreeJoinsItsProject(t *testing.T) {
 	if err := os.Rename(at("sub/large"), at("moved")); !errors.Is(err, unix.EXDEV) {
 		t.Fatalf("with only the top directory in the project, a rename gets %v, want %v", err, unix.EXDEV)
 	}
+	pipe, err := os.Lstat(at("fifo"))
+	allSucceed(t, err)
+	withTop(func(dir *os.File) error {
+		err := joinTree(t.Context(), dir, firstProject, true)
+		if now, _ := os.Lstat(at("fifo")); !os.SameFile(pipe, now) {
+			t.Error("a FIFO was replaced beside a running pod")
+		}
+		if errors.Is(err, errInUse) { // newer kernels rename it as it is
+			return nil
+		}
+		return err
+	})
 	for range 2 {
-		withTop(func(dir *os.File) error { return joinTree(t.Context(), dir, firstProject) })
+		withTop(func(dir *os.File) error { return joinTree(t.Context(), dir, firstProject, false) })
 		disktest.Compare(t, withoutDirs(), before)
 	}
 	allSucceed(t, os.WriteFile(at("sub/empty/new"), nil, 0o600))
@@ -46,7 +59,7 @@ func TestExistingTreeJoinsItsProject(t *testing.T) {
 			t.Errorf("%s has the project %d, want %d", path, flags.project, want)
 		}
 	}
-	for _, name := range []string{"sub/large", "sub/empty", "sub/up", "dangling", "empty"} {
+	for _, name := range []string{"sub/large", "sub/empty", "sub/up", "dangling", "empty", "fifo", "socket", "null"} {
 		allSucceed(t, os.Rename(at(name), at("moved")), os.RemoveAll(at("moved")))
 	}
 }
