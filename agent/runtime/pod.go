@@ -195,10 +195,7 @@ func (p *pod) disconnected(l *link) {
 			return
 		}
 	}
-	p.r.mu.Lock()
-	killed := p.killed
-	p.r.mu.Unlock()
-	if !killed {
+	if !p.wasKilled() {
 		p.r.log.Error("the shim of a pod died: killing its containers", "pod", p.uid(), "pid", l.process.pid)
 	}
 	if err := p.bury(ctx); err != nil {

@@ -30,10 +30,18 @@ func (r *Runtime) StopContainer(ctx context.Context, podUID, name string, grace 
 	if err != nil || c == nil {
 		return err
 	}
-	if err := r.stop(ctx, c, name, grace); err != nil {
-		return fmt.Errorf("stop container %s: %w", name, err)
+	err = r.stop(ctx, c, name, grace)
+	if err == nil || (errors.Is(err, errShimGone) && p.wasKilled()) {
+		return nil
 	}
-	return nil
+	return fmt.Errorf("stop container %s: %w", name, err)
+}
+
+// wasKilled reports whether KillPod has ended the pod's containers, and their shim with them.
+func (p *pod) wasKilled() bool {
+	p.r.mu.Lock()
+	defer p.r.mu.Unlock()
+	return p.killed
 }
 
 // runs returns the connection to the shim that runs a container; nil: it has ended.
