@@ -173,7 +173,7 @@ func (c *components) wirePods() {
 		Nodes: c.nodes.List, OnChange: c.pods.ObjectChanged, Logger: c.logger,
 	})
 	c.eviction = eviction.New(eviction.Config{
-		DataDir: cfg.DataDir, LocalVolumeDir: cfg.localVolumeDir(),
+		DataDir: cfg.DataDir, LocalVolumeDir: cfg.localVolumeDir(), HoldsFile: cfg.heldClaimsFile(),
 		HostMemory: func() (hostmemory.Space, error) { return hostmemory.Read(os.DirFS("/"), c.runtime.MemoryCgroups()) },
 		Pods:       c.podSync, Runtime: c.runtime, Volumes: c.volumes, LocalVolumes: c.localVolumes, BoundPods: c.podStore.Snapshot,
 		MeasureClaim: func(ctx context.Context, dir string) (tree.Usage, error) { return c.diskUsage.MeasureClaim(ctx, dir) },

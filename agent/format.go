@@ -19,6 +19,10 @@ const stateFormat = 1
 // formatFile holds the format. Versions before the first that has it write none.
 func (c *Config) formatFile() string { return filepath.Join(c.DataDir, "agent", "format") }
 
+func (c *Config) heldClaimsFile() string {
+	return filepath.Join(c.DataDir, "agent", "held-claims.json")
+}
+
 func (c *Config) deletedPodsDir() string { return filepath.Join(c.DataDir, "deleted-pods") }
 
 // checkFormat refuses what a newer version has written.

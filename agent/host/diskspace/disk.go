@@ -4,7 +4,7 @@
 //
 // It keeps three promises:
 //   - Nothing that has no other copy is erased, and no pod is evicted, unless that helps.
-//   - No request is refused while kept data could make room for it.
+//   - No request of a known size is refused while kept data could make room for it.
 //   - No bystander is hurt before the cause.
 //
 // Bytes and inodes follow the same rules, on the ladder of levels.go.
@@ -29,8 +29,7 @@ type Disk struct {
 	// MeasuredLoss is that rate between the last two measurements of the Users. What their rates leave of it is the
 	// growth of other files.
 	MeasuredLoss tree.Usage
-	// IsSettled says that Loss is known, that all Users are measured, that no evicted pod still has its files, and that
-	// no writer is about to return after the agent's start.
+	// IsSettled says that Loss is known, that all Users are measured, and that no evicted pod still has its files.
 	IsSettled bool
 	// ShortFor is how long the free space has been below the Short level, or a claim has been held. TightFor is how long
 	// it has been below the Headroom.
@@ -96,11 +95,6 @@ type User struct {
 
 // IsBeyond reports whether it has more than its size or its request.
 func (u *User) IsBeyond() bool { return u.Used.Bytes > u.Allowed }
-
-// MayFill reports whether it is a claim whose size does not keep it from taking that many bytes.
-func (u *User) MayFill(free int64) bool {
-	return u.IsClaim && (u.IsBeyond() || u.Allowed-u.Used.Bytes > free)
-}
 
 // Hold describes the stop of a claim.
 type Hold struct {

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// headroomDelay lets temporary files go, and a writer show its rate. After a restart of the agent, a stopped one is
-// about to start again.
+// headroomDelay lets temporary files go, and a writer show its rate.
 const headroomDelay = time.Minute
 
 // reach returns what to erase so that the disk has a free amount. It returns nil if the eligible data cannot do that.
@@ -60,9 +59,13 @@ func (s *shortage) eraseForPods(hasBystander bool) []Kept {
 // people delete claims to make room. A long-used one keeps its grace period, unless a write within a size would fail.
 func (s *shortage) deletedForWriter(goal int64, isWithinSize bool) []Kept {
 	return s.reach(goal, func(k Kept) bool {
-		isDeletedForIt := k.Kind == Volume && k.Age < min(s.ShortFor, gracePeriod)
-		return k.Kind == PulledImage || (isDeletedForIt && (isWithinSize || k.yieldsToHeadroom()))
+		return k.Kind == PulledImage || (s.isDeletedForSpace(k) && (isWithinSize || k.yieldsToHeadroom()))
 	})
+}
+
+// isDeletedForSpace reports whether it is the volume of a claim that was just deleted, while the disk was short already.
+func (d *Disk) isDeletedForSpace(k Kept) bool {
+	return k.Kind == Volume && k.Age < min(d.ShortFor, gracePeriod)
 }
 
 // eraseForHeadroom returns what restores the Headroom for an hour. If pulled images are enough, their own rule applies.

@@ -19,15 +19,19 @@ type Request struct {
 	Size    tree.Usage
 	// Rest estimates the bytes that the same work will ask for later. Only pulled images go for work that cannot end.
 	Rest int64
+	// IsOpenEnded says that nobody knows where the work ends, so Rest is only the least. No erasure is then known to help.
+	IsOpenEnded bool
 	// IsProbe asks only whether Size could fit. Nothing is erased for it.
 	IsProbe bool
 }
 
-// Refusal is the error for a request that does not fit, even without all kept data.
+// Refusal is the error for a request that does not fit, even without all kept data that it may erase.
 type Refusal struct {
 	Scarce Resource
 	// Missing is what the request lacks without any erasure. Kept is what erasures could free.
 	Free, Missing, Kept int64
+	// IsOpenEnded says that Kept would be enough so far, and stays because the end of the work is unknown.
+	IsOpenEnded bool
 	// Holders are the largest users, the largest first.
 	Holders []User
 }
@@ -38,7 +42,9 @@ func (r *Refusal) Error() string {
 		amount = func(n int64) string { return fmt.Sprint(n, " inodes") }
 	}
 	clauses := []string{fmt.Sprintf("the disk has %s free, which is %s too little", amount(r.Free), amount(r.Missing))}
-	if r.Kept > 0 {
+	if r.IsOpenEnded {
+		clauses = append(clauses, "deleted volumes, deleted pods' logs and unused images have "+amount(r.Kept)+", but stay while the size is unknown")
+	} else if r.Kept > 0 {
 		clauses = append(clauses, "deleted volumes, deleted pods' logs and unused images have only "+amount(r.Kept))
 	}
 	for _, u := range r.Holders {
@@ -58,7 +64,11 @@ func (d *Disk) grant(r Request) Plan {
 		return Plan{Wait: true}
 	}
 	// Each step takes from what the whole work needs. Otherwise all small volumes would go before a large one that suffices.
-	forWhole := choose(d.Kept, need.Add(tree.Usage{Bytes: r.Rest}), Kept.yieldsToRequest)
+	isEligible := Kept.yieldsToRequest
+	if r.IsOpenEnded { // it is a writer like any other
+		isEligible = func(k Kept) bool { return k.Kind == PulledImage || d.isDeletedForSpace(k) }
+	}
+	forWhole := choose(d.Kept, need.Add(tree.Usage{Bytes: r.Rest}), isEligible)
 	chosen := forWhole
 	if r.Rest > 0 || forWhole == nil {
 		names := map[string]bool{}
@@ -78,11 +88,15 @@ func (d *Disk) grant(r Request) Plan {
 
 func (d *Disk) refuse(missing tree.Usage) *Refusal {
 	kept := Reclaimable(d.Kept).Add(d.Erasing)
+	isOpenEnded := covers(kept, missing) // nothing else is refused then
 	r := Bytes
-	if missing.Bytes <= kept.Bytes {
+	if missing.Bytes == 0 || (missing.Bytes <= kept.Bytes && !isOpenEnded) {
 		r = Inodes
 	}
 	holders := slices.DeleteFunc(slices.Clone(d.Users), func(u User) bool { return r.Of(u.Used) < d.Levels(r).Notable() })
 	slices.SortStableFunc(holders, func(a, b User) int { return cmp.Compare(r.Of(b.Used), r.Of(a.Used)) })
-	return &Refusal{Scarce: r, Free: r.Of(d.Free), Missing: r.Of(missing), Kept: r.Of(kept), Holders: holders[:min(len(holders), maxHolders)]}
+	return &Refusal{
+		Scarce: r, Free: r.Of(d.Free), Missing: r.Of(missing), Kept: r.Of(kept), IsOpenEnded: isOpenEnded,
+		Holders: holders[:min(len(holders), maxHolders)],
+	}
 }

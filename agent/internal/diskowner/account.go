@@ -46,6 +46,14 @@ type walk struct {
 	isCut bool
 }
 
+// newAccount continues the hold of an earlier agent, if there is one.
+func newAccount(held *Held) *account {
+	if held == nil {
+		return &account{}
+	}
+	return &account{hold: &held.Hold, last: walk{used: held.Used}}
+}
+
 func (a *account) isCounted() bool { return !a.last.ended.IsZero() }
 
 // isDue reports whether the last walk has ended at least cooldown times its own duration ago.
@@ -67,6 +75,9 @@ func (o *Owner) measure(ctx context.Context, u User) walk {
 
 func (a *account) record(w walk) {
 	a.walking = nil
+	if w.isCut && a.hold != nil { // a partial count must not pass for a deletion of files
+		w.used = w.used.Add(diskspace.Excess(a.last.used, w.used))
+	}
 	if !a.isCounted() || w.isCut != a.last.isCut { // a whole count beside a partial one proves no growth
 		a.last, a.base, a.rate, a.history = w, w.used, tree.Usage{}, []walk{w}
 		return

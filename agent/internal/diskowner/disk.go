@@ -24,6 +24,10 @@ type disk struct {
 	// turn is held from a decision to the end of its erasure, so that no two erasures cover one need. Its capacity is 1.
 	turn chan struct{}
 
+	// short counts diskspace.Disk's ShortFor. Only the disk's loop runs it.
+	shortMu sync.Mutex
+	short   stopwatch
+
 	pendingMu sync.Mutex
 	pending   erasure
 }
@@ -44,14 +48,28 @@ func (d *disk) users() []User {
 	return slices.DeleteFunc(d.cfg.Users(), func(u User) bool { return d.home(u.Dir) != d })
 }
 
-// input returns the part of a decision's input that needs no history.
+func (d *disk) setShort(isShort bool) {
+	d.shortMu.Lock()
+	defer d.shortMu.Unlock()
+	d.short.runIf(isShort)
+}
+
+func (d *disk) shortFor() time.Duration {
+	d.shortMu.Lock()
+	defer d.shortMu.Unlock()
+	return d.short.elapsed()
+}
+
+// input returns the part of a decision's input that a request needs too.
 func (d *disk) input(stores []*inventory) (diskspace.Disk, error) {
 	space, err := d.cfg.Measure(d.dir)
 	if err != nil {
 		return diskspace.Disk{}, err
 	}
 	hasServer := d == d.disks[0] && d.cfg.HasServer != nil && d.cfg.HasServer()
-	return diskspace.Disk{Space: space, HasServer: hasServer, Erasing: d.erasing(space.Free), Kept: keptIn(stores), Images: d.cfg.Images}, nil
+	return diskspace.Disk{
+		Space: space, HasServer: hasServer, ShortFor: d.shortFor(), Erasing: d.erasing(space.Free), Kept: keptIn(stores), Images: d.cfg.Images,
+	}, nil
 }
 
 // erasing returns what the erasures in flight will still free.

@@ -34,12 +34,15 @@ type testUser struct {
 
 	isStopped bool
 	stops     int
+	held      *Held
 }
 
 // testDisk is a file system in a synctest bubble. It catches up with the time whenever it is looked at.
 type testDisk struct {
 	*Owner
 	log bytes.Buffer
+	// stopAgent ends the Owner's loops.
+	stopAgent func()
 
 	mu                     sync.Mutex
 	total, free, leastFree int64
@@ -73,14 +76,29 @@ func onDisk(t *testing.T, total, free int64, test func(t *testing.T, d *testDisk
 			},
 			Report: func(_, closed diskspace.Resource) { d.do(func() { d.isClosed = closed != "" }) },
 		})
-		ctx, cancel := context.WithCancel(t.Context())
-		var wg sync.WaitGroup
-		wg.Go(func() { d.Run(ctx) })
+		d.startAgent(t)
 		defer time.Sleep(dataTime)
-		defer wg.Wait()
-		defer cancel()
+		defer func() { d.stopAgent() }()
 		test(t, d)
 	})
+}
+
+func (d *testDisk) startAgent(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() { d.Run(ctx) })
+	d.stopAgent = func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+// restartAgent runs change while no agent does.
+func (d *testDisk) restartAgent(t *testing.T, change func()) {
+	d.stopAgent()
+	d.do(change)
+	d.Owner = New(d.cfg)
+	d.startAgent(t)
 }
 
 // do runs change at the present time.
@@ -170,7 +188,7 @@ func (d *testDisk) list() (users []User) {
 
 func (d *testDisk) describe(u *testUser) User {
 	return User{
-		ID: u.name, Name: u.name, IsClaim: u.isClaim, Allowed: u.allowed, Dir: "/data",
+		ID: u.name, Name: u.name, IsClaim: u.isClaim, Allowed: u.allowed, Dir: "/data", Held: u.held,
 		Measure: func(ctx context.Context) (used tree.Usage, _ error) {
 			if u.walk > 0 {
 				select {
@@ -182,16 +200,16 @@ func (d *testDisk) describe(u *testUser) User {
 			d.do(func() { used.Bytes = u.used })
 			return used, nil
 		},
-		Stop: func(context.Context, diskspace.Stop) {
+		Stop: func(_ context.Context, s diskspace.Stop) {
 			d.do(func() {
-				u.isStopped = true
+				u.isStopped, u.held = true, &Held{Hold: s.Hold, Used: s.User.Used}
 				u.stops++
 				if !u.isClaim {
 					d.free, u.used = d.free+u.used, 0
 				}
 			})
 		},
-		Resume: func() { d.do(func() { u.isStopped = false }) },
+		Resume: func() { d.do(func() { u.isStopped, u.held = false, nil }) },
 	}
 }
 

@@ -20,8 +20,6 @@ const (
 	stagingTimeout = time.Minute
 	// restartTime is how long the pods of a held claim may take to start again.
 	restartTime = 10 * time.Minute
-	// startTime is how long after the agent's start a claim that it had held may still be quiet.
-	startTime = 2 * time.Minute
 	// watchAhead is how long before a shortage the users are measured.
 	watchAhead = time.Second
 )
@@ -32,14 +30,12 @@ type monitor struct {
 	trend trend
 	// watch is nil while the disk has ample room, and no claim is held.
 	watch *watch
-	// These count diskspace.Disk's ShortFor and TightFor, and how long a stop has waited.
-	short, tight, postponed stopwatch
+	// These count diskspace.Disk's TightFor, and how long a stop has waited.
+	tight, postponed stopwatch
 	// resumed is when a hold last ended.
-	resumed time.Time
-	// startedShort is when the loop began, if the disk was short then.
-	startedShort time.Time
-	isClosed     bool
-	hasFailed    bool
+	resumed   time.Time
+	isClosed  bool
+	hasFailed bool
 }
 
 func (m *monitor) run(ctx context.Context) {
@@ -68,6 +64,7 @@ func (m *monitor) retire() {
 			}
 		}
 	}
+	m.setShort(false)
 	*m = monitor{disk: m.disk}
 }
 
@@ -128,13 +125,14 @@ func (m *monitor) check(ctx context.Context) error {
 // observe follows the disk's rate, and measures its users while it is short of space, or soon will be.
 func (m *monitor) observe(ctx context.Context, in diskspace.Disk) {
 	isShort := isBelow(in, in.Free, func(l diskspace.Levels) int64 { return l.Short })
-	if len(m.trend) == 0 && isShort {
-		m.startedShort = time.Now()
+	if len(m.trend) == 0 && slices.ContainsFunc(m.users(), func(u User) bool { return u.Held != nil }) {
+		m.watch = newWatch(m.disk)
+		m.watch.listUsers(in)
 	}
 	m.trend.add(time.Now(), in.Free)
 	watched := func(l diskspace.Levels) int64 { return l.Watched }
 	ample := func(l diskspace.Levels) int64 { return l.Watched + l.Reserve } // hysteresis
-	m.short.runIf(isShort || (m.watch != nil && m.watch.holdsAny()))
+	m.setShort(isShort || (m.watch != nil && m.watch.holdsAny()))
 	m.tight.runIf(isBelow(in, in.Free, func(l diskspace.Levels) int64 { return l.Headroom }))
 	soon := diskspace.Excess(in.Free, during(m.trend.loss(), watchAhead))
 	switch {
@@ -151,17 +149,13 @@ func (m *monitor) observe(ctx context.Context, in diskspace.Disk) {
 func (m *monitor) fullInput() (diskspace.Disk, error) {
 	in, err := m.input(slices.DeleteFunc(m.inventories(), (*inventory).isPaused))
 	in.Loss, in.IsSettled, in.IsClosed = m.trend.loss(), m.trend.isKnown(), m.isClosed
-	in.ShortFor, in.TightFor = m.short.elapsed(), m.tight.elapsed()
+	in.TightFor = m.tight.elapsed()
 	if time.Since(m.resumed) < restartTime { // the disk is quiet only until that writer is back
 		in.TightFor = 0
 	}
 	in.IsStaging = m.cfg.IsStaging != nil && m.home(m.cfg.StagingDir) == m.disk && m.cfg.IsStaging()
 	if m.watch != nil {
 		m.watch.describe(&in)
-	}
-	mayFill := func(u diskspace.User) bool { return u.MayFill(in.Free.Bytes) }
-	if time.Since(m.startedShort) < startTime && slices.ContainsFunc(in.Users, mayFill) { // a restart forgets the holds
-		in.IsSettled = false
 	}
 	return in, err
 }

@@ -33,6 +33,15 @@ type User struct {
 	// Stop ends its pods. Those of a claim then wait until Resume.
 	Stop   func(context.Context, diskspace.Stop)
 	Resume func()
+	// Held is set from the Stop of a claim until its Resume, also after a restart of the agent.
+	Held *Held
+}
+
+// Held is what a stop leaves to later decisions.
+type Held struct {
+	diskspace.Hold
+	// Used is what the claim had at its stop.
+	Used tree.Usage
 }
 
 // Config configures an Owner.

@@ -377,23 +377,60 @@ func TestHeadroomReturnsWhenAWriteHasEnded(t *testing.T) {
 	})
 }
 
-// The agent starts on a disk that a claim has filled. Its hold is forgotten, and its pod needs some time to start.
+func TestRunawayWithManyFilesIsFound(t *testing.T) {
+	onDisk(t, 16*gib, 3*gib, func(t *testing.T, d *testDisk) {
+		d.add(testUser{name: "innocent", used: 3 * gib})
+		d.add(testUser{name: "runaway", isClaim: true, allowed: gib, rate: 10 * mib, walk: 10 * roundWait})
+		d.after(10 * time.Minute)
+		d.want(t, "runaway", "")
+		d.wantLeastFree(t, 700*mib)
+	})
+}
+
+// The next agent continues the hold, also while it cannot count the claim.
 func TestRestartBesideAStoppedRunawayHurtsNobodyElse(t *testing.T) {
 	for name, prepare := range map[string]func(*testDisk){
 		"a kept volume": func(d *testDisk) { d.delete("mistake", 4*gib, 0) },
 		"a larger pod":  func(d *testDisk) { d.add(testUser{name: "innocent", used: 3 * gib}) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			onDisk(t, 16*gib, 250*mib, func(t *testing.T, d *testDisk) {
-				prepare(d)
-				writer := d.add(testUser{name: "runaway", isClaim: true, allowed: 50 * gib, used: 2 * gib})
-				d.after(90 * time.Second)
-				d.do(func() { writer.rate = 50 * mib })
-				d.after(10 * time.Minute)
-				d.want(t, "runaway", "")
-			})
+			for _, allowed := range []int64{gib, 50 * gib} {
+				onDisk(t, 16*gib, 3*gib, func(t *testing.T, d *testDisk) {
+					prepare(d)
+					writer := d.add(testUser{name: "runaway", isClaim: true, allowed: allowed, rate: 50 * mib})
+					d.after(5 * time.Minute)
+					left := d.free
+					d.restartAgent(t, func() { writer.walk = 2 * walkTimeout })
+					d.after(10 * time.Minute)
+					d.want(t, "runaway", "")
+					d.wantLeastFree(t, left)
+
+					d.restartAgent(t, func() { d.free, writer.rate = 10*gib, 0 })
+					if d.after(time.Minute); writer.isStopped {
+						t.Error("the disk has gained space while no agent ran, but the claim is still held")
+					}
+				})
+			}
 		})
 	}
+}
+
+func TestPipeGetsOnlyWhatWasDeletedForSpace(t *testing.T) {
+	onDisk(t, 16*gib, 4*gib, func(t *testing.T, d *testDisk) {
+		pipe := diskspace.Request{Purpose: diskspace.Image, Size: tree.Usage{Bytes: gib}, IsOpenEnded: true}
+		d.delete("mistake", 4*gib, week)
+		d.after(time.Minute)
+		d.do(func() { d.free = gib })
+		d.after(time.Minute)
+		if err := d.Ask(t.Context(), "/data", pipe); err == nil || !strings.Contains(err.Error(), "the size is unknown") {
+			t.Errorf("beside an earlier deletion: %v", err)
+		}
+		d.delete("surplus", 4*gib, week)
+		if err := d.Ask(t.Context(), "/data", pipe); err != nil {
+			t.Error(err)
+		}
+		d.want(t, "", "surplus")
+	})
 }
 
 // The claim has taken more than the copy, but earlier.

@@ -119,13 +119,13 @@ func (w *watch) measureAll(ctx context.Context, in diskspace.Disk, cooldown time
 			result <- done
 		})
 	}
-	ctx, cancel := context.WithTimeout(ctx, roundWait)
+	waiting, cancel := context.WithTimeout(ctx, roundWait) // the walks go on after it
 	defer cancel()
 	for _, a := range started {
 		select {
 		case result := <-a.walking:
 			a.record(result)
-		case <-ctx.Done():
+		case <-waiting.Done():
 		}
 	}
 	for _, a := range started { // those behind a slow one
@@ -139,7 +139,7 @@ func (w *watch) listUsers(in diskspace.Disk) {
 	gone := maps.Clone(w.accounts)
 	for _, u := range w.users() {
 		if w.accounts[u.ID] == nil {
-			w.accounts[u.ID] = &account{}
+			w.accounts[u.ID] = newAccount(u.Held)
 		}
 		w.accounts[u.ID].User = u
 		delete(gone, u.ID)

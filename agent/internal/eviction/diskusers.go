@@ -20,12 +20,17 @@ import (
 
 // DiskUsers implements diskowner.Config.Users.
 func (m *Manager) DiskUsers() (users []diskowner.User) {
-	for _, claim := range m.cfg.LocalVolumes.Claims() {
+	claims, holds := m.claims()
+	for _, claim := range claims {
+		var held *diskowner.Held
+		if h, isHeld := holds[claim.Dir]; isHeld {
+			held = &h.Held
+		}
 		users = append(users, diskowner.User{
-			ID: claim.Dir, Name: "claim " + claim.String(), IsClaim: true, Allowed: claim.Size, Dir: m.cfg.LocalVolumeDir,
+			ID: claim.Dir, Name: "claim " + claim.String(), IsClaim: true, Allowed: claim.Size, Dir: m.cfg.LocalVolumeDir, Held: held,
 			Measure: func(ctx context.Context) (tree.Usage, error) { return m.cfg.MeasureClaim(ctx, claim.Dir) },
 			Stop:    func(ctx context.Context, s diskspace.Stop) { m.stopClaim(ctx, claim, s) },
-			Resume:  func() { m.cfg.Volumes.HoldClaim(claim.NamespacedName, "") },
+			Resume:  func() { m.releaseClaim(claim) },
 		})
 	}
 	for uid, pod := range m.candidates() {
@@ -75,7 +80,8 @@ func (m *Manager) stopPod(ctx context.Context, pod *corev1.Pod, s diskspace.Stop
 // The hold makes the pods' successors wait.
 func (m *Manager) stopClaim(ctx context.Context, claim localvolume.Claim, s diskspace.Stop) {
 	message := explainStop(claim, s)
-	m.cfg.Volumes.HoldClaim(claim.NamespacedName, message)
+	m.holdClaim(hold{Claim: claim, Reason: message, Held: diskowner.Held{Hold: s.Hold, Used: s.User.Used}})
+	defer m.saveHolds()
 	for _, pod := range m.candidates() {
 		if mayWrite(pod, claim.NamespacedName) {
 			m.evict(signalFor(s.Scarce), pod, message)

@@ -4,6 +4,7 @@ package eviction
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -54,12 +55,15 @@ type Volumes interface {
 // LocalVolumes lists the claims on the node's disk; see localvolume.Manager.
 type LocalVolumes interface {
 	Claims() []localvolume.Claim
+	IsListed() bool
 }
 
 // Config configures a Manager.
 type Config struct {
 	// LocalVolumeDir may be on another file system than DataDir.
 	DataDir, LocalVolumeDir string
+	// HoldsFile keeps the holds of claims for the next agent. It may be empty.
+	HoldsFile string
 	// HostMemory is hostmemory.Read for the cgroups of pods.
 	HostMemory func() (hostmemory.Space, error)
 
@@ -84,11 +88,16 @@ type Manager struct {
 	cfg       Config
 	logger    hclog.Logger
 	evictions *prometheus.CounterVec
+
+	holdsMu sync.Mutex
+	holds   map[string]hold // by the claim's directory
 }
 
-// New returns a Manager.
+// New returns a Manager, which continues the holds of the previous one.
 func New(cfg Config) *Manager {
-	return &Manager{cfg: cfg, logger: cfg.Logger.Named("pods"), evictions: newCounter()}
+	m := &Manager{cfg: cfg, logger: cfg.Logger.Named("pods"), evictions: newCounter(), holds: map[string]hold{}}
+	m.loadHolds()
+	return m
 }
 
 // Run monitors the node until ctx ends.

@@ -145,6 +145,36 @@ func TestStoppedClaimHoldsOnlyItsPods(t *testing.T) {
 	}
 }
 
+func TestHoldOutlivesTheAgentButNotItsClaim(t *testing.T) {
+	n := newTestNode()
+	n.cfg.HoldsFile = t.TempDir() + "/holds"
+	restart := func() {
+		clear(n.held)
+		n.Manager = New(n.cfg)
+	}
+	stop := diskspace.Stop{Scarce: diskspace.Bytes, Hold: diskspace.Hold{Scarce: diskspace.Bytes, Free: 5, Rate: 6, WasBeyond: true}}
+	stop.User.Used.Bytes = 3 << 30
+	n.DiskUsers()[0].Stop(t.Context(), stop)
+	reason := n.held["a"]
+
+	n.claims, n.isUnlisted = nil, true
+	restart()
+	if n.held["a"] != reason {
+		t.Errorf("after a restart the pods wait for %q, want %q", n.held["a"], reason)
+	}
+	if held := n.DiskUsers()[0].Held; held == nil || held.Hold != stop.Hold || held.Used != stop.User.Used {
+		t.Errorf("the disk's owner gets %+v, want %+v", held, stop)
+	}
+
+	n.isUnlisted = false
+	if n.DiskUsers(); len(n.held) > 0 {
+		t.Errorf("a deleted claim is still held: %v", n.held)
+	}
+	if restart(); len(n.held) > 0 {
+		t.Errorf("its hold has come back: %v", n.held)
+	}
+}
+
 func TestTerminatingPodIsAUserOfTheDisk(t *testing.T) {
 	n := newTestNode()
 	n.a.disk, n.a.DeletionTimestamp = 7, &metav1.Time{}

@@ -32,6 +32,8 @@ type testNode struct {
 	others          int64
 	evicted, killed []string
 	held            map[string]string // the reason by claim
+	claims          []localvolume.Claim
+	isUnlisted      bool
 }
 
 func newTestPod(name string) *testPod {
@@ -47,6 +49,7 @@ func newTestPod(name string) *testPod {
 func newTestNode() *testNode {
 	n, logger := &testNode{a: newTestPod("a"), b: newTestPod("b")}, hclog.NewNullLogger()
 	n.held = map[string]string{}
+	n.claims = []localvolume.Claim{{NamespacedName: types.NamespacedName{Name: "a"}, Dir: "/volumes/a", Size: 1 << 30}}
 	n.Manager = New(Config{
 		Pods: n, Runtime: n, Volumes: testVolumes{n}, LocalVolumes: n, Pressure: &nodestatus.Pressure{}, Logger: logger,
 		SelfTest: selftest.New(selftest.Config{Problems: problem.NewSet(), Logger: logger}),
@@ -88,9 +91,8 @@ func (n *testNode) Memory(uid string) (held, limit int64, err error) {
 	return held, 450 << 20, nil
 }
 
-func (*testNode) Claims() []localvolume.Claim {
-	return []localvolume.Claim{{NamespacedName: types.NamespacedName{Name: "a"}, Dir: "/volumes/a", Size: 1 << 30}}
-}
+func (n *testNode) Claims() []localvolume.Claim { return n.claims }
+func (n *testNode) IsListed() bool              { return !n.isUnlisted }
 
 func (n *testNode) KillPod(_ context.Context, uid string) error {
 	n.killed = append(n.killed, uid)

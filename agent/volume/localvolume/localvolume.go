@@ -54,8 +54,9 @@ type Manager struct {
 	logger hclog.Logger
 	kick   chan struct{}
 
-	mu    sync.Mutex
-	known map[string]*corev1.PersistentVolume
+	mu       sync.Mutex
+	known    map[string]*corev1.PersistentVolume
+	isListed bool
 }
 
 // New returns a Manager.
@@ -101,6 +102,7 @@ func (l *Manager) Reflector() *listwatch.Reflector {
 			}
 			l.mu.Lock()
 			l.known = known
+			l.isListed = true
 			l.mu.Unlock()
 			l.noteChange()
 			return nil
@@ -134,6 +136,13 @@ func (l *Manager) All() (volumes []*corev1.PersistentVolume) {
 		volumes = append(volumes, v)
 	}
 	return volumes
+}
+
+// IsListed reports whether the cache has ever been filled.
+func (l *Manager) IsListed() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.isListed
 }
 
 // Any reports whether the node has a volume.
