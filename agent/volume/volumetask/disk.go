@@ -50,7 +50,21 @@ func (d *diskGuard) has(bytes int64) bool {
 
 // ask fails unless the disk can spare size, or its owner makes room.
 func (d *diskGuard) ask(ctx context.Context, size tree.Usage) error {
-	err := d.owner.Ask(ctx, d.dir, diskspace.Request{Purpose: diskspace.Copy, Size: size.Add(margin)})
+	return d.request(ctx, size, false)
+}
+
+// probe fails if ask would, and erases nothing.
+func (d *diskGuard) probe(ctx context.Context, size tree.Usage) error {
+	return d.request(ctx, size, true)
+}
+
+func (d *diskGuard) request(ctx context.Context, size tree.Usage, isProbe bool) error {
+	r := diskspace.Request{Purpose: diskspace.Copy, Size: size.Add(margin), IsProbe: isProbe}
+	err := d.owner.Ask(ctx, d.dir, r)
+	if disks.IsRefusal(err) { // the task may need no margin
+		r.Size = size
+		err = d.owner.Ask(ctx, d.dir, r)
+	}
 	if disks.IsRefusal(err) {
 		return fmt.Errorf("%w: %w", treecopy.ErrNoSpace, err)
 	}

@@ -29,6 +29,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/agent/host/disktest"
 	"github.com/shepherd-project/shepherd/agent/runtime"
 	"github.com/shepherd-project/shepherd/agent/runtime/cgroup"
@@ -65,6 +66,7 @@ type machine struct {
 	Running                  []*corev1.Pod
 	// KillAt makes the agent kill itself at a step.
 	KillAt string
+	disks  disks.Owner // may be nil
 }
 
 func (m *machine) step(name string) {
@@ -146,7 +148,7 @@ func (m *machine) newRunner() (*Runner, error) {
 	}
 	volumes, err := volume.New(volume.Config{DataDir: m.LocalDir + "-pods", RunDir: m.LocalDir + "-run", LocalDir: m.LocalDir, Objects: unused, Claims: unused, Tokens: unused})
 	return New(Config{
-		LocalDir: m.LocalDir, Transport: m, Relay: m, Known: anyVolume{m}, Volumes: volumes, Runtime: m, Pods: m,
+		LocalDir: m.LocalDir, Transport: m, Relay: m, Known: anyVolume{m}, Volumes: volumes, Runtime: m, Pods: m, Disks: m.disks,
 		Freezer: freezer.Freezer{CgroupRoot: m.Cgroup + "/pods"}, Logger: hclog.NewNullLogger(),
 	}), err
 }

@@ -16,7 +16,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/disktest"
+	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/agent/volume/staging"
 	"github.com/shepherd-project/shepherd/api/volume/volumebackup"
 	"github.com/shepherd-project/shepherd/api/wire"
@@ -98,6 +101,49 @@ func TestDumpCommand(t *testing.T) {
 	}
 }
 
+// keptFile is a disk's owner whose kept data is one file.
+type keptFile struct {
+	disks.Unowned
+	path string
+}
+
+func (k keptFile) Ask(_ context.Context, dir string, r diskspace.Request) error {
+	space, err := disks.Measure(dir)
+	if err != nil {
+		return err
+	}
+	disk := diskspace.Disk{Space: space}
+	if info, err := os.Stat(k.path); err == nil {
+		disk.Kept = []diskspace.Kept{{Kind: diskspace.Volume, Name: k.path, Size: tree.Usage{Bytes: info.Size()}}}
+	}
+	switch plan := diskspace.Decide(disk, &r); {
+	case plan.Refusal != nil:
+		return plan.Refusal
+	case len(plan.Erase) > 0:
+		return os.Remove(k.path)
+	}
+	return nil
+}
+
+func TestKeptDataGoesOnlyForADumpThatFits(t *testing.T) {
+	n, v := smallNode(t, "restic")
+	kept := filepath.Dir(n.LocalDir) + "/kept"
+	n.disks = keptFile{path: kept}
+	pod := newPod("db", map[string]string{annotationCommand: `["yes"]`}, "data")
+	n.start(pod, exec.Command("sleep", "600"))
+	for _, size := range []int{50 << 20, 30 << 20} { // the first leaves no space to begin with
+		must(t, os.WriteFile(kept, make([]byte, size), 0o600))
+		n.wantFailure(backup, v, "not enough free disk space", "unused images have only")
+		if _, err := os.Stat(kept); err != nil {
+			t.Fatalf("an endless dump has cost the kept data: %v", err)
+		}
+	}
+	pod.Annotations[annotationCommand] = "head -c 30M /dev/zero"
+	if report, _ := n.backup("-new", v); report.Snapshots[0].Bytes != 30<<20 {
+		t.Errorf("report = %+v, want a dump of 30 MiB", report)
+	}
+}
+
 func TestFailuresSayWhatToDo(t *testing.T) {
 	n, v := smallNode(t, "restic-recent")
 	_, copies := n.backup("-new", v)
@@ -158,12 +204,13 @@ func TestFullDisk(t *testing.T) {
 	}
 	must(t, leave(2<<20))
 	n.backup("-new", v)
+	const refusal = "not enough free disk space: the disk has 8.4 MiB free, which is 2.0 MiB too little"
 	restoreFUSE := hideFUSE(t)
-	n.wantFailure(backup, v, "not enough free disk space: the copy needs", "FUSE is unavailable",
+	n.wantFailure(backup, v, refusal, "FUSE is unavailable",
 		"Free space on the disk of "+n.LocalDir)
-	n.wantFailure(fill, copies[0], "not enough free disk space: it needs", "FUSE is unavailable")
+	n.wantFailure(fill, copies[0], refusal, "FUSE is unavailable")
 	restoreFUSE()
-	n.wantFailure(fill, copies[0], "not enough free disk space: it needs", "or restore to another node")
+	n.wantFailure(fill, copies[0], refusal, "or restore to another node")
 
 	must(t, os.Remove(n.dir("ballast")), os.WriteFile(n.dir("data/new"), []byte("new"), 0o600))
 	grow := sync.OnceValue(func() error { return leave(-1 << 20) })

@@ -25,6 +25,8 @@ type task struct {
 	restic restic.Program
 	result volumebackup.Report
 	cut    *cut // nil unless it copies members of a set
+	// dumpAllowance is how many more bytes of dumps may cost kept data.
+	dumpAllowance int64
 
 	mu       sync.Mutex
 	progress volumebackup.Progress
@@ -113,7 +115,7 @@ func (t *task) work(ctx context.Context) (err error) {
 	if t.Kind == volumebackup.KindFill {
 		return explainFill(t.disk.guard(ctx, t.fill), t.cfg.LocalDir)
 	}
-	return explainBackup(t.disk.guard(ctx, t.backup), t.cfg.LocalDir)
+	return explainBackup(t.backupWithSpace(ctx), t.cfg.LocalDir)
 }
 
 // meet reports a position in a cut.
