@@ -219,7 +219,7 @@ func (k *Keeper) admit(ctx context.Context, size int64) error {
 	if err := k.usable(ctx); err != nil {
 		return err
 	}
-	return k.cfg.Disk.admit(k.cfg.Dir, size)
+	return k.cfg.Disk.ask(ctx, k.cfg.Dir, size)
 }
 
 func (k *Keeper) once(ctx context.Context) (time.Duration, error) {

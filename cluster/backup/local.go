@@ -45,6 +45,26 @@ type Disk struct {
 	Free, Size func(dir string) (uint64, error)
 	// Holds reports whether a directory is on this file system.
 	Holds func(dir string) (bool, error)
+	// MakeSpace asks the machine's agent for that many free bytes, and waits for them. It may be nil.
+	MakeSpace func(ctx context.Context, bytes int64) error
+}
+
+// neededFor returns the free bytes that a backup of that size needs.
+func neededFor(size int64) int64 { return minFree + (1+snapshotReserve)*size }
+
+// errNoSpace is in the refusals of admit.
+var errNoSpace = errors.New("so that the Raft log keeps enough space")
+
+// ask is admit for a backup, to which the node's kept data gives way.
+func (d *Disk) ask(ctx context.Context, dir string, size int64) error {
+	refusal := d.admit(dir, size)
+	if !errors.Is(refusal, errNoSpace) || d.MakeSpace == nil {
+		return refusal
+	}
+	if err := d.MakeSpace(ctx, neededFor(size)); err != nil {
+		return fmt.Errorf("%w (%w)", refusal, err)
+	}
+	return d.admit(dir, size)
 }
 
 // admit refuses a backup that would leave the Raft log too little space. A nil Disk refuses none.
@@ -56,9 +76,9 @@ func (d *Disk) admit(dir string, size int64) error {
 		return err
 	}
 	free, err := d.Free(dir)
-	if need := uint64(minFree + (1+snapshotReserve)*size); err == nil && free < need {
-		err = fmt.Errorf("the disk of %s has %s free, and a backup of %s needs %s so that the Raft log keeps enough space",
-			d.DataDir, humanize.IBytes(free), humanize.IBytes(uint64(size)), humanize.IBytes(need))
+	if need := uint64(neededFor(size)); err == nil && free < need {
+		err = fmt.Errorf("the disk of %s has %s free, and a backup of %s needs %s %w",
+			d.DataDir, humanize.IBytes(free), humanize.IBytes(uint64(size)), humanize.IBytes(need), errNoSpace)
 	}
 	return err
 }
@@ -66,7 +86,7 @@ func (d *Disk) admit(dir string, size int64) error {
 // target is for the server's own backups.
 func (d *Disk) target() dirTarget {
 	dir := filepath.Join(d.DataDir, LocalDir)
-	return dirTarget{Dir: vault.Dir{Path: dir, Admit: func(_ context.Context, size int64) error { return d.admit(dir, size) }}}
+	return dirTarget{Dir: vault.Dir{Path: dir, Admit: func(ctx context.Context, size int64) error { return d.ask(ctx, dir, size) }}}
 }
 
 // prepare makes the directory, and stores the passphrases before anything is encrypted with them.

@@ -43,11 +43,12 @@ func (srv *instance) newBackups(agents *apiserver.Streams) (err error) {
 }
 
 func (srv *instance) dataDisk() *backup.Disk {
-	return &backup.Disk{DataDir: srv.cfg.DataDir, Free: storage.FreeBytes, Size: diskSize, Holds: func(dir string) (bool, error) {
+	holds := func(dir string) (bool, error) {
 		var data, other syscall.Stat_t
 		err := errors.Join(syscall.Stat(srv.cfg.DataDir, &data), syscall.Stat(dir, &other))
 		return data.Dev == other.Dev, err
-	}}
+	}
+	return &backup.Disk{DataDir: srv.cfg.DataDir, Free: storage.FreeBytes, Size: diskSize, Holds: holds, MakeSpace: srv.cfg.MakeSpace}
 }
 
 func diskSize(dir string) (uint64, error) {

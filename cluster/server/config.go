@@ -62,6 +62,8 @@ type Config struct {
 	// Exit must end the process at once, without waiting for anything. It is called if
 	// this server's disk hangs, or if a controller does not stop.
 	Exit func(reason error)
+	// MakeSpace is that of backup.Disk. It may be nil.
+	MakeSpace func(ctx context.Context, bytes int64) error
 	// Process lets drills kill and freeze the server. Nil: they can only transfer leadership.
 	Process fault.Process
 	// NoFaults refuses all faults of drills.

@@ -107,7 +107,7 @@ func (s *settings) serverConfig(logger hclog.Logger) (server.Config, error) {
 		Listen: s.listen, Wall: wallClock, Exit: exit, Process: s.ownProcess(), NoFaults: !s.AllowFaults,
 		CertificateTTL: s.CertificateTTL, TokenTTL: s.TokenTTL, StopTimeout: s.StopTimeout,
 		Port: s.port, Store: s.store, Cluster: s.cluster, Backups: s.backups, API: s.api, Controllers: s.controllers, Audit: s.audit,
-		Settings: s.sharedValues(), Logger: logger,
+		Settings: s.sharedValues(), MakeSpace: s.makeSpace, Logger: logger,
 	}
 	cfg.Controllers.LogReconciles = s.Mode == modeStandalone
 	cfg.DefaultStorageQuota = s.memory.givenQuota == 0

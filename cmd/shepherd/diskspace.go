@@ -1,0 +1,20 @@
+package main
+
+import (
+	"context"
+	"path/filepath"
+
+	"github.com/shepherd-project/shepherd/agent/host/disks"
+	"github.com/shepherd-project/shepherd/agent/host/diskspace"
+	"github.com/shepherd-project/shepherd/agent/host/tree"
+)
+
+// makeSpace asks this machine's agent for free bytes on the disk of the data directory. The agent may be another process.
+// It takes such requests in its directory of images.
+func (s *settings) makeSpace(ctx context.Context, bytes int64) error {
+	images := filepath.Join(s.DataDir, "images")
+	if !disks.Same(images, s.DataDir) {
+		return nil // the backup measures the disk again, and says what is missing
+	}
+	return disks.Remote{}.Ask(ctx, images, diskspace.Request{Purpose: diskspace.Essential, Size: tree.Usage{Bytes: bytes}})
+}
