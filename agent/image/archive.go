@@ -45,11 +45,15 @@ func (s *Store) Import(ctx context.Context, r io.Reader) ([]*Image, error) {
 
 // ImportIf is Import, unless allow refuses one of the archive's references with its manifest's digest.
 func (s *Store) ImportIf(ctx context.Context, r io.Reader, allow func(ref, digest string) error) ([]*Image, error) {
+	return twiceIfNeeded(r, func() ([]*Image, error) { return s.importOnce(ctx, r, allow) })
+}
+
+func (s *Store) importOnce(ctx context.Context, r io.Reader, allow func(ref, digest string) error) ([]*Image, error) {
 	if err := s.askForStaging(ctx); err != nil {
 		return nil, err
 	}
-	b, size := s.newBudget(ctx), sizeOf(r)
-	if err := b.expect(size, 2*size); err != nil { // its layers are unpacked beside it
+	b := s.newBudget(ctx)
+	if err := b.expect(sizeOf(r), 0); err != nil {
 		return nil, err
 	}
 	st, err := s.stage()
@@ -66,7 +70,8 @@ func (s *Store) ImportIf(ctx context.Context, r io.Reader, allow func(ref, diges
 		return nil, fmt.Errorf("open staging directory: %w", err)
 	}
 	defer root.Close()
-	if err := extractArchive(b.arriving(r), root, b); err != nil {
+	survey := s.newSurvey(b, sizeOf(r) == 0)
+	if err := extractArchive(r, root, b); err != nil {
 		return nil, err
 	}
 	sources, err := readArchive(&archive{Root: root, left: maxMetadata})
@@ -83,6 +88,9 @@ func (s *Store) ImportIf(ctx context.Context, r io.Reader, allow func(ref, diges
 				return nil, err
 			}
 		}
+	}
+	if err := survey.makeSpace(st, sources); err != nil {
+		return nil, err
 	}
 	if err := s.commit(ctx, st, sources); err != nil {
 		return nil, err
@@ -162,6 +170,9 @@ func extractEntry(h *tar.Header, body io.Reader, root *os.Root, b *budget, buf [
 		}
 		if b.metadataOnly && h.Size > maxConfig {
 			return errors.Join(f.Truncate(h.Size), f.Close())
+		}
+		if b.survey != nil {
+			return errors.Join(b.survey.extract(f, body, h.Size, buf), f.Close())
 		}
 		_, err = io.CopyBuffer(b.write(f), body, buf)
 		return errors.Join(err, f.Close())

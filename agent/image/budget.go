@@ -41,6 +41,8 @@ type budget struct {
 	metadataOnly bool
 	// quota, if set, limits what the image occupies on the disk.
 	quota *quota
+	// survey, if set, extracts the files of an archive.
+	survey *survey
 	// image is set in the budget of a layer, and has the limit.
 	image *budget
 
@@ -51,6 +53,10 @@ type budget struct {
 	// Until lookInterval bytes are received, each is expected to take one.
 	expected          int64
 	received, written atomic.Int64
+	// isOpenEnded says that the size of what arrives is unknown.
+	isOpenEnded bool
+	// isDry says that next to nothing is written, so the disk is not asked.
+	isDry bool
 }
 
 // forLayer returns a budget that spends from b, and also counts what one layer has cost.
@@ -80,10 +86,10 @@ func (b *budget) spend(n int64) error {
 	}
 	b.spent += n
 	b.untilLook -= n
-	if b.untilLook > 0 {
+	if b.untilLook > 0 || b.isDry {
 		return nil
 	}
-	if err := b.ask(diskspace.Request{Rest: b.rest()}); err != nil {
+	if err := b.ask(diskspace.Request{Rest: b.rest(), IsOpenEnded: b.isOpenEnded}); err != nil {
 		return err // the other layers in flight look too
 	}
 	b.untilLook = lookInterval

@@ -145,20 +145,29 @@ func (s *Store) place(dir, diff string) error {
 	return nil
 }
 
-// prepare unpacks the layers of one image that the store lacks.
-func (s *Store) prepare(ctx context.Context, st *staging, src *source, staged map[string]string) (record, error) {
+// checkedConfig returns the configuration of an image that this machine can mount.
+func (src *source) checkedConfig() (*config, error) {
 	cf, err := parseConfig(src.config)
 	if err != nil {
-		return record{}, err
+		return nil, err
 	}
 	if cf.OS != "" && cf.OS != "linux" {
-		return record{}, fmt.Errorf("%w: built for %s, not for linux", ErrArchive, cf.OS)
+		return nil, fmt.Errorf("%w: built for %s, not for linux", ErrArchive, cf.OS)
 	}
 	if len(cf.RootFS.DiffIDs) != len(src.layers) {
-		return record{}, fmt.Errorf("%w: configuration lists %d layers, manifest %d", ErrArchive, len(cf.RootFS.DiffIDs), len(src.layers))
+		return nil, fmt.Errorf("%w: configuration lists %d layers, manifest %d", ErrArchive, len(cf.RootFS.DiffIDs), len(src.layers))
 	}
 	if len(src.layers) > maxLayers {
-		return record{}, fmt.Errorf("%w: %d layers, at most %d can be mounted: squash the image", ErrArchive, len(src.layers), maxLayers)
+		return nil, fmt.Errorf("%w: %d layers, at most %d can be mounted: squash the image", ErrArchive, len(src.layers), maxLayers)
+	}
+	return cf, nil
+}
+
+// prepare unpacks the layers of one image that the store lacks.
+func (s *Store) prepare(ctx context.Context, st *staging, src *source, staged map[string]string) (record, error) {
+	cf, err := src.checkedConfig()
+	if err != nil {
+		return record{}, err
 	}
 	t, err := s.refs.load()
 	if err != nil {

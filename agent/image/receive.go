@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"mime/multipart"
 	"slices"
 
@@ -109,6 +110,14 @@ func (s *Store) unpackParts(ctx context.Context, st *staging, src *source, part 
 	}
 	b := s.newBudget(ctx)
 	b.pulled, b.quota = true, src.quota
+	isHere := func(diff string) bool { return s.hasRecipe(diff) && src.mayHave(t, diff) }
+	size, isPlain, err := missingSize(src.manifest, layers, isHere)
+	if err == nil {
+		err = b.expect(size, size)
+	}
+	if err != nil {
+		return err
+	}
 	src.unpacked = map[string]int{}
 	for part != nil {
 		diff := part.FileName()
@@ -116,10 +125,13 @@ func (s *Store) unpackParts(ctx context.Context, st *staging, src *source, part 
 		if twice || !imported.IsDigest(diff) || !slices.Contains(layers, diff) {
 			return errors.New("the upload has a part that is no layer of the image, or has it twice")
 		}
-		if s.hasRecipe(diff) && src.mayHave(t, diff) { // it counts for the quota only once
+		switch {
+		case isHere(diff): // it counts for the quota only once
 			_, err = io.Copy(io.Discard, b.read(part))
-		} else {
+		case isPlain: // the sender compresses it, so what arrives says nothing about the rest
 			src.unpacked[diff], err = st.unpack(b, part, "", diff)
+		default:
+			src.unpacked[diff], err = st.unpack(b, b.arriving(part), "", diff)
 		}
 		if err != nil {
 			return fmt.Errorf("layer %.19s: %w", diff, err)
@@ -129,4 +141,21 @@ func (s *Store) unpackParts(ctx context.Context, st *staging, src *source, part 
 		}
 	}
 	return nil
+}
+
+// missingSize returns what a manifest declares for the layers that are not here, and whether those are uncompressed.
+// The manifest has a layer for each diff ID.
+func missingSize(manifest []byte, diffs []string, isHere func(diff string) bool) (size int64, isPlain bool, err error) {
+	m, err := parseManifest(manifest)
+	if err != nil {
+		return 0, false, err
+	}
+	isPlain = true
+	for i, diff := range diffs[:min(len(diffs), maxLayers)] {
+		if l := m.Layers[i]; !isHere(diff) && !slices.Contains(diffs[:i], diff) {
+			size += min(max(l.Size, 0), math.MaxInt64/(2*maxLayers))
+			isPlain = isPlain && l.Digest.String() == diff
+		}
+	}
+	return size, isPlain, nil
 }

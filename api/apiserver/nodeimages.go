@@ -102,7 +102,7 @@ func (s *Server) handleNodeImages(w http.ResponseWriter, r *http.Request, info r
 	}
 	var result wire.ImageImport
 	err := s.receiveUpload(w, r, info, func(ctx context.Context, body io.Reader) (err error) {
-		result, err = s.sendArchive(ctx, info.Name, body)
+		result, err = s.sendArchive(ctx, info.Name, body, r.ContentLength)
 		return err
 	})
 	auditImages(w, result.Images)
@@ -136,12 +136,14 @@ func (s *Server) receiveUpload(w http.ResponseWriter, r *http.Request, info requ
 	return apierrors.NewServiceUnavailable("the import was interrupted: the server is shutting down, or your access has ended")
 }
 
-func (s *Server) sendArchive(ctx context.Context, node string, archive io.Reader) (result wire.ImageImport, err error) {
+// sendArchive passes the size on, so that the node can refuse at once what cannot fit. It may be -1.
+func (s *Server) sendArchive(ctx context.Context, node string, archive io.Reader, size int64) (result wire.ImageImport, err error) {
 	target := url.URL{Scheme: "http", Host: node, Path: wire.PathImages}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), archive)
 	if err != nil {
 		return result, err
 	}
+	req.ContentLength = size
 	resp, err := s.tunnel.Send(req)
 	if err != nil {
 		return result, err

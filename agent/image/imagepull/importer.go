@@ -60,6 +60,10 @@ func (i *Importer) serveArchive(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	images, err := i.cfg.Store.Import(r.Context(), sizedBody{r.Body, max(r.ContentLength, 0)})
+	if errors.Is(err, image.ErrSendAgain) { // senders repeat an import after this code
+		http.Error(w, err.Error(), http.StatusTooManyRequests)
+		return
+	}
 	if err != nil {
 		i.refuse(w, err)
 		return

@@ -116,6 +116,12 @@ func TestDeletedClaimMakesRoom(t *testing.T) {
 		step("import", func(t *testing.T, _ ledgerApp, _ string) {
 			l.sheepctl(t).run(t, "image", "import", "--all-nodes", randomArchive(t, "example.com/sent:1", 50<<20))
 		})
+		step("piped-import", func(t *testing.T, _ ledgerApp, _ string) {
+			onWorker(t, l.w, "cat "+randomArchive(t, "example.com/piped:1", 50<<20)+" | "+filepath.Join(binDir, "sheepctl")+" image import --data-dir data -")
+		})
+		step("namespace-import", func(t *testing.T, _ ledgerApp, _ string) {
+			l.sheepctl(t).run(t, "image", "import", "--all-nodes", "-n", "namespace-import", randomArchive(t, "example.com/own:1", 50<<20))
+		})
 		step("pull", func(t *testing.T, d ledgerApp, _ string) {
 			weights := make([]byte, 90<<20)
 			rand.Read(weights)
@@ -129,6 +135,28 @@ func TestDeletedClaimMakesRoom(t *testing.T) {
 			}
 		})
 	})
+}
+
+// TestImportThatCannotFitErasesNothing has a claim that was deleted by mistake, and is too small for the image.
+//
+//gate:release data
+func TestImportThatCannotFitErasesNothing(t *testing.T) {
+	testenv.Long(t)
+	testenv.Program(t, "mkfs.ext4")
+	c := onSmallDisk(t)
+	l := spaceLab{testCluster: c, w: c.workers[0]}
+	onWorker(t, l.w, "mkdir -p data/local-volumes")
+	d, volume := l.database(t, "mistake", "40M")
+	d.deleteAndKeep(volume)
+	time.Sleep(2 * time.Second) // the deletion is known to precede the shortage
+	l.leave(t, 70)
+	archive := randomArchive(t, "example.com/large:1", 100<<20)
+	d.expect(1, "image import --all-nodes "+archive) // into the namespace
+	if out, code := l.sheepctl(t).try(t, "", "image", "import", "--all-nodes", archive); code != 1 || !strings.Contains(out, "too little") {
+		t.Errorf("an import for all namespaces has exit code %d: %s", code, out)
+	}
+	onWorker(t, l.w, "cat "+archive+" | "+filepath.Join(binDir, "sheepctl")+" image import --data-dir data - 2>&1 | grep 'too little'")
+	d.expect(0, "get pv "+volume, "Released")
 }
 
 const endlessWriter = `apiVersion: v1
@@ -216,7 +244,11 @@ func TestRunawayHurtsNobodyElse(t *testing.T) {
 			hog := &shop{clientProgram: emptySpace(t, l.testCluster, "chart"), t: t, c: l.testCluster}
 			hog.apply(t, fmt.Sprintf(endlessWriter, "50Gi"))
 			hog.awaitHold(1, "the disk cannot hold its size of 50Gi")
+			writers := hog.expect(0, listPods)
+			noError(t, l.w.Daemon.Kill())
+			noError(t, l.w.Daemon.Start())
 			wantNoHarm(t)
+			hog.expect(0, listPods, writers) // the hold has outlived the agent
 			removeWriter(hog)
 		})
 		t.Run("beyond its size", func(t *testing.T) {
@@ -238,8 +270,9 @@ func TestRunawayHurtsNobodyElse(t *testing.T) {
 		noError(t, err)
 		t.Logf("after each stop:\n%s", free)
 		log, err := os.ReadFile(l.w.Daemon.Log)
-		if noError(t, err); strings.Contains(string(log), "shim of a pod died") {
-			t.Error("the agent reports a pod that it has stopped as a fault")
+		noError(t, err)
+		if fault := regexp.MustCompile(`.*(shim of a pod died|shim is gone).*`).Find(log); fault != nil {
+			t.Errorf("the agent reports a pod that it has stopped as a fault: %s", fault)
 		}
 	})
 }

@@ -182,7 +182,15 @@ func (k Keeper) Copy(ctx context.Context, c imported.Copy) error {
 	return cmp.Or(err, failure)
 }
 
+// toNode may send the archive twice. A node that is short of space erases kept data only after it has seen all of it.
 func (k Keeper) toNode(ctx context.Context, c imported.Copy, archive func(context.Context, io.Writer) error) error {
+	if err := k.sendArchive(ctx, c, archive); !errors.Is(err, errNotYet) {
+		return err
+	}
+	return k.sendArchive(ctx, c, archive)
+}
+
+func (k Keeper) sendArchive(ctx context.Context, c imported.Copy, archive func(context.Context, io.Writer) error) error {
 	return pipe(ctx, archive, func(ctx context.Context, in io.Reader) error {
 		body, err := k.request(ctx, http.MethodPost, &url.URL{Host: c.To, Path: wire.PathImages}, io.NopCloser(in))
 		if err == nil {

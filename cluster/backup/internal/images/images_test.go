@@ -37,6 +37,8 @@ func must(t *testing.T, err error) {
 type agent struct {
 	id    imported.ID
 	blobs []byte
+	// isShort makes it use the next archive only to make space.
+	isShort bool
 }
 
 func agentWith(t *testing.T, name, layer string) *agent {
@@ -51,7 +53,7 @@ func agentWith(t *testing.T, name, layer string) *agent {
 		must(t, err)
 	}
 	must(t, w.Close())
-	return &agent{imported.ID{Name: name, Digest: digest(manifest)}, blobs.Bytes()}
+	return &agent{id: imported.ID{Name: name, Digest: digest(manifest)}, blobs: blobs.Bytes()}
 }
 
 type agents map[string]*agent
@@ -62,6 +64,9 @@ func (all agents) RoundTrip(r *http.Request) (*http.Response, error) {
 	switch {
 	case a == nil:
 		return nil, errors.New("it is down")
+	case r.URL.Path == wire.PathImages && a.isShort:
+		a.isShort = false
+		w.WriteHeader(http.StatusTooManyRequests)
 	case r.URL.Path == wire.PathImages:
 		a.blobs, err = io.ReadAll(r.Body)
 		w.Body.WriteString("{}")
@@ -85,6 +90,16 @@ func (all agents) keeper(dir string) Keeper {
 
 func roundAt(hour int) Round {
 	return Round{Now: start.Add(time.Duration(hour) * time.Hour), Retention: time.Hour, Allow: func(context.Context) error { return nil }}
+}
+
+func TestNodeThatHasMadeSpaceGetsTheArchiveAgain(t *testing.T) {
+	web, short := agentWith(t, "web:1", "the site"), &agent{isShort: true}
+	var want bytes.Buffer
+	must(t, imported.Pack(&want, bytes.NewReader(web.blobs), web.id))
+	must(t, agents{"a": web, "b": short}.keeper(t.TempDir()).Copy(t.Context(), imported.Copy{Name: "web:1", Digest: web.id.Digest, To: "b"}))
+	if !bytes.Equal(short.blobs, want.Bytes()) {
+		t.Error("the node did not get the archive")
+	}
 }
 
 func TestImagesComeBackFromTheTargetAlone(t *testing.T) {

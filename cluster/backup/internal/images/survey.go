@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -138,8 +139,13 @@ func (k Keeper) request(ctx context.Context, method string, target *url.URL, bod
 	}
 	defer resp.Body.Close()
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 400)) // the status is enough
+	if resp.StatusCode == http.StatusTooManyRequests {
+		return nil, fmt.Errorf("%w: %q", errNotYet, strings.TrimSpace(string(text)))
+	}
 	return nil, fmt.Errorf("it responded with %d: %q", resp.StatusCode, strings.TrimSpace(string(text)))
 }
+
+var errNotYet = errors.New("it asks for another attempt")
 
 // fromNode writes the archive of an image that a node has.
 func (k Keeper) fromNode(ctx context.Context, w io.Writer, node string, id imported.ID) error {
