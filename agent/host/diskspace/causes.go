@@ -150,8 +150,9 @@ func (s *shortage) due(free, loses int64) (causes []*User) {
 
 func (s *shortage) stop(u *User) Stop {
 	return Stop{
-		User: *u, Scarce: s.resource, IsUrgent: s.imminent > 0 && s.free-slowActions*s.imminent < s.Floor,
-		Hold: Hold{Scarce: s.resource, Free: s.free, Rate: max(s.of(u.Rate), s.of(s.Loss)), WasBeyond: u.IsBeyond()},
+		User: *u, Scarce: s.resource, Others: s.of(s.Total) - s.free - s.of(u.Used),
+		IsUrgent: s.imminent > 0 && s.free-slowActions*s.imminent < s.Floor,
+		Hold:     Hold{Scarce: s.resource, Free: s.free, Rate: max(s.of(u.Rate), s.of(s.Loss)), WasBeyond: u.IsBeyond()},
 	}
 }
 

@@ -25,6 +25,8 @@ type Plan struct {
 type Stop struct {
 	User   User
 	Scarce Resource
+	// Others is what everything else has of that resource.
+	Others int64
 	// IsUrgent says that the disk would fill during a grace period.
 	IsUrgent bool
 	// Hold is for the User of later decisions, if that is a claim.

@@ -102,6 +102,10 @@ func explainStop(claim localvolume.Claim, s diskspace.Stop) string {
 	case s.Scarce == diskspace.Inodes:
 		return fmt.Sprintf("the node's disk is nearly out of inodes, and claim %s fills it: it has %d files. "+
 			"Its pods start again when you have deleted files in %s, or elsewhere on that disk", claim.Name, used.Files, dir)
+	case !s.User.IsBeyond() && used.Bytes < s.Others/4:
+		return fmt.Sprintf("the node's disk is nearly full, and claim %s would take the rest. It has only %s, and other claims and files have %s: "+
+			"`sheepctl doctor` names them. Its pods start again when you have freed space on the disk, or moved the claim: `%s`",
+			claim.Name, bytesText(used.Bytes), bytesText(s.Others), volumemove.Command(claim.String()))
 	case !s.User.IsBeyond():
 		return fmt.Sprintf("the node's disk is nearly full, and claim %s fills it: it has %s, and the disk cannot hold its size of %s. "+
 			"Its pods start again when you have freed space on the disk, deleted files in %s, or moved the claim: `%s`",

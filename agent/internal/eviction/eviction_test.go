@@ -132,10 +132,11 @@ func TestStoppedClaimHoldsOnlyItsPods(t *testing.T) {
 	for used, want := range map[int64]string{
 		3 << 30:   "claim a uses 2Gi more than its size. Its pods start again when you have freed space on the disk, deleted files in /volumes/a, or raised its size: `sheepctl patch pvc a ",
 		512 << 20: "claim a fills it: it has 512Mi, and the disk cannot hold its size of 1Gi",
+		100 << 20: "It has only 100Mi, and other claims and files have 1Gi",
 	} {
 		n := newTestNode()
 		claim := n.DiskUsers()[0]
-		claim.Stop(t.Context(), diskspace.Stop{Scarce: diskspace.Bytes, User: diskspace.User{Allowed: claim.Allowed, Used: tree.Usage{Bytes: used}}})
+		claim.Stop(t.Context(), diskspace.Stop{Scarce: diskspace.Bytes, Others: 1 << 30, User: diskspace.User{Allowed: claim.Allowed, Used: tree.Usage{Bytes: used}}})
 		if got := fmt.Sprint(n.evicted, n.killed); got != "[a] [a]" || !strings.Contains(n.held["a"], want) {
 			t.Errorf("evicted and killed %s, because %q; want a, because %q", got, n.held["a"], want)
 		}
