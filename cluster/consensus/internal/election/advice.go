@@ -2,6 +2,7 @@ package election
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -47,7 +48,9 @@ func (l Logs) cause() (cause, keep string) {
 		cause = fmt.Sprintf("the data of %s or of %s %s that has taken other writes since.", l.Reports[0].Name, strings.Join(forked, ", "), OlderCopy)
 		return cause, "the server whose writes you keep"
 	}
-	keep = newest.Name + ", which has the newest log that responds"
+	// All servers must name the same one, because two that recover are two clusters.
+	equals := l.names(func(r LogReport) bool { return r.Last == newest.Last && !r.Forked && slices.Contains(l.Voters, r.Name) })
+	keep = append(equals, newest.Name)[0] + ", which has the newest log that responds"
 	if old := l.names(func(r LogReport) bool { return r.Old }); len(old) > 0 {
 		return fmt.Sprintf("the data of %s %s, which counts only when all voters respond.", strings.Join(old, ", "), OlderCopy), keep
 	}

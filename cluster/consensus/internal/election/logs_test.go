@@ -125,3 +125,13 @@ func TestObstacle(t *testing.T) {
 		})
 	}
 }
+
+func TestEqualLogsAdviseOneServer(t *testing.T) {
+	a := LogReport{ID: "a1", Name: "a", Last: LogPosition{2, 134}, Old: true}
+	b := LogReport{ID: "b1", Name: "b", Last: LogPosition{2, 134}, Old: true}
+	for _, reports := range [][]LogReport{{a, b}, {b, a}} {
+		if advice := (Logs{Voters: []string{"a", "b", "c"}, Reports: reports}).Advice(); !strings.Contains(advice, "`shepherd recover` on a,") {
+			t.Errorf("%s advises: %s", reports[0].Name, advice)
+		}
+	}
+}
