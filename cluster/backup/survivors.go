@@ -96,7 +96,8 @@ func (r *recovery) askMembers(ctx context.Context, h *join.Home) (survivors []su
 			return nil, ctx.Err()
 		case a.lost:
 		case a.err != nil:
-			return nil, fmt.Errorf("%w for certain: %s at %s may be alive; contacting it returned: %w. Start this server, or stop that one first to exclude it",
+			return nil, fmt.Errorf("%w for certain: %s at %s may be alive; contacting it returned: %w. "+
+				"Start this server if it can run. Otherwise stop that one first to exclude it",
 				ErrQuorum, a.Name, a.Address, a.err)
 		default:
 			survivors = append(survivors, a.survivor)

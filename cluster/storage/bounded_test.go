@@ -314,9 +314,11 @@ func TestNoCrashLeavesPartOfAReplacedLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		l := mustBound(t, &crashingLog{store, deletions}, 1, 1)
-		l.snapshots.index, l.snapshots.term = snapshot, 2
+		sink, err := l.snapshots.Create(raft.SnapshotVersionMax, snapshot, 2, raft.Configuration{}, 0, nil)
+		must(t, err)
+		must(t, sink.Close())
 		crash := l.DeleteRange(1, last)
-		_, err := newBoundedLog(store, &Config{}, l.snapshots)
+		_, err = newBoundedLog(store, &Config{}, l.snapshots)
 		if have, _ := indexes(t, store, last); err != nil || len(have) > 0 {
 			t.Errorf("after %d deletions (%v), %d entries are left: %v", deletions, crash, len(have), err)
 		}

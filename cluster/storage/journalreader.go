@@ -272,7 +272,7 @@ func (j *journalReader) follow(start position, headers map[uint64]*header, highe
 		case !r.synced:
 			return records, nil // a torn write
 		case r.change == nil || r.Kind == noChange:
-			return records, damaged("it lacks record %d, which follows those of %s: it is overwritten, or from a later time", sequence, LogFile)
+			return records, cmp.Or(j.wrongSize, damaged("it lacks record %d: that is overwritten, or the file is from a later time than %s", sequence, LogFile))
 		default:
 			r.end = position{Journal: j.id, Sequence: sequence, Change: r.summary}
 		}
