@@ -52,6 +52,9 @@ func runDaemon(ctx context.Context, s *settings, logger hclog.Logger) error {
 		if err != nil {
 			return err
 		}
+		if err := lendReserve(s.DataDir); err != nil {
+			logger.Debug("no space was taken from the Raft log's reserve", "error", err) // the start says what stops it
+		}
 		srv, err := server.Start(ctx, cfg)
 		if err != nil {
 			return unlessStopped(ctx, err)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shepherd-project/shepherd/agent/host/disktest"
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
@@ -187,5 +188,23 @@ func TestCompactedServerStartsOnAFullDisk(t *testing.T) {
 		noError(t, os.Remove(filler))
 		a.run(t).mustHave(name + "-199")
 	}
+	a.kill()
+}
+
+// XFS creates no file on a full disk, not even an empty one.
+func TestServerStartsOnFullXFS(t *testing.T) {
+	disk := disktest.Mount(t, "xfs", 300<<20)
+	a := newServer(t, "a")
+	a.dir = filepath.Join(disk, "data")
+	a.run(t, "--bootstrap").awaitReady()
+	a.mustCreate("before")
+	a.stopCleanly()
+	a.mustExit(0, "compact")
+	fill(t, a)
+	for i := 0; os.WriteFile(fmt.Sprint(disk, "/small-", i), make([]byte, 4096), 0o600) == nil; i++ {
+	}
+	a.run(t).awaitReady()
+	a.mustHave("before")
+	a.mustCreate("after")
 	a.kill()
 }

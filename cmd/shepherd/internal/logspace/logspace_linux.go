@@ -19,6 +19,8 @@ const (
 	maxReserve, diskShare = 128 << 20, 20
 	// minReserve is for a disk that cannot spare that. It lets a server begin a term, and take the writes that free space.
 	minReserve = 4 << 20
+	// startBytes is what a start needs for its small files.
+	startBytes = 2 << 20
 )
 
 // Keep tops up the reserve of the file at path until ctx ends. The file may be replaced meanwhile.
@@ -65,4 +67,23 @@ func TopUp(path string) (err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	return os.NewSyscallError("fallocate", unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, wanted))
+}
+
+// Lend gives the end of the reserve to a full disk, because XFS creates not even an empty file there. No server may have the file open.
+func Lend(path string) (err error) {
+	var disk unix.Statfs_t
+	var file unix.Stat_t
+	if err := errors.Join(unix.Statfs(path, &disk), unix.Stat(path, &file)); err != nil {
+		return err
+	}
+	from := file.Blocks*512 - startBytes
+	if int64(disk.Bavail)*disk.Bsize >= startBytes/2 || from <= file.Size {
+		return nil
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	return os.NewSyscallError("fallocate", unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE|unix.FALLOC_FL_PUNCH_HOLE, from, startBytes))
 }
