@@ -32,6 +32,8 @@ type account struct {
 	last walk
 	// base is the least that it has had since the shortage began, or since watch.countAnew.
 	base tree.Usage
+	// blamed counts as taken while it is beyond its size. So a cause that outgrows a raised size is stopped again at once.
+	blamed tree.Usage
 	// rate is that between the last two walks, and rateBefore between the two before.
 	rate, rateBefore tree.Usage
 	// history ends with last. It begins with the newest walk that is older than historyWindow, if there is one.
@@ -113,6 +115,9 @@ func (a *account) describe() diskspace.User {
 		Used: a.last.used, Taken: diskspace.Excess(a.last.used, a.base),
 	}
 	u.Earlier, u.Pace = diskspace.Excess(u.Taken, a.grownIn(historyWindow)), perHour(a.grownIn(paceWindow), paceWindow)
+	if u.IsBeyond() {
+		u.Taken = u.Taken.Add(a.blamed)
+	}
 	if time.Since(a.last.ended) <= trendWindow {
 		u.Rate = a.rate
 		// One large allocation is fast too, so only a speed that two measurements show is expected to go on.

@@ -377,6 +377,19 @@ func TestHeadroomReturnsWhenAWriteHasEnded(t *testing.T) {
 	})
 }
 
+func TestRunawayIsStoppedAtItsRaisedSize(t *testing.T) {
+	onDisk(t, 16*gib, 3*gib, func(t *testing.T, d *testDisk) {
+		writer := d.add(testUser{name: "runaway", isClaim: true, allowed: gib, rate: 10 * mib})
+		d.after(10 * time.Minute)
+		left := d.free
+		d.do(func() { writer.allowed = writer.used + left/4 })
+		if d.after(10 * time.Minute); writer.stops != 2 || writer.used < writer.allowed {
+			t.Errorf("after %d stops it has %d of its %d MiB", writer.stops, writer.used/mib, writer.allowed/mib)
+		}
+		d.wantLeastFree(t, left*2/3)
+	})
+}
+
 func TestRunawayWithManyFilesIsFound(t *testing.T) {
 	onDisk(t, 16*gib, 3*gib, func(t *testing.T, d *testDisk) {
 		d.add(testUser{name: "innocent", used: 3 * gib})

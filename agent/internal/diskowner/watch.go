@@ -99,7 +99,7 @@ func (w *watch) countAnew() {
 	w.baseFree = w.round.free
 	clear(w.leastLead)
 	for _, a := range w.accounts {
-		a.base = a.last.used
+		a.base, a.blamed = a.last.used, tree.Usage{}
 	}
 }
 
@@ -199,6 +199,9 @@ func (w *watch) stop(ctx context.Context, stops []diskspace.Stop) {
 
 func (w *watch) resume(id string) {
 	a := w.accounts[id]
+	if a.hold.WasBeyond && a.hold.Scarce == diskspace.Bytes {
+		a.blamed = tree.Usage{Bytes: a.hold.Free}
+	}
 	a.hold = nil
 	a.Resume()
 }
