@@ -261,7 +261,27 @@ func (c *chain) behindEviction(pod *corev1.Pod) *draft {
 	if pod.Status.Reason != "Evicted" {
 		return nil
 	}
-	return c.diskPressure(pod.Spec.NodeName)
+	return cmp.Or(c.diskPressure(pod.Spec.NodeName), c.fillingDiskOf(pod))
+}
+
+// fillingDiskOf returns the finding of a disk that has one of a pod's claims, and is nearly full.
+// A node stops a fast writer before it reports pressure, and it reports none for a disk that only has volumes.
+func (c *chain) fillingDiskOf(pod *corev1.Pod) *draft {
+	node := pod.Spec.NodeName
+	usage := c.Usage[node]
+	if usage.NodeUsage == nil || c.found(nodeKey(node)+":"+string(corev1.NodeMemoryPressure)) != nil {
+		return nil
+	}
+	for _, claim := range claimsOf(pod) {
+		m := c.measurements()[claim]
+		if m.ClaimUsage == nil {
+			continue
+		}
+		if d := c.found(nodeDiskKey(node, m.Disk)); d != nil && d.Status != OK {
+			return d
+		}
+	}
+	return nil
 }
 
 func (c *chain) diskPressure(node string) *draft {

@@ -254,6 +254,16 @@ func TestChainOfCauses(t *testing.T) {
 	}
 }
 
+func TestPodThatWasStoppedForItsClaimHasTheDiskAsItsCause(t *testing.T) {
+	s := story{steps: steps(fillsDisk)}.state(t)
+	s.Usage["w1"].Disks[0].Bytes.Used = 94 << 30
+	killed := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 137, FinishedAt: before(10 * time.Second)}}
+	s.Pods[1].Status = corev1.PodStatus{Phase: corev1.PodFailed, Reason: "Evicted", ContainerStatuses: []corev1.ContainerStatus{{State: killed}}}
+	if f := findingWithKey(t, s, ofDatabase); f.CausedBy != "node-disk:node/w1:/data" {
+		t.Errorf("it has another cause: %+v", f)
+	}
+}
+
 func TestImpliedCauseIsReportedOnlyWhileItExplainsSomething(t *testing.T) {
 	for _, list := range [][]func(*State){steps(returned("Completed"), during("reboot")), steps(deletesService), steps(moves)} {
 		s := story{steps: list}.state(t)

@@ -57,7 +57,8 @@ func (v *view) voters() (all, healthy int) {
 const noLeaderEffect = "nothing can be changed, and no failed pod or machine is replaced; pods that run keep serving"
 
 func noServer(out *results, err error) {
-	remedy := "check that the servers run, that their port is reachable from here, and that the kubeconfig is an administrator's"
+	remedy := "check that the servers run, that their port is reachable from here, and that the kubeconfig is an administrator's. " +
+		"If they run, their logs say what they wait for"
 	if wire.CauseOf(err) == wire.CauseRefused {
 		remedy = "their machines refuse connections, so check that the servers run, and that the kubeconfig has their port"
 	}
