@@ -28,6 +28,7 @@ func TestNoClockAndNoChance(t *testing.T) {
 
 		"agent/host/diskspace":                      {},
 		"agent/volume/replicas/protocol":            {},
+		"api/ingress/trial":                         {},
 		"api/volume/volumemove":                     {},
 		"api/volume/deletedvolume":                  {},
 		"api/volume/replica":                        {},
