@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
+	"github.com/shepherd-project/shepherd/api/ingress/trial"
 )
 
 const (
@@ -76,6 +77,8 @@ type attempt struct {
 	x        *exchange
 	endpoint *endpoint
 	cancel   context.CancelCauseFunc
+	// assignment is nil unless the attempt counts in a comparison.
+	assignment *assignment
 	// connected: the request may have arrived.
 	connected atomic.Bool
 	// streamed: a body that is not buffered may have been read.
@@ -101,8 +104,13 @@ func (retrier) RoundTrip(out *http.Request) (*http.Response, error) {
 			x.server.retries.Add(1)
 		}
 		a := &attempt{x: x, endpoint: e}
+		if len(x.tried) == 1 {
+			a.assignment = x.assignment
+		}
 		var response *http.Response
-		if response, err = a.send(out); err == nil {
+		response, err = a.send(out)
+		a.countResult(response, err)
+		if err == nil {
 			e.responded()
 			x.responder = routetable.ByBackend
 			if x.checkTimeout > 0 {
@@ -213,6 +221,9 @@ func (a *attempt) watch(idle time.Duration, awaitsClient bool) {
 	x := a.x
 	if idle > probeAfter && !awaitsClient {
 		a.endpoint.probe()
+	}
+	if idle > trial.HangTime && !awaitsClient {
+		a.countHang()
 	}
 	if a.endpoint.lost() && a.repeatable() && len(x.tried) < maxSends && x.target.backend.hasOther(x.tried) {
 		a.cancel(errLost)

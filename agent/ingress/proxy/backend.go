@@ -40,8 +40,9 @@ type endpointSet struct {
 // endpoint has what the table says of an address, and what the proxy has seen itself. The latter
 // works without the agent and the servers.
 type endpoint struct {
-	address string
-	id      string // names it in a session, equally on all nodes
+	addrPort netip.AddrPort
+	address  string // the same, as text
+	id       string // names it in a session, equally on all nodes
 	// withdrawn: it has left the table, or is neither ready nor terminating.
 	withdrawn atomic.Bool
 	// failing: a connection failed, and no probe has succeeded since.
@@ -55,6 +56,8 @@ type endpoint struct {
 	probing   atomic.Bool
 	// lastSuccess is the time of its last good response, from processStart, or zero.
 	lastSuccess atomic.Int64
+	// pairing is set while the leader watches a rollout of its pod.
+	pairing atomic.Pointer[pairing]
 }
 
 func (b *backend) update(from routetable.Backend) {
@@ -74,7 +77,7 @@ func (b *backend) update(from routetable.Backend) {
 		}
 		known := previous[e.Address]
 		if known == nil {
-			known = &endpoint{address: e.Address.String(), id: endpointID(b.key, e.Address)}
+			known = &endpoint{addrPort: e.Address, address: e.Address.String(), id: endpointID(b.key, e.Address)}
 		}
 		set.all[e.Address] = known
 		if e.Ready {

@@ -64,7 +64,12 @@ func (x *exchange) stopProbe() bool {
 }
 
 // check tries a backend, and follows its redirects as far as no guard covers them. An error says nothing about the backend.
-func (s *Server) check(c *routetable.Check) (_ *routetable.CheckResult, err error) {
+func (s *Server) check(c *routetable.Check) (*routetable.CheckResult, error) {
+	return s.checkPinned(c, nil)
+}
+
+// checkPinned is check for the pods of one revision, or for any if to is nil.
+func (s *Server) checkPinned(c *routetable.Check, to *pin) (_ *routetable.CheckResult, err error) {
 	defer func() { // as net/http does for a visitor: one request must not end the proxy
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("check %s: panic: %v", c.URL, cause)
@@ -76,7 +81,7 @@ func (s *Server) check(c *routetable.Check) (_ *routetable.CheckResult, err erro
 		return nil, err
 	}
 	began := time.Now()
-	status, location, err := s.checkURL(c.Route, target, c.Named, CheckTimeout)
+	status, location, err := s.checkURL(c.Route, target, c.Named, to, CheckTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +92,7 @@ func (s *Server) check(c *routetable.Check) (_ *routetable.CheckResult, err erro
 		}
 		target.Path, target.RawPath, target.RawQuery = next.Path, next.RawPath, next.RawQuery
 		left := max(CheckTimeout-time.Since(began), time.Millisecond)
-		nextStatus, nextLocation, err := s.checkURL(c.Route, target, routetable.NamedPath{}, left)
+		nextStatus, nextLocation, err := s.checkURL(c.Route, target, routetable.NamedPath{}, to, left)
 		if errors.Is(err, errNoRule) {
 			return &routetable.CheckResult{Status: http.StatusNotFound, Took: time.Since(began), NoRoute: true}, nil
 		}
@@ -100,7 +105,7 @@ func (s *Server) check(c *routetable.Check) (_ *routetable.CheckResult, err erro
 }
 
 // checkURL sends at most one request, and only to a backend of the route's own namespace.
-func (s *Server) checkURL(route string, target *url.URL, named routetable.NamedPath,
+func (s *Server) checkURL(route string, target *url.URL, named routetable.NamedPath, only *pin,
 	timeout time.Duration) (status int, location string, err error) {
 	routes := s.routes.Load()
 	local, l := routes.listenerFor(target)
@@ -124,6 +129,7 @@ func (s *Server) checkURL(route string, target *url.URL, named routetable.NamedP
 	x := s.newExchange(&statusWriter{header: http.Header{}}, r)
 	defer x.stopWatchdog()
 	x.checkTimeout = timeout
+	x.pin = only
 	status, err = x.serveCheck(l, namespaceOfRoute(route), named)
 	return status, x.Header().Get("Location"), err
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
+	"github.com/shepherd-project/shepherd/api/ingress/trial"
 )
 
 // The agent controls the proxy over a Unix socket that only root can reach. It sends a Request and
@@ -36,6 +37,8 @@ type Request struct {
 	Traffic bool `json:"traffic,omitempty"`
 	// BackendCheck may take CheckTimeout.
 	BackendCheck *routetable.Check `json:"backendCheck,omitempty"`
+	// Watch starts or continues the comparison of two revisions.
+	Watch *trial.Watch `json:"watch,omitempty"`
 }
 
 // Reply is the response to a Request.
@@ -51,6 +54,7 @@ type Reply struct {
 
 	Traffic *routetable.Traffic     `json:"traffic,omitempty"`
 	Check   *routetable.CheckResult `json:"check,omitempty"`
+	Trial   *trial.Report           `json:"trial,omitempty"`
 }
 
 // Send writes a message. The descriptors stay open.

@@ -61,6 +61,9 @@ type exchange struct {
 
 	// checkTimeout is set for a check, which reads no body of the response.
 	checkTimeout time.Duration
+	// These are for the comparison of two revisions, and are usually nil.
+	pin        *pin
+	assignment *assignment
 
 	responder  routetable.Responder // "" for the proxy
 	status     int
@@ -146,7 +149,9 @@ func (x *exchange) WriteHeader(status int) {
 		x.setResponseHeaders(h)
 		x.addAuthCookies(h, status)
 		x.nameResponder(h)
-		x.count()
+		if x.pin == nil { // no visitor may get that pod
+			x.count()
+		}
 		// Otherwise net/http would wait for the rest of the body before it sends the response.
 		unread := x.request.ProtoMajor == 1 && x.body != nil && !x.body.ended.Load()
 		if unread || x.closeAfter || x.server.draining.Load() {

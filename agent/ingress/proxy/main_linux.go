@@ -178,6 +178,9 @@ func (c *controller) handle(agent *agentLink) error {
 	if request.Traffic {
 		reply.Traffic = c.server.traffic(time.Now())
 	}
+	if request.Watch != nil {
+		reply.Trial = c.server.watch(request.Watch)
+	}
 	if request.Drain > 0 {
 		c.drain(request.Drain)
 	}

@@ -59,7 +59,7 @@ func (s *site) compareWithNginx(t *testing.T, program string, set []draft, count
 	outsider, insider := clientFrom(t, "127.0.0.1"), clientFrom(t, insiderIP)
 	for _, host := range requestHosts {
 		for _, path := range requestPaths {
-			c := comparison{set: set, warnings: warnings, place: place{host, path}}
+			c := nginxCase{set: set, warnings: warnings, place: place{host, path}}
 			c.nginx = observe(t, outsider, insider, socket.Addr().String(), c.place)
 			c.proxy = observe(t, outsider, insider, s.address, c.place)
 			kind := c.explain()
@@ -124,20 +124,20 @@ func observe(t *testing.T, outsider, insider *http.Client, address string, at pl
 	return observation{get(outsider), get(insider)}
 }
 
-type comparison struct {
+type nginxCase struct {
 	place
 	set          []draft
 	warnings     string
 	nginx, proxy observation
 }
 
-func (c *comparison) warned(format string, args ...any) bool {
+func (c *nginxCase) warned(format string, args ...any) bool {
 	return strings.Contains(c.warnings, fmt.Sprintf(format, args...))
 }
 
 // explain returns why the observations may differ, or "".
 // A warning counts only for the path and the effect that it names.
-func (c *comparison) explain() string {
+func (c *nginxCase) explain() string {
 	if c.nginx == c.proxy {
 		return "equal"
 	}
@@ -189,7 +189,7 @@ func (c *comparison) explain() string {
 }
 
 // explainDenial is for a request that has the same route in both.
-func (c *comparison) explainDenial(winner draft) string {
+func (c *nginxCase) explainDenial(winner draft) string {
 	if c.proxy.isOpen() {
 		return ""
 	}
@@ -207,12 +207,12 @@ func (c *comparison) explainDenial(winner draft) string {
 	return ""
 }
 
-func (c *comparison) hasPath(pathType networkingv1.PathType, path string) bool {
+func (c *nginxCase) hasPath(pathType networkingv1.PathType, path string) bool {
 	return slices.ContainsFunc(c.set, func(d draft) bool { return d.pathType == pathType && d.path == path })
 }
 
 // hasRegexDuplicate reports whether the host has expressions from an Ingress that ingress-nginx drops.
-func (c *comparison) hasRegexDuplicate() bool {
+func (c *nginxCase) hasRegexDuplicate() bool {
 	return slices.ContainsFunc(c.set, func(d draft) bool {
 		return d.isRegex() && c.warned("Requests for %s on %s go to %[1]s of", d.path, cmp.Or(d.host, "*"))
 	})

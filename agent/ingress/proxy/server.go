@@ -35,6 +35,7 @@ type Server struct {
 	routeRequests    routeLimiter
 	passwords        *passwordChecker
 	refused, retries atomic.Uint64
+	comparisons      comparisons
 
 	routes   atomic.Pointer[routes]
 	front    atomic.Pointer[front]
@@ -69,6 +70,7 @@ func (s *Server) apply(table *routetable.Table, sockets []*net.TCPListener) (war
 		s.front.Store(s.newFront(r.limits))
 	}
 	s.routes.Store(r)
+	s.comparisons.follow(r)
 	s.setSocketsLocked(sockets)
 	return r.warnings, nil
 }

@@ -94,11 +94,18 @@ func (b *backend) byHash(key string) (best *endpoint) {
 
 // nextEndpoint returns the one for the next attempt, or nil. The preferred one may be busy, but not failing.
 func (x *exchange) nextEndpoint() *endpoint {
+	if x.pin != nil {
+		return x.pinnedEndpoint()
+	}
 	if e := x.preferred; e != nil && len(x.tried) == 0 {
 		if !e.failing.Load() {
 			return e
 		}
 		e.probe()
 	}
-	return x.target.backend.pick(x.tried)
+	picked := x.target.backend.pick(x.tried)
+	if picked != nil && len(x.tried) == 0 {
+		return x.assign(picked)
+	}
+	return picked
 }

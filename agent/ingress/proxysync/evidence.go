@@ -8,6 +8,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/agent/ingress/proxy"
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
+	"github.com/shepherd-project/shepherd/api/ingress/trial"
 )
 
 // Register serves the proxy's evidence about its sites. Only servers may reach these paths.
@@ -25,6 +26,21 @@ func (s *Syncer) Register(mux *http.ServeMux) {
 		reply, err := s.ask(&proxy.Request{BackendCheck: &check})
 		respond(w, reply.Check, err)
 	})
+	mux.HandleFunc("POST "+trial.Path, s.serveTrial)
+}
+
+func (s *Syncer) serveTrial(w http.ResponseWriter, r *http.Request) {
+	var watch trial.Watch
+	if err := json.NewDecoder(r.Body).Decode(&watch); err != nil {
+		http.Error(w, "decode the watch: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+	reply, err := s.ask(&proxy.Request{Watch: &watch})
+	if err == nil && reply.Trial == nil { // the proxy has an earlier version, so no rollout needs to wait for it
+		http.NotFound(w, r)
+		return
+	}
+	respond(w, reply.Trial, err)
 }
 
 // ask has a connection of its own, so that a slow backend delays no table and is not taken for a hung proxy.
