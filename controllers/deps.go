@@ -20,6 +20,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
+	"github.com/shepherd-project/shepherd/controllers/internal/deployment"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -46,6 +47,8 @@ type Deps struct {
 	Probes ProbeSource
 	// Agents may be nil. Then no node is found frozen or silent.
 	Agents Agents
+	// Proxies may be nil. Then no rollout waits for a pod's port, or has a trial.
+	Proxies Proxies
 	// Usage asks the agents of some nodes for the resource usage of their pods. It omits those that
 	// do not respond, and returns the error of one of them. It may be nil.
 	Usage func(ctx context.Context, nodes []string) (map[string]*wire.Usage, error)
@@ -129,6 +132,9 @@ type Agents interface {
 	// Ping reports whether an agent responds before ctx ends, or ignores a ping that has reached its machine.
 	Ping(ctx context.Context, node string) (responded, ignored bool)
 }
+
+// Proxies are the ingress proxies, which compare the revisions of a Deployment. monitor.Monitor is one.
+type Proxies = deployment.Proxies
 
 // Aggregator reaches the extension API servers. api.Server has one.
 type Aggregator interface {

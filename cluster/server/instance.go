@@ -257,7 +257,7 @@ func (srv *instance) newControllers() error {
 	_, _ = rand.Read(seed[:]) // never fails: crypto/rand ends the process instead
 	manager, err := controllers.NewManager(srv.node, controllers.Deps{
 		Store: srv.store, Index: srv.index, Decoder: srv.decoder, Admission: srv.api.Admission, Propose: srv.propose, Ages: srv.node.Ages, Probes: srv.node, Usage: srv.api.Usage, Servers: srv.node.Addresses, Now: srv.node.Now, IssueUser: srv.issueUser,
-		StartDelay: controllersDelay, TimeoutScale: srv.node.TimeoutScale, Agents: srv.api.Streams(),
+		StartDelay: controllersDelay, TimeoutScale: srv.node.TimeoutScale, Agents: srv.api.Streams(), Proxies: srv.monitor,
 		Started:    func(term uint64) { srv.faults.Record(wire.EventControllers, term) },
 		Aggregator: srv.api.Aggregator, FrontProxyCA: func() string { return srv.derived.Load().frontProxyCA },
 		FillTokenSecret: srv.tokens.FillSecret,

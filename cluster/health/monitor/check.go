@@ -51,15 +51,20 @@ func proxyNodes(nodes []*corev1.Node) (names []string) {
 }
 
 func (m *Monitor) checkerNodes() []string {
+	nodes := m.allProxyNodes()
+	return nodes[:min(len(nodes), maxCheckers)]
+}
+
+// allProxyNodes begins with the node that has responded last.
+func (m *Monitor) allProxyNodes() []string {
 	c := &m.checkers
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if time.Since(c.read) >= period {
+	if time.Since(c.read) >= period || (len(c.nodes) == 0 && time.Since(c.read) >= time.Second) {
 		c.nodes = proxyNodes(readNodes(m.cfg.Store.View()))
 		c.read = time.Now()
 	}
-	nodes := startingAt(c.nodes, max(slices.Index(c.nodes, c.best), 0))
-	return nodes[:min(len(nodes), maxCheckers)]
+	return startingAt(c.nodes, max(slices.Index(c.nodes, c.best), 0))
 }
 
 func startingAt(list []string, at int) []string { return slices.Concat(list[at:], list[:at]) }

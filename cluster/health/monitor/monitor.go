@@ -12,6 +12,7 @@
 //   - A busy proxy is read every 5 s, and an idle one every 15 s. A proxy reports about 3,000 paths at most, the
 //     failing and the busiest first. It forgets a pod's errors after a day without one, or after an hour if the pod
 //     had fewer than 10.
+//   - Each proxy is asked about twice a second while a rollout waits for its evidence (trials.go).
 //   - A webhook gets a TLS handshake every 30 s, or every 5 s after a failure.
 //   - An agent is asked every 15 s for the usage of its disks, its local volumes and its mounted claims.
 package monitor
@@ -97,6 +98,7 @@ type Monitor struct {
 	journal *journal.Journal
 
 	checkers checkers
+	trials   trials
 	open     openFindings
 	// dropCache makes the next report begin with an empty cache, whoever asks for that report.
 	dropCache atomic.Bool
@@ -362,11 +364,19 @@ func (m *Monitor) ask(ctx context.Context, address, uri string, into any) error 
 
 // askNode sends a request to a node's agent. It waits for an agent that is not connected.
 func (m *Monitor) askNode(ctx context.Context, node, uri string, into any) error {
+	return m.sendToNode(ctx, node, http.MethodGet, uri, nil, into)
+}
+
+func (m *Monitor) sendToNode(ctx context.Context, node, method, uri string, body io.Reader, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+node+uri, body)
+	if err != nil {
+		return err
+	}
 	dial := func(context.Context, string, string) (net.Conn, error) { return m.cfg.DialNode(ctx, node) }
 	transport := &http.Transport{DialContext: dial, DisableKeepAlives: true, DisableCompression: true}
-	return getJSON(ctx, transport, "http://"+node+uri, maxNodeResponse, into)
+	return readJSON(transport, req, maxNodeResponse, into)
 }
 
 func getJSON(ctx context.Context, transport http.RoundTripper, url string, limit int64, into any) error {
@@ -374,6 +384,10 @@ func getJSON(ctx context.Context, transport http.RoundTripper, url string, limit
 	if err != nil {
 		return err
 	}
+	return readJSON(transport, req, limit, into)
+}
+
+func readJSON(transport http.RoundTripper, req *http.Request, limit int64, into any) error {
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return err

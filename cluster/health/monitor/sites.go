@@ -102,6 +102,7 @@ func (m *Monitor) aim(sites []findings.Site, s *findings.State) {
 	}
 	m.sites, m.downBefore = next, nil
 	m.traffic.keep(sites, proxyNodes(s.Nodes))
+	m.trials.setSites(sites)
 }
 
 // awaitsSitesLocked reports whether no report has named the sites yet, or one of them is still to be probed.

@@ -4,6 +4,8 @@
 // A ReplicaSet has more pods than replicas in two cases: it replaces the pods of a lost node without
 // deleting them (lostnode.go), and it starts a new pod before it gives up one that moves (move.go).
 // resource.Ties says which pods allow that, and surplus.go chooses the pods that go afterwards.
+//
+// A rollout behind a site also goes by what the ingress proxies report (proxies.go, trial.go).
 package deployment
 
 import (

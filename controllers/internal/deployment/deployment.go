@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/ingress/trial"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
@@ -35,6 +36,13 @@ type rollout struct {
 	newSet  *appsv1.ReplicaSet // the set with the Deployment's template, if any
 	// endedFirst says why the step stops an old pod before the new one is available, or is nil.
 	endedFirst *plan.Event
+	// holding says that newSet is the good revision, which stands in for a failed template.
+	holding bool
+	// notAccepting counts the available new pods that do not accept connections yet.
+	notAccepting int32
+	// tried are the ready pods whose trial goes on, and trialEvents say how it has begun or ended.
+	tried       []*corev1.Pod
+	trialEvents []plan.Event
 }
 
 // deployment plans the next step of a Deployment. It returns the change and
@@ -71,6 +79,9 @@ func (r *pass) deployment(d *appsv1.Deployment) (*plan.Change, map[types.UID]boo
 		r.plan.Add(podcontrol.FailedCreate(r.World, d, "deployment-controller", ro.denial))
 	}
 	c, touched := ro.change()
+	for _, e := range ro.trialEvents {
+		r.RecordEvent(c, d, e)
+	}
 	if rolledBack != nil {
 		r.RecordEvent(c, d, *rolledBack)
 	}
@@ -196,6 +207,9 @@ func (ro *rollout) countSet(set *appsv1.ReplicaSet) counts {
 		}
 	}
 	pods, _ = ro.splitLost(int(replicas(set)), pods)
+	if trialOf(set).State == trial.Running {
+		return counts{active: int32(len(pods))}
+	}
 	return ro.count(pods, minReady)
 }
 

@@ -83,12 +83,19 @@ func (ro *rollout) awaitsMinReady(deadline time.Time) bool {
 	if !ro.rollsBack() || ro.newSet == nil {
 		return false
 	}
-	inTime := ro.countNew(func(pod *corev1.Pod) bool {
-		ready := podutil.Condition(pod, corev1.PodReady)
-		return ready != nil && !ready.LastTransitionTime.IsZero() &&
-			!ro.AdjustTime(ready.LastTransitionTime.Time).After(deadline)
-	})
+	inTime := ro.countNew(func(pod *corev1.Pod) bool { return ro.unchangedSince(pod, deadline) })
 	return inTime.ready > inTime.available
+}
+
+// awaitsTrial is like awaitsMinReady for a pod that only lacks the end of its trial. That end is progress.
+func (ro *rollout) awaitsTrial(deadline time.Time) bool {
+	return slices.ContainsFunc(ro.tried, func(pod *corev1.Pod) bool { return ro.unchangedSince(pod, deadline) })
+}
+
+// unchangedSince reports whether the pod's readiness is as it was at a time.
+func (ro *rollout) unchangedSince(pod *corev1.Pod, at time.Time) bool {
+	ready := podutil.Condition(pod, corev1.PodReady)
+	return ready != nil && !ready.LastTransitionTime.IsZero() && !ro.AdjustTime(ready.LastTransitionTime.Time).After(at)
 }
 
 // countNew counts some of the new ReplicaSet's active pods.

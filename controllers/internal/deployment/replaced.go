@@ -16,8 +16,8 @@ import (
 const (
 	// markTarget is on the revision to which an automatic rollback returns.
 	markTarget = "true"
-	// markReplaced is on the last revision that worked when a rollout began to replace it. It is for Deployments
-	// without automatic rollback, and only lets findings name the revision for rollout undo.
+	// markReplaced is on the last revision that worked when a rollout began to replace it. It only lets findings
+	// name the revision for rollout undo. A revision that deserves both marks has markTarget.
 	markReplaced = "replaced"
 )
 
@@ -45,7 +45,7 @@ func (ro *rollout) lastReplaced() (last *appsv1.ReplicaSet) {
 
 // works reports whether most of the Deployment's pods are in this ReplicaSet, ready and stable.
 func (ro *rollout) works(set *appsv1.ReplicaSet) bool {
-	if replicas(set) == 0 {
+	if replicas(set) == 0 || isUntried(set) {
 		return false
 	}
 	size := int(ro.desired())

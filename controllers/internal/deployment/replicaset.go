@@ -18,6 +18,7 @@ import (
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
 	"github.com/shepherd-project/shepherd/controllers/internal/podutil"
+	"github.com/shepherd-project/shepherd/controllers/internal/res"
 )
 
 // replicator is a ReplicaSet or a ReplicationController: both keep a number of pods.
@@ -29,7 +30,9 @@ type replicator struct {
 	template       *corev1.PodTemplateSpec
 	replicas       int
 	minReady       int32
-	status         *appsv1.ReplicaSetStatus
+	// untried says that its pods count as neither ready nor available, because they have not passed their trial.
+	untried bool
+	status  *appsv1.ReplicaSetStatus
 	// withStatus returns a copy of the owner with another status.
 	withStatus func(*appsv1.ReplicaSetStatus) plan.Object
 }
@@ -43,6 +46,7 @@ func (r *pass) replicaSet(set *appsv1.ReplicaSet) []*plan.Change {
 	return r.replicate(&replicator{
 		owner: set, source: "replicaset-controller", selector: set.Spec.Selector, template: &set.Spec.Template,
 		replicas: int(ptr.Deref(set.Spec.Replicas, 1)), minReady: set.Spec.MinReadySeconds, status: &set.Status,
+		untried: isUntried(set) && r.ControllerIn(res.Deployments, set) != nil,
 		withStatus: func(status *appsv1.ReplicaSetStatus) plan.Object {
 			updated := set.DeepCopy()
 			updated.Status = *status
@@ -231,7 +235,10 @@ func (r *pass) deletePods(set *replicator, pods []*corev1.Pod) []*plan.Change {
 // why pods could not be made.
 func (r *pass) setStatus(set *replicator, pods []*corev1.Pod, failure error) *plan.Change {
 	status := set.status.DeepCopy()
-	counts := r.count(pods, set.minReady)
+	var counts counts
+	if !set.untried {
+		counts = r.count(pods, set.minReady)
+	}
 	status.Replicas = int32(len(pods))
 	status.ReadyReplicas, status.AvailableReplicas = counts.ready, counts.available
 	status.ObservedGeneration = set.owner.GetGeneration()

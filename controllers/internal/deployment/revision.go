@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/ingress/trial"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
@@ -37,6 +38,7 @@ var ownAnnotations = map[string]bool{
 	maxReplicasAnnotation:              true,
 	appsv1.DeprecatedRollbackTo:        true,
 	resource.AnnotationDataNodes:       true,
+	trial.Annotation:                   true,
 }
 
 // findNewSet returns the oldest ReplicaSet with the Deployment's template, and one that is being deleted only if
@@ -78,7 +80,14 @@ func (ro *rollout) ensureNewSet(create bool) {
 			}
 			set.Annotations[revisionHistoryAnnotation] = history
 		}
+		failedBefore := isUntried(set)
 		set.Annotations[revisionAnnotation] = strconv.FormatInt(revision, 10)
+		if !ro.holding {
+			delete(set.Annotations, trial.Annotation)
+			if failedBefore { // any other return to a revision is an undo
+				ro.beginTrial(set)
+			}
+		}
 	}
 	ro.setRevision(set.Annotations[revisionAnnotation])
 	if _, ok := progressDeadline(ro.updated); ok && deploymentCondition(&ro.updated.Status, appsv1.DeploymentProgressing) == nil {
@@ -135,6 +144,9 @@ func (ro *rollout) createNewSet(revision int64) {
 	set.Annotations = map[string]string{}
 	ro.copyAnnotations(set)
 	set.Annotations[revisionAnnotation] = strconv.FormatInt(revision, 10)
+	if ro.beginTrial(set) {
+		size = min(size, 1)
+	}
 	ro.setReplicas(set, size)
 	ro.PrepareForCreate(set)
 	ro.created, ro.newSet = set, set

@@ -1,6 +1,7 @@
 package deployment
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"strings"
@@ -8,7 +9,9 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/shepherd-project/shepherd/api/ingress/trial"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/podcontrol"
@@ -32,9 +35,17 @@ const (
 func (ro *rollout) syncWithRollback() *plan.Event {
 	clearMarks(ro.updated.Annotations) // rollout undo copies them from a ReplicaSet
 	delete(ro.updated.Annotations, furthestAnnotation)
+	delete(ro.updated.Annotations, trial.Annotation)
 	defer ro.forgetProgress()
+	defer func() {
+		if !ro.holding {
+			ro.dropCondition(trial.ConditionStalled)
+		}
+	}()
+	replaced := ro.lastReplaced()
 	if !ro.rollsBack() {
-		ro.markGood(ro.lastReplaced(), markReplaced)
+		ro.markRevisions(nil, replaced)
+		ro.consultProxies()
 		ro.sync()
 		return nil
 	}
@@ -45,7 +56,7 @@ func (ro *rollout) syncWithRollback() *plan.Event {
 	}
 	ro.restartDeadline()
 	good := ro.lastGood()
-	ro.markGood(good, markTarget)
+	ro.markRevisions(good, replaced)
 	if good != nil {
 		if heldTemplate(good) == hash {
 			ro.hold(good)
@@ -53,7 +64,13 @@ func (ro *rollout) syncWithRollback() *plan.Event {
 		}
 		delete(good.Annotations, wire.AnnotationFailedTemplate)
 	}
-	switch {
+	switch proof := ro.consultProxies(); {
+	case proof != nil && ro.updated.Spec.Paused:
+		ro.warn("RollbackPaused", "The new pods fail requests that the old ones serve; they are rolled back when the Deployment is resumed")
+	case proof != nil:
+		serving := ro.failTrial(proof)
+		ro.markRevisions(serving, replaced)
+		return ro.rollBack(serving, hash)
 	case !ro.missedDeadline():
 	case good == nil || good == ro.newSet:
 		ro.warn("RollbackImpossible", "The rollout missed its progress deadline, and there is no earlier good revision to return to")
@@ -68,7 +85,7 @@ func (ro *rollout) syncWithRollback() *plan.Event {
 	}
 	ro.sync()
 	if ro.newSet != nil && ro.desired() > 0 && ro.complete(&ro.updated.Status) {
-		ro.markGood(ro.newSet, markTarget)
+		ro.markRevisions(ro.newSet, cmp.Or(replaced, good))
 	}
 	return nil
 }
@@ -94,19 +111,17 @@ func clearMarks(annotations map[string]string) {
 	delete(annotations, wire.AnnotationFailedTemplate)
 }
 
-// markGood makes good the only marked ReplicaSet. It may be nil.
-func (ro *rollout) markGood(good *appsv1.ReplicaSet, mark string) {
+// markRevisions gives these ReplicaSets markTarget and markReplaced, and the others no mark. Each may be nil.
+func (ro *rollout) markRevisions(target, replaced *appsv1.ReplicaSet) {
 	for _, set := range ro.sets {
-		if set != good || mark == markReplaced { // only an automatic rollback holds a template
-			clearMarks(set.Annotations)
-		}
-		if set != good {
+		if set == target {
+			metav1.SetMetaDataAnnotation(&set.ObjectMeta, wire.AnnotationLastGood, markTarget)
 			continue
 		}
-		if set.Annotations == nil {
-			set.Annotations = map[string]string{}
+		clearMarks(set.Annotations) // only the target holds a template
+		if set == replaced {
+			metav1.SetMetaDataAnnotation(&set.ObjectMeta, wire.AnnotationLastGood, markReplaced)
 		}
-		set.Annotations[wire.AnnotationLastGood] = mark
 	}
 }
 
@@ -141,6 +156,9 @@ func (ro *rollout) restartDeadline() {
 func (ro *rollout) missedDeadline() bool {
 	if set := ro.newSet; set != nil && replicas(set) > 0 && ro.available(set) == replicas(set) {
 		return false // it has recovered, for example during a pause
+	}
+	if len(ro.tried) > 0 {
+		return false
 	}
 	c := deploymentCondition(&ro.updated.Status, appsv1.DeploymentProgressing)
 	// Kubernetes never times out while the ReplicaSet is refused, but Recreate has no pods then.
@@ -179,18 +197,31 @@ func (ro *rollout) rollBack(good *appsv1.ReplicaSet, hash string) *plan.Event {
 		failed = fmt.Sprintf("Revision %d (replica set %s)", revisionOf(ro.newSet), ro.newSet.Name)
 		workload = "replicaset/" + ro.newSet.Name
 	}
+	cause := failed + " missed its progress deadline"
+	if proof := proofAgainst(ro.newSet); proof != "" {
+		cause = "The new pods are worse than the old ones, because " + proof
+	}
 	good.Annotations[wire.AnnotationFailedTemplate] = hash + heldSuffix
 	ro.hold(good)
-	return &plan.Event{Source: "deployment-controller", Reason: "RolledBack", Warning: true,
-		Message: fmt.Sprintf("%s missed its progress deadline: rolled back to revision %d (replica set %s). For the output of its pods, run: sheepctl postmortem %s -n %s",
-			failed, revisionOf(good), good.Name, workload, good.Namespace)}
+	return &plan.Event{Source: "deployment-controller", Reason: reasonRolledBack, Warning: true,
+		Message: fmt.Sprintf("%s: rolled back to revision %d (replica set %s). For the output of its pods, run: sheepctl postmortem %s -n %s",
+			cause, revisionOf(good), good.Name, workload, good.Namespace)}
 }
 
 // hold takes a step towards the good revision. The spec, the revision numbers and the failed
 // condition stay those of the held template.
 func (ro *rollout) hold(good *appsv1.ReplicaSet) {
-	message := fmt.Sprintf("This template missed its progress deadline, so the pods stay at revision %[1]d (replica set %[2]s): "+
-		"correct the template, try it again with rollout restart, or drop it with rollout undo --to-revision=%[1]d", revisionOf(good), good.Name)
+	cause := "missed its progress deadline"
+	if proof := proofAgainst(ro.newSet); proof != "" {
+		cause = "failed its visitors"
+		ro.setCondition(trial.ConditionStalled, corev1.ConditionTrue, reasonRolledBack, proof)
+	} else if deploymentCondition(&ro.updated.Status, trial.ConditionStalled) != nil {
+		cause = "failed its visitors" // its ReplicaSet was deleted
+	}
+	message := fmt.Sprintf("This template %[3]s, so the pods stay at revision %[1]d (replica set %[2]s): correct the template, "+
+		"try it again with rollout restart, or drop it with rollout undo --to-revision=%[1]d", revisionOf(good), good.Name, cause)
+	ro.holding = true
+	ro.notAccepting = 0
 	ro.warn("RolloutHeld", message)
 	ro.setCondition(appsv1.DeploymentProgressing, corev1.ConditionFalse, reasonTimedOut, message)
 	condition := *deploymentCondition(&ro.updated.Status, appsv1.DeploymentProgressing)

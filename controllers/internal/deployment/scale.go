@@ -24,13 +24,16 @@ func (ro *rollout) scaling() bool {
 // If only one has pods, it gets the whole size. During a rollout each gets a part in
 // proportion to its size.
 func (ro *rollout) scale() {
+	if ro.scaleAroundTrial() {
+		return
+	}
 	if set := ro.activeOrLatest(); set != nil {
 		if desired, ok := sizeAnnotation(set, desiredAnnotation); !ok || desired != ro.desired() || replicas(set) != ro.desired() {
 			ro.setReplicas(set, ro.desired())
 		}
 		return
 	}
-	if ro.saturated() {
+	if ro.saturated() && ro.notAccepting == 0 {
 		for _, set := range ro.old() {
 			if replicas(set) > 0 {
 				ro.setReplicas(set, 0)

@@ -18,6 +18,7 @@ const (
 	reasonSetUpdated   = "ReplicaSetUpdated"
 	reasonSetAvailable = "NewReplicaSetAvailable"
 	reasonTimedOut     = "ProgressDeadlineExceeded"
+	reasonRolledBack   = "RolledBack"
 	reasonPaused       = "DeploymentPaused"
 	reasonResumed      = "DeploymentResumed"
 	reasonMinimum      = "MinimumReplicasAvailable"
@@ -133,7 +134,7 @@ func (ro *rollout) timedOut(current *appsv1.DeploymentCondition) bool {
 	if left >= 0 {
 		ro.plan.RequeueAfter(left + 1e9)
 	}
-	return left < 0 && !ro.awaitsMinReady(deadline)
+	return left < 0 && !ro.awaitsMinReady(deadline) && !ro.awaitsTrial(deadline)
 }
 
 func deploymentCondition(status *appsv1.DeploymentStatus, kind appsv1.DeploymentConditionType) *appsv1.DeploymentCondition {

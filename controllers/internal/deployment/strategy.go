@@ -27,6 +27,7 @@ func (ro *rollout) rollingUpdate() {
 	if fresh || ro.newSet == nil {
 		return
 	}
+	ro.stopUntried()
 	if size := ro.newSize(); size != replicas(ro.newSet) {
 		ro.setReplicas(ro.newSet, size)
 		return
@@ -43,12 +44,16 @@ func (ro *rollout) newSize() int32 {
 	if ro.newSet != nil {
 		size = replicas(ro.newSet)
 	}
-	if size >= ro.desired() {
-		return ro.desired()
+	most := ro.desired()
+	if ro.onTrial() {
+		most = min(most, 1)
+	}
+	if size >= most {
+		return most
 	}
 	surge, _ := rolloutLimits(ro.updated)
 	allowed := ro.desired() + surge - total(ro.all(), ro.present)
-	return size + min(max(allowed, 0), ro.desired()-size)
+	return size + min(max(allowed, 0), most-size)
 }
 
 // scaleDownOld makes the old ReplicaSets smaller. Pods that are not available go first;
@@ -59,8 +64,11 @@ func (ro *rollout) scaleDownOld() {
 		return
 	}
 	_, unavailable := rolloutLimits(ro.updated)
+	if ro.onTrial() && !ro.lacksCapacity() {
+		unavailable = 0
+	}
 	least := ro.desired() - unavailable
-	waiting := replicas(ro.newSet) - ro.available(ro.newSet)
+	waiting := replicas(ro.newSet) - ro.available(ro.newSet) + ro.notAccepting
 	maxScaleDown := total(ro.all(), replicas) - least - waiting
 	if maxScaleDown <= 0 {
 		return
@@ -72,7 +80,7 @@ func (ro *rollout) scaleDownOld() {
 			ro.setReplicas(set, replicas(set)-drop)
 		}
 	}
-	spare := total(ro.all(), ro.available) - least
+	spare := total(ro.all(), ro.available) - ro.notAccepting - least
 	for _, set := range old {
 		if spare <= 0 {
 			return

@@ -37,7 +37,7 @@ const eventSource = "ingress-controller"
 const (
 	gatewayClasses  = res.GatewayClasses
 	gateways        = res.Gateways
-	httpRoutes      = "httproutes." + gatewayv1.GroupName
+	httpRoutes      = res.HTTPRoutes
 	referenceGrants = "referencegrants." + gatewayv1.GroupName
 )
 

@@ -62,6 +62,7 @@ const (
 const (
 	GatewayClasses = "gatewayclasses.gateway.networking.k8s.io"
 	Gateways       = "gateways.gateway.networking.k8s.io"
+	HTTPRoutes     = "httproutes.gateway.networking.k8s.io"
 )
 
 // IsCustom reports whether a resource in a key is that of a CRD.
