@@ -51,6 +51,7 @@ func newCommand(absent error, args ...string) *cobra.Command {
 	namePostmortemInLogs(c, root, streams.ErrOut)
 	checkBeforeWaiting(c, root, streams)
 	addFromToRun(c, root, streams)
+	explainRollbacks()
 	root.Use = "sheepctl"
 	root.Version = version.Get().GitVersion
 	root.Short = "sheepctl controls a Shepherd cluster"

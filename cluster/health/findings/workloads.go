@@ -107,6 +107,12 @@ func troubledWorkload(v *view, out *results, w *Workload) {
 			f.Effect = f.Subject + " drops its requests and its work at each restart"
 		}
 	}
+	if evidence.Rejected != "" {
+		f.Occurrence = evidence.Rejected
+		if w.Ready >= w.Desired {
+			f.Effect = f.Subject + " still runs its earlier release"
+		}
+	}
 	if w.Cause.Pod != "" {
 		pod := v.pod(w.Namespace, w.Cause.Pod)
 		f.Occurrence = pod.Labels["pod-template-hash"] + pod.Labels["controller-revision-hash"] // its release

@@ -219,6 +219,10 @@ func TestRollouts(t *testing.T) {
 	deploy := func(image, revision string) {
 		set := &appsv1.ReplicaSet{ObjectMeta: owned("Deployment")}
 		set.Annotations = map[string]string{"deployment.kubernetes.io/revision": revision}
+		if image == "worse" {
+			set.Annotations["shepherd.io/trial"] = `{"revision":6,"state":"failed","against":5,"proof":{"route":"Ingress/shop/web",
+				"request":"GET /order","status":500,"new":{"requests":9,"failures":9},"old":{"requests":20,"failures":0}}}`
+		}
 		set.Spec.Template.Spec.Containers = []corev1.Container{{Image: image}}
 		put("replicasets.apps", image, set)
 	}
@@ -267,7 +271,8 @@ func TestRollouts(t *testing.T) {
 	deploy("good", "5") // two releases and a rollback between two rounds
 	deploy("worse", "6")
 	deploy("good", "7")
-	round(complete, 3, "unknown revision 6 deploys worse; replaced by revision 7", "ok revision 7 goes back to good; completed")
+	round(complete, 3, "failed revision 6 deploys worse; rolled back: revision 6 failed 9 of 9 requests for GET /order with status 500, "+
+		"while revision 5 failed 0 of 20 (Ingress/shop/web)", "ok revision 7 goes back to good; completed")
 
 	deploy("later", "9") // a restore creates them in any order, and then their workload
 	deploy("earlier", "8")

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/shepherd-project/shepherd/api/ingress/trial"
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/cluster/health/recorder/internal/record"
 	"github.com/shepherd-project/shepherd/fsm"
@@ -43,17 +44,19 @@ func (s *rollouts) follow(now time.Time, view *fsm.View, rec *record.Record) err
 	if s.numbers != nil && view.Revision() == scanned {
 		return nil
 	}
-	begun, errs := s.scan(now, view, scanned)
+	begun, rejected, errs := s.scan(now, view, scanned)
 	rec.FollowRollouts(now, view.Revision()-rebased, begun, func(w record.Workload) record.Progress {
 		progress, err := progressOf(view, w)
 		errs = errors.Join(errs, err)
 		return progress
 	})
+	rec.RejectRollouts(rejected)
 	return errs
 }
 
-// scan returns the revisions that are new since the store's revision scanned.
-func (s *rollouts) scan(now time.Time, view *fsm.View, scanned uint64) (begun []record.Revision, errs error) {
+// scan returns the revisions that are new since the store's revision scanned, and those that may have failed their
+// trial since.
+func (s *rollouts) scan(now time.Time, view *fsm.View, scanned uint64) (begun, rejected []record.Revision, errs error) {
 	numbers := make(map[string]int64, len(s.numbers))
 	var fresh []freshRevision
 	for _, kind := range []string{"replicasets.apps", "controllerrevisions.apps"} {
@@ -66,6 +69,9 @@ func (s *rollouts) scan(now time.Time, view *fsm.View, scanned uint64) (begun []
 			revision, err := revisionOf(view, o)
 			errs = errors.Join(errs, err)
 			numbers[o.UID] = revision.Number
+			if revision.Rejection != "" {
+				rejected = append(rejected, revision)
+			}
 			switch {
 			case revision.Number == 0, revision.Number == before, o.Modified <= scanned:
 				continue
@@ -82,7 +88,7 @@ func (s *rollouts) scan(now time.Time, view *fsm.View, scanned uint64) (begun []
 		}
 	}
 	s.numbers = numbers
-	return append(begun, s.markRollbacks(now, fresh)...), errs
+	return append(begun, s.markRollbacks(now, fresh)...), rejected, errs
 }
 
 // markReused dates a revision whose object is older than its rollout. The start must not be later than an outage
@@ -150,6 +156,7 @@ func revisionOf(view *fsm.View, o *fsm.Object) (record.Revision, error) {
 		content.Spec.Template = obj.Spec.Template
 		if text, numbered := obj.Annotations["deployment.kubernetes.io/revision"]; numbered {
 			revision.Number, err = strconv.ParseInt(text, 10, 64)
+			revision.Rejection = trial.RecordOf(obj.Annotations, revision.Number).Rejection()
 		}
 	case *appsv1.ControllerRevision:
 		revision.Number = obj.Revision

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shepherd-project/shepherd/api/base/input"
+	"github.com/shepherd-project/shepherd/api/ingress/trial"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/postmortem"
 )
@@ -57,6 +58,7 @@ type tally struct {
 	denied  warning   // the latest event that states why, also of a Deployment's ReplicaSets
 	failure string    // why a Job has failed, or a rollout has timed out
 	idle    string    // why it needs no pods
+	proof   string    // why its release was rolled back
 
 	object   *Controller
 	symptoms []*symptom
@@ -156,6 +158,8 @@ func (t *tally) readConditions(conditions []condition) {
 		case "Progressing=False", "Failed=True":
 			t.failure = input.Clip(cmp.Or(c.Message, c.Reason, "no reason was recorded"), maxDetail)
 			t.failedAt = later(t.created, c.LastTransitionTime)
+		case trial.ConditionStalled + "=True":
+			t.proof = input.Clip(c.Message, maxDetail)
 		case "Available=False":
 			t.neverAvailable = c.LastTransitionTime.Sub(t.created).Abs() <= statusDelay
 		case "Complete=True":
@@ -322,7 +326,8 @@ func (s *survey) judgeReplicas(t *tally) {
 		t.Health = Down
 	default:
 		t.Health = Degraded
-		if t.Ready >= t.Desired && t.Kind == "Deployment" && t.Cause.Reason != evictedRepeatedly && (t.symptom == nil || !t.symptom.ready) {
+		explained := t.Cause.Reason == evictedRepeatedly || t.Cause.Reason == rolledBack
+		if t.Ready >= t.Desired && t.Kind == "Deployment" && !explained && (t.symptom == nil || !t.symptom.ready) {
 			t.Summary += ", but its rollout is stuck"
 		}
 	}
@@ -369,6 +374,8 @@ func (s *survey) causeOf(t *tally) *Cause {
 	case ofPod != nil && t.symptom.ended && t.Ready < t.Desired && (t.Ready == 0 || t.Kind != "Job"),
 		ofPod != nil && t.symptom.stage == terminating && t.pods < t.Desired:
 		return ofPod
+	case t.proof != "":
+		return t.rollbackCause()
 	case t.failure != "":
 		return t.stalled("Rollout timed out", t.failure)
 	case t.Ready < t.Desired && t.Ready == t.pods && s.now.Sub(t.changed) > startGrace:

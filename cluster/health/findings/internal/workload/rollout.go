@@ -23,6 +23,7 @@ const (
 // revisions is what a Deployment and its ReplicaSets show of its rollouts.
 type revisions struct {
 	current, previous, good revision
+	goodWeight              int
 	rolling                 bool
 	// rolledOut is when the rollout of the current revision last made progress.
 	rolledOut      time.Time
@@ -49,15 +50,36 @@ func (r *revisions) addReplicaSet(set *Controller) {
 	} else if number > r.previous.number {
 		r.previous = added
 	}
-	if annotations[wire.AnnotationLastGood] != "" {
-		r.good = added
+	if weight := weightOf(annotations); weight > r.goodWeight {
+		r.good, r.goodWeight = added, weight
 	}
+}
+
+// weightOf ranks the ReplicaSets that are marked as good. It is zero for the others.
+func weightOf(annotations map[string]string) int {
+	switch mark := annotations[wire.AnnotationLastGood]; {
+	case mark == "":
+		return 0
+	case annotations[wire.AnnotationFailedTemplate] != "": // its pods stand in for a failed template
+		return 3
+	case mark == "replaced":
+		return 2
+	}
+	return 1 // it may be the current revision, which has become available and still fails its visitors
 }
 
 // hasRelease is false for a first revision, and for a restart, whose undo would start the same pods again.
 func (r *revisions) hasRelease() bool {
 	earlier := cmp.Or(r.good, r.previous)
 	return r.current.number >= 2 && (earlier.template == nil || !r.current.template.restarts(earlier.template))
+}
+
+const rolledBack = "Release rolled back"
+
+// rollbackCause is for a Deployment whose new pods have failed the comparison with the old ones.
+func (t *tally) rollbackCause() *Cause {
+	remedy := readOutput(t.Namespace, "deployment/"+t.Name) + ", and release a corrected build"
+	return &Cause{Reason: rolledBack, Detail: t.proof, Remedy: remedy, Evidence: Evidence{Rejected: string(t.current.uid)}}
 }
 
 // programFails reports whether the cause is a program that runs, and then crashes or is not ready.

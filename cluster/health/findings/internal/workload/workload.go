@@ -104,6 +104,8 @@ type Evidence struct {
 	Foreign bool
 	// Rolling says that a rollout has not ended.
 	Rolling bool
+	// Rejected identifies a revision that was rolled back because it failed its visitors, or is "".
+	Rejected string
 	// Undo is a sentence about the way back if the latest release is a suspect, or else "".
 	Undo string
 }

@@ -26,6 +26,8 @@ type event struct {
 	Key      string `json:"key,omitempty"`
 	Phase    string `json:"phase,omitempty"`    // of a finding
 	Revision int64  `json:"revision,omitempty"` // of a rollout
+	// Rejected says that a rollout's Detail has the proof for its rollback, and stays.
+	Rejected bool `json:"rejected,omitempty"`
 	// Hour is head.Hours at the last change.
 	Hour uint64 `json:"hour"`
 

@@ -27,6 +27,8 @@ type Revision struct {
 	Reused bool
 	// Unsure says that it counts only if an earlier revision is recorded.
 	Unsure bool
+	// Rejection says why its visitors have got it rolled back, or is "".
+	Rejection string
 }
 
 // Progress is the state of a workload's rollout. It is zero while that goes on normally.
@@ -52,8 +54,28 @@ func (r *Record) FollowRollouts(now time.Time, scanned uint64, begun []Revision,
 		default:
 			continue
 		}
-		e.Detail = p.Detail
+		e.setProgress(p.Detail)
 		r.save(e)
+	}
+}
+
+// RejectRollouts gives the rollouts of the revisions their Rejection, even if they have been replaced already.
+func (r *Record) RejectRollouts(rejected []Revision) {
+	for _, revision := range rejected {
+		for _, e := range r.events {
+			if e.Kind == history.Rollout && e.Key == revision.UID && e.Revision == revision.Number && !e.Rejected {
+				e.Rejected = true
+				e.Status = findings.Failed
+				e.Detail = "rolled back: " + revision.Rejection
+				r.save(e)
+			}
+		}
+	}
+}
+
+func (e *event) setProgress(detail string) {
+	if !e.Rejected {
+		e.Detail = detail
 	}
 }
 
@@ -74,7 +96,7 @@ func (r *Record) beginRollouts(begun []Revision) {
 			continue
 		case last != nil && last.End.IsZero():
 			last.End = later(last.Start, revision.Start)
-			last.Detail = fmt.Sprintf("replaced by revision %d", revision.Number)
+			last.setProgress(fmt.Sprintf("replaced by revision %d", revision.Number))
 			if last.Status == findings.OK {
 				last.Status = findings.Unknown // it was not seen to complete
 			}
