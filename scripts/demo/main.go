@@ -94,6 +94,7 @@ func (d *demo) steps() []step {
 		{"Apply a Deployment of 6 and a Service", d.apply},
 		{"Call every pod from the other worker, over HTTP", d.callEveryPod},
 		{"Expose it, and call it by DNS name, node port and load balancer IP", d.useServices},
+		{"Release a build that is ready, and fails its visitors", d.releaseBadBuild},
 		{"Kill the leader while six writers write and two clients call", d.killLeader},
 		{"Use the cluster while the server that the kubeconfig names is dead", d.useWithoutServer},
 		{"Start it again", d.restartServer},

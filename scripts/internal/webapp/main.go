@@ -23,11 +23,16 @@ import (
 	"golang.org/x/net/websocket"
 )
 
+// builtFault is the default of -fault. A test sets it with the linker's -X, to get a bad build.
+var builtFault string
+
 func main() {
 	addr := flag.String("addr", ":8080", "address to listen on")
 	first := flag.String("first", "", "host:port to call before anything else, once; the log says what came of it")
 	write := flag.String("write", "", "file to add lines to, without end; they show who else does")
-	fault := flag.String("fault", "", "fail or hang: what to do with requests for pages, from the start")
+	fault := flag.String("fault", builtFault, "fail or hang: what to do with requests for pages, from the start")
+	faultPath := flag.String("fault-path", "/", "the start of the paths that have the fault")
+	delay := flag.Duration("delay", 0, "how long to wait before listening")
 	needs := flag.String("needs", "", "host:port to call for each page, which fails with 500 if that does")
 	flag.Parse()
 	if *write != "" {
@@ -36,12 +41,13 @@ func main() {
 	if *first != "" {
 		callFirst(*first)
 	}
-	if err := run(*addr, *fault, *needs); err != nil {
+	time.Sleep(*delay)
+	if err := run(*addr, *fault, *faultPath, *needs); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(addr, firstFault, needs string) error {
+func run(addr, firstFault, faultPath, needs string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	host, err := os.Hostname()
@@ -58,10 +64,11 @@ func run(addr, firstFault, needs string) error {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
-		switch fault.Load() {
-		case "fail":
+		switch kind := fault.Load(); {
+		case !strings.HasPrefix(r.URL.Path, faultPath):
+		case kind == "fail":
 			w.WriteHeader(http.StatusInternalServerError)
-		case "hang":
+		case kind == "hang":
 			<-r.Context().Done()
 		}
 		fmt.Fprintf(w, "%s up %s\n", host, time.Since(started).Round(time.Second))

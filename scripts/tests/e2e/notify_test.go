@@ -30,6 +30,7 @@ type inbox struct {
 
 	mu         sync.Mutex
 	problems   []string // "STATUS KEY", without warnings and their ends
+	messages   string   // of warnings too
 	heartbeats int
 	hanging    bool
 }
@@ -55,6 +56,7 @@ func newInbox(t *testing.T, c *testCluster) *inbox {
 			if p.Status == "failed" && (p.Effect == "" || p.Remedy == "") {
 				t.Errorf("no effect or no remedy: %+v", p)
 			}
+			box.messages += p.Message + "\n"
 			warnings[p.Key] = p.Status == "warning" || p.Status == "resolved" && warnings[p.Key]
 			if p.Status != "test" && !warnings[p.Key] {
 				box.problems = append(box.problems, p.Status+" "+p.Key)

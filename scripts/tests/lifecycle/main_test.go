@@ -42,6 +42,9 @@ var recipes = map[string]string{
 	// The image of the README's quick start.
 	"demo.tar":  `make image DIST="$WORK/demo"; mv "$WORK/demo/web.tar" "$OUT"`,
 	"demo2.tar": `go run ./scripts/tools/mkimage -o "$OUT" -ref demo/web:2 "$WORK"/demo/*/web`, // after demo.tar
+	// A build that is ready, and fails each page.
+	"demo3.tar": `mkdir -p "$WORK/bad"; go build -ldflags='-s -w -X main.builtFault=fail' -o "$WORK/bad/web" ./scripts/internal/webapp
+		go run ./scripts/tools/mkimage -o "$OUT" -ref demo/web:3 "$WORK/bad/web"`,
 	"candidate": `make dist TARGETS=$TARGET VERSION=v9.0.0-rc.1 DIST="$OUT"`,
 	"dist":      `make dist TARGETS=$TARGET VERSION=v9.0.0 DIST="$OUT"; cd "$OUT"; sha256sum -c SHA256SUMS`,
 	"new":       `mkdir "$OUT"; tar -xzf "$WORK"/dist/*.tar.gz --strip-components=1 -C "$OUT"`,

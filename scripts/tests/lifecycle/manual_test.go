@@ -17,7 +17,7 @@ var settledDrill = hook{"sheepctl drill", func(drill string) string {
 // TestTutorialAndRoutineTasks takes the tutorial's cluster through the how-to pages, to its end.
 func TestTutorialAndRoutineTasks(t *testing.T) {
 	s := withPebble(newSite(t, "a", "b", "c", "d"), 90*24*time.Hour)
-	need(t, "demo.tar", "demo2.tar")
+	need(t, "demo.tar", "demo2.tar", "demo3.tar")
 	laptop, a, b, c, d := s.laptop, s.hosts["a"], s.hosts["b"], s.hosts["c"], s.hosts["d"]
 	password := s.startRegistry("registry.example.com")
 	laptop.ok("mkdir dist; ln -s /builds/new/bin .; ln -s /builds/demo.tar dist/web.tar; ln -s /builds/demo.tar web.tar")
@@ -29,7 +29,7 @@ func TestTutorialAndRoutineTasks(t *testing.T) {
 	a.fails(`grep -F '[INFO]' warnings`)
 	a.fails(`journalctl -u 'shepherd-*' -o cat -p info..info | grep -E '^[^ ]+ \[(WARN|ERROR)\]'`)
 	s.follow("how-to/import-an-image.md")
-	laptop.ok("ln -s /builds/demo.tar web-1.tar; ln -s /builds/demo2.tar web-2.tar")
+	laptop.ok("ln -s /builds/demo.tar web-1.tar; ln -s /builds/demo2.tar web-2.tar; ln -s /builds/demo3.tar web-3.tar")
 	s.follow("how-to/release-from-ci.md")
 	laptop.ok("sheepctl access revoke ci; sheepctl delete namespace shop")
 	s.follow("how-to/use-a-private-registry.md", replace("$PASSWORD", password))
