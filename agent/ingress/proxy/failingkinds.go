@@ -2,15 +2,18 @@ package proxy
 
 import (
 	"cmp"
+	"hash/crc32"
 	"maps"
+	"regexp"
 	"slices"
 )
 
 const (
-	maxKinds = 16
-	// A kind is failing if it has had repeatedErrors, and one in majorKind of all errors. So a scanner, which tries
-	// each path once, leaves none behind. Neither does a rare page after an outage of all pages.
-	repeatedErrors, majorKind = 5, 5
+	maxKinds, maxComparedPath = 16, 256
+	// A kind is failing once repeatedErrors have come for paths that had just failed. A scanner tries each path once.
+	repeatedErrors = 4
+	// The failing kinds count if they have one in majorShare of all errors. A rare page after an outage of all has less.
+	majorShare = 5
 	// A kind has recovered once its successes in a row would have had kindErrors errors at its rate.
 	kindErrors = 2
 )
@@ -25,9 +28,16 @@ type failingKinds struct {
 type kindCount struct {
 	errors, requests int // from the first error to the last
 	successes        int // since the last error
+	// repeats counts the errors whose path was among those of the last few.
+	repeats   int
+	lastPaths [4]uint32
 }
 
-func (k *failingKinds) addError(kind requestKind) {
+// anyID matches what tells the requests for one function apart.
+var anyID = regexp.MustCompile(`[0-9a-fA-F-]{8,}|[0-9]+`)
+
+func (k *failingKinds) addError(method, path string) {
+	kind := kindOf(method, path)
 	if k.byKind == nil {
 		k.byKind = map[requestKind]*kindCount{}
 	}
@@ -39,6 +49,11 @@ func (k *failingKinds) addError(kind requestKind) {
 		c = &kindCount{}
 		k.byKind[kind] = c
 	}
+	sum := crc32.ChecksumIEEE([]byte(anyID.ReplaceAllString(path[:min(len(path), maxComparedPath)], "")))
+	if slices.Contains(c.lastPaths[:], sum) {
+		c.repeats++
+	}
+	c.lastPaths[c.errors%len(c.lastPaths)] = sum
 	c.errors++
 	c.requests += c.successes + 1
 	c.successes = 0
@@ -70,15 +85,19 @@ func (k *failingKinds) addSuccess(kind requestKind) bool {
 
 // worstBesides returns the failing kind with the most errors, or "".
 func (k *failingKinds) worstBesides(other requestKind) (worst requestKind) {
+	errors := 0
 	for kind, c := range k.byKind {
-		matters := c.errors >= repeatedErrors && majorKind*c.errors >= k.errors
 		recovered := c.successes*c.errors >= kindErrors*c.requests
-		if kind == other || !matters || recovered {
+		if kind == other || c.repeats < repeatedErrors || recovered {
 			continue
 		}
+		errors += c.errors
 		if worst == "" || k.compare(kind, worst) > 0 {
 			worst = kind
 		}
+	}
+	if majorShare*errors < k.errors {
+		return ""
 	}
 	return worst
 }

@@ -36,6 +36,10 @@ func TestASuccessEndsOnlyItsOwnKind(t *testing.T) {
 		status int
 	}
 	broken, probes := burst{60, "/order", 500}, burst{5000, "probe", 200}
+	var pages []burst
+	for _, page := range "abcdefgh" {
+		pages = append(pages, burst{10, "/" + string(page), 500})
+	}
 	for name, c := range map[string]struct {
 		story []burst
 		want  string
@@ -48,6 +52,8 @@ func TestASuccessEndsOnlyItsOwnKind(t *testing.T) {
 		"one of two is repaired":  {[]burst{broken, {40, "/pay", 500}, {50, "/order", 200}}, "100/100 GET /pay, 0 recoveries"},
 		"all pages had failed":    {[]burst{{6, "/export", 500}, broken, {20, "/order", 200}}, ""},
 		"a scanner":               {[]burst{{60, "/#", 500}, {20, "probe", 200}}, ""},
+		"a scanner of odd paths":  {[]burst{{60, "/.#.php", 500}, {20, "probe", 200}}, ""},
+		"many pages":              {append(pages, probes), "80/80 GET /a, 0 recoveries"},
 		"a scanner hides nothing": {[]burst{{60, "/#", 500}, broken, {60, "/#", 500}, probes}, "180/180 GET /order, 0 recoveries"},
 		"refused connections":     {[]burst{{60, "/order", 502}, {20, "probe", 200}}, ""},
 	} {

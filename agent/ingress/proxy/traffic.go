@@ -29,7 +29,7 @@ const (
 	// maxTrafficBytes keeps the counts within what a server accepts.
 	maxTrafficBytes = 900 << 10
 	// entryBytes is the JSON around the texts of a rule. The others are those of a failure, and of a screening.
-	entryBytes, failureBytes, screeningBytes = 190, 340, 170
+	entryBytes, failureBytes, screeningBytes = 225, 340, 170
 	// maxSeries is where the counts are halved, so that the rate follows the recent requests.
 	maxSeries = 4096
 	// A client that gives up after hangTime has met an error, if the rule or the endpoint has had no
@@ -46,7 +46,8 @@ type traffic struct {
 	requests, errors         uint64
 	waited                   time.Duration
 	lastRequest, lastSuccess time.Time
-	recoveries               int // as in routetable.RuleTraffic
+	lastVisit                time.Time // a success that was no probe
+	recoveries               int       // as in routetable.RuleTraffic
 	// since is when the count began, and failingSince when the pods gave their first error after lastSuccess.
 	since, failingSince time.Time
 	// series has the errors without an endpoint under nil.
@@ -104,6 +105,9 @@ func (t *traffic) add(o outcome, now time.Time) {
 		t.addErrorLocked(o, now)
 	case o.responder == routetable.ByBackend:
 		t.lastRequest, t.lastSuccess = now, now
+		if !o.probe && !o.check {
+			t.lastVisit = now
+		}
 		t.failingSince = time.Time{}
 		o.endpoint.lastSuccess.Store(int64(now.Sub(processStart)))
 		if len(t.series) > 0 {
@@ -151,7 +155,7 @@ func (t *traffic) addErrorLocked(o outcome, now time.Time) {
 		t.series[o.endpoint] = s
 	}
 	if ofApplication {
-		t.kinds.addError(kindOf(o.method, o.path))
+		t.kinds.addError(o.method, o.path)
 	}
 	// An endpoint that mostly failed, and has worked for some seconds since, has a new outage.
 	if s.Errors == 0 || (s.successes > 0 && 2*s.Errors > s.Requests && now.Sub(s.lastError) >= failurePeriod) {
@@ -204,6 +208,9 @@ func (t *traffic) read(now time.Time) (routetable.RuleTraffic, bool) {
 	out := routetable.RuleTraffic{
 		Requests: t.requests, Errors: t.errors, Seconds: t.waited.Seconds(),
 		Idle: min(now.Sub(t.lastRequest), findingMemory), Screening: t.screening.read(now),
+	}
+	if !t.lastVisit.IsZero() {
+		out.Visited = max(now.Sub(t.lastVisit), 1)
 	}
 	for e, s := range t.series {
 		f := s.Failure

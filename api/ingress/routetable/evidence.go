@@ -109,7 +109,9 @@ type RuleTraffic struct {
 	// Seconds is the sum of the times from a request to the header of its response.
 	Seconds float64 `json:"seconds,omitempty"`
 	// Idle is the time since the last request that a backend was to get.
-	Idle     time.Duration `json:"idleNanos"`
+	Idle time.Duration `json:"idleNanos"`
+	// Visited is the time since a visitor's last success, or 0 if there was none.
+	Visited  time.Duration `json:"visitedNanos,omitempty"`
 	Failures []Failure     `json:"failures,omitempty"`
 	// Recoveries counts the successes of the endpoints in Failures since the rule's last error.
 	Recoveries int       `json:"recoveries,omitempty"`

@@ -23,7 +23,7 @@ func TestDowntimeEndsWithTheErrors(t *testing.T) {
 	}
 	probed := RuleSample{RuleTraffic: routetable.RuleTraffic{RuleKey: routetable.RuleKey{Path: "/api/"}}}
 	visited := probed
-	visited.Requests = 5
+	probed.Visited, visited.Visited = time.Hour, second
 	for name, c := range map[string]struct {
 		samples []RuleSample
 		state   Status

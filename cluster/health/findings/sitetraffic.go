@@ -74,8 +74,8 @@ type failingPath struct {
 
 // currentErrors returns the series by path and endpoint, without those that newer evidence has overtaken.
 func currentErrors(samples []RuleSample, probe Probe) map[string]map[string]errorCount {
-	served := map[string]time.Duration{} // how long ago a node has served the path, that has no errors
-	visited := map[string]bool{}         // such a node has had more than probes
+	served := map[string]time.Duration{}  // how long ago a node has served the path, that has no errors
+	visited := map[string]time.Duration{} // the same for a visitor, without probes
 	for _, r := range samples {
 		if len(r.Failures) > 0 {
 			continue
@@ -83,7 +83,9 @@ func currentErrors(samples []RuleSample, probe Probe) map[string]map[string]erro
 		if idle, known := served[r.Path]; !known || r.Idle < idle {
 			served[r.Path] = r.Idle
 		}
-		visited[r.Path] = visited[r.Path] || r.Requests > 0
+		if age, known := visited[r.Path]; r.Visited > 0 && (!known || r.Visited < age) {
+			visited[r.Path] = r.Visited
+		}
 	}
 	paths := map[string]map[string]errorCount{}
 	for _, r := range samples {
@@ -91,7 +93,8 @@ func currentErrors(samples []RuleSample, probe Probe) map[string]map[string]erro
 		hasMoved := known && r.Idle > idle+recentTraffic
 		isSettled := probe.GoodFor >= min(r.Age, countsWait)+settleTime
 		for _, f := range r.Failures {
-			if hasMoved && (f.Request == "" || visited[r.Path]) {
+			visit, isVisited := visited[r.Path]
+			if hasMoved && (f.Request == "" || (isVisited && f.Age > visit+recentTraffic)) {
 				continue // the visitors have moved to that node
 			}
 			if isSettled && r.Age+f.Age > probe.GoodFor {
