@@ -109,7 +109,7 @@ func (c *chain) listChanges(d *draft) *Leads {
 	changes, since := c.changesIn(namespaces...)
 	concerns := c.concernsOf(d)
 	l := &Leads{Began: d.onset.Began}
-	changes, l.Periodic = splitPeriodic(changes)
+	changes, l.Periodic = splitPeriodic(changes, c.clusterTime())
 	for _, change := range changes {
 		if d.follows(change) && concerns.include(change) {
 			l.Changes = addChange(l.Changes, change, maxConcerning)

@@ -46,12 +46,16 @@ func listKept(v *view) (kept []KeptVolume) {
 			Deleted: deleted, Until: deleted.Add(deletedvolume.Retention),
 		}
 		ns := namespaces[claim.Namespace]
-		k.NamespaceDeleted = ns == nil || ns.DeletionTimestamp != nil || !ns.CreationTimestamp.Time.Before(deleted)
-		if k.NamespaceDeleted {
+		isAbsent := ns == nil || ns.DeletionTimestamp != nil
+		k.NamespaceDeleted = isAbsent || !ns.CreationTimestamp.Time.Before(deleted)
+		if isAbsent {
 			k.Remedy = "run `sheepctl backup restore-namespace " + claim.Namespace + "`"
 		} else {
 			k.Remedy = "run `" + deletedvolume.ReserveCommand(volume.Name) + "`, and create the claim again. " +
 				"If a new claim has its name, `sheepctl describe pv " + volume.Name + "` has the steps"
+		}
+		if k.NamespaceDeleted && !isAbsent {
+			k.Remedy += ". The namespace is newer than the claim's deletion, so check first who uses it now"
 		}
 		kept = append(kept, k)
 	}

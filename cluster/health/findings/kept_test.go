@@ -32,7 +32,7 @@ func TestKeptVolumesAreListed(t *testing.T) {
 	want := []string{
 		"shop 167h0m0s run `sheepctl patch pv pv-shop",
 		"gone 166h0m0s run `sheepctl backup restore-namespace gone`",
-		"reused 165h0m0s run `sheepctl backup restore-namespace reused`",
+		"reused 165h0m0s run `sheepctl patch pv pv-reused",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)

@@ -42,6 +42,8 @@ type Lead struct {
 	Fields []string `json:"fields,omitempty"`
 	// MoreFields says that the edit has changed other fields too.
 	MoreFields bool `json:"moreFields,omitempty"`
+	// Before and After are set for a Secret or a ConfigMap, where the object exists.
+	Before, After *Checksums `json:"-"`
 	// Message says why the subject is a suspect.
 	Message string `json:"message,omitempty"`
 	// CausedBy is the proven cause of a suspect's own trouble, or nil.
@@ -128,10 +130,13 @@ func (l *Leads) Lines(zone *time.Location) (lines []string) {
 	addChanges("Changed before", l.Changes)
 	if !l.SeenSince.IsZero() {
 		lines = append(lines, "Changed before: the server can see back only to "+date(l.SeenSince))
-	} else if len(l.Changes) == 0 && !l.Partial {
+	} else if len(l.Changes)+len(l.Periodic) == 0 && !l.Partial {
 		lines = append(lines, "Changed before: nothing for a day")
 	}
 	addChanges("Changed since", l.LaterChanges)
+	if len(l.Periodic) > 0 {
+		lines = append(lines, "Left out: periodic edits of "+l.periodicText())
+	}
 	if l.Partial {
 		lines = append(lines, "Not shown: suspects or changes outside your role or namespace")
 	}

@@ -37,7 +37,7 @@ func (l *Leads) Text(began time.Time, zone *time.Location) (lines []string) {
 	}
 	if !l.SeenSince.IsZero() {
 		heading("The server knows no changes before " + l.SeenSince.In(zone).Format("Jan 02 15:04:05 MST") + ".")
-	} else if len(l.Changes) == 0 && !l.Partial {
+	} else if len(l.Changes)+len(l.Periodic) == 0 && !l.Partial {
 		heading("Nothing changed in the day before.")
 	}
 	if len(l.LaterChanges) > 0 {
@@ -45,11 +45,7 @@ func (l *Leads) Text(began time.Time, zone *time.Location) (lines []string) {
 		lines = append(lines, changeTable(l.LaterChanges, func(t time.Time) time.Duration { return t.Sub(began) })...)
 	}
 	if len(l.Periodic) > 0 {
-		var subjects []string
-		for _, c := range l.Periodic {
-			subjects = append(subjects, c.Subject)
-		}
-		heading("Periodic edits are left out: " + some(subjects) + ".")
+		heading("Periodic edits are left out: " + l.periodicText() + ".")
 	}
 	if l.Partial {
 		heading("Suspects or changes outside your role or namespace are not shown.")

@@ -12,15 +12,25 @@ import (
 const maxPeriodic = 3
 
 // splitPeriodic takes changes with the newest first. periodic names each object once, without a time.
-func splitPeriodic(changes []Lead) (others, periodic []Lead) {
-	times := map[[2]string][]time.Time{}
+func splitPeriodic(changes []Lead, now time.Time) (others, periodic []Lead) {
+	edits := map[[2]string]int{} // by object and field
 	for _, c := range changes {
-		if key, canRepeat := repeatKey(c); canRepeat {
-			times[key] = append(times[key], c.Time)
+		for _, field := range c.Fields {
+			edits[[2]string{c.Subject, field}]++
+		}
+	}
+	repeats := func(c Lead) bool {
+		isNew := func(field string) bool { return edits[[2]string{c.Subject, field}] < 2 || !mayBePeriodic(c, field) }
+		return c.Action == Edited && len(c.Fields) > 0 && !slices.ContainsFunc(c.Fields, isNew)
+	}
+	times := map[string][]time.Time{}
+	for _, c := range changes {
+		if repeats(c) {
+			times[c.Subject] = append(times[c.Subject], c.Time)
 		}
 	}
 	for _, c := range changes {
-		if key, canRepeat := repeatKey(c); !canRepeat || !isRegular(times[key]) {
+		if !repeats(c) || !isRegular(times[c.Subject], now) {
 			others = append(others, c)
 		} else if !slices.ContainsFunc(periodic, func(l Lead) bool { return l.Subject == c.Subject }) {
 			periodic = append(periodic, Lead{Subject: c.Subject, Resource: c.Resource, Namespace: c.Namespace})
@@ -30,36 +40,33 @@ func splitPeriodic(changes []Lead) (others, periodic []Lead) {
 	return others, periodic[:min(len(periodic), maxPeriodic)]
 }
 
-// repeatKey is the same for an object's edits of only its annotations, or of the same key. A release on a schedule is news.
-func repeatKey(c Lead) (key [2]string, canRepeat bool) {
-	if c.Action != Edited || len(c.Fields) == 0 {
-		return key, false
-	}
-	first := c.Fields[0] // annotations come last
-	switch {
-	case strings.HasPrefix(first, "metadata.annotations."):
-		return [2]string{c.Subject, "annotations"}, true
-	case c.Resource == "configmaps" && strings.HasPrefix(first, "data."):
-		return [2]string{c.Subject, first}, true
-	}
-	return key, false
+// mayBePeriodic is false for a spec and for a Secret's data, because a release or a rotation on a schedule is news.
+func mayBePeriodic(c Lead, field string) bool {
+	return strings.HasPrefix(field, "metadata.annotations.") || (c.Resource == "configmaps" && strings.HasPrefix(field, "data."))
 }
 
-// isRegular reports whether four edits in a row have two pauses of about the same length. One edit may be out of turn.
-func isRegular(newestFirst []time.Time) bool {
-	const edits, shortest, longest = 4, time.Second, 10 * time.Minute
-	if len(newestFirst) < edits {
-		return false
-	}
+// isRegular reports whether edits have two pauses of the same length, and still go on. One edit may be out of turn.
+func isRegular(newestFirst []time.Time, now time.Time) bool {
+	const shortest, longest, jitter = time.Second, 10 * time.Minute, 200 * time.Millisecond
 	var pauses []time.Duration
-	for i := range edits - 1 {
-		pauses = append(pauses, newestFirst[i].Sub(newestFirst[i+1]))
+	for i := 1; i < len(newestFirst); i++ {
+		pauses = append(pauses, newestFirst[i-1].Sub(newestFirst[i]))
 	}
 	slices.Sort(pauses)
-	for i, pause := range pauses[1:] {
-		if pauses[i] >= shortest && pause <= longest && pause-pauses[i] <= pause/10 {
+	for i := 1; i < len(pauses); i++ {
+		period := pauses[i]
+		isEven := pauses[i-1] >= shortest && period <= longest && period-pauses[i-1] <= period/50+jitter
+		if isEven && now.Sub(newestFirst[0]) <= 2*period+dateError {
 			return true
 		}
 	}
 	return false
+}
+
+func (l *Leads) periodicText() string {
+	var subjects []string
+	for _, c := range l.Periodic {
+		subjects = append(subjects, c.Subject)
+	}
+	return some(subjects)
 }

@@ -2,6 +2,7 @@ package findings
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -9,12 +10,19 @@ import (
 )
 
 func TestPodsWithOldVariables(t *testing.T) {
-	const key = "variables:secret/shop/login"
+	const key = "variables:secret/shop/login:deployment/shop/web"
 	const oneKey, allKeys = `"env": [{"valueFrom": {"secretKeyRef": {"name": "login", "key": "password"}}}]`,
 		`"envFrom": [{"secretRef": {"name": "login"}}]`
-	change := func(age time.Duration, more bool, fields ...string) Lead {
+	values := func(text string) *Checksums {
+		user, password, _ := strings.Cut(text, ":")
+		if text == "" {
+			return nil
+		}
+		return ChecksumsOf(map[string]string{"user": user, "password": password})
+	}
+	change := func(age time.Duration, from, to string) Lead {
 		c := edit("secrets", "shop", "login", age)
-		c.Fields, c.MoreFields = fields, more
+		c.Before, c.After = values(from), values(to)
 		return c
 	}
 	state := func(reads string, released time.Duration, changes ...Lead) *State {
@@ -37,24 +45,24 @@ func TestPodsWithOldVariables(t *testing.T) {
 		}
 		return found
 	}
-	password, recreated := change(60, false, "data.password"), change(60, false)
-	recreated.Action = Created
+	password := change(60, "ann:old", "ann:new")
 	for name, c := range map[string]struct {
 		state *State
 		warns bool
 	}{
-		"its key":                  {state(oneKey, day, password), true},
-		"any key":                  {state(allKeys, day, password), true},
-		"a new Secret":             {state(oneKey, day, recreated), true},
-		"many keys":                {state(oneKey, day, change(60, true, "data.a", "data.b", "data.c")), true},
-		"many later keys":          {state(oneKey, day, change(60, true, "data.x", "data.y", "data.z")), false},
-		"another key":              {state(oneKey, day, change(60, false, "data.user")), false},
-		"only labels":              {state(allKeys, day, change(60, true, "metadata.labels.a")), false},
-		"before the start":         {state(oneKey, day, change(7200, false, "data.password")), false},
-		"only a volume":            {state(`"args": []`, day, password), false},
-		"a rollout follows":        {state(oneKey, 59*time.Second, password), false},
-		"a rollout has left it":    {state(oneKey, 1799*time.Second, change(1800, false, "data.password")), true},
-		"a later change, likewise": {state(oneKey, 5*time.Minute, password), true},
+		"its key":               {state(oneKey, day, password), true},
+		"any key":               {state(allKeys, day, password), true},
+		"replaced by another":   {state(oneKey, day, change(59, "", "ann:new"), change(60, "ann:old", "")), true},
+		"replaced by the same":  {state(allKeys, day, change(59, "", "ann:old"), change(60, "ann:old", "")), false},
+		"changed back":          {state(oneKey, day, change(30, "ann:new", "ann:old"), password), false},
+		"only deleted":          {state(oneKey, day, change(60, "ann:old", "")), false},
+		"another key":           {state(oneKey, day, change(60, "ann:old", "bob:old")), false},
+		"only labels":           {state(allKeys, day, change(60, "ann:old", "ann:old")), false},
+		"before the start":      {state(oneKey, day, change(7200, "ann:old", "ann:new")), false},
+		"only a volume":         {state(`"args": []`, day, password), false},
+		"a rollout follows":     {state(oneKey, 59*time.Second, password), false},
+		"a rollout has left it": {state(oneKey, 1799*time.Second, change(1800, "ann:old", "ann:new")), true},
+		"after a rollout":       {state(oneKey, 5*time.Minute, password), true},
 	} {
 		if got := warning(c.state); (got.Status == Warning) != c.warns {
 			t.Errorf("%s: the finding is %+v", name, got)
@@ -65,6 +73,10 @@ func TestPodsWithOldVariables(t *testing.T) {
 	forgotten.Previous = Judge(first)
 	if got, want := warning(forgotten).Remedy, "restart them with `sheepctl rollout restart deployment/web -n shop`"; got != want {
 		t.Errorf("after the journal has forgotten the change, the remedy is %q, want %q", got, want)
+	}
+	forgotten.Controllers[0].Spec.Paused = true
+	if got := warning(forgotten).Remedy; !strings.Contains(got, "`sheepctl delete pod web-1 -n shop`") {
+		t.Errorf("a paused Deployment cannot be restarted, and the remedy is %q", got)
 	}
 	forgotten.Pods[0].Status.ContainerStatuses[0].State.Running.StartedAt = before(time.Second)
 	if got := warning(forgotten); got.Key != "" {

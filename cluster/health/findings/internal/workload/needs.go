@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
 )
@@ -168,8 +169,30 @@ func (r Result) specOf(w *Workload) *podSpec {
 // Sources returns those of a workload's template.
 func (r Result) Sources(w *Workload) []Source { return r.specOf(w).sources }
 
-// Variables returns those of a workload's template.
-func (r Result) Variables(w *Workload) []Variable { return r.specOf(w).variables }
+// Variables returns those of the template from which a pod was made, as far as that is known.
+func (r Result) Variables(p *corev1.Pod) []Variable {
+	t := r.survey.owner(p.Namespace, p.OwnerReferences)
+	if t == nil {
+		return nil
+	}
+	for _, set := range []revision{t.current, t.good, t.previous} {
+		if set.template != nil && set.uid == ownerOf(p.OwnerReferences) {
+			return set.template.Spec.variables
+		}
+	}
+	return t.object.Spec.Template.Spec.variables
+}
+
+// RestartsAsItIs reports whether `rollout restart` replaces a workload's pods by pods of the template that runs now.
+func (r Result) RestartsAsItIs(w *Workload) bool {
+	t := r.tallyOf(w)
+	if t == nil {
+		return false
+	}
+	spec, status := &t.object.Spec, &t.object.Status
+	isStuck := slices.ContainsFunc(status.Conditions, func(c condition) bool { return c.Type == "Progressing" && c.Status == "False" })
+	return !spec.Paused && !isStuck && spec.UpdateStrategy.Type != "OnDelete"
+}
 
 // Needs returns the Services that a workload's template may name. Most of them do not exist.
 func (r Result) Needs(w *Workload) []types.NamespacedName {

@@ -122,6 +122,7 @@ type Controller struct {
 		TimeZone                *string
 		ConcurrencyPolicy       batchv1.ConcurrencyPolicy
 		ServiceName             string
+		UpdateStrategy          struct{ Type string }
 		Template                template
 		JobTemplate             struct{ Spec struct{ Template template } }
 	}

@@ -112,7 +112,8 @@ func changeOf(e fsm.Event) (*findings.Lead, error) {
 	change := &findings.Lead{Subject: subject, Resource: key.Resource, Namespace: key.Namespace}
 	switch {
 	case e.Deleted, e.Object.Deleting:
-		change.Action = findings.Deleted
+		change.Action, change.Before = findings.Deleted, checksumsOf(now)
+		return change, nil
 	case e.Prev == nil && !isManaged(now, ""):
 		return nil, nil
 	case e.Prev == nil:
@@ -122,12 +123,25 @@ func changeOf(e fsm.Event) (*findings.Lead, error) {
 		if err != nil {
 			return nil, err
 		}
+		change.Before = checksumsOf(before)
 		change.Action, change.By = findings.Edited, managerOf(before.GetManagedFields(), now.GetManagedFields())
 		if change.Fields, change.MoreFields, err = changedFields(before, now); len(change.Fields) == 0 {
 			return nil, err
 		}
 	}
+	change.After = checksumsOf(now)
 	return change, nil
+}
+
+// checksumsOf is nil unless pods can read the object into variables.
+func checksumsOf(o object) *findings.Checksums {
+	switch o := o.(type) {
+	case *corev1.Secret:
+		return findings.ChecksumsOf(o.Data)
+	case *corev1.ConfigMap:
+		return findings.ChecksumsOf(o.Data)
+	}
+	return nil
 }
 
 // isBookkeeping recognizes what controllers, Helm and drills write.
