@@ -86,7 +86,9 @@ func TestRunFromADeployment(t *testing.T) {
 	ci.exits(1, "run task", "--image is required")
 	p.run(t, "wait", "--for=delete", "pod/task", "--timeout=300s")
 
-	t.Run("console", func(t *testing.T) { returnToConsole(t, p, "run console --from deploy/web --image "+toolsRef+" -it -- /tools cat") })
+	t.Run("console", func(t *testing.T) {
+		returnToConsole(t, p, "run console --from deploy/web --image "+toolsRef+" -it -- /tools cat")
+	})
 
 	// The client dies, and then all that is between its successor and the pod.
 	args := strings.Fields(run + "-- /tools tick /tmp/done")
@@ -117,6 +119,15 @@ func TestRunFromADeployment(t *testing.T) {
 		if match[1] != strconv.Itoa(i) {
 			t.Fatalf("line %d of the pod %s is %q", i, pod.UID, match[0])
 		}
+	}
+
+	// webapp exits with 0 when it is told to stop.
+	stopped := p.start(t, strings.Fields("run stopped --from deployment/web -- /webapp")...)
+	stopped.await(t, "serves on")
+	p.run(t, "delete", "pod", "stopped", "--wait=false")
+	if code := stopped.end(t); code != 1 {
+		out, _ := stopped.output()
+		t.Errorf("a command that was stopped has the exit code %d:\n%s", code, out)
 	}
 
 	p.run(t, "delete", "secret", "login")

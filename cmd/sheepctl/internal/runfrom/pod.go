@@ -57,8 +57,8 @@ func podFor(d *appsv1.Deployment, r Request) (*corev1.Pod, error) {
 	spec.Containers = []corev1.Container{main}
 	spec.RestartPolicy, spec.ReadinessGates = corev1.RestartPolicyNever, nil
 
-	// Where the pod runs changes with the cluster, and makes it no other run.
-	content, err := json.Marshal(spec)
+	// Another edit of the template makes it no other run, or else a repeated command would run twice.
+	content, err := json.Marshal([]any{d.UID, main.Image, r.Command, r.Env, r.Stdin, r.TTY})
 	if err != nil {
 		return nil, err
 	}

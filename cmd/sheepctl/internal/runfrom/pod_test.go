@@ -97,9 +97,9 @@ func TestOnlyTheSameWorkIsTheSameRun(t *testing.T) {
 	d := decode[appsv1.Deployment](t, web)
 	digest := podOf(t, d, migrate).Annotations[annotationDigest]
 	d.Spec.Template.Annotations["restartedAt"] = "now"
-	resource.DataNodes{resource.OnlyReplicaKey: "a"}.WriteTo(d)
+	d.Spec.Template.Spec.Containers[1].Env[1].Value = "c"
 	if podOf(t, d, migrate).Annotations[annotationDigest] != digest {
-		t.Error("a restart of the Deployment makes it another run")
+		t.Error("an edit of the Deployment makes it another run")
 	}
 	next := migrate
 	next.Image = "shop:3"

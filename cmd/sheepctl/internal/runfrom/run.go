@@ -12,6 +12,7 @@
 package runfrom
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,6 +57,8 @@ type run struct {
 	events corev1client.EventInterface
 	// pod is the last state that was read.
 	pod *corev1.Pod
+	// isOld says that the pod had ended too long ago to stand for this request. Its tag may have another build by now.
+	isOld bool
 	// said is the last message of sayOnce.
 	said string
 }
@@ -63,6 +66,8 @@ type run struct {
 const (
 	// exitInterrupted is the exit code of a shell's command after SIGINT.
 	exitInterrupted = 130
+	// resultLife is how long a result that nobody has read stands for the same command.
+	resultLife = time.Hour
 	// stopTimeout limits the wait for the pod of an earlier run, whose sidecars may use their whole grace period.
 	stopTimeout = 2 * time.Minute
 )
@@ -91,9 +96,7 @@ func Run(ctx context.Context, config *rest.Config, request Request, streams gene
 	switch {
 	case err == nil:
 		return r.finish(ctx)
-	case errors.As(err, &notStarted):
-		return errors.Join(err, r.remove(ctx)) // or else it would start later, when nobody expects that
-	case errors.Is(err, errGone):
+	case errors.As(err, &notStarted), errors.Is(err, errGone):
 		return err
 	case ctx.Err() != nil:
 		return exec.CodeExitError{Err: r.leftRunning(errors.New("interrupted")), Code: exitInterrupted}
@@ -142,7 +145,9 @@ func (r *run) start(ctx context.Context, wanted *corev1.Pod) error {
 		return fmt.Errorf("the pod %s of an earlier run may have read a part of its input, so none is sent; "+
 			"read `sheepctl logs %[1]s -n %s`, and then run `%s`", r.Name, r.Namespace, r.deleteCommand())
 	case resumed:
-		r.say("the pod %s was created by the same command at %s; following it", r.Name, r.pod.CreationTimestamp.Format(time.DateTime))
+		end := endOf(r.pod)
+		r.isOld = end != nil && time.Since(cmp.Or(end.FinishedAt, r.pod.CreationTimestamp).Time) > resultLife
+		r.warn("the pod %s was created by the same command at %s; following it", r.Name, r.pod.CreationTimestamp.Format(time.DateTime))
 	default:
 		r.say("running the pod %s with the image %s", r.Name, wanted.Spec.Containers[0].Image)
 	}
@@ -191,6 +196,13 @@ func (r *run) finish(ctx context.Context) error {
 	end := endOf(r.pod)
 	if err := r.remove(ctx); err != nil {
 		r.warn("%v", err)
+	}
+	if r.isOld {
+		const text = "nothing was run: this is the output of an earlier run, which has ended with exit code %d; repeat the command to run it again"
+		return fmt.Errorf(text, end.ExitCode)
+	}
+	if why := interruption(r.pod); end.ExitCode == 0 && why != "" {
+		return fmt.Errorf("the pod %s was stopped, so its command may not have finished, although it has exited with 0: %s", r.Name, why)
 	}
 	if end.ExitCode == 0 {
 		return nil

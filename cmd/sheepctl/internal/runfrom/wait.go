@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/base/backoff"
 	"github.com/shepherd-project/shepherd/api/base/input"
@@ -34,7 +35,7 @@ type finalError struct{ error }
 
 func (e finalError) Unwrap() error { return e.error }
 
-// startError says that the command has not begun.
+// startError says that the command has not begun, and that its pod is deleted.
 type startError struct{ error }
 
 func isFinal(err error) bool {
@@ -129,14 +130,43 @@ func (r *run) awaitStart(ctx context.Context) error {
 		}
 		checked = time.Now()
 		if faulty > r.StartTimeout {
-			const text = "the pod %s has not started, and is deleted: %s\nRepair that, or wait longer with --pod-running-timeout"
-			return false, startError{fmt.Errorf(text, r.Name, input.OneLine(reason))}
+			return false, r.giveUp(ctx, reason)
 		}
 		if isFault || time.Since(began) > progressAfter {
 			r.sayOnce("waiting for the pod " + r.Name + ": " + reason)
 		}
 		return false, nil
 	})
+}
+
+// giveUp deletes a pod that cannot start, or else it would start when nobody expects that. It returns nil, and deletes
+// nothing, if the pod has changed since it was read.
+func (r *run) giveUp(ctx context.Context, reason string) error {
+	unchanged := &metav1.Preconditions{UID: &r.pod.UID, ResourceVersion: &r.pod.ResourceVersion}
+	err := r.retry(ctx, func() error { return r.pods.Delete(ctx, r.Name, metav1.DeleteOptions{Preconditions: unchanged}) })
+	switch {
+	case apierrors.IsConflict(err):
+		return nil
+	case err != nil && !apierrors.IsNotFound(err):
+		return err
+	}
+	const text = "the pod %s has not started, and is deleted: %s\nRepair that, or wait longer with --pod-running-timeout"
+	return startError{fmt.Errorf(text, r.Name, input.OneLine(reason))}
+}
+
+// interruption says why a command that has ended was told to stop, or is "".
+func interruption(pod *corev1.Pod) string {
+	if pod.Status.Reason != "" { // as Evicted
+		return input.OneLine(strings.TrimSpace(pod.Status.Reason + " " + pod.Status.Message))
+	}
+	if pod.DeletionTimestamp == nil {
+		return ""
+	}
+	grace := time.Duration(ptr.Deref(pod.DeletionGracePeriodSeconds, 0)) * time.Second
+	if endOf(pod).FinishedAt.Time.Before(pod.DeletionTimestamp.Add(-grace)) {
+		return ""
+	}
+	return "it was deleted or evicted"
 }
 
 // obstacle says why a pod has not started yet.
@@ -200,5 +230,5 @@ func (r *run) initError(ctx context.Context, c *corev1.ContainerStatus) error {
 		r.warn("the log of the init container %s cannot be read: %v", c.Name, err)
 	}
 	const text = "the command has not run, because the init container %s has ended with exit code %d"
-	return startError{fmt.Errorf(text, c.Name, c.State.Terminated.ExitCode)}
+	return startError{errors.Join(fmt.Errorf(text, c.Name, c.State.Terminated.ExitCode), r.remove(ctx))}
 }
