@@ -3,18 +3,23 @@ package e2e
 import (
 	"crypto/rand"
 	"crypto/rsa"
+	"crypto/tls"
 	"encoding/base64"
-	"encoding/pem"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"sync/atomic"
 	"testing"
 
+	"k8s.io/client-go/util/cert"
+
 	"github.com/shepherd-project/shepherd/scripts/daemons"
 	"github.com/shepherd-project/shepherd/scripts/internal/checktest"
+	"github.com/shepherd-project/shepherd/scripts/machines"
 	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
@@ -61,11 +66,11 @@ func (s checkedServer) restart(t *testing.T, script string, flags ...string) {
 	})
 }
 
-// serveSigningKeys is the discovery of an OIDC provider. It returns the flags for a server.
-func (s checkedServer) serveSigningKeys(t *testing.T, down *atomic.Bool) []string {
+// serveSigningKeys is the discovery of an OIDC provider on a machine. It returns its key, and the flags for a server.
+func serveSigningKeys(t *testing.T, m *machines.Machine, down *atomic.Bool) (*rsa.PrivateKey, []string) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	noError(t, err)
-	listener, err := s.Listen("tcp4", "127.0.0.1:0")
+	listener, err := m.Listen("tcp4", net.JoinHostPort(m.IP, "0"))
 	noError(t, err)
 	serve := func(w http.ResponseWriter, r *http.Request) {
 		if down.Load() {
@@ -76,16 +81,22 @@ func (s checkedServer) serveSigningKeys(t *testing.T, down *atomic.Bool) []strin
 			"https://"+r.Host, base64.RawURLEncoding.EncodeToString(key.N.Bytes()))
 	}
 	provider := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(serve)}}
+	chain, tlsKey, err := cert.GenerateSelfSignedCertKey(m.IP, nil, nil)
+	noError(t, err)
+	pair, err := tls.X509KeyPair(chain, tlsKey)
+	noError(t, err)
+	provider.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
 	provider.StartTLS()
 	t.Cleanup(provider.Close)
-	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: provider.Certificate().Raw})
-	noError(t, os.WriteFile(s.Dir+"/oidc.crt", ca, 0o600))
-	return []string{"--oidc-issuer-url", provider.URL, "--oidc-client-id=a", "--oidc-ca-file", s.Dir + "/oidc.crt"}
+	ca := filepath.Join(t.TempDir(), "oidc.crt")
+	noError(t, os.WriteFile(ca, chain, 0o600))
+	return key, []string{"--oidc-issuer-url", provider.URL, "--oidc-client-id=a", "--oidc-ca-file", ca}
 }
 
 func (s checkedServer) proveInputs(t *testing.T) {
 	var down atomic.Bool
-	flags := append(s.serveSigningKeys(t, &down), "--audit-log", s.Dir+"/audit/log")
+	_, flags := serveSigningKeys(t, s.Machine, &down)
+	flags = append(flags, "--audit-log", s.Dir+"/audit/log")
 	s.restart(t, "mkdir audit; mount -t tmpfs -o size=1m none audit", flags...)
 	checktest.Prove(t, s.admin.shell, checktest.Case{
 		Check: "oidc", Subject: "server/s1", Status: "failed",

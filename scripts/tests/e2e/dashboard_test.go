@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"net"
 	"net/http"
@@ -10,6 +12,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -78,18 +82,47 @@ func TestDashboardOperator(t *testing.T) {
 	testenv.Long(t)
 	testenv.Program(t, "restic")
 	store := s3server.Start(t, t.TempDir())
-	visitDashboard(t, "operator.js", 2, func(c *testCluster) []string {
+	visitDashboard(t, "operator.js", 2, bucketAtDesk(t, store))
+}
+
+// TestDashboardSessions signs in with OIDC tokens that expire, looks for deleted data, and lets a leader and a bucket hang.
+//
+//gate:release outages
+func TestDashboardSessions(t *testing.T) {
+	testenv.Long(t)
+	testenv.Program(t, "restic")
+	store := s3server.Start(t, t.TempDir())
+	visitDashboard(t, "sessions.js", 1, bucketAtDesk(t, store), func(c *testCluster) []string {
+		key, flags := serveSigningKeys(t, c.desk, new(atomic.Bool))
+		c.restartWith(t, c.servers, func(*daemons.Host) []string { return append(flags, "--oidc-username-prefix=sso:") })
+		text := pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})
+		return []string{"OIDC_ISSUER=" + flags[1], "OIDC_KEY=" + string(text)}
+	})
+}
+
+// bucketAtDesk lets the lab reach an S3 server. After a POST to /hang, no request gets a response.
+func bucketAtDesk(t *testing.T, store *s3server.Server) func(*testCluster) []string {
+	return func(c *testCluster) []string {
 		listener, err := c.desk.Listen("tcp", net.JoinHostPort(c.desk.IP, "0"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		front := &httptest.Server{Listener: listener, Config: &http.Server{
-			Handler: httputil.NewSingleHostReverseProxy(store.Client.EndpointURL()),
-		}}
+		var hangs atomic.Bool
+		bucket := httputil.NewSingleHostReverseProxy(store.Client.EndpointURL())
+		mux := http.NewServeMux()
+		mux.HandleFunc("POST /hang", func(http.ResponseWriter, *http.Request) { hangs.Store(true) })
+		mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+			if hangs.Load() {
+				<-t.Context().Done()
+				return
+			}
+			bucket.ServeHTTP(w, r)
+		})
+		front := &httptest.Server{Listener: listener, Config: &http.Server{Handler: mux}}
 		front.Start()
 		t.Cleanup(front.Close)
 		return []string{"S3_ENDPOINT=" + front.URL, "S3_BUCKET=" + s3server.Bucket, "S3_CREDENTIALS=" + store.CredentialsFile}
-	})
+	}
 }
 
 // useDeskAsDNS restarts the agents with an upstream DNS server that responds.
@@ -105,7 +138,7 @@ func (c *testCluster) useDeskAsDNS(t testing.TB) {
 	}
 }
 
-// visitDashboard gives the browser tests a cluster, and a way to kill, unplug and start its machines.
+// visitDashboard gives the browser tests a cluster, and a way to kill, hang, unplug and start its machines.
 // They run "sheepctl ui --no-browser --port 0" themselves. Each fixture returns variables for their environment.
 func visitDashboard(t *testing.T, name string, workers int, fixtures ...func(*testCluster) []string) {
 	script := browserScript(t, name)
@@ -120,7 +153,11 @@ func visitDashboard(t *testing.T, name string, workers int, fixtures ...func(*te
 	mux.HandleFunc("POST /{fault}/{name}", func(_ http.ResponseWriter, r *http.Request) {
 		hosts := c.hosts()
 		s := hosts[slices.IndexFunc(hosts, func(h *daemons.Host) bool { return h.Name == r.PathValue("name") })]
-		faults := map[string]func() error{"kill": s.Daemon.Kill, "unplug": s.Unplug, "plug": s.Plug}
+		faults := map[string]func() error{
+			"kill": s.Daemon.Kill, "unplug": s.Unplug, "plug": s.Plug,
+			"hang":   func() error { return s.Daemon.Signal(syscall.SIGSTOP) },
+			"resume": func() error { return s.Daemon.Signal(syscall.SIGCONT) },
+		}
 		if err := faults[r.PathValue("fault")](); err != nil {
 			t.Error(err)
 		}

@@ -1,12 +1,14 @@
-import { useErrorBoundary, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useEffect, useErrorBoundary, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { asError, codeOf, proxied } from "./data/client";
 import { ClusterContext, occasionOf, useStatus } from "./data/cluster";
 import { second } from "./data/format";
 import { type Freshness, useFreshness } from "./data/freshness";
 import { discover } from "./data/kinds";
 import { usePoll } from "./data/poll";
+import { useOwnNamespaces } from "./data/report";
 import { href, type Route, useRoute } from "./data/route";
 import type { Session } from "./data/session";
+import { useStaleReasons } from "./data/stale";
 import { Backups } from "./pages/backups";
 import { Deleted } from "./pages/deleted";
 import { Detail } from "./pages/detail";
@@ -22,14 +24,19 @@ import { Workloads } from "./pages/workloads";
 import { Badge, Notice } from "./parts/basics";
 import { Navigation } from "./parts/navigation";
 
-export function Shell({ session }: { session: Session }) {
+export function Shell({ session, onEnd }: { session: Session; onEnd: (error: Error) => void }) {
   const route = useRoute();
   const freshness = useFreshness();
   const status = useStatus();
   const [late, setLate] = useState(false);
   const occasion = occasionOf(status.value, freshness);
   const cluster = useMemo(() => ({ status, occasion, setLate }), [status, occasion]);
+  const stale = useStaleReasons();
+  const own = useOwnNamespaces();
   const [chosen, choose] = useState(sessionStorage.getItem("namespace") ?? session.namespace);
+  useLayoutEffect(() => {
+    if (own?.[0] && !chosen) choose(own[0]);
+  }, [own?.join()]); // a later choice of all namespaces stands
   // A link to a list may name its own namespace, until the user chooses one.
   const linked = route.name ? undefined : route.namespace;
   const namespace = linked ?? chosen;
@@ -48,14 +55,25 @@ export function Shell({ session }: { session: Session }) {
     scrollTo(0, 0);
   }, [place]);
 
-  if (freshness.error && codeOf(freshness.error) === 401) return <SignIn error={freshness.error} />;
+  // Behind `sheepctl ui`, the session goes on when the kubeconfig's credential is renewed.
+  const refusal = codeOf(freshness.error) === 401 ? freshness.error : undefined;
+  useEffect(() => {
+    if (refusal && !proxied) onEnd(refusal);
+  }, [refusal, onEnd]);
+
+  if (refusal) return proxied ? <SignIn error={refusal} /> : null;
   return (
     <div class="shell">
-      <Navigation session={session} route={route} namespace={namespace} onNamespace={setNamespace}>
-        <Liveness freshness={freshness} late={late} />
+      <Navigation session={session} route={route} namespace={namespace} own={own} onNamespace={setNamespace}>
+        <Liveness freshness={freshness} late={late} stale={stale.length > 0} />
       </Navigation>
       <main ref={main} tabIndex={-1} class={freshness.error ? "stale" : late ? "late" : undefined}>
         {freshness.error && <StaleBanner {...freshness} />}
+        {!freshness.error && stale.length > 0 && (
+          <p class="notice warning banner message" role="alert">
+            <strong>Stale data.</strong> A part of this page is not updated: {stale.join("; ")}
+          </p>
+        )}
         <ClusterContext.Provider value={cluster}>
           <Page key={place} route={route} namespace={namespace} stale={freshness.error} />
         </ClusterContext.Provider>
@@ -64,8 +82,8 @@ export function Shell({ session }: { session: Session }) {
   );
 }
 
-function Liveness({ freshness, late }: { freshness: Freshness; late: boolean }) {
-  if (freshness.error) return <Badge tone="warning">Stale</Badge>;
+function Liveness({ freshness, late, stale }: { freshness: Freshness; late: boolean; stale: boolean }) {
+  if (freshness.error || stale) return <Badge tone="warning">Stale</Badge>;
   if (late) return <Badge tone="warning">Late</Badge>;
   return freshness.confirmed ? <Badge tone="ok">Live</Badge> : null;
 }

@@ -284,7 +284,7 @@ test("the page outlives its leader, marks stale data without a quorum, and recov
   const direct = await open(`${process.env.SERVER}/ui`);
   await direct.getByLabel("token").fill("wrong");
   await direct.keyboard.press("Enter");
-  await see(direct, "Unauthorized");
+  await see(direct, "does not accept this token");
   await direct.getByLabel("token").fill(token);
   await direct.keyboard.press("Enter");
   for (const p of [page, direct]) {

@@ -77,9 +77,12 @@ test("the overview shows the report as text, and sites first", async () => {
   assert.equal(await page.locator("main b").count(), 0);
 });
 
-test("a check that cannot run is no pass", async () => {
-  responses["GET /shepherd/v1/findings?namespace="] = 502;
+test("a check that cannot run is no pass, and the page says once that it is stale", async () => {
+  responses["GET /shepherd/v1/findings?namespace="] = responses["GET /local/status"] = 502;
   await see(page, "The checks could not run", "h1");
+  await see(page, /^Stale$/, ".brand");
+  assert.equal((await page.innerText("main")).match(/Stale/g)?.length, 1);
+  assert.doesNotMatch(await page.innerText("body"), /Live/);
 });
 
 const findingsPath = "GET /shepherd/v1/findings?namespace=";
@@ -125,6 +128,10 @@ test("checks that have not run, and losses that are not known, are shown as unkn
   await see(page, /^Unknown$/, ".losses");
   assert.doesNotMatch(await page.innerText("main"), /No effect|carry on|Nothing needs|All checks/);
 
+  const unchecked = ["a", "b"].map((host) => ({ host, namespace: "shop", name: host, status: "unknown", summary: "" }));
+  responses[findingsPath] = { ...passing, findings: [unknown], sites: unchecked };
+  await see(page, /^2 not checked · All sites$/, "[aria-label=Sites]");
+
   const open = { key: "site:a", subject: "host/a", status: "failed", message: "503", inherited: true };
   responses[findingsPath] = { ...passing, findings: [open, unknown], machines };
   await see(page, "1 problem to fix", "h1.failed");
@@ -141,6 +148,7 @@ test("changes count from the server's start, and ages from the cluster's clock",
     began: at(0),
     changes: [{ ...edit, time: at(-1), moreFields: true }],
     laterChanges: [{ ...edit, time: at(20) }],
+    periodic: [{ subject: "endpoints/shop/db" }],
   };
   const finding = {
     key: "a",
@@ -159,6 +167,7 @@ test("changes count from the server's start, and ages from the cluster's clock",
   const listed = async () => (await page.locator(".changes > div").allInnerTexts()).map((t) => t.replace(/\s+/g, " "));
   await see(page, /\(1\dm ago\)/, ".finding");
   assert.deepEqual(await listed(), expected);
+  await see(page, "periodic edits of endpoints/shop/db", ".leads dd:last-child");
   await look(page, "leads");
 
   const cause = { ...finding, id: "a", kind: "finding", start: at(32) }; // when it was noticed
@@ -319,6 +328,7 @@ test("every claim is listed, and a node under pressure is not green", async () =
       { ...db, bytes: { used: 0.93 * size, capacity: size }, lastBackup: new Date(Date.now() - 3 * 3_600_000) },
       { ...claim, name: "uploads", bytes: { used: 0.2 * size, capacity: size } },
       { ...claim, name: "unmounted", node: undefined },
+      { ...claim, name: "cache", leftOut: true },
     ],
     nodes: [{ name: "b", status: "failed", usage: { disks: [{ bytes: { used: 0.97 * size, capacity: size } }] } }],
   };
@@ -326,6 +336,8 @@ test("every claim is listed, and a node under pressure is not green", async () =
   await see(page, "Backed up 3h ago", ".claim.warning");
   await see(page, /^93%$/, ".claim.warning");
   await see(page, "Usage unknown", ".claim:has-text('unmounted')");
+  await see(page, "No backup", ".claim:has-text('unmounted')");
+  await see(page, "Left out of backups on purpose", ".claim:has-text('cache')");
   await look(page, "volumes");
 
   responses["GET /api/v1/nodes"] = {
@@ -388,7 +400,8 @@ test("each round of backups is one point in time, with its claims, copies and co
   responses["GET /local/backups"] = report;
   responses[catalogPath] = [...catalog, volume("gone", "data", old)];
   await openPoint(0);
-  await see(page, /^All objects · 1 claim: shop\/db$/, ".point");
+  await see(page, /^All objects at \d\d:00:00–\d\d:00:03$/, ".point");
+  await see(page, /^1 claim: shop\/db at \d\d:00:20$/, ".point");
   await see(page, "A restore takes earlier data, up to 2h older, for blog/posts", ".point");
   await see(page, "4 copies: s1, s2, s3, the bucket", ".point");
   assert.deepEqual(await page.locator(".command").allInnerTexts(), [
@@ -406,7 +419,7 @@ test("each round of backups is one point in time, with its claims, copies and co
 
   await page.getByRole("button", { name: "Close" }).click();
   await page.getByRole("button", { name: "Show all 11" }).click();
-  await see(page, "Only volumes · 1 claim: gone/data", ".point");
+  assert.match(await page.locator(".point").last().innerText(), /Only volumes\s+1 claim: gone\/data/);
   await page.getByRole("button", { name: "Restore…" }).last().click();
   assert.match((await page.locator(".command").allInnerTexts()).join("\n"), /^sheepctl backup restore-volume gone.*$/);
 });
@@ -429,8 +442,16 @@ test("a backup without volumes claims none", async () => {
   const stopped = Date.parse(report.backups[0]?.created ?? "") - 3 * 3_600_000;
   responses[catalogPath] = catalog.filter((b) => Date.parse(b.time) < stopped);
   await openPoint(0);
-  assert.match(await page.locator(".point").first().innerText(), /All objects · no volume was saved then/);
-  assert.match(await page.locator(".point").nth(1).innerText(), /All objects · 1 claim: shop\/db/);
+  assert.match(await page.locator(".point").first().innerText(), /All objects at \S+ · no volume was saved then/);
+  assert.match(await page.locator(".point").nth(1).innerText(), /All objects at \S+\s+1 claim: shop\/db/);
+});
+
+test("objects and claims that were saved minutes apart have their own times", async () => {
+  const { report, volume } = exampleBackups();
+  responses[catalogPath] = [volume("shop", "db", Date.parse(report.backups[0]?.created ?? "") + 7 * 60_000)];
+  await openPoint(0);
+  const text = await page.locator(".point").first().innerText();
+  assert.match(text, /\d\d:00–\d\d:07.*All objects at \d\d:00:00.*shop\/db at \d\d:07:00/s);
 });
 
 test("a name from the target stays text, in the page and in a shell", async () => {

@@ -238,7 +238,7 @@ test("the page of a server signs in and out", async () => {
     await direct.keyboard.press("Enter");
   };
   await signIn("wrong");
-  await see(direct, /Unauthorized/, ".notice");
+  await see(direct, "does not accept this token", ".notice");
   await look(direct, "signin");
   await signIn(` ${token} `);
   await see(direct, "default/editor", ".identity");

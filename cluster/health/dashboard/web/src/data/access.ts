@@ -37,6 +37,12 @@ function review(namespace: string) {
   return response;
 }
 
+/** The next session may be another user's. */
+export function forgetAccess() {
+  reviews.clear();
+  latest.clear();
+}
+
 const has = (list: string[] | undefined, ...values: string[]) => !!list?.some((v) => v === "*" || values.includes(v));
 
 /** Without a namespace, it has the rules that hold in the whole cluster. */

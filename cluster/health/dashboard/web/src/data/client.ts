@@ -7,9 +7,18 @@ export const proxied = location.protocol === "http:";
 
 // A proxy's key ends with its process, so tabs can share it. A cluster token stays in its tab.
 const storage = proxied ? localStorage : sessionStorage;
+/** The key in localStorage of a value that each sign-out changes. That ends the tokens of all tabs, also of closed ones. */
+export const signOutKey = "signedOut";
+const lastSignOut = () => localStorage.getItem(signOutKey) ?? "";
 export const credential = {
-  get: () => storage.getItem("credential") ?? "",
-  set: (value: string) => storage.setItem("credential", value),
+  get() {
+    if ((storage.getItem("since") ?? "") !== lastSignOut()) storage.removeItem("credential");
+    return storage.getItem("credential") ?? "";
+  },
+  set(value: string) {
+    storage.setItem("credential", value);
+    storage.setItem("since", lastSignOut());
+  },
 };
 
 export class APIError extends Error {
@@ -48,14 +57,17 @@ interface Options {
   body?: unknown;
   /** A body that is sent as it is. */
   yaml?: string;
+  /** Replaces the stored credential. */
+  token?: string;
   signal?: AbortSignal;
   /** In milliseconds; 0 for none. */
   timeout?: number;
 }
 
-export async function request(path: string, { method, accept, body, yaml, signal, timeout = 30_000 }: Options = {}) {
+export async function request(path: string, options: Options = {}) {
+  const { method, accept, body, yaml, token = credential.get(), signal, timeout = 30_000 } = options;
   const headers = new Headers({ Accept: accept ?? "application/json" });
-  if (credential.get()) headers.set("Authorization", `Bearer ${credential.get()}`);
+  if (token) headers.set("Authorization", `Bearer ${token}`);
   const patch = Array.isArray(body) ? "application/json-patch+json" : "application/merge-patch+json";
   if (body) headers.set("Content-Type", method === "PATCH" ? patch : "application/json");
   if (yaml) headers.set("Content-Type", "application/yaml");

@@ -1,21 +1,12 @@
 // Editing an object's YAML. Servers parse and print the text, so that it means what it means to
 // `sheepctl apply`. The page rewrites it only to merge another change, and for the values of a Secret.
 import { structuredPatch } from "diff";
-import { codeOf, request } from "./client";
-import { parse, print } from "./document";
+import { asError, codeOf, request } from "./client";
+import { parse, print, withLines } from "./document";
+import type { Draft } from "./drafts";
 import type { Kind } from "./kinds";
 import { Merger, type Side } from "./merge";
 import { withBase64, withText } from "./secrets";
-
-export interface Draft {
-  /** The version that the edit began from. */
-  base: string;
-  text: string;
-}
-
-/** Unsaved edits by API path. They outlast a visit to another page, but stay out of storage: they may hold Secrets. */
-export const drafts = new Map<string, Draft>();
-addEventListener("beforeunload", (e) => [...drafts.values()].some((d) => d.text !== d.base) && e.preventDefault());
 
 const accept = "application/yaml,application/json";
 const metadataBlock = /^metadata:[ \t]*\n(?:(?:[ #][^\n]*)?\n)*/m;
@@ -29,7 +20,7 @@ const withoutVersion = (yaml: string) => inMetadata(yaml, (block) => block.repla
 
 /** An object as the page shows it. */
 export const readable = (kind: Kind, yaml: string) =>
-  kind.id === "secrets" ? withText(withoutManagedFields(yaml)) : withoutManagedFields(yaml);
+  kind.id === "secrets" ? withText(withoutManagedFields(yaml)) : withLines(withoutManagedFields(yaml));
 
 /** The text of a draft as servers take it. */
 const storable = (kind: Kind, { base, text }: Draft) => (kind.id === "secrets" ? withBase64(text, base) : text);
@@ -71,9 +62,20 @@ async function write(kind: Kind, path: string, draft: Draft, dryRun: boolean) {
     try {
       return await put(withVersion(storable(kind, draft), latest.version));
     } catch (error) {
-      if (codeOf(error) !== 409 || attempt === 5) throw error;
+      if (codeOf(error) !== 409 || attempt === 5) throw inPlainWords(error);
     }
   }
+}
+
+/** Servers name the Go type of a value that lacks its quotes, as Kubernetes does. */
+function inPlainWords(error: unknown) {
+  const unquoted = /cannot unmarshal (number|bool)\b.* into Go struct field \w*\.(\S+) of type string/;
+  const [, type, field] = unquoted.exec(asError(error).message) ?? [];
+  if (!field) return error;
+  const [what, example] = type === "bool" ? ["true, false, yes or no", "true"] : ["a number", "8080"];
+  return new Error(
+    `${field} takes text, and has ${what}. Put that between quotes, as in "${example}". Nothing was saved.`,
+  );
 }
 
 export const save = (kind: Kind, path: string, draft: Draft) => write(kind, path, draft, false);

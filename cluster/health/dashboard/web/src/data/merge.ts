@@ -1,6 +1,6 @@
 // A three-way merge of an object's fields. It works on the nodes of the YAML text, and never interprets a value.
-import { diffArrays } from "diff";
 import { isMap, isScalar, isSeq, type Node, Pair, Scalar, YAMLMap, YAMLSeq } from "yaml";
+import { mergeSequence } from "./sequence";
 
 /** undefined is a field or an item that is absent. */
 type Value = Node | undefined;
@@ -46,58 +46,13 @@ function isReordered(before: string[], after: string[]) {
   return before.filter((name) => after.includes(name)).some((name, i) => name !== kept[i]);
 }
 
-/** Replaces the items of a base from start up to end. */
-interface Edit<T> {
-  start: number;
-  end: number;
-  items: T[];
-}
+/** The setting that a line has, as in "port" of "port = 80". */
+const keyOf = (line = "") => /^\s*[^\s=:]*/.exec(line)?.[0];
 
-/** Items that are replaced one for one are edits of their own. */
-function editsOf<T>(base: T[], changed: T[], identity: (item: T) => string) {
-  const edits: Edit<T>[] = [];
-  let [at, next] = [0, 0];
-  for (const { added, removed, count } of diffArrays(base.map(identity), changed.map(identity))) {
-    if ((added || removed) && edits.at(-1)?.end !== at) edits.push({ start: at, end: at, items: [] });
-    if (added) edits.at(-1)?.items.push(...changed.slice(next, next + count));
-    if (!added) at += count;
-    if (!removed) next += count;
-    const last = edits.at(-1);
-    if (last && removed) last.end = at;
-  }
-  return edits.flatMap((edit) =>
-    edit.items.length === edit.end - edit.start
-      ? edit.items.map((item, i) => ({ start: edit.start + i, end: edit.start + i + 1, items: [item] }))
-      : edit,
-  );
-}
+const hasKey = (lines: string[], line: string) => !!line.trim() && lines.some((other) => keyOf(other) === keyOf(line));
 
-/** Applies the edits of both sides. It returns undefined if they overlap, unless mergeItem can join the two. */
-function mergeSequence<T>(
-  [base, mine, theirs]: [T[], T[], T[]],
-  identity: (item: T) => string,
-  mergeItem?: (index: number, mine: T, theirs: T) => T,
-) {
-  const edits = [...editsOf(base, mine, identity), ...editsOf(base, theirs, identity)];
-  edits.sort((a, b) => a.start - b.start || a.end - b.end); // stable, so mine stays before theirs
-  const merged: T[] = [];
-  let last: Edit<T> | undefined;
-  for (const edit of edits) {
-    const at = last?.end ?? 0;
-    if (last?.start === edit.start && last.end === edit.end) {
-      const [a, b] = [last.items, edit.items];
-      if (a.length === b.length && `${a.map(identity)}` === `${b.map(identity)}`) continue;
-      const replaceOneItem = edit.end - edit.start === 1 && a.length === 1 && b.length === 1;
-      if (!replaceOneItem || !mergeItem) return undefined;
-      merged[merged.length - 1] = mergeItem(edit.start, a[0] as T, b[0] as T);
-      continue;
-    }
-    if (edit.start < at) return undefined;
-    merged.push(...base.slice(at, edit.start), ...edit.items);
-    last = edit;
-  }
-  return [...merged, ...base.slice(last?.end ?? 0)];
-}
+/** Whether each line stands for itself, and is no part of a block. */
+const areSettings = (lines: string[]) => !lines.some((line) => /[{[:\\]\s*$|^\s*\[/.test(line));
 
 export class Merger {
   /** The fields that both sides have changed in different ways. */
@@ -113,13 +68,15 @@ export class Merger {
     const [was, a, b] = [base, mine, theirs].map(canonical);
     if (a === was || a === b) return theirs;
     if (b === was) return mine;
-    const merged = this.parts(base, mine, theirs, path);
-    if (merged) return merged;
-    this.conflicts.push(path);
+    return this.parts(base, mine, theirs, path) ?? this.decide(path, mine, theirs);
+  }
+
+  private decide<T>(path: string, mine: T, theirs: T) {
+    if (!this.conflicts.includes(path)) this.conflicts.push(path);
     return this.winner === "mine" ? mine : theirs;
   }
 
-  /** Returns undefined for a value that has no parts, or whose changes overlap. */
+  /** Returns undefined for a value that has no parts, or that both have reordered. */
   private parts(base: Value, mine: Value, theirs: Value, path: string): Value {
     const isMapping = (value: Value) => isMap(value) || (!value && collections.test(path));
     if (isMapping(mine) && isMapping(theirs)) return this.map(base, mine, theirs, path);
@@ -129,8 +86,17 @@ export class Merger {
     if (!this.byLines || !isScalar(base) || !isScalar(mine) || !isScalar(theirs)) return undefined;
     const linesOf = (text: Scalar) => String(text.value).split("\n");
     if (linesOf(base).length < 2) return undefined;
-    const lines = mergeSequence([linesOf(base), linesOf(mine), linesOf(theirs)], (line) => JSON.stringify(line));
-    return lines && Object.assign(new Scalar(lines.join("\n")), { type: Scalar.BLOCK_LITERAL });
+    const lines = mergeSequence(linesOf(base), linesOf(mine), linesOf(theirs), {
+      text: (line) => line,
+      mergeItem: (_, a, b) => this.decide(path, a, b),
+      excludes: (a, b) => (areSettings([...a, ...b]) ? a.some((line) => hasKey(b, line)) : keyOf(a[0]) === keyOf(b[0])),
+      decide: (a, b) => {
+        const [won, lost] = this.decide<[string[], string[]]>(path, [a, b], [b, a]);
+        const keepsOthers = won.length > 0 && areSettings([...a, ...b]);
+        return keepsOthers ? [...won, ...lost.filter((line) => !hasKey(won, line))] : won;
+      },
+    });
+    return Object.assign(new Scalar(lines.join("\n")), { type: Scalar.BLOCK_LITERAL });
   }
 
   private map(base: Value, mine: Value, theirs: Value, path: string) {
@@ -155,8 +121,12 @@ export class Merger {
       const names = reordered ? interleave(ours, others) : interleave(others, ours);
       return listOf(names.flatMap((n) => this.merge(was.get(n), a.get(n), b.get(n), `${path}[${n}]`) ?? []));
     }
-    const mergeItem = (i: number, a: Node, b: Node) => this.merge(base.items[i], a, b, `${path}[${i}]`) ?? a;
-    const items = mergeSequence([base.items, mine.items, theirs.items], canonical, mergeItem);
-    return items && listOf(items);
+    const items = mergeSequence(base.items, mine.items, theirs.items, {
+      text: canonical,
+      mergeItem: (i, a, b) => this.merge(base.items[i], a, b, `${path}[${i}]`),
+      excludes: () => true, // the order of arguments has a meaning
+      decide: (a, b) => this.decide(path, a, b),
+    });
+    return listOf(items);
   }
 }

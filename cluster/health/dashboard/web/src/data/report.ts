@@ -1,7 +1,9 @@
 // The cluster's judgement of itself. Package findings makes it, for doctor and notifications too; the page only shows it.
 import { useEffect, useState } from "preact/hooks";
+import { useAccess } from "./access";
 import { json } from "./client";
 import { useCluster } from "./cluster";
+import { podKind } from "./kinds";
 import { type Polled, usePoll } from "./poll";
 import { objectHref } from "./route";
 import type { Tone } from "./types";
@@ -36,6 +38,8 @@ export interface Leads {
   suspects?: Suspect[];
   changes?: Change[];
   laterChanges?: Change[];
+  /** The objects whose regular edits are not among the changes. */
+  periodic?: Lead[];
   seenSince?: string;
   /** With commands, advice is the rest of the finding's remedy. */
   commands?: string[];
@@ -127,6 +131,21 @@ export interface Claim {
   size: number;
   bytes?: Fill;
   lastBackup?: string;
+  /** It is left out of the backups on purpose. */
+  leftOut?: boolean;
+}
+
+/** The data of a deleted claim. */
+export interface KeptVolume {
+  namespace: string;
+  claim: string;
+  volume: string;
+  node?: string;
+  size: number;
+  deleted: string;
+  until: string;
+  remedy: string;
+  namespaceDeleted?: boolean;
 }
 
 /** Each list has the worst first. */
@@ -140,6 +159,9 @@ export interface Report {
   lostPods?: { namespace: string; name: string }[];
   volumes?: Volume[];
   claims?: Claim[];
+  kept?: KeptVolume[];
+  /** Those of a user who may not see all. */
+  namespaces?: string[];
   nodes?: { name: string; status: Tone; usage?: { disks?: { bytes: Fill }[] } }[];
   /** The user may read only a part of the cluster. */
   partial?: boolean;
@@ -192,6 +214,13 @@ export function useReport(namespace = "", wanted = true): Polled<Report> {
     return () => setLate(false);
   }, [late, setLate]);
   return { value, error: error ?? late };
+}
+
+/** Returns the namespaces of a user who may not list the pods of all, and otherwise undefined. */
+export function useOwnNamespaces() {
+  const { known, can } = useAccess();
+  const isLimited = known && !can("list", podKind);
+  return usePoll<Report>(isLimited ? "/shepherd/v1/findings?namespace=" : "", 60_000).value?.namespaces;
 }
 
 type About = Pick<Finding, "resource" | "namespace" | "name" | "subject">;

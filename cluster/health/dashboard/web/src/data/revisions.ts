@@ -21,6 +21,10 @@ function revisionOf(object: KubeObject): Revision {
   return { number, object, template };
 }
 
+/** After an automatic rollback, the good ReplicaSet runs while the spec keeps the failed template. */
+export const isHeld = ({ object }: Revision) =>
+  !!object.metadata.annotations?.["shepherd.io/failed-template"]?.endsWith(",held");
+
 /** The newest comes first. */
 export function useRevisions(kind: Kind, workload: KubeObject) {
   const { namespace, uid } = workload.metadata;

@@ -68,6 +68,8 @@ export interface KubeObject {
     replicas?: number;
     unschedulable?: boolean;
     paused?: boolean;
+    strategy?: { type?: string };
+    updateStrategy?: { type?: string; rollingUpdate?: { partition?: number } };
     scaleTargetRef?: Partial<Reference>;
     minReplicas?: number;
     maxReplicas?: number;

@@ -14,6 +14,7 @@ import type { Finding } from "../data/report";
 import type { Tone } from "../data/types";
 import { Badge, Facts, Notice, Section } from "../parts/basics";
 import { Findings } from "../parts/findings";
+import { KeptIn } from "../parts/kept";
 import { Points } from "../parts/points";
 
 function titleOf({ kind, server }: Target) {
@@ -54,6 +55,7 @@ export function Backups({ namespace }: { namespace: string }) {
         </div>
       </header>
       <Notice error={error} loaded={!!report} />
+      <KeptIn namespace={namespace} />
       {report && <Details report={report} catalog={catalog} namespace={namespace} />}
     </>
   );

@@ -1,6 +1,6 @@
 import { useAccess } from "../data/access";
 import { useCollection } from "../data/collection";
-import { drafts } from "../data/edit";
+import { drafts } from "../data/drafts";
 import { apiPath, type Kind, plural, podKind } from "../data/kinds";
 import { href, type Route } from "../data/route";
 import { rolloutKinds, workloadKinds } from "../data/workloads";

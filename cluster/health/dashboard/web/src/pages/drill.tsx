@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import { useAccess } from "../data/access";
 import { asError, proxied, request } from "../data/client";
 import { download } from "../data/download";
+import { sentence } from "../data/format";
 import { usePoll } from "../data/poll";
 import { Badge, Notice, Section } from "../parts/basics";
 import { Confirm } from "../parts/confirm";
@@ -13,6 +14,7 @@ interface State {
   /** The SVG document that the report shows too. */
   timeline?: string;
   passed?: boolean;
+  stopped?: boolean;
   report?: string;
   error?: string;
 }
@@ -94,13 +96,13 @@ const saveReport = async () => download("drill.html", await (await request(`${pa
 const image = (svg: string) =>
   `data:image/svg+xml,${encodeURIComponent(svg.replace("<svg ", `<svg color="${getComputedStyle(document.body).color}" `))}`;
 
-function Run({ running, phase, timeline, passed, report, error }: State) {
+function Run({ running, phase, timeline, passed, stopped, report, error }: State) {
   const [failure, setFailure] = useState<Error>();
   const attempt = (action: Promise<unknown>) => action.then(() => undefined, asError).then(setFailure);
   const verdict = passed ? (
     <Badge tone="ok">Passed</Badge>
   ) : (
-    <Badge tone="failed">{report ? "Failed" : "Not completed"}</Badge>
+    <Badge tone={stopped ? "unknown" : "failed"}>{stopped ? "Stopped" : report ? "Failed" : "Not completed"}</Badge>
   );
   return (
     <Section title="Timeline">
@@ -119,7 +121,7 @@ function Run({ running, phase, timeline, passed, report, error }: State) {
           )}
         </header>
         <Notice error={failure} />
-        {error && <Notice error={new Error(error)} />}
+        {error && (stopped ? <p class="muted">{sentence(error)}</p> : <Notice error={new Error(error)} />)}
         {timeline && (
           <div class="timeline">
             <img src={image(timeline)} alt="Timeline of acknowledged requests, the fault and the election" />

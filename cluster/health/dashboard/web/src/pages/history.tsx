@@ -4,6 +4,7 @@ import { beginningOf, type History, useHistory } from "../data/history";
 import { href, objectHref, type Route } from "../data/route";
 import { Folded, Notice, Search, Section } from "../parts/basics";
 import { Incidents } from "../parts/incidents";
+import { KeptIn } from "../parts/kept";
 import { availabilityOf, downtimeOf, Lanes, type Period } from "../parts/lanes";
 import { TrafficPlots, UsagePlots } from "../parts/plots";
 import { siteHref, siteKey, siteName } from "../parts/sites";
@@ -68,6 +69,7 @@ export function HistoryPage({ namespace, route }: { namespace: string; route: Ro
           Warning: {warning}.
         </p>
       ))}
+      <KeptIn namespace={namespace} />
       {history && route.since && <Past history={history} />}
     </>
   );

@@ -7,7 +7,7 @@ import { headline } from "../data/headline";
 import { countPods, hasNoWorkload } from "../data/health";
 import { nodeKind, podKind } from "../data/kinds";
 import { withLost } from "../data/pods";
-import { useReport } from "../data/report";
+import { type Site, useReport } from "../data/report";
 import { href } from "../data/route";
 import { Notice, Section } from "../parts/basics";
 import { Findings } from "../parts/findings";
@@ -19,6 +19,16 @@ import { WorkloadCard } from "../parts/workloads";
 
 const maxCards = 8;
 const maxSites = 9;
+
+/** A site that was not checked is neither healthy nor unhealthy. */
+function countSites(sites: Site[]) {
+  const checked = sites.filter((s) => s.status !== "unknown");
+  const parts = [
+    checked.length > 0 && `${checked.filter((s) => s.status === "ok").length} of ${checked.length} healthy`,
+    checked.length < sites.length && `${sites.length - checked.length} not checked`,
+  ];
+  return parts.filter(Boolean).join(" · ");
+}
 
 export function Overview({ namespace, stale }: { namespace: string; stale?: Error }) {
   const { value: status, error } = useCluster().status;
@@ -56,8 +66,7 @@ export function Overview({ namespace, stale }: { namespace: string; stale?: Erro
           title="Sites"
           aside={
             <>
-              {sites.filter((s) => s.status === "ok").length} of {sites.length} healthy ·{" "}
-              <a href={href({ page: "sites" })}>All sites</a>
+              {countSites(sites)} · <a href={href({ page: "sites" })}>All sites</a>
             </>
           }
         >

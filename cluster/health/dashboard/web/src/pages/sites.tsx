@@ -1,6 +1,6 @@
 import { useLayoutEffect, useMemo, useState } from "preact/hooks";
-import { ago, count, date, dayAndSecond, sentence, until } from "../data/format";
-import { type History, type HistoryEvent, useHistory } from "../data/history";
+import { ago, count, date, dayAndSecond, preciseDuration, sentence, until } from "../data/format";
+import { endsOf, type History, type HistoryEvent, useHistory } from "../data/history";
 import { adviceOf, type Finding, type Site, useReport } from "../data/report";
 import { href, objectHref, type Route } from "../data/route";
 import { Facts, Notice, Search, useFold } from "../parts/basics";
@@ -123,6 +123,7 @@ function SiteCard({ site, causes, history }: { site: Site; causes: Finding[]; hi
           </div>
         );
       })}
+      {!failing && history && <LastFailure site={site} history={history} />}
       {past}
       <Facts
         facts={[
@@ -149,6 +150,26 @@ function SiteCard({ site, causes, history }: { site: Site; causes: Finding[]; hi
         ]}
       />
     </article>
+  );
+}
+
+/** The site's latest failure that has ended, with what had changed before it. */
+function LastFailure({ site, history }: { site: Site; history: History }) {
+  const isOfSite = (e: HistoryEvent) => e.subject === `host/${site.host}` && e.namespace === site.namespace;
+  const last = history.events.findLast((e) => isOfSite(e) && e.kind === "finding" && e.status === "failed" && e.end);
+  if (!last) return null;
+  const [start, end] = endsOf(last, history);
+  return (
+    <section aria-label="Last failure">
+      <p>
+        <strong>Last failure: {dayAndSecond(start)}</strong>{" "}
+        <span class="muted">
+          ({ago(last.start)}, for {preciseDuration((end - start) / 1000)})
+        </span>{" "}
+        {sentence(last.message)}
+      </p>
+      <LeadList leads={last.leads} />
+    </section>
   );
 }
 

@@ -8,6 +8,7 @@ import type { Tone } from "../data/types";
 import { Badge, Facts, Notice, Search, Section } from "../parts/basics";
 import { Claims } from "../parts/claims";
 import { Findings } from "../parts/findings";
+import { Kept } from "../parts/kept";
 
 const headlines: Partial<Record<Tone, string>> = { ok: "Redundant", warning: "At risk", failed: "Failing" };
 
@@ -27,6 +28,7 @@ export function Volumes({ namespace }: { namespace: string }) {
     .filter((c) => matches(c.namespace, c.name))
     .sort((a, b) => severity[a.status] - severity[b.status]);
   const volumes = report?.volumes?.filter((v) => matches(v.namespace, v.claim)) ?? [];
+  const kept = report?.kept?.filter((v) => matches(v.namespace, v.claim)) ?? [];
   return (
     <>
       <header>
@@ -42,7 +44,8 @@ export function Volumes({ namespace }: { namespace: string }) {
       </header>
       <Notice error={error} loaded={!!report} />
       {report && <Claims claims={claims} report={report} />}
-      {report && claims.length + volumes.length === 0 && <p class="card empty">No claims found.</p>}
+      {report && claims.length + volumes.length + kept.length === 0 && <p class="card empty">No claims found.</p>}
+      <Kept volumes={kept} />
       {volumes.length > 0 && (
         <Section title="Replicated volumes">
           {volumes.map((volume) => (

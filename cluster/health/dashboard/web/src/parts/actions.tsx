@@ -6,6 +6,7 @@ import { apiPath, autoscalerKind, type Kind } from "../data/kinds";
 import type { KubeObject } from "../data/types";
 import { rolloutKinds } from "../data/workloads";
 import { Confirm } from "./confirm";
+import { RestartEffect } from "./restart";
 
 const deletedWith: Record<string, string> = {
   namespaces: "everything in it",
@@ -13,7 +14,8 @@ const deletedWith: Record<string, string> = {
 };
 
 /** Each change names the UID, so it cannot hit a new object of the same name. */
-export function Actions({ kind, object: { metadata, spec } }: { kind: Kind; object: KubeObject }) {
+export function Actions({ kind, object }: { kind: Kind; object: KubeObject }) {
+  const { metadata, spec } = object;
   const { uid, name, namespace } = metadata;
   const { can } = useAccess(namespace);
   const path = apiPath(kind, namespace, name);
@@ -56,10 +58,7 @@ export function Actions({ kind, object: { metadata, spec } }: { kind: Kind; obje
       )}
       {rolloutKinds.includes(kind.id) && can("patch", kind, name) && (
         <Confirm verb="Restart" subject={subject} run={restart}>
-          <p>
-            Its pods are replaced according to its update strategy
-            {spec?.paused && ", once you resume the paused rollout"}.
-          </p>
+          <RestartEffect kind={kind} workload={object} />
         </Confirm>
       )}
       {kind.id === "deployments.apps" && spec?.paused && can("patch", kind, name) && (

@@ -2,7 +2,8 @@ import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { refusalOf } from "../data/access";
 import { bytes, cores } from "../data/format";
-import type { Fill } from "../data/report";
+import { type Fill, Late } from "../data/report";
+import { useStaleMark } from "../data/stale";
 import type { Tone } from "../data/types";
 import type { Usage } from "../data/usage";
 
@@ -30,20 +31,16 @@ export function Section({
   );
 }
 
-/** Says why data is missing or stale. */
+/** Says why data is missing. If there is earlier data, the page's banner says that it is stale. */
 export function Notice({ error, loaded }: { error?: Error; loaded?: boolean }) {
+  const refusal = error && refusalOf(error.message);
+  const isStale = error && loaded && !refusal && !(error instanceof Late);
+  useStaleMark(isStale ? error.message : undefined);
   if (!error) return loaded === false ? <p class="empty">Loading…</p> : null;
-  const refusal = refusalOf(error.message);
-  if (refusal)
-    return (
-      <p role="status" class="empty">
-        {refusal}
-      </p>
-    );
+  if (isStale) return null;
   return (
-    <p role="status" class={`notice message warning ${loaded ? "outdated" : ""}`}>
-      {loaded && <strong>Stale. </strong>}
-      {error.message}
+    <p role="status" class={refusal ? "empty" : `notice message warning ${loaded ? "outdated" : ""}`}>
+      {refusal ?? error.message}
     </p>
   );
 }

@@ -22,7 +22,11 @@ export function Claims({ claims, report }: { claims: Claim[]; report: Report }) 
           </div>
           <Fullness {...claim} />
           <p title={claim.lastBackup && dayAndSecond(claim.lastBackup)}>
-            {claim.lastBackup ? `Backed up ${ago(claim.lastBackup)}` : <span class="muted">No backup</span>}
+            {claim.lastBackup && !claim.leftOut ? (
+              `Backed up ${ago(claim.lastBackup)}`
+            ) : (
+              <span class="muted">{claim.leftOut ? "Left out of backups on purpose" : "No backup"}</span>
+            )}
           </p>
           {findings
             .filter((f) => f.namespace === claim.namespace && f.name === claim.name)

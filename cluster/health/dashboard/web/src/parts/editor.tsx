@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 import { asError, isInDoubt } from "../data/client";
-import { Conflict, type Draft, drafts, hunks, preview, type Rebased, rebase, save } from "../data/edit";
+import { type Draft, drafts } from "../data/drafts";
+import { Conflict, hunks, preview, type Rebased, rebase, save } from "../data/edit";
 import { some } from "../data/format";
 import type { Kind } from "../data/kinds";
 import { Notice } from "./basics";

@@ -5,14 +5,16 @@ import { Badge, Folded } from "./basics";
 import { LeadList } from "./leads";
 
 /** Commands stand between backquotes. */
+export function WithCommands({ text }: { text: string }) {
+  const parts = text.split(/(`[^`]+`|--[a-z-]+)/);
+  return <>{parts.map((part, i) => (i % 2 ? <code key={part}>{part.replaceAll("`", "")}</code> : part))}</>;
+}
+
 export function Remedy({ text }: { text?: string }) {
   if (!text) return null;
   return (
     <p class="muted">
-      Remedy:{" "}
-      {text
-        .split(/(`[^`]+`|--[a-z-]+)/)
-        .map((part, i) => (i % 2 ? <code key={part}>{part.replaceAll("`", "")}</code> : part))}
+      Remedy: <WithCommands text={text} />
     </p>
   );
 }

@@ -82,7 +82,7 @@ export function LeadList({ leads }: { leads?: Leads }) {
         ))}
       </div>
     ),
-    "Changed before": (changes.length > 0 || seenSince || !partial) && (
+    "Changed before": (changes.length > 0 || seenSince || (!partial && !leads.periodic)) && (
       <>
         {changes.length > 0 && <Changes changes={changes} began={began} side="before" />}
         {seenSince && <span class="muted">The server knows no changes before {dayAndSecond(seenSince)}.</span>}
@@ -90,6 +90,7 @@ export function LeadList({ leads }: { leads?: Leads }) {
       </>
     ),
     "Changed since": laterChanges.length > 0 && <Changes changes={laterChanges} began={began} side="after" />,
+    "Left out": leads.periodic && `periodic edits of ${leads.periodic.map((lead) => lead.subject).join(", ")}`,
     "Not shown": partial && "suspects or changes outside your role or namespace",
     "Look at": commands.length > 0 && (
       <div>

@@ -6,7 +6,7 @@ import { proxied } from "../data/client";
 import { useCollection } from "../data/collection";
 import { eventKind, namespaceKind, nodeKind, podKind } from "../data/kinds";
 import { href, type Route } from "../data/route";
-import { type Session, signIn, useUser } from "../data/session";
+import { type Session, signOut, useUser } from "../data/session";
 import { workloadKinds } from "../data/workloads";
 
 /** The places that the user may read; all of them while that is unknown. */
@@ -33,6 +33,8 @@ function usePlaces(namespace: string) {
 
 interface Scope {
   namespace: string;
+  /** The namespaces of a user who may not see all. */
+  own?: string[];
   onNamespace: (namespace: string) => void;
 }
 
@@ -73,7 +75,7 @@ export function Navigation({ session, route, children, ...scope }: Props) {
       </nav>
       <ThemePicker />
       {!proxied && (
-        <button type="button" onClick={() => signIn("")}>
+        <button type="button" onClick={signOut}>
           Sign out
         </button>
       )}
@@ -81,17 +83,26 @@ export function Navigation({ session, route, children, ...scope }: Props) {
   );
 }
 
-function NamespacePicker({ namespace, onNamespace }: Scope) {
+function NamespacePicker({ namespace, own, onNamespace }: Scope) {
   const { rows, loaded, error } = useCollection(namespaceKind);
   if (error && !loaded) {
-    // A user who may not list namespaces types the name.
+    // A user who may not list namespaces types the name, or picks one whose pods they may list.
     return (
-      <input
-        aria-label="Namespace"
-        placeholder="Namespace"
-        defaultValue={namespace}
-        onChange={(e) => onNamespace(e.currentTarget.value.trim())}
-      />
+      <>
+        <input
+          key={namespace}
+          aria-label="Namespace"
+          placeholder="Namespace"
+          list="own-namespaces"
+          defaultValue={namespace}
+          onChange={(e) => onNamespace(e.currentTarget.value.trim())}
+        />
+        <datalist id="own-namespaces">
+          {own?.map((name) => (
+            <option key={name} value={name} />
+          ))}
+        </datalist>
+      </>
     );
   }
   const names = new Set(["", ...rows.map((row) => row.object.metadata.name), namespace]);

@@ -12,7 +12,7 @@ import {
   undoDeletion,
   type VolumeBackup,
 } from "../data/backups";
-import { ago, bytes, count, day, duration, second, some } from "../data/format";
+import { ago, bytes, count, day, duration, minute, second, some } from "../data/format";
 import { groupBy } from "../data/health";
 import { Folded } from "./basics";
 
@@ -45,6 +45,12 @@ interface RowProps extends Props {
   hasObjects: boolean;
 }
 
+/** The first and the last of some times, or one if they look the same. */
+function span(times: string[], format = second) {
+  const sorted = times.map((time) => Date.parse(time)).sort((a, b) => a - b);
+  return [...new Set([sorted[0], sorted.at(-1)].map((time) => format(time)))].join("–");
+}
+
 function PointRow({ point, isNewest, hasObjects, report, namespace }: RowProps) {
   const [open, setOpen] = useState(false);
   const shown = (b: VolumeBackup) => !namespace || b.namespace === namespace;
@@ -58,17 +64,24 @@ function PointRow({ point, isNewest, hasObjects, report, namespace }: RowProps) 
       <div>
         <time dateTime={iso}>
           <strong>
-            {day(point.time)}, {second(point.time)}
+            {day(point.time)},{" "}
+            {span([...point.copies.map((copy) => copy.created), ...point.claims.map((b) => b.time)], minute)}
           </strong>
         </time>
         <p class="muted">{ago(iso)}</p>
       </div>
       <div>
         <p>
-          {point.copies.length > 0 ? "All objects" : "Only volumes"}
-          {saved.length > 0 && ` · ${count(saved.length, "claim")}: ${some(saved.map(nameOf))}`}
+          {point.copies.length > 0
+            ? `All objects at ${span(point.copies.map((copy) => copy.created))}`
+            : "Only volumes"}
           {saved.length === 0 && older.length > 0 && " · no volume was saved then"}
         </p>
+        {saved.length > 0 && (
+          <p>
+            {count(saved.length, "claim")}: {some(saved.map(nameOf))} at {span(saved.map((b) => b.time))}
+          </p>
+        )}
         {older.length > 0 && (
           <p class="muted">
             A restore takes earlier data, up to {duration((point.time - oldest) / 1000)} older, for{" "}

@@ -1,7 +1,7 @@
 import { useAccess } from "../data/access";
 import { ago } from "../data/format";
 import type { Kind } from "../data/kinds";
-import { changeCause, changes, type Revision, rollBack, sameTemplate, useRevisions } from "../data/revisions";
+import { changeCause, changes, isHeld, type Revision, rollBack, sameTemplate, useRevisions } from "../data/revisions";
 import { objectHref } from "../data/route";
 import type { KubeObject, Template } from "../data/types";
 import { Badge, Facts, Notice } from "./basics";
@@ -14,8 +14,7 @@ export function Revisions({ kind, workload }: { kind: Kind; workload: KubeObject
   const { name, namespace } = workload.metadata;
   const { can } = useAccess(namespace);
   const paused = workload.spec?.paused;
-  // After an automatic rollback, the good ReplicaSet runs while the spec keeps the failed template.
-  const held = revisions.find((r) => r.object.metadata.annotations?.["shepherd.io/failed-template"]?.endsWith(",held"));
+  const held = revisions.find(isHeld);
   const state = (r: Revision, current: boolean) => {
     if (r === held) return <Badge tone="ok">Runs after the automatic rollback</Badge>;
     if (current && held) return <Badge tone="failed">In the spec, but rolled back</Badge>;

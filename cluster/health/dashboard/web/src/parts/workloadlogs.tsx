@@ -74,6 +74,15 @@ async function wholeLogs(sources: Source[], previous: boolean) {
   return new Blob(parts);
 }
 
+/** Cuts a long line around the first match of a search in lower case. */
+function excerpt(line: string, search: string) {
+  if (line.length <= maxLineLength) return line;
+  const match = line.toLowerCase().indexOf(search);
+  const start = match + search.length > maxLineLength ? Math.max(match - maxLineLength / 8, 0) : 0;
+  const end = start + maxLineLength;
+  return `${start > 0 ? "…" : ""}${line.slice(start, end)}${end < line.length ? "…" : ""}`;
+}
+
 /** The logs of a workload's pods, merged by time. */
 export function WorkloadLogs({ kind, workload }: { kind: Kind; workload: KubeObject }) {
   const collection = usePodsOf(kind, workload, { includeObject: "Object" });
@@ -150,7 +159,7 @@ export function WorkloadLogs({ kind, workload }: { kind: Kind; workload: KubeObj
             >
               {source.label}
             </a>
-            <span>{text.length > maxLineLength ? `${text.slice(0, maxLineLength)}…` : text}</span>
+            <span>{excerpt(text, wanted)}</span>
           </div>
         ))}
         {lines.length === 0 && <span class="muted">{value ? noLines(search, cut) : "Loading…"}</span>}

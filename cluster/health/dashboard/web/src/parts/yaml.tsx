@@ -1,7 +1,8 @@
 import { useRef, useState } from "preact/hooks";
 import { useAccess } from "../data/access";
 import { asError, request } from "../data/client";
-import { drafts, read, readable } from "../data/edit";
+import { drafts } from "../data/drafts";
+import { read, readable } from "../data/edit";
 import { apiPath, type Kind } from "../data/kinds";
 import { usePoll } from "../data/poll";
 import type { Metadata } from "../data/types";
