@@ -9,6 +9,8 @@ import (
 	"io"
 	"os"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/deleted"
 )
 
@@ -23,6 +25,9 @@ type DeletedNamespace struct {
 
 // DeletionWindow is how long before its namespace an object may be deleted, and still be a part of the last state.
 const DeletionWindow = deleted.Window
+
+// IsDeployed reports whether Helm, Argo CD or Flux has made an object. Only then does a restore bring a deleted binding back.
+func IsDeployed(obj metav1.Object) bool { return deleted.IsDeployed(obj) }
 
 // IsDeletedName reports whether text is the name of a deleted namespace's file, without a directory.
 func IsDeletedName(text string) bool {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire/access"
+	"github.com/shepherd-project/shepherd/cluster/backup/internal/deleted"
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
@@ -102,19 +103,6 @@ func (a *accessEdit) wentWithNamespace(key fsm.Key) bool {
 	return a.wasDeleted(key) && a.wasDeleted(fsm.Key{Resource: namespaces, Name: key.Namespace})
 }
 
-// isDeployed reports whether Helm, Argo CD or Flux has made an object.
-func isDeployed(obj metav1.Object) bool {
-	labels, annotations := obj.GetLabels(), obj.GetAnnotations()
-	byHelm := cmp.Or(annotations["meta.helm.sh/release-name"], annotations["helm.sh/hook"]) != "" ||
-		labels["app.kubernetes.io/managed-by"] == "Helm"
-	byFlux := cmp.Or(labels["kustomize.toolkit.fluxcd.io/name"], labels["helm.toolkit.fluxcd.io/name"]) != ""
-	// Before its version 3, Argo CD sets only a label that many manifests have.
-	isArgo := func(e metav1.ManagedFieldsEntry) bool { return strings.HasPrefix(e.Manager, "argocd-") }
-	byArgo := cmp.Or(annotations["argocd.argoproj.io/tracking-id"], labels["argocd.argoproj.io/instance"]) != "" ||
-		slices.ContainsFunc(obj.GetManagedFields(), isArgo)
-	return byHelm || byFlux || byArgo
-}
-
 // hasOwner ignores the owners that Shepherd itself gives to a token Secret and to the RoleBinding of a grant.
 func hasOwner(obj metav1.Object) bool {
 	_, isSecret := obj.(*corev1.Secret)
@@ -143,7 +131,7 @@ func (a *accessEdit) carryBinding(key fsm.Key, saved object) {
 		return
 	}
 	successor := a.successor(key)
-	returns := a.wentWithNamespace(key) || hasOwner(saved) || isDeployed(saved)
+	returns := a.wentWithNamespace(key) || hasOwner(saved) || deleted.IsDeployed(saved)
 	if successor == nil && !returns {
 		name, _, _ := partsOf(saved)
 		a.edited[key] = nil
@@ -225,7 +213,7 @@ func (a *accessEdit) carryToken(key fsm.Key, secret *corev1.Secret) {
 		successor.OwnerReferences = secret.OwnerReferences
 		a.renew(key, successor, successor.UID)
 		a.note("the replacement of the token in the Secret %s", name)
-	case a.wentWithNamespace(key) || hasOwner(secret) || isDeployed(secret):
+	case a.wentWithNamespace(key) || hasOwner(secret) || deleted.IsDeployed(secret):
 		delete(secret.Data, corev1.ServiceAccountTokenKey)
 		delete(secret.Annotations, corev1.ServiceAccountUIDKey)
 		secret.Immutable = nil // or it would get no token

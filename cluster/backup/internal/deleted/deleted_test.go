@@ -70,7 +70,7 @@ func (c *cluster) put(groupResource string, o object, owners ...fsm.Key) fsm.Key
 	}
 	resource.SetCreated(o, types.UID(op.UID), c.now)
 	for _, owner := range owners {
-		o.SetOwnerReferences([]metav1.OwnerReference{{UID: types.UID(c.store.View().Get(owner).UID)}})
+		o.SetOwnerReferences([]metav1.OwnerReference{{APIVersion: "apps/v1", UID: types.UID(c.store.View().Get(owner).UID)}})
 	}
 	var err error
 	op.Data, err = resource.Encode(o)
@@ -110,7 +110,7 @@ func (c *cluster) deleteShop() *State {
 	return states[0]
 }
 
-// describe lists NAME or NAME=STATUS, with a minus for an object that was deleted earlier.
+// describe lists NAME or NAME=STATUS, with a minus for an object that was deleted earlier, and in parentheses if it is withheld.
 func (c *cluster) describe(s *State) string {
 	var names []string
 	for _, o := range s.Objects {
@@ -119,6 +119,9 @@ func (c *cluster) describe(s *State) string {
 		name := strings.TrimSuffix(strings.TrimPrefix(o.Key.Name, helmSecretPrefix)+"="+meta.GetLabels()["status"], "=")
 		if !o.Deleted.IsZero() {
 			name = "-" + name
+		}
+		if o.Withheld {
+			name = "(" + name + ")"
 		}
 		if o.Deleting {
 			name += " (deleting)"
@@ -164,7 +167,7 @@ func TestLastState(t *testing.T) {
 		"a replaced pod": {func(c *cluster) {
 			_, pod := web(c)
 			c.remove(c.secret("key", ""), pod)
-		}, "web -key"},
+		}, "web (-key)"},
 		"pods of a replaced workload": {func(c *cluster) {
 			c.remove(web(c))
 			c.put("deployments.apps", &appsv1.Deployment{Namespace: "shop", Name: "web"})

@@ -43,6 +43,8 @@ type departure struct {
 	Object
 	revision uint64
 	owners   []string // UIDs
+	// beginsUninstall says that it is the Secret of a Helm release, which `helm uninstall` changes first.
+	beginsUninstall bool
 }
 
 func sizeOf(o *fsm.Object) int {
@@ -149,7 +151,9 @@ func (r *recent) add(e fsm.Event, at time.Time) error {
 	if len(owners) > 0 && !slices.ContainsFunc(owners, func(uid string) bool { return p.uids[uid] }) {
 		return nil
 	}
-	p.departures = append(p.departures, departure{Object: Object{o, at}, revision: e.Revision, owners: owners})
+	p.departures = append(p.departures, departure{
+		Object: Object{Object: o, Deleted: at}, revision: e.Revision, owners: owners, beginsUninstall: !beginsDeletion(e),
+	})
 	p.uids[o.UID] = true
 	p.bytes += sizeOf(o)
 	r.bytes += sizeOf(o)
@@ -200,9 +204,9 @@ func (r *recent) close(namespace string) {
 	p.closed = true
 }
 
-// objectsBefore returns the deleted objects that belong to the last state of a namespace. view has the namespace
+// departuresBefore returns the deleted objects that belong to the last state of a namespace. view has the namespace
 // before its deletion, which began at a time.
-func (p *page) objectsBefore(view *fsm.View, namespace *fsm.Object, at time.Time) (objects []Object) {
+func (p *page) departuresBefore(view *fsm.View, namespace *fsm.Object, at time.Time) (departures []departure) {
 	last := map[fsm.Key]string{} // the UID that had each name last
 	for _, d := range p.departures {
 		last[d.Key] = d.UID
@@ -224,7 +228,7 @@ func (p *page) objectsBefore(view *fsm.View, namespace *fsm.Object, at time.Time
 			continue
 		}
 		taken[d.UID] = true
-		objects = append(objects, d.Object)
+		departures = append(departures, d)
 	}
-	return objects
+	return departures
 }

@@ -134,14 +134,15 @@ func (r *Recorder) stateBefore(e fsm.Event) (*State, error) {
 		return nil, err
 	}
 	p := r.recent.page(name)
-	s := &State{Objects: p.objectsBefore(view, namespace, at)}
+	earlier, errEarlier := withhold(view, name, p.departuresBefore(view, namespace, at))
+	s := &State{Objects: earlier}
 	s.File = File{
 		Namespace: name, Cluster: r.cluster, Time: at, Revision: view.Revision(),
 		Lifetime: at.Sub(meta.GetCreationTimestamp().Time),
 	}
 	hasSeenAll := r.since.revision < namespace.Created || at.Sub(r.since.time) >= Window
 	s.Incomplete = !hasSeenAll || at.Sub(p.dropped) <= Window
-	err = s.addPresent(view)
+	err = errors.Join(errEarlier, s.addPresent(view))
 	slices.SortFunc(s.Objects, func(a, b Object) int { return a.Key.Compare(b.Key) })
 	for _, o := range s.Objects {
 		s.Size += int64(sizeOf(o.Object))

@@ -5,6 +5,7 @@
 //
 //	recorder.go  follows the store, and takes the states
 //	recent.go    remembers the objects that were deleted shortly before their namespace, as by `helm uninstall`
+//	emptying.go  decides which of those a restore brings back; kinds.go has what it asks of an object
 //	state.go     the stored form of a state
 //	file.go      the names of the files, and which files give way
 package deleted
@@ -35,6 +36,8 @@ type Object struct {
 	*fsm.Object
 	// Deleted is zero unless the object was deleted before its namespace.
 	Deleted time.Time
+	// Withheld says that this deletion was probably meant, so a restore undoes it only on request.
+	Withheld bool
 }
 
 // storedObject keeps the stored format apart from the names in fsm.Object.
@@ -47,6 +50,7 @@ type storedObject struct {
 	Modified  uint64    `json:"modified"`
 	Deleting  bool      `json:"deleting,omitempty"`
 	Deleted   time.Time `json:"deleted,omitzero"`
+	Withheld  bool      `json:"withheld,omitempty"`
 	Data      []byte    `json:"data"`
 }
 
@@ -59,7 +63,7 @@ func (s *State) Write(w io.Writer) error {
 	for _, o := range s.Objects {
 		line := storedObject{
 			Resource: o.Key.Resource, Namespace: o.Key.Namespace, Name: o.Key.Name, UID: o.UID,
-			Created: o.Created, Modified: o.Modified, Deleting: o.Deleting, Deleted: o.Deleted, Data: o.Data,
+			Created: o.Created, Modified: o.Modified, Deleting: o.Deleting, Deleted: o.Deleted, Withheld: o.Withheld, Data: o.Data,
 		}
 		if err := lines.Encode(line); err != nil {
 			return err
@@ -84,7 +88,7 @@ func Read(r io.Reader) (*State, error) {
 			Key: fsm.Key{Resource: line.Resource, Namespace: line.Namespace, Name: line.Name}, UID: line.UID,
 			Created: line.Created, Modified: line.Modified, Deleting: line.Deleting, Data: line.Data,
 		}
-		s.Objects = append(s.Objects, Object{Object: stored, Deleted: line.Deleted})
+		s.Objects = append(s.Objects, Object{Object: stored, Deleted: line.Deleted, Withheld: line.Withheld})
 	}
 	return s, nil
 }

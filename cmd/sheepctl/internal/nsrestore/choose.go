@@ -68,6 +68,9 @@ func readNamed(ctx context.Context, backups Backups, name string, req Request) (
 		return nil, fmt.Errorf("backup %s lacks namespace %s, or was made during its deletion: name an earlier one",
 			name, req.Namespace)
 	}
+	if err := saved.addWithheld(req.Only); err != nil {
+		return nil, err
+	}
 	if saved.last != nil && backup.IsDeletedName(name) { // a file needs no cluster
 		entries, err := backups.List(ctx)
 		if err == nil {
@@ -101,6 +104,9 @@ func (s *search) next(ctx context.Context, entries []backup.Entry, until time.Ti
 		s.seen[e.Revision] = true
 		s.progress.say("searching the backup of %s", stamp(e.Created))
 		saved, err := s.backups.Read(ctx, e.Name, s.req.Namespace)
+		if err == nil && saved != nil {
+			err = saved.addWithheld(s.req.Only)
+		}
 		if err != nil {
 			return saved, entries[i+1:], err
 		}

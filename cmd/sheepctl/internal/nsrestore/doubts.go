@@ -129,6 +129,9 @@ func (p *planner) checkDoubts(steps []*step) (warnings []string, err error) {
 		}
 		guesses = guesses || (startsEmpty && isNewer)
 	}
+	if warning := p.withheldWarning(); warning != "" {
+		warnings = append(warnings, warning+".")
+	}
 	if warning, wasEmptied := p.earlierDeletions(); warning != "" {
 		warnings = append(warnings, warning+".")
 		guesses = guesses || (wasEmptied && hasWork(steps))

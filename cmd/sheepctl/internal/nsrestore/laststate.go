@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
@@ -16,16 +17,21 @@ import (
 
 // The servers keep the last state of each deleted namespace. It takes its place among the backups by its revision.
 
+const roleBindings = "rolebindings.rbac.authorization.k8s.io"
+
 // lastState is what a Saved has in addition if it is such a state.
 type lastState struct {
 	// incomplete says that it may lack objects that were deleted shortly before the namespace.
 	incomplete bool
 	// notes say why an object comes back that the namespace no longer had at its deletion.
 	notes map[fsm.Key]string
+	// withheld were deleted shortly before the namespace, probably on purpose. They are no part of the Saved.
+	withheld []*object
 	// earlier is the last backup of the namespace before the deletion, or nil. lacking are those of its objects that
-	// were deleted too early to be in the last state.
-	earlier *Saved
-	lacking []*object
+	// the last state neither has nor gets. isFilled says that an incomplete state has got the others.
+	earlier  *Saved
+	lacking  []*object
+	isFilled bool
 }
 
 // ReadDeleted returns nil if the state is that of another namespace.
@@ -36,7 +42,15 @@ func ReadDeleted(d *backup.DeletedNamespace, name, namespace string) (*Saved, er
 	s := &Saved{Name: name, header: d.Header, last: &lastState{incomplete: d.Incomplete, notes: map[fsm.Key]string{}}}
 	var stored []*fsm.Object
 	for _, o := range d.Objects {
-		stored = append(stored, o.Object)
+		if o.Withheld {
+			decoded, err := decode(o.Object)
+			if err != nil {
+				return nil, fmt.Errorf("read %s in %s: %w", o.Key, name, err)
+			}
+			s.last.withheld = append(s.last.withheld, decoded)
+		} else {
+			stored = append(stored, o.Object)
+		}
 		if !o.Deleted.IsZero() {
 			before := max(0, d.Header.Created.Sub(o.Deleted)).Round(time.Second)
 			s.last.notes[o.Key] = fmt.Sprintf("it was deleted %v before the namespace", before)
@@ -46,7 +60,7 @@ func ReadDeleted(d *backup.DeletedNamespace, name, namespace string) (*Saved, er
 }
 
 // compareWithBackup finds the objects that the namespace had in its last backup, and not in its last state. If that
-// state is incomplete, it gets them. entries have the newest first.
+// state is incomplete and has no workload, it gets them. Beside a workload they could be its predecessors. entries have the newest first.
 func (s *Saved) compareWithBackup(ctx context.Context, backups Backups, entries []backup.Entry) error {
 	if s.last == nil {
 		return nil
@@ -66,24 +80,88 @@ func (s *Saved) compareWithBackup(ctx context.Context, backups Backups, entries 
 	}
 	missing := s.missingFrom(earlier)
 	s.last.earlier = earlier
-	if !s.last.incomplete {
-		s.last.lacking = slices.DeleteFunc(missing, func(o *object) bool {
-			return len(o.GetOwnerReferences()) > 0 || earlier.isDerived(o) || earlier.isTask(o)
-		})
+	s.last.isFilled = s.last.incomplete && !slices.ContainsFunc(s.objects, isWorkload)
+	var returning []*object
+	for _, o := range missing {
+		hasOwners := len(o.GetOwnerReferences()) > 0
+		isRevoked := o.resource == roleBindings && !hasOwners && !backup.IsDeployed(o)
+		switch {
+		case s.last.isFilled && !isRevoked:
+			returning = append(returning, o)
+			s.last.notes[o.key()] = "from the backup of " + stamp(earlier.header.Created) + ", because no server has seen when it was deleted"
+		case !hasOwners && !earlier.isDerived(o) && !earlier.isTask(o):
+			s.last.lacking = append(s.last.lacking, o)
+		}
+	}
+	if !s.last.isFilled {
 		return nil
 	}
-	for _, o := range missing {
-		s.last.notes[o.key()] = "from the backup of " + stamp(earlier.header.Created) + ", because no server has seen when it was deleted"
-	}
-	all := slices.Concat([]*object{s.namespace}, s.objects, s.outside, missing)
 	volumes := maps.Clone(earlier.volumes)
 	maps.Copy(volumes, s.volumes)
-	if err := s.index(s.namespace.GetName(), all); err != nil {
+	s.volumes = volumes
+	if err := s.add(returning); err != nil {
 		return err
 	}
-	s.volumes = volumes
 	s.narrow(s.only)
 	return nil
+}
+
+func (s *Saved) add(objects []*object) error {
+	volumes := s.volumes
+	err := s.index(s.namespace.GetName(), slices.Concat([]*object{s.namespace}, s.objects, s.outside, objects))
+	s.volumes = volumes
+	return err
+}
+
+// isWorkload leaves out what controllers and tasks leave behind.
+func isWorkload(o *object) bool {
+	isLeftOver := o.resource == "jobs.batch" || (o.resource == "pods" && len(o.GetOwnerReferences()) > 0)
+	return stageOf(o) == stageWorkloads && !isLeftOver
+}
+
+// addWithheld adds the withheld objects that a selector names as KIND/NAME, with what they own and the claims that they use.
+func (s *Saved) addWithheld(only []string) error {
+	if s.last == nil {
+		return nil
+	}
+	var taken []*object
+	isWanted := func(o *object) bool {
+		isNamed := slices.ContainsFunc(only, func(selector string) bool { return strings.Contains(selector, "/") && o.matches(selector) })
+		return isNamed || slices.ContainsFunc(taken, func(user *object) bool {
+			return o.isOwnedBy(user) || (o.resource == claims && usesClaim(user, o.GetName()))
+		})
+	}
+	for {
+		i := slices.IndexFunc(s.last.withheld, isWanted)
+		if i < 0 {
+			break
+		}
+		taken = append(taken, s.last.withheld[i])
+		s.last.withheld = slices.Delete(s.last.withheld, i, i+1)
+	}
+	if len(taken) == 0 {
+		return nil
+	}
+	return s.add(taken)
+}
+
+// withheldWarning names the objects that stay deleted, or is "".
+func (p *planner) withheldWarning() string {
+	if p.saved.last == nil || len(p.saved.only) > 0 {
+		return ""
+	}
+	var names []string
+	for _, o := range p.saved.last.withheld {
+		isMinor := len(o.GetOwnerReferences()) > 0 || helmReleaseOf(o) != "" || o.resource == "endpoints" || p.saved.isTask(o)
+		if !isMinor && o.GetNamespace() != "" && p.now.objects[o.key()] == nil {
+			names = append(names, o.String())
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("these were deleted or replaced shortly before the namespace, and stay deleted: %s. "+
+		"To get one back, repeat the command with --only %s", strings.Join(names, ", "), names[0])
 }
 
 // missingFrom returns the objects of an earlier backup that s lacks. It leaves out those whose owner has stayed,
@@ -94,6 +172,9 @@ func (s *Saved) missingFrom(earlier *Saved) (missing []*object) {
 	for _, o := range s.objects {
 		has[o.key()] = true
 		releases[helmReleaseOf(o)] = true
+	}
+	for _, o := range s.last.withheld {
+		has[o.key()] = true
 	}
 	var isMissing func(o *object, visited map[types.UID]bool) bool
 	isMissing = func(o *object, visited map[types.UID]bool) bool {
@@ -143,17 +224,19 @@ func (s *Saved) gap() (warning string, isUnfilled bool) {
 	if s.last.earlier == nil {
 		return warning + ", and no backup has the namespace", true
 	}
+	if !s.last.isFilled {
+		return warning, false // earlierDeletions names them
+	}
 	return warning + ". They come back as they were at " + stamp(s.last.earlier.header.Created) + ", if they existed then", false
 }
 
 // earlierDeletions names the objects that only the backup before a last state has. wasEmptied says that they include
-// all workloads, so the user probably wants that backup.
+// all workloads, or one whose deletion no server has seen. The user may then want that backup.
 func (p *planner) earlierDeletions() (warning string, wasEmptied bool) {
 	if p.saved.last == nil || len(p.saved.only) > 0 {
 		return "", false
 	}
 	var names []string
-	isWorkload := func(o *object) bool { return stageOf(o) == stageWorkloads }
 	for _, o := range p.saved.last.lacking {
 		if p.now.objects[o.key()] == nil {
 			names = append(names, o.String())
@@ -162,6 +245,10 @@ func (p *planner) earlierDeletions() (warning string, wasEmptied bool) {
 	}
 	if len(names) == 0 {
 		return "", false
+	}
+	if p.saved.last.incomplete {
+		const text = "%s had been deleted before the namespace, and will not come back. For that, name %s"
+		return fmt.Sprintf(text, imported.Some(names), p.saved.last.earlier), wasEmptied
 	}
 	const text = "%s had been deleted over %.0f minutes before the namespace, and will not come back. For that, name %s"
 	warning = fmt.Sprintf(text, imported.Some(names), backup.DeletionWindow.Minutes(), p.saved.last.earlier)

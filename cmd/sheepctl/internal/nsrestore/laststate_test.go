@@ -51,8 +51,11 @@ func TestLastStateBesideItsBackup(t *testing.T) {
 		asks       bool
 	}{
 		"complete":   {last: last, objects: "db key v2", warning: "deployment/web, secret/gone had been deleted over 10 minutes before"},
-		"incomplete": {last: last, incomplete: true, objects: "db gone key v2 web web-1", warning: "They come back as they were at"},
-		"emptied":    {last: last[:2], objects: "key", warning: "deployment/web, secret/gone, secret/v1 and 1 more had been", asks: true},
+		"incomplete": {last: last[:2], incomplete: true, objects: "db db-old gone key v1 web web-1", warning: "They come back as they were at"},
+		"incomplete, and a workload is left": {
+			last: last, incomplete: true, objects: "db key v2", warning: "deployment/web, secret/gone had been deleted before", asks: true,
+		},
+		"emptied": {last: last[:2], objects: "key", warning: "deployment/web, secret/gone, secret/v1 and 1 more had been", asks: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			backups := withLastStates{hourly{savedWith(t, backedUp...), asLastState(savedWith(t, c.last...), c.incomplete), nil}}
@@ -77,6 +80,34 @@ func TestLastStateBesideItsBackup(t *testing.T) {
 				t.Errorf("it says %s", said)
 			}
 		})
+	}
+}
+
+func TestWithheldObjectsComeOnlyByName(t *testing.T) {
+	for only, want := range map[string]string{"": "new", "deployment": "new", "deployment/old": "data new old old-1"} {
+		state := asLastState(savedWith(t, "Namespace shop", "Deployment.apps new"), false)
+		for _, line := range []string{
+			"PersistentVolumeClaim data", "Deployment.apps old spec: {claimName: data}", "ReplicaSet.apps old-1" + ownedBy("old"), "Secret other",
+		} {
+			state.last.withheld = append(state.last.withheld, parse(t, line))
+		}
+		p := plannerFor(t, nil, nil)
+		var err error
+		p.saved, err = Choose(t.Context(), withLastStates{hourly{nil, state}}, Request{Namespace: "shop", Only: strings.Fields(only)}, io.Discard)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var names []string
+		for _, o := range p.saved.objects {
+			names = append(names, o.GetName())
+		}
+		if slices.Sort(names); strings.Join(names, " ") != want {
+			t.Errorf("--only %q has %q", only, names)
+		}
+		const listed = "stay deleted: persistentvolumeclaim/data, deployment/old, secret/other. To get one back"
+		if warnings, err := p.checkDoubts(p.plan()); only == "" && (err != nil || !strings.Contains(fmt.Sprint(warnings), listed)) {
+			t.Errorf("it says %q, %v", warnings, err)
+		}
 	}
 }
 
