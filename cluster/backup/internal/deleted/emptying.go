@@ -129,14 +129,15 @@ func (e *emptying) findSuperseded() {
 	for _, i := range e.survivors {
 		owner := metav1.GetControllerOfNoCopy(i.meta)
 		isOfSet := owner != nil && owner.Kind == "StatefulSet" // only its pods name its claims
+		runsAlways := i.isWorkload() && i.Key.Resource != "cronjobs.batch"
 		for _, claim := range i.claims() {
-			isInUse[claim] = isInUse[claim] || i.isWorkload() || isOfSet
+			isInUse[claim] = isInUse[claim] || runsAlways || isOfSet
 		}
 	}
 	lastUser := map[string]*departed{}
 	for _, d := range slices.Backward(e.departures) {
-		if d.root.Key.Resource == "jobs.batch" {
-			continue // no restore runs it again
+		if d.root.Key.Resource == "jobs.batch" || d.root.Key.Resource == "cronjobs.batch" {
+			continue // it works beside a claim's application
 		}
 		for _, claim := range d.item.claims() {
 			last := lastUser[claim]

@@ -77,7 +77,7 @@ func (i item) claims() []string {
 	if spec == nil {
 		return nil
 	}
-	return wire.PodClaims(&corev1.Pod{Name: i.Key.Name, Spec: *spec})
+	return wire.PersistentClaims(&corev1.Pod{Spec: *spec})
 }
 
 // isAutomatic reports whether the object has probably come without a user: it has an owner, or a controller makes it again.
