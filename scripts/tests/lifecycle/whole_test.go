@@ -57,7 +57,7 @@ func TestApplicationComesBackWhole(t *testing.T) {
 
 	t.Log("a second time, and in parts")
 	laptop.ok("sheepctl delete namespace shop")
-	laptop.ok(restore + " --only statefulset/postgres,secret/postgres")
+	laptop.ok(restore + " --only statefulset/postgres")
 	laptop.ok("sheepctl rollout status -n shop statefulset/postgres --timeout 5m")
 	laptop.ok(restore, "shop/web has 2 of 2")
 	wantLastState()
@@ -68,6 +68,15 @@ func TestApplicationComesBackWhole(t *testing.T) {
 	laptop.ok(restore, "image/"+image+": from the backup, onto node a", "gets its last data", "shop/web has 2 of 2")
 	wantLastState()
 	laptop.ok(install + " --set password=second")
+
+	t.Log("what was replaced or revoked just before stays deleted")
+	const deploy = "sheepctl create deployment -n renamed --image test/web:1 "
+	laptop.ok("sheepctl image import --all-nodes /builds/web.tar; sheepctl create namespace renamed; " + deploy + "old")
+	laptop.ok("sheepctl create rolebinding -n renamed intern --clusterrole edit --user intern")
+	laptop.ok("sheepctl delete -n renamed deployment/old rolebinding/intern; " + deploy + "new; sheepctl delete namespace renamed")
+	laptop.ok("sheepctl backup restore-namespace renamed", "stay deleted: deployment/old, rolebinding/intern", "Namespace renamed is restored")
+	laptop.fails("sheepctl get -n renamed deployment/old || sheepctl get -n renamed rolebinding/intern")
+	laptop.ok("sheepctl backup restore-namespace renamed --only deployment/old; sheepctl rollout status -n renamed deployment/old")
 
 	t.Log("a namespace that no backup has")
 	laptop.ok("sheepctl create namespace young; sheepctl create secret generic key -n young --from-literal key=young")

@@ -105,7 +105,7 @@ func (s *Saved) printed() (objects []*object) {
 // Warnings says what can go wrong if the Manifests are applied.
 func (s *Saved) Warnings() (warnings []string) {
 	for _, o := range s.objects {
-		if user := s.neededBy[o]; user != nil && !s.isDerived(o) {
+		if user := s.neededBy[o]; user != nil && !s.isDerived(o) && (o.resource == claims || user.isCustom()) {
 			warnings = append(warnings, fmt.Sprintf("%s needs %s, and may start with an empty one. "+
 				"Without -o, the command restores both", user, o))
 		}

@@ -12,6 +12,7 @@ import (
 
 // A workload that --only names brings its claims, because a StatefulSet or an operator would make empty ones.
 // For the same reason a custom object brings its Secrets: the restored data needs its old passwords.
+// A workload also brings the Secrets, ConfigMaps and the account without which its pods cannot start.
 
 // findNeeds returns the objects that come without being named, each with an object that needs it.
 func (s *Saved) findNeeds() map[*object]*object {
@@ -31,12 +32,10 @@ func (s *Saved) findNeeds() map[*object]*object {
 		if !mayRunPods(o) {
 			continue
 		}
-		for _, claim := range s.objects {
-			if claim.resource != claims {
-				continue
-			}
-			if usesClaim(o, claim.GetName()) || isLabeledFor(claim, o) {
-				needs[claim] = root
+		for _, other := range s.objects {
+			isClaim := other.resource == claims && (usesClaim(o, other.GetName()) || isLabeledFor(other, o))
+			if isClaim || (isSetting(other) && !s.isDerived(other) && refersTo(o.Object["spec"], other)) {
+				needs[other] = root
 			}
 		}
 	}
@@ -93,6 +92,40 @@ func hasClaimName(value any, claim string) bool {
 		return slices.ContainsFunc(v, below)
 	}
 	return false
+}
+
+// references has the fields of a pod's spec that name an object, alone or in their own field name.
+var references = map[string][]string{
+	"secrets":         {"secretName", "secret", "secretRef", "secretKeyRef", "imagePullSecrets"},
+	"configmaps":      {"configMap", "configMapRef", "configMapKeyRef"},
+	"serviceaccounts": {"serviceAccountName"},
+}
+
+func isSetting(o *object) bool { return references[o.resource] != nil }
+
+// refersTo searches at any depth, as hasClaimName does.
+func refersTo(value any, setting *object) bool {
+	switch v := value.(type) {
+	case map[string]any:
+		for field, child := range v {
+			if (slices.Contains(references[setting.resource], field) && hasName(child, setting.GetName())) || refersTo(child, setting) {
+				return true
+			}
+		}
+	case []any:
+		return slices.ContainsFunc(v, func(child any) bool { return refersTo(child, setting) })
+	}
+	return false
+}
+
+func hasName(reference any, name string) bool {
+	switch v := reference.(type) {
+	case map[string]any:
+		return v["name"] == name
+	case []any:
+		return slices.ContainsFunc(v, func(child any) bool { return hasName(child, name) })
+	}
+	return reference == name
 }
 
 // isLabeledFor reports whether a claim has a label with the name of a custom object. Some operators set no owners.

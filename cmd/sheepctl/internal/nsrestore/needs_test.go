@@ -46,6 +46,10 @@ func TestOnlyBringsWhatAWorkloadNeeds(t *testing.T) {
 		{"deployment/web", []string{"Deployment.apps web", "ReplicaSet.apps web-1 " + template + "," + ownedBy("web"), claim + "data"},
 			"create web"},
 		{"certificate/main", []string{"Certificate.cert-manager.io main", claim + "data metadata: {labels: {app: main}}"}, "create main"},
+		{"pod/db", []string{
+			"Pod db spec: {serviceAccountName: robot, volumes: [{configMap: {name: settings}}], containers: [{envFrom: [{secretRef: {name: key}}]}]}",
+			"Secret key", "ConfigMap settings", "ServiceAccount robot", "ConfigMap key metadata: {uid: namesake}",
+		}, "create key, create settings, create robot, create db"},
 		{"secret/key", []string{"Secret key", savedSet, claim + "data-db-0"}, "create key"},
 	} {
 		p := plannerFor(t, append(c.saved, claim+"unrelated", "Secret unrelated metadata: {uid: secret}"), nil)
