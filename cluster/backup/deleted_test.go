@@ -61,6 +61,10 @@ func TestDeletedNamespaceWaitsForSpaceAndIsEncrypted(t *testing.T) {
 	if stored, err := os.ReadFile(path); err != nil || bytes.Contains(stored, []byte("secrets")) {
 		t.Errorf("the file is plain, or unreadable: %v", err)
 	}
+	old := OldServers{ClusterID: c.state.CA.ClusterID(), DataDir: disk.DataDir, Namespaces: []string{"shop"}}
+	if ends := old.readEnds(c.state.Store.View()); len(ends) != 1 || ends[0].UID != "shop" {
+		t.Errorf("a restore of the cluster reads %v", ends)
+	}
 	if _, err := ParsePassphrase([]byte("another")).OpenDeleted(path); err == nil {
 		t.Error("another passphrase opens it")
 	}

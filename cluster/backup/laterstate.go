@@ -46,6 +46,8 @@ type LaterState struct {
 	Time     time.Time    `json:"time"`
 	Restore  fsm.Restore  `json:"restore"`
 	Objects  []fsm.Object `json:"objects"`
+	// Ends are those of the namespaces that were deleted in its epoch. A live state has none.
+	Ends []NamespaceEnd `json:"ends,omitempty"`
 }
 
 // LoadLaterStates reads a file with the JSON of a list.
@@ -111,6 +113,9 @@ type OldServers struct {
 	ClusterID, DataDir string
 	// Files are those of the server in DataDir itself. Without any, only the servers that were set aside are read.
 	Files []string
+	// The last states of these Namespaces are read too, if they were deleted since Revision.
+	Namespaces []string
+	Revision   uint64
 }
 
 // Read returns the last state of each server. It changes none of their files.
@@ -148,7 +153,9 @@ func (o OldServers) appendState(states []LaterState, dir string, files []string)
 	if err != nil {
 		return append(states, LaterState{Source: dir, CA: ca.Settled().Encode(), Problem: err.Error()})
 	}
-	return append(states, laterStateOf(dir, ca, view))
+	state := laterStateOf(dir, ca, view)
+	state.Ends = o.readEnds(view)
+	return append(states, state)
 }
 
 // replayCopy works in a scratch directory, because opening a log may change it.

@@ -23,6 +23,7 @@ import (
 //	protections.go         carries over the CA and the members' credentials
 //	protections_schedule.go carries over the backup passphrase and target
 //	protections_access.go  carries over the end of tokens and role bindings
+//	protections_namespaces.go tells whether a binding has gone with its namespace
 
 // Protections says what a restore carries over.
 type Protections struct {
@@ -30,6 +31,8 @@ type Protections struct {
 	Kept []string
 	// Changed are the objects that therefore differ from the backup's.
 	Changed []fsm.Key
+	// Returning are the RoleBindings that return with their namespace, although they may have been revoked before its deletion.
+	Returning []string
 	// Until is the time of the newest state that was read.
 	Until time.Time
 	// Unknown is why Kept may lack changes, or nil.
@@ -60,10 +63,19 @@ func (p Protections) String() string {
 		sentences = append(sentences, "the old servers know of no revoked credential until "+p.Until.Format(time.RFC3339))
 	}
 	text := ProtectionsPrefix + strings.Join(sentences, ". Beyond that, ")
+	if len(p.Returning) > 0 {
+		text += ". Warning: " + p.DescribeReturning()
+	}
 	if p.Held != nil {
 		text += ". Warning: " + p.Held.Error()
 	}
 	return text
+}
+
+// DescribeReturning is for Protections with Returning.
+func (p Protections) DescribeReturning() string {
+	return "these RoleBindings return with their deleted namespaces, unless a stopped server's disk shows that they were deleted " +
+		"earlier. Delete those that you had revoked: " + input.OneLine(strings.Join(p.Returning, ", "))
 }
 
 // Advice is for Protections with Unknown.
@@ -113,6 +125,7 @@ func (b *Backup) mergeProtections(states []LaterState) (p Protections) {
 		p.Unknown = err
 		return p
 	}
+	e.addEnds(merged, all)
 	kept, err := e.carryOver(merged)
 	if err != nil {
 		p.Unknown = err
@@ -136,6 +149,7 @@ func (b *Backup) mergeProtections(states []LaterState) (p Protections) {
 	for _, w := range later {
 		p.read = append(p.read, w.Revision)
 	}
+	p.Returning = e.returning
 	p.edit, p.Until = e, later[0].Time
 	p.isExposed = schedule.isExposed
 	p.hasTarget = schedule.hasTarget()
@@ -187,7 +201,7 @@ func isReplacingCA(w *witness) bool {
 func (b *Backup) keepProtections(cfg RestoreConfig, index, term uint64) (_ Protections, _ uint64, err error) {
 	states := cfg.LaterStates
 	if states == nil {
-		if states, err = (OldServers{ClusterID: b.Header.ClusterID, DataDir: cfg.DataDir}).Read(); err != nil {
+		if states, err = b.OldServersOn(cfg.DataDir).Read(); err != nil {
 			states = []LaterState{{Source: cfg.DataDir, Problem: err.Error()}}
 		}
 	}

@@ -131,7 +131,12 @@ func (a *accessEdit) carryBinding(key fsm.Key, saved object) {
 		return
 	}
 	successor := a.successor(key)
-	returns := a.wentWithNamespace(key) || hasOwner(saved) || deleted.IsDeployed(saved)
+	isManaged := hasOwner(saved) || deleted.IsDeployed(saved)
+	returns := isManaged || a.wentWithNamespace(key)
+	isUnproven := returns && !isManaged && successor == nil && !a.later.hasEnd[key.Namespace]
+	if isUnproven {
+		a.returning = append(a.returning, key.Namespace+"/"+key.Name)
+	}
 	if successor == nil && !returns {
 		name, _, _ := partsOf(saved)
 		a.edited[key] = nil

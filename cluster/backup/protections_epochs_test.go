@@ -200,3 +200,18 @@ func TestUnreadableServersMayKnowMore(t *testing.T) {
 		}
 	}
 }
+
+func TestABindingRevokedBeforeItsNamespaceWentStaysDeleted(t *testing.T) {
+	saved, last := objects{}, objects{}
+	namespace := add(saved, namespaces, "n", &corev1.Namespace{})
+	saved.binding("n/team", "ann", "bob")
+	saved.binding("n/intern", "eve")
+	last.binding("n/team", "ann")
+	ca := testCA(t)
+	live, disk := objects{}.at(t, ca, 2), objects{}.at(t, ca, 1)
+	disk.Ends = []NamespaceEnd{{Name: "n", UID: string(namespace.UID), Bindings: last.at(t, ca, 1).Objects}}
+	p, view := restoredWith(t, saved.backup(t, ca), live, disk)
+	if usersOf(t, view, "n/intern") != "-" || usersOf(t, view, "n/team") != "ann" || p.Returning != nil {
+		t.Errorf("the wrong bindings have returned. %v", p)
+	}
+}

@@ -150,12 +150,15 @@ type laterView struct {
 	deletedAlone map[fsm.Key]bool
 	// edits has each changed version of an object that a witness has.
 	edits map[fsm.Key][]*fsm.Object
+	// hasEnd has the namespaces whose last state is known.
+	hasEnd map[string]bool
 }
 
 // merge lets the newest witness that has seen an object change decide it. A node's revoked keys come from all witnesses.
 func (e *stateEdit) merge(later []*witness) (view laterView, err error) {
 	view.deletedAlone = map[fsm.Key]bool{}
 	view.edits = map[fsm.Key][]*fsm.Object{}
+	view.hasEnd = map[string]bool{}
 	merged := map[fsm.Key]*fsm.Object{}
 	for _, w := range slices.Backward(later) {
 		for key, now := range w.objects {

@@ -171,6 +171,9 @@ func TestWhichBindingsReturn(t *testing.T) {
 	if view.Get(keyOf(clusterRoleBindings, "wide")) != nil || p.Unknown != nil {
 		t.Errorf("the ClusterRoleBinding has returned, or: %v", p)
 	}
+	if !slices.Equal(p.Returning, []string{"gone/b"}) {
+		t.Errorf("the plan warns of %q", p.Returning)
+	}
 }
 
 func TestNoDeletedTokenReturns(t *testing.T) {

@@ -20,6 +20,8 @@ type stateEdit struct {
 	decoder *resource.Decoder
 	ops     []fsm.Op
 	err     error
+	// returning is that of Protections.
+	returning []string
 }
 
 type object interface {

@@ -11,10 +11,12 @@ func TestRestoreAsksEveryOldServer(t *testing.T) {
 	laptop.ok("sheepctl cluster up a,b,c")
 	laptop.ok("sheepctl access grant developer --role cluster-admin; ssh a cat /var/lib/shepherd/admin.kubeconfig >leaked.kubeconfig")
 	laptop.ok("sheepctl create rolebinding intern --clusterrole=edit --user=intern")
+	laptop.ok("sheepctl create namespace shop; for n in team former; do sheepctl create rolebinding $n -n shop --clusterrole=edit --user=$n; done")
 	laptop.ok("sheepctl backup save --no-encryption before.backup; sheepctl create configmap later")
 
 	a.ok("systemctl stop shepherd-server shepherd-agent")
 	laptop.ok("sheepctl access revoke developer; sheepctl delete rolebinding intern")
+	laptop.ok("sheepctl delete rolebinding -n shop former; sheepctl delete namespace shop")
 	laptop.ok("sheepctl cluster rotate-ca --without a --now", "the cluster has a new CA")
 	laptop.await("sheepctl doctor | grep 'has left it out'")
 	laptop.fails("sheepctl doctor | grep 'returns by itself'")
@@ -31,5 +33,7 @@ func TestRestoreAsksEveryOldServer(t *testing.T) {
 		laptop.fails("sheepctl --kubeconfig "+file+" --insecure-skip-tls-verify get secrets", "must be logged in")
 	}
 	laptop.fails("sheepctl get rolebinding intern", "not found")
+	laptop.fails("sheepctl get rolebinding -n shop former", "not found")
+	laptop.ok("sheepctl get rolebinding -n shop team")
 	laptop.fails("sheepctl get configmap later", "not found")
 }

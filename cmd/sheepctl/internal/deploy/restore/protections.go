@@ -68,6 +68,9 @@ func planProtections(p backup.Protections, states []backup.LaterState, release s
 	for _, change := range p.Kept {
 		plan.Say("stays in force: %s", change)
 	}
+	if len(p.Returning) > 0 {
+		plan.Say("warning: %s", p.DescribeReturning())
+	}
 	if p.Unknown != nil {
 		plan.Say("warning: %s", p.Advice())
 	}
@@ -100,7 +103,8 @@ func (t *restore) askRunning(ctx context.Context, s *machine.Service, byLeader m
 
 // readOldServers does not fail for a broken disk, which may be the reason for the restore.
 func (t *restore) readOldServers(ctx context.Context, h *machine.Host, files []string) ([]backup.LaterState, error) {
-	request := backup.OldServers{ClusterID: t.backup.Header.ClusterID, DataDir: t.serverDirs[h], Files: files}
+	request := t.backup.OldServersOn(t.serverDirs[h])
+	request.Files = files
 	states, err := machine.Query(ctx, h, remote.ReadOldServers, request)
 	if machine.FailedThere(err) {
 		states, err = []backup.LaterState{{Source: request.DataDir, Problem: err.Error()}}, nil
