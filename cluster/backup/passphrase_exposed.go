@@ -28,9 +28,22 @@ var (
 	errExposed = errors.New("the passphrase is from before `sheepctl cluster rotate-ca`, so a backup would give the new CA key " +
 		"to whoever has the old one: set a new one with `sheepctl backup schedule --passphrase-file FILE`")
 	errReplacingCA = errors.New("they stay on the servers until `sheepctl cluster rotate-ca` has changed the passphrase: " +
-		"run that again, unless it is running")
+		"unless it is running, run it again with its --new-passphrase-file")
+	errEarlierPassphrase = errors.New("the cluster has used this passphrase before, so a disk from before `sheepctl cluster rotate-ca` " +
+		"may have it: choose a new one")
 	errChangedPassphrase = errors.New("the passphrase has changed during the backup")
 )
+
+// exposureRemedy takes the Error of a Target. It is "" unless that target is paused for its passphrase.
+func exposureRemedy(reason string) string {
+	switch reason {
+	case displayed(errReplacingCA):
+		return "let `sheepctl cluster rotate-ca` finish"
+	case displayed(errExposed), displayed(errExposedFile):
+		return "change the passphrase; the leader retries every minute"
+	}
+	return ""
+}
 
 // readExposure completes a policy.
 func (p *policy) readExposure(view *fsm.View) (err error) {
@@ -55,10 +68,14 @@ func readRenewal(view *fsm.View) (last renewal, _ error) {
 	return last, nil
 }
 
-// followExposure takes the policy before a change. It refuses a first target that would get no backups.
+// followExposure takes the policy before a change. It refuses a first target that would get no backups,
+// and the return to a passphrase that may be exposed.
 func (p *policy) followExposure(before policy) error {
 	p.ca = before.ca
 	isNew := p.Passphrase != before.Passphrase && !slices.Contains(before.Earlier, p.Passphrase)
+	if slices.Contains(before.Earlier, p.Passphrase) && p.ca.Pin != "" && !before.isExposed {
+		return errEarlierPassphrase
+	}
 	p.isExposed = before.isExposed && !(isNew && p.ca.RefusesOldKey())
 	if p.hasTarget() && !before.hasTarget() {
 		return p.checkExposure()

@@ -52,6 +52,9 @@ func TestOnlyALaterPassphraseReleasesTheTarget(t *testing.T) {
 	}
 	noError(t, change(Change{Target: new("/backups"), Passphrase: "second"}))
 	want("second", nil)
+	if err := change(Change{Passphrase: "first"}); !errors.Is(err, errEarlierPassphrase) {
+		t.Errorf("going back to the exposed passphrase: %v", err)
+	}
 	k := &Keeper{kind: KindS3, cfg: KeeperConfig{Source: &Source{Store: store}}}
 	if k.mayUpload(&content{passphrase: []byte("first")}) == nil {
 		t.Error("a keeper of the former schedule uploads")

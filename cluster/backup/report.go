@@ -173,6 +173,9 @@ func (r *Report) judge() {
 		case t.Error == heldReason:
 			p.Kind, p.Message = "", fmt.Sprintf("backups to %s are paused: %s", t.Location, t.Error) // the target is not at fault
 			p.Remedy = "if the original cluster is gone, run `sheepctl cluster confirm-restore`; a rehearsal needs no action"
+		case exposureRemedy(t.Error) != "":
+			p.Message = fmt.Sprintf("backups to %s are paused: %s", t.Location, t.Error)
+			p.Remedy = exposureRemedy(t.Error)
 		case t.Error != "":
 			p.Message = fmt.Sprintf("backups to %s fail: %s", t.Location, t.Error)
 		case t.Overdue:

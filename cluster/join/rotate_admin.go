@@ -35,7 +35,8 @@ const (
 )
 
 // ErrAdminRevoked is the reason to refuse an administrator's certificate of another generation.
-var ErrAdminRevoked = errors.New("this kubeconfig was revoked by `sheepctl cluster rotate-admin`, or by restoring a backup: copy " + KubeconfigFile + " from a server again")
+var ErrAdminRevoked = errors.New("this kubeconfig was revoked by `sheepctl cluster rotate-admin` or `rotate-ca`, or by restoring a backup: " +
+	"copy " + KubeconfigFile + " from a server again")
 
 // adminGenerationKey holds the current generation as text. It is absent before the first rotation.
 var adminGenerationKey = fsm.Key{Resource: fsm.ReservationResource, Name: "admin/generation"}

@@ -45,6 +45,8 @@ type CAOperator struct {
 	Without []string
 	// Now is that of CARequest.
 	Now bool
+	// Flags are those of the command besides --without, each after a space. Advice repeats them.
+	Flags string
 	// AfterRefusal, if set, replaces the secrets that the old key could read until then. It may be called more than once.
 	AfterRefusal func(context.Context) error
 	Say          func(format string, args ...any)
@@ -113,6 +115,7 @@ func (o *CAOperator) act(ctx context.Context, status CAStatus) error {
 	}
 	switch {
 	case !o.hasBegun(status) && !o.hasNewAdmin: // a thief may have a copy of the operator's key
+		o.Say("renewing your kubeconfig; its other copies stop working now, also in programs that have already read it")
 		if err := o.renewAdmin(ctx); err != nil {
 			return err
 		}
@@ -225,7 +228,7 @@ func (o *CAOperator) await(ctx context.Context, status CAStatus) error {
 	}
 	if len(stuck) > 0 {
 		lines = append(lines, "start what is off, or interrupt this command and run: sheepctl cluster rotate-ca --without "+
-			strings.Join(slices.Concat(o.Without, stuck), ","))
+			strings.Join(slices.Concat(o.Without, stuck), ",")+o.Flags)
 	}
 	o.noteWait(strings.Join(lines, "\n"))
 	return nil

@@ -40,11 +40,10 @@ func TestRotationOvertakesARequest(t *testing.T) {
 	}
 }
 
-// The doctor of releases up to 0.9 decides on the whole text.
-func TestRevocationHasACauseAndItsReleasedWords(t *testing.T) {
-	const released = "this kubeconfig was revoked by `sheepctl cluster rotate-admin`, or by restoring a backup: copy admin.kubeconfig from a server again"
+func TestRevocationHasACauseAndNamesBothCommands(t *testing.T) {
+	const text = "this kubeconfig was revoked by `sheepctl cluster rotate-admin` or `rotate-ca`, or by restoring a backup: copy admin.kubeconfig"
 	refusal := adminRefusal()
-	if cause := http.Header(refusal.Header).Get(wire.HeaderCause); cause != string(wire.CauseRevoked) || !strings.Contains(string(refusal.Body), released) {
+	if cause := http.Header(refusal.Header).Get(wire.HeaderCause); cause != string(wire.CauseRevoked) || !strings.Contains(string(refusal.Body), text) {
 		t.Errorf("got the cause %q, and %s", cause, refusal.Body)
 	}
 }

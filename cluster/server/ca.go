@@ -166,7 +166,7 @@ func (srv *instance) reportUnfinishedCA() {
 			}
 			return optional.State{
 				Warning: "the replacement of the CA that began at " + record.Began.Format(time.RFC3339) + " is not complete",
-				Remedy:  "run `sheepctl cluster rotate-ca`, unless that is running",
+				Remedy:  "run `sheepctl cluster rotate-ca` again with its flags, unless that is running",
 			}, nil
 		},
 	})

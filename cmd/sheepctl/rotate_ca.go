@@ -26,6 +26,7 @@ import (
 	"github.com/shepherd-project/shepherd/cmd/internal/support"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/apiclient"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/kubeconfig"
+	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/remote"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/survey"
 )
 
@@ -48,6 +49,7 @@ const stillToDo = `A server's disk also gives away what only you can replace:
 These have stopped working:
 - Other copies of admin.kubeconfig, and of the join tokens. Copy them from a server again.
 - Users' certificates from signing requests, and copies of service account tokens. Token Secrets have new tokens, unless immutable.
+- Programs in pods that read their token only once, such as those with Ruby's kubeclient. Restart them.
 - The token keys that you have uploaded to other services. Give those the new CA too.
 A backup from before brings the old CA back if it is restored on blank machines, so make one now: sheepctl backup now`
 
@@ -73,7 +75,9 @@ func newRotateCACommand(c *apiclient.Client, streams genericiooptions.IOStreams)
 				return fmt.Errorf("nothing was changed: %w", err)
 			}
 			note := beginNote(cmd)
-			operator := &join.CAOperator{Post: r.post, Kubeconfig: r, Without: r.without, Now: r.now, AfterRefusal: r.changePassphrase, Say: r.say}
+			operator := &join.CAOperator{
+				Post: r.post, Kubeconfig: r, Without: r.without, Now: r.now, Flags: r.flags(), AfterRefusal: r.changePassphrase, Say: r.say,
+			}
 			status, err := operator.Run(cmd.Context())
 			if err != nil && !r.begun {
 				return fmt.Errorf("the CA was not changed: %w", err)
@@ -115,6 +119,17 @@ type caRotation struct {
 
 // config has the present credentials, for the server that has responded last.
 func (r *caRotation) config() *rest.Config { return r.cluster.ConfigFor(r.urls[0]) }
+
+// flags is that of join.CAOperator.
+func (r *caRotation) flags() (text string) {
+	if r.passphraseFile != "" {
+		text = " --new-passphrase-file " + remote.Quote(r.passphraseFile)
+	}
+	if r.now {
+		text += " --now"
+	}
+	return text
+}
 
 func (r *caRotation) say(format string, args ...any) { fmt.Fprintf(r.Out, format+"\n", args...) }
 

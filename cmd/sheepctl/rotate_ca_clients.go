@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -75,10 +76,17 @@ func (r *caRotation) reportGrants(ctx context.Context, client kubernetes.Interfa
 		return fmt.Errorf("the CA is replaced, and all access grants must be renewed; see `sheepctl access list`: %w", err)
 	}
 	if len(grants) > 0 {
-		r.say("Renew these access grants with `sheepctl access revoke NAME`, and then `sheepctl access grant NAME`:")
+		r.say("Renew these access grants, and send the new files:")
 	}
+	var errs error
 	for _, g := range grants {
 		r.say("  %s: %s, until %s", g.Name, g.RoleText(), g.Expires.Format(time.DateOnly))
+		command, err := (&grant.Manager{Client: client, Warnings: r.ErrOut}).DemandRenewal(ctx, g)
+		if err != nil {
+			errs = errors.Join(errs, fmt.Errorf("the CA is replaced, but `sheepctl access list` may still show %s as active: %w", g.Name, err))
+			continue
+		}
+		r.say("    %s", command)
 	}
-	return nil
+	return errs
 }

@@ -35,6 +35,9 @@ func (r *caRotation) preparePassphrase(ctx context.Context, phase join.CAPhase) 
 		return fmt.Errorf("read the backup schedule: %w", err)
 	}
 	schedule := backups.Schedule
+	if r.passphraseFile == "" && schedule.Target != "" && phase != join.CADone {
+		return errors.New("a replacement of the CA is in progress: to continue it, give the --new-passphrase-file of its first run")
+	}
 	if r.passphraseFile == "" && schedule.Target != "" {
 		return fmt.Errorf("the backups in %s will have the new CA key, and a server's disk has their passphrase: "+
 			"give --new-passphrase-file FILE. If that file does not exist, it is created with a random passphrase", schedule.Target)
@@ -110,7 +113,7 @@ func (r *caRotation) changePassphrase(ctx context.Context) error {
 func (r *caRotation) reportBackups(ctx context.Context) {
 	if r.passphraseFile == "" {
 		r.say("The backup passphrase is the old one, so keep the backups on the servers. To copy them elsewhere, or to add a target, " +
-			"first run: sheepctl backup schedule --passphrase-file FILE")
+			"first write a new one into a file, and run: sheepctl backup schedule --passphrase-file FILE")
 		return
 	}
 	r.say("the backups have the passphrase in %s. Keep a copy where it outlives the servers. Earlier backups still open with their passphrase",

@@ -52,7 +52,8 @@ func TestRotateCAChangesThePassphrase(t *testing.T) {
 	earlier := list()
 	ctl.ok("cluster rotate-admin")
 	readAdmin(t, laptop.dir).advanceTo(a, join.CAIssue)
-	ctl.fails("backup now", "stay on the servers")
+	ctl.fails("backup now", "stay on the servers", "let `sheepctl cluster rotate-ca` finish")
+	ctl.fails("cluster rotate-ca", "is in progress", "--new-passphrase-file")
 	if now := list(); len(earlier) == 0 || !slices.Equal(now, earlier) {
 		t.Fatalf("the target had %q, and has %q", earlier, now)
 	}
@@ -78,9 +79,61 @@ func TestRotateCAChangesThePassphrase(t *testing.T) {
 	ctl.ok("backup schedule --to " + target)
 }
 
+// TestRotateCAPausesAServersOwnBackups writes the old passphrase again, as a configuration manager does, and then a new one.
+func TestRotateCAPausesAServersOwnBackups(t *testing.T) {
+	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "pass")
+	write := func(passphrase string) { check(t, os.WriteFile(file, []byte(passphrase+"\n"), 0o600)) }
+	newest := func() string {
+		files, err := filepath.Glob(dir + "/*.backup")
+		check(t, err)
+		return slices.Max(append(files, ""))
+	}
+	awaitBackupAfter := func(earlier string) {
+		eventually(t, time.Minute, "a new backup", func() error {
+			if newest() == earlier {
+				return errors.New("there is none")
+			}
+			return nil
+		})
+	}
+	write("the stolen one")
+	a := newServer(t, "a").run(t, "--bootstrap", "--backup-dir", dir, "--backup-interval", "2s", "--backup-passphrase-file", file)
+	a.awaitReady()
+	awaitBackupAfter("")
+	ctl, _ := withOwnKubeconfig(t, a)
+	ctl.ok("cluster rotate-ca", "The servers' own backups in "+dir+" pause")
+
+	refusals := func() int { return strings.Count(a.out.String(), "--backup-passphrase-file is from before") }
+	write("the stolen one")
+	before := refusals()
+	eventually(t, time.Minute, "two more refusals", func() error {
+		if refusals() < before+2 {
+			return errors.New("the server has logged fewer")
+		}
+		return nil
+	})
+	paused := newest()
+	write("a new one")
+	awaitBackupAfter(paused)
+}
+
 const privateSite = `{"apiVersion":"networking.k8s.io/v1","kind":"Ingress","metadata":{"name":"%[1]s","annotations":{"shepherd.io/issuer":"private"}},
 	"spec":{"ingressClassName":"shepherd","tls":[{"hosts":["%[1]s.internal"],"secretName":"%[1]s"}],
 	"rules":[{"host":"%[1]s.internal","http":{"paths":[{"path":"/","pathType":"Prefix","backend":{"service":{"name":"web","port":{"number":80}}}}]}}]}}`
+
+// TestRotateCANamesTheGrants follows the printed command.
+func TestRotateCANamesTheGrants(t *testing.T) {
+	a := newServer(t, "a").run(t, "--bootstrap")
+	a.awaitReady()
+	ctl, laptop := withOwnKubeconfig(t, a)
+	ctl.ok("access grant ann --role view --namespace default --expires 90d --file " + filepath.Join(laptop.dir, "old"))
+	lines := strings.Split(strings.TrimSpace(ctl.ok("cluster rotate-ca")), "\n")
+	ctl.ok("access list", "NeedsRenewal")
+	renewed := filepath.Join(laptop.dir, "renewed")
+	ctl.ok(strings.TrimPrefix(strings.TrimSpace(lines[len(lines)-1]), "sheepctl ") + " --file " + renewed)
+	ctl.ok("access list", "Active", "view in namespace default")
+	ctl.ok("get configmaps --kubeconfig " + renewed)
+}
 
 // TestRotateCANamesThePrivateCA follows the printed command.
 func TestRotateCANamesThePrivateCA(t *testing.T) {

@@ -22,7 +22,7 @@ type Grant struct {
 	Roles   []Role    `json:"roles"`
 	Granted time.Time `json:"granted"`
 	Expires time.Time `json:"expires,omitzero"`
-	// Status is Active, Expired or Revoked (a finalizer keeps it), or Unknown if its lifetime is unreadable.
+	// Status is Active, Expired, NeedsRenewal (after a new CA), Revoked (a finalizer keeps it), or Unknown if its lifetime is unreadable.
 	Status string `json:"status"`
 
 	// PodSecurity is the level that Manager.Grant has found or set in the namespace, or "".
@@ -98,6 +98,8 @@ func (m *Manager) List(ctx context.Context) ([]Grant, error) {
 			m.warn("%v", err)
 		case !time.Now().Before(expires):
 			g.Status = "Expired"
+		case needsRenewal(&b):
+			g.Status = "NeedsRenewal"
 		}
 		grants = append(grants, g)
 	}
