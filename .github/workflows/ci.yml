@@ -19,11 +19,11 @@ jobs:
       # The tests make namespaces, cgroups and overlays. An overlay cannot write to the container's own overlay.
       options: --privileged --init --cgroupns=host --volume /tmp
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the tests build earlier releases
           persist-credentials: false
-      - uses: actions/setup-go@v6 # it keeps the module cache and the build cache
+      - uses: actions/setup-go@v7 # it keeps the module cache and the build cache
         with:
           go-version: stable # the simulation and earlier releases select their own version
           cache-dependency-path: "**/go.sum"
