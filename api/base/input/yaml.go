@@ -3,6 +3,7 @@ package input
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -11,13 +12,16 @@ import (
 )
 
 // CheckYAML finds what editors, web pages and chats leave in YAML, and what parsers do not name:
-// tabs as indentation, code fences and no-break spaces. parseErr is the parser's result.
+// tabs as indentation, code fences, no-break spaces and CR as a line end. parseErr is the parser's result.
 //
 // err is nil if the text can be used: it parses, and no key or list item is indented with a
 // no-break space, which a parser takes for a part of the name. Otherwise err names the first such
 // line and its cause, or is parseErr. doubt names a line of a usable text in which a no-break space
 // was probably meant as a space. Quoted values, block scalars and comments may hold anything.
 func CheckYAML(text []byte, parseErr error) (doubt, err error) {
+	if err := checkLineEnds(text); err != nil {
+		return nil, err
+	}
 	if parseErr == nil && !bytes.ContainsFunc(text, isOddSpace) {
 		return nil, nil
 	}
@@ -35,6 +39,22 @@ func CheckYAML(text []byte, parseErr error) (doubt, err error) {
 		return nil, fmt.Errorf("%w; also, %w", parseErr, s.doubt)
 	}
 	return nil, cmp.Or(s.syntax, parseErr)
+}
+
+// hiddenSeparator matches a document separator next to a carriage return without a line feed.
+var hiddenSeparator = regexp.MustCompile(`\r---(?:[ \t\r\n]|$)|(?m:^)---[ \t]*\r[^\r\n]`)
+
+// checkLineEnds refuses the line ends of classic Mac OS around a separator. kubectl splits documents only at line
+// feeds, and the parser then reads only the first document of each part.
+func checkLineEnds(text []byte) error {
+	if !bytes.ContainsRune(text, '\r') {
+		return nil
+	}
+	text = bytes.TrimLeft(bytes.TrimPrefix(text, []byte("---\r")), "\r") // the first separator hides no document
+	if hiddenSeparator.Match(text) {
+		return errors.New("its lines end with CR alone, which would hide the documents after the first; save it with LF or CRLF line ends")
+	}
+	return nil
 }
 
 // isOddSpace reports whether r looks like a space or like nothing, but is text to YAML.

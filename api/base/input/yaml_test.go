@@ -29,6 +29,12 @@ func checked(text string) string {
 }
 
 var yamlCases = map[string]string{
+	"a: 1\r---\rb: 2\r":                 "error: its lines end with CR alone",
+	"---\ra: 1\r--- # b\rb: 2":          "error: its lines end with CR alone",
+	"a: 1\n---\rb: 2\n":                 "error: its lines end with CR alone",
+	"a: 1\r---\nb: 2\n":                 "error: its lines end with CR alone",
+	"---\ra: 1\rb: 2\r":                 "ok",
+	"---\r\na: 1\r\n---\r\nb: 2\r\n":    "ok",
 	"a:\n\tb: 1":                        "error: line 2: it is indented with a tab",
 	"a: 1\r\n---\r\nb:\r\n  \t- c":      "error: line 4: it is indented with a tab",
 	"a:\n-\tb: 1":                       "error: line 2: a tab follows the dash",
