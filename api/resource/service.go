@@ -16,6 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource/internal/servicespec"
 	"github.com/shepherd-project/shepherd/api/resource/internal/table"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/lbstatus"
 )
 
 var serviceKind = define(
@@ -40,6 +41,7 @@ var serviceKind = define(
 			servicespec.KeepAllocated(n, o)
 			servicespec.NormalizeClusterIPs(n)
 			servicespec.DropTypeDependentFields(n, o)
+			lbstatus.MarkChangedRequest(n, o)
 		},
 		setStatus: func(dst, src *corev1.Service) { dst.Status = src.Status },
 		statusUpdate: func(n, _ *corev1.Service) {

@@ -114,6 +114,8 @@ func (a *allocator) assignRequested(b *balancer) (problem string) {
 		return "" // it is for the Service's other VIP
 	case err != nil || wire.FamilyOf(ip) != b.family || ip.Zone() != "":
 		return fmt.Sprintf("The requested address %q is not an %s address", text, b.family)
+	case b.staysAt(ip):
+		return unfollowedRequest(b.service)
 	case ip == b.reserved:
 	case ip != b.current() && !poolContains(a.ranges, ip):
 		return fmt.Sprintf("The requested address %s is outside the servers' --load-balancer-range (%s)", ip, cmp.Or(a.ranges.String(), "none is set"))

@@ -33,7 +33,7 @@ func splitByAddresses(p *plan.Plan, all []*balancer, nodes []*corev1.Node) (with
 		s, first := b.service, i == 0 || all[i-1].service != b.service
 		_, otherProxy := s.Labels[labelOtherProxy]
 		has := lbstatus.UsesNodeAddresses(s)
-		wants := offered && !otherProxy && s.Spec.LoadBalancerIP == "" && (has || len(metalLBAddresses(s)) == 0)
+		wants := offered && !otherProxy && s.Spec.LoadBalancerIP == "" && (has || len(lbstatus.RequestOf(s).Addresses) == 0)
 		switch {
 		case !has && (!wants || len(s.Status.LoadBalancer.Ingress) > 0):
 			withVIPs = append(withVIPs, b)
@@ -78,7 +78,7 @@ func planNodeAddresses(w *plan.World, p *plan.Plan, all []*balancer, nodes []*co
 		if !apiequality.Semantic.DeepEqual(b.service, updated) {
 			p.Add((&plan.Change{}).Update(b.service, updated))
 		}
-		if problem != "" {
+		if problem = cmp.Or(problem, unfollowedRequest(b.service)); problem != "" {
 			p.Add(w.WarnBlocked(b.service, plan.Event{Source: eventSource, Reason: "SyncLoadBalancerFailed", Message: problem}))
 			p.RequeueAfter(plan.EventRepeatInterval)
 		}
