@@ -242,6 +242,9 @@ func (r *pass) setStatus(set *replicator, pods []*corev1.Pod, failure error) *pl
 	status.Replicas = int32(len(pods))
 	status.ReadyReplicas, status.AvailableReplicas = counts.ready, counts.available
 	status.ObservedGeneration = set.owner.GetGeneration()
+	if owner, ok := set.owner.(*appsv1.ReplicaSet); ok { // a ReplicationController has no such field
+		status.TerminatingReplicas = new(r.terminating(owner))
+	}
 	status.FullyLabeledReplicas = 0
 	wanted := labels.Set(set.template.Labels).AsSelectorPreValidated()
 	for _, pod := range pods {

@@ -37,6 +37,7 @@ func (ro *rollout) syncStatus(progress bool) {
 	status.ReadyReplicas = count(func(c counts) int32 { return c.ready })
 	status.AvailableReplicas = count(func(c counts) int32 { return c.available })
 	status.UnavailableReplicas = max(0, total(all, replicas)-status.AvailableReplicas)
+	status.TerminatingReplicas = new(total(all, ro.terminating))
 	status.UpdatedReplicas = 0
 	if ro.newSet != nil {
 		status.UpdatedReplicas = ro.counted[ro.newSet.UID].active
