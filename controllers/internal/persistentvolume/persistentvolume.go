@@ -6,6 +6,8 @@
 package persistentvolume
 
 import (
+	"slices"
+
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -90,7 +92,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 }
 
 // createLocalClass makes the class of the cluster's own provisioner. It is the default one
-// until somebody says otherwise in its annotation.
+// until somebody says otherwise in its annotation. If it was deleted, another class may be the default by now.
 func createLocalClass(w *plan.World) *plan.Change {
 	isDefault := map[string]string{resource.AnnotationDefaultClass: "true"}
 	class := &storagev1.StorageClass{
@@ -98,6 +100,15 @@ func createLocalClass(w *plan.World) *plan.Change {
 		Provisioner:          resource.LocalProvisioner,
 		VolumeBindingMode:    ptr.To(storagev1.VolumeBindingWaitForFirstConsumer),
 		AllowVolumeExpansion: new(true),
+	}
+	classes, err := plan.List[*storagev1.StorageClass](w, res.StorageClasses, "")
+	if err != nil {
+		c := &plan.Change{}
+		c.Fail(err)
+		return c
+	}
+	if slices.ContainsFunc(classes, resource.IsDefaultClass) {
+		class.Annotations = nil
 	}
 	w.PrepareForCreate(class)
 	return (&plan.Change{}).Create(class)
