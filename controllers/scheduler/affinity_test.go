@@ -230,6 +230,10 @@ func TestTopologySpread(t *testing.T) {
 		{"a larger skew", testPod(web, spreading(with(func(c *corev1.TopologySpreadConstraint) { c.MaxSkew = 2 }))), true},
 		{"only a wish", testPod(web, spreading(with(func(c *corev1.TopologySpreadConstraint) { c.WhenUnsatisfiable = corev1.ScheduleAnyway }))), true},
 		{"pods that are not counted themselves", testPod(spreading(hard)), true},
+		{"an empty selector counts all pods", testPod(spreading(with(func(c *corev1.TopologySpreadConstraint) {
+			c.LabelSelector = &metav1.LabelSelector{}
+		}))), false},
+		{"a missing one counts none", testPod(web, spreading(with(func(c *corev1.TopologySpreadConstraint) { c.LabelSelector = nil }))), true},
 		{"zones that the pod does not select do not count", testPod(web, spreading(hard), requiring(corev1.NodeSelectorOpIn, "a", "b")), true},
 		{"unless node affinity is ignored", testPod(web, requiring(corev1.NodeSelectorOpIn, "a", "b"),
 			spreading(with(func(c *corev1.TopologySpreadConstraint) { c.NodeAffinityPolicy = &ignore }))), false},

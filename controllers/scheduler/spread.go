@@ -77,7 +77,7 @@ func (s *State) spreadOf(pod *corev1.Pod, fits *nodeFits, all []corev1.TopologyS
 		}
 	}
 	pods := podSelector{namespaces: []string{pod.Namespace}, selector: selector}
-	if constraint.LabelSelector == nil || selector.Empty() { // kube-scheduler counts no pod for an empty selector
+	if constraint.LabelSelector == nil { // an empty selector matches all pods
 		pods = noPods
 	}
 	variant := fmt.Sprint("spread", anyNode, taints, strings.Join(keys, ","), "\x00", fits.key)
