@@ -19,6 +19,8 @@ type RouteReport struct {
 	BadReference *Problem
 	// Invalid is the first rule that responds with an error, because the proxy cannot do what it says.
 	Invalid *Problem
+	// Ignored is the first field that the proxy cannot honor, and that protects nothing. Its rule is served without it.
+	Ignored *Problem
 
 	rejected *Problem // whatever its parents are
 }

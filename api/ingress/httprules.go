@@ -28,7 +28,8 @@ func (b *builder) translateRules(r *RouteReport, attached bool) (rules []rule, r
 		specs = []gatewayv1.HTTPRouteRule{{}}
 	}
 	for i := range specs {
-		some, err := t.rules(&specs[i], i)
+		t.index = i
+		some, err := t.rules(&specs[i])
 		if rules = append(rules, some...); err == nil {
 			valid++
 		} else if r.Invalid == nil {
@@ -52,17 +53,29 @@ type ruleTranslator struct {
 	report   *RouteReport
 	attached bool
 	refusal  *refusal
+	index    int // of the rule that is being translated
+}
+
+// ignore records that the rule is served without a field, if there is a reason. Only a field that may be a protection
+// takes a rule down.
+func (t *ruleTranslator) ignore(field string, reason error) {
+	if reason != nil && t.report.Ignored == nil {
+		t.report.Ignored = problemf(gatewayv1.RouteReasonUnsupportedValue, "spec.rules[%d] is served without %s: %v", t.index, field, reason)
+	}
 }
 
 // rules returns one for each match. With an error they are refusals.
-func (t *ruleTranslator) rules(spec *gatewayv1.HTTPRouteRule, index int) (rules []rule, err error) {
+func (t *ruleTranslator) rules(spec *gatewayv1.HTTPRouteRule) (rules []rule, err error) {
 	route := t.report.Object
 	action, err := t.action(spec)
-	session, badSession := t.session(spec.SessionPersistence, index)
+	session, badSession := t.session(spec.SessionPersistence, t.index)
+	if badSession != nil {
+		t.ignore("sessionPersistence", badSession)
+		session = nil
+	}
 	for i := range action.Targets {
 		action.Targets[i].Session = session
 	}
-	err = cmp.Or(err, badSession)
 	matches, shared := spec.Matches, actionBytes(&action)
 	if len(matches) == 0 {
 		matches = []gatewayv1.HTTPRouteMatch{{}}
@@ -192,14 +205,15 @@ func (t *ruleTranslator) action(spec *gatewayv1.HTTPRouteRule) (out routetable.R
 		out.Targets = append(out.Targets, routetable.Target{
 			Backend: key, Weight: uint32(max(ptr.Deref(ref.Weight, 1), 0)), RequestHeaders: own.RequestHeaders, ResponseHeaders: own.ResponseHeaders})
 	}
-	if spec.Retry != nil {
-		err = errors.New("retry is not supported")
+	if spec.Retry != nil && ptr.Deref(spec.Retry.Attempts, 1) > 0 {
+		t.ignore("retry", errors.New("it is not supported, and only a request that a pod has refused goes to another one"))
 	}
 	timeouts := ptr.Deref(spec.Timeouts, gatewayv1.HTTPRouteTimeouts{})
 	var errRequest, errBackend error
 	out.Timeout, errRequest = translateTimeout(timeouts.Request)
 	out.BackendTimeout, errBackend = translateTimeout(timeouts.BackendRequest)
-	return out, cmp.Or(err, errRequest, errBackend)
+	t.ignore("one of its timeouts", cmp.Or(errRequest, errBackend))
+	return out, err
 }
 
 // translateTimeout returns a negative duration for "0s", which turns the timeout off.
@@ -208,7 +222,10 @@ func translateTimeout(text *gatewayv1.Duration) (time.Duration, error) {
 		return 0, nil
 	}
 	d, err := time.ParseDuration(string(*text))
-	return cmp.Or(d, -1), err
+	if err != nil {
+		return 0, err
+	}
+	return cmp.Or(d, -1), nil
 }
 
 func (t *ruleTranslator) resolve(ref *gatewayv1.BackendObjectReference) (key string, problem *Problem) {
@@ -231,9 +248,9 @@ func (t *ruleTranslator) resolve(ref *gatewayv1.BackendObjectReference) (key str
 func (t *ruleTranslator) applyFilter(out *routetable.Rule, f *gatewayv1.HTTPRouteFilter) (err error) {
 	switch {
 	case f.Type == gatewayv1.HTTPRouteFilterRequestHeaderModifier && f.RequestHeaderModifier != nil:
-		out.RequestHeaders, err = translateHeaders(f.RequestHeaderModifier)
+		out.RequestHeaders, err = t.translateHeaders(f.RequestHeaderModifier)
 	case f.Type == gatewayv1.HTTPRouteFilterResponseHeaderModifier && f.ResponseHeaderModifier != nil:
-		out.ResponseHeaders, err = translateHeaders(f.ResponseHeaderModifier)
+		out.ResponseHeaders, err = t.translateHeaders(f.ResponseHeaderModifier)
 	case f.Type == gatewayv1.HTTPRouteFilterRequestRedirect && f.RequestRedirect != nil:
 		r := f.RequestRedirect
 		out.Redirect = &routetable.Redirect{Scheme: ptr.Deref(r.Scheme, ""), Host: string(ptr.Deref(r.Hostname, "")),
@@ -244,6 +261,8 @@ func (t *ruleTranslator) applyFilter(out *routetable.Rule, f *gatewayv1.HTTPRout
 		out.Rewrite.Path, err = translatePath(f.URLRewrite.Path)
 	case f.Type == gatewayv1.HTTPRouteFilterCORS && f.CORS != nil:
 		out.CORS, err = translateCORS(f.CORS)
+	case f.Type == gatewayv1.HTTPRouteFilterRequestMirror:
+		t.ignore("its filter RequestMirror", errors.New("it is not supported"))
 	case f.ExtensionRef != nil:
 		t.report.BadReference = cmp.Or(t.report.BadReference, problemf(gatewayv1.RouteReasonInvalidKind, "Filter %s %s is not supported", f.ExtensionRef.Kind, f.ExtensionRef.Name))
 		fallthrough
@@ -268,7 +287,7 @@ func translatePath(m *gatewayv1.HTTPPathModifier) (*routetable.PathRewrite, erro
 // framingHeaders delimit messages on connections that many routes share.
 var framingHeaders = wordSet("content-length transfer-encoding connection upgrade te trailer")
 
-func translateHeaders(f *gatewayv1.HTTPHeaderFilter) (out routetable.HeaderChanges, err error) {
+func (t *ruleTranslator) translateHeaders(f *gatewayv1.HTTPHeaderFilter) (out routetable.HeaderChanges, err error) {
 	check := func(name, value string) routetable.Header {
 		if !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
 			err = fmt.Errorf("the header %.100q has an invalid name or value", name)
@@ -277,12 +296,18 @@ func translateHeaders(f *gatewayv1.HTTPHeaderFilter) (out routetable.HeaderChang
 		}
 		return routetable.Header{Name: name, Value: value}
 	}
-	for _, h := range f.Set {
-		out.Set = append(out.Set, check(string(h.Name), h.Value))
+	// Recipes for WebSockets set Connection and Upgrade, which the proxy does by itself. Their removal may be a protection.
+	values := func(headers []gatewayv1.HTTPHeader) (list []routetable.Header) {
+		for _, h := range headers {
+			if framingHeaders[strings.ToLower(string(h.Name))] {
+				t.ignore("its header "+string(h.Name), errors.New("only the proxy sets that header"))
+			} else {
+				list = append(list, check(string(h.Name), h.Value))
+			}
+		}
+		return list
 	}
-	for _, h := range f.Add {
-		out.Add = append(out.Add, check(string(h.Name), h.Value))
-	}
+	out.Set, out.Add = values(f.Set), values(f.Add)
 	for _, name := range f.Remove {
 		out.Remove = append(out.Remove, check(name, "").Name)
 	}

@@ -142,7 +142,7 @@ func (b *builder) remarks(namespace string) (all []remark) {
 				add(KindHTTPRoute, r.Object, "", parent.Rejected, parent.Conflict)
 			}
 		}
-		add(KindHTTPRoute, r.Object, "", r.rejected, r.Invalid, r.BadReference)
+		add(KindHTTPRoute, r.Object, "", r.rejected, r.Invalid, r.Ignored, r.BadReference)
 	}
 	for _, route := range b.OtherRoutes {
 		for _, parent := range result.OtherRoutes[route] {

@@ -235,8 +235,12 @@ func (p *pass) routeStatus(route metav1.Object, was *gatewayv1.RouteStatus, r *r
 		if report.Rejected != nil {
 			partial = nil
 		}
+		acceptance := condition(accepted, report.Rejected)
+		if report.Rejected == nil && r.Ignored != nil { // PartiallyInvalid is only for rules that are dropped
+			acceptance.Message = r.Ignored.Message
+		}
 		return gatewayv1.RouteParentStatus{ParentRef: report.Ref, ControllerName: wire.IngressController, Conditions: p.conditions(route, old,
-			condition(accepted, report.Rejected), references, trouble(gatewayv1.RouteConditionPartiallyInvalid, partial))}
+			acceptance, references, trouble(gatewayv1.RouteConditionPartiallyInvalid, partial))}
 	}
 	parents, missing := []gatewayv1.RouteParentStatus{}, slices.Clone(r.Parents)
 	for _, old := range was.Parents {
