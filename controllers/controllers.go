@@ -45,6 +45,7 @@ func controllers(t *leaderTerm) []plan.Controller {
 	c := &t.Config
 	return []plan.Controller{
 		bootstrap.Controller(c, bootstrap.APIServers{Addresses: t.Servers, RootCA: t.RootCA, ClientCA: t.ClientCA, FrontProxyCA: t.FrontProxyCA}),
+		bootstrap.RoleController(c, t.Members),
 		rbac.Controller(c),
 		apiservice.Controller(c, t.Aggregator),
 		flowschema.Controller(c),

@@ -55,6 +55,8 @@ type Deps struct {
 	// Servers returns the HOST:PORT addresses of the API servers, for the endpoints of
 	// service default/kubernetes, and of those that cannot serve clients. It may be nil.
 	Servers func() (all, unfit []string)
+	// Members lists the servers. It may be nil.
+	Members func() []wire.Server
 	// RootCA returns the CA certificate, in PEM, with which pods verify the API servers. It may be
 	// nil.
 	RootCA func() string

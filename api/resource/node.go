@@ -232,3 +232,7 @@ func validateNodeUpdate(n, o *corev1.Node) field.ErrorList {
 	}
 	return errs
 }
+
+// ControlPlaneLabelKey exists in a cluster whose servers' nodes get wire.LabelControlPlane. Clusters that began with
+// v0.11.0 or earlier lack the key, because a new label would move their pods.
+var ControlPlaneLabelKey = reservation("controlplanelabel/given")

@@ -263,6 +263,7 @@ func (srv *instance) newControllers() error {
 		FillTokenSecret: srv.tokens.FillSecret,
 		RootCA:          func() string { return string(srv.home.CA.PodBundlePEM()) },
 		ClientCA:        func() string { return string(srv.home.CA.BundlePEM()) },
+		Members:         srv.node.Servers,
 		ReplacedCA:      join.ReplacedCA,
 		Rand:            mathrand.New(mathrand.NewChaCha8(seed)), Config: srv.cfg.Controllers, Fatal: srv.cfg.Exit, Logger: srv.logger.Named("controllers"), Registerer: srv.registry,
 	})

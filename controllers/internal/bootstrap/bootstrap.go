@@ -1,6 +1,6 @@
 // Package bootstrap creates the objects that every cluster has: the system namespaces and
 // PriorityClasses, the Services kubernetes and kube-dns, the ServiceCIDR, and each namespace's default
-// service account and CA certificate. It also records the confirmation of a restore.
+// service account and CA certificate. It also records the confirmation of a restore, and labels the servers' nodes.
 package bootstrap
 
 import (
@@ -89,7 +89,11 @@ func Plan(w *plan.World) (*plan.Plan, error) {
 		}
 		ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
 		w.PrepareForCreate(ns)
-		p.Add((&plan.Change{}).Create(ns))
+		c := (&plan.Change{}).Create(ns)
+		if name == metav1.NamespaceSystem { // it cannot be deleted, so the cluster is new
+			markNewCluster(w, c)
+		}
+		p.Add(c)
 	}
 	for _, class := range resource.SystemPriorityClasses() {
 		if w.View.Get(plan.KeyOf(class)) == nil {

@@ -32,6 +32,9 @@ func RoleOf(node *corev1.Node, drivers []storagev1.CSINode) Role {
 		foreign = append(foreign, corev1.LabelInstanceTypeStable, corev1.LabelTopologyZone, corev1.LabelTopologyRegion,
 			corev1.LabelInstanceType, corev1.LabelFailureDomainBetaZone, corev1.LabelFailureDomainBetaRegion)
 	}
+	if _, given := node.Annotations[wire.AnnotationControlPlane]; given { // the successor gets it if it has a server
+		foreign = append(foreign, wire.LabelControlPlane)
+	}
 	role := Role{Labels: map[string]string{}}
 	for key, value := range node.Labels {
 		if !wire.IsMachineLabel(key) && !slices.Contains(foreign, key) && !strings.HasPrefix(key, "feature.node.kubernetes.io/") {

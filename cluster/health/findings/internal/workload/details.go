@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"bytes"
 	"encoding/json"
 	"hash/crc32"
 
@@ -35,10 +36,12 @@ func (d *digest) UnmarshalJSON(text []byte) error {
 // podSpec is what is kept of the spec in a template.
 type podSpec struct {
 	NodeName, ServiceAccountName string
-	digest                       digest
-	hosts                        hosts
-	sources                      []Source
-	variables                    []Variable
+	// Placement has only nodeSelector and affinity. It is nil unless the spec mentions wire.LabelControlPlane.
+	Placement *corev1.PodSpec
+	digest    digest
+	hosts     hosts
+	sources   []Source
+	variables []Variable
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -52,6 +55,16 @@ func (s *podSpec) UnmarshalJSON(text []byte) error {
 		return err
 	}
 	*s = podSpec{NodeName: spec.NodeName, ServiceAccountName: spec.ServiceAccountName}
+	if bytes.Contains(text, []byte(wire.LabelControlPlane)) {
+		var placement struct {
+			NodeSelector map[string]string
+			Affinity     *corev1.Affinity
+		}
+		if err := json.Unmarshal(text, &placement); err != nil {
+			return err
+		}
+		s.Placement = &corev1.PodSpec{NodeSelector: placement.NodeSelector, Affinity: placement.Affinity}
+	}
 	for _, c := range append(spec.Containers, spec.InitContainers...) {
 		s.readContainer(c)
 	}
