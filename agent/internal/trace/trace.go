@@ -288,7 +288,7 @@ func (t *tracer) lookup(node *corev1.Node, to netip.AddrPort, inside bool) *serv
 
 // serviceNode returns the input of the node's Service rules, as far as the API knows it.
 func (t *tracer) serviceNode(node *corev1.Node) *service.Node {
-	out := &service.Node{Name: node.Name, Loopback: true, Addresses: nodeIPs(node)}
+	out := &service.Node{Name: node.Name, Zone: node.Labels[corev1.LabelTopologyZone], Loopback: true, Addresses: nodeIPs(node)}
 	for ip, pod := range t.pods {
 		if pod.Spec.NodeName != node.Name {
 			continue

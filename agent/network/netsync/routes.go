@@ -49,6 +49,7 @@ func (w *routeSyncer) sync(ctx context.Context) {
 	if i := slices.IndexFunc(nodes, func(n *corev1.Node) bool { return n.Name == w.cfg.NodeName }); i >= 0 {
 		own = nodes[i]
 	}
+	w.services.setZone(own.Labels[corev1.LabelTopologyZone])
 	ownEpoch := epochOf(own)
 	for _, node := range nodes {
 		if to := RoutesTo(own, node); node != own && len(to) > 0 {

@@ -51,6 +51,7 @@ type Services struct {
 	servicesSynced, slicesSynced bool
 	cidrFetched                  bool
 	cidrs                        []netip.Prefix          // the primary one first
+	zone                         string                  // of this node
 	unreachable                  map[string]bool         // nodes
 	dead                         map[service.Target]bool // API servers
 	silent                       map[netip.Addr]bool     // their machines
@@ -75,6 +76,7 @@ func (w *Services) Plan(node *service.Node, since uint64) (*service.Plan, uint64
 		return nil, since
 	}
 	node.Lost, node.Dead, node.Silent = w.unreachable, w.dead, w.silent
+	node.Zone = w.zone
 	return service.Make(w.state, node), w.version
 }
 
@@ -131,6 +133,16 @@ func (w *Services) Variables(ctx context.Context, namespace string, links bool) 
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.state.Variables(namespace, links), nil
+}
+
+// setZone sets the zone whose endpoints this node prefers.
+func (w *Services) setZone(zone string) {
+	w.mu.Lock()
+	changed := zone != w.zone
+	w.mu.Unlock()
+	if changed {
+		w.update(func() { w.zone = zone })
+	}
 }
 
 // setUnreachable sets the nodes that do not respond. Their endpoints get new connections only if

@@ -150,6 +150,8 @@ func (w *Way) use(o *discoveryv1.Endpoint, port uint16) Use {
 		u.Unused = "the traffic policy Local allows only endpoints on node " + w.node.Name
 	case e.Leaving:
 		u.Unused = "it is terminating, and others are ready"
+	case e.Hints != nil && !w.node.Lost[e.Node] && !w.node.Dead[u.Target]:
+		u.Unused = "the Service's trafficDistribution prefers endpoints that are nearer to node " + w.node.Name
 	default:
 		u.Unused = "it appears unreachable, and others are reachable"
 	}

@@ -12,6 +12,7 @@ import (
 // Node is what a plan must know of the node that it is for.
 type Node struct {
 	Name string
+	Zone string // its label topology.kubernetes.io/zone
 	// Family is that of the plan. Addresses and host ports of the other one are ignored.
 	Family nft.Family
 	// Addresses are the node's own, at which node ports and host ports are open.
@@ -80,10 +81,11 @@ type planner struct {
 	addresses []netip.Addr // of the node
 	out       Plan
 
-	taken  map[Front]bool      // the frontends that are claimed
-	chains map[picker][16]byte // the verdict data of each picker
-	ranked [4][]Target
-	slots  slotCache
+	taken     map[Front]bool      // the frontends that are claimed
+	chains    map[picker][16]byte // the verdict data of each picker
+	ranked    [4][]Target
+	preferred preference // among those of the first rank
+	slots     slotCache
 
 	owners map[Front]Owner // for a Guide; else nil
 }
@@ -308,7 +310,7 @@ func (p *planner) add(to *[]nft.Element, f Front, targets []Target, s *Service, 
 }
 
 // targets returns the backends of a port, sorted and without duplicates. It uses ready endpoints, or
-// without any, those that are terminating but still serve.
+// without any, those that are terminating but still serve. Of the ready ones, hints select the nearest.
 //
 // Invariant: suspicion alone never leaves a Service without backends, because the failure detector can be
 // wrong. Endpoints that seem unreachable rank last, and are used if there are no others.
@@ -316,6 +318,7 @@ func (p *planner) targets(s *Service, port *Port, local bool) []Target {
 	for i := range p.ranked {
 		p.ranked[i] = p.ranked[i][:0]
 	}
+	p.preferred = preference{}
 	for _, slice := range p.state.slicesByService[s.Name] {
 		if slice.Headless {
 			continue
@@ -325,6 +328,9 @@ func (p *planner) targets(s *Service, port *Port, local bool) []Target {
 				p.rank(slice, o.Port, local)
 			}
 		}
+	}
+	if near := p.preferred.nearest(); near != nil && !local {
+		p.ranked[0] = append(p.ranked[0][:0], near...)
 	}
 	for _, list := range p.ranked {
 		if len(list) > 0 {
@@ -349,5 +355,8 @@ func (p *planner) rank(slice *Slice, port uint16, local bool) {
 			rank += 2
 		}
 		p.ranked[rank] = append(p.ranked[rank], t)
+		if rank == 0 {
+			p.preferred.add(p.node, t, e.Hints)
+		}
 	}
 }

@@ -180,6 +180,7 @@ func reduceEndpoint(f nft.Family, e *discoveryv1.Endpoint) (end Endpoint, reason
 	if e.NodeName != nil {
 		end.Node = intern(*e.NodeName)
 	}
+	end.Hints = reduceHints(e.Hints)
 	if e.Hostname != nil {
 		end.Hostname = *e.Hostname
 	}

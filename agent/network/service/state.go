@@ -110,6 +110,7 @@ type Endpoint struct {
 	IP       netip.Addr
 	Node     string // "": not known
 	Hostname string // "": none
+	Hints    *Hints // nil: none
 	Ready    bool
 	// Leaving marks an endpoint that is terminating but still serves. It is used if none is ready.
 	Leaving bool

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
 	"github.com/shepherd-project/shepherd/controllers/internal/plan"
@@ -72,11 +73,35 @@ func endpoint(service *corev1.Service, pod *corev1.Pod, address, zone string) di
 	if zone != "" {
 		e.Zone = &zone
 	}
+	if isReady {
+		e.Hints = hints(service, pod.Spec.NodeName, zone)
+	}
 	if pod.Spec.Hostname != "" && pod.Spec.Subdomain == service.Name {
 		hostname := pod.Spec.Hostname
 		e.Hostname = &hostname
 	}
 	return e
+}
+
+// hints says which nodes should prefer an endpoint, by the Service's trafficDistribution. It may be nil.
+func hints(service *corev1.Service, node, zone string) *discoveryv1.EndpointHints {
+	var h discoveryv1.EndpointHints
+	switch ptr.Deref(service.Spec.TrafficDistribution, "") {
+	case corev1.ServiceTrafficDistributionPreferSameNode:
+		if node != "" {
+			h.ForNodes = []discoveryv1.ForNode{{Name: node}}
+		}
+	case corev1.ServiceTrafficDistributionPreferSameZone, "PreferClose": // the earlier name
+	default:
+		return nil
+	}
+	if zone != "" {
+		h.ForZones = []discoveryv1.ForZone{{Name: zone}}
+	}
+	if h.ForNodes == nil && h.ForZones == nil {
+		return nil
+	}
+	return &h
 }
 
 // resolvePorts returns the port numbers at which a pod serves the service. If the
