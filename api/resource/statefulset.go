@@ -148,7 +148,7 @@ func validateStatefulStrategy(s *appsv1.StatefulSetUpdateStrategy, path *field.P
 	switch s.Type {
 	case "":
 		return field.ErrorList{field.Required(path, "")}
-	case appsv1.OnDeleteStatefulSetStrategyType:
+	case appsv1.OnDeleteStatefulSetStrategyType, appsv1.RecreateStatefulSetStrategyType:
 		if s.RollingUpdate != nil {
 			return field.ErrorList{field.Invalid(rolling, s.RollingUpdate,
 				fmt.Sprintf("only allowed for updateStrategy '%s'", appsv1.RollingUpdateStatefulSetStrategyType))}
@@ -156,8 +156,8 @@ func validateStatefulStrategy(s *appsv1.StatefulSetUpdateStrategy, path *field.P
 		return nil
 	case appsv1.RollingUpdateStatefulSetStrategyType:
 	default:
-		return field.ErrorList{field.Invalid(path, s, fmt.Sprintf("must be '%s' or '%s'",
-			appsv1.RollingUpdateStatefulSetStrategyType, appsv1.OnDeleteStatefulSetStrategyType))}
+		return field.ErrorList{field.Invalid(path, s, fmt.Sprintf("must be '%s', '%s', or '%s'",
+			appsv1.RollingUpdateStatefulSetStrategyType, appsv1.OnDeleteStatefulSetStrategyType, appsv1.RecreateStatefulSetStrategyType))}
 	}
 	if s.RollingUpdate == nil {
 		return nil

@@ -177,7 +177,7 @@ func podName(set *appsv1.StatefulSet, ordinal int) string {
 func (s *statefulSet) status() *plan.Change {
 	old := &s.set.Status
 	status := appsv1.StatefulSetStatus{ObservedGeneration: s.set.Generation, CurrentRevision: s.current.Name, UpdateRevision: s.update.Name,
-		CollisionCount: old.CollisionCount, Conditions: old.Conditions}
+		CollisionCount: old.CollisionCount}
 	for _, pod := range s.pods {
 		if podutil.Finished(pod) {
 			continue
@@ -199,7 +199,9 @@ func (s *statefulSet) status() *plan.Change {
 			status.UpdatedReplicas++
 		}
 	}
-	if status.UpdatedReplicas == status.Replicas && status.ReadyReplicas == status.Replicas && int(status.Replicas) == s.last-s.first {
+	complete := status.UpdatedReplicas == status.Replicas && status.ReadyReplicas == status.Replicas && int(status.Replicas) == s.last-s.first
+	status.Conditions = s.conditions(complete)
+	if complete {
 		status.CurrentRevision, status.CurrentReplicas = status.UpdateRevision, status.UpdatedReplicas
 	}
 	c := &plan.Change{}

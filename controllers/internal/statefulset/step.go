@@ -22,6 +22,9 @@ import (
 // sync plans the next step. With the policy OrderedReady each pod waits for the one
 // before it. With Parallel only a rollout waits.
 func (s *statefulSet) sync() {
+	if s.recreates() && s.deleteOutdated() {
+		return
+	}
 	ordered := s.set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement
 	limit, created := podcontrol.CreateLimit(&s.set.Spec.Template, maps.Values(s.pods)), false
 	limit = min(limit, plan.Copies(&s.set.Spec)) // with the templates of claims
