@@ -21,6 +21,7 @@ type Container struct {
 	Starting   bool      // its post-start hook has not returned
 	Started    bool      // the hook has returned, and its startup probe has passed
 	Replace    bool      // it was stopped in order to be restarted
+	Superseded bool      // a rule RestartAllContainers has matched since the latest attempt began
 	OldSandbox bool      // all this was in a sandbox that is gone
 }
 
@@ -41,10 +42,8 @@ func RestartsUnhealthy(pod *corev1.Pod, c *corev1.Container) bool {
 
 // shouldRestart applies the container's restart rules, and its restart policy if no rule matches.
 func shouldRestart(pod *corev1.Pod, c *corev1.Container, init bool, exitCode int) bool {
-	for _, rule := range c.RestartPolicyRules {
-		if rule.Action == corev1.ContainerRestartRuleActionRestart && matches(rule.ExitCodes, exitCode) {
-			return true
-		}
+	if actionFor(c, exitCode) != "" {
+		return true
 	}
 	switch restartPolicy(pod, c, init) {
 	case corev1.RestartPolicyNever:
@@ -53,6 +52,21 @@ func shouldRestart(pod *corev1.Pod, c *corev1.Container, init bool, exitCode int
 		return exitCode != 0
 	}
 	return true
+}
+
+// actionFor returns the action of the first restart rule that matches, or "".
+func actionFor(c *corev1.Container, exitCode int) corev1.ContainerRestartRuleAction {
+	for _, rule := range c.RestartPolicyRules {
+		if matches(rule.ExitCodes, exitCode) {
+			return rule.Action
+		}
+	}
+	return ""
+}
+
+// RestartsAll reports whether the container's exit newly asks to restart all containers of its pod.
+func RestartsAll(c *corev1.Container, v Container) bool {
+	return v.Exited() && !v.Superseded && actionFor(c, v.ExitCode) == corev1.ContainerRestartRuleActionRestartAllContainers
 }
 
 func matches(codes *corev1.ContainerRestartRuleOnExitCodes, exitCode int) bool {
@@ -117,6 +131,11 @@ func Make(pod *corev1.Pod, views map[string]Container) Plan {
 
 func planContainers(pod *corev1.Pod, views map[string]Container) Plan {
 	p := Plan{}
+	for _, v := range views {
+		if v.Superseded && v.State == runtime.Running {
+			return p // the pod begins again when all its containers have ended
+		}
+	}
 	failed := p.init(pod, views)
 	if failed {
 		p.Done, p.Failed = true, true
@@ -133,6 +152,8 @@ func planContainers(pod *corev1.Pod, views map[string]Container) Plan {
 		switch {
 		case v.Starting:
 			return p // those after it are started when its hook has returned
+		case v.Superseded:
+			p.Starts = append(p.Starts, restart(c, v))
 		case v.State == "":
 			p.Starts = append(p.Starts, Start{Container: c, Attempt: v.Attempt + 1})
 		case v.Exited() && (v.Replace || resumed || shouldRestart(pod, c, false, v.ExitCode)):
@@ -158,7 +179,7 @@ func (p *Plan) init(pod *corev1.Pod, views map[string]Container) (failed bool) {
 	past := false
 	for i := range pod.Spec.Containers {
 		v := views[pod.Spec.Containers[i].Name]
-		past = past || v.State != "" && !v.OldSandbox
+		past = past || (v.State != "" && !v.OldSandbox && !v.Superseded)
 	}
 	for i := range pod.Spec.InitContainers {
 		c := &pod.Spec.InitContainers[i]
@@ -168,6 +189,8 @@ func (p *Plan) init(pod *corev1.Pod, views map[string]Container) (failed bool) {
 			continue
 		}
 		switch {
+		case v.Superseded:
+			p.Starts = append(p.Starts, restart(c, v))
 		case v.State == "":
 			p.Starts = append(p.Starts, Start{Container: c, Attempt: v.Attempt + 1})
 		case v.Exited() && !sidecar && v.ExitCode == 0:

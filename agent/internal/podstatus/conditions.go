@@ -65,6 +65,20 @@ func (r *Report) conditions(out *corev1.PodStatus) {
 	} {
 		c.set(out, r.Now, r.Pod.Generation)
 	}
+	r.addRestartCondition(out)
+}
+
+// addRestartCondition sets AllContainersRestarting. A pod has that condition from its first such restart on.
+func (r *Report) addRestartCondition(out *corev1.PodStatus) {
+	restarting := false
+	for _, c := range r.Containers {
+		restarting = restarting || c.View.Superseded
+	}
+	had := slices.ContainsFunc(out.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.AllContainersRestarting })
+	if restarting || had {
+		c := condition{kind: corev1.AllContainersRestarting, ok: restarting && !wire.PhaseFinished(out.Phase)}
+		c.set(out, r.Now, r.Pod.Generation)
+	}
 }
 
 // addDataReports never takes back that a volume has data.

@@ -55,6 +55,7 @@ type containerState struct {
 	preStop      *hookRun
 	killing      bool // being stopped
 	replace      bool // to be run again whatever its restart policy says
+	superseded   bool // see restartall.go
 }
 
 func newContainerState(name string) *containerState {
@@ -79,6 +80,7 @@ func (c *containerState) view() podplan.Container {
 	v := podplan.Container{Attempt: c.attempt, State: c.state, ExitCode: c.exit, Finished: c.finishedAt, OldSandbox: c.oldSandbox}
 	v.RestartAt = c.downSince.Add(c.backoff.Delay())
 	v.Starting, v.Replace = c.starting(), c.replace
+	v.Superseded = c.superseded
 	v.Started = c.state == runtime.Running && !v.Starting && c.probes != nil && c.probes.State().Started
 	return v
 }
@@ -100,6 +102,9 @@ func (c *containerState) report() podstatus.Container {
 	r := podstatus.Container{
 		View: c.view(), StartedAt: c.startedAt, Signal: c.signal, Reason: c.reason, Message: c.message,
 		Waiting: c.waiting, WaitMessage: c.waitMessage, Last: c.last, Image: c.imageRef, ImageID: c.imageID, User: c.user, ContainerID: c.id,
+	}
+	if c.superseded && r.Waiting == "" {
+		r.Waiting = "RestartingAllContainers"
 	}
 	r.Ready = c.state == runtime.Running && c.probes != nil && c.probes.State().Ready && (!c.killing || c.draining)
 	return r
@@ -132,6 +137,7 @@ func (c *containerState) beginAttempt(uid string, attempt int, began time.Time) 
 	c.attempt, c.id, c.startedAt, c.oldSandbox = attempt, podspec.ContainerID(uid, c.name, attempt), began, false
 	c.postStart, c.preStop, c.killing, c.replace = nil, nil, false, false
 	c.adopted, c.draining = probe.State{}, false
+	c.superseded = false
 	c.upSince = time.Time{}
 	c.exit, c.signal, c.reason, c.message, c.finishedAt = 0, 0, "", "", time.Time{}
 	c.waiting, c.waitMessage = "", ""
@@ -140,7 +146,8 @@ func (c *containerState) beginAttempt(uid string, attempt int, began time.Time) 
 // observe updates the containers' states from the runtime.
 func (w *worker) observe(ctx context.Context, pod *corev1.Pod) {
 	st := w.sandboxStatus(ctx)
-	if !w.seeded {
+	first := !w.seeded
+	if first {
 		w.seed(pod, st != nil && st.Alive)
 		for _, name := range w.resizer.seed(pod, st != nil && st.Alive) {
 			w.container(name).replace = true
@@ -160,6 +167,9 @@ func (w *worker) observe(ctx context.Context, pod *corev1.Pod) {
 		if c.state == runtime.Running && !alive {
 			c.markExited(137, 9, "ContainerStatusUnknown", "The container could not be located when the pod was inspected", time.Now())
 		}
+	}
+	if first {
+		w.seedRestartAll(pod)
 	}
 }
 

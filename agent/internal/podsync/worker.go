@@ -264,6 +264,9 @@ func (w *worker) syncRunning(ctx context.Context, pod *corev1.Pod) time.Duration
 		}
 	default:
 		w.resizer.apply(ctx, pod, w)
+		if w.restartAll(pod) {
+			p = podplan.Make(pod, w.views())
+		}
 		next = w.start(ctx, pod, &p)
 	}
 	w.observe(ctx, pod)
