@@ -129,6 +129,9 @@ type ContainerConfig struct {
 
 	HugePages map[int64]int64 `json:",omitempty"` // as in PodConfig
 
+	// OwnCgroupNS gives a cgroup namespace also to a container that would stay in the host's.
+	OwnCgroupNS bool `json:",omitempty"`
+
 	Nodes []DeviceNode `json:",omitempty"`
 	Hooks *Hooks       `json:",omitempty"`
 }

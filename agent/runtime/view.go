@@ -19,7 +19,7 @@ import (
 func (p *pod) usesHostCgroupNS(c *ContainerConfig) bool {
 	mountsCgroups := func(m Mount) bool { return m.Type == "bind" && mounts.Within(m.Source, "/sys/fs/cgroup") }
 	hasUserNamespace := p.record.FirstID != 0
-	if hasUserNamespace {
+	if hasUserNamespace || c.OwnCgroupNS {
 		return false
 	}
 	if c.Privileged {

@@ -53,6 +53,9 @@ func (m *Manager) mount(pod *corev1.Pod, c *corev1.Container, i int, expand func
 		return Mount{}, fmt.Errorf("%w: the pod has no such volume", ErrInvalid)
 	}
 	out := Mount{Source: m.path(pod, v), Target: vm.MountPath}
+	out.NoExec = slices.Contains(vm.BindMountOptions, string(corev1.BindMountOptionNoExec))
+	out.NoSuid = slices.Contains(vm.BindMountOptions, string(corev1.BindMountOptionNoSUID))
+	out.NoDev = slices.Contains(vm.BindMountOptions, string(corev1.BindMountOptionNoDev))
 	if err := m.checkMounted(pod, v, &out); err != nil {
 		return Mount{}, err
 	}

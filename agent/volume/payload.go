@@ -14,12 +14,34 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/agent/host/tree"
 	"github.com/shepherd-project/shepherd/api/wire"
 )
 
-const defaultMode = 0o644
+// permissions are those of a volume's files, or of one of them.
+type permissions struct {
+	mode os.FileMode
+	user *int64 // nil: the pod names none
+}
+
+var defaultPermissions = permissions{mode: 0o644}
+
+// with overrides the parts that are not nil.
+func (p permissions) with(mode *int32, user *int64) permissions {
+	if mode != nil {
+		p.mode = os.FileMode(*mode) & os.ModePerm
+	}
+	if user != nil {
+		p.user = user
+	}
+	return p
+}
+
+func (p permissions) file(data []byte) file {
+	return file{data: data, mode: p.mode, uid: ptr.Deref(p.user, 0)}
+}
 
 // file is one file of a volume that is made from objects.
 type file struct {
@@ -47,14 +69,14 @@ func (p *payload) collect(ctx context.Context, v *corev1.Volume) error {
 	switch {
 	case v.ConfigMap != nil:
 		s := v.ConfigMap
-		return p.configMap(ctx, s.Name, s.Items, isTrue(s.Optional), mode(s.DefaultMode))
+		return p.configMap(ctx, s.Name, s.Items, isTrue(s.Optional), defaultPermissions.with(s.DefaultMode, s.DefaultUser))
 	case v.Secret != nil:
 		s := v.Secret
-		return p.secret(ctx, s.SecretName, s.Items, isTrue(s.Optional), mode(s.DefaultMode))
+		return p.secret(ctx, s.SecretName, s.Items, isTrue(s.Optional), defaultPermissions.with(s.DefaultMode, s.DefaultUser))
 	case v.DownwardAPI != nil:
-		return p.downward(v.DownwardAPI.Items, mode(v.DownwardAPI.DefaultMode))
+		return p.downward(v.DownwardAPI.Items, defaultPermissions.with(v.DownwardAPI.DefaultMode, v.DownwardAPI.DefaultUser))
 	}
-	def := mode(v.Projected.DefaultMode)
+	def := defaultPermissions.with(v.Projected.DefaultMode, v.Projected.DefaultUser)
 	for _, s := range v.Projected.Sources {
 		var err error
 		switch {
@@ -76,23 +98,22 @@ func (p *payload) collect(ctx context.Context, v *corev1.Volume) error {
 	return nil
 }
 
-// token adds a token for the pod's service account. Only the user that all containers run
-// as can read it, and the pod's group if there is one. Where neither is known every user of
-// the containers can, for the image may name any.
-func (p *payload) token(ctx context.Context, t *corev1.ServiceAccountTokenProjection, def os.FileMode) error {
+// token adds a token for the pod's service account. Only its owner can read it, and the pod's group if there
+// is one. The owner is the volume's user, or else the user that all containers run as. Where none of these is known,
+// every user of the containers can read it, for the image may name any.
+func (p *payload) token(ctx context.Context, t *corev1.ServiceAccountTokenProjection, def permissions) error {
 	text, err := p.m.cfg.Tokens.Token(ctx, p.pod, t)
 	if err != nil {
 		return fmt.Errorf("token of service account %q: %w", p.pod.Spec.ServiceAccountName, err)
 	}
-	f := file{data: []byte(text), mode: def}
-	user, known := userOf(p.pod)
-	if known {
-		f.uid = user
+	own := def.with(nil, t.User)
+	if user, known := userOf(p.pod); known && own.user == nil {
+		own.user = &user
 	}
-	if known || fsGroup(p.pod) != nil {
-		f.mode = 0o600
+	if own.user != nil || fsGroup(p.pod) != nil {
+		own.mode = 0o600
 	}
-	return p.add(t.Path, f)
+	return p.add(t.Path, own.file([]byte(text)))
 }
 
 // userOf is the user that the pod names for all its containers alike.
@@ -114,16 +135,9 @@ func userOf(pod *corev1.Pod) (uid int64, known bool) {
 	return uid, known
 }
 
-func mode(m *int32) os.FileMode {
-	if m == nil {
-		return defaultMode
-	}
-	return os.FileMode(*m) & os.ModePerm
-}
-
 func isTrue(b *bool) bool { return b != nil && *b }
 
-func (p *payload) configMap(ctx context.Context, name string, items []corev1.KeyToPath, optional bool, def os.FileMode) error {
+func (p *payload) configMap(ctx context.Context, name string, items []corev1.KeyToPath, optional bool, def permissions) error {
 	cm, err := p.m.cfg.Objects.ConfigMap(ctx, p.pod.Namespace, name)
 	data := map[string][]byte{}
 	if err == nil {
@@ -137,7 +151,7 @@ func (p *payload) configMap(ctx context.Context, name string, items []corev1.Key
 	return p.project(fmt.Sprintf("configmap %q", name), data, err, items, optional, def)
 }
 
-func (p *payload) secret(ctx context.Context, name string, items []corev1.KeyToPath, optional bool, def os.FileMode) error {
+func (p *payload) secret(ctx context.Context, name string, items []corev1.KeyToPath, optional bool, def permissions) error {
 	s, err := p.m.cfg.Objects.Secret(ctx, p.pod.Namespace, name)
 	var data map[string][]byte
 	if err == nil {
@@ -152,7 +166,7 @@ func missingError(what string) error {
 
 // project chooses the keys of an object that become files: all, or the items.
 // err is that of reading the object.
-func (p *payload) project(what string, data map[string][]byte, err error, items []corev1.KeyToPath, optional bool, def os.FileMode) error {
+func (p *payload) project(what string, data map[string][]byte, err error, items []corev1.KeyToPath, optional bool, def permissions) error {
 	switch {
 	case apierrors.IsNotFound(err):
 		if !optional {
@@ -164,7 +178,7 @@ func (p *payload) project(what string, data map[string][]byte, err error, items 
 	}
 	if len(items) == 0 {
 		for k, v := range data {
-			if err := p.add(k, file{data: v, mode: def}); err != nil {
+			if err := p.add(k, def.file(v)); err != nil {
 				return err
 			}
 		}
@@ -178,21 +192,14 @@ func (p *payload) project(what string, data map[string][]byte, err error, items 
 			}
 			continue
 		}
-		if err := p.add(item.Path, newFile(v, item.Mode, def)); err != nil {
+		if err := p.add(item.Path, def.with(item.Mode, item.User).file(v)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func newFile(data []byte, own *int32, def os.FileMode) file {
-	if own != nil {
-		def = mode(own)
-	}
-	return file{data: data, mode: def}
-}
-
-func (p *payload) downward(items []corev1.DownwardAPIVolumeFile, def os.FileMode) error {
+func (p *payload) downward(items []corev1.DownwardAPIVolumeFile, def permissions) error {
 	for _, item := range items {
 		var value string
 		var err error
@@ -207,7 +214,7 @@ func (p *payload) downward(items []corev1.DownwardAPIVolumeFile, def os.FileMode
 		if err != nil {
 			return fmt.Errorf("downward API file %q: %w", item.Path, err)
 		}
-		if err := p.add(item.Path, newFile([]byte(value), item.Mode, def)); err != nil {
+		if err := p.add(item.Path, def.with(item.Mode, item.User).file([]byte(value))); err != nil {
 			return err
 		}
 	}

@@ -160,6 +160,8 @@ type Mount struct {
 	ReadOnly       bool
 	Follows        bool // what the machine mounts below Source later is to appear
 	Bidirectional  bool // as Follows, and the container's mounts appear on the machine
+	// NoExec, NoSuid and NoDev are its bindMountOptions.
+	NoExec, NoSuid, NoDev bool
 	// Image is the name of an image volume. Source is then a path in its image.
 	Image string
 }
@@ -291,17 +293,19 @@ func (m *Manager) emptyDir(pod *corev1.Pod, v *corev1.Volume, path string) error
 	if mounted, err := mountMedium(pod, v.EmptyDir, path); err != nil || !fresh && !mounted {
 		return err
 	}
-	mode := os.FileMode(0o777)
-	if v.EmptyDir.Medium == corev1.StorageMediumMemory {
-		mode |= os.ModeSticky // as in every tmpfs: some programs take no other directory for their temporary files
+	mode := uint32(0o777)
+	if v.EmptyDir.Mode != nil {
+		mode = uint32(*v.EmptyDir.Mode) & 0o1777
+	} else if v.EmptyDir.Medium == corev1.StorageMediumMemory {
+		mode |= unix.S_ISVTX // as in every tmpfs: some programs take no other directory for their temporary files
 	}
 	if gid := fsGroup(pod); gid != nil {
 		if err := os.Chown(path, -1, int(*gid)); err != nil {
 			return err
 		}
-		mode |= os.ModeSetgid
+		mode |= unix.S_ISGID | 0o770 // as in Kubernetes, fsGroup adds these to any mode
 	}
-	return os.Chmod(path, mode)
+	return os.NewSyscallError("chmod", unix.Chmod(path, mode))
 }
 
 func fsGroup(pod *corev1.Pod) *int64 {

@@ -65,6 +65,8 @@ type Config struct {
 	FieldTypes func() (managedfields.TypeConverter, error)
 	// NodeUsage is that of builtin.Steps.
 	NodeUsage func(node string) *wire.NodeUsage
+	// EarlierServer is that of builtin.Steps.
+	EarlierServer func() string
 	// MaxWaiting is how many requests of clients may wait for webhooks and policies; see slots.
 	MaxWaiting int
 	// Metrics counts the calls to webhooks. It may be nil.
@@ -85,7 +87,7 @@ type Chain struct {
 func New(cfg Config) *Chain {
 	return &Chain{
 		cfg:   cfg,
-		steps: builtin.Steps{Decoder: cfg.Decoder, EvictionGrace: cfg.EvictionGrace, NodeUsage: cfg.NodeUsage},
+		steps: builtin.Steps{Decoder: cfg.Decoder, EvictionGrace: cfg.EvictionGrace, NodeUsage: cfg.NodeUsage, EarlierServer: cfg.EarlierServer},
 		slots: slots{free: max(cfg.MaxWaiting, 2), sets: map[string]*slotSet{}},
 	}
 }

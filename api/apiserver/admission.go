@@ -69,7 +69,7 @@ func newAdmission(s *Server) *admission.Chain {
 		return authorizer.DecisionNoOpinion, "", err
 	}
 	return admission.New(admission.Config{
-		Decoder: s.decoder, EvictionGrace: s.cfg.Write.EvictionGrace, NodeUsage: s.cfg.NodeUsage,
+		Decoder: s.decoder, EvictionGrace: s.cfg.Write.EvictionGrace, NodeUsage: s.cfg.NodeUsage, EarlierServer: s.cfg.EarlierServer,
 		Store: s.cfg.Store, Dial: s.tunnel.DialContext, Services: s.tunnel, Metrics: s.metrics.webhooks,
 		Authorizer: authorizer.AuthorizerFunc(authorize), FieldTypes: fieldmanager.BuiltinTypes,
 		MaxWaiting: s.cfg.Write.MaxAtOnce * 3 / 4, // even if one server has forwarded them all, it has slots left

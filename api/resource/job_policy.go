@@ -7,6 +7,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1validation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
+	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/utils/ptr"
 
@@ -33,8 +34,16 @@ func validateFailurePolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList
 		batchv1.PodFailurePolicyActionCount, batchv1.PodFailurePolicyActionFailIndex, batchv1.PodFailurePolicyActionFailJob, batchv1.PodFailurePolicyActionIgnore,
 	}
 	names := containerNames(&s.Template.Spec)
+	ruleNames := map[string]bool{}
 	for i := range s.PodFailurePolicy.Rules {
 		rule, at := &s.PodFailurePolicy.Rules[i], rules.Index(i)
+		if name := ptr.Deref(rule.Name, ""); name != "" {
+			errs = append(errs, validate.Invalid(name, validation.IsDNS1123Label(name), at.Child("name"))...)
+			if ruleNames[name] {
+				errs = append(errs, field.Duplicate(at.Child("name"), name))
+			}
+			ruleNames[name] = true
+		}
 		if rule.Action == "" {
 			errs = append(errs, field.Required(at.Child("action"), fmt.Sprintf("valid values: %q", actions)))
 		} else {

@@ -79,6 +79,9 @@ type Kind struct {
 	// Warnings returns the warnings for a valid object, such as for ignored fields. Each begins with
 	// the field's path.
 	Warnings func(obj runtime.Object) []string
+	// RecentFields returns the paths of the fields that are set, and that a server of wire.LastRelease would not honor.
+	// It may be nil.
+	RecentFields func(obj runtime.Object) []string
 
 	// FieldLabels are the supported field selectors; Fields returns the value of each.
 	// ParseFieldSelector rejects others. FieldAliases maps former names of labels to the present ones.

@@ -186,9 +186,10 @@ func defineValidation[T object](k *Kind, t strategy[T]) {
 	if name == nil {
 		name = apivalidation.NameIsDNSSubdomain
 	}
-	checkFields := fieldsupport.Checker[T]()
+	checker := fieldsupport.NewChecker[T]()
+	k.RecentFields = func(obj runtime.Object) []string { return checker.Recent(obj.(T)) }
 	content := func(obj T) field.ErrorList {
-		errs, _ := checkFields(obj)
+		errs, _ := checker.Check(obj)
 		if t.validate != nil {
 			errs = append(errs, t.validate(obj)...)
 		}
@@ -210,7 +211,7 @@ func defineValidation[T object](k *Kind, t strategy[T]) {
 		return errs, ratcheted
 	}
 	k.Warnings = func(obj runtime.Object) []string {
-		_, warnings := checkFields(obj.(T))
+		_, warnings := checker.Check(obj.(T))
 		if t.warnings != nil {
 			warnings = append(warnings, t.warnings(obj.(T))...)
 		}

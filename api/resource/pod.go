@@ -156,4 +156,4 @@ func PrepareForDebug(n, o *corev1.Pod) field.ErrorList {
 	return errs
 }
 
-var checkPodFields = fieldsupport.Checker[*corev1.Pod]()
+var checkPodFields = fieldsupport.NewChecker[*corev1.Pod]().Check

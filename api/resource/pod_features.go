@@ -35,7 +35,11 @@ func CheckFeatures(d *Decoder, v *fsm.View, obj, old runtime.Object) (why string
 		return fmt.Sprintf("node %s gets no new pods, because it has %s", node.Name, nodefeature.OutdatedAgent), nil
 	}
 	if need := nodefeature.Missing(node, needs...); need != nil {
-		why = fmt.Sprintf("node %s lacks the feature %s; see the agent's log for what the host lacks", node.Name, need)
+		remedy := "see the agent's log for what the host lacks"
+		if slices.Contains(nodefeature.Recent, need.Feature) {
+			remedy = "upgrade its agent with `sheepctl cluster upgrade`"
+		}
+		why = fmt.Sprintf("node %s lacks the feature %s; %s", node.Name, need, remedy)
 	}
 	return why, nil
 }

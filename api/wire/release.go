@@ -36,6 +36,12 @@ func Supported(version string) bool {
 	return v.AtLeast(semver.MustParseSemantic(oldestSupported))
 }
 
+// Earlier reports whether a program with this version is of LastRelease, or older. The version has the form of Release.String.
+func Earlier(version string) bool {
+	v, err := semver.ParseSemantic(version)
+	return err == nil && v.LessThan(semver.MustParseSemantic(nextRelease+"-0"))
+}
+
 // archived becomes the commit's time and hash when `git archive` exports the tree: see .gitattributes.
 const archived = "$Format:%ct %H$"
 

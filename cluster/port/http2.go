@@ -118,6 +118,10 @@ func mergeConfig(own *http.HTTP2Config, cfg *http2.Server) *http.HTTP2Config {
 	return &c
 }
 
+// MaxHeaderValues is kube-apiserver's limit for a request. Go's default is 500, and a proxy that impersonates a user
+// sends one value for each group.
+const MaxHeaderValues = 16384
+
 // newInnerServer returns a server for *http2Conn, with the timeouts and hooks of outer.
 func newInnerServer(outer *http.Server, limits *http.HTTP2Config, idleTimeout time.Duration) *http.Server {
 	inner := &http.Server{
@@ -130,6 +134,7 @@ func newInnerServer(outer *http.Server, limits *http.HTTP2Config, idleTimeout ti
 		ReadTimeout:                  outer.ReadTimeout,
 		WriteTimeout:                 outer.WriteTimeout,
 		MaxHeaderBytes:               outer.MaxHeaderBytes,
+		MaxHeaderValueCount:          outer.MaxHeaderValueCount,
 		ErrorLog:                     outer.ErrorLog,
 		BaseContext:                  outer.BaseContext,
 	}

@@ -94,6 +94,7 @@ func (srv *instance) startAPI() (err error) {
 	}
 	cfg.CheckSite = srv.monitor.CheckSite
 	cfg.NodeUsage = srv.monitor.NodeUsage
+	cfg.EarlierServer = srv.monitor.EarlierServer
 	if err := srv.newNotify(own); err != nil {
 		return err
 	}
@@ -122,7 +123,8 @@ func (srv *instance) startAPI() (err error) {
 	own.HandleFunc("GET "+join.PathRotateAdmin, srv.serveRotation)
 	srv.http = &http.Server{
 		Handler: srv.dated(srv.sendAway(split(srv.byRBAC(srv.audited(own)), dashboard.Handler(srv.api)))), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 3 * time.Minute, MaxHeaderBytes: 64 << 10,
-		ErrorLog: srv.logger.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
+		MaxHeaderValueCount: port.MaxHeaderValues,
+		ErrorLog:            srv.logger.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}
 	srv.enforceRotations()
 	port.TendClients(srv.http, srv.now, srv.tokenOwner)

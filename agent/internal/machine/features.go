@@ -67,7 +67,7 @@ func checkCSI(kubeletDir string) error {
 func (f Features) Declared() []string {
 	names := []string{featureFence, featureTokens, nodefeature.Probes, nodefeature.PublicTunnels,
 		nodefeature.VolumeMoves, nodefeature.VolumeLabels}
-	names = append(names, readByLastRelease...)
+	names = slices.Concat(names, nodefeature.Recent, readByLastRelease)
 	for name, err := range f {
 		if err == nil {
 			names = append(names, name)

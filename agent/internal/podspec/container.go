@@ -79,7 +79,10 @@ func (s *Container) Config() (runtime.ContainerConfig, error) {
 			out.Mounts = append(out.Mounts, runtime.Mount{Type: "image", Volume: m.Image, Source: m.Source, Target: m.Target})
 			continue
 		}
-		out.Mounts = append(out.Mounts, runtime.Mount{Type: "bind", Source: m.Source, Target: m.Target, Volume: volumeAt(c, m.Target), ReadOnly: m.ReadOnly, Follows: m.Follows, Bidirectional: m.Bidirectional})
+		out.Mounts = append(out.Mounts, runtime.Mount{
+			Type: "bind", Source: m.Source, Target: m.Target, Volume: volumeAt(c, m.Target), ReadOnly: m.ReadOnly,
+			Follows: m.Follows, Bidirectional: m.Bidirectional, NoExec: m.NoExec, NoSuid: m.NoSuid, NoDev: m.NoDev,
+		})
 	}
 	return out, nil
 }
@@ -95,6 +98,7 @@ func (s *Container) security(out *runtime.ContainerConfig) {
 		out.SeccompUnconfined = unconfined(psc.SeccompProfile)
 		out.StrictGroups = psc.SupplementalGroupsPolicy != nil && *psc.SupplementalGroupsPolicy == corev1.SupplementalGroupsPolicyStrict
 	}
+	out.OwnCgroupNS = s.Spec.HostCgroupNamespace != nil && !*s.Spec.HostCgroupNamespace
 	sc := s.Spec.SecurityContext
 	if sc == nil {
 		return

@@ -49,6 +49,9 @@ func (s *Steps) completePod(r *Request, pod *corev1.Pod) error {
 	if err := resource.UseAccount(s.Decoder, r.View, nil, pod); err != nil {
 		return err
 	}
+	if err := resource.UseTopology(s.Decoder, r.View, pod); err != nil {
+		return err
+	}
 	if !r.Controller {
 		return resource.UseClasses(s.Decoder, r.View, pod)
 	}

@@ -2,6 +2,8 @@ package builtin
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -15,6 +17,33 @@ func (s *Steps) checkFeatures(r *Request) error {
 		return apierrors.NewInternalError(err)
 	case why != "":
 		return forbidden(r.Kind, r.Object, errors.New(why))
+	}
+	return nil
+}
+
+// checkRecentFields refuses a new use of a field while a server would not honor it. That server may lead at any time.
+func (s *Steps) checkRecentFields(r *Request) error {
+	isClientWrite := !r.Controller && r.Subresource != "status" && (r.Operation == Create || r.Operation == Update)
+	if !isClientWrite || s.EarlierServer == nil {
+		return nil
+	}
+	server := s.EarlierServer()
+	if server == "" {
+		return nil
+	}
+	kind := resource.ForObject(r.Object) // that of the URL is another one for a scale or a binding
+	if kind == nil || kind.RecentFields == nil {
+		return nil
+	}
+	var had []string
+	if r.Old != nil {
+		had = kind.RecentFields(r.Old)
+	}
+	for _, path := range kind.RecentFields(r.Object) {
+		if !slices.Contains(had, path) {
+			return forbidden(r.Kind, r.Object, fmt.Errorf("%s: server %s runs an earlier release, which would not honor this field; "+
+				"finish the upgrade with `sheepctl cluster upgrade`, and try again", path, server))
+		}
 	}
 	return nil
 }

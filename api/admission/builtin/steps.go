@@ -24,6 +24,8 @@ type Steps struct {
 	EvictionGrace time.Duration
 	// NodeUsage returns a node's last measurement from memory, or nil. Without the function, no disk limits a claim.
 	NodeUsage func(node string) *wire.NodeUsage
+	// EarlierServer returns from memory the name of a server that is known to run an earlier release, or "". It may be nil.
+	EarlierServer func() string
 
 	routes routeCache
 }
@@ -57,6 +59,9 @@ func (s *Steps) Validate(r *Request) error {
 		return err
 	}
 	if err := s.checkFeatures(r); err != nil {
+		return err
+	}
+	if err := s.checkRecentFields(r); err != nil {
 		return err
 	}
 	if err := s.checkDefaultPriority(r); err != nil {

@@ -31,6 +31,18 @@ const (
 	VolumeLabels = "LocalVolumeLabels"
 )
 
+// The features of every agent after v0.11.0. They have the names of Kubernetes' feature gates.
+const (
+	BindMountOptions = "VolumeBindMountOptions"
+	CgroupNamespaces = "CgroupNamespacesSupport"
+	EmptyDirMode     = "EmptyDirVolumeMode"
+	FileOwners       = "AtomicWriteVolumeUserFields"
+	RestartAll       = "RestartAllContainersOnContainerExits"
+)
+
+// Recent lists the features that a node lacks only until its agent is upgraded.
+var Recent = []string{BindMountOptions, CgroupNamespaces, EmptyDirMode, FileOwners, RestartAll}
+
 // Need is a feature and the field that asks for it.
 type Need struct{ Feature, Field string }
 
@@ -50,6 +62,8 @@ func Needs(spec *corev1.PodSpec) []Need {
 		v := &spec.Volumes[i]
 		n.add(v.CSI != nil, CSI, "a csi volume")
 		n.add(v.EmptyDir != nil && strings.HasPrefix(string(v.EmptyDir.Medium), string(corev1.StorageMediumHugePages)), HugePages, "emptyDir.medium")
+		n.add(v.EmptyDir != nil && v.EmptyDir.Mode != nil, EmptyDirMode, "emptyDir.mode")
+		n.add(namesOwner(&v.VolumeSource), FileOwners, "a volume's defaultUser or user")
 	}
 	for i := range spec.InitContainers {
 		n.container(&spec.InitContainers[i])
@@ -84,6 +98,13 @@ func (n *needs) add(needed bool, feature, field string) {
 
 func (n *needs) container(c *corev1.Container) {
 	n.resources(&c.Resources)
+	n.add(c.HostCgroupNamespace != nil, CgroupNamespaces, "hostCgroupNamespace")
+	for i := range c.VolumeMounts {
+		n.add(len(c.VolumeMounts[i].BindMountOptions) > 0, BindMountOptions, "bindMountOptions")
+	}
+	for _, rule := range c.RestartPolicyRules {
+		n.add(rule.Action == corev1.ContainerRestartRuleActionRestartAllContainers, RestartAll, "the action RestartAllContainers")
+	}
 	if s := c.SecurityContext; s != nil {
 		n.profiles(s.SeccompProfile, s.AppArmorProfile)
 	}
@@ -99,4 +120,30 @@ func (n *needs) resources(r *corev1.ResourceRequirements) {
 func (n *needs) profiles(seccomp *corev1.SeccompProfile, apparmor *corev1.AppArmorProfile) {
 	n.add(seccomp != nil && seccomp.Type == corev1.SeccompProfileTypeLocalhost, LocalhostSeccomp, "seccompProfile.type: Localhost")
 	n.add(apparmor != nil && apparmor.Type == corev1.AppArmorProfileTypeLocalhost, AppArmor, "appArmorProfile.type: Localhost")
+}
+
+// namesOwner reports whether a volume names the owner of one of its files.
+func namesOwner(v *corev1.VolumeSource) bool {
+	switch {
+	case v.ConfigMap != nil:
+		return v.ConfigMap.DefaultUser != nil || slices.ContainsFunc(v.ConfigMap.Items, keyHasOwner)
+	case v.Secret != nil:
+		return v.Secret.DefaultUser != nil || slices.ContainsFunc(v.Secret.Items, keyHasOwner)
+	case v.DownwardAPI != nil:
+		return v.DownwardAPI.DefaultUser != nil || slices.ContainsFunc(v.DownwardAPI.Items, fileHasOwner)
+	case v.Projected != nil:
+		return v.Projected.DefaultUser != nil || slices.ContainsFunc(v.Projected.Sources, projectionHasOwner)
+	}
+	return false
+}
+
+func keyHasOwner(item corev1.KeyToPath) bool { return item.User != nil }
+
+func fileHasOwner(item corev1.DownwardAPIVolumeFile) bool { return item.User != nil }
+
+func projectionHasOwner(p corev1.VolumeProjection) bool {
+	return (p.ConfigMap != nil && slices.ContainsFunc(p.ConfigMap.Items, keyHasOwner)) ||
+		(p.Secret != nil && slices.ContainsFunc(p.Secret.Items, keyHasOwner)) ||
+		(p.DownwardAPI != nil && slices.ContainsFunc(p.DownwardAPI.Items, fileHasOwner)) ||
+		(p.ServiceAccountToken != nil && p.ServiceAccountToken.User != nil)
 }

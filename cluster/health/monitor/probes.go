@@ -163,3 +163,18 @@ func convert(from, into any) error {
 	}
 	return json.Unmarshal(text, into)
 }
+
+// EarlierServer returns the name of a server that has last reported an earlier release to this leader, or "".
+func (m *Monitor) EarlierServer() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.servers.status == nil {
+		return ""
+	}
+	for _, member := range m.servers.status.Members {
+		if wire.Earlier(member.Version) {
+			return member.Name
+		}
+	}
+	return ""
+}

@@ -107,7 +107,11 @@ func (s *step) action(pod *corev1.Pod) batchv1.PodFailurePolicyAction {
 			continue
 		}
 		if rule.Action == batchv1.PodFailurePolicyActionFailJob && s.policyFailure == nil {
-			s.policyFailure = interimCondition(batchv1.JobFailureTarget, batchv1.JobReasonPodFailurePolicy, fmt.Sprintf("%s matching %s rule at index %d", why, rule.Action, i))
+			message := fmt.Sprintf("%s matching %s rule at index %d", why, rule.Action, i)
+			if rule.Name != nil && *rule.Name != "" {
+				message += fmt.Sprintf(" named %q", *rule.Name)
+			}
+			s.policyFailure = interimCondition(batchv1.JobFailureTarget, batchv1.JobReasonPodFailurePolicy, message)
 		}
 		return rule.Action
 	}

@@ -141,6 +141,7 @@ func needsScheduling(pod *corev1.Pod) bool {
 func bind(w *plan.World, pod *corev1.Pod, node *corev1.Node) *plan.Change {
 	bound := pod.DeepCopy()
 	bound.Spec.NodeName = node.Name
+	resource.CopyTopologyLabels(bound, node)
 	reservation{}.writeTo(bound)
 	podutil.SetCondition(bound, corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionTrue}, w.Timestamp())
 	c := (&plan.Change{}).IfLive(pod).IfExists(node).Update(pod, bound)

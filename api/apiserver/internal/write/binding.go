@@ -67,6 +67,9 @@ func (bindingAction) decide(w *write, v *fsm.View) (*plan, error) {
 	}
 	// The scheduler may send labels and annotations along.
 	pod.Labels = merged(pod.Labels, binding.Labels)
+	if err := resource.UseTopology(w.h.cfg.Decoder, v, pod); err != nil {
+		return nil, err
+	}
 	pod.Annotations = merged(pod.Annotations, binding.Annotations)
 	p, err := w.commit(v, live, pod, nil)
 	if err != nil {

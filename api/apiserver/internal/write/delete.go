@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -66,10 +67,11 @@ var returnedWhenDeleted = []string{
 }
 
 // deletedStatus is the response when the object is gone. Clients that wait for the end of this very
-// object read the UID.
+// object read the UID, and caches wait for the resourceVersion.
 func deletedStatus(info request.Info, o *fsm.Object) *metav1.Status {
 	status := &metav1.Status{
-		Status: metav1.StatusSuccess,
+		ListMeta: metav1.ListMeta{ResourceVersion: strconv.FormatUint(o.Modified, 10)},
+		Status:   metav1.StatusSuccess,
 		Details: &metav1.StatusDetails{
 			Name: o.Key.Name, Group: info.GVR.Group, Kind: info.GVR.Resource, UID: types.UID(o.UID),
 		},

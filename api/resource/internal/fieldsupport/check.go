@@ -10,14 +10,14 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
-// finding is a field that is set, and is ignored or rejected.
+// finding is a field that is set, and is recent, ignored or rejected.
 type finding struct {
 	path  string
 	rule  *rule
 	value any
 }
 
-// checkTree lists the fields of a type that must be checked: those that may be ignored or rejected,
+// checkTree lists the fields of a type that must be checked: those that may be recent, ignored or rejected,
 // and those with such fields below them.
 type checkTree []checkNode
 
@@ -43,7 +43,7 @@ func newCheckTree(t reflect.Type) checkTree {
 		covered := false // a rule applies to the whole field
 		for i := range rules {
 			r := &rules[i]
-			if slices.Contains(r.fields, f.name) && r.effect >= effectIgnored {
+			if slices.Contains(r.fields, f.name) && r.effect >= effectRecent {
 				s.rules = append(s.rules, r)
 				covered = covered || r.values == nil
 			}
@@ -167,33 +167,51 @@ func isUnset(v reflect.Value) bool {
 	return v.IsZero()
 }
 
-// Checker returns the check for objects of type T, a pointer to a kind's struct. The check reads the
-// spec, or the whole object if it has none. It returns errors for rejected fields and warnings for
-// ignored ones.
-func Checker[T any]() func(obj T) (field.ErrorList, []string) {
+// Checker checks objects of type T, a pointer to a kind's struct. It reads the spec, or the whole object if that has none.
+type Checker[T any] struct {
+	tree checkTree
+	spec []int // the index of that field, or nil
+}
+
+// NewChecker builds the checker of a type from the table.
+func NewChecker[T any]() Checker[T] {
 	objectType := reflect.TypeFor[T]().Elem()
-	spec, hasSpec := objectType.FieldByName("Spec")
-	s := newCheckTree(objectType)
-	if hasSpec {
-		s = newCheckTree(spec.Type)
+	if spec, hasSpec := objectType.FieldByName("Spec"); hasSpec {
+		return Checker[T]{tree: newCheckTree(spec.Type), spec: spec.Index}
 	}
-	if s == nil {
-		return func(T) (field.ErrorList, []string) { return nil, nil }
+	return Checker[T]{tree: newCheckTree(objectType)}
+}
+
+func (c Checker[T]) find(obj T) []finding {
+	if c.tree == nil {
+		return nil
 	}
-	find := func(obj reflect.Value) []finding {
-		if hasSpec {
-			return s.findBelow("spec", obj.FieldByIndex(spec.Index))
-		}
-		return s.find(obj)
+	value := reflect.ValueOf(obj).Elem()
+	if c.spec != nil {
+		return c.tree.findBelow("spec", value.FieldByIndex(c.spec))
 	}
-	return func(obj T) (errs field.ErrorList, warnings []string) {
-		for _, f := range find(reflect.ValueOf(obj).Elem()) {
-			if f.rule.effect == effectIgnored {
-				warnings = append(warnings, f.path+": ignored: "+f.rule.reason)
-				continue
-			}
+	return c.tree.find(value)
+}
+
+// Check returns errors for rejected fields, and warnings for ignored ones.
+func (c Checker[T]) Check(obj T) (errs field.ErrorList, warnings []string) {
+	for _, f := range c.find(obj) {
+		switch f.rule.effect {
+		case effectIgnored:
+			warnings = append(warnings, f.path+": ignored: "+f.rule.reason)
+		case effectRejected:
 			errs = append(errs, &field.Error{Type: field.ErrorTypeForbidden, Field: f.path, BadValue: f.value, Detail: f.rule.reason})
 		}
-		return errs, warnings
 	}
+	return errs, warnings
+}
+
+// Recent returns the paths of the fields that are set, and that the servers of the last release would not honor.
+func (c Checker[T]) Recent(obj T) (paths []string) {
+	for _, f := range c.find(obj) {
+		if f.rule.effect == effectRecent {
+			paths = append(paths, f.path)
+		}
+	}
+	return paths
 }

@@ -22,8 +22,8 @@ func Limitations() []Limitation {
 	var all []Limitation
 	for t, rules := range effects {
 		for _, r := range rules {
-			if r.effect != effectSupported {
-				all = append(all, Limitation{t.Name(), r.fields, r.values, r.exceptions, names[r.effect], r.reason})
+			if name, limited := names[r.effect]; limited {
+				all = append(all, Limitation{t.Name(), r.fields, r.values, r.exceptions, name, r.reason})
 			}
 		}
 	}

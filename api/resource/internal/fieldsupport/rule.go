@@ -11,6 +11,9 @@ const (
 	// effectNoOp: the field changes nothing, because its value holds anyway, another field has the
 	// same meaning, or only clients read it.
 	effectNoOp
+	// effectRecent adds to effectSupported: the servers of wire.LastRelease would not honor the field.
+	// Remove these rules after each release.
+	effectRecent
 	// effectIgnored: the object is accepted with a warning.
 	effectIgnored
 	// effectRejected: the object is invalid.
@@ -32,6 +35,10 @@ type rule struct {
 
 func supported(fields string) rule {
 	return rule{effect: effectSupported, fields: strings.Fields(fields)}
+}
+
+func recent(fields string) rule {
+	return rule{effect: effectRecent, fields: strings.Fields(fields)}
 }
 
 func noOp(fields, reason string) rule {

@@ -27,10 +27,16 @@ const (
 	noPersistentVolume = "this volume type is not supported; supported: csi, local, hostPath and nfs"
 	noMetric           = "only cpu and memory are measured"
 	noQueues           = "each client has one queue, limited by its requests in flight"
-	noCgroupChoice     = "a container's view of cgroups is not a setting"
-	noOwner            = "the files of a volume belong to root; use fsGroup"
+	noHostCgroups      = "the host's cgroup namespace is not supported as a setting; a privileged container has it"
+	noPodGroups        = "pod groups are not supported"
 	otherIngress       = "read by other ingress controllers; the built-in proxy serves no route that depends on it"
 )
+
+// workloadScheduling has the rules of spec.scheduling, in each kind that has that field.
+var workloadScheduling = []rule{
+	supported("schedulingPolicy"),
+	rejected("schedulingConstraints disruptionMode resourceClaims", noPodGroups),
+}
 
 // effects classifies every field of a spec, and of kinds without one; a test walks the types and fails
 // for a missing field. A field whose support depends on other fields is supported here, and rejected
@@ -47,9 +53,10 @@ var effects = map[reflect.Type][]rule{
 		supported("hostUsers"),
 		supported("resources"),
 		rejected("resourceClaims", "ResourceClaims are not supported"),
-		rejected("schedulingGroup", "pod groups are not supported"),
+		rejected("schedulingGroup", noPodGroups),
 		rejected("evictionResponders", "eviction responders are not supported"),
-		rejected("podNetwork", "every pod without hostNetwork is on the pod network; isolate it with a NetworkPolicy"),
+		noOp("podNetwork", "every pod without hostNetwork is on the pod network").only("Default"),
+		rejected("podNetwork", "pods without a network are not supported; isolate the pod with a NetworkPolicy").only("Isolated"),
 	},
 	reflect.TypeFor[corev1.PodOS]():                {rejected("name", noWindows).only("windows"), supported("name")},
 	reflect.TypeFor[corev1.HostAlias]():            {supported("ip hostnames")},
@@ -60,7 +67,10 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[corev1.LocalObjectReference](): {supported("name")},
 
 	// Scheduling.
-	reflect.TypeFor[corev1.Toleration]():              {supported("key operator value effect tolerationSeconds")},
+	reflect.TypeFor[corev1.Toleration](): {
+		supported("key operator value effect tolerationSeconds"),
+		rejected("operator", "numeric comparisons are not supported; use Equal or Exists").only("Lt", "Gt"),
+	},
 	reflect.TypeFor[corev1.Affinity]():                {supported("nodeAffinity podAffinity podAntiAffinity")},
 	reflect.TypeFor[corev1.NodeAffinity]():            {supported("requiredDuringSchedulingIgnoredDuringExecution preferredDuringSchedulingIgnoredDuringExecution")},
 	reflect.TypeFor[corev1.NodeSelector]():            {supported("nodeSelectorTerms")},
@@ -82,12 +92,12 @@ var effects = map[reflect.Type][]rule{
 		supported("resizePolicy"),
 		supported("volumeDevices"),
 		supported("restartPolicyRules"),
-		rejected("hostCgroupNamespace", noCgroupChoice),
+		supported("hostCgroupNamespace"), recent("hostCgroupNamespace"),
+		rejected("hostCgroupNamespace", noHostCgroups).only("true"),
 	},
 	reflect.TypeFor[corev1.ContainerRestartRule](): {
-		supported("exitCodes"),
-		rejected("action", "containers restart one by one; use Restart, or let a controller replace the pod").
-			only("RestartAllContainers"),
+		supported("action exitCodes"),
+		recent("action").only("RestartAllContainers"),
 	},
 	reflect.TypeFor[corev1.ContainerRestartRuleOnExitCodes](): {supported("operator values")},
 	reflect.TypeFor[corev1.EphemeralContainer](): {
@@ -95,7 +105,8 @@ var effects = map[reflect.Type][]rule{
 		supported("terminationMessagePath terminationMessagePolicy securityContext tty stdin stdinOnce"),
 		rejected("ports resources resizePolicy livenessProbe readinessProbe startupProbe lifecycle", "cannot be set for an ephemeral container"),
 		rejected("restartPolicy restartPolicyRules", "an ephemeral container is never restarted"),
-		rejected("hostCgroupNamespace", noCgroupChoice),
+		supported("hostCgroupNamespace"), recent("hostCgroupNamespace"),
+		rejected("hostCgroupNamespace", noHostCgroups).only("true"),
 		supported("volumeDevices"),
 	},
 	reflect.TypeFor[corev1.ContainerPort](): {supported("name containerPort protocol hostPort hostIP")},
@@ -120,7 +131,7 @@ var effects = map[reflect.Type][]rule{
 		supported("name mountPath readOnly subPath subPathExpr"),
 		noOp("recursiveReadOnly", "readOnly is always recursive, except for mounts that propagate later"),
 		supported("mountPropagation"),
-		rejected("bindMountOptions", "bind mount options are not supported; use readOnly"),
+		supported("bindMountOptions"), recent("bindMountOptions"),
 	},
 	reflect.TypeFor[corev1.Probe](): {
 		supported("exec httpGet tcpSocket grpc initialDelaySeconds timeoutSeconds periodSeconds successThreshold failureThreshold terminationGracePeriodSeconds"),
@@ -144,16 +155,26 @@ var effects = map[reflect.Type][]rule{
 	},
 	reflect.TypeFor[corev1.SecurityContext](): {
 		supported("capabilities privileged runAsUser runAsGroup runAsNonRoot readOnlyRootFilesystem allowPrivilegeEscalation procMount seccompProfile"),
-		rejected("cgroupOptions", noCgroupChoice),
-		supported("seLinuxOptions windowsOptions appArmorProfile"),
+		supported("seLinuxOptions windowsOptions appArmorProfile cgroupOptions"),
+	},
+	reflect.TypeFor[corev1.CgroupOptions](): {
+		noOp("mountMode", "only a privileged container can write to its cgroups").only("ReadOnly"),
+		rejected("mountMode", "writable cgroups are not supported as a setting; a privileged container has them").only("ReadWrite"),
+	},
+	reflect.TypeFor[corev1.SeccompProfile](): {
+		supported("type localhostProfile"),
+		rejected("oci", "profiles from a registry are not supported; use the type Localhost"),
+		rejected("type", "profiles from a registry are not supported; use the type Localhost").only("OCI"),
 	},
 	reflect.TypeFor[corev1.Capabilities]():    {supported("add drop")},
 	reflect.TypeFor[corev1.Sysctl]():          {supported("name value")},
-	reflect.TypeFor[corev1.SeccompProfile]():  {supported("type localhostProfile"), rejected("oci", "profiles are not pulled from a registry; use the type Localhost")},
 	reflect.TypeFor[corev1.AppArmorProfile](): {supported("type localhostProfile")},
 
-	reflect.TypeFor[corev1.SELinuxOptions]():                {ignored("user role type level", noSELinux)},
-	reflect.TypeFor[corev1.WindowsSecurityContextOptions](): {rejected("gmsaCredentialSpecName gmsaCredentialSpec runAsUserName hostProcess", noWindows)},
+	reflect.TypeFor[corev1.SELinuxOptions](): {ignored("user role type level", noSELinux)},
+	reflect.TypeFor[corev1.WindowsSecurityContextOptions](): {
+		rejected("gmsaCredentialSpecName gmsaCredentialSpec runAsUserName", noWindows),
+		rejected("hostProcess", noWindows).except("false"),
+	},
 
 	// Volumes.
 	reflect.TypeFor[corev1.Volume](): {
@@ -164,8 +185,7 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[corev1.ImageVolumeSource]():    {supported("reference pullPolicy")},
 	reflect.TypeFor[corev1.HostPathVolumeSource](): {supported("path type")},
 	reflect.TypeFor[corev1.EmptyDirVolumeSource](): {
-		supported("medium sizeLimit"),
-		rejected("mode", "an emptyDir is always world-writable; use fsGroup"),
+		supported("medium sizeLimit mode"), recent("mode"),
 	},
 	reflect.TypeFor[corev1.NFSVolumeSource]():                   {supported("server path readOnly")},
 	reflect.TypeFor[corev1.PersistentVolumeClaimVolumeSource](): {supported("claimName readOnly")},
@@ -189,12 +209,12 @@ var effects = map[reflect.Type][]rule{
 		supported("kind namespace name uid apiVersion"),
 		noOp("resourceVersion fieldPath", "the UID identifies the object"),
 	},
-	reflect.TypeFor[corev1.ConfigMapVolumeSource]():   {supported("name items defaultMode optional"), rejected("defaultUser", noOwner)},
-	reflect.TypeFor[corev1.SecretVolumeSource]():      {supported("secretName items defaultMode optional"), rejected("defaultUser", noOwner)},
-	reflect.TypeFor[corev1.DownwardAPIVolumeSource](): {supported("items defaultMode"), rejected("defaultUser", noOwner)},
-	reflect.TypeFor[corev1.ProjectedVolumeSource]():   {supported("sources defaultMode"), rejected("defaultUser", noOwner)},
-	reflect.TypeFor[corev1.KeyToPath]():               {supported("key path mode"), rejected("user", noOwner)},
-	reflect.TypeFor[corev1.DownwardAPIVolumeFile]():   {supported("path fieldRef resourceFieldRef mode"), rejected("user", noOwner)},
+	reflect.TypeFor[corev1.ConfigMapVolumeSource]():   {supported("name items defaultMode optional defaultUser"), recent("defaultUser")},
+	reflect.TypeFor[corev1.SecretVolumeSource]():      {supported("secretName items defaultMode optional defaultUser"), recent("defaultUser")},
+	reflect.TypeFor[corev1.DownwardAPIVolumeSource](): {supported("items defaultMode defaultUser"), recent("defaultUser")},
+	reflect.TypeFor[corev1.ProjectedVolumeSource]():   {supported("sources defaultMode defaultUser"), recent("defaultUser")},
+	reflect.TypeFor[corev1.KeyToPath]():               {supported("key path mode user"), recent("user")},
+	reflect.TypeFor[corev1.DownwardAPIVolumeFile]():   {supported("path fieldRef resourceFieldRef mode user"), recent("user")},
 	reflect.TypeFor[corev1.VolumeProjection](): {
 		supported("secret configMap downwardAPI serviceAccountToken"),
 		rejected("clusterTrustBundle podCertificate", "pod certificates and trust bundles are not supported; use a Secret"),
@@ -202,7 +222,7 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[corev1.SecretProjection]():              {supported("name items optional")},
 	reflect.TypeFor[corev1.ConfigMapProjection]():           {supported("name items optional")},
 	reflect.TypeFor[corev1.DownwardAPIProjection]():         {supported("items")},
-	reflect.TypeFor[corev1.ServiceAccountTokenProjection](): {supported("audience expirationSeconds path"), rejected("user", noOwner)},
+	reflect.TypeFor[corev1.ServiceAccountTokenProjection](): {supported("audience expirationSeconds path user"), recent("user")},
 
 	// CSI.
 	reflect.TypeFor[corev1.CSIVolumeSource](): {supported("driver readOnly fsType volumeAttributes nodePublishSecretRef")},
@@ -214,7 +234,7 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[corev1.TypedLocalObjectReference](): {supported("apiGroup kind name")},
 	reflect.TypeFor[corev1.TypedObjectReference](): {
 		supported("apiGroup kind name"),
-		rejected("namespace", "a data source is always in the namespace of its claim"),
+		rejected("namespace", "a data source in another namespace is not supported"),
 	},
 	reflect.TypeFor[storagev1.CSIDriverSpec](): {
 		supported("attachRequired podInfoOnMount volumeLifecycleModes storageCapacity fsGroupPolicy tokenRequests requiresRepublish"),
@@ -222,7 +242,7 @@ var effects = map[reflect.Type][]rule{
 		noOp("seLinuxMount", "only used with seLinuxOptions"),
 	},
 	reflect.TypeFor[storagev1.TokenRequest]():         {supported("audience expirationSeconds")},
-	reflect.TypeFor[storagev1.CSINodeSpec]():          {supported("drivers"), rejected("driverRegistrations", "the agent registers each driver in drivers")},
+	reflect.TypeFor[storagev1.CSINodeSpec]():          {supported("drivers"), rejected("driverRegistrations", "registration by a controller is not supported; the agent registers each driver in drivers")},
 	reflect.TypeFor[storagev1.CSINodeDriver]():        {supported("name nodeID topologyKeys allocatable")},
 	reflect.TypeFor[storagev1.VolumeNodeResources]():  {supported("count")},
 	reflect.TypeFor[storagev1.VolumeAttachmentSpec](): {supported("attacher source nodeName")},
@@ -237,7 +257,13 @@ var effects = map[reflect.Type][]rule{
 	// Workloads.
 	reflect.TypeFor[appsv1.DeploymentSpec](): {
 		supported("replicas selector template strategy minReadySeconds revisionHistoryLimit paused progressDeadlineSeconds"),
-		rejected("scheduling", "pod groups are not supported"),
+		supported("scheduling"),
+	},
+	reflect.TypeFor[appsv1.DeploymentSchedulingConfiguration](): workloadScheduling,
+	reflect.TypeFor[batchv1.JobSchedulingConfiguration]():       workloadScheduling,
+	reflect.TypeFor[schedulingv1.WorkloadPodGroupSchedulingPolicy](): {
+		noOp("basic", "pods are always scheduled one by one"),
+		rejected("gang", noPodGroups),
 	},
 	reflect.TypeFor[appsv1.DeploymentStrategy]():      {supported("type rollingUpdate")},
 	reflect.TypeFor[appsv1.RollingUpdateDeployment](): {supported("maxUnavailable maxSurge")},
@@ -247,10 +273,10 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[batchv1.JobSpec](): {
 		supported("parallelism completions completionMode activeDeadlineSeconds backoffLimit backoffLimitPerIndex maxFailedIndexes"),
 		supported("podFailurePolicy successPolicy podReplacementPolicy selector manualSelector template ttlSecondsAfterFinished suspend managedBy"),
-		rejected("scheduling", "pod groups are not supported"),
+		supported("scheduling"),
 	},
 	reflect.TypeFor[batchv1.PodFailurePolicy]():                       {supported("rules")},
-	reflect.TypeFor[batchv1.PodFailurePolicyRule]():                   {supported("action onExitCodes onPodConditions"), rejected("name", "a rule is known by its index")},
+	reflect.TypeFor[batchv1.PodFailurePolicyRule]():                   {supported("name action onExitCodes onPodConditions")},
 	reflect.TypeFor[batchv1.PodFailurePolicyOnExitCodesRequirement](): {supported("containerName operator values")},
 	reflect.TypeFor[batchv1.PodFailurePolicyOnPodConditionsPattern](): {supported("type status")},
 	reflect.TypeFor[batchv1.SuccessPolicy]():                          {supported("rules")},
@@ -267,7 +293,7 @@ var effects = map[reflect.Type][]rule{
 		supported("replicas selector template volumeClaimTemplates serviceName podManagementPolicy updateStrategy"),
 		supported("revisionHistoryLimit minReadySeconds persistentVolumeClaimRetentionPolicy ordinals"),
 	},
-	reflect.TypeFor[appsv1.StatefulSetUpdateStrategy]():                       {supported("type rollingUpdate")},
+	reflect.TypeFor[appsv1.StatefulSetUpdateStrategy]():                       {supported("type rollingUpdate"), recent("type").only("Recreate")},
 	reflect.TypeFor[appsv1.RollingUpdateStatefulSetStrategy]():                {supported("partition maxUnavailable")},
 	reflect.TypeFor[appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy](): {supported("whenDeleted whenScaled")},
 	reflect.TypeFor[appsv1.StatefulSetOrdinals]():                             {supported("start")},
@@ -329,7 +355,7 @@ var effects = map[reflect.Type][]rule{
 		supported("type selector ports clusterIP clusterIPs ipFamilies ipFamilyPolicy publishNotReadyAddresses externalName"),
 		supported("sessionAffinity sessionAffinityConfig internalTrafficPolicy externalTrafficPolicy healthCheckNodePort"),
 		supported("allocateLoadBalancerNodePorts loadBalancerIP loadBalancerClass loadBalancerSourceRanges"),
-		ignored("trafficDistribution", "topology-aware routing is not supported"),
+		supported("trafficDistribution"),
 		ignored("externalIPs", "only nodes whose agent runs with --external-ips route external IPs to the pods"),
 	},
 	reflect.TypeFor[corev1.SessionAffinityConfig](): {supported("clientIP")},
@@ -402,10 +428,12 @@ var effects = map[reflect.Type][]rule{
 	reflect.TypeFor[discoveryv1.EndpointPort]():       {supported("name port protocol appProtocol")},
 	reflect.TypeFor[discoveryv1.EndpointConditions](): {supported("ready serving terminating")},
 	reflect.TypeFor[discoveryv1.Endpoint](): {
-		supported("addresses conditions hostname targetRef nodeName"),
+		supported("addresses conditions hostname targetRef nodeName hints"),
 		noOp("zone deprecatedTopology", "informational"),
-		ignored("hints", "topology-aware routing is not supported"),
 	},
+	reflect.TypeFor[discoveryv1.EndpointHints](): {supported("forZones forNodes")},
+	reflect.TypeFor[discoveryv1.ForZone]():       {supported("name")},
+	reflect.TypeFor[discoveryv1.ForNode]():       {supported("name")},
 	reflect.TypeFor[rbacv1.Role]():               {supported("rules")},
 	reflect.TypeFor[rbacv1.ClusterRole]():        {supported("rules aggregationRule")},
 	reflect.TypeFor[rbacv1.AggregationRule]():    {supported("clusterRoleSelectors")},

@@ -82,7 +82,7 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 					t.Errorf("%s has no field %s", typ, name)
 				}
 			}
-			if r.effect != effectSupported && r.reason == "" {
+			if r.effect != effectSupported && r.effect != effectRecent && r.reason == "" {
 				t.Errorf("%s: nothing says why %v have no effect", typ, r.fields)
 			}
 		}

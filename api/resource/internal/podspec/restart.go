@@ -34,12 +34,10 @@ func validateRestart(c *corev1.Container, path *field.Path) field.ErrorList {
 	return errs
 }
 
-func validateRestartRule(rule corev1.ContainerRestartRule, path *field.Path) (errs field.ErrorList) {
-	// Package fieldsupport rejects RestartAllContainers, and gives the reason.
-	if rule.Action != corev1.ContainerRestartRuleActionRestartAllContainers {
-		actions := []corev1.ContainerRestartRuleAction{corev1.ContainerRestartRuleActionRestart}
-		errs = validate.OneOf(rule.Action, actions, path.Child("action"))
-	}
+func validateRestartRule(rule corev1.ContainerRestartRule, path *field.Path) field.ErrorList {
+	errs := validate.OneOf(rule.Action, []corev1.ContainerRestartRuleAction{
+		corev1.ContainerRestartRuleActionRestart, corev1.ContainerRestartRuleActionRestartAllContainers,
+	}, path.Child("action"))
 	at := path.Child("exitCodes")
 	if rule.ExitCodes == nil {
 		return append(errs, field.Required(at, ""))

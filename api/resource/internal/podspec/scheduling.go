@@ -84,6 +84,7 @@ func ValidateTolerations(tolerations []corev1.Toleration, path *field.Path) fiel
 			if t.Value != "" {
 				errs = append(errs, field.Invalid(at.Child("operator"), t, "value must be empty when `operator` is 'Exists'"))
 			}
+		case corev1.TolerationOpLt, corev1.TolerationOpGt: // package fieldsupport rejects these, and gives the reason
 		default:
 			errs = append(errs, field.NotSupported(at.Child("operator"), t.Operator, []corev1.TolerationOperator{corev1.TolerationOpEqual, corev1.TolerationOpExists}))
 		}

@@ -33,6 +33,7 @@ func validateContainerSecurity(c *corev1.SecurityContext, path *field.Path) fiel
 	if c.ProcMount != nil {
 		errs = append(errs, validate.OneOf(*c.ProcMount, []corev1.ProcMountType{corev1.DefaultProcMount, corev1.UnmaskedProcMount}, path.Child("procMount"))...)
 	}
+	errs = append(errs, validateCgroupOptions(c, path)...)
 	if c.AllowPrivilegeEscalation == nil || *c.AllowPrivilegeEscalation {
 		return errs
 	}
@@ -45,8 +46,19 @@ func validateContainerSecurity(c *corev1.SecurityContext, path *field.Path) fiel
 	return errs
 }
 
+func validateCgroupOptions(c *corev1.SecurityContext, parent *field.Path) field.ErrorList {
+	if c.CgroupOptions == nil || ptr.Deref(c.CgroupOptions.MountMode, "") == "" {
+		return nil
+	}
+	mode, at := *c.CgroupOptions.MountMode, parent.Child("cgroupOptions", "mountMode")
+	if mode == corev1.CgroupMountModeReadOnly && ptr.Deref(c.Privileged, false) {
+		return field.ErrorList{field.Invalid(at, mode, "may not be ReadOnly when privileged is true")}
+	}
+	return validate.OneOf(mode, []corev1.CgroupMountMode{corev1.CgroupMountModeReadOnly, corev1.CgroupMountModeReadWrite}, at)
+}
+
 func validateSeccomp(p *corev1.SeccompProfile, path *field.Path) field.ErrorList {
-	if p == nil {
+	if p == nil || p.Type == corev1.SeccompProfileTypeOCI { // package fieldsupport rejects that type, and gives the reason
 		return nil
 	}
 	errs := validate.OneOf(p.Type, []corev1.SeccompProfileType{

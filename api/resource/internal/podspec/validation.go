@@ -63,6 +63,7 @@ func validatePodSpec(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 	errs = append(errs, ValidateResources(s, path)...)
 	errs = append(errs, validateHugePagesVolumes(s, path)...)
 	errs = append(errs, validateDNS(s, path)...)
+	errs = append(errs, validatePodNetwork(s, path)...)
 	errs = append(errs, validatePodSecurity(s, path)...)
 	errs = append(errs, validateScheduling(s, path)...)
 	subdomain := func(value, name string) {
@@ -96,6 +97,17 @@ func validatePodSpec(s *corev1.PodSpec, path *field.Path) field.ErrorList {
 		errs = append(errs, validate.OneOf(s.OS.Name, []corev1.OSName{corev1.Linux, corev1.Windows}, path.Child("os", "name"))...)
 	}
 	return append(errs, resourcelist.Validate(s.Overhead, path.Child("overhead"))...)
+}
+
+func validatePodNetwork(s *corev1.PodSpec, parent *field.Path) field.ErrorList {
+	if ptr.Deref(s.PodNetwork, "") == "" {
+		return nil
+	}
+	at := parent.Child("podNetwork")
+	if s.HostNetwork {
+		return field.ErrorList{field.Forbidden(at, "may not be specified when hostNetwork is true")}
+	}
+	return validate.OneOf(*s.PodNetwork, []corev1.PodNetwork{corev1.PodNetworkDefault, corev1.PodNetworkIsolated}, at)
 }
 
 func validateDNS(s *corev1.PodSpec, path *field.Path) field.ErrorList {

@@ -57,6 +57,9 @@ func validateVolumeSource(s *corev1.VolumeSource, path *field.Path) field.ErrorL
 		if !isHugePagesMedium(e.Medium) {
 			errs = append(errs, validate.OneOf(e.Medium, []corev1.StorageMedium{corev1.StorageMediumDefault, corev1.StorageMediumMemory, corev1.StorageMediumHugePages}, path.Child("emptyDir", "medium"))...)
 		}
+		if e.Mode != nil && (*e.Mode < 0 || *e.Mode > 0o1777) {
+			errs = append(errs, field.Invalid(path.Child("emptyDir", "mode"), *e.Mode, "must be a number between 0 and 01777 (octal), both inclusive"))
+		}
 		if e.SizeLimit != nil && e.SizeLimit.Sign() < 0 {
 			errs = append(errs, field.Forbidden(path.Child("emptyDir", "sizeLimit"), "SizeLimit field must be a valid resource quantity"))
 		}
@@ -68,17 +71,20 @@ func validateVolumeSource(s *corev1.VolumeSource, path *field.Path) field.ErrorL
 		at := path.Child("configMap")
 		errs = append(errs, validate.Required(c.Name, at.Child("name"))...)
 		errs = append(errs, validateMode(c.DefaultMode, at.Child("defaultMode"))...)
+		errs = append(errs, validateOwner(c.DefaultUser, at.Child("defaultUser"))...)
 		errs = append(errs, validateItems(c.Items, at.Child("items"))...)
 	}
 	if c := s.Secret; c != nil {
 		at := path.Child("secret")
 		errs = append(errs, validate.Required(c.SecretName, at.Child("secretName"))...)
 		errs = append(errs, validateMode(c.DefaultMode, at.Child("defaultMode"))...)
+		errs = append(errs, validateOwner(c.DefaultUser, at.Child("defaultUser"))...)
 		errs = append(errs, validateItems(c.Items, at.Child("items"))...)
 	}
 	if d := s.DownwardAPI; d != nil {
 		at := path.Child("downwardAPI")
 		errs = append(errs, validateMode(d.DefaultMode, at.Child("defaultMode"))...)
+		errs = append(errs, validateOwner(d.DefaultUser, at.Child("defaultUser"))...)
 		errs = append(errs, validateDownwardItems(d.Items, at.Child("items"))...)
 	}
 	if c := s.PersistentVolumeClaim; c != nil {
@@ -114,6 +120,13 @@ func validateMode(mode *int32, path *field.Path) field.ErrorList {
 	return nil
 }
 
+func validateOwner(user *int64, path *field.Path) field.ErrorList {
+	if user == nil {
+		return nil
+	}
+	return validate.InvalidInt(*user, validation.IsValidUserID(*user), path)
+}
+
 func validateItems(items []corev1.KeyToPath, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	for i, item := range items {
@@ -121,6 +134,7 @@ func validateItems(items []corev1.KeyToPath, path *field.Path) field.ErrorList {
 		errs = append(errs, validate.Required(item.Key, at.Child("key"))...)
 		errs = append(errs, validateFilePath(item.Path, at.Child("path"))...)
 		errs = append(errs, validateMode(item.Mode, at.Child("mode"))...)
+		errs = append(errs, validateOwner(item.User, at.Child("user"))...)
 	}
 	return errs
 }
@@ -145,6 +159,7 @@ func validateDownwardItems(items []corev1.DownwardAPIVolumeFile, path *field.Pat
 		at := path.Index(i)
 		errs = append(errs, validateFilePath(item.Path, at.Child("path"))...)
 		errs = append(errs, validateMode(item.Mode, at.Child("mode"))...)
+		errs = append(errs, validateOwner(item.User, at.Child("user"))...)
 		switch {
 		case item.FieldRef != nil && item.ResourceFieldRef != nil:
 			errs = append(errs, field.Invalid(at, "resource", "fieldRef and resourceFieldRef can not be specified simultaneously"))
@@ -162,6 +177,7 @@ func validateDownwardItems(items []corev1.DownwardAPIVolumeFile, path *field.Pat
 
 func validateProjected(p *corev1.ProjectedVolumeSource, path *field.Path) field.ErrorList {
 	errs := validateMode(p.DefaultMode, path.Child("defaultMode"))
+	errs = append(errs, validateOwner(p.DefaultUser, path.Child("defaultUser"))...)
 	for i, source := range p.Sources {
 		at := path.Child("sources").Index(i)
 		if s := source.Secret; s != nil {
@@ -177,6 +193,7 @@ func validateProjected(p *corev1.ProjectedVolumeSource, path *field.Path) field.
 		}
 		if t := source.ServiceAccountToken; t != nil {
 			errs = append(errs, validateFilePath(t.Path, at.Child("serviceAccountToken", "path"))...)
+			errs = append(errs, validateOwner(t.User, at.Child("serviceAccountToken", "user"))...)
 			errs = append(errs, volumespec.ValidateTokenLifetime(t.ExpirationSeconds, at.Child("serviceAccountToken", "expirationSeconds"))...)
 		}
 	}
@@ -216,6 +233,9 @@ func validateMounts(c *corev1.Container, volumes map[string]*corev1.VolumeSource
 				errs = append(errs, field.Forbidden(at.Child("recursiveReadOnly"), "may only be specified when readOnly is true"))
 			}
 		}
+		if len(m.BindMountOptions) > 0 {
+			errs = append(errs, validateBindOptions(&m, volumes[m.Name], at.Child("bindMountOptions"))...)
+		}
 		if m.MountPropagation == nil {
 			continue
 		}
@@ -226,6 +246,19 @@ func validateMounts(c *corev1.Container, volumes map[string]*corev1.VolumeSource
 		if *m.MountPropagation == corev1.MountPropagationBidirectional && !privileged {
 			errs = append(errs, field.Forbidden(at.Child("mountPropagation"), "Bidirectional mount propagation is available only to privileged containers"))
 		}
+	}
+	return errs
+}
+
+// validateBindOptions checks bindMountOptions. volume is nil if the pod lacks it.
+func validateBindOptions(m *corev1.VolumeMount, volume *corev1.VolumeSource, path *field.Path) field.ErrorList {
+	errs := validate.Unique(m.BindMountOptions, validate.Identity, path)
+	known := []corev1.BindMountOption{corev1.BindMountOptionNoDev, corev1.BindMountOptionNoExec, corev1.BindMountOptionNoSUID}
+	for i, option := range m.BindMountOptions {
+		errs = append(errs, validate.OneOf(corev1.BindMountOption(option), known, path.Index(i))...)
+	}
+	if volume != nil && volume.Image != nil {
+		errs = append(errs, field.Invalid(path, m.BindMountOptions, "bindMountOptions may not be used with image volumes"))
 	}
 	return errs
 }

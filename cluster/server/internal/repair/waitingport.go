@@ -80,7 +80,8 @@ func openWaitingPort(ctx context.Context, cfg Config, home *join.Home, damage *s
 func (w *waitingPort) start(l net.Listener, logger hclog.Logger, handler http.HandlerFunc) *http.Server {
 	s := &http.Server{
 		Handler: handler, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10, Protocols: new(http.Protocols),
-		ErrorLog: logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
+		MaxHeaderValueCount: port.MaxHeaderValues,
+		ErrorLog:            logger.StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}
 	s.Protocols.SetHTTP1(true)
 	s.Protocols.SetHTTP2(true)

@@ -51,6 +51,12 @@ func look(question string) (answer any) {
 			return err
 		}
 		return fs.Type == unix.TMPFS_MAGIC
+	case "flags": // of a mount
+		var fs unix.Statfs_t
+		if err := unix.Statfs(what, &fs); err != nil {
+			return err
+		}
+		return fmt.Sprintf("noexec=%t nosuid=%t nodev=%t", fs.Flags&unix.ST_NOEXEC != 0, fs.Flags&unix.ST_NOSUID != 0, fs.Flags&unix.ST_NODEV != 0)
 	case "link": // whether this program may change one
 		link, err := netlink.LinkByName("lo")
 		if err != nil {
