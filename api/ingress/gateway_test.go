@@ -130,7 +130,7 @@ func TestListenersGetOnlyOpenPorts(t *testing.T) {
 	}
 }
 
-func TestRuleWithAnInvalidCookiePathFailsAlone(t *testing.T) {
+func TestRuleWithAnInvalidCookiePathSetsNoCookie(t *testing.T) {
 	for name, path := range map[string]string{
 		"an attribute": "/shop; Domain=evil.org",
 		"a line break": "/shop\r\nX-Admin: 1",
@@ -143,9 +143,14 @@ func TestRuleWithAnInvalidCookiePathFailsAlone(t *testing.T) {
 rules:
 - {backendRefs: [{name: web, port: 80}], sessionPersistence: {cookie: {path: /}}}
 - {backendRefs: [{name: web, port: 80}], sessionPersistence: {cookie: {path: %q}}, matches: [{path: {value: /shop}}]}`, path))
-			c.expect("80 a.org/ -> a/web", "80 a.org/shop -> 500")
-			if got := reason(c.result.HTTPRoutes[0].Invalid); got != "UnsupportedValue" {
-				t.Errorf("the route is invalid for %q, want UnsupportedValue", got)
+			c.expect("80 a.org/ -> a/web", "80 a.org/shop -> a/web")
+			if got := reason(c.result.HTTPRoutes[0].Ignored); got != "UnsupportedValue" {
+				t.Errorf("the field is ignored for %q, want UnsupportedValue", got)
+			}
+			for path, want := range map[string]bool{"/": true, "/shop": false} {
+				if rule, _ := c.lookup("80 a.org" + path); (rule.Targets[0].Session != nil) != want {
+					t.Errorf("%s has the session %+v", path, rule.Targets[0].Session)
+				}
 			}
 		})
 	}

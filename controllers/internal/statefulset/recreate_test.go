@@ -7,6 +7,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/controllers/internal/plan"
 	"github.com/shepherd-project/shepherd/controllers/internal/plantest"
 	"github.com/shepherd-project/shepherd/controllers/internal/scheduling"
 )
@@ -45,8 +46,8 @@ func TestRecreate(t *testing.T) {
 					t.Fatalf("%d pods are not being deleted", n)
 				}
 				wantProgress("Progressing True RecreateInProgress")
-				plantest.Remove(c, plantest.Read(c, plantest.Pod("db-0", nil)))
-				plantest.Remove(c, plantest.Read(c, plantest.Pod("db-1", nil)))
+				c.MustApply((&plan.Change{}).Remove(plantest.Read(c, plantest.Pod("db-0", nil))))
+				c.MustApply((&plan.Change{}).Remove(plantest.Read(c, plantest.Pod("db-1", nil))))
 				c.Settle(Plan)
 				wantNames(c, "the surplus pod still runs", "db-2:v1")
 

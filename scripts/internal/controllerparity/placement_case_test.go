@@ -38,9 +38,20 @@ func (p *placement) decode(texts []string) (objects []object) {
 		if err := yaml.Unmarshal([]byte(strings.ReplaceAll(text, "$", p.name)), &o); err != nil {
 			panic(fmt.Sprint(text, ": ", err))
 		}
+		dropEmptySpreadSelectors(o)
 		objects = append(objects, o)
 	}
 	return objects
+}
+
+// dropEmptySpreadSelectors keeps a case's meaning. The recorded kube-scheduler counts no pod for an empty selector, as
+// for a missing one. From 1.38 on it counts all, as Shepherd does.
+func dropEmptySpreadSelectors(pod object) {
+	for _, constraint := range pod.list("spec.topologySpreadConstraints") {
+		if selector, ok := constraint["labelSelector"].(map[string]any); ok && len(selector) == 0 {
+			delete(constraint, "labelSelector")
+		}
+	}
 }
 
 // turns returns the groups of new pods that come together.
