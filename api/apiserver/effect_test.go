@@ -138,7 +138,7 @@ func TestWarningsOfUpdates(t *testing.T) {
 	f := newFixture(t)
 	const services = "/api/v1/namespaces/default/services"
 	f.want(f.do("POST", services, codec.TypeJSON, `{"metadata":{"name":"s"},"spec":{"type":"NodePort","ports":[{"port":80}]}}`), 201, "")
-	for patch, want := range map[string]int{`{"metadata":{"labels":{"x":"y"}}}`: 0, `{"spec":{"externalIPs":["192.0.2.7"]}}`: 1} {
+	for patch, want := range map[string]int{`{"metadata":{"labels":{"x":"y"}}}`: 0, `{"spec":{"externalName":"a.example"}}`: 1} {
 		r := f.want(f.do("PATCH", services+"/s", "application/merge-patch+json", patch), 200, "")
 		if got := r.header.Values("Warning"); len(got) != want {
 			t.Errorf("%s: warnings %q", patch, got)
