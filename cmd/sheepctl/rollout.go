@@ -40,8 +40,8 @@ func (v rollbackViewer) Status(obj runtime.Unstructured, revision int64) (string
 	}
 	for _, c := range d.Status.Conditions {
 		if c.Type == trial.ConditionStalled && c.Status == corev1.ConditionTrue {
-			err = fmt.Errorf("deployment %[1]q was rolled back: %[2]s\nFor the output of its pods, run: sheepctl postmortem deployment/%[1]s -n %[3]s",
-				d.Name, c.Message, d.Namespace)
+			err = fmt.Errorf("deployment %[1]q was rolled back: %[2]s\n"+
+				"For the output of its pods, run: sheepctl postmortem deployment/%[1]s -n %[3]s", d.Name, c.Message, d.Namespace)
 		}
 	}
 	return status, done, err

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"context"
 	"errors"
 	"math/rand/v2"
 	"net/http"
@@ -11,13 +12,16 @@ import (
 	"github.com/shepherd-project/shepherd/api/ingress/trial"
 )
 
-// assignment is a request whose first attempt counts in a comparison. comparison.mu guards tally and hung.
+// lateResponseTime is how long a hung request goes on after its client has left.
+const lateResponseTime = 10 * time.Second
+
+// assignment is a request whose first attempt counts in a comparison. comparison.mu guards its state.
 type assignment struct {
-	comparison *comparison
-	tally      *trial.Tally // of the time of the assignment
-	request    trial.Request
-	isNew      bool
-	hung       bool
+	comparison      *comparison
+	tally           *trial.Tally // of the time of the assignment
+	request         trial.Request
+	isNew           bool
+	hung, responded bool
 }
 
 // pin sends a check to one revision.
@@ -70,7 +74,7 @@ func (p *pairing) workingLocked(isNew bool) *endpoint {
 	start := rand.IntN(max(len(pods), 1))
 	for i := range pods {
 		e := pods[(start+i)%len(pods)]
-		starting := isNew && !p.comparison.accepts[e.addrPort]
+		starting := isNew && !p.comparison.acceptsLocked(e)
 		if !starting && !e.failing.Load() && !e.stalled.Load() && !e.withdrawn.Load() {
 			return e
 		}
@@ -92,7 +96,7 @@ func (x *exchange) pinnedEndpoint() *endpoint {
 	if p == nil || len(x.tried) > 0 {
 		return nil
 	}
-	accepting := slices.DeleteFunc(slices.Clone(p.new), func(e *endpoint) bool { return !c.accepts[e.addrPort] })
+	accepting := slices.DeleteFunc(slices.Clone(p.new), func(e *endpoint) bool { return !c.acceptsLocked(e) })
 	if len(accepting) == 0 || len(p.old) == 0 {
 		return nil
 	}
@@ -104,6 +108,27 @@ func (x *exchange) pinnedEndpoint() *endpoint {
 	return p.old[rand.IntN(len(p.old))]
 }
 
+// context is that of the attempt. A request that counts as hung outlives its client, so that a late response takes
+// the hang back. Otherwise a visitor could make a slow path look hung by giving up.
+func (a *attempt) context(parent context.Context) (context.Context, context.CancelCauseFunc) {
+	as := a.assignment
+	if as == nil {
+		return context.WithCancelCause(parent)
+	}
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(parent))
+	context.AfterFunc(parent, func() {
+		cause := context.Cause(parent)
+		as.comparison.mu.Lock()
+		defer as.comparison.mu.Unlock()
+		if as.hung && !as.responded && !errors.Is(cause, errTimeout) {
+			time.AfterFunc(lateResponseTime, func() { cancel(cause) })
+		} else {
+			cancel(cause)
+		}
+	})
+	return ctx, cancel
+}
+
 // isEvidence reports whether the attempt's result is the pod's own. It is not if the pod was never reached, if its
 // node is lost, or if the client has not sent the whole request.
 func (a *attempt) isEvidence() bool {
@@ -111,7 +136,7 @@ func (a *attempt) isEvidence() bool {
 	return a.assignment != nil && a.connected.Load() && !a.endpoint.lost() && (body == nil || body.ended.Load())
 }
 
-// countHang is called by the watchdog too. The wait is the evidence, so it does not matter when a client gives up.
+// countHang is called by the watchdog too. A request that its client has ended before is no hang.
 func (a *attempt) countHang() {
 	if !a.isEvidence() {
 		return
@@ -129,16 +154,30 @@ func (a *attempt) countHang() {
 func (a *attempt) countResult(response *http.Response, err error) {
 	status := http.StatusBadGateway
 	switch {
-	case !a.isEvidence(), errors.Is(err, errLost), a.x.request.Context().Err() != nil:
+	case !a.isEvidence(), errors.Is(err, errLost), err != nil && a.x.request.Context().Err() != nil:
 		return
 	case errors.Is(err, errTimeout):
 		a.countHang()
 		return
 	case err == nil:
-		status = response.StatusCode
+		status = statusOfCall(response)
 	}
 	as := a.assignment
 	as.comparison.mu.Lock()
 	defer as.comparison.mu.Unlock()
-	as.tally.Responded(as.request, as.isNew, status, time.Since(as.comparison.since))
+	as.responded = true
+	as.tally.Responded(as.request, as.isNew, as.hung, status, time.Since(as.comparison.since))
+}
+
+// statusOfCall also knows a gRPC call that has failed before its first message, whose HTTP status is 200.
+func statusOfCall(response *http.Response) int {
+	switch response.Header.Get("Grpc-Status") {
+	case "", "0":
+		return response.StatusCode
+	case "2", "13", "15": // UNKNOWN, INTERNAL, DATA_LOSS
+		return http.StatusInternalServerError
+	case "14": // UNAVAILABLE
+		return http.StatusServiceUnavailable
+	}
+	return http.StatusBadRequest
 }

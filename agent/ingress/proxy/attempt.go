@@ -139,7 +139,7 @@ func (retrier) RoundTrip(out *http.Request) (*http.Response, error) {
 // send returns when the response's header has arrived. Its contexts end with the client's request.
 func (a *attempt) send(template *http.Request) (*http.Response, error) {
 	x := a.x
-	ctx, cancel := context.WithCancelCause(template.Context())
+	ctx, cancel := a.context(template.Context())
 	a.cancel = cancel
 	if timeout := x.rule.BackendTimeout; timeout > 0 {
 		timer := time.AfterFunc(timeout, func() { cancel(errTimeout) })

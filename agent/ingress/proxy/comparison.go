@@ -16,6 +16,8 @@ const (
 	watchLife = 30 * time.Second
 	// maxOldDials limits the old pods of a backend that are tried, until one accepts a connection.
 	maxOldDials = 3
+	// maxMisses is how many connections in a row a pod on trial may miss, before it no longer counts as accepting.
+	maxMisses = 3
 )
 
 // comparisons are the rollouts that the leader watches, by trial.Watch.ID. It is safe for concurrent use.
@@ -33,11 +35,21 @@ type comparison struct {
 	pairings map[*backend]*pairing
 	// routed are the backends at which an old pod has accepted a connection.
 	routed map[*backend]bool
-	// accepts has the result of the last connection to a new pod's port. A success is final.
-	accepts map[netip.AddrPort]bool
+	ports  map[netip.AddrPort]*newPort
 	// since is when the latest new pod began to accept.
 	since time.Time
 	tally *trial.Tally
+}
+
+// newPort is what connections have shown of a new pod's port.
+type newPort struct {
+	accepts bool
+	misses  int
+}
+
+func (c *comparison) acceptsLocked(e *endpoint) bool {
+	port := c.ports[e.addrPort]
+	return port != nil && port.accepts
 }
 
 // pairing has the endpoints of both revisions at one backend. It is immutable, and each of them points to it.
@@ -111,9 +123,12 @@ func (c *comparison) update(w *trial.Watch) {
 	restarts := c.tally == nil || w.Revision != c.watch.Revision || slices.ContainsFunc(c.watch.New, hasLeft)
 	if restarts {
 		c.routed = map[*backend]bool{}
-		c.accepts = map[netip.AddrPort]bool{}
+		c.ports = map[netip.AddrPort]*newPort{}
 	}
 	if restarts || w.Share != c.watch.Share {
+		if !restarts && c.tally.Suspects() { // the new counts need their time too
+			c.since = time.Now()
+		}
 		c.tally = &trial.Tally{}
 	}
 	c.watch = *w
@@ -152,12 +167,13 @@ func (c *comparison) pair(r *routes) {
 }
 
 // connect tries the pods that have not accepted a connection yet, and waits for the results.
+// It keeps trying a pod on trial, which would otherwise pass by refusing its requests.
 func (c *comparison) connect() {
 	var dials sync.WaitGroup
 	defer dials.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	routed, accepts := c.routed, c.accepts // update may replace them meanwhile
+	routed := c.routed // update may replace it meanwhile
 	for b, p := range c.pairings {
 		if !routed[b] {
 			for _, e := range p.old[:min(len(p.old), maxOldDials)] {
@@ -165,8 +181,11 @@ func (c *comparison) connect() {
 			}
 		}
 		for _, e := range p.new {
-			if !accepts[e.addrPort] {
-				dials.Go(func() { c.connectToNew(e, accepts) })
+			if c.ports[e.addrPort] == nil {
+				c.ports[e.addrPort] = &newPort{}
+			}
+			if port := c.ports[e.addrPort]; !port.accepts || c.watch.OnTrial {
+				dials.Go(func() { c.connectToNew(e, port) })
 			}
 		}
 	}
@@ -184,26 +203,28 @@ func (c *comparison) connectToOld(e *endpoint, b *backend, routed map[*backend]b
 }
 
 // connectToNew also waits for the pod's process. Some servers listen long before their workers have started.
-func (c *comparison) connectToNew(e *endpoint, accepts map[netip.AddrPort]bool) {
+func (c *comparison) connectToNew(e *endpoint, port *newPort) {
 	conn, err := net.DialTimeout("tcp", e.address, probeTimeout)
 	accepted := err == nil && reacts(conn.(*net.TCPConn), reactionTimeout)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if accepts[e.addrPort] {
+	if !accepted {
+		port.misses++
+		port.accepts = port.accepts && port.misses < maxMisses
 		return
 	}
-	accepts[e.addrPort] = accepted
-	if accepted {
+	if !port.accepts {
 		c.since = time.Now()
-		e.failing.Store(false) // it may have refused a visitor
-		e.stalled.Store(false)
 	}
+	*port = newPort{accepts: true}
+	e.failing.Store(false) // it may have refused a visitor
+	e.stalled.Store(false)
 }
 
 func (c *comparison) report() *trial.Report {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r := &trial.Report{Share: c.watch.Share, Counts: c.tally.Counts()}
+	r := &trial.Report{Listed: len(c.pairings) > 0, Share: c.watch.Share, Counts: c.tally.Counts()}
 	acceptsAll := map[netip.Addr]bool{}
 	for b, p := range c.pairings {
 		if !c.routed[b] { // nobody waits for a port that the old pods do not serve either
@@ -213,7 +234,7 @@ func (c *comparison) report() *trial.Report {
 		for _, e := range p.new {
 			ip := e.addrPort.Addr()
 			soFar, seen := acceptsAll[ip]
-			acceptsAll[ip] = c.accepts[e.addrPort] && (soFar || !seen)
+			acceptsAll[ip] = c.acceptsLocked(e) && (soFar || !seen)
 		}
 	}
 	for ip, accepts := range acceptsAll {

@@ -33,11 +33,12 @@ func newCompared(t *testing.T, annotations ...string) *compared {
 	return c
 }
 
-func (c *compared) listen(handler http.HandlerFunc) {
+func (c *compared) listen(handler http.HandlerFunc) *http.Server {
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: time.Minute}
 	go server.Serve(must(net.Listen("tcp", c.newPod.String())))
 	c.t.Cleanup(func() { server.Close() })
 	c.await("the new pod accepts", func(r *trial.Report) bool { return len(r.Accepting) == 1 })
+	return server
 }
 
 func (c *compared) report() *trial.Report { return c.server.watch(new(c.watch)) }
@@ -142,6 +143,41 @@ func TestProbesAskBothRevisions(t *testing.T) {
 	c.await("a proof", func(r *trial.Report) bool { return proofOf(r) != nil && proofOf(r).Probe })
 	if rules := c.server.traffic(time.Now()).Rules; len(rules) > 0 {
 		t.Errorf("the probes count as the site's traffic: %+v", rules)
+	}
+}
+
+func TestPodThatStopsListeningIsRefusing(t *testing.T) {
+	c := newCompared(t)
+	c.listen(echo("new")).Close()
+	c.await("a refusal", func(r *trial.Report) bool { return len(r.Refusing) == 1 && r.Serving == 0 })
+}
+
+func TestLateResponseCountsWithoutItsClient(t *testing.T) {
+	c := newCompared(t)
+	c.watch.Share = 1
+	respond := make(chan struct{})
+	c.listen(func(_ http.ResponseWriter, r *http.Request) {
+		select {
+		case <-respond:
+		case <-r.Context().Done():
+		}
+	})
+	client := c.dial("GET /export HTTP/1.1\r\nHost: shop.test\r\n\r\n")
+	c.await("a hang", func(r *trial.Report) bool { return len(r.Counts.Rows) > 0 })
+	client.Close()
+	c.report() // the proxy notices that meanwhile
+	close(respond)
+	c.await("the response", func(r *trial.Report) bool { return r.Counts.Rows[0].New == trial.Side{Requests: 2, Failures: 1} })
+}
+
+func TestFailedCallsOfGRPCCount(t *testing.T) {
+	c := newCompared(t)
+	c.listen(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Grpc-Status", "13") })
+	for range 200 {
+		c.visit("POST /shop.Orders/Create")
+	}
+	if r := c.report(); proofOf(r) == nil {
+		t.Errorf("no proof in %+v", r.Counts)
 	}
 }
 

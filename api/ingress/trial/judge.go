@@ -26,7 +26,7 @@ const (
 	minRate, minRatio = 0.05, 4
 	// A proof also needs minFailures, and a p-value below significance, which all rows share (Bonferroni).
 	minFailures  = 5
-	significance = 1e-5
+	significance = 3e-5
 )
 
 // Verdict is the result of Judge. The zero value says that the comparison goes on.
@@ -72,8 +72,8 @@ func Judge(c Counts, serving time.Duration) Verdict {
 	if proof := findProof(c, serving); proof != nil {
 		return Verdict{Proof: proof}
 	}
-	suspected := slices.ContainsFunc(c.Rows, func(r Row) bool { return isWorse(r.Hang, r.New, r.Old) })
-	oldFails := slices.ContainsFunc(c.Rows, func(r Row) bool { return proves(r.Hang, r.Old, r.New, c.Opened) })
+	suspected := c.suspects()
+	oldFails := slices.ContainsFunc(c.Rows, func(r Row) bool { return proves(r.Hang, r.Old, r.New, c.Tested) })
 	switch {
 	case oldFails && !suspected:
 		return Verdict{Passed: "only the old pods fail"}
@@ -83,12 +83,16 @@ func Judge(c Counts, serving time.Duration) Verdict {
 	return Verdict{}
 }
 
+func (c Counts) suspects() bool {
+	return slices.ContainsFunc(c.Rows, func(r Row) bool { return isWorse(r.Hang, r.New, r.Old) })
+}
+
 // findProof prefers the most specific row, or returns nil.
 func findProof(c Counts, serving time.Duration) (proof *Proof) {
 	longest := -1
 	for _, row := range c.Rows {
 		mayBeStarting := row.Hang && (serving < hangProofTime || row.Last.At < warmUp)
-		if mayBeStarting || len(row.Prefix) <= longest || !proves(row.Hang, row.New, row.Old, c.Opened) {
+		if mayBeStarting || len(row.Prefix) <= longest || !proves(row.Hang, row.New, row.Old, c.Tested) {
 			continue
 		}
 		longest = len(row.Prefix)
@@ -100,10 +104,10 @@ func findProof(c Counts, serving time.Duration) (proof *Proof) {
 	return proof
 }
 
-// isWorse reports whether a has failed much more often than b. That may be chance. A side that has responded to one
-// of a row's requests does not hang there.
+// isWorse reports whether a has failed much more often than b. That may be chance. A side that has served one
+// of a row's requests does not hang there. A prompt redirect or rejection may come from a login check before the hang.
 func isWorse(hang bool, a, b Side) bool {
-	if a.Failures == 0 || (hang && a.Failures < a.Requests) {
+	if a.Failures == 0 || (hang && a.Failures+a.Rejections+a.Redirects < a.Requests) {
 		return false
 	}
 	return a.rate() >= max(minRate, minRatio*b.rate())
@@ -113,7 +117,7 @@ func (s Side) rate() float64 { return float64(s.Failures) / float64(max(s.Reques
 
 // proves reports whether a is worse than b beyond chance. tests is the number of rows that could have shown that.
 //
-// An error in the place of a rejection harms no visitor, and a scanner can find one. So the difference must remain
+// An error or a hang in the place of a rejection harms no visitor, and a scanner can find one. So the difference must remain
 // if rejections count as failures too.
 func proves(hang bool, a, b Side, tests int) bool {
 	if a.Failures < minFailures || !isWorse(hang, a, b) {
@@ -131,7 +135,7 @@ func fisher(a, n, b, m int) float64 {
 	if !valid || float64(a)*float64(m) <= float64(b)*float64(n) {
 		return 1
 	}
-	const maxTerms = 10_000 // the terms shrink quickly, unless a node has made its counts up
+	const maxTerms = 1000 // the terms shrink quickly, unless a node has made its counts up
 	term := math.Exp(logChoose(n, a) + logChoose(m, b) - logChoose(n+m, a+b))
 	sum := term
 	for range min(n-a, b, maxTerms) {

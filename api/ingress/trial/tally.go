@@ -27,8 +27,9 @@ type Counts struct {
 	// Requests is how many visitors have got a response from the new pods.
 	Requests int   `json:"requests,omitempty"`
 	Rows     []Row `json:"rows,omitempty"`
-	// Opened is how many rows have existed. Each was another chance for a false proof.
-	Opened int `json:"opened,omitempty"`
+	// Tested is how many rows have had enough failures for a proof, on both sides together. Each was a chance for
+	// a false one. The others need no correction (Tarone), so a scanner's paths do not hide a real fault.
+	Tested int `json:"tested,omitempty"`
 }
 
 // Key names a group of requests, and one kind of failure.
@@ -52,10 +53,12 @@ type Row struct {
 }
 
 // Side has the counts of one revision. Rejections are the responses with a status from 400 to 499.
+// Only a row of hangs has Redirects, and it counts only prompt responses as either.
 type Side struct {
 	Requests   int `json:"requests"`
 	Failures   int `json:"failures"`
 	Rejections int `json:"rejections,omitempty"`
+	Redirects  int `json:"redirects,omitempty"`
 }
 
 // Failure describes one failed request.
@@ -78,6 +81,7 @@ func (s *Side) add(other Side) {
 	s.Requests += other.Requests
 	s.Failures += other.Failures
 	s.Rejections += other.Rejections
+	s.Redirects += other.Redirects
 }
 
 func compareRows(a, b Row) int {
@@ -121,7 +125,7 @@ func (r Request) key(prefix string, hang bool) Key {
 // It is not safe for concurrent use.
 type Tally struct {
 	rows             map[Key]*Row
-	requests, opened int
+	requests, tested int
 	nextSample       time.Duration
 }
 
@@ -145,7 +149,7 @@ func (t *Tally) Admits(r Request, now time.Duration) bool {
 
 func (t *Tally) isProven(key Key) bool {
 	row := t.rows[key]
-	return row != nil && proves(row.Hang, row.New, row.Old, t.opened)
+	return row != nil && proves(row.Hang, row.New, row.Old, t.tested)
 }
 
 // Probes returns how often each probe is to be sent now. While only the new pods fail one, more probes reach a proof
@@ -160,15 +164,26 @@ func (t *Tally) Probes() int {
 	return 1
 }
 
+// Suspects reports whether the new pods look worse on some row, although that may be chance.
+func (t *Tally) Suspects() bool { return t.Counts().suspects() }
+
 // Hung counts a request that has had no response for HangTime, or has timed out.
 func (t *Tally) Hung(r Request, isNew bool, now time.Duration) {
 	t.count(r, true, isNew, Side{Requests: 1, Failures: 1}, Failure{At: now})
 }
 
-// Responded counts a response. If it comes after Hung, it shows that the pod is only slow.
-func (t *Tally) Responded(r Request, isNew bool, status int, now time.Duration) {
+// Responded counts a response. A late one comes after Hung, and shows that the pod is only slow.
+func (t *Tally) Responded(r Request, isNew, late bool, status int, now time.Duration) {
+	wait := Side{Requests: 1}
+	switch {
+	case late:
+	case status/100 == 3:
+		wait.Redirects = 1
+	case status/100 == 4:
+		wait.Rejections = 1
+	}
+	t.count(r, true, isNew, wait, Failure{})
 	outcome := Side{Requests: 1}
-	t.count(r, true, isNew, outcome, Failure{})
 	if routetable.IsError(status) {
 		outcome.Failures = 1
 	} else if status/100 == 4 {
@@ -190,6 +205,7 @@ func (t *Tally) count(r Request, hang, isNew bool, outcome Side, failure Failure
 		}
 		switch {
 		case row == nil:
+			continue
 		case isNew:
 			row.New.add(outcome)
 			if outcome.Failures > 0 {
@@ -197,6 +213,9 @@ func (t *Tally) count(r Request, hang, isNew bool, outcome Side, failure Failure
 			}
 		default:
 			row.Old.add(outcome)
+		}
+		if outcome.Failures > 0 && row.New.Failures+row.Old.Failures == minFailures {
+			t.tested++
 		}
 	}
 }
@@ -215,7 +234,6 @@ func (t *Tally) open(key Key) *Row {
 	if len(t.rows) >= maxRows && key.Prefix != "" {
 		return nil
 	}
-	t.opened++
 	t.rows[key] = &Row{Key: key}
 	return t.rows[key]
 }
@@ -226,7 +244,7 @@ func (t *Tally) evict(useless func(*Row) bool) {
 
 // Counts returns a copy, in no particular order.
 func (t *Tally) Counts() Counts {
-	c := Counts{Requests: t.requests, Opened: t.opened}
+	c := Counts{Requests: t.requests, Tested: t.tested}
 	for _, row := range t.rows {
 		c.Rows = append(c.Rows, *row)
 	}

@@ -22,8 +22,9 @@ const (
 type release struct {
 	*rand.Rand
 	proxies int
-	// patience is when the visitors give up.
-	patience time.Duration
+	share   float64
+	// timeout is when the visitors give up.
+	timeout time.Duration
 	// extra returns the path of a further request, or "". It is called 20 times a second.
 	extra func() string
 	// respond is the application.
@@ -35,7 +36,8 @@ type release struct {
 func newRelease(seed uint64) *release {
 	r := &release{Rand: rand.New(rand.NewPCG(seed, 152)), lostAt: never, extra: func() string { return "" }}
 	r.proxies = 1 + r.IntN(3)
-	r.patience = pick(r, 2*time.Second, 5*time.Second, time.Minute)
+	r.share = pick(r, MaxShare, 0.25) // for one or two replicas, or for three
+	r.timeout = pick(r, 2*time.Second, 5*time.Second, time.Minute)
 	return r
 }
 
@@ -76,10 +78,10 @@ func (r *release) run() (out result) {
 		if takes > HangTime {
 			pending = append(pending, event{now + HangTime, func() { t.Hung(request, isNew, now+HangTime) }})
 		}
-		if takes < r.patience {
-			pending = append(pending, event{now + takes, func() { t.Responded(request, isNew, status, now+takes) }})
+		if takes < r.timeout || (!probe && takes < r.timeout+10*time.Second) { // the proxy outwaits a visitor
+			pending = append(pending, event{now + takes, func() { t.Responded(request, isNew, takes > HangTime, status, now+takes) }})
 		}
-		if isNew && !probe && (status >= 500 || takes >= r.patience) {
+		if isNew && !probe && (status >= 500 || takes >= r.timeout) {
 			out.errors++
 			out.firstError = cmp.Or(out.firstError, now)
 		}
@@ -87,7 +89,7 @@ func (r *release) run() (out result) {
 	for now := 50 * time.Millisecond; ; now += 50 * time.Millisecond {
 		for _, path := range []string{r.path(), r.extra()} {
 			if path != "" {
-				send(&tallies[r.IntN(len(tallies))], path, false, r.Float64() < MaxShare, now)
+				send(&tallies[r.IntN(len(tallies))], path, false, r.Float64() < r.share, now)
 			}
 		}
 		pending = slices.DeleteFunc(pending, func(e event) bool {
@@ -238,6 +240,40 @@ func TestErrorInThePlaceOfARejectionProvesNothing(t *testing.T) {
 	}
 }
 
+func TestHangsBesidePromptResponses(t *testing.T) {
+	for name, c := range map[string]struct {
+		oldStatus, prompt int
+		late, proven      bool
+	}{
+		"a login check":     {200, 302, false, true},
+		"a scanner":         {302, 400, false, true},
+		"a new long poll":   {404, 400, false, false},
+		"one success":       {200, 200, false, false},
+		"it is merely slow": {302, 302, true, false},
+	} {
+		var tally Tally
+		request := NewRequest("route", "POST /order", false)
+		for range 16 {
+			tally.Hung(request, true, Duration)
+			tally.Responded(request, false, false, c.oldStatus, Duration)
+			tally.Responded(request, false, false, c.oldStatus, Duration)
+		}
+		tally.Responded(request, true, c.late, c.prompt, Duration)
+		if v := Judge(tally.Counts(), Duration); (v.Proof != nil) != c.proven {
+			t.Errorf("%s: %+v", name, v)
+		}
+	}
+}
+
+func TestInvalidRowsAreDropped(t *testing.T) {
+	r := Report{Counts: Counts{Rows: []Row{
+		{Key: Key{Route: "valid"}}, {Key: Key{Route: strings.Repeat("x", 1000)}}, {Last: Failure{Request: "\x1b[2J"}}, {New: Side{Failures: -1}},
+	}}}
+	if r.DropInvalid(); len(r.Counts.Rows) != 1 || r.Counts.Rows[0].Route != "valid" {
+		t.Errorf("%+v", r.Counts.Rows)
+	}
+}
+
 func TestTrialEndsEarlyOnClearEvidence(t *testing.T) {
 	r := newRelease(1)
 	r.respond = func(isNew bool, _ string, _ time.Duration) (int, time.Duration) {
@@ -264,8 +300,8 @@ func TestRowsAreBounded(t *testing.T) {
 	r := newRelease(1)
 	for range 2000 {
 		request := NewRequest("route", "GET "+r.word()+r.word(), false)
-		tally.Responded(request, true, 500, 0)
-		tally.Responded(request, true, 500, 0)
+		tally.Responded(request, true, false, 500, 0)
+		tally.Responded(request, true, false, 500, 0)
 	}
 	rows := tally.Counts().Rows
 	if len(rows) > maxRows {

@@ -16,6 +16,7 @@ package trial
 import (
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/ingress/routetable"
@@ -49,6 +50,8 @@ type Watch struct {
 
 // A Report is the response to a Watch.
 type Report struct {
+	// Listed says that a route leads to one of the Services.
+	Listed bool `json:"listed,omitempty"`
 	// Routed says that a route leads to an old pod that accepts connections.
 	Routed bool `json:"routed,omitempty"`
 	// Accepting and Refusing are new pods. One that is not in the routes yet is in neither.
@@ -61,11 +64,26 @@ type Report struct {
 	Counts Counts  `json:"counts,omitzero"`
 }
 
+// DropInvalid removes the rows that no proxy makes. A proof is stored and printed, so a node must not choose its text.
+func (r *Report) DropInvalid() {
+	const mostRows, longestText = 4 * maxRows, 400
+	isPlain := func(text string) bool {
+		return len(text) <= longestText && !strings.ContainsFunc(text, func(c rune) bool { return c < ' ' || c > '~' })
+	}
+	isCount := func(s Side) bool { return min(s.Failures, s.Rejections, s.Redirects) >= 0 && s.Failures <= s.Requests }
+	rows := slices.DeleteFunc(r.Counts.Rows, func(row Row) bool {
+		return !isPlain(row.Route) || !isPlain(row.Last.Request) || !isCount(row.New) || !isCount(row.Old)
+	})
+	r.Counts.Rows = rows[:min(len(rows), mostRows)]
+}
+
 // Evidence is what all proxies have reported about a revision.
 type Evidence struct {
 	Revision int64
 	// Awaited says that no proxy has a route, but one may still respond.
 	Awaited bool
+	// Incomplete says that the counts of a proxy may still come. They could have a proof.
+	Incomplete bool
 	Report
 }
 
@@ -74,6 +92,7 @@ func Merge(share float64, reports []Report) Report {
 	sum := Report{Share: share}
 	at := map[Key]int{}
 	for _, r := range reports {
+		sum.Listed = sum.Listed || r.Listed
 		sum.Routed = sum.Routed || r.Routed
 		sum.Accepting = append(sum.Accepting, r.Accepting...)
 		sum.Refusing = append(sum.Refusing, r.Refusing...)
@@ -82,7 +101,7 @@ func Merge(share float64, reports []Report) Report {
 			continue
 		}
 		sum.Counts.Requests += r.Counts.Requests
-		sum.Counts.Opened += r.Counts.Opened
+		sum.Counts.Tested += r.Counts.Tested
 		for _, row := range r.Counts.Rows {
 			if i, known := at[row.Key]; known {
 				sum.Counts.Rows[i].add(row)

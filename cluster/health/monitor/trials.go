@@ -129,6 +129,7 @@ func (m *Monitor) askProxy(ctx context.Context, node string, p *watchingProxy, w
 	if err == nil {
 		err = m.sendToNode(ctx, node, http.MethodPost, trial.Path, bytes.NewReader(body), &report)
 	}
+	report.DropInvalid()
 	m.trials.mu.Lock()
 	defer m.trials.mu.Unlock()
 	p.inFlight = false
@@ -160,10 +161,11 @@ func (r *watchedRollout) evidence() trial.Evidence {
 		case time.Since(p.heard) >= trialMemory:
 		case p.responded:
 			reports = append(reports, p.report)
+			awaited = awaited || time.Since(p.heard) >= trialTimeout
 		default:
 			awaited = true
 		}
 	}
 	sum := trial.Merge(r.share, reports)
-	return trial.Evidence{Revision: r.revision, Awaited: awaited && !sum.Routed, Report: sum}
+	return trial.Evidence{Revision: r.revision, Awaited: awaited && !sum.Routed, Incomplete: awaited, Report: sum}
 }

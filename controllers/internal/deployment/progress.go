@@ -87,6 +87,16 @@ func (ro *rollout) awaitsMinReady(deadline time.Time) bool {
 	return inTime.ready > inTime.available
 }
 
+// waitNeedsMoreTime reports whether the wait for a pod's port has used up half of the deadline. Kubernetes has no
+// such wait, so it must not fail a rollout. It ends by itself.
+func (ro *rollout) waitNeedsMoreTime(progressing *appsv1.DeploymentCondition) bool {
+	if ro.notAccepting == 0 || progressing == nil {
+		return false
+	}
+	seconds, _ := progressDeadline(ro.updated)
+	return 2*ro.Elapsed(progressing.LastUpdateTime.Time) >= time.Duration(seconds)*time.Second
+}
+
 // awaitsTrial is like awaitsMinReady for a pod that only lacks the end of its trial. That end is progress.
 func (ro *rollout) awaitsTrial(deadline time.Time) bool {
 	return slices.ContainsFunc(ro.tried, func(pod *corev1.Pod) bool { return ro.unchangedSince(pod, deadline) })

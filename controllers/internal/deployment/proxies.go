@@ -125,6 +125,12 @@ func (ro *rollout) consultProxies() *trial.Proof {
 	if compares || (!isUndo && slices.ContainsFunc(pods, ro.mayNotListen)) {
 		a = ro.findAudience()
 	}
+	// The old pods may fail for a moment, which says nothing until a new pod is ready beside them.
+	tooEarly := compares && !slices.ContainsFunc(pods, podutil.Ready)
+	oldAreDown := ro.desired() > 0 && total(ro.old(), replicas) > 0 && total(ro.old(), ro.available) == 0
+	if a == nil && tooEarly && oldAreDown {
+		return nil
+	}
 	if a == nil || !compares {
 		ro.endTrial("the revisions can no longer be compared")
 	}
@@ -132,7 +138,7 @@ func (ro *rollout) consultProxies() *trial.Proof {
 		return nil
 	}
 	evidence := ro.evidence()
-	if !evidence.Awaited && !evidence.Routed {
+	if !evidence.Awaited && !evidence.Routed && !(tooEarly && evidence.Listed) {
 		ro.endTrial("no ingress proxy can compare the revisions")
 	}
 	var proof *trial.Proof
@@ -164,7 +170,7 @@ func (ro *rollout) watch(a *audience, pods []*corev1.Pod, e trial.Evidence, comp
 		New: ipsOf(pods), Old: ipsOf(a.pods), OnTrial: ro.onTrial(),
 	}
 	if w.OnTrial {
-		w.Share = min(trial.MaxShare, 1/float64(len(a.pods))) // no more than an old pod has had
+		w.Share = min(trial.MaxShare, 1/float64(ro.desired()+1)) // more load than an old pod's could fail it
 	} else if compares {
 		serving := 0
 		for _, pod := range pods {

@@ -32,12 +32,13 @@ func (r *pass) ingressNames(s *corev1.Service) bool {
 	isService := func(b *networkingv1.IngressBackend) bool {
 		return b != nil && b.Service != nil && b.Service.Name == s.Name
 	}
+	leadsThere := func(p networkingv1.HTTPIngressPath) bool { return isService(&p.Backend) }
 	for _, in := range plan.DecodeAll[*networkingv1.Ingress](r.World, r.View.List(res.Ingresses, s.Namespace)) {
 		if isService(in.Spec.DefaultBackend) {
 			return true
 		}
 		for _, rule := range in.Spec.Rules {
-			if rule.HTTP != nil && slices.ContainsFunc(rule.HTTP.Paths, func(p networkingv1.HTTPIngressPath) bool { return isService(&p.Backend) }) {
+			if rule.HTTP != nil && slices.ContainsFunc(rule.HTTP.Paths, leadsThere) {
 				return true
 			}
 		}

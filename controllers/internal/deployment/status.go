@@ -99,7 +99,7 @@ func (ro *rollout) syncProgress() {
 	case ro.complete(status):
 		ro.setCondition(appsv1.DeploymentProgressing, corev1.ConditionTrue, reasonSetAvailable,
 			name+" has successfully progressed.")
-	case ro.advance():
+	case ro.advance(), ro.waitNeedsMoreTime(current):
 		ro.recordProgress(name + " is progressing.")
 	case ro.timedOut(current):
 		ro.setCondition(appsv1.DeploymentProgressing, corev1.ConditionFalse, reasonTimedOut,

@@ -108,6 +108,7 @@ func (ro *rollout) judge(pods []*corev1.Pod, e trial.Evidence) *trial.Proof {
 	switch {
 	case verdict.Proof != nil && len(pods) > 0: // otherwise their node is lost, which may be the cause
 		return verdict.Proof
+	case e.Incomplete: // the proxy that the visitors use may be the one that is missing
 	case verdict.Passed != "" && accepting:
 		ro.endTrial(verdict.Passed)
 	case unseen:

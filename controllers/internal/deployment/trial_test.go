@@ -30,6 +30,8 @@ type siteTest struct {
 	refuses, fails, outdated bool
 	// unscheduled keeps the new pods from starting.
 	unscheduled bool
+	// incomplete says that a proxy has not responded yet.
+	incomplete bool
 
 	watches  int
 	since    time.Time
@@ -40,7 +42,7 @@ func (s *siteTest) Evidence() map[string]trial.Evidence { return maps.Clone(s.ev
 
 func (s *siteTest) Watch(_ context.Context, w trial.Watch) error {
 	s.watches++
-	e := trial.Evidence{Revision: w.Revision, Report: trial.Report{Routed: !s.outdated}}
+	e := trial.Evidence{Revision: w.Revision, Incomplete: s.incomplete, Report: trial.Report{Routed: !s.outdated}}
 	before := s.evidence[w.ID]
 	switch {
 	case s.outdated:
@@ -75,7 +77,8 @@ func behindSite(t *testing.T, replicas int32, prepare func(*appsv1.Deployment), 
 
 func siteIngress() *networkingv1.Ingress {
 	backend := &networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: "web"}}
-	return &networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}, Spec: networkingv1.IngressSpec{DefaultBackend: backend}}
+	name := metav1.ObjectMeta{Namespace: "default", Name: "web"}
+	return &networkingv1.Ingress{ObjectMeta: name, Spec: networkingv1.IngressSpec{DefaultBackend: backend}}
 }
 
 // pass lets seconds pass. Each pass has a new controller, as after a change of the leader.
@@ -188,6 +191,32 @@ func TestComparisonGoesOnAfterTheTrial(t *testing.T) {
 	})
 }
 
+func TestTrialWaitsForEveryProxy(t *testing.T) {
+	behindSite(t, 1, withRollback, func(s *siteTest) {
+		s.incomplete = true
+		s.apply(plantest.WithImage("v2"))
+		s.pass(33)
+		s.wantSizes(map[string]int32{"v1": 1, "v2": 1})
+		s.incomplete = false
+		s.pass(4)
+		s.want("v2", "v2", reasonSetAvailable, 0)
+	})
+}
+
+func TestTrialOutlastsAnUnreadyOldPod(t *testing.T) {
+	behindSite(t, 1, withRollback, func(s *siteTest) {
+		old := s.c.Pods("default")[0]
+		s.unscheduled, s.fails = true, true
+		s.apply(plantest.WithImage("v2"))
+		s.pass(2)
+		s.c.SetReady(old.Name, corev1.ConditionFalse)
+		s.pass(2)
+		s.unscheduled = false
+		s.pass(5)
+		s.want("v2", "v1", reasonTimedOut, 1)
+	})
+}
+
 func TestAddedReplicasGoToTheOldRevision(t *testing.T) {
 	behindSite(t, 2, withRollback, func(s *siteTest) {
 		s.apply(plantest.WithImage("v2"))
@@ -236,7 +265,8 @@ func TestRolloutWaitsUntilNewPodsAccept(t *testing.T) {
 		behindSite(t, 1, unannotated, func(s *siteTest) {
 			s.refuses = true
 			s.apply(plantest.WithImage("v2"))
-			s.pass(5)
+			s.pass(20) // beyond the progress deadline
+			s.want("v2", "", reasonSetUpdated, 0)
 			s.wantSizes(map[string]int32{"v1": 1, "v2": 1})
 			s.refuses = seconds > 60
 			s.pass(seconds)

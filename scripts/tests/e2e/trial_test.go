@@ -3,6 +3,8 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"regexp"
 	"slices"
@@ -38,7 +40,8 @@ func (l healthLab) newSite(t *testing.T, name, manifest string) releasedSite {
 
 func (s releasedSite) awaitServing(t *testing.T) {
 	s.run(t, "rollout", "status", "deployment/"+s.name, "--timeout=300s")
-	testenv.Until(t, "the site responds", func() bool { return s.visit(t.Context(), "GET", "http://"+s.name+".test/healthz") == http.StatusOK })
+	url := "http://" + s.name + ".test/healthz"
+	testenv.Until(t, "the site responds", func() bool { return s.visit(t.Context(), "GET", url) == http.StatusOK })
 }
 
 func (s releasedSite) release(t *testing.T, args string) {
@@ -67,9 +70,19 @@ func (s releasedSite) startVisitors(t *testing.T) func() visitCounts {
 	v := visitCounts{failed: map[int][]time.Time{}}
 	var mu sync.Mutex
 	var running sync.WaitGroup
+	// The connections stay open, because each new one costs the lab a thread.
+	transport := &http.Transport{MaxIdleConnsPerHost: 100, DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return s.desk.Dial(ctx, network, s.workers[0].IP+":80")
+	}}
+	client := &http.Client{Timeout: 10 * time.Second, Transport: transport}
 	visit := func(path string) {
-		sent := time.Now()
-		status := s.visit(t.Context(), "GET", "http://"+s.name+".test"+path)
+		sent, status := time.Now(), 0
+		if response, err := client.Get("http://" + s.name + ".test" + path); err == nil {
+			if _, err := io.Copy(io.Discard, response.Body); err == nil {
+				status = response.StatusCode
+			}
+			response.Body.Close()
+		}
 		mu.Lock()
 		defer mu.Unlock()
 		if v.total++; status != http.StatusOK {
@@ -89,6 +102,7 @@ func (s releasedSite) startVisitors(t *testing.T) func() visitCounts {
 	return func() visitCounts {
 		stop()
 		running.Wait()
+		transport.CloseIdleConnections()
 		return v
 	}
 }
