@@ -18,7 +18,7 @@ const maxFailures, minProgress = 3, 64 << 10
 // Blob returns a blob of the given size from offset on. A broken connection is resumed by Range.
 // The caller verifies the content.
 func (c *Client) Blob(ctx context.Context, digest string, offset, size int64) io.ReadCloser {
-	return &blobReader{ctx: ctx, client: c, digest: digest, offset: offset, size: size}
+	return &blobReader{ctx: context.WithValue(ctx, resumableKey{}, true), client: c, digest: digest, offset: offset, size: size}
 }
 
 type blobReader struct {
@@ -59,6 +59,9 @@ func (b *blobReader) readOnce(p []byte) (int, error) {
 // afterBreak closes the connection, and returns nil if another one should be tried.
 func (b *blobReader) afterBreak(err error) error {
 	_ = b.Close() // err is what matters
+	if errors.Is(err, errYielded) {
+		return nil
+	}
 	if errors.Is(err, io.EOF) {
 		if b.offset >= b.size {
 			return io.EOF

@@ -1,5 +1,5 @@
 // Package distribution is the pull side of the OCI distribution protocol: token authentication,
-// manifests by HEAD first, blobs that resume by Range, and Retry-After.
+// manifests by HEAD first, blobs that resume by Range, Retry-After, and limits on connections.
 //
 // The client of go-containerregistry does not resume, retries a 429 by its own schedule, and
 // refuses token services on private addresses without an option. Here the caller's transport
@@ -50,6 +50,7 @@ type Client struct {
 // Client returns a client for a tag or digest of repo.
 func (s *State) Client(repo Repository, reference string, credentials authn.AuthConfig, rt http.RoundTripper) *Client {
 	account := repo.Base.Host + " " + digestOf(fmt.Append(nil, credentials))
+	rt = &connectionLimiter{inner: rt, state: s, uses: map[string]*hostUse{}}
 	auth := &authorizer{inner: s.retrying(account, rt), host: repo.Base.Host, scope: "repository:" + repo.Name + ":pull", credentials: credentials, headers: map[string]string{}}
 	return &Client{repo: repo, reference: reference, account: account, state: s, http: http.Client{Transport: auth}}
 }

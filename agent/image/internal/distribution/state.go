@@ -35,6 +35,7 @@ type State struct {
 	mu         sync.Mutex                        // guards the values
 	cooldowns  *lru.Cache[string, *cooldown]     // by Client.limitKey
 	retryLocks *lru.Cache[string, chan struct{}] // retrier.lock by account
+	loads      *lru.Cache[string, *hostLoad]     // by scheme and host
 }
 
 // cooldown is a registry's request to leave a repository alone.
@@ -50,7 +51,7 @@ type cooldown struct {
 func NewState() *State {
 	return &State{
 		manifests: newCache[[]byte](64), plain: newCache[time.Time](256), secure: newCache[bool](256),
-		cooldowns: newCache[*cooldown](1024), retryLocks: newCache[chan struct{}](1024),
+		cooldowns: newCache[*cooldown](1024), retryLocks: newCache[chan struct{}](1024), loads: newCache[*hostLoad](256),
 	}
 }
 
