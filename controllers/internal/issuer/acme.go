@@ -73,6 +73,7 @@ func (c *certificate) ask(kind task.Kind, a *account) (task.Result, bool) {
 	result, done := c.run(kind, func(t *task.Task) {
 		t.Account, t.Order, t.Key, t.Challenges = a.Account, c.Order, c.Key, c.Challenges
 		t.Addresses = task.Addresses{Own: c.own(), Public: c.settings(c.request.ca).public}
+		t.Proven = c.provenHosts()
 		if c.current() {
 			t.Current = c.secret.stored.Data[corev1.TLSCertKey]
 		}

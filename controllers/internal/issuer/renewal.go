@@ -43,6 +43,14 @@ func (c *certificate) ordered() []string {
 	return slices.DeleteFunc(slices.Clone(c.Hosts), func(host string) bool { return slices.Contains(c.Skipped, host) })
 }
 
+// provenHosts returns the hosts for which the Secret has a certificate from the same CA, which may have expired.
+func (c *certificate) provenHosts() []string {
+	if c.secret.origin != c.Origin {
+		return nil
+	}
+	return slices.DeleteFunc(c.ordered(), func(host string) bool { return !c.secret.covers([]string{host}) })
+}
+
 // skip leaves hosts that keep failing out of the next certificate, if the others would expire with
 // them. It reports whether it has. That certificate is not current, so they are tried again after it.
 func (c *certificate) skip(failed []string) bool {

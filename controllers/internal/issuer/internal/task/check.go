@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -36,25 +37,45 @@ const (
 // errWrongResponse is from a program that is not the proxy, or from a proxy without the challenge.
 var errWrongResponse = errors.New("not the challenge's response")
 
+// errNoResponse may be the fault of a firewall that the CA does not meet.
+var errNoResponse = errors.New("the leader gets no response")
+
 // check verifies that the hosts resolve to this cluster only, and that it serves the task's
 // challenges there.
 //
 // A tenant chooses the names and controls their DNS. So DNS only selects among Addresses.Own:
 // nothing else is dialled, no redirect is followed, and no response is shown.
+//
+// The check spares the CA's limits when a site is set up wrongly. But the leader sees neither the CA's DNS nor its path,
+// and a router's address changes. So only a wrong response of the cluster's own address stops a host that is proven.
 func (r Runner) check(ctx context.Context, t Task) error {
+	found := r.resolveAll(ctx, t.Hosts)
+	addresses := Addresses{Own: t.Addresses.Own, Public: slices.Clone(t.Addresses.Public)}
+	for i, host := range t.Hosts {
+		if !slices.Contains(t.Proven, host) {
+			continue
+		}
+		for _, ip := range found[i].addresses { // a new name of the site leads there too
+			addresses.Public = append(addresses.Public, netip.PrefixFrom(ip, ip.BitLen()))
+		}
+	}
 	deadline := time.Now().Add(cmp.Or(r.PropagationTimeout, propagationTimeout))
 	errs := make([]error, len(t.Hosts))
 	var checks errgroup.Group
 	checks.SetLimit(parallelChecks)
 	for i, host := range t.Hosts {
 		checks.Go(func() error {
-			direct, err := r.resolve(ctx, host, t.Addresses)
+			proven := slices.Contains(t.Proven, host) && len(addresses.Own) > 0
+			direct, err := found[i].direct(addresses)
+			if proven {
+				err = nil
+			}
 			for _, c := range t.Challenges {
 				if err == nil && c.Host == host {
-					err = r.awaitChallenge(ctx, c, direct, t.Addresses.Own, deadline)
+					err = r.awaitChallenge(ctx, c, direct, addresses.Own, deadline)
 				}
 			}
-			if err != nil {
+			if err != nil && !(proven && errors.Is(err, errNoResponse)) {
 				errs[i] = fmt.Errorf("%s %w: %w", host, ErrNotHere, err)
 			}
 			return errs[i]
@@ -72,29 +93,57 @@ func (r Runner) check(ctx context.Context, t Task) error {
 	return failed
 }
 
-// resolve returns the cluster's own addresses among those of a host. It fails if the host has one
-// that is neither own nor public, because the CA may pick any.
-func (r Runner) resolve(ctx context.Context, host string, a Addresses) (direct []netip.Addr, err error) {
-	if len(a.Own) == 0 {
-		return nil, errors.New("there is no ingress node yet")
+// records are the result of a host's lookup.
+type records struct {
+	addresses []netip.Addr // sorted
+	err       error
+}
+
+func (r Runner) resolveAll(ctx context.Context, hosts []string) []records {
+	all := make([]records, len(hosts))
+	slots := make(chan struct{}, parallelChecks)
+	var lookups sync.WaitGroup
+	for i, host := range hosts {
+		slots <- struct{}{}
+		lookups.Go(func() {
+			all[i] = r.resolve(ctx, host)
+			<-slots
+		})
 	}
+	lookups.Wait()
+	return all
+}
+
+func (r Runner) resolve(ctx context.Context, host string) (out records) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	var found []netip.Addr
 	if r.Lookup != nil {
-		found, err = r.Lookup(ctx, host)
+		found, out.err = r.Lookup(ctx, host)
 	} else {
-		found, err = hostdns.Local().Lookup(ctx, host+".") // the dot turns off search domains
+		found, out.err = hostdns.Local().Lookup(ctx, host+".") // the dot turns off search domains
 	}
-	if dns, ok := errors.AsType[*net.DNSError](err); ok && !dns.IsNotFound {
+	for _, ip := range found {
+		out.addresses = append(out.addresses, ip.Unmap())
+	}
+	slices.SortFunc(out.addresses, netip.Addr.Compare)
+	return out
+}
+
+// direct returns the cluster's own addresses among those of a host. It fails if the host has one
+// that is neither own nor public, because the CA may pick any.
+func (r records) direct(a Addresses) (direct []netip.Addr, err error) {
+	if len(a.Own) == 0 {
+		return nil, errors.New("there is no ingress node yet")
+	}
+	if dns, ok := errors.AsType[*net.DNSError](r.err); ok && !dns.IsNotFound {
 		return nil, errors.New("the leader's DNS servers fail to resolve it; check the domain's name servers, and the servers' /etc/resolv.conf")
 	}
-	if len(found) == 0 {
+	if len(r.addresses) == 0 {
 		return nil, fmt.Errorf("it has no address in DNS; create an A record for %s", some(a.Own))
 	}
-	slices.SortFunc(found, netip.Addr.Compare)
-	for _, ip := range found {
-		switch ip = ip.Unmap(); {
+	for _, ip := range r.addresses {
+		switch {
 		case slices.Contains(a.Own, ip):
 			direct = append(direct, ip)
 		case !slices.ContainsFunc(a.Public, func(p netip.Prefix) bool { return p.Contains(ip) }):
@@ -133,7 +182,7 @@ func (r Runner) awaitChallenge(ctx context.Context, c Challenge, direct, own []n
 		return fmt.Errorf("port 80 of %s responds with %w; check that no other program has the port, and that the node's agent runs", targets[i], errs[i])
 	}
 	if !slices.Contains(errs, nil) {
-		return fmt.Errorf("the leader gets no response from port 80 of %s; check the node's conditions and the firewalls", some(targets))
+		return fmt.Errorf("%w from port 80 of %s; check the node's conditions and the firewalls", errNoResponse, some(targets))
 	}
 	return nil
 }

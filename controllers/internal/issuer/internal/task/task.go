@@ -44,6 +44,8 @@ type Task struct {
 	Current    []byte      // the certificate that is renewed, if any
 	Challenges []Challenge // those that the ingress nodes have been given
 	Addresses  Addresses
+	// Proven are the hosts that this CA has validated for the cluster before; see check.
+	Proven []string
 
 	CA KeyPair // the private one
 	// ClusterCAs must never sign for a site.

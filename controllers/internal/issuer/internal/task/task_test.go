@@ -26,17 +26,21 @@ func addresses(text string) (all []netip.Addr) {
 func TestCheckDialsOnlyTheCluster(t *testing.T) {
 	for name, tc := range map[string]struct {
 		dns, own, public string
-		redirect         bool
+		redirect, proven bool
 		want             string
 		dialled          bool
 	}{
-		"own":                {dns: "127.0.0.1", own: "127.0.0.1", dialled: true},
-		"behind a NAT":       {dns: "192.0.2.1", own: "127.0.0.1", public: "192.0.2.0/24", dialled: true},
-		"no record":          {own: "127.0.0.1", want: "create an A record for 127.0.0.1"},
-		"elsewhere":          {dns: "127.0.0.1", own: "127.0.0.2", want: "resolves to 127.0.0.1, but the proxy is at 127.0.0.2"},
-		"also elsewhere":     {dns: "127.0.0.1 ::1", own: "127.0.0.1", want: "resolves to ::1"},
-		"no ingress node":    {dns: "127.0.0.1", want: "no ingress node"},
-		"another web server": {dns: "127.0.0.1", own: "127.0.0.1", redirect: true, dialled: true, want: "status 302, not the challenge's response"},
+		"own":                               {dns: "127.0.0.1", own: "127.0.0.1", dialled: true},
+		"behind a NAT":                      {dns: "192.0.2.1", own: "127.0.0.1", public: "192.0.2.0/24", dialled: true},
+		"no record":                         {own: "127.0.0.1", want: "create an A record for 127.0.0.1"},
+		"elsewhere":                         {dns: "127.0.0.1", own: "127.0.0.2", want: "resolves to 127.0.0.1, but the proxy is at 127.0.0.2"},
+		"also elsewhere":                    {dns: "127.0.0.1 ::1", own: "127.0.0.1", want: "resolves to ::1"},
+		"no ingress node":                   {dns: "127.0.0.1", want: "no ingress node"},
+		"a new router address":              {dns: "192.0.2.7", own: "127.0.0.1", public: "192.0.2.1/32", proven: true, dialled: true},
+		"a record that only the CA sees":    {own: "127.0.0.1", proven: true, dialled: true},
+		"a renewal with another web server": {dns: "127.0.0.1", own: "127.0.0.1", proven: true, redirect: true, dialled: true, want: "status 302"},
+		"a renewal without an ingress node": {dns: "127.0.0.1", proven: true, want: "no ingress node"},
+		"another web server":                {dns: "127.0.0.1", own: "127.0.0.1", redirect: true, dialled: true, want: "status 302, not the challenge's response"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -59,6 +63,9 @@ func TestCheckDialsOnlyTheCluster(t *testing.T) {
 				r.PropagationTimeout = time.Nanosecond
 			}
 			task := Task{Kind: Check, Hosts: []string{"shop.example.test"}, Challenges: []Challenge{{"shop.example.test", "token", "response"}}, Addresses: Addresses{Own: addresses(tc.own)}}
+			if tc.proven {
+				task.Proven = task.Hosts
+			}
 			if tc.public != "" {
 				task.Addresses.Public = []netip.Prefix{netip.MustParsePrefix(tc.public)}
 			}
@@ -67,6 +74,17 @@ func TestCheckDialsOnlyTheCluster(t *testing.T) {
 				t.Errorf("error %v, dialled %v; want %q, %v", err, dialled.Load(), tc.want, tc.dialled)
 			}
 		})
+	}
+}
+
+func TestANewNameMayLeadWhereAProvenOneDoes(t *testing.T) {
+	dns := map[string]string{"old.example.test": "192.0.2.7", "new.example.test": "192.0.2.7", "typo.example.test": "192.0.2.8"}
+	r := Runner{Lookup: func(_ context.Context, host string) ([]netip.Addr, error) { return addresses(dns[host]), nil }}
+	task := Task{Kind: Check, Hosts: []string{"new.example.test", "old.example.test", "typo.example.test"},
+		Proven: []string{"old.example.test"}, Addresses: Addresses{Own: addresses("127.0.0.1")}}
+	failed, _ := errors.AsType[HostsError](r.Run(t.Context(), task).Err)
+	if fmt.Sprint(failed.Hosts) != "[typo.example.test]" {
+		t.Errorf("the check has failed for %v", failed.Hosts)
 	}
 }
 
