@@ -41,7 +41,9 @@ func (m *Manager) Unsent(uid string) (total int64, err error) {
 			}
 			total += sum
 		}
-		return nil
+		sum, err := unsentByMPTCP()
+		total += sum
+		return err
 	})
 	if err != nil {
 		return 0, fmt.Errorf("list the sockets of pod %s: %w", uid, err)

@@ -1,8 +1,12 @@
 package network
 
 import (
+	"errors"
 	"io"
+	"io/fs"
+	"net"
 	"net/netip"
+	"os"
 	"testing"
 	"time"
 
@@ -59,6 +63,50 @@ func TestFINToADeadPeerIsNoUnsentData(t *testing.T) {
 		if got := l.unsent(t); got != 0 {
 			t.Errorf("%d unsent bytes", got)
 		}
+	})
+}
+
+// The subflow's own queue is empty while the reader's window is closed.
+//
+//gate:optional
+func TestMultipathDataIsUnsentToo(t *testing.T) {
+	const size = 1 << 20
+	inBothFamilies(t, func(t *testing.T, l *resetLab) {
+		at := netip.AddrPortFrom(l.ipB, 5432).String()
+		var listener net.Listener
+		var client net.Conn
+		enable := func() error { return os.WriteFile("/proc/sys/net/mptcp/enabled", []byte("1"), 0) }
+		err := inNetNS(l.podB, func() (err error) {
+			if err = enable(); err == nil {
+				listener, err = net.Listen("tcp", at)
+			}
+			return err
+		})
+		if errors.Is(err, fs.ErrNotExist) {
+			t.Skip("the kernel has no Multipath TCP")
+		}
+		check(t, err, inNetNS(l.podA, func() (err error) {
+			var dialer net.Dialer
+			dialer.SetMultipathTCP(true)
+			if err = enable(); err == nil {
+				client, err = dialer.Dial("tcp", at)
+			}
+			return err
+		}))
+		defer client.Close()
+		server, err := listener.Accept()
+		check(t, err, listener.Close(), server.(*net.TCPConn).SetWriteBuffer(2*size))
+		if multipath, err := server.(*net.TCPConn).MultipathTCP(); !multipath {
+			t.Fatalf("the connection is plain TCP: %v", err)
+		}
+		_, err = server.Write(make([]byte, size))
+		check(t, err, server.Close())
+		if got := l.unsent(t); got < size/2 {
+			t.Errorf("%d unsent bytes before the client reads", got)
+		}
+		_, err = io.Copy(io.Discard, client)
+		check(t, err)
+		testenv.Until(t, "the last ACK", func() bool { return l.unsent(t) == 0 })
 	})
 }
 

@@ -35,9 +35,11 @@ func (w *worker) awaitDelivery(ctx context.Context, pod *corev1.Pod, grace time.
 		w.stoppingSince = time.Now()
 	}
 	began, deadline := time.Now(), w.stoppingSince.Add(grace)
-	unsent, progressAt, reported := w.unsent(pod), began, false
+	unsent, reported := w.unsent(pod, 1), false
+	// stalled adds up only the planned pauses. Whatever holds this goroutine up may hold the reader up too.
+	var stalled time.Duration
 	for unsent > 0 {
-		left := min(time.Until(deadline), stallTimeout-time.Since(progressAt))
+		left := min(time.Until(deadline), stallTimeout-stalled)
 		if left <= 0 {
 			w.logger.Info("a pod ends with unsent data, so its readers get a reset",
 				"pod", pod.Namespace+"/"+pod.Name, "bytes", unsent, "waited", time.Since(began).Round(time.Millisecond))
@@ -53,19 +55,20 @@ func (w *worker) awaitDelivery(ctx context.Context, pod *corev1.Pod, grace time.
 			return
 		}
 		before := unsent
-		if unsent = w.unsent(pod); unsent < before {
-			progressAt = time.Now()
+		stalled += pause
+		if unsent = w.unsent(pod, before); unsent < before {
+			stalled = 0
 		}
 	}
 	w.delivered = true
 }
 
-// unsent is zero after an error, because the pod must still end.
-func (w *worker) unsent(pod *corev1.Pod) int64 {
+// unsent returns the last count after an error. That looks like a reader that stalls, so the pod still ends.
+func (w *worker) unsent(pod *corev1.Pod, last int64) int64 {
 	bytes, err := w.cfg.Network.Unsent(w.uid)
 	if err != nil {
-		w.logger.Warn("a pod ends without waiting for its unsent data", "pod", pod.Namespace+"/"+pod.Name, "error", err)
-		return 0
+		w.logger.Warn("cannot count a pod's unsent data, retrying", "pod", pod.Namespace+"/"+pod.Name, "error", err)
+		return last
 	}
 	return bytes
 }

@@ -91,6 +91,27 @@ func TestReaderOf16KBPerSecondGetsAllData(t *testing.T) {
 	})
 }
 
+// The whole machine stands still, so the reader has taken nothing when the agent looks again.
+func TestAPauseOfTheMachineIsNoStalledReader(t *testing.T) {
+	onNode(t, func(n *node) {
+		n.run(agenttest.Pod("a"))
+		n.after(time.Minute)
+		network, looks := n.cfg.Network.(*fakeNetwork), 0
+		network.mu.Lock()
+		network.unsent = func() int64 {
+			if looks++; looks == 2 {
+				time.Sleep(2 * stallTimeout)
+			}
+			return 63_488
+		}
+		network.mu.Unlock()
+		n.cluster.Delete(60)
+		if n.after(2*stallTimeout + time.Second); !n.hasLink() {
+			t.Error("the link has gone with the end of the pause")
+		}
+	})
+}
+
 func TestForcedDeletionWaitsForNoReader(t *testing.T) {
 	for name, before := range map[string]func(*node){
 		"a running pod":     func(*node) {},
