@@ -7,12 +7,18 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/lbstatus"
+	"github.com/shepherd-project/shepherd/api/wire/lentports"
 )
 
 // reduceBalancer adds what the leader has decided about a load balancer.
 func reduceBalancer(s *corev1.Service, out *Service) {
 	_, otherProxy := s.Labels[labelProxy]
 	out.AtNodes = lbstatus.UsesNodeAddresses(s) && !otherProxy
+	for _, p := range lentports.Of(s) {
+		if protocol, ok := ProtocolOf(&p.Protocol); ok && !otherProxy {
+			out.Borrowed = append(out.Borrowed, FrontAt(p.IP, protocol, uint16(p.Number)))
+		}
+	}
 	if out.VIPOwner = s.Annotations[wire.AnnotationVIPOwner]; out.VIPOwner == "" {
 		return
 	}
@@ -51,7 +57,17 @@ func (p *planner) nodeBalancers(byAge []*Service) {
 	}
 }
 
+// borrowed returns a port's frontends at the cluster's VIP.
+func (p *planner) borrowed(s *Service, port *Port) (fronts []Front) {
+	for _, f := range s.Borrowed {
+		if f.Protocol == port.Protocol && f.Port == port.Port && p.family.Has(f.IP) {
+			fronts = append(fronts, f)
+		}
+	}
+	return fronts
+}
+
 // isBalancer reports whether a frontend is one of a Service's load balancer.
 func (p *planner) isBalancer(s *Service, f Front) bool {
-	return slices.Contains(s.balancers(p.family), f.IP) || slices.Contains(p.node.Balancers[s.Name], f)
+	return slices.Contains(s.balancers(p.family), f.IP) || slices.Contains(p.node.Balancers[s.Name], f) || slices.Contains(s.Borrowed, f)
 }

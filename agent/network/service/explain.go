@@ -82,6 +82,8 @@ func (w *Way) Kind() string {
 		return "cluster IP"
 	case w.front == w.plan.APIAtVIP || slices.Contains(w.Service.balancers(w.plan.Family), w.front.IP):
 		return "load balancer IP"
+	case slices.Contains(w.Service.Borrowed, w.front):
+		return "load balancer IP"
 	case slices.Contains(w.Service.external(w.plan.Family), w.front.IP):
 		return "external IP"
 	}

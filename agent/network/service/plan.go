@@ -119,7 +119,7 @@ func (p *planner) plan() *Plan {
 	p.apiAtVIP()
 	// Invariant: a frontend has one owner, and an address that a user chooses cannot shadow a cluster IP.
 	// So cluster IPs are claimed first. Within each later kind, the older Service wins.
-	for _, frontsOf := range []func(*Service, *Port) []Front{p.balancers, p.externalIPs, p.nodePorts} {
+	for _, frontsOf := range []func(*Service, *Port) []Front{p.balancers, p.borrowed, p.externalIPs, p.nodePorts} {
 		for _, s := range byAge {
 			for i := range s.Ports {
 				if fronts := frontsOf(s, &s.Ports[i]); len(fronts) > 0 {

@@ -64,6 +64,8 @@ type Service struct {
 	VIPOwner string
 	// AtNodes is set for a load balancer at the nodes' own addresses; see Node.Balancers.
 	AtNodes bool
+	// Borrowed are its ports at the cluster's VIP.
+	Borrowed []Front
 }
 
 // ClusterIPs returns its cluster IPs, the primary one first. A headless Service has none.

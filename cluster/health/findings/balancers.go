@@ -6,9 +6,11 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/lbstatus"
+	"github.com/shepherd-project/shepherd/api/wire/lentports"
 	"github.com/shepherd-project/shepherd/api/wire/nodefeature"
 )
 
@@ -39,6 +41,8 @@ func checkBalancers(v *view, out *results) {
 		switch {
 		case managed && lbstatus.UsesNodeAddresses(s):
 			judgeNodeAddresses(c, s, v.Nodes)
+		case lentports.Borrows(s):
+			judgeBorrowedPorts(c, s)
 		case len(s.Status.LoadBalancer.Ingress) == 0:
 			pendingBalancer(v, c, s)
 		}
@@ -144,6 +148,15 @@ func judgeVIP(c topic, s *corev1.Service, ip netip.Addr, reports lbstatus.VIPs, 
 	default:
 		c.add(Warning, fmt.Sprintf("not tested: no other node of this release is Ready to probe %s", ip), "connect to it from another machine, or add a node")
 	}
+}
+
+// judgeBorrowedPorts leaves the address itself to the check vip.
+func judgeBorrowedPorts(c topic, s *corev1.Service) {
+	if mark := meta.FindStatusCondition(s.Status.Conditions, lentports.Condition); mark.Message != "" {
+		c.quote(Warning, "one of its ports is closed", mark.Message, "remove that port from the Service, or have it lent")
+		return
+	}
+	c.ok("it has its ports at the cluster's VIP " + s.Status.LoadBalancer.Ingress[0].IP)
 }
 
 func judgeNodeAddresses(c topic, s *corev1.Service, nodes []*corev1.Node) {

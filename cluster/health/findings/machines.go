@@ -12,6 +12,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/lbstatus"
+	"github.com/shepherd-project/shepherd/api/wire/lentports"
 	"github.com/shepherd-project/shepherd/cluster/health/findings/internal/workload"
 )
 
@@ -292,7 +293,11 @@ func costOfAddresses(v *view, c costs) {
 		}
 		subject := subjectOf("services", s.Namespace, s.Name)
 		vip := "the VIP " + some(addresses) + " of " + subject
-		switch owner := s.Annotations[wire.AnnotationVIPOwner]; {
+		owner := s.Annotations[wire.AnnotationVIPOwner]
+		if proxy := v.service(wire.IngressNamespace, wire.IngressService); proxy != nil && lentports.Borrows(s) {
+			owner = proxy.Annotations[wire.AnnotationVIPOwner]
+		}
+		switch {
 		case lbstatus.UsesNodeAddresses(s):
 			publish(subject, addresses)
 		case len(v.nodes)-len(v.downNodes) <= 1:

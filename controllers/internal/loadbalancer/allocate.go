@@ -11,6 +11,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/lentports"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 )
 
@@ -47,7 +48,7 @@ func assignAddresses(all []*balancer, ranges config.AddressRanges, taken map[net
 	}
 	var free []*balancer // they get any free address, after all others have theirs
 	for _, b := range ordered {
-		if b.problem = a.assignRequested(b); b.problem == "" && !b.ip.IsValid() {
+		if b.problem = a.assignRequested(b); b.problem == "" && !b.ip.IsValid() && !lentports.Borrows(b.service) {
 			free = append(free, b)
 		}
 	}
@@ -147,6 +148,9 @@ func (a *allocator) assignFree(b *balancer) (problem string) {
 
 // current is the VIP of its family that the Service was given.
 func (b *balancer) current() netip.Addr {
+	if lentports.Borrows(b.service) {
+		return netip.Addr{} // that VIP is the cluster's
+	}
 	for _, in := range b.service.Status.LoadBalancer.Ingress {
 		if ip, err := netip.ParseAddr(in.IP); err == nil && wire.FamilyOf(ip) == b.family {
 			return ip

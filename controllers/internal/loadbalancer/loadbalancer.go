@@ -6,6 +6,7 @@
 // address is enough to get certificates for its DNS names.
 //
 // Where nodes have the load balancer role, Services get those nodes' own addresses instead of a VIP.
+// A Service without either can borrow ports of the cluster's VIP.
 package loadbalancer
 
 import (
@@ -20,6 +21,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
@@ -28,6 +30,7 @@ import (
 	"github.com/shepherd-project/shepherd/api/resource"
 	"github.com/shepherd-project/shepherd/api/wire"
 	"github.com/shepherd-project/shepherd/api/wire/lbstatus"
+	"github.com/shepherd-project/shepherd/api/wire/lentports"
 	"github.com/shepherd-project/shepherd/api/wire/vipstate"
 	"github.com/shepherd-project/shepherd/controllers/internal/config"
 	"github.com/shepherd-project/shepherd/controllers/internal/endpointslice"
@@ -75,7 +78,7 @@ func Controller(c *config.Config, servers func() (all, unfit []string), gatherAg
 	return plan.Controller{
 		Name:    "load balancer",
 		Period:  c.ServicePeriod,
-		Kinds:   []string{res.Services, res.EndpointSlices, res.Nodes},
+		Kinds:   []string{res.Services, res.EndpointSlices, res.Nodes, res.Namespaces},
 		Affects: st.affects,
 		Gather:  st.gather,
 		Plan:    st.plan,
@@ -156,6 +159,7 @@ func (st *controller) plan(w *plan.World) (*plan.Plan, error) {
 		}
 	}
 	st.allocate(all, w.Config.LoadBalancerRange, taken)
+	all = lendPorts(w, p, all, nodes)
 	warnExternalIPConflicts(w, p, external, all)
 	st.leases.Update(w, nodes)
 	st.rankNodes(w, all, nodes)
@@ -224,7 +228,7 @@ func hasForeignStatus(s *corev1.Service, pool config.AddressRanges) bool {
 	ingress := s.Status.LoadBalancer.Ingress
 	_, given := s.Annotations[resource.AnnotationHolder]
 	cloud := slices.Contains(s.Finalizers, cloudFinalizer)
-	if lbstatus.UsesNodeAddresses(s) {
+	if lbstatus.UsesNodeAddresses(s) || lentports.Borrows(s) {
 		return cloud
 	}
 	var families []corev1.IPFamily
@@ -246,11 +250,12 @@ func hasForeignStatus(s *corev1.Service, pool config.AddressRanges) bool {
 // node announces that controller's address.
 func release(s *corev1.Service) *plan.Change {
 	c := &plan.Change{}
-	if metav1.HasAnnotation(s.ObjectMeta, resource.AnnotationHolder) || metav1.HasAnnotation(s.ObjectMeta, vipstate.Annotation) {
+	if metav1.HasAnnotation(s.ObjectMeta, resource.AnnotationHolder) || metav1.HasAnnotation(s.ObjectMeta, vipstate.Annotation) || lentports.Borrows(s) {
 		updated := s.DeepCopy()
 		delete(updated.Annotations, resource.AnnotationHolder)
 		delete(updated.Annotations, vipstate.Annotation)
 		setConditions(updated, nil)
+		meta.RemoveStatusCondition(&updated.Status.Conditions, lentports.Condition)
 		c.Update(s, updated)
 	}
 	return c
@@ -346,6 +351,7 @@ func updateService(service *corev1.Service, vips []*balancer) *plan.Change {
 		}
 	}
 	setConditions(updated, vips)
+	meta.RemoveStatusCondition(&updated.Status.Conditions, lentports.Condition)
 	c := &plan.Change{}
 	if !apiequality.Semantic.DeepEqual(service, updated) {
 		c.Update(service, updated)

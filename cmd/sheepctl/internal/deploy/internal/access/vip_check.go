@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shepherd-project/shepherd/api/wire/lentports"
 	"github.com/shepherd-project/shepherd/cmd/internal/layout"
 	"github.com/shepherd-project/shepherd/cmd/internal/setting"
 	"github.com/shepherd-project/shepherd/cmd/sheepctl/internal/deploy/internal/dialogue"
@@ -27,7 +28,7 @@ func SitesVIP(ip netip.Addr, services []corev1.Service) (current netip.Addr, err
 			switch other, _ := netip.ParseAddr(in.IP); {
 			case s == ingress && other.BitLen() == ip.BitLen():
 				current = other
-			case other == ip:
+			case other == ip && !lentports.Borrows(s):
 				return current, fmt.Errorf("the VIP %s belongs to the Service %s/%s: choose an unused address", ip, s.Namespace, s.Name)
 			}
 		}
