@@ -90,6 +90,8 @@ type Config struct {
 
 	// Settings are reported in the diagnosis, so that servers can be compared. They configure nothing.
 	Settings map[string]string
+	// IsGiven reports whether one of them is more than a default. Nil means that all are.
+	IsGiven func(setting string) bool
 
 	// Handle and Propose are for simulations, which watch and delay requests and
 	// commands. If set, Handle is called for each request that the leader handles, and

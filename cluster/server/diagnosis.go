@@ -56,7 +56,7 @@ func (srv *instance) describe(thorough bool) (d wire.ServerDiagnosis) {
 	ca := srv.home.CA.Certificate()
 	d.CA = wire.Validity{NotBefore: ca.NotBefore, NotAfter: ca.NotAfter}
 
-	d.Reports = wire.ServerReports{Settings: srv.cfg.Settings, Storage: srv.diagnoseStorage(), Agents: srv.diagnoseAgents()}
+	d.Reports = wire.ServerReports{Settings: srv.settingsInEffect(), Storage: srv.diagnoseStorage(), Agents: srv.diagnoseAgents()}
 	inputs := make(chan []wire.InputDiagnosis, 1)
 	go func() { inputs <- examine(context.Background()) }()
 	disk, err := onDisk(srv.cfg.DataDir, measure)

@@ -174,7 +174,11 @@ func (srv *instance) renew() error {
 	if !srv.node.KnowsTime() {
 		renew = srv.home.RenewByLocalClock
 	}
-	renewed, err := renew(srv.cfg.hosts(), srv.cfg.CertificateTTL, srv.now())
+	hosts, unreadable := srv.certifiedHosts()
+	if unreadable != nil { // the certificate must not expire for that
+		srv.logger.Debug("cannot read the cluster's CIDRs", "error", unreadable)
+	}
+	renewed, err := renew(hosts, srv.cfg.CertificateTTL, srv.now())
 	if renewed {
 		srv.logger.Info("certificates were renewed")
 	}

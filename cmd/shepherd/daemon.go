@@ -110,9 +110,10 @@ func (s *settings) serverConfig(logger hclog.Logger) (server.Config, error) {
 		Listen: s.listen, Wall: wallClock, Exit: exit, Process: s.ownProcess(), NoFaults: !s.AllowFaults,
 		CertificateTTL: s.CertificateTTL, TokenTTL: s.TokenTTL, StopTimeout: s.StopTimeout,
 		Port: s.port, Store: s.store, Cluster: s.cluster, Backups: s.backups, API: s.api, Controllers: s.controllers, Audit: s.audit,
-		Settings: s.sharedValues(), MakeSpace: s.makeSpace, Logger: logger,
+		Settings: s.sharedValues(), IsGiven: s.isSet, MakeSpace: s.makeSpace, Logger: logger,
 	}
 	cfg.Controllers.LogReconciles = s.Mode == modeStandalone
+	cfg.Controllers.DefaultCIDRs = !s.isSet("cluster-cidr") && !s.isSet("service-cidr")
 	cfg.DefaultStorageQuota = s.memory.givenQuota == 0
 	cfg.DefaultBackups = !s.isSet("backup-interval") || s.backups.Interval > 0
 	if !s.isSet("max-clients") {

@@ -109,11 +109,11 @@ func TestServiceNetworkIsKept(t *testing.T) {
 		plantest.Remove(c, dns)
 		c.Settle(garbage.Plan)
 		c.Config.ServiceCIDR = netip.MustParsePrefix("10.44.0.0/16")
-		c.Settle(Plan)
-		if cidr = plantest.Read(c, cidr); !slices.Equal(cidr.Spec.CIDRs, []string{"10.44.0.0/16"}) {
+		c.PlanWithProblems(Plan)
+		if cidr = plantest.Read(c, cidr); !slices.Equal(cidr.Spec.CIDRs, []string{"10.43.0.0/16"}) {
 			t.Errorf("service CIDR %v after a change of the setting", cidr.Spec)
 		}
-		if dns = plantest.Read(c, dns); dns.Spec.ClusterIP != "10.44.0.10" {
+		if dns = plantest.Read(c, dns); dns.Spec.ClusterIP != "10.43.0.10" {
 			t.Errorf("DNS service at %s", dns.Spec.ClusterIP)
 		}
 	})

@@ -2,7 +2,9 @@ package bootstrap
 
 import (
 	"fmt"
+	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -41,15 +43,10 @@ func planServiceNetwork(w *plan.World, p *plan.Plan, systemLive bool) error {
 }
 
 // wantedCIDRs returns the cluster's CIDRs, with the second family if this server's settings add one.
-func wantedCIDRs(w *plan.World, p *plan.Plan) resource.CIDRs {
-	current := w.CIDRs()
+func wantedCIDRs(w *plan.World, p *plan.Plan, current resource.CIDRs) resource.CIDRs {
 	pods, services := w.Config.CIDRs()
-	published, _ := resource.PublishedCIDRs(w.View) // CIDRs has recorded the error
-	if len(services) > 1 && len(published.Services) == 1 {
-		current.Services = published.Services // the primary CIDR cannot change at the same time
-	}
 	switch {
-	case slices.Equal(pods, current.Pods) && slices.Equal(services, current.Services):
+	case slices.Equal(pods, current.Pods) && slices.Equal(services, current.Services), w.Config.DefaultCIDRs:
 	case !slices.Equal(pods[:1], current.Pods) || !slices.Equal(services[:1], current.Services):
 		p.AddProblem(fmt.Errorf("the cluster keeps its CIDRs, which can only gain a second IP family: this server has %s and %s; restart it with --cluster-cidr %s --service-cidr %s",
 			config.JoinCIDRs(pods), config.JoinCIDRs(services), config.JoinCIDRs(current.Pods), config.JoinCIDRs(current.Services)))
@@ -59,30 +56,39 @@ func wantedCIDRs(w *plan.World, p *plan.Plan) resource.CIDRs {
 	return current
 }
 
-// planServiceCIDR publishes the cluster's CIDRs in the ServiceCIDR object.
+// planServiceCIDR records the cluster's CIDRs and node masks in the ServiceCIDR object.
 func planServiceCIDR(w *plan.World, p *plan.Plan) error {
-	wanted := wantedCIDRs(w, p)
-	cidrs := strings.Split(config.JoinCIDRs(wanted.Services), ",")
-	annotate := func(c *networkingv1.ServiceCIDR) {
-		if len(wanted.Pods) > 1 || wanted.Pods[0].Addr().Is6() {
-			metav1.SetMetaDataAnnotation(&c.ObjectMeta, wire.AnnotationClusterCIDR, config.JoinCIDRs(wanted.Pods))
+	cidrs, known := w.KnownCIDRs()
+	if !known {
+		p.AddProblem(plan.ErrUnknownCIDRs)
+		return nil
+	}
+	wanted := wantedCIDRs(w, p, cidrs)
+	record := func(c *networkingv1.ServiceCIDR) {
+		c.Spec.CIDRs = strings.Split(config.JoinCIDRs(wanted.Services), ",")
+		metav1.SetMetaDataAnnotation(&c.ObjectMeta, wire.AnnotationClusterCIDR, config.JoinCIDRs(wanted.Pods))
+		for _, cluster := range wanted.Pods {
+			if mask := w.NodeMaskOf(cluster); mask != 0 {
+				metav1.SetMetaDataAnnotation(&c.ObjectMeta, config.NodeMaskAnnotation(cluster), strconv.Itoa(mask))
+			}
 		}
 	}
 	current, found, err := plan.Get[*networkingv1.ServiceCIDR](w, res.ServiceCIDRs, "", kubernetesService)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case !found:
-		c := &networkingv1.ServiceCIDR{ObjectMeta: metav1.ObjectMeta{Name: kubernetesService}, Spec: networkingv1.ServiceCIDRSpec{CIDRs: cidrs}}
+	}
+	if !found {
+		c := &networkingv1.ServiceCIDR{ObjectMeta: metav1.ObjectMeta{Name: kubernetesService}}
 		c.Status.Conditions = []metav1.Condition{{Type: networkingv1.ServiceCIDRConditionReady, Status: metav1.ConditionTrue,
 			Reason: "InUse", Message: "Services get their addresses from this range", LastTransitionTime: w.Timestamp()}}
-		annotate(c)
+		record(c)
 		w.PrepareForCreate(c)
 		p.Add((&plan.Change{}).Create(c))
-	case !slices.Equal(current.Spec.CIDRs, cidrs):
-		updated := current.DeepCopy()
-		updated.Spec.CIDRs = cidrs
-		annotate(updated)
+		return nil
+	}
+	updated := current.DeepCopy()
+	record(updated)
+	if !slices.Equal(current.Spec.CIDRs, updated.Spec.CIDRs) || !maps.Equal(current.Annotations, updated.Annotations) {
 		p.Add((&plan.Change{}).Update(current, updated))
 	}
 	return nil

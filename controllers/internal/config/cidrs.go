@@ -36,6 +36,19 @@ func (c *Config) NodeMaskOf(cluster netip.Prefix) int {
 	return c.NodeMask
 }
 
+// NodeMaskAnnotation returns the key under which the ServiceCIDR records the node mask of a cluster CIDR.
+func NodeMaskAnnotation(cluster netip.Prefix) string {
+	return "shepherd.io/" + NodeMaskSetting(cluster)
+}
+
+// NodeMaskSetting returns the name of the setting for the node mask of a cluster CIDR.
+func NodeMaskSetting(cluster netip.Prefix) string {
+	if cluster.Addr().Is6() {
+		return "node-mask-ipv6"
+	}
+	return "node-mask"
+}
+
 func validateCIDRs(c *Config) error {
 	pods, services := c.CIDRs()
 	if err := validateCIDRList("cluster CIDR", pods); err != nil {

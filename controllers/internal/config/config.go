@@ -49,6 +49,8 @@ type Config struct {
 	// SecondaryClusterCIDR and SecondaryServiceCIDR are of the other family. They are zero unless the
 	// cluster is dual-stack.
 	SecondaryClusterCIDR, SecondaryServiceCIDR netip.Prefix
+	// DefaultCIDRs says that nobody has given those CIDRs, so it is no mistake if the cluster has others.
+	DefaultCIDRs bool
 
 	// LoadBalancerRange is the pool of VIPs for Services of type LoadBalancer, in the local
 	// network.

@@ -21,12 +21,16 @@ var errNoPodCIDR = errors.New("no pod CIDR is free")
 type cidrAllocator struct {
 	*plan.World
 	cluster []netip.Prefix
+	known   bool                 // see plan.World.KnownCIDRs
+	masks   map[netip.Prefix]int // by cluster CIDR, once they are needed
 	used    map[netip.Prefix]bool
 	next    map[netip.Prefix]netip.Addr // by cluster CIDR; all below it is used
 }
 
 func newCIDRAllocator(w *plan.World, nodes []*corev1.Node) *cidrAllocator {
-	r := &cidrAllocator{World: w, cluster: w.CIDRs().Pods, used: map[netip.Prefix]bool{}, next: map[netip.Prefix]netip.Addr{}}
+	cidrs, known := w.KnownCIDRs()
+	r := &cidrAllocator{World: w, cluster: cidrs.Pods, known: known, masks: map[netip.Prefix]int{},
+		used: map[netip.Prefix]bool{}, next: map[netip.Prefix]netip.Addr{}}
 	for _, cluster := range r.cluster {
 		r.next[cluster] = cluster.Addr()
 	}
@@ -83,12 +87,17 @@ func (r *cidrAllocator) plan(p *plan.Plan, node *corev1.Node) *plan.Change {
 
 // allocate takes the lowest pod CIDR that is not reserved.
 func (r *cidrAllocator) allocate(cluster netip.Prefix) (netip.Prefix, error) {
-	if own, _ := r.Config.CIDRs(); cluster.Addr().Is6() && !slices.Contains(own, cluster) {
-		// Its node mask may be wrong too, and CIDRs of two sizes would overlap.
+	if !r.known {
+		return netip.Prefix{}, plan.ErrUnknownCIDRs
+	}
+	if r.masks[cluster] == 0 {
+		r.masks[cluster] = r.NodeMaskOf(cluster)
+	}
+	if r.masks[cluster] == 0 {
 		return netip.Prefix{}, fmt.Errorf("the leader allocates no pod CIDR in %s, which its --cluster-cidr lacks", cluster)
 	}
 	for cluster.Contains(r.next[cluster]) {
-		prefix := netip.PrefixFrom(r.next[cluster], r.Config.NodeMaskOf(cluster))
+		prefix := netip.PrefixFrom(r.next[cluster], r.masks[cluster])
 		r.next[cluster] = config.LastAddress(prefix).Next()
 		if !r.used[prefix] && r.View.Get(resource.PodCIDRKey(prefix.String())) == nil {
 			return prefix, nil

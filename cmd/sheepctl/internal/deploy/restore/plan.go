@@ -38,7 +38,7 @@ func planRollback(old []*machine.Service, created time.Time) (p dialogue.Plan) {
 func firstSettings(hosts machine.Fleet, from backupcontent.Objects) (layout.Settings, error) {
 	first := hosts.First()
 	known := layout.Settings{}
-	var cidr, pods string // an early release has recorded neither, and an IPv4 cluster only the first
+	var cidr, pods string // an early release has recorded neither, and an IPv4 cluster of v0.11.0 only the first
 	if list := from.CIDRs; len(list) > 0 {
 		cidr = strings.Join(list[0].Spec.CIDRs, ",")
 		pods = list[0].Annotations[wire.AnnotationClusterCIDR]
@@ -46,7 +46,7 @@ func firstSettings(hosts machine.Fleet, from backupcontent.Objects) (layout.Sett
 	if cidr != "" && cidr != setting.DefaultCIDR("service-cidr", false) {
 		known["service-cidr"] = []string{cidr}
 	}
-	if pods != "" {
+	if pods != "" && pods != setting.DefaultCIDR("cluster-cidr", false) {
 		known["cluster-cidr"] = []string{pods}
 	}
 	for _, s := range slices.Backward(hosts.Services(func(s *machine.Service) bool { return s.Member() || machine.Listed(s) })) { // servers come last, and win
