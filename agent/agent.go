@@ -339,7 +339,7 @@ func (a *Agent) Run(stopCh <-chan struct{}) (err error) {
 		Client: a.client.Nodes(), Machine: m, Logger: a.logger})
 	switch err := clones.Claim(ctx); {
 	case errors.Is(err, nodestatus.ErrClone):
-		clones.Idle(ctx)
+		clones.Idle(ctx, a.standDown)
 		return nil
 	case ctx.Err() != nil:
 		return nil
@@ -363,7 +363,7 @@ func (a *Agent) Run(stopCh <-chan struct{}) (err error) {
 	}
 	c.run(working, local)
 	if errors.Is(context.Cause(working), nodestatus.ErrClone) {
-		clones.Idle(ctx)
+		clones.Idle(ctx, a.standDown)
 		return nil
 	}
 	c.localVolumes.Renew()

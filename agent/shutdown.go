@@ -85,6 +85,22 @@ func (a *Agent) finishShutdown() error {
 	return errors.Join(err, a.dns.Stop(ctx), proxysync.Stop(ctx, a.cfg.proxy()))
 }
 
+// cloneGrace is the longest grace period of a clone's pods, which run twice meanwhile.
+const cloneGrace = 2 * time.Second
+
+// standDown ends all that a clone does in the node's name, after the agent's loops have ended. It erases no volume.
+func (a *Agent) standDown(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, cloneGrace+shutdownReserve)
+	defer cancel()
+	held, errVIPs := address.New(a.cfg.vips())
+	if errVIPs == nil {
+		errVIPs = held.Cleanup()
+	}
+	errPods := stopPodsAndCopies(ctx, a.runtime, a.replicas, time.Now().Add(cloneGrace))
+	// The tunnel has the node's key, so it would draw the other nodes' packets here.
+	return errors.Join(errVIPs, errPods, a.dns.Stop(ctx), proxysync.Stop(ctx, a.cfg.proxy()), a.network.Cleanup(ctx))
+}
+
 // stopPodsAndCopies must end before the network does, or a replicated volume could not be unmounted.
 // It does both at once, because a pod whose writes are held ends only when its copy is detached.
 func stopPodsAndCopies(ctx context.Context, r *runtime.Runtime, copies *replicas.Manager, deadline time.Time) error {

@@ -206,6 +206,9 @@ func (j *Client) askOne(ctx context.Context, transport *http.Transport, timeout 
 	if res.StatusCode == http.StatusGone {
 		return fmt.Errorf("server %s: %w: %w: %s", server, ErrRefused, consensus.ErrRemoved, said(res, out))
 	}
+	if res.StatusCode == statusCopied {
+		return fmt.Errorf("server %s: %w: %w", server, ErrRefused, copiedError(said(res, out)))
+	}
 	if res.StatusCode >= 400 && res.StatusCode < 500 && res.StatusCode != http.StatusTooManyRequests {
 		return fmt.Errorf("server %s: %w: %s", server, ErrRefused, said(res, out))
 	}

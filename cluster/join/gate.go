@@ -21,6 +21,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -113,6 +114,7 @@ type Gate struct {
 	adding     chan struct{} // capacity one: full while the leader looks at the configuration and changes it
 	tokens     sync.Mutex    // held while the token files are replaced
 	complaints port.LogLimit // of refused requests
+	clone      atomic.Pointer[Clone]
 }
 
 // NewGate returns a gate. The CA must be able to issue.
@@ -146,6 +148,7 @@ func (g *Gate) Register(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+PathAdminCertificate, g.serve(g.only(pki.RoleAdmin), g.issueAdmin))
 	mux.HandleFunc("POST "+PathRotateAdmin, g.serve(g.only(pki.RoleAdmin), g.rotateAdmin))
 	mux.HandleFunc("POST "+pathSupersession, g.serve(g.only(pki.RoleServer), g.supersession))
+	mux.HandleFunc("POST "+pathClone, g.serve(g.only(pki.RoleServer), g.noteClone))
 	if g.cfg.OwnCA != nil {
 		mux.HandleFunc("POST "+PathRotateCA, g.serve(g.only(pki.RoleAdmin), g.rotateCA))
 		mux.HandleFunc("POST "+pathServerCA, g.serve(g.only(pki.RoleServer), g.ownCA))

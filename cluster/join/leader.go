@@ -162,8 +162,11 @@ func (g *Gate) addMember(ctx context.Context, body []byte) *wire.Response {
 		if errors.Is(err, consensus.ErrRemoved) {
 			return wire.Refusal(http.StatusGone, err.Error())
 		}
+		if errors.Is(err, consensus.ErrCopied) {
+			return wire.Refusal(statusCopied, fmt.Sprintf("add server %s: %v", s.ID, err))
+		}
 		taken := errors.Is(err, consensus.ErrNameTaken) || errors.Is(err, consensus.ErrAddressTaken)
-		if taken && !g.isMember(s.ID) || errors.Is(err, consensus.ErrOldBuild) || errors.Is(err, consensus.ErrCopied) { // a member may ask again
+		if taken && !g.isMember(s.ID) || errors.Is(err, consensus.ErrOldBuild) { // a member may ask again
 			return wire.Refusal(http.StatusConflict, fmt.Sprintf("add server %s: %v", s.ID, err))
 		}
 		if _, leading := g.cfg.Cluster.Leadership(); !leading {

@@ -70,7 +70,7 @@ func (srv *instance) describe(thorough bool) (d wire.ServerDiagnosis) {
 
 	var downloadErr, scheduleErr error
 	d.Backup.Downloaded, downloadErr = onDisk(srv.cfg.DataDir, lastDownload)
-	d.Reports.Inputs, d.Backup.Interval = <-inputs, srv.cfg.Backups.Interval
+	d.Reports.Inputs, d.Backup.Interval = append(<-inputs, srv.diagnoseClone()...), srv.cfg.Backups.Interval
 	if i := slices.IndexFunc(d.Reports.Inputs, func(in wire.InputDiagnosis) bool { return in.Check == wire.InputBackup && in.Failed }); i >= 0 {
 		scheduleErr = errors.New(d.Reports.Inputs[i].Message) // so that nobody takes the backups for missing
 	} else if d.Backup.Interval > 0 {

@@ -17,6 +17,9 @@ import (
 func (srv *instance) settle(ctx context.Context) error {
 	cfg, h := &srv.cfg, srv.home
 	if !h.Empty() {
+		if err := h.RefuseClone(ctx, cfg.Dial, cfg.Advertise); err != nil {
+			return err
+		}
 		return srv.resume()
 	}
 	switch {

@@ -36,7 +36,7 @@ func (srv *instance) upkeep() {
 	ctx := srv.asking
 	if err := srv.enter(ctx); err != nil {
 		if ctx.Err() == nil {
-			srv.fail(err)
+			srv.failAsMember(ctx, err)
 		}
 		return
 	}
@@ -124,7 +124,7 @@ func (srv *instance) enter(ctx context.Context) error {
 // is still a member.
 const leaderless = 3 * time.Second
 
-// watchMembership ends the server if it was removed from the cluster. Nobody may tell
+// watchMembership ends the server if it was removed from the cluster, or a clone has its seat. Nobody may tell
 // it so, because the others do not speak Raft with it any more. So it asks them while
 // it knows no leader.
 func (srv *instance) watchMembership(ctx context.Context) {
@@ -142,8 +142,8 @@ func (srv *instance) watchMembership(ctx context.Context) {
 			continue
 		}
 		err := srv.askWhetherMember(ctx)
-		if errors.Is(err, consensus.ErrRemoved) {
-			srv.fail(err)
+		if errors.Is(err, consensus.ErrRemoved) || errors.Is(err, consensus.ErrCopied) {
+			srv.failAsMember(ctx, err)
 			return
 		}
 		if err != nil {

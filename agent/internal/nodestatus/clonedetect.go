@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -30,8 +29,6 @@ const (
 	conditionCloned corev1.NodeConditionType = "Copied"
 	// objectionTime is how long the running node has to object to a new boot. Its watch notifies it at once.
 	objectionTime = 3 * time.Second
-	// conditionTTL is how long the Node reports a clone.
-	conditionTTL = time.Hour
 )
 
 // ErrClone means that the machine which this one was cloned from is running.
@@ -50,9 +47,12 @@ var ErrClone = errors.New("this machine is a clone of a running node")
 //	it is the node
 //
 // A machine that could not object in time does so later, and the other one then stops. Agent
-// restarts, the server and the node IP do not matter. It is for one goroutine at a time.
+// restarts, the server and the node IP do not matter. A clone remembers the verdict; see cloneverdict.go.
+//
+// It is for one goroutine at a time.
 type CloneDetector struct {
 	path    string // the file with the node's current and previous boot IDs
+	verdict string // the file that exists on a clone
 	node    string
 	boot    string
 	podsDir string // has a pod if an agent of any version has run in this boot
@@ -63,6 +63,9 @@ type CloneDetector struct {
 	previous    string    // the boot that was the node before this one
 	correctedAt time.Time // when the Node last named that one, and was corrected
 	correction  uint64    // the Node's revision after that
+
+	cloneBeat metav1.Time // the last heartbeat time of the condition that reports a clone
+	cloneSeen time.Time   // when this machine first saw that, because the clone's clock may differ
 }
 
 // CloneConfig configures a CloneDetector.
@@ -78,13 +81,17 @@ type CloneConfig struct {
 func NewCloneDetector(cfg CloneConfig) *CloneDetector {
 	return &CloneDetector{
 		path: filepath.Join(cfg.DataDir, "agent", "boot"), podsDir: filepath.Join(cfg.RunDir, "pods"),
-		node: cfg.NodeName, boot: cfg.Machine.Info.BootID, client: cfg.Client,
+		verdict: filepath.Join(cfg.DataDir, "agent", "cloned"),
+		node:    cfg.NodeName, boot: cfg.Machine.Info.BootID, client: cfg.Client,
 		address: func() string { return cfg.Machine.IP().String() }, logger: cfg.Logger.Named("node"),
 	}
 }
 
 // Claim returns nil once this machine is the node, or ErrClone.
 func (s *CloneDetector) Claim(ctx context.Context) error {
+	if _, err := os.Lstat(s.verdict); err == nil {
+		return ErrClone
+	}
 	text, err := atomicfile.Read(s.path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read the node's recorded boot ID: %w", err)
@@ -107,6 +114,7 @@ func (s *CloneDetector) Claim(ctx context.Context) error {
 			return nil
 		}
 		if errors.Is(err, ErrClone) {
+			s.remember()
 			return err
 		}
 		s.logger.Log(retry.Level(), "cannot run clone detection yet", "error", err)
@@ -205,7 +213,8 @@ func (s *CloneDetector) check(node *corev1.Node) error {
 	if !namesPrevious || !wasJustCorrected || !isWrittenAfter(node, s.correction) {
 		return nil
 	}
-	return errors.Join(ErrClone, s.save(s.previous)) // so that the next start runs the protocol
+	s.remember()
+	return errors.Join(ErrClone, s.save(s.previous)) // so that the protocol runs if the verdict is reversed
 }
 
 // markCorrected records an update after which the Node names this boot.
@@ -214,30 +223,4 @@ func (s *CloneDetector) markCorrected(before, after *corev1.Node) {
 		s.correctedAt = time.Now()
 		s.correction = revisionOf(after)
 	}
-}
-
-// reportClone sets the condition if another boot is claiming the Node. It must be called before the
-// status names this boot.
-func (s *CloneDetector) reportClone(st *corev1.NodeStatus) {
-	at := slices.IndexFunc(st.Conditions, func(c corev1.NodeCondition) bool { return c.Type == conditionCloned })
-	if at < 0 {
-		return
-	}
-	c := st.Conditions[at]
-	switch {
-	case c.Status == corev1.ConditionUnknown && st.NodeInfo.BootID != s.boot:
-		s.logger.Warn("clone detected: another machine has a copy of this data directory; it was told to stay idle", "address", c.Message)
-		setNodeCondition(st, corev1.NodeCondition{Type: conditionCloned, Status: corev1.ConditionTrue, Reason: "DataDirectoryCopied", Message: fmt.Sprintf(
-			"The machine at %.64s is a clone of this node and runs no pods. Its log explains how to make it a separate node", c.Message)})
-	case c.Status == corev1.ConditionUnknown, time.Since(c.LastTransitionTime.Time) > conditionTTL:
-		st.Conditions = slices.Delete(st.Conditions, at, at+1)
-	}
-}
-
-// Idle logs that this machine is a clone, and blocks until ctx ends.
-func (s *CloneDetector) Idle(ctx context.Context) {
-	s.logger.Error("clone detected: this machine was copied from a running node, so it runs no pods. To make it a separate node, stop "+
-		"shepherd here, run `shepherd cleanup`, empty the data directory, and join again. To replace the other machine, turn that "+
-		"off, and restart shepherd here", "node", s.node)
-	<-ctx.Done()
 }

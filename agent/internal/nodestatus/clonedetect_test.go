@@ -250,9 +250,15 @@ func TestCopyOfAWorkerDoesNothing(t *testing.T) {
 		if c := clonedCondition(s.get()); c != nil {
 			t.Errorf("hours later: %+v", c)
 		}
-		// Without the original it may take its place.
+		// It does not take the place of an original that reboots, until an operator says so.
 		synctest.Wait()
 		s.watchedBy(t, nil)
+		if err := clone.cfg.Clones.Claim(t.Context()); !errors.Is(err, ErrClone) {
+			t.Errorf("the copy has forgotten its verdict: %v", err)
+		}
+		if err := os.Remove(clone.cfg.Clones.verdict); err != nil {
+			t.Fatal(err)
+		}
 		clone.mustClaim(t)
 	})
 }
@@ -276,11 +282,46 @@ func TestCopyGivesWayLater(t *testing.T) {
 			t.Fatalf("both go on: %v", clone.stopped)
 		}
 		original.mustReport(t)
-		s.watchedBy(t, original)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if err := s.newBoot(t, "two", dir).cfg.Clones.Claim(ctx); !errors.Is(err, ErrClone) {
 			t.Errorf("started again, the copy goes on: %v", err)
+		}
+	})
+}
+
+func TestIdleCopyStopsItsPodsAndStaysReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newOneNode()
+		original := s.newBoot(t, "one", t.TempDir())
+		original.mustClaim(t)
+		clone := s.newBootAt(t, "two", original.cloneDir(t), "192.0.2.99").cfg.Clones
+		ctx, cancel := context.WithCancel(t.Context())
+		outcomes := []error{errors.New("a process hangs"), nil}
+		go clone.Idle(ctx, func(context.Context) (err error) {
+			err, outcomes = outcomes[0], outcomes[1:]
+			return err
+		})
+		want := func(parts ...string) {
+			t.Helper()
+			synctest.Wait()
+			original.mustReport(t)
+			node := s.get()
+			for _, part := range parts {
+				if c := clonedCondition(node); c == nil || !strings.Contains(c.Message, part) || node.Status.NodeInfo.BootID != "one" {
+					t.Errorf("the Node does not say %q: %+v", part, node.Status)
+				}
+			}
+		}
+		want("cannot stop all of its pods")
+		for range 3 {
+			time.Sleep(2 * conditionTTL)
+			want("192.0.2.99", "runs no pods", clone.verdict)
+		}
+		cancel()
+		synctest.Wait()
+		if c := clonedCondition(s.get()); c != nil {
+			t.Errorf("after the copy's stop: %+v", c)
 		}
 	})
 }

@@ -223,6 +223,7 @@ var checks = []check{
 	{name: "api-address-route", from: fromDiagnoses},
 	{name: "audit-log", from: fromDiagnoses, effect: "requests are served, but their audit events are lost"},
 	{name: "ca-rotation", from: fromDiagnoses, effect: "no machine can join, and the old CA may still be accepted"},
+	{name: "clone", from: fromDiagnoses, effect: "the cluster runs without the clone, which has the cluster's keys"},
 	{name: "data-dir", from: fromDiagnoses, effect: "the server would not find its data after a restart"},
 	{name: "oidc", from: fromDiagnoses, effect: "OIDC tokens are refused unless their signing key is known already"},
 }

@@ -20,6 +20,7 @@ const (
 	// removes it.
 	conditionShutdown    corev1.NodeConditionType = "NodeShutdown"
 	conditionCannotStart corev1.NodeConditionType = "CannotStartPods"
+	conditionCloned      corev1.NodeConditionType = "Copied"
 	conditionPodNetwork  corev1.NodeConditionType = "PodNetworkUnreachable"
 )
 
@@ -35,6 +36,7 @@ var badConditions = map[corev1.NodeConditionType]string{
 	corev1.NodeDiskPressure:       "free space on the disk of its --data-dir",
 	corev1.NodePIDPressure:        "find the pod that leaks processes, or lower --container-pids",
 	corev1.NodeNetworkUnavailable: agentLog,
+	conditionCloned:               "read the log of the clone's agent",
 }
 
 // maintenanceTime is how long a drained machine may be down, or its pods wait, as a part of the plan.
@@ -139,6 +141,9 @@ func judgeConditions(v *view, out *results, n *node) {
 		if condition.Type != corev1.NodeReady && condition.Status == corev1.ConditionTrue && (condition.Reason == problemReason || badConditions[condition.Type] != "") {
 			cause, remedy := wire.CutRemedy(condition.Message)
 			causedBy := v.downKey(n.object.Name)
+			if condition.Type == conditionCloned {
+				causedBy = "" // its remedy may be the way to bring the node back
+			}
 			if causedBy == "" && condition.Type == corev1.NodeDiskPressure {
 				causedBy = nodeDiskKey(n.object.Name, v.dataDisk(n.object.Name))
 			}

@@ -26,6 +26,7 @@ var manual = map[string]struct{ link, warning, failed string }{
 		warning: "no schedule, a backup that has shrunk to less than a tenth, or a failed trial restore",
 		failed:  "a target fails, or two scheduled backups were missed",
 	},
+	"clone":       {failed: "a [clone](hosts.md#cloned-machines) of a server has tried to start in the last 5 minutes"},
 	"ca-rotation": {warning: "a replacement of the CA is not complete", failed: "a server cannot read its record"},
 	"capacity": {
 		warning: "a machine's pods would fit on no other node. This estimate ignores disruption budgets and attach limits",

@@ -12,6 +12,7 @@ var inputFailures = map[string]string{
 	"audit-log":         "it cannot write its audit log",
 	"oidc":              "it cannot get the signing keys of the OIDC provider",
 	"data-dir":          "its data directory would not outlast a restart",
+	"clone":             "a server's data directory is on two machines",
 	"api-address":       "it cannot hold the API's VIP",
 	"api-address-route": "the API's VIP does not lead to its owner",
 }
