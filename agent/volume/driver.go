@@ -112,14 +112,14 @@ func (d localDriver) mount(ctx context.Context, r *request) error {
 		if len(s.MountOptions) > 0 {
 			return fmt.Errorf("%w: volume %s is a hostPath: remove its mountOptions, or use a local volume", ErrUnsupported, r.persistent.Name)
 		}
-		if err := checkHostPath(s.HostPath); err != nil {
+		if err := d.prepareHostPath(ctx, s.HostPath); err != nil {
 			return err
 		}
-		return bind(s.HostPath.Path, r.path)
+		return d.patiently(r.path, remoteLimit, func() error { return bind(s.HostPath.Path, r.path) })
 	}
 	source := s.Local.Path
 	if r.block() {
-		if st, err := os.Stat(source); err != nil {
+		if st, err := d.Stat(ctx, source); err != nil {
 			return err
 		} else if !filepath.IsAbs(source) || st.Mode().Type() != fs.ModeDevice {
 			return fmt.Errorf("%w: volume %s has volumeMode Block, but %s is not a block device", ErrInvalid, r.persistent.Name, source)
@@ -135,6 +135,9 @@ func (d localDriver) mount(ctx context.Context, r *request) error {
 				"another may be newer, run `%s`", r.persistent.Name, ErrUncompared, volumemove.SkipComparisonCommand(r.persistent.Name))
 		}
 		return d.mountLocal(ctx, r)
+	}
+	if err := d.checkResponds(ctx, source); err != nil {
+		return err
 	}
 	return d.bindDirectory(ctx, r, source)
 }

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,6 +10,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 )
+
+// prepareHostPath is checkHostPath with a timeout.
+func (m *Manager) prepareHostPath(ctx context.Context, v *corev1.HostPathVolumeSource) error {
+	_, err := onShare(ctx, m, filepath.Clean(v.Path), func() (struct{}, error) { return struct{}{}, checkHostPath(v) })
+	return err
+}
 
 // checkHostPath makes or checks what the type of a hostPath volume asks for.
 func checkHostPath(v *corev1.HostPathVolumeSource) error {

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shepherd-project/shepherd/agent/host/mounts"
+	"github.com/shepherd-project/shepherd/api/base/fsprobe"
 )
 
 // subPathDir holds the mounts of sub-paths, beside the volumes. A volume's
@@ -56,6 +58,11 @@ func (m *Manager) mount(pod *corev1.Pod, c *corev1.Container, i int, expand func
 	out.NoExec = slices.Contains(vm.BindMountOptions, string(corev1.BindMountOptionNoExec))
 	out.NoSuid = slices.Contains(vm.BindMountOptions, string(corev1.BindMountOptionNoSUID))
 	out.NoDev = slices.Contains(vm.BindMountOptions, string(corev1.BindMountOptionNoDev))
+	if v.HostPath != nil { // a container restarts without Setup
+		if err := m.checkResponds(context.Background(), out.Source); err != nil {
+			return Mount{}, err
+		}
+	}
 	if err := m.checkMounted(pod, v, &out); err != nil {
 		return Mount{}, err
 	}
@@ -95,7 +102,10 @@ func (m *Manager) mount(pod *corev1.Pod, c *corev1.Container, i int, expand func
 	if isFromObjects(v) {
 		return out, pinObjectSubPath(volume, sub, out, fsGroup(pod))
 	}
-	return out, m.patiently(target, remoteLimit, func() error { return pinSubPath(volume, sub, out, writable) })
+	return out, m.patiently(target, remoteLimit, func() error {
+		fsprobe.Await(volume, fsprobe.Stat)
+		return pinSubPath(volume, sub, out, writable)
+	})
 }
 
 func findVolume(pod *corev1.Pod, name string) *corev1.Volume {

@@ -100,15 +100,12 @@ func mountVersions(source, path string, flags uintptr, data []string) error {
 	return err
 }
 
-// errWaiting says that the kernel still waits for a file system.
-var errWaiting = errors.New("the file system does not respond")
-
 // patiently does what the kernel may not come back from while the server of a file system is
 // dead. After the limit it is left alone, and not begun a second time for the same path, or
 // whatever what names, until it has ended.
 func (m *Manager) patiently(what string, limit time.Duration, do func() error) error {
 	if _, busy := m.waiting.LoadOrStore(what, true); busy {
-		return errWaiting
+		return ErrUnresponsive
 	}
 	done := make(chan error, 1)
 	go func() {
@@ -120,6 +117,6 @@ func (m *Manager) patiently(what string, limit time.Duration, do func() error) e
 	case err := <-done:
 		return err
 	case <-time.After(limit):
-		return errWaiting
+		return ErrUnresponsive
 	}
 }

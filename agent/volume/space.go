@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/shepherd-project/shepherd/api/base/fsprobe"
 )
 
 // spaceLimit is how long a file system may take to say how full it is.
@@ -75,6 +77,7 @@ func (m *Manager) space(path string) *Space {
 
 // measure reads a file system's usage, or a raw block volume's size.
 func (s *Space) measure(path string) error {
+	fsprobe.Await(path, fsprobe.Statfs)
 	if info, err := os.Stat(path); err == nil && info.Mode().Type() == fs.ModeDevice {
 		device, err := os.Open(path)
 		if err != nil {

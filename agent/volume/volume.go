@@ -102,6 +102,7 @@ type Manager struct {
 	metrics *metrics
 	local   sync.Mutex // held while a volume in LocalDir is made
 	waiting sync.Map   // paths of mounts that the kernel waits for
+	shares  sync.Map   // *input.Guard by path, while a call is in flight; see onShare
 	held    sync.Map   // UIDs of pods, see exclusively
 	podDirs sync.Map   // *podDir by UID
 	// heldClaims has an error by claim; see HoldClaim.
@@ -239,10 +240,10 @@ func (m *Manager) setup(ctx context.Context, pod *corev1.Pod, v *corev1.Volume, 
 			return err
 		}
 		if t := v.HostPath.Type; info.Running && (t == nil || *t == corev1.HostPathUnset) {
-			_, err := os.Stat(path) // it may be a socket that its daemon is about to create again
+			_, err := m.Stat(ctx, path) // it may be a socket that its daemon is about to create again
 			return err
 		}
-		return checkHostPath(v.HostPath)
+		return m.prepareHostPath(ctx, v.HostPath)
 	case v.Image != nil:
 		return nil // each container mounts it by itself
 	case v.EmptyDir != nil:

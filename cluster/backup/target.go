@@ -16,7 +16,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/storage"
 )
 
-// target is a Store with the scheduled backups at its top. Its methods may hang.
+// target is a Store with the scheduled backups at its top. Only save may hang.
 type target interface {
 	vault.Store
 	// list returns what has the name of a scheduled backup, of any cluster.
@@ -92,8 +92,8 @@ type dirTarget struct {
 	load bool
 }
 
-func (t dirTarget) list(context.Context) (saved []savedBackup, err error) {
-	entries, err := os.ReadDir(t.Path)
+func (t dirTarget) list(ctx context.Context) (saved []savedBackup, err error) {
+	entries, err := vault.Call(ctx, t.Dir, func() ([]fs.DirEntry, error) { return os.ReadDir(t.Path) })
 	if err != nil {
 		return nil, storage.Explain("look for backups in", t.Path, err)
 	}
@@ -102,7 +102,7 @@ func (t dirTarget) list(context.Context) (saved []savedBackup, err error) {
 		if !ok || !e.Type().IsRegular() {
 			continue
 		}
-		info, err := e.Info()
+		info, err := vault.Call(ctx, t.Dir, e.Info)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -121,7 +121,7 @@ func (t dirTarget) save(ctx context.Context, c *content) error {
 		if err := t.Admit(ctx, c.size); err != nil {
 			return err
 		}
-		return c.write(&writerUntil{ctx: ctx, w: vault.SyncWriter(f)})
+		return c.write(&writerUntil{ctx: ctx, w: t.Writer(ctx, f)})
 	}
 	return saveFile(filepath.Join(t.Path, c.name), write, func(temp string) error {
 		if t.load {

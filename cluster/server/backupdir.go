@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/shepherd-project/shepherd/api/base/datadir"
+	"github.com/shepherd-project/shepherd/api/base/fsprobe"
 	"github.com/shepherd-project/shepherd/cluster/backup"
 	"github.com/shepherd-project/shepherd/cluster/internal/mounts"
 	"github.com/shepherd-project/shepherd/cluster/pki"
@@ -68,6 +69,7 @@ func checkMount(setting, dir string) error {
 
 func (b *backupDir) try(context.Context) (state optional.State, err error) {
 	s := &b.schedule
+	fsprobe.Await(s.Dir, fsprobe.Stat)
 	if err := errors.Join(sandboxed(b.setting, s.Dir, true), sandboxed("--backup-passphrase-file", s.PassphraseFile, false)); err != nil {
 		return state, err
 	}

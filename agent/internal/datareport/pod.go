@@ -48,6 +48,8 @@ type Paths interface {
 type Config struct {
 	Paths      Paths
 	KubeletDir string
+	// Stat is for host paths, which may hang. Nil means os.Stat.
+	Stat func(ctx context.Context, path string) (fs.FileInfo, error)
 	// Notifier may be nil. Then only the periodic scans find data.
 	Notifier *Notifier
 	Logger   hclog.Logger
@@ -128,7 +130,7 @@ func (p *Pod) scanAll(ctx context.Context, pod *corev1.Pod) {
 		case v.EmptyDir != nil:
 			p.scanEmptyDir(ctx, pod, v)
 		case !known:
-			p.checkHostPath(pod, v)
+			p.checkHostPath(ctx, pod, v)
 		}
 	}
 	p.scannedAt, p.scanTime = time.Now(), time.Since(began)
@@ -181,9 +183,13 @@ func (p *Pod) watch(dir *os.File) error {
 }
 
 // checkHostPath is for one without a type. A path that cannot be read gets no report. The pod's events say why.
-func (p *Pod) checkHostPath(pod *corev1.Pod, v *corev1.Volume) {
+func (p *Pod) checkHostPath(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) {
 	path := p.cfg.Paths.Path(pod, v)
-	info, err := os.Stat(path)
+	stat := p.cfg.Stat
+	if stat == nil {
+		stat = func(_ context.Context, path string) (fs.FileInfo, error) { return os.Stat(path) }
+	}
+	info, err := stat(ctx, path)
 	if err != nil {
 		p.incomplete = true
 		return

@@ -17,7 +17,8 @@ func (m *Manager) startDataReports(g *loop.Group) {
 	}
 	const late = "the first file in an emptyDir is noticed late"
 	notifier, err := datareport.NewNotifier()
-	m.data = &datareport.Config{Paths: m.cfg.Volumes, KubeletDir: m.cfg.KubeletDir, Notifier: notifier, Logger: m.logger}
+	m.data = &datareport.Config{Paths: m.cfg.Volumes, KubeletDir: m.cfg.KubeletDir, Stat: m.cfg.Volumes.Stat,
+		Notifier: notifier, Logger: m.logger}
 	if err != nil {
 		m.logger.Warn(late+": raise fs.inotify.max_user_instances, and restart the agent", "error", err)
 		return

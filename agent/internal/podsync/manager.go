@@ -179,7 +179,7 @@ func New(cfg Config) *Manager {
 // Run syncs pods until ctx ends, and waits for the workers. Pods keep running. Call it after
 // Recovery.Run has succeeded.
 func (m *Manager) Run(ctx context.Context) {
-	defer m.wg.Wait()
+	defer m.awaitWorkers()
 	g := loop.NewGroup(ctx, m.cfg.Logger)
 	defer g.Wait()
 	g.Go("runtime watch", m.watchRuntime)
@@ -189,6 +189,25 @@ func (m *Manager) Run(ctx context.Context) {
 	}
 	g.Every("pod resync", m.cfg.SyncInterval, nil, func(context.Context) { m.WakeAll() })
 	g.Every("pod sync", m.cfg.SyncInterval, m.cfg.Source.Changed(), m.sync)
+}
+
+// stopTimeout is how long the agent's exit waits for the pods' workers. That is well below the time after which a
+// node turns NotReady.
+const stopTimeout = 3 * time.Second
+
+// awaitWorkers leaves a worker behind that hangs, as in a call to a share whose server is gone. For its pod that is a
+// crash of the agent, which each step must survive anyway. Waiting would cost all other pods their node.
+func (m *Manager) awaitWorkers() {
+	ended := make(chan struct{})
+	go func() {
+		m.wg.Wait()
+		close(ended)
+	}()
+	select {
+	case <-ended:
+	case <-time.After(stopTimeout):
+		m.logger.Warn("the agent stops while the sync of a pod is still in flight; a volume's file system may hang")
+	}
 }
 
 var _ Network = (*network.Manager)(nil)

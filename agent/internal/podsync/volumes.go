@@ -141,6 +141,9 @@ func (v *volumeSyncer) refresh(ctx context.Context, pod *corev1.Pod) {
 	if missing != "" && missing != v.missing {
 		v.cfg.Events.PodWarning(pod, "", "FailedMount", cmp.Or(wire.CauseOf(err), wire.CauseVolume), "Failed to update volumes: %v", err)
 	}
+	if errors.Is(err, volume.ErrUnresponsive) {
+		v.cfg.Events.PodWarning(pod, "", "FailedMount", wire.CauseVolume, "Failed to check volumes: %v", err)
+	}
 	if due {
 		v.missing = missing
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/cluster/backup/internal/bucket"
 )
 
-// Dir is a Store in a directory that all servers have mounted. Its methods may hang.
+// Dir is a Store in a directory that all servers have mounted. Its methods do not hang with the file system.
 type Dir struct {
 	Path string
 	// Admit fails if a file of that size must not be written.
@@ -25,14 +25,14 @@ type Dir struct {
 func (d Dir) String() string { return datadir.Display(d.Path) }
 
 // Walk implements Store.
-func (d Dir) Walk(_ context.Context, dir string) (objects []bucket.Object, err error) {
-	if _, err := os.Stat(d.Path); err != nil {
+func (d Dir) Walk(ctx context.Context, dir string) (objects []bucket.Object, err error) {
+	if _, err := Call(ctx, d, func() (fs.FileInfo, error) { return os.Stat(d.Path) }); err != nil {
 		return nil, err
 	}
-	err = fs.WalkDir(os.DirFS(d.Path), dir, func(name string, e fs.DirEntry, err error) error {
+	err = fs.WalkDir(guardedFS{os.DirFS(d.Path), ctx, d}, dir, func(name string, e fs.DirEntry, err error) error {
 		var info fs.FileInfo
 		if err == nil && e.Type().IsRegular() {
-			info, err = e.Info()
+			info, err = Call(ctx, d, e.Info)
 		}
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
@@ -48,28 +48,25 @@ func (d Dir) Walk(_ context.Context, dir string) (objects []bucket.Object, err e
 }
 
 // Range implements Store.
-func (d Dir) Range(_ context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
-	f, err := os.Open(filepath.Join(d.Path, name))
+func (d Dir) Range(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
+	f, err := Call(ctx, d, func() (*os.File, error) { return os.Open(filepath.Join(d.Path, name)) })
 	if err != nil {
 		return nil, 0, err
 	}
-	info, err := f.Stat()
+	info, err := Call(ctx, d, f.Stat)
 	if err != nil {
-		return nil, 0, errors.Join(err, f.Close())
+		return nil, 0, errors.Join(err, d.release(f.Close))
 	}
 	size := max(0, info.Size()-offset)
 	if length > 0 {
 		size = min(size, length)
 	}
-	return struct {
-		io.Reader
-		io.Closer
-	}{io.NewSectionReader(f, offset, size), f}, size, nil
+	return &guardedReader{ctx: ctx, dir: d, r: io.NewSectionReader(f, offset, size), file: f}, size, nil
 }
 
 // Size implements Store.
-func (d Dir) Size(_ context.Context, name string) (int64, error) {
-	info, err := os.Stat(filepath.Join(d.Path, name))
+func (d Dir) Size(ctx context.Context, name string) (int64, error) {
+	info, err := Call(ctx, d, func() (fs.FileInfo, error) { return os.Stat(filepath.Join(d.Path, name)) })
 	if err != nil {
 		return 0, err
 	}
@@ -77,35 +74,53 @@ func (d Dir) Size(_ context.Context, name string) (int64, error) {
 }
 
 // Put implements Store.
-func (d Dir) Put(ctx context.Context, name string, r io.Reader, size int64, _, _ []byte) (err error) {
-	if err := d.Admit(ctx, size); err != nil {
+func (d Dir) Put(ctx context.Context, name string, r io.Reader, size int64, _, _ []byte) error {
+	write := func(w io.Writer) error {
+		_, err := io.CopyN(w, r, size)
+		return err
+	}
+	if err := d.do(ctx, func() error { return d.Admit(ctx, size) }); err != nil {
 		return err
 	}
 	path := filepath.Join(d.Path, name)
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+	if err := d.do(ctx, func() error { return os.MkdirAll(filepath.Dir(path), 0o700) }); err != nil {
 		return err
 	}
-	f, err := atomicfile.Create(path, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = io.CopyN(SyncWriter(f.File), r, size)
-	if err == nil {
-		err = f.Commit()
-	}
-	if err != nil {
-		return errors.Join(err, f.Discard())
-	}
+	err := d.create(ctx, path, write)
 	for len(path) > len(d.Path) && err == nil { // the directories may be new too
 		path = filepath.Dir(path)
-		err = atomicfile.SyncDir(path)
+		parent := path
+		err = d.do(ctx, func() error { return atomicfile.SyncDir(parent) })
 	}
 	return err
 }
 
+// create makes a file with all that write gives it, or none.
+func (d Dir) create(ctx context.Context, path string, write func(io.Writer) error) error {
+	lasting := context.WithoutCancel(ctx) // or nobody would discard the file
+	f, err := Call(lasting, d, func() (*atomicfile.File, error) { return atomicfile.Create(path, 0o600) })
+	if err != nil {
+		return err
+	}
+	if err := write(d.Writer(ctx, f.File)); err != nil {
+		return errors.Join(err, d.release(f.Discard))
+	}
+	return d.release(func() error {
+		if err := f.Commit(); err != nil {
+			return errors.Join(err, f.Discard())
+		}
+		return nil
+	})
+}
+
+// Writer is SyncWriter with timeouts, for a file of the directory.
+func (d Dir) Writer(ctx context.Context, f *os.File) io.Writer {
+	return &guardedWriter{ctx: ctx, dir: d, w: SyncWriter(f)}
+}
+
 // Delete implements Store.
-func (d Dir) Delete(_ context.Context, name string) error {
-	if err := os.Remove(filepath.Join(d.Path, name)); !errors.Is(err, fs.ErrNotExist) {
+func (d Dir) Delete(ctx context.Context, name string) error {
+	if err := d.do(ctx, func() error { return os.Remove(filepath.Join(d.Path, name)) }); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
