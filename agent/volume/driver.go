@@ -46,11 +46,14 @@ func (m *Manager) mounted(ctx context.Context, pod *corev1.Pod, v *corev1.Volume
 	if isCSI {
 		m.metrics.resolved(pod, v, pluginCSI)
 	}
-	if done && isCSI && !info.Running {
+	if done && info.Running {
+		return m.checkResponds(ctx, path)
+	}
+	if done && isCSI {
 		// It may have been detached since: a new sandbox gets a verified mount.
 		done, err = false, m.unbind(string(pod.UID), v.Name)
 	}
-	if done && !info.Running {
+	if done {
 		var dropped bool
 		dropped, err = m.dropStaleUse(pod, path)
 		done = !dropped
