@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shepherd-project/shepherd/scripts/daemons"
+	"github.com/shepherd-project/shepherd/scripts/testenv"
 )
 
 // hangingFS reads requests, and keeps them waiting while gate is locked. No signal ends such a call.
@@ -90,6 +91,8 @@ spec:
 //
 //gate:release outages
 func TestHungShare(t *testing.T) {
+	testenv.Long(t)
+	testenv.Program(t, "restic")
 	c := ownCluster(t, 1)
 	w, p := c.workers[0], c.sheepctl(t)
 	files, nas, passphrase := filepath.Join(c.dir, "files"), filepath.Join(c.dir, "nas"), filepath.Join(c.dir, "passphrase")
