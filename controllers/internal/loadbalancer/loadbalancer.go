@@ -202,6 +202,9 @@ func (st *controller) affects(i *plan.Impact) {
 // the families of each. Services that had another type before lose what it gave them.
 func balancers(w *plan.World, p *plan.Plan) (all []*balancer) {
 	for _, s := range plan.Find[*corev1.Service](w, index.External) {
+		if s.DeletionTimestamp != nil && lentports.Borrows(s) {
+			p.Add(updateService(s, nil)) // a finalizer must not make the loan last
+		}
 		if !concernsBalancers(s) || s.DeletionTimestamp != nil {
 			continue
 		}
@@ -255,7 +258,12 @@ func release(s *corev1.Service) *plan.Change {
 		delete(updated.Annotations, resource.AnnotationHolder)
 		delete(updated.Annotations, vipstate.Annotation)
 		setConditions(updated, nil)
-		meta.RemoveStatusCondition(&updated.Status.Conditions, lentports.Condition)
+		if meta.RemoveStatusCondition(&updated.Status.Conditions, lentports.Condition) {
+			status := &updated.Status.LoadBalancer
+			status.Ingress = slices.DeleteFunc(status.Ingress, func(in corev1.LoadBalancerIngress) bool {
+				return len(in.Ports) > 0 && ptr.Deref(in.IPMode, "") == corev1.LoadBalancerIPModeProxy // as lender.sync writes them
+			})
+		}
 		c.Update(s, updated)
 	}
 	return c

@@ -124,6 +124,20 @@ func TestALoanOpensAndClosesAPort(t *testing.T) {
 	})
 }
 
+func TestFinalizersEndALoan(t *testing.T) {
+	withOneVIP(t, func(t *testing.T, v *oneVIP) {
+		v.lend("git", "22")
+		ssh := v.create("git", "ssh", 22)
+		v.want(ssh, clusterVIP+" 22", "")
+		plantest.Edit(v.Cluster, ssh, func(s *corev1.Service) { s.Finalizers = []string{cloudFinalizer} })
+		v.want(ssh, "", "")
+		plantest.Edit(v.Cluster, ssh, func(s *corev1.Service) { s.Finalizers = []string{"example.com/hold"} })
+		v.want(ssh, clusterVIP+" 22", "")
+		plantest.Edit(v.Cluster, ssh, func(s *corev1.Service) { s.DeletionTimestamp = new(metav1.Now()) })
+		v.want(ssh, "", "")
+	})
+}
+
 func TestPortsThatAreNeverLent(t *testing.T) {
 	withOneVIP(t, func(t *testing.T, v *oneVIP) {
 		v.lend("home", "1-65535,1-65535/UDP")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shepherd-project/shepherd/api/resource/internal/defaults"
 	"github.com/shepherd-project/shepherd/api/wire"
+	"github.com/shepherd-project/shepherd/api/wire/lentports"
 	"github.com/shepherd-project/shepherd/api/wire/vipstate"
 )
 
@@ -27,6 +28,10 @@ func KeepAllocated(n, o *corev1.Service) {
 		if failover, ok := o.Annotations[vipstate.Annotation]; ok {
 			n.Annotations[vipstate.Annotation] = failover
 		}
+	}
+	if lentports.Borrows(o) { // the node that a client named would announce the cluster's VIP
+		delete(n.Annotations, wire.AnnotationVIPOwner)
+		delete(n.Annotations, vipstate.Annotation)
 	}
 	if (n.Spec.ClusterIP == "" || n.Spec.ClusterIP == o.Spec.ClusterIP) && len(n.Spec.ClusterIPs) == 0 {
 		n.Spec.ClusterIP = o.Spec.ClusterIP
