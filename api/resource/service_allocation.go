@@ -18,7 +18,7 @@ import (
 // ServiceRanges are the service CIDR and the node port range.
 type ServiceRanges struct {
 	// CIDR is of the primary IP family. Its first address is that of Service default/kubernetes, its
-	// tenth that of the cluster's DNS. Allocate takes the other family's from PublishedCIDRs.
+	// tenth that of the cluster's DNS. Allocate uses it only until there are PublishedCIDRs.
 	CIDR netip.Prefix
 	// NodePortFirst and NodePortLast are the inclusive limits of the node port range.
 	NodePortFirst, NodePortLast int32
@@ -147,8 +147,8 @@ func (a *allocation) clusterIPs(was *corev1.ServiceSpec) {
 		return
 	}
 	cidrs := published.Services
-	if len(cidrs) == 0 || len(published.Pods) == 0 && a.ranges.CIDR.Addr().Is4() {
-		cidrs = []netip.Prefix{a.ranges.CIDR} // an IPv4 cluster follows the setting
+	if len(cidrs) == 0 {
+		cidrs = []netip.Prefix{a.ranges.CIDR} // the leader has not recorded them yet
 	}
 	var families []corev1.IPFamily
 	for _, cidr := range cidrs {

@@ -15,7 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/fsm"
 )
 
-// The only ServiceCIDR mirrors the servers' --service-cidr. The leader maintains it.
+// The only ServiceCIDR records the cluster's --service-cidr. The leader maintains it.
 var serviceCIDRKind = define(
 	Kind{
 		GVK: networkingv1.SchemeGroupVersion.WithKind("ServiceCIDR"), Resource: "servicecidrs", Singular: "servicecidr",
@@ -41,7 +41,7 @@ var serviceCIDRKind = define(
 type CIDRs struct{ Pods, Services []netip.Prefix }
 
 // PublishedCIDRs returns the CIDRs in the ServiceCIDR. Services is empty until the leader has written
-// that, and Pods is empty unless the cluster has IPv6.
+// that, and Pods is empty in an IPv4 cluster that only v0.11.0 or earlier has led.
 func PublishedCIDRs(v *fsm.View) (CIDRs, error) {
 	stored := v.Get(serviceCIDRKind.Key("", "kubernetes"))
 	if stored == nil {

@@ -45,7 +45,7 @@ const (
 	// AnnotationSecondaryNodeIP is like AnnotationNodeIP, for the node's IP of the other family.
 	AnnotationSecondaryNodeIP = "shepherd.io/secondary-node-ip"
 
-	// AnnotationClusterCIDR on the ServiceCIDR of a cluster with IPv6 lists the CIDRs for pod IPs,
+	// AnnotationClusterCIDR on the ServiceCIDR lists the CIDRs for pod IPs,
 	// separated by commas, in the order of spec.cidrs. The leader writes it.
 	AnnotationClusterCIDR = "shepherd.io/cluster-cidr"
 

@@ -48,13 +48,14 @@ func TestLeaderWithoutTheSettingsKeepsTheClustersCIDRs(t *testing.T) {
 }
 
 func TestUpgradedClusterIsRecordedOnlyByALeaderThatFitsIt(t *testing.T) {
-	// With v0.11.0, the last leader may have been one without the settings.
+	// With v0.11.0, the last leader may have been one without the settings, and have given w2 its pod CIDR.
 	for _, published := range []string{"172.20.0.0/16", "10.43.0.0/16"} {
 		plantest.Bubble(t, func(t *testing.T, c *plantest.Cluster) {
 			giveCIDRs := bootstrapCustom(c)
 			record := &networkingv1.ServiceCIDR{ObjectMeta: metav1.ObjectMeta{Name: kubernetesService}}
 			plantest.Edit(c, record, func(r *networkingv1.ServiceCIDR) { r.Annotations, r.Spec.CIDRs = nil, []string{published} })
 			plantest.Create(c, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w1"}, Spec: corev1.NodeSpec{PodCIDR: "10.64.0.0/26"}})
+			plantest.Create(c, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "w2"}, Spec: corev1.NodeSpec{PodCIDR: "10.42.0.0/24"}})
 
 			wantCIDRs(t, c, "{[10.42.0.0/16] ["+published+"]}", "no node gets a pod CIDR")
 			if got := plantest.Read(c, record).Annotations; len(got) > 0 {

@@ -52,12 +52,17 @@ func (w *World) KnownCIDRs() (cidrs resource.CIDRs, known bool) {
 			pods, services = own.Pods[i], own.Services[i]
 		}
 	}
+	ofNodes := w.nodeCIDRs(pods)
+	isOutside := func(cidr netip.Prefix) bool { return !pods.Overlaps(cidr) }
+	podsFit := !slices.ContainsFunc(ofNodes, isOutside)
+	if !w.Config.DefaultCIDRs { // an earlier leader without the setting may have allocated some
+		podsFit = podsFit || slices.ContainsFunc(ofNodes, pods.Overlaps)
+	}
 	servicesFit := w.hasServicesIn(services, published.Services)
 	if !servicesFit && len(published.Services) > 0 {
 		services = published.Services[0]
+		servicesFit = len(ofNodes) > 0 && w.hasServicesIn(services, published.Services) // without nodes, nothing speaks for pods
 	}
-	ofNodes := w.nodeCIDRs(pods)
-	podsFit := len(ofNodes) == 0 || slices.ContainsFunc(ofNodes, pods.Overlaps)
 	return resource.CIDRs{Pods: []netip.Prefix{pods}, Services: []netip.Prefix{services}}, servicesFit && podsFit
 }
 
