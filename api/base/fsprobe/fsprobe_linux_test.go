@@ -11,7 +11,8 @@ import (
 
 func TestOnlyPathsThroughFUSEAreProbed(t *testing.T) {
 	dir, err := filepath.EvalSymlinks(t.TempDir())
-	err = errors.Join(err, os.Symlink("nas/films", dir+"/relative"), os.Symlink(dir+"/relative", dir+"/absolute"), os.Symlink("loop", dir+"/loop"))
+	err = errors.Join(err, os.Symlink("nas/films", dir+"/relative"), os.Symlink(dir+"/relative", dir+"/absolute"),
+		os.Symlink("loop", dir+"/loop"))
 	if err != nil {
 		t.Fatal(err)
 	}

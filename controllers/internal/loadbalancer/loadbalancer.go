@@ -253,7 +253,8 @@ func hasForeignStatus(s *corev1.Service, pool config.AddressRanges) bool {
 // node announces that controller's address.
 func release(s *corev1.Service) *plan.Change {
 	c := &plan.Change{}
-	if metav1.HasAnnotation(s.ObjectMeta, resource.AnnotationHolder) || metav1.HasAnnotation(s.ObjectMeta, vipstate.Annotation) || lentports.Borrows(s) {
+	hasOwner := metav1.HasAnnotation(s.ObjectMeta, resource.AnnotationHolder) || metav1.HasAnnotation(s.ObjectMeta, vipstate.Annotation)
+	if hasOwner || lentports.Borrows(s) {
 		updated := s.DeepCopy()
 		delete(updated.Annotations, resource.AnnotationHolder)
 		delete(updated.Annotations, vipstate.Annotation)

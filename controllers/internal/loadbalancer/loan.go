@@ -318,7 +318,8 @@ func (l *lender) sync(b *borrower, problem string) *plan.Change {
 	}
 	c.Update(s, updated)
 	if !lentports.Borrows(s) {
-		l.w.RecordEvent(c, s, plan.Event{Source: eventSource, Reason: "IPAllocated", Message: "Assigned ports of the cluster's VIP " + b.vips[0].String()})
+		message := "Assigned ports of the cluster's VIP " + b.vips[0].String()
+		l.w.RecordEvent(c, s, plan.Event{Source: eventSource, Reason: "IPAllocated", Message: message})
 	}
 	return c
 }
