@@ -19,7 +19,8 @@ func (s *settings) makeSpace(ctx context.Context, bytes int64) error {
 	if !disks.Same(images, s.DataDir) {
 		return nil // the backup measures the disk again, and says what is missing
 	}
-	return disks.Remote{}.Ask(ctx, images, diskspace.Request{Purpose: diskspace.Essential, Size: tree.Usage{Bytes: bytes}})
+	request := diskspace.Request{Purpose: diskspace.Essential, Size: tree.Usage{Bytes: bytes}, IsUnattended: true}
+	return disks.Remote{}.Ask(ctx, images, request)
 }
 
 // lendReserve lets a server start on a full disk.

@@ -101,11 +101,11 @@ func TestDecide(t *testing.T) {
 		"a probe erases nothing": {free: gib, kept: []Kept{mistake}, request: &Request{Purpose: Image, Size: size(2 * gib), IsProbe: true}},
 		"nor does work that cannot end": {free: 0, kept: []Kept{mistake}, request: &Request{Purpose: Image, Rest: 6 * gib},
 			want: "the disk has 0 B free, which is 6.8 GiB too little; deleted volumes, deleted pods' logs and unused images have only 6.0 GiB"},
-		"a pipe spares a mistake": {free: gib, kept: []Kept{mistake}, request: &Request{Purpose: Image, Size: size(2 * gib), IsOpenEnded: true},
-			want: "the disk has 1.0 GiB free, which is 1.8 GiB too little; deleted volumes, deleted pods' logs and unused images have 6.0 GiB, " +
-				"but stay while the size is unknown"},
-		"a pipe gets what was deleted for it": {free: gib, kept: []Kept{mistake, justDeleted, pulled},
-			request: &Request{Purpose: Image, Size: size(2 * gib), IsOpenEnded: true}, want: "erase deleted"},
+		"unchecked work spares volumes": {free: gib, kept: []Kept{justDeleted}, request: &Request{Size: size(2 * gib), IsOpenEnded: true},
+			want: "the disk has 1.0 GiB free, which is 1.0 GiB too little; kept data has 6.0 GiB, but is not erased for this now"},
+		"a backup waits an hour": {free: gib, kept: []Kept{justDeleted}, request: &Request{Size: size(2 * gib), IsUnattended: true},
+			want: "the disk has 1.0 GiB free, which is 1.0 GiB too little; kept data has 6.0 GiB, but is not erased for this now"},
+		"but no longer": {free: gib, kept: []Kept{mistake}, request: &Request{Size: size(2 * gib), IsUnattended: true}, want: "erase mistake"},
 		"a request that cannot fit": {free: gib, kept: []Kept{mistake}, users: []User{idle}, request: pull(9 * gib), want: "the disk has 1.0 GiB free, " +
 			"which is 8.8 GiB too little; deleted volumes, deleted pods' logs and unused images have only 6.0 GiB; pod idle has 2.0 GiB"},
 

@@ -34,6 +34,8 @@ type Disk struct {
 	// ShortFor is how long the free space has been below the Short level, or a claim has been held. TightFor is how long
 	// it has been below the Headroom.
 	ShortFor, TightFor time.Duration
+	// HoldsAny says that a claim is held. A request has no Users that would show that.
+	HoldsAny bool
 	// IsStaging says that a backup or a restore has files on the disk. It gives them up if the disk is nearly full.
 	IsStaging bool
 	// Erasing is what erasures in flight will free.

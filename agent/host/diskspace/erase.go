@@ -59,13 +59,9 @@ func (s *shortage) eraseForPods(hasBystander bool) []Kept {
 // people delete claims to make room. A long-used one keeps its grace period, unless a write within a size would fail.
 func (s *shortage) deletedForWriter(goal int64, isWithinSize bool) []Kept {
 	return s.reach(goal, func(k Kept) bool {
-		return k.Kind == PulledImage || (s.isDeletedForSpace(k) && (isWithinSize || k.yieldsToHeadroom()))
+		isDeletedForIt := k.Kind == Volume && k.Age < min(s.ShortFor, gracePeriod)
+		return k.Kind == PulledImage || (isDeletedForIt && (isWithinSize || k.yieldsToHeadroom()))
 	})
-}
-
-// isDeletedForSpace reports whether it is the volume of a claim that was just deleted, while the disk was short already.
-func (d *Disk) isDeletedForSpace(k Kept) bool {
-	return k.Kind == Volume && k.Age < min(d.ShortFor, gracePeriod)
 }
 
 // eraseForHeadroom returns what restores the Headroom for an hour. If pulled images are enough, their own rule applies.

@@ -19,8 +19,11 @@ type Request struct {
 	Size    tree.Usage
 	// Rest estimates the bytes that the same work will ask for later. Only pulled images go for work that cannot end.
 	Rest int64
-	// IsOpenEnded says that nobody knows where the work ends, so Rest is only the least. No erasure is then known to help.
+	// IsOpenEnded says that the work is not known to end well. Only pulled images go for it.
 	IsOpenEnded bool
+	// IsUnattended says that the work repeats by itself. It spares a volume in its grace period. While a claim is held it
+	// spares every only copy, because that claim would resume and take the space, round after round.
+	IsUnattended bool
 	// IsProbe asks only whether Size could fit. Nothing is erased for it.
 	IsProbe bool
 }
@@ -30,8 +33,8 @@ type Refusal struct {
 	Scarce Resource
 	// Missing is what the request lacks without any erasure. Kept is what erasures could free.
 	Free, Missing, Kept int64
-	// IsOpenEnded says that Kept would be enough so far, and stays because the end of the work is unknown.
-	IsOpenEnded bool
+	// IsSpared says that Kept would be enough, but does not give way to this kind of request.
+	IsSpared bool
 	// Holders are the largest users, the largest first.
 	Holders []User
 }
@@ -42,8 +45,8 @@ func (r *Refusal) Error() string {
 		amount = func(n int64) string { return fmt.Sprint(n, " inodes") }
 	}
 	clauses := []string{fmt.Sprintf("the disk has %s free, which is %s too little", amount(r.Free), amount(r.Missing))}
-	if r.IsOpenEnded {
-		clauses = append(clauses, "deleted volumes, deleted pods' logs and unused images have "+amount(r.Kept)+", but stay while the size is unknown")
+	if r.IsSpared {
+		clauses = append(clauses, "kept data has "+amount(r.Kept)+", but is not erased for this now")
 	} else if r.Kept > 0 {
 		clauses = append(clauses, "deleted volumes, deleted pods' logs and unused images have only "+amount(r.Kept))
 	}
@@ -53,7 +56,7 @@ func (r *Refusal) Error() string {
 	return strings.Join(clauses, "; ")
 }
 
-// grant waits for no grace period of a volume, because the request would fail meanwhile.
+// grant waits for no grace period of a volume if somebody waits for the request.
 func (d *Disk) grant(r Request) Plan {
 	missing := Excess(r.Size, d.Spare(r.Purpose))
 	if missing == (tree.Usage{}) {
@@ -64,10 +67,7 @@ func (d *Disk) grant(r Request) Plan {
 		return Plan{Wait: true}
 	}
 	// Each step takes from what the whole work needs. Otherwise all small volumes would go before a large one that suffices.
-	isEligible := Kept.yieldsToRequest
-	if r.IsOpenEnded { // it is a writer like any other
-		isEligible = func(k Kept) bool { return k.Kind == PulledImage || d.isDeletedForSpace(k) }
-	}
+	isEligible := func(k Kept) bool { return d.yields(k, r) }
 	forWhole := choose(d.Kept, need.Add(tree.Usage{Bytes: r.Rest}), isEligible)
 	chosen := forWhole
 	if r.Rest > 0 || forWhole == nil {
@@ -86,17 +86,29 @@ func (d *Disk) grant(r Request) Plan {
 	return Plan{Erase: chosen, Wait: true}
 }
 
+func (d *Disk) yields(k Kept, r Request) bool {
+	switch {
+	case r.IsOpenEnded:
+		return k.Kind == PulledImage
+	case r.IsUnattended && d.HoldsAny:
+		return k.Kind == PulledImage || k.Kind == Logs
+	case r.IsUnattended:
+		return k.yieldsToHeadroom()
+	}
+	return k.yieldsToRequest()
+}
+
 func (d *Disk) refuse(missing tree.Usage) *Refusal {
 	kept := Reclaimable(d.Kept).Add(d.Erasing)
-	isOpenEnded := covers(kept, missing) // nothing else is refused then
+	isSpared := covers(kept, missing) // nothing else is refused then
 	r := Bytes
-	if missing.Bytes == 0 || (missing.Bytes <= kept.Bytes && !isOpenEnded) {
+	if missing.Bytes == 0 || (missing.Bytes <= kept.Bytes && !isSpared) {
 		r = Inodes
 	}
 	holders := slices.DeleteFunc(slices.Clone(d.Users), func(u User) bool { return r.Of(u.Used) < d.Levels(r).Notable() })
 	slices.SortStableFunc(holders, func(a, b User) int { return cmp.Compare(r.Of(b.Used), r.Of(a.Used)) })
 	return &Refusal{
-		Scarce: r, Free: r.Of(d.Free), Missing: r.Of(missing), Kept: r.Of(kept), IsOpenEnded: isOpenEnded,
+		Scarce: r, Free: r.Of(d.Free), Missing: r.Of(missing), Kept: r.Of(kept), IsSpared: isSpared,
 		Holders: holders[:min(len(holders), maxHolders)],
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shepherd-project/shepherd/agent/host/diskspace"
@@ -24,9 +25,8 @@ type disk struct {
 	// turn is held from a decision to the end of its erasure, so that no two erasures cover one need. Its capacity is 1.
 	turn chan struct{}
 
-	// short counts diskspace.Disk's ShortFor. Only the disk's loop runs it.
-	shortMu sync.Mutex
-	short   stopwatch
+	// isHolding is diskspace.Disk's HoldsAny. The disk's loop sets it.
+	isHolding atomic.Bool
 
 	pendingMu sync.Mutex
 	pending   erasure
@@ -48,18 +48,6 @@ func (d *disk) users() []User {
 	return slices.DeleteFunc(d.cfg.Users(), func(u User) bool { return d.home(u.Dir) != d })
 }
 
-func (d *disk) setShort(isShort bool) {
-	d.shortMu.Lock()
-	defer d.shortMu.Unlock()
-	d.short.runIf(isShort)
-}
-
-func (d *disk) shortFor() time.Duration {
-	d.shortMu.Lock()
-	defer d.shortMu.Unlock()
-	return d.short.elapsed()
-}
-
 // input returns the part of a decision's input that a request needs too.
 func (d *disk) input(stores []*inventory) (diskspace.Disk, error) {
 	space, err := d.cfg.Measure(d.dir)
@@ -68,7 +56,8 @@ func (d *disk) input(stores []*inventory) (diskspace.Disk, error) {
 	}
 	hasServer := d == d.disks[0] && d.cfg.HasServer != nil && d.cfg.HasServer()
 	return diskspace.Disk{
-		Space: space, HasServer: hasServer, ShortFor: d.shortFor(), Erasing: d.erasing(space.Free), Kept: keptIn(stores), Images: d.cfg.Images,
+		Space: space, HasServer: hasServer, HoldsAny: d.isHolding.Load(), Erasing: d.erasing(space.Free),
+		Kept: keptIn(stores), Images: d.cfg.Images,
 	}, nil
 }
 

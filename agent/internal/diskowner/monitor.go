@@ -30,8 +30,8 @@ type monitor struct {
 	trend trend
 	// watch is nil while the disk has ample room, and no claim is held.
 	watch *watch
-	// These count diskspace.Disk's TightFor, and how long a stop has waited.
-	tight, postponed stopwatch
+	// These count diskspace.Disk's ShortFor and TightFor, and how long a stop has waited.
+	short, tight, postponed stopwatch
 	// resumed is when a hold last ended.
 	resumed   time.Time
 	isClosed  bool
@@ -64,7 +64,7 @@ func (m *monitor) retire() {
 			}
 		}
 	}
-	m.setShort(false)
+	m.isHolding.Store(false)
 	*m = monitor{disk: m.disk}
 }
 
@@ -116,6 +116,7 @@ func (m *monitor) check(ctx context.Context) error {
 	if awaitsStaging := m.awaitsStaging(in, plan); len(plan.Stop) > 0 && !awaitsStaging {
 		m.watch.stop(ctx, plan.Stop)
 	}
+	m.isHolding.Store(m.watch != nil && m.watch.holdsAny())
 	if m.isClosed = plan.Closed != ""; m.disk == m.disks[0] {
 		m.cfg.Report(plan.Pressure, plan.Closed)
 	}
@@ -132,7 +133,7 @@ func (m *monitor) observe(ctx context.Context, in diskspace.Disk) {
 	m.trend.add(time.Now(), in.Free)
 	watched := func(l diskspace.Levels) int64 { return l.Watched }
 	ample := func(l diskspace.Levels) int64 { return l.Watched + l.Reserve } // hysteresis
-	m.setShort(isShort || (m.watch != nil && m.watch.holdsAny()))
+	m.short.runIf(isShort || (m.watch != nil && m.watch.holdsAny()))
 	m.tight.runIf(isBelow(in, in.Free, func(l diskspace.Levels) int64 { return l.Headroom }))
 	soon := diskspace.Excess(in.Free, during(m.trend.loss(), watchAhead))
 	switch {
@@ -149,7 +150,7 @@ func (m *monitor) observe(ctx context.Context, in diskspace.Disk) {
 func (m *monitor) fullInput() (diskspace.Disk, error) {
 	in, err := m.input(slices.DeleteFunc(m.inventories(), (*inventory).isPaused))
 	in.Loss, in.IsSettled, in.IsClosed = m.trend.loss(), m.trend.isKnown(), m.isClosed
-	in.TightFor = m.tight.elapsed()
+	in.ShortFor, in.TightFor = m.short.elapsed(), m.tight.elapsed()
 	if time.Since(m.resumed) < restartTime { // the disk is quiet only until that writer is back
 		in.TightFor = 0
 	}

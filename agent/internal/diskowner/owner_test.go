@@ -428,21 +428,17 @@ func TestRestartBesideAStoppedRunawayHurtsNobodyElse(t *testing.T) {
 	}
 }
 
-func TestPipeGetsOnlyWhatWasDeletedForSpace(t *testing.T) {
-	onDisk(t, 16*gib, 4*gib, func(t *testing.T, d *testDisk) {
-		pipe := diskspace.Request{Purpose: diskspace.Image, Size: tree.Usage{Bytes: gib}, IsOpenEnded: true}
-		d.delete("mistake", 4*gib, week)
-		d.after(time.Minute)
-		d.do(func() { d.free = gib })
-		d.after(time.Minute)
-		if err := d.Ask(t.Context(), "/data", pipe); err == nil || !strings.Contains(err.Error(), "the size is unknown") {
-			t.Errorf("beside an earlier deletion: %v", err)
+// The backup's space would let the runaway resume, and the next backup would erase the next volume.
+func TestScheduledBackupFeedsNoRunaway(t *testing.T) {
+	onDisk(t, 8*gib, 2*gib, func(t *testing.T, d *testDisk) {
+		d.delete("mistake", 600*mib, 0)
+		d.add(testUser{name: "runaway", isClaim: true, rate: 50 * mib})
+		d.after(2 * time.Hour)
+		backup := diskspace.Request{Size: tree.Usage{Bytes: 520 * mib}, IsUnattended: true}
+		if err := d.Ask(t.Context(), "/data", backup); err == nil {
+			t.Error("the backup has got its space")
 		}
-		d.delete("surplus", 4*gib, week)
-		if err := d.Ask(t.Context(), "/data", pipe); err != nil {
-			t.Error(err)
-		}
-		d.want(t, "", "surplus")
+		d.want(t, "runaway", "")
 	})
 }
 
