@@ -70,7 +70,7 @@ func (s *Store) importOnce(ctx context.Context, r io.Reader, allow func(ref, dig
 		return nil, fmt.Errorf("open staging directory: %w", err)
 	}
 	defer root.Close()
-	survey := s.newSurvey(b, sizeOf(r) == 0)
+	survey := s.newSurvey(b, st)
 	if err := extractArchive(r, root, b); err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (s *Store) importOnce(ctx context.Context, r io.Reader, allow func(ref, dig
 			}
 		}
 	}
-	if err := survey.makeSpace(st, sources); err != nil {
+	if err := survey.makeSpace(sources); err != nil {
 		return nil, err
 	}
 	if err := s.commit(ctx, st, sources); err != nil {
@@ -164,7 +164,7 @@ func extractEntry(h *tar.Header, body io.Reader, root *os.Root, b *budget, buf [
 	case tar.TypeDir:
 		return root.MkdirAll(name, 0o700)
 	case tar.TypeReg, '\x00':
-		f, err := root.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+		f, err := root.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 		if err != nil {
 			return err
 		}

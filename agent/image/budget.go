@@ -53,7 +53,7 @@ type budget struct {
 	// Until lookInterval bytes are received, each is expected to take one.
 	expected          int64
 	received, written atomic.Int64
-	// isOpenEnded says that the size of what arrives is unknown.
+	// isOpenEnded says that what arrives is not known to be sound, or to fit.
 	isOpenEnded bool
 	// isDry says that next to nothing is written, so the disk is not asked.
 	isDry bool

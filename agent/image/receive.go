@@ -47,7 +47,9 @@ func (s *Store) Receive(ctx context.Context, delivery imported.Delivery, parts *
 		return nil, noSpace(err)
 	}
 	defer st.close()
-	if err := s.unpackParts(ctx, st, &src, part, parts); err != nil {
+	if err := s.unpackParts(ctx, st, &src, part, parts); errors.Is(err, ErrSendAgain) {
+		return nil, err
+	} else if err != nil {
 		return nil, blame(err)
 	}
 	if err := s.commit(ctx, st, []source{src}); err != nil {
@@ -111,10 +113,14 @@ func (s *Store) unpackParts(ctx context.Context, st *staging, src *source, part 
 	b := s.newBudget(ctx)
 	b.pulled, b.quota = true, src.quota
 	isHere := func(diff string) bool { return s.hasRecipe(diff) && src.mayHave(t, diff) }
-	size, isPlain, err := missingSize(src.manifest, layers, isHere)
+	size, err := missingSize(src.manifest, layers, isHere)
 	if err == nil {
-		err = b.expect(size, size)
+		err = b.expect(size, 0)
 	}
+	if err != nil {
+		return err
+	}
+	incoming, err := s.newUpload(b, st, size)
 	if err != nil {
 		return err
 	}
@@ -125,13 +131,10 @@ func (s *Store) unpackParts(ctx context.Context, st *staging, src *source, part 
 		if twice || !imported.IsDigest(diff) || !slices.Contains(layers, diff) {
 			return errors.New("the upload has a part that is no layer of the image, or has it twice")
 		}
-		switch {
-		case isHere(diff): // it counts for the quota only once
+		if isHere(diff) { // it counts for the quota only once
 			_, err = io.Copy(io.Discard, b.read(part))
-		case isPlain: // the sender compresses it, so what arrives says nothing about the rest
-			src.unpacked[diff], err = st.unpack(b, part, "", diff)
-		default:
-			src.unpacked[diff], err = st.unpack(b, b.arriving(part), "", diff)
+		} else {
+			src.unpacked[diff], err = incoming.unpack(part, diff)
 		}
 		if err != nil {
 			return fmt.Errorf("layer %.19s: %w", diff, err)
@@ -140,22 +143,20 @@ func (s *Store) unpackParts(ctx context.Context, st *staging, src *source, part 
 			return err
 		}
 	}
-	return nil
+	return incoming.finish()
 }
 
-// missingSize returns what a manifest declares for the layers that are not here, and whether those are uncompressed.
+// missingSize returns what a manifest declares for the layers that are not here.
 // The manifest has a layer for each diff ID.
-func missingSize(manifest []byte, diffs []string, isHere func(diff string) bool) (size int64, isPlain bool, err error) {
+func missingSize(manifest []byte, diffs []string, isHere func(diff string) bool) (size int64, err error) {
 	m, err := parseManifest(manifest)
 	if err != nil {
-		return 0, false, err
+		return 0, err
 	}
-	isPlain = true
 	for i, diff := range diffs[:min(len(diffs), maxLayers)] {
 		if l := m.Layers[i]; !isHere(diff) && !slices.Contains(diffs[:i], diff) {
 			size += min(max(l.Size, 0), math.MaxInt64/(2*maxLayers))
-			isPlain = isPlain && l.Digest.String() == diff
 		}
 	}
-	return size, isPlain, nil
+	return size, nil
 }

@@ -10,6 +10,8 @@ import (
 	"io"
 	"os"
 
+	"github.com/ulikunitz/xz"
+
 	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
@@ -50,20 +52,19 @@ func twiceIfNeeded(archive io.Reader, do func() ([]*Image, error)) ([]*Image, er
 type survey struct {
 	store  *Store
 	budget *budget
-	// isPipe says that the sender may be unable to repeat the archive.
-	isPipe bool
+	stage  *staging
 
-	// extracted is the size of all files so far, and skipped that of the holes among them.
-	extracted, skipped int64
-	// metadata is what was written after the first hole.
+	// extracted is the size of all files so far.
+	extracted int64
+	// metadata is what was written although it did not fit.
 	metadata int64
-	// holes has the unpacked size of the skipped layers, by diff ID.
+	// holes has the unpacked size of the layers that did not fit, by diff ID.
 	holes map[string]int64
 }
 
 // newSurvey takes over the files of the archive that b pays for.
-func (s *Store) newSurvey(b *budget, isPipe bool) *survey {
-	b.survey = &survey{store: s, budget: b, isPipe: isPipe, holes: map[string]int64{}}
+func (s *Store) newSurvey(b *budget, st *staging) *survey {
+	b.survey = &survey{store: s, budget: b, stage: st, holes: map[string]int64{}}
 	b.isOpenEnded, b.isDry = true, true
 	return b.survey
 }
@@ -72,15 +73,17 @@ func (s *Store) newSurvey(b *budget, isPipe bool) *survey {
 func (v *survey) extract(f *os.File, body io.Reader, size int64, buf []byte) error {
 	size = min(size, v.budget.limit) // a larger one fails when it is read
 	v.extracted += size
-	fits, err := v.fits(size)
+	spare, err := disks.Spare(v.budget.dir, diskspace.Image)
 	if err != nil {
 		return err
 	}
-	if fits {
+	if size <= spare.Bytes && spare.Files > 0 {
 		v.budget.isDry = false
-		defer func() { v.budget.isDry = true }()
 		_, err := io.CopyBuffer(v.budget.write(f), body, buf)
-		return err
+		if v.budget.isDry = true; err != nil || isAmple(spare, v.extracted) {
+			return err
+		}
+		return v.dropIfStored(f, size)
 	}
 	content := bufio.NewReader(body)
 	if head, _ := content.Peek(512); isJSON(head) && v.metadata+size <= maxSurveyed { // the copy gets any error again
@@ -92,7 +95,6 @@ func (v *survey) extract(f *os.File, body io.Reader, size int64, buf []byte) err
 	if diff, unpacked, err := v.measure(content); err == nil {
 		v.holes[diff] = unpacked
 	}
-	v.skipped += size
 	if _, err := io.Copy(io.Discard, content); err != nil {
 		return err
 	}
@@ -105,21 +107,31 @@ func isJSON(head []byte) bool {
 	return len(text) > 0 && (text[0] == '{' || text[0] == '[') && !bytes.Contains(head, []byte{0})
 }
 
-// fits reports whether the disk takes a file. Only a pipe gets kept data for that, as any writer of unknown size does.
-func (v *survey) fits(size int64) (bool, error) {
-	if v.skipped > 0 {
-		return false, nil
+func isAmple(spare tree.Usage, size int64) bool { return size <= (spare.Bytes-ampleBytes)/ampleFactor }
+
+// dropIfStored makes a hole of a layer that the store has, so that it takes no space from the new ones.
+func (v *survey) dropIfStored(f *os.File, size int64) error {
+	diff, _, notALayer := v.measure(io.NewSectionReader(f, 0, size))
+	if notALayer != nil {
+		return nil
 	}
-	if !v.isPipe {
-		spare, err := disks.Spare(v.budget.dir, diskspace.Image)
-		return size <= spare.Bytes && spare.Files > 0, err
+	if isStored, err := v.pinStored(diff); err != nil || !isStored {
+		return err
 	}
-	// Its layers are unpacked beside it.
-	err := v.budget.ask(diskspace.Request{Size: tree.Usage{Bytes: size}, Rest: v.extracted, IsOpenEnded: true})
-	if errors.Is(err, ErrNoSpace) {
-		return false, nil
+	return errors.Join(f.Truncate(0), f.Truncate(size))
+}
+
+// pinStored reports whether the store has a layer. No erasure takes it afterwards.
+func (v *survey) pinStored(diff string) (bool, error) {
+	path, err := v.store.layerPath(diff)
+	if err == nil {
+		err = v.stage.pin(diff)
 	}
-	return err == nil, err
+	if err != nil {
+		return false, err
+	}
+	_, absent := os.Lstat(path)
+	return absent == nil && v.store.hasRecipe(diff), nil
 }
 
 // measure returns a layer's diff ID, and about what it takes when it is unpacked.
@@ -131,6 +143,9 @@ func (v *survey) measure(layer io.Reader) (diff string, size int64, err error) {
 		return "", 0, err
 	}
 	defer closePlain()
+	if _, isXZ := plain.(*xz.Reader); isXZ && v.budget.pulled { // see unpackLayer
+		return "", 0, fmt.Errorf("%w: it is compressed with xz", ErrArchive)
+	}
 	sum := sha256.New()
 	stream := b.read(io.TeeReader(plain, sum))
 	for files := tar.NewReader(stream); ; {
@@ -150,13 +165,13 @@ func (v *survey) measure(layer io.Reader) (diff string, size int64, err error) {
 }
 
 // makeSpace asks for all that the archive's images need. It returns ErrSendAgain if one of them needs a hole.
-func (v *survey) makeSpace(st *staging, sources []source) error {
-	missing, stored, err := v.missingLayers(st, sources)
+func (v *survey) makeSpace(sources []source) error {
+	missing, stored, err := v.missingLayers(sources)
 	if err != nil {
 		return err
 	}
 	spare, err := disks.Spare(v.budget.dir, diskspace.Image)
-	if err != nil || (v.skipped == 0 && stored <= (spare.Bytes-ampleBytes)/ampleFactor) {
+	if err != nil || (len(v.holes) == 0 && isAmple(spare, stored)) {
 		return err
 	}
 	var need int64
@@ -169,10 +184,10 @@ func (v *survey) makeSpace(st *staging, sources []source) error {
 			}
 		}
 		need += size
-		needsHole = needsHole || isHole
-	}
-	if needsHole {
-		need += v.skipped
+		if isHole {
+			need += layer.size
+			needsHole = true
+		}
 	}
 	if need == 0 {
 		return nil
@@ -183,9 +198,8 @@ func (v *survey) makeSpace(st *staging, sources []source) error {
 	return ErrSendAgain
 }
 
-// missingLayers returns the layers that the store lacks by diff ID, and their size in the archive. It pins the others,
-// so that no erasure takes them.
-func (v *survey) missingLayers(st *staging, sources []source) (missing map[string]layerSource, size int64, err error) {
+// missingLayers returns the layers that the store lacks by diff ID, and their size in the archive.
+func (v *survey) missingLayers(sources []source) (missing map[string]layerSource, size int64, err error) {
 	missing = map[string]layerSource{}
 	for i := range sources {
 		cf, err := sources[i].checkedConfig()
@@ -194,14 +208,11 @@ func (v *survey) missingLayers(st *staging, sources []source) (missing map[strin
 		}
 		for j, layer := range sources[i].layers {
 			diff := cf.RootFS.DiffIDs[j].String()
-			path, err := v.store.layerPath(diff)
-			if err == nil {
-				err = st.pin(diff)
-			}
+			isStored, err := v.pinStored(diff)
 			if err != nil {
 				return nil, 0, err
 			}
-			if _, err := os.Lstat(path); err != nil || !v.store.hasRecipe(diff) {
+			if !isStored {
 				missing[diff] = layer
 				size += layer.size
 			}

@@ -15,6 +15,7 @@ import (
 	"github.com/shepherd-project/shepherd/agent/host/disks"
 	"github.com/shepherd-project/shepherd/agent/host/diskspace"
 	"github.com/shepherd-project/shepherd/agent/host/tree"
+	"github.com/shepherd-project/shepherd/api/wire/imported"
 )
 
 // keptFile is a disk's owner whose kept volume is one file.
@@ -54,6 +55,16 @@ func TestKeptDataGoesOnlyForAnImportThatSucceeds(t *testing.T) {
 	}
 	fromFile := func(archive []byte) func(*Store) error { return from(bytes.NewReader(archive)) }
 	sound := archiveOf(layer)
+	own, spoilt := contentOf(t, noise(t, 3500<<10)), contentOf(t, noise(t, 4<<20))
+	spoilt.Layers[0].Open = own.Layers[0].Open
+	twice := func(c imported.Content) func(*Store) error {
+		return func(s *Store) error {
+			if err := receive(t, s, "shop", c, 0); !errors.Is(err, ErrSendAgain) {
+				return err
+			}
+			return receive(t, s, "shop", c, 0)
+		}
+	}
 	flipped := bytes.Clone(sound)
 	flipped[len(flipped)/2] ^= 1
 	for name, c := range map[string]struct {
@@ -64,6 +75,11 @@ func TestKeptDataGoesOnlyForAnImportThatSucceeds(t *testing.T) {
 		"a file":              {send: fromFile(sound), erases: true},
 		"a compressed file":   {send: fromFile(gzipped(archiveOf(zeros(3 << 20)))), erases: true},
 		"a pipe":              {send: from(bytes.NewBuffer(sound)), want: ErrSendAgain, erases: true},
+		"a small new layer":   {send: fromFile(archiveOf(present, noise(t, 100<<10)))},
+		"a large new layer":   {send: fromFile(archiveOf(present, layer)), erases: true},
+		"an upload":           {send: twice(own), erases: true},
+		"a damaged upload":    {send: twice(spoilt), want: ErrDigest},
+		"beyond the quota":    {send: twice(contentOf(t, noise(t, 6<<20))), want: ErrQuota},
 		"no image":            {send: fromFile(layer), want: ErrArchive},
 		"cut off":             {send: fromFile(sound[:len(sound)*3/4]), want: ErrArchive},
 		"a cut pipe":          {send: from(bytes.NewBuffer(sound[:len(sound)*3/4])), want: ErrArchive},

@@ -256,11 +256,11 @@ func TestFullDiskNeedsNoJournal(t *testing.T) {
 }
 
 // TestCatchUpTakesFewSyncs counts a start and 40 MB of entries, with the growth of bbolt's file.
-// It leaves 8 of a catch-up's 50 syncs to the rest of the server. The first batch is Raft's own request.
+// It leaves 10 of a catch-up's 50 syncs to the rest of the server. The first batch is Raft's own request.
 func TestCatchUpTakesFewSyncs(t *testing.T) {
 	t.Parallel()
 	for _, entrySize := range []int{3 << 10, 4 << 10, 100 << 10} {
-		if syncs := syncsOfACatchUp(t, entrySize); syncs > 42 {
+		if syncs := syncsOfACatchUp(t, entrySize); syncs > 40 {
 			t.Errorf("entries of %d bytes take %d syncs", entrySize, syncs)
 		} else {
 			t.Logf("entries of %d bytes take %d syncs", entrySize, syncs)

@@ -60,10 +60,6 @@ func (i *Importer) serveArchive(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	images, err := i.cfg.Store.Import(r.Context(), sizedBody{r.Body, max(r.ContentLength, 0)})
-	if errors.Is(err, image.ErrSendAgain) { // senders repeat an import after this code
-		http.Error(w, err.Error(), http.StatusTooManyRequests)
-		return
-	}
 	if err != nil {
 		i.refuse(w, err)
 		return
@@ -137,6 +133,10 @@ func (i *Importer) serveRemove(w http.ResponseWriter, r *http.Request) {
 }
 
 func (i *Importer) refuse(w http.ResponseWriter, err error) {
+	if errors.Is(err, image.ErrSendAgain) { // senders repeat an import after this code
+		http.Error(w, err.Error(), http.StatusTooManyRequests)
+		return
+	}
 	i.cfg.Puller.logger.Warn("image from the API not imported", "error", err)
 	loop.Kick(i.cfg.Puller.leftovers)
 	code := http.StatusInternalServerError

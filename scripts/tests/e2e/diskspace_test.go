@@ -117,7 +117,9 @@ func TestDeletedClaimMakesRoom(t *testing.T) {
 			l.sheepctl(t).run(t, "image", "import", "--all-nodes", randomArchive(t, "example.com/sent:1", 50<<20))
 		})
 		step("piped-import", func(t *testing.T, _ ledgerApp, _ string) {
-			onWorker(t, l.w, "cat "+randomArchive(t, "example.com/piped:1", 50<<20)+" | "+filepath.Join(binDir, "sheepctl")+" image import --data-dir data -")
+			archive := randomArchive(t, "example.com/piped:1", 50<<20)
+			pipe := "cat " + archive + " | " + filepath.Join(binDir, "sheepctl") + " image import --data-dir data -"
+			onWorker(t, l.w, pipe+" 2>&1 | grep 'repeat the import'; "+pipe)
 		})
 		step("namespace-import", func(t *testing.T, _ ledgerApp, _ string) {
 			l.sheepctl(t).run(t, "image", "import", "--all-nodes", "-n", "namespace-import", randomArchive(t, "example.com/own:1", 50<<20))
