@@ -67,6 +67,8 @@ func TestAllServersLoseTheirMarks(t *testing.T) {
 		if st, err := b.status(); err != nil || st.Leader != "" {
 			t.Fatalf("the leader is %q, %v", st.Leader, err)
 		}
+		b.awaitRepairRecord("marks") // only the first start finds them
+		c.awaitRepairRecord("marks")
 		b.kill()
 		c.kill()
 	}
