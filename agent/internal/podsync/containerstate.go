@@ -55,6 +55,7 @@ type containerState struct {
 	preStop      *hookRun
 	killing      bool // being stopped
 	replace      bool // to be run again whatever its restart policy says
+	respecified  bool // it is stopped for a new size or image, so its exit code says nothing
 	superseded   bool // see restartall.go
 }
 
@@ -137,7 +138,7 @@ func (c *containerState) beginAttempt(uid string, attempt int, began time.Time) 
 	c.attempt, c.id, c.startedAt, c.oldSandbox = attempt, podspec.ContainerID(uid, c.name, attempt), began, false
 	c.postStart, c.preStop, c.killing, c.replace = nil, nil, false, false
 	c.adopted, c.draining = probe.State{}, false
-	c.superseded = false
+	c.superseded, c.respecified = false, false
 	c.upSince = time.Time{}
 	c.exit, c.signal, c.reason, c.message, c.finishedAt = 0, 0, "", "", time.Time{}
 	c.waiting, c.waitMessage = "", ""

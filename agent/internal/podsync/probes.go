@@ -31,7 +31,7 @@ func (w *worker) syncProbes(pod *corev1.Pod) {
 				w.stopOne(pod, spec, podspec.GracePeriod(pod), fmt.Sprintf("Container %s failed its post-start hook", spec.Name))
 			}
 			if c.outdated(spec) && !c.killing && (n == 1 || wire.IsSidecar(spec)) {
-				c.replace = true
+				c.replace, c.respecified = true, true
 				w.stopOne(pod, spec, podspec.GracePeriod(pod), fmt.Sprintf("Container %s definition changed, will be restarted", spec.Name))
 			}
 			if c.state != runtime.Running || c.starting() {

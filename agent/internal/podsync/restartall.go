@@ -20,7 +20,10 @@ import (
 
 // restartAll carries out steps 1 and 2. It reports whether the pod must be planned again.
 func (w *worker) restartAll(pod *corev1.Pod) bool {
-	asks := func(spec corev1.Container) bool { return podplan.RestartsAll(&spec, w.container(spec.Name).view()) }
+	asks := func(spec corev1.Container) bool {
+		c := w.container(spec.Name)
+		return !c.respecified && podplan.RestartsAll(&spec, c.view())
+	}
 	begins := slices.ContainsFunc(pod.Spec.InitContainers, asks) || slices.ContainsFunc(pod.Spec.Containers, asks)
 	if begins {
 		w.cfg.Events.Pod(pod, "", corev1.EventTypeNormal, "RestartingAllContainers", "A container has exited, and its rule restarts all containers")

@@ -83,6 +83,18 @@ func TestSidecarRestartsAllContainers(t *testing.T) {
 	})
 }
 
+func TestNewImageDoesNotRestartAll(t *testing.T) {
+	onNode(t, func(n *node) {
+		rule := "restartPolicyRules: [{action: RestartAllContainers, exitCodes: {operator: NotIn, values: [7]}}]"
+		n.run(podWithPolicy(n.t, "Always, "+rule, "a", "b"))
+		n.wantAttempts("Running a=0* b=0*")
+		pod := n.cluster.Pod().DeepCopy()
+		pod.Spec.Containers[0].Image = "other"
+		n.run(pod)
+		n.wantAttempts("Running a=1* b=0*")
+	})
+}
+
 func TestRestartAllEndsWithAFailedInitContainer(t *testing.T) {
 	onNode(t, func(n *node) {
 		pod := podWithPolicy(n.t, "Never, "+restartAllOn42, "init", "a")

@@ -159,6 +159,7 @@ func (w *worker) stopOne(pod *corev1.Pod, spec *corev1.Container, grace time.Dur
 // restartForResize stops a container whose resize policy requires it. It starts again without a backoff.
 func (w *worker) restartForResize(pod *corev1.Pod, spec *corev1.Container) {
 	c := w.container(spec.Name)
+	c.respecified = true
 	if c.replace, c.backoff = true, (podplan.Backoff{}); !c.killing {
 		w.stopOne(pod, spec, podspec.GracePeriod(pod), fmt.Sprintf("Container %s resize requires restart", spec.Name))
 	}
