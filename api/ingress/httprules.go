@@ -287,6 +287,8 @@ func translatePath(m *gatewayv1.HTTPPathModifier) (*routetable.PathRewrite, erro
 // framingHeaders delimit messages on connections that many routes share.
 var framingHeaders = wordSet("content-length transfer-encoding connection upgrade te trailer")
 
+var webSocketHeaders = []string{"connection: upgrade", "connection: keep-alive, upgrade", "upgrade: websocket"}
+
 func (t *ruleTranslator) translateHeaders(f *gatewayv1.HTTPHeaderFilter) (out routetable.HeaderChanges, err error) {
 	check := func(name, value string) routetable.Header {
 		if !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
@@ -296,10 +298,10 @@ func (t *ruleTranslator) translateHeaders(f *gatewayv1.HTTPHeaderFilter) (out ro
 		}
 		return routetable.Header{Name: name, Value: value}
 	}
-	// Recipes for WebSockets set Connection and Upgrade, which the proxy does by itself. Their removal may be a protection.
+	// Recipes for WebSockets set Connection and Upgrade, which the proxy does by itself. Any other change may block upgrades.
 	values := func(headers []gatewayv1.HTTPHeader) (list []routetable.Header) {
 		for _, h := range headers {
-			if framingHeaders[strings.ToLower(string(h.Name))] {
+			if slices.Contains(webSocketHeaders, strings.ToLower(string(h.Name)+": "+h.Value)) {
 				t.ignore("its header "+string(h.Name), errors.New("only the proxy sets that header"))
 			} else {
 				list = append(list, check(string(h.Name), h.Value))

@@ -14,6 +14,7 @@ func TestOnlyProtectionsTakeARuleDown(t *testing.T) {
 		{"timeouts: {request: soon}", "a/web", "without one of its timeouts"},
 		{"sessionPersistence: {cookie: {name: 'a b'}}", "a/web", "without sessionPersistence"},
 		{headers("set: [{name: Connection, value: Upgrade}]"), "a/web", "without its header Connection"},
+		{headers("set: [{name: Connection, value: close}]"), "500", "get status 500"},
 		{headers("remove: [Upgrade]"), "500", "get status 500"},
 		{"retry: {attempts: 3}, filters: [{type: ExternalAuth}]", "500", "get status 500"},
 	} {
