@@ -90,7 +90,7 @@ type Config struct {
 	Reports Reports
 	// NodeUsage returns the leader's last measurement of a node, or nil. It must not wait. It may be nil.
 	NodeUsage func(node string) *wire.NodeUsage
-	// EarlierServer returns the name of a server that runs an earlier release, or "". It must not wait. It may be nil.
+	// EarlierServer returns the name of a server that runs an earlier release, or "". It may be nil.
 	EarlierServer func() string
 	// CheckSite serves siteprobe.BackendPath. It may be nil.
 	CheckSite func(context.Context, routetable.RouteHost) (routetable.CheckResult, error)

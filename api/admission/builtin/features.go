@@ -27,23 +27,21 @@ func (s *Steps) checkRecentFields(r *Request) error {
 	if !isClientWrite || s.EarlierServer == nil {
 		return nil
 	}
-	server := s.EarlierServer()
-	if server == "" {
-		return nil
-	}
 	kind := resource.ForObject(r.Object) // that of the URL is another one for a scale or a binding
 	if kind == nil || kind.RecentFields == nil {
 		return nil
 	}
-	var had []string
-	if r.Old != nil {
-		had = kind.RecentFields(r.Old)
+	added := kind.RecentFields(r.Object)
+	if len(added) > 0 && r.Old != nil {
+		had := kind.RecentFields(r.Old)
+		added = slices.DeleteFunc(added, func(path string) bool { return slices.Contains(had, path) })
 	}
-	for _, path := range kind.RecentFields(r.Object) {
-		if !slices.Contains(had, path) {
-			return forbidden(r.Kind, r.Object, fmt.Errorf("%s: server %s runs an earlier release, which would not honor this field; "+
-				"finish the upgrade with `sheepctl cluster upgrade`, and try again", path, server))
-		}
+	if len(added) == 0 {
+		return nil
+	}
+	if server := s.EarlierServer(); server != "" {
+		return forbidden(r.Kind, r.Object, fmt.Errorf("%s: server %s runs an earlier release, which would not honor this field; "+
+			"finish the upgrade with `sheepctl cluster upgrade`, and try again", added[0], server))
 	}
 	return nil
 }

@@ -24,7 +24,8 @@ type Steps struct {
 	EvictionGrace time.Duration
 	// NodeUsage returns a node's last measurement from memory, or nil. Without the function, no disk limits a claim.
 	NodeUsage func(node string) *wire.NodeUsage
-	// EarlierServer returns from memory the name of a server that is known to run an earlier release, or "". It may be nil.
+	// EarlierServer returns the name of a server that is known to run an earlier release, or "". It may be nil.
+	// On a new leader it waits for a moment, so no controller's request calls it.
 	EarlierServer func() string
 
 	routes routeCache

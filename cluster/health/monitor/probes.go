@@ -165,13 +165,17 @@ func convert(from, into any) error {
 }
 
 // EarlierServer returns the name of a server that has last reported an earlier release to this leader, or "".
+// Before the first probe it asks the servers, because a rolling upgrade changes the leader.
 func (m *Monitor) EarlierServer() string {
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.servers.status == nil {
-		return ""
+	status := m.servers.status
+	m.mu.Unlock()
+	if status == nil {
+		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+		defer cancel()
+		status = new(m.cfg.Cluster.Status(ctx))
 	}
-	for _, member := range m.servers.status.Members {
+	for _, member := range status.Members {
 		if wire.Earlier(member.Version) {
 			return member.Name
 		}
