@@ -48,7 +48,7 @@ func RoleController(c *config.Config, servers func() []wire.Server) plan.Control
 }
 
 // planRoles labels each node that has a server's name, once, and removes that label when the server has left.
-// Addresses prove nothing, because an agent reports its own, and the label attracts privileged pods.
+// A node can change its addresses at any time, but it needs a join token for another name.
 func planRoles(w *plan.World) (*plan.Plan, error) {
 	p, servers := &plan.Plan{}, plan.GatheredAs[serverNames](w)
 	if len(servers) == 0 || w.View.Get(resource.ControlPlaneLabelKey) == nil {

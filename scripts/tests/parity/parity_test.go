@@ -97,7 +97,8 @@ func TestSamplesReachEveryStruct(t *testing.T) {
 }
 
 // unsampled are the structs that a new object cannot have, or that only the scenarios can compare.
-var unsampled = []string{"EphemeralContainer", "ManagedFieldsEntry", "NodeConfigSource", "ExemptPriorityLevelConfiguration"}
+// The recorded version lacks CgroupOptions.
+var unsampled = []string{"EphemeralContainer", "ManagedFieldsEntry", "NodeConfigSource", "ExemptPriorityLevelConfiguration", "CgroupOptions"}
 
 func writeAnswers(t *testing.T, file string, results []result) {
 	var order []string
